@@ -61,7 +61,8 @@ func (a *Agent) identify(ctx context.Context) error {
 	if a.id, err = e.Identity(ctx); err != nil {
 		return err
 	}
-	a.cfg.Name, a.cfg.Join = a.id.Name(), e.Join
+	a.cfg.Name = a.id.Name()
+	a.cfg.Join = e.Join
 	a.id.SetClock(a.cfg.Host.Now)
 	a.ranges, err = bootstrap.RangesOf(a.id.Settings())
 	return err

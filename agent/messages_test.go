@@ -91,7 +91,8 @@ func TestNoBranchingOnMessageText(t *testing.T) {
 	flow := &messageFlow{origins: map[string]origin{}, messageParams: map[string]bool{}}
 	packages := typedPackages(t, "./...")
 	for flow.changed = true; flow.changed; {
-		flow.changed, flow.found = false, map[string][]string{}
+		flow.changed = false
+		flow.found = map[string][]string{}
 		for _, p := range packages {
 			flow.follow(p)
 		}
@@ -129,7 +130,8 @@ func typedPackages(t *testing.T, pattern string) []typedPackage {
 		}
 	}
 	cmd := exec.Command("go", append(args, pattern)...)
-	cmd.Dir, cmd.Stderr = "..", os.Stderr
+	cmd.Dir = ".."
+	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
@@ -357,14 +359,16 @@ func (f *messageFlow) call(c *ast.CallExpr) {
 		for i, a := range c.Args {
 			variadic := fn.Signature().Variadic() && i >= fn.Signature().Params().Len()-1
 			if !variadic && !f.messageParams[slot(fn, i)] && isMessage(a) {
-				f.messageParams[slot(fn, i)], f.changed = true, true
+				f.messageParams[slot(fn, i)] = true
+				f.changed = true
 			}
 		}
 	}
 }
 
 func (f *messageFlow) search(n ast.Node) {
-	in, at := strings.ReplaceAll(f.fn.FullName(), module, ""), f.p.fset.Position(n.Pos()).String()
+	in := strings.ReplaceAll(f.fn.FullName(), module, "")
+	at := f.p.fset.Position(n.Pos()).String()
 	if !slices.Contains(f.found[in], at) {
 		f.found[in] = append(f.found[in], at)
 	}

@@ -121,7 +121,8 @@ func (a *Agent) connect() error {
 			return fmt.Errorf("load Pod traffic encryption key: %w", err)
 		}
 	}
-	a.cfg.PodCIDR, a.cfg.ServiceCIDR = a.ranges.Pods(), a.ranges.Services()
+	a.cfg.PodCIDR = a.ranges.Pods()
+	a.cfg.ServiceCIDR = a.ranges.Services()
 	plane, err := a.cfg.Host.DataPlane(a.cfg, a.upstreams, a.log)
 	if err != nil {
 		return err
@@ -345,7 +346,8 @@ type selfTest struct {
 }
 
 func (a *Agent) newSelfTest(prober Prober) (*selfTest, error) {
-	mode, log := cmp.Or(core.PodNetworkMode(a.cfg.PodNetwork), core.PodNetworkAuto), a.log.With("component", "selftest")
+	mode := cmp.Or(core.PodNetworkMode(a.cfg.PodNetwork), core.PodNetworkAuto)
+	log := a.log.With("component", "selftest")
 	status, err := selftest.NewStatus(selftest.StatusConfig{
 		Mode: mode, Marker: filepath.Join(a.cfg.DataDir, "vxlan-fallback"), Now: a.cfg.Host.Now, Logger: log,
 		Event: func(eventType, reason, message string) { a.node.Event(eventType, reason, message) },
@@ -435,7 +437,8 @@ func backendsByService(stats *routestats.Stats) map[string]routestats.Backend {
 	for key, b := range stats.Backends {
 		service, _, _ := strings.Cut(key, ":")
 		sum := out[service]
-		sum.Requests, sum.Active = sum.Requests+b.Requests, sum.Active+b.Active
+		sum.Requests += b.Requests
+		sum.Active += b.Active
 		if b.LastUsed.After(sum.LastUsed) {
 			sum.LastUsed = b.LastUsed
 		}
@@ -485,10 +488,12 @@ func (v activity) ServiceActivity(ctx context.Context, req *skeinv1.ServiceActiv
 	if err != nil {
 		return nil, fmt.Errorf("count requests: %w", err)
 	}
-	requests, out := backendsByService(&stats), &skeinv1.ServiceActivityResponse{Services: map[string]*skeinv1.ServiceActivity{}}
+	requests := backendsByService(&stats)
+	out := &skeinv1.ServiceActivityResponse{Services: map[string]*skeinv1.ServiceActivity{}}
 	for _, service := range req.GetServices() {
 		namespace, name, _ := strings.Cut(service, "/")
-		c, r := connections[state.Key{Kind: object.KindService, Namespace: namespace, Name: name}], requests[service]
+		c := connections[state.Key{Kind: object.KindService, Namespace: namespace, Name: name}]
+		r := requests[service]
 		out.Services[service] = &skeinv1.ServiceActivity{
 			Revision: fmt.Sprint(v.epoch, c.Total, c.Open, stats.Started.Unix(), r.Requests, r.LastUsed.UnixMicro()),
 			Open:     int64(c.Open) + r.Active,

@@ -212,8 +212,12 @@ func (a *Agent) openMirrors() node.Mirrors {
 		return nil
 	}
 	cfg := mirrorConfig(a.cfg)
-	cfg.DiskPresent, cfg.Store, cfg.Synced = store.Present, a.replica.Store(), a.replica.SyncedC()
-	cfg.Identity, cfg.Pods, cfg.LeaseGroups = a.id.Delegation, mirrorPods{a}, driver.LeaseGroups
+	cfg.DiskPresent = store.Present
+	cfg.Store = a.replica.Store()
+	cfg.Synced = a.replica.SyncedC()
+	cfg.Identity = a.id.Delegation
+	cfg.Pods = mirrorPods{a}
+	cfg.LeaseGroups = driver.LeaseGroups
 	cfg.Leader = func() (string, mirror.Leader) {
 		switch leader := a.cluster.Leader(); leader {
 		case "", a.cfg.Name:

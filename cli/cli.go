@@ -88,7 +88,9 @@ func Run(ctx context.Context, args []string, console Console) int {
 
 		Version: clientVersion(),
 	}
-	s.RawStdout, s.RawStderr, s.Redraw = s.Stdout, s.Stderr, s.Stderr
+	s.RawStdout = s.Stdout
+	s.RawStderr = s.Stderr
+	s.Redraw = s.Stderr
 	if s.OutTTY {
 		filter := output.NewFilter(s.RawStdout)
 		defer filter.Reset()
@@ -124,7 +126,9 @@ func execute(ctx context.Context, s *cmdutil.Session, args []string) error {
 	if len(inv.Path) > 0 && len(inv.Leaf().Subcommands) > 0 {
 		return clierr.Usage(inv.Name()+" --help", "%s requires a subcommand: %s", inv.Name(), cmdline.JoinNames(inv.Leaf().Subcommands))
 	}
-	s.Args, s.Trailing, s.Project = args, inv.Trailing, inv.Project
+	s.Args = args
+	s.Trailing = inv.Trailing
+	s.Project = inv.Project
 	for _, word := range inv.Globals {
 		if namespace, ok := strings.CutPrefix(word, "--namespace="); ok {
 			s.Namespaces = append(s.Namespaces, namespace)

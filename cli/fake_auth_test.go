@@ -11,9 +11,11 @@ import (
 func (f *fake) ReviewAccess(_ context.Context, req *skeinv1.ReviewAccessRequest) (*skeinv1.ReviewAccessResponse, error) {
 	resp := &skeinv1.ReviewAccessResponse{Name: "token 7f3k9q", Person: "anna", Role: "edit"}
 	if req.GetVerb() != "" {
-		resp.Needs, resp.Allowed = "edit", true
+		resp.Needs = "edit"
+		resp.Allowed = true
 		if resource.LookupKind(req.GetKind()).ClusterScoped {
-			resp.Needs, resp.Allowed = "admin", false
+			resp.Needs = "admin"
+			resp.Allowed = false
 		}
 	}
 	return resp, nil

@@ -48,14 +48,18 @@ func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1conn
 	if !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	web, out := &skeinv1.ObjectRef{Kind: "deployment", Namespace: "default", Name: "web"}, &skeinv1.RestoreClusterResponse{}
+	web := &skeinv1.ObjectRef{Kind: "deployment", Namespace: "default", Name: "web"}
+	out := &skeinv1.RestoreClusterResponse{}
 	if first.GetStart().GetPhase() != skeinv1.RestorePhase_RESTORE_PHASE_PREPARE {
 		out.Applied = []*skeinv1.Applied{{Object: web, Action: "created", Awaitable: true}}
 	}
 
 	start := first.GetStart()
 	if f.fake.currentMode() == "current" {
-		out.Into, out.Steps, out.PausedSchedules, out.PausedTargets = start.GetInto(), 2, []string{"nightly"}, []string{"ops"}
+		out.Into = start.GetInto()
+		out.Steps = 2
+		out.PausedSchedules = []string{"nightly"}
+		out.PausedTargets = []string{"ops"}
 		if start.GetInto() != "" {
 			out.Notes = []string{"left out ingress/web of " + start.GetNamespace()}
 		}

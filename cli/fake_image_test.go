@@ -37,7 +37,11 @@ func (f *fake) PullImage(_ context.Context, req *skeinv1.PullImageRequest, strea
 		if err := stream.Send(&skeinv1.PullImageResponse{Pull: p}); err != nil {
 			return err
 		}
-		p.Done, p.LayersDone, p.Fetched, p.BytesDone, p.ElapsedMs = true, 2, 2e6, 2e6, 1500
+		p.Done = true
+		p.LayersDone = 2
+		p.Fetched = 2e6
+		p.BytesDone = 2e6
+		p.ElapsedMs = 1500
 		if strings.HasPrefix(req.GetReference(), "none") {
 			p.Error = "registry registry.example: 404 image or tag not found"
 		}

@@ -30,7 +30,8 @@ func (f *fake) getSiteObject(kind string, req *skeinv1.GetRequest) (*skeinv1.Get
 	}
 	document, ok := siteObjects[kind+"/"+req.GetName()]
 	if req.GetName() == "renewed.test" { // the certificate's serial changes on every read
-		document, ok = `{"status":{"notAfter":"2030-01-02T00:00:00Z","serial":"1`+strings.Repeat("0", f.count("serial"))+`"}}`, true
+		document = `{"status":{"notAfter":"2030-01-02T00:00:00Z","serial":"1` + strings.Repeat("0", f.count("serial")) + `"}}`
+		ok = true
 	}
 	if !ok || f.currentMode() == "no-router" {
 		return nil, true, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "%s %q not found", kind, req.GetName())
@@ -56,7 +57,9 @@ func (f *fake) CheckSites(_ context.Context, req *skeinv1.CheckSitesRequest) (*s
 	for _, host := range hosts {
 		check := &skeinv1.SiteCheck{About: "host", Result: skeinv1.SiteCheck_RESULT_OK, Summary: "it is served"}
 		if host == "taken.localhost" {
-			check.Result, check.Summary, check.Hint = skeinv1.SiteCheck_RESULT_PROBLEM, "it is taken", "share it"
+			check.Result = skeinv1.SiteCheck_RESULT_PROBLEM
+			check.Summary = "it is taken"
+			check.Hint = "share it"
 		}
 		resp.Sites = append(resp.Sites, &skeinv1.SiteReport{Url: "https://" + host, Host: host, Checks: []*skeinv1.SiteCheck{check}})
 	}

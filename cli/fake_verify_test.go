@@ -28,7 +28,8 @@ func (f *fake) VerifyBackup(_ context.Context, stream skeinv1connect.VolumeBacku
 		if err != nil {
 			return nil, err
 		}
-		start, body = cmp.Or(start, msg.GetStart()), append(body, msg.GetChunk()...)
+		start = cmp.Or(start, msg.GetStart())
+		body = append(body, msg.GetChunk()...)
 	}
 	if f.currentMode() == "cannot-verify" {
 		return nil, connect.NewError(connect.CodeUnimplemented, "not registered")
@@ -46,7 +47,8 @@ func (f *fake) VerifyBackup(_ context.Context, stream skeinv1connect.VolumeBacku
 		out.Problem = "it is truncated"
 	case "sealed":
 		if start.GetPassphrase() != "correct horse battery" {
-			out.NoKey, out.NotRestored = true, "no key is available"
+			out.NoKey = true
+			out.NotRestored = "no key is available"
 		}
 	case "new":
 		out = &skeinv1.VerifyBackupResponse{}

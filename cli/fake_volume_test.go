@@ -43,7 +43,8 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 		all = append(all, replaced)
 	}
 	if req.GetNamespace() == "restored" {
-		replaced.Volume, replaced.KeptUntil = "pvc-0123abcd-4567", in(49*time.Hour)
+		replaced.Volume = "pvc-0123abcd-4567"
+		replaced.KeptUntil = in(49 * time.Hour)
 		return &skeinv1.ListVolumesResponse{Volumes: []*skeinv1.VolumeInfo{replaced}}, nil
 	}
 	if req.GetNamespace() == "copied" {

@@ -180,7 +180,8 @@ func commonFlags(app *cli.App) []string {
 			return
 		}
 		for _, f := range c.Flags {
-			row, name := flagRow(f), f.Names()[0]
+			row := flagRow(f)
+			name := f.Names()[0]
 			uses[row]++
 			if uses[row] < 4 || uses[row] <= uses[rows[name]] {
 				continue

@@ -48,7 +48,9 @@ func onTerminal(t *testing.T, f *fake, line string, env ...string) *console {
 	c := &console{t: t, master: master, fake: f, cmd: exec.CommandContext(t.Context(), "skein", strings.Fields(line)...)}
 	c.resize(100, 30)
 	c.before = c.modes()
-	c.cmd.Stdin, c.cmd.Stdout, c.cmd.Stderr = slave, slave, slave
+	c.cmd.Stdin = slave
+	c.cmd.Stdout = slave
+	c.cmd.Stderr = slave
 	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	c.cmd.Env = append(os.Environ(), append([]string{"SKEIN_SOCKET=" + filepath.Join(dir, "s"), "TERM=xterm", "GORACE=atexit_sleep_ms=0"}, env...)...)
 	if err := c.cmd.Start(); err != nil {

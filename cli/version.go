@@ -15,7 +15,8 @@ func clientVersion() string {
 	if !ok {
 		return "unknown"
 	}
-	revision, suffix := "", ""
+	revision := ""
+	suffix := ""
 	for _, setting := range info.Settings {
 		switch setting.Key {
 		case "vcs.revision":

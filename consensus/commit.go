@@ -159,7 +159,8 @@ func (q *queue) take() []*proposal {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	written := make(map[state.Key]struct{})
-	count, size := 0, 0
+	count := 0
+	size := 0
 	for _, p := range q.waiting {
 		size += len(p.data)
 		if count == maxEntryTxns || count > 0 && size > maxEntryData {

@@ -136,7 +136,8 @@ func mustCommit(t testing.TB, m *realNode, txn *logv1.Txn) uint64 {
 
 func TestCommitsSurviveRestart(t *testing.T) {
 	t.Parallel()
-	dir, nw := t.TempDir(), newNetwork()
+	dir := t.TempDir()
+	nw := newNetwork()
 	m := nw.boot(t, "n1", dir, withBootstrap)
 	awaitLeader(t, m)
 	var last uint64
@@ -167,9 +168,12 @@ func row(m *realNode, name string) (*state.Row, error) {
 
 func TestCommitsSurviveKill(t *testing.T) {
 	t.Parallel()
-	dir, nw := t.TempDir(), newNetwork()
+	dir := t.TempDir()
+	nw := newNetwork()
 	m := nw.boot(t, "n1", dir, withBootstrap, func(cfg *Config, _ *[]Duty) {
-		cfg.SnapshotThreshold, cfg.TrailingLogs, cfg.SnapshotInterval = 40, 5, 20*time.Millisecond
+		cfg.SnapshotThreshold = 40
+		cfg.TrailingLogs = 5
+		cfg.SnapshotInterval = 20 * time.Millisecond
 	})
 	awaitLeader(t, m)
 	// A copy of the directory is what a kill at that moment would leave, because the kernel keeps

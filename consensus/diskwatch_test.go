@@ -49,7 +49,10 @@ func (d *faultyDisk) SetUint64(key []byte, value uint64) error {
 
 // withFaultyDisk makes a node use d.
 func withFaultyDisk(d *faultyDisk) func(*Config, *[]Duty) {
-	return func(cfg *Config, _ *[]Duty) { cfg.Log, cfg.Stable = d, d }
+	return func(cfg *Config, _ *[]Duty) {
+		cfg.Log = d
+		cfg.Stable = d
+	}
 }
 
 // startThreeFaulty starts three voters on faulty disks, with n1 as the leader.

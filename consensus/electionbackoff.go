@@ -79,7 +79,8 @@ func (p *electionBackoff) decay(now time.Time) (changed bool) {
 	if p.factor == 1 || now.Before(p.decayAt) {
 		return false
 	}
-	p.factor, p.stepDowns = p.factor/2, 0
+	p.factor = p.factor / 2
+	p.stepDowns = 0
 	p.decayAt = now.Add(decayInterval)
 	return true
 }
@@ -96,7 +97,8 @@ func (p *electionBackoff) next(now time.Time) time.Duration {
 // and election timeouts.
 func (n *Node) setTimeouts(r *raft.Raft, leading bool, backoff *electionBackoff) {
 	c := r.ReloadableConfig()
-	c.HeartbeatTimeout, c.ElectionTimeout = time.Duration(backoff.heartbeatFactor())*n.cfg.HeartbeatTimeout, time.Duration(backoff.factor)*n.cfg.ElectionTimeout
+	c.HeartbeatTimeout = time.Duration(backoff.heartbeatFactor()) * n.cfg.HeartbeatTimeout
+	c.ElectionTimeout = time.Duration(backoff.factor) * n.cfg.ElectionTimeout
 	if leading {
 		c.HeartbeatTimeout = max(min(time.Duration(heartbeatSlowdown*float64(n.cfg.HeartbeatTimeout)), maxLeaderTimeout), n.cfg.LeaderLeaseTimeout)
 		c.ElectionTimeout = max(c.ElectionTimeout, c.HeartbeatTimeout)

@@ -30,7 +30,8 @@ func scaledTimeout(verify time.Duration) time.Duration {
 func verifyTime() time.Duration {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	message := []byte("how fast is this machine")
-	public, signature := key.Public().(ed25519.PublicKey), ed25519.Sign(key, message)
+	public := key.Public().(ed25519.PublicKey)
+	signature := ed25519.Sign(key, message)
 	best := time.Hour
 	for range 5 {
 		start := time.Now()

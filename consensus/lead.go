@@ -62,7 +62,8 @@ func (n *Node) followLeadership(ctx context.Context, r *raft.Raft, notifications
 	r.RegisterObserver(observer)
 	defer r.DeregisterObserver(observer)
 	n.updateLeader(r)
-	leading, backoff := false, newElectionBackoff(r.CurrentTerm())
+	leading := false
+	backoff := newElectionBackoff(r.CurrentTerm())
 	decay := time.NewTimer(time.Hour)
 	defer decay.Stop()
 	for {

@@ -50,7 +50,8 @@ func TestLogCompactedBySize(t *testing.T) {
 		disk := newDisk()
 		n := c.start("n1", disk, withBootstrap)
 		c.leader()
-		body, version := noise(900<<10), int64(0)
+		body := noise(900 << 10)
+		var version int64
 		for i := range 120 {
 			body[i] ^= 1
 			version = int64(c.commit(n, put("big", string(body), version)))

@@ -354,7 +354,8 @@ func (n *Node) drainCalls() {
 //
 // CaughtUp also returns false while the node is isolated, because the cluster continues without it.
 func (n *Node) CaughtUp() bool {
-	r, firstTerm := n.raft.Load(), n.firstLeaderTerm.Load()
+	r := n.raft.Load()
+	firstTerm := n.firstLeaderTerm.Load()
 	if r == nil || firstTerm == 0 || n.Isolated() {
 		return false
 	}

@@ -255,7 +255,9 @@ func TestMembershipChanges(t *testing.T) {
 func TestMembersRestoredFromSnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n1, n2, n3 := c.startThree(func(cfg *Config, _ *[]Duty) {
-			cfg.SnapshotThreshold, cfg.TrailingLogs, cfg.SnapshotInterval = 5, 1, time.Second
+			cfg.SnapshotThreshold = 5
+			cfg.TrailingLogs = 1
+			cfg.SnapshotInterval = time.Second
 		})
 		for i := range 20 {
 			c.commit(n1, put("a", fmt.Sprint(i), -1))
@@ -386,7 +388,8 @@ func TestIdleClusterDoesNotWrite(t *testing.T) {
 		var disks []*countingDisk
 		n1, n2, n3 := c.startThree(func(cfg *Config, _ *[]Duty) {
 			w := &countingDisk{disk: cfg.Log.(*disk)}
-			cfg.Log, cfg.Stable = w, w
+			cfg.Log = w
+			cfg.Stable = w
 			disks = append(disks, w)
 		})
 		c.waitApplied(c.commit(n1, put("a", "1", 0)), n2, n3)

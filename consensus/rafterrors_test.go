@@ -10,7 +10,8 @@ import (
 func TestIsStaleMembership(t *testing.T) {
 	_, transport := raft.NewInmemTransport("n1")
 	cfg := raft.DefaultConfig()
-	cfg.LocalID, cfg.LogLevel = "n1", "ERROR"
+	cfg.LocalID = "n1"
+	cfg.LogLevel = "ERROR"
 	store := raft.NewInmemStore()
 	members := raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}
 	if err := raft.BootstrapCluster(cfg, store, store, raft.NewInmemSnapshotStore(), transport, members); err != nil {

@@ -39,7 +39,8 @@ func (c *Copy) NewerThan(other *Copy) bool {
 func ReadCopy(stores *Stores) (c *Copy, err error) {
 	defer func() {
 		if p := recover(); p != nil { // an entry written by a newer build
-			c, err = nil, fmt.Errorf("read the log: %v", p)
+			c = nil
+			err = fmt.Errorf("read the log: %v", p)
 		}
 	}()
 	c = &Copy{Store: state.New()}
@@ -62,7 +63,8 @@ func ReadCopy(stores *Stores) (c *Copy, err error) {
 		case raft.LogConfiguration:
 			c.config = raft.DecodeConfiguration(entry.Data)
 		}
-		c.LastIndex, c.LastTerm = index, entry.Term
+		c.LastIndex = index
+		c.LastTerm = entry.Term
 		if entry.AppendedAt.After(c.Written) {
 			c.Written = entry.AppendedAt
 		}
@@ -96,7 +98,10 @@ func (c *Copy) readSnapshot(store raft.SnapshotStore, stateMachine *fsm) error {
 			errs = append(errs, fmt.Errorf("read snapshot %s: %w", meta.ID, err))
 			continue
 		}
-		c.Snapshot, c.LastIndex, c.LastTerm, c.config = meta.Index, meta.Index, meta.Term, meta.Configuration
+		c.Snapshot = meta.Index
+		c.LastIndex = meta.Index
+		c.LastTerm = meta.Term
+		c.config = meta.Configuration
 		return nil
 	}
 	return errors.Join(errs...)
@@ -115,7 +120,8 @@ func Reform(c *Copy, dst *Stores, name, epoch string, txn *logv1.Txn) (uint64, e
 	if last, err := dst.Log.LastIndex(); err != nil || last != 0 {
 		return 0, errors.Join(errors.New("re-form the cluster: the destination stores are not empty"), err)
 	}
-	index, term := c.LastIndex+1, max(c.LastTerm, c.Term)+1
+	index := c.LastIndex + 1
+	term := max(c.LastTerm, c.Term) + 1
 	entry := &logv1.Entry{Epoch: epoch}
 	if txn != nil {
 		entry.Txns = []*logv1.Txn{txn}

@@ -51,10 +51,14 @@ func TestLeaseRenewalsGrowNeitherMemoryNorDisk(t *testing.T) {
 			}
 		})
 		n := c.start("n1", newDisk(), withBootstrap, func(cfg *Config, _ *[]Duty) {
-			cfg.Log, cfg.Stable, cfg.Snapshots, cfg.Store = stores.Log, stores.Stable, stores.Snapshots, nil
+			cfg.Log = stores.Log
+			cfg.Stable = stores.Stable
+			cfg.Snapshots = stores.Snapshots
+			cfg.Store = nil
 		})
 		c.leader()
-		bodies, version := noise(leases*leaseBytes), int64(0)
+		bodies := noise(leases * leaseBytes)
+		var version int64
 		renewFor := func(d time.Duration) (peakDisk, heap int64) {
 			for round := range d / period {
 				txn := &logv1.Txn{} // concurrent renewals share an entry

@@ -13,7 +13,8 @@ func TestReservationDelaysOtherWriters(t *testing.T) {
 		n := c.start("n1", newDisk(), withBootstrap)
 		c.leader()
 		ctx, release := n.Reserve(t.Context(), []state.Key{pod("a")})
-		start, late := time.Now(), make(chan error)
+		start := time.Now()
+		late := make(chan error)
 		go func() {
 			_, err := n.Commit(t.Context(), put("a", "late", 0))
 			late <- err

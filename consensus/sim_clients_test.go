@@ -80,7 +80,9 @@ func (u *simClients) work(client int) {
 			in := history.Request{Key: key, Kind: history.Write, Value: value}
 			expect := int64(-1)
 			if ok && op < 7 {
-				in.Conditional, in.Expect, expect = true, k.value, int64(k.version)
+				in.Conditional = true
+				in.Expect = k.value
+				expect = int64(k.version)
 			}
 			if index := u.write(client, target, in, put(key, value, expect)); index > 0 {
 				known[key] = simKnown{value, index}
@@ -123,7 +125,8 @@ func (u *simClients) read(client int, target *simProcess, key string) (simKnown,
 func (u *simClients) write(client int, target *simProcess, in history.Request, txn *logv1.Txn) uint64 {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
-	h, n := &u.sim.history, &u.sim.counts
+	h := &u.sim.history
+	n := &u.sim.counts
 	start := h.Begin()
 	index, err := target.Commit(ctx, txn)
 	var conflict *state.ConflictError

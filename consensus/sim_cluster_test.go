@@ -44,7 +44,8 @@ func (s *simulation) leader() (found *simProcess) {
 	term := uint64(0)
 	for _, m := range s.nodes {
 		if l := m.alive(); l != nil && l.IsLeader() && l.Term() >= term {
-			found, term = l, l.Term()
+			found = l
+			term = l.Term()
 		}
 	}
 	return found

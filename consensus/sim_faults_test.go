@@ -147,7 +147,8 @@ func (s *simulation) changeVoters() {
 }
 
 func (s *simulation) handOver() {
-	l, to := s.leader(), s.pick()
+	l := s.leader()
+	to := s.pick()
 	if l == nil || to == l.owner {
 		return
 	}

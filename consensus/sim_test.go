@@ -69,7 +69,8 @@ func simulate(t *testing.T, seed uint64, prepare ...func(*simulation)) *simulati
 		p(s)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		s.startTime, s.net = time.Now(), consensustest.NewNetwork(seed)
+		s.startTime = time.Now()
+		s.net = consensustest.NewNetwork(seed)
 		s.form(3 + s.random.IntN(3))
 		users := s.startClients()
 		s.injectFaults(30)
@@ -98,9 +99,11 @@ func simulate(t *testing.T, seed uint64, prepare ...func(*simulation)) *simulati
 // or one-way. Use -sim.seed to rerun one seed.
 func TestConsensusUnderFaults(t *testing.T) {
 	t.Parallel()
-	first, last := uint64(1), cmp.Or(*simSeeds, testtier.Size[uint64](4, 30, 300))
+	first := uint64(1)
+	last := cmp.Or(*simSeeds, testtier.Size[uint64](4, 30, 300))
 	if *simSeed != 0 {
-		first, last = *simSeed, *simSeed
+		first = *simSeed
+		last = *simSeed
 	}
 	var total simCounts
 	var next atomic.Uint64

@@ -12,7 +12,8 @@ import (
 // files, because the kernel keeps everything that the process wrote.
 func TestRealStores(t *testing.T) {
 	consensustest.Suite(t, func(t testing.TB) consensustest.Fixture {
-		base, kills := t.TempDir(), 0
+		base := t.TempDir()
+		kills := 0
 		dir := filepath.Join(base, "0")
 		return consensustest.Fixture{
 			Open: func(t testing.TB) consensustest.OpenStores {

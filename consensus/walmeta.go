@@ -85,7 +85,9 @@ func hasValidIndex(dir string, tail types.SegmentInfo, indexStart, last uint64) 
 // rotate seals the last segment and adds a new one, whose file need not exist yet.
 func rotate(state types.PersistentState, indexStart, last uint64) types.PersistentState {
 	tail := &state.Segments[len(state.Segments)-1]
-	tail.SealTime, tail.IndexStart, tail.MaxIndex = time.Now(), indexStart, last
+	tail.SealTime = time.Now()
+	tail.IndexStart = indexStart
+	tail.MaxIndex = last
 	state.Segments = append(state.Segments, nextSegment(state, *tail, last+1))
 	state.NextSegmentID++
 	return state

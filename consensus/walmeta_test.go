@@ -16,7 +16,8 @@ func fillSegment(t *testing.T, s *Stores) uint64 {
 	for size := 0; size < segmentSize; size += 512 << 10 {
 		index++
 		log := &raft.Log{Index: index, Term: 1, Data: make([]byte, 512<<10)}
-		log.Data[0], log.Data[len(log.Data)-1] = byte(index), 0xee
+		log.Data[0] = byte(index)
+		log.Data[len(log.Data)-1] = 0xee
 		if err := s.Log.StoreLog(log); err != nil {
 			t.Fatal(err)
 		}

@@ -91,7 +91,9 @@ func (s *walStore) writable() (*wal.WAL, error) {
 		return nil, err
 	}
 	s.log.Info("reopened Raft log after a failed write")
-	s.wal, s.needsReopen, s.reopened = w, false, true
+	s.wal = w
+	s.needsReopen = false
+	s.reopened = true
 	return w, nil
 }
 

@@ -122,7 +122,8 @@ func (c *Cluster) backupsAreTruthful() string {
 		return reason
 	}
 	for _, v := range volumes {
-		claim, last := v.Spec.ClaimRef.Name, v.state.Backup.ID
+		claim := v.Spec.ClaimRef.Name
+		last := v.state.Backup.ID
 		good, reason := c.checkListed(claim)
 		if reason != "" {
 			return reason

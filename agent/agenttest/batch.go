@@ -66,7 +66,9 @@ func batchManifests() []byte {
 // that has a quota.
 func (u *users) runBatches(ctx context.Context, random *rand.Rand, number int) {
 	for n := 0; ctx.Err() == nil; n++ {
-		choice, version, failing := random.IntN(24), 1+random.IntN(3), random.IntN(4)
+		choice := random.IntN(24)
+		version := 1 + random.IntN(3)
+		failing := random.IntN(4)
 		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
 			var err error
 			var action string

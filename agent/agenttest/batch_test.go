@@ -36,7 +36,8 @@ func TestCronRunGaps(t *testing.T) {
 		{"clock set back and corrected", [][]batch.CronRun{{at(101), at(100)}, {at(61), at(101), at(100)}, {at(102), at(62), at(61)}}, false},
 		{"clock set back and corrected, one skipped", [][]batch.CronRun{{at(101), at(100)}, {at(61), at(101)}, {at(103), at(61), at(101)}}, true},
 	} {
-		recorded, gap := recordedMinutes{}, ""
+		recorded := recordedMinutes{}
+		gap := ""
 		for _, runs := range c.steps {
 			gap = recorded.findGap(runs)
 			if gap != "" {
@@ -84,7 +85,8 @@ func TestJobSucceedsOnceAcrossPowerLoss(t *testing.T) {
 	inCluster(t, 3, func(c *Cluster) {
 		c.eventually(time.Minute, "there are three voters", c.settled)
 		c.patchNode(c.leader(), `{"spec":{"unschedulable":true}}`)
-		runs, moves := program(container.Spec{Args: []string{finishCommand}}).Runs, map[int]bool{}
+		runs := program(container.Spec{Args: []string{finishCommand}}).Runs
+		moves := map[int]bool{}
 		for _, downtime := range []time.Duration{time.Second, 15 * time.Second} {
 			for _, offset := range []time.Duration{-100 * time.Millisecond, -time.Millisecond, 0, time.Millisecond, 20 * time.Millisecond, time.Second} {
 				name := fmt.Sprint(shards, "-", time.Now().Unix())
@@ -125,7 +127,8 @@ func (c *Cluster) awaitContainer(job string) (machine *Machine, since time.Time)
 		for _, m := range c.machines {
 			for _, s := range m.running() {
 				if spec, _ := m.driver.Spec(s.ID); strings.HasPrefix(spec.Sandbox.Name, job+"-") {
-					machine, since = m, s.StartedAt
+					machine = m
+					since = s.StartedAt
 					return ""
 				}
 			}

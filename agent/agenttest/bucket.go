@@ -83,7 +83,8 @@ func (b *bucket) currentKey() []*age.X25519Identity { return b.keys[max(0, len(b
 
 // secret returns the manifest of the Secret that claims use for the bucket.
 func (b *bucket) secret() []byte {
-	t, recipient := target("", b.keys), ""
+	t := target("", b.keys)
+	recipient := ""
 	for _, key := range b.currentKey() {
 		recipient = key.Recipient().String()
 	}

@@ -44,7 +44,9 @@ func TestNoFalseAlarms(t *testing.T) {
 		if !c.eventually(time.Minute, "all Pods are running", c.settled) {
 			return
 		}
-		before, start, count := c.placement(), time.Now(), 0
+		before := c.placement()
+		start := time.Now()
+		count := 0
 		c.net.SetLoss(0.05)
 		random := rand.New(rand.NewPCG(1, 1))
 		for time.Since(start) < time.Duration(hours*float64(time.Hour)/size) {

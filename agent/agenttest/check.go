@@ -187,18 +187,21 @@ const maxWriteRate = 400
 
 // writeRateBounded returns a check that no component writes to the Raft log in a loop.
 func writeRateBounded() check {
-	at, index := time.Now(), uint64(0)
+	at := time.Now()
+	var index uint64
 	return func(c *Cluster) {
 		now := c.stores.latest().Index()
 		if index == 0 {
-			at, index = time.Now(), now
+			at = time.Now()
+			index = now
 		}
 		if elapsed := time.Since(at); elapsed >= time.Second {
 			c.peakWriteRate = max(c.peakWriteRate, float64(now-index)/elapsed.Seconds())
 			if c.peakWriteRate > maxWriteRate {
 				c.fail("the Raft log grew by %d entries in %s: a component is writing in a loop", now-index, elapsed)
 			}
-			at, index = time.Now(), now
+			at = time.Now()
+			index = now
 		}
 	}
 }
@@ -225,7 +228,9 @@ func voterChangesKeepQuorum(c *Cluster) {
 	if c.hadQuorum && 2*healthy <= voters && c.lastHealthy == c.healthyNodes() {
 		c.fail("the membership change at index %d leaves only %d of %d voters healthy", index, healthy, voters)
 	}
-	c.membersAt, c.hadQuorum, c.lastHealthy = index, 2*healthy > voters, c.healthyNodes()
+	c.membersAt = index
+	c.hadQuorum = 2*healthy > voters
+	c.lastHealthy = c.healthyNodes()
 }
 
 func (c *Cluster) voters(members []consensus.Member) (voters, healthy int) {
@@ -381,17 +386,23 @@ func (c *Cluster) storesAgree() string {
 		return err.Error()
 	}
 	var first []*state.Row
-	from, at := "", uint64(0)
+	from := ""
+	var at uint64
 	for _, m := range c.machines {
 		if m.proc == nil || m.proc.current() == nil || !slices.Contains(members, consensus.Member{Name: m.Name, Voter: true}) {
 			continue
 		}
 		var rows []*state.Row
 		var index uint64
-		m.proc.current().Consensus().Store().Read(func(v state.View) { rows, index = v.List(state.AllKinds, "", ""), v.Index() })
+		m.proc.current().Consensus().Store().Read(func(v state.View) {
+			rows = v.List(state.AllKinds, "", "")
+			index = v.Index()
+		})
 		switch {
 		case from == "":
-			first, from, at = rows, m.Name, index
+			first = rows
+			from = m.Name
+			at = index
 		case index != at:
 			return fmt.Sprintf("%s is at index %d, but %s is at index %d", from, at, m.Name, index)
 		case !slices.EqualFunc(first, rows, sameRow):

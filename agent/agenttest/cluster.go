@@ -207,7 +207,8 @@ func (c *Cluster) terminate(m *Machine, powerLost bool) {
 		return
 	}
 	proc := m.proc
-	m.proc, m.paused = nil, false
+	m.proc = nil
+	m.paused = false
 	c.net.Crash(m.addr.Addr())
 	c.net.Thaw(m.addr.Addr())
 	if powerLost {

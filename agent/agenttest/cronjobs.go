@@ -74,7 +74,8 @@ func firesOnce() check {
 			jobs[key] = j.UID
 		}
 		for _, cron := range decoded[batchv1.CronJob](store, object.KindCronJob) {
-			reason, runs := "", batch.CronRecordOf(cron).Runs
+			reason := ""
+			runs := batch.CronRecordOf(cron).Runs
 			switch {
 			case cron.Name == minutely:
 				reason = recorded.findGap(runs)
@@ -133,9 +134,11 @@ func (c *Cluster) cronSettled() string {
 	if lead == nil {
 		return "there is no leader"
 	}
-	store, now := lead.proc.current().Consensus().Store(), lead.now()
+	store := lead.proc.current().Consensus().Store()
+	now := lead.now()
 	for _, cron := range decoded[batchv1.CronJob](store, object.KindCronJob) {
-		want, r := now.Truncate(time.Minute), batch.CronRecordOf(cron)
+		want := now.Truncate(time.Minute)
+		r := batch.CronRecordOf(cron)
 		if cron.Name == nightly {
 			want = c.dst.due
 		}

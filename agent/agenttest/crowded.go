@@ -62,7 +62,8 @@ func (u *users) scaleUrgent(ctx context.Context, random *rand.Rand, number int) 
 func nominatedPodsAreBound() check {
 	since := map[string]time.Time{} // by UID
 	return func(c *Cluster) {
-		store, waiting := c.stores.latest(), map[string]time.Time{}
+		store := c.stores.latest()
+		waiting := map[string]time.Time{}
 		if store == nil {
 			return
 		}

@@ -36,7 +36,8 @@ func TestDrainSurvivesLeaderFailure(t *testing.T) {
 					return
 				}
 				lead := c.leader()
-				node, podCounts := "", map[string]int{}
+				node := ""
+				podCounts := map[string]int{}
 				for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 					podCounts[p.Spec.NodeName]++
 					if p.Spec.NodeName != lead.Name && podCounts[p.Spec.NodeName] > podCounts[node] {

@@ -51,7 +51,8 @@ func (u *users) drainNodes(ctx context.Context, random *rand.Rand, number int) {
 
 func (u *users) drainOne(ctx context.Context, random *rand.Rand, number int) {
 	node := u.cluster.machines[random.IntN(len(u.cluster.machines))].Name
-	timeout, volumes := time.Duration(1+random.IntN(8))*time.Second, random.IntN(2) == 0
+	timeout := time.Duration(1+random.IntN(8)) * time.Second
+	volumes := random.IntN(2) == 0
 	u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
 		last, err := drain(ctx, p, &skeinv1.DrainRequest{Node: node, TimeoutMs: timeout.Milliseconds(), Volumes: volumes})
 		u.cluster.trace.add("user", "%d drained %s for %s, volumes: %t: %v, %v", number, node, timeout, volumes, last, err)
@@ -118,7 +119,8 @@ func budgetRespected(app string, minAvailable int) check {
 	ready := map[string]time.Time{} // when last seen ready, by UID
 	terminating := map[string]bool{}
 	return func(c *Cluster) {
-		store, now := c.stores.latest(), time.Now()
+		store := c.stores.latest()
+		now := time.Now()
 		if store == nil {
 			return
 		}

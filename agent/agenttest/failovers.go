@@ -144,7 +144,8 @@ func (c *Cluster) interruptMove(random *rand.Rand) {
 	from := storage.VolumeNode(moved)
 	ctx, stop := context.WithTimeout(c.t.Context(), callTimeout)
 	defer stop()
-	done, at := make(chan struct{}), c.machines[random.IntN(len(c.machines))]
+	done := make(chan struct{})
+	at := c.machines[random.IntN(len(c.machines))]
 	go func() {
 		defer close(done)
 		p := c.newClient(51, at)

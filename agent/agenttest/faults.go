@@ -166,7 +166,8 @@ func (c *Cluster) leader() *Machine {
 			continue
 		}
 		if a := m.proc.current(); a != nil && a.Consensus().IsLeader() && a.Consensus().Term() >= term {
-			found, term = m, a.Consensus().Term()
+			found = m
+			term = a.Consensus().Term()
 		}
 	}
 	return found

@@ -63,7 +63,8 @@ var registers = porcupine.Model{
 	},
 	Init: func() any { return "" },
 	Step: func(state, input, output any) (bool, any) {
-		in, out := input.(request), output.(response)
+		in := input.(request)
+		out := output.(response)
 		switch {
 		case !in.write:
 			return out.value == state, state
@@ -97,7 +98,8 @@ func bounded(ops []porcupine.Operation) []porcupine.Operation {
 		}
 	}
 	for _, op := range ops {
-		in, out := op.Input.(request), op.Output.(response)
+		in := op.Input.(request)
+		out := op.Output.(response)
 		switch {
 		case !in.write:
 			observe(key{in.register, out.value}, op.Return)
@@ -107,7 +109,8 @@ func bounded(ops []porcupine.Operation) []porcupine.Operation {
 	}
 	var kept []porcupine.Operation
 	for _, op := range ops {
-		in, out := op.Input.(request), op.Output.(response)
+		in := op.Input.(request)
+		out := op.Output.(response)
 		if in.write && out.unknown {
 			first, observed := seen[key{in.register, in.value}]
 			if !observed {

@@ -134,7 +134,8 @@ func (l *ledger) observe(store *state.Store) {
 	store.Read(func(v state.View) {
 		if v.Index() > l.index {
 			l.index = v.Index()
-			volumes, nodes = volumesIn(v), v.List(object.KindNode, "", "")
+			volumes = volumesIn(v)
+			nodes = v.List(object.KindNode, "", "")
 		}
 	})
 	ready := map[string]bool{}
@@ -158,7 +159,8 @@ func (l *ledger) observeVolume(full volumeWithState, ready map[string]bool) {
 	if move := full.state.Move; move != nil {
 		report.move = storage.VolumeMove{To: move.To, Stopping: move.Stopping}
 	}
-	rec, generation := l.record(v.Name), storage.OwnershipOf(v).Generation
+	rec := l.record(v.Name)
+	generation := storage.OwnershipOf(v).Generation
 	if before, known := rec.reports[generation-1]; known && rec.reports[generation].owner == "" {
 		before.available = before.available && ready[before.owner] // the owner may have been lost since
 		rec.reports[generation-1] = before
@@ -183,9 +185,12 @@ func (l *ledger) write(machine, pod, id string, generation int64, current volume
 		if reason := rec.checkLoss(generation, current); reason != "" {
 			problem = fmt.Sprintf("Pod %s on %s writes to volume %s of generation %d: got contents %s, want %s: %s", pod, machine, id, generation, current, rec.data, reason)
 		}
-		rec.abandoned, rec.data = append(rec.abandoned, rec.data), current
+		rec.abandoned = append(rec.abandoned, rec.data)
+		rec.data = current
 	}
-	rec.round, rec.writer, rec.generation = l.round, pod, generation
+	rec.round = l.round
+	rec.writer = pod
+	rec.generation = generation
 	rec.last++
 	rec.data = rec.data.With(rec.last)
 	return rec.last, problem

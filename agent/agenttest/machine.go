@@ -93,7 +93,8 @@ var errDead = errors.New("agent is dead")
 func (proc *process) enter() error {
 	for {
 		proc.mu.Lock()
-		dead, resumed := proc.dead, proc.resumed
+		dead := proc.dead
+		resumed := proc.resumed
 		proc.mu.Unlock()
 		switch {
 		case dead:
@@ -127,7 +128,8 @@ func (m *Machine) start(first bool, join []string, token string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	proc := &process{machine: m, cancel: cancel, done: make(chan struct{}), startedAt: time.Now()}
 	m.cluster.mu.Lock()
-	m.proc, m.past = proc, append(m.past, proc)
+	m.proc = proc
+	m.past = append(m.past, proc)
 	m.cluster.mu.Unlock()
 	m.starts++
 	log := slog.New(m.cluster.trace.handler(m.Name))
@@ -157,7 +159,8 @@ func (m *Machine) start(first bool, join []string, token string) {
 		proc.err = err
 		if err != nil && !proc.dead {
 			m.cluster.trace.add(m.Name, "agent exited: %v", err)
-			proc.crashed, proc.exitedAt = true, time.Now()
+			proc.crashed = true
+			proc.exitedAt = time.Now()
 		}
 	}()
 }
@@ -169,7 +172,8 @@ func (m *Machine) now() time.Time {
 
 // agentHost returns the agent.Host through which an agent uses the machine.
 func (m *Machine) agentHost(proc *process) agent.Host {
-	disk, scratch := m.disk, filepath.Dir(m.dir)
+	disk := m.disk
+	scratch := filepath.Dir(m.dir)
 	stores := func(string, *slog.Logger) (*consensus.Stores, error) { return openStores(disk, proc) }
 	if m.realStores {
 		stores = consensus.OpenStores

@@ -47,7 +47,8 @@ func inFleet(t *testing.T, seed uint64, size int, test func(*fleet)) {
 		root := t.TempDir()
 		for i := range size {
 			m := f.add(seed+uint64(i), root)
-			f.hosts[m], m.configure = &fleetHost{version: oldBuild, status: install.Status{Type: install.TypeDeb, Spare: 1 << 30}}, f.configure
+			f.hosts[m] = &fleetHost{version: oldBuild, status: install.Status{Type: install.TypeDeb, Spare: 1 << 30}}
+			m.configure = f.configure
 		}
 		f.form(size)
 		if f.eventually(time.Minute, "the cluster is healthy", f.settled) {
@@ -70,7 +71,8 @@ func (f *fleet) change(m *Machine, change func(*fleetHost)) {
 func (f *fleet) configure(cfg *agent.Config, proc *process) {
 	var h fleetHost
 	f.change(proc.machine, func(current *fleetHost) { h = *current })
-	cfg.Version, cfg.ForbidUpgrades = h.version, h.forbidden
+	cfg.Version = h.version
+	cfg.ForbidUpgrades = h.forbidden
 	if h.version == nextBuild {
 		cfg.Format = nextFormat
 	}
@@ -110,10 +112,14 @@ func (a hostActions) begin(action, ticket string) error {
 				a.fleet.fail("%s of %s during the %s of %s", action, a.proc.machine.Name, other.action, m.Name)
 			}
 		}
-		h.action, h.began, h.stopped = action, time.Now(), false
+		h.action = action
+		h.began = time.Now()
+		h.stopped = false
 		a.fleet.actions = append(a.fleet.actions, action+" "+a.proc.machine.Name)
 		if action != "reboot" {
-			h.status.Busy, h.status.Ticket, h.status.Failure = true, ticket, ""
+			h.status.Busy = true
+			h.status.Ticket = ticket
+			h.status.Failure = ""
 		}
 	})
 }
@@ -140,7 +146,10 @@ func (a hostActions) Install(_ context.Context, ticket, _ string) error {
 func (a hostActions) Revert(_ context.Context, ticket string) error { return a.begin("revert", ticket) }
 
 func (a hostActions) Discard() error {
-	return a.do(func(h *fleetHost) { h.status.Staged, h.status.Previous = install.Build{}, "" })
+	return a.do(func(h *fleetHost) {
+		h.status.Staged = install.Build{}
+		h.status.Previous = ""
+	})
 }
 
 // operate does what systemd and the supervisor would do by now: it stops an agent two seconds after a
@@ -152,9 +161,13 @@ func (f *fleet) operate() {
 			switch elapsed := time.Since(h.began); {
 			case h.action == "", elapsed < 2*time.Second:
 			case !h.stopped && h.action == "reboot":
-				h.stopped, h.boots, h.rebootRequired, stop = true, h.boots+1, false, f.PowerOff
+				h.stopped = true
+				h.boots++
+				h.rebootRequired = false
+				stop = f.PowerOff
 			case !h.stopped:
-				h.stopped, stop = true, f.Kill
+				h.stopped = true
+				stop = f.Kill
 			case h.action == "reboot" && (elapsed < 8*time.Second || h.broken):
 			default:
 				h.finish()
@@ -176,9 +189,12 @@ func (h *fleetHost) finish() {
 	case h.action == "install":
 		h.version, h.status.Previous = h.status.Staged.Version, h.version
 	case h.action == "revert":
-		h.version, h.status.Previous = h.status.Previous, ""
+		h.version = h.status.Previous
+		h.status.Previous = ""
 	}
-	h.action, h.status.Busy, h.status.Staged = "", false, install.Build{}
+	h.action = ""
+	h.status.Busy = false
+	h.status.Staged = install.Build{}
 }
 
 // takeActions returns the actions since the last call.

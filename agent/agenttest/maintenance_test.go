@@ -125,21 +125,29 @@ func TestClusterUpgrade(t *testing.T) {
 	t.Parallel()
 	inFleet(t, 1, 3, func(f *fleet) {
 		f.deploy(deployment("web", 3, 1))
-		pods, n3 := f.runningPods(), f.machines[2]
+		pods := f.runningPods()
+		n3 := f.machines[2]
 		upgradeTo := func(info *skeinv1.PackageInfo) func(context.Context, *apiClient) error {
 			return func(ctx context.Context, p *apiClient) error { return p.upgrade(ctx, rand.Text(), info) }
 		}
 		foreign, corrupt := packageOf(nextBuild), packageOf(nextBuild)
-		foreign.Arch, corrupt.Version = "riscv64", "v1.1.1"
+		foreign.Arch = "riscv64"
+		corrupt.Version = "v1.1.1"
 		f.refused("needs the .deb package for "+runtime.GOARCH, upgradeTo(foreign))
 		f.refused("checksum mismatch", upgradeTo(corrupt))
 		f.refused("v0.9.0 is older than v1.0.0", upgradeTo(packageOf("v0.9.0")))
 		f.change(n3, func(h *fleetHost) { h.status.Spare = -1 << 20 })
 		f.refused("node n3 needs 1", upgradeTo(packageOf(nextBuild)))
-		f.change(n3, func(h *fleetHost) { h.status.Spare, h.forbidden = 1<<30, true })
+		f.change(n3, func(h *fleetHost) {
+			h.status.Spare = 1 << 30
+			h.forbidden = true
+		})
 		f.restartWithFormat(n3, 0)
 		f.refused("SKEIN_FORBID_UPGRADES", upgradeTo(packageOf(nextBuild)))
-		f.change(n3, func(h *fleetHost) { h.forbidden, h.broken = false, true })
+		f.change(n3, func(h *fleetHost) {
+			h.forbidden = false
+			h.broken = true
+		})
 		f.restartWithFormat(n3, 0)
 
 		f.upgrade()
@@ -299,7 +307,9 @@ func TestOperationsSurviveFaults(t *testing.T) {
 					progress += string(n.State)
 				}
 				if undo == nil && !seen[progress] && op.Active() && f.leader() != nil {
-					seen[progress], undo, undoAt = true, f.fault(), time.Now().Add(time.Duration(f.random.IntN(4000))*time.Millisecond)
+					seen[progress] = true
+					undo = f.fault()
+					undoAt = time.Now().Add(time.Duration(f.random.IntN(4000)) * time.Millisecond)
 				}
 			}
 			var want []string

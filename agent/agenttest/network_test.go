@@ -88,7 +88,8 @@ func TestMassDeletionRemovesEndpointsFirst(t *testing.T) {
 		if !c.awaitWebEndpoints(5*time.Minute, "all Pods are endpoints of the Service", 501, c.machines) {
 			return
 		}
-		addrs, last := map[string]netip.Addr{}, ""
+		addrs := map[string]netip.Addr{}
+		last := ""
 		for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 			addrs[string(p.UID)] = netip.MustParseAddr(p.Status.PodIP)
 			if p.Name == "stayer" {
@@ -96,7 +97,8 @@ func TestMassDeletionRemovesEndpointsFirst(t *testing.T) {
 			}
 		}
 		var mu sync.Mutex
-		early, stoppedAt := map[string]int{}, map[string]time.Time{}
+		early := map[string]int{}
+		stoppedAt := map[string]time.Time{}
 		c.watchStops(func(id container.ID) {
 			mu.Lock()
 			defer mu.Unlock()

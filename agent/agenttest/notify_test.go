@@ -104,7 +104,8 @@ func TestFailuresNotify(t *testing.T) {
 			"deployment": "rolled back", "persistentvolumeclaim": "backup", "ingress": "has no certificate",
 			"job": "backoff limit", "cronjob": "failed",
 		}
-		missing, objects := maps.Clone(want), map[string]bool{}
+		missing := maps.Clone(want)
+		objects := map[string]bool{}
 		for _, m := range c.webhook.received() {
 			kind, _, _ := strings.Cut(m.Object, "/")
 			if text, ok := want[kind]; !ok || objects[m.Object] || m.Status != delivery.Firing || !strings.Contains(m.Summary, text) || m.Remedy == "" {

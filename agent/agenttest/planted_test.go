@@ -44,7 +44,8 @@ func TestMoveSurvivesLeaderFailureAfterFinalSync(t *testing.T) {
 		lead.disk.Slow(50 * time.Millisecond) // delays the next entry
 		var before time.Time
 		finalReported := func() bool {
-			move, at := c.pendingMove(v.Name), c.targetReplicaTime(v.Name)
+			move := c.pendingMove(v.Name)
+			at := c.targetReplicaTime(v.Name)
 			if move == nil || !move.Stopping {
 				before = at
 			}
@@ -124,7 +125,8 @@ func TestStatefulSetPodOfIsolatedNodeIsNotDuplicated(t *testing.T) {
 // targetReplicaTime returns the time of the replica on the target node of a volume's move.
 func (c *Cluster) targetReplicaTime(name string) time.Time {
 	for _, v := range allVolumes(c.stores.latest()) {
-		move, copies := v.state.Move, v.state.Replicas
+		move := v.state.Move
+		copies := v.state.Replicas
 		if v.Name != name || move == nil {
 			continue
 		}

@@ -46,7 +46,8 @@ func TestPowerLossIsAsPredicted(t *testing.T) {
 					return err
 				})
 				c.advance(10 * time.Second)
-				victim, before := choose(c), pods()
+				victim := choose(c)
+				before := pods()
 				var resp *skeinv1.PredictFailoverResponse
 				c.callAPI(func(ctx context.Context, p *apiClient) (err error) {
 					resp, err = p.PredictFailover(ctx, &skeinv1.PredictFailoverRequest{Nodes: []string{victim.Name}})

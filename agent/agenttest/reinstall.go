@@ -26,7 +26,8 @@ func (c *Cluster) reinstall(random *rand.Rand) {
 	if len(candidates) == 0 || len(c.up()) < len(c.machines) {
 		return
 	}
-	m, fromScratch := candidates[random.IntN(len(candidates))], random.IntN(2) == 0
+	m := candidates[random.IntN(len(candidates))]
+	fromScratch := random.IntN(2) == 0
 	c.uncordonAll()
 	c.PowerOff(m)
 	c.within(30*time.Second, m.Name+" is lost", func() string {
@@ -41,7 +42,9 @@ func (c *Cluster) reinstall(random *rand.Rand) {
 		m.volumes = volumetest.NewStore(m.now, c.data.recordReplica)
 		if fromScratch {
 			c.removeNode(m)
-			m.table, m.driver, m.disk = new(dataplanetest.Table), containertest.New(program), consensustest.NewDisk(random.Uint64())
+			m.table = new(dataplanetest.Table)
+			m.driver = containertest.New(program)
+			m.disk = consensustest.NewDisk(random.Uint64())
 			m.dir = filepath.Join(filepath.Dir(m.dir), fmt.Sprintf("%s-new-%d", m.Name, len(m.past)))
 			m.driver.SetClock(m.now)
 		}
@@ -78,7 +81,8 @@ func (c *Cluster) statusIsTruthful() string {
 		return err.Error()
 	}
 	for _, v := range allVolumes(c.stores.latest()) {
-		claim, owner := v.Spec.ClaimRef.Name, c.machine(storage.VolumeNode(v.PersistentVolume))
+		claim := v.Spec.ClaimRef.Name
+		owner := c.machine(storage.VolumeNode(v.PersistentVolume))
 		for _, replica := range v.state.Replicas {
 			if !replica.At.IsZero() && !c.machine(replica.Node).volumes.Holds(v.Name) {
 				return fmt.Sprintf("%s is listed with a replica on %s, but that node has no replica", claim, replica.Node)

@@ -16,7 +16,8 @@ import (
 func TestReleasedManagersConvert(t *testing.T) {
 	t.Parallel()
 	for _, r := range []release{release4, release11, release12} {
-		root, converted := t.TempDir(), 0
+		root := t.TempDir()
+		converted := 0
 		r.unpack(t, root)
 		for _, row := range readReleased(t, filepath.Join(root, "n1")).Store.List(state.AllKinds, "", "") {
 			old, next := objecttest.Decode(t, row), objecttest.Decode(t, row)

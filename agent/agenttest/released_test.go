@@ -356,7 +356,8 @@ func (r release) testTakeover(t *testing.T, more []string) {
 	for _, name := range more {
 		unchanged[name] = "unchanged"
 	}
-	want, kinds := map[string]document{}, []string{}
+	want := map[string]document{}
+	kinds := []string{}
 	for _, d := range r.objects(t) {
 		if kind := fmt.Sprint(d["kind"]); kind != object.KindEndpointSlice && kind != object.KindEndpoints { // these change with the Pods
 			want[documentKey(d)] = desiredState(d)

@@ -93,7 +93,8 @@ func (load *loadModel) steadyFor() time.Duration {
 // cpu returns a Pod's cumulative CPU time. The load is shared by the ready Pods that are not
 // terminating.
 func (load *loadModel) cpu(uid string) time.Duration {
-	ready, serving := 0, false
+	ready := 0
+	serving := false
 	if store := load.cluster.stores.latest(); store != nil {
 		for _, row := range store.List(object.KindPod, "", object.LabelIndex("app", scaled)) {
 			if p, err := read[corev1.Pod](row); err == nil && isReady(p) && p.DeletionTimestamp == nil {
@@ -173,7 +174,8 @@ func scalesByLoad() check {
 	var index uint64
 	var lastGrowth, stallStart, stallEnd time.Time // when the Raft log last grew, and when its last stall began and ended
 	return func(c *Cluster) {
-		store, load := c.stores.latest(), c.load.Load()
+		store := c.stores.latest()
+		load := c.load.Load()
 		if store == nil || load == nil {
 			return
 		}
@@ -181,9 +183,11 @@ func scalesByLoad() check {
 		now := time.Now()
 		if store.Index() != index { // users write continuously
 			if index > 0 && now.Sub(lastGrowth) > time.Second {
-				stallStart, stallEnd = lastGrowth, now
+				stallStart = lastGrowth
+				stallEnd = now
 			}
-			index, lastGrowth = store.Index(), now
+			index = store.Index()
+			lastGrowth = now
 		}
 		row, ok := store.Get(state.Key{Kind: object.KindHorizontalPodAutoscaler, Namespace: object.DefaultNamespace, Name: scaled})
 		if !ok {
@@ -199,7 +203,8 @@ func scalesByLoad() check {
 		}
 		d := all[len(all)-1]
 		last = d.At
-		minLoad, maxLoad := math.Inf(1), 0.0
+		minLoad := math.Inf(1)
+		maxLoad := 0.0
 		since := maxLoadAge
 		if time.Since(stallEnd) < maxLoadAge { // the next leader may commit an earlier leader's entry
 			since += stallEnd.Sub(stallStart)
@@ -210,7 +215,8 @@ func scalesByLoad() check {
 		}
 		for at := time.Duration(0); at < since; at += time.Second {
 			n := load.pods(time.Now().Add(-at))
-			minLoad, maxLoad = min(minLoad, n), max(maxLoad, n)
+			minLoad = min(minLoad, n)
+			maxLoad = max(maxLoad, n)
 		}
 		load.mu.Unlock()
 		c.trace.add("autoscaler", "from %d to %d: %s; the load required %.1f to %.1f Pods", d.From, d.To, d.Why, minLoad, maxLoad)

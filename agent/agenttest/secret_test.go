@@ -261,7 +261,8 @@ func TestProvidersTokenStaysOnVoters(t *testing.T) {
 			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(manifests)}))
 		})
 		c.eventually(time.Minute, "all nodes have the pool, and only the voters have its Secret", func() string {
-			pools, secrets := 0, 0
+			pools := 0
+			secrets := 0
 			for _, m := range c.machines {
 				a := m.proc.current()
 				pools += len(a.Replica().Store().List("AddressPool", "", ""))

@@ -94,7 +94,9 @@ func TestGiveUpOnlyWhenStuck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var running atomic.Pointer[trace]
-		events, done, stuck := newTrace(), make(chan struct{}), make(chan time.Time, 1)
+		events := newTrace()
+		done := make(chan struct{})
+		stuck := make(chan time.Time, 1)
 		running.Store(events)
 		go giveUpWhenStuck(&running, done, func(*trace) { stuck <- time.Now() })
 		start := time.Now()

@@ -82,7 +82,8 @@ func simulate(t *testing.T, s scenario) ([]failure, *trace) {
 		c = formCluster(t, seed, size, max(3, size-random.IntN(size/2)))
 		running.Store(c.trace)
 		if len(c.failed()) == 0 {
-			c.autoFailover, c.dst = seed%4 == 0, dst
+			c.autoFailover = seed%4 == 0
+			c.dst = dst
 			c.addWebhook(time.Second)
 			work = c.startUsers(seed)
 			c.runScenario(s, random, work)

@@ -51,7 +51,8 @@ func TestStarvedClusterDoesLessWorkAndRecovers(t *testing.T) {
 		if !c.eventually(time.Minute, "all Pods are running", c.settled) {
 			return
 		}
-		before, random := c.placement(), rand.New(rand.NewPCG(1, 1))
+		before := c.placement()
+		random := rand.New(rand.NewPCG(1, 1))
 		idle := c.datagrams(func() { c.advance(period) })
 		if !c.starve(period, random) {
 			c.fail("the starved cluster kept its leader")

@@ -61,7 +61,8 @@ func (c *Cluster) applyStatefulSet(version int) {
 // changeStatefulSet updates and scales the StatefulSet and deletes its Pods.
 func (u *users) changeStatefulSet(ctx context.Context, random *rand.Rand, number int) {
 	for ctx.Err() == nil {
-		replicas, version := random.IntN(statefulReplicas+1), 1+random.IntN(3)
+		replicas := random.IntN(statefulReplicas + 1)
+		version := 1 + random.IntN(3)
 		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
 			var err error
 			var action string

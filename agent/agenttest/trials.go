@@ -90,7 +90,8 @@ func (c *Cluster) isolateBriefly(m *Machine, random *rand.Rand) {
 // acknowledges writes before the old one learns of the change. The old leader must not serve stale
 // reads.
 func (c *Cluster) handOver(work *users) {
-	old, next := c.leader(), c.follower()
+	old := c.leader()
+	next := c.follower()
 	if old == nil || next == nil {
 		return
 	}
@@ -156,7 +157,8 @@ func (u *users) repeat(ctx context.Context, number int, m *Machine, do func(cont
 // unknown leader. If the lost voter is both the first node and the leader, nodes that know no other
 // voter have no peer left to contact.
 func (c *Cluster) replaceVoter(random *rand.Rand) {
-	victim, next := c.leader(), (*Machine)(nil)
+	victim := c.leader()
+	var next *Machine
 	if random.IntN(2) == 0 {
 		victim = c.follower()
 	}

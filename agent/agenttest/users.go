@@ -274,7 +274,8 @@ func (u *users) write(ctx context.Context, p *apiClient, number int, register, v
 func (u *users) deploy(ctx context.Context, random *rand.Rand, number int) {
 	name := fmt.Sprintf("web-%d", number)
 	for ctx.Err() == nil {
-		replicas, version := random.IntN(6), 1+random.IntN(3)
+		replicas := random.IntN(6)
+		version := 1 + random.IntN(3)
 		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
 			var err error
 			var action string

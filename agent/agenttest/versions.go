@@ -45,7 +45,9 @@ func (u *users) publish(ctx context.Context, random *rand.Rand, number int) {
 	case <-u.canPublish:
 	}
 	for ctx.Err() == nil {
-		replicas, v, good := 1+random.IntN(4), 1+random.IntN(5), random.IntN(2) == 0
+		replicas := 1 + random.IntN(4)
+		v := 1 + random.IntN(5)
+		good := random.IntN(2) == 0
 		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
 			_, err := p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: publishedManifest(replicas, v, good)})
 			u.cluster.trace.add("user", "%d published %d replicas of v%d, good: %t: %v", number, replicas, v, good, err)

@@ -63,9 +63,12 @@ type Server struct {
 func New(cfg backend.Config, pages ...Page) *Server {
 	b := backend.New(cfg)
 	services := newWebhookClient(b)
-	b.Webhooks, b.Aggregated = newAdmitter(b, services), newAggregatedClient(b, services)
-	c, i := streaming.New(b), images.New(b)
-	p, v := peer.New(b, c, i), volumes.New(b)
+	b.Webhooks = newAdmitter(b, services)
+	b.Aggregated = newAggregatedClient(b, services)
+	c := streaming.New(b)
+	i := images.New(b)
+	p := peer.New(b, c, i)
+	v := volumes.New(b)
 	s := &Server{
 		Server: b, connectServer: objects.New(b, c, i), peerServer: p, streamServer: c, imageServer: i, volumeServer: v,
 		ClusterBackups: clusterbackups.New(b, i, v), Notifications: notifications.New(b), Maintenance: maintenance.New(b), DNSZones: dnszones.New(b),

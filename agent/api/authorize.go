@@ -51,12 +51,15 @@ type guardedStream struct {
 
 // open makes the checks that need no message.
 func (g *guardedStream) open() error {
-	ctx, s := g.plan.ctx, g.plan.server
+	ctx := g.plan.ctx
+	s := g.plan.server
 	if g.proc.targets == nil {
 		g.plan.add(g.proc.action)
 		return s.Authorize(ctx, g.proc.action)
 	}
-	c, z, a := backend.CallerFrom(ctx), s.Store.Authorizer(), g.proc.action
+	c := backend.CallerFrom(ctx)
+	z := s.Store.Authorizer()
+	a := g.proc.action
 	switch {
 	case c.Unverified:
 	case !g.proc.anyKind && z.AllowedSomewhere(c.User, a):

@@ -55,9 +55,11 @@ func (u *shopUser) apply(manifest string) error {
 
 // bind returns a binding of a role to a user in a namespace, or in the cluster if namespace is empty.
 func bind(namespace, roleKind, role, user string) string {
-	kind, meta := "ClusterRoleBinding", "name: "+role
+	kind := "ClusterRoleBinding"
+	meta := "name: " + role
 	if namespace != "" {
-		kind, meta = "RoleBinding", meta+", namespace: "+namespace
+		kind = "RoleBinding"
+		meta = meta + ", namespace: " + namespace
 	}
 	return fmt.Sprintf("{apiVersion: rbac.authorization.k8s.io/v1, kind: %s, metadata: {%s}, roleRef: {kind: %s, name: %s}, subjects: [{kind: User, name: %q}]}", kind, meta, roleKind, role, user)
 }
@@ -71,7 +73,8 @@ func TestNamespaceTokenIsConfined(t *testing.T) {
 	ctx := t.Context()
 	for _, ns := range []string{"shop", "bank", "default", ""} {
 		pod := &skeinv1.ObjectRef{Kind: "pod", Namespace: ns, Name: "p"}
-		patch, change := &skeinv1.PatchRequest{Object: pod}, &skeinv1.ChangeRolloutRequest{Object: pod}
+		patch := &skeinv1.PatchRequest{Object: pod}
+		change := &skeinv1.ChangeRolloutRequest{Object: pod}
 		own := &skeinv1.ObjectRef{Kind: "pod", Namespace: "shop", Name: "p"}
 		exec, err := u.Exec(ctx)
 		if err == nil {
@@ -281,7 +284,8 @@ func (u *shopUser) auditLines() (lines []string) {
 func TestAuditLog(t *testing.T) {
 	w := apitest.New(t)
 	w.Backend.Cfg.Audit = audit.New(t.TempDir(), audit.DefaultFileSize)
-	u, ctx := newShopUser(w, "edit"), t.Context()
+	u := newShopUser(w, "edit")
+	ctx := t.Context()
 	// The log reports the outcome of each call.
 	_ = u.apply("{apiVersion: v1, kind: Secret, metadata: {name: s}, stringData: {k: v}}")
 	_ = u.apply("{apiVersion: v1, kind: Secret, metadata: {name: s, namespace: bank}}")

@@ -27,7 +27,8 @@ type browserSession struct {
 
 func requestLink(t *testing.T, h http.Handler, token string) *httptest.ResponseRecorder {
 	t.Helper()
-	r, w := httptest.NewRequestWithContext(t.Context(), http.MethodPost, websession.PathSession, http.NoBody), httptest.NewRecorder()
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, websession.PathSession, http.NoBody)
+	w := httptest.NewRecorder()
 	r.Header.Set("Authorization", "Bearer "+token)
 	h.ServeHTTP(w, r)
 	return w
@@ -103,7 +104,8 @@ func TestBrowserSessionEndsWithToken(t *testing.T) {
 		t.Run(node, func(t *testing.T) {
 			leader := apitest.New(t)
 			leader.RunPod("web")
-			w, token := leader, createToken(leader, "edit")
+			w := leader
+			token := createToken(leader, "edit")
 			if node != "leader" {
 				w = newFollower(leader)
 				w.Server.Cfg.Name = "n9"
@@ -138,7 +140,8 @@ func TestBrowserSessionHasCallersPermissions(t *testing.T) {
 
 func TestLinkCannotImpersonate(t *testing.T) {
 	w := apitest.New(t)
-	r, response := httptest.NewRequestWithContext(t.Context(), http.MethodPost, websession.PathSession, http.NoBody), httptest.NewRecorder()
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, websession.PathSession, http.NoBody)
+	response := httptest.NewRecorder()
 	r.Header.Set("Authorization", "Bearer "+createToken(w, "admin").GetToken())
 	r.Header.Set("Impersonate-User", "guest")
 	w.Server.ClientHandler().ServeHTTP(response, r)

@@ -137,7 +137,8 @@ func TestNamespaceTokenAppliesComposeProject(t *testing.T) {
 func TestNamespaceTokenDoesNotMoveRecordedTags(t *testing.T) {
 	w := apitest.New(t)
 	u := newShopUser(w, "edit")
-	first, second := "sha256:"+strings.Repeat("1", 64), "sha256:"+strings.Repeat("2", 64)
+	first := "sha256:" + strings.Repeat("1", 64)
+	second := "sha256:" + strings.Repeat("2", 64)
 	for _, digest := range []string{first, second} {
 		w.Images.Registry = map[string]string{"web:1": digest}
 		got, err := u.InspectImage(t.Context(), &skeinv1.InspectImageRequest{Reference: "web:1", PullPolicy: skeinv1.PullPolicy_PULL_POLICY_ALWAYS})
@@ -149,7 +150,8 @@ func TestNamespaceTokenDoesNotMoveRecordedTags(t *testing.T) {
 }
 
 func TestUnverifiedCallsDoNotShareALimitByTokenID(t *testing.T) {
-	leader, follower := apitest.New(t), apitest.Start(t)
+	leader := apitest.New(t)
+	follower := apitest.Start(t)
 	follower.Server.Cfg.Name = "n9" // not a voter
 	token := createToken(leader, "view").GetToken()
 	c, err := follower.Server.TokenCaller(token)

@@ -15,7 +15,9 @@ import (
 // identity with headers, as in "kubectl --as". An unverified caller is returned as it is, because
 // the agent that verifies the token receives the headers too.
 func (s *Server) impersonate(ctx context.Context, header http.Header, c backend.Caller) (backend.Caller, error) {
-	name, groups, uid := header.Get("Impersonate-User"), header.Values("Impersonate-Group"), header.Get("Impersonate-Uid")
+	name := header.Get("Impersonate-User")
+	groups := header.Values("Impersonate-Group")
+	uid := header.Get("Impersonate-Uid")
 	if c.Unverified || name == "" && len(groups) == 0 && uid == "" {
 		return c, nil
 	}
@@ -25,7 +27,8 @@ func (s *Server) impersonate(ctx context.Context, header http.Header, c backend.
 	user := authz.User{Name: name}
 	actions := []authz.Attributes{authz.Action("impersonate", "", "users").In("", name)}
 	if namespace, account, ok := authz.ParseAccount(name); ok {
-		user, actions[0] = authz.AccountUser(namespace, account), authz.Action("impersonate", "", "serviceaccounts").In(namespace, account)
+		user = authz.AccountUser(namespace, account)
+		actions[0] = authz.Action("impersonate", "", "serviceaccounts").In(namespace, account)
 	}
 	for _, group := range groups {
 		actions = append(actions, authz.Action("impersonate", "", "groups").In("", group))
@@ -49,7 +52,11 @@ func (s *Server) impersonate(ctx context.Context, header http.Header, c backend.
 		}
 	}
 	out := c
-	out.User, out.Name, out.Impersonator, out.Role, out.Namespace = user, name, c.User.Name, backend.RoleNone, ""
+	out.User = user
+	out.Name = name
+	out.Impersonator = c.User.Name
+	out.Role = backend.RoleNone
+	out.Namespace = ""
 	out.Valid = func() error {
 		for _, a := range actions {
 			if !s.Allowed(ctx, a) {

@@ -25,7 +25,10 @@ var errAborted = errors.New("the handler aborted the response")
 func (t inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancel(withoutValues{r.Context()})
 	in := r.Clone(ctx)
-	in.Proto, in.ProtoMajor, in.ProtoMinor, in.RequestURI = "HTTP/2.0", 2, 0, r.URL.RequestURI()
+	in.Proto = "HTTP/2.0"
+	in.ProtoMajor = 2
+	in.ProtoMinor = 0
+	in.RequestURI = r.URL.RequestURI()
 	in.Header.Set("Authorization", t.authorization)
 	if in.Body == nil {
 		in.Body = http.NoBody
@@ -53,7 +56,8 @@ func (t inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
 	}()
 	select {
 	case resp := <-w.started:
-		resp.Request, resp.Body = r, cancelOnClose{body, cancel}
+		resp.Request = r
+		resp.Body = cancelOnClose{body, cancel}
 		return resp, nil
 	case <-r.Context().Done():
 		return nil, r.Context().Err()

@@ -17,7 +17,8 @@ func TestKubeDeniesEveryVerbWithoutPermission(t *testing.T) {
 	w := apitest.New(t)
 	u := newShopUser(w, "admin")
 	w.MustApply(bind("shop", "ClusterRole", "cluster-admin", "skein:token:"+u.id))
-	client, before := w.Kube(u.token), w.Consensus.Store().Index()
+	client := w.Kube(u.token)
+	before := w.Consensus.Store().Index()
 	tried := 0
 	for _, r := range w.Server.KubeResources() {
 		if strings.HasPrefix(r.Resource, "selfsubject") {

@@ -65,8 +65,11 @@ func (s *Server) kubeForward(w http.ResponseWriter, r *http.Request, node string
 	proxy := httputil.ReverseProxy{
 		Transport: upgradeTransport{s.Cfg.Peers.Transport()}, BufferPool: &proxyBuffers,
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", node, node
-			p.Out.URL.Path, p.Out.URL.RawPath = pathKubernetes+r.URL.Path, pathKubernetes+r.URL.EscapedPath()
+			p.Out.URL.Scheme = "http"
+			p.Out.URL.Host = node
+			p.Out.Host = node
+			p.Out.URL.Path = pathKubernetes + r.URL.Path
+			p.Out.URL.RawPath = pathKubernetes + r.URL.EscapedPath()
 			p.Out.URL.RawQuery = r.URL.RawQuery
 			p.Out.Header.Del(backend.HeaderLocal)
 			if backend.CallerFrom(r.Context()).Local {

@@ -20,7 +20,8 @@ import (
 func sendAs(w *apitest.World, token, request, body string) string {
 	w.T.Helper()
 	method, path, _ := strings.Cut(request, " ")
-	r, resp := httptest.NewRequestWithContext(w.T.Context(), method, path, strings.NewReader(body)), httptest.NewRecorder()
+	r := httptest.NewRequestWithContext(w.T.Context(), method, path, strings.NewReader(body))
+	resp := httptest.NewRecorder()
 	r.Header.Set("Authorization", "Bearer "+token)
 	r.Header.Set("Content-Type", "application/json")
 	if method == http.MethodPatch {

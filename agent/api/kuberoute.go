@@ -44,7 +44,8 @@ func (s *Server) kubeRouted(wait time.Duration) http.Handler {
 			kube.WriteError(w, connect.CodeInvalidArgument, "read the request body: "+err.Error(), "")
 			return
 		}
-		deadline, failed := time.Now().Add(wait), ""
+		deadline := time.Now().Add(wait)
+		failed := ""
 		for {
 			changed := s.Cfg.Consensus.LeaderChanged()
 			done, node := s.kubeAttempt(w, r, body, failed)
@@ -75,7 +76,8 @@ func (s *Server) kubeRouted(wait time.Duration) http.Handler {
 func (s *Server) kubeAttempt(w http.ResponseWriter, r *http.Request, body *replayBody, failed string) (done bool, node string) {
 	route := requestCall(r).kube
 	anyVoter := route.Class != kube.Write && route.Class != kube.LeaderRead
-	leader, voter := s.Cfg.Consensus.Leader(), s.IsVoter()
+	leader := s.Cfg.Consensus.Leader()
+	voter := s.IsVoter()
 	// Without a leader, a voter can still serve discovery, logs and reads that accept old data.
 	local := s.Cfg.Consensus.IsLeader() || anyVoter && voter && (leader == "" || s.Cfg.Consensus.CaughtUp())
 	if local && !backend.CallerFrom(r.Context()).Unverified {
@@ -210,6 +212,7 @@ func (b *replayBody) attach(r *http.Request) *http.Request {
 	if b.rest != nil {
 		body = io.MultiReader(body, b.rest)
 	}
-	out.Body, b.used = io.NopCloser(body), true
+	out.Body = io.NopCloser(body)
+	b.used = true
 	return &out
 }

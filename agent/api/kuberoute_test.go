@@ -42,7 +42,8 @@ func newKubeCluster(t *testing.T) *kubeCluster {
 	c.peers = &fakePeers{handlers: map[string]*httptest.Server{}, base: base}
 	c.addPeer("n2", c.leader.Server.KubePeerHandler())
 	c.other.Consensus.SetLeader("n2")
-	c.other.Server.Cfg.Name, c.other.Server.Cfg.Peers = "n9", c.peers
+	c.other.Server.Cfg.Name = "n9"
+	c.other.Server.Cfg.Peers = c.peers
 	c.token = token.GetToken()
 	c.client = c.other.Kube(c.token)
 	return c

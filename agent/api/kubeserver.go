@@ -86,7 +86,8 @@ func (s *Server) kubeCall(r *http.Request) call {
 	case kube.Watch:
 		c.verb = follow
 	case kube.Stream:
-		c.verb, c.upload = podAccess, true
+		c.verb = podAccess
+		c.upload = true
 	}
 	return c
 }

@@ -27,7 +27,8 @@ const maxHops = 3
 // reads report how stale the data may be.
 func (s *Server) routed(next http.Handler) http.Handler {
 	var routed http.Handler
-	fallback, next := s.replicaHandler(), s.whileTokenValid(next)
+	fallback := s.replicaHandler()
+	next = s.whileTokenValid(next)
 	routed = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if requestCall(r).verb == local || s.Cfg.Consensus.IsLeader() || s.servesDirect(r) {
 			next.ServeHTTP(w, r)
@@ -105,7 +106,9 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, re
 		Transport:     s.Cfg.Peers.Transport(),
 		FlushInterval: -1,
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", node, node
+			p.Out.URL.Scheme = "http"
+			p.Out.URL.Host = node
+			p.Out.Host = node
 			p.Out.Header.Del(backend.HeaderLocal)
 			if backend.CallerFrom(r.Context()).Local {
 				p.Out.Header.Set(backend.HeaderLocal, "true")
@@ -142,7 +145,8 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, re
 				fallback.ServeHTTP(w, next)
 				return
 			}
-			text, hint := "the leader, node "+node+", is not responding", hintRetry
+			text := "the leader, node " + node + ", is not responding"
+			hint := hintRetry
 			if requestCall(r).verb == read {
 				backend.SetRetryAfter(w.Header())
 			} else {

@@ -89,7 +89,9 @@ func newWidgetUser(t *testing.T) (*apitest.World, *shopUser) {
 
 func TestKubeRefusesInputThatExpands(t *testing.T) {
 	w, u := newWidgetUser(t)
-	user, deep, parts := w.Kube(u.token), nested(4500, "1"), `{"parts":[`+repeated("{}", 4000)+`]}`
+	user := w.Kube(u.token)
+	deep := nested(4500, "1")
+	parts := `{"parts":[` + repeated("{}", 4000) + `]}`
 	const apply = "/new?fieldManager=m"
 	for _, tt := range []struct{ name, method, path, media, body, want string }{
 		{"aliases", "POST", shopConfigMaps, typeYAML, aliased("new", 400), "expands to more than 3 MiB"},
@@ -249,7 +251,8 @@ func peakHeap(do func()) (peak int) {
 		return int(sample[0].Value.Uint64())
 	}
 	runtime.GC()
-	before, done := live(), make(chan struct{})
+	before := live()
+	done := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {

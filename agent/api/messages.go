@@ -144,7 +144,8 @@ func (b *messageBody) readEnvelope() ([]byte, error) {
 	if _, err := io.ReadFull(b.ReadCloser, prefix[:]); err != nil {
 		return nil, err
 	}
-	length, limit := int(binary.BigEndian.Uint32(prefix[1:])), messageLimit(b.request.URL.Path)
+	length := int(binary.BigEndian.Uint32(prefix[1:]))
+	limit := messageLimit(b.request.URL.Path)
 	if length > limit {
 		return nil, inflight.TooLarge(limit)
 	}
@@ -166,7 +167,8 @@ func (b *messageBody) readEnvelope() ([]byte, error) {
 
 // admit accounts for decoding a message.
 func (b *messageBody) admit(data []byte, compressed bool) error {
-	size, procedure := len(data), b.request.URL.Path
+	size := len(data)
+	procedure := b.request.URL.Path
 	if compressed {
 		limit := messageLimit(procedure)
 		size = expandedSize(data, limit+1)

@@ -60,7 +60,8 @@ func (s *Server) classify(r *http.Request) call {
 // registerPage registers p on mux behind a permission check.
 func (s *Server) registerPage(mux *http.ServeMux, p Page) {
 	mux.HandleFunc(p.Path, func(w http.ResponseWriter, r *http.Request) {
-		ctx, err := r.Context(), s.authorizePage(r, p)
+		ctx := r.Context()
+		err := s.authorizePage(r, p)
 		if err != nil {
 			if backend.Retryable(err) {
 				backend.SetRetryAfter(w.Header())
@@ -123,7 +124,8 @@ type cachedRole struct {
 // authorizePage returns an error unless the caller may get the requested page. It asks a voter if
 // this agent cannot verify the token.
 func (s *Server) authorizePage(r *http.Request, p Page) error {
-	ctx, path := r.Context(), r.URL.Path
+	ctx := r.Context()
+	path := r.URL.Path
 	c := backend.CallerFrom(ctx)
 	if p.Local {
 		if c.Local && c.Impersonator == "" {
@@ -138,7 +140,8 @@ func (s *Server) authorizePage(r *http.Request, p Page) error {
 		return s.Denial(ctx, authz.Attributes{Verb: "get", Path: path})
 	}
 	header := r.Header.Get("Authorization")
-	key, now := sha256.Sum256([]byte(url.QueryEscape(path)+" "+header)), s.Cfg.Now()
+	key := sha256.Sum256([]byte(url.QueryEscape(path) + " " + header))
+	now := s.Cfg.Now()
 	s.roles.mu.Lock()
 	last, known := s.roles.entries[key]
 	s.roles.mu.Unlock()

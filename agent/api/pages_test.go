@@ -28,7 +28,8 @@ func textHandler(text string) http.Handler {
 // readPage requests a page and returns its status code and body.
 func readPage(t *testing.T, h http.Handler, path, token string) (int, string) {
 	t.Helper()
-	r, w := httptest.NewRequest(http.MethodGet, path, nil), httptest.NewRecorder()
+	r := httptest.NewRequest(http.MethodGet, path, nil)
+	w := httptest.NewRecorder()
 	if token != "" {
 		r.Header.Set("Authorization", "Bearer "+token)
 	}
@@ -72,7 +73,8 @@ func TestPagesRequireRole(t *testing.T) {
 // A non-voter has no tokens. It asks the leader for a token's role and keeps using the cached role
 // for a while if the leader stops responding.
 func TestNonVoterLooksUpTokenRole(t *testing.T) {
-	leader, follower := apitest.New(t), apitest.Start(t)
+	leader := apitest.New(t)
+	follower := apitest.Start(t)
 	withPages(leader)
 	follower.Server.Cfg.Name = "n9"
 	withPages(follower)

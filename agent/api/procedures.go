@@ -405,7 +405,8 @@ func (p *planner) summary(verb string, key state.Key) {
 
 // read adds the action of a Get or Watch: the verb one for a named object, and otherwise many.
 func (p *planner) read(one, many string, req *skeinv1.GetRequest) {
-	key, verb := p.key(req.GetKind(), req.GetNamespace(), req.GetName()), one
+	key := p.key(req.GetKind(), req.GetNamespace(), req.GetName())
+	verb := one
 	if key.Name == "" {
 		verb = many
 	}

@@ -62,7 +62,8 @@ func (s *Server) nodeServers() []string {
 
 // sharedServers returns the API addresses that do not depend on one node.
 func (s *Server) sharedServers() []string {
-	store, port := s.Cfg.Consensus.Store(), s.Cfg.Cluster.Advertise().Port()
+	store := s.Cfg.Consensus.Store()
+	port := s.Cfg.Cluster.Advertise().Port()
 	var out []string
 	if addr, holder := routernet.Address(store); holder != "" {
 		out = append(out, netip.AddrPortFrom(addr, port).String())

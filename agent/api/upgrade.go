@@ -32,7 +32,9 @@ func (t upgradeTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	out.Header.Set(headerUpgrade, protocol)
 	out.Header.Set(headerMethod, r.Method)
 	body, send := io.Pipe()
-	out.Method, out.Body, out.ContentLength = http.MethodPost, body, -1
+	out.Method = http.MethodPost
+	out.Body = body
+	out.ContentLength = -1
 	// The transport does not notice a cancellation while it waits for more of the request body.
 	context.AfterFunc(r.Context(), func() { _ = send.CloseWithError(context.Canceled) }) // always returns nil
 	outer, err := t.base.RoundTrip(out)
@@ -111,7 +113,10 @@ type singleConn struct {
 
 func (l *singleConn) Accept() (conn net.Conn, err error) {
 	err = net.ErrClosed
-	l.once.Do(func() { conn, err = l.conn, nil })
+	l.once.Do(func() {
+		conn = l.conn
+		err = nil
+	})
 	return conn, err
 }
 

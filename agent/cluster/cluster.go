@@ -104,7 +104,10 @@ func New(cfg Config) *Cluster {
 
 // Connect sets the components. It must be called before Run.
 func (c *Cluster) Connect(p Parts) {
-	c.raft, c.replica, c.gossip, c.recheck = p.Raft, p.Replica, p.Gossip, p.Recheck
+	c.raft = p.Raft
+	c.replica = p.Replica
+	c.gossip = p.Gossip
+	c.recheck = p.Recheck
 }
 
 // SetDuties sets the services that this node provides as leader. It must be called before Run.

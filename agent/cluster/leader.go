@@ -87,7 +87,8 @@ func (c *Cluster) leaderContext(ctx context.Context, leader string) (context.Con
 	go func() {
 		defer cancel()
 		for {
-			changed, viewChanged := c.raft.LeaderChanged(), c.view.leaderChanged()
+			changed := c.raft.LeaderChanged()
+			viewChanged := c.view.leaderChanged()
 			if c.Leader() != leader {
 				return
 			}

@@ -97,7 +97,8 @@ func TestFollowOlderVoter(t *testing.T) {
 		{oldVoter{network: true}, 7, connect.CodeUnknown},
 		{oldVoter{rejectAll: true}, 0, connect.CodePermissionDenied},
 	} {
-		server, mux := connect.NewServer(), http.NewServeMux()
+		server := connect.NewServer()
+		mux := http.NewServeMux()
 		skeinv1connect.RegisterPeerServiceHandler(server, tt.voter)
 		connecthttp.Mount(mux, server)
 		srv := httptest.NewServer(mux)
@@ -114,7 +115,8 @@ func TestFollowOlderVoter(t *testing.T) {
 			{Kind: object.KindTLSCertificate},
 		}
 		for b, err := range r.Follow(t.Context(), 0, "", selectors) {
-			got, last = max(got, b.Index), err
+			got = max(got, b.Index)
+			last = err
 		}
 		if got != tt.index || connect.CodeOf(last) != tt.code {
 			t.Errorf("got index %d and error %v, want %d and %v", got, last, tt.index, tt.code)

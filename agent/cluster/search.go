@@ -43,7 +43,8 @@ func (c *Cluster) findLeader(ctx context.Context) (leader, last string, err erro
 		if leader, last, err = c.askVoters(ctx); err != nil {
 			return "", "", err
 		}
-		s.leader, s.last = leader, last
+		s.leader = leader
+		s.last = last
 		s.rounds.Add(1)
 	}
 	return s.leader, s.last, nil
@@ -67,7 +68,8 @@ func (c *Cluster) askVoters(ctx context.Context) (leader, last string, err error
 			up = append(up, name)
 		}
 	}
-	voters, responses := slices.Concat(up, down), 0
+	voters := slices.Concat(up, down)
+	responses := 0
 	for i, name := range voters {
 		if i >= len(up) && responses > len(voters)/2 {
 			break

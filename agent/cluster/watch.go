@@ -93,9 +93,11 @@ func (c *Cluster) refreshVoters(ctx context.Context, leader string) {
 // watchLeader makes all followers reconnect when the leader changes, so that none waits for a
 // connection to a dead leader to time out.
 func (c *Cluster) watchLeader(ctx context.Context) error {
-	last, elected := c.Leader(), c.raft.Leader()
+	last := c.Leader()
+	elected := c.raft.Leader()
 	for {
-		changed, viewChanged := c.raft.LeaderChanged(), c.view.leaderChanged()
+		changed := c.raft.LeaderChanged()
+		viewChanged := c.view.leaderChanged()
 		if current := c.raft.Leader(); current != elected {
 			elected = current
 			c.view.setRaftLeader(current)
@@ -125,7 +127,8 @@ const minLeaderPoll = 100 * time.Millisecond
 // serve a reconnect from every node.
 func (c *Cluster) watchLostLeader(ctx context.Context) error {
 	for {
-		gossipChanged, viewChanged := c.gossip.Changed(), c.view.leaderChanged()
+		gossipChanged := c.gossip.Changed()
+		viewChanged := c.view.leaderChanged()
 		for interval := minLeaderPoll; c.leaderInDoubt(); interval = min(interval*3/2, leaderPollInterval) {
 			if c.Leader() == "" && interval == leaderPollInterval {
 				break // pollLeader continues

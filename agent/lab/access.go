@@ -65,7 +65,8 @@ func (l *Lab) addContext(ctx context.Context) error {
 		if config.GetCurrent() != name {
 			l.Previous = config.GetCurrent()
 		}
-		l.ConfigPath, l.Context = path, name
+		l.ConfigPath = path
+		l.Context = name
 	}
 	config.Contexts[i].Server = server
 	config.Current = name
@@ -82,7 +83,8 @@ func (l *Lab) removeContext(context.Context) error {
 	if err != nil {
 		return err
 	}
-	before, notice := len(config.GetContexts()), ""
+	before := len(config.GetContexts())
+	notice := ""
 	config.Contexts = slices.DeleteFunc(config.GetContexts(), func(c *skeinv1.ClientContext) bool { return c.GetName() == l.Context })
 	if config.GetCurrent() == l.Context {
 		config.Current = ""

@@ -94,7 +94,8 @@ func (b *blockFile) serve() error {
 
 // handle executes one request and writes the reply.
 func (b *blockFile) handle(req []byte) {
-	op, unique := binary.NativeEndian.Uint32(req[4:]), binary.NativeEndian.Uint64(req[8:])
+	op := binary.NativeEndian.Uint32(req[4:])
+	unique := binary.NativeEndian.Uint64(req[8:])
 	switch op {
 	case fuseForget, fuseBatchForget, fuseInterrupt:
 		return // these have no reply
@@ -102,7 +103,8 @@ func (b *blockFile) handle(req []byte) {
 	out, err := b.do(op, req[fuseHeader:])
 	var code int32
 	if err != nil {
-		out, code = nil, -int32(unix.EIO)
+		out = nil
+		code = -int32(unix.EIO)
 		var errno unix.Errno
 		if errors.As(err, &errno) {
 			code = -int32(errno)
@@ -126,7 +128,8 @@ func (b *blockFile) do(op uint32, in []byte) ([]byte, error) {
 		binary.NativeEndian.PutUint32(out[8:], fuseDirect)
 		return out, nil
 	case fuseRead:
-		offset, size := binary.NativeEndian.Uint64(in[8:]), binary.NativeEndian.Uint32(in[16:])
+		offset := binary.NativeEndian.Uint64(in[8:])
+		size := binary.NativeEndian.Uint32(in[16:])
 		out := make([]byte, min(size, fuseMaxWrite))
 		n, err := unix.Pread(int(b.file.Fd()), out, int64(offset))
 		return out[:max(n, 0)], err
@@ -134,7 +137,8 @@ func (b *blockFile) do(op uint32, in []byte) ([]byte, error) {
 		if err := b.injectFault(0); err != nil {
 			return nil, err
 		}
-		offset, size := binary.NativeEndian.Uint64(in[8:]), binary.NativeEndian.Uint32(in[16:])
+		offset := binary.NativeEndian.Uint64(in[8:])
+		size := binary.NativeEndian.Uint32(in[16:])
 		if len(in) < 40+int(size) {
 			return nil, unix.EINVAL
 		}

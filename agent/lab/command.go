@@ -61,11 +61,13 @@ func operands(c *cli.Context, minArgs, maxArgs int, usage string) ([]string, err
 		case len(arg) > 1 && arg[0] == '-':
 			name, value, inline := strings.Cut(strings.TrimLeft(arg, "-"), "=")
 			if !inline && isBoolFlag(c.Command, name) {
-				value, inline = "true", true
+				value = "true"
+				inline = true
 			}
 			if !inline && i+1 < len(args) {
 				i++
-				value, inline = args[i], true
+				value = args[i]
+				inline = true
 			}
 			if !inline {
 				return nil, usageError("", "flag %s needs a value", arg)

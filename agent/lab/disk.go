@@ -126,7 +126,10 @@ func (l *Lab) serveDisk(ctx context.Context, n *node, image, device string) erro
 	}
 	defer func() { _ = log.Close() }()
 	cmd := exec.Command(l.exe, "lab", "serve-disk", image, device, l.diskFile(n, diskMode))
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", childEnv(), log, log
+	cmd.Dir = "/"
+	cmd.Env = childEnv()
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start disk server: %w", err)

@@ -96,7 +96,8 @@ func TestFilterDropsForeignAddresses(t *testing.T) {
 		return h.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: foreign.AsSlice(), Mask: mask()}})
 	}))
 	own, to, from := between(l, 1, 2, 9000), between(l, 1, 2, 9000), between(l, 2, 1, 9000)
-	to.dst, from.src = foreign, foreign
+	to.dst = foreign
+	from.src = foreign
 	for _, step := range []struct {
 		command string
 		pass    bool
@@ -253,7 +254,8 @@ func TestNAT(t *testing.T) {
 
 func TestRulesLoadForLargestLab(t *testing.T) {
 	l := loadLab(t, startLab(t, 1))
-	l.NAT, l.Nodes = true, nil
+	l.NAT = true
+	l.Nodes = nil
 	for i := range maxNodes {
 		n := newNode(i + 1)
 		n.Env.BlackHole.Above = 1400

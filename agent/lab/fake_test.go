@@ -111,7 +111,8 @@ func fakeShim(args []string) error {
 			continue
 		}
 		cmd := exec.Command("/proc/self/exe", append([]string{"agent"}, args...)...)
-		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+		cmd.Stdout = os.Stdout
+		cmd.Stderr = os.Stderr
 		if err := cmd.Start(); err != nil {
 			return err
 		}

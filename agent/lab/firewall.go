@@ -116,7 +116,9 @@ func (l *Lab) loadFirewalls(ctx context.Context, n *node, f Firewalls) error {
 	for _, loader := range f.loadersFrom(n.Env.Firewalls) {
 		var out bytes.Buffer
 		cmd := exec.CommandContext(ctx, loader.argv[0], loader.argv[1:]...)
-		cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(loader.rules), &out, &out
+		cmd.Stdin = strings.NewReader(loader.rules)
+		cmd.Stdout = &out
+		cmd.Stderr = &out
 		err := inNamespace(l.namespace(n), cmd.Start)
 		if err == nil {
 			err = cmd.Wait()

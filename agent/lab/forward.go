@@ -96,7 +96,10 @@ func (l *Lab) ensureForward(ctx context.Context) error {
 	}
 	defer func() { _ = log.Close() }()
 	cmd := exec.Command(l.exe, "lab", "forward", "--name", l.Name, "--port", strconv.Itoa(l.Port))
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", childEnv(), log, log
+	cmd.Dir = "/"
+	cmd.Env = childEnv()
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start forwarder: %w", err)

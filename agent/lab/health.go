@@ -56,7 +56,8 @@ func (h *healthChecker) healthy(ctx context.Context, l *Lab, n *node) bool {
 	defer cancel()
 	healthy := l.responds(check, n)
 	if ctx.Err() == nil { // a canceled check says nothing about the agent
-		p.healthy, p.checkedAt = healthy, time.Now()
+		p.healthy = healthy
+		p.checkedAt = time.Now()
 	}
 	return healthy
 }
@@ -72,7 +73,8 @@ func (h *healthChecker) monitor(ctx context.Context, l *Lab, n *node, conn net.C
 		if !sleep(ctx, h.interval) {
 			return
 		}
-		healthy, before := h.healthy(ctx, l, n), received
+		healthy := h.healthy(ctx, l, n)
+		before := received
 		received = bytesReceived(conn)
 		missed++
 		if healthy || received > before {

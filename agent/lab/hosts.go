@@ -89,7 +89,8 @@ func (l *Lab) configureHosts(o HostOptions) error {
 		return usageError(`build one with "make hosts-image" in a checkout, and pass --image .cache/hosts`, "--image must be a root file system that contains systemd")
 	}
 	set.Count = count
-	l.Hosts, l.Disk = &set, max(l.Disk, o.Disk)
+	l.Hosts = &set
+	l.Disk = max(l.Disk, o.Disk)
 	return l.save()
 }
 
@@ -180,7 +181,9 @@ func (l *Lab) startSupervisor(h *node) error {
 	}
 	defer log.Close()
 	cmd := exec.Command(l.exe, "lab", "hosts", "supervise", "--name", l.Name, h.Name)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = "/", log, log
+	cmd.Dir = "/"
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := inNamespace(l.switchName(), cmd.Start); err != nil {
 		return err

@@ -47,7 +47,8 @@ func (l *Lab) superviseHost(ctx context.Context, name string) error {
 			return err
 		}
 		cmd := exec.CommandContext(ctx, "/proc/self/exe", "lab", "hosts", "boot", "--name", l.Name, h.Name)
-		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+		cmd.Stdout = os.Stdout
+		cmd.Stderr = os.Stderr
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWPID}
 		if err = inNamespace(l.namespace(h), cmd.Start); err == nil {
 			err = cmd.Wait()
@@ -271,7 +272,8 @@ func dropCapabilities() error {
 	if err := unix.Capget(&header, &sets[0]); err != nil {
 		return fmt.Errorf("read capabilities: %w", err)
 	}
-	sets[0].Inheritable, sets[1].Inheritable = 0, 0
+	sets[0].Inheritable = 0
+	sets[1].Inheritable = 0
 	if err := unix.Capset(&header, &sets[0]); err != nil {
 		return fmt.Errorf("clear inheritable capabilities: %w", err)
 	}

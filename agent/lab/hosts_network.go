@@ -88,7 +88,9 @@ func (l *Lab) connect(namespace string, n hostNetwork, number int) error {
 				return fmt.Errorf("find bridge: %w", err)
 			}
 			veth := netlink.NewVeth(netlink.LinkAttrs{Name: n.port(number), MasterIndex: br.Attrs().Index})
-			veth.PeerName, veth.PeerNamespace, veth.PeerHardwareAddr = n.link, netlink.NsFd(ns), append([]byte{2, 0}, ip...)
+			veth.PeerName = n.link
+			veth.PeerNamespace = netlink.NsFd(ns)
+			veth.PeerHardwareAddr = append([]byte{2, 0}, ip...)
 			if err := outer.LinkAdd(veth); err != nil && !errors.Is(err, unix.EEXIST) {
 				return fmt.Errorf("add link: %w", err)
 			}

@@ -136,7 +136,8 @@ func (l *Lab) awaitSystemd(ctx context.Context, h *node) error {
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, "ssh", "-F", l.home(".ssh/config"), "-o", "BatchMode=yes", "-o", "LogLevel=ERROR", h.Name,
 		"systemctl is-system-running --wait | grep -qxE 'running|degraded'")
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	if err := inNamespace(l.workstationName(), cmd.Run); err != nil {
 		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(out.Bytes()))
 	}

@@ -56,7 +56,9 @@ func startLabWith(t *testing.T, o Options) string {
 			t.Errorf("the lab leaked resources (-before +after):\n%s", diff)
 		}
 	})
-	o.Name, o.Port, o.Out = name, freePort(t), t.Output()
+	o.Name = name
+	o.Port = freePort(t)
+	o.Out = t.Output()
 	if err := Up(t.Context(), o); err != nil {
 		t.Fatalf("up: %v", err)
 	}
@@ -184,7 +186,8 @@ func expectLinks(t *testing.T, when string, l *Lab, want map[string]string) {
 	for from := range len(l.Nodes) {
 		for to := range len(l.Nodes) {
 			name := newNode(to + 1).Name
-			link, wait := newNode(from+1).Name+">"+name, replyTimeout
+			link := newNode(from+1).Name + ">" + name
+			wait := replyTimeout
 			if want[link] == "silent" {
 				wait = noReplyTimeout
 			}

@@ -40,7 +40,8 @@ func (l *Lab) Slow(name string, loss float64, delay time.Duration) error {
 	if err != nil {
 		return err
 	}
-	n.Loss, n.Delay = loss, delay
+	n.Loss = loss
+	n.Delay = delay
 	if err := l.setDelay(n); err != nil {
 		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EINVAL) {
 			return hintError("use --loss, which needs no kernel module, or use a kernel with CONFIG_NET_SCH_NETEM", "cannot delay packets: this kernel has no netem; nothing was changed")
@@ -70,7 +71,8 @@ func (l *Lab) Heal(ctx context.Context) error {
 	l.Partitions = nil
 	for _, n := range l.Nodes {
 		slow := n.Delay > 0
-		n.Loss, n.Delay = 0, 0
+		n.Loss = 0
+		n.Delay = 0
 		if slow {
 			if err := l.setDelay(n); err != nil {
 				return err

@@ -121,7 +121,8 @@ func ensureVeth(outer, inner *netlink.Handle, ns netns.NsHandle, name string) er
 	}
 	if _, err := inner.LinkByName(uplink); err != nil {
 		veth := netlink.NewVeth(netlink.LinkAttrs{Name: name, MasterIndex: br.Attrs().Index})
-		veth.PeerName, veth.PeerNamespace = uplink, netlink.NsFd(ns)
+		veth.PeerName = uplink
+		veth.PeerNamespace = netlink.NsFd(ns)
 		if err := outer.LinkAdd(veth); err != nil {
 			return fmt.Errorf("add link: %w", err)
 		}

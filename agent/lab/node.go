@@ -47,7 +47,8 @@ func (l *Lab) start(n *node, bootstrapArgs ...string) (*launch, error) {
 	cmd := exec.Command(l.exe, slices.Concat(args, l.AgentFlags, bootstrapArgs)...)
 	cmd.Dir = "/"
 	cmd.Env = childEnv()
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := inNamespace(l.namespace(n), cmd.Start); err != nil {
 		return nil, fmt.Errorf("start node %s: %w", n.Name, err)

@@ -73,7 +73,9 @@ func (p *publisher) run(ctx context.Context) error {
 			o.close()
 		}
 	}()
-	serviceUpdates, routerUpdates, gatewayUpdates := make(chan []portForward), make(chan []portForward), make(chan []portForward)
+	serviceUpdates := make(chan []portForward)
+	routerUpdates := make(chan []portForward)
+	gatewayUpdates := make(chan []portForward)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { p.follow(ctx, (*Lab).followServices, serviceUpdates) })
@@ -326,7 +328,8 @@ func (l *Lab) routerForwardsTo(addresses []string) []portForward {
 	out := []portForward{{Port: 80, nodePort: 80}, {Port: 443, nodePort: 443}}
 	for _, ip := range addresses {
 		if ip != "" && !slices.ContainsFunc(l.Nodes, func(n *node) bool { return n.addr().String() == ip }) { // a pool address
-			out[0].addr, out[1].addr = net.JoinHostPort(ip, "80"), net.JoinHostPort(ip, "443")
+			out[0].addr = net.JoinHostPort(ip, "80")
+			out[1].addr = net.JoinHostPort(ip, "443")
 		}
 	}
 	return out

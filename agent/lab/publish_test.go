@@ -127,7 +127,8 @@ func (c *watchAgent) serve(t *testing.T, l *Lab, n *node) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, mux := connect.NewServer(), http.NewServeMux()
+	server := connect.NewServer()
+	mux := http.NewServeMux()
 	skeinv1connect.RegisterClusterServiceHandler(server, c)
 	connecthttp.Mount(mux, server)
 	srv := &http.Server{Handler: mux, ReadHeaderTimeout: time.Second}
@@ -140,7 +141,8 @@ func TestFollowServicesUsesOneWatch(t *testing.T) {
 	agent := &watchAgent{changes: make(chan *skeinv1.WatchResponse)}
 	agent.serve(t, l, l.Nodes[0])
 	ctx, cancel := context.WithCancel(t.Context())
-	updates, done := make(chan []portForward), make(chan error, 1)
+	updates := make(chan []portForward)
+	done := make(chan error, 1)
 	go func() { done <- l.followServices(ctx, l.Nodes[0], updates) }()
 	service := func(name string, port int) []byte {
 		return fmt.Appendf(nil, `{"metadata":{"name":%q,"namespace":"default"},"spec":{"ports":[{"port":80,"nodePort":%d,"protocol":"TCP"}]}}`, name, port)
@@ -176,7 +178,8 @@ func TestFollowServicesUsesOneWatch(t *testing.T) {
 
 func TestHealthCheckerDetectsHungAgent(t *testing.T) {
 	l := &Lab{dir: t.TempDir(), state: state{Nodes: []*node{{Name: "n1"}, {Name: "n2"}}}}
-	hung, responsive := &watchAgent{}, &watchAgent{}
+	hung := &watchAgent{}
+	responsive := &watchAgent{}
 	hung.hung.Store(true)
 	hung.serve(t, l, l.Nodes[0])
 	responsive.serve(t, l, l.Nodes[1])
@@ -186,7 +189,8 @@ func TestHealthCheckerDetectsHungAgent(t *testing.T) {
 		t.Error("a responsive agent is reported as unhealthy")
 	}
 	v = newHealthChecker()
-	v.timeout, v.interval = 50*time.Millisecond, 2*healthCacheTTL
+	v.timeout = 50 * time.Millisecond
+	v.interval = 2 * healthCacheTTL
 	if v.healthy(t.Context(), l, l.Nodes[0]) {
 		t.Error("an unresponsive agent is reported as healthy")
 	}
@@ -252,7 +256,8 @@ func TestHealthCheckerKeepsActiveConnection(t *testing.T) {
 	defer func() { _ = server.Close() }()
 
 	h := newHealthChecker()
-	h.timeout, h.interval = time.Minute, healthCacheTTL
+	h.timeout = time.Minute
+	h.interval = healthCacheTTL
 	failedAt := int32(0)
 	h.monitor(t.Context(), l, l.Nodes[0], conn, func() { failedAt = checks.Load() })
 	if want := int32(active + 2); failedAt != want {

@@ -63,7 +63,8 @@ func (l *Lab) Starve(share float64, names ...string) error {
 		if agent, ok := l.agent(n); ok {
 			pids = append(pids, agent.PID)
 		}
-		n.CPU, starved = share, true
+		n.CPU = share
+		starved = true
 		if err := errors.Join(cpu.limit(l.starvedCgroup(n), share), cpu.move(l.starvedCgroup(n), pids...)); err != nil {
 			return errors.Join(fmt.Errorf("starve node %s: %w", n.Name, err), l.save())
 		}
@@ -146,9 +147,11 @@ func (c cpuController) limit(group string, share float64) error {
 
 // release removes a cgroup's limit and moves its processes to this process's cgroup.
 func (c cpuController) release(group string) error {
-	file, unlimited := "cpu.cfs_quota_us", "-1"
+	file := "cpu.cfs_quota_us"
+	unlimited := "-1"
 	if c.v2 {
-		file, unlimited = "cpu.max", "max"
+		file = "cpu.max"
+		unlimited = "max"
 	}
 	if err := c.write(group, file, unlimited); err != nil {
 		return err

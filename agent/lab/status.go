@@ -37,7 +37,8 @@ func (l *Lab) Status() []Row {
 		case n.Killed:
 			r.State = "killed"
 		case running:
-			r.State, r.PID = "running", agent.PID
+			r.State = "running"
+			r.PID = agent.PID
 		case l.removed(n):
 			r.State = "removed"
 		case l.held(n):

@@ -80,7 +80,8 @@ func (l *Lab) configure(o Options) error {
 	if l.Hosts != nil {
 		return usageError(`delete it first with "skeind lab down`+l.nameFlag()+`", or choose another --name`, "lab %q has hosts and cannot also have nodes", l.Name)
 	}
-	nodes, port := o.Nodes, o.Port
+	nodes := o.Nodes
+	port := o.Port
 	if nodes == 0 {
 		nodes = max(len(l.Nodes), defaultNodes)
 		if len(l.Nodes) > 0 {
@@ -159,7 +160,8 @@ func (l *Lab) launch(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		first, unjoined = []*launch{w}, unjoined[1:]
+		first = []*launch{w}
+		unjoined = unjoined[1:]
 	}
 	token, err := l.createToken(ctx, "", first...)
 	if err != nil {

@@ -46,7 +46,8 @@ func (f *fakeWebhook) MatchesCreate(obj object.Object) bool {
 func (f *fakeWebhook) AdmitCreate(ctx context.Context, by user.Info, obj object.Object) (object.Object, error) {
 	f.mu.Lock()
 	f.calls[strings.TrimPrefix(by.GetName(), "system:serviceaccount:kube-system:")]++
-	delay, mutate := f.delay, f.mutate
+	delay := f.delay
+	mutate := f.mutate
 	f.mu.Unlock()
 	select {
 	case <-time.After(delay):
@@ -66,7 +67,8 @@ func (f *fakeWebhook) AdmitCreate(ctx context.Context, by user.Info, obj object.
 func (f *fakeWebhook) set(delay time.Duration, mutate func(object.Object) error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.delay, f.mutate = delay, mutate
+	f.delay = delay
+	f.mutate = mutate
 }
 
 func (f *fakeWebhook) callsByUser() map[string]int {
@@ -102,7 +104,9 @@ func TestControllersAdmitEachObjectOnce(t *testing.T) {
 	withWebhook(t, func(w *leadertest.World, hook *fakeWebhook) {
 		hook.set(10*time.Millisecond, onPod(func(p *corev1.Pod) {
 			p.Spec.Containers = append(p.Spec.Containers, corev1.Container{Name: "sidecar", Image: "app:v1"})
-			p.OwnerReferences, p.Annotations, p.Spec.Affinity = nil, nil, nil
+			p.OwnerReferences = nil
+			p.Annotations = nil
+			p.Spec.Affinity = nil
 			delete(p.Labels, appsv1.ControllerRevisionHashLabelKey)
 		}))
 		w.Deploy("web", 20, "app:v1")
@@ -296,7 +300,8 @@ func TestStuckJobWithAdmittedPodsIsReplaced(t *testing.T) {
 			withWebhook(t, func(w *leadertest.World, hook *fakeWebhook) {
 				hook.set(2*time.Second, nil)
 				c := &batchv1.CronJob{ObjectMeta: metav1.ObjectMeta{Name: "report", Namespace: "default", UID: "cron", Generation: 1, CreationTimestamp: metav1.Now()}}
-				c.Spec.Schedule, c.Spec.ConcurrencyPolicy = "* * * * *", batchv1.ForbidConcurrent
+				c.Spec.Schedule = "* * * * *"
+				c.Spec.ConcurrencyPolicy = batchv1.ForbidConcurrent
 				c.Spec.JobTemplate.Spec.Template.Spec = corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{Name: "main", Image: "app:missing"}}}
 				object.Default(c)
 				w.Put(c)

@@ -195,12 +195,15 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	health := nodehealth.New(t, nodehealth.Config{
 		Prober: l.cfg.Prober, Leaders: l.cfg.Voting, Answers: l.cfg.Answers, Observers: l.cfg.Observers,
 	}, owners)
-	services, volumes := service.New(t, l.acks), replica.New(t, replica.Config{DiskUsed: l.cfg.DiskUsed, Budgets: disruptions, Generation: l.cfg.Generation})
+	services := service.New(t, l.acks)
+	volumes := replica.New(t, replica.Config{DiskUsed: l.cfg.DiskUsed, Budgets: disruptions, Generation: l.cfg.Generation})
 	r := &leadership{Term: t, health: health, services: services, volumes: volumes, disruptions: disruptions, preemption: preemption.New(t, disruptions), owners: owners, controllers: append(planners,
 		cronjob.New(t).Controller(), scheduler.New(t).Controller(), health.Controller(), gc.Controller(), t.Events.Controller(),
 		autopilot.New(t, l.cfg.Voting, l.cfg.Preparer).Controller(), ipam.New(t).Controller(), (&keyring{t}).controller(), volumes.Controller(), ephemeral.New(t).Controller(),
 	)}
-	r.restores, r.garbage, r.rebalancer = restore.New(t), gc, l.newRebalancer(t, owners, disruptions)
+	r.restores = restore.New(t)
+	r.garbage = gc
+	r.rebalancer = l.newRebalancer(t, owners, disruptions)
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())
 	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller(), namespaces.New(t))
 	if l.cfg.Objects != nil {
@@ -234,10 +237,17 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 
 // addPlanners adds the planner of each workload kind to owners, and returns their controllers.
 func addPlanners(t *controller.Term, owners workload.Planners, budgets *disruption.Controller) []*controller.Controller {
-	deployments, sets, jobs := deployment.New(t, budgets), statefulset.New(t, budgets), job.New(t, budgets)
-	daemons, replicas := daemonset.New(t, budgets), replicaset.New(t, budgets)
-	owners[object.KindRevision], owners[object.KindStatefulSet], owners[object.KindJob] = deployments, sets, jobs
-	owners[object.KindDaemonSet], owners[object.KindReplicaSet], owners[object.KindReplicationController] = daemons, replicas, replicas
+	deployments := deployment.New(t, budgets)
+	sets := statefulset.New(t, budgets)
+	jobs := job.New(t, budgets)
+	daemons := daemonset.New(t, budgets)
+	replicas := replicaset.New(t, budgets)
+	owners[object.KindRevision] = deployments
+	owners[object.KindStatefulSet] = sets
+	owners[object.KindJob] = jobs
+	owners[object.KindDaemonSet] = daemons
+	owners[object.KindReplicaSet] = replicas
+	owners[object.KindReplicationController] = replicas
 	return []*controller.Controller{daemons.Controller(), replicas.Controller(), deployments.Controller(), sets.Controller(), jobs.Controller()}
 }
 

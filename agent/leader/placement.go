@@ -35,8 +35,10 @@ func (l *Leader) withSnapshot(ctx context.Context, live *controller.Term, use fu
 		return context.Cause(ctx)
 	}
 	cfg := live.Config
-	cfg.Consensus, cfg.Admitter = readOnly{cfg.Consensus}, nil
-	t, owners := controller.NewTerm(cfg, slog.New(slog.DiscardHandler)), workload.Planners{}
+	cfg.Consensus = readOnly{cfg.Consensus}
+	cfg.Admitter = nil
+	t := controller.NewTerm(cfg, slog.New(slog.DiscardHandler))
+	owners := workload.Planners{}
 	defer t.Close()
 	budgets := disruption.New(t, owners)
 	t.Cache.Subscribe(t.Cache.Quotas())

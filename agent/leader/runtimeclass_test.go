@@ -24,7 +24,8 @@ func putRuntimeClass(w *leadertest.World, handler, cpu string) {
 			Tolerations:  []corev1.Toleration{{Key: "pool", Operator: corev1.TolerationOpExists}},
 		},
 	}
-	class.Name, class.UID = "batch", "uid-of-batch"
+	class.Name = "batch"
+	class.UID = "uid-of-batch"
 	w.Put(class)
 }
 

@@ -24,12 +24,15 @@ func (l *Leader) Simulate(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([
 	pods := make([]scheduling.Pod, len(groups))
 	for i, group := range groups {
 		key := "(simulated)/" + strconv.Itoa(i) // no real key has parentheses
-		first, volume := group[0], volumes[i]
+		first := group[0]
+		volume := volumes[i]
 		shape := simulatedShape(first)
 		for _, other := range group[1:] {
 			s := simulatedShape(other)
-			shape.CPU, shape.Memory = shape.CPU+s.CPU, shape.Memory+s.Memory
-			open, reach := map[string]bool{}, volume.Reach
+			shape.CPU += s.CPU
+			shape.Memory += s.Memory
+			open := map[string]bool{}
+			reach := volume.Reach
 			for name, node := range r.Cache.Nodes {
 				open[name] = view.Accepts(name, s) && (reach == nil || reach.From(name, node.Place.Labels))
 			}
@@ -51,6 +54,8 @@ func (l *Leader) Simulate(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([
 
 func simulatedShape(pod *corev1.Pod) *scheduling.Shape {
 	shape := cache.ShapeOf(&pod.Spec)
-	shape.Class, shape.Priority, shape.Takes = "", nil, nil
+	shape.Class = ""
+	shape.Priority = nil
+	shape.Takes = nil
 	return shape
 }

@@ -61,7 +61,8 @@ func (n *Node) releaseOrphans(ctx context.Context) error {
 	}
 	used := map[string]bool{}
 	for _, s := range list {
-		used[s.ID.String()], used[sharedRootKey(s.ID, s.Labels[labelImage])] = true, true
+		used[s.ID.String()] = true
+		used[sharedRootKey(s.ID, s.Labels[labelImage])] = true
 	}
 	for _, key := range keys {
 		if used[key] || n.hasWorkerFor(key) {
@@ -97,7 +98,8 @@ func (n *Node) imagesInUse(ctx context.Context) (map[string]bool, error) {
 		}
 		for _, m := range containerspec.AllMembers(pod) {
 			digest := object.PinnedImage(pod, m.Name)
-			used[object.ResolveImage(n.cfg.Replica.Store(), pod.Namespace, m.Image, digest)], used[digest] = true, true
+			used[object.ResolveImage(n.cfg.Replica.Store(), pod.Namespace, m.Image, digest)] = true
+			used[digest] = true
 		}
 	}
 	assignment, err := object.VolumeAssignmentOf(n.cfg.Replica.Store(), n.cfg.Name)

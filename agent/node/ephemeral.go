@@ -78,7 +78,8 @@ func endedEphemeral(pod *corev1.Pod, m containerspec.Member, why *waitingReason)
 func ephemeralStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 	v.blockers = nil // it does not wait for init containers
 	s := containerStatus(v, m)
-	s.Ready, s.Started = false, nil
+	s.Ready = false
+	s.Started = nil
 	if s.State.Waiting != nil {
 		if ended := endedEphemeral(v.pod, m, v.waitingReasons[m.Name]); ended != nil {
 			s.State = corev1.ContainerState{Terminated: ended}

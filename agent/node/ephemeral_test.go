@@ -27,7 +27,9 @@ func (w *world) debug(name, target string, command ...string) container.ID {
 	synctest.Wait() // a status report in progress would overwrite the change
 	pod := w.get("web")
 	e := corev1.EphemeralContainer{TargetContainerName: target}
-	e.Name, e.Image, e.Command = name, "tools", command
+	e.Name = name
+	e.Image = "tools"
+	e.Command = command
 	pod.Spec.EphemeralContainers = append(pod.Spec.EphemeralContainers, e)
 	pod.Generation += 2
 	w.putObject(pod)
@@ -111,7 +113,8 @@ func TestEphemeralContainerEndsWithPod(t *testing.T) {
 				w := newWorld(t, shells)
 				defer w.run()()
 				w.putObject(newPod("web", exclusive, func(p *corev1.Pod) {
-					p.Spec.RestartPolicy, p.Spec.TerminationGracePeriodSeconds = corev1.RestartPolicyOnFailure, new(int64(300))
+					p.Spec.RestartPolicy = corev1.RestartPolicyOnFailure
+					p.Spec.TerminationGracePeriodSeconds = new(int64(300))
 				}))
 				advance(5 * time.Second)
 				id := w.debug("d", "")

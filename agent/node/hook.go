@@ -49,7 +49,8 @@ func (w *podWorker) startHook(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 			w.event(pod, corev1.EventTypeWarning, "FailedPostStartHook", "container "+c.Name+": "+err.Error())
 		}
 		h.mu.Lock()
-		h.done, h.err = true, err
+		h.done = true
+		h.err = err
 		h.mu.Unlock()
 		w.wake()
 	})

@@ -95,7 +95,10 @@ func TestImageGCOnFullDisk(t *testing.T) {
 			for i := range 7 {
 				s.add(fmt.Sprint("i", i), w.now().Add(time.Duration(i-30)*time.Minute))
 			}
-			defer w.runNode(w.newNode(func(cfg *Config) { cfg.Holdings, cfg.ImageGC = s, imagegc.Policy{High: 0.85, Low: 0.65} }))()
+			defer w.runNode(w.newNode(func(cfg *Config) {
+				cfg.Holdings = s
+				cfg.ImageGC = imagegc.Policy{High: 0.85, Low: 0.65}
+			}))()
 			w.putObject(newPod("a")) // uses the image "web"
 			advance(2 * time.Minute)
 			if want := []string{"i0", "i1", "i2"}; !slices.Equal(s.deletedImages(), want) {

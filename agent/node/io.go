@@ -77,7 +77,8 @@ func (n *Node) readLogs(ctx context.Context, id container.ID, opt container.LogO
 		if id, err = n.nextAttempt(ctx, id); err != nil {
 			return nil //nolint:nilerr // the Pod or the client is gone
 		}
-		opt.Since, opt.Tail = time.Time{}, -1
+		opt.Since = time.Time{}
+		opt.Tail = -1
 	}
 }
 
@@ -169,7 +170,9 @@ func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []cont
 		v.podIP = "" // the address is not in use yet, and a restarted agent may assign another
 	}
 	_, v.expired = w.expiry(pod)
-	v.evicted, v.rejected, v.resize = w.evicted, w.rejected, w.resize
+	v.evicted = w.evicted
+	v.rejected = w.rejected
+	v.resize = w.resize
 	v.nextImages = w.nextImagesCondition()
 	v.leased = w.node.leases.confirms(pod)
 	v.blockers = containerspec.WaitsFor(containerspec.Members(pod), statuses, w.isUp(statuses))

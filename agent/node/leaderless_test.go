@@ -92,7 +92,8 @@ func TestLeaderlessRestartDoesNotStartReplacedPod(t *testing.T) {
 		stop()
 		older := newWorld(t, containertest.RunForever) // the stale state on the agent's disk
 		older.putObject(newPod("old"))
-		older.driver, older.synced = w.driver, make(chan struct{})
+		older.driver = w.driver
+		older.synced = make(chan struct{})
 		defer older.run()()
 		advance(time.Hour)
 		if old, next := len(older.running("old")), len(older.running("new")); old != 0 || next != 1 {

@@ -121,16 +121,19 @@ func (l *leases) run(ctx context.Context) error {
 		pods := l.leased(mirror)
 		next := time.Hour
 		if len(pods) > 0 {
-			request, now := pods, time.Now()
+			request := pods
+			now := time.Now()
 			next = lease.Renew - now.Sub(renewed)
 			if next > 0 {
 				request = l.unheld(pods) // the other leases are not due for renewal yet
 			} else {
-				renewed, next = now, lease.Renew
+				renewed = now
+				next = lease.Renew
 			}
 			if err := l.renew(ctx, request); err != nil {
 				l.log.Debug("cannot renew leases", "err", err)
-				renewed, next = time.Time{}, leaseRetry
+				renewed = time.Time{}
+				next = leaseRetry
 			}
 		}
 		l.enforce(ctx, &kills, pods)
@@ -199,7 +202,8 @@ func (l *leases) renew(ctx context.Context, pods []string) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now, waited := driver.SinceBoot(), map[string]bool{}
+	now := driver.SinceBoot()
+	waited := map[string]bool{}
 	for _, uid := range granted {
 		waited[uid] = !l.holder.MayStart(now, uid)
 	}

@@ -85,7 +85,8 @@ func TestUnenforceableLeaseIsReleased(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		n := w.newNode()
 		a := &recordingLessor{Lessor: w}
-		n.cfg.Lessor, n.cfg.Driver = a, leaseFailingDriver{n.cfg.Driver}
+		n.cfg.Lessor = a
+		n.cfg.Driver = leaseFailingDriver{n.cfg.Driver}
 		defer w.runNode(n)()
 		w.putObject(newPod("one", exclusive))
 		longest := time.Duration(0)
@@ -114,7 +115,8 @@ func TestLateLeaseIsConfirmedOnceEnforced(t *testing.T) {
 			stop := w.runNode(n)
 			w.putObject(newPod("db"))
 			advance(time.Minute)
-			pod, before := w.get("db"), w.running("db")
+			pod := w.get("db")
+			before := w.running("db")
 			if err := core.SetPodVolumes(pod, core.PodVolumes{"data": {ID: "v1", Leased: true, Late: true}}); err != nil {
 				t.Fatal(err)
 			}
@@ -149,7 +151,8 @@ func TestLeaseRenewedDuringSlowStart(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 		n := w.newNode()
 		a := &recordingLessor{Lessor: w}
-		n.cfg.Lessor, n.cfg.Driver = a, slowStartDriver{n.cfg.Driver}
+		n.cfg.Lessor = a
+		n.cfg.Driver = slowStartDriver{n.cfg.Driver}
 		defer w.runNode(n)()
 		w.putObject(newPod("one", exclusive))
 		advance(time.Second)
@@ -175,7 +178,8 @@ func TestLeaseRenewedForLateListedContainer(t *testing.T) {
 		advance(time.Minute)
 		before := w.running("one")
 		stop()
-		n, driver := w.newNode(), &slowDriver{Driver: w.driver}
+		n := w.newNode()
+		driver := &slowDriver{Driver: w.driver}
 		driver.delay.Store(int64(100 * time.Millisecond))
 		n.cfg.Driver = driver
 		defer w.runNode(n)()

@@ -87,7 +87,8 @@ func (q *logQueue) take() []*skeinv1.LogsResponse {
 		q.cond.Wait()
 	}
 	out := q.lines
-	q.lines, q.bytes = nil, 0
+	q.lines = nil
+	q.bytes = 0
 	q.cond.Broadcast()
 	return out
 }

@@ -24,7 +24,8 @@ func TestLogQueueBatchesInOrder(t *testing.T) {
 		}()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		next, messages := int64(0), 0
+		var next int64
+		messages := 0
 		err := q.Send(ctx, cancel, true, func(m *skeinv1.LogsResponse) error {
 			messages++
 			for _, l := range append(m.GetBatch(), m) {

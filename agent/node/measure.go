@@ -65,7 +65,8 @@ func (m measurement) exceededLimit(statuses []container.Status) string {
 	hasLimit := false
 	for _, c := range containerspec.Members(m.pod) {
 		limit, has := c.Resources.Limits[corev1.ResourceEphemeralStorage]
-		hasLimit, totalLimit = hasLimit || has, totalLimit+limit.Value()
+		hasLimit = hasLimit || has
+		totalLimit += limit.Value()
 		attempts := containerspec.Attempts(c.Name, statuses)
 		if len(attempts) == 0 {
 			continue

@@ -129,11 +129,14 @@ func (v view) terminated(s container.Status) *corev1.ContainerStateTerminated {
 	case s.Interrupted && slices.ContainsFunc(containerspec.Members(v.pod), func(m containerspec.Member) bool {
 		return m.Name == s.ID.Name && containerspec.RestartsToResize(v.pod, m, s)
 	}):
-		t.Reason, explanation = reasonUnknown, "its resizePolicy requires a restart for the new resources"
+		t.Reason = reasonUnknown
+		explanation = "its resizePolicy requires a restart for the new resources"
 	case s.Interrupted:
-		t.Reason, explanation = reasonUnknown, nodeShutDown
+		t.Reason = reasonUnknown
+		explanation = nodeShutDown
 	case s.Stale && s.Signal != 0: // killed by a host shutdown
-		t.Reason, explanation = reasonUnknown, core.NodeRestarted
+		t.Reason = reasonUnknown
+		explanation = core.NodeRestarted
 	case s.ExitCode != 0:
 		t.Reason = "Error"
 	}

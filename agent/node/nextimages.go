@@ -20,7 +20,8 @@ const nextImagesKey = "/next"
 // pullNextImages pulls the images of the Pod's successor if the leader requests that; see
 // core.AnnotationNextImages. It never blocks, and returns when to retry.
 func (w *podWorker) pullNextImages(ctx context.Context, pod *corev1.Pod) (again time.Time) {
-	request, last := core.NextImagesOf(pod), w.pulls[nextImagesKey]
+	request := core.NextImagesOf(pod)
+	last := w.pulls[nextImagesKey]
 	if last != nil && (request == nil || last.image != string(request.Condition())) {
 		last.cancel()
 		delete(w.pulls, nextImagesKey)
@@ -40,7 +41,8 @@ func (w *podWorker) pullNextImages(ctx context.Context, pod *corev1.Pod) (again 
 		if time.Now().Before(last.retryAt) && !w.credentialsChanged(successor, last) {
 			return last.retryAt
 		}
-		p.tries, p.prevReason = last.tries+1, last.reason()
+		p.tries = last.tries + 1
+		p.prevReason = last.reason()
 	}
 	var err error
 	p.keys, again, err = w.pullCredentials(successor)
@@ -57,7 +59,9 @@ func (w *podWorker) pullNextImages(ctx context.Context, pod *corev1.Pod) (again 
 		err := w.ensureNextImages(ctx, pod, request.Images, p.keys)
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.done, p.err, p.retryAt = true, err, time.Now().Add(pullBackoff(p.tries, err))
+		p.done = true
+		p.err = err
+		p.retryAt = time.Now().Add(pullBackoff(p.tries, err))
 		if n := p.reason(); n != nil && ctx.Err() == nil {
 			w.event(pod, corev1.EventTypeWarning, n.reason, "the Pod is not replaced yet: "+n.message)
 		}
@@ -94,9 +98,11 @@ func (w *podWorker) nextImagesCondition() *corev1.PodCondition {
 	defer p.mu.Unlock()
 	c := &corev1.PodCondition{Type: corev1.PodConditionType(p.image), Status: corev1.ConditionFalse, Reason: core.ReasonPulling}
 	if why := p.reason(); why != nil {
-		c.Reason, c.Message = why.reason, why.message
+		c.Reason = why.reason
+		c.Message = why.message
 	} else if p.done {
-		c.Status, c.Reason = corev1.ConditionTrue, core.ReasonPulled
+		c.Status = corev1.ConditionTrue
+		c.Reason = core.ReasonPulled
 	}
 	return c
 }

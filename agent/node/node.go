@@ -193,7 +193,8 @@ func New(cfg Config) *Node {
 
 		addresses: podip.New(), runtimeHealth: newRuntimeHealth(), interruptions: interrupted,
 	}
-	n.meter, n.volumeMeter = usage.NewMeter(cfg.Driver.Usage), usage.NewVolumeMeter(cfg.VolumeSizes, n.log)
+	n.meter = usage.NewMeter(cfg.Driver.Usage)
+	n.volumeMeter = usage.NewVolumeMeter(cfg.VolumeSizes, n.log)
 	n.imageGC = imagegc.New(imagegc.Config{
 		Policy: cfg.ImageGC, ImageStore: cfg.Holdings, Collect: cfg.Images.Collect, InUse: n.imagesToKeep,
 		Synced: cfg.Replica.SyncedC, Now: cfg.Now, Logger: n.log,
@@ -311,7 +312,8 @@ func (n *Node) pod(uid types.UID) (*corev1.Pod, error) {
 // row returns the row of a Pod that is assigned to this node, or nil. It looks the Pod up by key if
 // key is not zero, and otherwise scans the node's Pods.
 func (n *Node) row(uid types.UID, key state.Key) *state.Row {
-	store, nodeIndex := n.cfg.Replica.Store(), object.NodeIndex(n.cfg.Name)
+	store := n.cfg.Replica.Store()
+	nodeIndex := object.NodeIndex(n.cfg.Name)
 	if key != (state.Key{}) {
 		if row, ok := store.Get(key); ok && row.UID == string(uid) && slices.Contains(row.Index, nodeIndex) {
 			return row

@@ -83,7 +83,8 @@ func TestUnsyncedStateStopsNoPods(t *testing.T) {
 		advance(time.Second)
 		stop()
 		fresh := newWorld(t, containertest.RunForever) // its store is empty
-		fresh.driver, fresh.synced = w.driver, make(chan struct{})
+		fresh.driver = w.driver
+		fresh.synced = make(chan struct{})
 		defer fresh.run()()
 		advance(time.Hour)
 		if len(w.running("a")) != 1 {
@@ -253,7 +254,8 @@ func TestGracePeriodStartsAtSignal(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process {
 			return containertest.Process{Runs: containertest.Forever, IgnoresSIGTERM: true}
 		})
-		n, driver := w.newNode(), &slowDriver{Driver: w.driver}
+		n := w.newNode()
+		driver := &slowDriver{Driver: w.driver}
 		n.cfg.Driver = driver
 		defer w.runNode(n)()
 		w.putObject(newPod("a", func(p *corev1.Pod) {
@@ -430,7 +432,8 @@ func TestFailedPodIsStopped(t *testing.T) {
 		w.putObject(newPod("a"))
 		advance(time.Second)
 		pod := w.get("a")
-		pod.Status.Phase, pod.Status.Reason = corev1.PodFailed, "NodeLost"
+		pod.Status.Phase = corev1.PodFailed
+		pod.Status.Reason = "NodeLost"
 		w.putObject(pod)
 		advance(time.Second)
 		if len(w.running("a")) != 0 {

@@ -20,7 +20,8 @@ import (
 func (n *Node) reportNodeStatus(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	last, wait := "", statusInterval
+	last := ""
+	wait := statusInterval
 	var network, router <-chan struct{}
 	if n.cfg.NetworkStatus != nil {
 		network = n.cfg.NetworkStatus.Changed()
@@ -29,7 +30,9 @@ func (n *Node) reportNodeStatus(ctx context.Context) error {
 		router = n.cfg.RouterStatus.Changed()
 	}
 	for {
-		images, pressure, runtimeChanged := n.cfg.Images.Changed(), n.cfg.PressureChanged(), n.runtimeHealth.changed()
+		images := n.cfg.Images.Changed()
+		pressure := n.cfg.PressureChanged()
+		runtimeChanged := n.runtimeHealth.changed()
 		present, err := n.cfg.Images.Present(ctx)
 		if err != nil && ctx.Err() == nil {
 			n.log.Warn("cannot list images", "err", err)
@@ -132,7 +135,9 @@ func nodeStatus(cfg Config, images []corev1.ContainerImage, pressure map[string]
 			LastTransitionTime: metav1.Time{Time: now.Truncate(time.Second)},
 		}
 		if why := conditions[kind]; why != "" {
-			c.Status, c.Reason, c.Message = corev1.ConditionTrue, "Short", why
+			c.Status = corev1.ConditionTrue
+			c.Reason = "Short"
+			c.Message = why
 			switch {
 			case c.Type == core.NodeDiskSlow && cfg.DiskHangs != nil && cfg.DiskHangs():
 				c.Reason = core.ReasonDiskHangs

@@ -72,7 +72,8 @@ func planContainer(shouldRestart func(container.Status) bool, attempts []contain
 	if last.LeaseLost || last.Stale || last.Interrupted {
 		s.streak = 0 // not the container's fault
 	}
-	s.kind, s.at = doStart, ended.Add(backoff(s.streak))
+	s.kind = doStart
+	s.at = ended.Add(backoff(s.streak))
 	if now.Before(s.at) {
 		s.kind = doWait
 	}

@@ -30,7 +30,9 @@ func runningAttempt(attempt int) container.Status {
 }
 
 func TestPlanContainer(t *testing.T) {
-	always, onFailure, never := corev1.RestartPolicyAlways, corev1.RestartPolicyOnFailure, corev1.RestartPolicyNever
+	always := corev1.RestartPolicyAlways
+	onFailure := corev1.RestartPolicyOnFailure
+	never := corev1.RestartPolicyNever
 	tests := map[string]struct {
 		policy    corev1.RestartPolicy
 		attempts  []container.Status

@@ -21,7 +21,11 @@ func TestProcessFieldsReachDriver(t *testing.T) {
 		defer w.run()()
 		w.putObject(newPod("a", func(p *corev1.Pod) {
 			c := &p.Spec.Containers[0]
-			c.WorkingDir, c.TerminationMessagePath, c.Stdin, c.StdinOnce, c.TTY = "/srv", "/tmp/why", true, true, true
+			c.WorkingDir = "/srv"
+			c.TerminationMessagePath = "/tmp/why"
+			c.Stdin = true
+			c.StdinOnce = true
+			c.TTY = true
 			c.Lifecycle = &corev1.Lifecycle{StopSignal: new(corev1.SIGQUIT)}
 		}))
 		advance(time.Second)

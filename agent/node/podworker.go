@@ -125,7 +125,8 @@ func (w *podWorker) run(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			if text := err.Error(); text != lastErr || time.Since(lastLogged) >= errorLogInterval {
 				w.log.Warn("pod sync failed", "err", err)
-				lastErr, lastLogged = text, time.Now()
+				lastErr = text
+				lastLogged = time.Now()
 			}
 			next = time.Now().Add(time.Second)
 		}
@@ -194,7 +195,8 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 	}
 	err = w.checkHostPorts(pod)
 	if conflict, ok := errors.AsType[*portConflict](err); ok && !conflict.terminating {
-		w.evicted, w.rejected = "Pod was rejected: "+conflict.Error(), true
+		w.evicted = "Pod was rejected: " + conflict.Error()
+		w.rejected = true
 		w.event(pod, corev1.EventTypeWarning, reasonNodePorts, w.evicted)
 	} else if err != nil {
 		return w.waitForNetwork(ctx, pod, reasonPort, err), false, nil
@@ -315,7 +317,8 @@ func (w *podWorker) ensureSandbox(ctx context.Context, pod *corev1.Pod, addr net
 		if err := w.node.cfg.Driver.Prepare(ctx, sandbox); err != nil {
 			return fmt.Errorf("create sandbox: %w", err)
 		}
-		w.sandbox, w.preparedAt = sandbox, start
+		w.sandbox = sandbox
+		w.preparedAt = start
 	}
 	if addr.IsValid() {
 		if err := w.node.cfg.Network.Admit(ctx, pod, addr); err != nil {

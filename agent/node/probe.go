@@ -131,11 +131,18 @@ func (w *podWorker) probe(ctx context.Context, p *prober, t healthcheck.Target, 
 		wg.Go(func() {
 			w.probeLoop(ctx, p, t, r, since, func(ok bool) bool {
 				if ok {
-					if p.set(func(h *health) { h.ready, h.why, h.failing = true, "", false }) {
+					if p.set(func(h *health) {
+						h.ready = true
+						h.why = ""
+						h.failing = false
+					}) {
 						w.wake()
 					}
 				} else if p.set(func(h *health) {
-					h.ready, h.why, h.reported, h.failing = false, cmp.Or(h.why, p.lastFailure), true, true
+					h.ready = false
+					h.why = cmp.Or(h.why, p.lastFailure)
+					h.reported = true
+					h.failing = true
 				}) {
 					w.reportUnready(p, t)
 				}
@@ -205,7 +212,8 @@ func (p *prober) grace(pod time.Duration) time.Duration {
 
 func (w *podWorker) failProbe(p *prober, t healthcheck.Target, kind string, probe *corev1.Probe) {
 	p.mu.Lock()
-	p.failed, p.failedProbe = true, probe
+	p.failed = true
+	p.failedProbe = probe
 	p.health.ready = false
 	why := p.lastFailure
 	p.mu.Unlock()

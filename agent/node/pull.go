@@ -118,7 +118,9 @@ func (w *podWorker) startPull(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.done, p.digest, p.err = true, digest, err
+		p.done = true
+		p.digest = digest
+		p.err = err
 		if err != nil {
 			p.retryAt = time.Now().Add(pullBackoff(p.tries, err))
 		}

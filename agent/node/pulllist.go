@@ -67,7 +67,8 @@ func (c *pullList) Begin(name string, pod types.UID, progress *image.Progress) *
 func (c *pullList) Finish(p *ImagePull, err error) ImagePull {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p.Finished, p.end = true, time.Now()
+	p.Finished = true
+	p.end = time.Now()
 	c.wake()
 	if err != nil {
 		p.Error = err.Error()

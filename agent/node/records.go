@@ -165,7 +165,8 @@ func (r *record) setSandboxDuration(took time.Duration) {
 func (r *record) setPull(name string, took time.Duration, p *ImagePull) {
 	f := object.ImagePull{Took: took.Milliseconds()}
 	if p != nil {
-		f.Bytes, f.From = p.Fetched, p.From
+		f.Bytes = p.Fetched
+		f.From = p.From
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -202,7 +203,8 @@ func (w *podWorker) updateRecord(ctx context.Context, pod *corev1.Pod, statuses 
 				continue
 			}
 			if s.Ready && run.Ready.IsZero() && attempt.State == container.Running {
-				run.Ready, r.changed = w.node.cfg.Now().Truncate(time.Millisecond), true
+				run.Ready = w.node.cfg.Now().Truncate(time.Millisecond)
+				r.changed = true
 			}
 			if attempt.State == container.Exited && run.Ended.IsZero() {
 				w.recordExit(ctx, run, attempt)
@@ -220,7 +222,8 @@ func (r *record) setNextRestart(attempts []container.Status) {
 	s := planContainer(func(container.Status) bool { return true }, attempts, false, ended, ended)
 	next := object.Next{At: ended.Add(backoff(s.streak)).Truncate(time.Millisecond), Ends: s.streak}
 	if name := attempts[0].ID.Name; r.data.Next[name] != next {
-		r.data.Next[name], r.changed = next, true
+		r.data.Next[name] = next
+		r.changed = true
 	}
 }
 
@@ -240,7 +243,8 @@ func (r *record) run(s container.Status) *object.Run {
 		delete(r.fetched, s.ID.Name)
 	}
 	if durations, known := r.durations[s.ID]; known {
-		run.Unpack, run.Create = durations[0].Milliseconds(), max(1, durations[1].Milliseconds())
+		run.Unpack = durations[0].Milliseconds()
+		run.Create = max(1, durations[1].Milliseconds())
 		delete(r.durations, s.ID)
 	}
 	runs = slices.Insert(runs, 0, run)
@@ -255,7 +259,10 @@ func (r *record) run(s container.Status) *object.Run {
 func (w *podWorker) recordExit(ctx context.Context, run *object.Run, s container.Status) {
 	r := w.record
 	t := view{pod: w.pod}.terminated(s)
-	run.Ended, run.ExitCode, run.Signal, run.Reason = s.FinishedAt.Truncate(time.Millisecond), int(t.ExitCode), int(t.Signal), t.Reason
+	run.Ended = s.FinishedAt.Truncate(time.Millisecond)
+	run.ExitCode = int(t.ExitCode)
+	run.Signal = int(t.Signal)
+	run.Reason = t.Reason
 	run.Because = r.stopReasons[s.ID]
 	delete(r.stopReasons, s.ID)
 	switch {

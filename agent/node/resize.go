@@ -65,7 +65,10 @@ func (w *podWorker) allocate(pod *corev1.Pod) *corev1.Pod {
 	}
 	pod = pod.DeepCopy()
 	old := slices.Concat(current.InitContainers, current.Containers)
-	podspec.EachContainer(&pod.Spec, func(c *corev1.Container) { c.Resources, old = old[0].Resources, old[1:] })
+	podspec.EachContainer(&pod.Spec, func(c *corev1.Container) {
+		c.Resources = old[0].Resources
+		old = old[1:]
+	})
 	w.allocated.Store(&pod.Spec)
 	return pod
 }
@@ -126,7 +129,8 @@ func (n *Node) allocatedToOthers(uid types.UID) (sum podspec.Amounts, err error)
 			spec = podspec.Allocated(pod)
 		}
 		requests := podspec.Requests(spec)
-		sum.CPU, sum.Memory = sum.CPU+requests.CPU, sum.Memory+requests.Memory
+		sum.CPU += requests.CPU
+		sum.Memory += requests.Memory
 	}
 	return sum, nil
 }
@@ -203,7 +207,8 @@ func (v view) setResources(s *corev1.ContainerStatus, m containerspec.Member, cl
 	if class == corev1.PodQOSBestEffort {
 		return
 	}
-	s.AllocatedResources, s.Resources = m.Resources.Requests, &m.Resources
+	s.AllocatedResources = m.Resources.Requests
+	s.Resources = &m.Resources
 	if attempt, ok := staleAttempt(v.pod, m, v.statuses); ok {
 		s.Resources = containerspec.ActualResources(m.Container, attempt.Allocation)
 	}

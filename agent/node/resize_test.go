@@ -34,7 +34,8 @@ func (w *world) resize(cpu, memory string) {
 // driver and in the status, and the Pod's resize conditions as TYPE:REASON.
 func (w *world) wantResources(attempt int, cpu, memory string, conditions ...string) {
 	w.t.Helper()
-	running, pod := w.running("web"), w.get("web")
+	running := w.running("web")
+	pod := w.get("web")
 	c, m := resource.MustParse(cpu), resource.MustParse(memory)
 	want := container.Allocation{CPUMilli: c.MilliValue(), CPUShares: c.MilliValue(), MemoryBytes: m.Value(), MemoryRequest: m.Value()}
 	if len(running) != 1 || running[0].ID.Attempt != attempt || running[0].Allocation != want {

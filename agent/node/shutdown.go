@@ -103,7 +103,8 @@ func isRunning(s container.Status) bool { return s.State == container.Running }
 
 // stopStage has the Pods' workers stop them by deadline, and waits for that.
 func (n *Node) stopStage(ctx context.Context, pods []*corev1.Pod, deadline time.Time, progress func(line string)) {
-	start, running := time.Now(), n.runningPods(ctx, pods)
+	start := time.Now()
+	running := n.runningPods(ctx, pods)
 	for _, pod := range pods { // a Pod that is not running yet may be in the middle of a start
 		n.setStopBy(pod.UID, deadline)
 	}

@@ -18,7 +18,8 @@ import (
 // servicePod returns a Pod whose app label and container are named like the Pod.
 func servicePod(name string, change ...func(*corev1.Pod)) *corev1.Pod {
 	pod := newPod(name, change...)
-	pod.Labels, pod.Spec.Containers[0].Name = map[string]string{"app": name}, name
+	pod.Labels = map[string]string{"app": name}
+	pod.Spec.Containers[0].Name = name
 	return pod
 }
 

@@ -53,7 +53,8 @@ type outcome struct {
 
 // prepare returns the next action for a container. It runs in the worker's goroutine.
 func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspec.Member, statuses []container.Status) action {
-	now, c := time.Now(), m.Container
+	now := time.Now()
+	c := m.Container
 	attempts := containerspec.Attempts(c.Name, statuses)
 	unhealthy := false
 	if p := w.probes[c.Name]; p != nil && len(attempts) > 0 && p.id == attempts[0].ID {
@@ -184,8 +185,10 @@ func imageChanged(pod *corev1.Pod, m containerspec.Member, attempt container.Sta
 }
 
 func (w *podWorker) restart(ctx context.Context, pod *corev1.Pod, m containerspec.Member, attempt container.Status) outcome {
-	c, id := m.Container, attempt.ID
-	grace, why := terminationGrace(pod), "failed its probe"
+	c := m.Container
+	id := attempt.ID
+	grace := terminationGrace(pod)
+	why := "failed its probe"
 	if imageChanged(pod, m, attempt) {
 		why = "has a new image"
 	} else if containerspec.RestartsToResize(pod, m, attempt) {
@@ -215,14 +218,17 @@ func (w *podWorker) start(ctx context.Context, pod *corev1.Pod, c *corev1.Contai
 	reason, err := w.startOnce(ctx, pod, c, s, digest)
 	switch {
 	case err == nil:
-		out.started, out.id = true, id
+		out.started = true
+		out.id = id
 	case errors.Is(err, errUnwanted):
-		out.unwanted, out.err = true, w.remove(ctx, id)
+		out.unwanted = true
+		out.err = w.remove(ctx, id)
 	case ctx.Err() != nil:
 		out.err = ctx.Err()
 	default:
 		out.err = w.remove(ctx, id)
-		out.waiting, out.permanent = &waitingReason{reason, err.Error()}, isPermanent(err)
+		out.waiting = &waitingReason{reason, err.Error()}
+		out.permanent = isPermanent(err)
 		var program *container.ProgramError
 		if errors.As(err, &program) { // the user needs only the error about the command
 			out.waiting.message = program.Error()
@@ -304,8 +310,10 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	spec.StopSignal = containerspec.StopSignal(c, img)
 	spec.MessagePath = cmp.Or(c.TerminationMessagePath, corev1.TerminationMessagePathDefault)
 	spec.ID = container.ID{Pod: string(w.uid), Name: c.Name, Attempt: s.attempt}
-	spec.Labels[labelStreak], spec.Labels[labelImageName] = strconv.Itoa(s.streak), c.Image
-	spec.Labels[labelImage], spec.Labels[labelPodVersion] = digest, w.node.podVersion(pod)
+	spec.Labels[labelStreak] = strconv.Itoa(s.streak)
+	spec.Labels[labelImageName] = c.Image
+	spec.Labels[labelImage] = digest
+	spec.Labels[labelPodVersion] = w.node.podVersion(pod)
 	if err := w.node.fenceMirrors(ctx, pod); err != nil { // before the mounts, so that they are not older than the lease
 		return reasonVolume, err
 	}

@@ -119,7 +119,10 @@ func TestDeletionAbortsBlockedStart(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 					disk := &hangingDisk{Driver: w.driver, step: step}
-					defer w.runNode(w.newNode(func(c *Config) { c.Driver, c.Images = disk, hangingImages{w, disk} }))()
+					defer w.runNode(w.newNode(func(c *Config) {
+						c.Driver = disk
+						c.Images = hangingImages{w, disk}
+					}))()
 					w.putObject(newPod("a"))
 					advance(30 * time.Second)
 					tt.meanwhile(w)
@@ -143,7 +146,10 @@ func TestFailedStartReleasesItsRootFileSystem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Err: errors.New("no cgroup")} })
 		disk := &hangingDisk{Driver: w.driver}
-		defer w.runNode(w.newNode(func(c *Config) { c.Driver, c.Images = disk, hangingImages{w, disk} }))()
+		defer w.runNode(w.newNode(func(c *Config) {
+			c.Driver = disk
+			c.Images = hangingImages{w, disk}
+		}))()
 		w.putObject(newPod("a"))
 		advance(20 * time.Second)
 		w.delete("a", 30)
@@ -175,7 +181,10 @@ func TestImageChange(t *testing.T) {
 					return nil
 				}
 				defer w.run()()
-				w.putObject(newPod("a", func(p *corev1.Pod) { p.Spec.RestartPolicy, p.Spec.Containers[0].Image = tt.policy, tt.first }))
+				w.putObject(newPod("a", func(p *corev1.Pod) {
+					p.Spec.RestartPolicy = tt.policy
+					p.Spec.Containers[0].Image = tt.first
+				}))
 				advance(5 * time.Minute)
 				pod := w.get("a")
 				pod.Spec.Containers[0].Image = "next"

@@ -86,11 +86,14 @@ func podStatus(v view) corev1.PodStatus {
 	}
 	out.Phase = phase(v, out)
 	if v.expired && !(out.Phase == corev1.PodSucceeded && containerspec.AppsTerminated(v.pod, v.statuses)) && !slices.ContainsFunc(v.statuses, func(s container.Status) bool { return s.State == container.Running }) {
-		out.Phase, out.Reason = corev1.PodFailed, "DeadlineExceeded"
+		out.Phase = corev1.PodFailed
+		out.Reason = "DeadlineExceeded"
 		out.Message = fmt.Sprintf("the Pod was active for longer than its activeDeadlineSeconds (%d)", *v.pod.Spec.ActiveDeadlineSeconds)
 	}
 	if v.evicted != "" && !slices.ContainsFunc(v.statuses, func(s container.Status) bool { return s.State == container.Running }) {
-		out.Phase, out.Reason, out.Message = corev1.PodFailed, reasonEvicted, v.evicted
+		out.Phase = corev1.PodFailed
+		out.Reason = reasonEvicted
+		out.Message = v.evicted
 		if v.rejected {
 			out.Reason = reasonNodePorts
 		}
@@ -129,7 +132,8 @@ func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 		h := v.health[c.Name]
 		s.Image = cmp.Or(last.Labels[labelImageName], c.Image)
 		s.State.Running = &corev1.ContainerStateRunning{StartedAt: metav1.Time{Time: last.StartedAt.Truncate(time.Second)}}
-		s.Started, s.Ready = &h.started, h.ready
+		s.Started = &h.started
+		s.Ready = h.ready
 		return s
 	}
 	no := false
@@ -189,7 +193,8 @@ func phase(v view, status corev1.PodStatus) corev1.PodPhase {
 }
 
 func setConditions(out *corev1.PodStatus, v view) {
-	old, now := v.pod.Status, v.now
+	old := v.pod.Status
+	now := v.now
 	var unready []string
 	for i, m := range containerspec.Members(v.pod)[:len(out.InitContainerStatuses)] {
 		if s := &out.InitContainerStatuses[i]; m.Role == containerspec.RoleSidecar && !s.Ready && !containerspec.AppsTerminated(v.pod, v.statuses) {
@@ -203,7 +208,8 @@ func setConditions(out *corev1.PodStatus, v view) {
 			unready = append(unready, s.Name)
 		}
 	}
-	ready, probed := corev1.PodCondition{Status: corev1.ConditionTrue}, false
+	ready := corev1.PodCondition{Status: corev1.ConditionTrue}
+	probed := false
 	switch {
 	case out.Phase == corev1.PodSucceeded:
 		ready = corev1.PodCondition{Status: corev1.ConditionFalse, Reason: "PodCompleted"}
@@ -231,7 +237,8 @@ func setConditions(out *corev1.PodStatus, v view) {
 				}
 			}
 		}
-		c.Type, c.LastTransitionTime = t, metav1.Time{Time: now.Truncate(time.Second)}
+		c.Type = t
+		c.LastTransitionTime = metav1.Time{Time: now.Truncate(time.Second)}
 		out.Conditions = append(out.Conditions, c)
 	}
 	if v.nextImages != nil {

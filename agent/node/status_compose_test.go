@@ -39,7 +39,8 @@ func TestDockerRestartPolicies(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			tt.last.ID, tt.last.State = container.ID{Pod: "p", Name: "c", Attempt: tt.attempt}, container.Exited
+			tt.last.ID = container.ID{Pod: "p", Name: "c", Attempt: tt.attempt}
+			tt.last.State = container.Exited
 			pod := composePod(map[string]string{"compose.skein.dev/restart.c": tt.policy})
 			pod.Status = podStatus(view{pod: pod, statuses: []container.Status{tt.last}, podIP: "10.0.0.1"})
 			if got := core.PodCondition(pod, corev1.PodReady).Reason; got != tt.want || pod.Status.Phase != corev1.PodRunning {
@@ -54,7 +55,8 @@ func TestDockerRestartPolicies(t *testing.T) {
 
 func TestOnlyComposeServicesShareTheirRootFileSystem(t *testing.T) {
 	t.Parallel()
-	first, second := container.ID{Pod: "p", Name: "c"}, container.ID{Pod: "p", Name: "c", Attempt: 1}
+	first := container.ID{Pod: "p", Name: "c"}
+	second := container.ID{Pod: "p", Name: "c", Attempt: 1}
 	plain, service := composePod(nil), composePod(map[string]string{object.AnnotationImageDigests: "{}"})
 	if rootKey(plain, first, "a") == rootKey(plain, second, "a") {
 		t.Error("the attempts of a plain container share a root file system")

@@ -150,7 +150,8 @@ const leaderlessTimeout = 1500 * time.Millisecond
 func (w *podWorker) terminationDeadline(pod *corev1.Pod) time.Time {
 	grace := deletionGrace(pod)
 	if deadline := time.Now().Add(grace); w.stopDeadline.IsZero() || grace < w.gracePeriod && deadline.Before(w.stopDeadline) {
-		w.gracePeriod, w.stopDeadline = grace, deadline
+		w.gracePeriod = grace
+		w.stopDeadline = deadline
 	}
 	return w.stopDeadline
 }

@@ -53,7 +53,8 @@ func TestStuckRemovalIsReportedOnce(t *testing.T) {
 		advance(time.Minute)
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		events, gone := 0, false
+		events := 0
+		gone := false
 		for _, r := range w.reports {
 			gone = gone || slices.ContainsFunc(r.GetPods(), (*skeinv1.PodStatus).GetGone)
 			for _, body := range r.GetEvents() {

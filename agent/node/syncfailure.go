@@ -47,10 +47,12 @@ func (r *failureReporter) report(ctx context.Context, err error) {
 	if pod == nil {
 		return
 	}
-	reason, setsStatus := "FailedSync", false
+	reason := "FailedSync"
+	setsStatus := false
 	switch {
 	case pod.DeletionTimestamp != nil: // a status must not replace the report that the Pod is gone
-		reason, setsStatus = core.ReasonFailedKillPod, !w.onlyFilesLeft(ctx, err)
+		reason = core.ReasonFailedKillPod
+		setsStatus = !w.onlyFilesLeft(ctx, err)
 	case finished(pod):
 		reason = core.ReasonFailedKillPod
 	case !w.hasSandbox && len(w.node.statuses(w.uid)) == 0:

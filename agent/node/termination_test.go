@@ -49,7 +49,8 @@ func TestTerminationMessage(t *testing.T) {
 		})
 		stop := w.run()
 		w.putObject(newPod("a", func(p *corev1.Pod) {
-			p.Spec.RestartPolicy, p.Spec.Containers = corev1.RestartPolicyNever, nil
+			p.Spec.RestartPolicy = corev1.RestartPolicyNever
+			p.Spec.Containers = nil
 			for _, name := range []string{"message", "mute", "chatty", "content", "plain", "killed"} {
 				c := corev1.Container{Name: name, Image: "web", TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError}
 				if name == "plain" {
@@ -87,7 +88,8 @@ func TestTerminationMessageTotalLimit(t *testing.T) {
 		})
 		defer w.run()()
 		w.putObject(newPod("a", func(p *corev1.Pod) {
-			p.Spec.RestartPolicy, p.Spec.Containers = corev1.RestartPolicyNever, nil
+			p.Spec.RestartPolicy = corev1.RestartPolicyNever
+			p.Spec.Containers = nil
 			for i := range 24 {
 				p.Spec.Containers = append(p.Spec.Containers, corev1.Container{Name: fmt.Sprint("c", i), Image: "web"})
 			}
@@ -108,8 +110,11 @@ func TestTerminationMessageTotalLimit(t *testing.T) {
 }
 
 func TestRestarts(t *testing.T) {
-	always, onFailure, never := corev1.ContainerRestartPolicyAlways, corev1.ContainerRestartPolicyOnFailure, corev1.ContainerRestartPolicyNever
-	in, notIn := corev1.ContainerRestartRuleOnExitCodesOpIn, corev1.ContainerRestartRuleOnExitCodesOpNotIn
+	always := corev1.ContainerRestartPolicyAlways
+	onFailure := corev1.ContainerRestartPolicyOnFailure
+	never := corev1.ContainerRestartPolicyNever
+	in := corev1.ContainerRestartRuleOnExitCodesOpIn
+	notIn := corev1.ContainerRestartRuleOnExitCodesOpNotIn
 	rule := func(op corev1.ContainerRestartRuleOnExitCodesOperator, codes ...int32) []corev1.ContainerRestartRule {
 		return []corev1.ContainerRestartRule{{
 			Action: corev1.ContainerRestartRuleActionRestart, ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: op, Values: codes},
@@ -148,7 +153,8 @@ func TestRestarts(t *testing.T) {
 		c := []corev1.Container{{Name: "c", RestartPolicy: tt.own, RestartPolicyRules: tt.rules}}
 		pod.Spec.Containers = c
 		if tt.isInit {
-			pod.Spec.InitContainers, pod.Spec.Containers = c, nil
+			pod.Spec.InitContainers = c
+			pod.Spec.Containers = nil
 		}
 		var got []string
 		for _, code := range []int{0, 1, 42, -1} {

@@ -44,7 +44,8 @@ func (n *Node) sweepVolumes(ctx context.Context) error {
 	if err != nil || len(assigned.Deleted) == 0 {
 		return err
 	}
-	deleted, volumes := assigned.Deleted, assigned.Volumes
+	deleted := assigned.Deleted
+	volumes := assigned.Volumes
 	for _, row := range store.List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {

@@ -93,7 +93,8 @@ func (w *podWorker) place() containerspec.NodeContext {
 	p := containerspec.NodeContext{Hostname: host, ClusterDNS: w.node.cfg.Network != nil, HostIP: w.node.cfg.Address.String(), Sources: w.node.podConfig, Machine: w.node.cfg.Machine, Resolv: w.node.cfg.Resolv}
 	p.EnforcesSELinux = enforcesSELinux
 	if addr := w.node.addresses.Lookup(string(w.uid)); addr.IsValid() {
-		p.PodIP, p.MTU = addr.String(), w.node.cfg.Network.MTU()
+		p.PodIP = addr.String()
+		p.MTU = w.node.cfg.Network.MTU()
 	}
 	return p
 }
@@ -135,7 +136,8 @@ func (w *podWorker) mountVolumes(ctx context.Context, pod *corev1.Pod, c *corev1
 		if err != nil {
 			return fmt.Errorf("volume %s: %w", m.Name, err)
 		}
-		mounts, single.VolumeMounts = append(mounts, mount), append(single.VolumeMounts, *m)
+		mounts = append(mounts, mount)
+		single.VolumeMounts = append(single.VolumeMounts, *m)
 	}
 	spec.Mounts = slices.Concat(spec.Mounts, mounts, devices)
 	return containerspec.NestMounts(pod, &single, mounts)
@@ -168,7 +170,8 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		return out, err
 	}
 	volumes := w.node.cfg.Volumes
-	uid, attempt := string(w.uid), rootName(spec.ID)
+	uid := string(w.uid)
+	attempt := rootName(spec.ID)
 	readOnly := m.ReadOnly
 	switch {
 	case v.HostPath != nil:
@@ -206,7 +209,8 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 			// missing, its data was lost, and it must not be created again as a new, empty volume.
 			persistent := volume.Persistent{ID: bound.ID, New: bound.New && !core.StartedWith(pod, claim), Generation: bound.Generation, Quarantined: bound.Quarantined, Mirrored: bound.Mirrored, Owner: containerspec.VolumeOwner(pod)}
 			debugs := podspec.EphemeralContainer(&pod.Spec, spec.ID.Name) != nil // its image must not fill the volume
-			persistent.Root, persistent.Populate = volumeRoot(options), options.Populate && spec.ID.Attempt == 0 && !debugs
+			persistent.Root = volumeRoot(options)
+			persistent.Populate = options.Populate && spec.ID.Attempt == 0 && !debugs
 			if sub == "" && !debugs && storage.PopulatedFromImage(pod, v) {
 				persistent.Seed = func(ctx context.Context) (volume.ImageDir, error) {
 					root, err := w.node.cfg.Images.Mounts(ctx, rootKey(pod, spec.ID, spec.Labels[labelImage]), spec.Labels[labelImage])

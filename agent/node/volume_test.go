@@ -218,7 +218,8 @@ func TestEphemeralStorageHasLimits(t *testing.T) {
 				pod := newPod("a", withVolumes(empty))
 				pod.Spec.Containers[0].Resources = tt.main
 				side := *pod.Spec.Containers[0].DeepCopy()
-				side.Name, side.Resources = "side", tt.side
+				side.Name = "side"
+				side.Resources = tt.side
 				pod.Spec.Containers = append(pod.Spec.Containers, side)
 				w.mu.Lock()
 				w.written = map[string]int64{"uid-a.c.0": tt.inMain, "uid-a.side.0": tt.inSide}

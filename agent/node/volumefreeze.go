@@ -215,7 +215,8 @@ func (n *Node) VolumeHook(ctx context.Context, ids []string, annotation string) 
 		if err == nil {
 			err = n.runHook(ctx, pod, name, args)
 		}
-		ran, errs = true, append(errs, err)
+		ran = true
+		errs = append(errs, err)
 		ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return core.UsesVolume(pod, id) })
 	}
 	if annotation == storage.AnnotationAfterCopy && ctx.Err() == nil {

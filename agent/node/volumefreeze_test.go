@@ -74,7 +74,8 @@ func TestFreezeNoticesPodThatHasExited(t *testing.T) {
 		}{{"a", "v1", ErrVolumeTaken}, {"b", "v2", nil}} {
 			err := w.node.FreezeVolumes(t.Context(), []string{"v1"}, time.Minute, func(ctx context.Context) error {
 				w.putObject(newPod(tt.pod, withClaim(tt.volume, nil), func(p *corev1.Pod) {
-					p.Spec.ActiveDeadlineSeconds, p.Spec.TerminationGracePeriodSeconds = &second, &second
+					p.Spec.ActiveDeadlineSeconds = &second
+					p.Spec.TerminationGracePeriodSeconds = &second
 				}))
 				time.Sleep(30 * time.Second)
 				if users, err := w.node.volumeUsers(ctx, tt.volume); err != nil || len(users) > 0 {
@@ -128,7 +129,8 @@ func TestProbesIgnoreFreeze(t *testing.T) {
 		defer w.run()()
 		w.putObject(newPod("a", withClaim("v1", nil), func(p *corev1.Pod) {
 			probe := &corev1.Probe{ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"ok"}}}, PeriodSeconds: 1, TimeoutSeconds: 1, FailureThreshold: 1, SuccessThreshold: 1}
-			p.Spec.Containers[0].ReadinessProbe, p.Spec.Containers[0].LivenessProbe = probe, probe.DeepCopy()
+			p.Spec.Containers[0].ReadinessProbe = probe
+			p.Spec.Containers[0].LivenessProbe = probe.DeepCopy()
 		}))
 		time.Sleep(5 * time.Second)
 		before := w.running("a")

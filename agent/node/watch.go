@@ -19,7 +19,8 @@ const resync = time.Minute
 // It wakes the worker when the Pod's row or containers change. The cost of a change does not depend
 // on the number of Pods.
 func (n *Node) watchPods(ctx context.Context) error {
-	rows, containers := n.mirror(), n.cfg.Driver.Watch()
+	rows := n.mirror()
+	containers := n.cfg.Driver.Watch()
 	defer rows.Close()
 	defer containers.Close()
 	synced := n.cfg.Replica.SyncedC()
@@ -46,7 +47,8 @@ func (n *Node) watchPods(ctx context.Context) error {
 		case <-rows.C():
 		case <-containers.C():
 		case <-synced:
-			synced, all = nil, true
+			synced = nil
+			all = true
 			n.wakeAll()
 		case <-due.C:
 			all = true
@@ -142,6 +144,7 @@ func (n *Node) updateLocked(ctx context.Context, rows *state.Mirror, pods []stri
 // assignLocked marks a Pod as assigned and wakes its worker.
 func (n *Node) assignLocked(ctx context.Context, uid types.UID, key state.Key) {
 	w := n.podWorkerLocked(ctx, uid)
-	w.key, w.assigned = key, true
+	w.key = key
+	w.assigned = true
 	w.wake()
 }

@@ -57,8 +57,10 @@ const maxSavedMeta = 16 << 10
 // savedClaim returns the parts of a claim that a backup stores so that the claim can be recreated.
 func savedClaim(claim *corev1.PersistentVolumeClaim) *corev1.PersistentVolumeClaim {
 	out := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: claim.Namespace, Name: claim.Name}}
-	out.Spec.AccessModes, out.Spec.VolumeMode = claim.Spec.AccessModes, claim.Spec.VolumeMode
-	out.Spec.Resources, out.Spec.StorageClassName = claim.Spec.Resources, claim.Spec.StorageClassName
+	out.Spec.AccessModes = claim.Spec.AccessModes
+	out.Spec.VolumeMode = claim.Spec.VolumeMode
+	out.Spec.Resources = claim.Spec.Resources
+	out.Spec.StorageClassName = claim.Spec.StorageClassName
 	labels, annotations := maps.Clone(claim.Labels), maps.Clone(claim.Annotations)
 	// Other programs' annotations, such as kubectl's last-applied configuration, only describe the
 	// original claim.
@@ -72,7 +74,8 @@ func savedClaim(claim *corev1.PersistentVolumeClaim) *corev1.PersistentVolumeCla
 		}
 	}
 	if size <= maxSavedMeta {
-		out.Labels, out.Annotations = labels, annotations
+		out.Labels = labels
+		out.Annotations = annotations
 	}
 	return out
 }
@@ -80,7 +83,8 @@ func savedClaim(claim *corev1.PersistentVolumeClaim) *corev1.PersistentVolumeCla
 // AnnotateVolumeWithClaim records the claim's labels and annotations on its volume. It reports
 // whether the volume changed.
 func AnnotateVolumeWithClaim(volume *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) (changed bool, err error) {
-	saved, text := savedClaim(claim), ""
+	saved := savedClaim(claim)
+	text := ""
 	delete(saved.Annotations, AnnotationApplied)
 	if len(saved.Labels)+len(saved.Annotations) > 0 {
 		body, err := json.Marshal(metav1.ObjectMeta{Labels: saved.Labels, Annotations: saved.Annotations})
@@ -111,7 +115,8 @@ func ClaimFromBackup(manifest []byte, namespace, name string) *corev1.Persistent
 		return nil
 	}
 	out := savedClaim(&stored) // the archive is untrusted input
-	out.Namespace, out.Name = namespace, name
+	out.Namespace = namespace
+	out.Name = name
 	var p schema.Problems
 	Default(out)
 	Validate(out, &p)

@@ -70,7 +70,9 @@ func (c *Custom) set(fields map[string]any) error {
 func (c *Custom) fields(metadata any) map[string]any {
 	out := make(map[string]any, len(c.Content)+3)
 	maps.Copy(out, c.Content)
-	out["apiVersion"], out["kind"], out["metadata"] = c.APIVersion, c.Kind, metadata
+	out["apiVersion"] = c.APIVersion
+	out["kind"] = c.Kind
+	out["metadata"] = metadata
 	return out
 }
 
@@ -152,9 +154,14 @@ var customTemplate = kind.New(kind.Kind{
 func CustomKind(definition string, typeMeta metav1.TypeMeta) *Kind {
 	k := *customTemplate
 	plural, group, _ := strings.Cut(definition, ".")
-	k.Name, k.Plural, k.Singular, k.APIVersion = definition, plural, definition, group+"/"
+	k.Name = definition
+	k.Plural = plural
+	k.Singular = definition
+	k.APIVersion = group + "/"
 	if typeMeta.Kind != "" {
-		k.TypeName, k.Singular, k.APIVersion = typeMeta.Kind, strings.ToLower(typeMeta.Kind)+"."+group, typeMeta.APIVersion
+		k.TypeName = typeMeta.Kind
+		k.Singular = strings.ToLower(typeMeta.Kind) + "." + group
+		k.APIVersion = typeMeta.APIVersion
 	}
 	k.New = func() Object { return &Custom{TypeMeta: typeMeta, Definition: definition} }
 	return &k

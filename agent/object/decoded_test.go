@@ -33,7 +33,8 @@ func TestDecodeParsesOnceAndReturnsCopies(t *testing.T) {
 	row := rowOnNode("n1")
 	defer runtime.KeepAlive(recent.entry(row))
 	first := decodedPod(t, row)
-	first.Labels["app"], first.Spec.Containers[0].Name = "changed", "changed"
+	first.Labels["app"] = "changed"
+	first.Spec.Containers[0].Name = "changed"
 	second := decodedPod(t, row)
 	if second.Labels["app"] != "web" || second.Spec.Containers[0].Name != "c" || second.ResourceVersion != "7" {
 		t.Errorf("second Decode = %v, want an unmodified copy", second)

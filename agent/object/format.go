@@ -50,7 +50,8 @@ var newPodFields = map[string]uint32{
 // field or annotation that requires it.
 func Format(obj Object) (format uint32, cause string, err error) {
 	k := KindOf(obj)
-	format, cause = k.Since, "the kind "+k.Name
+	format = k.Since
+	cause = "the kind " + k.Name
 	template, hasTemplate := PodTemplateOf(obj)
 	annotations := []map[string]string{obj.GetAnnotations()}
 	if hasTemplate {
@@ -62,53 +63,65 @@ func Format(obj Object) (format uint32, cause string, err error) {
 		}
 	}
 	if since, setting := volumeSettingsFormat(annotations...); since > format {
-		format, cause = since, setting
+		format = since
+		cause = setting
 	}
 	if hasTemplate && podspec.FormatUser > format {
 		for _, key := range slices.Sorted(maps.Keys(template.Meta.Annotations)) {
 			if strings.HasPrefix(key, podspec.AnnotationUser) || key == podspec.AnnotationFileOwners {
-				format, cause = podspec.FormatUser, "the annotation "+key
+				format = podspec.FormatUser
+				cause = "the annotation " + key
 			}
 		}
 	}
 	if hasTemplate && podspec.FormatComposeNetworks > format {
 		if key := podspec.ComposeNetworkAnnotation(template.Meta.Annotations); key != "" {
-			format, cause = podspec.FormatComposeNetworks, "the annotation "+key
+			format = podspec.FormatComposeNetworks
+			cause = "the annotation " + key
 		}
 	}
 	if setting := storage.NewIn(obj); setting != "" {
-		format, cause = max(format, storage.FormatManual), setting
+		format = max(format, storage.FormatManual)
+		cause = setting
 	}
 	if hasTemplate && !podspec.SameSettings(template.Meta.Annotations, nil) && FormatCompose > format {
-		format, cause = FormatCompose, "the annotation "+podspec.AnnotationSettings+"CONTAINER"
+		format = FormatCompose
+		cause = "the annotation " + podspec.AnnotationSettings + "CONTAINER"
 	}
 	if field := newMetadata(obj); field != "" && core.FormatKubernetesAPI > format {
-		format, cause = core.FormatKubernetesAPI, field
+		format = core.FormatKubernetesAPI
+		cause = field
 	}
 	if obj.GetAnnotations()[apps.AnnotationKubernetesRollout] != "" && apps.FormatKubernetesRollout > format {
-		format, cause = apps.FormatKubernetesRollout, "the annotation "+apps.AnnotationKubernetesRollout
+		format = apps.FormatKubernetesRollout
+		cause = "the annotation " + apps.AnnotationKubernetesRollout
 	}
 	if hasTemplate && template.Path != "" && k.Manifest && formatCopiedTemplates > format {
 		if field := copiedMetadata(template.Meta); field != "" {
-			format, cause = formatCopiedTemplates, field
+			format = formatCopiedTemplates
+			cause = field
 		}
 	}
 	if field := rejectedField(obj); field != "" && podspec.FormatIgnored > format {
-		format, cause = podspec.FormatIgnored, field
+		format = podspec.FormatIgnored
+		cause = field
 	}
 	if k.NewIn != nil {
 		if since, path := k.NewIn(obj); since > format {
-			format, cause = since, path
+			format = since
+			cause = path
 		}
 	}
 	if field := newAccountField(template.Spec); field != "" && core.FormatAccounts > format {
-		format, cause = core.FormatAccounts, schema.Dotted(schema.Dotted(template.Path, "spec"), field)
+		format = core.FormatAccounts
+		cause = schema.Dotted(schema.Dotted(template.Path, "spec"), field)
 	}
 	if !hasTemplate || len(newPodFields) == 0 {
 		return format, cause, nil
 	}
 	if absent := podspec.Unavailable(template.Spec); len(absent) > 0 && podspec.FormatUnavailable > format {
-		format, cause = podspec.FormatUnavailable, "the request for unavailable features ("+strings.Join(absent, ", ")+")"
+		format = podspec.FormatUnavailable
+		cause = "the request for unavailable features (" + strings.Join(absent, ", ") + ")"
 	}
 	fields, err := schema.Paths(template.Spec)
 	if err != nil {
@@ -116,7 +129,8 @@ func Format(obj Object) (format uint32, cause string, err error) {
 	}
 	for _, path := range slices.Sorted(slices.Values(fields)) {
 		if since := podFieldSince(path); since > format {
-			format, cause = since, schema.Dotted(schema.Dotted(template.Path, "spec"), path)
+			format = since
+			cause = schema.Dotted(schema.Dotted(template.Path, "spec"), path)
 		}
 	}
 	return format, cause, nil

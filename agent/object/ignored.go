@@ -104,7 +104,13 @@ func rejectedField(obj Object) string {
 		}
 		if slices.ContainsFunc(o.Spec.VolumeClaimTemplates, func(c corev1.PersistentVolumeClaim) bool {
 			m := c.ObjectMeta
-			m.Name, m.Namespace, m.CreationTimestamp, m.Labels, m.Annotations, m.OwnerReferences, m.Finalizers = "", "", metav1.Time{}, nil, nil, nil, nil
+			m.Name = ""
+			m.Namespace = ""
+			m.CreationTimestamp = metav1.Time{}
+			m.Labels = nil
+			m.Annotations = nil
+			m.OwnerReferences = nil
+			m.Finalizers = nil
 			return c.Spec.VolumeAttributesClassName != nil || !schema.SameJSON(m, metav1.ObjectMeta{})
 		}) {
 			return "an ignored field in spec.volumeClaimTemplates"

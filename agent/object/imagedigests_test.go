@@ -9,7 +9,8 @@ import (
 )
 
 func TestPinRecordsFirstPodDigests(t *testing.T) {
-	a, b := "sha256:"+strings.Repeat("a", 64), "sha256:"+strings.Repeat("b", 64)
+	a := "sha256:" + strings.Repeat("a", 64)
+	b := "sha256:" + strings.Repeat("b", 64)
 	pod := &corev1.Pod{Spec: corev1.PodSpec{InitContainers: []corev1.Container{{Name: "init"}}, Containers: []corev1.Container{{Name: "main"}}}}
 	pod.Status.InitContainerStatuses = []corev1.ContainerStatus{{Name: "init", ImageID: a}}
 	rev := &Revision{}

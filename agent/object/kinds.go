@@ -246,10 +246,12 @@ func Nearest(word string) string {
 			continue
 		}
 		names = append(names, k.Plural, k.Singular)
-		plural[k.Plural], plural[k.Singular] = k.Plural, k.Plural
+		plural[k.Plural] = k.Plural
+		plural[k.Singular] = k.Plural
 		if len(k.Short) > 2 {
 			short = append(short, k.Short, k.Short+"s")
-			plural[k.Short], plural[k.Short+"s"] = k.Plural, k.Plural
+			plural[k.Short] = k.Plural
+			plural[k.Short+"s"] = k.Plural
 		}
 	}
 	return plural[cmp.Or(schema.NearestName(word, names), schema.NearestName(word, short))]

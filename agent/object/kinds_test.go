@@ -69,7 +69,8 @@ func TestConfinedKindsAreNotReferenced(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs on one goroutine, so the race detector has nothing to find")
 	}
-	used, files := map[string]bool{}, token.NewFileSet()
+	used := map[string]bool{}
+	files := token.NewFileSet()
 	err := fs.WalkDir(os.DirFS(".."), ".", func(name string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
 			return err

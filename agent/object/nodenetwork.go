@@ -53,7 +53,8 @@ func PodCIDRs(n *corev1.Node) []netip.Prefix {
 
 // SetPodCIDRs sets a node's Pod address blocks.
 func SetPodCIDRs(n *corev1.Node, blocks []netip.Prefix) {
-	n.Spec.PodCIDR, n.Spec.PodCIDRs = "", nil
+	n.Spec.PodCIDR = ""
+	n.Spec.PodCIDRs = nil
 	for _, b := range blocks {
 		n.Spec.PodCIDRs = append(n.Spec.PodCIDRs, b.String())
 	}

@@ -37,7 +37,8 @@ const (
 func LastChanged(obj Object) (manager string, at time.Time) {
 	for _, e := range obj.GetManagedFields() {
 		if e.Time != nil && !e.Time.Time.Before(at) {
-			manager, at = e.Manager, e.Time.Time
+			manager = e.Manager
+			at = e.Time.Time
 		}
 	}
 	if user := obj.GetAnnotations()[AnnotationAppliedBy]; manager == ManagerApply && user != "" {
@@ -101,7 +102,8 @@ func unmarshal(row *state.Row, obj Object) error {
 		return fmt.Errorf("decode %s: %w", row.Key, err)
 	}
 	if c, ok := obj.(*Custom); ok {
-		c.Definition, c.SchemaID = row.Key.Kind, SchemaID(row)
+		c.Definition = row.Key.Kind
+		c.SchemaID = SchemaID(row)
 	}
 	obj.SetResourceVersion(strconv.FormatUint(row.Version, 10))
 	return nil

@@ -125,7 +125,8 @@ func PrivilegesOf(obj Object) []Privilege {
 	if !ok {
 		return nil
 	}
-	spec, path := template.Spec, schema.Dotted(template.Path, "spec")
+	spec := template.Spec
+	path := schema.Dotted(template.Path, "spec")
 	var out []Privilege
 	require := func(policy, value, path string) { out = append(out, Privilege{policy, value, path}) }
 	for i := range spec.Volumes {

@@ -15,7 +15,8 @@ import (
 func SystemPriorityClasses() (out []*state.Row) {
 	for _, name := range slices.Sorted(maps.Keys(scheduling.System)) {
 		c := &schedulingv1.PriorityClass{Value: scheduling.System[name], Description: scheduling.SystemDescription}
-		c.Name, c.UID = name, types.UID(name)
+		c.Name = name
+		c.UID = types.UID(name)
 		Default(c)
 		if enc, err := Encode(c); err == nil {
 			out = append(out, state.RowOf(enc))

@@ -8,10 +8,16 @@ import (
 
 func TestReusedRevisionShowsCurrentCause(t *testing.T) {
 	d := &appsv1.Deployment{}
-	d.Name, d.Namespace, d.Annotations = "web", "default", map[string]string{AnnotationCause: "back to the old one"}
-	old, current := &Revision{}, &Revision{}
-	old.Name, old.Spec.Number, old.Annotations = "web-b", 2, map[string]string{AnnotationCause: "try the new one"}
-	current.Name, current.Spec.Number = "web-a", 3
+	d.Name = "web"
+	d.Namespace = "default"
+	d.Annotations = map[string]string{AnnotationCause: "back to the old one"}
+	old := &Revision{}
+	current := &Revision{}
+	old.Name = "web-b"
+	old.Spec.Number = 2
+	old.Annotations = map[string]string{AnnotationCause: "try the new one"}
+	current.Name = "web-a"
+	current.Spec.Number = 3
 	r := &Rollout{Deployment: d, Revisions: []*Revision{current, old}}
 	rows := r.History().GetRows()
 	if got := rows[0].GetCells()[3]; got != "back to the old one" {

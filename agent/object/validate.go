@@ -56,7 +56,8 @@ func validateTemplate(p *schema.Problems, obj Object, t PodTemplate) {
 		podspec.Validate(p, t.Spec, obj.GetName(), obj.GetNamespace(), "spec")
 		return
 	}
-	labels, annotations := t.Path+".metadata.labels", t.Path+".metadata.annotations"
+	labels := t.Path + ".metadata.labels"
+	annotations := t.Path + ".metadata.annotations"
 	p.Labels(t.Meta.Labels, labels)
 	validateAnnotations(p, t.Meta.Annotations, annotations)
 	for _, key := range slices.Sorted(maps.Keys(t.Meta.Labels)) {
@@ -80,7 +81,8 @@ func validateExtensionMetadata(p *schema.Problems, obj Object) {
 
 func validateMetadata(p *schema.Problems, obj Object) {
 	k := KindOf(obj)
-	name, ns := obj.GetName(), obj.GetNamespace()
+	name := obj.GetName()
+	ns := obj.GetNamespace()
 	switch {
 	case name == "":
 		p.Add("metadata.name", "is required")

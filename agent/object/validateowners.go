@@ -21,7 +21,8 @@ func validateLifecycle(p *schema.Problems, obj Object) {
 	validateOwners(p, obj.GetOwnerReferences(), "metadata.ownerReferences")
 	if set, ok := obj.(*appsv1.StatefulSet); ok {
 		for i := range set.Spec.VolumeClaimTemplates {
-			claim, path := &set.Spec.VolumeClaimTemplates[i], schema.Indexed("spec.volumeClaimTemplates", i)
+			claim := &set.Spec.VolumeClaimTemplates[i]
+			path := schema.Indexed("spec.volumeClaimTemplates", i)
 			validateFinalizers(p, claim.Finalizers, path+".metadata.finalizers")
 			validateOwners(p, claim.OwnerReferences, path+".metadata.ownerReferences")
 		}

@@ -21,7 +21,8 @@ type Getter interface {
 // empty if the leader has recorded nothing. It is never nil, even on error.
 func VolumeStateOf(store Getter, v *corev1.PersistentVolume) (*storage.VolumeState, error) {
 	out := &storage.VolumeState{VolumeUID: v.UID}
-	out.Name, out.UID = v.Name, "state-"+v.UID
+	out.Name = v.Name
+	out.UID = "state-" + v.UID
 	if row, ok := store.Get(state.Key{Kind: KindVolumeState, Name: v.Name}); ok {
 		stored, err := Decode[storage.VolumeState](row)
 		if err != nil {

@@ -34,7 +34,8 @@ func (v *View) pinToAddresses(pods []Pod) []Pod {
 		}
 		pinned := *pods[i].Shape
 		pinned.Pin = v.nodes[slot].Name
-		pods[i].Shape, taken[slot] = &pinned, append(taken[slot], s.Ports...)
+		pods[i].Shape = &pinned
+		taken[slot] = append(taken[slot], s.Ports...)
 	}
 	return pods
 }
@@ -45,7 +46,8 @@ func (v *View) onlyNodeWith(addr netip.Addr) (slot int32, ok bool) {
 	found := 0
 	for i := range v.nodes {
 		if n := &v.nodes[i]; n.known && slices.Contains(n.Addresses, addr) {
-			slot, found = int32(i), found+1
+			slot = int32(i)
+			found++
 		}
 	}
 	return slot, found == 1

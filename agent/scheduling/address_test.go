@@ -22,7 +22,8 @@ func TestPodFollowsItsHostAddress(t *testing.T) {
 			v := NewView()
 			n := Node{Name: "n1", CPU: 1000, Memory: gi, Pods: 10, Ready: true}
 			v.PutNode(n)
-			n.Name, n.Addresses = "n2", []netip.Addr{addr}
+			n.Name = "n2"
+			n.Addresses = []netip.Addr{addr}
 			tt.change(v, &n)
 			v.PutNode(n)
 			if got := cmp.Or(Choose(v, []Pod{{Key: "a", Shape: shape}})[0].Node, "pending"); got != tt.want {

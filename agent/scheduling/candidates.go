@@ -44,9 +44,19 @@ func (s *Shape) constraints() *constraints {
 	if s.Rules != nil {
 		c.rules = *s.Rules
 	}
-	c.shape.CPU, c.shape.Memory, c.shape.Disk, c.shape.newVolumeBytes = 0, 0, 0, 0
-	c.shape.Ports, c.shape.Images, c.shape.Takes, c.shape.Rules = nil, nil, nil, nil
-	c.rules.Near, c.rules.Apart, c.rules.Weighted, c.rules.Spreads, c.rules.key = nil, nil, nil, nil, ""
+	c.shape.CPU = 0
+	c.shape.Memory = 0
+	c.shape.Disk = 0
+	c.shape.newVolumeBytes = 0
+	c.shape.Ports = nil
+	c.shape.Images = nil
+	c.shape.Takes = nil
+	c.shape.Rules = nil
+	c.rules.Near = nil
+	c.rules.Apart = nil
+	c.rules.Weighted = nil
+	c.rules.Spreads = nil
+	c.rules.key = ""
 	return c
 }
 
@@ -63,7 +73,8 @@ func (c *chooser) enter(k class) {
 	s := shape{Shape: c.view.withNewVolumes(c.pods[k.pods[0]].Shape), key: k.key, filtered: c.shape.filtered}
 	same := reflect.DeepEqual(s.appliesTo, s.constraints())
 	if !same {
-		s.filtered, c.cells.valid = c.filter(s.Shape), false
+		s.filtered = c.filter(s.Shape)
+		c.cells.valid = false
 	}
 	if last != nil && !sameSize(last, s.Shape) {
 		clear(c.rooms)

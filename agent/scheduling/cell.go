@@ -98,7 +98,8 @@ func (c *chooser) buildHeaps(owner string) {
 
 // fill replaces the entries of a heap with the cell's candidates that have room.
 func (c *chooser) fill(h *heap, members []int32) {
-	candidates, entries := c.shape.candidates, slices.Grow(h.entries[:0], len(members))
+	candidates := c.shape.candidates
+	entries := slices.Grow(h.entries[:0], len(members))
 	for _, i := range members {
 		k := &candidates[i]
 		if room := c.room(k.slot); room == noRoom {
@@ -106,11 +107,15 @@ func (c *chooser) fill(h *heap, members []int32) {
 		} else {
 			entries = entries[:len(entries)+1]
 			e := &entries[len(entries)-1]
-			e.rank, e.slot, e.missing, e.penalty = room|c.rankByClass(k.slot, k.missing), k.slot, k.missing, k.penalty
+			e.rank = room | c.rankByClass(k.slot, k.missing)
+			e.slot = k.slot
+			e.missing = k.missing
+			e.penalty = k.penalty
 		}
 	}
 	first := candidates[members[0]].slot
-	h.zone, h.entries = c.zone(first), entries
+	h.zone = c.zone(first)
+	h.entries = entries
 	if open := c.limits.allows(&c.limits.cell, first); c.shape.survey.result == nil && (!open || len(c.limits.node.hard) > 0) {
 		for i := range entries {
 			if slot := entries[i].slot; !open || !c.limits.allows(&c.limits.node, slot) {
@@ -143,7 +148,8 @@ func (c *chooser) pop() int32 {
 	if c.limits.raised {
 		c.unpark()
 	}
-	best, bestTier := -1, tier(0)
+	best := -1
+	bestTier := tier(0)
 	for i := range c.heaps {
 		h := &c.heaps[i]
 		c.skip(i)
@@ -152,7 +158,8 @@ func (c *chooser) pop() int32 {
 		}
 		t := c.tier(h).plus(c.limits.cell.penalty(h.entries[0].slot))
 		if best < 0 || t < bestTier || t == bestTier && c.before(&h.entries[0], &c.heaps[best].entries[0]) {
-			best, bestTier = i, t
+			best = i
+			bestTier = t
 		}
 	}
 	c.top = best
@@ -181,7 +188,8 @@ func (c *chooser) skip(heap int) {
 // drop removes the top of a heap.
 func (c *chooser) drop(h *heap) {
 	last := len(h.entries) - 1
-	h.entries[0], h.entries = h.entries[last], h.entries[:last]
+	h.entries[0] = h.entries[last]
+	h.entries = h.entries[:last]
 	c.down(h, 0)
 }
 

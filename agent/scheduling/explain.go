@@ -33,11 +33,16 @@ func (v *View) Explain(p Pod) *Refusal {
 // is Apart, it checks p's anti-affinity. If f is Repelled, it checks the anti-affinity of the
 // placed Pods.
 func (v *View) conflicts(p *Pod, f Filter) string {
-	byRule, suitable := map[string][]string{}, map[string]map[int32]bool{}
+	byRule := map[string][]string{}
+	suitable := map[string]map[int32]bool{}
 	for key, at := range v.pods {
-		rules, holder, other := p.Shape.Rules, p.Labels, at.labels
+		rules := p.Shape.Rules
+		holder := p.Labels
+		other := at.labels
 		if f == Repelled {
-			rules, holder, other = at.rules, at.labels, p.Labels
+			rules = at.rules
+			holder = at.labels
+			other = p.Labels
 		}
 		if rules == nil || at.labels == nil || key == p.Key {
 			continue

@@ -50,7 +50,9 @@ func (l *imageIndex) refresh() {
 	if l.builtVersion == l.version {
 		return
 	}
-	l.builtVersion, l.ids, l.byDigest = l.version, map[string]int32{}, map[string][]layer{}
+	l.builtVersion = l.version
+	l.ids = map[string]int32{}
+	l.byDigest = map[string][]layer{}
 	for _, img := range l.images {
 		if _, done := l.byDigest[img.Digest]; done || len(img.Layers) == 0 {
 			continue
@@ -81,7 +83,8 @@ func (v *View) resolveImages(names []string) []imageRef {
 	for i, name := range names {
 		w := imageRef{id: -1}
 		if img, known := v.imageIndex.images[name]; known {
-			w.layers, name = v.imageIndex.byDigest[img.Digest], img.Digest
+			w.layers = v.imageIndex.byDigest[img.Digest]
+			name = img.Digest
 		}
 		if id, held := v.images.ids[name]; held {
 			w.id = id
@@ -114,7 +117,8 @@ func (v *View) missingImageSize(n *node, images []imageRef) uint8 {
 // nodeLayers returns the bit set of the layers on a node.
 func (v *View) nodeLayers(n *node) []uint64 {
 	if n.layersAt != v.imageIndex.builtVersion {
-		n.layersAt, n.layers = v.imageIndex.builtVersion, nil
+		n.layersAt = v.imageIndex.builtVersion
+		n.layers = nil
 		for _, name := range n.Images {
 			for _, l := range v.imageIndex.byDigest[name] {
 				n.layers = setBit(n.layers, l.id)

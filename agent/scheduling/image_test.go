@@ -11,7 +11,9 @@ func withImages(images ...string) func(*Node) { return func(n *Node) { n.Images 
 
 func TestChoosePrefersCachedLayers(t *testing.T) {
 	const mib = 1 << 20
-	base, big, small := Layer{"base", 200 * mib}, Layer{"big", 300 * mib}, Layer{"small", mib}
+	base := Layer{"base", 200 * mib}
+	big := Layer{"big", 300 * mib}
+	small := Layer{"small", mib}
 	v1 := Image{Name: "web:v1", Digest: "d1", Layers: []Layer{base, small}}
 	v2 := Image{Name: "web:v2", Digest: "d2", Layers: []Layer{base, big}}
 	other := Image{Name: "job:v1", Digest: "d3", Layers: []Layer{big, small}}

@@ -46,11 +46,13 @@ func (g pairGenerator) term() (ours Term, theirs corev1.NodeSelectorTerm) {
 			m.Values = []string{g.number()}
 		case Exists, Missing:
 		}
-		ours.Labels, theirs.MatchExpressions = append(ours.Labels, m), append(theirs.MatchExpressions, requirement(m))
+		ours.Labels = append(ours.Labels, m)
+		theirs.MatchExpressions = append(theirs.MatchExpressions, requirement(m))
 	}
 	if g.IntN(3) == 0 {
 		m := Match{Key: "metadata.name", Op: []Op{In, NotIn}[g.IntN(2)], Values: []string{g.pick("n1", "n2")}}
-		ours.Names, theirs.MatchFields = []Match{m}, []corev1.NodeSelectorRequirement{requirement(m)}
+		ours.Names = []Match{m}
+		theirs.MatchFields = []corev1.NodeSelectorRequirement{requirement(m)}
 	}
 	return ours, theirs
 }
@@ -68,7 +70,8 @@ func TestNodeAffinityMatchesKubernetes(t *testing.T) {
 			required := &corev1.NodeSelector{}
 			for range terms {
 				ours, theirs := g.term()
-				rules.Affinity, required.NodeSelectorTerms = append(rules.Affinity, ours), append(required.NodeSelectorTerms, theirs)
+				rules.Affinity = append(rules.Affinity, ours)
+				required.NodeSelectorTerms = append(required.NodeSelectorTerms, theirs)
 			}
 			affinity.RequiredDuringSchedulingIgnoredDuringExecution = required
 		}

@@ -31,17 +31,20 @@ type minCount struct {
 }
 
 func (f *minCount) find(counts []int32) {
-	lowest, domains := int32(0), 0
+	var lowest int32
+	domains := 0
 	for domain, eligible := range f.eligible {
 		switch n := counts[domain]; {
 		case !eligible:
 		case domains == 0 || n < lowest:
-			lowest, domains = n, 1
+			lowest = n
+			domains = 1
 		case n == lowest:
 			domains++
 		}
 	}
-	f.count, f.domains = lowest, domains
+	f.count = lowest
+	f.domains = domains
 }
 
 // skew returns a domain's skew after one more Pod is placed in it.
@@ -131,7 +134,8 @@ func (s *scope) penalty(slot int32) (sum int64) {
 // assign puts each limit into its scope.
 func (s *limits) assign() {
 	for i := range s.all {
-		l, sc := &s.all[i], &s.cell
+		l := &s.all[i]
+		sc := &s.cell
 		if l.axis.single {
 			sc = &s.node
 		}
@@ -204,7 +208,8 @@ func (s *limits) placed(slot int32) {
 
 // limit computes the inter-Pod limits of p's class.
 func (c *chooser) limit(p *Pod) {
-	l, v := &c.limits, c.view
+	l := &c.limits
+	v := c.view
 	*l = limits{all: l.all[:0], parked: l.parked[:0], counts: l.counts[:0]}
 	if !c.hasPeerRules || p.Labels == nil {
 		return
@@ -234,7 +239,8 @@ func (c *chooser) addPeerLimit(h *holders, own *boundRules) {
 		}
 	}
 	if h.total > 0 || out.self > 0 {
-		out.rule, out.axis = &AffinityTerm{Topology: h.topology}, c.view.axis(h.topology)
+		out.rule = &AffinityTerm{Topology: h.topology}
+		out.axis = c.view.axis(h.topology)
 		out.counts = c.limits.sum(out.axis, h.counts)
 		c.limits.all = append(c.limits.all, out)
 	}
@@ -242,7 +248,8 @@ func (c *chooser) addPeerLimit(h *holders, own *boundRules) {
 
 // addOwnLimits adds the class's own rules. memberOf lists the groups that its Pods belong to.
 func (c *chooser) addOwnLimits(s *Shape, b *boundRules, memberOf []*group) {
-	l, r := &c.limits, s.Rules
+	l := &c.limits
+	r := s.Rules
 	newLimit := func(filter Filter, rule *AffinityTerm, g *group) limit {
 		out := limit{filter: filter, rule: rule, axis: c.view.axis(rule.Topology)}
 		if slices.Contains(memberOf, g) {
@@ -264,12 +271,14 @@ func (c *chooser) addOwnLimits(s *Shape, b *boundRules, memberOf []*group) {
 	}
 	for i := range r.Weighted {
 		preferred := newLimit(Near, &r.Weighted[i].AffinityTerm, b.preferred[i])
-		preferred.soft, preferred.weight = true, r.Weighted[i].Weight
+		preferred.soft = true
+		preferred.weight = r.Weighted[i].Weight
 		add(preferred, b.preferred[i])
 	}
 	for i := range r.Spreads {
 		spread := newLimit(Skewed, &r.Spreads[i].AffinityTerm, b.spread[i])
-		spread.soft, spread.spread = r.Spreads[i].Soft, &r.Spreads[i]
+		spread.soft = r.Spreads[i].Soft
+		spread.spread = &r.Spreads[i]
 		c.countSpread(s, &spread, b.spread[i])
 		l.all = append(l.all, spread)
 	}
@@ -279,7 +288,8 @@ func (c *chooser) addOwnLimits(s *Shape, b *boundRules, memberOf []*group) {
 func (c *chooser) countSpread(s *Shape, l *limit, g *group) {
 	d := c.domains(s, l.spread)
 	l.counts = c.limits.sum(&d.counted, g.counts)
-	l.minCount.eligible, l.minCount.zero = d.eligible, d.n < l.spread.MinDomains
+	l.minCount.eligible = d.eligible
+	l.minCount.zero = d.n < l.spread.MinDomains
 	l.minCount.find(l.counts)
 }
 

@@ -154,7 +154,8 @@ func (m *model) near(n *Node, p *Pod) bool {
 	meetsAll := func(other *Pod) bool {
 		return !slices.ContainsFunc(near, func(a AffinityTerm) bool { return !m.selects(a.Peers, p, other) })
 	}
-	others, found := false, 0
+	others := false
+	found := 0
 	for _, a := range near {
 		if _, present := n.Labels[a.Topology]; !present {
 			return false
@@ -230,7 +231,8 @@ func drawWithRules(t *rapid.T) (nodes []Node, running, waiting []Pod) {
 		n.Ready = rapid.IntRange(0, 7).Draw(t, "ready") > 0
 		n.Cordoned = rapid.IntRange(0, 7).Draw(t, "cordoned") == 0
 		if zone := rapid.SampledFrom([]string{"", "x", "y", "z"}).Draw(t, "zone"); zone != "" {
-			n.Zone, n.Labels["zone"] = zone, zone
+			n.Zone = zone
+			n.Labels["zone"] = zone
 		}
 		if rapid.IntRange(0, 2).Draw(t, "has a disk") > 0 {
 			n.Labels["disk"] = rapid.SampledFrom([]string{"ssd", "hdd", "3"}).Draw(t, "disk")
@@ -247,7 +249,8 @@ func drawWithRules(t *rapid.T) (nodes []Node, running, waiting []Pod) {
 		case 0:
 			p.Namespaces = []string{"b"}
 		case 1:
-			p.ByLabels, p.In = true, []Match{{Key: "env", Values: []string{"prod"}}}
+			p.ByLabels = true
+			p.In = []Match{{Key: "env", Values: []string{"prod"}}}
 		case 2:
 			p.MatchNone = true
 		case 3:
@@ -299,7 +302,8 @@ func drawWithRules(t *rapid.T) (nodes []Node, running, waiting []Pod) {
 	}
 	for i := range rapid.IntRange(0, 6).Draw(t, "running") {
 		p := pod("running", i)
-		p.Node, p.Terminating = fmt.Sprintf("n%d", rapid.IntRange(0, 7).Draw(t, "on")), rapid.IntRange(0, 4).Draw(t, "leaving") == 0
+		p.Node = fmt.Sprintf("n%d", rapid.IntRange(0, 7).Draw(t, "on"))
+		p.Terminating = rapid.IntRange(0, 4).Draw(t, "leaving") == 0
 		running = append(running, p)
 	}
 	for i := range rapid.IntRange(1, 12).Draw(t, "waiting") {
@@ -339,7 +343,8 @@ func (m *model) check(t *rapid.T, p Pod, c Choice) {
 func TestChooseMatchesModel(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := drawWithRules(t)
-		m, v := &model{nodes: nodes, pods: slices.Clone(running)}, buildWithNamespaces(nodes, running)
+		m := &model{nodes: nodes, pods: slices.Clone(running)}
+		v := buildWithNamespaces(nodes, running)
 		for _, p := range waiting {
 			c := Choose(v, []Pod{p})[0]
 			m.check(t, p, c)
@@ -354,7 +359,8 @@ func TestChooseMatchesModel(t *testing.T) {
 func TestChooseBatchMatchesModel(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := drawWithRules(t)
-		m, v := &model{nodes: nodes, pods: slices.Clone(running)}, buildWithNamespaces(nodes, running)
+		m := &model{nodes: nodes, pods: slices.Clone(running)}
+		v := buildWithNamespaces(nodes, running)
 		got := Choose(v, waiting)
 		for k := range (&chooser{view: v, pods: waiting}).classes() { // in placement order
 			for _, i := range k.pods {

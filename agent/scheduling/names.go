@@ -13,7 +13,8 @@ func (n *interner) get(name string) int32 {
 	id, ok := n.ids[name]
 	if !ok {
 		if last := len(n.free) - 1; last >= 0 {
-			id, n.free = n.free[last], n.free[:last]
+			id = n.free[last]
+			n.free = n.free[:last]
 		} else {
 			id = int32(len(n.uses))
 			n.uses = append(n.uses, 0)

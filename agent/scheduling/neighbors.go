@@ -201,8 +201,12 @@ func (v *View) PutNamespace(name string, labels map[string]string) {
 // members of those groups.
 func (v *View) regroup() {
 	v.epoch = epochs.Add(1)
-	v.groups, v.byKey, v.rules = nil, map[string]*group{}, map[ruleKey]*boundRules{}
-	v.numExcluding, v.numPreferring, v.counted = 0, 0, 0
+	v.groups = nil
+	v.byKey = map[string]*group{}
+	v.rules = map[ruleKey]*boundRules{}
+	v.numExcluding = 0
+	v.numPreferring = 0
+	v.counted = 0
 	for _, pod := range v.pods {
 		if pod.rules.affectsOthers() && pod.labels != nil {
 			v.bind(pod.rules, pod.labels)
@@ -267,7 +271,8 @@ func (b *boundRules) hold(g *group, topology string, weight int32) {
 	}
 	i := slices.IndexFunc(g.holders, func(h *holders) bool { return h.topology == topology && h.weight == weight })
 	if i < 0 {
-		i, g.holders = len(g.holders), append(g.holders, &holders{topology: topology, weight: weight})
+		i = len(g.holders)
+		g.holders = append(g.holders, &holders{topology: topology, weight: weight})
 	}
 	b.holds = append(b.holds, g.holders[i])
 }
@@ -323,7 +328,9 @@ func (v *View) groupsOf(l *Labels) []*group {
 		return nil
 	}
 	if l.epoch != v.epoch {
-		l.epoch, l.checked, l.groups = v.epoch, 0, nil
+		l.epoch = v.epoch
+		l.checked = 0
+		l.groups = nil
 	}
 	for ; l.checked < len(v.groups); l.checked++ {
 		if g := v.groups[l.checked]; g.matches(v, l) {

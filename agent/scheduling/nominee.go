@@ -81,7 +81,8 @@ func (c *chooser) reserve(n *nominee) {
 		return
 	}
 	at := c.view.withNewVolumes(n.Shape).placement(slot)
-	at.claims, at.labels = nil, n.Labels
+	at.claims = nil
+	at.labels = n.Labels
 	c.view.allocate(at)
 	c.rooms[slot] = 0
 	c.view.updateGroups(&at, 1)

@@ -10,7 +10,8 @@ func TestNomineesKeepTheirReservations(t *testing.T) {
 			v := view(newNode("n1"), newNode("n2"))
 			v.PutPod(Pod{Key: "ending", Node: "n1", Terminating: true, Shape: &Shape{CPU: 4000}})
 			v.PutPod(Pod{Key: "also ending", Node: "n2", Terminating: true, Shape: &Shape{CPU: 2000}})
-			small, large := Pod{Key: keys[0], Shape: withPriority(5, Shape{CPU: 1000})}, Pod{Key: keys[1], Shape: withPriority(5, Shape{CPU: 4000})}
+			small := Pod{Key: keys[0], Shape: withPriority(5, Shape{CPU: 1000})}
+			large := Pod{Key: keys[1], Shape: withPriority(5, Shape{CPU: 4000})}
 			for node, p := range map[string]Pod{"n1": small, "n2": large} {
 				p.Node = node
 				v.Nominate(p)

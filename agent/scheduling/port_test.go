@@ -6,7 +6,8 @@ import (
 )
 
 func TestPortsConflictOnlyOnTheSameAddress(t *testing.T) {
-	all, one := Port{Protocol: "TCP", Number: 80}, Port{Protocol: "TCP", Number: 80, Addr: netip.MustParseAddr("127.0.0.1")}
+	all := Port{Protocol: "TCP", Number: 80}
+	one := Port{Protocol: "TCP", Number: 80, Addr: netip.MustParseAddr("127.0.0.1")}
 	for _, tt := range []struct {
 		a, b     Port
 		conflict bool

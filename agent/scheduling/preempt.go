@@ -72,7 +72,8 @@ func (v *View) Preempt(p Pod, guard func() func(key string) bool) *Preemption {
 		}
 		name := v.nodes[node.slot].Name
 		if best == nil || cmp.Or(candidateCost.compare(bestCost), cmp.Compare(name, best.Node)) < 0 {
-			best, bestCost = &Preemption{Node: name, Pods: keys}, candidateCost
+			best = &Preemption{Node: name, Pods: keys}
+			bestCost = candidateCost
 		}
 	}
 	return best
@@ -137,12 +138,14 @@ func (v *View) RemoveClass(name string) {
 
 // Priority returns the priority of a Pod of shape s. It returns false if the class does not exist.
 func (v *View) Priority(s *Shape) (Priority, bool) {
-	p, ok := v.defaultClass, true
+	p := v.defaultClass
+	ok := true
 	if s.Class != "" {
 		p, ok = v.classes[s.Class]
 	}
 	if s.Priority != nil {
-		p.Value, ok = *s.Priority, true
+		p.Value = *s.Priority
+		ok = true
 	}
 	return p, ok
 }

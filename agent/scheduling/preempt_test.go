@@ -66,7 +66,8 @@ func TestPreemptionConverges(t *testing.T) {
 		pods := map[string]Pod{}
 		for _, p := range slices.Concat(running, waiting) {
 			p.Shape = withPriority(rapid.Int32Range(0, 3).Draw(t, "priority"), *p.Shape)
-			p.Node, p.Terminating = "", false
+			p.Node = ""
+			p.Terminating = false
 			pods[p.Key] = p
 		}
 		v := buildWithNamespaces(nodes, nil)

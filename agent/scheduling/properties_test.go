@@ -85,7 +85,10 @@ func TestNoOvercommit(t *testing.T) {
 			var gotNewPod bool
 			ports := map[Port]int{}
 			tally := func(p Pod) {
-				cpu, memory, disk, pods = cpu+p.Shape.CPU, memory+p.Shape.Memory, disk+p.Shape.Disk, pods+1
+				cpu += p.Shape.CPU
+				memory += p.Shape.Memory
+				disk += p.Shape.Disk
+				pods++
 				for _, port := range p.Shape.Ports {
 					ports[port]++
 				}
@@ -197,7 +200,8 @@ func TestSpreadIsEvenOnIdenticalNodes(t *testing.T) {
 		}
 		count := rapid.IntRange(1, 60).Draw(t, "replicas")
 		rounds := rapid.IntRange(1, 4).Draw(t, "rounds")
-		nodes, inZone := map[string]int{}, map[int]int{}
+		nodes := map[string]int{}
+		inZone := map[int]int{}
 		for round := range rounds {
 			pods := replicas("web", count, Shape{CPU: 1})
 			for i, c := range Choose(v, pods) {
@@ -210,14 +214,18 @@ func TestSpreadIsEvenOnIdenticalNodes(t *testing.T) {
 				inZone[n%zones]++
 			}
 		}
-		low, high := 1<<30, 0
+		low := 1 << 30
+		high := 0
 		for i := range zones * each {
 			n := nodes[fmt.Sprintf("n%d", i)]
-			low, high = min(low, n), max(high, n)
+			low = min(low, n)
+			high = max(high, n)
 		}
-		zlow, zhigh := 1<<30, 0
+		zlow := 1 << 30
+		zhigh := 0
 		for z := range zones {
-			zlow, zhigh = min(zlow, inZone[z]), max(zhigh, inZone[z])
+			zlow = min(zlow, inZone[z])
+			zhigh = max(zhigh, inZone[z])
 		}
 		if high-low > 1 || zhigh-zlow > 1 {
 			t.Fatalf("got %d to %d Pods per node and %d to %d per zone, want differences of at most 1", low, high, zlow, zhigh)

@@ -70,7 +70,8 @@ func TestFullQuotaAllowsReplacements(t *testing.T) {
 	if r := v.Refuse(next); r != nil {
 		t.Errorf("the replacement of a Pod that must leave its node was refused: %s", r)
 	}
-	old.Terminating, next.Replacement = true, false
+	old.Terminating = true
+	next.Replacement = false
 	v.PutPod(old)
 	if r := v.Refuse(next); r != nil {
 		t.Errorf("the replacement of a terminating Pod was refused: %s", r)

@@ -213,7 +213,8 @@ func (v *View) capacityFilters(i int32, s *Shape) filterSet {
 
 // refuse explains why a Pod of the current class is unschedulable.
 func (c *chooser) refuse() *Refusal {
-	v, s := c.view, c.shape.Shape
+	v := c.view
+	s := c.shape.Shape
 	if s.Awaits {
 		return &Refusal{Reasons: []Reason{{Filter: Absent, Detail: s.Absent}}}
 	}
@@ -281,11 +282,13 @@ func (s *Shape) amounts(at *slot, f Filter) (left, need int64, measured bool) {
 // worst returns the filter for the resource that a node lacks most. The node is counted under that
 // filter.
 func (s *Shape) worst(at *slot, first Filter, failed filterSet) Filter {
-	worst, greatest := first, 0.0
+	worst := first
+	greatest := 0.0
 	for _, f := range []Filter{CPU, Memory, Disk} {
 		left, need, _ := s.amounts(at, f)
 		if lack := shortfall(left, need); first >= CPU && failed.has(f) && lack > greatest {
-			worst, greatest = f, lack
+			worst = f
+			greatest = lack
 		}
 	}
 	return worst
@@ -399,7 +402,8 @@ type maxFree struct {
 
 func (m *maxFree) observe(n int64, node string) {
 	if m.node == "" || n > m.n || n == m.n && node < m.node {
-		m.n, m.node = n, node
+		m.n = n
+		m.node = node
 	}
 }
 

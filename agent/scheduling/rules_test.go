@@ -223,7 +223,8 @@ func TestPreferencesWithinOnePass(t *testing.T) {
 		Weighted:  []WeightedAffinityTerm{{-30, withApp(host, "web")}},
 		Preferred: []PreferredTerm{{50, Term{Labels: []Match{labelIn("disk", "ssd")}}}},
 	})})
-	pods[0].Labels, pods[1].Labels = app("web"), app("web")
+	pods[0].Labels = app("web")
+	pods[1].Labels = app("web")
 	together := Choose(v, pods)[1]
 	pods[0].Node = "a"
 	v.PutPod(pods[0])
@@ -251,7 +252,8 @@ func TestFilterReuseBetweenClasses(t *testing.T) {
 	spread := func(by Spread, topologies ...string) Shape {
 		var r Rules
 		for _, topology := range topologies {
-			by.AffinityTerm, by.MaxSkew = withApp(topology, "db"), 1
+			by.AffinityTerm = withApp(topology, "db")
+			by.MaxSkew = 1
 			r.Spreads = append(r.Spreads, by)
 		}
 		return Shape{Rules: NewRules(r)}
@@ -307,7 +309,8 @@ func TestEachClassIsSpreadByItsOwnTopology(t *testing.T) {
 
 // Classes of the same size share the cached capacity of each node.
 func TestCapacityCacheBetweenClasses(t *testing.T) {
-	port, claim := []Port{{Protocol: "TCP", Number: 80}}, []string{"default/data"}
+	port := []Port{{Protocol: "TCP", Number: 80}}
+	claim := []string{"default/data"}
 	for name, tt := range map[string]struct {
 		first, second Shape
 		prepare       func(v *View)
@@ -461,7 +464,8 @@ func BenchmarkChooseWithRules(b *testing.B) {
 			pods := make([]Pod, 0, waiting)
 			for i := range owners {
 				name := fmt.Sprintf("new-%d", i)
-				shape, labels := &Shape{CPU: 50 + int64(i%20), Memory: gi / 8, Rules: NewRules(rules(name))}, app(name)
+				shape := &Shape{CPU: 50 + int64(i%20), Memory: gi / 8, Rules: NewRules(rules(name))}
+				labels := app(name)
 				for j := range waiting / owners {
 					pods = append(pods, Pod{Key: fmt.Sprintf("default/%s-%d", name, j), Owner: name, Shape: shape, Labels: labels})
 				}

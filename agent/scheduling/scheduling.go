@@ -99,7 +99,8 @@ func (c *chooser) classes() func(yield func(class) bool) {
 		c.nominate()
 		keys := map[*Shape]string{}
 		waiting := map[string]int{}
-		members, all := make([]member, len(c.pods)), make([]*member, len(c.pods))
+		members := make([]member, len(c.pods))
+		all := make([]*member, len(c.pods))
 		for i, p := range c.pods {
 			key, ok := keys[p.Shape]
 			if !ok {
@@ -284,7 +285,8 @@ func (c *chooser) place(k class) {
 		if c.forbidden(k, 0) {
 			return
 		}
-		nominated, numReserved := c.nominatedSlot(k), len(c.reserved)
+		nominated := c.nominatedSlot(k)
+		numReserved := len(c.reserved)
 		if nominated < 0 && k.nominee {
 			c.reservePeers(k)
 			c.limit(&c.pods[c.current])
@@ -336,8 +338,10 @@ func (c *chooser) assign(k class, i int, slot int32) {
 		c.choices[at].Refused = c.shape.refused
 		return
 	}
-	c.choices[at].Node, c.choices[at].Priority = c.view.nodes[slot].Name, k.priority
-	c.choices[at].Best, c.choices[at].Survey = c.scores(), c.shape.survey.result
+	c.choices[at].Node = c.view.nodes[slot].Name
+	c.choices[at].Priority = k.priority
+	c.choices[at].Best = c.scores()
+	c.choices[at].Survey = c.shape.survey.result
 	placement := c.shape.placement(slot)
 	placement.owner = k.owner
 	placement.quotaUsage = c.pods[at].quotaUsage()

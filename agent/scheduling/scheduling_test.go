@@ -172,7 +172,10 @@ func TestChooseRefuses(t *testing.T) {
 			want:  "0/2 nodes fit: 1 under resource pressure or failing, 1 shutting down",
 		},
 		"full disk": {
-			nodes: []Node{newNode("n1", func(n *Node) { n.Unfit, n.Problem = true, "its disk is full" }), newNode("n2", cordoned)},
+			nodes: []Node{newNode("n1", func(n *Node) {
+				n.Unfit = true
+				n.Problem = "its disk is full"
+			}), newNode("n2", cordoned)},
 			shape: Shape{CPU: 100, Pin: "n1"},
 			want:  "0/2 nodes fit: 1 cordoned, 1 under resource pressure or failing (n1: its disk is full)",
 		},
@@ -295,7 +298,10 @@ func TestHostPortUsedOncePerNode(t *testing.T) {
 // The Pods have no requests and no siblings, and their load appears only after they start. They
 // must be spread anyway.
 func TestJobBurstIsSpread(t *testing.T) {
-	busier := func(n *Node) { n.Load, n.Pods = 0.2, 250 }
+	busier := func(n *Node) {
+		n.Load = 0.2
+		n.Pods = 250
+	}
 	v := view(newNode("a", func(n *Node) { n.Pods = 250 }), newNode("b", busier), newNode("c", busier))
 	var jobs []Pod
 	for i := range 50 {

@@ -178,7 +178,8 @@ func (c *chooser) down(h *heap, i int) {
 	for child := 2*i + 1; child < len(e); i, child = child, 2*child+1 {
 		if child+1 < len(e) {
 			// Either child is equally likely to be better, so a branch would be mispredicted.
-			left, right := &e[child], &e[child+1]
+			left := &e[child]
+			right := &e[child+1]
 			_, less := bits.Sub64(uint64(right.rank), uint64(left.rank), 0)
 			_, less = bits.Sub64(uint64(right.penalty), uint64(left.penalty), less)
 			child += int(less)

@@ -41,7 +41,8 @@ func (s *Score) MiB() int {
 // Decided describes why the chosen node beat the runner-up. It returns "" if there was no other
 // node.
 func (c *Choice) Decided() string {
-	a, b := &c.Best[0], &c.Best[1]
+	a := &c.Best[0]
+	b := &c.Best[1]
 	switch {
 	case b.Node == "":
 		return ""
@@ -101,9 +102,11 @@ func (c *chooser) offer(e entry, t tier) bool {
 	}
 	p.n = min(p.n+1, numBest)
 	for i := p.n - 1; i > at; i-- {
-		p.entry[i], p.tier[i] = p.entry[i-1], p.tier[i-1]
+		p.entry[i] = p.entry[i-1]
+		p.tier[i] = p.tier[i-1]
 	}
-	p.entry[at], p.tier[at] = e, t
+	p.entry[at] = e
+	p.tier[at] = t
 	return true
 }
 
@@ -192,7 +195,8 @@ func (v *View) Without(keys []string, do func()) {
 			continue
 		}
 		delete(v.pods, key)
-		removed, out = append(removed, key), append(out, at)
+		removed = append(removed, key)
+		out = append(out, at)
 		v.deallocate(at)
 		v.updateGroups(&at, -1)
 		if !at.terminating {

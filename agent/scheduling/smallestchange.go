@@ -59,7 +59,8 @@ func (e *changeFinder) consider(slot int32, failed filterSet) {
 		if e.full {
 			e.exhausted &= exhausted
 		} else {
-			e.exhausted, e.full = exhausted, true
+			e.exhausted = exhausted
+			e.full = true
 		}
 		if exhausted != 0 {
 			e.offer(makeRoom, lack, slot)
@@ -112,7 +113,10 @@ func (e *changeFinder) offer(kind int, cost float64, slot int32) bool {
 	if e.kind != noChange && cmp.Or(cmp.Compare(e.kind, kind), cmp.Compare(e.cost, cost), strings.Compare(e.node, node)) <= 0 {
 		return false
 	}
-	e.kind, e.cost, e.node, e.slot = kind, cost, node, slot
+	e.kind = kind
+	e.cost = cost
+	e.node = node
+	e.slot = slot
 	return true
 }
 

@@ -22,7 +22,8 @@ type space struct {
 func (v *View) SetSpace(node string, left int64) {
 	s := v.spaces[node]
 	grown := !s.measured || left > s.left
-	s.measured, s.left = true, left
+	s.measured = true
+	s.left = left
 	v.spaces[node] = s
 	if grown && v.hasPendingClaim() {
 		v.generation++
@@ -34,7 +35,8 @@ func (v *View) SetSpace(node string, left int64) {
 func (v *View) SetFree(node string, free int64) {
 	s := v.spaces[node]
 	grown := s.reported && !s.measured && free > s.free
-	s.reported, s.free = true, free
+	s.reported = true
+	s.free = free
 	v.spaces[node] = s
 	if grown && v.hasPendingClaim() {
 		v.generation++
@@ -64,7 +66,8 @@ func (v *View) commitSpace(c Claim, sign int64) {
 
 // space returns how many bytes are available for new volumes on a node.
 func (v *View) space(slot int32) int64 {
-	n, left := &v.nodes[slot], int64(math.MaxInt64)
+	n := &v.nodes[slot]
+	left := int64(math.MaxInt64)
 	s := v.spaces[n.Name]
 	if n.Disk > 0 {
 		left = n.Disk - s.committed

@@ -190,19 +190,29 @@ func (v *View) Len() (nodes, pods int) {
 // PutNode adds or replaces a node. Its Pods are kept.
 func (v *View) PutNode(n Node) {
 	i := v.slotFor(n.Name)
-	s, old := &v.slots[i], &v.nodes[i]
+	s := &v.slots[i]
+	old := &v.nodes[i]
 	// The free amount is capacity minus usage. The capacity of an unknown node is 0.
-	s.cpu, s.memory, s.disk, s.pods = s.cpu+n.CPU, s.memory+n.Memory, s.disk+n.Disk, s.pods+n.Pods
+	s.cpu += n.CPU
+	s.memory += n.Memory
+	s.disk += n.Disk
+	s.pods += n.Pods
 	if old.known {
-		s.cpu, s.memory, s.disk, s.pods = s.cpu-old.CPU, s.memory-old.Memory, s.disk-old.Disk, s.pods-old.Pods
+		s.cpu -= old.CPU
+		s.memory -= old.Memory
+		s.disk -= old.Disk
+		s.pods -= old.Pods
 	}
 	if !old.known || !maps.Equal(old.Labels, n.Labels) {
 		v.axes = nil
 	}
 	v.forgetNode(i)
-	old.Node, old.known = n, true
+	old.Node = n
+	old.known = true
 	v.tally(&n, 1)
-	s.perCPU, s.perMemory, s.perPods = inverse(n.CPU), inverse(n.Memory), inverse(n.Pods)
+	s.perCPU = inverse(n.CPU)
+	s.perMemory = inverse(n.Memory)
+	s.perPods = inverse(n.Pods)
 	s.maxPods = uint16(min(max(n.Pods, 0), 0xffff))
 	s.zone = v.zones.get(n.Zone)
 	s.load = loadStep(n.Load)
@@ -218,8 +228,12 @@ func (v *View) RemoveNode(name string) {
 	if !ok || !v.nodes[i].known {
 		return
 	}
-	n, s := &v.nodes[i], &v.slots[i]
-	s.cpu, s.memory, s.disk, s.pods = s.cpu-n.CPU, s.memory-n.Memory, s.disk-n.Disk, s.pods-n.Pods
+	n := &v.nodes[i]
+	s := &v.slots[i]
+	s.cpu -= n.CPU
+	s.memory -= n.Memory
+	s.disk -= n.Disk
+	s.pods -= n.Pods
 	v.forgetNode(i)
 	v.release(i)
 	v.axes = nil
@@ -235,7 +249,9 @@ func (v *View) PutPod(p Pod) {
 	}
 	i := v.slotFor(p.Node)
 	at := p.Shape.placement(i)
-	at.owner, at.terminating, at.labels = p.Owner, p.Terminating, p.Labels
+	at.owner = p.Owner
+	at.terminating = p.Terminating
+	at.labels = p.Labels
 	at.quotaUsage = p.quotaUsage()
 	if at.rules.affectsOthers() && at.labels != nil {
 		v.bind(at.rules, at.labels)
@@ -276,8 +292,12 @@ func (v *View) RemovePod(key string) {
 }
 
 func (v *View) allocate(at placed) {
-	s, n := &v.slots[at.slot], &v.nodes[at.slot]
-	s.cpu, s.memory, s.disk, s.pods = s.cpu-at.cpu, s.memory-at.memory, s.disk-at.disk, s.pods-1
+	s := &v.slots[at.slot]
+	n := &v.nodes[at.slot]
+	s.cpu -= at.cpu
+	s.memory -= at.memory
+	s.disk -= at.disk
+	s.pods--
 	n.pods++
 	n.newVolumeBytes += at.newVolumeBytes
 	v.charge(at.quotaUsage, 1)
@@ -292,8 +312,12 @@ func (v *View) allocate(at placed) {
 }
 
 func (v *View) deallocate(at placed) {
-	s, n := &v.slots[at.slot], &v.nodes[at.slot]
-	s.cpu, s.memory, s.disk, s.pods = s.cpu+at.cpu, s.memory+at.memory, s.disk+at.disk, s.pods+1
+	s := &v.slots[at.slot]
+	n := &v.nodes[at.slot]
+	s.cpu += at.cpu
+	s.memory += at.memory
+	s.disk += at.disk
+	s.pods++
 	n.pods--
 	n.newVolumeBytes -= at.newVolumeBytes
 	v.charge(at.quotaUsage, -1)
@@ -345,10 +369,12 @@ func (v *View) slotFor(name string) int32 {
 	}
 	var i int32
 	if last := len(v.free) - 1; last >= 0 {
-		i, v.free = v.free[last], v.free[:last]
+		i = v.free[last]
+		v.free = v.free[:last]
 	} else {
 		i = int32(len(v.slots))
-		v.slots, v.nodes = append(v.slots, slot{}), append(v.nodes, node{})
+		v.slots = append(v.slots, slot{})
+		v.nodes = append(v.nodes, node{})
 	}
 	v.slots[i] = slot{hash: hash(name)}
 	v.nodes[i] = node{Node: Node{Name: name}}
@@ -375,7 +401,11 @@ func (v *View) forgetNode(i int32) {
 	for _, image := range n.Images {
 		v.images.drop(image)
 	}
-	n.Node, n.known, n.images, n.layers, n.layersAt = Node{Name: n.Name}, false, nil, nil, 0
+	n.Node = Node{Name: n.Name}
+	n.known = false
+	n.images = nil
+	n.layers = nil
+	n.layersAt = 0
 }
 
 func inverse(n int64) float32 {

@@ -35,7 +35,8 @@ func TestCleanupProtectsTheOnlyCopyOfAnImage(t *testing.T) {
 			}
 			objects = append(objects, n)
 		}
-		store, txn := state.New(), &logv1.Txn{}
+		store := state.New()
+		txn := &logv1.Txn{}
 		for _, obj := range objects {
 			op, err := object.Put(obj, 0)
 			if err != nil {

@@ -58,10 +58,14 @@ func TestUnreplicatedData(t *testing.T) {
 		"last replica":                  {v: &skeinv1.VolumeInfo{Node: "n2", NodeStatus: "Lost", Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n1", At: 50})}, copied: true, want: "its node n2 is lost"},
 		"one of two replicas":           {v: &skeinv1.VolumeInfo{Node: "n2", NodeStatus: "Lost", Copies: copies(&skeinv1.VolumeCopyInfo{Node: "n1", At: 50}, &skeinv1.VolumeCopyInfo{Node: "n3", At: 40})}, copied: true},
 	} {
-		tt.v.Volume, tt.v.Namespace, tt.v.Claim = "pvc-1", "default", "data"
-		own, copied := []string{"pvc-1"}, map[string]bool{}
+		tt.v.Volume = "pvc-1"
+		tt.v.Namespace = "default"
+		tt.v.Claim = "data"
+		own := []string{"pvc-1"}
+		copied := map[string]bool{}
 		if tt.copied {
-			own, copied["pvc-1"] = nil, true
+			own = nil
+			copied["pvc-1"] = true
 		}
 		got := strings.Join(unreplicatedData("n1", []*skeinv1.VolumeInfo{tt.v}, own, copied), ", ")
 		if (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
@@ -88,7 +92,8 @@ func writeStoredState(t *testing.T, dir string, at time.Time, change func(*corev
 		v, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "3"}, Status: ready}, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "4"}, Status: ready},
 	} {
 		op, opErr := object.Put(obj, 0)
-		txn.Ops, err = append(txn.Ops, op), errors.Join(err, opErr)
+		txn.Ops = append(txn.Ops, op)
+		err = errors.Join(err, opErr)
 	}
 	stores, opErr := consensus.OpenStores(filepath.Join(dir, bootstrap.RaftDir), slog.New(slog.DiscardHandler))
 	if err = errors.Join(err, opErr); err != nil {

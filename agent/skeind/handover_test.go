@@ -99,7 +99,8 @@ func TestHandoverStopsRemainingPods(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				mux, server := http.NewServeMux(), connect.NewServer()
+				mux := http.NewServeMux()
+				server := connect.NewServer()
 				skeinv1connect.RegisterClusterServiceHandler(server, handoverCluster{drainErr: tt.drainErr})
 				connecthttp.Mount(mux, server)
 				mux.Handle(shutdown.Path, shutdown.Handler(func(_ context.Context, req shutdown.Request, progress func(string)) {

@@ -60,7 +60,8 @@ func inspect(c *cli.Context) (*hostinfo.Report, error) {
 
 	// The checks for a cluster's first node need no token, and include the address ranges. The
 	// caller chooses a name if the host name is invalid.
-	cfg.Init, cfg.Join = true, nil
+	cfg.Init = true
+	cfg.Join = nil
 	if cfg.Name == "" {
 		cfg.Name = "node"
 	}

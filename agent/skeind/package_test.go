@@ -61,7 +61,8 @@ func prermDataDir(t *testing.T, settings string) string {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", fake+relocate.Replace(string(script)), "prerm", "remove")
-	cmd.Dir, cmd.Env = dir, []string{"PATH=" + os.Getenv("PATH")}
+	cmd.Dir = dir
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("prerm with %q: %v: %s", settings, err, out)

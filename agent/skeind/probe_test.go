@@ -11,7 +11,8 @@ import (
 
 func TestParseProbe(t *testing.T) {
 	t.Parallel()
-	source, to := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddrPort("192.0.2.2:4789")
+	source := netip.MustParseAddr("192.0.2.1")
+	to := netip.MustParseAddrPort("192.0.2.2:4789")
 	ip := func(protocol byte, body []byte) []byte {
 		return slices.Concat([]byte{0x45, 9: protocol, 11: 0}, source.AsSlice(), []byte{10, 0, 0, 2}, body)
 	}

@@ -33,7 +33,8 @@ const (
 func waitNodeReady(ctx context.Context, client skeinv1connect.ClusterServiceClient, node string, out io.Writer) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	since, reason := time.Time{}, "its agent is not responding"
+	since := time.Time{}
+	reason := "its agent is not responding"
 	for {
 		n, err := currentNode(ctx, client, node)
 		switch {
@@ -43,7 +44,8 @@ func waitNodeReady(ctx context.Context, client skeinv1connect.ClusterServiceClie
 				reason = err.Error()
 			}
 		case core.NodeStatus(n) != "Ready":
-			since, reason = time.Time{}, "its status is "+core.NodeStatus(n)
+			since = time.Time{}
+			reason = "its status is " + core.NodeStatus(n)
 		case since.IsZero():
 			since = time.Now()
 		case time.Since(since) >= readyStableTime:

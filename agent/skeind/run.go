@@ -239,8 +239,11 @@ func agentCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			cfg.Runc, cfg.Resident, cfg.RuncVersion = programs.Runc, programs.Resident, programs.RuncVersion
-			cfg.PauseProgram, cfg.Demo = programs.Shim, programs.Demo
+			cfg.Runc = programs.Runc
+			cfg.Resident = programs.Resident
+			cfg.RuncVersion = programs.RuncVersion
+			cfg.PauseProgram = programs.Shim
+			cfg.Demo = programs.Demo
 			debug.SetGCPercent(gcPercent)
 			return agent.Run(c.Context, cfg)
 		},
@@ -290,9 +293,11 @@ func config(c *cli.Context) (agent.Config, error) {
 		Version: buildVersion(), Logger: log, Labels: map[string]string{},
 		Announcement: announce,
 	}
-	cfg.RegistryConfig, cfg.RegistryKeys = c.String("registry-config"), c.String("docker-config")
+	cfg.RegistryConfig = c.String("registry-config")
+	cfg.RegistryKeys = c.String("docker-config")
 	cfg.AddressProgram = c.String("address-program")
-	cfg.SeccompDir, cfg.ForbidUpgrades = c.String("seccomp-dir"), c.Bool("forbid-upgrades")
+	cfg.SeccompDir = c.String("seccomp-dir")
+	cfg.ForbidUpgrades = c.Bool("forbid-upgrades")
 	cfg.PodLimit = c.Int64("max-pods")
 	if cfg.PodLimit == 0 {
 		return cfg, &agent.UsageError{Text: "--max-pods must be at least 1", Hint: `to keep Pods off a node, use "skein node cordon"`}
@@ -304,7 +309,8 @@ func config(c *cli.Context) (agent.Config, error) {
 	if r := cfg.ImageGC; r.High <= 0 || r.High > 1 || r.Low <= 0 || r.Low > r.High {
 		return cfg, &agent.UsageError{Text: "--image-gc-low and --image-gc-high must be percentages, and --image-gc-low must not exceed --image-gc-high"}
 	}
-	cfg.LogRetention, cfg.LogDiskShare = c.Duration("log-retention"), c.Float64("log-disk-percent")/100
+	cfg.LogRetention = c.Duration("log-retention")
+	cfg.LogDiskShare = c.Float64("log-disk-percent") / 100
 	if cfg.LogRetention < 0 || !(cfg.LogDiskShare > 0 && cfg.LogDiskShare <= 0.5) {
 		return cfg, &agent.UsageError{Text: "--log-retention must not be negative, and --log-disk-percent must be above 0 and at most 50"}
 	}

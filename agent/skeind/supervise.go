@@ -26,7 +26,8 @@ func allowHostActions(cfg *agent.Config) error {
 	if err != nil {
 		return err
 	}
-	cfg.Host.Reboot, cfg.Host.RebootRequired = system.Reboot, install.RebootRequired
+	cfg.Host.Reboot = system.Reboot
+	cfg.Host.RebootRequired = install.RebootRequired
 	cfg.Host.Installer = install.New(install.Config{
 		System: system, Program: self, Version: cfg.Version, Args: os.Args[2:], DataDir: cfg.DataDir, ShimDir: cfg.ShimDir, Socket: cfg.Socket,
 	})

@@ -14,7 +14,8 @@ func poolText(provider string) string {
 }
 
 func TestProviderNeedsTheSystemNamespace(t *testing.T) {
-	s, denied := newStore(), errors.New("not an administrator")
+	s := newStore()
+	denied := errors.New("not an administrator")
 	admin := Writer{Can: func(authz.Attributes) error { return nil }}
 	delegate := Writer{Can: func(a authz.Attributes) error {
 		if a.Resource == authz.ResourceSystemNamespace {

@@ -43,7 +43,8 @@ func (c *allocations) update(ctx context.Context, store *state.Store) error {
 func (c *allocations) applyBatch(batch state.Batch) error {
 	before := c.held
 	if batch.Reset {
-		c.held, c.owners = map[state.Key]allocation{}, map[string][]string{}
+		c.held = map[state.Key]allocation{}
+		c.owners = map[string][]string{}
 	}
 	for _, key := range batch.Deletes {
 		c.drop(key)
@@ -68,7 +69,8 @@ func (c *allocations) applyBatch(batch state.Batch) error {
 			c.owners[key] = append(c.owners[key], ownerName(row.Key))
 		}
 	}
-	c.index, c.epoch = batch.Index, batch.StoreID
+	c.index = batch.Index
+	c.epoch = batch.StoreID
 	return nil
 }
 

@@ -87,7 +87,8 @@ func grant(w *write) {
 	if !ok || len(w.batch.allowed[ns.Name]) == 0 {
 		return
 	}
-	granted, action := w.batch.allowed[ns.Name], manifest.Configured
+	granted := w.batch.allowed[ns.Name]
+	action := manifest.Configured
 	if w.before == nil {
 		action = manifest.Created
 	}

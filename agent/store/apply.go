@@ -56,7 +56,8 @@ func (s *Store) newApplySet(by Writer, manifests []manifest.Manifest, opt ApplyO
 	if set.manifests, err = s.withSystemNamespaces(manifests); err != nil {
 		return nil, 0, err
 	}
-	set.apply, set.given = opt, s.withUpdatedNamespaces(set.manifests)
+	set.apply = opt
+	set.given = s.withUpdatedNamespaces(set.manifests)
 	var merges []Change
 	for i := range set.manifests {
 		if _, exists := s.state().Get(set.manifests[i].Key()); !exists && set.manifests[i].IsOwnedPod() {
@@ -83,7 +84,9 @@ func (set *changeSet) contains(key state.Key) bool {
 // mergeChange returns the change that applies a manifest.
 func (s *Store) mergeChange(m *manifest.Manifest) Change {
 	return Change{Key: m.Key(), draft: func(ctx context.Context, w *write) error {
-		key, exists, create := w.Key, w.before != nil, w.batch.apply.Create
+		key := w.Key
+		exists := w.before != nil
+		create := w.batch.apply.Create
 		if err := checkCompare(w.by, key, exists); err != nil {
 			return err
 		}
@@ -95,7 +98,8 @@ func (s *Store) mergeChange(m *manifest.Manifest) Change {
 				"%s %q already exists%s%s", m.Kind.Singular, key.Name, inNamespace(key.Namespace), nothingChanged)
 		case system: // validation ensures that the manifest matches the built-in class
 			class, err := object.DecodeAny(systemClasses(key.Name)[0])
-			w.old, w.next = class, class
+			w.old = class
+			w.next = class
 			return err
 		case m.Generated && !create:
 			return m.Reject("metadata.generateName", `set metadata.name, or use "skein create -f"`, "cannot be applied, because each apply would create another object")
@@ -141,12 +145,15 @@ func (s *Store) applyDefinitions(ctx context.Context, set *changeSet) (err error
 	set.trial = false
 	for _, c := range changed {
 		one := newChangeSet(set.by, set.Options, c)
-		one.apply, one.reviewed = set.apply, set.reviewed
+		one.apply = set.apply
+		one.reviewed = set.reviewed
 		if err := s.run(ctx, one); err != nil {
 			return err
 		}
 		stored := one.writes[0]
-		stored.dirty, stored.committed, set.reviewed[c.Key] = false, true, stored
+		stored.dirty = false
+		stored.committed = true
+		set.reviewed[c.Key] = stored
 	}
 	return nil
 }
@@ -158,7 +165,8 @@ func (s *Store) pruneChanges(set *changeSet) (out []Change, err error) {
 	if set.apply.Prune == nil {
 		return nil, nil
 	}
-	named, namespaces := make(map[state.Key]bool), make(map[string]bool)
+	named := make(map[state.Key]bool)
+	namespaces := make(map[string]bool)
 	for i := range set.manifests {
 		key := set.manifests[i].Key()
 		named[key] = true

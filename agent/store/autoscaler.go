@@ -57,7 +57,8 @@ func (s *Store) deferToAutoscaler(m *manifest.Manifest, row *state.Row) ([]strin
 // warnKeptReplicas explains why a workload does not get the replica count that its manifest has.
 func warnKeptReplicas(a *autoscalingv2.HorizontalPodAutoscaler, old object.Object, requested int32) []string {
 	kind := object.KindOf(old)
-	name, live := kind.Singular+"/"+old.GetName(), **kind.Scale(old)
+	name := kind.Singular + "/" + old.GetName()
+	live := **kind.Scale(old)
 	switch {
 	case live == requested || autoscaling.Asleep(old):
 		return nil

@@ -119,7 +119,8 @@ func TestApplyKeepsAutoscaledReplicasAllKinds(t *testing.T) {
 		"ReplicationController": {"apiVersion: v1", "selector: {app: web}"},
 	} {
 		t.Run(kind, func(t *testing.T) {
-			s, head := newFixture(t), parts[0]+", kind: "+kind
+			s := newFixture(t)
+			head := parts[0] + ", kind: " + kind
 			s.apply(ApplyOptions{}, workload, head, 8, parts[1])
 			s.apply(ApplyOptions{}, autoscaler, "web", kind, "web")
 			warnings, _ := s.apply(ApplyOptions{}, workload, head, 2, parts[1])

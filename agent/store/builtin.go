@@ -33,7 +33,8 @@ func (s *Store) rulesFor(kind string) kindRules {
 type builtinRules struct{ *Store }
 
 func (s builtinRules) merge(_ context.Context, w *write) (err error) {
-	m, action := w.manifest, manifest.Created
+	m := w.manifest
+	action := manifest.Created
 	var next object.Object
 	if w.before == nil {
 		next, err = m.Create(s.cfg.UID(), s.cfg.Now())
@@ -48,7 +49,8 @@ func (builtinRules) patch(_ context.Context, w *write, _ string, req *skeinv1.Pa
 	patched, err := manifest.Patch(w.unsealed, req)
 	if err == nil {
 		w.setNext(patched.Object, patched.Action)
-		w.requested, w.result.Warnings = patched.Requested, append(w.result.Warnings, patched.Warnings...)
+		w.requested = patched.Requested
+		w.result.Warnings = append(w.result.Warnings, patched.Warnings...)
 	}
 	return err
 }
@@ -132,7 +134,8 @@ func (s builtinRules) claimFields(w *write) (err error) {
 		return err
 	}
 	if IsUnusedNamespace(w.before) {
-		w.result.Action, w.dirty = manifest.Created, true
+		w.result.Action = manifest.Created
+		w.dirty = true
 	}
 	claimed, err := w.manifest.Confirm(w.next, s.manager(w.by, true))
 	w.dirty = w.dirty || claimed

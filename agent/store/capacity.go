@@ -33,7 +33,8 @@ func (c *capacity) reserve(rows *state.Store, growth int, now time.Time) bool {
 	defer c.mu.Unlock()
 	// The estimate omits deletions and controllers' writes, and includes writes that failed.
 	if age := now.Sub(c.measured).Abs(); age >= time.Minute || age >= time.Second && c.used+growth > c.limit {
-		c.used, c.measured = 0, now
+		c.used = 0
+		c.measured = now
 		for _, row := range rows.List(state.AllKinds, "", "") {
 			c.used += len(row.Body)
 		}

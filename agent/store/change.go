@@ -263,13 +263,16 @@ func edit(w *write) (err error) {
 
 // setNext records the desired object and whether it is new, changed or unchanged.
 func (w *write) setNext(next object.Object, action string) {
-	w.next, w.result.Action, w.dirty = next, action, action != manifest.Unchanged
+	w.next = next
+	w.result.Action = action
+	w.dirty = action != manifest.Unchanged
 }
 
 // copyFor returns a copy of w that the steps of one attempt can modify.
 func (w *write) copyFor(set *changeSet) *write {
 	out := *w
-	out.batch, out.result.Warnings = set, slices.Clone(w.result.Warnings)
+	out.batch = set
+	out.result.Warnings = slices.Clone(w.result.Warnings)
 	if w.next != nil && isExtension(w.Key.Kind) {
 		out.next = object.KindOf(w.next).Shallow(w.next) // they may be large, and steps only replace fields
 	} else if next, ok := w.next.(runtime.Object); ok { // no step modifies the other kinds

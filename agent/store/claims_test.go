@@ -24,7 +24,9 @@ const database = `{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db},
 func withData(t *testing.T, s *Store, name string) *corev1.PersistentVolume {
 	t.Helper()
 	claim := &corev1.PersistentVolumeClaim{}
-	claim.Name, claim.Namespace, claim.UID = name, DefaultNamespace, "uid-of-"+"claim"
+	claim.Name = name
+	claim.Namespace = DefaultNamespace
+	claim.UID = "uid-of-" + "claim"
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 	v.Name = "pvc-" + name
 	delete(v.Annotations, storage.AnnotationVolumeNew)

@@ -71,7 +71,8 @@ func (s *Store) commit(ctx context.Context, set *changeSet) (done bool, err erro
 	if err != nil {
 		return false, err
 	}
-	index, stores := s.state().Index(), len(ops) > 0 && !set.DryRun && !set.trial
+	index := s.state().Index()
+	stores := len(ops) > 0 && !set.DryRun && !set.trial
 	if stores {
 		index, err = s.cfg.Log.Commit(ctx, &logv1.Txn{Ops: slices.Concat(ops, quotas, namespaces, definitions)})
 		if errors.As(err, new(*state.ConflictError)) {
@@ -81,7 +82,8 @@ func (s *Store) commit(ctx context.Context, set *changeSet) (done bool, err erro
 		}
 	}
 	for _, w := range set.writes {
-		r, written := &w.result, stores && w.dirty
+		r := &w.result
+		written := stores && w.dirty
 		if written || w.Delete != nil {
 			r.Version = index
 		}
@@ -125,7 +127,8 @@ func (s *Store) planWrite(w *write) (ops []*logv1.Op, err error) {
 		if err != nil {
 			return nil, err
 		}
-		ops, w.result.Gone = []*logv1.Op{op}, op.GetDelete()
+		ops = []*logv1.Op{op}
+		w.result.Gone = op.GetDelete()
 	}
 
 	w.result.Object = w.next

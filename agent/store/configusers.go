@@ -51,7 +51,8 @@ func (s *Store) followers(set *changeSet) ([]Result, error) {
 func (s *Store) affectedResult(d *appsv1.Deployment, version uint64) Result {
 	out := Result{Key: object.KeyOf(d), Action: Follows, Generation: d.Generation, Version: version, Settles: true}
 	if missing := object.DesiredRevisionOf(d, s.state().Get, object.ContentHash(s.cfg.Sealer)).Missing; len(missing) > 0 {
-		out.Action, out.Settles = "still lacks "+missing[0].Kind+" "+strconv.Quote(missing[0].Name), false
+		out.Action = "still lacks " + missing[0].Kind + " " + strconv.Quote(missing[0].Name)
+		out.Settles = false
 	}
 	return out
 }

@@ -18,7 +18,9 @@ func TestCopyAfterWarnsAboutPodsWithoutALease(t *testing.T) {
 		s := newStore()
 		s.cfg.Format = func() uint32 { return tt.format }
 		pod := &corev1.Pod{}
-		pod.Namespace, pod.Name, pod.UID = "default", "db", "db"
+		pod.Namespace = "default"
+		pod.Name = "db"
+		pod.UID = "db"
 		if err := core.SetPodVolumes(pod, map[string]core.PodVolume{"data": {ID: "v1", Leased: tt.leased}}); err != nil {
 			t.Fatal(err)
 		}

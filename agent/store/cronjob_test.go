@@ -17,7 +17,8 @@ import (
 const nightly = "{apiVersion: batch/v1, kind: CronJob, metadata: {name: nightly}, spec: {schedule: '*/5 * * * *', suspend: true, jobTemplate: {spec: {template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}}}"
 
 func TestResumeCronJobWarning(t *testing.T) {
-	s, by := newStore(), Writer{Name: "anna", Can: Unrestricted}
+	s := newStore()
+	by := Writer{Name: "anna", Can: Unrestricted}
 	if _, err := s.Apply(t.Context(), by, manifests(t, nightly), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}

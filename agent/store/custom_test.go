@@ -134,7 +134,8 @@ func TestUpdateUnderAnOutdatedSchema(t *testing.T) {
 	}
 
 	stale = c.widget("w", "{b: three}")
-	definition.Spec.Versions[0].Name, definition.Status.StoredVersions = "v2", []string{"v2"}
+	definition.Spec.Versions[0].Name = "v2"
+	definition.Status.StoredVersions = []string{"v2"}
 	c.seed(definition)
 	c.wantError(stale, "", "no longer has the version example.com/v1")
 }

@@ -17,13 +17,15 @@ import (
 func mergeDefinition(given, old *apiextensionsv1.CustomResourceDefinition, subresource string) *apiextensionsv1.CustomResourceDefinition {
 	if old != nil && subresource == SubresourceStatus {
 		next := *old
-		next.Status, next.ManagedFields = *given.Status.DeepCopy(), given.ManagedFields
+		next.Status = *given.Status.DeepCopy()
+		next.ManagedFields = given.ManagedFields
 		return &next
 	}
 	next := given.DeepCopy()
 	next.Status = apiextensionsv1.CustomResourceDefinitionStatus{}
 	if old != nil {
-		next.Status, next.Generation = *old.Status.DeepCopy(), old.Generation
+		next.Status = *old.Status.DeepCopy()
+		next.Generation = old.Generation
 	}
 	object.Default(next)
 	if old != nil && !equality.Semantic.DeepEqual(&next.Spec, &old.Spec) {

@@ -66,7 +66,8 @@ func (s *Store) decodeDeleted(row *state.Row) (object.Object, error) {
 
 // planDeletion returns the operations of a deletion, and fills in its result.
 func (s *Store) planDeletion(w *write) (ops []*logv1.Op, err error) {
-	row, out := w.before, &w.result
+	row := w.before
+	out := &w.result
 	if row == nil {
 		return nil, nil
 	}
@@ -99,7 +100,8 @@ func (s *Store) planDeletion(w *write) (ops []*logv1.Op, err error) {
 
 	w.dirty = len(ops) > 0
 	if w.dirty {
-		out.Gone, row = ops[0].GetDelete(), cmp.Or(object.Written(ops[0]), row)
+		out.Gone = ops[0].GetDelete()
+		row = cmp.Or(object.Written(ops[0]), row)
 	}
 	out.Object, err = s.decodeDeleted(row)
 	return ops, err

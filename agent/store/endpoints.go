@@ -212,7 +212,8 @@ func (s *Store) selectedEndpoints(namespace, name string) (out []*state.Row) {
 		var parts []*discoveryv1.EndpointSlice
 		for _, item := range v.List(object.KindEndpointSlice, svc.Namespace, object.LabelIndex(object.LabelServiceName, svc.Name)) {
 			if slice, err := object.Decode[discoveryv1.EndpointSlice](item); err == nil && networking.Selected(slice) {
-				parts, version = append(parts, slice), max(version, item.Version)
+				parts = append(parts, slice)
+				version = max(version, item.Version)
 			}
 		}
 		if enc, err := object.Encode(networking.EndpointsOf(svc, parts)); err == nil {

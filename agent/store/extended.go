@@ -42,7 +42,8 @@ func (s *Store) absentFeatures(spec *corev1.PodSpec) []string {
 // not have. A Pod that names its node bypasses the scheduler, so the units must also be free.
 func (s *Store) checkNamedNode(w *write) error {
 	template, _ := object.PodTemplateOf(w.next)
-	node, requests := template.Spec.NodeName, podspec.ExtendedRequests(template.Spec)
+	node := template.Spec.NodeName
+	requests := podspec.ExtendedRequests(template.Spec)
 	if node == "" || len(requests) == 0 {
 		return nil
 	}
@@ -52,7 +53,8 @@ func (s *Store) checkNamedNode(w *write) error {
 		}
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindNode, Name: node})
-	offered, used := extendedResources(row), map[string]int64{}
+	offered := extendedResources(row)
+	used := map[string]int64{}
 	if w.kind.Name == object.KindPod {
 		for _, row := range s.state().List(object.KindPod, "", object.NodeIndex(node)) {
 			if other, err := object.Decode[corev1.Pod](row); err == nil && !core.PodFinished(other) {

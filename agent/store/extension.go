@@ -80,7 +80,8 @@ func (e *extensionRules) open(ctx context.Context, w *write, version string) err
 }
 
 func (e *extensionRules) merge(ctx context.Context, w *write) error {
-	m, desired := w.manifest, w.manifest.Desired()
+	m := w.manifest
+	desired := w.manifest.Desired()
 	version := desired.GroupVersionKind().Version
 	if object.IsCustom(w.Key.Kind) {
 		e.def = w.batch.definitions[w.Key.Kind]
@@ -162,7 +163,8 @@ func (e *extensionRules) replace(w *write, obj object.Object, subresource string
 
 // settle makes next the desired object, with the fields that only the cluster sets.
 func (e *extensionRules) settle(w *write, next object.Object, subresource string) {
-	action, generation := manifest.Configured, next.GetGeneration()
+	action := manifest.Configured
+	generation := next.GetGeneration()
 	if w.old == nil {
 		action = manifest.Created
 		manifest.KeepSystemFields(next, manifest.NewSystemFields(e.cfg.UID(), e.cfg.Now()))
@@ -229,10 +231,13 @@ func (e *extensionRules) admitDraft(ctx context.Context, w *write) (err error) {
 		if err != nil {
 			return err
 		}
-		next, w.result.Warnings = prepared.Stored, append(w.result.Warnings, prepared.Warnings...)
+		next = prepared.Stored
+		w.result.Warnings = append(w.result.Warnings, prepared.Warnings...)
 	}
 	e.settle(w, next, "")
-	e.live, e.draft = nil, nil // the request may hold many large objects
+	// The request may hold many large objects.
+	e.live = nil
+	e.draft = nil
 	switch {
 	case w.old == nil:
 	case !sameExceptManagers(w.next, w.old):
@@ -242,7 +247,8 @@ func (e *extensionRules) admitDraft(ctx context.Context, w *write) (err error) {
 	case w.manifest == nil:
 		w.setNext(w.old, manifest.Unchanged)
 	default:
-		w.result.Action, w.dirty = manifest.Unchanged, !maps.Equal(fieldOwners(w.next), fieldOwners(w.old))
+		w.result.Action = manifest.Unchanged
+		w.dirty = !maps.Equal(fieldOwners(w.next), fieldOwners(w.old))
 	}
 	return nil
 }
@@ -288,7 +294,8 @@ func (e *extensionRules) ownsStatus() bool {
 }
 
 func sameExceptManagers(a, b object.Object) bool {
-	a, b = object.KindOf(a).Shallow(a), object.KindOf(b).Shallow(b)
+	a = object.KindOf(a).Shallow(a)
+	b = object.KindOf(b).Shallow(b)
 	a.SetManagedFields(nil)
 	b.SetManagedFields(nil)
 	return schema.SameJSON(a, b)

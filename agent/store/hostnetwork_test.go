@@ -19,7 +19,8 @@ func TestPortConflictNamesHostNetworkPod(t *testing.T) {
 	} {
 		s := newStore()
 		node := &corev1.Node{}
-		node.Name, node.UID = "n1", "u"
+		node.Name = "n1"
+		node.UID = "u"
 		node.Status.Addresses = []corev1.NodeAddress{networking.Listener{Port: 80, Protocol: corev1.ProtocolTCP, Program: program}.Address()}
 		put(t, s, node, 0)
 		_, err := s.Apply(t.Context(), admin, manifests(t, balancedWeb), ApplyOptions{})

@@ -72,7 +72,8 @@ func TestIgnoredFieldsAcrossUpgrade(t *testing.T) {
 	for kind, text := range withIgnoredFields() {
 		for name, write := range writers {
 			t.Run(kind+"/"+name, func(t *testing.T) {
-				c, format := newKubeClient(t), uint32(podspec.FormatIgnored-1)
+				c := newKubeClient(t)
+				format := uint32(podspec.FormatIgnored - 1)
 				c.cfg.Format = func() uint32 { return format }
 				key := write(c, text).Key
 				stored := func() (hash, body string) {

@@ -38,7 +38,8 @@ func (s *Store) resolver(set []manifest.Manifest) *sites.Resolver {
 // A lenient manifest is accepted despite errors, and the router responds to its rules with status
 // 503. Skipping the manifest instead could let another Ingress serve its paths.
 func (s *Store) checkIngress(w *write) error {
-	ing, set := w.next.(*networkingv1.Ingress), w.batch
+	ing := w.next.(*networkingv1.Ingress)
+	set := w.batch
 	if set.resolver == nil {
 		set.resolver = s.resolver(set.manifests)
 	}

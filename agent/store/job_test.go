@@ -18,7 +18,8 @@ const migrate = "{apiVersion: batch/v1, kind: Job, metadata: {name: migrate}, sp
 // If the file is applied every two minutes, the Job has expired in between and the migration runs
 // each time, so apply must warn.
 func TestExpiredJobRerunWarning(t *testing.T) {
-	s, by := newStore(), Writer{Name: "anna", Can: Unrestricted}
+	s := newStore()
+	by := Writer{Name: "anna", Can: Unrestricted}
 	first, err := s.Apply(t.Context(), by, manifests(t, migrate), ApplyOptions{})
 	if err != nil || len(first.Results[0].Warnings) > 0 {
 		t.Fatalf("first Apply() = %v, %v; want no warnings and no error", first, err)
@@ -30,7 +31,8 @@ func TestExpiredJobRerunWarning(t *testing.T) {
 	for i, name := range []string{"migrate", "migrate-2"} {
 		e := &corev1.Event{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: name + ".0123456789abcdef", UID: "e"}, Reason: batch.ReasonExpired}
 		e.InvolvedObject = corev1.ObjectReference{Kind: object.KindJob, Name: name}
-		e.Message, e.LastTimestamp = "it ended at 10:0"+string(rune('4'+i)), metav1.Time{Time: time.Now()}
+		e.Message = "it ended at 10:0" + string(rune('4'+i))
+		e.LastTimestamp = metav1.Time{Time: time.Now()}
 		op, err := object.Put(e, 0)
 		if err != nil {
 			t.Fatal(err)

@@ -84,7 +84,8 @@ func (s *Store) reportMissingAccount(out *Result) ([]*logv1.Op, error) {
 	if _, exists := s.state().Get(account); exists || account.Name == core.DefaultAccount {
 		return nil, nil
 	}
-	kind, now := object.KindOf(obj), metav1.NewTime(s.cfg.Now())
+	kind := object.KindOf(obj)
+	now := metav1.NewTime(s.cfg.Now())
 	text := core.MissingAccountText(account.Name) + "; Pods are not scheduled until it is created"
 	out.Warnings = append(out.Warnings, kind.Singular+"/"+obj.GetName()+": "+text)
 	uid := s.cfg.UID()

@@ -19,7 +19,8 @@ func listWithSet[T any](s *Store, set []manifest.Manifest, kind, namespace strin
 	given := map[state.Key]bool{}
 	for i := range set {
 		if obj, ok := any(set[i].Object).(*T); ok && set[i].Key().Namespace == namespace {
-			out, given[set[i].Key()] = append(out, obj), true
+			out = append(out, obj)
+			given[set[i].Key()] = true
 		}
 	}
 	for _, row := range s.state().List(kind, namespace, "") {
@@ -59,7 +60,8 @@ func (s *Store) checkLimits(obj object.Object, before *state.Row, set []manifest
 		if before != nil {
 			return nil
 		}
-		field, violation = "spec.containers", func(r []*corev1.LimitRange) string { return quota.ForbidPod(o.Namespace, &o.Spec, r) }
+		field = "spec.containers"
+		violation = func(r []*corev1.LimitRange) string { return quota.ForbidPod(o.Namespace, &o.Spec, r) }
 	case *corev1.PersistentVolumeClaim:
 		if before != nil {
 			old, err := object.Decode[corev1.PersistentVolumeClaim](before)
@@ -67,7 +69,8 @@ func (s *Store) checkLimits(obj object.Object, before *state.Row, set []manifest
 				return err
 			}
 		}
-		field, violation = "spec.resources.requests.storage", func(r []*corev1.LimitRange) string { return quota.ForbidClaim(o, r) }
+		field = "spec.resources.requests.storage"
+		violation = func(r []*corev1.LimitRange) string { return quota.ForbidClaim(o, r) }
 	default:
 		return nil
 	}
@@ -120,7 +123,8 @@ func (s *Store) warnLimitRange(set *changeSet, i int) (out []string, err error) 
 // in the set are skipped because they get their own warning.
 func (s *Store) warnBlockedWorkloads(set *changeSet, r *corev1.LimitRange) (out []string, err error) {
 	const maxListed = 5
-	ranges, count := []*corev1.LimitRange{r}, 0
+	ranges := []*corev1.LimitRange{r}
+	count := 0
 	for _, k := range object.Kinds() {
 		if k.PodTemplate == nil || !k.Manifest || k.Name == object.KindPod {
 			continue

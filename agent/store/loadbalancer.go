@@ -51,7 +51,8 @@ func (a *serviceIPs) awaitPorts(svc *corev1.Service, self string) bool {
 	if !a.canAwaitPorts || networking.ComposePorts(svc) || len(svc.Status.LoadBalancer.Ingress) > 0 {
 		return false
 	}
-	reason, cause := "", networking.ReasonPortTaken
+	reason := ""
+	cause := networking.ReasonPortTaken
 	for i := range svc.Spec.Ports {
 		key := portKey(svc.Spec.Ports[i].Port, svc.Spec.Ports[i].Protocol)
 		owner := a.portOwner(key, self, svc)
@@ -59,7 +60,8 @@ func (a *serviceIPs) awaitPorts(svc *corev1.Service, self string) bool {
 			return false
 		}
 		if p := &svc.Spec.Ports[i]; cause == networking.ReasonPortTaken && a.waitsForRouter(svc, p) {
-			reason, cause = fmt.Sprintf("the router uses port %s on every node", key), networking.ReasonRouterHasPort
+			reason = fmt.Sprintf("the router uses port %s on every node", key)
+			cause = networking.ReasonRouterHasPort
 		}
 		if owner != "" && reason == "" {
 			reason = fmt.Sprintf("%s uses port %s on every node", owner, key)
@@ -106,7 +108,8 @@ func (a *serviceIPs) openPorts(svc *corev1.Service, self string) error {
 			continue
 		}
 		if owner := a.allocated.owner(programKey(p.Port, p.Protocol), self); owner != "" {
-			program, remedy := a.program(owner, p), "stop that program"
+			program := a.program(owner, p)
+			remedy := "stop that program"
 			if strings.HasPrefix(program, "pod ") { // a Pod on the host network
 				remedy = "delete that Pod"
 			}

@@ -17,11 +17,15 @@ const balancedWeb = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec
 func TestLoadBalancerPortConflicts(t *testing.T) {
 	s := newStore()
 	node := &corev1.Node{}
-	node.Name, node.UID, node.Annotations = "n1", "u", map[string]string{object.AnnotationAdvertise: "192.0.2.1:7373"}
+	node.Name = "n1"
+	node.UID = "u"
+	node.Annotations = map[string]string{object.AnnotationAdvertise: "192.0.2.1:7373"}
 	node.Status.Addresses = []corev1.NodeAddress{networking.Listener{Port: 22, Protocol: corev1.ProtocolTCP, Program: "sshd"}.Address()}
 	put(t, s, node, 0)
 	pod := &corev1.Pod{}
-	pod.Name, pod.Namespace, pod.UID = "proxy", "default", "p"
+	pod.Name = "proxy"
+	pod.Namespace = "default"
+	pod.UID = "p"
 	pod.Spec.Containers = []corev1.Container{{Name: "c", Ports: []corev1.ContainerPort{{ContainerPort: 8443, HostPort: 443, Protocol: corev1.ProtocolTCP}}}}
 	put(t, s, pod, 0)
 	apply := func(text string) error {

@@ -25,7 +25,8 @@ func (s *Store) builtinStorageClass(name string) []*state.Row {
 		return nil
 	}
 	class := &storagev1.StorageClass{Provisioner: storage.MirroredProvisioner, AllowVolumeExpansion: new(true)}
-	class.Name, class.UID = storage.ClassMirrored, storage.ClassMirrored
+	class.Name = storage.ClassMirrored
+	class.UID = storage.ClassMirrored
 	object.Default(class)
 	encoded, err := object.Encode(class)
 	if err != nil {
@@ -69,7 +70,8 @@ func (s *Store) checkMirrored(w *write) error {
 	}
 	inventory.NoMirrors = false
 	for i := range claims {
-		c, prefix := &claims[i], ""
+		c := &claims[i]
+		prefix := ""
 		if !inventory.Mirrors(c) {
 			continue
 		}

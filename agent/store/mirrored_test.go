@@ -29,7 +29,8 @@ func storeWithDisks(t *testing.T, sizes ...string) *Store {
 	s := newStore()
 	for i, size := range sizes {
 		node := &corev1.Node{}
-		node.Name, node.UID = fmt.Sprint("n", i+1), "uid"
+		node.Name = fmt.Sprint("n", i+1)
+		node.UID = "uid"
 		node.Status.Capacity = corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse(size)}
 		put(t, s, node, 0)
 	}
@@ -88,7 +89,8 @@ func TestMirroredAdmission(t *testing.T) {
 // putMirroredData stores the volume of mirroredClaim on n1, and returns it with its claim.
 func putMirroredData(t *testing.T, s *Store, change func(*corev1.PersistentVolume)) (*corev1.PersistentVolume, *corev1.PersistentVolumeClaim) {
 	claim := manifests(t, mirroredClaim)[0].Object.(*corev1.PersistentVolumeClaim)
-	claim.Namespace, claim.UID = DefaultNamespace, "c"
+	claim.Namespace = DefaultNamespace
+	claim.UID = "c"
 	object.Default(claim)
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 	change(v)
@@ -106,7 +108,8 @@ func TestMirroredVolumeGrowsOnAllNodes(t *testing.T) {
 	put(t, s, claim, 0)
 	record := mirrorstate.New(0, 1<<30, mirrorstate.Member{Image: "a", Node: "n1"}, mirrorstate.Member{Image: "b", Node: "n2"})
 	recorded := &storage.VolumeState{VolumeUID: v.UID, Mirror: &storage.MirrorState{Record: record}}
-	recorded.Name, recorded.UID = v.Name, "s"
+	recorded.Name = v.Name
+	recorded.UID = "s"
 	put(t, s, recorded, 0)
 	for _, tt := range [][2]string{{"4Gi", "on n2, whose disk size"}, {"500Mi", "is less than 1Gi"}, {"2Gi", ""}} {
 		if got := applyText(t, s, strings.Replace(mirroredClaim, "1Gi", tt[0], 1)); !strings.Contains(got, tt[1]) || tt[1] == "" && got != "" {

@@ -31,7 +31,8 @@ func (s *Store) warnMissingConfig(set *changeSet) {
 				return
 			}
 			if _, exists := s.state().Get(key); !exists && !set.contains(key) {
-				missing[key], order = i, append(order, key)
+				missing[key] = i
+				order = append(order, key)
 			}
 		})
 		for name, read := range secretKeys(template.Spec) {

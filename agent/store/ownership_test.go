@@ -73,7 +73,8 @@ func (o sharedObject) write(d *appsv1.Deployment) error {
 // helm applies a manifest with Kubernetes' own field manager.
 func (o sharedObject) helm(text string) error {
 	o.t.Helper()
-	scheme, gvk := runtime.NewScheme(), appsv1.SchemeGroupVersion.WithKind("Deployment")
+	scheme := runtime.NewScheme()
+	gvk := appsv1.SchemeGroupVersion.WithKind("Deployment")
 	o.must(appsv1.AddToScheme(scheme))
 	fm, err := managedfields.NewDefaultFieldManager(ownership.TypeConverter(), scheme, scheme, scheme, gvk, gvk.GroupVersion(), "", nil)
 	o.must(err)
@@ -168,7 +169,8 @@ func TestReleasedManagersAreConverted(t *testing.T) {
 	o := newSharedObject(t)
 	d := o.get()
 	delete(d.Annotations, object.AnnotationAppliedBy)
-	d.Labels["tier"], d.Spec.Replicas = "front", new(int32(5))
+	d.Labels["tier"] = "front"
+	d.Spec.Replicas = new(int32(5))
 	d.ManagedFields = []metav1.ManagedFieldsEntry{
 		releasedEntry("Apply", "several people", 9*time.Hour, `{"f:metadata":{"f:labels":{"f:team":{}}}}`),
 		releasedEntry("Apply", "carl (skein apply)", 8*time.Hour, `{"f:spec":{"f:template":{"f:spec":{"f:containers":{"k:{\"name\":\"web\"}":{"f:image":{},"f:env":{"k:{\"name\":\"A\"}":{"f:name":{},"f:value":{}}}}}}}}}`),
@@ -196,7 +198,8 @@ func TestReleasedManagersAreConverted(t *testing.T) {
 
 func TestApplyInMixedCluster(t *testing.T) {
 	t.Parallel()
-	o, format := sharedObject{t, newStore()}, uint32(object.FormatAppliedBy-1)
+	o := sharedObject{t, newStore()}
+	format := uint32(object.FormatAppliedBy - 1)
 	o.s.cfg.Format = func() uint32 { return format }
 	o.must(o.apply("anna", sharedDeployment, ApplyOptions{}))
 	o.must(o.apply("ben", sharedWith("web:1", "web:2"), ApplyOptions{}))

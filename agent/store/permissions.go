@@ -71,7 +71,8 @@ func (s *Store) checkNewOwners(by Writer, obj object.Object, before *state.Row) 
 		return err
 	}
 	identity := func(ref metav1.OwnerReference) metav1.OwnerReference {
-		ref.Controller, ref.BlockOwnerDeletion = nil, nil
+		ref.Controller = nil
+		ref.BlockOwnerDeletion = nil
 		return ref
 	}
 	known := map[metav1.OwnerReference]bool{}

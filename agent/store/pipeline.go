@@ -123,7 +123,8 @@ var assignments = []step{
 
 // runSteps runs all steps and returns the operation that stores the object.
 func (s *Store) runSteps(w *write) (*logv1.Op, error) {
-	w.kind, w.stored = object.KindOf(w.next), w.next
+	w.kind = object.KindOf(w.next)
+	w.stored = w.next
 	phases := [][]step{mutations, validations, assignments}
 	if w.by.exempt(ruleMutations) {
 		phases[0] = nil

@@ -40,7 +40,8 @@ func (s *Store) checkQuotas(by Writer, ops []*logv1.Op) ([]*logv1.Op, error) {
 			if ledger, more, err = s.loadPodQuotas(key.Namespace, slices.Concat(ops, guards)); err != nil {
 				return nil, err
 			}
-			ledgers[key.Namespace], guards = ledger, append(guards, more...)
+			ledgers[key.Namespace] = ledger
+			guards = append(guards, more...)
 		}
 		need := quota.PodUsage(&pod.Spec)
 		if why := ledger.Refuse(key.Namespace, need); why != "" {
@@ -58,10 +59,12 @@ func (s *Store) checkQuotas(by Writer, ops []*logv1.Op) ([]*logv1.Op, error) {
 // loadPodQuotas returns the current usage of the quotas that a namespace has after ops, and guards
 // for those that ops do not write.
 func (s *Store) loadPodQuotas(namespace string, ops []*logv1.Op) (_ *usage.Ledger, guards []*logv1.Op, err error) {
-	rows, written := s.state().List(object.KindResourceQuota, namespace, ""), map[state.Key]bool{}
+	rows := s.state().List(object.KindResourceQuota, namespace, "")
+	written := map[state.Key]bool{}
 	for _, op := range ops {
 		if key := state.KeyOf(op.GetKey()); key.Kind == object.KindResourceQuota && key.Namespace == namespace {
-			rows, written[key] = slices.DeleteFunc(slices.Clone(rows), func(row *state.Row) bool { return row.Key == key }), true
+			rows = slices.DeleteFunc(slices.Clone(rows), func(row *state.Row) bool { return row.Key == key })
+			written[key] = true
 			if row := object.Written(op); row != nil {
 				rows = append(rows, row)
 			}

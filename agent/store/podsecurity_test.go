@@ -86,7 +86,8 @@ func TestPodThatPredatesTheLabel(t *testing.T) {
 }
 
 func TestEditorCannotRelaxPodSecurity(t *testing.T) {
-	s, by := newStore(), Writer{Can: editor(errors.New("denied"))}
+	s := newStore()
+	by := Writer{Can: editor(errors.New("denied"))}
 	wantApply(t, s, by, opsWith("enforce: privileged")+opsPod("p", hostAccess), "does not allow")
 	wantApply(t, s, by, opsWith("enforce: privileged"), "is inactive")
 	wantApply(t, s, by, opsPod("host", "hostNetwork: true"), "")

@@ -31,7 +31,9 @@ func TestPublishedStorageManifests(t *testing.T) {
 		s := newStore()
 		for _, name := range []string{"n1", "n2"} {
 			node := &corev1.Node{}
-			node.Name, node.UID, node.Labels = name, "u", map[string]string{corev1.LabelHostname: name}
+			node.Name = name
+			node.UID = "u"
+			node.Labels = map[string]string{corev1.LabelHostname: name}
 			put(t, s, node, 0)
 		}
 		all, err := manifest.Parse(name, text, "")

@@ -171,10 +171,12 @@ func checkCounts(store *state.Store, q *corev1.ResourceQuota, ops []*logv1.Op, k
 			case op.GetDelete():
 				delete(rows, key)
 			case op.GetPut() != nil:
-				rows[key], last = &state.Row{Key: key, Body: op.GetPut().GetBody()}, k
+				rows[key] = &state.Row{Key: key, Body: op.GetPut().GetBody()}
+				last = k
 			}
 		}
-		after, hard := sum(count, rows), q.Spec.Hard[name]
+		after := sum(count, rows)
+		hard := q.Spec.Hard[name]
 		if after <= before {
 			continue
 		}
@@ -216,7 +218,8 @@ func (s *Store) blockedPodWarnings(obj object.Object, set []manifest.Manifest) (
 	if !hasTemplate {
 		return nil, nil
 	}
-	namespace, name := obj.GetNamespace(), object.KindOf(obj).Singular+"/"+obj.GetName()
+	namespace := obj.GetNamespace()
+	name := object.KindOf(obj).Singular + "/" + obj.GetName()
 	prefix := name + ": its Pods will not start: "
 	if template.Path == "" {
 		prefix = name + ": the Pod will not start: "

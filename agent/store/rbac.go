@@ -95,9 +95,11 @@ func (s *Store) checkBind(by Writer, b authz.Binding, set []manifest.Manifest) e
 		}
 		switch role := set[i].Object.(type) {
 		case *rbacv1.Role:
-			rules, found = slices.Concat(rules, role.Rules), true
+			rules = slices.Concat(rules, role.Rules)
+			found = true
 		case *rbacv1.ClusterRole:
-			rules, found = slices.Concat(rules, possibleRules(role)), true
+			rules = slices.Concat(rules, possibleRules(role))
+			found = true
 		}
 	}
 	if !found && by.can(bind) != nil {

@@ -179,7 +179,8 @@ func violationErrors(violations []violation) []*violationError {
 func grantHint(name string, violations []violation) string {
 	current := cmp.Or(violations[0].namespace, &corev1.Namespace{})
 	allowed := withPrivileges(current, violations)
-	args, overwrite := "annotate namespace "+name, ""
+	args := "annotate namespace " + name
+	overwrite := ""
 	for _, key := range slices.Sorted(maps.Keys(allowed.Annotations)) {
 		old, exists := current.Annotations[key]
 		if old == allowed.Annotations[key] {

@@ -32,7 +32,9 @@ spec: {hostPID: true, containers: [{name: c, image: "i:1"}]}
 func withDefault(t *testing.T) *Store {
 	s := newStore()
 	ns := &corev1.Namespace{}
-	ns.Name, ns.UID, ns.Annotations = "default", "ns", map[string]string{object.AnnotationCapabilities: "SYS_PTRACE"}
+	ns.Name = "default"
+	ns.UID = "ns"
+	ns.Annotations = map[string]string{object.AnnotationCapabilities: "SYS_PTRACE"}
 	put(t, s, ns, 0)
 	return s
 }

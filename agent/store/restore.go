@@ -39,7 +39,8 @@ func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved,
 		changes[i] = Change{Key: item.Key(), draft: func(_ context.Context, w *write) error { return s.draftRestored(w, item) }}
 	}
 	set := newChangeSet(by, Options{DryRun: dryRun}, changes...)
-	set.given, set.restore = prerequisites, &restoreSet{saved: saved}
+	set.given = prerequisites
+	set.restore = &restoreSet{saved: saved}
 	set.finish = func(ops []*logv1.Op) ([]*logv1.Op, error) {
 		versions, err := s.restoreVersions(saved, set.results(), prerequisites)
 		if err != nil || dryRun {
@@ -64,7 +65,8 @@ func (s *Store) draftRestored(w *write, saved *manifest.Saved) error {
 	if err := s.checkNamespace(w.Key.Namespace, w.batch.given); err != nil {
 		return err
 	}
-	w.saved, w.tracked = saved, saved.IsExtension()
+	w.saved = saved
+	w.tracked = saved.IsExtension()
 	if w.before != nil {
 		next, action, err := saved.Update(w.unsealed)
 		if err != nil {
@@ -163,7 +165,8 @@ func (a *serviceIPs) dropUnavailable(svc, saved *corev1.Service) ([]string, erro
 		dropped = append(dropped, fmt.Sprintf("cluster IP %s, because this cluster's --service-cidr is %s", addr, a.ranges.Services()))
 	}
 	if outside || a.owner(svc.Spec.ClusterIP, self) != "" {
-		svc.Spec.ClusterIP, svc.Spec.ClusterIPs = "", nil
+		svc.Spec.ClusterIP = ""
+		svc.Spec.ClusterIPs = nil
 	}
 	for i := range svc.Spec.Ports {
 		p := &svc.Spec.Ports[i]

@@ -24,7 +24,8 @@ func (s *Store) restoreVersions(saved []*manifest.Saved, results []Result, prere
 		}) {
 			continue
 		}
-		def, version := s.definitions.Current().Named(name), item.Object.GetObjectKind().GroupVersionKind().Version
+		def := s.definitions.Current().Named(name)
+		version := item.Object.GetObjectKind().GroupVersionKind().Version
 		switch {
 		case def == nil || def.Terminating || def.Version(version) == nil || def.Namespaced != item.Kind.Namespaced:
 			return nil, errorf(Refused, "install a CustomResourceDefinition with that version and scope, and restore again",

@@ -27,7 +27,8 @@ const (
 // linkRestored adds owner references to the objects that ops restore, and appends the operations
 // that link the existing dependents of those objects.
 func (s *Store) linkRestored(ops []*logv1.Op, saved []*manifest.Saved) ([]*logv1.Op, error) {
-	position, pending := map[state.Key]int{}, map[state.Key]types.UID{}
+	position := map[state.Key]int{}
+	pending := map[state.Key]types.UID{}
 	for i, op := range ops {
 		key := state.KeyOf(op.GetKey())
 		position[key] = i
@@ -57,7 +58,8 @@ func (s *Store) linkRestored(ops []*logv1.Op, saved []*manifest.Saved) ([]*logv1
 			}
 		}
 	}
-	count, size := 0, 0
+	count := 0
+	size := 0
 	for _, d := range slices.Concat(claims, others) {
 		row, exists := s.state().Get(d.Key())
 		if _, written := position[d.Key()]; written || !exists || count == maxLinks || size+len(row.Body) > maxLinkBytes {
@@ -68,8 +70,10 @@ func (s *Store) linkRestored(ops []*logv1.Op, saved []*manifest.Saved) ([]*logv1
 			return nil, err
 		}
 		if op != nil {
-			position[d.Key()], ops = len(ops), append(ops, op)
-			count, size = count+1, size+len(row.Body)
+			position[d.Key()] = len(ops)
+			ops = append(ops, op)
+			count++
+			size += len(row.Body)
 		}
 	}
 	return ops, nil
@@ -126,11 +130,13 @@ func (s *Store) currentOwners(item *manifest.Saved, pending map[state.Key]types.
 		exists := len(keys) == 0 // a built-in owner, or one of an unknown kind, is kept as it is
 		for _, key := range keys {
 			if uid := pending[key]; uid != "" {
-				ref.UID, exists = uid, true
+				ref.UID = uid
+				exists = true
 				break
 			}
 			if owner, ok := s.state().Get(key); ok && !object.Finalizing(owner) {
-				ref.UID, exists = types.UID(owner.UID), true
+				ref.UID = types.UID(owner.UID)
+				exists = true
 				break
 			}
 		}

@@ -14,7 +14,8 @@ func TestRemoveEndpoints(t *testing.T) {
 	if _, err := s.Apply(t.Context(), admin, manifests(t, "{apiVersion: v1, kind: Endpoints, metadata: {name: db}}"), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	service, endpoints := state.Key{Kind: object.KindService, Namespace: "default", Name: "db"}, state.Key{Kind: object.KindEndpoints, Namespace: "default", Name: "db"}
+	service := state.Key{Kind: object.KindService, Namespace: "default", Name: "db"}
+	endpoints := state.Key{Kind: object.KindEndpoints, Namespace: "default", Name: "db"}
 	if ops := s.RemoveEndpoints([]*logv1.Op{object.Delete(service, 1), object.Delete(endpoints, 1)}, nil); len(ops) != 2 {
 		t.Errorf("got %d operations, want no second one for the Endpoints", len(ops))
 	}

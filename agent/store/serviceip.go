@@ -37,9 +37,15 @@ func (s *Store) beginAllocations(ctx context.Context, set *changeSet) error {
 	if err := a.allocated.update(ctx, s.state()); err != nil {
 		return err
 	}
-	a.pending, a.leaving, a.hostPorts, a.behindRouter = map[string]string{}, nil, nil, nil
-	a.store, a.now, a.ranges = s.state, s.cfg.Now, s.cfg.Ranges
-	a.applied, a.routerYields = poolsIn(set.given), movesRouter(set.manifests)
+	a.pending = map[string]string{}
+	a.leaving = nil
+	a.hostPorts = nil
+	a.behindRouter = nil
+	a.store = s.state
+	a.now = s.cfg.Now
+	a.ranges = s.cfg.Ranges
+	a.applied = poolsIn(set.given)
+	a.routerYields = movesRouter(set.manifests)
 	a.canAwaitPorts = s.format() >= networking.FormatPortWait
 	for _, w := range set.writes {
 		if w.Delete != nil && w.Key.Kind == object.KindService {
@@ -80,7 +86,8 @@ func (a *serviceIPs) allocate(svc *corev1.Service) error {
 		if err != nil {
 			return err
 		}
-		spec.ClusterIP, spec.ClusterIPs = addr, []string{addr}
+		spec.ClusterIP = addr
+		spec.ClusterIPs = []string{addr}
 	}
 	if spec.ClusterIP != corev1.ClusterIPNone {
 		if owner := a.owner(spec.ClusterIP, self); owner != "" {

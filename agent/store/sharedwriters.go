@@ -34,10 +34,13 @@ func (w SharedWrite) Blocked() bool {
 
 // String names the risk and the ways to avoid it. It does not name the workload.
 func (w SharedWrite) String() string {
-	replicas, verb, remedy := fmt.Sprintf("%d replicas", w.Replicas), "write", "run one replica"
+	replicas := fmt.Sprintf("%d replicas", w.Replicas)
+	verb := "write"
+	remedy := "run one replica"
 	if w.Autoscaler != "" {
 		replicas = fmt.Sprintf("up to %s of horizontalpodautoscaler/%s", replicas, w.Autoscaler)
-		verb, remedy = "would write", "delete the autoscaler"
+		verb = "would write"
+		remedy = "delete the autoscaler"
 	}
 	if w.Blocked() {
 		return fmt.Sprintf("%s need the claim %s, which allows only one Pod (ReadWriteOncePod), so the others stay Pending; %s", replicas, w.Claim.Name, remedy)
@@ -69,7 +72,8 @@ func SharedWrites(stored *state.Store, workload object.Object, pending []object.
 		}
 		for _, a := range autoscalers {
 			if a.Spec.MaxReplicas > found.Replicas {
-				found.Replicas, found.Autoscaler = a.Spec.MaxReplicas, a.Name
+				found.Replicas = a.Spec.MaxReplicas
+				found.Autoscaler = a.Name
 			}
 		}
 	}

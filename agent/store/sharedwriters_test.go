@@ -70,7 +70,9 @@ func TestClaimWithSeveralUsersStaysShared(t *testing.T) {
 		}
 		for _, name := range users {
 			pod := &corev1.Pod{Spec: corev1.PodSpec{NodeName: "n1", Volumes: []corev1.Volume{{Name: "v"}}}}
-			pod.Namespace, pod.Name, pod.UID = "default", name, types.UID(name)
+			pod.Namespace = "default"
+			pod.Name = name
+			pod.UID = types.UID(name)
 			pod.Spec.Volumes[0].PersistentVolumeClaim = &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}
 			put(t, s, pod, 0)
 		}

@@ -38,7 +38,8 @@ func checkRowSize(w *write, op *logv1.Op) error {
 	if size <= maxRow || !w.by.LimitSize && !isExtension(w.kind.Name) || w.before != nil && size <= len(w.before.Body) {
 		return nil
 	}
-	counted, limit := size, maxRow
+	counted := size
+	limit := maxRow
 	if w.kind.Name == object.KindConfigMap || w.kind.Name == object.KindSecret {
 		limit = consensus.MaxTxnBytes * 7 / 8
 	} else {
@@ -62,7 +63,8 @@ func checkSize(obj object.Object, before *state.Row) error {
 	if !ok {
 		return nil
 	}
-	kind, limit := object.KindOf(obj), maxWorkloadSpec
+	kind := object.KindOf(obj)
+	limit := maxWorkloadSpec
 	if template.Path == "" {
 		limit = maxPodSpec
 	}

@@ -13,12 +13,15 @@ func TestOversizedWorkloadsAreRejected(t *testing.T) {
 		return fmt.Sprintf("template: {metadata: {labels: {a: b}}, spec: {restartPolicy: %s, containers: [{name: c, image: i, args: [%s]}]}}", policy, strings.Repeat("a", size))
 	}
 	workload := func(kind string, size int) string {
-		version, spec := "apps/v1", "selector: {matchLabels: {a: b}}, "+template("Always", size)
+		version := "apps/v1"
+		spec := "selector: {matchLabels: {a: b}}, " + template("Always", size)
 		switch kind {
 		case "Job":
-			version, spec = "batch/v1", template("Never", size)
+			version = "batch/v1"
+			spec = template("Never", size)
 		case "CronJob":
-			version, spec = "batch/v1", "schedule: '@daily', jobTemplate: {spec: {"+template("Never", size)+"}}"
+			version = "batch/v1"
+			spec = "schedule: '@daily', jobTemplate: {spec: {" + template("Never", size) + "}}"
 		}
 		return fmt.Sprintf("# YAML\n{apiVersion: %s, kind: %s, metadata: {name: a}, spec: {%s}}", version, kind, spec)
 	}

@@ -58,7 +58,8 @@ func TestChangeWhileAsleep(t *testing.T) {
 			s := newFixture(t)
 			s.apply(ApplyOptions{}, scaledWeb+"\n---\n"+sleepyService+"\n---\n"+sleepyAutoscaler, 3, main, "web", "ports: [{port: 80}]")
 			d := s.web()
-			d.Spec.Replicas, d.Annotations[autoscaling.AnnotationAsleep] = new(int32(0)), "2026-01-01T00:00:00Z"
+			d.Spec.Replicas = new(int32(0))
+			d.Annotations[autoscaling.AnnotationAsleep] = "2026-01-01T00:00:00Z"
 			putObject(t, s.Store, d)
 			tt.change(s)
 			if got := fmt.Sprint(s.replicas(), s.web().Annotations[autoscaling.AnnotationAsleep] != ""); got != tt.want {

@@ -90,7 +90,8 @@ func (s *Store) storageInventory(set []object.Object) (*storage.Inventory, error
 
 // warnStorage warns about a new claim, volume or class that may not work as the user expects.
 func (s *Store) warnStorage(applied *changeSet, i int) ([]string, error) {
-	obj, set := applied.out.Objects[i], applied.out.Objects
+	obj := applied.out.Objects[i]
+	set := applied.out.Objects
 	if applied.out.Results[i].Action != manifest.Created {
 		return nil, nil
 	}
@@ -178,7 +179,8 @@ func matchIgnoringClass(c *corev1.PersistentVolumeClaim, inventory *storage.Inve
 }
 
 func (s *Store) warnVolume(v *corev1.PersistentVolume) ([]string, error) {
-	nodes, matched := 0, false
+	nodes := 0
+	matched := false
 	for _, row := range s.state().List(object.KindNode, "", "") {
 		n, err := object.Decode[corev1.Node](row)
 		if err != nil {
@@ -225,7 +227,8 @@ func (s *Store) checkGrowth(obj object.Object, before *state.Row) error {
 	if err != nil {
 		return err
 	}
-	size, oldSize := c.Spec.Resources.Requests[corev1.ResourceStorage], old.Spec.Resources.Requests[corev1.ResourceStorage]
+	size := c.Spec.Resources.Requests[corev1.ResourceStorage]
+	oldSize := old.Spec.Resources.Requests[corev1.ResourceStorage]
 	if size.Cmp(oldSize) <= 0 {
 		return nil
 	}
@@ -262,7 +265,8 @@ func (s *Store) checkDisk(c *corev1.PersistentVolumeClaim, name string) error {
 	if err != nil {
 		return err
 	}
-	size, disk := c.Spec.Resources.Requests[corev1.ResourceStorage], n.Status.Capacity[corev1.ResourceEphemeralStorage]
+	size := c.Spec.Resources.Requests[corev1.ResourceStorage]
+	disk := n.Status.Capacity[corev1.ResourceEphemeralStorage]
 	if disk.IsZero() || size.Cmp(disk) <= 0 {
 		return nil
 	}

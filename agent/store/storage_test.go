@@ -33,7 +33,8 @@ func TestStorageWarnings(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
 			node := &corev1.Node{}
-			node.Name, node.UID = "n1", "n1"
+			node.Name = "n1"
+			node.UID = "n1"
 			put(t, s, node, 0)
 			done, err := s.Apply(t.Context(), admin, manifests(t, tt.text), ApplyOptions{})
 			if err != nil {
@@ -84,7 +85,10 @@ func TestDeleteClaimInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	pod := &corev1.Pod{}
-	pod.Name, pod.Namespace, pod.UID, pod.Spec.NodeName = "db", DefaultNamespace, "p", "n1"
+	pod.Name = "db"
+	pod.Namespace = DefaultNamespace
+	pod.UID = "p"
+	pod.Spec.NodeName = "n1"
 	pod.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 	put(t, s, pod, 0)
 	kind, _ := object.Lookup("pvc")
@@ -134,7 +138,8 @@ func TestClaimExpansion(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.Spec.VolumeName, c.Status.Phase = "nas", corev1.ClaimBound
+	c.Spec.VolumeName = "nas"
+	c.Status.Phase = corev1.ClaimBound
 	put(t, s, c, row.Version)
 	if err := grow("5Gi"); err != nil {
 		t.Errorf("grow to the volume's capacity: %v", err)

@@ -61,7 +61,8 @@ const settings = "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings, l
 
 func TestErrorReasons(t *testing.T) {
 	s := newStore()
-	ctx, by := t.Context(), Writer{Name: "anna", Can: editor(errors.New("not an administrator"))}
+	ctx := t.Context()
+	by := Writer{Name: "anna", Can: editor(errors.New("not an administrator"))}
 	cm, _ := object.Lookup("cm")
 	if _, err := s.create(ctx, by, manifests(t, settings)); err != nil {
 		t.Fatal(err)

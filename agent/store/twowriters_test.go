@@ -28,7 +28,8 @@ func TestTwoWritersWarning(t *testing.T) {
 		"ReadWriteOncePod": {with("ReadWriteOnce", "ReadWriteOncePod"), 0},
 		"ReadWriteMany":    {with("ReadWriteOnce", "ReadWriteMany"), 0},
 	} {
-		s, all := newStore(), ""
+		s := newStore()
+		all := ""
 		for _, text := range tt.applies {
 			done, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
 			if err != nil {

@@ -29,7 +29,9 @@ func put(t *testing.T, s *Store, obj object.Object, version uint64) {
 func TestDeleteVolume(t *testing.T) {
 	s := newStore()
 	claim := &corev1.PersistentVolumeClaim{}
-	claim.Name, claim.Namespace, claim.UID = "data", DefaultNamespace, "c"
+	claim.Name = "data"
+	claim.Namespace = DefaultNamespace
+	claim.UID = "c"
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 	put(t, s, v, 0)
 	kind, _ := object.Lookup("pv")
@@ -69,7 +71,9 @@ func TestDeleteVolume(t *testing.T) {
 func TestDeleteRetainedVolume(t *testing.T) {
 	s := newStore()
 	claim := &corev1.PersistentVolumeClaim{}
-	claim.Name, claim.Namespace, claim.UID = "data", DefaultNamespace, "c"
+	claim.Name = "data"
+	claim.Namespace = DefaultNamespace
+	claim.UID = "c"
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 	v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 	storage.ReleaseVolume(v, storage.KeepUntil(v, s.cfg.Now()))

@@ -43,7 +43,8 @@ func (s *Store) RemoveVolume(ctx context.Context, by Writer, namespace, name str
 				continue
 			}
 			if until, _ := storage.KeptUntil(v); out.Volume == "" || !released || out.Until.Before(until) && !exists {
-				out.Volume, out.Until = v.Name, until
+				out.Volume = v.Name
+				out.Until = until
 			}
 			switch {
 			case now:

@@ -18,7 +18,9 @@ func TestRemoveVolume(t *testing.T) {
 	s := newStore()
 	volume := func(uid string) state.Key {
 		claim := &corev1.PersistentVolumeClaim{}
-		claim.Name, claim.Namespace, claim.UID = "data", DefaultNamespace, types.UID(uid)
+		claim.Name = "data"
+		claim.Namespace = DefaultNamespace
+		claim.UID = types.UID(uid)
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: uid}.Object()
 		storage.BindClaim(claim, v)
 		put(t, s, v, 0)

@@ -158,7 +158,8 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 			if err != nil {
 				return nil, err
 			}
-			volumeState.Group, volumeState.RestoredWith = r.group(), v.With
+			volumeState.Group = r.group()
+			volumeState.RestoredWith = v.With
 			if result.Mirrored {
 				volumeState.AwaitsMirror = true
 				volumeState.Move = &storage.VolumeMove{To: r.Node, Since: s.cfg.Now().UTC().Truncate(time.Millisecond), Convert: storage.ToMirrored, Stopping: true}
@@ -171,7 +172,8 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 			if err != nil {
 				return nil, err
 			}
-			ops, out.Claims = append(append(ops, putVolume...), putClaim), append(out.Claims, result)
+			ops = append(append(ops, putVolume...), putClaim)
+			out.Claims = append(out.Claims, result)
 		}
 		return ops, nil
 	})
@@ -228,7 +230,8 @@ func (s *Store) RecordBackup(ctx context.Context, members []*object.BackupMember
 
 func (s *Store) restoredVolume(claim *corev1.PersistentVolumeClaim, id, node string) *corev1.PersistentVolume {
 	pv := storage.ProvisionedVolume{Claim: claim, Node: node, UID: s.cfg.UID(), Now: metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy()}.Object()
-	pv.Name, pv.Spec.CSI.VolumeHandle = id, id
+	pv.Name = id
+	pv.Spec.CSI.VolumeHandle = id
 	storage.SetOwnership(pv, storage.Ownership{Generation: 1}) // not new: the node must never substitute an empty directory
 	return pv
 }
@@ -252,7 +255,9 @@ func (s *Store) claimFor(namespace string, v *RestoredVolume) (*corev1.Persisten
 		return claim, row.Version, err
 	}
 	if claim := object.ClaimFromBackup(v.Manifest, namespace, v.Claim); claim != nil {
-		claim.UID, claim.Generation, claim.CreationTimestamp = types.UID(s.cfg.UID()), 1, metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy()
+		claim.UID = types.UID(s.cfg.UID())
+		claim.Generation = 1
+		claim.CreationTimestamp = metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy()
 		return claim, 0, nil
 	}
 	size, err := resource.ParseQuantity(v.Size)
@@ -277,7 +282,8 @@ func (s *Store) claimFor(namespace string, v *RestoredVolume) (*corev1.Persisten
 // the Pods in out. It ignores unscheduled Pods, because they get the new volumes when they are
 // placed.
 func (s *Store) restartUsers(r *Restore, out *RestoreResult) (ops []*logv1.Op, err error) {
-	inUse, hint := "", "stop the Pods first, for example with \"skein scale\" to 0 replicas, or use --replace to "+
+	inUse := ""
+	hint := "stop the Pods first, for example with \"skein scale\" to 0 replicas, or use --replace to " +
 		"restart them with the restored data"
 	for _, row := range s.state().List(object.KindPod, r.Namespace, "") {
 		pod, err := object.Decode[corev1.Pod](row)
@@ -288,7 +294,8 @@ func (s *Store) restartUsers(r *Restore, out *RestoreResult) (ops []*logv1.Op, e
 		if core.PodFinished(pod) || pod.Spec.NodeName == "" || i < 0 {
 			continue
 		}
-		out.Pods, inUse = append(out.Pods, pod.Name), cmp.Or(inUse, r.Volumes[i].Claim)
+		out.Pods = append(out.Pods, pod.Name)
+		inUse = cmp.Or(inUse, r.Volumes[i].Claim)
 		stranded := core.StaysWithNode(pod) && s.nodeIsLost(pod.Spec.NodeName)
 		switch {
 		case !r.Replace:

@@ -95,7 +95,8 @@ func TestBindRestoredRecreatesClaim(t *testing.T) {
 		Annotations: map[string]string{"skein.dev/copies": "2", storage.AnnotationVolumeUnused: "x", "kubectl.kubernetes.io/last-applied-configuration": "{}"},
 	}}
 	original.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}
-	original.Spec.StorageClassName, original.Spec.VolumeName = &class, "pvc-old"
+	original.Spec.StorageClassName = &class
+	original.Spec.VolumeName = "pvc-old"
 	original.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("3Gi")}
 	volume := storage.ProvisionedVolume{Claim: original, Node: "n1", UID: "v"}.Object()
 	saved, err := object.BackupSource(original, volume)
@@ -146,7 +147,8 @@ func TestBindRestoredRecreatesClaim(t *testing.T) {
 func TestBindRestoredMissingOldVolume(t *testing.T) {
 	s := newStore()
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: "data", UID: "c"}}
-	claim.Spec.VolumeName, claim.Status.Phase = "pvc-elsewhere", corev1.ClaimPending
+	claim.Spec.VolumeName = "pvc-elsewhere"
+	claim.Status.Phase = corev1.ClaimPending
 	put(t, s, claim, 0)
 	out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}})
 	if err != nil || out.Claims[0].Created || out.Claims[0].Old != "" {

@@ -65,14 +65,17 @@ var warners = []warner{
 
 // warn adds the warnings to the results of a set.
 func (s *Store) warn(set *changeSet) error {
-	set.out, set.changedConfig, set.edited = &Applied{}, map[state.Key]bool{}, nil
+	set.out = &Applied{}
+	set.changedConfig = map[state.Key]bool{}
+	set.edited = nil
 	var described []*write
 	for _, w := range set.writes {
 		if w.next == nil || !w.dirty && set.manifests == nil || w.by.exempt(ruleMutations) {
 			continue
 		}
 		described = append(described, w)
-		set.out.Objects, set.out.Results = append(set.out.Objects, w.next), append(set.out.Results, w.result)
+		set.out.Objects = append(set.out.Objects, w.next)
+		set.out.Results = append(set.out.Results, w.result)
 		if !object.SameContent(w.old, w.next) {
 			set.changedConfig[w.Key] = true
 		}

@@ -77,7 +77,9 @@ func (s *Store) callWebhooks(ctx context.Context, w *write, old, next object.Obj
 	if change == nil {
 		return next, nil
 	}
-	change.Old, change.New, w.reviewed = old, next, true
+	change.Old = old
+	change.New = next
+	w.reviewed = true
 	admitted, err := s.webhooks().AdmitStored(webhook.WithWarnings(ctx, &w.result.Warnings), change)
 	return admitted, webhookError(w.Key, err)
 }
@@ -116,11 +118,13 @@ func webhookError(key state.Key, err error) error {
 	if !ok {
 		return err
 	}
-	text, hint := status.ErrStatus.Message, ""
+	text := status.ErrStatus.Message
+	hint := ""
 	if refusal, ok := errors.AsType[*webhook.PolicyError](err); ok {
 		text = refusal.Text
 	} else if d := status.ErrStatus.Details; d != nil && apierrors.IsInternalError(status) && len(d.Causes) == 1 {
-		text, hint = d.Causes[0].Message, `run "skein status" to see the failing webhooks`
+		text = d.Causes[0].Message
+		hint = `run "skein status" to see the failing webhooks`
 	}
 	return &Error{Reason: Refused, Hint: hint, fromWebhook: true, Message: singular(key) + "/" + key.Name + ": " + webhook.Printable(text, maxWebhookMessage)}
 }

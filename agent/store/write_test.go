@@ -40,7 +40,8 @@ type kubeClient struct {
 
 func newKubeClient(t *testing.T) *kubeClient {
 	t.Parallel()
-	c, uids := &kubeClient{t: t, now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}, new(atomic.Int64)
+	c := &kubeClient{t: t, now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
+	uids := new(atomic.Int64)
 	c.Store = New(Config{
 		Log: fakeLog{state.New()}, Sealer: objecttest.Sealer{}, Now: func() time.Time { return c.now },
 		UID: func() string { return "u" + strconv.FormatInt(uids.Add(1), 10) },
@@ -140,15 +141,23 @@ func TestWriteStoresSameSpecAsApply(t *testing.T) {
 func TestWriteSeparatesSpecAndStatus(t *testing.T) {
 	c := newKubeClient(t)
 	d := decodeYAML(t, kubeDeployment("")).(*appsv1.Deployment)
-	d.UID, d.Generation, d.Status.Replicas = "chosen", 7, 9
+	d.UID = "chosen"
+	d.Generation = 7
+	d.Status.Replicas = 9
 	for _, step := range []struct {
 		name, subresource string
 		change            func()
 		want              string
 	}{
 		{"create", "", func() {}, "generation 1, spec 3, status 0"},
-		{"status", SubresourceStatus, func() { d.Spec.Replicas, d.Status.Replicas = new(int32(5)), 2 }, "generation 1, spec 3, status 2"},
-		{"label", "", func() { d.Labels, d.Status.Replicas = map[string]string{"a": "b"}, 8 }, "generation 1, spec 3, status 2"},
+		{"status", SubresourceStatus, func() {
+			d.Spec.Replicas = new(int32(5))
+			d.Status.Replicas = 2
+		}, "generation 1, spec 3, status 2"},
+		{"label", "", func() {
+			d.Labels = map[string]string{"a": "b"}
+			d.Status.Replicas = 8
+		}, "generation 1, spec 3, status 2"},
 		{"spec", "", func() { d.Spec.Replicas = new(int32(4)) }, "generation 2, spec 4, status 2"},
 	} {
 		step.change()
@@ -213,7 +222,8 @@ func TestWriteKeepsClusterFields(t *testing.T) {
 	}
 
 	node := c.seed(decodeYAML(t, `{kind: Node, metadata: {name: n1, uid: n1, annotations: {skein.dev/key: k}}, spec: {podCIDR: 10.64.0.0/24}}`)).(*corev1.Node)
-	node.Annotations, node.Labels = nil, map[string]string{"disk": "ssd"}
+	node.Annotations = nil
+	node.Labels = map[string]string{"disk": "ssd"}
 	node.Spec = corev1.NodeSpec{Unschedulable: true, Taints: []corev1.Taint{{Key: "team", Effect: corev1.TaintEffectNoSchedule}}}
 	node = c.write(node, "").Object.(*corev1.Node)
 	if s := node.Spec; !s.Unschedulable || len(s.Taints) != 1 || s.PodCIDR == "" || node.Labels["disk"] != "ssd" || node.Annotations[object.AnnotationKey] != "k" {

@@ -83,7 +83,9 @@ func (p *pod) anonymousVolume(m volumeMount) string {
 	claim, _ := p.c.addClaim(want)
 	if m.fromImage && !m.inherited {
 		added := &p.c.out.Claims[slices.IndexFunc(p.c.out.Claims, func(c Claim) bool { return c.Name == claim })]
-		added.App, added.Container, added.Target = p.app, objectName(m.owner.Name), m.Target
+		added.App = p.app
+		added.Container = objectName(m.owner.Name)
+		added.Target = m.Target
 	}
 	return p.claimVolume(claim, m, options)
 }
@@ -111,7 +113,8 @@ func RenewAnonymousVolumes(spec, annotations map[string]any) {
 	for i, volume := range volumes {
 		if name, _ := nestedObject(volume)["name"].(string); options[name].PerReplica {
 			renewed := ephemeralVolume()
-			renewed["name"], volumes[i] = name, renewed
+			renewed["name"] = name
+			volumes[i] = renewed
 		}
 	}
 }

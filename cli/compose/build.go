@@ -48,7 +48,8 @@ func (c *converter) planBuilds() {
 		builders[image] = s
 		if s.Image == "" || build.Always {
 			// Never pull this image: an image with the same name in a registry would be unrelated.
-			s.Image, s.PullPolicy = image, types.PullPolicyNever
+			s.Image = image
+			s.PullPolicy = types.PullPolicyNever
 			c.project.Services[name] = s
 		} else {
 			c.out.Builds = append(c.out.Builds, Note{At: build.At, Text: image, Hint: "add --build"})
@@ -80,7 +81,8 @@ func (c *converter) planBuild(service string) *Build {
 		source := s.Build.AdditionalContexts[name]
 		if other, ok := strings.CutPrefix(source, types.ServicePrefix); ok {
 			if base := c.planBuild(other); base != nil { // the loader rejects a service without build
-				b.After, source = append(b.After, base), "docker-image://"+base.Tags[0]
+				b.After = append(b.After, base)
+				source = "docker-image://" + base.Tags[0]
 			}
 		}
 		b.flag("build-context", name+"="+source)
@@ -151,7 +153,8 @@ func (b *Build) addFlags(config *types.BuildConfig) {
 
 // addBuildSecret passes a secret by file or by environment, never on the command line.
 func (c *converter) addBuildSecret(b *Build, ref types.ServiceSecretConfig) {
-	id, secret := "id="+cmp.Or(ref.Target, ref.Source), c.project.Secrets[ref.Source]
+	id := "id=" + cmp.Or(ref.Target, ref.Source)
+	secret := c.project.Secrets[ref.Source]
 	switch {
 	case secret.File != "":
 		b.flag("secret", id+",src="+secret.File)

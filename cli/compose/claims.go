@@ -115,7 +115,8 @@ func (s *claimSet) find(name string) *StoredClaim {
 
 // planClaims finds the existing claim of each source, and decides which local paths need claims.
 func (c *converter) planClaims() {
-	c.claims.names, c.claims.remote = map[string]string{}, map[string]bool{}
+	c.claims.names = map[string]string{}
+	c.claims.remote = map[string]bool{}
 	for _, claim := range c.claims.stored.Claims {
 		source := claim.Annotations[SourceAnnotation]
 		if source == "" || source == sourceNone || mountopts.Replica(claim.Annotations) > 0 {
@@ -254,7 +255,8 @@ func localClaimSpec(size string) object {
 
 // nfsClaim adds a claim and a PersistentVolume for a directory on an NFS server.
 func (c *converter) nfsClaim(key string, options types.Options) string {
-	at, source := c.sources.at("volumes", key), c.volumeSource(key)
+	at := c.sources.at("volumes", key)
+	source := c.volumeSource(key)
 	name := c.claimName(source)
 	if c.claims.remote[name] {
 		return name

@@ -18,7 +18,8 @@ func (p *pod) command(s types.ServiceConfig, container object) {
 	}
 	// The file clears the entrypoint. A Kubernetes container cannot have an empty entrypoint, so
 	// use the service's command as the entrypoint.
-	command, image := []string(s.Command), p.c.image(s)
+	command := []string(s.Command)
+	image := p.c.image(s)
 	if len(command) == 0 && !blank && image != nil {
 		command = image.Command
 	}

@@ -93,8 +93,10 @@ func (c *converter) labels(app string) object {
 func (c *converter) claimLabels() object { return object{PartOf: c.namespace, Component: Data} }
 
 func (c *converter) convert() {
-	c.mounted, c.objects = map[string]string{}, map[string]bool{}
-	c.protections, c.soleUsers = map[string]*protection{}, map[string]string{}
+	c.mounted = map[string]string{}
+	c.objects = map[string]bool{}
+	c.protections = map[string]*protection{}
+	c.soleUsers = map[string]string{}
 	if c.namespace == "" {
 		c.refuse("", "set a project name with -p", "the project has no name")
 		return

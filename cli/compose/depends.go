@@ -66,9 +66,11 @@ func (c *converter) linkDependencies() {
 			owners[s.Name] = group[0].Name
 		}
 	}
-	c.out.owners, c.out.dependencies = owners, map[string][]Dependency{}
+	c.out.owners = owners
+	c.out.dependencies = map[string][]Dependency{}
 	for _, name := range c.project.ServiceNames() {
-		s, owner := c.project.Services[name], owners[name]
+		s := c.project.Services[name]
+		owner := owners[name]
 		c.checkHealthy(s)
 		for _, other := range sortedKeys(s.DependsOn) {
 			if owners[other] == "" || owners[other] == owner { // in an inactive profile, or in the same Pod
@@ -100,7 +102,8 @@ func (c *converter) annotateDependencies() {
 		for _, d := range c.out.dependencies[o.Service] {
 			entry := objectName(d.Workload)
 			if d.Restart {
-				entry, restartWith = entry+":restart", append(restartWith, versions[d.Workload])
+				entry = entry + ":restart"
+				restartWith = append(restartWith, versions[d.Workload])
 			}
 			entries = append(entries, entry)
 		}

@@ -11,8 +11,11 @@ import (
 // resources returns the limits and requests of a container. As in Docker, setting a limit does not
 // reserve any resources.
 func (p *pod) resources(s types.ServiceConfig) object {
-	limits, requests := object{}, object{}
-	cpu, memory, reserved := float64(s.CPUS), s.MemLimit, s.MemReservation
+	limits := object{}
+	requests := object{}
+	cpu := float64(s.CPUS)
+	memory := s.MemLimit
+	reserved := s.MemReservation
 	if s.CPUCount > 0 {
 		cpu = float64(s.CPUCount)
 	}

@@ -48,7 +48,8 @@ func (p *pod) file(source, at string, mount object, kind fileKind) object {
 	file.key = fileKey(filepath.Base(source))
 	file.path = file.key
 	name := p.c.files(source, at, []configFile{file}, kind)
-	mount["name"], mount["subPath"] = p.volume(name, kind.source(name, object{"defaultMode": file.mode})), file.key
+	mount["name"] = p.volume(name, kind.source(name, object{"defaultMode": file.mode}))
+	mount["subPath"] = file.key
 	p.recordOwner(mount["name"], file)
 	return mount
 }
@@ -151,7 +152,8 @@ func smallFiles(dir string, nested []Nested) (files []configFile, ok bool) {
 		if size > maxConfig || len(files) == maxConfigFiles {
 			return fs.ErrInvalid
 		}
-		file.path, file.key = filepath.ToSlash(rel), fileKey(strings.ReplaceAll(filepath.ToSlash(rel), "/", "_"))
+		file.path = filepath.ToSlash(rel)
+		file.key = fileKey(strings.ReplaceAll(filepath.ToSlash(rel), "/", "_"))
 		for slices.ContainsFunc(files, func(f configFile) bool { return f.key == file.key }) {
 			file.key += "_"
 		}
@@ -230,14 +232,16 @@ func suggestFile(missing string) string {
 	if err != nil {
 		return "directory " + filepath.Dir(missing) + " does not exist either"
 	}
-	best, bestDistance := "", len(filepath.Base(missing))/2+1
+	best := ""
+	bestDistance := len(filepath.Base(missing))/2 + 1
 	for _, entry := range list {
 		name := entry.Name()
 		if strings.HasPrefix(name, filepath.Base(missing)+".") || strings.TrimSuffix(name, filepath.Ext(name)) == filepath.Base(missing) {
 			return "did you mean " + name + ", or do you need to create the missing file from it?"
 		}
 		if d := distance(name, filepath.Base(missing)); d < bestDistance {
-			best, bestDistance = name, d
+			best = name
+			bestDistance = d
 		}
 	}
 	if best == "" {
@@ -302,7 +306,8 @@ func (k fileKind) source(name string, fields object) object {
 // data returns the data fields of an object that holds files. A Secret's data is always
 // base64-encoded.
 func (k fileKind) data(files []configFile) object {
-	data, binary := object{}, object{}
+	data := object{}
+	binary := object{}
 	for _, f := range files {
 		switch {
 		case k == secretKind:
@@ -326,9 +331,11 @@ var (
 
 func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, defined types.FileObjectConfig, kind fileKind, target string) object {
 	at := p.c.sources.at(kind.section, ref.Source)
-	name, key := p.c.fileObjectName(kind, ref.Source), fileKey(ref.Source)
+	name := p.c.fileObjectName(kind, ref.Source)
+	key := fileKey(ref.Source)
 	if defined.External && defined.Name != "" {
-		name, key = objectName(defined.Name), fileKey(defined.Name)
+		name = objectName(defined.Name)
+		key = fileKey(defined.Name)
 	}
 	file := configFile{key: key, mode: 0o444}
 	if info, err := os.Stat(defined.File); err == nil && info.Mode()&0o004 != 0 {

@@ -38,8 +38,10 @@ func (c *converter) healthcheck(s types.ServiceConfig) *Healthcheck {
 		}
 		return cmp.Or(image, fallback)
 	}
-	h.Interval, h.Timeout = merge(file.Interval, h.Interval, 30*time.Second), merge(file.Timeout, h.Timeout, 30*time.Second)
-	h.StartPeriod, h.StartInterval = merge(file.StartPeriod, h.StartPeriod, 0), merge(file.StartInterval, h.StartInterval, 5*time.Second)
+	h.Interval = merge(file.Interval, h.Interval, 30*time.Second)
+	h.Timeout = merge(file.Timeout, h.Timeout, 30*time.Second)
+	h.StartPeriod = merge(file.StartPeriod, h.StartPeriod, 0)
+	h.StartInterval = merge(file.StartInterval, h.StartInterval, 5*time.Second)
 	if file.Retries != nil && *file.Retries > 0 {
 		h.Retries = int64(min(*file.Retries, math.MaxInt32))
 	}
@@ -84,7 +86,8 @@ func (p *pod) probe(s types.ServiceConfig) object {
 func (c *converter) checkHealthy(s types.ServiceConfig) {
 	for _, name := range sortedKeys(s.DependsOn) {
 		other, active := c.project.Services[name]
-		d, at := s.DependsOn[name], c.sources.at("services", s.Name, "depends_on", name)
+		d := s.DependsOn[name]
+		at := c.sources.at("services", s.Name, "depends_on", name)
 		switch {
 		case !active || d.Condition != types.ServiceConditionHealthy || c.healthcheck(other) != nil:
 		case c.image(other) == nil:
@@ -107,7 +110,8 @@ func (p *pod) addIfInit(s types.ServiceConfig, container object) bool {
 		case condition == types.ServiceConditionHealthy && probed:
 			startup := maps.Clone(probe)
 			startup["failureThreshold"] = 1_000_000 // never restart the container for starting slowly
-			container["startupProbe"], container["restartPolicy"] = startup, "Always"
+			container["startupProbe"] = startup
+			container["restartPolicy"] = "Always"
 		case condition == types.ServiceConditionHealthy && p.c.oldCluster:
 			p.c.refuse(p.at(other, "depends_on", s.Name), "add a healthcheck for that service to the Compose file", "%s waits until %s is healthy, but that service has no healthcheck", other.Name, s.Name)
 			return false

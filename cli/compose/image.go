@@ -80,7 +80,8 @@ func (c *converter) withImages(ctx context.Context, options Options, newConverte
 		return nil, err
 	}
 	next := newConverter()
-	next.images, next.oldCluster = images, old
+	next.images = images
+	next.oldCluster = old
 	if old {
 		next.warn("", "some nodes run an older build, so VOLUME and HEALTHCHECK in images are ignored and tag "+
 			"updates are not detected; upgrade all nodes and apply again")

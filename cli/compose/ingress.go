@@ -108,7 +108,8 @@ func (c *converter) labelRoutes(s types.ServiceConfig) []route {
 	var routes []route
 	for _, key := range sortedKeys(labels) {
 		base, name, ok := splitRouteLabel(key)
-		suffix, at := strings.TrimPrefix(key, base), c.labelLine(s, key)
+		suffix := strings.TrimPrefix(key, base)
+		at := c.labelLine(s, key)
 		_, hasHost := labels[hostLabel+suffix]
 		switch {
 		case isMisspelledHostLabel(key):
@@ -168,7 +169,8 @@ func (c *converter) ingress(owner, s types.ServiceConfig, r route) {
 		c.refuse(r.at, "remove network_mode", "a service with network_mode: %s cannot have a host name", owner.NetworkMode)
 		return
 	}
-	app, port := objectName(owner.Name), c.routePort(s, r)
+	app := objectName(owner.Name)
+	port := c.routePort(s, r)
 	c.routed[app] = append(c.routed[app], port)
 	backend := object{"service": object{"name": c.serviceName(app, ""), "port": object{"number": port}}}
 	var hosts, rules []any
@@ -183,7 +185,8 @@ func (c *converter) ingress(owner, s types.ServiceConfig, r route) {
 			hosts = append(hosts, m.host)
 		}
 	}
-	spec, annotations := object{"rules": rules}, object{}
+	spec := object{"rules": rules}
+	annotations := object{}
 	maps.Copy(annotations, r.annotations)
 	for key, value := range allLabels(s) {
 		if strings.HasPrefix(key, nginxPrefix) {
@@ -214,7 +217,8 @@ func (c *converter) routePort(s types.ServiceConfig, r route) int {
 	for _, port := range s.Ports {
 		declared = append(declared, strconv.Itoa(int(port.Target))+"/"+strings.ToLower(protocolOf(port)))
 	}
-	ports, image := tcpPorts(declared), c.image(s)
+	ports := tcpPorts(declared)
+	image := c.image(s)
 	if image != nil && len(s.Expose) == 0 { // a published port is often not the one for HTTP
 		ports = tcpPorts(append(declared, image.ExposedPorts...))
 	}

@@ -79,7 +79,8 @@ func (o Object) WithSpecOf(existing Object) Object {
 	template := maps.Clone(nestedObject(existing.Fields, "spec", "template"))
 	meta, labels := maps.Clone(nestedObject(template, "metadata")), maps.Clone(nestedObject(template, "metadata", "labels"))
 	maps.DeleteFunc(labels, func(key string, _ any) bool { return slices.Contains(generated, key) })
-	meta["labels"], template["metadata"] = labels, meta
+	meta["labels"] = labels
+	template["metadata"] = meta
 
 	metadata := maps.Clone(nestedObject(o.Fields, "metadata"))
 	metadata["name"] = existing.Name()

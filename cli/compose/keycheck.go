@@ -198,7 +198,8 @@ func unknownKeyHint(path string) string {
 		_, err := strconv.Atoi(word)
 		return err == nil
 	})
-	hint, bestDistance := "", len(typed)/2+1
+	hint := ""
+	bestDistance := len(typed)/2 + 1
 	for _, pattern := range sortedKeys(decisionsByKey()) {
 		keys := strings.Split(pattern, ".")
 		key := keys[len(keys)-1]
@@ -210,7 +211,8 @@ func unknownKeyHint(path string) string {
 			return d.text
 		}
 		if n := distance(typed, key); n > 0 && n < bestDistance && d.verdict != keyRefused {
-			hint, bestDistance = "did you mean "+key+"?", n
+			hint = "did you mean " + key + "?"
+			bestDistance = n
 		}
 	}
 	return hint

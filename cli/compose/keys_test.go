@@ -102,7 +102,8 @@ func projectWith(t *testing.T, key, value string) (text string, line int) {
 	service := object{"image": "x", "networks": object{"x": object{}}, "volumes": []any{object{"type": "volume", "source": "x", "target": "/x"}}}
 	file := object{"services": object{"x": service}, "networks": object{"x": object{}}, "volumes": object{"x": object{}}}
 	for _, section := range []string{"secrets", "configs"} {
-		service[section], file[section] = []any{object{"source": "x"}}, object{"x": object{"file": "./keys.go"}}
+		service[section] = []any{object{"source": "x"}}
+		file[section] = object{"x": object{"file": "./keys.go"}}
 	}
 	for _, hook := range []string{"post_start", "pre_stop"} {
 		service[hook] = []any{object{"command": "x"}}
@@ -111,7 +112,8 @@ func projectWith(t *testing.T, key, value string) (text string, line int) {
 		service["build"] = object{"secrets": []any{object{"source": "x"}}}
 	}
 	if strings.HasSuffix(key, "models") {
-		service["models"], file["models"] = []any{"x"}, object{"x": object{"model": "x"}}
+		service["models"] = []any{"x"}
+		file["models"] = object{"x": object{"model": "x"}}
 	}
 	words := strings.Split(strings.ReplaceAll(key, "*", "x"), ".")
 	parent := file

@@ -91,7 +91,8 @@ func (c *converter) applyLabels() {
 // addLabels adds each Compose label to meta as a Kubernetes label or, if that is not possible, as
 // an annotation. It returns the keys that are valid as neither.
 func addLabels(meta object, from types.Labels) (dropped []string) {
-	labels, annotations := object{}, object{}
+	labels := object{}
+	annotations := object{}
 	for _, key := range sortedKeys(from) {
 		switch value := from[key]; {
 		case isRouteLabel(key): // omit it, or changing a host would restart the Pod

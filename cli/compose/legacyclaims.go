@@ -29,13 +29,17 @@ func (c *converter) candidates() []candidate {
 			match := candidate{volumeMount: m}
 			switch defined := c.project.Volumes[m.Source]; {
 			case c.isLocal(m) && !isFile(m.Source):
-				match.source, match.legacyName, match.directory = c.localSource(sourceDirectory, m.Source), c.legacyDirectoryName(m.Source), true
+				match.source = c.localSource(sourceDirectory, m.Source)
+				match.legacyName = c.legacyDirectoryName(m.Source)
+				match.directory = true
 			case m.Type != types.VolumeTypeVolume || bool(defined.External) || slices.Contains([]string{"none", "tmpfs"}, defined.DriverOpts["type"]):
 				continue
 			case m.Source == "":
-				match.source, match.legacyName = anonymousSource(s.Name, m.Target), objectName(s.Name+"-"+m.Target)
+				match.source = anonymousSource(s.Name, m.Target)
+				match.legacyName = objectName(s.Name + "-" + m.Target)
 			default:
-				match.source, match.legacyName = c.volumeSource(m.Source), cmp.Or(objectName(m.Source), "data")
+				match.source = c.volumeSource(m.Source)
+				match.legacyName = cmp.Or(objectName(m.Source), "data")
 			}
 			if c.claims.names[match.source] == "" {
 				out = append(out, match)
@@ -113,7 +117,8 @@ func (c *converter) adoptLegacyClaims() {
 				c.refuse(found[0].at, "annotate the claim that you want to use, for example: "+c.assignCommand(claim, found[0].source),
 					"the claims %s and %s are from an older release, and either may store %s", c.claims.names[found[0].source], claim.Name, found[0].source)
 			default:
-				c.claims.names[found[0].source], adopted = claim.Name, append(adopted, found[0])
+				c.claims.names[found[0].source] = claim.Name
+				adopted = append(adopted, found[0])
 			}
 		}
 		unassigned = rest

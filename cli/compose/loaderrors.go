@@ -20,7 +20,8 @@ const maxIsolatedLoads = 500
 // loadErrors returns all errors that compose-go finds in the project. The loader stops at the first
 // error, so each attribute is loaded on its own, in a project whose other services are empty.
 func (s *sources) loadErrors(ctx context.Context, settings *project.ProjectOptions, first error) error {
-	top, services := object{}, object{}
+	top := object{}
+	services := object{}
 	var files []object
 	for _, file := range s.files {
 		var all object

@@ -169,7 +169,8 @@ func (c *converter) planLocalRoots() {
 		}
 		root := localRoot{source: c.localSource(sourceDirectory, m.Source), path: m.Source}
 		if isFile(m.Source) {
-			root.source, root.file = c.localSource(sourceFile, m.Source), true
+			root.source = c.localSource(sourceFile, m.Source)
+			root.file = true
 		}
 		c.claims.local = append(c.claims.local, root)
 	}
@@ -202,7 +203,8 @@ func (c *converter) needsClaim(m volumeMount) bool {
 func (c *converter) containingRoot(name string) (deepest localRoot, ok bool) {
 	for _, root := range c.claims.local {
 		if _, inside := root.contains(name); inside && len(root.path) > len(deepest.path) {
-			deepest, ok = root, true
+			deepest = root
+			ok = true
 		}
 	}
 	return deepest, ok
@@ -235,7 +237,8 @@ func (p *pod) localMount(m volumeMount) []object {
 	mounts := []object{first}
 	for _, nested := range p.c.nestedIn(m.Source) {
 		inner := m
-		inner.Source, inner.Target = filepath.Join(m.Source, filepath.FromSlash(nested.Path)), path.Join(m.Target, nested.Path)
+		inner.Source = filepath.Join(m.Source, filepath.FromSlash(nested.Path))
+		inner.Target = path.Join(m.Target, nested.Path)
 		root, _ := p.c.containingRoot(inner.Source)
 		mounts = append(mounts, p.mountRoot(root, inner))
 	}
@@ -279,7 +282,8 @@ func (p *pod) mountRoot(root localRoot, m volumeMount) object {
 	mount := m.object()
 	var options mountopts.Options
 	if root.file {
-		want.annotations[mountopts.AnnotationReserve], mount["subPath"] = smallReservation, filepath.Base(root.path)
+		want.annotations[mountopts.AnnotationReserve] = smallReservation
+		mount["subPath"] = filepath.Base(root.path)
 	} else if rel, _ := root.contains(m.Source); rel != "." {
 		mount["subPath"] = rel
 	}

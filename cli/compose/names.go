@@ -86,7 +86,8 @@ func (c *converter) expose(p *pod) {
 	if s.NetworkMode == "host" || s.NetworkMode == "none" {
 		return
 	}
-	annotations, spec := object{}, object{}
+	annotations := object{}
+	spec := object{}
 	own := c.serviceName(p.app, "")
 	put(annotations, extraNamesAnnotation, strings.Join(slices.DeleteFunc(c.allNames(s), func(name string) bool { return name == own }), ","))
 	if c.oldCluster {

@@ -152,7 +152,8 @@ func (c *converter) checkNetworks() {
 // checkFixedAddress checks the ipv4_address of a service on a network. owners maps the addresses
 // checked so far to their services.
 func (c *converter) checkFixedAddress(s types.ServiceConfig, key string, owners map[string]string) {
-	at, text := c.sources.at("services", s.Name, "networks", key, "ipv4_address"), s.Networks[key].Ipv4Address
+	at := c.sources.at("services", s.Name, "networks", key, "ipv4_address")
+	text := s.Networks[key].Ipv4Address
 	addr, err := netip.ParseAddr(text)
 	other, taken := owners[text]
 	switch {

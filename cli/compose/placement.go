@@ -87,9 +87,11 @@ func (p *pod) constrain(at, constraint string) []any {
 		if key == "node.id" {
 			p.c.warn(at, `node.id is matched against the node name; run "skein node ls" to list the names`)
 		}
-		label, value = hostnameLabel, strings.ToLower(value)
+		label = hostnameLabel
+		value = strings.ToLower(value)
 	case key == "node.platform.arch" && arch != "":
-		label, value = archLabel, arch
+		label = archLabel
+		value = arch
 	case key == "node.platform.os" && value != "" && strings.EqualFold(value, "linux") == equal:
 		return nil
 	case key == "node.role" && slices.Contains([]string{"manager", "worker"}, strings.ToLower(value)):

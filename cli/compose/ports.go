@@ -82,7 +82,8 @@ func (p *pod) bindPort(s types.ServiceConfig, port types.ServicePortConfig, at s
 		p.published = append(p.published, servicePort(b.port, b))
 		return true
 	}
-	entry["hostPort"], p.hostPorts = b.port, true
+	entry["hostPort"] = b.port
+	p.hostPorts = true
 	if b.addr.IsValid() {
 		entry["hostIP"] = b.addr.String()
 	}

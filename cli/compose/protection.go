@@ -114,7 +114,8 @@ func (p *protection) read(prefix string, raw any) {
 		p.refuse(strings.TrimSuffix(prefix, "."), "for example, "+example, "must be a mapping")
 	}
 	for _, name := range sortedKeys(mapping) {
-		option, value := prefix+name, mapping[name]
+		option := prefix + name
+		value := mapping[name]
 		switch {
 		case !slices.Contains(optionNames[prefix], name):
 			hint := "the options are " + strings.Join(optionNames[prefix], ", ")
@@ -204,7 +205,8 @@ func (p *protection) apply(claim *claimSpec) {
 		claim.At = p.at("") // for the server's messages
 	}
 	claim.size = cmp.Or(sizeToQuantity(p.options[optionSize]), claim.size)
-	claim.spec, claim.annotations = object{}, p.annotations()
+	claim.spec = object{}
+	claim.annotations = p.annotations()
 	if p.oneWriter() {
 		claim.spec["accessModes"] = []any{"ReadWriteOncePod"}
 	}

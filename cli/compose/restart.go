@@ -28,7 +28,8 @@ func serviceRestartPolicy(s types.ServiceConfig) restartPolicy {
 	policy := restartPolicy{key: []string{"restart"}}
 	policy.retries, _ = strconv.Atoi(count) // checkRestart refuses invalid counts
 	if s.Deploy != nil && s.Deploy.RestartPolicy != nil {
-		condition, policy = s.Deploy.RestartPolicy.Condition, restartPolicy{key: []string{"deploy", "restart_policy"}}
+		condition = s.Deploy.RestartPolicy.Condition
+		policy = restartPolicy{key: []string{"deploy", "restart_policy"}}
 		if n := s.Deploy.RestartPolicy.MaxAttempts; n != nil {
 			policy.retries = int(min(*n, 1<<31-1))
 		}

@@ -24,7 +24,8 @@ func TestReplicasGetDistinctHostNames(t *testing.T) {
 		"scaled earlier":     {Options{Stored: scaled}, false},
 		"scaled back to one": {Options{Stored: scaled, Scale: map[string]int{"my_worker": 1}}, true},
 	} {
-		test.options.Files, test.options.Name = []string{file}, "shop"
+		test.options.Files = []string{file}
+		test.options.Name = "shop"
 		if got := convertToText(t, test.options); strings.Contains(got, "hostname: my-worker") != test.shared {
 			t.Errorf("%s: want fixed host name = %t, got:\n%s", name, test.shared, got)
 		}

@@ -73,7 +73,8 @@ func (p *pod) logBytes(s types.ServiceConfig) int64 {
 	if s.Logging == nil {
 		return 0
 	}
-	size, files := s.Logging.Options["max-size"], cmp.Or(s.Logging.Options["max-file"], "1")
+	size := s.Logging.Options["max-size"]
+	files := cmp.Or(s.Logging.Options["max-file"], "1")
 	if s.Logging.Driver == "local" && len(s.Logging.Options) > 0 { // this driver has different defaults
 		size, files = cmp.Or(size, "20m"), cmp.Or(s.Logging.Options["max-file"], "5")
 	}

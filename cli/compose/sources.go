@@ -198,7 +198,8 @@ func (s *sources) longestMatch(words []string) string {
 	for path, line := range s.lines {
 		dotted := strings.Split(strings.ReplaceAll(path, "/", "."), ".")
 		if len(dotted) <= len(words) && slices.Equal(dotted, words[:len(dotted)]) && len(path) > len(best) {
-			best, _ = path, line
+			best = path
+			_ = line
 		}
 	}
 	return s.lines[best]

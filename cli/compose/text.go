@@ -73,7 +73,8 @@ func plainYAML(displayName string, data []byte) ([]byte, error) {
 	var fences []int
 	for i, line := range lines {
 		if fence().Match(line) {
-			fences, lines[i] = append(fences, i), []byte("\n")
+			fences = append(fences, i)
+			lines[i] = []byte("\n")
 		}
 	}
 	if len(fences) > 1 && slices.ContainsFunc(slices.Concat(lines[:fences[0]], lines[fences[1]:]), hasContent) {

@@ -52,10 +52,12 @@ func (c *converter) traefikRoutes() map[string][]route {
 	if !c.usesTraefikLabels() {
 		return nil
 	}
-	routes, blocked := map[string][]route{}, map[string]bool{}
+	routes := map[string][]route{}
+	blocked := map[string]bool{}
 	for _, name := range c.project.ServiceNames() {
 		s := c.project.Services[name]
-		routers, usable := traefikRouters(s), true
+		routers := traefikRouters(s)
+		usable := true
 		for _, router := range sortedKeys(routers) {
 			r, reason := c.traefikRoute(s, router, routers[router])
 			if reason == "" {
@@ -91,7 +93,8 @@ var quotedHost = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompil
 // protocols.
 func addRoute(routes []route, r route) []route {
 	for i := range routes {
-		loser, winner := &r, &routes[i]
+		loser := &r
+		winner := &routes[i]
 		if winner.tls == "off" && loser.tls != "off" {
 			loser, winner = winner, loser
 		}
@@ -158,7 +161,8 @@ func traefikBackend(s types.ServiceConfig, name string, r *route) (reason string
 	case name != "" && services[name] == nil:
 		return "its service " + name + " is not defined in the same service's labels"
 	}
-	r.port, r.portKey = services[name]["loadbalancer.server.port"], "traefik.http.services."+cmp.Or(name, r.name)+".loadbalancer.server.port"
+	r.port = services[name]["loadbalancer.server.port"]
+	r.portKey = "traefik.http.services." + cmp.Or(name, r.name) + ".loadbalancer.server.port"
 	r.annotations = object{}
 	protocols := map[string]string{"https": "HTTPS", "h2c": "GRPC"}
 	put(r.annotations, nginxPrefix+"backend-protocol", protocols[services[name]["loadbalancer.server.scheme"]])

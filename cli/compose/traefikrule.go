@@ -103,7 +103,8 @@ func (p *ruleParser) arguments() (list []string) {
 		}
 		text, rest, closed := strings.Cut(p.rest, quote)
 		p.require(closed && len(list) < maxMatches)
-		list, p.rest = append(list, text), rest
+		list = append(list, text)
+		p.rest = rest
 	}
 	return list
 }

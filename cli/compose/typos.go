@@ -61,7 +61,8 @@ func repeatedVariables(file source) []Note {
 	_ = yaml.Unmarshal(file.text, &top) // the loader reports errors
 	var notes []Note
 	for _, service := range top.Services {
-		list, seen := &service.Environment, definitions{}
+		list := &service.Environment
+		seen := definitions{}
 		if list.Kind == yaml.AliasNode {
 			list = list.Alias
 		}
@@ -84,7 +85,8 @@ func envFileWarnings(displayName, text, format string) []Note {
 		return []Note{{At: lineAt(displayName, line), Text: textutil.LoneCRWarning}}
 	}
 	var notes []Note
-	seen, openQuote := definitions{}, ""
+	seen := definitions{}
+	openQuote := ""
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
 		if openQuote != "" { // inside a value that spans lines

@@ -54,7 +54,8 @@ func (g *VolumeGroup) merge(other VolumeGroup) bool {
 		}
 		g.NodeSelector[key] = other.NodeSelector[key]
 	}
-	g.Claims, g.Specs = append(g.Claims, other.Claims...), append(g.Specs, other.Specs...)
+	g.Claims = append(g.Claims, other.Claims...)
+	g.Specs = append(g.Specs, other.Specs...)
 	return true
 }
 

@@ -104,7 +104,8 @@ func (c *converter) allMounts(s types.ServiceConfig, visiting ...string) []volum
 		}
 		for _, m := range c.allMounts(from, visiting...) {
 			if m.Type != types.VolumeTypeTmpfs && !slices.ContainsFunc(mounts, func(own volumeMount) bool { return own.Target == m.Target }) {
-				m.ReadOnly, m.inherited = m.ReadOnly || readOnly, true
+				m.ReadOnly = m.ReadOnly || readOnly
+				m.inherited = true
 				mounts = append(mounts, m)
 			}
 		}
@@ -117,7 +118,8 @@ func (p *pod) mounts(s types.ServiceConfig) []any {
 	var all, nested []object
 	for _, m := range p.c.allMounts(s) {
 		if mounts := p.mount(m); len(mounts) > 0 {
-			all, nested = append(all, mounts[0]), append(nested, mounts[1:]...)
+			all = append(all, mounts[0])
+			nested = append(nested, mounts[1:]...)
 		}
 	}
 	for i := range s.Tmpfs {
@@ -181,9 +183,11 @@ func (p *pod) mount(m volumeMount) []object {
 
 // namedMount mounts a top-level volume.
 func (p *pod) namedMount(m volumeMount) object {
-	key, mount := m.Source, m.object()
+	key := m.Source
+	mount := m.object()
 	defined := p.c.project.Volumes[key]
-	options, protection := defined.DriverOpts, p.c.protection(key)
+	options := defined.DriverOpts
+	protection := p.c.protection(key)
 	switch {
 	case len(protection.options) > 0 && (options["type"] != "" || bool(defined.External)):
 		p.c.refuse(protection.at(""), "remove x-skein, or let the project create an ordinary volume", "x-skein does not apply to an external volume or one with a type")
@@ -285,7 +289,8 @@ func (p *pod) setOptions(volume string, options mountopts.Options) {
 
 // device mounts an entry of "devices": a character or block device, or a directory of devices.
 func (p *pod) device(s types.ServiceConfig, i int) object {
-	device, at := s.Devices[i], p.at(s, "devices", strconv.Itoa(i))
+	device := s.Devices[i]
+	at := p.at(s, "devices", strconv.Itoa(i))
 	if !path.IsAbs(device.Source) {
 		p.c.refuse(at, "list the device files, such as /dev/dri", "devices: %s is not a path, and CDI devices are not supported", device.Source)
 		return nil

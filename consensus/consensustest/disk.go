@@ -59,7 +59,10 @@ func NewDisk(seed uint64) *Disk {
 
 // SetLatency sets the sync latency of the healthy disk. The default is zero.
 func (d *Disk) SetLatency(latency time.Duration) {
-	d.fault(func() { d.baseDelay, d.delay = latency, latency })
+	d.fault(func() {
+		d.baseDelay = latency
+		d.delay = latency
+	})
 }
 
 // Slow makes each sync take delay.
@@ -93,7 +96,8 @@ func (d *Disk) SkipSyncs() { d.fault(func() { d.skipSync = true }) }
 // Heal undoes Slow, Hang, Full and ReadOnly.
 func (d *Disk) Heal() {
 	d.fault(func() {
-		d.delay, d.writeErr = d.baseDelay, nil
+		d.delay = d.baseDelay
+		d.writeErr = nil
 		if d.hold != nil {
 			close(d.hold)
 			d.hold = nil
@@ -300,7 +304,8 @@ func (p *process) drop(name string, size int) {
 
 func (d *Disk) shorten(name string, size int) {
 	if f := d.names[name]; f != nil && len(f.data) > size {
-		f.data, f.durable = f.data[:size:size], min(f.durable, size)
+		f.data = f.data[:size:size]
+		f.durable = min(f.durable, size)
 	}
 }
 
@@ -352,11 +357,16 @@ func (p *process) sync(name string) error {
 		d.mu.Unlock()
 		return err
 	}
-	f, size, ops := d.names[name], 0, len(d.dirOps)
+	f := d.names[name]
+	size := 0
+	ops := len(d.dirOps)
 	if f != nil {
 		size = len(f.data)
 	}
-	delay, hold, released, skipSync := d.delay, d.hold, d.released, d.skipSync
+	delay := d.delay
+	hold := d.hold
+	released := d.released
+	skipSync := d.skipSync
 	d.mu.Unlock()
 	if skipSync {
 		return nil

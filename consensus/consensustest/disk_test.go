@@ -30,7 +30,8 @@ func TestSimulatedStores(t *testing.T) {
 
 func TestAcknowledgedWritesSurvivePowerLoss(t *testing.T) {
 	t.Parallel()
-	lost, snaps := 0, 0
+	lost := 0
+	snaps := 0
 	for seed := range uint64(500) {
 		synctest.Test(t, func(t *testing.T) {
 			d := NewDisk(seed)
@@ -103,7 +104,8 @@ func loseInFlight(t *testing.T, d *Disk, to, snapshot uint64) uint64 {
 }
 
 func TestSkipSyncsLosesData(t *testing.T) {
-	shorter, torn := 0, 0
+	shorter := 0
+	torn := 0
 	for seed := range uint64(100) {
 		d := NewDisk(seed)
 		d.SkipSyncs()

@@ -116,7 +116,8 @@ func (r *reader) bytes() []byte {
 
 func (r *reader) skip(n int) {
 	if n <= 0 || n > len(r.rest) {
-		r.bad, r.rest = true, nil
+		r.bad = true
+		r.rest = nil
 		return
 	}
 	r.rest = r.rest[n:]
@@ -129,6 +130,7 @@ func (r *reader) log() *raft.Log {
 	}
 	r.skip(1)
 	l.AppendedAt = time.Unix(0, r.varint())
-	l.Data, l.Extensions = r.bytes(), r.bytes()
+	l.Data = r.bytes()
+	l.Extensions = r.bytes()
 	return l
 }

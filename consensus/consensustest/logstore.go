@@ -121,10 +121,12 @@ func (s *logStore) append(l *raft.Log) {
 
 func (s *logStore) cutHead(first uint64) {
 	if first > s.last() {
-		s.first, s.logs = 0, nil
+		s.first = 0
+		s.logs = nil
 		return
 	}
-	s.logs, s.first = slices.Clone(s.logs[first-s.first:]), first
+	s.logs = slices.Clone(s.logs[first-s.first:])
+	s.first = first
 }
 
 func (s *logStore) cutTail(last uint64) {
@@ -166,7 +168,8 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 			return raft.ErrLogNotFound
 		}
 		*l = *s.logs[index-s.first]
-		l.Data, l.Extensions = slices.Clone(l.Data), slices.Clone(l.Extensions)
+		l.Data = slices.Clone(l.Data)
+		l.Extensions = slices.Clone(l.Extensions)
 		return nil
 	})
 }
@@ -179,7 +182,8 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	s.writing <- struct{}{}
 	defer func() { <-s.writing }()
 	err := s.locked(func() error {
-		last, empty := s.last(), s.first == 0
+		last := s.last()
+		empty := s.first == 0
 		for i, l := range logs {
 			if l.Index == 0 || !(empty && i == 0) && l.Index != last+1 {
 				return fmt.Errorf("non-monotonic log entries: tried to append index %d after %d", l.Index, last)

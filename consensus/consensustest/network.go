@@ -66,7 +66,8 @@ func (n *Network) Isolate(name string) {
 	n.change(func() {
 		for other := range maps.Keys(n.hosts) {
 			if other != name {
-				n.cut[[2]string{name, other}], n.cut[[2]string{other, name}] = true, true
+				n.cut[[2]string{name, other}] = true
+				n.cut[[2]string{other, name}] = true
 			}
 		}
 	})
@@ -74,12 +75,19 @@ func (n *Network) Isolate(name string) {
 
 // Delay adds up to maxDelay of one-way latency and drops each segment with probability loss.
 func (n *Network) Delay(maxDelay time.Duration, loss float64) {
-	n.change(func() { n.delay, n.loss = maxDelay, loss })
+	n.change(func() {
+		n.delay = maxDelay
+		n.loss = loss
+	})
 }
 
 // Heal undoes Cut, Isolate and Delay.
 func (n *Network) Heal() {
-	n.change(func() { clear(n.cut); n.delay, n.loss = 0, 0 })
+	n.change(func() {
+		clear(n.cut)
+		n.delay = 0
+		n.loss = 0
+	})
 }
 
 func (n *Network) change(do func()) {
@@ -187,9 +195,11 @@ func (h *Host) Dial(ctx context.Context, name string) (net.Conn, error) {
 		return nil, syscall.ECONNREFUSED
 	}
 	outbound, inbound := newHalf(h.net, h.name, name), newHalf(h.net, name, h.name)
-	client, server := &conn{host: h, peer: name, in: inbound, out: outbound}, &conn{host: to, peer: h.name, in: outbound, out: inbound}
+	client := &conn{host: h, peer: name, in: inbound, out: outbound}
+	server := &conn{host: to, peer: h.name, in: outbound, out: inbound}
 	h.net.mu.Lock()
-	h.conns[client], to.conns[server] = struct{}{}, struct{}{}
+	h.conns[client] = struct{}{}
+	to.conns[server] = struct{}{}
 	h.net.mu.Unlock()
 	select {
 	case to.accept <- server:

@@ -161,8 +161,10 @@ func (s *sink) Close() error {
 }
 
 func (s *sink) finish() error {
-	p, dir := s.store.process, s.dir()
-	s.meta.Sum, s.meta.Size = s.sum, s.size
+	p := s.store.process
+	dir := s.dir()
+	s.meta.Sum = s.sum
+	s.meta.Size = s.size
 	text, err := json.Marshal(s.meta)
 	if err != nil {
 		return err

@@ -157,7 +157,10 @@ func (f *stream) step() (Batch, bool) {
 	}
 	s.guard.check(b.Puts...)
 	send := !f.started || b.Reset || b.Index > f.index
-	f.at, f.generation, f.index, f.started = s.ring.next(), s.generation, b.Index, true
+	f.at = s.ring.next()
+	f.generation = s.generation
+	f.index = b.Index
+	f.started = true
 	return b, send
 }
 
@@ -209,7 +212,8 @@ func (b Batch) parts() iter.Seq[Batch] {
 			if !yield(part) {
 				return false
 			}
-			part, size = Batch{Index: b.Index, StoreID: b.StoreID}, n
+			part = Batch{Index: b.Index, StoreID: b.StoreID}
+			size = n
 			return true
 		}
 		for _, key := range b.Deletes {
@@ -241,7 +245,8 @@ func Whole(batches iter.Seq2[Batch, error]) iter.Seq2[Batch, error] {
 			if part.Reset {
 				whole = Batch{Reset: true}
 			}
-			whole.Index, whole.StoreID = part.Index, part.StoreID
+			whole.Index = part.Index
+			whole.StoreID = part.StoreID
 			whole.Puts = append(whole.Puts, part.Puts...)
 			whole.Deletes = append(whole.Deletes, part.Deletes...)
 			if part.More {

@@ -193,7 +193,8 @@ func TestFollowSplitsSnapshots(t *testing.T) {
 		_ = s.Apply(i+1, txn(put(pod(fmt.Sprint("p", i)), body)))
 	}
 	_ = s.Apply(11, txn(put(pod("big"), strings.Repeat("x", 1<<20))))
-	rows, parts := 0, 0
+	rows := 0
+	parts := 0
 	for b, err := range s.Follow(t.Context(), 0, "", []Selector{{Kind: "Pod"}}) {
 		if err != nil {
 			t.Fatal(err)
@@ -344,7 +345,8 @@ func TestFollowLate(t *testing.T) {
 	}
 	node := func(name string) Key { return Key{Kind: "Node", Name: name} }
 	apply(1, pod("a"))
-	called, due := make(chan struct{}, 8), make(chan time.Time)
+	called := make(chan struct{}, 8)
+	due := make(chan time.Time)
 	late := func() <-chan time.Time {
 		called <- struct{}{}
 		return due

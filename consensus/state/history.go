@@ -78,7 +78,8 @@ func (c *Cursor) Next() (Step, error) {
 		return Step{}, ErrCompacted
 	}
 	step := Step{Index: s.index, Lapped: c.laps != s.ring.laps}
-	c.watch.pending, c.laps = 0, s.ring.laps
+	c.watch.pending = 0
+	c.laps = s.ring.laps
 	if at == 0 {
 		return step, nil
 	}
@@ -96,7 +97,8 @@ func (c *Cursor) Next() (Step, error) {
 		if index >= c.from {
 			step.Changes = appendNet(step.Changes, rest[:n], c.watch.selectors)
 		}
-		rest, at = rest[n:], at+uint64(n)
+		rest = rest[n:]
+		at += uint64(n)
 	}
 	return step, nil
 }

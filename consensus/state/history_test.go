@@ -44,7 +44,8 @@ func byKey(rows []*Row) map[Key]*Row {
 func TestHistoryReproducesEveryState(t *testing.T) {
 	t.Parallel()
 	const entries = 400
-	random, s := rand.New(rand.NewPCG(1, 2)), checked(t)
+	random := rand.New(rand.NewPCG(1, 2))
+	s := checked(t)
 	selector := Selector{Kind: "Pod", Index: "node=0"}
 	states := []map[Key]*Row{{}}
 	for range entries {

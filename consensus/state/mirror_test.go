@@ -19,7 +19,8 @@ import (
 func TestMirrorReportsEveryChange(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		ring := RingBytes(rapid.SampledFrom([]int{0, 400, 16 << 20}).Draw(t, "ring"))
-		source, selectors := checked(t, ring), someSelectors.Draw(t, "selectors")
+		source := checked(t, ring)
+		selectors := someSelectors.Draw(t, "selectors")
 		s := source
 		if rapid.Bool().Draw(t, "mirror a follower") {
 			s = checked(t, ring)

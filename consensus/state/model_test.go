@@ -72,7 +72,8 @@ func (w *modelState) follow(t *testing.T) string {
 }
 
 func (w *modelState) save(t *testing.T) string {
-	w.saved, w.savedModel = dump(t, w.store), maps.Clone(w.model)
+	w.saved = dump(t, w.store)
+	w.savedModel = maps.Clone(w.model)
 	return ""
 }
 

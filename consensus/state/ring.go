@@ -75,7 +75,8 @@ func (r *ring) forget(index uint64) bool {
 	if r.first == first {
 		return false
 	}
-	r.changes, r.head = slices.Clone(r.changes[r.head:]), 0 // release the capacity left by a burst
+	r.changes = slices.Clone(r.changes[r.head:]) // release the capacity left by a burst
+	r.head = 0
 	r.laps++
 	return true
 }
@@ -99,7 +100,10 @@ func (r *ring) after(index uint64) uint64 {
 // reset discards all changes. The next change comes after index.
 func (r *ring) reset(index uint64) {
 	r.first = r.next()
-	r.changes, r.head, r.bytes, r.sinceLap = nil, 0, 0, 0
+	r.changes = nil
+	r.head = 0
+	r.bytes = 0
+	r.sinceLap = 0
 	r.floor = index
 }
 

@@ -113,7 +113,9 @@ func (s *Store) Restore(r io.Reader) error {
 func (s *Store) replace(index uint64, epoch string, tables map[string]*table) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.index, s.storeID, s.tables = index, epoch, tables
+	s.index = index
+	s.storeID = epoch
+	s.tables = tables
 	s.ring.reset(index)
 	s.guard.reset(s.collect(Selector{Kind: AllKinds}))
 	s.newGeneration()

@@ -93,7 +93,8 @@ func (ws watches) add(w *Watch) {
 
 func (ws watches) remove(w *Watch) {
 	for _, sel := range w.selectors {
-		k, at := ws[sel.Kind], scope{sel.Namespace, sel.Index}
+		k := ws[sel.Kind]
+		at := scope{sel.Namespace, sel.Index}
 		if k == nil || k.scopes[at] == nil {
 			continue
 		}

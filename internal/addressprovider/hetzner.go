@@ -59,7 +59,8 @@ func (h *hetzner) Route(ctx context.Context, req Request) (out Result, _ error) 
 			out.Unroutable = append(out.Unroutable, n.Name)
 		}
 	}
-	ip, server := ips[i], findServer(servers, req.Node)
+	ip := ips[i]
+	server := findServer(servers, req.Node)
 	if server == nil {
 		return out, fmt.Errorf("the Hetzner project has no server that matches node %s", req.Node.Name)
 	}

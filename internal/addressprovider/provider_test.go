@@ -76,10 +76,11 @@ func TestHetzner(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p, req := project{
+			p := project{
 				Token: token, FloatingIPs: []hetznertest.FloatingIP{{IP: "203.0.113.1"}, {IP: "203.0.113.2"}, {IP: "203.0.113.7"}},
 				Servers: []hetznertest.Server{{Name: "a"}, {Name: "b", PublicIP: "192.0.2.2"}, {Name: "c", PublicIP: "192.0.2.3", PrivateIP: "10.0.0.1"}},
-			}, request()
+			}
+			req := request()
 			tt.change(&p, &req)
 			api := hetznertest.New(p)
 			provider, err := NewHetzner(serve(t, api, "/v1"), (&net.Dialer{}).DialContext)

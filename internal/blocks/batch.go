@@ -54,7 +54,8 @@ func NewBatcher(size int, send func(Batch) error) *Batcher {
 
 // Put is like Sink.Put.
 func (b *Batcher) Put(id ID, data []byte) error {
-	b.batch.Put, b.batch.Data = Ref{ID: id, Size: len(data)}.AppendTo(b.batch.Put), append(b.batch.Data, data...)
+	b.batch.Put = Ref{ID: id, Size: len(data)}.AppendTo(b.batch.Put)
+	b.batch.Data = append(b.batch.Data, data...)
 	return b.flushIfFull()
 }
 

@@ -39,7 +39,8 @@ type splitter struct {
 func (s *splitter) Write(b []byte) (int, error) {
 	for rest := b; len(rest) > 0 && s.err == nil; {
 		n := min(len(rest), cap(s.block)-len(s.block))
-		s.block, rest = append(s.block, rest[:n]...), rest[n:]
+		s.block = append(s.block, rest[:n]...)
+		rest = rest[n:]
 		if len(s.block) == cap(s.block) {
 			s.err = s.cut()
 		}

@@ -30,18 +30,22 @@ func BinaryFloor(n int64) string {
 	if n < 1024 {
 		return Binary(n)
 	}
-	unit, scale := 0, uint64(1)
+	unit := 0
+	scale := uint64(1)
 	for uint64(n)/scale >= 1024 {
-		unit, scale = unit+1, scale*1024
+		unit++
+		scale = scale * 1024
 	}
 	tenths := uint64(n)/scale*10 + uint64(n)%scale*10/scale
 	return format(float64(tenths)/10, binaryUnits[unit])
 }
 
 func rounded(n int64, base float64, units []string) string {
-	unit, amount := 0, float64(n)
+	unit := 0
+	amount := float64(n)
 	for amount >= base-0.05 { // 999.95kB would round to "1000kB"
-		unit, amount = unit+1, amount/base
+		unit++
+		amount = amount / base
 	}
 	return format(amount, units[unit])
 }

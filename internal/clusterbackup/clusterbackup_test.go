@@ -270,7 +270,8 @@ func TestPrune(t *testing.T) {
 	f := newFixture(t)
 	now := f.opt.Time
 	add := func(age time.Duration, cluster, schedule string, remove ...string) string {
-		f.opt.Time, f.opt.Schedule = now.Add(-age), schedule
+		f.opt.Time = now.Add(-age)
+		f.opt.Schedule = schedule
 		id := f.create(export(cluster, "layer")).ID
 		for _, name := range remove {
 			os.Remove(f.dir.path(id + "/" + name))

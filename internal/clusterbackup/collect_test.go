@@ -67,7 +67,9 @@ func TestFaultAtEveryOperation(t *testing.T) {
 // stopped or f has returned. finish lets f continue, and waits for it.
 func pause(store Store, at int, f func(Store)) (paused bool, finish func()) {
 	var mu sync.Mutex
-	reached, resume, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	reached := make(chan struct{})
+	resume := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		f(hookedStore{store, func(_, _ string, run func() error) error {
@@ -98,7 +100,8 @@ func TestBackupDuringRemoval(t *testing.T) {
 	t.Parallel()
 	base := newChain(t, testBlock)
 	r := base.backUp()
-	succeeded, failed := 0, 0
+	succeeded := 0
+	failed := 0
 	for i, removing := 0, true; removing; i++ {
 		for j, writing := 0, true; writing; j++ {
 			for _, removalEndsFirst := range []bool{true, false} {
@@ -121,7 +124,8 @@ func TestBackupDuringRemoval(t *testing.T) {
 
 				succeeded++
 				if err != nil {
-					succeeded, failed = succeeded-1, failed+1
+					succeeded--
+					failed++
 				}
 			}
 		}
@@ -140,7 +144,9 @@ func TestTwoBackupsAtOnce(t *testing.T) {
 		}
 		for at, paused := 0, true; paused; at++ {
 			c, other := base.fork(), base.fork()
-			other.mem, other.store, other.opt.Schedule = c.mem, c.mem, ""
+			other.mem = c.mem
+			other.store = c.mem
+			other.opt.Schedule = ""
 			c.scatter(3)
 			var err error
 			var finish func()

@@ -126,7 +126,8 @@ func (w *writer) finish(ctx context.Context) error {
 func (w *writer) receive(ctx context.Context, m *skeinv1.ExportClusterResponse) error {
 	switch m := m.GetMessage().(type) {
 	case *skeinv1.ExportClusterResponse_Start:
-		w.record.Cluster, w.contents.Version = m.Start.GetClusterId(), m.Start.GetVersion()
+		w.record.Cluster = m.Start.GetClusterId()
+		w.contents.Version = m.Start.GetVersion()
 		return w.putKey(ctx)
 	case *skeinv1.ExportClusterResponse_Part:
 		if w.upload != nil || len(w.record.Files) == 0 {
@@ -183,8 +184,11 @@ func (w *writer) endPart(end *skeinv1.ExportPartEnd) error {
 	if err != nil {
 		return err
 	}
-	w.part.Namespace, w.part.Claims, w.part.SHA256 = end.GetNamespace(), end.GetClaims(), hex.EncodeToString(sum)
-	w.record.Files, w.contents.Parts = append(w.record.Files, f), append(w.contents.Parts, w.part)
+	w.part.Namespace = end.GetNamespace()
+	w.part.Claims = end.GetClaims()
+	w.part.SHA256 = hex.EncodeToString(sum)
+	w.record.Files = append(w.record.Files, f)
+	w.contents.Parts = append(w.contents.Parts, w.part)
 	if w.opt.Stored != nil {
 		w.opt.Stored(w.part, f.Size)
 	}

@@ -39,7 +39,8 @@ func (r *blockReceiver) receive(m *skeinv1.ExportClusterResponse) error {
 	kind := partKinds[m.GetPart().GetKind()]
 	switch {
 	case r.part == nil && r.files.upload == nil && (kind == Image || kind == Volumes):
-		r.part, r.description = r.NewPart(), Part{Kind: kind, Image: m.GetPart().GetImage()}
+		r.part = r.NewPart()
+		r.description = Part{Kind: kind, Image: m.GetPart().GetImage()}
 		return nil
 	case r.part == nil && m.GetBlocks() == nil:
 		return r.files.receive(r.ctx, m)
@@ -48,7 +49,8 @@ func (r *blockReceiver) receive(m *skeinv1.ExportClusterResponse) error {
 		return blocks.Batch{Put: b.GetPut(), Data: b.GetData(), Append: b.GetAppend()}.Deliver(r.part)
 	case r.part != nil && m.GetPartEnd() != nil:
 		end := m.GetPartEnd()
-		r.description.Namespace, r.description.Claims = end.GetNamespace(), end.GetClaims()
+		r.description.Namespace = end.GetNamespace()
+		r.description.Claims = end.GetClaims()
 		if !bytes.Equal(end.GetSha256(), r.part.refs.Sum(nil)) {
 			return fmt.Errorf("%s was damaged in transit", r.description)
 		}

@@ -47,7 +47,9 @@ type partList struct {
 func Begin(ctx context.Context, store Store, inc *Incremental, opt Options) (*Writer, error) {
 	l, err := scan(ctx, store)
 	if errors.Is(err, fs.ErrNotExist) {
-		l, err = &listing{}, nil // the first backup creates the directory
+		// The first backup creates the directory.
+		l = &listing{}
+		err = nil
 	}
 	if err != nil {
 		return nil, err
@@ -67,7 +69,9 @@ func Begin(ctx context.Context, store Store, inc *Incremental, opt Options) (*Wr
 	if err != nil {
 		return nil, err
 	}
-	files.record.Format, files.record.Packs, files.contents.BlockKey = formatIncremental, &Packs{Set: s.name}, s.blockKey[:]
+	files.record.Format = formatIncremental
+	files.record.Packs = &Packs{Set: s.name}
+	files.contents.BlockKey = s.blockKey[:]
 	w := &Writer{ctx: ctx, files: files, fresh: isNew && len(l.sets) > 0, stopLease: func() {}}
 	w.packs = &packWriter{
 		store: store, id: files.record.ID, set: s, recipient: files.recipient,
@@ -100,7 +104,8 @@ func (w *Writer) startLease() error {
 	if _, err := w.files.put(w.ctx, runningFile, strings.NewReader(""), 0); err != nil {
 		return err
 	}
-	store, path := w.files.store, w.files.record.ID+"/"+runningFile
+	store := w.files.store
+	path := w.files.record.ID + "/" + runningFile
 	ctx, cancel := context.WithCancel(w.ctx)
 	stopped := make(chan struct{})
 	w.stopLease = func() {
@@ -175,7 +180,8 @@ func (p *PartWriter) Append(id blocks.ID, size int) error {
 func (p *PartWriter) End(part Part) {
 	files := p.w.files
 	part.File = fmt.Sprintf("%s-%d.list.zst.age", part.Kind, len(files.contents.Of(part.Kind))+1)
-	part.Size, part.Blocks = p.size, hex.EncodeToString(p.refs.Sum(nil))
+	part.Size = p.size
+	part.Blocks = hex.EncodeToString(p.refs.Sum(nil))
 	p.w.lists = append(p.w.lists, partList{part: len(files.contents.Parts), extents: p.extents})
 	files.contents.Parts = append(files.contents.Parts, part)
 	if files.opt.Stored != nil {
@@ -205,10 +211,12 @@ func (w *Writer) commit() error {
 		}
 	}
 	record := &w.files.record
-	record.DataOnly, record.Packs.Added = len(w.files.contents.Of(Objects)) == 0, w.packs.added
+	record.DataOnly = len(w.files.contents.Of(Objects)) == 0
+	record.Packs.Added = w.packs.added
 	var text bytes.Buffer
 	for _, p := range packs {
-		record.Packs.Count, record.Packs.Size = record.Packs.Count+1, record.Packs.Size+p.size
+		record.Packs.Count++
+		record.Packs.Size += p.size
 		fmt.Fprintln(&text, p.name, p.size, p.percent)
 	}
 	if text.Len() > maxMetadata {

@@ -50,7 +50,8 @@ type chain struct {
 
 func newChain(t failer, size int) *chain {
 	c := &chain{t: t, mem: newMemStore(), random: rand.NewChaCha8([32]byte{}), volume: make([]byte, size), saved: map[string][]byte{}}
-	c.store, c.opt = c.mem, Options{Time: c.mem.now, Schedule: "hourly", packSize: frameData}
+	c.store = c.mem
+	c.opt = Options{Time: c.mem.now, Schedule: "hourly", packSize: frameData}
 	c.random.Read(c.volume)
 	c.setKey("the secret of cluster 1", "first passphrase")
 	return c
@@ -58,7 +59,8 @@ func newChain(t failer, size int) *chain {
 
 func (c *chain) setKey(secret, fingerprint string) {
 	identity, _ := age.GenerateX25519Identity()
-	c.identity, c.inc = identity, &Incremental{Secret: []byte(secret), Fingerprint: []byte(fingerprint), NewKey: func() (Key, error) {
+	c.identity = identity
+	c.inc = &Incremental{Secret: []byte(secret), Fingerprint: []byte(fingerprint), NewKey: func() (Key, error) {
 		return NewKey(func(w io.Writer) (io.WriteCloser, error) { return age.Encrypt(w, identity.Recipient()) })
 	}}
 }
@@ -66,7 +68,9 @@ func (c *chain) setKey(secret, fingerprint string) {
 // fork returns a copy of the chain with a copy of its store.
 func (c *chain) fork() *chain {
 	out := *c
-	out.mem, out.saved, out.volume = c.mem.clone(), maps.Clone(c.saved), slices.Clone(c.volume)
+	out.mem = c.mem.clone()
+	out.saved = maps.Clone(c.saved)
+	out.volume = slices.Clone(c.volume)
 	out.store = out.mem
 	return &out
 }
@@ -94,7 +98,10 @@ func blockMessages(key *blocks.Key, known iter.Seq[blocks.ID], tar []byte) (mess
 		ref := blocks.Ref{ID: key.Sum(data), Size: len(data)}
 		m := &skeinv1.ExportBlocks{Append: ref.AppendTo(nil)}
 		if !has[ref.ID] {
-			has[ref.ID], m.Put, m.Data, sent = true, m.GetAppend(), data, sent+len(data)
+			has[ref.ID] = true
+			m.Put = m.GetAppend()
+			m.Data = data
+			sent += len(data)
 		}
 		sum.Write(m.GetAppend())
 		messages = append(messages, &message{Message: &skeinv1.ExportClusterResponse_Blocks{Blocks: m}})
@@ -106,10 +113,12 @@ func blockMessages(key *blocks.Key, known iter.Seq[blocks.ID], tar []byte) (mess
 }
 
 func (c *chain) begin(store Store) (*Writer, error) {
-	c.opt.Time, c.mem.now = c.opt.Time.Add(time.Hour), c.mem.now.Add(time.Hour)
+	c.opt.Time = c.opt.Time.Add(time.Hour)
+	c.mem.now = c.mem.now.Add(time.Hour)
 	w, err := Begin(c.t.Context(), store, c.inc, c.opt)
 	if err == nil {
-		c.saved[w.files.record.ID], c.fresh = buildTar("data/table", string(c.volume)), w.Fresh()
+		c.saved[w.files.record.ID] = buildTar("data/table", string(c.volume))
+		c.fresh = w.Fresh()
 	}
 	return w, err
 }
@@ -233,7 +242,8 @@ func TestIncrementalBackupStoresOnlyChanges(t *testing.T) {
 	if ids := c.restoreAll(); len(ids) != 20 {
 		t.Errorf("%d backups are listed, want 20", len(ids))
 	}
-	c.mem.read, c.mem.requests = 0, 0
+	c.mem.read = 0
+	c.mem.requests = 0
 	if err := c.restore(r); err != nil || c.mem.read > r.Packs.Size*3/2 || c.mem.requests > 6*r.Packs.Count {
 		t.Errorf("restore() = %v after %d requests for %d bytes; the backup has %+v", err, c.mem.requests, c.mem.read, r.Packs)
 	}
@@ -299,7 +309,8 @@ func TestChangedKeyStartsFreshSet(t *testing.T) {
 		"cluster":    {"the secret of cluster 2", "first passphrase"},
 	} {
 		c := newChain(t, 64<<10)
-		first, old := c.backUp(), c.fork()
+		first := c.backUp()
+		old := c.fork()
 		c.setKey(key[0], key[1])
 		if fresh, err := StartsFreshSet(t.Context(), c.store, c.inc); !fresh || err != nil || old.fresh {
 			t.Errorf("%s: StartsFreshSet() = %v, %v; the first backup reported %v", name, fresh, err, old.fresh)
@@ -328,7 +339,8 @@ func TestWriterTrustsOnlySealedFiles(t *testing.T) {
 	base := newChain(t, 300<<10)
 	first := base.backUp()
 
-	c, other := base.fork(), newChain(t, testBlock)
+	c := base.fork()
+	other := newChain(t, testBlock)
 	other.setKey("the secret of an intruder", "first passphrase")
 	c.mem.files[packPath(first.Packs.Set, setFile)] = other.mem.files[packPath(other.backUp().Packs.Set, setFile)]
 	if r := c.backUp(); r.Packs.Set == first.Packs.Set || len(c.restoreAll()) != 2 {
@@ -536,7 +548,9 @@ func TestBackupWithoutObjects(t *testing.T) {
 	c := newChain(t, testBlock)
 	c.opt.Labels = map[string]string{"claim": "ledger"}
 	w, _ := c.begin(c.store)
-	part, unused, data := w.NewPart(), []byte("replaced before the volume was frozen"), bytes.Repeat([]byte("x"), blocks.MaxSize)
+	part := w.NewPart()
+	unused := []byte("replaced before the volume was frozen")
+	data := bytes.Repeat([]byte("x"), blocks.MaxSize)
 	id := w.BlockKey().Sum(data)
 	err := errors.Join(part.Put(w.BlockKey().Sum(unused), unused), part.Put(id, data), part.Append(id, len(data)), part.Append(id, len(data)))
 	if err != nil || !part.Has(id) || part.Append(id, 1) == nil {

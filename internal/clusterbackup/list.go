@@ -118,7 +118,8 @@ func (l *listing) checkPacks(ctx context.Context, store Store, b *Listed) error 
 		}
 	}
 	if len(problems) > 0 {
-		b.Err, b.Marked = damagedPacks(b.ID, problems), marked
+		b.Err = damagedPacks(b.ID, problems)
+		b.Marked = marked
 	}
 	return err
 }
@@ -160,7 +161,8 @@ func newestFirst(a, b *Listed) int {
 // load sets b.Record and b.Err. It returns an error only if the store fails; problems with the
 // backup itself go in b.Err.
 func (b *Listed) load(ctx context.Context, store Store) error {
-	data, err := []byte(nil), fs.ErrNotExist
+	var data []byte
+	err := fs.ErrNotExist
 	if _, ok := b.files[recordFile]; ok {
 		data, err = readMetadata(ctx, store, b.ID+"/"+recordFile)
 	}

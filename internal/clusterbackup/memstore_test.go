@@ -64,7 +64,8 @@ func (m *memStore) OpenRange(_ context.Context, name string, offset, length int6
 	size := int64(len(f.data))
 	data := f.data[min(offset, size):min(offset+length, size)]
 	if strings.HasPrefix(name, packsDir) {
-		m.read, m.requests = m.read+int64(len(data)), m.requests+1
+		m.read += int64(len(data))
+		m.requests++
 	}
 	return io.NopCloser(bytes.NewReader(data)), nil
 }

@@ -70,7 +70,8 @@ func parseTable(b []byte) (frames []frame, err error) {
 		if len(b) < 8 {
 			return nil, errTable
 		}
-		size, length := int64(binary.BigEndian.Uint32(b)), int64(binary.BigEndian.Uint32(b[4:]))*int64(blocks.RefSize)
+		size := int64(binary.BigEndian.Uint32(b))
+		length := int64(binary.BigEndian.Uint32(b[4:])) * int64(blocks.RefSize)
 		b = b[8:]
 		if size == 0 || length == 0 || length > int64(len(b)) {
 			return nil, errTable
@@ -85,7 +86,8 @@ func parseTable(b []byte) (frames []frame, err error) {
 		if f.dataEnd-f.data > maxFrameData || f.dataEnd > fullPackData+maxFrameData || f.storedEnd > maxPackSize {
 			return nil, errTable
 		}
-		frames, b = append(frames, f), b[length:]
+		frames = append(frames, f)
+		b = b[length:]
 	}
 	if len(frames) == 0 {
 		return nil, errTable
@@ -105,8 +107,10 @@ type packBuilder struct {
 }
 
 func (b *packBuilder) add(id blocks.ID, data []byte) {
-	b.data, b.refs = append(b.data, data...), blocks.Ref{ID: id, Size: len(data)}.AppendTo(b.refs)
-	b.size, b.count = b.size+int64(len(data)), b.count+1
+	b.data = append(b.data, data...)
+	b.refs = blocks.Ref{ID: id, Size: len(data)}.AppendTo(b.refs)
+	b.size += int64(len(data))
+	b.count++
 	if len(b.data) >= frameData {
 		b.closeFrame()
 	}
@@ -121,7 +125,8 @@ func (b *packBuilder) closeFrame() {
 	b.table = binary.BigEndian.AppendUint32(b.table, uint32(len(b.frames)-start))
 	b.table = binary.BigEndian.AppendUint32(b.table, uint32(len(b.refs)/blocks.RefSize))
 	b.table = append(b.table, b.refs...)
-	b.data, b.refs = b.data[:0], b.refs[:0]
+	b.data = b.data[:0]
+	b.refs = b.refs[:0]
 }
 
 // storedSize estimates the size of the pack without its open frame.
@@ -142,7 +147,10 @@ func (b *packBuilder) finish(out *bytes.Buffer, recipient age.Recipient) (index 
 	_, err = w.Write(b.frames)
 	err = errors.Join(err, w.Close())
 	index = append(binary.BigEndian.AppendUint32(nil, uint32(out.Len())), b.table...)
-	b.frames, b.table, b.size, b.count = b.frames[:0], b.table[:0], 0, 0
+	b.frames = b.frames[:0]
+	b.table = b.table[:0]
+	b.size = 0
+	b.count = 0
 	return index, err
 }
 

@@ -44,7 +44,8 @@ func (b *Backup) openPack(ctx context.Context, p packUse) (*packReader, error) {
 	if err != nil {
 		return nil, r.explain(err)
 	}
-	r.plain, r.payload = plain, p.size-size-(size+ageChunk-1)/ageChunk*ageOverhead
+	r.plain = plain
+	r.payload = p.size - size - (size+ageChunk-1)/ageChunk*ageOverhead
 	trailer, err := r.readAt(nil, size-4, size)
 	if err != nil {
 		return nil, err
@@ -171,7 +172,8 @@ func (r *rangeReader) ReadAt(b []byte, offset int64) (n int, err error) {
 	}
 	if end := offset + int64(len(b)); r.body == nil || offset < r.pos || end > r.end {
 		r.release()
-		r.pos, r.end = offset, min(max(end, r.expected), r.size)
+		r.pos = offset
+		r.end = min(max(end, r.expected), r.size)
 		r.body, r.err = r.store.OpenRange(r.ctx, r.path, r.pos, r.end-r.pos)
 		if r.err != nil {
 			r.body = nil

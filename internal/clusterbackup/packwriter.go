@@ -99,7 +99,8 @@ func (w *packWriter) startUpload(ctx context.Context) error {
 	}
 	sum := sha256.Sum256(w.sealed.Bytes())
 	p := packState{name: packName(sum[:]), size: int64(w.sealed.Len()), data: data}
-	w.packs, w.added = append(w.packs, p), w.added+p.size+int64(len(index)+w.set.aead.Overhead())
+	w.packs = append(w.packs, p)
+	w.added = w.added + p.size + int64(len(index)+w.set.aead.Overhead())
 	uploaded := make(chan error, 1)
 	go func() { uploaded <- w.upload(ctx, p.name, w.sealed.Bytes(), index) }()
 	w.uploaded = uploaded
@@ -124,7 +125,8 @@ func (w *packWriter) upload(ctx context.Context, name string, pack, index []byte
 // wait waits for the running upload.
 func (w *packWriter) wait() error {
 	if w.uploaded != nil {
-		w.err, w.uploaded = <-w.uploaded, nil
+		w.err = <-w.uploaded
+		w.uploaded = nil
 	}
 	return w.err
 }
@@ -151,7 +153,8 @@ func (w *packWriter) flush(ctx context.Context) ([]packUse, error) {
 
 // matchesName reports whether a pack exists and has the checksum in its name.
 func matchesName(ctx context.Context, store Store, set, name string) (bool, error) {
-	path, sum := packPath(set, name+packSuffix), sha256.New()
+	path := packPath(set, name+packSuffix)
+	sum := sha256.New()
 	r, err := store.Open(ctx, path)
 	if err == nil {
 		defer r.Close()

@@ -111,7 +111,8 @@ func Open(ctx context.Context, store Store, r *Record, identities []age.Identity
 }
 
 func (c *Contents) matches(r *Record) bool {
-	objects, keySize := 1, 0
+	objects := 1
+	keySize := 0
 	if r.DataOnly {
 		objects = 0
 	}

@@ -69,7 +69,8 @@ func isUnreadable(err error) bool {
 // the baseline. newer were written since, typically by a backup that was interrupted. Packs that
 // only older backups need are left out, so that the writer's memory does not grow with the history.
 func (base baseline) reusable(files map[string]Entry, packSize int64) (kept, newer []string) {
-	small, listed := 0, map[string]bool{}
+	small := 0
+	listed := map[string]bool{}
 	for _, p := range base.packs {
 		listed[p.name] = true
 		if p.size < packSize/smallPackRatio {

@@ -124,7 +124,8 @@ func (r *tarReader) openPacks() error {
 		e := r.extents[i]
 		size += int(e.length)
 		if r.open[e.pack] == nil {
-			r.open[e.pack], closed = new(packReader), append(closed, e.pack)
+			r.open[e.pack] = new(packReader)
+			closed = append(closed, e.pack)
 		}
 	}
 	return forEach(r.ctx, closed, func(_ context.Context, pack uint32) error {
@@ -154,12 +155,15 @@ func (r *tarReader) plan() (pieces map[uint32][]piece, size int, err error) {
 		if length > len(r.window) {
 			r.window = make([]byte, length)
 		}
-		p.offset, p.to = int(int64(e.offset)-f.data), r.window[size:size+length]
+		p.offset = int(int64(e.offset) - f.data)
+		p.to = r.window[size : size+length]
 		if !r.hashRefs(f, p.offset, length) {
 			return nil, 0, pack.explain(errExtent)
 		}
-		pieces[e.pack], size = append(pieces[e.pack], p), size+length
-		e.offset, e.length = e.offset+uint32(length), e.length-uint32(length)
+		pieces[e.pack] = append(pieces[e.pack], p)
+		size += length
+		e.offset += uint32(length)
+		e.length -= uint32(length)
 		if e.length == 0 {
 			r.uses[e.pack]--
 			r.extents = r.extents[1:]

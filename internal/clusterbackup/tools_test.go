@@ -16,7 +16,8 @@ import (
 
 func TestExtractWithStandardTools(t *testing.T) {
 	t.Parallel()
-	c, dir := newChain(t, 400<<10), t.TempDir()
+	c := newChain(t, 400<<10)
+	dir := t.TempDir()
 	c.store = Dir(dir)
 	c.backUp()
 	c.scatter(10)

@@ -92,7 +92,8 @@ func serveSMTP(conn net.Conn, config *tls.Config) string {
 	c := textproto.NewConn(conn)
 	for reply := "220 ready"; c.PrintfLine("%s", reply) == nil; {
 		if reply == "220 go ahead" {
-			c, config = textproto.NewConn(tls.Server(conn, config)), nil
+			c = textproto.NewConn(tls.Server(conn, config))
+			config = nil
 		} else if reply == "354 continue" {
 			body, _ := io.ReadAll(c.DotReader())
 			session.Write(body)

@@ -63,13 +63,15 @@ func (t *Target) sendHTTP(ctx context.Context, dial DialFunc, u *url.URL, config
 }
 
 func (t *Target) request(ctx context.Context, m *Message) (*http.Request, error) {
-	method, header := http.MethodPost, http.Header{"Content-Type": {"application/json"}}
+	method := http.MethodPost
+	header := http.Header{"Content-Type": {"application/json"}}
 	address := t.URL
 	var body []byte
 	var err error
 	switch t.Type {
 	case Heartbeat:
-		method, header = http.MethodGet, http.Header{}
+		method = http.MethodGet
+		header = http.Header{}
 	case Ntfy:
 		body = []byte(truncate(m.Text(), maxChatText))
 		header.Set("Content-Type", "text/plain; charset=utf-8")
@@ -80,7 +82,8 @@ func (t *Target) request(ctx context.Context, m *Message) (*http.Request, error)
 	case Slack:
 		limit := maxChatText
 		if parts := discordHook().FindStringSubmatch(address); parts != nil {
-			address, limit = parts[1]+"/slack"+parts[2], maxDiscordText
+			address = parts[1] + "/slack" + parts[2]
+			limit = maxDiscordText
 		}
 		// Some servers expand a bare @channel outside of code.
 		title := strings.ReplaceAll(slackEscaper.Replace(m.Title()), "@", "@\u200b")

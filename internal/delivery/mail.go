@@ -107,7 +107,8 @@ func (t *Target) addRecipients(c *smtp.Client, to []*mail.Address) (*PartialErro
 	for i, address := range to {
 		err := c.Rcpt(address.Address)
 		if reply, ok := errors.AsType[*textproto.Error](err); ok {
-			out.Rejected, out.Temporary = append(out.Rejected, t.To[i]), out.Temporary || reply.Code/100 == 4
+			out.Rejected = append(out.Rejected, t.To[i])
+			out.Temporary = out.Temporary || reply.Code/100 == 4
 			out.reasons = append(out.reasons, fmt.Sprintf("recipient %s: %d %s", address.Address, reply.Code, reply.Msg))
 		} else if err != nil {
 			return nil, fmt.Errorf("recipient %s: %w", address.Address, err)

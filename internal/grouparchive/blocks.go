@@ -96,7 +96,8 @@ func (p *blockParts) Append(id blocks.ID, size int) error {
 			return err
 		}
 	}
-	p.pending, p.size = append(p.pending, blocks.Ref{ID: id, Size: size}), p.size+size
+	p.pending = append(p.pending, blocks.Ref{ID: id, Size: size})
+	p.size += size
 	return nil
 }
 
@@ -116,6 +117,7 @@ func (p *blockParts) flush() error {
 		}
 	}
 	padding := make([]byte, -p.size&(tarBlockSize-1))
-	p.pending, p.size = p.pending[:0], 0
+	p.pending = p.pending[:0]
+	p.size = 0
 	return blocks.Write(p.Writer, padding)
 }

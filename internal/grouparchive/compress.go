@@ -43,7 +43,8 @@ func Compress(w io.Writer, plain io.Reader) error {
 		if _, err := frame.Write(raw.Next(raw.Len())); err != nil {
 			return err
 		}
-		previous, padding = name, int(-h.Size&511)
+		previous = name
+		padding = int(-h.Size & 511)
 	}
 	if _, err := io.Copy(struct{ io.Writer }{frame}, io.MultiReader(&raw, plain)); err != nil {
 		return err

@@ -51,7 +51,8 @@ func (f *frameReader) advance() error {
 		if err := h.Decode(head); err != nil || h.Skippable {
 			return fmt.Errorf("%w: invalid zstd frame header", ErrDamaged)
 		}
-		f.started, f.left = true, h.HeaderSize
+		f.started = true
+		f.left = h.HeaderSize
 		if h.HasCheckSum {
 			f.trailer = checksumSize
 		}

@@ -88,7 +88,8 @@ func (r Record) After(other Record) bool {
 }
 
 func (r Record) next() Record {
-	r.Revision, r.Members = r.Revision+1, slices.Clone(r.Members)
+	r.Revision++
+	r.Members = slices.Clone(r.Members)
 	return r
 }
 
@@ -119,7 +120,10 @@ func (r Record) Accept(node string, p Proposal) (Record, error) {
 	}
 	r = r.next()
 	if p.Term != r.Term {
-		r.Epoch, r.Term, r.Lost, r.Released = r.Epoch+1, p.Term, "", false
+		r.Epoch++
+		r.Term = p.Term
+		r.Lost = ""
+		r.Released = false
 	}
 	for i, m := range r.Members {
 		r.Members[i].InSync = slices.Contains(p.InSync, m.Image)
@@ -144,7 +148,8 @@ func (r Record) Promote(image string) (Record, bool) {
 func (r Record) HandOver(image string) (Record, bool) {
 	r, ok := r.Promote(image)
 	if ok {
-		r.Lost, r.Released = "", true
+		r.Lost = ""
+		r.Released = true
 	}
 	return r, ok
 }
@@ -157,7 +162,11 @@ func (r Record) Force(image string, newID func() string) Record {
 		return r
 	}
 	r = r.next()
-	r.Epoch, r.Primary, r.Term, r.Lost, r.Released = r.Epoch+1, image, "", "", false
+	r.Epoch++
+	r.Primary = image
+	r.Term = ""
+	r.Lost = ""
+	r.Released = false
 	for i, m := range r.Members {
 		r.Members[i].InSync = m.Image == image
 		if m.Image != image {

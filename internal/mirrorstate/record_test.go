@@ -38,16 +38,35 @@ func TestTransitions(t *testing.T) {
 		change func(Record) Record
 		want   func(*Record) // nil if the record must not change
 	}{
-		"the primary changes the set": {accept("t", "a", "c"), func(r *Record) { r.Members[1].InSync, r.Members[2].InSync = false, true }},
-		"the primary starts again":    {accept("u", "a", "b"), func(r *Record) { r.Epoch, r.Term = 4, "u" }},
-		"promote":                     {move(Record.Promote, "b"), func(r *Record) { r.Epoch, r.Primary, r.Term, r.Lost = 4, "b", "", "a" }},
-		"promote a stale copy":        {move(Record.Promote, "c"), nil},
-		"promote the primary":         {move(Record.Promote, "a"), nil},
-		"promote an unknown image":    {move(Record.Promote, ""), nil},
-		"hand over":                   {move(Record.HandOver, "b"), func(r *Record) { r.Epoch, r.Primary, r.Term, r.Released = 4, "b", "", true }},
-		"hand over to a stale copy":   {move(Record.HandOver, "c"), nil},
+		"the primary changes the set": {accept("t", "a", "c"), func(r *Record) {
+			r.Members[1].InSync = false
+			r.Members[2].InSync = true
+		}},
+		"the primary starts again": {accept("u", "a", "b"), func(r *Record) {
+			r.Epoch = 4
+			r.Term = "u"
+		}},
+		"promote": {move(Record.Promote, "b"), func(r *Record) {
+			r.Epoch = 4
+			r.Primary = "b"
+			r.Term = ""
+			r.Lost = "a"
+		}},
+		"promote a stale copy":     {move(Record.Promote, "c"), nil},
+		"promote the primary":      {move(Record.Promote, "a"), nil},
+		"promote an unknown image": {move(Record.Promote, ""), nil},
+		"hand over": {move(Record.HandOver, "b"), func(r *Record) {
+			r.Epoch = 4
+			r.Primary = "b"
+			r.Term = ""
+			r.Released = true
+		}},
+		"hand over to a stale copy": {move(Record.HandOver, "c"), nil},
 		"force": {func(r Record) Record { return r.Force("c", newID) }, func(r *Record) {
-			r.Epoch, r.Primary, r.Term, r.Members = 4, "c", "", []Member{{"new", "n1", false}, {"new", "n2", false}, {"c", "n3", true}}
+			r.Epoch = 4
+			r.Primary = "c"
+			r.Term = ""
+			r.Members = []Member{{"new", "n1", false}, {"new", "n2", false}, {"c", "n3", true}}
 		}},
 		"force an unknown image": {func(r Record) Record { return r.Force("d", newID) }, nil},
 		"add":                    {func(r Record) Record { return r.Add("d", "n4") }, func(r *Record) { r.Members = append(r.Members, Member{"d", "n4", false}) }},
@@ -104,7 +123,8 @@ func TestReleaseCoversOneMove(t *testing.T) {
 
 func TestLaterGenerationIsNewer(t *testing.T) {
 	t.Parallel()
-	old, recovered := serving(), Record{Generation: 2, Revision: 1}
+	old := serving()
+	recovered := Record{Generation: 2, Revision: 1}
 	if !recovered.After(old) || old.After(recovered) || old.After(old) {
 		t.Error("records are not ordered by generation first")
 	}

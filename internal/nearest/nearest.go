@@ -13,14 +13,16 @@ func Name(word string, candidates []string) string {
 	if len(word) > 64 {
 		return ""
 	}
-	best, distance := "", 1+max(1, len(word)/3)
+	best := ""
+	distance := 1 + max(1, len(word)/3)
 	for _, c := range candidates {
 		if strings.EqualFold(c, word) {
 			return c
 		}
 		d := editDistance(word, c)
 		if d < distance || d == distance && best != "" && commonPrefixLen(word, c) > commonPrefixLen(word, best) {
-			best, distance = c, d
+			best = c
+			distance = d
 		}
 	}
 	return best
@@ -44,7 +46,8 @@ func editDistance(a, b string) int {
 		row[j] = j
 	}
 	for i := range len(a) {
-		prev2, prev = prev, slices.Clone(row)
+		prev2 = prev
+		prev = slices.Clone(row)
 		row[0] = i + 1
 		for j := range len(b) {
 			cost := 1

@@ -26,7 +26,8 @@ func TestMatchRequest(t *testing.T) {
 		{Kind: KindGRPCRoute, Ingress: "service", Type: Prefix, Path: "/s"},
 		{Ingress: "ingress", Type: Prefix, Path: "/ingress"},
 	}
-	header, grpc := map[string][]string{"Version": {"2"}}, map[string][]string{"Content-Type": {"application/grpc+proto"}}
+	header := map[string][]string{"Version": {"2"}}
+	grpc := map[string][]string{"Content-Type": {"application/grpc+proto"}}
 	m := NewMatcher(rules)
 	for _, tt := range []struct {
 		r    Request

@@ -144,14 +144,16 @@ func (t *tier) match(p string, r *Request) int {
 	if i := first(t.exact[p], r); i >= 0 {
 		return i
 	}
-	rule, length := -1, -1
+	rule := -1
+	length := -1
 	for end := min(len(p), t.longest); end >= 0; end-- {
 		prefixes := t.prefixes
 		if end < len(p) && p[end] != '/' {
 			prefixes = t.partial
 		}
 		if i := first(prefixes[p[:end]], r); i >= 0 {
-			rule, length = i, end
+			rule = i
+			length = end
 			break
 		}
 	}

@@ -58,13 +58,15 @@ func FuzzMatch(f *testing.F) {
 	f.Fuzz(func(t *testing.T, prefix1, prefix2, exact, path string) {
 		rules := []Rule{{Type: Prefix, Path: prefix1}, {Type: Prefix, Path: prefix2}, {Type: Exact, Path: exact}}
 		parts, directory := segments(path)
-		want, longest := -1, -1
+		want := -1
+		longest := -1
 		for i, r := range rules {
 			p, d := segments(r.Path)
 			if r.Type == Exact && slices.Equal(p, parts) && d == directory {
 				want = i
 			} else if r.Type == Prefix && len(p) > longest && len(p) <= len(parts) && slices.Equal(p, parts[:len(p)]) {
-				want, longest = i, len(p)
+				want = i
+				longest = len(p)
 			}
 		}
 		if got := NewMatcher(rules).Match(path); got != want {

@@ -46,7 +46,8 @@ func FuzzParseURL(f *testing.F) {
 			return
 		}
 		v := request
-		v.URI, v.Method = input, input
+		v.URI = input
+		v.Method = input
 		expanded, plain := u.Expand(&v), u.Expand(&request)
 		got, err := url.Parse(expanded)
 		if err != nil {

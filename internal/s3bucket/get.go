@@ -75,7 +75,8 @@ func (d *download) open(ctx context.Context) error {
 		body.Close()
 		return err
 	}
-	d.body, d.attempt = body, attemptOf(ctx)
+	d.body = body
+	d.attempt = attemptOf(ctx)
 	return nil
 }
 

@@ -37,7 +37,8 @@ func (t progressTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 		cancel(nil)
 		return nil, err
 	}
-	w.attempt.responded, w.attempt.retryAfter = true, retryAfter(resp.Header)
+	w.attempt.responded = true
+	w.attempt.retryAfter = retryAfter(resp.Header)
 	resp.Body = &responseBody{ReadCloser: resp.Body, watchdog: w}
 	return resp, nil
 }

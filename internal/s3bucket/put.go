@@ -143,7 +143,8 @@ func readPart(r io.Reader, buf []byte, size int) ([]byte, error) {
 }
 
 func checksums(data []byte) (md5Base64, sha256Hex string) {
-	m, s := md5.Sum(data), sha256.Sum256(data)
+	m := md5.Sum(data)
+	s := sha256.Sum256(data)
 	return base64.StdEncoding.EncodeToString(m[:]), hex.EncodeToString(s[:])
 }
 
@@ -182,6 +183,7 @@ func (b *Bucket) AbortUploads(ctx context.Context, prefix string, stale func(key
 		if !page.IsTruncated || page.NextKeyMarker == keyMarker && page.NextUploadIDMarker == idMarker {
 			return nil
 		}
-		keyMarker, idMarker = page.NextKeyMarker, page.NextUploadIDMarker
+		keyMarker = page.NextKeyMarker
+		idMarker = page.NextUploadIDMarker
 	}
 }

@@ -91,7 +91,9 @@ func TestRetryDuration(t *testing.T) {
 		"retry after too long": {store: respond(503, "SlowDown", "Retry-After", "86400")},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b, start, retries := open(t, "http://store.test", tc.store), time.Now(), 0
+			b := open(t, "http://store.test", tc.store)
+			start := time.Now()
+			retries := 0
 			b.reached.Store(tc.reached)
 			b.retrying = func(error, time.Duration) { retries++ }
 			err := b.Put(t.Context(), "a", strings.NewReader("data"), 0)
@@ -113,7 +115,9 @@ func TestRetryAfterIsHonored(t *testing.T) {
 		{"Retry-After", "Mon, 01 Jan 2024 00:01:30 GMT", "Date", "Mon, 01 Jan 2024 00:00:00 GMT"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			store, start, requests := fakeStore(t), time.Now(), 0
+			store := fakeStore(t)
+			start := time.Now()
+			requests := 0
 			b := open(t, "http://store.test", transportFunc(func(r *http.Request) (*http.Response, error) {
 				requests++
 				if requests == 1 {
@@ -167,7 +171,8 @@ func TestDownloadResumes(t *testing.T) {
 		"shortened":     {end: hang, replacement: data[:10], want: ErrChanged},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			store, gets := fakeStore(t), 0
+			store := fakeStore(t)
+			gets := 0
 			b := open(t, "http://store.test", transportFunc(func(r *http.Request) (*http.Response, error) {
 				if tc.ignoresRange {
 					r.Header.Del("Range")
@@ -234,7 +239,8 @@ func testFaults(t *testing.T, cfg Config, faults ...s3test.Fault) {
 		return s3test.None
 	})
 	// The transport would repeat some requests itself if it reused connections.
-	cfg.Endpoint, cfg.Transport = proxy.URL, &http.Transport{DisableKeepAlives: true}
+	cfg.Endpoint = proxy.URL
+	cfg.Transport = &http.Transport{DisableKeepAlives: true}
 	b, err := Open(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -272,7 +278,8 @@ func TestLostAndTruncatedResponses(t *testing.T) {
 
 func TestAnOlderObjectDoesNotCompleteAnUpload(t *testing.T) {
 	t.Parallel()
-	store, expired := fakeStore(t), false
+	store := fakeStore(t)
+	expired := false
 	b := open(t, "http://store.test", transportFunc(func(r *http.Request) (*http.Response, error) {
 		if expired && r.Method == http.MethodPost && r.URL.Query().Has("uploadId") {
 			return failure(http.StatusNotFound, "NoSuchUpload"), nil

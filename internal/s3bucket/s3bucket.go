@@ -111,7 +111,8 @@ func toObject(o minio.ObjectInfo) Object {
 // List returns all objects whose keys start with prefix.
 func (b *Bucket) List(ctx context.Context, prefix string) ([]Object, error) {
 	var objects []Object
-	opt, r := minio.ListObjectsOptions{Prefix: prefix, Recursive: true}, b.newRetrier("list", prefix)
+	opt := minio.ListObjectsOptions{Prefix: prefix, Recursive: true}
+	r := b.newRetrier("list", prefix)
 	err := r.do(ctx, func(ctx context.Context) error {
 		after := opt.StartAfter
 		for o := range b.core.ListObjectsIter(ctx, b.name, opt) {
@@ -119,7 +120,8 @@ func (b *Bucket) List(ctx context.Context, prefix string) ([]Object, error) {
 				return o.Err
 			}
 			if o.Key > after { // a store may ignore StartAfter
-				objects, opt.StartAfter = append(objects, toObject(o)), o.Key
+				objects = append(objects, toObject(o))
+				opt.StartAfter = o.Key
 				r.progressed()
 			}
 		}

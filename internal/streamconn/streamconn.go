@@ -57,7 +57,8 @@ func (c *Conn) fill() error {
 	if errors.Is(err, io.EOF) {
 		err = io.EOF // io.Reader requires an unwrapped EOF
 	}
-	c.buf, c.readErr = data, err
+	c.buf = data
+	c.readErr = err
 	return err
 }
 
@@ -75,7 +76,8 @@ func (c *Conn) Write(p []byte) (int, error) {
 		if err != nil {
 			return sent, err
 		}
-		sent, p = sent+n, p[n:]
+		sent += n
+		p = p[n:]
 	}
 	return sent, nil
 }

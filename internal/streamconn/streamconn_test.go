@@ -18,7 +18,8 @@ func chanConn(in <-chan []byte, out chan<- []byte, end error) *Conn {
 }
 
 func TestRoundTrip(t *testing.T) {
-	aToB, bToA := make(chan []byte, 1), make(chan []byte, 1)
+	aToB := make(chan []byte, 1)
+	bToA := make(chan []byte, 1)
 	a, b := chanConn(bToA, aToB, io.EOF), chanConn(aToB, bToA, io.EOF)
 	want := bytes.Repeat([]byte("0123456789"), MaxMessage/4)
 	go func() {

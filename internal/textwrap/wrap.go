@@ -77,17 +77,20 @@ func wrapLine(line string, columns, indent int) string {
 		words = append(words, []int{prose, len(line)})
 	}
 	var b strings.Builder
-	column, end := 0, 0
+	column := 0
+	end := 0
 	for i, w := range words {
 		gap, text := line[end:w[0]], line[w[0]:w[1]]
 		width := Width(text)
 		if i > 0 && column+len(gap)+width > columns {
 			b.WriteByte('\n')
-			column, gap = 0, strings.Repeat(" ", min(indent, max(columns-width, 0)))
+			column = 0
+			gap = strings.Repeat(" ", min(indent, max(columns-width, 0)))
 		}
 		b.WriteString(gap)
 		b.WriteString(text)
-		column, end = column+len(gap)+width, w[1]
+		column = column + len(gap) + width
+		end = w[1]
 	}
 	return b.String()
 }

@@ -28,7 +28,10 @@ func RevisionOwner(namespace, revision string) string {
 // ClearBefore deletes the data of the steps that ended before t.
 func ClearBefore(s *skeinv1.UsageHistoryResponse, t time.Time) {
 	for i := range min(Steps, int(t.Sub(time.Unix(s.GetStartUnix(), 0))/Step)) {
-		s.CpuMilli[i], s.MemoryBytes[i], s.Requests[i], s.Errors[i] = math.NaN(), math.NaN(), math.NaN(), math.NaN()
+		s.CpuMilli[i] = math.NaN()
+		s.MemoryBytes[i] = math.NaN()
+		s.Requests[i] = math.NaN()
+		s.Errors[i] = math.NaN()
 	}
 }
 

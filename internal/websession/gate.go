@@ -93,7 +93,8 @@ func (g *Gate) signIn(w http.ResponseWriter, r *http.Request) {
 func cookie(r *http.Request, id string) *http.Cookie {
 	c := &http.Cookie{Name: "skein", Path: PathBrowser + id + "/", HttpOnly: true, SameSite: http.SameSiteStrictMode}
 	if r.TLS != nil {
-		c.Name, c.Secure = "__Secure-skein", true
+		c.Name = "__Secure-skein"
+		c.Secure = true
 	}
 	return c
 }

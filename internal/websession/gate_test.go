@@ -185,7 +185,8 @@ func TestSessionEnds(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				g := &Gate{MaxAge: 12 * time.Hour, MaxIdle: time.Hour}
-				b, stream := signIn(t, g, "a"), make(chan int, 1)
+				b := signIn(t, g, "a")
+				stream := make(chan int, 1)
 				go func() { stream <- b.do(http.MethodGet, "stream", "").Code }()
 				time.Sleep(2 * time.Hour) // a session with an open stream is not idle
 				b.want(t, "down", http.StatusBadGateway)

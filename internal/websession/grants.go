@@ -45,7 +45,8 @@ func (g *Gate) NewLink(owner string, transport http.RoundTripper) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.tickets == nil {
-		g.tickets, g.sessions = map[digest]*grant{}, map[digest]*grant{}
+		g.tickets = map[digest]*grant{}
+		g.sessions = map[digest]*grant{}
 	}
 	g.add(g.tickets, &grant{key: hash(ticket), owner: owner, transport: transport}, LinkLifetime)
 	return PathBrowser + "signin#" + ticket
@@ -62,7 +63,8 @@ func (g *Gate) add(to map[digest]*grant, s *grant, lifetime time.Duration) {
 	if len(own) >= maxPerOwner {
 		g.remove(slices.MinFunc(own, func(a, b *grant) int { return a.created.Compare(b.created) }))
 	}
-	s.created, s.lastUsed = time.Now(), time.Now()
+	s.created = time.Now()
+	s.lastUsed = time.Now()
 	if lifetime > 0 {
 		s.ctx, s.cancel = context.WithTimeout(context.Background(), lifetime)
 	} else {

@@ -23,7 +23,8 @@ func (g *Gate) proxy(w http.ResponseWriter, r *http.Request, s *grant, base stri
 	proxy := httputil.ReverseProxy{
 		Transport: s.transport, FlushInterval: -1, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL, p.Out.Host = &url.URL{Path: target, RawQuery: p.Out.URL.RawQuery}, ""
+			p.Out.URL = &url.URL{Path: target, RawQuery: p.Out.URL.RawQuery}
+			p.Out.Host = ""
 			for name := range p.Out.Header {
 				if !forwardsHeader(name) {
 					delete(p.Out.Header, name)

@@ -151,7 +151,10 @@ func (r *Resources) Allocation() Allocation {
 
 // Resize replaces the CPU and memory settings.
 func (r *Resources) Resize(to Allocation) {
-	r.CPUMilli, r.CPUShares, r.MemoryBytes, r.MemoryRequest = to.CPUMilli, to.CPUShares, to.MemoryBytes, to.MemoryRequest
+	r.CPUMilli = to.CPUMilli
+	r.CPUShares = to.CPUShares
+	r.MemoryBytes = to.MemoryBytes
+	r.MemoryRequest = to.MemoryRequest
 }
 
 // ErrMemoryInUse indicates that a container uses more memory than a new limit allows.

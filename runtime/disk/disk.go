@@ -78,7 +78,10 @@ func (d *Disk) ProbeWhile(needed func() bool) { d.needed = needed }
 func (d *Disk) TouchEvery(interval func() time.Duration) { d.touchInterval = interval }
 
 // Include makes d also report the problems of another disk. Call it before Run.
-func (d *Disk) Include(other *Disk) { d.included, other.parent = other, d }
+func (d *Disk) Include(other *Disk) {
+	d.included = other
+	other.parent = d
+}
 
 // Write records the start of a write and returns a function to call with its result. If the write
 // ran out of space, that function frees the reserve before it returns, so a retry may succeed.
@@ -92,7 +95,8 @@ func (d *Disk) begin(w Write) (finish func(error)) {
 	alarm := time.AfterFunc(hungThreshold, d.wake)
 	return func(err error) {
 		alarm.Stop()
-		w.Took, w.Err = time.Since(start), err
+		w.Took = time.Since(start)
+		w.Err = err
 		if size, _ := d.medium.Reserve(); isNoSpace(err) && size > 0 {
 			d.freeReserve()
 		}
@@ -101,7 +105,8 @@ func (d *Disk) begin(w Write) (finish func(error)) {
 		if len(d.completed) == maxWrites {
 			d.completed = d.completed[1:]
 		}
-		d.completed, d.lastTouch = append(d.completed, w), time.Now()
+		d.completed = append(d.completed, w)
+		d.lastTouch = time.Now()
 		if !w.Touch {
 			d.lastWrite = d.lastTouch
 		}
@@ -260,7 +265,8 @@ func (d *Disk) sample(ctx context.Context) (Actions, time.Duration) {
 	for start := range d.inFlight {
 		sample.Waiting = max(sample.Waiting, time.Since(*start))
 	}
-	sample.Done, d.completed = d.completed, nil
+	sample.Done = d.completed
+	d.completed = nil
 	var actions Actions
 	d.state, actions = Step(d.state, sample)
 	next := sampleInterval

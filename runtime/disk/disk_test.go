@@ -51,7 +51,8 @@ func (f *fake) Space() (uint64, bool, error) {
 func (f *fake) Probe() error {
 	f.mu.Lock()
 	f.probes++
-	delay, hold := f.delay, f.hold
+	delay := f.delay
+	hold := f.hold
 	f.mu.Unlock()
 	time.Sleep(delay)
 	if hold != nil {
@@ -88,7 +89,8 @@ func (f *fake) CreateReserve() error {
 	if f.free < 64*mb {
 		return syscall.ENOSPC
 	}
-	f.reserve, f.free = 64*mb, f.free-64*mb
+	f.reserve = 64 * mb
+	f.free = f.free - 64*mb
 	return nil
 }
 
@@ -280,7 +282,9 @@ func TestTouchEvery(t *testing.T) {
 					if f.touches != 1 || f.hold != nil && f.probes != 0 {
 						t.Errorf("got %d touches and %d probes of an unhealthy disk, want one touch, followed by probes unless it hangs", f.touches, f.probes)
 					}
-					hold, f.hold, f.err = f.hold, nil, nil
+					hold = f.hold
+					f.hold = nil
+					f.err = nil
 				})
 				if hold != nil {
 					close(hold)

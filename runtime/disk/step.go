@@ -100,17 +100,21 @@ func (s State) record(w Write) State {
 		}
 		return s
 	}
-	s.readOnly, s.failing = false, ""
+	s.readOnly = false
+	s.failing = ""
 	s.hung = s.hung && w.Took >= hungThreshold // a write that returns after hanging is not a recovery
 	switch {
 	case w.Touch: // other programs may keep the disk busy, so a slow touch does not count
 	case w.Took >= slowThreshold:
-		s.slowWrites, s.fastWrites = s.slowWrites+1, 0
+		s.slowWrites++
+		s.fastWrites = 0
 		s.slow = s.slow || s.slowWrites >= slowWriteLimit || w.Took >= hungThreshold
 	case w.Took < fastThreshold:
 		s.fastWrites++
 		if s.fastWrites >= fastWritesToRecover {
-			s.slow, s.slowWrites, s.fastWrites = false, 0, 0
+			s.slow = false
+			s.slowWrites = 0
+			s.fastWrites = 0
 		}
 	default:
 		s.fastWrites = 0

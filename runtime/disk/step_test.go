@@ -11,7 +11,8 @@ import (
 )
 
 func TestStep(t *testing.T) {
-	good, slow := Write{Took: 10 * time.Millisecond}, Write{Took: 500 * time.Millisecond}
+	good := Write{Took: 10 * time.Millisecond}
+	slow := Write{Took: 500 * time.Millisecond}
 	failed := func(errno syscall.Errno) Write { return Write{Err: &errnoError{errno}} }
 	touch := func(took time.Duration) Write { return Write{Took: took, Touch: true} }
 	healthy := Sample{Free: 1000 * mb, Reserve: 64 * mb, Want: 64 * mb}

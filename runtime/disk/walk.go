@@ -115,7 +115,8 @@ func walk(e *Entry, depth int, visit func(*Entry) error) error {
 // OpenBeneath opens a path of any length below the directory root, without following symlinks.
 func OpenBeneath(root int, path string, flags uint64) (int, error) {
 	for from := root; ; {
-		part, rest := path, ""
+		part := path
+		rest := ""
 		how := unix.OpenHow{Flags: flags | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS}
 		if len(path) >= unix.PathMax {
 			if cut := strings.LastIndexByte(path[:unix.PathMax], '/'); cut > 0 {
@@ -130,7 +131,8 @@ func OpenBeneath(root int, path string, flags uint64) (int, error) {
 		if err != nil || rest == "" {
 			return fd, err
 		}
-		from, path = fd, rest
+		from = fd
+		path = rest
 	}
 }
 

@@ -167,7 +167,8 @@ func TestCacheIsBounded(t *testing.T) {
 }
 
 func TestRateLimitWithFullClientTable(t *testing.T) {
-	a, now := newRateLimiter(), time.Now()
+	a := newRateLimiter()
+	now := time.Now()
 	addr := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 64, byte(i >> 8), byte(i)}) }
 	for i := range 2 * maxClients {
 		a.allow(addr(i), now)
@@ -175,7 +176,8 @@ func TestRateLimitWithFullClientTable(t *testing.T) {
 	if len(a.buckets) > maxClients {
 		t.Errorf("tracking %d clients, want at most %d", len(a.buckets), maxClients)
 	}
-	flooder, passed := addr(3*maxClients), 0
+	flooder := addr(3 * maxClients)
+	passed := 0
 	for range 3 * queryBurst {
 		if a.allow(flooder, now) {
 			passed++

@@ -90,7 +90,8 @@ func (s scopes) remove(scope *Scope) {
 		return
 	}
 	for _, r := range scope.Records {
-		names, name := s[r.Network], dns.CanonicalName(r.Name)
+		names := s[r.Network]
+		name := dns.CanonicalName(r.Name)
 		if rest := slices.DeleteFunc(names[name], func(other scopedRecord) bool { return other.scope == scope }); len(rest) > 0 {
 			names[name] = rest
 			continue
@@ -233,7 +234,8 @@ func (s *Server) answerScoped(c *client, src netip.Addr, out *dns.Msg, q dns.Que
 	if addr, ok := parseReverseName(name); ok && q.Qtype == dns.TypePTR {
 		target := s.zone.pointerScoped(&c.Client, addr)
 		if target != "" {
-			out.Authoritative, out.Answer = true, []dns.RR{&dns.PTR{Hdr: rrHeader(q.Name, dns.TypePTR), Ptr: target}}
+			out.Authoritative = true
+			out.Answer = []dns.RR{&dns.PTR{Hdr: rrHeader(q.Name, dns.TypePTR), Ptr: target}}
 		}
 		return target != ""
 	}
@@ -278,11 +280,13 @@ func (s *Server) resolveLink(c *client, src netip.Addr, name string) ([]netip.Ad
 func (s *Server) answerUnscoped(c *client, src netip.Addr, out, req *dns.Msg) {
 	q := req.Question[0]
 	name := dns.CanonicalName(q.Name)
-	full, single := s.zone.clusterName(c.Namespace, name), dns.CountLabel(name) == 1
+	full := s.zone.clusterName(c.Namespace, name)
+	single := dns.CountLabel(name) == 1
 	switch {
 	case full != "" && (single || strings.HasSuffix(name, ".svc.")):
 	case single && len(c.Upstreams) == 0 && (q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA):
-		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.rootSOA()}
+		out.Rcode = dns.RcodeNameError
+		out.Ns = []dns.RR{s.zone.rootSOA()}
 		return
 	default:
 		s.forward(c.forwarder, src, out, req)

@@ -37,9 +37,11 @@ func dialZone(records map[string]string) func(context.Context, string, string) (
 			if err != nil {
 				return
 			}
-			out, name := new(dns.Msg).SetRcode(req, dns.RcodeNameError), req.Question[0].Name
+			out := new(dns.Msg).SetRcode(req, dns.RcodeNameError)
+			name := req.Question[0].Name
 			if addr, ok := records[name]; ok {
-				out.Rcode, out.Answer = dns.RcodeSuccess, []dns.RR{&dns.A{Hdr: rrHeader(name, dns.TypeA), A: net.ParseIP(addr)}}
+				out.Rcode = dns.RcodeSuccess
+				out.Answer = []dns.RR{&dns.A{Hdr: rrHeader(name, dns.TypeA), A: net.ParseIP(addr)}}
 			}
 			conn.WriteMsg(out)
 		}()

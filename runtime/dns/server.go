@@ -169,7 +169,8 @@ func (s *Server) ServeDNS(w dns.ResponseWriter, req *dns.Msg) {
 	isTCP := false
 	switch from := w.RemoteAddr().(type) {
 	case *net.TCPAddr:
-		src, isTCP = from.AddrPort().Addr().Unmap(), true
+		src = from.AddrPort().Addr().Unmap()
+		isTCP = true
 	case *net.UDPAddr:
 		src = from.AddrPort().Addr().Unmap()
 	}
@@ -254,7 +255,8 @@ func (s *Server) answer(src netip.Addr, req *dns.Msg) *dns.Msg {
 			return out
 		}
 		if s.cfg.Pods.Contains(addr) || s.cfg.Services.Contains(addr) {
-			out.Authoritative, out.Rcode = true, dns.RcodeNameError
+			out.Authoritative = true
+			out.Rcode = dns.RcodeNameError
 			out.Ns = []dns.RR{soa(reverseZone(addr))}
 			return out
 		}
@@ -272,7 +274,8 @@ func (s *Server) answer(src netip.Addr, req *dns.Msg) *dns.Msg {
 		s.forward(s.forwarder, src, out, req)
 	}
 	if clusterOnly || short && out.Rcode == dns.RcodeServerFailure {
-		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.rootSOA()}
+		out.Rcode = dns.RcodeNameError
+		out.Ns = []dns.RR{s.zone.rootSOA()}
 	}
 	return out
 }
@@ -280,15 +283,20 @@ func (s *Server) answer(src netip.Addr, req *dns.Msg) *dns.Msg {
 // answerLocal answers a query for a cluster name.
 func (s *Server) answerLocal(src netip.Addr, out *dns.Msg, q dns.Question) {
 	a := s.zone.lookup(q, s.cfg.Pods)
-	out.Authoritative, out.Rcode, out.Answer, out.Extra = true, a.rcode, a.rrs, a.extra
+	out.Authoritative = true
+	out.Rcode = a.rcode
+	out.Answer = a.rrs
+	out.Extra = a.extra
 	if a.follow != "" {
 		next := new(dns.Msg)
 		next.SetQuestion(a.follow, q.Qtype)
 		if s.zone.contains(a.follow) { // follow one CNAME; the client follows longer chains
 			b := s.zone.lookup(next.Question[0], s.cfg.Pods)
-			out.Rcode, out.Answer = b.rcode, append(out.Answer, b.rrs...)
+			out.Rcode = b.rcode
+			out.Answer = append(out.Answer, b.rrs...)
 		} else if found := s.forwarder.resolve(src, next); found != nil {
-			out.Rcode, out.Answer = found.Rcode, append(out.Answer, found.Answer...)
+			out.Rcode = found.Rcode
+			out.Answer = append(out.Answer, found.Answer...)
 		} else {
 			out.Rcode = dns.RcodeServerFailure // a bare CNAME would imply that the target has no records
 		}
@@ -309,7 +317,10 @@ func (*Server) forward(via *forwarder, src netip.Addr, out, req *dns.Msg) {
 		out.Rcode = dns.RcodeServerFailure
 		return
 	}
-	out.Rcode, out.Truncated, out.Answer, out.Ns = found.Rcode, found.Truncated, found.Answer, found.Ns
+	out.Rcode = found.Rcode
+	out.Truncated = found.Truncated
+	out.Answer = found.Answer
+	out.Ns = found.Ns
 	for _, rr := range found.Extra {
 		if rr.Header().Rrtype != dns.TypeOPT {
 			out.Extra = append(out.Extra, rr)

@@ -47,7 +47,10 @@ func start(t testing.TB, cfg Config) (*Server, string) {
 	}
 	addr := probe.Addr().(*net.TCPAddr).AddrPort()
 	_ = probe.Close()
-	cfg.Domain, cfg.Addr, cfg.Pods, cfg.Services = "cluster.local", addr, podRange, serviceRange
+	cfg.Domain = "cluster.local"
+	cfg.Addr = addr
+	cfg.Pods = podRange
+	cfg.Services = serviceRange
 	s := New(cfg)
 	s.Set(entries())
 	ctx, cancel := context.WithCancel(context.Background())
@@ -269,7 +272,8 @@ func TestShortNameIsNotForwarded(t *testing.T) {
 }
 
 func TestRateLimitIsPerClient(t *testing.T) {
-	a, now := newRateLimiter(), time.Now()
+	a := newRateLimiter()
+	now := time.Now()
 	flooder, quiet := netip.MustParseAddr("10.64.0.1"), netip.MustParseAddr("10.64.0.2")
 	passed := 0
 	for range 10 * queryBurst {

@@ -42,7 +42,9 @@ func (f *forwarder) queryAll(q dns.Question) (msg *dns.Msg, responded bool) {
 		msg  *dns.Msg
 		addr string
 	}
-	results, refused, pending := make(chan outcome), map[string]bool{}, 0
+	results := make(chan outcome)
+	refused := map[string]bool{}
+	pending := 0
 	for round, wait := range roundDelays {
 		for _, addr := range upstreams {
 			if refused[addr] {

@@ -76,8 +76,12 @@ func newZone(domain string) *zone {
 }
 
 func (z *zone) clear() {
-	z.entries, z.names, z.descendants, z.reverse = map[string]Entry{}, map[string]*records{}, map[string]int{}, map[netip.Addr][]ownedName{}
-	z.extraNames, z.scopes = map[string][]string{}, scopes{}
+	z.entries = map[string]Entry{}
+	z.names = map[string]*records{}
+	z.descendants = map[string]int{}
+	z.reverse = map[netip.Addr][]ownedName{}
+	z.extraNames = map[string][]string{}
+	z.scopes = scopes{}
 	z.descendants[z.domain]++
 }
 
@@ -107,7 +111,8 @@ func (z *zone) apply(put map[string]Entry, deleted []string) {
 // expand returns the forward and reverse records of an entry.
 func (z *zone) expand(e Entry) (names map[string]*records, reverse map[netip.Addr]string) {
 	own := dns.CanonicalName(e.Name + "." + z.domain)
-	names, reverse = map[string]*records{}, map[netip.Addr]string{}
+	names = map[string]*records{}
+	reverse = map[netip.Addr]string{}
 	recordsFor := func(name string) *records {
 		if names[name] == nil {
 			names[name] = &records{}
@@ -118,7 +123,8 @@ func (z *zone) expand(e Entry) (names map[string]*records, reverse map[netip.Add
 		recordsFor(own).alias = dns.CanonicalName(e.Alias)
 		return names, reverse
 	}
-	recordsFor(own).addrs, recordsFor(own).scoped = e.Addrs, e.Scope != nil
+	recordsFor(own).addrs = e.Addrs
+	recordsFor(own).scoped = e.Scope != nil
 	addSRV := func(p Port, target string, addr netip.Addr) {
 		s := service{target, p.Number, addr}
 		recordsFor(own).services = append(recordsFor(own).services, s)

@@ -80,7 +80,8 @@ func filtersAt(h hook, chains []chain) []Filter {
 		if c.hook != h {
 			continue
 		}
-		f, list := identifyFilter(c, chains), &lenient
+		f := identifyFilter(c, chains)
+		list := &lenient
 		if c.drops || f.Manager == Firewalld { // firewalld's last rule rejects everything
 			list = &strict
 		}

@@ -87,7 +87,8 @@ func parseLegacy(info [infoLen]byte, rules []byte) []chain {
 		if next < entryLen || at+next > len(rules) || target+targetData+4 > next {
 			break
 		}
-		name, data := unix.ByteSliceToString(rules[at+target+targetName:at+target+targetData]), rules[at+target+targetData:at+next]
+		name := unix.ByteSliceToString(rules[at+target+targetName : at+target+targetData])
+		data := rules[at+target+targetData : at+next]
 		c := chain{family: "ip", table: "filter", legacy: true}
 		if name == "ERROR" { // marks the start of a user-defined chain
 			c.name = unix.ByteSliceToString(data)
@@ -99,7 +100,9 @@ func parseLegacy(info [infoLen]byte, rules []byte) []chain {
 			number int
 		}{{"INPUT", inputHook, unix.NF_INET_LOCAL_IN}, {"FORWARD", forwardHook, unix.NF_INET_FORWARD}} {
 			first, policy := binary.NativeEndian.Uint32(info[infoHookEntry+4*base.number:]), binary.NativeEndian.Uint32(info[infoUnderflow+4*base.number:])
-			c.name, c.hook, c.drops = base.name, base.hook, binary.NativeEndian.Uint32(data) == verdictDrop
+			c.name = base.name
+			c.hook = base.hook
+			c.drops = binary.NativeEndian.Uint32(data) == verdictDrop
 			if at == int(policy) && (c.drops || first != policy) {
 				out = append(out, c)
 			}

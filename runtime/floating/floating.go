@@ -78,7 +78,8 @@ func (m *Host) Hold(addr netip.Addr) error {
 		return err
 	}
 	a := toSlash32(addr)
-	a.ValidLft, a.PreferedLft = int(kernelLifetime.Seconds()), int(kernelLifetime.Seconds())
+	a.ValidLft = int(kernelLifetime.Seconds())
+	a.PreferedLft = int(kernelLifetime.Seconds())
 	if err := m.h.AddrReplace(link, a); err != nil {
 		return fmt.Errorf("add address %s to %s: %w", addr, link.Attrs().Name, err)
 	}

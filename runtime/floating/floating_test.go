@@ -166,7 +166,8 @@ func (n *neighbor) resolves(addr netip.Addr) bool {
 
 func TestARPStopsAfterLifetime(t *testing.T) {
 	withHost(t, func(m *Host) {
-		addr, far := netip.MustParseAddr("192.0.2.50"), newNeighbor(t)
+		addr := netip.MustParseAddr("192.0.2.50")
+		far := newNeighbor(t)
 		hold := func() time.Time {
 			if err := m.Hold(addr); err != nil {
 				t.Error(err)

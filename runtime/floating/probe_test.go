@@ -8,7 +8,8 @@ import (
 )
 
 func FuzzClaimant(f *testing.F) {
-	addr, mac := netip.MustParseAddr("192.0.2.50"), net.HardwareAddr{2, 0, 0, 0, 0, 1}
+	addr := netip.MustParseAddr("192.0.2.50")
+	mac := net.HardwareAddr{2, 0, 0, 0, 0, 1}
 	frame := announcement(arpReply, mac, addr)
 	if got := claimant(frame, addr); !bytes.Equal(got, mac) {
 		f.Errorf("claimant of an announcement = %v, want %v", got, mac)

@@ -76,7 +76,8 @@ func errorResult(err error) unpackResult {
 func UnpackMain(args []string) int {
 	size, sum, err := unpackFromArgs(args)
 	res := errorResult(err)
-	res.Size, res.Sum = size, sum
+	res.Size = size
+	res.Sum = sum
 	if json.NewEncoder(os.Stdout).Encode(res) != nil || res.Error != "" {
 		return 1
 	}

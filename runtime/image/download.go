@@ -36,7 +36,8 @@ func (g *download) grow(n int64) {
 func (g *download) end(err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.ended, g.err = true, err
+	g.ended = true
+	g.err = err
 	g.wake()
 }
 
@@ -50,7 +51,10 @@ func (g *download) wake() {
 func (g *download) waitBeyond(ctx context.Context, offset int64) (int64, error) {
 	for {
 		g.mu.Lock()
-		n, ended, err, changed := g.n, g.ended, g.err, g.changed
+		n := g.n
+		ended := g.ended
+		err := g.err
+		changed := g.changed
 		g.mu.Unlock()
 		switch {
 		case n > offset:

@@ -241,7 +241,8 @@ func (s *Store) retry(ctx context.Context, from Fetcher, d ocispec.Descriptor, t
 			return err
 		}
 		if progressed {
-			n, backoff = 0, s.backoff
+			n = 0
+			backoff = s.backoff
 		}
 		delay := backoff
 		var retryErr RetryError

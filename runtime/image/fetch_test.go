@@ -447,7 +447,8 @@ func TestFetchWithFullDisk(t *testing.T) {
 		t.Error("Has() = true for a damaged image")
 	}
 	must(t, os.Remove(fill))
-	from.fault, from.requests = nil, nil
+	from.fault = nil
+	from.requests = nil
 	must(t, s.Fetch(t.Context(), "web:1", desc, from, nil))
 	root := readDirTree(t, mounted(t, s, "root", desc.Digest))
 	if len(root["data"]) != 4<<20 || root["bin/demo"] != "a program" {

@@ -49,9 +49,12 @@ func (s *dirHasher) add(path, name string) error {
 		return &fs.PathError{Op: "lstat", Path: path, Err: err}
 	}
 	kind := st.Mode & unix.S_IFMT
-	size, links := st.Size, st.Nlink
+	size := st.Size
+	links := st.Nlink
 	if kind == unix.S_IFDIR {
-		size, links = 0, 0 // these depend on the filesystem
+		// These depend on the filesystem.
+		size = 0
+		links = 0
 	}
 	fmt.Fprintf(s.digest, "%q %o %d %d %d %d %d", name, st.Mode, st.Uid, st.Gid, size, links, st.Rdev)
 	switch kind {

@@ -48,7 +48,8 @@ func (s *Store) checkBlobs(ctx context.Context, list []Image) error {
 	defer cache.mu.Unlock()
 	var dir unix.Stat_t
 	if err := unix.Stat(s.blobDir(), &dir); err != nil || dir.Ctim != cache.dir || cache.byRoot == nil {
-		cache.dir, cache.byRoot = dir.Ctim, map[string]blobState{}
+		cache.dir = dir.Ctim
+		cache.byRoot = map[string]blobState{}
 	}
 	for i := range list {
 		img := &list[i]
@@ -60,7 +61,8 @@ func (s *Store) checkBlobs(ctx context.Context, list []Image) error {
 			}
 			cache.byRoot[img.Digest] = state
 		}
-		img.Incomplete, img.Manifests = state.incomplete, slices.Clone(state.manifests)
+		img.Incomplete = state.incomplete
+		img.Manifests = slices.Clone(state.manifests)
 	}
 	return nil
 }

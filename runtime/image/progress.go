@@ -54,7 +54,8 @@ func (p *Progress) expect(layers []ocispec.Descriptor) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.order, p.parts = nil, map[digest.Digest]*Part{}
+	p.order = nil
+	p.parts = map[digest.Digest]*Part{}
 	for _, l := range layers {
 		if p.parts[l.Digest] == nil { // the empty layer may occur several times
 			p.order = append(p.order, l.Digest)
@@ -76,7 +77,8 @@ func (p *Progress) update(d digest.Digest, f func(*Part)) {
 
 func (p *Progress) set(d digest.Digest, state PartState, done int64, from string) {
 	p.update(d, func(part *Part) {
-		part.State, part.Done = state, done
+		part.State = state
+		part.Done = done
 		if from != "" {
 			part.From = from
 		}

@@ -29,20 +29,24 @@ func listArchive(t *testing.T, archive []byte) (entries []Entry, data [][]byte) 
 		must(t, err)
 		switch h.Typeflag {
 		case tar.TypeSymlink, tar.TypeLink:
-			e.Link, e.Symbolic = h.Linkname, h.Typeflag == tar.TypeSymlink
+			e.Link = h.Linkname
+			e.Symbolic = h.Typeflag == tar.TypeSymlink
 		case tar.TypeReg:
-			e.Size, e.Digest = int64(len(b)), digest.FromBytes(b).String()
+			e.Size = int64(len(b))
+			e.Digest = digest.FromBytes(b).String()
 			if h.Name == "index.json" || h.Name == "manifest.json" {
 				e.Data = b
 			}
 		}
-		entries, data = append(entries, e), append(data, b)
+		entries = append(entries, e)
+		data = append(data, b)
 	}
 }
 
 func TestPushRequestsOnlyMissingBlobs(t *testing.T) {
 	t.Parallel()
-	base, app := hello(t), random(t, "app", 100_000)
+	base := hello(t)
+	app := random(t, "app", 100_000)
 	s := open(t, t.TempDir())
 	first, _ := simple(t, "base:1", base)
 	load(t, s, first)
@@ -92,9 +96,12 @@ func TestPushRejectsInvalidInput(t *testing.T) {
 	}
 	var invalidErr *InvalidError
 	for name, change := range map[string]func([]Entry){
-		"negative size":   func(l []Entry) { l[0].Size = -1 },
-		"huge size":       func(l []Entry) { l[0].Size = 1 << 50 },
-		"invalid digest":  func(l []Entry) { l[0].Name, l[0].Digest = "layer.tar", "md5:1" },
+		"negative size": func(l []Entry) { l[0].Size = -1 },
+		"huge size":     func(l []Entry) { l[0].Size = 1 << 50 },
+		"invalid digest": func(l []Entry) {
+			l[0].Name = "layer.tar"
+			l[0].Digest = "md5:1"
+		},
 		"long name":       func(l []Entry) { l[0].Name = strings.Repeat("x", 10_000) },
 		"digest mismatch": func(l []Entry) { l[0].Name = "blobs/sha256/" + digest.FromString("x").Encoded() },
 	} {

@@ -136,8 +136,10 @@ func Open(opt Options) (_ *Store, err error) {
 	if err := s.db.Init(ctx); err != nil {
 		return nil, fmt.Errorf("initialize image metadata: %w", err)
 	}
-	s.content, s.snapshots = s.db.ContentStore(), s.db.Snapshotter(snapshotter)
-	s.images, s.leases = metadata.NewImageStore(s.db), metadata.NewLeaseManager(s.db)
+	s.content = s.db.ContentStore()
+	s.snapshots = s.db.Snapshotter(snapshotter)
+	s.images = metadata.NewImageStore(s.db)
+	s.leases = metadata.NewLeaseManager(s.db)
 	if err := s.recover(ctx); err != nil {
 		return nil, fmt.Errorf("clean up unfinished work: %w", err)
 	}

@@ -252,7 +252,8 @@ func TestConcurrentCollect(t *testing.T) {
 	base := random(t, "base", 50_000)
 	for i := range 6 {
 		a, d := simple(t, fmt.Sprintf("web:%d", i), base, layer(t, file("v", fmt.Sprint(i))))
-		archives, digests = append(archives, a), append(digests, d)
+		archives = append(archives, a)
+		digests = append(digests, d)
 	}
 	stop := make(chan struct{})
 	var collector sync.WaitGroup

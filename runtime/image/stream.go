@@ -60,15 +60,20 @@ func decompress(r io.Reader, limit, ratio int64) (io.ReadCloser, error) {
 		if err != nil {
 			return nil, &InvalidError{Err: fmt.Errorf("gzip: %w", err)}
 		}
-		m.out, m.ratio, m.close = z, ratio, z.Close
+		m.out = z
+		m.ratio = ratio
+		m.close = z.Close
 	case zstandard:
 		z, err := zstd.NewReader(br, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(maxWindow))
 		if err != nil {
 			return nil, &InvalidError{Err: fmt.Errorf("zstd: %w", err)}
 		}
-		m.out, m.ratio, m.close = z, ratio, func() error { z.Close(); return nil }
+		m.out = z
+		m.ratio = ratio
+		m.close = func() error { z.Close(); return nil }
 	default:
-		m.out, m.close = br, func() error { return nil }
+		m.out = br
+		m.close = func() error { return nil }
 	}
 	return m, nil
 }

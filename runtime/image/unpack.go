@@ -27,7 +27,8 @@ import (
 // unpacked. ctx carries the lease that protects the snapshots. wait blocks until a layer is
 // downloaded; it is nil if all layers are present.
 func (s *Store) unpack(ctx context.Context, t *tree, wait func(layer int) error, progress *Progress) error {
-	parent, remaining := "", s.opt.Limits.UnpackedBytes
+	parent := ""
+	remaining := s.opt.Limits.UnpackedBytes
 	chains := identity.ChainIDs(append([]digest.Digest(nil), t.config.diffs...))
 	for i, layer := range t.layers() {
 		if wait != nil {
@@ -149,7 +150,9 @@ func (s *Store) spawn(ctx context.Context, job layerJob, upper string, lower []s
 	var stdout, stderr bytes.Buffer
 	argv := append(append([]string(nil), s.opt.UnpackCommand...), string(arg))
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = blob, &headWriter{buf: &stdout}, &headWriter{buf: &stderr}
+	cmd.Stdin = blob
+	cmd.Stdout = &headWriter{buf: &stdout}
+	cmd.Stderr = &headWriter{buf: &stderr}
 	cmd.Env = []string{"GOMEMLIMIT=48MiB", "GOGC=50", "GOTRACEBACK=single"}
 	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{

@@ -22,7 +22,8 @@ import (
 func TestUnpackLayers(t *testing.T) {
 	t.Parallel()
 	setuid := file("usr/bin/su", "su")
-	setuid.Mode, setuid.Uid = 0o4755, 7
+	setuid.Mode = 0o4755
+	setuid.Uid = 7
 	private := dir("data/private/")
 	private.Mode = 0o700
 	capable := file("usr/bin/ping", "ping")
@@ -129,7 +130,9 @@ func TestMaliciousLayersAreContained(t *testing.T) {
 	overlay := file("d", "")
 	overlay.PAXRecords = map[string]string{"SCHILY.xattr.trusted.overlay.redirect": "/../../etc"}
 	owner := file("o", "")
-	owner.Uid, owner.Format, owner.PAXRecords = -1, tar.FormatGNU, nil
+	owner.Uid = -1
+	owner.Format = tar.FormatGNU
+	owner.PAXRecords = nil
 	tests := map[string]struct {
 		layers [][]byte
 		want   string // expected error; empty if the layer unpacks harmlessly
@@ -237,7 +240,8 @@ func TestUnpackLimits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, t.TempDir(), func(o *Options) { o.Limits = tt.limits })
 			limits := s.opt.Limits // relax the limits for the import; only the layers are tested
-			s.opt.Limits.Entries, s.opt.Limits.UnpackedBytes = 1000, 64<<30
+			s.opt.Limits.Entries = 1000
+			s.opt.Limits.UnpackedBytes = 64 << 30
 			b := newBuilder(t)
 			d := b.image(runtime.GOARCH, tt.pack, nil, tt.layers...)
 			load(t, s, b.layout(map[string]ocispec.Descriptor{"bomb:1": d}))

@@ -133,7 +133,8 @@ func (s *Store) Verify(ctx context.Context) error {
 		return err
 	}
 	s.verification.mu.Lock()
-	repaired, lost := s.verification.repaired, s.verification.lost
+	repaired := s.verification.repaired
+	lost := s.verification.lost
 	s.verification.mu.Unlock()
 	s.log.Info("images verified", "unpacked again", repaired, "blobs given up", lost)
 	s.verification.mu.Lock()
@@ -310,7 +311,8 @@ func (s *Store) repairLayer(ctx context.Context, job layerJob, upper string, low
 	if err := s.verifyBlob(ctx, job.layer.Digest); err != nil {
 		return errors.Join(err, s.Collect(ctx))
 	}
-	fresh, old := upper+".new", upper+".old"
+	fresh := upper + ".new"
+	old := upper + ".old"
 	if err := errors.Join(os.RemoveAll(fresh), os.RemoveAll(old)); err != nil {
 		return err
 	}

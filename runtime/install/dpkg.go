@@ -59,7 +59,8 @@ func (s System) installDeb(ctx context.Context, path string) error {
 
 // stageDeb checks a package, and rebuilds the installed one.
 func (in *Installer) stageDeb(ctx context.Context, path string, j *job) error {
-	dir, run := in.staged(), in.cfg.System.Run
+	dir := in.staged()
+	run := in.cfg.System.Run
 	fields, err := run(ctx, nil, "dpkg-deb", "--show", "--showformat=${Package} ${Architecture}", path)
 	if err != nil {
 		return err

@@ -118,7 +118,9 @@ func (in *Installer) Status(ctx context.Context) Status {
 	}
 	switch j, err := in.active().read(); {
 	case err == nil:
-		s.Busy, s.Ticket, s.Failure = j.busy(in.cfg.System.Now()), j.Ticket, j.Failure
+		s.Busy = j.busy(in.cfg.System.Now())
+		s.Ticket = j.Ticket
+		s.Failure = j.Failure
 		if j.To.Version == in.cfg.Version {
 			s.Previous = j.From
 		}
@@ -262,7 +264,10 @@ func (in *Installer) start(ctx context.Context, j *job, state, ticket string) er
 	if err := in.cfg.System.enableSupervisor(ctx, in.active()); err != nil {
 		return err
 	}
-	j.State, j.Ticket, j.Failure, j.Requested = state, ticket, "", in.cfg.System.Now()
+	j.State = state
+	j.Ticket = ticket
+	j.Failure = ""
+	j.Requested = in.cfg.System.Now()
 	if err := in.active().write(j); err != nil {
 		return err
 	}

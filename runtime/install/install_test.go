@@ -120,7 +120,8 @@ func (h *fakeHost) Reload() error {
 	if h.running == "shimless" || h.starting {
 		return errors.New("the shim is not running")
 	}
-	h.running, h.reloaded = read(h.program), time.Now()
+	h.running = read(h.program)
+	h.reloaded = time.Now()
 	return nil
 }
 
@@ -233,7 +234,8 @@ func TestPowerLossAtEveryStep(t *testing.T) {
 	forEachType(t, func(t *testing.T, typ string) {
 		for _, version := range []string{"v2", "crashes"} {
 			for step := 1; ; step++ {
-				h, events := newFakeHost(t, typ), 0
+				h := newFakeHost(t, typ)
+				events := 0
 				h.request(version)
 				ctx, cut := context.WithCancel(t.Context())
 				h.onEvent = func() {
@@ -248,7 +250,9 @@ func TestPowerLossAtEveryStep(t *testing.T) {
 					break
 				}
 				time.Sleep(time.Minute)
-				h.boot, h.running, h.starting = time.Now(), read(h.program), true
+				h.boot = time.Now()
+				h.running = read(h.program)
+				h.starting = true
 				if !h.installer().Status(t.Context()).Busy {
 					t.Errorf("%s, step %d: the host is idle before the supervisor has run", version, step)
 				}

@@ -34,7 +34,8 @@ func (s *ShimService) lastAgent() (p shim.Process) {
 
 // Reload implements Service.
 func (s *ShimService) Reload() error {
-	s.old, s.agent = s.lastAgent(), shim.Process{}
+	s.old = s.lastAgent()
+	s.agent = shim.Process{}
 	pid, err := shim.ReadPID(s.Dir.ShimPID())
 	if err == nil {
 		s.shim, err = shim.Find(pid)

@@ -183,7 +183,8 @@ func (r *supervision) install(ctx context.Context) error {
 		cancel()
 		switch {
 		case err != nil:
-			since, problem = time.Time{}, err
+			since = time.Time{}
+			problem = err
 		case since.IsZero():
 			since = time.Now()
 		case time.Since(since) >= stableTime:
@@ -209,7 +210,8 @@ func (r *supervision) awaitStart(ctx context.Context, grace time.Duration) error
 
 func (r *supervision) rollBack(ctx context.Context, cause error) {
 	r.Logger.Error("the installation failed; returning to the previous build", "err", cause)
-	r.State, r.Failure = stateReverting, fmt.Sprintf("%s failed, so the node returned to %s: %v", r.To.Version, r.From, cause)
+	r.State = stateReverting
+	r.Failure = fmt.Sprintf("%s failed, so the node returned to %s: %v", r.To.Version, r.From, cause)
 	if err := r.dir.write(r.job); err != nil { // the stored state leads to the same steps
 		r.Logger.Warn("cannot record the failure", "err", err)
 	}

@@ -18,9 +18,11 @@ func TestAgentIsServedOnOneFloatingAddress(t *testing.T) {
 	run(t, m.ns, "ip addr add 192.0.2.50/32 dev eth0; ip addr add 192.0.2.51/32 dev eth0")
 	serve(t, m.ns, ":22", "machine")
 	serve(t, m.ns, ":7373", "agent")
-	table, cfg := m.table(), m.config(nil)
+	table := m.table()
+	cfg := m.config(nil)
 	cfg.Floating = []netip.Addr{netip.MustParseAddr("192.0.2.50"), netip.MustParseAddr("192.0.2.51")}
-	cfg.AgentPort, cfg.AgentFloating = 7373, cfg.Floating[0]
+	cfg.AgentPort = 7373
+	cfg.AgentFloating = cfg.Floating[0]
 	m.set(table, cfg)
 	wantReply(t, external, "tcp", "192.0.2.50:7373", "192.0.2.9 to agent")
 	for _, addr := range []string{"192.0.2.50:22", "192.0.2.51:7373"} {

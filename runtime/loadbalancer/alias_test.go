@@ -19,7 +19,8 @@ func TestAllPortsFrontend(t *testing.T) {
 		serve(t, pod, ":80", addr)
 		serve(t, pod, ":9000", addr+" high")
 	}
-	table, front := m.table(), Frontend{Addr: netip.MustParseAddr("10.96.0.7")}
+	table := m.table()
+	front := Frontend{Addr: netip.MustParseAddr("10.96.0.7")}
 	for _, affinity := range []bool{false, true} {
 		m.set(table, m.config(map[Frontend]Service{front: {Endpoints: ports("10.64.0.2:0"), Affinity: affinity}}))
 		for _, network := range []string{"tcp", "udp"} {

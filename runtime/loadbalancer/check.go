@@ -65,7 +65,8 @@ func (t *Table) check() ([]string, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read set %s: %w", set.Name, err)
 		}
-		extra, changed := 0, 0
+		extra := 0
+		changed := 0
 		seen := make(map[string]bool, len(elements))
 		for _, e := range elements {
 			if seen[string(e.Key)] {

@@ -81,7 +81,8 @@ func TestForgetDeletedEndpoint(t *testing.T) {
 	table := m.table()
 	m.set(table, m.config(map[Frontend]Service{vip("10.96.0.7:80", TCP): {Endpoints: ports("10.64.0.2:8080")}}))
 	readString(t, m.fromPort(4000, "10.96.0.7:80"))
-	deleted, other := []netip.Addr{netip.MustParseAddr("10.64.0.2")}, []netip.Addr{netip.MustParseAddr("10.64.0.3")}
+	deleted := []netip.Addr{netip.MustParseAddr("10.64.0.2")}
+	other := []netip.Addr{netip.MustParseAddr("10.64.0.3")}
 	for _, tt := range []struct {
 		desc         string
 		deleted, udp []netip.Addr
@@ -131,11 +132,13 @@ func TestUDPFlowFollowsCurrentEndpoint(t *testing.T) {
 	serve(t, m.pod("10.64.0.3"), ":8080", "two")
 	table := m.table()
 	m.set(table, m.config(nil))
-	node, other := Frontend{Protocol: UDP, Port: 5514}, Frontend{Protocol: UDP, Port: 5515}
+	node := Frontend{Protocol: UDP, Port: 5514}
+	other := Frontend{Protocol: UDP, Port: 5515}
 	client, otherClient := m.dialUDP(external, "192.0.2.1:5514"), m.dialUDP(external, "192.0.2.1:5515")
 	setEndpoint := func(to string) {
 		t.Helper()
-		c, endpoints := Change{Delete: []Frontend{node}}, []netip.Addr(nil)
+		c := Change{Delete: []Frontend{node}}
+		var endpoints []netip.Addr
 		if to != "" {
 			c = Change{Put: map[Frontend]Service{node: {Endpoints: ports(to + ":8080")}}}
 			endpoints = []netip.Addr{netip.MustParseAddr(to)}

@@ -13,14 +13,16 @@ import (
 // and on "sk-wg" afterwards.
 func TestEncryptedLinkIsRequired(t *testing.T) {
 	t.Parallel()
-	m, other := newTestNode(t), newNS(t)
+	m := newTestNode(t)
+	other := newNS(t)
 	m.pod("10.64.0.1")
 	serve(t, m.pods["10.64.0.1"], "10.64.0.1:80", "a")
 	serve(t, m.ns, "0.0.0.0:81", "same node")
 	for _, link := range []string{"eth0", "sk-wg"} {
 		must(t, m.ns, func() error {
 			veth := netlink.NewVeth(netlink.LinkAttrs{Name: link})
-			veth.PeerName, veth.PeerNamespace = "far-"+link, netlink.NsFd(other)
+			veth.PeerName = "far-" + link
+			veth.PeerNamespace = netlink.NsFd(other)
 			return netlink.LinkAdd(veth)
 		})
 		run(t, m.ns, "ip link set "+link+" up")

@@ -113,7 +113,8 @@ func (t *Table) Hold(ctx context.Context, held func(f Frontend, port uint16)) er
 	defer func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.hold.conn, t.hold.packets = nil, nil
+		t.hold.conn = nil
+		t.hold.packets = nil
 		_ = conn.Close() // the kernel drops the remaining packets
 	}()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
@@ -169,7 +170,8 @@ func (t *Table) openQueue() (*netlink.Conn, error) {
 	if err = errors.Join(err, conn.SetReadBuffer(socketBuffer)); err != nil {
 		return nil, errors.Join(fmt.Errorf("bind netfilter queue %d: %w", queueNumber, err), conn.Close())
 	}
-	t.hold.conn, t.hold.packets = conn, map[Frontend]map[connectionID]heldPacket{}
+	t.hold.conn = conn
+	t.hold.packets = map[Frontend]map[connectionID]heldPacket{}
 	return conn, nil
 }
 
@@ -231,7 +233,8 @@ func (t *Table) frontendOf(c connectionID) (Frontend, bool) {
 	}
 	candidates := []Frontend{{Addr: dst, Protocol: TCP, Port: c.dst.Port()}, {Addr: dst}}
 	if replicaRange.Contains(dst) {
-		base, b := t.cfg.Services.Addr().As4(), dst.As4()
+		base := t.cfg.Services.Addr().As4()
+		b := dst.As4()
 		candidates = append(candidates, Frontend{Addr: netip.AddrFrom4([4]byte{base[0], base[1], b[2], b[3]})})
 	}
 	for _, a := range t.cfg.Aliases {

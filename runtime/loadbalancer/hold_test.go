@@ -19,7 +19,9 @@ func TestHold(t *testing.T) {
 	client, denied, outside := m.pod("10.64.0.1"), m.pod("10.64.0.2"), m.pod("10.64.0.3")
 	serve(t, m.pod("10.64.0.9"), ":8080", "web")
 	run(t, m.ns, "ip addr add 192.0.2.1/32 dev lo")
-	service, nodePort, deleted := vip("10.96.0.7:80", TCP), Frontend{Protocol: TCP, Port: 30080}, vip("10.96.0.8:80", TCP)
+	service := vip("10.96.0.7:80", TCP)
+	nodePort := Frontend{Protocol: TCP, Port: 30080}
+	deleted := vip("10.96.0.8:80", TCP)
 	allPorts := Frontend{Addr: netip.MustParseAddr("10.96.0.9")}
 	sources := []netip.Prefix{netip.MustParsePrefix("10.64.0.1/32")}
 	cfg := m.config(map[Frontend]Service{
@@ -28,7 +30,8 @@ func TestHold(t *testing.T) {
 	cfg.Policy.Egress = map[netip.Addr]Class{netip.MustParseAddr("10.64.0.2"): {Name: "none"}}
 	table := m.table()
 	m.set(table, cfg)
-	held, done := make(chan Frontend, 100), make(chan error)
+	held := make(chan Frontend, 100)
+	done := make(chan error)
 	go func() { done <- table.Hold(t.Context(), func(f Frontend, _ uint16) { held <- f }) }()
 	t.Cleanup(func() {
 		if err := <-done; err != nil {

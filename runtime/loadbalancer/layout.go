@@ -78,7 +78,11 @@ func concat(types ...nftables.SetDatatype) nftables.SetDatatype {
 func newLayout() *layout {
 	t := &nftables.Table{Name: Name, Family: nftables.TableFamilyIPv4}
 	l := &layout{table: t, chains: map[uint32]*nftables.Chain{}, ruleCount: map[*nftables.Chain]int{}}
-	addr, mark, proto, port, link := nftables.TypeIPAddr, nftables.TypeMark, nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeIFName
+	addr := nftables.TypeIPAddr
+	mark := nftables.TypeMark
+	proto := nftables.TypeInetProto
+	port := nftables.TypeInetService
+	link := nftables.TypeIFName
 	scratch := nftables.TypeClassID // see setScratch
 	// A set without an ID would get one from a global counter that the library does not lock.
 	var id uint32
@@ -88,12 +92,15 @@ func newLayout() *layout {
 	}
 	mapping := func(name string, key nftables.SetDatatype, concatenated bool, data nftables.SetDatatype) *nftables.Set {
 		s := set(name, key, concatenated)
-		s.IsMap, s.DataType = true, data
+		s.IsMap = true
+		s.DataType = data
 		return s
 	}
 	l.svc = mapping("svc", concat(addr, proto, port), true, mark)
 	l.nodeport = mapping("nodeport", concat(proto, port), true, mark)
-	l.svc.Counter, l.nodeport.Counter = true, true // per-element counters, see Traffic
+	// Per-element counters, see Traffic.
+	l.svc.Counter = true
+	l.nodeport.Counter = true
 	l.counts = mapping("counts", mark, false, scratch)
 	l.dispatch = mapping("dispatch", scratch, false, nftables.TypeVerdict)
 	l.eps = mapping("eps", concat(mark, mark), true, concat(addr, port))
@@ -109,29 +116,46 @@ func newLayout() *layout {
 	l.localLinks = set("here", concat(link, addr), true)
 	l.localPods = set("ours", addr, false)
 	l.conns = set("conns", addr, false)
-	l.conns.Dynamic, l.conns.Size = true, 65535
-	l.isolatedIn, l.isolatedOut = set("shut_in", addr, false), set("shut_out", addr, false)
-	l.classIn, l.classOut = mapping("class_in", addr, false, scratch), mapping("class_out", addr, false, scratch)
+	l.conns.Dynamic = true
+	l.conns.Size = 65535
+	l.isolatedIn = set("shut_in", addr, false)
+	l.isolatedOut = set("shut_out", addr, false)
+	l.classIn = mapping("class_in", addr, false, scratch)
+	l.classOut = mapping("class_out", addr, false, scratch)
 	l.peers = set("peers", concat(scratch, addr), true)
 	l.peerPorts = set("peer_ports", concat(scratch, addr, proto, port), true)
 	l.nets = set("nets", concat(scratch, addr), true)
 	l.netPorts = set("net_ports", concat(scratch, addr, proto, port), true)
-	l.nets.Interval, l.netPorts.Interval = true, true
-	l.restricted, l.clients = set("fenced", mark, false), set("clients", concat(mark, addr), true)
+	l.nets.Interval = true
+	l.netPorts.Interval = true
+	l.restricted = set("fenced", mark, false)
+	l.clients = set("clients", concat(mark, addr), true)
 	l.clients.Interval = true
-	l.floating, l.returning = set("floating", addr, false), set("returning", addr, false)
+	l.floating = set("floating", addr, false)
+	l.returning = set("returning", addr, false)
 	l.agentFloating = set("agent_floating", addr, false)
-	l.macs, l.peerRoutes = mapping("macs", nftables.TypeEtherAddr, false, mark), mapping("ways", mark, false, addr)
+	l.macs = mapping("macs", nftables.TypeEtherAddr, false, mark)
+	l.peerRoutes = mapping("ways", mark, false, addr)
 
 	chain := func(name string) *nftables.Chain { return &nftables.Chain{Table: t, Name: name} }
 	base := func(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
 		c := chain(name)
 		accept := nftables.ChainPolicyAccept
-		c.Type, c.Hooknum, c.Priority, c.Policy = kind, hook, &priority, &accept
+		c.Type = kind
+		c.Hooknum = hook
+		c.Priority = &priority
+		c.Policy = &accept
 		return c
 	}
-	l.refuse, l.silence, l.sticky, l.pick, l.choose = chain("refuse"), chain("silence"), chain("sticky"), chain("pick"), chain("choose")
-	l.ingress, l.egress, l.allowIn, l.allowOut = chain("enter"), chain("leave"), chain("let_in"), chain("let_out")
+	l.refuse = chain("refuse")
+	l.silence = chain("silence")
+	l.sticky = chain("sticky")
+	l.pick = chain("pick")
+	l.choose = chain("choose")
+	l.ingress = chain("enter")
+	l.egress = chain("leave")
+	l.allowIn = chain("let_in")
+	l.allowOut = chain("let_out")
 	l.pre = base("pre", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, -100)
 	l.out = base("out", nftables.ChainTypeNAT, nftables.ChainHookOutput, -100)
 	l.post = base("post", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, 100)

@@ -110,7 +110,8 @@ func (m *testNode) pod(addr string) netns.NsHandle {
 	link := linkName(addr)
 	must(m.t, m.ns, func() error {
 		veth := netlink.NewVeth(netlink.LinkAttrs{Name: link})
-		veth.PeerName, veth.PeerNamespace = "eth0", netlink.NsFd(ns)
+		veth.PeerName = "eth0"
+		veth.PeerNamespace = netlink.NsFd(ns)
 		return netlink.LinkAdd(veth)
 	})
 	run(m.t, m.ns, "ip link set "+link+" up; ip addr add 169.254.1.1/32 dev "+link+"; ip route add "+addr+" dev "+link)

@@ -56,7 +56,8 @@ X`)
 func TestInvalidPacketsAreDropped(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
-	from, external := m.pod("10.64.0.1"), m.outside()
+	from := m.pod("10.64.0.1")
+	external := m.outside()
 	run(t, external, "ip route add 10.64.0.0/12 via 192.0.2.1")
 	m.set(m.table(), m.config(nil))
 	capture, err := inNS(t, external, func() (*net.IPConn, error) { return net.ListenIP("ip4:tcp", nil) })
@@ -74,7 +75,8 @@ func TestInvalidPacketsAreDropped(t *testing.T) {
 	late := make([]byte, 20)
 	binary.BigEndian.PutUint16(late, 8080)
 	binary.BigEndian.PutUint16(late[2:], 4000)
-	late[12], late[13] = 5<<4, 1<<4|1<<1 // SYN and ACK
+	late[12] = 5 << 4
+	late[13] = 1<<4 | 1<<1 // SYN and ACK
 	binary.BigEndian.PutUint16(late[16:], checksum(late))
 	if _, err := raw.Write(late); err != nil {
 		t.Fatal(err)

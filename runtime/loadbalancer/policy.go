@@ -83,7 +83,8 @@ func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) {
 // syncLocalPodSets updates the sets of local Pods. It builds keys only for Pods that differ from
 // the previous list. If both lists are in the same order, there are few such Pods.
 func (t *Table) syncLocalPodSets(b *batch, pods []Pod) {
-	sets, old := []*nftables.Set{t.layout.localLinks, t.layout.localPods, t.layout.hairpin}, t.cfg.LocalPods
+	sets := []*nftables.Set{t.layout.localLinks, t.layout.localPods, t.layout.hairpin}
+	old := t.cfg.LocalPods
 	if t.elems[sets[0]] == nil { // the table is new
 		old = nil
 		for _, s := range sets {
@@ -122,10 +123,12 @@ func (t *Table) syncLocalPodSets(b *batch, pods []Pod) {
 // changedAddrs returns the addresses of the Pods between the common prefix and the common suffix of two lists.
 func changedAddrs(a, b []Pod) map[netip.Addr]bool {
 	for len(a) > 0 && len(b) > 0 && a[0] == b[0] {
-		a, b = a[1:], b[1:]
+		a = a[1:]
+		b = b[1:]
 	}
 	for len(a) > 0 && len(b) > 0 && a[len(a)-1] == b[len(b)-1] {
-		a, b = a[:len(a)-1], b[:len(b)-1]
+		a = a[:len(a)-1]
+		b = b[:len(b)-1]
 	}
 	out := map[netip.Addr]bool{}
 	for _, p := range slices.Concat(a, b) {

@@ -55,7 +55,8 @@ func dumpTable(t *Table) (tableDump, error) {
 }
 
 func dumpFrontends(out *tableDump, l *layout, all map[*nftables.Set][]nftables.SetElement) {
-	counts, targets := map[string]uint32{}, map[uint32]string{}
+	counts := map[string]uint32{}
+	targets := map[uint32]string{}
 	for _, e := range all[l.dispatch] {
 		targets[number32(e.Key)] = string(e.Val)
 	}
@@ -87,7 +88,8 @@ func dumpFrontends(out *tableDump, l *layout, all map[*nftables.Set][]nftables.S
 			delete(slots, id)
 		}
 	}
-	out.Left["counts"], out.Left["eps"] = len(counts), len(slots)
+	out.Left["counts"] = len(counts)
+	out.Left["eps"] = len(slots)
 }
 
 func dumpPolicy(out *tableDump, l *layout, all map[*nftables.Set][]nftables.SetElement) {
@@ -236,7 +238,10 @@ func TestChangesAddUpToTheWhole(t *testing.T) {
 	ns, freshNS := newNS(t), newNS(t)
 	testtier.Check(t, func(rt *rapid.T) {
 		table, fresh := openIn(rt, ns), openIn(rt, freshNS)
-		defer func() { _, _ = table.Close(), fresh.Close() }()
+		defer func() {
+			_ = table.Close()
+			_ = fresh.Close()
+		}()
 		cfg := Config{Pods: netip.MustParsePrefix("10.64.0.0/12"), Services: netip.MustParsePrefix("10.96.0.0/16"), Frontends: map[Frontend]Service{}}
 		if err := table.Set(t.Context(), cfg); err != nil {
 			rt.Fatal(err)

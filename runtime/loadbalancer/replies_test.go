@@ -19,14 +19,17 @@ import (
 // with Pods in 10.64.1.x, and the client at 192.0.2.9.
 func twoNodes(t *testing.T) (a, b *testNode, client netns.NsHandle) {
 	t.Helper()
-	a, b, client = newTestNode(t), newTestNode(t), newNS(t)
+	a = newTestNode(t)
+	b = newTestNode(t)
+	client = newNS(t)
 	middle := newNS(t)
 	run(t, middle, "ip link add br0 type bridge; ip link set br0 up")
 	for i, ns := range []netns.NsHandle{a.ns, b.ns, client} {
 		name := "p" + string(rune('0'+i))
 		must(t, middle, func() error {
 			veth := netlink.NewVeth(netlink.LinkAttrs{Name: name})
-			veth.PeerName, veth.PeerNamespace = "eth0", netlink.NsFd(ns)
+			veth.PeerName = "eth0"
+			veth.PeerNamespace = netlink.NsFd(ns)
 			return netlink.LinkAdd(veth)
 		})
 		run(t, middle, "ip link set "+name+" master br0; ip link set "+name+" up")
@@ -51,24 +54,29 @@ func (m *testNode) asPeer(block string) Peer {
 func TestClientAddressPreservedAcrossNodes(t *testing.T) {
 	t.Parallel()
 	a, b, client := twoNodes(t)
-	localPod, remotePod := a.pod("10.64.0.2"), b.pod("10.64.1.2")
+	localPod := a.pod("10.64.0.2")
+	remotePod := b.pod("10.64.1.2")
 	serve(t, remotePod, ":8080", "web")
 	serve(t, localPod, ":8080", "here")
 	front := Frontend{Protocol: TCP, Port: 80}
 	datagrams := Frontend{Protocol: UDP, Port: 80}
 	nodes := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
-	table, other := a.table(), b.table()
-	cfg, otherCfg := a.config(map[Frontend]Service{
+	table := a.table()
+	other := b.table()
+	cfg := a.config(map[Frontend]Service{
 		front: {Endpoints: ports("10.64.1.2:8080"), External: true}, datagrams: {Endpoints: ports("10.64.1.2:8080"), External: true},
 		{Protocol: TCP, Port: 81}: {Endpoints: ports("10.64.0.2:8080"), External: true},
-	}), b.config(nil)
-	cfg.Nodes, otherCfg.Nodes = nodes, nodes
+	})
+	otherCfg := b.config(nil)
+	cfg.Nodes = nodes
+	otherCfg.Nodes = nodes
 	a.set(table, cfg)
 	b.set(other, otherCfg)
 	wantReply(t, client, "tcp", "192.0.2.1:80", "192.0.2.1 to web") // masqueraded: no Peer returns replies yet
 	wantReply(t, client, "tcp", "192.0.2.1:81", "192.0.2.9 to here")
 
-	cfg.Peers, otherCfg.Peers = []Peer{b.asPeer("10.64.1.0/24")}, []Peer{a.asPeer("10.64.0.0/24")}
+	cfg.Peers = []Peer{b.asPeer("10.64.1.0/24")}
+	otherCfg.Peers = []Peer{a.asPeer("10.64.0.0/24")}
 	b.set(other, otherCfg)
 	a.set(table, cfg)
 	if !table.ReturnsReplies() {
@@ -107,10 +115,12 @@ func TestClientPortReusedAcrossNodes(t *testing.T) {
 	a, b, client := twoNodes(t)
 	serve(t, b.pod("10.64.1.2"), ":8080", "web")
 	services := map[Frontend]Service{{Protocol: TCP, Port: 80}: {Endpoints: ports("10.64.1.2:8080"), External: true}}
-	cfg, otherCfg := a.config(services), b.config(services)
+	cfg := a.config(services)
+	otherCfg := b.config(services)
 	cfg.Nodes = []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
 	otherCfg.Nodes = cfg.Nodes
-	cfg.Peers, otherCfg.Peers = []Peer{b.asPeer("10.64.1.0/24")}, []Peer{a.asPeer("10.64.0.0/24")}
+	cfg.Peers = []Peer{b.asPeer("10.64.1.0/24")}
+	otherCfg.Peers = []Peer{a.asPeer("10.64.0.0/24")}
 	a.set(a.table(), cfg)
 	b.set(b.table(), otherCfg)
 	reuse := func(_, _ string, c syscall.RawConn) error {
@@ -138,7 +148,8 @@ func TestSourceRanges(t *testing.T) {
 	external := m.outside()
 	run(t, external, "ip addr add 192.0.2.77/24 dev eth0")
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
-	table, front := m.table(), Frontend{Protocol: TCP, Port: 80}
+	table := m.table()
+	front := Frontend{Protocol: TCP, Port: 80}
 	for _, tt := range []struct {
 		sources string
 		allowed bool
@@ -166,7 +177,8 @@ func TestFloatingAddressServesOnlyServices(t *testing.T) {
 	run(t, m.ns, "ip addr add 192.0.2.50/32 dev eth0")
 	serve(t, m.ns, ":22", "machine")
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
-	table, cfg := m.table(), m.config(map[Frontend]Service{vip("192.0.2.50:80", TCP): {Endpoints: ports("10.64.0.2:8080"), External: true}})
+	table := m.table()
+	cfg := m.config(map[Frontend]Service{vip("192.0.2.50:80", TCP): {Endpoints: ports("10.64.0.2:8080"), External: true}})
 	cfg.Floating = []netip.Addr{netip.MustParseAddr("192.0.2.50")}
 	m.set(table, cfg)
 	wantReply(t, external, "tcp", "192.0.2.50:80", "192.0.2.9 to web")
@@ -184,7 +196,8 @@ func TestPodsCannotReachTheTunnelPortOfOtherNodes(t *testing.T) {
 	serve(t, b.ns, ":4790", "other")
 	cfg := a.config(nil)
 	cfg.Nodes = []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
-	cfg.TunnelLink, cfg.Tunneled = "sk-vx", cfg.Nodes[1:]
+	cfg.TunnelLink = "sk-vx"
+	cfg.Tunneled = cfg.Nodes[1:]
 	a.set(a.table(), cfg)
 	wantReply(t, pod, "udp", "192.0.2.2:4790", "192.0.2.1 to other")
 	wantReply(t, a.ns, "udp", "192.0.2.2:4789", "192.0.2.1 to tunnel")

@@ -34,10 +34,12 @@ func (m *testNode) dialAsRouter(addr string, timeout time.Duration) (string, err
 
 func TestRouter(t *testing.T) {
 	t.Parallel()
-	m, other := newTestNode(t), newNS(t)
+	m := newTestNode(t)
+	other := newNS(t)
 	must(t, m.ns, func() error {
 		veth := netlink.NewVeth(netlink.LinkAttrs{Name: "eth0"})
-		veth.PeerName, veth.PeerNamespace = "eth0", netlink.NsFd(other)
+		veth.PeerName = "eth0"
+		veth.PeerNamespace = netlink.NsFd(other)
 		return netlink.LinkAdd(veth)
 	})
 	run(t, m.ns, "ip link set eth0 up; ip addr add 192.0.2.1/24 dev eth0; ip addr add 192.0.2.50/32 dev eth0; "+
@@ -54,7 +56,8 @@ func TestRouter(t *testing.T) {
 		{Protocol: TCP, Port: 30080}: {Endpoints: ports("10.64.0.2:80")},
 		vip("192.0.2.50:80", TCP):    {Endpoints: ports("169.254.53.80:7480"), PreserveSource: true},
 	})
-	cfg.Router, cfg.RouterSource = routerAddr, routerSource
+	cfg.Router = routerAddr
+	cfg.RouterSource = routerSource
 	cfg.Floating = []netip.Addr{netip.MustParseAddr("192.0.2.50")}
 	cfg.Policy.Ingress = map[netip.Addr]Class{
 		netip.MustParseAddr("10.64.0.2"): {Name: "router", Rules: []Rule{{Peers: []netip.Addr{routerAddr, routerSource}}}},

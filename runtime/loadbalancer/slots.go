@@ -40,7 +40,8 @@ func assignSlots(s Service, before []netip.AddrPort) []netip.AddrPort {
 	}
 	for i := range out {
 		if !out[i].IsValid() {
-			out[i], rest = rest[0], rest[1:]
+			out[i] = rest[0]
+			rest = rest[1:]
 		}
 	}
 	return append(out, rest...)
@@ -58,7 +59,8 @@ func sticky(endpoints []netip.AddrPort) []netip.AddrPort {
 			b, _ := e.MarshalBinary()
 			_, _ = h.Write(binary.BigEndian.AppendUint32(b, uint32(slot)))
 			if w := mix(h.Sum64()); w > best || !out[slot].IsValid() {
-				best, out[slot] = w, e
+				best = w
+				out[slot] = e
 			}
 		}
 	}

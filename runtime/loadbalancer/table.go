@@ -212,12 +212,16 @@ func (t *Table) replace(cfg Config) error {
 		if err != nil {
 			return err
 		}
-		t.probed, t.hasDup = true, supported
+		t.probed = true
+		t.hasDup = supported
 	}
 	cfg.canReturnReplies = t.hasDup
 	t.layout = newLayout()
-	t.frontends, t.next, t.free = map[Frontend]*frontendState{}, 0, nil
-	t.elems, t.class = map[*nftables.Set]map[string][]byte{}, map[string]uint32{}
+	t.frontends = map[Frontend]*frontendState{}
+	t.next = 0
+	t.free = nil
+	t.elems = map[*nftables.Set]map[string][]byte{}
+	t.class = map[string]uint32{}
 	t.conn.AddTable(t.layout.table) // so that the deletion cannot fail
 	t.conn.DelTable(t.layout.table)
 	if err := t.layout.build(t.conn, cfg); err != nil {
@@ -244,7 +248,8 @@ func (t *Table) write(cfg Config, change Change) error {
 	if err := b.flush(); err != nil {
 		return fmt.Errorf("update table %s: %w", Name, err)
 	}
-	t.cfg, t.inSync = cfg, true
+	t.cfg = cfg
+	t.inSync = true
 	t.releaseHeld()
 	t.cfg.Frontends = nil // kept in t.frontends
 	if change.LocalPods != nil {
@@ -310,8 +315,12 @@ func (t *Table) put(b *batch, f Frontend, s Service) error {
 		}
 		b.put(t.layout.counts, number(fe.id), number(count))
 	}
-	fe.slots, fe.count, fe.service = slots, count, s
-	fe.service.Endpoints, fe.service.Sources = slices.Clone(s.Endpoints), slices.Clone(s.Sources) // the caller may modify its slices
+	fe.slots = slots
+	fe.count = count
+	fe.service = s
+	// The caller may modify its slices.
+	fe.service.Endpoints = slices.Clone(s.Endpoints)
+	fe.service.Sources = slices.Clone(s.Sources)
 	return nil
 }
 
@@ -371,7 +380,8 @@ func (t *Table) remove(b *batch, f Frontend) {
 func (t *Table) allocateMark(kind uint32) uint32 {
 	n := t.next
 	if last := len(t.free) - 1; last >= 0 {
-		n, t.free = t.free[last], t.free[:last]
+		n = t.free[last]
+		t.free = t.free[:last]
 	} else {
 		t.next++
 	}

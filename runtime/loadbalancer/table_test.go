@@ -82,7 +82,8 @@ func (m *testNode) outside() netns.NsHandle {
 	ns := newNS(m.t)
 	must(m.t, m.ns, func() error {
 		veth := netlink.NewVeth(netlink.LinkAttrs{Name: "eth0"})
-		veth.PeerName, veth.PeerNamespace = "eth0", netlink.NsFd(ns)
+		veth.PeerName = "eth0"
+		veth.PeerNamespace = netlink.NsFd(ns)
 		return netlink.LinkAdd(veth)
 	})
 	run(m.t, m.ns, "ip addr add 192.0.2.1/24 dev eth0; ip link set eth0 up")
@@ -93,7 +94,8 @@ func (m *testNode) outside() netns.NsHandle {
 func TestNodePort(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
-	client, external := m.pod("10.64.0.1"), m.outside()
+	client := m.pod("10.64.0.1")
+	external := m.outside()
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
 	table := m.table()
 	fronts := map[Frontend]Service{
@@ -123,7 +125,8 @@ func TestNodePort(t *testing.T) {
 func TestEgressIsMasqueraded(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
-	client, external := m.pod("10.64.0.1"), m.outside()
+	client := m.pod("10.64.0.1")
+	external := m.outside()
 	serve(t, external, ":80", "far")
 	table := m.table()
 	cfg := m.config(nil)
@@ -305,7 +308,8 @@ func TestGoldenTables(t *testing.T) {
 func TestResolverIsLocalOnly(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
-	client, external := m.pod("10.64.0.1"), m.outside()
+	client := m.pod("10.64.0.1")
+	external := m.outside()
 	run(t, m.ns, "ip addr add 169.254.53.53/32 dev lo scope host")
 	run(t, external, "ip route add 169.254.53.53 via 192.0.2.1")
 	serve(t, m.ns, "169.254.53.53:53", "resolver")

@@ -32,7 +32,8 @@ func (t *Table) Traffic(ctx context.Context) (map[Frontend]Traffic, error) {
 	t.mu.Lock()
 	out, now, err := t.readCounters(ctx)
 	services := t.cfg.Services
-	idle, steady := now == t.idleTally, now == t.lastTally
+	idle := now == t.idleTally
+	steady := now == t.lastTally
 	t.lastTally = now
 	t.mu.Unlock()
 	if err != nil || idle {
@@ -41,7 +42,8 @@ func (t *Table) Traffic(ctx context.Context) (map[Frontend]Traffic, error) {
 	// Match by original destination, because a frontend's mark changes when the table is rewritten.
 	tracked, err := t.eachOpen(func(connection []byte) {
 		tuple := nestedAttr(connection, nl.CTA_TUPLE_ORIG)
-		to, protocol := tupleAddr(tuple, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT), nestedAttr(tuple, nl.CTA_TUPLE_PROTO, nl.CTA_PROTO_NUM)
+		to := tupleAddr(tuple, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT)
+		protocol := nestedAttr(tuple, nl.CTA_TUPLE_PROTO, nl.CTA_PROTO_NUM)
 		if len(protocol) != 1 {
 			return
 		}
@@ -88,7 +90,8 @@ func (t *Table) readCounters(ctx context.Context) (out map[Frontend]Traffic, sum
 			}
 		}
 	}
-	out, sum.writes = make(map[Frontend]Traffic, len(t.frontends)), t.writes
+	out = make(map[Frontend]Traffic, len(t.frontends))
+	sum.writes = t.writes
 	for f, fe := range t.frontends {
 		set, key := t.frontendKey(f)
 		if n, counted := counters[set][string(key)]; counted && !fe.service.Uncounted {

@@ -53,7 +53,8 @@ func TestTrafficCounters(t *testing.T) {
 func TestTrafficAfterIdle(t *testing.T) {
 	m := newTestNode(t)
 	serve(t, m.pod("10.64.0.2"), ":8080", "one")
-	table, web := m.table(), vip("10.96.0.7:80", TCP)
+	table := m.table()
+	web := vip("10.96.0.7:80", TCP)
 	served := map[Frontend]Service{web: {Endpoints: ports("10.64.0.2:8080")}}
 	m.set(table, m.config(served))
 	wantStable := func(want Traffic, idle bool) {
@@ -85,7 +86,9 @@ func TestTrafficSurvivesTableReplacement(t *testing.T) {
 	m := newTestNode(t)
 	serve(t, m.pod("10.64.0.2"), ":8080", "one")
 	m.outside()
-	web, other, port := vip("10.96.0.7:80", TCP), vip("10.96.0.6:80", TCP), Frontend{Protocol: TCP, Port: 30080}
+	web := vip("10.96.0.7:80", TCP)
+	other := vip("10.96.0.6:80", TCP)
+	port := Frontend{Protocol: TCP, Port: 30080}
 	svc := Service{Endpoints: ports("10.64.0.2:8080")}
 	first := m.table()
 	m.set(first, m.config(map[Frontend]Service{web: svc}))

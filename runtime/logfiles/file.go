@@ -78,7 +78,9 @@ func (w *file) open() error {
 	if err != nil || !st.Mode().IsRegular() {
 		return errors.Join(err, f.Close(), errNotRegular)
 	}
-	w.f, w.buf, w.size = f, bufio.NewWriterSize(f, 32<<10), st.Size()
+	w.f = f
+	w.buf = bufio.NewWriterSize(f, 32<<10)
+	w.size = st.Size()
 	return nil
 }
 
@@ -148,7 +150,8 @@ func (w *file) write(l container.LogLine) error {
 		}
 		w.last = time.Time{} // all later lines are new, even if the clock goes back
 	}
-	stream, tag := " stdout", " F "
+	stream := " stdout"
+	tag := " F "
 	if l.Stderr {
 		stream = " stderr"
 	}

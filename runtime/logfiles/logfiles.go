@@ -102,7 +102,8 @@ const retryDelay = 10 * time.Second
 func (f *Files) Set(ctx context.Context, desired []Source) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	want, changed := map[Source]bool{}, !f.clean
+	want := map[Source]bool{}
+	changed := !f.clean
 	for _, s := range desired {
 		want[s] = true
 		changed = changed || f.cancels[s] == nil
@@ -158,9 +159,11 @@ func (f *Files) open() (*os.Root, error) {
 
 // sweep removes the files of containers that are not in desired.
 func (f *Files) sweep(root *os.Root, desired []Source) error {
-	files, podDirs := map[string]bool{}, map[string]bool{}
+	files := map[string]bool{}
+	podDirs := map[string]bool{}
 	for _, s := range desired {
-		files[s.file()], podDirs[s.podDir()] = true, true
+		files[s.file()] = true
+		podDirs[s.podDir()] = true
 	}
 	records, err := os.ReadDir(f.cfg.Records)
 	if err != nil {

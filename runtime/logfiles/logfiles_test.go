@@ -149,7 +149,8 @@ func TestRotation(t *testing.T) {
 
 func TestSweepRemovesOnlyOwnFiles(t *testing.T) {
 	s := newFixture(t)
-	old, other := web, Source{ID: container.ID{Pod: "u2", Name: "db"}, Namespace: "shop", Pod: "db-0"}
+	old := web
+	other := Source{ID: container.ID{Pod: "u2", Name: "db"}, Namespace: "shop", Pod: "db-0"}
 	old.ID.Attempt = 1
 	for _, src := range []Source{web, old, other} {
 		s.addLine(src.ID, 0, "x")

@@ -96,7 +96,8 @@ func (p *Prober) Setup(cfg Config) error {
 	if p.sockets, err = openSockets(namespaces, cfg.Resolver); err != nil {
 		return err
 	}
-	p.cfg, p.buf = cfg, make([]byte, max(cfg.MTU, 1500))
+	p.cfg = cfg
+	p.buf = make([]byte, max(cfg.MTU, 1500))
 	return nil
 }
 
@@ -115,7 +116,8 @@ func (p *Prober) Send(probe Probe) (uint32, error) {
 	id := rand.Uint32()
 	if probe.DNS {
 		id &= 0xffff
-		p.query[0], p.query[1] = byte(id>>8), byte(id)
+		p.query[0] = byte(id >> 8)
+		p.query[1] = byte(id)
 		_, err := unix.Write(p.sockets.dns, p.query)
 		return id, os.NewSyscallError("write", err)
 	}

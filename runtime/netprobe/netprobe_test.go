@@ -75,7 +75,8 @@ func exchange(t *testing.T, p *Prober, probe Probe) (reply Reply, ok bool) {
 		for _, r := range p.Receive() {
 			done = done || r.ID == last
 			if r.ID == id {
-				reply, ok = r, true
+				reply = r
+				ok = true
 			}
 		}
 		if finished {
@@ -97,7 +98,8 @@ func TestProbes(t *testing.T) {
 	}
 	must(t, unix.SchedSetaffinity(0, &cpus))
 
-	small, full := Probe{To: testConfig.Addrs[Secondary]}, Probe{To: testConfig.Addrs[Secondary], Size: 1500}
+	small := Probe{To: testConfig.Addrs[Secondary]}
+	full := Probe{To: testConfig.Addrs[Secondary], Size: 1500}
 	nft(t, "add table ip fw; add chain ip fw through { type filter hook forward priority 0; }; add rule ip fw through ct state established,related accept")
 	for _, probe := range []Probe{small, full, {To: small.To, Size: 777}, {From: Secondary, To: testConfig.Addrs[Primary]}} {
 		if r, ok := exchange(t, p, probe); !ok || r.MTU != 0 {
@@ -145,7 +147,8 @@ func BenchmarkRound(b *testing.B) {
 		must(b, unix.Getrusage(unix.RUSAGE_SELF, &usage))
 		return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 	}
-	before, replies := cpu(), 0
+	before := cpu()
+	replies := 0
 	for b.Loop() {
 		p.Send(Probe{DNS: true})
 		for _, size := range []int{0, 0, 0, 0, 0, 0, 1500, 1500, 1500, 1500} {

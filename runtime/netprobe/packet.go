@@ -38,12 +38,14 @@ func putSYN(segment []byte, from netip.AddrPort, to netip.Addr, id uint32) {
 	binary.BigEndian.PutUint16(segment, from.Port())
 	binary.BigEndian.PutUint16(segment[2:], Port)
 	binary.BigEndian.PutUint32(segment[4:], id-sequenceLen(len(segment)))
-	segment[12], segment[tcpFlagsOffset] = tcpHeaderLen/4<<4, tcpSYN
+	segment[12] = tcpHeaderLen / 4 << 4
+	segment[tcpFlagsOffset] = tcpSYN
 	binary.BigEndian.PutUint16(segment[14:], 0xffff) // window
 
 	// The checksum covers a pseudo-header (RFC 9293, section 3.1). The padding is all zeros, so it
 	// does not affect the checksum.
-	src, dst := from.Addr().As4(), to.As4()
+	src := from.Addr().As4()
+	dst := to.As4()
 	sum := unix.IPPROTO_TCP + len(segment)
 	for _, part := range [][]byte{src[:], dst[:], segment[:tcpHeaderLen]} {
 		for i := 0; i < len(part); i += 2 {

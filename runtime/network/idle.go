@@ -45,17 +45,20 @@ func (p *Namespaces) WaitIdle(ctx context.Context, name string) error {
 	}
 	defer socket.Close()
 	settled := map[uint64]bool{}
-	states, backoff := uint32(listening), minPollInterval
+	states := uint32(listening)
+	backoff := minPollInterval
 	for {
 		start := time.Now()
 		all, err := tcpSockets(socket, states)
-		took, pause := time.Since(start), minPollInterval
+		took := time.Since(start)
+		pause := minPollInterval
 		switch {
 		case err != nil:
 			return fmt.Errorf("list sockets of %s: %w", name, err)
 		case hasPending(all, settled):
 			backoff = min(2*backoff, maxPollInterval)
-			states, pause = listening, backoff
+			states = listening
+			pause = backoff
 		case states == listening:
 			states |= connected
 		default:
@@ -82,7 +85,8 @@ type tcpSocket struct {
 // settled sockets to settled. A socket stays settled even if a new request arrives, because a busy
 // keep-alive connection would otherwise delay WaitIdle forever.
 func hasPending(all []tcpSocket, settled map[uint64]bool) bool {
-	listenPorts, pending := map[uint16]bool{}, false
+	listenPorts := map[uint16]bool{}
+	pending := false
 	for _, s := range all {
 		if s.state == netlink.TCP_LISTEN {
 			listenPorts[s.port] = true

@@ -62,7 +62,8 @@ func (p *Namespaces) setupLink(s Spec) error {
 		return fmt.Errorf("open netlink: %w", err)
 	}
 	defer host.Close()
-	name, alias := LinkName(s.Name), linkAlias(s)
+	name := LinkName(s.Name)
+	alias := linkAlias(s)
 	link, err := host.LinkByName(name)
 	var notFound netlink.LinkNotFoundError
 	switch {
@@ -102,7 +103,10 @@ func (p *Namespaces) createPair(host *netlink.Handle, s Spec, name string) (netl
 	}
 	defer func() { _ = ns.Close() }() // closes the descriptor, not the namespace
 	veth := netlink.NewVeth(netlink.LinkAttrs{Name: name, MTU: s.MTU, HardwareAddr: gatewayMAC})
-	veth.PeerName, veth.PeerNamespace, veth.PeerHardwareAddr, veth.PeerMTU = podLinkName, netlink.NsFd(ns), podMAC(s.Address), uint32(s.MTU)
+	veth.PeerName = podLinkName
+	veth.PeerNamespace = netlink.NsFd(ns)
+	veth.PeerHardwareAddr = podMAC(s.Address)
+	veth.PeerMTU = uint32(s.MTU)
 	if err := host.LinkAdd(veth); err != nil {
 		return nil, fmt.Errorf("add link %s: %w", name, err)
 	}

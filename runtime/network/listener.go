@@ -64,7 +64,8 @@ func findListener(family, protocol uint8, target netip.AddrPort, exclude []netip
 // states.
 func forEachSocket(family, protocol uint8, states uint32, fn func(addr netip.AddrPort, inode uint32)) error {
 	payload := make([]byte, diagRequestV2)
-	payload[0], payload[1] = family, protocol
+	payload[0] = family
+	payload[1] = protocol
 	binary.NativeEndian.PutUint32(payload[4:], states)
 	req := nl.NewNetlinkRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)
 	req.AddRawData(payload)
@@ -159,8 +160,11 @@ func (l *Listeners) list(match SocketFilter, protocols ...uint8) ([]Listening, e
 	l.resolvePrograms(found)
 	var others, own []Listening
 	for _, s := range found {
-		entry, p := s.Listening, l.programs[s.inode]
-		entry.Program, entry.Cgroup, entry.Own = cmp.Or(p.name, "another program"), p.cgroup, p.own
+		entry := s.Listening
+		p := l.programs[s.inode]
+		entry.Program = cmp.Or(p.name, "another program")
+		entry.Cgroup = p.cgroup
+		entry.Own = p.own
 		if p.own {
 			own = append(own, entry)
 		} else {
@@ -178,7 +182,8 @@ func (l *Listeners) list(match SocketFilter, protocols ...uint8) ([]Listening, e
 // resolvePrograms finds the owners of new sockets. It scans the processes only if there are new
 // sockets.
 func (l *Listeners) resolvePrograms(found []socket) {
-	programs, missing := map[uint32]program{}, map[string]uint32{}
+	programs := map[uint32]program{}
+	missing := map[string]uint32{}
 	for _, s := range found {
 		p, known := l.programs[s.inode]
 		programs[s.inode] = p

@@ -106,7 +106,10 @@ func TestListenersOnPorts(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			defer func() { _, _ = cmd.Process.Kill(), cmd.Wait() }()
+			defer func() {
+				_ = cmd.Process.Kill()
+				_ = cmd.Wait()
+			}()
 		}
 		got, err := new(Listeners).OnPorts(4000, 4001, 4002, 4003)
 		if err != nil || len(got) != 3 || !got[0].Own || got[1].Own || got[1].Program != "nginx" || !got[2].Own {

@@ -77,7 +77,8 @@ func writeResolverTable(conn *nftables.Conn, redirect container.Redirect) {
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte("lo\x00")},
 	}, addressBytes(destination, 127), []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}})
 
-	from, to := redirect.From.As4(), redirect.To.As4()
+	from := redirect.From.As4()
+	to := redirect.To.As4()
 	out := chain("out", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
 	for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
 		rule(out, addressBytes(destination, from[:]...), []expr.Any{

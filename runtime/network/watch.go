@@ -16,7 +16,8 @@ import (
 // repairs both problems. broken is also called for Pods that are being removed. If WatchLinks
 // returns an error, events may have been missed.
 func WatchLinks(ctx context.Context, broken func(link string, addr netip.Addr)) error {
-	links, routes := make(chan netlink.LinkUpdate, 64), make(chan netlink.RouteUpdate, 64)
+	links := make(chan netlink.LinkUpdate, 64)
+	routes := make(chan netlink.RouteUpdate, 64)
 	failed := make(chan error, 8)
 	fail := func(err error) {
 		select {

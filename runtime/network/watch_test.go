@@ -24,7 +24,8 @@ func TestWatchLinks(t *testing.T) {
 		}
 		defer ns.Close()
 		ctx, stop := context.WithCancel(t.Context())
-		events, done := make(chan string, 1024), make(chan error, 1)
+		events := make(chan string, 1024)
+		done := make(chan error, 1)
 		go func() {
 			done <- onThrowawayThread(func() error {
 				if err := netns.Set(ns); err != nil {

@@ -39,7 +39,8 @@ func (c *Config) complete() (*Config, error) {
 	case out.Encrypt && out.PrivateKey == [32]byte{}:
 		return nil, errors.New("encryption requires a private key")
 	}
-	out.Pods, out.Services = out.Pods.Masked(), out.Services.Masked()
+	out.Pods = out.Pods.Masked()
+	out.Services = out.Services.Masked()
 	for _, b := range out.Self.Blocks {
 		if !within(b, out.Pods) {
 			return nil, fmt.Errorf("block %s of this node is not within %s", b, out.Pods)

@@ -85,7 +85,9 @@ func (m *testNS) write(path, value string) {
 func cable(a *testNS, nameA, addrA string, b *testNS, nameB, addrB string) {
 	a.tb.Helper()
 	v := netlink.NewVeth(netlink.LinkAttrs{Name: nameA, MTU: 1500})
-	v.PeerName, v.PeerNamespace, v.PeerMTU = nameB, netlink.NsFd(b.ns), 1500
+	v.PeerName = nameB
+	v.PeerNamespace = netlink.NsFd(b.ns)
+	v.PeerMTU = 1500
 	must(a.tb, a.h.LinkAdd(v))
 	a.address(nameA, addrA)
 	b.address(nameB, addrB)
@@ -148,9 +150,13 @@ func (m *testNS) pod(addr string, mtu int) *testNS {
 	p := newTestNS(m.tb)
 	a := netip.MustParseAddr(addr)
 	name := fmt.Sprintf("sk-p%d", a.As4()[3])
-	hostMAC, podMAC := net.HardwareAddr{2, 0x73, 0x6b, 0, 0, 1}, net.HardwareAddr{6, 0x73, 0, 0, 0, 1}
+	hostMAC := net.HardwareAddr{2, 0x73, 0x6b, 0, 0, 1}
+	podMAC := net.HardwareAddr{6, 0x73, 0, 0, 0, 1}
 	v := netlink.NewVeth(netlink.LinkAttrs{Name: name, MTU: mtu, HardwareAddr: hostMAC})
-	v.PeerName, v.PeerNamespace, v.PeerHardwareAddr, v.PeerMTU = "eth0", netlink.NsFd(p.ns), podMAC, uint32(mtu)
+	v.PeerName = "eth0"
+	v.PeerNamespace = netlink.NsFd(p.ns)
+	v.PeerHardwareAddr = podMAC
+	v.PeerMTU = uint32(mtu)
 	must(m.tb, m.h.LinkAdd(v))
 	must(m.tb, m.h.LinkSetARPOff(m.link(name)))
 	must(m.tb, m.h.LinkSetUp(m.link(name)))

@@ -160,7 +160,8 @@ func (f *Fabric) convertRoute(r netlink.Route, names map[int]string) route {
 	if err != nil {
 		link = "#" + strconv.Itoa(r.LinkIndex)
 	}
-	out.link, out.onlink = link, r.Flags&unix.RTNH_F_ONLINK != 0
+	out.link = link
+	out.onlink = r.Flags&unix.RTNH_F_ONLINK != 0
 	if via, ok := netip.AddrFromSlice(r.Gw); ok {
 		out.via = via.Unmap()
 	}

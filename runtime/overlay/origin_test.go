@@ -13,7 +13,10 @@ import (
 
 func TestOrigins(t *testing.T) {
 	t.Parallel()
-	a, b, c, r := host(t), host(t), host(t), router(t)
+	a := host(t)
+	b := host(t)
+	c := host(t)
+	r := router(t)
 	sw := bridge(t, map[*testNS]string{a: "192.168.1.1/24", b: "192.168.1.2/24"})
 	cable(r, "west", "192.168.1.254/24", sw, "up", "")
 	must(t, sw.h.LinkSetMaster(sw.link("up"), sw.link("br0")))

@@ -159,7 +159,9 @@ func (f *Fabric) Set(ctx context.Context, c Config) error {
 	if err != nil {
 		return err
 	}
-	f.config, f.last, f.indexes = &c, want, map[string]int{}
+	f.config = &c
+	f.last = want
+	f.indexes = map[string]int{}
 	f.mtu.Store(int64(want.mtu))
 	errs := want.errs
 	for _, s := range difference(want, current) {

@@ -27,7 +27,8 @@ func TestDirectRoutesOnSameLink(t *testing.T) {
 	if got := a.f.MTU(); got != 1500 {
 		t.Errorf("MTU is %d, want the link's 1500", got)
 	}
-	pa, pb := a.pod("10.64.1.5", 1500), b.pod("10.64.2.5", 1500)
+	pa := a.pod("10.64.1.5", 1500)
+	pb := b.pod("10.64.2.5", 1500)
 	checkBothWays(t, pa, "10.64.1.5", pb, "10.64.2.5", 1500)
 	// Host processes can reach Pods too.
 	if err := a.reach("10.64.2.5", pb.echo(), 1500); err != nil {
@@ -37,7 +38,9 @@ func TestDirectRoutesOnSameLink(t *testing.T) {
 
 func TestTunnelAcrossRouter(t *testing.T) {
 	t.Parallel()
-	a, b, r := host(t), host(t), router(t)
+	a := host(t)
+	b := host(t)
+	r := router(t)
 	r.attach(a, "west", "192.168.1.254/24", "192.168.1.1/24")
 	r.attach(b, "east", "192.168.2.254/24", "192.168.2.1/24")
 	set(t, Config{Network: 0xfedcba98}, []*testNS{a, b}, []Peer{peer(1, "192.168.1.1"), peer(2, "192.168.2.1")})
@@ -48,7 +51,8 @@ func TestTunnelAcrossRouter(t *testing.T) {
 	if got := a.f.MTU(); got != 1450 {
 		t.Errorf("MTU is %d, want 1450", got)
 	}
-	pa, pb := a.pod("10.64.1.5", 1450), b.pod("10.64.2.5", 1450)
+	pa := a.pod("10.64.1.5", 1450)
+	pb := b.pod("10.64.2.5", 1450)
 	checkBothWays(t, pa, "10.64.1.5", pb, "10.64.2.5", 1450)
 	if err := a.reach("10.64.2.5", pb.echo(), 1450); err != nil {
 		t.Errorf("node to remote Pod: %v", err)
@@ -57,7 +61,10 @@ func TestTunnelAcrossRouter(t *testing.T) {
 
 func TestPathIsChosenPerPeer(t *testing.T) {
 	t.Parallel()
-	a, b, c, r := host(t), host(t), host(t), router(t)
+	a := host(t)
+	b := host(t)
+	c := host(t)
+	r := router(t)
 	sw := bridge(t, map[*testNS]string{a: "192.168.1.1/24", b: "192.168.1.2/24"})
 	cable(r, "west", "192.168.1.254/24", sw, "up", "")
 	must(t, sw.h.LinkSetMaster(sw.link("up"), sw.link("br0")))
@@ -78,7 +85,9 @@ func TestPathIsChosenPerPeer(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("paths (-want +got):\n%s", diff)
 	}
-	pa, pb, pc := a.pod("10.64.1.5", 1450), b.pod("10.64.2.5", 1450), c.pod("10.64.3.5", 1450)
+	pa := a.pod("10.64.1.5", 1450)
+	pb := b.pod("10.64.2.5", 1450)
+	pc := c.pod("10.64.3.5", 1450)
 	checkBothWays(t, pa, "10.64.1.5", pb, "10.64.2.5", 1450)
 	checkBothWays(t, pa, "10.64.1.5", pc, "10.64.3.5", 1450)
 	checkBothWays(t, pb, "10.64.2.5", pc, "10.64.3.5", 1450)
@@ -86,14 +95,17 @@ func TestPathIsChosenPerPeer(t *testing.T) {
 
 func TestPeerMovesBehindRouter(t *testing.T) {
 	t.Parallel()
-	a, b, r := host(t), host(t), router(t)
+	a := host(t)
+	b := host(t)
+	r := router(t)
 	sw := bridge(t, map[*testNS]string{a: "192.168.1.1/24", b: "192.168.1.2/24"})
 	cable(r, "west", "192.168.1.254/24", sw, "up", "")
 	must(t, sw.h.LinkSetMaster(sw.link("up"), sw.link("br0")))
 	a.defaultVia(addr("192.168.1.254"))
 	nodes := []*testNS{a, b}
 	set(t, Config{}, nodes, []Peer{peer(1, "192.168.1.1"), peer(2, "192.168.1.2")})
-	pa, pb := a.pod("10.64.1.5", 1450), b.pod("10.64.2.5", 1450)
+	pa := a.pod("10.64.1.5", 1450)
+	pb := b.pod("10.64.2.5", 1450)
 	checkBothWays(t, pa, "10.64.1.5", pb, "10.64.2.5", 1450)
 
 	must(t, b.h.LinkDel(b.link("eth0")))
@@ -115,7 +127,9 @@ func TestClustersOnSameLinkAreIsolated(t *testing.T) {
 	// The other cluster's node has the same block as b, and lists node a as its peer.
 	other := peer(2, "192.168.0.3")
 	set(t, Config{Mode: Tunnel, Network: 8}, []*testNS{c}, []Peer{other, peer(1, "192.168.0.1")})
-	pa, pb, pc := a.pod("10.64.1.5", 1450), b.pod("10.64.2.5", 1450), c.pod("10.64.2.5", 1450)
+	pa := a.pod("10.64.1.5", 1450)
+	pb := b.pod("10.64.2.5", 1450)
+	pc := c.pod("10.64.2.5", 1450)
 	checkBothWays(t, pa, "10.64.1.5", pb, "10.64.2.5", 1450)
 	if err := pc.sendWithin(dropTimeout, "10.64.1.5", pa.echo(), "hello"); err == nil {
 		t.Error("a Pod reached a Pod of another cluster through the tunnel")

@@ -103,7 +103,9 @@ func (f *Fabric) createVXLAN(t *tunnel) error {
 		}
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = VXLANLink, t.mtu, net.HardwareAddr(t.mac[:])
+	attrs.Name = VXLANLink
+	attrs.MTU = t.mtu
+	attrs.HardwareAddr = net.HardwareAddr(t.mac[:])
 	return f.h.LinkAdd(&netlink.Vxlan{
 		LinkAttrs: attrs, VxlanId: int(t.network), Port: int(t.port), SrcAddr: t.local.AsSlice(),
 	})
@@ -114,7 +116,8 @@ func (f *Fabric) performAddress(s step, link netlink.Link) error {
 	if s.address.link == loopback {
 		// Use host scope, so that the kernel does not pick the address as the source of outgoing
 		// packets.
-		a.Scope, a.Label = unix.RT_SCOPE_HOST, loopbackLabel
+		a.Scope = unix.RT_SCOPE_HOST
+		a.Label = loopbackLabel
 	}
 	if s.action == addAddress {
 		return f.h.AddrReplace(link, a)
@@ -154,7 +157,8 @@ func (f *Fabric) performRoute(s step) error {
 	case s.action == dropRoute && err != nil: // its link is unknown
 		return ignoreNotFound(f.h.RouteDel(r))
 	case s.action == dropRoute:
-		r.LinkIndex, r.Gw = index, s.route.via.AsSlice()
+		r.LinkIndex = index
+		r.Gw = s.route.via.AsSlice()
 		return ignoreNotFound(f.h.RouteDel(r))
 	case s.route.unreachable:
 		r.Type = unix.RTN_UNREACHABLE
@@ -162,7 +166,10 @@ func (f *Fabric) performRoute(s step) error {
 	case err != nil:
 		return err
 	}
-	r.Type, r.LinkIndex, r.Gw, r.Src = unix.RTN_UNICAST, index, s.route.via.AsSlice(), s.route.src.AsSlice()
+	r.Type = unix.RTN_UNICAST
+	r.LinkIndex = index
+	r.Gw = s.route.via.AsSlice()
+	r.Src = s.route.src.AsSlice()
 	if !s.route.via.IsValid() {
 		r.Scope = unix.RT_SCOPE_LINK
 	}

@@ -54,7 +54,8 @@ func (f *Fabric) readUnderlay(c *Config) (underlay, error) {
 		if err != nil {
 			return u, err
 		}
-		u.link, u.local = names[index], private
+		u.link = names[index]
+		u.local = private
 	}
 	link, err := f.h.LinkByName(u.link)
 	if err != nil {
@@ -102,11 +103,13 @@ func (f *Fabric) routedUplink(c *Config) (string, error) {
 		lookUp(c.Self.Addr)
 	}
 	slices.Sort(indexes)
-	name, mtu := loopback, math.MaxInt
+	name := loopback
+	mtu := math.MaxInt
 	for _, index := range slices.Compact(indexes) {
 		// A multipath route has the index 0, and a link may just have been deleted.
 		if link, err := f.h.LinkByIndex(index); err == nil && link.Attrs().MTU < mtu {
-			name, mtu = link.Attrs().Name, link.Attrs().MTU
+			name = link.Attrs().Name
+			mtu = link.Attrs().MTU
 		}
 	}
 	return name, nil
@@ -134,7 +137,8 @@ func (f *Fabric) uplink(c *Config, nets map[int][]netip.Prefix) (index int, src 
 	for _, target := range append([]Peer{c.Self}, c.Peers...) {
 		for _, r := range routes {
 			if len(r.MultiPath) > 0 {
-				r.LinkIndex, r.Gw = r.MultiPath[0].LinkIndex, r.MultiPath[0].Gw
+				r.LinkIndex = r.MultiPath[0].LinkIndex
+				r.Gw = r.MultiPath[0].Gw
 			}
 			own := nets[r.LinkIndex]
 			if len(own) == 0 || !prefix(r.Dst).Contains(target.Addr) {

@@ -39,7 +39,8 @@ func TestAdvertisedAddressBehindNAT(t *testing.T) {
 func TestAdvertisedAddressOnLoopback(t *testing.T) {
 	t.Parallel()
 	a, b := host(t), host(t)
-	nodes, peers := []*testNS{a, b}, []Peer{peer(1, "192.0.2.1"), peer(2, "192.0.2.2")}
+	nodes := []*testNS{a, b}
+	peers := []Peer{peer(1, "192.0.2.1"), peer(2, "192.0.2.2")}
 	for i, m := range nodes {
 		m.address("lo", peers[i].Addr.String()+"/32")
 	}
@@ -80,7 +81,8 @@ func TestTunnelBetweenNodesOnOneLink(t *testing.T) {
 	a, b := host(t), host(t)
 	bridge(t, map[*testNS]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
 	peers := []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
-	peers[0].Probe, peers[1].Probe = addr("10.79.240.1"), addr("10.79.240.2")
+	peers[0].Probe = addr("10.79.240.1")
+	peers[1].Probe = addr("10.79.240.2")
 	tunneled := func(to netip.Addr) bool {
 		routes, err := a.h.RouteGet(to.AsSlice())
 		must(t, err)
@@ -88,7 +90,8 @@ func TestTunnelBetweenNodesOnOneLink(t *testing.T) {
 	}
 	for _, mtu := range []int{1500, 1450} {
 		fallback := mtu == 1450
-		peers[0].Tunnel, peers[1].Tunnel = fallback, fallback
+		peers[0].Tunnel = fallback
+		peers[1].Tunnel = fallback
 		set(t, Config{}, []*testNS{a, b}, peers)
 		checkInSync(t, a, b)
 		if probe, pod := tunneled(peers[1].Probe), tunneled(addr("10.64.2.5")); !probe || pod != fallback || a.f.MTU() != mtu {

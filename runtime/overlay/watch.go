@@ -19,7 +19,9 @@ const debounceDelay = 50 * time.Millisecond
 // Watch calls changed whenever links, addresses, routes or peers' MAC addresses change in a way
 // that may require another Set, until ctx is done. It ignores Pod links.
 func (f *Fabric) Watch(ctx context.Context, changed func()) error {
-	links, addrs, routes := make(chan netlink.LinkUpdate, 64), make(chan netlink.AddrUpdate, 64), make(chan netlink.RouteUpdate, 64)
+	links := make(chan netlink.LinkUpdate, 64)
+	addrs := make(chan netlink.AddrUpdate, 64)
+	routes := make(chan netlink.RouteUpdate, 64)
 	neighbors := make(chan netlink.NeighUpdate, 64)
 	failed := make(chan error, 8)
 	fail := func(err error) {
@@ -137,7 +139,8 @@ func (f *Fabric) Remove() error {
 	for _, s := range difference(plan{}, current) {
 		errs = append(errs, f.perform(s))
 	}
-	f.config, f.last = nil, plan{}
+	f.config = nil
+	f.last = plan{}
 	f.mtu.Store(0)
 	return errors.Join(errs...)
 }

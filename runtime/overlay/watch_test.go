@@ -15,7 +15,8 @@ import (
 // watch runs Watch until the test ends. It returns once Watch has subscribed to the kernel's events.
 func watch(t *testing.T, m *testNS) <-chan struct{} {
 	t.Helper()
-	changed, done := make(chan struct{}, 64), make(chan error, 1)
+	changed := make(chan struct{}, 64)
+	done := make(chan error, 1)
 	go func() { done <- m.f.Watch(t.Context(), func() { changed <- struct{}{} }) }()
 	t.Cleanup(func() {
 		if err := <-done; err != nil {
@@ -62,7 +63,8 @@ func TestWatchReportsAndSetRepairs(t *testing.T) {
 	resolver := netip.MustParseAddr("169.254.53.53")
 	cfg := Config{Mode: Tunnel, Network: 7, Resolver: resolver}
 	set(t, cfg, []*testNS{a, b}, []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")})
-	pa, pb := a.pod("10.64.1.5", 1450), b.pod("10.64.2.5", 1450)
+	pa := a.pod("10.64.1.5", 1450)
+	pb := b.pod("10.64.2.5", 1450)
 	changed := watch(t, a)
 	config := *a.f.config
 	for name, change := range map[string]func(){

@@ -117,7 +117,8 @@ func (f *Fabric) createWireGuard(w *wgDevice) error {
 		return err
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU = WireGuardLink, w.mtu
+	attrs.Name = WireGuardLink
+	attrs.MTU = w.mtu
 	err := f.h.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		err = f.startUserspaceWG(w.mtu)
@@ -180,7 +181,8 @@ func (f *Fabric) setKeyAndPort(w *wgDevice) error {
 	if f.userspaceWG != nil {
 		return f.userspaceWG.IpcSet(fmt.Sprintf("private_key=%s\nlisten_port=%d\n", hex.EncodeToString(w.private[:]), w.port))
 	}
-	port, private := int(w.port), wgtypes.Key(w.private)
+	port := int(w.port)
+	private := wgtypes.Key(w.private)
 	return f.configure(wgtypes.Config{PrivateKey: &private, ListenPort: &port})
 }
 
@@ -216,7 +218,9 @@ func (f *Fabric) performPeer(s step) error {
 	p := wgtypes.PeerConfig{PublicKey: s.key, Remove: s.action == dropPeer}
 	if s.action == addPeer {
 		interval := keepaliveInterval
-		p.Endpoint, p.ReplaceAllowedIPs, p.PersistentKeepaliveInterval = net.UDPAddrFromAddrPort(s.peer.endpoint), true, &interval
+		p.Endpoint = net.UDPAddrFromAddrPort(s.peer.endpoint)
+		p.ReplaceAllowedIPs = true
+		p.PersistentKeepaliveInterval = &interval
 		for _, a := range s.peer.allowed {
 			p.AllowedIPs = append(p.AllowedIPs, *ipNet(a))
 		}

@@ -95,7 +95,9 @@ func encryptedConfigs(tb testing.TB, nodes []*testNS, peers []Peer, without ...i
 		peers[i].Key = key(private.PublicKey().Bytes())
 	}
 	for _, i := range without {
-		configs[i].Encrypt, configs[i].PrivateKey, peers[i].Key = false, key{}, key{}
+		configs[i].Encrypt = false
+		configs[i].PrivateKey = key{}
+		peers[i].Key = key{}
 	}
 	for i := range nodes {
 		configs[i].Self = peers[i]
@@ -108,10 +110,13 @@ func TestPodTrafficIsEncrypted(t *testing.T) {
 	t.Parallel()
 	a, b := host(t), host(t)
 	sw := bridge(t, map[*testNS]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
-	nodes, peers := []*testNS{a, b}, []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
+	nodes := []*testNS{a, b}
+	peers := []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
 	set(t, Config{}, nodes, peers)
-	pa, pb := a.pod("10.64.1.5", 1420), b.pod("10.64.2.5", 1420)
-	port, capture := pb.echo(), sw.sniff()
+	pa := a.pod("10.64.1.5", 1420)
+	pb := b.pod("10.64.2.5", 1420)
+	port := pb.echo()
+	capture := sw.sniff()
 	const word = "the plans of the castle"
 	must(t, pa.send("10.64.2.5", port, word))
 	if _, matches := capture.count(word); matches == 0 {
@@ -153,14 +158,17 @@ func TestNoTrafficToUnencryptedPeer(t *testing.T) {
 	t.Parallel()
 	a, b := host(t), host(t)
 	sw := bridge(t, map[*testNS]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
-	nodes, peers := []*testNS{a, b}, []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
-	pa, pb := a.pod("10.64.1.5", 1420), b.pod("10.64.2.5", 1420)
+	nodes := []*testNS{a, b}
+	peers := []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
+	pa := a.pod("10.64.1.5", 1420)
+	pb := b.pod("10.64.2.5", 1420)
 	for i, c := range encryptedConfigs(t, nodes, peers, 1) {
 		if err := nodes[i].f.Set(t.Context(), c); err == nil || !strings.Contains(err.Error(), "--encrypt-pods") {
 			t.Errorf("node %d: Set() = %v, want an error about the mismatched peer", i+1, err)
 		}
 	}
-	capture, ports := sw.sniff(), map[string]int{"10.64.1.5": pa.echo(), "10.64.2.5": pb.echo()}
+	capture := sw.sniff()
+	ports := map[string]int{"10.64.1.5": pa.echo(), "10.64.2.5": pb.echo()}
 	for from, to := range map[*testNS]string{pa: "10.64.2.5", pb: "10.64.1.5"} {
 		if err := from.sendWithin(dropTimeout, to, ports[to], "in the clear"); err == nil {
 			t.Errorf("a Pod reached %s although only one node encrypts", to)
@@ -186,7 +194,9 @@ func TestEncryptedTunnelIsRepaired(t *testing.T) {
 		checkInSync(t, nodes...)
 	}
 	setAll()
-	pa, pb, pc := a.pod("10.64.1.5", 1420), b.pod("10.64.2.5", 1420), c.pod("10.64.3.5", 1420)
+	pa := a.pod("10.64.1.5", 1420)
+	pb := b.pod("10.64.2.5", 1420)
+	pc := c.pod("10.64.3.5", 1420)
 	checkMesh := func(when string) {
 		t.Helper()
 		for _, pair := range []struct {
@@ -220,8 +230,10 @@ func TestEncryptedTunnelIsRepaired(t *testing.T) {
 	checkMesh("after deleting the link")
 
 	fresh := encryptedConfigs(t, nodes, peers)[1] // m2 has lost its key and generated a new one
-	configs[1].PrivateKey, configs[1].Self.Key = fresh.PrivateKey, fresh.Self.Key
-	configs[0].Peers[0].Key, configs[2].Peers[1].Key = fresh.Self.Key, fresh.Self.Key
+	configs[1].PrivateKey = fresh.PrivateKey
+	configs[1].Self.Key = fresh.Self.Key
+	configs[0].Peers[0].Key = fresh.Self.Key
+	configs[2].Peers[1].Key = fresh.Self.Key
 	setAll()
 	checkMesh("after a key change")
 
@@ -253,12 +265,14 @@ func TestTunnelSurvivesAgentRestart(t *testing.T) {
 	t.Parallel()
 	a, b := host(t), host(t)
 	bridge(t, map[*testNS]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
-	nodes, peers := []*testNS{a, b}, []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
+	nodes := []*testNS{a, b}
+	peers := []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
 	configs := encryptedConfigs(t, nodes, peers)
 	for i, m := range nodes {
 		must(t, m.f.Set(t.Context(), configs[i]))
 	}
-	pa, pb := a.pod("10.64.1.5", 1420), b.pod("10.64.2.5", 1420)
+	pa := a.pod("10.64.1.5", 1420)
+	pb := b.pod("10.64.2.5", 1420)
 	port := pb.echo()
 	must(t, pa.sendWithRetry("10.64.2.5", port))
 	must(t, a.f.Close())
@@ -282,13 +296,18 @@ func BenchmarkEncryptedStream(b *testing.B) {
 		b.Run(mode, func(b *testing.B) {
 			nodeA, nodeB := host(b), host(b)
 			bridge(b, map[*testNS]string{nodeA: "192.168.0.1/24", nodeB: "192.168.0.2/24"})
-			nodes, peers := []*testNS{nodeA, nodeB}, []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
+			nodes := []*testNS{nodeA, nodeB}
+			peers := []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
 			for i, c := range encryptedConfigs(b, nodes, peers) {
 				must(b, nodes[i].f.Set(b.Context(), c))
 			}
-			from, to, dst := nodeA, nodeB, "192.168.0.2"
+			from := nodeA
+			to := nodeB
+			dst := "192.168.0.2"
 			if mode == "wireguard" {
-				from, to, dst = nodeA.pod("10.64.1.5", 1420), nodeB.pod("10.64.2.5", 1420), "10.64.2.5"
+				from = nodeA.pod("10.64.1.5", 1420)
+				to = nodeB.pod("10.64.2.5", 1420)
+				dst = "10.64.2.5"
 			}
 			l := to.listen()
 			got := make(chan int64)
@@ -297,7 +316,8 @@ func BenchmarkEncryptedStream(b *testing.B) {
 				if err != nil {
 					return
 				}
-				buffer, total := make([]byte, 1<<20), int64(0)
+				buffer := make([]byte, 1<<20)
+				var total int64
 				for {
 					n, err := c.Read(buffer)
 					total += int64(n)

@@ -167,11 +167,13 @@ func tryNft(probes ...nftProbe) error {
 // Listen checks that the agent can listen on addr with TCP and UDP. It must not be called while an
 // agent is running.
 func Listen(addr netip.AddrPort) []Finding {
-	protocol, name := uint8(unix.IPPROTO_TCP), "TCP"
+	protocol := uint8(unix.IPPROTO_TCP)
+	name := "TCP"
 	stream, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(addr))
 	if err == nil {
 		_ = stream.Close()
-		protocol, name = unix.IPPROTO_UDP, "UDP"
+		protocol = unix.IPPROTO_UDP
+		name = "UDP"
 		var packets *net.UDPConn
 		if packets, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(addr)); err == nil {
 			_ = packets.Close()

@@ -41,7 +41,10 @@ func (x *exchange) logAccess() {
 		e.Scheme = "https"
 	}
 	if x.rule != nil {
-		e.Namespace, e.Ingress, e.Kind, e.Service = x.rule.Namespace, x.rule.Ingress, x.rule.Kind, x.share.Service
+		e.Namespace = x.rule.Namespace
+		e.Ingress = x.rule.Ingress
+		e.Kind = x.rule.Kind
+		e.Service = x.share.Service
 	}
 	if x.endpoint != nil {
 		e.Endpoint = x.endpoint.address

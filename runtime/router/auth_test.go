@@ -65,7 +65,8 @@ func TestBasicAuth(t *testing.T) {
 func TestHashingIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		set, hashing := newUserSet(slog.New(slog.DiscardHandler), passwords.Split([]byte("a:"+sha1Hash))), make(chan struct{}, 1)
+		set := newUserSet(slog.New(slog.DiscardHandler), passwords.Split([]byte("a:"+sha1Hash)))
+		hashing := make(chan struct{}, 1)
 		set.check(t.Context(), hashing, "a", "secret")
 		hashing <- struct{}{}
 		results := make(chan error, maxAuthQueue+1)

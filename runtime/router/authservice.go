@@ -86,7 +86,8 @@ func (s *Server) servedAuthService(r *rule, own, h *host) (authService, error) {
 	}
 	to := authService{rule: &h.rules[i]}
 	to.share = to.rule.pick()
-	o, reason := &to.rule.Options, ""
+	o := &to.rule.Options
+	reason := ""
 	switch {
 	case o.ForwardAuth != nil || o.BasicAuth != nil:
 		reason = "requires authentication itself"
@@ -163,7 +164,8 @@ func (s *Server) appendAuthFailures(all []routestats.AuthFailure, name string, h
 		to, err := s.findAuthService(r, h)
 		f := routestats.AuthFailure{Host: name, Path: r.Path, Namespace: r.Namespace, Ingress: r.Ingress}
 		if last := r.auth.failure.Load(); err == nil && last.relevant(to.state) {
-			err, f.Requests = last.err, last.count
+			err = last.err
+			f.Requests = last.count
 		}
 		if err != nil && !errors.Is(err, errResolving) {
 			f.Error = printable(err.Error(), 400)

@@ -50,7 +50,8 @@ func (b *backend) setState(state *backendState) {
 
 func (b *backend) update(config *Backend) {
 	state := &backendState{protocol: config.Protocol, wakeable: config.Wakeable, outside: config.Outside}
-	down, listed := map[netip.AddrPort]bool{}, map[netip.AddrPort]bool{}
+	down := map[netip.AddrPort]bool{}
+	listed := map[netip.AddrPort]bool{}
 	for _, addr := range config.Down {
 		down[addr] = true
 	}

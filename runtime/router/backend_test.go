@@ -38,7 +38,8 @@ func TestRetries(t *testing.T) {
 			"refuses": addrOf(closed), "is silent": addrOf(f.listen()), "crashes": f.pod(crash),
 			"fails": f.pod(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) }),
 		}
-		good, large := f.pod(echo("good")), strings.Repeat("x", maxReplayBytes+1)
+		good := f.pod(echo("good"))
+		large := strings.Repeat("x", maxReplayBytes+1)
 		for _, tt := range []struct {
 			first, method, body string
 			status              int
@@ -121,7 +122,8 @@ func (c *lateConn) Close() error {
 
 func TestPostIsNotSentOnClosedConnection(t *testing.T) {
 	t.Parallel()
-	s, sawEOF := New(Config{AllowLoopback: true}), make(chan struct{}, 10)
+	s := New(Config{AllowLoopback: true})
+	sawEOF := make(chan struct{}, 10)
 	s.dial = func(d *net.Dialer, ctx context.Context, network, address string) (net.Conn, error) {
 		c, err := d.DialContext(ctx, network, address)
 		if err != nil {
@@ -140,7 +142,8 @@ func TestPostIsNotSentOnClosedConnection(t *testing.T) {
 
 func TestUnsentPostIsRetried(t *testing.T) {
 	inVirtualTime(t, Config{}, func(t *testing.T, f *fixture) {
-		stopping, dial := addrOf(f.listen()), f.dial
+		stopping := addrOf(f.listen())
+		dial := f.dial
 		f.dial = func(d *net.Dialer, ctx context.Context, network, address string) (net.Conn, error) {
 			if address != stopping.String() {
 				return dial(d, ctx, network, address)
@@ -157,7 +160,9 @@ func TestUnsentPostIsRetried(t *testing.T) {
 
 func TestNodeLoss(t *testing.T) {
 	inVirtualTime(t, Config{}, func(t *testing.T, f *fixture) {
-		hung, unreachable, good := f.rawPod(func(c *wire, _ string) { io.Copy(io.Discard, c) }), addrOf(f.listen()), f.pod(echo("good"))
+		hung := f.rawPod(func(c *wire, _ string) { io.Copy(io.Discard, c) })
+		unreachable := addrOf(f.listen())
+		good := f.pod(echo("good"))
 		for _, tt := range []struct {
 			lost   netip.AddrPort
 			method string

@@ -85,7 +85,8 @@ func (b *requestBody) readAt(p []byte, offset int64) (int, error) {
 
 	switch limit := b.x.rule.Options.MaxBodyBytes; {
 	case limit > 0 && b.total+int64(n) > limit:
-		n, err = 0, errBodyTooLarge
+		n = 0
+		err = errBodyTooLarge
 	case errors.Is(err, io.EOF):
 		b.end.Store(new(time.Now()))
 	case errors.Is(err, os.ErrDeadlineExceeded):

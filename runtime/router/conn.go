@@ -36,8 +36,11 @@ type clientSet struct {
 }
 
 func (cs *clientSet) init(limit int) {
-	cs.limit, cs.created = limit, time.Now()
-	cs.listeners, cs.conns, cs.held = map[net.Listener]struct{}{}, map[*clientConn]clientKey{}, map[clientKey]int{}
+	cs.limit = limit
+	cs.created = time.Now()
+	cs.listeners = map[net.Listener]struct{}{}
+	cs.conns = map[*clientConn]clientKey{}
+	cs.held = map[clientKey]int{}
 	cs.gone = make(chan struct{})
 	cs.setGone = sync.OnceFunc(func() { close(cs.gone) })
 }
@@ -130,7 +133,8 @@ func (l *listener) Accept() (net.Conn, error) {
 		}
 		c := &clientConn{Conn: raw, raw: raw, set: &l.server.clients, scope: l.scope}
 		c.setIdle()
-		settings, peer := l.server.settings.Load(), parsePeer(raw.RemoteAddr().String())
+		settings := l.server.settings.Load()
+		peer := parsePeer(raw.RemoteAddr().String())
 		if contains(settings.ProxyProtocol, peer) {
 			// Require the header. If it were optional and the load balancer did not send one, the
 			// load balancer's clients could forge their own. The header is read later, on the

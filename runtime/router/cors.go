@@ -40,7 +40,8 @@ func addCORSHeaders(h http.Header, r *http.Request, c *route.CORS) {
 		set("Access-Control-Allow-Credentials", "true")
 	}
 	if isPreflight(r) {
-		methods, headers := c.Methods, c.Headers
+		methods := c.Methods
+		headers := c.Headers
 		if echo && methods == "*" {
 			methods = r.Header.Get("Access-Control-Request-Method")
 		}

@@ -60,6 +60,7 @@ func (d *delivery) unsent() bool {
 		return false
 	}
 	const syn = 1
-	start, acked := c.start.Load(), c.ackedAtEOF.Load()
+	start := c.start.Load()
+	acked := c.ackedAtEOF.Load()
 	return c.written.Load() == start || acked > 0 && acked <= syn+start && !c.reset.Load()
 }

@@ -82,7 +82,8 @@ func (c *distantConn) Read(p []byte) (int, error) {
 
 func TestPostThatCrossesCloseIsRetried(t *testing.T) {
 	t.Parallel()
-	s, sending := New(Config{AllowLoopback: true}), make(chan struct{}, 1)
+	s := New(Config{AllowLoopback: true})
+	sending := make(chan struct{}, 1)
 	var dials atomic.Int32
 	s.dial = func(d *net.Dialer, ctx context.Context, network, address string) (net.Conn, error) {
 		c, err := d.DialContext(ctx, network, address)

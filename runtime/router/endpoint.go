@@ -45,7 +45,9 @@ type endpoint struct {
 
 func newEndpoint(b *backend, addr netip.AddrPort) *endpoint {
 	e := &endpoint{server: b.server, addr: addr, address: addr.String(), added: time.Now()}
-	e.transports, e.private, e.conns = map[route.Protocol]*http.Transport{}, map[*http.Transport]struct{}{}, map[*backendConn]struct{}{}
+	e.transports = map[route.Protocol]*http.Transport{}
+	e.private = map[*http.Transport]struct{}{}
+	e.conns = map[*backendConn]struct{}{}
 	sum := sha256.Sum256([]byte(b.key + " " + e.address))
 	e.id = hex.EncodeToString(sum[:12])
 	e.ctx, e.setDown = context.WithCancel(context.Background())
@@ -166,7 +168,8 @@ func (e *endpoint) newTransport(p route.Protocol) *http.Transport {
 		// With HTTP/1 also enabled, the transport would not use HTTP/2 without TLS.
 		t.Protocols.SetUnencryptedHTTP2(p == route.H2C)
 		t.Protocols.SetHTTP2(p == route.H2)
-		alpn, t.IdleConnTimeout = "h2", idleTimeout // GOAWAY makes it safe for the backend to close first
+		alpn = "h2"
+		t.IdleConnTimeout = idleTimeout // GOAWAY makes it safe for the backend to close first
 	} else {
 		t.Protocols.SetHTTP1(true)
 	}
@@ -219,7 +222,8 @@ func (e *endpoint) dial(ctx context.Context) (net.Conn, error) {
 	}
 	var d net.Dialer
 	if source := e.server.settings.Load().Source; source.IsValid() && source.Is4() == e.addr.Addr().Is4() {
-		d.LocalAddr, d.Control = net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)), deferPortChoice
+		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))
+		d.Control = deferPortChoice
 	}
 	raw, err := e.server.dial(&d, ctx, "tcp", e.address)
 	if err != nil {

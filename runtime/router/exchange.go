@@ -77,7 +77,8 @@ func (x *exchange) WriteHeader(code int) {
 
 // beginResponse records the final status and adds the router's headers.
 func (x *exchange) beginResponse(code int) {
-	x.status, x.latency = code, time.Since(x.start)
+	x.status = code
+	x.latency = time.Since(x.start)
 	if x.rule == nil {
 		return
 	}

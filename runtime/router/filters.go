@@ -127,7 +127,8 @@ func (x *exchange) redirectTo(c *route.URLChange) {
 		x.refuse(http.StatusBadRequest)
 		return
 	}
-	scheme, port := c.Scheme, ""
+	scheme := c.Scheme
+	port := ""
 	if scheme == "" {
 		scheme = "http"
 		if x.secure {

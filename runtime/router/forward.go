@@ -87,8 +87,11 @@ func (x *exchange) forward() {
 }
 
 func (x *exchange) setTimeouts() {
-	o, w := &x.rule.Options, &x.watchdog
-	w.cancel, w.sendTimeout, w.headerTimeout = x.cancel, o.SendTimeout, o.ReadTimeout
+	o := &x.rule.Options
+	w := &x.watchdog
+	w.cancel = x.cancel
+	w.sendTimeout = o.SendTimeout
+	w.headerTimeout = o.ReadTimeout
 	if t := x.rule.Timeouts; t != nil {
 		if limit := min(cmp.Or(t.Request, t.Backend), cmp.Or(t.Backend, t.Request)); limit > 0 {
 			x.deadline = time.AfterFunc(limit, func() { x.cancel(errBackendTimeout) })
@@ -99,7 +102,8 @@ func (x *exchange) setTimeouts() {
 		return
 	}
 	if x.rule.Timeouts == nil {
-		w.sendTimeout, w.headerTimeout = cmp.Or(w.sendTimeout, defaultBackendTimeout), cmp.Or(w.headerTimeout, defaultBackendTimeout)
+		w.sendTimeout = cmp.Or(w.sendTimeout, defaultBackendTimeout)
+		w.headerTimeout = cmp.Or(w.headerTimeout, defaultBackendTimeout)
 	}
 	if x.body != nil {
 		x.body.timeout = clientTimeout
@@ -266,13 +270,15 @@ func (x *exchange) use(e *endpoint) {
 // earlier attempt.
 func (x *exchange) send(req *http.Request) (*http.Response, error) {
 	key := x.loginKey()
-	e, protocol := x.endpoint, key.protocol
+	e := x.endpoint
+	protocol := key.protocol
 	out := *req
 	out.URL = x.urlAt(e, protocol)
 	if x.body == nil {
 		x.watchdog.await(x.watchdog.headerTimeout)
 	} else {
-		out.Body, out.GetBody = &bodyReader{body: x.body}, x.body.open
+		out.Body = &bodyReader{body: x.body}
+		out.GetBody = x.body.open
 		x.watchdog.await(x.watchdog.sendTimeout)
 	}
 	var d *delivery
@@ -304,7 +310,8 @@ func (x *exchange) transport(key loginKey, h http.Header) *http.Transport {
 // urlAt returns the URL of the request to an endpoint.
 func (x *exchange) urlAt(e *endpoint, protocol route.Protocol) *url.URL {
 	u := x.outbound.url()
-	u.Scheme, u.Host = "http", e.address
+	u.Scheme = "http"
+	u.Host = e.address
 	if protocol == route.HTTPS || protocol == route.H2 {
 		u.Scheme = "https"
 	}

@@ -158,7 +158,11 @@ func (x *exchange) ask(ctx context.Context, check *exchange, vars *route.Variabl
 		Host: cmp.Or(to.rule.Options.UpstreamHost, a.url.Authority(vars)),
 	}).WithContext(ctx)
 	req.Close = authenticatesConnection(req.Header) // other clients must not inherit an NTLM login
-	check.ctx, check.in, check.rule, check.share, check.backend = ctx, req, to.rule, to.share, to.backend
+	check.ctx = ctx
+	check.in = req
+	check.rule = to.rule
+	check.share = to.share
+	check.backend = to.backend
 	check.target = target{path: a.url.Path, query: a.url.Query(vars)}
 	check.target.hasQuery = check.target.query != ""
 	var ok bool
@@ -188,7 +192,8 @@ func (x *exchange) ask(ctx context.Context, check *exchange, vars *route.Variabl
 
 // authHeader returns the header of the request to the authentication service.
 func (x *exchange) authHeader(v *route.Variables) http.Header {
-	a, h := x.rule.auth, x.in.Header.Clone()
+	a := x.rule.auth
+	h := x.in.Header.Clone()
 	for _, list := range h["Connection"] { // the backend does not get these either
 		for name := range strings.SplitSeq(list, ",") {
 			h.Del(strings.TrimSpace(name))

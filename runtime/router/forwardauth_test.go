@@ -40,7 +40,8 @@ const loggedIn = "Cookie: status=202"
 // protect puts an echoing application behind the authentication service ns/sso.
 func (f *fixture) protect(a route.ForwardAuth, service Backend) {
 	if a.URL == "" {
-		a.URL, a.Target = "http://sso/auth?to=$request_uri", ssoTarget
+		a.URL = "http://sso/auth?to=$request_uri"
+		a.Target = ssoTarget
 	}
 	f.expose(route.Options{ForwardAuth: &a}, f.pod(echo("app")))
 	f.apply(Update{Backends: map[string]*Backend{a.Target.Backend(): &service}})
@@ -102,7 +103,8 @@ func TestForwardAuthHeadersCannotBeForged(t *testing.T) {
 		copied := []string{"X-User", "X-Role", "Authorization"}
 		for i := range want {
 			name, _, _ := strings.Cut(want[i], ":")
-			copied, want[i] = append(copied, "Saw-"+name), "Got-Saw-"+want[i]
+			copied = append(copied, "Saw-"+name)
+			want[i] = "Got-Saw-" + want[i]
 		}
 		f.protect(route.ForwardAuth{ResponseHeaders: copied}, at(f.pod(sso)))
 		f.apply(Update{Settings: &Settings{UnderscoresInHeaders: true}})

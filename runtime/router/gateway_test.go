@@ -187,7 +187,8 @@ func TestMirror(t *testing.T) {
 func TestGRPCRoute(t *testing.T) {
 	inVirtualTime(t, Config{}, func(_ *testing.T, f *fixture) {
 		good, bad := httpRule("/pkg.Good", f.service("a", echo("a"))), httpRule("/pkg.Bad")
-		good.Kind, bad.Kind = route.KindGRPCRoute, route.KindGRPCRoute
+		good.Kind = route.KindGRPCRoute
+		bad.Kind = route.KindGRPCRoute
 		f.setRules(good, bad)
 		f.want(f.do("POST", "/pkg.Good/M", nil, "Content-Type: application/grpc"), 200, "Got-Line: POST HTTP/2.0")
 		f.want(f.do("POST", "/pkg.Bad/M", nil, "Content-Type: application/grpc"), 503)

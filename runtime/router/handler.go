@@ -73,7 +73,8 @@ func (x *exchange) validate() int {
 // match selects the host, the rule and the backend. It returns a status code if the request must be
 // refused, and 0 otherwise.
 func (x *exchange) match() int {
-	s, in := x.server, x.in
+	s := x.server
+	in := x.in
 	req := route.Request{Path: in.URL.Path, Method: in.Method, Host: in.Host, Header: in.Header, RawQuery: x.target.query}
 	for {
 		var h *host
@@ -103,7 +104,11 @@ func (x *exchange) match() int {
 		if current != h && b == nil {
 			continue // an Update replaced the rule together with its backend
 		}
-		x.host, x.rule, x.share, x.backend, x.counters = h, &h.rules[i], share, b, share.counters
+		x.host = h
+		x.rule = &h.rules[i]
+		x.share = share
+		x.backend = b
+		x.counters = share.counters
 		if h.bypassesRule(req, i, share.backend) {
 			return http.StatusBadRequest
 		}

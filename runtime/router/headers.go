@@ -12,9 +12,11 @@ import (
 
 // identifyClient determines the client's address and protocol.
 func (x *exchange) identifyClient() {
-	r, proxies := x.in, x.settings.TrustedProxies
+	r := x.in
+	proxies := x.settings.TrustedProxies
 	x.peer = parsePeer(r.RemoteAddr)
-	x.client, x.secure = x.peer, r.TLS != nil
+	x.client = x.peer
+	x.secure = r.TLS != nil
 	x.trusted = contains(proxies, x.peer)
 	if !x.trusted {
 		return
@@ -34,9 +36,11 @@ func (x *exchange) identifyClient() {
 	}
 	switch strings.ToLower(firstValue(r.Header, "X-Forwarded-Proto")) {
 	case "https", "wss":
-		x.secure, x.protoKnown = true, true
+		x.secure = true
+		x.protoKnown = true
 	case "http", "ws":
-		x.secure, x.protoKnown = false, true
+		x.secure = false
+		x.protoKnown = true
 	}
 }
 
@@ -60,7 +64,8 @@ func proxyOnly(name string) bool {
 // the hop-by-hop headers, so a client cannot remove the headers set here by naming them in
 // Connection.
 func (x *exchange) prepareRequest(out *http.Request) {
-	h, o := out.Header, &x.rule.Options
+	h := out.Header
+	o := &x.rule.Options
 	for name := range h {
 		// CGI and WSGI servers turn Proxy into the variable HTTP_PROXY.
 		if name == "Proxy" || !x.trusted && proxyOnly(name) || strings.Contains(name, "_") && !x.mayForward(name) {
@@ -115,9 +120,12 @@ func (x *exchange) mayForward(name string) bool {
 }
 
 func (x *exchange) setForwardedHeaders(h http.Header) {
-	host, proto, port := x.in.Host, "http", "80"
+	host := x.in.Host
+	proto := "http"
+	port := "80"
 	if x.secure {
-		proto, port = "https", "443"
+		proto = "https"
+		port = "443"
 	}
 	if x.trusted {
 		host = cmp.Or(firstValue(x.in.Header, "X-Forwarded-Host"), host)

@@ -57,7 +57,8 @@ func inVirtualTime(t *testing.T, config Config, test func(*testing.T, *fixture))
 
 func (f *fixture) start() *fixture {
 	plain, safe := f.listen(), f.listen()
-	f.plain, f.safe = addrOf(plain), addrOf(safe)
+	f.plain = addrOf(plain)
+	f.safe = addrOf(safe)
 	go f.Serve(plain, "")
 	go f.ServeTLS(safe, "")
 	f.t.Cleanup(f.Close)

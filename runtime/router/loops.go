@@ -38,7 +38,8 @@ func (d *loopDetector) observe(host string, peer netip.Addr, target string, now 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.slots == nil {
-		d.seed, d.slots = maphash.MakeSeed(), make([]loopSlot, 1024)
+		d.seed = maphash.MakeSeed()
+		d.slots = make([]loopSlot, 1024)
 	}
 	hash := maphash.Comparable(d.seed, struct {
 		host, target string

@@ -87,7 +87,8 @@ func (x *exchange) mirror(body []byte) {
 	out := x.in.WithContext(ctx)
 	out.URL = x.urlAt(e, protocol)
 	if len(body) > 0 {
-		out.Body, out.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+		out.Body = io.NopCloser(bytes.NewReader(body))
+		out.ContentLength = int64(len(body))
 	}
 	if res, err := e.transport(protocol).RoundTrip(out); err == nil {
 		_, _ = io.CopyN(io.Discard, res.Body, maxReplayBytes) // only lets the connection be reused

@@ -37,7 +37,8 @@ func (c *counters) finish(status int, latency time.Duration, failure error) {
 	c.stats.LatencySum += latency
 	if _, auth := failure.(authError); failure != nil && !auth { //nolint:errorlint // never wrapped
 		// The error may quote a malformed response.
-		c.stats.LastError, c.stats.LastErrorTime = printable(failure.Error(), 300), time.Now()
+		c.stats.LastError = printable(failure.Error(), 300)
+		c.stats.LastErrorTime = time.Now()
 	}
 }
 
@@ -58,9 +59,16 @@ func (c *counters) appendTo(routes []routestats.Route, host string, key routeKey
 	if c.recent != nil {
 		r.RecentRequests, r.RecentFailures = c.recent.count()
 	}
-	r.Host, r.Path, r.Namespace, r.Ingress, r.Service = host, key.path, key.namespace, key.ingress, key.service
-	r.Kind, r.ServiceNamespace = key.kind, key.serviceNamespace
-	r.Active, r.SentBytes, r.ReceivedBytes = c.active.Load(), c.sent.Load(), c.received.Load()
+	r.Host = host
+	r.Path = key.path
+	r.Namespace = key.namespace
+	r.Ingress = key.ingress
+	r.Service = key.service
+	r.Kind = key.kind
+	r.ServiceNamespace = key.serviceNamespace
+	r.Active = c.active.Load()
+	r.SentBytes = c.sent.Load()
+	r.ReceivedBytes = c.received.Load()
 	return append(routes, r)
 }
 

@@ -129,7 +129,8 @@ func (d *Driver) adoptOne(id container.ID) (*instance, error) {
 	var e exit
 	if err := readJSON(filepath.Join(d.containerDir(id), exitFile), &e); err == nil {
 		b := instanceOf(id, &spec, p)
-		b.exit, b.stale = &e, d.stale(id, p)
+		b.exit = &e
+		b.stale = d.stale(id, p)
 		return b, nil
 	}
 	b, err := d.newInstance(id, &spec, p)

@@ -100,7 +100,8 @@ func (s *fixture) victim(t *testing.T, role, script, killStep string) *victim {
 	s.must(err)
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), envRole+"="+role, "SKEIN_TEST_DIR="+s.dir, "SKEIN_TEST_WORDS="+script, "SKEIN_TEST_AT="+killStep)
-	cmd.Stdout, cmd.Stderr = w, os.Stderr
+	cmd.Stdout = w
+	cmd.Stderr = os.Stderr
 	s.must(cmd.Start())
 	_ = w.Close()
 	v := &victim{cmd: cmd, t: t, out: r}
@@ -421,7 +422,8 @@ func TestAdoptWithPIDReusedByThread(t *testing.T) {
 	s.must(err)
 	for _, e := range threads {
 		if tid, err := strconv.Atoi(e.Name()); err == nil && tid != os.Getpid() {
-			p.PID, p.Boot = tid, "another"
+			p.PID = tid
+			p.Boot = "another"
 		}
 	}
 	if p.Boot != "another" {

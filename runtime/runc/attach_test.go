@@ -98,7 +98,8 @@ func TestTerminalSurvivesRestarts(t *testing.T) {
 	s := newFixture(t)
 	stop := s.serve()
 	spec := s.newSpec("size", "1", ";", "lines", ";", "exit", "5")
-	spec.TTY, spec.Stdin = true, true
+	spec.TTY = true
+	spec.Stdin = true
 	id := s.start(spec)
 	first := s.attach(t, id)
 	first.await(t, "ready\r\n")

@@ -118,9 +118,11 @@ func field(text, name string) int64 {
 // setWeight sets a cgroup's relative CPU weight, given in v1 shares. It does nothing if the cgroup
 // does not exist yet or has no cpu controller.
 func (c *cgroups) setWeight(group string, shares uint64) error {
-	path, value := c.file(group, "cpu", "cpu.shares"), shares
+	path := c.file(group, "cpu", "cpu.shares")
+	value := shares
 	if c.unified {
-		path, value = c.file(group, "cpu", "cpu.weight"), min(max(shares*100/1024, 1), 10000) // 100 per core
+		path = c.file(group, "cpu", "cpu.weight")
+		value = min(max(shares*100/1024, 1), 10000) // 100 per core
 	}
 	if !c.hasCPU {
 		return nil

@@ -20,8 +20,11 @@ func TestCustomRunc(t *testing.T) {
 	s := newFixture(t)
 	embedded, err := payloadPath("runc")
 	s.must(err)
-	commandLog, cfg := filepath.Join(s.dir, "verbs"), testConfig(t, s.dir)
-	cfg.Program, cfg.Resident, cfg.Path = nil, nil, filepath.Join(s.dir, "other-runc")
+	commandLog := filepath.Join(s.dir, "verbs")
+	cfg := testConfig(t, s.dir)
+	cfg.Program = nil
+	cfg.Resident = nil
+	cfg.Path = filepath.Join(s.dir, "other-runc")
 	s.must(os.WriteFile(cfg.Path, fmt.Appendf(nil, "#!/bin/sh\necho $7 >>%s\nexec %s \"$@\"\n", commandLog, embedded), 0o755))
 	s.server.Close()
 	s.Driver, err = New(cfg)
@@ -48,7 +51,8 @@ func TestSealedRunc(t *testing.T) {
 	s.must(err)
 	defer f.Close()
 	cfg := testConfig(t, s.dir)
-	cfg.Path, cfg.Program = "", f
+	cfg.Path = ""
+	cfg.Program = f
 	s.Driver, err = New(cfg)
 	s.must(err)
 	s.serve()

@@ -62,14 +62,18 @@ func TestSpecIsApplied(t *testing.T) {
 		"drop all and add one": {
 			args: []string{"status", "CapBnd"},
 			change: func(c *container.Spec) {
-				c.Security.DropCapabilities, c.Security.AddCapabilities = []string{"all"}, []string{"net_admin"}
+				c.Security.DropCapabilities = []string{"all"}
+				c.Security.AddCapabilities = []string{"net_admin"}
 				c.Security.Allowed.Capabilities = []string{"NET_ADMIN"}
 			}, want: "CapBnd 0000000000001000",
 		},
 		"unconfined with privilege escalation": {
-			args:   []string{"status", "Seccomp", ";", "status", "NoNewPrivs"},
-			change: func(c *container.Spec) { c.Security.Unconfined, c.Security.AllowPrivilegeEscalation = true, true },
-			want:   "Seccomp 0\nNoNewPrivs 0",
+			args: []string{"status", "Seccomp", ";", "status", "NoNewPrivs"},
+			change: func(c *container.Spec) {
+				c.Security.Unconfined = true
+				c.Security.AllowPrivilegeEscalation = true
+			},
+			want: "Seccomp 0\nNoNewPrivs 0",
 		},
 		"read-only root": {
 			args:   []string{"write", "/x", ";", "write", "/dev/shm/x"},
@@ -84,7 +88,8 @@ func TestSpecIsApplied(t *testing.T) {
 		"low port and ping as non-root": {
 			args: []string{"serve", "127.0.0.1:80", ";", "ping", ";", "exit"},
 			change: func(c *container.Spec) {
-				c.User, c.Security.DropCapabilities = "1000:1000", []string{"ALL"}
+				c.User = "1000:1000"
+				c.Security.DropCapabilities = []string{"ALL"}
 			}, want: "serving\nping: <nil>",
 		},
 		"missing working directory": {
@@ -138,9 +143,12 @@ func TestSpecIsApplied(t *testing.T) {
 		},
 		"Pod hostname": {args: []string{"read", "/etc/hostname", ";", "hostname"}, change: func(*container.Spec) {}, want: "host-pod\nhost-pod"},
 		"privileges": {
-			args:   []string{"status", "Seccomp", ";", "status", "NoNewPrivs", ";", "write", "/proc/sys/kernel/printk_ratelimit"},
-			change: func(c *container.Spec) { c.Security.Privileged, c.Security.Allowed.Privileged = true, true },
-			want:   "Seccomp 0\nNoNewPrivs 0\nwrite /proc/sys/kernel/printk_ratelimit: invalid argument",
+			args: []string{"status", "Seccomp", ";", "status", "NoNewPrivs", ";", "write", "/proc/sys/kernel/printk_ratelimit"},
+			change: func(c *container.Spec) {
+				c.Security.Privileged = true
+				c.Security.Allowed.Privileged = true
+			},
+			want: "Seccomp 0\nNoNewPrivs 0\nwrite /proc/sys/kernel/printk_ratelimit: invalid argument",
 		},
 	}
 	for name, tt := range tests {
@@ -175,7 +183,8 @@ func TestStartErrors(t *testing.T) {
 			c.Mounts = []container.Mount{{Type: "tmpfs", Source: "tmpfs", Target: "/proc/x"}}
 		}, "rejected by policy"},
 		"unknown capability": {func(c *container.Spec) {
-			c.Security.AddCapabilities, c.Security.Allowed.Capabilities = []string{"FLY"}, []string{"ALL"}
+			c.Security.AddCapabilities = []string{"FLY"}
+			c.Security.Allowed.Capabilities = []string{"ALL"}
 		}, `capability "FLY"`},
 		"ulimit too high": {
 			func(c *container.Spec) { c.Ulimits = []container.Ulimit{{Name: "nofile", Soft: 1, Hard: 1 << 40}} }, "exceeds this node's hard limit",

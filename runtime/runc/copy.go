@@ -74,7 +74,8 @@ func (d *Driver) runTransfer(ctx context.Context, req transfer.Request, namespac
 	cmd.ExtraFiles = []*os.File{namespace}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = w, &stderr
+	cmd.Stdout = w
+	cmd.Stderr = &stderr
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return res, err
@@ -82,7 +83,8 @@ func (d *Driver) runTransfer(ctx context.Context, req transfer.Request, namespac
 	if r == nil {
 		cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
 	} else { // when its input is cut short, the process removes partial files and exits
-		cmd.Cancel, cmd.WaitDelay = stdin.Close, copyCleanupTimeout
+		cmd.Cancel = stdin.Close
+		cmd.WaitDelay = copyCleanupTimeout
 	}
 	runtime.LockOSThread() // see server.HoldThread
 	defer runtime.UnlockOSThread()

@@ -48,7 +48,8 @@ func buildTar(entries ...tar.Header) io.Reader {
 	w := tar.NewWriter(&b)
 	for _, h := range entries {
 		text := h.Uname
-		h.Uname, h.Size = "", int64(len(text))
+		h.Uname = ""
+		h.Size = int64(len(text))
 		if err := w.WriteHeader(&h); err != nil {
 			panic(err)
 		}

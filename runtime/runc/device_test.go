@@ -71,8 +71,10 @@ func TestOnlyMountedDeviceIsUsable(t *testing.T) {
 	// Exec commands have the same restrictions.
 	spec = s.newSpec("sleep")
 	granted = s.mountAgain(store, spec.ID, granted)
-	granted.Device, granted.Options[2] = true, "ro"
-	spec.Security.Allowed.HostPaths, spec.Mounts = true, []container.Mount{granted}
+	granted.Device = true
+	granted.Options[2] = "ro"
+	spec.Security.Allowed.HostPaths = true
+	spec.Mounts = []container.Mount{granted}
 	id := s.start(spec)
 	out := &strings.Builder{}
 	_, err := s.Exec(t.Context(), id, container.ExecSpec{

@@ -175,7 +175,8 @@ func (d *Driver) Run(ctx context.Context) error {
 	d.mu.Unlock()
 	for {
 		d.mu.Lock()
-		changed, added := d.changed, d.unwatched
+		changed := d.changed
+		added := d.unwatched
 		d.unwatched = nil
 		d.mu.Unlock()
 		for _, b := range added {
@@ -251,7 +252,8 @@ func (d *Driver) all(pods ...string) (out []*instance) {
 // access to d.
 func (d *Driver) index(b *instance) {
 	d.unindex(b.id)
-	d.instances[b.id], d.byPod[b.id.Pod] = b, append(d.byPod[b.id.Pod], b)
+	d.instances[b.id] = b
+	d.byPod[b.id.Pod] = append(d.byPod[b.id.Pod], b)
 }
 
 func (d *Driver) unindex(id container.ID) {

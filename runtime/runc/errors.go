@@ -79,7 +79,8 @@ type heldOutput struct {
 
 func (h *heldOutput) Write(b []byte) (int, error) {
 	if !h.started && strings.HasPrefix(string(b), startFailed) {
-		h.started, h.held = true, append(h.held, b...)
+		h.started = true
+		h.held = append(h.held, b...)
 		return len(b), nil
 	}
 	h.started = true

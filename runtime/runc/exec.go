@@ -93,7 +93,8 @@ func (d *Driver) newSession(id container.ID, pid int, spec container.ExecSpec) (
 	if err != nil {
 		return session{}, err
 	}
-	p.Args, p.Terminal = spec.Args, spec.TTY
+	p.Args = spec.Args
+	p.Terminal = spec.TTY
 	if spec.TTY {
 		p.Env = append(p.Env, "TERM=xterm")
 		if spec.Size != (container.Size{}) {

@@ -134,7 +134,9 @@ func TestExecInheritsConfinement(t *testing.T) {
 	s := newFixture(t)
 	s.serve()
 	spec := s.newSpec("sleep")
-	spec.User, spec.Security.ReadOnlyRoot, spec.Env = "redis", true, []string{"PATH=/", "COLOUR=blue"}
+	spec.User = "redis"
+	spec.Security.ReadOnlyRoot = true
+	spec.Env = []string{"PATH=/", "COLOUR=blue"}
 	id := s.start(spec)
 	var out bytes.Buffer
 	run := func(args ...string) (int, error) {

@@ -99,9 +99,11 @@ func (c *cgroups) frozen(group string) bool {
 // thaw resumes a cgroup, if it exists.
 func (c *cgroups) thaw(group string) {
 	dir := c.freezers(group)[0]
-	name, text := "freezer.state", "THAWED"
+	name := "freezer.state"
+	text := "THAWED"
 	if c.unified {
-		name, text = "cgroup.freeze", "0"
+		name = "cgroup.freeze"
+		text = "0"
 	}
 	if f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY, 0); err == nil {
 		_, _ = f.WriteString(text) // on failure, the shim retries

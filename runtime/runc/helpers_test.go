@@ -107,7 +107,8 @@ func (s *fixture) runOutput(spec container.Spec) string {
 // execOutput runs a command in a container and returns its output and exit code.
 func (s *fixture) execOutput(id container.ID, spec container.ExecSpec) (string, int, error) {
 	var out, errs strings.Builder
-	spec.Stdout, spec.Stderr = &out, &errs
+	spec.Stdout = &out
+	spec.Stderr = &errs
 	code, err := s.Exec(s.t.Context(), id, spec)
 	return out.String() + errs.String(), code, err
 }

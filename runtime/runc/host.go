@@ -75,7 +75,8 @@ func deviceRules(mounts []container.Mount) ([]specs.LinuxDeviceCgroup, error) {
 			return nil, fmt.Errorf("the source of the mount at %s is not a device", m.Target)
 		}
 		major, minor := int64(unix.Major(st.Rdev)), int64(unix.Minor(st.Rdev))
-		rule.Major, rule.Minor = &major, &minor
+		rule.Major = &major
+		rule.Minor = &minor
 		if slices.Contains(m.Options, "ro") {
 			rule.Access = "r" // a read-only mount does not prevent writes to a device
 		}

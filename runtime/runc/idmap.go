@@ -115,7 +115,8 @@ func mapVolumes(s *specs.Spec, c container.Spec, base uint32, volumesDir string)
 	}
 	for i := range s.Mounts {
 		if m := &s.Mounts[i]; isBind(*m) && volumes[m.Source] {
-			m.UIDMappings, m.GIDMappings = mapping(base), mapping(base)
+			m.UIDMappings = mapping(base)
+			m.GIDMappings = mapping(base)
 		}
 	}
 }

@@ -32,9 +32,14 @@ func (b *instance) status() container.Status {
 	s.Allocation = b.allocation
 	b.mu.Unlock()
 	if e := b.exitStatus(); e != nil {
-		s.State, s.PID = container.Exited, 0
-		s.ExitCode, s.Signal, s.OOMKilled, s.FinishedAt = e.Code, e.Signal, e.OOMKilled, e.Finished
-		s.LeaseLost, s.Message = e.LeaseLost, e.Message
+		s.State = container.Exited
+		s.PID = 0
+		s.ExitCode = e.Code
+		s.Signal = e.Signal
+		s.OOMKilled = e.OOMKilled
+		s.FinishedAt = e.Finished
+		s.LeaseLost = e.LeaseLost
+		s.Message = e.Message
 	}
 	return s
 }

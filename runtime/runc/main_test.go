@@ -147,7 +147,9 @@ func underShim(out io.Writer, args []string) (err error) {
 	argv := append([]string{filepath.Join(dir, "keeper"), "--", "/bin/sh", "-c", script, "sh", os.Args[0]}, args...)
 	cmd := exec.Command(filepath.Join(programs, "skeeper"), argv...)
 	cmd.Env = append(os.Environ(), envPrograms+"="+programs, envTestRoot+"="+dir)
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, out, 10*time.Second
+	cmd.Stdout = out
+	cmd.Stderr = out
+	cmd.WaitDelay = 10 * time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Unshareflags: syscall.CLONE_NEWNS}
 	runtime.LockOSThread() // Pdeathsig is sent when the thread exits
 	defer runtime.UnlockOSThread()

@@ -33,7 +33,9 @@ func (d *Driver) createFiles(id container.ID, s container.Sandbox) error {
 		return err
 	}
 	files[messageFile] = ""
-	dir, size, page := d.messageDir(id), writableBytes, os.Getpagesize()
+	dir := d.messageDir(id)
+	size := writableBytes
+	page := os.Getpagesize()
 	for _, text := range files {
 		size += (len(text) + page - 1) / page * page
 	}
@@ -45,7 +47,9 @@ func (d *Driver) createFiles(id container.ID, s container.Sandbox) error {
 		return &fs.PathError{Op: "mount", Path: dir, Err: err}
 	}
 	for name, text := range files {
-		path, mode, root := filepath.Join(dir, name), fs.FileMode(0o644), int(d.userBase(id.Pod))
+		path := filepath.Join(dir, name)
+		mode := fs.FileMode(0o644)
+		root := int(d.userBase(id.Pod))
 		if name == messageFile {
 			mode = 0o666
 		}

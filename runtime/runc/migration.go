@@ -20,7 +20,8 @@ const migrationWindow = 20 * time.Millisecond
 // expectStart primes the kernel for a cgroup move, unless concurrent or recent starts have already
 // done so. It does not block.
 func (d *Driver) expectStart() {
-	now, last := time.Now(), d.lastPrimed.Load()
+	now := time.Now()
+	last := d.lastPrimed.Load()
 	if len(d.starts) > 0 || last != nil && now.Sub(*last) < migrationWindow || !d.lastPrimed.CompareAndSwap(last, &now) {
 		return
 	}

@@ -18,7 +18,8 @@ func TestPrimingKeepsAgentInItsCgroup(t *testing.T) {
 		s.must(err)
 		return string(text)
 	}
-	before, procs := currentCgroups(), s.groups.ownProcsFile()
+	before := currentCgroups()
+	procs := s.groups.ownProcsFile()
 	if procs == "" {
 		t.Fatalf("no cgroup.procs file found for\n%s", before)
 	}

@@ -98,7 +98,8 @@ func mountOverlay(source string, data []string, flags uintptr, target string) er
 		k, v, _ := strings.Cut(option, "=")
 		values := []string{v}
 		if k == "lowerdir" {
-			k, values = "lowerdir+", strings.Split(v, ":")
+			k = "lowerdir+"
+			values = strings.Split(v, ":")
 		}
 		for _, v := range values {
 			if v == "" {

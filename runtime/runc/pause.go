@@ -143,7 +143,8 @@ func (d *Driver) pauseSpec(s container.Sandbox) (*specs.Spec, error) {
 	if err != nil {
 		return nil, err
 	}
-	oom, threads := max(-998, d.host.oomFloor), int64(pausePIDs)
+	oom := max(-998, d.host.oomFloor)
+	threads := int64(pausePIDs)
 	out := &specs.Spec{
 		Version: specs.Version,
 		Root:    &specs.Root{Path: d.pauseRoot(), Readonly: true},

@@ -40,9 +40,11 @@ func openPipes(spec container.ExecSpec, root int) (_ *pipes, err error) {
 			return nil, err
 		}
 
-		p.parent[i], p.child[i] = r, w
+		p.parent[i] = r
+		p.child[i] = w
 		if i == 0 {
-			p.parent[i], p.child[i] = w, r
+			p.parent[i] = w
+			p.child[i] = r
 		}
 		if root > 0 {
 			if err := p.child[i].Chown(root, root); err != nil {

@@ -105,7 +105,8 @@ func writeJSON(path string, v any, write func(string, []byte) error) error {
 // sync makes the records of a started container durable, so that its restart count and logs are
 // found after a power failure. Start does not wait for it.
 func (d *Driver) sync(b *instance) {
-	pod, dir := d.podDir(b.id.Pod), d.containerDir(b.id)
+	pod := d.podDir(b.id.Pod)
+	dir := d.containerDir(b.id)
 	for _, path := range []string{
 		filepath.Join(dir, specFile), filepath.Join(dir, processFile), dir, filepath.Join(pod, sandboxFile), pod, d.cfg.StateDir,
 	} {

@@ -29,13 +29,20 @@ func (s *fixture) confinements() map[string]func(*container.Spec) {
 	const profile = `{"defaultAction": "SCMP_ACT_ALLOW", "flags": ["SECCOMP_FILTER_FLAG_LOG"], "syscalls": [{"names": ["acct"], "action": "SCMP_ACT_ERRNO", "errnoRet": 42}]}`
 	s.must(os.WriteFile(filepath.Join(s.cfg.SeccompDir, "own.json"), []byte(profile), 0o644))
 	return map[string]func(*container.Spec){
-		"user with groups": func(c *container.Spec) { c.User, c.Groups = "redis", []uint32{7} },
-		"numeric user":     func(c *container.Spec) { c.User = "1000:1000" },
-		"no capabilities":  func(c *container.Spec) { c.Security.DropCapabilities = []string{"ALL"} },
-		"more capabilities": func(c *container.Spec) {
-			c.Security.AddCapabilities, c.Security.Allowed.Capabilities = []string{"SYS_ADMIN", "SYSLOG"}, []string{"SYS_ADMIN", "SYSLOG"}
+		"user with groups": func(c *container.Spec) {
+			c.User = "redis"
+			c.Groups = []uint32{7}
 		},
-		"no_new_privs":           func(c *container.Spec) { c.User, c.Security.AllowPrivilegeEscalation = "redis", true },
+		"numeric user":    func(c *container.Spec) { c.User = "1000:1000" },
+		"no capabilities": func(c *container.Spec) { c.Security.DropCapabilities = []string{"ALL"} },
+		"more capabilities": func(c *container.Spec) {
+			c.Security.AddCapabilities = []string{"SYS_ADMIN", "SYSLOG"}
+			c.Security.Allowed.Capabilities = []string{"SYS_ADMIN", "SYSLOG"}
+		},
+		"no_new_privs": func(c *container.Spec) {
+			c.User = "redis"
+			c.Security.AllowPrivilegeEscalation = true
+		},
 		"no seccomp":             func(c *container.Spec) { c.Security.Unconfined = true },
 		"custom seccomp profile": func(c *container.Spec) { c.Security.SeccompProfile = "own.json" },
 		"read-only root":         func(c *container.Spec) { c.Security.ReadOnlyRoot = true },
@@ -160,7 +167,10 @@ func TestResidentMatchesStockRunc(t *testing.T) {
 		})
 	}
 	unchanged := func(*container.Spec) {}
-	privileged := func(c *container.Spec) { c.Security.Privileged, c.Security.Allowed.Privileged = true, true }
+	privileged := func(c *container.Spec) {
+		c.Security.Privileged = true
+		c.Security.Allowed.Privileged = true
+	}
 
 	compare("first", "pod", unchanged)
 	if users {
@@ -215,7 +225,8 @@ func TestFailedStartLeavesNoZombie(t *testing.T) {
 			t.Fatalf("Start() = %v, want a setns error", err)
 		}
 	})
-	resident, want := s.serverPID(), []int{s.status(running).PID}
+	resident := s.serverPID()
+	want := []int{s.status(running).PID}
 	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
 		var children []int
 		entries, err := os.ReadDir("/proc")

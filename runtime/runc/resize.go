@@ -81,7 +81,8 @@ func (c *cgroups) resizeWrites(group string, to container.Allocation) (out []con
 	if c.unified {
 		unlimited = "max"
 	}
-	memory, quota := unlimited, unlimited
+	memory := unlimited
+	quota := unlimited
 	if to.MemoryBytes > 0 {
 		memory = strconv.FormatInt(to.MemoryBytes, 10)
 	}

@@ -130,7 +130,9 @@ func TestReleaseSandboxFreesResources(t *testing.T) {
 		}
 		s.must(s.Prepare(t.Context(), sandbox))
 		spec := s.spec(container.ID{Pod: sandbox.Pod, Name: "c"}, "sleep")
-		spec.Volumes, spec.Security.ReadOnlyRoot, spec.MessagePath = []string{"/data"}, true, "/dev/termination-log"
+		spec.Volumes = []string{"/data"}
+		spec.Security.ReadOnlyRoot = true
+		spec.MessagePath = "/dev/termination-log"
 		s.must(s.Start(t.Context(), spec))
 		s.awaitLine(spec.ID, "sleeping")
 		for _, mountPoint := range s.mounts(sandbox.Pod) {

@@ -271,7 +271,8 @@ func BenchmarkServer(b *testing.B) {
 		if sums[name] == nil {
 			sums[name] = &totals{}
 		}
-		before, start := spent(), time.Now()
+		before := spent()
+		start := time.Now()
 		do()
 		sums[name].took += time.Since(start)
 		sums[name].spent += spent() - before

@@ -47,7 +47,9 @@ func TestMakeSpec(t *testing.T) {
 		"plain": func(*container.Spec, *specInputs) {},
 		"limits": func(c *container.Spec, f *specInputs) {
 			c.Resources = container.Resources{CPUMilli: 500, CPUShares: 250, MemoryBytes: 64 << 20, PIDs: 100, OOMScoreAdj: -500}
-			f.OOMFloor, f.NoFile = 0, 20000 // a more restricted host
+			// A more restricted host.
+			f.OOMFloor = 0
+			f.NoFile = 20000
 		},
 		"unified": func(c *container.Spec, f *specInputs) {
 			c.Resources = container.Resources{CPUMilli: 5, CPUShares: 1, MemoryBytes: 64 << 20}
@@ -59,7 +61,8 @@ func TestMakeSpec(t *testing.T) {
 			f.Files["/etc/resolv.conf"] = "/run/skein/pods/pod/resolv.conf"
 		},
 		"read-only-root": func(c *container.Spec, _ *specInputs) {
-			c.Security.ReadOnlyRoot, c.Security.AllowPrivilegeEscalation = true, true
+			c.Security.ReadOnlyRoot = true
+			c.Security.AllowPrivilegeEscalation = true
 		},
 		"mounts": func(c *container.Spec, _ *specInputs) {
 			c.Mounts = []container.Mount{
@@ -73,14 +76,17 @@ func TestMakeSpec(t *testing.T) {
 			c.Mounts = []container.Mount{{Type: "bind", Source: "/vol/etc", Target: "/etc", Options: []string{"bind", "rw"}}}
 		},
 		"privileged": func(c *container.Spec, f *specInputs) {
-			c.Security.Privileged, c.Security.Allowed.Privileged = true, true
-			f.Caps, f.Seccomp = []string{"CAP_SYS_ADMIN"}, nil
+			c.Security.Privileged = true
+			c.Security.Allowed.Privileged = true
+			f.Caps = []string{"CAP_SYS_ADMIN"}
+			f.Seccomp = nil
 			f.Devices = []specs.LinuxDevice{{Path: "/dev/kvm", Type: "c", Major: 10, Minor: 232}}
 		},
 	}
 	for name, change := range tests {
 		t.Run(name, func(t *testing.T) {
-			c, f := plainSpec(), plainInputs()
+			c := plainSpec()
+			f := plainInputs()
 			change(&c, &f)
 			got, err := json.MarshalIndent(makeSpec(c, f), "", "  ")
 			if err != nil {
@@ -162,7 +168,8 @@ func TestCheckSpecRejects(t *testing.T) {
 func TestSpecsPassPolicy(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
-		c, f := plainSpec(), plainInputs()
+		c := plainSpec()
+		f := plainInputs()
 		names := rapid.SliceOfN(rapid.SampledFrom(append([]string{"ALL", "net_admin", "CAP_CHOWN"}, allCapabilities...)), 0, 4)
 		c.Security = container.Security{
 			AllowPrivilegeEscalation: rapid.Bool().Draw(t, "escalate"), ReadOnlyRoot: rapid.Bool().Draw(t, "read-only"),
@@ -196,7 +203,8 @@ func TestSpecsPassPolicy(t *testing.T) {
 func TestCheckSpecEnforcesAllowedCapabilities(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
-		c, f := plainSpec(), plainInputs()
+		c := plainSpec()
+		f := plainInputs()
 		bare := func(list []string) []string {
 			var out []string
 			for _, name := range list {
@@ -246,9 +254,11 @@ func TestCheckSpecEnforcesAllowedCapabilities(t *testing.T) {
 func TestCheckSpecEnforcesHostAccess(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
-		c, f := plainSpec(), plainInputs()
+		c := plainSpec()
+		f := plainInputs()
 		rarely := func(label string) bool { return rapid.IntRange(0, 3).Draw(t, label) == 0 }
-		c.Sandbox.HostPIDs, c.Sandbox.HostIPC = rarely("host pids"), rarely("host ipc")
+		c.Sandbox.HostPIDs = rarely("host pids")
+		c.Sandbox.HostIPC = rarely("host ipc")
 		c.Sandbox.SharePIDs = !c.Sandbox.HostPIDs && rarely("share pids")
 		c.Security.Allowed = container.Allowed{Privileged: rarely("privileged allowed"), HostPaths: rarely("host paths allowed")}
 		if c.Sandbox.SharePIDs {

@@ -256,14 +256,16 @@ func (d *Driver) ociSpec(spec container.Spec, targetPIDs string) (*specs.Spec, e
 	}
 	nsDirs := []string{filepath.Join(d.cfg.RunDir, "ns")}
 	if targetPIDs != "" {
-		f.Namespaces["pid"], nsDirs = targetPIDs, append(nsDirs, descriptorDir())
+		f.Namespaces["pid"] = targetPIDs
+		nsDirs = append(nsDirs, descriptorDir())
 	}
 	if spec.Sandbox.HostIPC {
 		delete(f.Namespaces, "ipc")
 		f.Shm = hostShm
 	}
 	if spec.Sandbox.Users {
-		f.Root, f.Users = d.exposedRoot(id), d.userBase(id.Pod)
+		f.Root = d.exposedRoot(id)
+		f.Users = d.userBase(id.Pod)
 		f.Namespaces["user"] = d.namespaces.Path(id.Pod, network.User)
 	}
 	err := spec.Check()

@@ -25,7 +25,8 @@ func (d *Driver) initProcess(name string) (process, error) {
 	if err != nil {
 		return process{}, fmt.Errorf("read %s: %w", f.Name(), err)
 	}
-	p.Boot, p.Started = shim.BootID(), time.Now()
+	p.Boot = shim.BootID()
+	p.Started = time.Now()
 	return p, nil
 }
 

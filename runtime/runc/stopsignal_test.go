@@ -32,7 +32,8 @@ func TestResendWhenHandled(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 			defer cancel()
-			reads, resends := 0, 0
+			reads := 0
+			resends := 0
 			read := func() disposition { reads++; return tt.states[min(reads, len(tt.states)-1)] }
 			resendWhenHandled(ctx, tt.states[0], read, func() { resends++ })
 			if resends != tt.resends {

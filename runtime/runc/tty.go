@@ -173,7 +173,8 @@ func receiveTerminal(conn *net.UnixConn) (*os.File, error) {
 	if err := conn.SetDeadline(time.Now().Add(cleanupTimeout)); err != nil {
 		return nil, err
 	}
-	name, oob := make([]byte, 4096), make([]byte, unix.CmsgSpace(4))
+	name := make([]byte, 4096)
+	oob := make([]byte, unix.CmsgSpace(4))
 	_, n, _, _, err := conn.ReadMsgUnix(name, oob)
 	if err != nil {
 		return nil, err

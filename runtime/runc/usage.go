@@ -119,7 +119,8 @@ func parseUsage(text [5]string, unified bool) container.Usage {
 		parseFields(text[meterCPU], map[string]*int64{
 			"usage_usec": &used, "nr_periods": &u.Periods, "nr_throttled": &u.Throttled, "throttled_usec": &throttled,
 		})
-		u.CPU, u.ThrottledTime = time.Duration(used)*time.Microsecond, time.Duration(throttled)*time.Microsecond
+		u.CPU = time.Duration(used) * time.Microsecond
+		u.ThrottledTime = time.Duration(throttled) * time.Microsecond
 		parseFields(text[meterMemoryStat], map[string]*int64{
 			"inactive_file": &inactive, "active_file": &active, "slab_reclaimable": &slab, "anon": &u.AnonymousBytes, "file": &u.FileBytes,
 		})
@@ -156,9 +157,11 @@ func parseFields(text string, dst map[string]*int64) {
 // none is given. Containers that exit during the call are omitted.
 func (d *Driver) Usage(ctx context.Context, pods ...string) ([]container.Usage, error) {
 	var out []container.Usage
-	files, named := meterAll, make(map[string]bool, len(pods))
+	files := meterAll
+	named := make(map[string]bool, len(pods))
 	for _, pod := range pods {
-		files, named[pod] = meterSampled, true
+		files = meterSampled
+		named[pod] = true
 	}
 	for _, b := range d.all() {
 		if len(pods) > 0 && !named[b.id.Pod] {

@@ -56,7 +56,8 @@ func lookupUser(root, user string, groups []uint32) (specs.User, error) {
 	case err != nil:
 		return u, err
 	case found:
-		u.UID, u.GID = account.uid, account.gid
+		u.UID = account.uid
+		u.GID = account.gid
 	case numeric:
 		u.UID = id
 	default:
@@ -113,7 +114,8 @@ func findAccount(root, name string) (a account, found bool, err error) {
 			return true
 		}
 		if f[0] == name || (numeric && uid == id) {
-			a, found = account{f[0], uid, gid}, true
+			a = account{f[0], uid, gid}
+			found = true
 		}
 		return !found
 	})

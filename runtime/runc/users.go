@@ -56,7 +56,8 @@ func (r *userRanges) allocate(pod string) (uint32, error) {
 			r.next = firstUserBase
 		}
 		if !r.taken[base] {
-			r.byPod[pod], r.taken[base] = base, true
+			r.byPod[pod] = base
+			r.taken[base] = true
 			return base, nil
 		}
 	}
@@ -71,7 +72,8 @@ func (r *userRanges) restore(pod string, base uint32) error {
 	if base < firstUserBase || base > lastUserBase || base%network.UserCount != 0 || r.taken[base] && r.byPod[pod] != base {
 		return fmt.Errorf("the user ID range starting at %d is not available for Pod %s", base, pod)
 	}
-	r.byPod[pod], r.taken[base] = base, true
+	r.byPod[pod] = base
+	r.taken[base] = true
 	return nil
 }
 

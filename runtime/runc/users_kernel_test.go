@@ -26,7 +26,9 @@ func TestLowPortInUserNamespace(t *testing.T) {
 	s.serve()
 	s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "pod", Users: true}))
 	spec := s.newSpec("serve", "127.0.0.1:80", ";", "ping", ";", "exit")
-	spec.User, spec.Security.DropCapabilities, spec.Security.AllowPrivilegeEscalation = "1000:1000", []string{"ALL"}, true
+	spec.User = "1000:1000"
+	spec.Security.DropCapabilities = []string{"ALL"}
+	spec.Security.AllowPrivilegeEscalation = true
 	s.must(s.Start(t.Context(), spec))
 	if got := strings.Join(s.output(spec.ID), " "); got != "serving ping: <nil>" {
 		t.Errorf("got output %q, want serve and ping to succeed", got)
@@ -95,7 +97,8 @@ func TestUserNamespaceIDMapping(t *testing.T) {
 		id := container.ID{Pod: "pod", Name: "c", Attempt: i}
 		data := s.volume("data" + fmt.Sprint(i))
 		spec := s.spec(id, "write", data.Target+"/f", ";", "status", "Uid", ";", "read", "/proc/self/uid_map", ";", "sleep")
-		spec.User, spec.Mounts = tt.user, []container.Mount{data}
+		spec.User = tt.user
+		spec.Mounts = []container.Mount{data}
 		s.must(s.Start(t.Context(), spec))
 		s.awaitLine(id, "sleeping")
 		if got := owner(t, data.Source+"/f"); got != tt.want {
@@ -134,7 +137,8 @@ func TestUserNamespaceConfinesCapabilities(t *testing.T) {
 	secret := filepath.Join(dir, "secret")
 	s.must(os.WriteFile(secret, []byte("host content"), 0o600))
 	spec := s.newSpec("read", "/secret", ";", "write", "/secret", ";", "write", "/proc/sys/kernel/printk_ratelimit", ";", "mknod", "/zero", "1", "5", ";", "status", "CapEff")
-	spec.Security.Privileged, spec.Security.Allowed = true, container.Allowed{Privileged: true, HostPaths: true}
+	spec.Security.Privileged = true
+	spec.Security.Allowed = container.Allowed{Privileged: true, HostPaths: true}
 	spec.Mounts = []container.Mount{{Type: "bind", Source: secret, Target: "/secret", Options: []string{"bind"}, Device: true}} // device mounts are not ID-mapped
 	s.must(s.Start(t.Context(), spec))
 	s.exited(spec.ID)

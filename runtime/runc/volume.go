@@ -75,6 +75,7 @@ func mountPrivateTmpfs(dir string) error {
 // redacted returns the spec as it is stored on disk, without the fields that could hold Secret
 // values.
 func redacted(spec container.Spec) container.Spec {
-	spec.Env, spec.Args = nil, nil
+	spec.Env = nil
+	spec.Args = nil
 	return spec
 }

@@ -73,7 +73,8 @@ func TestImageVolumesStayInRoot(t *testing.T) {
 				if tt.link != "" {
 					s.must(os.Symlink(tt.to, filepath.Join(s.upper(spec.ID), tt.link)))
 				}
-				spec.Volumes, spec.Security.ReadOnlyRoot = []string{tt.volume}, readOnly
+				spec.Volumes = []string{tt.volume}
+				spec.Security.ReadOnlyRoot = readOnly
 				s.prepare("pod")
 				if err := s.Start(t.Context(), spec); err == nil {
 					if got := strings.Join(s.output(spec.ID), "\n"); !strings.HasSuffix(got, "/proc/sys/kernel/hostname: read-only file system") {

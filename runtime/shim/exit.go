@@ -124,6 +124,7 @@ func parseExit(name, text string) (Exit, error) {
 	if errors.Join(errs[:]...) != nil {
 		return Exit{}, errMalformed
 	}
-	e.Status, e.Time = syscall.WaitStatus(status), time.Unix(0, nano)
+	e.Status = syscall.WaitStatus(status)
+	e.Time = time.Unix(0, nano)
 	return e, nil
 }

@@ -42,7 +42,10 @@ type Header struct {
 // Put writes the header into the first HeaderLen bytes of b.
 func (h Header) Put(b []byte) {
 	_ = b[HeaderLen-1]
-	b[0], b[1], b[2], b[3] = magic0, magic1, magic2, h.Stream
+	b[0] = magic0
+	b[1] = magic1
+	b[2] = magic2
+	b[3] = h.Stream
 	for i := range 4 {
 		b[4+i] = byte(h.Len >> (8 * i))
 	}

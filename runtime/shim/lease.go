@@ -108,7 +108,8 @@ func (d Dir) ReadLease(pod string) (Lease, error) {
 	case err2 != nil:
 		return granted, err
 	case err == nil && granted.Boot == mirrored.Boot:
-		mirrored.Freeze, mirrored.Kill = min(mirrored.Freeze, granted.Freeze), min(mirrored.Kill, granted.Kill)
+		mirrored.Freeze = min(mirrored.Freeze, granted.Freeze)
+		mirrored.Kill = min(mirrored.Kill, granted.Kill)
 	}
 	return mirrored, nil
 }

@@ -36,7 +36,9 @@ func (a *assembler) add(stream byte, t time.Time, data []byte) error {
 		if room := MaxLine - len(p.text); len(line) > room {
 			// Emit a full fragment, and process the remainder, including any newline, in the next
 			// iteration.
-			line, rest, complete = line[:room], data[room:], false
+			line = line[:room]
+			rest = data[room:]
+			complete = false
 		}
 		data = rest
 		switch {
@@ -50,7 +52,8 @@ func (a *assembler) add(stream byte, t time.Time, data []byte) error {
 		if err := a.each(Line{Time: p.time, Stream: stream, Partial: !complete, Text: line}); err != nil {
 			return err
 		}
-		p.text, p.emitted = p.text[:0], !complete
+		p.text = p.text[:0]
+		p.emitted = !complete
 	}
 	return nil
 }
@@ -66,7 +69,8 @@ func (a *assembler) cut(gap byte) error {
 				return err
 			}
 		}
-		p.text, p.emitted = p.text[:0], false
+		p.text = p.text[:0]
+		p.emitted = false
 	}
 	return nil
 }

@@ -17,7 +17,8 @@ type progress struct {
 func (p *progress) advance(h Header, data []byte, first bool) []byte {
 	before := *p
 	if first { // files from older shims do not start with a position
-		p.pos.File, p.pos.Lines = 0, 0
+		p.pos.File = 0
+		p.pos.Lines = 0
 	}
 	p.pos.Advance(h.Stream, data)
 	p.started = true

@@ -247,7 +247,8 @@ func FuzzCursor(f *testing.F) {
 			t.Fatal(err)
 		}
 		defer file.Close()
-		c, last := cursor{file: file}, ""
+		c := cursor{file: file}
+		last := ""
 		for {
 			_, text, err := c.next()
 			if err != nil {

@@ -42,15 +42,19 @@ var (
 func (t *Tail) Read(limit int, each func(Line) error) (TailState, error) {
 	r := &t.reader
 	buffer, _ := tailBuffers.Get().(*[2 * (HeaderLen + MaxFrame)]byte)
-	r.current.mem, t.lines.each = buffer[:], each
+	r.current.mem = buffer[:]
+	t.lines.each = each
 	defer func() {
-		r.current.mem, r.current.buf, t.lines.each = nil, nil, nil
+		r.current.mem = nil
+		r.current.buf = nil
+		t.lines.each = nil
 		tailBuffers.Put(buffer)
 	}()
 	closed := exists(filepath.Join(r.dir, ClosedFile))
 	err := r.advance(func(stream byte, at time.Time, data []byte) error {
 		if !t.started {
-			t.started, t.truncated = true, r.progress.pos.File > 0
+			t.started = true
+			t.truncated = r.progress.pos.File > 0
 		}
 		if err := t.lines.add(stream, at, data); err != nil {
 			return err

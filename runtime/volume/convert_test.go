@@ -79,7 +79,8 @@ type conversionTest struct {
 
 func newConversionTest(t *testing.T, toMirrored bool) *conversionTest {
 	c := &conversionTest{testNode: newTestNode(t), toMirrored: toMirrored, mount: t.TempDir()}
-	c.source, c.target = c.mount, c.persistent("v1")
+	c.source = c.mount
+	c.target = c.persistent("v1")
 	if toMirrored {
 		c.source, c.target = c.target, c.source
 	}

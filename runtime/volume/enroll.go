@@ -103,7 +103,8 @@ func linkBeneath(root int, from, to string) error {
 }
 
 func cloneSpecialFile(e *disk.Entry, to string) error {
-	from, st := disk.PathAt(e.Dir, e.Name), &e.Stat
+	from := disk.PathAt(e.Dir, e.Name)
+	st := &e.Stat
 	attrs, err := xattr.List(from)
 	if err != nil {
 		return err

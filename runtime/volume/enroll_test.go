@@ -26,7 +26,8 @@ func TestRenameSpecialFilesUnderQuota(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			keep := disktest.Mount(t, "xfs")
 			s, _ := open(t)
-			s.cfg.KeepDir, s.quota = keep, projectIDs{}
+			s.cfg.KeepDir = keep
+			s.quota = projectIDs{}
 			names := []string{"link", "link2", "fifo", "file", "caf\xe9/link"}
 			check(t, s.Fill("v1", func(dir string, _ int64) error {
 				check(

@@ -132,7 +132,8 @@ func (n *NFS) probeServer(ctx context.Context, port string) (server, client neti
 		return server, client, fmt.Errorf("nfs server %s is not responding: %w", n.Server, err)
 	}
 	defer conn.Close()
-	remote, local := conn.RemoteAddr().(*net.TCPAddr).AddrPort(), conn.LocalAddr().(*net.TCPAddr).AddrPort()
+	remote := conn.RemoteAddr().(*net.TCPAddr).AddrPort()
+	local := conn.LocalAddr().(*net.TCPAddr).AddrPort()
 	return remote.Addr().Unmap(), local.Addr().Unmap(), nil
 }
 

@@ -72,7 +72,9 @@ func applyGroup(root string, v Persistent) error {
 	if err != nil {
 		return err
 	}
-	dir, o, applied := filepath.Join(root, dataDir), v.Owner, ident.Group
+	dir := filepath.Join(root, dataDir)
+	o := v.Owner
+	applied := ident.Group
 	if applied == 0 { // also zero after a restore, because that writes a new volume.json
 		applied = appliedGroup(dir)
 	}

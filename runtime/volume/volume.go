@@ -88,7 +88,8 @@ func Open(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{cfg: cfg, quota: projects{}, ReplicaStore: replication.Open(cfg.KeepDir), network: network, projects: map[string]uint32{}}
-	s.ReplicaStore.Present, s.ReplicaStore.Locate = s.Present, s.locate
+	s.ReplicaStore.Present = s.Present
+	s.ReplicaStore.Locate = s.locate
 	return s, errors.Join(s.writeMarkers(), os.MkdirAll(filepath.Join(cfg.RunDir, keptDir), 0o700))
 }
 

@@ -277,7 +277,8 @@ func TestSubPathSymlinkRace(t *testing.T) {
 			}
 		}
 	})
-	mounted, rejected := 0, 0
+	mounted := 0
+	rejected := 0
 	// On a busy host, the swapper may be descheduled for most of the minimum number of iterations.
 	raced := func() bool { return mounted >= 100 && rejected >= 100 && swaps.Load() >= 1000 }
 	deadline := time.Now().Add(time.Minute)

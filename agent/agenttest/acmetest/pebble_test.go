@@ -85,7 +85,8 @@ func start(t *testing.T, httpOpen, tlsOpen, requireBinding bool) *cluster {
 
 	resolver, _ := listen(t)
 	go dns.ActivateAndServe(resolver, nil, pebble.Resolver(netip.MustParseAddr("127.0.0.1")))
-	logger, store := log.New(io.Discard, "", 0), db.NewMemoryStore()
+	logger := log.New(io.Discard, "", 0)
+	store := db.NewMemoryStore()
 	authority := ca.New(logger, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {}})
 	validator := va.New(logger, httpPort, tlsPort, true, resolver.Addr().String(), store)
 	frontend := wfe.New(logger, store, validator, authority, []string{"ca.test"}, true, requireBinding, 1, 5)

@@ -87,7 +87,8 @@ func (p *backupPair) backUp(f *backupFigures) error {
 	for _, pid := range agents {
 		peak = max(peak, peakMemory(pid))
 	}
-	f.agents, f.changed = append(f.agents, peak), append(f.changed, float64(changed)/1e6)
+	f.agents = append(f.agents, peak)
+	f.changed = append(f.changed, float64(changed)/1e6)
 	return f.restic.measure(p.restic("backup", p.volume), filepath.Join(p.dir, "restic"))
 }
 
@@ -119,7 +120,9 @@ func (s *backupSamples) measure(cmd *exec.Cmd, destination string) error {
 	}
 	took := time.Since(start)
 	after, err := dirSize(destination)
-	s.time, s.stored, s.memory = append(s.time, seconds(took)), append(s.stored, float64(after-before)/1e6), append(s.memory, peak)
+	s.time = append(s.time, seconds(took))
+	s.stored = append(s.stored, float64(after-before)/1e6)
+	s.memory = append(s.memory, peak)
 	return err
 }
 
@@ -178,7 +181,8 @@ func (s *pageSet) add(dir string) (added int64, err error) {
 			n, err := io.ReadFull(f, page)
 			sum := maphash.Bytes(s.seed, page[:n])
 			if _, ok := s.hashes[sum]; !ok {
-				s.hashes[sum], added = struct{}{}, added+int64(n)
+				s.hashes[sum] = struct{}{}
+				added += int64(n)
 			}
 			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 				return nil

@@ -211,7 +211,8 @@ func (b *bench) measureDurability(l *lab, db *database) error {
 		if p, err = disrupt(l.drainData); err != nil {
 			return err
 		}
-		drained.values, downtime.values = append(drained.values, float64(len(p.lost))), append(downtime.values, seconds(p.pause))
+		drained.values = append(drained.values, float64(len(p.lost)))
+		downtime.values = append(downtime.values, seconds(p.pause))
 
 		var replicaTime time.Time
 		p, err = disrupt(func(node string) error {

@@ -46,14 +46,16 @@ func (l *lab) reportIdleCost(size int) (total float64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	before, start := map[string]time.Duration{}, time.Now()
+	before := map[string]time.Duration{}
+	start := time.Now()
 	for node, pid := range pids {
 		if before[node], err = cpuTime(pid); err != nil {
 			return 0, err
 		}
 	}
 	sleep(l.ctx, 15*time.Second)
-	cpu, mem := map[string][]float64{}, map[string][]float64{}
+	cpu := map[string][]float64{}
+	mem := map[string][]float64{}
 	for node, pid := range pids {
 		after, err := cpuTime(pid)
 		if err != nil {
@@ -68,7 +70,9 @@ func (l *lab) reportIdleCost(size int) (total float64, err error) {
 		if node == all.leader {
 			role = "leader"
 		}
-		cpu[role], mem[role], total = append(cpu[role], percent), append(mem[role], m["Anonymous"]), total+percent
+		cpu[role] = append(cpu[role], percent)
+		mem[role] = append(mem[role], m["Anonymous"])
+		total += percent
 	}
 	for _, role := range []string{"leader", "others"} {
 		l.b.report(figure{name: fmt.Sprintf("%d idle nodes: CPU, %s", size, role), unit: "%", values: cpu[role], baseline: "all agents: " + number(total) + " %"})

@@ -80,7 +80,8 @@ func (b *bench) sampleAgents(ctx context.Context, l *lab, leader string) error {
 			if err != nil {
 				return err
 			}
-			pss.values, anon.values = append(pss.values, m["Pss"]), append(anon.values, m["Anonymous"])
+			pss.values = append(pss.values, m["Pss"])
+			anon.values = append(anon.values, m["Anonymous"])
 			rss.values = append(rss.values, m["Rss"])
 		}
 	}

@@ -63,7 +63,8 @@ spec:
 	ctx, cancel := context.WithTimeout(l.ctx, 4*lineTime)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, filepath.Join(l.b.bin, "skein"), "logs", "-f", "-l", "app=count", "--prefix")
-	cmd.Env, cmd.Stderr = l.env, os.Stderr
+	cmd.Env = l.env
+	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return 0, 0, err
@@ -71,7 +72,8 @@ spec:
 	if err := cmd.Start(); err != nil {
 		return 0, 0, err
 	}
-	next, unexpected := map[string]int{}, 0
+	next := map[string]int{}
+	unexpected := 0
 	for in := bufio.NewScanner(out); in.Scan(); {
 		pod, text, _ := strings.Cut(in.Text(), " | line ")
 		n, err := strconv.Atoi(text)

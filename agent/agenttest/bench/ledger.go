@@ -131,7 +131,9 @@ func (k *ledger) query(text string) (string, error) {
 	}
 	cmd := k.command(k.lab.ctx)
 	var out, errs strings.Builder
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(text+"\n"), &out, &errs
+	cmd.Stdin = strings.NewReader(text + "\n")
+	cmd.Stdout = &out
+	cmd.Stderr = &errs
 	if err = place.Node(labName, otherNode(node, k.off)).Do(cmd.Start); err == nil {
 		err = cmd.Wait()
 	}
@@ -205,7 +207,8 @@ func (k *ledger) payOnce(ctx context.Context, p *payments, from string) error {
 		return err
 	}
 	for ctx.Err() == nil {
-		n, payer := k.next.Add(1), rand.IntN(accounts)
+		n := k.next.Add(1)
+		payer := rand.IntN(accounts)
 		reply, err := d.ask(k.db.payment(n, payer, (payer+1+rand.IntN(accounts-1))%accounts, 1+rand.IntN(100)), paymentTimeout)
 		if err != nil || reply != strconv.FormatInt(n, 10) {
 			return errors.Join(err, fmt.Errorf("unexpected reply %q", reply))

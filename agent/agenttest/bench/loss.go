@@ -169,7 +169,8 @@ func (l *lab) write(first int) *writer {
 			name := fmt.Sprintf("w-%06d", i)
 			manifest := "apiVersion: v1\nkind: Namespace\nmetadata: {name: " + name + "}\n"
 			if _, err := l.command(manifest, "skein", "apply", "-f", "-"); err == nil {
-				w.names, w.times = append(w.names, name), append(w.times, time.Now())
+				w.names = append(w.names, name)
+				w.times = append(w.times, time.Now())
 			}
 		}
 	})
@@ -185,7 +186,8 @@ func (w *writer) end(after time.Time) (gap time.Duration, names []string) {
 	last := after
 	for _, t := range w.times {
 		if t.After(after) {
-			gap, last = max(gap, t.Sub(last)), t
+			gap = max(gap, t.Sub(last))
+			last = t
 		}
 	}
 	return gap, w.names

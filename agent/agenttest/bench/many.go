@@ -67,7 +67,8 @@ func many(ctx context.Context, b *bench) error {
 				rate := m.rate.values[len(m.rate.values)-1]
 				fmt.Fprintf(os.Stderr, "bench: started %d containers at %s/s; plain runc started %s/s before and %s/s after\n", m.replicas, number(rate), number(before), number(after))
 				m.ratio.values = append(m.ratio.values, 2*rate/(before+after))
-				raws, before = append(raws, after), after
+				raws = append(raws, after)
+				before = after
 			}
 			return nil
 		})

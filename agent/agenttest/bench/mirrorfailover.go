@@ -69,7 +69,8 @@ func mirrorFailover(ctx context.Context, b *bench) error {
 				return err
 			}
 			fmt.Fprintf(os.Stderr, "bench: %s: %s: %s s\n", victim, kind.pause.name, number(seconds(out.pause)))
-			lost.values, wrong.values = append(lost.values, float64(len(out.lost))), append(wrong.values, float64(out.inconsistent))
+			lost.values = append(lost.values, float64(len(out.lost)))
+			wrong.values = append(wrong.values, float64(out.inconsistent))
 		}
 	}
 	for labs := 0; len(lost.values) < len(kinds)*b.runs; labs++ {
@@ -121,9 +122,11 @@ func (l *lab) nextVictim(kinds []*mirrorLoss, losses map[string]int) (*mirrorLos
 		return nil, "", err
 	}
 	var best *mirrorLoss
-	victim, needsLeader := "", false
+	victim := ""
+	needsLeader := false
 	for _, kind := range kinds {
-		node, runs := c.mirrors[0], len(kind.pause.values)
+		node := c.mirrors[0]
+		runs := len(kind.pause.values)
 		if kind.primary {
 			node = c.primary
 		}
@@ -132,7 +135,8 @@ func (l *lab) nextVictim(kinds []*mirrorLoss, losses map[string]int) (*mirrorLos
 		}
 		needsLeader = needsLeader || kind.leader
 		if kind.leader == (node == all.leader) && losses[node] < lossesPerNode && (best == nil || runs < len(best.pause.values)) {
-			best, victim = kind, node
+			best = kind
+			victim = node
 		}
 	}
 	if best == nil && needsLeader && losses[all.leader] < lossesPerNode {

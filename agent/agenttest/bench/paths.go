@@ -138,7 +138,8 @@ func (l *lab) path(name, goal string) error {
 		if err != nil {
 			return err
 		}
-		hosts.values, ratio.values = append(hosts.values, host), append(ratio.values, pod/host)
+		hosts.values = append(hosts.values, host)
+		ratio.values = append(ratio.values, pod/host)
 	}
 	l.b.report(hosts)
 	l.b.report(ratio)
@@ -172,7 +173,8 @@ func stream(ctx context.Context, from place.Place, addr string) (float64, error)
 		return 0, err
 	}
 	defer func() { _ = conn.Close() }()
-	block, sent := make([]byte, 256<<10), 0
+	block := make([]byte, 256<<10)
+	sent := 0
 	start := time.Now()
 	for time.Since(start) < round {
 		n, err := conn.Write(block)
@@ -208,7 +210,8 @@ func services(ctx context.Context, b *bench) error {
 		for _, keepAlive := range []bool{true, false} {
 			f := figure{name: "requests through a Service, new connections", unit: "x", goal: "0.85", higherIsBetter: true}
 			if keepAlive {
-				f.name, f.goal = "requests through a Service, keep-alive", "0.95"
+				f.name = "requests through a Service, keep-alive"
+				f.goal = "0.95"
 			}
 			var rate float64
 			for i := range b.runs + 1 {
@@ -221,7 +224,8 @@ func services(ctx context.Context, b *bench) error {
 					return err
 				}
 				if i > 0 { // the first run is a warm-up
-					f.values, rate = append(f.values, service/direct), direct
+					f.values = append(f.values, service/direct)
+					rate = direct
 				}
 			}
 			f.baseline = fmt.Sprintf("direct: %.0f requests/s", rate)

@@ -133,7 +133,10 @@ func (s *proxySet) start(ctx context.Context, bin string) error {
 		},
 	} {
 		cmd := exec.Command(args[0], args[1:]...)
-		cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = s.dir, []string{"HOME=" + s.dir, "PATH=" + os.Getenv("PATH")}, log, log
+		cmd.Dir = s.dir
+		cmd.Env = []string{"HOME=" + s.dir, "PATH=" + os.Getenv("PATH")}
+		cmd.Stdout = log
+		cmd.Stderr = log
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		if err := cmd.Start(); err != nil {
 			return err

@@ -46,7 +46,8 @@ func pulls(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		ours.values, memory.values = append(ours.values, seconds(took)), append(memory.values, peak)
+		ours.values = append(ours.values, seconds(took))
+		memory.values = append(memory.values, peak)
 		if took, err = b.pullSkopeo(ctx, addr); err != nil {
 			return err
 		}

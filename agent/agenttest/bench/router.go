@@ -27,7 +27,8 @@ func routers(ctx context.Context, b *bench) error {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", "router", b.bin, strconv.Itoa(b.runs), routerRound.String())
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.Stdout, cmd.Stderr = b.out, os.Stderr
+	cmd.Stdout = b.out
+	cmd.Stderr = os.Stderr
 	return cmd.Run()
 }
 
@@ -113,7 +114,8 @@ func (b *bench) streamMemory(ctx context.Context, set *proxySet) error {
 	}
 	resident := figure{name: "router streaming 1 GB, peak resident memory", unit: "MB", goal: "30 MB"}
 	anonymous := figure{name: "  excluding the pages of the binary", unit: "MB"}
-	resident.baseline, anonymous.baseline = "idle: "+number(before["Rss"])+" MB", "idle: "+number(before["Anonymous"])+" MB"
+	resident.baseline = "idle: " + number(before["Rss"]) + " MB"
+	anonymous.baseline = "idle: " + number(before["Anonymous"]) + " MB"
 	for run := range min(b.runs, 4) {
 		done := make(chan error, 1)
 		go func() { done <- download(ctx, proxies[0], run%2 == 1, "large", streamBytes) }()
@@ -133,7 +135,8 @@ func (b *bench) streamMemory(ctx context.Context, set *proxySet) error {
 			}
 			rss, anon = max(rss, m["Rss"]), max(anon, m["Anonymous"])
 		}
-		resident.values, anonymous.values = append(resident.values, rss), append(anonymous.values, anon)
+		resident.values = append(resident.values, rss)
+		anonymous.values = append(anonymous.values, anon)
 	}
 	b.report(resident)
 	b.report(anonymous)

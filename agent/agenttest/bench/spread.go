@@ -232,7 +232,9 @@ func (c *meteredRegistry) image(name string) (ref string, size int64, err error)
 	if err != nil {
 		return "", 0, err
 	}
-	cfg.OS, cfg.Architecture, cfg.Config.Entrypoint = "linux", runtime.GOARCH, []string{"/demo"}
+	cfg.OS = "linux"
+	cfg.Architecture = runtime.GOARCH
+	cfg.Config.Entrypoint = []string{"/demo"}
 	if img, err = mutate.ConfigFile(img, cfg); err != nil {
 		return "", 0, err
 	}

@@ -150,7 +150,9 @@ func (ld *load) lost(name string) figure {
 	if len(ld.failed) > 0 {
 		f.baseline = fmt.Sprint(ld.reasons)
 	}
-	ld.total, ld.failed, ld.reasons = 0, nil, map[string]int{}
+	ld.total = 0
+	ld.failed = nil
+	ld.reasons = map[string]int{}
 	return f
 }
 
@@ -171,7 +173,8 @@ func cut(ctx context.Context, b *bench) error {
 			if err != nil {
 				return err
 			}
-			victim, from := "n3", "n1"
+			victim := "n3"
+			from := "n1"
 			if all.leader == victim {
 				victim = "n2"
 			}
@@ -190,7 +193,8 @@ func cut(ctx context.Context, b *bench) error {
 			for _, at := range ld.failed {
 				last = max(last, seconds(at.Sub(start)))
 			}
-			f.values, n.values = append(f.values, last), append(n.values, float64(len(ld.failed)))
+			f.values = append(f.values, last)
+			n.values = append(n.values, float64(len(ld.failed)))
 			total += ld.total
 			return nil
 		})

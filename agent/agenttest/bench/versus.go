@@ -267,7 +267,8 @@ func (c *contender) sampleIdle(ctx context.Context, o orchestrator, runs int) er
 				cpu += total - before[node].cpu[pid]
 			}
 			s.cpu = append(s.cpu, 100*cpu.Seconds()/u.at.Sub(before[node].at).Seconds())
-			s.pss, s.rss = append(s.pss, u.pss), append(s.rss, u.rss)
+			s.pss = append(s.pss, u.pss)
+			s.rss = append(s.rss, u.rss)
 		}
 		before = after
 	}

@@ -136,7 +136,8 @@ func (d *dockerCluster) boot(node string) error {
 	defer log.Close()
 	cmd := exec.Command("sh", "-ec", dockerInitScript, "sh", dockerPrefix, node, dir)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Setsid:       true,
 		Cloneflags:   syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS,

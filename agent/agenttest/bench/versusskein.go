@@ -51,7 +51,8 @@ func (b *bench) startSkeinCluster(ctx context.Context, files *beaconFiles) (orch
 func (s *skeinCluster) deploy(name string, replicas int) error {
 	flags := []string{"--no-wait"}
 	if !s.allowed {
-		flags, s.allowed = append(flags, "--allow"), true
+		flags = append(flags, "--allow")
+		s.allowed = true
 	}
 	return s.apply(fmt.Sprintf(beaconManifest, name, replicas, beaconImage, beaconMount, s.files.socketDir), flags...)
 }

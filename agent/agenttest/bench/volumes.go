@@ -138,7 +138,8 @@ func (b *bench) measureFailover(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			failover.values, early.values = append(failover.values, seconds(took)), append(early.values, float64(lost))
+			failover.values = append(failover.values, seconds(took))
+			early.values = append(early.values, float64(lost))
 			return nil
 		})
 		if err != nil {

@@ -31,7 +31,8 @@ func (l *lab) followPods(node string) (*podWatch, error) {
 	ctx, cancel := context.WithCancel(l.ctx)
 	socket := filepath.Join("/run/skein/lab", labName, node, "skein.sock")
 	cmd := exec.CommandContext(ctx, filepath.Join(l.b.bin, "skein"), "--socket", socket, "get", "pods", "-w", "-o", "wide", "--no-headers")
-	cmd.Env, cmd.Stderr = l.env, os.Stderr
+	cmd.Env = l.env
+	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()

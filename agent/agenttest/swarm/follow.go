@@ -106,7 +106,8 @@ func (m *machine) listen(ctx context.Context, leader string, onSync func()) {
 			m.removePod(state.KeyOf(k))
 		}
 		if !msg.GetMore() {
-			m.index, m.epoch = msg.GetIndex(), msg.GetEpoch()
+			m.index = msg.GetIndex()
+			m.epoch = msg.GetEpoch()
 			onSync()
 		}
 	}
@@ -204,7 +205,8 @@ func (m *machine) report(ctx context.Context) error {
 	first := true
 	for ctx.Err() == nil {
 		m.mu.Lock()
-		leader, pending := m.leader, m.assigned.pending
+		leader := m.leader
+		pending := m.assigned.pending
 		m.assigned.pending = map[state.Key]*skeinv1.PodStatus{}
 		m.mu.Unlock()
 		req := &skeinv1.ReportRequest{NodeStatus: self, NodeLabels: labels}
@@ -217,7 +219,9 @@ func (m *machine) report(ctx context.Context) error {
 			cancel()
 			m.finishReport(pending, err == nil, first)
 			if err == nil {
-				first, self, labels = false, nil, nil
+				first = false
+				self = nil
+				labels = nil
 			}
 		}
 		if !sleep(ctx, reportInterval) {

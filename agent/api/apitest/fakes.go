@@ -43,7 +43,8 @@ func NewConsensus() *Consensus {
 // SharedConsensus returns a Consensus whose store has other writers. They all use commit.
 func SharedConsensus(store *state.Store, commit func(context.Context, *logv1.Txn) (uint64, error)) *Consensus {
 	c := NewConsensus()
-	c.store, c.commit = store, commit
+	c.store = store
+	c.commit = commit
 	return c
 }
 

@@ -24,6 +24,7 @@ func (c *Chunks[M]) Read(b []byte) (int, error) {
 		c.Pending = msg.GetChunk()
 	}
 	n := copy(b, c.Pending)
-	c.Pending, c.BytesRead = c.Pending[n:], c.BytesRead+int64(n)
+	c.Pending = c.Pending[n:]
+	c.BytesRead += int64(n)
 	return n, nil
 }

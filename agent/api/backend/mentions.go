@@ -59,7 +59,9 @@ func (r redactor) redact(text string) string {
 		return noun + m[2] + name + m[4] + m[5] + hidden
 	})
 	return replace(forms.path, text, func(m []string) string {
-		before, first, rest := m[1], m[2], strings.Split(m[3][1:], "/")
+		before := m[1]
+		first := m[2]
+		rest := strings.Split(m[3][1:], "/")
 		kind, isKind := object.Lookup(first)
 		isKind = isKind && first == kind.Singular
 		switch {

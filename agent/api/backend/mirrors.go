@@ -79,7 +79,8 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		primary = storage.MirrorCopy{} // its last report is out of date
 	}
 
-	out.Flushes, out.FlushTime = primary.Flushes, primary.FlushTime
+	out.Flushes = primary.Flushes
+	out.FlushTime = primary.FlushTime
 	if out.Flushes > 0 {
 		out.FlushLatencyUs = out.FlushTime.Microseconds() / int64(out.Flushes)
 	}
@@ -87,13 +88,15 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		c := &skeinv1.MirrorCopyInfo{Node: m.Node, NodeStatus: UnreadyStatus(store, m.Node)}
 		report, known := reportOn(m)
 		if c.NodeStatus != "" {
-			report, known = storage.MirrorCopy{}, false
+			report = storage.MirrorCopy{}
+			known = false
 		}
 		var link mirrorstate.Mirror
 		if i := slices.IndexFunc(primary.Mirrors, func(x mirrorstate.Mirror) bool { return x.Node == m.Node }); i >= 0 {
 			link = primary.Mirrors[i]
 		}
-		c.Problem, c.RepairedBytes = report.Problem, link.Repaired
+		c.Problem = report.Problem
+		c.RepairedBytes = link.Repaired
 		if since, stale := record.StaleSince[m.Node]; stale {
 			c.StaleSince = since.Unix()
 		}
@@ -101,7 +104,8 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		case report.Failed:
 			c.State = CopyFailed
 		case m.InSync && report.Blank && report.Record.Formatted:
-			c.State, c.Problem = CopyFailed, "the node no longer has the data"
+			c.State = CopyFailed
+			c.Problem = "the node no longer has the data"
 		case m.Image == record.Primary:
 			c.State = CopyPrimary
 		case m.InSync:
@@ -109,9 +113,11 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		case c.NodeStatus != "":
 			c.State = CopyOutOfDate
 		case link.Total > 0 && link.Problem == "":
-			c.State, c.ResyncPercent = CopyResyncing, int32(min(99, 100*(link.Total-link.Remaining)/link.Total))
+			c.State = CopyResyncing
+			c.ResyncPercent = int32(min(99, 100*(link.Total-link.Remaining)/link.Total))
 		default:
-			c.State, c.Problem = CopyOutOfDate, cmp.Or(c.Problem, link.Problem)
+			c.State = CopyOutOfDate
+			c.Problem = cmp.Or(c.Problem, link.Problem)
 		}
 		if m.InSync && c.State != CopyFailed && c.NodeStatus == "" {
 			out.Current++

@@ -28,7 +28,8 @@ func MayNameOthers(kind string) bool {
 func RedactObject(obj runtime.Object, redact func(string) string) (changed bool) {
 	edit := func(text *string) {
 		if redacted := redact(*text); redacted != *text {
-			*text, changed = redacted, true
+			*text = redacted
+			changed = true
 		}
 	}
 	switch o := obj.(type) {

@@ -21,7 +21,8 @@ func (s *Server) NewMeta(namespace, name string) metav1.ObjectMeta {
 // PutSystemSecret returns the operations that write a Secret in the system namespace, and create that
 // namespace if necessary.
 func (s *Server) PutSystemSecret(name string, data map[string][]byte) (ops []*logv1.Op, err error) {
-	stored, key := s.Cfg.Consensus.Store(), state.Key{Kind: object.KindSecret, Namespace: ingress.SystemNamespace, Name: name}
+	stored := s.Cfg.Consensus.Store()
+	key := state.Key{Kind: object.KindSecret, Namespace: ingress.SystemNamespace, Name: name}
 	if row, exists := stored.Get(state.Key{Kind: object.KindNamespace, Name: key.Namespace}); !exists {
 		ns := &corev1.Namespace{ObjectMeta: s.NewMeta("", key.Namespace), Status: corev1.NamespaceStatus{Phase: corev1.NamespaceActive}}
 		op, err := object.Put(ns, 0)

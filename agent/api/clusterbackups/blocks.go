@@ -69,7 +69,8 @@ func (e *blockExport) image(ctx context.Context, send func(*exportMessage) error
 func (e *blockExport) group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, claim *corev1.PersistentVolumeClaim) (saved *skeinv1.SavedVolume, err error) {
 	err = e.sendPart(send, part, func(sink blocks.Sink, end *skeinv1.ExportPartEnd) (err error) {
 		saved, err = e.volumes.WriteBlocks(ctx, claim.Namespace, claim.Name, e.key, sink)
-		end.Namespace, end.Claims = claim.Namespace, savedClaims(claim, saved)
+		end.Namespace = claim.Namespace
+		end.Claims = savedClaims(claim, saved)
 		return err
 	})
 	return saved, err
@@ -80,10 +81,11 @@ func (e *blockExport) sendPart(send func(*exportMessage) error, part *skeinv1.Ex
 	if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Part{Part: part}}); err != nil {
 		return err
 	}
-	batches, end := blocks.NewBatcher(chunkSize, func(b blocks.Batch) error {
+	batches := blocks.NewBatcher(chunkSize, func(b blocks.Batch) error {
 		m := &skeinv1.ExportBlocks{Put: b.Put, Data: b.Data, Append: b.Append}
 		return send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Blocks{Blocks: m}})
-	}), &skeinv1.ExportPartEnd{}
+	})
+	end := &skeinv1.ExportPartEnd{}
 	if err := write(messageSink{batches, e.known}, end); err != nil {
 		return err
 	}

@@ -54,7 +54,9 @@ func (w *world) exportBlocks(stored map[blocks.ID][]byte) (parts [][]byte, recei
 		put, _ := blocks.ParseRefs(m.GetBlocks().GetPut())
 		data := m.GetBlocks().GetData()
 		for _, ref := range put {
-			stored[ref.ID], data, received = data[:ref.Size], data[ref.Size:], received+ref.Size
+			stored[ref.ID] = data[:ref.Size]
+			data = data[ref.Size:]
+			received += ref.Size
 		}
 		appended, _ := blocks.ParseRefs(m.GetBlocks().GetAppend())
 		for _, ref := range appended {

@@ -113,7 +113,9 @@ func simulate(groups [][]*corev1.Pod, _ []scheduling.Claim) ([]scheduling.Choice
 
 func start(t *testing.T) *world {
 	w := &world{World: apitest.Start(t), blobs: blobs{data: map[string]string{}}}
-	w.Backend.Cfg.Images, w.Backend.Cfg.Backups, w.Backend.Cfg.Simulate = w.blobs, archiver{}, simulate
+	w.Backend.Cfg.Images = w.blobs
+	w.Backend.Cfg.Backups = archiver{}
+	w.Backend.Cfg.Simulate = simulate
 	w.client = skeinv1connect.NewClusterBackupServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 	return w
 }
@@ -184,7 +186,8 @@ func (w *world) export(namespace string) (*backup, error) {
 		return nil, err
 	}
 	defer stream.Close()
-	b, kind := &backup{}, skeinv1.ExportPartKind_EXPORT_PART_KIND_UNSPECIFIED
+	b := &backup{}
+	kind := skeinv1.ExportPartKind_EXPORT_PART_KIND_UNSPECIFIED
 	for {
 		m, err := stream.Receive()
 		switch {

@@ -36,7 +36,8 @@ import (
 func (r *restore) isCopy() bool { return r.req.GetInto() != "" }
 
 func (r *restore) checkCopy() error {
-	from, into := r.req.GetNamespace(), r.req.GetInto()
+	from := r.req.GetNamespace()
+	into := r.req.GetInto()
 	switch {
 	case into == "":
 	case from == "":
@@ -103,7 +104,9 @@ func (r *restore) selectCopy() error {
 	for _, b := range all[*cluster.BackupSchedule](r.objects) {
 		c.notes = append(c.notes, "left out backup schedule "+b.Name+": it backs up the original")
 	}
-	r.objects, r.out.Into, r.out.Notes = out, c.into, c.notes
+	r.objects = out
+	r.out.Into = c.into
+	r.out.Notes = c.notes
 	return nil
 }
 
@@ -218,7 +221,9 @@ func (c *copier) exclusion(obj object.Object) string {
 // isProvisioned reports whether a claim without data would get a new volume in the copy.
 func (c *copier) isProvisioned(claim *corev1.PersistentVolumeClaim) bool {
 	claim = claim.DeepCopy()
-	claim.Namespace, claim.UID, claim.Spec.VolumeName = c.into, "", ""
+	claim.Namespace = c.into
+	claim.UID = ""
+	claim.Spec.VolumeName = ""
 	offer := c.storage.Offer(claim)
 	return offer.WaitReason == "" && !slices.ContainsFunc(offer.Volumes, storage.IsManual)
 }
@@ -272,7 +277,8 @@ func (c *copier) isOwnAccount(s rbacv1.Subject) bool {
 func (c *copier) confine(obj object.Object) (changes []string) {
 	switch obj := obj.(type) {
 	case *corev1.Namespace:
-		changes, c.target = confineNamespace(obj), obj
+		changes = confineNamespace(obj)
+		c.target = obj
 	case *corev1.Service:
 		changes = confineService(obj)
 	case *corev1.PersistentVolumeClaim:
@@ -291,7 +297,8 @@ func (c *copier) confine(obj object.Object) (changes []string) {
 		changes = append(changes, confinePods(template.Spec)...)
 	}
 	if k := object.KindOf(obj); k.Suspend != nil && (k.Ended == nil || !k.Ended(obj)) {
-		*k.Suspend(obj), changes = new(true), append(changes, "suspended")
+		*k.Suspend(obj) = new(true)
+		changes = append(changes, "suspended")
 	}
 	return changes
 }
@@ -322,19 +329,26 @@ func confineNamespace(ns *corev1.Namespace) []string {
 func confineService(svc *corev1.Service) (changes []string) {
 	s := &svc.Spec
 	if s.Type == corev1.ServiceTypeNodePort || s.Type == corev1.ServiceTypeLoadBalancer {
-		s.Type, changes = corev1.ServiceTypeClusterIP, []string{"not published outside the cluster"}
+		s.Type = corev1.ServiceTypeClusterIP
+		changes = []string{"not published outside the cluster"}
 	} else if len(s.ExternalIPs) > 0 || svc.Annotations[networking.AnnotationPublish] != "" {
 		changes = []string{"not published outside the cluster"}
 	}
 	delete(svc.Annotations, networking.AnnotationPublish)
 	delete(svc.Annotations, networking.AnnotationComposePorts)
-	s.ExternalIPs, s.ExternalTrafficPolicy, s.HealthCheckNodePort = nil, "", 0
-	s.LoadBalancerIP, s.LoadBalancerClass, s.LoadBalancerSourceRanges, s.AllocateLoadBalancerNodePorts = "", nil, nil, nil
+	s.ExternalIPs = nil
+	s.ExternalTrafficPolicy = ""
+	s.HealthCheckNodePort = 0
+	s.LoadBalancerIP = ""
+	s.LoadBalancerClass = nil
+	s.LoadBalancerSourceRanges = nil
+	s.AllocateLoadBalancerNodePorts = nil
 	for i := range s.Ports {
 		s.Ports[i].NodePort = 0
 	}
 	if !networking.Headless(svc) {
-		s.ClusterIP, s.ClusterIPs = "", nil
+		s.ClusterIP = ""
+		s.ClusterIPs = nil
 	}
 	return changes
 }
@@ -343,12 +357,15 @@ func confinePods(spec *corev1.PodSpec) (changes []string) {
 	if spec.PriorityClassName != "" { // it would let the copy preempt other Pods
 		changes = append(changes, "removed the priority class "+spec.PriorityClassName)
 	}
-	spec.PriorityClassName, spec.Priority, spec.PreemptionPolicy = "", nil, nil
+	spec.PriorityClassName = ""
+	spec.Priority = nil
+	spec.PreemptionPolicy = nil
 	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
 		for i := range c.Ports {
 			if p := &c.Ports[i]; p.HostPort != 0 {
 				changes = append(changes, fmt.Sprintf("removed the host port %d", p.HostPort))
-				p.HostPort, p.HostIP = 0, ""
+				p.HostPort = 0
+				p.HostIP = ""
 			}
 		}
 	}

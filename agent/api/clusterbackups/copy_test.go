@@ -82,7 +82,8 @@ func TestCopyTakesNothingFromTheOriginal(t *testing.T) {
 	w.MustApply(production)
 	w.MustApply(databaseDefinition)
 	w.Put(database("main", 1))
-	b, before := w.mustExport(""), w.versionsOutside()
+	b := w.mustExport("")
+	before := w.versionsOutside()
 	run := func(phase skeinv1.RestorePhase) *skeinv1.RestoreClusterResponse {
 		return w.mustRestore(b, &request{Phase: phase, Namespace: "shop", Into: "staging", Replace: true})
 	}

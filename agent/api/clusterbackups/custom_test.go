@@ -100,7 +100,8 @@ func (w *world) restoreAll(b *backup, namespace string, replace bool) *skeinv1.R
 
 func TestRestoreOperatedDatabase(t *testing.T) {
 	old := startOperated(t)
-	b, w := old.mustExport(""), start(t)
+	b := old.mustExport("")
+	w := start(t)
 	w.mustRestore(b, &request{Phase: plan})
 	w.mustRestore(b, &request{Phase: prepare})
 	if w.get(databases, "main") != nil || len(w.claim("data").OwnerReferences) > 0 {
@@ -136,10 +137,12 @@ func TestRestoreOperatedDatabase(t *testing.T) {
 }
 
 func TestRestoreOverRecreatedCustomObject(t *testing.T) {
-	b, w := startOperated(t).mustExport("shop"), start(t)
+	b := startOperated(t).mustExport("shop")
+	w := start(t)
 	w.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}\n---" + databaseDefinition)
 	live := database("main", 2)
-	live.UID, live.Content["status"] = "recreated", map[string]any{"live": true}
+	live.UID = "recreated"
+	live.Content["status"] = map[string]any{"live": true}
 	w.Put(live)
 	for _, tt := range []struct {
 		replace bool
@@ -176,7 +179,8 @@ func TestRestoreRecordsStoredVersions(t *testing.T) {
 }
 
 func TestPlanRejectsUnreadableCustomObjects(t *testing.T) {
-	b, w := startOperated(t).mustExport(""), start(t)
+	b := startOperated(t).mustExport("")
+	w := start(t)
 	unknown := &backup{objects: bytes.ReplaceAll(b.objects, []byte("db.test/v1"), []byte("other.test/v1"))}
 	if _, err := w.restore(unknown, &request{Phase: plan}); err == nil || !strings.Contains(err.Error(), "unknown kind") {
 		t.Errorf("without a definition: got %v", err)
@@ -214,7 +218,8 @@ func TestRestoreGatewayClaims(t *testing.T) {
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: web, namespace: shop},
  spec: {gatewayClassName: edge, listeners: [{name: http, port: 80, protocol: HTTP}]}}`)
-	since, gateway := time.Unix(1e9, 0).UTC(), old.get(builtin.Gateways, "web")
+	since := time.Unix(1e9, 0).UTC()
+	gateway := old.get(builtin.Gateways, "web")
 	kind.SetJSONAnnotation(gateway, ingress.AnnotationClaims, ingress.Claims{Created: since, Hosts: map[string]time.Time{"free.test": since, "taken.test": since}})
 	old.Put(gateway)
 	w.MustApply(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: live}, spec: {rules: [{host: taken.test,
@@ -237,7 +242,8 @@ func TestRestoreDoesNotNeedWebhooks(t *testing.T) {
 	old.MustApply(`{apiVersion: admissionregistration.k8s.io/v1, kind: MutatingWebhookConfiguration, metadata: {name: injector},
  webhooks: [{name: inject.db.test, admissionReviewVersions: [v1], sideEffects: None, clientConfig: {service: {namespace: shop, name: missing}},
   rules: [{apiGroups: ["*"], apiVersions: ["*"], operations: ["*"], resources: ["*"]}]}]}`)
-	b, w := old.mustExport("shop"), start(t)
+	b := old.mustExport("shop")
+	w := start(t)
 	out := w.restoreAll(b, "", false)
 	if last := out.GetApplied()[len(out.GetApplied())-1]; last.GetObject().GetName() != "injector" {
 		t.Errorf("the last object is %v, want the webhook configuration", last)

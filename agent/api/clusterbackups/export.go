@@ -123,7 +123,8 @@ func (e archiveExport) image(ctx context.Context, send func(*exportMessage) erro
 func (e archiveExport) group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, claim *corev1.PersistentVolumeClaim) (saved *skeinv1.SavedVolume, err error) {
 	err = sendPart(send, part, func(w io.Writer, end *skeinv1.ExportPartEnd) (err error) {
 		saved, err = e.saveGroup(ctx, w, claim)
-		end.Namespace, end.Claims = claim.Namespace, savedClaims(claim, saved)
+		end.Namespace = claim.Namespace
+		end.Claims = savedClaims(claim, saved)
 		return err
 	})
 	return saved, err
@@ -148,7 +149,8 @@ func sendPart(send func(*exportMessage) error, part *skeinv1.ExportPart, write f
 	if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Part{Part: part}}); err != nil {
 		return err
 	}
-	chunks, end := &chunkWriter{send: send, sum: sha256.New()}, &skeinv1.ExportPartEnd{}
+	chunks := &chunkWriter{send: send, sum: sha256.New()}
+	end := &skeinv1.ExportPartEnd{}
 	w := bufio.NewWriterSize(chunks, chunkSize)
 	if err := write(w, end); err != nil {
 		return err

@@ -87,7 +87,8 @@ func (c *refCache) put(image blocks.ID, refs []blocks.Ref) {
 	defer c.mu.Unlock()
 	c.refs += len(refs) - len(c.images[image])
 	if c.images == nil || c.refs > maxCachedRefs {
-		c.images, c.refs = map[blocks.ID][]blocks.Ref{}, len(refs)
+		c.images = map[blocks.ID][]blocks.Ref{}
+		c.refs = len(refs)
 	}
 	c.images[image] = refs
 }

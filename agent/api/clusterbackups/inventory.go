@@ -37,7 +37,8 @@ func (inv *inventory) warn(format string, args ...any) {
 }
 
 func (inv *inventory) fail(hint, format string, args ...any) {
-	inv.problems, inv.hint = append(inv.problems, fmt.Sprintf(format, args...)), cmp.Or(inv.hint, hint)
+	inv.problems = append(inv.problems, fmt.Sprintf(format, args...))
+	inv.hint = cmp.Or(inv.hint, hint)
 }
 
 // takeInventory reads the objects at one log index, and checks that all data is available.
@@ -150,7 +151,8 @@ func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.Pers
 		}
 	}
 	for _, claim := range all[*corev1.PersistentVolumeClaim](scope) {
-		volume, flag := byName[claim.Spec.VolumeName], backend.NamespaceFlag(claim.Namespace)
+		volume := byName[claim.Spec.VolumeName]
+		flag := backend.NamespaceFlag(claim.Namespace)
 		switch {
 		case claim.Spec.VolumeName == "":
 		case manifest.SkipRestore(claim): // it is being deleted, or is deleted together with its Pod
@@ -203,7 +205,8 @@ func (s *Server) addImages(ctx context.Context, inv *inventory, pods []*corev1.P
 	}
 	for _, pod := range pods {
 		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-			ref, digest := podspec.FamiliarImage(c.Image), object.PinnedImage(pod, c.Name)
+			ref := podspec.FamiliarImage(c.Image)
+			digest := object.PinnedImage(pod, c.Name)
 			if own := object.NamespaceImage(pod.Namespace, ref); tags[own] != "" {
 				ref = own
 			}

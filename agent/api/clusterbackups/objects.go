@@ -183,7 +183,8 @@ func (n *dependencies) add(obj object.Object) {
 	}
 	for _, c := range slices.Concat(template.Spec.InitContainers, template.Spec.Containers) {
 		ref := podspec.FamiliarImage(c.Image)
-		n.images[ref], n.images[object.NamespaceImage(obj.GetNamespace(), ref)] = true, true
+		n.images[ref] = true
+		n.images[object.NamespaceImage(obj.GetNamespace(), ref)] = true
 		if _, digest, ok := strings.Cut(c.Image, "@"); ok {
 			n.images[digest] = true
 		}

@@ -64,7 +64,8 @@ func order(objects []*manifest.Saved) []*manifest.Saved {
 	for _, s := range objects {
 		for _, ref := range s.Original().GetOwnerReferences() {
 			if owner := byUID[ref.UID]; owner != nil {
-				s.Owners, owner.Dependents = append(s.Owners, owner), append(owner.Dependents, s)
+				s.Owners = append(s.Owners, owner)
+				owner.Dependents = append(owner.Dependents, s)
 			}
 		}
 	}

@@ -279,7 +279,9 @@ func (u *placementUnit) absorb(other *placementUnit, byClaim map[state.Key]*plac
 			byClaim[claimKey(g.GetNamespace(), name)] = u
 		}
 	}
-	u.groups, u.pods, u.size = append(u.groups, other.groups...), append(u.pods, other.pods...), u.size+other.size
+	u.groups = append(u.groups, other.groups...)
+	u.pods = append(u.pods, other.pods...)
+	u.size += other.size
 	if u.node == "" {
 		u.node = other.node
 	}
@@ -299,7 +301,8 @@ func (r *restore) chooseNodes(units []*placementUnit) error {
 	})
 	levels := make([]relaxation, len(units))
 	for {
-		groups, volumes := make([][]*corev1.Pod, len(units)), make([]scheduling.Claim, len(units))
+		groups := make([][]*corev1.Pod, len(units))
+		volumes := make([]scheduling.Claim, len(units))
 		for i, u := range units {
 			groups[i], volumes[i] = u.request(levels[i])
 		}

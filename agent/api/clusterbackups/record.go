@@ -70,7 +70,8 @@ func (s *Server) setLastBackup(ctx context.Context, id string, started time.Time
 	for batch := range slices.Chunk(members, batchObjects) {
 		_, err := s.Store.RecordBackup(ctx, batch, func(_ int, status *backup.Status) []backup.Event {
 			if !status.ClusterAt.After(at) || status.ClusterAt.After(s.Cfg.Now()) { // a slower backup may finish later
-				status.ClusterID, status.ClusterAt = id, at
+				status.ClusterID = id
+				status.ClusterAt = at
 			}
 			return nil
 		})

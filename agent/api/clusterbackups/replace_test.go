@@ -147,7 +147,8 @@ func TestReplaceStopsMembersThatAreNewerThanTheBackup(t *testing.T) {
 	}
 
 	// A backup of the stopped cluster restores running workloads.
-	other, during := start(t), w.mustExport("")
+	other := start(t)
+	during := w.mustExport("")
 	other.restoreAll(during, "", false)
 	if n := *other.get(object.KindStatefulSet, "pg").(*appsv1.StatefulSet).Spec.Replicas; n != 3 || len(other.held()) > 0 {
 		t.Errorf("a backup from during the restore gives %d replicas and the held claims %v, want 3 and none", n, other.held())
@@ -174,7 +175,8 @@ func TestServicesStartAfterTheirDependencies(t *testing.T) {
 		old.MustApply(fmt.Sprintf(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: %s, namespace: shop, labels: {app: %[1]s}, annotations: {compose.skein.dev/depends-on: %q}},
   spec: {selector: {matchLabels: {app: %[1]s}}, template: {metadata: {labels: {app: %[1]s}}, spec: {containers: [{name: c, image: "db:1"}]}}}}`, name, dependsOn))
 	}
-	b, w := old.mustExport(""), start(t)
+	b := old.mustExport("")
+	w := start(t)
 	w.mustRestore(b, &request{Phase: prepare})
 	w.bind("data", "n1")
 	w.bind("wal", "n1")
@@ -194,7 +196,8 @@ func TestServicesStartAfterTheirDependencies(t *testing.T) {
 
 	// With Replace, a claim is held until the step of its service.
 	w.MustApply(strings.Replace(shop, "metadata: {name: db, namespace: shop}", "metadata: {name: db, namespace: shop, labels: {app: db}, annotations: {compose.skein.dev/depends-on: cache}}", 1))
-	w.blobs.data, w.Backend.Cfg.Images = old.blobs.data, old.blobs
+	w.blobs.data = old.blobs.data
+	w.Backend.Cfg.Images = old.blobs
 	b = w.mustExport("")
 	w.prepareReplace(b)
 	for step, want := range []int{2, 0} {

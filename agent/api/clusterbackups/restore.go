@@ -195,7 +195,8 @@ func (r *restore) classifyGroups() error {
 	var conflicts []string
 	for _, g := range r.groups {
 		var withData []string
-		restored, lost := 0, 0
+		restored := 0
+		lost := 0
 		for _, name := range g.GetClaims() {
 			key := claimKey(g.GetNamespace(), name)
 			claim, volume, err := r.current(key)

@@ -67,7 +67,8 @@ func (r *restore) restoreSettings(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		next.Spec.SealedKeys, next.Spec.Paused = sealed, true
+		next.Spec.SealedKeys = sealed
+		next.Spec.Paused = true
 		stored, err := r.createSetting(ctx, next, "backup schedule", "skein backup create --schedule")
 		if err != nil {
 			return err
@@ -93,7 +94,8 @@ func (r *restore) restoreSettings(ctx context.Context) error {
 func (r *restore) restoreZones(ctx context.Context) error {
 	for _, z := range all[*dnszone.DNSZone](r.objects) {
 		next := &dnszone.DNSZone{ObjectMeta: r.newMeta(z.Name), Spec: z.Spec}
-		next.Spec.Paused, next.Spec.TakeOver = !z.Spec.CertificatesOnly, 0 // challenges of two clusters do not conflict
+		next.Spec.Paused = !z.Spec.CertificatesOnly // challenges of two clusters do not conflict
+		next.Spec.TakeOver = 0
 		stored, err := r.createSetting(ctx, next, "DNS zone", "skein dns add")
 		if err != nil {
 			return err
@@ -130,7 +132,8 @@ func (h *handler) ResumeBackupSchedule(ctx context.Context, req *skeinv1.ResumeB
 
 		out.Resumed = b.Spec.Paused
 		if b.Spec.Paused {
-			b.ObjectMeta, b.Spec.Paused = h.newMeta(b.Name), false // the first backup is due now, and not overdue
+			b.ObjectMeta = h.newMeta(b.Name)
+			b.Spec.Paused = false // the first backup is due now, and not overdue
 		}
 		return b, nil
 	}})

@@ -30,7 +30,8 @@ func (w *world) notifications() skeinv1connect.NotificationServiceClient {
 }
 
 func TestSchedulesAndTargetsAreRestoredPaused(t *testing.T) {
-	old, ctx := startShop(t), t.Context()
+	old := startShop(t)
+	ctx := t.Context()
 	for name, namespace := range map[string]string{"all": "", "shop": "shop"} {
 		sealed, _ := old.Backend.Cfg.Sealer.Seal([]byte("credentials"), "backupschedule\x00"+name)
 		old.Put(&cluster.BackupSchedule{
@@ -115,7 +116,8 @@ func TestRestoredVolumesShowTheirBackup(t *testing.T) {
 	for want, req := range map[string]*request{id: {Replace: true}, "": {SkipExisting: true}} {
 		t.Run(want, func(t *testing.T) {
 			w := startShop(t)
-			req.Phase, req.BackupId = workloads, id
+			req.Phase = workloads
+			req.BackupId = id
 			w.mustRestore(w.mustExport(""), req)
 			list, err := volumes.List(w.Consensus.Store())
 			if err != nil || len(list) != 2 {

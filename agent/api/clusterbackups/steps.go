@@ -27,7 +27,8 @@ func serviceOf(s *manifest.Saved) string {
 
 // stepsOf divides the objects of the last phase into at least one step, and keeps their order.
 func stepsOf(saved []*manifest.Saved) []step {
-	dependents, depth := shutdown.Dependents{}, map[string]int{}
+	dependents := shutdown.Dependents{}
+	depth := map[string]int{}
 	for _, s := range saved {
 		if s.Kind.PodTemplate != nil {
 			depth[serviceOf(s)] = 0
@@ -42,7 +43,8 @@ func stepsOf(saved []*manifest.Saved) []step {
 				continue
 			}
 			for _, other := range others {
-				depth[other], deeper = last+1, true
+				depth[other] = last + 1
+				deeper = true
 			}
 		}
 		if deeper {
@@ -76,11 +78,13 @@ func isSuspended(s *manifest.Saved) bool {
 
 // start runs the requested step, or all steps. everything holds the objects of all phases.
 func (r *restore) start(ctx context.Context, steps []step, everything []*manifest.Saved) error {
-	from, to := 0, len(steps)
+	from := 0
+	to := len(steps)
 	if n := int(r.req.GetStep()); n < 0 || n > len(steps) {
 		return backend.BadRequest("the restore has no step %d", n)
 	} else if n > 0 {
-		from, to = n-1, n
+		from = n - 1
+		to = n
 	}
 	var earlier, now, later []*manifest.Saved
 	for i, s := range steps {

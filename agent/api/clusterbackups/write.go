@@ -102,7 +102,8 @@ func (r *restore) commit(ctx context.Context, saved []*manifest.Saved) (results 
 		if err != nil {
 			return results, err
 		}
-		results, saved = append(results, done...), saved[n:]
+		results = append(results, done...)
+		saved = saved[n:]
 	}
 	return results, nil
 }

@@ -28,7 +28,8 @@ func commandContext(t testing.TB, verb string) context.Context {
 // applyAll applies a manifest and returns the result line of each object.
 func applyAll(w *apitest.World, req *skeinv1.ApplyRequest, manifest string) (string, *skeinv1.ApplyResponse, error) {
 	w.T.Helper()
-	req.Manifest, req.Filename = []byte(manifest), "t.yaml"
+	req.Manifest = []byte(manifest)
+	req.Filename = "t.yaml"
 	out, err := w.Root.Apply(commandContext(w.T, "skein apply"), req)
 	var lines []string
 	for _, a := range out.GetApplied() {
@@ -189,7 +190,8 @@ func TestWorkloadDiffShowsOnlyChanges(t *testing.T) {
 		{object.KindReplicaSet, "spec: {selector", "spec: {replicas: 3, selector", "- replicas: 1 + replicas: 3"},
 	} {
 		t.Run(tt.kind, func(t *testing.T) {
-			w, text := apitest.New(t), fmt.Sprintf(apitest.MinimalManifests[tt.kind], "one")
+			w := apitest.New(t)
+			text := fmt.Sprintf(apitest.MinimalManifests[tt.kind], "one")
 			w.MustApply(text)
 			index := w.Consensus.Store().Index()
 			for manifest, want := range map[string]string{text: "", strings.Replace(text, tt.from, tt.to, 1): tt.want} {

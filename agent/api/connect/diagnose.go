@@ -80,7 +80,8 @@ func (x *explainHandler) CheckSites(ctx context.Context, req *skeinv1.CheckSites
 	if err != nil {
 		return nil, err
 	}
-	resp.AgeMs, resp.Note = age.Milliseconds(), x.PartialNote()
+	resp.AgeMs = age.Milliseconds()
+	resp.Note = x.PartialNote()
 	return resp, nil
 }
 
@@ -94,6 +95,7 @@ func (x *explainHandler) ListRouters(ctx context.Context, _ *skeinv1.ListRouters
 	if err != nil {
 		return nil, err
 	}
-	resp.AgeMs, resp.Note = age.Milliseconds(), x.PartialNote()
+	resp.AgeMs = age.Milliseconds()
+	resp.Note = x.PartialNote()
 	return resp, nil
 }

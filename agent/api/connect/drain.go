@@ -31,9 +31,11 @@ import (
 // Repeating the call only follows the drain's progress. Pods that have not moved by the deadline
 // stay on the node.
 func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, stream skeinv1connect.ClusterServiceDrainServerStream) error {
-	name, by := req.GetNode(), c.Writer(ctx)
+	name := req.GetNode()
+	by := c.Writer(ctx)
 	if caller := backend.CallerFrom(ctx); caller.ShutsDownOwnNode(req) {
-		name, by = strings.TrimPrefix(caller.Name, "root@"), by.From(store.FromShutdown)
+		name = strings.TrimPrefix(caller.Name, "root@")
+		by = by.From(store.FromShutdown)
 	}
 	ref := &skeinv1.ObjectRef{Kind: "node", Name: name}
 	if _, ok := c.Node(name); !ok {
@@ -194,7 +196,8 @@ func (d *drain) follow(ctx context.Context, timeout time.Duration) error {
 			return err
 		}
 		if route := d.leavingRoute(); s.Done && s.Error == "" && route != "" {
-			s.Done, s.Summary = false, s.Summary+"; "+route
+			s.Done = false
+			s.Summary = s.Summary + "; " + route
 		}
 		if s.Done {
 			if err := d.clearRequest(ctx); err != nil {
@@ -273,7 +276,8 @@ func (d *drain) progress() (diagnose.Progress, error) {
 	if err != nil {
 		return diagnose.Progress{}, err
 	}
-	d.remaining, d.daemonPods = nil, 0
+	d.remaining = nil
+	d.daemonPods = 0
 	for _, p := range pods {
 		switch {
 		case core.PodFinished(p):
@@ -285,7 +289,8 @@ func (d *drain) progress() (diagnose.Progress, error) {
 	}
 	onNode := map[string]bool{}
 	for _, p := range d.remaining {
-		onNode[string(p.UID)], d.seen[string(p.UID)] = true, p
+		onNode[string(p.UID)] = true
+		d.seen[string(p.UID)] = p
 	}
 	moved := make([]*corev1.Pod, 0, len(d.seen))
 	var s diagnose.Progress
@@ -318,17 +323,21 @@ func (d *drain) progress() (diagnose.Progress, error) {
 	case len(d.remaining) == 0 && volumes != "":
 		s.Summary = "no Pods remain on " + d.node + "; still moving the data of " + volumes
 	case len(d.remaining) == 0 && len(degraded) == 0:
-		s.Summary, s.Done = d.emptyText(), true
+		s.Summary = d.emptyText()
+		s.Done = true
 		d.awaitDNS(&s, node)
 	case len(d.remaining) == 0:
 		s.Summary = d.emptyText() + "; waiting for " + strings.Join(degraded, ", ")
 	case d.request.Reason == object.ReasonDrain && !node.Spec.Unschedulable:
-		s.Done, s.ExitCode = true, backend.ExitFailed
+		s.Done = true
+		s.ExitCode = backend.ExitFailed
 		s.Error = fmt.Sprintf("node %s was uncordoned during the drain; %s on it", d.node, podsRemain(len(d.remaining)))
 	case d.request.Reason == object.ReasonShutdown && !d.stuckSince.IsZero() && (d.pinned.count() == len(d.remaining) && volumes == "" || time.Since(d.stuckSince) > stuckTimeout):
-		s.Done, s.Summary = true, fmt.Sprintf("%s on %s and will stop when the node shuts down: no other node can take over", podsRemain(len(d.remaining)), d.node)
+		s.Done = true
+		s.Summary = fmt.Sprintf("%s on %s and will stop when the node shuts down: no other node can take over", podsRemain(len(d.remaining)), d.node)
 	case permanent == len(d.remaining) && volumes == "":
-		s.Done, s.ExitCode = true, backend.ExitUnsafe
+		s.Done = true
+		s.ExitCode = backend.ExitUnsafe
 		s.Error = fmt.Sprintf("%s on %s, which is cordoned: %s", podsRemain(len(d.remaining)), d.node, strings.Join(append(d.pinned.reasons(d.node), blocked...), "; "))
 		if d.pinned.count() == len(d.remaining) {
 			s.Hint = `cancel the drain with "skein node uncordon ` + d.node + `"`
@@ -350,9 +359,11 @@ func (d *drain) awaitDNS(s *diagnose.Progress, node *corev1.Node) {
 	d.awaitsDNS = departure.Waits(time.Since(d.start))
 	switch {
 	case d.awaitsDNS && !node.Spec.Unschedulable:
-		s.ExitCode, s.Error = backend.ExitFailed, "node "+d.node+" was uncordoned during the drain, and returns to the DNS records"
+		s.ExitCode = backend.ExitFailed
+		s.Error = "node " + d.node + " was uncordoned during the drain, and returns to the DNS records"
 	case d.awaitsDNS:
-		s.Summary, s.Done = s.Summary+"; "+departure.Reason, false
+		s.Summary = s.Summary + "; " + departure.Reason
+		s.Done = false
 	case departure.Warning != "":
 		s.Lines = append(s.Lines, "warning: "+departure.Warning)
 	}
@@ -372,7 +383,8 @@ func (d *drain) awaitsVoteTransfer() bool {
 	if err != nil {
 		return false
 	}
-	voters, eligible := 0, 0
+	voters := 0
+	eligible := 0
 	for _, m := range members {
 		if m.Voter {
 			voters++

@@ -16,7 +16,8 @@ import (
 )
 
 func TestDrainWaitsForTheProvidersRoute(t *testing.T) {
-	w, addr := apitest.New(t), netip.MustParseAddr("203.0.113.7")
+	w := apitest.New(t)
+	addr := netip.MustParseAddr("203.0.113.7")
 	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
 	put := func(holder, routedTo string) {
 		w.Put(&object.AddressPool{

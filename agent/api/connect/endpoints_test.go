@@ -22,7 +22,11 @@ func TestEndpointsAreComputedOnRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	port, name, node, ready, notReady := int32(8080), "", "n1", true, false
+	port := int32(8080)
+	name := ""
+	node := "n1"
+	ready := true
+	notReady := false
 	w.Put(&discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "s", Labels: map[string]string{object.LabelServiceName: "web"}, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(svc)}},
 		AddressType: discoveryv1.AddressTypeIPv4, Ports: []discoveryv1.EndpointPort{{Port: &port, Name: &name}},

@@ -28,7 +28,8 @@ func TestExplainFailedStatefulSetUpdate(t *testing.T) {
 	set.Status = appsv1.StatefulSetStatus{ObservedGeneration: set.Generation, CurrentRevision: "db0-one", UpdateRevision: "db0-two"}
 	w.Put(set)
 	putPod(w, "db0-0", 80, false, func(p *corev1.Pod) {
-		p.OwnerReferences, p.Labels = []metav1.OwnerReference{object.ControllerRef(set)}, map[string]string{appsv1.ControllerRevisionHashLabelKey: "db0-two"}
+		p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(set)}
+		p.Labels = map[string]string{appsv1.ControllerRevisionHashLabelKey: "db0-two"}
 		p.Status.ContainerStatuses = []corev1.ContainerStatus{{
 			Name: "c", RestartCount: 2, State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}},
 			LastTerminationState: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 1, Reason: "Error"}},

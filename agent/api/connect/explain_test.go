@@ -127,7 +127,8 @@ func TestExplainNodeWithoutLeader(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.Name, n.UID = "n2", "n2"
+	n.Name = "n2"
+	n.UID = "n2"
 	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}}
 	w.Put(n)
 	wantExplanation(w, "node", "n2", "node/n2 has been ready since")

@@ -16,11 +16,13 @@ func shopMap(name string) string {
 func TestManifestInsideProseFilePrunesNothing(t *testing.T) {
 	w := apitest.New(t)
 	files := []string{shopMap("a"), shopMap("b"), "Hi Anna,\n\n```yaml\n" + shopMap("mail") + "```\nbye\n"}
-	text, starts := strings.Join(files[:2], "---\n"), []int32{1, 5}
+	text := strings.Join(files[:2], "---\n")
+	starts := []int32{1, 5}
 	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop"}, text); err != nil {
 		t.Fatal(err)
 	}
-	text, starts = text+"---\n"+files[2], append(starts, 9)
+	text = text + "---\n" + files[2]
+	starts = append(starts, 9)
 	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop"}, text); err == nil {
 		t.Errorf("apply without FileLines = %s, want an error", got)
 	}

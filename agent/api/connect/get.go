@@ -359,7 +359,8 @@ func (c *ClusterHandler) Describe(ctx context.Context, req *skeinv1.DescribeRequ
 	}
 	served, err := c.servedRows(ctx, req.GetObject().GetKind(), []*state.Row{row})
 	if err != nil { // the stored version is still useful while a conversion webhook is down
-		served, related.Warnings = []*state.Row{row}, append(related.Warnings, err.Error())
+		served = []*state.Row{row}
+		related.Warnings = append(related.Warnings, err.Error())
 	}
 	text, err := printer.Describe(c.displayRow(served[0]), related, c.Cfg.Now())
 	if err != nil {

@@ -13,7 +13,8 @@ func TestStatusReportsPortOnAnotherNodesAddress(t *testing.T) {
 	w := apitest.New(t)
 	put := func(name, node string) {
 		putWebPod(w, name, func(p *corev1.Pod) {
-			p.Spec.NodeName, p.Spec.Containers[0].Ports = node, []corev1.ContainerPort{{ContainerPort: 80, HostPort: 8080, HostIP: "192.0.2.3"}}
+			p.Spec.NodeName = node
+			p.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 80, HostPort: 8080, HostIP: "192.0.2.3"}}
 		})
 	}
 	put("web-1", "n2")

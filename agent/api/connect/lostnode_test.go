@@ -125,7 +125,10 @@ func TestTerminatingPodOnLostNode(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
 	now := metav1.Now()
-	putWebPod(w, "db-0", func(p *corev1.Pod) { p.Spec.NodeName, p.DeletionTimestamp = "n2", &now })
+	putWebPod(w, "db-0", func(p *corev1.Pod) {
+		p.Spec.NodeName = "n2"
+		p.DeletionTimestamp = &now
+	})
 	if text := statusText(w); !strings.Contains(text, "pod default/db-0 is terminating: its node n2 is lost") {
 		t.Errorf("want status to report that the node of the terminating Pod is lost:\n%s", text)
 	}
@@ -164,7 +167,8 @@ func TestExplainPodWithDataOnUnschedulableNode(t *testing.T) {
 	w.Put(v)
 	w.Put(claim)
 	putWebPod(w, "db-0", func(p *corev1.Pod) {
-		p.Spec.NodeName, p.Status = "", corev1.PodStatus{Phase: corev1.PodPending}
+		p.Spec.NodeName = ""
+		p.Status = corev1.PodStatus{Phase: corev1.PodPending}
 		p.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data-db-0"}}}}
 	})
 	text, err := w.Explain("pod", "db-0")
@@ -186,7 +190,8 @@ func TestStatusReportsFailedCleanup(t *testing.T) {
 	w := apitest.New(t)
 	now := metav1.Now()
 	putWebPod(w, "db-0", func(p *corev1.Pod) {
-		p.Spec.NodeName, p.DeletionTimestamp = "n1", &now
+		p.Spec.NodeName = "n1"
+		p.DeletionTimestamp = &now
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: core.ReasonFailedKillPod, Message: "device or resource busy"}}
 	})
 	const want = "node n1 cannot remove it and keeps trying: device or resource busy"

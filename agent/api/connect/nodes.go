@@ -117,7 +117,8 @@ func (c *ClusterHandler) fewNodesWarning() string {
 // removeLeaderError explains how to remove the node that is the leader. If that node is the only
 // voter, another node must take over first, or the cluster could no longer commit changes.
 func (c *ClusterHandler) removeLeaderError(name string, otherVoters bool) error {
-	hint, text := "stop its agent first, so that another node becomes the leader", "node %s is the leader; nothing was changed"
+	hint := "stop its agent first, so that another node becomes the leader"
+	text := "node %s is the leader; nothing was changed"
 	switch nodes := len(c.Cfg.Consensus.Store().List(object.KindNode, "", "")); {
 	case otherVoters:
 	case nodes > 1:
@@ -140,7 +141,8 @@ func (c *ClusterHandler) checkRemovable(node *corev1.Node, force bool) error {
 		return c.removeLeaderError(name, slices.ContainsFunc(members, func(m consensus.Member) bool { return m.Voter && m.Name != name }))
 	}
 	health := c.Cfg.Peers.Health()
-	voters, alive := 0, 0
+	voters := 0
+	alive := 0
 	for _, m := range members {
 		if !m.Voter || m.Name == name {
 			continue

@@ -141,7 +141,8 @@ func TestSilentNodesAreNamedWithoutLeader(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n9", UID: "n9"}})
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "far", Namespace: "default", UID: "far"}, Spec: corev1.PodSpec{NodeName: "n9"}}
-	pod.Status.Phase, pod.Status.Conditions = corev1.PodRunning, []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+	pod.Status.Phase = corev1.PodRunning
+	pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 	w.Put(pod)
 	for leader, ready := range map[string]string{"n1": "Pods:      1 of 1 ready\n", "": "Pods:      0 of 1 ready\n"} {
 		w.Consensus.SetLeader(leader)

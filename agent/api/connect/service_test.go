@@ -170,7 +170,9 @@ func TestAwaitServiceWatchesEndpoints(t *testing.T) {
 func TestDescribeServiceListsEndpoints(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(webService)
-	name, port, tcp := "admin", int32(9000), corev1.ProtocolTCP
+	name := "admin"
+	port := int32(9000)
+	tcp := corev1.ProtocolTCP
 	w.Put(&discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Name: "web-x", Namespace: "default", UID: "s", Labels: map[string]string{object.LabelServiceName: "web"}},
 		Ports:      []discoveryv1.EndpointPort{{Name: &name, Port: &port, Protocol: &tcp}}, Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"10.64.0.2"}}},

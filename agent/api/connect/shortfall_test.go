@@ -50,7 +50,9 @@ func TestExplainAutoscalerShortfall(t *testing.T) {
 	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: inDefault("w")}
 	a.UID = "hpa"
 	a.Spec.ScaleTargetRef = autoscalingv2.CrossVersionObjectReference{Kind: "ReplicaSet", Name: "w"}
-	a.Spec.MinReplicas, a.Spec.MaxReplicas, a.Status.CurrentReplicas = new(int32(1)), 10, 6
+	a.Spec.MinReplicas = new(int32(1))
+	a.Spec.MaxReplicas = 10
+	a.Status.CurrentReplicas = 6
 	a.Spec.Metrics = []autoscalingv2.MetricSpec{{Resource: &autoscalingv2.ResourceMetricSource{
 		Name: corev1.ResourceCPU, Target: autoscalingv2.MetricTarget{AverageUtilization: new(int32(50))},
 	}}}
@@ -79,7 +81,8 @@ func TestExplainAutoscalerNamesHungDisk(t *testing.T) {
 	p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(rs)}
 	w.Put(p)
 	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: inDefault("w")}
-	a.UID, a.Status.CurrentReplicas = "hpa", 2
+	a.UID = "hpa"
+	a.Status.CurrentReplicas = 2
 	a.Spec.ScaleTargetRef = autoscalingv2.CrossVersionObjectReference{Kind: "ReplicaSet", Name: "w"}
 	w.Put(a)
 	wantExplanation(w, "hpa", "w", "node n1, which runs pod/starts: its disk is not responding")

@@ -84,7 +84,9 @@ func TestCheckSites(t *testing.T) {
 		w.MustApply(shopIngress("other", "web", ""))
 	}
 	port80Only := func(w *siteWorld) {
-		w.router.Reason, w.router.Message, w.router.Listeners = core.ReasonRouterHTTPOnly, "nginx uses port 443", w.router.Listeners[:1]
+		w.router.Reason = core.ReasonRouterHTTPOnly
+		w.router.Message = "nginx uses port 443"
+		w.router.Listeners = w.router.Listeners[:1]
 	}
 	for _, tt := range []struct {
 		name, target string // a URL, or the namespace of ingress/web
@@ -145,7 +147,10 @@ func TestCheckSites(t *testing.T) {
 		},
 		{name: "ordering", target: url, change: func(w *siteWorld) { w.cert.Status.Secret = "" }, want: "PENDING certificate"},
 		{
-			name: "order failed", target: url, change: func(w *siteWorld) { w.cert.Status.Secret, w.cert.Status.Error = "", "timeout" },
+			name: "order failed", target: url, change: func(w *siteWorld) {
+				w.cert.Status.Secret = ""
+				w.cert.Status.Error = "timeout"
+			},
 			want: "PROBLEM certificate: no certificate was issued: timeout",
 		},
 		{name: "renewal failed", target: url, change: func(w *siteWorld) { w.cert.Status.Error = "timeout" }, want: "WARNING certificate"},
@@ -184,7 +189,8 @@ func TestCheckSites(t *testing.T) {
 			w.Put(w.slice)
 			req := &skeinv1.CheckSitesRequest{Url: tt.target, Thorough: true}
 			if !strings.Contains(tt.target, "://") {
-				req.Url, req.Ingresses = "", []*skeinv1.ObjectRef{{Namespace: tt.target, Name: "web"}}
+				req.Url = ""
+				req.Ingresses = []*skeinv1.ObjectRef{{Namespace: tt.target, Name: "web"}}
 			}
 			resp, err := skeinv1connect.NewExplainServiceClient(w.Dial(w.Server.SocketHandler(), "")).CheckSites(t.Context(), req)
 			if err != nil {
@@ -194,7 +200,8 @@ func TestCheckSites(t *testing.T) {
 			var got, hint string
 			for _, c := range report.GetChecks() {
 				if got == "" && c.GetResult() != skeinv1.SiteCheck_RESULT_OK {
-					got, hint = fmt.Sprintf("%s %s: %s", strings.TrimPrefix(c.GetResult().String(), "RESULT_"), c.GetAbout(), c.GetSummary()), c.GetHint()
+					got = fmt.Sprintf("%s %s: %s", strings.TrimPrefix(c.GetResult().String(), "RESULT_"), c.GetAbout(), c.GetSummary())
+					hint = c.GetHint()
 				}
 			}
 			if !strings.HasPrefix(got, tt.want) || tt.want == "" && got != "" || !strings.Contains(hint, tt.hint) {

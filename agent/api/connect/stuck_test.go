@@ -81,7 +81,8 @@ func TestStatusReportsStuckRollout(t *testing.T) {
 func setConfigMissing(p *apitest.Rollout, ready int32) {
 	p.Web.Generation++
 	p.SetProgress(object.ReasonRolledBack, "revision 3 was rolled back to revision 2: it was bad")
-	p.Web.Status.UpdatedReplicas, p.Web.Status.ReadyReplicas = 0, ready
+	p.Web.Status.UpdatedReplicas = 0
+	p.Web.Status.ReadyReplicas = ready
 	p.Web.Status.Conditions = append(p.Web.Status.Conditions, appsv1.DeploymentCondition{
 		Type: object.ConfigMissing, Status: corev1.ConditionTrue, Message: missingMap,
 	})

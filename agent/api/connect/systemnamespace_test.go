@@ -20,7 +20,9 @@ func TestSystemNamespaceRequiresAdmin(t *testing.T) {
 		secret    = "{apiVersion: v1, kind: Secret, metadata: {name: router.ca, namespace: skein-system}, stringData: {k: " + apitest.SecretValue + "}}"
 		pod       = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: skein-system}, spec: {containers: [{name: c, image: i}]}}"
 	)
-	ctx, editor, asJSON := t.Context(), clientAs(w, backend.RoleEdit), skeinv1.Format_FORMAT_JSON
+	ctx := t.Context()
+	editor := clientAs(w, backend.RoleEdit)
+	asJSON := skeinv1.Format_FORMAT_JSON
 	denied := func(_ any, err error) {
 		t.Helper()
 		apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
@@ -52,7 +54,8 @@ func TestEditorCanOnlyRequestRenewal(t *testing.T) {
 		Spec:       ingress.TLSCertificateSpec{Host: "*.apps.test", Issuer: ingress.IssuerLocal},
 		Status:     ingress.TLSCertificateStatus{Failures: 1},
 	})
-	editor, ref := clientAs(w, backend.RoleEdit), &skeinv1.ObjectRef{Kind: "cert", Name: "_.apps.test"}
+	editor := clientAs(w, backend.RoleEdit)
+	ref := &skeinv1.ObjectRef{Kind: "cert", Name: "_.apps.test"}
 	for patch, want := range map[string]bool{
 		`{"metadata":{"annotations":{"skein.dev/renew":"now"}}}`: true,
 		`{"spec":{"host":"other.test"}}`:                         false,

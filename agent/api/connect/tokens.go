@@ -146,12 +146,14 @@ func (c *ClusterHandler) ListTokens(ctx context.Context, req *skeinv1.ListTokens
 }
 
 func tokenCells(t *object.Token, now time.Time) []string {
-	use, used := "joining", fmt.Sprintf("%d of any number", t.Spec.Used)
+	use := "joining"
+	used := fmt.Sprintf("%d of any number", t.Spec.Used)
 	if t.Spec.Uses > 0 {
 		used = fmt.Sprintf("%d of %d", t.Spec.Used, t.Spec.Uses)
 	}
 	if t.Spec.Role != "" {
-		use, used = "people ("+t.Spec.Role+")", "-"
+		use = "people (" + t.Spec.Role + ")"
+		used = "-"
 	}
 	if t.Spec.Namespace != "" {
 		use = "people (" + t.Spec.Role + " in " + t.Spec.Namespace + ")"

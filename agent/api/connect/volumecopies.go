@@ -48,7 +48,8 @@ func (s *Server) dataOnNode(name string) (h nodeData, err error) {
 		if mirrored {
 			copies = mirrorsInSync(recorded, s.Cfg.Now())
 		}
-		owner, local := storage.VolumeNode(v), storage.ReplicaOn(copies, name)
+		owner := storage.VolumeNode(v)
+		local := storage.ReplicaOn(copies, name)
 		replicatedElsewhere := slices.ContainsFunc(copies, func(c storage.VolumeReplica) bool { return !c.At.IsZero() && available(c.Node) })
 		if mirrored && local == nil && recorded.Mirror != nil { // a stale mirror can still be promoted by force
 			local = &storage.VolumeReplica{Node: name, At: recorded.Mirror.StaleSince[name]}
@@ -56,7 +57,8 @@ func (s *Server) dataOnNode(name string) (h nodeData, err error) {
 		switch {
 		case mirrored && replicatedElsewhere: // it fails over by itself, and loses nothing
 		case owner == name && replicatedElsewhere:
-			h.replicated, h.newest[v.Name] = append(h.replicated, v), backend.NewestCopy(copies, nil)
+			h.replicated = append(h.replicated, v)
+			h.newest[v.Name] = backend.NewestCopy(copies, nil)
 		case owner == name, local != nil && !local.At.IsZero() && (!available(owner) || recorded.Missing()) && !replicatedElsewhere:
 			h.onlyCopy = append(h.onlyCopy, v)
 		}

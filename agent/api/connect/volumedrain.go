@@ -59,7 +59,8 @@ func (a *pinnedPods) count() int { return len(a.movable) + len(a.static) }
 
 // add records that p cannot move because its data is in v.
 func (a *pinnedPods) add(p *corev1.Pod, v *corev1.PersistentVolume) {
-	name, claim := "pod/"+p.Name, "persistentvolumeclaim/"+v.Spec.ClaimRef.Name
+	name := "pod/" + p.Name
+	claim := "persistentvolumeclaim/" + v.Spec.ClaimRef.Name
 	if storage.IsManual(v) {
 		a.static = append(a.static, name)
 		a.lines = append(a.lines, fmt.Sprintf("%s cannot move: the data of %s is in persistentvolume/%s, which was created manually on %s", name, claim, v.Name, p.Spec.NodeName))

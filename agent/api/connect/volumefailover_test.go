@@ -35,13 +35,16 @@ func putGroup(t *testing.T, w *apitest.World, recorded storage.VolumeState) {
 		storage.BindClaim(claim, v)
 		w.Put(v)
 		w.Put(claim)
-		members, recorded.Group = append(members, v), append(recorded.Group, v.Name)
+		members = append(members, v)
+		recorded.Group = append(recorded.Group, v.Name)
 		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
 		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: source})
 	}
 	for _, v := range members {
 		s := recorded
-		s.Name, s.UID, s.VolumeUID = v.Name, "s-"+v.UID, v.UID
+		s.Name = v.Name
+		s.UID = "s-" + v.UID
+		s.VolumeUID = v.UID
 		s.Replicas = []storage.VolumeReplica{{Node: "n3", At: time.Now()}}
 		w.Put(&s)
 	}

@@ -25,7 +25,8 @@ func TestDataOnLostNodeReportsReplica(t *testing.T) {
 	w.Put(rev)
 	putWebPod(w, "web-1", func(p *corev1.Pod) {
 		p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(rev)}
-		p.Spec.NodeName, p.Status.Phase = "", corev1.PodPending
+		p.Spec.NodeName = ""
+		p.Status.Phase = corev1.PodPending
 		p.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 	})
 	putNode(w, "n3", corev1.ConditionUnknown, object.ReasonNodeLost)

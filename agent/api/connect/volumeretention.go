@@ -19,7 +19,8 @@ func (c *ClusterHandler) namespaceDataWarning(ctx context.Context, namespace str
 	for _, row := range c.Cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, namespace, "") {
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err == nil && claim.Spec.VolumeName != "" && !c.isStaticVolume(claim.Spec.VolumeName) {
-			names, volumes = append(names, claim.Name), append(volumes, claim.Spec.VolumeName)
+			names = append(names, claim.Name)
+			volumes = append(volumes, claim.Spec.VolumeName)
 		}
 	}
 	if len(names) == 0 {

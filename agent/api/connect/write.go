@@ -82,7 +82,8 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 		return nil, err
 	}
 	out := &skeinv1.DeleteResponse{Warnings: skippedWarning(skipped)}
-	deleting, services := map[state.Key]bool{}, map[state.Key]int{}
+	deleting := map[state.Key]bool{}
+	services := map[state.Key]int{}
 	for i, ref := range refs {
 		key, _, _ := c.KeyOf(ref) // the next loop handles errors
 		deleting[key] = true

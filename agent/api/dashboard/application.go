@@ -72,17 +72,20 @@ func (s *server) applicationPage(ctx context.Context, v *view) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.Title, v.Namespace = key.Name, key.Namespace
+	v.Title = key.Name
+	v.Namespace = key.Namespace
 	d := &applicationDetails{application: described[0], Tab: "summary"}
 	if owner, ok := controllerOf(obj); ok {
 		d.Owner = &application{Key: owner}
 	}
-	d.Actions, d.Tabs = s.applicationActions(ctx, d.application), s.tabs(ctx, d.application)
+	d.Actions = s.applicationActions(ctx, d.application)
+	d.Tabs = s.tabs(ctx, d.application)
 	if requested := v.query.Get("tab"); slices.ContainsFunc(d.Tabs, func(t tab) bool { return t.Name == requested }) {
 		d.Tab = requested
 	}
 	report := s.podUsage(ctx, v)
-	d.Usage, d.Notices = report.sum(d.pods...), report.Notices()
+	d.Usage = report.sum(d.pods...)
+	d.Notices = report.Notices()
 	if d.Tab == "summary" {
 		d.Pods = s.podTable(d.pods, report, v.query.Get("q"))
 		d.Pods.NodeLinks = s.Backend.Allowed(ctx, authz.Action("get", "", "nodes"))
@@ -103,7 +106,8 @@ func (s *server) applicationPage(ctx context.Context, v *view) (any, error) {
 
 // tabs returns the tabs that the caller may use.
 func (s *server) tabs(ctx context.Context, a *application) []tab {
-	tabs, pod := []tab{{"summary", "Summary", a.Link()}}, ""
+	tabs := []tab{{"summary", "Summary", a.Link()}}
+	pod := ""
 	if a.Kind == object.KindPod {
 		pod = a.Name
 	}
@@ -117,7 +121,8 @@ func (s *server) tabs(ctx context.Context, a *application) []tab {
 }
 
 func (s *server) addSummary(ctx context.Context, v *view, d *applicationDetails) {
-	d.Explanation, d.Charts = s.explanation(ctx, v, d.Key), s.charts(ctx, v, d.Key)
+	d.Explanation = s.explanation(ctx, v, d.Key)
+	d.Charts = s.charts(ctx, v, d.Key)
 	d.Volumes = s.volumes(ctx, v, d.application)
 	d.Events = s.events(ctx, v, eventQuery{limit: overviewEvents, about: d.concerns})
 	if !hasRevisions(d.Kind) {

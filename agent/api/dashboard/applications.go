@@ -131,7 +131,8 @@ func controllerOf(obj object.Object) (state.Key, bool) {
 	if pod, ok := obj.(*corev1.Pod); ok {
 		key.Kind, key.Name = object.WorkloadOf(pod)
 	} else if owner := metav1.GetControllerOfNoCopy(obj); owner != nil {
-		key.Kind, key.Name = owner.Kind, owner.Name
+		key.Kind = owner.Kind
+		key.Name = owner.Name
 	}
 	return key, slices.Contains(applicationKinds, key.Kind)
 }
@@ -170,7 +171,8 @@ func (s *server) describeApplications(ctx context.Context, namespace string, obj
 	if err != nil {
 		return nil, err
 	}
-	out, silent := make([]*application, len(objects)), s.silentNodes()
+	out := make([]*application, len(objects))
+	silent := s.silentNodes()
 	for i, obj := range objects {
 		kind := object.KindOf(obj)
 		a := &application{Key: state.Key{Kind: kind.Name, Namespace: obj.GetNamespace(), Name: obj.GetName()}, Changed: obj.GetCreationTimestamp().Time, obj: obj}
@@ -183,7 +185,9 @@ func (s *server) describeApplications(ctx context.Context, namespace string, obj
 		}
 		a.URLs = routes.to(a.Namespace, template.Meta.Labels)
 		if rev := revisions[obj.GetUID()]; rev != nil {
-			a.Revision, a.Changed, a.hash = rev.Spec.Number, rev.Applied(), rev.Labels[core.LabelTemplateHash]
+			a.Revision = rev.Spec.Number
+			a.Changed = rev.Applied()
+			a.hash = rev.Labels[core.LabelTemplateHash]
 			a.revisionName = rev.Name
 		}
 		a.assess(silent)
@@ -207,10 +211,12 @@ func (s *server) newestRevisions(namespace string) (map[types.UID]*object.Revisi
 
 // assess sets the state and the Pod counts. It uses the health checks of "skein status".
 func (a *application) assess(silent map[string]bool) {
-	kind, unhealthy := object.KindOf(a.obj), false
+	kind := object.KindOf(a.obj)
+	unhealthy := false
 	if kind.Health != nil {
 		health := kind.Health(a.obj, func() []*corev1.Pod { return a.pods })
-		a.Desired, unhealthy = health.Desired, len(health.Problems) > 0
+		a.Desired = health.Desired
+		unhealthy = len(health.Problems) > 0
 	}
 	unknown := false
 	for _, pod := range a.pods {
@@ -223,14 +229,18 @@ func (a *application) assess(silent map[string]bool) {
 	a.State, a.Tone = a.phase()
 	switch {
 	case unknown && a.Tone != bad:
-		a.State, a.Tone = "Unknown", warning
+		a.State = "Unknown"
+		a.Tone = warning
 	case !unhealthy, a.Tone == bad, a.Tone == warning:
 	case a.Desired == 0:
-		a.State, a.Tone = "Failing", bad
+		a.State = "Failing"
+		a.Tone = bad
 	case a.Ready == 0:
-		a.State, a.Tone = "Down", bad
+		a.State = "Down"
+		a.Tone = bad
 	case a.Tone != busy:
-		a.State, a.Tone = "Degraded", warning
+		a.State = "Degraded"
+		a.Tone = warning
 	}
 }
 

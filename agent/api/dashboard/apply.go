@@ -73,7 +73,8 @@ func (s *server) apply(ctx context.Context, req *skeinv1.ApplyRequest) *applyRes
 		Warnings: append(resp.GetWarnings(), resp.GetNotes()...), Applied: !req.GetDiff(),
 		Command: "skein apply -f FILE" + namespaceFlag(req.GetNamespace()),
 	}
-	digest, changed := sha256.New(), false
+	digest := sha256.New()
+	changed := false
 	fmt.Fprintf(digest, "%q %q", req.GetNamespace(), req.GetManifest())
 	for _, applied := range resp.GetApplied() {
 		ref := applied.GetObject()

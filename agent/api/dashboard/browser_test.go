@@ -231,7 +231,8 @@ func BenchmarkFirstPaint(b *testing.B) {
 		const paint = `performance.getEntriesByName("first-contentful-paint")[0]`
 		tab.await(paint)
 		times := eval[[]float64](tab, "["+paint+`.startTime, performance.getEntriesByType("navigation")[0].domInteractive]`)
-		paints, loads = append(paints, times[0]), append(loads, times[1])
+		paints = append(paints, times[0])
+		loads = append(loads, times[1])
 	}
 	slices.Sort(paints)
 	slices.Sort(loads)

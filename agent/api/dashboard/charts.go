@@ -59,7 +59,8 @@ func (s *server) charts(ctx context.Context, v *view, key state.Key) *charts {
 // chartPeriod returns the shortest of 1, 6 and 24 hours that includes all usage, and the number of
 // points before that period. On the scale of a day, a new application would be a single dot.
 func chartPeriod(stepSeconds int64, series ...[]float64) (hours, skip int) {
-	length, first := 0, math.MaxInt
+	length := 0
+	first := math.MaxInt
 	for _, points := range series {
 		length = max(length, len(points))
 		if i := slices.IndexFunc(points, func(p float64) bool { return p > 0 }); i >= 0 {
@@ -77,9 +78,11 @@ func chartPeriod(stepSeconds int64, series ...[]float64) (hours, skip int) {
 // formatRate formats a rate per second. A low rate is given per minute, so that a single error does
 // not round to zero.
 func formatRate(perSecond float64) string {
-	value, unit := perSecond, "/s"
+	value := perSecond
+	unit := "/s"
 	if perSecond > 0 && perSecond < 1 {
-		value, unit = 60*perSecond, "/min"
+		value = 60 * perSecond
+		unit = "/min"
 	}
 	return strings.TrimSuffix(strconv.FormatFloat(value, 'f', 1, 64), ".0") + unit
 }
@@ -88,11 +91,14 @@ func formatRate(perSecond float64) string {
 func newChart(name string, t tone, points []float64, format func(float64) string) chart {
 	c := chart{Name: name, Tone: t, Width: max(len(points), 1)}
 	known := func(i int) bool { return i < len(points) && !math.IsNaN(points[i]) }
-	peak, values := 0.0, make([]string, len(points))
+	peak := 0.0
+	values := make([]string, len(points))
 	for i, p := range points {
 		if known(i) {
-			peak, values[i] = max(peak, p), format(p)
-			c.Latest, c.Peak = values[i], format(peak)
+			peak = max(peak, p)
+			values[i] = format(p)
+			c.Latest = values[i]
+			c.Peak = format(peak)
 		}
 	}
 	if !known(max(len(points)-1, 0)) && !known(max(len(points)-2, 0)) { // the last step may have no sample yet
@@ -119,6 +125,7 @@ func newChart(name string, t tone, points []float64, format func(float64) string
 		}
 		start = end
 	}
-	c.Line, c.Area = line.String(), area.String()
+	c.Line = line.String()
+	c.Area = area.String()
 	return c
 }

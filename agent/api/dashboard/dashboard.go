@@ -184,8 +184,11 @@ func (s *server) page(name string, load loader) http.HandlerFunc {
 
 // load fills in v and returns the HTTP status code of the page.
 func (s *server) load(ctx context.Context, v *view, load loader) int {
-	v.Visible, v.Stale, v.Failure = s.visibleNamespaces(ctx), s.staleness(ctx), nil
-	v.MayApply, v.HasCustom = s.mayApply(v.Caller), s.hasCustomObjects(ctx)
+	v.Visible = s.visibleNamespaces(ctx)
+	v.Stale = s.staleness(ctx)
+	v.Failure = nil
+	v.MayApply = s.mayApply(v.Caller)
+	v.HasCustom = s.hasCustomObjects(ctx)
 	var err error
 	if v.Data, err = load(ctx, v); err != nil {
 		v.Failure = s.failure(ctx, err)

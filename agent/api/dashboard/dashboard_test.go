@@ -122,7 +122,8 @@ spec:
 
 func TestViewerCannotChangeAnything(t *testing.T) {
 	f := populated(t)
-	u, before := f.user("view", ""), f.statefulSet("default", "web")
+	u := f.user("view", "")
+	before := f.statefulSet("default", "web")
 	for _, path := range []string{webPage, webPage + "&tab=shell", "node?name=n1"} {
 		_, page := u.get(path)
 		wantNoText(t, page, "data-action", `id="shell"`, `id="failure"`, `href="apply`)
@@ -197,7 +198,8 @@ func TestUncordon(t *testing.T) {
 
 func TestApplyRequiresCurrentDiff(t *testing.T) {
 	f := populated(t)
-	u, form := f.user("edit", ""), url.Values{"manifest": {manifest("default", "web", 7)}}
+	u := f.user("edit", "")
+	form := url.Values{"manifest": {manifest("default", "web", 7)}}
 	submit := func(wantReplicas int32, want ...string) {
 		t.Helper()
 		_, body := u.post("apply", form)

@@ -60,7 +60,8 @@ func forecastFindings(n *skeinv1.NodeFailover) []forecastFinding {
 	for _, a := range n.GetAddresses() {
 		f := forecastFinding{Label: "Interrupted", Name: a.GetAddress(), Summary: a.GetSummary(), Fix: a.GetFix(), Tone: warning}
 		if a.GetProblem() {
-			f.Label, f.Tone = "Down", bad
+			f.Label = "Down"
+			f.Tone = bad
 		}
 		byTone[f.Tone] = append(byTone[f.Tone], f)
 	}

@@ -39,7 +39,8 @@ func newFixture(tb testing.TB) *fixture {
 	tb.Helper()
 	f := &fixture{World: apitest.Start(tb)}
 	node := fakeNode{store: f.Consensus.Store()}
-	f.Server.Cfg.Pods, f.Server.Cfg.Containers = node, node
+	f.Server.Cfg.Pods = node
+	f.Server.Cfg.Containers = node
 	f.Server.Cfg.UsageHistory = func(*skeinv1.NodeUsageHistoryRequest) (*skeinv1.UsageHistoryResponse, error) {
 		day := make([]float64, 288)
 		day[len(day)-1] = 730
@@ -122,7 +123,8 @@ func (f *fixture) run(namespace, name string, replicas, ready int) {
 			Name: podName, Namespace: namespace, UID: types.UID(namespace + podName), Labels: set.Spec.Template.Labels,
 			CreationTimestamp: metav1.Now(), OwnerReferences: []metav1.OwnerReference{object.ControllerRef(set)},
 		}}
-		pod.Spec.NodeName, pod.Status.Phase = "n1", corev1.PodRunning
+		pod.Spec.NodeName = "n1"
+		pod.Status.Phase = corev1.PodRunning
 		container := corev1.ContainerStatus{Name: "c", RestartCount: 4, State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff", Message: markup}}}
 		if i < ready {
 			container = corev1.ContainerStatus{Name: "c", Ready: true, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}

@@ -43,7 +43,8 @@ func FuzzPlainText(f *testing.F) {
 
 func TestEndlessLineIsSentOnce(t *testing.T) {
 	t.Parallel()
-	joiner, part := lineJoiner{}, []byte(strings.Repeat("x", 4<<10))
+	joiner := lineJoiner{}
+	part := []byte(strings.Repeat("x", 4<<10))
 	var lines []logLine
 	for range 256 {
 		lines = append(lines, joiner.add(&skeinv1.LogsResponse{Pod: "a", Line: part, Partial: true})...)

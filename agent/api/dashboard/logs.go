@@ -133,7 +133,8 @@ func (j lineJoiner) add(resp *skeinv1.LogsResponse) (lines []logLine) {
 
 	line.text = append(line.text, resp.GetLine()...)
 	if len(line.text) > maxLogLine {
-		line.text, line.truncated = line.text[:maxLogLine], true
+		line.text = line.text[:maxLogLine]
+		line.truncated = true
 	} else if resp.GetPartial() {
 		return nil
 	}

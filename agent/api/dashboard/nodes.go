@@ -40,7 +40,9 @@ func newGauge(name string, n diagnose.NodeOverview, share float64, capacity, all
 	}
 	switch {
 	case !n.Heard:
-		g.Used, g.Free, g.UsedAt = "–", "–", "0%"
+		g.Used = "–"
+		g.Free = "–"
+		g.UsedAt = "0%"
 	case share >= 0.9:
 		g.Tone = warning
 	}
@@ -66,7 +68,8 @@ func (s *server) nodes(ctx context.Context, status *diagnose.Overview) ([]*node,
 		var cpu, memory int64
 		for _, pod := range pods {
 			requests := podspec.Requests(podspec.Reserved(pod))
-			cpu, memory = cpu+requests.CPU, memory+requests.Memory
+			cpu += requests.CPU
+			memory += requests.Memory
 		}
 		n := &node{NodeOverview: status.Nodes[i], Tone: warning, Cordoned: obj.Spec.Unschedulable}
 		switch {
@@ -130,7 +133,8 @@ func (s *server) nodePage(ctx context.Context, v *view) (any, error) {
 // silentNodes returns the nodes that do not respond while there is no leader to declare them lost.
 // The stored status of their Pods may be wrong, so "skein status" does not count those as ready.
 func (s *server) silentNodes() map[string]bool {
-	cfg, silent := &s.Backend.Cfg, map[string]bool{}
+	cfg := &s.Backend.Cfg
+	silent := map[string]bool{}
 	if cfg.Consensus.Leader() != "" {
 		return silent
 	}

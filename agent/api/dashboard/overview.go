@@ -77,7 +77,8 @@ func (s *server) overviewPage(ctx context.Context, v *view) (any, error) {
 			o.Applications = append(o.Applications, a)
 		}
 	}
-	o.Total, o.Matches = len(all), len(o.Applications)
+	o.Total = len(all)
+	o.Matches = len(o.Applications)
 	o.Applications = o.Applications[:min(o.Matches, applicationPageSize)]
 	return o, nil
 }
@@ -92,7 +93,8 @@ func (a *application) matches(filter string) bool {
 
 // groupProblems returns the problems that no other problem explains, each with its effects.
 func groupProblems(all []diagnose.Problem) (roots []*problem) {
-	problems, causes := make([]*problem, len(all)), map[string]*problem{}
+	problems := make([]*problem, len(all))
+	causes := map[string]*problem{}
 	for i, p := range all {
 		kind, name, _ := strings.Cut(p.Object, "/")
 		problems[i] = (&problem{Problem: p, Link: objectLink(kind, p.Namespace, name)})

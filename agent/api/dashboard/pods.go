@@ -108,7 +108,8 @@ type podTable struct {
 }
 
 func (s *server) podTable(pods []*corev1.Pod, report *usageReport, filter string) *podTable {
-	t, silent := &podTable{Filter: filter}, s.silentNodes()
+	t := &podTable{Filter: filter}
+	silent := s.silentNodes()
 	for _, pod := range pods {
 		summary := core.Summarize(pod)
 		row := podRow{
@@ -116,7 +117,8 @@ func (s *server) podTable(pods []*corev1.Pod, report *usageReport, filter string
 			Status: summary.Status, Tone: podTone(pod), Restarts: summary.Restarts, Created: pod.CreationTimestamp.Time, Usage: report.sum(pod),
 		}
 		if silent[row.Node] && !core.PodFinished(pod) {
-			row.Status, row.Tone = "Unknown", warning
+			row.Status = "Unknown"
+			row.Tone = warning
 		} else if row.Tone == bad {
 			row.Why = core.ProblemOf(pod).Message
 		}
@@ -131,6 +133,7 @@ func (s *server) podTable(pods []*corev1.Pod, report *usageReport, filter string
 	slices.SortFunc(t.Rows, func(a, b podRow) int {
 		return cmp.Or(cmp.Compare(urgency[b.Tone], urgency[a.Tone]), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
-	t.Matches, t.Rows = len(t.Rows), t.Rows[:min(len(t.Rows), podPage)]
+	t.Matches = len(t.Rows)
+	t.Rows = t.Rows[:min(len(t.Rows), podPage)]
 	return t
 }

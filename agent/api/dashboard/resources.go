@@ -156,7 +156,8 @@ func (s *server) resourcePage(ctx context.Context, v *view) (any, error) {
 	if !ok {
 		return nil, backend.NoSuchObject(refOf(key))
 	}
-	v.Title, v.Namespace = key.Name, key.Namespace
+	v.Title = key.Name
+	v.Namespace = key.Namespace
 	d := &resourceDetails{
 		Key: key, KindName: def.Names.Kind, KindLink: link("resources", "kind", def.Name, "ns", key.Namespace), Tone: good,
 		Command: "skein edit " + def.Name + "/" + key.Name + backend.NamespaceFlag(key.Namespace), Explanation: s.explanation(ctx, v, key),
@@ -181,6 +182,7 @@ func (s *server) resourcePage(ctx context.Context, v *view) (any, error) {
 	ctx, cancel := context.WithTimeout(ctx, conversionTimeout)
 	defer cancel()
 	resp, err := s.cluster.Get(ctx, &skeinv1.GetRequest{Kind: def.Name, Namespace: key.Namespace, Name: key.Name, Format: skeinv1.Format_FORMAT_YAML})
-	d.YAML, d.Failure = string(resp.GetDocument()), s.failure(ctx, err)
+	d.YAML = string(resp.GetDocument())
+	d.Failure = s.failure(ctx, err)
 	return d, nil
 }

@@ -71,7 +71,8 @@ func (s *server) serveUpdates(w http.ResponseWriter, r *http.Request, v *view, l
 	}
 	changes := s.store().Changed(selectors...)
 	defer changes.Close()
-	v.live, v.cache.updated = true, make(chan struct{}, 1)
+	v.live = true
+	v.cache.updated = make(chan struct{}, 1)
 	defer v.cache.fetches.Wait()
 	ctx, cancel := s.Backend.UntilLeaderChange(r.Context()) // the page then reconnects to the new leader
 	defer cancel()
@@ -91,9 +92,11 @@ func (s *server) serveUpdates(w http.ResponseWriter, r *http.Request, v *view, l
 		if ctx.Err() != nil {
 			return
 		}
-		event, data := "content", b.String()
+		event := "content"
+		data := b.String()
 		if data == previous { // the page detects a dead connection by the absence of events
-			event, data = "unchanged", ""
+			event = "unchanged"
+			data = ""
 		}
 
 		previous = b.String()

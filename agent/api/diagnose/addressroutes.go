@@ -32,8 +32,10 @@ func (s *routerSet) checkRoute(t *siteTarget) {
 	if s.routedBy == nil || s.holder == "" {
 		return
 	}
-	pool, problem := s.routedBy, s.routedBy.RouteProblem(s.use)
-	route, result := pool.Route(s.pool), checkProblem
+	pool := s.routedBy
+	problem := s.routedBy.RouteProblem(s.use)
+	route := pool.Route(s.pool)
+	result := checkProblem
 	switch {
 	case problem == "":
 		result = checkOK

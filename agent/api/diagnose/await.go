@@ -44,7 +44,8 @@ func (dg *Diagnoser) Await(ctx context.Context, req *skeinv1.AwaitRequest, send 
 	reporter := &Reporter{Send: send, Seen: map[string]bool{}}
 	pulls := dg.watchPulls(ctx)
 	defer pulls.Close()
-	settle, stall := &settling{}, &stallDetector{}
+	settle := &settling{}
+	stall := &stallDetector{}
 	for first := true; ; first = false {
 		start := time.Now()
 		progress, err := dg.ProgressOf(kind, ref, req)
@@ -156,7 +157,8 @@ func (t *Reporter) Report(s Progress) error {
 		if t.Seen[title] || body != "" && t.Seen[body] {
 			continue // already sent, possibly for another Pod
 		}
-		t.Seen[title], t.Seen[body] = true, true
+		t.Seen[title] = true
+		t.Seen[body] = true
 		if err := t.Send(&skeinv1.AwaitResponse{Line: line}); err != nil {
 			return err
 		}
@@ -248,7 +250,9 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 		s.Lines = append(s.Lines, status.Failure)
 	case status.Failure != "":
 		name := kind.Singular + "/" + row.Key.Name
-		s.Done, s.ExitCode, s.Error = true, backend.ExitFailed, name+" failed: "+status.Failure
+		s.Done = true
+		s.ExitCode = backend.ExitFailed
+		s.Error = name + " failed: " + status.Failure
 		if status.RolledBack {
 			s.ExitCode = exitRolledBack
 		}

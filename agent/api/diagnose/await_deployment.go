@@ -65,11 +65,13 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 	ready := st.Replicas == want && st.AvailableReplicas == want && (st.UpdatedReplicas == want || onlyCounts)
 	s.Done = ready && len(pods) == int(want)
 	if ready {
-		s.stopping, s.mayEndEarly = len(pods)-int(want), req.GetScaled() && want > 0
+		s.stopping = len(pods) - int(want)
+		s.mayEndEarly = req.GetScaled() && want > 0
 	}
 	switch {
 	case missing != "" && (!req.GetScaled() || rollout.Current() == nil):
-		s.Missing, s.missingHint = missing, missingConfigHint(rollout)
+		s.Missing = missing
+		s.missingHint = missingConfigHint(rollout)
 	case len(s.unready) > 0:
 		s.Missing = dg.missingFor(s.unready[0])
 	}
@@ -119,7 +121,8 @@ func (dg *Diagnoser) observed(r *object.Rollout) bool {
 
 // readyCount summarizes the ready Pods of rev, and the old Pods that are still serving.
 func readyCount(rev *object.Revision, pods []*corev1.Pod, available, want int32) string {
-	ready, all := readyPodsOf(rev, pods), int32(0)
+	ready := readyPodsOf(rev, pods)
+	var all int32
 	for _, p := range pods {
 		if core.PodReady(p) {
 			all++
@@ -172,18 +175,23 @@ func (dg *Diagnoser) rolloutOutcome(s *Progress, rollout *object.Rollout) {
 			s.Lines = append(s.Lines, rollbackText(rollout, failed, message))
 			return
 		}
-		s.ExitCode, s.Error, s.Hint = backend.ExitPending, message, failureHint(rollout)
+		s.ExitCode = backend.ExitPending
+		s.Error = message
+		s.Hint = failureHint(rollout)
 		if progress.Reason == object.ReasonRolledBack {
-			s.ExitCode, s.Summary = exitRolledBack, "" // the summary counts Pods of the old revision
+			s.ExitCode = exitRolledBack
+			s.Summary = "" // the summary counts Pods of the old revision
 		}
 	case object.ReasonCanary:
 		if d.Annotations[object.AnnotationPromoted] != dg.rollouts.DesiredHash(d) { // otherwise the promotion is still pending
-			s.Done, s.Summary = true, ""
+			s.Done = true
+			s.Summary = ""
 			s.Lines = append(s.Lines, fmt.Sprintf(`%s; continue with "skein rollout promote %s" or cancel with "skein rollout abort %s"`, message, name, name))
 		}
 	default:
 		if d.Spec.Paused && !s.Done {
-			s.Done, s.Summary = true, ""
+			s.Done = true
+			s.Summary = ""
 			s.Lines = append(s.Lines, `paused: to roll out the change, run "skein rollout resume `+name+"\"")
 		}
 	}

@@ -18,7 +18,8 @@ func podProgress(p *corev1.Pod) Progress {
 	s := Progress{Summary: status.Summary, Lines: podNotes(p), Done: status.Done}
 	switch {
 	case status.Failure != "":
-		s.Done, s.ExitCode = true, backend.ExitFailed
+		s.Done = true
+		s.ExitCode = backend.ExitFailed
 		s.Error = fmt.Sprintf("pod/%s failed: %s", p.Name, status.Failure)
 		s.Hint = "see its output with \"skein logs " + p.Name + backend.NamespaceFlag(p.Namespace) + "\""
 	case status.Done:
@@ -44,7 +45,8 @@ func (l *settling) delay(s *Progress) {
 	if !s.Done || s.unprobed == nil {
 		return
 	}
-	run, started := string(s.unprobed.UID), time.Time{}
+	run := string(s.unprobed.UID)
+	started := time.Time{}
 	for i := range s.unprobed.Status.ContainerStatuses {
 		c := &s.unprobed.Status.ContainerStatuses[i]
 		run += fmt.Sprint(" ", c.RestartCount)
@@ -53,12 +55,15 @@ func (l *settling) delay(s *Progress) {
 		}
 	}
 	if run != l.run {
-		l.run, l.since = run, time.Now()
+		l.run = run
+		l.since = time.Now()
 		if time.Since(started) > 2*object.SettleTime { // StartedAt uses the node's clock, in whole seconds
 			l.since = started
 		}
 	}
 	if remaining := object.SettleTime - time.Since(l.since); remaining > 0 {
-		s.Done, s.recheck, s.unready = false, remaining, []*corev1.Pod{s.unprobed}
+		s.Done = false
+		s.recheck = remaining
+		s.unready = []*corev1.Pod{s.unprobed}
 	}
 }

@@ -101,7 +101,8 @@ func TestStalledWaitEnds(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				start, stall := time.Now(), &stallDetector{}
+				start := time.Now()
+				stall := &stallDetector{}
 				for time.Since(start) < time.Minute {
 					s := tt.progress
 					stall.check(&s)

@@ -22,7 +22,8 @@ func (s *Progress) failIfStopped(rev *object.Revision, pods []*corev1.Pod) {
 			continue
 		}
 		if c := core.PodCondition(p, corev1.PodReady); c.Reason == reasonStopped {
-			s.Done, s.ExitCode = true, backend.ExitPending
+			s.Done = true
+			s.ExitCode = backend.ExitPending
 			s.Error = fmt.Sprintf("pod/%s: %s", p.Name, c.Message)
 			s.Hint = "see its output with \"skein logs " + p.Name + backend.NamespaceFlag(p.Namespace) + "\""
 			return

@@ -30,9 +30,11 @@ type stallDetector struct {
 // check ends the wait if the user must create a missing ConfigMap or Secret. It also adds a
 // progress line if Pods are slow to terminate.
 func (l *stallDetector) check(s *Progress) {
-	reason, timeout := s.Missing, missingConfigTimeout
+	reason := s.Missing
+	timeout := missingConfigTimeout
 	if reason == "" && s.stopping > 0 {
-		reason, timeout = "Pods stopping", stoppingTimeout
+		reason = "Pods stopping"
+		timeout = stoppingTimeout
 	}
 	if s.Done || reason == "" {
 		*l = stallDetector{}
@@ -48,8 +50,11 @@ func (l *stallDetector) check(s *Progress) {
 			s.recheck = remaining
 		}
 	case s.Missing != "":
-		s.Done, s.ExitCode = true, backend.ExitPending // the CLI searches for "; the change was accepted"
-		s.Error, s.Hint = s.Missing+"; the change was accepted and will proceed once the missing object is created", s.missingHint
+		// The CLI searches for "; the change was accepted".
+		s.Done = true
+		s.ExitCode = backend.ExitPending
+		s.Error = s.Missing + "; the change was accepted and will proceed once the missing object is created"
+		s.Hint = s.missingHint
 	default:
 		s.Lines = append(s.Lines, "waiting for old Pods to terminate; a Pod that ignores its stop signal is killed after "+
 			"terminationGracePeriodSeconds")

@@ -31,9 +31,11 @@ func (dg *Diagnoser) addZoneProblems(ctx context.Context, o *Overview) {
 			continue
 		}
 		if z.Status.Error != "" {
-			text, command := ": requests to the provider fail, so a failed node would stay in the records", "skein dns test "+z.Name
+			text := ": requests to the provider fail, so a failed node would stay in the records"
+			command := "skein dns test " + z.Name
 			if z.Status.Rejected {
-				text, command = ": the token does not work, so a failed node would stay in the records", "skein dns add "+z.Name+" --replace --token-file FILE"
+				text = ": the token does not work, so a failed node would stay in the records"
+				command = "skein dns add " + z.Name + " --replace --token-file FILE"
 			}
 			if dg.Allowed(ctx, authz.Action("list", authz.APIGroup, authz.ResourceDNSZones)) {
 				text += ": " + z.Status.Error

@@ -56,7 +56,8 @@ func (dg *Diagnoser) Doctor(ctx context.Context) (*skeinv1.DoctorResponse, error
 // inspectTargets returns the ready nodes and, for each, the address of a Pod that no NetworkPolicy
 // isolates. Nodes that are not ready are reported in out.
 func (dg *Diagnoser) inspectTargets() (nodes []string, pods map[string]string, out *skeinv1.DoctorResponse, err error) {
-	out, pods = &skeinv1.DoctorResponse{}, map[string]string{}
+	out = &skeinv1.DoctorResponse{}
+	pods = map[string]string{}
 	store := dg.Cfg.Consensus.Store()
 	for _, row := range store.List(object.KindNode, "", "") {
 		n, err := object.Decode[corev1.Node](row)
@@ -160,7 +161,8 @@ func sameNames(answers map[string]*skeinv1.InspectResponse) bool {
 
 // compareAnswers adds a finding to out for each problem in the nodes' answers.
 func compareAnswers(answers map[string]*skeinv1.InspectResponse, pods map[string]string, out *skeinv1.DoctorResponse) {
-	counts, newest := map[string]int{}, uint64(0)
+	counts := map[string]int{}
+	var newest uint64
 	for _, s := range answers {
 		counts[s.GetNames()]++
 		newest = max(newest, s.GetIndex())

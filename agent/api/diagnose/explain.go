@@ -27,7 +27,8 @@ func (dg *Diagnoser) ExplainObject(ctx context.Context, ref *skeinv1.ObjectRef) 
 	var obj object.Object
 	if kind.Name == object.KindPod && backend.HasCode(err, connect.CodeNotFound) {
 		if next := dg.replacementOf(ref); next != nil {
-			obj, err = next, nil
+			obj = next
+			err = nil
 		}
 	}
 	if err != nil {

@@ -36,10 +36,12 @@ func (f *facts) explainThrottling(e *kind.Explanation, obj object.Object) {
 	} else {
 		pods = f.Pods(obj)
 	}
-	byUID, nodes := map[string]*corev1.Pod{}, map[string]bool{}
+	byUID := map[string]*corev1.Pod{}
+	nodes := map[string]bool{}
 	for _, p := range pods {
 		if core.Started(p) && !core.PodFinished(p) && len(cpuLimits(p)) > 0 {
-			byUID[string(p.UID)], nodes[p.Spec.NodeName] = p, true
+			byUID[string(p.UID)] = p
+			nodes[p.Spec.NodeName] = true
 		}
 	}
 	throttled := slices.DeleteFunc(f.usageOn(nodes), func(u *skeinv1.ContainerUsage) bool {

@@ -74,7 +74,8 @@ func (dg *Diagnoser) failingRoutes(ctx context.Context) ([]Problem, error) {
 	problems := set.authProblems()
 	reported := map[routeID]bool{}
 	for _, id := range ids {
-		r, service := routes[id], routeID{owner: id.owner, backend: id.backend}
+		r := routes[id]
+		service := routeID{owner: id.owner, backend: id.backend}
 		where := ""
 		switch {
 		case reported[service]:
@@ -91,7 +92,8 @@ func (dg *Diagnoser) failingRoutes(ctx context.Context) ([]Problem, error) {
 			continue
 		}
 		reported[service] = true
-		key, name := id.owner, serviceName(id.backend, id.owner.Namespace)
+		key := id.owner
+		name := serviceName(id.backend, id.owner.Namespace)
 		problems = append(problems, objectProblem(key, "requests/"+name, fmt.Sprintf(
 			"%s: most recent requests for %s%s fail%s, because the router gets no response from service %s: "+
 				`%s; check the Service's targetPort, or run "skein -n %s explain %s/%s"`,
@@ -112,7 +114,8 @@ func (s *routerSet) recentOutcomes() (ids []routeID, routes map[routeID]*routeOu
 			r := routes[id]
 			if r == nil {
 				r = new(routeOutcomes)
-				routes[id], ids = r, append(ids, id)
+				routes[id] = r
+				ids = append(ids, id)
 			}
 			r.requests += stats.RecentRequests
 			r.failures += stats.RecentFailures
@@ -120,7 +123,8 @@ func (s *routerSet) recentOutcomes() (ids []routeID, routes map[routeID]*routeOu
 				r.nodes = append(r.nodes, n.node.Name)
 			}
 			if stats.RecentFailures > 0 && stats.LastErrorTime.After(r.causeTime) {
-				r.cause, r.causeTime = stats.LastError, stats.LastErrorTime
+				r.cause = stats.LastError
+				r.causeTime = stats.LastErrorTime
 			}
 		}
 	}

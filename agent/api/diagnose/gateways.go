@@ -44,7 +44,8 @@ func ruleBackends(rules []route.Rule) (out []route.Target) {
 		if rule := &rules[i]; rule.Problem == "" && rule.Options.Redirect == nil && rule.Filters.Redirect == nil {
 			for _, share := range sites.Shares(rule) {
 				if share.Problem == "" && share.Service != "" && !seen[share.Target] {
-					seen[share.Target], out = true, append(out, share.Target)
+					seen[share.Target] = true
+					out = append(out, share.Target)
 				}
 			}
 		}
@@ -83,7 +84,8 @@ func (dg *Diagnoser) summarizeGateways(o *Overview, list func(kind string) []*st
 	if len(rows) == 0 {
 		return nil
 	}
-	reports, sources := gatewayReports(dg.siteResolver()), dg.newPodSources()
+	reports := gatewayReports(dg.siteResolver())
+	sources := dg.newPodSources()
 	for _, row := range slices.Concat(list(builtin.GatewayClasses), rows) {
 		if report := reports[row.Key]; report != nil {
 			if err := sources.summarizeBackends(o, row.Key, report.Rules); err != nil {

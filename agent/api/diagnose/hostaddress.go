@@ -60,7 +60,8 @@ func (dg *Diagnoser) failIfPortClosed(s *Progress, pods []*corev1.Pod) {
 	}
 	for _, p := range pods {
 		if reason, owner := dg.closedPort(p); reason != "" && !core.NodeLost(owner) {
-			s.ExitCode, s.Error = backend.ExitPending, "pod/"+p.Name+": "+reason
+			s.ExitCode = backend.ExitPending
+			s.Error = "pod/" + p.Name + ": " + reason
 			s.Hint = `to see why the Pod is on that node, run "skein explain pod/` + p.Name + backend.NamespaceFlag(p.Namespace) + `"`
 			return
 		}

@@ -26,7 +26,8 @@ func (dg *Diagnoser) relateIngress(out *printer.Related, key state.Key) {
 
 // summarizeIngresses adds the most severe issue of each Ingress to o.
 func (dg *Diagnoser) summarizeIngresses(o *Overview, ingresses []*state.Row) error {
-	r, sources := dg.siteResolver(), dg.newPodSources()
+	r := dg.siteResolver()
+	sources := dg.newPodSources()
 	for _, row := range ingresses {
 		report := r.Diagnose(row.Key, dg.Cfg.Cluster.Ranges)
 		var rules []route.Rule

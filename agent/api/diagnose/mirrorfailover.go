@@ -51,7 +51,8 @@ func (dg *Diagnoser) addMirrorFailovers(o *Overview, all []*mirroredVolume) {
 		o.Notes = append(o.Notes, text)
 		if age := dg.Cfg.Now().Sub(f.At); age < noticeAge && (settled || age >= noticeDelay) {
 			p := objectProblem(backend.ClaimOf(first.PersistentVolume), "", text)
-			p.ID, p.Since = id, f.At
+			p.ID = id
+			p.Since = f.At
 			o.Notices = append(o.Notices, p)
 		}
 	}
@@ -66,7 +67,8 @@ func describeFailover(volumes []*mirroredVolume) (text string, settled bool) {
 	var pods []*corev1.Pod
 	for _, v := range volumes {
 		claims = append(claims, v.Spec.ClaimRef.Namespace+"/"+v.Spec.ClaimRef.Name)
-		targets, pods = append(targets, v.recorded.Mirror.Failover.To), append(pods, v.pods...)
+		targets = append(targets, v.recorded.Mirror.Failover.To)
+		pods = append(pods, v.pods...)
 	}
 	if more := len(claims) - maxListed; more > 0 {
 		claims = append(claims[:maxListed-1], fmt.Sprintf("%s and %d more", claims[maxListed-1], more))

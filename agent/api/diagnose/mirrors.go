@@ -73,7 +73,8 @@ func (dg *Diagnoser) addMirrors(o *Overview) error {
 }
 
 func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
-	claim, m := backend.ClaimOf(v.PersistentVolume), v.mirror
+	claim := backend.ClaimOf(v.PersistentVolume)
+	m := v.mirror
 	primary := m.GetCopies()[0]
 	if primary.GetProblem() != "" {
 		o.add(objectProblem(claim, "primary", fmt.Sprintf("%s is unavailable on node %s: %s", v.subject(), primary.GetNode(), primary.GetProblem())))

@@ -43,7 +43,8 @@ func newMirrorScene() *mirrorScene {
 }
 
 func (s *mirrorScene) fallBehind() {
-	s.state.Mirror.Members[1].InSync, s.state.Mirror.StaleSince = false, map[string]time.Time{"n3": staleSince}
+	s.state.Mirror.Members[1].InSync = false
+	s.state.Mirror.StaleSince = map[string]time.Time{"n3": staleSince}
 }
 
 func (s *mirrorScene) store(t *testing.T) *apitest.World {
@@ -52,23 +53,29 @@ func (s *mirrorScene) store(t *testing.T) *apitest.World {
 	for _, name := range s.nodes {
 		ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue}
 		if s.lost[name] {
-			ready.Status, ready.Reason = corev1.ConditionUnknown, object.ReasonNodeLost
+			ready.Status = corev1.ConditionUnknown
+			ready.Reason = object.ReasonNodeLost
 		}
 		w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, UID: "u"}, Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{ready}}})
 	}
 	names := []string{"data"}
 	if s.second {
-		names, s.state.Group = append(names, "logs"), []string{"pvc-data", "pvc-logs"}
+		names = append(names, "logs")
+		s.state.Group = []string{"pvc-data", "pvc-logs"}
 	}
 	for _, name := range names {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)}}
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-" + name}.Object()
-		recorded, mirrored := s.state, name == "data" || !s.directory
+		recorded := s.state
+		mirrored := name == "data" || !s.directory
 		storage.SetOwnership(v, storage.Ownership{Generation: 1, Mirrored: mirrored})
 		storage.BindClaim(claim, v)
-		recorded.Name, recorded.UID, recorded.VolumeUID = v.Name, "s-"+v.UID, v.UID
+		recorded.Name = v.Name
+		recorded.UID = "s-" + v.UID
+		recorded.VolumeUID = v.UID
 		if !mirrored {
-			recorded.Mirror, recorded.Replicas = nil, []storage.VolumeReplica{{Node: "n3", At: s.now}}
+			recorded.Mirror = nil
+			recorded.Replicas = []storage.VolumeReplica{{Node: "n3", At: s.now}}
 		}
 		w.Put(v)
 		w.Put(claim)
@@ -108,11 +115,17 @@ func TestMirroredVolumeStatus(t *testing.T) {
 			problem: "the copy on node n3 is resyncing (40%)",
 		},
 		"mirror lacks a module": {
-			change:  func(s *mirrorScene) { s.reports["n3"].Failed, s.reports["n3"].Problem = true, "no fuse" },
+			change: func(s *mirrorScene) {
+				s.reports["n3"].Failed = true
+				s.reports["n3"].Problem = "no fuse"
+			},
 			problem: "the copy on node n3 has failed: no fuse",
 		},
 		"primary lacks a module": {
-			change:  func(s *mirrorScene) { s.reports["n2"].Failed, s.reports["n2"].Problem = true, "no loop" },
+			change: func(s *mirrorScene) {
+				s.reports["n2"].Failed = true
+				s.reports["n2"].Problem = "no loop"
+			},
 			problem: "is unavailable on node n2: no loop",
 		},
 		"no room": {
@@ -120,8 +133,11 @@ func TestMirroredVolumeStatus(t *testing.T) {
 			problem: "no other node has 1",
 		},
 		"two nodes": {
-			change: func(s *mirrorScene) { s.state.Mirror.Members, s.nodes = s.state.Mirror.Members[:1], s.nodes[:2] },
-			note:   "a mirror needs a cluster of at least 3 nodes",
+			change: func(s *mirrorScene) {
+				s.state.Mirror.Members = s.state.Mirror.Members[:1]
+				s.nodes = s.nodes[:2]
+			},
+			note: "a mirror needs a cluster of at least 3 nodes",
 		},
 		"only a stale copy": {
 			change:  func(s *mirrorScene) { s.fallBehind(); s.lost["n2"] = true },
@@ -129,7 +145,11 @@ func TestMirroredVolumeStatus(t *testing.T) {
 			cause:   "node/n2:down",
 		},
 		"only a partial copy": {
-			change:  func(s *mirrorScene) { s.fallBehind(); s.lost["n2"], s.reports["n3"].Partial = true, true },
+			change: func(s *mirrorScene) {
+				s.fallBehind()
+				s.lost["n2"] = true
+				s.reports["n3"].Partial = true
+			},
 			problem: `bring back node n2, or run "skein volume restore`, cause: "node/n2:down",
 		},
 		"primary is lost": {
@@ -141,7 +161,10 @@ func TestMirroredVolumeStatus(t *testing.T) {
 			problem: "cannot fail over automatically: no other node matches",
 		},
 		"directory": {
-			change:  func(s *mirrorScene) { s.second, s.directory = true, true },
+			change: func(s *mirrorScene) {
+				s.second = true
+				s.directory = true
+			},
 			problem: `persistentvolumeclaim/logs, which is not mirrored; run "skein volume mirror logs`,
 		},
 		"host path": {
@@ -163,7 +186,8 @@ func TestMirroredVolumeStatus(t *testing.T) {
 		var problem, cause string
 		for _, p := range o.Problems {
 			if p.Object == "persistentvolumeclaim/data" {
-				problem, cause = problem+p.Summary, p.Cause
+				problem += p.Summary
+				cause = p.Cause
 			}
 		}
 		matches := func(got, want string) bool { return strings.Contains(got, want) && (want != "" || got == "") }
@@ -192,7 +216,8 @@ func TestMirrorFailoverNotice(t *testing.T) {
 	} {
 		s := newMirrorScene()
 		at := s.now.Add(-tt.age)
-		s.second, s.pod.CreationTimestamp = !tt.forced, metav1.NewTime(at)
+		s.second = !tt.forced
+		s.pod.CreationTimestamp = metav1.NewTime(at)
 		s.state.Mirror.Failover = &storage.MirrorFailover{From: "n3", To: "n2", Cause: "node n3 is lost", At: at, Forced: tt.forced, LostAfter: staleSince}
 		if tt.ready {
 			s.pod.Status.Phase = corev1.PodRunning

@@ -83,7 +83,8 @@ func (o *Overview) add(problems ...Problem) { o.Problems = append(o.Problems, pr
 
 // finish makes the IDs unique, resolves the causes and fills in Summaries.
 func (o *Overview) finish() {
-	index, count := map[string]int{}, map[string]int{}
+	index := map[string]int{}
+	count := map[string]int{}
 	for i := range o.Problems {
 		p := &o.Problems[i]
 		count[p.ID]++
@@ -108,7 +109,8 @@ func (o *Overview) finish() {
 			p.Cause = cause.ID
 		}
 		if i, ok := index[p.Cause]; ok && p.waitsForUser && !o.Problems[i].waitsForUser {
-			o.Problems[i].Remedy, o.Problems[i].waitsForUser = p.Remedy, true
+			o.Problems[i].Remedy = p.Remedy
+			o.Problems[i].waitsForUser = true
 		}
 	}
 }
@@ -161,13 +163,15 @@ func hasRun(obj object.Object, pods func() []*corev1.Pod) bool {
 // attribute sets the fields of a workload's problem that depend on its unready Pods.
 func (dg *Diagnoser) attribute(p *Problem, pods []*corev1.Pod) {
 	var unready, progressing int
-	failing, now := false, dg.Cfg.Now()
+	failing := false
+	now := dg.Cfg.Now()
 	for _, pod := range pods {
 		if core.PodReady(pod) && pod.DeletionTimestamp == nil {
 			continue
 		}
 		unready++
-		severity, changed := core.ProblemOf(pod).Severity, pod.CreationTimestamp.Time
+		severity := core.ProblemOf(pod).Severity
+		changed := pod.CreationTimestamp.Time
 		if pod.DeletionTimestamp != nil {
 			changed = pod.DeletionTimestamp.Time
 		}

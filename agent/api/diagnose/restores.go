@@ -10,12 +10,14 @@ import (
 
 // restoreProblems reports a claim or workload that an unfinished restore has stopped.
 func restoreProblems(k *object.Kind, obj object.Object) []Problem {
-	id, replicas := obj.GetAnnotations()[backup.AnnotationRestoring], backup.StoppedReplicas(obj, k.Scale)
+	id := obj.GetAnnotations()[backup.AnnotationRestoring]
+	replicas := backup.StoppedReplicas(obj, k.Scale)
 	if id == "" && replicas == 0 {
 		return nil
 	}
 	const repeat = `if "skein backup restore --replace" was interrupted, run it again`
-	name, flag := k.Singular+"/"+obj.GetName(), backend.NamespaceFlag(obj.GetNamespace())
+	name := k.Singular + "/" + obj.GetName()
+	flag := backend.NamespaceFlag(obj.GetNamespace())
 	text := fmt.Sprintf("%s %s/%s is ", k.Singular, obj.GetNamespace(), obj.GetName())
 	switch {
 	case replicas > 0:

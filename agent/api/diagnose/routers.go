@@ -94,7 +94,8 @@ func (dg *Diagnoser) queryRoutersIf(ctx context.Context, req *skeinv1.RouterStat
 
 			r.status = status
 			if err != nil {
-				r.status, r.failure = nil, "the agent did not report the router's status"
+				r.status = nil
+				r.failure = "the agent did not report the router's status"
 				dg.Cfg.Logger.Debug("cannot query a router", "node", r.node.Name, "err", err)
 			}
 			return nil
@@ -118,7 +119,8 @@ func (dg *Diagnoser) ListRouters(ctx context.Context) (*skeinv1.ListRoutersRespo
 			Node: r.node.Name, Status: cmp.Or(r.status.GetReason(), "Stopped"), Pid: r.status.GetPid(), Connections: r.stats.Connections,
 		}
 		if r.status == nil {
-			out.Status, out.Message = "Unreachable", r.failure
+			out.Status = "Unreachable"
+			out.Message = r.failure
 		} else if out.Status != core.ReasonRouterServing {
 			out.Message = r.status.GetMessage()
 		}
@@ -216,7 +218,8 @@ func (s *routerSet) checkPorts(t *siteTarget, thorough bool) {
 			}
 		}
 	}
-	result, port := checkWarning, publicPort(t.tls)
+	result := checkWarning
+	port := publicPort(t.tls)
 	switch {
 	case len(waiting) > 0:
 		t.add("ports", checkPending, "waiting for the router on %s", listNames(waiting)).Hint = `run "skein router status"`
@@ -230,7 +233,8 @@ func (s *routerSet) checkPorts(t *siteTarget, thorough bool) {
 		check := t.add("ports", checkPending, "%s", cmp.Or(s.poolProblem, "no node announces the router's address "+s.pool.String()+" yet"))
 		started := !slices.ContainsFunc(s.nodes, func(r *nodeRouter) bool { return r.starting() })
 		if s.poolProblem != "" && started && thorough { // for a caller that is waiting, the address may still be assigned
-			check.Result, check.Hint = checkProblem, `run "skein router set --address ''" to move the router back to the nodes' addresses`
+			check.Result = checkProblem
+			check.Hint = `run "skein router set --address ''" to move the router back to the nodes' addresses`
 		}
 	default:
 		check := t.add("ports", checkProblem, "every node has the label %s", corev1.LabelNodeExcludeBalancers)
@@ -265,8 +269,12 @@ func (s *routerSet) checkTraffic(t *siteTarget, rules []route.Rule, now time.Tim
 				return rule.Path == stats.Path && ruleOwner(&rule) == routeOf(&stats).owner
 			})
 			if i >= 0 && rules[i].Problem == "" {
-				last.at, last.node, last.text = stats.LastErrorTime, r.node.Name, stats.LastError
-				last.namespace, last.name, last.path = cmp.Or(stats.ServiceNamespace, stats.Namespace), stats.Service, rules[i].Path
+				last.at = stats.LastErrorTime
+				last.node = r.node.Name
+				last.text = stats.LastError
+				last.namespace = cmp.Or(stats.ServiceNamespace, stats.Namespace)
+				last.name = stats.Service
+				last.path = rules[i].Path
 				last.kind = stats.Kind
 			}
 		}

@@ -41,7 +41,8 @@ func (dg *Diagnoser) serviceProgress(svc *corev1.Service) (Progress, error) {
 			return Progress{}, err
 		}
 		for i := range s.Endpoints {
-			isReady, terminating := s.Endpoints[i].Conditions.Ready, s.Endpoints[i].Conditions.Terminating
+			isReady := s.Endpoints[i].Conditions.Ready
+			terminating := s.Endpoints[i].Conditions.Terminating
 			// A Service that forwards all ports also sends traffic to Pods that are not ready.
 			if isReady == nil || *isReady || networking.AllPorts(svc) && (terminating == nil || !*terminating) {
 				ready++
@@ -221,7 +222,8 @@ func (dg *Diagnoser) endpointProblem(svc *corev1.Service) (string, error) {
 // applied workloads.
 func (dg *Diagnoser) PortWarnings(results []store.Result) ([]string, error) {
 	var out []string
-	seen, sources := map[string]bool{}, dg.newPodSources()
+	seen := map[string]bool{}
+	sources := dg.newPodSources()
 	check := func(svc *corev1.Service) error {
 		if key := svc.Namespace + "/" + svc.Name; !seen[key] {
 			seen[key] = true

@@ -191,7 +191,8 @@ func (c *siteChecker) urlTarget(text string) (*siteTarget, error) {
 	t.request = route.Request{Path: cmp.Or(u.Path, "/"), Method: http.MethodGet, Host: u.Host, RawQuery: u.RawQuery, TLS: t.tls}
 	for host, deep := range route.Hosts(t.Host) {
 		if site, _ := c.resolver.Site(host); site != nil && (!deep || site.AnyDepth) {
-			t.site, t.request.Deep = site, deep
+			t.site = site
+			t.request.Deep = deep
 			break
 		}
 	}
@@ -278,7 +279,8 @@ func (c *siteChecker) checkHost(t *siteTarget) []route.Rule {
 	}
 	result := checkProblem
 	if len(rules) > 0 {
-		result, t.owner = checkWarning, ruleOwner(&rules[0])
+		result = checkWarning
+		t.owner = ruleOwner(&rules[0])
 		c.addOwner(t, t.owner)
 	}
 	// The user may expect an Ingress that is not being served, so report those too.

@@ -61,7 +61,8 @@ func addNoRule(t *siteTarget) {
 }
 
 func addRule(t *siteTarget, rule *route.Rule) {
-	name, o := sites.RuleText(t.site.Host, rule), &rule.Options
+	name := sites.RuleText(t.site.Host, rule)
+	o := &rule.Options
 	if rule.Type != route.Default {
 		name += " (" + rule.TypeText() + ")"
 	}

@@ -117,7 +117,8 @@ func (c *siteChecker) checkOwnCertificate(t *siteTarget) (*x509.Certificate, err
 	default:
 		check := t.add("certificate", checkOK, "the certificate in secret %s expires on %s", t.site.Secret, leaf.NotAfter.UTC().Format(time.DateOnly))
 		if leaf.NotAfter.Sub(c.Cfg.Now()) < expiryWarning {
-			check.Result, check.Hint = checkWarning, replace
+			check.Result = checkWarning
+			check.Hint = replace
 		}
 	}
 	if nodes := c.routers.withPreviousCertificate(t.site.Host); len(nodes) > 0 && leaf == nil {
@@ -135,9 +136,11 @@ func (c *siteChecker) checkIssuedCertificate(t *siteTarget) (secret string) {
 		t.add("certificate", checkPending, "the certificate has not been requested yet")
 		return ""
 	}
-	now, s := c.Cfg.Now(), &cert.Status
+	now := c.Cfg.Now()
+	s := &cert.Status
 	t.version = max(t.version, version)
-	t.Acme, t.LocalCa = cert.Spec.Issuer == ingress.IssuerACME, cert.Spec.Issuer == ingress.IssuerLocal
+	t.Acme = cert.Spec.Issuer == ingress.IssuerACME
+	t.LocalCa = cert.Spec.Issuer == ingress.IssuerLocal
 	zone, allowed := zones.For(c.Cfg.Consensus.Store(), t.site.Host, t.site.Owner)
 	t.DnsChallenge = t.Acme && (allowed || len(s.Records) > 0 || s.ChallengeType == "dns-01")
 	// A certificate from the previous CA is served until the new CA has issued one.

@@ -60,7 +60,8 @@ func addRouteRule(t *siteTarget, name string, rule *route.Rule) {
 		t.add("rule", checkOK, "%s responds with a redirect (status %d)", name, cmp.Or(to.Code, 302))
 		return
 	}
-	shares, total := sites.Shares(rule), 0.0
+	shares := sites.Shares(rule)
+	total := 0.0
 	for _, share := range shares {
 		total += float64(share.Weight)
 	}

@@ -242,7 +242,8 @@ func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string)
 // checkVoter reports whether a voter counts toward the quorum. If the voter does not count,
 // checkVoter adds the cause to o, unless the node is simply down.
 func (dg *Diagnoser) checkVoter(o *Overview, node *corev1.Node, up bool) bool {
-	fault, unresponsive := writeFault(dg.withPressure(node)), dg.Unresponsive(node.Name)
+	fault := writeFault(dg.withPressure(node))
+	unresponsive := dg.Unresponsive(node.Name)
 	switch {
 	case fault != "":
 	case !up:
@@ -306,9 +307,11 @@ func silentNodesWarning(nodes map[string]bool) string {
 
 // noQuorum describes the effects of having no leader and how to recover.
 func noQuorum(impaired []string) []Problem {
-	cause, disks := "", ""
+	cause := ""
+	disks := ""
 	if len(impaired) > 0 {
-		cause, disks = " or unable to write ("+strings.Join(impaired, ", ")+")", " or fix their disks"
+		cause = " or unable to write (" + strings.Join(impaired, ", ") + ")"
+		disks = " or fix their disks"
 	}
 	return []Problem{
 		{ID: quorumID, Summary: "no leader: a majority of the voters is unreachable" + cause + ". Pods keep running and are still probed and restarted, and reads work, but changes are " +
@@ -347,7 +350,8 @@ func (dg *Diagnoser) withPressure(node *corev1.Node) *corev1.Node {
 // summarize adds the health of the objects that list returns to o, and returns the number of Pods
 // on each node. Pods on silent nodes do not count as ready.
 func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(kind string) []*state.Row) (map[string]int, error) {
-	perNode, sources := map[string]int{}, dg.newPodSources()
+	perNode := map[string]int{}
+	sources := dg.newPodSources()
 	for _, k := range object.Kinds() {
 		if k.Health == nil {
 			continue
@@ -515,7 +519,8 @@ func countsTowardQuorum(node *corev1.Node, alive bool) bool {
 
 // faultTolerance describes how many more failures the cluster can tolerate.
 func (o *Overview) faultTolerance() string {
-	n, impaired := o.Survives, strings.Join(o.impaired, ", ")
+	n := o.Survives
+	impaired := strings.Join(o.impaired, ", ")
 	switch {
 	case o.Leader == "" && impaired != "":
 		return "no quorum: too few voters are reachable and able to write; " + impaired

@@ -92,7 +92,9 @@ func (dg *Diagnoser) failoverNotes() (notes []string, err error) {
 		if slices.Contains(noted, v.Name) {
 			continue
 		}
-		claim, recorded, note := backend.ClaimOf(v), dg.VolumeState(v), dg.ineffectiveFailover(v)
+		claim := backend.ClaimOf(v)
+		recorded := dg.VolumeState(v)
+		note := dg.ineffectiveFailover(v)
 		if recorded.FailoverProblem != "" && dg.lostData(v) == "" { // otherwise lostData reports it
 			note = "cannot fail over: " + recorded.FailoverProblem
 		}

@@ -41,7 +41,8 @@ func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 	if storage.OwnershipOf(v).Mirrored {
 		return text + dg.lostMirrorAdvice(v, startable)
 	}
-	newest, down := backend.NewestCopy(recorded.Replicas, nil), dg.downReplicaNodes(recorded.Replicas)
+	newest := backend.NewestCopy(recorded.Replicas, nil)
+	down := dg.downReplicaNodes(recorded.Replicas)
 	if newest.At.IsZero() {
 		if recorded.Missing() {
 			return text + "there is no complete replica; " + storage.RecoveryAdvice(v, nil) + describeQuarantined(v, recorded)
@@ -202,7 +203,8 @@ func (dg *Diagnoser) lostVolumes() ([]Problem, error) {
 		}
 		problem := objectProblem(backend.ClaimOf(v), "data", text).causedBy(nodeDownID(storage.VolumeNode(v)))
 		if before, named := strings.CutSuffix(text, failoverHint(v)); named {
-			problem.Remedy, problem.waitsForUser = failoverCommand(v), true
+			problem.Remedy = failoverCommand(v)
+			problem.waitsForUser = true
 			partner, err := dg.usedWith(backend.ClaimOf(v), lost)
 			if err != nil {
 				return nil, err

@@ -23,7 +23,9 @@ func putDirectory(w *apitest.World, annotations map[string]string, recorded stor
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
 	storage.SetOwnership(v, storage.Ownership{Generation: 1})
 	storage.BindClaim(claim, v)
-	recorded.Name, recorded.UID, recorded.VolumeUID = v.Name, "s", v.UID
+	recorded.Name = v.Name
+	recorded.UID = "s"
+	recorded.VolumeUID = v.UID
 	if recorded.Replicas == nil {
 		recorded.Replicas = []storage.VolumeReplica{{Node: "n3", At: time.Now()}}
 	}

@@ -119,7 +119,8 @@ func (w *world) status(client skeinv1connect.ClusterServiceClient) string {
 }
 
 func TestInternationalZoneIsAddedAndRemoved(t *testing.T) {
-	w, ctx := start(t), t.Context()
+	w := start(t)
+	ctx := t.Context()
 	info := w.mustAdd()
 	if r := info.GetRecords(); info.GetName() != zone || len(r) != 1 || !slices.Equal(r[0].GetAddresses(), []string{"192.0.2.1"}) {
 		t.Fatalf("AddZone() = %v, want the zone in Punycode with the record of its host", info)
@@ -170,7 +171,8 @@ func TestBadZonesAreNotStored(t *testing.T) {
 }
 
 func TestTokenCannotBeReadOrRedirected(t *testing.T) {
-	w, ctx := start(t), t.Context()
+	w := start(t)
+	ctx := t.Context()
 	w.mustAdd()
 	editor := skeinv1connect.NewDNSServiceClient(w.Dial(w.Server.ClientHandler(), w.token("edit")))
 	for _, err := range []error{
@@ -197,7 +199,8 @@ func TestTokenCannotBeReadOrRedirected(t *testing.T) {
 }
 
 func TestRevokedTokenIsReported(t *testing.T) {
-	w, ctx := start(t), t.Context()
+	w := start(t)
+	ctx := t.Context()
 	w.add.Settings = &skeinv1.ZoneSettings{Namespaces: []string{"default", "blog"}}
 	w.mustAdd()
 	w.mock.SetToken("hunter2")

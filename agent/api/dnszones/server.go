@@ -74,7 +74,8 @@ func (s *Server) request(ctx context.Context, name string, edit func(*dnszone.DN
 // revise starts a new revision of a zone, and returns it.
 func revise(z *dnszone.DNSZone) int64 {
 	z.Spec.Revision++
-	z.Status.Error, z.Status.Rejected = "", false
+	z.Status.Error = ""
+	z.Status.Rejected = false
 	return z.Spec.Revision
 }
 
@@ -101,7 +102,8 @@ func (s *Server) info(z *dnszone.DNSZone) *skeinv1.ZoneInfo {
 	if z == nil {
 		return nil
 	}
-	spec, plan := &z.Spec, zones.NewPlan(s.Cfg.Consensus.Store(), z, s.Cfg.Now())
+	spec := &z.Spec
+	plan := zones.NewPlan(s.Cfg.Consensus.Store(), z, s.Cfg.Now())
 	out := &skeinv1.ZoneInfo{
 		Name: z.Name, Provider: spec.Provider, Endpoint: spec.Endpoint, Paused: spec.Paused, Deleting: spec.Deleting, Error: z.Status.Error,
 		Warnings: plan.AllWarnings(z),
@@ -112,7 +114,8 @@ func (s *Server) info(z *dnszone.DNSZone) *skeinv1.ZoneInfo {
 	for _, r := range plan.Reports(z) {
 		record := &skeinv1.ZoneRecord{Name: r.Name, Addresses: r.Addresses, Pending: r.Pending, Problem: r.Problem, Hint: r.Hint}
 		if n := zones.Stored(z, r.Name); n != nil && n.Conflict == dnszone.Failed && r.Problem != "" {
-			record.Problem, record.Hint = n.Detail, ""
+			record.Problem = n.Detail
+			record.Hint = ""
 		}
 		out.Records = append(out.Records, record)
 	}
@@ -154,7 +157,8 @@ func (s *Server) TakeOverZone(ctx context.Context, req *skeinv1.TakeOverZoneRequ
 		return nil, err
 	}
 	z, err = s.request(ctx, z.Name, func(z *dnszone.DNSZone) error {
-		z.Spec.Paused, z.Spec.TakeOver = false, z.Spec.Revision
+		z.Spec.Paused = false
+		z.Spec.TakeOver = z.Spec.Revision
 		return nil
 	})
 	return &skeinv1.TakeOverZoneResponse{Zone: s.info(z)}, err

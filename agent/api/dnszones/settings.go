@@ -59,7 +59,8 @@ func apply(z *dnszone.DNSZone, set *skeinv1.ZoneSettings) (err error) {
 	if least := dnsprovider.MinTTL(spec.Provider); spec.TTL.Duration < least || spec.TTL.Duration > zones.MaxTTL {
 		return backend.BadRequest("the TTL must be between %.0f and %.0f seconds for %s", least.Seconds(), zones.MaxTTL.Seconds(), spec.Provider)
 	}
-	spec.CertificatesOnly, spec.Private = *cmp.Or(set.CertificatesOnly, &spec.CertificatesOnly), *cmp.Or(set.Private, &spec.Private)
+	spec.CertificatesOnly = *cmp.Or(set.CertificatesOnly, &spec.CertificatesOnly)
+	spec.Private = *cmp.Or(set.Private, &spec.Private)
 	if set.ApiName != nil {
 		if spec.APIName, err = idn.ToASCII(set.GetApiName()); err != nil {
 			return backend.BadRequest("%v", err)
@@ -133,7 +134,8 @@ func (s *Server) AddZone(ctx context.Context, req *skeinv1.AddZoneRequest) (*ske
 	edit := func(live object.Object) (_ object.Object, err error) {
 		old, exists := live.(*dnszone.DNSZone)
 		if z, err = s.newZone(name, req, old); err == nil {
-			out.Replaced, out.Deleted = exists, s.dropped(z)
+			out.Replaced = exists
+			out.Deleted = s.dropped(z)
 		}
 		return z, err
 	}
@@ -166,11 +168,16 @@ func (s *Server) newZone(name string, req *skeinv1.AddZoneRequest, old *dnszone.
 	}
 	spec := &z.Spec
 	if req.GetProvider() != "" && req.GetProvider() != spec.Provider {
-		spec.Provider, spec.Endpoint, spec.KeyName, spec.KeyAlgorithm = req.GetProvider(), "", "", ""
+		spec.Provider = req.GetProvider()
+		spec.Endpoint = ""
+		spec.KeyName = ""
+		spec.KeyAlgorithm = ""
 		spec.TTL.Duration = max(spec.TTL.Duration, dnsprovider.MinTTL(spec.Provider))
 	}
-	spec.Endpoint, spec.KeyName = cmp.Or(req.GetEndpoint(), spec.Endpoint), cmp.Or(req.GetKeyName(), spec.KeyName)
-	spec.KeyAlgorithm, spec.Secret = cmp.Or(req.GetKeyAlgorithm(), spec.KeyAlgorithm), secretName(name)
+	spec.Endpoint = cmp.Or(req.GetEndpoint(), spec.Endpoint)
+	spec.KeyName = cmp.Or(req.GetKeyName(), spec.KeyName)
+	spec.KeyAlgorithm = cmp.Or(req.GetKeyAlgorithm(), spec.KeyAlgorithm)
+	spec.Secret = secretName(name)
 	revise(z)
 	if err := zones.ConfigWith(z, "").ValidateSettings(); err != nil {
 		return nil, backend.BadRequest("%v", err)

@@ -27,7 +27,8 @@ func (s *Server) verify(ctx context.Context, z *dnszone.DNSZone, settings dnspro
 	if err != nil {
 		return err
 	}
-	name, value := "_skein-test."+z.Name, []string{"skein-test=" + s.Cfg.UID()}
+	name := "_skein-test." + z.Name
+	value := []string{"skein-test=" + s.Cfg.UID()}
 	if z.Spec.CertificatesOnly { // the key may be limited to such names
 		name = "_acme-challenge." + z.Name
 	}

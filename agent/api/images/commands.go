@@ -105,7 +105,8 @@ func JoinImages(held map[string][]*skeinv1.HeldImage) []*skeinv1.ImageEntry {
 			e := byDigest[img.GetDigest()]
 			if e == nil {
 				e = &skeinv1.ImageEntry{Digest: img.GetDigest(), Size: img.GetSize()}
-				byDigest[img.GetDigest()], blobs[img.GetDigest()] = e, map[string]int64{}
+				byDigest[img.GetDigest()] = e
+				blobs[img.GetDigest()] = map[string]int64{}
 			}
 			e.Nodes = append(e.Nodes, node)
 			e.UsedUnix = max(e.GetUsedUnix(), img.GetUsedUnix())

@@ -176,7 +176,8 @@ func (s *Server) markPushed(list []*skeinv1.ImageEntry) ([]*skeinv1.ImageEntry, 
 			continue
 		}
 		if i < 0 {
-			i, list = len(list), append(list, &skeinv1.ImageEntry{References: []string{img.Reference}, Digest: img.Digest, Size: img.Size})
+			i = len(list)
+			list = append(list, &skeinv1.ImageEntry{References: []string{img.Reference}, Digest: img.Digest, Size: img.Size})
 		}
 		e := list[i]
 		e.Pushed = true

@@ -65,7 +65,8 @@ func (s *Server) RestoreExpiryRules(ctx context.Context, saved []*object.Image) 
 	if err != nil || s.Cfg.Format != nil && s.Cfg.Format() < object.FormatNamespaceImages {
 		return err
 	}
-	digests, rules := map[string]bool{}, map[string]*expiryRule{}
+	digests := map[string]bool{}
+	rules := map[string]*expiryRule{}
 	for _, img := range saved {
 		digests[img.Spec.Digest] = true
 		if rule := kind.JSONAnnotation[expiryRule](img, annotationExpiry); rule != nil {

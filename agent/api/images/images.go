@@ -110,7 +110,8 @@ func (s *Server) NameImage(ctx context.Context, req *skeinv1.NameImageRequest) (
 	if !validImage(want) {
 		return nil, backend.BadRequest("invalid image")
 	}
-	want.Registry, want.Manifests = true, nil
+	want.Registry = true
+	want.Manifests = nil
 	got, err := s.putImage(ctx, want, func(existing object.ImageSpec) bool {
 		if existing.Digest == want.Digest {
 			return existing.Size < want.Size || addsLayers(want, existing)
@@ -172,7 +173,8 @@ func (s *Server) putImage(ctx context.Context, img object.ImageSpec, replace fun
 	var moved *object.ImageSpec // the image that loses its tag
 	err := s.editImage(ctx, img.Reference, store.Change{
 		Edit: func(live object.Object) (object.Object, error) {
-			stored, moved = img, nil
+			stored = img
+			moved = nil
 			existing, ok := live.(*object.Image)
 			switch {
 			case !ok:

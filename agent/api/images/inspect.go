@@ -77,7 +77,8 @@ func (s *Server) inspect(ctx context.Context, req *skeinv1.InspectImageRequest, 
 			break
 		}
 	}
-	code, text := connect.CodeFailedPrecondition, first.Error()
+	code := connect.CodeFailedPrecondition
+	text := first.Error()
 	var reported *connect.Error
 	if errors.As(first, &reported) {
 		text = reported.Message()
@@ -101,7 +102,8 @@ func (s *Server) inspectOn(ctx context.Context, node string, req *skeinv1.Inspec
 // node of each other architecture, then the rest. The result is never empty.
 func (s *Server) inspectors(arch string) []string {
 	health := s.Cfg.Peers.Health()
-	names, archOf := []string{s.Cfg.Name}, map[string]string{}
+	names := []string{s.Cfg.Name}
+	archOf := map[string]string{}
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
 		n, err := object.Decode[corev1.Node](row)
 		if err != nil {

@@ -20,7 +20,8 @@ func TestPeriodicPullSkipsRecentlyResolvedTag(t *testing.T) {
 		{MaxAgeSeconds: 3600},
 		{},
 	} {
-		req.Reference, req.PullPolicy = "web:1", always
+		req.Reference = "web:1"
+		req.PullPolicy = always
 		if _, err := imageClient(w).InspectImage(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}

@@ -248,7 +248,8 @@ func (p *pullWatcher) message() *skeinv1.AwaitResponse {
 		for _, pull := range res.GetPulls() {
 			if slices.ContainsFunc(pull.GetPods(), func(uid string) bool { return p.pods[uid] }) || p.finishesReported(node, pull) {
 				pull = proto.CloneOf(pull)
-				pull.Node, pull.Pods = node, nil
+				pull.Node = node
+				pull.Pods = nil
 				list = append(list, pull)
 			}
 		}

@@ -200,7 +200,10 @@ type partReader struct {
 	err      error
 }
 
-func (p *partReader) begin(entry int32) { p.entry, p.n = entry, 0 }
+func (p *partReader) begin(entry int32) {
+	p.entry = entry
+	p.n = 0
+}
 
 func (p *partReader) next() error {
 	msg, err := p.stream.Receive()
@@ -231,7 +234,8 @@ func (p *partReader) Read(b []byte) (int, error) {
 		}
 	}
 	n := copy(b, p.chunk)
-	p.chunk, p.n = p.chunk[n:], p.n+int64(n)
+	p.chunk = p.chunk[n:]
+	p.n += int64(n)
 	return n, nil
 }
 

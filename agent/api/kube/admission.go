@@ -31,7 +31,8 @@ func (e *endpoint) admitComputed(ctx context.Context, req resource.Request, op a
 
 // admitConnect runs admission for a stream or a proxy. Changes to the options have no effect.
 func (e *endpoint) admitConnect(r *http.Request, info *request.RequestInfo) error {
-	req, query := newRequest(info), r.URL.Query()
+	req := newRequest(info)
+	query := r.URL.Query()
 	flag := func(name string) bool {
 		return query.Has(name) && !slices.Contains([]string{"0", "false"}, strings.ToLower(query.Get(name)))
 	}

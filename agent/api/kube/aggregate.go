@@ -103,11 +103,13 @@ func (s *Server) addAggregated(ctx context.Context, groups []*listedGroup, only 
 		priority[api.Spec.Group] = max(priority[api.Spec.Group], api.Spec.GroupPriorityMinimum)
 	}
 	slices.SortFunc(apis, func(x, y *apiregistration.APIService) int {
-		a, b := &x.Spec, &y.Spec
+		a := &x.Spec
+		b := &y.Spec
 		return cmp.Or(cmp.Compare(priority[b.Group], priority[a.Group]), cmp.Compare(a.Group, b.Group),
 			cmp.Compare(b.VersionPriority, a.VersionPriority), version.CompareKubeAwareVersionStrings(b.Version, a.Version))
 	})
-	resources, errs := make([][]metav1.APIResource, len(apis)), make([]error, len(apis))
+	resources := make([][]metav1.APIResource, len(apis))
+	errs := make([]error, len(apis))
 	var wg sync.WaitGroup
 	for i, api := range apis {
 		wg.Go(func() { resources[i], errs[i] = s.cfg.Aggregated.Resources(ctx, api) })
@@ -119,13 +121,15 @@ func (s *Server) addAggregated(ctx context.Context, groups []*listedGroup, only 
 		}
 		at := slices.IndexFunc(groups, func(g *listedGroup) bool { return g.name == api.Spec.Group })
 		if at < 0 {
-			at, groups = len(groups), append(groups, &listedGroup{name: api.Spec.Group})
+			at = len(groups)
+			groups = append(groups, &listedGroup{name: api.Spec.Group})
 		}
 		g := groups[at]
 		if g.remote == nil {
 			g.remote = map[string][]metav1.APIResource{}
 		}
-		g.versions, g.remote[api.Spec.Version] = append(g.versions, api.Spec.Version), resources[i]
+		g.versions = append(g.versions, api.Spec.Version)
+		g.remote[api.Spec.Version] = resources[i]
 	}
 	return groups
 }

@@ -29,7 +29,8 @@ const maxDeleteOptions = 16 << 10
 // admitBody reads the body of a write and rejects it if it is too large to decode. It then waits
 // for the memory that the write needs, and returns the request to pass to the handler.
 func (e *endpoint) admitBody(r *http.Request, info *request.RequestInfo) (*http.Request, error) {
-	ctx, claim := r.Context(), inflight.From(r.Context())
+	ctx := r.Context()
+	claim := inflight.From(r.Context())
 	body, err := claim.ReadAll(r.Body, r.ContentLength, MaxBody)
 	if err != nil {
 		return nil, bodyError(ctx, err)
@@ -88,10 +89,13 @@ func (e *endpoint) measureProtobuf(body []byte) (inputsize.Size, error) {
 
 // reserve waits for the memory to decode a body and the object that it changes.
 func (e *endpoint) reserve(ctx context.Context, info *request.RequestInfo, media types.PatchType, body []byte, size inputsize.Size) error {
-	claim, live := inflight.From(ctx), e.liveSize(info)
-	memory, stored := size.Memory(), live.Memory()
+	claim := inflight.From(ctx)
+	live := e.liveSize(info)
+	memory := size.Memory()
+	stored := live.Memory()
 	if media == types.JSONPatchType || media == types.MergePatchType {
-		memory, stored = size.PatchMemory(), live.PatchMemory()
+		memory = size.PatchMemory()
+		stored = live.PatchMemory()
 	}
 	if err := inputsize.CheckMemory(memory); err != nil {
 		return err

@@ -38,7 +38,8 @@ func newCatalog(s *Server, resources []*resource.Resource, previous *catalog) *c
 			e = newEndpoint(s, res, parent)
 		}
 		c.ordered = append(c.ordered, e)
-		c.endpoints[key], c.groups[res.Group] = e, true
+		c.endpoints[key] = e
+		c.groups[res.Group] = true
 	}
 	for _, res := range resources {
 		add(res, res)
@@ -75,7 +76,10 @@ const subresourceFinalize = "finalize"
 // subresourceOf returns a subresource that has the same type as res.
 func subresourceOf(res *resource.Resource, name string) *resource.Resource {
 	sub := *res
-	sub.Subresource, sub.ShortNames, sub.Categories, sub.NewList = name, nil, nil, nil
+	sub.Subresource = name
+	sub.ShortNames = nil
+	sub.Categories = nil
+	sub.NewList = nil
 	return &sub
 }
 

@@ -36,7 +36,8 @@ func listGroups(endpoints []*endpoint) []*listedGroup {
 		}
 		i := slices.IndexFunc(out, func(g *listedGroup) bool { return g.name == e.res.Group })
 		if i < 0 {
-			i, out = len(out), append(out, &listedGroup{name: e.res.Group, endpoints: map[string][]*endpoint{}})
+			i = len(out)
+			out = append(out, &listedGroup{name: e.res.Group, endpoints: map[string][]*endpoint{}})
 		}
 		g := out[i]
 		if g.endpoints[e.res.Version] == nil {
@@ -150,7 +151,8 @@ func (g *listedGroup) resources(v string) metav1.APIResourceList {
 			item.Name += "/" + res.Subresource
 		}
 		if res.Kind.GroupVersion() != gv {
-			item.Group, item.Version = res.Kind.Group, res.Kind.Version
+			item.Group = res.Kind.Group
+			item.Version = res.Kind.Version
 		}
 		out.APIResources = append(out.APIResources, item)
 	}

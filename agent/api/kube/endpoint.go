@@ -63,7 +63,8 @@ func newEndpoint(s *Server, res, parent *resource.Resource) *endpoint {
 		}
 	})
 	e.writeScope = sync.OnceValues(func() (*handlers.RequestScope, error) {
-		scope, types := *e.readScope(), s.cfg.TypeConverter()
+		scope := *e.readScope()
+		types := s.cfg.TypeConverter()
 		if res.Custom != nil {
 			types = res.Custom.Types
 		}
@@ -122,7 +123,8 @@ func (e *endpoint) serve(w http.ResponseWriter, r *http.Request, info *request.R
 		}
 		return err
 	}
-	named, reads := len(info.Parts) > 1, slices.Contains(readVerbs, info.Verb)
+	named := len(info.Parts) > 1
+	reads := slices.Contains(readVerbs, info.Verb)
 	switch {
 	case !reads && e.res.Namespaced && info.Namespace == "",
 		info.Verb == "create" && named && e.res.Subresource == "",

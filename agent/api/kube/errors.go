@@ -219,7 +219,8 @@ func WriteError(w http.ResponseWriter, code connect.Code, message, hint string) 
 // writeStatus responds in JSON, which clients accept for errors whatever they have requested.
 func writeStatus(w http.ResponseWriter, err *apierrors.StatusError) {
 	status := err.Status()
-	status.Kind, status.APIVersion = "Status", "v1"
+	status.Kind = "Status"
+	status.APIVersion = "v1"
 	if status.Details == nil {
 		status.Details = &metav1.StatusDetails{}
 	}

@@ -48,7 +48,8 @@ var requestParser = request.RequestInfoFactory{
 // Route parses the URL of a request for a path that s owns. It does not read the body.
 func (s *Server) Route(r *http.Request) *Route {
 	info, err := requestParser.NewRequestInfo(r)
-	route, builtin := &Route{info: info}, s.builtin()
+	route := &Route{info: info}
+	builtin := s.builtin()
 	if err != nil {
 		route.info = &request.RequestInfo{Path: r.URL.Path, Verb: strings.ToLower(r.Method)}
 		return route

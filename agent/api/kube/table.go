@@ -71,7 +71,8 @@ func namesAndAges(objs []runtime.Object) (*metav1.Table, error) {
 		{Name: "Age", Type: "string", Description: "The time since the object was created."},
 	}}
 	for _, obj := range objs {
-		m, age := accessor(obj), "<unknown>"
+		m := accessor(obj)
+		age := "<unknown>"
 		if created := m.GetCreationTimestamp(); !created.IsZero() {
 			age = duration.HumanDuration(time.Since(created.Time))
 		}

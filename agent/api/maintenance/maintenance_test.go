@@ -145,7 +145,9 @@ func TestRebootWaitsForVolumes(t *testing.T) {
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 		storage.SetOwnership(v, storage.Ownership{Generation: 1, Mirrored: tt.state.Mirror != nil})
 		storage.BindClaim(claim, v)
-		tt.state.Name, tt.state.UID, tt.state.VolumeUID = v.Name, "s", v.UID
+		tt.state.Name = v.Name
+		tt.state.UID = "s"
+		tt.state.VolumeUID = v.UID
 		for _, obj := range []object.Object{v, claim, &tt.state} {
 			w.Put(obj)
 		}

@@ -44,7 +44,8 @@ func (s *Server) observe(ctx context.Context, op *cluster.Operation, req *skeinv
 		}
 	}
 	o := &maintenance.Observation{Now: time.Now(), Wall: s.Cfg.Now(), Leader: s.Cfg.Name, Nodes: map[string]maintenance.Node{}, Voters: len(voters)}
-	eligible, health := 0, s.Cfg.Peers.Health()
+	eligible := 0
+	health := s.Cfg.Peers.Health()
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
 		node, err := object.Decode[corev1.Node](row)
 		if err != nil {

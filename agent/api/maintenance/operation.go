@@ -161,7 +161,8 @@ func (s *Server) ListHosts(ctx context.Context, _ *skeinv1.ListHostsRequest) (*s
 	if err := s.requireLeader(); err != nil {
 		return nil, err
 	}
-	resp, reports := &skeinv1.ListHostsResponse{}, s.inspectAll(ctx, &skeinv1.InspectHostRequest{})
+	resp := &skeinv1.ListHostsResponse{}
+	reports := s.inspectAll(ctx, &skeinv1.InspectHostRequest{})
 	for _, name := range slices.Sorted(maps.Keys(reports)) {
 		if reports[name] == nil {
 			resp.Unreachable = append(resp.Unreachable, name)

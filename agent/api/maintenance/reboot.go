@@ -72,8 +72,10 @@ func (s *Server) SetRebootWindow(ctx context.Context, req *skeinv1.SetRebootWind
 			return nil, backend.BadRequest(`invalid window: %v; an example is "sat,sun 03:00-05:00 Europe/Berlin"`, err)
 		}
 		opens, _ := window.Next(s.Cfg.Now())
-		resp.WindowOpensUnix, resp.Warnings = opens.Unix(), s.windowWarnings(ctx)
-		change.Delete, change.Edit = nil, func(live object.Object) (object.Object, error) {
+		resp.WindowOpensUnix = opens.Unix()
+		resp.Warnings = s.windowWarnings(ctx)
+		change.Delete = nil
+		change.Edit = func(live object.Object) (object.Object, error) {
 			next, exists := live.(*cluster.RebootWindow)
 			if !exists {
 				next = &cluster.RebootWindow{ObjectMeta: metav1.ObjectMeta{Name: cluster.RebootWindowName, UID: types.UID(s.Cfg.UID())}}

@@ -93,12 +93,14 @@ func (s *Server) StartUpgrade(ctx context.Context, req *skeinv1.StartUpgradeRequ
 
 // planNode selects a node's package, and checks all that is known without the package's content.
 func (p *plan) planNode(n *cluster.NodeProgress, req *skeinv1.StartUpgradeRequest) error {
-	report, version := p.Nodes[n.Name].Report, p.op.Status.Version
+	report := p.Nodes[n.Name].Report
+	version := p.op.Status.Version
 	n.From = report.GetVersion()
 	if p.last.Reversible() { // an abort also undoes the upgrade that has stopped
 		for _, before := range p.last.Status.Nodes {
 			if before.Name == n.Name && before.Changed && before.From != n.From {
-				n.From, n.Changed = before.From, true
+				n.From = before.From
+				n.Changed = true
 			}
 		}
 	}

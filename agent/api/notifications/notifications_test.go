@@ -25,7 +25,8 @@ import (
 
 func TestTargets(t *testing.T) {
 	w := apitest.New(t)
-	ctx, client := t.Context(), skeinv1connect.NewNotificationServiceClient(w.Dial(w.Server.SocketHandler(), ""))
+	ctx := t.Context()
+	client := skeinv1connect.NewNotificationServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 	paths := make(chan string, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { paths <- r.URL.Path }))
 	defer server.Close()
@@ -48,7 +49,8 @@ func TestTargets(t *testing.T) {
 		t.Fatal(err)
 	}
 	apitest.WantError(t, apitest.ErrorOf(client.AddNotificationTarget(ctx, add)), connect.CodeAlreadyExists, backend.ExitFailed)
-	add.Url, add.Replace = server.URL+"/hunter2", true
+	add.Url = server.URL + "/hunter2"
+	add.Replace = true
 	if out, err := client.AddNotificationTarget(ctx, add); err != nil || !out.GetReplaced() {
 		t.Fatalf("replacing: %v, %v", out, err)
 	}
@@ -122,9 +124,11 @@ func TestSilences(t *testing.T) {
 func TestFailedScheduleAndCertificateAreRootCauses(t *testing.T) {
 	w := apitest.New(t)
 	schedule := &cluster.BackupSchedule{ObjectMeta: metav1.ObjectMeta{Name: "daily", UID: "a"}}
-	schedule.Spec.Schedule, schedule.Status.Error = "@daily", "the bucket is full"
+	schedule.Spec.Schedule = "@daily"
+	schedule.Status.Error = "the bucket is full"
 	certificate := &ingress.TLSCertificate{ObjectMeta: metav1.ObjectMeta{Name: "site.test", UID: "b"}}
-	certificate.Spec.Host, certificate.Status.Error = "site.test", "the challenge failed"
+	certificate.Spec.Host = "site.test"
+	certificate.Status.Error = "the challenge failed"
 	w.Put(schedule)
 	w.Put(certificate)
 	o, err := w.Server.Diagnoser.Overview(backend.WithCaller(t.Context(), backend.RootCaller("n1", backend.RoleAdmin)))

@@ -36,7 +36,8 @@ func (s *Server) SilenceNotifications(ctx context.Context, req *skeinv1.SilenceN
 	if err != nil {
 		return nil, err
 	}
-	stored, now := s.Cfg.Consensus.Store(), s.Cfg.Now()
+	stored := s.Cfg.Consensus.Store()
+	now := s.Cfg.Now()
 	if _, exists := stored.Get(key); !exists && req.GetObject() != nil && req.GetSeconds() > 0 {
 		return nil, backend.NoSuchObject(backend.RefOf(key))
 	}
@@ -50,7 +51,8 @@ func (s *Server) SilenceNotifications(ctx context.Context, req *skeinv1.SilenceN
 }
 
 func silenceChange(stored *state.Store, next *cluster.NotificationSilence, now time.Time) store.Change {
-	c, ends := store.Change{Key: object.KeyOf(next)}, !now.Before(next.Spec.Until.Time)
+	c := store.Change{Key: object.KeyOf(next)}
+	ends := !now.Before(next.Spec.Until.Time)
 	if ends {
 		c.Delete = &store.DeleteOptions{Direct: true}
 	} else {
@@ -102,7 +104,8 @@ func (s *Server) silenceScope(ref *skeinv1.ObjectRef) (spec cluster.Notification
 	case key.Kind == object.KindNamespace:
 		spec.Namespace = key.Name
 	default:
-		spec.Namespace, spec.Object = key.Namespace, strings.ToLower(key.Kind)+"/"+key.Name
+		spec.Namespace = key.Namespace
+		spec.Object = strings.ToLower(key.Kind) + "/" + key.Name
 	}
 	return spec, key, nil
 }

@@ -48,7 +48,8 @@ func (s *Server) AddNotificationTarget(ctx context.Context, req *skeinv1.AddNoti
 		Type: settings.Type, Secret: "skein-notify-" + req.GetName(), Destination: settings.Destination(), From: settings.From, To: settings.To,
 		Label: req.GetLabel(), After: metav1.Duration{Duration: time.Duration(cmp.Or(req.GetAfterSeconds(), defaultAfterSeconds)) * time.Second},
 	}}
-	out, stored := &skeinv1.AddNotificationTargetResponse{}, s.Cfg.Consensus.Store()
+	out := &skeinv1.AddNotificationTargetResponse{}
+	stored := s.Cfg.Consensus.Store()
 	edit := func(live object.Object) (object.Object, error) {
 		old, exists := live.(*cluster.NotificationTarget)
 		out.Replaced = exists
@@ -165,7 +166,8 @@ func (s *Server) ResumeNotificationTarget(ctx context.Context, req *skeinv1.Resu
 	out := &skeinv1.ResumeNotificationTargetResponse{}
 	_, err = s.Store.Change(ctx, s.Writer(ctx), store.Options{}, store.Change{Key: object.KeyOf(t), Edit: func(live object.Object) (object.Object, error) {
 		if t, exists := live.(*cluster.NotificationTarget); exists {
-			out.Resumed, t.Spec.Paused = t.Spec.Paused, false
+			out.Resumed = t.Spec.Paused
+			t.Spec.Paused = false
 		}
 		return live, nil
 	}})

@@ -324,7 +324,8 @@ func (s *Server) peers() []*skeinv1.Peer {
 	for _, m := range members {
 		addr, ok := s.Cfg.Peers.Addr(m.Name)
 		if m.Name == s.Cfg.Name {
-			addr, ok = s.Cfg.Cluster.Advertise(), true
+			addr = s.Cfg.Cluster.Advertise()
+			ok = true
 		}
 		if ok && m.Voter {
 			out = append(out, &skeinv1.Peer{Name: m.Name, Addr: addr.String()})

@@ -141,17 +141,20 @@ func (s *Server) ApplyReport(ctx context.Context, name string, req *skeinv1.Repo
 // commitReport commits the changes in a report. It uses one transaction, unless the reported Pods
 // are too large to fit in one.
 func (s *Server) commitReport(ctx context.Context, name string, req *skeinv1.ReportRequest) error {
-	txns, bytes := []*logv1.Txn{{}}, 0
+	txns := []*logv1.Txn{{}}
+	bytes := 0
 	add := func(op *logv1.Op, err error) error {
 		if op == nil {
 			return err
 		}
 		size := len(op.GetPut().GetBody())
 		if bytes > 0 && bytes+size > consensus.MaxTxnBytes/2 {
-			txns, bytes = append(txns, &logv1.Txn{}), 0
+			txns = append(txns, &logv1.Txn{})
+			bytes = 0
 		}
 		last := txns[len(txns)-1]
-		last.Ops, bytes = append(last.Ops, op), bytes+size
+		last.Ops = append(last.Ops, op)
+		bytes += size
 		return err
 	}
 	for _, pod := range req.GetPods() {

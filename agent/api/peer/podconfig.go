@@ -53,7 +53,8 @@ func (s *Server) SourcesOf(ctx context.Context, node string, send func(*skeinv1.
 		changed, err := t.update()
 		if err == nil {
 			next, signed, tokenErr := t.tokens()
-			changed, err = changed || signed, tokenErr
+			changed = changed || signed
+			err = tokenErr
 			if next.IsZero() {
 				due.Stop()
 			} else {
@@ -103,7 +104,8 @@ func (t *podConfigStream) update() (changed bool, err error) {
 	}
 	emit := func(msg *skeinv1.SourcesResponse) {
 		if err == nil {
-			changed, err = true, t.send(msg)
+			changed = true
+			err = t.send(msg)
 		}
 	}
 	store := t.server.Cfg.Consensus.Store()
@@ -114,7 +116,8 @@ func (t *podConfigStream) update() (changed bool, err error) {
 			if err != nil {
 				return changed, err
 			}
-			policy.Allows, policy.NoProject = object.PoliciesOf(obj), !object.IsProject(obj)
+			policy.Allows = object.PoliciesOf(obj)
+			policy.NoProject = !object.IsProject(obj)
 		}
 		if !proto.Equal(t.policies[ns], policy) {
 			t.policies[ns] = policy
@@ -221,6 +224,7 @@ func (s *Server) sourceOf(row *state.Row) (*skeinv1.Source, error) {
 	if err := s.Accounts.FillSecret(secret); err != nil {
 		return nil, err
 	}
-	out.Type, out.Data = string(secret.Type), secret.Data
+	out.Type = string(secret.Type)
+	out.Data = secret.Data
 	return out, nil
 }

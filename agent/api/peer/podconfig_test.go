@@ -194,7 +194,8 @@ func TestPodsNeverReceiveRouterKeys(t *testing.T) {
 	const secret = "\n---\n{apiVersion: v1, kind: Secret, metadata: {name: %s, namespace: skein-system}, stringData: {k: v}}"
 	w.MustApply(fmt.Sprintf("{apiVersion: v1, kind: Namespace, metadata: {name: skein-system}}"+secret+secret, "router.ca", "pull"))
 	pod := podWithSources("web", "n1")
-	pod.Namespace, pod.Spec.Volumes[0].Secret.SecretName = "skein-system", "router.ca"
+	pod.Namespace = "skein-system"
+	pod.Spec.Volumes[0].Secret.SecretName = "router.ca"
 	w.Put(pod)
 	if got := names(followSources(w, "n1", func(map[string]string) bool { return true }).sources); got != "Secret/pull" {
 		t.Errorf("n1 received %q, want only Secret/pull", got)

@@ -47,7 +47,8 @@ func (s *Server) mayReportOn(node string, o *corev1.ObjectReference) bool {
 		if !ok || o.Name != node {
 			return false
 		}
-		o.Namespace, o.UID = "", types.UID(row.UID)
+		o.Namespace = ""
+		o.UID = types.UID(row.UID)
 		return true
 	}
 	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: o.Namespace, Name: o.Name})

@@ -51,7 +51,8 @@ func (s *Server) SendRouterSecrets(ctx context.Context, send func(*skeinv1.Route
 			continue
 		}
 		// Send even an empty update, because the node reports the update's log index as applied.
-		part, size := &skeinv1.RouterSecretsResponse{Reset_: b.Reset}, 0
+		part := &skeinv1.RouterSecretsResponse{Reset_: b.Reset}
+		size := 0
 		for _, name := range slices.Sorted(maps.Keys(dirty)) {
 			size += s.addSecret(part, set, name)
 			if size < routerSecretsPartBytes {
@@ -61,9 +62,11 @@ func (s *Server) SendRouterSecrets(ctx context.Context, send func(*skeinv1.Route
 			if err := send(part); err != nil {
 				return err
 			}
-			part, size = &skeinv1.RouterSecretsResponse{}, 0
+			part = &skeinv1.RouterSecretsResponse{}
+			size = 0
 		}
-		part.Index, part.StoreId = b.Index, b.StoreID
+		part.Index = b.Index
+		part.StoreId = b.StoreID
 		if err := send(part); err != nil {
 			return err
 		}
@@ -230,7 +233,8 @@ func (s *Server) secretEntries(row *state.Row, use secretUse) (data map[string][
 	data = map[string][]byte{}
 	for entry, value := range secret.Data {
 		if use.includes(entry) {
-			data[entry], size = value, size+len(entry)+len(value)
+			data[entry] = value
+			size = size + len(entry) + len(value)
 		}
 	}
 	return data, size, nil

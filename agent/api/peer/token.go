@@ -63,7 +63,8 @@ func (t *podConfigStream) tokens() (next time.Time, changed bool, err error) {
 	now := t.server.Cfg.Now()
 	emit := func(msg *skeinv1.SourcesResponse) {
 		if err == nil {
-			changed, err = true, t.send(msg)
+			changed = true
+			err = t.send(msg)
 		}
 	}
 	if t.renew == nil {

@@ -30,7 +30,8 @@ func publishedKeys(w *apitest.World) (keys jose.JSONWebKeySet) {
 }
 
 func TestPodTokenRotatesBeforeExpiry(t *testing.T) {
-	w, elapsed := apitest.New(t), time.Duration(0)
+	w := apitest.New(t)
+	var elapsed time.Duration
 	w.Server.Cfg.Now = func() time.Time { return time.Now().Add(elapsed) }
 	pod := podWithSources("web", "n1")
 	seconds := int64(1000)

@@ -61,7 +61,8 @@ func (l *slowLog) Commit(ctx context.Context, txn *logv1.Txn) (uint64, error) {
 // commits.
 func joinAtOnce(t *testing.T, w *apitest.World, token string, n int, commitDelay time.Duration) ([]error, int64) {
 	t.Helper()
-	log, errs := &slowLog{Consensus: w.Consensus, delay: commitDelay}, make([]error, n)
+	log := &slowLog{Consensus: w.Consensus, delay: commitDelay}
+	errs := make([]error, n)
 	synctest.Test(t, func(t *testing.T) {
 		cfg := w.Backend.Cfg
 		cfg.Consensus = log
@@ -111,7 +112,8 @@ func TestJoinsThatWaitTooLongFailTemporarily(t *testing.T) {
 func TestRepeatedJoinWithSingleUseToken(t *testing.T) {
 	t.Parallel()
 	w := apitest.Start(t)
-	server, token := peerServer(w), createToken(t, w, &skeinv1.CreateTokenRequest{Uses: 1}).GetToken()
+	server := peerServer(w)
+	token := createToken(t, w, &skeinv1.CreateTokenRequest{Uses: 1}).GetToken()
 	req := joinRequest(t, "m1", token)
 	for attempt := range 2 {
 		if _, err := server.Enroll(t.Context(), req); err != nil {
@@ -128,7 +130,8 @@ func TestRepeatedJoinWithSingleUseToken(t *testing.T) {
 func TestRepeatedJoinUsesTheTokenOnce(t *testing.T) {
 	t.Parallel()
 	w := apitest.Start(t)
-	server, token := peerServer(w), createToken(t, w, &skeinv1.CreateTokenRequest{Uses: 2}).GetToken()
+	server := peerServer(w)
+	token := createToken(t, w, &skeinv1.CreateTokenRequest{Uses: 2}).GetToken()
 	first := joinRequest(t, "m1", token)
 	for _, req := range []*skeinv1.JoinRequest{first, first, joinRequest(t, "m2", token)} {
 		if _, err := server.Enroll(t.Context(), req); err != nil {

@@ -73,7 +73,8 @@ func TestAbortWithoutRolloutFails(t *testing.T) {
 		"Pod unavailable": func(p *apitest.Rollout) { p.SetProgress("RevisionUpdated", "2 of 3 available") },
 		"scaled to 0, paused": func(p *apitest.Rollout) {
 			p.AddRevision(3, "web:3", nil)
-			p.Web.Spec.Paused, p.Web.Spec.Replicas = true, new(int32)
+			p.Web.Spec.Paused = true
+			p.Web.Spec.Replicas = new(int32)
 			p.SetProgress(object.ReasonPaused, "")
 		},
 	} {

@@ -36,7 +36,8 @@ func rollingDaemonSet(t *testing.T) (*apitest.World, skeinv1connect.RolloutServi
 	t.Helper()
 	w := apitest.Start(t)
 	w.ApplyMany(t, object.KindDaemonSet, "logs", 1, 1)
-	set, txn := getDaemonSet(w, t), &logv1.Txn{}
+	set := getDaemonSet(w, t)
+	txn := &logv1.Txn{}
 	put := func(obj object.Object, version uint64) {
 		op, err := object.Put(obj, version)
 		if err != nil {
@@ -50,7 +51,8 @@ func rollingDaemonSet(t *testing.T) (*apitest.World, skeinv1connect.RolloutServi
 			Name: set.Name + "-" + image, Namespace: "default", UID: types.UID(image), CreationTimestamp: metav1.Now(),
 			OwnerReferences: []metav1.OwnerReference{object.ControllerRef(set)},
 		}}
-		rev.Spec.Number, rev.Spec.Template = int64(i+1), *set.Spec.Template.DeepCopy()
+		rev.Spec.Number = int64(i + 1)
+		rev.Spec.Template = *set.Spec.Template.DeepCopy()
 		if i == 0 {
 			rev.Status.Healthy = &rev.CreationTimestamp
 		}

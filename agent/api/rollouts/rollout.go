@@ -151,7 +151,8 @@ func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutR
 	if err != nil {
 		return nil, err
 	}
-	out.Applied, out.Warnings = backend.AppliedOne(done), done.Warnings
+	out.Applied = backend.AppliedOne(done)
+	out.Warnings = done.Warnings
 	return out, nil
 }
 
@@ -226,7 +227,8 @@ func (r *handler) undo(rollout *object.Rollout, number int64) (string, error) {
 // abort cancels the current rollout, or a change that has not started rolling out. It reverts the
 // Deployment to the last complete revision, which may be the one that is running.
 func (r *handler) abort(rollout *object.Rollout) (string, error) {
-	d, active := rollout.Deployment, running(rollout)
+	d := rollout.Deployment
+	active := running(rollout)
 	complete := isComplete(d, active)
 	rolledBack := rollout.RollbackTarget != nil && rollout.RollbackTarget.By == object.ByRollback
 	if apps.Progress(d).Reason == object.ReasonComplete || active == nil || complete && !rolledBack && r.isDesired(rollout, active) {

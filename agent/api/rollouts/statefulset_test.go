@@ -28,10 +28,12 @@ func TestStatefulSetUndo(t *testing.T) {
 		}
 		return set
 	}
-	set, txn := read(), &logv1.Txn{}
+	set := read()
+	txn := &logv1.Txn{}
 	for i, image := range []string{"one", "two", "three"} {
 		rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "db0-" + image, CreationTimestamp: metav1.Now(), Namespace: "default", UID: "uid-" + set.UID, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(set)}}}
-		rev.Spec.Number, rev.Spec.Template = int64(i+1), *set.Spec.Template.DeepCopy()
+		rev.Spec.Number = int64(i + 1)
+		rev.Spec.Template = *set.Spec.Template.DeepCopy()
 		rev.Spec.Template.Spec.Containers = []corev1.Container{{Name: "c", Image: image}}
 		if i == 0 {
 			rev.Status.Healthy = &rev.CreationTimestamp
@@ -45,7 +47,8 @@ func TestStatefulSetUndo(t *testing.T) {
 	if _, err := w.Consensus.Commit(t.Context(), txn); err != nil {
 		t.Fatal(err)
 	}
-	client, ref := skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.SocketHandler(), "")), &skeinv1.ObjectRef{Kind: "sts", Name: "db0"}
+	client := skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.SocketHandler(), ""))
+	ref := &skeinv1.ObjectRef{Kind: "sts", Name: "db0"}
 	history, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: ref})
 	if err != nil || len(history.GetTable().GetRows()) != 3 {
 		t.Errorf("RolloutHistory() = %v, %v; want 3 revisions", history, err)

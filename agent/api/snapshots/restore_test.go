@@ -105,7 +105,8 @@ func TestRestoreEveryKindOnNewCluster(t *testing.T) {
 func TestRestoreReportsOnlyChanges(t *testing.T) {
 	w := apitest.New(t)
 	applyEveryKind(w)
-	want, file := userObjects(w), w.SaveSnapshot()
+	want := userObjects(w)
+	file := w.SaveSnapshot()
 	before := w.Consensus.Store().Index()
 	out, err := w.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{Prune: true})
 	if err != nil {
@@ -132,7 +133,9 @@ func TestRestoreIgnoresBuiltinObjects(t *testing.T) {
 	w := apitest.New(t)
 	file := w.SaveSnapshot()
 	account := &corev1.ServiceAccount{}
-	account.Namespace, account.Name, account.UID = "default", "default", "account"
+	account.Namespace = "default"
+	account.Name = "default"
+	account.UID = "account"
 	account.Annotations = map[string]string{object.AnnotationBuiltin: "true"}
 	w.Put(account)
 	for _, prune := range []bool{false, true} {
@@ -176,7 +179,8 @@ func TestRestoreDoesNotRerunCompletedPods(t *testing.T) {
 func TestRestoreReallocatesTakenServiceAddress(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.NodePortService("web", ""))
-	file, old := w.SaveSnapshot(), w.Services()[0]
+	file := w.SaveSnapshot()
+	old := w.Services()[0]
 	other := apitest.Start(t)
 	taken := fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: first}, spec: {type: NodePort, clusterIP: %s, selector: {a: b}, ports: [{port: 80, nodePort: %d}]}}",
 		old.Spec.ClusterIP, old.Spec.Ports[0].NodePort)

@@ -42,7 +42,8 @@ func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase stri
 	}
 	var rows []*state.Row
 	s.Cfg.Consensus.Store().Read(func(v state.View) {
-		header.Index, header.Epoch = v.Index(), v.StoreID()
+		header.Index = v.Index()
+		header.Epoch = v.StoreID()
 		rows = v.List(state.AllKinds, "", "")
 	})
 	included := rows[:0:0]
@@ -64,7 +65,8 @@ func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase stri
 			return nil, err
 		}
 		if header.GetCounts()[object.KindSecret] > 0 {
-			header.Seal, to = seal, sealer
+			header.Seal = seal
+			to = sealer
 		}
 	}
 	out, err := snapshotfile.NewWriter(w, header)
@@ -142,14 +144,17 @@ func (s *Server) RestoreSnapshot(ctx context.Context, stream skeinv1connect.Clus
 	if err != nil {
 		return nil, err
 	}
-	out, named := &skeinv1.RestoreSnapshotResponse{Header: header}, map[state.Key]bool{}
+	out := &skeinv1.RestoreSnapshotResponse{Header: header}
+	named := map[state.Key]bool{}
 	for _, result := range results {
 		result.Action = strings.Join(append([]string{result.Action}, result.Warnings...), "; ")
-		out.Applied, named[result.Key] = append(out.Applied, backend.AppliedOne(result)), true
+		out.Applied = append(out.Applied, backend.AppliedOne(result))
+		named[result.Key] = true
 	}
 	for _, key := range content.sealed {
 		ref := &skeinv1.ObjectRef{Kind: "secret", Namespace: key.Namespace, Name: key.Name}
-		out.Unopened, named[key] = append(out.Unopened, ref), true // do not prune an existing Secret of that name
+		out.Unopened = append(out.Unopened, ref)
+		named[key] = true // do not prune an existing Secret of that name
 		out.Applied = append(out.Applied, &skeinv1.Applied{Object: ref, Action: "skipped: encrypted by another cluster"})
 	}
 	return out, s.pruneOthers(ctx, named, first.GetPrune(), first.GetDryRun(), out)

@@ -52,8 +52,11 @@ func (c *insideHandler) Debug(ctx context.Context, req *skeinv1.DebugRequest) (*
 // target, so that it meets the namespace's policies and may inspect the target's processes.
 func debugContainer(pod *corev1.Pod, req *skeinv1.DebugRequest) (e corev1.EphemeralContainer, warnings []string) {
 	e.TargetContainerName = cmp.Or(req.GetTarget(), pod.Spec.Containers[0].Name)
-	e.Name, e.Image, e.Command = cmp.Or(req.GetContainer(), "debugger-"+rand.String(5)), req.GetImage(), req.GetCommand()
-	e.Stdin, e.TTY = req.GetStdin(), req.GetTty()
+	e.Name = cmp.Or(req.GetContainer(), "debugger-"+rand.String(5))
+	e.Image = req.GetImage()
+	e.Command = req.GetCommand()
+	e.Stdin = req.GetStdin()
+	e.TTY = req.GetTty()
 	e.StdinOnce = e.Stdin && !e.TTY // a terminal can be attached again
 	for _, text := range req.GetEnv() {
 		name, value, _ := strings.Cut(text, "=")

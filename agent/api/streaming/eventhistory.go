@@ -47,7 +47,8 @@ func (e *eventSet) add(d datedEvent) {
 	if ok {
 		e.size -= len(old.row.Body)
 	}
-	e.events[id], e.size = d, e.size+len(d.row.Body)
+	e.events[id] = d
+	e.size += len(d.row.Body)
 	if len(e.events) > 2*maxArchivedEvents || e.size > 2*maxArchivedEventBytes {
 		e.trim()
 	}
@@ -63,7 +64,8 @@ func (e *eventSet) trim() (rows []*state.Row) {
 			rows = append(rows, row)
 			continue
 		}
-		e.size, e.truncated = e.size-len(row.Body), true
+		e.size -= len(row.Body)
+		e.truncated = true
 		delete(e.events, id)
 	}
 	return rows

@@ -68,7 +68,9 @@ func (s *Server) readLocalHistory(ctx context.Context, req *skeinv1.ReadHistoryR
 		return err
 	}
 	out := &batcher{send: send}
-	filter, sent, scanned := newGrep(pattern, out.add), time.Now(), 0
+	filter := newGrep(pattern, out.add)
+	sent := time.Now()
+	scanned := 0
 	err = s.Cfg.History.Read(ctx, req, func(line *skeinv1.LogsResponse) error {
 		scanned += len(line.GetLine()) + lineOverhead
 		if scanned > 64<<10 {
@@ -122,7 +124,8 @@ func (s *Server) readNodeHistory(ctx context.Context, node string, req *skeinv1.
 func withTimeout(ctx context.Context, read func(context.Context, func(*skeinv1.LogsResponse) error) error, send func(*skeinv1.LogsResponse) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	messages, done := make(chan *skeinv1.LogsResponse), make(chan error, 1)
+	messages := make(chan *skeinv1.LogsResponse)
+	done := make(chan error, 1)
 	go func() {
 		done <- read(ctx, func(msg *skeinv1.LogsResponse) error {
 			select {
@@ -165,7 +168,8 @@ func (s *Server) isDown(health map[string]backend.Health, node string) bool {
 
 // readArchives adds the archive of each node as a source of order.
 func (s *Server) readArchives(ctx context.Context, req *skeinv1.ReadHistoryRequest, order *timeline) *fanOut {
-	f, health := &fanOut{failed: map[string][]string{}}, s.Cfg.Peers.Health()
+	f := &fanOut{failed: map[string][]string{}}
+	health := s.Cfg.Peers.Health()
 	nodes := []string{s.Cfg.Name}
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
 		if row.Key.Name != s.Cfg.Name {

@@ -43,7 +43,8 @@ type batcher struct {
 }
 
 func (b *batcher) add(line *skeinv1.LogsResponse) error {
-	b.lines, b.size = append(b.lines, line), b.size+len(line.GetLine())
+	b.lines = append(b.lines, line)
+	b.size += len(line.GetLine())
 	if len(b.lines) < maxMergeBatch && b.size < maxMergeBytes {
 		return nil
 	}
@@ -52,7 +53,8 @@ func (b *batcher) add(line *skeinv1.LogsResponse) error {
 
 func (b *batcher) flush() error {
 	lines := b.lines
-	b.lines, b.size = nil, 0
+	b.lines = nil
+	b.size = 0
 	if len(lines) == 0 {
 		return nil
 	}
@@ -109,7 +111,8 @@ func (g *grep) add(line *skeinv1.LogsResponse) error {
 		line.Line = slices.Clone(line.GetLine())
 	}
 	if line.GetPartial() && len(line.GetLine()) < maxGrepLine && g.size+len(line.GetLine()) <= maxGrepBytes {
-		g.open[key], g.size = line, g.size+len(line.GetLine())
+		g.open[key] = line
+		g.size += len(line.GetLine())
 		return nil
 	}
 	return g.match(line)
@@ -121,7 +124,8 @@ func (g *grep) match(line *skeinv1.LogsResponse) error {
 	if !isGap && !g.pattern.Match(text) {
 		return nil
 	}
-	line.Partial, line.PreviousUnixNano = false, 0
+	line.Partial = false
+	line.PreviousUnixNano = 0
 	return g.next(line)
 }
 
@@ -163,11 +167,13 @@ func (t *lastLines) add(line *skeinv1.LogsResponse) error {
 		q.lines++
 	}
 	line.Line = slices.Clone(line.GetLine()) // do not retain the buffer around it
-	q.fragments, t.size = append(q.fragments, line), t.size+len(line.GetLine())+lineOverhead
+	q.fragments = append(q.fragments, line)
+	t.size = t.size + len(line.GetLine()) + lineOverhead
 	for q.lines > t.limit {
 		oldest := q.fragments[0]
 		q.fragments[0] = nil
-		q.fragments, t.size = q.fragments[1:], t.size-len(oldest.GetLine())-lineOverhead
+		q.fragments = q.fragments[1:]
+		t.size = t.size - len(oldest.GetLine()) - lineOverhead
 		if !oldest.GetPartial() || len(q.fragments) == 0 {
 			q.lines--
 		}

@@ -11,7 +11,8 @@ import (
 func TestGrepLimitsUnfinishedLines(t *testing.T) {
 	t.Parallel()
 	const pods = 64
-	text, matched := make([]byte, maxGrepLine/2), 0
+	text := make([]byte, maxGrepLine/2)
+	matched := 0
 	g := newGrep(regexp.MustCompile("^"), func(*skeinv1.LogsResponse) error {
 		matched++
 		return nil

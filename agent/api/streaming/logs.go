@@ -32,7 +32,8 @@ func (s *Server) Logs(ctx context.Context, req *skeinv1.LogsRequest, stream skei
 		return err
 	}
 	if age := s.emptyJobAge(req); age > 0 && !req.GetHistory() && !req.GetPrevious() {
-		req.History, req.SinceMs = true, min(age.Milliseconds(), cmp.Or(req.GetSinceMs(), math.MaxInt64))
+		req.History = true
+		req.SinceMs = min(age.Milliseconds(), cmp.Or(req.GetSinceMs(), math.MaxInt64))
 	}
 	if usesArchive(req) || req.GetGrep() != "" || req.GetUntilMs() > 0 {
 		return s.searchLogs(ctx, req, listPods, stream.Send)
@@ -282,9 +283,11 @@ func (s *Server) podLogs(ctx context.Context, pod *corev1.Pod, req *skeinv1.Logs
 	if err == nil || !errors.As(err, &missing) && connect.CodeOf(err) != connect.CodeNotFound {
 		return err
 	}
-	subject, hint := "logs", `for details, run "skein describe pod/`+pod.Name+"\""
+	subject := "logs"
+	hint := `for details, run "skein describe pod/` + pod.Name + "\""
 	if req.GetPrevious() {
-		subject, hint = "previous logs", "omit -p to see the current run"
+		subject = "previous logs"
+		hint = "omit -p to see the current run"
 	}
 	return backend.Errorf(connect.CodeNotFound, backend.ExitFailed, hint, "no %s found for pod %q", subject, pod.Name)
 }

@@ -258,7 +258,8 @@ const maxGapNotices = 10
 // isNew reports whether a merged line is not a duplicate. It also records a notice if lines before
 // it are in no archive.
 func (q *logSearch) isNew(line *skeinv1.LogsResponse) bool {
-	key, previous := keyOf(line), line.GetPreviousUnixNano()
+	key := keyOf(line)
+	previous := line.GetPreviousUnixNano()
 	line.PreviousUnixNano = 0
 	if line.GetTimeUnixNano() <= q.last[key] {
 		return false
@@ -293,7 +294,8 @@ var errPastUntil = errors.New("reached the end of the period")
 // readShim sends the matching lines that a container's shim holds.
 func (q *logSearch) readShim(ctx context.Context, pod *corev1.Pod, container string, send func(*skeinv1.LogsResponse) error) error {
 	req := &skeinv1.LogsRequest{Container: container, Previous: q.req.GetPrevious(), SinceMs: q.sinceMs(), TailLines: -1, Batches: true}
-	out, times := &batcher{send: send}, uniqueTimes{}
+	out := &batcher{send: send}
+	times := uniqueTimes{}
 	filter := newGrep(q.pattern, out.add)
 	err := withTimeout(ctx, func(ctx context.Context, send func(*skeinv1.LogsResponse) error) error {
 		return q.server.podLogs(ctx, pod, req, send)
@@ -335,8 +337,11 @@ func (q *logSearch) readShim(ctx context.Context, pod *corev1.Pod, container str
 // follow sends the lines that were written after sendStored read the shims' files.
 func (q *logSearch) follow(ctx context.Context, listPods func() ([]*corev1.Pod, error)) error {
 	req := proto.CloneOf(q.req)
-	req.SinceMs, req.TailLines, req.Batches = q.sinceMs(), -1, true
-	out, times := &batcher{send: q.emit}, uniqueTimes{}
+	req.SinceMs = q.sinceMs()
+	req.TailLines = -1
+	req.Batches = true
+	out := &batcher{send: q.emit}
+	times := uniqueTimes{}
 	filter := newGrep(q.pattern, func(line *skeinv1.LogsResponse) error {
 		if line.GetNotice() == "" && line.GetTimeUnixNano() <= q.last[keyOf(line)] {
 			return nil

@@ -107,7 +107,9 @@ func TestLogSearch(t *testing.T) {
 		},
 	} {
 		stored := &storedLines{archived: c.archived, live: live, later: c.later}
-		w.Server.Cfg.Pods, w.Server.Cfg.History, c.req.LabelSelector = stored, stored, "app=web"
+		w.Server.Cfg.Pods = stored
+		w.Server.Cfg.History = stored
+		c.req.LabelSelector = "app=web"
 		got, err := readLogs(t, w.Root, c.req)
 		if diff := cmp.Diff(c.want, got); diff != "" || err != nil {
 			t.Errorf("%s: error %v, lines (-want +got):\n%s", name, err, diff)
@@ -127,7 +129,8 @@ func TestLogsOfJobWithoutPods(t *testing.T) {
 	w.Put(&batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "failed", Namespace: "default", UID: "a", CreationTimestamp: created}, Status: failed})
 	w.Put(&batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "new", Namespace: "default", UID: "b", CreationTimestamp: created}})
 	stored := &storedLines{archived: []*skeinv1.LogsResponse{line("failed-x", 10, "no such table")}}
-	w.Server.Cfg.Pods, w.Server.Cfg.History = stored, stored
+	w.Server.Cfg.Pods = stored
+	w.Server.Cfg.History = stored
 	logs := func(job string) ([]string, error) {
 		return readLogs(t, w.Root, &skeinv1.LogsRequest{Objects: []*skeinv1.ObjectRef{{Kind: "job", Name: job}}, TailLines: -1})
 	}
@@ -149,7 +152,8 @@ func TestHistoryOfRecreatedNamespace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tenant, stored := w.Client(w.Server.ClientHandler(), token.GetToken()), &storedLines{}
+	tenant := w.Client(w.Server.ClientHandler(), token.GetToken())
+	stored := &storedLines{}
 	w.Server.Cfg.History = stored
 
 	req := &skeinv1.LogsRequest{Namespace: "shop", Objects: []*skeinv1.ObjectRef{{Kind: "job", Name: "gone"}}, History: true, TailLines: -1}

@@ -21,7 +21,8 @@ func notRunning(pod *corev1.Pod, name string, err error) error {
 		return err
 	}
 	name = cmp.Or(name, pod.Spec.Containers[0].Name)
-	state, hint := "it has not started", `for details, run "skein describe pod/`+pod.Name+backend.NamespaceFlag(pod.Namespace)+"\""
+	state := "it has not started"
+	hint := `for details, run "skein describe pod/` + pod.Name + backend.NamespaceFlag(pod.Namespace) + "\""
 	for _, s := range core.AllStatuses(pod) {
 		if s.Name != name {
 			continue

@@ -59,7 +59,9 @@ func (s *Server) RelayPort(ctx context.Context, pod *corev1.Pod, first *skeinv1.
 
 // RelayLogs sends the logs that req selects.
 func (s *Server) RelayLogs(ctx context.Context, pod *corev1.Pod, req *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error {
-	req.Namespace, req.Pod, req.Uid = pod.Namespace, pod.Name, string(pod.UID)
+	req.Namespace = pod.Namespace
+	req.Pod = pod.Name
+	req.Uid = string(pod.UID)
 	if pod.Spec.NodeName == s.Cfg.Name {
 		return s.Cfg.Pods.PodLogs(ctx, req, send)
 	}

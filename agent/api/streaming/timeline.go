@@ -134,7 +134,10 @@ func (t *timeline) run(ctx context.Context, batches bool, send func(*skeinv1.Log
 	var out []*skeinv1.LogsResponse
 	size := 0
 	flush := func() error {
-		defer func() { out, size = nil, 0 }()
+		defer func() {
+			out = nil
+			size = 0
+		}()
 		if batches && len(out) > 1 {
 			return send(&skeinv1.LogsResponse{Batch: out})
 		}
@@ -148,7 +151,8 @@ func (t *timeline) run(ctx context.Context, batches bool, send func(*skeinv1.Log
 	for {
 		line, wait := t.next(time.Now())
 		if line != nil {
-			out, size = append(out, line), size+len(line.GetLine())
+			out = append(out, line)
+			size += len(line.GetLine())
 			if len(out) < maxMergeBatch && size < maxMergeBytes {
 				continue
 			}

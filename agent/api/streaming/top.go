@@ -129,7 +129,8 @@ func (c *insideHandler) topNodes(req *skeinv1.TopRequest, match func(map[string]
 			key: node.Name, cells: []string{node.Name}, unknown: !known || h.State == "dead",
 			cpuCapacity: max(node.Status.Capacity.Cpu().MilliValue(), 1), memoryCapacity: max(node.Status.Capacity.Memory().Value(), 1),
 		}
-		u.cpu, u.memory = int64(h.CPU*float64(u.cpuCapacity)), int64(h.Memory*float64(u.memoryCapacity))
+		u.cpu = int64(h.CPU * float64(u.cpuCapacity))
+		u.memory = int64(h.Memory * float64(u.memoryCapacity))
 		if req.GetWide() {
 			u.extra = []string{fmt.Sprintf("%d%%", int64(100*h.Disk))}
 		}
@@ -197,7 +198,8 @@ func (c *insideHandler) topPods(ctx context.Context, req *skeinv1.TopRequest, ma
 // selectPods returns the selected Pods by node. It decodes a Pod only if its labels are needed,
 // because clients may poll every second.
 func (c *insideHandler) selectPods(req *skeinv1.TopRequest, match func(map[string]string) bool) (map[string][]*state.Row, error) {
-	store, ns := c.Cfg.Consensus.Store(), backend.NamespaceOrDefault(req.GetNamespace())
+	store := c.Cfg.Consensus.Store()
+	ns := backend.NamespaceOrDefault(req.GetNamespace())
 	if req.GetName() != "" {
 		if _, _, err := c.Row(&skeinv1.ObjectRef{Kind: "pod", Namespace: ns, Name: req.GetName()}); err != nil {
 			return nil, err

@@ -74,7 +74,8 @@ func (c *insideHandler) topIngresses(ctx context.Context, kind string, req *skei
 
 // selectRoutes returns an empty usage for each backend of each rule of the selected objects.
 func (c *insideHandler) selectRoutes(kind string, req *skeinv1.TopRequest, match func(map[string]string) bool) (map[routeID]*routeUsage, error) {
-	store, ns := c.Cfg.Consensus.Store(), backend.NamespaceOrDefault(req.GetNamespace())
+	store := c.Cfg.Consensus.Store()
+	ns := backend.NamespaceOrDefault(req.GetNamespace())
 	if req.GetName() != "" {
 		if _, _, err := c.Row(&skeinv1.ObjectRef{Kind: kind, Namespace: ns, Name: req.GetName()}); err != nil {
 			return nil, err
@@ -160,7 +161,8 @@ func addRequests(routes map[routeID]*routeUsage, before, after *routestats.Stats
 	}
 	for i := range after.Routes {
 		now := &after.Routes[i]
-		u, old := routes[routeOf(now)], earlier[routeOf(now)]
+		u := routes[routeOf(now)]
+		old := earlier[routeOf(now)]
 		if u == nil {
 			continue
 		}
@@ -169,7 +171,8 @@ func addRequests(routes map[routeID]*routeUsage, before, after *routestats.Stats
 		}
 		for code, total := range now.Requests {
 			n := total - min(total, old.Requests[code])
-			u.finished, u.perSecond = u.finished+n, u.perSecond+float64(n)/elapsed.Seconds()
+			u.finished += n
+			u.perSecond = u.perSecond + float64(n)/elapsed.Seconds()
 			switch code / 100 {
 			case 4:
 				u.clientErrors += n
@@ -199,13 +202,15 @@ func (u *routeUsage) cells() []string {
 
 // quantile estimates a latency by interpolating within its bucket, as Prometheus does.
 func (u *routeUsage) quantile(q float64) string {
-	rank, lower := q*float64(u.finished), time.Duration(0)
+	rank := q * float64(u.finished)
+	var lower time.Duration
 	for i, upper := range routestats.LatencyBuckets {
 		n := float64(u.latency[i])
 		if rank <= n {
 			return fmt.Sprintf("%.1fms", 1000*(lower.Seconds()+(upper-lower).Seconds()*rank/n))
 		}
-		rank, lower = rank-n, upper
+		rank -= n
+		lower = upper
 	}
 	return ">" + lower.String()
 }

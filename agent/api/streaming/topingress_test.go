@@ -11,7 +11,8 @@ import (
 func TestAddRequests(t *testing.T) {
 	sample := func(started int64, ok, failed uint64) *routestats.Stats {
 		r := routestats.Route{Host: "shop.test", Path: "/", Ingress: "shop", Requests: map[int]uint64{200: ok, 503: failed}, Active: 1}
-		r.Latency[1], r.Latency[len(routestats.LatencyBuckets)] = ok, failed
+		r.Latency[1] = ok
+		r.Latency[len(routestats.LatencyBuckets)] = failed
 		return &routestats.Stats{Started: time.Unix(started, 0), Routes: []routestats.Route{r, {Host: "other.test"}}}
 	}
 	u := &routeUsage{}

@@ -67,7 +67,8 @@ func (c *insideHandler) UsageHistory(ctx context.Context, req *skeinv1.UsageHist
 // usageQuery selects the series of a workload: its own, those of its Jobs if it is a CronJob, and
 // those of the Services that select its Pods.
 func (c *insideHandler) usageQuery(ctx context.Context, row *state.Row, podLabels labels.Set) (*skeinv1.NodeUsageHistoryRequest, error) {
-	store, namespace := c.Cfg.Consensus.Store(), row.Key.Namespace
+	store := c.Cfg.Consensus.Store()
+	namespace := row.Key.Namespace
 	query := &skeinv1.NodeUsageHistoryRequest{Owners: []string{row.UID}}
 	for _, owned := range store.List(state.AllKinds, namespace, object.OwnerIndex(row.UID)) {
 		switch k := object.KindsByName[owned.Key.Kind]; {

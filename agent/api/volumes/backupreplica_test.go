@@ -28,7 +28,8 @@ func (n *crowdedNode) VolumeUsage(context.Context, map[string]int64) (*skeinv1.V
 }
 
 func (n *crowdedNode) CopyNow(_ context.Context, node, _ string, progress func(*skeinv1.CopyVolumeResponse) error) error {
-	n.calls, n.update.Node = append(n.calls, "update"), node
+	n.calls = append(n.calls, "update")
+	n.update.Node = node
 	return progress(n.update)
 }
 
@@ -63,7 +64,9 @@ func TestBackupReadsOnlyUpdatedReplica(t *testing.T) {
 			if tc.updateFails {
 				n.update = &skeinv1.CopyVolumeResponse{Done: true, Problem: "n2 is down"}
 			}
-			w.Server.Cfg.Backups, w.Server.Cfg.Copies, w.Server.Cfg.Volumes = n, n, n
+			w.Server.Cfg.Backups = n
+			w.Server.Cfg.Copies = n
+			w.Server.Cfg.Volumes = n
 			_, err := w.Server.StoreVolume(t.Context(), w.Server.Cfg.Name, &skeinv1.StoreVolumeRequest{Source: &skeinv1.BackupSource{Volume: "v"}})
 			if fails := tc.full && tc.updateFails; fails != (err != nil) || fails && !strings.Contains(err.Error(), "n2 is down") {
 				t.Errorf("StoreVolume() = %v; want a failure that names the replica's problem: %v", err, fails)

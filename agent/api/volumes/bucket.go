@@ -16,7 +16,8 @@ import (
 
 // RunBackup backs up a claim, and the other claims in its consistency group, to their buckets.
 func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) (*skeinv1.RunBackupResponse, error) {
-	ns, store := backend.NamespaceOrDefault(req.GetNamespace()), b.Cfg.Consensus.Store()
+	ns := backend.NamespaceOrDefault(req.GetNamespace())
+	store := b.Cfg.Consensus.Store()
 	_, volume, err := b.sourceVolume(ns, req.GetClaim())
 	if err != nil {
 		return nil, err
@@ -43,7 +44,8 @@ func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupReq
 	if err != nil {
 		return nil, backupError(err)
 	}
-	request.OnDemand, request.Full = true, request.GetFull() || req.GetFull()
+	request.OnDemand = true
+	request.Full = request.GetFull() || req.GetFull()
 	stored := make(chan *skeinv1.StoreVolumeResponse, 1)
 	if err := b.whileDiskHealthy(ctx, volume, backupTolerates, func(ctx context.Context, _ *gate) error {
 		out, err := b.StoreVolume(ctx, node, request)
@@ -61,7 +63,8 @@ func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupReq
 		prefix := ""
 		claim := group.Members[i].Claim.Name
 		if i > 0 {
-			prefix, out.Others[claim] = claim+": ", r.GetBackup()
+			prefix = claim + ": "
+			out.Others[claim] = r.GetBackup()
 		}
 		if r.GetDamage() != "" {
 			out.Notices = append(out.Notices, prefix+r.GetDamage()+"; started a new chain")

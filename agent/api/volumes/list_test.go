@@ -39,7 +39,8 @@ func TestListVolumes(t *testing.T) {
 		c.Status.Phase = corev1.ClaimPending
 		return c
 	}
-	data, copiedAt := claim("data"), time.Unix(1_800_000_000, 0)
+	data := claim("data")
+	copiedAt := time.Unix(1_800_000_000, 0)
 	v := storage.ProvisionedVolume{Claim: data, Node: "n1", UID: "v"}.Object()
 	if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: "n2", At: copiedAt, Bytes: 500}}); err != nil {
 		t.Fatal(err)

@@ -123,7 +123,8 @@ func (c *volumeHandler) progress(claim state.Key, operation string, describe pro
 
 // moveProgress returns the progress of a claim's move.
 func (c *volumeHandler) moveProgress(claim state.Key, to string, v *corev1.PersistentVolume, recorded *storage.VolumeState) (*skeinv1.AwaitResponse, error) {
-	owner, disk := storage.VolumeNode(v), ""
+	owner := storage.VolumeNode(v)
+	disk := ""
 	if node, ok := c.Node(owner); ok {
 		disk = core.StuckDisk(node)
 	}

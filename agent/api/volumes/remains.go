@@ -63,6 +63,7 @@ func (s *Server) selectLeftoverData(src *skeinv1.BackupSource, node string) (str
 		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `run "skein volume describe `+v.Spec.ClaimRef.Name+`" to list the nodes that have data`,
 			"no leftover data for %s found on node %s", src.GetClaim(), node)
 	}
-	src.Aside, src.Generation = entry.Name, entry.Generation
+	src.Aside = entry.Name
+	src.Generation = entry.Generation
 	return entry.Node, nil
 }

@@ -45,7 +45,8 @@ func (s *Server) awaitRestarted(ctx context.Context, namespace string, claims []
 // pendingRestart describes what must still happen before n Pods that use any of the claims are
 // running again. It returns "" if they are all running.
 func pendingRestart(pods []*corev1.Pod, claims []string, n int, deletedAt time.Time) string {
-	running, pending := 0, ""
+	running := 0
+	pending := ""
 	for _, p := range pods {
 		if !slices.ContainsFunc(core.Claims(p), func(name string) bool { return slices.Contains(claims, name) }) {
 			continue

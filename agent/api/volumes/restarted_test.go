@@ -23,7 +23,8 @@ func TestRestoreWaitsForRestartedPods(t *testing.T) {
 	terminating := pod("db-old", func(p *corev1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: deletedAt} })
 	starting := pod("db-new", func(p *corev1.Pod) { p.Status = corev1.PodStatus{Phase: corev1.PodPending} })
 	finishedEarlier := pod("job", func(p *corev1.Pod) {
-		p.Status, p.CreationTimestamp = corev1.PodStatus{Phase: corev1.PodSucceeded}, metav1.Time{Time: deletedAt.Add(-time.Hour)}
+		p.Status = corev1.PodStatus{Phase: corev1.PodSucceeded}
+		p.CreationTimestamp = metav1.Time{Time: deletedAt.Add(-time.Hour)}
 	})
 	other := pod("web", func(p *corev1.Pod) { p.Spec.Volumes = nil })
 	for name, tt := range map[string]struct {

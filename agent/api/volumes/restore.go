@@ -114,7 +114,8 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 		replaced = append(replaced, c.Old)
 	}
 	if risk := s.RetentionRisk(ctx, replaced...); risk != "" {
-		out.ReplacedAtRisk, notices = true, append(notices, "the replaced data "+risk)
+		out.ReplacedAtRisk = true
+		notices = append(notices, "the replaced data "+risk)
 	}
 	waiting, err := s.awaitPods(ctx, restore, done, startedAt, cmp.Or(time.Duration(start.GetWaitMs())*time.Millisecond, restartWait))
 	if err != nil {
@@ -138,7 +139,9 @@ func (s *Server) fillAll(ctx context.Context, restore *store.Restore, sources []
 		if err != nil {
 			return filled, err
 		}
-		v.Size, v.Class, v.Manifest = result.GetSize(), result.GetStorageClass(), result.GetManifest()
+		v.Size = result.GetSize()
+		v.Class = result.GetStorageClass()
+		v.Manifest = result.GetManifest()
 		filled = append(filled, result)
 	}
 	return filled, nil
@@ -171,7 +174,10 @@ func restoreResponse(named string, restore store.Restore, filled []*skeinv1.Fill
 			filled[i].Notices = append(filled[i].Notices, "the files of claim "+v.Claim+" are being copied into a mirrored volume; its Pods start after that")
 		}
 		if v.Claim == named {
-			out.Filled, out.Volume, out.Replaced, out.Made = filled[i], v.ID, c.Old, c.Created
+			out.Filled = filled[i]
+			out.Volume = v.ID
+			out.Replaced = c.Old
+			out.Made = c.Created
 		} else {
 			out.Others = append(out.Others, &skeinv1.RestoredClaim{Claim: v.Claim, Filled: filled[i], Volume: v.ID, Replaced: c.Old, Made: c.Created})
 		}

@@ -79,7 +79,9 @@ type restoreWorld struct {
 
 func newRestoreWorld(t *testing.T) *restoreWorld {
 	w := &restoreWorld{World: apitest.New(t), fakeNode: &fakeNode{content: map[string]string{}}}
-	w.Backend.Cfg.Backups, w.Backend.Cfg.Restores, w.Backend.Cfg.Volumes = w.fakeNode, w.fakeNode, w.fakeNode
+	w.Backend.Cfg.Backups = w.fakeNode
+	w.Backend.Cfg.Restores = w.fakeNode
+	w.Backend.Cfg.Volumes = w.fakeNode
 	w.server = volumes.New(w.Backend)
 	return w
 }
@@ -189,7 +191,8 @@ func TestRestoreGroupFromBucket(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newRestoreWorld(t)
-			w.bucket, w.related = tt.bucket, []string{"wal"}
+			w.bucket = tt.bucket
+			w.related = []string{"wal"}
 			_, err := w.Root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(`
 {apiVersion: v1, kind: Namespace, metadata: {name: default, annotations: {` + backup.AnnotationTo + `: "s3://bucket"}}}
 ---
@@ -301,7 +304,9 @@ func TestRestoreEachClaimOfGroupInTurn(t *testing.T) {
 		t.Fatal(err)
 	}
 	pod := &corev1.Pod{Spec: corev1.PodSpec{NodeName: "n1"}}
-	pod.Namespace, pod.Name, pod.UID = "default", "db", "db"
+	pod.Namespace = "default"
+	pod.Name = "db"
+	pod.UID = "db"
 	for _, claim := range []string{"data", "wal"} {
 		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
 		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: claim, VolumeSource: source})

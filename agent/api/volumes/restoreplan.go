@@ -94,7 +94,8 @@ func planFromFile(start *skeinv1.RestoreVolumeStart, archives []io.Reader) (*res
 func (s *Server) planFromBucket(ctx context.Context, namespace string, start *skeinv1.RestoreVolumeStart) (*restorePlan, error) {
 	sourceClaim, id, ok := strings.Cut(start.GetFrom(), "/")
 	if !ok {
-		sourceClaim, id = start.GetClaim(), start.GetFrom()
+		sourceClaim = start.GetClaim()
+		id = start.GetFrom()
 	}
 	target, settings, err := s.target(namespace, sourceClaim)
 	if err != nil {

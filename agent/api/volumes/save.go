@@ -103,7 +103,8 @@ func (s *Server) otherSources(volume *corev1.PersistentVolume) (sources []*skein
 		if err != nil {
 			return nil, nil, err
 		}
-		sources, names = append(sources, src), append(names, name)
+		sources = append(sources, src)
+		names = append(names, name)
 	}
 	return sources, names, nil
 }

@@ -62,7 +62,9 @@ func (s *memorySink) Append(id blocks.ID, _ int) error {
 
 // transfer sends file from a node to a voter. Either breaks the stream when it returns.
 func transfer(file []byte, nodeFails error, to *memorySink) (sent int, nodeErr, voterErr error) {
-	requests, responses, closed := make(chan *blocksRequest), make(chan *blocksResponse), make(chan struct{})
+	requests := make(chan *blocksRequest)
+	responses := make(chan *blocksResponse)
+	closed := make(chan struct{})
 	node := &wire[blocksResponse, blocksRequest]{out: responses, in: requests, closed: closed}
 	done := make(chan struct{})
 	go func() {
@@ -87,7 +89,8 @@ func TestOnlyMissingBlocksTravel(t *testing.T) {
 	t.Parallel()
 	half := make([]byte, 3<<20)
 	rand.Read(half)
-	file, store := slices.Concat(half, half), &memorySink{stored: map[blocks.ID][]byte{}}
+	file := slices.Concat(half, half)
+	store := &memorySink{stored: map[blocks.ID][]byte{}}
 	for _, missing := range []int{len(half), 128 << 10} {
 		sent, nodeErr, voterErr := transfer(file, nil, store)
 		if err := errors.Join(nodeErr, voterErr); err != nil || !bytes.Equal(store.file, file) || sent > missing+4<<10 {
@@ -99,7 +102,8 @@ func TestOnlyMissingBlocksTravel(t *testing.T) {
 
 func TestBlockTransferEndsWhenEitherSideDisappears(t *testing.T) {
 	t.Parallel()
-	file, failure := make([]byte, 2*offerSize), errors.New("failure")
+	file := make([]byte, 2*offerSize)
+	failure := errors.New("failure")
 	rand.Read(file)
 	if _, nodeErr, voterErr := transfer(file, nil, &memorySink{stored: map[blocks.ID][]byte{}, err: failure}); nodeErr == nil || !errors.Is(voterErr, failure) {
 		t.Errorf("after the voter failed: node %v, voter %v", nodeErr, voterErr)

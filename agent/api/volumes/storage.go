@@ -64,7 +64,9 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 		}
 		_, hasVolume := store.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
 		if claim.Spec.VolumeName != "" && !hasVolume {
-			entry.Volume, entry.Phase, entry.Mine = claim.Spec.VolumeName, string(corev1.ClaimLost), storage.Provisioned(claim.Spec.VolumeName)
+			entry.Volume = claim.Spec.VolumeName
+			entry.Phase = string(corev1.ClaimLost)
+			entry.Mine = storage.Provisioned(claim.Spec.VolumeName)
 		}
 		if !hasVolume && selected(claim.Namespace, claim.Name) {
 			if mirrored, err := p.Store.WillMirror(claim); err != nil {
@@ -131,7 +133,8 @@ func list(store *state.Store, reports backend.MirrorReports) ([]*skeinv1.VolumeI
 		if m := backend.DescribeMirror(store, v, reports); m != nil {
 			info.Mirror = m.VolumeMirrorInfo
 		}
-		out, volumes = append(out, info), append(volumes, v)
+		out = append(out, info)
+		volumes = append(volumes, v)
 	}
 	others := replacedVolumes(volumes)
 	for _, info := range out {
@@ -150,7 +153,8 @@ func volumeInfo(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.Volume
 		Mine: storage.IsManaged(v), Removing: v.DeletionTimestamp != nil, Discarded: storage.Discarded(v),
 	}
 	if ref := v.Spec.ClaimRef; ref != nil {
-		info.Namespace, info.Claim = ref.Namespace, ref.Name
+		info.Namespace = ref.Namespace
+		info.Claim = ref.Name
 	}
 	if !v.CreationTimestamp.IsZero() {
 		info.Made = v.CreationTimestamp.Unix()
@@ -267,7 +271,10 @@ func (p *storageHandler) addUsage(ctx context.Context, volumes []*skeinv1.Volume
 			}
 			for _, u := range usage.GetVolumes() {
 				if v := nodeVolumes[u.GetId()]; v != nil {
-					v.Measured, v.UsedBytes, v.Files, v.LimitBytes = true, u.GetBytes(), u.GetFiles(), u.GetLimitBytes()
+					v.Measured = true
+					v.UsedBytes = u.GetBytes()
+					v.Files = u.GetFiles()
+					v.LimitBytes = u.GetLimitBytes()
 				}
 			}
 		})
@@ -307,7 +314,8 @@ func (p *storageHandler) RemoveVolumes(ctx context.Context, req *skeinv1.RemoveV
 		if !done.Until.IsZero() {
 			entry.KeptUntil = done.Until.Unix()
 			if risk := p.RetentionRisk(ctx, done.Volume); risk != "" {
-				entry.AtRisk, out.Warnings = true, append(out.Warnings, "the data of persistentvolumeclaim/"+name+" "+risk)
+				entry.AtRisk = true
+				out.Warnings = append(out.Warnings, "the data of persistentvolumeclaim/"+name+" "+risk)
 			}
 		}
 		out.Removed = append(out.Removed, entry)

@@ -43,7 +43,8 @@ func (s *Server) whileDiskHealthy(ctx context.Context, v *corev1.PersistentVolum
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	g, done := newGate(), make(chan error, 1)
+	g := newGate()
+	done := make(chan error, 1)
 	defer g.close()
 	go func() { done <- do(ctx, g) }()
 	for {

@@ -24,7 +24,8 @@ import (
 // that node.
 func onStuckDisk(t *testing.T) (*Server, *corev1.PersistentVolume, func(corev1.NodeConditionType, string)) {
 	t.Helper()
-	store, index := state.New(), uint64(0)
+	store := state.New()
+	var index uint64
 	put := func(objects ...object.Object) {
 		txn := &logv1.Txn{}
 		for _, obj := range objects {
@@ -76,7 +77,8 @@ func TestVolumeReadAbortsOnStuckDisk(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, v, setCondition := onStuckDisk(t)
-				recovered, sent := make(chan struct{}), make(chan error, 1)
+				recovered := make(chan struct{})
+				sent := make(chan error, 1)
 				time.AfterFunc(5*time.Second, func() { setCondition(tt.kind, tt.reason) })
 				time.AfterFunc(time.Minute, func() { close(recovered) })
 				start := time.Now()
@@ -105,7 +107,8 @@ func TestVolumeReadAbortsOnStuckDisk(t *testing.T) {
 
 func TestMoveReportsHungDisk(t *testing.T) {
 	s, _, setCondition := onStuckDisk(t)
-	c, claim := &volumeHandler{Server: s}, state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "data"}
+	c := &volumeHandler{Server: s}
+	claim := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "data"}
 	if progress, err := c.progress(claim, "move", c.describeMove(claim, "n2")); err != nil || progress.GetDone() {
 		t.Fatalf("moveProgress() on a healthy disk = %v, %v; want a move in progress", progress, err)
 	}

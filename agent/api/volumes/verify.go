@@ -66,7 +66,8 @@ func (s *Server) verifyArchives(ctx context.Context, count int, receive func() (
 // claim may have been deleted. The response has no backup if the claim has never had one. The
 // caller records the result.
 func (s *Server) VerifyClaim(ctx context.Context, start *skeinv1.VerifyBackupStart) (*skeinv1.VerifyBackupResponse, error) {
-	ns, claim := backend.NamespaceOrDefault(start.GetNamespace()), start.GetClaim()
+	ns := backend.NamespaceOrDefault(start.GetNamespace())
+	claim := start.GetClaim()
 	if plan, err := object.BackupPlanOf(s.Cfg.Consensus.Store(), ns, claim); err == nil && plan == nil {
 		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "set "+backup.AnnotationTo+"=s3://BUCKET/PREFIX on the claim, or on its namespace if the claim is deleted",
 			"persistentvolumeclaim %q has no bucket for backups", claim)
@@ -76,7 +77,8 @@ func (s *Server) VerifyClaim(ctx context.Context, start *skeinv1.VerifyBackupSta
 		return nil, err
 	}
 	if start.GetIdentity() != "" || start.GetPassphrase() != "" {
-		target.Identity, target.Passphrase = start.GetIdentity(), start.GetPassphrase()
+		target.Identity = start.GetIdentity()
+		target.Passphrase = start.GetPassphrase()
 	}
 	member, err := object.BackupMemberOf(s.Cfg.Consensus.Store(), ns, claim)
 	if err != nil {

@@ -70,7 +70,8 @@ func OnKey(verb string, key state.Key) Attributes {
 	a := Attributes{Verb: verb, Group: groupOf(&kind), Resource: cmp.Or(kind.Plural, key.Kind), Name: key.Name}
 	switch {
 	case verb == "create": // a rule with resourceNames never allows creating an object
-		a.Name, a.Namespace = "", key.Namespace
+		a.Name = ""
+		a.Namespace = key.Namespace
 	case key.Kind == object.KindNamespace:
 		a.Namespace = key.Name
 	default:
@@ -88,7 +89,8 @@ func groupOf(kind *object.Kind) string {
 
 // In returns a with its namespace and name replaced.
 func (a Attributes) In(namespace, name string) Attributes {
-	a.Namespace, a.Name = namespace, name
+	a.Namespace = namespace
+	a.Name = name
 	return a
 }
 

@@ -42,7 +42,10 @@ func (z *Authorizer) reset() {
 	if z.mirror != nil {
 		z.mirror.Close()
 	}
-	z.source, z.mirror, z.objects, z.policy = nil, nil, nil, nil
+	z.source = nil
+	z.mirror = nil
+	z.objects = nil
+	z.policy = nil
 }
 
 // current returns the policy, after rebuilding it if a role or binding has changed.
@@ -52,7 +55,9 @@ func (z *Authorizer) current() *policy {
 	defer z.mu.Unlock()
 	if z.source != store {
 		z.reset()
-		z.source, z.mirror, z.objects = store, store.Mirror(Selectors()...), map[state.Key]object.Object{}
+		z.source = store
+		z.mirror = store.Mirror(Selectors()...)
+		z.objects = map[state.Key]object.Object{}
 	}
 	removed, put := z.mirror.Update()
 	for _, row := range removed {

@@ -115,12 +115,15 @@ func TestBindings(t *testing.T) {
 }
 
 func TestInactiveBindingGrantsNothing(t *testing.T) {
-	b, user := binding("a", KindClusterRole, "view"), AccountUser("a", "ci")
+	b := binding("a", KindClusterRole, "view")
+	user := AccountUser("a", "ci")
 	f := newFixture(t)
 	for _, active := range []bool{false, true, false} {
 		rbac.SetActive(b, active)
 		f.put(b)
-		allowed, bound, listed := f.Allowed(user, parse("list pods a")), f.HasBinding("a", "ci"), len(InactiveBindings(f.state)) == 1
+		allowed := f.Allowed(user, parse("list pods a"))
+		bound := f.HasBinding("a", "ci")
+		listed := len(InactiveBindings(f.state)) == 1
 		if allowed != active || bound != active || listed == active {
 			t.Errorf("active = %t: allowed = %t, bound = %t, listed as inactive = %t", active, allowed, bound, listed)
 		}

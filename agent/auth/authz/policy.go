@@ -40,13 +40,17 @@ func BindingOf(obj object.Object) (Binding, bool) {
 	var ref rbacv1.RoleRef
 	switch b := obj.(type) {
 	case *rbacv1.RoleBinding:
-		out.Subjects, ref = rbac.SubjectsOf(b), b.RoleRef
+		out.Subjects = rbac.SubjectsOf(b)
+		ref = b.RoleRef
 	case *rbacv1.ClusterRoleBinding:
-		out.Subjects, ref = b.Subjects, b.RoleRef
+		out.Subjects = b.Subjects
+		ref = b.RoleRef
 	default:
 		return out, false
 	}
-	out.Key, out.Role, out.Active = object.KeyOf(obj), state.Key{Kind: ref.Kind, Name: ref.Name}, rbac.IsActive(obj)
+	out.Key = object.KeyOf(obj)
+	out.Role = state.Key{Kind: ref.Kind, Name: ref.Name}
+	out.Active = rbac.IsActive(obj)
 	if ref.Kind == KindRole {
 		out.Role.Namespace = obj.GetNamespace()
 	}
@@ -144,7 +148,8 @@ func subjectOf(s rbacv1.Subject) subject {
 // plain roles that it selects, directly or through other aggregated roles. Cycles are allowed.
 func aggregate(roles map[string]*rbacv1.ClusterRole) map[string][]rbacv1.PolicyRule {
 	names := slices.Sorted(maps.Keys(roles))
-	out, selected := map[string][]rbacv1.PolicyRule{}, map[string][]string{}
+	out := map[string][]rbacv1.PolicyRule{}
+	selected := map[string][]string{}
 	for _, name := range names {
 		aggregation := roles[name].AggregationRule
 		if aggregation == nil {

@@ -31,8 +31,11 @@ func (id *Identity) Delegation() Delegation {
 
 func (d Delegation) config(peerUsage x509.ExtKeyUsage, verify Verify) *tls.Config {
 	c := baseTLSConfig()
-	c.ServerName, c.NextProtos = ServerName, []string{d.ALPN}
-	c.InsecureSkipVerify, c.ClientAuth = true, tls.RequireAnyClientCert // checkPeer verifies the certificate
+	c.ServerName = ServerName
+	c.NextProtos = []string{d.ALPN}
+	// checkPeer verifies the certificate.
+	c.InsecureSkipVerify = true
+	c.ClientAuth = tls.RequireAnyClientCert
 	c.DynamicRecordSizingDisabled = true
 	c.Certificates = []tls.Certificate{{Certificate: d.Certificate, PrivateKey: d.Key}}
 	c.VerifyConnection = func(s tls.ConnectionState) error {

@@ -63,7 +63,8 @@ func TestHandOffAuthenticatesBothNodes(t *testing.T) {
 						return p.verify(name, key, proto)
 					}
 				}
-				client, server := tt.client(p), p.id.Delegation()
+				client := tt.client(p)
+				server := p.id.Delegation()
 				if tt.server != nil {
 					server = tt.server(p)
 				}

@@ -130,8 +130,10 @@ func (m *Mux) Run(ctx context.Context) error {
 func (m *Mux) stop() {
 	m.mu.Lock()
 	m.stopped = true
-	listeners, conns := m.listeners, m.conns
-	m.listeners, m.conns = map[string]*listener{}, map[*Conn]struct{}{}
+	listeners := m.listeners
+	conns := m.conns
+	m.listeners = map[string]*listener{}
+	m.conns = map[*Conn]struct{}{}
 	m.mu.Unlock()
 	for _, l := range listeners {
 		_ = l.Close()

@@ -327,7 +327,8 @@ func TestMuxDoesNotLogProbes(t *testing.T) {
 	for first, logged := range map[string]bool{"": false, "SSH-2.0-OpenSSH_9.2\r\n": true} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
-			n, c := newMemNet(), newCluster(t, "c1")
+			n := newMemNet()
+			c := newCluster(t, "c1")
 			m := NewMux(n, c.node("n1"), c.verify, slog.New(slog.NewTextHandler(&log, nil)))
 			done := make(chan error)
 			go func() { done <- m.Run(t.Context()) }()

@@ -104,7 +104,8 @@ func (r *ServingRenewer) Run(ctx context.Context) error {
 		}
 		var changed <-chan struct{} // nil while backing off
 		if current {
-			retry, changed = firstServingRetry, r.cfg.Changed
+			retry = firstServingRetry
+			changed = r.cfg.Changed
 			timer.Reset(maxSleep)
 		} else {
 			// This is normal while the cluster has no leader, or a leader with an older build.

@@ -20,7 +20,8 @@ type sharedDialTransport struct {
 }
 
 func (t *sharedDialTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	host, done := r.URL.Host, make(chan struct{})
+	host := r.URL.Host
+	done := make(chan struct{})
 	if other, waiting := t.connecting.LoadOrStore(host, done); waiting {
 		select {
 		case <-other.(chan struct{}):

@@ -108,7 +108,8 @@ func (e *Enrollment) create() (*identity.Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	dir, now := IdentityDir(e.DataDir), e.Now()
+	dir := IdentityDir(e.DataDir)
+	now := e.Now()
 	key, err := identity.EnsureKey(dir, rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("create node key: %w", err)
@@ -121,7 +122,8 @@ func (e *Enrollment) create() (*identity.Identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sign this node's certificate: %w", err)
 	}
-	sealing, gossip := make([]byte, identity.SealingKeySize), make([]byte, 32)
+	sealing := make([]byte, identity.SealingKeySize)
+	gossip := make([]byte, 32)
 	_, _ = rand.Read(sealing) // never fails
 	_, _ = rand.Read(gossip)  // never fails
 	private, err := ca.MarshalKey()

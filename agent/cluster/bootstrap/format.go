@@ -226,7 +226,8 @@ func (f *Format) HeldBack() string {
 			continue
 		}
 		if format, alive := f.SupportedBy(row.Key.Name); alive {
-			supported[row.Key.Name], newest = format, max(newest, format)
+			supported[row.Key.Name] = format
+			newest = max(newest, format)
 		}
 	}
 	if current >= newest {

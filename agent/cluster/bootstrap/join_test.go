@@ -83,7 +83,8 @@ func TestJoinRetriesTemporaryFailuresOnly(t *testing.T) {
 				if err != nil || res == nil {
 					t.Fatalf("got %v after %d requests, want success", err, len(times))
 				}
-				first, last := times[1].Sub(times[0]), times[failures].Sub(times[failures-1])
+				first := times[1].Sub(times[0])
+				last := times[failures].Sub(times[failures-1])
 				if first > minJoinBackoff || last < maxJoinBackoff/2 || last > maxJoinBackoff {
 					t.Errorf("backoff grew from %v to %v, want from at most %v to between %v and %v", first, last, minJoinBackoff, maxJoinBackoff/2, maxJoinBackoff)
 				}

@@ -51,7 +51,8 @@ func toUsageError(found []preflight.Finding) *UsageError {
 	}
 	var problems, fixes []string
 	for _, f := range found {
-		problems, fixes = append(problems, f.Problem), append(fixes, f.Fix)
+		problems = append(problems, f.Problem)
+		fixes = append(fixes, f.Fix)
 	}
 	return &UsageError{Text: strings.Join(problems, "; "), Hint: strings.Join(fixes, "; ")}
 }

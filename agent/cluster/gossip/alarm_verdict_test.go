@@ -168,7 +168,8 @@ func (w *alarmWorld) write(node string, s verdict.State, until time.Time) {
 	w.after(5*time.Millisecond, func() {
 		w.in(w.leader, func() {
 			if term == w.term {
-				w.logged[node], w.until[node] = s, until
+				w.logged[node] = s
+				w.until[node] = until
 				w.do(w.members())
 			}
 		})
@@ -187,9 +188,13 @@ func (w *alarmWorld) members() verdict.Members {
 // leadership with a quorum of voters.
 func (w *alarmWorld) verify(v verdict.Verify) {
 	out := verdict.Probed{ID: v.ID, Helpers: map[string]verdict.Outcome{}}
-	term, pending, done, ended := w.term, len(v.Helpers)+1, false, false
+	term := w.term
+	pending := len(v.Helpers) + 1
+	done := false
+	ended := false
 	to := w.index[v.Node]
-	agreed, confirmed := 1, 2 > w.voters
+	agreed := 1
+	confirmed := 2 > w.voters
 	deliver := func() {
 		if ended && confirmed {
 			out.Confirmed = true
@@ -199,7 +204,8 @@ func (w *alarmWorld) verify(v verdict.Verify) {
 	}
 	end := func() {
 		if !done {
-			done, ended = true, true
+			done = true
+			ended = true
 			deliver()
 		}
 	}
@@ -291,7 +297,9 @@ func (w *alarmWorld) lead(node int) {
 	w.Elections++
 	w.term++
 	w.mark(5, node, w.term)
-	w.leader, w.host, w.ticking = node, verdict.New(w.nodes[node].name, verdict.Defaults()), time.Time{}
+	w.leader = node
+	w.host = verdict.New(w.nodes[node].name, verdict.Defaults())
+	w.ticking = time.Time{}
 	term := w.term
 	w.after(20*time.Millisecond, func() { // the leader's barrier
 		w.in(w.leader, func() {

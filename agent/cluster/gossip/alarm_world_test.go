@@ -295,7 +295,8 @@ func (q *alarmQueue) pop(end time.Duration) (alarmEvent, bool) {
 	if len(h) == 0 || h[0].at > end {
 		return alarmEvent{}, false
 	}
-	first, last := h[0], len(h)-1
+	first := h[0]
+	last := len(h) - 1
 	h[0] = h[last]
 	h[last].do = nil
 	h = h[:last]

@@ -201,7 +201,8 @@ func (d *detector) onHeartbeat(now time.Time, ev event, buf []action) []action {
 	case p.mismatchSince.IsZero():
 		p.mismatchSince = now
 	case now.Sub(p.mismatchSince) >= ringMismatchTimeout && !now.Before(d.nextExchange):
-		p.mismatchSince, d.nextExchange = now.Add(peerExchangeInterval), now.Add(exchangeInterval)
+		p.mismatchSince = now.Add(peerExchangeInterval)
+		d.nextExchange = now.Add(exchangeInterval)
 		buf = append(buf, action{kind: actExchange, name: p.name})
 	}
 	return buf
@@ -214,11 +215,14 @@ func (d *detector) markAlive(now time.Time, p *peer, ev event, buf []action) []a
 	} else if p.gone && now.Sub(p.lastSeen) >= suspectAfter {
 		p.slowUntil = now.Add(slowPeerMemory)
 	}
-	p.incarnation, p.seq = ev.incarnation, ev.seq
+	p.incarnation = ev.incarnation
+	p.seq = ev.seq
 	if now.After(p.lastSeen) {
 		p.lastSeen = now
 	}
-	p.lastProbe, p.gone, p.unanswered = time.Time{}, false, false
+	p.lastProbe = time.Time{}
+	p.gone = false
+	p.unanswered = false
 	if p.suspect {
 		p.suspect = false
 		buf = append(buf, action{kind: actAnnounce, name: p.name, incarnation: p.incarnation, claim: claimCleared})
@@ -241,7 +245,8 @@ func (d *detector) onProbeResult(now time.Time, ev event, buf []action) []action
 		if p.suspect && (gone != p.gone || gone == p.unanswered) {
 			p.lastAnnounced = time.Time{} // the claim has changed
 		}
-		p.gone, p.unanswered = gone, !gone
+		p.gone = gone
+		p.unanswered = !gone
 	}
 	return buf
 }
@@ -305,7 +310,8 @@ func (d *detector) checkPeers(now time.Time, buf []action) []action {
 		if now.Before(p.announceAt(slack)) {
 			continue
 		}
-		p.suspect, p.lastAnnounced = true, now
+		p.suspect = true
+		p.lastAnnounced = now
 		kind := claimSilent
 		if p.gone {
 			kind = claimGone

@@ -304,7 +304,8 @@ func TestDetectorSimulation(t *testing.T) {
 	seq := map[string]uint64{}
 	dead := map[string]time.Time{}
 	claims := newClaims()
-	falseAlarms, steps := 0, 0
+	falseAlarms := 0
+	steps := 0
 	var perform func(now time.Time, self string, actions []action)
 	step := func(now time.Time, name string, ev event) {
 		steps++

@@ -372,7 +372,8 @@ func TestLoadPropagates(t *testing.T) {
 		c.settle()
 		busy := c.nodes[1]
 		busy.mu.Lock()
-		busy.meta.Load.CPU, busy.meta.Load.Pressure = 900, Pressure{Known: true, IO: 450}
+		busy.meta.Load.CPU = 900
+		busy.meta.Load.Pressure = Pressure{Known: true, IO: 450}
 		busy.mu.Unlock()
 		// Gossip occasionally misses a node; the next full exchange repairs that.
 		c.eventually(45*time.Second, func() bool {
@@ -392,7 +393,8 @@ func TestProbeOutcomes(t *testing.T) {
 		c := newCluster(t, 2)
 		defer c.stopAll()
 		c.settle()
-		n, at := c.nodes[0], c.nodes[1].addr
+		n := c.nodes[0]
+		at := c.nodes[1].addr
 		probe := func(name string, addr netip.AddrPort) Outcome { return n.Probe(t.Context(), name, addr).Outcome }
 		if got := probe("n2", at); got != Alive {
 			t.Errorf("live agent: got %v, want alive", got)

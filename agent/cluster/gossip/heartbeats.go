@@ -81,7 +81,8 @@ func (g *Gossip) step(buf *buffers, ev event) {
 }
 
 func (g *Gossip) stepLocked(buf *buffers, ev event) {
-	slept, overloaded := g.detector.paused, g.detector.strain.slack() > 0
+	slept := g.detector.paused
+	overloaded := g.detector.strain.slack() > 0
 	buf.actions = g.detector.step(time.Now(), ev, buf.actions[:0])
 	if late := g.detector.paused - slept; late > 0 {
 		g.log.Debug("process was paused, extending heartbeat deadlines", "for", late)
@@ -193,7 +194,8 @@ func (g *Gossip) runRing(ctx context.Context) {
 		}
 		now := time.Now()
 		if g.rebuildRing(&buf, !now.Before(ringAt)) {
-			ringAt, pruneAt = now.Add(ringRebuildInterval), now
+			ringAt = now.Add(ringRebuildInterval)
+			pruneAt = now
 		}
 		g.mu.Lock()
 		if !now.Before(pruneAt) { // a new claim expires after all others

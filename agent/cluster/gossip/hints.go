@@ -70,7 +70,8 @@ func parseHint(b []byte) (hint, error) {
 	}
 	h := hint{topic: Topic(b[0]), incarnation: binary.BigEndian.Uint64(b[1:]), seq: binary.BigEndian.Uint64(b[9:])}
 	end := head + int(b[head-1])
-	h.name, h.data = string(b[head:end]), b[end:]
+	h.name = string(b[head:end])
+	h.data = b[end:]
 	if len(h.data) > MaxHint {
 		return hint{}, errHint
 	}

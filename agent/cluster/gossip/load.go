@@ -70,7 +70,9 @@ func (s *Sampler) cpu(l *Load) error {
 	if s.busy+s.idle > 0 && busy >= s.busy && idle >= s.idle && busy+idle > s.busy+s.idle {
 		l.CPU = permille(busy-s.busy, busy-s.busy+idle-s.idle)
 	}
-	s.busy, s.idle, l.Cores = busy, idle, cores
+	s.busy = busy
+	s.idle = idle
+	l.Cores = cores
 	return nil
 }
 
@@ -118,7 +120,8 @@ func (s *Sampler) space(l *Load) error {
 	if err != nil {
 		return fmt.Errorf("measure disk: %w", err)
 	}
-	l.Disk, l.DiskMB = permille(used, total), clamp32(total>>20)
+	l.Disk = permille(used, total)
+	l.DiskMB = clamp32(total >> 20)
 	return nil
 }
 

@@ -155,7 +155,8 @@ func (g *Gossip) updateState(now time.Time, m *member) bool {
 	if m.State == StateSuspect {
 		m.cleared = now
 	}
-	m.State, m.Since = state, now
+	m.State = state
+	m.Since = now
 	return true
 }
 
@@ -205,7 +206,8 @@ func (e events) NotifyUpdate(n *memberlist.Node) { e.g.updateMember(n) }
 
 // NotifyLeave is called when a member leaves or is declared dead.
 func (e events) NotifyLeave(n *memberlist.Node) {
-	g, now := e.g, time.Now()
+	g := e.g
+	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	m := g.members[n.Name]
@@ -215,7 +217,8 @@ func (e events) NotifyLeave(n *memberlist.Node) {
 	// Claims lapse briefly when the ring changes, for example when another node is declared dead.
 	// From now on, probeAbsent updates m.silent.
 	lapsed := m.State == StateAlive && !m.cleared.IsZero() && now.Sub(m.cleared) < suspicionGrace
-	m.dead, m.silent = now, m.State == StateSuspect || lapsed
+	m.dead = now
+	m.silent = m.State == StateSuspect || lapsed
 	g.dirty = true
 	if g.updateState(now, m) {
 		g.notify()
@@ -239,14 +242,17 @@ func (g *Gossip) updateMember(n *memberlist.Node) {
 		g.dirty = true
 	}
 	if !m.dead.IsZero() {
-		m.dead, m.leaving, m.silent = time.Time{}, false, false
+		m.dead = time.Time{}
+		m.leaving = false
+		m.silent = false
 		g.dirty = true
 		g.queueHints(n.Name)
 	}
 	if m.Meta.Incarnation != meta.Incarnation {
 		g.queueHints(n.Name) // the member restarted and lost the hints it had received
 	}
-	m.Addr, m.Meta = addr, meta
+	m.Addr = addr
+	m.Meta = meta
 	delete(g.unknownPeers, n.Name)
 	g.updateState(now, m)
 	g.notify()

@@ -103,13 +103,15 @@ func parseMeta(b []byte) (Meta, error) {
 		if n <= 0 || x > 1<<32-1 {
 			return Meta{}, errMeta
 		}
-		*v, b = uint32(x), b[n:]
+		*v = uint32(x)
+		b = b[n:]
 	}
 	for _, p := range m.permilles() {
 		if len(b) < 2 {
 			return Meta{}, errMeta
 		}
-		*p, b = Permille(binary.BigEndian.Uint16(b)), b[2:]
+		*p = Permille(binary.BigEndian.Uint16(b))
+		b = b[2:]
 		if *p > 1000 {
 			return Meta{}, errMeta
 		}
@@ -127,7 +129,8 @@ func significantChange(a, b Meta) bool {
 	if a.Load.MemoryMB != b.Load.MemoryMB || a.Load.DiskMB != b.Load.DiskMB {
 		return true
 	}
-	before, after := a.permilles(), b.permilles()
+	before := a.permilles()
+	after := b.permilles()
 	for i := range before {
 		if far(*before[i], *after[i]) {
 			return true

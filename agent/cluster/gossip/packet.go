@@ -122,7 +122,8 @@ func parseClaim(b []byte) (claim, []byte, error) {
 		if len(rest) == 0 || rest[0] == 0 || int(rest[0]) > maxName || len(rest) < 1+int(rest[0]) {
 			return claim{}, nil, errPacket
 		}
-		*to, rest = string(rest[1:1+rest[0]]), rest[1+rest[0]:]
+		*to = string(rest[1 : 1+rest[0]])
+		rest = rest[1+rest[0]:]
 	}
 	if len(rest) > maxSignature {
 		return claim{}, nil, errPacket

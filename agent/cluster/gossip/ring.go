@@ -124,7 +124,8 @@ func (r *Ring) pickObservers(i int, picked *[observersPerNode]int) int {
 	n := 0
 	for step := 1; step <= min(ringWindow, others) && n < want; step++ {
 		at := (i + step) % len(r.nodes)
-		domain, same := r.nodes[at].domain, 0
+		domain := r.nodes[at].domain
+		same := 0
 		for _, p := range picked[:n] {
 			if domain != "" && r.nodes[p].domain == domain {
 				same++

@@ -35,7 +35,9 @@ const (
 // also spreads updates when there is no leader.
 func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
-	c.Name, c.Transport, c.Keyring = g.cfg.Name, t, g.keyring
+	c.Name = g.cfg.Name
+	c.Transport = t
+	c.Keyring = g.keyring
 	c.Logger = newMemberlistLogger(g.log)
 	c.GossipInterval = gossipInterval
 	c.ProbeInterval = probeInterval
@@ -45,7 +47,8 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	c.TCPTimeout = 3 * time.Second
 	c.GossipToTheDeadTime = 30 * time.Second
 	c.DeadNodeReclaimTime = time.Nanosecond // a dead node may return at another address
-	c.GossipVerifyIncoming, c.GossipVerifyOutgoing = true, true
+	c.GossipVerifyIncoming = true
+	c.GossipVerifyOutgoing = true
 	c.EnableCompression = false
 	c.UDPBufferSize = 1400
 	c.DNSConfigPath = "" // no name resolution
@@ -54,10 +57,15 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	if g.cfg.Simulated != nil {
 		// Disable probes and periodic exchanges. A simulated node knows only the few real nodes, so
 		// those would receive all the traffic that a real cluster spreads over every node.
-		c.ProbeInterval, c.PushPullInterval = 0, 0
+		c.ProbeInterval = 0
+		c.PushPullInterval = 0
 	}
 	e := events{g}
-	c.Delegate, c.Events, c.Alive, c.Conflict, c.Ping = e, e, e, e, &g.roundTrips
+	c.Delegate = e
+	c.Events = e
+	c.Alive = e
+	c.Conflict = e
+	c.Ping = &g.roundTrips
 	return c
 }
 
@@ -71,7 +79,8 @@ func (g *Gossip) Run(ctx context.Context) error {
 	t := newTransport(work, g)
 	g.refreshMeta()
 	g.mu.Lock()
-	g.transport, g.ctx = t, work
+	g.transport = t
+	g.ctx = work
 	g.mu.Unlock()
 
 	list, err := memberlist.Create(g.memberlistConfig(t))
@@ -131,7 +140,8 @@ func (g *Gossip) leave() {
 // it did.
 func (g *Gossip) refreshMeta() bool {
 	m := g.cfg.Meta()
-	m.Incarnation, m.Overloaded = g.cfg.Incarnation, g.Overloaded()
+	m.Incarnation = g.cfg.Incarnation
+	m.Overloaded = g.Overloaded()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	before, err := parseMeta(g.meta)
@@ -146,7 +156,10 @@ func (g *Gossip) refreshMeta() bool {
 func (g *Gossip) runMaintenance(ctx context.Context) {
 	timer := time.NewTimer(metaInterval)
 	defer timer.Stop()
-	backoff, metaAt, reconnectAt, probeAbsentAt := minReconnectBackoff, time.Now(), time.Now(), time.Now().Add(probeAbsentInterval)
+	backoff := minReconnectBackoff
+	metaAt := time.Now()
+	reconnectAt := time.Now()
+	probeAbsentAt := time.Now().Add(probeAbsentInterval)
 	var lastPass time.Time
 	for {
 		woken := false
@@ -180,10 +193,12 @@ func (g *Gossip) runMaintenance(ctx context.Context) {
 		switch {
 		case g.size() <= 1:
 			g.reconnect(ctx, len(g.absent()))
-			wait, backoff = backoff, min(2*backoff, maxReconnectBackoff)
+			wait = backoff
+			backoff = min(2*backoff, maxReconnectBackoff)
 		case !now.Before(reconnectAt):
 			g.reconnect(ctx, 1)
-			reconnectAt, backoff = now.Add(reconnectInterval), minReconnectBackoff
+			reconnectAt = now.Add(reconnectInterval)
+			backoff = minReconnectBackoff
 		}
 		if g.announceAddress(ctx) || more {
 			wait = minReconnectBackoff

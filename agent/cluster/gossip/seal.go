@@ -101,7 +101,9 @@ func (s *sealer) setKeys(keys [][]byte) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.keys, s.out, s.in = fresh, out, map[string]inbound{}
+	s.keys = fresh
+	s.out = out
+	s.in = map[string]inbound{}
 	return nil
 }
 
@@ -125,7 +127,8 @@ func derive(secret []byte, name string, session [8]byte) (cipher.AEAD, error) {
 func (s *sealer) encrypt(dst, plain []byte) []byte {
 	seq := s.seq.Add(1)
 	s.mu.RLock()
-	id, aead := s.keys[0].id, s.out
+	id := s.keys[0].id
+	aead := s.out
 	s.mu.RUnlock()
 	start := len(dst)
 	dst = append(dst, magic, id)

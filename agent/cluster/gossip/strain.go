@@ -26,7 +26,8 @@ func (s *strain) advance(now time.Time, paused time.Duration) {
 	if ran := now.Sub(s.at) - paused; s.sum > 0 && ran > 0 {
 		s.sum = time.Duration(float64(s.sum) * math.Exp2(-ran.Seconds()/strainHalfLife.Seconds()))
 	}
-	s.sum, s.at = min(s.sum+min(paused, strainAllowance), strainAllowance+maxSlack), now
+	s.sum = min(s.sum+min(paused, strainAllowance), strainAllowance+maxSlack)
+	s.at = now
 }
 
 // slack returns how much longer than usual a peer may be silent.

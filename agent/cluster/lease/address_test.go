@@ -128,7 +128,8 @@ func (w *addressWorld) injectFault() {
 	case 2:
 		w.lead()
 	default:
-		w.node, w.gen = (w.node+1+w.rng.IntN(2))%3, w.gen+1
+		w.node = (w.node + 1 + w.rng.IntN(2)) % 3
+		w.gen++
 	}
 }
 
@@ -147,13 +148,17 @@ func simulateAddress(seed uint64, drift float64, late time.Duration) *addressWor
 func TestAddressMutualExclusion(t *testing.T) {
 	t.Parallel()
 	worlds := testtier.Size(20, 500, 2000)
-	grants, releases, moves := 0, 0, uint64(0)
+	grants := 0
+	releases := 0
+	var moves uint64
 	for seed := range uint64(worlds) {
 		w := simulateAddress(seed, drift, 0)
 		if w.violation != "" {
 			t.Fatalf("seed %d: %s", seed, w.violation)
 		}
-		grants, releases, moves = grants+w.grants, releases+w.releases, moves+w.gen
+		grants += w.grants
+		releases += w.releases
+		moves += w.gen
 	}
 	if grants < 50*worlds || releases < worlds || moves < uint64(10*worlds) {
 		t.Errorf("got only %d grants, %d releases and %d moves in %d simulations; too few for a meaningful result", grants, releases, moves, worlds)
@@ -179,7 +184,8 @@ func TestAddressLegacyWait(t *testing.T) {
 
 func TestAddressSurvivesLeaderChange(t *testing.T) {
 	table := NewAddressTable(epoch)
-	held, other := Claim{Addr: floating, Generation: 3, Held: 3}, Claim{Addr: netip.MustParseAddr("192.0.2.51"), Generation: 3, Held: 2}
+	held := Claim{Addr: floating, Generation: 3, Held: 3}
+	other := Claim{Addr: netip.MustParseAddr("192.0.2.51"), Generation: 3, Held: 2}
 	if !table.Grant(epoch, held) {
 		t.Error("holder lost its address when the leader changed")
 	}

@@ -99,7 +99,9 @@ func (w *world) delay() time.Duration {
 func (w *world) elect() {
 	if n := len(w.leaders); n > 0 && w.leaders[n-1].deposed == 0 {
 		old := w.leaders[n-1]
-		old.deposed, old.bound, old.pod = w.now, w.bound, w.pod
+		old.deposed = w.now
+		old.bound = w.bound
+		old.pod = w.pod
 	}
 	w.term++
 	l := &leader{term: w.term, node: w.rng.IntN(3), rate: w.rate()}
@@ -123,7 +125,8 @@ func (w *world) request(n int) {
 	if w.now < h.cutUntil || w.rng.IntN(10) == 0 || w.bound != n {
 		return
 	}
-	pod, sent := w.pod, w.now
+	pod := w.pod
+	sent := w.now
 	to := w.leaders[max(0, len(w.leaders)-1-w.rng.IntN(2))]
 	w.after(w.delay(), func() { w.confirm(to, n, pod, sent) })
 }
@@ -135,9 +138,11 @@ func (w *world) confirm(l *leader, n int, pod string, sent time.Duration) {
 	// The quorum has confirmed, but the leader may pause before it responds.
 	pause := w.delay()
 	w.after(pause, func() {
-		bound, known := w.bound, w.pod
+		bound := w.bound
+		known := w.pod
 		if l.deposed != 0 { // its log stopped advancing
-			bound, known = l.bound, l.pod
+			bound = l.bound
+			known = l.pod
 		}
 		if bound != n || known != pod {
 			return
@@ -208,7 +213,8 @@ func (w *world) injectFault() {
 	case 3:
 		w.lost = true
 	case 4:
-		w.nodes[w.bound].cutUntil, w.lost = w.now+duration, true
+		w.nodes[w.bound].cutUntil = w.now + duration
+		w.lost = true
 	}
 }
 
@@ -238,13 +244,15 @@ func (w *world) run(length time.Duration) {
 func TestLeaseMutualExclusion(t *testing.T) {
 	t.Parallel()
 	worlds := testtier.Size(20, 1000, 4000)
-	moves, events := 0, 0
+	moves := 0
+	events := 0
 	for seed := range uint64(worlds) {
 		w := simulate(seed, drift, 0)
 		if w.violation != "" {
 			t.Fatalf("seed %d: %s", seed, w.violation)
 		}
-		moves, events = moves+w.moves, events+w.seq
+		moves += w.moves
+		events += w.seq
 	}
 	if moves < worlds || events < 250*worlds {
 		t.Errorf("got only %d moves and %d events in %d simulations; too few for a meaningful result", moves, events, worlds)
@@ -271,7 +279,8 @@ func TestLeaseSimulationDetectsViolation(t *testing.T) {
 			t.Error("no violation detected")
 		})
 	}
-	slow, fast := Kill.Seconds()/(1-drift), Wait.Seconds()/(1+drift)
+	slow := Kill.Seconds() / (1 - drift)
+	fast := Wait.Seconds() / (1 + drift)
 	if slow >= fast {
 		t.Errorf("slow node kills after %.2fs, but fast leader reassigns after %.2fs", slow, fast)
 	}

@@ -34,7 +34,8 @@ func Run(ctx context.Context, cfg Config) error {
 		<-ctx.Done()
 		return nil
 	}
-	serving, start := false, time.Now()
+	serving := false
+	start := time.Now()
 	starting := func() bool { return cfg.Starting != nil && time.Since(start) < startTimeout && cfg.Starting() }
 	for {
 		next := interval

@@ -13,7 +13,8 @@ func TestDeadlockStopsNotifications(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		notified, stuck := 0, make(chan struct{})
+		notified := 0
+		stuck := make(chan struct{})
 		checks := 0
 		go Run(ctx, Config{
 			Logger: slog.New(slog.DiscardHandler),

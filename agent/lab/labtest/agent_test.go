@@ -61,7 +61,9 @@ func TestRestartedAgentAdoptsContainers(t *testing.T) {
 	runWeb(l, "6")
 	leader, follower := l.leader()
 	for _, node := range []string{follower, leader} {
-		containers, restarts, agent := pids(t, "n1", "n2", "n3"), l.restarts(), l.agentPID(node)
+		containers := pids(t, "n1", "n2", "n3")
+		restarts := l.restarts()
+		agent := l.agentPID(node)
 		if err := syscall.Kill(agent, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
@@ -126,7 +128,8 @@ func TestExitDuringAgentDowntimeIsReported(t *testing.T) {
 	var uid string
 	for _, p := range l.pods("app=web") {
 		if p.Spec.NodeName == node {
-			victim, uid = p.Name, string(p.UID)
+			victim = p.Name
+			uid = string(p.UID)
 		}
 	}
 	containers := pids(t, "n1", "n2", "n3")

@@ -98,8 +98,11 @@ func testDebug(k *kubeLab) {
 		k.Fatal(err)
 	}
 	defer screen.Close()
-	cmd, start := k.client("kubectl", append(debug, "-it", "-c", "shell", "--", "sh")...), time.Now()
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = slave, slave, slave
+	cmd := k.client("kubectl", append(debug, "-it", "-c", "shell", "--", "sh")...)
+	start := time.Now()
+	cmd.Stdin = slave
+	cmd.Stdout = slave
+	cmd.Stderr = slave
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := cmd.Start(); err != nil {
 		k.Fatal(err)

@@ -33,9 +33,11 @@ func (k *kubeLab) coreClient() *rest.RESTClient {
 	if err := corev1.AddToScheme(scheme); err != nil {
 		k.Fatal(err)
 	}
-	config.APIPath, config.GroupVersion = "/api", &corev1.SchemeGroupVersion
+	config.APIPath = "/api"
+	config.GroupVersion = &corev1.SchemeGroupVersion
 	config.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
-	config.ContentType, config.QPS = runtime.ContentTypeProtobuf, -1
+	config.ContentType = runtime.ContentTypeProtobuf
+	config.QPS = -1
 	client, err := rest.RESTClientFor(config)
 	if err != nil {
 		k.Fatal(err)

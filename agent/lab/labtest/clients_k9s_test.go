@@ -36,7 +36,9 @@ func testK9s(k *kubeLab) {
 	dumps, log := filepath.Join(dir, "dumps"), filepath.Join(dir, "log")
 	cmd := k.client("k9s", "--splashless", "--screen-dump-dir", dumps, "--logFile", log)
 	cmd.Env = append(cmd.Env, "TERM=xterm", "K9S_CONFIG_DIR="+dir)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = slave, slave, slave
+	cmd.Stdin = slave
+	cmd.Stdout = slave
+	cmd.Stderr = slave
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := cmd.Start(); err != nil {
 		k.Fatal(err)

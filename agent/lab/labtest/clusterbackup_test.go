@@ -72,7 +72,8 @@ func TestTotalLossIsRestoredWithOneCommand(t *testing.T) {
 		}
 		return path
 	}
-	backups, passphrase := filepath.Join(dir, "backups"), writeFile("passphrase", rand.Text())
+	backups := filepath.Join(dir, "backups")
+	passphrase := writeFile("passphrase", rand.Text())
 	type file struct{ pod, path string }
 	files := map[file]string{}
 	var imageIDs []string

@@ -80,7 +80,8 @@ func (l *lab) databaseImage(spec imageSpec, entrypoint, volume string) imageSpec
 	script, err := os.ReadFile(filepath.Join("testdata/compose", entrypoint))
 	l.check(err)
 	spec = l.withFile(spec, entry{"entrypoint", 0o755, script})
-	spec.config.Config.Entrypoint, spec.config.Config.User = []string{"/entrypoint"}, ""
+	spec.config.Config.Entrypoint = []string{"/entrypoint"}
+	spec.config.Config.User = ""
 	spec.config.Config.Volumes = map[string]struct{}{volume: {}}
 	return spec
 }

@@ -158,7 +158,8 @@ func (l *lab) nodeWithMostClaims() string {
 	l.Helper()
 	var pods corev1.PodList
 	l.object(&pods, "pods", "-A")
-	claims, most := map[string]int{}, ""
+	claims := map[string]int{}
+	most := ""
 	for _, pod := range pods.Items {
 		for _, v := range pod.Spec.Volumes {
 			if v.PersistentVolumeClaim != nil {
@@ -201,7 +202,8 @@ func (p *runningProject) service(original string) string {
 func (p *runningProject) compose(input string, args ...string) {
 	p.Helper()
 	cmd := p.command("skein", args...)
-	cmd.Dir, cmd.Stdin = p.root, strings.NewReader(input)
+	cmd.Dir = p.root
+	cmd.Stdin = strings.NewReader(input)
 	got := p.do(cmd)
 	p.Logf("skein %s\n%s%s", strings.Join(args, " "), got.out[:min(len(got.out), 2000)], got.err)
 	if got.code != 0 {

@@ -69,7 +69,8 @@ func (w *remoteUser) start(args ...string) (output func() string, wait func() er
 	}
 	defer out.Close()
 	cmd := w.cli(args...)
-	cmd.Stdout, cmd.Stderr = out, out
+	cmd.Stdout = out
+	cmd.Stderr = out
 	if err := cmd.Start(); err != nil {
 		w.Fatal(err)
 	}
@@ -277,7 +278,8 @@ func TestPodKeepsAPIWhileAgentRestarts(t *testing.T) {
 			var failures []error
 			var longest time.Duration
 			for deadline, done := time.Now().Add(2*time.Minute), false; !done; time.Sleep(5 * time.Millisecond) {
-				pid, start := l.agentPID(node), time.Now()
+				pid := l.agentPID(node)
+				start := time.Now()
 				err := get()
 				longest = max(longest, time.Since(start))
 				if err != nil {

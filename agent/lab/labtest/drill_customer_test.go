@@ -125,7 +125,8 @@ func (c *customer) measure(what string, action func()) []failedOrder {
 	action()
 	c.awaitOrders(25)
 	orders, failures := c.since(start)
-	last, outage := start, time.Duration(0)
+	last := start
+	var outage time.Duration
 	for _, o := range orders {
 		last, outage = o.acked, max(outage, o.acked.Sub(last))
 	}

@@ -46,7 +46,8 @@ type drill struct {
 // TestDrill follows docs/operate/drill.md. Once the shop is open, only the upgrade, the reboot,
 // freeing the disk and the restore change anything. The other commands only read.
 func TestDrill(t *testing.T) {
-	hosts, spares := []string{"h1", "h2", "h3"}, []string{"h4", "h5", "h6"}
+	hosts := []string{"h1", "h2", "h3"}
+	spares := []string{"h4", "h5", "h6"}
 	d := startDrill(t, slices.Concat(hosts, spares))
 	d.step("open the shop", func() { d.install(hosts) })
 	d.customer = d.startCustomer(d.ns, d.ca.Roots())
@@ -70,7 +71,8 @@ func startDrill(t *testing.T, hosts []string) *drill {
 	d.checkIsolation(hosts[0])
 	d.passphrase = d.secretFile(rand.Text())
 
-	provider, resolver := place.Node(name, "switch"), netip.MustParseAddrPort(nameserver.Addr).Addr().String()
+	provider := place.Node(name, "switch")
+	resolver := netip.MustParseAddrPort(nameserver.Addr).Addr().String()
 	const store = "203.0.113.251"
 	for bridge, addr := range map[string]string{"br0": store, "br1": resolver} {
 		d.check(provider.Do(exec.Command("ip", "address", "add", addr+"/24", "dev", bridge).Run))

@@ -181,7 +181,8 @@ func (h *hoster) cutPower(role string) {
 	var outage time.Duration
 	for successes := 0; successes < 10; successes++ {
 		if err := h.visit(200 * time.Millisecond); err != nil {
-			outage, successes = time.Since(start), -1
+			outage = time.Since(start)
+			successes = -1
 			if outage > time.Minute {
 				h.Fatalf("the address did not recover: %v", err)
 			}
@@ -263,7 +264,10 @@ func TestHetznerMovesTheRoutersAddress(t *testing.T) {
 	h.skein("uncordon", node)
 
 	node = h.awaitRouted()
-	api.With(func(p *hetznertest.Project) { p.Token, p.Delay = "new", providerDelay })
+	api.With(func(p *hetznertest.Project) {
+		p.Token = "new"
+		p.Delay = providerDelay
+	})
 	h.visitDuring("a drain with a revoked token", func() {
 		h.awaitStatus("the token is invalid or revoked")
 		got := h.try("doctor", "failover", node)

@@ -21,7 +21,8 @@ import (
 // client creates an extra host with the given address on the lab's network.
 func (l *lab) client(addr string) place.Place {
 	l.Helper()
-	ns, switchNS := l.clientNamespace(), "skein-"+name+"-switch"
+	ns := l.clientNamespace()
+	switchNS := "skein-" + name + "-switch"
 	script := `ip -n MIDDLE link add client type veth peer name eth0 netns NS
 ip -n MIDDLE link set client master br0 up
 ip -n NS link set lo up
@@ -82,7 +83,8 @@ func TestLoadBalancerIsReachableOnEveryNode(t *testing.T) {
 		}
 		// The connections to the previous address may still be closing.
 		l.await(10*time.Second, "the Pods to count the connections to "+addr, func() string {
-			seen, sum := l.connectionsByPod("F000D50A"), 0
+			seen := l.connectionsByPod("F000D50A")
+			sum := 0
 			for _, n := range seen {
 				sum += n
 			}

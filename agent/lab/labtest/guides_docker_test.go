@@ -51,7 +51,8 @@ func (g *guideLab) startDockerHost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, cgroup := t.TempDir(), fmt.Sprint("labtest-docker-", os.Getpid())
+	dir := t.TempDir()
+	cgroup := fmt.Sprint("labtest-docker-", os.Getpid())
 	g.host(t, fmt.Sprintf(`cd %s
 mkdir -p lib client/cli-plugins
 ln -s "$(realpath -e %s)" client/cli-plugins/docker-compose
@@ -69,7 +70,8 @@ printf '%%s\n' "IdentityFile $PWD/user" "UserKnownHostsFile $PWD/known" 'Identit
 	}
 	defer log.Close()
 	cmd := exec.Command("sh", "-ec", dockerHostScript, "sh", dir, cgroup)
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS}
 	start, err := cmd.StdinPipe()
 	if err != nil {

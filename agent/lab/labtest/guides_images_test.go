@@ -51,7 +51,8 @@ func guideImages(t *testing.T) guideImageSet {
 			files[m[1]] = "/" + m[1]
 		}
 	}
-	layer, images := guideLayer(t, files), guideImageSet{}
+	layer := guideLayer(t, files)
+	images := guideImageSet{}
 	for ref, config := range map[string]v1.Config{
 		"nginx:1.27":               {Cmd: []string{"demo"}, Env: []string{"PORT=80"}},
 		"nginx:1.28":               {Cmd: []string{"demo"}, Env: []string{"PORT=80"}},
@@ -78,7 +79,8 @@ func realPostgres(t *testing.T) string {
 		t.Fatal(err)
 	}
 	config := file.Config
-	config.User, config.Cmd = "", []string{"/entrypoint"}
+	config.User = ""
+	config.Cmd = []string{"/entrypoint"}
 	return saveGuideImage(t, "postgres:18", base, guideLayer(t, map[string]string{"entrypoint": "testdata/guides/image/entrypoint"}), config)
 }
 
@@ -121,7 +123,9 @@ func saveGuideImage(t *testing.T, ref string, base v1.Image, layer v1.Layer, con
 	if err != nil {
 		t.Fatal(err)
 	}
-	file.OS, file.Architecture, file.Config = "linux", runtime.GOARCH, config
+	file.OS = "linux"
+	file.Architecture = runtime.GOARCH
+	file.Config = config
 	if image, err = mutate.ConfigFile(image, file); err != nil {
 		t.Fatal(err)
 	}

@@ -194,28 +194,35 @@ func parseGuide(t *testing.T, page string) []guideStep {
 	for _, at := range guideElement.FindAllStringIndex(text, -1) {
 		m := guideElement.FindStringSubmatch(text[at[0]:at[1]])
 		next.line = 1 + strings.Count(text[:at[0]], "\n")
-		directive, arg := m[3], strings.TrimSpace(m[4])
+		directive := m[3]
+		arg := strings.TrimSpace(m[4])
 		valid := arg != ""
 		switch directive {
 		case "":
-			next.kind, next.text = m[1], m[2]
+			next.kind = m[1]
+			next.text = m[2]
 			valid = slices.Contains([]string{"sh", "yaml", "ini", "toml", "text"}, next.kind)
 		case "run":
-			next.kind, next.text = "sh", arg+"\n"
+			next.kind = "sh"
+			next.text = arg + "\n"
 		case "new-cluster":
-			next.kind, valid = directive, true
+			next.kind = directive
+			valid = true
 		case "skip":
 			next.skip = true
 		case "retry":
-			next.retry, valid = true, true
+			next.retry = true
+			valid = true
 		case "exit":
 			code, err := strconv.Atoi(arg)
-			next.exit, valid = code, err == nil
+			next.exit = code
+			valid = err == nil
 		case "output":
 			next.outputs = append(next.outputs, arg)
 		case "replace":
 			before, after, found := strings.Cut(arg, " => ")
-			next.replace, valid = append(next.replace, before, after), found
+			next.replace = append(next.replace, before, after)
+			valid = found
 		default:
 			valid = false
 		}
@@ -223,7 +230,8 @@ func parseGuide(t *testing.T, page string) []guideStep {
 			t.Fatalf("docs/%s.md:%d: invalid directive or block language:\n%s", page, next.line, m[0])
 		}
 		if next.kind != "" {
-			steps, next = append(steps, next), guideStep{}
+			steps = append(steps, next)
+			next = guideStep{}
 		}
 	}
 	return steps
@@ -316,7 +324,8 @@ func (g *guideLab) host(t *testing.T, script string) string {
 	t.Helper()
 	var stderr strings.Builder
 	cmd := exec.Command("bash", "-euc", script) // not bound to t.Context, because cleanups use it
-	cmd.Env, cmd.Stderr = g.env(t, os.DevNull), &stderr
+	cmd.Env = g.env(t, os.DevNull)
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s%s", script, err, out, &stderr)
@@ -342,7 +351,8 @@ func (g *guideLab) up(t *testing.T) {
 		input.Close()
 		_ = holder.Wait() // only reaps the process
 	}
-	g.workstation, g.imported = fmt.Sprintf("/proc/%d/ns/net", holder.Process.Pid), map[string]bool{}
+	g.workstation = fmt.Sprintf("/proc/%d/ns/net", holder.Process.Pid)
+	g.imported = map[string]bool{}
 	g.token = g.host(t, fmt.Sprintf(`skeind lab up >&2
 nsenter --net="/run/netns/skein-$LAB-switch" ip link add workstation up master br0 type veth peer name eth0 netns %d
 nsenter --net=%s sh -ec 'ip addr add 10.213.0.250/24 dev eth0; ip link set eth0 up; ip link set lo up'
@@ -489,7 +499,10 @@ func (s *guideShell) run(ctx context.Context, t *testing.T, script string) (outp
 		args = append([]string{"nice", "nsenter", "--net=" + s.netns}, args...)
 	}
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = s.dir, s.env, out, out
+	cmd.Dir = s.dir
+	cmd.Env = s.env
+	cmd.Stdout = out
+	cmd.Stderr = out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	if err := cmd.Run(); cmd.ProcessState == nil {

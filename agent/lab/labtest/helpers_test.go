@@ -148,7 +148,8 @@ func (l *lab) command(program string, args ...string) *exec.Cmd {
 func (l *lab) do(cmd *exec.Cmd) result {
 	l.Helper()
 	var out, errs bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errs
+	cmd.Stdout = &out
+	cmd.Stderr = &errs
 	err := cmd.Run()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {

@@ -96,12 +96,14 @@ func TestLogFloodIsBounded(t *testing.T) {
 	if err := follow.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	next, gaps := 0, 0
+	next := 0
+	gaps := 0
 	for text := range strings.Lines(string(out)) {
 		if rest, ok := strings.CutPrefix(text, "[skein: "); ok {
 			count, _, _ := strings.Cut(strings.ReplaceAll(rest, ",", ""), " ")
 			n, _ := strconv.Atoi(count)
-			next, gaps = next+n, gaps+1
+			next += n
+			gaps++
 			continue
 		}
 		n, _ := strconv.Atoi(strings.TrimSpace(strings.TrimPrefix(text, "line ")))

@@ -38,7 +38,8 @@ func (l *hostLab) removeDpkg(host string) {
 // expectNodes checks that the cluster has exactly these nodes, and that they are ready.
 func (l *hostLab) expectNodes(names ...string) {
 	l.Helper()
-	want, got := map[string]string{}, map[string]string{}
+	want := map[string]string{}
+	got := map[string]string{}
 	for _, name := range names {
 		want[name] = "True AgentReady"
 	}

@@ -117,7 +117,9 @@ func (l *hostLab) onTerminal(args []string, dialog ...string) (int, string) {
 	}
 	defer master.Close()
 	cmd := l.command("skein", args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = slave, slave, slave
+	cmd.Stdin = slave
+	cmd.Stdout = slave
+	cmd.Stderr = slave
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := cmd.Start(); err != nil {
 		l.Fatal(err)
@@ -133,7 +135,8 @@ func (l *hostLab) onTerminal(args []string, dialog ...string) (int, string) {
 		screen = append(screen, buf[:n]...)
 		if len(dialog) > 0 && bytes.Contains(screen[answered:], []byte(dialog[0])) {
 			fmt.Fprintln(master, dialog[1])
-			dialog, answered = dialog[2:], len(screen)
+			dialog = dialog[2:]
+			answered = len(screen)
 		}
 	}
 	_ = cmd.Wait()

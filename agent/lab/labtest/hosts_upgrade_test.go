@@ -35,7 +35,8 @@ func (l *hostLab) expectVersion(kind string, formats map[string]string) {
 	version, debian := l.testVersion(kind)
 	nodes := l.nodes()
 	for host, format := range formats {
-		script, want := "prefix=/usr/local; test ! -e /usr/bin/skeind\n", []string{version, version, version}
+		script := "prefix=/usr/local; test ! -e /usr/bin/skeind\n"
+		want := []string{version, version, version}
 		if format == ".deb" {
 			script = "prefix=/usr; dpkg-query --show --showformat '${Status} ${Version}\n' skein; dpkg --audit; dpkg --verify skein | grep -v /usr/share/man || true\n"
 			want = slices.Insert(want, 1, "install ok installed "+debian)

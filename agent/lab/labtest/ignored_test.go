@@ -19,7 +19,8 @@ func withDroppedFields(kind, name, spec string) string {
 }
 
 func TestUpgradeStoresIgnoredFieldsWithoutRestart(t *testing.T) {
-	old, current := releasedBin(t, release030), bin
+	old := releasedBin(t, release030)
+	current := bin
 	bin = old
 	t.Cleanup(func() { bin = current })
 	l := startLab(t, 1)
@@ -51,7 +52,8 @@ func TestUpgradeStoresIgnoredFieldsWithoutRestart(t *testing.T) {
 		}
 		return ""
 	})
-	containers, restarts := pids(t, "n1"), l.restarts()
+	containers := pids(t, "n1")
+	restarts := l.restarts()
 
 	bin = current
 	l.reload("n1", filepath.Join(current, "skeind"), strings.Fields(l.do(l.command("skeind", "--version")).out)[2])

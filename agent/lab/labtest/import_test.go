@@ -27,7 +27,8 @@ type pipedImport struct {
 func (l *lab) startImport(claim string, flags ...string) *pipedImport {
 	l.Helper()
 	p := &pipedImport{cmd: l.command("skein", append([]string{"volume", "import", claim, "-"}, flags...)...)}
-	p.cmd.Stdout, p.cmd.Stderr = &p.output, &p.output
+	p.cmd.Stdout = &p.output
+	p.cmd.Stderr = &p.output
 	var err error
 	if p.input, err = p.cmd.StdinPipe(); err == nil {
 		err = p.cmd.Start()

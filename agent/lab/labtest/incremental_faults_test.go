@@ -88,7 +88,8 @@ func TestIncrementalBackupsAtOnceAndWithAnotherKey(t *testing.T) {
 		b.restore(id)
 	}
 
-	old, oldKey := b.backUp(), b.key
+	old := b.backUp()
+	oldKey := b.key
 	b.key = newBackupKey(t)
 	contains(b.lab, "the first backup with another key", b.try(b.createArgs()...).err, "all data is stored again")
 	b.change()

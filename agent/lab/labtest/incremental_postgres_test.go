@@ -118,14 +118,16 @@ func (l *lab) awaitScheduledBackup(destination string, since time.Time) (newest 
 
 func TestScheduledIncrementalBackupOfPostgreSQL(t *testing.T) {
 	const destination = "s3://backups/skein"
-	server, key := s3test.Start(t), newBackupKey(t)
+	server := s3test.Start(t)
+	key := newBackupKey(t)
 	server.CreateBucket(t, "backups")
 	var committed commitMark
 
 	if !t.Run("backup", func(t *testing.T) { // the subtest's cleanup deletes the lab
 		l := startLab(t, 3)
 		l.startPostgres(postgresSet)
-		gate, leader := newPackGate(t, server.URL), l.awaitCluster()
+		gate := newPackGate(t, server.URL)
+		leader := l.awaitCluster()
 		useBucket(t, l.serveToNodes(gate))
 		gate.interrupt(l, func() {
 			l.skein("backup", "create", destination, "--incremental", "--recipient", key.recipient, "--schedule", "* * * * *", "--keep", "1s")

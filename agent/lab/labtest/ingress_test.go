@@ -217,7 +217,8 @@ func TestIngressRetriesAfterNodeLoss(t *testing.T) {
 	defer gets.stop()
 	l.lab("kill", victim)
 	l.await(30*time.Second, "the Pods to run on other nodes", func() string {
-		ready, total := spread(l.pods("app=shop")), 0
+		ready := spread(l.pods("app=shop"))
+		total := 0
 		delete(ready, victim)
 		for _, n := range ready {
 			total += n

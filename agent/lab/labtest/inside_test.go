@@ -61,7 +61,9 @@ func TestExecCtrlCInterrupts(t *testing.T) {
 	}
 	defer master.Close()
 	cmd := l.command("skein", "exec", "-it", pod, "--", "/bin/demo", "cat", "/dev/tty")
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = slave, slave, slave
+	cmd.Stdin = slave
+	cmd.Stdout = slave
+	cmd.Stderr = slave
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -107,7 +109,9 @@ func (l *lab) resize(pod string) {
 	}
 	size(100, 30)
 	cmd := l.command("skein", "exec", "-it", pod, "--", "/visitor", "size")
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = slave, slave, slave
+	cmd.Stdin = slave
+	cmd.Stdout = slave
+	cmd.Stderr = slave
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := cmd.Start(); err != nil {
 		l.Fatal(err)

@@ -71,7 +71,8 @@ func TestPrometheusScrapesEveryNode(t *testing.T) {
 	if err := json.Unmarshal([]byte(text), &groups); err != nil || code != http.StatusOK {
 		t.Fatalf("GET /metrics/targets: got status %d, body %s, error %v; want 200 and valid JSON", code, text, err)
 	}
-	memory, seen := map[string]int64{}, map[string]bool{}
+	memory := map[string]int64{}
+	seen := map[string]bool{}
 	for _, g := range groups {
 		path := g.Labels["__metrics_path__"]
 		if path == "" {

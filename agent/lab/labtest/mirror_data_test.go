@@ -75,7 +75,8 @@ func (d *dataLab) findWriter(what string, mirrored bool) {
 		if i < 0 {
 			return "none is ready"
 		}
-		d.pod, d.node = list.Items[i].Name, list.Items[i].Spec.NodeName
+		d.pod = list.Items[i].Name
+		d.node = list.Items[i].Spec.NodeName
 		return ""
 	})
 	if got := d.readMetadata(); got != d.metadata {
@@ -95,7 +96,8 @@ func (d *dataLab) restartsOnce(what string, mirrored bool, action func()) {
 	}
 	logs, waitLogs := d.followLogs(d.pod)
 	d.await(dataTimeout, "the writer's lines", func() string { return strings.Repeat(".", max(0, 20-len(logs.lines()))) })
-	before, start := writers(), time.Now()
+	before := writers()
+	start := time.Now()
 	action()
 	d.findWriter(what, mirrored)
 	d.Logf("%s took %.1f s", what, time.Since(start).Seconds())
@@ -232,7 +234,8 @@ func TestMirroredConversionSurvivesPowerLoss(t *testing.T) {
 
 func TestMirroredDrainMoveAndNodeRemoval(t *testing.T) {
 	d := startDataLab(t, 5, mirroredWriter)
-	first, second := d.node, d.awaitMirror("")
+	first := d.node
+	second := d.awaitMirror("")
 	d.restartsOnce("the drain", true, func() { d.skein("node", "drain", first) })
 	if d.node != second {
 		t.Errorf("the drain moved the writer to %s, want the mirror's node %s", d.node, second)

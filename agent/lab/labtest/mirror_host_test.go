@@ -170,7 +170,8 @@ func TestMirroredVolumeSurvivesProcessFaults(t *testing.T) {
 		s.undisturbed(primary, func() { s.signal(syscall.SIGKILL, s.mirrorPID(secondary)) })
 	})
 	s.survives("mirror process hangs", func(primary, _ string) {
-		epoch, pid := s.record(primary).Epoch, s.mirrorPID(primary)
+		epoch := s.record(primary).Epoch
+		pid := s.mirrorPID(primary)
 		s.signal(syscall.SIGSTOP, pid)
 		s.awaitEpochAfter(epoch)
 	})

@@ -236,7 +236,8 @@ func (s *webShop) placeOrders(ctx context.Context, node string) {
 		if err == nil {
 			s.orders = append(s.orders, o)
 		} else {
-			s.failures, s.lastErr = s.failures+1, err
+			s.failures++
+			s.lastErr = err
 		}
 		s.mu.Unlock()
 	}
@@ -253,7 +254,8 @@ func (s *webShop) awaitOrders() (first order) {
 		count := 0
 		for i := len(s.orders) - 1; i >= 0 && s.orders[i].acked.After(start); i-- {
 			if s.orders[i].sent.After(start) {
-				first, count = s.orders[i], count+1
+				first = s.orders[i]
+				count++
 			}
 		}
 		if count < 10 {

@@ -26,7 +26,8 @@ func buildNext(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "skeind")
 	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version=next -X main.format="+strconv.Itoa(nextFormat), "-o", path, "./agent/skeind")
-	cmd.Dir, cmd.Env = "../../..", append(os.Environ(), "CGO_ENABLED=0")
+	cmd.Dir = "../../.."
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
@@ -47,7 +48,8 @@ func (l *lab) tryReload(node, program string) result {
 		l.Fatal(err)
 	}
 	cmd := l.command("skeind", "reload", "--data-dir", data)
-	cmd.Path, cmd.Args[0] = program, program
+	cmd.Path = program
+	cmd.Args[0] = program
 	return l.do(cmd)
 }
 
@@ -113,10 +115,12 @@ func (l *lab) raisedFormats() string {
 
 func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	l := startLab(t, 3)
-	old, next := filepath.Join(bin, "skeind"), buildNext(t)
+	old := filepath.Join(bin, "skeind")
+	next := buildNext(t)
 	version := l.nodes()["n1"].Status.NodeInfo.KubeletVersion
 	runWeb(l, "6")
-	containers, restarts := pids(t, "n1", "n2", "n3"), l.restarts()
+	containers := pids(t, "n1", "n2", "n3")
+	restarts := l.restarts()
 	stop := l.keepWriting()
 	l.reload("n1", next, "next")
 	l.reload("n2", next, "next")

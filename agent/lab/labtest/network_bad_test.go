@@ -18,7 +18,8 @@ func TestPodNetworkSurvivesAgentCrashes(t *testing.T) {
 	l := startLab(t, 2)
 	l.apply(shop)
 	vip, _ := l.service("shop")
-	pid, killed := 0, 0
+	pid := 0
+	killed := 0
 	for round := range 12 {
 		l.skein("scale", "deploy/shop", "--replicas", fmt.Sprint(2+6*(round%2)), "--no-wait")
 		l.await(30*time.Second, "the agent of n2 to start", func() string {

@@ -174,7 +174,8 @@ func TestOpenInBrowser(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, files := startLab(t, 3), map[string]string{}
+	l := startLab(t, 3)
+	files := map[string]string{}
 	for _, applet := range []string{"sh", "cat", "sleep", "stty", "top", "vi"} {
 		files["bin/"+applet] = busybox
 	}

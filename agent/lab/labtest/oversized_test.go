@@ -36,9 +36,15 @@ func (l *lab) limitMemory(node string, limit int) (peak string) {
 			l.Fatal(err)
 		}
 	}
-	root, limitFile, swapFile, peakFile := "/sys/fs/cgroup/memory", "memory.limit_in_bytes", "memory.swappiness", "memory.max_usage_in_bytes"
+	root := "/sys/fs/cgroup/memory"
+	limitFile := "memory.limit_in_bytes"
+	swapFile := "memory.swappiness"
+	peakFile := "memory.max_usage_in_bytes"
 	if _, err := os.Stat("/sys/fs/cgroup/cgroup.controllers"); err == nil {
-		root, limitFile, swapFile, peakFile = "/sys/fs/cgroup", "memory.max", "memory.swap.max", "memory.peak"
+		root = "/sys/fs/cgroup"
+		limitFile = "memory.max"
+		swapFile = "memory.swap.max"
+		peakFile = "memory.peak"
 	}
 	dir := filepath.Join(root, "skein-lab", name, "agent-"+node)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -170,13 +176,16 @@ func TestOversizedRequestsLeaveTheLeader(t *testing.T) {
 		return raftTerm.FindString(text)
 	}
 	_, page := user.get(addresses[0], "/dashboard/apply")
-	build, termBefore := dashboardBuild.FindStringSubmatch(page), term()
+	build := dashboardBuild.FindStringSubmatch(page)
+	termBefore := term()
 	if build == nil || termBefore == "" {
 		t.Fatalf("got the Raft term %q and the page %.500s", termBefore, page)
 	}
-	pids, peaks := map[string]int{}, map[string]string{}
+	pids := map[string]int{}
+	peaks := map[string]string{}
 	for node := range l.nodes() {
-		pids[node], peaks[node] = l.agentPID(node), l.limitMemory(node, memoryLimit)
+		pids[node] = l.agentPID(node)
+		peaks[node] = l.limitMemory(node, memoryLimit)
 	}
 
 	// flood sends the requests at once, to all nodes. Another user writes meanwhile.

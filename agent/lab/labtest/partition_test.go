@@ -17,7 +17,8 @@ func TestPartitionedNodePodsAreReplaced(t *testing.T) {
 			l := startLab(t, 3)
 			runWeb(l, "6")
 			isolated := pick(l.leader())
-			majority, want := "", map[string]int{}
+			majority := ""
+			want := map[string]int{}
 			for _, n := range []string{"n1", "n2", "n3"} {
 				if n != isolated {
 					majority += "," + n

@@ -101,7 +101,8 @@ func TestPostgreSQL(t *testing.T) {
 
 	var freezes []time.Duration
 	for round := range *postgresRounds {
-		committed, pod := l.awaitLoad(), l.pod("db-0")
+		committed := l.awaitLoad()
+		pod := l.pod("db-0")
 		var copied result
 		l.await(time.Minute, "the volume to be replicated", func() string { // the previous owner may still be starting
 			copied = l.try("volume", "copy", "data-db-0")
@@ -127,7 +128,8 @@ func TestPostgreSQL(t *testing.T) {
 	t.Logf("%d failovers; frozen for %v (median), %v (longest)", len(freezes), freezes[len(freezes)/2], freezes[len(freezes)-1])
 
 	for round := range *postgresRounds {
-		committed, file := l.awaitLoad(), filepath.Join(t.TempDir(), "db.tar.zst")
+		committed := l.awaitLoad()
+		file := filepath.Join(t.TempDir(), "db.tar.zst")
 		l.skein("volume", "backup", "data-db-0", file)
 		l.awaitLoad()
 		l.skein("exec", "db-0", "-c", "postgres", "--", "psql", "-h", "localhost", "-c", "create table after_backup ()") // fails if the previous restore kept the table

@@ -66,7 +66,9 @@ func TestBackupsOfReleasesAreRestored(t *testing.T) {
 }
 
 func restoreBackupsOf(t *testing.T, release string) {
-	dir, secret, image := t.TempDir(), rand.Text(), busyboxImage(t)
+	dir := t.TempDir()
+	secret := rand.Text()
+	image := busyboxImage(t)
 	snapshot, archive, backups := filepath.Join(dir, "cluster.snap"), filepath.Join(dir, "data.tar.zst.age"), filepath.Join(dir, "backups")
 	bucket := gofakes3.New(s3mem.New(), gofakes3.WithLogger(gofakes3.DiscardLog()), gofakes3.WithAutoBucket(true)).Server()
 	passphrase := filepath.Join(dir, "passphrase")
@@ -81,7 +83,8 @@ func restoreBackupsOf(t *testing.T, release string) {
 	}
 
 	if !t.Run("backup", func(t *testing.T) { // the subtest's cleanup deletes the lab
-		old, current := releasedBin(t, release), bin
+		old := releasedBin(t, release)
+		current := bin
 		bin = old
 		t.Cleanup(func() { bin = current })
 		l := startLab(t, 1)

@@ -46,7 +46,8 @@ func TestReleasedCommandLinesWork(t *testing.T) {
 }
 
 func checkCommandLines(t *testing.T, release string) {
-	old, current := releasedBin(t, release), bin
+	old := releasedBin(t, release)
+	current := bin
 	t.Cleanup(func() { bin = current })
 	if *writeReleased {
 		bin = old

@@ -173,7 +173,8 @@ func TestUpgradeFromReleaseKeepsContainers(t *testing.T) {
 }
 
 func upgradeFrom(t *testing.T, release string) {
-	old, current := releasedBin(t, release), bin
+	old := releasedBin(t, release)
+	current := bin
 	bin = old
 	t.Cleanup(func() { bin = current })
 	l := startLab(t, 3)
@@ -188,7 +189,8 @@ func upgradeFrom(t *testing.T, release string) {
 	if atLeast(release, release030) {
 		checkApplications = runApplications(l)
 	}
-	containers, restarts := pids(t, "n1", "n2", "n3"), l.restarts()
+	containers := pids(t, "n1", "n2", "n3")
+	restarts := l.restarts()
 	stop := l.keepWriting()
 	bin = current
 	next := strings.Fields(l.do(l.command("skeind", "--version")).out)[2]

@@ -186,7 +186,8 @@ func sendAtRateFor(rate int, limit time.Duration, send func() (*http.Response, e
 				tr.ok++
 				if err != nil {
 					tr.ok--
-					tr.failed, tr.lastFailure = tr.failed+1, time.Now()
+					tr.failed++
+					tr.lastFailure = time.Now()
 					tr.failures[err.Error()]++
 				}
 			})

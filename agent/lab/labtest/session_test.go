@@ -49,7 +49,9 @@ func (l *lab) startTTY(args ...string) *ttySession {
 	}
 	l.Cleanup(func() { _ = master.Close() })
 	s := &ttySession{l: l, cmd: l.command("skein", args...), master: master, lines: bufio.NewReader(master)}
-	s.cmd.Stdin, s.cmd.Stdout, s.cmd.Stderr = slave, slave, slave
+	s.cmd.Stdin = slave
+	s.cmd.Stdout = slave
+	s.cmd.Stderr = slave
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := s.cmd.Start(); err != nil {
 		l.Fatal(err)
@@ -242,7 +244,9 @@ func TestPartitionEndsExecSessions(t *testing.T) {
 	var pod, node, key string
 	for _, p := range l.pods("app=web") {
 		if p.Spec.NodeName != leader { // the request then goes from the leader to another node
-			pod, node, key = p.Name, p.Spec.NodeName, string(p.UID)+"/web.0"
+			pod = p.Name
+			node = p.Spec.NodeName
+			key = string(p.UID) + "/web.0"
 		}
 	}
 	var wg sync.WaitGroup

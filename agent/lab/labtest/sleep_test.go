@@ -40,7 +40,8 @@ func TestScaleToZero(t *testing.T) {
 		}
 	}
 
-	direct, routed := l.onHost("n2").Client(false), s.client("n2", "n3")
+	direct := l.onHost("n2").Client(false)
+	routed := s.client("n2", "n3")
 	direct.Timeout = routed.Timeout
 	for i, url := range []string{"https://shop.test/", "http://" + clusterIP, "http://" + nodePort} {
 		client := direct

@@ -89,7 +89,9 @@ func (c *testRegistry) sleeper(t *testing.T, image string, layers, megabytes int
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg.OS, cfg.Architecture, cfg.Config.Entrypoint = "linux", runtime.GOARCH, []string{"/sleeper"}
+	cfg.OS = "linux"
+	cfg.Architecture = runtime.GOARCH
+	cfg.Config.Entrypoint = []string{"/sleeper"}
 	if img, err = mutate.ConfigFile(img, cfg); err != nil {
 		t.Fatal(err)
 	}

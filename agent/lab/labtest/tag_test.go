@@ -20,7 +20,8 @@ func (l *lab) imageIDs(app string) (ids []string, restarts int32) {
 	l.Helper()
 	for _, p := range l.pods("app=" + app) {
 		s := firstStatus(&p)
-		ids, restarts = append(ids, s.ImageID), restarts+s.RestartCount
+		ids = append(ids, s.ImageID)
+		restarts += s.RestartCount
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids), restarts

@@ -50,7 +50,8 @@ func (other *otherCluster) run(flags ...string) {
 	other.output.Reset()
 	ctx, cancel := context.WithCancel(context.WithoutCancel(other.lab.Context()))
 	cmd := other.agent(ctx, flags...)
-	cmd.Stdout, cmd.Stderr = &other.output, &other.output
+	cmd.Stdout = &other.output
+	cmd.Stderr = &other.output
 	if err := cmd.Start(); err != nil {
 		other.lab.Fatal(err)
 	}

@@ -48,7 +48,8 @@ func (l *lab) volumePlacement() (volume, owner, replicaNode string) {
 // tree reads all files under a subdirectory of a node's persistent volume directory.
 func (l *lab) tree(node string, parts ...string) map[string]string {
 	l.Helper()
-	dir, out := filepath.Join(append([]string{l.dir, node, "data", "persistent"}, parts...)...), map[string]string{}
+	dir := filepath.Join(append([]string{l.dir, node, "data", "persistent"}, parts...)...)
+	out := map[string]string{}
 	if err := filepath.WalkDir(dir, func(path string, e os.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() {
 			return err

@@ -91,7 +91,8 @@ func (l *lab) writerOn(exclude string) (pod, node string) {
 	l.await(time.Minute, "a ready writer on a node other than "+exclude, func() string {
 		for _, p := range l.pods("app=writer") {
 			if isReady(&p) && p.Spec.NodeName != exclude {
-				pod, node = p.Name, p.Spec.NodeName
+				pod = p.Name
+				node = p.Spec.NodeName
 				return ""
 			}
 		}

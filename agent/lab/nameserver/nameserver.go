@@ -148,7 +148,8 @@ func (s *Server) run(ctx context.Context, secret string) error {
 	}
 	defer log.Close()
 	cmd := exec.Command("knotd", "-c", path)
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	if err := s.do(cmd.Start); err != nil {
 		return fmt.Errorf("start knotd, from the Debian package knot: %w", err)
 	}
@@ -174,7 +175,8 @@ func (s *Server) run(ctx context.Context, secret string) error {
 // Stop stops the server. Its records remain for Restart.
 func (s *Server) Stop() {
 	if s.cmd != nil {
-		_, _ = s.cmd.Process.Signal(syscall.SIGKILL), s.cmd.Wait() // each update is already in the journal
+		_ = s.cmd.Process.Signal(syscall.SIGKILL) // each update is already in the journal
+		_ = s.cmd.Wait()
 		s.cmd = nil
 	}
 }

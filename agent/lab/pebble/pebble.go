@@ -99,11 +99,15 @@ func (c *CA) start(ctx context.Context, dir string, target netip.Addr) error {
 		return err
 	}
 	cmd := exec.Command(program, "-config", "config.json", "-dnsserver", resolverAddr)
-	cmd.Dir, cmd.Env = dir, []string{"PEBBLE_VA_NOSLEEP=1"}
+	cmd.Dir = dir
+	cmd.Env = []string{"PEBBLE_VA_NOSLEEP=1"}
 	if err := c.place.Do(cmd.Start); err != nil {
 		return err
 	}
-	c.stops = append(c.stops, func() { _, _ = cmd.Process.Kill(), cmd.Wait() }) // Pebble has no graceful shutdown
+	c.stops = append(c.stops, func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	}) // Pebble has no graceful shutdown
 	c.Router = fmt.Sprintf("{apiVersion: skein.dev/v1, kind: Router, metadata: {name: default}, spec: {acme: {directory: %q, caBundle: %q}}}",
 		"https://"+acmeAddr+"/dir", cert)
 	c.roots.AppendCertsFromPEM(cert)

@@ -28,10 +28,12 @@ func render(lines []line) []byte {
 	var times []time.Duration
 	var now, previous time.Duration
 	for _, l := range lines {
-		class, pause := "", minLineTime
+		class := ""
+		pause := minLineTime
 		switch {
 		case strings.HasPrefix(l.text, "== "):
-			class, pause = ` class="section"`, minSectionTime
+			class = ` class="section"`
+			pause = minSectionTime
 		case strings.HasPrefix(l.text, "$ "):
 			class = ` class="command"`
 		}
@@ -50,7 +52,8 @@ func render(lines []line) []byte {
 		fmt.Fprintf(&scroll, "%.3f%%{transform:translateY(%dpx)}", percent, -max(i+1-rows, 0)*lineHeight)
 		fmt.Fprintf(&cover, "%.3f%%{transform:translateY(%dpx)}", percent, min(i+1, rows)*lineHeight)
 	}
-	width, height := columns*charWidth, rows*lineHeight
+	width := columns * charWidth
+	height := rows * lineHeight
 	return fmt.Appendf(nil, template, width+2*margin, height+2*margin, margin, width, height,
 		total.Seconds(), &scroll, &cover, &page)
 }
@@ -86,7 +89,8 @@ func wrap(text string) []string {
 		if n == 0 {
 			n = columns
 		}
-		out, rest = append(out, string(rest[:n])), rest[n:]
+		out = append(out, string(rest[:n]))
+		rest = rest[n:]
 	}
 	return append(out, string(rest))
 }

@@ -160,7 +160,10 @@ func (f *fixture) exclude(node string) {
 
 // requests returns the number of requests since the last call.
 func (f *fixture) requests() (n int) {
-	f.api.With(func(p *project) { n, p.Requests = p.Requests, 0 })
+	f.api.With(func(p *project) {
+		n = p.Requests
+		p.Requests = 0
+	})
 	return n
 }
 

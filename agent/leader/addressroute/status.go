@@ -19,9 +19,11 @@ import (
 func tidy(p *object.AddressPool) (changed bool) {
 	if p.Annotations[networking.AnnotationResume] == "true" || p.Status.Paused && p.Spec.Provider == nil {
 		delete(p.Annotations, networking.AnnotationResume)
-		p.Status.Paused, changed = false, true
+		p.Status.Paused = false
+		changed = true
 	}
-	before, uses := len(p.Status.Routes), p.RoutedUses()
+	before := len(p.Status.Routes)
+	uses := p.RoutedUses()
 	p.Status.Routes = slices.DeleteFunc(p.Status.Routes, func(r networking.AddressRoute) bool {
 		return p.Status.Paused || !slices.ContainsFunc(uses, func(u object.AddressUse) bool { return u.Address == r.Address })
 	})
@@ -34,7 +36,8 @@ func nextRoute(r networking.AddressRoute, node string, result addressprovider.Re
 		r.Unroutable = result.Unroutable
 	}
 	if result.Elsewhere && r.Node == node {
-		r.Node, r.Since = "", metav1.Time{}
+		r.Node = ""
+		r.Since = metav1.Time{}
 	}
 	if failure != nil {
 		r.Error = failure.Error()
@@ -44,9 +47,11 @@ func nextRoute(r networking.AddressRoute, node string, result addressprovider.Re
 		return r
 	}
 	if r.Node != node {
-		r.Node, r.Since = node, now
+		r.Node = node
+		r.Since = now
 	}
-	r.Error, r.FailingSince = "", metav1.Time{}
+	r.Error = ""
+	r.FailingSince = metav1.Time{}
 	return r
 }
 
@@ -59,7 +64,8 @@ func (w *worker) record(ctx context.Context, result addressprovider.Result, fail
 		if p.UID != w.uid || p.Spec.Provider == nil {
 			return false
 		}
-		pool, old = p, p.Route(w.use.Address)
+		pool = p
+		old = p.Route(w.use.Address)
 		next = nextRoute(old, w.use.Node, result, failure, controller.Stamp(w.Now()))
 		p.Status.Routes = append(slices.DeleteFunc(p.Status.Routes, func(r networking.AddressRoute) bool { return r.Address == next.Address }), next)
 		slices.SortFunc(p.Status.Routes, func(a, b networking.AddressRoute) int { return a.Address.Compare(b.Address) })

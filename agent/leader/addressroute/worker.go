@@ -38,15 +38,19 @@ type worker struct {
 func (w *worker) run(ctx context.Context) {
 	watch := w.Store.Changed(state.Selector{Kind: object.KindSecret, Namespace: ingress.SystemNamespace})
 	defer watch.Close()
-	retry, check := firstRetry, firstCheck
+	retry := firstRetry
+	check := firstCheck
 	for {
 		version := w.secretVersion()
 		err := w.sync(ctx)
 		delay := check
 		if err == nil {
-			retry, check = firstRetry, min(2*check, maxCheck)
+			retry = firstRetry
+			check = min(2*check, maxCheck)
 		} else {
-			delay, retry, check = retry, min(2*retry, maxRetry), firstCheck
+			delay = retry
+			retry = min(2*retry, maxRetry)
+			check = firstCheck
 		}
 		if limit, ok := errors.AsType[*addressprovider.RateLimitError](err); ok {
 			delay = max(delay, min(limit.RetryAfter, maxCheck))
@@ -144,7 +148,8 @@ func (w *worker) open() (addressprovider.Provider, error) {
 		}
 		return addressprovider.NewProgram(w.cfg.Program, c.Token), nil
 	}
-	open, dial := addressprovider.NewWebhook, w.cfg.Dial
+	open := addressprovider.NewWebhook
+	dial := w.cfg.Dial
 	if w.provider.Type == networking.ProviderHetzner {
 		open = addressprovider.NewHetzner
 	}

@@ -32,7 +32,10 @@ func run(t *testing.T, test func(w *leadertest.World, upgrade func())) {
 		w := leadertest.New(t, "n1")
 		var format atomic.Uint32
 		format.Store(podspec.FormatDefaultToken - 1)
-		w.Configure(func(c *leader.Config) { c.CA, c.Format = []byte("ca"), format.Load })
+		w.Configure(func(c *leader.Config) {
+			c.CA = []byte("ca")
+			c.Format = format.Load
+		})
 		for i := 1; i <= 2; i++ {
 			w.Join(fmt.Sprint("n", i), func(n *corev1.Node) {
 				n.Annotations = map[string]string{object.AnnotationAdvertise: fmt.Sprintf("192.0.2.%d:7373", i)}

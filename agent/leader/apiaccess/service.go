@@ -37,7 +37,8 @@ func (c *Controller) assignAddress(service *corev1.Service) error {
 	}
 	for addr := c.Ranges.APIAddress(); c.Ranges.Services().Contains(addr.Next()); addr = addr.Next() {
 		if text := addr.String(); !used[text] {
-			service.Spec.ClusterIP, service.Spec.ClusterIPs = text, []string{text}
+			service.Spec.ClusterIP = text
+			service.Spec.ClusterIPs = []string{text}
 			return nil
 		}
 	}

@@ -23,7 +23,10 @@ func TestTokenSecretsAreTiedToTheirAccounts(t *testing.T) {
 		w := leadertest.New(t, "n1")
 		var format atomic.Uint32
 		format.Store(core.FormatTokenAccount - 1)
-		w.Configure(func(c *leader.Config) { c.CA, c.Format = []byte("ca"), format.Load })
+		w.Configure(func(c *leader.Config) {
+			c.CA = []byte("ca")
+			c.Format = format.Load
+		})
 		w.Join("n1")
 		w.StartLeader()
 		defer w.Close()

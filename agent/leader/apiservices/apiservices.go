@@ -92,7 +92,8 @@ func follow(ctx context.Context, t *controller.Term, checker Checker, api *v1.AP
 			return
 		}
 		if condition.Reason != last.Reason || time.Since(lastChange) > messageLifetime {
-			last, lastChange = condition, time.Now()
+			last = condition
+			lastChange = time.Now()
 		}
 		err := record(ctx, t, api, new(last))
 		if err != nil && !controller.IsConflict(err) && ctx.Err() == nil {
@@ -100,7 +101,8 @@ func follow(ctx context.Context, t *controller.Term, checker Checker, api *v1.AP
 		}
 		delay := checkInterval
 		if err != nil || condition.Status != v1.ConditionTrue {
-			delay, retry = retry, min(2*retry, maxRetry)
+			delay = retry
+			retry = min(2*retry, maxRetry)
 		} else {
 			retry = firstRetry
 		}
@@ -112,7 +114,8 @@ func follow(ctx context.Context, t *controller.Term, checker Checker, api *v1.AP
 				due = nil
 			case <-changed:
 				if checker.Endpoints(api) != endpoints {
-					due, retry = nil, firstRetry
+					due = nil
+					retry = firstRetry
 				}
 			}
 		}

@@ -123,7 +123,8 @@ func (a membership) Plan() *voterPlan {
 			s = candidate{name: m.Name, alive: true, caughtUp: true}
 		}
 		if m.Name == a.self {
-			s.alive, s.caughtUp = true, true
+			s.alive = true
+			s.caughtUp = true
 		}
 		if !s.alive && m.Voter && s.inContact { // if it is dead, Raft loses contact within contactTimeout
 			s.alive = true

@@ -30,11 +30,15 @@ func parse(self, members, nodes string) membership {
 		for ; strings.ContainsAny(word[:1], "!?~<*^"); word = word[1:] {
 			switch word[0] {
 			case '!':
-				s.alive, s.caughtUp = false, false
+				s.alive = false
+				s.caughtUp = false
 			case '^':
-				s.alive, s.inContact = false, true
+				s.alive = false
+				s.inContact = true
 			case '?':
-				s.alive, s.caughtUp, s.since = false, false, time.Second
+				s.alive = false
+				s.caughtUp = false
+				s.since = time.Second
 			case '~':
 				s.ineligible = true
 			case '<':
@@ -191,7 +195,8 @@ func (a membership) withVoter(s candidate) membership {
 
 // quorum reports whether a majority of the voters is alive.
 func (a membership) quorum() bool {
-	voters, alive := 0, 0
+	voters := 0
+	alive := 0
 	for _, m := range a.members {
 		if m.Voter {
 			voters++

@@ -53,7 +53,8 @@ type answer struct {
 // queryAdapters starts the queries that are due.
 func (c *Controller) queryAdapters(ctx context.Context, e *evaluation) {
 	if e.queried != e.hpa.Generation || e.target.err != nil || e.target.replicas == 0 {
-		e.queries, e.queried = nil, e.hpa.Generation
+		e.queries = nil
+		e.queried = e.hpa.Generation
 	}
 	if c.Adapters == nil || e.target.err != nil || e.target.replicas == 0 {
 		return
@@ -72,7 +73,8 @@ func (c *Controller) queryAdapters(ctx context.Context, e *evaluation) {
 		}
 		q.started = time.Now()
 		a := &answer{ready: len(e.pods), replicas: e.target.replicas}
-		namespace, selector := e.hpa.Namespace, podSelector(&e.target)
+		namespace := e.hpa.Namespace
+		selector := podSelector(&e.target)
 		go func() {
 			ctx, cancel := context.WithTimeout(ctx, adapterTimeout)
 			defer cancel()
@@ -152,7 +154,8 @@ func (e *evaluation) readPods(i int) (r Reading, status autoscalingv2.MetricValu
 	sum := 0.0
 	for key := range e.pods {
 		if value, ok := a.byPod[key.Name]; ok {
-			sum, r.PodCount = sum+max(value, 0), r.PodCount+1
+			sum = sum + max(value, 0)
+			r.PodCount++
 		} else {
 			r.Missing++
 		}

@@ -97,7 +97,9 @@ type evaluation struct {
 func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
 	evals, errs := c.load(ctx)
 	if len(evals) == 0 {
-		c.samples, c.traffic, c.requests = newSamples(), traffic{}, traffic{}
+		c.samples = newSamples()
+		c.traffic = traffic{}
+		c.requests = traffic{}
 		c.expireConnections(0)
 		return errors.Join(errs...)
 	}
@@ -241,7 +243,8 @@ func (c *Controller) decide(e *evaluation, nodeErrs map[string]error) (outcome, 
 	o := outcome{unresponsive: unresponsiveNodes(e.pods, nodeErrs)}
 	for i := range e.hpa.Spec.Metrics {
 		r, status := c.read(e, i, pods)
-		o.readings, o.metrics = append(o.readings, r), append(o.metrics, status)
+		o.readings = append(o.readings, r)
+		o.metrics = append(o.metrics, status)
 	}
 	now := time.Now()
 	o.decision = e.scaler.Step(now, &e.hpa.Spec, e.target.replicas, o.readings)
@@ -289,7 +292,8 @@ func (c *Controller) podsWithUsage(e *evaluation) ([]pod, error) {
 
 // read reads the metric at index i.
 func (c *Controller) read(e *evaluation, i int, pods []pod) (Reading, autoscalingv2.MetricStatus) {
-	m, replicas := &e.hpa.Spec.Metrics[i], e.target.replicas
+	m := &e.hpa.Spec.Metrics[i]
+	replicas := e.target.replicas
 	status := autoscalingv2.MetricStatus{Type: m.Type}
 	switch {
 	case m.Pods != nil:

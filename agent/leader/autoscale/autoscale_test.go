@@ -83,7 +83,8 @@ func (l *load) Samples(_ context.Context, node string, uids []string) ([]*skeinv
 		if p.Spec.NodeName != node || !slices.Contains(uids, uid) || l.silent[uid] {
 			continue
 		}
-		now, cores := time.Now(), 0.0
+		now := time.Now()
+		cores := 0.0
 		if isReady(p) {
 			cores = l.cores[p.Labels["app"]] / float64(ready[p.Labels["app"]])
 		}
@@ -261,7 +262,8 @@ func TestSurgePodsIgnored(t *testing.T) {
 		l.Deploy("web", 8, "web:1", leadertest.Requests("100m", "100Mi"), slow)
 		percent := int32(100)
 		l.autoscale("web", "web", 1, 50, func(a *autoscalingv2.HorizontalPodAutoscaler) {
-			a.Spec.Metrics[0].Resource.Name, a.Spec.Metrics[0].Resource.Target.AverageUtilization = corev1.ResourceMemory, &percent
+			a.Spec.Metrics[0].Resource.Name = corev1.ResourceMemory
+			a.Spec.Metrics[0].Resource.Target.AverageUtilization = &percent
 		})
 		l.Settle()
 		for i := range 5 {
@@ -275,7 +277,8 @@ func TestSurgePodsIgnored(t *testing.T) {
 // Page cache from repeatedly read files does not count as memory usage.
 func TestPageCacheIgnored(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
-		l.memory["web"], l.files = 50<<20, 2<<30
+		l.memory["web"] = 50 << 20
+		l.files = 2 << 30
 		l.Deploy("web", 1, "web:1", leadertest.Requests("100m", "256Mi"))
 		l.autoscale("web", "web", 1, 10, func(a *autoscalingv2.HorizontalPodAutoscaler) {
 			a.Spec.Metrics[0].Resource.Name = corev1.ResourceMemory
@@ -402,7 +405,8 @@ func TestAutoscalerLimitsWrites(t *testing.T) {
 		l.autoscale("web", "web", 2, 10)
 		l.Settle()
 		l.Settle()
-		n, before := 0, len(l.Transactions())
+		n := 0
+		before := len(l.Transactions())
 		for range 300 {
 			n++
 			l.set("web", 0.12+0.02*float64(n%3))

@@ -31,7 +31,8 @@ func (c *Controller) countConnections(ctx context.Context, evals []*evaluation) 
 	for _, e := range evals {
 		for _, p := range e.pods {
 			if p.Addr.IsValid() && e.target.key.Kind != object.KindStatefulSet { // a StatefulSet always removes its highest ordinals
-				pods, addresses = append(pods, p), append(addresses, p.Addr.String())
+				pods = append(pods, p)
+				addresses = append(addresses, p.Addr.String())
 			}
 		}
 	}

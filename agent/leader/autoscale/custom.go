@@ -61,7 +61,9 @@ func (c *Controller) loadCustom(ctx context.Context, ref autoscalingv2.CrossVers
 	if err != nil || selector.Empty() {
 		return fmt.Errorf("%s %s has no valid selector at %s", d.Names.Singular, ref.Name, *scale.LabelSelectorPath)
 	}
-	t.row, t.custom, t.replicas = row, custom, int32(replicas)
+	t.row = row
+	t.custom = custom
+	t.replicas = int32(replicas)
 	custom.selector = text
 	var podsErr error
 	custom.pods, podsErr = c.selectPods(t.key.Namespace, selector)

@@ -36,7 +36,8 @@ status: {acceptedNames: *names, conditions: [{type: Established, status: "True"}
 
 func TestScalesCustomObject(t *testing.T) {
 	underLoad(t, leadertest.ThreeNodes, func(l *load) {
-		definition, fleet := &apiextensionsv1.CustomResourceDefinition{}, &object.Custom{Definition: "fleets.example.test"}
+		definition := &apiextensionsv1.CustomResourceDefinition{}
+		fleet := &object.Custom{Definition: "fleets.example.test"}
 		for text, obj := range map[string]object.Object{
 			fleets: definition,
 			`{apiVersion: example.test/v1, kind: Fleet, metadata: {name: web, namespace: default, uid: f, generation: 1}, spec: {size: 1}, status: {selector: app=web}}`: fleet,
@@ -49,7 +50,8 @@ func TestScalesCustomObject(t *testing.T) {
 		l.Put(fleet)
 		l.PutReplicaSet("web", 1, "v1") // stands in for the operator's Pods
 		l.autoscale("web", "web", 1, 10, func(a *autoscalingv2.HorizontalPodAutoscaler) {
-			a.Spec.ScaleTargetRef.APIVersion, a.Spec.ScaleTargetRef.Kind = "example.test/v1", "Fleet"
+			a.Spec.ScaleTargetRef.APIVersion = "example.test/v1"
+			a.Spec.ScaleTargetRef.Kind = "Fleet"
 		})
 		for _, cores := range []float64{1.9, 9} { // the second load needs more Pods than the schema allows
 			l.set("web", cores)

@@ -94,7 +94,8 @@ type share struct {
 // podShare returns a Pod's usage of the resource. ok is false if the usage is not known yet.
 func (t resourceTarget) podShare(p pod) (s share, ok bool, err error) {
 	var limit float64
-	limited, found := true, false
+	limited := true
+	found := false
 	include := func(container) bool { return true }
 	if t.target.Type == autoscalingv2.UtilizationMetricType {
 		for _, c := range p.containers {
@@ -182,7 +183,9 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 		}
 		r.Load += s.load()
 		throttled = max(throttled, s.throttled)
-		used, granted, counted = used+s.used, granted+s.utilizationBase, counted+1
+		used += s.used
+		granted += s.utilizationBase
+		counted++
 	}
 	switch {
 	case len(pods) == 0:
@@ -198,9 +201,12 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 	// A Pod that may still be starting contributes at most the average load of the other Pods.
 	for average := r.Load / float64(counted); len(starting) > 0; starting = starting[1:] {
 		r.Load += min(starting[0].load(), average)
-		used, granted, counted = used+starting[0].used, granted+starting[0].utilizationBase, counted+1
+		used = used + starting[0].used
+		granted = granted + starting[0].utilizationBase
+		counted++
 	}
-	r.MaxLoad, r.PodCount = r.Load, counted
+	r.MaxLoad = r.Load
+	r.PodCount = counted
 	if surplus := float64(len(pods)) / float64(max(replicas, 1)); surplus > 1 {
 		r.Load /= surplus
 	}

@@ -58,9 +58,11 @@ func newSamples() samples {
 // collect samples the given Pods and forgets all others. It returns the errors of the nodes that
 // did not respond.
 func (s *samples) collect(ctx context.Context, sampler Sampler, pods cache.Pods) (nodeErrs map[string]error) {
-	byNode, requested := map[string][]string{}, map[string]bool{}
+	byNode := map[string][]string{}
+	requested := map[string]bool{}
 	for _, p := range pods {
-		byNode[p.Node], requested[p.Uid] = append(byNode[p.Node], p.Uid), true
+		byNode[p.Node] = append(byNode[p.Node], p.Uid)
+		requested[p.Uid] = true
 	}
 	for uid := range s.last {
 		if !requested[uid] {
@@ -98,9 +100,11 @@ func (s *samples) collect(ctx context.Context, sampler Sampler, pods cache.Pods)
 
 // update stores a node's samples for the given Pods.
 func (s *samples) update(list []*skeinv1.ContainerSample, uids []string, now time.Time) {
-	last, used := map[string]map[string]sample{}, map[string]map[string]usage{}
+	last := map[string]map[string]sample{}
+	used := map[string]map[string]usage{}
 	for _, uid := range uids {
-		last[uid], used[uid] = map[string]sample{}, map[string]usage{}
+		last[uid] = map[string]sample{}
+		used[uid] = map[string]usage{}
 	}
 	for _, c := range list {
 		if last[c.GetPodUid()] == nil {
@@ -121,7 +125,8 @@ func (s *samples) update(list []*skeinv1.ContainerSample, uids []string, now tim
 		last[c.GetPodUid()][c.GetContainer()] = next
 	}
 	for _, uid := range uids {
-		s.last[uid], s.usage[uid] = last[uid], used[uid]
+		s.last[uid] = last[uid]
+		s.usage[uid] = used[uid]
 	}
 }
 

@@ -42,7 +42,8 @@ func TestCollectForgetsDeletedPods(t *testing.T) {
 // which must not be read as an idle container.
 func TestFirstUsageNeedsFullWindow(t *testing.T) {
 	t.Parallel()
-	s, start := newSamples(), time.Now()
+	s := newSamples()
+	start := time.Now()
 	take := func(after, cpu time.Duration) (usage, bool) {
 		s.update([]*skeinv1.ContainerSample{{PodUid: "a", Container: "main", CpuNs: cpu.Nanoseconds()}}, []string{"a"}, start.Add(after))
 		u, ok := s.usage["a"]["main"]

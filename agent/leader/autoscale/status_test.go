@@ -48,7 +48,8 @@ func TestPermanentMetricErrorReportedImmediately(t *testing.T) {
 		l.Settle()
 		l.autoscale("web", "web", 1, 3, func(a *autoscalingv2.HorizontalPodAutoscaler) {
 			m := &a.Spec.Metrics[0]
-			m.Type, m.ContainerResource = autoscalingv2.ContainerResourceMetricSourceType, &autoscalingv2.ContainerResourceMetricSource{
+			m.Type = autoscalingv2.ContainerResourceMetricSourceType
+			m.ContainerResource = &autoscalingv2.ContainerResourceMetricSource{
 				Name: corev1.ResourceCPU, Container: "nope", Target: m.Resource.Target,
 			}
 			m.Resource = nil
@@ -213,7 +214,8 @@ func TestReplicasReportedBeforeMetrics(t *testing.T) {
 		want := func(when string, replicas int32) {
 			t.Helper()
 			l.Sleep(3 * time.Second)
-			got, active := l.autoscaler("web").Status.CurrentReplicas, l.condition("web", autoscalingv2.ScalingActive)
+			got := l.autoscaler("web").Status.CurrentReplicas
+			active := l.condition("web", autoscalingv2.ScalingActive)
 			if got != replicas || !strings.HasPrefix(active, "Unknown AwaitingMetrics: cpu: ") {
 				t.Errorf("%s: got %d replicas and ScalingActive %q, want %d and AwaitingMetrics", when, got, active, replicas)
 			}

@@ -128,16 +128,20 @@ func (s *Scaler) step(now time.Time, spec *autoscalingv2.HorizontalPodAutoscaler
 		d.Able = ScaleDownStabilized
 	}
 	if limit := s.limit(now, replicas, up, 1); d.Replicas > limit {
-		d.Replicas, d.Limited = limit, ScaleUpLimit
+		d.Replicas = limit
+		d.Limited = ScaleUpLimit
 	}
 	if limit := s.limit(now, replicas, down, -1); d.Replicas < limit {
-		d.Replicas, d.Limited = limit, ScaleDownLimit
+		d.Replicas = limit
+		d.Limited = ScaleDownLimit
 	}
 	if d.Replicas >= maxReplicas && desired > maxReplicas {
-		d.Replicas, d.Limited = maxReplicas, TooManyReplicas
+		d.Replicas = maxReplicas
+		d.Limited = TooManyReplicas
 	}
 	if d.Replicas <= minReplicas && desired < minReplicas {
-		d.Replicas, d.Limited = minReplicas, TooFewReplicas
+		d.Replicas = minReplicas
+		d.Limited = TooFewReplicas
 		if spec.MinReplicas != nil && *spec.MinReplicas == 0 {
 			d.Limited = DesiredWithinRange
 		}
@@ -158,7 +162,8 @@ func bounds(spec *autoscalingv2.HorizontalPodAutoscalerSpec) (minReplicas, maxRe
 
 // recommend returns the highest count that any metric requires, and records that metric in d.
 func (d *Decision) recommend(replicas int32, readings []Reading, toleranceUp, toleranceDown float64) int32 {
-	desired, incomplete := int32(0), false
+	var desired int32
+	incomplete := false
 	d.Active = FailedGetMetrics
 	for _, r := range readings {
 		if r.Err != nil {
@@ -175,7 +180,10 @@ func (d *Decision) recommend(replicas int32, readings []Reading, toleranceUp, to
 			n = min(podsForLoad(maxLoad), replicas)
 		}
 		if n > desired || d.Metric == "" {
-			desired, d.Metric, d.Summary, d.Load = n, r.Metric, r.Summary, r.Load
+			desired = n
+			d.Metric = r.Metric
+			d.Summary = r.Summary
+			d.Load = r.Load
 		}
 	}
 	if d.Active == ValidMetricFound && incomplete && desired < replicas {
@@ -329,7 +337,8 @@ func (r *rules) apply(from *autoscalingv2.HPAScalingRules) {
 		return
 	}
 	if from.StabilizationWindowSeconds != nil {
-		r.window, r.syncs = time.Duration(*from.StabilizationWindowSeconds)*time.Second, 1
+		r.window = time.Duration(*from.StabilizationWindowSeconds) * time.Second
+		r.syncs = 1
 	}
 	if from.Tolerance != nil {
 		r.tolerance = from.Tolerance.AsApproximateFloat64()

@@ -101,7 +101,8 @@ func TestScaleDownAfterWindow(t *testing.T) {
 func TestPolicies(t *testing.T) {
 	t.Parallel()
 	spec := between(1, 100)
-	minimal, disabled := autoscalingv2.MinChangePolicySelect, autoscalingv2.DisabledPolicySelect
+	minimal := autoscalingv2.MinChangePolicySelect
+	disabled := autoscalingv2.DisabledPolicySelect
 	atOnce := int32(0)
 	spec.Behavior = &autoscalingv2.HorizontalPodAutoscalerBehavior{
 		ScaleUp: &autoscalingv2.HPAScalingRules{StabilizationWindowSeconds: &atOnce, Policies: []autoscalingv2.HPAScalingPolicy{
@@ -175,7 +176,9 @@ func TestNoFlappingUnderNoisySine(t *testing.T) {
 	for seed := range seeds(20) {
 		random := rand.New(rand.NewPCG(seed, 2))
 		var s Scaler
-		replicas, turns, direction := int32(5), 0, 0
+		replicas := int32(5)
+		turns := 0
+		direction := 0
 		for at := time.Duration(0); at < time.Hour; at += 2 * time.Second {
 			wave := 5 + 4*math.Sin(2*math.Pi*at.Minutes()/10)
 			got := s.Step(start.Add(at), between(1, 20), replicas, load(wave*(0.9+0.2*random.Float64()))).Replicas
@@ -185,7 +188,8 @@ func TestNoFlappingUnderNoisySine(t *testing.T) {
 					d = -1
 				}
 				if d != direction {
-					turns, direction = turns+1, d
+					turns++
+					direction = d
 				}
 			}
 			replicas = got
@@ -247,7 +251,8 @@ func TestPrematureScaleDownDoublesWindow(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var s Scaler
-			now, replicas := start, int32(4)
+			now := start
+			replicas := int32(4)
 			until := func(want int32) time.Duration {
 				begin := now
 				for replicas != want && now.Sub(begin) < time.Hour {

@@ -54,8 +54,11 @@ func TestScalesOnEveryTargetType(t *testing.T) {
 		change func(*metric)
 		want   int32
 	}{
-		"cpu average":        {func(m *metric) { m.Resource.Target = average("200m") }, 3},
-		"memory average":     {func(m *metric) { m.Resource.Name, m.Resource.Target = corev1.ResourceMemory, average("80Mi") }, 2},
+		"cpu average": {func(m *metric) { m.Resource.Target = average("200m") }, 3},
+		"memory average": {func(m *metric) {
+			m.Resource.Name = corev1.ResourceMemory
+			m.Resource.Target = average("80Mi")
+		}, 2},
 		"memory utilization": {func(m *metric) { m.Resource.Name = corev1.ResourceMemory }, 3},
 		"container cpu": {func(m *metric) {
 			*m = metric{Type: autoscalingv2.ContainerResourceMetricSourceType, ContainerResource: &autoscalingv2.ContainerResourceMetricSource{

@@ -108,9 +108,11 @@ func (t traffic) total(service string, nodes []string) (perSecond, open float64,
 		for _, c := range counts {
 			next := c.services[service]
 			if first == nil || next == nil || next.GetBegun() < last.GetBegun() { // the counter was reset
-				first, start = next, c.at
+				first = next
+				start = c.at
 			}
-			last, end = next, c.at
+			last = next
+			end = c.at
 		}
 		if first == nil || end.Sub(start) < minSampleWindow {
 			unknown = append(unknown, node)
@@ -156,21 +158,25 @@ func (c *Controller) readTraffic(namespace string, m *autoscalingv2.ObjectMetric
 	if err := c.checkCountable(namespace, m); err != nil {
 		return Reading{Metric: name, Err: err}, autoscalingv2.MetricValueStatus{}
 	}
-	counts, key := c.traffic, namespace+"/"+m.DescribedObject.Name
+	counts := c.traffic
+	key := namespace + "/" + m.DescribedObject.Name
 	if autoscaling.CountsRequests(m) {
-		counts, key = c.requests, requestKey(namespace, m)
+		counts = c.requests
+		key = requestKey(namespace, m)
 	}
 	value, open, unknown := counts.total(key, c.nodes)
 	if m.Metric.Name == autoscaling.OpenConnections {
 		value = open
 	}
 	r, status := readValue(&m.Target, value, ready, replicas)
-	r.Metric, r.Missing = name, len(unknown)
+	r.Metric = name
+	r.Missing = len(unknown)
 	if len(unknown) > 0 {
 		r.MissingSources = strings.Join(unknown, ", ")
 	}
 	if r.Err == nil && len(unknown) == len(c.nodes) {
-		r.Err, status = fmt.Errorf("no metrics from %s", r.MissingSources), autoscalingv2.MetricValueStatus{}
+		r.Err = fmt.Errorf("no metrics from %s", r.MissingSources)
+		status = autoscalingv2.MetricValueStatus{}
 	}
 	return r, status
 }
@@ -195,7 +201,8 @@ func (c *Controller) checkCountable(namespace string, m *autoscalingv2.ObjectMet
 // readValue converts a value to a load in Pods. An AverageValue target applies to each Pod. A Value
 // target applies to all existing Pods together, excluding surge Pods.
 func readValue(target *autoscalingv2.MetricTarget, value float64, ready int, replicas int32) (Reading, autoscalingv2.MetricValueStatus) {
-	r, status := Reading{}, autoscalingv2.MetricValueStatus{}
+	r := Reading{}
+	status := autoscalingv2.MetricValueStatus{}
 	if ready == 0 {
 		r.Err = errNoneReady
 		return r, status
@@ -208,7 +215,8 @@ func readValue(target *autoscalingv2.MetricTarget, value float64, ready int, rep
 		return r, status
 	}
 	share := value / target.Value.AsApproximateFloat64()
-	r.Load, r.MaxLoad = share*float64(min(int32(ready), replicas)), share*float64(replicas)
+	r.Load = share * float64(min(int32(ready), replicas))
+	r.MaxLoad = share * float64(replicas)
 	status.Value = rounded(value)
 	r.Summary = autoscaling.DescribeCount(&status, target)
 	return r, status

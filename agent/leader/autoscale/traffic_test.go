@@ -109,7 +109,8 @@ func TestScalesOnConnectionsOfAllNodes(t *testing.T) {
 // connections.
 func TestMissingConnectionsAreNotZero(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
-		l.arrivals, l.open = map[string]float64{"n1": 0}, 10
+		l.arrivals = map[string]float64{"n1": 0}
+		l.open = 10
 		l.serveWeb()
 		l.Deploy("web", 4, "web:1")
 		l.autoscale("web", "web", 1, 10, byTraffic(autoscaling.OpenConnections, average("10")))
@@ -129,7 +130,8 @@ func TestMissingConnectionsAreNotZero(t *testing.T) {
 // A Value target applies to all Pods together, excluding surge Pods.
 func TestValueTargetIgnoresSurgePods(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
-		l.arrivals, l.open = map[string]float64{"n1": 0, "n2": 0}, 50
+		l.arrivals = map[string]float64{"n1": 0, "n2": 0}
+		l.open = 50
 		l.serveWeb()
 		slow := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 20 }
 		l.Deploy("web", 8, "web:1", slow)

@@ -55,11 +55,14 @@ func (c *Controller) write(ctx context.Context, e *evaluation, o outcome) error 
 	next := e.hpa.DeepCopy()
 	s := &next.Status
 	s.ObservedGeneration = &next.Generation
-	s.CurrentReplicas, s.DesiredReplicas = e.target.replicas, e.target.replicas
+	s.CurrentReplicas = e.target.replicas
+	s.DesiredReplicas = e.target.replicas
 	scaled := o.targetErr == nil && o.decision.Replicas != e.target.replicas
 	now := controller.Stamp(c.Now())
 	if scaled {
-		s.CurrentReplicas, s.DesiredReplicas, s.LastScaleTime = o.decision.Replicas, o.decision.Replicas, &now
+		s.CurrentReplicas = o.decision.Replicas
+		s.DesiredReplicas = o.decision.Replicas
+		s.LastScaleTime = &now
 		autoscaling.RecordDecision(next, autoscaling.Decision{At: now.Time, From: e.target.replicas, To: o.decision.Replicas, Why: o.explain(e.target.replicas)})
 	}
 	s.CurrentMetrics = nil // never show stale metrics as current
@@ -110,7 +113,8 @@ func provisionalStatus(e *evaluation, o *outcome, now metav1.Time) autoscalingv2
 			{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionUnknown, Reason: string(AwaitingMetrics), Message: o.missingText(), LastTransitionTime: now},
 		}
 	}
-	s.CurrentReplicas, s.DesiredReplicas = e.target.replicas, e.target.replicas
+	s.CurrentReplicas = e.target.replicas
+	s.DesiredReplicas = e.target.replicas
 	return *s
 }
 

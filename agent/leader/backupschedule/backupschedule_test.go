@@ -56,7 +56,8 @@ func (r *runner) expect(t *testing.T, want string, next error) {
 	if got := strings.Join(r.calls, " "); got != want {
 		t.Errorf("calls = %q, want %q", got, want)
 	}
-	r.calls, r.err = nil, next
+	r.calls = nil
+	r.err = next
 }
 
 func TestSchedule(t *testing.T) {
@@ -104,7 +105,9 @@ func TestSchedule(t *testing.T) {
 		until(55)
 		r.expect(t, "00:30 prune 00:40 cancelled", nil)
 
-		b.UID, b.ResourceVersion, b.Spec.Paused = "restored", "", true
+		b.UID = "restored"
+		b.ResourceVersion = ""
+		b.Spec.Paused = true
 		w.Put(b)
 		until(75)
 		r.expect(t, "", nil)

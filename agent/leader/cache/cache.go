@@ -109,17 +109,27 @@ func (c *Cache) Subscribe(w Watches) {
 			c.rows[r.Kind] = func(key state.Key, row *state.Row) error { return errors.Join(first(key, row), r.Put(key, row)) }
 			continue
 		}
-		c.rank[r.Kind], c.rows[r.Kind] = len(c.rank), r.Put
+		c.rank[r.Kind] = len(c.rank)
+		c.rows[r.Kind] = r.Put
 	}
 }
 
 func (c *Cache) clear() {
-	c.Pods, c.Nodes, c.Images = Pods{}, map[string]*Node{}, map[state.Key]string{}
-	c.Unowned, c.stopped = Pods{}, map[state.Key]string{}
-	c.ByNode, c.ByOwner, c.ByNamespace, c.Exclusive = map[string]Pods{}, map[string]Pods{}, map[string]Pods{}, map[string]Pods{}
-	c.Claims, c.Volumes, c.inventory = map[state.Key]*Claim{}, map[string]*Volume{}, newInventory()
+	c.Pods = Pods{}
+	c.Nodes = map[string]*Node{}
+	c.Images = map[state.Key]string{}
+	c.Unowned = Pods{}
+	c.stopped = map[state.Key]string{}
+	c.ByNode = map[string]Pods{}
+	c.ByOwner = map[string]Pods{}
+	c.ByNamespace = map[string]Pods{}
+	c.Exclusive = map[string]Pods{}
+	c.Claims = map[state.Key]*Claim{}
+	c.Volumes = map[string]*Volume{}
+	c.inventory = newInventory()
 	c.volumeStates = map[string]*storage.VolumeState{}
-	c.Terminating, c.View = map[string]bool{}, scheduling.NewView()
+	c.Terminating = map[string]bool{}
+	c.View = scheduling.NewView()
 	c.projects = map[string]bool{}
 	c.limits = map[string][]*corev1.LimitRange{}
 	c.clearClasses()
@@ -161,7 +171,8 @@ func (c *Cache) Follows(kind string) bool { _, ok := c.rank[kind]; return ok }
 func (c *Cache) Await(ctx context.Context, index uint64) error {
 	for {
 		c.Lock()
-		applied, changed := c.Index >= index, c.Changed
+		applied := c.Index >= index
+		changed := c.Changed
 		c.Unlock()
 		if applied {
 			return nil

@@ -22,7 +22,8 @@ type Move struct {
 // Pinned returns request restricted to one node.
 func Pinned(request scheduling.Pod, node string) scheduling.Pod {
 	shape := *request.Shape
-	shape.Pin, request.Shape = node, &shape
+	shape.Pin = node
+	request.Shape = &shape
 	return request
 }
 

@@ -40,7 +40,8 @@ func (n *Node) Lost() bool {
 
 // sameResources reports whether n and o are equivalent for scheduling.
 func (n *Node) sameResources(o *Node) bool {
-	a, b := &n.Place, &o.Place
+	a := &n.Place
+	b := &o.Place
 	return a.Zone == b.Zone && a.CPU == b.CPU && a.Memory == b.Memory && a.Disk == b.Disk && a.Pods == b.Pods &&
 		a.Ready == b.Ready && a.Cordoned == b.Cordoned && a.Drained == b.Drained && slices.Equal(a.Taints, b.Taints) && a.Unfit == b.Unfit && a.Full == b.Full && a.Problem == b.Problem && a.Slow == b.Slow && a.Leaving == b.Leaving && a.Users == b.Users && a.NoMemoryCgroup == b.NoMemoryCgroup && maps.Equal(a.Labels, b.Labels) && slices.Equal(a.Images, b.Images) && slices.Equal(a.Ports, b.Ports) &&
 		slices.Equal(a.Addresses, b.Addresses) && maps.Equal(a.Extended, b.Extended)
@@ -86,14 +87,17 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 	out.Place.Leaving = out.GoingDown()
 	out.Place.Drained = out.Drain.Leaving != nil && !out.Place.Leaving
 	out.Place.Cordoned = out.Place.Cordoned || out.Place.Drained
-	out.Capacity, out.PodCIDRs = n.Status.Capacity.Pods().Value(), len(object.PodCIDRs(n))
+	out.Capacity = n.Status.Capacity.Pods().Value()
+	out.PodCIDRs = len(object.PodCIDRs(n))
 	for _, image := range n.Status.Images {
 		out.Place.Images = append(out.Place.Images, image.Names...)
 	}
 	for _, c := range n.Status.Conditions {
 		switch {
 		case c.Type == corev1.NodeReady:
-			out.Ready, out.Reason, out.Since = c.Status, c.Reason, c.LastTransitionTime.Time
+			out.Ready = c.Status
+			out.Reason = c.Reason
+			out.Since = c.LastTransitionTime.Time
 		case c.Type == object.NodeDiskSlow:
 			out.Place.Slow = c.Status == corev1.ConditionTrue
 			if out.Place.Slow {
@@ -105,7 +109,8 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 			// A node under resource pressure gets no new Pods.
 			if c.Status == corev1.ConditionTrue {
 				out.Place.Full = c.Type == corev1.NodeDiskPressure && !out.Place.Unfit
-				out.Place.Unfit, out.Place.Problem = true, core.ConditionText(c.Type)
+				out.Place.Unfit = true
+				out.Place.Problem = core.ConditionText(c.Type)
 			}
 		}
 	}
@@ -139,7 +144,9 @@ func DrainRequestOf(n *corev1.Node) (DrainRequest, error) {
 		return d, err
 	}
 	if d.Leaving != nil && d.Leaving.Reason == object.ReasonDrain && !n.Spec.Unschedulable {
-		d.Leaving, d.Void = nil, true // the user has uncordoned the node
+		// The user has uncordoned the node.
+		d.Leaving = nil
+		d.Void = true
 	}
 	for _, c := range n.Status.Conditions {
 		if core.EvictsPods(c.Type) && c.Status == corev1.ConditionTrue {

@@ -118,7 +118,8 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 		out.Cost = int32(cost)
 	}
 	if i := object.Replaces(p); i != nil {
-		out.Replaces, out.Original = i.Pod, i.Original
+		out.Replaces = i.Pod
+		out.Original = i.Original
 	}
 
 	out.Exclusive = core.Exclusive(p.Annotations)
@@ -126,13 +127,15 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 		out.ExclusiveIn = exclusiveKey(p)
 	}
 	if owner := metav1.GetControllerOf(p); owner != nil {
-		out.Owner, out.OwnerKind = string(owner.UID), owner.Kind
+		out.Owner = string(owner.UID)
+		out.OwnerKind = owner.Kind
 		if object.BuiltinController(p) == nil {
 			out.OwnerKind += "." + owner.APIVersion
 			out.Operated = true
 		}
 	}
-	out.stopped, out.Forced = core.PodStopped(p), core.ForceDeleted(p)
+	out.stopped = core.PodStopped(p)
+	out.Forced = core.ForceDeleted(p)
 	out.Account = core.AwaitedAccount(p)
 	// Of the Pods of a Revision, only those that passed through webhooks have a generateName. A
 	// pinned Pod may have siblings from an earlier release, which ignored the template's nodeName.
@@ -145,17 +148,20 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 		out.Shape = ShapeOf(podspec.Reserved(p))
 	}
 	if why := awaited(p); why != "" {
-		out.Shape.Absent, out.Shape.Awaits = why, true
+		out.Shape.Absent = why
+		out.Shape.Awaits = true
 	}
 	out.addClaims(p)
 	out.Probed = podspec.Probed(&p.Spec)
 	for _, c := range p.Status.Conditions {
 		switch c.Type {
 		case corev1.PodReady:
-			out.Ready, out.Since = c.Status == corev1.ConditionTrue && !out.Deleting, c.LastTransitionTime.Time
+			out.Ready = c.Status == corev1.ConditionTrue && !out.Deleting
+			out.Since = c.LastTransitionTime.Time
 		case corev1.PodScheduled:
 			if c.Status == corev1.ConditionFalse {
-				out.Refused, out.RefusedAt = c.Message, c.LastProbeTime.Time
+				out.Refused = c.Message
+				out.RefusedAt = c.LastProbeTime.Time
 			}
 		case corev1.DisruptionTarget:
 			if c.Status == corev1.ConditionTrue && c.Reason == corev1.PodReasonPreemptionByScheduler {
@@ -226,7 +232,9 @@ func ShapeOf(spec *corev1.PodSpec) *scheduling.Shape {
 	s.Takes = quota.PodUsage(spec)
 	s.Extended = scheduling.RequestsOf(s.Takes.Extended)
 	needs := podspec.Requests(spec)
-	s.CPU, s.Memory, s.Disk = needs.CPU, needs.Memory, needs.Disk
+	s.CPU = needs.CPU
+	s.Memory = needs.Memory
+	s.Disk = needs.Disk
 	for i := range spec.InitContainers {
 		c := &spec.InitContainers[i]
 		addImage(s, c)

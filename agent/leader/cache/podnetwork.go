@@ -41,7 +41,8 @@ func podNetworkOf(p *corev1.Pod, labels map[string]string) PodNetwork {
 	}
 	w.Serving = core.PodCondition(p, corev1.PodReady).Status == corev1.ConditionTrue
 	if p.Spec.Subdomain != "" {
-		w.Host, w.Domain = p.Spec.Hostname, p.Spec.Subdomain
+		w.Host = p.Spec.Hostname
+		w.Domain = p.Spec.Subdomain
 	}
 	return w
 }

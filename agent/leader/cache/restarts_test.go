@@ -18,7 +18,8 @@ func TestRestartCounts(t *testing.T) {
 	// asInit turns a Pod's containers into init containers or sidecars.
 	asInit := func(p *corev1.Pod, policy *corev1.ContainerRestartPolicy) *corev1.Pod {
 		p.Spec.InitContainers = []corev1.Container{{Name: "main", RestartPolicy: policy}}
-		p.Status.InitContainerStatuses, p.Status.ContainerStatuses = p.Status.ContainerStatuses, nil
+		p.Status.InitContainerStatuses = p.Status.ContainerStatuses
+		p.Status.ContainerStatuses = nil
 		return p
 	}
 	done := asInit(exited("Error", 1, false), nil)

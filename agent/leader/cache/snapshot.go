@@ -13,7 +13,8 @@ import (
 // their capacity is about to be free.
 func (c *Cache) Load(ctx context.Context, store *state.Store, live *Cache) error {
 	live.Lock()
-	c.suspect, c.flapping = maps.Clone(live.suspect), maps.Clone(live.flapping)
+	c.suspect = maps.Clone(live.suspect)
+	c.flapping = maps.Clone(live.flapping)
 	live.Unlock()
 	for batch, err := range c.batches(ctx, store) {
 		if err != nil {
@@ -40,7 +41,9 @@ func (c *Cache) SupposeVolume(claim state.Key, node string) (undo func()) {
 	}
 	v := c.Volumes[c.Claims[claim].Volume]
 	before := *v
-	v.Node, v.MovesTo, v.Missing = node, "", false
+	v.Node = node
+	v.MovesTo = ""
+	v.Missing = false
 	c.syncClaim(claim)
 	return func() {
 		*v = before

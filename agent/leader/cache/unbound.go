@@ -69,7 +69,8 @@ func (c *Cache) syncUnbound() {
 
 // unboundClaimView returns the scheduler's view of an unbound claim.
 func (c *Cache) unboundClaimView(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
-	offer, size := c.inventory.Offer(claim), reservedBytes(claim, c.projects[claim.Namespace])
+	offer := c.inventory.Offer(claim)
+	size := reservedBytes(claim, c.projects[claim.Namespace])
 	if c.inventory.Mirrors(claim) {
 		size = claim.Spec.Resources.Requests.Storage().Value() // the image is allocated at once
 	}

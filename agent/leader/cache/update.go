@@ -217,7 +217,8 @@ func (c *Cache) agePod(p *Pod) {
 		p.Eviction.At = c.LocalTime(p.Eviction.At)
 	}
 	if old != nil {
-		p.CreatedAt, p.Connections = old.CreatedAt, old.Connections
+		p.CreatedAt = old.CreatedAt
+		p.Connections = old.Connections
 		p.Since = old.Since
 		if p.Ready == old.Ready && p.runs == old.runs {
 			return

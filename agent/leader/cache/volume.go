@@ -76,7 +76,8 @@ func ShapeIn(namespace string, spec *corev1.PodSpec) *scheduling.Shape {
 func ShapeFor(p *corev1.Pod) *scheduling.Shape {
 	s := ShapeOf(&p.Spec)
 	if why := awaited(p); why != "" {
-		s.Absent, s.Awaits = why, true
+		s.Absent = why
+		s.Awaits = true
 	}
 	s.Claims = ClaimsOf(p.Namespace, &p.Spec)
 	for i := range p.Spec.Volumes {
@@ -106,7 +107,8 @@ func (p *Pod) addClaims(full *corev1.Pod) {
 		return
 	}
 	shape := *p.Shape
-	shape.Claims, p.lasting = ShapeFor(full).Claims, lasting
+	shape.Claims = ShapeFor(full).Claims
+	p.lasting = lasting
 	p.Shape = &shape
 }
 
@@ -213,7 +215,8 @@ func (c *Cache) setVolume(v *corev1.PersistentVolume) error {
 		out.Claim = state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: ref.Namespace, Name: ref.Name}
 	}
 	out.Manual = storage.IsManual(v)
-	c.Volumes[v.Name], c.inventory.Volumes[v.Name] = out, v
+	c.Volumes[v.Name] = out
+	c.inventory.Volumes[v.Name] = v
 	c.syncClaim(out.Claim)
 	c.syncUnbound()
 	return nil

@@ -12,7 +12,8 @@ import (
 
 // addAccess sets the access of the targets that order from an ACME CA.
 func (m *Manager) addAccess(targets map[string]target, sites map[state.Key]siteRequest) {
-	all, namespaces := zones.List(m.Store), requesters(sites)
+	all := zones.List(m.Store)
+	namespaces := requesters(sites)
 	fingerprints := map[string]string{"": ""} // by namespace
 	for host, t := range targets {
 		if t.issuer != ingress.IssuerACME {
@@ -43,7 +44,8 @@ func usable(z *dnszone.DNSZone, namespace string) bool {
 // any host, so it has no access to zones if another namespace owns that host, a wildcard that
 // matches it, or a host that it matches.
 func requesters(sites map[state.Key]siteRequest) map[string]string {
-	out, scoped := map[string]string{}, map[string]string{}
+	out := map[string]string{}
+	scoped := map[string]string{}
 	for _, s := range sites {
 		if s.issuer != "" && !s.scoped {
 			out[s.host] = s.owner

@@ -180,7 +180,8 @@ func (m *Manager) targets() (map[string]target, error) {
 	if settings.ACME.Directory == "" && m.cfg.Public {
 		settings.ACME.Directory = ingress.LetsEncrypt
 	}
-	targets, sites := map[string]target{}, make(map[state.Key]siteRequest, len(rows))
+	targets := map[string]target{}
+	sites := make(map[state.Key]siteRequest, len(rows))
 	for _, row := range rows {
 		site := m.sites[row.Key]
 		if site.version != row.Version {

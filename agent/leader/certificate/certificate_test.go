@@ -287,7 +287,8 @@ func TestTenYears(t *testing.T) {
 			w.putSite(host, ingress.IssuerAuto)
 		}
 		w.settle()
-		ca, years := w.cert(route.AnyHost).Status.CA, 10
+		ca := w.cert(route.AnyHost).Status.CA
+		years := 10
 		if testing.Short() {
 			years = 1
 		}
@@ -322,7 +323,11 @@ func TestTenYears(t *testing.T) {
 				})
 			}
 			pass(upTo(21 * day))
-			w.set(func(c *conditions) { c.down, c.blocked, c.window = false, nil, nil })
+			w.set(func(c *conditions) {
+				c.down = false
+				c.blocked = nil
+				c.window = nil
+			})
 			w.changeLeader()
 			pass(2*day + upTo(20*day))
 		}

@@ -59,7 +59,8 @@ func (w *worker) orderAny(ctx context.Context, t target, last string) error {
 		}
 		failures = append(failures, err)
 		refusal, refused := errors.AsType[*acmeclient.Error](err)
-		invalid, notOffered := refused && refusal.Challenge != "" && refusal.Type != acmeclient.TypeCAA, errors.Is(err, acmeclient.ErrNotOffered)
+		invalid := refused && refusal.Challenge != "" && refusal.Type != acmeclient.TypeCAA
+		notOffered := errors.Is(err, acmeclient.ErrNotOffered)
 		if !invalid && !notOffered && !errors.As(err, new(*zoneError)) {
 			break
 		}

@@ -166,7 +166,8 @@ func (w *worker) publish(ctx context.Context, challenge *dnsChallenge, value str
 	if _, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
 		s := &c.Status
 		s.Records = append(slices.DeleteFunc(s.Records, func(r ingress.ChallengeRecord) bool { return sameRecord(r, record) }), record)
-		s.Records, s.Waiting = s.Records[max(0, len(s.Records)-maxRecords):], "the provider of zone "+record.Zone+" to add "+record.Name
+		s.Records = s.Records[max(0, len(s.Records)-maxRecords):]
+		s.Waiting = "the provider of zone " + record.Zone + " to add " + record.Name
 	}); err != nil {
 		return err
 	}

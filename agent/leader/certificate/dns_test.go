@@ -75,7 +75,9 @@ func (w *world) dial(_ context.Context, network, address string) (net.Conn, erro
 		if err != nil {
 			return
 		}
-		reply, name, first := new(dns.Msg).SetReply(query), query.Question[0].Name, address == "198.51.100.1:53"
+		reply := new(dns.Msg).SetReply(query)
+		name := query.Question[0].Name
+		first := address == "198.51.100.1:53"
 		reply.Truncated = first && network == "udp"
 		if !reply.Truncated && (first || !w.get().lagging) {
 			for _, value := range w.values(strings.TrimSuffix(name, "."), dnsprovider.TXT) {

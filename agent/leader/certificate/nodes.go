@@ -126,7 +126,8 @@ func (d *dnsCheck) stop() {
 func (d *dnsCheck) record(s *ingress.TLSCertificateStatus) {
 	select {
 	case <-d.done:
-		s.Addresses, s.Advice = d.addresses, d.advice
+		s.Addresses = d.addresses
+		s.Advice = d.advice
 	default:
 	}
 }
@@ -145,7 +146,8 @@ func (w *worker) checkDNS(ctx context.Context, t target, previous []netip.Addr) 
 	case len(addresses) == 0:
 		return nil, []string{w.host + " has no A or AAAA record; add one that points to the cluster"}
 	}
-	own, description := map[string]bool{t.address: true}, "the router's address "+t.address
+	own := map[string]bool{t.address: true}
+	description := "the router's address " + t.address
 	if t.address == "" {
 		description = "one of your nodes"
 		for _, node := range w.nodes() {

@@ -44,7 +44,8 @@ func (w *worker) syncACME(ctx context.Context, t target) (time.Duration, error) 
 		w.observe(c, t)
 		s := &c.Status
 		if unsupported != "" {
-			s.Error, s.Ordering = unsupported, false
+			s.Error = unsupported
+			s.Ordering = false
 		} else if !due(c, w.Now()) {
 			clearFailure(s)
 		}
@@ -141,7 +142,8 @@ func (m *Manager) certificates() []*ingress.TLSCertificate {
 	m.decodedMu.Lock()
 	defer m.decodedMu.Unlock()
 	rows := m.Store.List(object.KindTLSCertificate, "", "")
-	all, decoded := make([]*ingress.TLSCertificate, 0, len(rows)), make(map[*state.Row]*ingress.TLSCertificate, len(rows))
+	all := make([]*ingress.TLSCertificate, 0, len(rows))
+	decoded := make(map[*state.Row]*ingress.TLSCertificate, len(rows))
 	for _, row := range rows {
 		c := m.decoded[row]
 		if c == nil {
@@ -150,7 +152,8 @@ func (m *Manager) certificates() []*ingress.TLSCertificate {
 				continue // the worker for that certificate reports the error
 			}
 		}
-		all, decoded[row] = append(all, c), c
+		all = append(all, c)
+		decoded[row] = c
 	}
 	m.decoded = decoded
 	return all
@@ -164,7 +167,9 @@ func (w *worker) attempt(ctx context.Context, t target, c *ingress.TLSCertificat
 	defer w.release()
 	if h := w.hold(c); h.reason != "" {
 		_, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
-			c.Status.Ordering, c.Status.Postponed, c.Status.NextAttempt = false, h.reason, controller.Stamp(h.until)
+			c.Status.Ordering = false
+			c.Status.Postponed = h.reason
+			c.Status.NextAttempt = controller.Stamp(h.until)
 		})
 		return err
 	}
@@ -173,7 +178,10 @@ func (w *worker) attempt(ctx context.Context, t target, c *ingress.TLSCertificat
 	dns.wait(lookupHeadStart)
 	if _, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
 		s := &c.Status
-		s.Ordering, s.Postponed, s.NextAttempt, s.RetryAfter = true, "", metav1.Time{}, metav1.Time{}
+		s.Ordering = true
+		s.Postponed = ""
+		s.NextAttempt = metav1.Time{}
+		s.RetryAfter = metav1.Time{}
 		dns.record(s)
 	}); err != nil {
 		return err
@@ -200,7 +208,10 @@ func (w *worker) fail(ctx context.Context, cause error, dns *dnsCheck) error {
 	now := w.Now()
 	c, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
 		s := &c.Status
-		s.Ordering, s.Challenge, s.Waiting, s.Error = false, nil, "", clip(cause)
+		s.Ordering = false
+		s.Challenge = nil
+		s.Waiting = ""
+		s.Error = clip(cause)
 		s.Failures++
 		dns.record(s)
 		s.NextAttempt = controller.Stamp(now.Add(backoff(c, cause, now)))
@@ -227,9 +238,11 @@ func (w *worker) fail(ctx context.Context, cause error, dns *dnsCheck) error {
 func (w *worker) setStage(ctx context.Context, stage ingress.OrderStage, challenge *ingress.Challenge) (version uint64, err error) {
 	_, version, err = w.update(ctx, nil, func(c *ingress.TLSCertificate) {
 		if n := len(c.Status.Orders); n > 0 {
-			c.Status.Orders[n-1].Stage, c.Status.Orders[n-1].Time = stage, w.orderTime()
+			c.Status.Orders[n-1].Stage = stage
+			c.Status.Orders[n-1].Time = w.orderTime()
 		}
-		c.Status.Challenge, c.Status.Waiting = challenge, ""
+		c.Status.Challenge = challenge
+		c.Status.Waiting = ""
 	})
 	return version, err
 }

@@ -42,7 +42,10 @@ func TestRetryAfter(t *testing.T) {
 		w.putSite(shop, ingress.IssuerAuto)
 		w.settle()
 		w.wantState(shop, "Failed", "too many certificates")
-		w.set(func(c *conditions) { c.refusal, c.addresses = nil, []string{"192.0.2.2"} })
+		w.set(func(c *conditions) {
+			c.refusal = nil
+			c.addresses = []string{"192.0.2.2"}
+		})
 		w.changeLeader()
 		w.renew(shop)
 		w.wantState(shop, "Failed", "the CA asked to retry later")
@@ -133,7 +136,10 @@ func TestFallbackToTLSALPN(t *testing.T) {
 
 func TestStaleAAAARecord(t *testing.T) {
 	run(t, func(w *world) {
-		w.set(func(c *conditions) { c.blocked, c.addresses = bothChallenges, []string{nodeAddr, "2001:db8::9"} })
+		w.set(func(c *conditions) {
+			c.blocked = bothChallenges
+			c.addresses = []string{nodeAddr, "2001:db8::9"}
+		})
 		w.putSite(shop, ingress.IssuerAuto)
 		w.settle()
 		w.wantState(shop, "Failed", "Timeout during connect", "resolves to 2001:db8::9, which is not one of your nodes", "AAAA record")
@@ -190,7 +196,10 @@ func TestFailingRenewal(t *testing.T) {
 			run(t, func(w *world) {
 				w.putSite(shop, ingress.IssuerAuto)
 				w.settle()
-				w.set(func(c *conditions) { c.blocked, c.addresses = bothChallenges, []string{"203.0.113.9"} })
+				w.set(func(c *conditions) {
+					c.blocked = bothChallenges
+					c.addresses = []string{"203.0.113.9"}
+				})
 				w.Sleep(61 * day)
 				for range 25 { // until four days are left
 					w.wantState(shop, "RenewalFailed", "203.0.113.9")

@@ -123,10 +123,12 @@ func pruneOrders(orders []ingress.Order, now time.Time) []ingress.Order {
 // attempt. The delay is at most an hour after an outage and at most a day after a refusal. It is
 // shorter close to the certificate's expiry.
 func backoff(c *ingress.TLSCertificate, err error, now time.Time) time.Duration {
-	first, longest := 5*time.Second, time.Hour
+	first := 5 * time.Second
+	longest := time.Hour
 	if refusal := (*acmeclient.Error)(nil); errors.As(err, &refusal) && !refusal.Temporary() ||
 		errors.Is(err, errStagingOnly) || errors.Is(err, acmeclient.ErrNotOffered) {
-		first, longest = time.Hour, 24*time.Hour
+		first = time.Hour
+		longest = 24 * time.Hour
 	}
 	if c.Status.Secret != "" {
 		longest = min(longest, max(first, c.Status.NotAfter.Sub(now).Abs()/16))

@@ -98,7 +98,8 @@ func (m *Manager) putSecret(name string, data map[string][]byte, before *state.R
 		if err != nil {
 			return nil, err
 		}
-		secret.ObjectMeta, version = old.ObjectMeta, before.Version
+		secret.ObjectMeta = old.ObjectMeta
+		version = before.Version
 	}
 	if secret, err = object.SealSecret(secret, nil, m.Sealer); err != nil {
 		return nil, err

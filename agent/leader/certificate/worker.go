@@ -140,7 +140,8 @@ func (w *worker) sync(ctx context.Context, t target) (time.Duration, error) {
 func (w *worker) load() error {
 	row, ok := w.Store.Get(secretKey(ingress.CertificateSecret(w.host)))
 	if !ok {
-		w.current, w.currentVersion = nil, 0
+		w.current = nil
+		w.currentVersion = 0
 		return nil
 	}
 	if row.Version == w.currentVersion {
@@ -150,7 +151,9 @@ func (w *worker) load() error {
 	if err != nil {
 		return err
 	}
-	w.current, w.currentVersion, w.nextWindow = parseStored(data, w.Now()), row.Version, time.Time{}
+	w.current = parseStored(data, w.Now())
+	w.currentVersion = row.Version
+	w.nextWindow = time.Time{}
 	return nil
 }
 
@@ -175,7 +178,8 @@ func (w *worker) update(
 			return nil, err
 		}
 		old := *c
-		old.Status.Orders, old.Status.Records = slices.Clone(c.Status.Orders), slices.Clone(c.Status.Records)
+		old.Status.Orders = slices.Clone(c.Status.Orders)
+		old.Status.Records = slices.Clone(c.Status.Records)
 		change(c)
 		if data != nil {
 			name := ingress.CertificateSecret(w.host)
@@ -195,14 +199,19 @@ func (w *worker) update(
 // observe brings c up to date with the target, the Secret and the user's request to renew. It only
 // runs between orders, so it also clears any status left by an interrupted order.
 func (w *worker) observe(c *ingress.TLSCertificate, t target) {
-	s, now := &c.Status, w.Now()
-	s.Ordering, s.Challenge, s.Waiting, s.Orders = false, nil, "", pruneOrders(s.Orders, now)
+	s := &c.Status
+	now := w.Now()
+	s.Ordering = false
+	s.Challenge = nil
+	s.Waiting = ""
+	s.Orders = pruneOrders(s.Orders, now)
 	describe(c, w.current)
 	if t == (target{}) {
 		s.RenewRequest = c.Annotations[ingress.AnnotationRenew]
 		c.Spec.Unused = true
 		if c.Spec.Issuer == "" { // restored from a backup
-			c.Spec.Issuer, c.Spec.Directory = ingress.IssuerLocal, s.Directory
+			c.Spec.Issuer = ingress.IssuerLocal
+			c.Spec.Directory = s.Directory
 			if s.Directory != "" {
 				c.Spec.Issuer = ingress.IssuerACME
 			}
@@ -210,7 +219,9 @@ func (w *worker) observe(c *ingress.TLSCertificate, t target) {
 		return
 	}
 	if c.Spec.Directory != t.server.Directory {
-		s.RetryAfter, s.Advice, s.Addresses = metav1.Time{}, nil, nil
+		s.RetryAfter = metav1.Time{}
+		s.Advice = nil
+		s.Addresses = nil
 		clearFailure(s)
 	}
 	if c.Spec.Unused && s.Postponed == "" { // recreating an Ingress is a request to try again
@@ -218,17 +229,22 @@ func (w *worker) observe(c *ingress.TLSCertificate, t target) {
 	}
 	c.Spec = ingress.TLSCertificateSpec{Host: w.host, Issuer: t.issuer, Directory: t.server.Directory}
 	if settings := t.hash(); s.Settings != settings {
-		s.Settings, s.Failures, s.NextAttempt = settings, 0, metav1.Time{}
+		s.Settings = settings
+		s.Failures = 0
+		s.NextAttempt = metav1.Time{}
 	}
 	if request := c.Annotations[ingress.AnnotationRenew]; request != "" && request != s.RenewRequest {
 		// Ordering stays set until the outcome is recorded, so that the user can wait for it.
-		s.RenewRequest, s.Ordering, s.NextAttempt = request, true, metav1.Time{}
+		s.RenewRequest = request
+		s.Ordering = true
+		s.NextAttempt = metav1.Time{}
 		if s.RenewTime.After(now) {
 			s.RenewTime = controller.Stamp(now)
 		}
 	}
 	if s.NextAttempt.After(now.Add(ingress.Week + time.Hour)) { // written by a leader whose clock was wrong
-		s.NextAttempt, s.RetryAfter = metav1.Time{}, metav1.Time{}
+		s.NextAttempt = metav1.Time{}
+		s.RetryAfter = metav1.Time{}
 	}
 }
 
@@ -245,20 +261,31 @@ func (t target) hash() string {
 func describe(c *ingress.TLSCertificate, current *storedCert) {
 	s := &c.Status
 	if current == nil {
-		s.Secret, s.Serial, s.Directory, s.CA = "", "", "", ""
-		s.NotBefore, s.NotAfter, s.RenewTime = metav1.Time{}, metav1.Time{}, metav1.Time{}
+		s.Secret = ""
+		s.Serial = ""
+		s.Directory = ""
+		s.CA = ""
+		s.NotBefore = metav1.Time{}
+		s.NotAfter = metav1.Time{}
+		s.RenewTime = metav1.Time{}
 		return
 	}
 	if serial := current.leaf.SerialNumber.Text(16); serial != s.Serial || s.Directory != current.directory {
 		s.Secret = ingress.SystemNamespace + "/" + ingress.CertificateSecret(c.Spec.Host)
-		s.Serial, s.Directory, s.CA = serial, current.directory, current.ca
-		s.NotBefore, s.NotAfter = controller.Stamp(current.leaf.NotBefore), controller.Stamp(current.leaf.NotAfter)
+		s.Serial = serial
+		s.Directory = current.directory
+		s.CA = current.ca
+		s.NotBefore = controller.Stamp(current.leaf.NotBefore)
+		s.NotAfter = controller.Stamp(current.leaf.NotAfter)
 		s.RenewTime = controller.Stamp(defaultRenewTime(current.leaf))
 	}
 }
 
 func clearFailure(s *ingress.TLSCertificateStatus) {
-	s.Error, s.Failures, s.Postponed, s.NextAttempt = "", 0, "", metav1.Time{}
+	s.Error = ""
+	s.Failures = 0
+	s.Postponed = ""
+	s.NextAttempt = metav1.Time{}
 }
 
 // save stores a new certificate. The old one is served until this single transaction commits.
@@ -268,9 +295,12 @@ func (w *worker) save(ctx context.Context, data map[string][]byte, change func(*
 	c, _, err := w.update(ctx, data, func(c *ingress.TLSCertificate) {
 		change(c)
 		describe(c, issued)
-		s, now := &c.Status, w.Now()
+		s := &c.Status
+		now := w.Now()
 		clearFailure(s)
-		s.Ordering, s.Challenge, s.Waiting = false, nil, ""
+		s.Ordering = false
+		s.Challenge = nil
+		s.Waiting = ""
 		if s.RenewTime.Time.Before(now) { // the CA backdates short certificates
 			s.RenewTime = controller.Stamp(now.Add(s.NotAfter.Sub(now) / 2))
 		}
@@ -310,7 +340,8 @@ func (w *worker) syncLocal(ctx context.Context, t target) (time.Duration, error)
 	if err != nil {
 		_, _, updateErr := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
 			observe(c)
-			c.Status.Ordering, c.Status.Error = false, err.Error()
+			c.Status.Ordering = false
+			c.Status.Error = err.Error()
 		})
 		return storeRetry, updateErr
 	}

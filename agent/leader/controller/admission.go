@@ -102,7 +102,8 @@ func (a *Admission) meetsStandard(pod *corev1.Pod) bool {
 // take returns a copy of an admitted object that equals the request's draft. If there is none, take
 // returns nil and arranges for the draft to be admitted.
 func (a *Admission) take(r request) object.Object {
-	ds, hash := a.term.drafts, r.hash()
+	ds := a.term.drafts
+	hash := r.hash()
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	o := a.owner()
@@ -147,7 +148,9 @@ func (a *Admission) take(r request) object.Object {
 
 // owner returns the owner's drafts, creating the entry if necessary. The caller holds drafts.mu.
 func (a *Admission) owner() *draftOwner {
-	ds, queue, key := a.term.drafts, a.queue, a.key
+	ds := a.term.drafts
+	queue := a.queue
+	key := a.key
 	o := ds.owners[key]
 	if o == nil {
 		o = &draftOwner{
@@ -193,7 +196,8 @@ func (a *Admission) End() {
 	if a.term == nil {
 		return
 	}
-	t, ds := a.term, a.term.drafts
+	t := a.term
+	ds := a.term.drafts
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	o := ds.owners[a.key]

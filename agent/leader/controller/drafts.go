@@ -181,10 +181,15 @@ func (ds *drafts) admit(ctx context.Context, o *draftOwner, d *draft, r request)
 		return
 	}
 	defer o.requeue()
-	g, now := d.group, time.Now()
+	g := d.group
+	now := time.Now()
 	if err == nil {
-		d.admitted, d.size, d.at = admitted, size, now
-		g.backoff, g.retryAt, g.refusal = 0, time.Time{}, ""
+		d.admitted = admitted
+		d.size = size
+		d.at = now
+		g.backoff = 0
+		g.retryAt = time.Time{}
+		g.refusal = ""
 		ds.byUID[string(admitted.GetUID())] = d
 		return
 	}

@@ -109,7 +109,8 @@ func (r *recorder) Add(events ...Event) {
 
 func (r *recorder) addOne(event Event, now time.Time) {
 	if w := r.pending[event]; w != nil {
-		w.count, w.last = w.count+1, now
+		w.count++
+		w.last = now
 		return
 	}
 	if len(r.order) >= eventQueue && event.Kind == corev1.EventTypeNormal || len(r.order) >= 2*eventQueue {

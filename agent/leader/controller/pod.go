@@ -21,7 +21,9 @@ func Stamp(t time.Time) metav1.Time { return metav1.Time{Time: t.Truncate(time.S
 func SetScheduled(p *corev1.Pod, c scheduling.Choice, now time.Time) bool {
 	cond := corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionTrue, LastTransitionTime: Stamp(now)}
 	if c.Refused != nil {
-		cond.Status, cond.Reason, cond.Message = corev1.ConditionFalse, corev1.PodReasonUnschedulable, c.Refused.String()
+		cond.Status = corev1.ConditionFalse
+		cond.Reason = corev1.PodReasonUnschedulable
+		cond.Message = c.Refused.String()
 		cond.LastProbeTime = Stamp(now)
 		if len(p.Spec.SchedulingGates) > 0 {
 			cond.Reason = corev1.PodReasonSchedulingGated // autoscalers act on unschedulable Pods
@@ -67,10 +69,14 @@ func ReadPod(store *state.Store, p *cache.Pod) (*corev1.Pod, error) {
 // LimitRanges. The caller holds the cache's lock.
 func (t *Term) Replacement(p *cache.Pod) scheduling.Pod {
 	next := p.Placed()
-	next.Key, next.Node, next.Terminating, next.Replacement = next.Key+"/again", "", false, true
+	next.Key = next.Key + "/again"
+	next.Node = ""
+	next.Terminating = false
+	next.Replacement = true
 	if p.Ephemeral { // the replacement gets new ephemeral claims
 		shape := *next.Shape
-		shape.Claims, next.Shape = p.Lasting(), &shape
+		shape.Claims = p.Lasting()
+		next.Shape = &shape
 	}
 	if _, limited := t.Cache.Limits(p.Key.Namespace); limited {
 		if full, err := ReadPod(t.Store, p); err == nil { // on a conflict, the Pod is reconciled again
@@ -128,7 +134,8 @@ func stop(full *corev1.Pod, version uint64, now time.Time) (*logv1.Op, error) {
 	if full.DeletionTimestamp == nil && full.Generation > 0 {
 		full.Generation++
 	}
-	full.DeletionTimestamp, full.DeletionGracePeriodSeconds = &due, &grace
+	full.DeletionTimestamp = &due
+	full.DeletionGracePeriodSeconds = &grace
 	return object.Put(full, version)
 }
 
@@ -138,10 +145,14 @@ func FailPod(store *state.Store, p *cache.Pod, reason, message string) (*logv1.O
 	if err != nil {
 		return nil, err
 	}
-	full.Status.Phase, full.Status.Reason, full.Status.Message = corev1.PodFailed, reason, message
+	full.Status.Phase = corev1.PodFailed
+	full.Status.Reason = reason
+	full.Status.Message = message
 	for i := range full.Status.Conditions {
 		if c := &full.Status.Conditions[i]; c.Type == corev1.PodReady || c.Type == corev1.ContainersReady {
-			c.Status, c.Reason, c.Message = corev1.ConditionFalse, reason, message
+			c.Status = corev1.ConditionFalse
+			c.Reason = reason
+			c.Message = message
 		}
 	}
 	for i := range full.Status.ContainerStatuses {
@@ -156,10 +167,14 @@ func UnreadyPod(store *state.Store, p *cache.Pod, reason, message string, now ti
 	if err != nil {
 		return nil, err
 	}
-	full.Status.Reason, full.Status.Message = reason, message
+	full.Status.Reason = reason
+	full.Status.Message = message
 	for i := range full.Status.Conditions {
 		if c := &full.Status.Conditions[i]; c.Type == corev1.PodReady || c.Type == corev1.ContainersReady {
-			c.Status, c.Reason, c.Message, c.LastTransitionTime = corev1.ConditionFalse, reason, message, Stamp(now)
+			c.Status = corev1.ConditionFalse
+			c.Reason = reason
+			c.Message = message
+			c.LastTransitionTime = Stamp(now)
 		}
 	}
 	for i := range full.Status.ContainerStatuses {

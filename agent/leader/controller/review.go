@@ -59,11 +59,13 @@ type request struct {
 
 func podRequest(pod *corev1.Pod, workload object.Object) request {
 	pod = pod.DeepCopy()
-	r, k := request{draft: pod}, object.KindOf(workload)
+	r := request{draft: pod}
+	k := object.KindOf(workload)
 	r.account = strings.ToLower(k.Name) + "-controller"
 	switch w := workload.(type) {
 	case *appsv1.Deployment:
-		r.account, r.selector = "replicaset-controller", w.Spec.Selector.DeepCopy()
+		r.account = "replicaset-controller"
+		r.selector = w.Spec.Selector.DeepCopy()
 	case *appsv1.DaemonSet:
 		r.account = "daemon-set-controller"
 	case *corev1.ReplicationController:
@@ -235,7 +237,8 @@ func restorePod(pod, draft *corev1.Pod) {
 	podspec.Default(&pod.Spec)
 	podspec.DefaultNewPod(&pod.Spec)
 
-	pins, before := object.Pins(pod.Annotations), slices.Concat(draft.Spec.InitContainers, draft.Spec.Containers)
+	pins := object.Pins(pod.Annotations)
+	before := slices.Concat(draft.Spec.InitContainers, draft.Spec.Containers)
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		i := slices.IndexFunc(before, func(old corev1.Container) bool { return old.Name == c.Name })
 		if i < 0 || before[i].Image != c.Image {

@@ -99,7 +99,8 @@ func (t *Term) TakeTurn(ctx context.Context) (release func(), err error) {
 
 // Commit commits a transaction and waits until the cache has applied it.
 func (t *Term) Commit(ctx context.Context, ops []*logv1.Op) (uint64, error) {
-	changes, cached := false, false
+	changes := false
+	cached := false
 	for _, op := range ops {
 		changes = changes || !op.GetCheck()
 		cached = cached || !op.GetCheck() && t.Cache.Follows(op.GetKey().GetKind())

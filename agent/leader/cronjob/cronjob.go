@@ -58,7 +58,9 @@ func (c *Controller) Controller() *controller.Controller {
 }
 
 func (c *Controller) clear() {
-	c.due, c.jobs, c.owners = map[state.Key]time.Time{}, map[state.Key]map[state.Key]bool{}, map[state.Key]state.Key{}
+	c.due = map[state.Key]time.Time{}
+	c.jobs = map[state.Key]map[state.Key]bool{}
+	c.owners = map[state.Key]state.Key{}
 }
 
 func (c *Controller) put(key state.Key, row *state.Row) error {
@@ -103,7 +105,8 @@ func (c *Controller) jobChanged(key state.Key, row *state.Row) error {
 	if wasFinished, known := c.jobs[cron][key]; !known || wasFinished != finished || len(j.OwnerReferences) == 0 { // an unowned Job may have reused a name
 		c.queue.Add(cron)
 	}
-	c.jobs[cron][key], c.owners[key] = finished, cron
+	c.jobs[cron][key] = finished
+	c.owners[key] = cron
 	return nil
 }
 
@@ -174,7 +177,8 @@ func (c *Controller) syncOne(ctx context.Context, key state.Key) error {
 func (c *Controller) enqueueDue() time.Duration {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()
-	now, sleep := c.readClock(), maxSleep
+	now := c.readClock()
+	sleep := maxSleep
 	for key, at := range c.due {
 		switch left := at.Sub(now); {
 		case at.IsZero():
@@ -222,7 +226,9 @@ func (c *Controller) sync(ctx context.Context, keys []state.Key) error {
 		if p == nil {
 			continue
 		}
-		ops, events, due[key] = append(ops, p.ops...), append(events, p.events...), p.due
+		ops = append(ops, p.ops...)
+		events = append(events, p.events...)
+		due[key] = p.due
 	}
 	if err != nil {
 		return err

@@ -28,7 +28,8 @@ func runEvery(w *leadertest.World, name, schedule, image string) {
 	c := &batchv1.CronJob{ObjectMeta: metav1.ObjectMeta{
 		Name: name, Namespace: "default", UID: types.UID("cron-" + name), Generation: 1, CreationTimestamp: metav1.Time{Time: time.Now().Truncate(time.Second)},
 	}}
-	c.Spec.Schedule, c.Spec.ConcurrencyPolicy = schedule, batchv1.ReplaceConcurrent
+	c.Spec.Schedule = schedule
+	c.Spec.ConcurrencyPolicy = batchv1.ReplaceConcurrent
 	c.Spec.JobTemplate.Spec.Template.Spec = corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{Name: "main", Image: image}}}
 	object.Default(c)
 	w.Put(c)
@@ -72,7 +73,8 @@ func TestCronJobRunsOnTheMinute(t *testing.T) {
 				t.Errorf("job %s was created %s late", name, late)
 			}
 		}
-		good, jobs := cronJob(w, "good"), w.Store.List(object.KindJob, "default", "")
+		good := cronJob(w, "good")
+		jobs := w.Store.List(object.KindJob, "default", "")
 		r := batch.CronRecordOf(good)
 		if len(r.Runs) != 10 || r.Runs[0].State != "Complete" || good.Status.LastSuccessfulTime == nil || len(good.Status.Active) != 0 {
 			t.Errorf("got runs %+v and status %+v, want 10 runs, the last complete, and no active Job", r.Runs, good.Status)
@@ -92,7 +94,8 @@ func TestNoDuplicateRunsAcrossLeaders(t *testing.T) {
 	for _, behind := range []time.Duration{0, 90 * time.Second, -3 * time.Second} {
 		t.Run(fmt.Sprint("behind by ", behind), func(t *testing.T) {
 			leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
-				starts, skew := recordStarts(w), time.Duration(0)
+				starts := recordStarts(w)
+				var skew time.Duration
 				w.Configure(func(cfg *leader.Config) {
 					cfg.Now = func() time.Time { return time.Now().Add(-skew) }
 				})
@@ -139,7 +142,8 @@ func TestCronJobsAreBatched(t *testing.T) {
 			runEvery(w, fmt.Sprint("c", i), "0 * * * *", "app:works")
 		}
 		w.Settle()
-		starts, txns := recordStarts(w), 0
+		starts := recordStarts(w)
+		txns := 0
 		w.Watch(func(txn *logv1.Txn) {
 			for _, op := range txn.GetOps() {
 				if op.GetKey().GetKind() == object.KindCronJob {
@@ -183,7 +187,9 @@ func TestLeaderDetectsClockSetBack(t *testing.T) {
 func TestCronJobsHonorQuota(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{"count/jobs.batch": resource.MustParse("2")}}}
-		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
+		q.Name = "team"
+		q.Namespace = "default"
+		q.UID = "uid-of-team"
 		w.Put(q)
 		names := []string{"a", "b", "c", "d", "e"}
 		for _, name := range names {
@@ -214,7 +220,8 @@ func TestStuckJobReplacedAfterTemplateFix(t *testing.T) {
 		runEvery(w, "b", "* * * * *", "app:missing")
 		change := func(image string) {
 			c := cronJob(w, "b")
-			c.Spec.ConcurrencyPolicy, c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = batchv1.ForbidConcurrent, image
+			c.Spec.ConcurrencyPolicy = batchv1.ForbidConcurrent
+			c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = image
 			w.Put(c)
 		}
 		change("app:missing")
@@ -251,7 +258,8 @@ func TestStartedJobNotReplaced(t *testing.T) {
 				w.EditNode("n1", func(n *corev1.Node) { n.Spec.Unschedulable = true })
 				interrupt(w, job)
 				c := cronJob(w, "b")
-				c.Spec.ConcurrencyPolicy, c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = batchv1.ForbidConcurrent, "other:works"
+				c.Spec.ConcurrencyPolicy = batchv1.ForbidConcurrent
+				c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = "other:works"
 				w.Put(c)
 				w.Advance(70 * time.Second)
 				if p := w.OnlyPod(); p.Labels[batchv1.JobNameLabel] != job || p.Spec.NodeName != "" {

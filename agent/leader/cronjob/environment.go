@@ -63,7 +63,8 @@ func (c *Controller) isStuck(j *batchv1.Job) bool {
 	if c.hasStarted(j) || batch.RecordOf(j).Moved > 0 || j.Generation > 1 || batch.JobCondition(j, batchv1.JobSuspended).Type != "" {
 		return false
 	}
-	missing, stuck := kind.Deref(j.Spec.Parallelism), false
+	missing := kind.Deref(j.Spec.Parallelism)
+	stuck := false
 	if n := j.Spec.Completions; n != nil {
 		missing = min(missing, *n)
 	}

@@ -13,7 +13,8 @@ import (
 
 func TestIntervalsCountFromCreationAcrossLeaders(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
-		starts, created := recordStarts(w), time.Now().Truncate(time.Second)
+		starts := recordStarts(w)
+		created := time.Now().Truncate(time.Second)
 		runEvery(w, "tick", "@every 90s", "web:v1")
 		runEvery(w, "never", "0 0 31 2 *", "web:v1")
 		w.Sleep(2 * time.Minute)

@@ -74,7 +74,8 @@ func (p *plan) eventf(kind, reason, text string, args ...any) {
 func (p *plan) decide() (err error) {
 	p.about = controller.AboutObject(p.cron)
 	p.record = batch.CronRecordOf(p.cron)
-	before, oldStatus := kind.EncodeAnnotation(p.record), p.cron.Status.DeepCopy()
+	before := kind.EncodeAnnotation(p.record)
+	oldStatus := p.cron.Status.DeepCopy()
 	if err := p.adopt(); err != nil {
 		return err
 	}
@@ -105,7 +106,8 @@ func (p *plan) adopt() error {
 		if len(r.job.OwnerReferences) > 0 {
 			continue
 		}
-		r.job.OwnerReferences, r.adopted = append(r.job.OwnerReferences, object.ControllerRef(p.cron)), true
+		r.job.OwnerReferences = append(r.job.OwnerReferences, object.ControllerRef(p.cron))
+		r.adopted = true
 		if r.finished && p.exceedsHistory(r) {
 			continue // trim deletes the Job instead
 		}

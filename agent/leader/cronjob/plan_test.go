@@ -176,7 +176,8 @@ func (s *fixture) sync() {
 func (s *fixture) end(r *run, result batchv1.JobConditionType) {
 	s.t.Helper()
 	start, end := controller.Stamp(s.started[r.job.Name]), controller.Stamp(s.now)
-	r.job.Status.StartTime, r.job.Status.CompletionTime = &start, &end
+	r.job.Status.StartTime = &start
+	r.job.Status.CompletionTime = &end
 	r.job.Status.Conditions = []batchv1.JobCondition{{Type: result, Status: corev1.ConditionTrue, LastTransitionTime: end}}
 	s.put(r.job, r.version)
 }
@@ -277,7 +278,10 @@ func TestResumeAfterSuspendAndOutage(t *testing.T) {
 
 func TestStartingDeadline(t *testing.T) {
 	limit := int64(60)
-	s := newFixture(t, "2026-12-18 17:58:00", func(c *batchv1.CronJob) { c.Spec.Schedule, c.Spec.StartingDeadlineSeconds = "0 * * * *", &limit })
+	s := newFixture(t, "2026-12-18 17:58:00", func(c *batchv1.CronJob) {
+		c.Spec.Schedule = "0 * * * *"
+		c.Spec.StartingDeadlineSeconds = &limit
+	})
 	s.advance("2026-12-18 18:30:00")
 	s.now = at(t, "2026-12-18 20:01:01")
 	s.advance("2026-12-18 20:30:00")
@@ -304,14 +308,23 @@ func TestScheduleChange(t *testing.T) {
 
 func TestDaylightSavingTime(t *testing.T) {
 	zone := "Europe/Berlin"
-	s := newFixture(t, "2026-03-28 00:00:00", func(c *batchv1.CronJob) { c.Spec.Schedule, c.Spec.TimeZone = "30 2 * * *", &zone })
+	s := newFixture(t, "2026-03-28 00:00:00", func(c *batchv1.CronJob) {
+		c.Spec.Schedule = "30 2 * * *"
+		c.Spec.TimeZone = &zone
+	})
 	s.advance("2026-03-30 12:00:00")
 	s.want("28 02:30, 29 03:00, 30 02:30")
-	s = newFixture(t, "2026-10-24 12:00:00", func(c *batchv1.CronJob) { c.Spec.Schedule, c.Spec.TimeZone = "0 2 * * *", &zone })
+	s = newFixture(t, "2026-10-24 12:00:00", func(c *batchv1.CronJob) {
+		c.Spec.Schedule = "0 2 * * *"
+		c.Spec.TimeZone = &zone
+	})
 	s.advance("2026-10-26 12:00:00")
 	s.want("25 02:00, 26 02:00")
 	zone = "America/New_York"
-	s = newFixture(t, "2026-11-01 03:30:00", func(c *batchv1.CronJob) { c.Spec.Schedule, c.Spec.TimeZone = "15 * * * *", &zone })
+	s = newFixture(t, "2026-11-01 03:30:00", func(c *batchv1.CronJob) {
+		c.Spec.Schedule = "15 * * * *"
+		c.Spec.TimeZone = &zone
+	})
 	s.advance("2026-11-01 08:00:00")
 	s.want("01 00:15, 01 01:15, 01 01:15, 01 02:15")
 }
@@ -365,7 +378,8 @@ func TestNoDuplicateRunsAfterClockSetBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newFixture(t, tt.created, every(tt.schedule))
 			s.advance("2026-12-21 14:10:00")
-			s.now, s.ran = at(t, "2026-12-21 12:10:00"), nil
+			s.now = at(t, "2026-12-21 12:10:00")
+			s.ran = nil
 			s.advance("2026-12-21 15:10:00")
 			s.want(tt.ran)
 			if !slices.ContainsFunc(s.events, func(e controller.Event) bool {
@@ -383,7 +397,8 @@ func TestSkippedTimesRunAfterClockCorrection(t *testing.T) {
 	s.advance("2026-12-21 12:00:30")
 	s.now = at(t, "2026-12-21 14:00:30")
 	s.advance("2026-12-21 14:20:30")
-	s.now, s.ran = at(t, "2026-12-21 12:20:30"), nil
+	s.now = at(t, "2026-12-21 12:20:30")
+	s.ran = nil
 	s.advance("2026-12-21 12:22:30")
 	s.want("21 12:21, 21 12:22")
 	s.advance("2026-12-21 13:58:30")
@@ -430,14 +445,18 @@ func TestRunsSkippedWhileJobIsStuck(t *testing.T) {
 	}
 	s.wantEvents("RunSkipped", 30, "until job b-29964240 starts")
 	s.wantRuns("2026-12-21 12:01 UTC - Missed - - 30 times until 2026-12-21 12:30 UTC: b-29964240 had not started", "2026-12-21 12:00 UTC b-29964240 Running 30m - -")
-	s.stuck, s.runTime = false, 150*time.Second
+	s.stuck = false
+	s.runTime = 150 * time.Second
 	s.advance("2026-12-21 12:33:30")
 	s.want("21 12:00, 21 12:31, 21 12:32, 21 12:33") // runs may overlap
 }
 
 func TestConcurrencyPolicies(t *testing.T) {
 	with := func(p batchv1.ConcurrencyPolicy) func(*batchv1.CronJob) {
-		return func(c *batchv1.CronJob) { c.Spec.Schedule, c.Spec.ConcurrencyPolicy = "* * * * *", p }
+		return func(c *batchv1.CronJob) {
+			c.Spec.Schedule = "* * * * *"
+			c.Spec.ConcurrencyPolicy = p
+		}
 	}
 	s := newFixture(t, "2026-12-21 11:59:30", with(batchv1.ForbidConcurrent))
 	s.runTime = 150 * time.Second
@@ -459,7 +478,8 @@ func TestConcurrencyPolicies(t *testing.T) {
 // transaction fails, and the other records the time together with the Job.
 func TestConcurrentLeadersStartOneJob(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", func(c *batchv1.CronJob) {
-		c.Spec.Schedule, c.Spec.ConcurrencyPolicy = "* * * * *", batchv1.ReplaceConcurrent
+		c.Spec.Schedule = "* * * * *"
+		c.Spec.ConcurrencyPolicy = batchv1.ReplaceConcurrent
 	})
 	s.runTime = time.Hour
 	s.sync()

@@ -14,7 +14,10 @@ import (
 )
 
 func minutely(policy batchv1.ConcurrencyPolicy) func(*batchv1.CronJob) {
-	return func(c *batchv1.CronJob) { c.Spec.Schedule, c.Spec.ConcurrencyPolicy = "* * * * *", policy }
+	return func(c *batchv1.CronJob) {
+		c.Spec.Schedule = "* * * * *"
+		c.Spec.ConcurrencyPolicy = policy
+	}
 }
 
 func TestRunsWithSameNameRecordedSeparately(t *testing.T) {
@@ -72,7 +75,8 @@ func TestTemplateFixReplacesOnlyStuckJobs(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newFixture(t, "2026-12-21 11:59:30", minutely(tt.policy))
-			s.stuck, s.runTime = tt.stuck, time.Hour
+			s.stuck = tt.stuck
+			s.runTime = time.Hour
 			s.advance("2026-12-21 12:01:20")
 			s.edit(func(c *batchv1.CronJob) { c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = "mended" })
 			s.advance("2026-12-21 12:02:10")
@@ -83,9 +87,11 @@ func TestTemplateFixReplacesOnlyStuckJobs(t *testing.T) {
 
 func TestLateRunNotBlamedOnMissingLeader(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", func(c *batchv1.CronJob) {
-		c.Spec.Schedule, c.Spec.StartingDeadlineSeconds = "0 * * * *", new(int64(10))
+		c.Spec.Schedule = "0 * * * *"
+		c.Spec.StartingDeadlineSeconds = new(int64(10))
 	})
-	s.now, s.leaderAge = at(t, "2026-12-21 12:00:20"), time.Hour
+	s.now = at(t, "2026-12-21 12:00:20")
+	s.leaderAge = time.Hour
 	s.sync()
 	s.wantRuns("2026-12-21 12:00 UTC - Missed - - startingDeadlineSeconds (10) was exceeded")
 }
@@ -103,7 +109,8 @@ func TestOldestJobDeletedForQuota(t *testing.T) {
 
 func TestPostponedRunUsesFreedQuota(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", minutely(batchv1.ForbidConcurrent))
-	s.quota, s.runTime = 1, 90*time.Second
+	s.quota = 1
+	s.runTime = 90 * time.Second
 	s.edit(func(c *batchv1.CronJob) { c.Spec.SuccessfulJobsHistoryLimit = new(int32(0)) })
 	s.advance("2026-12-21 12:01:40")
 	s.want("21 12:00, 21 12:01")

@@ -83,7 +83,10 @@ func (p *plan) checkClock() {
 	}
 	p.eventf(corev1.EventTypeWarning, "ClockWentBack", "the leader's clock was set back by %s from %s UTC; the schedule follows the new time, and no run is repeated", duration.HumanDuration(back), handled)
 	r.Reached = later(r.Reached, r.Done)
-	r.Done, r.SetBack, r.Waits, r.Next = p.now.UTC(), p.now.UTC(), time.Time{}, nil
+	r.Done = p.now.UTC()
+	r.SetBack = p.now.UTC()
+	r.Waits = time.Time{}
+	r.Next = nil
 }
 
 // skipHandled skips the times that were handled before the clock went back, if the clock has since
@@ -96,14 +99,16 @@ func (p *plan) skipHandled() {
 		}
 	}
 	if !r.Done.Before(r.Reached) {
-		r.Reached, r.SetBack = time.Time{}, time.Time{}
+		r.Reached = time.Time{}
+		r.SetBack = time.Time{}
 	}
 }
 
 // takeDue returns the scheduled time to run now, or zero if there is none. If several have passed,
 // it returns the latest and records the others as missed.
 func (p *plan) takeDue() time.Time {
-	r, why := &p.record, batch.WhyNoLeader
+	r := &p.record
+	why := batch.WhyNoLeader
 	if r.Suspended {
 		why = batch.WhySuspended
 	} else if p.refusal != "" {
@@ -116,7 +121,8 @@ func (p *plan) takeDue() time.Time {
 	if count == 0 {
 		return p.takePostponed()
 	}
-	r.Done, r.Waits = last, time.Time{}
+	r.Done = last
+	r.Waits = time.Time{}
 	if count > 1 {
 		r.Miss(first, p.schedule.Before(last), count-1, why)
 		p.eventf(corev1.EventTypeWarning, "MissedRuns", "missed the schedule %s because %s; only the latest run (%s) is still due", formatTimes(count-1), why, formatTime(last))
@@ -331,9 +337,13 @@ func (p *plan) newJob(at time.Time) *batchv1.Job {
 	if every := p.schedule.Interval(); every > 0 && every < time.Minute {
 		stamp = at.Unix()
 	}
-	name, annotation, value := fmt.Sprintf("%s-%d", p.cron.Name, stamp), batch.AnnotationScheduledAt, at.Format(time.RFC3339)
+	name := fmt.Sprintf("%s-%d", p.cron.Name, stamp)
+	annotation := batch.AnnotationScheduledAt
+	value := at.Format(time.RFC3339)
 	if p.extra {
-		name, annotation, value = fmt.Sprintf("%s-x%d", p.cron.Name, at.Unix()/60), batch.AnnotationExtraRun, "true"
+		name = fmt.Sprintf("%s-x%d", p.cron.Name, at.Unix()/60)
+		annotation = batch.AnnotationExtraRun
+		value = "true"
 	}
 	for n, first := 2, name; p.env.isTaken(p.cron.Namespace, name); n++ { // an unrelated Job, or one from before the clock was set back, has the name
 		name = fmt.Sprintf("%s-%d", first, n)

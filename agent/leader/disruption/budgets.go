@@ -67,8 +67,10 @@ func New(t *controller.Term, owners workload.Planners) *Controller {
 }
 
 func (d *Controller) clear() {
-	d.budgets, d.Held = map[string]map[state.Key]*budget{}, map[state.Key]heldWorkload{}
-	d.drains, d.evicted = map[string]drainState{}, cache.Pods{}
+	d.budgets = map[string]map[state.Key]*budget{}
+	d.Held = map[state.Key]heldWorkload{}
+	d.drains = map[string]drainState{}
+	d.evicted = cache.Pods{}
 	d.tainted = map[string]map[scheduling.Taint]time.Time{}
 }
 
@@ -176,7 +178,9 @@ func (d *Controller) budgetStatus(b *budget) budgetStatus {
 	var s budgetStatus
 	absolute := b.spec.MinAvailable != nil && b.spec.MinAvailable.Type == intstr.Int
 	disrupted, _ := d.stillDisrupted(b)
-	seen, operators, unknown := map[state.Key]bool{}, map[string]bool{}, false
+	seen := map[state.Key]bool{}
+	operators := map[string]bool{}
+	unknown := false
 	for _, p := range d.Cache.ByNamespace[b.key.Namespace] {
 		if !b.matches(p) {
 			continue
@@ -190,7 +194,8 @@ func (d *Controller) budgetStatus(b *budget) budgetStatus {
 			if !operators[p.Owner] {
 				operators[p.Owner] = true
 				replicas, known := d.operatorReplicas(p)
-				s.expected, unknown = s.expected+replicas, unknown || !known
+				s.expected += replicas
+				unknown = unknown || !known
 			}
 		case !owned && p.Active():
 			s.expected++
@@ -307,7 +312,8 @@ func (d *Controller) reconcileBudget(ctx context.Context, key state.Key) error {
 		ObservedGeneration: pdb.Generation, LastTransitionTime: controller.Stamp(d.Now()),
 	}
 	if s.allowed() == 0 {
-		cond.Status, cond.Reason = metav1.ConditionFalse, policyv1.InsufficientPodsReason
+		cond.Status = metav1.ConditionFalse
+		cond.Reason = policyv1.InsufficientPodsReason
 	}
 	for _, old := range pdb.Status.Conditions {
 		if old.Type == cond.Type && old.Status == cond.Status {

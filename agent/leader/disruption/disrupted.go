@@ -23,9 +23,11 @@ func (d *Controller) stillDisrupted(b *budget) (pods map[string]metav1.Time, exp
 			continue
 		}
 		if pods == nil {
-			pods, expiry = map[string]metav1.Time{}, left
+			pods = map[string]metav1.Time{}
+			expiry = left
 		}
-		pods[name], expiry = since, min(expiry, left)
+		pods[name] = since
+		expiry = min(expiry, left)
 	}
 	return pods, expiry
 }

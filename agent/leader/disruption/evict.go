@@ -72,7 +72,8 @@ func (d *Controller) lastWrite(pod state.Key) (index uint64) {
 func (d *Controller) blockers(key state.Key) []string {
 	d.Cache.Lock()
 	defer d.Cache.Unlock()
-	p, allowance := d.Cache.Pods[key], d.DisruptionsAllowed(key.Namespace)
+	p := d.Cache.Pods[key]
+	allowance := d.DisruptionsAllowed(key.Namespace)
 	if p == nil || allowance == nil || !p.Active() || p.Phase == corev1.PodPending {
 		return nil
 	}

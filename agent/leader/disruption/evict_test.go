@@ -28,7 +28,8 @@ func TestConcurrentEvictionsRespectTheBudget(t *testing.T) {
 		for _, pod := range w.Pods() {
 			wg.Go(func() {
 				blocked, err := w.Leader().Evict(w.Ctx, object.KeyOf(pod), func() (uint64, error) {
-					pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds = new(metav1.NewTime(time.Now().Add(time.Minute))), new(int64(60))
+					pod.DeletionTimestamp = new(metav1.NewTime(time.Now().Add(time.Minute)))
+					pod.DeletionGracePeriodSeconds = new(int64(60))
 					op, err := object.Put(pod, object.AnyVersion)
 					if err != nil {
 						return 0, err

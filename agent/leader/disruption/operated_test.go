@@ -54,7 +54,8 @@ func TestDrainEvictsOperatorsPodsWithinBudgets(t *testing.T) {
 	scalable := &apiextensionsv1.CustomResourceSubresources{Scale: &apiextensionsv1.CustomResourceSubresourceScale{
 		SpecReplicasPath: ".spec.instances", StatusReplicasPath: ".status.instances",
 	}}
-	one, half := new(intstr.FromInt32(1)), new(intstr.FromString("50%"))
+	one := new(intstr.FromInt32(1))
+	half := new(intstr.FromString("50%"))
 	for name, c := range map[string]struct {
 		subresources *apiextensionsv1.CustomResourceSubresources
 		budget       policyv1.PodDisruptionBudgetSpec

@@ -19,7 +19,8 @@ func (d *Controller) taintChanged(before, n *cache.Node) {
 		return
 	}
 	name := n.Place.Name
-	old, cur := d.tainted[name], map[scheduling.Taint]time.Time{}
+	old := d.tainted[name]
+	cur := map[scheduling.Taint]time.Time{}
 	for _, t := range n.Place.Taints {
 		if t.Effect != scheduling.NoExecute {
 			continue

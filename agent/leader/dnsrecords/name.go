@@ -121,12 +121,14 @@ func (j *job) unmark(ctx context.Context) error {
 
 // publish changes the addresses. It deletes a set last, so that the name always has an address.
 func (j *job) publish(ctx context.Context, want zones.Records) error {
-	types, sets := []dnsprovider.Type{dnsprovider.A, dnsprovider.AAAA}, map[dnsprovider.Type]zones.Set{dnsprovider.A: want.A, dnsprovider.AAAA: want.AAAA}
+	types := []dnsprovider.Type{dnsprovider.A, dnsprovider.AAAA}
+	sets := map[dnsprovider.Type]zones.Set{dnsprovider.A: want.A, dnsprovider.AAAA: want.AAAA}
 	if len(want.A.Addresses) == 0 {
 		slices.Reverse(types)
 	}
 	for _, t := range types {
-		set, have := sets[t], j.sets[t]
+		set := sets[t]
+		have := j.sets[t]
 		change := dnsprovider.Change{Name: j.name, Type: t, TTL: j.ttl, Add: without(set.Addresses, have.Values), Remove: without(have.Values, set.Addresses)}
 		if have.TTL != j.ttl {
 			change.Add = set.Addresses

@@ -42,7 +42,8 @@ func trackHealth(history []dnszone.Node, nodes []*zones.Node, now time.Time) (ou
 			if h.Failures > 0 {
 				quiet = backoff(firstQuiet, maxQuiet, h.Failures)
 			}
-			h.Down, h.QuietUntil = false, controller.Stamp(now.Add(quiet))
+			h.Down = false
+			h.QuietUntil = controller.Stamp(now.Add(quiet))
 		case h.QuietUntil.Sub(now) > maxQuiet: // a former leader's clock was ahead
 			h.QuietUntil = controller.Stamp(now.Add(maxQuiet))
 		}

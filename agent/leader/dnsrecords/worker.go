@@ -152,7 +152,8 @@ func (w *worker) sync(ctx context.Context) error {
 		return err
 	}
 	w.adopt(stored)
-	z, now := w.zone, w.Now()
+	z := w.zone
+	now := w.Now()
 	if !z.Spec.Paused {
 		// The plan depends on the quiet periods, which depend on the nodes.
 		z.Status.Nodes = trackHealth(z.Status.Nodes, zones.Nodes(w.Store, z), now)
@@ -206,9 +207,11 @@ func (w *worker) follow(plan *zones.Plan) {
 			e.goneSince = time.Now()
 		case planned:
 			if !reflect.DeepEqual(want, e.want) && !w.zone.Status.Rejected {
-				w.retryAt, e.retryAt = time.Time{}, time.Time{}
+				w.retryAt = time.Time{}
+				e.retryAt = time.Time{}
 			}
-			e.want, e.goneSince = want, time.Time{}
+			e.want = want
+			e.goneSince = time.Time{}
 		}
 	}
 }
@@ -302,7 +305,8 @@ func (w *worker) start(ctx context.Context, e *entry) {
 
 // finish records the result of a job.
 func (w *worker) finish(r result) {
-	e, now := w.entries[r.job.name], time.Now()
+	e := w.entries[r.job.name]
+	now := time.Now()
 	e.running = false
 	w.running--
 	if r.err != nil {
@@ -315,7 +319,10 @@ func (w *worker) finish(r result) {
 		w.recovered()
 	}
 	w.announce(&e.Name, &r.name)
-	e.Name, e.revision, e.retryAt, e.checkAt = r.name, r.job.revision, time.Time{}, now.Add(checkInterval)
+	e.Name = r.name
+	e.revision = r.job.revision
+	e.retryAt = time.Time{}
+	e.checkAt = now.Add(checkInterval)
 	switch {
 	case r.job.remove && !e.goneSince.IsZero():
 		delete(w.entries, r.job.name)
@@ -335,17 +342,20 @@ func (w *worker) failed(e *entry, err error) {
 		w.failures++
 	}
 	e.attempts++
-	w.retryAt, e.retryAt = now.Add(backoff(firstRetry, maxRetry, max(w.failures, 1))), now.Add(backoff(firstRetry, maxRetry, e.attempts))
+	w.retryAt = now.Add(backoff(firstRetry, maxRetry, max(w.failures, 1)))
+	e.retryAt = now.Add(backoff(firstRetry, maxRetry, e.attempts))
 	w.setError(err)
 	var limit *dnsprovider.RateLimitError
 	switch {
 	case errors.As(err, &limit):
 		w.limitedUntil = later(w.retryAt, now.Add(min(limit.RetryAfter, maxRateLimit)))
 	case errors.Is(err, dnsprovider.ErrUnauthorized), errors.Is(err, dnsprovider.ErrNoZone):
-		w.zone.Status.Rejected, w.retryAt = true, now.Add(rejectedRetry)
+		w.zone.Status.Rejected = true
+		w.retryAt = now.Add(rejectedRetry)
 	}
 	if e.Conflict == "" || e.Conflict == dnszone.Failed {
-		e.Conflict, e.Detail = dnszone.Failed, w.zone.Status.Error
+		e.Conflict = dnszone.Failed
+		e.Detail = w.zone.Status.Error
 	}
 }
 
@@ -355,14 +365,18 @@ func (w *worker) setError(err error) {
 		s.FailingSince = controller.Stamp(w.Now())
 		w.Log.Warn("requests to a DNS provider fail", "zone", w.key.Name, "err", err)
 	}
-	s.Error, s.Rejected = delivery.Line(err.Error(), maxDetail), false
+	s.Error = delivery.Line(err.Error(), maxDetail)
+	s.Rejected = false
 }
 
 // recovered clears the zone's error and its backoff.
 func (w *worker) recovered() {
 	s := &w.zone.Status
-	s.Error, s.Rejected, s.FailingSince = "", false, metav1.Time{}
-	w.failures, w.retryAt = 0, time.Time{}
+	s.Error = ""
+	s.Rejected = false
+	s.FailingSince = metav1.Time{}
+	w.failures = 0
+	w.retryAt = time.Time{}
 }
 
 // announce records an Event if the addresses of a name have changed.

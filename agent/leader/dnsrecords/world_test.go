@@ -80,7 +80,8 @@ func (c *cluster) putToken(token string) {
 // start starts a term.
 func (c *cluster) start() {
 	ctx, cancel := context.WithCancel(c.Ctx)
-	term, done := controller.NewTerm(c.TermConfig(), slog.New(slog.DiscardHandler)), make(chan error)
+	term := controller.NewTerm(c.TermConfig(), slog.New(slog.DiscardHandler))
+	done := make(chan error)
 	open := func(dnsprovider.Config) (dnsprovider.Provider, error) {
 		return &struct{ dnsprovider.Provider }{c.dns}, nil
 	}
@@ -137,7 +138,10 @@ func (c *cluster) request(edit func(*dnszone.Spec)) {
 	settle()
 }
 
-func takeOver(s *dnszone.Spec) { s.Paused, s.TakeOver = false, s.Revision }
+func takeOver(s *dnszone.Spec) {
+	s.Paused = false
+	s.TakeOver = s.Revision
+}
 
 // want checks the last bytes of a name's A records.
 func (c *cluster) want(name string, last ...int) {

@@ -58,9 +58,11 @@ func (p *predictor) describeAddresses(failure *skeinv1.NodeFailover) (out []*ske
 			a := &skeinv1.AddressFailover{Address: u.Address.String(), Problem: true, Fix: "skein explain addresspool/" + pool.Name}
 			switch lacking := pool.WithoutProgram(voters); {
 			case !failure.GetQuorum().GetKept():
-				a.Summary, a.Fix = "only a leader can have the provider move it", failure.GetQuorum().GetFix()
+				a.Summary = "only a leader can have the provider move it"
+				a.Fix = failure.GetQuorum().GetFix()
 			case pool.Status.Paused:
-				a.Summary, a.Fix = "its pool is paused since a restore", pool.ResumeCommand()
+				a.Summary = "its pool is paused since a restore"
+				a.Fix = pool.ResumeCommand()
 			case route.Error != "":
 				a.Summary = "calls to the provider fail: " + route.Error
 			case len(lacking) > 0:
@@ -70,7 +72,9 @@ func (p *predictor) describeAddresses(failure *skeinv1.NodeFailover) (out []*ske
 			}):
 				a.Summary = "no other node can hold it"
 			default:
-				a.Problem, a.Fix, a.Summary = false, "", "unreachable until the provider ("+pool.Spec.Provider.Type+") has moved it to another node"
+				a.Problem = false
+				a.Fix = ""
+				a.Summary = "unreachable until the provider (" + pool.Spec.Provider.Type + ") has moved it to another node"
 			}
 			out = append(out, a)
 		}

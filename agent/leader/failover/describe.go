@@ -84,18 +84,23 @@ func (l *loss) describeWorkload(all []*casualty) *skeinv1.WorkloadFailover {
 		if c.served {
 			w.Serving--
 		}
-		w.Pods, w.Fix = append(w.Pods, c.result), cmp.Or(w.GetFix(), c.result.GetFix())
+		w.Pods = append(w.Pods, c.result)
+		w.Fix = cmp.Or(w.GetFix(), c.result.GetFix())
 	}
 	w.Summary = summarizePods(w.GetPods())
 	switch {
 	case w.GetServing() == 1:
-		w.Outcome, w.Summary = Continues, "1 other Pod keeps running; "+w.GetSummary()
+		w.Outcome = Continues
+		w.Summary = "1 other Pod keeps running; " + w.GetSummary()
 	case w.GetServing() > 1:
-		w.Outcome, w.Summary = Continues, fmt.Sprintf("%d other Pods keep running; %s", w.GetServing(), w.GetSummary())
+		w.Outcome = Continues
+		w.Summary = fmt.Sprintf("%d other Pods keep running; %s", w.GetServing(), w.GetSummary())
 	case hasOutcome(w, Moves):
-		w.Outcome, w.Fix = Interrupted, cmp.Or(w.GetFix(), l.avoidInterruption(first, before.pods))
+		w.Outcome = Interrupted
+		w.Fix = cmp.Or(w.GetFix(), l.avoidInterruption(first, before.pods))
 	default:
-		w.Outcome, w.Problem = Down, !hasOutcome(w, Stays)
+		w.Outcome = Down
+		w.Problem = !hasOutcome(w, Stays)
 	}
 	return w
 }
@@ -142,10 +147,13 @@ func summarizePods(pods []*skeinv1.PodFailover) string {
 }
 
 func describeAlike(pods []*skeinv1.PodFailover) string {
-	p, text := pods[0], controller.PodsText(len(pods))
-	is, verb := " is", p.GetOutcome()
+	p := pods[0]
+	text := controller.PodsText(len(pods))
+	is := " is"
+	verb := p.GetOutcome()
 	if len(pods) > 1 {
-		is, verb = " are", strings.TrimSuffix(verb, "s")
+		is = " are"
+		verb = strings.TrimSuffix(verb, "s")
 	}
 	if p.GetPreemptedBy() != "" {
 		text += is + " preempted by " + p.GetPreemptedBy() + " and"
@@ -236,17 +244,29 @@ func (l *loss) describeVolume(f replica.Fate) *skeinv1.VolumeFailover {
 	}
 	switch {
 	case f.Copy != "" && f.CopyAt.IsZero():
-		v.Loss, v.Fix, v.Summary = LossNone, "", "no data is at risk: the mirror on "+f.Copy+" is in sync"
+		v.Loss = LossNone
+		v.Fix = ""
+		v.Summary = "no data is at risk: the mirror on " + f.Copy + " is in sync"
 	case f.Copy != "" && f.Mirrored:
-		v.Loss, v.Problem, v.Summary = LossSinceReplica, true, since(f.CopyAt)+"the mirror on "+f.Copy+" is out of sync"
+		v.Loss = LossSinceReplica
+		v.Problem = true
+		v.Summary = since(f.CopyAt) + "the mirror on " + f.Copy + " is out of sync"
 	case f.Copy != "":
-		v.Loss, v.Fix, v.Summary = LossSinceReplica, volumeCommand("mirror", f.Claim), since(f.CopyAt)+"that is the age of the replica on "+f.Copy
+		v.Loss = LossSinceReplica
+		v.Fix = volumeCommand("mirror", f.Claim)
+		v.Summary = since(f.CopyAt) + "that is the age of the replica on " + f.Copy
 	case f.Unused:
-		v.Loss, v.Fix, v.Summary = LossNone, "", "no data is at risk: it has not been used yet"
+		v.Loss = LossNone
+		v.Fix = ""
+		v.Summary = "no data is at risk: it has not been used yet"
 	case !f.BackupAt.IsZero():
-		v.Loss, v.Problem, v.Summary = LossSinceBackup, true, since(f.BackupAt)+"it has a backup, but no copy on another node"
+		v.Loss = LossSinceBackup
+		v.Problem = true
+		v.Summary = since(f.BackupAt) + "it has a backup, but no copy on another node"
 	default:
-		v.Loss, v.Problem, v.Summary = LossAll, true, "all data is at risk: it has no copy on another node and no backup"
+		v.Loss = LossAll
+		v.Problem = true
+		v.Summary = "all data is at risk: it has no copy on another node and no backup"
 	}
 	return v
 }

@@ -134,7 +134,8 @@ func (p *predictor) predict(node string) *skeinv1.NodeFailover {
 		out.Problems++
 	}
 	l.undo()
-	out.Workloads, out.Volumes = l.describeWorkloads(), l.describeVolumes()
+	out.Workloads = l.describeWorkloads()
+	out.Volumes = l.describeVolumes()
 	out.Unaffected = int32(len(p.workloads) - len(out.GetWorkloads()))
 	for _, w := range out.GetWorkloads() {
 		if w.GetProblem() {
@@ -185,9 +186,11 @@ func (p *predictor) quorum(node string) *skeinv1.QuorumFailover {
 		q.Summary += " (already unavailable: " + strings.Join(down, ", ") + ")"
 		q.Fix = "skein explain node/" + down[0]
 	case len(p.Cache.Nodes) < 3:
-		q.Summary, q.Fix = node+" is the only voter, because a cluster needs three nodes to tolerate a failure", addNode
+		q.Summary = node + " is the only voter, because a cluster needs three nodes to tolerate a failure"
+		q.Fix = addNode
 	default:
-		q.Summary, q.Fix = "too few other nodes are voters", "skein status"
+		q.Summary = "too few other nodes are voters"
+		q.Fix = "skein status"
 	}
 	q.Summary += "; without a leader, changes are rejected and no Pod is replaced"
 	return q

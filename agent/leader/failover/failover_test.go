@@ -177,7 +177,8 @@ func TestPredictionInFullCluster(t *testing.T) {
 			leadertest.Run(t, []string{"n1", "n2", "n3", "n4"}, func(w *leadertest.World) {
 				random := rand.New(rand.NewPCG(seed, 0))
 				for i, left := 0, 14000; left > 3000; i++ {
-					replicas, cpu := 1+random.IntN(3), 250*(1+random.IntN(4))
+					replicas := 1 + random.IntN(3)
+					cpu := 250 * (1 + random.IntN(4))
 					left -= replicas * cpu
 					w.Deploy(fmt.Sprint("app", i), int32(replicas), "app:v1", leadertest.Requests(fmt.Sprint(cpu, "m"), "1Mi"))
 					w.Settle()

@@ -67,7 +67,12 @@ func (l *loss) hit(p *cache.Pod) *casualty {
 
 func (c *casualty) set(outcome, cause, reason, fix string) {
 	r := c.result
-	r.Outcome, r.Cause, r.Reason, r.Fix, r.To, r.Alternatives = outcome, cause, reason, fix, "", nil
+	r.Outcome = outcome
+	r.Cause = cause
+	r.Reason = reason
+	r.Fix = fix
+	r.To = ""
+	r.Alternatives = nil
 }
 
 // stopNode takes the node out of service, and returns its Pods that could run on another node.
@@ -257,7 +262,8 @@ func (l *loss) replace(all ...*casualty) {
 func (l *loss) settle() {
 	for progress := true; progress; {
 		retry := l.pending
-		l.pending, progress = nil, false
+		l.pending = nil
+		progress = false
 		slices.SortStableFunc(retry, l.byPriority)
 		for _, c := range retry {
 			if c.result.GetCause() != "statefulset" {
@@ -284,7 +290,9 @@ func (l *loss) preemptFor(c *casualty) {
 
 func (l *loss) place(c *casualty, request scheduling.Pod, choice scheduling.Choice) {
 	next := *c.pod
-	next.Node, next.Shape, next.Ready = choice.Node, request.Shape, true
+	next.Node = choice.Node
+	next.Shape = request.Shape
+	next.Ready = true
 	if image := l.loneImage(c.pod); image != "" {
 		next.Ready = false
 		c.set(Waits, "image", "the pushed image "+image+" is only on "+l.node, "skein image pull "+image)
@@ -328,12 +336,15 @@ func (l *loss) loneImage(p *cache.Pod) string {
 
 // refuse records that c's replacement fits on no node.
 func (c *casualty) refuse(r *scheduling.Refusal) {
-	cause, fix := "placement", c.subject.command("edit")
+	cause := "placement"
+	fix := c.subject.command("edit")
 	switch {
 	case r.Has(scheduling.Unclaimed):
-		cause, fix = "volume", ""
+		cause = "volume"
+		fix = ""
 	case slices.ContainsFunc([]scheduling.Filter{scheduling.PodCount, scheduling.CPU, scheduling.Memory, scheduling.Disk, scheduling.Space, scheduling.Extended}, r.Has):
-		cause, fix = "capacity", addNode
+		cause = "capacity"
+		fix = addNode
 	case r.Has(scheduling.Ports):
 		cause = "port"
 	case r.Has(scheduling.Cordoned):

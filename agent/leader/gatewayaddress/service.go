@@ -58,7 +58,8 @@ func desiredService(spec *ingress.GatewayAddressSpec, stored *corev1.Service) *c
 	if stored != nil {
 		svc = stored.DeepCopy()
 	}
-	svc.Labels, svc.Annotations = withoutReserved(spec.Labels), withoutReserved(spec.Annotations)
+	svc.Labels = withoutReserved(spec.Labels)
+	svc.Annotations = withoutReserved(spec.Annotations)
 	if len(validation.IsValidLabelValue(spec.Gateway)) == 0 {
 		svc.Labels[labelGatewayName] = spec.Gateway
 	}
@@ -78,7 +79,8 @@ func desiredService(spec *ingress.GatewayAddressSpec, stored *corev1.Service) *c
 		if i := slices.IndexFunc(old, func(o corev1.ServicePort) bool { return o.Port == p.Port }); i >= 0 {
 			port = old[i]
 		}
-		port.Name, port.Protocol = fmt.Sprintf("http-%d", p.Port), corev1.ProtocolTCP
+		port.Name = fmt.Sprintf("http-%d", p.Port)
+		port.Protocol = corev1.ProtocolTCP
 		if p.TLS {
 			port.Name = fmt.Sprintf("https-%d", p.Port)
 		}

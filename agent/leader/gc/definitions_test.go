@@ -30,7 +30,8 @@ func define(w *leadertest.World, name, kind string, scope apiextensionsv1.Resour
 	w.T.Helper()
 	c := &apiextensionsv1.CustomResourceDefinition{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name), CreationTimestamp: metav1.Now()}}
 	c.Spec.Names.Plural, c.Spec.Group, _ = strings.Cut(name, ".")
-	c.Spec.Names.Kind, c.Spec.Scope = kind, scope
+	c.Spec.Names.Kind = kind
+	c.Spec.Scope = scope
 	c.Spec.Versions = []apiextensionsv1.CustomResourceDefinitionVersion{{Name: "v1", Served: true}, {Name: "v2", Served: true, Storage: true}}
 	c.Spec.Conversion = &apiextensionsv1.CustomResourceConversion{Strategy: apiextensionsv1.WebhookConverter}
 	object.Default(c)
@@ -64,7 +65,9 @@ func TestCustomOwners(t *testing.T) {
 		define(w, widgets, "Widget", apiextensionsv1.NamespaceScoped)
 		define(w, "widgets.other.example.com", "Widget", apiextensionsv1.ClusterScoped)
 		global := widget("global")
-		global.Definition, global.APIVersion, global.Namespace = "widgets.other.example.com", "other.example.com/v1", ""
+		global.Definition = "widgets.other.example.com"
+		global.APIVersion = "other.example.com/v1"
+		global.Namespace = ""
 		w.Put(global)
 		w.Put(config("root"))
 		w.Put(widget("middle", configRef("root")))
@@ -143,7 +146,9 @@ func TestNamespaceDeletionIncludesCustomObjects(t *testing.T) {
 		shop := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", UID: "shop"}}
 		w.Put(shop)
 		plain, held, undefined := widget("plain"), widget("held"), widget("undefined")
-		held.Finalizers, undefined.Finalizers, undefined.Definition = []string{finalizer}, []string{finalizer}, "gadgets.example.com"
+		held.Finalizers = []string{finalizer}
+		undefined.Finalizers = []string{finalizer}
+		undefined.Definition = "gadgets.example.com"
 		for _, obj := range []*object.Custom{plain, held, undefined} {
 			obj.Namespace = shop.Name
 			w.Put(obj)

@@ -217,7 +217,8 @@ func (g *Collector) orphanDependents(owner *state.Row) ([]*logv1.Op, error) {
 // owners that all wait for each other, only dependents outside the cycle count.
 func (g *Collector) blocked(root *state.Row) (bool, error) {
 	visited := map[string]bool{root.UID: true}
-	cycle, waits := false, false
+	cycle := false
+	waits := false
 	for pending := []*state.Row{root}; len(pending) > 0; pending = pending[1:] {
 		owner := pending[0]
 		for _, row := range object.Dependents(g.Store, owner) {
@@ -234,7 +235,8 @@ func (g *Collector) blocked(root *state.Row) (bool, error) {
 			if !deletedWith(meta, metav1.FinalizerDeleteDependents) {
 				return true, nil
 			}
-			waits, cycle = true, cycle || row.UID == root.UID
+			waits = true
+			cycle = cycle || row.UID == root.UID
 			if !visited[row.UID] {
 				visited[row.UID] = true
 				pending = append(pending, row)

@@ -126,13 +126,15 @@ func TestUnknownKindIsCollected(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Put(config("owner"))
 		held := config("widget", configRef("owner"))
-		held.Finalizers, held.Data = []string{finalizer}, map[string]string{"size": "large"}
+		held.Finalizers = []string{finalizer}
+		held.Data = map[string]string{"size": "large"}
 		op, err := object.Put(held, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		key := state.Key{Kind: "widgets.example.com", Namespace: "default", Name: "widget"}
-		op.Key, op.GetPut().Key = key.Proto(), key.Proto()
+		op.Key = key.Proto()
+		op.GetPut().Key = key.Proto()
 		if _, err := w.Commit(w.Ctx, &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
 			t.Fatal(err)
 		}
@@ -268,7 +270,9 @@ func TestNamespaceWaitsForFinalizers(t *testing.T) {
 		key := state.Key{Kind: object.KindNamespace, Name: "shop"}
 		w.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", UID: "shop"}})
 		held, plain := config("held"), config("plain")
-		held.Namespace, held.Finalizers, plain.Namespace = "shop", []string{finalizer}, "shop"
+		held.Namespace = "shop"
+		held.Finalizers = []string{finalizer}
+		plain.Namespace = "shop"
 		w.Put(held)
 		w.Put(plain)
 		remove(w, key, "")

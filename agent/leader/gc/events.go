@@ -30,7 +30,8 @@ type agedEvent struct {
 // trimEvents deletes Events older than eventTTL, and those in excess of maxEvents.
 func (g *Collector) trimEvents(ctx context.Context) error {
 	var expired []agedEvent
-	byWriter, now := map[string][]agedEvent{}, g.Now()
+	byWriter := map[string][]agedEvent{}
+	now := g.Now()
 	for _, row := range g.Store.List(object.KindEvent, "", "") {
 		e, err := object.Decode[corev1.Event](row)
 		if err != nil {

@@ -56,7 +56,8 @@ func (g *Collector) trimExpired(ctx context.Context) error {
 // unusedImages returns operations that delete the Images that have been unused for unusedImageTTL,
 // measured on this leader's clock.
 func (g *Collector) unusedImages() (ops []*logv1.Op, err error) {
-	now, unused := time.Now(), map[state.Key]unusedImage{}
+	now := time.Now()
+	unused := map[state.Key]unusedImage{}
 	used, candidates := g.usedImages()
 	for _, key := range candidates {
 		row, ok := g.Store.Get(key)

@@ -49,7 +49,9 @@ func TestNamespaceDeletionCascades(t *testing.T) {
 		w.Put(ns)
 		w.Deploy("web", 2, "web:v1")
 		d := w.Deployment("web")
-		d.Namespace, d.UID, d.Status = "shop", "shop-web", appsv1.DeploymentStatus{}
+		d.Namespace = "shop"
+		d.UID = "shop-web"
+		d.Status = appsv1.DeploymentStatus{}
 		w.Put(d)
 		w.Settle()
 		if got := len(w.Store.List(object.KindPod, "shop", "")); got != 2 {

@@ -49,7 +49,8 @@ func (g *Collector) reportForeignOwner(row *state.Row, ownerUID string) {
 	}
 	about := controller.AboutObject(obj)
 	if custom, ok := obj.(*object.Custom); ok {
-		about.Kind, about.ApiVersion = custom.Kind, custom.APIVersion
+		about.Kind = custom.Kind
+		about.ApiVersion = custom.APIVersion
 	}
 	for _, ref := range obj.GetOwnerReferences() {
 		if string(ref.UID) == ownerUID && len(g.objects.OwnerKeys(&ref, row.Key.Namespace)) > 0 {
@@ -63,7 +64,8 @@ func (g *Collector) reportForeignOwner(row *state.Row, ownerUID string) {
 // apply records a batch of changes and calls suspect for each object that needs a check.
 func (g *graph) apply(batch state.Batch, suspect func(state.Key)) {
 	if batch.Reset || g.byKey == nil {
-		g.byKey, g.byUID = map[state.Key]*state.Row{}, map[string]*state.Row{}
+		g.byKey = map[state.Key]*state.Row{}
+		g.byUID = map[string]*state.Row{}
 	}
 	dependents := func(owner *state.Row) {
 		for _, row := range object.Dependents(g.store, owner) {
@@ -86,7 +88,8 @@ func (g *graph) apply(batch state.Batch, suspect func(state.Key)) {
 			}
 		}
 		if row != nil {
-			g.byKey[key], g.byUID[row.UID] = row, row
+			g.byKey[key] = row
+			g.byUID[row.UID] = row
 		}
 	}
 	for _, key := range batch.Deletes {

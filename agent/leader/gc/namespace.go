@@ -64,7 +64,8 @@ func (g *Collector) emptyNamespace(ctx context.Context, name string) error {
 	contents := g.Store.List(state.AllKinds, name, "")
 	hasPods := slices.ContainsFunc(contents, func(item *state.Row) bool { return item.Key.Kind == object.KindPod })
 	running := slices.ContainsFunc(contents, mayRun)
-	removed, bytes := 0, 0
+	removed := 0
+	bytes := 0
 	for _, item := range contents {
 		switch {
 		case running, item.Key.Kind == object.KindPod:
@@ -78,7 +79,8 @@ func (g *Collector) emptyNamespace(ctx context.Context, name string) error {
 				removed++
 			}
 			if !op.GetCheck() {
-				ops, bytes = append(ops, op), bytes+len(op.GetPut().GetBody())
+				ops = append(ops, op)
+				bytes += len(op.GetPut().GetBody())
 			}
 		}
 	}
@@ -126,7 +128,8 @@ func (g *Collector) podsToStop(namespace string) (out []*cache.Pod) {
 	bytes := 0
 	for _, p := range g.Cache.ByNamespace[namespace] {
 		if !p.Deleting && len(out) < controller.MaxPods && bytes < controller.MaxPodBytes {
-			out, bytes = append(out, p), bytes+p.Size
+			out = append(out, p)
+			bytes += p.Size
 		}
 	}
 	return out
@@ -162,7 +165,8 @@ func (g *Collector) writeConditions(row *state.Row, contents []*state.Row) ([]*l
 // namespaceConditions returns Kubernetes' conditions for a terminating namespace with the given
 // contents. The last one also names the objects that finalizers hold.
 func namespaceConditions(contents []*state.Row) ([]corev1.NamespaceCondition, error) {
-	resources, finalizers := map[string]int{}, map[string]int{}
+	resources := map[string]int{}
+	finalizers := map[string]int{}
 	var held []string
 	for _, row := range contents {
 		resource := row.Key.Kind
@@ -193,12 +197,14 @@ func namespaceConditions(contents []*state.Row) ([]corev1.NamespaceCondition, er
 	}
 	content := condition(corev1.NamespaceContentRemaining, "ContentRemoved", "All content successfully removed")
 	if len(resources) > 0 {
-		content.Status, content.Reason = corev1.ConditionTrue, "SomeResourcesRemain"
+		content.Status = corev1.ConditionTrue
+		content.Reason = "SomeResourcesRemain"
 		content.Message = "Some resources are remaining: " + counts(resources, "%s has %d resource instances")
 	}
 	finalizing := condition(corev1.NamespaceFinalizersRemaining, "ContentHasNoFinalizers", "All content-preserving finalizers finished")
 	if len(finalizers) > 0 {
-		finalizing.Status, finalizing.Reason = corev1.ConditionTrue, "SomeFinalizersRemain"
+		finalizing.Status = corev1.ConditionTrue
+		finalizing.Reason = "SomeFinalizersRemain"
 		summary := "Some content in the namespace has finalizers remaining: " + counts(finalizers, "%s in %d resource instances")
 		finalizing.Message = strings.Join(append([]string{summary}, held...), ". ")
 	}

@@ -28,7 +28,8 @@ func TestNamespaceDeletionStopsPodsFirst(t *testing.T) {
 				pod := &corev1.Pod{ObjectMeta: meta("server"), Spec: corev1.PodSpec{NodeName: "n2", Containers: []corev1.Container{{
 					Name: "main", Image: "app:v1", Lifecycle: &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: 100}}},
 				}}}}
-				pod.Finalizers, pod.Spec.TerminationGracePeriodSeconds = finalizers, new(int64(200))
+				pod.Finalizers = finalizers
+				pod.Spec.TerminationGracePeriodSeconds = new(int64(200))
 				cron := &batchv1.CronJob{ObjectMeta: meta("report"), Spec: batchv1.CronJobSpec{Schedule: "* * * * *"}}
 				cron.Spec.JobTemplate.Spec.Template.Spec = corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{Name: "main", Image: "app:v1"}}}
 				others := []object.Object{

@@ -56,8 +56,10 @@ func (c *Controller) gatewaysChanged(changed map[state.Key]bool) bool {
 // gatewaysSynced records the Model that a successful sync has applied.
 func (c *Controller) gatewaysSynced() {
 	s := &c.gateways
-	s.model, s.hosts = c.resolver.Gateways(), c.resolver.GatewayHosts()
-	s.affectedBy, s.ours = map[string]bool{}, map[state.Key]bool{}
+	s.model = c.resolver.Gateways()
+	s.hosts = c.resolver.GatewayHosts()
+	s.affectedBy = map[string]bool{}
+	s.ours = map[state.Key]bool{}
 	for _, g := range s.model.Gateways {
 		s.ours[g.Row.Key] = g.Ours
 		for _, h := range g.Hosts {
@@ -85,7 +87,8 @@ func releasedStatus(now time.Time) *gatewayv1.GatewayStatus {
 // recordGatewayClaims records the hosts of Gateways. It runs before Sites are resolved, because a
 // Gateway serves only recorded hosts.
 func (c *Controller) recordGatewayClaims(ctx context.Context) error {
-	out, wrote := &batch{term: c.Term}, false
+	out := &batch{term: c.Term}
+	wrote := false
 	for _, g := range c.resolver.Gateways().Gateways {
 		claims, changed := c.resolver.GatewayClaims(g)
 		if !changed {
@@ -165,7 +168,8 @@ func (c *Controller) writeGatewayPorts(ctx context.Context, out *batch) error {
 }
 
 func (c *Controller) writeAddress(ctx context.Context, out *batch, key state.Key, spec *ingress.GatewayAddressSpec) error {
-	address, version := &ingress.GatewayAddress{}, uint64(0)
+	address := &ingress.GatewayAddress{}
+	var version uint64
 	if row, exists := c.Store.Get(key); exists {
 		var err error
 		if address, err = object.Decode[ingress.GatewayAddress](row); err != nil || reflect.DeepEqual(&address.Spec, spec) {
@@ -185,13 +189,16 @@ func (c *Controller) writeAddress(ctx context.Context, out *batch, key state.Key
 
 // updateGateways writes the status of Gateway API objects and records their Events.
 func (c *Controller) updateGateways(ctx context.Context) error {
-	out, seen := &batch{term: c.Term}, map[state.Key]bool{}
-	serving, released := map[string]bool{}, map[state.Key]bool{}
+	out := &batch{term: c.Term}
+	seen := map[state.Key]bool{}
+	serving := map[string]bool{}
+	released := map[state.Key]bool{}
 	for _, g := range c.resolver.Gateways().Gateways {
 		released[g.Row.Key] = !g.Ours && c.gateways.ours[g.Row.Key]
 	}
 	for _, report := range c.resolver.GatewayReports() {
-		key, uid := report.Row.Key, report.Row.UID
+		key := report.Row.Key
+		uid := report.Row.UID
 		seen[key] = true
 		about := controller.Subject{Kind: gateway.KindName(key.Kind), ApiVersion: gatewayv1.GroupVersion.String(), Namespace: key.Namespace, Name: key.Name, Uid: uid}
 		issues := slices.DeleteFunc(sites.GatewayIssues(report), func(i sites.Issue) bool { return i.Reason == sites.ReasonPending })

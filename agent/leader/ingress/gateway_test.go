@@ -35,8 +35,11 @@ func putCustom(w *leadertest.World, definition, name, spec string, annotations .
 		w.T.Fatal(err)
 	}
 	namespace, name, _ := strings.Cut(name, "/")
-	obj.APIVersion, obj.Kind, obj.ObjectMeta = gatewayv1.GroupVersion.String(), gateway.KindName(definition), meta(namespace, name)
-	obj.CreationTimestamp, obj.Annotations = metav1.Now(), map[string]string{}
+	obj.APIVersion = gatewayv1.GroupVersion.String()
+	obj.Kind = gateway.KindName(definition)
+	obj.ObjectMeta = meta(namespace, name)
+	obj.CreationTimestamp = metav1.Now()
+	obj.Annotations = map[string]string{}
 	for pair := range slices.Chunk(annotations, 2) {
 		obj.Annotations[pair[0]] = pair[1]
 	}

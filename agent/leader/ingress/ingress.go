@@ -156,7 +156,8 @@ func (c *Controller) sync(ctx context.Context, changed map[state.Key]bool) error
 		host := hosts.list[i]
 		hosts.add(c.resolver.Dependents(host)...)
 		if c.gateways.affectedBy[host] {
-			gateways, c.gateways.model = true, nil
+			gateways = true
+			c.gateways.model = nil
 		}
 		spec, claimants := c.resolver.Site(host)
 		for _, key := range claimants {
@@ -235,7 +236,8 @@ func (s *hostSet) add(hosts ...string) {
 // affected returns the Ingresses that the changes affect directly, and the current and earlier
 // hosts of those Ingresses. It adds any implied pseudo-keys to changed.
 func (c *Controller) affected(changed map[state.Key]bool) (map[state.Key]bool, *hostSet, error) {
-	keys, hosts := map[state.Key]bool{}, &hostSet{seen: map[string]bool{}}
+	keys := map[state.Key]bool{}
+	hosts := &hostSet{seen: map[string]bool{}}
 	addIndexed := func(index string) {
 		for _, row := range c.Store.List(object.KindIngress, "", index) {
 			keys[row.Key] = true

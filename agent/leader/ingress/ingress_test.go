@@ -160,7 +160,8 @@ func TestSitesConverge(t *testing.T) {
 				continue
 			}
 			w.Sleep(time.Second)
-			want, r := map[string]ingress.SiteSpec{}, sites.New(w.Store, nil, time.Now())
+			want := map[string]ingress.SiteSpec{}
+			r := sites.New(w.Store, nil, time.Now())
 			for _, host := range append(hosts, "www.a.x.test", "www.b.x.test") {
 				if spec, _ := r.Site(host); spec != nil {
 					want[host] = *spec

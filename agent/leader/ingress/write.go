@@ -68,7 +68,8 @@ func (c *Controller) writeSite(ctx context.Context, out *batch, name string, spe
 	if last := c.written[name]; exists && last.row == row && reflect.DeepEqual(last.spec, spec) {
 		return nil
 	}
-	site, version := &ingress.Site{}, uint64(0)
+	site := &ingress.Site{}
+	var version uint64
 	if exists {
 		var err error
 		if site, err = object.Decode[ingress.Site](row); err != nil {
@@ -109,7 +110,8 @@ func (c *Controller) updateIngresses(ctx context.Context, keys []state.Key, addr
 		}
 		return object.KeyOf(a).Compare(object.KeyOf(b))
 	})
-	out, now := &batch{term: c.Term}, c.Now()
+	out := &batch{term: c.Term}
+	now := c.Now()
 	for i, ing := range all {
 		report := c.resolver.Check(object.KeyOf(ing))
 		c.reported[object.KeyOf(ing)] = c.recordIssues(controller.AboutObject(ing), c.reported[object.KeyOf(ing)], report.Issues)

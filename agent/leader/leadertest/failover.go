@@ -30,7 +30,8 @@ func (w *World) FailAsPredicted(node string, wait func(time.Duration), d time.Du
 		}
 		return out
 	}
-	prediction, before := w.Predict(node), pods()
+	prediction := w.Predict(node)
+	before := pods()
 	w.PowerOff(node)
 	wait(d)
 	for _, diff := range failovertest.Compare(prediction, before, pods(), d) {

@@ -91,7 +91,9 @@ func (w *World) StartAgent(name string) {
 	ctx, cancel := context.WithCancel(w.Ctx)
 	w.mu.Lock()
 	m := w.nodes[name]
-	m.power, m.agent, m.stop = true, true, cancel
+	m.power = true
+	m.agent = true
+	m.stop = cancel
 	m.streams++
 	w.mu.Unlock()
 	w.Leader().StreamOpened(name)
@@ -104,7 +106,8 @@ func (w *World) StartAgent(name string) {
 func (w *World) PowerOff(name string) {
 	w.mu.Lock()
 	m := w.nodes[name]
-	m.power, m.agent = false, false
+	m.power = false
+	m.agent = false
 	m.stop()
 	ctx, cancel := context.WithCancel(w.Ctx)
 	m.stop = cancel
@@ -166,7 +169,8 @@ func (w *World) NodeState(name string) (power, agent bool) {
 // runPods runs a node's Pods. They start in 100 ms and stop in 200 ms. A Pod whose image ends in
 // "bad" never becomes ready; see scripts for other behaviors.
 func (w *World) runPods(ctx context.Context, name string) {
-	started, stopping := map[types.UID]bool{}, map[types.UID]bool{}
+	started := map[types.UID]bool{}
+	stopping := map[types.UID]bool{}
 	pulling := map[types.UID]corev1.PodConditionType{}
 	idle := map[string]uint64{} // by UID: the version of a Pod that needs no action
 	watch := w.Store.Changed(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(name)})

@@ -68,7 +68,8 @@ func (w *World) Evictions() (out []core.EvictionBlock) {
 // fewer than minReady ready ones.
 func (w *World) EnforceBounds(maxActive, minReady int) {
 	w.Watch(func(*logv1.Txn) {
-		active, ready := 0, 0
+		active := 0
+		ready := 0
 		for _, row := range w.Store.List(object.KindPod, "default", "") {
 			p := Decode[corev1.Pod](w, row)
 			if p.DeletionTimestamp != nil {

@@ -27,9 +27,13 @@ func (w *World) pullNextImages(ctx context.Context, key state.Key, request *core
 		wait(ctx, SlowPull)
 	case "missing":
 		wait(ctx, 2*time.Second)
-		c.Status, c.Reason, c.Message = corev1.ConditionFalse, "ImagePullBackOff", "pull image "+image+": registry docker.io: 404 image or tag not found"
+		c.Status = corev1.ConditionFalse
+		c.Reason = "ImagePullBackOff"
+		c.Message = "pull image " + image + ": registry docker.io: 404 image or tag not found"
 	case "away":
-		c.Status, c.Reason, c.Message = corev1.ConditionFalse, "ErrImagePull", "pull image "+image+": registry docker.io: connection refused"
+		c.Status = corev1.ConditionFalse
+		c.Reason = "ErrImagePull"
+		c.Message = "pull image " + image + ": registry docker.io: connection refused"
 	}
 	for ctx.Err() == nil {
 		row, ok := w.Store.Get(key)

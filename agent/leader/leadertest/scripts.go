@@ -27,14 +27,16 @@ type step struct {
 
 func running(duration time.Duration, restarts int32, ready bool) step {
 	return step{duration: duration, ready: ready, pulled: true, set: func(s *corev1.ContainerStatus) {
-		s.RestartCount, s.Ready = restarts, ready
+		s.RestartCount = restarts
+		s.Ready = ready
 		s.State = corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
 	}}
 }
 
 func crashed(duration time.Duration, restarts int32) step {
 	return step{duration: duration, pulled: true, set: func(s *corev1.ContainerStatus) {
-		s.RestartCount, s.Ready = restarts, false
+		s.RestartCount = restarts
+		s.Ready = false
 		s.State = corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff", Message: "restarting"}}
 		s.LastTerminationState.Terminated = &corev1.ContainerStateTerminated{ExitCode: 1, Reason: "Error", Message: "cannot open the database\ngiving up\n"}
 	}}
@@ -46,18 +48,23 @@ func initFailing(until time.Duration) []step {
 	var out []step
 	for i, at := int32(0), time.Duration(0); at < until; i++ {
 		s := crashed(min(300*time.Millisecond<<(2*i), until-at, 5*time.Minute), i)
-		s.init, s.pulled = true, false
-		out, at = append(out, s), at+s.duration
+		s.init = true
+		s.pulled = false
+		out = append(out, s)
+		at += s.duration
 	}
 	done := exited(0)
-	done.init, done.phase, done.duration = true, "", 100*time.Millisecond
+	done.init = true
+	done.phase = ""
+	done.duration = 100 * time.Millisecond
 	return append(out, done, running(0, 0, true))
 }
 
 // exited is the step of a Pod whose container has exited and is not restarted.
 func exited(exit int32) step {
 	s := step{phase: corev1.PodSucceeded, set: func(s *corev1.ContainerStatus) {
-		s.Ready, s.State = false, corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: exit, Reason: "Completed"}}
+		s.Ready = false
+		s.State = corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: exit, Reason: "Completed"}}
 	}}
 	if exit != 0 {
 		s.phase = corev1.PodFailed
@@ -206,7 +213,8 @@ func (s step) apply(p *corev1.Pod) {
 	p.Status.Phase = cmp.Or(s.phase, p.Status.Phase)
 	c := corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionFalse, Message: "container main is not ready: GET /healthz: 503\nbusy", LastTransitionTime: controller.Stamp(time.Now())}
 	if s.ready {
-		c.Status, c.Message = corev1.ConditionTrue, ""
+		c.Status = corev1.ConditionTrue
+		c.Message = ""
 	}
 	p.Status.Conditions = append(slices.DeleteFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady }), c)
 }

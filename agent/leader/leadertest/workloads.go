@@ -192,7 +192,8 @@ func (w *World) PutReplicaSet(name string, replicas int32, image string) {
 		s.Generation++
 	}
 	labels := map[string]string{"app": name}
-	s.Spec.Replicas, s.Spec.Selector = &replicas, &metav1.LabelSelector{MatchLabels: labels}
+	s.Spec.Replicas = &replicas
+	s.Spec.Selector = &metav1.LabelSelector{MatchLabels: labels}
 	s.Spec.Template = corev1.PodTemplateSpec{
 		ObjectMeta: metav1.ObjectMeta{Labels: labels},
 		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: image, ReadinessProbe: &corev1.Probe{}}}},
@@ -239,7 +240,9 @@ func (w *World) PutStatefulSet(name string, replicas int32, image string, change
 		s.Generation++
 	}
 	labels := map[string]string{"app": name}
-	s.Spec.Replicas, s.Spec.ServiceName, s.Spec.Selector = &replicas, name, &metav1.LabelSelector{MatchLabels: labels}
+	s.Spec.Replicas = &replicas
+	s.Spec.ServiceName = name
+	s.Spec.Selector = &metav1.LabelSelector{MatchLabels: labels}
 	s.Spec.Template = corev1.PodTemplateSpec{
 		ObjectMeta: metav1.ObjectMeta{Labels: labels, Annotations: s.Spec.Template.Annotations},
 		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: image, ReadinessProbe: &corev1.Probe{}}}},

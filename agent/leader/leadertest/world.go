@@ -146,7 +146,8 @@ func (w *World) TermConfig() controller.Config {
 func (w *World) StartLeader() {
 	ctx, stop := context.WithCancel(w.Ctx)
 	w.logMu.Lock()
-	w.stop, w.stopAfter = stop, 0
+	w.stop = stop
+	w.stopAfter = 0
 	w.logMu.Unlock()
 	w.stopped = make(chan struct{})
 	w.term++

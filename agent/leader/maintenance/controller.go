@@ -105,7 +105,8 @@ func (c *Controller) sync(ctx context.Context) (time.Duration, error) {
 	}
 	select {
 	case <-c.rebalanced:
-		o.Rebalanced, o.RebalanceError = true, c.rebalanceErr
+		o.Rebalanced = true
+		o.RebalanceError = c.rebalanceErr
 	default:
 	}
 	d := Step(op, c.timers, o)
@@ -146,10 +147,12 @@ func (c *Controller) commit(ctx context.Context, d *Decision, version uint64) er
 // drainOp sets or clears the request with which a host that shuts down hands over its Pods. It
 // leaves a user's drain alone.
 func (c *Controller) drainOp(d *Decision) ([]*logv1.Op, error) {
-	name, request := d.Undrain, (*core.DrainRequest)(nil)
+	name := d.Undrain
+	var request *core.DrainRequest
 	if d.Drain != "" {
 		until := c.Now().Add(d.Operation.Spec.Timeout.Duration + drainMargin).UTC().Truncate(time.Millisecond)
-		name, request = d.Drain, &core.DrainRequest{Reason: core.ReasonShutdown, Until: until}
+		name = d.Drain
+		request = &core.DrainRequest{Reason: core.ReasonShutdown, Until: until}
 	}
 	row, ok := c.Store.Get(state.Key{Kind: object.KindNode, Name: name})
 	if !ok {
@@ -219,7 +222,8 @@ func (c *Controller) recordEvents(before, after *cluster.Operation) {
 		if n.State == before.Status.Nodes[i].State || !member {
 			continue
 		}
-		kind, text := corev1.EventTypeNormal, after.Command()
+		kind := corev1.EventTypeNormal
+		text := after.Command()
 		if !after.Spec.Until.IsZero() {
 			text = "maintenance window"
 		}
@@ -228,7 +232,8 @@ func (c *Controller) recordEvents(before, after *cluster.Operation) {
 			progress = "started"
 		}
 		if n.State == cluster.NodeFailed {
-			kind, progress = corev1.EventTypeWarning, cmp.Or(after.Status.Message, progress)
+			kind = corev1.EventTypeWarning
+			progress = cmp.Or(after.Status.Message, progress)
 		}
 		c.Events.Eventf(controller.AboutNode(n.Name, row.UID), kind, after.Spec.Type, "%s: %s", text, progress)
 	}

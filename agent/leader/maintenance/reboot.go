@@ -23,7 +23,8 @@ func (s *step) rebootNext() {
 		s.finishReboots()
 		return
 	}
-	automatic, report := !s.op.Spec.Until.IsZero(), s.o.Nodes[n.Name].Report
+	automatic := !s.op.Spec.Until.IsZero()
+	report := s.o.Nodes[n.Name].Report
 	switch {
 	case n.State == cluster.NodeDraining:
 		s.drain(n)
@@ -32,7 +33,9 @@ func (s *step) rebootNext() {
 	case report.GetRebootRefusal() != "":
 		s.fail(n, report.GetRebootRefusal())
 	case s.mayStart(n, cmp.Or(s.o.NodeBlocker(""), s.o.workloadBlocker(s.op), s.o.Volumes)):
-		n.State, s.Drain, s.status.Message = cluster.NodeDraining, n.Name, ""
+		n.State = cluster.NodeDraining
+		s.Drain = n.Name
+		s.status.Message = ""
 	}
 }
 
@@ -41,7 +44,10 @@ func (s *step) drain(n *cluster.NodeProgress) {
 	node := s.o.Nodes[n.Name]
 	if blocker := cmp.Or(s.o.NodeBlocker(n.Name), node.Problem); blocker != "" || node.Drain != object.ReasonShutdown {
 		// The cluster may need the node for the Pods of another.
-		n.State, s.Undrain, s.Timers.draining, s.Timers.clear = cluster.NodePending, n.Name, time.Time{}, time.Time{}
+		n.State = cluster.NodePending
+		s.Undrain = n.Name
+		s.Timers.draining = time.Time{}
+		s.Timers.clear = time.Time{}
 		s.wait(cmp.Or(blocker, "the drain of node "+n.Name+" was interrupted"))
 		return
 	}
@@ -75,7 +81,9 @@ func (s *step) awaitReboot(n *cluster.NodeProgress) {
 	case rebooted && node.Problem != "":
 		s.wait(node.Problem)
 	case rebooted:
-		n.State, s.Undrain, s.status.Message = cluster.NodeDone, n.Name, ""
+		n.State = cluster.NodeDone
+		s.Undrain = n.Name
+		s.status.Message = ""
 	case s.failure(n) != "":
 		s.Undrain = n.Name
 		s.fail(n, s.failure(n))
@@ -89,7 +97,8 @@ func (s *step) finishReboots() {
 	if s.inState(cluster.NodeDone) == nil {
 		s.end(cluster.PhaseDone, "no node was rebooted")
 	} else if s.clearFor(clearTime, cmp.Or(s.o.NodeBlocker(""), s.o.workloadBlocker(s.op), s.o.Volumes), "checking that the cluster is healthy") {
-		s.status.Phase, s.status.Message = cluster.PhaseRebalancing, "spreading the Pods again"
+		s.status.Phase = cluster.PhaseRebalancing
+		s.status.Message = "spreading the Pods again"
 	}
 }
 

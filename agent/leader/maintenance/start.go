@@ -25,7 +25,8 @@ func NewOperation(spec cluster.OperationSpec, names []string, o *Observation) *c
 		Spec:       spec, Status: cluster.OperationStatus{Phase: cluster.PhaseRunning, Degraded: map[string]int{}},
 	}
 	if spec.Type == cluster.OperationUpgrade {
-		op.Spec.Settle.Duration, op.Status.Phase = cmp.Or(spec.Settle.Duration, DefaultSettle), cluster.PhaseStaging
+		op.Spec.Settle.Duration = cmp.Or(spec.Settle.Duration, DefaultSettle)
+		op.Status.Phase = cluster.PhaseStaging
 	}
 	if i := slices.Index(names, o.Leader); i >= 0 {
 		names = slices.Concat(names[:i], names[i+1:], names[i:i+1])
@@ -45,12 +46,14 @@ func Abort(op *cluster.Operation) {
 	switch {
 	case op.Status.Phase == cluster.PhaseAborting, op.Status.Phase == cluster.PhaseAborted:
 	case op.Active() || op.Reversible():
-		op.Status.Phase, op.Status.Message = cluster.PhaseAborting, ""
+		op.Status.Phase = cluster.PhaseAborting
+		op.Status.Message = ""
 		for i := range op.Status.Nodes {
 			op.Status.Nodes[i].Attempts = 0
 		}
 	default:
-		op.Status.Phase, op.Status.Message = cluster.PhaseAborted, "no further node is changed"
+		op.Status.Phase = cluster.PhaseAborted
+		op.Status.Message = "no further node is changed"
 	}
 }
 

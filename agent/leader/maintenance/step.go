@@ -89,7 +89,8 @@ func (s *step) skipRemovedNodes() {
 	for i := range s.status.Nodes {
 		n := &s.status.Nodes[i]
 		if _, member := s.o.Nodes[n.Name]; !member {
-			n.State, n.Changed = cluster.NodeSkipped, false
+			n.State = cluster.NodeSkipped
+			n.Changed = false
 		}
 	}
 }
@@ -179,9 +180,13 @@ func (s *step) stepsDown(n *cluster.NodeProgress) bool {
 
 // end moves the operation to a phase in which no node is drained.
 func (s *step) end(phase cluster.OperationPhase, message string) {
-	s.status.Phase, s.status.Message, s.StepDown = phase, message, false
+	s.status.Phase = phase
+	s.status.Message = message
+	s.StepDown = false
 	if n := s.inState(cluster.NodeDraining); n != nil {
-		n.State, s.Drain, s.Undrain = cluster.NodePending, "", n.Name
+		n.State = cluster.NodePending
+		s.Drain = ""
+		s.Undrain = n.Name
 	}
 }
 
@@ -198,7 +203,10 @@ func (s *step) instruct(n *cluster.NodeProgress, state cluster.NodeState, action
 		return
 	}
 	report := s.o.Nodes[n.Name].Report
-	n.State, n.Ticket, n.BootID, s.status.Message = state, report.GetTicket(), report.GetBootId(), ""
+	n.State = state
+	n.Ticket = report.GetTicket()
+	n.BootID = report.GetBootId()
+	s.status.Message = ""
 	s.Commands[n.Name] = &skeinv1.HostCommand{Ticket: n.Ticket, Action: action, Sha256: n.Package}
 }
 

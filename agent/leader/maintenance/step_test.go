@@ -123,7 +123,8 @@ func TestOperations(t *testing.T) {
 			Abort(w.op)
 		}, "REBOOT n2", "Aborted"},
 		"window closes": {reboot, 3, func(w *world) {
-			w.hosts[0].required, w.hosts[2].required = true, true
+			w.hosts[0].required = true
+			w.hosts[2].required = true
 			w.op = windowReboot("id", w.now.Add(10*time.Second), w.observe())
 		}, "REBOOT n3", "others were skipped"},
 	} {
@@ -134,7 +135,8 @@ func TestOperations(t *testing.T) {
 				tt.run(w)
 			}
 			w.finish()
-			actions, outcome := strings.Join(w.log, ", "), string(w.op.Status.Phase)+": "+w.op.Status.Message
+			actions := strings.Join(w.log, ", ")
+			outcome := string(w.op.Status.Phase) + ": " + w.op.Status.Message
 			if actions != tt.actions || !strings.Contains(outcome, tt.outcome) {
 				t.Errorf("got %q after %q, want %q after %q", outcome, actions, tt.outcome, tt.actions)
 			}
@@ -166,7 +168,8 @@ func TestNeverTwoNodesDown(t *testing.T) {
 		for range 600 {
 			if !w.op.Active() && !w.op.Reversible() {
 				w.start([]string{upgrade, reboot}[random.IntN(2)])
-				w.op.Spec.Timeout.Duration, w.op.Spec.Settle.Duration = time.Duration(2+random.IntN(100))*time.Second, 10*time.Second
+				w.op.Spec.Timeout.Duration = time.Duration(2+random.IntN(100)) * time.Second
+				w.op.Spec.Settle.Duration = 10 * time.Second
 			}
 			w.actionSteps = 1 + random.IntN(60) // may outlast the operation
 			w.tick()
@@ -179,10 +182,12 @@ func TestNeverTwoNodesDown(t *testing.T) {
 			case 0: // the commit conflicts
 				Abort(w.op)
 			case 1: // the leader is lost before its commit
-				w.leader, w.timers = h, Timers{}
+				w.leader = h
+				w.timers = Timers{}
 			case 2: // the leader is lost after its commit
 				w.commit(&d)
-				w.leader, w.timers = h, Timers{}
+				w.leader = h
+				w.timers = Timers{}
 			default:
 				w.commit(&d)
 				w.act(&d)
@@ -194,13 +199,15 @@ func TestNeverTwoNodesDown(t *testing.T) {
 
 				h.unreachable = h.unreachable && !chance(5) || chance(150)
 				if chance(100) {
-					h.ticket, h.broken = "", chance(4) // its agent restarts
+					h.ticket = "" // its agent restarts
+					h.broken = chance(4)
 				}
 			}
 		}
 		w.send = w.deliver
 		for _, h := range w.hosts {
-			h.unreachable, h.broken = false, false
+			h.unreachable = false
+			h.broken = false
 		}
 		w.op.Spec.Timeout.Duration = DefaultTimeout
 		w.finish()
@@ -239,7 +246,8 @@ func TestWindowIsUsed(t *testing.T) {
 		"the user's operation is stopped": {cluster.PhaseStopped, earlier, time.Time{}, cluster.NodePending, true},
 	} {
 		op := &cluster.Operation{Status: cluster.OperationStatus{Phase: tt.phase, Nodes: []cluster.NodeProgress{{State: tt.node}}}}
-		op.CreationTimestamp, op.Spec.Until = metav1.NewTime(tt.created), metav1.NewTime(tt.until)
+		op.CreationTimestamp = metav1.NewTime(tt.created)
+		op.Spec.Until = metav1.NewTime(tt.until)
 		if got := windowIsUsed(op, opens, closes); got != tt.want {
 			t.Errorf("%s: windowIsUsed = %t", name, got)
 		}

@@ -34,7 +34,8 @@ func (s *step) stage() {
 		s.wait("copying and checking the package on " + strings.Join(waiting, ", "))
 		return
 	}
-	s.status.Phase, s.status.Message = cluster.PhaseRunning, ""
+	s.status.Phase = cluster.PhaseRunning
+	s.status.Message = ""
 	for i := range s.status.Nodes {
 		s.status.Nodes[i].Attempts = 0
 	}
@@ -75,7 +76,8 @@ func (s *step) stageNode(n *cluster.NodeProgress) (staged bool, refusal string) 
 func (s *step) upgradeNext() {
 	n := s.inState(cluster.NodePending)
 	if n == nil {
-		s.status.Phase, s.status.Message = cluster.PhaseSettling, ""
+		s.status.Phase = cluster.PhaseSettling
+		s.status.Message = ""
 		return
 	}
 	if !s.mayStart(n, cmp.Or(s.o.NodeBlocker(""), s.o.workloadBlocker(s.op))) {
@@ -87,14 +89,16 @@ func (s *step) upgradeNext() {
 	case report.GetStaged().GetSha256() != n.Package:
 		s.fail(n, "its package is no longer staged")
 	default:
-		n.From, n.Changed = report.GetVersion(), true
+		n.From = report.GetVersion()
+		n.Changed = true
 		s.instruct(n, cluster.NodeInstructed, skeinv1.HostAction_HOST_ACTION_INSTALL)
 	}
 }
 
 // awaitInstallation waits for the outcome of an installation or its reversal.
 func (s *step) awaitInstallation(n *cluster.NodeProgress) {
-	report, reverting := s.o.Nodes[n.Name].Report, n.State == cluster.NodeReverting
+	report := s.o.Nodes[n.Name].Report
+	reverting := n.State == cluster.NodeReverting
 	switch working := report == nil || report.GetBusy(); {
 	case report == nil && s.status.Message != "": // its agent is restarting
 		s.wait(s.status.Message)
@@ -103,16 +107,21 @@ func (s *step) awaitInstallation(n *cluster.NodeProgress) {
 	case working:
 		s.wait("node " + n.Name + " is starting " + s.status.Version)
 	case s.failure(n) != "" && s.status.Phase == cluster.PhaseAborting && !reverting:
-		n.State, n.Changed = cluster.NodeFailed, report.GetVersion() != n.From
+		n.State = cluster.NodeFailed
+		n.Changed = report.GetVersion() != n.From
 	case s.failure(n) != "":
 		n.Changed = report.GetVersion() != n.From
 		s.fail(n, s.failure(n))
 	case report.GetVersion() != n.From: // the installation has succeeded, or the reversal has not begun
-		n.State, s.status.Message = cluster.NodeDone, ""
+		n.State = cluster.NodeDone
+		s.status.Message = ""
 	case reverting:
-		n.State, n.Changed, s.status.Message = cluster.NodeReverted, false, ""
+		n.State = cluster.NodeReverted
+		n.Changed = false
+		s.status.Message = ""
 	default: // the command did not arrive, and its ticket is now void
-		n.State, n.Changed = cluster.NodePending, false
+		n.State = cluster.NodePending
+		n.Changed = false
 	}
 }
 
@@ -139,7 +148,8 @@ func (s *step) revertNext() {
 	}
 	switch report := s.o.Nodes[n.Name].Report; {
 	case report != nil && !report.GetBusy() && report.GetVersion() == n.From:
-		n.State, n.Changed = cluster.NodeReverted, false
+		n.State = cluster.NodeReverted
+		n.Changed = false
 	case !s.mayStart(n, s.o.NodeBlocker(n.Name)):
 	case report.GetPreviousVersion() != n.From:
 		s.fail(n, "it no longer has a copy of "+n.From+"; install that version by hand")
@@ -193,5 +203,7 @@ func (s *step) resumeIfUpgraded() {
 			n.State = cluster.NodeDone
 		}
 	}
-	s.status.Phase, s.status.Version, s.status.Message = cluster.PhaseSettling, version, ""
+	s.status.Phase = cluster.PhaseSettling
+	s.status.Version = version
+	s.status.Message = ""
 }

@@ -50,7 +50,8 @@ func newWorld(t *testing.T, size int) *world {
 	for i := range size {
 		w.hosts = append(w.hosts, &host{name: fmt.Sprint("n", i+1), version: oldVersion})
 	}
-	w.leader, w.send = w.hosts[0], w.deliver
+	w.leader = w.hosts[0]
+	w.send = w.deliver
 	return w
 }
 
@@ -97,19 +98,22 @@ func (w *world) deliver(h *host, c *skeinv1.HostCommand) {
 	h.ticket = ""
 	switch c.GetAction() {
 	case skeinv1.HostAction_HOST_ACTION_STAGE:
-		h.failedTicket, h.failure = c.GetTicket(), h.stageError
+		h.failedTicket = c.GetTicket()
+		h.failure = h.stageError
 		if h.failure == "" {
 			h.staged = &skeinv1.StagedPackage{Sha256: checksum, Version: newVersion, Format: 14}
 		}
 	case skeinv1.HostAction_HOST_ACTION_DISCARD:
-		h.staged, h.previous = nil, ""
+		h.staged = nil
+		h.previous = ""
 	default:
 		for _, other := range w.hosts {
 			if other.action != nil {
 				w.t.Fatalf("%s goes down while %s is down, after %v", h.name, other.name, w.log)
 			}
 		}
-		h.action, h.remaining = c, w.actionSteps
+		h.action = c
+		h.remaining = w.actionSteps
 		w.log = append(w.log, c.GetAction().String()[len("HOST_ACTION_"):]+" "+h.name)
 	}
 }
@@ -124,21 +128,28 @@ func (w *world) tick() {
 		}
 		switch action := h.action.GetAction(); {
 		case action == skeinv1.HostAction_HOST_ACTION_REBOOT:
-			h.boots, h.unreachable, h.required = h.boots+1, h.broken, false
+			h.boots++
+			h.unreachable = h.broken
+			h.required = false
 		case action == skeinv1.HostAction_HOST_ACTION_REVERT:
-			h.version, h.previous = h.previous, ""
+			h.version = h.previous
+			h.previous = ""
 		case h.broken:
-			h.failedTicket, h.failure, h.staged = h.action.GetTicket(), "the agent exited", nil
+			h.failedTicket = h.action.GetTicket()
+			h.failure = "the agent exited"
+			h.staged = nil
 		default:
 			h.version, h.previous, h.staged = newVersion, h.version, nil
 		}
-		h.action, h.ticket = nil, ""
+		h.action = nil
+		h.ticket = ""
 	}
 }
 
 // commit applies the part of a decision that is stored in the log.
 func (w *world) commit(d *Decision) {
-	w.op, w.timers = d.Operation, d.Timers
+	w.op = d.Operation
+	w.timers = d.Timers
 	if d.Drain != "" {
 		w.host(d.Drain).drain = object.ReasonShutdown
 	}
@@ -154,7 +165,8 @@ func (w *world) act(d *Decision) {
 		}
 	}
 	if d.StepDown {
-		w.leader, w.timers = w.hosts[(slices.Index(w.hosts, w.leader)+1)%3], Timers{}
+		w.leader = w.hosts[(slices.Index(w.hosts, w.leader)+1)%3]
+		w.timers = Timers{}
 	}
 }
 

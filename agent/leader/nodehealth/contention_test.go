@@ -64,7 +64,8 @@ func TestHotLoopDoesNotDelayFailover(t *testing.T) {
 				}
 				w.PowerOff("n3")
 				w.Sleep(1200 * time.Millisecond)
-				reason, byNode := w.ReadyCondition("n3").Reason, w.AppPodsByNode("web")
+				reason := w.ReadyCondition("n3").Reason
+				byNode := w.AppPodsByNode("web")
 				if reason != object.ReasonNodeLost || byNode["n3"] != 0 || byNode["n1"]+byNode["n2"] != 6 {
 					t.Errorf("after 1.2 s, n3 has the reason %q and the Pods are on %v, want all Pods replaced", reason, byNode)
 				}

@@ -155,14 +155,18 @@ func (l *nodeLoss) holdForLease(p *cache.Pod) (*logv1.Op, error) {
 	l.leases.mu.Lock()
 	until := l.leases.table.Until(p.Uid)
 	l.leases.mu.Unlock()
-	now, noGrace := controller.Stamp(l.wall), int64(0)
-	pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds = &now, &noGrace
+	now := controller.Stamp(l.wall)
+	var noGrace int64
+	pod.DeletionTimestamp = &now
+	pod.DeletionGracePeriodSeconds = &noGrace
 	pod.Status.Reason = object.ReasonLeaseHeld
 	pod.Status.Message = fmt.Sprintf("%s; the replacement Pod waits until %s, when the lease of node %s expires",
 		l.reasons[p], until.UTC().Format("15:04:05.0"), p.Node)
 	for i := range pod.Status.Conditions {
 		if c := &pod.Status.Conditions[i]; c.Type == corev1.PodReady || c.Type == corev1.ContainersReady {
-			c.Status, c.Reason, c.Message = corev1.ConditionFalse, pod.Status.Reason, pod.Status.Message
+			c.Status = corev1.ConditionFalse
+			c.Reason = pod.Status.Reason
+			c.Message = pod.Status.Message
 			c.LastTransitionTime = metav1.Time{Time: now.Time}
 		}
 	}

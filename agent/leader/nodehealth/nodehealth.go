@@ -301,9 +301,11 @@ func (c *Monitor) act(ctx context.Context, a verdict.Action) {
 
 // markAgentGone records that a node has no agent that the leader can reach.
 func (c *Monitor) markAgentGone(a verdict.GoneUntil) {
-	reason, why := object.ReasonAgentGone, "the host is up but the agent is not running"
+	reason := object.ReasonAgentGone
+	why := "the host is up but the agent is not running"
 	if a.Apart {
-		reason, why = object.ReasonDisconnected, "the agent is running but is not connected to the leader, "+c.Name
+		reason = object.ReasonDisconnected
+		why = "the agent is running but is not connected to the leader, " + c.Name
 	}
 	c.Log.Warn("node not ready", "node", a.Node, "why", why, "until", a.Until)
 	c.writer.write(a.Node, readyCondition{

@@ -193,15 +193,19 @@ func (l *nodeLoss) gather(evidence map[string]string) (more bool) {
 	}
 	slices.Sort(names)
 	for _, name := range names {
-		why, cause := "node "+name+" is lost", workload.NodeLost
+		why := "node " + name + " is lost"
+		cause := workload.NodeLost
 		if m.Nodes[name] == nil {
-			why, cause = "node "+name+" is not in the cluster", workload.NodeRemoved
+			why = "node " + name + " is not in the cluster"
+			cause = workload.NodeRemoved
 		}
 		for _, p := range m.ByNode[name].Sorted() {
-			stays, why := l.owners.Owns(p) && !l.owners.Leaves(p, cause), why
+			stays := l.owners.Owns(p) && !l.owners.Leaves(p, cause)
+			why := why
 			if stays {
 				if freed := l.freed(p, m.Nodes[name]); freed != "" {
-					stays, why = false, why+" and "+freed
+					stays = false
+					why = why + " and " + freed
 				}
 			}
 			if stays {
@@ -209,7 +213,8 @@ func (l *nodeLoss) gather(evidence map[string]string) (more bool) {
 					if l.full() {
 						return true
 					}
-					l.reasons[p], l.bytes = why, l.bytes+p.Size
+					l.reasons[p] = why
+					l.bytes += p.Size
 					l.retained = append(l.retained, p)
 				}
 				continue // the Pod may still run on the node, even if terminating
@@ -300,7 +305,8 @@ func (l *nodeLoss) planOwners() error {
 		m.View.RemovePod(p.Placed().Key)
 		if key, ok := l.owners.WorkloadOf(p); ok && (p.Active() || p.Exclusive) {
 			lostCount[key]++
-			owner[key], reason[key] = l.owners[p.OwnerKind], l.reasons[p]
+			owner[key] = l.owners[p.OwnerKind]
+			reason[key] = l.reasons[p]
 		}
 	}
 	m.Unlock()

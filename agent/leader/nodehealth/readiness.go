@@ -36,7 +36,8 @@ func setReadyCondition(row *state.Row, status corev1.ConditionStatus, reason, me
 		if wasAway(cur.Reason) && !wasAway(reason) { // the node may be back but not ready yet
 			object.RecordNodeLoss(n, object.NodeLoss{Reason: cur.Reason, Why: cur.Message, From: cur.LastTransitionTime.Time, To: cond.LastTransitionTime.Time})
 		}
-		*cur, found = cond, true
+		*cur = cond
+		found = true
 	}
 	if !found {
 		n.Status.Conditions = append(n.Status.Conditions, cond)

@@ -64,7 +64,8 @@ func check(ctx context.Context, t *controller.Term, row *state.Row) error {
 	for i, w := range warnings {
 		warnings[i].Warning = w.Warning[:min(len(w.Warning), maxWarningBytes/len(warnings))]
 	}
-	p.Status.ObservedGeneration, p.Status.TypeChecking = p.Generation, &v1.TypeChecking{ExpressionWarnings: warnings}
+	p.Status.ObservedGeneration = p.Generation
+	p.Status.TypeChecking = &v1.TypeChecking{ExpressionWarnings: warnings}
 	op, err := object.Put(p, row.Version)
 	if err != nil {
 		return err

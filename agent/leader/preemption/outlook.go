@@ -25,7 +25,8 @@ func (p *Controller) Outlook(pod *cache.Pod) (out *scheduling.Outlook) {
 		}
 		out = &scheduling.Outlook{Priority: priority.Value, Never: priority.NonPreempting}
 		if c.Refused == nil {
-			out.Node, out.Ending = c.Node, true
+			out.Node = c.Node
+			out.Ending = true
 			return true
 		}
 		plan := view.Preempt(request, p.guard)
@@ -36,7 +37,8 @@ func (p *Controller) Outlook(pod *cache.Pod) (out *scheduling.Outlook) {
 			}
 		}
 		if plan != nil {
-			out.Node, out.Victims = plan.Node, view.Victims(plan.Pods)
+			out.Node = plan.Node
+			out.Victims = view.Victims(plan.Pods)
 			return true
 		}
 		view.ExplainNoPreemption(request, out)

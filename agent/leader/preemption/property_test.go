@@ -63,7 +63,9 @@ func (c *checker) observe(txn *logv1.Txn) {
 		return
 	}
 	nom := c.nominations[string(nominee.UID)]
-	nom.name, nom.node, nom.priority = nominee.Name, nominee.Status.NominatedNodeName, priorityOf(c.w, nominee)
+	nom.name = nominee.Name
+	nom.node = nominee.Status.NominatedNodeName
+	nom.priority = priorityOf(c.w, nominee)
 	for _, p := range stopped {
 		nom.stopped = append(nom.stopped, p.Name)
 		if priorityOf(c.w, p) >= nom.priority {
@@ -125,7 +127,8 @@ func TestNoUnnecessaryPreemption(t *testing.T) {
 				shape := make([]func(*appsv1.Deployment), 6)
 				slow := make([]func(*appsv1.Deployment), len(shape))
 				for i := range shape {
-					shape[i], slow[i] = leadertest.CPUAndPriority(fmt.Sprintf("%dm", 300+100*r.IntN(25)), priorityClasses[r.IntN(len(priorityClasses))]), preStopSleep(int64(r.IntN(12)))
+					shape[i] = leadertest.CPUAndPriority(fmt.Sprintf("%dm", 300+100*r.IntN(25)), priorityClasses[r.IntN(len(priorityClasses))])
+					slow[i] = preStopSleep(int64(r.IntN(12)))
 				}
 				for range 25 {
 					i := r.IntN(len(shape))

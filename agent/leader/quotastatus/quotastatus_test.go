@@ -21,7 +21,9 @@ var quotaKey = state.Key{Kind: object.KindResourceQuota, Namespace: "default", N
 // putQuota stores a quota with limits such as "pods=3".
 func putQuota(w *leadertest.World, limits ...string) {
 	q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{}}}
-	q.Name, q.Namespace, q.UID = quotaKey.Name, quotaKey.Namespace, "uid-of-team"
+	q.Name = quotaKey.Name
+	q.Namespace = quotaKey.Namespace
+	q.UID = "uid-of-team"
 	for _, limit := range limits {
 		name, amount, _ := strings.Cut(limit, "=")
 		q.Spec.Hard[corev1.ResourceName(name)] = resource.MustParse(amount)
@@ -35,7 +37,8 @@ func wantStatus(w *leadertest.World, want string) {
 	status := leadertest.Decode[corev1.ResourceQuota](w, leadertest.MustGet(w, quotaKey)).Status
 	var got []string
 	for _, name := range slices.Sorted(maps.Keys(status.Hard)) {
-		used, hard := status.Used[name], status.Hard[name]
+		used := status.Used[name]
+		hard := status.Hard[name]
 		got = append(got, string(name)+"="+used.String()+"/"+hard.String())
 	}
 	if strings.Join(got, " ") != want {
@@ -60,7 +63,9 @@ func TestStatusFollowsUsage(t *testing.T) {
 		wantStatus(w, "configmaps=0/2 pods=0/3")
 
 		config := &corev1.ConfigMap{}
-		config.Name, config.Namespace, config.UID = "a", "default", "uid-of-a"
+		config.Name = "a"
+		config.Namespace = "default"
+		config.UID = "uid-of-a"
 		w.Put(config)
 		w.Deploy("nowhere", 1, "v1", func(d *appsv1.Deployment) { d.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "none"} })
 		wantStatus(w, "configmaps=1/2 pods=1/3")

@@ -40,7 +40,8 @@ func (r *run) move(ctx context.Context, m move) error {
 	r.Cache.Lock()
 	a.cancel()
 	if errors.Is(err, errTimedOut) {
-		a.failure, err = "its replacement was not available after "+r.req.Timeout.String()+a.detail(), nil
+		a.failure = "its replacement was not available after " + r.req.Timeout.String() + a.detail()
+		err = nil
 	}
 	r.Cache.Unlock()
 	switch {
@@ -61,7 +62,8 @@ func (c *Controller) until(ctx context.Context, timeout time.Duration, done func
 	defer cancel()
 	for {
 		c.Cache.Lock()
-		ok, changed := done(), c.Cache.Changed
+		ok := done()
+		changed := c.Cache.Changed
 		c.Cache.Unlock()
 		if ok {
 			return nil
@@ -125,7 +127,8 @@ func (a *attempt) replacement() (found *cache.Pod) {
 
 // finished reports whether the move has succeeded, or has failed for the reason in a.failure.
 func (a *attempt) finished() bool {
-	next, target := a.replacement(), a.Cache.Nodes[a.to]
+	next := a.replacement()
+	target := a.Cache.Nodes[a.to]
 	switch {
 	case a.old() == nil && next != nil && next.Ready:
 		a.to = next.Node

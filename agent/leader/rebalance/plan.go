@@ -55,7 +55,8 @@ func lasting(p *cache.Pod) bool {
 // plan returns the moves for the selected workloads, and applies them to the cache, which must be a
 // snapshot. It returns at most one skip per workload.
 func (p *planner) plan(ctx context.Context, selects func(state.Key) bool) (moves []move, skips map[state.Key]skip) {
-	p.load, skips = map[string]int{}, map[state.Key]skip{}
+	p.load = map[string]int{}
+	skips = map[state.Key]skip{}
 	var owners []string
 	selected := map[string]bool{}
 	for _, pod := range p.Cache.Pods.Sorted() {
@@ -67,7 +68,8 @@ func (p *planner) plan(ctx context.Context, selects func(state.Key) bool) (moves
 			p.followers = append(p.followers, pod.Key)
 		}
 		if key, ok := p.owners.WorkloadOf(pod); ok && !selected[pod.Owner] && selects(key) {
-			owners, selected[pod.Owner] = append(owners, pod.Owner), true
+			owners = append(owners, pod.Owner)
+			selected[pod.Owner] = true
 		}
 	}
 	for _, owner := range owners {
@@ -251,7 +253,8 @@ func (p *planner) obstacle(pod *cache.Pod) workload.Obstacle {
 // check reports whether a replacement fits on a node while the Pod still runs, and suits it no less
 // than its own node. If not, objection may say why.
 func (p *planner) check(pod *cache.Pod, to string, worthwhile func(here, there scheduling.Score) bool) (objection string, ok bool) {
-	view, request := p.Cache.View, p.Replacement(pod)
+	view := p.Cache.View
+	request := p.Replacement(pod)
 	if refused := view.Refuse(cache.Pinned(request, to)); refused != nil {
 		return "a replacement does not fit on " + to + ", a node " + describe(refused), false
 	}
@@ -285,7 +288,8 @@ func describe(r *scheduling.Refusal) string {
 
 // abandons returns the name of a Pod whose required affinity a move would break, or "".
 func (p *planner) abandons(pod *cache.Pod, to string) (name string) {
-	view, moved := p.Cache.View, pod.Placed()
+	view := p.Cache.View
+	moved := pod.Placed()
 	moved.Node = to
 	for _, key := range p.followers {
 		follower := p.Cache.Pods[key]

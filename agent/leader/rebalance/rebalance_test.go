@@ -259,7 +259,8 @@ func TestInterruptionCancelsMove(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			crowd(t, func(w *leadertest.World) { w.Deploy("web", 2, "web:v1") }, func(w *leadertest.World) {
 				w.Freeze("n2")
-				before, done := w.PodUIDs(), make(chan error)
+				before := w.PodUIDs()
+				done := make(chan error)
 				ctx, cancel := context.WithCancel(w.Ctx)
 				defer cancel()
 				go func() { done <- w.Leader().Rebalance(ctx, rebalance.Request{}, nil) }()

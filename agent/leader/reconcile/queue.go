@@ -121,7 +121,8 @@ func (q *Queue[K]) Stats() Stats {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	s := q.stats
-	s.Ready, s.Waiting = len(q.ready), len(q.due)
+	s.Ready = len(q.ready)
+	s.Waiting = len(q.due)
 	return s
 }
 

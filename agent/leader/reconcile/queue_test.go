@@ -46,7 +46,8 @@ func (s *recorder) want(t *testing.T, want ...string) {
 }
 
 func runQueue(t *testing.T, do func(key string, times int) error) (*Queue[string], *recorder) {
-	q, s := NewQueue[string](), &recorder{start: time.Now(), do: do}
+	q := NewQueue[string]()
+	s := &recorder{start: time.Now(), do: do}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { defer close(done); q.Run(ctx, "test", nil, s.reconcile) }()

@@ -46,7 +46,8 @@ func (l *Loop) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		wait, failed := l.Resync, false
+		wait := l.Resync
+		failed := false
 		requeue, isRequeue := err.(*requeueError) //nolint:errorlint // a requeue that is joined with another error is a failure
 		switch {
 		case isRequeue:
@@ -56,7 +57,8 @@ func (l *Loop) Run(ctx context.Context) error {
 		case err != nil:
 			failures++
 			failed = true
-			wait, wake = backoff(failures), nil // ignore wake-ups while backing off
+			wait = backoff(failures)
+			wake = nil // ignore wake-ups while backing off
 		}
 		if failed {
 			report(ctx, l.Logger, failures, err, "loop", l.Name, "wait", wait)

@@ -47,7 +47,8 @@ func TestLargeJobAndStatefulSetPods(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutJob("work", "web:v1", func(s *batchv1.JobSpec) {
-			s.Parallelism, s.Completions = new(int32(15)), new(int32(15))
+			s.Parallelism = new(int32(15))
+			s.Completions = new(int32(15))
 			enlarge(&s.Template.Spec)
 		})
 		w.PutStatefulSet("db", 15, "db:v1", func(s *appsv1.StatefulSet) {

@@ -35,7 +35,8 @@ func (p *Scheduler) outdatedLimits() (ops []*logv1.Op, err error) {
 	p.Cache.Lock()
 	defer p.Cache.Unlock()
 	if p.renewed == nil || p.limitsGeneration != p.Cache.LimitGeneration {
-		p.renewed, p.limitsGeneration = map[*cache.Pod]bool{}, p.Cache.LimitGeneration
+		p.renewed = map[*cache.Pod]bool{}
+		p.limitsGeneration = p.Cache.LimitGeneration
 	}
 	for _, cached := range p.waiting.Sorted() {
 		if _, ok := p.Cache.Limits(cached.Key.Namespace); !ok || p.renewed[cached] {

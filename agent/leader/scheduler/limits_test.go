@@ -23,7 +23,10 @@ func memory(text string) corev1.ResourceList {
 func putLimitRange(w *leadertest.World, item corev1.LimitRangeItem) {
 	w.T.Helper()
 	r := &corev1.LimitRange{Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{item}}}
-	r.Name, r.Namespace, r.UID, r.Spec.Limits[0].Type = "team", "default", "uid-of-range", corev1.LimitTypeContainer
+	r.Name = "team"
+	r.Namespace = "default"
+	r.UID = "uid-of-range"
+	r.Spec.Limits[0].Type = corev1.LimitTypeContainer
 	object.Default(r)
 	w.Put(r)
 }
@@ -90,7 +93,9 @@ func TestLimitRangeLeavesRunningPods(t *testing.T) {
 func TestPendingPodsGetNewLimitRange(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceLimitsMemory: resource.MustParse("1Gi")}}}
-		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
+		q.Name = "team"
+		q.Namespace = "default"
+		q.UID = "uid-of-team"
 		w.Put(q)
 		w.Deploy("web", 2, "v1")
 		w.Settle()
@@ -144,7 +149,9 @@ func TestStatefulSetWaitsForRejectedClaims(t *testing.T) {
 	t.Parallel()
 	setQuota := func(w *leadertest.World, limit string) {
 		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceRequestsStorage: resource.MustParse(limit)}}}
-		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
+		q.Name = "team"
+		q.Namespace = "default"
+		q.UID = "uid-of-team"
 		w.Put(q)
 	}
 	t.Run("ResourceQuota", func(t *testing.T) {
@@ -171,7 +178,9 @@ func TestStatefulSetWaitsForRejectedClaims(t *testing.T) {
 	t.Run("LimitRange", func(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 			r := &corev1.LimitRange{Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{{Type: corev1.LimitTypePersistentVolumeClaim, Max: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}}}}}
-			r.Name, r.Namespace, r.UID = "team", "default", "uid-of-range"
+			r.Name = "team"
+			r.Namespace = "default"
+			r.UID = "uid-of-range"
 			w.Put(r)
 			w.PutStatefulSet("db", 1, "v1", leadertest.ClaimTemplate("2Gi"))
 			w.Advance(time.Minute)

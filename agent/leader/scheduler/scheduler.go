@@ -66,7 +66,8 @@ func (p *Scheduler) Controller() *controller.Controller {
 			},
 			OnUpdate: func() {
 				if gained := p.Cache.View.Generation(); len(p.waiting) > 0 || gained != p.lastGained || p.Cache.VolumeGeneration != p.lastVolumeGeneration {
-					p.lastGained, p.lastVolumeGeneration = gained, p.Cache.VolumeGeneration
+					p.lastGained = gained
+					p.lastVolumeGeneration = p.Cache.VolumeGeneration
 					p.queue.Add(controller.Everything)
 				}
 			},
@@ -125,7 +126,9 @@ func (p *Scheduler) choose() (waiting []*cache.Pod, choices []scheduling.Choice,
 	m.Lock()
 	defer m.Unlock()
 	if p.tried == nil || m.View.Generation() != p.gained || !p.retryAt.IsZero() && !p.Now().Before(p.retryAt) {
-		p.tried, p.gained, p.retryAt = map[*cache.Pod]bool{}, m.View.Generation(), time.Time{}
+		p.tried = map[*cache.Pod]bool{}
+		p.gained = m.View.Generation()
+		p.retryAt = time.Time{}
 	}
 	for _, cached := range p.waiting {
 		if !p.tried[cached] && !m.Terminating[cached.Key.Namespace] {
@@ -197,7 +200,9 @@ func (p *Scheduler) bind(pods []*cache.Pod, choices []scheduling.Choice, now tim
 		ops = append(ops, op)
 		t := controller.NewEvent(controller.AboutPod(cached), corev1.EventTypeNormal, "Scheduled", "Assigned to node "+c.Node)
 		if c.Refused != nil {
-			t.Kind, t.Reason, t.Text = corev1.EventTypeWarning, "FailedScheduling", c.Refused.String()
+			t.Kind = corev1.EventTypeWarning
+			t.Reason = "FailedScheduling"
+			t.Text = c.Refused.String()
 		}
 		events = append(events, t)
 	}

@@ -58,7 +58,8 @@ type assignment struct {
 // address goes to the Service that has waited longest. A node keeps an address for as long as the
 // node is eligible.
 func assign(in assignment) ([]object.AddressUse, map[string]reply) {
-	pools, demands := in.pools, slices.Clone(in.demands)
+	pools := in.pools
+	demands := slices.Clone(in.demands)
 	slices.SortStableFunc(demands, func(a, b demand) int { return cmp.Or(a.since.Compare(b.since), strings.Compare(a.service, b.service)) })
 	offered := map[netip.Addr]bool{}
 	for _, p := range pools {
@@ -177,7 +178,8 @@ func place(demands []demand, nodes []holder, before map[netip.Addr]object.Addres
 			continue
 		}
 		u := before[a]
-		u.Address, u.Service = a, service
+		u.Address = a
+		u.Service = service
 		if u.Node != "" && (failed[a] || !eligible(u.Node, service)) {
 			load[u.Node]-- // the address moves, unless no other node is eligible
 		}

@@ -46,7 +46,8 @@ func (w *Controller) apiSlices(s *corev1.Service) map[string]*discoveryv1.Endpoi
 		}
 	}
 	slice := newSlice(s, s.Name, slices.Repeat([]int32{int32(port)}, len(s.Spec.Ports)))
-	slice.Annotations, slice.Endpoints = map[string]string{object.AnnotationBuiltin: "true"}, endpoints
+	slice.Annotations = map[string]string{object.AnnotationBuiltin: "true"}
+	slice.Endpoints = endpoints
 	return map[string]*discoveryv1.EndpointSlice{slice.Name: slice}
 }
 

@@ -82,7 +82,8 @@ func (w *Controller) writeCombined(ctx context.Context, services []state.Key) (d
 			return 0, err
 		}
 		if op != nil {
-			ops, w.lastCombined = append(ops, op), time.Now()
+			ops = append(ops, op)
+			w.lastCombined = time.Now()
 		}
 	}
 	_, err = w.Commit(ctx, ops)

@@ -100,7 +100,9 @@ func sleep(ctx context.Context, d time.Duration) error {
 // have changed.
 func (w *Controller) endpointsWritten(key state.Key, uid string) (index uint64, upToDate bool, changed <-chan struct{}) {
 	w.Cache.Lock()
-	p, written, removed := w.Cache.Pods[key], w.writtenTo, w.removed[uid]
+	p := w.Cache.Pods[key]
+	written := w.writtenTo
+	removed := w.removed[uid]
 	changed = w.Cache.Changed
 	stopping := p != nil && (p.Deleting || !p.Ready)
 	if stopping && p.Uid == uid && written < p.Version {

@@ -141,7 +141,9 @@ func (w *Controller) writeEndpoints(ctx context.Context, keys []state.Key) error
 			if sameSlice(old, slice) {
 				continue
 			}
-			slice.UID, slice.CreationTimestamp, slice.Generation = old.UID, old.CreationTimestamp, old.Generation+1
+			slice.UID = old.UID
+			slice.CreationTimestamp = old.CreationTimestamp
+			slice.Generation = old.Generation + 1
 			op, err := object.Put(slice, row.Version)
 			if err != nil {
 				return err
@@ -150,7 +152,9 @@ func (w *Controller) writeEndpoints(ctx context.Context, keys []state.Key) error
 		}
 		for _, name := range slices.Sorted(maps.Keys(want)) {
 			slice := want[name]
-			slice.UID, slice.CreationTimestamp, slice.Generation = types.UID(w.UID()), controller.Stamp(w.Now()), 1
+			slice.UID = types.UID(w.UID())
+			slice.CreationTimestamp = controller.Stamp(w.Now())
+			slice.Generation = 1
 			op, err := object.Put(slice, 0)
 			if err != nil {
 				return err
@@ -300,7 +304,8 @@ func newSlice(s *corev1.Service, name string, numbers []int32) *discoveryv1.Endp
 
 func newEndpoint(s *corev1.Service, p *cache.Pod) discoveryv1.Endpoint {
 	ready := p.Serving && !p.Deleting || s.Spec.PublishNotReadyAddresses
-	serving, terminating := p.Serving || s.Spec.PublishNotReadyAddresses, p.Deleting
+	serving := p.Serving || s.Spec.PublishNotReadyAddresses
+	terminating := p.Deleting
 	e := discoveryv1.Endpoint{
 		Addresses:  []string{p.Addr.String()},
 		Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving, Terminating: &terminating},

@@ -167,7 +167,10 @@ func TestOnlyAffectedServicesAreQueued(t *testing.T) {
 // of them lost. The returned function stores the EndpointSlices and returns their version.
 func withTerminatingPod(t *testing.T) (m *Controller, key state.Key, writeSlices func() (version uint64)) {
 	t.Helper()
-	p := webPod("10.64.0.1", func(p *cache.Pod) { p.Deleting, p.Version = true, 5 })
+	p := webPod("10.64.0.1", func(p *cache.Pod) {
+		p.Deleting = true
+		p.Version = 5
+	})
 	m = withPods(p)
 	s := service(intstr.FromInt32(8080))
 	m.putService(object.KeyOf(s), s)
@@ -175,7 +178,8 @@ func withTerminatingPod(t *testing.T) (m *Controller, key state.Key, writeSlices
 		n := &cache.Node{Known: true, Ready: corev1.ConditionTrue}
 		n.Place.Name = name
 		if name == "n3" {
-			n.Ready, n.Reason = corev1.ConditionUnknown, object.ReasonNodeLost
+			n.Ready = corev1.ConditionUnknown
+			n.Reason = object.ReasonNodeLost
 		}
 		m.Cache.Nodes[name] = n
 	}
@@ -243,7 +247,8 @@ func TestDrainEndpointWaitsForAcks(t *testing.T) {
 func TestDrainEndpointOfUnreadyPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, key, writeSlices := withTerminatingPod(t)
-		l.Cache.Pods[key].Deleting, l.Cache.Pods[key].Ready = false, false
+		l.Cache.Pods[key].Deleting = false
+		l.Cache.Pods[key].Ready = false
 		index := writeSlices()
 		l.acks.Set("n1", index)
 		time.AfterFunc(time.Second, func() { l.acks.Set("n2", index) })
@@ -308,7 +313,10 @@ func TestDrainEndpointAfterServiceDeletion(t *testing.T) {
 			l, key, writeSlices := withTerminatingPod(t)
 			l.Cache.PutPod(webPod("10.64.0.1", func(p *cache.Pod) { p.Deleting = terminating }))
 			needed := writeSlices()
-			l.Cache.PutPod(webPod("10.64.0.1", func(p *cache.Pod) { p.Deleting, p.Version = true, 5 }))
+			l.Cache.PutPod(webPod("10.64.0.1", func(p *cache.Pod) {
+				p.Deleting = true
+				p.Version = 5
+			}))
 			l.dropService(state.Key{Kind: object.KindService, Namespace: "default", Name: "web"})
 			keys, _ := l.takeStale(10)
 			if err := l.writeEndpoints(t.Context(), keys); err != nil {
@@ -343,12 +351,14 @@ func TestDrainEndpointSkipsUnselectedPod(t *testing.T) {
 
 func TestResolvePolicy(t *testing.T) {
 	m := withPods(webPod("10.64.0.1"), webPod("10.64.0.2", func(p *cache.Pod) { p.Labels = map[string]string{"role": "friend"} }), webPod("10.64.0.3", func(p *cache.Pod) {
-		p.Key.Namespace, p.Labels = "shop", map[string]string{"role": "friend"}
+		p.Key.Namespace = "shop"
+		p.Labels = map[string]string{"role": "friend"}
 	}))
 	m.putNamespace("shop", map[string]string{"team": "blue"})
 	m.putNamespace("default", nil)
 	tcp := corev1.ProtocolTCP
-	http, last := intstr.FromString("http"), int32(9100)
+	http := intstr.FromString("http")
+	last := int32(9100)
 	from := intstr.FromInt32(9000)
 	friends := &metav1.LabelSelector{MatchLabels: map[string]string{"role": "friend"}}
 	n := &networkingv1.NetworkPolicy{

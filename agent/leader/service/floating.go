@@ -90,7 +90,8 @@ func (w *Controller) writeUses(ctx context.Context) (requeue bool, err error) {
 	if in.demands, err = w.routerDemand(); err != nil {
 		return false, err
 	}
-	in.demands, in.failed = append(in.demands, w.demands()...), w.failed(in.current)
+	in.demands = append(in.demands, w.demands()...)
+	in.failed = w.failed(in.current)
 	for _, p := range objects {
 		avoidUnroutable(&in, p)
 	}
@@ -122,7 +123,8 @@ func avoidUnroutable(in *assignment, p *object.AddressPool) {
 		if i < 0 || len(unroutable) == 0 {
 			continue
 		}
-		d, allowed := &in.demands[i], map[string]bool{}
+		d := &in.demands[i]
+		allowed := map[string]bool{}
 		for _, n := range in.nodes {
 			if n.eligible && (d.localNodes == nil || d.localNodes[n.name]) && !slices.Contains(unroutable, n.name) {
 				allowed[n.name] = true
@@ -246,7 +248,8 @@ func (w *Controller) putUses(ctx context.Context, objects []*object.AddressPool,
 	written := map[netip.Addr]bool{}
 	for i, p := range pools {
 		status := objects[i].Status // the routes belong to another controller
-		status.Uses, status.Conflicts = nil, known.inPool(p)
+		status.Uses = nil
+		status.Conflicts = known.inPool(p)
 		for _, u := range uses {
 			if !written[u.Address] && slices.Contains(p.addrs, u.Address) {
 				written[u.Address] = true
@@ -282,7 +285,8 @@ func (w *Controller) addressTable() *lease.AddressTable {
 func (w *Controller) failed(uses []object.AddressUse) map[netip.Addr]bool {
 	w.leases.Lock()
 	defer w.leases.Unlock()
-	out, now := map[netip.Addr]bool{}, time.Now()
+	out := map[netip.Addr]bool{}
+	now := time.Now()
 	for _, u := range uses {
 		if last := w.leases.requests[u.Address]; last.generation != u.Generation {
 			w.leases.requests[u.Address] = leaseRequest{generation: u.Generation, at: now} // newly assigned

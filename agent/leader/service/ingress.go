@@ -69,7 +69,8 @@ func (w *Controller) writeIngress(ctx context.Context, key state.Key) (uint64, e
 	if err != nil {
 		return 0, err
 	}
-	status, requestedIP := s.Status.DeepCopy(), s.Spec.LoadBalancerIP
+	status := s.Status.DeepCopy()
+	requestedIP := s.Spec.LoadBalancerIP
 	status.LoadBalancer = corev1.LoadBalancerStatus{}
 	var condition metav1.Condition
 	if networking.Balanced(s) {
@@ -84,10 +85,14 @@ func (w *Controller) writeIngress(ctx context.Context, key state.Key) (uint64, e
 			meta.RemoveStatusCondition(&status.Conditions, networking.ServiceAwaitsPorts)
 		} else if held := w.heldByRouter(s); held != "" {
 			ingress = nil
-			condition.Status, condition.Reason, condition.Message = metav1.ConditionFalse, networking.ReasonPortTaken, held
+			condition.Status = metav1.ConditionFalse
+			condition.Reason = networking.ReasonPortTaken
+			condition.Message = held
 		} else if held := w.portHeld(s); held != "" {
 			ingress = nil
-			condition.Status, condition.Reason, condition.Message = metav1.ConditionFalse, networking.ReasonPortTaken, held+"; this Service gets its address once the other Service is deleted"
+			condition.Status = metav1.ConditionFalse
+			condition.Reason = networking.ReasonPortTaken
+			condition.Message = held + "; this Service gets its address once the other Service is deleted"
 		} else {
 			meta.RemoveStatusCondition(&status.Conditions, networking.ServiceAwaitsPorts) // the ports are free now
 		}
@@ -100,7 +105,8 @@ func (w *Controller) writeIngress(ctx context.Context, key state.Key) (uint64, e
 	if condition.Type == "" {
 		meta.RemoveStatusCondition(&status.Conditions, networking.ServiceReachable)
 	} else {
-		condition.LastTransitionTime, condition.ObservedGeneration = controller.Stamp(w.Now()), s.Generation
+		condition.LastTransitionTime = controller.Stamp(w.Now())
+		condition.ObservedGeneration = s.Generation
 		meta.SetStatusCondition(&status.Conditions, condition)
 	}
 	if equality.Semantic.DeepEqual(*status, s.Status) && s.Spec.LoadBalancerIP == requestedIP {
@@ -133,14 +139,18 @@ func (w *Controller) noteMissingAddresses(s *corev1.Service, c *metav1.Condition
 		pooled := networking.PoolAddresses(p)
 		outside = slices.DeleteFunc(outside, func(a netip.Addr) bool { return slices.Contains(pooled, a) })
 	}
-	reason, message := networking.ReasonNoAddress, w.replies[s.Namespace+"/"+s.Name].reason
+	reason := networking.ReasonNoAddress
+	message := w.replies[s.Namespace+"/"+s.Name].reason
 	if len(outside) > 0 {
-		reason, message = networking.ReasonNotInPool, networking.NotInPool(outside)
+		reason = networking.ReasonNotInPool
+		message = networking.NotInPool(outside)
 	}
 	if message == "" {
 		return
 	}
-	c.Type, c.Reason, c.Message = networking.ServiceReachable, reason, message
+	c.Type = networking.ServiceReachable
+	c.Reason = reason
+	c.Message = message
 	if c.Status != metav1.ConditionTrue { // otherwise the Service has other addresses
 		c.Status = metav1.ConditionFalse
 	}
@@ -216,17 +226,24 @@ func poolIngress(s *corev1.Service, alloc poolAllocation) ([]corev1.LoadBalancer
 	c := metav1.Condition{Type: networking.ServiceReachable, Status: metav1.ConditionTrue, Reason: networking.ReasonReached, Message: "reachable from outside the cluster at its pool addresses"}
 	switch {
 	case len(alloc.unannounced) > 0:
-		c.Status, c.Reason = metav1.ConditionFalse, networking.ReasonNoNode
+		c.Status = metav1.ConditionFalse
+		c.Reason = networking.ReasonNoNode
 		c.Message = fmt.Sprintf("no node can announce %s: the announcing node must be ready, must not be drained and must not have the label %s", alloc.unannounced[0], corev1.LabelNodeExcludeBalancers)
 		if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 			c.Message += "; the node must also run a Pod of the Service"
 		}
 	case alloc.unrouted != "":
-		c.Status, c.Reason, c.Message = metav1.ConditionFalse, networking.ReasonNotRouted, alloc.unrouted
+		c.Status = metav1.ConditionFalse
+		c.Reason = networking.ReasonNotRouted
+		c.Message = alloc.unrouted
 	case alloc.reason != "":
-		c.Status, c.Reason, c.Message = metav1.ConditionFalse, networking.ReasonNoAddress, alloc.reason
+		c.Status = metav1.ConditionFalse
+		c.Reason = networking.ReasonNoAddress
+		c.Message = alloc.reason
 	case len(out) == 0:
-		c.Status, c.Reason, c.Message = metav1.ConditionUnknown, networking.ReasonPending, "waiting for an address"
+		c.Status = metav1.ConditionUnknown
+		c.Reason = networking.ReasonPending
+		c.Message = "waiting for an address"
 	}
 	return out, c
 }
@@ -258,7 +275,8 @@ func (w *Controller) nodesFor(s *corev1.Service) ([]ingressNode, error) {
 	for i := range out {
 		candidate := &out[i]
 		if n := w.Cache.Nodes[candidate.node.Name]; n != nil {
-			candidate.ready, candidate.undrained = n.Place.Ready && !n.GoingDown(), !n.Place.Drained
+			candidate.ready = n.Place.Ready && !n.GoingDown()
+			candidate.undrained = !n.Place.Drained
 		}
 		for _, p := range w.Cache.ByNode[candidate.node.Name] {
 			candidate.hasPods = candidate.hasPods || p.Key.Namespace == s.Namespace && p.Serving && !p.Deleting && networking.Selects(s, p.Labels)
@@ -272,7 +290,8 @@ func (w *Controller) nodesFor(s *corev1.Service) ([]ingressNode, error) {
 func nodeIngress(s *corev1.Service, nodes []ingressNode) ([]corev1.LoadBalancerIngress, metav1.Condition) {
 	var out []corev1.LoadBalancerIngress
 	var taken []string
-	ready, allowed := 0, 0
+	ready := 0
+	allowed := 0
 	local := s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 	mode := corev1.LoadBalancerIPModeVIP
 	for _, n := range nodes {
@@ -299,17 +318,21 @@ func nodeIngress(s *corev1.Service, nodes []ingressNode) ([]corev1.LoadBalancerI
 	}
 	switch {
 	case len(taken) > 0: // the other nodes still serve the Service
-		c.Reason, c.Message = networking.ReasonPortTaken, strings.Join(taken, ", ")
+		c.Reason = networking.ReasonPortTaken
+		c.Message = strings.Join(taken, ", ")
 		if len(out) > 0 {
 			c.Message += ", so the Service is not reachable there"
 		}
 	case len(out) > 0:
 	case ready == 0:
-		c.Reason, c.Message = networking.ReasonNoNode, "no node is ready"
+		c.Reason = networking.ReasonNoNode
+		c.Message = "no node is ready"
 	case allowed == 0:
-		c.Reason, c.Message = networking.ReasonNodesExcluded, "all ready nodes have the label "+corev1.LabelNodeExcludeBalancers+"; remove it from at least one"
+		c.Reason = networking.ReasonNodesExcluded
+		c.Message = "all ready nodes have the label " + corev1.LabelNodeExcludeBalancers + "; remove it from at least one"
 	default:
-		c.Reason, c.Message = networking.ReasonNoEndpoint, "externalTrafficPolicy is Local and no node has a ready Pod of the Service"
+		c.Reason = networking.ReasonNoEndpoint
+		c.Message = "externalTrafficPolicy is Local and no node has a ready Pod of the Service"
 	}
 	return out, c
 }

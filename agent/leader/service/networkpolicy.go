@@ -131,9 +131,12 @@ func (w *Controller) reconcilePolicy(ctx context.Context, key state.Key) error {
 			if equalJSON(old.Spec, want.Spec) && equalJSON(old.OwnerReferences, want.OwnerReferences) {
 				return nil
 			}
-			want.UID, want.CreationTimestamp, expect = old.UID, old.CreationTimestamp, row.Version
+			want.UID = old.UID
+			want.CreationTimestamp = old.CreationTimestamp
+			expect = row.Version
 		} else {
-			want.UID, want.CreationTimestamp = types.UID(w.UID()), controller.Stamp(w.Now())
+			want.UID = types.UID(w.UID())
+			want.CreationTimestamp = controller.Stamp(w.Now())
 		}
 		var err error
 		if op, err = object.Put(want, expect); err != nil {
@@ -218,7 +221,9 @@ func (w *Controller) resolveRule(p *policy, s rule, egress bool) object.Resolved
 		r.Ports = append(r.Ports, item)
 	}
 	if len(s.ports) > 0 && len(r.Ports) == 0 { // only named ports, so nothing else is allowed
-		r.All, r.Peers, r.Blocks = false, nil, nil
+		r.All = false
+		r.Peers = nil
+		r.Blocks = nil
 	}
 	return r
 }

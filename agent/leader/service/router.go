@@ -130,7 +130,8 @@ func (w *Controller) heldByRouter(s *corev1.Service) string {
 // while there are no Sites, and stays on its node while the router starts there.
 func (w *Controller) routerDemand() ([]demand, error) {
 	w.Cache.Lock()
-	addr, idle := w.router.address, len(w.router.sites) == 0
+	addr := w.router.address
+	idle := len(w.router.sites) == 0
 	w.Cache.Unlock()
 	if !addr.IsValid() {
 		return nil, nil

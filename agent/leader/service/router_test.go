@@ -154,7 +154,8 @@ func TestRouterAddressFollowsReadyRouter(t *testing.T) {
 					n.Status.Conditions = slices.DeleteFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == core.NodeRouterReady })
 					c := corev1.NodeCondition{Type: core.NodeRouterReady, Status: corev1.ConditionFalse, Reason: core.ReasonRouterFailed}
 					if name == only {
-						c.Status, c.Reason = corev1.ConditionTrue, core.ReasonRouterServing
+						c.Status = corev1.ConditionTrue
+						c.Reason = core.ReasonRouterServing
 					}
 					n.Status.Conditions = append(n.Status.Conditions, c)
 				})

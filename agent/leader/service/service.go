@@ -74,21 +74,30 @@ type leaseRequest struct {
 
 func New(t *controller.Term, acks *Acks) *Controller {
 	w := &Controller{Term: t, acks: acks, queue: controller.NewQueue(), stale: controller.NewQueue(), stalePolicies: controller.NewQueue(), ingressQueue: controller.NewQueue(), addressQueue: controller.NewQueue(), lostAddresses: controller.NewQueue()}
-	w.uncombined, w.combineQueue = controller.NewQueue(), controller.NewQueue()
-	w.leases.table, w.leases.requests = lease.NewAddressTable(time.Now()), map[netip.Addr]leaseRequest{}
+	w.uncombined = controller.NewQueue()
+	w.combineQueue = controller.NewQueue()
+	w.leases.table = lease.NewAddressTable(time.Now())
+	w.leases.requests = map[netip.Addr]leaseRequest{}
 	w.clear()
 	return w
 }
 
 func (w *Controller) clear() {
-	w.awaiting, w.router = map[state.Key]bool{}, newRouterState()
-	w.services, w.bySelector = map[state.Key]*corev1.Service{}, map[string]map[state.Key]*corev1.Service{}
-	w.pools, w.replies, w.manual = map[string]*object.AddressPool{}, nil, map[state.Key]*object.Endpoints{}
-	w.policies, w.namespaces = map[state.Key]*policy{}, map[string]map[string]string{}
+	w.awaiting = map[state.Key]bool{}
+	w.router = newRouterState()
+	w.services = map[state.Key]*corev1.Service{}
+	w.bySelector = map[string]map[state.Key]*corev1.Service{}
+	w.pools = map[string]*object.AddressPool{}
+	w.replies = nil
+	w.manual = map[state.Key]*object.Endpoints{}
+	w.policies = map[state.Key]*policy{}
+	w.namespaces = map[string]map[string]string{}
 	if w.written != nil {
 		close(w.written)
 	}
-	w.removed, w.writtenTo, w.written = map[string]uint64{}, 0, make(chan struct{})
+	w.removed = map[string]uint64{}
+	w.writtenTo = 0
+	w.written = make(chan struct{})
 }
 
 func (w *Controller) Controllers() []*controller.Controller {

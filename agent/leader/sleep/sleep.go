@@ -110,7 +110,8 @@ func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
 	}
 	errs := []error{c.markServices(ctx, targets), c.releaseDeployments(ctx, targets)}
 	running := slices.DeleteFunc(slices.Clone(targets), func(t *target) bool { return !t.settled() })
-	interval, known := maxPollInterval, c.usage
+	interval := maxPollInterval
+	known := c.usage
 	c.usage = map[string]*usage{}
 	for _, t := range running {
 		u := known[string(t.UID)]
@@ -156,7 +157,8 @@ func (c *Controller) load() (targets []*target, others []*autoscalingv2.Horizont
 		}
 	}
 	c.namespaces.Store(&namespaces) // before reading them, so that no change is missed
-	services, ingresses := map[string][]*corev1.Service{}, map[string][]*networkingv1.Ingress{}
+	services := map[string][]*corev1.Service{}
+	ingresses := map[string][]*networkingv1.Ingress{}
 	for ns := range namespaces {
 		if services[ns], err = list[corev1.Service](c.Store, object.KindService, ns, ""); err != nil {
 			return nil, nil, err

@@ -61,7 +61,8 @@ func (c *Controller) poll(ctx context.Context, targets []*target, index uint64) 
 	start := time.Now()
 	responses := c.fetch(ctx, req)
 	for _, t := range targets {
-		used, revisions := len(c.failures) > 0, map[[2]string]string{}
+		used := len(c.failures) > 0
+		revisions := map[[2]string]string{}
 		for node, response := range responses {
 			for _, s := range t.services {
 				activity := response.GetServices()[serviceName(s)]
@@ -73,7 +74,8 @@ func (c *Controller) poll(ctx context.Context, targets []*target, index uint64) 
 		if used || !maps.Equal(revisions, u.revisions) {
 			u.last = time.Now()
 		}
-		u.polled, u.revisions = start, revisions
+		u.polled = start
+		u.revisions = revisions
 	}
 }
 
@@ -85,7 +87,8 @@ func (c *Controller) fetch(ctx context.Context, req *skeinv1.ServiceActivityRequ
 		mu sync.Mutex
 		wg sync.WaitGroup
 	)
-	responses, failures := map[string]*skeinv1.ServiceActivityResponse{}, map[string]failure{}
+	responses := map[string]*skeinv1.ServiceActivityResponse{}
+	failures := map[string]failure{}
 	for _, node := range c.nodes() {
 		wg.Go(func() {
 			response, err := c.sampler.Activity(ctx, node, req)

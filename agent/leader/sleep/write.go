@@ -97,10 +97,12 @@ func (c *Controller) wake(ctx context.Context, service state.Key) error {
 
 // scale puts a Deployment to sleep or wakes it, and records why with its autoscaler.
 func (c *Controller) scale(ctx context.Context, d *appsv1.Deployment, replicas int32, why string, ops ...*logv1.Op) error {
-	from, now := kind.Deref(d.Spec.Replicas), controller.Stamp(c.Now())
+	from := kind.Deref(d.Spec.Replicas)
+	now := controller.Stamp(c.Now())
 	var condition *autoscalingv2.HorizontalPodAutoscalerCondition
 	if replicas == 0 {
-		d.Spec.Replicas, condition = &replicas, asleepCondition(d)
+		d.Spec.Replicas = &replicas
+		condition = asleepCondition(d)
 		metav1.SetMetaDataAnnotation(&d.ObjectMeta, autoscaling.AnnotationAsleep, now.UTC().Format(time.RFC3339))
 	} else {
 		autoscaling.Wake(d)
@@ -117,7 +119,11 @@ func (c *Controller) scale(ctx context.Context, d *appsv1.Deployment, replicas i
 		hpa := slices.MinFunc(all, autoscaling.Compare)
 		autoscaling.RecordDecision(hpa, autoscaling.Decision{At: now.Time, From: from, To: replicas, Why: why})
 		s := &hpa.Status
-		s.CurrentReplicas, s.DesiredReplicas, s.LastScaleTime, s.CurrentMetrics, s.Conditions = replicas, replicas, &now, nil, nil
+		s.CurrentReplicas = replicas
+		s.DesiredReplicas = replicas
+		s.LastScaleTime = &now
+		s.CurrentMetrics = nil
+		s.Conditions = nil
 		c.setCondition(hpa, condition)
 		changed = append(changed, hpa)
 	}

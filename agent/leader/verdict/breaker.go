@@ -33,8 +33,11 @@ func (m *Machine) recordSuspicion(now time.Time, n *node) {
 	if b.tripped || len(b.suspicions) <= threshold {
 		return
 	}
-	b.tripped, b.until, b.batchSize = true, now.Add(m.rules.Burst), threshold
-	b.batchStart, b.lost = time.Time{}, 0
+	b.tripped = true
+	b.until = now.Add(m.rules.Burst)
+	b.batchSize = threshold
+	b.batchStart = time.Time{}
+	b.lost = 0
 	m.emit(Slow{Suspects: len(b.suspicions), Batch: threshold, Until: b.until})
 }
 
@@ -48,7 +51,8 @@ func (b *breaker) allowedAt(now time.Time, n *node, rules Rules) time.Time {
 		return at
 	}
 	if b.batchStart.IsZero() || now.Sub(b.batchStart) >= rules.Batch {
-		b.batchStart, b.lost = now, 0
+		b.batchStart = now
+		b.lost = 0
 	}
 	if b.lost >= b.batchSize {
 		return b.batchStart.Add(rules.Batch)

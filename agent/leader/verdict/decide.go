@@ -125,7 +125,9 @@ func (m *Machine) needsVerification(now time.Time, n *node) bool {
 		m.clear(now, n)
 	}
 	if !missed && n.disconnectedAt.IsZero() && n.state != Gone {
-		n.since, n.silentSince, n.rounds = time.Time{}, time.Time{}, 0
+		n.since = time.Time{}
+		n.silentSince = time.Time{}
+		n.rounds = 0
 		return false
 	}
 	if n.since.IsZero() {
@@ -142,7 +144,8 @@ func (m *Machine) needsVerification(now time.Time, n *node) bool {
 func (m *Machine) verify(now time.Time, n *node) {
 	m.lastID++
 	n.attempt++
-	n.probe, n.probeStart = m.lastID, now
+	n.probe = m.lastID
+	n.probeStart = now
 	m.emit(Verify{ID: n.probe, Node: n.name, Helpers: m.helpers(now, n)})
 }
 
@@ -203,14 +206,17 @@ func (m *Machine) backOff(now time.Time, n *node) {
 		n.backoff = 0
 	}
 	n.backoff = min(max(2*n.backoff, retryInterval), maxBackoff)
-	n.refuted, n.next = now, now.Add(n.backoff)
+	n.refuted = now
+	n.next = now.Add(n.backoff)
 }
 
 func (m *Machine) handleAgentGone(now time.Time, n *node, confirmed bool) {
-	n.silentSince, n.rounds = time.Time{}, 0
+	n.silentSince = time.Time{}
+	n.rounds = 0
 	n.next = now.Add(goneInterval)
 	if n.state != Gone {
-		n.state, n.until = Gone, now.Add(m.rules.Grace)
+		n.state = Gone
+		n.until = now.Add(m.rules.Grace)
 		n.suspected = false
 		m.emit(GoneUntil{Node: n.name, Until: n.until})
 		m.trackUncommitted(now, n)
@@ -238,7 +244,8 @@ func (m *Machine) handleSilence(now time.Time, n *node, ev Probed, silent []stri
 	// If no helper answered, this leader is probably the isolated node. If the leader could not
 	// send its own probe, a single helper's result is not enough.
 	if len(silent) == 0 || ev.Self != Silent && len(silent) < 2 {
-		n.silentSince, n.rounds = time.Time{}, 0
+		n.silentSince = time.Time{}
+		n.rounds = 0
 		return
 	}
 	if n.silentSince.IsZero() {
@@ -272,7 +279,8 @@ func (m *Machine) requiredRounds(n *node) int {
 // handleTwoNodes handles silence in a cluster of two nodes, where there is no helper.
 func (m *Machine) handleTwoNodes(now time.Time, n *node, ev Probed) {
 	if ev.Self != Silent {
-		n.silentSince, n.rounds = time.Time{}, 0
+		n.silentSince = time.Time{}
+		n.rounds = 0
 		return
 	}
 	n.rounds++
@@ -300,10 +308,17 @@ func (m *Machine) declare(now time.Time, n *node, why string, silent []string) {
 		Why: why, Since: n.since, Reporters: m.reporters(now, n),
 		StreamClosed: n.stream == streamClosed, Silent: silent, Rounds: n.rounds,
 	}
-	n.state, n.suspected, m.live = Lost, false, -1
-	n.since, n.silentSince, n.until, n.reports, n.rounds = time.Time{}, time.Time{}, time.Time{}, nil, 0
+	n.state = Lost
+	n.suspected = false
+	m.live = -1
+	n.since = time.Time{}
+	n.silentSince = time.Time{}
+	n.until = time.Time{}
+	n.reports = nil
+	n.rounds = 0
 	if n.stream == streamOpen { // the node may recover without ever closing the stream
-		n.since, n.next = now, now.Add(maxBackoff)
+		n.since = now
+		n.next = now.Add(maxBackoff)
 	}
 	m.breaker.lost++
 	m.emit(Declare{Node: n.name, Evidence: e})

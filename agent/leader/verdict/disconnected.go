@@ -17,7 +17,9 @@ const yieldAfter = 10 * time.Second
 func (m *Machine) handleDisconnected(now time.Time, n *node, ev Probed) {
 	m.clear(now, n)
 	m.backOff(now, n)
-	n.reports, n.silentSince, n.rounds = nil, time.Time{}, 0
+	n.reports = nil
+	n.silentSince = time.Time{}
+	n.rounds = 0
 	if n.disconnectedAt.IsZero() || now.Before(n.disconnectedAt.Add(m.rules.Apart)) {
 		return // the node may be about to connect
 	}
@@ -26,7 +28,8 @@ func (m *Machine) handleDisconnected(now time.Time, n *node, ev Probed) {
 		return
 	}
 	if n.state != Gone {
-		n.state, n.until = Gone, n.disconnectedAt.Add(m.rules.Grace)
+		n.state = Gone
+		n.until = n.disconnectedAt.Add(m.rules.Grace)
 		m.emit(GoneUntil{Node: n.name, Until: n.until, Apart: true})
 		m.trackUncommitted(now, n)
 	}
@@ -72,9 +75,11 @@ func (m *Machine) yield(now time.Time, ev Probed) {
 // handleUDPBlocked records that a node's agent answers RPCs but not UDP datagrams. The node's
 // observers will keep reporting it, so their reports are ignored while the node's stream is open.
 func (m *Machine) handleUDPBlocked(now time.Time, n *node) {
-	reports, wasBlocked := n.reports, n.udpBlocked
+	reports := n.reports
+	wasBlocked := n.udpBlocked
 	m.refute(now, n)
-	n.reports, n.udpBlocked = reports, len(reports) > 0
+	n.reports = reports
+	n.udpBlocked = len(reports) > 0
 	if n.udpBlocked && !wasBlocked {
 		m.emit(Unheard{Node: n.name})
 	}

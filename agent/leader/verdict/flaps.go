@@ -43,7 +43,8 @@ func (f *flaps) leak(now time.Time) {
 	f.leaked = f.leaked.Add(time.Duration(expired) * flapLeak)
 	f.points -= expired
 	if f.points <= 0 {
-		f.points, f.leaked = 0, now
+		f.points = 0
+		f.leaked = now
 	}
 }
 

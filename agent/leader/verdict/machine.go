@@ -78,7 +78,8 @@ func (m *Machine) Deadline() time.Time { return m.wake }
 // Step handles an event and returns the actions to perform, in order. now must never decrease
 // between calls.
 func (m *Machine) Step(now time.Time, ev Event) []Action {
-	m.out, m.live = nil, -1
+	m.out = nil
+	m.live = -1
 	m.compensateStall(now)
 	switch ev := ev.(type) {
 	case Term:
@@ -133,7 +134,8 @@ func (m *Machine) compensateStall(now time.Time) {
 }
 
 func (m *Machine) term(now time.Time) {
-	m.leading, m.judgeAt = true, now.Add(m.rules.Settle)
+	m.leading = true
+	m.judgeAt = now.Add(m.rules.Settle)
 	m.connectAt = m.judgeAt.Add(m.rules.Connect)
 	m.yieldAt = m.connectAt.Add(yieldAfter)
 	if m.breaker.tripped {
@@ -212,7 +214,8 @@ func (m *Machine) report(now time.Time, ev Report) {
 		return
 	}
 	if n.reports == nil {
-		n.reports, n.hostSilentAt = map[string]time.Time{}, map[string]time.Time{}
+		n.reports = map[string]time.Time{}
+		n.hostSilentAt = map[string]time.Time{}
 	}
 	if _, exists := n.reports[ev.Reporter]; !exists {
 		n.next = time.Time{} // a new reporter cancels the backoff
@@ -230,7 +233,9 @@ func (m *Machine) closed(now time.Time, ev StreamClosed) {
 	if n == nil || n.name == m.self {
 		return
 	}
-	n.stream, n.next, n.udpBlocked = streamClosed, time.Time{}, false
+	n.stream = streamClosed
+	n.next = time.Time{}
+	n.udpBlocked = false
 	if n.disconnectedAt.IsZero() {
 		n.disconnectedAt = now
 	}
@@ -246,11 +251,13 @@ func (m *Machine) opened(now time.Time, ev StreamOpen) {
 	if n == nil || n.name == m.self {
 		return
 	}
-	n.stream, n.disconnectedAt = streamOpen, time.Time{}
+	n.stream = streamOpen
+	n.disconnectedAt = time.Time{}
 	n.epoch = max(n.epoch, ev.Epoch)
 	m.activate(n)
 	if n.state == Lost { // also verify UDP connectivity before the node gets Pods again
-		n.since, n.next = now, time.Time{}
+		n.since = now
+		n.next = time.Time{}
 		return
 	}
 	m.answered(now, n)
@@ -261,15 +268,21 @@ func (m *Machine) answered(now time.Time, n *node) {
 	m.clear(now, n)
 	if n.state != OK {
 		lost := n.state == Lost
-		n.state, m.live = OK, -1
+		n.state = OK
+		m.live = -1
 		m.emit(Return{Node: n.name})
 		m.trackUncommitted(now, n)
 		if lost {
 			m.flapped(now, n, 2)
 		}
 	}
-	n.reports, n.suspected, n.since, n.silentSince, n.until = nil, false, time.Time{}, time.Time{}, time.Time{}
-	n.probe, n.rounds = 0, 0
+	n.reports = nil
+	n.suspected = false
+	n.since = time.Time{}
+	n.silentSince = time.Time{}
+	n.until = time.Time{}
+	n.probe = 0
+	n.rounds = 0
 }
 
 // clear withdraws a suspicion.

@@ -248,7 +248,9 @@ func (w *world) members() {
 // lead makes a node the leader; all others connect to it within half a second.
 func (w *world) lead(name string) {
 	w.term++
-	w.leader, w.machine, w.ticking = name, New(name, Defaults()), time.Time{}
+	w.leader = name
+	w.machine = New(name, Defaults())
+	w.ticking = time.Time{}
 	w.members()
 	w.step(Term{})
 	term := w.term
@@ -352,12 +354,15 @@ func (w *world) probe(to *simNode, start time.Time) (Outcome, time.Time) {
 
 func (w *world) powerOff(name string) {
 	n := w.nodes[name]
-	n.hostUp, n.agentUp, n.died = false, false, w.now
+	n.hostUp = false
+	n.agentUp = false
+	n.died = w.now
 }
 
 func TestNoFalseLossUnderPacketLossAndStalls(t *testing.T) {
 	t.Parallel()
-	steps, gone := 0, 0
+	steps := 0
+	gone := 0
 	for seed := range seeds(20) {
 		size := []int{3, 4, 5, 9, 20}[seed%5]
 		w := newWorld(seed, size, 0.05)

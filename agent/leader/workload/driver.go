@@ -79,7 +79,8 @@ func (d *Driver) Controller(name string) *controller.Controller {
 }
 
 func (d *Driver) clear() {
-	d.byUID, d.uids = map[string]state.Key{}, map[state.Key]string{}
+	d.byUID = map[string]state.Key{}
+	d.uids = map[state.Key]string{}
 	if d.cfg.Clear != nil {
 		d.cfg.Clear()
 	}
@@ -105,7 +106,8 @@ func (d *Driver) put(key state.Key, row *state.Row) error {
 			return err
 		}
 	}
-	d.uids[key], d.byUID[row.UID] = row.UID, key
+	d.uids[key] = row.UID
+	d.byUID[row.UID] = key
 	d.Queue.Add(key)
 	if resized {
 		d.cfg.Budgets.MarkStale(key.Namespace)

@@ -23,7 +23,8 @@ func TestTemplateNodeName(t *testing.T) {
 	t.Parallel()
 	const node = "n4"
 	set := func(s *appsv1.StatefulSet) {
-		s.Spec.Template.Spec.NodeName, s.Spec.PodManagementPolicy = node, appsv1.ParallelPodManagement
+		s.Spec.Template.Spec.NodeName = node
+		s.Spec.PodManagementPolicy = appsv1.ParallelPodManagement
 	}
 	for name, put := range map[string]func(*leadertest.World){
 		"Deployment":  func(w *leadertest.World) { w.Deploy("web", 3, "web:v1", onNode(node)) },
@@ -31,14 +32,17 @@ func TestTemplateNodeName(t *testing.T) {
 		"claims":      func(w *leadertest.World) { w.PutStatefulSet("web", 3, "web:v1", set, leadertest.ClaimTemplate("1Gi")) },
 		"Job": func(w *leadertest.World) {
 			w.PutJob("web", "web:v1", func(j *batchv1.JobSpec) {
-				j.Template.Spec.NodeName, j.Parallelism, j.Completions = node, new(int32(3)), new(int32(3))
+				j.Template.Spec.NodeName = node
+				j.Parallelism = new(int32(3))
+				j.Completions = new(int32(3))
 			})
 		},
 		"ReplicaSet": func(w *leadertest.World) {
 			w.PutReplicaSet("web", 0, "web:v1")
 			w.Settle()
 			s := leadertest.Decode[appsv1.ReplicaSet](w, leadertest.MustGet(w, state.Key{Kind: object.KindReplicaSet, Namespace: "default", Name: "web"}))
-			s.Spec.Template.Spec.NodeName, s.Spec.Replicas = node, new(int32(3))
+			s.Spec.Template.Spec.NodeName = node
+			s.Spec.Replicas = new(int32(3))
 			w.Put(s)
 		},
 	} {
@@ -50,7 +54,8 @@ func TestTemplateNodeName(t *testing.T) {
 					t.Errorf("before the node joins, the Pods are pending with %q, want the node's name", got)
 				}
 				w.Join(node, func(n *corev1.Node) {
-					n.Spec.Unschedulable, n.Spec.Taints = true, []corev1.Taint{{Key: "storage", Effect: corev1.TaintEffectNoSchedule}}
+					n.Spec.Unschedulable = true
+					n.Spec.Taints = []corev1.Taint{{Key: "storage", Effect: corev1.TaintEffectNoSchedule}}
 				})
 				w.Advance(5 * time.Second)
 				if got, want := w.PodsByNode(), map[string]int{node: 3}; !maps.Equal(got, want) {
@@ -82,7 +87,10 @@ func TestPodsThatPredateNodeNameStay(t *testing.T) {
 		w.Settle()
 		w.StopLeader()
 		old := w.OnlyPod()
-		old.Spec.NodeName, old.Spec.Affinity, old.Spec.Tolerations, old.Status.Conditions = "n1", nil, nil, nil
+		old.Spec.NodeName = "n1"
+		old.Spec.Affinity = nil
+		old.Spec.Tolerations = nil
+		old.Status.Conditions = nil
 		w.Put(old)
 		w.StartLeader()
 		w.Advance(time.Minute)

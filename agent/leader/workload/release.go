@@ -125,7 +125,8 @@ func (p *Proposal) AdoptRevisions(store *state.Store, owner object.Object, selec
 		if err := p.Put(rev, row.Version); err != nil {
 			return false, err
 		}
-		p.RequeueAfter, adopted = time.Nanosecond, true
+		p.RequeueAfter = time.Nanosecond
+		adopted = true
 	}
 	return adopted, nil
 }

@@ -50,7 +50,9 @@ func LoadRevisions(t *controller.Term, owner object.Object, template *corev1.Pod
 	if i := slices.IndexFunc(out.All, func(r *Revision) bool { return r.Name == name }); i >= 0 {
 		out.Desired = out.All[i]
 		if out.Desired.Spec.Number < newest {
-			out.Desired.Spec.Number, out.Desired.Changed, out.Reverted = newest+1, true, true
+			out.Desired.Spec.Number = newest + 1
+			out.Desired.Changed = true
+			out.Reverted = true
 			out.All = append(slices.Delete(out.All, i, i+1), out.Desired)
 		}
 		if cause := owner.GetAnnotations()[object.AnnotationCause]; cause != "" && object.SetCause(out.Desired.Revision, cause) {
@@ -107,9 +109,12 @@ func (r *Revisions) Write(out *Proposal, counts map[string]object.RevisionStatus
 			out.Ops = append(out.Ops, object.Delete(object.KeyOf(rev.Revision), rev.Version)) //nolint:forbidigo // clients cannot add finalizers to a Revision
 			continue
 		}
-		s, c := &rev.Status, counts[rev.Name]
+		s := &rev.Status
+		c := counts[rev.Name]
 		if s.Replicas != c.Replicas || s.ReadyReplicas != c.ReadyReplicas || s.AvailableReplicas != c.AvailableReplicas {
-			s.Replicas, s.ReadyReplicas, s.AvailableReplicas = c.Replicas, c.ReadyReplicas, c.AvailableReplicas
+			s.Replicas = c.Replicas
+			s.ReadyReplicas = c.ReadyReplicas
+			s.AvailableReplicas = c.AvailableReplicas
 			rev.Changed = true
 		}
 		if !rev.Changed {

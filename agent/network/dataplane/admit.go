@@ -68,7 +68,8 @@ func (t *DataPlane) submit(ctx context.Context, p *podChange) error {
 	batch := t.pending.take()
 	err := t.applyPodChanges(context.WithoutCancel(ctx), batch) // the batch includes other callers' Pods
 	for _, c := range batch {
-		c.done, c.err = true, err
+		c.done = true
+		c.err = err
 	}
 	return err
 }
@@ -106,7 +107,8 @@ func (t *DataPlane) applyPodChanges(ctx context.Context, batch []*podChange) err
 	if len(before) == 0 || !t.initialized {
 		return nil
 	}
-	pods, aliases := t.pods(), t.aliases()
+	pods := t.pods()
+	aliases := t.aliases()
 	change := loadbalancer.Change{LocalPods: &pods, Aliases: &aliases, Put: map[loadbalancer.Frontend]loadbalancer.Service{}}
 	if len(t.model.policies) > 0 {
 		policy := t.policy()

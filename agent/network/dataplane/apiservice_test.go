@@ -14,7 +14,9 @@ func TestAPIServiceLeadsToLocalAgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
 		svc := web()
-		svc.Name, svc.Labels, svc.Spec.Selector = networking.APIServiceName, networking.APIServiceLabels(), nil
+		svc.Name = networking.APIServiceName
+		svc.Labels = networking.APIServiceLabels()
+		svc.Spec.Selector = nil
 		w.put(svc)
 		w.expectEqual("endpoints", "[192.0.2.1:30021]", w.endpointsOf(vip))
 		svc.Labels = nil
@@ -48,7 +50,9 @@ func TestStoppingAgentHoldsAPIConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
 		svc := web()
-		svc.Name, svc.Labels, svc.Spec.Selector = networking.APIServiceName, networking.APIServiceLabels(), nil
+		svc.Name = networking.APIServiceName
+		svc.Labels = networking.APIServiceLabels()
+		svc.Spec.Selector = nil
 		w.put(svc)
 		synctest.Wait()
 		ctx, cancel := context.WithCancel(t.Context())

@@ -114,7 +114,8 @@ func (t *DataPlane) Backends(add, drop []string) map[string]*router.Backend {
 		if f.watched[key] == nil {
 			f.watched[key] = map[string]*watchedBackend{}
 		}
-		f.watched[key][name], f.dirty[key] = &watchedBackend{port: port}, true
+		f.watched[key][name] = &watchedBackend{port: port}
+		f.dirty[key] = true
 	}
 	out := map[string]*router.Backend{}
 	for key := range f.dirty {
@@ -126,7 +127,8 @@ func (t *DataPlane) Backends(add, drop []string) map[string]*router.Backend {
 				b = t.backend(t.model.services[key], w)
 			}
 			if w.last == nil || !sameBackend(w.last, b) {
-				out[name], w.last = b, b
+				out[name] = b
+				w.last = b
 			}
 		}
 	}
@@ -165,7 +167,8 @@ func (t *DataPlane) touchAllBackends() {
 // ExternalName Service gets no endpoints, because the router would otherwise connect from the node
 // to an address that the Service's author controls.
 func (t *DataPlane) backend(s *service, w *watchedBackend) *router.Backend {
-	b, nodes := &router.Backend{}, map[netip.AddrPort]string{}
+	b := &router.Backend{}
+	nodes := map[netip.AddrPort]string{}
 	if s != nil && s.Spec.Type != corev1.ServiceTypeExternalName {
 		port := servicePort(s, w.port)
 		targets := func(list []candidate) []netip.AddrPort { return t.backendTargets(s, port, w.port, list) }

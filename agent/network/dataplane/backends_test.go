@@ -39,12 +39,14 @@ func TestBackendFollowsEndpoints(t *testing.T) {
 		if b := w.dp.Backends([]string{webBackend}, nil)[webBackend]; b == nil || len(b.Endpoints) > 0 {
 			t.Fatalf("backend of a missing Service = %v, want an empty backend", b)
 		}
-		first, second := testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2", unready: true}
+		first := testEndpoint{addr: "10.64.0.1", node: "n1"}
+		second := testEndpoint{addr: "10.64.1.1", node: "n2", unready: true}
 		w.put(web(), slice(first, second))
 		w.expectBackend("one endpoint is ready", "[10.64.0.1:8080] down []")
 		w.put(slice(first))
 		w.expectBackend("the unready endpoint is deleted", "unchanged")
-		first.terminating, first.serving = true, true
+		first.terminating = true
+		first.serving = true
 		w.put(slice(first, second))
 		w.expectBackend("only a terminating endpoint is serving", "unchanged")
 		second.unready = false
@@ -82,8 +84,10 @@ func TestBackendPorts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newFixture(t)
-				s, endpoints := web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"})
-				s.Spec.Ports[0].Name, *endpoints.Ports[0].Name = "http", "http"
+				s := web()
+				endpoints := slice(testEndpoint{addr: "10.64.0.1", node: "n1"})
+				s.Spec.Ports[0].Name = "http"
+				*endpoints.Ports[0].Name = "http"
 				tt.edit(s)
 				w.put(s, endpoints)
 				w.expectEqual("backend", tt.want, func() any {
@@ -105,8 +109,10 @@ func TestBackendOmitsHostAddresses(t *testing.T) {
 		for _, addr := range []string{"127.0.0.1", "169.254.0.9", "0.0.0.0", "192.0.2.1", "10.96.0.9", "10.64.0.9", "198.51.100.7"} {
 			endpoints = append(endpoints, testEndpoint{addr: addr})
 		}
-		s, manual := web(), slice(endpoints...)
-		s.Spec.Selector, manual.OwnerReferences = nil, nil
+		s := web()
+		manual := slice(endpoints...)
+		s.Spec.Selector = nil
+		manual.OwnerReferences = nil
 		w.put(s, manual)
 		w.expectBackend("selectorless Service", "[198.51.100.7:8080] down []")
 	})
@@ -117,7 +123,8 @@ func TestBackendMarksUnreachableEndpointsDown(t *testing.T) {
 		w := newFixture(t)
 		synctest.Wait()
 		w.dp.Backends([]string{webBackend}, nil)
-		local, remote := testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}
+		local := testEndpoint{addr: "10.64.0.1", node: "n1"}
+		remote := testEndpoint{addr: "10.64.1.1", node: "n2"}
 		n2 := testNode("n2", "192.0.2.2", "10.64.1.0/24")
 		const both, removed, down = "[10.64.0.1:8080 10.64.1.1:8080] down []", "[10.64.0.1:8080] down []", "[10.64.0.1:8080] down [10.64.1.1:8080]"
 		w.put(n2, web(), slice(local, remote))
@@ -145,7 +152,8 @@ func TestBackendMarksUnreachableEndpointsDown(t *testing.T) {
 
 func TestAckWaitsForRouter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		applied, sent := make(chan struct{}), make(chan uint64, 1)
+		applied := make(chan struct{})
+		sent := make(chan uint64, 1)
 		a := newAcks(func(context.Context) { <-applied }, func(_ context.Context, index uint64) error {
 			sent <- index
 			return nil

@@ -101,7 +101,8 @@ func (t *DataPlane) members(s *service) (running, terminating []candidate) {
 // targets returns the endpoints that get new connections, and the fallback endpoints to use if none
 // is ready. A Compose service prefers healthy Pods, and uses unhealthy ones as a last resort.
 func (t *DataPlane) targets(s *service) (ready, fallback []candidate) {
-	ready, fallback = t.candidates(s), t.terminatingEndpoints(s)
+	ready = t.candidates(s)
+	fallback = t.terminatingEndpoints(s)
 	if t.wakeable(s) { // clients wait for a new Pod rather than use one that is about to stop
 		if s.Annotations[autoscaling.AnnotationOnDemand] == autoscaling.OnDemandClosing {
 			return nil, nil
@@ -174,7 +175,8 @@ func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
 	}
 	scope := &dns.Scope{Namespace: s.Namespace, Service: s.Spec.Selector[labelService]}
 	members := candidateAddrs(running)
-	prefix, replicas := s.Annotations[networking.AnnotationReplicaPrefix], replicaAddrs(s, len(running))
+	prefix := s.Annotations[networking.AnnotationReplicaPrefix]
+	replicas := replicaAddrs(s, len(running))
 	// Resolve to the replica addresses only if several Pods get connections. A Pod that is still
 	// starting during a rolling update does not turn the service into a scaled one.
 	addrs := e.Addrs
@@ -248,7 +250,8 @@ func (t *DataPlane) aliases() []loadbalancer.Alias {
 				if m.Addr.IsValid() && l.namespace == s.Namespace {
 					alias.Addr = m.Addr
 				}
-				out, from = append(out, alias), nil
+				out = append(out, alias)
+				from = nil
 			}
 		}
 	}

@@ -17,7 +17,8 @@ import (
 
 func composeService() *corev1.Service {
 	s := web()
-	s.Spec.Type, s.Spec.Ports = corev1.ServiceTypeClusterIP, nil
+	s.Spec.Type = corev1.ServiceTypeClusterIP
+	s.Spec.Ports = nil
 	s.Annotations = map[string]string{networking.AnnotationAllPorts: "true", networking.AnnotationNetworkNames: "front/web"}
 	return s
 }

@@ -63,7 +63,8 @@ func (p *conflictProber) startIfDue(c lease.Claim) {
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		last.done, last.conflict = true, mac.String()
+		last.done = true
+		last.conflict = mac.String()
 	})
 }
 

@@ -49,7 +49,8 @@ func (l *sharedLink) requestLeases(_ context.Context, claims, _ []lease.Claim) (
 
 func TestNewAddressIsProbedBeforeUse(t *testing.T) {
 	t.Parallel()
-	addr, other := netip.MustParseAddr("192.0.2.50"), net.HardwareAddr{2, 0, 0, 0, 0, 7}
+	addr := netip.MustParseAddr("192.0.2.50")
+	other := net.HardwareAddr{2, 0, 0, 0, 0, 7}
 	for name, tt := range map[string]struct {
 		other                           net.HardwareAddr
 		unverified, unprobed            bool

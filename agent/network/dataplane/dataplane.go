@@ -335,11 +335,13 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 		change.Nodes = &nodes
 		t.peers = t.returnPeers()
 		t.tunnels = t.tunneled()
-		change.Peers, change.Tunneled = &t.peers, &t.tunnels
+		change.Peers = &t.peers
+		change.Tunneled = &t.tunnels
 	}
 	if diff.ownBlocks && t.cfg.SelfTest {
 		pods := t.pods()
-		change.LocalPods, change.Put = &pods, map[loadbalancer.Frontend]loadbalancer.Service{}
+		change.LocalPods = &pods
+		change.Put = map[loadbalancer.Frontend]loadbalancer.Service{}
 		t.addProbeService(change.Put)
 	}
 	if diff.ownBlocks {
@@ -348,8 +350,11 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 	}
 	routerMoved := false
 	if diff.pools {
-		all, api := t.model.floating(), t.model.apiFloating()
-		change.Floating, change.AgentFloating, routerMoved = &all, &api, t.changeRouterFrontends(&change)
+		all := t.model.floating()
+		api := t.model.apiFloating()
+		change.Floating = &all
+		change.AgentFloating = &api
+		routerMoved = t.changeRouterFrontends(&change)
 	}
 	t.touchIsolatedBackends(diff.policies)
 	if len(diff.policies) > 0 || (diff.nodes || diff.gateways || routerMoved) && len(t.model.policies) > 0 {
@@ -378,7 +383,8 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 func (t *DataPlane) initialize(ctx context.Context) {
 	t.setOverlay(ctx)
 	maps.DeleteFunc(t.demands, func(key state.Key, _ *demand) bool { return t.model.services[key] == nil })
-	t.peers, t.tunnels = t.returnPeers(), t.tunneled()
+	t.peers = t.returnPeers()
+	t.tunnels = t.tunneled()
 	cfg := loadbalancer.Config{
 		Pods: t.cfg.Ranges.Pods(), Services: t.cfg.Ranges.Services(), Resolver: Resolver, Tunnel: object.TunnelPort, TunnelID: t.cfg.Network, TunnelLink: overlay.VXLANLink, Tunneled: t.tunnels,
 		EncryptedLink: t.encryptedLink(), Nodes: t.model.addresses(), LocalPods: t.pods(), Policy: t.policy(), Peers: t.peers, Floating: t.model.floating(), Frontends: map[loadbalancer.Frontend]loadbalancer.Service{},
@@ -418,7 +424,8 @@ func (t *DataPlane) initialize(ctx context.Context) {
 // change recomputes the given Services, adds the differences to change and applies it.
 func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, services []state.Key) {
 	t.touchBackends(services...)
-	put, deleted := map[string]dns.Entry{}, []string(nil)
+	put := map[string]dns.Entry{}
+	var deleted []string
 	if change.Put == nil {
 		change.Put = map[loadbalancer.Frontend]loadbalancer.Service{}
 	}
@@ -515,7 +522,8 @@ func (t *DataPlane) watchGossip(ctx context.Context) error {
 				services = append(services, t.model.servicesOn(name)...)
 			}
 		}
-		t.suspect, t.readiness = suspects, reports
+		t.suspect = suspects
+		t.readiness = reports
 		t.backends.setSuspects(suspects)
 		if t.initialized && len(services) > 0 {
 			t.change(ctx, &loadbalancer.Change{}, unique(services))
@@ -549,7 +557,9 @@ func (t *DataPlane) setOverlay(ctx context.Context) {
 		}
 	}
 	if t.cfg.Key != nil {
-		cfg.Encrypt, cfg.PrivateKey, cfg.WireGuardPort = true, [32]byte(t.cfg.Key.Bytes()), object.WireGuardPort
+		cfg.Encrypt = true
+		cfg.PrivateKey = [32]byte(t.cfg.Key.Bytes())
+		cfg.WireGuardPort = object.WireGuardPort
 	}
 	mtu := t.MTU()
 	err := t.cfg.Overlay.Set(ctx, cfg)

@@ -233,7 +233,9 @@ type testEndpoint struct {
 }
 
 func slice(endpoints ...testEndpoint) *discoveryv1.EndpointSlice {
-	name, port, tcp := "", int32(8080), corev1.ProtocolTCP
+	name := ""
+	port := int32(8080)
+	tcp := corev1.ProtocolTCP
 	s := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: "web-1", Namespace: "default", Labels: map[string]string{object.LabelServiceName: "web"}, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(web())},
@@ -280,7 +282,8 @@ func TestServiceRoutesToReadyEndpoints(t *testing.T) {
 		w.expectEqual("flushed connections", "[{10.64.0.1 udp} {10.64.1.1 udp} {10.64.1.2 }]", w.flushed)
 		local := web()
 		policy := corev1.ServiceInternalTrafficPolicyLocal
-		local.Spec.InternalTrafficPolicy, local.Spec.ExternalTrafficPolicy = &policy, corev1.ServiceExternalTrafficPolicyLocal
+		local.Spec.InternalTrafficPolicy = &policy
+		local.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 		w.put(local, slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}))
 		w.expectEqual("Local traffic policy", at("10.64.0.1"), w.endpointsOf(vip))
 		if s := w.table.Config().Frontends[port]; !s.PreserveSource || !s.Silent {
@@ -315,10 +318,13 @@ func TestReadinessReportOverridesStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
 		headless := web()
-		headless.Name, headless.Spec.ClusterIP, headless.Spec.Type = "all", corev1.ClusterIPNone, corev1.ServiceTypeClusterIP
+		headless.Name = "all"
+		headless.Spec.ClusterIP = corev1.ClusterIPNone
+		headless.Spec.Type = corev1.ServiceTypeClusterIP
 		headless.Spec.Ports[0].NodePort = 0
 		all := slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"})
-		all.Name, all.Labels[object.LabelServiceName] = "all-1", "all"
+		all.Name = "all-1"
+		all.Labels[object.LabelServiceName] = "all"
 		w.put(web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.1.2", node: "n2", unready: true}), headless, all)
 		dnsAddrs := func() any { return w.names.Entries()[object.KeyOf(headless).String()].Addrs }
 		w.reportReadiness("n2", nil, []types.UID{"10.64.1.1"})
@@ -373,7 +379,8 @@ func TestPeersFollowNodes(t *testing.T) {
 			return fmt.Sprint(cfg.Peers[0].Name, " ", cfg.Peers[0].Addr, " ", cfg.Peers[0].Blocks)
 		})
 		w.expectEqual("node addresses", "[192.0.2.1 192.0.2.2]", func() any { return w.table.Config().Nodes })
-		encrypted, key := testNode("n2", "192.0.2.2", "10.64.1.0/24"), [32]byte{1, 2, 3}
+		encrypted := testNode("n2", "192.0.2.2", "10.64.1.0/24")
+		key := [32]byte{1, 2, 3}
 		encrypted.Annotations[object.AnnotationTunnelKey] = base64.StdEncoding.EncodeToString(key[:])
 		w.put(encrypted)
 		w.expectEqual("peer key", key, func() any { return w.overlay.Config().Peers[0].Key })

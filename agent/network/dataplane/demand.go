@@ -104,7 +104,8 @@ func (t *DataPlane) connectionHeld(f loadbalancer.Frontend, port uint16) {
 	defer t.mu.Unlock()
 	for key, d := range t.demands {
 		if t.model.services[key].frontends[f].Hold {
-			d.held[f], d.requested = port, d.requested || d.phase == noPod
+			d.held[f] = port
+			d.requested = d.requested || d.phase == noPod
 			t.demandChanged.Notify()
 		}
 	}

@@ -85,7 +85,8 @@ func TestConnectionWaitsForPod(t *testing.T) {
 
 		w.put(onDemand(autoscaling.OnDemandClosing))
 		w.expect("about to sleep", "hold true, wakeable true, endpoints 0, wakes 1")
-		endpoint.terminating, endpoint.serving = true, true
+		endpoint.terminating = true
+		endpoint.serving = true
 		w.put(onDemand(autoscaling.OnDemand), slice(endpoint))
 		w.dp.WakeBackend(webBackend)
 		w.expect("a request arrives while the Pod stops", "hold true, wakeable true, endpoints 0, wakes 2")

@@ -27,12 +27,14 @@ func (t *DataPlane) addExternalFrontends(out map[loadbalancer.Frontend]loadbalan
 	entry := svc
 	entry.External = true
 	if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
-		entry.Endpoints, entry.Silent = local, true
+		entry.Endpoints = local
+		entry.Silent = true
 	}
 	for _, u := range t.model.uses(object.KeyOf(s.Service)) {
 		at := entry
 		if u.Node != t.cfg.Node { // only traffic from this node and its Pods hits this frontend
-			at.Endpoints, at.Silent = svc.Endpoints, svc.Silent
+			at.Endpoints = svc.Endpoints
+			at.Silent = svc.Silent
 		}
 		out[loadbalancer.Frontend{Addr: u.Address, Protocol: f.Protocol, Port: f.Port}] = at
 	}
@@ -80,7 +82,8 @@ func (t *DataPlane) restoreServicePorts(change *loadbalancer.Change) {
 				if change.Put == nil {
 					change.Put = map[loadbalancer.Frontend]loadbalancer.Service{}
 				}
-				change.Put[f], change.Delete = svc, remove(change.Delete, f)
+				change.Put[f] = svc
+				change.Delete = remove(change.Delete, f)
 			}
 		}
 	}
@@ -115,7 +118,8 @@ func samePeers(a, b []loadbalancer.Peer) bool {
 func (t *DataPlane) NodeAddresses() []corev1.NodeAddress {
 	out := t.floating.networks.list()
 	t.mu.Lock()
-	returns, blocks := t.initialized && t.cfg.Key == nil && t.cfg.Table.ReturnsReplies(), t.model.nodes[t.cfg.Node].blocks
+	returns := t.initialized && t.cfg.Key == nil && t.cfg.Table.ReturnsReplies()
+	blocks := t.model.nodes[t.cfg.Node].blocks
 	t.mu.Unlock()
 	if returns && len(blocks) > 0 {
 		out = append(out, corev1.NodeAddress{Type: networking.AddressReturn, Address: blocks[0].Addr().String()})

@@ -51,7 +51,8 @@ func TestExternalFrontends(t *testing.T) {
 		w.expectEqual("shortcut for other nodes' addresses", "192.0.2.2 80 "+all+"[] false, invalid IP 80 "+all+"[] false", w.externalFrontends)
 
 		s := loadBalancerService("192.0.2.1")
-		s.Spec.ExternalTrafficPolicy, s.Spec.LoadBalancerSourceRanges = corev1.ServiceExternalTrafficPolicyLocal, []string{" 203.0.113.7/24"}
+		s.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
+		s.Spec.LoadBalancerSourceRanges = []string{" 203.0.113.7/24"}
 		w.put(s)
 		w.expectEqual("Local policy with source ranges", "invalid IP 80 [10.64.0.5:8080][203.0.113.0/24] true", w.externalFrontends)
 
@@ -162,7 +163,8 @@ func TestSourceRangesApplyToTheNodePort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
 		s := loadBalancerService()
-		s.Spec.Ports[0].NodePort, s.Spec.LoadBalancerSourceRanges = 30080, []string{"203.0.113.0/24"}
+		s.Spec.Ports[0].NodePort = 30080
+		s.Spec.LoadBalancerSourceRanges = []string{"203.0.113.0/24"}
 		w.put(s)
 		w.expectEqual("the node port is restricted", "[203.0.113.0/24]", func() any {
 			return fmt.Sprint(w.table.Config().Frontends[loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 30080}].Sources)

@@ -27,7 +27,8 @@ func (m *model) putGateway(key state.Key, g *ingress.GatewayAddress, n *modelDif
 	}
 	if g != nil {
 		service := gatewayService(g)
-		m.gateways[key], m.gatewayPorts[service] = g, g.Status.Ports
+		m.gateways[key] = g
+		m.gatewayPorts[service] = g.Status.Ports
 		if m.services[service] != nil {
 			touched[service] = true
 		}

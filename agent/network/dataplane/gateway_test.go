@@ -20,7 +20,8 @@ func TestGatewayServiceLeadsToLocalRouter(t *testing.T) {
 		w := newFixture(t)
 		addr, local := netip.MustParseAddr("10.96.0.7"), netip.MustParseAddr("10.64.0.1")
 		svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "web-gateway", Namespace: "default"}}
-		svc.Spec.ClusterIP, svc.Spec.Ports = addr.String(), []corev1.ServicePort{{Port: 80}}
+		svc.Spec.ClusterIP = addr.String()
+		svc.Spec.Ports = []corev1.ServicePort{{Port: 80}}
 		object.Default(svc)
 		policy := &object.ResolvedNetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: "fence", Namespace: "default"}}
 		policy.Spec.Egress = &[]object.ResolvedRule{{Blocks: []string{"10.96.0.7/32"}}}
@@ -29,7 +30,8 @@ func TestGatewayServiceLeadsToLocalRouter(t *testing.T) {
 			t.Fatal(err)
 		}
 		g := &ingress.GatewayAddress{ObjectMeta: metav1.ObjectMeta{Name: "g"}, Spec: ingress.GatewayAddressSpec{Namespace: "default"}}
-		g.Status.Addresses, g.Status.Ports = []string{addr.String()}, []ingress.BoundPort{{GatewayPort: ingress.GatewayPort{Port: 80}, Local: 61100}}
+		g.Status.Addresses = []string{addr.String()}
+		g.Status.Ports = []ingress.BoundPort{{GatewayPort: ingress.GatewayPort{Port: 80}, Local: 61100}}
 		for _, tt := range []struct{ service, want string }{{"web-gateway", "[169.254.53.80:61100] 2"}, {"other", "[] 2"}} {
 			g.Status.Service = tt.service
 			w.put(g)

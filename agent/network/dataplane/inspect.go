@@ -37,8 +37,12 @@ const (
 func (t *DataPlane) Inspect(ctx context.Context, pods map[string]netip.Addr) (Report, error) {
 	r := Report{Paths: map[string]string{}, Unreached: map[string]string{}}
 	t.mu.Lock()
-	r.MTU, r.Services, r.Names, r.Index = t.MTU(), len(t.model.services), t.digest(), t.acks.last()
-	initialized, ports := t.initialized, t.nodePorts()
+	r.MTU = t.MTU()
+	r.Services = len(t.model.services)
+	r.Names = t.digest()
+	r.Index = t.acks.last()
+	initialized := t.initialized
+	ports := t.nodePorts()
 	for name := range t.model.nodes {
 		if name != t.cfg.Node {
 			r.Paths[name], _ = t.cfg.Overlay.Path(name)

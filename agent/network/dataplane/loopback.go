@@ -146,7 +146,10 @@ func proxyConn(ctx context.Context, from net.Conn, addr netip.AddrPort) {
 		return
 	}
 	defer to.Close()
-	defer context.AfterFunc(ctx, func() { _, _ = from.Close(), to.Close() })()
+	defer context.AfterFunc(ctx, func() {
+		_ = from.Close()
+		_ = to.Close()
+	})()
 	var wg sync.WaitGroup
 	pipe := func(out, in net.Conn) {
 		_, _ = io.Copy(out, in) // EOF and errors are both propagated as a half-close

@@ -40,10 +40,15 @@ func TestSelectorlessServiceUsesManualEndpoints(t *testing.T) {
 		w.expectEqual("only Pod addresses from the same namespace", at("10.64.1.5", "198.51.100.7"), w.endpointsOf(vip))
 
 		headless := svc.DeepCopy()
-		headless.Name, headless.Spec.Type, headless.Spec.ClusterIP, headless.Spec.Ports = "all", corev1.ServiceTypeClusterIP, corev1.ClusterIPNone, nil
+		headless.Name = "all"
+		headless.Spec.Type = corev1.ServiceTypeClusterIP
+		headless.Spec.ClusterIP = corev1.ClusterIPNone
+		headless.Spec.Ports = nil
 		named := manualSlice("198.51.100.7", "198.51.100.9")
 		host := "db-0"
-		named.Name, named.Labels[object.LabelServiceName], named.Endpoints[1].Hostname = "all-1", "all", &host
+		named.Name = "all-1"
+		named.Labels[object.LabelServiceName] = "all"
+		named.Endpoints[1].Hostname = &host
 		w.put(headless, named)
 		w.expectEqual("DNS addresses of a headless Service", "[198.51.100.7 198.51.100.9]", func() any { return w.names.Entries()[object.KeyOf(headless).String()].Addrs })
 

@@ -159,7 +159,8 @@ func (m *model) put(row *state.Row, n *modelDiff, touched map[state.Key]bool) er
 			}
 		}
 		if old := m.services[row.Key]; old != nil {
-			next.frontends, next.slices = old.frontends, old.slices
+			next.frontends = old.frontends
+			next.slices = old.slices
 		} else {
 			next.frontends = m.deletedFrontends[row.Key]
 			delete(m.deletedFrontends, row.Key)
@@ -201,7 +202,8 @@ func (m *model) remove(key state.Key, n *modelDiff, touched map[state.Key]bool) 
 	case object.KindNode:
 		if _, exists := m.nodes[key.Name]; exists {
 			delete(m.nodes, key.Name)
-			n.nodes, n.liveness = true, true
+			n.nodes = true
+			n.liveness = true
 		}
 	case object.KindService:
 		if old := m.services[key]; old != nil {
@@ -226,12 +228,14 @@ func (m *model) remove(key state.Key, n *modelDiff, touched map[state.Key]bool) 
 func newNode(obj *corev1.Node) node {
 	out := node{blocks: object.PodCIDRs(obj)}
 	if at, err := netip.ParseAddrPort(obj.Annotations[object.AnnotationAdvertise]); err == nil {
-		out.addr, out.port = at.Addr().Unmap(), at.Port()
+		out.addr = at.Addr().Unmap()
+		out.port = at.Port()
 	}
 	out.key = object.TunnelKey(obj)
 	out.returns = slices.ContainsFunc(obj.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == networking.AddressReturn })
 	if c := core.NodeCondition(obj, corev1.NodeReady); c.Status == corev1.ConditionUnknown {
-		out.lost, out.disconnected = c.Reason == object.ReasonNodeLost, c.Reason == object.ReasonDisconnected
+		out.lost = c.Reason == object.ReasonNodeLost
+		out.disconnected = c.Reason == object.ReasonDisconnected
 	}
 	out.mode = core.PodNetworkOf(obj)
 	up := core.NodeCondition(obj, corev1.NodeReady).Status == corev1.ConditionTrue || core.NodeCondition(obj, corev1.NodeReady).Reason == core.ReasonSuspect
@@ -335,7 +339,8 @@ func (m *model) collectSlices(owner state.Key) {
 // allowed returns a user-managed EndpointSlice without the endpoints that Services must not target.
 // A node may have joined, or a Pod may have been deleted, since the slice was validated.
 func (m *model) allowed(s *discoveryv1.EndpointSlice) *discoveryv1.EndpointSlice {
-	nodes, pods := m.addresses(), networking.PodAddresses(s.Annotations)
+	nodes := m.addresses()
+	pods := networking.PodAddresses(s.Annotations)
 	out := *s
 	out.Endpoints = slices.DeleteFunc(slices.Clone(s.Endpoints), func(e discoveryv1.Endpoint) bool {
 		addr, ok := endpointAddr(&e)

@@ -45,7 +45,8 @@ func (h *hostNetworks) list() []corev1.NodeAddress {
 		if list, err := readNetworks(h.host, h.ranges); err != nil {
 			h.log.Debug("cannot list subnets and gateways", "err", err)
 		} else {
-			h.cached, h.readAt = list, time.Now()
+			h.cached = list
+			h.readAt = time.Now()
 		}
 	}
 	return slices.Clone(h.cached)

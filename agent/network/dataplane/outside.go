@@ -78,11 +78,13 @@ func (t *DataPlane) resolveOutside(ctx context.Context, key state.Key, h *outsid
 			return
 		}
 		delay := lookupInterval
-		h.resolved, h.err = true, err
+		h.resolved = true
+		h.err = err
 		if err != nil {
 			delay = lookupRetry
 		} else {
-			h.addrs, h.local = addrs, local
+			h.addrs = addrs
+			h.local = local
 		}
 		t.touchBackends(key)
 		t.mu.Unlock()
@@ -147,7 +149,8 @@ func (m *model) outsideBackend(namespace, port string, h *outsideHost) *router.B
 			b.Outside.Problem = fmt.Sprintf("NetworkPolicy %s/%s does not allow connections to %s; add this rule to the policy's spec.egress: "+
 				"{to: [{ipBlock: {cidr: %s/32}}], ports: [{port: %d}]}", denial.Policies[0].Namespace, denial.Policies[0].Name, endpoint, addr, number)
 		default:
-			b.Outside.Elsewhere, b.Endpoints = true, append(b.Endpoints, endpoint)
+			b.Outside.Elsewhere = true
+			b.Endpoints = append(b.Endpoints, endpoint)
 		}
 	}
 	slices.SortFunc(b.Endpoints, netip.AddrPort.Compare)

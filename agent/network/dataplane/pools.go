@@ -99,7 +99,8 @@ func (m *model) assignment(node string) addressAssignment {
 		for _, u := range p.Status.Uses {
 			if u.Node == node {
 				out.owned = append(out.owned, lease.Claim{Addr: u.Address, Generation: u.Generation})
-				out.unverified[u.Address], out.unprobed[u.Address] = u.Unverified, !networking.Probed(p)
+				out.unverified[u.Address] = u.Unverified
+				out.unprobed[u.Address] = !networking.Probed(p)
 			} else {
 				out.others[u.Address] = u.Generation
 			}

@@ -35,7 +35,8 @@ func TestCheckHostPorts(t *testing.T) {
 			"used by a process":           {corev1.ContainerPort{HostPort: 22}, `port 22/tcp on this node is in use by "sshd" (process 7): stop that program, or choose another hostPort or node`},
 			"different host IP":           {corev1.ContainerPort{HostPort: 22, HostIP: "192.0.2.77"}, ""},
 		} {
-			err, got := w.dp.CheckHostPorts(podWithHostPorts("a", tt.port)), ""
+			err := w.dp.CheckHostPorts(podWithHostPorts("a", tt.port))
+			got := ""
 			if err != nil {
 				got = err.Error()
 			}

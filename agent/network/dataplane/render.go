@@ -37,12 +37,14 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 		svc := loadbalancer.Service{Endpoints: all, Affinity: s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP}
 		svc.Silent = networking.IsAPIService(s.Service) && t.stopping
 		if router := t.model.gatewayEndpoints(s, p); router != nil {
-			svc, local = loadbalancer.Service{Endpoints: router, PreserveSource: true}, router
+			svc = loadbalancer.Service{Endpoints: router, PreserveSource: true}
+			local = router
 		}
 		if !headless {
 			internal := svc
 			if s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal {
-				internal.Endpoints, internal.Silent = local, true
+				internal.Endpoints = local
+				internal.Silent = true
 			}
 			out[loadbalancer.Frontend{Addr: vip, Protocol: protocol, Port: port}] = internal
 		}
@@ -55,7 +57,9 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 				external.Sources = networking.SourceRanges(s.Service)
 			}
 			if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
-				external.Endpoints, external.PreserveSource, external.Silent = local, true, true
+				external.Endpoints = local
+				external.PreserveSource = true
+				external.Silent = true
 			}
 			out[nodeFrontend] = external
 		}
@@ -101,7 +105,8 @@ func (t *DataPlane) candidates(s *service) []candidate {
 	// half of a Service's endpoints.
 	slices.SortFunc(suspect, func(a, b candidate) int { return a.addr.Compare(b.addr) })
 	for len(suspect) > len(out) {
-		out, suspect = append(out, suspect[0]), suspect[1:]
+		out = append(out, suspect[0])
+		suspect = suspect[1:]
 	}
 	return out
 }

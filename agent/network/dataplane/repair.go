@@ -39,7 +39,8 @@ func (t *DataPlane) repairLoop(ctx context.Context, tableChanged, overlayChanged
 			continue
 		case <-timer.C:
 		}
-		wait, start := repairInterval, time.Now()
+		wait := repairInterval
+		start := time.Now()
 		t.mu.Lock()
 		if !t.initialized {
 			t.initialize(ctx)

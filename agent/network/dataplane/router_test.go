@@ -45,7 +45,8 @@ func TestRouterUsesAdmittedEndpoints(t *testing.T) {
 		check([]string{"default/web:80"}, "[10.64.0.1:80 10.64.1.1:80 198.51.100.7:80]")
 
 		policy := &object.ResolvedNetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: "fence", Namespace: "default"}}
-		policy.Spec.Ingress, policy.Spec.Egress = &[]object.ResolvedRule{}, &[]object.ResolvedRule{}
+		policy.Spec.Ingress = &[]object.ResolvedRule{}
+		policy.Spec.Egress = &[]object.ResolvedRule{}
 		policy.Spec.Isolated = map[string]map[string]int32{"10.64.0.1": {}, "10.64.1.1": {}}
 		w.put(policy)
 		check(nil, "[]")

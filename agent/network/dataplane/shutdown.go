@@ -74,7 +74,9 @@ func (t *DataPlane) effectiveFrontends(s *service) map[loadbalancer.Frontend]loa
 	if time.Now().Before(t.closedUntil) {
 		for f, svc := range frontends {
 			if !f.Addr.IsValid() && f.Protocol == loadbalancer.TCP {
-				svc.Endpoints, svc.Silent, svc.Hold = nil, false, false
+				svc.Endpoints = nil
+				svc.Silent = false
+				svc.Hold = false
 				frontends[f] = svc
 			}
 		}

@@ -122,7 +122,8 @@ func (t *DataPlane) gatherRemoved(ctx context.Context, last time.Time) (removed 
 		case <-t.retargetSignal:
 		}
 		if at := time.Now().Add(wait); due.IsZero() || at.Before(due) {
-			due, timeout = at, time.After(wait)
+			due = at
+			timeout = time.After(wait)
 		}
 	}
 }

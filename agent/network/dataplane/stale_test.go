@@ -25,7 +25,8 @@ func TestUDPFlowsAreRetargeted(t *testing.T) {
 				return fmt.Sprint(ok, to)
 			}
 		}
-		s, udpSlice := web(), func(list ...testEndpoint) object.Object {
+		s := web()
+		udpSlice := func(list ...testEndpoint) object.Object {
 			out := slice(list...)
 			out.Ports[0].Protocol = &udp
 			return out
@@ -33,7 +34,8 @@ func TestUDPFlowsAreRetargeted(t *testing.T) {
 		w.put(s, udpSlice(testEndpoint{addr: "10.64.0.1", node: "n1"}))
 		w.expectEqual("before the UDP port exists", "false []", targets(nodePort))
 		s = web()
-		s.Spec.Ports[0].Protocol, s.Spec.Ports[0].NodePort = udp, 30514
+		s.Spec.Ports[0].Protocol = udp
+		s.Spec.Ports[0].NodePort = 30514
 		w.put(s)
 		w.expectEqual("after adding the UDP port", "true [10.64.0.1]", targets(nodePort))
 		w.put(udpSlice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.1.2", node: "n2", unready: true}))

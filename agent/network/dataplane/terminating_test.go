@@ -11,7 +11,8 @@ import (
 func TestFallbackToTerminatingEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
-		first, second := testEndpoint{addr: "10.64.0.1", node: "n1", terminating: true, serving: true}, testEndpoint{addr: "10.64.1.1", node: "n2"}
+		first := testEndpoint{addr: "10.64.0.1", node: "n1", terminating: true, serving: true}
+		second := testEndpoint{addr: "10.64.1.1", node: "n2"}
 		w.put(web(), slice(first, second))
 		w.expectEqual("second endpoint is ready", at("10.64.1.1"), w.endpointsOf(vip))
 		second.terminating = true

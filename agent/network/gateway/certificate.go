@@ -37,7 +37,8 @@ func (m *Model) loadCertificates(g *Gateway, l *listener) {
 	if len(config.CertificateRefs) == 0 && l.issuer == "" {
 		l.issuer = ingress.IssuerAuto
 		if annotations[ingress.AnnotationTLS] == ingress.TLSOff {
-			l.issuer, l.unresolved = "", newIssue(gatewayv1.ListenerReasonInvalidCertificateRef,
+			l.issuer = ""
+			l.unresolved = newIssue(gatewayv1.ListenerReasonInvalidCertificateRef,
 				"tls.certificateRefs is empty, and automatic certificates are turned off")
 		}
 	}

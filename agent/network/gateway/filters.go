@@ -24,7 +24,9 @@ func (t *translator) filters(list []gatewayv1.HTTPRouteFilter, options *route.Op
 		case f.RequestRedirect != nil:
 			r := f.RequestRedirect
 			out.Redirect = urlChange(r.Hostname, r.Path)
-			out.Redirect.Scheme, out.Redirect.Port, out.Redirect.Code = text(r.Scheme, ""), ptr.Deref(r.Port, 0), ptr.Deref(r.StatusCode, 0)
+			out.Redirect.Scheme = text(r.Scheme, "")
+			out.Redirect.Port = ptr.Deref(r.Port, 0)
+			out.Redirect.Code = ptr.Deref(r.StatusCode, 0)
 		case f.URLRewrite != nil:
 			out.Rewrite = urlChange(f.URLRewrite.Hostname, f.URLRewrite.Path)
 		case f.RequestMirror != nil:
@@ -75,7 +77,8 @@ func (t *translator) headerChanges(f *gatewayv1.HTTPHeaderFilter, problem *strin
 func urlChange(host *gatewayv1.PreciseHostname, path *gatewayv1.HTTPPathModifier) *route.URLChange {
 	change := &route.URLChange{Host: text(host, "")}
 	if path != nil {
-		change.Path, change.Prefix = path.ReplaceFullPath, path.ReplacePrefixMatch
+		change.Path = path.ReplaceFullPath
+		change.Prefix = path.ReplacePrefixMatch
 	}
 	return change
 }

@@ -37,7 +37,8 @@ type Gateway struct {
 func (m *Model) loadGateways() {
 	for row, obj := range each[gatewayv1.Gateway](m, builtin.Gateways) {
 		g := &Gateway{Row: row, Object: obj}
-		m.Gateways, m.gateways[row.Key] = append(m.Gateways, g), g
+		m.Gateways = append(m.Gateways, g)
+		m.gateways[row.Key] = g
 		class := m.classes[string(obj.Spec.GatewayClassName)]
 		if class == nil {
 			g.issues = []Issue{*newIssue("UnknownClass", "the router does not serve this Gateway, because GatewayClass %s does not exist; "+
@@ -92,7 +93,8 @@ func (m *Model) checkAddresses(g *Gateway) *Issue {
 	case addr == m.routerAddress():
 		g.mode = ingress.AddressRouter
 	default:
-		g.mode, g.static = ingress.AddressLoadBalancer, addr.String()
+		g.mode = ingress.AddressLoadBalancer
+		g.static = addr.String()
 	}
 	return nil
 }
@@ -145,7 +147,8 @@ func (g *Gateway) planAddress() {
 		g.Address.Type = corev1.ServiceTypeNodePort
 	}
 	if infra := g.Object.Spec.Infrastructure; infra != nil {
-		g.Address.Labels, g.Address.Annotations = stringMap(infra.Labels), stringMap(infra.Annotations)
+		g.Address.Labels = stringMap(infra.Labels)
+		g.Address.Annotations = stringMap(infra.Annotations)
 	}
 }
 

@@ -24,7 +24,9 @@ func (r *reporter) gateway(g *Gateway) *Report {
 			lost[h.Name] = issue
 		}
 	}
-	old, generation, own := &g.Object.Status, g.Object.Generation, r.env.AddressStatus(g)
+	old := &g.Object.Status
+	generation := g.Object.Generation
+	own := r.env.AddressStatus(g)
 	status := &gatewayv1.GatewayStatus{Conditions: slices.Clone(old.Conditions)}
 	var invalid, waiting *Issue
 	var valid, programmed bool
@@ -42,7 +44,8 @@ func (r *reporter) gateway(g *Gateway) *Report {
 		report.add(prefix, l.rejected, conflict, l.unresolved)
 		if problem == nil {
 			report.add(prefix, pending)
-			waiting, programmed = cmp.Or(waiting, pending), programmed || pending == nil
+			waiting = cmp.Or(waiting, pending)
+			programmed = programmed || pending == nil
 		}
 		if issue := cmp.Or(l.rejected, conflict); issue != nil {
 			invalid = cmp.Or(invalid, newIssue(gatewayv1.GatewayReasonListenersNotValid, "%s%s", prefix, issue.Message))

@@ -49,7 +49,8 @@ func (g *Group) Rules() []route.Rule {
 	rules := slices.Clone(g.Route.Rules)
 	for i := range rules {
 		match := &rules[i].Match
-		match.Tier, match.Scheme = g.Tier, "http"
+		match.Tier = g.Tier
+		match.Scheme = "http"
 		if g.listener.tls() {
 			match.Scheme = "https"
 		}
@@ -61,7 +62,8 @@ func (g *Group) Rules() []route.Rule {
 // only, so each host also gets the routes for the wildcards that match it.
 func (g *Gateway) placeRoutes() {
 	type hostKey struct{ scope, name string }
-	hosts, ports := map[hostKey]*Host{}, map[string]map[int32]map[string]*listener{}
+	hosts := map[hostKey]*Host{}
+	ports := map[string]map[int32]map[string]*listener{}
 	for _, l := range g.open() {
 		scope := g.scope(l.Port)
 		if ports[scope] == nil {
@@ -114,7 +116,8 @@ func (h *Host) addListener(l *listener) {
 	if l.tls() {
 		h.Secret, h.Issuer = l.certificateFor(h.Name)
 	}
-	tier, seen := 0, map[*Route]bool{}
+	tier := 0
+	seen := map[*Route]bool{}
 	for name := range route.Hosts(h.Name) {
 		for _, p := range l.attached[name] {
 			if !seen[p.route] {

@@ -97,7 +97,8 @@ func (m *Model) attach(p *parent) *Issue {
 		}
 		allowed = true
 		for _, host := range intersect(l.host, p.route.hostnames) {
-			l.attached[host], attached = append(l.attached[host], p), true
+			l.attached[host] = append(l.attached[host], p)
+			attached = true
 		}
 	}
 	switch {

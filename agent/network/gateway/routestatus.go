@@ -66,7 +66,8 @@ func (r *reporter) route(rt *Route) *Report {
 			}
 			status.Parents = append(status.Parents, gatewayv1.RouteParentStatus{ParentRef: p.ref, ControllerName: ingress.Controller})
 		}
-		conditions, generation := slices.Clone(status.Parents[i].Conditions), rt.Meta.Generation
+		conditions := slices.Clone(status.Parents[i].Conditions)
+		generation := rt.Meta.Generation
 		r.set(&conditions, generation, conditionAccepted, rejected)
 		r.set(&conditions, generation, conditionResolvedRefs, rt.unresolved)
 		partial := string(gatewayv1.RouteConditionPartiallyInvalid)

@@ -57,7 +57,9 @@ func (t *translator) httpRules(rules []gatewayv1.HTTPRouteRule) {
 		}
 		for _, match := range orAll(spec.Matches) {
 			path := ptr.Deref(match.Path, gatewayv1.HTTPPathMatch{})
-			rule.Path, rule.Type, rule.Match = text(path.Value, "/"), route.Prefix, route.Match{Method: text(match.Method, "")}
+			rule.Path = text(path.Value, "/")
+			rule.Type = route.Prefix
+			rule.Match = route.Match{Method: text(match.Method, "")}
 			switch gatewayv1.PathMatchType(text(path.Type, "")) {
 			case gatewayv1.PathMatchExact:
 				rule.Type = route.Exact
@@ -185,5 +187,6 @@ func (t *translator) add(rule *route.Rule) {
 		}
 	}
 	body, _ := json.Marshal(rule) // a rule has only strings and finite numbers
-	t.route.Rules, t.route.Size = append(t.route.Rules, *rule), t.route.Size+len(body)+ruleOverhead
+	t.route.Rules = append(t.route.Rules, *rule)
+	t.route.Size = t.route.Size + len(body) + ruleOverhead
 }

@@ -47,7 +47,8 @@ func NewAccess(namespace string, policies []*object.ResolvedNetworkPolicy, range
 			continue // validated
 		}
 		if p.Namespace == namespace {
-			a.egress, restricted = append(a.egress, p), restricted || selector.Empty()
+			a.egress = append(a.egress, p)
+			restricted = restricted || selector.Empty()
 		}
 		if p.Namespace == ingress.SystemNamespace && selector.Matches(PodLabels) {
 			a.router = append(a.router, p)

@@ -51,14 +51,18 @@ func (c Conflict) String() string {
 	case n > 1:
 		where = "nodes " + strings.Join(c.Nodes, ", ")
 	}
-	owner, remedy := c.Owner, "stop that program or change its port"
+	owner := c.Owner
+	remedy := "stop that program or change its port"
 	switch c.Kind {
 	case Service:
-		owner, remedy = "service "+owner, "delete that Service, change its port, or make it a ClusterIP Service behind an Ingress"
+		owner = "service " + owner
+		remedy = "delete that Service, change its port, or make it a ClusterIP Service behind an Ingress"
 	case Compose:
-		owner, remedy = "service "+owner, "publish a different port in its Compose file"
+		owner = "service " + owner
+		remedy = "publish a different port in its Compose file"
 	case Pod:
-		owner, remedy = "pod "+owner, "delete that Pod's workload or change its port"
+		owner = "pod " + owner
+		remedy = "delete that Pod's workload or change its port"
 	}
 	if c.Releasing {
 		return fmt.Sprintf("the router will use port %d/TCP on %s shortly, unless %s restarts and uses it again", c.Port, where, owner)
@@ -164,7 +168,8 @@ func conflictsOn(r Reader, nodes []*corev1.Node) []Conflict {
 			if IsPort(l.Port, l.Protocol) && !slices.ContainsFunc(local, func(c Conflict) bool { return c.Port == port }) {
 				c := Conflict{Port: port, Kind: Program, Owner: l.Program, Nodes: []string{n.Name}}
 				if pod, ok := strings.CutPrefix(l.Program, "pod "); ok {
-					c.Kind, c.Owner = Pod, pod
+					c.Kind = Pod
+					c.Owner = pod
 				}
 				local = append(local, c)
 			}

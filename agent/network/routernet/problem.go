@@ -35,7 +35,8 @@ func PolicyProblem(r Reader, ranges networking.Ranges, namespace, service, port 
 	}
 	access := NewAccess(namespace, policies, ranges)
 	var first *Denial
-	total, denied := 0, 0
+	total := 0
+	denied := 0
 	for _, slice := range list[discoveryv1.EndpointSlice](r, object.KindEndpointSlice, namespace, object.LabelIndex(object.LabelServiceName, service)) {
 		for _, endpoint := range endpointsOf(svc, slice, port) {
 			total++
@@ -94,7 +95,8 @@ func targetPort(svc *corev1.Service, slice *discoveryv1.EndpointSlice, port stri
 
 // describe formats a denial. target names the blocked endpoints.
 func describe(r Reader, pods netip.Prefix, d *Denial, target string) string {
-	policy, port := d.Policies[0], d.Endpoint.Port()
+	policy := d.Policies[0]
+	port := d.Endpoint.Port()
 	if d.Egress {
 		return fmt.Sprintf("NetworkPolicy %s/%s does not allow connections to %s, so the router cannot use %s; "+
 			"add this rule to the policy's spec.egress: {to: [%s], ports: [{port: %d}]}",
@@ -103,7 +105,8 @@ func describe(r Reader, pods netip.Prefix, d *Denial, target string) string {
 	note := ""
 	for _, p := range d.Policies {
 		if name := admittedController(r, p); name != "" {
-			policy, note = p, fmt.Sprintf(" (it allows %s, but the router runs in the namespace %s)", name, ingress.SystemNamespace)
+			policy = p
+			note = fmt.Sprintf(" (it allows %s, but the router runs in the namespace %s)", name, ingress.SystemNamespace)
 			break
 		}
 	}

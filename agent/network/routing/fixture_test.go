@@ -73,7 +73,8 @@ func (w *fixture) reboot() {
 	w.process = &routingtest.Process{BeforeApply: func(ctx context.Context, u *router.Update) error {
 		w.mu.Lock()
 		w.updates = append(w.updates, u)
-		hold, err := w.applyHold, w.applyErr
+		hold := w.applyHold
+		err := w.applyErr
 		w.mu.Unlock()
 		if hold != nil {
 			select {
@@ -90,7 +91,9 @@ func (w *fixture) restart() {
 	if w.stop != nil {
 		w.stop()
 	}
-	w.endpoints, w.dirty, w.changed = map[string][]netip.AddrPort{}, map[string]bool{}, notify.New()
+	w.endpoints = map[string][]netip.AddrPort{}
+	w.dirty = map[string]bool{}
+	w.changed = notify.New()
 	r := New(Config{
 		Node: "n1", Store: w.store, Process: w.process, Endpoints: w, Network: w, FollowSecrets: w.followSecrets,
 		SecretsFile: w.file, Key: w.key, Write: w.write, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
@@ -98,7 +101,8 @@ func (w *fixture) restart() {
 	ctx, cancel := context.WithCancel(w.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() { r.Run(ctx) })
-	w.routing, w.stop = r, func() { cancel(); wg.Wait() }
+	w.routing = r
+	w.stop = func() { cancel(); wg.Wait() }
 	synctest.Wait()
 }
 
@@ -158,7 +162,8 @@ func (w *fixture) Backends(add, drop []string) map[string]*router.Backend {
 		delete(w.endpoints, key)
 	}
 	for _, key := range add {
-		w.endpoints[key], w.dirty[key] = nil, true
+		w.endpoints[key] = nil
+		w.dirty[key] = true
 	}
 	out := map[string]*router.Backend{}
 	for key := range w.dirty {
@@ -170,7 +175,8 @@ func (w *fixture) Backends(add, drop []string) map[string]*router.Backend {
 
 func (w *fixture) setEndpoint(backend, addr string) {
 	w.edit(func() {
-		w.endpoints[backend], w.dirty[backend] = []netip.AddrPort{netip.MustParseAddrPort(addr)}, true
+		w.endpoints[backend] = []netip.AddrPort{netip.MustParseAddrPort(addr)}
+		w.dirty[backend] = true
 		w.changed.Notify()
 	})
 }
@@ -279,13 +285,15 @@ func newSite(host string, services ...string) *ingress.Site {
 // protectedSite returns the Site a.test, which uses the Secrets shop/tls and shop/users.
 func protectedSite() *ingress.Site {
 	s := newSite("a.test", "web")
-	s.Spec.Secret, s.Spec.Rules[0].Options.BasicAuth = "shop/tls", &route.BasicAuth{Secret: "shop/users"}
+	s.Spec.Secret = "shop/tls"
+	s.Spec.Rules[0].Options.BasicAuth = &route.BasicAuth{Secret: "shop/users"}
 	return s
 }
 
 func newIssued(host, secret string) *ingress.TLSCertificate {
 	c := &ingress.TLSCertificate{ObjectMeta: metav1.ObjectMeta{Name: ingress.SiteName(host)}}
-	c.Spec.Host, c.Status.Secret = host, secret
+	c.Spec.Host = host
+	c.Status.Secret = secret
 	return c
 }
 

@@ -113,7 +113,8 @@ func (r *Routing) Run(ctx context.Context) error {
 	if err := r.load(); err != nil {
 		r.log.Warn("failed to load the router's Secrets; waiting for a voter", "path", r.cfg.SecretsFile, "err", err)
 	}
-	saver, secrets := task{run: r.saveLoop}, task{run: r.followSecrets}
+	saver := task{run: r.saveLoop}
+	secrets := task{run: r.followSecrets}
 	saver.start(ctx)
 	defer saver.stop()
 	defer secrets.stop()
@@ -122,14 +123,17 @@ func (r *Routing) Run(ctx context.Context) error {
 	defer mirror.Close()
 
 	// Each of these channels is set to nil once it has fired.
-	initialized, secretsDue := r.cfg.Endpoints.Initialized(), time.After(secretsTimeout)
+	initialized := r.cfg.Endpoints.Initialized()
+	secretsDue := time.After(secretsTimeout)
 	for started := false; ; {
-		processChanged, networkChanged := r.cfg.Process.Changed(), r.cfg.Network.Changed()
+		processChanged := r.cfg.Process.Changed()
+		networkChanged := r.cfg.Network.Changed()
 		index := r.cfg.Store.Index() // read first, so that the update covers this index
 		r.mu.Lock()
 		removed, put := mirror.Update()
 		r.table.apply(removed, put)
-		active, synced := len(r.table.sites) > 0, r.secretsSynced
+		active := len(r.table.sites) > 0
+		synced := r.secretsSynced
 		r.mu.Unlock()
 		for _, row := range put {
 			r.changedAt = max(r.changedAt, row.Version)
@@ -198,7 +202,9 @@ func (r *Routing) takeOver(ctx context.Context, index uint64) bool {
 // table must hold the objects up to index.
 func (r *Routing) pass(ctx context.Context, index uint64) bool {
 	r.mu.Lock()
-	active, spec, requested := len(r.table.sites) > 0, r.table.spec, r.requested
+	active := len(r.table.sites) > 0
+	spec := r.table.spec
+	requested := r.requested
 	r.mu.Unlock()
 	var plan Plan
 	if active {
@@ -237,7 +243,8 @@ func (r *Routing) pass(ctx context.Context, index uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
-		r.applied, r.completed = index, requested
+		r.applied = index
+		r.completed = requested
 	} else {
 		if !r.failed {
 			r.log.Warn("failed to configure the router", "err", err)
@@ -291,7 +298,8 @@ func (r *Routing) await(ctx context.Context, timeout time.Duration, done func() 
 	defer cancel()
 	for {
 		r.mu.Lock()
-		ok, passed := done(), r.passed
+		ok := done()
+		passed := r.passed
 		r.mu.Unlock()
 		if ok {
 			return true

@@ -197,7 +197,8 @@ func TestConditionSurvivesRestart(t *testing.T) {
 func TestScopedSite(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		s := newSite("a.test")
-		s.Spec.Scope, s.Spec.Issuer = route.Scope("shop", "gw", 8443), ingress.IssuerLocal
+		s.Spec.Scope = route.Scope("shop", "gw", 8443)
+		s.Spec.Issuer = ingress.IssuerLocal
 		s.Name = s.Spec.Name()
 		s.Spec.Rules = []route.Rule{{Kind: route.KindHTTPRoute, Namespace: "shop", Shares: []route.Share{
 			{Target: route.Target{Namespace: "other", Service: "web", Port: "80"}, Weight: 1},

@@ -68,7 +68,8 @@ func (r *Routing) updateSecrets(parts []*skeinv1.RouterSecretsResponse) error {
 	for name, data := range changes {
 		r.table.setSecret(name, data)
 	}
-	r.secretsAt, r.secretsSynced = at, true
+	r.secretsAt = at
+	r.secretsSynced = true
 	r.wake.Notify()
 	return nil
 }

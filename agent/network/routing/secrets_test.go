@@ -69,7 +69,8 @@ func TestPreviousCertificateIsKept(t *testing.T) {
 		site.Spec.Secret = "shop/typo"
 		w.put(site)
 		w.expect("missing Secret", state(), "[three [a.test]]")
-		site.Spec.Owner, site.Spec.Secret = "other", "other/tls"
+		site.Spec.Owner = "other"
+		site.Spec.Secret = "other/tls"
 		w.put(site)
 		w.expect("new owner", state(), "[ []]")
 	})

@@ -28,7 +28,9 @@ func newCondition(plan Plan, status process.Status, failure error) *corev1.NodeC
 		return nil
 	}
 	var gateways []string // failures that affect only one Gateway
-	problems, open, failed := slices.Clone(plan.Conflicts), 0, 0
+	problems := slices.Clone(plan.Conflicts)
+	open := 0
+	failed := 0
 	for _, l := range status.Listeners {
 		switch {
 		case !slices.Contains(plan.Listeners, l.Listener): // about to be closed
@@ -49,26 +51,38 @@ func newCondition(plan Plan, status process.Status, failure error) *corev1.NodeC
 	c := &corev1.NodeCondition{Type: core.NodeRouterReady, Status: corev1.ConditionFalse}
 	switch {
 	case plan.Excluded != "":
-		c.Reason, c.Message = core.ReasonRouterExcluded, plan.Excluded
+		c.Reason = core.ReasonRouterExcluded
+		c.Message = plan.Excluded
 	case failure != nil:
-		c.Reason, c.Message = core.ReasonRouterFailed, "cannot configure the router: "+failure.Error()
+		c.Reason = core.ReasonRouterFailed
+		c.Message = "cannot configure the router: " + failure.Error()
 	case status.PID == 0 && status.Error != "":
-		c.Reason, c.Message = core.ReasonRouterFailed, status.Error
+		c.Reason = core.ReasonRouterFailed
+		c.Message = status.Error
 	case len(problems) > 0 && !starting:
 		if plan.Firewall != "" {
 			problems = append(problems, plan.Firewall)
 		}
-		c.Reason, c.Message = portReason(plan, status), strings.Join(problems, "; ")
+		c.Reason = portReason(plan, status)
+		c.Message = strings.Join(problems, "; ")
 	case len(gateways) > 0 && !starting && open == 0:
-		c.Reason, c.Message = core.ReasonRouterPort, strings.Join(gateways, "; ")
+		c.Reason = core.ReasonRouterPort
+		c.Message = strings.Join(gateways, "; ")
 	case len(gateways) > 0 && !starting: // still True, because the other ports work
-		c.Status, c.Reason, c.Message = corev1.ConditionTrue, core.ReasonRouterFirewall, strings.Join(gateways, "; ")
+		c.Status = corev1.ConditionTrue
+		c.Reason = core.ReasonRouterFirewall
+		c.Message = strings.Join(gateways, "; ")
 	case status.PID == 0 || open < len(plan.Listeners):
-		c.Reason, c.Message = core.ReasonRouterStarting, "the router is starting"
+		c.Reason = core.ReasonRouterStarting
+		c.Message = "the router is starting"
 	case plan.Firewall != "": // still True, because the firewall may admit some clients
-		c.Status, c.Reason, c.Message = corev1.ConditionTrue, core.ReasonRouterFirewall, plan.Firewall
+		c.Status = corev1.ConditionTrue
+		c.Reason = core.ReasonRouterFirewall
+		c.Message = plan.Firewall
 	default:
-		c.Status, c.Reason, c.Message = corev1.ConditionTrue, core.ReasonRouterServing, cmp.Or(status.Error, "the router is serving")
+		c.Status = corev1.ConditionTrue
+		c.Reason = core.ReasonRouterServing
+		c.Message = cmp.Or(status.Error, "the router is serving")
 	}
 	return c
 }
@@ -101,7 +115,8 @@ func (r *Routing) setCondition(c *corev1.NodeCondition) {
 	if !r.reported || (c == nil) != (old == nil) || c != nil && *c != *old {
 		r.conditionChanged.Notify()
 	}
-	r.condition, r.reported = c, true
+	r.condition = c
+	r.reported = true
 }
 
 // currentCondition returns the condition, or nil. Until the first pass, it returns the condition
@@ -150,7 +165,9 @@ func (r *Routing) Status(ctx context.Context, req *skeinv1.RouterStatusRequest) 
 	r.mu.Lock()
 	resp := &skeinv1.RouterStatusResponse{Index: r.applied, PreviousCertificates: r.table.previousCertificates()}
 	if c := r.currentCondition(); c != nil {
-		resp.Ready, resp.Reason, resp.Message = c.Status == corev1.ConditionTrue, c.Reason, c.Message
+		resp.Ready = c.Status == corev1.ConditionTrue
+		resp.Reason = c.Reason
+		resp.Message = c.Message
 	}
 	r.mu.Unlock()
 

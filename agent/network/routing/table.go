@@ -206,7 +206,8 @@ func (t *table) resolve(plan Plan, endpoints func(add, drop []string) map[string
 		Source: plan.Source, DefaultCertificate: t.serving[defaultCertificate].key(),
 	}
 	if !reflect.DeepEqual(settings, t.settings) {
-		t.settings, t.pending.Settings = settings, settings
+		t.settings = settings
+		t.pending.Settings = settings
 	}
 }
 

@@ -27,10 +27,12 @@ func (r *Resolver) checkRule(res *resolution, e *entry, rule *route.Rule, text s
 	reason := ReasonInvalidAuthSecret
 	rule.Problem = r.authProblem(rule)
 	if rule.Problem == "" && rule.Options.Redirect == nil {
-		reason, rule.Problem = ReasonInvalidBackend, r.backendProblem(rule)
+		reason = ReasonInvalidBackend
+		rule.Problem = r.backendProblem(rule)
 	}
 	if rule.Problem == "" && rule.Options.Redirect == nil {
-		reason, rule.Problem = ReasonInvalidAuthService, r.authServiceProblem(rule)
+		reason = ReasonInvalidAuthService
+		rule.Problem = r.authServiceProblem(rule)
 	}
 	if rule.Problem != "" {
 		res.add(e, Problem, reason, "requests for %s get status 503: %s", text, rule.Problem)

@@ -28,7 +28,8 @@ func (r *Resolver) Gateways() *gateway.Model {
 		return index.model
 	}
 	if model := gateway.Load(r.store, r.sealer, r.now, index.model); model != index.model {
-		index.model, index.shared = model, map[string][]*gateway.Host{}
+		index.model = model
+		index.shared = map[string][]*gateway.Host{}
 		for _, g := range model.Gateways {
 			for _, h := range g.Hosts {
 				if h.Scope == "" {
@@ -142,7 +143,8 @@ func (o *ownership) conflict(host, namespace string) *gateway.Issue {
 func (p *placement) addTo(spec *ingress.SiteSpec, h *gateway.Host, size int) int {
 	spec.AnyDepth = h.Name != route.AnyHost && h.Name[0] == '*'
 	if spec.Secret == "" && spec.Issuer == "" {
-		spec.Secret, spec.Issuer = h.Secret, h.Issuer
+		spec.Secret = h.Secret
+		spec.Issuer = h.Issuer
 	}
 	for _, g := range h.Groups {
 		switch {
@@ -151,7 +153,8 @@ func (p *placement) addTo(spec *ingress.SiteSpec, h *gateway.Host, size int) int
 			p.groups[g] = &gateway.Issue{Reason: gateway.ReasonTooManyRules, Message: fmt.Sprintf(
 				"the rules for %s are not used, because the host or the Gateway has too many rules", route.HostText(h.Name))}
 		default:
-			spec.Rules, size = append(spec.Rules, g.Rules()...), size+g.Route.Size
+			spec.Rules = append(spec.Rules, g.Rules()...)
+			size += g.Route.Size
 		}
 	}
 	return size

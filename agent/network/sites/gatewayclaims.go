@@ -60,7 +60,8 @@ func parseGateway(row *state.Row) *entry {
 		return e
 	}
 
-	e.stamp, e.claims = meta.CreationTimestamp.Time, ingress.ClaimsOf(&meta)
+	e.stamp = meta.CreationTimestamp.Time
+	e.claims = ingress.ClaimsOf(&meta)
 	if e.claims != nil {
 		for _, name := range slices.Sorted(maps.Keys(e.claims.Hosts)) {
 			e.hosts = append(e.hosts, ingress.Host{Name: name})
@@ -78,10 +79,12 @@ func (r *Resolver) GatewayClaims(g *gateway.Gateway) (claims *ingress.Claims, ch
 		old = &ingress.Claims{Created: r.now.UTC()}
 	}
 	claims = &ingress.Claims{Created: old.Created, Hosts: map[string]time.Time{}}
-	size, added := 0, []string{}
+	size := 0
+	added := []string{}
 	for _, h := range g.Hosts {
 		if since, had := old.Hosts[h.Name]; h.Scope == "" && had {
-			claims.Hosts[h.Name], size = since, size+len(h.Name)+claimOverhead
+			claims.Hosts[h.Name] = since
+			size = size + len(h.Name) + claimOverhead
 		} else if h.Scope == "" {
 			added = append(added, h.Name)
 		}

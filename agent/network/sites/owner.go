@@ -38,7 +38,8 @@ func (r *Resolver) ownership(host string) *ownership {
 		o.wildcard = r.ownership(wildcard)
 	}
 	for _, e := range o.claimants {
-		namespace, since := e.key.Namespace, e.since(host)
+		namespace := e.key.Namespace
+		since := e.since(host)
 		if e.claims != nil {
 			if first, ok := o.earliest[namespace]; !ok || since.Before(first) {
 				o.earliest[namespace] = since

@@ -97,9 +97,11 @@ func (r *Resolver) check(key state.Key) Report {
 		issues = append(issues, Issue{Problem, ReasonInvalidAnnotation, "all of its requests get status 503: " + problemText(p)})
 	}
 	for _, h := range e.hosts {
-		res, report := r.resolve(h.Name), HostReport{Host: h}
+		res := r.resolve(h.Name)
+		report := HostReport{Host: h}
 		if r.ownership(h.Name).admitted[key.Namespace] {
-			report.Site, report.Rules = res.spec, res.rules[key]
+			report.Site = res.spec
+			report.Rules = res.rules[key]
 		} else {
 			report.Rules = unused(e.rules[h.Name], "another namespace owns the host")
 		}

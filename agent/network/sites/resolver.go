@@ -56,18 +56,26 @@ func New(store *state.Store, sealer object.Sealer, now time.Time) *Resolver {
 
 // Reset discards all cached results. Ingresses that have not changed are not parsed again.
 func (r *Resolver) Reset(now time.Time) {
-	r.now, r.router, r.classes = now, nil, nil
-	r.services, r.checked = map[state.Key]*corev1.Service{}, map[state.Key]*checkedSecret{}
+	r.now = now
+	r.router = nil
+	r.classes = nil
+	r.services = map[state.Key]*corev1.Service{}
+	r.checked = map[state.Key]*checkedSecret{}
 	r.authProblems = map[route.BasicAuth]string{}
-	r.owners, r.resolved = map[string]*ownership{}, map[string]*resolution{}
-	r.gateways.checked, r.gatewayClaims, r.pendingClaims = false, nil, map[*gateway.Gateway]bool{}
-	r.placements, r.gatewayIssues = map[*gateway.Host]*placement{}, map[state.Key][]gateway.Issue{}
+	r.owners = map[string]*ownership{}
+	r.resolved = map[string]*resolution{}
+	r.gateways.checked = false
+	r.gatewayClaims = nil
+	r.pendingClaims = map[*gateway.Gateway]bool{}
+	r.placements = map[*gateway.Host]*placement{}
+	r.gatewayIssues = map[state.Key][]gateway.Issue{}
 }
 
 // Assume makes the Resolver behave as if the given objects were stored. Secrets must be in
 // plaintext. Assume must be called before any other method.
 func (r *Resolver) Assume(objects ...object.Object) *Resolver {
-	r.pending, r.pendingIndex = map[state.Key]object.Object{}, map[string][]state.Key{}
+	r.pending = map[state.Key]object.Object{}
+	r.pendingIndex = map[string][]state.Key{}
 	for _, obj := range objects {
 		key := object.KeyOf(obj)
 		r.pending[key] = obj
@@ -200,7 +208,8 @@ func (r *Resolver) entryOf(row *state.Row) *entry {
 		return nil
 	}
 	e := parse(ing)
-	e.row, r.parsed[row.Key] = row, e
+	e.row = row
+	r.parsed[row.Key] = e
 	return e
 }
 

@@ -185,7 +185,8 @@ func keyOf(rule *route.Rule) pathKey {
 
 // addRules merges the rules of Ingresses, which are sorted by age, into a Site.
 func (r *Resolver) addRules(res *resolution, spec *ingress.SiteSpec, entries []*entry) {
-	winners, size := map[pathKey]*entry{}, 0
+	winners := map[pathKey]*entry{}
+	size := 0
 	// Rules with an invalid path come last, because their path is only an approximation.
 	for _, invalid := range []bool{false, true} {
 		for _, e := range entries {
@@ -193,7 +194,8 @@ func (r *Resolver) addRules(res *resolution, spec *ingress.SiteSpec, entries []*
 				if (rule.Problem != "") != invalid {
 					continue
 				}
-				key, text := keyOf(&rule), RuleText(spec.Host, &rule)
+				key := keyOf(&rule)
+				text := RuleText(spec.Host, &rule)
 				winner := winners[key]
 				switch {
 				case invalid:
@@ -252,7 +254,8 @@ func (res *resolution) appendRule(spec *ingress.SiteSpec, e *entry, rule *route.
 	}
 	n := encodedSize(rule)
 	if size+n > maxRuleBytes {
-		rule.Problem, rule.Options = "the host has too many rules", route.Options{}
+		rule.Problem = "the host has too many rules"
+		rule.Options = route.Options{}
 		res.add(e, Problem, ReasonTooManyRules, "some of its rules for %s are unusable, because the host's rules exceed %d KiB; "+
 			"use fewer paths or shorter annotations", route.HostText(spec.Host), maxRuleBytes>>10)
 		n = encodedSize(rule)

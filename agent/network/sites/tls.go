@@ -47,7 +47,8 @@ func (r *Resolver) addCertificate(res *resolution, spec *ingress.SiteSpec, admit
 		return n
 	}
 	best := slices.MinFunc(choices, func(a, b tlsChoice) int { return rank(a) - rank(b) })
-	spec.Secret, spec.Issuer = best.secret, best.issuer
+	spec.Secret = best.secret
+	spec.Issuer = best.issuer
 	for _, c := range choices {
 		if !c.broken && (c.secret != best.secret || c.issuer != best.issuer) {
 			res.add(c.entry, Info, ReasonIgnored, "%s uses the certificate that ingress %s specifies", route.HostText(spec.Host), nameOf(best.entry))
@@ -57,9 +58,11 @@ func (r *Resolver) addCertificate(res *resolution, spec *ingress.SiteSpec, admit
 
 func (r *Resolver) chooseTLS(res *resolution, e *entry, h ingress.Host) tlsChoice {
 	c := tlsChoice{entry: e, issuer: ingress.RequestedIssuer(e.ing)}
-	tls, level := ingress.TLSEntry(e.ing, h.Name), Problem
+	tls := ingress.TLSEntry(e.ing, h.Name)
+	level := Problem
 	if tls == nil && h.Use != ingress.Direct {
-		tls, level = ingress.TLSEntry(e.ing, h.Target), Info
+		tls = ingress.TLSEntry(e.ing, h.Target)
+		level = Info
 	}
 	if tls != nil && tls.SecretName == "" && e.ing.Annotations[ingress.AnnotationTLS] != ingress.TLSOff {
 		c.issuer = cmp.Or(c.issuer, ingress.IssuerAuto)
@@ -81,7 +84,9 @@ func (r *Resolver) chooseTLS(res *resolution, e *entry, h ingress.Host) tlsChoic
 			return c
 		}
 	}
-	c.secret, c.issuer, c.broken = key.Namespace+"/"+key.Name, "", s.missing
+	c.secret = key.Namespace + "/" + key.Name
+	c.issuer = ""
+	c.broken = s.missing
 	if s.missing {
 		res.add(e, level, ReasonInvalidTLSSecret, "%s has no certificate: secret %s (spec.tls.secretName) does not exist in namespace %s; "+
 			"create it in that namespace, or request a certificate with the annotation %s: auto", route.HostText(h.Name), key.Name, key.Namespace, ingress.AnnotationTLS)

@@ -116,8 +116,11 @@ func TestChangingTheCAWarns(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	cert := &ingress.TLSCertificate{Spec: ingress.TLSCertificateSpec{Host: "x.example.com", Issuer: ingress.IssuerACME, Directory: ingress.LetsEncrypt}}
-	cert.Name, cert.UID = cert.Spec.Host, "u"
-	cert.Status.Secret, cert.Status.Directory, cert.Status.NotAfter.Time = "ns/name", ingress.LetsEncrypt, c.now.Add(time.Hour)
+	cert.Name = cert.Spec.Host
+	cert.UID = "u"
+	cert.Status.Secret = "ns/name"
+	cert.Status.Directory = ingress.LetsEncrypt
+	cert.Status.NotAfter.Time = c.now.Add(time.Hour)
 	op, err := object.Put(cert, 0)
 	if err == nil {
 		_, err = c.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{op}})

@@ -83,7 +83,8 @@ func TestPublishedAddresses(t *testing.T) {
 		z := putZone(w, "example.com", "default")
 		z.Spec.Private = tt.private
 		p := zones.NewPlan(w.Store, z, time.Now())
-		got, warning := fmt.Sprint(p.Names[shop].Addresses()), strings.Join(p.Warnings, "")
+		got := fmt.Sprint(p.Names[shop].Addresses())
+		warning := strings.Join(p.Warnings, "")
 		if got != tt.want || !strings.Contains(warning, tt.warning) || tt.warning == "" && warning != "" {
 			t.Errorf("%s: got %s and the warning %q, want %s and %q", tt.name, got, warning, tt.want, tt.warning)
 		}
@@ -109,7 +110,8 @@ func TestGatewaysAndNamespaces(t *testing.T) {
 	}
 	putSite(w, ingress.SiteSpec{Host: shop, Owner: "guest"})
 	z := putZone(w, "example.com", "default")
-	p, got := zones.NewPlan(w.Store, z, time.Now()), map[string][]string{}
+	p := zones.NewPlan(w.Store, z, time.Now())
+	got := map[string][]string{}
 	for name, records := range p.Names {
 		got[name] = records.Addresses()
 	}

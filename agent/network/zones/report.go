@@ -41,7 +41,8 @@ func (p *Plan) Report(z *dnszone.DNSZone, name string) Report {
 	r := Report{Name: name, Addresses: stored.Addresses}
 	problem := func(command, hint, format string, args ...any) {
 		r.Command = "skein dns " + command + " " + z.Name
-		r.Problem, r.Hint = fmt.Sprintf(format, args...), fmt.Sprintf(hint, r.Command)
+		r.Problem = fmt.Sprintf(format, args...)
+		r.Hint = fmt.Sprintf(hint, r.Command)
 	}
 	const takeOver = "if this cluster replaces the other one, run %q"
 	outdated := !slices.Equal(want.Resolve(stored.Addresses), stored.Addresses)
@@ -67,7 +68,8 @@ func (p *Plan) Report(z *dnszone.DNSZone, name string) Report {
 
 // AllWarnings returns Warnings, and a warning for each namespace whose hosts are denied.
 func (p *Plan) AllWarnings(z *dnszone.DNSZone) []string {
-	out, seen := slices.Clone(p.Warnings), map[string]bool{}
+	out := slices.Clone(p.Warnings)
+	seen := map[string]bool{}
 	for _, host := range slices.Sorted(maps.Keys(p.Denied)) {
 		if namespace := p.Denied[host]; !seen[namespace] {
 			seen[namespace] = true
@@ -125,7 +127,8 @@ func DepartureOf(r Reader, node string, now time.Time) (d Departure) {
 			warnings = append(warnings, fmt.Sprintf("node %s stays in DNS zone %s, because no other node can take its visitors", node, z.Name))
 		default:
 			if d.Reason == "" {
-				d.Reason, d.Limit = fmt.Sprintf("removing node %s from DNS zone %s", node, z.Name), removalTimeout
+				d.Reason = fmt.Sprintf("removing node %s from DNS zone %s", node, z.Name)
+				d.Limit = removalTimeout
 			}
 			warnings = append(warnings, fmt.Sprintf(`node %s is still in DNS zone %s, because the records could not be changed (run "skein dns test %[2]s")`, node, z.Name))
 		}

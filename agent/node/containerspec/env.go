@@ -85,12 +85,17 @@ func environment(pod *corev1.Pod, c *corev1.Container, img image.Config, node No
 // setAll sets a variable for each key of a ConfigMap or Secret. As in Kubernetes, keys that cannot
 // be variables are skipped and reported.
 func (v *Variables) setAll(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvFromSource, node NodeContext) error {
-	kind, name, optional := object.KindConfigMap, "", (*bool)(nil)
+	kind := object.KindConfigMap
+	name := ""
+	var optional *bool
 	switch {
 	case from.ConfigMapRef != nil:
-		name, optional = from.ConfigMapRef.Name, from.ConfigMapRef.Optional
+		name = from.ConfigMapRef.Name
+		optional = from.ConfigMapRef.Optional
 	case from.SecretRef != nil:
-		kind, name, optional = object.KindSecret, from.SecretRef.Name, from.SecretRef.Optional
+		kind = object.KindSecret
+		name = from.SecretRef.Name
+		optional = from.SecretRef.Optional
 	}
 	src, err := node.sources().source(kind, pod, name)
 	if errors.Is(err, errNoSource) && isTrue(optional) {
@@ -126,12 +131,20 @@ func valueFrom(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSource, 
 		value, err = resourceField(pod, c, from.ResourceFieldRef, node.Machine)
 		return value, true, err
 	}
-	kind, name, key, optional := object.KindConfigMap, "", "", (*bool)(nil)
+	kind := object.KindConfigMap
+	name := ""
+	key := ""
+	var optional *bool
 	switch {
 	case from.ConfigMapKeyRef != nil:
-		name, key, optional = from.ConfigMapKeyRef.Name, from.ConfigMapKeyRef.Key, from.ConfigMapKeyRef.Optional
+		name = from.ConfigMapKeyRef.Name
+		key = from.ConfigMapKeyRef.Key
+		optional = from.ConfigMapKeyRef.Optional
 	case from.SecretKeyRef != nil:
-		kind, name, key, optional = object.KindSecret, from.SecretKeyRef.Name, from.SecretKeyRef.Key, from.SecretKeyRef.Optional
+		kind = object.KindSecret
+		name = from.SecretKeyRef.Name
+		key = from.SecretKeyRef.Key
+		optional = from.SecretKeyRef.Optional
 	}
 	body, found, err := node.sources().keyValue(pod, kind, name, key, optional)
 	switch {

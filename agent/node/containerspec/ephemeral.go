@@ -31,7 +31,8 @@ func AllMembers(pod *corev1.Pod) []Member { return append(Members(pod), Ephemera
 func applyEphemeral(spec *container.Spec, pod *corev1.Pod) {
 	spec.Labels[labelEphemeral] = "true"
 	spec.Resources.OOMScoreAdj = oomBestEffort
-	spec.Resources.MemoryBytes, spec.Resources.CPUMilli = podMemoryLimit(pod), podspec.Limits(&pod.Spec).CPU
+	spec.Resources.MemoryBytes = podMemoryLimit(pod)
+	spec.Resources.CPUMilli = podspec.Limits(&pod.Spec).CPU
 	podspec.EachContainer(&pod.Spec, func(c *corev1.Container) {
 		if c.Resources.Limits.Cpu().IsZero() {
 			spec.Resources.CPUMilli = 0

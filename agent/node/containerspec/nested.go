@@ -23,7 +23,8 @@ func NestMounts(pod *corev1.Pod, c *corev1.Container, mounts []container.Mount) 
 		if parent < 0 {
 			continue
 		}
-		v, outer := VolumeNamed(pod, c.VolumeMounts[parent].Name), mounts[parent]
+		v := VolumeNamed(pod, c.VolumeMounts[parent].Name)
+		outer := mounts[parent]
 		if v.ConfigMap == nil && v.Secret == nil && v.Projected == nil && v.DownwardAPI == nil {
 			continue
 		}

@@ -18,7 +18,8 @@ import (
 // has the kernel build tag.
 func TestNestMounts(t *testing.T) {
 	dir := t.TempDir()
-	pod, c := &corev1.Pod{}, &corev1.Container{}
+	pod := &corev1.Pod{}
+	c := &corev1.Container{}
 	var mounts []container.Mount
 	for _, m := range []struct {
 		name, target string

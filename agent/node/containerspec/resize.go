@@ -10,7 +10,8 @@ import (
 
 // Allocation returns the CPU and memory settings of a container.
 func Allocation(c *corev1.Container) container.Allocation {
-	limits, requests := c.Resources.Limits, c.Resources.Requests
+	limits := c.Resources.Limits
+	requests := c.Resources.Requests
 	return container.Allocation{
 		CPUMilli: limits.Cpu().MilliValue(), CPUShares: requests.Cpu().MilliValue(),
 		MemoryBytes: limits.Memory().Value(), MemoryRequest: requests.Memory().Value(),
@@ -27,7 +28,8 @@ func RestartsToResize(pod *corev1.Pod, m Member, attempt container.Status) bool 
 	if !Resized(pod, m, attempt) {
 		return false
 	}
-	have, want := attempt.Allocation, Allocation(m.Container)
+	have := attempt.Allocation
+	want := Allocation(m.Container)
 	return (have.CPUMilli != want.CPUMilli || have.CPUShares != want.CPUShares) && podspec.RestartsOnResize(m.Container, corev1.ResourceCPU) ||
 		(have.MemoryBytes != want.MemoryBytes || have.MemoryRequest != want.MemoryRequest && have.MemoryRequest != 0) && podspec.RestartsOnResize(m.Container, corev1.ResourceMemory)
 }

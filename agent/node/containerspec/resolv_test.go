@@ -45,7 +45,9 @@ func TestResolv(t *testing.T) {
 	for name, tt := range tests {
 		c := corev1.Container{Name: "c", Command: []string{"/x"}}
 		pod := podWith(c)
-		pod.Spec.DNSPolicy, pod.Spec.HostNetwork, pod.Spec.DNSConfig = tt.policy, tt.hostNetwork, tt.config
+		pod.Spec.DNSPolicy = tt.policy
+		pod.Spec.HostNetwork = tt.hostNetwork
+		pod.Spec.DNSConfig = tt.config
 		spec, err := ContainerSpec(pod, &c, image.Config{}, NodeContext{Resolv: hostResolv})
 		if err != nil || spec.Sandbox.Resolv != tt.want {
 			t.Errorf("%s: ContainerSpec returned error %v and resolv.conf %q, want %q", name, err, spec.Sandbox.Resolv, tt.want)

@@ -10,7 +10,9 @@ import (
 
 func TestPodEnvOverridesServiceLinks(t *testing.T) {
 	s := &corev1.Service{}
-	s.Name, s.Spec.ClusterIP, s.Spec.Ports = "db", "10.96.0.5", []corev1.ServicePort{{Port: 5432, Protocol: corev1.ProtocolTCP}}
+	s.Name = "db"
+	s.Spec.ClusterIP = "10.96.0.5"
+	s.Spec.Ports = []corev1.ServicePort{{Port: 5432, Protocol: corev1.ProtocolTCP}}
 	c := corev1.Container{Name: "c", Env: []corev1.EnvVar{{Name: "DB_SERVICE_PORT", Value: "1"}, {Name: "URL", Value: "pg://$(DB_SERVICE_HOST):$(DB_SERVICE_PORT)"}}}
 	got, err := environment(podWith(c), &c, image.Config{Env: []string{"DB_PORT=5432"}}, NodeContext{Services: []*corev1.Service{s}})
 	if err != nil {

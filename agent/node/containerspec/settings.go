@@ -24,7 +24,9 @@ func applySettings(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) e
 		// Keep the score above those of the agent and the shim, so that the kernel kills them last.
 		spec.Resources.OOMScoreAdj = max(*s.OOMScoreAdj, oomGuaranteed)
 	}
-	spec.Umask, spec.LogLimit, spec.GroupNames = s.Umask, s.LogBytes, s.Groups
+	spec.Umask = s.Umask
+	spec.LogLimit = s.LogBytes
+	spec.GroupNames = s.Groups
 	spec.Security.RaisesLimits = s.RaisesLimits()
 	return nil
 }

@@ -84,7 +84,8 @@ func Sandbox(pod *corev1.Pod, node NodeContext) container.Sandbox {
 		CPUShares: podspec.Requests(&pod.Spec).CPU, Domainname: pod.Annotations[podspec.AnnotationDomainname],
 	}
 	if addr, err := netip.ParseAddr(node.PodIP); err == nil && !pod.Spec.HostNetwork {
-		s.Address, s.MTU = addr, node.MTU
+		s.Address = addr
+		s.MTU = node.MTU
 		s.Resolver = resolverRedirect(pod, node.ClusterDNS && node.sources().IsProject(pod.Namespace))
 	}
 	return s

@@ -62,7 +62,8 @@ func TestSysctlsAndHosts(t *testing.T) {
 
 // Admission and the driver must accept the same ulimits.
 func TestUlimitListsAgree(t *testing.T) {
-	a, b := podspec.UlimitNames(), runc.UlimitNames()
+	a := podspec.UlimitNames()
+	b := runc.UlimitNames()
 	slices.Sort(a)
 	slices.Sort(b)
 	if !slices.Equal(a, b) || podspec.Unlimited != container.Unlimited {
@@ -81,7 +82,8 @@ func TestUlimitsReachTheContainer(t *testing.T) {
 }
 
 func TestCapabilityListsAgree(t *testing.T) {
-	a, b := object.DefaultCapabilities(), container.DefaultCapabilities()
+	a := object.DefaultCapabilities()
+	b := container.DefaultCapabilities()
 	slices.Sort(a)
 	slices.Sort(b)
 	if !slices.Equal(a, b) {
@@ -90,7 +92,8 @@ func TestCapabilityListsAgree(t *testing.T) {
 }
 
 func TestSysctlListsAgree(t *testing.T) {
-	a, b := podspec.SafeSysctls(), runc.SafeSysctls()
+	a := podspec.SafeSysctls()
+	b := runc.SafeSysctls()
 	slices.Sort(a)
 	slices.Sort(b)
 	if !slices.Equal(a, b) {
@@ -101,7 +104,9 @@ func TestSysctlListsAgree(t *testing.T) {
 func TestSandboxSharedNamespaces(t *testing.T) {
 	yes := true
 	pod := podWith(corev1.Container{Name: "c"})
-	pod.Spec.ShareProcessNamespace, pod.Spec.HostIPC, pod.Spec.HostPID = &yes, true, true
+	pod.Spec.ShareProcessNamespace = &yes
+	pod.Spec.HostIPC = true
+	pod.Spec.HostPID = true
 	got := Sandbox(pod, NodeContext{})
 	if !got.SharePIDs || !got.HostPIDs || !got.HostIPC {
 		t.Errorf("sandbox = %+v, want SharePIDs, HostPIDs and HostIPC", got)

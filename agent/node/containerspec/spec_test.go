@@ -210,7 +210,8 @@ func TestSandboxSharesAndHostname(t *testing.T) {
 	if got := Sandbox(pod, node); got.CPUShares != 1000 || got.Hostname != "web-1" {
 		t.Errorf("sandbox = %+v, want 1000 CPU shares and the hostname web-1", got)
 	}
-	pod.Spec.HostNetwork, pod.Spec.Hostname = true, "mine"
+	pod.Spec.HostNetwork = true
+	pod.Spec.Hostname = "mine"
 	if got := Sandbox(pod, node); got.Hostname != "metal" {
 		t.Errorf("hostname on the host network = %s, want metal", got.Hostname)
 	}

@@ -16,7 +16,8 @@ import (
 func TestServiceAccountVolume(t *testing.T) {
 	yes := true
 	pod := &corev1.Pod{}
-	pod.Namespace, pod.UID = "shop", "u"
+	pod.Namespace = "shop"
+	pod.UID = "u"
 	pod.Spec.Containers = []corev1.Container{{Name: "a"}, {Name: "b", VolumeMounts: []corev1.VolumeMount{{Name: "own", MountPath: accountDir + "/"}}}}
 	if WithAccount(pod) != pod {
 		t.Error("a Pod without automountServiceAccountToken was modified")

@@ -157,7 +157,8 @@ func (t Target) httpGet(ctx context.Context, get *corev1.HTTPGetAction) error {
 	}
 	u := url.URL{Scheme: "http", Host: addr, Path: "/"}
 	if path, err := url.Parse(get.Path); err == nil && get.Path != "" {
-		u.Path, u.RawQuery = path.Path, path.RawQuery
+		u.Path = path.Path
+		u.RawQuery = path.RawQuery
 	}
 	transport := &http.Transport{
 		DialContext:       func(ctx context.Context, _, address string) (net.Conn, error) { return t.dial(ctx, address) },

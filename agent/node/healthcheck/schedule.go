@@ -79,9 +79,11 @@ type Counter struct{ Successes, Failures int32 }
 
 func (c *Counter) Add(ok bool) {
 	if ok {
-		c.Successes, c.Failures = c.Successes+1, 0
+		c.Successes++
+		c.Failures = 0
 	} else {
-		c.Successes, c.Failures = 0, c.Failures+1
+		c.Successes = 0
+		c.Failures++
 	}
 }
 

@@ -63,7 +63,8 @@ func Pushed(store *state.Store) ([]object.ImageSpec, error) {
 	for _, img := range all {
 		i, seen := index[img.Digest]
 		if !seen {
-			index[img.Digest], out = len(out), append(out, img)
+			index[img.Digest] = len(out)
+			out = append(out, img)
 		} else if len(img.Manifests) > len(out[i].Manifests) {
 			out[i].Manifests = img.Manifests // the image was also pushed under another name, with more platforms
 		}
@@ -160,12 +161,14 @@ func OnlyOnDown(nodes []string) string {
 
 // candidates returns the nodes that could take another copy of an image, best first.
 func (inv *Inventory) candidates(img object.ImageSpec, holders []string) []string {
-	zones, archs := map[string]bool{}, map[string]bool{}
+	zones := map[string]bool{}
+	archs := map[string]bool{}
 	var nodes []*Node
 	for _, n := range inv.Nodes {
 		switch {
 		case slices.Contains(holders, n.Name):
-			zones[n.zone], archs[n.arch] = true, true
+			zones[n.zone] = true
+			archs[n.arch] = true
 		case n.Up:
 			nodes = append(nodes, n)
 		}
@@ -220,7 +223,8 @@ func (inv *Inventory) Surplus(img object.ImageSpec, self string, confirm func(no
 	}
 	me := inv.Nodes[i]
 	partial := me.has[img.Digest] && !me.Holds(img) // other nodes never count a partial copy
-	confirmed, zones := 0, map[string]bool{}
+	confirmed := 0
+	zones := map[string]bool{}
 	for _, n := range inv.Nodes {
 		if n == me || !n.Up || !n.Holds(img) || !partial && !outranks(n.Name, self, img.Digest) || !confirm(n.Name) {
 			continue

@@ -226,22 +226,28 @@ func TestGarbageCollectionLeavesTwoCopies(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
 		img := object.ImageSpec{Digest: rapid.StringN(1, 4, -1).Draw(t, "digest")}
-		inv, intact := &Inventory{}, map[string]bool{}
+		inv := &Inventory{}
+		intact := map[string]bool{}
 		for i := range rapid.IntRange(1, 7).Draw(t, "nodes") {
 			n := &Node{Name: fmt.Sprint("n", i), has: map[string]bool{img.Digest: true}}
-			n.Up, n.zone = rapid.IntRange(0, 4).Draw(t, "up") > 0, rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "zone")
+			n.Up = rapid.IntRange(0, 4).Draw(t, "up") > 0
+			n.zone = rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "zone")
 			intact[n.Name] = n.Up && rapid.IntRange(0, 4).Draw(t, "intact") > 0
 			inv.Nodes = append(inv.Nodes, n)
 		}
-		before, after := 0, 0
-		zonesBefore, zonesAfter := map[string]bool{}, map[string]bool{}
+		before := 0
+		after := 0
+		zonesBefore := map[string]bool{}
+		zonesAfter := map[string]bool{}
 		for _, n := range inv.Nodes {
 			if !intact[n.Name] {
 				continue
 			}
-			before, zonesBefore[n.zone] = before+1, true
+			before++
+			zonesBefore[n.zone] = true
 			if !inv.Surplus(img, n.Name, func(node string) bool { return intact[node] }) {
-				after, zonesAfter[n.zone] = after+1, true
+				after++
+				zonesAfter[n.zone] = true
 			}
 		}
 		if after < min(before, Desired) || after > Desired+1 || len(zonesAfter) < min(len(zonesBefore), Desired) {

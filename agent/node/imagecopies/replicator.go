@@ -84,7 +84,8 @@ func (r *Replicator) Run(ctx context.Context) error {
 		if r.sync(ctx) {
 			backoff = minBackoff
 		} else {
-			retry, backoff = time.After(backoff), min(2*backoff, maxBackoff)
+			retry = time.After(backoff)
+			backoff = min(2*backoff, maxBackoff)
 		}
 		select {
 		case <-ctx.Done():
@@ -128,7 +129,8 @@ func (r *Replicator) observe(inv *Inventory) []object.ImageSpec {
 	single := map[string]*singleCopy{}
 	for _, img := range inv.Images {
 		if up, _ := inv.Holders(img); len(up) == 1 && len(inv.candidates(img, up)) > 0 {
-			out, single[img.Digest] = append(out, img), r.getOrCreateState(img.Digest)
+			out = append(out, img)
+			single[img.Digest] = r.getOrCreateState(img.Digest)
 		}
 	}
 	r.single = single

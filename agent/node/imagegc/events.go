@@ -22,7 +22,8 @@ type round struct {
 
 func (r *round) observe(usage float64) {
 	if !r.seen {
-		r.seen, r.before = true, usage
+		r.seen = true
+		r.before = usage
 	}
 	r.after = usage
 }

@@ -218,7 +218,8 @@ func (i *Images) publishLayers(ctx context.Context, ref string, spec object.Imag
 		i.log.Debug("cannot list image layers", "image", ref, "err", err)
 		return
 	}
-	spec.Size, spec.Layers = desc.Size, toLayers(parts)
+	spec.Size = desc.Size
+	spec.Layers = toLayers(parts)
 	i.publish(ctx, spec, false)
 }
 

@@ -18,7 +18,8 @@ import (
 
 func TestOnlyItsNamespaceGetsAnOwnImage(t *testing.T) {
 	t.Parallel()
-	public, pushed := "sha256:"+strings.Repeat("a", 64), "sha256:"+strings.Repeat("b", 64)
+	public := "sha256:" + strings.Repeat("a", 64)
+	pushed := "sha256:" + strings.Repeat("b", 64)
 	own := object.NamespaceImage("shop", "nginx:latest")
 	op, err := object.Put(&object.Image{ObjectMeta: metav1.ObjectMeta{Name: object.ImageName(own), UID: "i"}, Spec: object.ImageSpec{Reference: own, Digest: pushed}}, 0)
 	if err != nil {

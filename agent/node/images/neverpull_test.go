@@ -31,7 +31,9 @@ func (s *fakeStore) List(context.Context) (out []image.Image, err error) {
 }
 
 func TestPullPolicyNever(t *testing.T) {
-	a, b, c := "sha256:"+strings.Repeat("a", 64), "sha256:"+strings.Repeat("b", 64), "sha256:"+strings.Repeat("c", 64)
+	a := "sha256:" + strings.Repeat("a", 64)
+	b := "sha256:" + strings.Repeat("b", 64)
+	c := "sha256:" + strings.Repeat("c", 64)
 	rows := state.New()
 	pod := func(name string, policy corev1.PullPolicy) object.Object {
 		d := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: "d"}}

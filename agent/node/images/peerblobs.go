@@ -80,7 +80,8 @@ func (m peerBlobs) Read(ctx context.Context, node, digest string, offset int64) 
 	stream, err := m.images.cfg.Peers.Client(node).Blob(ctx, &skeinv1.BlobRequest{Digest: digest, Offset: offset})
 	r := &blobReader{cancel: cancel}
 	if err == nil {
-		r.receive, r.close = stream.Receive, stream.Close
+		r.receive = stream.Receive
+		r.close = stream.Close
 		_, err = stream.Receive() // the first message carries the size; a missing blob fails here
 	}
 	if err != nil {

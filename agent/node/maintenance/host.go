@@ -128,7 +128,8 @@ func (h *Host) Inspect(ctx context.Context, req *skeinv1.InspectHostRequest) (*s
 	defer h.unlock()
 	report := h.report(ctx)
 	if req.GetNewTicket() {
-		h.ticket, h.issued = rand.Text(), time.Now()
+		h.ticket = rand.Text()
+		h.issued = time.Now()
 		report.Ticket = h.ticket
 	}
 	return report, nil
@@ -148,13 +149,18 @@ func (h *Host) report(ctx context.Context) *skeinv1.HostReport {
 	}
 	if h.cfg.Installer != nil {
 		s := h.cfg.Installer.Status(ctx)
-		r.UpgradeRefusal, r.PackageType, r.PackageManagerRunning = s.Refusal, s.Type, s.Locked
-		r.SpareBytes, r.PreviousVersion, r.Busy = min(s.Spare, h.freeBytes()), s.Previous, r.Busy || s.Busy
+		r.UpgradeRefusal = s.Refusal
+		r.PackageType = s.Type
+		r.PackageManagerRunning = s.Locked
+		r.SpareBytes = min(s.Spare, h.freeBytes())
+		r.PreviousVersion = s.Previous
+		r.Busy = r.Busy || s.Busy
 		if s.Staged.Checksum != "" {
 			r.Staged = &skeinv1.StagedPackage{Sha256: s.Staged.Checksum, Version: s.Staged.Version, Format: s.Staged.Format}
 		}
 		if h.failure == "" && s.Failure != "" {
-			r.FailedTicket, r.Failure = s.Ticket, s.Failure
+			r.FailedTicket = s.Ticket
+			r.Failure = s.Failure
 		}
 	}
 	if h.cfg.ForbidUpgrades {
@@ -186,9 +192,11 @@ func (h *Host) Command(ctx context.Context, c *skeinv1.HostCommand) error {
 }
 
 func (h *Host) record(c *skeinv1.HostCommand, err error) {
-	h.failedTicket, h.failure = "", ""
+	h.failedTicket = ""
+	h.failure = ""
 	if err != nil {
-		h.failedTicket, h.failure = c.GetTicket(), err.Error()
+		h.failedTicket = c.GetTicket()
+		h.failure = err.Error()
 		h.cfg.Logger.Warn("the leader's command failed", "action", c.GetAction().String(), "err", err)
 	}
 }

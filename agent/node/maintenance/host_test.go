@@ -53,7 +53,8 @@ func run(t *testing.T, h *Host, c *skeinv1.HostCommand) string {
 func TestStaleCommandsHaveNoEffect(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cfg, reboots := testConfig(t), 0
+		cfg := testConfig(t)
+		reboots := 0
 		cfg.Reboot = func(context.Context) error { reboots++; return nil }
 		h := New(cfg)
 		wantStale := func(name, ticket string) {
@@ -68,7 +69,8 @@ func TestStaleCommandsHaveNoEffect(t *testing.T) {
 		ticket = inspect(t, h).GetTicket()
 		time.Sleep(ticketLifetime + time.Second)
 		wantStale("late", ticket)
-		ticket, h = inspect(t, h).GetTicket(), New(cfg)
+		ticket = inspect(t, h).GetTicket()
+		h = New(cfg)
 		wantStale("after a restart", ticket)
 
 		ticket = inspect(t, h).GetTicket()
@@ -115,7 +117,8 @@ func (f *fakeInstaller) Stage(_ context.Context, path, _ string) error {
 func TestHostRefuses(t *testing.T) {
 	t.Parallel()
 	forbidding := testConfig(t)
-	forbidding.Installer, forbidding.ForbidUpgrades = &fakeInstaller{}, true
+	forbidding.Installer = &fakeInstaller{}
+	forbidding.ForbidUpgrades = true
 	for _, action := range []skeinv1.HostAction{stage, skeinv1.HostAction_HOST_ACTION_INSTALL, skeinv1.HostAction_HOST_ACTION_REVERT, reboot} {
 		if got := run(t, New(testConfig(t)), &skeinv1.HostCommand{Action: action}); got != notAService {
 			t.Errorf("%s without host actions: got failure %q", action, got)
@@ -140,7 +143,8 @@ func TestPackagesAreVerified(t *testing.T) {
 		{"good", sum, 1 << 60, "", "not enough disk space"},
 		{"good", "../../format", 4, "", "invalid checksum"},
 	} {
-		cfg, installer := testConfig(t), &fakeInstaller{}
+		cfg := testConfig(t)
+		installer := &fakeInstaller{}
 		cfg.Installer = installer
 		cfg.Fetch = func(_ context.Context, node, _ string) (io.ReadCloser, error) {
 			if node == "broken" {

@@ -49,7 +49,8 @@ func (p *Pool) Restore(list []container.Sandbox) {
 	p.restored = true
 	for _, s := range list {
 		if s.Address.IsValid() {
-			p.byPod[s.Pod], p.byAddr[s.Address] = s.Address, s.Pod
+			p.byPod[s.Pod] = s.Address
+			p.byAddr[s.Address] = s.Pod
 			if p.last.Less(s.Address) {
 				p.last = s.Address
 			}
@@ -86,7 +87,9 @@ func (p *Pool) Allocate(pod string) (netip.Addr, error) {
 	if !ok {
 		return netip.Addr{}, fmt.Errorf("no free address in %s: %d are in use and %d were released less than a minute ago", formatBlocks(p.blocks), len(p.byAddr), len(p.reusableAt))
 	}
-	p.byPod[pod], p.byAddr[addr], p.last = addr, pod, addr
+	p.byPod[pod] = addr
+	p.byAddr[addr] = pod
+	p.last = addr
 	return addr, nil
 }
 

@@ -216,7 +216,9 @@ func (q *Queue) Node(status *corev1.NodeStatus, labels map[string]string) {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.node, q.labels, q.urgent = body, text, true
+	q.node = body
+	q.labels = text
+	q.urgent = true
 	q.wake()
 }
 
@@ -351,7 +353,8 @@ func (q *Queue) send(ctx context.Context) (attempted bool, err error) {
 		}
 	}
 	if bytes.Equal(q.node, req.NodeStatus) && bytes.Equal(q.labels, req.NodeLabels) {
-		q.node, q.labels = nil, nil
+		q.node = nil
+		q.labels = nil
 	}
 	q.forgetEvents(upTo)
 	return true, nil

@@ -57,9 +57,11 @@ func TestRoutineUpdatesAreDelayedDuringBacklog(t *testing.T) {
 				q.Pod(fresh, isReady)
 				time.Sleep(2 * minInterval)
 				tt.then(q, &backlog)
-				earliest, latest := 2*minInterval, 3*minInterval
+				earliest := 2 * minInterval
+				latest := 3 * minInterval
 				if tt.waits {
-					earliest, latest = backlogInterval, backlogInterval+minInterval
+					earliest = backlogInterval
+					latest = backlogInterval + minInterval
 				}
 				if got := (<-times).Sub(first); got < earliest || got > latest {
 					t.Errorf("next report after %v, want %v to %v", got, earliest, latest)

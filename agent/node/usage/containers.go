@@ -76,7 +76,8 @@ func (m *Meter) Read(ctx context.Context) ([]*skeinv1.ContainerUsage, error) {
 			return nil, ctx.Err()
 		}
 	}
-	before, at := m.last, m.at
+	before := m.last
+	at := m.at
 	if err := m.sample(ctx); err != nil {
 		return nil, err
 	}
@@ -89,7 +90,8 @@ func (m *Meter) sample(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.last, m.at = make(map[container.ID]container.Usage, len(list)), time.Now()
+	m.last = make(map[container.ID]container.Usage, len(list))
+	m.at = time.Now()
 	for _, u := range list {
 		m.last[u.ID] = u
 	}

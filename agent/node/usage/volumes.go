@@ -117,7 +117,8 @@ func (m *VolumeMeter) Read(ctx context.Context, sizes map[string]int64) (*skeinv
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		s, deleted := samples[id], volumes[id]
+		s := samples[id]
+		deleted := volumes[id]
 		if size := sizes[id]; size > 0 && !deleted {
 			if _, err := store.Limit(id, size); err != nil {
 				errs = append(errs, fmt.Errorf("limit size of volume %s: %w", id, err))
@@ -140,7 +141,8 @@ func (m *VolumeMeter) Read(ctx context.Context, sizes map[string]int64) (*skeinv
 		})
 	}
 	m.mu.Lock()
-	m.last, m.result = samples, out
+	m.last = samples
+	m.result = out
 	m.mu.Unlock()
 	if err := errors.Join(errs...); err != nil {
 		m.log.Warn("cannot measure or limit some volumes", "err", err)

@@ -119,7 +119,8 @@ func validateMatch(p *schema.Problems, m *v1.MatchResources, at string) {
 
 func validateRules(p *schema.Problems, rules []v1.NamedRuleWithOperations, path string) {
 	for i := range rules {
-		at, seen := schema.Indexed(path, i), map[string]bool{}
+		at := schema.Indexed(path, i)
+		seen := map[string]bool{}
 		admissionregistration.ValidateRule(p, &rules[i].RuleWithOperations, at)
 		for j, name := range rules[i].ResourceNames {
 			if seen[name] {

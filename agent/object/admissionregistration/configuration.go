@@ -46,8 +46,11 @@ func ValidatingKind() *kind.Kind {
 			for i, h := range Webhooks(c) {
 				setDefaults(&h)
 				to := &c.Webhooks[i] // h shares its rules and its Service reference
-				to.FailurePolicy, to.MatchPolicy, to.TimeoutSeconds = h.FailurePolicy, h.MatchPolicy, h.TimeoutSeconds
-				to.NamespaceSelector, to.ObjectSelector = h.NamespaceSelector, h.ObjectSelector
+				to.FailurePolicy = h.FailurePolicy
+				to.MatchPolicy = h.MatchPolicy
+				to.TimeoutSeconds = h.TimeoutSeconds
+				to.NamespaceSelector = h.NamespaceSelector
+				to.ObjectSelector = h.ObjectSelector
 			}
 		},
 	})

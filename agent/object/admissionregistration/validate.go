@@ -23,7 +23,8 @@ func IsReviewVersion(version string) bool { return version == "v1" || version ==
 func validate(p *schema.Problems, hooks []Webhook) {
 	names := map[string]bool{}
 	for i := range hooks {
-		h, at := &hooks[i], schema.Indexed("webhooks", i)
+		h := &hooks[i]
+		at := schema.Indexed("webhooks", i)
 		if checkName(p, at+".name", h.Name, names, validation.IsDNS1123Subdomain) && strings.Count(h.Name, ".") < 2 {
 			p.Add(at+".name", "%q: must be a domain with at least three segments, such as check.example.com", schema.Clip(h.Name))
 		}
@@ -169,7 +170,8 @@ func validateResources(p *schema.Problems, resources []string, at string) {
 		p.Add(at, `must not have other entries besides "*/*"`)
 		return
 	}
-	earlier, lastPlain := map[string]bool{}, ""
+	earlier := map[string]bool{}
+	lastPlain := ""
 	for i, entry := range resources {
 		name, sub, hasSub := strings.Cut(entry, "/")
 		switch {

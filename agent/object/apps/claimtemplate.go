@@ -61,7 +61,8 @@ func claimTemplate(s *appsv1.StatefulSet, name string) *corev1.PersistentVolumeC
 func validateClaimTemplates(p *schema.Problems, s *appsv1.StatefulSet) {
 	seen := map[string]bool{}
 	for i := range s.Spec.VolumeClaimTemplates {
-		c, path := &s.Spec.VolumeClaimTemplates[i], schema.Indexed("spec.volumeClaimTemplates", i)
+		c := &s.Spec.VolumeClaimTemplates[i]
+		path := schema.Indexed("spec.volumeClaimTemplates", i)
 		p.Each(path+".metadata.name", c.Name, validation.IsDNS1123Label(c.Name))
 		if seen[c.Name] {
 			p.Add(path+".metadata.name", "duplicate name %q", schema.Clip(c.Name))
@@ -96,7 +97,8 @@ func immutableClaimTemplates(next, old *appsv1.StatefulSet, p *schema.Problems) 
 		return
 	}
 	for i := range next.Spec.VolumeClaimTemplates {
-		nextClaim, path := next.Spec.VolumeClaimTemplates[i].DeepCopy(), schema.Indexed("spec.volumeClaimTemplates", i)
+		nextClaim := next.Spec.VolumeClaimTemplates[i].DeepCopy()
+		path := schema.Indexed("spec.volumeClaimTemplates", i)
 		oldClaim := claimTemplate(old, nextClaim.Name)
 		if oldClaim == nil {
 			p.Hint(path+".metadata.name", hint, "cannot be changed")
@@ -113,7 +115,8 @@ func immutableClaimTemplates(next, old *appsv1.StatefulSet, p *schema.Problems) 
 func warnSmallerClaimTemplates(next, old *appsv1.StatefulSet, _ time.Time) (warnings []string, _ error) {
 	for i := range next.Spec.VolumeClaimTemplates {
 		claim := &next.Spec.VolumeClaimTemplates[i]
-		before, size := claimTemplate(old, claim.Name), claim.Spec.Resources.Requests.Storage()
+		before := claimTemplate(old, claim.Name)
+		size := claim.Spec.Resources.Requests.Storage()
 		if before != nil && size.Cmp(*before.Spec.Resources.Requests.Storage()) < 0 {
 			warnings = append(warnings, fmt.Sprintf("statefulset/%s: the existing claims of template %q keep their size; only new claims request %s", next.Name, claim.Name, size))
 		}

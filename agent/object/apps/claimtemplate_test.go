@@ -14,7 +14,8 @@ import (
 func TestClaimTemplateRejectsInvalidSchedule(t *testing.T) {
 	for schedule, bad := range map[string]bool{"0 3 * * *": false, "at three": true} {
 		claim := corev1.PersistentVolumeClaim{}
-		claim.Name, claim.Annotations = "data", map[string]string{backup.AnnotationSchedule: schedule}
+		claim.Name = "data"
+		claim.Annotations = map[string]string{backup.AnnotationSchedule: schedule}
 		s := &appsv1.StatefulSet{}
 		s.Spec.VolumeClaimTemplates = []corev1.PersistentVolumeClaim{claim}
 		var found []string

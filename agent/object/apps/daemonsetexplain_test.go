@@ -26,7 +26,8 @@ func TestExplainDaemonSetReportsTaint(t *testing.T) {
 		"node not selected": {corev1.PodSpec{NodeSelector: map[string]string{"disk": "ssd"}}, false},
 	} {
 		d := &appsv1.DaemonSet{ObjectMeta: metav1.ObjectMeta{Name: "agent"}}
-		d.Spec.Template.Spec, d.Status.DesiredNumberScheduled = tt.spec, 2
+		d.Spec.Template.Spec = tt.spec
+		d.Status.DesiredNumberScheduled = 2
 		e := &kind.Explanation{Object: "daemonset/agent", Now: time.Unix(100, 0)}
 		explainDaemonSet(e, d, fakeFacts{nodes: []*corev1.Node{node}})
 		if text := flatten(e); strings.Contains(text, "does not run on n3: taint dedicated=x:NoSchedule") != tt.reported {
@@ -49,8 +50,10 @@ func TestExplainDaemonSetPodOnTaintedNode(t *testing.T) {
 // A patch that changes only the strategy type leaves the defaults of the previous type in the
 // object.
 func TestDaemonSetOnDeleteDropsRollingUpdate(t *testing.T) {
-	d, labels := &appsv1.DaemonSet{}, map[string]string{"app": "agent"}
-	d.Spec.Selector, d.Spec.Template.Labels = &metav1.LabelSelector{MatchLabels: labels}, labels
+	d := &appsv1.DaemonSet{}
+	labels := map[string]string{"app": "agent"}
+	d.Spec.Selector = &metav1.LabelSelector{MatchLabels: labels}
+	d.Spec.Template.Labels = labels
 	defaultDaemonSet(d)
 	d.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType
 	defaultDaemonSet(d)
@@ -72,7 +75,8 @@ func TestStatefulSetTextCountsOutdatedPods(t *testing.T) {
 		"3 of 3 available, 1 of 3 updated":                                       {},
 	} {
 		s := &appsv1.StatefulSet{Status: appsv1.StatefulSetStatus{Replicas: 3, AvailableReplicas: 3, UpdatedReplicas: 1}}
-		s.Spec.Replicas, s.Spec.UpdateStrategy = &three, strategy
+		s.Spec.Replicas = &three
+		s.Spec.UpdateStrategy = strategy
 		if got := StatefulSetText(s); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}

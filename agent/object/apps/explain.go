@@ -80,7 +80,8 @@ func explainProgress(e *kind.Explanation, d *appsv1.Deployment) {
 		name += " -n " + d.Namespace
 	}
 	c := Progress(d)
-	at, msg := c.LastTransitionTime.Time, kind.OneLine(c.Message)
+	at := c.LastTransitionTime.Time
+	msg := kind.OneLine(c.Message)
 	switch c.Reason {
 	case ReasonRolledBack, ReasonRollingBack, ReasonRevFailed: // covered by explainFailure
 	case ReasonCanary:

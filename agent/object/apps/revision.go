@@ -54,13 +54,15 @@ func (r *Revision) DeepCopyObject() runtime.Object {
 	out := *r
 	r.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
 	r.Spec.Template.DeepCopyInto(&out.Spec.Template)
-	out.Spec.Config, out.Status.Healthy = slices.Clone(r.Spec.Config), r.Status.Healthy.DeepCopy()
+	out.Spec.Config = slices.Clone(r.Spec.Config)
+	out.Status.Healthy = r.Status.Healthy.DeepCopy()
 	if d := r.Spec.Deployment; d != nil {
 		out.Spec.Deployment = &RevisionDeployment{Selector: d.Selector.DeepCopy(), MinReadySeconds: d.MinReadySeconds, Annotations: maps.Clone(d.Annotations)}
 	}
 	if r.Status.Failure != nil {
 		f := *r.Status.Failure
-		f.Output, f.Probe = slices.Clone(f.Output), slices.Clone(f.Probe)
+		f.Output = slices.Clone(f.Output)
+		f.Probe = slices.Clone(f.Probe)
 		out.Status.Failure = &f
 	}
 	return &out

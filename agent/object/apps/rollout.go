@@ -129,7 +129,9 @@ func pausedMidRollout(d *appsv1.Deployment) bool {
 
 // RolloutText returns a one-line summary of a Deployment's rollout.
 func RolloutText(d *appsv1.Deployment) string {
-	c, s, want := Progress(d), &d.Status, kind.Deref(d.Spec.Replicas)
+	c := Progress(d)
+	s := &d.Status
+	want := kind.Deref(d.Spec.Replicas)
 	if why := MissingConfig(d); why != "" {
 		return "stuck: " + why
 	}

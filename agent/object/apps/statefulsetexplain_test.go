@@ -37,7 +37,8 @@ func (k fakeFacts) All(name string) (out []kind.Object) {
 func flatten(e *kind.Explanation) string { return strings.Join(strings.Fields(e.String()), " ") }
 
 func TestExplainStatefulSetNamesLostNode(t *testing.T) {
-	controller, now := true, metav1.Time{Time: time.Unix(100, 0)}
+	controller := true
+	now := metav1.Time{Time: time.Unix(100, 0)}
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db-0", DeletionTimestamp: &now}, Spec: corev1.PodSpec{NodeName: "n3"}}
 	pod.OwnerReferences = []metav1.OwnerReference{{Kind: "StatefulSet", Name: "db", Controller: &controller}}
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3"}}

@@ -23,7 +23,8 @@ func NoAdapter(group string) string {
 // an autoscaler does not scale down while any metric is unknown.
 func AdapterWarnings(a *autoscalingv2.HorizontalPodAutoscaler, served func(group string) bool) (out []string) {
 	for i := range a.Spec.Metrics {
-		m, group := &a.Spec.Metrics[i], GroupExternalMetrics
+		m := &a.Spec.Metrics[i]
+		group := GroupExternalMetrics
 		if m.Pods != nil {
 			group = GroupCustomMetrics
 		}

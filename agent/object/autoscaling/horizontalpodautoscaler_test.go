@@ -20,7 +20,8 @@ func (noTarget) All(string) []kind.Object { return nil }
 func TestAutoscalerHealthAndExplain(t *testing.T) {
 	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default"}}
 	a.Spec.ScaleTargetRef = autoscalingv2.CrossVersionObjectReference{Kind: "Deployment", Name: "web"}
-	a.Spec.MaxReplicas, a.Status.CurrentReplicas = 10, 4
+	a.Spec.MaxReplicas = 10
+	a.Status.CurrentReplicas = 4
 	RecordDecision(a, Decision{At: time.Now(), From: 2, To: 4, Why: "cpu: 96%/50%"})
 	k := HorizontalPodAutoscalerKind()
 	if health := k.Health(a, nil); len(health.Problems) > 0 {
@@ -34,7 +35,8 @@ func TestAutoscalerHealthAndExplain(t *testing.T) {
 	}
 	var e kind.Explanation
 	k.Explain(&e, a, noTarget{})
-	state, findings := e.State, e.Findings
+	state := e.State
+	findings := e.Findings
 	if state != "hpa/web keeps deployment/web at 4 replicas (range 1 to 10)" || len(findings) != 2 ||
 		findings[1].Title != "The autoscaler is not scaling: no Pod reports metrics" || findings[0].Title != "Scaled from 2 to 4 replicas: cpu: 96%/50%" {
 		t.Errorf("Explain = %q, %+v; want 4 replicas, the last decision and the missing metrics", state, findings)

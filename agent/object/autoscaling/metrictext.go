@@ -75,7 +75,8 @@ type metricValues struct {
 }
 
 func (f metricValues) describe() string {
-	amount, format := (*resource.Quantity).String, PerPod
+	amount := (*resource.Quantity).String
+	format := PerPod
 	if f.isCount {
 		amount = decimal
 	}
@@ -91,7 +92,8 @@ func decimal(q *resource.Quantity) string {
 }
 
 func (f metricValues) text(amount func(*resource.Quantity) string, format string) string {
-	current, target := f.current, f.target
+	current := f.current
+	target := f.target
 	got, want := "<unknown>", ""
 	if target.AverageUtilization != nil {
 		if current != nil && current.AverageUtilization != nil {

@@ -8,13 +8,16 @@ import (
 )
 
 func TestMetricFormatsInProseAndTables(t *testing.T) {
-	current, want := new(resource.MustParse("9900m")), new(resource.MustParse("5"))
+	current := new(resource.MustParse("9900m"))
+	want := new(resource.MustParse("5"))
 	for text, target := range map[string]autoscalingv2.MetricTarget{
 		"9.9 per Pod (target 5)":  {Type: autoscalingv2.AverageValueMetricType, AverageValue: want},
 		"9.9 in total (target 5)": {Type: autoscalingv2.ValueMetricType, Value: want},
 	} {
 		source := &autoscalingv2.ObjectMetricSource{Target: target}
-		source.Metric.Name, source.DescribedObject.Kind, source.DescribedObject.Name = OpenConnections, "Service", "web"
+		source.Metric.Name = OpenConnections
+		source.DescribedObject.Kind = "Service"
+		source.DescribedObject.Name = "web"
 		a := &autoscalingv2.HorizontalPodAutoscaler{}
 		a.Spec.Metrics = []autoscalingv2.MetricSpec{{Object: source}}
 		a.Status.CurrentMetrics = []autoscalingv2.MetricStatus{{Object: &autoscalingv2.ObjectMetricStatus{Current: autoscalingv2.MetricValueStatus{Value: current, AverageValue: current}}}}

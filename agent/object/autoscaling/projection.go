@@ -27,7 +27,8 @@ func ScaleDownProjection(a *autoscalingv2.HorizontalPodAutoscaler, index int, re
 	if a.Spec.Metrics[index].Object != nil { // object metrics are averaged over the requested replicas
 		measured = a.Status.CurrentReplicas
 	}
-	pods, factor := "Pods", float64(measured)/float64(remaining)
+	pods := "Pods"
+	factor := float64(measured) / float64(remaining)
 	if remaining == 1 {
 		pods = "Pod"
 	}

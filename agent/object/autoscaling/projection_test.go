@@ -35,7 +35,8 @@ func TestScaleDownProjection(t *testing.T) {
 			t.Errorf("without metrics: got %q, want empty", got)
 		}
 		target, current := test.values()
-		a.Spec.MinReplicas, a.Status.CurrentReplicas = &test.min, test.replicas
+		a.Spec.MinReplicas = &test.min
+		a.Status.CurrentReplicas = test.replicas
 		a.Spec.Metrics = []autoscalingv2.MetricSpec{{Resource: &autoscalingv2.ResourceMetricSource{Name: corev1.ResourceMemory, Target: target}}}
 		a.Status.CurrentMetrics = []autoscalingv2.MetricStatus{{Resource: &autoscalingv2.ResourceMetricStatus{Name: corev1.ResourceMemory, Current: current}}}
 		if got := ScaleDownProjection(a, 0, test.replicas); got != test.want {

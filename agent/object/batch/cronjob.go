@@ -38,8 +38,11 @@ func CronJobKind() *kind.Kind {
 		},
 		Health: cronJobHealth, Progress: cronJobProgress, Explain: explainCronJob,
 		// The schedule resumes from the time of the restore, so past runs are not repeated.
-		RestoreStatus: func(next, saved *batchv1.CronJob) { next.Status, next.Status.Active = saved.Status, nil },
-		Suspend:       func(c *batchv1.CronJob) **bool { return &c.Spec.Suspend },
+		RestoreStatus: func(next, saved *batchv1.CronJob) {
+			next.Status = saved.Status
+			next.Status.Active = nil
+		},
+		Suspend: func(c *batchv1.CronJob) **bool { return &c.Spec.Suspend },
 		Runs: func(c *batchv1.CronJob, pods []*corev1.Pod, now time.Time) ([]string, [][]string) {
 			return CronRunColumns, CronRunRows(c, pods, now)
 		},

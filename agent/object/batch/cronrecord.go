@@ -126,7 +126,8 @@ func (r *CronRecord) Miss(first, last time.Time, count int, why string) {
 	}
 	if len(r.Runs) > 0 && r.Runs[0].Missed > 0 && r.Runs[0].Why == why {
 		r.Runs = slices.Clone(r.Runs)
-		r.Runs[0].Missed, r.Runs[0].To = r.Runs[0].Missed+count, last
+		r.Runs[0].Missed += count
+		r.Runs[0].To = last
 		return
 	}
 	run := CronRun{At: first, Missed: count, Why: why}
@@ -150,9 +151,11 @@ func (r *CronRecord) Unmiss(at, before time.Time) {
 		case 1:
 			r.Runs = slices.Delete(r.Runs, i, i+1)
 		case 2:
-			run.Missed, run.To = 1, time.Time{}
+			run.Missed = 1
+			run.To = time.Time{}
 		default:
-			run.Missed, run.To = run.Missed-1, before
+			run.Missed--
+			run.To = before
 		}
 		return
 	}
@@ -177,7 +180,8 @@ func (r *CronRecord) ProcessedSpan(at time.Time) (span Span, ok bool) {
 // MarkProcessed records that a scheduled time has been processed. before is the preceding scheduled
 // time.
 func (r *CronRecord) MarkProcessed(at, before time.Time) {
-	span, others := Span{at.UTC(), at.UTC()}, slices.Clone(r.Turns)
+	span := Span{at.UTC(), at.UTC()}
+	others := slices.Clone(r.Turns)
 	if i := slices.IndexFunc(others, func(s Span) bool { return s.To.Equal(before) }); i >= 0 {
 		span.From = others[i].From
 		others = slices.Delete(others, i, i+1)
@@ -203,8 +207,12 @@ func (run *CronRun) End(j *batchv1.Job, output string) {
 	if FinishedCondition(j).Type == batchv1.JobFailed {
 		output = cmp.Or(output, r.LastWhy, FinishedCondition(j).Message)
 	}
-	run.Began, run.SpecHash = time.Time{}, ""
-	run.State, run.Took, run.Exit, run.Output = JobState(j), took, r.LastExit, kind.ClipTo(kind.OneLine(output), maxCronOutput)
+	run.Began = time.Time{}
+	run.SpecHash = ""
+	run.State = JobState(j)
+	run.Took = took
+	run.Exit = r.LastExit
+	run.Output = kind.ClipTo(kind.OneLine(output), maxCronOutput)
 }
 
 // IsCronJobPod reports whether a Pod belongs to a CronJob.
@@ -234,5 +242,7 @@ const stateDeleted = "Deleted"
 
 // Deleted records that the run's Job was deleted before it finished. why may be empty.
 func (run *CronRun) Deleted(why string) {
-	run.State, run.Began, run.Output = stateDeleted, time.Time{}, why
+	run.State = stateDeleted
+	run.Began = time.Time{}
+	run.Output = why
 }

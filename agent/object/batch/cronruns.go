@@ -79,22 +79,31 @@ var CronRunColumns = []string{"TIME", "JOB", "STATUS", "DURATION", "EXIT", "OUTP
 // are the Pods of its Jobs.
 func CronRunRows(c *batchv1.CronJob, pods []*corev1.Pod, now time.Time) (rows [][]string) {
 	for _, run := range CronRuns(c, now) {
-		state, took, exit, output := run.State, "-", "-", run.Output
+		state := run.State
+		took := "-"
+		exit := "-"
+		output := run.Output
 		switch {
 		case run.waiting:
-			state, output = "Waiting", run.Why
+			state = "Waiting"
+			output = run.Why
 		case run.Missed == 1:
-			state, output = "Missed", run.Why
+			state = "Missed"
+			output = run.Why
 		case run.Missed > 1:
-			state, output = "Missed", fmt.Sprintf("%d times until %s: %s", run.Missed, formatTime(c, run.To), run.Why)
+			state = "Missed"
+			output = fmt.Sprintf("%d times until %s: %s", run.Missed, formatTime(c, run.To), run.Why)
 		case run.State == "":
 			switch pending, stuck := NotStarted(run.Job, pods); {
 			case stuck != "":
-				state, output = "Pending", "its Pod cannot start: "+stuck
+				state = "Pending"
+				output = "its Pod cannot start: " + stuck
 			case pending:
-				state, output = "Pending", "its Pod has not started yet"
+				state = "Pending"
+				output = "its Pod has not started yet"
 			default:
-				state, took = "Running", duration.HumanDuration(max(0, now.Sub(cmp.Or(run.Began, run.At))))
+				state = "Running"
+				took = duration.HumanDuration(max(0, now.Sub(cmp.Or(run.Began, run.At))))
 			}
 		case run.State != stateDeleted:
 			took = duration.HumanDuration(run.Took)

@@ -18,9 +18,12 @@ func TestRunsStatusAndExplainAgree(t *testing.T) {
 	next := noon.Add(time.Minute)
 	pending := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "b-1-x", Labels: map[string]string{batchv1.JobNameLabel: "b-1"}}}
 	pending.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "quota team is full"}}
-	running, failed := CronRun{At: noon, Job: "b-1"}, CronRun{At: noon, Job: "b-1", State: "Failed", Output: "no such image"}
-	missed, exited := CronRun{At: next, Missed: 1, Why: "b-1 had not started"}, failed
-	exited.Exit, exited.Output = 3, "disk full"
+	running := CronRun{At: noon, Job: "b-1"}
+	failed := CronRun{At: noon, Job: "b-1", State: "Failed", Output: "no such image"}
+	missed := CronRun{At: next, Missed: 1, Why: "b-1 had not started"}
+	exited := failed
+	exited.Exit = 3
+	exited.Output = "disk full"
 	for name, tt := range map[string]struct {
 		record          CronRecord
 		facts           fakeFacts

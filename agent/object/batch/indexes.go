@@ -141,7 +141,8 @@ func Missing(a, b Indexes, n int) iter.Seq[int] {
 				skipped = false
 				for _, s := range []Indexes{a, b} {
 					if pos := s.search(i); pos < len(s) && s[pos].first <= i {
-						i, skipped = s[pos].last+1, true
+						i = s[pos].last + 1
+						skipped = true
 					}
 				}
 			}

@@ -33,7 +33,8 @@ func TestIndexesMatchMap(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		const limit = 20
 		numbers := rapid.SliceOf(rapid.IntRange(0, limit-1))
-		sets, maps := [2]Indexes{}, [2]map[int]bool{{}, {}}
+		sets := [2]Indexes{}
+		maps := [2]map[int]bool{{}, {}}
 		for i := range sets {
 			for _, n := range numbers.Draw(t, "numbers") {
 				before := slices.Clone(sets[i])
@@ -41,7 +42,8 @@ func TestIndexesMatchMap(t *testing.T) {
 				if !slices.Equal(before, sets[i]) {
 					t.Fatalf("With(%d) changed %v into %v", n, before, sets[i])
 				}
-				sets[i], maps[i][n] = next, true
+				sets[i] = next
+				maps[i][n] = true
 			}
 			if sets[i].Len() != len(maps[i]) {
 				t.Fatalf("%v.Len() = %d, want %d", sets[i], sets[i].Len(), len(maps[i]))

@@ -94,7 +94,8 @@ func InheritLabels(j *batchv1.Job) {
 	j.Labels = map[string]string{}
 	maps.Copy(j.Labels, j.Spec.Template.Labels)
 	if manual := j.Spec.ManualSelector; manual == nil || !*manual {
-		j.Labels[batchv1.JobNameLabel], j.Labels["job-name"] = j.Name, j.Name
+		j.Labels[batchv1.JobNameLabel] = j.Name
+		j.Labels["job-name"] = j.Name
 	}
 }
 

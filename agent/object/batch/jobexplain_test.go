@@ -26,7 +26,8 @@ func (fakeFacts) All(string) []kind.Object                  { return nil }
 func TestExplainJobNamesLostNode(t *testing.T) {
 	now := metav1.Time{Time: time.Unix(100, 0)}
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "long-x", DeletionTimestamp: &now}, Spec: corev1.PodSpec{NodeName: "n2"}}
-	p.Status.Reason, p.Status.Message = core.ReasonLeaseHeld, "its replacement waits until 12:00:12"
+	p.Status.Reason = core.ReasonLeaseHeld
+	p.Status.Message = "its replacement waits until 12:00:12"
 	e := &kind.Explanation{Object: "job/long", Now: now.Time}
 	explainJob(e, &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "long"}, Spec: batchv1.JobSpec{Completions: new(int32(1))}}, fakeFacts{all: []*corev1.Pod{p}})
 	text := strings.Join(strings.Fields(e.String()), " ")

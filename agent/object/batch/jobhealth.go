@@ -61,7 +61,8 @@ const sidecarAdvice = "Make that container exit on its own, or make it an init c
 // lingeringContainer describes a container that keeps a Pod running after another has succeeded, or
 // returns "".
 func lingeringContainer(p *corev1.Pod, now time.Time) string {
-	finished, running := "", ""
+	finished := ""
+	running := ""
 	for i := range p.Status.ContainerStatuses {
 		switch s := &p.Status.ContainerStatuses[i]; {
 		case s.State.Terminated != nil && s.State.Terminated.ExitCode == 0:
@@ -92,7 +93,8 @@ func jobProgress(j *batchv1.Job, _ []*corev1.Pod) kind.Progress {
 	case hasCondition(j, batchv1.JobSuspended):
 		out.Done = true
 	case j.Spec.Parallelism != nil && *j.Spec.Parallelism == 0:
-		out.Done, out.Summary = true, out.Summary+", paused by parallelism: 0"
+		out.Done = true
+		out.Summary = out.Summary + ", paused by parallelism: 0"
 	case j.Status.Ready != nil && *j.Status.Ready > 0 && *j.Status.Ready >= j.Status.Active:
 		out.Done = true
 	case j.Status.StartTime == nil:
@@ -102,7 +104,8 @@ func jobProgress(j *batchv1.Job, _ []*corev1.Pod) kind.Progress {
 }
 
 func explainJob(e *kind.Explanation, j *batchv1.Job, facts kind.Facts) {
-	pods, r := facts.Pods(j), RecordOf(j)
+	pods := facts.Pods(j)
+	r := RecordOf(j)
 	e.State = e.Object + ": " + JobText(j)
 	if c := JobCondition(j, batchv1.JobFailed); c.Status == corev1.ConditionTrue {
 		e.Add("failed", c.LastTransitionTime.Time, "The Job failed: "+c.Reason, kind.OneLine(c.Message))

@@ -14,8 +14,10 @@ import (
 // reports nothing before that.
 func TestJobHealthNamesLingeringContainer(t *testing.T) {
 	j := &batchv1.Job{}
-	j.Name, j.Namespace = "migrate", "shop"
-	runs, ended := corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}, corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{}}
+	j.Name = "migrate"
+	j.Namespace = "shop"
+	runs := corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
+	ended := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{}}
 	for name, tt := range map[string]struct {
 		worker corev1.ContainerState
 		want   string
@@ -33,7 +35,8 @@ func TestJobHealthNamesLingeringContainer(t *testing.T) {
 			p := &corev1.Pod{Status: corev1.PodStatus{Phase: corev1.PodRunning, ContainerStatuses: []corev1.ContainerStatus{
 				{Name: "work", State: tt.worker, Ready: tt.want == ""}, {Name: "proxy", State: runs, Ready: true},
 			}}}
-			p.Name, p.Spec.NodeName = "migrate-x", "n1"
+			p.Name = "migrate-x"
+			p.Spec.NodeName = "n1"
 			if got := strings.Join(jobHealth(j, func() []*corev1.Pod { return []*corev1.Pod{p} }).Problems, "; "); got != tt.want {
 				t.Errorf("got %q, want %q", got, tt.want)
 			}

@@ -14,8 +14,11 @@ import (
 func immutableJob(next, old *batchv1.Job, p *schema.Problems) {
 	n, o := next.Spec, old.Spec
 	if o.Suspend != nil && *o.Suspend && old.Status.StartTime == nil { // scheduling fields may change until the Job starts
-		n.Template.Labels, n.Template.Annotations, n.Template.Spec.NodeSelector = o.Template.Labels, o.Template.Annotations, o.Template.Spec.NodeSelector
-		n.Template.Spec.Affinity, n.Template.Spec.Tolerations = o.Template.Spec.Affinity, o.Template.Spec.Tolerations
+		n.Template.Labels = o.Template.Labels
+		n.Template.Annotations = o.Template.Annotations
+		n.Template.Spec.NodeSelector = o.Template.Spec.NodeSelector
+		n.Template.Spec.Affinity = o.Template.Spec.Affinity
+		n.Template.Spec.Tolerations = o.Template.Spec.Tolerations
 	}
 	if IsIndexed(&o) && n.Completions != nil && *n.Completions == *n.Parallelism {
 		n.Completions = o.Completions // allowed if it changes together with parallelism
@@ -23,8 +26,13 @@ func immutableJob(next, old *batchv1.Job, p *schema.Problems) {
 	// Mutable fields.
 	podspec.ClearIgnored(&n.Template.ObjectMeta, &n.Template.Spec)
 	podspec.ClearIgnored(&o.Template.ObjectMeta, &o.Template.Spec)
-	n.Parallelism, n.Suspend, n.ActiveDeadlineSeconds, n.TTLSecondsAfterFinished = o.Parallelism, o.Suspend, o.ActiveDeadlineSeconds, o.TTLSecondsAfterFinished
-	n.BackoffLimit, n.MaxFailedIndexes, n.PodReplacementPolicy = o.BackoffLimit, o.MaxFailedIndexes, o.PodReplacementPolicy
+	n.Parallelism = o.Parallelism
+	n.Suspend = o.Suspend
+	n.ActiveDeadlineSeconds = o.ActiveDeadlineSeconds
+	n.TTLSecondsAfterFinished = o.TTLSecondsAfterFinished
+	n.BackoffLimit = o.BackoffLimit
+	n.MaxFailedIndexes = o.MaxFailedIndexes
+	n.PodReplacementPolicy = o.PodReplacementPolicy
 	changes, err := schema.Changes("spec", &o, &n)
 	if err != nil {
 		p.Add("spec", "%v", err)
@@ -33,7 +41,8 @@ func immutableJob(next, old *batchv1.Job, p *schema.Problems) {
 	if len(changes) == 0 {
 		return
 	}
-	c, more := changes[0], ""
+	c := changes[0]
+	more := ""
 	if n := len(changes) - 1; n > 0 {
 		more = ", and " + otherFieldsText(n)
 	}

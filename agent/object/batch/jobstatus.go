@@ -148,7 +148,9 @@ func movedText(r Record) string {
 func restoreJobStatus(next, saved *batchv1.Job) {
 	next.Status = saved.Status
 	if FinishedCondition(saved).Type == "" {
-		next.Status.Active, next.Status.Ready, next.Status.Terminating = 0, nil, nil
+		next.Status.Active = 0
+		next.Status.Ready = nil
+		next.Status.Terminating = nil
 	}
 	if r := saved.Annotations[AnnotationRecord]; r != "" {
 		if next.Annotations == nil {

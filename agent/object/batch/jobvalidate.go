@@ -187,7 +187,8 @@ func validateSuccessPolicy(p *schema.Problems, s *batchv1.JobSpec, path string) 
 		completions = int(*s.Completions)
 	}
 	for i, r := range policy.Rules {
-		rulePath, limit := schema.Indexed(path+".rules", i), completions
+		rulePath := schema.Indexed(path+".rules", i)
+		limit := completions
 		if r.SucceededIndexes == nil && r.SucceededCount == nil {
 			p.Add(rulePath, "must set succeededIndexes, succeededCount or both")
 		}

@@ -56,7 +56,8 @@ type Image struct {
 func (i *Image) DeepCopyObject() runtime.Object {
 	out := *i
 	i.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
-	out.Spec.Layers, out.Spec.Manifests = slices.Clone(i.Spec.Layers), slices.Clone(i.Spec.Manifests)
+	out.Spec.Layers = slices.Clone(i.Spec.Layers)
+	out.Spec.Manifests = slices.Clone(i.Spec.Manifests)
 	return &out
 }
 

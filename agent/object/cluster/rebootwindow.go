@@ -61,7 +61,8 @@ func ParseWindow(text string) (*Window, error) {
 	if fromErr != nil || toErr != nil {
 		return nil, fmt.Errorf("%q is not a range of times such as 03:00-05:00", words[1])
 	}
-	w.from, w.to = from.Hour()*60+from.Minute(), to.Hour()*60+to.Minute()
+	w.from = from.Hour()*60 + from.Minute()
+	w.to = to.Hour()*60 + to.Minute()
 	if w.to < w.from {
 		w.to += 24 * 60
 	}

@@ -57,7 +57,8 @@ type dataSize struct {
 func (d *dataSize) add(key string, size int) {
 	d.total += size
 	if size > d.largest {
-		d.largest, d.largestKey = size, key
+		d.largest = size
+		d.largestKey = key
 	}
 }
 

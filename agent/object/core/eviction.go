@@ -82,7 +82,8 @@ func SetEviction(p *corev1.Pod, c corev1.PodCondition) {
 		return c.Type == corev1.DisruptionTarget || c.Type == EvictionBlocked
 	})
 	if c.Reason != "" {
-		c.Type, c.Status = corev1.DisruptionTarget, corev1.ConditionTrue
+		c.Type = corev1.DisruptionTarget
+		c.Status = corev1.ConditionTrue
 		p.Status.Conditions = append(p.Status.Conditions, c)
 	}
 }

@@ -47,7 +47,8 @@ func UnfencedVolume(p *corev1.Pod) string {
 
 // ForceDeleted reports whether a user has deleted a Pod without the grace period that it asks for.
 func ForceDeleted(p *corev1.Pod) bool {
-	given, own := p.DeletionGracePeriodSeconds, p.Spec.TerminationGracePeriodSeconds
+	given := p.DeletionGracePeriodSeconds
+	own := p.Spec.TerminationGracePeriodSeconds
 	return p.DeletionTimestamp != nil && given != nil && *given == 0 && (own == nil || *own > 0)
 }
 

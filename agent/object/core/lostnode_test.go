@@ -10,7 +10,9 @@ import (
 
 func TestHowToReplaceSuggestsFailover(t *testing.T) {
 	p := &corev1.Pod{}
-	p.Name, p.Namespace, p.Spec.NodeName = "db-0", "shop", "n2"
+	p.Name = "db-0"
+	p.Namespace = "shop"
+	p.Spec.NodeName = "n2"
 	for _, claim := range []string{"nfs-db-0", "data-db-0", "log-db-0"} {
 		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: claim, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}})
 	}
@@ -31,8 +33,10 @@ func TestHowToReplaceSuggestsFailover(t *testing.T) {
 }
 
 func TestHowToReplaceDaemonSetPod(t *testing.T) {
-	p, controls := &corev1.Pod{}, true
-	p.Spec.NodeName, p.OwnerReferences = "n2", []metav1.OwnerReference{{Kind: "DaemonSet", Controller: &controls}}
+	p := &corev1.Pod{}
+	controls := true
+	p.Spec.NodeName = "n2"
+	p.OwnerReferences = []metav1.OwnerReference{{Kind: "DaemonSet", Controller: &controls}}
 	if got := HowToReplace(p); !strings.Contains(got, `"skein node rm n2"`) || strings.Contains(got, "another") {
 		t.Errorf("HowToReplace = %q, want advice to remove the node without recreating the Pod", got)
 	}

@@ -113,7 +113,8 @@ func (n *NextPull) Text() string {
 func PendingPull(pods []*corev1.Pod) (pod *corev1.Pod, pull *NextPull) {
 	for _, p := range pods {
 		if n := NextPullOf(p); n != nil && !n.Done && (pull == nil || n.Problem.Severity > pull.Problem.Severity) {
-			pod, pull = p, n
+			pod = p
+			pull = n
 		}
 	}
 	return pod, pull
@@ -143,9 +144,11 @@ func ExplainPendingPull(e *kind.Explanation, pods []*corev1.Pod) {
 	if pull == nil {
 		return
 	}
-	title, lines := "The rollout is waiting: ", []string{"pod/" + pod.Name + " keeps running until the new image is on its node."}
+	title := "The rollout is waiting: "
+	lines := []string{"pod/" + pod.Name + " keeps running until the new image is on its node."}
 	if pull.Failed() {
-		title, lines = "The rollout is stuck: ", append(lines, "The node retries the pull. Check the image's name, its registry and the imagePullSecrets.")
+		title = "The rollout is stuck: "
+		lines = append(lines, "The node retries the pull. Check the image's name, its registry and the imagePullSecrets.")
 	}
 	e.Add("pull", e.Now, title+pull.Text(), lines...)
 }

@@ -20,7 +20,8 @@ type creationExplainer interface{ CreationReason(at time.Time) string }
 
 // explainPod explains a Pod's state and placement.
 func explainPod(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
-	e.Placed, e.InsteadOf = kind.JSONAnnotation[kind.Placement](p, kind.AnnotationPlaced), kind.Replaces(p)
+	e.Placed = kind.JSONAnnotation[kind.Placement](p, kind.AnnotationPlaced)
+	e.InsteadOf = kind.Replaces(p)
 	if p.Spec.NodeName != "" {
 		e.Record, e.Missing = facts.Record(p)
 	}
@@ -222,7 +223,8 @@ func explainStuck(e *kind.Explanation, p *corev1.Pod) {
 
 // explainCreation explains which Pod this one replaces, or why else it was created.
 func explainCreation(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
-	i, at := e.InsteadOf, p.CreationTimestamp.Time
+	i := e.InsteadOf
+	at := p.CreationTimestamp.Time
 	switch {
 	case i != nil && i.Reason == ReasonNodeLost:
 		e.Add("moved", at, fmt.Sprintf("The Pod moved here from %s: that node was lost", i.Node),

@@ -137,7 +137,8 @@ func failedPod(p *corev1.Pod) PodProblem {
 	out := PodProblem{Severity: Crashing, Reason: cmp.Or(p.Status.Reason, string(corev1.PodFailed)), Message: FirstLine(p.Status.Message)}
 	for i := range p.Status.ContainerStatuses {
 		if s := &p.Status.ContainerStatuses[i]; out.Message == "" && s.State.Terminated != nil && s.State.Terminated.ExitCode != 0 {
-			out.Container, out.Message = s.Name, "container "+s.Name+" has exited with "+describeExit(s.State.Terminated)
+			out.Container = s.Name
+			out.Message = "container " + s.Name + " has exited with " + describeExit(s.State.Terminated)
 		}
 	}
 	out.Message = cmp.Or(out.Message, p.Status.Reason, "the Pod failed")

@@ -60,7 +60,8 @@ func exitsInStatus(s *corev1.ContainerStatus) (out []kind.Run) {
 }
 
 func explainExits(e *kind.Explanation, s *corev1.ContainerStatus, exits []kind.Run, next *kind.Next) {
-	verb, n := "terminated", int(s.RestartCount)
+	verb := "terminated"
+	n := int(s.RestartCount)
 	if s.State.Running == nil {
 		n++
 	}

@@ -110,7 +110,8 @@ func (s *summary) count(c *corev1.ContainerStatus) {
 // is waiting for them. Until the Pod is initialized, the restarts of all init containers count;
 // afterwards only those of sidecars do.
 func summarizeInit(p *corev1.Pod, s *summary) (waiting bool) {
-	initialized, found := PodCondition(p, corev1.PodInitialized).Status == corev1.ConditionTrue, false
+	initialized := PodCondition(p, corev1.PodInitialized).Status == corev1.ConditionTrue
+	found := false
 	for i := range p.Spec.InitContainers {
 		if podspec.IsSidecar(&p.Spec.InitContainers[i]) {
 			s.All++
@@ -130,9 +131,11 @@ func summarizeInit(p *corev1.Pod, s *summary) (waiting bool) {
 				s.Ready++
 			}
 		case why != "" && why != "PodInitializing" && why != "ContainerCreating":
-			s.Status, found = "Init:"+why, true
+			s.Status = "Init:" + why
+			found = true
 		default:
-			s.Status, found = fmt.Sprintf("Init:%d/%d", i, len(p.Spec.InitContainers)), true
+			s.Status = fmt.Sprintf("Init:%d/%d", i, len(p.Spec.InitContainers))
+			found = true
 		}
 	}
 	return found && !initialized // once initialized, only a sidecar can be down; the regular containers set the status

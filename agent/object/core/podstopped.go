@@ -26,7 +26,8 @@ func HasStopMark(p *corev1.Pod) bool {
 
 // SetPodStopped gives a deleted Pod its final status. See [PodStopped].
 func SetPodStopped(p *corev1.Pod, now time.Time) {
-	stamp, s := metav1.Time{Time: now.Truncate(time.Second)}, &p.Status
+	stamp := metav1.Time{Time: now.Truncate(time.Second)}
+	s := &p.Status
 	succeeded := len(s.ContainerStatuses) > 0
 	for i := range s.ContainerStatuses {
 		c := &s.ContainerStatuses[i]

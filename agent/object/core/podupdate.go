@@ -16,7 +16,8 @@ const hintRecreate = "delete the Pod and apply it again, or use a Deployment, wh
 // immutablePodSpec rejects the changes to a Pod's spec that Kubernetes rejects. Each helper undoes
 // one permitted change in a copy, and any remaining difference is an error.
 func immutablePodSpec(changed, old *corev1.PodSpec, p *schema.Problems) {
-	next, ignored := changed.DeepCopy(), podspec.IgnoredOf(nil, old)
+	next := changed.DeepCopy()
+	ignored := podspec.IgnoredOf(nil, old)
 	ignored.Set(nil, next)
 	undoImages(next.Containers, old.Containers)
 	undoImages(next.InitContainers, old.InitContainers)
@@ -32,7 +33,8 @@ func immutablePodSpec(changed, old *corev1.PodSpec, p *schema.Problems) {
 	if len(old.SchedulingGates) > 0 {
 		undoNarrowing(next, old)
 	}
-	x, y := reflect.ValueOf(next).Elem(), reflect.ValueOf(old).Elem()
+	x := reflect.ValueOf(next).Elem()
+	y := reflect.ValueOf(old).Elem()
 	for i := range x.NumField() {
 		if schema.SameJSON(x.Field(i).Interface(), y.Field(i).Interface()) {
 			continue

@@ -25,7 +25,8 @@ func TestStartedWith(t *testing.T) {
 		{init: []corev1.ContainerStatus{{Name: "configure", State: exited}, {Name: "clone", State: exited}}, started: true, startedWith: true},
 		{containers: []corev1.ContainerStatus{{Name: "db", RestartCount: 1}}, started: true, startedWith: true},
 	} {
-		pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses = tt.init, tt.containers
+		pod.Status.InitContainerStatuses = tt.init
+		pod.Status.ContainerStatuses = tt.containers
 		if Started(pod) != tt.started || StartedWith(pod, "data") != tt.startedWith || StartedWith(pod, "other") {
 			t.Errorf("%+v %+v: Started = %v, StartedWith(data) = %v, StartedWith(other) = %v; want %v, %v, false", tt.init, tt.containers, Started(pod), StartedWith(pod, "data"), StartedWith(pod, "other"), tt.started, tt.startedWith)
 		}

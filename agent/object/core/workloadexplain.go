@@ -55,7 +55,8 @@ func withOthers(lines, others []string) []string {
 	if len(others) == 0 {
 		return lines
 	}
-	all, names := len(others)+1, strings.Join(others[:min(maxNames, len(others))], ", ")
+	all := len(others) + 1
+	names := strings.Join(others[:min(maxNames, len(others))], ", ")
 	if more := len(others) - maxNames; more > 0 {
 		names += fmt.Sprintf(" and %d more", more)
 	}

@@ -98,7 +98,8 @@ func summarize(body []byte) (*Definition, error) {
 	if err := json.Unmarshal(body, &in); err != nil {
 		return nil, fmt.Errorf("decode CustomResourceDefinition: %w", err)
 	}
-	meta, spec := &in.Metadata, &in.Spec
+	meta := &in.Metadata
+	spec := &in.Spec
 	d := &Definition{
 		Name: meta.Name, Group: spec.Group, Names: in.Status.AcceptedNames, Namespaced: spec.Scope == apiextensionsv1.NamespaceScoped,
 		Conversion: spec.Conversion, UID: meta.UID, Generation: meta.Generation, Created: meta.CreationTimestamp.Time,
@@ -132,7 +133,8 @@ func Pending(c *apiextensionsv1.CustomResourceDefinition) (*Definition, error) {
 	}
 	d, err := summarize(body)
 	if err == nil {
-		d.Names, d.Established = d.requested, true
+		d.Names = d.requested
+		d.Established = true
 	}
 	return d, err
 }

@@ -54,7 +54,8 @@ type Prepared struct {
 // generation, as Kubernetes does. It may call webhooks, so its caller must hold no
 // lock. An invalid object is reported as an *apierrors.StatusError.
 func (r *Registry) Prepare(ctx context.Context, req Request) (*Prepared, error) {
-	d, u := req.Definition, req.Object.DeepCopy()
+	d := req.Definition
+	u := req.Object.DeepCopy()
 	v, typeErrs := d.versionFor(u)
 	if len(typeErrs) > 0 {
 		return nil, apierrors.NewInvalid(d.GroupKind(), u.GetName(), typeErrs)

@@ -60,13 +60,16 @@ func (r *Registry) Current() *Set {
 				continue // listing the definitions reports a row that cannot be decoded
 			}
 		}
-		defs[row], stored = d, append(stored, d)
+		defs[row] = d
+		stored = append(stored, d)
 	}
 	version := uint64(1)
 	if r.set != nil {
 		version = r.set.version + 1
 	}
-	r.rows, r.defs, r.set = rows, defs, newSet(version, stored)
+	r.rows = rows
+	r.defs = defs
+	r.set = newSet(version, stored)
 	return r.set
 }
 
@@ -77,7 +80,10 @@ var builtins = sync.OnceValue(func() (out []*Definition) {
 		if err != nil {
 			panic(err) // the data is embedded
 		}
-		d.Builtin, d.Established, d.Names, d.body = true, true, d.requested, nil
+		d.Builtin = true
+		d.Established = true
+		d.Names = d.requested
+		d.body = nil
 		for i := range d.Versions {
 			d.Versions[i].SchemaID = builtinSchemaID(name, d.Versions[i].Name)
 		}

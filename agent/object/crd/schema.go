@@ -151,7 +151,8 @@ func (s *Schema) validate(ctx context.Context, u, old *unstructured.Unstructured
 		errs = append(errs, validation.ValidateCustomResource(nil, u.Object, v.object)...)
 	} else {
 		both := common.NewCorrelatedObject(u.Object, old.Object, &celmodel.Structural{Structural: s.Structural})
-		previous, options = old.Object, []cel.Option{cel.WithRatcheting(both)}
+		previous = old.Object
+		options = []cel.Option{cel.WithRatcheting(both)}
 		if subresource != SubresourceStatus {
 			errs = append(errs, validation.ValidateCustomResourceUpdate(nil, u.Object, old.Object, v.object, validation.WithRatcheting(both))...)
 		} else if status, ok := u.Object["status"]; ok {

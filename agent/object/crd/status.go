@@ -43,7 +43,8 @@ func SetStatus(c *apiextensionsv1.CustomResourceDefinition, others *Set, now tim
 	state, text := apihelpers.GetAPIApprovalState(c.Annotations)
 	approval.Message = text
 	if state != apihelpers.APIApproved {
-		approval.Status, approval.Reason = apiextensionsv1.ConditionFalse, "UnapprovedAnnotation"
+		approval.Status = apiextensionsv1.ConditionFalse
+		approval.Reason = "UnapprovedAnnotation"
 	}
 	set(approval)
 }
@@ -51,7 +52,8 @@ func SetStatus(c *apiextensionsv1.CustomResourceDefinition, others *Set, now tim
 // Terminate marks a definition as deleted, and adds the finalizer that keeps it until its objects are
 // deleted.
 func Terminate(c *apiextensionsv1.CustomResourceDefinition, now time.Time) {
-	c.DeletionTimestamp, c.DeletionGracePeriodSeconds = new(metav1.NewTime(now.UTC().Truncate(time.Second))), new(int64)
+	c.DeletionTimestamp = new(metav1.NewTime(now.UTC().Truncate(time.Second)))
+	c.DeletionGracePeriodSeconds = new(int64)
 	if !slices.Contains(c.Finalizers, apiextensionsv1.CustomResourceCleanupFinalizer) {
 		c.Finalizers = append(c.Finalizers, apiextensionsv1.CustomResourceCleanupFinalizer)
 	}
@@ -77,12 +79,14 @@ func setCondition(c *apiextensionsv1.CustomResourceDefinition, next condition, n
 // Definitions with a conflict reserve the names that they wait for, the oldest first. The leader can
 // therefore accept such a name without racing with a client that creates another definition.
 func (s *Set) acceptNames(name, group string, want, have *apiextensionsv1.CustomResourceDefinitionNames) (apiextensionsv1.CustomResourceDefinitionNames, *condition) {
-	resources, kinds := map[string]bool{}, map[string]bool{}
+	resources := map[string]bool{}
+	kinds := map[string]bool{}
 	use := func(names *apiextensionsv1.CustomResourceDefinitionNames) {
 		for _, resource := range append([]string{names.Plural, names.Singular}, names.ShortNames...) {
 			resources[resource] = true
 		}
-		kinds[names.Kind], kinds[names.ListKind] = true, true
+		kinds[names.Kind] = true
+		kinds[names.ListKind] = true
 	}
 	var waiting *Definition
 	if i := slices.IndexFunc(s.stored, func(d *Definition) bool { return d.Name == name && d.Conflicting }); i >= 0 {

@@ -159,7 +159,8 @@ func (c *Claim) Wait(ctx context.Context, bytes int) error {
 	if c == nil || bytes == 0 {
 		return nil
 	}
-	b, w := c.budget, &waiter{c, bytes, make(chan struct{})}
+	b := c.budget
+	w := &waiter{c, bytes, make(chan struct{})}
 	b.mu.Lock()
 	if c.closed {
 		b.mu.Unlock()
@@ -236,7 +237,9 @@ func (c *Claim) endTurn() (held bool) {
 		return false
 	}
 	b.clock++
-	b.turn, c.tenant.served, c.reserved = nil, b.clock, 0
+	b.turn = nil
+	c.tenant.served = b.clock
+	c.reserved = 0
 	return true
 }
 

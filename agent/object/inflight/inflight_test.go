@@ -23,7 +23,8 @@ func TestTurnGoesRoundTheTenants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b Budget
 		var wg sync.WaitGroup
-		order, start := make(chan string, 6), time.Now()
+		order := make(chan string, 6)
+		start := time.Now()
 		for _, tenant := range []string{"a", "a", "a", "a", "b", "c"} {
 			wg.Go(func() {
 				c := b.Open(tenant, true)
@@ -50,7 +51,8 @@ func TestGrowingRequestsFinishWithinTheBudget(t *testing.T) {
 		var b Budget
 		var wg sync.WaitGroup
 		var mu sync.Mutex
-		used, peak := 0, 0
+		used := 0
+		peak := 0
 		add := func(n int) {
 			mu.Lock()
 			defer mu.Unlock()

@@ -35,7 +35,9 @@ func (c *TLSCertificate) DeepCopyObject() runtime.Object {
 	out := *c
 	c.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
 	s := &out.Status
-	s.Orders, s.Addresses, s.Advice = slices.Clone(s.Orders), slices.Clone(s.Addresses), slices.Clone(s.Advice)
+	s.Orders = slices.Clone(s.Orders)
+	s.Addresses = slices.Clone(s.Addresses)
+	s.Advice = slices.Clone(s.Advice)
 	s.Records = slices.Clone(s.Records)
 	if s.Challenge != nil {
 		s.Challenge = new(*s.Challenge)

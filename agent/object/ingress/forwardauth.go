@@ -89,14 +89,16 @@ func (p *annotationParser) parseAuthURL(text string) (*route.ForwardAuth, error)
 	}
 	service, namespace, qualified := strings.Cut(strings.TrimSuffix(name, ".svc"), ".")
 	if name == u.Host && !strings.Contains(name, ".") {
-		namespace, qualified = p.namespace, true
+		namespace = p.namespace
+		qualified = true
 	} else if !strings.HasSuffix(name, ".svc") || len(validation.IsDNS1123Label(namespace)) > 0 {
 		qualified = false
 	}
 	if !qualified || len(validation.IsDNS1123Label(service)) > 0 {
 		return nil, fmt.Errorf("must name a Service as NAME or NAME.NAMESPACE.svc.%s", podspec.ClusterDomain)
 	}
-	auth.Target.Namespace, auth.Target.Service = namespace, service
+	auth.Target.Namespace = namespace
+	auth.Target.Service = service
 	return auth, nil
 }
 

@@ -152,7 +152,8 @@ func validateIngress(p *schema.Problems, ing *networkingv1.Ingress) {
 func annotationPath(key string) string { return schema.Keyed("metadata.annotations", key) }
 
 func validateRules(p *schema.Problems, rules []networkingv1.IngressRule) {
-	hosts, paths := map[string]bool{}, 0
+	hosts := map[string]bool{}
+	paths := 0
 	for _, r := range rules {
 		hosts[r.Host] = true
 		if r.HTTP != nil {

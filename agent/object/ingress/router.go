@@ -49,7 +49,9 @@ func (r *Router) DeepCopyObject() runtime.Object {
 	out := *r
 	r.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
 	s := &out.Spec
-	s.TrustedProxies, s.ProxyProtocol, s.SharedHosts = slices.Clone(s.TrustedProxies), slices.Clone(s.ProxyProtocol), slices.Clone(s.SharedHosts)
+	s.TrustedProxies = slices.Clone(s.TrustedProxies)
+	s.ProxyProtocol = slices.Clone(s.ProxyProtocol)
+	s.SharedHosts = slices.Clone(s.SharedHosts)
 	for i := range s.SharedHosts {
 		s.SharedHosts[i].Namespaces = slices.Clone(s.SharedHosts[i].Namespaces)
 	}

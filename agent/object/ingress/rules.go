@@ -44,12 +44,14 @@ func Rules(ing *networkingv1.Ingress, s *Settings) (byHost map[string][]route.Ru
 	}
 	covered := map[string]bool{}
 	for _, h := range Hosts(ing, s) {
-		covered[h.Name], covered[Wildcard(h.Name)] = true, true
+		covered[h.Name] = true
+		covered[Wildcard(h.Name)] = true
 		switch {
 		case h.Use != Direct:
 		case ing.Spec.DefaultBackend != nil:
 			rule := newRule(ing, s, ing.Spec.DefaultBackend)
-			rule.Type, rule.Options.Rewrite = route.Default, ""
+			rule.Type = route.Default
+			rule.Options.Rewrite = ""
 			byHost[h.Name] = append(byHost[h.Name], rule)
 		case len(byHost[h.Name]) == 0:
 			warnings = append(warnings, schema.Problem{
@@ -71,7 +73,8 @@ func Rules(ing *networkingv1.Ingress, s *Settings) (byHost map[string][]route.Ru
 func newRule(ing *networkingv1.Ingress, s *Settings, b *networkingv1.IngressBackend) route.Rule {
 	rule := route.Rule{Namespace: ing.Namespace, Ingress: ing.Name, Options: s.Options}
 	if b.Service != nil {
-		rule.Service, rule.Port = b.Service.Name, cmp.Or(b.Service.Port.Name, strconv.Itoa(int(b.Service.Port.Number)))
+		rule.Service = b.Service.Name
+		rule.Port = cmp.Or(b.Service.Port.Name, strconv.Itoa(int(b.Service.Port.Number)))
 	}
 	return rule
 }
@@ -79,7 +82,8 @@ func newRule(ing *networkingv1.Ingress, s *Settings, b *networkingv1.IngressBack
 // setPath sets a rule's path and the options that depend on it. It returns a warning, if any.
 func setPath(rule *route.Rule, path *networkingv1.HTTPIngressPath, s *Settings) (msg, hint string) {
 	o := &rule.Options
-	rule.Path, rule.Type = cmp.Or(path.Path, "/"), route.Prefix
+	rule.Path = cmp.Or(path.Path, "/")
+	rule.Type = route.Prefix
 	if o.Rewrite == rule.Path { // ingress-nginx passes such requests unchanged
 		o.Rewrite = ""
 	}
@@ -96,17 +100,20 @@ func setPath(rule *route.Rule, path *networkingv1.HTTPIngressPath, s *Settings) 
 			setInvalidRegexp(rule, s, err)
 			return "", ""
 		}
-		rule.Type, groups = route.Regexp, re.NumSubexp()
+		rule.Type = route.Regexp
+		groups = re.NumSubexp()
 	case specific && strings.HasSuffix(rule.Path, "/*"): // the form that cloud load balancers use
 		rule.Path = strings.TrimSuffix(rule.Path, "*")
 	}
 	if rule.Type != route.Regexp {
 		if strings.ContainsAny(rule.Path, regexpSyntax) {
-			msg, hint = "is matched literally", "for a regular expression, use pathType ImplementationSpecific and set "+NginxPrefix+`use-regex: "true"`
+			msg = "is matched literally"
+			hint = "for a regular expression, use pathType ImplementationSpecific and set " + NginxPrefix + `use-regex: "true"`
 		}
 		if o.Affinity != nil && o.Affinity.Path == "" {
 			affinity := *o.Affinity
-			affinity.Path, o.Affinity = cmp.Or(strings.TrimSuffix(rule.Path, "/"), "/"), &affinity
+			affinity.Path = cmp.Or(strings.TrimSuffix(rule.Path, "/"), "/")
+			o.Affinity = &affinity
 		}
 		if decoded, err := url.PathUnescape(rule.Path); err == nil { // requests are matched in decoded form
 			rule.Path = strings.ToValidUTF8(decoded, "\uFFFD")
@@ -135,7 +142,8 @@ func setInvalidRegexp(rule *route.Rule, s *Settings, err error) {
 	rule.Problem = fmt.Sprintf("%q is not a valid RE2 regular expression: %s", schema.Clip(rule.Path), cause)
 	rule.Type = route.Regexp
 	if prefix := literalPrefix(rule.Path); prefix != "" {
-		rule.Path, rule.Type = prefix, route.Prefix
+		rule.Path = prefix
+		rule.Type = route.Prefix
 		// A Prefix "/adm" would leave "/admin" open, although "/adm(in|x" was meant to protect it.
 		if s.Restricted() {
 			rule.Type = route.Regexp

@@ -52,7 +52,8 @@ func (p *annotationParser) unsupported(key, value string) {
 	if !qualified { // such as "traefik.frontend.rule.type"
 		domain, name, _ = strings.Cut(lower, ".")
 	} else if rest, ok := strings.CutPrefix(lower, "kubernetes.io/ingress."); ok {
-		domain, name = "ingress", rest
+		domain = "ingress"
+		name = rest
 	}
 	switch {
 	case !containsAny(domain, controllerDomains), name == "", key == AnnotationClass, slices.Contains(issuerAnnotations, key):

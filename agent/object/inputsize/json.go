@@ -20,7 +20,8 @@ func (s *Size) json(at Position, data []byte) {
 		mapping bool
 	}
 	var open []container
-	text, wantKey := string(data), false
+	text := string(data)
+	wantKey := false
 	for i := 0; i < len(text) && s.Depth <= MaxDepth; {
 		start := i
 		i++
@@ -28,15 +29,18 @@ func (s *Size) json(at Position, data []byte) {
 		case ' ', '\t', '\r', '\n', ':':
 		case '{':
 			s.Mapping(at)
-			open, wantKey = append(open, container{at, true}), true
+			open = append(open, container{at, true})
+			wantKey = true
 			at = at.Field("")
 		case '[':
 			s.List(at)
-			open, wantKey = append(open, container{at, false}), false
+			open = append(open, container{at, false})
+			wantKey = false
 			at = at.Item()
 		case '}', ']':
 			if len(open) > 0 {
-				at, open = open[len(open)-1].Position, open[:len(open)-1]
+				at = open[len(open)-1].Position
+				open = open[:len(open)-1]
 			}
 			wantKey = false
 		case ',':
@@ -44,7 +48,8 @@ func (s *Size) json(at Position, data []byte) {
 		case '"':
 			end := closingQuote(text, i)
 			if wantKey {
-				at, wantKey = open[len(open)-1].Field(text[i:end]), false
+				at = open[len(open)-1].Field(text[i:end])
+				wantKey = false
 			} else {
 				s.Scalar(at, text[i:end])
 			}

@@ -211,7 +211,8 @@ type Health struct {
 
 // Add adds a problem and its topic.
 func (h *Health) Add(topic, problem string) {
-	h.Problems, h.Topics = append(h.Problems, problem), append(h.Topics, topic)
+	h.Problems = append(h.Problems, problem)
+	h.Topics = append(h.Topics, topic)
 }
 
 // Progress describes how close an object is to its desired state.
@@ -287,7 +288,8 @@ func New[T any, P interface {
 	*T
 	Object
 }](k Kind, p Parts[T]) *Kind {
-	k.TypeName, k.Singular = k.Name, strings.ToLower(k.Name)
+	k.TypeName = k.Name
+	k.Singular = strings.ToLower(k.Name)
 	if k.Plural == "" {
 		k.Plural = k.Singular + "s"
 	}

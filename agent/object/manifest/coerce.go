@@ -53,11 +53,13 @@ func coerceScalar(v *value, t reflect.Type) {
 	switch {
 	case t.Kind() == reflect.Bool && v.plain:
 		if b, ok := yaml11Booleans[v.text]; ok {
-			v.shape, v.text = boolean, strconv.FormatBool(b)
+			v.shape = boolean
+			v.text = strconv.FormatBool(b)
 		}
 	case v.shape == decimal && (t == intOrStringType || reflect.Zero(t).CanInt()):
 		if f, ok := parseNumber(v); ok && f == math.Trunc(f) && math.Abs(f) < 1<<63 {
-			v.shape, v.text = integer, strconv.FormatInt(int64(f), 10)
+			v.shape = integer
+			v.text = strconv.FormatInt(int64(f), 10)
 		}
 	case t == quantityType && (v.shape == integer || v.shape == decimal):
 		if _, err := resource.ParseQuantity(v.text); err == nil {

@@ -124,7 +124,8 @@ func (c *Complete) fail(list []schema.Problem) error {
 // Create returns the defaulted and validated object to create. It may be called repeatedly.
 func (c *Complete) Create(uid string, now time.Time) (object.Object, error) {
 	kind := object.KindOf(c.object)
-	next, initial := clone(c.object), kind.New()
+	next := clone(c.object)
+	initial := kind.New()
 	KeepSystemFields(initial, NewSystemFields(uid, now))
 	if pod, ok := initial.(*corev1.Pod); ok {
 		pod.Status.Phase = corev1.PodPending
@@ -213,14 +214,16 @@ func checkStatus(next, old object.Object, p *schema.Problems) {
 	}
 	switch n := next.(type) {
 	case *corev1.Pod:
-		a, b := &n.Status, &old.(*corev1.Pod).Status
+		a := &n.Status
+		b := &old.(*corev1.Pod).Status
 		keep("status.podIP", a.PodIP, b.PodIP)
 		keep("status.podIPs", a.PodIPs, b.PodIPs)
 		keep("status.hostIP", a.HostIP, b.HostIP)
 		keep("status.hostIPs", a.HostIPs, b.HostIPs)
 		keep("status.conditions[type=PodReadyToStartContainers]", core.HasStopMark(n), core.HasStopMark(old.(*corev1.Pod)))
 	case *corev1.Node:
-		a, b := &n.Status, &old.(*corev1.Node).Status
+		a := &n.Status
+		b := &old.(*corev1.Node).Status
 		keep("status.addresses", a.Addresses, b.Addresses)
 		keep("status.daemonEndpoints", a.DaemonEndpoints, b.DaemonEndpoints)
 	case *corev1.Service:
@@ -242,10 +245,13 @@ func keepAssigned(next, old object.Object) {
 	switch n := next.(type) {
 	case *corev1.Pod: // both are derived from the priority class
 		spec := &old.(*corev1.Pod).Spec
-		n.Spec.Priority, n.Spec.PreemptionPolicy = spec.Priority, spec.PreemptionPolicy
+		n.Spec.Priority = spec.Priority
+		n.Spec.PreemptionPolicy = spec.PreemptionPolicy
 	case *corev1.Node:
 		spec := &old.(*corev1.Node).Spec
-		n.Spec.PodCIDR, n.Spec.PodCIDRs, n.Spec.ProviderID = spec.PodCIDR, spec.PodCIDRs, spec.ProviderID
+		n.Spec.PodCIDR = spec.PodCIDR
+		n.Spec.PodCIDRs = spec.PodCIDRs
+		n.Spec.ProviderID = spec.ProviderID
 	case *corev1.Namespace:
 		n.Spec = old.(*corev1.Namespace).Spec
 	}

@@ -17,7 +17,10 @@ import (
 func TestSecretMustBeSealed(t *testing.T) {
 	s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "u"}, Data: map[string][]byte{"a": []byte(objecttest.SecretValue)}}
 	for name, change := range map[string]func(*corev1.Secret){
-		"data": func(*corev1.Secret) {}, "stringData": func(s *corev1.Secret) { s.Data, s.StringData = nil, map[string]string{"a": objecttest.SecretValue} },
+		"data": func(*corev1.Secret) {}, "stringData": func(s *corev1.Secret) {
+			s.Data = nil
+			s.StringData = map[string]string{"a": objecttest.SecretValue}
+		},
 	} {
 		bare := s.DeepCopy()
 		change(bare)

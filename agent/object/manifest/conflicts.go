@@ -116,7 +116,9 @@ func narrowDiff(live, want leaf) (leaf, leaf) {
 		if !ok {
 			break
 		}
-		at, a, b = path, nextA, nextB
+		at = path
+		a = nextA
+		b = nextB
 	}
 	listA, isList := a.([]any)
 	listB, areLists := b.([]any)
@@ -127,7 +129,8 @@ func narrowDiff(live, want leaf) (leaf, leaf) {
 		onlyA := slices.DeleteFunc(slices.Clone(listA), func(item any) bool { return has(listB, item) })
 		onlyB := slices.DeleteFunc(slices.Clone(listB), func(item any) bool { return has(listA, item) })
 		if len(onlyA)+len(onlyB) > 0 {
-			a, b = onlyA, onlyB
+			a = onlyA
+			b = onlyB
 		}
 	}
 	textA, errA := json.Marshal(a)
@@ -151,7 +154,9 @@ func onlyDifference(at string, a, b any) (path string, nextA, nextB any, ok bool
 		for i := range a {
 			if !reflect.DeepEqual(a[i], b[i]) {
 				found++
-				path, nextA, nextB = schema.Indexed(at, i), a[i], b[i]
+				path = schema.Indexed(at, i)
+				nextA = a[i]
+				nextB = b[i]
 			}
 		}
 	case map[string]any:
@@ -162,7 +167,9 @@ func onlyDifference(at string, a, b any) (path string, nextA, nextB any, ok bool
 		for key := range a {
 			if other, both := b[key]; !both || !reflect.DeepEqual(a[key], other) {
 				found++
-				path, nextA, nextB = schema.Keyed(at, key), a[key], other
+				path = schema.Keyed(at, key)
+				nextA = a[key]
+				nextB = other
 			}
 		}
 	}

@@ -81,7 +81,8 @@ func renderDocs(t *testing.T) string {
 func docKinds() string {
 	rows := []string{"| Kind | API version | Short name | Namespaced | Allowed in manifests |", "|---|---|---|---|---|"}
 	for _, k := range object.Kinds() {
-		allowed, short := "yes", ""
+		allowed := "yes"
+		short := ""
 		if !k.Manifest {
 			msg, hint := object.RefusedKind(k.Name)
 			allowed = "no: " + msg + "; " + hint

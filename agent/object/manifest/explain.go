@@ -31,11 +31,14 @@ func swaggerDoc(t reflect.Type) map[string]string {
 // ExplainFields describes a field of a kind like "kubectl explain", and marks how skein supports
 // each of its subfields. If all is set, it lists the subfields recursively without descriptions.
 func ExplainFields(kind object.Kind, path []string, all bool) (string, error) {
-	typ, rules := kind.Type, object.Schemas()[kind.Name]
-	header, description := "", swaggerDoc(typ)[""]
+	typ := kind.Type
+	rules := object.Schemas()[kind.Name]
+	header := ""
+	description := swaggerDoc(typ)[""]
 	for i, name := range path {
 		elem := elemType(typ)
-		next, ok := reflect.Type(nil), false
+		next := reflect.Type(nil)
+		ok := false
 		if elem.Kind() == reflect.Struct && !isLeaf(elem) {
 			next, ok = membersOf(elem).types[name]
 		}
@@ -48,7 +51,8 @@ func ExplainFields(kind object.Kind, path []string, all bool) (string, error) {
 		}
 		rules = childRules(rules, name)
 		description = swaggerDoc(elem)[name]
-		header, typ = fmt.Sprintf("FIELD: %s <%s>%s\n", name, typeName(next), supportMark(rules)), next
+		header = fmt.Sprintf("FIELD: %s <%s>%s\n", name, typeName(next), supportMark(rules))
+		typ = next
 	}
 	var b strings.Builder
 	group, version, grouped := strings.Cut(kind.APIVersion, "/")
@@ -80,10 +84,12 @@ func fieldList(t reflect.Type, rules *schema.Field, all bool, parents []reflect.
 	}
 	parents = append(parents, t)
 	indent := strings.Repeat("  ", len(parents))
-	m, docs := membersOf(t), swaggerDoc(t)
+	m := membersOf(t)
+	docs := swaggerDoc(t)
 	var b strings.Builder
 	for _, name := range slices.Sorted(slices.Values(m.names)) {
-		elem, rule := m.types[name], childRules(rules, name)
+		elem := m.types[name]
+		rule := childRules(rules, name)
 		fmt.Fprintf(&b, "%s%s\t<%s>%s\n", indent, name, typeName(elem), supportMark(rule))
 		switch {
 		case !all:

@@ -18,7 +18,9 @@ import (
 func ExplainCustomFields(gvk kubeschema.GroupVersionKind, root *apiextensionsv1.JSONSchemaProps, path []string, all bool) (string, error) {
 	if len(path) > 0 && path[0] == "metadata" { // a schema does not describe it
 		kind := *object.KindsByName[object.KindConfigMap]
-		kind.Name, kind.APIVersion, kind.Singular = gvk.Kind, gvk.GroupVersion().String(), strings.ToLower(gvk.Kind)
+		kind.Name = gvk.Kind
+		kind.APIVersion = gvk.GroupVersion().String()
+		kind.Singular = strings.ToLower(gvk.Kind)
 		return ExplainFields(kind, path, all)
 	}
 	var b strings.Builder
@@ -51,7 +53,8 @@ func ExplainCustomFields(gvk kubeschema.GroupVersionKind, root *apiextensionsv1.
 // writeProperties is like fieldList for a schema.
 func writeProperties(b *strings.Builder, s *apiextensionsv1.JSONSchemaProps, all bool, indent string) {
 	for _, name := range slices.Sorted(maps.Keys(s.Properties)) {
-		field, mark := s.Properties[name], ""
+		field := s.Properties[name]
+		mark := ""
 		if slices.Contains(s.Required, name) {
 			mark = " -required-"
 		}

@@ -90,14 +90,17 @@ func (r *jsonReader) next(depth int) (*value, error) {
 	}
 	switch t := token.(type) {
 	case string:
-		v.shape, v.text = text, t
+		v.shape = text
+		v.text = t
 	case json.Number:
-		v.shape, v.text = integer, t.String()
+		v.shape = integer
+		v.text = t.String()
 		if strings.ContainsAny(v.text, ".eE") {
 			v.shape = decimal
 		}
 	case bool:
-		v.shape, v.text = boolean, strconv.FormatBool(t)
+		v.shape = boolean
+		v.text = strconv.FormatBool(t)
 	case json.Delim:
 		if t == '[' {
 			v.shape = list

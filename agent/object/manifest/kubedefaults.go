@@ -31,7 +31,8 @@ func keepEquivalentTemplate(next, old object.Object) {
 	if !ok {
 		return
 	}
-	spec, kept := TemplateSpec(next), TemplateSpec(old).DeepCopy()
+	spec := TemplateSpec(next)
+	kept := TemplateSpec(old).DeepCopy()
 	meta := template.Meta
 	if _, isPod := next.(*corev1.Pod); isPod { // its images may change, but no other field
 		meta = nil
@@ -59,7 +60,8 @@ func withExplicitDefaults(spec *corev1.PodSpec) *corev1.PodSpec {
 	s := spec.DeepCopy()
 	s.DNSPolicy = cmp.Or(s.DNSPolicy, corev1.DNSClusterFirst)
 	s.SchedulerName = cmp.Or(s.SchedulerName, corev1.DefaultSchedulerName)
-	s.ServiceAccountName, s.DeprecatedServiceAccount = core.AccountOf(s), ""
+	s.ServiceAccountName = core.AccountOf(s)
+	s.DeprecatedServiceAccount = ""
 	schema.SetDefault(&s.EnableServiceLinks, corev1.DefaultEnableServiceLinks)
 	schema.SetDefault(&s.SecurityContext, corev1.PodSecurityContext{})
 	schema.SetDefault(&s.SecurityContext.SELinuxOptions, corev1.SELinuxOptions{})

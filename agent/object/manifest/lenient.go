@@ -28,12 +28,14 @@ func stripFences(data []byte) []byte {
 // another. starts holds the first line of each file.
 func repair(data []byte, starts []int32, m *meter) []byte {
 	var out, file []byte
-	next, number := 0, int32(0)
+	next := 0
+	var number int32
 	for line := range bytes.Lines(data) {
 		number++
 		if next < len(starts) && number >= starts[next] {
 			next++
-			out, file = append(out, repairFile(file, m)...), nil
+			out = append(out, repairFile(file, m)...)
+			file = nil
 		}
 		file = append(file, line...)
 	}

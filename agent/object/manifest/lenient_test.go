@@ -154,7 +154,8 @@ func TestFilesAreRepairedSeparately(t *testing.T) {
 		"list file and email":                      {[]string{configMap("a"), "- apiVersion: v1\n  kind: Pod\n", mail}, "expected an object"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			text, starts := "", []int32(nil)
+			text := ""
+			var starts []int32
 			for _, file := range tt.files {
 				text += "---\n"
 				starts = append(starts, int32(strings.Count(text, "\n"))+1)

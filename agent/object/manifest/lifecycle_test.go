@@ -51,7 +51,8 @@ func TestRequests(t *testing.T) {
 
 // The expected values are kubectl's READY, STATUS and RESTARTS columns.
 func TestPodStatusWithInitContainers(t *testing.T) {
-	no, yes := false, true
+	no := false
+	yes := true
 	waiting := func(reason string) corev1.ContainerStatus {
 		return corev1.ContainerStatus{Started: &no, State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason}}}
 	}
@@ -98,7 +99,9 @@ func TestPodStatusWithInitContainers(t *testing.T) {
 	}
 	for _, tt := range tests {
 		p := parseFullPod(t)
-		p.Spec.NodeName, p.Status.Phase, p.Status.InitContainerStatuses = "n1", tt.phase, tt.init
+		p.Spec.NodeName = "n1"
+		p.Status.Phase = tt.phase
+		p.Status.InitContainerStatuses = tt.init
 		if tt.init != nil {
 			p.Status.ContainerStatuses = list{tt.app}
 		}

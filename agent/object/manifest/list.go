@@ -11,7 +11,8 @@ import (
 // may omit apiVersion and kind.
 func (p *parser) items(doc, items *value) {
 	kindField, version := doc.at("kind"), doc.at("apiVersion")
-	itemKind, want := strings.TrimSuffix(kindField.text, "List"), "v1"
+	itemKind := strings.TrimSuffix(kindField.text, "List")
+	want := "v1"
 	var kind *object.Kind
 	if itemKind != "" {
 		known, ok := object.KindsByName[itemKind]
@@ -20,7 +21,8 @@ func (p *parser) items(doc, items *value) {
 			p.errorf(kindField.line, "kind", hint, "%s", msg)
 			return
 		}
-		kind, want = known, known.APIVersion
+		kind = known
+		want = known.APIVersion
 	}
 	if version.text != want {
 		p.errorf(version.line, "apiVersion", "use "+want, "%q is not a valid apiVersion for kind %s", schema.Clip(version.text), kindField.text)

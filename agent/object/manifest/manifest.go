@@ -59,7 +59,10 @@ type exportSource struct {
 
 // IfUnchanged makes applying m fail if the live object's UID or version differs from the one that m
 // specifies.
-func (m *Manifest) IfUnchanged() { m.expect, m.uid = m.source.version, m.source.uid }
+func (m *Manifest) IfUnchanged() {
+	m.expect = m.source.version
+	m.uid = m.source.uid
+}
 
 // Key returns the key of the object.
 func (m *Manifest) Key() state.Key {
@@ -182,7 +185,8 @@ func (p *parser) files(data []byte, starts []int32) error {
 		err = p.text(data)
 	}
 	if err != nil {
-		p.out, p.generated = nil, 0
+		p.out = nil
+		p.generated = 0
 		return explainParseError(p.file, data, err)
 	}
 	return nil
@@ -193,7 +197,13 @@ func (p *parser) text(data []byte) error {
 	if p.namespace == "" {
 		p.namespace = object.DefaultNamespace
 	}
-	p.out, p.partial, p.generated, p.errs, p.skipped, p.skippedNoop, p.lineByKey = nil, nil, 0, nil, nil, false, make(map[state.Key]int)
+	p.out = nil
+	p.partial = nil
+	p.generated = 0
+	p.errs = nil
+	p.skipped = nil
+	p.skippedNoop = false
+	p.lineByKey = make(map[state.Key]int)
 	docs, err := read(data, p.meter)
 	if p.meter != nil && p.meter.err != nil {
 		return p.meter.err

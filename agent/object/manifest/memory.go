@@ -26,7 +26,8 @@ func (m *meter) parse(data []byte) error {
 	}
 	// The parser holds one document at a time.
 	if need := min(inputsize.ParseMemory(data), inputsize.MaxMemory); m.err == nil && need > m.parser {
-		m.err, m.parser = inflight.From(m.ctx).Wait(m.ctx, need-m.parser), need
+		m.err = inflight.From(m.ctx).Wait(m.ctx, need-m.parser)
+		m.parser = need
 	}
 	return m.err
 }
@@ -37,7 +38,8 @@ func (m *meter) decode(need int) error {
 		return nil
 	}
 	if m.err == nil && need > m.objects {
-		m.err, m.objects = inflight.From(m.ctx).Reserve(m.ctx, need-m.objects), need
+		m.err = inflight.From(m.ctx).Reserve(m.ctx, need-m.objects)
+		m.objects = need
 	}
 	return m.err
 }
@@ -45,7 +47,8 @@ func (m *meter) decode(need int) error {
 // ReservePatch waits until the request in ctx may use the memory to patch the object in row, which
 // may be nil. It leaves the errors in the patch to [Patch].
 func ReservePatch(ctx context.Context, row *state.Row, req *skeinv1.PatchRequest) error {
-	claim, memory := inflight.From(ctx), 0
+	claim := inflight.From(ctx)
+	memory := 0
 	for _, text := range [][]byte{req.GetMergePatch(), req.GetStrategicPatch(), req.GetJsonPatch(), req.GetEdit().GetBefore(), req.GetEdit().GetAfter()} {
 		m := &meter{ctx: ctx}
 		docs, _ := read(text, m)

@@ -14,7 +14,8 @@ const alphaAutoscaling = "autoscaling.alpha.kubernetes.io/"
 // autoscalerV1 converts an autoscaling/v1 document. The CPU percentage becomes a metric and is
 // appended to the metrics from the annotation. Line numbers are preserved.
 func autoscalerV1(kind *object.Kind, doc *value) *value {
-	spec, annotations := doc.at("spec"), doc.at("metadata").at("annotations")
+	spec := doc.at("spec")
+	annotations := doc.at("metadata").at("annotations")
 	doc = doc.withField("apiVersion", scalar(doc.at("apiVersion").line, kind.APIVersion))
 	if spec == nil || spec.shape != mapping {
 		return doc
@@ -22,10 +23,12 @@ func autoscalerV1(kind *object.Kind, doc *value) *value {
 	consumed := []string{alphaAutoscaling + "conditions", alphaAutoscaling + "current-metrics"} // status annotations
 	metrics := &value{shape: list, line: spec.line}
 	if more := embeddedJSON(annotations.at(alphaAutoscaling+"metrics"), list); more != nil {
-		consumed, metrics = append(consumed, alphaAutoscaling+"metrics"), more
+		consumed = append(consumed, alphaAutoscaling+"metrics")
+		metrics = more
 	}
 	if behavior := embeddedJSON(annotations.at(alphaAutoscaling+"behavior"), mapping); behavior != nil {
-		consumed, spec = append(consumed, alphaAutoscaling+"behavior"), spec.withField("behavior", behavior)
+		consumed = append(consumed, alphaAutoscaling+"behavior")
+		spec = spec.withField("behavior", behavior)
 	}
 	if percent := spec.at("targetCPUUtilizationPercentage"); percent != nil {
 		at := percent.line
@@ -60,7 +63,8 @@ func embeddedJSON(v *value, want shape) *value {
 		for i := range in.fields {
 			f := &in.fields[i]
 			first := min(1, len(f.name)) // the behavior annotation uses Go field names
-			f.name, f.line = strings.ToLower(f.name[:first])+f.name[first:], v.line
+			f.name = strings.ToLower(f.name[:first]) + f.name[first:]
+			f.line = v.line
 			adopt(f.val)
 		}
 	}

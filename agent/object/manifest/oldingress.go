@@ -5,7 +5,8 @@ func convertIngress(spec *value) (*value, []string) {
 	defaulted := false
 	convertPath := func(path *value) *value {
 		if t := path.at("pathType"); path.shape == mapping && (t == nil || t.shape == null) {
-			path, defaulted = path.withField("pathType", scalar(path.line, "ImplementationSpecific")), true
+			path = path.withField("pathType", scalar(path.line, "ImplementationSpecific"))
+			defaulted = true
 		}
 		return path.with("backend", func(b *value) pair { return pair{name: "backend", val: convertBackend(b)} })
 	}

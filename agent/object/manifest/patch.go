@@ -226,7 +226,8 @@ func (p *patcher) checkImmutable(kind *object.Kind, current, merged map[string]a
 // checkClusterFields rejects changes to fields that the cluster sets.
 func (p *patcher) checkClusterFields(path string, f *schema.Field, before, after map[string]any) {
 	for _, name := range slices.Sorted(maps.Keys(f.Children)) {
-		child, at := f.Children[name], schema.Dotted(path, name)
+		child := f.Children[name]
+		at := schema.Dotted(path, name)
 		switch child.Verdict {
 		case schema.ClusterSet:
 			if !reflect.DeepEqual(before[name], after[name]) {
@@ -245,7 +246,8 @@ func (p *patcher) checkClusterFields(path string, f *schema.Field, before, after
 
 // checkClusterAnnotations rejects changes to annotations that the cluster sets.
 func (p *patcher) checkClusterAnnotations(next, old object.Object) {
-	after, before := next.GetAnnotations(), old.GetAnnotations()
+	after := next.GetAnnotations()
+	before := old.GetAnnotations()
 	union := maps.Clone(before)
 	if union == nil {
 		union = make(map[string]string)

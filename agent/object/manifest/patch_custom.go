@@ -83,7 +83,9 @@ func (p *patcher) untypedEditPatch(docs [2]*value) ([]byte, error) {
 		if err != nil {
 			return nil, p.patchError(err)
 		}
-		sides[i], p.lines, p.List = body, d.lines, d.List
+		sides[i] = body
+		p.lines = d.lines
+		p.List = d.List
 	}
 	patch, err := jsonpatch.CreateMergePatch(sides[0], sides[1])
 	if err != nil {

@@ -138,7 +138,9 @@ func (p *patcher) editPatch(edit *skeinv1.Edit) ([]byte, error) {
 	for i, doc := range both {
 		var r decoder // ignores cluster-set fields, as when parsing a manifest
 		r.read(p.kind, doc)
-		sides[i], p.lines, p.List = r.out, r.lines, r.Problems.List
+		sides[i] = r.out
+		p.lines = r.lines
+		p.List = r.Problems.List
 	}
 	if len(p.List) > 0 || bytes.Equal(sides[0], sides[1]) {
 		return []byte("{}"), nil

@@ -60,7 +60,8 @@ func TestRestoredClaimKeepsVolumeName(t *testing.T) {
 	c := &corev1.PersistentVolumeClaim{ObjectMeta: objecttest.Meta("data", time.Hour)}
 	c.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	c.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
-	c.Spec.VolumeName, c.Status.Phase = "pvc-1", corev1.ClaimBound
+	c.Spec.VolumeName = "pvc-1"
+	c.Status.Phase = corev1.ClaimBound
 	saved, err := FromSnapshot(objecttest.Row(t, c, 1))
 	if err != nil {
 		t.Fatal(err)
@@ -81,7 +82,8 @@ func TestRestoreKeepsRecreatedClaimVolume(t *testing.T) {
 		c := &corev1.PersistentVolumeClaim{ObjectMeta: objecttest.Meta("data", time.Hour)}
 		c.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 		c.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(size)}
-		c.Spec.VolumeName, c.Status.Phase = volume, corev1.ClaimBound
+		c.Spec.VolumeName = volume
+		c.Status.Phase = corev1.ClaimBound
 		return c
 	}
 	saved, err := FromSnapshot(objecttest.Row(t, claim("pvc-old", "2Gi"), 1))
@@ -105,7 +107,9 @@ func TestRestoreKeepsRecreatedClaimVolume(t *testing.T) {
 
 func TestPatchClaimRef(t *testing.T) {
 	v := parseOne(t, objecttest.PersistentVolume).Object.(*corev1.PersistentVolume)
-	v.UID, v.Spec.ClaimRef.UID, v.Status.Phase = "u", "gone", corev1.VolumeReleased
+	v.UID = "u"
+	v.Spec.ClaimRef.UID = "gone"
+	v.Status.Phase = corev1.VolumeReleased
 	next, _, err := patchRow(objecttest.Row(t, v, 1), []byte(`{"spec": {"claimRef": null}}`))
 	if err != nil || next.(*corev1.PersistentVolume).Spec.ClaimRef != nil {
 		t.Errorf("removing the claimRef: got %v, %v; want a volume without one", next, err)

@@ -30,7 +30,8 @@ func IsPodSubresource(name string) bool {
 // ThroughSubresource returns a copy of old with the changes of requested that a Pod subresource
 // makes. As in Kubernetes, other changes are ignored.
 func ThroughSubresource(subresource string, requested, old *corev1.Pod) (*corev1.Pod, error) {
-	next, spec := old.DeepCopy(), requested.Spec.DeepCopy()
+	next := old.DeepCopy()
+	spec := requested.Spec.DeepCopy()
 	next.ManagedFields = requested.ManagedFields
 	if subresource == SubresourceEphemeralContainers {
 		next.Spec.EphemeralContainers = spec.EphemeralContainers

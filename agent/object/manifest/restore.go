@@ -100,7 +100,8 @@ func toManifest(kind *object.Kind, obj object.Object, row *state.Row) ([]byte, e
 		return nil, fmt.Errorf("%s: %w", row.Key, err)
 	}
 	delete(doc, "status")
-	doc["apiVersion"], doc["kind"] = kind.APIVersion, kind.Name
+	doc["apiVersion"] = kind.APIVersion
+	doc["kind"] = kind.Name
 	meta := map[string]any{"name": obj.GetName()}
 	if kind.Namespaced {
 		meta["namespace"] = obj.GetNamespace()
@@ -200,7 +201,8 @@ func keepAddress(next, old *corev1.Service) {
 		}
 	}
 	if old.Spec.ClusterIP != "" {
-		next.Spec.ClusterIP, next.Spec.ClusterIPs = old.Spec.ClusterIP, old.Spec.ClusterIPs
+		next.Spec.ClusterIP = old.Spec.ClusterIP
+		next.Spec.ClusterIPs = old.Spec.ClusterIPs
 	}
 }
 
@@ -210,7 +212,8 @@ func keepVolume(next, old *corev1.PersistentVolumeClaim) {
 	if next.Spec.VolumeName == old.Spec.VolumeName || old.Spec.VolumeName == "" {
 		return
 	}
-	size, current := next.Spec.Resources.Requests[corev1.ResourceStorage], old.Spec.Resources.Requests[corev1.ResourceStorage]
+	size := next.Spec.Resources.Requests[corev1.ResourceStorage]
+	current := old.Spec.Resources.Requests[corev1.ResourceStorage]
 	old.Spec.DeepCopyInto(&next.Spec)
 	if size.Cmp(current) > 0 {
 		next.Spec.Resources.Requests[corev1.ResourceStorage] = size

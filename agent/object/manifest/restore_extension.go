@@ -46,7 +46,9 @@ func (s *Saved) copyExtension(old metav1.Object) object.Object {
 func (s *Saved) createExtension(uid string, now time.Time) object.Object {
 	next := s.copyExtension(nil)
 	if d, ok := next.(*apiextensionsv1.CustomResourceDefinition); ok {
-		d.UID, d.Generation, d.CreationTimestamp = types.UID(uid), 1, metav1.NewTime(now.UTC().Truncate(time.Second))
+		d.UID = types.UID(uid)
+		d.Generation = 1
+		d.CreationTimestamp = metav1.NewTime(now.UTC().Truncate(time.Second))
 		d.Status = apiextensionsv1.CustomResourceDefinitionStatus{}
 		s.Kind.RestoreStatus(d, s.original)
 	}

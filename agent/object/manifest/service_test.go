@@ -88,7 +88,9 @@ func serviceLine(svc *corev1.Service) string {
 	for _, p := range s.Ports {
 		ports = append(ports, fmt.Sprintf("%d/%s->%s:%d", p.Port, p.Protocol, p.TargetPort.String(), p.NodePort))
 	}
-	stack, internal, affinityTimeout := "-", "-", int32(0)
+	stack := "-"
+	internal := "-"
+	var affinityTimeout int32
 	if s.IPFamilyPolicy != nil {
 		stack = string(*s.IPFamilyPolicy)
 	}
@@ -199,7 +201,8 @@ func allocatedService(t *testing.T) *corev1.Service {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.Spec.Ports[1].NodePort, s.Spec.Ports[2].NodePort = 30001, 30002
+	s.Spec.Ports[1].NodePort = 30001
+	s.Spec.Ports[2].NodePort = 30002
 	return s
 }
 

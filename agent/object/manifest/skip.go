@@ -59,6 +59,7 @@ func (p *parser) skipIfInvalid(before int, name string) {
 	if len(p.errs) > before {
 		first := p.errs[before]
 		first.Msg += ": " + name + " was skipped"
-		p.errs, p.skipped = p.errs[:before], append(p.skipped, first)
+		p.errs = p.errs[:before]
+		p.skipped = append(p.skipped, first)
 	}
 }

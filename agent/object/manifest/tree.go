@@ -169,7 +169,10 @@ func (b *fileBudget) spend(docs ...*value) error {
 	const split = "split it into several files"
 	for _, doc := range docs {
 		size := doc.size()
-		b.documents, b.nodes, b.bytes, b.memory = b.documents+1, b.nodes+size.Values, b.bytes+size.Bytes, b.memory+size.Memory()
+		b.documents++
+		b.nodes += size.Values
+		b.bytes += size.Bytes
+		b.memory += size.Memory()
 		switch {
 		case b.documents > maxDocuments:
 			return &treeError{line: doc.line, msg: fmt.Sprintf("contains more than %d documents", maxDocuments)}

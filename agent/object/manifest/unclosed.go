@@ -29,13 +29,16 @@ func (c chunk) unclosed() (opening, bool) {
 	if len(c.data) > maxSearched {
 		return opening{}, false
 	}
-	tried, at, number := 0, 0, 0
+	tried := 0
+	at := 0
+	number := 0
 	for line := range bytes.Lines(c.data) {
 		number++
 		o, open := openedIn(line)
 		if open && tried < maxOpenings {
 			tried++
-			o.line, o.end = number, o.end+at
+			o.line = number
+			o.end += at
 			var n yaml.Node
 			if yaml.Unmarshal(slices.Concat(c.data[:o.end], o.closing, c.data[o.end:]), &n) == nil {
 				return o, true

@@ -58,7 +58,8 @@ func appliedOf(obj object.Object) applied {
 // of the list items that m has added.
 func (m *Manifest) record(next object.Object, finalizers, owners []string) error {
 	a := applied{Labels: sortedKeys(m.Object.GetLabels()), Annotations: sortedKeys(m.Object.GetAnnotations()), Alone: m.Alone}
-	a.Finalizers, a.Owners = finalizers, owners
+	a.Finalizers = finalizers
+	a.Owners = owners
 	a.IngressClass = m.specifies("spec.ingressClassName")
 	if t, hasTemplate := object.PodTemplateOf(m.Object); hasTemplate && t.Path != "" {
 		a.TemplateLabels = sortedKeys(t.Meta.Labels)
@@ -171,7 +172,8 @@ func (m *Manifest) mergeLists(next object.Object, old metav1.Object, before appl
 // mergeItems is like threeWay for a list. It also returns the keys that the next manifest may
 // remove. They exclude items that another writer added, which an exported manifest merely repeats.
 func mergeItems[T any](live []T, last []string, desired []T, key func(T) string) (merged []T, added []string) {
-	pending, removable := make(map[string]T, len(desired)), make(map[string]bool, len(last))
+	pending := make(map[string]T, len(desired))
+	removable := make(map[string]bool, len(last))
 	for _, item := range desired {
 		pending[key(item)] = item
 	}
@@ -192,7 +194,8 @@ func mergeItems[T any](live []T, last []string, desired []T, key func(T) string)
 	}
 	for _, item := range desired {
 		if _, ok := pending[key(item)]; ok {
-			merged, added = append(merged, item), append(added, key(item))
+			merged = append(merged, item)
+			added = append(added, key(item))
 		}
 	}
 	return merged, added

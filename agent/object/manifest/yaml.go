@@ -27,7 +27,9 @@ type chunk struct {
 // because it marks the start of a concatenated file.
 func split(data []byte) []chunk {
 	var out []chunk
-	start, startLine, line := 0, 0, 0
+	start := 0
+	startLine := 0
+	line := 0
 	end := func(at int) {
 		if c := (chunk{line: startLine, data: data[start:at]}); !blank(c.data) {
 			out = append(out, c)
@@ -40,7 +42,9 @@ func split(data []byte) []chunk {
 		}
 		if ends, skip := documentMarker(data[at:next]); ends {
 			end(at)
-			start, startLine = at+skip, line // the rest of the line belongs to the next document
+			// The rest of the line belongs to the next document.
+			start = at + skip
+			startLine = line
 		}
 		at = next
 	}

@@ -125,9 +125,11 @@ func poolHealth(p *AddressPool, _ func() []*corev1.Pod) kind.Health {
 			out.Notes = append(out.Notes, fmt.Sprintf("addresspool %s: %s and is skipped; remove it from the pool", p.Name, c))
 			continue
 		}
-		user, owner := "service "+p.Status.Uses[i].Service, "Service"
+		user := "service " + p.Status.Uses[i].Service
+		owner := "Service"
 		if p.Status.Uses[i].Service == UsedByRouter {
-			user, owner = "router", "Router"
+			user = "router"
+			owner = "Router"
 		}
 		out.Add("health",
 			fmt.Sprintf("%s: %s, so requests may reach the wrong host; give that host or the %s a different address", user, c, owner))
@@ -256,7 +258,8 @@ func PoolAddresses(p *AddressPool) []netip.Addr {
 func (p *AddressPool) DeepCopyObject() runtime.Object {
 	out := *p
 	p.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
-	out.Spec.Addresses, out.Status.Uses = slices.Clone(p.Spec.Addresses), slices.Clone(p.Status.Uses)
+	out.Spec.Addresses = slices.Clone(p.Spec.Addresses)
+	out.Status.Uses = slices.Clone(p.Status.Uses)
 	out.Status.Conflicts = slices.Clone(p.Status.Conflicts)
 	if p.Spec.Provider != nil {
 		provider := *p.Spec.Provider

@@ -95,7 +95,8 @@ func validateAllPorts(p *schema.Problems, s *corev1.Service) {
 // the Service as headless. Running programs may have cached that address.
 func KeepAllPorts(next, old *corev1.Service) {
 	if AllPorts(old) && Headless(next) && len(next.Spec.Ports) == 0 && next.Labels[labelPartOf] == next.Namespace {
-		next.Spec.ClusterIP, next.Spec.ClusterIPs = old.Spec.ClusterIP, old.Spec.ClusterIPs
+		next.Spec.ClusterIP = old.Spec.ClusterIP
+		next.Spec.ClusterIPs = old.Spec.ClusterIPs
 		metav1.SetMetaDataAnnotation(&next.ObjectMeta, AnnotationAllPorts, "true")
 	}
 }

@@ -55,7 +55,8 @@ func defaultEndpoints(e *Endpoints) {
 func validateEndpoints(p *schema.Problems, e *Endpoints) {
 	total := 0
 	for i := range e.Subsets {
-		s, at := &e.Subsets[i], schema.Indexed("subsets", i)
+		s := &e.Subsets[i]
+		at := schema.Indexed("subsets", i)
 		total += len(s.Addresses) + len(s.NotReadyAddresses)
 		if len(s.Addresses)+len(s.NotReadyAddresses) == 0 {
 			p.Add(at+".addresses", "is required")

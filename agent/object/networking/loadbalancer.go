@@ -111,7 +111,8 @@ func dropLoadBalancer(next, old *corev1.Service) {
 	if next.Spec.HealthCheckNodePort == old.Spec.HealthCheckNodePort {
 		next.Spec.HealthCheckNodePort = 0
 	}
-	next.Spec.LoadBalancerClass, next.Spec.AllocateLoadBalancerNodePorts = nil, nil
+	next.Spec.LoadBalancerClass = nil
+	next.Spec.AllocateLoadBalancerNodePorts = nil
 }
 
 // RequestedPoolAddresses returns the AddressPool addresses that a Service requests.

@@ -193,9 +193,12 @@ func validateServicePorts(p *schema.Problems, spec *corev1.ServiceSpec) {
 	if len(spec.Ports) == 0 && spec.ClusterIP != corev1.ClusterIPNone && spec.Type != corev1.ServiceTypeExternalName {
 		p.Hint("spec.ports", "add a port, or set clusterIP: None to make the Service headless", "is required")
 	}
-	names, numbers, nodePorts := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	names := map[string]bool{}
+	numbers := map[string]bool{}
+	nodePorts := map[string]bool{}
 	for i := range spec.Ports {
-		port, path := &spec.Ports[i], schema.Indexed("spec.ports", i)
+		port := &spec.Ports[i]
+		path := schema.Indexed("spec.ports", i)
 		p.Between(path+".port", int64(port.Port), 1, 65535)
 		p.OneOf(path+".protocol", string(port.Protocol), "TCP", "UDP")
 		switch {
@@ -283,7 +286,8 @@ func KeepService(next, old *corev1.Service) {
 	same := next.Spec.Type != corev1.ServiceTypeExternalName && old.Spec.Type != corev1.ServiceTypeExternalName
 	KeepAllPorts(next, old)
 	if same && next.Spec.ClusterIP == "" && !gainsAddress(next, old) {
-		next.Spec.ClusterIP, next.Spec.ClusterIPs = old.Spec.ClusterIP, old.Spec.ClusterIPs
+		next.Spec.ClusterIP = old.Spec.ClusterIP
+		next.Spec.ClusterIPs = old.Spec.ClusterIPs
 	}
 	if Balanced(next) && Balanced(old) && next.Spec.LoadBalancerIP == "" && !AwaitsPool(old, old.Spec.LoadBalancerIP) {
 		next.Spec.LoadBalancerIP = old.Spec.LoadBalancerIP
@@ -330,7 +334,8 @@ func DropService(next, old *corev1.Service) {
 	switch corev1.ServiceTypeExternalName {
 	case next.Spec.Type:
 		if next.Spec.ClusterIP == old.Spec.ClusterIP {
-			next.Spec.ClusterIP, next.Spec.ClusterIPs = "", nil
+			next.Spec.ClusterIP = ""
+			next.Spec.ClusterIPs = nil
 		}
 	case old.Spec.Type:
 		if next.Spec.ExternalName == old.Spec.ExternalName {

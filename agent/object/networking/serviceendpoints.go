@@ -37,7 +37,8 @@ type ServiceEndpoints struct {
 func CombineSlices(s *corev1.Service, parts []*discoveryv1.EndpointSlice) *ServiceEndpoints {
 	e := EndpointsOf(s, parts)
 	out := &ServiceEndpoints{ObjectMeta: e.ObjectMeta}
-	out.OwnerReferences, out.Labels = nil, map[string]string{"endpoints.kubernetes.io/managed-by": "endpoint-controller"}
+	out.OwnerReferences = nil
+	out.Labels = map[string]string{"endpoints.kubernetes.io/managed-by": "endpoint-controller"}
 	maps.Copy(out.Labels, s.Labels)
 	if s.Spec.ClusterIP == corev1.ClusterIPNone {
 		out.Labels[corev1.IsHeadlessService] = ""
@@ -45,7 +46,8 @@ func CombineSlices(s *corev1.Service, parts []*discoveryv1.EndpointSlice) *Servi
 	room := maxEndpoints
 	take := func(list []endpointAddress) []endpointAddress {
 		if len(list) > room {
-			list, out.Annotations = list[:room], map[string]string{corev1.EndpointsOverCapacity: "truncated"}
+			list = list[:room]
+			out.Annotations = map[string]string{corev1.EndpointsOverCapacity: "truncated"}
 		}
 		room -= len(list)
 		for i := range list {
@@ -62,10 +64,12 @@ func CombineSlices(s *corev1.Service, parts []*discoveryv1.EndpointSlice) *Servi
 		}
 		i := slices.IndexFunc(out.Subsets, func(other endpointSubset) bool { return slices.EqualFunc(other.Ports, subset.Ports, samePort) })
 		if i < 0 {
-			i, out.Subsets = len(out.Subsets), append(out.Subsets, endpointSubset{Ports: subset.Ports})
+			i = len(out.Subsets)
+			out.Subsets = append(out.Subsets, endpointSubset{Ports: subset.Ports})
 		}
 		into := &out.Subsets[i]
-		into.Addresses, into.NotReadyAddresses = append(into.Addresses, ready...), append(into.NotReadyAddresses, notReady...)
+		into.Addresses = append(into.Addresses, ready...)
+		into.NotReadyAddresses = append(into.NotReadyAddresses, notReady...)
 	}
 	return out
 }
@@ -79,7 +83,8 @@ func (e *ServiceEndpoints) Endpoints() *Endpoints {
 	for _, subset := range e.Subsets {
 		for _, a := range slices.Concat(subset.Addresses, subset.NotReadyAddresses) {
 			if a.TargetRef != nil {
-				a.TargetRef.Kind, a.TargetRef.Namespace = "Pod", e.Namespace
+				a.TargetRef.Kind = "Pod"
+				a.TargetRef.Namespace = e.Namespace
 			}
 		}
 	}

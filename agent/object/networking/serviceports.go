@@ -62,7 +62,8 @@ func NoEndpointsReason(s *corev1.Service, slices []*discoveryv1.EndpointSlice) s
 	if len(s.Spec.Selector) > 0 || s.Spec.Type == corev1.ServiceTypeExternalName || ForGateway(s) {
 		return ""
 	}
-	defined, ready := false, false
+	defined := false
+	ready := false
 	ports := map[string]bool{}
 	for _, slice := range slices {
 		for i := range slice.Endpoints {

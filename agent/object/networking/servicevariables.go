@@ -26,7 +26,8 @@ func ServiceVariables(s *corev1.Service) [][2]string {
 		}
 	}
 	for i, p := range s.Spec.Ports {
-		port, proto := strconv.Itoa(int(p.Port)), string(p.Protocol)
+		port := strconv.Itoa(int(p.Port))
+		proto := string(p.Protocol)
 		url := strings.ToLower(proto) + "://" + net.JoinHostPort(addr, port)
 		if i == 0 {
 			out = append(out, [2]string{name + "_PORT", url})

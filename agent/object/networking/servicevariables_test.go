@@ -9,7 +9,9 @@ import (
 
 func TestServiceVariablesMatchKubernetes(t *testing.T) {
 	s := &corev1.Service{}
-	s.Name, s.Spec.Type, s.Spec.ClusterIP = "redis-primary", corev1.ServiceTypeClusterIP, "10.96.0.11"
+	s.Name = "redis-primary"
+	s.Spec.Type = corev1.ServiceTypeClusterIP
+	s.Spec.ClusterIP = "10.96.0.11"
 	s.Spec.Ports = []corev1.ServicePort{{Name: "db", Port: 6379, Protocol: corev1.ProtocolTCP}, {Name: "dns-udp", Port: 53, Protocol: corev1.ProtocolUDP}}
 	want := [][2]string{
 		{"REDIS_PRIMARY_SERVICE_HOST", "10.96.0.11"},

@@ -135,7 +135,8 @@ func validateSlice(p *schema.Problems, s *discoveryv1.EndpointSlice) {
 		return
 	}
 	for i := range s.Endpoints {
-		e, at := &s.Endpoints[i], schema.Indexed("endpoints", i)
+		e := &s.Endpoints[i]
+		at := schema.Indexed("endpoints", i)
 		if len(e.Addresses) == 0 || len(e.Addresses) > 1 && s.Labels[LabelServiceName] != "" {
 			p.Hint(at+".addresses", "use one endpoint per address", "has %d addresses, but only the first would be used", len(e.Addresses))
 		}
@@ -179,7 +180,8 @@ func checkHostname(p *schema.Problems, name, at string) {
 func checkPorts(p *schema.Problems, ports []discoveryv1.EndpointPort, at string, routed bool) {
 	names := map[string]bool{}
 	for i := range ports {
-		port, at := &ports[i], schema.Indexed(at, i)
+		port := &ports[i]
+		at := schema.Indexed(at, i)
 		switch {
 		case port.Port == nil && !routed:
 		case port.Port == nil || *port.Port == 0:

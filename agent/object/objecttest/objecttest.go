@@ -62,7 +62,8 @@ func (s Sealer) Mark(secret []byte, purpose string) ([]byte, error) {
 func SecretRow(t *testing.T) *state.Row {
 	t.Helper()
 	s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "u", CreationTimestamp: Before(time.Hour)}}
-	s.Type, s.Data = corev1.SecretTypeBasicAuth, map[string][]byte{"password": []byte(SecretValue), "username": []byte("app")}
+	s.Type = corev1.SecretTypeBasicAuth
+	s.Data = map[string][]byte{"password": []byte(SecretValue), "username": []byte("app")}
 	sealed, err := object.SealSecret(s, nil, Sealer{})
 	if err != nil {
 		t.Fatal(err)

@@ -108,7 +108,8 @@ func ExplainConflict(err error, live metav1.Object) error {
 	}
 	status := conflict.ErrStatus
 	for _, e := range live.GetManagedFields() {
-		name, user := strconv.Quote(e.Manager), live.GetAnnotations()[object.AnnotationAppliedBy]
+		name := strconv.Quote(e.Manager)
+		user := live.GetAnnotations()[object.AnnotationAppliedBy]
 		prefix := "conflict with " + name
 		if e.Subresource != "" {
 			prefix += " with subresource " + strconv.Quote(e.Subresource)

@@ -140,7 +140,8 @@ func (m *managers) compact() {
 	slices.SortStableFunc(updaters, func(a, b *manager) int { return cmp.Compare(unix(a.Time), unix(b.Time)) })
 	for ; len(updaters) > maxUpdaters; updaters = updaters[1:] {
 		oldest, next := updaters[0], updaters[1]
-		next.Manager, next.fields = mergedName, next.fields.Union(oldest.fields)
+		next.Manager = mergedName
+		next.fields = next.fields.Union(oldest.fields)
 		m.others = slices.DeleteFunc(m.others, func(o *manager) bool { return o == oldest })
 	}
 }

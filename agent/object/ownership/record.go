@@ -38,7 +38,8 @@ func Confirm(obj object.Object, declares func(at string) bool, w Writer) (bool, 
 	taken := false
 	for _, o := range m.others {
 		if o.Operation == update && !o.fields.Intersection(declared).Empty() {
-			o.fields, taken = o.fields.Difference(declared), true
+			o.fields = o.fields.Difference(declared)
+			taken = true
 		}
 	}
 	if !taken {
@@ -98,7 +99,8 @@ func Record(next, old, requested object.Object, w Writer) error {
 	}
 	now := &metav1.Time{Time: w.Time.UTC().Truncate(time.Second)}
 	if m.manifest != nil && w.Whole {
-		m.manifest.Manager, m.manifest.Time = w.name(), now
+		m.manifest.Manager = w.name()
+		m.manifest.Time = now
 	} else if m.manifest != nil {
 		m.manifest.fields = m.manifest.fields.Difference(lost)
 	}
@@ -116,7 +118,8 @@ func Record(next, old, requested object.Object, w Writer) error {
 	if e := m.manifest; e != nil && !w.Mixed && e.Manager != object.ManagerApply {
 		annotations := map[string]string{}
 		maps.Copy(annotations, next.GetAnnotations())
-		annotations[object.AnnotationAppliedBy], e.Manager = e.Manager, object.ManagerApply
+		annotations[object.AnnotationAppliedBy] = e.Manager
+		e.Manager = object.ManagerApply
 		next.SetAnnotations(annotations)
 	}
 	return m.encode(next)

@@ -87,7 +87,9 @@ func TestFieldLocations(t *testing.T) {
 		Name: "web", Ports: []corev1.ContainerPort{{ContainerPort: 53, Protocol: "UDP"}, {ContainerPort: 53}},
 		Env: []corev1.EnvVar{{Name: "A", Value: "1"}, {Name: "A", Value: "2"}},
 	}}}}
-	pod.Finalizers, pod.Annotations, pod.Status.PodIP = []string{"a/b"}, map[string]string{object.AnnotationApplied: "{}"}, "10.0.0.1"
+	pod.Finalizers = []string{"a/b"}
+	pod.Annotations = map[string]string{object.AnnotationApplied: "{}"}
+	pod.Status.PodIP = "10.0.0.1"
 	v, err := typedValue(pod)
 	if err != nil {
 		t.Fatal(err)

@@ -72,13 +72,15 @@ func (p *specValidator) ephemeralContainers(s *corev1.PodSpec, path string) {
 	for i := range s.Volumes {
 		volumes[s.Volumes[i].Name] = true
 	}
-	names, regular := ContainerNames(s), len(s.InitContainers)+len(s.Containers)
+	names := ContainerNames(s)
+	regular := len(s.InitContainers) + len(s.Containers)
 	targets := map[string]bool{}
 	for _, name := range names[:regular] {
 		targets[name] = true
 	}
 	for i := range s.EphemeralContainers {
-		e, at := &s.EphemeralContainers[i], schema.Indexed(path, i)
+		e := &s.EphemeralContainers[i]
+		at := schema.Indexed(path, i)
 		c := AsContainer(e)
 		if c.Name != "" && slices.Contains(names[:regular+i], c.Name) {
 			p.Add(at+".name", "duplicate container name %q", schema.Clip(c.Name))
@@ -105,7 +107,8 @@ func (p *specValidator) ephemeralFields(c *corev1.Container, path string) bool {
 	}
 	for i := range c.VolumeMounts {
 		at := schema.Indexed("volumeMounts", i)
-		set[at+".subPath"], set[at+".subPathExpr"] = c.VolumeMounts[i].SubPath != "", c.VolumeMounts[i].SubPathExpr != ""
+		set[at+".subPath"] = c.VolumeMounts[i].SubPath != ""
+		set[at+".subPathExpr"] = c.VolumeMounts[i].SubPathExpr != ""
 	}
 	maps.DeleteFunc(set, func(_ string, isSet bool) bool { return !isSet })
 	for _, name := range slices.Sorted(maps.Keys(set)) {

@@ -46,7 +46,8 @@ func ExtendedRequests(s *corev1.PodSpec) map[string]int64 {
 	add := func(c *corev1.Container, keep bool) {
 		for name, n := range ExtendedOf(c.Resources.Limits) { // a request must equal its limit
 			if peak == nil {
-				sum, peak = map[string]int64{}, map[string]int64{}
+				sum = map[string]int64{}
+				peak = map[string]int64{}
 			}
 
 			peak[name] = max(peak[name], sum[name]+n)

@@ -54,11 +54,14 @@ func IgnoredOf(meta *metav1.ObjectMeta, s *corev1.PodSpec) Ignored {
 // modify the memory that the fields refer to, so the arguments may be shallow copies.
 func (g *Ignored) Set(meta *metav1.ObjectMeta, s *corev1.PodSpec) {
 	if meta != nil {
-		*meta, s.Priority, s.PreemptionPolicy = withEffective(g.Meta, meta), g.Priority, g.PreemptionPolicy
+		*meta = withEffective(g.Meta, meta)
+		s.Priority = g.Priority
+		s.PreemptionPolicy = g.PreemptionPolicy
 	}
 	hasPolicy := func(c corev1.Container) bool { return len(c.ResizePolicy) > 0 }
 	if len(g.ResizePolicies) > 0 || slices.ContainsFunc(s.InitContainers, hasPolicy) || slices.ContainsFunc(s.Containers, hasPolicy) {
-		s.InitContainers, s.Containers = slices.Clone(s.InitContainers), slices.Clone(s.Containers)
+		s.InitContainers = slices.Clone(s.InitContainers)
+		s.Containers = slices.Clone(s.Containers)
 		EachContainer(s, func(c *corev1.Container) { c.ResizePolicy = g.ResizePolicies[c.Name] })
 	}
 	if !slices.ContainsFunc(s.Volumes, func(v corev1.Volume) bool { return v.Ephemeral != nil }) {
@@ -78,8 +81,11 @@ func ClearIgnored(meta *metav1.ObjectMeta, s *corev1.PodSpec) { new(Ignored).Set
 
 // withEffective returns meta with the fields of from that are part of a template's hash.
 func withEffective(meta metav1.ObjectMeta, from *metav1.ObjectMeta) metav1.ObjectMeta {
-	meta.Name, meta.CreationTimestamp = from.Name, from.CreationTimestamp
-	meta.Labels, meta.Annotations, meta.Finalizers = from.Labels, from.Annotations, from.Finalizers
+	meta.Name = from.Name
+	meta.CreationTimestamp = from.CreationTimestamp
+	meta.Labels = from.Labels
+	meta.Annotations = from.Annotations
+	meta.Finalizers = from.Finalizers
 	return meta
 }
 
@@ -93,6 +99,7 @@ func ephemeralClaim(v *corev1.Volume) *corev1.PersistentVolumeClaimTemplate {
 // FromTemplate turns a copy of a template's spec into the spec of a new Pod. Only a PriorityClass
 // can give the Pod a priority.
 func FromTemplate(s *corev1.PodSpec) {
-	s.Priority, s.PreemptionPolicy = nil, nil
+	s.Priority = nil
+	s.PreemptionPolicy = nil
 	DefaultNewPod(s)
 }

@@ -91,7 +91,8 @@ func MissingTopology(s *corev1.PodSpec, nodes NodeLabels) (out []string) {
 		}
 	}
 	for i := range s.TopologySpreadConstraints {
-		c, effect := &s.TopologySpreadConstraints[i], pending
+		c := &s.TopologySpreadConstraints[i]
+		effect := pending
 		if c.WhenUnsatisfiable == corev1.ScheduleAnyway {
 			effect = noEffect
 		}

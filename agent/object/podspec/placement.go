@@ -175,7 +175,8 @@ func (p *specValidator) nodeTerm(t *corev1.NodeSelectorTerm, path string) {
 		p.nodeRequirement(&t.MatchExpressions[i], schema.Indexed(path+".matchExpressions", i))
 	}
 	for i := range t.MatchFields {
-		f, at := &t.MatchFields[i], schema.Indexed(path+".matchFields", i)
+		f := &t.MatchFields[i]
+		at := schema.Indexed(path+".matchFields", i)
 		if f.Key != "metadata.name" {
 			p.Add(at+".key", "%q: must be metadata.name", schema.Clip(f.Key))
 		}

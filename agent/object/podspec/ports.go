@@ -96,7 +96,8 @@ func (p *specValidator) hostPorts(s *corev1.PodSpec, path string) {
 		for i := range set.list {
 			c := &set.list[i]
 			for j := range c.Ports {
-				port, at := &c.Ports[j], schema.Indexed(schema.Indexed(path+set.name, i)+".ports", j)
+				port := &c.Ports[j]
+				at := schema.Indexed(schema.Indexed(path+set.name, i)+".ports", j)
 				if !p.hostPort(s, port, at) {
 					continue
 				}

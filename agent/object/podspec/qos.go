@@ -4,10 +4,12 @@ import corev1 "k8s.io/api/core/v1"
 
 // QOSClass returns the quality of service class of a Pod.
 func QOSClass(s *corev1.PodSpec) corev1.PodQOSClass {
-	guaranteed, bestEffort := true, true
+	guaranteed := true
+	bestEffort := true
 	EachContainer(s, func(c *corev1.Container) {
 		for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
-			limit, request := c.Resources.Limits[name], c.Resources.Requests[name]
+			limit := c.Resources.Limits[name]
+			request := c.Resources.Requests[name]
 			guaranteed = guaranteed && !limit.IsZero() && limit.Cmp(request) == 0
 			bestEffort = bestEffort && limit.IsZero() && request.IsZero()
 		}

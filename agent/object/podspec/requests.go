@@ -35,7 +35,8 @@ func Requests(s *corev1.PodSpec) Amounts {
 // Limits returns a Pod's effective limits, computed like [Requests]. The overhead does not limit a
 // resource that has no limit.
 func Limits(s *corev1.PodSpec) Amounts {
-	limits, overhead := effective(s, func(r *corev1.ResourceRequirements) corev1.ResourceList { return r.Limits }), AmountsOf(s.Overhead)
+	limits := effective(s, func(r *corev1.ResourceRequirements) corev1.ResourceList { return r.Limits })
+	overhead := AmountsOf(s.Overhead)
 	add := func(limit, overhead int64) int64 {
 		if limit == 0 {
 			return 0

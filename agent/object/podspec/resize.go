@@ -54,7 +54,9 @@ func CopyResize(to, from *corev1.PodSpec) bool {
 	}
 	source := slices.Concat(from.InitContainers, from.Containers)
 	EachContainer(to, func(c *corev1.Container) {
-		c.Resources, c.ResizePolicy, source = source[0].Resources, source[0].ResizePolicy, source[1:]
+		c.Resources = source[0].Resources
+		c.ResizePolicy = source[0].ResizePolicy
+		source = source[1:]
 	})
 	return true
 }
@@ -126,7 +128,8 @@ func MayBeResized(p *corev1.Pod) bool { return p.Generation > 1 }
 // the Pod's status. The caller must not modify the result.
 func Allocated(p *corev1.Pod) *corev1.PodSpec {
 	return withReported(p, func(r *corev1.ResourceRequirements, s *corev1.ContainerStatus) {
-		r.Requests, r.Limits = s.AllocatedResources, s.Resources.Limits
+		r.Requests = s.AllocatedResources
+		r.Limits = s.Resources.Limits
 	})
 }
 
@@ -139,9 +142,11 @@ func Reserved(p *corev1.Pod) *corev1.PodSpec {
 	})
 	return withReported(p, func(r *corev1.ResourceRequirements, s *corev1.ContainerStatus) {
 		if infeasible {
-			r.Requests, r.Limits = nil, nil
+			r.Requests = nil
+			r.Limits = nil
 		}
-		r.Requests, r.Limits = greatest(r.Requests, s.AllocatedResources, s.Resources.Requests), greatest(r.Limits, s.Resources.Limits)
+		r.Requests = greatest(r.Requests, s.AllocatedResources, s.Resources.Requests)
+		r.Limits = greatest(r.Limits, s.Resources.Limits)
 	})
 }
 
@@ -152,7 +157,8 @@ func withReported(p *corev1.Pod, replace func(*corev1.ResourceRequirements, *cor
 		return &p.Spec
 	}
 	out := p.Spec
-	out.InitContainers, out.Containers = slices.Clone(out.InitContainers), slices.Clone(out.Containers)
+	out.InitContainers = slices.Clone(out.InitContainers)
+	out.Containers = slices.Clone(out.Containers)
 	EachContainer(&out, func(c *corev1.Container) {
 		if s := statusOf(p, c.Name); s != nil && s.Resources != nil {
 			replace(&c.Resources, s)

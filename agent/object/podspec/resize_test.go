@@ -37,7 +37,8 @@ func TestReserved(t *testing.T) {
 func TestResizePolicyIsLeftOutOfHash(t *testing.T) {
 	policy := []corev1.ContainerResizePolicy{{ResourceName: corev1.ResourceCPU, RestartPolicy: corev1.RestartContainer}}
 	original := corev1.PodSpec{Containers: []corev1.Container{{Name: "c", ResizePolicy: policy}}}
-	spec, ignored := original, IgnoredOf(nil, &original)
+	spec := original
+	ignored := IgnoredOf(nil, &original)
 	ClearIgnored(nil, &spec)
 	if spec.Containers[0].ResizePolicy != nil || original.Containers[0].ResizePolicy == nil {
 		t.Errorf("after ClearIgnored: copy = %v, original = %v; want a policy only in the original", spec.Containers, original.Containers)

@@ -24,7 +24,8 @@ func (p *specValidator) runtimeClass(s *corev1.PodSpec, path string) {
 // ValidateOverhead validates the overhead of a Pod or a RuntimeClass.
 func ValidateOverhead(p *schema.Problems, overhead corev1.ResourceList, path string) {
 	for _, name := range slices.Sorted(maps.Keys(overhead)) {
-		at, n := schema.Keyed(path, string(name)), overhead[name]
+		at := schema.Keyed(path, string(name))
+		n := overhead[name]
 		switch {
 		case !slices.Contains(nodeResources, name):
 			p.Hint(at, "use cpu, memory or ephemeral-storage", "is not supported as overhead")

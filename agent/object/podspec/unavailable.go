@@ -79,7 +79,8 @@ func VolumeSources(v *corev1.VolumeSource) (out []string) {
 func (p *specValidator) devices(r *corev1.ResourceRequirements, path string) {
 	const hint = "nodes provide cpu, memory and ephemeral-storage; device names look like example.com/gpu"
 	for _, name := range slices.Sorted(maps.Keys(r.Requests)) {
-		at, n := schema.Keyed(path+".requests", string(name)), r.Requests[name]
+		at := schema.Keyed(path+".requests", string(name))
+		n := r.Requests[name]
 		if _, limited := r.Limits[name]; limited {
 			at = schema.Keyed(path+".limits", string(name))
 		}

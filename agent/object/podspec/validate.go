@@ -190,7 +190,8 @@ func (p *specValidator) ports(ports []corev1.ContainerPort, path string) {
 
 func (p *specValidator) env(env []corev1.EnvVar, path string) {
 	for i := range env {
-		e, at := &env[i], schema.Indexed(path, i)
+		e := &env[i]
+		at := schema.Indexed(path, i)
 		if e.Name == "" {
 			p.Add(at+".name", "is required")
 		} else {
@@ -450,11 +451,13 @@ func (p *specValidator) nonRoot(s *corev1.PodSpec, c *corev1.Container, path str
 	var nonRoot *bool
 	userPath := path[:strings.LastIndexByte(path, '.')] + ".securityContext"
 	if s.SecurityContext != nil {
-		user, nonRoot = s.SecurityContext.RunAsUser, s.SecurityContext.RunAsNonRoot
+		user = s.SecurityContext.RunAsUser
+		nonRoot = s.SecurityContext.RunAsNonRoot
 	}
 	if own := c.SecurityContext; own != nil {
 		if own.RunAsUser != nil {
-			user, userPath = own.RunAsUser, path+".securityContext"
+			user = own.RunAsUser
+			userPath = path + ".securityContext"
 		}
 		if own.RunAsNonRoot != nil {
 			nonRoot = own.RunAsNonRoot

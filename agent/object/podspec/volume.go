@@ -75,7 +75,8 @@ func (p *specValidator) volumes(s *corev1.PodSpec, at string) {
 	}
 	seen := map[string]bool{}
 	for i := range s.Volumes {
-		v, at := &s.Volumes[i], schema.Indexed(at+".volumes", i)
+		v := &s.Volumes[i]
+		at := schema.Indexed(at+".volumes", i)
 		if v.Name == "" {
 			p.Add(at+".name", "is required")
 		} else {
@@ -187,7 +188,8 @@ func (p *specValidator) mode(mode *int32, at string) {
 
 func (p *specValidator) items(items []corev1.KeyToPath, at string) {
 	for i := range items {
-		item, at := &items[i], schema.Indexed(at, i)
+		item := &items[i]
+		at := schema.Indexed(at, i)
 		if item.Key == "" {
 			p.Add(at+".key", "is required")
 		}
@@ -210,7 +212,8 @@ func (p *specValidator) relativePath(name, at string) {
 
 func (p *specValidator) downward(s *corev1.PodSpec, items []corev1.DownwardAPIVolumeFile, at string) {
 	for i := range items {
-		item, at := &items[i], schema.Indexed(at, i)
+		item := &items[i]
+		at := schema.Indexed(at, i)
 		p.relativePath(item.Path, at+".path")
 		p.mode(item.Mode, at+".mode")
 		switch {
@@ -260,7 +263,8 @@ func (p *specValidator) projected(s *corev1.PodSpec, v *corev1.ProjectedVolumeSo
 		return
 	}
 	for i := range v.Sources {
-		src, at := &v.Sources[i], schema.Indexed(at+".sources", i)
+		src := &v.Sources[i]
+		at := schema.Indexed(at+".sources", i)
 		sources := 0
 		if src.ConfigMap != nil {
 			sources++
@@ -301,7 +305,8 @@ func (p *specValidator) mounts(mounts []corev1.VolumeMount, at string, volumes m
 	}
 	seen := map[string]bool{}
 	for i := range mounts {
-		m, at := &mounts[i], schema.Indexed(at, i)
+		m := &mounts[i]
+		at := schema.Indexed(at, i)
 		switch {
 		case m.Name == "":
 			p.Add(at+".name", "is required")
@@ -369,7 +374,8 @@ func nearestHint(name string, known map[string]bool) string {
 
 func (p *specValidator) envFrom(list []corev1.EnvFromSource, at string) {
 	for i := range list {
-		from, at := &list[i], schema.Indexed(at, i)
+		from := &list[i]
+		at := schema.Indexed(at, i)
 		if from.Prefix != "" {
 			p.Each(at+".prefix", from.Prefix, validation.IsRelaxedEnvVarName(from.Prefix))
 		}

@@ -13,7 +13,9 @@ import (
 )
 
 func (d *description) job(j *batchv1.Job) error {
-	s, spec, r := &j.Status, &j.Spec, batch.RecordOf(j)
+	s := &j.Status
+	spec := &j.Spec
+	r := batch.RecordOf(j)
 	d.put("Status", batch.JobState(j))
 	if took, started := batch.Duration(j, d.now); started {
 		d.put("Duration", duration.HumanDuration(took))

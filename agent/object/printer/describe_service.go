@@ -166,7 +166,8 @@ func endpointsOf(slices []*discoveryv1.EndpointSlice, port *corev1.ServicePort) 
 func slicePort(s *discoveryv1.EndpointSlice, port *corev1.ServicePort) int32 {
 	for i := range s.Ports {
 		p := &s.Ports[i]
-		name, protocol := "", corev1.ProtocolTCP
+		name := ""
+		protocol := corev1.ProtocolTCP
 		if p.Name != nil {
 			name = *p.Name
 		}
@@ -223,7 +224,8 @@ func (d *description) networkPolicy(n *networkingv1.NetworkPolicy) {
 	var types []string
 	affects := map[networkingv1.PolicyType]bool{}
 	for _, t := range n.Spec.PolicyTypes {
-		types, affects[t] = append(types, string(t)), true
+		types = append(types, string(t))
+		affects[t] = true
 	}
 	d.put("Policy types", kind.OrNone(strings.Join(types, ", ")))
 	in := policySide{"ingress", "From", "to the selected Pods", affects[networkingv1.PolicyTypeIngress], len(n.Spec.Ingress)}

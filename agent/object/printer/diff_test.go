@@ -54,7 +54,9 @@ func TestDiff(t *testing.T) {
 func TestDiffRedactsSecrets(t *testing.T) {
 	secret := func(data map[string][]byte) *corev1.Secret {
 		s := &corev1.Secret{Data: data}
-		s.Name, s.Namespace, s.UID = "db", "shop", "u"
+		s.Name = "db"
+		s.Namespace = "shop"
+		s.UID = "u"
 		return s
 	}
 	got, err := Diff(secret(map[string][]byte{"a": []byte("one"), "b": []byte("two"), "c": []byte("x")}), secret(map[string][]byte{"a": []byte("one"), "b": []byte("owt"), "d": []byte("four")}))

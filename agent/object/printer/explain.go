@@ -37,6 +37,7 @@ func explainNotAdmitted(e *Explanation, set *appsv1.StatefulSet) {
 		return
 	}
 	if i := slices.IndexFunc(e.Findings, func(f kind.Finding) bool { return f.About == "claim" }); i >= 0 {
-		e.Findings[i].About, e.Findings[i].Lines = "admission", []string{"The Pod will be created once Pod Security and the admission webhooks allow it."}
+		e.Findings[i].About = "admission"
+		e.Findings[i].Lines = []string{"The Pod will be created once Pod Security and the admission webhooks allow it."}
 	}
 }

@@ -50,7 +50,8 @@ func explainedPod(change func(*corev1.Pod)) *corev1.Pod {
 }
 
 func unready(p *corev1.Pod, why string) {
-	p.Status.Conditions[1].Status, p.Status.Conditions[1].Message = corev1.ConditionFalse, why
+	p.Status.Conditions[1].Status = corev1.ConditionFalse
+	p.Status.Conditions[1].Message = why
 	p.Status.ContainerStatuses[0].Ready = false
 }
 
@@ -173,7 +174,10 @@ The Pod may be down: node n1 is unreachable from n3
 `,
 		},
 		"unschedulable": {
-			pod: explainedPod(func(p *corev1.Pod) { p.Spec.NodeName, p.Status = "", corev1.PodStatus{Phase: corev1.PodPending} }),
+			pod: explainedPod(func(p *corev1.Pod) {
+				p.Spec.NodeName = ""
+				p.Status = corev1.PodStatus{Phase: corev1.PodPending}
+			}),
 			facts: PodFacts{Live: true, Refusal: &placement.Refusal{Nodes: 3, Change: "uncordon n3 to make it fit", Reasons: []placement.Reason{
 				{Filter: placement.Memory, Nodes: 2, Detail: "needs 4Gi, most free 1.2Gi on n2"}, {Filter: placement.Cordoned, Nodes: 1},
 			}}},
@@ -219,7 +223,10 @@ Resources are reserved for the Pod on n1 (nominatedNodeName) until these Pods
 `,
 		},
 		"nominated node without a leader": {
-			pod: explainedPod(func(p *corev1.Pod) { p.Spec.NodeName, p.Status.NominatedNodeName = "", "n1" }),
+			pod: explainedPod(func(p *corev1.Pod) {
+				p.Spec.NodeName = ""
+				p.Status.NominatedNodeName = "n1"
+			}),
 			want: `
 pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
 
@@ -256,7 +263,10 @@ The Pod cannot preempt others: no Pod has a priority below 0
 `,
 		},
 		"non-preempting class": {
-			pod: explainedPod(func(p *corev1.Pod) { p.Spec.NodeName, p.Spec.PriorityClassName = "", "patient" }),
+			pod: explainedPod(func(p *corev1.Pod) {
+				p.Spec.NodeName = ""
+				p.Spec.PriorityClassName = "patient"
+			}),
 			facts: PodFacts{Live: true, Refusal: &placement.Refusal{Nodes: 3, Reasons: []placement.Reason{{Filter: placement.PodCount, Nodes: 3}}, Outlook: &placement.Outlook{
 				Priority: 9, Never: true,
 			}}},
@@ -406,12 +416,15 @@ The rollout is stuck: 1 of 3 replicas are waiting for promotion
 }
 
 func TestExplainDeploymentBlockedByOldPods(t *testing.T) {
-	three, zero, yes := int32(3), intstr.FromInt32(0), true
+	three := int32(3)
+	zero := intstr.FromInt32(0)
+	yes := true
 	d := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web"}, Spec: appsv1.DeploymentSpec{Replicas: &three}}
 	d.Spec.Strategy.RollingUpdate = &appsv1.RollingUpdateDeployment{MaxUnavailable: &zero}
 	newPod := func(name, revision string, change func(*corev1.Pod)) *corev1.Pod {
 		return explainedPod(func(p *corev1.Pod) {
-			p.Name, p.Labels = name, map[string]string{"app": "web"}
+			p.Name = name
+			p.Labels = map[string]string{"app": "web"}
 			p.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindRevision, Name: revision, Controller: &yes}}
 			if change != nil {
 				change(p)
@@ -419,7 +432,8 @@ func TestExplainDeploymentBlockedByOldPods(t *testing.T) {
 		})
 	}
 	pending := newPod("new-1", "web-2", func(p *corev1.Pod) {
-		p.Spec.NodeName, p.Status = "", corev1.PodStatus{Phase: corev1.PodPending}
+		p.Spec.NodeName = ""
+		p.Status = corev1.PodStatus{Phase: corev1.PodPending}
 		p.Spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{
 			TopologyKey: corev1.LabelHostname, LabelSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}},
 		}}}}

@@ -135,7 +135,8 @@ func TestMissingConfigOverridesOlderRollback(t *testing.T) {
 func TestRolloutTextIncludesBlocker(t *testing.T) {
 	d, _ := rolledBack(t)
 	delete(d.Annotations, object.AnnotationRollbackTarget)
-	d.Status.Conditions[0].Reason, d.Status.Conditions[0].Status = "RevisionUpdated", "True"
+	d.Status.Conditions[0].Reason = "RevisionUpdated"
+	d.Status.Conditions[0].Status = "True"
 	for _, message := range []string{"1 of 3 available", "1 of 3 available; pod web-x: container web cannot start: no such file"} {
 		d.Status.Conditions[0].Message = message
 		if got := apps.RolloutText(d); !strings.HasPrefix(got, "rolling out: ") || !strings.HasSuffix(got, "; "+message) {

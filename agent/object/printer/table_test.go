@@ -35,7 +35,8 @@ func configMapRow(t *testing.T) *state.Row {
 func budgetRow(t *testing.T) *state.Row {
 	t.Helper()
 	b := parseOne(t, objecttest.PodDisruptionBudget).Object.(*policyv1.PodDisruptionBudget)
-	b.UID, b.CreationTimestamp = "u", objecttest.Before(0)
+	b.UID = "u"
+	b.CreationTimestamp = objecttest.Before(0)
 	b.Status = policyv1.PodDisruptionBudgetStatus{
 		ExpectedPods: 4, CurrentHealthy: 3, DesiredHealthy: 2, DisruptionsAllowed: 1,
 		Conditions: []metav1.Condition{{Type: policyv1.DisruptionAllowedCondition, Status: metav1.ConditionTrue, Reason: policyv1.SufficientPodsReason, LastTransitionTime: objecttest.Before(0)}},
@@ -46,8 +47,10 @@ func budgetRow(t *testing.T) *state.Row {
 func autoscalerRow(t *testing.T) *state.Row {
 	t.Helper()
 	a := parseOne(t, objecttest.HorizontalPodAutoscaler).Object.(*autoscalingv2.HorizontalPodAutoscaler)
-	a.UID, a.CreationTimestamp = "u", objecttest.Before(time.Hour)
-	percent, scaled := int32(34), objecttest.Before(time.Minute)
+	a.UID = "u"
+	a.CreationTimestamp = objecttest.Before(time.Hour)
+	percent := int32(34)
+	scaled := objecttest.Before(time.Minute)
 	a.Status = autoscalingv2.HorizontalPodAutoscalerStatus{
 		CurrentReplicas: 4, DesiredReplicas: 4, LastScaleTime: &scaled,
 		CurrentMetrics: []autoscalingv2.MetricStatus{{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricStatus{
@@ -78,8 +81,11 @@ func rangeRow(t *testing.T) *state.Row {
 
 func sliceRow(t *testing.T) *state.Row {
 	t.Helper()
-	name, port, tcp := "http", int32(8080), corev1.ProtocolTCP
-	tls, tlsPort := "https", int32(8443)
+	name := "http"
+	port := int32(8080)
+	tcp := corev1.ProtocolTCP
+	tls := "https"
+	tlsPort := int32(8443)
 	s := &discoveryv1.EndpointSlice{ObjectMeta: objecttest.Meta("front-x7", 0), AddressType: discoveryv1.AddressTypeIPv4}
 	s.Labels = map[string]string{object.LabelServiceName: "front"}
 	s.Ports = []discoveryv1.EndpointPort{{Name: &name, Port: &port, Protocol: &tcp}, {Name: &tls, Port: &tlsPort, Protocol: &tcp}}
@@ -110,7 +116,8 @@ func ended(reason string, code, signal int32, ago time.Duration) corev1.Containe
 }
 
 func crashed(p *corev1.Pod, c *corev1.ContainerStatus) {
-	c.Ready, c.RestartCount = false, 4
+	c.Ready = false
+	c.RestartCount = 4
 	c.State = waiting("CrashLoopBackOff", "back-off 80s restarting container web")
 	c.LastTerminationState = ended("OOMKilled", 137, 9, 2*time.Minute)
 	p.Status.Conditions[0].Status = corev1.ConditionFalse
@@ -121,16 +128,19 @@ func crashed(p *corev1.Pod, c *corev1.ContainerStatus) {
 // leased turns p into an exclusive Pod on a lost node. The Pod's replacement is waiting for the
 // lease to expire.
 func leased(p *corev1.Pod, _ *corev1.ContainerStatus) {
-	now, zero := metav1.NewTime(objecttest.Now), int64(0)
+	now := metav1.NewTime(objecttest.Now)
+	var zero int64
 	p.Annotations = map[string]string{object.AnnotationExclusive: "true"}
-	p.DeletionTimestamp, p.DeletionGracePeriodSeconds = &now, &zero
+	p.DeletionTimestamp = &now
+	p.DeletionGracePeriodSeconds = &zero
 	p.Status.Reason = object.ReasonLeaseHeld
 	p.Status.Message = "node n1 is lost; its replacement waits until 12:00:11.0 for the lease of node n1"
 }
 
 func unplaced(p *corev1.Pod, _ *corev1.ContainerStatus) {
 	hostUsers := false
-	p.Spec.NodeName, p.Spec.HostUsers = "", &hostUsers
+	p.Spec.NodeName = ""
+	p.Spec.HostUsers = &hostUsers
 	p.Status = corev1.PodStatus{Phase: corev1.PodPending, Conditions: []corev1.PodCondition{{
 		Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Reason: "Unschedulable", LastTransitionTime: objecttest.Before(time.Minute),
 		Message: "0/3 nodes fit: 2 with insufficient memory, 1 cordoned",
@@ -146,26 +156,36 @@ func podRows(t *testing.T) []*state.Row {
 			p.Status = corev1.PodStatus{Phase: corev1.PodPending}
 		}),
 		pod("no-image", func(p *corev1.Pod, c *corev1.ContainerStatus) {
-			p.Status.Phase, c.Ready, c.State = corev1.PodPending, false, waiting("ErrImagePull", "image not found on any node")
+			p.Status.Phase = corev1.PodPending
+			c.Ready = false
+			c.State = waiting("ErrImagePull", "image not found on any node")
 		}),
 		pod("crashing", crashed),
 		pod("not-ready", func(_ *corev1.Pod, c *corev1.ContainerStatus) { c.Ready = false }),
 		pod("restarted", func(_ *corev1.Pod, c *corev1.ContainerStatus) {
-			c.RestartCount, c.LastTerminationState = 1, ended("Error", 1, 0, 26*time.Hour)
+			c.RestartCount = 1
+			c.LastTerminationState = ended("Error", 1, 0, 26*time.Hour)
 		}),
 		pod("completed", func(p *corev1.Pod, c *corev1.ContainerStatus) {
-			p.Status.Phase, c.Ready, c.State = corev1.PodSucceeded, false, ended("Completed", 0, 0, time.Minute)
+			p.Status.Phase = corev1.PodSucceeded
+			c.Ready = false
+			c.State = ended("Completed", 0, 0, time.Minute)
 		}),
 		pod("failed", func(p *corev1.Pod, c *corev1.ContainerStatus) {
-			p.Status.Phase, c.Ready, c.State = corev1.PodFailed, false, ended("", 3, 0, time.Minute)
+			p.Status.Phase = corev1.PodFailed
+			c.Ready = false
+			c.State = ended("", 3, 0, time.Minute)
 		}),
 		pod("killed", func(_ *corev1.Pod, c *corev1.ContainerStatus) {
-			c.Ready, c.State = false, ended("", 137, 9, time.Minute)
+			c.Ready = false
+			c.State = ended("", 137, 9, time.Minute)
 		}),
 		pod("one-done", func(p *corev1.Pod, c *corev1.ContainerStatus) {
 			p.Spec.Containers = append(p.Spec.Containers, corev1.Container{Name: "job"})
 			done := *c
-			done.Name, done.Ready, done.State = "job", false, ended("Completed", 0, 0, time.Minute)
+			done.Name = "job"
+			done.Ready = false
+			done.State = ended("Completed", 0, 0, time.Minute)
 			p.Status.ContainerStatuses = append(p.Status.ContainerStatuses, done)
 		}),
 		pod("ending", func(p *corev1.Pod, _ *corev1.ContainerStatus) {
@@ -174,7 +194,8 @@ func podRows(t *testing.T) []*state.Row {
 		}),
 		pod("lost", func(p *corev1.Pod, _ *corev1.ContainerStatus) {
 			now := objecttest.Before(time.Second)
-			p.DeletionTimestamp, p.Status.Reason = &now, object.ReasonNodeLost
+			p.DeletionTimestamp = &now
+			p.Status.Reason = object.ReasonNodeLost
 		}),
 	}
 	rows := make([]*state.Row, len(pods))
@@ -185,12 +206,14 @@ func podRows(t *testing.T) []*state.Row {
 }
 
 func node(name string, ready corev1.NodeCondition, change func(*corev1.Node)) *corev1.Node {
-	ready.Type, ready.LastTransitionTime = corev1.NodeReady, objecttest.Before(5*time.Minute)
+	ready.Type = corev1.NodeReady
+	ready.LastTransitionTime = objecttest.Before(5 * time.Minute)
 	n := &corev1.Node{ObjectMeta: objecttest.Meta(name, 48*time.Hour)}
 	n.Namespace = ""
 	n.Labels = map[string]string{corev1.LabelHostname: name, object.LabelZone: "eu-1"}
 	n.Annotations = map[string]string{object.AnnotationAdvertise: "192.0.2.1:7373"}
-	yes, no := true, false
+	yes := true
+	no := false
 	n.Status = corev1.NodeStatus{
 		RuntimeHandlers: []corev1.NodeRuntimeHandler{{Name: "other", Features: &corev1.NodeRuntimeHandlerFeatures{UserNamespaces: &no}}, {Features: &corev1.NodeRuntimeHandlerFeatures{UserNamespaces: &yes}}},
 
@@ -211,7 +234,10 @@ func node(name string, ready corev1.NodeCondition, change func(*corev1.Node)) *c
 func nodeRows(t *testing.T) []*state.Row {
 	t.Helper()
 	return []*state.Row{
-		objecttest.Row(t, node("n1", corev1.NodeCondition{Status: "True"}, func(n *corev1.Node) { n.Labels[object.LabelLeader], n.Labels[object.LabelVoter] = "true", "true" }), 1),
+		objecttest.Row(t, node("n1", corev1.NodeCondition{Status: "True"}, func(n *corev1.Node) {
+			n.Labels[object.LabelLeader] = "true"
+			n.Labels[object.LabelVoter] = "true"
+		}), 1),
 		objecttest.Row(t, node("n2", corev1.NodeCondition{Status: "True"}, func(n *corev1.Node) { n.Spec.Unschedulable = true; n.Labels[object.LabelVoter] = "never" }), 2),
 		objecttest.Row(t, node("n3", corev1.NodeCondition{Status: "Unknown", Reason: object.ReasonNodeLost}, nil), 3),
 		objecttest.Row(t, node("n4", corev1.NodeCondition{Status: "Unknown", Reason: core.ReasonSuspect}, nil), 4),
@@ -244,7 +270,8 @@ func statefulSetRow(t *testing.T) *state.Row {
 	t.Helper()
 	three := int32(3)
 	s := &appsv1.StatefulSet{ObjectMeta: objecttest.Meta("db", time.Hour)}
-	s.Spec.Replicas, s.Spec.Selector = &three, &metav1.LabelSelector{MatchLabels: map[string]string{"app": "db"}}
+	s.Spec.Replicas = &three
+	s.Spec.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{"app": "db"}}
 	s.Spec.Template.Spec.Containers = []corev1.Container{{Name: "db", Image: "postgres:17"}}
 	s.Status = appsv1.StatefulSetStatus{Replicas: 3, ReadyReplicas: 2}
 	return objecttest.Row(t, s, 1)
@@ -257,7 +284,8 @@ func jobRows(t *testing.T) []*state.Row {
 		func(*batchv1.Job) {},
 		func(j *batchv1.Job) {
 			ended := objecttest.Before(50 * time.Minute)
-			j.Status.Succeeded, j.Status.CompletionTime = 3, &ended
+			j.Status.Succeeded = 3
+			j.Status.CompletionTime = &ended
 			j.Status.Conditions = []batchv1.JobCondition{{Type: batchv1.JobComplete, Status: corev1.ConditionTrue, LastTransitionTime: ended}}
 		},
 		func(j *batchv1.Job) {
@@ -267,7 +295,8 @@ func jobRows(t *testing.T) []*state.Row {
 		j := parseOne(t, objecttest.Job).Object.(*batchv1.Job)
 		j.ObjectMeta = objecttest.Meta(fmt.Sprint("resize-", i), time.Hour)
 		start := objecttest.Before(time.Hour)
-		j.Status.StartTime, j.Status.Succeeded = &start, 1
+		j.Status.StartTime = &start
+		j.Status.Succeeded = 1
 		change(j)
 		rows = append(rows, objecttest.Row(t, j, uint64(i+1)))
 	}
@@ -288,7 +317,8 @@ func replicaSetRow(t *testing.T) *state.Row {
 	t.Helper()
 	three := int32(3)
 	s := &appsv1.ReplicaSet{ObjectMeta: objecttest.Meta("web", time.Hour)}
-	s.Spec.Replicas, s.Spec.Selector = &three, &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}
+	s.Spec.Replicas = &three
+	s.Spec.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}
 	s.Spec.Template.Spec.Containers = []corev1.Container{{Name: "web", Image: "skein/demo:v1"}}
 	s.Status = appsv1.ReplicaSetStatus{Replicas: 3, ReadyReplicas: 2}
 	return objecttest.Row(t, s, 1)
@@ -298,7 +328,8 @@ func replicationControllerRow(t *testing.T) *state.Row {
 	t.Helper()
 	three := int32(3)
 	c := &corev1.ReplicationController{ObjectMeta: objecttest.Meta("web", time.Hour)}
-	c.Spec.Replicas, c.Spec.Selector = &three, map[string]string{"app": "web"}
+	c.Spec.Replicas = &three
+	c.Spec.Selector = map[string]string{"app": "web"}
 	c.Spec.Template = &corev1.PodTemplateSpec{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "web", Image: "skein/demo:v1"}}}}
 	c.Status = corev1.ReplicationControllerStatus{Replicas: 3, ReadyReplicas: 2}
 	return objecttest.Row(t, c, 1)
@@ -310,8 +341,11 @@ func cronJobRows(t *testing.T) []*state.Row {
 	for i, change := range []func(*batchv1.CronJob){
 		func(*batchv1.CronJob) {},
 		func(c *batchv1.CronJob) {
-			last, yes := objecttest.Before(10*time.Minute), true
-			c.Spec.TimeZone, c.Spec.Suspend, c.Status.LastScheduleTime = nil, &yes, &last
+			last := objecttest.Before(10 * time.Minute)
+			yes := true
+			c.Spec.TimeZone = nil
+			c.Spec.Suspend = &yes
+			c.Status.LastScheduleTime = &last
 			c.Status.Active = []corev1.ObjectReference{{Kind: object.KindJob, Name: "backup-1"}}
 		},
 	} {
@@ -341,7 +375,8 @@ func eventRows(t *testing.T) []*state.Row {
 	t.Helper()
 	event := func(name string, first, last time.Duration, count int32, reason, message string) *state.Row {
 		e := &corev1.Event{ObjectMeta: objecttest.Meta(name, first), Type: corev1.EventTypeNormal, Reason: reason, Message: message, Count: count}
-		e.FirstTimestamp, e.LastTimestamp = objecttest.Before(first), objecttest.Before(last)
+		e.FirstTimestamp = objecttest.Before(first)
+		e.LastTimestamp = objecttest.Before(last)
 		e.InvolvedObject = corev1.ObjectReference{Kind: object.KindPod, Namespace: "default", Name: "web-1", UID: "uid-web-1"}
 		e.Source = corev1.EventSource{Component: "node", Host: "n1"}
 		if count > 1 {
@@ -429,7 +464,8 @@ func TestTables(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			opt.Wide, opt.Namespaces = true, true
+			opt.Wide = true
+			opt.Namespaces = true
 			wide, err := Table(k.Name, all[k.Name], opt)
 			if err != nil {
 				t.Fatal(err)
@@ -470,7 +506,8 @@ func TestDescribe(t *testing.T) {
 		"pod-crashing": {objecttest.Row(t, pod("web-1", crashed), 1), Related{}},
 		"pod-unplaced": {objecttest.Row(t, pod("web-1", unplaced), 1), Related{}},
 		"pod-mounts": {objecttest.Row(t, pod("web-1", func(p *corev1.Pod, _ *corev1.ContainerStatus) {
-			yes, c := true, &p.Spec.Containers[0]
+			yes := true
+			c := &p.Spec.Containers[0]
 			p.Spec.Volumes = []corev1.Volume{
 				{Name: "data", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}}},
 				{Name: "db", VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: "db", Optional: &yes}}},

@@ -63,7 +63,8 @@ func validateRange(p *schema.Problems, r *corev1.LimitRange) {
 	}
 	seen := map[corev1.LimitType]bool{}
 	for i := range r.Spec.Limits {
-		at, l := schema.Indexed("spec.limits", i), &r.Spec.Limits[i]
+		at := schema.Indexed("spec.limits", i)
+		l := &r.Spec.Limits[i]
 		if seen[l.Type] {
 			p.Hint(at+".type", "merge them into one entry", "duplicate entry of type %s", l.Type)
 		}
@@ -103,7 +104,8 @@ func validateItem(p *schema.Problems, at string, l *corev1.LimitRangeItem, names
 	}{{"min", l.Min}, {"defaultRequest", l.DefaultRequest}, {"default", l.Default}, {"max", l.Max}} // values must not decrease in this order
 	for i, list := range lists {
 		for _, name := range slices.Sorted(maps.Keys(list.ResourceList)) {
-			path, q := schema.Keyed(at+"."+list.name, string(name)), list.ResourceList[name]
+			path := schema.Keyed(at+"."+list.name, string(name))
+			q := list.ResourceList[name]
 			switch {
 			case !slices.Contains(names, name):
 				p.Hint(path, "supported resources: "+joinNames(names), "is not a supported resource for this limit type")
@@ -124,7 +126,8 @@ func validateItem(p *schema.Problems, at string, l *corev1.LimitRangeItem, names
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(l.MaxLimitRequestRatio)) {
-		path, ratio := schema.Keyed(at+".maxLimitRequestRatio", string(name)), l.MaxLimitRequestRatio[name]
+		path := schema.Keyed(at+".maxLimitRequestRatio", string(name))
+		ratio := l.MaxLimitRequestRatio[name]
 		switch {
 		case !slices.Contains(names, name):
 			p.Hint(path, "supported resources: "+joinNames(names), "is not a supported resource for this limit type")
@@ -170,7 +173,8 @@ var rangeColumns = []kind.ColumnOf[corev1.LimitRange]{
 		for i := range r.Spec.Limits {
 			l := &r.Spec.Limits[i]
 			for _, name := range slices.Sorted(maps.Keys(l.DefaultRequest)) {
-				request, limit := l.DefaultRequest[name], l.Default[name]
+				request := l.DefaultRequest[name]
+				limit := l.Default[name]
 				text := string(name) + ": " + request.String()
 				if !limit.IsZero() {
 					text += "/" + limit.String()
@@ -197,7 +201,8 @@ var rangeColumns = []kind.ColumnOf[corev1.LimitRange]{
 func boundsText(r *corev1.LimitRange, field func(*corev1.LimitRangeItem) corev1.ResourceList) string {
 	var out []string
 	for i := range r.Spec.Limits {
-		list, prefix := field(&r.Spec.Limits[i]), ""
+		list := field(&r.Spec.Limits[i])
+		prefix := ""
 		if r.Spec.Limits[i].Type == corev1.LimitTypePod {
 			prefix = "Pod "
 		}

@@ -99,7 +99,8 @@ func setLimits(res *corev1.ResourceRequirements, r *corev1.LimitRange) (set []st
 			request, hasRequest := res.Requests[name]
 			limit, hasLimit := res.Limits[name]
 			if defaultLimit, ok := l.Default[name]; ok && !hasLimit {
-				limit, hasLimit = defaultLimit, true
+				limit = defaultLimit
+				hasLimit = true
 				if request.Cmp(limit) > 0 {
 					limit = request
 				}

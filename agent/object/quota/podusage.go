@@ -12,7 +12,8 @@ import (
 // PodUsage returns the amounts that a Pod is charged in its namespace's quotas, and the values that
 // LimitRanges check.
 func PodUsage(s *corev1.PodSpec) *usage.Pod {
-	requests, limits := podspec.Requests(s), podspec.Limits(s)
+	requests := podspec.Requests(s)
+	limits := podspec.Limits(s)
 	out := &usage.Pod{HasDeadline: s.ActiveDeadlineSeconds != nil, Class: s.PriorityClassName, BestEffort: true, Extended: podspec.ExtendedRequests(s)}
 	out.Amounts = usage.Amounts{
 		usage.Pods: 1, usage.RequestsCPU: requests.CPU, usage.RequestsMemory: requests.Memory, usage.RequestsDisk: requests.Disk,

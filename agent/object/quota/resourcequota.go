@@ -196,7 +196,8 @@ func validateQuota(p *schema.Problems, q *corev1.ResourceQuota) {
 		p.Hint("spec.hard", "set the namespace's limits, such as pods: 10", "is required")
 	}
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
-		at, hard := schema.Keyed("spec.hard", string(name)), q.Spec.Hard[name]
+		at := schema.Keyed("spec.hard", string(name))
+		hard := q.Spec.Hard[name]
 		b, forPods := podBound(name)
 		_, counts := CountOf(name)
 		switch {
@@ -220,7 +221,8 @@ func validateQuota(p *schema.Problems, q *corev1.ResourceQuota) {
 	}
 	if s := q.Spec.ScopeSelector; s != nil {
 		for i := range s.MatchExpressions {
-			at, m := schema.Indexed("spec.scopeSelector.matchExpressions", i), &s.MatchExpressions[i]
+			at := schema.Indexed("spec.scopeSelector.matchExpressions", i)
+			m := &s.MatchExpressions[i]
 			validateScope(p, at+".scopeName", m.ScopeName)
 			p.OneOf(at+".operator", string(m.Operator), "In", "NotIn", "Exists", "DoesNotExist")
 			listed := m.Operator == corev1.ScopeSelectorOpIn || m.Operator == corev1.ScopeSelectorOpNotIn
@@ -256,7 +258,8 @@ func usedText(q *corev1.ResourceQuota, limits bool) string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
 		if strings.HasPrefix(string(name), "limits.") == limits {
-			used, hard := q.Status.Used[name], q.Spec.Hard[name]
+			used := q.Status.Used[name]
+			hard := q.Spec.Hard[name]
 			out = append(out, string(name)+": "+used.String()+"/"+hard.String())
 		}
 	}

@@ -46,7 +46,8 @@ var ruleRules = []schema.Rule{
 // which only ClusterRoles may have.
 func validateRules(p *schema.Problems, rules []rbacv1.PolicyRule, urls bool) {
 	for i := range rules {
-		r, at := &rules[i], schema.Indexed("rules", i)
+		r := &rules[i]
+		at := schema.Indexed("rules", i)
 		if len(r.Verbs) == 0 {
 			p.Hint(at+".verbs", `list the allowed verbs, such as verbs: ["get", "list", "watch"]`, "is required")
 		}

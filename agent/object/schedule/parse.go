@@ -105,7 +105,8 @@ func (f *field) parse(text string) (all set, every bool, err error) {
 				return 0, false, f.error(part, fmt.Sprintf("%q is not a valid step", clip(step)))
 			}
 		}
-		first, last := f.first, f.last
+		first := f.first
+		last := f.last
 		if f.last == 7 {
 			last = 6
 		}

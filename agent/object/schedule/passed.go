@@ -19,12 +19,14 @@ func (s *Schedule) Passed(after, until time.Time, limit int) (last time.Time, co
 func (s *Schedule) latest(known, until time.Time) time.Time {
 	const day = 24 * time.Hour
 	for _, span := range []time.Duration{time.Hour, day, 32 * day, 366 * day, horizon * day} {
-		from, found := until.Add(-span), false
+		from := until.Add(-span)
+		found := false
 		if from.Before(known) {
 			from = known
 		}
 		for next := s.Next(from); !next.IsZero() && !next.After(until); next = s.Next(next) {
-			known, found = next, true
+			known = next
+			found = true
 		}
 		if found {
 			break

@@ -134,7 +134,9 @@ func wallOf(t time.Time) time.Time { return t.Add(offset(t)).UTC() }
 // clock changes.
 func (s *Schedule) match(wall time.Time) (time.Time, bool) {
 	year, month, day := wall.Date()
-	today, hour, minute := time.Date(year, month, day, 0, 0, 0, 0, time.UTC), wall.Hour(), wall.Minute()
+	today := time.Date(year, month, day, 0, 0, 0, 0, time.UTC)
+	hour := wall.Hour()
+	minute := wall.Minute()
 	for last := today.AddDate(0, 0, horizon); !today.After(last); hour, minute = 0, 0 {
 		if !s.month.has(int(today.Month())) {
 			today = time.Date(today.Year(), today.Month()+1, 1, 0, 0, 0, 0, time.UTC)
@@ -151,7 +153,8 @@ func (s *Schedule) match(wall time.Time) (time.Time, bool) {
 }
 
 func (s *Schedule) matchesDate(date time.Time) bool {
-	day, weekday := s.day.has(date.Day()), s.weekday.has(int(date.Weekday()))
+	day := s.day.has(date.Day())
+	weekday := s.weekday.has(int(date.Weekday()))
 	if s.either {
 		return day || weekday
 	}

@@ -78,7 +78,8 @@ func dueBruteForce(s *Schedule, from, to time.Time) (out []time.Time) {
 	wallAt := func(t time.Time) time.Time { return wallOf(t.In(s.zone)) }
 	seen := wallAt(from)
 	for t := from.Add(time.Minute); !t.After(to); t = t.Add(time.Minute) {
-		wall, due := wallAt(t), false
+		wall := wallAt(t)
+		due := false
 		matches := func(w time.Time) bool {
 			return s.minute.has(w.Minute()) && s.hour.has(w.Hour()) && s.month.has(int(w.Month())) && s.matchesDate(w)
 		}
@@ -102,7 +103,8 @@ func dueBruteForce(s *Schedule, from, to time.Time) (out []time.Time) {
 
 // checkChange compares the due times around a clock change with dueBruteForce.
 func checkChange(t interface{ Fatalf(string, ...any) }, s *Schedule, text string, change time.Time) {
-	from, to := change.Add(-26*time.Hour).Truncate(time.Minute), change.Add(26*time.Hour)
+	from := change.Add(-26 * time.Hour).Truncate(time.Minute)
+	to := change.Add(26 * time.Hour)
 	var got []time.Time
 	for at := s.Next(from); !at.IsZero() && !at.After(to); at = s.Next(at) {
 		if len(got) > 0 && !at.After(got[len(got)-1]) {
@@ -141,7 +143,8 @@ func TestDailyScheduleAcrossClockChanges(t *testing.T) {
 		}
 		for _, change := range changes(zone, 2026) {
 			count++
-			skipped, again := wallOf(change.Add(-1)).Add(30*time.Minute), wallOf(change).Add(15*time.Minute)
+			skipped := wallOf(change.Add(-1)).Add(30 * time.Minute)
+			again := wallOf(change).Add(15 * time.Minute)
 			for _, wall := range []time.Time{skipped, again} {
 				text := fmt.Sprintf("%d %d * * *", wall.Minute(), wall.Hour())
 				s, err := Parse(text, zone)

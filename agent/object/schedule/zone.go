@@ -40,7 +40,8 @@ func unpackZones(packed []byte) (*zoneDatabase, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, reader := map[string][]byte{}, bufio.NewReader(plain)
+	out := map[string][]byte{}
+	reader := bufio.NewReader(plain)
 	for {
 		line, err := reader.ReadString('\n')
 		if err == io.EOF && line == "" {

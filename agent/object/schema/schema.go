@@ -147,7 +147,11 @@ func NewField(rules ...[]Rule) *Field {
 	for _, r := range slices.Concat(rules...) {
 		for _, path := range r.paths {
 			f := root.grow(path)
-			f.Verdict, f.Values, f.Hint, f.Dispensable, f.Ignorable = r.verdict, r.values, r.hint, r.dispensable, r.ignorable
+			f.Verdict = r.verdict
+			f.Values = r.values
+			f.Hint = r.hint
+			f.Dispensable = r.dispensable
+			f.Ignorable = r.ignorable
 			f.Open = r.open
 		}
 	}

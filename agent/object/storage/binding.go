@@ -100,11 +100,13 @@ func (s *Inventory) Offer(c *corev1.PersistentVolumeClaim) Offer {
 			out.Remedy = RestoreCommand(c.Namespace, c.Name) + ", or delete the claim and apply it without volumeName to get a new volume"
 		}
 		if s.Volumes[c.Spec.VolumeName] != nil {
-			out.WaitReason, out.Remedy = "refers to an unsuitable volume: "+mismatches[0], "change the volume, or delete the claim and apply it with volumeName changed or removed"
+			out.WaitReason = "refers to an unsuitable volume: " + mismatches[0]
+			out.Remedy = "change the volume, or delete the claim and apply it with volumeName changed or removed"
 		}
 		return out
 	case c.Spec.Selector != nil:
-		out.WaitReason, out.Remedy = "needs a persistentvolume that matches its selector", "create or label a matching volume, or delete the claim and apply it without a selector to get a new volume"
+		out.WaitReason = "needs a persistentvolume that matches its selector"
+		out.Remedy = "create or label a matching volume, or delete the claim and apply it without a selector to get a new volume"
 	case c.Spec.StorageClassName != nil && *c.Spec.StorageClassName == "":
 		out.WaitReason = "has an empty storageClassName and needs a persistentvolume without a class"
 		out.Remedy = "create such a volume, or delete the claim and apply it without storageClassName to get a new volume"
@@ -112,7 +114,8 @@ func (s *Inventory) Offer(c *corev1.PersistentVolumeClaim) Offer {
 		out.WaitReason = "needs a persistentvolume with storageClassName " + out.Class
 		out.Remedy = "create such a volume, or delete the claim and apply it without storageClassName to get a new volume"
 	case s.NoMirrors && s.Mirrors(c):
-		out.WaitReason, out.Remedy = "needs a mirrored volume, which some nodes do not support yet", `upgrade all nodes; "skein get nodes -o wide" shows their versions`
+		out.WaitReason = "needs a mirrored volume, which some nodes do not support yet"
+		out.Remedy = `upgrade all nodes; "skein get nodes -o wide" shows their versions`
 		return out
 	default:
 		return out
@@ -141,7 +144,8 @@ func (s *Inventory) SkipsRetained(c *corev1.PersistentVolumeClaim) bool {
 // Mismatch returns why a volume is unsuitable for a claim, or "" if it is suitable. class is the
 // claim's class.
 func Mismatch(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim, class string) string {
-	size, capacity := c.Spec.Resources.Requests[corev1.ResourceStorage], v.Spec.Capacity[corev1.ResourceStorage]
+	size := c.Spec.Resources.Requests[corev1.ResourceStorage]
+	capacity := v.Spec.Capacity[corev1.ResourceStorage]
 	ref := v.Spec.ClaimRef
 	named := ref != nil && ref.Namespace == c.Namespace && ref.Name == c.Name
 	chosen := named || c.Spec.VolumeName == v.Name && c.Spec.StorageClassName == nil
@@ -263,7 +267,8 @@ func HoldsEarlierData(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClai
 
 // Bind records the match in both objects.
 func (m Match) Bind() {
-	v, c := m.Volume, m.Claim
+	v := m.Volume
+	c := m.Claim
 	v.Spec.ClaimRef = &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: c.Namespace, Name: c.Name}
 	ReclaimVolume(v, c)
 	BindClaim(c, v)

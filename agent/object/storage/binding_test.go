@@ -45,7 +45,9 @@ func volume(t *testing.T, name, spec string) *corev1.PersistentVolume {
 func claim(t *testing.T, name, spec string) *corev1.PersistentVolumeClaim {
 	t.Helper()
 	c := parseObject[corev1.PersistentVolumeClaim](t, "spec: {"+withModes(spec)+"}", nil)
-	c.Name, c.Namespace, c.UID = name, "default", types.UID("uid-"+name)
+	c.Name = name
+	c.Namespace = "default"
+	c.UID = types.UID("uid-" + name)
 	return c
 }
 

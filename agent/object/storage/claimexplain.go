@@ -25,7 +25,8 @@ func inventoryFrom(facts kind.Facts) *Inventory {
 
 // explainClaim explains a claim's volume, or why it has none, and lists the Pods that use it.
 func explainClaim(e *kind.Explanation, c *corev1.PersistentVolumeClaim, facts kind.Facts) {
-	inventory, users := inventoryFrom(facts), facts.Pods(c)
+	inventory := inventoryFrom(facts)
+	users := facts.Pods(c)
 	v := inventory.Volumes[c.Spec.VolumeName]
 	switch {
 	case c.DeletionTimestamp != nil:

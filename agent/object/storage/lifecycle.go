@@ -85,7 +85,8 @@ func ReclaimVolume(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) 
 	delete(v.Annotations, AnnotationKeptUntil)
 	delete(v.Annotations, AnnotationKeptFor)
 	delete(v.Annotations, AnnotationVolumeDiscarded)
-	v.Spec.ClaimRef.UID, v.Status.Phase = c.UID, corev1.VolumeBound
+	v.Spec.ClaimRef.UID = c.UID
+	v.Status.Phase = corev1.VolumeBound
 }
 
 // provisionedPrefix is the name prefix of all dynamically provisioned volumes.
@@ -120,7 +121,8 @@ type ProvisionedVolume struct {
 
 // Object returns the PersistentVolume.
 func (v ProvisionedVolume) Object() *corev1.PersistentVolume {
-	c, name := v.Claim, provisionedPrefix+string(v.Claim.UID)
+	c := v.Claim
+	name := provisionedPrefix + string(v.Claim.UID)
 	out := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name, CreationTimestamp: v.Now, Generation: 1, Annotations: map[string]string{AnnotationVolumeNew: "true"}}}
 	out.UID = types.UID(v.UID)
 	out.Spec = corev1.PersistentVolumeSpec{
@@ -148,7 +150,9 @@ func OnNode(name string) *corev1.VolumeNodeAffinity {
 // BindClaim records in a claim that it is bound to v.
 func BindClaim(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
 	c.Spec.VolumeName = v.Name
-	c.Status.Phase, c.Status.AccessModes, c.Status.Capacity = corev1.ClaimBound, v.Spec.AccessModes, v.Spec.Capacity
+	c.Status.Phase = corev1.ClaimBound
+	c.Status.AccessModes = v.Spec.AccessModes
+	c.Status.Capacity = v.Spec.Capacity
 }
 
 // VolumeNode returns the node that a volume is on, or "" if it is not tied to a single node.

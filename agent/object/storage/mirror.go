@@ -71,7 +71,8 @@ func (s *MirrorState) Set(next mirrorstate.Record, now time.Time) {
 			stale[m.Node] = since
 		}
 	}
-	s.Record, s.StaleSince = next, stale
+	s.Record = next
+	s.StaleSince = stale
 }
 
 // A NodeMirror is the part of a VolumeAssignment that describes a copy of a mirrored volume.

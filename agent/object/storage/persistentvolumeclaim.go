@@ -48,8 +48,10 @@ func defaultClaim(c *corev1.PersistentVolumeClaim) {
 
 func immutableClaim(next, old *corev1.PersistentVolumeClaim, p *schema.Problems) {
 	const hint = "create another claim, or delete this one first; its data is retained for a while"
-	nextSpec, oldSpec := next.Spec.DeepCopy(), old.Spec.DeepCopy()
-	size, oldSize := nextSpec.Resources.Requests[corev1.ResourceStorage], oldSpec.Resources.Requests[corev1.ResourceStorage]
+	nextSpec := next.Spec.DeepCopy()
+	oldSpec := old.Spec.DeepCopy()
+	size := nextSpec.Resources.Requests[corev1.ResourceStorage]
+	oldSize := oldSpec.Resources.Requests[corev1.ResourceStorage]
 	capacity := old.Status.Capacity[corev1.ResourceStorage] // a larger request that was never granted can be withdrawn
 	if old.Spec.VolumeName != "" && capacity.IsZero() {
 		capacity = oldSize

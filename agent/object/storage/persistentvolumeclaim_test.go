@@ -27,7 +27,8 @@ func TestClaimCanWithdrawUngrantedRequest(t *testing.T) {
 			c.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(size)}
 			return c
 		}
-		old, p := withSize(tt.requested), &schema.Problems{}
+		old := withSize(tt.requested)
+		p := &schema.Problems{}
 		if tt.got != "" {
 			old.Status.Capacity = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(tt.got)}
 		}
@@ -42,7 +43,8 @@ func TestClaimCanWithdrawUngrantedRequest(t *testing.T) {
 func TestClaimAccessModeChanges(t *testing.T) {
 	withMode := func(mode corev1.PersistentVolumeAccessMode) *corev1.PersistentVolumeClaim {
 		c := &corev1.PersistentVolumeClaim{}
-		c.Spec.VolumeName, c.Spec.AccessModes = "v", []corev1.PersistentVolumeAccessMode{mode}
+		c.Spec.VolumeName = "v"
+		c.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{mode}
 		return c
 	}
 	for _, tt := range []struct {

@@ -64,7 +64,8 @@ func QuarantineAdvice(v *corev1.PersistentVolume, a *QuarantinedData) string {
 
 // StuckDiskAdvice explains how to recover a volume whose node has a faulty disk.
 func StuckDiskAdvice(v *corev1.PersistentVolume, s *VolumeState, disk string) string {
-	claim, node := v.Spec.ClaimRef.Name+" -n "+v.Spec.ClaimRef.Namespace, VolumeNode(v)
+	claim := v.Spec.ClaimRef.Name + " -n " + v.Spec.ClaimRef.Namespace
+	node := VolumeNode(v)
 	hasReplica := slices.ContainsFunc(s.Replicas, func(c VolumeReplica) bool { return !c.At.IsZero() })
 	failover := fmt.Sprintf(`power off node %s and run "skein volume failover %s --node-is-off" to fail over to the replica`, node, claim)
 	switch {

@@ -99,7 +99,8 @@ func ReplicaProblems(all []*ReplicaStatus, others int, now time.Time) string {
 	slices.Sort(stale)
 	more := ""
 	if n := len(stale) - maxListedClaims; n > 0 {
-		stale, more = stale[:maxListedClaims], fmt.Sprintf(" and %d more", n)
+		stale = stale[:maxListedClaims]
+		more = fmt.Sprintf(" and %d more", n)
 	}
 	return "no recent replica of persistentvolumeclaim " + strings.Join(stale, ", ") + more
 }
@@ -128,7 +129,8 @@ func explainReplicas(e *kind.Explanation, c *corev1.PersistentVolumeClaim, v *co
 	err := s.ReadAnnotations(v)
 	for _, obj := range facts.All("VolumeState") {
 		if stored, ok := obj.(*VolumeState); ok && stored.Name == v.Name && stored.VolumeUID == v.UID {
-			s, err = stored, nil
+			s = stored
+			err = nil
 		}
 	}
 	if s.FailoverProblem != "" {

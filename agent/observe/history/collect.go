@@ -158,9 +158,11 @@ func (c *collector) track(ids []container.ID, source func(container.ID) *skeinv1
 			o = &output{writer: writer{source: source(id), emit: c.emit}}
 			c.outputs[key] = o
 		}
-		o.tracked, o.pending = o.tracked+1, append(o.pending, id)
+		o.tracked++
+		o.pending = append(o.pending, id)
 		slices.SortFunc(o.pending, func(a, b container.ID) int { return cmp.Compare(a.Attempt, b.Attempt) })
-		c.byLog[id.String()], c.dirty[o] = o, true
+		c.byLog[id.String()] = o
+		c.dirty[o] = true
 		c.wake.Notify()
 	}
 }
@@ -223,7 +225,8 @@ func (c *collector) behind(outputs []*output) (n int) {
 func (c *collector) stop() {
 	c.mu.Lock()
 	c.stopped = true
-	watch, outputs := c.watch, slices.Collect(maps.Values(c.outputs))
+	watch := c.watch
+	outputs := slices.Collect(maps.Values(c.outputs))
 	c.mu.Unlock()
 	if watch != nil {
 		_ = watch.Close() // only releases a descriptor
@@ -272,7 +275,8 @@ func (c *collector) readLocked(o *output, limit int) {
 	if !o.resumed {
 		o.writer.last, _ = h.archive.Last(o.writer.source) // storing a block reports the error
 		now := h.cfg.Now()
-		o.resumed, o.archived = true, now.Add(-h.cfg.Retention).UnixNano()
+		o.resumed = true
+		o.archived = now.Add(-h.cfg.Retention).UnixNano()
 		if o.writer.last <= now.UnixNano() {
 			o.archived = max(o.archived, o.writer.last) // otherwise the clock was set back, and new lines look old
 		}
@@ -290,7 +294,9 @@ func (c *collector) readLocked(o *output, limit int) {
 		}
 		if o.tail == nil || o.tailID != id {
 			o.closeTail()
-			o.tail, o.tailID, o.fresh = h.cfg.Shim.Tail(id.String()), id, true
+			o.tail = h.cfg.Shim.Tail(id.String())
+			o.tailID = id
+			o.fresh = true
 		}
 		state, err := o.tail.Read(limit, o.add)
 		o.behind.Store(state == shim.TailBehind)

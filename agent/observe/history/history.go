@@ -62,7 +62,8 @@ const (
 func New(cfg Config) *History {
 	h := &History{cfg: cfg, log: cfg.Logger.With("component", "history"), appends: make(chan struct{}, 4)}
 	h.archive = archive.New(archive.Config{Dir: cfg.Dir, Retention: cfg.Retention, Share: cfg.Share, Now: cfg.Now, Space: h.space})
-	h.replicator, h.collector = newReplicator(cfg, h.log), newCollector(h)
+	h.replicator = newReplicator(cfg, h.log)
+	h.collector = newCollector(h)
 	return h
 }
 

@@ -86,7 +86,8 @@ func TestOutputIsArchivedUnchanged(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t)
 	h := start(t, cfg)
-	first, second := "\x1b[31mred\x1b[0m\n<script>\n\n\xff\x00\n", strings.Repeat("x", 1<<20+5)
+	first := "\x1b[31mred\x1b[0m\n<script>\n\n\xff\x00\n"
+	second := strings.Repeat("x", 1<<20+5)
 	ids := []container.ID{writeOutput(t, cfg, 0, first), writeOutput(t, cfg, 1, second)}
 	if err := os.WriteFile(filepath.Join(cfg.Shim.LogDir(ids[1].String()), shim.ClosedFile), nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -105,7 +106,8 @@ func TestOutputIsArchivedUnchanged(t *testing.T) {
 func TestRestartedAgentResumes(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t)
-	h, id := start(t, cfg), writeOutput(t, cfg, 0, "a\na\n")
+	h := start(t, cfg)
+	id := writeOutput(t, cfg, 0, "a\na\n")
 	h.Track(testPod, id)
 	h.Finish(id)
 	writeOutput(t, cfg, 0, "b\n")
@@ -119,7 +121,8 @@ func TestRestartedAgentResumes(t *testing.T) {
 func TestSelection(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t)
-	h, id := start(t, cfg), writeOutput(t, cfg, 0, "a\n")
+	h := start(t, cfg)
+	id := writeOutput(t, cfg, 0, "a\n")
 	h.Track(testPod, id)
 	h.Finish(id)
 	for _, c := range []struct {
@@ -153,11 +156,13 @@ func TestPodsBelongToTheirDeployment(t *testing.T) {
 
 func TestNeighborKeepsLinesThatTheDiskRefuses(t *testing.T) {
 	t.Parallel()
-	cfg, neighbor := testConfig(t), start(t, testConfig(t))
+	cfg := testConfig(t)
+	neighbor := start(t, testConfig(t))
 	if err := os.WriteFile(cfg.Dir, nil, 0o600); err != nil { // no segment can be created
 		t.Fatal(err)
 	}
-	h, id := start(t, cfg), writeOutput(t, cfg, 0, "a\n")
+	h := start(t, cfg)
+	id := writeOutput(t, cfg, 0, "a\n")
 	h.Track(testPod, id)
 	h.Finish(id)
 	if err := neighbor.AppendReplicas(t.Context(), "n2", h.replicator.take()); err != nil {
@@ -185,7 +190,8 @@ func TestReplicatorSkipsHungNeighborAndPrefersQuietStreams(t *testing.T) {
 			}
 			return nil
 		}
-		r, big := newReplicator(cfg, cfg.Logger), make(archive.Block, archive.BlockSize)
+		r := newReplicator(cfg, cfg.Logger)
+		big := make(archive.Block, archive.BlockSize)
 		for i := range 1000 {
 			r.enqueue(&skeinv1.HistorySource{PodUid: "noisy"}, big)
 			if i == 500 {
@@ -211,8 +217,10 @@ func TestPodWithHugeMetadataIsArchivedAndReplicated(t *testing.T) {
 	for i := range 10000 {
 		pod.Labels["label"+strconv.Itoa(i)] = strings.Repeat("v", 63)
 	}
-	cfg, neighbor := testConfig(t), start(t, testConfig(t))
-	h, id := start(t, cfg), writeOutput(t, cfg, 0, "a\n")
+	cfg := testConfig(t)
+	neighbor := start(t, testConfig(t))
+	h := start(t, cfg)
+	id := writeOutput(t, cfg, 0, "a\n")
 	h.Track(pod, id)
 	h.Finish(id)
 	batch := h.replicator.take()

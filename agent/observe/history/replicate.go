@@ -62,13 +62,16 @@ func cost(b *skeinv1.HistoryBlock) int {
 func (r *replicator) enqueue(source *skeinv1.HistorySource, data archive.Block) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	id, b := archive.StreamID(source), &skeinv1.HistoryBlock{Source: source, Data: data}
+	id := archive.StreamID(source)
+	b := &skeinv1.HistoryBlock{Source: source, Data: data}
 	q := r.queues[id]
 	if q == nil {
 		q = &queue{}
 		r.queues[id] = q
 	}
-	q.blocks, q.size, r.size = append(q.blocks, b), q.size+cost(b), r.size+cost(b)
+	q.blocks = append(q.blocks, b)
+	q.size += cost(b)
+	r.size += cost(b)
 	for r.size > maxQueued {
 		r.popLocked(slices.MaxFunc(slices.Collect(maps.Keys(r.queues)), r.bySizeLocked))
 	}
@@ -81,7 +84,9 @@ func (r *replicator) popLocked(id string) *skeinv1.HistoryBlock {
 	q := r.queues[id]
 	b := q.blocks[0]
 	q.blocks[0] = nil
-	q.blocks, q.size, r.size = q.blocks[1:], q.size-cost(b), r.size-cost(b)
+	q.blocks = q.blocks[1:]
+	q.size -= cost(b)
+	r.size -= cost(b)
 	if len(q.blocks) == 0 {
 		delete(r.queues, id)
 	}
@@ -96,7 +101,8 @@ func (r *replicator) take() (batch []*skeinv1.HistoryBlock) {
 	for _, id := range slices.SortedFunc(maps.Keys(r.queues), r.bySizeLocked) {
 		for r.queues[id] != nil && size < maxBatch {
 			b := r.popLocked(id)
-			batch, size = append(batch, b), size+cost(b)
+			batch = append(batch, b)
+			size += cost(b)
 		}
 	}
 	return batch

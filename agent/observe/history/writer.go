@@ -19,7 +19,8 @@ func (w *writer) write(l archive.Line) {
 		w.block = archive.NewBlock(w.last)
 	}
 	l.Time = max(l.Time, w.last+1)
-	w.block, w.last = w.block.Append(l), l.Time
+	w.block = w.block.Append(l)
+	w.last = l.Time
 	if len(w.block) >= archive.BlockSize {
 		w.flush()
 	}

@@ -35,7 +35,8 @@ func (s *sink) autoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
 	}
 	// Metrics can share a name, for example across containers. The last one wins, because
 	// Prometheus rejects duplicate series.
-	targets, measured := map[[2]string]float64{}, map[[2]string]float64{}
+	targets := map[[2]string]float64{}
+	measured := map[[2]string]float64{}
 	for _, m := range a.Spec.Metrics {
 		if name, t := metricTarget(m); t != nil {
 			addValues(targets, name, t.Value, t.AverageValue, t.AverageUtilization)

@@ -28,7 +28,8 @@ func issuedCertificate(host string) *ingress.TLSCertificate {
 func TestCertificateMetrics(t *testing.T) {
 	s, a := newServer(t)
 	unused, failed := issuedCertificate("unused.example.com"), issuedCertificate("failed.example.com")
-	unused.Spec.Unused, failed.Status = true, ingress.TLSCertificateStatus{Error: "refused", Failures: 3}
+	unused.Spec.Unused = true
+	failed.Status = ingress.TLSCertificateStatus{Error: "refused", Failures: 3}
 	a.put(issuedCertificate("shop.example.com"), unused, failed)
 	public, private, _ := ed25519.GenerateKey(nil)
 	cert, _ := x509.CreateCertificate(rand.Reader, &x509.Certificate{NotAfter: time.Unix(700, 0)}, &x509.Certificate{}, public, private)

@@ -210,7 +210,8 @@ func TestDashboardUsesExistingMetrics(t *testing.T) {
 	if err := json.Unmarshal(text, &dashboard); err != nil {
 		t.Fatal(err)
 	}
-	exported, ids := exposed(t), map[int]bool{}
+	exported := exposed(t)
+	ids := map[int]bool{}
 	for _, p := range dashboard.Panels {
 		if ids[p.ID] || len(p.Targets) == 0 && p.Type != "row" {
 			t.Errorf("panel %q has no query or a duplicate ID", p.Title)

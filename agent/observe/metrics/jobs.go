@@ -61,7 +61,8 @@ func (s *sink) job(j *batchv1.Job) {
 }
 
 func (s *sink) cronJob(c *batchv1.CronJob) {
-	labels, zone := []string{c.Namespace, c.Name}, "UTC"
+	labels := []string{c.Namespace, c.Name}
+	zone := "UTC"
 	if c.Spec.TimeZone != nil {
 		zone = *c.Spec.TimeZone
 	}

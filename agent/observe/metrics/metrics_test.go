@@ -143,7 +143,8 @@ func webPod(i int) *corev1.Pod {
 
 // allObjects returns objects of every kind that has metrics, with all reported fields set.
 func allObjects() []object.Object {
-	two, yes := int32(2), true
+	two := int32(2)
+	yes := true
 	return append(workloads(),
 		webPod(1),
 		&corev1.Pod{
@@ -269,9 +270,13 @@ func TestNodeRequested(t *testing.T) {
 	s, a := newServer(t)
 	a.put(allObjects()...) // includes one Pod on n1 that requests 100m and 64Mi
 	done, failed, waiting, withSidecar := webPod(2), webPod(3), webPod(4), webPod(5)
-	done.Status.Phase, failed.Status.Phase, waiting.Spec.NodeName = corev1.PodSucceeded, corev1.PodFailed, ""
-	sidecar, always := withSidecar.Spec.Containers[0], corev1.ContainerRestartPolicyAlways
-	sidecar.Name, sidecar.RestartPolicy = "proxy", &always
+	done.Status.Phase = corev1.PodSucceeded
+	failed.Status.Phase = corev1.PodFailed
+	waiting.Spec.NodeName = ""
+	sidecar := withSidecar.Spec.Containers[0]
+	always := corev1.ContainerRestartPolicyAlways
+	sidecar.Name = "proxy"
+	sidecar.RestartPolicy = &always
 	withSidecar.Spec.InitContainers = []corev1.Container{sidecar}
 	a.put(done, failed, waiting, withSidecar)
 	out := scrape(t, s.Cluster())

@@ -288,7 +288,8 @@ func (s *sink) requested(all map[string][]object.Object) {
 	byNode := map[string]podspec.Amounts{}
 	for _, obj := range all[object.KindPod] {
 		if p, ok := obj.(*corev1.Pod); ok && !core.PodFinished(p) {
-			sum, requests := byNode[p.Spec.NodeName], podspec.Requests(podspec.Reserved(p))
+			sum := byNode[p.Spec.NodeName]
+			requests := podspec.Requests(podspec.Reserved(p))
 			byNode[p.Spec.NodeName] = podspec.Amounts{CPU: sum.CPU + requests.CPU, Memory: sum.Memory + requests.Memory, Disk: sum.Disk + requests.Disk}
 		}
 	}

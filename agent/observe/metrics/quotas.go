@@ -34,7 +34,8 @@ func (s *sink) quotas(store *state.Store, all map[string][]object.Object) {
 	quotas := map[string][]*corev1.ResourceQuota{}
 	for _, obj := range all[object.KindResourceQuota] {
 		if q, ok := obj.(*corev1.ResourceQuota); ok {
-			copies, quotas[q.Namespace] = append(copies, q.DeepCopy()), append(quotas[q.Namespace], q)
+			copies = append(copies, q.DeepCopy())
+			quotas[q.Namespace] = append(quotas[q.Namespace], q)
 		}
 	}
 	ledgers := map[string]*usage.Ledger{}

@@ -49,7 +49,8 @@ func (r *Router) collect(out *sink) {
 		for code, n := range s.Requests {
 			out.emit(routerRequests, float64(n), append(labels[:5:5], strconv.Itoa(code))...)
 		}
-		buckets, count := map[float64]uint64{}, uint64(0)
+		buckets := map[float64]uint64{}
+		var count uint64
 		for i, n := range s.Latency {
 			count += n
 			if i < len(routestats.LatencyBuckets) {

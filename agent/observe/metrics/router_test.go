@@ -20,7 +20,9 @@ func TestRouter(t *testing.T) {
 		Host: "shop.test", Path: `/"a`, Namespace: "default", Ingress: "shop", Service: "web",
 		Requests: map[int]uint64{200: 5, 502: 1}, Active: 2, LatencySum: 21 * time.Second, SentBytes: 900,
 	}
-	route.Latency[0], route.Latency[2], route.Latency[len(routestats.LatencyBuckets)] = 3, 2, 1
+	route.Latency[0] = 3
+	route.Latency[2] = 2
+	route.Latency[len(routestats.LatencyBuckets)] = 1
 	state = &Router{Ready: true, Restarts: 4, Stats: routestats.Stats{Routes: []routestats.Route{route}}}
 	const labels = `host="shop.test",ingress="shop",namespace="default",path="/\"a",service="web"`
 	text := scrape(t, s.Node())

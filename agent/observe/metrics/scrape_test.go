@@ -59,7 +59,8 @@ func TestUnreadablePodDoesNotFailScrape(t *testing.T) {
 	s.log = slog.New(slog.NewTextHandler(&log, nil))
 	a.put(webPod(1))
 	rows := append(s.cfg.Pods(), &state.Row{Key: state.Key{Kind: object.KindPod, Namespace: "default", Name: "corrupt"}, Body: []byte("{")})
-	s.cfg.Pods, s.cfg.Samples = func() []*state.Row { return rows }, samples(webPod(1))
+	s.cfg.Pods = func() []*state.Row { return rows }
+	s.cfg.Samples = samples(webPod(1))
 	if out := scrape(t, s.Node()); !strings.Contains(out, `pod="web-1"`) {
 		t.Errorf("no samples for web-1:\n%s", out)
 	}

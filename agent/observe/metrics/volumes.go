@@ -49,7 +49,9 @@ func (v *volumeStats) collect(out *sink) {
 		free := usage.GetFreeBytes()
 		if mirror, ok := assignment.Mirrors[u.GetId()]; ok && !assigned && u.GetLimitBytes() > 0 {
 			// The volume has its own file system, whose space is reserved.
-			volume, assigned, free = storage.NodeVolume{Claim: mirror.Claim, Size: u.GetLimitBytes()}, true, u.GetLimitBytes()
+			volume = storage.NodeVolume{Claim: mirror.Claim, Size: u.GetLimitBytes()}
+			assigned = true
+			free = u.GetLimitBytes()
 		}
 		if _, deleted := assignment.Deleted[u.GetId()]; !assigned || deleted || volume.Owner != "" || u.GetDeleted() {
 			continue
@@ -73,7 +75,8 @@ func (s *sink) backups(store *state.Store, claims []object.Object) {
 		return unixTime(t)
 	}
 	for _, claim := range claims {
-		namespace, name := claim.GetNamespace(), claim.GetName()
+		namespace := claim.GetNamespace()
+		name := claim.GetName()
 		m, err := object.BackupMemberOf(store, namespace, name)
 		if err != nil {
 			s.fail(err)

@@ -30,7 +30,8 @@ func hourly() *batchv1.CronJob {
 
 // workloads returns every kind of workload except Deployments, and a ResourceQuota.
 func workloads() []object.Object {
-	nine, yes := int32(9), true
+	nine := int32(9)
+	yes := true
 	started, completed := metav1.Unix(3600, 0), metav1.Unix(3700, 0)
 	owned := meta("done")
 	owned.OwnerReferences = []metav1.OwnerReference{{Kind: "CronJob", Name: "hourly", Controller: &yes}}

@@ -23,7 +23,8 @@ type deferral struct {
 
 func (s *sender) postpone(d deferral) {
 	if d.retries < maxDeferrals {
-		d.retries, d.next = d.retries+1, time.Now().Add(maxBackoff)
+		d.retries++
+		d.next = time.Now().Add(maxBackoff)
 		s.deferred = append(s.deferred, d)
 	}
 }

@@ -33,7 +33,8 @@ type deletedJob struct {
 // addTo returns problems together with those of the recently deleted Jobs.
 func (d *deletedJobs) addTo(problems []Problem, store *state.Store, now time.Time) []Problem {
 	if d.events == nil {
-		d.events, d.recent = store.Mirror(state.Selector{Kind: object.KindEvent}), map[string]deletedJob{}
+		d.events = store.Mirror(state.Selector{Kind: object.KindEvent})
+		d.recent = map[string]deletedJob{}
 	}
 	_, rows := d.events.Update()
 	for _, row := range rows {
@@ -41,7 +42,8 @@ func (d *deletedJobs) addTo(problems []Problem, store *state.Store, now time.Tim
 		if err != nil || e.Reason != batch.ReasonExpired || e.Type != corev1.EventTypeWarning {
 			continue
 		}
-		name, deleted := e.InvolvedObject.Name, core.LastSeen(e)
+		name := e.InvolvedObject.Name
+		deleted := core.LastSeen(e)
 		if len(validation.IsDNS1123Subdomain(name)) > 0 { // clients can write Events, and the name goes into a command
 			continue
 		}

@@ -88,14 +88,16 @@ func (n *Notifier) Lead(ctx context.Context, _ uint64) error {
 	defer jobs.close()
 	var next <-chan time.Time
 	for {
-		current, sampled := map[string]*sender{}, false
+		current := map[string]*sender{}
+		sampled := false
 		for _, t := range n.targets() {
 			s := senders[string(t.UID)]
 			if s == nil {
 				s = n.startSender(ctx, t, &running)
 			}
 			delete(senders, string(t.UID))
-			current[string(t.UID)], sampled = s, sampled || t.Spec.Type != delivery.Heartbeat
+			current[string(t.UID)] = s
+			sampled = sampled || t.Spec.Type != delivery.Heartbeat
 		}
 		for _, removed := range senders {
 			removed.stop()

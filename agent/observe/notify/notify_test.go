@@ -80,7 +80,8 @@ func (w *world) LeaderChanged() (c <-chan struct{}) {
 func (w *world) setLeader(name string) {
 	w.with(func() {
 		close(w.changed)
-		w.leader, w.changed = name, make(chan struct{})
+		w.leader = name
+		w.changed = make(chan struct{})
 	})
 }
 
@@ -128,7 +129,10 @@ func (w *world) start(name string, loop func(context.Context, *Notifier) error) 
 		Name: name, Consensus: w, Send: w.send, QuorumFile: w.file + name, Now: time.Now, Logger: slog.New(slog.DiscardHandler),
 		Voters: func() ([]string, []string) { return []string{"n2", "n4"}, []string{"n1", "n3", "n5"} },
 		Problems: func(context.Context) (out []Problem, _ error) {
-			w.with(func() { out, w.samples = w.problems, w.samples+1 })
+			w.with(func() {
+				out = w.problems
+				w.samples++
+			})
 			return out, nil
 		},
 	})
@@ -158,7 +162,10 @@ func (w *world) pass(d time.Duration, problems ...Problem) {
 // want checks the messages since the last call, and returns them.
 func (w *world) want(want ...string) (messages []*delivery.Message) {
 	w.t.Helper()
-	w.with(func() { messages, w.received = w.received, nil })
+	w.with(func() {
+		messages = w.received
+		w.received = nil
+	})
 	var got []string
 	for _, m := range messages {
 		got = append(got, m.Status+" "+m.Problem)

@@ -109,7 +109,8 @@ func (n *Notifier) newOutage(age time.Duration) *outage {
 func (n *Notifier) report(ctx context.Context, o *outage) (done bool) {
 	var mu sync.Mutex
 	var sending sync.WaitGroup
-	ended, notified := !o.Incident.Ended.IsZero(), maps.Clone(o.Notified)
+	ended := !o.Incident.Ended.IsZero()
+	notified := maps.Clone(o.Notified)
 	done = !ended || n.cfg.Consensus.CaughtUp() // otherwise targets may be missing from the store
 	for _, t := range n.targets() {
 		if t.Spec.Type == delivery.Heartbeat || notified[t.Name] != ended {

@@ -68,7 +68,9 @@ func (s *sender) sendMessages(ctx context.Context) {
 		s.mu.Unlock()
 		due := dueMessages(status.Incidents, s.target.Spec.Label)
 		if len(due) == 0 && failures > 0 { // the messages that failed have expired
-			status.Error, s.newOutcome, failures = "", true, 0
+			status.Error = ""
+			s.newOutcome = true
+			failures = 0
 		}
 		if !s.save(ctx) {
 			sleep(ctx, minBackoff)
@@ -90,7 +92,8 @@ func (s *sender) sendMessages(ctx context.Context) {
 			failures++
 			continue
 		}
-		status.LastSent, failures = metav1.NewTime(s.cfg.Now()).Rfc3339Copy(), 0
+		status.LastSent = metav1.NewTime(s.cfg.Now()).Rfc3339Copy()
+		failures = 0
 		s.mu.Lock()
 		s.tracker.acknowledge(m)
 		s.mu.Unlock()

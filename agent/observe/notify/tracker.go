@@ -64,7 +64,8 @@ func (t *tracker) observe(s sample) {
 			t.history[in.Problem] = &history{since: in.Since.Time, lastSeen: s.now, settle: settleTime}
 		}
 	}
-	open, perNamespace := map[string]bool{}, map[string]int{}
+	open := map[string]bool{}
+	perNamespace := map[string]int{}
 	for _, in := range t.incidents {
 		open[in.Problem] = open[in.Problem] || in.Ended.IsZero()
 		perNamespace[in.Namespace]++
@@ -119,7 +120,8 @@ func (t *tracker) see(p *Problem, s sample) *history {
 	} else if !h.ended.IsZero() {
 		gap := s.now.Sub(h.lastSeen)
 		if gap >= h.settle {
-			h.since, h.lasted = s.wall, 0
+			h.since = s.wall
+			h.lasted = 0
 		}
 		if gap <= flapWindow {
 			h.settle = max(h.settle, gap*3/2)
@@ -132,7 +134,9 @@ func (t *tracker) see(p *Problem, s sample) *history {
 	if root && h.counting {
 		h.lasted += s.now.Sub(t.sampled)
 	}
-	h.lastSeen, h.ended, h.counting = s.now, time.Time{}, root
+	h.lastSeen = s.now
+	h.ended = time.Time{}
+	h.counting = root
 	return h
 }
 
@@ -154,7 +158,8 @@ func (t *tracker) open(p *Problem, since, now time.Time, effects []string) {
 func (t *tracker) expire(s sample) {
 	for _, h := range t.history {
 		if h.lastSeen.Before(s.now) && h.ended.IsZero() {
-			h.ended, h.counting = s.wall, false
+			h.ended = s.wall
+			h.counting = false
 		}
 	}
 	for i := range t.incidents {
@@ -181,7 +186,8 @@ func (t *tracker) acknowledge(m *delivery.Message) {
 	case m.Status == delivery.Resolved:
 		t.incidents = slices.Delete(t.incidents, i, i+1)
 	default:
-		t.incidents[i].Sent, t.incidents[i].Effects = true, nil
+		t.incidents[i].Sent = true
+		t.incidents[i].Effects = nil
 	}
 }
 
@@ -203,7 +209,9 @@ func dueMessages(incidents []cluster.Incident, label string) (due []*delivery.Me
 		case in.Notice:
 			m.Status = delivery.Notice
 		case in.Sent:
-			m.Status, m.Ended, m.Remedy = delivery.Resolved, in.Ended.UTC(), ""
+			m.Status = delivery.Resolved
+			m.Ended = in.Ended.UTC()
+			m.Remedy = ""
 		case in.Object != "" && in.Namespace != "":
 			m.Silence = "skein notify silence " + in.Object + " -n " + in.Namespace + " --for 8h"
 		case in.Object != "":

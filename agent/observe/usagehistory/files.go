@@ -109,7 +109,8 @@ func encode(number uint64, s step) []byte {
 // decode returns the series in a file, or those in only if it is not nil. A damaged file, and one
 // from another day, count as empty.
 func decode(number uint64, data []byte, only map[seriesID]bool) step {
-	le, s := binary.LittleEndian, step{series: map[seriesID]totals{}}
+	le := binary.LittleEndian
+	s := step{series: map[seriesID]totals{}}
 	if len(data) < headerSize || (len(data)-headerSize)%recordSize != 0 || le.Uint64(data[4:]) != number || le.Uint32(data) != crc32.ChecksumIEEE(data[4:]) {
 		return s
 	}
@@ -131,7 +132,9 @@ func (r *Recorder) Read(req *skeinv1.NodeUsageHistoryRequest) (*skeinv1.UsageHis
 		only[idOf(uid)] = true
 	}
 	start := time.Unix(req.GetStartUnix(), 0)
-	out, first, begun := usageseries.Empty(start), stepNumber(start), false
+	out := usageseries.Empty(start)
+	first := stepNumber(start)
+	begun := false
 	for i := range uint64(usageseries.Steps) {
 		s, err := r.read(first+i, only)
 		if err != nil {
@@ -144,10 +147,16 @@ func (r *Recorder) Read(req *skeinv1.NodeUsageHistoryRequest) (*skeinv1.UsageHis
 		}
 		var cpu, memory, requests, failed float64
 		for _, t := range s.series {
-			cpu, memory, requests, failed = cpu+float64(t.cpu), memory+float64(t.memory), requests+float64(t.requests), failed+float64(t.errors)
+			cpu += float64(t.cpu)
+			memory += float64(t.memory)
+			requests += float64(t.requests)
+			failed += float64(t.errors)
 		}
 		seconds := float64(s.seconds)
-		out.CpuMilli[i], out.MemoryBytes[i], out.Requests[i], out.Errors[i] = cpu/seconds, memory/seconds, requests/seconds, failed/seconds
+		out.CpuMilli[i] = cpu / seconds
+		out.MemoryBytes[i] = memory / seconds
+		out.Requests[i] = requests / seconds
+		out.Errors[i] = failed / seconds
 	}
 	return out, nil
 }

@@ -16,7 +16,8 @@ func (r Resource) Text(n int64) string {
 	units := []string{"", "Ki", "Mi", "Gi", "Ti", "Pi"}
 	unit := 0
 	for n != 0 && n%1024 == 0 && unit < len(units)-1 {
-		n, unit = n/1024, unit+1
+		n = n / 1024
+		unit++
 	}
 	return strconv.FormatInt(n, 10) + units[unit]
 }

@@ -123,7 +123,8 @@ func (f *fixture) serve(w http.ResponseWriter, r *http.Request) {
 func (f *fixture) take() (out []*http.Request) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out, f.requests = f.requests, nil
+	out = f.requests
+	f.requests = nil
 	return out
 }
 
@@ -335,7 +336,8 @@ func TestAPIServiceCannotTakeOverServedGroups(t *testing.T) {
 
 func TestOnlyAdministratorsWriteAPIServices(t *testing.T) {
 	f := newFixture(t)
-	token, manifest := f.token("edit"), apiService("other.example.test", "v1", "")
+	token := f.token("edit")
+	manifest := apiService("other.example.test", "v1", "")
 	f.Kube(token).Do("POST", apiServices, manifest).Want(403)
 	f.Kube(token).Do("PATCH", apiServices+"/"+name, `{"spec": {"service": {"name": "mine"}}}`).Want(403)
 	f.Kube(token).Do("DELETE", apiServices+"/"+name, "").Want(403)

@@ -45,7 +45,8 @@ func (c *Client) Resources(ctx context.Context, api *apiregistration.APIService)
 	defer d.mu.Unlock()
 	if time.Now().After(d.expires) || d.version != api.ResourceVersion {
 		d.resources, d.err = c.fetchResources(context.WithoutCancel(ctx), api)
-		d.expires, d.version = time.Now().Add(discoveryLifetime), api.ResourceVersion
+		d.expires = time.Now().Add(discoveryLifetime)
+		d.version = api.ResourceVersion
 		if d.err != nil {
 			d.expires = time.Now().Add(failureLifetime)
 		}

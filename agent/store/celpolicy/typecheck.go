@@ -35,9 +35,11 @@ func TypeCheck(spec *v1.ValidatingAdmissionPolicySpec, definitions *crd.Registry
 	var texts []string // of the warnings' fields
 	for i, v := range spec.Validations {
 		path := schema.Indexed("spec.validations", i)
-		texts, warnings = append(texts, v.Expression), append(warnings, v1.ExpressionWarning{FieldRef: path + ".expression"})
+		texts = append(texts, v.Expression)
+		warnings = append(warnings, v1.ExpressionWarning{FieldRef: path + ".expression"})
 		if v.MessageExpression != "" {
-			texts, warnings = append(texts, v.MessageExpression), append(warnings, v1.ExpressionWarning{FieldRef: path + ".messageExpression"})
+			texts = append(texts, v.MessageExpression)
+			warnings = append(warnings, v1.ExpressionWarning{FieldRef: path + ".messageExpression"})
 		}
 	}
 	failures := make([][]string, len(texts))
@@ -46,7 +48,8 @@ func TypeCheck(spec *v1.ValidatingAdmissionPolicySpec, definitions *crd.Registry
 		if err != nil {
 			return nil, err
 		}
-		inputs[cel.ObjectVarName], inputs[cel.OldObjectVarName] = object, object
+		inputs[cel.ObjectVarName] = object
+		inputs[cel.OldObjectVarName] = object
 		env, err := typedEnv(inputs, spec.Variables)
 		if err != nil {
 			return nil, fmt.Errorf("create the CEL environment for %s: %w", kind.Kind, err)
@@ -91,7 +94,8 @@ func typedEnv(inputs map[string]*apiservercel.DeclType, variables []v1.Variable)
 	for name, t := range inputs {
 		celType := celgo.DynType
 		if t != nil {
-			celType, declared.DeclTypes = t.CelType(), append(declared.DeclTypes, t)
+			celType = t.CelType()
+			declared.DeclTypes = append(declared.DeclTypes, t)
 		}
 		declared.EnvOptions = append(declared.EnvOptions, celgo.Variable(name, celType))
 	}

@@ -182,7 +182,8 @@ func (c *Client) transport(t trust) (*http.Transport, error) {
 		IdleConnTimeout: idleTimeout, MaxIdleConnsPerHost: 16, MaxResponseHeaderBytes: 64 << 10, DisableCompression: true,
 	}
 	if t.serverName == "" {
-		out.DialContext, out.Proxy = c.cfg.Dial, http.ProxyFromEnvironment
+		out.DialContext = c.cfg.Dial
+		out.Proxy = http.ProxyFromEnvironment
 	}
 	c.transports[t] = &transport{out, now}
 	return out, nil

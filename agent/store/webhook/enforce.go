@@ -83,7 +83,8 @@ func (a *Admitter) evaluate(ctx context.Context, b *binding, r *request, as Reso
 			return out, err
 		}
 		result := program.Evaluate(ctx, in)
-		out.Failures, out.Annotations = append(out.Failures, result.Failures...), append(out.Annotations, result.Annotations...)
+		out.Failures = append(out.Failures, result.Failures...)
+		out.Annotations = append(out.Annotations, result.Annotations...)
 	}
 	return out, nil
 }

@@ -96,7 +96,8 @@ func (f *fixture) reviewer(respond answer) http.HandlerFunc {
 		f.requests = append(f.requests, review.Request)
 		f.mu.Unlock()
 		review.Response = new(respond(review.Request))
-		review.Response.UID, review.Request = review.Request.UID, nil
+		review.Response.UID = review.Request.UID
+		review.Request = nil
 		_ = json.NewEncoder(w).Encode(review)
 	}
 }
@@ -105,7 +106,8 @@ func (f *fixture) reviewer(respond answer) http.HandlerFunc {
 func (f *fixture) take() (out []*admissionv1.AdmissionRequest) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out, f.requests = f.requests, nil
+	out = f.requests
+	f.requests = nil
 	return out
 }
 

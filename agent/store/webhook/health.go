@@ -45,7 +45,9 @@ func (h *health) observe(ctx context.Context, call func() error) error {
 	defer h.mu.Unlock()
 	h.pending--
 	if ctx.Err() == nil {
-		h.err, h.at, h.slow = err, time.Now(), time.Since(start) > slowFailure
+		h.err = err
+		h.at = time.Now()
+		h.slow = time.Since(start) > slowFailure
 	}
 	return err
 }

@@ -46,9 +46,12 @@ func (a *Admitter) hooks() []*hook {
 		if !known {
 			hooks = hooksOf(row)
 		}
-		byRow[row], all = hooks, append(all, hooks...)
+		byRow[row] = hooks
+		all = append(all, hooks...)
 	}
-	a.rows, a.byRow, a.all = rows, byRow, all
+	a.rows = rows
+	a.byRow = byRow
+	a.all = all
 	return all
 }
 

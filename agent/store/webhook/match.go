@@ -77,7 +77,8 @@ func (a *Admitter) matchSelectors(h selectors, r *request) bool {
 }
 
 func (a *Admitter) matchNamespace(h selectors, r *request) bool {
-	name, set := r.GetNamespace(), r.namespaceLabels
+	name := r.GetNamespace()
+	set := r.namespaceLabels
 	if isNamespace(r) {
 		name = r.GetName()
 		if ns, ok := r.GetObject().(*corev1.Namespace); ok && r.GetSubresource() == "" {

@@ -21,7 +21,8 @@ import (
 // params returns the parameter objects of a binding for a request. A policy without parameters is
 // evaluated once, so it gets a single nil.
 func (a *Admitter) params(ctx context.Context, b *binding, r *request) ([]runtime.Object, error) {
-	paramKind, ref := b.policy.Spec.ParamKind, b.Spec.ParamRef
+	paramKind := b.policy.Spec.ParamKind
+	ref := b.Spec.ParamRef
 	if paramKind == nil {
 		return []runtime.Object{nil}, nil
 	}

@@ -64,12 +64,16 @@ func (a *Admitter) bindings() []*binding {
 	if a == nil {
 		return nil
 	}
-	c, s := &a.policies, a.cfg.Client.cfg.State()
+	c := &a.policies
+	s := a.cfg.Client.cfg.State()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	bindingRows := s.List(admissionpolicy.KindBinding, "", "")
 	if len(bindingRows) == 0 {
-		c.rows, c.policies, c.decoded, c.bindings = nil, nil, nil, nil
+		c.rows = nil
+		c.policies = nil
+		c.decoded = nil
+		c.bindings = nil
 		return nil
 	}
 	policyRows := s.List(admissionpolicy.KindPolicy, "", "")
@@ -77,13 +81,15 @@ func (a *Admitter) bindings() []*binding {
 	if slices.Equal(rows, c.rows) {
 		return c.bindings
 	}
-	byRow, byName := map[*state.Row]*policy{}, map[string]*policy{}
+	byRow := map[*state.Row]*policy{}
+	byName := map[string]*policy{}
 	for _, row := range policyRows {
 		p, known := c.policies[row]
 		if !known {
 			p = policyOf(row)
 		}
-		byRow[row], byName[row.Key.Name] = p, p
+		byRow[row] = p
+		byName[row.Key.Name] = p
 	}
 	var all []*binding
 	decoded := make(map[*state.Row]binding, len(bindingRows))
@@ -102,7 +108,10 @@ func (a *Admitter) bindings() []*binding {
 			all = append(all, &binding{b.ValidatingAdmissionPolicyBinding, b.match, p})
 		}
 	}
-	c.rows, c.policies, c.decoded, c.bindings = rows, byRow, decoded, all
+	c.rows = rows
+	c.policies = byRow
+	c.decoded = decoded
+	c.bindings = all
 	return all
 }
 

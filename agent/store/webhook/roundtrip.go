@@ -32,7 +32,8 @@ func (c *Client) RoundTrip(t http.RoundTripper, ref *v1.ServiceReference, req *h
 		e := endpoints[(first+i)%len(endpoints)]
 		ctx, stop := c.whileNodeIsUp(req.Context(), e.node)
 		attempt := req.Clone(ctx)
-		attempt.URL.Scheme, attempt.URL.Host = "https", e.address
+		attempt.URL.Scheme = "https"
+		attempt.URL.Host = e.address
 		attempt.Host = net.JoinHostPort(ref.Name+"."+ref.Namespace+".svc", strconv.Itoa(int(portOf(ref))))
 		if resp, err = t.RoundTrip(attempt); err == nil {
 			return resp, nil

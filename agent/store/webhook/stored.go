@@ -56,11 +56,14 @@ func (w *Write) request(res Resource, subject metav1.Object, next, old runtime.O
 	meta := func(kind string) metav1.TypeMeta {
 		return metav1.TypeMeta{APIVersion: metav1.SchemeGroupVersion.String(), Kind: kind}
 	}
-	operation, options := admission.Update, runtime.Object(&metav1.UpdateOptions{TypeMeta: meta("UpdateOptions"), DryRun: dryRun})
+	operation := admission.Update
+	options := runtime.Object(&metav1.UpdateOptions{TypeMeta: meta("UpdateOptions"), DryRun: dryRun})
 	if w.Old == nil && old == nil {
-		operation, options = admission.Create, &metav1.CreateOptions{TypeMeta: meta("CreateOptions"), DryRun: dryRun}
+		operation = admission.Create
+		options = &metav1.CreateOptions{TypeMeta: meta("CreateOptions"), DryRun: dryRun}
 	} else if w.New == nil && next == nil {
-		operation, options = admission.Delete, &metav1.DeleteOptions{TypeMeta: meta("DeleteOptions"), DryRun: dryRun}
+		operation = admission.Delete
+		options = &metav1.DeleteOptions{TypeMeta: meta("DeleteOptions"), DryRun: dryRun}
 	}
 	return &request{namespaceLabels: w.NamespaceLabels, manifests: w.Manifests, ignoreFailures: w.IgnoreFailures, Attributes: admission.NewAttributesRecord(
 		next, old, res.Kind, subject.GetNamespace(), subject.GetName(), res.GroupVersionResource, w.Subresource, operation, options, w.DryRun, w.User)}
@@ -68,7 +71,8 @@ func (w *Write) request(res Resource, subject metav1.Object, next, old runtime.O
 
 // viewRequest returns the request for w, or nil if no webhook or policy has a rule for it.
 func (a *Admitter) viewRequest(w *Write) (r *request, err error) {
-	hooks, bindings := a.hooks(), a.bindings()
+	hooks := a.hooks()
+	bindings := a.bindings()
 	if len(hooks) == 0 && len(bindings) == 0 {
 		return r, nil
 	}

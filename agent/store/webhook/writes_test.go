@@ -77,13 +77,16 @@ func newAdmin(t *testing.T) *admin {
 			t.Fatal(err)
 		}
 	}
-	a.conn, a.kube, a.token = f.Dial(f.Server.ClientHandler(), tokens[0].GetToken()), f.Kube(tokens[0].GetToken()), tokens[1].GetId()
+	a.conn = f.Dial(f.Server.ClientHandler(), tokens[0].GetToken())
+	a.kube = f.Kube(tokens[0].GetToken())
+	a.token = tokens[1].GetId()
 	a.ClusterServiceClient = rpc.NewClusterServiceClient(a.conn)
 	return a
 }
 
 func (a *admin) apply(req *skeinv1.ApplyRequest, manifest string) error {
-	req.Manifest, req.DryRun = []byte(manifest), a.dry
+	req.Manifest = []byte(manifest)
+	req.DryRun = a.dry
 	return apitest.ErrorOf(a.ClusterServiceClient.Apply(a.ctx, req))
 }
 
@@ -382,7 +385,8 @@ func TestEveryWritingProcedureHasARow(t *testing.T) {
 func TestWebhooksGuardStreams(t *testing.T) {
 	a := newAdmin(t)
 	a.register("Validating", "no", "pods/exec, pods/attach, pods/portforward", "", deny)
-	inside, ref := rpc.NewInsideServiceClient(a.conn), &skeinv1.ObjectRef{Kind: "pod", Name: "running"}
+	inside := rpc.NewInsideServiceClient(a.conn)
+	ref := &skeinv1.ObjectRef{Kind: "pod", Name: "running"}
 
 	wantError(t, apitest.ErrorOf(a.World.Exec(a.ctx, a.ClusterServiceClient, "running").Receive()), "not today")
 	wantError(t, apitest.FirstError(inside.CopyOut(a.ctx, &skeinv1.CopyOutRequest{Pod: ref, Path: "/"})), "not today")

@@ -15,7 +15,8 @@ import (
 // ArchiveBlocks is like Archive, but reads the volumes without copying them, and writes the
 // uncompressed file as blocks. The first source is the main one. The result has no checksum.
 func (b *Backups) ArchiveBlocks(ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer) (*skeinv1.SavedVolume, error) {
-	builders, dst := make([]*archive.Builder, len(sources)), make([]replication.Destination, len(sources))
+	builders := make([]*archive.Builder, len(sources))
+	dst := make([]replication.Destination, len(sources))
 	for i := range sources {
 		builders[i] = archive.NewBuilder(ctx, grouparchive.MemberWriter(w, i == 0))
 		dst[i] = builders[i]

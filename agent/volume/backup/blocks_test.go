@@ -105,7 +105,8 @@ func (g *liveGroup) Put(id blocks.ID, data []byte) error {
 	if g.frozen {
 		g.t.Error("a block was sent during the freeze")
 	}
-	g.stored[id], g.received = bytes.Clone(data), g.received+len(data)
+	g.stored[id] = bytes.Clone(data)
+	g.received += len(data)
 	if g.busy {
 		return errors.Join(g.commit(), g.onPut())
 	}
@@ -164,7 +165,8 @@ func (g *liveGroup) backUp() error {
 	for _, claim := range liveClaims {
 		sources = append(sources, &skeinv1.BackupSource{Volume: claim, Generation: 1, Claim: "shop/" + claim})
 	}
-	g.file, g.received = nil, 0
+	g.file = nil
+	g.received = 0
 	g.record()
 	_, err := New(Config{Volumes: volumes, Logger: log}).ArchiveBlocks(g.t.Context(), sources, blocks.NewWriter(&blocks.Key{}, g))
 	return err
@@ -192,7 +194,8 @@ func (g *liveGroup) checkRestore() {
 	}
 	cmd := exec.CommandContext(g.t.Context(), "sh", "-ec", `cat >volumes.tar; tar -xpf volumes.tar; sha256sum --quiet -c SHA256SUMS
 		mkdir wal; tar -xOf volumes.tar group/wal | tar --zstd -xpf - -C wal; cd wal; sha256sum --quiet -c SHA256SUMS`)
-	cmd.Dir, cmd.Stdin = g.t.TempDir(), bytes.NewReader(g.file)
+	cmd.Dir = g.t.TempDir()
+	cmd.Stdin = bytes.NewReader(g.file)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		g.t.Fatalf("extract with standard tools: %v\n%s", err, out)
 	}

@@ -64,7 +64,8 @@ func (s *stored) committed() bool { return s.has(sumSuffix) }
 func (s *stored) proto() *skeinv1.StoredBackup {
 	out := &skeinv1.StoredBackup{Id: s.id, Base: s.base, MomentUnixMs: timeOf(s.id).UnixMilli(), Size: s.size, Volume: s.volume}
 	if s.record != nil {
-		out.MomentUnixMs, out.Group = s.record.Moment.UnixMilli(), s.record.Group
+		out.MomentUnixMs = s.record.Moment.UnixMilli()
+		out.Group = s.record.Group
 	}
 	return out
 }
@@ -90,7 +91,8 @@ func (k *bucket) list(ctx context.Context) ([]*stored, error) {
 		}
 		s.files[suffix] = o.Modified
 		if suffix == archiveSuffix {
-			s.size, s.at = o.Size, o.Modified
+			s.size = o.Size
+			s.at = o.Modified
 		}
 	}
 	return slices.SortedFunc(maps.Values(byKey), func(a, b *stored) int {

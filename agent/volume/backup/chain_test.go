@@ -156,9 +156,12 @@ func TestNewKeyStartsNewChain(t *testing.T) {
 		{full: true},
 		{},
 	} {
-		w.target.Passphrase, w.target.Recipients, w.target.Identity = step.passphrase, nil, ""
+		w.target.Passphrase = step.passphrase
+		w.target.Recipients = nil
+		w.target.Identity = ""
 		for _, key := range step.keys {
-			w.target.Recipients, w.target.Identity = append(w.target.Recipients, key.Recipient().String()), key.String()
+			w.target.Recipients = append(w.target.Recipients, key.Recipient().String())
+			w.target.Identity = key.String()
 		}
 		id := formatID(timeOf(first).Add(time.Duration(i) * time.Hour))
 		if out := w.mustStore(t, id); (out.GetBackup().GetBase() == "") != step.full || out.GetDamage() != "" {
@@ -210,7 +213,8 @@ func TestIDIsSnapshotTime(t *testing.T) {
 			t.Errorf("Store() = %v after %d uploads, want the snapshot time as the ID after 1 upload", b, w.writes.Load())
 		}
 	}
-	w.at, req.OnDemand = delayed, true
+	w.at = delayed
+	req.OnDemand = true
 	if b := must(w.backups.Store(t.Context(), req)).GetBackup(); b.GetId() <= second || len(w.good(t, w.target)) != 2 {
 		t.Errorf("on-demand backup within the same second = %v, want a new backup with a later ID", b)
 	}
@@ -231,7 +235,9 @@ func TestVerify(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newChainFixture(t)
-			w.target.Recipients, w.target.Identity, w.room = []string{key.Recipient().String()}, tt.identity, tt.room
+			w.target.Recipients = []string{key.Recipient().String()}
+			w.target.Identity = tt.identity
+			w.room = tt.room
 			w.mustStore(t, first)
 			w.mustStore(t, second)
 			for _, id := range []string{first, second} {
@@ -317,13 +323,17 @@ func TestGroupCommitsWhenAllAreStored(t *testing.T) {
 				t.Errorf("the first member has backups %v after the failure, want none", left)
 			}
 			w.intercept.Store(interceptor(nil))
-			w.at, w.freezes = timeOf(second), 0
+			w.at = timeOf(second)
+			w.freezes = 0
 			out := must(w.backups.Store(t.Context(), req))
-			want, freezes := second, 1
+			want := second
+			freezes := 1
 			if resumes {
-				want, freezes = first, 0
+				want = first
+				freezes = 0
 			}
-			data, wal := out.GetBackup(), out.GetOthers()[0].GetBackup()
+			data := out.GetBackup()
+			wal := out.GetOthers()[0].GetBackup()
 			if w.freezes != freezes || data.GetId() != want || wal.GetId() != want || data.GetGroup()[0] != "wal" || wal.GetGroup()[0] != "data" {
 				t.Errorf("Store() = %v with %d freezes, want one ID for both members, and a new freeze only if the "+
 					"backup was not resumed", out, w.freezes)

@@ -41,7 +41,8 @@ func (b *Backups) writeFile(ctx context.Context, w io.Writer, sources []*skeinv1
 	for i, src := range sources {
 		list[i] = groupMember(src, moments[i].At)
 	}
-	out, hash := &skeinv1.SavedVolume{MomentUnixMs: moments[0].At.UnixMilli()}, sha256.New()
+	out := &skeinv1.SavedVolume{MomentUnixMs: moments[0].At.UnixMilli()}
+	hash := sha256.New()
 	err := grouparchive.Write(io.MultiWriter(w, hash), grouparchive.Index{Main: list[0], Others: list[1:]}, func(m grouparchive.Member, w io.Writer) error {
 		i := slices.Index(list, m)
 		res, _, err := archive.Write(ctx, w, moments[i].Dir, b.metadata(sources[i], formatID(m.Moment), m.Moment), nil)
@@ -65,7 +66,9 @@ func groupMember(src *skeinv1.BackupSource, at time.Time) grouparchive.Member {
 // addResult adds the result of archiving one member to out.
 func addResult(out *skeinv1.SavedVolume, m grouparchive.Member, main bool, res *archive.Result) {
 	if main {
-		out.Files, out.Bytes, out.Notices = res.Files, res.Bytes, append(out.Notices, res.Notices...)
+		out.Files = res.Files
+		out.Bytes = res.Bytes
+		out.Notices = append(out.Notices, res.Notices...)
 		return
 	}
 	out.Others = append(out.Others, &skeinv1.SavedClaim{Claim: m.Claim, Files: res.Files, Bytes: res.Bytes})

@@ -74,7 +74,8 @@ func (k *bucket) inspect(ctx context.Context, list []*stored) (map[*stored]*find
 	group.SetLimit(listConcurrency)
 	for _, s := range list {
 		group.Go(func() error {
-			err, f := k.checkRecord(groupCtx, s), findings[s]
+			err := k.checkRecord(groupCtx, s)
+			f := findings[s]
 			f.damage = asDamage(err)
 			f.unchecked = errors.Is(err, fs.ErrNotExist) // retention removed the backup after it was listed
 			if f.damage != nil || f.unchecked {
@@ -92,7 +93,8 @@ func (k *bucket) inspect(ctx context.Context, list []*stored) (map[*stored]*find
 		switch trusted := s.record != nil && !s.at.After(s.files[sumSuffix]); {
 		case trusted || findings[s].damage != nil:
 		case s.size <= budget:
-			suspects, budget = append(suspects, s), budget-s.size
+			suspects = append(suspects, s)
+			budget -= s.size
 		default:
 			findings[s].unchecked = true
 		}

@@ -30,7 +30,8 @@ func prune(ctx context.Context, members []*member, keep time.Duration) error {
 	// Remove the newest first, so that no incremental backup outlives its base.
 	toRemove := expiredInGroup(lists, keep)
 	slices.SortStableFunc(toRemove, func(a, b *stored) int { return strings.Compare(b.id, a.id) })
-	removed, locked := map[*stored]bool{}, map[string]bool{}
+	removed := map[*stored]bool{}
+	locked := map[string]bool{}
 	for _, s := range toRemove {
 		if locked[s.id] {
 			locked[s.base] = true
@@ -38,7 +39,8 @@ func prune(ctx context.Context, members []*member, keep time.Duration) error {
 		}
 		err := dirOf[s].remove(ctx, s)
 		if errors.Is(err, s3bucket.ErrLocked) {
-			locked[s.id], locked[s.base] = true, true
+			locked[s.id] = true
+			locked[s.base] = true
 		} else if err != nil {
 			return err
 		}
@@ -59,7 +61,8 @@ func (k *bucket) purge(ctx context.Context, kept []*stored, before time.Time) er
 	needed := map[string]bool{}
 	for _, s := range kept {
 		if s.committed() {
-			needed[s.id], needed[s.base] = true, true
+			needed[s.id] = true
+			needed[s.base] = true
 		}
 	}
 	return k.client.Purge(ctx, k.target.GetPrefix(), func(key string) bool {
@@ -76,7 +79,8 @@ func expiredInGroup(lists [][]*stored, keep time.Duration) []*stored {
 	isExpired := map[*stored]bool{}
 	for _, list := range lists {
 		for _, s := range expired(list, keep) {
-			toRemove, isExpired[s] = append(toRemove, s), true
+			toRemove = append(toRemove, s)
+			isExpired[s] = true
 		}
 	}
 	// A base is older than the backups that depend on it, so one pass from newest to oldest finds

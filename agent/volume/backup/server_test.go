@@ -16,8 +16,11 @@ func TestRealServer(t *testing.T) {
 	server.CreateLockedBucket(t, "locked")
 	connect := func(t *testing.T, bucket, prefix string) *fixture {
 		w := newFixture(t)
-		w.target.Endpoint, w.target.Bucket, w.target.Prefix = server.URL, bucket, prefix+"/default/data/"
-		w.target.AccessKey, w.target.SecretKey = s3test.AccessKey, s3test.SecretKey
+		w.target.Endpoint = server.URL
+		w.target.Bucket = bucket
+		w.target.Prefix = prefix + "/default/data/"
+		w.target.AccessKey = s3test.AccessKey
+		w.target.SecretKey = s3test.SecretKey
 		return w
 	}
 	t.Run("a large base is checked by its ETag", func(t *testing.T) {

@@ -113,7 +113,8 @@ func resume(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequ
 	if req.GetOnDemand() {
 		return false, nil
 	}
-	first, id := members[0], ""
+	first := members[0]
+	id := ""
 	for _, s := range first.list[max(0, len(first.list)-recentBackups):] {
 		if err := first.dir.loadRecord(ctx, s); err != nil {
 			return false, err

@@ -32,7 +32,8 @@ func (m *member) upload(ctx context.Context, id string, moment Snapshot) error {
 		recorder = &keyRecorder{Recipient: to[0]}
 		to[0] = recorder
 	}
-	hash, count := sha256.New(), &counter{}
+	hash := sha256.New()
+	count := &counter{}
 	reader, writer := io.Pipe()
 	written := make(chan error, 1)
 	go func() {
@@ -45,7 +46,8 @@ func (m *member) upload(ctx context.Context, id string, moment Snapshot) error {
 	if err = cmp.Or(err, <-written); err != nil {            // Put returns the writer's error unchanged
 		return err
 	}
-	s.files[archiveSuffix], s.size = time.Time{}, count.n
+	s.files[archiveSuffix] = time.Time{}
+	s.size = count.n
 	s.record = &record{
 		Moment: moment.At.UTC(), Size: s.size, SHA256: hex.EncodeToString(hash.Sum(nil)), DataBytes: moment.Bytes, Key: keyLabel(m.dir.target, id),
 	}

@@ -95,7 +95,8 @@ func (b *Backups) verifyChain(ctx context.Context, dir *bucket, chain []*stored,
 		if slices.Contains(opened, true) { // older builds extended a chain after the key had changed
 			return &damageError{last, "and its full backup " + last.base + " are encrypted with different keys"}
 		}
-		out.NoKey, out.NotRestored = true, "it is encrypted, and there is no decryption key"
+		out.NoKey = true
+		out.NotRestored = "it is encrypted, and there is no decryption key"
 		if dir.target.GetPassphrase() != "" || dir.target.GetIdentity() != "" {
 			out.NotRestored = "it is encrypted with a different key"
 		}
@@ -124,7 +125,9 @@ func (b *Backups) verifyChain(ctx context.Context, dir *bucket, chain []*stored,
 	}
 	switch {
 	case err == nil:
-		out.Files, out.Bytes, out.Notices = res.Files, res.Bytes, res.Notices
+		out.Files = res.Files
+		out.Bytes = res.Bytes
+		out.Notices = res.Notices
 		return nil
 	case asDamage(err) != nil || isStoreError(err) || ctx.Err() != nil:
 		return err

@@ -171,7 +171,8 @@ func (w *fixture) Replicas() ([]replication.Replica, error) {
 func (w *fixture) Remove(_ context.Context, id string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.removed, w.kept = append(w.removed, id), nil
+	w.removed = append(w.removed, id)
+	w.kept = nil
 	return nil
 }
 
@@ -261,8 +262,10 @@ func (w *fixture) advance(d time.Duration) (sent []string, reports []*skeinv1.Co
 	synctest.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	sent, reports = w.sent, w.reports
-	w.sent, w.reports = nil, nil
+	sent = w.sent
+	reports = w.reports
+	w.sent = nil
+	w.reports = nil
 	return sent, reports
 }
 
@@ -356,7 +359,9 @@ func TestInitialTransferDoesNotBlockIncrementals(t *testing.T) {
 		w.own("v1", "n2")
 		w.advance(time.Minute)
 		w.mu.Lock()
-		w.owned["v2"], w.owned["v3"], w.took = 1, 1, time.Hour
+		w.owned["v2"] = 1
+		w.owned["v3"] = 1
+		w.took = time.Hour
 		w.mu.Unlock()
 		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}}, "v2": {Generation: 1, Replicas: []string{"n2"}}, "v3": {Generation: 1, Replicas: []string{"n2"}}})
 		time.Sleep(time.Minute)
@@ -417,7 +422,8 @@ func TestNow(t *testing.T) {
 		w.mu.Lock()
 		w.took = 2 * time.Second
 		w.mu.Unlock()
-		start, results := time.Now(), map[string]*skeinv1.CopyVolumeResponse{}
+		start := time.Now()
+		results := map[string]*skeinv1.CopyVolumeResponse{}
 		err := w.copier.Now(w.t.Context(), "v1", func(p *skeinv1.CopyVolumeResponse) error {
 			if p.GetDone() {
 				results[p.GetNode()] = p
@@ -512,7 +518,8 @@ func TestFinalTransferRetriesQuickly(t *testing.T) {
 		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true}}})
 		w.advance(time.Minute) // a container is slow to exit
 		w.mu.Lock()
-		w.used, w.fails["n2"] = false, replication.ErrBusy
+		w.used = false
+		w.fails["n2"] = replication.ErrBusy
 		w.mu.Unlock()
 		w.freed <- struct{}{}
 		time.Sleep(time.Millisecond)
@@ -576,7 +583,8 @@ func TestTransferPullsPodImages(t *testing.T) {
 		if len(w.imageCounts) != 1 || w.imageCounts[0] != 1 {
 			t.Errorf("image counts per transfer = %v, want [1]", w.imageCounts)
 		}
-		w.imageCounts, w.used = nil, false
+		w.imageCounts = nil
+		w.used = false
 		w.mu.Unlock()
 		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true, Since: time.Now()}}})
 		w.advance(time.Minute)
@@ -637,7 +645,8 @@ func TestUnassignedReplicasAreRemoved(t *testing.T) {
 		if len(w.removed) != 2 {
 			t.Errorf("after a volume was deleted: removed %v, want its replica too", w.removed)
 		}
-		w.kept, w.disk = []replication.Replica{{ID: "other"}}, 0.9
+		w.kept = []replication.Replica{{ID: "other"}}
+		w.disk = 0.9
 		w.advance(2 * time.Minute)
 		if len(w.removed) != 3 {
 			t.Errorf("with a nearly full disk: removed %v, want the third replica too", w.removed)

@@ -33,7 +33,8 @@ const stallTimeout = 15 * time.Minute
 
 // copy replicates the members once. An urgent transfer does not wait for other jobs.
 func (j *job) copy(ctx context.Context, members []member, urgent bool) outcome {
-	c, p := j.copier, j.phaseOf(members)
+	c := j.copier
+	p := j.phaseOf(members)
 	present, err := j.present(ctx, members, p)
 	if err != nil {
 		return j.failed(err)

@@ -92,7 +92,8 @@ func newJob(c *Copier, node string, members []member, stop context.CancelFunc) *
 // then runs immediately, because the group's replicas are from different times until it has run.
 func (j *job) inherit(old *job) {
 	if old.node == j.node && slices.ContainsFunc(old.ids, j.has) {
-		j.after, j.due = append(j.after, old), time.Now()
+		j.after = append(j.after, old)
+		j.due = time.Now()
 	}
 }
 
@@ -197,7 +198,8 @@ func (j *job) run(ctx context.Context) {
 		if before != nil && before[0].Interval != members[0].Interval && j.completed {
 			j.due = time.Now() // the next transfer was scheduled with the old interval
 		}
-		before, phaseBefore = members, p
+		before = members
+		phaseBefore = p
 		switch wait := time.Until(j.due); {
 		case j.stopped != nil && len(waiters) == 0:
 			if wait <= 0 { // repeat the report, because it may have been lost or the leader may have changed
@@ -227,7 +229,9 @@ func (j *job) run(ctx context.Context) {
 // requested and succeeded, finish returns a channel that is closed when the leader has recorded the
 // transfer.
 func (j *job) finish(members []member, o outcome, requested bool) (recorded <-chan struct{}) {
-	now, p, reports := time.Now(), j.phaseOf(members), j.buildReports(members, o)
+	now := time.Now()
+	p := j.phaseOf(members)
+	reports := j.buildReports(members, o)
 	if o.err != nil {
 		j.tries++
 		if j.failingSince.IsZero() {
@@ -244,7 +248,9 @@ func (j *job) finish(members []member, o outcome, requested bool) (recorded <-ch
 		}
 		return nil
 	}
-	j.completed, j.failingSince, j.tries = true, time.Time{}, 0
+	j.completed = true
+	j.failingSince = time.Time{}
+	j.tries = 0
 	j.due = now.Add(cmp.Or(members[0].Interval, defaultInterval(o)))
 	if p.moving {
 		j.due = now.Add(moveInterval)
@@ -286,9 +292,12 @@ func (j *job) buildReports(members []member, o outcome) []*skeinv1.CopyReport {
 		// they are used. The report then omits the times, so that the leader keeps the ones that it
 		// has.
 		if r := o.reports[m.id]; r.Replica.Number > 0 && (o.err == nil || len(members) == 1) {
-			out[i].TimeMs, out[i].Bytes, out[i].Files = r.Replica.At.UnixMilli(), r.Replica.Bytes, r.Replica.Files
+			out[i].TimeMs = r.Replica.At.UnixMilli()
+			out[i].Bytes = r.Replica.Bytes
+			out[i].Files = r.Replica.Files
 			if o.err == nil {
-				out[i].BytesSent, out[i].Warning = r.Sent, r.Replica.Warning
+				out[i].BytesSent = r.Sent
+				out[i].Warning = r.Replica.Warning
 			}
 		}
 	}

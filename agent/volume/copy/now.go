@@ -25,7 +25,8 @@ func (c *Copier) Now(ctx context.Context, id string, progress func(*skeinv1.Copy
 		node string
 		outcome
 	}
-	pending, results := c.awaitJobs(ctx, id), make(chan nodeResult)
+	pending := c.awaitJobs(ctx, id)
+	results := make(chan nodeResult)
 	if len(pending) == 0 {
 		return ErrNoCopies
 	}
@@ -136,7 +137,10 @@ func (o outcome) message(id, node string) *skeinv1.CopyVolumeResponse {
 	case !sent:
 		out.Problem = explain(node, errAbsent)
 	default:
-		out.TimeMs, out.Bytes, out.Files, out.FrozenUs = r.Replica.At.UnixMilli(), r.Replica.Bytes, r.Replica.Files, r.Frozen.Microseconds()
+		out.TimeMs = r.Replica.At.UnixMilli()
+		out.Bytes = r.Replica.Bytes
+		out.Files = r.Replica.Files
+		out.FrozenUs = r.Frozen.Microseconds()
 		if r.Replica.Warning != "" && out.Problem == "" {
 			out.Problem = "warning: the replica on node " + node + " is incomplete: " + r.Replica.Warning
 		}

@@ -57,7 +57,8 @@ func (c *Copier) prepare(ctx context.Context, images map[string]string) {
 
 // clean verifies replicas and removes unassigned ones until ctx is done.
 func (c *Copier) clean(ctx context.Context) error {
-	unassigned, verified := map[string]time.Time{}, map[string]time.Time{}
+	unassigned := map[string]time.Time{}
+	verified := map[string]time.Time{}
 	for {
 		if err := c.verifyOne(ctx, verified, time.Now()); err != nil && ctx.Err() == nil {
 			c.log.Warn("cannot verify replica", "err", err)
@@ -101,7 +102,8 @@ func (c *Copier) verifyOne(ctx context.Context, verified map[string]time.Time, n
 // replica was first found to be missing from the assignment.
 func (c *Copier) removeUnassigned(ctx context.Context, unassigned map[string]time.Time, now time.Time) error {
 	c.mu.Lock()
-	assignment, deleted := c.assignment, maps.Clone(c.deleted)
+	assignment := c.assignment
+	deleted := maps.Clone(c.deleted)
 	c.mu.Unlock()
 	if assignment == nil {
 		return nil // no assignment yet, which is not the same as an empty one

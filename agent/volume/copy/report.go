@@ -84,7 +84,8 @@ func (r *reports) run(ctx context.Context, log *slog.Logger) error {
 		r.mu.Lock()
 		sent := maps.Clone(r.pending)
 		waiters := r.waiters
-		r.urgent, r.waiters = false, nil
+		r.urgent = false
+		r.waiters = nil
 		r.mu.Unlock()
 		if len(sent) == 0 {
 			continue

@@ -31,7 +31,8 @@ func (s *Supervisor) lookUp(id string) (*mount, mirrorstate.Status, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	entry, assigned := s.assigned[id]
-	m, status := s.mounts[id], s.copies[id]
+	m := s.mounts[id]
+	status := s.copies[id]
 	if m != nil && status.Epoch != 0 && (m.epoch == status.Epoch || !status.Record.Formatted) && !s.unmounting {
 		return m, status, nil
 	}
@@ -155,7 +156,8 @@ func (m *mount) format(ctx context.Context, epoch uint64, fill func(dir string) 
 func (s *Supervisor) await(ctx context.Context, done func() bool) error {
 	for {
 		s.mu.Lock()
-		ok, changed := done(), s.changed
+		ok := done()
+		changed := s.changed
 		s.mu.Unlock()
 		if ok {
 			return nil
@@ -232,7 +234,8 @@ const stopTimeout = 3 * time.Second
 func (s *Supervisor) Resume() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unmounting, s.stopped = false, false
+	s.unmounting = false
+	s.stopped = false
 	s.wake.Notify()
 }
 

@@ -71,7 +71,8 @@ func (s *Supervisor) call(ctx context.Context, req process.Request) error {
 		return errNoProcess
 	}
 	c.lastID++
-	req.ID, c.calls[c.lastID] = c.lastID, answer
+	req.ID = c.lastID
+	c.calls[c.lastID] = answer
 	c.mu.Unlock()
 	if err := c.send(req); err != nil {
 		return errNoProcess
@@ -86,12 +87,15 @@ func (s *Supervisor) call(ctx context.Context, req process.Request) error {
 
 // keepProcess connects to the mirror process, and starts one whenever it is needed.
 func (s *Supervisor) keepProcess(ctx context.Context) {
-	silent, backoff, lastErr := 0, time.Duration(0), ""
+	silent := 0
+	var backoff time.Duration
+	lastErr := ""
 	failed := func(err error) {
 		if err.Error() != lastErr && ctx.Err() == nil {
 			s.log.Warn("cannot reach the mirror process", "err", err)
 		}
-		lastErr, backoff = err.Error(), min(2*backoff+100*time.Millisecond, 5*time.Second)
+		lastErr = err.Error()
+		backoff = min(2*backoff+100*time.Millisecond, 5*time.Second)
 		sleep(ctx, backoff)
 	}
 	for ctx.Err() == nil {
@@ -113,7 +117,8 @@ func (s *Supervisor) keepProcess(ctx context.Context) {
 			continue
 		}
 		heard, err := s.serve(ctx, conn)
-		backoff, lastErr = 0, ""
+		backoff = 0
+		lastErr = ""
 		if heard {
 			silent = 0
 		}

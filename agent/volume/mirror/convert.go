@@ -81,7 +81,8 @@ func (c *conversion) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		full, result := errors.Is(err, volume.ErrNoSpace), storage.ConversionProgress{Since: c.since, Percent: 100, Ready: true, Done: true}
+		full := errors.Is(err, volume.ErrNoSpace)
+		result := storage.ConversionProgress{Since: c.since, Percent: 100, Ready: true, Done: true}
 		if err != nil {
 			result = storage.ConversionProgress{Since: c.since, Problem: err.Error(), Full: full}
 		}
@@ -132,7 +133,8 @@ func (c *conversion) attempt(ctx context.Context) error {
 		c.update(func(p *storage.ConversionProgress) {
 			p.Percent = percent / 10 * 10
 			if percent > 0 {
-				p.Problem, p.Full = "", false
+				p.Problem = ""
+				p.Full = false
 			}
 		})
 	}}

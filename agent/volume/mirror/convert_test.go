@@ -15,7 +15,8 @@ import (
 
 func TestConvertedImageIsKeptForSevenDays(t *testing.T) {
 	t.Parallel()
-	now, images := time.Now(), t.TempDir()
+	now := time.Now()
+	images := t.TempDir()
 	s := New(Config{Images: images, DiskPresent: func() error { return nil }, Now: func() time.Time { return now }, Logger: slog.New(slog.DiscardHandler)})
 	primary := mirror.Meta{Image: "a", Record: mirrorstate.Record{Primary: "a"}}
 	err := errors.Join(

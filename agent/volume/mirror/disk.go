@@ -58,9 +58,11 @@ func (s *Supervisor) scan() (map[string]mirror.Meta, error) {
 		return nil, err
 	}
 	var errs []error
-	idle, onDisk := map[string]mirror.Meta{}, map[string]bool{}
+	idle := map[string]mirror.Meta{}
+	onDisk := map[string]bool{}
 	for _, e := range entries {
-		id, dir := e.Name(), filepath.Join(s.cfg.Images, e.Name())
+		id := e.Name()
+		dir := filepath.Join(s.cfg.Images, e.Name())
 		if rest, ok := strings.CutPrefix(id, retiredPrefix); ok {
 			stamp, _, _ := strings.Cut(rest, "-")
 			if at, err := strconv.ParseInt(stamp, 10, 64); err == nil && s.cfg.Now().Sub(time.Unix(at, 0)) > storage.KeepDeleted {
@@ -70,7 +72,8 @@ func (s *Supervisor) scan() (map[string]mirror.Meta, error) {
 		}
 		s.mu.Lock()
 		_, runs := s.copies[id]
-		known, remove := s.copies != nil, s.assigned[id].Remove
+		known := s.copies != nil
+		remove := s.assigned[id].Remove
 		s.mu.Unlock()
 		switch {
 		case runs || !known:
@@ -82,7 +85,8 @@ func (s *Supervisor) scan() (map[string]mirror.Meta, error) {
 			}
 		default:
 			meta, err := mirror.ReadMeta(mirror.Dir(dir))
-			idle[id], errs = meta, append(errs, err)
+			idle[id] = meta
+			errs = append(errs, err)
 		}
 		onDisk[id] = true
 	}

@@ -107,7 +107,9 @@ func (m *mount) set(epoch uint64, released time.Time, problem error) {
 	}
 	m.mu.Lock()
 	changed := epoch != m.epoch || !released.Equal(m.released) || text != m.problem
-	m.epoch, m.released, m.problem = epoch, released, text
+	m.epoch = epoch
+	m.released = released
+	m.problem = text
 	m.mu.Unlock()
 	if changed {
 		if problem != nil {
@@ -242,7 +244,9 @@ func (m *mount) mount(ctx context.Context, epoch uint64) error {
 		return err
 	}
 	defer loop.Close()
-	m.size, m.tried, m.unmounted = 0, 0, 0
+	m.size = 0
+	m.tried = 0
+	m.unmounted = 0
 	if err = loop.Mount(ctx, string(m.at(epoch))); errors.Is(err, blockdev.ErrDamaged) {
 		m.failedAt = time.Now()
 		device := process.DevicePath(m.cfg.RunDir, m.id, epoch)

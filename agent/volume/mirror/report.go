@@ -28,7 +28,8 @@ func (s *Supervisor) sendReports(ctx context.Context) {
 	for lastErr, lastSuccess := "", time.Now(); ; {
 		active, err := s.sendReport(ctx)
 		if err == nil {
-			lastErr, lastSuccess = "", time.Now()
+			lastErr = ""
+			lastSuccess = time.Now()
 		} else if active && err.Error() != lastErr && ctx.Err() == nil && time.Since(lastSuccess) > electionTime {
 			lastErr = err.Error()
 			s.log.Warn("cannot report mirrored volumes", "err", err)
@@ -90,7 +91,8 @@ func (s *Supervisor) describe(idle map[string]mirror.Meta) (copies []storage.Mir
 	for id, status := range s.copies {
 		c := storage.MirrorCopy{Status: status, Image: status.Record.On(s.cfg.Name).Image}
 		if m := s.mounts[id]; m != nil {
-			c.Released, c.Problem = m.released, cmp.Or(c.Problem, m.problem)
+			c.Released = m.released
+			c.Problem = cmp.Or(c.Problem, m.problem)
 		}
 		if conversion := s.conversions[id]; conversion != nil {
 			c.Conversion = conversion.progress
@@ -99,7 +101,8 @@ func (s *Supervisor) describe(idle map[string]mirror.Meta) (copies []storage.Mir
 	}
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		c := all[id]
-		c.Volume, c.Image = id, cmp.Or(c.Image, s.assigned[id].Record.On(s.cfg.Name).Image)
+		c.Volume = id
+		c.Image = cmp.Or(c.Image, s.assigned[id].Record.On(s.cfg.Name).Image)
 		copies = append(copies, c)
 	}
 	return copies, s.copies != nil && s.assigned != nil

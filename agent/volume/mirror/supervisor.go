@@ -162,7 +162,10 @@ func (s *Supervisor) sync(ctx context.Context) (active bool) {
 		s.pull.Notify()
 	}
 	changed := !reflect.DeepEqual(desired, s.desired)
-	s.assigned, s.deleted, s.problems, s.desired = assigned, assignment.Deleted, problems, desired
+	s.assigned = assigned
+	s.deleted = assignment.Deleted
+	s.problems = problems
+	s.desired = desired
 	c := s.client
 	s.mu.Unlock()
 	s.starting.Unlock()
@@ -183,7 +186,8 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 	desired := &process.Desired{Node: s.cfg.Name, Peers: map[string]process.Peer{}, Volumes: map[string]mirrorstate.Record{}}
 	problems := map[string]string{}
 	s.mu.Lock()
-	running, stopped := s.copies, s.stopped
+	running := s.copies
+	stopped := s.stopped
 	s.mu.Unlock()
 	if running == nil {
 		return nil, problems

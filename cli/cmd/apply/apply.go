@@ -81,7 +81,9 @@ func runApply(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	request.DryRun, request.Force, request.IfUnchanged = c.Bool("dry-run"), c.Bool("force"), c.Bool("if-unchanged")
+	request.DryRun = c.Bool("dry-run")
+	request.Force = c.Bool("force")
+	request.IfUnchanged = c.Bool("if-unchanged")
 	request.Allow = c.Bool("allow")
 	if err := project.CheckScale(m, c.StringSlice("scale")); err != nil {
 		return err

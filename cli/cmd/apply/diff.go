@@ -58,7 +58,8 @@ func showDiff(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	request.Diff, request.DryRun = true, true // an older server that ignores Diff must not change anything
+	request.Diff = true
+	request.DryRun = true // an older server that ignores Diff must not change anything
 	response, err := cluster.Apply(c.Context, request)
 	if err != nil {
 		return manifest.Locate(err)

@@ -61,7 +61,8 @@ func canI(s *cmdutil.Session, c *cli.Context) error {
 	kind, subresource, _ := strings.Cut(args[1], "/")
 	name := c.Args().Get(2)
 	if !slices.Contains(subresources, subresource) {
-		name, subresource = cmp.Or(subresource, name), c.String("subresource")
+		name = cmp.Or(subresource, name)
+		subresource = c.String("subresource")
 	}
 	if plural, group, _ := strings.Cut(kind, "."); !strings.Contains(group, ".") || strings.HasSuffix(group, ".k8s.io") && resource.IsBuiltin(plural) {
 		kind = plural // only custom kinds need their group

@@ -378,10 +378,12 @@ func (r *clusterRestore) restoreGroup(ctx context.Context, g *skeinv1.RestoreGro
 		return err
 	}
 	r.Warn(out.GetFilled().GetNotices())
-	files, size := out.GetFilled().GetFiles(), out.GetFilled().GetBytes()
+	files := out.GetFilled().GetFiles()
+	size := out.GetFilled().GetBytes()
 	for _, other := range out.GetOthers() {
 		r.Warn(other.GetFilled().GetNotices())
-		files, size = files+other.GetFilled().GetFiles(), size+other.GetFilled().GetBytes()
+		files += other.GetFilled().GetFiles()
+		size += other.GetFilled().GetBytes()
 	}
 	fmt.Fprintf(r.out, "%s restored to node %s: %d files, %s\n", formatClaims(g), textutil.Sanitize(out.GetNode()), files, bytesize.BinaryWithUnit(size))
 	return nil

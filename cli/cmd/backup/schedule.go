@@ -83,7 +83,8 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 	if bucket.SessionToken != "" {
 		s.Warn([]string{"AWS_SESSION_TOKEN is set; the backups will fail when these credentials expire"})
 	}
-	action, info := "created", out.GetSchedule()
+	action := "created"
+	info := out.GetSchedule()
 	if out.GetReplaced() {
 		action = "replaced"
 	}

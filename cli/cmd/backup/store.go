@@ -85,7 +85,8 @@ func openBackupLocation(s *cmdutil.Session, c *cli.Context) (*backupLocation, er
 	location := &backupLocation{name: c.Args().First()}
 	trimmed := strings.TrimRight(filepath.ToSlash(location.name), "/")
 	if i := strings.LastIndexByte(trimmed, '/'); clusterbackup.IsID(trimmed[i+1:]) {
-		location.name, location.id = cmp.Or(trimmed[:i+1], "."), trimmed[i+1:]
+		location.name = cmp.Or(trimmed[:i+1], ".")
+		location.id = trimmed[i+1:]
 	}
 	if !isBucket(location.name) {
 		location.Store = clusterbackup.Dir(location.name)

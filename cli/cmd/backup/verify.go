@@ -118,9 +118,11 @@ func (v *verification) allClaims() (err error) {
 	if v.cluster, err = v.Connect(v.c); err != nil {
 		return err
 	}
-	request, where := &skeinv1.ListVolumesRequest{}, "any namespace"
+	request := &skeinv1.ListVolumesRequest{}
+	where := "any namespace"
 	if !v.c.Bool("all-namespaces") {
-		request.Namespace, where = v.cluster.Namespace, "namespace "+v.cluster.Namespace
+		request.Namespace = v.cluster.Namespace
+		where = "namespace " + v.cluster.Namespace
 	}
 	list, err := v.cluster.ListVolumes(v.c.Context, request)
 	if err != nil {
@@ -162,7 +164,8 @@ func (v *verification) send(start *skeinv1.VerifyBackupStart, archives ...io.Rea
 	}
 	err = upload.SendArchives(func(m *skeinv1.RestoreVolumeRequest) error {
 		request := &skeinv1.VerifyBackupRequest{Chunk: m.GetChunk(), Next: m.GetNext()}
-		request.Start, start = start, nil
+		request.Start = start
+		start = nil
 		return stream.Send(request)
 	}, nil, archives)
 	if err != nil {
@@ -240,7 +243,8 @@ func (v *verification) reportOrFail(label string, out *skeinv1.VerifyBackupRespo
 
 func (v *verification) report(label string, out *skeinv1.VerifyBackupResponse) {
 	v.Warn(out.GetNotices())
-	problem, id := out.GetProblem(), out.GetBackup().GetId()
+	problem := out.GetProblem()
+	id := out.GetBackup().GetId()
 	switch {
 	case id == "":
 		problem = cmp.Or(problem, "it has no backups")

@@ -140,7 +140,8 @@ func nodeProgress(op *skeinv1.OperationInfo, n *skeinv1.OperationNode) string {
 // followOperation prints an operation's progress until it ends, or only its current state with
 // --no-wait. It returns an error unless the outcome is the one that the command asked for.
 func followOperation(s *cmdutil.Session, c *cli.Context, api *client.Cluster, op *skeinv1.OperationInfo) error {
-	noun, id := strings.ToLower(textutil.Sanitize(op.GetType())), op.GetId()
+	noun := strings.ToLower(textutil.Sanitize(op.GetType()))
+	id := op.GetId()
 	reattach := `follow it with "skein cluster ` + noun + ` --status"`
 	printer := &operationPrinter{out: s.Text(), states: map[string]string{}}
 	printer.print(op)
@@ -167,7 +168,9 @@ func followOperation(s *cmdutil.Session, c *cli.Context, api *client.Cluster, op
 		case resp.GetOperation().GetId() != id:
 			return clierr.Failed(`see "skein status"`, "the %s has ended, and another operation has started", noun)
 		default:
-			op, contact, silent = resp.GetOperation(), time.Now(), false
+			op = resp.GetOperation()
+			contact = time.Now()
+			silent = false
 			printer.print(op)
 		}
 	}

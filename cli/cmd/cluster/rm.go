@@ -43,7 +43,8 @@ func runRemove(s *cmdutil.Session, c *cli.Context) error {
 	}
 	opt := provision.RemoveOptions{Options: hostOptions(c), Force: c.Bool("force"), Volumes: c.Bool("volumes")}
 	opt.Drain = func(ctx context.Context, cluster *client.Cluster, node string) error {
-		waiter.Cluster, waiter.MakesChange = cluster, true
+		waiter.Cluster = cluster
+		waiter.MakesChange = true
 		waiter.Undo = `run "skein node uncordon ` + node + `" to cancel the drain and keep the node`
 		return waiter.Follow(ctx, "node/"+node, s.Now().Add(waiter.Timeout), func(ctx context.Context, remaining time.Duration) (wait.AwaitStream, error) {
 			return cluster.Drain(ctx, &skeinv1.DrainRequest{Node: node, TimeoutMs: remaining.Milliseconds(), Force: opt.Force, Volumes: true})

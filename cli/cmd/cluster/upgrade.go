@@ -154,7 +154,8 @@ func uploadPackage(ctx context.Context, s *cmdutil.Session, api *client.Cluster,
 	}
 	bar := output.NewBar(output.NewProgress(s.Redraw, s.ErrTTY, s.Columns), p.GetName(), s.Now)
 	defer bar.Clear()
-	message, chunk := &skeinv1.UploadPackageRequest{Package: p}, make([]byte, packageChunkSize)
+	message := &skeinv1.UploadPackageRequest{Package: p}
+	chunk := make([]byte, packageChunkSize)
 	for sent := int64(0); stream.Send(message) == nil; { // CloseAndReceive returns the reason for a failure
 		n, err := f.Read(chunk)
 		if errors.Is(err, io.EOF) {
@@ -163,7 +164,8 @@ func uploadPackage(ctx context.Context, s *cmdutil.Session, api *client.Cluster,
 		if err != nil {
 			return nil, clierr.Unreadable(err)
 		}
-		message, sent = &skeinv1.UploadPackageRequest{Chunk: chunk[:n]}, sent+int64(n)
+		message = &skeinv1.UploadPackageRequest{Chunk: chunk[:n]}
+		sent += int64(n)
 		if s.ErrTTY {
 			bar.Set(sent, p.GetSize())
 		}

@@ -105,7 +105,8 @@ func createAccess(ctx context.Context, s *cmdutil.Session, cluster *client.Clust
 	if err != nil {
 		return err
 	}
-	entry.Token, entry.CA = token.GetToken(), []byte(token.GetCaPem())
+	entry.Token = token.GetToken()
+	entry.CA = []byte(token.GetCaPem())
 	fmt.Fprintf(s.Stderr, "created an admin token for the kubeconfig (revoke the token with skein token revoke %s)\n", token.GetId())
 	return nil
 }

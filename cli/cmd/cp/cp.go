@@ -71,7 +71,8 @@ func parseLocation(text string) (location, error) {
 	p := location{path: after}
 	var ok bool
 	if p.namespace, p.pod, ok = strings.Cut(before, "/"); !ok || slices.Contains(podKinds, resource.LookupKind(p.namespace).Name) {
-		p.namespace, p.pod = "", before
+		p.namespace = ""
+		p.pod = before
 	}
 	if !path.IsAbs(after) {
 		return p, clierr.Usage("skein cp "+before+":/"+after, "container path %q must be absolute", after)

@@ -45,7 +45,8 @@ func createPool(s *cmdutil.Session, c *cli.Context) error {
 	if err := checkPoolFlags(c); err != nil {
 		return err
 	}
-	poolSpec, provider := map[string]any{"addresses": cmdutil.SplitList(c.StringSlice("addresses"))}, map[string]string{"type": c.String("provider")}
+	poolSpec := map[string]any{"addresses": cmdutil.SplitList(c.StringSlice("addresses"))}
+	provider := map[string]string{"type": c.String("provider")}
 	if provider["type"] != "" {
 		poolSpec["provider"] = provider
 	}
@@ -58,7 +59,8 @@ func createPool(s *cmdutil.Session, c *cli.Context) error {
 		return createObject(s, c, "addresspool", pool)
 	}
 	secret := newSecret("", data)
-	secret.APIVersion, secret.Metadata = "v1", spec.Meta{Name: "addresspool-" + name, Namespace: systemNamespace}
+	secret.APIVersion = "v1"
+	secret.Metadata = spec.Meta{Name: "addresspool-" + name, Namespace: systemNamespace}
 	provider["secret"] = secret.Metadata.Name
 	items := []any{secret, pool}
 	if missing, err := needsSystemNamespace(s, c); err != nil {
@@ -71,7 +73,8 @@ func createPool(s *cmdutil.Session, c *cli.Context) error {
 
 func checkPoolFlags(c *cli.Context) error {
 	const help = "skein create addresspool --help"
-	provider, overHTTP := c.String("provider"), c.String("url") != "" || c.String("ca-file") != ""
+	provider := c.String("provider")
+	overHTTP := c.String("url") != "" || c.String("ca-file") != ""
 	switch {
 	case len(c.StringSlice("addresses")) == 0:
 		return clierr.Usage(help, "--addresses is required")

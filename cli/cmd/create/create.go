@@ -168,7 +168,9 @@ func create(s *cmdutil.Session, c *cli.Context, kind string, fill func() (dataOb
 	if err != nil {
 		return err
 	}
-	object.APIVersion, object.Metadata.Name, object.Immutable = "v1", name, c.Bool("immutable")
+	object.APIVersion = "v1"
+	object.Metadata.Name = name
+	object.Immutable = c.Bool("immutable")
 	if kind != "namespace" {
 		object.Metadata.Namespace = c.String("namespace")
 	}

@@ -106,7 +106,8 @@ func collectData(s *cmdutil.Session, c *cli.Context) (*dataBuilder, error) {
 func (b *dataBuilder) addFile(text string) error {
 	key, path, named := strings.Cut(text, "=")
 	if !named {
-		path, key = text, filepath.Base(text)
+		path = text
+		key = filepath.Base(text)
 	}
 	if path == "" || key == "" || path == "-" && !named {
 		return clierr.Usage("", "--from-file %q: expected PATH or KEY=PATH", text)

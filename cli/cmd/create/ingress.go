@@ -40,7 +40,8 @@ func createIngress(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	ing := spec.NewIngress(name, c.String("namespace"))
-	ing.Spec.IngressClassName, ing.Metadata.Annotations = c.String("class"), map[string]string{}
+	ing.Spec.IngressClassName = c.String("class")
+	ing.Metadata.Annotations = map[string]string{}
 	for _, text := range c.StringSlice("annotation") {
 		key, value, ok := strings.Cut(text, "=")
 		if !ok || key == "" {
@@ -89,7 +90,8 @@ func addRule(ing *spec.IngressSpec, text string) bool {
 	}
 	pathType := "Exact"
 	if prefix, ok := strings.CutSuffix(path, "*"); ok {
-		path, pathType = prefix, "Prefix"
+		path = prefix
+		pathType = "Prefix"
 	}
 	ing.SetPath(host, spec.IngressPath{Path: "/" + path, PathType: pathType, Backend: backend})
 	if hasOption {

@@ -133,7 +133,8 @@ func createBinding(s *cmdutil.Session, c *cli.Context, command, kind string) err
 	}
 	role := map[string]any{"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": c.String("clusterrole")}
 	if c.String("role") != "" {
-		role["kind"], role["name"] = "Role", c.String("role")
+		role["kind"] = "Role"
+		role["name"] = c.String("role")
 	}
 	var subjects []map[string]any
 	for _, text := range cmdutil.SplitList(c.StringSlice("serviceaccount")) {

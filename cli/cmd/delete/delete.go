@@ -96,7 +96,9 @@ func deleteObjects(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if m != nil {
-		request.Manifest, request.Filename, request.FileLines = m.Data, m.Name, m.FileLines()
+		request.Manifest = m.Data
+		request.Filename = m.Name
+		request.FileLines = m.FileLines()
 		request.EnforceNamespace = s.NamespaceSet
 	} else if len(request.GetObjects()) == 0 {
 		fmt.Fprintln(s.Stderr, "nothing to delete")

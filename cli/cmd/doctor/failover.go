@@ -109,7 +109,8 @@ func findings(n *skeinv1.NodeFailover, verbose bool) (out []finding) {
 	for _, a := range n.GetAddresses() {
 		f := finding{1, "interrupted", "address " + a.GetAddress() + ": " + a.GetSummary(), a.GetFix()}
 		if a.GetProblem() {
-			f.rank, f.label = 0, "down"
+			f.rank = 0
+			f.label = "down"
 		}
 		out = append(out, f)
 	}
@@ -136,7 +137,8 @@ func findings(n *skeinv1.NodeFailover, verbose bool) (out []finding) {
 			f.rank = 0
 		case v.GetLoss() != "none":
 		case verbose:
-			f.rank, f.label = 2, "data safe"
+			f.rank = 2
+			f.label = "data safe"
 		default:
 			safe = append(safe, v.GetClaim().GetNamespace()+"/"+v.GetClaim().GetName())
 			continue

@@ -176,7 +176,9 @@ func openEditor(ctx context.Context, s *cmdutil.Session, file string, text []byt
 		fields := strings.Fields(cmdline)
 		command = exec.CommandContext(ctx, fields[0], append(fields[1:], file)...)
 	}
-	command.Stdin, command.Stdout, command.Stderr = s.Stdin, s.OutFile, s.ErrFile
+	command.Stdin = s.Stdin
+	command.Stdout = s.OutFile
+	command.Stderr = s.ErrFile
 	if err := command.Run(); err != nil {
 		return nil, clierr.Failed("try another editor: EDITOR=nano skein edit …", "editor %q failed: %s", cmdline, err)
 	}

@@ -147,7 +147,8 @@ func watchDetach(ctx context.Context, from <-chan []byte, detach func()) <-chan 
 					detach()
 					return
 				case pending:
-					out, pending = append(out, detachFirst), key == detachFirst
+					out = append(out, detachFirst)
+					pending = key == detachFirst
 					if !pending {
 						out = append(out, key)
 					}

@@ -64,7 +64,8 @@ func runDebug(s *cmdutil.Session, c *cli.Context) error {
 	name := c.Args().First()
 	target.EnterProject(s, c, cluster, name)
 	ref, service := project.ContainerRef(c.Context, cluster, cluster.Namespace, name)
-	req.Pod, req.Target = ref, cmp.Or(req.GetTarget(), service)
+	req.Pod = ref
+	req.Target = cmp.Or(req.GetTarget(), service)
 	added, err := cluster.Debug(c.Context, req)
 	if err != nil {
 		return target.SuggestName(s, c, cluster, err, name)
@@ -120,7 +121,8 @@ const startPollInterval = 200 * time.Millisecond
 
 // awaitStart waits until an ephemeral container has started, and prints why it has not.
 func awaitStart(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, added *skeinv1.DebugResponse, timeout time.Duration) error {
-	name, printed := added.GetContainer(), ""
+	name := added.GetContainer()
+	printed := ""
 	fail := func(format string, args ...any) error {
 		return &clierr.Failure{
 			Message: textutil.Sanitize("container " + name + " " + fmt.Sprintf(format, args...)), Code: clierr.ExitFailed,

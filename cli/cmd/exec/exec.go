@@ -91,13 +91,15 @@ func runExec(s *cmdutil.Session, c *cli.Context) error {
 	// because input that was consumed cannot be sent again.
 	if strings.Contains(name, "/") || start.GetStdin() || start.GetTty() {
 		ref, container := project.ContainerRef(c.Context, cluster, cluster.Namespace, name)
-		start.Pod, start.Container = ref, cmp.Or(start.GetContainer(), container)
+		start.Pod = ref
+		start.Container = cmp.Or(start.GetContainer(), container)
 		return target.SuggestName(s, c, cluster, streamExec(c.Context, s, cluster, start), name)
 	}
 	err = streamExec(c.Context, s, cluster, start)
 	if connect.CodeOf(err) == connect.CodeNotFound {
 		if other, container := project.ContainerRef(c.Context, cluster, cluster.Namespace, name); other.GetKind() != start.GetPod().GetKind() {
-			start.Pod, start.Container = other, cmp.Or(start.GetContainer(), container)
+			start.Pod = other
+			start.Container = cmp.Or(start.GetContainer(), container)
 			err = streamExec(c.Context, s, cluster, start)
 		}
 	}

@@ -24,6 +24,7 @@ func composeExec(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, na
 		return
 	}
 	if object, _, err := resource.Read(c.Context, cluster, ref); err == nil && output.Field(object, "metadata", "labels", compose.PartOf) == cluster.Namespace {
-		start.Stdin, start.Tty = stdin, tty
+		start.Stdin = stdin
+		start.Tty = tty
 	}
 }

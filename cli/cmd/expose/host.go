@@ -234,7 +234,8 @@ func (e *exposure) print(s *cmdutil.Session, c *cli.Context, format string) erro
 // write stores the objects. New objects are created in one request, so that no Service is left
 // behind if a host is invalid.
 func (e *exposure) write(s *cmdutil.Session, c *cli.Context) error {
-	cluster, note := s.Cluster, ""
+	cluster := s.Cluster
+	note := ""
 	if c.Bool("dry-run") {
 		note = " (dry run)"
 	}

@@ -88,7 +88,8 @@ func top(s *cmdutil.Session, c *cli.Context, kind string) error {
 	if err != nil {
 		return err
 	}
-	name, selector := c.Args().First(), c.String("selector")
+	name := c.Args().First()
+	selector := c.String("selector")
 	if kind == "pods" && name != "" {
 		target.EnterProject(s, c, cluster, name)
 		if ref := resource.PodRef(c.Context, cluster, cluster.Namespace, name); resource.LookupKind(ref.GetKind()).Name != "Pod" {
@@ -96,7 +97,8 @@ func top(s *cmdutil.Session, c *cli.Context, kind string) error {
 			if err != nil {
 				return err
 			}
-			name, selector = "", resource.PodSelector(object)
+			name = ""
+			selector = resource.PodSelector(object)
 		}
 	}
 	request := &skeinv1.TopRequest{
@@ -136,7 +138,8 @@ func topProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, req
 	}
 	current, err := cluster.Top(c.Context, request)
 	if err == nil && len(current.GetTable().GetRows()) == 0 && resource.Exists(c.Context, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: project}) {
-		cluster.Namespace, request.Namespace = project, project
+		cluster.Namespace = project
+		request.Namespace = project
 	}
 	return err
 }

@@ -39,7 +39,8 @@ skein image expire app --never           remove the rule`,
 
 func expiryRequest(c *cli.Context) (*skeinv1.ExpireImagesRequest, error) {
 	req := &skeinv1.ExpireImagesRequest{Repository: c.Args().First(), Clear: c.Bool("never"), DryRun: c.Bool("dry-run")}
-	sets, keep := c.IsSet("keep") || c.IsSet("older-than"), c.Int("keep")
+	sets := c.IsSet("keep") || c.IsSet("older-than")
+	keep := c.Int("keep")
 	switch {
 	case c.NArg() > 1:
 		return nil, clierr.UnexpectedArg(c, c.Args().Get(1))
@@ -74,9 +75,11 @@ func expireImages(s *cmdutil.Session, c *cli.Context) error {
 	if len(resp.GetRepositories()) == 0 {
 		fmt.Fprintln(s.Stderr, "no expiry rules")
 	}
-	action, suffix := "will be removed", ""
+	action := "will be removed"
+	suffix := ""
 	if req.GetDryRun() {
-		action, suffix = "would be removed", " (dry run)"
+		action = "would be removed"
+		suffix = " (dry run)"
 	}
 	for _, r := range resp.GetRepositories() {
 		fmt.Fprintf(s.Stdout, "%s: %s%s\n", textutil.Sanitize(r.GetRepository()), ruleText(r), suffix)

@@ -47,7 +47,8 @@ func importImage(s *cmdutil.Session, c *cli.Context) error {
 	if c.NArg() > 1 {
 		return clierr.UnexpectedArg(c, c.Args().Get(1))
 	}
-	file, size := s.Stdin, int64(0)
+	file := s.Stdin
+	var size int64
 	if name := c.Args().First(); name != "-" {
 		var err error
 		if file, err = os.Open(name); err != nil {

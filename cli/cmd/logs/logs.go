@@ -55,7 +55,8 @@ skein logs -f                      the Compose project in this directory`,
 }
 
 func runLogs(s *cmdutil.Session, c *cli.Context) error {
-	selector, proj := c.String("selector"), ""
+	selector := c.String("selector")
+	proj := ""
 	if !c.Args().Present() && selector == "" {
 		if found, err := project.Name(s, c); err == nil { // ignore errors: the Compose file is optional here
 			proj = found
@@ -102,7 +103,8 @@ func runLogs(s *cmdutil.Session, c *cli.Context) error {
 		}
 		// A service that runs to completion has a new Job for each run.
 		if app := compose.Namespace(arg); request.GetHistory() && len(names) == 1 && !strings.Contains(arg, "/") && ref.GetKind() == "job" && ref.GetName() != app {
-			request.Objects, request.LabelSelector = nil, "app="+app
+			request.Objects = nil
+			request.LabelSelector = "app=" + app
 		}
 	}
 	out := s.Stdout

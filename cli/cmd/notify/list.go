@@ -49,7 +49,8 @@ func list(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return needsUpgrade(err)
 	}
-	targets, silences := []listedTarget{}, []listedSilence{}
+	targets := []listedTarget{}
+	silences := []listedSilence{}
 	var rows [][]string
 	for _, t := range resp.GetTargets() {
 		item := listedTarget{
@@ -59,7 +60,8 @@ func list(s *cmdutil.Session, c *cli.Context) error {
 		if t.GetLastSentUnix() != 0 {
 			item.LastSent = time.Unix(t.GetLastSentUnix(), 0).UTC()
 		}
-		targets, rows = append(targets, item), append(rows, item.row())
+		targets = append(targets, item)
+		rows = append(rows, item.row())
 		if item.Error != "" {
 			s.Warn([]string{fmt.Sprintf("the last delivery to target %s failed: %s", item.Name, item.Error)})
 		}
@@ -88,7 +90,9 @@ func list(s *cmdutil.Session, c *cli.Context) error {
 }
 
 func (t *listedTarget) row() []string {
-	after, sent, status := textutil.Age(time.Duration(t.AfterSeconds)*time.Second), "-", "OK"
+	after := textutil.Age(time.Duration(t.AfterSeconds) * time.Second)
+	sent := "-"
+	status := "OK"
 	if t.Type == "heartbeat" {
 		after = "-"
 	}

@@ -100,7 +100,8 @@ func callSession(ctx context.Context, transport http.RoundTripper, server, metho
 	}
 	out := &clierr.Failure{Message: textutil.Sanitize(failure.Message), Code: clierr.ExitFailed, Hint: `run "skein status" to see which nodes are down`}
 	if resp.StatusCode == http.StatusUnauthorized {
-		out.Code, out.Hint = clierr.ExitForbidden, `an administrator can create a token with "skein token create"`
+		out.Code = clierr.ExitForbidden
+		out.Hint = `an administrator can create a token with "skein token create"`
 	}
 	return nil, out
 }

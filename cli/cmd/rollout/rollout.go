@@ -224,7 +224,9 @@ func intField(object map[string]any, path ...string) int64 {
 // rolledOut reports whether all Pods are at the desired revision and available.
 func rolledOut(object map[string]any) bool {
 	intField := func(path ...string) int64 { return intField(object, path...) }
-	want, updated, available := int64(1), intField("status", "updatedReplicas"), intField("status", "availableReplicas")
+	want := int64(1)
+	updated := intField("status", "updatedReplicas")
+	available := intField("status", "availableReplicas")
 	switch {
 	case output.Field(object, "status", "desiredNumberScheduled") != nil: // a DaemonSet
 		want, updated, available = intField("status", "desiredNumberScheduled"), intField("status", "updatedNumberScheduled"), intField("status", "numberAvailable")

@@ -136,7 +136,8 @@ func formatListeners(listeners []string) string {
 	var out []string
 	for _, address := range listeners {
 		port := address[strings.LastIndexByte(address, ':')+1:]
-		v4, v6 := "0.0.0.0:"+port, "[::]:"+port
+		v4 := "0.0.0.0:" + port
+		v6 := "[::]:" + port
 		switch {
 		case address == v4 && slices.Contains(listeners, v6):
 			out = append(out, "*:"+port)

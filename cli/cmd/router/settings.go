@@ -65,7 +65,8 @@ func runSet(s *cmdutil.Session, c *cli.Context) error {
 	if c.Args().Present() {
 		return clierr.UnexpectedArg(c, c.Args().First())
 	}
-	spec, acme := map[string]any{}, map[string]any{}
+	spec := map[string]any{}
+	acme := map[string]any{}
 	for flag, field := range map[string]string{"trusted-proxies": "trustedProxies", "proxy-protocol": "proxyProtocol"} {
 		if c.IsSet(flag) {
 			spec[field] = cmdutil.SplitList(c.StringSlice(flag))
@@ -83,7 +84,8 @@ func runSet(s *cmdutil.Session, c *cli.Context) error {
 	}
 	for flag, field := range map[string]string{"acme-directory": "directory", "acme-email": "email", "acme-ca-bundle": "caBundle"} {
 		if c.IsSet(flag) {
-			acme[field], spec["acme"] = c.String(flag), acme
+			acme[field] = c.String(flag)
+			spec["acme"] = acme
 		}
 	}
 	if file := c.String("acme-ca-bundle"); file != "" {
@@ -98,7 +100,8 @@ func runSet(s *cmdutil.Session, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		acme["externalAccountBinding"], spec["acme"] = binding, acme
+		acme["externalAccountBinding"] = binding
+		spec["acme"] = acme
 		// The key is stored first, so that the leader never sees a binding without it.
 		if key != "" && !c.Bool("dry-run") {
 			if err := storeHMACKey(s, c, key); err != nil {
@@ -132,7 +135,8 @@ type sharedHost struct {
 }
 
 func runShare(s *cmdutil.Session, c *cli.Context) error {
-	host, namespaces := hostName(c.Args().First()), cmdutil.SplitList(c.Args().Tail())
+	host := hostName(c.Args().First())
+	namespaces := cmdutil.SplitList(c.Args().Tail())
 	if !c.Args().Present() || len(namespaces) == 0 && !c.Bool("remove") {
 		return clierr.MissingArg(c, "a host and a namespace")
 	}

@@ -193,7 +193,8 @@ func createsBarePod(c *cli.Context) bool {
 
 // checkRestartPolicy rejects a --restart policy that does not fit the kind of object being created.
 func checkRestartPolicy(c *cli.Context) error {
-	policy, required := c.String("restart"), "Always"
+	policy := c.String("restart")
+	required := "Always"
 	if attaches(c) || c.Bool("once") || c.String("every") != "" {
 		required = "Never"
 	}

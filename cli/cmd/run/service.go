@@ -29,7 +29,8 @@ var templateFlags = []string{"replicas", "port", "labels", "volume", "cpu", "mem
 // runService runs a command in a Pod that is based on a workload: either the workload given with
 // --from, or a Compose service. It returns false if the command line names neither.
 func runService(s *cmdutil.Session, c *cli.Context) (bool, error) {
-	words, from := c.Args().Slice(), c.String("from")
+	words := c.Args().Slice()
+	from := c.String("from")
 	var proj string
 	if from == "" {
 		if len(words) == 0 || strings.ContainsAny(words[0], "/:") {
@@ -128,7 +129,8 @@ func overridesFromFlags(s *cmdutil.Session, c *cli.Context, command []string, se
 			return nil, clierr.Usage("", "--entrypoint: %s", err)
 		}
 
-		p.command, p.replaceEntrypoint = append(entrypoint, command...), true
+		p.command = append(entrypoint, command...)
+		p.replaceEntrypoint = true
 		if len(p.command) == 0 {
 			return nil, clierr.Usage("", "--entrypoint is empty and no command was given")
 		}
@@ -193,11 +195,14 @@ func (p *podOverrides) manifest(service map[string]any, namespace string) (docum
 		delete(main, "args")
 	}
 	main["env"] = p.mergeEnv(main["env"])
-	main["stdin"], main["stdinOnce"], main["tty"] = p.stdin, p.stdin, p.tty
+	main["stdin"] = p.stdin
+	main["stdinOnce"] = p.stdin
+	main["tty"] = p.tty
 	if objSpec["hostname"] == owner && output.Field(service, "metadata", "labels", compose.PartOf) == namespace {
 		delete(objSpec, "hostname") // the service's name must resolve to the service, not to this Pod
 	}
-	objSpec["containers"], objSpec["restartPolicy"] = []any{main}, "Never"
+	objSpec["containers"] = []any{main}
+	objSpec["restartPolicy"] = "Never"
 
 	labels, _ := output.Field(service, "spec", "template", "metadata", "labels").(map[string]any)
 	selector, _ := output.Field(service, "spec", "selector", "matchLabels").(map[string]any)

@@ -60,7 +60,8 @@ const sharedAnnotation = "volume.skein.dev/shared"
 // claims returns manifests for the claims that do not exist yet.
 func claims(volumes []spec.MountedVolume, namespace string, existing map[string]bool) ([][]byte, error) {
 	var out [][]byte
-	sizes, shared := map[string]string{}, map[string]bool{}
+	sizes := map[string]string{}
+	shared := map[string]bool{}
 	for _, v := range volumes {
 		shared[v.Claim] = shared[v.Claim] || v.Shared
 		if v.Size != "" {

@@ -94,7 +94,8 @@ func imagePatch(object map[string]any, ref *skeinv1.ObjectRef, images map[string
 			known = append(known, name)
 			for _, key := range []string{"*", name} {
 				if image, ok := images[key]; ok {
-					container["image"], used[key] = image, true
+					container["image"] = image
+					used[key] = true
 					pod[list] = containers
 				}
 			}

@@ -76,7 +76,8 @@ func createToken(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	namespace, scope := "", "all namespaces"
+	namespace := ""
+	scope := "all namespaces"
 	if s.NamespaceSet && c.String("role") != "" {
 		namespace = cluster.Namespace
 		scope = "namespace " + namespace + " only"

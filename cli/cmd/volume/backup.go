@@ -229,7 +229,8 @@ func receiveVolume(w io.Writer, receive func() (*skeinv1.SaveVolumeResponse, err
 		if err != nil {
 			return nil, err
 		}
-		w, finish = encrypted, encrypted.Close
+		w = encrypted
+		finish = encrypted.Close
 	}
 	hash := sha256.New()
 	for {

@@ -92,7 +92,8 @@ func (t *importTarget) describeClaim(c *cli.Context) error {
 	if connect.CodeOf(err) != connect.CodeNotFound {
 		return err
 	}
-	t.about.Size, t.growHint = cmp.Or(c.String("size"), spec.DefaultClaimSize), "choose a larger size with --size"
+	t.about.Size = cmp.Or(c.String("size"), spec.DefaultClaimSize)
+	t.growHint = "choose a larger size with --size"
 	// The access mode is immutable. This one suits Compose files and most manifests.
 	want := map[string]any{"accessModes": []string{"ReadWriteOnce"}, "resources": map[string]any{"requests": map[string]string{"storage": t.about.Size}}}
 	t.mirrored = c.Bool("mirrored")

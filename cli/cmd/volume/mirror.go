@@ -55,7 +55,8 @@ func mirrorVolume(s *cmdutil.Session, c *cli.Context) error {
 	open := func(ctx context.Context, remaining time.Duration) (wait.AwaitStream, error) {
 		return cluster.ConvertVolume(ctx, &skeinv1.ConvertVolumeRequest{Namespace: cluster.Namespace, Claim: claim, Mirrored: !c.Bool("off"), TimeoutMs: remaining.Milliseconds()})
 	}
-	subject, result := "persistentvolumeclaim/"+claim, "is mirrored"
+	subject := "persistentvolumeclaim/" + claim
+	result := "is mirrored"
 	if waiter.Disabled {
 		return wait.UntilAccepted(c.Context, s, subject, "converting", waiter, open)
 	}

@@ -65,7 +65,8 @@ func (g *overwriteGuard) wrap(receive func() (*skeinv1.SaveVolumeResponse, error
 		}
 		head = append(head, msg.GetChunk()...)
 		if next, err := grouparchive.Describe(bytes.NewReader(head)); err == nil {
-			head, checked = nil, true
+			head = nil
+			checked = true
 			return msg, g.check(next.Main)
 		}
 		checked = len(head) > grouparchive.HeadSize

@@ -25,7 +25,8 @@ import (
 
 func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 	const maxFiles = 2 // a full archive and an incremental one
-	from, files := c.String("from"), c.Args().Tail()
+	from := c.String("from")
+	files := c.Args().Tail()
 	switch {
 	case !c.Args().Present():
 		return clierr.MissingArg(c, "a claim")
@@ -79,7 +80,8 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 		if err := op.confirm(c, &file.Index); err != nil {
 			return err
 		}
-		archives[0], groupFile = file.File(), len(file.Others) > 0
+		archives[0] = file.File()
+		groupFile = len(file.Others) > 0
 	}
 	start := &skeinv1.RestoreVolumeStart{
 		Namespace: ns, Claim: c.Args().First(), From: from, Replace: c.Bool("replace"), Node: c.String("node"), Archives: int32(len(archives)),
@@ -89,7 +91,8 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 		start.WaitMs = -1
 	}
 	if from != "" {
-		start.Identity, start.Passphrase = keys.Identity, keys.Passphrase
+		start.Identity = keys.Identity
+		start.Passphrase = keys.Passphrase
 	}
 	out, err := op.run(c.Context, start, archives)
 	if err != nil && c.Context.Err() != nil {
@@ -155,7 +158,9 @@ func printReplaced(s *cmdutil.Session, operation, namespace, claim, volume strin
 		period = "for now"
 	}
 	var old deletedVolume
-	old.Metadata.Name, old.Spec.ClaimRef.Name, old.Spec.ClaimRef.Namespace = volume, claim, namespace
+	old.Metadata.Name = volume
+	old.Spec.ClaimRef.Name = claim
+	old.Spec.ClaimRef.Namespace = namespace
 	fmt.Fprintf(s.Text(), "the previous data is kept %s as volume %s\n", period, textutil.Sanitize(volume))
 	fmt.Fprintf(s.Text(), "to undo the %s, once no Pod uses the claim: %s\n", operation, switchCommand(&old))
 }
@@ -171,7 +176,8 @@ func printRestored(s *cmdutil.Session, claim, namespace string, out *skeinv1.Res
 	var names []string
 	for _, restoredClaim := range append([]*skeinv1.RestoredClaim{primary}, out.GetOthers()...) {
 		names = append(names, restoredClaim.GetClaim())
-		action, filled := "restored", restoredClaim.GetFilled()
+		action := "restored"
+		filled := restoredClaim.GetFilled()
 		if restoredClaim.GetMade() {
 			action = "created and restored"
 		}

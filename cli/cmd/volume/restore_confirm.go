@@ -74,7 +74,8 @@ func (r *restoreOp) read(ctx context.Context, kind, name string, into any) (foun
 // ask if stdin is not a terminal, for example when a script refreshes such a copy every night.
 func (r *restoreOp) confirm(c *cli.Context, file *grouparchive.Index) error {
 	backup, _ := file.Find(r.claim)
-	s, name := r.session, r.cluster.Namespace+"/"+r.claim
+	s := r.session
+	name := r.cluster.Namespace + "/" + r.claim
 	if backup.Claim == "" || backup.Claim == name || r.oldVolume == "" || c.Bool("force") || !s.InTTY {
 		return nil
 	}
@@ -97,7 +98,8 @@ const (
 // interruptedError returns an error that describes the state of the claim after the user
 // interrupted the restore.
 func (r *restoreOp) interruptedError(ctx context.Context) error {
-	subject, hint := "persistentvolumeclaim/"+r.claim, "skein volume describe "+textutil.ShellQuote(r.claim)
+	subject := "persistentvolumeclaim/" + r.claim
+	hint := "skein volume describe " + textutil.ShellQuote(r.claim)
 	unchanged := subject + " keeps its previous data"
 	if r.oldVolume == "" {
 		unchanged = subject + " has no data"

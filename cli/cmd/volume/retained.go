@@ -33,7 +33,8 @@ func listKept(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, 
 	}
 	fmt.Fprintf(s.Stderr, "data kept from earlier claims named %q:\n", claim)
 	for i := range kept {
-		name, until := kept[i].Metadata.Name, kept[i].keptUntil()
+		name := kept[i].Metadata.Name
+		until := kept[i].keptUntil()
 		fmt.Fprintf(s.Stderr, "  --volume %s  %s\n", textutil.Sanitize(name), releaseText(known[name], until)+historyText(known[name], until))
 	}
 	for _, v := range resp.GetVolumes() {

@@ -58,7 +58,8 @@ func (v *deletedVolume) claim() map[string]any {
 	}
 	meta := map[string]any{}
 	_ = json.Unmarshal([]byte(v.Metadata.Annotations["skein.dev/claim"]), &meta) // absent if the claim had no labels or annotations
-	meta["name"], meta["namespace"] = v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace
+	meta["name"] = v.Spec.ClaimRef.Name
+	meta["namespace"] = v.Spec.ClaimRef.Namespace
 	return map[string]any{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": spec}
 }
 

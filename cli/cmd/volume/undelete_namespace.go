@@ -74,7 +74,8 @@ func undeleteNamespace(ctx context.Context, s *cmdutil.Session, cluster *client.
 				Annotations map[string]string `json:"annotations,omitempty"`
 			} `json:"metadata"`
 		}
-		patch.Metadata.Labels, patch.Metadata.Annotations = part.labels, part.annotations
+		patch.Metadata.Labels = part.labels
+		patch.Metadata.Annotations = part.annotations
 		body, err := json.Marshal(patch)
 		if err != nil {
 			return err

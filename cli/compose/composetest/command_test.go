@@ -83,14 +83,16 @@ func (p *project) execute(opts options, command func(context.Context) *exec.Cmd)
 	ctx, cancel := context.WithTimeout(context.Background(), 2**stepTimeout)
 	defer cancel()
 	cmd := command(ctx)
-	cmd.Dir, cmd.WaitDelay = p.dir, time.Minute
+	cmd.Dir = p.dir
+	cmd.WaitDelay = time.Minute
 	// Inherit no other variables, because they could change how a Compose file is interpreted.
 	cmd.Env = append(cmd.Env, "PATH="+os.Getenv("PATH"), "HOME="+filepath.Dir(p.dir))
 	for name, value := range p.env {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}
 	var stdout, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	if opts.stdin != "" {
 		data, err := os.ReadFile(filepath.Join(p.dir, opts.stdin))
 		p.must(err)
@@ -131,7 +133,8 @@ func runInTerminal(cmd *exec.Cmd, output io.Writer) error {
 	if err != nil {
 		return err
 	}
-	cmd.Stdin, cmd.Stdout = terminal, terminal
+	cmd.Stdin = terminal
+	cmd.Stdout = terminal
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	err = cmd.Start()
 	terminal.Close()

@@ -53,7 +53,8 @@ func startDocker(t *testing.T, r *registry) *docker {
 	}
 	defer log.Close()
 	cmd := exec.Command("sh", "-ec", dockerScript, "sh", dir, cgroup, dockerAddress)
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:   syscall.CLONE_NEWPID | syscall.CLONE_NEWNET,
 		Unshareflags: syscall.CLONE_NEWNS, // also makes all mounts private

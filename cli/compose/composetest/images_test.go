@@ -118,9 +118,11 @@ func newLayer(files []imageFile) (v1.Layer, error) {
 		h := &tar.Header{Name: strings.TrimPrefix(f.Path, "/"), Mode: 0o644, Uid: f.UID, Gid: f.GID, Size: int64(len(f.Text))}
 		switch {
 		case strings.HasSuffix(f.Path, "/"):
-			h.Typeflag, h.Mode = tar.TypeDir, 0o755
+			h.Typeflag = tar.TypeDir
+			h.Mode = 0o755
 		case f.Link != "":
-			h.Typeflag, h.Linkname = tar.TypeSymlink, f.Link
+			h.Typeflag = tar.TypeSymlink
+			h.Linkname = f.Link
 		}
 		if f.Mode != 0 {
 			h.Mode = f.Mode

@@ -54,7 +54,8 @@ const closed = "closed"
 // host must give the same response. A loopback port exists only on the host that runs the service,
 // so one responding host is enough in that case.
 func (p *project) probe(words []string, want string) observation {
-	port, loopback := words[len(words)-1], slices.Contains(words, "--loopback")
+	port := words[len(words)-1]
+	loopback := slices.Contains(words, "--loopback")
 	network := "tcp"
 	if slices.Contains(words, "--udp") {
 		network = "udp"
@@ -63,7 +64,8 @@ func (p *project) probe(words []string, want string) observation {
 	var detail strings.Builder
 	for _, h := range p.engine.hosts() {
 		if loopback {
-			h.address, h.client = "127.0.0.1", h.netns
+			h.address = "127.0.0.1"
+			h.client = h.netns
 		}
 		answer, err := request(h.client, network, net.JoinHostPort(h.address, port))
 		if err != nil {

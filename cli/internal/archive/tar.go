@@ -58,7 +58,9 @@ func (p *Packer) Pack(w io.Writer, from string) error {
 	if contentsOnly {
 		base = "."
 	}
-	p.Out, p.Linked, p.Root = tar.NewWriter(w), map[Inode]string{}, root
+	p.Out = tar.NewWriter(w)
+	p.Linked = map[Inode]string{}
+	p.Root = root
 	err = filepath.WalkDir(root, func(file string, e fs.DirEntry, err error) error {
 		if err != nil {
 			return clierr.Unreadable(err)
@@ -98,8 +100,13 @@ func (p *Packer) Add(file, name string) error {
 	if err != nil {
 		return err
 	}
-	h.Name, h.Format = name, tar.FormatPAX
-	h.Uid, h.Gid, h.Uname, h.Gname = 0, 0, "", "" // local owners are meaningless in the container
+	h.Name = name
+	h.Format = tar.FormatPAX
+	// Local owners are meaningless in the container.
+	h.Uid = 0
+	h.Gid = 0
+	h.Uname = ""
+	h.Gname = ""
 	if info.IsDir() {
 		h.Name += "/"
 	} else {
@@ -107,7 +114,9 @@ func (p *Packer) Add(file, name string) error {
 	}
 	if inode, linked := fileInode(info); linked && info.Mode().IsRegular() {
 		if first, seen := p.Linked[inode]; seen {
-			h.Typeflag, h.Linkname, h.Size = tar.TypeLink, first, 0
+			h.Typeflag = tar.TypeLink
+			h.Linkname = first
+			h.Size = 0
 			return p.Out.WriteHeader(h)
 		}
 		p.Linked[inode] = name
@@ -155,9 +164,11 @@ func (p *Packer) containsTarget(file, link string) bool {
 // untrusted, so Unpack never writes outside the destination. It returns the number of files and
 // links created, and the names of dangling links.
 func Unpack(r io.Reader, from, to string, warn func(string)) (files int, dangling []string, err error) {
-	dir, first := filepath.Dir(to), filepath.Base(to)
+	dir := filepath.Dir(to)
+	first := filepath.Base(to)
 	if info, err := os.Stat(to); err == nil && info.IsDir() {
-		dir, first = to, ""
+		dir = to
+		first = ""
 		if ContentsOnly(from) {
 			first = "."
 		}
@@ -317,7 +328,8 @@ func (u *unpacker) file(h *tar.Header, name string) error {
 
 // RestoreHardLinks rewrites a container's tar archive so that hard links use standard link entries.
 func RestoreHardLinks(w io.Writer, r io.Reader) error {
-	in, out := tar.NewReader(r), tar.NewWriter(w)
+	in := tar.NewReader(r)
+	out := tar.NewWriter(w)
 	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
@@ -327,7 +339,9 @@ func RestoreHardLinks(w io.Writer, r io.Reader) error {
 			return err
 		}
 		if first := h.PAXRecords[tarcopy.RecordLink]; first != "" {
-			h.Typeflag, h.Linkname, h.Size = tar.TypeLink, first, 0
+			h.Typeflag = tar.TypeLink
+			h.Linkname = first
+			h.Size = 0
 			delete(h.PAXRecords, tarcopy.RecordLink)
 		}
 		if err := out.WriteHeader(h); err != nil {

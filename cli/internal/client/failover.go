@@ -74,7 +74,8 @@ func newFailover(target Target, transport *http.Transport) (*failover, error) {
 	if !slices.Contains(f.known.Learned, f.known.Last) {
 		f.known.Last = f.configured[0]
 	}
-	f.lengthy, f.quick = pool{name: "lengthy", transport: transport}, pool{name: "quick", transport: transport.Clone()}
+	f.lengthy = pool{name: "lengthy", transport: transport}
+	f.quick = pool{name: "quick", transport: transport.Clone()}
 	f.quick.transport.HTTP2 = &http.HTTP2Config{SendPingTimeout: quickPingInterval, PingTimeout: quickPingTimeout}
 	return f, nil
 }
@@ -103,7 +104,8 @@ func (f *failover) candidates() []string {
 }
 
 func (f *failover) RoundTrip(r *http.Request) (*http.Response, error) {
-	p, readOnly := &f.quick, isReadOnly(r)
+	p := &f.quick
+	readOnly := isReadOnly(r)
 	if isLengthy(r) {
 		p = &f.lengthy
 	}
@@ -150,7 +152,8 @@ func hadNoEffect(resp *http.Response) bool {
 // address returns a copy of r for a server.
 func (f *failover) address(r *http.Request, address string) *http.Request {
 	r = r.Clone(r.Context())
-	r.URL.Host, r.Host = address, ""
+	r.URL.Host = address
+	r.Host = ""
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.learns && !f.learned {
@@ -224,7 +227,8 @@ func (f *failover) reserveOpen(p *pool) (serverConn, bool) {
 func (f *failover) use(p *pool, conn serverConn, problem string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	p.conns, f.broken = append(p.conns, conn), ""
+	p.conns = append(p.conns, conn)
+	f.broken = ""
 	previous := f.known.Last
 	if conn.address == previous {
 		return
@@ -306,7 +310,8 @@ func race(ctx context.Context, addresses []string, delay time.Duration, dial fun
 		address string
 		err     error
 	}
-	results, over := make(chan result), make(chan struct{})
+	results := make(chan result)
+	over := make(chan struct{})
 	defer close(over)
 	failure := &noServerError{address: addresses[0], others: len(addresses) - 1}
 	timer := time.NewTimer(0)

@@ -66,7 +66,9 @@ func newFakeNodes(t *testing.T) *fakeNodes {
 	}
 	for address, cert := range map[string]tls.Certificate{"a:1": cert, "b:1": cert, "c:1": cert, "foreign": other} {
 		s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.serve(address, w, r) }))
-		s.EnableHTTP2, s.TLS, s.Config.ErrorLog = true, &tls.Config{Certificates: []tls.Certificate{cert}}, log.New(io.Discard, "", 0)
+		s.EnableHTTP2 = true
+		s.TLS = &tls.Config{Certificates: []tls.Certificate{cert}}
+		s.Config.ErrorLog = log.New(io.Discard, "", 0)
 		n.backends[address] = s
 		s.StartTLS()
 		t.Cleanup(func() { s.CloseClientConnections(); s.Close() })
@@ -76,7 +78,8 @@ func newFakeNodes(t *testing.T) *fakeNodes {
 
 func (n *fakeNodes) serve(address string, w http.ResponseWriter, r *http.Request) {
 	n.mu.Lock()
-	state, listed := n.states[address], n.listed
+	state := n.states[address]
+	listed := n.listed
 	if r.Header.Get("Authorization") != "" {
 		n.requests = append(n.requests, address)
 	}
@@ -119,13 +122,16 @@ func (n *fakeNodes) dial(ctx context.Context, _, address string) (net.Conn, erro
 func (n *fakeNodes) command(a, b, c nodeState, only ...string) skeinv1connect.ClusterServiceClient {
 	n.t.Helper()
 	n.mu.Lock()
-	n.states, n.dialed, n.requests = map[string]nodeState{"a:1": a, "b:1": b, "c:1": c}, nil, nil
+	n.states = map[string]nodeState{"a:1": a, "b:1": b, "c:1": c}
+	n.dialed = nil
+	n.requests = nil
 	n.mu.Unlock()
 	base, transport, err := newTransport(n.context)
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	transport.DialContext, transport.Proxy = n.dial, nil
+	transport.DialContext = n.dial
+	transport.Proxy = nil
 	f, err := newFailover(Target{ClientContext: n.context, Only: only}, transport)
 	if err != nil {
 		n.t.Fatal(err)

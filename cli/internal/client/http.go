@@ -27,7 +27,9 @@ type httpTransport struct {
 
 func (t httpTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
-	r.URL.Scheme, r.URL.Host, r.Host = t.server.Scheme, t.server.Host, ""
+	r.URL.Scheme = t.server.Scheme
+	r.URL.Host = t.server.Host
+	r.Host = ""
 	if t.token != "" {
 		r.Header.Set("Authorization", "Bearer "+t.token)
 	}

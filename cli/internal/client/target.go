@@ -68,7 +68,8 @@ func chooseSettings(c *cli.Context, servers []string) (*skeinv1.ClientContext, e
 			return nil, clierr.Usage("", "read CA certificate: %s", err)
 		}
 		if string(pem) != target.GetCaPem() {
-			target.CaPem, target.Token = string(pem), "" // never send this cluster's token to another cluster
+			target.CaPem = string(pem)
+			target.Token = "" // never send this cluster's token to another cluster
 		}
 	}
 	if token := c.String("token"); token != "" {

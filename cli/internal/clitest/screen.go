@@ -10,13 +10,19 @@ func Screen(text string) string {
 	for text != "" {
 		switch {
 		case strings.HasPrefix(text, "\x1b[1A"):
-			line, lines, text = lines[len(lines)-1], lines[:len(lines)-1], text[len("\x1b[1A"):]
+			line = lines[len(lines)-1]
+			lines = lines[:len(lines)-1]
+			text = text[len("\x1b[1A"):]
 		case strings.HasPrefix(text, "\r\x1b[2K"):
-			line, text = "", text[len("\r\x1b[2K"):]
+			line = ""
+			text = text[len("\r\x1b[2K"):]
 		case text[0] == '\n':
-			lines, line, text = append(lines, line), "", text[1:]
+			lines = append(lines, line)
+			line = ""
+			text = text[1:]
 		default:
-			line, text = line+text[:1], text[1:]
+			line = line + text[:1]
+			text = text[1:]
 		}
 	}
 	return strings.Join(append(lines, line), "\n")

@@ -32,7 +32,8 @@ func FromDocker(args []string) string {
 		return ""
 	}
 	skeinSyntax := slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--image") }) // skein syntax mixed with Docker flags
-	flags, words := map[string][]string{}, []string{}
+	flags := map[string][]string{}
+	words := []string{}
 	for rest := args[i+1:]; len(rest) > 0; rest = rest[1:] {
 		if rest[0] == "--" {
 			words = append(words, rest[1:]...)
@@ -80,9 +81,11 @@ func translateDocker(flags map[string][]string, words []string) string {
 		}
 		return all
 	}
-	image, name := words[0], ""
+	image := words[0]
+	name := ""
 	if values := flagValues("image"); len(values) > 0 {
-		name, image = words[0], values[0]
+		name = words[0]
+		image = values[0]
 	}
 	if values := flagValues("name"); len(values) > 0 {
 		name = values[0]
@@ -122,7 +125,8 @@ func translateDocker(flags map[string][]string, words []string) string {
 	}
 	command := words[1:]
 	if entrypoint := flagValues("entrypoint"); len(entrypoint) > 0 {
-		line, command = line+" --command", slices.Concat(entrypoint[:1], command)
+		line = line + " --command"
+		command = slices.Concat(entrypoint[:1], command)
 	}
 	fields, allow := manifestFields(flags)
 	switch {
@@ -130,7 +134,8 @@ func translateDocker(flags map[string][]string, words []string) string {
 		line += " --dry-run -o yaml"
 		suffix = " > " + name + ".yaml; add " + strings.Join(fields, ", ") + "; then: skein apply" + allow + " -f " + name + ".yaml" + suffix
 	case len(flagValues("it", "ti", "i", "t", "interactive", "tty")) > 0:
-		line, suffix = line+" -it --rm", ""
+		line = line + " -it --rm"
+		suffix = ""
 	}
 	if len(command) > 0 {
 		line += " --"
@@ -173,7 +178,8 @@ func manifestFields(flags map[string][]string) (fields []string, allow string) {
 		}
 	}
 	if slices.Contains(slices.Concat(flags["network"], flags["net"]), "host") {
-		fields, allow = append(fields, "hostNetwork: true for --network host"), " --allow"
+		fields = append(fields, "hostNetwork: true for --network host")
+		allow = " --allow"
 	}
 	return fields, allow
 }

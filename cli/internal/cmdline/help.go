@@ -44,7 +44,8 @@ func rootHelp(s *cmdutil.Session, b *strings.Builder) {
 			name := c.Name
 			usage := c.Usage
 			if len(c.Subcommands) == 1 {
-				name, usage = name+" "+c.Subcommands[0].Name, c.Subcommands[0].Usage
+				name = name + " " + c.Subcommands[0].Name
+				usage = c.Subcommands[0].Usage
 			} else if len(c.Subcommands) > 1 {
 				usage += " (" + strings.ReplaceAll(JoinNames(c.Subcommands), "|", ", ") + ")"
 			}
@@ -176,7 +177,8 @@ func DescribeFlag(flag cli.Flag) (left, usage string, ok bool) {
 	value := ""
 	if before, rest, found := strings.Cut(usage, "`"); found {
 		name, after, _ := strings.Cut(rest, "`")
-		value, usage = " "+name, before+name+after
+		value = " " + name
+		usage = before + name + after
 	} else if documented.TakesValue() {
 		value = " VALUE"
 	}

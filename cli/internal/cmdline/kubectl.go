@@ -107,7 +107,8 @@ func (p *parser) takeCompatFlag(name, value string, hasValue bool) (bool, error)
 		p.remaining = p.remaining[1:]
 	case compat.ignored:
 	case compat.takesValue && len(p.remaining) > 0:
-		value, p.remaining = p.remaining[0], p.remaining[1:]
+		value = p.remaining[0]
+		p.remaining = p.remaining[1:]
 	default:
 		value = compat.accepted[0]
 	}

@@ -89,9 +89,11 @@ func (i *Invocation) resolveProject(local map[string]cli.Flag) {
 	case project == "":
 		i.Globals = others
 	case local["project-name"] != nil:
-		i.Globals, i.flags = others, append([]string{"--project-name=" + project}, i.flags...)
+		i.Globals = others
+		i.flags = append([]string{"--project-name=" + project}, i.flags...)
 	default:
-		i.Project, i.Globals = project, append(others, "--namespace="+compose.Namespace(project))
+		i.Project = project
+		i.Globals = append(others, "--namespace="+compose.Namespace(project))
 	}
 }
 
@@ -142,7 +144,8 @@ func (p *parser) word(arg string) error {
 			}
 			p.inv.Args = append(p.inv.Args, arg)
 			if p.startsServiceCommand() {
-				p.inv.Args, p.remaining = append(p.inv.Args, p.remaining...), nil
+				p.inv.Args = append(p.inv.Args, p.remaining...)
+				p.remaining = nil
 			}
 			return nil
 		}
@@ -150,7 +153,8 @@ func (p *parser) word(arg string) error {
 		p.inv.Help = true
 		return nil
 	} else if arg == "create" && hasFileFlag(p.remaining) {
-		arg, p.inv.flags = "apply", []string{"--create-only=true"}
+		arg = "apply"
+		p.inv.flags = []string{"--create-only=true"}
 	}
 	for _, c := range commands {
 		if c.HasName(arg) {
@@ -312,7 +316,8 @@ func (p *parser) add(flag cli.Flag, typed, value string, hasValue bool) error {
 		if len(p.remaining) == 0 {
 			return clierr.Usage(p.inv.Name()+" --help", "%s requires a value", typed)
 		}
-		value, hasValue = p.remaining[0], true
+		value = p.remaining[0]
+		hasValue = true
 		p.remaining = p.remaining[1:]
 	}
 	word := "--" + flag.Names()[0]

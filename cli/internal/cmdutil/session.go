@@ -94,7 +94,9 @@ func (s *Session) Connect(c *cli.Context) (*client.Cluster, error) {
 	target.Switched = s.NoteSwitch
 	cluster, err := client.Dial(target, c.Command.HelpName, client.RequestTimeout(limit))
 	if err == nil {
-		s.Cluster, s.DefaultNamespace, s.labHint = cluster, defaultNamespace, client.LabHint(target.ClientContext)
+		s.Cluster = cluster
+		s.DefaultNamespace = defaultNamespace
+		s.labHint = client.LabHint(target.ClientContext)
 	}
 	return cluster, err
 }

@@ -19,7 +19,8 @@ func TestReport(t *testing.T) {
 	remote := func(code connect.Code) error {
 		return fmt.Errorf("call: %w", connect.NewError(code, "no").WithRemote())
 	}
-	late, broken := &clierr.Failure{Message: "late", Code: clierr.ExitNotConverged}, &clierr.Failure{Message: "broken", Code: clierr.ExitFailed}
+	late := &clierr.Failure{Message: "late", Code: clierr.ExitNotConverged}
+	broken := &clierr.Failure{Message: "broken", Code: clierr.ExitFailed}
 	tests := map[string]struct {
 		err  error
 		code int

@@ -142,7 +142,8 @@ func (j *Result) record() (r jobRecord) {
 // exited instead of the condition's message. That message mentions a backoff limit, which a user of
 // "run --once" never set.
 func (j *Result) failureReason() string {
-	r, noRetries := j.record(), j.Spec.BackoffLimit != nil && *j.Spec.BackoffLimit == 0
+	r := j.record()
+	noRetries := j.Spec.BackoffLimit != nil && *j.Spec.BackoffLimit == 0
 	for _, c := range j.Status.Conditions {
 		switch {
 		case c.Type != "Failed":

@@ -79,7 +79,8 @@ func (l *listing) sort(ctx context.Context, cluster *client.Cluster, responses [
 	if l.sortBy == nil {
 		return nil
 	}
-	known, total := false, 0
+	known := false
+	total := 0
 	for i, resp := range responses {
 		document := resp.GetDocument()
 		if l.Format != skeinv1.Format_FORMAT_JSON {
@@ -99,7 +100,8 @@ func (l *listing) sort(ctx context.Context, cluster *client.Cluster, responses [
 		if err != nil {
 			return err
 		}
-		known, total = known || found, total+len(objects)
+		known = known || found
+		total += len(objects)
 		if err := l.reorder(resp, objects); err != nil {
 			return err
 		}
@@ -345,7 +347,8 @@ func Run(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requests [
 	if err != nil {
 		return err
 	}
-	l.multiple, l.showKind = len(requests) > 1, c.Bool("show-kind")
+	l.multiple = len(requests) > 1
+	l.showKind = c.Bool("show-kind")
 	l.resolveKind = func(word string) resource.Kind { return resource.ResolveKind(c.Context, cluster, word) }
 	for _, request := range requests {
 		request.Format = l.Format
@@ -378,7 +381,8 @@ func Run(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requests [
 			failures = append(failures, err) // try the remaining objects
 			continue
 		}
-		responses, answered = append(responses, resp), append(answered, request)
+		responses = append(responses, resp)
+		answered = append(answered, request)
 	}
 	if len(responses) > 0 {
 		worst := stalest(responses)

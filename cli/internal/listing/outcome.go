@@ -31,8 +31,10 @@ func SendPatch(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requ
 
 // PrintChanged prints the changed objects like "skein get": a single object, or a list of several.
 func PrintChanged(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) error {
-	refs, responses := s.Changed, s.Previews
-	s.Changed, s.Previews = nil, nil
+	refs := s.Changed
+	responses := s.Previews
+	s.Changed = nil
+	s.Previews = nil
 	if len(refs) == 0 {
 		return nil
 	}
@@ -51,7 +53,8 @@ func PrintChanged(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) e
 		if err != nil {
 			return err
 		}
-		requests, responses = append(requests, request), append(responses, resp)
+		requests = append(requests, request)
+		responses = append(responses, resp)
 	}
 	return l.Print(responses, requests)
 }

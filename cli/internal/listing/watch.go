@@ -58,7 +58,9 @@ type watcher struct {
 
 func (w *watcher) handle(message *skeinv1.WatchResponse) error {
 	if message.GetReset_() {
-		w.synced, w.pending, w.seen = false, nil, map[string]bool{}
+		w.synced = false
+		w.pending = nil
+		w.seen = map[string]bool{}
 	}
 	if document := message.GetDocument(); len(document) > 0 {
 		return w.document(document)

@@ -156,7 +156,9 @@ func (m *Merger) resume(request *skeinv1.LogsRequest) {
 	oldest := int64(0)
 	for _, l := range m.Lines {
 		l.text = nil
-		l.at, l.count, l.skip = l.done.at, l.done.count, l.done
+		l.at = l.done.at
+		l.count = l.done.count
+		l.skip = l.done
 		l.resumed = l.done.at > 0
 		if l.done.at > 0 && (oldest == 0 || l.done.at < oldest) {
 			oldest = l.done.at
@@ -194,7 +196,8 @@ func (m *Merger) handle(message *skeinv1.LogsResponse) error {
 		return nil
 	}
 	if message.GetTimeUnixNano() != l.at {
-		l.at, l.count = message.GetTimeUnixNano(), 0
+		l.at = message.GetTimeUnixNano()
+		l.count = 0
 	}
 	l.count++
 	l.text = append(l.text, message.GetLine()...)
@@ -202,7 +205,8 @@ func (m *Merger) handle(message *skeinv1.LogsResponse) error {
 		return nil
 	}
 	m.print(message, l.text, message.GetPartial())
-	l.text, l.done = l.text[:0], position{at: l.at, count: l.count}
+	l.text = l.text[:0]
+	l.done = position{at: l.at, count: l.count}
 	return nil
 }
 

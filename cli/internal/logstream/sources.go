@@ -35,7 +35,8 @@ func (s Sources) Label(prefix bool) LogLabel {
 
 // FindSources looks up the Pods and containers that request selects.
 func FindSources(ctx context.Context, cluster *client.Cluster, request *skeinv1.LogsRequest) Sources {
-	refs, selector := request.GetObjects(), request.GetLabelSelector()
+	refs := request.GetObjects()
+	selector := request.GetLabelSelector()
 	out := Sources{pods: len(refs) > 1 || request.GetHistory() && selector != ""}
 	for _, ref := range refs {
 		if ref.GetKind() != "" && !resource.IsBuiltin(ref.GetKind()) { // a custom object does not describe its Pods

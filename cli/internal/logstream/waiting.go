@@ -60,7 +60,8 @@ func notStarted(ctx context.Context, cluster *client.Cluster, request *skeinv1.L
 			return "", ""
 		}
 		if message == "" {
-			pod, message = name, reason
+			pod = name
+			message = reason
 		}
 	}
 	return pod, message

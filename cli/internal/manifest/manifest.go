@@ -131,7 +131,8 @@ func ReadFile(ctx context.Context, s *cmdutil.Session, name string) ([]byte, err
 	if IsURL(name) {
 		return fetch(ctx, name)
 	}
-	from, displayName := s.Stdin, "stdin"
+	from := s.Stdin
+	displayName := "stdin"
 	if name != "-" {
 		displayName = name
 		file, err := os.Open(name)

@@ -41,10 +41,12 @@ func NewFilter(w io.Writer) *Filter { return &Filter{w: w} }
 func (f *Filter) Write(p []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	text, out := append(f.partial, p...), make([]byte, 0, len(p))
+	text := append(f.partial, p...)
+	out := make([]byte, 0, len(p))
 	for utf8.FullRune(text) {
 		r, size := utf8.DecodeRune(text)
-		text, out = text[size:], f.next(out, r)
+		text = text[size:]
+		out = f.next(out, r)
 	}
 	f.partial = bytes.Clone(text)
 	if len(out) > 0 {
@@ -78,7 +80,8 @@ func (f *Filter) next(out []byte, r rune) []byte {
 			f.state = inString
 		}
 	case state == afterEsc && r == '[':
-		f.state, f.params = inControl, f.params[:0]
+		f.state = inControl
+		f.params = f.params[:0]
 	case state == afterEsc && bytes.ContainsRune([]byte("]PX^_"), r):
 		f.state = inString
 	case state == afterEsc || state == inEscape:

@@ -67,7 +67,8 @@ func ParseFormat(output string) (skeinv1.Format, *CustomFormat, error) {
 		if err != nil {
 			return 0, nil, clierr.Unreadable(err)
 		}
-		kind, text = from, string(data)
+		kind = from
+		text = string(data)
 		if kind == "custom-columns" {
 			text = parseColumnsFile(text)
 		}

@@ -91,13 +91,15 @@ func compareNatural(a, b string) int {
 			if errX != nil || errY != nil || m != n {
 				return cmp.Compare(a, b)
 			}
-			a, b = a[m:], b[n:]
+			a = a[m:]
+			b = b[n:]
 			continue
 		}
 		if a[0] != b[0] {
 			return cmp.Compare(a[0], b[0])
 		}
-		a, b = a[1:], b[1:]
+		a = a[1:]
+		b = b[1:]
 	}
 	return cmp.Compare(len(a), len(b))
 }

@@ -63,11 +63,13 @@ func (p *Progress) activePullLines() []string {
 
 // formatPull describes a pull in progress.
 func formatPull(p *skeinv1.ImagePull) string {
-	phase, parts := "pulling", []string{}
+	phase := "pulling"
+	parts := []string{}
 	if p.GetLayers() > 0 {
 		amount := fmt.Sprintf("%.1f of %s", float64(p.GetBytesDone())/1e6, textutil.Megabytes(p.GetBytes()))
 		if p.GetLayersDone() == p.GetLayers() {
-			phase, amount = "unpacking", textutil.Megabytes(p.GetBytes())
+			phase = "unpacking"
+			amount = textutil.Megabytes(p.GetBytes())
 		}
 		parts = append(parts, fmt.Sprintf("%d/%d layers", p.GetLayersDone(), p.GetLayers()), amount)
 	}

@@ -63,7 +63,8 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 		}
 	}
 	check := newApplyRequest(m, request)
-	check.DryRun, check.PruneSelector = true, project.LeftoverSelector(orphans(project, running))
+	check.DryRun = true
+	check.PruneSelector = project.LeftoverSelector(orphans(project, running))
 	if prune {
 		check.PruneSelector = request.GetPruneSelector()
 	}
@@ -77,7 +78,8 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 		}
 		selector := request.GetPruneSelector()
 		request = newApplyRequest(m, request)
-		request.PruneSelector, request.Force = selector, true // override the scale-down; the dry run found no other conflicts
+		request.PruneSelector = selector
+		request.Force = true // override the scale-down; the dry run found no other conflicts
 		noteStarted(s, stopped)
 	}
 	m.Warned = map[string]bool{}
@@ -167,7 +169,10 @@ func applyCommand(c *cli.Context, extra ...string) string {
 // newApplyRequest returns a copy of base for the manifest m, without pruning.
 func newApplyRequest(m *manifest.Manifest, base *skeinv1.ApplyRequest) *skeinv1.ApplyRequest {
 	request := proto.CloneOf(base)
-	request.Manifest, request.Filename, request.FileLines, request.PruneSelector = m.Data, m.Name, m.FileLines(), ""
+	request.Manifest = m.Data
+	request.Filename = m.Name
+	request.FileLines = m.FileLines()
+	request.PruneSelector = ""
 	return request
 }
 

@@ -173,7 +173,8 @@ var builderDefaults = []string{
 func (b *builder) run(ctx context.Context, env []string, args ...string) error {
 	cmd := exec.CommandContext(ctx, b.path, args...)
 	cmd.Env = slices.Concat(builderDefaults, os.Environ(), env)
-	cmd.Stdout, cmd.Stderr = b.output, b.output
+	cmd.Stdout = b.output
+	cmd.Stderr = b.output
 	return cmd.Run()
 }
 

@@ -38,7 +38,8 @@ func FindClaim(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name
 	if len(options.Files) == 0 {
 		return nil, nil
 	}
-	options.Name, options.Stored = c.String("project-name"), storedFunc(s, c)
+	options.Name = c.String("project-name")
+	options.Stored = storedFunc(s, c)
 	if options.Name == "" && s.NamespaceSet {
 		options.Name = cluster.Namespace
 	}

@@ -74,7 +74,8 @@ func ConvertFiles(s *cmdutil.Session, c *cli.Context, files []string, texts map[
 		name = c.String("namespace")
 	}
 	options := manifest.ComposeOptions(c, Dir(c))
-	options.Name, options.Inspect = name, inspect
+	options.Name = name
+	options.Inspect = inspect
 	options.Scale = map[string]int{}
 	for _, count := range resource.ParseReplicaCounts(c.StringSlice("scale")) { // CheckScale reports errors
 		options.Scale[count.Name] = max(count.Replicas, 0)

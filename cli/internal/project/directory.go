@@ -71,7 +71,8 @@ func (v *volumeSetup) restore(start *skeinv1.RestoreVolumeStart, fill func(*volu
 	if err != nil {
 		return nil, err
 	}
-	start.Namespace, start.Archives = v.cluster.Namespace, 1
+	start.Namespace = v.cluster.Namespace
+	start.Archives = 1
 	reader, writer := io.Pipe()
 	packed := make(chan error, 1)
 	go func() {

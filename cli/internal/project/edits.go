@@ -40,7 +40,8 @@ func WarnUnappliedEdits(s *cmdutil.Session, c *cli.Context, cluster *client.Clus
 	if len(options.Files) == 0 || !appliedFrom(s, c, cluster.Namespace, options) {
 		return
 	}
-	options.Name, options.Stored = cluster.Namespace, storedFunc(s, c)
+	options.Name = cluster.Namespace
+	options.Stored = storedFunc(s, c)
 	project, err := compose.Convert(c.Context, options)
 	if err != nil {
 		return

@@ -23,7 +23,8 @@ func (w writerSet) add(app string, pod *storedPod) {
 // handovers returns the services that must give up a volume: their Pods write to it now, but in
 // objects it is written by a different service instead.
 func handovers(pods []storedPod, objects []compose.Object) (map[string]bool, error) {
-	current, desired := writerSet{}, writerSet{}
+	current := writerSet{}
+	desired := writerSet{}
 	for _, pod := range pods {
 		if pod.Status.Phase != "Succeeded" && pod.Status.Phase != "Failed" {
 			current.add(pod.Metadata.Labels["app"], &pod)

@@ -131,7 +131,8 @@ func (v *volumeSetup) readMount(pod *skeinv1.ObjectRef, container, target string
 // followLinks reads target, or its final destination if it is a symbolic link.
 func followLinks(target string, visit func(*tar.Header, io.Reader) error, read func(string, func(*tar.Header, io.Reader) error) error) error {
 	for range maxLinks {
-		link, first := "", true
+		link := ""
+		first := true
 		err := read(target, func(h *tar.Header, content io.Reader) error {
 			if first && h.Typeflag == tar.TypeSymlink {
 				link = h.Linkname

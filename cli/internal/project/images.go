@@ -106,7 +106,8 @@ next:
 		case pull:
 			request.PullPolicy = skeinv1.PullPolicy_PULL_POLICY_ALWAYS
 		case r.Always:
-			request.PullPolicy, request.MaxAgeSeconds = skeinv1.PullPolicy_PULL_POLICY_ALWAYS, int64(r.MaxAge/time.Second)
+			request.PullPolicy = skeinv1.PullPolicy_PULL_POLICY_ALWAYS
+			request.MaxAgeSeconds = int64(r.MaxAge / time.Second)
 		}
 		for _, l := range lookups {
 			if sameImage(l.request.GetReference(), r.Reference) {

@@ -20,7 +20,8 @@ import (
 // --node, in this or an earlier apply. A new project in a single-node cluster does not need the
 // flag.
 func chooseNode(c *cli.Context, cluster *client.Cluster, m *manifest.Manifest) (*manifest.Manifest, error) {
-	paths, node := m.Project.NodePaths, c.String("node")
+	paths := m.Project.NodePaths
+	node := c.String("node")
 	if len(paths) == 0 && node == "" {
 		return m, nil
 	}

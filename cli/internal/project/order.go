@@ -40,7 +40,8 @@ func Dependencies(ctx context.Context, cluster *client.Cluster) (*DependencyGrap
 			o := compose.Object{Fields: fields}
 			ref := &skeinv1.ObjectRef{Kind: kind, Namespace: cluster.Namespace, Name: o.Name()}
 			text, _ := output.Field(fields, "metadata", "annotations", compose.DependsOnAnnotation).(string)
-			g.apps[graphKey(ref)], g.dependsOn[o.App()] = o.App(), compose.ParseDependsOn(text)
+			g.apps[graphKey(ref)] = o.App()
+			g.dependsOn[o.App()] = compose.ParseDependsOn(text)
 			if kind != "job" {
 				g.refs[o.App()] = ref
 			}

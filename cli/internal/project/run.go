@@ -90,7 +90,9 @@ func ServiceInFile(s *cmdutil.Session, c *cli.Context, project, service string) 
 	if !c.IsSet("filename") && s.Project != "" && !appliedFrom(s, c, project, options) {
 		return nil, nil // -p names a different project than the one in this directory
 	}
-	options.Name, options.Service, options.Inspect = project, service, Inspector(s, c, false)
+	options.Name = project
+	options.Service = service
+	options.Inspect = Inspector(s, c, false)
 	options.Stored = storedFunc(s, c)
 	m, err := convert(c.Context, s, options)
 	if err != nil || m.Project.Workload(service) == nil {
@@ -148,7 +150,8 @@ func PrepareRun(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *
 	if err != nil {
 		return nil, err
 	}
-	l.applied, l.wait.Disabled = existing, c.Bool("no-deps")
+	l.applied = existing
+	l.wait.Disabled = c.Bool("no-deps")
 	return workload.Fields, l.run(c, append(manifestServices(m), service))
 }
 
@@ -181,9 +184,11 @@ func objectRef(cluster *client.Cluster, o compose.Object) *skeinv1.ObjectRef {
 // namespace, the missing dependencies, the files that the workload and those dependencies mount,
 // and any missing claims and NetworkPolicies.
 func neededToRun(ctx context.Context, cluster *client.Cluster, m *manifest.Manifest, workload compose.Object, missing []compose.Object) *manifest.Manifest {
-	mounts, apps := workload.Mounts(), []string{}
+	mounts := workload.Mounts()
+	apps := []string{}
 	for _, o := range missing {
-		mounts, apps = append(mounts, o.Mounts()...), append(apps, o.App())
+		mounts = append(mounts, o.Mounts()...)
+		apps = append(apps, o.App())
 	}
 	documents := []compose.Document{m.Documents[0]}
 	for i, o := range m.Project.Objects[1:] {

@@ -21,7 +21,8 @@ import (
 // allocated unless -T is given.
 func StreamDefaults(s *cmdutil.Session, c *cli.Context) (stdin, tty bool) {
 	terminal := s.InTTY && s.OutTTY
-	stdin, tty = terminal || stdinRedirected(s), terminal
+	stdin = terminal || stdinRedirected(s)
+	tty = terminal
 	if c.IsSet("stdin") {
 		stdin = c.Bool("stdin")
 		tty = tty && stdin
@@ -45,7 +46,8 @@ func ContainerRef(ctx context.Context, cluster *client.Cluster, namespace, name 
 	if ref.GetKind() != "pod" || strings.Contains(name, "/") || !resource.IsMissing(ctx, cluster, ref) {
 		return ref, ""
 	}
-	scoped, service := *cluster, compose.Namespace(name)
+	scoped := *cluster
+	service := compose.Namespace(name)
 	scoped.Namespace = namespace
 	list, _ := listAs[map[string]any](ctx, &scoped, "deployments", Selector(namespace)) // on error, the caller reports that the Pod was not found
 	for _, fields := range list {

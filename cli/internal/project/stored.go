@@ -221,7 +221,8 @@ func warnSharedNames(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster
 			all, _ = ListObjects[StoredClaim](c.Context, cluster, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", AllNamespaces: true, LabelSelector: compose.Component + "=" + compose.Data})
 		}
 		for _, other := range all {
-			source, namespace := other.Metadata.Annotations[compose.SourceAnnotation], other.Metadata.Namespace
+			source := other.Metadata.Annotations[compose.SourceAnnotation]
+			namespace := other.Metadata.Namespace
 			if namespace != project.Project && (source == claim.Source || compose.IsVolumeOf(source, namespace, name)) {
 				fmt.Fprintf(s.Stderr, "warning: %s\nhint: to share a volume, put the services in one project, or use an NFS volume\n",
 					textutil.Sanitize(fmt.Sprintf("%s: volume %s is not shared with project %s; each project has its own data", claim.At, name, namespace)))

@@ -56,7 +56,8 @@ func buildIndex(dir compose.LocalCopy) (index fileIndex, complete bool, err erro
 			if !included || !info.Mode().IsRegular() {
 				return nil
 			}
-			size, length = size+info.Size(), length+int64(len(name))+14
+			size += info.Size()
+			length = length + int64(len(name)) + 14
 			if size > maxCompared && !dir.IsFile || length > maxIndexBytes {
 				return errIndexFull
 			}
@@ -311,9 +312,11 @@ func (v *volumeSetup) sumInVolume(dir compose.LocalCopy, via volumeAccess, name 
 	if via.pod == nil {
 		return "", nil
 	}
-	read, target := v.readMount, via.target
+	read := v.readMount
+	target := via.target
 	if !dir.IsFile {
-		read, target = v.readFiles, path.Join(target, name)
+		read = v.readFiles
+		target = path.Join(target, name)
 	}
 	err = read(via.pod, via.container, target, func(h *tar.Header, content io.Reader) (err error) {
 		if h.Typeflag != tar.TypeReg {

@@ -107,7 +107,8 @@ func (l *launch) run(c *cli.Context, pending []string) error {
 	scoped := *c
 	scoped.Context = ctx
 
-	results, active := make(chan goalResult), 0
+	results := make(chan goalResult)
+	active := 0
 	for len(pending) > 0 {
 		ready := l.ready(pending, active == 0)
 		pending = slices.DeleteFunc(pending, func(service string) bool { return slices.Contains(ready, service) })
@@ -213,7 +214,8 @@ func (l *launch) apply(c *cli.Context, services, pending []string) error {
 	for _, d := range m.Documents {
 		held := isFiles(d) && l.actions[d.Object] == "configured" && l.mountedBy(d, pending) && !l.mountedBy(d, services)
 		if slices.Contains(services, d.Service) || d.Service == "" && !held && !l.sent[d.Object] {
-			documents, l.sent[d.Object] = append(documents, d), true
+			documents = append(documents, d)
+			l.sent[d.Object] = true
 		}
 	}
 	if len(documents) == 0 {
@@ -224,7 +226,8 @@ func (l *launch) apply(c *cli.Context, services, pending []string) error {
 	}
 	part := buildManifest(m.Project, documents)
 	request := newApplyRequest(part, l.request)
-	request.MoreFollows, part.Warned = true, m.Warned
+	request.MoreFollows = true
+	part.Warned = m.Warned
 	resp, err := l.cluster.Apply(c.Context, request)
 	if err != nil {
 		return part.Locate(err)

@@ -167,7 +167,8 @@ func (v *volumeSetup) applyClaims() error {
 	})
 	part := buildManifest(v.m.Project, documents)
 	request := newApplyRequest(part, v.request)
-	request.MoreFollows, part.Warned = true, v.m.Warned
+	request.MoreFollows = true
+	part.Warned = v.m.Warned
 	resp, err := v.cluster.Apply(v.c.Context, request)
 	if err != nil {
 		return part.Locate(err)
@@ -290,7 +291,9 @@ func placeholderSpec(group *compose.VolumeGroup, claims []string, node string) m
 
 // createPod creates a short-lived Pod. The caller deletes it.
 func (v *volumeSetup) createPod(purpose string, spec map[string]any) (*skeinv1.Applied, error) {
-	spec["restartPolicy"], spec["terminationGracePeriodSeconds"], spec["activeDeadlineSeconds"] = "Never", 0, 600
+	spec["restartPolicy"] = "Never"
+	spec["terminationGracePeriodSeconds"] = 0
+	spec["activeDeadlineSeconds"] = 600
 	name := "skein-" + purpose + "-" + strings.ToLower(rand.Text()[:5])
 	document, err := json.Marshal(map[string]any{"apiVersion": "v1", "kind": "Pod", "metadata": map[string]any{"name": name}, "spec": spec})
 	if err != nil {
@@ -330,12 +333,14 @@ func (v *volumeSetup) stopReplacedWriters(actions map[string]string) error {
 		}
 		workload := &skeinv1.ObjectRef{Kind: "deployment", Namespace: v.cluster.Namespace, Name: app}
 		if owner := pod.Metadata.OwnerReferences[0]; owner.Kind == "Job" || owner.Kind == "DaemonSet" {
-			workload.Kind, workload.Name = strings.ToLower(owner.Kind), owner.Name
+			workload.Kind = strings.ToLower(owner.Kind)
+			workload.Name = owner.Name
 		}
 		stays := slices.ContainsFunc(v.m.Documents, func(d compose.Document) bool { return d.Object == resource.FormatRef(workload) })
 		replaced := !stays && (project.HasActive(app) || !project.Defines(app) && v.request.GetPruneSelector() == project.OrphanSelector())
 		if stays && handsOver[app] && workload.GetKind() != "job" { // a Job with different mounts has a different name
-			replaced, actions[resource.FormatRef(workload)] = true, "created"
+			replaced = true
+			actions[resource.FormatRef(workload)] = "created"
 		}
 		if replaced && !slices.ContainsFunc(workloads, func(ref *skeinv1.ObjectRef) bool { return resource.FormatRef(ref) == resource.FormatRef(workload) }) {
 			workloads = append(workloads, workload)

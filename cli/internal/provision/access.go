@@ -122,7 +122,8 @@ func (r *runner) saveAccess(ctx context.Context, p *plan, kube *kubeconfig.File)
 	}
 	var servers []string
 	if exists {
-		c.CaPem, servers = string(encodeCA(p.ca)), []string{c.GetServer()}
+		c.CaPem = string(encodeCA(p.ca))
+		servers = []string{c.GetServer()}
 	} else {
 		c = &skeinv1.ClientContext{Name: p.context}
 		config.Contexts = append(config.Contexts, c)
@@ -137,7 +138,8 @@ func (r *runner) saveAccess(ctx context.Context, p *plan, kube *kubeconfig.File)
 		}
 	}
 	reached := reachableServers(ctx, c, servers)
-	c.Server, config.Current = cmp.Or(slices.Concat(reached, servers)...), p.context
+	c.Server = cmp.Or(slices.Concat(reached, servers)...)
+	config.Current = p.context
 	if err := client.SaveConfig(config); err != nil {
 		return false, "", err
 	}
@@ -178,7 +180,8 @@ func createAdminToken(ctx context.Context, p *plan, c *skeinv1.ClientContext) er
 	if err := voter.cli(ctx, &token, "token", "create", "--role", "admin", "--description", "context "+p.context+" from skein cluster up", "-o", "json"); err != nil {
 		return voter.failure(fmt.Errorf("create an admin token: %w", err))
 	}
-	c.Token, c.CaPem = token.Token, token.CAPEM
+	c.Token = token.Token
+	c.CaPem = token.CAPEM
 	return nil
 }
 

@@ -80,7 +80,8 @@ func (r *runner) gatherFacts(ctx context.Context, h *host) error {
 	if err != nil {
 		return err
 	}
-	h.settings, h.skeind = parseSettings(settings), h.program
+	h.settings = parseSettings(settings)
+	h.skeind = h.program
 	h.sshName = sshshell.HostName(ctx, h.dest, r.ssh)
 	h.sshAddresses = lookup(ctx, h.sshName)
 	work := h.tmp + "/skein-" + rand.Text()
@@ -235,7 +236,8 @@ func (r *runner) gather(ctx context.Context, s *survey) []error {
 	})...)
 
 	hosts := slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h.report == nil })
-	s.nodes, s.operation = clusterNodes(ctx, hosts), s.activeOperation(ctx)
+	s.nodes = clusterNodes(ctx, hosts)
+	s.operation = s.activeOperation(ctx)
 	n := network{hosts: hosts, nodes: s.nodes, within: s.Network}
 	if len(hosts) < 2 || !slices.ContainsFunc(hosts, func(h *host) bool { return h.member() == nil }) {
 		return errs

@@ -114,7 +114,8 @@ func (n network) choose() []netip.AddrPort {
 		for _, address := range n.candidates(anchor) {
 			choice := n.around(anchor, address)
 			if cost := n.cost(choice); best == nil || cost < bestCost {
-				best, bestCost = choice, cost
+				best = choice
+				bestCost = cost
 			}
 		}
 	}
@@ -126,7 +127,8 @@ func (n network) choose() []netip.AddrPort {
 func (n network) around(anchor int, address netip.AddrPort) []netip.AddrPort {
 	choice := make([]netip.AddrPort, len(n.hosts))
 	for i := range n.hosts {
-		candidates, seen := n.candidates(i), n.source(i, anchor, address)
+		candidates := n.candidates(i)
+		seen := n.source(i, anchor, address)
 		k := slices.IndexFunc(candidates, func(c netip.AddrPort) bool { return c.Addr() == seen })
 		if k < 0 {
 			k = slices.IndexFunc(candidates, func(c netip.AddrPort) bool { return isPrivate(c.Addr()) == isPrivate(address.Addr()) })
@@ -176,7 +178,8 @@ func (n network) problems(choice []netip.AddrPort, tunnel uint16) []error {
 					"its packets reach %s from %s instead of %s", n.hosts[to].label, seen, choice[from].Addr()))
 			}
 			if blocked := n.blocked(from, to, choice, tunnel); len(blocked) > 0 {
-				senders, ports = append(senders, sender.label), append(ports, blocked...)
+				senders = append(senders, sender.label)
+				ports = append(ports, blocked...)
 			}
 		}
 		if len(senders) > 0 {

@@ -169,7 +169,8 @@ func (p *plan) findCluster(s *survey) []error {
 			continue
 		}
 		if first == nil {
-			first, p.ca = st, m.CA
+			first = st
+			p.ca = m.CA
 		}
 		known, _ := findNode(s.nodes, m.Name)
 		switch {

@@ -27,7 +27,8 @@ func private(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(i
 
 func newWorld() *world {
 	w := &world{drop: func(*host, *host, netip.AddrPort, bool) bool { return false }}
-	w.contexts, w.release = &skeinv1.ClientConfig{}, &release.Release{Version: "v0.4.0"}
+	w.contexts = &skeinv1.ClientConfig{}
+	w.release = &release.Release{Version: "v0.4.0"}
 	for _, arch := range []string{"amd64", "arm64"} {
 		for _, kind := range []release.Kind{release.Deb, release.Archive} {
 			w.release.Files = append(w.release.Files, release.File{Path: arch + string(kind), Kind: kind, Arch: arch, Version: "v0.4.0", SHA256: "new"})
@@ -43,14 +44,20 @@ func newWorld() *world {
 			},
 		})
 	}
-	w.a, w.b, w.c = w.hosts[0], w.hosts[1], w.hosts[2]
+	w.a = w.hosts[0]
+	w.b = w.hosts[1]
+	w.c = w.hosts[2]
 	return w
 }
 
 // enroll makes hosts ready nodes of the cluster "ours".
 func (w *world) enroll(hosts ...*host) {
 	for _, h := range hosts {
-		h.program, h.version, h.agentVersion, h.service, h.enabled = "/usr/bin/skeind", "v0.4.0", "v0.4.0", "active", true
+		h.program = "/usr/bin/skeind"
+		h.version = "v0.4.0"
+		h.agentVersion = "v0.4.0"
+		h.service = "active"
+		h.enabled = true
 		h.report.Member = &hostinfo.Member{Name: h.hostname, Key: h.id, CA: []byte("ours")}
 		w.nodes = append(w.nodes, node{name: h.hostname, key: h.id, advertise: netip.AddrPortFrom(h.report.Addresses[1], 7373), ready: true})
 	}
@@ -65,7 +72,8 @@ func (w *world) probe() {
 	n := network{hosts: slices.DeleteFunc(slices.Clone(w.hosts), func(h *host) bool { return h.report == nil }), nodes: w.nodes, within: w.Network}
 	for i, from := range n.hosts {
 		for _, t := range n.targets(i) {
-			to, source := n.hosts[t.Host], from.sshAddresses[0]
+			to := n.hosts[t.Host]
+			source := from.sshAddresses[0]
 			if isPrivate(t.Address.Addr()) {
 				source = from.report.Addresses[len(from.report.Addresses)-1]
 			}
@@ -143,7 +151,10 @@ func TestPlanChoosesNetwork(t *testing.T) {
 			}
 			w.drop = func(_, _ *host, a netip.AddrPort, _ bool) bool { return a.Addr() == isolated }
 		}, []string{"node a at 10.0.0.1", "node b at 10.0.0.2"}},
-		{"flags", func(w *world) { w.Network, w.Encrypt = netip.MustParsePrefix("203.0.113.0/24"), new(false) }, []string{"node a at 203.0.113.1", "without encryption"}},
+		{"flags", func(w *world) {
+			w.Network = netip.MustParsePrefix("203.0.113.0/24")
+			w.Encrypt = new(false)
+		}, []string{"node a at 203.0.113.1", "without encryption"}},
 		{"configured address", func(w *world) { w.b.report.Advertise = netip.AddrPortFrom(public(1), 7373) }, []string{
 			"node a at 203.0.113.1", "!SKEIN_ADVERTISE=203.0.113.2",
 		}},
@@ -154,32 +165,57 @@ func TestPlanChoosesNetwork(t *testing.T) {
 
 func TestPlanChangesHosts(t *testing.T) {
 	runPlanTests(t, true, []planTest{
-		{"mixed hosts", func(w *world) { w.b.machine, w.c.dpkg = "aarch64", false }, []string{"10.0.0.2; install arm64.deb", "10.0.0.3; install amd64.tar.gz"}},
+		{"mixed hosts", func(w *world) {
+			w.b.machine = "aarch64"
+			w.c.dpkg = false
+		}, []string{"10.0.0.2; install arm64.deb", "10.0.0.3; install amd64.tar.gz"}},
 		{"invalid host name", func(w *world) { w.b.hostname = "Web_1.Example." }, []string{"set SKEIN_NAME=web-1.example"}},
-		{"configured name", func(w *world) { w.b.hostname, w.b.report.Name = "a", "mine" }, []string{"node mine at", "!SKEIN_NAME"}},
-		{"ufw", func(w *world) { w.a.firewall, w.a.rules, w.drop = "ufw", []string{"ufw allow 80/tcp"}, dropPrivate }, []string{
+		{"configured name", func(w *world) {
+			w.b.hostname = "a"
+			w.b.report.Name = "mine"
+		}, []string{"node mine at", "!SKEIN_NAME"}},
+		{"ufw", func(w *world) {
+			w.a.firewall = "ufw"
+			w.a.rules = []string{"ufw allow 80/tcp"}
+			w.drop = dropPrivate
+		}, []string{
 			"run: ufw allow 7373; run: ufw allow 51820/udp; run: ufw allow 443/tcp; run: ufw route allow from 10.64.0.0/12", "!enable",
 			"run: ufw allow to 169.254.53.80 port 7443,7480 proto tcp",
 		}},
-		{"the user manages the firewall", func(w *world) { w.a.firewall, w.SkipFirewall = "ufw", true }, []string{"!ufw"}},
-		{"firewalld", func(w *world) { w.a.firewall, w.a.rules = "firewalld", []string{"saved policy"} }, []string{
+		{"the user manages the firewall", func(w *world) {
+			w.a.firewall = "ufw"
+			w.SkipFirewall = true
+		}, []string{"!ufw"}},
+		{"firewalld", func(w *world) {
+			w.a.firewall = "firewalld"
+			w.a.rules = []string{"saved policy"}
+		}, []string{
 			"--add-port=4789/udp", "--set-target=ACCEPT; run: firewall-cmd --reload", "!--new-policy",
 		}},
-		{"Docker with other ranges", func(w *world) { w.a.firewall, w.Ranges.Pods = "docker", netip.MustParsePrefix("172.24.0.0/14") }, []string{
+		{"Docker with other ranges", func(w *world) {
+			w.a.firewall = "docker"
+			w.Ranges.Pods = netip.MustParsePrefix("172.24.0.0/14")
+		}, []string{
 			"iptables -I DOCKER-USER -s 172.24.0.0/14 -j ACCEPT", dockerUnitName,
 		}},
 		{"complete cluster without a package", func(w *world) { w.enroll(w.hosts...); w.release = nil }, []string{"10.0.0.1; no changes", "10.0.0.3; no changes"}},
 		{"stopped member", func(w *world) { w.enroll(w.hosts...); w.b.service = "failed" }, []string{"10.0.0.2; enable and start"}},
 		{"upgrades", func(w *world) {
 			w.enroll(w.hosts...)
-			w.a.program, w.a.version, w.a.agentVersion = "/usr/local/bin/skeind", "3c9fb031", "3c9fb031"
+			w.a.program = "/usr/local/bin/skeind"
+			w.a.version = "3c9fb031"
+			w.a.agentVersion = "3c9fb031"
 			w.b.agentVersion = "v0.3.0" // the reload failed
 		}, []string{"from 3c9fb031 to v0.4.0", "from v0.3.0 to v0.4.0", "10.0.0.3; no changes"}},
 		{"rebuilt package", func(w *world) {
 			w.enroll(w.a, w.b)
 			w.release.Version = "dev"
-			w.a.version, w.a.agentVersion, w.a.installed = "dev", "dev", "dev old"
-			w.b.version, w.b.agentVersion, w.b.installed = "dev", "dev", "dev new"
+			w.a.version = "dev"
+			w.a.agentVersion = "dev"
+			w.a.installed = "dev old"
+			w.b.version = "dev"
+			w.b.agentVersion = "dev"
+			w.b.installed = "dev new"
 		}, []string{"10.0.0.1; upgrade", "10.0.0.2; no changes"}},
 	})
 }
@@ -190,9 +226,16 @@ func TestPlanNeverCreatesSecondCluster(t *testing.T) {
 		{"the last host is the member", func(w *world) { w.enroll(w.c) }, []string{"add to the existing cluster of root@c", "!create"}},
 		{"the first host lost its disk", func(w *world) {
 			w.enroll(w.hosts...)
-			w.a.report.Member, w.a.report.Init, w.a.service, w.nodes[0].ready = nil, true, "failed", false
+			w.a.report.Member = nil
+			w.a.report.Init = true
+			w.a.service = "failed"
+			w.nodes[0].ready = false
 		}, []string{"remove the old node a", "!create"}},
-		{"the member does not respond", func(w *world) { w.enroll(w.b); w.nodes, w.b.service = nil, "inactive" }, []string{"!create"}},
+		{"the member does not respond", func(w *world) {
+			w.enroll(w.b)
+			w.nodes = nil
+			w.b.service = "inactive"
+		}, []string{"!create"}},
 		{"own context", func(w *world) { w.enroll(w.a); w.addContext("default", "other"); w.addContext("prod", "ours") }, []string{"the context prod"}},
 		{"another cluster's context", func(w *world) { w.enroll(w.a); w.addContext("default", "other") }, []string{"the context default-2"}},
 	})
@@ -201,44 +244,76 @@ func TestPlanNeverCreatesSecondCluster(t *testing.T) {
 func TestPlanRefuses(t *testing.T) {
 	runPlanTests(t, false, []planTest{
 		{"all problems at once", func(w *world) {
-			w.a.clockOffset, w.a.report.Problems = -time.Hour, []hostinfo.Finding{{Problem: "TCP port 7373 is in use", Fix: "stop it"}}
-			w.b.free, w.b.systemd, w.b.missing, w.b.report = map[string]int64{"/usr": 1 << 20}, false, []string{"e2fsprogs"}, nil
-			w.c.machine, w.c.report = "riscv64", nil
+			w.a.clockOffset = -time.Hour
+			w.a.report.Problems = []hostinfo.Finding{{Problem: "TCP port 7373 is in use", Fix: "stop it"}}
+			w.b.free = map[string]int64{"/usr": 1 << 20}
+			w.b.systemd = false
+			w.b.missing = []string{"e2fsprogs"}
+			w.b.report = nil
+			w.c.machine = "riscv64"
+			w.c.report = nil
 		}, []string{
 			"root@a: its clock is off by 1h", "root@a: TCP port 7373 is in use (stop it)", "root@b: not enough disk space: /usr",
 			"root@b: the host does not run systemd", "root@b: the installation needs e2fsprogs", "root@c: nodes do not support Linux on the architecture riscv64",
 		}},
 		{"this computer's clock is the wrong one", func(w *world) {
-			w.a.clockOffset, w.b.clockOffset, w.c.clockOffset = time.Hour, time.Hour, 2*time.Hour
+			w.a.clockOffset = time.Hour
+			w.b.clockOffset = time.Hour
+			w.c.clockOffset = 2 * time.Hour
 		}, []string{"root@c: its clock is off by 1h"}},
 		{"full data disk", func(w *world) { w.b.report.FreeBytes = 0 }, []string{"root@b: not enough disk space: /var/lib/skein"}},
-		{"two names for one host", func(w *world) { w.c.id, w.c.hostname, w.c.report = "a", "a", nil }, []string{"root@c: this is the same host as root@a"}},
+		{"two names for one host", func(w *world) {
+			w.c.id = "a"
+			w.c.hostname = "a"
+			w.c.report = nil
+		}, []string{"root@c: this is the same host as root@a"}},
 		{"equal host names", func(w *world) { w.c.hostname = "A" }, []string{"root@c: it has the same name as root@a"}},
 		{"no usable name", func(w *world) { w.c.hostname = "_" }, []string{"cannot be used as a node name"}},
-		{"wrong architecture", func(w *world) { w.release.Files, w.c.machine = w.release.Files[:1], "aarch64" }, []string{"root@c: the host needs a .deb file for the architecture arm64"}},
+		{"wrong architecture", func(w *world) {
+			w.release.Files = w.release.Files[:1]
+			w.c.machine = "aarch64"
+		}, []string{"root@c: the host needs a .deb file for the architecture arm64"}},
 		{"downgrade", func(w *world) {
 			w.enroll(w.a, w.b)
 			w.a.version = "v0.4.1"
-			w.b.version, w.b.format, w.b.stagedFormat = "abc123", 14, 13
+			w.b.version = "abc123"
+			w.b.format = 14
+			w.b.stagedFormat = 13
 		}, []string{"root@a: skein v0.4.1 is installed, and v0.4.0 would be a downgrade", "root@b: skein abc123 is installed"}},
-		{"two upgrades at once", func(w *world) { w.enroll(w.hosts...); w.b.agentVersion, w.operation = "v0.3.0", "upgrade" }, []string{"upgrade is in progress"}},
+		{"two upgrades at once", func(w *world) {
+			w.enroll(w.hosts...)
+			w.b.agentVersion = "v0.3.0"
+			w.operation = "upgrade"
+		}, []string{"upgrade is in progress"}},
 		{"provider's firewall", func(w *world) {
 			w.drop = func(_, to *host, a netip.AddrPort, tcp bool) bool { return to == w.c && (tcp || a.Port() == vxlanPort) }
 		}, []string{"root@c: root@a and root@b cannot reach 10.0.0.3 at TCP port 7373, UDP port 4789"}},
 		{"no address in the network", func(w *world) { w.Network = netip.MustParsePrefix("10.0.0.2/31") }, []string{"root@a: the host has no IPv4 address in 10.0.0.2/31"}},
-		{"unsaved firewalld rules", func(w *world) { w.a.firewall, w.a.unsavedRules = "firewalld", true }, []string{"could block SSH"}},
+		{"unsaved firewalld rules", func(w *world) {
+			w.a.firewall = "firewalld"
+			w.a.unsavedRules = true
+		}, []string{"could block SSH"}},
 		{"another cluster's node", func(w *world) { w.enroll(w.a, w.c); w.c.report.Member.CA = []byte("other") }, []string{"root@c: the host is a node of another cluster"}},
 		{"another cluster than the named context", func(w *world) { w.enroll(w.a); w.Context = "prod"; w.addContext("prod", "other") }, []string{"another cluster than the context prod"}},
 		{"only new hosts of a known cluster", func(w *world) { w.addContext("default", "ours") }, []string{"refusing to create a second one"}},
-		{"only a host that lost its data", func(w *world) { w.hosts, w.a.report.Join = w.hosts[:1], []string{"10.0.0.2:7373"} }, []string{"refusing to create a second one"}},
-		{"removed nodes", func(w *world) { w.enroll(w.hosts...); w.a.report.Member.Removed, w.nodes = true, w.nodes[1:2] }, []string{"node a was removed", "node c was removed"}},
+		{"only a host that lost its data", func(w *world) {
+			w.hosts = w.hosts[:1]
+			w.a.report.Join = []string{"10.0.0.2:7373"}
+		}, []string{"refusing to create a second one"}},
+		{"removed nodes", func(w *world) {
+			w.enroll(w.hosts...)
+			w.a.report.Member.Removed = true
+			w.nodes = w.nodes[1:2]
+		}, []string{"node a was removed", "node c was removed"}},
 		{"names of other nodes", func(w *world) {
 			w.enroll(w.a)
 			w.nodes = append(w.nodes, node{name: "b", ready: true}, node{name: "c", advertise: netip.AddrPortFrom(private(8), 7373)})
 		}, []string{"root@b: the cluster already has a node named b", "at 10.0.0.9, which is down"}},
 		{"flags that contradict the cluster", func(w *world) {
 			w.enroll(w.a)
-			w.Encrypt, w.Ranges.Pods, w.b.settings[settingServices] = new(true), netip.MustParsePrefix("172.24.0.0/14"), "172.28.0.0/16"
+			w.Encrypt = new(true)
+			w.Ranges.Pods = netip.MustParsePrefix("172.24.0.0/14")
+			w.b.settings[settingServices] = "172.28.0.0/16"
 		}, []string{"--encrypt-pods is true", "--pod-cidr is 172.24.0.0/14", "root@b: SKEIN_SERVICE_CIDR is 172.28.0.0/16"}},
 	})
 }

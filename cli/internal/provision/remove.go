@@ -109,7 +109,8 @@ func listNodes(ctx context.Context, cluster *client.Cluster) ([]node, error) {
 
 // findNode connects to the host's own cluster, whichever context is current, and looks up its node.
 func (m *removal) findNode(ctx context.Context) error {
-	h, member := m.host, m.host.member()
+	h := m.host
+	member := m.host.member()
 	if member == nil && h.active() {
 		return clierr.Join(checkReport(h))
 	}
@@ -136,7 +137,8 @@ func (m *removal) findNode(ctx context.Context) error {
 	if !ok || n.key != member.Key {
 		return nil
 	}
-	m.node, m.others = n, slices.DeleteFunc(nodes, func(other node) bool { return other.name == n.name })
+	m.node = n
+	m.others = slices.DeleteFunc(nodes, func(other node) bool { return other.name == n.name })
 	if m.last() && !m.opt.Force {
 		return &clierr.Failure{
 			Message: fmt.Sprintf("node %s is the only node in the cluster; nothing was changed", n.name),
@@ -175,7 +177,8 @@ func (m *removal) useAnotherNode(ctx context.Context) (err error) {
 		return clierr.Failed(`open the API port of another node, and run "skein cluster up" with its host`,
 			"the context %s uses node %s, and this computer cannot reach any other node; nothing was changed", m.context.GetName(), m.node.name)
 	}
-	m.context, m.moved = proto.CloneOf(m.context), true
+	m.context = proto.CloneOf(m.context)
+	m.moved = true
 	m.context.Server = reached[0]
 	m.cluster, err = client.Dial(client.Target{ClientContext: m.context}, "skein cluster rm")
 	return err

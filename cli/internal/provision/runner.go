@@ -43,7 +43,8 @@ func newRunner(s *cmdutil.Session, opt Options, destinations []string) (*runner,
 	var errs []error
 	for _, text := range destinations {
 		dest, err := sshshell.ParseDestination(text)
-		r.hosts, errs = append(r.hosts, &host{label: strings.TrimPrefix(text, "ssh://"), dest: dest}), append(errs, err)
+		r.hosts = append(r.hosts, &host{label: strings.TrimPrefix(text, "ssh://"), dest: dest})
+		errs = append(errs, err)
 	}
 	return r, clierr.Join(errs)
 }

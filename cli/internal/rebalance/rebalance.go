@@ -65,12 +65,14 @@ func (p *progress) follow(ctx context.Context, cluster *client.Cluster, req *ske
 
 func (p *progress) print(m *skeinv1.RebalanceResponse) {
 	p.counts[m.GetState()]++
-	w, text := p.session.Text(), "pod "+m.GetPod()+" from "+m.GetFrom()+" to "+m.GetTo()
+	w := p.session.Text()
+	text := "pod " + m.GetPod() + " from " + m.GetFrom() + " to " + m.GetTo()
 	switch m.GetState() {
 	case "planned":
 		text = "would move " + text
 	case "started":
-		w, text = p.session.Stderr, "moving "+text
+		w = p.session.Stderr
+		text = "moving " + text
 	case "moved":
 		text = "moved " + text
 	case "failed":

@@ -204,7 +204,8 @@ func (r *Release) add(ctx context.Context, src source, name, checksum string) er
 	if r.Version != "" && f.Version != r.Version {
 		return clierr.Usage("delete the old files, or pass one file with --package", "%s has more than one version of skein: %s and %s", src, r.Version, f.Version)
 	}
-	r.Version, r.Files = f.Version, append(r.Files, f)
+	r.Version = f.Version
+	r.Files = append(r.Files, f)
 	return nil
 }
 

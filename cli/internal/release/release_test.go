@@ -46,7 +46,8 @@ func sum(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(tex
 func TestResolve(t *testing.T) {
 	t.Parallel()
 	const debName, armName = "skein_1.2.3.rc.1_amd64.deb", "skein-1.2.3-rc.1-linux-arm64.tar.gz"
-	amd, arm := deb("skein", "1.2.3~rc.1", "amd64"), archive("skein-1.2.3-rc.1-linux-arm64")
+	amd := deb("skein", "1.2.3~rc.1", "amd64")
+	arm := archive("skein-1.2.3-rc.1-linux-arm64")
 	sums := sum(amd) + "  " + debName + "\r\n" + sum(arm) + " *" + armName + "\n"
 	dir := t.TempDir()
 	for name, text := range map[string]string{

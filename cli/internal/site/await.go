@@ -36,7 +36,8 @@ const (
 func poll(ctx context.Context, w *wait.Waiter, req *skeinv1.CheckSitesRequest,
 	limit func(*skeinv1.CheckSitesResponse, *skeinv1.SiteReport, *skeinv1.SiteCheck) time.Duration,
 ) (*skeinv1.CheckSitesResponse, error) {
-	start, subject := w.Session.Now(), resource.FormatRef(req.GetIngresses()[0])
+	start := w.Session.Now()
+	subject := resource.FormatRef(req.GetIngresses()[0])
 	defer w.Progress.Done(subject, "")
 	for delay := minPoll; ; delay = min(delay*5/4, maxPoll) {
 		resp, err := checkSites(ctx, w.Session, req)
@@ -93,7 +94,8 @@ func (p *prober) await(ctx context.Context, w *wait.Waiter, out io.Writer, req *
 		}
 		r := resolve()
 		r.forwarded = forwarded[report.GetHost()]
-		r.report, r.cluster = report, resp
+		r.report = report
+		r.cluster = resp
 		if !isName(report.GetHost()) {
 			return &skeinv1.SiteCheck{Result: ok, Hint: r.recordHint()}
 		}
@@ -128,7 +130,8 @@ func (p *prober) await(ctx context.Context, w *wait.Waiter, out io.Writer, req *
 	s := w.Session
 	var failures []error
 	for _, report := range resp.GetSites() {
-		url, cause := report.GetUrl(), worst(report.GetChecks())
+		url := report.GetUrl()
+		cause := worst(report.GetChecks())
 		deferred := cause.GetResult() >= pending && awaitsDNS(resp, report, cause)
 		if cause.GetResult() >= pending && !deferred && !w.Disabled {
 			failures = append(failures, failure(report, cause))
@@ -209,7 +212,8 @@ func Announce(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) {
 	}
 	var lines []string
 	for _, report := range resp.GetSites() {
-		line, cause := "serving "+report.GetUrl(), worst(report.GetChecks())
+		line := "serving " + report.GetUrl()
+		cause := worst(report.GetChecks())
 		if cause.GetResult() >= pending {
 			line = strings.TrimSuffix(state(report.GetUrl(), cause), ".")
 		}

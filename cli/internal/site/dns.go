@@ -56,7 +56,8 @@ func (r *resolution) unknownAddrs(addrs []netip.Addr) []netip.Addr {
 
 // check returns the DNS check, which shows whether the host name points to the router.
 func (r *resolution) check() *skeinv1.SiteCheck {
-	remote, unknown := parseAddrs(r.report.GetResolved()), r.unknownAddrs(r.local)
+	remote := parseAddrs(r.report.GetResolved())
+	unknown := r.unknownAddrs(r.local)
 	var check *skeinv1.SiteCheck
 	switch {
 	case len(r.local) == 0 && len(remote) > 0:
@@ -112,7 +113,8 @@ func (r *resolution) describe(unknown []netip.Addr) string {
 
 // recordHint returns a hint with the DNS records that would point the host name to the router.
 func (r *resolution) recordHint() string {
-	host, addrs := r.report.GetHost(), parseAddrs(r.cluster.GetAddresses())
+	host := r.report.GetHost()
+	addrs := parseAddrs(r.cluster.GetAddresses())
 	switch {
 	case r.report.GetDnsZone() != "":
 		return "the cluster manages DNS zone " + r.report.GetDnsZone() + "; if its records are correct, this computer has cached an earlier answer, " +

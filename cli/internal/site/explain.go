@@ -73,10 +73,12 @@ func (p *prober) explain(ctx context.Context, resp *skeinv1.CheckSitesResponse, 
 	e := &Explanation{Findings: []Finding{}, states: map[string]string{}}
 	overall := worst(slices.Concat(checks...))
 	for i, report := range resp.GetSites() {
-		url, cause := report.GetUrl(), worst(checks[i])
+		url := report.GetUrl()
+		cause := worst(checks[i])
 		e.states[url] = summarize(url, checks[i])
 		if cause == overall {
-			e.State, e.Result = e.states[url], resultName(cause)
+			e.State = e.states[url]
+			e.Result = resultName(cause)
 		}
 		for _, c := range checks[i] {
 			e.Findings = append(e.Findings, Finding{

@@ -71,7 +71,8 @@ func (p *prober) complete(ctx context.Context, cluster *skeinv1.CheckSitesRespon
 		bypass := *u
 		bypass.Host = u.Hostname()
 		request = p.request(ctx, report, &bypass, direct[0])
-		request.Summary, request.Result = "bypassing DNS, "+request.GetSummary(), min(request.GetResult(), warning)
+		request.Summary = "bypassing DNS, " + request.GetSummary()
+		request.Result = min(request.GetResult(), warning)
 	}
 	all := slices.Concat([]*skeinv1.SiteCheck{dns}, report.GetChecks(), closed, []*skeinv1.SiteCheck{request})
 	return slices.DeleteFunc(all, func(c *skeinv1.SiteCheck) bool { return c == nil })
@@ -89,7 +90,8 @@ func portOf(u *url.URL) string {
 // forward to the cluster.
 func (p *prober) connect(ctx context.Context, r *resolution, port string) (open []netip.Addr, closed []*skeinv1.SiteCheck) {
 	addrs := r.local[:min(len(r.local), maxProbed)]
-	errs, forwards := make([]error, len(addrs)), make([]bool, len(addrs))
+	errs := make([]error, len(addrs))
+	forwards := make([]bool, len(addrs))
 	standard := port == "80" || port == "443"
 	var wg sync.WaitGroup
 	for i, addr := range addrs {

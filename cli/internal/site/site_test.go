@@ -97,7 +97,10 @@ func TestExplain(t *testing.T) {
 			result: "problem", want: []string{"the name does not resolve. Also, no rule."},
 		},
 		{
-			name: "hosts file", addrs: node1, change: func(r *skeinv1.SiteReport) { r.Acme, r.Resolved = true, []string{stranger} },
+			name: "hosts file", addrs: node1, change: func(r *skeinv1.SiteReport) {
+				r.Acme = true
+				r.Resolved = []string{stranger}
+			},
 			result: "warning", want: []string{"In the cluster, the name resolves to 203.0.113.9."},
 		},
 		{

@@ -98,7 +98,8 @@ func (s *IngressSpec) SetPath(host string, path IngressPath) {
 func (s *IngressSpec) AddTLS(host, secret string) {
 	i := slices.IndexFunc(s.TLS, func(entry IngressTLS) bool { return entry.SecretName == secret })
 	if i < 0 {
-		i, s.TLS = len(s.TLS), append(s.TLS, IngressTLS{SecretName: secret})
+		i = len(s.TLS)
+		s.TLS = append(s.TLS, IngressTLS{SecretName: secret})
 	}
 	if host != "" && !slices.Contains(s.TLS[i].Hosts, host) {
 		s.TLS[i].Hosts = append(s.TLS[i].Hosts, host)

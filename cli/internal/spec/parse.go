@@ -110,7 +110,8 @@ func ParseVolume(text string) (v MountedVolume, err error) {
 	case !path.IsAbs(v.Path) || path.Clean(v.Path) == "/":
 		return v, clierr.Usage(form, "--volume %q: the mount path must be absolute and cannot be /", text)
 	}
-	v.Claim, v.Path = name, path.Clean(v.Path)
+	v.Claim = name
+	v.Path = path.Clean(v.Path)
 	_, modes, _ := strings.Cut(rest, ":")
 	for _, option := range append(strings.Split(modes, ":"), strings.Split(options, ",")...) {
 		key, value, _ := strings.Cut(option, "=")

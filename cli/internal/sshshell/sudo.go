@@ -23,9 +23,11 @@ func (s *Shell) BecomeRoot(ctx context.Context, password PasswordFunc) error {
 	if err != nil || uid == "0" {
 		return err
 	}
-	options, hint := "-n", "run the command in a terminal to enter the password, log in as root, or allow sudo without a password (NOPASSWD)"
+	options := "-n"
+	hint := "run the command in a terminal to enter the password, log in as root, or allow sudo without a password (NOPASSWD)"
 	if password != nil {
-		options, hint = "-S -p "+Quote(s.marker+" password\n"), "log in as root, or as a user who may run any command with sudo"
+		options = "-S -p " + Quote(s.marker+" password\n")
+		hint = "log in as root, or as a user who may run any command with sudo"
 	}
 	line := fmt.Sprintf("exec sudo %s sh -c %s 2>&1", options, Quote(s.greeting()))
 	for attempt := 0; ; attempt++ {

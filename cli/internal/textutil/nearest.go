@@ -3,10 +3,12 @@ package textutil
 // Nearest returns the word closest to a mistyped one, or "" if none is close. The edit distance may
 // be at most a third of the length of the mistyped word, or one if that word is short.
 func Nearest(typed string, words []string) string {
-	best, limit := "", max(1, len(typed)/3)
+	best := ""
+	limit := max(1, len(typed)/3)
 	for _, word := range words {
 		if d := distance(typed, word); d <= limit && d < len(word) && (best == "" || d < limit) {
-			best, limit = word, d
+			best = word
+			limit = d
 		}
 	}
 	return best

@@ -77,7 +77,8 @@ func PushArchive(s *cmdutil.Session, c *cli.Context, start *skeinv1.PushStart, a
 		return err
 	}
 	defer func() { _ = stream.Close() }()
-	start.Entries, start.Namespace = entries, cmp.Or(start.GetNamespace(), cluster.Namespace)
+	start.Entries = entries
+	start.Namespace = cmp.Or(start.GetNamespace(), cluster.Namespace)
 	if err := stream.Send(&skeinv1.PushImageRequest{Message: &skeinv1.PushImageRequest_Start{Start: start}}); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
@@ -147,7 +148,8 @@ func save(ctx context.Context, ref string, w io.Writer) error {
 		}
 		cmd := exec.CommandContext(ctx, programPath, "save", ref)
 		var stderr bytes.Buffer
-		cmd.Stdout, cmd.Stderr = w, &stderr
+		cmd.Stdout = w
+		cmd.Stderr = &stderr
 		if err := cmd.Run(); err != nil {
 			return clierr.Failed("use -f to specify an image archive instead", "%s save %s: %s", program, ref, textutil.Sanitize(firstLine(stderr.String())))
 		}
@@ -199,7 +201,8 @@ func listEntries(archive io.ReadSeeker) ([]*skeinv1.PushEntry, error) {
 		out = append(out, e)
 		switch h.Typeflag {
 		case tar.TypeSymlink, tar.TypeLink:
-			e.Link, e.Symbolic = h.Linkname, h.Typeflag == tar.TypeSymlink
+			e.Link = h.Linkname
+			e.Symbolic = h.Typeflag == tar.TypeSymlink
 			return nil
 		case tar.TypeReg:
 		default:
@@ -212,7 +215,9 @@ func listEntries(archive io.ReadSeeker) ([]*skeinv1.PushEntry, error) {
 			w = io.MultiWriter(sum, &data)
 		}
 		n, err := io.Copy(w, r)
-		e.Size, e.Digest, e.Data = n, fmt.Sprintf("sha256:%x", sum.Sum(nil)), data.Bytes()
+		e.Size = n
+		e.Digest = fmt.Sprintf("sha256:%x", sum.Sum(nil))
+		e.Data = data.Bytes()
 		return err
 	})
 	return out, err

@@ -96,7 +96,8 @@ func (w *Writer) Add(name string, h *tar.Header, content io.Reader) error {
 	if err := w.prepare(name, h.Typeflag == tar.TypeDir); err != nil {
 		return err
 	}
-	out, e := storedHeader(name, h), entry{kind: h.Typeflag}
+	out := storedHeader(name, h)
+	e := entry{kind: h.Typeflag}
 	switch h.Typeflag {
 	case tar.TypeDir:
 		out.Name += "/"
@@ -113,9 +114,13 @@ func (w *Writer) Add(name string, h *tar.Header, content io.Reader) error {
 		case target.special != nil: // the format has hard links only between regular files
 			return w.Add(name, target.special, nil)
 		}
-		out.Linkname, e = path.Join(dataDir, h.Linkname), target
+		out.Linkname = path.Join(dataDir, h.Linkname)
+		e = target
 	case tar.TypeSymlink, tar.TypeFifo, tar.TypeChar, tar.TypeBlock:
-		out.Linkname, out.Devmajor, out.Devminor, e.special = h.Linkname, h.Devmajor, h.Devminor, out
+		out.Linkname = h.Linkname
+		out.Devmajor = h.Devmajor
+		out.Devminor = h.Devminor
+		e.special = out
 	default:
 		return fmt.Errorf("%q has the unsupported type %q", name, h.Typeflag)
 	}

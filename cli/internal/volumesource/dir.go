@@ -131,7 +131,8 @@ func (d *localDir) addFile(file, name string, info fs.FileInfo, add addFunc) (er
 	if id := d.before[name]; id.linked {
 		if first, seen := d.linked[id.inode]; seen {
 			d.meter.done += h.Size
-			h.Typeflag, h.Linkname = tar.TypeLink, first
+			h.Typeflag = tar.TypeLink
+			h.Linkname = first
 			return add(name, h, nil)
 		}
 		d.linked[id.inode] = name

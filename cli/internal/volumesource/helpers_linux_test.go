@@ -79,13 +79,21 @@ func makeTar(t testing.TB, entries ...string) []byte {
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)
 	for _, e := range entries {
-		h, content := &tar.Header{Mode: 0o755, Uid: os.Getuid(), Gid: os.Getgid(), Name: e, Typeflag: tar.TypeDir}, ""
+		h := &tar.Header{Mode: 0o755, Uid: os.Getuid(), Gid: os.Getgid(), Name: e, Typeflag: tar.TypeDir}
+		content := ""
 		if name, to, ok := strings.Cut(e, "->"); ok {
-			h.Name, h.Linkname, h.Typeflag = name, to, tar.TypeSymlink
+			h.Name = name
+			h.Linkname = to
+			h.Typeflag = tar.TypeSymlink
 		} else if name, to, ok := strings.Cut(e, "=>"); ok {
-			h.Name, h.Linkname, h.Typeflag = name, to, tar.TypeLink
+			h.Name = name
+			h.Linkname = to
+			h.Typeflag = tar.TypeLink
 		} else if name, text, ok := strings.Cut(e, "="); ok {
-			h.Name, h.Size, h.Typeflag, content = name, int64(len(text)), tar.TypeReg, text
+			h.Name = name
+			h.Size = int64(len(text))
+			h.Typeflag = tar.TypeReg
+			content = text
 		}
 		if err := w.WriteHeader(h); err != nil {
 			t.Fatal(err)

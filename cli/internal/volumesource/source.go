@@ -41,14 +41,16 @@ type Source struct {
 // Parse returns the source that text names: "-", an ssh URL, a directory or a tar archive.
 func Parse(text string, opt Options) (*Source, error) {
 	s := &Source{opt: opt}
-	isTar, isRemote := true, strings.HasPrefix(text, sshScheme)
+	isTar := true
+	isRemote := strings.HasPrefix(text, sshScheme)
 	switch info, err := os.Stat(text); {
 	case isRemote:
 		remote, err := parseRemote(text)
 		if err != nil {
 			return nil, clierr.Usage("use ssh://[USER@]HOST[:PORT]/PATH", "invalid source %q: %v", text, err)
 		}
-		isTar, s.read = false, func(ctx context.Context, add addFunc) error { return remote.read(ctx, &s.opt, add) }
+		isTar = false
+		s.read = func(ctx context.Context, add addFunc) error { return remote.read(ctx, &s.opt, add) }
 	case text == "-":
 		s.read = func(_ context.Context, add addFunc) error { return readArchive(opt.Stdin, &s.opt, add) }
 	case err != nil:
@@ -58,7 +60,8 @@ func Parse(text string, opt Options) (*Source, error) {
 		}
 		return nil, f
 	case info.IsDir():
-		isTar, s.read = false, func(ctx context.Context, add addFunc) error { return readDir(ctx, text, &s.opt, add) }
+		isTar = false
+		s.read = func(ctx context.Context, add addFunc) error { return readDir(ctx, text, &s.opt, add) }
 	default:
 		s.read = func(_ context.Context, add addFunc) error { return readArchiveFile(text, &s.opt, add) }
 	}

@@ -77,7 +77,8 @@ func (r *remote) read(ctx context.Context, opt *Options, add addFunc) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "ssh", r.args(opt.Sudo)...)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(r.script()), opt.Stderr
+	cmd.Stdin = strings.NewReader(r.script())
+	cmd.Stderr = opt.Stderr
 	cmd.WaitDelay = time.Second // a master connection may keep stderr open
 	out, err := cmd.StdoutPipe()
 	if err != nil {

@@ -214,7 +214,8 @@ func (l *layout) add(name string, h *tar.Header) {
 		name = path.Dir(name)
 	}
 	if !l.begun {
-		l.dir, l.begun = name, true
+		l.dir = name
+		l.begun = true
 	}
 	for l.dir != "." && name != l.dir && !strings.HasPrefix(name, l.dir+"/") {
 		l.dir = path.Dir(l.dir)

@@ -23,7 +23,10 @@ const reconnectTimeout = 30 * time.Second
 func Reconnect(ctx context.Context, s *cmdutil.Session, run func(ctx context.Context, alive func()) error) error {
 	lostAt := time.Time{} // when the stream broke
 	for backoff := cmdutil.InitialBackoff; ; backoff = min(2*backoff, cmdutil.MaxBackoff) {
-		err := run(ctx, func() { lostAt, backoff = time.Time{}, cmdutil.InitialBackoff })
+		err := run(ctx, func() {
+			lostAt = time.Time{}
+			backoff = cmdutil.InitialBackoff
+		})
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

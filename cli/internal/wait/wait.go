@@ -96,7 +96,8 @@ func (w *Waiter) All(ctx context.Context, objects []*skeinv1.Applied, gone bool)
 	if w.Disabled {
 		return nil
 	}
-	w.namespaces, w.deleting = map[string]string{}, gone
+	w.namespaces = map[string]string{}
+	w.deleting = gone
 	var awaited []*skeinv1.Applied
 	for _, object := range objects {
 		w.namespaces[resource.FormatRef(object.GetObject())] = object.GetObject().GetNamespace()
@@ -158,7 +159,8 @@ func (w *Waiter) Follow(ctx context.Context, subject string, deadline time.Time,
 			var outcome *skeinv1.AwaitResponse
 			outcome, err = w.show(subject, trackingStream{stream, &accepted})
 			if outcome != nil {
-				last, outcome.Hint = outcome.GetSummary(), w.qualify(subject, outcome.GetHint())
+				last = outcome.GetSummary()
+				outcome.Hint = w.qualify(subject, outcome.GetHint())
 				return verdict(subject, outcome)
 			}
 			if err == nil {

@@ -16,7 +16,8 @@ func TestEachLimitsConcurrency(t *testing.T) {
 		const serverLimit, stuck = 256, 300
 		w := &Waiter{Session: &cmdutil.Session{Now: time.Now}, Timeout: time.Minute}
 		var open atomic.Int32
-		late, start := errors.New("late"), time.Now()
+		late := errors.New("late")
+		start := time.Now()
 		errs := w.Each(1000, func(i int, deadline time.Time) error {
 			defer open.Add(-1)
 			if open.Add(1) > serverLimit {

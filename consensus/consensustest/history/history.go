@@ -128,7 +128,8 @@ func response(out any) Response { return out.(Response) }
 var model = porcupine.Model{
 	Init: func() any { return Absent },
 	Step: func(state, input, output any) (bool, any) {
-		in, out := request(input), response(output)
+		in := request(input)
+		out := response(output)
 		if in.Kind == Read {
 			return out.Value == state, state
 		}
@@ -155,7 +156,8 @@ func formatOps(ops []porcupine.Operation) string {
 	}
 	var out strings.Builder
 	for _, op := range ops {
-		in, got := request(op.Input), response(op.Output)
+		in := request(op.Input)
+		got := response(op.Output)
 		end := fmt.Sprint(op.Return)
 		if got.Outcome == Unknown {
 			end = "?"

@@ -35,7 +35,10 @@ func NewStream(name string, agreed *Agreement) *Stream {
 // Begin sets the rows that the follower already has as of the given index and store ID, and the
 // Agreement to use from now on.
 func (s *Stream) Begin(rows []*state.Row, index uint64, epoch string, agreed *Agreement) {
-	s.index, s.epoch, s.started, s.agreed = index, epoch, false, agreed
+	s.index = index
+	s.epoch = epoch
+	s.started = false
+	s.agreed = agreed
 	clear(s.rows)
 	for _, row := range rows {
 		s.rows[row.Key] = row
@@ -85,7 +88,8 @@ func (s *Stream) Observe(b state.Batch) error {
 		}
 		s.rows[row.Key] = row
 	}
-	s.index, s.epoch = b.Index, b.StoreID
+	s.index = b.Index
+	s.epoch = b.StoreID
 	if s.agreed != nil {
 		problems = append(problems, s.agreed.Compare(s.name, s.epoch, s.index, s.rows))
 	}

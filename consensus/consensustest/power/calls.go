@@ -81,7 +81,8 @@ func (t *tracer) syncCall(pid int, args [6]uint64) (*call, error) {
 	if err != nil || path == "" {
 		return nil, err
 	}
-	n, seq := t.disk.find(path), t.disk.seq
+	n := t.disk.find(path)
+	seq := t.disk.seq
 	if n == nil {
 		return nil, fmt.Errorf("sync of unknown file %s", path)
 	}
@@ -152,7 +153,8 @@ func (t *tracer) dirCall(pid int, number uint64, args [6]uint64) (*call, error) 
 	if err != nil || path == "" {
 		return nil, err
 	}
-	dir, name := filepath.Dir(path), filepath.Base(path)
+	dir := filepath.Dir(path)
+	name := filepath.Base(path)
 	c := &call{path: path}
 	switch number {
 	case unix.SYS_OPENAT:

@@ -137,7 +137,8 @@ func (a *API) listFloatingIPs(w http.ResponseWriter, r *http.Request) {
 func (a *API) listServers(w http.ResponseWriter, r *http.Request) {
 	all := []object{}
 	for i, s := range a.project.Servers {
-		public, private := object{"ipv4": nil, "ipv6": nil}, []object{}
+		public := object{"ipv4": nil, "ipv6": nil}
+		private := []object{}
 		if s.PublicIP != "" {
 			public["ipv4"] = object{"ip": s.PublicIP}
 		}
@@ -172,7 +173,8 @@ func (a *API) assign(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusLocked, "locked")
 	default:
 		action := object{"id": len(a.actions) + 1, "command": "assign_floating_ip", "status": "running"}
-		a.actions, p.FloatingIPs[id-1].locked = append(a.actions, action), true
+		a.actions = append(a.actions, action)
+		p.FloatingIPs[id-1].locked = true
 		p.Assignments++
 		time.AfterFunc(p.Delay, func() { a.finish(action, id-1, body.Server) })
 		reply(w, http.StatusCreated, object{"action": action})
@@ -182,14 +184,17 @@ func (a *API) assign(w http.ResponseWriter, r *http.Request) {
 func (a *API) finish(action object, index, server int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	p, ip := &a.project, &a.project.FloatingIPs[index]
+	p := &a.project
+	ip := &a.project.FloatingIPs[index]
 	ip.locked = false
 	if p.FailActions {
-		action["status"], action["error"] = "error", object{"code": "action_failed", "message": "Action failed"}
+		action["status"] = "error"
+		action["error"] = object{"code": "action_failed", "message": "Action failed"}
 		return
 	}
 
-	action["status"], ip.Server = "success", server
+	action["status"] = "success"
+	ip.Server = server
 	if p.Moved != nil {
 		p.Moved(ip.IP, p.Servers[server-1])
 	}

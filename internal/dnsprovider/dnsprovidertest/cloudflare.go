@@ -30,7 +30,9 @@ type CloudflareRecord struct {
 // NewCloudflare returns a mock with one empty zone.
 func NewCloudflare(zone, token string) *Cloudflare {
 	c := &Cloudflare{zone: zone, zoneID: rand.Text()}
-	c.mux, c.token, c.failure = http.NewServeMux(), token, cloudflareFailure
+	c.mux = http.NewServeMux()
+	c.token = token
+	c.failure = cloudflareFailure
 	c.mux.HandleFunc("GET /zones", c.listZones)
 	for pattern, handle := range map[string]http.HandlerFunc{
 		"GET /zones/{zone}/dns_records": c.list, "POST /zones/{zone}/dns_records": c.create,
@@ -66,7 +68,8 @@ func (c *Cloudflare) Records() []CloudflareRecord {
 func (c *Cloudflare) RecreateZone() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.zoneID, c.records = rand.Text(), nil
+	c.zoneID = rand.Text()
+	c.records = nil
 }
 
 func cloudflareError(w http.ResponseWriter, status, code int, message string) {

@@ -48,7 +48,9 @@ type hetznerAction struct {
 // NewHetzner returns a mock with one empty zone.
 func NewHetzner(zone, token string) *Hetzner {
 	h := &Hetzner{zone: zone, polls: 1}
-	h.mux, h.token, h.failure = http.NewServeMux(), token, hetznerFailure
+	h.mux = http.NewServeMux()
+	h.token = token
+	h.failure = hetznerFailure
 	h.mux.HandleFunc("GET /actions", h.listActions)
 	for pattern, handle := range map[string]http.HandlerFunc{
 		"GET /zones/{zone}": h.getZone, "GET /zones/{zone}/rrsets": h.list, "POST /zones/{zone}/rrsets/{name}/{type}/actions/{command}": h.act,
@@ -68,7 +70,8 @@ func NewHetzner(zone, token string) *Hetzner {
 func (h *Hetzner) SetActions(polls int, fail bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.polls, h.failAction = polls, fail
+	h.polls = polls
+	h.failAction = fail
 }
 
 // Add stores a record as the zone's owner would. The name is relative to the zone, and the value is
@@ -181,7 +184,8 @@ func (h *Hetzner) listActions(w http.ResponseWriter, r *http.Request) {
 			a.Status = "success"
 			a.apply()
 		} else if a.polls == 0 {
-			a.Status, a.Error = "error", object{"code": "action_failed", "message": "the action failed"}
+			a.Status = "error"
+			a.Error = object{"code": "action_failed", "message": "the action failed"}
 		}
 		found = append(found, a)
 	}

@@ -35,7 +35,8 @@ func (a *API) SetToken(token string) {
 func (a *API) FailAfter(n, status int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.skip, a.status = n, status
+	a.skip = n
+	a.status = status
 }
 
 // Requests returns the number of requests so far.

@@ -85,7 +85,8 @@ func (c *cloudflare) update(ctx context.Context, change dnsprovider.Change) erro
 	}
 	stored = slices.DeleteFunc(stored, func(r cloudflareRecord) bool { return r.Type != string(change.Type) })
 	// If the zone's owner has put the name behind Cloudflare's proxy, new values go there too.
-	proxied, ttl := slices.ContainsFunc(stored, func(r cloudflareRecord) bool { return r.Proxied }), seconds(change.TTL)
+	proxied := slices.ContainsFunc(stored, func(r cloudflareRecord) bool { return r.Proxied })
+	ttl := seconds(change.TTL)
 	if proxied {
 		ttl = cloudflareAuto
 	}

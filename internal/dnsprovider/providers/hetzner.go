@@ -96,7 +96,8 @@ func (h *hetzner) update(ctx context.Context, change dnsprovider.Change) error {
 		return err
 	}
 	target := &hcloud.ZoneRRSet{Zone: h.zone, Name: h.relative(change.Name), Type: hcloud.ZoneRRSetType(change.Type)}
-	missing, ttl := slices.Clone(change.Add), seconds(change.TTL)
+	missing := slices.Clone(change.Add)
+	ttl := seconds(change.TTL)
 	var add, remove []hcloud.ZoneRRSetRecord
 	otherTTL := false
 	for _, set := range sets {

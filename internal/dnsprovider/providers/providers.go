@@ -102,7 +102,8 @@ func (p *provider) Get(ctx context.Context, name string) ([]dnsprovider.RecordSe
 		set := dnsprovider.RecordSet{Type: typ}
 		for _, r := range records {
 			if r.typ == typ {
-				set.TTL, set.Values = max(set.TTL, r.ttl), append(set.Values, r.value)
+				set.TTL = max(set.TTL, r.ttl)
+				set.Values = append(set.Values, r.value)
 			}
 		}
 
@@ -119,7 +120,8 @@ func (p *provider) Update(ctx context.Context, change dnsprovider.Change) error 
 		return err
 	}
 	change.Add = slices.DeleteFunc(distinct(change.Add), func(v string) bool { return slices.Contains(change.Remove, v) })
-	change.Remove, change.TTL = distinct(change.Remove), max(change.TTL, dnsprovider.MinTTL(p.cfg.Type))
+	change.Remove = distinct(change.Remove)
+	change.TTL = max(change.TTL, dnsprovider.MinTTL(p.cfg.Type))
 	if len(change.Add)+len(change.Remove) == 0 {
 		return nil
 	}

@@ -41,9 +41,11 @@ func unquoteTXT(data string) string {
 			quoted = !quoted
 		case c == '\\' && i+1 < len(data):
 			if n, err := strconv.ParseUint(data[i+1:min(i+4, len(data))], 10, 8); err == nil && i+3 < len(data) {
-				text, i = append(text, byte(n)), i+3
+				text = append(text, byte(n))
+				i += 3
 			} else {
-				text, i = append(text, data[i+1]), i+1
+				text = append(text, data[i+1])
+				i++
 			}
 		case quoted || c != ' ':
 			text = append(text, c)

@@ -64,7 +64,8 @@ func StartMinIO(t *testing.T) *Server {
 	if err != nil {
 		t.Fatalf("minio, from the conda-forge package minio-server, is required: %v", err)
 	}
-	dir, address := t.TempDir(), net.JoinHostPort("127.0.0.1", freePorts(t, 1)[0])
+	dir := t.TempDir()
+	address := net.JoinHostPort("127.0.0.1", freePorts(t, 1)[0])
 	cmd := exec.CommandContext(t.Context(), program, "server", "--address", address, filepath.Join(dir, "data"))
 	cmd.Env = []string{"HOME=" + dir, "MINIO_ROOT_USER=" + AccessKey, "MINIO_ROOT_PASSWORD=" + SecretKey, "MINIO_BROWSER=off", "MINIO_UPDATE=off"}
 	return run(t, cmd, address)
@@ -74,7 +75,8 @@ func StartMinIO(t *testing.T) *Server {
 func run(t *testing.T, cmd *exec.Cmd, address string) *Server {
 	t.Helper()
 	var output strings.Builder
-	cmd.Stdout, cmd.Stderr = &output, &output
+	cmd.Stdout = &output
+	cmd.Stderr = &output
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

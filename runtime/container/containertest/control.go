@@ -94,7 +94,8 @@ func (d *Driver) Logs(ctx context.Context, id container.ID, opt container.LogOpt
 	if b == nil {
 		return fmt.Errorf("read logs of %s: %w", id, container.ErrNotFound)
 	}
-	sent, first := 0, true
+	sent := 0
+	first := true
 	for {
 		d.mu.Lock()
 		changed := d.changed
@@ -180,7 +181,8 @@ func (d *Driver) Usage(ctx context.Context, pods ...string) ([]container.Usage, 
 	for id, b := range d.instances {
 		if b.status.State == container.Running && (len(pods) == 0 || slices.Contains(pods, id.Pod)) {
 			u := b.proc.Usage
-			u.ID, u.At = id, time.Now()
+			u.ID = id
+			u.At = time.Now()
 			out = append(out, u)
 		}
 	}

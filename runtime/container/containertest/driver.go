@@ -183,7 +183,9 @@ func (d *Driver) Start(ctx context.Context, spec container.Spec) error {
 	}
 	d.instances[spec.ID] = b
 	if l := d.leases[spec.ID.Pod]; l != nil && d.SinceBoot() >= l.kill {
-		p.Runs, p.Code = 0, exitKilled // the lease is enforced even on containers started after it expired
+		// The lease is enforced even on containers started after it expired.
+		p.Runs = 0
+		p.Code = exitKilled
 		b.status.LeaseLost = true
 	}
 	d.starts[spec.ID]++
@@ -222,8 +224,11 @@ func (d *Driver) exit(b *instance, code int, oom bool) {
 		b.timer.Stop()
 	}
 	delete(d.frozen, b.status.ID.Pod) // killing a container thaws its Pod
-	b.status.State, b.status.PID, b.status.FinishedAt = container.Exited, 0, d.now()
-	b.status.ExitCode, b.status.OOMKilled = code, oom
+	b.status.State = container.Exited
+	b.status.PID = 0
+	b.status.FinishedAt = d.now()
+	b.status.ExitCode = code
+	b.status.OOMKilled = oom
 	if code > 128 && code < 128+65 {
 		b.status.Signal = code - 128
 	}

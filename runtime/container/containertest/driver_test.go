@@ -26,11 +26,13 @@ func TestVirtualTime(t *testing.T) {
 				return Process{Runs: time.Hour, Code: 3, OOMKilled: true}
 			}
 		})
-		ctx, start := t.Context(), time.Now()
+		ctx := t.Context()
+		start := time.Now()
 		if err := d.Prepare(ctx, container.Sandbox{Pod: "p"}); err != nil {
 			t.Fatal(err)
 		}
-		slow, hour := container.ID{Pod: "p", Name: "slow"}, container.ID{Pod: "p", Name: "hour"}
+		slow := container.ID{Pod: "p", Name: "slow"}
+		hour := container.ID{Pod: "p", Name: "hour"}
 		for _, id := range []container.ID{hour, slow} {
 			if err := d.Start(ctx, container.Spec{ID: id}); err != nil {
 				t.Fatal(err)
@@ -58,8 +60,10 @@ func TestVirtualTime(t *testing.T) {
 
 func TestExitAndReboot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, ctx := New(RunForever), t.Context()
-		a, b := container.ID{Pod: "p", Name: "a"}, container.ID{Pod: "p", Name: "b"}
+		d := New(RunForever)
+		ctx := t.Context()
+		a := container.ID{Pod: "p", Name: "a"}
+		b := container.ID{Pod: "p", Name: "b"}
 		if err := errors.Join(d.Prepare(ctx, container.Sandbox{Pod: "p"}), d.Start(ctx, container.Spec{ID: a}), d.Start(ctx, container.Spec{ID: b})); err != nil {
 			t.Fatal(err)
 		}
@@ -79,7 +83,8 @@ func TestExitAndReboot(t *testing.T) {
 
 func TestFailedStartIsNotListed(t *testing.T) {
 	want := errors.New("no such file")
-	d, ctx := New(func(container.Spec) Process { return Process{Err: want} }), context.Background()
+	d := New(func(container.Spec) Process { return Process{Err: want} })
+	ctx := context.Background()
 	id := container.ID{Pod: "p", Name: "a"}
 	if err := d.Prepare(ctx, container.Sandbox{Pod: "p"}); err != nil {
 		t.Fatal(err)

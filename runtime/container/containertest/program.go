@@ -42,16 +42,22 @@ func Script(spec container.Spec) Process {
 		case "ignore":
 			p.Dial, p.WaitIdle = ignore(text)
 		case "sleep":
-			p.Runs, p.Output = Forever, append(p.Output, container.LogLine{Text: []byte("sleeping")})
+			p.Runs = Forever
+			p.Output = append(p.Output, container.LogLine{Text: []byte("sleeping")})
 			return p
 		case "lines":
-			p.Runs, p.Echo = Forever, true
+			p.Runs = Forever
+			p.Echo = true
 			return p
 		case "stubborn":
-			p.Runs, p.IgnoresSIGTERM, p.Output = Forever, true, append(p.Output, container.LogLine{Text: []byte("stubborn")})
+			p.Runs = Forever
+			p.IgnoresSIGTERM = true
+			p.Output = append(p.Output, container.LogLine{Text: []byte("stubborn")})
 			return p
 		case "heed":
-			p.Runs, p.IgnoresSIGTERM, p.Output = Forever, spec.StopSignal != text, append(p.Output, container.LogLine{Text: []byte("heeding")})
+			p.Runs = Forever
+			p.IgnoresSIGTERM = spec.StopSignal != text
+			p.Output = append(p.Output, container.LogLine{Text: []byte("heeding")})
 			return p
 		case "exit":
 			p.Code, _ = strconv.Atoi(text)
@@ -76,7 +82,8 @@ func split(args []string) [][]string {
 		if arg != ";" {
 			command = append(command, arg)
 		} else if len(command) > 0 {
-			out, command = append(out, command), nil
+			out = append(out, command)
+			command = nil
 		}
 	}
 	return out

@@ -93,7 +93,10 @@ func testAttach(p *harness) {
 }
 
 func testAttachOnce(p *harness) {
-	id := p.startSpec("pod", func(s *container.Spec) { s.Stdin, s.StdinOnce = true, true }, "lines")
+	id := p.startSpec("pod", func(s *container.Spec) {
+		s.Stdin = true
+		s.StdinOnce = true
+	}, "lines")
 	out := &matchWriter{}
 	code, err := p.Driver.Attach(p.ctx, id, container.AttachSpec{Stdin: strings.NewReader("one\n"), Stdout: out, Replay: true})
 	if err != nil || code != 0 || out.String() != "got one\n" {
@@ -112,7 +115,8 @@ func archive(p *harness, entries ...tar.Header) io.Reader {
 	w := tar.NewWriter(&b)
 	for _, h := range entries {
 		text := h.Uname // Uname carries the file content
-		h.Uname, h.Size = "", int64(len(text))
+		h.Uname = ""
+		h.Size = int64(len(text))
 		h.ModTime = time.Unix(1700000000, 0)
 		p.must(w.WriteHeader(&h))
 		_, err := io.WriteString(w, text)

@@ -53,7 +53,8 @@ func testNotAllowed(p *harness) {
 // testVolumes writes to an image volume in a read-only root.
 func testVolumes(p *harness) {
 	id := p.startSpec("pod", func(s *container.Spec) {
-		s.Security.ReadOnlyRoot, s.Volumes = true, []string{"/var/data", "/etc"}
+		s.Security.ReadOnlyRoot = true
+		s.Volumes = []string{"/var/data", "/etc"}
 	}, "sleep")
 	in := archive(p, tar.Header{Name: "a", Typeflag: tar.TypeReg, Mode: 0o600, Uname: "one"})
 	_, err := p.Driver.CopyIn(p.ctx, id, container.CopySpec{Path: "/var/data"}, in)
@@ -67,9 +68,12 @@ func testVolumes(p *harness) {
 // testSharePIDs restarts one of two containers that share a PID namespace.
 func testSharePIDs(p *harness) {
 	sandbox := p.sandbox("pod")
-	sandbox.SharePIDs, sandbox.Users = true, false // a shared PID namespace and a user namespace are mutually exclusive
+	// A shared PID namespace and a user namespace are mutually exclusive.
+	sandbox.SharePIDs = true
+	sandbox.Users = false
 	p.must(p.Driver.Prepare(p.ctx, sandbox))
-	longLived, shortLived := container.ID{Pod: "pod", Name: "stays"}, container.ID{Pod: "pod", Name: "ends"}
+	longLived := container.ID{Pod: "pod", Name: "stays"}
+	shortLived := container.ID{Pod: "pod", Name: "ends"}
 	p.must(p.Driver.Start(p.ctx, p.spec(longLived, "sleep")))
 	for shortLived.Attempt < 2 {
 		p.must(p.Driver.Start(p.ctx, p.spec(shortLived, "exit", "3")))
@@ -93,7 +97,9 @@ func testSharePIDs(p *harness) {
 
 func testHostPIDs(p *harness) {
 	sandbox := p.sandbox("pod")
-	sandbox.HostPIDs, sandbox.HostIPC, sandbox.Users = true, true, false
+	sandbox.HostPIDs = true
+	sandbox.HostIPC = true
+	sandbox.Users = false
 	p.must(p.Driver.Prepare(p.ctx, sandbox))
 	spec := p.spec(container.ID{Pod: "pod", Name: "c"}, "sleep")
 	if err := p.Driver.Start(p.ctx, spec); !errors.Is(err, container.ErrNotAllowed) {

@@ -15,7 +15,8 @@ import (
 // ends. It returns the mount point.
 func Mount(t testing.TB, kind string, options ...string) string {
 	t.Helper()
-	image, dir := filepath.Join(t.TempDir(), "image"), t.TempDir()
+	image := filepath.Join(t.TempDir(), "image")
+	dir := t.TempDir()
 	const size = 300 << 20 // the minimum for xfs
 	if err := errors.Join(os.WriteFile(image, nil, 0o600), os.Truncate(image, size)); err != nil {
 		t.Fatal(err)

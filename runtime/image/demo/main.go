@@ -23,7 +23,8 @@ import (
 )
 
 func main() {
-	ctx, stop := context.Background(), func() {}
+	ctx := context.Background()
+	stop := func() {}
 	if handlesSignals(os.Args[1:]) {
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGTERM, os.Interrupt)
 	}

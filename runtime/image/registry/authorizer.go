@@ -50,7 +50,8 @@ func newAuthorizer(host string, client *http.Client, header http.Header, getCred
 // that was redirected to another host.
 func (a *authorizer) Authorize(ctx context.Context, req *http.Request) error {
 	a.mu.Lock()
-	challenge, cred := a.challenge, a.cred
+	challenge := a.challenge
+	cred := a.cred
 	a.mu.Unlock()
 	if challenge == nil || req.URL.Host != a.host {
 		return nil
@@ -97,7 +98,8 @@ func (a *authorizer) AddResponses(ctx context.Context, responses []*http.Respons
 			return docker.ErrInvalidAuthorization
 		}
 		a.mu.Lock()
-		a.challenge, a.cred = &c, cred
+		a.challenge = &c
+		a.cred = cred
 		stale := strings.TrimPrefix(sent, "Bearer ")
 		for scope, t := range a.tokens {
 			if t.text == stale {

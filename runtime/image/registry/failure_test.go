@@ -388,7 +388,8 @@ func TestConfiguredDialTimeout(t *testing.T) {
 	full := blackholeAddr(t)
 	w.writeHosts(full, fmt.Sprintf("server = \"http://%s\"\ndial_timeout = \"50ms\"\n", full))
 	s := w.open(full + "/web:1")
-	s.retryFor, s.resolveTimeout = 0, 9*time.Second // Resolve gives up before the default dial timeout
+	s.retryFor = 0
+	s.resolveTimeout = 9 * time.Second // Resolve gives up before the default dial timeout
 	if _, err := s.Resolve(t.Context()); err == nil || !strings.Contains(err.Error(), "timeout") {
 		t.Errorf("got %v, want a dial timeout of 50 ms, not the default of 10 s", err)
 	}

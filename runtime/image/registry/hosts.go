@@ -53,7 +53,8 @@ func (h *host) session(i int) (*session, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for len(h.sessions) <= i {
-		n, registryHost := len(h.sessions), h.RegistryHost
+		n := len(h.sessions)
+		registryHost := h.RegistryHost
 		registryHost.Authorizer = newAuthorizer(h.Host, h.Client, h.Header, func(ctx context.Context) credential { return h.credential(ctx, n) })
 		e := &session{resolver: docker.NewResolver(docker.ResolverOptions{
 			Hosts:   func(string) ([]docker.RegistryHost, error) { return []docker.RegistryHost{registryHost}, nil },

@@ -113,7 +113,8 @@ func ParseKeys(data []byte) (Keys, error) {
 		}
 	}
 	slices.SortStableFunc(k.entries, func(a, b entry) int { return len(b.host+b.path) - len(a.host+a.path) })
-	k.helpers, k.store = map[string]string{}, doc.CredsStore
+	k.helpers = map[string]string{}
+	k.store = doc.CredsStore
 	for server, helper := range doc.CredHelpers {
 		host, _ := location(server)
 		k.helpers[host] = helper
@@ -127,7 +128,8 @@ func ParseKeys(data []byte) (Keys, error) {
 func (k Keys) WithoutHelpers() Keys { return Keys{entries: k.entries} }
 
 func (a login) entry() (entry, error) {
-	user, secret := a.Username, a.Password
+	user := a.Username
+	secret := a.Password
 	if user == "" && a.Auth != "" {
 		text, err := base64.StdEncoding.DecodeString(a.Auth)
 		if err != nil {
@@ -302,6 +304,8 @@ func (f *File) load() (Keys, error) {
 	if err != nil {
 		return Keys{}, fmt.Errorf("%s: %w", f.path, err)
 	}
-	f.modTime, f.size, f.keys = info.ModTime(), info.Size(), keys
+	f.modTime = info.ModTime()
+	f.size = info.Size()
+	f.keys = keys
 	return keys, nil
 }

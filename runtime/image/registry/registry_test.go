@@ -167,7 +167,8 @@ func TestBlobWithOffset(t *testing.T) {
 	for desc, tt := range tests {
 		t.Run(desc, func(t *testing.T) {
 			w := startRegistry(t)
-			d, data := w.layer(), layers(w)
+			d := w.layer()
+			data := layers(w)
 			var sent atomic.Int64
 			w.before = func(rw http.ResponseWriter, r *http.Request) bool {
 				c := &countingWriter{ResponseWriter: rw}

@@ -28,7 +28,8 @@ func (w *transportPolicy) addHost(h docker.RegistryHost, configured bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.allowed == nil {
-		w.allowed, w.plain = map[string]bool{}, map[string]bool{}
+		w.allowed = map[string]bool{}
+		w.plain = map[string]bool{}
 	}
 	addr := withPort(h.Host, h.Scheme)
 	w.allowed[addr] = w.allowed[addr] || configured

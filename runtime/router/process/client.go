@@ -81,7 +81,8 @@ func (c *client) enqueue(f frame, call *call) *call {
 		close(call.done)
 		return call
 	}
-	c.unsent, c.calls = append(c.unsent, f), append(c.calls, call)
+	c.unsent = append(c.unsent, f)
+	c.calls = append(c.calls, call)
 	c.queued.Notify()
 	return call
 }
@@ -107,7 +108,9 @@ func (c *client) hello(ctx context.Context) (*hello, []int, error) {
 		closeAll(call.fds)
 		return nil, nil, errors.New("the router sent an invalid response")
 	}
-	c.build, c.started, c.listeners = h.Build, h.Started, h.Listeners
+	c.build = h.Build
+	c.started = h.Started
+	c.listeners = h.Listeners
 	return h, call.fds, nil
 }
 
@@ -148,7 +151,8 @@ func (c *client) read(onEvent func(waiting []string)) {
 		call.err = errExited
 		close(call.done)
 	}
-	c.calls, c.unsent = nil, nil
+	c.calls = nil
+	c.unsent = nil
 	c.mu.Unlock()
 	close(c.done)
 	onEvent(nil)
@@ -166,7 +170,8 @@ func (c *client) receive(resp *response, fds []int) {
 		return
 	}
 	call := c.calls[0]
-	c.calls, c.silent = c.calls[1:], 0
+	c.calls = c.calls[1:]
+	c.silent = 0
 	call.resp = *resp
 	if resp.Error != "" {
 		call.err = errors.New(resp.Error)

@@ -49,7 +49,9 @@ func TestMain(m *testing.M) {
 		runAgent(os.Args[2], netip.MustParseAddrPort(os.Args[3]), netip.MustParseAddrPort(os.Args[4]))
 	case os.Getenv(isolatedEnv) == "":
 		cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), isolatedEnv+"=1"), os.Stdout, os.Stderr
+		cmd.Env = append(os.Environ(), isolatedEnv+"=1")
+		cmd.Stdout = os.Stdout
+		cmd.Stderr = os.Stderr
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 		if err := cmd.Run(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -85,7 +87,8 @@ var testRule = route.Rule{Path: "/", Type: route.Prefix, Namespace: "default", I
 
 func site(backend netip.AddrPort) *router.Update {
 	u := endpoints(backend)
-	u.Reset, u.Hosts = true, map[string]*router.Host{testHost: {Rules: []route.Rule{testRule}}}
+	u.Reset = true
+	u.Hosts = map[string]*router.Host{testHost: {Rules: []route.Rule{testRule}}}
 	return u
 }
 
@@ -144,7 +147,8 @@ func (n *node) must(err error) {
 
 // supervise runs a supervisor until stop is called or the test ends.
 func (n *node) supervise(cfg Config) (s *Supervisor, stop func()) {
-	cfg.Dir, cfg.Logger = n.dir, slog.New(slog.NewTextHandler(n.Output(), nil))
+	cfg.Dir = n.dir
+	cfg.Logger = slog.New(slog.NewTextHandler(n.Output(), nil))
 	s = NewSupervisor(cfg)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -206,7 +210,8 @@ var oneShot = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, 
 // post sends a request that the client cannot retry, and returns the backend's name.
 func post(client *http.Client, addr netip.AddrPort) (string, error) {
 	req, _ := http.NewRequest(http.MethodPost, "http://"+addr.String(), io.NopCloser(strings.NewReader("order")))
-	req.Host, req.ContentLength = testHost, 5
+	req.Host = testHost
+	req.ContentLength = 5
 	resp, err := client.Do(req)
 	if err != nil {
 		return "", err

@@ -147,7 +147,8 @@ func TestOldestDrainingRouterIsStopped(t *testing.T) {
 	var routers []int
 	for range maxDraining + 1 {
 		pid := n.serve(s, 0).PID
-		sockets, routers = append(sockets, n.openWebSocket()), append(routers, pid)
+		sockets = append(sockets, n.openWebSocket())
+		routers = append(routers, pid)
 		s.SetListeners(nil)
 		n.await(s, func(st Status) bool { return slices.Contains(st.Draining, pid) })
 		n.expectRefused(n.addr)
@@ -325,7 +326,8 @@ func TestRouterIsUnprivileged(t *testing.T) {
 	pid := n.serve(s, 0).PID
 	n.expect(n.addr, "v1")
 
-	ids, none := fmt.Sprint(UID, UID, UID, UID), "0000000000000000"
+	ids := fmt.Sprint(UID, UID, UID, UID)
+	none := "0000000000000000"
 	want := map[string]string{"Uid": ids, "Gid": ids, "Groups": "", "NoNewPrivs": "1", "CapPrm": none, "CapEff": none, "CapAmb": none}
 	for _, thread := range procStatus(t, pid) {
 		for key, value := range want {

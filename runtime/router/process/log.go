@@ -147,7 +147,8 @@ func (w *logWriter) run(log *slog.Logger) {
 		}
 		w.mu.Lock()
 		batch, w.buf = w.buf, batch[:0]
-		lost, w.dropped = lost+w.dropped, 0
+		lost += w.dropped
+		w.dropped = 0
 		w.mu.Unlock()
 		if err := w.files.append(batch); err != nil {
 			lost += bytes.Count(batch, []byte{'\n'})
@@ -205,7 +206,8 @@ func (l *logFiles) read(ctx context.Context, opt LogOptions, fn func([]byte) err
 			return err
 		}
 		if newest == i && size < offset { // the writer has overtaken this reader
-			i, offset = 1-i, 0
+			i = 1 - i
+			offset = 0
 		}
 		n, err := l.files[i].ReadAt(buf, offset)
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -223,7 +225,8 @@ func (l *logFiles) read(ctx context.Context, opt LogOptions, fn func([]byte) err
 		case n == len(buf): // longer than any line that the router writes
 			offset += int64(n)
 		case i != newest:
-			i, offset = newest, 0
+			i = newest
+			offset = 0
 		case !opt.Follow || !sleep(ctx, followInterval):
 			return nil
 		}

@@ -285,7 +285,8 @@ func (s *service) hello() (*hello, []int, error) {
 		if err := errors.Join(err, dupErr); err != nil {
 			return nil, fds, err
 		}
-		h.Listeners, fds = append(h.Listeners, key), append(fds, dup)
+		h.Listeners = append(h.Listeners, key)
+		fds = append(fds, dup)
 	}
 	return &h, fds, nil
 }
@@ -366,7 +367,8 @@ func (s *service) onWait(backend string) {
 func (s *service) sendEvents() {
 	for range s.events.C() {
 		s.eventMu.Lock()
-		p, backends := s.peer, slices.Collect(maps.Keys(s.waiting))
+		p := s.peer
+		backends := slices.Collect(maps.Keys(s.waiting))
 		clear(s.waiting)
 		s.eventMu.Unlock()
 		_ = p.send(encode(response{Event: true, Waiting: backends}))

@@ -31,7 +31,9 @@ func FuzzDecodeFrame(f *testing.F) {
 func TestMerge(t *testing.T) {
 	t.Parallel()
 	type hosts = map[string]*router.Host
-	a, b, settings := &router.Host{Certificate: "a"}, &router.Host{Certificate: "b"}, &router.Settings{AccessLog: true}
+	a := &router.Host{Certificate: "a"}
+	b := &router.Host{Certificate: "b"}
+	settings := &router.Settings{AccessLog: true}
 	first := &router.Update{Settings: settings, Hosts: hosts{"x": a, "y": a}}
 	var full *router.Update
 	for _, step := range []struct {

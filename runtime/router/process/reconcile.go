@@ -112,7 +112,8 @@ func (s *Supervisor) adopt(ctx context.Context) {
 			s.drain(a.client)
 			continue
 		}
-		s.current, state = a.client, a.state
+		s.current = a.client
+		state = a.state
 		for i, key := range a.listeners {
 			s.sockets.open[key] = a.fds[i]
 		}
@@ -146,7 +147,10 @@ func (s *Supervisor) adopt(ctx context.Context) {
 func (s *Supervisor) reconcile(ctx context.Context) (delay time.Duration, retry bool) {
 	s.reap(ctx)
 	s.mu.Lock()
-	desired, declared, applied, configured := s.desired, s.declared, s.applied, s.config != nil
+	desired := s.desired
+	declared := s.declared
+	applied := s.applied
+	configured := s.config != nil
 	s.mu.Unlock()
 
 	if declared {
@@ -161,11 +165,14 @@ func (s *Supervisor) reconcile(ctx context.Context) (delay time.Duration, retry 
 		}
 		s.sendListeners(ctx)
 	}
-	delay, retry = bindRetry, len(s.sockets.failed) > 0
+	delay = bindRetry
+	retry = len(s.sockets.failed) > 0
 
 	outdated := s.current != nil && s.current.build != s.build && declared && applied
 	if len(s.sockets.open) == 0 {
-		s.failure, s.backoff, s.startAt = nil, 0, time.Time{}
+		s.failure = nil
+		s.backoff = 0
+		s.startAt = time.Time{}
 		if len(s.routers) == 0 {
 			s.mu.Lock()
 			s.retired = routestats.Stats{}
@@ -178,7 +185,8 @@ func (s *Supervisor) reconcile(ctx context.Context) (delay time.Duration, retry 
 			}
 		}
 		if s.failure != nil {
-			delay, retry = min(delay, time.Until(s.startAt)), true
+			delay = min(delay, time.Until(s.startAt))
+			retry = true
 		}
 	}
 	s.evict()
@@ -221,7 +229,8 @@ func (s *Supervisor) fail(err error) {
 	if s.failure == nil || s.backoff < maxBackoff { // do not repeat the message indefinitely
 		s.log.Warn("router failed", "err", err, "restartIn", s.backoff)
 	}
-	s.failure, s.startAt = err, time.Now().Add(s.backoff)
+	s.failure = err
+	s.startAt = time.Now().Add(s.backoff)
 	s.backoff = min(max(2*s.backoff, minBackoff), maxBackoff)
 }
 
@@ -266,7 +275,8 @@ func (s *Supervisor) start(ctx context.Context) (err error) {
 	} else {
 		s.log.Info("started the router", "pid", c.process.Pid)
 	}
-	s.current, s.failure = c, nil
+	s.current = c
+	s.failure = nil
 	return nil
 }
 

@@ -86,7 +86,8 @@ func (s *sockets) bind(desired []Listener) (failures []ListenerStatus) {
 		if _, ok := s.open[key]; ok {
 			continue
 		}
-		fd, err := -1, fmt.Errorf("the router is limited to %d listeners", maxListeners)
+		fd := -1
+		err := fmt.Errorf("the router is limited to %d listeners", maxListeners)
 		if len(s.open) < maxListeners {
 			fd, err = listenTCP(key.Addr)
 		}
@@ -132,9 +133,11 @@ func listenTCP(addr netip.AddrPort) (int, error) {
 		return -1, unix.EINVAL
 	}
 	options := [][2]int{{unix.SOL_SOCKET, unix.SO_REUSEADDR}, {unix.SOL_IP, unix.IP_FREEBIND}}
-	family, sa := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: addr.Addr().As16(), Port: int(addr.Port())})
+	family := unix.AF_INET6
+	sa := unix.Sockaddr(&unix.SockaddrInet6{Addr: addr.Addr().As16(), Port: int(addr.Port())})
 	if ip := addr.Addr().Unmap(); ip.Is4() {
-		family, sa = unix.AF_INET, &unix.SockaddrInet4{Addr: ip.As4(), Port: int(addr.Port())}
+		family = unix.AF_INET
+		sa = &unix.SockaddrInet4{Addr: ip.As4(), Port: int(addr.Port())}
 	} else {
 		options = append(options, [2]int{unix.SOL_IPV6, unix.IPV6_V6ONLY})
 	}

@@ -86,7 +86,8 @@ func addRoute(total, r *routestats.Route) {
 	total.ReceivedBytes += r.ReceivedBytes
 	total.SentBytes += r.SentBytes
 	if r.LastErrorTime.After(total.LastErrorTime) {
-		total.LastError, total.LastErrorTime = r.LastError, r.LastErrorTime
+		total.LastError = r.LastError
+		total.LastErrorTime = r.LastErrorTime
 	}
 }
 
@@ -94,16 +95,21 @@ func addRoute(total, r *routestats.Route) {
 // time of the exit.
 func retire(retired, last routestats.Stats, now time.Time) routestats.Stats {
 	total := sum(retired, last)
-	total.Connections, total.Loops, total.AuthFailures = 0, nil, nil
+	total.Connections = 0
+	total.Loops = nil
+	total.AuthFailures = nil
 	for i := range total.Routes {
 		r := &total.Routes[i]
-		r.Active, r.RecentRequests, r.RecentFailures = 0, 0, 0
+		r.Active = 0
+		r.RecentRequests = 0
+		r.RecentFailures = 0
 	}
 	for name, b := range total.Backends {
 		if b.Active > 0 {
 			b.LastUsed = now
 		}
-		b.Active, b.Waiting = 0, 0
+		b.Active = 0
+		b.Waiting = 0
 		total.Backends[name] = b
 	}
 	return total

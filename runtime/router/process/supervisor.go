@@ -122,7 +122,8 @@ func NewSupervisor(cfg Config) *Supervisor {
 func (s *Supervisor) SetListeners(listeners []Listener) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.desired, s.declared = slices.Clone(listeners), true
+	s.desired = slices.Clone(listeners)
+	s.declared = true
 	s.wake.Notify()
 }
 
@@ -231,7 +232,8 @@ func (s *Supervisor) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	status := s.status
-	status.Draining, status.Listeners = slices.Clone(status.Draining), slices.Clone(status.Listeners)
+	status.Draining = slices.Clone(status.Draining)
+	status.Listeners = slices.Clone(status.Listeners)
 	return status
 }
 

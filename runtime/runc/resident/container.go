@@ -104,7 +104,9 @@ func (r *request) start(c *libcontainer.Container, p *libcontainer.Process, term
 		defer console.Close()
 		p.ConsoleSocket = console
 	} else {
-		p.Stdin, p.Stdout, p.Stderr = r.stdio[0], r.stdio[1], r.stdio[2]
+		p.Stdin = r.stdio[0]
+		p.Stdout = r.stdio[1]
+		p.Stderr = r.stdio[2]
 	}
 	err := c.Run(p)
 	if err == nil && r.pidFile != "" {

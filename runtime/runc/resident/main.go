@@ -95,7 +95,8 @@ func serve(root string) error {
 	if err != nil {
 		return err
 	}
-	text, rights := make([]byte, maxRequest), make([]byte, unix.CmsgSpace(requestFiles*4))
+	text := make([]byte, maxRequest)
+	rights := make([]byte, unix.CmsgSpace(requestFiles*4))
 	for {
 		// ReadMsgUnix receives the descriptors with close-on-exec set.
 		n, m, _, _, err := requests.ReadMsgUnix(text, rights)

@@ -96,7 +96,8 @@ func newProcess(spec *specs.Process, memlock unix.Rlimit) (*libcontainer.Process
 		p.AdditionalGroups = append(p.AdditionalGroups, int(gid))
 	}
 	if size := spec.ConsoleSize; size != nil {
-		p.ConsoleWidth, p.ConsoleHeight = uint16(size.Width), uint16(size.Height)
+		p.ConsoleWidth = uint16(size.Width)
+		p.ConsoleHeight = uint16(size.Height)
 	}
 	for _, limit := range spec.Rlimits {
 		resource, ok := rlimits[limit.Type]

@@ -24,7 +24,8 @@ func (c *copier) pack(w io.Writer, src string) error {
 	src = path.Clean("/" + src)
 	name, base := path.Base(src), path.Base(src)
 	if src == "/" {
-		name, base = ".", "root"
+		name = "."
+		base = "root"
 	}
 	parent, err := unix.Open(path.Dir(src), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -71,7 +72,8 @@ func (c *copier) add(out *tar.Writer, dir int, name, entryName string, depth int
 		if err != nil || n > tarcopy.MaxName {
 			return &fs.PathError{Op: "readlink", Path: entryName, Err: errors.Join(err, errIf(n > tarcopy.MaxName, "too long"))}
 		}
-		h.Typeflag, h.Linkname = tar.TypeSymlink, string(target[:n])
+		h.Typeflag = tar.TypeSymlink
+		h.Linkname = string(target[:n])
 		if err := c.count(0); err != nil {
 			return err
 		}
@@ -97,7 +99,8 @@ func (c *copier) addDir(out *tar.Writer, h *tar.Header, dir int, name string, de
 	f := os.NewFile(uintptr(fd), h.Name)
 	defer f.Close()
 	entryName := h.Name
-	h.Typeflag, h.Name = tar.TypeDir, entryName+"/"
+	h.Typeflag = tar.TypeDir
+	h.Name = entryName + "/"
 	if err := c.count(0); err != nil {
 		return err
 	}
@@ -152,7 +155,8 @@ func (c *copier) addFile(out *tar.Writer, h *tar.Header, dir int, name string, s
 		c.notice("%s: the file type changed during the copy", h.Name)
 		return nil // reported as a notice
 	}
-	h.Typeflag, h.Size = tar.TypeReg, st.Size
+	h.Typeflag = tar.TypeReg
+	h.Size = st.Size
 	if st.Nlink > 1 {
 		key := inode{uint64(st.Dev), st.Ino} //nolint:unconvert // Dev is not uint64 on every architecture
 		if first, seen := c.linked[key]; seen {

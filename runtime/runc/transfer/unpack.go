@@ -23,7 +23,8 @@ func toTime(t unix.Timespec) time.Time { return time.Unix(t.Unix()) }
 // inside dst if dst is a directory, and is named dst otherwise.
 func (c *copier) unpack(r io.Reader, dst string, archive bool) error {
 	dst = path.Clean("/" + dst)
-	dir, first := dst, ""
+	dir := dst
+	first := ""
 	info, err := os.Stat(dst) // symlinks are safe to follow: they resolve inside the container
 	switch {
 	case err == nil && info.IsDir():
@@ -36,7 +37,8 @@ func (c *copier) unpack(r io.Reader, dst string, archive bool) error {
 	case archive:
 		return fmt.Errorf("%s is not a directory", dst)
 	default:
-		dir, first = path.Dir(dst), path.Base(dst)
+		dir = path.Dir(dst)
+		first = path.Base(dst)
 	}
 	root, err := os.OpenRoot(dir)
 	if err != nil {

@@ -142,9 +142,13 @@ func (f *fence) expired(pod string) bool {
 // freeze stops or resumes all processes of a Pod. byKernel reports whether the cgroup freezer was
 // used. Unlike signals, the freezer also stops processes that are added later.
 func freeze(groups []string, stop bool) (byKernel bool) {
-	v2, v1, sig := "0", "THAWED", syscall.SIGCONT
+	v2 := "0"
+	v1 := "THAWED"
+	sig := syscall.SIGCONT
 	if stop {
-		v2, v1, sig = "1", "FROZEN", syscall.SIGSTOP
+		v2 = "1"
+		v1 = "FROZEN"
+		sig = syscall.SIGSTOP
 	}
 	if writeControl(groups[0]+"/cgroup.freeze", v2) || writeControl(groups[0]+"/freezer.state", v1) {
 		return true

@@ -51,7 +51,8 @@ func TestFreezeAndLeaseAreIndependent(t *testing.T) {
 	t.Parallel()
 	p := newTestPod(t)
 	p.expectRunning("at the start")
-	fence, freezer := p.fence(), p.freezer()
+	fence := p.fence()
+	freezer := p.freezer()
 	p.lease(time.Second, time.Hour)
 	p.now = time.Second
 	fence.sync(false)

@@ -88,7 +88,8 @@ func (s *supervisor) handleHeartbeat() {
 // checkHealth kills an agent that is hung or does not stop. If the check itself is late, for
 // example after a suspend, missing heartbeats do not indicate a hung agent and are ignored.
 func (s *supervisor) checkHealth() {
-	h, now := s.health, time.Now()
+	h := s.health
+	now := time.Now()
 	late := !h.lastCheck.IsZero() && now.Sub(h.lastCheck) > 2*checkInterval
 	h.lastCheck = now
 	notify("WATCHDOG=1")
@@ -109,7 +110,8 @@ func (s *supervisor) checkHealth() {
 
 // reset clears the state of the previous agent.
 func (h *health) reset() {
-	h.last, h.stopRequested = time.Time{}, time.Time{}
+	h.last = time.Time{}
+	h.stopRequested = time.Time{}
 	select {
 	case <-h.heartbeats:
 	default:

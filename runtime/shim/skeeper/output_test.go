@@ -207,7 +207,8 @@ func TestSlowFollowerGetsRotationNotice(t *testing.T) {
 	const cutMark = " (cut)"
 	check := func(got []string) {
 		t.Helper()
-		next, notices := 0, 0
+		next := 0
+		notices := 0
 		for i, line := range got {
 			var n int
 			if _, err := fmt.Sscanf(strings.ReplaceAll(line, ",", ""), "[skein: %d lines were lost to log rotation before they were read]", &n); err == nil {

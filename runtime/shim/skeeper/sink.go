@@ -58,7 +58,8 @@ func (s *sink) open() {
 		_ = syscall.Close(fd)
 		return
 	}
-	s.file, s.size = fd, stat.Size
+	s.file = fd
+	s.size = stat.Size
 	s.posStale = s.size > 0
 }
 
@@ -119,7 +120,8 @@ func (s *sink) append(frame []byte) bool {
 // rotate replaces the rotated file with the current one and starts a new file.
 func (s *sink) rotate() {
 	if s.posStale {
-		s.pos, s.posStale = shim.EndPosition(s.dir+"/"+shim.CurrentLog), false
+		s.pos = shim.EndPosition(s.dir + "/" + shim.CurrentLog)
+		s.posStale = false
 	}
 	s.pos.File++
 	s.close()

@@ -89,7 +89,8 @@ func (s *supervisor) handleSignal(sig os.Signal) {
 	case s.stopping && s.agent != 0:
 		_ = syscall.Kill(s.agent, syscall.SIGKILL) // second stop signal
 	default:
-		s.stopping, s.restart = true, nil
+		s.stopping = true
+		s.restart = nil
 		notify("STOPPING=1")
 		s.stopAgent()
 	}
@@ -189,9 +190,11 @@ func (s *supervisor) stopIfFatal(status syscall.WaitStatus) {
 	var reason string
 	switch status.ExitStatus() {
 	case shim.ExitUsage:
-		s.code, reason = usageCode, "its configuration is invalid"
+		s.code = usageCode
+		reason = "its configuration is invalid"
 	case shim.ExitRemoved:
-		s.code, reason = shim.ExitRemoved, "this node was removed from its cluster"
+		s.code = shim.ExitRemoved
+		reason = "this node was removed from its cluster"
 	default:
 		return
 	}
@@ -228,7 +231,8 @@ func (s *supervisor) adopt() error {
 		return nil //nolint:nilerr // the agent has exited
 	}
 	if stat.Parent == os.Getpid() {
-		s.agent, s.startedAt = p.PID, time.Now()
+		s.agent = p.PID
+		s.startedAt = time.Now()
 		if os.Getenv(reloadedEnv) != "" {
 			s.stopAgent() // restart it with the new build
 		}
@@ -258,10 +262,12 @@ func stopOrphanedAgent(p shim.Process) error {
 // reload executes a new shim in place. The new shim keeps this process's children and finds the
 // agent through agent.state. If the exec fails, this shim continues.
 func (s *supervisor) reload() {
-	argv, path := os.Args, "/proc/self/exe"
+	argv := os.Args
+	path := "/proc/self/exe"
 	env := shim.Environ()
 	if args, err := s.dir.ReloadArgs(); err == nil {
-		argv, path = args, args[0]
+		argv = args
+		path = args[0]
 		env = append(env, reloadedEnv+"=1")
 	}
 	keepOnExec(s.health.fd)

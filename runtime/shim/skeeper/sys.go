@@ -84,7 +84,8 @@ func peekExited() (pid int, status syscall.WaitStatus) {
 		break
 	}
 	field := func(offset int) int32 { return *(*int32)(unsafe.Pointer(&info[offset])) }
-	code, value := field(8), uint32(field(24))
+	code := field(8)
+	value := uint32(field(24))
 	switch code {
 	case codeExited:
 		return int(field(16)), syscall.WaitStatus(value << 8)

@@ -67,7 +67,9 @@ func forge(t testing.TB, headers ...*tar.Header) []byte {
 	}
 	add(&tar.Header{Name: aboutFile}, `{"format":1,"id":"x"}`)
 	for _, h := range headers {
-		h.Uid, h.Gid = os.Getuid(), os.Getgid() // so that unpacking needs no privileges
+		// Unpacking then needs no privileges.
+		h.Uid = os.Getuid()
+		h.Gid = os.Getgid()
 		add(h, "")
 	}
 	add(&tar.Header{Name: sumsFile}, "")

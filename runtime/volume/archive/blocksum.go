@@ -60,7 +60,8 @@ func (c *blockChecksum) add(offset int64, data []byte) error {
 			c.offset = start
 		}
 		n := copy(c.block[offset-c.offset:], data)
-		offset, data = offset+int64(n), data[n:]
+		offset += int64(n)
+		data = data[n:]
 	}
 	return nil
 }

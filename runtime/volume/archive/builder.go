@@ -49,8 +49,13 @@ func (b *Builder) Begin(f replication.File, fresh bool) error {
 		b.files[f.Path] = stored
 	}
 	n := f.Blocks()
-	stored.ids, stored.plain = slices.Grow(stored.ids, max(n-len(stored.ids), 0))[:n], false
-	b.current, b.size, b.blockSize, b.fresh, b.check = stored, f.Size, f.BlockSize(), fresh, newPlainChecksum(b.ctx)
+	stored.ids = slices.Grow(stored.ids, max(n-len(stored.ids), 0))[:n]
+	stored.plain = false
+	b.current = stored
+	b.size = f.Size
+	b.blockSize = f.BlockSize()
+	b.fresh = fresh
+	b.check = newPlainChecksum(b.ctx)
 	if seen {
 		return nil
 	}
@@ -97,7 +102,8 @@ func (b *Builder) canHash(offset int64) bool {
 func (b *Builder) endFile() (err error) {
 	if b.canHash(b.size) {
 		b.current.sum, err = b.check.finish(b.size)
-		b.current.plain, b.check = true, nil
+		b.current.plain = true
+		b.check = nil
 	}
 	return err
 }

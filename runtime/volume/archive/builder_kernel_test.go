@@ -33,7 +33,8 @@ func (m *memoryFile) Append(id blocks.ID, _ int) error {
 
 func TestBuilderPreservesAllFileTypes(t *testing.T) {
 	t.Parallel()
-	store, file := t.TempDir(), &memoryFile{stored: map[blocks.ID][]byte{}}
+	store := t.TempDir()
+	file := &memoryFile{stored: map[blocks.ID][]byte{}}
 	dir := filepath.Join(store, "v", "data")
 	noError(t, os.Mkdir(filepath.Dir(dir), 0o700), os.Rename(newTestVolume(t), dir),
 		os.WriteFile(filepath.Join(store, "v", "volume.json"), []byte(`{"id": "v"}`), 0o600))

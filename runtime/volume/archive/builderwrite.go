@@ -33,7 +33,8 @@ func (b *Builder) Write(w blocks.Writer, about About, files iter.Seq[replication
 		if f.Mode&unix.S_IFMT != unix.S_IFREG {
 			continue
 		}
-		stored, list := b.files[cmp.Or(f.Link, f.Path)], &plainSums
+		stored := b.files[cmp.Or(f.Link, f.Path)]
+		list := &plainSums
 		if !stored.plain {
 			list = &blockSums
 			if f.Link == "" {
@@ -99,7 +100,8 @@ func (a *blockArchive) writeMeta(name string, body []byte) error {
 	if err := a.writeHeader(metaHeader(name, len(body), a.result.Moment)); err != nil {
 		return err
 	}
-	start, end := 0, 0
+	start := 0
+	end := 0
 	for line := range bytes.Lines(body) {
 		end += len(line)
 		if xxh3.Hash(line)%linesPerBlock == 0 {
@@ -157,7 +159,8 @@ func (a *blockArchive) writeFileHeader(h *tar.Header, parts []part) error {
 }
 
 func (a *blockArchive) appendBlock(f *replication.File, stored *storedFile, offset int64) error {
-	i, size := int(offset/f.BlockSize()), min(f.BlockSize(), f.Size-offset)
+	i := int(offset / f.BlockSize())
+	size := min(f.BlockSize(), f.Size-offset)
 	if _, ok := f.BlockSum(i); !ok { // a hole that joinParts has filled
 		return blocks.Write(a.w, make([]byte, size))
 	}
@@ -195,7 +198,10 @@ func fileHeader(f *replication.File) *tar.Header {
 		h.Name += "/"
 	}
 	if f.Link != "" {
-		h.Typeflag, h.Linkname, h.Size, h.PAXRecords = tar.TypeLink, dataDir+"/"+f.Link, 0, nil
+		h.Typeflag = tar.TypeLink
+		h.Linkname = dataDir + "/" + f.Link
+		h.Size = 0
+		h.PAXRecords = nil
 	}
 	return h
 }

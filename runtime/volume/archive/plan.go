@@ -39,14 +39,16 @@ type plan struct {
 // or less convenient.
 func newPlan(ctx context.Context, dir string, base *Index, compatible bool) (*plan, error) {
 	p := &plan{format: CompatibleFormat, isDir: map[string]bool{}, sparse: map[inode]bool{}, deleted: map[string]bool{}}
-	holes, longPaths := map[inode]int64{}, false
+	holes := map[inode]int64{}
+	longPaths := false
 	var order []inode
 	err := disk.Walk(dir, func(e *disk.Entry) error {
 		name := e.Path()
 		if e.Type() == unix.S_IFSOCK {
 			return nil // a socket has no data, and the process that owns it recreates it
 		}
-		p.names, p.isDir[name] = append(p.names, name), e.Type() == unix.S_IFDIR
+		p.names = append(p.names, name)
+		p.isDir[name] = e.Type() == unix.S_IFDIR
 		longPaths = longPaths || len(name) >= unix.PathMax
 		id := inode{e.Stat.Dev, e.Stat.Ino}
 		if e.Type() == unix.S_IFREG && e.Stat.Size >= minSparseSize && !compatible && holes[id] == 0 {
@@ -55,7 +57,8 @@ func newPlan(ctx context.Context, dir string, base *Index, compatible bool) (*pl
 				return err
 			}
 			if n > 0 {
-				holes[id], order = n, append(order, id)
+				holes[id] = n
+				order = append(order, id)
 			}
 		}
 		return ctx.Err()

@@ -93,7 +93,8 @@ func (r *reader) archive(from io.Reader) error {
 	if r.result == nil {
 		r.result = &Result{}
 	}
-	r.result.About, r.listed = about, 0
+	r.result.About = about
+	r.listed = 0
 	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {

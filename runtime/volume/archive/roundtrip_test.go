@@ -61,7 +61,8 @@ func newTestVolume(t *testing.T) string {
 // describeTree returns everything about a tree that a backup must preserve.
 func describeTree(t *testing.T, dir string) map[string]string {
 	t.Helper()
-	out, names := map[string]string{}, map[uint64]string{}
+	out := map[string]string{}
+	names := map[uint64]string{}
 	noError(t, filepath.WalkDir(dir, func(p string, _ fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -113,7 +114,8 @@ func diskBlocks(t *testing.T, path string) int64 {
 }
 
 func TestRoundTripAllFileTypes(t *testing.T) {
-	dir, restored := newTestVolume(t), t.TempDir()
+	dir := newTestVolume(t)
+	restored := t.TempDir()
 	body, _, res := save(t, dir, "one", nil)
 	if len(body) > 64<<10 {
 		t.Errorf("archive has %d bytes, want 44 MB of holes to be omitted", len(body))
@@ -135,7 +137,8 @@ func TestRoundTripAllFileTypes(t *testing.T) {
 
 // TestRestoreWithTar unpacks archives as described in the package comment.
 func TestRestoreWithTar(t *testing.T) {
-	dir, byHand := newTestVolume(t), t.TempDir()
+	dir := newTestVolume(t)
+	byHand := t.TempDir()
 	full, index, _ := save(t, dir, "one", nil)
 	unpackByHand(t, byHand, full)
 	if diff := cmp.Diff(describeTree(t, dir), describeTree(t, filepath.Join(byHand, "data"))); diff != "" {
@@ -161,7 +164,8 @@ func unpackByHand(t *testing.T, dir string, archive []byte, names ...string) {
 	noError(t, err)
 	defer zr.Close()
 	cmd := exec.Command("tar", append([]string{"--warning=no-timestamp", "--xattrs", "--xattrs-include=*", "-xpf", "-"}, names...)...)
-	cmd.Dir, cmd.Stdin = dir, zr
+	cmd.Dir = dir
+	cmd.Stdin = zr
 	if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
 		t.Fatalf("tar: %v\n%s", err, out)
 	}
@@ -196,7 +200,8 @@ func mutateTree(t *testing.T, dir string) {
 }
 
 func TestIncrementalRoundTrip(t *testing.T) {
-	dir, restored := newTestVolume(t), t.TempDir()
+	dir := newTestVolume(t)
+	restored := t.TempDir()
 	noError(t, os.WriteFile(filepath.Join(dir, "large"), bytes.Repeat([]byte("0123456789abcdef"), 1<<16), 0o600))
 	full, index, _ := save(t, dir, "one", nil)
 	var saved bytes.Buffer

@@ -39,7 +39,8 @@ func dataParts(f *os.File, size int64) ([]part, error) {
 			break
 		}
 		to = min(to, size)
-		out, offset = append(out, part{from, to - from}), to
+		out = append(out, part{from, to - from})
+		offset = to
 	}
 	return out, nil
 }
@@ -71,10 +72,12 @@ func joinParts(parts []part, limit int) []part {
 	slices.SortStableFunc(starts, func(a, b int) int { return cmp.Compare(gap(b), gap(a)) })
 	starts = starts[:limit-1]
 	slices.Sort(starts)
-	joined, first := make([]part, 0, limit), 0
+	joined := make([]part, 0, limit)
+	first := 0
 	for _, next := range append(starts, len(parts)) {
 		last := parts[next-1]
-		joined, first = append(joined, part{parts[first].offset, last.offset + last.length - parts[first].offset}), next
+		joined = append(joined, part{parts[first].offset, last.offset + last.length - parts[first].offset})
+		first = next
 	}
 	return joined
 }

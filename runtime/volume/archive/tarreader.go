@@ -39,7 +39,8 @@ func (r *tarReader) record(b []byte) (int, error) {
 
 // Next advances to the next entry.
 func (r *tarReader) Next() (*tar.Header, error) {
-	r.inNext, r.headers = true, r.headers[:0]
+	r.inNext = true
+	r.headers = r.headers[:0]
 	defer func() { r.inNext = false }()
 	return r.Reader.Next()
 }
@@ -49,7 +50,8 @@ func (r *tarReader) regular(h *tar.Header, use func(*content) error) error {
 	comment := h.PAXRecords[commentRecord]
 	c := &content{size: h.Size, sparse: comment == sparseComment, sumBlock: commentBlockSize(comment)}
 	if h.PAXRecords["GNU.sparse.major"] != "1" || h.PAXRecords["GNU.sparse.minor"] != "0" {
-		c.parts, c.read = []part{{0, h.Size}}, func(b []byte, _ int64) (int, error) { return io.ReadFull(r.Reader, b) }
+		c.parts = []part{{0, h.Size}}
+		c.read = func(b []byte, _ int64) (int, error) { return io.ReadFull(r.Reader, b) }
 		return use(c)
 	}
 	var err error
@@ -93,7 +95,8 @@ func parseSparseMap(headers []byte, size int64) ([]part, error) {
 		if p.offset < end || p.offset > size || p.length > size-p.offset {
 			return nil, invalid
 		}
-		parts, end = append(parts, p), p.offset+p.length
+		parts = append(parts, p)
+		end = p.offset + p.length
 	}
 	return parts, nil
 }

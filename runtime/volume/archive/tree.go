@@ -52,7 +52,8 @@ func (t *tree) closeCached() {
 
 // parent opens the directory that contains name, and returns it with the base name.
 func (t *tree) parent(name string) (int, string, error) {
-	dir, base := path.Dir(name), path.Base(name)
+	dir := path.Dir(name)
+	base := path.Base(name)
 	if t.cachedFD >= 0 && t.cachedName == dir {
 		return t.cachedFD, base, nil
 	}
@@ -61,7 +62,8 @@ func (t *tree) parent(name string) (int, string, error) {
 	if err != nil {
 		return -1, "", damaged("open parent directory of %s: %w", disk.QuotePath(name), err)
 	}
-	t.cachedFD, t.cachedName = fd, dir
+	t.cachedFD = fd
+	t.cachedName = dir
 	return fd, base, nil
 }
 
@@ -278,7 +280,8 @@ func (t *tree) finishDirs() error {
 	}
 	slices.Sort(names)
 	for _, name := range slices.Backward(names) {
-		dirFD, base := t.fd, "."
+		dirFD := t.fd
+		base := "."
 		if name != "." {
 			var err error
 			if dirFD, base, err = t.parent(name); err != nil {

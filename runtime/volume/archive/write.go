@@ -31,7 +31,8 @@ func Write(ctx context.Context, w io.Writer, dir string, about About, base *Inde
 	if err != nil {
 		return nil, nil, err
 	}
-	about.Format, about.Base = p.format, ""
+	about.Format = p.format
+	about.Base = ""
 	if base != nil {
 		about.Base = base.ID
 	}
@@ -178,10 +179,14 @@ func (a *writer) file(name string) error {
 	key := inode{st.Dev, st.Ino}
 	target, linked := a.links[key]
 	if linked {
-		h.Typeflag, h.Linkname, h.Size, h.PAXRecords = tar.TypeLink, dataDir+"/"+target.name, 0, nil
+		h.Typeflag = tar.TypeLink
+		h.Linkname = dataDir + "/" + target.name
+		h.Size = 0
+		h.PAXRecords = nil
 	}
 	e := entry{kind: h.Typeflag, meta: hashMeta(h), data: target.data, sparse: a.plan.sparse[key]}
-	prev, known := entry{}, false
+	prev := entry{}
+	known := false
 	if a.base != nil && !a.plan.isDeleted(name) {
 		prev, known = a.base.entries[name]
 	}
@@ -197,11 +202,13 @@ func (a *writer) file(name string) error {
 		}
 	case tar.TypeLink:
 		if !same || target.written {
-			written, err = true, a.tar.WriteHeader(h)
+			written = true
+			err = a.tar.WriteHeader(h)
 		}
 	default:
 		if !same || h.Typeflag == tar.TypeDir { // unpacking changes the mtime of directories
-			written, err = true, a.tar.WriteHeader(h)
+			written = true
+			err = a.tar.WriteHeader(h)
 		}
 	}
 	if written {
@@ -220,7 +227,8 @@ func header(fd int, st *unix.Stat_t) (*tar.Header, error) {
 	}
 	switch st.Mode & unix.S_IFMT {
 	case unix.S_IFREG:
-		h.Typeflag, h.Size = tar.TypeReg, st.Size
+		h.Typeflag = tar.TypeReg
+		h.Size = st.Size
 	case unix.S_IFDIR:
 		h.Typeflag = tar.TypeDir
 	case unix.S_IFLNK:
@@ -238,7 +246,8 @@ func header(fd int, st *unix.Stat_t) (*tar.Header, error) {
 		if st.Mode&unix.S_IFMT == unix.S_IFBLK {
 			h.Typeflag = tar.TypeBlock
 		}
-		h.Devmajor, h.Devminor = int64(unix.Major(st.Rdev)), int64(unix.Minor(st.Rdev))
+		h.Devmajor = int64(unix.Major(st.Rdev))
+		h.Devminor = int64(unix.Minor(st.Rdev))
 	default:
 		return nil, errChanged
 	}
@@ -304,7 +313,8 @@ func (a *writer) content(h *tar.Header, c *content) (sum, error) {
 		if err != nil {
 			return sum{}, err
 		}
-		out, pad = a.zw, padding(size)
+		out = a.zw
+		pad = padding(size)
 	}
 	data, err := c.copy(a.ctx, a.buf, func(b []byte, _ int64) error {
 		n, err := out.Write(b)

@@ -74,7 +74,8 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	if !*plantFlag {
 		t.Skip("needs -plant")
 	}
-	dir, replace := t.TempDir(), map[string]string{}
+	dir := t.TempDir()
+	replace := map[string]string{}
 	for name, text := range plantAll(t) {
 		path, err := filepath.Abs(name)
 		replace[path] = filepath.Join(dir, name)

@@ -210,7 +210,9 @@ func (c *cluster) boot(n *node) {
 	}
 	c.tracef("boot %s", n.name)
 	ctx, stop := context.WithCancel(c.ctx)
-	p, changed, log := &process{stop: stop}, notify.New(), slog.New(slog.DiscardHandler)
+	p := &process{stop: stop}
+	changed := notify.New()
+	log := slog.New(slog.DiscardHandler)
 	if *eventsFlag {
 		log = slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("on", n.name)
 	}
@@ -262,7 +264,10 @@ func (c *cluster) whilePaused(ctx context.Context, n *node) {
 func (c *cluster) stop(n *node, disk func(), network func(string)) {
 	c.pause(n, false)
 	var p *process
-	c.locked(func() { p, n.process = n.process, nil })
+	c.locked(func() {
+		p = n.process
+		n.process = nil
+	})
 	network(n.name)
 	if p != nil {
 		p.stop()
@@ -306,7 +311,11 @@ func (c *cluster) heal() {
 	c.tracef("heal")
 	c.network.Heal()
 	c.network.SetSpeed(500*time.Microsecond, 0)
-	c.locked(func() { c.leader.absent, c.leader.flaky, c.leader.lagging = false, false, false })
+	c.locked(func() {
+		c.leader.absent = false
+		c.leader.flaky = false
+		c.leader.lagging = false
+	})
 	for _, n := range c.nodes {
 		c.pause(n, false)
 		c.locked(func() { n.isolated = false })

@@ -106,11 +106,14 @@ func (c *Copy) Status() (s mirrorstate.Status) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := cmp.Or(c.failure, c.noSpace); err != nil {
-		s.Problem, s.Failed = err.Error(), c.failure != nil
+		s.Problem = err.Error()
+		s.Failed = c.failure != nil
 	}
 	if c.image != nil {
 		meta := c.image.meta.Load()
-		s.Record, s.Blank, s.Partial = meta.Record, meta.Blank, meta.Partial
+		s.Record = meta.Record
+		s.Blank = meta.Blank
+		s.Partial = meta.Partial
 	}
 	if c.primary != nil {
 		c.primary.describe(&s)
@@ -213,7 +216,9 @@ func (c *Copy) apply(ctx context.Context, img *image, record mirrorstate.Record)
 		}
 	}
 	c.change(func() {
-		c.image, c.failure, c.noSpace = img, nil, noSpace
+		c.image = img
+		c.failure = nil
+		c.noSpace = noSpace
 		switch {
 		case self == "" || c.secondary != nil:
 		case c.primary != nil:
@@ -229,8 +234,12 @@ func (c *Copy) apply(ctx context.Context, img *image, record mirrorstate.Record)
 
 // stopRole returns when the current role no longer changes the image or grants leases.
 func (c *Copy) stopRole() {
-	p, s := c.primary, c.secondary
-	c.change(func() { c.primary, c.secondary = nil, nil })
+	p := c.primary
+	s := c.secondary
+	c.change(func() {
+		c.primary = nil
+		c.secondary = nil
+	})
 	if p != nil {
 		p.cancel(errDeposed)
 		<-p.done
@@ -266,7 +275,9 @@ func (c *Copy) admit(node string, h Hello) (*secondary, welcome) {
 	defer timeout.Stop()
 	for {
 		c.mu.Lock()
-		s, changed, answer := c.secondary, c.roleChanged, welcome{}
+		s := c.secondary
+		changed := c.roleChanged
+		answer := welcome{}
 		switch order := cmp.Or(cmp.Compare(h.Generation, c.offered.Generation), cmp.Compare(h.Epoch, c.offered.Epoch)); {
 		case h.Version != version:
 			answer.Refusal = "the nodes use incompatible versions of the protocol"
@@ -274,10 +285,12 @@ func (c *Copy) admit(node string, h Hello) (*secondary, welcome) {
 			answer.Refusal = "this is another volume"
 		case order < 0:
 			// A recovered cluster carries its epoch over, and its primary gets that record soon.
-			answer.Refusal, answer.Deposed = "the volume has a later epoch", h.Generation == c.offered.Generation
+			answer.Refusal = "the volume has a later epoch"
+			answer.Deposed = h.Generation == c.offered.Generation
 			changed = nil
 		case c.failure != nil:
-			answer.Refusal, changed = c.failure.Error(), nil
+			answer.Refusal = c.failure.Error()
+			changed = nil
 		case s == nil || h.Generation != s.record.Generation || h.Epoch != s.record.Epoch || h.To != s.self:
 			answer.Refusal = "the node is not a mirror in this epoch"
 		case h.From != s.record.Primary || node != s.record.PrimaryNode():

@@ -28,7 +28,8 @@ type testDisk struct {
 // forEachDisk runs a test on a real and on a fake disk, each with an image of 16 MiB.
 func forEachDisk(t *testing.T, test func(*testing.T, testDisk, mirror.File)) {
 	t.Helper()
-	dir, fake := filepath.Join(t.TempDir(), "copy"), mirrortest.NewDisk(0)
+	dir := filepath.Join(t.TempDir(), "copy")
+	fake := mirrortest.NewDisk(0)
 	path := filepath.Join(dir, mirror.ImageFile)
 	for name, d := range map[string]testDisk{
 		"Dir":  {mirror.Dir(dir), func() { os.Truncate(path, mib) }, func() { os.Remove(path) }},

@@ -52,7 +52,8 @@ func Requests(size uint64) [][]byte {
 // Replies returns streams that a mirror might send to a primary, as seeds for fuzzing.
 func Replies() [][]byte {
 	greeting := func(body string) frame { return frame{op: opWelcome, data: []byte(body)} }
-	ok, sums := greeting(`{"dirty":"AQ==","allocated":"AQ=="}`), frame{op: opSums, data: make([]byte, 8*blocksPerRegion)}
+	ok := greeting(`{"dirty":"AQ==","allocated":"AQ=="}`)
+	sums := frame{op: opSums, data: make([]byte, 8*blocksPerRegion)}
 	return [][]byte{
 		encode(ok, sums, frame{op: opProgress}, frame{op: opFlushed, a: 1}),
 		encode(ok, frame{op: opSums, data: []byte{1}}),

@@ -264,7 +264,8 @@ func TestVolumeRunsWithoutLeader(t *testing.T) {
 func TestFlushesWaitForJoinInDoubt(t *testing.T) {
 	t.Parallel()
 	scenario(t, busy, func(c *cluster) {
-		n, proposed := c.nodes[1], make(chan struct{}, 1)
+		n := c.nodes[1]
+		proposed := make(chan struct{}, 1)
 		c.crash(n)
 		c.sleep(3 * time.Second)
 		c.locked(func() {

@@ -16,7 +16,9 @@ type grants struct {
 
 func (g *grants) add(r mirrorstate.Record, now time.Duration) {
 	if r.Generation != g.generation || r.Epoch != g.epoch {
-		g.generation, g.epoch, g.earlier = r.Generation, r.Epoch, g.last
+		g.generation = r.Generation
+		g.epoch = r.Epoch
+		g.earlier = g.last
 	}
 	g.last = now
 }

@@ -101,7 +101,11 @@ func (m *image) load() error {
 	m.dirty = newBitmap(meta.Size)
 	switch {
 	case m.data.Size() < meta.Size: // deleted or truncated
-		return m.save(func(next *Meta) { next.Blank, next.Size, m.dirty = true, 0, nil })
+		return m.save(func(next *Meta) {
+			next.Blank = true
+			next.Size = 0
+			m.dirty = nil
+		})
 	case m.bits.Size() < int64(len(m.dirty)):
 		return m.store(fullBitmap(meta.Size))
 	case len(m.dirty) == 0:
@@ -112,7 +116,9 @@ func (m *image) load() error {
 }
 
 func (m *image) close() {
-	_, _ = m.data.Close(), m.bits.Close() // all that was acknowledged has been synced
+	// All that was acknowledged has been synced.
+	_ = m.data.Close()
+	_ = m.bits.Close()
 }
 
 func (m *image) size() int64 { return m.meta.Load().Size }
@@ -162,7 +168,10 @@ func (m *image) reset(id string) error {
 	if err := m.store(fullBitmap(m.size())); err != nil {
 		return err
 	}
-	return m.save(func(next *Meta) { next.Image, next.Blank = id, true })
+	return m.save(func(next *Meta) {
+		next.Image = id
+		next.Blank = true
+	})
 }
 
 // grow reserves size bytes. The image remains usable at its old size if there is no space.
@@ -282,7 +291,8 @@ func (m *image) sums(region int, size int64) (sums *[blocksPerRegion]uint64, err
 		_, readErr := m.data.ReadAt(chunk, off)
 		err = errors.Join(err, readErr)
 		for i := 0; i < len(chunk); i += blockSize {
-			block, sum := chunk[i:min(i+blockSize, len(chunk))], &sums[(int(off-start)+i)/blockSize]
+			block := chunk[i:min(i+blockSize, len(chunk))]
+			sum := &sums[(int(off-start)+i)/blockSize]
 			if readErr != nil {
 				*sum = sumUnreadable
 			} else if !bytes.Equal(block, zeros[:len(block)]) {

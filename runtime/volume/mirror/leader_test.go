@@ -62,7 +62,8 @@ func (c *cluster) deliver(n *node, r mirrorstate.Record) {
 	if !c.reaches(n) {
 		return
 	}
-	p, delay := n.process, time.Millisecond
+	p := n.process
+	delay := time.Millisecond
 	if c.leader.lagging {
 		delay = time.Duration(c.rand.IntN(6000)) * time.Millisecond
 	}
@@ -79,7 +80,8 @@ func (c *cluster) propose(ctx context.Context, n *node, p mirrorstate.Proposal) 
 			return r
 		})
 	}
-	lost, delay := !sleep(ctx, 3*time.Millisecond), time.Duration(0)
+	lost := !sleep(ctx, 3*time.Millisecond)
+	var delay time.Duration
 	c.locked(func() {
 		lost = lost || !c.reaches(n) || c.leader.flaky && c.rand.IntN(4) == 0
 		if c.leader.intercept != nil {
@@ -108,7 +110,8 @@ func (c *cluster) lead() {
 	seen := time.Now()
 	for tick := 0; sleep(c.ctx, 250*time.Millisecond); tick++ {
 		r := c.record()
-		statuses, reached := map[string]mirrorstate.Status{}, map[string]bool{}
+		statuses := map[string]mirrorstate.Status{}
+		reached := map[string]bool{}
 		for _, n := range c.nodes {
 			c.locked(func() { reached[n.name] = c.reaches(n) })
 			statuses[n.name] = c.status(n)

@@ -59,7 +59,9 @@ type model struct {
 }
 
 func (m *model) init() {
-	m.sectors, m.pods, m.released = map[int64]*history{}, map[uint64]*pod{}, map[*node]uint64{}
+	m.sectors = map[int64]*history{}
+	m.pods = map[uint64]*pod{}
+	m.released = map[*node]uint64{}
 }
 
 func (m *model) all() []int64 { return slices.Collect(maps.Keys(m.sectors)) }
@@ -81,7 +83,8 @@ func (m *model) sector(off int64) *history {
 // add allows another value for a sector.
 func (m *model) add(off int64, epoch, value uint64) version {
 	m.sequence++
-	v, h := version{epoch, m.sequence, value}, m.sector(off)
+	v := version{epoch, m.sequence, value}
+	h := m.sector(off)
 	if v.compare(h.flushed) > 0 {
 		h.later = append(h.later, v)
 	}
@@ -171,7 +174,8 @@ func (c *cluster) attach(ctx context.Context, n *node, p *process, d *mirror.Dev
 		w.pod.attached = true
 		c.checkOneWriter()
 		if w.epoch > c.model.newest {
-			c.model.newest, c.model.newestSince = w.epoch, c.model.sequence
+			c.model.newest = w.epoch
+			c.model.newestSince = c.model.sequence
 		}
 	})
 	var written []int64
@@ -288,14 +292,16 @@ func (w writer) flush() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	m := &w.model
-	m.flushes, m.longestFlush = m.flushes+1, max(m.longestFlush, time.Since(start))
+	m.flushes++
+	m.longestFlush = max(m.longestFlush, time.Since(start))
 	var changed []int64
 	for off, v := range covered {
 		if w.epoch < m.newest && v.value > m.newestSince && v.value == v.sequence {
 			w.t.Errorf("violation: epoch %d flushed a write that it made after epoch %d had started", w.epoch, m.newest)
 		}
 		if h := m.sector(off); v.compare(h.flushed) > 0 {
-			h.flushed, changed = v, append(changed, off)
+			h.flushed = v
+			changed = append(changed, off)
 			h.later = slices.DeleteFunc(h.later, func(other version) bool { return other.compare(v) <= 0 })
 		}
 	}

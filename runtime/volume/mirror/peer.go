@@ -79,7 +79,8 @@ func (m *peer) review(now time.Duration) (include bool) {
 	switch {
 	case healthy && !m.joining:
 		// Flushes that completed before now did not wait for the mirror.
-		m.joining, m.joinAt = true, m.written
+		m.joining = true
+		m.joinAt = m.written
 		m.stream.requestFlush()
 	case !healthy && m.joining && !m.inDoubt():
 		m.joining = false
@@ -161,7 +162,8 @@ func (m *peer) renewLease(ctx context.Context) error {
 		m.mu.Lock()
 		sent := m.copy.cfg.Now()
 		if !m.silent {
-			m.silent, m.silentSince = true, sent
+			m.silent = true
+			m.silentSince = sent
 		}
 		m.mu.Unlock()
 		if err := writeFrame(conn, frame{op: opPing}); err != nil {
@@ -176,7 +178,8 @@ func (m *peer) renewLease(ctx context.Context) error {
 			return fmt.Errorf("%w: a frame of type %d on a lease connection", errProtocol, f.op)
 		}
 		m.mu.Lock()
-		m.silent, m.leaseUntil = false, sent+leaseDuration
+		m.silent = false
+		m.leaseUntil = sent + leaseDuration
 		m.mu.Unlock()
 		m.wake.Notify()
 		if !sleep(ctx, renewInterval) {

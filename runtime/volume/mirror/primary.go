@@ -94,7 +94,8 @@ func (p *primary) continuesIn(r mirrorstate.Record) bool {
 func (p *primary) update(r mirrorstate.Record) {
 	p.change(func() {
 		reconnect := r.Generation != p.record.Generation || p.image.size() != p.size
-		p.record, p.size = r, p.image.size()
+		p.record = r
+		p.size = p.image.size()
 		if r.Term != p.term || p.ctx.Err() != nil {
 			return
 		}
@@ -117,7 +118,8 @@ func (p *primary) update(r mirrorstate.Record) {
 		for _, m := range p.peers {
 			if inSync := r.Member(m.image).InSync; inSync != m.inSync {
 				p.copy.log.Info("mirror changed its state", "node", m.node, "inSync", inSync)
-				m.inSync, m.joining = inSync, m.joining && !inSync
+				m.inSync = inSync
+				m.joining = m.joining && !inSync
 			}
 		}
 	})
@@ -133,9 +135,11 @@ func (p *primary) describe(s *mirrorstate.Status) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ready && p.ctx.Err() == nil {
-		s.Epoch, s.Size = p.epoch, p.size
+		s.Epoch = p.epoch
+		s.Size = p.size
 	}
-	s.Flushes, s.FlushTime = p.flushes, p.flushTime
+	s.Flushes = p.flushes
+	s.FlushTime = p.flushTime
 	for _, m := range p.peers {
 		s.Mirrors = append(s.Mirrors, m.status)
 	}
@@ -172,7 +176,8 @@ func (p *primary) claim() (epoch uint64, notBefore time.Duration) {
 	}
 	for p.ctx.Err() == nil {
 		p.mu.Lock()
-		epoch, r := p.epoch, p.record
+		epoch := p.epoch
+		r := p.record
 		p.mu.Unlock()
 		if epoch != 0 {
 			return epoch, notBefore
@@ -214,7 +219,10 @@ func (p *primary) await(done func() bool) bool {
 
 // start opens the device for I/O, and then takes checkpoints.
 func (p *primary) start(epoch uint64, notBefore time.Duration) {
-	if p.image.meta.Load().Blank && p.image.save(func(next *Meta) { next.Blank, next.Scrubbed = false, time.Now() }) != nil {
+	if p.image.meta.Load().Blank && p.image.save(func(next *Meta) {
+		next.Blank = false
+		next.Scrubbed = time.Now()
+	}) != nil {
 		return
 	}
 	if !sleep(p.ctx, notBefore-p.copy.cfg.Now()) {
@@ -241,8 +249,11 @@ func (p *primary) steer(epoch uint64) {
 	published := time.Duration(-1)
 	for {
 		p.mu.Lock()
-		base, now, until := p.record, p.copy.cfg.Now(), Forever
-		inSync, changed := []string{p.self}, p.formatted && !p.record.Formatted
+		base := p.record
+		now := p.copy.cfg.Now()
+		until := Forever
+		inSync := []string{p.self}
+		changed := p.formatted && !p.record.Formatted
 		for _, m := range p.peers {
 			include := m.review(now)
 			if include {
@@ -254,7 +265,8 @@ func (p *primary) steer(epoch uint64) {
 				until = min(until, max(1, m.leaseUntil))
 			}
 		}
-		changed, formatted := changed && !p.proposing, p.formatted
+		changed = changed && !p.proposing
+		formatted := p.formatted
 		p.mu.Unlock()
 		if until != published {
 			if err := p.copy.cfg.Lease(epoch, until); err != nil {

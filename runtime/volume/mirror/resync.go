@@ -25,7 +25,8 @@ const (
 
 // resync starts sending all writes to the mirror, and makes the regions equal that may differ.
 func (s *stream) resync(h Hello, w welcome) error {
-	m, img := s.peer, s.peer.primary.image
+	m := s.peer
+	img := s.peer.primary.image
 	if n := len(newBitmap(s.size)); len(w.Dirty) < n || len(w.Allocated) < n {
 		return fmt.Errorf("%w: the mirror's bitmaps are too short", errProtocol)
 	}
@@ -35,14 +36,19 @@ func (s *stream) resync(h Hello, w welcome) error {
 	if m.size != s.size || m.record.Generation != h.Generation {
 		s.close(errors.New("the volume has changed"))
 	} else if s.ctx.Err() == nil {
-		m.stream, m.flushed = s, 0 // the mirror may have lost its disk since the last stream
+		m.stream = s
+		m.flushed = 0 // the mirror may have lost its disk since the last stream
 	}
 	m.mu.Unlock()
 	img.writing.Unlock()
 
 	todo = s.within(todo.intersect(img.allocated().union(w.Allocated)))
 	total := int64(todo.count()) * regionSize
-	m.change(func() { m.status.Problem, m.status.Total, m.status.Remaining = "", total, total })
+	m.change(func() {
+		m.status.Problem = ""
+		m.status.Total = total
+		m.status.Remaining = total
+	})
 	m.copy.cfg.Changed()
 	settled := time.Now()
 	for region := range todo.all() {
@@ -73,13 +79,15 @@ func (s *stream) within(b bitmap) bitmap {
 
 // settle lets the mirror clear the regions that have been compared and are clean on the primary.
 func (s *stream) settle(stage uint64, todo bitmap) {
-	m, img := s.peer, s.peer.primary.image
+	m := s.peer
+	img := s.peer.primary.image
 	img.writing.Lock()
 	defer img.writing.Unlock()
 	m.change(func() {
 		s.send(frame{op: opSettle, a: img.meta.Load().Checkpoint, b: stage, data: newBitmap(s.size).union(img.dirty).union(todo)})
 		if stage == stageSynced {
-			s.synced, m.status.Total = true, 0
+			s.synced = true
+			m.status.Total = 0
 			s.requestFlush()
 		}
 	})
@@ -133,10 +141,12 @@ func (s *stream) compareInTurn(region int, ratio time.Duration) (differed int64,
 // compare makes a region equal on both copies. It returns the size of the blocks that differed,
 // without those that were being written.
 func (s *stream) compare(region int) (differed int64, err error) {
-	m, img := s.peer, s.peer.primary.image
+	m := s.peer
+	img := s.peer.primary.image
 	// Writes that come later in the stream reach both copies, so they need no further care.
 	img.writing.Lock()
-	s.region, s.touched = region, [blocksPerRegion]bool{}
+	s.region = region
+	s.touched = [blocksPerRegion]bool{}
 	m.mu.Lock()
 	s.enqueue(frame{op: opSum, a: uint64(region)})
 	m.mu.Unlock()
@@ -188,7 +198,8 @@ func (s *stream) compare(region int) (differed int64, err error) {
 
 // repair sends the current content of a range.
 func (s *stream) repair(off, n int64) error {
-	m, img := s.peer, s.peer.primary.image
+	m := s.peer
+	img := s.peer.primary.image
 	buf := chunks.Get().(*[chunkSize]byte)
 	defer chunks.Put(buf)
 	img.writing.Lock() // a concurrent write must not be overwritten with older data

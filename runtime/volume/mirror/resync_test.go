@@ -128,7 +128,8 @@ func TestInterruptedResyncResumes(t *testing.T) {
 		c.device().Idle()
 		c.sleep(time.Second)
 		c.network.SetSpeed(time.Millisecond, 200<<10) // more than a minute in all
-		target, remaining := c.nodes[2], int64(regions*4*mib+1)
+		target := c.nodes[2]
+		remaining := int64(regions*4*mib + 1)
 		c.add(target)
 		for i := range 10 {
 			c.sleep(8 * time.Second)
@@ -162,7 +163,8 @@ func TestScrubRepairsSilentDifference(t *testing.T) {
 			c.sleep(55 * time.Second)
 			// The scrub starts a minute after the connection, and compares blocks that are being written.
 			c.nodes[0].disk.SetLatency(50 * time.Millisecond)
-			d, value := c.device(), uint64(3)
+			d := c.device()
+			value := uint64(3)
 			for start := time.Now(); time.Since(start) < 10*time.Second; value++ {
 				c.put(d, value, int64(value%8)*(16<<10), sectorSize)
 			}
@@ -323,9 +325,12 @@ func TestResyncsTakeTurns(t *testing.T) {
 		defer time.Sleep(time.Minute)
 		defer tasks.Wait()
 		defer cancel()
-		network, limiter, started := mirrortest.NewNetwork(), mirror.NewLimiter(), time.Now()
+		network := mirrortest.NewNetwork()
+		limiter := mirror.NewLimiter()
+		started := time.Now()
 		var mu sync.Mutex
-		records, copies := map[string]mirrorstate.Record{}, map[string]*mirror.Copy{}
+		records := map[string]mirrorstate.Record{}
+		copies := map[string]*mirror.Copy{}
 		start := func(volume, node string) {
 			mu.Lock()
 			defer mu.Unlock()

@@ -109,7 +109,8 @@ func (s *secondary) welcome(conn net.Conn, h Hello) error {
 		}
 	}
 	img.writing.Lock()
-	meta, dirty := img.meta.Load(), img.dirty.union(nil)
+	meta := img.meta.Load()
+	dirty := img.dirty.union(nil)
 	img.writing.Unlock()
 	return writeMessage(conn, opWelcome, welcome{
 		Blank: meta.Blank, Checkpoint: meta.Checkpoint, SinceScrub: time.Since(meta.Scrubbed), Dirty: dirty, Allocated: img.allocated(),
@@ -130,7 +131,8 @@ func (r *receiver) handle(f frame) (reply frame, err error) {
 	case opWrite, opZero:
 		r.unreported += len(f.data)
 		if r.unreported >= progressInterval {
-			r.unreported, reply.op = 0, opProgress
+			r.unreported = 0
+			reply.op = opProgress
 		}
 		return reply, r.write(f)
 	case opFlush:
@@ -195,6 +197,8 @@ func (r *receiver) settle(f frame) error {
 		if next.Blank || f.b == stageScrubbed {
 			next.Scrubbed = time.Now()
 		}
-		next.Blank, next.Partial, next.Checkpoint = false, false, f.a
+		next.Blank = false
+		next.Partial = false
+		next.Checkpoint = f.a
 	})
 }

@@ -28,7 +28,9 @@ func runLone(t *testing.T, node string, test func(*testing.T, *mirrortest.Networ
 	synctest.Test(t, func(t *testing.T) {
 		record := mirrorstate.New(2, loneSize, mirrorstate.Member{Image: "a", Node: "n1"}).Add("b", "n2")
 		record.Epoch = 5
-		network, disk, started := mirrortest.NewNetwork(), mirrortest.NewDisk(0), time.Now()
+		network := mirrortest.NewNetwork()
+		disk := mirrortest.NewDisk(0)
+		started := time.Now()
 		c := mirror.New(mirror.Config{
 			Volume: volumeID, Node: node, Disk: disk.Mount(), Limiter: mirror.NewLimiter(), Logger: slog.New(slog.DiscardHandler),
 			Changed: func() {}, Lease: func(uint64, time.Duration) error { return nil }, Now: func() time.Duration { return time.Since(started) },
@@ -81,10 +83,13 @@ func TestMirrorAcceptsOnlyRecordedPrimary(t *testing.T) {
 			t.Error("the primary's node is refused, or another node is accepted")
 		}
 		for name, change := range map[string]func(*mirror.Hello){
-			"another version":       func(h *mirror.Hello) { h.Version++ },
-			"another volume":        func(h *mirror.Hello) { h.Volume = "other" },
-			"an earlier epoch":      func(h *mirror.Hello) { h.Epoch-- },
-			"an earlier lease":      func(h *mirror.Hello) { h.Epoch, h.Lease = h.Epoch-1, true },
+			"another version":  func(h *mirror.Hello) { h.Version++ },
+			"another volume":   func(h *mirror.Hello) { h.Volume = "other" },
+			"an earlier epoch": func(h *mirror.Hello) { h.Epoch-- },
+			"an earlier lease": func(h *mirror.Hello) {
+				h.Epoch--
+				h.Lease = true
+			},
 			"an unknown epoch":      func(h *mirror.Hello) { h.Epoch++ },
 			"an earlier generation": func(h *mirror.Hello) { h.Generation-- },
 			"another sender":        func(h *mirror.Hello) { h.From = "c" },
@@ -131,7 +136,8 @@ func FuzzRequests(f *testing.F) {
 	f.Add(mirror.Requests(loneSize)[0], true)
 	f.Fuzz(func(t *testing.T, input []byte, lease bool) {
 		runLone(t, "n2", func(t *testing.T, network *mirrortest.Network, _ *mirror.Copy) {
-			conn, h := dial(t, network, "n1"), validHello
+			conn := dial(t, network, "n1")
+			h := validHello
 			h.Lease = lease
 			if refusal, err := mirror.Greet(conn, h); refusal != "" || err != nil {
 				t.Fatal(refusal, err)

@@ -22,9 +22,11 @@ var (
 // fixes the random numbers but not the order of goroutines, so a failure may need -count to recur.
 func TestSimulation(t *testing.T) {
 	t.Parallel()
-	first, last := uint64(1), testtier.Size[uint64](3, 16, 1000)
+	first := uint64(1)
+	last := testtier.Size[uint64](3, 16, 1000)
 	if *seedFlag != 0 {
-		first, last = *seedFlag, *seedFlag
+		first = *seedFlag
+		last = *seedFlag
 	} else if *seedsFlag != 0 {
 		last = *seedsFlag
 	}
@@ -205,7 +207,8 @@ func (c *cluster) rollBack(n *node) {
 		meta, _ := mirror.ReadMeta(n.disk.Mount())
 		return meta.Checkpoint
 	}
-	restore, before := n.disk.Snapshot(), checkpoint()
+	restore := n.disk.Snapshot()
+	before := checkpoint()
 	c.sleep(2 * time.Second)
 	c.await(2*time.Minute, "a checkpoint", func() bool {
 		if checkpoint() >= before+2 && c.healthy() {

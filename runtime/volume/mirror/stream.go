@@ -55,7 +55,9 @@ func (s *stream) close(cause error) {
 		} else if m.flushed > 0 {
 			m.behindSince = now
 		}
-		m.stream, m.status.Remaining, m.status.Total = nil, 0, 0
+		m.stream = nil
+		m.status.Remaining = 0
+		m.status.Total = 0
 		m.wake.Notify()
 	}
 	s.queue = nil
@@ -109,7 +111,9 @@ func (s *stream) transmit() error {
 	for m := s.peer; ; {
 		m.mu.Lock()
 		if len(s.queue) == 0 && cap(batch) > chunkSize && s.pending > 0 {
-			batch, s.queue = nil, nil // a burst has ended
+			// A burst has ended.
+			batch = nil
+			s.queue = nil
 		}
 		for len(s.queue) == 0 && s.ctx.Err() == nil {
 			s.queued.Wait()
@@ -164,14 +168,16 @@ func (s *stream) handle(f frame) error {
 		return nil
 	case s.pending == 0:
 	case f.op == opFlushed && f.a <= s.requested:
-		s.pending, m.flushed = s.pending-1, max(m.flushed, f.a)
+		s.pending--
+		m.flushed = max(m.flushed, f.a)
 		m.progress.Broadcast()
 		if !m.inSync {
 			m.wake.Notify()
 		}
 		return nil
 	case (f.op == opSums || f.op == opPong) && len(s.replies) == 0:
-		s.pending, f.data = s.pending-1, bytes.Clone(f.data)
+		s.pending--
+		f.data = bytes.Clone(f.data)
 		s.replies <- f
 		return nil
 	}

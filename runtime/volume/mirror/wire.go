@@ -73,9 +73,11 @@ func (c change) frame() frame {
 
 // change returns the change in an opWrite or opZero for a volume of the given size.
 func (f frame) change(size int64) (change, error) {
-	n, data := f.b, []byte(nil)
+	n := f.b
+	var data []byte
 	if f.op == opWrite {
-		n, data = uint64(len(f.data)), f.data
+		n = uint64(len(f.data))
+		data = f.data
 	}
 	if n == 0 || f.a > uint64(size) || n > uint64(size)-f.a {
 		return change{}, fmt.Errorf("%w: %d bytes at offset %d are outside the volume", errProtocol, n, f.a)

@@ -62,7 +62,8 @@ func (s *Store) finishWithBase(ctx context.Context, id string, base *index) (Rep
 		return last, err
 	}
 	next := end.Replica
-	next.ID, next.Number = id, last.Number+1
+	next.ID = id
+	next.Number = last.Number + 1
 	switch {
 	case base.digest() == end.Index: // interrupted during the last step
 		if last.Index != end.Index {
@@ -198,7 +199,8 @@ const maxIndividualSyncs = 64
 func (b *build) sync(target *index, touched map[string]bool) error {
 	paths := map[string]bool{}
 	for p := range touched {
-		paths[p], paths[parentOf(p)] = true, true
+		paths[p] = true
+		paths[parentOf(p)] = true
 	}
 	for p := range b.deleted {
 		paths[parentOf(p)] = true
@@ -284,7 +286,8 @@ func verifyFile(ctx context.Context, name string, e, old *entry, buf []byte) err
 		if want == (sum{}) && offset >= data {
 			data, err = unix.Seek(int(f.Fd()), offset, unix.SEEK_DATA)
 			if errors.Is(err, unix.ENXIO) {
-				data, err = e.size, nil
+				data = e.size
+				err = nil
 			}
 			if err != nil {
 				return err
@@ -359,6 +362,7 @@ func (e *entry) ignoreLimits(sent *entry) {
 		e.mtime = sent.mtime
 	}
 	if sent.dropped != 0 && sent.dropped.equalExcept(e.xattrs, sent.xattrs) {
-		e.xattrs, e.dropped = sent.xattrs, sent.dropped
+		e.xattrs = sent.xattrs
+		e.dropped = sent.dropped
 	}
 }

@@ -87,7 +87,8 @@ func writeAttributes(name, encoded string) (dropped attrSet, err error) {
 // probeAttributes fails if the file system of dir cannot store the essential attributes of the
 // entries that were sent. It tries each distinct set of attributes on a scratch directory.
 func (b *build) probeAttributes(dir string) error {
-	tried, scratch := map[string]bool{"": true}, filepath.Join(dir, "probe")
+	tried := map[string]bool{"": true}
+	scratch := filepath.Join(dir, "probe")
 	for _, e := range b.set {
 		essential := slices.DeleteFunc(decodeAttributes(e.xattrs), func(a xattr.Attr) bool { return !xattr.Essential(a.Name) })
 		var key []byte
@@ -114,7 +115,8 @@ func (b *build) probeAttributes(dir string) error {
 
 // droppedWarning describes the attributes that a replica lacks, or returns "" if it has them all.
 func (x *index) droppedWarning() string {
-	first, count := "", 0
+	first := ""
+	count := 0
 	for _, e := range x.entries {
 		if e.dropped == 0 {
 			continue

@@ -61,7 +61,8 @@ func benchReplicate(b *testing.B, a, to *Store, busy string, change func()) {
 		write(Progress{})
 		r, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1, Progress: write, Freeze: func(ctx context.Context, work func(context.Context) error) error {
 			change()
-			start, used := time.Now(), cpuTime()
+			start := time.Now()
+			used := cpuTime()
 			defer func() {
 				frozen = append(frozen, time.Since(start))
 				spent += cpuTime() - used

@@ -49,7 +49,10 @@ func (b *build) file(p string, size int64, fresh bool) error {
 		}
 		copy(c.blocks, old.blocks)
 	}
-	b.path, b.current, b.files[p], b.dst = p, c, c, b.tree
+	b.path = p
+	b.current = c
+	b.files[p] = c
+	b.dst = b.tree
 	if b.survives != nil && !b.survives(p) {
 		b.dst = nil
 	}

@@ -112,7 +112,8 @@ func (c *Capture) Files(member int) iter.Seq[File] {
 				continue // it was deleted during a last pass that had no freeze
 			}
 			f := first.file()
-			f.Path, f.Link = e.path, e.link
+			f.Path = e.path
+			f.Link = e.link
 			if !yield(f) {
 				return
 			}
@@ -145,12 +146,15 @@ func (w *capturer) send(c call, data []byte) error {
 }
 
 func (w *capturer) livePass(ctx context.Context) (r passResult, err error) {
-	start, s := time.Now(), &scan{}
+	start := time.Now()
+	s := &scan{}
 	w.sent, err = w.scan(ctx, s, func(c call, data []byte) error {
 		r.sent += int64(len(data))
 		return w.send(c, data)
 	})
-	r.changed, r.read, r.took = s.dirty, s.read.Load(), time.Since(start)-s.waited
+	r.changed = s.dirty
+	r.read = s.read.Load()
+	r.took = time.Since(start) - s.waited
 	return r, err
 }
 
@@ -172,7 +176,9 @@ func (w *capturer) hold(ctx context.Context, to *spool) (err error) {
 
 func (w *capturer) release(ctx context.Context, from *spool) error {
 	calls := w.heldCalls
-	w.sent, w.held, w.heldCalls = w.held, nil, nil
+	w.sent = w.held
+	w.held = nil
+	w.heldCalls = nil
 	return from.each(func(data []byte) error {
 		c := calls[0]
 		calls = calls[1:]
@@ -183,7 +189,10 @@ func (w *capturer) release(ctx context.Context, from *spool) error {
 // scan runs a scan of the volume, and passes what differs from w.sent to emit.
 func (w *capturer) scan(ctx context.Context, s *scan, emit func(call, []byte) error) (*index, error) {
 	out := &callSink{scan: s, emit: emit}
-	s.last, s.remote, s.dst, s.ordered = w.sent, w.sent, out, true
+	s.last = w.sent
+	s.remote = w.sent
+	s.dst = out
+	s.ordered = true
 	x, err := s.run(ctx, filepath.Join(w.at.Dir, dataDir))
 	if out.err != nil {
 		return nil, out.err

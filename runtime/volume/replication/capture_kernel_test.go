@@ -33,12 +33,14 @@ func TestCaptureNeverFillsTheDisk(t *testing.T) {
 	t.Parallel()
 	const changed = spoolInMemory + 8<<20
 	for size, want := range map[string]error{"4m": ErrNoScratch, "16m": nil} {
-		volumes, disk := volumeWith(t, "v", 1, map[string]string{"busy": "x"}), t.TempDir()
+		volumes := volumeWith(t, "v", 1, map[string]string{"busy": "x"})
+		disk := t.TempDir()
 		if err := unix.Mount("tmpfs", disk, "tmpfs", 0, "size="+size); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { unix.Unmount(disk, unix.MNT_DETACH) })
-		s, dst := Open(disk), &busyDestination{path: volumes.volumePath("v", dataDir, "busy")}
+		s := Open(disk)
+		dst := &busyDestination{path: volumes.volumePath("v", dataDir, "busy")}
 		s.Locate = func(id string) (Location, error) { return Location{Dir: volumes.volumePath(id)}, nil }
 		c, err := s.Capture(t.Context(), []Member{{ID: "v"}}, []Destination{dst})
 		if err != nil {

@@ -77,7 +77,8 @@ func (g *groupCommit) abort() error {
 }
 
 func (g *groupCommit) decide(err error) {
-	g.err, g.done = err, true
+	g.err = err
+	g.done = true
 	close(g.decided)
 }
 

@@ -244,7 +244,8 @@ func TestCommittedUpdateIsReapplied(t *testing.T) {
 				defer func() { done <- recover(); _ = recvEnd.Close() }()
 				_, _ = b.Receive(t.Context(), recvEnd, Target{ID: "v1", Generation: 1})
 			}()
-			changed, helloBytes := false, int64(0)
+			changed := false
+			var helloBytes int64
 			_, _ = a.sendOne(t.Context(), sendEnd, single{
 				ID: "v1", Generation: 1,
 				Progress: func(p Progress) {

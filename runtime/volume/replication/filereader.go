@@ -32,7 +32,12 @@ func (s *scan) file(fd int, name string, e *entry) error {
 	if st.mode&unix.S_IFMT != unix.S_IFREG {
 		return unix.ELOOP // replaced by another type of file
 	}
-	e.mode, e.uid, e.gid, e.mtime, e.seen, e.size = st.mode, st.uid, st.gid, st.mtime, st.stamp, st.size
+	e.mode = st.mode
+	e.uid = st.uid
+	e.gid = st.gid
+	e.mtime = st.mtime
+	e.seen = st.stamp
+	e.size = st.size
 	if e.size > maxFileSize { // the size includes holes, so any container can create such a file
 		return fmt.Errorf("the file is %d GiB, but only files up to %d GiB can be replicated: shrink or remove it", e.size>>30, int64(maxFileSize)>>30)
 	}
@@ -78,12 +83,14 @@ const (
 func (r *fileReader) readAll(sparse bool) error {
 	size := r.entry.size
 	for offset := int64(0); offset < size; {
-		from, to := offset, size
+		from := offset
+		to := size
 		if sparse {
 			var err error
 			from, err = unix.Seek(r.fd, offset, unix.SEEK_DATA)
 			if errors.Is(err, unix.ENXIO) {
-				from, err = size, nil
+				from = size
+				err = nil
 			}
 			if err == nil && from < size {
 				to, err = unix.Seek(r.fd, from, unix.SEEK_HOLE)

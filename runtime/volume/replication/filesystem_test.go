@@ -32,7 +32,8 @@ func volumeIn(t *testing.T, dir string) *Store {
 
 func TestBtrfsSubvolumesAreReplicated(t *testing.T) {
 	t.Parallel()
-	a, b := volumeIn(t, disktest.Mount(t, "btrfs")), Open(memoryDir(t))
+	a := volumeIn(t, disktest.Mount(t, "btrfs"))
+	b := Open(memoryDir(t))
 	for _, name := range []string{"one", "two"} { // their files get the same inode number
 		dir := a.volumePath("v1", dataDir, name)
 		if out, err := exec.Command("btrfs", "subvolume", "create", dir).CombinedOutput(); err != nil {
@@ -56,7 +57,8 @@ func TestBtrfsSubvolumesAreReplicated(t *testing.T) {
 
 func TestSecondWriteInTheSameSecondIsReplicated(t *testing.T) {
 	t.Parallel()
-	a, b := volumeIn(t, disktest.Mount(t, "ext4", "-I", "128")), Open(memoryDir(t))
+	a := volumeIn(t, disktest.Mount(t, "ext4", "-I", "128"))
+	b := Open(memoryDir(t))
 	// Starting at a second boundary makes it likely that both writes get the same timestamp.
 	time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second + clockTick)))
 	for _, text := range []string{"one", "two"} {
@@ -69,8 +71,10 @@ func TestSecondWriteInTheSameSecondIsReplicated(t *testing.T) {
 
 func TestReceiverWithSmallInodes(t *testing.T) {
 	t.Parallel()
-	a, b := volumeIn(t, mountDisk(t, "tmpfs", "skein", "size=8m")), Open(disktest.Mount(t, "ext4", "-I", "128"))
-	file, src := a.volumePath("v1", dataDir, "caf\xe9"), single{ID: "v1", Generation: 1}
+	a := volumeIn(t, mountDisk(t, "tmpfs", "skein", "size=8m"))
+	b := Open(disktest.Mount(t, "ext4", "-I", "128"))
+	file := a.volumePath("v1", dataDir, "caf\xe9")
+	src := single{ID: "v1", Generation: 1}
 	write(t, file, "data")
 	large := make([]byte, 20_000)
 	noErrors(
@@ -111,7 +115,8 @@ func TestReceiverWithSmallInodes(t *testing.T) {
 
 func TestLongPathsAndDistantTimesAreReplicated(t *testing.T) {
 	t.Parallel()
-	a, b := volumeIn(t, mountDisk(t, "tmpfs", "skein", "size=8m")), Open(mountDisk(t, "tmpfs", "skein", "size=8m"))
+	a := volumeIn(t, mountDisk(t, "tmpfs", "skein", "size=8m"))
+	b := Open(mountDisk(t, "tmpfs", "skein", "size=8m"))
 	from, err := os.OpenRoot(a.volumePath("v1", dataDir))
 	noErrors(t, err)
 	defer from.Close()

@@ -81,7 +81,8 @@ func counter(t *testing.T, s *Store) int {
 
 func TestGroupIsReplicatedWithOneFreeze(t *testing.T) {
 	t.Parallel()
-	d, to := newDatabase(t), Open(memoryDir(t))
+	d := newDatabase(t)
+	to := Open(memoryDir(t))
 	for range 3 {
 		freezes := 0
 		reports, err := to.ReplicateFrom(t.Context(), d.store, d.group(&freezes))
@@ -104,7 +105,8 @@ func TestGroupIsReplicatedWithOneFreeze(t *testing.T) {
 // at that step would leave.
 func TestGroupCommitIsAtomicAcrossCrashes(t *testing.T) {
 	t.Parallel()
-	d, to := newDatabase(t), Open(memoryDir(t))
+	d := newDatabase(t)
+	to := Open(memoryDir(t))
 	if _, err := to.ReplicateFrom(t.Context(), d.store, Group{Members: databaseVolumes}); err != nil {
 		t.Fatal(err)
 	}
@@ -166,7 +168,8 @@ func (c dropsTrailer) Write(frame []byte) (int, error) {
 func TestGroupKeepsItsReplicasIfOneConnectionBreaks(t *testing.T) {
 	t.Parallel()
 	for broken := range databaseVolumes {
-		d, to := newDatabase(t), Open(memoryDir(t))
+		d := newDatabase(t)
+		to := Open(memoryDir(t))
 		if _, err := to.ReplicateFrom(t.Context(), d.store, Group{Members: databaseVolumes}); err != nil {
 			t.Fatal(err)
 		}

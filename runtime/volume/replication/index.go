@@ -214,7 +214,8 @@ func (p *parser) uvarint() uint64 {
 
 func (p *parser) advance(v uint64, n int) uint64 {
 	if n <= 0 {
-		p.b, p.failed = nil, true
+		p.b = nil
+		p.failed = true
 		return 0
 	}
 	p.b = p.b[n:]
@@ -223,7 +224,8 @@ func (p *parser) advance(v uint64, n int) uint64 {
 
 func (p *parser) bytes(n uint64) []byte {
 	if n > uint64(len(p.b)) {
-		p.b, p.failed = nil, true
+		p.b = nil
+		p.failed = true
 		return nil
 	}
 	out := p.b[:n]
@@ -245,8 +247,10 @@ func (p *parser) entry(blocks bool) *entry {
 	if e.link != "" {
 		return e
 	}
-	e.uid, e.gid = uint32(p.uvarint()), uint32(p.uvarint())
-	e.mtime, e.xattrs = p.timestamp(), p.string()
+	e.uid = uint32(p.uvarint())
+	e.gid = uint32(p.uvarint())
+	e.mtime = p.timestamp()
+	e.xattrs = p.string()
 	switch e.kind() {
 	case unix.S_IFREG:
 		e.size = int64(p.uvarint())
@@ -311,7 +315,8 @@ func load(path string) (*index, error) {
 		e := p.entry(true)
 		e.seen = stamp{inode: p.uvarint(), ctime: p.timestamp(), mtime: p.timestamp(), size: int64(p.uvarint())}
 		flags := p.uvarint()
-		e.trusted, e.dropped = sameClock && flags&e.trustedFlag() != 0, attrSet(flags>>flagBits)
+		e.trusted = sameClock && flags&e.trustedFlag() != 0
+		e.dropped = attrSet(flags >> flagBits)
 		entries = append(entries, e)
 	}
 	if p.failed {

@@ -10,7 +10,8 @@ import (
 
 // ReplicateFrom replicates a group of volumes into s from another store in this process.
 func (s *Store) ReplicateFrom(ctx context.Context, from *Store, g Group) ([]Report, error) {
-	conns, errs := make([]io.ReadWriteCloser, len(g.Members)), make([]error, len(g.Members))
+	conns := make([]io.ReadWriteCloser, len(g.Members))
+	errs := make([]error, len(g.Members))
 	var wg sync.WaitGroup
 	for i, m := range g.Members {
 		sendEnd, recvEnd := pipe()

@@ -119,7 +119,8 @@ func TestReplicaSurvivesCrashAtEachStep(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			g := newRandomVolume(t, seed)
 			dir := memoryDir(t)
-			last, complete := 0, false
+			last := 0
+			complete := false
 			for nth := 0; ; nth += 1 + g.rand.IntN(1+nth/4) {
 				crashed := g.replicateAndCrash(Open(dir), nth)
 				b := Open(dir) // as after an agent restart
@@ -128,7 +129,8 @@ func TestReplicaSurvivesCrashAtEachStep(t *testing.T) {
 					t.Fatal(err)
 				}
 				if c.Number > 0 {
-					last, complete = g.findState(fmt.Sprintf("crash before step %d", nth), b.replicaPath("v1", dataDir), last), true
+					last = g.findState(fmt.Sprintf("crash before step %d", nth), b.replicaPath("v1", dataDir), last)
+					complete = true
 				} else if complete {
 					t.Fatalf("crash before step %d: the complete replica was lost", nth)
 				}

@@ -316,7 +316,11 @@ func (r *receiver) recordUnchanged(ctx context.Context, c Replica) (Replica, err
 	if err := r.awaitGroup(ctx); err != nil {
 		return Replica{}, err
 	}
-	c.ID, c.Number, c.Index, c.Bytes, c.Files = r.id, r.last.Number+1, r.last.Index, r.last.Bytes, r.last.Files
+	c.ID = r.id
+	c.Number = r.last.Number + 1
+	c.Index = r.last.Index
+	c.Bytes = r.last.Bytes
+	c.Files = r.last.Files
 	c.Warning = r.last.Warning
 	return c, writeJSON(r.store.replicaPath(r.id, replicaFile), c)
 }
@@ -366,7 +370,8 @@ func (r *receiver) end(ctx context.Context, end trailer, raw []byte) (Replica, e
 	if err := r.build.probeAttributes(r.store.replicaPath(r.id)); err != nil {
 		return Replica{}, err
 	}
-	end.Replica.ID, end.Replica.Number = r.id, r.last.Number+1
+	end.Replica.ID = r.id
+	end.Replica.Number = r.last.Number + 1
 	if r.part == nil {
 		if err := r.awaitGroup(ctx); err != nil {
 			return Replica{}, err

@@ -56,7 +56,9 @@ func (s *scan) run(ctx context.Context, dir string) (*index, error) {
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
-	s.ctx, s.links, s.entries = ctx, map[fileID]string{}, nil
+	s.ctx = ctx
+	s.links = map[fileID]string{}
+	s.entries = nil
 	if s.last != nil {
 		s.entries = make([]*entry, 0, len(s.last.entries)+16)
 	}
@@ -78,7 +80,8 @@ func (s *scan) run(ctx context.Context, dir string) (*index, error) {
 	if s.last == nil || len(s.last.entries) != len(s.entries) {
 		// If a name was removed after its directory was statted, only the number of entries reveals
 		// it. The file may have moved to a directory that was already scanned.
-		s.dirty, s.changed = true, true
+		s.dirty = true
+		s.changed = true
 	}
 	if !s.dirty {
 		return s.last, nil
@@ -150,7 +153,8 @@ func (s *scan) entry(fd int, name, full string, st status, now time.Time) (*entr
 			if old != nil && old.link == first {
 				return old, nil
 			}
-			s.dirty, s.changed = true, true
+			s.dirty = true
+			s.changed = true
 			return &entry{path: full, mode: unix.S_IFREG, link: first}, nil
 		}
 		s.links[fileID{st.device, st.inode}] = full

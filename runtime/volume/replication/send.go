@@ -44,7 +44,8 @@ func (s *Store) newSender(t *transfer, member int, conn io.ReadWriteCloser, done
 			return nil, err
 		}
 	}
-	w.saved, w.local = saved, saved
+	w.saved = saved
+	w.local = saved
 	if saved != nil {
 		w.total, _ = saved.size()
 	}
@@ -178,7 +179,8 @@ func (w *sender) handshake(ctx context.Context) error {
 		return err
 	}
 	if reply.Same {
-		w.remote, w.base = w.local, w.local
+		w.remote = w.local
+		w.base = w.local
 		return nil
 	}
 	var entries []*entry
@@ -217,7 +219,9 @@ func (w *sender) livePass(ctx context.Context) (r passResult, err error) {
 		r.sent += int64(len(b))
 		return w.content(ctx, frameRecords, b)
 	})
-	r.changed, r.read, r.took = s.dirty, s.read.Load(), time.Since(start)-s.waited
+	r.changed = s.dirty
+	r.read = s.read.Load()
+	r.took = time.Since(start) - s.waited
 	return r, err
 }
 
@@ -232,12 +236,15 @@ func (w *sender) release(ctx context.Context, from *spool) error {
 // scanInto runs a scan of the volume, and passes the content that the receiver lacks to emit.
 func (w *sender) scanInto(ctx context.Context, s *scan, emit func([]byte) error) error {
 	out := &recordWriter{emit: emit}
-	s.last, s.remote, s.dst = w.local, w.remote, out
+	s.last = w.local
+	s.remote = w.remote
+	s.dst = out
 	w.pass = s
 	x, err := s.run(withKeepalive(ctx, w.progress), filepath.Join(w.at.Dir, dataDir))
 	if err != nil {
 		return fmt.Errorf("volume %s: %w", w.ident.ID, err)
 	}
-	w.local, w.remote = x, x
+	w.local = x
+	w.remote = x
 	return out.flush()
 }

@@ -48,7 +48,8 @@ func (t *tree) closeCached() {
 	if t.cachedFD >= 0 {
 		_ = unix.Close(t.cachedFD)
 	}
-	t.cachedFD, t.cachedPath = -1, ""
+	t.cachedFD = -1
+	t.cachedPath = ""
 }
 
 func (t *tree) closeFile() error {
@@ -86,7 +87,8 @@ func (t *tree) resolve(p string) (string, error) {
 		return "", pathError("open", dir, err)
 	}
 	t.closeCached() // makeDir may have cached another directory
-	t.cachedFD, t.cachedPath = fd, dir
+	t.cachedFD = fd
+	t.cachedPath = dir
 	return pathAt(fd, path.Base(p)), nil
 }
 

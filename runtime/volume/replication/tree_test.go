@@ -248,7 +248,8 @@ func TestTemporaryTypeChangeIsReplicated(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer to.close()
-			remote, builder := base, newBuild(base, to)
+			remote := base
+			builder := newBuild(base, to)
 			backup := a.volumePath("v1", "aside")
 			for _, change := range []func() error{
 				func() error { return errors.Join(os.Rename(at(name), backup), other(at(name))) },

@@ -234,13 +234,16 @@ func replay(body []byte, dst sink) error {
 		var err error
 		switch p.bytes(1)[0] {
 		case recordFile:
-			path, size, fresh := p.string(), int64(p.uvarint()), p.bytes(1)
+			path := p.string()
+			size := int64(p.uvarint())
+			fresh := p.bytes(1)
 			if p.failed || size < 0 || size > maxFileSize || path == "" || !isCleanPath(path) {
 				return errProtocol
 			}
 			err = dst.file(path, size, fresh[0] == 1)
 		case recordData:
-			offset, b := int64(p.uvarint()), p.bytes(p.uvarint())
+			offset := int64(p.uvarint())
+			b := p.bytes(p.uvarint())
 			if !p.failed {
 				err = dst.data(offset, b)
 			}

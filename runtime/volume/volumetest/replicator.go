@@ -116,7 +116,9 @@ func (r *Replicator) Send(ctx context.Context, conns []io.ReadWriteCloser, g rep
 	var rest int64
 	for i, m := range end.Members {
 		more := (m.Data.Len() - first[i].Len()) * writeBytes
-		out[i].Sent, out[i].Frozen, rest = out[i].Sent+more, frozen, rest+more
+		out[i].Sent += more
+		out[i].Frozen = frozen
+		rest += more
 	}
 	if err := errors.Join(sleep(ctx, time.Duration(rest)*time.Second/copyRate), r.Alive()); err != nil {
 		return out, err
@@ -141,7 +143,8 @@ func (r *Replicator) Snapshot(ctx context.Context, g replication.Group) (data []
 		return nil, at, err
 	}
 	for _, m := range members {
-		data, at = append(data, m.Data), m.Copy.At
+		data = append(data, m.Data)
+		at = m.Copy.At
 	}
 	return data, at, nil
 }
@@ -165,7 +168,8 @@ func (r *Replicator) seal(ctx context.Context, g replication.Group, dst []sealed
 			if err != nil {
 				return err
 			}
-			dst[i].Data, dst[i].Copy = data, replication.Replica{ID: m.ID, Generation: m.Generation, At: at, Files: 1, Bytes: data.Len() * writeBytes}
+			dst[i].Data = data
+			dst[i].Copy = replication.Replica{ID: m.ID, Generation: m.Generation, At: at, Files: 1, Bytes: data.Len() * writeBytes}
 		}
 		return nil
 	}
@@ -208,7 +212,8 @@ func (r *Replicator) source(src replication.Member) (Data, error) {
 // Receive accepts a transfer from Send.
 func (r *Replicator) Receive(ctx context.Context, conn io.ReadWriteCloser, t replication.Target) (replication.Replica, error) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	in, to := json.NewDecoder(conn), json.NewEncoder(conn)
+	in := json.NewDecoder(conn)
+	to := json.NewEncoder(conn)
 	var hello helloMsg
 	if err := in.Decode(&hello); err != nil {
 		return replication.Replica{}, err
@@ -270,7 +275,8 @@ func (r *Replicator) commit(end trailer) (copies []replication.Replica, err erro
 	}
 	for _, m := range end.Members {
 		m.Copy.Number = m.Base + 1
-		r.replicas[m.Copy.ID], copies = &volumeDir{Replica: m.Copy, data: m.Data}, append(copies, m.Copy)
+		r.replicas[m.Copy.ID] = &volumeDir{Replica: m.Copy, data: m.Data}
+		copies = append(copies, m.Copy)
 	}
 	return copies, nil
 }

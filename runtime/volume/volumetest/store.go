@@ -116,7 +116,8 @@ func (f *Store) find(p volume.Persistent) (*volumeDir, error) {
 		f.own[p.ID] = f.trash[p.ID]
 		delete(f.trash, p.ID)
 	}
-	own, replica := f.own[p.ID], f.replicas[p.ID]
+	own := f.own[p.ID]
+	replica := f.replicas[p.ID]
 	if own != nil && own.Generation >= p.Generation {
 		return own, nil
 	}
@@ -243,7 +244,8 @@ func (f *Store) yield(id string, generation int64) {
 		f.quarantined = append(f.quarantined, replication.Quarantined{ID: id, Name: fmt.Sprintf("owner-%d", own.Generation), Generation: own.Generation, Since: f.now()})
 		return
 	}
-	own.At, own.moved = own.moved, time.Time{}
+	own.At = own.moved
+	own.moved = time.Time{}
 	own.Number++
 	f.replicas[id] = own
 }

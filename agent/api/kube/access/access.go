@@ -20,7 +20,8 @@ import (
 
 // Resources returns the review resources.
 func Resources(s *backend.Server) []resource.Resource {
-	r, version := reviewer{s}, authorizationv1.SchemeGroupVersion
+	r := reviewer{s}
+	version := authorizationv1.SchemeGroupVersion
 	local := review(version, "localsubjectaccessreviews", "LocalSubjectAccessReview", r.local)
 	local.Namespaced = true
 	return []resource.Resource{
@@ -70,7 +71,8 @@ func (r reviewer) subject(_ context.Context, _ string, review *authorizationv1.S
 }
 
 func (r reviewer) local(_ context.Context, namespace string, review *authorizationv1.LocalSubjectAccessReview) error {
-	errs, spec := validateSpec(&review.Spec), field.NewPath("spec")
+	errs := validateSpec(&review.Spec)
+	spec := field.NewPath("spec")
 	if a := review.Spec.ResourceAttributes; a != nil && a.Namespace != namespace {
 		errs = append(errs, field.Invalid(spec.Child("resourceAttributes", "namespace"), a.Namespace, "must match metadata.namespace"))
 	}
@@ -142,6 +144,7 @@ func (r reviewer) whoAmI(ctx context.Context, _ string, review *authenticationv1
 	for key, values := range user.Extra {
 		info.Extra[key] = values
 	}
-	review.CreationTimestamp, review.Status.UserInfo = metav1.NewTime(r.Cfg.Now()), info
+	review.CreationTimestamp = metav1.NewTime(r.Cfg.Now())
+	review.Status.UserInfo = info
 	return nil
 }

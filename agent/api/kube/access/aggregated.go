@@ -14,7 +14,8 @@ import (
 // showAggregated fills in the rules of aggregated ClusterRoles, which Kubernetes' controller would
 // have written. These views depend on other rows, so a watch does not report changes to their rules.
 func showAggregated(s *backend.Server, source *resource.Source) {
-	out, in := source.Out, source.In
+	out := source.Out
+	in := source.In
 	source.Out = func(row *state.Row) (runtime.Object, error) {
 		view, err := out(row)
 		if role, ok := view.(*rbacv1.ClusterRole); ok && role.AggregationRule != nil {
@@ -28,7 +29,8 @@ func showAggregated(s *backend.Server, source *resource.Source) {
 		if stored, ok := old.(*rbacv1.ClusterRole); ok && isRole && role.AggregationRule != nil {
 			if shown, _ := s.Store.Authorizer().RulesOf(object.KeyOf(old)); equality.Semantic.DeepEqual(role.Rules, shown) {
 				role = role.DeepCopy()
-				role.Rules, view = stored.Rules, role
+				role.Rules = stored.Rules
+				view = role
 			}
 		}
 		return in(view, old)

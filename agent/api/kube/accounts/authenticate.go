@@ -149,6 +149,7 @@ func (t *Tokens) user(claims *identity.AccountClaims) authz.User {
 		}
 	}
 	user := authz.AccountUser(a.Namespace, a.Account.Name)
-	user.UID, user.Extra = cmp.Or(a.Account.UID, t.AccountUID(a.Namespace, a.Account.Name)), extra
+	user.UID = cmp.Or(a.Account.UID, t.AccountUID(a.Namespace, a.Account.Name))
+	user.Extra = extra
 	return user
 }

@@ -78,8 +78,11 @@ func (t *Tokens) issue(req resource.Request, request *authenticationv1.TokenRequ
 			return err
 		}
 	}
-	now, ttl := t.server.Cfg.Now(), time.Duration(seconds)*time.Second
-	request.Name, request.Namespace, request.CreationTimestamp = req.Name, req.Namespace, metav1.NewTime(now)
+	now := t.server.Cfg.Now()
+	ttl := time.Duration(seconds) * time.Second
+	request.Name = req.Name
+	request.Namespace = req.Namespace
+	request.CreationTimestamp = metav1.NewTime(now)
 	request.Status = authenticationv1.TokenRequestStatus{}
 	if req.DryRun {
 		return nil

@@ -64,7 +64,8 @@ func (t *Tokens) WithSecretTokens(list []resource.Resource) []resource.Resource 
 			continue
 		}
 		source := &r.Stored.Sources[0]
-		out, in := source.Out, source.In
+		out := source.Out
+		in := source.In
 		source.Out = func(row *state.Row) (runtime.Object, error) {
 			view, err := out(row)
 			secret, ok := view.(*corev1.Secret)

@@ -55,13 +55,16 @@ func (s *Supplier) Resources() []*resource.Resource {
 		return s.all
 	}
 	previous := s.byDefinition
-	s.set, s.all, s.byDefinition = set, nil, map[*crd.Definition][]*resource.Resource{}
+	s.set = set
+	s.all = nil
+	s.byDefinition = map[*crd.Definition][]*resource.Resource{}
 	for _, d := range set.All() {
 		resources, ok := previous[d]
 		if !ok {
 			resources = s.describe(d)
 		}
-		s.byDefinition[d], s.all = resources, append(s.all, resources...)
+		s.byDefinition[d] = resources
+		s.all = append(s.all, resources...)
 	}
 	return s.all
 }
@@ -158,7 +161,8 @@ func (s *Supplier) custom(d *crd.Definition, v *crd.Version) *resource.Custom {
 			return definitions.Convert(ctx, s.cfg.Call, d, strings.TrimPrefix(apiVersion, d.Group+"/"), objs...)
 		},
 		Prepare: func(ctx context.Context, req crd.Request) (*crd.Prepared, error) {
-			req.Definition, req.Call = d, s.cfg.Call
+			req.Definition = d
+			req.Call = s.cfg.Call
 			return definitions.Prepare(ctx, req)
 		},
 		Types:  typeConverter{definitions, d},

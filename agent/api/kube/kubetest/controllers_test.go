@@ -45,7 +45,8 @@ func eachControlled(t *testing.T, test func(*testing.T, scenario, []controlledSt
 	}
 	var running sync.WaitGroup
 	for _, file := range files {
-		steps, sc := readYAML[[]controlledStep](t, file), scenario{name: strings.TrimSuffix(filepath.Base(file), ".yaml")}
+		steps := readYAML[[]controlledStep](t, file)
+		sc := scenario{name: strings.TrimSuffix(filepath.Base(file), ".yaml")}
 		for _, st := range steps {
 			sc.steps = append(sc.steps, st.step)
 		}
@@ -110,11 +111,13 @@ func (s server) open(t *testing.T, name string) *session {
 // response has been returned for the quiet period, or until awaitTimeout.
 func (c *session) await(st controlledStep, quiet time.Duration, acceptable func(response) bool) response {
 	c.t.Helper()
-	last, since := c.observe(st), time.Now()
+	last := c.observe(st)
+	since := time.Now()
 	for deadline := since.Add(awaitTimeout); st.Await && time.Now().Before(deadline); time.Sleep(pollInterval) {
 		r := c.observe(st)
 		if !acceptable(r) || !cmp.Equal(last.Body, r.Body) {
-			last, since = r, time.Now()
+			last = r
+			since = time.Now()
 		} else if time.Since(since) >= quiet {
 			break
 		}

@@ -114,7 +114,8 @@ func comparableError(status map[string]any) any {
 	case "Invalid":
 		out["hasCauses"] = len(causes) > 0
 	case "NotFound", "AlreadyExists":
-		out["name"], out["resource"] = valueAt(status, "details.name"), valueAt(status, "details.kind")
+		out["name"] = valueAt(status, "details.name")
+		out["resource"] = valueAt(status, "details.kind")
 	}
 	return out
 }

@@ -134,7 +134,8 @@ func (g *grammar) objects(t *testing.T, k *object.Kind, extra int, without patte
 	covered := coverage{}
 	for misses := 0; misses <= maxAlternatives; misses++ {
 		if obj := next(); covered.add(k.Name, obj.written) {
-			out, misses = append(out, obj), 0
+			out = append(out, obj)
+			misses = 0
 		}
 	}
 	gen.full = false
@@ -150,7 +151,8 @@ func encode(t *testing.T, k *object.Kind, v any, variables *strings.Replacer) ge
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, typed := []byte(variables.Replace(string(text))), k.New()
+	body := []byte(variables.Replace(string(text)))
+	typed := k.New()
 	strict := json.NewDecoder(strings.NewReader(string(body)))
 	strict.DisallowUnknownFields()
 	if err := strict.Decode(typed); err != nil {
@@ -211,10 +213,12 @@ func newKindClient(t *testing.T, s server, k *object.Kind) *kindClient {
 // server rejected the object.
 func (c *kindClient) readBack(obj generated) (added leaves, ok bool) {
 	c.t.Helper()
-	one, write := c.collection+"/"+obj.name, step{Do: "POST " + c.collection, Raw: string(obj.body)}
+	one := c.collection + "/" + obj.name
+	write := step{Do: "POST " + c.collection, Raw: string(obj.body)}
 	if c.kind.Name == object.KindNode {
 		c.addNode(obj.name)
-		write.Do, write.Type = "PATCH "+one, "merge"
+		write.Do = "PATCH " + one
+		write.Type = "merge"
 	}
 	if r := c.do(write); r.Code >= http.StatusBadRequest {
 		c.t.Errorf("%s rejects %s: %s\n%s", c.name, obj.name, r.message, obj.body)
@@ -270,12 +274,15 @@ func TestReadBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("the race detector covers the handlers in package kube")
 	}
-	g, newClient, defaults := loadGrammar(t), skeinClients(t), readDefaults(t)
+	g := loadGrammar(t)
+	newClient := skeinClients(t)
+	defaults := readDefaults(t)
 	var objects, covered, rejected, excluded int
 	kinds := kubernetesKinds()
 	for _, k := range kinds {
 		t.Run(k.Name, func(t *testing.T) {
-			c, written := newClient(t, &k), coverage{}
+			c := newClient(t, &k)
+			written := coverage{}
 			for _, obj := range g.objects(t, &k, 4, nil) {
 				added, ok := c.readBack(obj)
 				objects++
@@ -309,11 +316,16 @@ func TestReadBack(t *testing.T) {
 // TestRecordDefaults writes the same objects to kube-apiserver and to skein, and compares what they
 // return. It records the values that kube-apiserver adds, for TestReadBack.
 func TestRecordDefaults(t *testing.T) {
-	kubernetes, g, newClient, defaults := startKubernetes(t), loadGrammar(t), skeinClients(t), map[string]string{}
-	objects, kinds := 0, kubernetesKinds()
+	kubernetes := startKubernetes(t)
+	g := loadGrammar(t)
+	newClient := skeinClients(t)
+	defaults := map[string]string{}
+	objects := 0
+	kinds := kubernetesKinds()
 	for _, k := range kinds {
 		t.Run(k.Name, func(t *testing.T) {
-			reference, skein := newKindClient(t, kubernetes, &k), newClient(t, &k)
+			reference := newKindClient(t, kubernetes, &k)
+			skein := newClient(t, &k)
 			for _, obj := range g.objects(t, &k, 30, g.Newer) {
 				objects++
 				want, valid := reference.readBack(obj)

@@ -54,7 +54,8 @@ func (b *builder) build(resources []*resource.Resource, omit map[string]bool) ([
 	if b.err != nil {
 		return nil, b.err
 	}
-	d, defs := b.dialect, make(schemas.Definitions, len(b.defs))
+	d := b.dialect
+	defs := make(schemas.Definitions, len(b.defs))
 	for name, raw := range b.defs {
 		if omit[name] {
 			continue
@@ -71,9 +72,11 @@ func (b *builder) build(resources []*resource.Resource, omit map[string]bool) ([
 	}
 	doc := object{"info": json.RawMessage(info), "paths": b.paths}
 	if d == v2 {
-		doc["swagger"], doc["definitions"] = "2.0", defs
+		doc["swagger"] = "2.0"
+		doc["definitions"] = defs
 	} else {
-		doc["openapi"], doc["components"] = "3.0.0", object{"schemas": defs}
+		doc["openapi"] = "3.0.0"
+		doc["components"] = object{"schemas": defs}
 	}
 	return json.Marshal(doc)
 }

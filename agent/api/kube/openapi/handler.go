@@ -94,7 +94,9 @@ func (h *handler) document(path, contentType string) (*document, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if listed := h.list(); !slices.Equal(listed, h.listed) {
-		h.listed, h.v3, h.index = listed, versionsOf(listed, h.v3), nil
+		h.listed = listed
+		h.v3 = versionsOf(listed, h.v3)
+		h.index = nil
 	}
 	var err error
 	switch {

@@ -40,7 +40,8 @@ func handlerOf(resources []resource.Resource) http.Handler {
 }
 
 func get(h http.Handler, url string, header ...string) *httptest.ResponseRecorder {
-	r, w := httptest.NewRequest(http.MethodGet, url, nil), httptest.NewRecorder()
+	r := httptest.NewRequest(http.MethodGet, url, nil)
+	w := httptest.NewRecorder()
 	for pair := range slices.Chunk(header, 2) {
 		r.Header.Set(pair[0], pair[1])
 	}
@@ -110,7 +111,8 @@ func TestV2Protobuf(t *testing.T) {
 
 func TestResponses(t *testing.T) {
 	t.Parallel()
-	listed, old := false, writable("policy/v1beta1", "PodDisruptionBudget")
+	listed := false
+	old := writable("policy/v1beta1", "PodDisruptionBudget")
 	old.Listed = func() bool { return listed }
 	h := handlerOf([]resource.Resource{writable("policy/v1", "PodDisruptionBudget"), old})
 	const v1 = "/openapi/v3/apis/policy/v1"

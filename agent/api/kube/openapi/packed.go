@@ -48,7 +48,8 @@ func (c *compressor) compress(data []byte) block {
 // join returns the document whose body is the content of blocks.
 func join(contentType string, blocks ...block) (*document, error) {
 	d := &document{contentType: contentType, blocks: append(blocks, finalBlock)}
-	hash, checksum := sha256.New(), crc32.NewIEEE()
+	hash := sha256.New()
+	checksum := crc32.NewIEEE()
 	size, err := io.Copy(io.MultiWriter(hash, checksum), d.plain())
 	if err != nil {
 		return nil, err

@@ -101,19 +101,23 @@ func (b *builder) add(r *resource.Resource, path, action string, gvk schema.Grou
 	)
 	switch action {
 	case "list":
-		method, query = "get", slices.Concat(selectParameters, listParameters)
+		method = "get"
+		query = slices.Concat(selectParameters, listParameters)
 		result = b.kindRef(r.ListKind())
 	case "post", "put":
-		query, body = writeParameters, result
+		query = writeParameters
+		body = result
 	case "patch":
-		query, bodyTypes = slices.Concat(writeParameters, []parameter{{"force", "boolean"}}), patchTypes
+		query = slices.Concat(writeParameters, []parameter{{"force", "boolean"}})
+		bodyTypes = patchTypes
 		// skein's own group behaves like a custom one.
 		if r.Custom == nil && (!strings.Contains(gvk.Group, ".") || strings.HasSuffix(gvk.Group, ".k8s.io")) {
 			bodyTypes = append(slices.Clip(bodyTypes), string(types.StrategicMergePatchType))
 		}
 		body = b.ref(schemas.MetaPrefix + "Patch")
 	case "delete", "deletecollection":
-		method, query = "delete", deleteParameters
+		method = "delete"
+		query = deleteParameters
 		body, result = b.ref(schemas.MetaPrefix+"DeleteOptions"), b.ref(schemas.MetaPrefix+"Status")
 		if action != method {
 			query = slices.Concat(query, selectParameters)

@@ -52,7 +52,8 @@ func (c *v2Cache) document(listed func() []*resource.Resource) (*document, error
 		z                  compressor
 		paths, definitions []block
 	)
-	fragments, defined := make(map[*resource.Resource]*fragment, len(resources)), map[string]bool{}
+	fragments := make(map[*resource.Resource]*fragment, len(resources))
+	defined := map[string]bool{}
 	for _, r := range resources {
 		f := c.fragments[r]
 		if f == nil || !f.follows(defined) {
@@ -70,7 +71,9 @@ func (c *v2Cache) document(listed func() []*resource.Resource) (*document, error
 		for _, name := range f.defines {
 			defined[name] = true
 		}
-		fragments[r], paths, definitions = f, append(paths, f.paths), append(definitions, f.definitions)
+		fragments[r] = f
+		paths = append(paths, f.paths)
+		definitions = append(definitions, f.definitions)
 	}
 	blocks := paths
 	if c.contentType == typeJSON {
@@ -85,7 +88,9 @@ func (c *v2Cache) document(listed func() []*resource.Resource) (*document, error
 	if err != nil {
 		return nil, err
 	}
-	c.listed, c.fragments, c.doc = resources, fragments, doc
+	c.listed = resources
+	c.fragments = fragments
+	c.doc = doc
 	return doc, nil
 }
 
@@ -121,7 +126,8 @@ func (c *v2Cache) build(b *builder, r *resource.Resource, defined map[string]boo
 			return nil, err
 		}
 		members := func(object []byte) block { return z.compress(object[1 : len(object)-1]) }
-		f.paths, f.definitions = members(doc.Paths), members(doc.Definitions)
+		f.paths = members(doc.Paths)
+		f.definitions = members(doc.Definitions)
 		return f, nil
 	}
 	parsed, err := openapiv2.ParseDocument(body)

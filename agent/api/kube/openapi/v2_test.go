@@ -78,7 +78,8 @@ func TestV2FragmentsFormTheWholeDocument(t *testing.T) {
 
 func TestV3DoesNotWaitForV2(t *testing.T) {
 	t.Parallel()
-	started, release := make(chan struct{}), make(chan struct{})
+	started := make(chan struct{})
+	release := make(chan struct{})
 	resources := []*resource.Resource{customKind("Slow", func() {
 		close(started)
 		<-release

@@ -75,7 +75,9 @@ func (s *server) parseCommand(r *http.Request, req resource.Request) (*command, 
 	if c.container, err = containerOf(pod, query); err != nil {
 		return nil, err
 	}
-	c.Stdin, c.Stdout, c.TTY = isSet(query, "stdin"), isSet(query, "stdout"), isSet(query, "tty")
+	c.Stdin = isSet(query, "stdin")
+	c.Stdout = isSet(query, "stdout")
+	c.TTY = isSet(query, "tty")
 	c.Stderr = isSet(query, "stderr") && !c.TTY // a terminal has one output
 	switch {
 	case !httpstream.IsUpgradeRequest(r):

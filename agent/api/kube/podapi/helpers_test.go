@@ -37,7 +37,8 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	f := &fixture{World: apitest.New(t), node: &fakeNode{stopped: make(chan struct{}, 1)}, resources: map[string]*resource.Computed{}}
-	f.Backend.Cfg.Pods, f.Backend.Cfg.Containers = f.node, f.node
+	f.Backend.Cfg.Pods = f.node
+	f.Backend.Cfg.Containers = f.node
 	metrics := podapi.NodeMetrics{"/metrics/cadvisor": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, "samples")
 	})}
@@ -61,7 +62,8 @@ func newFixture(t *testing.T) *fixture {
 	server.Config.BaseContext = func(net.Listener) context.Context { return ctx }
 	server.Start()
 	t.Cleanup(server.Close)
-	f.url, f.revoke = server.URL, revoke
+	f.url = server.URL
+	f.revoke = revoke
 	f.putPod("web", func(*corev1.Pod) {})
 	return f
 }

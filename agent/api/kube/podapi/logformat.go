@@ -77,7 +77,8 @@ func (f *logFormat) appendText(text []byte, msg *skeinv1.LogsResponse) []byte {
 		}
 		return text
 	}
-	at, start := time.Unix(0, msg.GetTimeUnixNano()), len(text)
+	at := time.Unix(0, msg.GetTimeUnixNano())
+	start := len(text)
 	if msg.GetNotice() != "" || at.Before(f.since) {
 		return text
 	}

@@ -129,7 +129,8 @@ func (s *server) readLog(ctx context.Context, pod *corev1.Pod, opts logOptions, 
 	status := statusOf(pod, opts.container)
 	if status.State.Waiting != nil && status.LastTerminationState.Terminated != nil {
 		// During a backoff, Kubernetes' previous container is the one that ran last.
-		req.Previous, req.Follow = false, false
+		req.Previous = false
+		req.Follow = false
 	}
 	format := logFormat{logOptions: opts}
 	err := s.RelayLogs(ctx, pod, req, func(msg *skeinv1.LogsResponse) error {

@@ -33,7 +33,8 @@ type server struct {
 func Resources(b *backend.Server, nodeMetrics NodeMetrics) []resource.Resource {
 	s := &server{Server: streaming.New(b), nodeMetrics: nodeMetrics}
 	core, metrics := corev1.SchemeGroupVersion, metricsv1.SchemeGroupVersion
-	get, upgrade := []string{http.MethodGet}, []string{http.MethodGet, http.MethodPost}
+	get := []string{http.MethodGet}
+	upgrade := []string{http.MethodGet, http.MethodPost}
 	ofPod := func(name string, kind schema.GroupVersionKind, obj runtime.Object, c resource.Computed) resource.Resource {
 		return resource.Resource{
 			GroupVersionResource: core.WithResource("pods"), Subresource: name, Kind: kind, Namespaced: true,
@@ -109,7 +110,8 @@ func containerOf(pod *corev1.Pod, query url.Values) (string, error) {
 
 // isSet reports whether a Boolean query parameter is true. Any value but "false" and "0" is.
 func isSet(query url.Values, name string) bool {
-	values, set := query[name], false
+	values := query[name]
+	set := false
 	_ = runtime.Convert_Slice_string_To_bool(&values, &set, nil) // never fails
 	return set
 }

@@ -102,7 +102,8 @@ func (s *server) proxy(w http.ResponseWriter, r *http.Request, req resource.Requ
 			DisableKeepAlives: true, DisableCompression: true,
 		},
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL, p.Out.Host = &target, ""
+			p.Out.URL = &target
+			p.Out.Host = ""
 			maps.DeleteFunc(p.Out.Header, isPrivateHeader)
 		},
 		ModifyResponse: func(resp *http.Response) error {

@@ -25,7 +25,8 @@ func TestProxyDropsCredentialsAndRewritesRedirects(t *testing.T) {
 	defer app.Close()
 	addr := app.Listener.Addr().(*net.TCPAddr).AddrPort()
 	const prefix = "/api/v1/namespaces/default/pods/web/proxy"
-	r, w := httptest.NewRequestWithContext(t.Context(), http.MethodGet, prefix+"/a/b/?c=d", http.NoBody), httptest.NewRecorder()
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, prefix+"/a/b/?c=d", http.NoBody)
+	w := httptest.NewRecorder()
 	r.Header.Set("Authorization", "Bearer token")
 	s := &server{Server: streaming.New(&backend.Server{Log: slog.New(slog.DiscardHandler)})}
 	pod := &corev1.Pod{Status: corev1.PodStatus{PodIP: addr.Addr().Unmap().String()}}

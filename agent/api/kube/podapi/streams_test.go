@@ -60,7 +60,8 @@ func (s *oneSize) Next() *remotecommand.TerminalSize {
 
 func TestExecAndAttach(t *testing.T) {
 	f := newFixture(t)
-	config, input := &rest.Config{Host: f.url}, strings.Repeat("0123456789", 30_000)
+	config := &rest.Config{Host: f.url}
+	input := strings.Repeat("0123456789", 30_000)
 	for protocol, connect := range map[string]func(string) (remotecommand.Executor, error){
 		"WebSocket": func(u string) (remotecommand.Executor, error) {
 			return remotecommand.NewWebSocketExecutor(config, http.MethodGet, u)
@@ -122,7 +123,8 @@ func TestStreamsEndWithTheClientOrItsPermission(t *testing.T) {
 
 func TestPortForward(t *testing.T) {
 	f := newFixture(t)
-	config, target := &rest.Config{Host: f.url}, must(url.Parse(f.url+"/web/portforward"))
+	config := &rest.Config{Host: f.url}
+	target := must(url.Parse(f.url + "/web/portforward"))
 	transport, upgrader, err := spdy.RoundTripperFor(config)
 	if err != nil {
 		t.Fatal(err)

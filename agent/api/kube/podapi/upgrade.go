@@ -37,7 +37,8 @@ func upgraded(w http.ResponseWriter, r *http.Request, serve func(http.ResponseWr
 		if err != nil {
 			return nil, err
 		}
-		conn.Conn, conn.in = raw, buffered.Reader
+		conn.Conn = raw
+		conn.in = buffered.Reader
 		stop = context.AfterFunc(r.Context(), func() { _ = raw.Close() })
 		return conn, raw.SetDeadline(time.Time{})
 	}}, r.WithContext(ctx))
@@ -116,7 +117,8 @@ func serveWebSocket(w http.ResponseWriter, r *http.Request, supported []string, 
 			if i < 0 {
 				return errors.New("unsupported subprotocol")
 			}
-			selected, config.Protocol = config.Protocol[i], config.Protocol[i:i+1]
+			selected = config.Protocol[i]
+			config.Protocol = config.Protocol[i : i+1]
 			return nil
 		},
 		Handler: func(ws *websocket.Conn) {

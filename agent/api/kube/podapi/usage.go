@@ -47,7 +47,8 @@ func (s *server) listNodeUsage(_ context.Context, req resource.Request) (runtime
 
 // nodeUsage returns the gossiped usage of the selected nodes that are not dead.
 func (s *server) nodeUsage(req resource.Request) ([]metricsv1.NodeMetrics, error) {
-	items, health := []metricsv1.NodeMetrics{}, s.Cfg.Peers.Health()
+	items := []metricsv1.NodeMetrics{}
+	health := s.Cfg.Peers.Health()
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
 		h, known := health[row.Key.Name]
 		meta, selected := s.usageMeta(req, row)

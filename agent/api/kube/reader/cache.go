@@ -105,7 +105,8 @@ func (c *viewCache) get(key cacheKey, convert func() (changeViews, error)) (chan
 func (c *viewCache) expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.entries, c.bytes = nil, 0
+	c.entries = nil
+	c.bytes = 0
 }
 
 // A cachedObject is an immutable object that is encoded once for each format.

@@ -66,7 +66,8 @@ func (r *Reader) List(ctx context.Context, res *resource.Resource, namespace str
 			if _, ok := obj.(runtime.Unstructured); !ok { // items of built-in kinds do not name their type
 				obj.GetObjectKind().SetGroupVersionKind(schema.GroupVersionKind{})
 			}
-			items, last = append(items, obj), rows[i].Key
+			items = append(items, obj)
+			last = rows[i].Key
 		}
 		rows = rows[n:]
 	}

@@ -42,7 +42,8 @@ func TestList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		other, bound := pod("o", "app", "web"), pod("y", "app", "db")
-		other.Namespace, bound.Spec.NodeName = "b", "n1"
+		other.Namespace = "b"
+		bound.Spec.NodeName = "n1"
 		f.commit(pod("x", "app", "web"), pod("gone"), pod("h", "hidden", "1"))
 		f.commit(other, bound, "gone")
 		for _, c := range []struct{ namespace, query, want string }{
@@ -143,7 +144,8 @@ func TestStoredRowHidesBuiltinRow(t *testing.T) {
 func TestPagesSelectRowsOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f, selections := newFixture(t), 0
+		f := newFixture(t)
+		selections := 0
 		f.pods.Stored.Sources[0].Builtin = func() []*state.Row {
 			selections++
 			return nil

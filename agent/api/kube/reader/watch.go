@@ -90,7 +90,8 @@ func (w *watcher) Stop() { w.stop() }
 // All objects of one log entry have the same version. A client that resumes from that version may
 // have been disconnected after the entry's first event, so it gets the other events again.
 func (w *watcher) open() (*state.Cursor, error) {
-	store, selectors := w.reader.cfg.Store, w.query.selectors
+	store := w.reader.cfg.Store
+	selectors := w.query.selectors
 	if custom := w.query.res.Custom; custom != nil {
 		// Every change of the definition is either found here or has an index above opened.
 		w.opened = store.Index()

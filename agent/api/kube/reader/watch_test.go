@@ -188,7 +188,8 @@ func (pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 func TestBlockedWriteIsCutOff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		start, result := time.Now(), make(chan error)
+		start := time.Now()
+		result := make(chan error)
 		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, err := CutOffStalled(w).Write(make([]byte, 1<<20))
 			result <- err

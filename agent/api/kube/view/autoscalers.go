@@ -29,7 +29,8 @@ type autoscaler = autoscalingv2.HorizontalPodAutoscaler
 // autoscalersV1 describes HorizontalPodAutoscalers in autoscaling/v1.
 func autoscalersV1(hub resource.Resource) resource.Resource {
 	r := conversion[*autoscaler, *autoscalingv1.HorizontalPodAutoscaler]{toAutoscalerV1, fromAutoscalerV1}.resource(hub, "autoscaling/v1")
-	r.New, r.NewList = newObject[autoscalingv1.HorizontalPodAutoscaler], newObject[autoscalingv1.HorizontalPodAutoscalerList]
+	r.New = newObject[autoscalingv1.HorizontalPodAutoscaler]
+	r.NewList = newObject[autoscalingv1.HorizontalPodAutoscalerList]
 	r.Stored.Default = func(obj runtime.Object) {
 		schema.SetDefault(&obj.(*autoscalingv1.HorizontalPodAutoscaler).Spec.MinReplicas, 1)
 	}
@@ -145,22 +146,29 @@ func (a *autoscalerV2beta1) DeepCopyObject() runtime.Object { return recast[*aut
 
 func autoscalersV2beta1(hub resource.Resource, version string) resource.Resource {
 	r := conversion[*autoscaler, *autoscalerV2beta1]{toAutoscalerV2beta1, fromAutoscalerV2beta1}.resource(hub, version)
-	r.New, r.NewList = newObject[autoscalerV2beta1], newObject[list[autoscalerV2beta1, *autoscalerV2beta1]]
+	r.New = newObject[autoscalerV2beta1]
+	r.NewList = newObject[list[autoscalerV2beta1, *autoscalerV2beta1]]
 	return r
 }
 
 func toAutoscalerV2beta1(a *autoscaler) *autoscalerV2beta1 {
 	rest := *a
-	rest.TypeMeta, rest.Spec.Metrics, rest.Status.CurrentMetrics = metav1.TypeMeta{}, nil, nil
+	rest.TypeMeta = metav1.TypeMeta{}
+	rest.Spec.Metrics = nil
+	rest.Status.CurrentMetrics = nil
 	out := recast[*autoscalerV2beta1](&rest)
-	out.Spec.Metrics, out.Status.CurrentMetrics = convertAll(a.Spec.Metrics, toOldMetric), convertAll(a.Status.CurrentMetrics, toOldMetricStatus)
+	out.Spec.Metrics = convertAll(a.Spec.Metrics, toOldMetric)
+	out.Status.CurrentMetrics = convertAll(a.Status.CurrentMetrics, toOldMetricStatus)
 	return out
 }
 
 func fromAutoscalerV2beta1(a *autoscalerV2beta1) *autoscaler {
 	rest := *a
-	rest.TypeMeta, rest.Spec.Metrics, rest.Status.CurrentMetrics = metav1.TypeMeta{}, nil, nil
+	rest.TypeMeta = metav1.TypeMeta{}
+	rest.Spec.Metrics = nil
+	rest.Status.CurrentMetrics = nil
 	out := recast[*autoscaler](&rest)
-	out.Spec.Metrics, out.Status.CurrentMetrics = convertAll(a.Spec.Metrics, fromOldMetric), convertAll(a.Status.CurrentMetrics, fromOldMetricStatus)
+	out.Spec.Metrics = convertAll(a.Spec.Metrics, fromOldMetric)
+	out.Status.CurrentMetrics = convertAll(a.Status.CurrentMetrics, fromOldMetricStatus)
 	return out
 }

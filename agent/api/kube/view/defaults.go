@@ -72,7 +72,10 @@ func defaultService(s *corev1.Service) {
 	given := s.Spec
 	object.Default(s)
 	spec := &s.Spec
-	spec.ClusterIP, spec.ClusterIPs, spec.IPFamilies, spec.IPFamilyPolicy = given.ClusterIP, given.ClusterIPs, given.IPFamilies, given.IPFamilyPolicy
+	spec.ClusterIP = given.ClusterIP
+	spec.ClusterIPs = given.ClusterIPs
+	spec.IPFamilies = given.IPFamilies
+	spec.IPFamilyPolicy = given.IPFamilyPolicy
 	if spec.SessionAffinity == corev1.ServiceAffinityNone {
 		spec.SessionAffinityConfig = nil
 	}

@@ -28,7 +28,8 @@ func EmptyResources() []resource.Resource {
 }
 
 func emptyResource(apiVersion, kind string, shortNames ...string) resource.Resource {
-	gvk, plural := schema.FromAPIVersionAndKind(apiVersion, kind), strings.ToLower(kind)+"s"
+	gvk := schema.FromAPIVersionAndKind(apiVersion, kind)
+	plural := strings.ToLower(kind) + "s"
 	if stem, ok := strings.CutSuffix(plural, "ys"); ok {
 		plural = stem + "ies"
 	}

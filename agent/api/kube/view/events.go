@@ -11,10 +11,13 @@ import (
 // eventsV1 describes Events in the group events.k8s.io.
 func eventsV1(hub resource.Resource) resource.Resource {
 	r := conversion[*corev1.Event, *eventsv1.Event]{toEventV1, fromEventV1}.resource(hub, eventsv1.SchemeGroupVersion.String())
-	r.New, r.NewList = newObject[eventsv1.Event], newObject[eventsv1.EventList]
+	r.New = newObject[eventsv1.Event]
+	r.NewList = newObject[eventsv1.EventList]
 	r.Stored.Fields = fieldsOf(func(e *eventsv1.Event) fields.Set {
 		set := referenceFields("regarding", &e.Regarding)
-		set["reason"], set["reportingController"], set["type"] = e.Reason, e.ReportingController, e.Type
+		set["reason"] = e.Reason
+		set["reportingController"] = e.ReportingController
+		set["type"] = e.Type
 		return set
 	})
 	return r

@@ -25,8 +25,10 @@ var selectableFields = map[string]func(runtime.Object) fields.Set{
 	}),
 	object.KindEvent: fieldsOf(func(e *corev1.Event) fields.Set {
 		set := referenceFields("involvedObject", &e.InvolvedObject)
-		set["reason"], set["type"] = e.Reason, e.Type
-		set["reportingComponent"], set["source"] = e.ReportingController, cmp.Or(e.Source.Component, e.ReportingController)
+		set["reason"] = e.Reason
+		set["type"] = e.Type
+		set["reportingComponent"] = e.ReportingController
+		set["source"] = cmp.Or(e.Source.Component, e.ReportingController)
 		return set
 	}),
 	object.KindService: fieldsOf(func(s *corev1.Service) fields.Set {

@@ -46,7 +46,8 @@ func (h *helmReleases) use(t metav1.TypeMeta) bool {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	used, label := false, object.LabelIndex("owner", "helm")
+	used := false
+	label := object.LabelIndex("owner", "helm")
 	current := make(map[rowVersion][]metav1.TypeMeta, len(h.read))
 	for _, row := range h.Secrets() {
 		if !slices.Contains(row.Index, label) {

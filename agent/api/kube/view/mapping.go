@@ -54,7 +54,8 @@ func (m *mapping) read(row *state.Row) (runtime.Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	labels, annotations := ownLabels(obj), ownAnnotations(obj)
+	labels := ownLabels(obj)
+	annotations := ownAnnotations(obj)
 	obj = m.show(asSubmitted(obj))
 	obj.SetLabels(without(obj.GetLabels(), labels))
 	obj.SetAnnotations(without(obj.GetAnnotations(), annotations))

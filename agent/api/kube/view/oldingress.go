@@ -14,7 +14,8 @@ import (
 // their backends.
 func ingressesV1beta1(hub resource.Resource, version string) resource.Resource {
 	r := conversion[*networkingv1.Ingress, *networkingv1beta1.Ingress]{toOldIngress, fromOldIngress}.resource(hub, version)
-	r.New, r.NewList = newObject[networkingv1beta1.Ingress], newObject[networkingv1beta1.IngressList]
+	r.New = newObject[networkingv1beta1.Ingress]
+	r.NewList = newObject[networkingv1beta1.IngressList]
 	return r
 }
 
@@ -51,7 +52,8 @@ func fromOldIngress(in *networkingv1beta1.Ingress) *networkingv1.Ingress {
 func toOldBackend(b *networkingv1.IngressBackend) networkingv1beta1.IngressBackend {
 	out := networkingv1beta1.IngressBackend{Resource: b.Resource}
 	if s := b.Service; s != nil {
-		out.ServiceName, out.ServicePort = s.Name, intstr.FromInt32(s.Port.Number)
+		out.ServiceName = s.Name
+		out.ServicePort = intstr.FromInt32(s.Port.Number)
 		if s.Port.Name != "" {
 			out.ServicePort = intstr.FromString(s.Port.Name)
 		}

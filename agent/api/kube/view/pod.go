@@ -72,7 +72,8 @@ func presentPod(p *corev1.Pod) {
 	for i := range p.OwnerReferences {
 		owner := &p.OwnerReferences[i]
 		if owner.APIVersion == object.Group && owner.Kind == object.KindRevision {
-			owner.APIVersion, owner.Kind = appsv1.SchemeGroupVersion.String(), object.KindReplicaSet
+			owner.APIVersion = appsv1.SchemeGroupVersion.String()
+			owner.Kind = object.KindReplicaSet
 		}
 		if p.GenerateName == "" && owner.Controller != nil && *owner.Controller && createsPods(owner.APIVersion) {
 			p.GenerateName = owner.Name + "-"

@@ -28,7 +28,8 @@ func removedVersions(byKind map[string]resource.Resource, releases *helmReleases
 	for _, kind := range slices.Sorted(maps.Keys(byKind)) {
 		for _, version := range manifest.RemovedVersions(kind) {
 			r := removedVersion(byKind[kind], version)
-			r.ShortNames, r.Categories = nil, nil
+			r.ShortNames = nil
+			r.Categories = nil
 			r.Listed = func() bool { return releases.use(metav1.TypeMeta{APIVersion: version, Kind: kind}) }
 			out = append(out, r)
 		}
@@ -64,7 +65,9 @@ func removedVersion(hub resource.Resource, version string) resource.Resource {
 func movedResource(hub resource.Resource, version string) resource.Resource {
 	r := inVersion(hub, version)
 	moved := fmt.Sprintf("%s has moved from %s to %s; change the apiVersion in the manifest", hub.Kind.Kind, version, hub.Kind.GroupVersion())
-	r.New, r.NewList, r.Stored = newObject[placeholder], nil, nil
+	r.New = newObject[placeholder]
+	r.NewList = nil
+	r.Stored = nil
 	r.Computed = &resource.Computed{
 		Get: func(_ context.Context, req resource.Request) (runtime.Object, error) {
 			err := apierrors.NewNotFound(r.GroupResource(), req.Name)

@@ -18,7 +18,8 @@ import (
 // revisionMeta returns the metadata of a Revision's view.
 func revisionMeta(r *object.Revision) metav1.ObjectMeta {
 	meta := r.ObjectMeta
-	meta.Annotations, meta.ManagedFields = map[string]string{}, nil
+	meta.Annotations = map[string]string{}
+	meta.ManagedFields = nil
 	if d := r.Spec.Deployment; d != nil {
 		meta.Annotations = object.InheritedAnnotations(d.Annotations)
 	}

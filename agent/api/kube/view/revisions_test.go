@@ -18,7 +18,9 @@ func revisionOf(owner object.Object) *object.Revision {
 		Name: "web-hash", Namespace: "default", UID: "rev", Labels: map[string]string{object.LabelTemplateHash: "hash"},
 		OwnerReferences: []metav1.OwnerReference{object.ControllerRef(owner)},
 	}}
-	r.Spec.Number, r.Spec.Template.ObjectMeta, r.Spec.Template.Spec = 3, *template.Meta, *template.Spec
+	r.Spec.Number = 3
+	r.Spec.Template.ObjectMeta = *template.Meta
+	r.Spec.Template.Spec = *template.Spec
 	return clone(r)
 }
 

@@ -23,10 +23,12 @@ type conversion[H, V runtime.Object] struct {
 // inVersion returns a copy of a resource that is served in another API version. The copy has no
 // scale subresource.
 func inVersion(hub resource.Resource, version string) resource.Resource {
-	out, stored := hub, *hub.Stored
+	out := hub
+	stored := *hub.Stored
 	out.Kind = schema.FromAPIVersionAndKind(version, hub.Kind.Kind)
 	out.GroupVersionResource = out.Kind.GroupVersion().WithResource(hub.Resource)
-	stored.Sources, stored.Scale = stored.Sources[:1:1], false
+	stored.Sources = stored.Sources[:1:1]
+	stored.Scale = false
 	out.Stored = &stored
 	return out
 }
@@ -56,7 +58,9 @@ func (c conversion[H, V]) resource(hub resource.Resource, version string) resour
 			return source.In(next, old)
 		}
 	}
-	out.Stored.Sources, out.Stored.Default, out.Stored.Fields = []resource.Source{converted}, nil, nil
+	out.Stored.Sources = []resource.Source{converted}
+	out.Stored.Default = nil
+	out.Stored.Fields = nil
 	out.Stored.Table = func(objs []runtime.Object) (*metav1.Table, error) {
 		hubs := make([]runtime.Object, len(objs))
 		for i, obj := range objs {

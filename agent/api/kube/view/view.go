@@ -71,7 +71,8 @@ var (
 // hideGeneration removes the generation from the views of a source. skein counts generations for
 // every kind, but Kubernetes only for some.
 func hideGeneration(s *resource.Source) {
-	out, in := s.Out, s.In
+	out := s.Out
+	in := s.In
 	s.Out = func(row *state.Row) (runtime.Object, error) {
 		view, err := out(row)
 		if err == nil {
@@ -131,7 +132,8 @@ func describe(k *object.Kind) resource.Resource {
 		r.Categories = []string{"api-extensions"}
 	}
 	if k.Name == object.KindCustomResourceDefinition {
-		r.ShortNames, r.Categories = []string{"crd", "crds"}, []string{"api-extensions"}
+		r.ShortNames = []string{"crd", "crds"}
+		r.Categories = []string{"api-extensions"}
 	}
 	return r
 }

@@ -105,7 +105,8 @@ func defaultStatefulSet(s *appsv1.StatefulSet) {
 	policy.WhenScaled = cmp.Or(policy.WhenScaled, appsv1.RetainPersistentVolumeClaimRetentionPolicyType)
 	for i := range s.Spec.VolumeClaimTemplates {
 		c := &s.Spec.VolumeClaimTemplates[i]
-		c.APIVersion, c.Kind = "v1", object.KindPersistentVolumeClaim
+		c.APIVersion = "v1"
+		c.Kind = object.KindPersistentVolumeClaim
 		c.Status.Phase = cmp.Or(c.Status.Phase, corev1.ClaimPending)
 	}
 }
@@ -151,10 +152,13 @@ func presentJob(j *batchv1.Job) {
 	}
 	j.Spec.Selector = batch.SelectorOf(j)
 	labels := with(j.Spec.Template.Labels, batchv1.JobNameLabel, j.Name)
-	labels[labelJobName], labels[batchv1.ControllerUidLabel], labels[labelControllerUID] = j.Name, string(j.UID), string(j.UID)
+	labels[labelJobName] = j.Name
+	labels[batchv1.ControllerUidLabel] = string(j.UID)
+	labels[labelControllerUID] = string(j.UID)
 	j.Spec.Template.Labels = labels
 	if j.Labels[batchv1.JobNameLabel] == j.Name { // the Job has inherited its template's labels
-		j.Labels[batchv1.ControllerUidLabel], j.Labels[labelControllerUID] = string(j.UID), string(j.UID)
+		j.Labels[batchv1.ControllerUidLabel] = string(j.UID)
+		j.Labels[labelControllerUID] = string(j.UID)
 	}
 }
 

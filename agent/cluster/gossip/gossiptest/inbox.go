@@ -51,7 +51,8 @@ func (i *inbox) fail(err error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if !i.fatal {
-		i.err, i.fatal = err, true
+		i.err = err
+		i.fatal = true
 		i.wake()
 	}
 }
@@ -125,7 +126,8 @@ func (d *deadline) set(t time.Time) {
 		d.timer = nil
 	}
 	if d.expired == nil || d.done {
-		d.expired, d.done = make(chan struct{}), false
+		d.expired = make(chan struct{})
+		d.done = false
 	}
 	if t.IsZero() {
 		return

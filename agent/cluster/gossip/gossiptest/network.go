@@ -358,7 +358,8 @@ func (h *Host) Listen(port uint16) (net.Listener, error) {
 func (h *Host) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	n := h.net
 	n.mu.Lock()
-	delay, blocked := n.delay, n.severed(h.addr, to.Addr()) || h.frozen
+	delay := n.delay
+	blocked := n.severed(h.addr, to.Addr()) || h.frozen
 	n.mu.Unlock()
 	if blocked {
 		<-ctx.Done()
@@ -384,6 +385,7 @@ func (h *Host) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	default:
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}
-	n.streams[client], n.streams[server] = true, true
+	n.streams[client] = true
+	n.streams[server] = true
 	return client, nil
 }

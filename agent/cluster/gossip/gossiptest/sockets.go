@@ -179,7 +179,8 @@ type segment struct {
 func pair(n *Network, a, b netip.AddrPort) (*stream, *stream) {
 	x := &stream{net: n, local: a, remote: b, in: newInbox()}
 	y := &stream{net: n, local: b, remote: a, in: newInbox()}
-	x.peer, y.peer = y, x
+	x.peer = y
+	y.peer = x
 	return x, y
 }
 

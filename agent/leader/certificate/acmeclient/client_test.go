@@ -85,7 +85,8 @@ func TestValidationErrorHasAddress(t *testing.T) {
 func TestUntrustworthyResponses(t *testing.T) {
 	t.Parallel()
 	other := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("another server received a request") })
-	secure, plain := httptest.NewTLSServer(other), httptest.NewServer(other)
+	secure := httptest.NewTLSServer(other)
+	plain := httptest.NewServer(other)
 	t.Cleanup(secure.Close)
 	t.Cleanup(plain.Close)
 	for want, directory := range map[string]http.HandlerFunc{

@@ -70,7 +70,8 @@ func checkRedirect(req *http.Request, via []*http.Request) error {
 }
 
 func (s *session) RoundTrip(req *http.Request) (*http.Response, error) {
-	s.status, s.retryAfter = 0, time.Time{}
+	s.status = 0
+	s.retryAfter = time.Time{}
 	if req.URL.Scheme != "https" {
 		return nil, errors.New("ACME requires https")
 	}
@@ -86,7 +87,8 @@ func (s *session) RoundTrip(req *http.Request) (*http.Response, error) {
 	if len(body) > maxResponse {
 		return nil, errors.New("the response is larger than 1 MiB")
 	}
-	s.status, s.retryAfter = resp.StatusCode, parseRetryAfter(resp.Header.Get("Retry-After"))
+	s.status = resp.StatusCode
+	s.retryAfter = parseRetryAfter(resp.Header.Get("Retry-After"))
 	s.addressUsed = cmp.Or(addressUsed(body), s.addressUsed)
 	if s.pollEarly && req.Method == http.MethodPost && resp.StatusCode == http.StatusOK {
 		s.pollEarly = false
@@ -136,7 +138,8 @@ func (s *session) explain(err error) error {
 			out.Detail += "; " + sub.Detail
 		}
 		if s.failedChallenge != "" {
-			out.Challenge, out.Address = s.failedChallenge, s.addressUsed
+			out.Challenge = s.failedChallenge
+			out.Address = s.addressUsed
 		} else {
 			out.RetryAfter = s.retryAfter
 		}

@@ -19,7 +19,8 @@ import (
 func Compare(prediction *skeinv1.NodeFailover, before, after []corev1.Pod, maxDelay time.Duration) (diffs []string) {
 	c := &comparison{node: prediction.GetNode(), maxDelay: maxDelay, before: map[string]*corev1.Pod{}, known: map[types.UID]bool{}, after: after}
 	for i := range before {
-		c.before[nameOf(&before[i])], c.known[before[i].UID] = &before[i], true
+		c.before[nameOf(&before[i])] = &before[i]
+		c.known[before[i].UID] = true
 	}
 	predicted := map[string]bool{}
 	for _, w := range prediction.GetWorkloads() {

@@ -20,7 +20,8 @@ func TestCompare(t *testing.T) {
 		}
 	}
 	lost, other := pod("lost", "n3"), pod("other", "n1")
-	moves, waits := &skeinv1.PodFailover{Name: "lost", Outcome: "moves", To: "n2"}, &skeinv1.PodFailover{Name: "lost", Outcome: "waits"}
+	moves := &skeinv1.PodFailover{Name: "lost", Outcome: "moves", To: "n2"}
+	waits := &skeinv1.PodFailover{Name: "lost", Outcome: "waits"}
 	for name, tt := range map[string]struct {
 		predicted *skeinv1.PodFailover
 		after     []corev1.Pod

@@ -152,7 +152,8 @@ func (s *Scheduler) dispatch() (started []*job) {
 		j = s.dueJob(c)
 		if j != nil {
 			j.started = time.Now()
-			s.running, started = append(s.running, j), append(started, j)
+			s.running = append(s.running, j)
+			started = append(started, j)
 		}
 	}
 	s.waiting = left
@@ -189,6 +190,7 @@ func (s *Scheduler) finish(j *job) {
 		} else if !t.verify { // the backup target works, so retry a failed verification now
 			delete(s.attempts, task{volume: t.volume, verify: true})
 		}
-		s.attempts[t], s.finished[t] = a, true
+		s.attempts[t] = a
+		s.finished[t] = true
 	}
 }

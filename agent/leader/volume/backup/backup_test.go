@@ -34,7 +34,8 @@ type fakeRunner struct {
 
 func (b *fakeRunner) RunBackup(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
 	b.mu.Lock()
-	fail, duration := b.fail, b.duration
+	fail := b.fail
+	duration := b.duration
 	if req.GetTarget().GetSecretKey() != "hidden" || node == "" || req.GetSource().GetClaim() != "default/data" {
 		b.badRequests = append(b.badRequests, node+" "+req.GetSource().String())
 	}
@@ -80,7 +81,10 @@ func TestScheduledBackups(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		b := &fakeRunner{duration: 10 * time.Minute}
 		w.StopLeader()
-		w.Configure(func(cfg *leader.Config) { cfg.Backups, cfg.Now = b, b.now })
+		w.Configure(func(cfg *leader.Config) {
+			cfg.Backups = b
+			cfg.Now = b.now
+		})
 		w.StartLeader()
 		secret, err := object.SealSecret(&corev1.Secret{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "volume-backup", UID: "s"},

@@ -40,7 +40,8 @@ func (s *Scheduler) read(key state.Key) (*claim, error) {
 
 // dueJob returns the job to start for a claim, or nil. A backup takes precedence over a verification.
 func (s *Scheduler) dueJob(c *claim) *job {
-	now, backupTask := s.Now(), task{volume: c.Volume.Name}
+	now := s.Now()
+	backupTask := task{volume: c.Volume.Name}
 	if s.busy(backupTask) {
 		return nil
 	}
@@ -114,7 +115,8 @@ func (s *Scheduler) updateStatus(ctx context.Context, c *claim) error {
 	}
 	// Compare the claim's condition too. A restore gives the claim a volume with an empty status,
 	// which leaves the condition stale.
-	status, updated := c.Status, c.Claim.DeepCopy()
+	status := c.Status
+	updated := c.Claim.DeepCopy()
 	change(0, &status)
 	status.SetCondition(updated, now)
 	if status == c.Status && conditionMessage(updated) == conditionMessage(c.Claim) {

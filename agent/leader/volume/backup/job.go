@@ -57,7 +57,8 @@ func (s *Scheduler) backUp(ctx context.Context, j *job) object.BackupChange {
 		return fail(err)
 	}
 	if j.due.IsZero() {
-		req.Id, req.OnDemand = backup.ID(s.Now()), true
+		req.Id = backup.ID(s.Now())
+		req.OnDemand = true
 	}
 	out, err := s.runner.RunBackup(ctx, j.node, req)
 	if err != nil {
@@ -66,7 +67,8 @@ func (s *Scheduler) backUp(ctx context.Context, j *job) object.BackupChange {
 	responses := j.group.Responses(out)
 	return func(i int, status *backup.Status) (events []backup.Event) {
 		if !j.due.IsZero() {
-			status.Due, status.Overdue = j.due, time.Time{}
+			status.Due = j.due
+			status.Overdue = time.Time{}
 		}
 		if j.missed > 0 {
 			events = append(events, backup.Warning("BackupMissed", fmt.Sprintf("%d scheduled backups were missed", j.missed)))

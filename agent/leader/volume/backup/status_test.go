@@ -52,14 +52,18 @@ func (f *fixture) RunBackup(ctx context.Context, _ string, req *skeinv1.StoreVol
 		return nil, f.fail
 	}
 	stored := &skeinv1.StoredBackup{Id: backup.ID(time.Now()), Base: "base", MomentUnixMs: time.Now().UnixMilli()}
-	out, claims := &skeinv1.StoreVolumeResponse{Backup: stored}, []string{req.GetSource().GetClaim()}
+	out := &skeinv1.StoreVolumeResponse{Backup: stored}
+	claims := []string{req.GetSource().GetClaim()}
 	for _, other := range req.GetOthers() {
-		out.Others, claims = append(out.Others, &skeinv1.StoreVolumeResponse{Backup: stored}), append(claims, other.GetSource().GetClaim())
+		out.Others = append(out.Others, &skeinv1.StoreVolumeResponse{Backup: stored})
+		claims = append(claims, other.GetSource().GetClaim())
 	}
 
 	slices.Sort(claims)
 	if req.GetFull() {
-		stored.Base, f.damage, claims = "", "", append(claims, "full")
+		stored.Base = ""
+		f.damage = ""
+		claims = append(claims, "full")
 	}
 	f.requests = append(f.requests, strings.ReplaceAll(strings.Join(claims, "+"), "default/", ""))
 	return out, nil
@@ -184,7 +188,10 @@ func TestScheduledVerification(t *testing.T) {
 		f.want(time.Minute, "data", "NotVerified", "data")
 		f.set(func() { f.verifyErr = nil })
 		f.want(2*time.Minute, "data", "Stored")
-		f.set(func() { f.damage, f.verified = "it is truncated", 0 })
+		f.set(func() {
+			f.damage = "it is truncated"
+			f.verified = 0
+		})
 		f.want(time.Until(time.Now().Truncate(time.Hour).Add(10*time.Minute+30*time.Second)), "data", "VerificationFailed")
 		f.want(5*time.Minute, "data", "Stored", "data+full")
 		if status := f.member("data").Status; f.verified != 2 || !status.RestoreTested || f.Events("data")["BackupVerificationFailed"] != 1 {

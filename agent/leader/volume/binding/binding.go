@@ -45,7 +45,8 @@ func (b *Transaction) Bind(pod *corev1.Pod, node string) (ready bool, err error)
 	if own, err := b.ownsClaims(pod); err != nil || !own {
 		return false, err
 	}
-	podVolumes, picked := core.PodVolumes{}, map[state.Key]*corev1.PersistentVolume{}
+	podVolumes := core.PodVolumes{}
+	picked := map[state.Key]*corev1.PersistentVolume{}
 	for _, name := range names {
 		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: name}
 		v, err := b.volume(key)
@@ -146,7 +147,8 @@ func (b *Transaction) provision(key state.Key, node string) (*corev1.PersistentV
 		return nil, err
 	}
 	v, event := newVolume(b.Term, b.inventory, claim, node, b.now)
-	b.volumes[key], b.NewEvents = v, append(b.NewEvents, event)
+	b.volumes[key] = v
+	b.NewEvents = append(b.NewEvents, event)
 	return v, errors.Join(b.put(v, 0), b.put(claim, version))
 }
 

@@ -53,7 +53,8 @@ func podVolume(v *corev1.PersistentVolume) core.PodVolume {
 func newVolume(t *controller.Term, inventory *storage.Inventory, c *corev1.PersistentVolumeClaim, node string, now time.Time) (*corev1.PersistentVolume, controller.Event) {
 	v := storage.ProvisionedVolume{Claim: c, Node: node, UID: t.UID(), Now: controller.Stamp(now)}.Object()
 	if class := inventory.Classes[inventory.ClassOf(c)]; class != nil {
-		v.Spec.StorageClassName, v.Spec.PersistentVolumeReclaimPolicy = class.Name, *class.ReclaimPolicy
+		v.Spec.StorageClassName = class.Name
+		v.Spec.PersistentVolumeReclaimPolicy = *class.ReclaimPolicy
 		c.Spec.StorageClassName = &class.Name
 	}
 	storage.SetOwnership(v, storage.Ownership{Generation: 1, New: true, Mirrored: inventory.Mirrors(c)})
@@ -107,7 +108,8 @@ func (b *Transaction) bindPicked(key state.Key, v *corev1.PersistentVolume, node
 	b.NewEvents = append(b.NewEvents, boundEvent(m))
 	m.Bind()
 	storage.Pin(v, node)
-	b.volumes[key], b.inventoryUsed = v, true
+	b.volumes[key] = v
+	b.inventoryUsed = true
 	return v, errors.Join(b.put(v, object.Version(v)), b.put(claim, version))
 }
 
@@ -278,7 +280,8 @@ func (s *syncPass) manualBound(v *corev1.PersistentVolume, c *corev1.PersistentV
 			return err
 		}
 	}
-	size, capacity := c.Status.Capacity[corev1.ResourceStorage], v.Spec.Capacity[corev1.ResourceStorage]
+	size := c.Status.Capacity[corev1.ResourceStorage]
+	capacity := v.Spec.Capacity[corev1.ResourceStorage]
 	if c.Status.Phase == corev1.ClaimBound && size.Cmp(capacity) == 0 {
 		return nil
 	}

@@ -109,7 +109,8 @@ func TestPodsWaitForUnmountableVolume(t *testing.T) {
 				}
 				putDisk(w, "ebs", "1Gi", class, "")
 				v := getVolume(w, "ebs")
-				v.Spec.HostPath, v.Spec.AWSElasticBlockStore = nil, &corev1.AWSElasticBlockStoreVolumeSource{VolumeID: "vol-1"}
+				v.Spec.HostPath = nil
+				v.Spec.AWSElasticBlockStore = &corev1.AWSElasticBlockStoreVolumeSource{VolumeID: "vol-1"}
 				w.Put(v)
 				putClassClaim(w, "data", class)
 				w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
@@ -174,7 +175,8 @@ func TestClaimWaitsForVolumeOfClass(t *testing.T) {
 
 func TestImmediateBindingProvisionsVolume(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
-		mode, retain := storagev1.VolumeBindingImmediate, corev1.PersistentVolumeReclaimRetain
+		mode := storagev1.VolumeBindingImmediate
+		retain := corev1.PersistentVolumeReclaimRetain
 		class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "now", UID: "c", Annotations: map[string]string{storage.AnnotationDefaultClass: "true"}}, Provisioner: "x", VolumeBindingMode: &mode, ReclaimPolicy: &retain}
 		object.Default(class)
 		w.Put(class)

@@ -44,7 +44,9 @@ func (p *Lifecycle) Sync(ctx context.Context) error {
 	format := p.Format()
 	p.Cache.Lock()
 	p.Cache.SetFormat(format)
-	generation, nonEmpty, ending := p.Cache.VolumeGeneration, len(p.Cache.Volumes)+len(p.Cache.Claims) > 0, p.Cache.EndingClaims()
+	generation := p.Cache.VolumeGeneration
+	nonEmpty := len(p.Cache.Volumes)+len(p.Cache.Claims) > 0
+	ending := p.Cache.EndingClaims()
 	p.Cache.Unlock()
 	if !nonEmpty || generation == p.syncedGeneration && !ending && time.Since(p.syncedAt) < syncInterval {
 		return nil
@@ -67,7 +69,8 @@ func (p *Lifecycle) Sync(ctx context.Context) error {
 		return err
 	}
 	p.Events.Add(s.events...)
-	p.syncedGeneration, p.syncedAt = generation, time.Now()
+	p.syncedGeneration = generation
+	p.syncedAt = time.Now()
 	return nil
 }
 
@@ -177,7 +180,8 @@ func (s *syncPass) bound(v *corev1.PersistentVolume, version uint64, claim *core
 		storage.ReclaimVolume(v, claim)
 		changed = true
 	}
-	size, capacity := claim.Spec.Resources.Requests[corev1.ResourceStorage], v.Spec.Capacity[corev1.ResourceStorage]
+	size := claim.Spec.Resources.Requests[corev1.ResourceStorage]
+	capacity := v.Spec.Capacity[corev1.ResourceStorage]
 	grows := size.Cmp(capacity) > 0
 	if grows {
 		v.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: size}
@@ -189,7 +193,8 @@ func (s *syncPass) bound(v *corev1.PersistentVolume, version uint64, claim *core
 			return err
 		}
 		if used {
-			own.New, changed = false, true
+			own.New = false
+			changed = true
 			storage.SetOwnership(v, own)
 		}
 	}

@@ -21,7 +21,8 @@ func TestRecreatedClaimGetsRetainedVolume(t *testing.T) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
-		node, key := w.VolumeNode("data"), object.KeyOf(w.VolumeOf("data"))
+		node := w.VolumeNode("data")
+		key := object.KeyOf(w.VolumeOf("data"))
 
 		w.Delete(leadertest.ClaimKey("data"))
 		w.Advance(10 * time.Minute)

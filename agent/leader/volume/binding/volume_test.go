@@ -107,7 +107,8 @@ func TestClaimCannotTakeBoundVolume(t *testing.T) {
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
 		thief := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data"))))
-		thief.Name, thief.UID = "thief", "claim-thief"
+		thief.Name = "thief"
+		thief.UID = "claim-thief"
 		w.Put(thief)
 		w.Deploy("spy", 1, "spy:v1", leadertest.MountClaims("thief"))
 		w.Settle()

@@ -190,7 +190,10 @@ func (c *Controller) refuse(pod *corev1.Pod, claim, why string) (created bool, e
 // create stores a new claim in the Pod's namespace, unless a webhook, a quota or a LimitRange holds
 // it back.
 func (c *Controller) create(ctx context.Context, admission *controller.Admission, pod *corev1.Pod, claim *corev1.PersistentVolumeClaim) (created bool, err error) {
-	claim.Namespace, claim.UID, claim.CreationTimestamp, claim.Generation = pod.Namespace, types.UID(c.UID()), controller.Stamp(c.Now()), 1
+	claim.Namespace = pod.Namespace
+	claim.UID = types.UID(c.UID())
+	claim.CreationTimestamp = controller.Stamp(c.Now())
+	claim.Generation = 1
 	claim.Status.Phase = corev1.ClaimPending
 	claim, admitted := admission.Object(claim, "ephemeral-volume-controller").(*corev1.PersistentVolumeClaim)
 	if !admitted {

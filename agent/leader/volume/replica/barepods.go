@@ -50,7 +50,9 @@ func (p *pass) recreatePods(v *volume) error {
 			waiting = append(waiting, pod)
 			continue
 		}
-		pod.UID, pod.CreationTimestamp, pod.Generation = types.UID(p.UID()), controller.Stamp(p.now), 1
+		pod.UID = types.UID(p.UID())
+		pod.CreationTimestamp = controller.Stamp(p.now)
+		pod.Generation = 1
 		pod.Status.Phase = corev1.PodPending
 		op, err := object.Put(pod, 0)
 		if err != nil {

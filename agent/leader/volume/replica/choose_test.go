@@ -23,7 +23,8 @@ func completeReplica(node string, ago time.Duration) storage.VolumeReplica {
 
 func TestChooseReplicas(t *testing.T) {
 	full := completeReplica("b", time.Hour)
-	full.Problem, full.Since = "no space left on device", now.Add(-time.Hour)
+	full.Problem = "no space left on device"
+	full.Since = now.Add(-time.Hour)
 	for name, tt := range map[string]struct {
 		copies   string // the claim's annotation
 		existing []storage.VolumeReplica
@@ -37,15 +38,24 @@ func TestChooseReplicas(t *testing.T) {
 		"existing replica stays despite a better node": {existing: []storage.VolumeReplica{completeReplica("b", 0)}, want: "b"},
 		"briefly lost node keeps its replica": {
 			existing: []storage.VolumeReplica{completeReplica("b", time.Minute)}, want: "b",
-			change: func(n map[string]*node) { n["b"].ready, n["b"].lost = false, replaceReplicaAfter-1 },
+			change: func(n map[string]*node) {
+				n["b"].ready = false
+				n["b"].lost = replaceReplicaAfter - 1
+			},
 		},
 		"long lost replica stays until its replacement is complete": {
 			existing: []storage.VolumeReplica{completeReplica("b", time.Hour)}, want: "b c",
-			change: func(n map[string]*node) { n["b"].ready, n["b"].lost = false, replaceReplicaAfter },
+			change: func(n map[string]*node) {
+				n["b"].ready = false
+				n["b"].lost = replaceReplicaAfter
+			},
 		},
 		"replacement is complete": {
 			existing: []storage.VolumeReplica{completeReplica("b", time.Hour), completeReplica("c", 0)}, want: "c",
-			change: func(n map[string]*node) { n["b"].ready, n["b"].lost = false, replaceReplicaAfter },
+			change: func(n map[string]*node) {
+				n["b"].ready = false
+				n["b"].lost = replaceReplicaAfter
+			},
 		},
 		"lost node returns before the replacement is complete": {existing: []storage.VolumeReplica{completeReplica("b", time.Hour), {Node: "c"}}, want: "b"},
 		"removed node is replaced": {
@@ -57,19 +67,30 @@ func TestChooseReplicas(t *testing.T) {
 		},
 		"no node has room": {
 			existing: []storage.VolumeReplica{full},
-			change:   func(n map[string]*node) { n["b"].unschedulable, n["c"].free, n["d"].free = true, 1, 1 }, want: "b",
+			change: func(n map[string]*node) {
+				n["b"].unschedulable = true
+				n["c"].free = 1
+				n["d"].free = 1
+			}, want: "b",
 		},
-		"owner is down":              {change: func(n map[string]*node) { n["a"].ready = false }},
-		"cordoned node is skipped":   {change: func(n map[string]*node) { n["c"].unschedulable = true }, want: "d"},
-		"prefers more free disk":     {change: func(n map[string]*node) { n["c"].unschedulable, n["b"].free = true, 1<<50 }, want: "b"},
-		"prefers fewer replicas":     {change: func(n map[string]*node) { n["c"].unschedulable, n["d"].replicas = true, 5 }, want: "b"},
+		"owner is down":            {change: func(n map[string]*node) { n["a"].ready = false }},
+		"cordoned node is skipped": {change: func(n map[string]*node) { n["c"].unschedulable = true }, want: "d"},
+		"prefers more free disk": {change: func(n map[string]*node) {
+			n["c"].unschedulable = true
+			n["b"].free = 1 << 50
+		}, want: "b"},
+		"prefers fewer replicas": {change: func(n map[string]*node) {
+			n["c"].unschedulable = true
+			n["d"].replicas = 5
+		}, want: "b"},
 		"move target gets a replica": {existing: []storage.VolumeReplica{completeReplica("b", 0)}, move: "d", want: "b d"},
 		"owner keeps no replica":     {existing: []storage.VolumeReplica{completeReplica("a", 0), completeReplica("b", 0)}, want: "b"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := &pass{Controller: &Controller{Term: &controller.Term{Cache: cache.New(slog.New(slog.DiscardHandler), time.Now)}}, now: now, nodes: map[string]*node{}}
 			for _, n := range []node{{name: "a", zone: "1"}, {name: "b", zone: "1"}, {name: "c", zone: "2"}, {name: "d", zone: "1"}} {
-				n.ready, n.free = true, 100<<30
+				n.ready = true
+				n.free = 100 << 30
 				p.nodes[n.name] = &n
 			}
 			p.nodes["d"].free++ // chosen before b

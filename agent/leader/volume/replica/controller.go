@@ -204,7 +204,8 @@ func (c *Controller) begin() (*pass, error) {
 	p := &pass{Controller: c, now: c.Now()}
 	p.readNodes()
 	if c.nodesChanged.Swap(false) || time.Since(c.suitableSince) > suitabilityTTL {
-		c.suitable, c.suitableSince = map[suitabilityKey]suitability{}, time.Now()
+		c.suitable = map[suitabilityKey]suitability{}
+		c.suitableSince = time.Now()
 	}
 	for _, row := range c.Store.List(object.KindPersistentVolume, "", "") {
 		v, err := c.read(row)
@@ -243,7 +244,8 @@ func (c *Controller) read(row *state.Row) (*volume, error) {
 	if v.state, err = object.VolumeStateOf(c.Store, pv); err != nil {
 		return nil, err
 	}
-	v.Copies, v.Move = v.state.Replicas, v.state.Move
+	v.Copies = v.state.Replicas
+	v.Move = v.state.Move
 	if _, released := storage.KeptUntil(pv); released {
 		return v, nil
 	}
@@ -277,7 +279,8 @@ func (p *pass) write() error {
 }
 
 func (p *pass) put(v *volume) error {
-	v.state.Replicas, v.state.Move = v.Copies, v.Move
+	v.state.Replicas = v.Copies
+	v.state.Move = v.Move
 	if v.own.Mirrored {
 		v.state.Replicas = nil
 	}

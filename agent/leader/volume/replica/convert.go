@@ -47,7 +47,8 @@ func (c *Controller) Convert(ctx context.Context, claim state.Key, to storage.Co
 }
 
 func (p *pass) checkConvertible(v *volume, g *group) error {
-	owner, size := p.nodes[v.owner()], storage.MirrorSize(v.PersistentVolume)
+	owner := p.nodes[v.owner()]
+	size := storage.MirrorSize(v.PersistentVolume)
 	sizeText := resource.NewQuantity(size, resource.BinarySI).String()
 	switch {
 	case core.IsEphemeralClaim(v.Claim):
@@ -72,7 +73,8 @@ func (p *pass) checkConvertible(v *volume, g *group) error {
 
 // mirrorNodes chooses the nodes for the mirrors of a directory. It prefers those with its replicas.
 func (p *pass) mirrorNodes(v *volume) (nodes []string) {
-	want, size := storage.DesiredReplicas(v.Claim), storage.MirrorSize(v.PersistentVolume)
+	want := storage.DesiredReplicas(v.Claim)
+	size := storage.MirrorSize(v.PersistentVolume)
 	if want == 0 || len(p.nodes) < storage.MinMirrorNodes {
 		return nil
 	}
@@ -119,7 +121,8 @@ func (p *pass) convert(v *volume) error {
 		p.after(placementRetryInterval)
 		return nil
 	}
-	v.Move.Percent, v.Move.Problem = progress.Percent, ""
+	v.Move.Percent = progress.Percent
+	v.Move.Problem = ""
 	g := &group{volumes: []*volume{v}, pods: slices.DeleteFunc(slices.Clone(v.group.pods), func(pod *cache.Pod) bool {
 		return !slices.Contains(pod.Lasting(), v.claimName())
 	})}
@@ -193,15 +196,21 @@ func (p *pass) createMirror(v *volume) (problem string) {
 		members = append(members, mirrorstate.Member{Image: p.UID(), Node: name})
 	}
 	r := mirrorstate.New(p.generation(), storage.MirrorSize(v.PersistentVolume), members...)
-	r.Revision, r.Epoch = former.Revision+1, former.Epoch+1 // a node ignores records that are older than its copy's
+	// A node ignores records that are older than its copy's.
+	r.Revision = former.Revision + 1
+	r.Epoch = former.Epoch + 1
 	v.state.Mirror = &storage.MirrorState{Record: r}
 	return ""
 }
 
 func (p *pass) finishConversion(v *volume) {
 	to := v.Move.Convert
-	v.own.Mirrored, v.own.Quarantined, v.own.Leased = to == storage.ToMirrored, "", false
-	v.Move, v.Copies, v.state.AwaitsMirror = nil, nil, false
+	v.own.Mirrored = to == storage.ToMirrored
+	v.own.Quarantined = ""
+	v.own.Leased = false
+	v.Move = nil
+	v.Copies = nil
+	v.state.AwaitsMirror = false
 	if v.own.Mirrored {
 		v.own.Generation++ // retires the directory
 		p.readMirror(v)
@@ -215,7 +224,8 @@ func (p *pass) cancelConversion(v *volume, why string) {
 		v.own.Generation++ // retires the directory, if it was completed
 	}
 	p.event(v, corev1.EventTypeWarning, "ConversionFailed", "canceled the conversion to a "+string(v.Move.Convert)+" volume: "+why)
-	v.Move, v.state.ConversionProblem = nil, why
+	v.Move = nil
+	v.state.ConversionProblem = why
 	delete(p.failing, v.id())
 }
 

@@ -75,7 +75,8 @@ func (m *mirrorNodes) ownership() storage.Ownership { return storage.OwnershipOf
 func (m *mirrorNodes) wantKind(kind storage.Conversion) {
 	m.T.Helper()
 	m.wantPodOn(m.VolumeNode("data"))
-	own, bound := m.ownership(), core.PodVolumesOf(m.OnlyPod().Annotations)["data"]
+	own := m.ownership()
+	bound := core.PodVolumesOf(m.OnlyPod().Annotations)["data"]
 	if want := kind == storage.ToMirrored; own.Mirrored != want || bound.Mirrored != want || !want && bound.Generation != own.Generation {
 		m.T.Fatalf("the volume is %+v and its Pod has %+v, want a %s volume", own, bound, kind)
 	}
@@ -97,7 +98,10 @@ func TestConversionSwitchesOnlyWhenDone(t *testing.T) {
 			m.StartLeader()
 			m.run(10 * time.Second)
 		}
-		owner, id, pod, before := m.VolumeNode("data"), m.VolumeOf("data").Name, m.OnlyPod().UID, m.ownership()
+		owner := m.VolumeNode("data")
+		id := m.VolumeOf("data").Name
+		pod := m.OnlyPod().UID
+		before := m.ownership()
 		yields := func() bool {
 			newer, err := m.Leader().PlaceVolumes(owner, replica.Places{Own: map[string]int64{id: before.Generation}})
 			if err != nil {
@@ -157,7 +161,8 @@ func TestConversionIsCanceledAtEachStep(t *testing.T) {
 				bothWays(t, func(m *mirrorNodes, to storage.Conversion) {
 					m.convert(to)
 					m.progress(progress)
-					first, target := m.VolumeStateOf("data"), m.ownership().Generation
+					first := m.VolumeStateOf("data")
+					target := m.ownership().Generation
 					interrupt(m, to)
 					m.run(time.Minute)
 					m.wantKind(opposite(to))
@@ -236,7 +241,8 @@ func TestConversionIsRefused(t *testing.T) {
 func TestRestoredDataWaitsForItsConversion(t *testing.T) {
 	withMirrors(t, 3, func(m *mirrorNodes) {
 		m.deployDirectory()
-		owner, s := m.VolumeNode("data"), m.VolumeStateOf("data")
+		owner := m.VolumeNode("data")
+		s := m.VolumeStateOf("data")
 		s.AwaitsMirror = true
 		m.Put(s)
 		m.run(10 * time.Second)

@@ -22,7 +22,8 @@ func (p *pass) moveAny(v *volume) error {
 
 // moveDeleted moves a deleted claim's data separately from other volumes, since no Pod uses it.
 func (p *pass) moveDeleted(v *volume) error {
-	g, draining := &group{volumes: []*volume{v}}, p.drainedByUser(v.owner())
+	g := &group{volumes: []*volume{v}}
+	draining := p.drainedByUser(v.owner())
 	if v.own.New || v.Move == nil && !draining {
 		v.Move = nil
 		return nil

@@ -50,7 +50,8 @@ func TestDrainMovesDeletedData(t *testing.T) {
 				d.PutClaim("data", corev1.ReadWriteOnce)
 				d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 				time.Sleep(time.Minute)
-				owner, before := d.VolumeNode("data"), d.lines("data")
+				owner := d.VolumeNode("data")
+				before := d.lines("data")
 				id := d.deleteData("data", "db")
 				d.EditNode(owner, func(n *corev1.Node) {
 					n.Spec.Unschedulable = true

@@ -75,7 +75,8 @@ func withDisks(t *testing.T, names []string, test func(*disks)) {
 		for _, name := range names {
 			d.byNode[name] = &disk{own: map[string]*volumeDir{}, copies: map[string]*volumeDir{}, quarantinedDirs: map[string]*volumeDir{}}
 		}
-		stop, stopped := make(chan struct{}), make(chan struct{})
+		stop := make(chan struct{})
+		stopped := make(chan struct{})
 		go func() {
 			defer close(stopped)
 			for {
@@ -112,7 +113,8 @@ func (d *disks) tick() {
 		if power && agent {
 			disk.lastContact = time.Now()
 			if rows := d.Store.List(object.KindPod, "", object.NodeIndex(name)); !slices.Equal(rows, disk.podRows) {
-				disk.podRows, disk.pods = rows, nil
+				disk.podRows = rows
+				disk.pods = nil
 				for _, row := range rows {
 					disk.pods = append(disk.pods, leadertest.Decode[corev1.Pod](d.World, row))
 				}
@@ -155,7 +157,8 @@ func (d *disks) write(name string, disk *disk, writers map[string]string) {
 			}
 			writers[bound.ID] = name
 			d.line++
-			f.lines, f.moved = append(f.lines, d.line), false
+			f.lines = append(f.lines, d.line)
+			f.moved = false
 		}
 	}
 }
@@ -210,7 +213,8 @@ func (d *disks) send(name string, disk *disk) {
 		row = typed
 	}
 	if row != disk.nodeRow {
-		disk.nodeRow, disk.volumes = row, d.AssignmentOf(name).Volumes
+		disk.nodeRow = row
+		disk.volumes = d.AssignmentOf(name).Volumes
 	}
 	volumes := disk.volumes
 	every := 5 * time.Minute
@@ -263,7 +267,8 @@ func (d *disks) replicate(disk *disk, id string, v storage.NodeVolume) (out []re
 	for _, to := range v.Replicas {
 		r := replica.Report{Volume: id, Generation: v.Generation, Node: to}
 		if v.Move != nil {
-			r.Move, r.Stopped = v.Move.Since, stopped && v.Move.To == to
+			r.Move = v.Move.Since
+			r.Stopped = stopped && v.Move.To == to
 		}
 		if own == nil {
 			if r.Stopped {
@@ -276,14 +281,18 @@ func (d *disks) replicate(disk *disk, id string, v storage.NodeVolume) (out []re
 		d.mu.Lock()
 		switch {
 		case own.generation != v.Generation:
-			r.Problem, r.Stopped = "data belongs to another owner", false
+			r.Problem = "data belongs to another owner"
+			r.Stopped = false
 		case !up, d.byNode[to].own[id] != nil:
-			r.Problem, r.Stopped = "node "+to+" rejected the replica", false
+			r.Problem = "node " + to + " rejected the replica"
+			r.Stopped = false
 		default:
 			c := own.copy()
 			c.at = time.Now()
 			d.byNode[to].copies[id] = c
-			r.At, r.Bytes, r.Sent = c.at, int64(len(c.lines)), 1
+			r.At = c.at
+			r.Bytes = int64(len(c.lines))
+			r.Sent = 1
 			own.moved = r.Stopped
 		}
 		d.mu.Unlock()

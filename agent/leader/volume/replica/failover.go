@@ -39,7 +39,8 @@ func (p *pass) failover(v *volume) error {
 		return nil
 	}
 	_, automatic := storage.FailoverAfter(v.Claim)
-	owner, missing := p.cached(v.owner()), v.group.missing()
+	owner := p.cached(v.owner())
+	missing := v.group.missing()
 	if !automatic || missing == nil && owner != nil && owner.Place.Ready {
 		p.forget(v)
 		return p.recordLeased(v, automatic)
@@ -61,7 +62,8 @@ func (p *pass) failover(v *volume) error {
 		p.warnOnce(v, "FailoverImpossible", "cannot fail over automatically: its Pods also use "+manual.claimName()+", which does not fail over automatically")
 		return nil
 	}
-	localPods, free := g.localPods(), time.Duration(0)
+	localPods := g.localPods()
+	var free time.Duration
 	if len(localPods) == 0 {
 		free = p.podsGoneFor(v) // start counting at the node's loss, so that the lease wait overlaps the failover delay
 	}
@@ -75,7 +77,8 @@ func (p *pass) failover(v *volume) error {
 	}
 	plan := p.plan(g)
 	if p.needsForce(plan) {
-		plan.to, plan.problem = "", mixedProblem
+		plan.to = ""
+		plan.problem = mixedProblem
 	}
 	if plan.to == "" {
 		if left, hint := p.remains(g, time.Time{}); left != "" {
@@ -185,7 +188,8 @@ func (p *pass) promote(g *group, plan plan, cause string) {
 			p.promoteMirror(v, to, cause)
 			continue
 		}
-		from, replica := v.owner(), storage.ReplicaOn(v.Copies, to)
+		from := v.owner()
+		replica := storage.ReplicaOn(v.Copies, to)
 		text := fmt.Sprintf("failed over to the replica on %s because %s is lost: the replica is from %s", to, from, p.describeLoss(v, replica))
 		p.recordFailover(v, to, cause, replica.At)
 		p.setOwner(v, to)
@@ -254,7 +258,8 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 			}
 			hint := p.recoveryHint(g, v)
 			if left, older := p.remains(g, time.Time{}); left != "" {
-				plan.problem, hint = plan.problem+"; "+left, hint+"; "+older
+				plan.problem = plan.problem + "; " + left
+				hint = hint + "; " + older
 			}
 			return refuse(hint, "%s cannot fail over: %s", v.claimName(), plan.problem)
 		}
@@ -264,9 +269,11 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 		}
 		replica := g.representativeReplica(v, plan.to)
 		if consent == Preview {
-			hint, newer := failoverCommand(v), ""
+			hint := failoverCommand(v)
+			newer := ""
 			if left, alternative := p.remains(g, replica.At); left != "" {
-				hint, newer = hint+"; "+alternative, "; there is newer data: "+left
+				hint = hint + "; " + alternative
+				newer = "; there is newer data: " + left
 			}
 			return refuse(hint, "the replica of %s on node %s is from %s%s%s; if %s is only disconnected, its Pods are still writing there", v.claimName(), plan.to, p.describeLoss(v, replica), plan.remarks(g), newer, v.owner())
 		}

@@ -340,7 +340,8 @@ func TestNewestDataWinsOverRestoredLog(t *testing.T) {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Minute)
-				owner, before := d.VolumeNode("data"), d.lines("data")
+				owner := d.VolumeNode("data")
+				before := d.lines("data")
 				d.StopLeader()
 				d.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
 				for _, row := range d.Store.List(object.KindPod, "", "") {

@@ -58,7 +58,8 @@ func (g *group) replicatedOn(node string) (oldest time.Time) {
 // plan chooses among the nodes that have replicas of the whole group. It prefers consistent
 // replicas, then a node on which the Pods can run, then the newest replicas.
 func (p *pass) plan(g *group) plan {
-	best, problem := plan{}, g.incomplete()
+	best := plan{}
+	problem := g.incomplete()
 	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
 		at := g.replicatedOn(name)
 		if at.IsZero() {
@@ -122,10 +123,12 @@ func (p *pass) recordFailoverProblem(v *volume) error {
 		return nil
 	}
 	g := p.moveGroup(v).filter(func(other *volume) bool { return other.used })
-	complete, consistent := false, false
+	complete := false
+	consistent := false
 	for _, c := range v.Copies {
 		if !g.replicatedOn(c.Node).IsZero() {
-			complete, consistent = true, consistent || !g.mixed(c.Node)
+			complete = true
+			consistent = consistent || !g.mixed(c.Node)
 		}
 	}
 	switch {
@@ -141,13 +144,15 @@ func (p *pass) recordFailoverProblem(v *volume) error {
 
 // placementProblem explains why the Pods of a volume could run on no other node, or returns "".
 func (p *pass) placementProblem(v *volume) string {
-	best, rated := excluded, false
+	best := excluded
+	rated := false
 	for _, name := range slices.Concat(replicaNodes(v.Copies), slices.Sorted(maps.Keys(p.nodes))) {
 		if n := p.nodes[name]; n == nil || !n.ready || n.unschedulable || name == v.owner() && !v.state.Missing() {
 			continue
 		}
 
-		best, rated = max(best, p.suitability(v.group, name)), true
+		best = max(best, p.suitability(v.group, name))
+		rated = true
 		if best == suitable {
 			return ""
 		}

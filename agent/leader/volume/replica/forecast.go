@@ -98,7 +98,9 @@ func (p *pass) fate(v *volume) Fate {
 	case p.needsForce(plan):
 		f.Problem = mixedProblem
 	case automatic && plan.to != "":
-		f.Automatic, f.After, f.Destination = true, after, plan.to
+		f.Automatic = true
+		f.After = after
+		f.Destination = plan.to
 		if plan.onward != "" {
 			f.Destination = plan.onward
 		}
@@ -136,7 +138,8 @@ func (p *pass) bestCopy(v *volume, preferred string) (node string, at time.Time)
 			}
 		}
 		if c.At.After(at) {
-			node, at = c.Node, c.At
+			node = c.Node
+			at = c.At
 		}
 	}
 	return node, at

@@ -28,11 +28,13 @@ func (v *volume) claimName() string {
 
 // formGroups computes the consistency groups and records them in the volumes' states.
 func (p *pass) formGroups() {
-	byClaim, byName := map[string]*volume{}, map[string]*volume{}
+	byClaim := map[string]*volume{}
+	byName := map[string]*volume{}
 	for _, v := range p.volumes {
 		v.group = &group{volumes: []*volume{v}}
 		if v.Claim != nil {
-			byClaim[v.claimName()], byName[v.Name] = v, v
+			byClaim[v.claimName()] = v
+			byName[v.Name] = v
 		}
 	}
 	for _, pod := range p.podsWithClaims() {
@@ -47,7 +49,8 @@ func (p *pass) formGroups() {
 				merge(other.group, v.group)
 				continue
 			}
-			first[v.owner()], v.group.pods = v, append(v.group.pods, pod)
+			first[v.owner()] = v
+			v.group.pods = append(v.group.pods, pod)
 		}
 	}
 	for _, v := range p.volumes {
@@ -116,7 +119,8 @@ func merge(g, from *group) {
 	for _, v := range from.volumes {
 		v.group = g
 	}
-	g.volumes, g.pods = append(g.volumes, from.volumes...), append(g.pods, from.pods...)
+	g.volumes = append(g.volumes, from.volumes...)
+	g.pods = append(g.pods, from.pods...)
 	slices.SortFunc(g.volumes, func(a, b *volume) int { return strings.Compare(a.Name, b.Name) })
 }
 

@@ -94,7 +94,8 @@ func TestUpgradeMigratesAnnotationsAndAlignsReplicas(t *testing.T) {
 		w.StopLeader()
 		setFormat(storage.FormatVolumeState - 1)
 		deployWithClaims(w, "data", "wal")
-		owner, first := w.VolumeNode("data"), replicasOf(w, "data")[0].Node
+		owner := w.VolumeNode("data")
+		first := replicasOf(w, "data")[0].Node
 		reportReplica(w, "data", replica.Report{Node: first, At: time.Now(), Bytes: 1000})
 		typed := len(w.Store.List(object.KindVolumeState, "", "")) + len(w.Store.List(object.KindVolumeAssignment, "", ""))
 		if typed > 0 || w.VolumeOf("data").Annotations[storage.AnnotationVolumeCopies] == "" {
@@ -263,7 +264,8 @@ func TestIdleGroupFailsOverTogether(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		deploy(1)
-		to, at := replicasOf(w, "data")[0].Node, time.Now()
+		to := replicasOf(w, "data")[0].Node
+		at := time.Now()
 		if elsewhere := replicasOf(w, "other")[0].Node; elsewhere == to {
 			t.Fatalf("all replicas are on %s", to)
 		}
@@ -284,7 +286,8 @@ func TestAbandonedVolumeNotRecovered(t *testing.T) {
 	leadertest.Run(t, nodes, func(w *leadertest.World) {
 		keepLeaderFree(w)
 		deployWithClaims(w, "data")
-		owner, volume := w.VolumeNode("data"), object.KeyOf(w.VolumeOf("data"))
+		owner := w.VolumeNode("data")
+		volume := object.KeyOf(w.VolumeOf("data"))
 		if _, err := w.Leader().PlaceVolumes(owner, replica.Places{Own: map[string]int64{volume.Name: 1}}); err != nil {
 			t.Fatal(err)
 		}
@@ -303,7 +306,8 @@ func TestGroupWithOneEmptyMemberIsNotReportedAsEmpty(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		keepLeaderFree(w)
 		deployWithClaims(w, "data", "wal")
-		to, at := replicasOf(w, "data")[0].Node, time.Now()
+		to := replicasOf(w, "data")[0].Node
+		at := time.Now()
 		reportReplica(w, "data", replica.Report{Node: to, At: at, Files: 100})
 		reportReplica(w, "wal", replica.Report{Node: to, At: at, Files: 1})
 		w.PowerOff(w.VolumeNode("data"))

@@ -54,7 +54,8 @@ func (p *pass) requestLease(v *volume, row *state.Row, pod *corev1.Pod) error {
 	volumes := core.PodVolumesOf(pod.Annotations)
 	for claim, bound := range volumes {
 		if bound.ID == v.id() {
-			bound.Leased, bound.Late = true, true
+			bound.Leased = true
+			bound.Late = true
 			volumes[claim] = bound
 		}
 	}

@@ -34,7 +34,8 @@ func (p *pass) readMirror(v *volume) {
 		report, _ := p.mirrorReport(v, m)
 		c := storage.VolumeReplica{Node: m.Node, Bytes: v.state.Mirror.Size, Problem: report.Problem}
 		if m.InSync && !unusable(report) && p.confirmed(v) {
-			c.At, c.Problem = p.now, ""
+			c.At = p.now
+			c.Problem = ""
 		} else if i := slices.IndexFunc(primary.Mirrors, func(x mirrorstate.Mirror) bool { return x.Node == m.Node }); i >= 0 && c.Problem == "" {
 			c.Problem = primary.Mirrors[i].Problem
 		}
@@ -230,7 +231,8 @@ func (c *Controller) newestRecord(id string) (newest mirrorstate.Record, found b
 	defer c.mu.Unlock()
 	for _, node := range slices.Sorted(maps.Keys(c.mirrors)) {
 		if r := c.mirrors[node][id].Record; r.After(newest) && r.On(node).Image != "" {
-			newest, found = r, true
+			newest = r
+			found = true
 		}
 	}
 	return newest, found

@@ -82,7 +82,8 @@ func (m *mirrorNodes) act(node string) {
 			c.Record = entry.Record
 		}
 
-		c.Epoch, c.Released = 0, (time.Time{})
+		c.Epoch = 0
+		c.Released = (time.Time{})
 		if c.Record.Primary == c.Image && !c.Failed && (!c.Blank || !c.Record.Formatted) {
 			m.lead(node, c)
 			if !slices.ContainsFunc(m.Pods(), func(p *corev1.Pod) bool { return p.Spec.NodeName == node && core.UsesVolume(p, id) }) {
@@ -106,7 +107,8 @@ func (m *mirrorNodes) lead(node string, c *storage.MirrorCopy) {
 	for _, member := range c.Record.Members {
 		other := m.copies[member.Node][c.Volume]
 		if other == c || other != nil && other.Image == member.Image && m.up(member.Node) && !m.behind[member.Node] && !other.Failed {
-			other.Blank, p.InSync = false, append(p.InSync, member.Image)
+			other.Blank = false
+			p.InSync = append(p.InSync, member.Image)
 		}
 	}
 	if p.Term != c.Record.Term || !slices.Equal(p.InSync, c.Record.InSync()) {
@@ -121,7 +123,8 @@ func (m *mirrorNodes) lead(node string, c *storage.MirrorCopy) {
 
 func (m *mirrorNodes) putMirroredClaim(name string, annotations map[string]string) {
 	c := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("claim-" + name), Annotations: annotations}}
-	c.Spec.AccessModes, c.Spec.StorageClassName = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, new(storage.ClassMirrored)
+	c.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
+	c.Spec.StorageClassName = new(storage.ClassMirrored)
 	c.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
 	c.Status.Phase = corev1.ClaimPending
 	m.Put(c)
@@ -227,7 +230,8 @@ func TestStaleMirrorIsPromotedOnlyByForce(t *testing.T) {
 		primary, mirror := m.deploy("data")
 		m.behind[mirror] = true
 		m.run(time.Second)
-		since, old := m.VolumeStateOf("data").Mirror.StaleSince[mirror], m.record("data")
+		since := m.VolumeStateOf("data").Mirror.StaleSince[mirror]
+		old := m.record("data")
 		m.PowerOff(primary)
 		m.run(20 * time.Minute)
 		m.want("data", primary)
@@ -297,8 +301,11 @@ func TestDirectoryKeepsMirroredVolumeFromFailingOver(t *testing.T) {
 func TestPrimaryWithoutDataIsReplaced(t *testing.T) {
 	t.Parallel()
 	for name, damage := range map[string]func(*storage.MirrorCopy){
-		"reinstalled":   func(c *storage.MirrorCopy) { c.Blank = true },
-		"disk failures": func(c *storage.MirrorCopy) { c.Failed, c.Problem = true, "input/output error" },
+		"reinstalled": func(c *storage.MirrorCopy) { c.Blank = true },
+		"disk failures": func(c *storage.MirrorCopy) {
+			c.Failed = true
+			c.Problem = "input/output error"
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withMirrors(t, 3, func(m *mirrorNodes) {
@@ -443,7 +450,8 @@ func TestOnlyThePrimaryChangesTheSet(t *testing.T) {
 	withMirrors(t, 3, func(m *mirrorNodes) {
 		m.putMirroredClaim("data", nil)
 		primary, mirror := m.deploy("data")
-		r, id := m.record("data"), m.VolumeOf("data").Name
+		r := m.record("data")
+		id := m.VolumeOf("data").Name
 		alone := mirrorstate.Proposal{Revision: r.Revision, Term: r.Term, InSync: []string{r.Primary}}
 		if _, err := m.Leader().ProposeMirror(m.Ctx, mirror, id, alone); !errors.Is(err, mirrorstate.ErrInvalid) {
 			t.Errorf("a mirror's proposal returned %v, want %v", err, mirrorstate.ErrInvalid)
@@ -465,7 +473,8 @@ func TestRecoveryDoesNotPromoteForgottenStaleMirror(t *testing.T) {
 			withMirrors(t, 4, func(m *mirrorNodes) {
 				m.putMirroredClaim("data", nil)
 				primary, mirror := m.deploy("data")
-				volume, old := m.VolumeOf("data").Name, m.VolumeStateOf("data")
+				volume := m.VolumeOf("data").Name
+				old := m.VolumeStateOf("data")
 				m.PowerOff(mirror)
 				m.behind[mirror] = true
 				m.run(5 * time.Second)

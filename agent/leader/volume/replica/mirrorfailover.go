@@ -97,7 +97,8 @@ func (p *pass) promoteMirror(v *volume, to, cause string) {
 		text += "no acknowledged write was lost"
 	} else {
 		text += p.describeStale(v, to)
-		s.Failover.Forced, s.Failover.LostAfter = true, s.StaleSince[to]
+		s.Failover.Forced = true
+		s.Failover.LostAfter = s.StaleSince[to]
 		r = s.Force(s.On(to).Image, p.UID)
 		r.Generation = max(r.Generation, p.generation())
 	}
@@ -125,7 +126,8 @@ func (p *pass) admitStale(g *group) (admitted bool) {
 			}
 			v.addReplica(m.Node)
 			if c := storage.ReplicaOn(v.Copies, m.Node); c.At.IsZero() {
-				c.At, admitted = p.now, true
+				c.At = p.now
+				admitted = true
 				if since, known := v.state.Mirror.StaleSince[m.Node]; known {
 					c.At = since
 				}

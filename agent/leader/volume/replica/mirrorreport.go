@@ -72,7 +72,8 @@ func (c *Controller) ProposeMirror(ctx context.Context, node, id string, proposa
 // ReportMirrors records the copies on a node's disk. It returns the IDs of those that the node
 // should remove, because it is no longer a member.
 func (c *Controller) ReportMirrors(node string, copies []storage.MirrorCopy) (unneeded []string) {
-	reports, orphans := map[string]storage.MirrorCopy{}, map[string]time.Time{}
+	reports := map[string]storage.MirrorCopy{}
+	orphans := map[string]time.Time{}
 	c.mu.Lock()
 	knownOrphans := c.orphans[node]
 	c.mu.Unlock()
@@ -88,7 +89,8 @@ func (c *Controller) ReportMirrors(node string, copies []storage.MirrorCopy) (un
 	}
 	c.mu.Lock()
 	old, reported := c.mirrors[node]
-	c.mirrors[node], c.orphans[node] = reports, orphans
+	c.mirrors[node] = reports
+	c.orphans[node] = orphans
 	c.mu.Unlock()
 	if !reported && len(reports) > 0 || !maps.EqualFunc(old, reports, sameForPlanning) {
 		c.queue.Add(controller.Everything)

@@ -180,7 +180,8 @@ func (p *pass) moveState(g *group, requested bool) *moveState {
 	first := g.volumes[0]
 	s := &moveState{from: p.nodes[first.owner()], to: p.nodes[first.Move.To], requested: requested, stopping: first.Move.Stopping, pods: len(g.localPods())}
 	s.stuck = p.stuckDisk(first)
-	s.fromLost, s.toLost = p.isLost(first.owner()), p.isLost(first.Move.To)
+	s.fromLost = p.isLost(first.owner())
+	s.toLost = p.isLost(first.Move.To)
 	for _, v := range g.volumes {
 		mv := moveVolume{since: v.Move.Since, empty: v.own.New}
 		if c := storage.ReplicaOn(v.Copies, v.Move.To); c != nil {
@@ -272,7 +273,8 @@ func (p *pass) stopPods(g *group) error {
 		}
 	}
 	for _, v := range g.volumes {
-		v.Move.Stopping, v.Move.Problem = true, ""
+		v.Move.Stopping = true
+		v.Move.Problem = ""
 	}
 	return nil
 }
@@ -280,7 +282,8 @@ func (p *pass) stopPods(g *group) error {
 // finish makes the target node the owner of a group. The target must already have all data.
 func (p *pass) finish(g *group) {
 	for _, v := range g.volumes {
-		from, to := v.owner(), v.Move.To
+		from := v.owner()
+		to := v.Move.To
 		r, _ := p.lastReport(v.id(), to)
 		if v.own.Mirrored {
 			p.handOver(v)
@@ -294,8 +297,10 @@ func (p *pass) finish(g *group) {
 // setOwner makes a node the owner of a volume.
 func (p *pass) setOwner(v *volume, node string) {
 	storage.SetVolumeNode(v.PersistentVolume, node)
-	v.own.Generation, v.own.Quarantined = v.own.Generation+1, ""
-	v.Move, v.state.MissingSince = nil, time.Time{}
+	v.own.Generation++
+	v.own.Quarantined = ""
+	v.Move = nil
+	v.state.MissingSince = time.Time{}
 	v.Copies = without(v.Copies, node)
 }
 
@@ -303,7 +308,8 @@ func (p *pass) setOwner(v *volume, node string) {
 // is empty. It returns the target node.
 func (c *Controller) Move(ctx context.Context, claim state.Key, to string) (string, error) {
 	err := c.change(ctx, claim, func(p *pass, v *volume, g *group) error {
-		from, disk := p.nodes[v.owner()], p.stuckDisk(v)
+		from := p.nodes[v.owner()]
+		disk := p.stuckDisk(v)
 		switch {
 		case g.missing() != nil:
 			return refuse(failoverCommand(g.missing()), "node %s no longer has the data for %s", v.owner(), g.missing().claimName())

@@ -82,7 +82,8 @@ func TestMoveLosesNoData(t *testing.T) {
 				d.PutClaim("data", corev1.ReadWriteOnce)
 				deploy(d)
 				time.Sleep(10 * time.Second)
-				owner, before := d.VolumeNode("data"), d.lines("data")
+				owner := d.VolumeNode("data")
+				before := d.lines("data")
 				if _, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), ""); err != nil {
 					t.Fatal(err)
 				}
@@ -107,7 +108,9 @@ func TestOnlyOwnerCompletesMove(t *testing.T) {
 		d.PutClaim("data", corev1.ReadWriteOnce)
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(time.Minute)
-		owner, v, before := d.VolumeNode("data"), d.VolumeOf("data"), d.lines("data")
+		owner := d.VolumeNode("data")
+		v := d.VolumeOf("data")
+		before := d.lines("data")
 		to, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), "")
 		if err != nil {
 			t.Fatal(err)
@@ -140,7 +143,9 @@ func TestGroupMovesTogether(t *testing.T) {
 		d.PutClaim("wal", corev1.ReadWriteOnce)
 		d.PutStatefulSet("db", 1, "db:v1", mountInSet("data", "wal"))
 		time.Sleep(10 * time.Second)
-		owner, data, wal := d.VolumeNode("data"), d.lines("data"), d.lines("wal")
+		owner := d.VolumeNode("data")
+		data := d.lines("data")
+		wal := d.lines("wal")
 		if _, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("wal"), ""); err != nil {
 			t.Fatal(err)
 		}
@@ -211,7 +216,8 @@ func TestMoveSurvivesFailures(t *testing.T) {
 					d.PutClaim("data", corev1.ReadWriteOnce)
 					d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 					time.Sleep(10 * time.Second)
-					owner, before := d.VolumeNode("data"), d.lines("data")
+					owner := d.VolumeNode("data")
+					before := d.lines("data")
 					reached := make(chan struct{})
 					steps := 0
 					d.Watch(func(txn *logv1.Txn) {

@@ -74,7 +74,8 @@ func (p *pass) assign() error {
 			Size: v.Spec.Capacity.Storage().Value(),
 		}
 		replicaEntry := ownerEntry
-		replicaEntry.Owner, ownerEntry.Interval = v.owner(), v.group.syncInterval()
+		replicaEntry.Owner = v.owner()
+		ownerEntry.Interval = v.group.syncInterval()
 		for _, c := range v.Copies {
 			set(c.Node, v.id(), replicaEntry)
 			if v.shouldSend(c) {
@@ -85,7 +86,8 @@ func (p *pass) assign() error {
 			}
 		}
 		if len(v.state.Group) > 0 {
-			ownerEntry.Group, ownerEntry.New = v.state.Group[0], v.own.New
+			ownerEntry.Group = v.state.Group[0]
+			ownerEntry.New = v.own.New
 		}
 		if v.Move != nil && v.Move.To != "" && !v.Move.Converts() {
 			ownerEntry.Move = v.Move

@@ -30,13 +30,15 @@ func (p *pass) siblings(g *group) map[string]int {
 // many of the replicas, so that little data is left to send. If there is no such node, refused
 // explains why.
 func (p *pass) target(g *group) (best, refused string) {
-	bestScore, siblings := -1, p.siblings(g)
+	bestScore := -1
+	siblings := p.siblings(g)
 	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
 		n := p.nodes[name]
 		if name == g.volumes[0].owner() || !n.ready || n.unschedulable {
 			continue
 		}
-		score, broken := 0, false
+		score := 0
+		broken := false
 		for _, v := range g.volumes {
 			for _, c := range v.Copies {
 				if c.Node == name && !c.At.IsZero() {
@@ -52,7 +54,8 @@ func (p *pass) target(g *group) (best, refused string) {
 			refused = why
 			continue
 		}
-		best, bestScore = name, score
+		best = name
+		bestScore = score
 	}
 	if best == "" && refused == "" {
 		refused = "all other nodes are down, unschedulable or failing to replicate"
@@ -83,7 +86,8 @@ func (p *pass) refusal(g *group, node string, relax func(*scheduling.Shape)) (wh
 			continue
 		}
 		shape := *p.Replacement(pod).Shape
-		shape.Claims, shape.Pin = nil, node
+		shape.Claims = nil
+		shape.Pin = node
 		relax(&shape)
 		pods = append(pods, scheduling.Pod{Key: pod.Placed().Key + "/moved", Shape: &shape, Labels: pod.Neighbor})
 		moved = append(moved, pod.Placed().Key)
@@ -127,7 +131,12 @@ func (p *pass) suitability(g *group, node string) suitability {
 	case p.fitsWithReplica(g, node) == "":
 		s = suitable
 	case p.refusal(g, node, func(s *scheduling.Shape) {
-		s.CPU, s.Memory, s.Disk, s.Ports, s.Takes, s.Anchored = 0, 0, 0, nil, nil, true
+		s.CPU = 0
+		s.Memory = 0
+		s.Disk = 0
+		s.Ports = nil
+		s.Takes = nil
+		s.Anchored = true
 		s.Extended = scheduling.Offered(s.Extended)
 	}) == "":
 		s = crowded

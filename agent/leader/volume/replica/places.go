@@ -73,7 +73,8 @@ func (c *Controller) Placed(node string, places Places) map[string]int64 {
 	}
 	old, reported := c.places[node]
 	absentBefore := c.absent[node]
-	c.places[node], c.absent[node] = places, absent
+	c.places[node] = places
+	c.absent[node] = absent
 	c.mu.Unlock()
 	changed := !reported || !maps.Equal(old.Own, places.Own) || !slices.Equal(old.Quarantined, places.Quarantined) || !slices.Equal(old.Origins, places.Origins)
 	if changed || !maps.Equal(absent, absentBefore) {
@@ -125,13 +126,15 @@ func (p *pass) place(v *volume) error {
 	if p.places[v.owner()].Own[v.id()] > 0 {
 		v.own.New = false // the volume's Pod may have exited before it was reported as running
 	}
-	best, bestGeneration := "", generation
+	best := ""
+	bestGeneration := generation
 	var quarantined []storage.QuarantinedData
 	for _, name := range slices.Sorted(maps.Keys(p.places)) {
 		places := p.places[name]
 		if g := places.Own[v.id()]; !v.own.Mirrored && (g > bestGeneration && p.mayBeNewer(v, name) ||
 			g == bestGeneration && (p.nodes[v.owner()] == nil || v.state.Missing() && name != v.owner()) && p.nodes[name] != nil) {
-			best, bestGeneration = name, g
+			best = name
+			bestGeneration = g
 		}
 		for _, a := range places.Quarantined {
 			if a.ID == v.id() && !p.ownerCovers(v, a) {
@@ -155,7 +158,8 @@ func (p *pass) place(v *volume) error {
 		storage.SetVolumeNode(v.PersistentVolume, best)
 		v.Copies = without(v.Copies, best)
 	}
-	v.Move, v.state.MissingSince = nil, time.Time{}
+	v.Move = nil
+	v.state.MissingSince = time.Time{}
 	v.own.Generation = bestGeneration
 	return nil
 }
@@ -204,7 +208,8 @@ func (p *pass) recoverVolumes() error {
 	for _, name := range slices.Sorted(maps.Keys(p.mirrors)) {
 		for id := range p.mirrors[name] {
 			if _, ok := p.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: id}); !ok && p.generation() > 0 {
-				found[id], mirrored[id] = name, true // confirmMirror finds the primary
+				found[id] = name
+				mirrored[id] = true // confirmMirror finds the primary
 			}
 		}
 	}
@@ -227,7 +232,8 @@ func (p *pass) recoverVolumes() error {
 		}
 		delete(found, id) // bind the volume to only one claim
 		v := storage.ProvisionedVolume{Claim: claim, Node: node, UID: p.UID(), Now: controller.Stamp(p.now)}.Object()
-		v.Name, v.Spec.CSI.VolumeHandle = id, id
+		v.Name = id
+		v.Spec.CSI.VolumeHandle = id
 		storage.SetOwnership(v, storage.Ownership{Generation: max(1, p.places[node].Own[id]), Mirrored: mirrored[id]})
 		storage.BindClaim(claim, v)
 		for _, write := range []struct {

@@ -78,7 +78,8 @@ func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node 
 			return refuse(`run "skein node ls" to check the nodes`, "node %s does not exist or is not ready", node)
 		}
 		g = g.filter(func(other *volume) bool { return other == v || other.used || other.sourceOn(node) != source{} })
-		sources, texts := make([]source, len(g.volumes)), make([]string, len(g.volumes))
+		sources := make([]source, len(g.volumes))
+		texts := make([]string, len(g.volumes))
 		for i, member := range g.volumes {
 			from := member.sourceOn(node)
 			if from.replica == nil && from.quarantined == nil {
@@ -91,7 +92,8 @@ func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node 
 				}
 				return refuse(advice, "%s is mirrored, and cannot fail over to a directory", member.claimName())
 			}
-			sources[i], texts[i] = from, g.prefix(member)+from.text()
+			sources[i] = from
+			texts[i] = g.prefix(member) + from.text()
 		}
 		if why := p.fits(g, node); why != "" {
 			return refuse("", "node %s cannot run the Pods that use %s: %s", node, g.names(), why)

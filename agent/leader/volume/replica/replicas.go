@@ -111,7 +111,8 @@ func (p *pass) canSend(v *volume) bool {
 // addReplicas adds replicas until there are enough. A replica on a node where the Pods are not
 // allowed to run counts only if there is no better node.
 func (p *pass) addReplicas(v *volume, want int) {
-	healthy, usable := 0, 0
+	healthy := 0
+	usable := 0
 	for _, c := range v.Copies {
 		if p.healthy(v, c) {
 			healthy++
@@ -189,7 +190,8 @@ func (p *pass) best(v *volume) *node {
 	for _, member := range v.group.volumes {
 		size += member.size()
 	}
-	related, g := map[string]bool{}, p.moveGroup(v)
+	related := map[string]bool{}
+	g := p.moveGroup(v)
 	siblings := p.siblings(g)
 	for _, other := range g.volumes {
 		for _, name := range replicaNodes(other.Copies) {

@@ -33,7 +33,8 @@ func nodeVolume(w *leadertest.World, node, claim string) (v storage.NodeVolume, 
 func reportReplica(w *leadertest.World, claim string, r replica.Report) {
 	w.T.Helper()
 	v := w.VolumeOf(claim)
-	r.Volume, r.Generation = v.Name, storage.OwnershipOf(v).Generation
+	r.Volume = v.Name
+	r.Generation = storage.OwnershipOf(v).Generation
 	if err := w.Leader().ReportVolumes(w.Ctx, storage.VolumeNode(v), []replica.Report{r}); err != nil {
 		w.T.Fatal(err)
 	}
@@ -44,7 +45,8 @@ func TestVolumeGetsReplica(t *testing.T) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
-		owner, copies := w.VolumeNode("data"), replicasOf(w, "data")
+		owner := w.VolumeNode("data")
+		copies := replicasOf(w, "data")
 		if len(copies) != 1 || copies[0].Node == owner || !copies[0].At.IsZero() {
 			t.Fatalf("data is on %s with replicas %+v, want one empty replica elsewhere", owner, copies)
 		}

@@ -113,7 +113,10 @@ func (p *pass) applyReport(v *volume, replica *storage.VolumeReplica, r Report) 
 		if replica.At.IsZero() {
 			p.event(v, corev1.EventTypeNormal, "CopyMade", "node "+r.Node+" has a complete replica")
 		}
-		replica.At, replica.Bytes, replica.Files, replica.Lost = r.At.UTC().Truncate(time.Millisecond), r.Bytes, r.Files, false
+		replica.At = r.At.UTC().Truncate(time.Millisecond)
+		replica.Bytes = r.Bytes
+		replica.Files = r.Files
+		replica.Lost = false
 	}
 	switch {
 	case r.Problem == "":
@@ -124,7 +127,8 @@ func (p *pass) applyReport(v *volume, replica *storage.VolumeReplica, r Report) 
 	if r.Problem != "" && r.Problem != replica.Problem {
 		p.event(v, corev1.EventTypeWarning, "CopyFailed", "cannot replicate to node "+r.Node+": "+r.Problem)
 	}
-	replica.Problem, replica.Full = r.Problem, r.Full
+	replica.Problem = r.Problem
+	replica.Full = r.Full
 	if last, _ := p.lastReport(r.Volume, r.Node); r.Warning != "" && r.Warning != last.Warning {
 		p.event(v, corev1.EventTypeWarning, "ReplicaIncomplete", "the replica on node "+r.Node+" is incomplete: "+r.Warning)
 	}

@@ -73,7 +73,8 @@ func (c *chooser) pod(u *user) scheduling.Pod {
 		spec.NodeName = "" // chosen by the scheduler
 	}
 	shape := c.cache.ShapeNew(c.req.Namespace, &spec)
-	shape.Claims, shape.Takes = nil, nil
+	shape.Claims = nil
+	shape.Takes = nil
 	return scheduling.Pod{Key: u.key + "/restored", Owner: u.owner, Shape: shape, Labels: &scheduling.Labels{Namespace: c.req.Namespace, Set: u.labels}, Replacement: true}
 }
 
@@ -165,7 +166,8 @@ func (c *chooser) schedule(node string, level fit) []scheduling.Choice {
 			pod.Shape.Pin = node
 		}
 		if level >= fitDisk {
-			pod.Shape.CPU, pod.Shape.Memory = 0, 0
+			pod.Shape.CPU = 0
+			pod.Shape.Memory = 0
 		}
 		pods = append(pods, pod)
 	}

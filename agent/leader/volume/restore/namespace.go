@@ -86,7 +86,8 @@ func (ns *namespace) readClaims(store *state.Store) error {
 			if err != nil {
 				return err
 			}
-			c.node, c.since = storage.VolumeNode(pv), pv.CreationTimestamp.Time
+			c.node = storage.VolumeNode(pv)
+			c.since = pv.CreationTimestamp.Time
 			c.bound = c.node != "" // a volume that several nodes can access does not constrain the choice
 		}
 		ns.claims[pvc.Name] = c
@@ -95,7 +96,8 @@ func (ns *namespace) readClaims(store *state.Store) error {
 }
 
 func (ns *namespace) readUsers(store *state.Store) error {
-	pods, active := map[string]bool{}, map[[2]string]bool{}
+	pods := map[string]bool{}
+	active := map[[2]string]bool{}
 	for _, row := range store.List(object.KindPod, ns.name, "") {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
@@ -105,7 +107,8 @@ func (ns *namespace) readUsers(store *state.Store) error {
 			continue
 		}
 		kind, workload := object.WorkloadOf(pod)
-		pods[pod.Name], active[[2]string{kind, workload}] = true, true
+		pods[pod.Name] = true
+		active[[2]string{kind, workload}] = true
 		u := &user{key: ns.name + "/" + pod.Name, labels: pod.Labels, spec: &pod.Spec, placed: pod.Spec.NodeName != ""}
 		if owner := object.BuiltinController(pod); owner != nil {
 			u.owner = string(owner.UID)

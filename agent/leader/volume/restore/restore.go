@@ -90,7 +90,8 @@ func (p *Placer) Place(ctx context.Context, req Request) (Placement, error) {
 	})
 	p.Cache.Unlock()
 
-	req.Node, out.Related = out.Node, c.related
+	req.Node = out.Node
+	out.Related = c.related
 	p.running = append(p.running, &req)
 	out.Release = func() {
 		p.mu.Lock()

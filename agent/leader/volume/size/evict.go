@@ -60,7 +60,8 @@ func (d *disk) largest() (id string) {
 	var maxBytes int64
 	for _, u := range d.usage.GetVolumes() {
 		if b := u.GetBytes(); !u.GetDeleted() && (b > maxBytes || b == maxBytes && u.GetId() < id) {
-			id, maxBytes = u.GetId(), b
+			id = u.GetId()
+			maxBytes = b
 		}
 	}
 	if 10*maxBytes < d.usage.GetDiskBytes() {

@@ -51,7 +51,8 @@ func (c *Controller) Controller() *controller.Controller {
 }
 
 func (c *Controller) clear() {
-	c.backoffs, c.healthySince = map[slot]workload.Backoff{}, map[string]time.Time{}
+	c.backoffs = map[slot]workload.Backoff{}
+	c.healthySince = map[string]time.Time{}
 }
 
 func (c *Controller) forget(key state.Key, _ string) {
@@ -62,7 +63,8 @@ func (c *Controller) forget(key state.Key, _ string) {
 func (c *Controller) nodeChanged(old, cur *cache.Node) {
 	if old != nil && cur != nil && old.SameHealth(cur) {
 		a, b := old.Place, cur.Place
-		a.Images, b.Images = nil, nil
+		a.Images = nil
+		b.Images = nil
 		if reflect.DeepEqual(a, b) {
 			return
 		}

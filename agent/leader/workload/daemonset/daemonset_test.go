@@ -149,7 +149,8 @@ func reportReady(w *leadertest.World, node string) {
 	for _, p := range w.Pods() {
 		for i := range p.Status.Conditions {
 			if c := &p.Status.Conditions[i]; p.Spec.NodeName == node && c.Type == corev1.PodReady {
-				c.Status, p.Status.Reason = corev1.ConditionTrue, ""
+				c.Status = corev1.ConditionTrue
+				p.Status.Reason = ""
 				w.Put(p)
 			}
 		}

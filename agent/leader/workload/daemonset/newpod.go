@@ -45,7 +45,8 @@ func podSpec(rev *object.Revision, node string) *corev1.PodSpec {
 
 // newPod returns an unscheduled Pod for node.
 func newPod(set *appsv1.DaemonSet, rev *object.Revision, node string, random uint64, uid string, now time.Time) *corev1.Pod {
-	labels, annotations := maps.Clone(rev.Spec.Template.Labels), object.InheritedAnnotations(rev.Spec.Template.Annotations)
+	labels := maps.Clone(rev.Spec.Template.Labels)
+	annotations := object.InheritedAnnotations(rev.Spec.Template.Annotations)
 	annotations[object.AnnotationRevision] = strconv.FormatInt(rev.Spec.Number, 10)
 	labels[appsv1.ControllerRevisionHashLabelKey] = rev.Name
 	return &corev1.Pod{

@@ -170,7 +170,8 @@ func (w strategy) isBroken(s *nodeState) bool {
 // new revision. A node whose old Pod is broken counts only if except has an available Pod, because
 // only then would updating except reduce availability.
 func (w strategy) missing(d *step, nodes []*nodeState, except *nodeState, now time.Time) int {
-	n, up := 0, w.isUp(d, except, now)
+	n := 0
+	up := w.isUp(d, except, now)
 	for _, s := range nodes {
 		switch broken := w.isBroken(s); {
 		case s == except || !s.eligible:
@@ -215,7 +216,8 @@ func (w strategy) createMissing(d *step, nodes []*nodeState, now time.Time) {
 			occupied = append(occupied, s)
 		}
 	}
-	updated, fallsBack := 0, !w.onDelete && (w.runsStable(nodes) || !w.fromEmpty && w.awaitsUpdate(d, nodes, now))
+	updated := 0
+	fallsBack := !w.onDelete && (w.runsStable(nodes) || !w.fromEmpty && w.awaitsUpdate(d, nodes, now))
 	for _, s := range nodes {
 		if !s.eligible || s.offline || len(s.pods) > 0 {
 			continue

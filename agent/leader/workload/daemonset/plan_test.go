@@ -46,15 +46,22 @@ func pod(node string, i int, text string) *cache.Pod {
 		case "starting":
 			p.Ready = false
 		case "broken":
-			p.Ready, p.Problem = false, &core.PodProblem{Severity: core.Crashing}
+			p.Ready = false
+			p.Problem = &core.PodProblem{Severity: core.Crashing}
 		case "stopping":
-			p.Ready, p.Deleting = false, true
+			p.Ready = false
+			p.Deleting = true
 		case "ended":
-			p.Ready, p.Phase = false, corev1.PodSucceeded
+			p.Ready = false
+			p.Phase = corev1.PodSucceeded
 		case "refused":
-			p.Ready, p.Phase, p.CreatedAt = false, corev1.PodFailed, noon.Add(-time.Second)
+			p.Ready = false
+			p.Phase = corev1.PodFailed
+			p.CreatedAt = noon.Add(-time.Second)
 		case "waiting":
-			p.Ready, p.Node, p.Refused = false, "", "0/1 nodes fit"
+			p.Ready = false
+			p.Node = ""
+			p.Refused = "0/1 nodes fit"
 		case "evicted":
 			p.Evicted = "its node has a taint"
 		case "fresh":
@@ -93,7 +100,10 @@ func TestPlan(t *testing.T) {
 	next := with(func(*strategy) {})
 	proven := with(func(w *strategy) { w.stable = "" })
 	two := with(func(w *strategy) { w.unavailable = 2 })
-	surge := with(func(w *strategy) { w.unavailable, w.surge = 0, 1 })
+	surge := with(func(w *strategy) {
+		w.unavailable = 0
+		w.surge = 1
+	})
 	for _, c := range []struct {
 		name  string
 		w     strategy
@@ -150,8 +160,15 @@ func TestPlan(t *testing.T) {
 		{"surge moves to the next node", surge, "n1:v2 n2:v1", "+n2:v2"},
 		{"surge does not keep a broken Pod", surge, "n1:v1 n2:v1-broken", "-n2!"},
 		{"surge removes the old Pod to make room", surge, "n1:v1+v2-waiting n2:v1", "-n1"},
-		{"rollback removes the surge Pod", with(func(w *strategy) { w.update, w.stable, w.surge = "v1", "", 1 }), "n1:v1+v2-broken n2:v1", "-n1/1"},
-		{"rollback replaces the broken Pod", with(func(w *strategy) { w.update, w.stable = "v1", "" }), "n1:v2-broken n2:v1", "-n1!"},
+		{"rollback removes the surge Pod", with(func(w *strategy) {
+			w.update = "v1"
+			w.stable = ""
+			w.surge = 1
+		}), "n1:v1+v2-broken n2:v1", "-n1/1"},
+		{"rollback replaces the broken Pod", with(func(w *strategy) {
+			w.update = "v1"
+			w.stable = ""
+		}), "n1:v2-broken n2:v1", "-n1!"},
 
 		{"OnDelete replaces nothing", with(func(w *strategy) { w.onDelete = true }), "n1:v1 n2:v1", ""},
 		{"OnDelete recreates with the new version", with(func(w *strategy) { w.onDelete = true }), "n1: n2:v1", "+n1:v2"},
@@ -180,7 +197,11 @@ func perform(nodes []*nodeState, d step, now time.Time) {
 		s.pods = slices.DeleteFunc(s.pods, func(p *cache.Pod) bool { return p.Deleting })
 		for _, p := range s.pods {
 			if p.Active() && (p.Node != "" || len(s.pods) == 1) {
-				p.Node, p.Refused, p.Ready, p.Problem, p.Since = s.node, "", true, nil, now
+				p.Node = s.node
+				p.Refused = ""
+				p.Ready = true
+				p.Problem = nil
+				p.Since = now
 			}
 		}
 		for _, c := range d.create {
@@ -190,7 +211,8 @@ func perform(nodes []*nodeState, d step, now time.Time) {
 		}
 	}
 	for _, r := range d.remove {
-		r.pod.Ready, r.pod.Deleting = false, true
+		r.pod.Ready = false
+		r.pod.Deleting = true
 	}
 }
 
@@ -201,7 +223,8 @@ func TestPlanConverges(t *testing.T) {
 		{unavailable: 1, update: "v2", number: 2, stable: "v1"}, {unavailable: 2, update: "v2", number: 2}, {surge: 1, update: "v2", number: 2, stable: "v1"},
 	} {
 		eachState(func(text string) {
-			nodes, now := parseNodes(text), noon
+			nodes := parseNodes(text)
+			now := noon
 			for steps := 0; ; steps++ {
 				now = now.Add(time.Minute)
 				d := w.Plan(nodes, now)
@@ -240,7 +263,8 @@ func TestPlanRespectsMaxUnavailable(t *testing.T) {
 		}
 		before := up()
 		for _, r := range w.Plan(nodes, noon).remove {
-			r.pod.Ready, r.pod.Deleting = false, true
+			r.pod.Ready = false
+			r.pod.Deleting = true
 		}
 		if after := up(); after < before && after < 2 {
 			t.Errorf("%q: nodes with an available Pod dropped from %d to %d", text, before, after)

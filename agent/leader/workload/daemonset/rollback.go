@@ -58,13 +58,15 @@ func (u *update) chooseRevision() error {
 		if failure.Pod == "" {
 			where = "on node " + failure.Node
 		}
-		desired.Status.Failure, desired.Changed = failure, true
+		desired.Status.Failure = failure
+		desired.Changed = true
 		u.out.AddEvent(u.out.About, corev1.EventTypeWarning, "RevisionFailed", "revision %d failed: %s %s", desired.Spec.Number, failure.Reason, where)
 	}
 	if fallback == nil || !apps.RollsBack(u.set) {
 		return nil
 	}
-	desired.Status.Healthy, desired.Changed = nil, true
+	desired.Status.Healthy = nil
+	desired.Changed = true
 	text, err := json.Marshal(object.RollbackTarget{Wanted: desired.Hash(), Revision: fallback.Name, By: object.ByRollback})
 	if err != nil {
 		return fmt.Errorf("encode rollback target: %w", err)
@@ -129,7 +131,8 @@ func (u *update) failingPod() (found *cache.Pod, timedOut bool) {
 
 		bad++
 		if found == nil {
-			found, timedOut = p, slow && !crashing
+			found = p
+			timedOut = slow && !crashing
 		}
 	}
 	if bad <= allowed {

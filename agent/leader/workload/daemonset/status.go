@@ -35,7 +35,9 @@ func (u *update) writeStatus() error {
 	desired := u.revisions.Desired
 	if u.running == desired && desired.Status.Healthy == nil && s.DesiredNumberScheduled > 0 && int(s.DesiredNumberScheduled) == u.convergedNodes() {
 		now := controller.Stamp(u.now)
-		desired.Status.Healthy, desired.Status.Failure, desired.Changed = &now, nil, true
+		desired.Status.Healthy = &now
+		desired.Status.Failure = nil
+		desired.Changed = true
 		u.out.RequeueIn(time.Nanosecond)
 	}
 	s.Conditions = u.conditions()
@@ -106,7 +108,8 @@ func (u *update) conditions() []appsv1.DaemonSetCondition {
 		add(appsv1.DaemonSetConditionType(appsv1.ReplicaSetReplicaFailure), corev1.ConditionTrue, controller.ReasonFailedCreate, why)
 	}
 	var offline, lost, kept []string
-	outdated, keptReason := false, apps.ReasonKeptCurrent
+	outdated := false
+	keptReason := apps.ReasonKeptCurrent
 	for _, s := range u.nodes {
 		switch {
 		case !s.eligible && s.keepsPods && slices.ContainsFunc(s.pods, (*cache.Pod).Active):

@@ -154,7 +154,8 @@ func (u *update) readStrategy() {
 			n, _ := intstr.GetScaledValueFromIntOrPercent(v, nodes, true) // already validated
 			return n
 		}
-		w.unavailable, w.surge = scaled(r.MaxUnavailable), scaled(r.MaxSurge)
+		w.unavailable = scaled(r.MaxUnavailable)
+		w.surge = scaled(r.MaxSurge)
 	}
 	if len(cache.ShapeOf(&u.running.Spec.Template.Spec).Ports) > 0 {
 		w.surge, w.unavailable = 0, max(w.unavailable, w.surge) // two Pods cannot share a host port
@@ -174,7 +175,8 @@ func (u *update) readStrategy() {
 
 // updateFromEmpty determines whether the update started from zero Pods and persists the result.
 func (u *update) updateFromEmpty() {
-	w, was := &u.strategy, u.running.Annotations[annotationFromEmpty] != ""
+	w := &u.strategy
+	was := u.running.Annotations[annotationFromEmpty] != ""
 	empty := !hasPod(u.nodes, func(p *cache.Pod) bool { return p.Active() || revisionOf(p) == w.update })
 	w.fromEmpty = w.stable != "" && !w.runsStable(u.nodes) && (was || empty)
 	if w.fromEmpty == was {

@@ -111,7 +111,8 @@ func (e *rollout) adoptReplicaSets() (adopted bool, err error) {
 		adopted = true
 	}
 	if adopted {
-		e.out.Ops, e.reached = append(e.out.Ops, object.Check(e.row.Key, e.row.Version)), e.stages[e.row.UID]
+		e.out.Ops = append(e.out.Ops, object.Check(e.row.Key, e.row.Version))
+		e.reached = e.stages[e.row.UID]
 	}
 	return adopted, nil
 }
@@ -124,7 +125,9 @@ func (e *rollout) specChanged() bool { return e.d.Status.ObservedGeneration != e
 // shrinkAdopted also deletes empty ReplicaSets, except for the first keep.
 func (e *rollout) shrinkAdopted(keep int) error {
 	for _, set := range e.sets {
-		pods, left, removes := e.Cache.ByOwner[set.uid], int32(0), false
+		pods := e.Cache.ByOwner[set.uid]
+		var left int32
+		removes := false
 		for _, p := range pods {
 			switch {
 			case !p.Active():
@@ -151,7 +154,8 @@ func (e *rollout) shrinkAdopted(keep int) error {
 		if err != nil {
 			return err
 		}
-		obj.Spec.Replicas, obj.Generation = &left, obj.Generation+1
+		obj.Spec.Replicas = &left
+		obj.Generation++
 		if err := e.out.Put(obj, set.version); err != nil {
 			return err
 		}

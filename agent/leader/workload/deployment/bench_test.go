@@ -30,7 +30,8 @@ func BenchmarkDeployment(b *testing.B) {
 	v.Commit(&logv1.Txn{Ops: []*logv1.Op{v.CreateOp(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default", UID: "ns"}})}})
 	putObject(v, benchDeployment("web:v1", 0))
 	awaitDeployment(v, "web:v1", 0)
-	start, startCPU := time.Now(), cpuTime()
+	start := time.Now()
+	startCPU := cpuTime()
 	var parts []time.Duration
 	lap := func() { parts = append(parts, cpuTime()) }
 	for b.Loop() {

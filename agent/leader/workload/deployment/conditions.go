@@ -38,7 +38,8 @@ func (e *rollout) setAvailable(s *appsv1.DeploymentStatus) {
 		minAvailable = e.strategy.replicas
 	}
 	if int(s.AvailableReplicas) < minAvailable {
-		available.Status, available.Reason = corev1.ConditionFalse, reasonUnavailable
+		available.Status = corev1.ConditionFalse
+		available.Reason = reasonUnavailable
 		available.Message = fmt.Sprintf("fewer replicas are available than the minimum of %d: %s", minAvailable, e.progressText(s))
 	}
 	e.setCondition(s, available, false)
@@ -161,7 +162,10 @@ func (a stage) beyond(b stage) bool {
 // reached returns the high-water mark of a and b.
 func (a stage) reached(b stage) stage {
 	if a.revision == b.revision {
-		a.created, a.ready, a.available, a.remaining = max(a.created, b.created), max(a.ready, b.ready), max(a.available, b.available), min(a.remaining, b.remaining)
+		a.created = max(a.created, b.created)
+		a.ready = max(a.ready, b.ready)
+		a.available = max(a.available, b.available)
+		a.remaining = min(a.remaining, b.remaining)
 	}
 	return a
 }
@@ -171,7 +175,8 @@ func (e *rollout) stage(s *appsv1.DeploymentStatus) (cur, before stage) {
 	if e.current == nil {
 		return stage{at: time.Now()}, stage{}
 	}
-	revision, was := e.countsOf(e.current.uid), e.current.status
+	revision := e.countsOf(e.current.uid)
+	was := e.current.status
 	created := revision.Replicas + int32(e.step.create)
 	cur = stage{revision: e.current.uid, created: created, ready: revision.ReadyReplicas, available: revision.AvailableReplicas, remaining: s.Replicas - created, at: time.Now()}
 	before = e.stages[e.row.UID]

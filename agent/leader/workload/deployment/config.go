@@ -111,7 +111,9 @@ func (e *rollout) computeHash() {
 		return
 	}
 	desired := object.DesiredRevisionOf(e.d, e.Store.Get, e.contentHash)
-	e.config, e.missing, e.exact = desired.Config, desired.Missing, desired.Hash
+	e.config = desired.Config
+	e.missing = desired.Missing
+	e.exact = desired.Hash
 	var same *revision // newest revision with the same template
 	for _, rev := range e.revisions {
 		if rev.hash == desired.Hash {
@@ -128,7 +130,8 @@ func (e *rollout) computeHash() {
 	case same != nil && same.hash == same.template:
 		// The revision was created before Revisions had config copies, so it gets copies of the
 		// current ConfigMaps and Secrets.
-		e.hash, e.adopts = same.hash, same
+		e.hash = same.hash
+		e.adopts = same
 	default:
 		e.hash = desired.Hash
 	}
@@ -165,7 +168,8 @@ func (e *rollout) copyBytes() (size int) {
 // copyConfig adds copies of the ConfigMaps and Secrets of a new Revision to the proposal.
 func (e *rollout) copyConfig(rev *object.Revision) error {
 	rev.Spec.Config = slices.Clone(e.config)
-	size, limit := 0, e.copyLimit()
+	size := 0
+	limit := e.copyLimit()
 	for i := range rev.Spec.Config {
 		c := &rev.Spec.Config[i]
 		key := state.Key{Kind: c.Kind, Namespace: rev.Namespace, Name: c.Name}

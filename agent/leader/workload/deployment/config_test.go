@@ -60,7 +60,8 @@ func configSeen(w *leadertest.World) string {
 		if p.DeletionTimestamp != nil {
 			continue
 		}
-		mode, password := "none", "none"
+		mode := "none"
+		password := "none"
 		if row, ok := w.Store.Get(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: p.Spec.Volumes[0].ConfigMap.Name}); ok {
 			mode = leadertest.Decode[corev1.ConfigMap](w, row).Data["mode"]
 		}
@@ -258,7 +259,8 @@ func TestBadConfigMapIsRolledBack(t *testing.T) {
 			}
 			affected++
 			status := leadertest.CrashLoopStatus(2)
-			p.Status.Phase, p.Status.ContainerStatuses = corev1.PodRunning, []corev1.ContainerStatus{status}
+			p.Status.Phase = corev1.PodRunning
+			p.Status.ContainerStatuses = []corev1.ContainerStatus{status}
 			w.Put(p)
 		}
 		if affected != 1 {

@@ -160,7 +160,8 @@ func TestReadyCountWritesAreThrottled(t *testing.T) {
 			for _, op := range txn.GetOps() {
 				switch op.GetPut().GetKey().GetKind() {
 				case object.KindDeployment:
-					written, last = written+1, time.Now()
+					written++
+					last = time.Now()
 				case object.KindPod:
 					ready = time.Now()
 				}

@@ -30,7 +30,8 @@ func (e *rollout) draft(rev *object.Revision, n int) newPods {
 		e.Cache.SetLimits(drafts[i])
 		e.ApplyAccount(drafts[i], e.d)
 	}
-	shape, labels := cache.ShapeFor(drafts[0]), &scheduling.Labels{Namespace: rev.Namespace, Set: drafts[0].Labels}
+	shape := cache.ShapeFor(drafts[0])
+	labels := &scheduling.Labels{Namespace: rev.Namespace, Set: drafts[0].Labels}
 	e.assignReplicaClaims(drafts)
 	e.recordReplaced(drafts)
 	out := newPods{rev: rev, pods: make([]*corev1.Pod, 0, n), requests: make([]scheduling.Pod, 0, n)}
@@ -41,14 +42,16 @@ func (e *rollout) draft(rev *object.Revision, n int) newPods {
 		}
 		request := scheduling.Pod{Key: p.Namespace + "/" + p.Name, Owner: string(rev.UID), Shape: shape, Labels: labels}
 		if p != draft {
-			request.Shape, request.Labels = cache.ShapeFor(p), &scheduling.Labels{Namespace: p.Namespace, Set: p.Labels}
+			request.Shape = cache.ShapeFor(p)
+			request.Labels = &scheduling.Labels{Namespace: p.Namespace, Set: p.Labels}
 		}
 		old := object.Replaces(p)
 		request.Replacement = old != nil && old.Reason == string(corev1.DisruptionTarget)
 		if request.Replacement {
 			request = e.Cache.Steer(request, p.Namespace, old.Pod)
 		}
-		out.pods, out.requests = append(out.pods, p), append(out.requests, request)
+		out.pods = append(out.pods, p)
+		out.requests = append(out.requests, request)
 	}
 	return out
 }

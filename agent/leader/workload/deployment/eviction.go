@@ -60,7 +60,8 @@ func (e *rollout) replaceEvicted(leaving []*cache.Pod) {
 		}
 	}
 	now := time.Now()
-	serving, available := 0, 0 // serving excludes replacements that are not available yet
+	serving := 0 // serving excludes replacements that are not available yet
+	available := 0
 	for _, list := range [][]*cache.Pod{e.pods.current, e.pods.base, e.pods.old} {
 		for _, p := range list {
 			if !p.Active() || gone[p] {

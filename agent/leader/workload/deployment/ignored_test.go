@@ -33,7 +33,8 @@ func TestIgnoredFieldsReplaceNoPod(t *testing.T) {
 		w.Settle()
 		before := pods()
 		w.EditDeployment("web", func(d *appsv1.Deployment) {
-			d.Spec.Template.Namespace, d.Spec.Template.Spec.Priority = "shop", new(int32(1000))
+			d.Spec.Template.Namespace = "shop"
+			d.Spec.Template.Spec.Priority = new(int32(1000))
 		})
 		w.Settle()
 		if diff := cmp.Diff(before, pods()); diff != "" {

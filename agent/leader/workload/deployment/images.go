@@ -66,7 +66,8 @@ func (d *Controller) pinImages(key state.Key) ([]*logv1.Op, error) {
 // runsTemplateImages reports whether the Pod's containers have the images that the Revision names.
 // A webhook may have replaced them.
 func runsTemplateImages(pod *corev1.Pod, rev *object.Revision) bool {
-	actual, template := slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), &rev.Spec.Template.Spec
+	actual := slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers)
+	template := &rev.Spec.Template.Spec
 	for _, want := range slices.Concat(template.InitContainers, template.Containers) {
 		if !slices.ContainsFunc(actual, func(c corev1.Container) bool { return c.Name == want.Name && c.Image == want.Image }) {
 			return false

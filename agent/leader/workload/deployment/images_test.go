@@ -27,7 +27,8 @@ func reportDigest(w *leadertest.World, digest string) {
 // image.
 func TestRevisionPinsImageDigests(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		digest1, digest2 := "sha256:"+strings.Repeat("1", 64), "sha256:"+strings.Repeat("2", 64)
+		digest1 := "sha256:" + strings.Repeat("1", 64)
+		digest2 := "sha256:" + strings.Repeat("2", 64)
 		w.Deploy("web", 2, "web:v1")
 		w.Settle()
 		name := w.Store.List(object.KindRevision, "default", "")[0].Key.Name

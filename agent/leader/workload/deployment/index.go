@@ -12,9 +12,14 @@ import (
 )
 
 func (d *Controller) clear() {
-	d.deployments, d.revisions, d.uids = map[string]state.Key{}, map[string]*revision{}, map[state.Key]string{}
-	d.byParent, d.stages, d.config = map[string]map[string]*revision{}, map[string]stage{}, newConfigs()
-	d.sizes, d.pulled = map[string]size{}, map[string]*core.NextPull{}
+	d.deployments = map[string]state.Key{}
+	d.revisions = map[string]*revision{}
+	d.uids = map[state.Key]string{}
+	d.byParent = map[string]map[string]*revision{}
+	d.stages = map[string]stage{}
+	d.config = newConfigs()
+	d.sizes = map[string]size{}
+	d.pulled = map[string]*core.NextPull{}
 	d.adopted = map[state.Key]*adoptedSet{}
 }
 
@@ -26,7 +31,8 @@ func (d *Controller) putDeployment(key state.Key, row *state.Row) error {
 	if row == nil {
 		return nil
 	}
-	d.uids[key], d.deployments[row.UID] = row.UID, key
+	d.uids[key] = row.UID
+	d.deployments[row.UID] = key
 	d.queue.Add(key)
 	d.budgets.MarkStale(key.Namespace) // the replica count may have changed
 	return nil
@@ -59,7 +65,8 @@ func (d *Controller) putRevision(key state.Key, row *state.Row) error {
 	if old := d.revisions[r.uid]; old != nil && old.deployment != r.deployment { // orphaned or adopted
 		d.removeRevision(r.uid)
 	}
-	d.uids[r.key], d.revisions[r.uid] = r.uid, r
+	d.uids[r.key] = r.uid
+	d.revisions[r.uid] = r
 	siblings := d.byParent[r.deployment]
 	if siblings == nil {
 		siblings = map[string]*revision{}

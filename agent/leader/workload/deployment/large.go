@@ -24,9 +24,12 @@ func (e *rollout) splitLargeStep() {
 	planned := s.create + s.restore + len(s.remove)
 	switch {
 	case e.current == nil && !e.lacksConfig(), slices.ContainsFunc(e.revisions, e.healthChanges):
-		s.create, s.restore, s.remove = 0, 0, nil
+		s.create = 0
+		s.restore = 0
+		s.remove = nil
 	case len(s.remove) > 0:
-		s.create, s.restore = 0, 0
+		s.create = 0
+		s.restore = 0
 	case s.restore > 0:
 		s.create = 0
 	}

@@ -61,7 +61,8 @@ func (e *rollout) allowMoves() {
 			return
 		}
 	}
-	e.strategy.surge, e.strategy.noOverlap = 1, false
+	e.strategy.surge = 1
+	e.strategy.noOverlap = false
 }
 
 // podsOnTrial returns the Pods whose failure counts against the current revision. A replacement

@@ -27,7 +27,10 @@ func TestOperatorsDeploymentsAreNotRolledBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-				w.Deploy("web", 2, "web:v1", leadertest.Rolling(1, 0), func(d *appsv1.Deployment) { d.OwnerReferences, d.Annotations = c.owners, c.annotations })
+				w.Deploy("web", 2, "web:v1", leadertest.Rolling(1, 0), func(d *appsv1.Deployment) {
+					d.OwnerReferences = c.owners
+					d.Annotations = c.annotations
+				})
 				w.Settle()
 				w.Deploy("web", 2, "web:bad")
 				w.Advance(11 * time.Minute)

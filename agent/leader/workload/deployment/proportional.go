@@ -21,7 +21,8 @@ func (w strategy) divideRoom(d *step, room int, current, old podCounts, proven s
 	}
 	share := shareOf(room, len(current.active), len(current.active)+len(old.active))
 	missing := max(0, w.replicas-len(current.active)-current.failed)
-	d.create, d.restore = min(share, missing), 0
+	d.create = min(share, missing)
+	d.restore = 0
 	if missing > 0 {
 		d.restore = min(room-d.create, max(0, w.replicas-len(old.active)))
 	}

@@ -57,7 +57,8 @@ func (e *rollout) pullFirst() error {
 			spare++
 		}
 	}
-	held, surplus := map[*cache.Pod]bool{}, map[*cache.Pod]bool{}
+	held := map[*cache.Pod]bool{}
+	surplus := map[*cache.Pod]bool{}
 	for _, r := range e.step.remove {
 		switch {
 		case r.pod.Active() && r.pod.Ready && spare > 0:

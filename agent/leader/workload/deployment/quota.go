@@ -53,7 +53,8 @@ func (e *rollout) keepQuota() bool {
 		}
 	}
 	if next := e.strategy.Plan(after, time.Now()); next.create+next.restore > e.step.create+e.step.restore {
-		e.step.create, e.step.restore = next.create, next.restore
+		e.step.create = next.create
+		e.step.restore = next.restore
 		return true
 	}
 	return false
@@ -88,7 +89,8 @@ func (e *rollout) holdsQuota() (found *cache.Pod) {
 	if i < 0 || len(newPods[i].Shape.Claims) > 0 || !e.lacksQuota(newPods[i]) {
 		return nil
 	}
-	view, request := e.Cache.View, newPods[i].Placed()
+	view := e.Cache.View
+	request := newPods[i].Placed()
 	alongside := request
 	alongside.Replacement = true
 	if view.Refuse(alongside) != nil {
@@ -129,7 +131,8 @@ func overQuota(c scheduling.Choice) bool {
 
 // choose picks nodes for new Pods.
 func (e *rollout) choose(requests []scheduling.Pod) (choices []scheduling.Choice) {
-	view, lost := e.Cache.View, workload.PlacedKeys(e.without)
+	view := e.Cache.View
+	lost := workload.PlacedKeys(e.without)
 	view.Without(lost, func() { choices = scheduling.Choose(view, requests) })
 	if len(e.freed) == 0 || !slices.ContainsFunc(choices, overQuota) {
 		return choices
@@ -138,7 +141,8 @@ func (e *rollout) choose(requests []scheduling.Pod) (choices []scheduling.Choice
 	view.Without(slices.Concat(lost, e.freed), func() { afterFree = scheduling.Choose(view, requests) })
 	for i := range requests {
 		if overQuota(choices[i]) && afterFree[i].Refused == nil && len(e.freed) > 0 {
-			requests[i].Replacement, e.freed = true, e.freed[1:]
+			requests[i].Replacement = true
+			e.freed = e.freed[1:]
 		}
 	}
 	// A terminating Pod frees its quota immediately, but holds its node capacity until it exits.
@@ -157,7 +161,8 @@ func (e *rollout) takeQuota() error {
 	for _, p := range slices.Concat(e.pods.current, e.pods.base) {
 		removing := slices.ContainsFunc(e.step.remove, func(r removal) bool { return r.pod == p })
 		if p.Waiting() && !removing && len(p.Shape.Claims) == 0 && e.Cache.View.Forbids(new(p.Placed())) != nil {
-			waiting, requests = append(waiting, p), append(requests, p.Placed())
+			waiting = append(waiting, p)
+			requests = append(requests, p.Placed())
 		}
 	}
 	if len(waiting) == 0 {

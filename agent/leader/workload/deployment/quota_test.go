@@ -23,7 +23,9 @@ import (
 func putQuota(w *leadertest.World, pods string) {
 	w.T.Helper()
 	q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourcePods: resource.MustParse(pods)}}}
-	q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
+	q.Name = "team"
+	q.Namespace = "default"
+	q.UID = "uid-of-team"
 	w.Put(q)
 }
 
@@ -205,7 +207,9 @@ func TestNoStopFirstIfReplacementCannotRun(t *testing.T) {
 func TestNoStopFirstIfFreedQuotaIsTooSmall(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceRequestsCPU: resource.MustParse("300m")}}}
-		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
+		q.Name = "team"
+		q.Namespace = "default"
+		q.UID = "uid-of-team"
 		w.Put(q)
 		w.Deploy("web", 3, "web:v1", leadertest.Requests("100m", "1Mi"))
 		w.Settle()

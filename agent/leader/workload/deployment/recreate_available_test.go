@@ -16,7 +16,8 @@ import (
 func TestRecreateIsAvailableOnlyWithAllPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 2, "web:v1", func(d *appsv1.Deployment) {
-			d.Spec.Strategy.Type, d.Spec.MinReadySeconds = appsv1.RecreateDeploymentStrategyType, 20
+			d.Spec.Strategy.Type = appsv1.RecreateDeploymentStrategyType
+			d.Spec.MinReadySeconds = 20
 		})
 		for _, step := range []struct {
 			advance time.Duration

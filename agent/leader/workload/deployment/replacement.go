@@ -75,17 +75,20 @@ func (e *rollout) terminationReason(p *cache.Pod) string {
 func (e *rollout) lostWithNode(p *cache.Pod) object.ReplacedPod {
 	out := object.ReplacedPod{Pod: p.Key.Name, Node: p.Node, Reason: object.ReasonNodeLost}
 	if r, fresh := e.Cache.Losses[p.Node]; fresh {
-		out.Why, out.At = r.Evidence, r.At
+		out.Why = r.Evidence
+		out.At = r.At
 		return out
 	}
 	row, ok := e.Store.Get(state.Key{Kind: object.KindNode, Name: p.Node})
 	if !ok {
-		out.Reason, out.Why = "NodeRemoved", "its node was removed from the cluster"
+		out.Reason = "NodeRemoved"
+		out.Why = "its node was removed from the cluster"
 		return out
 	}
 	if n, err := object.Decode[corev1.Node](row); err == nil {
 		c := core.NodeCondition(n, corev1.NodeReady)
-		out.Why, out.At = c.Message, c.LastTransitionTime.Time
+		out.Why = c.Message
+		out.At = c.LastTransitionTime.Time
 	}
 	return out
 }

@@ -41,7 +41,8 @@ func newRevisionInfo(row *state.Row) (*revision, error) {
 	if err != nil {
 		return nil, err
 	}
-	template, ignored := object.TemplateHash(&r.Spec.Template), ignoredOf(&r.Spec.Template)
+	template := object.TemplateHash(&r.Spec.Template)
+	ignored := ignoredOf(&r.Spec.Template)
 	podspec.ClearIgnored(&r.Spec.Template.ObjectMeta, &r.Spec.Template.Spec)
 	out := &revision{
 		key: row.Key, uid: row.UID, version: row.Version, number: r.Spec.Number,
@@ -63,11 +64,13 @@ func strategyOf(d *appsv1.Deployment) strategy {
 	}
 	w.recreate = d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType
 	if w.recreate {
-		w.unavailable, w.hostPath = w.replicas, workload.WritableHostPath(&d.Spec.Template.Spec)
+		w.unavailable = w.replicas
+		w.hostPath = workload.WritableHostPath(&d.Spec.Template.Spec)
 		w.noOverlap = d.Spec.Template.Annotations[object.AnnotationImageDigests] != ""
 		return w
 	}
-	w.surge, w.unavailable = scaledValue(w.replicas, "25%", true), scaledValue(w.replicas, "25%", false)
+	w.surge = scaledValue(w.replicas, "25%", true)
+	w.unavailable = scaledValue(w.replicas, "25%", false)
 	w.roundedDown = w.unavailable == 0
 	if r := d.Spec.Strategy.RollingUpdate; r != nil {
 		if r.MaxSurge != nil {

@@ -63,7 +63,8 @@ func (e *rollout) chooseRevision() {
 	held := e.strategy.paused || e.requested == nil && e.lacksConfig()
 	switch {
 	case named != nil && (held || e.isRequested(target.Wanted)):
-		e.current, e.rollback = named, target
+		e.current = named
+		e.rollback = target
 	case held && len(e.revisions) > 0:
 		e.current = e.revisions[len(e.revisions)-1] // the new template is on hold
 	}
@@ -99,7 +100,9 @@ func (e *rollout) isRequested(hash string) bool {
 // that is neither a canary nor paused, the last healthy revision becomes the proven revision
 // instead.
 func (e *rollout) chooseBase() {
-	e.base, e.proven, e.strategy.canary = nil, nil, 0
+	e.base = nil
+	e.proven = nil
+	e.strategy.canary = 0
 	if !e.isProgressing() || e.strategy.recreate || core.Exclusive(e.d.Spec.Template.Annotations) {
 		return
 	}
@@ -163,7 +166,8 @@ func (e *rollout) resetHealth(rev *revision) {
 	if last := e.lastHealthy(); last != nil && last.number > rev.number {
 		m.healthy = nil
 	}
-	m.failure, m.failed = nil, 0
+	m.failure = nil
+	m.failed = 0
 	e.setHealth(rev, m)
 }
 
@@ -173,7 +177,8 @@ func (e *rollout) resetHealth(rev *revision) {
 // Restarts of a Pod that has been ready for steadyPeriod are ignored.
 func (w strategy) failingPod(pods []*cache.Pod, number int64, m revisionHealth, now time.Time) *cache.Pod {
 	allowed := 0
-	wasHealthy, failed := m.healthy != nil, int(m.failed)
+	wasHealthy := m.healthy != nil
+	failed := int(m.failed)
 	if wasHealthy {
 		allowed = max(0, min(w.unavailable, w.replicas-1))
 	}
@@ -299,7 +304,8 @@ func (e *rollout) rollBack(failed, fallback *revision) error {
 	}
 	e.d.Annotations[object.AnnotationRollbackTarget] = string(text)
 	e.out.AddEvent(e.out.About, corev1.EventTypeWarning, object.ReasonRollingBack, "rolling back from revision %d to revision %d", failed.number, fallback.number)
-	e.current, e.strategy.replaceReason = fallback, fmt.Sprintf("revision %d failed", failed.number)
+	e.current = fallback
+	e.strategy.replaceReason = fmt.Sprintf("revision %d failed", failed.number)
 	e.chooseBase()
 	e.sortPods(e.without)
 	return nil

@@ -194,7 +194,8 @@ func TestUserChangesAfterRollback(t *testing.T) {
 	t.Parallel()
 	scale := func(w *leadertest.World, n int32) {
 		d := w.Deployment("web")
-		d.Spec.Replicas, d.Generation = &n, d.Generation+1
+		d.Spec.Replicas = &n
+		d.Generation++
 		w.Put(d)
 	}
 	for name, tt := range map[string]struct {

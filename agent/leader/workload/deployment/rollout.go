@@ -79,13 +79,15 @@ func (e *rollout) load(without map[state.Key]bool) {
 			e.number = max(e.number, set.number)
 		}
 	}
-	e.strategy.proportional, e.strategy.rescaled = apps.FollowsKubernetes(e.d), e.specChanged() && !e.isReapplied()
+	e.strategy.proportional = apps.FollowsKubernetes(e.d)
+	e.strategy.rescaled = e.specChanged() && !e.isReapplied()
 	e.sortPods(without)
 }
 
 // sortPods groups the Pods by revision.
 func (e *rollout) sortPods(without map[state.Key]bool) {
-	e.without, e.pods = without, podSets{}
+	e.without = without
+	e.pods = podSets{}
 	e.strategy.exclusive = core.Exclusive(e.d.Spec.Template.Annotations)
 	for _, rev := range e.revisions {
 		for _, p := range e.Cache.ByOwner[rev.uid] {
@@ -148,7 +150,8 @@ func (e *rollout) write() error {
 	e.out.RequeueAfter = e.step.requeueAfter
 	if limit := controller.PodsPerStep(e.largestObject(), e.copyBytes()); max(e.step.create, e.step.restore, len(e.step.remove)) > limit {
 		e.out.RequeueAfter = time.Nanosecond
-		e.step.create, e.step.restore = min(e.step.create, limit), min(e.step.restore, limit)
+		e.step.create = min(e.step.create, limit)
+		e.step.restore = min(e.step.restore, limit)
 		e.step.remove = e.step.remove[:min(len(e.step.remove), limit)]
 	}
 	e.splitLargeStep()
@@ -161,9 +164,12 @@ func (e *rollout) write() error {
 		return err
 	}
 	if keepsQuota && e.out.Admission.Waiting { // the removals and creations must share a transaction
-		created, restored, e.step.remove = newPods{}, newPods{}, nil
+		created = newPods{}
+		restored = newPods{}
+		e.step.remove = nil
 	}
-	e.step.create, e.step.restore = len(created.pods), len(restored.pods)
+	e.step.create = len(created.pods)
+	e.step.restore = len(restored.pods)
 	if err := e.takeQuota(); err != nil {
 		return err
 	}
@@ -198,7 +204,8 @@ func (e *rollout) revision() error {
 	if e.current == nil {
 		e.number++
 		e.target = NewRevision(e.d, e.hash, e.number, e.UID(), e.now)
-		e.target.Spec.Deployment, e.changed = e.settings(), true
+		e.target.Spec.Deployment = e.settings()
+		e.changed = true
 		e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "NewRevision", "created revision %d (%s)", e.number, e.target.Name)
 		if e.strategy.hostPath != "" && len(e.revisions) > 0 {
 			e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "StopFirst", "each old Pod is stopped before a new one starts, because both would write to host path %s", e.strategy.hostPath)
@@ -243,7 +250,9 @@ func (e *rollout) read(rev *revision) (*object.Revision, error) {
 // create proposes new Pods. Pods that fit on a node are scheduled immediately, so that binding them
 // does not need a second Raft round trip.
 func (e *rollout) create(batch newPods) error {
-	rev, pods, requests := batch.rev, batch.pods, batch.requests
+	rev := batch.rev
+	pods := batch.pods
+	requests := batch.requests
 	if len(pods) == 0 {
 		return nil
 	}
@@ -372,7 +381,8 @@ func (e *rollout) trimHistory() (room int) {
 // finish proposes the new status. If the status is unchanged, it adds a check that the Deployment
 // has not been modified.
 func (e *rollout) finish() error {
-	before, hasOtherOps := e.d.Status, len(e.out.Ops) > 0
+	before := e.d.Status
+	hasOtherOps := len(e.out.Ops) > 0
 	requeueAfter := e.status()
 	if requeueAfter > 0 && (e.out.RequeueAfter == 0 || requeueAfter < e.out.RequeueAfter) {
 		e.out.RequeueAfter = requeueAfter

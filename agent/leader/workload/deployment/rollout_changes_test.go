@@ -66,7 +66,8 @@ func TestPromoteOrAbortDrainingCanary(t *testing.T) {
 						w.Deploy("web", 3, "web:v2", change, canary, leadertest.ProgressDeadline(60))
 						w.Sleep(5 * time.Second)
 						wantImages(w, "initially", map[string]int{"web:v1": 2, "web:v2": 1})
-						minReady, node := w.TrackMinReady("web"), ""
+						minReady := w.TrackMinReady("web")
+						node := ""
 						for _, p := range w.Pods() {
 							if p.Spec.Containers[0].Image == "web:v2" {
 								node = p.Spec.NodeName

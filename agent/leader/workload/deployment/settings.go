@@ -36,7 +36,8 @@ func settingsOf(d *appsv1.Deployment) *apps.RevisionDeployment {
 		if out.Annotations == nil {
 			out.Annotations = map[string]string{}
 		}
-		out.Annotations[key], room = d.Annotations[key], room-size
+		out.Annotations[key] = d.Annotations[key]
+		room -= size
 	}
 	return withSkeinSettings(out, d)
 }

@@ -149,7 +149,10 @@ func (e *rollout) revisionStatus() error {
 	for _, rev := range e.revisions {
 		want := e.countsOf(rev.uid)
 		m := e.healthOf(rev)
-		want.Healthy, want.Failure, want.Failed = m.healthy, m.failure, m.failed // unchanged values keep the same pointers
+		// Unchanged values keep the same pointers.
+		want.Healthy = m.healthy
+		want.Failure = m.failure
+		want.Failed = m.failed
 		if e.trimmed[rev.uid] || e.target != nil && e.target.Name == rev.key.Name || *want == rev.status && !e.hasNewSettings(rev) {
 			continue
 		}
@@ -186,7 +189,8 @@ func (e *rollout) revisionStatus() error {
 // setCondition sets a condition. Its timestamps change only if the condition changes or touched is
 // true.
 func (e *rollout) setCondition(s *appsv1.DeploymentStatus, c appsv1.DeploymentCondition, touched bool) {
-	c.LastUpdateTime, c.LastTransitionTime = controller.Stamp(e.now), controller.Stamp(e.now)
+	c.LastUpdateTime = controller.Stamp(e.now)
+	c.LastTransitionTime = controller.Stamp(e.now)
 	out := make([]appsv1.DeploymentCondition, 0, 2)
 	for _, existing := range s.Conditions {
 		if existing.Type != c.Type {

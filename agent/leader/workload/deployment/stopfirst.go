@@ -16,7 +16,8 @@ import (
 func (w *strategy) stopFirst(dir string) {
 	w.hostPath = dir
 	if dir != "" {
-		w.surge, w.unavailable = 0, max(1, w.unavailable)
+		w.surge = 0
+		w.unavailable = max(1, w.unavailable)
 	}
 }
 

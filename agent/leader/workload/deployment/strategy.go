@@ -78,9 +78,13 @@ func (w strategy) Plan(pods podSets, now time.Time) step {
 		trusted.minReady = max(w.minReady, steadyPeriod)
 	}
 	current := trusted.countPods(&d, pods.current, now)
-	current.neededPorts, current.conflictingPod, current.holdsQuota = pods.neededPorts, pods.conflictingPod, pods.holdsQuota
+	current.neededPorts = pods.neededPorts
+	current.conflictingPod = pods.conflictingPod
+	current.holdsQuota = pods.holdsQuota
 	serving := w
-	serving.minReady, serving.settleTime = 0, 0 // a ready old Pod is serving, so keep it until it is replaced
+	// A ready old Pod is serving, so keep it until it is replaced.
+	serving.minReady = 0
+	serving.settleTime = 0
 	base := serving.countPods(&d, pods.base, now)
 	old := serving.countPods(&d, pods.old, now)
 	for _, p := range old.active {

@@ -38,12 +38,15 @@ func parsePods(text string) []*cache.Pod {
 			at = len(word)
 		} else {
 			p.Node = word[at+1:]
-			p.Ready, p.Deleting = word[at] == '@', word[at] == '-'
+			p.Ready = word[at] == '@'
+			p.Deleting = word[at] == '-'
 			switch word[at] {
 			case '!':
 				p.Phase = corev1.PodFailed
 			case '~':
-				p.Ready, p.Since, p.Evicted = true, noon, "its node is being drained"
+				p.Ready = true
+				p.Since = noon
+				p.Evicted = "its node is being drained"
 			}
 		}
 		p.Key = state.Key{Kind: "Pod", Namespace: "default", Name: word[:at]}
@@ -230,7 +233,8 @@ func apply(c podSets, d step, created *int) podSets {
 				out = append(out, p)
 			} else if p.Node != "" && !p.Finished() {
 				leaving := *p
-				leaving.Deleting, leaving.Ready = true, false
+				leaving.Deleting = true
+				leaving.Ready = false
 				out = append(out, &leaving)
 			}
 		}
@@ -259,7 +263,8 @@ func advance(c podSets) podSets {
 			}
 			if ready && p.Active() {
 				advanced := *p
-				advanced.Ready, advanced.Node = true, max(p.Node, "1")
+				advanced.Ready = true
+				advanced.Node = max(p.Node, "1")
 				p = &advanced
 			}
 			out = append(out, p)
@@ -367,7 +372,9 @@ func TestCanaryPlanConvergesWithinBounds(t *testing.T) {
 				t.Fatalf("%d available, %d before, want at least %d", after.available, before.available, minAvailable)
 			}
 			advanced := advance(podSets{current: next.current, old: next.old})
-			next.current, next.old, next.base = advanced.current, advanced.old, advance(podSets{current: next.base}).current
+			next.current = advanced.current
+			next.old = advanced.old
+			next.base = advance(podSets{current: next.base}).current
 			if d.create+d.restore+len(d.remove) == 0 && all(next) == before && len(next.old) == len(pods.old) && len(next.current) == len(pods.current) {
 				if before.active != w.replicas || len(pods.old) > 0 || !w.paused && len(pods.current) != min(w.canary, w.replicas) {
 					t.Fatalf("converged with %d new, %d base and %d old Pods; want all replicas, the canary size and no old Pods", len(pods.current), len(pods.base), len(pods.old))
@@ -397,7 +404,8 @@ func TestPlanWithHostPortsAndPaths(t *testing.T) {
 		for i := range replicas {
 			words = append(words, fmt.Sprintf("old%d@%d", i, i))
 		}
-		pods, created := podSets{old: parsePods(strings.Join(words, " "))}, 0
+		pods := podSets{old: parsePods(strings.Join(words, " "))}
+		created := 0
 		for range 100 {
 			pods = onOwnNodes(pods, replicas, shape)
 			n := count(pods).active
@@ -441,7 +449,9 @@ func onOwnNodes(c podSets, nodes int, shape *scheduling.Shape) podSets {
 			next.Node = ""
 			for i := range nodes {
 				if name := fmt.Sprint(i); !taken[name] {
-					taken[name], next.Node, next.Ready = true, name, true
+					taken[name] = true
+					next.Node = name
+					next.Ready = true
 					break
 				}
 			}

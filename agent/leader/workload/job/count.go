@@ -85,7 +85,8 @@ func (p *plan) count() {
 // so. Other rules do not apply, because the program did not cause the exit code.
 func (p *plan) failsByRule(w *worker, why string) bool {
 	pod := &corev1.Pod{}
-	pod.Namespace, pod.Name = w.Key.Namespace, w.Key.Name
+	pod.Namespace = w.Key.Namespace
+	pod.Name = w.Key.Name
 	pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue}}
 	if action, _, matched := matchPolicy(p.job.Spec.PodFailurePolicy, pod); matched == "" || action == batchv1.PodFailurePolicyActionIgnore {
 		return false
@@ -126,7 +127,8 @@ func (p *plan) moved(w *worker, why string) {
 
 func (p *plan) countSuccess(w *worker) {
 	p.record.Run = batch.Failures{}
-	p.record.LastPod, p.record.LastExit = w.Key.Name, 0
+	p.record.LastPod = w.Key.Name
+	p.record.LastExit = 0
 	if w.index == noIndex {
 		p.job.Status.Succeeded++
 		p.counted = append(p.counted, w)
@@ -140,8 +142,12 @@ func (p *plan) countSuccess(w *worker) {
 }
 
 func (p *plan) countFailure(w *worker, e *outcome) {
-	r, now := &p.record, controller.Stamp(p.now)
-	r.LastPod, r.LastExit, r.LastFailed, r.LastWhy = w.Key.Name, e.exit, w.Key.Name, e.why
+	r := &p.record
+	now := controller.Stamp(p.now)
+	r.LastPod = w.Key.Name
+	r.LastExit = e.exit
+	r.LastFailed = w.Key.Name
+	r.LastWhy = e.why
 	action, rule, matched := matchPolicy(p.job.Spec.PodFailurePolicy, e.pod)
 	w.ignored = action == batchv1.PodFailurePolicyActionIgnore
 	if w.ignored && core.PodCondition(e.pod, corev1.DisruptionTarget).Status == corev1.ConditionTrue {

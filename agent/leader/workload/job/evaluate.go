@@ -70,7 +70,8 @@ func (p *plan) checkBackoffLimit() {
 }
 
 func (p *plan) checkDeadline() {
-	limit, start := p.job.Spec.ActiveDeadlineSeconds, p.job.Status.StartTime
+	limit := p.job.Spec.ActiveDeadlineSeconds
+	start := p.job.Status.StartTime
 	if limit == nil || start == nil || p.suspended() {
 		return
 	}
@@ -135,13 +136,15 @@ func (p *plan) checkIndexes() {
 
 // meets reports whether enough of a rule's indexes have succeeded.
 func meets(done batch.Indexes, r *batchv1.SuccessPolicyRule) bool {
-	n, want := done.Len(), math.MaxInt
+	n := done.Len()
+	want := math.MaxInt
 	if r.SucceededIndexes != nil {
 		named, err := batch.ParseIndexes(*r.SucceededIndexes)
 		if err != nil {
 			return false // validation rejects this
 		}
-		n, want = done.Common(named), named.Len()
+		n = done.Common(named)
+		want = named.Len()
 	}
 	if r.SucceededCount != nil {
 		want = int(*r.SucceededCount)
@@ -182,7 +185,8 @@ func (p *plan) backoff(name string, f batch.Failures) time.Duration {
 func (p *plan) scale() {
 	overlaps := batch.Overlaps(&p.job.Spec)
 	taken := map[int]bool{}
-	running, occupied := []*worker{}, 0
+	running := []*worker{}
+	occupied := 0
 	for _, w := range p.workers {
 		if !w.occupiesSlot() {
 			continue

@@ -65,12 +65,15 @@ func New(t *controller.Term, budgets *disruption.Controller) *Controller {
 // Controller returns the definition that the leader uses to run this controller.
 func (c *Controller) Controller() *controller.Controller {
 	out := c.Driver.Controller("jobs")
-	out.Reconcile, out.Watches.OnPod = c.reconcile, c.podChanged
+	out.Reconcile = c.reconcile
+	out.Watches.OnPod = c.podChanged
 	return out
 }
 
 func (c *Controller) clear() {
-	c.jobs, c.live, c.finishedFirst = map[string]*jobInfo{}, map[string]cache.Pods{}, map[state.Key]bool{}
+	c.jobs = map[string]*jobInfo{}
+	c.live = map[string]cache.Pods{}
+	c.finishedFirst = map[state.Key]bool{}
 }
 
 func (c *Controller) forget(_ state.Key, uid string) {
@@ -94,7 +97,8 @@ func (c *Controller) observe(_ state.Key, row *state.Row) (resized bool, err err
 	if desired > 0 {
 		k.images = imagesOf(j)
 	}
-	resized, k.desired = k.desired != desired, desired
+	resized = k.desired != desired
+	k.desired = desired
 	return resized, nil
 }
 
@@ -160,7 +164,8 @@ func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 	others := c.Queue.Take(maxJobs - 1)
 	requeueAfter, err := c.next(ctx, append([]state.Key{key}, others...))
 	for _, other := range others {
-		delay, jobErr := requeueAfter[other], error(nil)
+		delay := requeueAfter[other]
+		var jobErr error
 		if err != nil { // retry individually, since one Job may have caused the error
 			delay, jobErr = c.reconcileOne(ctx, other)
 		}
@@ -221,7 +226,9 @@ func (c *Controller) next(ctx context.Context, keys []state.Key) (requeueAfter m
 		}
 		c.reserve(out)
 		requeueAfter[key] = out.RequeueAfter
-		all.Ops, all.Events, all.Scheduled = append(all.Ops, out.Ops...), append(all.Events, out.Events...), append(all.Scheduled, out.Scheduled...)
+		all.Ops = append(all.Ops, out.Ops...)
+		all.Events = append(all.Events, out.Events...)
+		all.Scheduled = append(all.Scheduled, out.Scheduled...)
 	}
 	c.release(&all)
 	if err != nil {
@@ -256,6 +263,7 @@ func (c *Controller) release(out *workload.Proposal) {
 func recount(obj object.Object, count workload.PodCounter) {
 	if w, ok := obj.(*batchv1.Job); ok {
 		active, ready, _ := count(0)
-		w.Status.Active, w.Status.Ready = active, &ready
+		w.Status.Active = active
+		w.Status.Ready = &ready
 	}
 }

@@ -24,7 +24,8 @@ import (
 func wantEnd(w *leadertest.World, name string, condType batchv1.JobConditionType, reason string, succeeded, failed int32) {
 	w.T.Helper()
 	j := w.Job(name)
-	c, s := batch.FinishedCondition(j), j.Status
+	c := batch.FinishedCondition(j)
+	s := j.Status
 	if c.Type != condType || c.Reason != reason || s.Succeeded != succeeded || s.Failed != failed || s.Active != 0 {
 		w.T.Errorf("%s finished as %q (%s: %s) with %d succeeded, %d failed, %d active; want %s (%s), %d, %d, 0",
 			name, c.Type, c.Reason, c.Message, s.Succeeded, s.Failed, s.Active, condType, reason, succeeded, failed)
@@ -35,7 +36,9 @@ func wantEnd(w *leadertest.World, name string, condType batchv1.JobConditionType
 func indexed(completions, parallelism int32) func(*batchv1.JobSpec) {
 	return func(s *batchv1.JobSpec) {
 		mode := batchv1.IndexedCompletion
-		s.CompletionMode, s.Completions, s.Parallelism = &mode, &completions, &parallelism
+		s.CompletionMode = &mode
+		s.Completions = &completions
+		s.Parallelism = &parallelism
 	}
 }
 
@@ -179,7 +182,10 @@ func TestPodsAreCountedOnceAcrossLeaders(t *testing.T) {
 		t.Run(fmt.Sprint(at), func(t *testing.T) {
 			leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 				watchWorkers(w, 3)
-				w.PutJob("batch", "app:works", func(s *batchv1.JobSpec) { s.Completions, s.Parallelism = new(int32(6)), new(int32(3)) })
+				w.PutJob("batch", "app:works", func(s *batchv1.JobSpec) {
+					s.Completions = new(int32(6))
+					s.Parallelism = new(int32(3))
+				})
 				time.Sleep(5*time.Second + time.Duration(at)*50*time.Millisecond)
 				w.StopLeader()
 				time.Sleep(time.Duration(at) * 100 * time.Millisecond)
@@ -407,7 +413,8 @@ func TestPodsStoppedByFailingJobCountAsFailed(t *testing.T) {
 		w.PutJob("late", "app:works", deadline, indexed(3, 2), stopsSlowly)
 		w.PutJob("unplaced", "app:works", deadline, func(s *batchv1.JobSpec) { s.Template.Spec.NodeSelector = map[string]string{"no": "such"} })
 		w.PutJob("restarts", "app:crash", func(s *batchv1.JobSpec) {
-			s.BackoffLimit, s.Template.Spec.RestartPolicy = new(int32(1)), corev1.RestartPolicyOnFailure
+			s.BackoffLimit = new(int32(1))
+			s.Template.Spec.RestartPolicy = corev1.RestartPolicyOnFailure
 		})
 		w.Advance(time.Minute)
 		wantEnd(w, "late", batchv1.JobFailed, batchv1.JobReasonDeadlineExceeded, 0, 2)

@@ -31,15 +31,18 @@ const (
 // index.
 func newPod(j *batchv1.Job, index, failures int, random uint64, uid string, now time.Time) *corev1.Pod {
 	template := j.Spec.Template.DeepCopy()
-	labels, annotations := maps.Clone(template.Labels), object.InheritedAnnotations(template.Annotations)
+	labels := maps.Clone(template.Labels)
+	annotations := object.InheritedAnnotations(template.Annotations)
 	if labels == nil {
 		labels = map[string]string{}
 	}
 	if j.Annotations[batch.AnnotationExtraRun] != "" {
 		annotations[batch.AnnotationExtraRun] = "true"
 	}
-	labels[batchv1.JobNameLabel], labels[oldLabelJob] = j.Name, j.Name
-	labels[batchv1.ControllerUidLabel], labels[oldLabelUID] = string(j.UID), string(j.UID)
+	labels[batchv1.JobNameLabel] = j.Name
+	labels[oldLabelJob] = j.Name
+	labels[batchv1.ControllerUidLabel] = string(j.UID)
+	labels[oldLabelUID] = string(j.UID)
 	if !batch.Overlaps(&j.Spec) {
 		annotations[object.AnnotationExclusive] = "true" // not replaced while it may still be running
 	}
@@ -47,7 +50,8 @@ func newPod(j *batchv1.Job, index, failures int, random uint64, uid string, now 
 	cache.PinToNodeName(&template.Spec)
 	if index != noIndex {
 		text := strconv.Itoa(index)
-		labels[batchv1.JobCompletionIndexAnnotation], annotations[batchv1.JobCompletionIndexAnnotation] = text, text
+		labels[batchv1.JobCompletionIndexAnnotation] = text
+		annotations[batchv1.JobCompletionIndexAnnotation] = text
 		if j.Spec.BackoffLimitPerIndex != nil {
 			annotations[batchv1.JobIndexFailureCountAnnotation] = strconv.Itoa(failures)
 		}

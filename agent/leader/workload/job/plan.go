@@ -173,7 +173,8 @@ func (p *plan) stopAll(why string) {
 // conclude sets the interim condition, FailureTarget or SuccessCriteriaMet. Once no Pod can still
 // be running, it also sets the final condition, Failed or Complete.
 func (p *plan) conclude() {
-	target, final := *p.result, *p.result
+	target := *p.result
+	final := *p.result
 	if p.result.Type == batchv1.JobFailed {
 		target.Type = batchv1.JobFailureTarget
 	} else {
@@ -223,7 +224,9 @@ func (p *plan) writeStatus() {
 			ready--
 		}
 	}
-	s.Active, s.Ready, s.Terminating = active+int32(len(p.create)), &ready, &terminating
+	s.Active = active + int32(len(p.create))
+	s.Ready = &ready
+	s.Terminating = &terminating
 	p.writeIndexes()
 }
 

@@ -58,7 +58,8 @@ func (s *fixture) sync() *plan {
 	s.pods = slices.DeleteFunc(s.pods, func(w *worker) bool { return w.Finished() }) // counted, whatever the outcome
 	for _, r := range p.stop {
 		pod := *r.Pod
-		pod.Deleting, pod.Ready = true, false
+		pod.Deleting = true
+		pod.Ready = false
 		r.Pod = &pod
 	}
 	for _, index := range p.create {
@@ -68,7 +69,8 @@ func (s *fixture) sync() *plan {
 			Key: state.Key{Kind: "Pod", Name: name}, Node: "n1", Phase: corev1.PodRunning, CreatedAt: time.Now(), Since: time.Now(), Ready: true,
 		}})
 	}
-	s.job, s.last = p.job, p
+	s.job = p.job
+	s.last = p
 	if err := batch.SetRecord(s.job, p.record); err != nil {
 		s.t.Fatal(err)
 	}
@@ -83,15 +85,18 @@ func (s *fixture) exit(code int32, names ...string) *plan {
 		if i < 0 {
 			s.t.Fatalf("no Pod %s in %s", name, s.running())
 		}
-		pod, w := *s.pods[i].Pod, *s.pods[i]
+		pod := *s.pods[i].Pod
+		w := *s.pods[i]
 		obj := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default"}}
 		obj.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "main", State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: code, Reason: "Error"}}}}
 		obj.Status.Phase = corev1.PodSucceeded
 		if code != 0 {
 			obj.Status.Phase = corev1.PodFailed
 		}
-		pod.Phase, pod.Ready = obj.Status.Phase, false
-		w.Pod, w.outcome = &pod, outcomeOf(obj, false)
+		pod.Phase = obj.Status.Phase
+		pod.Ready = false
+		w.Pod = &pod
+		w.outcome = outcomeOf(obj, false)
 		s.pods[i] = &w
 	}
 	return s.sync()
@@ -127,7 +132,9 @@ func inBubble(t *testing.T, test func(t *testing.T)) { t.Helper(); synctest.Test
 
 func indexed(completions, parallelism int32) func(*batchv1.JobSpec) {
 	return func(s *batchv1.JobSpec) {
-		s.CompletionMode, s.Completions, s.Parallelism = new(batchv1.IndexedCompletion), &completions, &parallelism
+		s.CompletionMode = new(batchv1.IndexedCompletion)
+		s.Completions = &completions
+		s.Parallelism = &parallelism
 	}
 }
 
@@ -151,7 +158,10 @@ func TestIndexesRunInOrder(t *testing.T) {
 // A success does not reset the failure count. With a limit of 2, the third failure fails the Job.
 func TestSuccessDoesNotResetFailureCount(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		s := newFixture(t, func(s *batchv1.JobSpec) { s.Completions, s.BackoffLimit = new(int32(4)), new(int32(2)) })
+		s := newFixture(t, func(s *batchv1.JobSpec) {
+			s.Completions = new(int32(4))
+			s.BackoffLimit = new(int32(2))
+		})
 		s.sync()
 		for i, exit := range []int32{1, 0, 1, 0, 1} {
 			s.exit(exit, fmt.Sprint("p", i+1))
@@ -170,7 +180,10 @@ func TestSuccessDoesNotResetFailureCount(t *testing.T) {
 
 func TestBackoffDoublesUntilSuccess(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		s := newFixture(t, func(s *batchv1.JobSpec) { s.Completions, s.BackoffLimit = new(int32(2)), new(int32(100)) })
+		s := newFixture(t, func(s *batchv1.JobSpec) {
+			s.Completions = new(int32(2))
+			s.BackoffLimit = new(int32(100))
+		})
 		s.sync()
 		var got []time.Duration
 		for range 9 {
@@ -210,7 +223,10 @@ func TestBackoffLimitPerIndex(t *testing.T) {
 
 func TestMaxFailedIndexes(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		s := newFixture(t, indexed(5, 5), func(s *batchv1.JobSpec) { s.BackoffLimitPerIndex, s.MaxFailedIndexes = new(int32(0)), new(int32(1)) })
+		s := newFixture(t, indexed(5, 5), func(s *batchv1.JobSpec) {
+			s.BackoffLimitPerIndex = new(int32(0))
+			s.MaxFailedIndexes = new(int32(1))
+		})
 		s.sync()
 		s.exit(1, "p1")
 		s.exit(1, "p2")

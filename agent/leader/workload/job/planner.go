@@ -17,7 +17,8 @@ func (c *Controller) propose(obj object.Object, row *state.Row, gone map[state.K
 	if u.info == nil {
 		return nil, nil // the Job is not cached yet; caching it will enqueue it
 	}
-	u.job, u.now = obj.(*batchv1.Job), now
+	u.job = obj.(*batchv1.Job)
+	u.now = now
 	u.out.About = controller.AboutObject(obj)
 	if gone == nil {
 		if adopted, err := u.adoptPods(); err != nil || adopted {

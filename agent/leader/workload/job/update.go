@@ -59,7 +59,8 @@ func (u *update) write() error {
 	planned := len(u.create)
 	if limit := u.PodsAtOnce(u.row); len(u.create) > limit || len(u.stop) > limit {
 		u.requeueIn(0)
-		u.create, u.stop = u.create[:min(len(u.create), limit)], u.stop[:min(len(u.stop), limit)]
+		u.create = u.create[:min(len(u.create), limit)]
+		u.stop = u.stop[:min(len(u.stop), limit)]
 	}
 	if err := u.stopPods(); err != nil {
 		return err
@@ -108,7 +109,8 @@ func (u *update) load() error {
 		}
 	}
 	if n := u.job.Spec.Completions; n != nil {
-		u.done, u.failed = u.done.Below(int(*n)), u.failed.Below(int(*n))
+		u.done = u.done.Below(int(*n))
+		u.failed = u.failed.Below(int(*n))
 	}
 	live := u.live[u.row.UID]
 	for _, key := range slices.SortedFunc(maps.Keys(live), state.Key.Compare) {
@@ -159,10 +161,12 @@ func (u *update) awaitsCronJob() bool {
 func (u *update) remove() error {
 	c := batch.FinishedCondition(u.job)
 	u.out.Ops = []*logv1.Op{object.Remove(u.row, u.now)}
-	eventType, cause := corev1.EventTypeNormal, ""
+	eventType := corev1.EventTypeNormal
+	cause := ""
 	// The warning triggers a notification. A CronJob reports its failed runs itself.
 	if c.Type == batchv1.JobFailed && kind.BuiltinController(u.job) == nil {
-		eventType, cause = corev1.EventTypeWarning, ": "+kind.OneLine(c.Message)
+		eventType = corev1.EventTypeWarning
+		cause = ": " + kind.OneLine(c.Message)
 	}
 	u.out.AddEvent(u.out.About, eventType, batch.ReasonExpired, "finished at %s (%s) and was deleted because ttlSecondsAfterFinished is %d%s",
 		c.LastTransitionTime.UTC().Format("15:04:05"), c.Type, *u.job.Spec.TTLSecondsAfterFinished, cause)
@@ -220,7 +224,8 @@ func (u *update) createPods() error {
 		if p == nil {
 			continue
 		}
-		u.create, pods = append(u.create, index), append(pods, p)
+		u.create = append(u.create, index)
+		pods = append(pods, p)
 		requests = append(requests, scheduling.Pod{Key: p.Namespace + "/" + p.Name, Owner: u.row.UID, Shape: cache.ShapeFor(p), Labels: &scheduling.Labels{Namespace: u.job.Namespace, Set: p.Labels}})
 	}
 	if len(pods) == 0 {

@@ -16,7 +16,8 @@ func (c *Controller) Obstacle(p *cache.Pod) workload.Obstacle {
 	if obj == nil || obj.GetDeletionTimestamp() != nil {
 		return workload.Obstacle{Reason: "it is being deleted"}
 	}
-	set, pods := apps.ReplicasOf(obj), c.Cache.ByOwner[p.Owner].Sorted()
+	set := apps.ReplicasOf(obj)
+	pods := c.Cache.ByOwner[p.Owner].Sorted()
 	hash := object.TemplateHash(set.Template)
 	for _, other := range pods {
 		if other.Active() && other.Labels[appsv1.ControllerRevisionHashLabelKey] != hash {

@@ -33,11 +33,15 @@ func parsePods(text string) []*cache.Pod {
 			case "fresh":
 				p.Since = noon.Add(-time.Second)
 			case "stopping":
-				p.Ready, p.Deleting = false, true
+				p.Ready = false
+				p.Deleting = true
 			case "ended":
-				p.Ready, p.Phase = false, corev1.PodFailed
+				p.Ready = false
+				p.Phase = corev1.PodFailed
 			case "refused":
-				p.Ready, p.Phase, p.CreatedAt = false, corev1.PodFailed, noon.Add(-time.Second)
+				p.Ready = false
+				p.Phase = corev1.PodFailed
+				p.CreatedAt = noon.Add(-time.Second)
 			case "evicted":
 				p.Evicted = "its node is being drained"
 			case "cheap":
@@ -111,14 +115,17 @@ func TestPlan(t *testing.T) {
 
 // If the node rejects every Pod, the delay between creations grows.
 func TestPlanBacksOffForFailingPods(t *testing.T) {
-	w, pods, now := strategy{replicas: 1}, []*cache.Pod(nil), noon
+	w := strategy{replicas: 1}
+	var pods []*cache.Pod
+	now := noon
 	created := 0
 	for end := noon.Add(10 * time.Minute); now.Before(end); {
 		d := w.Plan(pods, nil, now)
 		if d.create > 0 {
 			created++
 			p := parsePods("x-ended")[0]
-			p.Key.Name, p.CreatedAt = fmt.Sprint("x", created), now
+			p.Key.Name = fmt.Sprint("x", created)
+			p.CreatedAt = now
 			pods = append(pods, p)
 			continue
 		}

@@ -63,7 +63,8 @@ func (u *update) write() error {
 	u.removeOverQuota()
 	if limit := u.PodsAtOnce(u.row); u.step.create > limit || len(u.step.remove) > limit {
 		u.out.RequeueAfter = time.Nanosecond
-		u.step.create, u.step.remove = min(u.step.create, limit), u.step.remove[:min(len(u.step.remove), limit)]
+		u.step.create = min(u.step.create, limit)
+		u.step.remove = u.step.remove[:min(len(u.step.remove), limit)]
 	}
 	if u.step.requeueAfter > 0 {
 		u.out.RequeueIn(u.step.requeueAfter)
@@ -177,7 +178,8 @@ func (u *update) createPods() error {
 			evicted = append(evicted, p)
 		}
 	}
-	pods, requests := make([]*corev1.Pod, 0, u.step.create), make([]scheduling.Pod, 0, u.step.create)
+	pods := make([]*corev1.Pod, 0, u.step.create)
+	requests := make([]scheduling.Pod, 0, u.step.create)
 	var shared *scheduling.Shape // of the Pods that no webhook has seen
 	for i := range u.step.create {
 		draft := u.newPod()
@@ -189,7 +191,8 @@ func (u *update) createPods() error {
 		if i < len(evicted) {
 			object.RecordReplacedPod(draft, workload.EvictedPod(u.Cache, evicted[i]))
 		}
-		p, shape := u.out.Admission.Pod(draft, u.set.Object), shared
+		p := u.out.Admission.Pod(draft, u.set.Object)
+		shape := shared
 		if p == nil {
 			continue
 		}
@@ -231,7 +234,8 @@ func (u *update) createPods() error {
 // newPod returns a new, unscheduled Pod from the template.
 func (u *update) newPod() *corev1.Pod {
 	template := u.set.Template.DeepCopy()
-	podLabels, annotations := maps.Clone(template.Labels), object.InheritedAnnotations(template.Annotations)
+	podLabels := maps.Clone(template.Labels)
+	annotations := object.InheritedAnnotations(template.Annotations)
 	podLabels[appsv1.ControllerRevisionHashLabelKey] = u.hash
 	podspec.FromTemplate(&template.Spec)
 	cache.PinToNodeName(&template.Spec)

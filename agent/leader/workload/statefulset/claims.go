@@ -62,8 +62,10 @@ func (u *update) syncClaims(ordinal int) (allExist bool, err error) {
 		if claim.DeletionTimestamp != nil {
 			continue
 		}
-		want, cur := template.Spec.Resources.Requests[corev1.ResourceStorage], claim.Spec.Resources.Requests[corev1.ResourceStorage]
-		grows, hasPodOwner := want.Cmp(cur) > 0, podOwner(claim) != ""
+		want := template.Spec.Resources.Requests[corev1.ResourceStorage]
+		cur := claim.Spec.Resources.Requests[corev1.ResourceStorage]
+		grows := want.Cmp(cur) > 0
+		hasPodOwner := podOwner(claim) != ""
 		if grows {
 			claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: want}
 			claim.Generation++
@@ -101,7 +103,9 @@ func (u *update) putClaim(claim *corev1.PersistentVolumeClaim, expect uint64) (a
 		var refused *store.Error
 		switch {
 		case err == nil:
-			u.claimed, u.guards, u.out.Ops = all, guards, append(u.out.Ops, op)
+			u.claimed = all
+			u.guards = guards
+			u.out.Ops = append(u.out.Ops, op)
 			return true, nil
 		case !errors.As(err, &refused):
 			return false, err

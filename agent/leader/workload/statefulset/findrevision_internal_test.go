@@ -9,8 +9,10 @@ import (
 
 // Release 0.3.0 named the second Revision after a hash that includes the priority.
 func TestFindRevisionWithPriority(t *testing.T) {
-	plain, prioritized := &object.Revision{}, &object.Revision{}
-	plain.Name, prioritized.Name = "db-plain", "db-other"
+	plain := &object.Revision{}
+	prioritized := &object.Revision{}
+	plain.Name = "db-plain"
+	prioritized.Name = "db-other"
 	prioritized.Spec.Template.Spec.Priority = new(int32(5))
 	u := &update{revisions: []*revision{{obj: plain}, {obj: prioritized}}}
 	if got := u.findRevision("db-plain", workload.RevisionHash(object.KindStatefulSet, &prioritized.Spec.Template)); got != 1 {

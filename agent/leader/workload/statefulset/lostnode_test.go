@@ -20,7 +20,8 @@ func TestFreePodFromLostNode(t *testing.T) {
 	}
 	deleteWithin := func(grace int64) func(*leadertest.World, *corev1.Pod) {
 		return func(w *leadertest.World, p *corev1.Pod) {
-			p.DeletionTimestamp, p.DeletionGracePeriodSeconds = new(metav1.Now()), &grace
+			p.DeletionTimestamp = new(metav1.Now())
+			p.DeletionGracePeriodSeconds = &grace
 			w.Put(p)
 		}
 	}

@@ -16,7 +16,8 @@ func TestClaimsInheritOwnersFromTemplate(t *testing.T) {
 		owners := []metav1.OwnerReference{{APIVersion: "example.test/v1", Kind: "Queue", Name: "mq", UID: "mq", Controller: new(true)}}
 		var template string
 		w.PutStatefulSet("mq", 1, "mq:v1", leadertest.ClaimTemplate("1Gi"), func(s *appsv1.StatefulSet) {
-			s.Spec.VolumeClaimTemplates[0].OwnerReferences, template = owners, s.Spec.VolumeClaimTemplates[0].Name
+			s.Spec.VolumeClaimTemplates[0].OwnerReferences = owners
+			template = s.Spec.VolumeClaimTemplates[0].Name
 		})
 		w.Settle()
 		claim := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.MustGet(w, leadertest.ClaimKey(template+"-mq-0")))

@@ -292,9 +292,11 @@ func (w strategy) replaceOutdated(d *step, pods map[int]*cache.Pod, now time.Tim
 		}
 		return cmp.Or(compareBool(pods[a].Ready, pods[b].Ready), cmp.Compare(b, a))
 	})
-	removing, limit := map[int]bool{}, w.maxConcurrent(d, pods, now)
+	removing := map[int]bool{}
+	limit := w.maxConcurrent(d, pods, now)
 	for _, ordinal := range old {
-		p, missing := pods[ordinal], 0
+		p := pods[ordinal]
+		missing := 0
 		for other := w.start; other < w.start+w.replicas; other++ {
 			if other != ordinal && (removing[other] || w.isDown(d, other, pods, now) || p.Ready && !w.available(d, pods[other], now)) {
 				missing++

@@ -38,13 +38,18 @@ func parsePods(text string) map[int]*cache.Pod {
 			case "starting":
 				p.Ready = false
 			case "unready":
-				p.Ready, p.Problem = false, &core.PodProblem{Severity: core.NotReady}
+				p.Ready = false
+				p.Problem = &core.PodProblem{Severity: core.NotReady}
 			case "stopping":
-				p.Ready, p.Deleting = false, true
+				p.Ready = false
+				p.Deleting = true
 			case "ended":
-				p.Ready, p.Phase = false, corev1.PodSucceeded
+				p.Ready = false
+				p.Phase = corev1.PodSucceeded
 			case "refused":
-				p.Ready, p.Phase, p.CreatedAt = false, corev1.PodFailed, noon.Add(-time.Second)
+				p.Ready = false
+				p.Phase = corev1.PodFailed
+				p.CreatedAt = noon.Add(-time.Second)
 			case "evicted":
 				p.Evicted = "its node is being drained"
 			case "fresh":
@@ -76,9 +81,19 @@ func TestPlan(t *testing.T) {
 		change(&w)
 		return w
 	}
-	next := with(func(w *strategy) { w.update, w.stable = "v2", "v1" }) // v1 was healthy, v2 is on trial
-	two := with(func(w *strategy) { w.update, w.stable, w.unavailable = "v2", "v1", 2 })
-	unproven := with(func(w *strategy) { w.update, w.proven = "v2", nil }) // no revision was ever healthy
+	next := with(func(w *strategy) {
+		w.update = "v2"
+		w.stable = "v1"
+	}) // v1 was healthy, v2 is on trial
+	two := with(func(w *strategy) {
+		w.update = "v2"
+		w.stable = "v1"
+		w.unavailable = 2
+	})
+	unproven := with(func(w *strategy) {
+		w.update = "v2"
+		w.proven = nil
+	}) // no revision was ever healthy
 	for _, c := range []struct {
 		name string
 		w    strategy
@@ -99,8 +114,14 @@ func TestPlan(t *testing.T) {
 		{"nor of an unready Pod", with(func(w *strategy) { w.replicas = 2 }), "0:v1-unready 1:v1 2:v1-unready", ""},
 		{"unready Pod waits for lower surplus Pods", with(func(w *strategy) { w.replicas = 0 }), "0:v1-unready 1:v1-unready", ""},
 		{"removes the only unready Pod", with(func(w *strategy) { w.replicas = 1 }), "0:v1 1:v1 2:v1-unready", "-2"},
-		{"parallel removal of unready Pods", with(func(w *strategy) { w.replicas, w.parallel = 0, true }), "0:v1-unready 1:v1-unready", "-1 -0"},
-		{"parallel removal", with(func(w *strategy) { w.replicas, w.parallel = 1, true }), "0:v1 1:v1 2:v1", "-2 -1"},
+		{"parallel removal of unready Pods", with(func(w *strategy) {
+			w.replicas = 0
+			w.parallel = true
+		}), "0:v1-unready 1:v1-unready", "-1 -0"},
+		{"parallel removal", with(func(w *strategy) {
+			w.replicas = 1
+			w.parallel = true
+		}), "0:v1 1:v1 2:v1", "-2 -1"},
 		{"scale to zero", with(func(w *strategy) { w.replicas = 0 }), "0:v1-unready 1:v1", "-1"},
 
 		{"terminating Pod keeps its ordinal", three, "0:v1 1:v1-stopping 2:v1", ""},
@@ -129,10 +150,26 @@ func TestPlan(t *testing.T) {
 		{"starting Pod counts against maxUnavailable", two, "0:v1 1:v2-starting 2:v2", "-0"},
 		{"no fallback to a revision without Pods", next, "", "+0:v2"},
 		{"no fallback for the next Pod either", next, "0:v2", "+1:v2"},
-		{"partition keeps the first Pods", with(func(w *strategy) { w.update, w.stable, w.partition = "v2", "v1", 2 }), "0:v1 1:v1 2:v2", ""},
-		{"partition recreates them with the old revision", with(func(w *strategy) { w.update, w.stable, w.partition = "v2", "v1", 2 }), "0:v1 2:v2", "+1:v1"},
-		{"OnDelete replaces nothing", with(func(w *strategy) { w.update, w.stable, w.onDelete = "v2", "v1", true }), "0:v1 1:v1 2:v1", ""},
-		{"OnDelete recreates with the new version", with(func(w *strategy) { w.update, w.stable, w.onDelete = "v2", "v1", true }), "0:v1 2:v1", "+1:v2"},
+		{"partition keeps the first Pods", with(func(w *strategy) {
+			w.update = "v2"
+			w.stable = "v1"
+			w.partition = 2
+		}), "0:v1 1:v1 2:v2", ""},
+		{"partition recreates them with the old revision", with(func(w *strategy) {
+			w.update = "v2"
+			w.stable = "v1"
+			w.partition = 2
+		}), "0:v1 2:v2", "+1:v1"},
+		{"OnDelete replaces nothing", with(func(w *strategy) {
+			w.update = "v2"
+			w.stable = "v1"
+			w.onDelete = true
+		}), "0:v1 1:v1 2:v1", ""},
+		{"OnDelete recreates with the new version", with(func(w *strategy) {
+			w.update = "v2"
+			w.stable = "v1"
+			w.onDelete = true
+		}), "0:v1 2:v1", "+1:v2"},
 
 		{"evicts one Pod", three, "0:v1-evicted 1:v1-evicted 2:v1", "-0"},
 		{"next eviction waits for the replacement", three, "0:v1-starting 1:v1-evicted 2:v1", ""},
@@ -167,7 +204,9 @@ func TestPlanConverges(t *testing.T) {
 	for i := range 4 {
 		eachState(func(text string) {
 			w := strategy{replicas: 3, parallel: i%2 == 1, unavailable: i / 2 * 2, update: "v2", stable: "v1", proven: map[string]bool{"v1": true}}
-			pods, now, steps := parsePods(text), noon, 0
+			pods := parsePods(text)
+			now := noon
+			steps := 0
 			for ; steps < 40; steps++ {
 				now = now.Add(time.Minute)
 				d := w.Plan(pods, now)
@@ -178,11 +217,14 @@ func TestPlanConverges(t *testing.T) {
 					if p.Deleting {
 						delete(pods, ordinal)
 					} else if p.Active() {
-						p.Ready, p.Problem, p.Since = true, nil, now
+						p.Ready = true
+						p.Problem = nil
+						p.Since = now
 					}
 				}
 				for _, r := range d.remove {
-					r.pod.Ready, r.pod.Deleting = false, true
+					r.pod.Ready = false
+					r.pod.Deleting = true
 				}
 				for _, c := range d.create {
 					pods[c.ordinal] = parsePods(fmt.Sprintf("%d:%s-starting", c.ordinal, c.revision))[c.ordinal]

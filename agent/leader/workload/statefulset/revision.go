@@ -60,7 +60,8 @@ func (u *update) loadRevisions() error {
 	if i := u.findRevision(name, hash); i >= 0 {
 		u.desired = u.revisions[i]
 		if u.desired.obj.Spec.Number < newest { // the user reverted to this revision
-			u.desired.obj.Spec.Number, u.desired.changed = newest+1, true
+			u.desired.obj.Spec.Number = newest + 1
+			u.desired.changed = true
 			if u.desired.obj.Status.Failure != nil { // none of its containers ever ran, so it is safe to retry
 				u.desired.obj.Status.Failure = nil
 				delete(u.desired.obj.Annotations, annotationFirstPod)
@@ -108,7 +109,8 @@ func (u *update) writeRevisions() error {
 	replicas := int32(u.strategy.replicas)
 	if c := counts[u.desired.obj.Name]; replicas > 0 && c.AvailableReplicas == replicas && len(u.pods) == int(replicas) && u.desired.obj.Status.Healthy == nil {
 		now := controller.Stamp(u.now)
-		u.desired.obj.Status.Healthy, u.desired.changed = &now, true
+		u.desired.obj.Status.Healthy = &now
+		u.desired.changed = true
 		u.out.RequeueIn(time.Nanosecond)
 	}
 	for _, c := range u.step.create {
@@ -132,7 +134,9 @@ func (u *update) writeRevisions() error {
 		s := &r.obj.Status
 		c := counts[r.obj.Name]
 		if s.Replicas != c.Replicas || s.ReadyReplicas != c.ReadyReplicas || s.AvailableReplicas != c.AvailableReplicas {
-			s.Replicas, s.ReadyReplicas, s.AvailableReplicas = c.Replicas, c.ReadyReplicas, c.AvailableReplicas
+			s.Replicas = c.Replicas
+			s.ReadyReplicas = c.ReadyReplicas
+			s.AvailableReplicas = c.AvailableReplicas
 			r.changed = true
 		}
 		if r.changed {
@@ -162,14 +166,16 @@ func podName(set *appsv1.StatefulSet, ordinal int) string {
 func newPod(set *appsv1.StatefulSet, rev *object.Revision, ordinal int, uid string, now time.Time) *corev1.Pod {
 	template := rev.Spec.Template.DeepCopy()
 	name := podName(set, ordinal)
-	labels, annotations := maps.Clone(template.Labels), object.InheritedAnnotations(template.Annotations)
+	labels := maps.Clone(template.Labels)
+	annotations := object.InheritedAnnotations(template.Annotations)
 	annotations[object.AnnotationRevision] = strconv.FormatInt(rev.Spec.Number, 10)
 	labels[appsv1.StatefulSetPodNameLabel] = name
 	labels[appsv1.PodIndexLabel] = strconv.Itoa(ordinal)
 	labels[appsv1.ControllerRevisionHashLabelKey] = rev.Name
 	podspec.FromTemplate(&template.Spec)
 	cache.PinToNodeName(&template.Spec)
-	template.Spec.Hostname, template.Spec.Subdomain = name, set.Spec.ServiceName
+	template.Spec.Hostname = name
+	template.Spec.Subdomain = set.Spec.ServiceName
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: name, Namespace: set.Namespace, UID: types.UID(uid), CreationTimestamp: controller.Stamp(now), Generation: 1,

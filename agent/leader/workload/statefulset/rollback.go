@@ -35,7 +35,8 @@ const (
 // Once a container has run, it may have written data that the older version cannot read, so the
 // decision is left to the user.
 func (u *update) rollBack() error {
-	desired, first := u.desired.obj, u.firstPod()
+	desired := u.desired.obj
+	first := u.firstPod()
 	started := false
 	if first != nil {
 		pod, err := controller.ReadPod(u.Store, first)
@@ -55,7 +56,8 @@ func (u *update) rollBack() error {
 	if target.Wanted != "" {
 		delete(u.set.Annotations, object.AnnotationRollbackTarget)
 		if target.Wanted == desired.Hash() { // a container started after all, while the Pod was being stopped
-			desired.Status.Failure, u.desired.changed = nil, true
+			desired.Status.Failure = nil
+			u.desired.changed = true
 		}
 	}
 	fallback := u.strategy.stable
@@ -66,7 +68,8 @@ func (u *update) rollBack() error {
 	if failure == nil || err != nil {
 		return err
 	}
-	desired.Status.Failure, u.desired.changed = failure, true
+	desired.Status.Failure = failure
+	u.desired.changed = true
 	text, err := json.Marshal(object.RollbackTarget{Wanted: desired.Hash(), Revision: fallback, By: object.ByRollback})
 	if err != nil {
 		return fmt.Errorf("encode rollback target: %w", err)
@@ -120,14 +123,18 @@ func (u *update) recordPod(rev *revision, uid string) {
 	if existing != "" {
 		uid = severalPods
 	}
-	rev.obj.Annotations[annotationFirstPod], rev.changed = uid, true
+	rev.obj.Annotations[annotationFirstPod] = uid
+	rev.changed = true
 }
 
 func (u *update) hasRevision(name string) bool {
 	return slices.ContainsFunc(u.revisions, func(r *revision) bool { return r.obj.Name == name })
 }
 
-func (u *update) runInstead(name string) { u.strategy.update, u.strategy.stable = name, "" }
+func (u *update) runInstead(name string) {
+	u.strategy.update = name
+	u.strategy.stable = ""
+}
 
 // rolledBackText explains why the running revision differs from the template.
 func (u *update) rolledBackText() string {

@@ -87,6 +87,7 @@ func recount(obj object.Object, count workload.PodCounter) {
 	if w, ok := obj.(*appsv1.StatefulSet); ok {
 		s := &w.Status
 		s.Replicas, s.ReadyReplicas, s.AvailableReplicas = count(w.Spec.MinReadySeconds)
-		s.CurrentReplicas, s.UpdatedReplicas = min(s.CurrentReplicas, s.Replicas), min(s.UpdatedReplicas, s.Replicas)
+		s.CurrentReplicas = min(s.CurrentReplicas, s.Replicas)
+		s.UpdatedReplicas = min(s.UpdatedReplicas, s.Replicas)
 	}
 }

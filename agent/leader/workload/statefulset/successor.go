@@ -40,7 +40,8 @@ func (u *update) refuseSuccessor(p *cache.Pod, next *corev1.Pod) (why *schedulin
 	}
 	if p.Ephemeral { // the replacement gets new ephemeral claims
 		shape := *request.Shape
-		shape.Claims, request.Shape = p.Lasting(), &shape
+		shape.Claims = p.Lasting()
+		request.Shape = &shape
 	}
 	u.UpdateLoads()
 	view := u.Cache.View

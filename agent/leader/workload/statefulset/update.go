@@ -224,7 +224,8 @@ func (u *update) createPods() error {
 			return err
 		}
 		u.recordPod(rev, string(p.UID))
-		u.step.create, pods = append(u.step.create, c), append(pods, p)
+		u.step.create = append(u.step.create, c)
+		pods = append(pods, p)
 		requests = append(requests, scheduling.Pod{Key: p.Namespace + "/" + p.Name, Owner: u.row.UID, Shape: cache.ShapeFor(p), Labels: &scheduling.Labels{Namespace: u.set.Namespace, Set: p.Labels}})
 	}
 	if len(pods) == 0 {

@@ -115,7 +115,8 @@ func (t *Table) Hold(ctx context.Context, held func(loadbalancer.Frontend, uint1
 // Connect simulates a new connection to a frontend, and reports whether it is held.
 func (t *Table) Connect(f loadbalancer.Frontend) bool {
 	t.mu.Lock()
-	held, hold := t.held, t.cfg.Frontends[f].Hold
+	held := t.held
+	hold := t.cfg.Frontends[f].Hold
 	t.mu.Unlock()
 	if hold && held != nil {
 		held(f, f.Port)

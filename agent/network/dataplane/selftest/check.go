@@ -28,7 +28,9 @@ type check struct {
 }
 
 func (c *check) begin(timeout time.Duration) {
-	c.sentAt, c.answered, c.timeout = time.Now(), false, timeout
+	c.sentAt = time.Now()
+	c.answered = false
+	c.timeout = timeout
 }
 
 // finish ends the current round, if there is one.
@@ -42,7 +44,8 @@ func (c *check) finish() {
 		if c.failures == 1 {
 			c.since = c.sentAt
 		}
-		c.sentAt, c.failedFor = time.Time{}, time.Since(c.since)
+		c.sentAt = time.Time{}
+		c.failedFor = time.Since(c.since)
 	}
 }
 

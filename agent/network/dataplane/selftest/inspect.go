@@ -22,7 +22,8 @@ var someClient = netip.MustParseAddr("198.51.100.199")
 // inspect looks for the problems in the host's configuration that probes cannot find, because
 // probes have only Pod addresses.
 func (t *Tester) inspect() {
-	t.inspected, t.inspectedAt = slices.Concat(t.blockedClients(), t.overlaps()), time.Now()
+	t.inspected = slices.Concat(t.blockedClients(), t.overlaps())
+	t.inspectedAt = time.Now()
 }
 
 // blockedClients returns a Problem if firewalld rejects the connections that other nodes forward

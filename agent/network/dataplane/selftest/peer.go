@@ -66,7 +66,10 @@ type peerState struct {
 }
 
 func (p *peerState) resize(size int) {
-	p.size, p.maxPassed, p.minLost, p.searched = size, netprobe.MinSize, size, nil
+	p.size = size
+	p.maxPassed = netprobe.MinSize
+	p.minLost = size
+	p.searched = nil
 	p.full.reset()
 }
 
@@ -76,7 +79,8 @@ func (t *Tester) mayFallBack(p *peerState) bool {
 }
 
 func (t *Tester) probePeer(p *peerState) {
-	timeout, to := peerTimeout, p.Probes[netprobe.Primary]
+	timeout := peerTimeout
+	to := p.Probes[netprobe.Primary]
 	if !p.small.passedOnce {
 		timeout = newPeerTimeout
 	}

@@ -47,7 +47,8 @@ func newVerdict(node string, problems []Problem) Verdict {
 	}
 	var texts, commands []string
 	for _, p := range problems {
-		texts, commands = append(texts, p.Text), append(commands, p.Commands...)
+		texts = append(texts, p.Text)
+		commands = append(commands, p.Commands...)
 	}
 	message := strings.TrimSpace(strings.Join(texts, " ") + " " + Hint(node, commands))
 	return Verdict{Failed: true, Reason: problems[0].Reason, Message: message}
@@ -165,7 +166,8 @@ func (t *Tester) smallMTU(failed func(*check) bool) []Problem {
 	var mtus []int
 	for _, p := range t.peers {
 		if failed(&p.full) && !failed(&p.small) {
-			names, mtus = append(names, p.Name), append(mtus, p.maxPassed+overhead[p.Path])
+			names = append(names, p.Name)
+			mtus = append(mtus, p.maxPassed+overhead[p.Path])
 		}
 	}
 	if len(names) == 0 {

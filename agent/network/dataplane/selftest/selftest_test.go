@@ -109,7 +109,12 @@ func (n *network) advance(d time.Duration, f faults) (verdicts []Verdict, fallba
 	n.locked(func() { n.faults = f })
 	time.Sleep(d)
 	synctest.Wait()
-	n.locked(func() { verdicts, fallbacks, n.verdicts, n.fallbacks = n.verdicts, n.fallbacks, nil, 0 })
+	n.locked(func() {
+		verdicts = n.verdicts
+		fallbacks = n.fallbacks
+		n.verdicts = nil
+		n.fallbacks = 0
+	})
 	return verdicts, fallbacks
 }
 
@@ -121,7 +126,10 @@ func (n *network) Setup(netprobe.Config) (err error) {
 func (n *network) Close() {}
 
 func (n *network) Receive() (replies []netprobe.Reply) {
-	n.locked(func() { replies, n.replies = n.replies, nil })
+	n.locked(func() {
+		replies = n.replies
+		n.replies = nil
+	})
 	return replies
 }
 
@@ -129,7 +137,8 @@ func (n *network) Send(p netprobe.Probe) (uint32, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.sent++
-	f, reply := n.faults, netprobe.Reply{ID: n.sent}
+	f := n.faults
+	reply := netprobe.Reply{ID: n.sent}
 	var lost bool
 	switch {
 	case f.setup != nil:

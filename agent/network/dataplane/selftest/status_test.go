@@ -11,7 +11,8 @@ import (
 
 func TestFallbackPersistsUntilModeIsSet(t *testing.T) {
 	t.Parallel()
-	marker, events := filepath.Join(t.TempDir(), "marker"), 0
+	marker := filepath.Join(t.TempDir(), "marker")
+	events := 0
 	restart := func(configured, want core.PodNetworkMode) *Status {
 		t.Helper()
 		s, err := NewStatus(StatusConfig{

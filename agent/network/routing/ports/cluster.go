@@ -79,7 +79,8 @@ func (c *clusterState) remove(key state.Key) bool {
 	delete(c.services, key)
 	delete(c.pods, key)
 	if key.Kind == object.KindRouter {
-		c.spec, known = ingress.RouterSpec{}, true
+		c.spec = ingress.RouterSpec{}
+		known = true
 	}
 	return known
 }
@@ -110,16 +111,20 @@ func (c *clusterState) put(row *state.Row) (bool, error) {
 	case *ingress.Router:
 		c.spec = o.Spec
 	case *ingress.GatewayAddress:
-		known, c.gateways[row.Key] = true, o
+		known = true
+		c.gateways[row.Key] = o
 	case *corev1.Node:
-		known, c.excluded = true, !networking.AcceptsIngress(o)
+		known = true
+		c.excluded = !networking.AcceptsIngress(o)
 	case *corev1.Service:
 		if len(routernet.ServiceConflicts(o, false)) > 0 {
-			known, c.services[row.Key] = true, o
+			known = true
+			c.services[row.Key] = o
 		}
 	case *corev1.Pod:
 		if !core.PodFinished(o) && (o.Spec.HostNetwork || len(routernet.HostPorts(&o.Spec)) > 0) {
-			known, c.pods[row.Key] = true, o
+			known = true
+			c.pods[row.Key] = o
 		}
 	}
 	return known, nil

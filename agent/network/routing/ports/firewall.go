@@ -44,7 +44,8 @@ func (p *Planner) watchFirewall(ctx context.Context, results chan<- blockage) {
 	if p.cfg.Firewall == nil {
 		return
 	}
-	previous, wait := "", firewallRecheck
+	previous := ""
+	wait := firewallRecheck
 	for {
 		select {
 		case <-ctx.Done():
@@ -66,7 +67,8 @@ func (p *Planner) watchFirewall(ctx context.Context, results chan<- blockage) {
 			}
 		}
 
-		previous, wait = text, firewallInterval
+		previous = text
+		wait = firewallInterval
 		if text != "" {
 			wait = firewallRecheck
 		}
@@ -94,7 +96,8 @@ func (p *Planner) checkFirewall(ctx context.Context, plan *Plan) (string, error)
 			return "", err
 		}
 		if blocked {
-			public, local = append(public, strconv.Itoa(int(l.Port))), append(local, l.Addr.Port())
+			public = append(public, strconv.Itoa(int(l.Port)))
+			local = append(local, l.Addr.Port())
 		}
 	}
 	if len(local) == 0 {

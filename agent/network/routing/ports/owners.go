@@ -51,7 +51,8 @@ func (o *owners) load(now time.Time) {
 	}
 	var list []routernet.Conflict
 	if err == nil {
-		o.written, err = data, json.Unmarshal(data, &list)
+		o.written = data
+		err = json.Unmarshal(data, &list)
 	}
 	if err != nil {
 		o.cfg.Logger.Warn("failed to read the router's port owners", "err", err)
@@ -120,7 +121,8 @@ func (o *owners) present(port uint16, cluster *clusterState, sockets []network.L
 	}
 	c := routernet.Conflict{Port: port, Kind: routernet.Program, Owner: sockets[i].Program, Nodes: []string{o.cfg.Node}}
 	if pod := cluster.podOf(sockets[i].Cgroup); pod != nil {
-		c.Kind, c.Owner = routernet.Pod, pod.Namespace+"/"+pod.Name
+		c.Kind = routernet.Pod
+		c.Owner = pod.Namespace + "/" + pod.Name
 	}
 	return &owner{Conflict: c, bound: true, grace: programGrace}
 }

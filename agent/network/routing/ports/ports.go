@@ -125,7 +125,8 @@ func (p *Planner) serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	group, ctx := errgroup.WithContext(ctx)
-	batches, blocked := make(chan state.Batch), make(chan blockage)
+	batches := make(chan state.Batch)
+	blocked := make(chan blockage)
 	cluster := newClusterState(p.cfg.Node)
 	group.Go(func() error {
 		for batch, err := range state.Whole(p.cfg.Store.Follow(ctx, 0, "", cluster.selectors())) {

@@ -53,7 +53,8 @@ func run(t *testing.T, test func(*node)) {
 }
 
 func (n *node) start() {
-	ready, done := make(chan struct{}), make(chan error)
+	ready := make(chan struct{})
+	done := make(chan error)
 	close(ready)
 	n.planner = New(Config{
 		Node: "n1", Address: netip.MustParseAddr("192.0.2.1"), Store: n.store, Ready: ready, File: n.file, Firewall: n,
@@ -178,7 +179,8 @@ func TestServiceKeepsPort(t *testing.T) {
 		n.want(0, "443", "port 80/TCP on every node because service default/first uses it")
 		n.delete(first)
 		n.want(0, "443", "service default/second")
-		second.Status, second.Spec.LoadBalancerIP = corev1.ServiceStatus{}, "192.0.2.50"
+		second.Status = corev1.ServiceStatus{}
+		second.Spec.LoadBalancerIP = "192.0.2.50"
 		n.put(second)
 		n.want(0, "80 443", "")
 	})
@@ -203,7 +205,8 @@ func TestPodTakesPort(t *testing.T) {
 
 func TestProgramKeepsPort(t *testing.T) {
 	run(t, func(n *node) {
-		nginx, router := network.Listening{Port: 80, Program: "nginx"}, network.Listening{Port: 443, Own: true}
+		nginx := network.Listening{Port: 80, Program: "nginx"}
+		router := network.Listening{Port: 443, Own: true}
 		n.listen(nginx, router)
 		n.put(site())
 		n.want(0, "443", "because nginx uses it")

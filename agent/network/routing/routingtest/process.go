@@ -59,8 +59,10 @@ func (p *Process) Apply(ctx context.Context, u *router.Update) error {
 		c.Settings = u.Settings
 	}
 	c.Version = u.Version
-	c.Hosts, c.Backends = merge(c.Hosts, u.Hosts), merge(c.Backends, u.Backends)
-	c.Secrets, c.Challenges = merge(c.Secrets, u.Secrets), merge(c.Challenges, u.Challenges)
+	c.Hosts = merge(c.Hosts, u.Hosts)
+	c.Backends = merge(c.Backends, u.Backends)
+	c.Secrets = merge(c.Secrets, u.Secrets)
+	c.Challenges = merge(c.Challenges, u.Challenges)
 	p.config = &c
 	return nil
 }
@@ -94,7 +96,8 @@ func (p *Process) Status() process.Status {
 	defer p.mu.Unlock()
 	var status process.Status
 	for _, l := range p.listeners {
-		status.PID, status.Listeners = 1, append(status.Listeners, process.ListenerStatus{Listener: l, Open: true})
+		status.PID = 1
+		status.Listeners = append(status.Listeners, process.ListenerStatus{Listener: l, Open: true})
 	}
 	return status
 }

@@ -125,7 +125,9 @@ func (s *stream) Read(p []byte) (int, error) {
 	m := s.from
 	for {
 		m.mu.Lock()
-		dead, n, grow := m.dead, int64(len(m.data)), m.grow
+		dead := m.dead
+		n := int64(len(m.data))
+		grow := m.grow
 		if !dead && s.pos < n {
 			got := copy(p[:min(len(p), 1000)], m.data[s.pos:])
 			if m.bad {
@@ -205,7 +207,8 @@ func (m *fakeNode) fetch(s *Source) (from []string, err error) {
 		err = m.receive(r)
 		_ = r.Close()
 		m.mu.Lock()
-		complete, intact := len(m.data) == size, bytes.Equal(m.data, m.blob)
+		complete := len(m.data) == size
+		intact := bytes.Equal(m.data, m.blob)
 		if complete && !intact {
 			m.data = nil
 		}
@@ -297,7 +300,9 @@ func TestCorruptPeerIsNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 3)
 		corrupt, good := w.nodes["n1"], w.nodes["n2"]
-		corrupt.data, corrupt.bad, good.data = w.blob, true, w.blob
+		corrupt.data = w.blob
+		corrupt.bad = true
+		good.data = w.blob
 		m := w.nodes["n3"]
 		from, err := m.fetch(NewSource(m, nil, []string{"n1", "n2"}))
 		if err != nil || len(from) > 2 || from[len(from)-1] != "n2" {
@@ -387,7 +392,8 @@ func TestTracker(t *testing.T) {
 
 func TestTrackerNodeDistribution(t *testing.T) {
 	nodes := []string{"n1", "n2", "n3", "n4", "n5"}
-	count, moved := map[string]int{}, 0
+	count := map[string]int{}
+	moved := 0
 	const n = 5000
 	for i := range n {
 		d := fmt.Sprint("sha256:", i)

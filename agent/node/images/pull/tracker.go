@@ -120,7 +120,8 @@ func (a *blobEntry) find(node string, q FindRequest, now time.Time, alive func(s
 	if a.fetching != "" && !slices.Contains(q.Failed, a.fetching) {
 		return FindResult{Fetching: a.fetching}
 	}
-	a.fetching, a.grantExpiry = node, now.Add(grantTTL)
+	a.fetching = node
+	a.grantExpiry = now.Add(grantTTL)
 	return FindResult{Fetch: true}
 }
 
@@ -161,14 +162,16 @@ func (d *Tracker) evict(now time.Time) {
 // (highest random weight; Thaler and Ravishankar, 1998), so that few trackers move when a node
 // joins or leaves.
 func TrackerNode(nodes []string, digest string) string {
-	best, bestWeight := "", uint64(0)
+	best := ""
+	var bestWeight uint64
 	for _, n := range nodes {
 		h := fnv.New64a()
 		_, _ = h.Write([]byte(n))
 		_, _ = h.Write([]byte{0})
 		_, _ = h.Write([]byte(digest))
 		if w := mix(h.Sum64()); best == "" || w > bestWeight || w == bestWeight && n < best {
-			best, bestWeight = n, w
+			best = n
+			bestWeight = w
 		}
 	}
 	return best

@@ -19,7 +19,8 @@ func (p *Plan) Due(last, now time.Time) (at, next time.Time, missed int) {
 	if p.Schedule == nil {
 		return at, next, 0
 	}
-	now, last = now.UTC(), last.UTC()
+	now = now.UTC()
+	last = last.UTC()
 	if last.IsZero() {
 		return now.Truncate(time.Second), p.Schedule.Next(now), 0
 	}

@@ -134,8 +134,11 @@ func stamp(t time.Time) time.Time { return t.UTC().Truncate(time.Second) }
 func (s *Status) Stored(out *skeinv1.StoreVolumeResponse) (events []Event) {
 	const maxWarnings = 3
 	b := out.GetBackup()
-	s.ID, s.At, s.Bytes = b.GetId(), stamp(time.UnixMilli(b.GetMomentUnixMs())), b.GetSize()
-	s.Problem, s.Since = "", time.Time{}
+	s.ID = b.GetId()
+	s.At = stamp(time.UnixMilli(b.GetMomentUnixMs()))
+	s.Bytes = b.GetSize()
+	s.Problem = ""
+	s.Since = time.Time{}
 	if b.GetBase() == "" {
 		s.clearDamage()
 	}
@@ -164,15 +167,20 @@ func (s *Status) Checked(out *skeinv1.VerifyBackupResponse, now time.Time) []Eve
 		if s.Damage == "" {
 			s.DamagedAt = stamp(now)
 		}
-		s.Damage, s.DamagedID = clip(out.GetProblem()), id
-		s.Verified, s.RestoreTested, s.VerifyProblem = time.Time{}, false, ""
+		s.Damage = clip(out.GetProblem())
+		s.DamagedID = id
+		s.Verified = time.Time{}
+		s.RestoreTested = false
+		s.VerifyProblem = ""
 		return []Event{Warning("BackupVerificationFailed", out.GetProblem())}
 	}
 	if id == s.DamagedID {
 		s.clearDamage()
 	}
 	if id >= s.ID {
-		s.Verified, s.RestoreTested, s.VerifyProblem = stamp(now), out.GetNotRestored() == "", ""
+		s.Verified = stamp(now)
+		s.RestoreTested = out.GetNotRestored() == ""
+		s.VerifyProblem = ""
 	}
 	message := fmt.Sprintf("restored backup %s as a test; all files match their checksums", id)
 	if out.GetNotRestored() != "" {
@@ -187,7 +195,11 @@ func (s *Status) CheckFailed(cause error) []Event {
 	return []Event{Warning("BackupNotVerified", s.VerifyProblem)}
 }
 
-func (s *Status) clearDamage() { s.Damage, s.DamagedID, s.DamagedAt = "", "", time.Time{} }
+func (s *Status) clearDamage() {
+	s.Damage = ""
+	s.DamagedID = ""
+	s.DamagedAt = time.Time{}
+}
 
 // Follow clears the problems of scheduled backups and verifications that the plan no longer has.
 // The plan may be nil.
@@ -203,7 +215,10 @@ func (s *Status) Follow(p *Plan) {
 		s.clearDamage()
 	}
 	s.At = s.DataTime()
-	s.Due, s.Problem, s.Since, s.Overdue = time.Time{}, "", time.Time{}, time.Time{}
+	s.Due = time.Time{}
+	s.Problem = ""
+	s.Since = time.Time{}
+	s.Overdue = time.Time{}
 }
 
 // Annotate sets AnnotationLast and AnnotationState on the volume.
@@ -238,7 +253,8 @@ func (s *Status) SetCondition(claim *corev1.PersistentVolumeClaim, now time.Time
 		c.Message = "there is no backup yet"
 	}
 	if state != StateOK {
-		c.Status, c.Message = corev1.ConditionFalse, c.Message+": "+problem
+		c.Status = corev1.ConditionFalse
+		c.Message = c.Message + ": " + problem
 	}
 	i := slices.IndexFunc(claim.Status.Conditions, isOurs)
 	if i < 0 {

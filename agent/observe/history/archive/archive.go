@@ -120,7 +120,8 @@ func (a *Archive) loadLocked() error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	a.limit, a.charged = int64(float64(total)*a.cfg.Share), 0
+	a.limit = int64(float64(total) * a.cfg.Share)
+	a.charged = 0
 	streams := map[string]*stream{}
 	for _, e := range entries {
 		id, stamp, _ := strings.Cut(e.Name(), "-")
@@ -222,7 +223,8 @@ func (a *Archive) Append(source *skeinv1.HistorySource, b Block) error {
 	if s == nil {
 		s = newStream(source)
 	}
-	seg, keep := segment{first: max(first, last+1)}, s.segments
+	seg := segment{first: max(first, last+1)}
+	keep := s.segments
 	var data []byte
 	if n := len(keep) - 1; s.appendable && keep[n].size < a.segmentSize() && first-keep[n].first < int64(segmentSpan) {
 		seg, keep = keep[n], keep[:n]
@@ -240,8 +242,11 @@ func (a *Archive) Append(source *skeinv1.HistorySource, b Block) error {
 		return err // the next block overwrites an incomplete frame
 	}
 	a.charged += a.charge(seg.size+int64(len(data))) - a.charge(seg.size)
-	seg.size, seg.written = seg.size+int64(len(data)), max(a.cfg.Now().UnixNano(), b.last())
-	s.segments, s.last, s.appendable = append(keep, seg), b.last(), true
+	seg.size += int64(len(data))
+	seg.written = max(a.cfg.Now().UnixNano(), b.last())
+	s.segments = append(keep, seg)
+	s.last = b.last()
+	s.appendable = true
 	a.streams[id] = s
 	return nil
 }

@@ -75,14 +75,16 @@ func (b Block) first() (int64, error) {
 	if len(b) <= blockHeader || len(b) > maxFrame {
 		return 0, ErrInvalid
 	}
-	first, at := int64(0), b.previous()
+	var first int64
+	at := b.previous()
 	for data := []byte(b[blockHeader:]); len(data) > 0; {
 		l, rest, ok := nextLine(data, at)
 		if !ok {
 			return 0, ErrInvalid
 		}
 
-		data, at = rest, l.Time
+		data = rest
+		at = l.Time
 		if first == 0 {
 			first = at
 		}

@@ -62,7 +62,8 @@ func (a *Archive) largest(streams []*stream, key func(*stream) [2]string) (group
 			sizes[k] += a.charge(seg.size)
 		}
 		if sizes[k] > size {
-			top, size = k, sizes[k]
+			top = k
+			size = sizes[k]
 		}
 	}
 	for _, s := range streams {

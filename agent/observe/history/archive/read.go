@@ -126,19 +126,23 @@ func (c *cursor) advance(since int64) error {
 
 			c.lines = nil
 			if len(b) > blockHeader && b.last() >= since {
-				c.lines, c.at = b[blockHeader:], b.previous()
+				c.lines = b[blockHeader:]
+				c.at = b.previous()
 			}
 			continue
 		}
 		previous := c.at
-		c.lines, c.at = rest, l.Time
+		c.lines = rest
+		c.at = l.Time
 		if l.Time < since || l.Time <= c.seen {
 			continue
 		}
 		if previous < since || previous <= c.seen {
 			previous = 0
 		}
-		c.record.Line, c.record.Previous, c.seen = l, previous, l.Time
+		c.record.Line = l
+		c.record.Previous = previous
+		c.seen = l.Time
 		return nil
 	}
 }
@@ -153,7 +157,8 @@ func (c *cursor) nextBlock() (Block, error) {
 		if len(c.paths) == 0 {
 			return nil, io.EOF
 		}
-		c.frames, c.paths = &frameReader{path: c.paths[0], ahead: BlockSize}, c.paths[1:]
+		c.frames = &frameReader{path: c.paths[0], ahead: BlockSize}
+		c.paths = c.paths[1:]
 		if _, err := c.frames.next(); err != nil && !errors.Is(err, io.EOF) { // skip the source
 			return nil, err
 		}

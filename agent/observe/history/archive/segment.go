@@ -40,7 +40,8 @@ func (r *frameReader) next() ([]byte, error) {
 	if crc32.ChecksumIEEE(data) != binary.BigEndian.Uint32(r.buf[4:]) {
 		return nil, io.EOF
 	}
-	r.buf, r.off = r.buf[end:], r.off+int64(end)
+	r.buf = r.buf[end:]
+	r.off += int64(end)
 	return data, nil
 }
 

@@ -61,7 +61,8 @@ func (f *fences) write(pod string) error {
 		}
 	}
 	if p.epochs == nil {
-		lease.Freeze, lease.Kill = 0, 0
+		lease.Freeze = 0
+		lease.Kill = 0
 	}
 	return f.shim.WriteMirrorLease(pod, lease)
 }

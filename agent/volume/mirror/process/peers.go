@@ -31,7 +31,8 @@ func (s *server) await(match func() bool) *Desired {
 	timeout := time.After(assignmentDelay)
 	for {
 		s.mu.Lock()
-		desired, arrived := s.desired, s.arrived
+		desired := s.desired
+		arrived := s.arrived
 		ok := desired != nil && match()
 		s.mu.Unlock()
 		if ok {
@@ -73,7 +74,8 @@ func (s *server) dial(ctx context.Context, node string) (net.Conn, error) {
 // acceptPeers receives the connections that the agent hands off.
 func (s *server) acceptPeers(ctx context.Context, socket *net.UnixConn) {
 	handshakes := make(chan struct{}, maxHandshakes)
-	buf, rights := make([]byte, MaxReceived), make([]byte, unix.CmsgSpace(4))
+	buf := make([]byte, MaxReceived)
+	rights := make([]byte, unix.CmsgSpace(4))
 	for ctx.Err() == nil {
 		n, rightsLen, _, _, err := socket.ReadMsgUnix(buf, rights)
 		if err != nil {

@@ -94,7 +94,8 @@ func (s *server) run(ctx context.Context, control net.Listener, handOffs *net.Un
 			s.fences.sweep()
 		}
 		s.mu.Lock()
-		agent, status := s.agent, map[string]mirrorstate.Status{}
+		agent := s.agent
+		status := map[string]mirrorstate.Status{}
 		for id, c := range s.copies {
 			status[id] = c.Status()
 		}
@@ -240,7 +241,8 @@ func (s *server) propose(ctx context.Context, volume string, change mirrorstate.
 	answer := make(chan Decision, 1)
 	s.mu.Lock()
 	s.lastID++
-	id, agent := s.lastID, s.agent
+	id := s.lastID
+	agent := s.agent
 	s.proposals[id] = answer
 	s.mu.Unlock()
 	defer func() {

@@ -83,7 +83,8 @@ func (f *file) Open(_ <-chan struct{}, _ *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 }
 
 func (f *file) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
-	off, size := int64(in.Offset), f.device.Size()
+	off := int64(in.Offset)
+	size := f.device.Size()
 	if off >= size {
 		return fuse.ReadResultData(nil), fuse.OK
 	}
@@ -107,6 +108,8 @@ func (f *file) Fallocate(_ <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
 }
 
 func (f *file) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
-	out.Bsize, out.Frsize = blockSize, blockSize // the loop device discards in these units
+	// The loop device discards in these units.
+	out.Bsize = blockSize
+	out.Frsize = blockSize
 	return fuse.OK
 }

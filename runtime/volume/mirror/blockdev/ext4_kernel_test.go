@@ -96,14 +96,18 @@ func newVolume(t *testing.T) *testVolume {
 
 func (v *testVolume) attach() Loop {
 	cmd := exec.Command("/proc/self/exe")
-	cmd.Env, cmd.Stderr = append(os.Environ(), exportEnv+"="+v.image), os.Stderr
+	cmd.Env = append(os.Environ(), exportEnv+"="+v.image)
+	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNS}
 	_, err := cmd.StdinPipe()
 	check(v.t, err)
 	ready, err := cmd.StdoutPipe()
 	check(v.t, err)
 	check(v.t, cmd.Start())
-	v.failDevice = sync.OnceFunc(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+	v.failDevice = sync.OnceFunc(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	})
 	_, err = io.ReadAll(ready)
 	check(v.t, err)
 	loop, err := Attach(filepath.Join("/proc", strconv.Itoa(cmd.Process.Pid), "root", v.image+".dev"))
@@ -167,7 +171,8 @@ func TestSyncedAppendsSurviveFaults(t *testing.T) {
 			for round := range 40 {
 				file, err := os.Create(v.path("log"))
 				check(t, err)
-				started, synced := make(chan struct{}), make(chan []byte, 1)
+				started := make(chan struct{})
+				synced := make(chan []byte, 1)
 				go func() { synced <- appendUntilError(file, sync.OnceFunc(func() { close(started) })) }()
 				select {
 				case <-started:

@@ -59,9 +59,11 @@ func (n *inode) sync() {
 // write stores n bytes from p, or zeros if p is nil.
 func (n *inode) write(p []byte, off, length int64) {
 	for end := off + length; off < end; {
-		index, skip := off/SectorSize, off%SectorSize
+		index := off / SectorSize
+		skip := off % SectorSize
 		count := min(SectorSize-skip, end-off)
-		old, next := n.sector(index), sector(nil)
+		old := n.sector(index)
+		next := sector(nil)
 		if p != nil || old != nil && count < SectorSize {
 			next = new([SectorSize]byte)
 			if old != nil {
@@ -145,11 +147,17 @@ func (d *Disk) lose(n *inode) {
 func (d *Disk) Snapshot() (restore func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	files, small := map[string]*inode{}, maps.Clone(d.small)
+	files := map[string]*inode{}
+	small := maps.Clone(d.small)
 	for name, n := range d.files {
 		files[name] = &inode{n.durableSize, n.durableSize, maps.Clone(n.durable), map[int64]sector{}}
 	}
-	return func() { d.change(func() { d.files, d.small = files, small }) }
+	return func() {
+		d.change(func() {
+			d.files = files
+			d.small = small
+		})
+	}
 }
 
 // Remove deletes files.
@@ -286,7 +294,8 @@ func (m mount) Open(name string) (mirror.File, error) {
 		if d.files[name] == nil {
 			d.files[name] = &inode{durable: map[int64]sector{}, pending: map[int64]sector{}}
 		}
-		f.inode, f.size = d.files[name], d.files[name].size
+		f.inode = d.files[name]
+		f.size = d.files[name].size
 		f.inode.sync()
 		return nil
 	})
@@ -333,7 +342,8 @@ func (f *file) ReadAt(p []byte, off int64) (n int, err error) {
 func (f *file) WriteAt(p []byte, off int64) (n int, err error) {
 	err = f.modify(1, func(*Disk) error {
 		f.inode.write(p, off, int64(len(p)))
-		n, f.inode.size = len(p), max(f.inode.size, off+int64(len(p)))
+		n = len(p)
+		f.inode.size = max(f.inode.size, off+int64(len(p)))
 		return nil
 	})
 	return n, err
@@ -363,7 +373,8 @@ func (f *file) Reserve(size int64) error {
 		if d.full && size > f.inode.size {
 			return syscall.ENOSPC
 		}
-		f.inode.size, f.size = max(f.inode.size, size), max(f.size, size)
+		f.inode.size = max(f.inode.size, size)
+		f.size = max(f.size, size)
 		return nil
 	})
 }

@@ -51,7 +51,10 @@ func (n *Network) change(apply func()) {
 // SetSpeed sets the one-way delay, and the bytes per second between any two nodes. A bandwidth of 0
 // is unlimited.
 func (n *Network) SetSpeed(delay time.Duration, bandwidth int64) {
-	n.change(func() { n.delay, n.bandwidth = delay, bandwidth })
+	n.change(func() {
+		n.delay = delay
+		n.bandwidth = bandwidth
+	})
 }
 
 // Cut blocks one direction between two nodes.
@@ -79,7 +82,10 @@ func (n *Network) Backlog(from, to string) time.Duration {
 
 // Listen powers a node on. serve is called in a new goroutine for each connection to it.
 func (n *Network) Listen(node string, serve func(conn net.Conn, from string)) {
-	n.change(func() { n.listeners[node], n.off[node] = serve, false })
+	n.change(func() {
+		n.listeners[node] = serve
+		n.off[node] = false
+	})
 }
 
 // Reset breaks all connections of a node, at both ends.
@@ -127,7 +133,9 @@ func (n *Network) Dial(ctx context.Context, from, to string) (net.Conn, error) {
 			}
 			client := &conn{network: n, route: route{from, to}, changed: sync.NewCond(&n.mu)}
 			server := &conn{network: n, route: route{to, from}, changed: client.changed, peer: client}
-			client.peer, n.conns[client], n.conns[server] = server, true, true
+			client.peer = server
+			n.conns[client] = true
+			n.conns[server] = true
 			go serve(server, from)
 			return client, nil
 		}
@@ -268,7 +276,10 @@ func (c *conn) LocalAddr() net.Addr  { return &net.UnixAddr{Name: c.from} }
 func (c *conn) RemoteAddr() net.Addr { return &net.UnixAddr{Name: c.to} }
 
 func (c *conn) SetDeadline(t time.Time) error {
-	c.update(func() { c.readDeadline, c.writeDeadline = t, t })
+	c.update(func() {
+		c.readDeadline = t
+		c.writeDeadline = t
+	})
 	return nil
 }
 

@@ -57,7 +57,8 @@ func main() {
 		resp := must(client.Do(must(http.NewRequest(os.Args[2], "https://kubernetes.default.svc"+os.Args[3], nil))))
 		fmt.Print(resp.StatusCode)
 	case "controller":
-		client, name := must(dynamic.NewForConfig(config)), os.Args[2]
+		client := must(dynamic.NewForConfig(config))
+		name := os.Args[2]
 		configMaps := client.Resource(schema.GroupVersionResource{Version: "v1", Resource: "configmaps"}).Namespace("default")
 		inform(configMaps, name)
 		go count(configMaps, name)

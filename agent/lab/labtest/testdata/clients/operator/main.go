@@ -35,7 +35,8 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	scheme, version := runtime.NewScheme(), schema.GroupVersion{Group: "example.com", Version: "v1"}
+	scheme := runtime.NewScheme()
+	version := schema.GroupVersion{Group: "example.com", Version: "v1"}
 	scheme.AddKnownTypes(version, &Website{}, &WebsiteList{})
 	metav1.AddToGroupVersion(scheme, version)
 	if err := clientgoscheme.AddToScheme(scheme); err != nil {
@@ -91,7 +92,8 @@ func (r reconciler) deploy(ctx context.Context, site *Website) error {
 	d := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Namespace: site.Namespace, Name: site.Name}}
 	_, err := controllerutil.CreateOrUpdate(ctx, r.Client, d, func() error {
 		labels := map[string]string{"website": site.Name}
-		d.Spec.Replicas, d.Spec.Selector = &site.Spec.Replicas, &metav1.LabelSelector{MatchLabels: labels}
+		d.Spec.Replicas = &site.Spec.Replicas
+		d.Spec.Selector = &metav1.LabelSelector{MatchLabels: labels}
 		d.Spec.Template = corev1.PodTemplateSpec{
 			ObjectMeta: metav1.ObjectMeta{Labels: labels},
 			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "web", Image: "skein/demo:" + site.Spec.Release}}},
