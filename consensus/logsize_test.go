@@ -70,7 +70,8 @@ func TestLogSizeTracksChanges(t *testing.T) {
 	size := newLogSize()
 	next := uint64(1)
 	for step := range 400 {
-		switch first, _ := store.FirstIndex(); r.IntN(10) {
+		first, _ := store.FirstIndex()
+		switch r.IntN(10) {
 		case 0: // compaction
 			if next-first > 10 {
 				to := first + uint64(r.IntN(int(next-first)/2))
@@ -101,7 +102,7 @@ func TestLogSizeTracksChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 		bytes, _ := logUsage(t, store)
-		first, _ := store.FirstIndex()
+		first, _ = store.FirstIndex()
 		for name, s := range map[string]*logSize{"tracked": size, "measured": fresh} {
 			over, trailing := s.surplus(first, next-1)
 			if slack := int64(1 << 20); over != (bytes > minLogBytes) && (bytes > minLogBytes+slack || bytes < minLogBytes-slack) {

@@ -112,8 +112,11 @@ func (b *messageBody) Read(p []byte) (int, error) {
 		}
 		if b.enveloped {
 			b.pending, b.err = b.readEnvelope()
-		} else if b.pending, b.err = b.readUnary(); b.err == nil {
-			b.err = io.EOF
+		} else {
+			b.pending, b.err = b.readUnary()
+			if b.err == nil {
+				b.err = io.EOF
+			}
 		}
 		if errors.As(b.err, new(*inputsize.Error)) { // the code that Connect uses for its own limit
 			b.err = connect.NewError(connect.CodeResourceExhausted, b.err.Error())

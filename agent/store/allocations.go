@@ -141,10 +141,11 @@ func allocatedBy(row *state.Row) ([]string, error) {
 		keys = append(keys, ip)
 	}
 	for i := range svc.Spec.Ports {
-		if p := &svc.Spec.Ports[i]; p.NodePort != 0 {
+		p := &svc.Spec.Ports[i]
+		if p.NodePort != 0 {
 			keys = append(keys, portKey(p.NodePort, p.Protocol))
 		}
-		if p := &svc.Spec.Ports[i]; networking.AwaitsPorts(svc) {
+		if networking.AwaitsPorts(svc) {
 			keys = append(keys, awaitedKey(portKey(p.Port, p.Protocol)))
 		} else if networking.OnNodes(svc, false) {
 			keys = append(keys, portKey(p.Port, p.Protocol))

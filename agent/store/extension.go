@@ -168,8 +168,11 @@ func (e *extensionRules) settle(w *write, next object.Object, subresource string
 	if w.old == nil {
 		action = manifest.Created
 		manifest.KeepSystemFields(next, manifest.NewSystemFields(e.cfg.UID(), e.cfg.Now()))
-	} else if manifest.KeepSystemFields(next, w.old); generation > w.old.GetGeneration() {
-		next.SetGeneration(w.old.GetGeneration() + 1)
+	} else {
+		manifest.KeepSystemFields(next, w.old)
+		if generation > w.old.GetGeneration() {
+			next.SetGeneration(w.old.GetGeneration() + 1)
+		}
 	}
 	if given, ok := next.(*apiextensionsv1.CustomResourceDefinition); ok {
 		old, _ := w.old.(*apiextensionsv1.CustomResourceDefinition)

@@ -296,7 +296,8 @@ func (s *Store) warnExposed(set *changeSet, i int) ([]string, error) {
 		where = "its AddressPool address"
 	}
 	limit := "restrict access with spec.loadBalancerSourceRanges"
-	if p := svc.Spec.Ports[0]; networking.ComposePorts(svc) {
+	if networking.ComposePorts(svc) {
+		p := svc.Spec.Ports[0]
 		limit = fmt.Sprintf(`use "127.0.0.1:%d:%s" in the Compose file to allow access only from the service's own node`, p.Port, p.TargetPort.String())
 	}
 	return []string{fmt.Sprintf("service %q exposes %s on %s to all clients, bypassing the nodes' firewalls; %s",

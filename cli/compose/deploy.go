@@ -108,7 +108,8 @@ func (p *pod) checkDeploy(s types.ServiceConfig) {
 	if s.Deploy == nil || s.Deploy.UpdateConfig == nil {
 		return
 	}
-	switch at := p.at(s, "deploy", "update_config"); {
+	at := p.at(s, "deploy", "update_config")
+	switch {
 	case s.Name != first.Name:
 		p.c.warn(at, "update_config is ignored: %s shares its Pods with service %s", s.Name, first.Name)
 	case s.Deploy.Mode == "global":

@@ -231,8 +231,11 @@ func (p *pod) localMount(m volumeMount) []object {
 	var first object
 	if root, ok := p.c.containingRoot(m.Source); ok {
 		first = p.mountRoot(root, m)
-	} else if first = p.mountSecret(m); first == nil {
-		return nil
+	} else {
+		first = p.mountSecret(m)
+		if first == nil {
+			return nil
+		}
 	}
 	mounts := []object{first}
 	for _, nested := range p.c.nestedIn(m.Source) {

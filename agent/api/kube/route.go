@@ -61,8 +61,11 @@ func (s *Server) Route(r *http.Request) *Route {
 	route.endpoint = builtin.find(info)
 	if route.endpoint != nil {
 		c = route.endpoint.res.Computed
-	} else if route.custom = strings.Contains(info.APIGroup, "."); !route.custom {
-		return route
+	} else {
+		route.custom = strings.Contains(info.APIGroup, ".")
+		if !route.custom {
+			return route
+		}
 	}
 	reads := slices.Contains(readVerbs, info.Verb)
 	switch {

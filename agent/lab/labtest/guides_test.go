@@ -505,8 +505,9 @@ func (s *guideShell) run(ctx context.Context, t *testing.T, script string) (outp
 	cmd.Stderr = out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	if err := cmd.Run(); cmd.ProcessState == nil {
-		t.Fatal(err)
+	runErr := cmd.Run()
+	if cmd.ProcessState == nil {
+		t.Fatal(runErr)
 	}
 	if syscall.Kill(-cmd.Process.Pid, 0) == nil {
 		t.Cleanup(func() { _ = cmd.Cancel() }) // fails if the process group has already exited

@@ -206,8 +206,9 @@ func TestPortForwardLargeTransfer(t *testing.T) {
 		}
 		wg.Wait()
 		_ = cmd.Process.Signal(os.Interrupt)
-		if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 130 {
-			t.Errorf("port-forward exited with %v, want 130", err)
+		waitErr := cmd.Wait()
+		if cmd.ProcessState.ExitCode() != 130 {
+			t.Errorf("port-forward exited with %v, want 130", waitErr)
 		}
 		watchdog.Stop()
 		contains(l, "port-forward", stderr.String(), "nothing is listening on port 7001 of the Pod")

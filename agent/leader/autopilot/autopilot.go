@@ -138,7 +138,8 @@ func (a membership) excludeShutdowns(nodes map[string]*cache.Node) {
 				others++
 			}
 		}
-		if s := a.candidates[name]; others >= desiredVoters(len(a.candidates), len(a.candidates)) {
+		if others >= desiredVoters(len(a.candidates), len(a.candidates)) {
+			s := a.candidates[name]
 			s.ineligible = true
 			a.candidates[name] = s
 		}

@@ -129,8 +129,11 @@ func (p *plan) takeDue() time.Time {
 	}
 	if span, handled := r.ProcessedSpan(last); !handled {
 		r.MarkProcessed(last, p.schedule.Before(last))
-	} else if p.extra = p.handleRepeat(span); !p.extra {
-		return time.Time{}
+	} else {
+		p.extra = p.handleRepeat(span)
+		if !p.extra {
+			return time.Time{}
+		}
 	}
 	if batch.TooLate(p.cron, last, p.now) {
 		late := p.lateText(last, why)

@@ -178,7 +178,8 @@ func TestNeverTwoNodesDown(t *testing.T) {
 				late[len(late)-1-random.IntN(min(len(late), 3))]()
 			}
 			d := Step(w.op, w.timers, o)
-			switch h := w.hosts[random.IntN(len(w.hosts))]; random.IntN(60) {
+			h := w.hosts[random.IntN(len(w.hosts))]
+			switch random.IntN(60) {
 			case 0: // the commit conflicts
 				Abort(w.op)
 			case 1: // the leader is lost before its commit

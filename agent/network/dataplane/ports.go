@@ -83,10 +83,11 @@ func (t *DataPlane) nodePorts() []nodePort {
 	for _, key := range t.model.all() {
 		s := t.model.services[key]
 		for i := range s.Spec.Ports {
-			if p := &s.Spec.Ports[i]; p.NodePort > 0 {
+			p := &s.Spec.Ports[i]
+			if p.NodePort > 0 {
 				out = append(out, nodePort{Frontend: loadbalancer.Frontend{Protocol: toProtocol(p.Protocol), Port: uint16(p.NodePort)}, service: key})
 			}
-			if p := &s.Spec.Ports[i]; networking.Balanced(s.Service) {
+			if networking.Balanced(s.Service) {
 				f := hostFrontend(p)
 				_, open := s.frontends[f]
 				out = append(out, nodePort{f, key, !open})

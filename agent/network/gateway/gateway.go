@@ -43,10 +43,13 @@ func (m *Model) loadGateways() {
 		if class == nil {
 			g.issues = []Issue{*newIssue("UnknownClass", "the router does not serve this Gateway, because GatewayClass %s does not exist; "+
 				"set gatewayClassName to %s, or create the class with the controller %s", obj.Spec.GatewayClassName, DefaultClass, ingress.Controller)}
-		} else if g.Ours = class.ours(); g.Ours {
-			m.checkGateway(g, class)
-			m.loadListeners(g)
-			g.planAddress()
+		} else {
+			g.Ours = class.ours()
+			if g.Ours {
+				m.checkGateway(g, class)
+				m.loadListeners(g)
+				g.planAddress()
+			}
 		}
 	}
 	slices.SortFunc(m.Gateways, func(a, b *Gateway) int { return byAge(&a.Object.ObjectMeta, &b.Object.ObjectMeta) })

@@ -66,8 +66,11 @@ func (r *Resolver) addIngresses(res *resolution, host string) {
 	if len(direct) > 0 {
 		r.addRules(res, spec, direct)
 		res.checkRestrictions(spec, direct)
-	} else if source = r.derive(spec, admitted); source == nil {
-		return
+	} else {
+		source = r.derive(spec, admitted)
+		if source == nil {
+			return
+		}
 	}
 	for _, e := range admitted {
 		switch h := e.byName[host]; {

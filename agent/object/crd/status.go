@@ -33,8 +33,11 @@ func SetStatus(c *apiextensionsv1.CustomResourceDefinition, others *Set, now tim
 	if conflict == nil {
 		set(condition{Type: apiextensionsv1.NamesAccepted, Status: apiextensionsv1.ConditionTrue, Reason: "NoConflicts", Message: "no conflicts found"})
 		set(condition{Type: apiextensionsv1.Established, Status: apiextensionsv1.ConditionTrue, Reason: "InitialNamesAccepted", Message: "the initial names have been accepted"})
-	} else if set(*conflict); !established {
-		set(condition{Type: apiextensionsv1.Established, Status: apiextensionsv1.ConditionFalse, Reason: "NotAccepted", Message: "not all names are accepted"})
+	} else {
+		set(*conflict)
+		if !established {
+			set(condition{Type: apiextensionsv1.Established, Status: apiextensionsv1.ConditionFalse, Reason: "NotAccepted", Message: "not all names are accepted"})
+		}
 	}
 	if !apihelpers.IsProtectedCommunityGroup(c.Spec.Group) {
 		return

@@ -46,8 +46,11 @@ func fieldsOf(t reflect.Type) map[protowire.Number]protoField {
 				{Name: "Key", Type: f.Type.Key(), Tag: `protobuf:"bytes,1"`},
 				{Name: "Value", Type: f.Type.Elem(), Tag: `protobuf:"bytes,2"`},
 			})
-		} else if field.repeated = isList(f.Type); field.repeated {
-			field.element = f.Type.Elem()
+		} else {
+			field.repeated = isList(f.Type)
+			if field.repeated {
+				field.element = f.Type.Elem()
+			}
 		}
 		if field.element.Kind() == reflect.Pointer {
 			field.element = field.element.Elem()

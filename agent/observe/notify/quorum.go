@@ -67,8 +67,11 @@ func (n *Notifier) Run(ctx context.Context) error {
 			if !n.report(ctx, current) {
 				retry = time.After(backoff(failures))
 				failures++
-			} else if failures = 0; leaderless.IsZero() {
-				current = nil
+			} else {
+				failures = 0
+				if leaderless.IsZero() {
+					current = nil
+				}
 			}
 			n.saveOutage(current)
 		}

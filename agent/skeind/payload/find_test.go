@@ -23,7 +23,8 @@ func TestFindInstalledRunc(t *testing.T) {
 	dir, path := t.TempDir(), t.TempDir()
 	t.Setenv("PATH", path+":/usr/bin:/bin")
 	f := finder{embedded: fstest.MapFS{}, dir: dir}
-	if _, _, err := f.runc(t.Context(), ""); f.lookPath("runc") == "" {
+	if f.lookPath("runc") == "" {
+		_, _, err := f.runc(t.Context(), "")
 		var missing *MissingError
 		if !errors.As(err, &missing) || !strings.Contains(missing.Hint(), "--runc FILE") {
 			t.Errorf("without runc: error = %v, want one with a hint", err)

@@ -231,7 +231,8 @@ func requestMetrics(c *cli.Context, cluster *client.Cluster, workload map[string
 			names = append(names, service.Metadata.Name)
 		}
 	}
-	if name, _ := output.Field(workload, "metadata", "name").(string); len(names) == 0 {
+	if len(names) == 0 {
+		name, _ := output.Field(workload, "metadata", "name").(string)
 		names = []string{name}
 	}
 	var out []autoscalerMetric

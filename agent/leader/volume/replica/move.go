@@ -287,8 +287,11 @@ func (p *pass) finish(g *group) {
 		r, _ := p.lastReport(v.id(), to)
 		if v.own.Mirrored {
 			p.handOver(v)
-		} else if p.setOwner(v, to); !r.At.IsZero() {
-			v.Copies = append(v.Copies, storage.VolumeReplica{Node: from, At: r.At.UTC().Truncate(time.Millisecond), Bytes: r.Bytes, Files: r.Files})
+		} else {
+			p.setOwner(v, to)
+			if !r.At.IsZero() {
+				v.Copies = append(v.Copies, storage.VolumeReplica{Node: from, At: r.At.UTC().Truncate(time.Millisecond), Bytes: r.Bytes, Files: r.Files})
+			}
 		}
 		p.event(v, corev1.EventTypeNormal, "VolumeMoved", fmt.Sprintf("moved the data to %s from %s", to, from))
 	}
