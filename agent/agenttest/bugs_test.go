@@ -112,7 +112,7 @@ var bugs = []bug{
 		"	case !BUG && found[Alive] > 0 && n.stream != streamOpen && n.state != Lost:\n",
 	}}},
 	{name: "a grace period is measured by the clock of the node that deleted the Pod", edits: []edit{{
-		"agent/node/stop.go", "w.gracePeriod, w.stopDeadline = grace, deadline\n", "if BUG {\n	deadline = pod.DeletionTimestamp.Time\n}\nw.gracePeriod, w.stopDeadline = grace, deadline\n",
+		"agent/node/stop.go", "w.stopDeadline = deadline\n", "if BUG {\n	deadline = pod.DeletionTimestamp.Time\n}\nw.stopDeadline = deadline\n",
 	}}},
 	{name: "a failed version is never rolled back", edits: []edit{{
 		"agent/leader/workload/deployment/rollback.go", "	if e.rollbackForbidden() != \"\" {\n		fallback = nil\n",

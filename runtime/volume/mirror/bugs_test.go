@@ -21,7 +21,7 @@ type bug struct{ name, file, old, planted string }
 var bugs = []bug{
 	{"a flush does not wait for a mirror", "device.go", "m.flushed < target && wait(m)", "!BUG && m.flushed < target && wait(m)"},
 	{"a flush does not sync the primary", "device.go", "	err := p.image.sync()\n", "	var err error\n	if !BUG {\n		err = p.image.sync()\n	}\n"},
-	{"a mirror acknowledges a flush without a sync", "secondary.go", "		r.unreported = 0\n", "		r.unreported = 0\n		if BUG {\n			return frame{op: opFlushed, a: f.a}, nil\n		}\n"},
+	{"a mirror acknowledges a flush without a sync", "secondary.go", "	case opFlush:\n		r.unreported = 0\n", "	case opFlush:\n		r.unreported = 0\n		if BUG {\n			return frame{op: opFlushed, a: f.a}, nil\n		}\n"},
 	{"a failed sync is ignored", "image.go", "	return m.check(m.syncErr)\n", "	if BUG {\n		m.syncErr = nil\n	}\n	return m.check(m.syncErr)\n"},
 	{"a new primary does not wait for the lease", "primary.go", "if !sleep(p.ctx, notBefore-", "if !BUG && !sleep(p.ctx, notBefore-"},
 	{"a move ignores the leases of earlier epochs", "grants.go", "	case !r.Formatted:", "	case BUG && r.Released, !r.Formatted:"},
