@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"os"
 	"strings"
@@ -62,6 +63,9 @@ func runExec(s *cmdutil.Session, c *cli.Context) error {
 	}
 	if c.IsSet("index") && c.Int("index") < 1 {
 		return clierr.Usage("", "--index %d: must be at least 1", c.Int("index"))
+	}
+	if c.Int("index") > math.MaxInt32 {
+		return clierr.Usage("", "--index %d: must be at most %d", c.Int("index"), math.MaxInt32)
 	}
 	variables, err := spec.ParseEnv(c.StringSlice("env"))
 	if err != nil {

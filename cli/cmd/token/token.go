@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -71,6 +72,9 @@ func createToken(s *cmdutil.Session, c *cli.Context) error {
 	}
 	if c.Int("uses") < 0 {
 		return clierr.Usage("", "--uses %d: must be at least 1", c.Int("uses"))
+	}
+	if c.Int("uses") > math.MaxInt32 {
+		return clierr.Usage("omit --uses for a token without a limit", "--uses %d: must be at most %d", c.Int("uses"), math.MaxInt32)
 	}
 	cluster, err := s.Connect(c)
 	if err != nil {
