@@ -14,6 +14,7 @@ linters:
     - errorlint # compare wrapped errors with errors.Is and errors.As
     - forbidigo # no clocks or randomness in the state machine; deletion honors finalizers
     - gocheckcompilerdirectives
+    - gosec # unverified TLS, weak cryptography, unsafe archives, cookies and redirects
     - govet
     - ineffassign
     - makezero
@@ -33,8 +34,31 @@ linters:
     misspell:
       ignore-rules: [creater] # a field of k8s.io/apiserver
     nolintlint:
+      allow-unused: false
       require-explanation: true
       require-specific: true
+    gosec:
+      excludes:
+        # An orchestrator runs the programs, and opens the files and addresses, that users name.
+        - G204 # a command with variable arguments
+        - G304 # a file with a variable path
+        - G702 # input reaches a command
+        - G703 # input reaches a path
+        - G704 # input reaches an address
+        # Containers of any user must be able to use the files that the agent creates for them.
+        - G301
+        - G302
+        - G306
+        - G307
+        # These rules report mostly correct code.
+        - G101 # names such as "token" for constants that are not secret
+        - G103 # unsafe, which system calls need
+        - G104 # errcheck reports unchecked errors
+        - G115 # integer conversions, also of validated ports and of file descriptors
+        - G117 # secrets that are encoded in order to be encrypted
+        - G404 # math/rand, for jitter and load balancing
+        - G602 # an index into a second slice of the same length
+        - G706 # input in a log message, which slog quotes
     govet:
       enable-all: true
       disable:
@@ -195,6 +219,9 @@ linters:
       - path: agent/api/peer/|_test\.go
         linters: [forbidigo]
         text: it skips admission
+      # Tests and their fixtures use their own files, servers and certificates.
+      - path: _test\.go|agent/agenttest/|runtime/container/containertest/
+        linters: [gosec]
       # Tests may ignore errors and leave responses open.
       - path: _test\.go
         linters: [errcheck, bodyclose]

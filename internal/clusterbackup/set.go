@@ -121,7 +121,7 @@ func (s *set) put(ctx context.Context, store Store) error {
 
 // putSealed stores data that is bound to its path.
 func (s *set) putSealed(ctx context.Context, store Store, path string, data []byte) error {
-	sealed := s.aead.Seal(nil, nil, data, []byte(path))
+	sealed := s.aead.Seal(nil, nil, data, []byte(path)) //nolint:gosec // G407: this AEAD generates a random nonce
 	if err := store.Put(ctx, path, bytes.NewReader(sealed), int64(len(sealed))); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}

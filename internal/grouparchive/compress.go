@@ -37,7 +37,7 @@ func Compress(w io.Writer, plain io.Reader) error {
 		if name == "" {
 			break
 		}
-		if _, err := io.Copy(io.Discard, entries); err != nil {
+		if _, err := io.Copy(io.Discard, entries); err != nil { //nolint:gosec // G110: plain is already decompressed
 			return err
 		}
 		if _, err := frame.Write(raw.Next(raw.Len())); err != nil {

@@ -3,7 +3,7 @@ package s3bucket
 import (
 	"bytes"
 	"context"
-	"crypto/md5"
+	"crypto/md5" //nolint:gosec // G501: for the header Content-MD5
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
@@ -143,7 +143,7 @@ func readPart(r io.Reader, buf []byte, size int) ([]byte, error) {
 }
 
 func checksums(data []byte) (md5Base64, sha256Hex string) {
-	m := md5.Sum(data)
+	m := md5.Sum(data) //nolint:gosec // G401: for the header Content-MD5
 	s := sha256.Sum256(data)
 	return base64.StdEncoding.EncodeToString(m[:]), hex.EncodeToString(s[:])
 }

@@ -25,7 +25,7 @@ func RemoveAll(name string) error {
 			case entry.IsDir():
 				dirs = append(dirs, path)
 			case entry.Name() == "freezer.state": // in cgroup v1, SIGKILL has no effect on a frozen process
-				err = os.WriteFile(path, []byte("THAWED"), 0)
+				err = os.WriteFile(path, []byte("THAWED"), 0) //nolint:gosec // G122: a cgroup contains no symbolic links
 			}
 			return ignoreMissing(err)
 		}))

@@ -82,7 +82,7 @@ func (g *Gate) signIn(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the link has expired or was already used", http.StatusUnauthorized)
 		return
 	}
-	c := cookie(r, id)
+	c := cookie(r, id) //nolint:gosec // G124: cookie sets the attributes
 	c.Value = secret
 	http.SetCookie(w, c)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -100,7 +100,7 @@ func cookie(r *http.Request, id string) *http.Cookie {
 }
 
 func (g *Gate) serveSession(w http.ResponseWriter, r *http.Request, id, path string) {
-	c := cookie(r, id)
+	c := cookie(r, id) //nolint:gosec // G124: cookie sets the attributes
 	s := g.acquire(id, r.CookiesNamed(c.Name))
 	if s == nil {
 		writePage(w, http.StatusUnauthorized, pageEnded)

@@ -145,7 +145,7 @@ func (s *Store) entry(ctx context.Context, a *tarball, h *tar.Header, r io.Reade
 	if h.Typeflag == tar.TypeSymlink || h.Typeflag == tar.TypeLink {
 		target := h.Linkname // hard links are relative to the archive root
 		if h.Typeflag == tar.TypeSymlink {
-			target = path.Join(path.Dir(name), target)
+			target = path.Join(path.Dir(name), target) //nolint:gosec // G305: a key of a.links, which is never opened
 		}
 		a.links[name] = path.Clean(target)
 		return nil

@@ -27,7 +27,7 @@ func (x *exchange) setAffinityCookie(h http.Header, a *route.Affinity) {
 	if affineEndpoint(x.in, a, []*endpoint{x.endpoint}) != nil {
 		return
 	}
-	c := http.Cookie{
+	c := http.Cookie{ //nolint:gosec // G124: the Ingress determines the attributes
 		Name: a.Cookie, Value: x.endpoint.id, Path: a.Path, Domain: a.Domain,
 		MaxAge: int(a.MaxAge.Seconds()), Secure: a.Secure || x.secure, HttpOnly: true,
 	}

@@ -179,7 +179,7 @@ func (e *endpoint) newTransport(p route.Protocol) *http.Transport {
 			return e.connect(ctx, &tls.Config{ServerName: e.outside.Name, RootCAs: e.server.config.RootCAs(), NextProtos: []string{alpn}})
 		}
 		// Skip verification, because Pods have self-signed certificates with arbitrary names.
-		return e.connect(ctx, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{alpn}})
+		return e.connect(ctx, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{alpn}}) //nolint:gosec // G402: see above
 	}
 	return t
 }

@@ -36,7 +36,7 @@ func Seal(key, secret []byte, purpose string, rand io.Reader) ([]byte, error) {
 	if _, err := io.ReadFull(rand, out[1:]); err != nil {
 		return nil, fmt.Errorf("generate nonce: %w", err)
 	}
-	return aead.Seal(out, out[1:], secret, []byte(purpose)), nil
+	return aead.Seal(out, out[1:], secret, []byte(purpose)), nil //nolint:gosec // G407: the nonce was read from rand
 }
 
 // Unseal decrypts the output of Seal. It returns ErrUnseal if that fails.

@@ -165,7 +165,7 @@ func (t Target) httpGet(ctx context.Context, get *corev1.HTTPGetAction) error {
 		DisableKeepAlives: true,
 		// As in Kubernetes, a probe checks only that the container responds. Verifying the
 		// container's certificate is up to its clients.
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // G402: see above
 	}
 	if get.Scheme == corev1.URISchemeHTTPS {
 		u.Scheme = "https"

@@ -145,7 +145,7 @@ func (c *Client) server(ctx context.Context, api *apiregistration.APIService) (*
 	}
 	config := &tls.Config{
 		ServerName: api.Spec.Service.Name + "." + api.Spec.Service.Namespace + ".svc", MinVersion: tls.VersionTLS12,
-		InsecureSkipVerify:   api.Spec.InsecureSkipTLSVerify,
+		InsecureSkipVerify:   api.Spec.InsecureSkipTLSVerify, //nolint:gosec // G402: only if the APIService requests it
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil },
 	}
 	if len(api.Spec.CABundle) > 0 {

@@ -348,7 +348,7 @@ func RestoreHardLinks(w io.Writer, r io.Reader) error {
 			return err
 		}
 		if h.Typeflag == tar.TypeReg {
-			if _, err := io.Copy(out, in); err != nil {
+			if _, err := io.Copy(out, in); err != nil { //nolint:gosec // G110: the archive is streamed, and is not compressed
 				return err
 			}
 		}

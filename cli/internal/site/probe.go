@@ -142,7 +142,7 @@ func (p *prober) presentsCertificate(ctx context.Context, report *skeinv1.SiteRe
 	if err != nil {
 		return false
 	}
-	conn := tls.Client(raw, &tls.Config{ServerName: report.GetHost(), InsecureSkipVerify: true})
+	conn := tls.Client(raw, &tls.Config{ServerName: report.GetHost(), InsecureSkipVerify: true}) //nolint:gosec // G402: isExpected checks the certificate
 	defer conn.Close()
 	return conn.HandshakeContext(ctx) == nil && isExpected(report, conn.ConnectionState().PeerCertificates[0])
 }
@@ -165,7 +165,7 @@ func (p *prober) request(ctx context.Context, report *skeinv1.SiteReport, u *url
 				_, port, _ := net.SplitHostPort(address) // the transport always adds one
 				return p.dial(ctx, network, net.JoinHostPort(addr.String(), port))
 			},
-			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
+			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // G402: no credentials are sent
 			DisableKeepAlives: true,
 		},
 		CheckRedirect: func(req *http.Request, via []*http.Request) error {

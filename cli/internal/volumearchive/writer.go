@@ -114,7 +114,7 @@ func (w *Writer) Add(name string, h *tar.Header, content io.Reader) error {
 		case target.special != nil: // the format has hard links only between regular files
 			return w.Add(name, target.special, nil)
 		}
-		out.Linkname = path.Join(dataDir, h.Linkname)
+		out.Linkname = path.Join(dataDir, h.Linkname) //nolint:gosec // G305: the target is an earlier entry
 		e = target
 	case tar.TypeSymlink, tar.TypeFifo, tar.TypeChar, tar.TypeBlock:
 		out.Linkname = h.Linkname

@@ -75,7 +75,7 @@ func (in *inspection) add(name string, h *tar.Header) error {
 	}
 	switch h.Typeflag {
 	case tar.TypeSymlink:
-		if to := path.Join(path.Dir(name), h.Linkname); path.IsAbs(h.Linkname) || to == ".." || strings.HasPrefix(to, "../") {
+		if to := path.Join(path.Dir(name), h.Linkname); path.IsAbs(h.Linkname) || to == ".." || strings.HasPrefix(to, "../") { //nolint:gosec // G305: only inspected
 			in.outside.add(fmt.Sprintf("%q -> %q", name, h.Linkname))
 		}
 	case tar.TypeReg:

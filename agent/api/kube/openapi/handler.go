@@ -62,7 +62,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "public, immutable, max-age=31536000")
 		doc.serve(w, r)
 	default: // not permanent, because nodes have different documents during an upgrade
-		http.Redirect(w, r, path+"?hash="+doc.hash, http.StatusFound)
+		http.Redirect(w, r, path+"?hash="+doc.hash, http.StatusFound) //nolint:gosec // G710: path names one of the documents
 	}
 }
 

@@ -98,7 +98,7 @@ func (s *server) proxy(w http.ResponseWriter, r *http.Request, req resource.Requ
 	proxy := httputil.ReverseProxy{
 		Transport: &http.Transport{
 			DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSHandshakeTimeout: connectTimeout,
-			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
+			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // G402: as in Kubernetes, a Pod may have any certificate
 			DisableKeepAlives: true, DisableCompression: true,
 		},
 		Rewrite: func(p *httputil.ProxyRequest) {
