@@ -34,32 +34,57 @@ const (
 
 // Export serves a device as the file at path until that is unmounted.
 func Export(path string, d Device, log *slog.Logger) error {
-	if err := os.WriteFile(path, nil, 0o600); err != nil {
+	fd, err := mountFUSE(path)
+	if err != nil {
 		return err
 	}
-	fd, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
+
+	root := &file{RawFileSystem: fuse.NewDefaultRawFileSystem(), device: d}
+	options := &fuse.MountOptions{
+		MaxWrite:          maxRequest,
+		MaxBackground:     maxRequests,
+		ExtraCapabilities: fuse.CAP_ASYNC_DIO,
+		DisableXAttrs:     true,
+		DisableSplice:     true,
+		Logger:            slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+	}
+	// With a mount point of this form, the library serves a descriptor that is already mounted.
+	server, err := fuse.NewServer(root, "/dev/fd/"+strconv.Itoa(fd), options)
 	if err != nil {
-		return fmt.Errorf("open /dev/fuse: %w", err)
+		unmountErr := Unmount(path)
+		return errors.Join(fmt.Errorf("serve %s: %w", path, err), unmountErr)
 	}
-	options := fmt.Sprintf("fd=%d,rootmode=%o,user_id=0,group_id=0,allow_other,max_read=%d", fd, unix.S_IFREG, maxRequest)
-	if err := unix.Mount("skein-mirror", path, "fuse", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC|unix.MS_NOATIME, options); err != nil {
-		unix.Close(fd)
-		return &fs.PathError{Op: "mount", Path: path, Err: err}
-	}
-	server, err := fuse.NewServer(&file{RawFileSystem: fuse.NewDefaultRawFileSystem(), device: d}, "/dev/fd/"+strconv.Itoa(fd), &fuse.MountOptions{
-		MaxWrite: maxRequest, MaxBackground: maxRequests, ExtraCapabilities: fuse.CAP_ASYNC_DIO, DisableXAttrs: true, DisableSplice: true,
-		Logger: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
-	})
-	if err != nil {
-		return errors.Join(fmt.Errorf("serve %s: %w", path, err), Unmount(path))
-	}
+
 	go server.Serve()
 	return nil
 }
 
+// mountFUSE creates a regular file at path and mounts a FUSE file system on it. It returns the
+// descriptor on which the kernel sends the requests.
+func mountFUSE(path string) (int, error) {
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
+		return 0, err
+	}
+
+	fd, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return 0, fmt.Errorf("open /dev/fuse: %w", err)
+	}
+
+	const flags = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC | unix.MS_NOATIME
+	options := fmt.Sprintf("fd=%d,rootmode=%o,user_id=0,group_id=0,allow_other,max_read=%d",
+		fd, unix.S_IFREG, maxRequest)
+	if err := unix.Mount("skein-mirror", path, "fuse", flags, options); err != nil {
+		unix.Close(fd)
+		return 0, &fs.PathError{Op: "mount", Path: path, Err: err}
+	}
+	return fd, nil
+}
+
 // A file is a FUSE file system whose root is a regular file.
 type file struct {
-	fuse.RawFileSystem
+	fuse.RawFileSystem // answers the requests that file does not implement
+
 	device Device
 }
 
@@ -73,7 +98,14 @@ func status(err error) fuse.Status {
 
 func (f *file) GetAttr(_ <-chan struct{}, _ *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	size := uint64(f.device.Size())
-	out.Attr = fuse.Attr{Ino: fuse.FUSE_ROOT_ID, Size: size, Blocks: size / 512, Mode: unix.S_IFREG | 0o600, Nlink: 1, Blksize: blockSize}
+	out.Attr = fuse.Attr{
+		Ino:     fuse.FUSE_ROOT_ID,
+		Size:    size,
+		Blocks:  size / sectorSize,
+		Mode:    unix.S_IFREG | 0o600,
+		Nlink:   1,
+		Blksize: blockSize,
+	}
 	return fuse.OK
 }
 
@@ -88,7 +120,9 @@ func (f *file) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadRe
 	if off >= size {
 		return fuse.ReadResultData(nil), fuse.OK
 	}
-	n, err := f.device.ReadAt(buf[:min(int64(in.Size), int64(len(buf)), size-off)], off)
+
+	length := min(int64(in.Size), int64(len(buf)), size-off)
+	n, err := f.device.ReadAt(buf[:length], off)
 	return fuse.ReadResultData(buf[:n]), status(err)
 }
 
@@ -97,14 +131,19 @@ func (f *file) Write(_ <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, 
 	return uint32(n), status(err)
 }
 
-func (f *file) Fsync(<-chan struct{}, *fuse.FsyncIn) fuse.Status { return status(f.device.Flush()) }
+func (f *file) Fsync(<-chan struct{}, *fuse.FsyncIn) fuse.Status {
+	err := f.device.Flush()
+	return status(err)
+}
 
 // Fallocate receives the loop device's requests to discard and to write zeros.
 func (f *file) Fallocate(_ <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
 	if in.Mode&(unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_ZERO_RANGE) == 0 {
 		return fuse.OK // all space is reserved
 	}
-	return status(f.device.Zero(int64(in.Offset), int64(in.Length)))
+
+	err := f.device.Zero(int64(in.Offset), int64(in.Length))
+	return status(err)
 }
 
 func (f *file) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {

@@ -10,6 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+const (
+	loopControl = "/dev/loop-control"
+	// sectorSize is the logical block size of a loop device, and the unit of a file's block count.
+	sectorSize = 512
+	// maxAttachAttempts limits the retries when another process takes a free device first.
+	maxAttachAttempts = 100
+)
+
 // ErrBusy means that an exported file is still attached to a loop device, or locked by a user.
 var ErrBusy = errors.New("the device is in use")
 
@@ -24,39 +32,56 @@ func Attach(path string) (Loop, error) {
 		return Loop{}, err
 	}
 	defer file.Close()
-	if err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
+
+	err = unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	if errors.Is(err, unix.EWOULDBLOCK) {
 		return Loop{}, ErrBusy
-	} else if err != nil {
+	}
+	if err != nil {
 		return Loop{}, &fs.PathError{Op: "lock", Path: path, Err: err}
 	}
+
 	if _, err := file.Stat(); err != nil { // makes the kernel read the size
 		return Loop{}, err
 	}
-	control, err := unix.Open("/dev/loop-control", unix.O_RDWR|unix.O_CLOEXEC, 0)
+	return attachFreeLoop(file)
+}
+
+// attachFreeLoop finds an unused loop device and attaches it to file.
+func attachFreeLoop(file *os.File) (Loop, error) {
+	control, err := unix.Open(loopControl, unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return Loop{}, fmt.Errorf("open /dev/loop-control: %w", err)
+		return Loop{}, fmt.Errorf("open %s: %w", loopControl, err)
 	}
 	defer unix.Close(control)
-	config := unix.LoopConfig{Fd: uint32(file.Fd()), Size: 512, Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR | unix.LO_FLAGS_DIRECT_IO}}
-	for range 100 { // another process may take the free device first
+
+	config := unix.LoopConfig{
+		Fd:   uint32(file.Fd()),
+		Size: sectorSize,
+		Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR | unix.LO_FLAGS_DIRECT_IO},
+	}
+	for range maxAttachAttempts {
 		number, err := unix.IoctlRetInt(control, unix.LOOP_CTL_GET_FREE)
 		if err != nil {
 			return Loop{}, fmt.Errorf("find a free loop device: %w", err)
 		}
-		loop, err := os.OpenFile("/dev/loop"+strconv.Itoa(number), os.O_RDWR, 0)
+
+		device, err := os.OpenFile("/dev/loop"+strconv.Itoa(number), os.O_RDWR, 0)
 		if errors.Is(err, unix.ENXIO) { // it is being detached
 			continue
 		}
 		if err != nil {
 			return Loop{}, err
 		}
-		if err = unix.IoctlLoopConfigure(int(loop.Fd()), &config); err == nil {
-			return Loop{loop}, nil
+
+		err = unix.IoctlLoopConfigure(int(device.Fd()), &config)
+		if err == nil {
+			return Loop{File: device}, nil
 		}
 
-		loop.Close()
+		device.Close()
 		if !errors.Is(err, unix.EBUSY) {
-			return Loop{}, fmt.Errorf("configure %s: %w", loop.Name(), err)
+			return Loop{}, fmt.Errorf("configure %s: %w", device.Name(), err)
 		}
 	}
 	return Loop{}, errors.New("no loop device is free")
@@ -64,24 +89,41 @@ func Attach(path string) (Loop, error) {
 
 // Supported returns an error that says what this host lacks for mirrored volumes.
 func Supported() error {
-	for _, driver := range [][2]string{{"fuse", "/dev/fuse"}, {"loop", "/dev/loop-control"}} {
-		fd, err := unix.Open(driver[1], unix.O_RDWR|unix.O_CLOEXEC, 0) // loads the module
-		if err != nil {
-			return fmt.Errorf(`mirrored volumes need the kernel module %s: open %s: %w; run "modprobe %[1]s" on the node`, driver[0], driver[1], err)
-		}
-		unix.Close(fd)
+	if err := checkModule("fuse", "/dev/fuse"); err != nil {
+		return err
 	}
+	if err := checkModule("loop", loopControl); err != nil {
+		return err
+	}
+
 	_, err := findTool("mke2fs")
 	return err
 }
 
+// checkModule opens the device of a kernel module, which also loads the module.
+func checkModule(module, device string) error {
+	fd, err := unix.Open(device, unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return fmt.Errorf(
+			`mirrored volumes need the kernel module %s: open %s: %w; run "modprobe %[1]s" on the node`,
+			module, device, err)
+	}
+
+	unix.Close(fd)
+	return nil
+}
+
 // Unmount detaches the mount at path, if there is one, and removes the mount point.
 func Unmount(path string) error {
-	if err := unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
+	err := unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
+	notMounted := errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT)
+	if err != nil && !notMounted {
 		return &fs.PathError{Op: "unmount", Path: path, Err: err}
 	}
-	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
-		return err
+
+	err = os.Remove(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
 	}
-	return nil
+	return err
 }
