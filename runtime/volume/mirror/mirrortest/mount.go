@@ -1,0 +1,226 @@
+package mirrortest
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"io/fs"
+	"syscall"
+	"time"
+
+	"github.com/skein-dev/skein/runtime/volume/mirror"
+)
+
+var (
+	errStopped = errors.New("the process has stopped")
+	errDamaged = errors.New("the file was deleted or truncated")
+)
+
+// A cost is the duration of an operation, in tenths of the disk's latency.
+type cost int
+
+const (
+	accessCost cost = 1
+	syncCost   cost = 10
+)
+
+// A mount is a Disk as one process sees it.
+type mount struct {
+	disk    *Disk
+	process int
+}
+
+// isRunning reports whether the process has not stopped. The caller holds the disk's mutex.
+func (m mount) isRunning() bool { return m.disk.process == m.process }
+
+// do waits for the duration of an operation, and then calls op with the disk's mutex held.
+func (m mount) do(c cost, op func(d *Disk) error) error {
+	d := m.disk
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	delay := d.latency * time.Duration(c) / time.Duration(syncCost)
+	if delay > 0 && m.isRunning() {
+		d.mu.Unlock()
+		time.Sleep(delay)
+		d.mu.Lock()
+	}
+
+	for d.hung && m.isRunning() {
+		d.resumed.Wait()
+	}
+
+	if !m.isRunning() {
+		return errStopped
+	}
+	return op(d)
+}
+
+func (m mount) ReadFile(name string) ([]byte, error) {
+	m.disk.mu.Lock()
+	defer m.disk.mu.Unlock()
+
+	data, ok := m.disk.small[name]
+	if !ok {
+		return nil, fs.ErrNotExist
+	}
+	return bytes.Clone(data), nil
+}
+
+func (m mount) WriteFile(name string, data []byte) error {
+	return m.do(syncCost, func(d *Disk) error {
+		if d.full && d.small[name] == nil {
+			return syscall.ENOSPC
+		}
+		d.small[name] = bytes.Clone(data)
+		return nil
+	})
+}
+
+func (m mount) Open(name string) (mirror.File, error) {
+	f := &file{mount: m, name: name}
+	err := m.do(syncCost, func(d *Disk) error {
+		if d.files[name] == nil {
+			d.files[name] = newInode()
+		}
+
+		f.inode = d.files[name]
+		f.size = f.inode.size
+		f.inode.sync()
+		return nil
+	})
+	return f, err
+}
+
+// A file is an open file. Its fields are guarded by the disk's mutex.
+type file struct {
+	mount  mount
+	name   string
+	inode  *inode
+	size   int64 // as of Open or Reserve
+	closed bool
+}
+
+// isIntact reports whether the file has been neither deleted nor truncated since it was opened.
+func (f *file) isIntact() bool {
+	return f.mount.disk.files[f.name] == f.inode && f.inode.size >= f.size
+}
+
+// modify is like mount.do, but fails if the file is closed or damaged.
+func (f *file) modify(c cost, op func(d *Disk) error) error {
+	return f.mount.do(c, func(d *Disk) error {
+		if f.closed {
+			return fs.ErrClosed
+		}
+		if !f.isIntact() {
+			return errDamaged
+		}
+		return op(d)
+	})
+}
+
+func (f *file) ReadAt(p []byte, off int64) (int, error) {
+	n := 0
+	err := f.mount.do(accessCost, func(*Disk) error {
+		for n < len(p) && off < f.inode.size {
+			index := off / SectorSize
+			data := content(f.inode.sector(index))[off%SectorSize:]
+			length := min(int64(len(data)), f.inode.size-off)
+			n += copy(p[n:], data[:length])
+			off = (index + 1) * SectorSize
+		}
+
+		if n < len(p) {
+			return io.EOF
+		}
+		return nil
+	})
+	return n, err
+}
+
+func (f *file) WriteAt(p []byte, off int64) (int, error) {
+	err := f.modify(accessCost, func(*Disk) error {
+		f.inode.write(p, off, int64(len(p)))
+		f.inode.size = max(f.inode.size, off+int64(len(p)))
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+func (f *file) Zero(off, n int64) error {
+	return f.modify(accessCost, func(*Disk) error {
+		f.inode.write(nil, off, n)
+		return nil
+	})
+}
+
+func (f *file) Sync() error {
+	return f.modify(syncCost, func(d *Disk) error {
+		if d.failSync && len(f.inode.pending) > 0 {
+			d.failSync = false
+			d.lose(f.inode)
+			return syscall.EIO
+		}
+
+		f.inode.sync()
+		return nil
+	})
+}
+
+func (f *file) Reserve(size int64) error {
+	return f.modify(accessCost, func(d *Disk) error {
+		if d.full && size > f.inode.size {
+			return syscall.ENOSPC
+		}
+
+		f.inode.size = max(f.inode.size, size)
+		f.size = max(f.size, size)
+		return nil
+	})
+}
+
+func (f *file) Size() int64 {
+	f.mount.disk.mu.Lock()
+	defer f.mount.disk.mu.Unlock()
+
+	return f.size
+}
+
+// nearbySectors is how many sectors NextData tries before it searches all sectors of the file.
+const nearbySectors = 4
+
+func (f *file) NextData(off int64) int64 {
+	f.mount.disk.mu.Lock()
+	defer f.mount.disk.mu.Unlock()
+
+	if !f.isIntact() {
+		return off
+	}
+
+	first := off / SectorSize
+	for index := first; index < first+nearbySectors; index++ {
+		if f.inode.sector(index) != nil {
+			return max(off, index*SectorSize)
+		}
+	}
+
+	next := max(off, f.size)
+	for _, sectors := range []map[int64]sector{f.inode.durable, f.inode.pending} {
+		for index := range sectors {
+			start := index * SectorSize
+			isCloser := off < start && start < next
+			if isCloser && f.inode.sector(index) != nil {
+				next = start
+			}
+		}
+	}
+	return next
+}
+
+func (f *file) Close() error {
+	f.mount.disk.change(func() { f.closed = true })
+	return nil
+}
