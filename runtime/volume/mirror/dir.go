@@ -1,0 +1,302 @@
+package mirror
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/internal/atomicfile"
+)
+
+// Dir is the Disk in a directory.
+type Dir string
+
+func (d Dir) path(name string) string { return filepath.Join(string(d), name) }
+
+// ReadFile reads the file until two results are equal. WriteFile reuses the previous version, so a
+// slow reader can see a mixture.
+func (d Dir) ReadFile(name string) ([]byte, error) {
+	var previous []byte
+	for {
+		data, err := os.ReadFile(d.path(name))
+		if err != nil || bytes.Equal(data, previous) {
+			return data, err
+		}
+		previous = data
+	}
+}
+
+// WriteFile overwrites the previous version and exchanges the two, which needs no free space.
+func (d Dir) WriteFile(name string, data []byte) error {
+	path := d.path(name)
+	spare := path + ".spare"
+	if err := overwrite(spare, data); err != nil {
+		return err
+	}
+
+	err := unix.Renameat2(unix.AT_FDCWD, spare, unix.AT_FDCWD, path, unix.RENAME_EXCHANGE)
+	if err != nil {
+		// The exchange fails for the first version, and on some file systems.
+		if err := os.Rename(spare, path); err != nil {
+			return err
+		}
+	}
+
+	return atomicfile.SyncDir(string(d))
+}
+
+// overwrite replaces the content of a file durably. It truncates the file only after the write, so
+// that the file keeps its blocks.
+func overwrite(path string, data []byte) error {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+
+	_, writeErr := file.Write(data)
+	truncateErr := file.Truncate(int64(len(data)))
+	syncErr := file.Sync()
+	closeErr := file.Close()
+	return errors.Join(writeErr, truncateErr, syncErr, closeErr)
+}
+
+// Open also creates the directory if necessary.
+func (d Dir) Open(name string) (File, error) {
+	dir := string(d)
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return nil, err
+	}
+
+	file, err := os.OpenFile(d.path(name), os.O_RDWR|os.O_CREATE|unix.O_NOATIME, 0o600)
+	if err != nil {
+		return nil, err
+	}
+
+	info, statErr := file.Stat()
+	syncErr := file.Sync()
+	dirErr := atomicfile.SyncDir(dir)
+	parentErr := atomicfile.SyncDir(filepath.Dir(dir))
+	if err := errors.Join(statErr, syncErr, dirErr, parentErr); err != nil {
+		closeErr := file.Close()
+		return nil, errors.Join(err, closeErr)
+	}
+
+	f := &osFile{file: file}
+	f.size.Store(info.Size())
+	f.dropCache() // after a failed sync, the cache can hold data that the disk lacks
+	return f, nil
+}
+
+const (
+	// maxCached limits how much of an image stays in the page cache. The volume's own file system
+	// caches the same data.
+	maxCached = 64 << 20
+	// largeWrite is the size from which a write is sent to the disk without waiting for a sync.
+	largeWrite = 128 << 10
+)
+
+// An osFile is a File in a Dir.
+type osFile struct {
+	file     *os.File
+	size     atomic.Int64 // as of Open or Reserve
+	accessed atomic.Int64 // bytes read or written since the cache was dropped
+}
+
+func (f *osFile) Close() error { return f.file.Close() }
+
+func (f *osFile) Size() int64 { return f.size.Load() }
+
+func (f *osFile) ReadAt(p []byte, off int64) (int, error) {
+	defer f.countAccess(len(p))
+	return f.file.ReadAt(p, off)
+}
+
+func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
+	// A write would extend a truncated file, whose holes would then read as zeros.
+	if err := f.checkIntact(); err != nil {
+		return 0, err
+	}
+
+	defer f.countAccess(len(p))
+	n, err := f.file.WriteAt(p, off)
+	if err != nil {
+		return n, err
+	}
+
+	if n >= largeWrite {
+		err = f.control("start writeback", func(fd int) error {
+			return unix.SyncFileRange(fd, off, int64(n), unix.SYNC_FILE_RANGE_WRITE)
+		})
+	}
+	return n, err
+}
+
+func (f *osFile) Sync() error {
+	if err := f.control("sync", unix.Fdatasync); err != nil {
+		return err
+	}
+	return f.checkIntact()
+}
+
+func (f *osFile) Reserve(size int64) error {
+	if err := f.checkIntact(); err != nil {
+		return err
+	}
+
+	err := f.control("reserve space for", func(fd int) error { return f.allocate(fd, size) })
+	if err != nil {
+		return err
+	}
+
+	f.size.Store(max(size, f.Size()))
+	return nil
+}
+
+// allocate allocates the first size bytes of the file. If the file system cannot allocate in
+// advance, it only extends the file.
+func (f *osFile) allocate(fd int, size int64) error {
+	// A failed allocation would leave the disk full until it is undone.
+	var st unix.Statfs_t
+	if err := unix.Fstatfs(fd, &st); err == nil {
+		needed := size - f.Size()
+		available := int64(st.Bavail) * st.Bsize
+		if needed > available {
+			return unix.ENOSPC
+		}
+	}
+
+	err := unix.Fallocate(fd, 0, 0, size)
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		return unix.Ftruncate(fd, max(size, f.Size()))
+	}
+	if err != nil {
+		_ = unix.Ftruncate(fd, f.Size()) // frees what was allocated
+	}
+	return err
+}
+
+func (f *osFile) Zero(off, n int64) error {
+	err := f.control("zero", func(fd int) error { return zeroRange(fd, off, n) })
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		return f.writeZeros(off, n)
+	}
+	return err
+}
+
+// zeroRange zeroes a range without writing data. It returns EOPNOTSUPP if the file system cannot.
+func zeroRange(fd int, off, n int64) error {
+	err := unix.Fallocate(fd, unix.FALLOC_FL_ZERO_RANGE|unix.FALLOC_FL_KEEP_SIZE, off, n)
+	if !errors.Is(err, unix.EOPNOTSUPP) {
+		return err
+	}
+
+	err = unix.Fallocate(fd, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, off, n)
+	if err != nil {
+		return err
+	}
+
+	// The hole has released its space. Reserve it again, if the file system can.
+	err = unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, off, n)
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		return nil
+	}
+	return err
+}
+
+func (f *osFile) writeZeros(off, n int64) error {
+	end := off + n
+	for ; off < end; off += blockSize {
+		length := min(blockSize, end-off)
+		if _, err := f.WriteAt(zeros[:length], off); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *osFile) NextData(off int64) int64 {
+	var next int64
+	err := f.control("seek", func(fd int) error {
+		var err error
+		next, err = unix.Seek(fd, off, unix.SEEK_DATA)
+		return err
+	})
+	if err == nil {
+		return next
+	}
+
+	// ENXIO means that no data follows. The lost data of a truncated file must not pass for zeros.
+	if errors.Is(err, unix.ENXIO) && f.checkIntact() == nil {
+		return max(off, f.Size())
+	}
+	return off
+}
+
+// checkIntact returns an error if the file was deleted or truncated. I/O on such a file succeeds.
+func (f *osFile) checkIntact() error {
+	// Read the expected size first: a concurrent Reserve raises it after it has extended the file.
+	size := f.Size()
+
+	var st unix.Stat_t
+	err := f.control("stat", func(fd int) error { return unix.Fstat(fd, &st) })
+	if err != nil {
+		return err
+	}
+
+	if st.Nlink == 0 || st.Size < size {
+		return fmt.Errorf("%s was deleted or truncated", f.file.Name())
+	}
+	return nil
+}
+
+// countAccess drops the cache in the background after every maxCached bytes.
+func (f *osFile) countAccess(n int) {
+	accessed := f.accessed.Add(int64(n))
+	if accessed < maxCached {
+		return
+	}
+
+	// Concurrent callers can all exceed the limit. Only the first to reset the counter drops.
+	accessed = f.accessed.Swap(0)
+	if accessed >= maxCached {
+		go f.dropCache()
+	}
+}
+
+func (f *osFile) dropCache() {
+	// This is only advice, so an error does not matter.
+	_ = f.control("fadvise", func(fd int) error {
+		return unix.Fadvise(fd, 0, 0, unix.FADV_DONTNEED)
+	})
+}
+
+// control passes the file's descriptor to call, and repeats the call if a signal interrupts it.
+// Errors name the operation op.
+func (f *osFile) control(op string, call func(fd int) error) error {
+	raw, err := f.file.SyscallConn()
+	if err != nil {
+		return err
+	}
+
+	var callErr error
+	err = raw.Control(func(fd uintptr) {
+		callErr = call(int(fd))
+		for errors.Is(callErr, unix.EINTR) {
+			callErr = call(int(fd))
+		}
+	})
+	if err != nil {
+		return err
+	}
+
+	if callErr != nil {
+		return &fs.PathError{Op: op, Path: f.file.Name(), Err: callErr}
+	}
+	return nil
+}
