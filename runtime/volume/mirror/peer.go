@@ -158,7 +158,7 @@ func (m *peer) renewLease(ctx context.Context) error {
 		m.stream.probe() // the mirror may have restarted, which an idle connection does not reveal
 	}
 	m.mu.Unlock()
-	for r := (frameReader{Reader: conn}); ; {
+	for r := (frameReader{src: conn}); ; {
 		m.mu.Lock()
 		sent := m.copy.cfg.Now()
 		if !m.silent {

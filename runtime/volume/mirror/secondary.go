@@ -42,7 +42,7 @@ func (s *secondary) grantLeases(conn net.Conn) error {
 	if err := writeMessage(conn, opWelcome, welcome{}); err != nil {
 		return err
 	}
-	for r := (frameReader{Reader: conn}); ; {
+	for r := (frameReader{src: conn}); ; {
 		_ = conn.SetReadDeadline(time.Now().Add(stallTimeout)) // if this fails, so does the read
 		f, err := r.next()
 		if err != nil {
@@ -84,7 +84,7 @@ func (s *secondary) receive(conn net.Conn, h Hello) error {
 		return err
 	}
 	in := receiver{secondary: s, size: h.Size}
-	for r := (frameReader{Reader: bufio.NewReaderSize(conn, 32<<10)}); ctx.Err() == nil; {
+	for r := (frameReader{src: bufio.NewReaderSize(conn, 32<<10)}); ctx.Err() == nil; {
 		f, err := r.next()
 		if err != nil {
 			return err

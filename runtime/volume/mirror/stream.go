@@ -145,7 +145,7 @@ func isTimeout(err error) bool {
 
 // readReplies reads the mirror's frames until the stream ends.
 func (s *stream) readReplies() error {
-	for r := (frameReader{Reader: bufio.NewReader(s.conn)}); ; {
+	for r := (frameReader{src: bufio.NewReader(s.conn)}); ; {
 		f, err := r.next()
 		if err == nil {
 			err = s.handle(f)

@@ -2,7 +2,6 @@ package mirror
 
 import (
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,11 +10,13 @@ import (
 	"time"
 )
 
-// version is the version of the protocol. New fields in a Hello or a welcome need no new version.
-const version = 1
+var errProtocol = errors.New("protocol error")
 
-// An op is the type of a frame. The comments give the meaning of its fields.
+// An op is the type of a frame. The comments give the meaning of the frame's fields.
 type op byte
+
+// opNone is never sent. A frame with this op stands for no frame.
+const opNone op = 0
 
 // From the primary to a mirror.
 const (
@@ -25,7 +26,7 @@ const (
 	opFlush                // a: sequence number
 	opSum                  // a: region
 	opPing                 // on a lease connection, this requests a lease
-	opSettle               // a: checkpoint; b: a stage; data: the bitmap of the regions that stay dirty
+	opSettle               // a: checkpoint; b: stage; data: the regions that stay dirty
 )
 
 // From a mirror to the primary.
@@ -37,6 +38,9 @@ const (
 	opProgress                // sent during a long run of writes
 )
 
+// isRequest reports whether a mirror answers each such frame of a stream.
+func (o op) isRequest() bool { return o == opFlush || o == opSum || o == opPing }
+
 // The stages of opSettle.
 const (
 	stageResyncing = iota
@@ -44,67 +48,82 @@ const (
 	stageScrubbed  // like stageSynced, and all data has been compared
 )
 
-// A frame is one message: the op, a, b and the length of the data in big-endian order, and the data.
+// A frame is one message. On the wire, it is a header followed by the data.
 type frame struct {
-	op   op
+	op op
+	// The meaning of a and b depends on op. Use the constructors and accessors below.
 	a, b uint64
 	data []byte
 }
 
+// The layout of a frame's header. Numbers are big-endian.
 const (
-	headerSize = 1 + 8 + 8 + 4
-	maxData    = 2 << 20 // enough for the bitmaps of the largest volume
+	headerOp     = 0            // 1 byte
+	headerA      = headerOp + 1 // 8 bytes
+	headerB      = headerA + 8  // 8 bytes
+	headerLength = headerB + 8  // 4 bytes: the length of the data
+	headerSize   = headerLength + 4
 )
 
-var errProtocol = errors.New("protocol error")
+// maxData limits the data of a frame. It is enough for the bitmaps of the largest volume.
+const maxData = 2 << 20
 
-func (f frame) append(to []byte) []byte {
-	to = binary.BigEndian.AppendUint64(append(to, byte(f.op)), f.a)
-	to = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(to, f.b), uint32(len(f.data)))
-	return append(to, f.data...)
+func flushFrame(sequence uint64) frame { return frame{op: opFlush, a: sequence} }
+
+func flushedFrame(sequence uint64) frame { return frame{op: opFlushed, a: sequence} }
+
+func sumFrame(region int) frame { return frame{op: opSum, a: uint64(region)} }
+
+func settleFrame(checkpoint, stage uint64, keep bitmap) frame {
+	return frame{op: opSettle, a: checkpoint, b: stage, data: keep}
 }
 
-func (c change) frame() frame {
-	if c.data == nil {
-		return frame{op: opZero, a: uint64(c.off), b: uint64(c.n)}
+// sequence returns the sequence number of an opFlush or opFlushed.
+func (f frame) sequence() uint64 { return f.a }
+
+// region returns the region of an opSum.
+func (f frame) region() uint64 { return f.a }
+
+// checkpoint returns the checkpoint number of an opSettle.
+func (f frame) checkpoint() uint64 { return f.a }
+
+// stage returns the stage of an opSettle.
+func (f frame) stage() uint64 { return f.b }
+
+// frame returns the opWrite or opZero for a change.
+func (chg change) frame() frame {
+	if chg.data == nil {
+		return frame{op: opZero, a: uint64(chg.off), b: uint64(chg.n)}
 	}
-	return frame{op: opWrite, a: uint64(c.off), data: c.data}
+	return frame{op: opWrite, a: uint64(chg.off), data: chg.data}
 }
 
 // change returns the change in an opWrite or opZero for a volume of the given size.
 func (f frame) change(size int64) (change, error) {
+	off := f.a
 	n := f.b
 	var data []byte
 	if f.op == opWrite {
 		n = uint64(len(f.data))
 		data = f.data
 	}
-	if n == 0 || f.a > uint64(size) || n > uint64(size)-f.a {
-		return change{}, fmt.Errorf("%w: %d bytes at offset %d are outside the volume", errProtocol, n, f.a)
+
+	// off+n could overflow.
+	fits := off <= uint64(size) && n <= uint64(size)-off
+	if n == 0 || !fits {
+		return change{}, fmt.Errorf("%w: %d bytes at offset %d are outside the volume",
+			errProtocol, n, off)
 	}
-	return change{int64(f.a), int64(n), data}, nil
+	return change{off: int64(off), n: int64(n), data: data}, nil
 }
 
-// A frameReader reads frames. The data of a frame is valid until the next one is read.
-type frameReader struct {
-	io.Reader
-	header [headerSize]byte
-	buf    []byte
-}
-
-func (r *frameReader) next() (frame, error) {
-	if _, err := io.ReadFull(r, r.header[:]); err != nil {
-		return frame{}, err
-	}
-	f := frame{op: op(r.header[0]), a: binary.BigEndian.Uint64(r.header[1:]), b: binary.BigEndian.Uint64(r.header[9:])}
-	n := binary.BigEndian.Uint32(r.header[17:])
-	if n > maxData {
-		return f, fmt.Errorf("%w: a frame of %d bytes", errProtocol, n)
-	}
-	r.buf = slices.Grow(r.buf[:0], int(n))
-	f.data = r.buf[:n]
-	_, err := io.ReadFull(r, f.data)
-	return f, err
+// append appends the encoded frame to buf.
+func (f frame) append(buf []byte) []byte {
+	buf = append(buf, byte(f.op))
+	buf = binary.BigEndian.AppendUint64(buf, f.a)
+	buf = binary.BigEndian.AppendUint64(buf, f.b)
+	buf = binary.BigEndian.AppendUint32(buf, uint32(len(f.data)))
+	return append(buf, f.data...)
 }
 
 // writeFrame sends one frame.
@@ -114,65 +133,30 @@ func writeFrame(conn net.Conn, f frame) error {
 	return err
 }
 
-// A Hello starts a connection. It names everything that both ends must agree on, because addresses
-// and node names are reused.
-type Hello struct {
-	Version    int    `json:"version"`
-	Volume     string `json:"volume"`
-	Generation uint64 `json:"generation"`
-	Epoch      uint64 `json:"epoch"`
-	From       string `json:"from"` // image ID
-	To         string `json:"to"`   // image ID
-	Size       int64  `json:"size"`
-	Checkpoint uint64 `json:"checkpoint"`
-	// Lease is true for the connection that renews the lease. It is separate, so that renewals
-	// never wait behind data.
-	Lease bool `json:"lease,omitempty"`
+// A frameReader reads frames. The data of a frame is valid until the next one is read.
+type frameReader struct {
+	src    io.Reader
+	header [headerSize]byte
+	buf    []byte
 }
 
-// A welcome answers a Hello.
-type welcome struct {
-	Refusal string `json:"refusal,omitempty"`
-	// Deposed is true if the refusal is due to a later epoch.
-	Deposed bool `json:"deposed,omitempty"`
-
-	Blank      bool          `json:"blank,omitempty"`
-	Checkpoint uint64        `json:"checkpoint,omitempty"`
-	SinceScrub time.Duration `json:"sinceScrub,omitempty"`
-	Dirty      bitmap        `json:"dirty,omitempty"`
-	Allocated  bitmap        `json:"allocated,omitempty"`
-}
-
-// ReadHello reads the first message of a connection that another node has opened.
-func ReadHello(conn net.Conn) (h Hello, err error) {
-	err = readMessage(conn, opHello, &h)
-	return h, err
-}
-
-// Refuse answers a Hello for which there is no Copy.
-func Refuse(conn net.Conn, reason string) error {
-	return writeMessage(conn, opWelcome, welcome{Refusal: reason})
-}
-
-func writeMessage(conn net.Conn, kind op, message any) error {
-	body, err := json.Marshal(message)
-	if err != nil {
-		return err
+func (r *frameReader) next() (frame, error) {
+	if _, err := io.ReadFull(r.src, r.header[:]); err != nil {
+		return frame{}, err
 	}
-	return writeFrame(conn, frame{op: kind, data: body})
-}
 
-func readMessage(conn net.Conn, kind op, message any) error {
-	_ = conn.SetReadDeadline(time.Now().Add(handshakeTimeout)) // if this fails, so does the read
-	f, err := (&frameReader{Reader: conn}).next()
-	if err != nil {
-		return err
+	f := frame{
+		op: op(r.header[headerOp]),
+		a:  binary.BigEndian.Uint64(r.header[headerA:]),
+		b:  binary.BigEndian.Uint64(r.header[headerB:]),
 	}
-	if f.op != kind {
-		return fmt.Errorf("%w: the connection starts with a frame of type %d", errProtocol, f.op)
+	length := binary.BigEndian.Uint32(r.header[headerLength:])
+	if length > maxData {
+		return f, fmt.Errorf("%w: a frame of %d bytes", errProtocol, length)
 	}
-	if err := json.Unmarshal(f.data, message); err != nil {
-		return fmt.Errorf("%w: %w", errProtocol, err)
-	}
-	return conn.SetReadDeadline(time.Time{})
+
+	r.buf = slices.Grow(r.buf[:0], int(length))
+	f.data = r.buf[:length]
+	_, err := io.ReadFull(r.src, f.data)
+	return f, err
 }

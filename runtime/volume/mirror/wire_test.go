@@ -11,7 +11,7 @@ func FuzzFrameReader(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, input []byte) {
 		var encoded []byte
-		for r := (frameReader{Reader: bytes.NewReader(input)}); ; {
+		for r := (frameReader{src: bytes.NewReader(input)}); ; {
 			next, err := r.next()
 			if cap(r.buf) > 2*maxData {
 				t.Fatalf("the reader allocated %d bytes", cap(r.buf))
