@@ -10,32 +10,64 @@ import (
 // and of the protocol.
 const regionSize = 4 << 20
 
-// A bitmap has one bit for each region of a volume.
+// regionsPerByte is the number of regions that one byte of a bitmap covers.
+const regionsPerByte = 8
+
+// A bitmap has one bit for each region of a volume, least significant bit first.
 type bitmap []byte
 
+// regions returns the number of regions in a volume of size bytes. The last may be incomplete.
 func regions(size int64) int { return int((size + regionSize - 1) / regionSize) }
 
-func newBitmap(size int64) bitmap { return make(bitmap, (regions(size)+7)/8) }
+// regionStart returns the offset of a region's first byte.
+func regionStart(region int) int64 { return int64(region) * regionSize }
 
-func fullBitmap(size int64) bitmap { return bytes.Repeat([]byte{0xff}, (regions(size)+7)/8) }
+// bitmapLen returns the length of the bitmap for a volume of size bytes.
+func bitmapLen(size int64) int { return (regions(size) + regionsPerByte - 1) / regionsPerByte }
+
+func newBitmap(size int64) bitmap { return make(bitmap, bitmapLen(size)) }
+
+// fullBitmap returns a bitmap with all bits set, including any beyond the end of the volume.
+func fullBitmap(size int64) bitmap { return bytes.Repeat([]byte{0xff}, bitmapLen(size)) }
 
 // span returns the first and the last region of a range of bytes.
 func span(off, n int64) (first, last int) {
 	return int(off / regionSize), int((off + n - 1) / regionSize)
 }
 
-func (b bitmap) has(region int) bool { return b[region/8]&(1<<(region%8)) != 0 }
-func (b bitmap) set(region int)      { b[region/8] |= 1 << (region % 8) }
-func (b bitmap) unset(region int)    { b[region/8] &^= 1 << (region % 8) }
+// byteOf returns the index of the byte that holds a region's bit.
+func byteOf(region int) int { return region / regionsPerByte }
+
+// maskOf returns a region's bit within its byte.
+func maskOf(region int) byte { return 1 << (region % regionsPerByte) }
+
+func (b bitmap) has(region int) bool { return b[byteOf(region)]&maskOf(region) != 0 }
+func (b bitmap) set(region int)      { b[byteOf(region)] |= maskOf(region) }
+func (b bitmap) unset(region int)    { b[byteOf(region)] &^= maskOf(region) }
+
+// capacity returns the number of regions that b has bits for.
+func (b bitmap) capacity() int { return len(b) * regionsPerByte }
+
+func (b bitmap) clone() bitmap { return bytes.Clone(b) }
 
 // grown returns b, extended with zeros to cover size bytes.
 func (b bitmap) grown(size int64) bitmap {
-	return append(b, make(bitmap, max(0, (regions(size)+7)/8-len(b)))...)
+	missing := max(0, bitmapLen(size)-len(b))
+	return append(b, make(bitmap, missing)...)
+}
+
+// truncated clears the bits beyond the end of a volume of size bytes, and returns b shortened to
+// that volume.
+func (b bitmap) truncated(size int64) bitmap {
+	for region := regions(size); region < b.capacity(); region++ {
+		b.unset(region)
+	}
+	return b[:bitmapLen(size)]
 }
 
 // union returns a bitmap of b's length with the bits of both.
 func (b bitmap) union(other bitmap) bitmap {
-	out := bytes.Clone(b)
+	out := b.clone()
 	for i := range min(len(b), len(other)) {
 		out[i] |= other[i]
 	}
@@ -44,14 +76,16 @@ func (b bitmap) union(other bitmap) bitmap {
 
 // intersect returns b without the bits that other lacks. Bits beyond other's length are kept.
 func (b bitmap) intersect(other bitmap) bitmap {
-	out := bytes.Clone(b)
+	out := b.clone()
 	for i := range min(len(b), len(other)) {
 		out[i] &= other[i]
 	}
 	return out
 }
 
-func (b bitmap) count() (n int) {
+// count returns the number of bits that are set.
+func (b bitmap) count() int {
+	n := 0
 	for _, v := range b {
 		n += bits.OnesCount8(v)
 	}
@@ -61,8 +95,11 @@ func (b bitmap) count() (n int) {
 // all yields the regions whose bits are set, in order.
 func (b bitmap) all() iter.Seq[int] {
 	return func(yield func(int) bool) {
-		for region := range 8 * len(b) {
-			if b.has(region) && !yield(region) {
+		for region := range b.capacity() {
+			if !b.has(region) {
+				continue
+			}
+			if !yield(region) {
 				return
 			}
 		}

@@ -22,11 +22,11 @@ var bugs = []bug{
 	{"a flush does not wait for a mirror", "device.go", "m.flushed < target && wait(m)", "!BUG && m.flushed < target && wait(m)"},
 	{"a flush does not sync the primary", "device.go", "	err := p.image.sync()\n", "	var err error\n	if !BUG {\n		err = p.image.sync()\n	}\n"},
 	{"a mirror acknowledges a flush without a sync", "secondary.go", "	case opFlush:\n		r.unreported = 0\n", "	case opFlush:\n		r.unreported = 0\n		if BUG {\n			return frame{op: opFlushed, a: f.a}, nil\n		}\n"},
-	{"a failed sync is ignored", "image.go", "	return m.check(m.syncErr)\n", "	if BUG {\n		m.syncErr = nil\n	}\n	return m.check(m.syncErr)\n"},
+	{"a failed sync is ignored", "image.go", "	return img.failOn(img.syncErr)\n", "	if BUG {\n		img.syncErr = nil\n	}\n	return img.failOn(img.syncErr)\n"},
 	{"a new primary does not wait for the lease", "primary.go", "if !sleep(p.ctx, notBefore-", "if !BUG && !sleep(p.ctx, notBefore-"},
 	{"a move ignores the leases of earlier epochs", "grants.go", "	case !r.Formatted:", "	case BUG && r.Released, !r.Formatted:"},
 	{"the Pods need only the last mirror's lease", "primary.go", "			if m.required() {\n", "			if m.required() {\n				if BUG {\n					until = Forever\n				}\n"},
-	{"a bit is not durable before the write", "image.go", "		if err := m.storeRange(first/8, last/8+1); err != nil {", "		if BUG {\n			_, _ = m.bits.WriteAt(m.dirty, 0)\n		} else if err := m.storeRange(first/8, last/8+1); err != nil {"},
+	{"a bit is not durable before the write", "image.go", "	return img.saveBitmapBytes(byteOf(first), ", "	if BUG {\n		_, _ = img.bits.WriteAt(img.dirty, 0)\n		return nil\n	}\n	return img.saveBitmapBytes(byteOf(first), "},
 	{"the bitmap is cleared without a flush", "checkpoint.go", "	if p.flush(func", "	if !BUG && p.flush(func"},
 	{"the bitmap is cleared while a member is absent", "checkpoint.go", "		if !m.hasSynced() {\n", "		if !m.hasSynced() {\n			if BUG {\n				continue\n			}\n"},
 	{"a resync ignores the mirror's bitmap", "resync.go", "	img.writing.Lock()\n	todo := ", "	if BUG {\n		w.Dirty = nil\n	}\n	img.writing.Lock()\n	todo := "},
@@ -34,7 +34,7 @@ var bugs = []bug{
 	{"a mirror accepts an old epoch", "secondary.go", "	return self == s.self && ", "	return BUG && self == s.self && r.Primary != self && r.Primary != s.record.Primary || self == s.self && "},
 	{"the device opens before the copies are reconciled", "primary.go", "	if p.flush((*peer).required) != nil {\n", "	if BUG {\n		p.change(func() { p.written = 0 })\n	}\n	if p.flush((*peer).required) != nil {\n"},
 	{"a Blank copy leads", "copy.go", "case !img.meta.Load().Blank || ", "case BUG || !img.meta.Load().Blank || "},
-	{"a truncated image is not detected", "image.go", "	case m.data.Size() < meta.Size:", "	case BUG && m.data.Size() < meta.Size:\n		return m.data.Reserve(meta.Size)\n	case m.data.Size() < meta.Size:"},
+	{"a truncated image is not detected", "image.go", "	if dataLost {\n", "	if BUG && dataLost {\n		return img.data.Reserve(meta.Size)\n	}\n	if dataLost {\n"},
 	{"a restored primary is not detected", "peer.go", "	if !w.Blank && w.Checkpoint", "	if !BUG && !w.Blank && w.Checkpoint"},
 }
 

@@ -87,7 +87,7 @@ func (p *primary) advance(streams []*stream, keep bitmap) bool {
 	p.mu.Lock()
 	current, ok := p.syncedStreams()
 	p.mu.Unlock()
-	if !ok || !slices.Equal(streams, current) || img.save(func(next *Meta) { next.Checkpoint++ }) != nil {
+	if !ok || !slices.Equal(streams, current) || img.saveMeta(func(next *Meta) { next.Checkpoint++ }) != nil {
 		return false
 	}
 	img.writing.Lock()

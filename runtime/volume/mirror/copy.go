@@ -204,7 +204,7 @@ func (c *Copy) apply(ctx context.Context, img *image, record mirrorstate.Record)
 		}
 	}
 	if record.After(img.meta.Load().Record) {
-		if err := img.save(func(next *Meta) { next.Record = record }); err != nil {
+		if err := img.saveMeta(func(next *Meta) { next.Record = record }); err != nil {
 			return err
 		}
 	}

@@ -219,7 +219,7 @@ func (p *primary) await(done func() bool) bool {
 
 // start opens the device for I/O, and then takes checkpoints.
 func (p *primary) start(epoch uint64, notBefore time.Duration) {
-	if p.image.meta.Load().Blank && p.image.save(func(next *Meta) {
+	if p.image.meta.Load().Blank && p.image.saveMeta(func(next *Meta) {
 		next.Blank = false
 		next.Scrubbed = time.Now()
 	}) != nil {
@@ -233,7 +233,7 @@ func (p *primary) start(epoch uint64, notBefore time.Duration) {
 	if p.flush((*peer).required) != nil {
 		return
 	}
-	if p.image.meta.Load().Partial && p.image.save(func(next *Meta) { next.Partial = false }) != nil {
+	if p.image.meta.Load().Partial && p.image.saveMeta(func(next *Meta) { next.Partial = false }) != nil {
 		return
 	}
 	p.change(func() { p.ready = true })

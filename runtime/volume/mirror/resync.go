@@ -153,7 +153,7 @@ func (s *stream) compare(region int) (differed int64, err error) {
 	img.writing.Unlock()
 	ours, err := img.sums(region, s.size)
 	if err != nil {
-		return 0, img.check(fmt.Errorf("read the image: %w", err))
+		return 0, img.failOn(fmt.Errorf("read the image: %w", err))
 	}
 	f, err := s.reply()
 	if err != nil {
@@ -200,8 +200,8 @@ func (s *stream) compare(region int) (differed int64, err error) {
 func (s *stream) repair(off, n int64) error {
 	m := s.peer
 	img := s.peer.primary.image
-	buf := chunks.Get().(*[chunkSize]byte)
-	defer chunks.Put(buf)
+	buf := chunkPool.Get().(*[chunkSize]byte)
+	defer chunkPool.Put(buf)
 	img.writing.Lock() // a concurrent write must not be overwritten with older data
 	defer img.writing.Unlock()
 	c := change{off: off, n: n}

@@ -159,7 +159,7 @@ func (r *receiver) write(f frame) error {
 		return err
 	}
 	if !r.synced && !r.image.meta.Load().Partial {
-		if err := r.image.save(func(next *Meta) { next.Partial = true }); err != nil {
+		if err := r.image.saveMeta(func(next *Meta) { next.Partial = true }); err != nil {
 			return err
 		}
 		r.copy.cfg.Changed()
@@ -193,7 +193,7 @@ func (r *receiver) settle(f frame) error {
 		return nil
 	}
 	defer r.copy.cfg.Changed()
-	return r.image.save(func(next *Meta) {
+	return r.image.saveMeta(func(next *Meta) {
 		if next.Blank || f.b == stageScrubbed {
 			next.Scrubbed = time.Now()
 		}

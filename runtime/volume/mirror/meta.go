@@ -1,0 +1,51 @@
+package mirror
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"time"
+
+	"github.com/skein-dev/skein/internal/mirrorstate"
+)
+
+// Meta is what a copy stores about itself.
+type Meta struct {
+	Image string `json:"image"` // ID
+	Size  int64  `json:"size"`  // bytes reserved
+	// Blank and Partial are described at [mirrorstate.Status].
+	Blank   bool `json:"blank,omitempty"`
+	Partial bool `json:"partial,omitempty"`
+	// Checkpoint increases twice whenever all members clear their bitmaps together. Members differ
+	// by at most one, unless a disk was restored from a snapshot.
+	Checkpoint uint64             `json:"checkpoint,omitempty"`
+	Scrubbed   time.Time          `json:"scrubbed,omitzero"`
+	Record     mirrorstate.Record `json:"record"`
+}
+
+// ReadMeta reads the Meta of a copy. It returns the zero value if the file is missing or damaged.
+func ReadMeta(d Disk) (Meta, error) {
+	body, err := d.ReadFile(metaFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return Meta{}, err
+	}
+
+	var meta Meta
+	if err := json.Unmarshal(body, &meta); err != nil {
+		meta = Meta{} // Unmarshal may have set some fields
+	}
+	return meta, nil
+}
+
+// writeMeta replaces the Meta of a copy durably.
+func writeMeta(d Disk, meta Meta) error {
+	body, err := json.Marshal(meta)
+	if err != nil {
+		return err
+	}
+	return d.WriteFile(metaFile, body)
+}
+
+// isRolledBack reports whether the checkpoint numbers of two members prove that the disk of the
+// first was restored from a snapshot.
+func isRolledBack(checkpoint, other uint64) bool { return other > checkpoint+1 }
