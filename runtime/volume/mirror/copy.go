@@ -9,9 +9,7 @@ package mirror
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
-	"math"
 	"net"
 	"sync"
 	"time"
@@ -21,26 +19,12 @@ import (
 )
 
 const (
-	renewInterval = 250 * time.Millisecond
-	// leaseDuration is how long a lease lasts, from the request. leaseWait is how long its grantor
-	// waits, from the grant. The difference allows for clock drift and for freezing the Pods.
-	leaseDuration = 2 * time.Second
-	leaseWait     = 2200 * time.Millisecond
-	// lostTimeout is how long a mirror may leave a lease request unanswered and stay in sync.
-	lostTimeout = time.Second
-	// stallTimeout is how long flushes wait for a mirror that answers but makes no progress, or
-	// that is still being compared after a reconnect.
-	stallTimeout     = 5 * time.Second
-	handshakeTimeout = 30 * time.Second
 	// reopenDelay is how long a copy stays closed after an I/O error. The other copies take over
 	// in that time.
 	reopenDelay = 5 * time.Second
 	// growRetry is how often a copy that lacks space tries to grow again.
 	growRetry = 30 * time.Second
 )
-
-// Forever is the end of the lease of a primary that has no mirror in sync.
-const Forever = time.Duration(math.MaxInt64 / 2)
 
 // Config holds the environment of a Copy.
 type Config struct {
@@ -69,25 +53,32 @@ type Config struct {
 type Copy struct {
 	cfg  Config
 	log  *slog.Logger
-	wake notify.Signal
+	wake notify.Signal // makes Run apply the newest record again
 
+	// mu guards the fields below. It is acquired before the mutex of the primary.
 	mu      sync.Mutex
 	offered mirrorstate.Record // the newest record; it takes effect once it is stored
 	image   *image             // nil while the copy is closed
 	failure error              // why the copy is closed
 	noSpace error              // why the copy is smaller than the volume
-	// At most one of the roles is set. roleChanged is closed and replaced when they change.
-	primary     *primary
-	secondary   *secondary
-	roleChanged chan struct{}
-	grants      grants
+	grants  grants
+
+	// At most one of the roles is set. Only Run changes them, so it may read them without mu.
+	primary   *primary
+	secondary *secondary
+	// stateChanged is closed and replaced whenever the image, the errors or the roles change.
+	stateChanged chan struct{}
 }
 
 // New returns the Copy that is the member of record on cfg.Node. Call Run to start it.
 func New(cfg Config, record mirrorstate.Record) *Copy {
 	return &Copy{
-		cfg: cfg, log: cfg.Logger.With("volume", cfg.Volume), wake: notify.New(),
-		offered: record, roleChanged: make(chan struct{}), grants: grants{last: cfg.Now()},
+		cfg:          cfg,
+		log:          cfg.Logger.With("volume", cfg.Volume),
+		wake:         notify.New(),
+		offered:      record,
+		grants:       grants{last: cfg.Now()},
+		stateChanged: make(chan struct{}),
 	}
 }
 
@@ -95,6 +86,7 @@ func New(cfg Config, record mirrorstate.Record) *Copy {
 func (c *Copy) Update(record mirrorstate.Record) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if record.After(c.offered) {
 		c.offered = record
 		c.wake.Notify()
@@ -102,29 +94,32 @@ func (c *Copy) Update(record mirrorstate.Record) {
 }
 
 // Status returns the state of the copy.
-func (c *Copy) Status() (s mirrorstate.Status) {
+func (c *Copy) Status() mirrorstate.Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
+	var status mirrorstate.Status
 	if err := cmp.Or(c.failure, c.noSpace); err != nil {
-		s.Problem = err.Error()
-		s.Failed = c.failure != nil
+		status.Problem = err.Error()
+		status.Failed = c.failure != nil
 	}
 	if c.image != nil {
 		meta := c.image.meta.Load()
-		s.Record = meta.Record
-		s.Blank = meta.Blank
-		s.Partial = meta.Partial
+		status.Record = meta.Record
+		status.Blank = meta.Blank
+		status.Partial = meta.Partial
 	}
 	if c.primary != nil {
-		c.primary.describe(&s)
+		c.primary.describe(&status)
 	}
-	return s
+	return status
 }
 
 // Device returns the block device, or nil unless this copy is the primary and is ready for I/O.
 func (c *Copy) Device() *Device {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.primary == nil || !c.primary.isReady() {
 		return nil
 	}
@@ -134,50 +129,56 @@ func (c *Copy) Device() *Device {
 // Run runs the copy until ctx is done. Pending I/O then fails.
 func (c *Copy) Run(ctx context.Context) {
 	for {
-		err := c.open(ctx)
+		err := c.runUntilFailure(ctx)
 		if ctx.Err() != nil {
 			return
 		}
+
 		if c.Status().Problem != err.Error() {
 			c.log.Error("cannot use this node's copy of a mirrored volume", "err", err)
 		}
-		c.change(func() { c.failure = err })
+		c.changeState(func() { c.failure = err })
+
 		if !sleep(ctx, reopenDelay) {
 			return
 		}
 	}
 }
 
-func (c *Copy) change(apply func()) {
+// changeState calls apply with mu held, and then notifies the waiting connections and the owner.
+func (c *Copy) changeState(apply func()) {
 	c.mu.Lock()
 	apply()
-	close(c.roleChanged)
-	c.roleChanged = make(chan struct{})
+	close(c.stateChanged)
+	c.stateChanged = make(chan struct{})
 	c.mu.Unlock()
+
 	c.cfg.Changed()
 }
 
-// open opens the image and follows the records until an I/O error occurs.
-func (c *Copy) open(ctx context.Context) error {
+// runUntilFailure opens the image and follows the records until an I/O error occurs or ctx is done.
+// It never returns nil.
+func (c *Copy) runUntilFailure(ctx context.Context) error {
+	// An I/O error on the image cancels ctx, and with it the role.
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+
 	img, err := openImage(c.cfg.Disk, fail)
 	if err != nil {
 		return err
 	}
+	defer c.closeImage(img)
+
 	c.Update(img.meta.Load().Record)
-	defer func() {
-		c.stopRole()
-		c.change(func() { c.image = nil })
-		img.close()
-	}()
 	for ctx.Err() == nil {
 		c.mu.Lock()
 		record := c.offered
 		c.mu.Unlock()
+
 		if err := c.apply(ctx, img, record); err != nil {
 			return err
 		}
+
 		var retry <-chan time.Time
 		if img.size() < record.Size {
 			retry = time.After(growRetry)
@@ -191,137 +192,101 @@ func (c *Copy) open(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
+func (c *Copy) closeImage(img *image) {
+	c.stopRole()
+	c.changeState(func() { c.image = nil })
+	img.close()
+}
+
 // apply acts on a record. The order fences the previous primary: its connections end, then the
 // record becomes durable, and only then does the new role start.
 func (c *Copy) apply(ctx context.Context, img *image, record mirrorstate.Record) error {
 	self := record.On(c.cfg.Node).Image
-	if c.primary != nil && !c.primary.continuesIn(record) || c.secondary != nil && !c.secondary.continuesIn(record, self) {
+	isMember := self != ""
+
+	if c.roleEndsIn(record, self) {
 		c.stopRole()
 	}
-	if self != "" && self != img.meta.Load().Image {
+
+	if isMember && self != img.meta.Load().Image {
 		if err := img.reset(self); err != nil {
 			return err
 		}
 	}
+
 	if record.After(img.meta.Load().Record) {
 		if err := img.saveMeta(func(next *Meta) { next.Record = record }); err != nil {
 			return err
 		}
 	}
+
 	var noSpace error
-	if self != "" && img.size() < record.Size {
+	if isMember && img.size() < record.Size {
 		noSpace = img.grow(record.Size)
 		if noSpace != nil && img.size() == 0 {
 			return noSpace
 		}
 	}
-	c.change(func() {
+
+	c.changeState(func() {
 		c.image = img
 		c.failure = nil
 		c.noSpace = noSpace
-		switch {
-		case self == "" || c.secondary != nil:
-		case c.primary != nil:
-			c.primary.update(record)
-		case self != record.Primary:
-			c.secondary = newSecondary(ctx, c, img, record, self)
-		case !img.meta.Load().Blank || !record.Formatted: // otherwise the leader must promote a mirror
-			c.primary = startPrimary(ctx, c, img, record)
+		if isMember {
+			c.assumeRole(ctx, record, self)
 		}
 	})
 	return nil
 }
 
+// roleEndsIn reports whether the copy has a role that a record ends. self is the ID that the record
+// gives this node's image.
+func (c *Copy) roleEndsIn(record mirrorstate.Record, self string) bool {
+	switch {
+	case c.primary != nil:
+		return !c.primary.continuesIn(record)
+	case c.secondary != nil:
+		return !c.secondary.continuesIn(record, self)
+	}
+	return false
+}
+
+// assumeRole starts the role that a durable record gives the copy, or passes the record to the role
+// that continues. The caller holds mu.
+func (c *Copy) assumeRole(ctx context.Context, record mirrorstate.Record, self string) {
+	switch {
+	case c.secondary != nil:
+		// A secondary needs only the first record of its epoch.
+	case c.primary != nil:
+		c.primary.update(record)
+	case self != record.Primary:
+		c.secondary = newSecondary(ctx, c, c.image, record, self)
+	case mayLead(c.image, record):
+		c.primary = startPrimary(ctx, c, c.image, record)
+	}
+}
+
+// mayLead reports whether an image can serve as the primary. A Blank image lacks the data of a
+// formatted volume, so the leader must promote a mirror instead.
+func mayLead(img *image, record mirrorstate.Record) bool {
+	return !img.meta.Load().Blank || !record.Formatted
+}
+
 // stopRole returns when the current role no longer changes the image or grants leases.
 func (c *Copy) stopRole() {
 	p := c.primary
-	s := c.secondary
-	c.change(func() {
+	sec := c.secondary
+	c.changeState(func() {
 		c.primary = nil
 		c.secondary = nil
 	})
+
 	if p != nil {
 		p.cancel(errDeposed)
 		<-p.done
 	}
-	if s != nil {
-		s.cancel()
-		s.conns.Wait()
-	}
-}
-
-// recordDelay is how long a connection waits for the record that its Hello refers to.
-const recordDelay = 2 * time.Second
-
-// Serve handles a connection from another node until it ends, and closes it. The caller has
-// authenticated that node and read the Hello.
-func (c *Copy) Serve(conn net.Conn, node string, h Hello) error {
-	defer conn.Close()
-	s, answer := c.admit(node, h)
-	if s == nil {
-		return errors.Join(errors.New(answer.Refusal), writeMessage(conn, opWelcome, answer))
-	}
-	defer s.conns.Done()
-	defer context.AfterFunc(s.ctx, func() { _ = conn.Close() })()
-	if h.Lease {
-		return s.grantLeases(conn)
-	}
-	return s.receive(conn, h)
-}
-
-// admit returns the role that serves a connection, or the reason for refusing it.
-func (c *Copy) admit(node string, h Hello) (*secondary, welcome) {
-	timeout := time.NewTimer(recordDelay)
-	defer timeout.Stop()
-	for {
-		c.mu.Lock()
-		s := c.secondary
-		changed := c.roleChanged
-		answer := welcome{}
-		switch order := cmp.Or(cmp.Compare(h.Generation, c.offered.Generation), cmp.Compare(h.Epoch, c.offered.Epoch)); {
-		case h.Version != version:
-			answer.Refusal = "the nodes use incompatible versions of the protocol"
-		case h.Volume != c.cfg.Volume:
-			answer.Refusal = "this is another volume"
-		case order < 0:
-			// A recovered cluster carries its epoch over, and its primary gets that record soon.
-			answer.Refusal = "the volume has a later epoch"
-			answer.Deposed = h.Generation == c.offered.Generation
-			changed = nil
-		case c.failure != nil:
-			answer.Refusal = c.failure.Error()
-			changed = nil
-		case s == nil || h.Generation != s.record.Generation || h.Epoch != s.record.Epoch || h.To != s.self:
-			answer.Refusal = "the node is not a mirror in this epoch"
-		case h.From != s.record.Primary || node != s.record.PrimaryNode():
-			answer.Refusal = "the sender is not the primary"
-		case !h.Lease && (h.Size <= 0 || h.Size > s.image.size()):
-			answer.Refusal = cmp.Or(c.noSpace, errors.New("the copy has a different size")).Error()
-		default:
-			s.conns.Add(1)
-			c.mu.Unlock()
-			return s, answer
-		}
-		c.mu.Unlock()
-		if changed == nil {
-			return nil, answer
-		}
-		select {
-		case <-changed:
-		case <-timeout.C:
-			return nil, answer
-		}
-	}
-}
-
-// sleep waits for d. It returns false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
+	if sec != nil {
+		sec.cancel()
+		sec.conns.Wait()
 	}
 }

@@ -1,0 +1,192 @@
+package mirror
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"net"
+	"time"
+)
+
+const (
+	// progressInterval is the number of bytes after which a mirror reports that it is making
+	// progress.
+	progressInterval = 256 << 10
+	// receiveBuffer is the number of bytes that a mirror reads ahead from a stream.
+	receiveBuffer = 32 << 10
+)
+
+// A receiver is a mirror's end of a data connection. Only one goroutine uses it.
+type receiver struct {
+	copy  *Copy
+	image *image
+	size  int64 // of the primary's device; the image may be larger
+
+	synced     bool // the resync on this connection is complete
+	unreported int  // bytes written since the last opProgress or opFlushed
+}
+
+// run applies the primary's stream, strictly in order.
+func (r *receiver) run(ctx context.Context, conn net.Conn) error {
+	reader := frameReader{src: bufio.NewReaderSize(conn, receiveBuffer)}
+	for ctx.Err() == nil {
+		f, err := reader.next()
+		if err != nil {
+			return err
+		}
+
+		reply, err := r.handle(f)
+		if err != nil {
+			return err
+		}
+		if reply.op == opNone {
+			continue
+		}
+
+		if err := writeFrame(conn, reply); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// handle applies a frame and returns the reply. Its op is opNone if there is no reply.
+func (r *receiver) handle(f frame) (frame, error) {
+	switch f.op {
+	case opWrite, opZero:
+		return r.handleWrite(f)
+	case opFlush:
+		return r.handleFlush(f)
+	case opPing:
+		return frame{op: opPong}, nil
+	case opSum:
+		return r.handleSum(f)
+	case opSettle:
+		err := r.handleSettle(f)
+		return frame{}, err
+	default:
+		return frame{}, fmt.Errorf("%w: a frame of type %d", errProtocol, f.op)
+	}
+}
+
+func (r *receiver) handleWrite(f frame) (frame, error) {
+	chg, err := f.change(r.size)
+	if err != nil {
+		return frame{}, err
+	}
+
+	if !r.synced {
+		if err := r.markPartial(); err != nil {
+			return frame{}, err
+		}
+	}
+
+	r.image.writing.Lock()
+	err = r.image.write(chg)
+	r.image.writing.Unlock()
+	if err != nil {
+		return frame{}, err
+	}
+
+	r.unreported += len(f.data)
+	if r.unreported < progressInterval {
+		return frame{}, nil
+	}
+	r.unreported = 0
+	return frame{op: opProgress}, nil
+}
+
+// markPartial durably records that the image is changing before its resync is complete.
+func (r *receiver) markPartial() error {
+	if r.image.meta.Load().Partial {
+		return nil
+	}
+
+	if err := r.image.saveMeta(func(next *Meta) { next.Partial = true }); err != nil {
+		return err
+	}
+	r.copy.cfg.Changed()
+	return nil
+}
+
+func (r *receiver) handleFlush(f frame) (frame, error) {
+	r.unreported = 0
+	if err := r.image.sync(); err != nil {
+		return frame{}, err
+	}
+	return flushedFrame(f.sequence()), nil
+}
+
+func (r *receiver) handleSum(f frame) (frame, error) {
+	region := f.region()
+	if region >= uint64(regions(r.size)) {
+		return frame{}, fmt.Errorf("%w: region %d is outside the volume", errProtocol, region)
+	}
+
+	sums, _ := r.image.sums(int(region), r.size) // the primary rewrites unreadable blocks
+	data, err := binary.Append(nil, binary.BigEndian, sums)
+	return frame{op: opSums, data: data}, err
+}
+
+func (r *receiver) handleSettle(f frame) error {
+	keep := bitmap(f.data)
+	stage := f.stage()
+	if len(keep) != bitmapLen(r.size) || stage > stageScrubbed {
+		return fmt.Errorf("%w: a bitmap of %d bytes in stage %d", errProtocol, len(keep), stage)
+	}
+
+	// A region's data must be durable before its bit is cleared.
+	if err := r.image.sync(); err != nil {
+		return err
+	}
+
+	r.keepRegionsBeyondDevice(keep)
+	r.image.writing.Lock()
+	err := r.image.settle(keep)
+	r.image.writing.Unlock()
+	if err != nil {
+		return err
+	}
+
+	if stage == stageResyncing {
+		return nil
+	}
+	r.synced = true
+	return r.markSynced(f.checkpoint(), stage == stageScrubbed)
+}
+
+// keepRegionsBeyondDevice adds the regions to keep that the primary's device does not cover in
+// full. There are such regions if this copy has grown before the primary.
+func (r *receiver) keepRegionsBeyondDevice(keep bitmap) {
+	imageSize := r.image.size()
+	if imageSize <= r.size {
+		return
+	}
+
+	first := int(r.size / regionSize)
+	end := min(keep.capacity(), regions(imageSize))
+	for region := first; region < end; region++ {
+		keep.set(region)
+	}
+}
+
+// markSynced durably records that the image has all data as of a checkpoint.
+func (r *receiver) markSynced(checkpoint uint64, scrubbed bool) error {
+	meta := r.image.meta.Load()
+	upToDate := !meta.Blank && !meta.Partial && meta.Checkpoint == checkpoint
+	if upToDate && !scrubbed {
+		return nil
+	}
+
+	err := r.image.saveMeta(func(next *Meta) {
+		if next.Blank || scrubbed { // the resync of a Blank image compares all data
+			next.Scrubbed = time.Now()
+		}
+		next.Blank = false
+		next.Partial = false
+		next.Checkpoint = checkpoint
+	})
+	r.copy.cfg.Changed()
+	return err
+}
