@@ -19,23 +19,23 @@ import (
 type bug struct{ name, file, old, planted string }
 
 var bugs = []bug{
-	{"a flush does not wait for a mirror", "device.go", "m.flushed < target && wait(m)", "!BUG && m.flushed < target && wait(m)"},
-	{"a flush does not sync the primary", "device.go", "	err := p.image.sync()\n", "	var err error\n	if !BUG {\n		err = p.image.sync()\n	}\n"},
+	{"a flush does not wait for a mirror", "write.go", "peer.flushed < target && waitFor(peer)", "!BUG && peer.flushed < target && waitFor(peer)"},
+	{"a flush does not sync the primary", "write.go", "	err := p.image.sync()\n", "	var err error\n	if !BUG {\n		err = p.image.sync()\n	}\n"},
 	{"a mirror acknowledges a flush without a sync", "receiver.go", "func (r *receiver) handleFlush(f frame) (frame, error) {\n	r.unreported = 0\n", "func (r *receiver) handleFlush(f frame) (frame, error) {\n	r.unreported = 0\n	if BUG {\n		return flushedFrame(f.sequence()), nil\n	}\n"},
 	{"a failed sync is ignored", "image.go", "	return img.failOn(img.syncErr)\n", "	if BUG {\n		img.syncErr = nil\n	}\n	return img.failOn(img.syncErr)\n"},
-	{"a new primary does not wait for the lease", "primary.go", "if !sleep(p.ctx, notBefore-", "if !BUG && !sleep(p.ctx, notBefore-"},
+	{"a new primary does not wait for the lease", "primary.go", "if !sleep(p.ctx, leaseLeft)", "if !BUG && !sleep(p.ctx, leaseLeft)"},
 	{"a move ignores the leases of earlier epochs", "grants.go", "	if !record.Formatted {", "	if BUG && record.Released || !record.Formatted {"},
-	{"the Pods need only the last mirror's lease", "primary.go", "			if m.required() {\n", "			if m.required() {\n				if BUG {\n					until = Forever\n				}\n"},
+	{"the Pods need only the last mirror's lease", "steer.go", "		if peer.required() {\n", "		if peer.required() {\n			if BUG {\n				leaseUntil = Forever\n			}\n"},
 	{"a bit is not durable before the write", "image.go", "	return img.saveBitmapBytes(byteOf(first), ", "	if BUG {\n		_, _ = img.bits.WriteAt(img.dirty, 0)\n		return nil\n	}\n	return img.saveBitmapBytes(byteOf(first), "},
-	{"the bitmap is cleared without a flush", "checkpoint.go", "	if p.flush(func", "	if !BUG && p.flush(func"},
-	{"the bitmap is cleared while a member is absent", "checkpoint.go", "		if !m.hasSynced() {\n", "		if !m.hasSynced() {\n			if BUG {\n				continue\n			}\n"},
-	{"a resync ignores the mirror's bitmap", "resync.go", "	img.writing.Lock()\n	todo := ", "	if BUG {\n		w.Dirty = nil\n	}\n	img.writing.Lock()\n	todo := "},
-	{"flushes do not wait for a join that is in doubt", "peer.go", "m.joining && !m.record.After(m.proposed)", "!BUG && m.joining && !m.record.After(m.proposed)"},
+	{"the bitmap is cleared without a flush", "checkpoint.go", "	if err := p.flush(stillConnected); err != nil {", "	if !BUG && p.flush(stillConnected) != nil {"},
+	{"the bitmap is cleared while a member is absent", "checkpoint.go", "		if !peer.hasSynced() {\n", "		if !peer.hasSynced() {\n			if BUG {\n				continue\n			}\n"},
+	{"a resync ignores the mirror's bitmap", "resync.go", "	p.image.writing.Lock()\n	dirty := ", "	if BUG {\n		answer.Dirty = nil\n	}\n	p.image.writing.Lock()\n	dirty := "},
+	{"flushes do not wait for a join that is in doubt", "peer.go", "peer.joining && !peer.primary.record.After(peer.proposed)", "!BUG && peer.joining && !peer.primary.record.After(peer.proposed)"},
 	{"a mirror accepts an old epoch", "secondary.go", "	return sec.is(self, ", "	return BUG && self == sec.self && record.Primary != self && record.Primary != sec.record.Primary || sec.is(self, "},
-	{"the device opens before the copies are reconciled", "primary.go", "	if p.flush((*peer).required) != nil {\n", "	if BUG {\n		p.change(func() { p.written = 0 })\n	}\n	if p.flush((*peer).required) != nil {\n"},
+	{"the device opens before the copies are reconciled", "primary.go", "	if err := p.flush((*peer).required); err != nil {\n", "	if BUG {\n		p.changeState(func() { p.written = 0 })\n	}\n	if err := p.flush((*peer).required); err != nil {\n"},
 	{"a Blank copy leads", "copy.go", "case mayLead(", "case BUG || mayLead("},
 	{"a truncated image is not detected", "image.go", "	if dataLost {\n", "	if BUG && dataLost {\n		return img.data.Reserve(meta.Size)\n	}\n	if dataLost {\n"},
-	{"a restored primary is not detected", "peer.go", "	if !w.Blank && w.Checkpoint", "	if !BUG && !w.Blank && w.Checkpoint"},
+	{"a restored primary is not detected", "connect.go", "	if !answer.Blank && isRolledBack(", "	if !BUG && !answer.Blank && isRolledBack("},
 }
 
 const bugVariable = "SKEIN_PLANTED_BUG"

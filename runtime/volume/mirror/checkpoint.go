@@ -14,6 +14,7 @@ const checkpointInterval = 15 * time.Second
 func (p *primary) takeCheckpoints() {
 	ticker := time.NewTicker(checkpointInterval)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case <-p.ctx.Done():
@@ -25,30 +26,33 @@ func (p *primary) takeCheckpoints() {
 		case <-ticker.C:
 			p.probeMirrors()
 		}
+
 		p.checkpoint()
 	}
 }
 
-// probeMirrors reveals a mirror whose disk has failed or whose image was deleted while the volume is
-// idle.
+// probeMirrors reveals a mirror whose disk has failed or whose image was deleted while the volume
+// is idle.
 func (p *primary) probeMirrors() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, m := range p.peers {
-		if m.hasSynced() {
-			m.stream.probe()
+
+	for _, peer := range p.peers {
+		if peer.hasSynced() {
+			peer.stream.probe()
 		}
 	}
 }
 
 // syncedStreams returns the streams of all members, or false if one is not synced. The caller holds
-// the mutex.
-func (p *primary) syncedStreams() (streams []*stream, ok bool) {
-	for _, m := range p.peers {
-		if !m.hasSynced() {
+// mu.
+func (p *primary) syncedStreams() ([]*stream, bool) {
+	var streams []*stream
+	for _, peer := range p.peers {
+		if !peer.hasSynced() {
 			return nil, false
 		}
-		streams = append(streams, m.stream)
+		streams = append(streams, peer.stream)
 	}
 	return streams, true
 }
@@ -57,52 +61,82 @@ func (p *primary) syncedStreams() (streams []*stream, ok bool) {
 // written recently. While a member is absent, the bitmaps keep what that member has missed.
 func (p *primary) checkpoint() {
 	img := p.image
+
 	img.writing.Lock()
 	keep := p.recent.grown(img.size())
 	p.recent = nil
-	due := !bytes.Equal(img.dirty.intersect(keep), img.dirty)
+	nothingToClear := bytes.Equal(img.dirty.intersect(keep), img.dirty)
 	img.writing.Unlock()
+
 	p.mu.Lock()
-	streams, ok := p.syncedStreams()
-	// A Blank copy may lead an unformatted volume, and its number must not be behind.
-	ok = ok && p.record.Formatted
+	streams, allSynced := p.syncedStreams()
+	formatted := p.record.Formatted
 	p.mu.Unlock()
+
+	if nothingToClear || !allSynced {
+		return
+	}
+	// A Blank copy may lead an unformatted volume, and its number must not be behind.
+	if !formatted {
+		return
+	}
+
 	// The first step clears nothing. A disk that is restored to a state without the cleared writes
 	// is therefore two steps behind.
-	if due && ok && p.advance(streams, nil) {
-		p.advance(streams, keep)
+	advanced := p.advanceCheckpoint(streams, nil)
+	if advanced {
+		p.advanceCheckpoint(streams, keep)
 	}
 }
 
-// advance increases the checkpoint number of all members, and clears the bits that keep lacks. It
-// returns false unless the streams are still those of all members.
-func (p *primary) advance(streams []*stream, keep bitmap) bool {
-	img := p.image
+// advanceCheckpoint increases the checkpoint number of all members, and clears the bits that keep
+// lacks. A nil keep clears none. It returns false unless the streams are still those of all
+// members.
+func (p *primary) advanceCheckpoint(streams []*stream, keep bitmap) bool {
 	p.mu.Lock()
 	p.written++ // forces a flush, whose reply shows that the previous step has arrived
 	p.mu.Unlock()
-	if p.flush(func(m *peer) bool { return slices.Contains(streams, m.stream) }) != nil {
+
+	stillConnected := func(peer *peer) bool { return slices.Contains(streams, peer.stream) }
+	if err := p.flush(stillConnected); err != nil {
 		return false
 	}
+
 	p.mu.Lock()
-	current, ok := p.syncedStreams()
+	current, allSynced := p.syncedStreams()
 	p.mu.Unlock()
-	if !ok || !slices.Equal(streams, current) || img.saveMeta(func(next *Meta) { next.Checkpoint++ }) != nil {
+	if !allSynced || !slices.Equal(streams, current) {
 		return false
 	}
-	img.writing.Lock()
-	defer img.writing.Unlock()
-	if img.settle(keep.union(p.recent)) != nil {
+
+	if err := p.image.saveMeta(func(next *Meta) { next.Checkpoint++ }); err != nil {
 		return false
 	}
+
+	p.image.writing.Lock()
+	defer p.image.writing.Unlock()
+
+	// The flush may not have covered the writes since the checkpoint started.
+	keep = keep.union(p.recent)
+	if err := p.image.settle(keep); err != nil {
+		return false
+	}
+
+	p.sendCheckpoint()
+	return true
+}
+
+// sendCheckpoint sends the checkpoint number and the bitmap to each mirror that is synced. That
+// includes a mirror that has reconnected meanwhile, which may have received the previous number.
+// The caller holds image.writing.
+func (p *primary) sendCheckpoint() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// A mirror that has reconnected meanwhile may have received the previous number.
-	for _, m := range slices.Clone(p.peers) { // send releases the mutex
-		s := m.stream
-		if m.hasSynced() {
-			s.send(frame{op: opSettle, a: img.meta.Load().Checkpoint, b: stageSynced, data: newBitmap(s.size).union(img.dirty)})
+
+	for _, peer := range slices.Clone(p.peers) { // send releases mu
+		if peer.hasSynced() {
+			s := peer.stream
+			s.send(settleFrame(p.image.checkpoint(), stageSynced, s.dirtyOnPrimary()))
 		}
 	}
-	return true
 }

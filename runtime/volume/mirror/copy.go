@@ -123,7 +123,7 @@ func (c *Copy) Device() *Device {
 	if c.primary == nil || !c.primary.isReady() {
 		return nil
 	}
-	return &Device{c.primary}
+	return &Device{primary: c.primary}
 }
 
 // Run runs the copy until ctx is done. Pending I/O then fails.

@@ -14,21 +14,19 @@ import (
 
 var (
 	errDeposed    = errors.New("this node is no longer the volume's primary")
-	errRolledBack = errors.New("a mirror has newer data than this copy; its disk was probably restored from a snapshot")
-)
-
-const (
-	proposeTimeout = time.Second
-	proposeRetry   = 50 * time.Millisecond
+	errRolledBack = errors.New(
+		"a mirror has newer data than this copy; its disk was probably restored from a snapshot")
+	errVolumeChanged = errors.New("the volume has changed")
 )
 
 // A primary is the role of the copy that serves the device, during one epoch.
 type primary struct {
-	copy   *Copy
-	image  *image
-	self   string // image ID
-	term   string
-	ctx    context.Context
+	copy  *Copy
+	image *image
+	self  string // image ID
+	term  string // random; a record with this term shows that the role's claim was committed
+
+	ctx    context.Context // done when the role must end, which includes any I/O error on the image
 	cancel context.CancelCauseFunc
 	tasks  sync.WaitGroup
 	done   chan struct{} // closed when the role has ended
@@ -39,129 +37,200 @@ type primary struct {
 	recent    bitmap // regions that were written since the last checkpoint started
 	unflushed int64  // bytes written since the last flush that maxUnflushed caused
 
+	// mu guards the fields below, and the state of the peers and their streams. It is acquired after
+	// image.writing, and is never held during I/O.
 	mu       sync.Mutex
 	progress *sync.Cond // signals any change that a flush or a write may wait for
-	record   mirrorstate.Record
-	epoch    uint64 // 0 until the term is recorded
-	peers    []*peer
-	size     int64 // of the device; all streams were opened with this size
-	ready    bool
-	// written counts the completed writes, and synced those that are durable on this node.
-	written, synced uint64
-	syncing         bool
-	formatted       bool // the user of the device has formatted it
-	proposing       bool
-	flushes         uint64
-	flushTime       time.Duration
+
+	record    mirrorstate.Record
+	epoch     uint64 // 0 until the term is recorded
+	peers     []*peer
+	proposing bool // a proposal of steer is in flight
+
+	size      int64 // of the device; all streams were opened with this size
+	ready     bool  // the device is open for I/O
+	formatted bool  // the user of the device has formatted it
+
+	// written is the sequence number of the last completed write. Flushes wait until synced, and the
+	// flushed of each required peer, have reached it.
+	written uint64
+	synced  uint64 // the sequence number up to which writes are durable on this node
+	syncing bool   // a flush is syncing the image
+
+	// These fields are statistics of Device.Flush.
+	flushes   uint64
+	flushTime time.Duration
 }
 
 func startPrimary(ctx context.Context, c *Copy, img *image, record mirrorstate.Record) *primary {
 	p := &primary{
-		copy: c, image: img, self: record.Primary, term: rand.Text(), record: record, size: img.size(),
-		done: make(chan struct{}), wake: notify.New(), idle: notify.New(),
+		copy:    c,
+		image:   img,
+		self:    record.Primary,
+		term:    rand.Text(),
+		done:    make(chan struct{}),
+		wake:    notify.New(),
+		idle:    notify.New(),
+		record:  record,
+		size:    img.size(),
 		written: 1, // the first flush waits for the mirrors although nothing has been written
 	}
 	p.ctx, p.cancel = context.WithCancelCause(ctx)
 	p.progress = sync.NewCond(&p.mu)
-	context.AfterFunc(p.ctx, func() { p.change(func() {}) })
+	context.AfterFunc(p.ctx, p.wakeAll)
+
 	go p.run()
 	return p
 }
 
-// change calls apply with mu held, and wakes everything that waits for a change.
-func (p *primary) change(apply func()) {
+// changeState calls apply with mu held, and wakes everything that waits for a change.
+func (p *primary) changeState(apply func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	apply()
 	p.progress.Broadcast()
 	p.wake.Notify()
 }
 
-// continuesIn reports whether a record leaves this role in place.
-func (p *primary) continuesIn(r mirrorstate.Record) bool {
+// wakeAll acquires mu, and wakes everything that waits for a change.
+func (p *primary) wakeAll() { p.changeState(func() {}) }
+
+// await waits until done, which is called with mu held, returns true, or until the role ends.
+func (p *primary) await(done func() bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.ctx.Err() != nil || r.Primary != p.self {
+
+	for p.ctx.Err() == nil && !done() {
+		p.progress.Wait()
+	}
+}
+
+// continuesIn reports whether a record leaves this role in place.
+func (p *primary) continuesIn(record mirrorstate.Record) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if p.ctx.Err() != nil || record.Primary != p.self {
 		return false
 	}
+
+	claimed := record.Term == p.term
 	if p.epoch == 0 {
-		return r.Term == p.term || !r.Formatted || !p.image.meta.Load().Blank
+		return claimed || mayLead(p.image, record)
 	}
-	return r.Epoch == p.epoch && r.Term == p.term
+	return claimed && record.Epoch == p.epoch
 }
 
 // update applies a record in which the role continues. The record is durable on this node.
-func (p *primary) update(r mirrorstate.Record) {
-	p.change(func() {
-		reconnect := r.Generation != p.record.Generation || p.image.size() != p.size
-		p.record = r
+func (p *primary) update(record mirrorstate.Record) {
+	p.changeState(func() {
+		// A stream is bound to the generation and the size in its Hello.
+		reconnect := record.Generation != p.record.Generation || p.image.size() != p.size
+		p.record = record
 		p.size = p.image.size()
-		if r.Term != p.term || p.ctx.Err() != nil {
+		if record.Term != p.term || p.ctx.Err() != nil {
 			return
 		}
-		p.epoch = r.Epoch
-		p.peers = slices.DeleteFunc(p.peers, func(m *peer) bool {
-			gone := r.Member(m.image).Image == ""
-			if gone {
-				m.stop()
-			}
-			if m.stream != nil && (gone || reconnect) {
-				m.stream.close(errors.New("the volume has changed"))
-			}
-			return gone
-		})
-		for _, member := range r.Members {
-			if member.Image != p.self && !slices.ContainsFunc(p.peers, func(m *peer) bool { return m.image == member.Image }) {
-				p.peers = append(p.peers, p.newPeer(member))
-			}
-		}
-		for _, m := range p.peers {
-			if inSync := r.Member(m.image).InSync; inSync != m.inSync {
-				p.copy.log.Info("mirror changed its state", "node", m.node, "inSync", inSync)
-				m.inSync = inSync
-				m.joining = m.joining && !inSync
-			}
-		}
+
+		p.epoch = record.Epoch
+		p.removePeers(reconnect)
+		p.addPeers()
+		p.updateInSync()
 	})
+}
+
+// removePeers stops the peers that are no longer members. If reconnect is true, it also closes the
+// streams of the others. The caller holds mu.
+func (p *primary) removePeers(reconnect bool) {
+	var remaining []*peer
+	for _, peer := range p.peers {
+		removed := p.record.Member(peer.imageID).Image == ""
+		if removed {
+			peer.stop()
+		} else {
+			remaining = append(remaining, peer)
+		}
+
+		if peer.stream != nil && (removed || reconnect) {
+			peer.stream.close(errVolumeChanged)
+		}
+	}
+	p.peers = remaining
+}
+
+// addPeers starts a peer for each mirror in the record that has none. The caller holds mu.
+func (p *primary) addPeers() {
+	for _, member := range p.record.Members {
+		if member.Image == p.self || p.hasPeer(member.Image) {
+			continue
+		}
+
+		peer := p.startPeer(member)
+		p.peers = append(p.peers, peer)
+	}
+}
+
+func (p *primary) hasPeer(imageID string) bool {
+	return slices.ContainsFunc(p.peers, func(peer *peer) bool { return peer.imageID == imageID })
+}
+
+// updateInSync copies the record's flags to the peers. The caller holds mu.
+func (p *primary) updateInSync() {
+	for _, peer := range p.peers {
+		inSync := p.record.Member(peer.imageID).InSync
+		if inSync == peer.inSync {
+			continue
+		}
+
+		p.copy.log.Info("mirror changed its state", "node", peer.node, "inSync", inSync)
+		peer.inSync = inSync
+		if inSync {
+			peer.joining = false
+		}
+	}
 }
 
 func (p *primary) isReady() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	return p.ready && p.ctx.Err() == nil
 }
 
-func (p *primary) describe(s *mirrorstate.Status) {
+// describe fills in the fields of a status that only the primary has.
+func (p *primary) describe(status *mirrorstate.Status) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.ready && p.ctx.Err() == nil {
-		s.Epoch = p.epoch
-		s.Size = p.size
+		status.Epoch = p.epoch
+		status.Size = p.size
 	}
-	s.Flushes = p.flushes
-	s.FlushTime = p.flushTime
-	for _, m := range p.peers {
-		s.Mirrors = append(s.Mirrors, m.status)
+	status.Flushes = p.flushes
+	status.FlushTime = p.flushTime
+	for _, peer := range p.peers {
+		status.Mirrors = append(status.Mirrors, peer.status)
 	}
 }
 
+// run is the life of the role, from its claim until it no longer changes the image.
 func (p *primary) run() {
 	defer p.copy.wake.Notify()
 	defer close(p.done)
+
 	epoch, notBefore := p.claim()
 	if epoch != 0 {
-		p.tasks.Go(func() { p.start(epoch, notBefore) })
-		p.steer(epoch)
-		if err := p.copy.cfg.Lease(epoch, 0); err != nil {
-			p.copy.log.Warn("cannot end the lease early", "err", err)
-		}
-		p.copy.log.Info("stopped serving a mirrored volume", "epoch", epoch, "cause", context.Cause(p.ctx))
+		p.serve(epoch, notBefore)
 	}
-	p.change(func() {}) // update starts no tasks after this
+
+	p.wakeAll() // waits for an update in progress; later ones start no tasks
 	p.tasks.Wait()
+
 	p.image.writing.Lock() // waits for a write that is in progress
 	p.recent = nil
 	p.image.writing.Unlock()
+
 	if errors.Is(context.Cause(p.ctx), errRolledBack) {
 		_ = p.image.reset(p.self) // an error closes the image
 	}
@@ -171,133 +240,79 @@ func (p *primary) run() {
 // flight. It returns 0 if the role ends first. Another node may have a lease until notBefore.
 func (p *primary) claim() (epoch uint64, notBefore time.Duration) {
 	// The claim removes the lost primary, which may have the only good copy if this one is damaged.
-	if p.image.sync() != nil {
+	if err := p.image.sync(); err != nil {
 		return 0, 0
 	}
+
 	for p.ctx.Err() == nil {
 		p.mu.Lock()
-		epoch := p.epoch
-		r := p.record
+		epoch = p.epoch
+		base := p.record
 		p.mu.Unlock()
 		if epoch != 0 {
 			return epoch, notBefore
 		}
+
 		p.copy.mu.Lock()
-		notBefore = max(notBefore, p.copy.grants.expiry(r))
+		notBefore = max(notBefore, p.copy.grants.expiry(base))
 		p.copy.mu.Unlock()
-		p.propose(r, slices.DeleteFunc(r.InSync(), func(image string) bool { return image == r.Lost }), false)
+
+		isLost := func(imageID string) bool { return imageID == base.Lost }
+		inSync := slices.DeleteFunc(base.InSync(), isLost)
+		p.propose(proposal{base: base, inSync: inSync})
 	}
 	return 0, 0
 }
 
-// propose sends a proposal. It returns when there is a newer record, or when it is time to retry.
-func (p *primary) propose(base mirrorstate.Record, inSync []string, formatted bool) {
-	ctx, cancel := context.WithTimeout(p.ctx, proposeTimeout)
-	defer cancel()
-	r, err := p.copy.cfg.Propose(ctx, mirrorstate.Proposal{
-		Generation: base.Generation, Revision: base.Revision, Term: p.term, InSync: inSync, Formatted: formatted,
+// serve runs a claimed epoch until the role ends.
+func (p *primary) serve(epoch uint64, notBefore time.Duration) {
+	p.tasks.Go(func() {
+		opened := p.openDevice(epoch, notBefore)
+		if opened {
+			p.takeCheckpoints()
+		}
 	})
-	if err != nil || !r.After(base) {
-		p.copy.log.Debug("cannot change the volume's record", "err", err)
-		sleep(p.ctx, proposeRetry)
-		return
+	p.steer(epoch)
+
+	if err := p.copy.cfg.Lease(epoch, leaseEnded); err != nil {
+		p.copy.log.Warn("cannot end the lease early", "err", err)
 	}
-	p.copy.Update(r)
-	p.await(func() bool { return p.record.After(base) })
+	p.copy.log.Info("stopped serving a mirrored volume",
+		"epoch", epoch, "cause", context.Cause(p.ctx))
 }
 
-// await waits until done, which is called with mu held, returns true. It returns false if the role
-// ends first.
-func (p *primary) await(done func() bool) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for p.ctx.Err() == nil && !done() {
-		p.progress.Wait()
+// openDevice opens the device for I/O, once the previous primary's lease has expired at notBefore
+// and the copies are equal. It returns false if the role ends first.
+func (p *primary) openDevice(epoch uint64, notBefore time.Duration) bool {
+	if p.image.meta.Load().Blank {
+		err := p.image.saveMeta(func(next *Meta) {
+			next.Blank = false
+			next.Scrubbed = time.Now()
+		})
+		if err != nil {
+			return false
+		}
 	}
-	return p.ctx.Err() == nil
-}
 
-// start opens the device for I/O, and then takes checkpoints.
-func (p *primary) start(epoch uint64, notBefore time.Duration) {
-	if p.image.meta.Load().Blank && p.image.saveMeta(func(next *Meta) {
-		next.Blank = false
-		next.Scrubbed = time.Now()
-	}) != nil {
-		return
+	leaseLeft := notBefore - p.copy.cfg.Now()
+	if !sleep(p.ctx, leaseLeft) {
+		return false
 	}
-	if !sleep(p.ctx, notBefore-p.copy.cfg.Now()) {
-		return
-	}
+
 	// The copies may differ in writes that were never flushed. The file system must not build on
 	// those before every mirror that is in sync has them.
-	if p.flush((*peer).required) != nil {
-		return
+	if err := p.flush((*peer).required); err != nil {
+		return false
 	}
-	if p.image.meta.Load().Partial && p.image.saveMeta(func(next *Meta) { next.Partial = false }) != nil {
-		return
+
+	if p.image.meta.Load().Partial {
+		if err := p.image.saveMeta(func(next *Meta) { next.Partial = false }); err != nil {
+			return false
+		}
 	}
-	p.change(func() { p.ready = true })
+
+	p.changeState(func() { p.ready = true })
 	p.copy.log.Info("serving a mirrored volume", "epoch", epoch)
 	p.copy.cfg.Changed()
-	p.takeCheckpoints()
-}
-
-// steer publishes the lease and keeps the set of in-sync copies true, until the role ends.
-func (p *primary) steer(epoch uint64) {
-	ticker := time.NewTicker(renewInterval / 2)
-	defer ticker.Stop()
-	published := time.Duration(-1)
-	for {
-		p.mu.Lock()
-		base := p.record
-		now := p.copy.cfg.Now()
-		until := Forever
-		inSync := []string{p.self}
-		changed := p.formatted && !p.record.Formatted
-		for _, m := range p.peers {
-			include := m.review(now)
-			if include {
-				inSync = append(inSync, m.image)
-			}
-			// A record must decide an earlier proposal before flushes stop waiting for the mirror.
-			changed = changed || include != m.inSync || !include && m.inDoubt()
-			if m.required() {
-				until = min(until, max(1, m.leaseUntil))
-			}
-		}
-		changed = changed && !p.proposing
-		formatted := p.formatted
-		p.mu.Unlock()
-		if until != published {
-			if err := p.copy.cfg.Lease(epoch, until); err != nil {
-				p.copy.log.Warn("cannot enforce the volume's lease", "err", err)
-			} else {
-				published = until
-			}
-		}
-		if changed && published <= until { // a mirror can take over only if the Pods are limited by its lease
-			p.startProposal(base, inSync, formatted)
-		}
-		select {
-		case <-p.ctx.Done():
-			return
-		case <-p.wake.C():
-		case <-ticker.C:
-		}
-	}
-}
-
-func (p *primary) startProposal(base mirrorstate.Record, inSync []string, formatted bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.proposing = true
-	for _, m := range p.peers {
-		if slices.Contains(inSync, m.image) {
-			m.proposed = base
-		}
-	}
-	p.tasks.Go(func() {
-		p.propose(base, inSync, formatted)
-		p.change(func() { p.proposing = false })
-	})
+	return true
 }

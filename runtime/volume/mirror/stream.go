@@ -15,177 +15,257 @@ import (
 // maxQueued is the number of bytes from which writes wait for a mirror's connection.
 const maxQueued = 1 << 20
 
-// A stream is the primary's end of a data connection. Its fields are guarded by the primary's
-// mutex, except where noted.
+// A stream is the primary's end of a data connection.
 type stream struct {
+	primary *primary
 	peer    *peer
 	conn    net.Conn
-	size    int64
-	ctx     context.Context
+	size    int64 // of the device, as in the Hello
+
+	ctx     context.Context // done when the stream has ended
 	cancel  context.CancelCauseFunc
 	replies chan frame // answers to opSum and opPing, of which at most one is outstanding
 
-	queue  []byte // frames that have not been sent
-	queued *sync.Cond
-	// synced is true once the frames so far make the mirror equal to the primary.
-	synced    bool
+	// These fields are guarded by primary.mu.
+	queue     []byte        // encoded frames that have not been sent
+	queued    *sync.Cond    // wakes transmit
+	synced    bool          // the frames so far make the mirror equal to the primary
 	requested uint64        // sequence number of the latest opFlush
 	pending   int           // requests without a reply
 	heard     time.Duration // when the mirror last made progress on them
 
-	// touched has the blocks that were written while the region was being compared. Both fields
-	// are guarded by image.writing.
-	region  int
-	touched [blocksPerRegion]bool
+	// These fields are guarded by the writing lock of the primary's image.
+	region  int      // the region that is being compared, or was compared last
+	touched blockSet // its blocks that were written since the comparison started
 }
 
-func (m *peer) newStream(ctx context.Context, cancel context.CancelCauseFunc, conn net.Conn, size int64) *stream {
-	s := &stream{peer: m, conn: conn, size: size, ctx: ctx, cancel: cancel, replies: make(chan frame, 1), queued: sync.NewCond(&m.mu)}
+func (peer *peer) newStream(
+	ctx context.Context, cancel context.CancelCauseFunc, conn net.Conn, size int64,
+) *stream {
+	s := &stream{
+		primary: peer.primary,
+		peer:    peer,
+		conn:    conn,
+		size:    size,
+		ctx:     ctx,
+		cancel:  cancel,
+		replies: make(chan frame, 1),
+		queued:  sync.NewCond(&peer.primary.mu),
+	}
 	context.AfterFunc(ctx, func() { s.fail(nil) })
 	return s
 }
 
-// close ends the stream. The caller holds the mutex.
+// close ends the stream. Only the first cause is kept. The caller holds primary.mu.
 func (s *stream) close(cause error) {
 	s.cancel(cause)
-	if m := s.peer; m.stream == s {
-		now := m.copy.cfg.Now()
-		if errors.Is(cause, errStalled) {
-			m.behindSince = now - stallTimeout // flushes have waited long enough
-		} else if m.flushed > 0 {
-			m.behindSince = now
-		}
-		m.stream = nil
-		m.status.Remaining = 0
-		m.status.Total = 0
-		m.wake.Notify()
+	if s.peer.stream == s {
+		s.detach(cause)
 	}
+
 	s.queue = nil
 	s.queued.Signal()
-	s.peer.progress.Broadcast()
+	s.primary.progress.Broadcast()
 }
 
+// fail is like close, but acquires primary.mu.
 func (s *stream) fail(cause error) {
-	s.peer.mu.Lock()
-	defer s.peer.mu.Unlock()
+	s.primary.mu.Lock()
+	defer s.primary.mu.Unlock()
+
 	s.close(cause)
 }
 
-// enqueue adds a frame to the stream. The caller holds the mutex.
+// detach leaves the peer without a stream. The caller holds primary.mu.
+func (s *stream) detach(cause error) {
+	peer := s.peer
+
+	now := s.primary.copy.cfg.Now()
+	if errors.Is(cause, errStalled) {
+		peer.behindSince = now - stallTimeout // flushes have waited long enough
+	} else if peer.flushed > 0 {
+		peer.behindSince = now
+	}
+
+	peer.stream = nil
+	peer.status.Remaining = 0
+	peer.status.Total = 0
+	s.primary.wake.Notify()
+}
+
+// isFull reports whether writes must wait for the connection. The caller holds primary.mu.
+func (s *stream) isFull() bool { return len(s.queue) >= maxQueued }
+
+// isStalled reports whether the mirror has made no progress on a request for too long. The caller
+// holds primary.mu.
+func (s *stream) isStalled(now time.Duration) bool {
+	return s.pending > 0 && now-s.heard >= stallTimeout
+}
+
+// enqueue adds a frame to the stream, unless that has ended. The caller holds primary.mu.
 func (s *stream) enqueue(f frame) {
 	if s.ctx.Err() != nil {
 		return
 	}
-	if f.op == opFlush || f.op == opSum || f.op == opPing {
+
+	if f.op.isRequest() {
 		s.pending++
 		if s.pending == 1 {
-			s.heard = s.peer.copy.cfg.Now()
+			s.heard = s.primary.copy.cfg.Now()
 		}
 	}
+
 	s.queue = f.append(s.queue)
 	s.queued.Signal()
 }
 
-// send is like enqueue, but first waits for room. The caller also holds image.writing.
+// send is like enqueue, but first waits for room, and releases primary.mu meanwhile. The caller
+// also holds the image's writing lock, so no other write can overtake this frame.
 func (s *stream) send(f frame) {
-	for len(s.queue) >= maxQueued {
-		s.peer.progress.Wait()
+	for s.isFull() {
+		s.primary.progress.Wait()
 	}
 	s.enqueue(f)
 }
 
-// requestFlush asks the mirror to flush all completed writes. The caller holds the mutex.
+// requestFlush asks the mirror to flush all completed writes. It does nothing during the resync,
+// when the mirror may lack some of them. The caller holds primary.mu.
 func (s *stream) requestFlush() {
-	if written := s.peer.written; s.synced && s.requested < written {
+	written := s.primary.written
+	if s.synced && s.requested < written {
 		s.requested = written
-		s.enqueue(frame{op: opFlush, a: written})
+		s.enqueue(flushFrame(written))
 	}
 }
 
-// probe makes the stream fail if the mirror has lost its end or its image. The caller holds the mutex.
-func (s *stream) probe() { s.enqueue(frame{op: opFlush, a: s.requested}) }
+// probe makes the stream fail if the mirror has lost its end or its image. The caller holds
+// primary.mu.
+func (s *stream) probe() { s.enqueue(flushFrame(s.requested)) }
 
 // transmit sends the queued frames until the stream ends.
 func (s *stream) transmit() error {
 	var batch []byte
-	for m := s.peer; ; {
-		m.mu.Lock()
-		if len(s.queue) == 0 && cap(batch) > chunkSize && s.pending > 0 {
-			// A burst has ended.
-			batch = nil
-			s.queue = nil
-		}
-		for len(s.queue) == 0 && s.ctx.Err() == nil {
-			s.queued.Wait()
-		}
-
-		batch, s.queue = s.queue, batch[:0]
-		if len(batch) >= maxQueued {
-			m.progress.Broadcast()
-		}
-		m.mu.Unlock()
+	for {
+		batch = s.nextBatch(batch)
 		if s.ctx.Err() != nil {
 			return nil
 		}
-		for chunk := range slices.Chunk(batch, chunkSize) {
-			_ = s.conn.SetWriteDeadline(time.Now().Add(stallTimeout)) // if this fails, so does the write
-			if _, err := s.conn.Write(chunk); isTimeout(err) {
-				return errStalled
-			} else if err != nil {
-				return err
-			}
-		}
-	}
-}
 
-func isTimeout(err error) bool {
-	timeout, ok := errors.AsType[net.Error](err)
-	return ok && timeout.Timeout()
-}
-
-// readReplies reads the mirror's frames until the stream ends.
-func (s *stream) readReplies() error {
-	for r := (frameReader{src: bufio.NewReader(s.conn)}); ; {
-		f, err := r.next()
-		if err == nil {
-			err = s.handle(f)
-		}
-		if err != nil {
+		if err := s.writeBatch(batch); err != nil {
 			return err
 		}
 	}
 }
 
-func (s *stream) handle(f frame) error {
-	m := s.peer
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	s.heard = m.copy.cfg.Now()
-	switch {
-	case m.stream != s && s.ctx.Err() != nil: // flushed may already describe the next stream
-		return context.Cause(s.ctx)
-	case f.op == opProgress:
-		return nil
-	case s.pending == 0:
-	case f.op == opFlushed && f.a <= s.requested:
-		s.pending--
-		m.flushed = max(m.flushed, f.a)
-		m.progress.Broadcast()
-		if !m.inSync {
-			m.wake.Notify()
-		}
-		return nil
-	case (f.op == opSums || f.op == opPong) && len(s.replies) == 0:
-		s.pending--
-		f.data = bytes.Clone(f.data)
-		s.replies <- f
-		return nil
+// nextBatch waits until frames are queued or the stream has ended, and takes the whole queue. The
+// buffer of the previous batch becomes the new queue.
+func (s *stream) nextBatch(previous []byte) []byte {
+	s.primary.mu.Lock()
+	defer s.primary.mu.Unlock()
+
+	// Release the large buffers that a burst of writes has left behind.
+	burstEnded := len(s.queue) == 0 && s.pending > 0
+	if burstEnded && cap(previous) > chunkSize {
+		previous = nil
+		s.queue = nil
 	}
-	return fmt.Errorf("%w: an unexpected frame of type %d", errProtocol, f.op)
+
+	for len(s.queue) == 0 && s.ctx.Err() == nil {
+		s.queued.Wait()
+	}
+
+	wasFull := s.isFull()
+	batch := s.queue
+	s.queue = previous[:0]
+	if wasFull {
+		s.primary.progress.Broadcast()
+	}
+	return batch
 }
 
-// reply waits for the answer to the outstanding opSum or opPing.
-func (s *stream) reply() (frame, error) {
+// writeBatch writes in chunks, so that the deadline measures progress and not the batch's size.
+func (s *stream) writeBatch(batch []byte) error {
+	for chunk := range slices.Chunk(batch, chunkSize) {
+		_ = s.conn.SetWriteDeadline(time.Now().Add(stallTimeout)) // if this fails, so does the write
+		_, err := s.conn.Write(chunk)
+		if isTimeout(err) {
+			return errStalled
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func isTimeout(err error) bool {
+	netErr, ok := errors.AsType[net.Error](err)
+	return ok && netErr.Timeout()
+}
+
+// readReplies reads the mirror's frames until the stream ends.
+func (s *stream) readReplies() error {
+	reader := frameReader{src: bufio.NewReader(s.conn)}
+	for {
+		f, err := reader.next()
+		if err != nil {
+			return err
+		}
+
+		if err := s.handleReply(f); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *stream) handleReply(f frame) error {
+	p := s.primary
+	peer := s.peer
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	s.heard = p.copy.cfg.Now()
+
+	// peer.flushed may already describe the next stream.
+	if peer.stream != s && s.ctx.Err() != nil {
+		return context.Cause(s.ctx)
+	}
+	if !s.expects(f) {
+		return fmt.Errorf("%w: an unexpected frame of type %d", errProtocol, f.op)
+	}
+
+	switch f.op {
+	case opFlushed:
+		s.pending--
+		peer.flushed = max(peer.flushed, f.sequence())
+		p.progress.Broadcast()
+		if !peer.inSync { // the mirror may now be able to join
+			p.wake.Notify()
+		}
+	case opSums, opPong:
+		s.pending--
+		f.data = bytes.Clone(f.data) // the reader reuses its buffer
+		s.replies <- f
+	}
+	return nil
+}
+
+// expects reports whether the mirror may send a frame now. The caller holds primary.mu.
+func (s *stream) expects(f frame) bool {
+	switch f.op {
+	case opProgress:
+		return true
+	case opFlushed:
+		return s.pending > 0 && f.sequence() <= s.requested
+	case opSums, opPong:
+		return s.pending > 0 && len(s.replies) == 0
+	default:
+		return false
+	}
+}
+
+// awaitReply waits for the answer to the outstanding opSum or opPing.
+func (s *stream) awaitReply() (frame, error) {
 	select {
 	case f := <-s.replies:
 		return f, nil
