@@ -72,7 +72,10 @@ func (d *Disk) Crash() { d.change(func() { d.process++ }) }
 func (d *Disk) PowerOff() {
 	d.change(func() {
 		d.process++
-		for _, ino := range d.files {
+
+		// The order is fixed, so that a seed always loses the same sectors.
+		for _, name := range slices.Sorted(maps.Keys(d.files)) {
+			ino := d.files[name]
 			d.lose(ino)
 			ino.size = ino.durableSize
 		}
