@@ -51,12 +51,22 @@ var errNoCopies = errors.New("this node does not store replicas")
 // New returns a Manager that is ready to run.
 func New(cfg Config) *Manager {
 	m := &Manager{cfg: cfg}
-	if cfg.Store != nil {
-		m.copier = volumecopy.New(volumecopy.Config{
-			Name: cfg.Name, Replica: cfg.Replica, Copies: cfg.Store.Replicas(), Volumes: cfg.Store, Pods: cfg.Pods,
-			Connect: m.sendCopy, Prepare: cfg.Prepare, Report: m.reportCopies, DiskUsed: cfg.DiskUsed, Logger: cfg.Logger,
-		})
+	if cfg.Store == nil {
+		return m
 	}
+
+	m.copier = volumecopy.New(volumecopy.Config{
+		Name:     cfg.Name,
+		Replica:  cfg.Replica,
+		Copies:   cfg.Store.Replicas(),
+		Volumes:  cfg.Store,
+		Pods:     cfg.Pods,
+		Connect:  m.sendCopy,
+		Prepare:  cfg.Prepare,
+		Report:   m.reportCopies,
+		DiskUsed: cfg.DiskUsed,
+		Logger:   cfg.Logger,
+	})
 	return m
 }
 
@@ -66,10 +76,18 @@ func (m *Manager) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
+
 	reconciler := reconcile.New(reconcile.Config{
-		Name: m.cfg.Name, Volumes: placedVolumes{m.cfg.Store}, Store: m.cfg.Replica.Store(), Synced: m.cfg.Replica.SyncedC(),
-		Report: m.reportDisk, Retention: storage.KeepDeleted, Now: m.cfg.Now, Logger: m.cfg.Logger,
+		Name:      m.cfg.Name,
+		Volumes:   placedVolumes{store: m.cfg.Store},
+		Store:     m.cfg.Replica.Store(),
+		Synced:    m.cfg.Replica.SyncedC(),
+		Report:    m.reportDisk,
+		Retention: storage.KeepDeleted,
+		Now:       m.cfg.Now,
+		Logger:    m.cfg.Logger,
 	})
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return m.copier.Run(ctx) })
 	group.Go(func() error { return reconciler.Run(ctx) })
@@ -77,7 +95,9 @@ func (m *Manager) Run(ctx context.Context) error {
 }
 
 // Receive receives a replica of a volume from its owner over conn.
-func (m *Manager) Receive(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
+func (m *Manager) Receive(
+	ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser,
+) error {
 	if m.copier == nil {
 		return errNoCopies
 	}
@@ -86,18 +106,22 @@ func (m *Manager) Receive(ctx context.Context, from, id string, generation int64
 
 // CopyNow asks the node that owns a volume to update the volume's replicas, and passes each
 // progress update to progress.
-func (m *Manager) CopyNow(ctx context.Context, node, id string, progress func(*skeinv1.CopyVolumeResponse) error) error {
+func (m *Manager) CopyNow(
+	ctx context.Context, node, id string, progress func(*skeinv1.CopyVolumeResponse) error,
+) error {
 	if node == m.cfg.Name {
 		if m.copier == nil {
 			return errNoCopies
 		}
 		return m.copier.Now(ctx, id, progress)
 	}
+
 	stream, err := m.cfg.Peer(node).CopyNow(ctx, &skeinv1.CopyNowRequest{Volume: id})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = stream.Close() }() // the stream has ended or is no longer needed
+
 	for {
 		msg, err := stream.Receive()
 		if errors.Is(err, io.EOF) {
@@ -106,6 +130,7 @@ func (m *Manager) CopyNow(ctx context.Context, node, id string, progress func(*s
 		if err != nil {
 			return err
 		}
+
 		if err := progress(msg); err != nil {
 			return err
 		}
@@ -115,27 +140,31 @@ func (m *Manager) CopyNow(ctx context.Context, node, id string, progress func(*s
 // RemoveQuarantined deletes quarantined data of a volume that this node used to own, and notifies
 // the leader.
 func (m *Manager) RemoveQuarantined(ctx context.Context, id, name string) error {
-	volumes := m.cfg.Store
-	if volumes == nil {
+	if m.cfg.Store == nil {
 		return errNoCopies
 	}
-	if err := volumes.Replicas().RemoveQuarantined(id, name); err != nil {
+	if err := m.cfg.Store.Replicas().RemoveQuarantined(id, name); err != nil {
 		return err
 	}
+
+	volumes := placedVolumes{store: m.cfg.Store}
 	owned, err := volumes.Owned()
 	if err != nil {
 		return err
 	}
-	quarantined, err := placedVolumes{volumes}.Asides(time.Time{})
+	quarantined, err := volumes.Asides(time.Time{}) // with the zero time, nothing expires
 	if err != nil {
 		return err
 	}
+
 	_, err = m.reportDisk(ctx, &skeinv1.PlaceVolumesRequest{Volumes: owned, Asides: quarantined})
 	return err
 }
 
 // sendCopy opens a connection over which node receives a replica of a local volume.
-func (m *Manager) sendCopy(ctx context.Context, node, id string, generation int64, images map[string]string) (io.ReadWriteCloser, error) {
+func (m *Manager) sendCopy(
+	ctx context.Context, node, id string, generation int64, images map[string]string,
+) (io.ReadWriteCloser, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	stream, err := m.cfg.Peer(node).TakeCopy(ctx)
 	if err == nil {
@@ -145,15 +174,19 @@ func (m *Manager) sendCopy(ctx context.Context, node, id string, generation int6
 		cancel()
 		return nil, err
 	}
+
 	receive := func() ([]byte, error) {
 		msg, err := stream.Receive()
 		return msg.GetData(), err
 	}
-	send := func(data []byte) error { return stream.Send(&skeinv1.TakeCopyRequest{Data: data}) }
-	return streamconn.New(receive, send, func() error {
+	send := func(data []byte) error {
+		return stream.Send(&skeinv1.TakeCopyRequest{Data: data})
+	}
+	closeStream := func() error {
 		defer cancel()
 		return stream.CloseSend()
-	}), nil
+	}
+	return streamconn.New(receive, send, closeStream), nil
 }
 
 // reportTimeout bounds how long the leader may take to record a report.
@@ -170,13 +203,19 @@ func (m *Manager) reportCopies(ctx context.Context, copies []*skeinv1.CopyReport
 func (m *Manager) reportDisk(ctx context.Context, req *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	origins, err := placedVolumes{m.cfg.Store}.origins(req.GetVolumes())
+
+	volumes := placedVolumes{store: m.cfg.Store}
+	origins, err := volumes.origins(req.GetVolumes())
 	if err != nil {
 		return nil, err
 	}
 	req.Origins = origins
-	if req.Inventory, err = (placedVolumes{m.cfg.Store}).inventory(); err != nil {
-		m.cfg.Logger.Warn("cannot list the replicas on this node", "err", err) // the rest of the report is still valid
+
+	req.Inventory, err = volumes.inventory()
+	if err != nil {
+		// The rest of the report is still valid.
+		m.cfg.Logger.Warn("cannot list the replicas on this node", "err", err)
 	}
+
 	return m.cfg.ReportDisk(ctx, req)
 }

@@ -32,75 +32,104 @@ type Replicas interface {
 	RemoveQuarantined(id, name string) error
 }
 
-// diskVolumes implements Store on a real disk.
+// diskVolumes implements Store on a real disk. The embedded store provides all methods but Replicas.
 type diskVolumes struct{ *runtimevolume.Store }
 
-func (v diskVolumes) Replicas() Replicas { return v.ReplicaStore }
+func (v diskVolumes) Replicas() Replicas { return v.Store.ReplicaStore }
 
 // DiskStore returns a Store that is backed by s.
-func DiskStore(s *runtimevolume.Store) Store { return diskVolumes{s} }
+func DiskStore(s *runtimevolume.Store) Store { return diskVolumes{Store: s} }
 
 // placedVolumes adapts a Store to package reconcile.
-type placedVolumes struct{ Store }
-
-// inventory lists the complete replicas and the volumes of deleted claims.
-func (v placedVolumes) inventory() (*skeinv1.VolumeInventory, error) {
-	replicas, err := v.Replicas().Replicas()
-	if err != nil {
-		return nil, err
-	}
-	volumes, err := v.Volumes()
-	if err != nil {
-		return nil, err
-	}
-	out := &skeinv1.VolumeInventory{}
-	for _, c := range replicas {
-		if c.Number > 0 {
-			out.Replicas = append(out.Replicas, c.ID)
-		}
-	}
-	for id, deleted := range volumes {
-		if deleted {
-			out.Deleted = append(out.Deleted, id)
-		}
-	}
-	return out, nil
+type placedVolumes struct {
+	store Store
 }
 
-// origins returns an entry for each owned volume that was promoted from a replica. The entry has
-// the generation and time of that replica.
-func (v placedVolumes) origins(owned map[string]int64) (out []*skeinv1.VolumeOrigin, err error) {
-	for _, id := range slices.Sorted(maps.Keys(owned)) {
-		c, err := v.Replicas().Origin(id)
-		if err != nil {
-			return nil, err
-		}
-		if c.Number > 0 {
-			out = append(out, &skeinv1.VolumeOrigin{Volume: id, Generation: c.Generation, AtUnixMs: c.At.UnixMilli()})
-		}
-	}
-	return out, nil
+func (v placedVolumes) Owned() (map[string]int64, error) {
+	return v.store.Owned()
+}
+
+func (v placedVolumes) Mounted(id string) (bool, error) {
+	return v.store.Mounted(id)
+}
+
+func (v placedVolumes) Yield(ctx context.Context, id string, generation int64) error {
+	return v.store.Yield(ctx, id, generation)
 }
 
 // Asides deletes the data that was quarantined before the given time, and lists the remaining
 // quarantined data.
-func (v placedVolumes) Asides(before time.Time) (out []*skeinv1.VolumeAside, err error) {
-	asides, err := v.Replicas().ListQuarantined()
+func (v placedVolumes) Asides(before time.Time) ([]*skeinv1.VolumeAside, error) {
+	list, err := v.store.Replicas().ListQuarantined()
 	if err != nil {
 		return nil, err
 	}
-	for _, a := range asides {
-		if a.Since.Before(before) {
-			if err := v.Replicas().RemoveQuarantined(a.ID, a.Name); err != nil {
+
+	var remaining []*skeinv1.VolumeAside
+	for _, quarantined := range list {
+		if quarantined.Since.Before(before) {
+			if err := v.store.Replicas().RemoveQuarantined(quarantined.ID, quarantined.Name); err != nil {
 				return nil, err
 			}
 			continue
 		}
-		entry := &skeinv1.VolumeAside{Volume: a.ID, Name: a.Name, Generation: a.Generation, SinceUnix: a.Since.Unix()}
-		if !a.Written.IsZero() {
-			entry.WrittenUnix = a.Written.Unix()
+
+		entry := &skeinv1.VolumeAside{
+			Volume:     quarantined.ID,
+			Name:       quarantined.Name,
+			Generation: quarantined.Generation,
+			SinceUnix:  quarantined.Since.Unix(),
 		}
-		out = append(out, entry)
+		if !quarantined.Written.IsZero() {
+			entry.WrittenUnix = quarantined.Written.Unix()
+		}
+		remaining = append(remaining, entry)
 	}
-	return out, nil
+	return remaining, nil
+}
+
+// inventory lists the complete replicas and the volumes of deleted claims.
+func (v placedVolumes) inventory() (*skeinv1.VolumeInventory, error) {
+	replicas, err := v.store.Replicas().Replicas()
+	if err != nil {
+		return nil, err
+	}
+	volumes, err := v.store.Volumes()
+	if err != nil {
+		return nil, err
+	}
+
+	inventory := &skeinv1.VolumeInventory{}
+	for _, replica := range replicas {
+		if replica.Number > 0 {
+			inventory.Replicas = append(inventory.Replicas, replica.ID)
+		}
+	}
+	for id, deleted := range volumes {
+		if deleted {
+			inventory.Deleted = append(inventory.Deleted, id)
+		}
+	}
+	return inventory, nil
+}
+
+// origins returns an entry for each owned volume that was promoted from a replica. The entry has
+// the generation and time of that replica.
+func (v placedVolumes) origins(owned map[string]int64) ([]*skeinv1.VolumeOrigin, error) {
+	var origins []*skeinv1.VolumeOrigin
+	for _, id := range slices.Sorted(maps.Keys(owned)) {
+		replica, err := v.store.Replicas().Origin(id)
+		if err != nil {
+			return nil, err
+		}
+
+		if replica.Number > 0 {
+			origins = append(origins, &skeinv1.VolumeOrigin{
+				Volume:     id,
+				Generation: replica.Generation,
+				AtUnixMs:   replica.At.UnixMilli(),
+			})
+		}
+	}
+	return origins, nil
 }
