@@ -43,46 +43,59 @@ const afterGrace = 2 * time.Minute
 // The after-copy hook runs even after an error or a cancellation, because it may have to release a
 // lock that the before-copy hook took. Calls that run hooks for the same volume are serialized.
 // Otherwise the first call to finish would release that lock while the second is still reading.
-func Run(ctx context.Context, pods Pods, ids []string, read func(replication.Freezer) error) (hooks Hooks, err error) {
+func Run(ctx context.Context, pods Pods, ids []string, read func(replication.Freezer) error) (Hooks, error) {
 	unlock, err := pods.LockVolumes(ctx, ids)
 	if err != nil {
-		return hooks, fmt.Errorf("wait for another copy or backup: %w", err)
+		return Hooks{}, fmt.Errorf("wait for another copy or backup: %w", err)
 	}
 	defer unlock()
+
 	start := time.Now()
 	prepared, err := pods.VolumeHook(ctx, ids, storage.AnnotationBeforeCopy)
-	hooks.Took = time.Since(start)
+	hooks := Hooks{Took: time.Since(start)}
 	if !prepared {
-		unlock()
+		unlock() // without a before-copy hook, there is nothing to serialize
 	}
+
 	if err != nil {
 		err = fmt.Errorf("%s: %w", storage.AnnotationBeforeCopy, err)
 	} else {
-		err = read(func(ctx context.Context, work func(context.Context) error) error {
-			return pods.FreezeVolumes(ctx, ids, replication.DefaultMaxFreeze, work)
-		})
+		err = read(freezer(pods, ids))
 		if errors.Is(err, replication.ErrFreeze) && prepared {
 			err = read(nil)
 		}
 	}
+
 	start = time.Now()
-	if after := runAfter(ctx, pods, ids); after != nil {
-		hooks.AfterErr = fmt.Errorf("%s: %w", storage.AnnotationAfterCopy, after)
+	if afterErr := runAfter(ctx, pods, ids); afterErr != nil {
+		hooks.AfterErr = fmt.Errorf("%s: %w", storage.AnnotationAfterCopy, afterErr)
 	}
 	hooks.Took += time.Since(start)
+
 	return hooks, err
 }
 
+// freezer returns a Freezer for the Pods that use any of the volumes.
+func freezer(pods Pods, ids []string) replication.Freezer {
+	return func(ctx context.Context, work func(context.Context) error) error {
+		return pods.FreezeVolumes(ctx, ids, replication.DefaultMaxFreeze, work)
+	}
+}
+
+// runAfter runs the after-copy hook. The hook is canceled afterGrace later than ctx.
 func runAfter(ctx context.Context, pods Pods, ids []string) error {
 	detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	defer context.AfterFunc(ctx, func() {
+
+	stop := context.AfterFunc(ctx, func() {
 		select {
 		case <-time.After(afterGrace):
 			cancel()
 		case <-detached.Done():
 		}
-	})()
+	})
+	defer stop()
+
 	_, err := pods.VolumeHook(detached, ids, storage.AnnotationAfterCopy)
 	return err
 }
