@@ -63,7 +63,7 @@ type Reconciler struct {
 
 // New returns a Reconciler. Call Run to start it.
 func New(cfg Config) *Reconciler {
-	return &Reconciler{cfg, cfg.Logger.With("component", "volumeplace")}
+	return &Reconciler{cfg: cfg, log: cfg.Logger.With("component", "volumeplace")}
 }
 
 // Run reconciles until ctx is done.
@@ -73,105 +73,135 @@ func (r *Reconciler) Run(ctx context.Context) error {
 		return nil
 	case <-r.cfg.Synced:
 	}
-	changed := r.cfg.Store.Changed(state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindVolumeAssignment})
-	defer changed.Close()
+
+	watch := r.cfg.Store.Changed(
+		state.Selector{Kind: object.KindNode},
+		state.Selector{Kind: object.KindVolumeAssignment},
+	)
+	defer watch.Close()
+
 	var lastErr string
 	var confirmed map[string]storage.NodeVolume // the assignment at the previous report
 	for {
-		next := reportInterval
 		assigned, _ := r.assigned() // an unreadable assignment counts as empty
-		moved, err := r.sync(ctx)
-		if moved || !reflect.DeepEqual(assigned, confirmed) {
-			// The leader needs two consecutive reports to conclude that data is missing.
-			next = retryInterval
+		yielded, err := r.sync(ctx)
+
+		// A change is reported again soon, because the leader needs two consecutive reports to
+		// conclude that data is missing.
+		changed := yielded || !reflect.DeepEqual(assigned, confirmed)
+		delay := reportInterval
+		if changed || err != nil {
+			delay = retryInterval
 		}
-		if err == nil {
-			confirmed = assigned
-		}
+
 		if err != nil {
-			next = retryInterval
 			if ctx.Err() == nil && err.Error() != lastErr {
 				r.log.Warn("cannot reconcile volume ownership", "err", err)
 			}
 			lastErr = err.Error()
 		} else {
+			confirmed = assigned
 			lastErr = ""
 		}
-		if err := r.await(ctx, changed, assigned, next); err != nil {
+
+		if !r.await(ctx, watch, assigned, delay) {
 			return nil
 		}
 	}
 }
 
-// await returns when this node's assignment differs from before, or when the duration next has
-// elapsed.
-func (r *Reconciler) await(ctx context.Context, changed *state.Watch, before map[string]storage.NodeVolume, next time.Duration) error {
-	timer := time.NewTimer(next)
+// await waits until this node's assignment differs from before, or until the timeout has elapsed.
+// It returns false if ctx is done first.
+func (r *Reconciler) await(
+	ctx context.Context, watch *state.Watch, before map[string]storage.NodeVolume, timeout time.Duration,
+) bool {
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
-			return ctx.Err()
+			return false
 		case <-timer.C:
-			return nil
-		case <-changed.C():
-			if current, _ := r.assigned(); !reflect.DeepEqual(current, before) {
-				return nil
+			return true
+		case <-watch.C():
+			current, _ := r.assigned() // an unreadable assignment counts as empty
+			if !reflect.DeepEqual(current, before) {
+				return true
 			}
 		}
 	}
 }
 
 // keepsAll reports whether the leader has requested that any quarantined data be kept regardless of
-// its age. In that case, all quarantined data on this node is kept.
+// its age. In that case, and if the assignment is unreadable, all quarantined data on this node is
+// kept.
 func (r *Reconciler) keepsAll() bool {
 	assigned, err := r.assigned()
-	for _, v := range assigned {
-		if v.KeepQuarantined {
+	if err != nil {
+		return true
+	}
+
+	for _, volume := range assigned {
+		if volume.KeepQuarantined {
 			return true
 		}
 	}
-	return err != nil
+	return false
 }
 
 func (r *Reconciler) assigned() (map[string]storage.NodeVolume, error) {
-	a, err := object.VolumeAssignmentOf(r.cfg.Store, r.cfg.Name)
-	return a.Volumes, err
+	assignment, err := object.VolumeAssignmentOf(r.cfg.Store, r.cfg.Name)
+	return assignment.Volumes, err
 }
 
 // sync reports the local volumes to the leader and gives up those for which another node owns a
-// newer generation. It reports whether it changed anything.
-func (r *Reconciler) sync(ctx context.Context) (changed bool, err error) {
+// newer generation. It reports whether it gave up any.
+func (r *Reconciler) sync(ctx context.Context) (yielded bool, err error) {
 	owned, err := r.cfg.Volumes.Owned()
 	if err != nil {
 		return false, err
 	}
+
 	oldest := r.cfg.Now().Add(-r.cfg.Retention)
 	if r.keepsAll() {
 		oldest = time.Time{}
 	}
-	asides, err := r.cfg.Volumes.Asides(oldest)
+	quarantined, err := r.cfg.Volumes.Asides(oldest)
 	if err != nil {
 		return false, err
 	}
-	others, err := r.cfg.Report(ctx, &skeinv1.PlaceVolumesRequest{Volumes: owned, Asides: asides})
+
+	others, err := r.cfg.Report(ctx, &skeinv1.PlaceVolumesRequest{Volumes: owned, Asides: quarantined})
 	if err != nil {
 		return false, err
 	}
+
 	var errs []error
 	for _, id := range slices.Sorted(maps.Keys(others)) {
-		if generation, ok := owned[id]; !ok || others[id] <= generation {
+		localGeneration, isLocal := owned[id]
+		if !isLocal || others[id] <= localGeneration {
 			continue
 		}
-		mounted, err := r.cfg.Volumes.Mounted(id)
-		if err == nil && mounted {
-			err = errors.New("a container on this node still uses volume " + id)
+
+		if err := r.yield(ctx, id, others[id]); err != nil {
+			errs = append(errs, err)
+			continue
 		}
-		if err == nil {
-			err = r.cfg.Volumes.Yield(ctx, id, others[id])
-		}
-		changed = changed || err == nil
-		errs = append(errs, err)
+		yielded = true
 	}
-	return changed, errors.Join(errs...)
+	return yielded, errors.Join(errs...)
+}
+
+// yield gives up a local volume in favor of a newer generation, unless a container still uses it.
+func (r *Reconciler) yield(ctx context.Context, id string, generation int64) error {
+	mounted, err := r.cfg.Volumes.Mounted(id)
+	if err != nil {
+		return err
+	}
+	if mounted {
+		return errors.New("a container on this node still uses volume " + id)
+	}
+
+	return r.cfg.Volumes.Yield(ctx, id, generation)
 }
