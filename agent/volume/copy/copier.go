@@ -79,7 +79,9 @@ type Config struct {
 	Pods    Pods
 	// Connect opens a connection over which another node receives a replica of a volume. That node
 	// also pulls the given images of the volume's Pods.
-	Connect func(ctx context.Context, node, volume string, generation int64, images map[string]string) (io.ReadWriteCloser, error)
+	Connect func(
+		ctx context.Context, node, volume string, generation int64, images map[string]string,
+	) (io.ReadWriteCloser, error)
 	// Prepare pulls an image to this node.
 	Prepare func(ctx context.Context, reference, digest string) error
 	// Report sends the state of replicas to the leader. After an error, the leader may or may not
@@ -97,36 +99,47 @@ const DefaultRate = 64 << 20
 
 // Copier keeps volume replicas up to date.
 type Copier struct {
-	cfg     Config
-	log     *slog.Logger
-	reports *reports
+	cfg      Config
+	log      *slog.Logger
+	reporter *reporter
+
 	// These semaphores allow one initial transfer and one incremental transfer at a time. They are
 	// separate because an initial transfer may take hours.
-	initialSem, incrementalSem chan struct{}
+	initialSem     chan struct{}
+	incrementalSem chan struct{}
 
-	mu         sync.Mutex
-	assignment map[string]storage.NodeVolume // from the leader; nil until received
-	deleted    map[string]bool               // volumes whose data was deleted since the agent started
-	jobs       map[jobKey]*job
+	// mu guards the following fields. It is acquired before the mutex of a job.
+	mu sync.Mutex
+	// assignment comes from the leader, and is nil until then. It is replaced, never modified.
+	assignment map[string]storage.NodeVolume
 	// assigned is closed and replaced when a new assignment arrives.
 	assigned chan struct{}
+	deleted  map[string]bool // volumes whose data was deleted since the agent started
+	jobs     map[jobKey]*job
 }
-
-// copyKey identifies one replica of a local volume.
-type copyKey struct{ volume, node string }
 
 // A jobKey identifies a job by its target node and the IDs of its members. A job is replaced when
 // the members of its group change.
-type jobKey struct{ node, members string }
+type jobKey struct {
+	node    string
+	members string // sorted, and separated by spaces
+}
 
 // New returns a Copier. Call Run to start it.
 func New(cfg Config) *Copier {
 	if cfg.Rate == 0 {
 		cfg.Rate = DefaultRate
 	}
+
 	return &Copier{
-		cfg: cfg, log: cfg.Logger.With("component", "volumecopy"), reports: newReports(cfg.Report), jobs: map[jobKey]*job{}, deleted: map[string]bool{},
-		initialSem: make(chan struct{}, 1), incrementalSem: make(chan struct{}, 1), assigned: make(chan struct{}),
+		cfg:            cfg,
+		log:            cfg.Logger.With("component", "volumecopy"),
+		reporter:       newReporter(cfg.Report),
+		initialSem:     make(chan struct{}, 1),
+		incrementalSem: make(chan struct{}, 1),
+		assigned:       make(chan struct{}),
+		deleted:        map[string]bool{},
+		jobs:           map[jobKey]*job{},
 	}
 }
 
@@ -137,58 +150,70 @@ func (c *Copier) Run(ctx context.Context) error {
 		return nil
 	case <-c.cfg.Replica.SyncedC():
 	}
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return c.follow(ctx) })
-	group.Go(func() error { return c.reports.run(ctx, c.log) })
+	group.Go(func() error { return c.reporter.run(ctx, c.log) })
 	group.Go(func() error { return c.clean(ctx) })
 	return group.Wait()
 }
 
 // follow keeps one job running for each group and target node in this node's assignment.
 func (c *Copier) follow(ctx context.Context) error {
-	var work sync.WaitGroup
-	defer work.Wait()
+	var running sync.WaitGroup
+	defer running.Wait()
+
 	store := c.cfg.Replica.Store()
-	nodes := store.Changed(state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindVolumeAssignment})
-	defer nodes.Close()
+	watch := store.Changed(
+		state.Selector{Kind: object.KindNode},
+		state.Selector{Kind: object.KindVolumeAssignment},
+	)
+	defer watch.Close()
+
 	var current map[string]storage.NodeVolume
 	for {
-		if a, err := object.VolumeAssignmentOf(store, c.cfg.Name); err != nil {
+		assignment, err := object.VolumeAssignmentOf(store, c.cfg.Name)
+		if err != nil {
 			c.log.Warn("cannot read the volume assignment", "err", err)
-		} else if !reflect.DeepEqual(a.Volumes, current) {
-			current = a.Volumes
-			c.assign(ctx, current, &work)
+		} else if !reflect.DeepEqual(assignment.Volumes, current) {
+			current = assignment.Volumes
+			c.assign(ctx, current, &running)
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-nodes.C():
+		case <-watch.C():
 		case <-c.cfg.Pods.VolumesFreed():
-			c.freed()
+			c.notifyFreed()
 		}
 	}
 }
 
-// freed wakes the jobs that are waiting for containers to exit.
-func (c *Copier) freed() {
+// notifyFreed wakes the jobs that are waiting for containers to exit.
+func (c *Copier) notifyFreed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, j := range c.jobs {
 		j.freed.Notify()
 	}
 }
 
-// assign starts, updates and stops jobs for a new assignment.
-func (c *Copier) assign(ctx context.Context, assignment map[string]storage.NodeVolume, work *sync.WaitGroup) {
+// assign starts, updates and stops jobs for a new assignment. It adds new jobs to running.
+func (c *Copier) assign(ctx context.Context, assignment map[string]storage.NodeVolume, running *sync.WaitGroup) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.assignment = assignment
-	for id, v := range assignment {
-		delete(c.deleted, id)
-		if v.Remove {
+	for id, volume := range assignment {
+		if volume.Remove {
 			c.deleted[id] = true
+		} else {
+			delete(c.deleted, id)
 		}
 	}
+
 	desired := desiredJobs(assignment)
 	var stopping []*job
 	for key, j := range c.jobs {
@@ -198,46 +223,57 @@ func (c *Copier) assign(ctx context.Context, assignment map[string]storage.NodeV
 			stopping = append(stopping, j)
 		}
 	}
+
 	for key, members := range desired {
-		if j := c.jobs[key]; j != nil {
-			j.update(members)
+		if existing := c.jobs[key]; existing != nil {
+			existing.update(members)
 			continue
 		}
+
 		jobCtx, stop := context.WithCancel(ctx)
 		j := newJob(c, key.node, members, stop)
 		c.jobs[key] = j
 		for _, old := range stopping {
 			j.inherit(old)
 		}
-		work.Go(func() { j.run(jobCtx) })
+		running.Go(func() { j.run(jobCtx) })
 	}
+
 	close(c.assigned)
 	c.assigned = make(chan struct{})
 }
 
 // volume returns the assignment of a volume.
-func (c *Copier) volume(id string) (v storage.NodeVolume, ok bool) {
+func (c *Copier) volume(id string) (storage.NodeVolume, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	v, ok = c.assignment[id]
-	return v, ok
+
+	volume, ok := c.assignment[id]
+	return volume, ok
 }
 
 // desiredJobs returns the jobs that an assignment requires, each with its members sorted by ID.
 func desiredJobs(assignment map[string]storage.NodeVolume) map[jobKey][]member {
 	type target struct{ group, node string }
+
 	groups := map[target][]member{}
 	for _, id := range slices.Sorted(maps.Keys(assignment)) {
-		if v := assignment[id]; v.Owner == "" && !v.Remove {
-			for _, node := range v.Replicas {
-				t := target{cmp.Or(v.Group, id), node}
-				groups[t] = append(groups[t], member{id, v})
-			}
+		volume := assignment[id]
+		ownedHere := volume.Owner == ""
+		if !ownedHere || volume.Remove {
+			continue
+		}
+
+		for _, node := range volume.Replicas {
+			to := target{group: cmp.Or(volume.Group, id), node: node}
+			groups[to] = append(groups[to], member{id: id, volume: volume})
 		}
 	}
-	out := map[jobKey][]member{}
-	for t, members := range groups {
-		out[jobKey{t.node, strings.Join(memberIDs(members), " ")}] = members
+
+	jobs := map[jobKey][]member{}
+	for to, members := range groups {
+		key := jobKey{node: to.node, members: strings.Join(memberIDs(members), " ")}
+		jobs[key] = members
 	}
-	return out
+	return jobs
 }

@@ -21,40 +21,44 @@ const (
 // periodically and once more with the final result. The final result is sent after the leader has
 // recorded the transfer, so that a failover can find the replica.
 func (c *Copier) Now(ctx context.Context, id string, progress func(*skeinv1.CopyVolumeResponse) error) error {
-	type nodeResult struct {
-		node string
-		outcome
-	}
 	pending := c.awaitJobs(ctx, id)
-	results := make(chan nodeResult)
 	if len(pending) == 0 {
 		return ErrNoCopies
 	}
+
+	type nodeResult struct {
+		node    string
+		outcome outcome
+	}
+	results := make(chan nodeResult)
 	for node, j := range pending {
 		go func() {
-			o := c.request(ctx, j, id)
-			o.awaitLeader(ctx)
+			result := c.request(ctx, j, id)
+			result.awaitLeader(ctx)
+
 			select {
-			case results <- nodeResult{node, o}:
+			case results <- nodeResult{node: node, outcome: result}:
 			case <-ctx.Done():
 			}
 		}()
 	}
+
 	ticker := time.NewTicker(progressInterval)
 	defer ticker.Stop()
 	for len(pending) > 0 {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case e := <-results:
-			delete(pending, e.node)
-			if err := progress(e.message(id, e.node)); err != nil {
+
+		case result := <-results:
+			delete(pending, result.node)
+			if err := progress(result.outcome.message(id, result.node)); err != nil {
 				return err
 			}
+
 		case <-ticker.C:
-			for node, j := range pending {
-				p := j.currentProgress()
-				if err := progress(&skeinv1.CopyVolumeResponse{Node: node, BytesSent: p.Sent, BytesRead: p.Read, BytesTotal: p.Total}); err != nil {
+			for _, j := range pending {
+				if err := progress(j.progressMessage()); err != nil {
 					return err
 				}
 			}
@@ -67,16 +71,19 @@ func (c *Copier) Now(ctx context.Context, id string, progress func(*skeinv1.Copy
 // because its group has changed, request retries with the new job for volume id.
 func (c *Copier) request(ctx context.Context, j *job, id string) outcome {
 	for {
-		result := make(chan outcome, 1)
-		j.trigger(result)
+		answer := make(chan outcome, 1)
+		j.trigger(answer)
+
 		select {
-		case o := <-result:
-			return o
+		case result := <-answer:
+			return result
 		case <-ctx.Done():
 			return j.failed(ctx.Err())
 		case <-j.ended:
 		}
-		next := c.awaitJobs(ctx, id)[j.node]
+
+		jobs := c.awaitJobs(ctx, id)
+		next := jobs[j.node]
 		if next == nil || next == j {
 			return j.failed(errors.New("node " + j.node + " no longer keeps a replica of the volume"))
 		}
@@ -89,19 +96,13 @@ func (c *Copier) request(ctx context.Context, j *job, id string) outcome {
 func (c *Copier) awaitJobs(ctx context.Context, id string) map[string]*job {
 	timer := time.NewTimer(assignmentTimeout)
 	defer timer.Stop()
+
 	for {
-		out := map[string]*job{}
-		c.mu.Lock()
-		assigned := c.assigned
-		for key, j := range c.jobs {
-			if j.has(id) {
-				out[key.node] = j
-			}
+		jobs, assigned := c.jobsOf(id)
+		if len(jobs) > 0 {
+			return jobs
 		}
-		c.mu.Unlock()
-		if len(out) > 0 {
-			return out
-		}
+
 		select {
 		case <-assigned:
 		case <-timer.C:
@@ -112,13 +113,40 @@ func (c *Copier) awaitJobs(ctx context.Context, id string) map[string]*job {
 	}
 }
 
-// awaitLeader waits until the leader has recorded the transfer.
+// jobsOf returns the jobs of a volume by target node, and a channel that is closed when the next
+// assignment arrives.
+func (c *Copier) jobsOf(id string) (map[string]*job, <-chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	jobs := map[string]*job{}
+	for key, j := range c.jobs {
+		if j.has(id) {
+			jobs[key.node] = j
+		}
+	}
+	return jobs, c.assigned
+}
+
+func (j *job) progressMessage() *skeinv1.CopyVolumeResponse {
+	progress := j.currentProgress()
+	return &skeinv1.CopyVolumeResponse{
+		Node:       j.node,
+		BytesSent:  progress.Sent,
+		BytesRead:  progress.Read,
+		BytesTotal: progress.Total,
+	}
+}
+
+// awaitLeader waits until the leader has recorded the transfer. After a timeout, it sets o.problem.
 func (o *outcome) awaitLeader(ctx context.Context) {
 	if o.recorded == nil {
 		return
 	}
+
 	timer := time.NewTimer(recordTimeout)
 	defer timer.Stop()
+
 	select {
 	case <-o.recorded:
 	case <-ctx.Done():
@@ -129,21 +157,23 @@ func (o *outcome) awaitLeader(ctx context.Context) {
 }
 
 // message describes the outcome for one volume.
-func (o outcome) message(id, node string) *skeinv1.CopyVolumeResponse {
-	r, sent := o.reports[id]
-	out := &skeinv1.CopyVolumeResponse{Node: node, Done: true, Problem: o.problem, BytesSent: r.Sent}
-	switch {
-	case o.err != nil:
-	case !sent:
-		out.Problem = explain(node, errAbsent)
-	default:
-		out.TimeMs = r.Replica.At.UnixMilli()
-		out.Bytes = r.Replica.Bytes
-		out.Files = r.Replica.Files
-		out.FrozenUs = r.Frozen.Microseconds()
-		if r.Replica.Warning != "" && out.Problem == "" {
-			out.Problem = "warning: the replica on node " + node + " is incomplete: " + r.Replica.Warning
-		}
+func (o *outcome) message(id, node string) *skeinv1.CopyVolumeResponse {
+	report, sent := o.reports[id]
+	msg := &skeinv1.CopyVolumeResponse{Node: node, Done: true, Problem: o.problem, BytesSent: report.Sent}
+	if o.err != nil {
+		return msg
 	}
-	return out
+	if !sent {
+		msg.Problem = explain(node, errAbsent)
+		return msg
+	}
+
+	msg.TimeMs = report.Replica.At.UnixMilli()
+	msg.Bytes = report.Replica.Bytes
+	msg.Files = report.Replica.Files
+	msg.FrozenUs = report.Frozen.Microseconds()
+	if report.Replica.Warning != "" && msg.Problem == "" {
+		msg.Problem = "warning: the replica on node " + node + " is incomplete: " + report.Replica.Warning
+	}
+	return msg
 }
