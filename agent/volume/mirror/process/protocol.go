@@ -72,10 +72,10 @@ type DeviceOp struct {
 
 // The operations on a device.
 const (
-	OpExport    = "export" // at DevicePath
-	OpFormatted = "formatted"
-	OpIdle      = "idle"
-	OpEnd       = "end"
+	OpExport    = "export"    // export the device at DevicePath
+	OpFormatted = "formatted" // see mirror.Device.SetFormatted
+	OpIdle      = "idle"      // see mirror.Device.Idle
+	OpEnd       = "end"       // end the epoch
 )
 
 // A Fence subjects a Pod to the leases of its volumes in the epochs of its mounts. When one of those

@@ -18,8 +18,12 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 )
 
-// unconfiguredTimeout is how long a process without volumes waits for an agent.
-const unconfiguredTimeout = time.Minute
+const (
+	// unconfiguredTimeout is how long a process without volumes waits for an agent.
+	unconfiguredTimeout = time.Minute
+	// acceptRetry is the delay after a socket has failed to deliver a connection.
+	acceptRetry = 100 * time.Millisecond
+)
 
 var (
 	errNoAgent    = errors.New("the agent is not connected")
@@ -28,52 +32,68 @@ var (
 
 // A server runs the copies that the agent requests.
 type server struct {
-	dir, images string
-	fences      *fences
-	limiter     mirror.Limiter
-	log         *slog.Logger
-	changed     notify.Signal
+	dir     string // for sockets, devices and mounts
+	images  string // the directory of the copies
+	fences  *fences
+	limiter mirror.Limiter
+	log     *slog.Logger
+	changed notify.Signal // the status must be sent to the agent
 
-	mu        sync.Mutex
-	desired   *Desired
-	copies    map[string]*running // by volume ID; includes those that are stopping
-	arrived   chan struct{}       // closed and replaced when desired changes
-	agent     *agentConn          // the most recent connection
-	proposals map[uint64]chan Decision
-	lastID    uint64
+	// mu guards the following fields. It is acquired before the mutex of fences.
+	mu      sync.Mutex
+	desired *Desired                // nil until an agent has sent it; replaced, never modified
+	copies  map[string]*runningCopy // by volume ID; includes those that are stopping
+	arrived chan struct{}           // closed and replaced when desired or copies may have changed
+	agent   *agentConn              // the most recent connection; nil before the first
+	// proposals has the unanswered proposals by ID. Each channel has room for one decision.
+	proposals      map[uint64]chan Decision
+	lastProposalID uint64
 }
 
-// A running copy.
-type running struct {
-	*mirror.Copy
-	stop     context.CancelFunc
-	stopping bool
-	exported uint64 // epoch
+// A runningCopy is a copy whose Run has not returned.
+type runningCopy struct {
+	copy *mirror.Copy
+	stop context.CancelFunc
+
+	// These fields are guarded by the server's mutex.
+	stopping      bool
+	exportedEpoch uint64 // the last epoch whose device was exported
 }
 
+// An agentConn is a connection from an agent.
 type agentConn struct {
-	mu   sync.Mutex
-	conn net.Conn
+	conn    net.Conn
+	writing sync.Mutex // serializes writes to conn
 }
 
-func (a *agentConn) send(e Event) error {
+// send writes an event. If a is nil, it returns errNoAgent.
+func (a *agentConn) send(event Event) error {
 	if a == nil {
 		return errNoAgent
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
+
+	a.writing.Lock()
+	defer a.writing.Unlock()
+
 	_ = a.conn.SetWriteDeadline(time.Now().Add(Heartbeat)) // if this fails, so does the write
-	err := json.NewEncoder(a.conn).Encode(e)
+	err := json.NewEncoder(a.conn).Encode(event)
 	if err != nil {
 		_ = a.conn.Close() // the agent reconnects
 	}
 	return err
 }
 
-func newServer(dir, images string, f *fences, log *slog.Logger) *server {
+func newServer(dir, images string, fences *fences, log *slog.Logger) *server {
 	return &server{
-		dir: dir, images: images, fences: f, limiter: mirror.NewLimiter(), log: log, changed: notify.New(),
-		copies: map[string]*running{}, arrived: make(chan struct{}), proposals: map[uint64]chan Decision{},
+		dir:       dir,
+		images:    images,
+		fences:    fences,
+		limiter:   mirror.NewLimiter(),
+		log:       log,
+		changed:   notify.New(),
+		copies:    map[string]*runningCopy{},
+		arrived:   make(chan struct{}),
+		proposals: map[uint64]chan Decision{},
 	}
 }
 
@@ -83,59 +103,82 @@ func (s *server) run(ctx context.Context, control net.Listener, handOffs *net.Un
 	defer cancel()
 	defer control.Close()
 	defer func() { _ = handOffs.Close() }()
+
 	go s.acceptAgents(ctx, control)
 	go s.acceptPeers(ctx, handOffs)
+
 	ticker := time.NewTicker(Heartbeat)
 	defer ticker.Stop()
-	for start := time.Now(); ; {
+
+	start := time.Now()
+	for {
 		select {
 		case <-s.changed.C():
 		case <-ticker.C:
 			s.fences.sweep()
 		}
+
 		s.mu.Lock()
 		agent := s.agent
-		status := map[string]mirrorstate.Status{}
-		for id, c := range s.copies {
-			status[id] = c.Status()
-		}
-		done := len(s.copies) == 0 && (s.desired != nil || time.Since(start) > unconfiguredTimeout)
+		status := s.status()
+		awaitingAgent := s.desired == nil && time.Since(start) <= unconfiguredTimeout
 		s.mu.Unlock()
+
 		_ = agent.send(Event{Copies: status}) // the next agent gets the status when it connects
-		if done {
+		if len(status) == 0 && !awaitingAgent {
 			return
 		}
 	}
+}
+
+// status returns the status of all copies by volume ID. The map is never nil, because the agent
+// recognizes a status event by it. The caller holds s.mu.
+func (s *server) status() map[string]mirrorstate.Status {
+	status := map[string]mirrorstate.Status{}
+	for id, running := range s.copies {
+		status[id] = running.copy.Status()
+	}
+	return status
 }
 
 func (s *server) acceptAgents(ctx context.Context, control net.Listener) {
 	for ctx.Err() == nil {
 		conn, err := control.Accept()
 		if err != nil {
-			time.Sleep(100 * time.Millisecond)
+			time.Sleep(acceptRetry)
 			continue
 		}
+
 		agent := &agentConn{conn: conn}
 		s.mu.Lock()
 		s.agent = agent
 		s.mu.Unlock()
+
 		s.changed.Notify()
 		go s.serveAgent(ctx, agent)
 	}
 }
 
+// serveAgent handles an agent's requests in order until the connection fails.
 func (s *server) serveAgent(ctx context.Context, agent *agentConn) {
 	defer agent.conn.Close()
-	for decoder := json.NewDecoder(agent.conn); ; {
+
+	decoder := json.NewDecoder(agent.conn)
+	for {
 		var req Request
-		if decoder.Decode(&req) != nil {
+		if err := decoder.Decode(&req); err != nil {
 			return
 		}
+
 		answer := Event{ID: req.ID}
 		if err := s.handle(ctx, req); err != nil {
 			answer.Error = err.Error()
 		}
-		if req.ID != 0 && agent.send(answer) != nil {
+
+		if req.ID == 0 {
+			continue
+		}
+		if err := agent.send(answer); err != nil {
 			return
 		}
 	}
@@ -144,57 +187,73 @@ func (s *server) serveAgent(ctx context.Context, agent *agentConn) {
 func (s *server) handle(ctx context.Context, req Request) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	switch {
 	case req.Desired != nil:
 		s.desired = req.Desired
 		s.reconcile(ctx)
+		return nil
 	case req.Device != nil:
 		return s.operate(*req.Device)
 	case req.Fence != nil:
 		return s.fences.add(req.Fence.Pod, req.Fence.Groups, req.Fence.Epochs)
 	case req.Decision != nil:
-		if waiting := s.proposals[req.Decision.ID]; waiting != nil && len(waiting) == 0 {
-			waiting <- *req.Decision
-		}
+		s.deliver(*req.Decision)
+		return nil
 	default:
 		return errors.New("the mirror process does not support this request")
 	}
-	return nil
 }
 
-// reconcile starts, updates and stops copies. The caller holds s.mu.
+// reconcile starts, updates and stops copies. If a copy is desired again while it is stopping, it is
+// restarted after it has stopped. The caller holds s.mu.
 func (s *server) reconcile(ctx context.Context) {
-	for id, c := range s.copies {
-		if record, ok := s.desired.Volumes[id]; ok && !c.stopping {
-			c.Update(record)
+	for id, running := range s.copies {
+		record, desired := s.desired.Volumes[id]
+		if desired && !running.stopping {
+			running.copy.Update(record)
 		} else {
-			c.stopping = true
-			c.stop()
+			running.stopping = true
+			running.stop()
 		}
 	}
+
 	for id, record := range s.desired.Volumes {
 		if s.copies[id] == nil {
 			s.start(ctx, id, record)
 		}
 	}
+
 	close(s.arrived)
 	s.arrived = make(chan struct{})
 	s.changed.Notify()
 }
 
+// start starts the copy of a volume. The caller holds s.mu.
 func (s *server) start(ctx context.Context, id string, record mirrorstate.Record) {
-	copyCtx, stop := context.WithCancel(ctx)
-	c := &running{stop: stop, Copy: mirror.New(mirror.Config{
-		Volume: id, Node: s.desired.Node, Disk: mirror.Dir(filepath.Join(s.images, id)), Dial: s.dial,
-		Propose: func(ctx context.Context, p mirrorstate.Proposal) (mirrorstate.Record, error) {
-			return s.propose(ctx, id, p)
+	cfg := mirror.Config{
+		Volume: id,
+		Node:   s.desired.Node,
+		Disk:   mirror.Dir(filepath.Join(s.images, id)),
+		Dial:   s.dial,
+		Propose: func(ctx context.Context, change mirrorstate.Proposal) (mirrorstate.Record, error) {
+			return s.propose(ctx, id, change)
 		},
-		Lease:   func(epoch uint64, until time.Duration) error { return s.fences.renew(id, epoch, until) },
-		Changed: s.changed.Notify, Now: shim.SinceBoot, Limiter: s.limiter, Logger: s.log,
-	}, record)}
-	s.copies[id] = c
+		Lease: func(epoch uint64, until time.Duration) error {
+			return s.fences.renew(id, epoch, until)
+		},
+		Changed: s.changed.Notify,
+		Now:     shim.SinceBoot,
+		Limiter: s.limiter,
+		Logger:  s.log,
+	}
+	copyCtx, stop := context.WithCancel(ctx)
+	running := &runningCopy{copy: mirror.New(cfg, record), stop: stop}
+	s.copies[id] = running
+
 	go func() {
-		c.Run(copyCtx)
+		running.copy.Run(copyCtx)
+
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		delete(s.copies, id)
@@ -202,34 +261,32 @@ func (s *server) start(ctx context.Context, id string, record mirrorstate.Record
 	}()
 }
 
-func (s *server) device(id string) *mirror.Device {
-	if c := s.copies[id]; c != nil {
-		return c.Device()
-	}
-	return nil
-}
-
+// operate acts on a volume's device. The caller holds s.mu.
 func (s *server) operate(op DeviceOp) error {
-	d := s.device(op.Volume)
-	if d == nil || d.Epoch() != op.Epoch {
+	running := s.copies[op.Volume]
+	if running == nil {
+		return errNotServing
+	}
+	device := running.copy.Device()
+	if device == nil || device.Epoch() != op.Epoch {
 		return errNotServing
 	}
 
-	c := s.copies[op.Volume]
 	switch op.Op {
 	case OpExport:
-		if c.exported != op.Epoch {
-			if err := blockdev.Export(DevicePath(s.dir, op.Volume, op.Epoch), d, s.log); err != nil {
-				return err
-			}
-			c.exported = op.Epoch
+		if running.exportedEpoch == op.Epoch {
+			return nil
 		}
+		if err := blockdev.Export(DevicePath(s.dir, op.Volume, op.Epoch), device, s.log); err != nil {
+			return err
+		}
+		running.exportedEpoch = op.Epoch
 	case OpFormatted:
-		d.SetFormatted()
+		device.SetFormatted()
 	case OpIdle:
-		d.Idle()
+		device.Idle()
 	case OpEnd:
-		d.End(errors.New("the agent requested a restart"))
+		device.End(errors.New("the agent requested a restart"))
 	default:
 		return fmt.Errorf("the mirror process does not support the operation %q", op.Op)
 	}
@@ -240,26 +297,38 @@ func (s *server) operate(op DeviceOp) error {
 func (s *server) propose(ctx context.Context, volume string, change mirrorstate.Proposal) (mirrorstate.Record, error) {
 	answer := make(chan Decision, 1)
 	s.mu.Lock()
-	s.lastID++
-	id := s.lastID
-	agent := s.agent
+	s.lastProposalID++
+	id := s.lastProposalID
 	s.proposals[id] = answer
+	agent := s.agent
 	s.mu.Unlock()
 	defer func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		delete(s.proposals, id)
 	}()
-	if err := agent.send(Event{Proposal: &Proposal{ID: id, Volume: volume, Change: change}}); err != nil {
+
+	proposal := &Proposal{ID: id, Volume: volume, Change: change}
+	if err := agent.send(Event{Proposal: proposal}); err != nil {
 		return mirrorstate.Record{}, err
 	}
+
 	select {
 	case <-ctx.Done():
 		return mirrorstate.Record{}, ctx.Err()
-	case d := <-answer:
-		if d.Error != "" {
-			return mirrorstate.Record{}, errors.New(d.Error)
+	case decision := <-answer:
+		if decision.Error != "" {
+			return mirrorstate.Record{}, errors.New(decision.Error)
 		}
-		return d.Record, nil
+		return decision.Record, nil
+	}
+}
+
+// deliver passes a decision to the propose call that waits for it. It never blocks: a late or
+// repeated decision is dropped. The caller holds s.mu.
+func (s *server) deliver(decision Decision) {
+	answer := s.proposals[decision.ID]
+	if answer != nil && len(answer) == 0 {
+		answer <- decision
 	}
 }
