@@ -30,34 +30,45 @@ const (
 	convertRetryFull = time.Minute
 )
 
+// percentStep is the resolution of a conversion's progress. Each change causes a report.
+const percentStep = 10
+
+var errCanceled = errors.New("the conversion was canceled")
+
 // A conversion is this node's part of one storage.NodeConversion.
 type conversion struct {
-	*Supervisor
-	id     string
-	since  time.Time
-	cancel context.CancelFunc
-	done   chan struct{}
+	supervisor *Supervisor
+	id         string
+	since      time.Time // distinguishes conversions of the same volume
+	cancel     context.CancelFunc
+	done       chan struct{} // closed when run has returned
 
-	progress storage.ConversionProgress // guarded by the Supervisor's mutex
+	progress storage.ConversionProgress // guarded by supervisor.mu
 }
 
-// syncConversions starts and cancels conversions to match the assignment.
+// syncConversions starts and cancels conversions to match the assignment. A volume's next conversion
+// starts only after the previous one has ended.
 func (s *Supervisor) syncConversions(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id, c := range s.conversions {
-		if c.since.Equal(s.assigned[id].Conversion.Since) {
+
+	for id, conversion := range s.conversions {
+		if conversion.since.Equal(s.assigned[id].Conversion.Since) {
 			continue
 		}
-		c.cancel()
+
+		conversion.cancel()
 		select {
-		case <-c.done:
+		case <-conversion.done:
 			delete(s.conversions, id)
 		default: // it wakes the Supervisor when it ends
 		}
 	}
+
 	for id, entry := range s.assigned {
-		if since := entry.Conversion.Since; !since.IsZero() && entry.Record.PrimaryNode() == s.cfg.Name && s.conversions[id] == nil {
+		since := entry.Conversion.Since
+		requested := !since.IsZero() && entry.Record.PrimaryNode() == s.cfg.Name
+		if requested && s.conversions[id] == nil {
 			s.conversions[id] = s.startConversion(ctx, id, since)
 		}
 	}
@@ -65,7 +76,15 @@ func (s *Supervisor) syncConversions(ctx context.Context) {
 
 func (s *Supervisor) startConversion(ctx context.Context, id string, since time.Time) *conversion {
 	ctx, cancel := context.WithCancel(ctx)
-	c := &conversion{Supervisor: s, id: id, since: since, cancel: cancel, done: make(chan struct{}), progress: storage.ConversionProgress{Since: since}}
+	c := &conversion{
+		supervisor: s,
+		id:         id,
+		since:      since,
+		cancel:     cancel,
+		done:       make(chan struct{}),
+		progress:   storage.ConversionProgress{Since: since},
+	}
+
 	go func() { // not awaited: it may be blocked on the volume when the agent stops
 		defer s.wake.Notify()
 		defer close(c.done)
@@ -81,42 +100,61 @@ func (c *conversion) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		full := errors.Is(err, volume.ErrNoSpace)
-		result := storage.ConversionProgress{Since: c.since, Percent: 100, Ready: true, Done: true}
-		if err != nil {
-			result = storage.ConversionProgress{Since: c.since, Problem: err.Error(), Full: full}
+		if err == nil {
+			c.setProgress(storage.ConversionProgress{Since: c.since, Percent: 100, Ready: true, Done: true})
+			return
 		}
-		c.update(func(p *storage.ConversionProgress) { *p = result })
+
+		full := errors.Is(err, volume.ErrNoSpace)
+		c.setProgress(storage.ConversionProgress{Since: c.since, Problem: err.Error(), Full: full})
+
 		delay := convertRetry
 		if full {
 			delay = convertRetryFull
 		}
-		if err == nil || !sleep(ctx, delay) {
+		if !sleep(ctx, delay) {
 			return
 		}
 	}
 }
 
+// update modifies the progress, and reports it to the leader if it has changed.
 func (c *conversion) update(change func(*storage.ConversionProgress)) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.supervisor.mu.Lock()
+	defer c.supervisor.mu.Unlock()
+
 	before := c.progress
 	change(&c.progress)
 	if c.progress != before {
-		c.report.Notify()
+		c.supervisor.report.Notify()
 	}
 }
 
-var errCanceled = errors.New("the conversion was canceled")
+func (c *conversion) setProgress(progress storage.ConversionProgress) {
+	c.update(func(p *storage.ConversionProgress) { *p = progress })
+}
+
+// setPercent records the progress of an attempt. Any progress clears the previous attempt's problem.
+func (c *conversion) setPercent(percent int32) {
+	c.update(func(p *storage.ConversionProgress) {
+		p.Percent = percent / percentStep * percentStep
+		if percent > 0 {
+			p.Problem = ""
+			p.Full = false
+		}
+	})
+}
 
 // entry returns the volume's assignment, as long as it still has this conversion.
 func (c *conversion) entry() (storage.NodeMirror, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if entry := c.assigned[c.id]; entry.Conversion.Since.Equal(c.since) {
-		return entry, nil
+	c.supervisor.mu.Lock()
+	defer c.supervisor.mu.Unlock()
+
+	entry := c.supervisor.assigned[c.id]
+	if !entry.Conversion.Since.Equal(c.since) {
+		return storage.NodeMirror{}, errCanceled
 	}
-	return storage.NodeMirror{}, errCanceled
+	return entry, nil
 }
 
 func (c *conversion) attempt(ctx context.Context) error {
@@ -124,74 +162,82 @@ func (c *conversion) attempt(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	request := entry.Conversion
 	dir, err := c.open(ctx, entry)
 	if err != nil {
 		return err
 	}
-	job := volume.Conversion{ID: c.id, Mount: dir, Await: c.awaitPods, Progress: func(percent int32) {
-		c.update(func(p *storage.ConversionProgress) {
-			p.Percent = percent / 10 * 10
-			if percent > 0 {
-				p.Problem = ""
-				p.Full = false
-			}
-		})
-	}}
-	if request.To == storage.ToDirectory {
-		return c.cfg.Converter.ToDirectory(ctx, job)
+
+	job := volume.Conversion{ID: c.id, Mount: dir, Await: c.awaitPods, Progress: c.setPercent}
+	if entry.Conversion.To == storage.ToDirectory {
+		return c.supervisor.cfg.Converter.ToDirectory(ctx, job)
 	}
+	return c.toMirrored(ctx, job, entry.Conversion)
+}
+
+// toMirrored copies a directory into the mirrored volume, and then durably removes incompleteFile.
+func (c *conversion) toMirrored(ctx context.Context, job volume.Conversion, request storage.NodeConversion) error {
+	source := volume.Persistent{ID: c.id, Generation: request.Generation, Quarantined: request.Quarantined}
 	old := volume.KeepOld
 	if request.Restored {
 		old = volume.DropOld
 	}
-	if err := c.cfg.Converter.ToMirrored(ctx, job, volume.Persistent{ID: c.id, Generation: request.Generation, Quarantined: request.Quarantined}, old); err != nil {
+	if err := c.supervisor.cfg.Converter.ToMirrored(ctx, job, source, old); err != nil {
 		return err
 	}
-	if !blockdev.Mount(dir).Exists() {
+	if !blockdev.Mount(job.Mount).Exists() {
 		return errors.New("the mirrored volume was unmounted")
 	}
-	images := filepath.Join(c.cfg.Images, c.id)
-	if err := os.Remove(filepath.Join(images, incompleteFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+
+	copyDir := c.supervisor.copyDir(c.id)
+	err := os.Remove(filepath.Join(copyDir, incompleteFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return atomicfile.SyncDir(images)
+	return atomicfile.SyncDir(copyDir)
 }
 
-// open returns the mount of the mirrored volume. It formats a new one.
-func (c *conversion) open(ctx context.Context, entry storage.NodeMirror) (dir string, err error) {
-	_, status, err := c.lookUp(c.id)
+// open returns the directory at which the mirrored volume is mounted. It formats a new volume.
+func (c *conversion) open(ctx context.Context, entry storage.NodeMirror) (string, error) {
+	_, status, err := c.supervisor.lookUp(c.id)
 	if err != nil {
 		return "", err
 	}
 	if status.Record.Primary != entry.Record.Primary {
 		return "", errors.New("the copy from an earlier conversion is still running")
 	}
-	v := volume.Persistent{ID: c.id}
+
+	vol := volume.Persistent{ID: c.id}
 	if !status.Record.Formatted && entry.Conversion.To == storage.ToMirrored {
-		if err := os.WriteFile(filepath.Join(c.cfg.Images, c.id, incompleteFile), nil, 0o600); err != nil {
+		marker := filepath.Join(c.supervisor.copyDir(c.id), incompleteFile)
+		if err := os.WriteFile(marker, nil, 0o600); err != nil {
 			return "", err
 		}
-		if err := c.Create(ctx, v, func(string) error { return nil }); err != nil {
+
+		leaveEmpty := func(string) error { return nil }
+		if err := c.supervisor.Create(ctx, vol, leaveEmpty); err != nil {
 			return "", err
 		}
 	}
-	return c.Attach(ctx, v)
+	return c.supervisor.Attach(ctx, vol)
 }
 
 // awaitPods reports that the Pods can stop, and waits until they have.
 func (c *conversion) awaitPods(ctx context.Context) (generation int64, err error) {
 	c.update(func(p *storage.ConversionProgress) { p.Ready = true })
+
 	for {
 		entry, err := c.entry()
 		if err != nil {
 			return 0, err
 		}
+
 		if entry.Conversion.Stopping {
-			if used, err := c.cfg.Pods.VolumeUsed(ctx, c.id); err != nil || !used {
+			used, err := c.supervisor.cfg.Pods.VolumeUsed(ctx, c.id)
+			if err != nil || !used {
 				return entry.Conversion.Generation, err
 			}
 		}
+
 		if !sleep(ctx, releasePoll) {
 			return 0, context.Cause(ctx)
 		}

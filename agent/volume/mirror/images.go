@@ -11,7 +11,8 @@ import (
 const (
 	pullTimeout = 30 * time.Minute
 	// Failed pulls are retried with a backoff between these limits.
-	minPullBackoff, maxPullBackoff = 5 * time.Second, 10 * time.Minute
+	minPullBackoff = 5 * time.Second
+	maxPullBackoff = 10 * time.Minute
 )
 
 // standbyImages returns the images of the Pods that may fail over to a node, as a map from
@@ -29,7 +30,8 @@ func standbyImages(assigned map[string]storage.NodeMirror, node string) map[stri
 // pullImages pulls the standby images until ctx is done, so that a failover waits for no registry.
 func (s *Supervisor) pullImages(ctx context.Context) {
 	var retry <-chan time.Time
-	for backoff := minPullBackoff; ; {
+	backoff := minPullBackoff
+	for {
 		select {
 		case <-ctx.Done():
 			return
@@ -38,9 +40,11 @@ func (s *Supervisor) pullImages(ctx context.Context) {
 		case <-retry:
 			backoff = min(2*backoff, maxPullBackoff)
 		}
+
 		s.mu.Lock()
 		images := standbyImages(s.assigned, s.cfg.Name)
 		s.mu.Unlock()
+
 		retry = nil
 		for reference, digest := range images {
 			pullCtx, cancel := context.WithTimeout(ctx, pullTimeout)

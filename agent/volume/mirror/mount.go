@@ -22,27 +22,35 @@ const (
 	trimInterval = 24 * time.Hour
 	// releasePoll is how often a move checks whether the volume's Pods have stopped.
 	releasePoll = 50 * time.Millisecond
-	mountRetry  = 10 * time.Second
+	// mountRetry is the delay before a damaged file system is mounted again.
+	mountRetry = 10 * time.Second
+
+	// attachTimeout is how long to wait for the previous loop device, which the kernel detaches in
+	// the background.
+	attachTimeout = time.Second
+	attachRetry   = 10 * time.Millisecond
 )
 
 // A mount keeps one volume mounted while this node serves it. Its operations can wait for the
 // volume's I/O, so each has its own goroutine.
 type mount struct {
-	*Supervisor
-	id   string
-	wake notify.Signal
+	supervisor *Supervisor
+	id         string
+	wake       notify.Signal
 
-	busy      sync.Mutex // held during operations; guards the next five fields
-	unmounted uint64     // the epoch in which release unmounted the volume
-	size      int64      // of the file system, if it has been checked in this mount
-	tried     int64      // the size to which it was last grown, with or without success
-	trimmed   time.Time
-	failedAt  time.Time
+	// busy is held during operations, and guards the next five fields. It is acquired before
+	// supervisor.mu.
+	busy          sync.Mutex
+	releasedEpoch uint64    // the epoch in which release unmounted the volume
+	size          int64     // of the file system, if it has been checked in this mount
+	triedSize     int64     // the size to which it was last grown, with or without success
+	trimmedAt     time.Time // or when this mount was created
+	damagedAt     time.Time // when mounting last failed because of a damaged file system
 
-	// These fields are guarded by the Supervisor's mutex.
+	// These fields are guarded by supervisor.mu.
 	epoch    uint64 // in which the volume is mounted; 0 if it is not
 	problem  string
-	released time.Time
+	released time.Time // the leader's request to release the volume, once it has been carried out
 }
 
 // syncMounts starts a mount for each volume that this node serves or has left mounted, and wakes
@@ -50,36 +58,53 @@ type mount struct {
 func (s *Supervisor) syncMounts(ctx context.Context) bool {
 	ids := map[string]bool{}
 	entries, _ := os.ReadDir(s.cfg.RunDir) // it exists only if there were mirrored volumes
-	for _, e := range entries {
-		if id, _, ok := strings.Cut(e.Name(), "@"); ok {
+	for _, entry := range entries {
+		if id, _, ok := strings.Cut(entry.Name(), "@"); ok { // see process.MountPath
 			ids[id] = true
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for id, status := range s.copies {
 		if status.Epoch != 0 {
 			ids[id] = true
 		}
 	}
+
 	for id := range ids {
 		if s.mounts[id] == nil {
-			s.mounts[id] = &mount{Supervisor: s, id: id, wake: notify.New(), trimmed: time.Now()}
-			go s.mounts[id].run(ctx) // not awaited: it may be blocked on a volume when the agent stops
+			m := &mount{supervisor: s, id: id, wake: notify.New(), trimmedAt: time.Now()}
+			s.mounts[id] = m
+			go m.run(ctx) // not awaited: it may be blocked on a volume when the agent stops
 		}
 	}
+
 	for _, m := range s.mounts {
 		m.wake.Notify()
 	}
 	return len(s.mounts) > 0
 }
 
+// A nextSync is when a mount needs its next sync.
+type nextSync int
+
+const (
+	syncWhenWoken nextSync = iota
+	syncSoon               // the mount is waiting for Pods to stop
+	syncNever              // the mount has been removed from the Supervisor
+)
+
 func (m *mount) run(ctx context.Context) {
 	for {
-		var again <-chan time.Time
-		if poll, done := m.sync(ctx); done {
+		next := m.sync(ctx)
+		if next == syncNever {
 			return
-		} else if poll {
+		}
+
+		var again <-chan time.Time
+		if next == syncSoon {
 			again = time.After(releasePoll)
 		}
 		select {
@@ -91,97 +116,139 @@ func (m *mount) run(ctx context.Context) {
 	}
 }
 
-// state returns what the leader and the mirror process say about the volume. known is false if one
-// of them has not been heard.
-func (m *mount) state() (entry storage.NodeMirror, status mirrorstate.Status, known bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.assigned[m.id], m.copies[m.id], m.assigned != nil && m.copies != nil
+// sync makes the mounts match the volume's state.
+func (m *mount) sync(ctx context.Context) nextSync {
+	m.busy.Lock()
+	defer m.busy.Unlock()
+
+	entry, status, known := m.state()
+	if !known {
+		return syncWhenWoken
+	}
+
+	if err := m.unmountExcept(status.Epoch); err != nil {
+		m.setUnmounted(err)
+		return syncWhenWoken
+	}
+
+	switch {
+	case status.Epoch == 0:
+		m.setUnmounted(nil)
+		return m.removeIfNotServed()
+	case !entry.Release.IsZero() || m.supervisor.isUnmounting():
+		return m.releaseIfUnused(ctx, status.Epoch, entry.Release)
+	case !status.Record.Formatted:
+		m.supervisor.cfg.Pods.VolumeChanged(m.id) // the first Pod creates the file system
+	default:
+		m.maintain(ctx, status)
+	}
+	return syncWhenWoken
 }
 
-// set records the outcome of an operation.
+// state returns the leader's assignment of the volume and its status in the mirror process. known
+// is false if either has not been received.
+func (m *mount) state() (entry storage.NodeMirror, status mirrorstate.Status, known bool) {
+	m.supervisor.mu.Lock()
+	defer m.supervisor.mu.Unlock()
+
+	assigned := m.supervisor.assigned
+	copies := m.supervisor.copies
+	known = assigned != nil && copies != nil
+	return assigned[m.id], copies[m.id], known
+}
+
+// removeIfNotServed removes the mount from the Supervisor, unless a new epoch has started since sync
+// read the status.
+func (m *mount) removeIfNotServed() nextSync {
+	m.supervisor.mu.Lock()
+	defer m.supervisor.mu.Unlock()
+
+	if m.supervisor.copies[m.id].Epoch != 0 {
+		return syncWhenWoken
+	}
+	delete(m.supervisor.mounts, m.id)
+	return syncNever
+}
+
+// releaseIfUnused releases the volume once its Pods have stopped. A shutdown does not wait for them.
+// request is the time of the leader's request, or zero if there is none.
+func (m *mount) releaseIfUnused(ctx context.Context, epoch uint64, request time.Time) nextSync {
+	used, err := m.supervisor.cfg.Pods.VolumeUsed(ctx, m.id)
+	mayBeUsed := used || err != nil
+	if mayBeUsed && !m.supervisor.isUnmounting() {
+		return syncSoon
+	}
+
+	if err := m.release(ctx, epoch); err != nil {
+		m.setUnmounted(err)
+	} else {
+		m.setReleased(request)
+	}
+	return syncWhenWoken
+}
+
+// setMounted makes the volume available to Pods. problem may be nil.
+func (m *mount) setMounted(epoch uint64, problem error) { m.set(epoch, time.Time{}, problem) }
+
+// setUnmounted makes the volume unavailable to Pods. problem may be nil.
+func (m *mount) setUnmounted(problem error) { m.set(0, time.Time{}, problem) }
+
+// setReleased makes the volume unavailable to Pods, and confirms the leader's request to release it.
+func (m *mount) setReleased(request time.Time) { m.set(0, request, nil) }
+
+// set records the outcome of an operation. If that is a change, it notifies the leader and the Pods.
 func (m *mount) set(epoch uint64, released time.Time, problem error) {
 	text := ""
 	if problem != nil {
 		text = problem.Error()
 	}
-	m.mu.Lock()
+
+	m.supervisor.mu.Lock()
 	changed := epoch != m.epoch || !released.Equal(m.released) || text != m.problem
 	m.epoch = epoch
 	m.released = released
 	m.problem = text
-	m.mu.Unlock()
-	if changed {
-		if problem != nil {
-			m.log.Warn("cannot use a mirrored volume", "volume", m.id, "err", problem)
-		}
-		m.report.Notify()
-		m.cfg.Pods.VolumeChanged(m.id)
+	m.supervisor.mu.Unlock()
+	if !changed {
+		return
 	}
+
+	if problem != nil {
+		m.supervisor.log.Warn("cannot use a mirrored volume", "volume", m.id, "err", problem)
+	}
+	m.supervisor.report.Notify()
+	m.supervisor.cfg.Pods.VolumeChanged(m.id)
 }
 
-// sync makes the mounts match the volume's state. poll asks for another call soon.
-func (m *mount) sync(ctx context.Context) (poll, done bool) {
-	m.busy.Lock()
-	defer m.busy.Unlock()
-	entry, status, known := m.state()
-	if !known {
-		return false, false
-	}
-	if err := m.unmountExcept(status.Epoch); err != nil {
-		m.set(0, time.Time{}, err)
-		return false, false
-	}
-	switch {
-	case status.Epoch == 0:
-		m.set(0, time.Time{}, nil)
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		done = m.copies[m.id].Epoch == 0
-		if done {
-			delete(m.mounts, m.id)
-		}
-		return false, done
-	case !entry.Release.IsZero() || m.isUnmounting():
-		if used, err := m.cfg.Pods.VolumeUsed(ctx, m.id); !m.isUnmounting() && (err != nil || used) {
-			return true, false
-		}
-		if err := m.release(ctx, status.Epoch); err != nil {
-			m.set(0, time.Time{}, err)
-		} else {
-			m.set(0, entry.Release, nil)
-		}
-	case !status.Record.Formatted:
-		m.cfg.Pods.VolumeChanged(m.id) // the first Pod creates the file system
-	default:
-		m.maintain(ctx, status)
-	}
-	return false, false
+// dir returns where the volume is mounted during an epoch.
+func (m *mount) dir(epoch uint64) blockdev.Mount {
+	return blockdev.Mount(process.MountPath(m.supervisor.cfg.RunDir, m.id, epoch))
 }
 
-func (s *Supervisor) isUnmounting() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.unmounting
+// device returns where the volume's block device is exported during an epoch.
+func (m *mount) device(epoch uint64) string {
+	return process.DevicePath(m.supervisor.cfg.RunDir, m.id, epoch)
 }
 
 // unmountExcept removes the mounts and devices of other epochs. Their I/O already fails.
 func (m *mount) unmountExcept(epoch uint64) error {
-	paths, err := filepath.Glob(filepath.Join(m.cfg.RunDir, m.id+"@*")) // sorted: a mount comes before its device
+	// Glob sorts the paths, so a mount comes before its device.
+	paths, err := filepath.Glob(filepath.Join(m.supervisor.cfg.RunDir, m.id+"@*"))
 	for _, path := range paths {
-		if path != process.MountPath(m.cfg.RunDir, m.id, epoch) && path != process.DevicePath(m.cfg.RunDir, m.id, epoch) {
-			err = errors.Join(err, blockdev.Unmount(path))
+		if path == string(m.dir(epoch)) || path == m.device(epoch) {
+			continue
 		}
+
+		unmountErr := blockdev.Unmount(path)
+		err = errors.Join(err, unmountErr)
 	}
 	return err
 }
 
-func (m *mount) at(epoch uint64) blockdev.Mount {
-	return blockdev.Mount(process.MountPath(m.cfg.RunDir, m.id, epoch))
-}
-
+// operate asks the mirror process to act on the volume's device.
 func (m *mount) operate(ctx context.Context, epoch uint64, op string) error {
-	return m.call(ctx, process.Request{Device: &process.DeviceOp{Volume: m.id, Epoch: epoch, Op: op}})
+	deviceOp := &process.DeviceOp{Volume: m.id, Epoch: epoch, Op: op}
+	return m.supervisor.call(ctx, process.Request{Device: deviceOp})
 }
 
 // attach returns a loop device for the volume.
@@ -189,78 +256,127 @@ func (m *mount) attach(ctx context.Context, epoch uint64) (blockdev.Loop, error)
 	if err := m.operate(ctx, epoch, process.OpExport); err != nil {
 		return blockdev.Loop{}, err
 	}
-	for deadline := time.Now().Add(time.Second); ; time.Sleep(10 * time.Millisecond) { // a loop device is detached in the background
-		loop, err := blockdev.Attach(process.DevicePath(m.cfg.RunDir, m.id, epoch))
+
+	deadline := time.Now().Add(attachTimeout)
+	for {
+		loop, err := blockdev.Attach(m.device(epoch))
 		if !errors.Is(err, blockdev.ErrBusy) || time.Now().After(deadline) {
 			return loop, err
+		}
+		time.Sleep(attachRetry)
+	}
+}
+
+// format creates the file system, mounts it, and fills it durably. After an error, the file system
+// is not left mounted.
+func (m *mount) format(ctx context.Context, epoch uint64, fill func(dir string) error) error {
+	loop, err := m.attach(ctx, epoch)
+	if err != nil {
+		return err
+	}
+	defer loop.Close()
+
+	if err := loop.Format(ctx); err != nil {
+		return err
+	}
+	dir := m.dir(epoch)
+	if err := loop.Mount(ctx, string(dir)); err != nil {
+		return err
+	}
+
+	err = fill(string(dir))
+	if err == nil {
+		err = dir.Sync()
+	}
+	if err != nil {
+		unmountErr := blockdev.Unmount(string(dir))
+		return errors.Join(err, unmountErr)
+	}
+	return nil
+}
+
+// maintain mounts a formatted volume, and checks, grows and trims it.
+func (m *mount) maintain(ctx context.Context, status mirrorstate.Status) {
+	dir := m.dir(status.Epoch)
+	if !dir.Exists() {
+		if time.Since(m.damagedAt) < mountRetry {
+			return
+		}
+		if err := m.mount(ctx, status.Epoch); err != nil {
+			m.setUnmounted(err)
+			return
+		}
+	}
+
+	err := dir.Check()
+	if errors.Is(err, blockdev.ErrStopped) {
+		problem := fmt.Errorf("%w; its Pods are restarted", err)
+		endErr := m.operate(ctx, status.Epoch, process.OpEnd)
+		m.setUnmounted(errors.Join(problem, endErr))
+		return
+	}
+	if err == nil && m.size != status.Size {
+		err = m.grow(status.Epoch, status.Size)
+	}
+	m.setMounted(status.Epoch, err)
+
+	if time.Since(m.trimmedAt) > trimInterval {
+		m.trimmedAt = time.Now()
+		if err := dir.Trim(); err != nil {
+			m.supervisor.log.Warn("cannot discard the free blocks of a mirrored volume", "volume", m.id, "err", err)
 		}
 	}
 }
 
-// maintain mounts a formatted volume, and grows, checks and trims it.
-func (m *mount) maintain(ctx context.Context, status mirrorstate.Status) {
-	dir := m.at(status.Epoch)
-	if !dir.Exists() {
-		if time.Since(m.failedAt) < mountRetry {
-			return
-		}
-		if err := m.mount(ctx, status.Epoch); err != nil {
-			m.set(0, time.Time{}, err)
-			return
-		}
+// grow extends the mounted file system to the size of its device.
+func (m *mount) grow(epoch uint64, size int64) error {
+	// The Pods need not wait. A retry skips this, because it would clear the reported problem.
+	if m.triedSize != size {
+		m.setMounted(epoch, nil)
 	}
-	err := dir.Check()
-	if errors.Is(err, blockdev.ErrStopped) {
-		err = fmt.Errorf("%w; its Pods are restarted", err)
-		m.set(0, time.Time{}, errors.Join(err, m.operate(ctx, status.Epoch, process.OpEnd)))
-		return
-	}
-	if err == nil && m.size != status.Size {
-		if m.tried != status.Size {
-			m.set(status.Epoch, time.Time{}, nil) // the Pods need not wait
-		}
-		m.tried = status.Size
-		if err = dir.Grow(process.DevicePath(m.cfg.RunDir, m.id, status.Epoch)); err == nil {
-			m.size = status.Size
-		}
-	}
+	m.triedSize = size
 
-	m.set(status.Epoch, time.Time{}, err)
-	if time.Since(m.trimmed) > trimInterval {
-		m.trimmed = time.Now()
-		if err := dir.Trim(); err != nil {
-			m.log.Warn("cannot discard the free blocks of a mirrored volume", "volume", m.id, "err", err)
-		}
+	if err := m.dir(epoch).Grow(m.device(epoch)); err != nil {
+		return err
 	}
+	m.size = size
+	return nil
 }
 
 func (m *mount) mount(ctx context.Context, epoch uint64) error {
 	loop, err := m.attach(ctx, epoch)
-	if errors.Is(err, blockdev.ErrBusy) && m.unmounted == epoch {
-		m.unmounted = 0 // something still holds the previous mount, and only a new epoch cuts it off
-		return errors.Join(err, m.operate(ctx, epoch, process.OpEnd))
+	if errors.Is(err, blockdev.ErrBusy) && m.releasedEpoch == epoch {
+		// Something still holds the previous mount, and only a new epoch cuts it off.
+		m.releasedEpoch = 0
+		endErr := m.operate(ctx, epoch, process.OpEnd)
+		return errors.Join(err, endErr)
 	}
 	if err != nil {
 		return err
 	}
 	defer loop.Close()
+
 	m.size = 0
-	m.tried = 0
-	m.unmounted = 0
-	if err = loop.Mount(ctx, string(m.at(epoch))); errors.Is(err, blockdev.ErrDamaged) {
-		m.failedAt = time.Now()
-		device := process.DevicePath(m.cfg.RunDir, m.id, epoch)
-		return fmt.Errorf(`%w; restore a backup, or run "flock %s e2fsck -y %[2]s" on node %s`, err, device, m.cfg.Name)
+	m.triedSize = 0
+	m.releasedEpoch = 0
+
+	err = loop.Mount(ctx, string(m.dir(epoch)))
+	if errors.Is(err, blockdev.ErrDamaged) {
+		m.damagedAt = time.Now()
+		device := m.device(epoch)
+		return fmt.Errorf(`%w; restore a backup, or run "flock %s e2fsck -y %s" on node %s`,
+			err, device, device, m.supervisor.cfg.Name)
 	}
 	return err
 }
 
 // release flushes and unmounts the volume.
 func (m *mount) release(ctx context.Context, epoch uint64) error {
-	dir := m.at(epoch)
+	dir := m.dir(epoch)
 	if !dir.Exists() {
 		return nil
 	}
+
 	if !dir.Failed() {
 		if err := dir.Sync(); err != nil {
 			return err
@@ -269,6 +385,7 @@ func (m *mount) release(ctx context.Context, epoch uint64) error {
 	if err := blockdev.Unmount(string(dir)); err != nil {
 		return err
 	}
-	m.unmounted = epoch
+	m.releasedEpoch = epoch
+
 	return m.operate(ctx, epoch, process.OpIdle)
 }

@@ -25,15 +25,21 @@ const electionTime = 10 * time.Second
 
 // sendReports reports the copies to the leader until ctx is done.
 func (s *Supervisor) sendReports(ctx context.Context) {
-	for lastErr, lastSuccess := "", time.Now(); ; {
+	var lastWarning string
+	lastSuccess := time.Now()
+	for {
 		active, err := s.sendReport(ctx)
 		if err == nil {
-			lastErr = ""
+			lastWarning = ""
 			lastSuccess = time.Now()
-		} else if active && err.Error() != lastErr && ctx.Err() == nil && time.Since(lastSuccess) > electionTime {
-			lastErr = err.Error()
-			s.log.Warn("cannot report mirrored volumes", "err", err)
+		} else if active && ctx.Err() == nil {
+			persistent := time.Since(lastSuccess) > electionTime
+			if persistent && err.Error() != lastWarning {
+				lastWarning = err.Error()
+				s.log.Warn("cannot report mirrored volumes", "err", err)
+			}
 		}
+
 		interval := idleInterval
 		if active {
 			interval = reportInterval
@@ -52,58 +58,87 @@ func (s *Supervisor) sendReports(ctx context.Context) {
 func (s *Supervisor) sendReport(ctx context.Context) (active bool, err error) {
 	idle, scanErr := s.scan()
 	copies, known := s.describe(idle)
-	name, leader := s.cfg.Leader()
 	active = len(copies) > 0
-	if !known || name == "" {
+
+	leaderName, leader := s.cfg.Leader()
+	if !known || leaderName == "" {
 		return active, scanErr
 	}
+
 	req := &skeinv1.ReportMirrorsRequest{}
 	for _, c := range copies {
 		req.Copies = append(req.Copies, c.Message())
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportInterval)
 	defer cancel()
-	res, err := leader.ReportMirrors(ctx, req)
+	res, reportErr := leader.ReportMirrors(ctx, req)
+
+	firstErr := cmp.Or(scanErr, reportErr)
 	for _, id := range res.GetUnneeded() {
-		s.starting.Lock() // the volume may be assigned again
-		s.mu.Lock()
-		_, assigned := s.assigned[id]
-		s.mu.Unlock()
-		if meta, ok := idle[id]; ok && !assigned {
-			err = cmp.Or(err, s.discard(id, meta))
-		}
-		s.starting.Unlock()
+		discardErr := s.discardUnneeded(id, idle)
+		firstErr = cmp.Or(firstErr, discardErr)
 	}
-	return active, cmp.Or(scanErr, err)
+	return active, firstErr
 }
 
-// describe returns the reports on all copies. known is false if the running copies are unknown.
+// discardUnneeded discards a copy that the leader no longer needs, provided that the copy is idle
+// and its volume has not been assigned to this node again.
+func (s *Supervisor) discardUnneeded(id string, idle map[string]mirror.Meta) error {
+	s.starting.Lock()
+	defer s.starting.Unlock()
+
+	s.mu.Lock()
+	_, assigned := s.assigned[id]
+	s.mu.Unlock()
+
+	meta, isIdle := idle[id]
+	if assigned || !isIdle {
+		return nil
+	}
+	return s.discard(id, meta)
+}
+
+// describe returns the reports on all copies. known is false if the running copies or the assignment
+// are unknown.
 func (s *Supervisor) describe(idle map[string]mirror.Meta) (copies []storage.MirrorCopy, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := map[string]storage.MirrorCopy{}
+
+	// Each of the three sources overrides the ones before it.
+	byID := map[string]storage.MirrorCopy{}
 	for id, meta := range idle {
-		all[id] = storage.MirrorCopy{Image: meta.Image, Status: mirrorstate.Status{Record: meta.Record, Blank: meta.Blank, Partial: meta.Partial}}
+		status := mirrorstate.Status{Record: meta.Record, Blank: meta.Blank, Partial: meta.Partial}
+		byID[id] = storage.MirrorCopy{Image: meta.Image, Status: status}
 	}
 	for id, problem := range s.problems {
-		all[id] = storage.MirrorCopy{Status: mirrorstate.Status{Failed: true, Problem: problem}}
+		byID[id] = storage.MirrorCopy{Status: mirrorstate.Status{Failed: true, Problem: problem}}
 	}
 	for id, status := range s.copies {
-		c := storage.MirrorCopy{Status: status, Image: status.Record.On(s.cfg.Name).Image}
-		if m := s.mounts[id]; m != nil {
-			c.Released = m.released
-			c.Problem = cmp.Or(c.Problem, m.problem)
-		}
-		if conversion := s.conversions[id]; conversion != nil {
-			c.Conversion = conversion.progress
-		}
-		all[id] = c
+		byID[id] = s.describeRunning(id, status)
 	}
-	for _, id := range slices.Sorted(maps.Keys(all)) {
-		c := all[id]
-		c.Volume = id
-		c.Image = cmp.Or(c.Image, s.assigned[id].Record.On(s.cfg.Name).Image)
-		copies = append(copies, c)
+
+	for _, id := range slices.Sorted(maps.Keys(byID)) {
+		report := byID[id]
+		report.Volume = id
+		if report.Image == "" {
+			report.Image = s.assigned[id].Record.On(s.cfg.Name).Image
+		}
+		copies = append(copies, report)
 	}
-	return copies, s.copies != nil && s.assigned != nil
+
+	known = s.copies != nil && s.assigned != nil
+	return copies, known
+}
+
+// describeRunning returns the report on a copy that the mirror process runs. The caller holds s.mu.
+func (s *Supervisor) describeRunning(id string, status mirrorstate.Status) storage.MirrorCopy {
+	report := storage.MirrorCopy{Status: status, Image: status.Record.On(s.cfg.Name).Image}
+	if mount := s.mounts[id]; mount != nil {
+		report.Released = mount.released
+		report.Problem = cmp.Or(report.Problem, mount.problem)
+	}
+	if conversion := s.conversions[id]; conversion != nil {
+		report.Conversion = conversion.progress
+	}
+	return report
 }

@@ -14,7 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/auth/identity"
@@ -47,7 +46,8 @@ type Config struct {
 	Name string // this node's name
 	// Images is the directory of the copies, and RunDir a directory in memory. Neither is created
 	// until the node has a mirrored volume.
-	Images, RunDir string
+	Images string
+	RunDir string
 	// DiskPresent returns an error while the disk that holds Images is not mounted.
 	DiskPresent  func() error
 	ShimDir      string
@@ -72,38 +72,57 @@ type Config struct {
 
 // A Supervisor manages the copies on one node. It is also their volume.Backend.
 type Supervisor struct {
-	cfg    Config
-	log    *slog.Logger
-	wake   notify.Signal // for Run
-	report notify.Signal
-	needed notify.Signal // the mirror process may have to be started
-	pull   notify.Signal // the standby images have changed
+	cfg Config
+	log *slog.Logger
 
-	starting sync.Mutex // held while copies are prepared or discarded
+	wake   notify.Signal // wakes syncLoop
+	report notify.Signal // wakes sendReports
+	needed notify.Signal // wakes keepProcess: the mirror process may have to be started
+	pull   notify.Signal // wakes pullImages: the standby images have changed
 
-	mu       sync.Mutex
+	// starting is held while copies are prepared or discarded, so that a copy is not discarded while
+	// its volume is being assigned again. It is acquired before mu.
+	starting sync.Mutex
+
+	// mu guards the following fields, and some fields of each mount and conversion. All maps are
+	// keyed by volume ID.
+	mu sync.Mutex
+
+	// These fields follow the leader's assignment.
 	assigned map[string]storage.NodeMirror // nil until the local state is synced
 	deleted  map[string]time.Time
-	onDisk   map[string]bool   // by volume ID, as of the last scan
-	problems map[string]string // by volume ID: why a copy cannot be started
-	desired  *process.Desired
-	client   *client // nil while there is no connection to the mirror process
+	problems map[string]string // why a copy cannot be started
+	desired  *process.Desired  // the result of the last plan
+
+	client *client // nil while there is no connection to the mirror process
 	// copies is the status from the mirror process. It is nil while that is unknown, and empty if
-	// there is no process.
-	copies      map[string]mirrorstate.Status
+	// there is no process. It is replaced, never modified.
+	copies  map[string]mirrorstate.Status
+	changed chan struct{} // closed and replaced when copies changes
+
+	onDisk      map[string]bool // as of the last scan
 	mounts      map[string]*mount
 	conversions map[string]*conversion
+
 	// When the host shuts down, the volumes are first unmounted, and then the copies are stopped.
-	unmounting, stopped bool
-	changed             chan struct{} // closed and replaced when copies changes
+	unmounting bool
+	stopped    bool
 }
 
 // New returns a Supervisor. Call Run to start it.
 func New(cfg Config) *Supervisor {
 	cfg.Program = cmp.Or(cfg.Program, "/proc/self/exe")
+
 	return &Supervisor{
-		cfg: cfg, log: cfg.Logger.With("component", "mirror"), wake: notify.New(), report: notify.New(), needed: notify.New(),
-		pull: notify.New(), mounts: map[string]*mount{}, conversions: map[string]*conversion{}, changed: make(chan struct{}),
+		cfg:         cfg,
+		log:         cfg.Logger.With("component", "mirror"),
+		wake:        notify.New(),
+		report:      notify.New(),
+		needed:      notify.New(),
+		pull:        notify.New(),
+		changed:     make(chan struct{}),
+		mounts:      map[string]*mount{},
+		conversions: map[string]*conversion{},
 	}
 }
 
@@ -112,33 +131,45 @@ const syncInterval = 2 * time.Second
 
 // Run supervises until ctx is done. The mirror process and the mounts remain.
 func (s *Supervisor) Run(ctx context.Context) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { s.keepProcess(ctx); return nil })
-	group.Go(func() error {
+	var loops sync.WaitGroup
+	defer loops.Wait()
+
+	// A process that has outlived the previous agent needs its proposals relayed even before the
+	// local state is synced.
+	loops.Go(func() { s.keepProcess(ctx) })
+
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-s.cfg.Synced:
+	}
+
+	loops.Go(func() { s.sendReports(ctx) })
+	loops.Go(func() { s.pullImages(ctx) })
+	s.syncLoop(ctx)
+	return nil
+}
+
+// syncLoop calls sync after each change until ctx is done.
+func (s *Supervisor) syncLoop(ctx context.Context) {
+	watch := s.cfg.Store.Changed(state.Selector{Kind: object.KindVolumeAssignment})
+	defer watch.Close()
+
+	for {
+		active := s.sync(ctx)
+
+		var again <-chan time.Time
+		if active {
+			again = time.After(syncInterval)
+		}
 		select {
 		case <-ctx.Done():
-			return nil
-		case <-s.cfg.Synced:
+			return
+		case <-watch.C():
+		case <-s.wake.C():
+		case <-again:
 		}
-		group.Go(func() error { s.sendReports(ctx); return nil })
-		group.Go(func() error { s.pullImages(ctx); return nil })
-		changed := s.cfg.Store.Changed(state.Selector{Kind: object.KindVolumeAssignment})
-		defer changed.Close()
-		for {
-			var again <-chan time.Time
-			if s.sync(ctx) {
-				again = time.After(syncInterval)
-			}
-			select {
-			case <-ctx.Done():
-				return nil
-			case <-changed.C():
-			case <-s.wake.C():
-			case <-again:
-			}
-		}
-	})
-	return group.Wait()
+	}
 }
 
 // sync configures the mirror process and wakes the mounts. It reports whether the node has any
@@ -149,8 +180,9 @@ func (s *Supervisor) sync(ctx context.Context) (active bool) {
 		s.log.Warn("cannot read this node's volumes", "err", err)
 		return true
 	}
-	assigned := map[string]storage.NodeMirror{}
+	assigned := map[string]storage.NodeMirror{} // never nil, unlike assignment.Mirrors
 	maps.Copy(assigned, assignment.Mirrors)
+
 	s.starting.Lock()
 	desired, problems := s.plan(assigned)
 
@@ -166,58 +198,81 @@ func (s *Supervisor) sync(ctx context.Context) (active bool) {
 	s.deleted = assignment.Deleted
 	s.problems = problems
 	s.desired = desired
-	c := s.client
+	client := s.client
 	s.mu.Unlock()
 	s.starting.Unlock()
-	switch {
-	case desired == nil:
-	case c == nil && len(desired.Volumes) > 0:
-		s.needed.Notify()
-	case c != nil && (!c.configured.Swap(true) || changed):
-		_ = c.send(process.Request{Desired: desired}) // an error ends the connection, and the next one starts over
+
+	if desired != nil {
+		s.configure(client, desired, changed)
 	}
 	s.syncConversions(ctx)
-	return s.syncMounts(ctx) || len(assigned) > 0
+	hasMounts := s.syncMounts(ctx)
+	return hasMounts || len(assigned) > 0
+}
+
+// configure sends desired to the mirror process if it has changed or the connection is new. If
+// client is nil, configure requests a process instead, provided that there are volumes.
+func (s *Supervisor) configure(client *client, desired *process.Desired, changed bool) {
+	if client == nil {
+		if len(desired.Volumes) > 0 {
+			s.needed.Notify()
+		}
+		return
+	}
+
+	wasConfigured := client.configured.Swap(true)
+	if changed || !wasConfigured {
+		// An error ends the connection, and the next one starts over.
+		_ = client.send(process.Request{Desired: desired})
+	}
 }
 
 // plan returns the configuration of the mirror process, and the problems of the copies that it
-// leaves out. The configuration is nil while it is unknown which copies are running.
+// leaves out. The configuration is nil while it is unknown which copies are running. The caller
+// holds s.starting.
 func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desired, map[string]string) {
-	desired := &process.Desired{Node: s.cfg.Name, Peers: map[string]process.Peer{}, Volumes: map[string]mirrorstate.Record{}}
-	problems := map[string]string{}
 	s.mu.Lock()
-	running := s.copies
+	copies := s.copies
 	stopped := s.stopped
 	s.mu.Unlock()
-	if running == nil {
+
+	problems := map[string]string{}
+	if copies == nil {
 		return nil, problems
+	}
+
+	desired := &process.Desired{
+		Node:    s.cfg.Name,
+		Peers:   map[string]process.Peer{},
+		Volumes: map[string]mirrorstate.Record{},
 	}
 	for _, id := range slices.Sorted(maps.Keys(assigned)) {
 		entry := assigned[id]
-		status, runs := running[id]
-		if entry.Remove || stopped || runs && supersedes(entry.Record, status.Record, s.cfg.Name) && !status.Blank {
+		if entry.Remove || stopped {
 			continue
 		}
-		if !runs {
+
+		status, running := copies[id]
+		if !running {
 			if err := s.prepare(id, entry.Record); err != nil {
 				problems[id] = err.Error()
 				continue
 			}
+		} else if !status.Blank && supersedes(entry.Record, status.Record, s.cfg.Name) {
+			continue // the copy must stop before prepare can make room for the new image
 		}
+
 		desired.Volumes[id] = entry.Record
-		for _, m := range slices.Concat(entry.Record.Members, status.Record.Members) {
-			if _, known := desired.Peers[m.Node]; !known && m.Node != s.cfg.Name {
-				s.addPeer(desired.Peers, m.Node)
-			}
-		}
+		s.addPeers(desired.Peers, slices.Concat(entry.Record.Members, status.Record.Members))
 	}
+
 	if len(desired.Volumes) > 0 {
 		desired.Identity = s.cfg.Identity()
 	}
 	return desired, problems
 }
 
-// prepare checks that a copy can be started.
+// prepare checks that a copy can be started, and makes room for it.
 func (s *Supervisor) prepare(id string, record mirrorstate.Record) error {
 	if err := s.cfg.DiskPresent(); err != nil {
 		return err
@@ -225,16 +280,32 @@ func (s *Supervisor) prepare(id string, record mirrorstate.Record) error {
 	if err := blockdev.Supported(); err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(s.cfg.Images, 0o700); err != nil {
 		return err
 	}
 	return s.retireIfSuperseded(id, record)
 }
 
-func (s *Supervisor) addPeer(peers map[string]process.Peer, name string) {
-	if row, ok := s.cfg.Store.Get(state.Key{Kind: object.KindNode, Name: name}); ok {
-		if n, err := object.Decode[corev1.Node](row); err == nil {
-			peers[name] = process.Peer{Address: n.Annotations[object.AnnotationAdvertise], Key: n.Annotations[object.AnnotationKey]}
+// addPeers adds the other nodes among members to peers. It omits those without a readable Node.
+func (s *Supervisor) addPeers(peers map[string]process.Peer, members []mirrorstate.Member) {
+	for _, member := range members {
+		if _, known := peers[member.Node]; known || member.Node == s.cfg.Name {
+			continue
+		}
+
+		row, ok := s.cfg.Store.Get(state.Key{Kind: object.KindNode, Name: member.Node})
+		if !ok {
+			continue
+		}
+		node, err := object.Decode[corev1.Node](row)
+		if err != nil {
+			continue
+		}
+
+		peers[member.Node] = process.Peer{
+			Address: node.Annotations[object.AnnotationAdvertise],
+			Key:     node.Annotations[object.AnnotationKey],
 		}
 	}
 }
@@ -243,20 +314,65 @@ func (s *Supervisor) addPeer(peers map[string]process.Peer, name string) {
 func (s *Supervisor) setCopies(copies map[string]mirrorstate.Status) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	same := (copies == nil) == (s.copies == nil) && maps.EqualFunc(copies, s.copies, sameState)
+
+	wasKnown := s.copies != nil
+	isKnown := copies != nil
+	same := wasKnown == isKnown && maps.EqualFunc(copies, s.copies, sameState)
 	s.copies = copies
-	if !same {
-		close(s.changed)
-		s.changed = make(chan struct{})
-		s.wake.Notify()
-		s.report.Notify()
+	if same {
+		return
+	}
+
+	close(s.changed)
+	s.changed = make(chan struct{})
+	s.wake.Notify()
+	s.report.Notify()
+}
+
+// await waits until done returns true. It calls done with s.mu held, whenever s.copies has changed.
+func (s *Supervisor) await(ctx context.Context, done func() bool) error {
+	for {
+		s.mu.Lock()
+		ok := done()
+		changed := s.changed
+		s.mu.Unlock()
+		if ok {
+			return nil
+		}
+
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
 	}
 }
 
 // sameState compares two statuses without their counters.
 func sameState(a, b mirrorstate.Status) bool {
-	return a.Record.Revision == b.Record.Revision && a.Epoch == b.Epoch && a.Size == b.Size && a.Blank == b.Blank && a.Partial == b.Partial &&
-		a.Failed == b.Failed && a.Problem == b.Problem && slices.EqualFunc(a.Mirrors, b.Mirrors, func(a, b mirrorstate.Mirror) bool {
-		return a.Problem == b.Problem && a.Total == b.Total && a.Repaired == b.Repaired
-	})
+	return a.Record.Revision == b.Record.Revision &&
+		a.Epoch == b.Epoch &&
+		a.Size == b.Size &&
+		a.Blank == b.Blank &&
+		a.Partial == b.Partial &&
+		a.Failed == b.Failed &&
+		a.Problem == b.Problem &&
+		slices.EqualFunc(a.Mirrors, b.Mirrors, sameMirrorState)
+}
+
+func sameMirrorState(a, b mirrorstate.Mirror) bool {
+	return a.Problem == b.Problem && a.Total == b.Total && a.Repaired == b.Repaired
+}
+
+// sleep waits for d. It returns false if ctx is done first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+
+	select {
+	case <-timer.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
