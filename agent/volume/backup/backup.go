@@ -46,7 +46,9 @@ type Volumes interface {
 	Snapshot(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) error
 	// Capture is like Snapshot, but passes the content of volumes[i] to dst[i] instead of copying it.
 	// It also returns the point in time.
-	Capture(ctx context.Context, volumes []replication.Member, dst []replication.Destination) (*replication.Capture, time.Time, error)
+	Capture(
+		ctx context.Context, volumes []replication.Member, dst []replication.Destination,
+	) (*replication.Capture, time.Time, error)
 	// Replicas is like Snapshot for this node's replicas of another node's volumes.
 	Replicas(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) error
 	// Quarantined calls use with the named quarantined data of a volume.
@@ -54,30 +56,6 @@ type Volumes interface {
 	// Fill atomically creates a volume from the files that fill writes to an empty directory. room
 	// is the available disk space in bytes.
 	Fill(id string, fill func(dir string, room int64) error) error
-}
-
-func members(sources ...*skeinv1.BackupSource) []replication.Member {
-	out := make([]replication.Member, len(sources))
-	for i, src := range sources {
-		out[i] = replication.Member{ID: src.GetVolume(), Generation: src.GetGeneration()}
-	}
-	return out
-}
-
-// snapshot calls use with the data that the first source selects for the whole group.
-func (b *Backups) snapshot(ctx context.Context, sources []*skeinv1.BackupSource, use func(context.Context, []Snapshot) error) error {
-	if sources[0].GetAside() == backupsource.Replica {
-		return b.cfg.Volumes.Replicas(ctx, members(sources...), use)
-	}
-	return b.cfg.Volumes.Snapshot(ctx, members(sources...), use)
-}
-
-// quarantineName returns the name of the quarantined data that src selects, or "".
-func quarantineName(src *skeinv1.BackupSource) string {
-	if src.GetAside() == backupsource.Replica {
-		return ""
-	}
-	return src.GetAside()
 }
 
 // Config configures Backups.
@@ -99,55 +77,91 @@ type Config struct {
 
 // Backups backs up and restores this node's volumes.
 type Backups struct {
-	cfg Config
+	cfg Config // with the defaults filled in
 	log *slog.Logger
 
-	transport http.RoundTripper
-	now       func() time.Time
-
-	mu   sync.Mutex
+	mu   sync.Mutex      // guards busy
 	busy map[string]bool // volumes with a backup in progress
 }
 
 // New returns a Backups.
 func New(cfg Config) *Backups {
-	b := &Backups{cfg: cfg, log: cfg.Logger.With("component", "volumebackup"), transport: cfg.Transport, busy: map[string]bool{}}
-	if b.transport == nil {
-		b.transport = s3bucket.RemoteTransport()
+	if cfg.Transport == nil {
+		cfg.Transport = s3bucket.RemoteTransport()
+	}
+	if cfg.Now == nil {
+		cfg.Now = time.Now
 	}
 
-	b.now = cfg.Now
-	if b.now == nil {
-		b.now = time.Now
+	return &Backups{
+		cfg:  cfg,
+		log:  cfg.Logger.With("component", "volumebackup"),
+		busy: map[string]bool{},
 	}
-	return b
 }
 
 // ErrBusy is returned if a backup of the volume is already in progress.
 var ErrBusy = errors.New("a backup of the volume is already in progress")
 
+// lock prevents concurrent backups of one volume.
+func (b *Backups) lock(volume string) (release func(), err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if b.busy[volume] {
+		return nil, ErrBusy
+	}
+	b.busy[volume] = true
+
+	release = func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		delete(b.busy, volume)
+	}
+	return release, nil
+}
+
+// snapshot calls use with the data that the first source selects for the whole group.
+func (b *Backups) snapshot(
+	ctx context.Context, sources []*skeinv1.BackupSource, use func(context.Context, []Snapshot) error,
+) error {
+	volumes := volumesOf(sources)
+	if sources[0].GetAside() == backupsource.Replica {
+		return b.cfg.Volumes.Replicas(ctx, volumes, use)
+	}
+	return b.cfg.Volumes.Snapshot(ctx, volumes, use)
+}
+
+func volumesOf(sources []*skeinv1.BackupSource) []replication.Member {
+	volumes := make([]replication.Member, len(sources))
+	for i, src := range sources {
+		volumes[i] = replication.Member{ID: src.GetVolume(), Generation: src.GetGeneration()}
+	}
+	return volumes
+}
+
+// quarantineName returns the name of the quarantined data that src selects, or "".
+func quarantineName(src *skeinv1.BackupSource) string {
+	if src.GetAside() == backupsource.Replica {
+		return ""
+	}
+	return src.GetAside()
+}
+
+// metadata returns the description that is stored inside an archive of src.
 func (b *Backups) metadata(src *skeinv1.BackupSource, id string, at time.Time) archive.About {
 	about := archive.About{
-		ID: id, Volume: src.GetVolume(), Claim: src.GetClaim(), Moment: at.UTC(), Remains: quarantineName(src),
-		Size: src.GetSize(), Class: src.GetStorageClass(), Manifest: src.GetManifest(),
+		ID:       id,
+		Volume:   src.GetVolume(),
+		Claim:    src.GetClaim(),
+		Moment:   at.UTC(),
+		Remains:  quarantineName(src),
+		Size:     src.GetSize(),
+		Class:    src.GetStorageClass(),
+		Manifest: src.GetManifest(),
 	}
 	if b.cfg.Compatible != nil && b.cfg.Compatible() {
 		about.Format = archive.CompatibleFormat
 	}
 	return about
-}
-
-// lock prevents concurrent backups of one volume.
-func (b *Backups) lock(volume string) (release func(), err error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.busy[volume] {
-		return nil, ErrBusy
-	}
-	b.busy[volume] = true
-	return func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		delete(b.busy, volume)
-	}, nil
 }

@@ -303,8 +303,8 @@ func TestArchiveAndFill(t *testing.T) {
 
 func TestRetention(t *testing.T) {
 	day := func(n int) time.Time { return time.Unix(0, 0).AddDate(0, 0, n) }
-	backup := func(volume string, at, base int, committed bool) *stored {
-		s := &stored{name: name{id: formatID(day(at))}, volume: volume, at: day(at), files: map[string]time.Time{archiveSuffix: day(at)}}
+	backup := func(volume string, at, base int, committed bool) *storedBackup {
+		s := &storedBackup{id: formatID(day(at)), volume: volume, modified: day(at), files: map[string]time.Time{archiveSuffix: day(at)}}
 		if committed {
 			s.files[sumSuffix] = day(at)
 		}
@@ -314,14 +314,14 @@ func TestRetention(t *testing.T) {
 		s.key = volume + "/" + s.String()
 		return s
 	}
-	list := []*stored{
+	list := []*storedBackup{
 		backup("old", 1, -1, true), backup("old", 2, -1, true), // a former volume of the claim
 		backup("v", 10, -1, true), backup("v", 11, 10, true),
 		backup("v", 20, -1, true), backup("v", 21, 20, true), backup("v", 29, 20, true), // an expired full backup with a recent incremental one
 		backup("v", 30, -1, false), backup("v", 31, -1, true), backup("v", 32, -1, false), // uncommitted: abandoned, or possibly in progress
 	}
 	var expiredIDs []string
-	for _, s := range expiredInGroup([][]*stored{list}, 7*24*time.Hour) {
+	for _, s := range expiredInGroup([][]*storedBackup{list}, 7*24*time.Hour) {
 		expiredIDs = append(expiredIDs, s.volume+s.id[5:10])
 	}
 	want := "old01-02 v01-11 v01-12 v01-22 v01-31"

@@ -14,30 +14,43 @@ import (
 
 // ArchiveBlocks is like Archive, but reads the volumes without copying them, and writes the
 // uncompressed file as blocks. The first source is the main one. The result has no checksum.
-func (b *Backups) ArchiveBlocks(ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer) (*skeinv1.SavedVolume, error) {
+func (b *Backups) ArchiveBlocks(
+	ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer,
+) (*skeinv1.SavedVolume, error) {
 	builders := make([]*archive.Builder, len(sources))
-	dst := make([]replication.Destination, len(sources))
+	destinations := make([]replication.Destination, len(sources))
 	for i := range sources {
-		builders[i] = archive.NewBuilder(ctx, grouparchive.MemberWriter(w, i == 0))
-		dst[i] = builders[i]
+		isMain := i == 0
+		builders[i] = archive.NewBuilder(ctx, grouparchive.MemberWriter(w, isMain))
+		destinations[i] = builders[i]
 	}
-	capture, at, err := b.cfg.Volumes.Capture(ctx, members(sources...), dst)
+
+	capture, at, err := b.cfg.Volumes.Capture(ctx, volumesOf(sources), destinations)
 	if err != nil {
 		return nil, fmt.Errorf("save volume %s: %w", sources[0].GetVolume(), err)
 	}
-	list := make([]grouparchive.Member, len(sources))
+
+	members := make([]grouparchive.Member, len(sources))
 	for i, src := range sources {
-		list[i] = groupMember(src, at)
+		members[i] = groupMember(src, at)
 	}
-	out := &skeinv1.SavedVolume{MomentUnixMs: at.UnixMilli()}
-	err = grouparchive.WriteBlocks(w, grouparchive.Index{Main: list[0], Others: list[1:]}, func(m grouparchive.Member, w blocks.Writer) error {
-		i := slices.Index(list, m)
-		res, err := builders[i].Write(w, b.metadata(sources[i], formatID(m.Moment), m.Moment), capture.Files(i))
+	saved := &skeinv1.SavedVolume{MomentUnixMs: at.UnixMilli()}
+
+	writeMember := func(member grouparchive.Member, w blocks.Writer) error {
+		i := slices.Index(members, member)
+		isMain := i == 0
+		about := b.metadata(sources[i], formatID(member.Moment), member.Moment)
+
+		result, err := builders[i].Write(w, about, capture.Files(i))
 		if err != nil {
-			return fmt.Errorf("claim %s: %w", m.Claim, err)
+			return fmt.Errorf("claim %s: %w", member.Claim, err)
 		}
-		addResult(out, m, i == 0, res)
+
+		addResult(saved, member, isMain, result)
 		return nil
-	})
-	return out, err
+	}
+
+	index := grouparchive.Index{Main: members[0], Others: members[1:]}
+	err = grouparchive.WriteBlocks(w, index, writeMember)
+	return saved, err
 }

@@ -16,16 +16,23 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A bucket is the directory in an S3 bucket that holds one claim's backups.
-type bucket struct {
+// A directory is the part of an S3 bucket that holds one claim's backups.
+type directory struct {
 	target *skeinv1.BackupTarget
 	client *s3bucket.Bucket
 }
 
-func (b *Backups) open(t *skeinv1.BackupTarget) (*bucket, error) {
+func (b *Backups) open(target *skeinv1.BackupTarget) (*directory, error) {
 	client, err := s3bucket.Open(s3bucket.Config{
-		Endpoint: t.GetEndpoint(), Region: t.GetRegion(), Bucket: t.GetBucket(), Transport: b.transport, RetryFor: b.cfg.RetryFor,
-		AccessKey: t.GetAccessKey(), SecretKey: t.GetSecretKey(), SessionToken: t.GetSessionToken(), CABundle: t.GetCaBundle(),
+		Endpoint:     target.GetEndpoint(),
+		Region:       target.GetRegion(),
+		Bucket:       target.GetBucket(),
+		AccessKey:    target.GetAccessKey(),
+		SecretKey:    target.GetSecretKey(),
+		SessionToken: target.GetSessionToken(),
+		CABundle:     target.GetCaBundle(),
+		Transport:    b.cfg.Transport,
+		RetryFor:     b.cfg.RetryFor,
 		Retrying: func(err error, wait time.Duration) {
 			b.log.Warn("retrying a request to a backup bucket", "wait", wait, "err", err)
 		},
@@ -33,165 +40,137 @@ func (b *Backups) open(t *skeinv1.BackupTarget) (*bucket, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &bucket{target: t, client: client}, nil
+	return &directory{target: target, client: client}, nil
 }
 
-func (k *bucket) String() string {
-	return "s3://" + k.target.GetBucket() + "/" + strings.TrimSuffix(k.target.GetPrefix(), "/")
-}
-
-// stored is a backup in a bucket: an archive and the small files next to it.
-type stored struct {
-	name
-	key    string // object key of the archive
-	volume string
-	size   int64     // archive size in bytes
-	at     time.Time // by the S3 server's clock
-	// files has the modification times of the backup's objects, by suffix.
-	files  map[string]time.Time
-	record *record // nil if the record is not loaded, or if an older build wrote the backup
-}
-
-func (s *stored) has(suffix string) bool {
-	_, ok := s.files[suffix]
-	return ok
-}
-
-// committed reports whether the backup is valid for use. The checksum is written last and removed
-// first.
-func (s *stored) committed() bool { return s.has(sumSuffix) }
-
-func (s *stored) proto() *skeinv1.StoredBackup {
-	out := &skeinv1.StoredBackup{Id: s.id, Base: s.base, MomentUnixMs: timeOf(s.id).UnixMilli(), Size: s.size, Volume: s.volume}
-	if s.record != nil {
-		out.MomentUnixMs = s.record.Moment.UnixMilli()
-		out.Group = s.record.Group
-	}
-	return out
+func (d *directory) String() string {
+	return "s3://" + d.target.GetBucket() + "/" + strings.TrimSuffix(d.target.GetPrefix(), "/")
 }
 
 // list returns the backups of all volumes that the claim has had, sorted by ID. It includes
 // backups that are not committed.
-func (k *bucket) list(ctx context.Context) ([]*stored, error) {
-	objects, err := k.client.List(ctx, k.target.GetPrefix())
+func (d *directory) list(ctx context.Context) ([]*storedBackup, error) {
+	objects, err := d.client.List(ctx, d.target.GetPrefix())
 	if err != nil {
 		return nil, err
 	}
-	byKey := map[string]*stored{}
-	for _, o := range objects {
-		volume, n, suffix, ok := k.parseKey(o.Key)
+
+	byKey := map[string]*storedBackup{}
+	for _, object := range objects {
+		parsed, ok := d.parseKey(object.Key)
 		if !ok {
 			continue
 		}
-		key := strings.TrimSuffix(o.Key, suffix)
-		s := byKey[key]
-		if s == nil {
-			s = &stored{name: n, key: key, volume: volume, at: o.Modified, files: map[string]time.Time{}}
-			byKey[key] = s
+
+		archiveKey := strings.TrimSuffix(object.Key, parsed.suffix)
+		backup := byKey[archiveKey]
+		if backup == nil {
+			backup = &storedBackup{
+				key:       archiveKey,
+				volume:    parsed.volume,
+				id:        parsed.name.id,
+				base:      parsed.name.base,
+				encrypted: parsed.name.encrypted,
+				modified:  object.Modified,
+				files:     map[string]time.Time{},
+			}
+			byKey[archiveKey] = backup
 		}
-		s.files[suffix] = o.Modified
-		if suffix == archiveSuffix {
-			s.size = o.Size
-			s.at = o.Modified
+
+		backup.files[parsed.suffix] = object.Modified
+		if parsed.suffix == archiveSuffix {
+			backup.size = object.Size
+			backup.modified = object.Modified
 		}
 	}
-	return slices.SortedFunc(maps.Values(byKey), func(a, b *stored) int {
-		return strings.Compare(a.id+a.key, b.id+b.key)
-	}), nil
+
+	byIDAndKey := func(a, b *storedBackup) int { return strings.Compare(a.id+a.key, b.id+b.key) }
+	return slices.SortedFunc(maps.Values(byKey), byIDAndKey), nil
+}
+
+// An objectKey is the parsed key of an object that belongs to a backup.
+type objectKey struct {
+	volume string
+	name   fileName // of the archive
+	suffix string   // one of suffixes
 }
 
 // parseKey parses the key of any object that belongs to a backup. It returns false for other keys.
-func (k *bucket) parseKey(key string) (volume string, n name, suffix string, ok bool) {
-	rest, inDir := strings.CutPrefix(key, k.target.GetPrefix())
+func (d *directory) parseKey(key string) (objectKey, bool) {
+	rest, ok := strings.CutPrefix(key, d.target.GetPrefix())
+	if !ok {
+		return objectKey{}, false
+	}
 	volume, file, _ := strings.Cut(rest, "/")
+
+	suffix := archiveSuffix
 	if ext := path.Ext(file); slices.Contains(suffixes, ext) {
 		suffix = ext
 	}
-	n, ok = parseName(strings.TrimSuffix(file, suffix))
-	return volume, n, suffix, ok && inDir
+
+	name, ok := parseName(strings.TrimSuffix(file, suffix))
+	if !ok {
+		return objectKey{}, false
+	}
+	return objectKey{volume: volume, name: name, suffix: suffix}, true
 }
 
-// find returns the committed backup with the given ID, or nil.
-func find(list []*stored, id string) *stored {
-	for _, s := range list {
-		if s.id == id && s.committed() {
-			return s
-		}
-	}
-	return nil
-}
-
-// findFull returns a volume's committed full backup with the given ID, or nil.
-func findFull(list []*stored, volume, id string) *stored {
-	start, _ := slices.BinarySearchFunc(list, id, func(s *stored, id string) int { return strings.Compare(s.id, id) })
-	for _, s := range list[start:] {
-		if s.id != id {
-			break
-		}
-		if s.volume == volume && s.base == "" && s.committed() {
-			return s
-		}
-	}
-	return nil
-}
-
-// chainOf returns the archives that are needed to restore s, in order. If one is missing, it
-// returns a *damageError.
-func chainOf(list []*stored, s *stored) ([]*stored, error) {
-	if s.base == "" {
-		return []*stored{s}, nil
-	}
-	full := findFull(list, s.volume, s.base)
-	if full == nil {
-		return nil, &damageError{backup: s, reason: "needs the full backup " + s.base + ", which is missing"}
-	}
-	return []*stored{full, s}, nil
-}
-
-// read opens and decrypts the archives of a backup. The caller must call end to close them.
-func (k *bucket) read(ctx context.Context, id string) (archives []io.Reader, end func(), err error) {
-	list, err := k.list(ctx)
+// lookUp lists the directory, and returns the committed backup with the given ID and the listing.
+func (d *directory) lookUp(ctx context.Context, id string) (*storedBackup, []*storedBackup, error) {
+	list, err := d.list(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	s := find(list, id)
-	if s == nil {
-		return nil, nil, fmt.Errorf("backup %q not found in %s", id, k)
+
+	backup := find(list, id)
+	if backup == nil {
+		return nil, nil, fmt.Errorf("backup %q not found in %s", id, d)
 	}
-	chain, err := chainOf(list, s)
+	return backup, list, nil
+}
+
+// read returns the archives that are needed to restore a backup. The caller must close them.
+func (d *directory) read(ctx context.Context, id string) (downloads, error) {
+	backup, list, err := d.lookUp(ctx, id)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	downloads := k.download(ctx, chain)
-	return downloads.readers(), downloads.close, nil
+
+	chain, err := chainOf(list, backup)
+	if err != nil {
+		return nil, err
+	}
+	return d.downloadChain(ctx, chain), nil
 }
 
 // maxSmallFile limits the size of the files next to an archive.
 const maxSmallFile = 64 << 10
 
-func (k *bucket) readSmall(ctx context.Context, key string) ([]byte, error) {
-	r, err := k.client.Get(ctx, key)
+// readSmall reads one of the files next to the archive of a backup.
+func (d *directory) readSmall(ctx context.Context, backup *storedBackup, suffix string) ([]byte, error) {
+	body, err := d.client.Get(ctx, backup.key+suffix)
 	if err != nil {
 		return nil, err
 	}
-	defer r.Close()
-	return io.ReadAll(io.LimitReader(r, maxSmallFile))
+	defer body.Close()
+
+	return io.ReadAll(io.LimitReader(body, maxSmallFile))
 }
 
-// writeSmall writes one of the files next to the archive of s.
-func (k *bucket) writeSmall(ctx context.Context, s *stored, suffix string, data []byte) error {
-	s.files[suffix] = time.Time{} // the object may exist even if the request fails
-	return k.client.Put(ctx, s.key+suffix, bytes.NewReader(data), 0)
+// writeSmall writes one of the files next to the archive of a backup.
+func (d *directory) writeSmall(ctx context.Context, backup *storedBackup, suffix string, data []byte) error {
+	backup.files[suffix] = time.Time{} // the object may exist even if the request fails
+	return d.client.Put(ctx, backup.key+suffix, bytes.NewReader(data), 0)
 }
 
 // remove deletes the objects of a backup. It deletes the checksum first, so that a partly deleted
 // backup is not committed.
-func (k *bucket) remove(ctx context.Context, s *stored) error {
+func (d *directory) remove(ctx context.Context, backup *storedBackup) error {
 	for _, suffix := range suffixes {
-		if !s.has(suffix) {
+		if !backup.has(suffix) {
 			continue
 		}
-		if err := k.client.Remove(ctx, s.key+suffix); err != nil {
+		if err := d.client.Remove(ctx, backup.key+suffix); err != nil {
 			return err
 		}
 	}

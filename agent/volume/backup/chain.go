@@ -4,12 +4,9 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 )
 
@@ -28,30 +25,39 @@ const (
 func (b *Backups) chooseBase(ctx context.Context, m *member) *archive.Index {
 	volume := m.src.GetVolume()
 	index, err := b.readIndex(volume)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // another node made the last full backup, or there is none
+	}
 	if err != nil {
-		if !errors.Is(err, fs.ErrNotExist) { // the index is missing if another node made the last full backup
-			b.log.Warn("cannot read the index of the last full backup", "volume", volume, "err", err)
-		}
+		b.log.Warn("cannot read the index of the last full backup", "volume", volume, "err", err)
 		return nil
 	}
-	if age := b.now().Sub(timeOf(index.ID)); age < 0 || age >= fullEvery {
+
+	age := b.cfg.Now().Sub(timeOf(index.ID))
+	if age < 0 || age >= fullEvery {
 		return nil
 	}
-	full := findFull(m.list, volume, index.ID)
+
+	incrementals := incrementalsOf(m.existing, volume, index.ID)
+	full := findFull(m.existing, volume, index.ID)
 	if full == nil {
-		if slices.ContainsFunc(m.list, func(s *stored) bool { return s.volume == volume && s.base == index.ID && s.committed() }) {
+		if len(incrementals) > 0 {
 			m.response.Damage = "the full backup " + index.ID + " is missing"
 		}
 		return nil
 	}
+
 	usable, err := m.dir.checkBase(ctx, full)
 	if damage := asDamage(err); damage != nil {
 		m.response.Damage = damage.Error()
 	} else if err != nil {
 		m.notice("this is a full backup, because the previous full backup could not be checked: " + err.Error())
 	}
-	outgrown := slices.ContainsFunc(m.list, func(s *stored) bool {
-		return s.volume == volume && s.base == index.ID && s.committed() && s.size > full.size/2
+
+	// Each incremental backup has all changes since the full one. Once one is more than half as
+	// large, further ones save too little.
+	outgrown := slices.ContainsFunc(incrementals, func(backup *storedBackup) bool {
+		return backup.size > full.size/2
 	})
 	if !usable || outgrown {
 		return nil
@@ -59,42 +65,57 @@ func (b *Backups) chooseBase(ctx context.Context, m *member) *archive.Index {
 	return index
 }
 
+// incrementalsOf returns a volume's committed backups that are based on the given full backup.
+func incrementalsOf(list []*storedBackup, volume, base string) []*storedBackup {
+	var incrementals []*storedBackup
+	for _, backup := range list {
+		if backup.volume == volume && backup.base == base && backup.committed() {
+			incrementals = append(incrementals, backup)
+		}
+	}
+	return incrementals
+}
+
 // checkBase reports whether a full backup is intact and encrypted with the target's current key.
-func (k *bucket) checkBase(ctx context.Context, full *stored) (bool, error) {
-	if err := k.loadRecord(ctx, full); err != nil {
+func (d *directory) checkBase(ctx context.Context, full *storedBackup) (bool, error) {
+	if err := d.checkRecord(ctx, full); err != nil {
 		return false, err
 	}
-	if err := checkSize(full); err != nil {
-		return false, err
-	}
-	if err := k.checkMark(ctx, full); err != nil {
-		return false, err
-	}
+
 	// Older builds wrote no record, so the recipients of their backups are unknown.
-	if full.record == nil || full.record.Key != keyLabel(k.target, full.id) {
+	if full.record == nil || full.record.Key != keyLabel(d.target, full.id) {
 		return false, nil
 	}
-	unchanged := false
-	if full.size > rehashLimit {
-		object, err := k.client.Stat(ctx, full.key)
-		if err != nil {
-			return false, err
-		}
-		unchanged = object.ETag != "" && object.ETag == full.record.ETag
+
+	if err := d.checkUnchanged(ctx, full); err != nil {
+		return false, err
 	}
-	if !unchanged {
-		err := k.checkSum(ctx, full)
-		if damage := asDamage(err); damage != nil {
-			err = errors.Join(err, k.mark(ctx, damage))
-		}
-		if err != nil {
-			return false, err
-		}
-	}
-	if k.target.GetPassphrase() != "" {
-		return k.canDecrypt(ctx, full)
+
+	if d.target.GetPassphrase() != "" {
+		return d.canDecrypt(ctx, full)
 	}
 	return true, nil
+}
+
+// checkUnchanged checks that a full backup with a record still has the content that was uploaded,
+// and marks it as damaged otherwise. Above rehashLimit, an unchanged ETag is sufficient.
+func (d *directory) checkUnchanged(ctx context.Context, full *storedBackup) error {
+	if full.size > rehashLimit {
+		object, err := d.client.Stat(ctx, full.key)
+		if err != nil {
+			return err
+		}
+		if object.ETag != "" && object.ETag == full.record.ETag {
+			return nil
+		}
+	}
+
+	err := d.checkSum(ctx, full)
+	if damage := asDamage(err); damage != nil {
+		markErr := d.mark(ctx, damage)
+		return errors.Join(err, markErr)
+	}
+	return err
 }
 
 // needsCommonFull reports whether a week has passed since all members of a group had a full backup
@@ -105,44 +126,21 @@ func needsCommonFull(members []*member, now time.Time) bool {
 	if len(members) == 1 {
 		return false
 	}
-	for _, s := range members[0].list {
-		lacks := func(m *member) bool { return findFull(m.list, m.src.GetVolume(), s.id) == nil }
-		if now.Sub(timeOf(s.id)) < fullEvery && !slices.ContainsFunc(members, lacks) {
+
+	for _, backup := range members[0].existing {
+		recent := now.Sub(timeOf(backup.id)) < fullEvery
+		if recent && allHaveFull(members, backup.id) {
 			return false
 		}
 	}
 	return true
 }
 
-func (b *Backups) indexFile(volume string) string { return filepath.Join(b.cfg.Dir, volume+".index") }
-
-func (b *Backups) readIndex(volume string) (*archive.Index, error) {
-	f, err := os.Open(b.indexFile(volume))
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return archive.ReadIndex(f)
-}
-
-func (b *Backups) writeIndex(volume string, x *archive.Index) error {
-	if err := os.MkdirAll(b.cfg.Dir, 0o700); err != nil {
-		return err
-	}
-	return atomicfile.Replace(b.indexFile(volume), atomicfile.Synced, x.Write)
-}
-
-// Forget removes the indexes of volumes that are no longer on this node.
-func (b *Backups) Forget(exists func(volume string) bool) error {
-	list, err := os.ReadDir(b.cfg.Dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	errs := []error{err}
-	for _, e := range list {
-		if volume := e.Name()[:len(e.Name())-len(filepath.Ext(e.Name()))]; !exists(volume) {
-			errs = append(errs, os.Remove(filepath.Join(b.cfg.Dir, e.Name())))
+func allHaveFull(members []*member, id string) bool {
+	for _, m := range members {
+		if findFull(m.existing, m.src.GetVolume(), id) == nil {
+			return false
 		}
 	}
-	return errors.Join(errs...)
+	return true
 }

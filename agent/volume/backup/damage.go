@@ -11,62 +11,95 @@ import (
 // A damageError reports that an archive cannot be restored. Neither can any backup that is based on
 // it.
 type damageError struct {
-	backup *stored
+	backup *storedBackup
 	reason string // a predicate, such as "is missing"
 }
 
 func (e *damageError) Error() string {
-	if e.backup.base == "" {
+	if e.backup.isFull() {
 		return "the full backup " + e.backup.id + " " + e.reason
 	}
 	return "backup " + e.backup.id + " " + e.reason
 }
 
+// asDamage returns the *damageError that err wraps, or nil.
 func asDamage(err error) *damageError {
 	var damage *damageError
-	errors.As(err, &damage)
-	return damage
-}
-
-// checkSize compares the listed size of an archive with the size in its record, if the record is
-// loaded.
-func checkSize(s *stored) error {
-	switch {
-	case !s.has(archiveSuffix):
-		return &damageError{s, "is missing"}
-	case s.record != nil && s.size < s.record.Size:
-		return &damageError{s, fmt.Sprintf("is truncated: it has %d of %d bytes", s.size, s.record.Size)}
-	case s.record != nil && s.size > s.record.Size:
-		return &damageError{s, fmt.Sprintf("has %d bytes instead of %d", s.size, s.record.Size)}
+	if errors.As(err, &damage) {
+		return damage
 	}
 	return nil
 }
 
-// checkMark returns the damage that an earlier check has recorded in the bucket.
-func (k *bucket) checkMark(ctx context.Context, s *stored) error {
-	if !s.has(damageSuffix) {
+// checkSize compares the listed size of an archive with the size in its record, if the record is
+// loaded.
+func checkSize(backup *storedBackup) error {
+	if !backup.has(archiveSuffix) {
+		return &damageError{backup: backup, reason: "is missing"}
+	}
+	if backup.record == nil || backup.size == backup.record.Size {
 		return nil
 	}
-	reason, err := k.readSmall(ctx, s.key+damageSuffix)
-	if errors.Is(err, fs.ErrNotExist) {
+
+	reason := fmt.Sprintf("has %d bytes instead of %d", backup.size, backup.record.Size)
+	if backup.size < backup.record.Size {
+		reason = fmt.Sprintf("is truncated: it has %d of %d bytes", backup.size, backup.record.Size)
+	}
+	return &damageError{backup: backup, reason: reason}
+}
+
+// maxReason limits a reason that is read from the bucket, in characters.
+const maxReason = 300
+
+// checkMark returns the damage that an earlier check has recorded in the bucket.
+func (d *directory) checkMark(ctx context.Context, backup *storedBackup) error {
+	if !backup.has(damageSuffix) {
 		return nil
+	}
+
+	data, err := d.readSmall(ctx, backup, damageSuffix)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // the mark was removed after the listing
 	}
 	if err != nil {
 		return err
 	}
-	return &damageError{s, fmt.Sprintf("%.300s", strings.ToValidUTF8(strings.TrimSpace(string(reason)), "?"))}
+
+	reason := strings.TrimSpace(string(data))
+	reason = strings.ToValidUTF8(reason, "?")
+	reason = fmt.Sprintf("%.*s", maxReason, reason)
+	return &damageError{backup: backup, reason: reason}
 }
 
 // mark records damage in the bucket, so that the information survives the loss of the cluster.
-func (k *bucket) mark(ctx context.Context, damage *damageError) error {
-	return k.writeSmall(ctx, damage.backup, damageSuffix, []byte(damage.reason+"\n"))
+func (d *directory) mark(ctx context.Context, damage *damageError) error {
+	return d.writeSmall(ctx, damage.backup, damageSuffix, []byte(damage.reason+"\n"))
+}
+
+// unmark removes the record of damage from the bucket, if there is one.
+func (d *directory) unmark(ctx context.Context, backup *storedBackup) error {
+	if !backup.has(damageSuffix) {
+		return nil
+	}
+	return d.client.Remove(ctx, backup.key+damageSuffix)
 }
 
 // checkSum downloads an archive and compares it with its checksum.
-func (k *bucket) checkSum(ctx context.Context, s *stored) error {
-	d := k.downloadOne(ctx, s)
-	defer d.close()
-	return d.checkSum()
+func (d *directory) checkSum(ctx context.Context, backup *storedBackup) error {
+	download := d.download(ctx, backup)
+	defer download.close()
+
+	return download.checkSum()
+}
+
+// checkSums calls checkSum for each archive of a chain, and stops at the first error.
+func (d *directory) checkSums(ctx context.Context, chain []*storedBackup) error {
+	for _, part := range chain {
+		if err := d.checkSum(ctx, part); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkSum reads the rest of the archive and compares the hash of the whole archive with the stored
@@ -76,12 +109,13 @@ func (d *download) checkSum() error {
 	if err != nil {
 		return err
 	}
-	line, err := d.from.readSmall(d.ctx, d.backup.key+sumSuffix)
+
+	line, err := d.dir.readSmall(d.ctx, d.backup, sumSuffix)
 	if err != nil {
 		return err
 	}
 	if !strings.HasPrefix(string(line), got) {
-		return &damageError{d.backup, "does not match its checksum"}
+		return &damageError{backup: d.backup, reason: "does not match its checksum"}
 	}
 	return nil
 }

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,33 +19,46 @@ type diskVolumes struct {
 	pods  func() freeze.Pods
 	log   *slog.Logger
 	store *volume.Store
-	local *replication.Store
+	local *replication.Store // holds the temporary replicas that serve as snapshots
 
-	mu       sync.Mutex
-	reserved map[string]chan struct{} // by volume; closed when its backup ends
+	mu sync.Mutex // guards reserved
+	// reserved has a channel for each volume with a backup in progress, which is closed when that
+	// backup ends. The volumes of one backup share their channel.
+	reserved map[string]chan struct{}
 }
 
 // DiskVolumes returns the Volumes of a store on disk. The pods function is not called until a
 // backup runs.
 func DiskVolumes(store *volume.Store, pods func() freeze.Pods, log *slog.Logger) Volumes {
-	return &diskVolumes{pods: pods, log: log, store: store, local: store.ReplicaStore.Local(), reserved: map[string]chan struct{}{}}
+	return &diskVolumes{
+		pods:     pods,
+		log:      log,
+		store:    store,
+		local:    store.ReplicaStore.Local(),
+		reserved: map[string]chan struct{}{},
+	}
 }
 
 // Snapshot replicates a group of volumes to the local disk, calls use with the replicas, and then
 // removes the replicas.
-func (v *diskVolumes) Snapshot(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) (err error) {
+func (v *diskVolumes) Snapshot(
+	ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error,
+) (err error) {
 	ids := volumeIDs(volumes)
 	if err := v.reserve(ctx, ids); err != nil {
 		return err
 	}
+	defer v.release(ids)
 	defer func() {
 		for _, id := range ids {
-			err = errors.Join(err, v.local.Remove(context.WithoutCancel(ctx), id))
+			removeErr := v.local.Remove(context.WithoutCancel(ctx), id)
+			err = errors.Join(err, removeErr)
 		}
-		v.release(ids)
 	}()
+
 	err = v.withHooks(ctx, ids, func(freezer replication.Freezer) error {
-		_, err := v.local.ReplicateFrom(ctx, v.store.ReplicaStore, replication.Group{Members: volumes, Freeze: freezer})
+		group := replication.Group{Members: volumes, Freeze: freezer}
+		_, err := v.local.ReplicateFrom(ctx, v.store.ReplicaStore, group)
 		return err
 	})
 	if errors.Is(err, replication.ErrFull) {
@@ -55,20 +67,29 @@ func (v *diskVolumes) Snapshot(ctx context.Context, volumes []replication.Member
 	if err != nil {
 		return explainRead(err)
 	}
+
 	return readReplicas(ctx, v.local, volumes, nil, use)
 }
 
 // Capture runs the Pods' hooks only after the first pass, which lasts as long as the upload.
-func (v *diskVolumes) Capture(ctx context.Context, volumes []replication.Member, dst []replication.Destination) (c *replication.Capture, at time.Time, err error) {
-	if c, err = v.store.ReplicaStore.Capture(ctx, volumes, dst); err == nil {
-		err = v.withHooks(ctx, volumeIDs(volumes), func(freezer replication.Freezer) (err error) {
-			at, err = c.Finish(ctx, freezer)
-			return err
-		})
+func (v *diskVolumes) Capture(
+	ctx context.Context, volumes []replication.Member, dst []replication.Destination,
+) (*replication.Capture, time.Time, error) {
+	capture, err := v.store.ReplicaStore.Capture(ctx, volumes, dst)
+	if err != nil {
+		return capture, time.Time{}, explainRead(err)
 	}
-	return c, at, explainRead(err)
+
+	var at time.Time
+	err = v.withHooks(ctx, volumeIDs(volumes), func(freezer replication.Freezer) error {
+		var err error
+		at, err = capture.Finish(ctx, freezer)
+		return err
+	})
+	return capture, at, explainRead(err)
 }
 
+// withHooks is like freeze.Run, but only logs a failure of the after-copy hook.
 func (v *diskVolumes) withHooks(ctx context.Context, ids []string, read func(replication.Freezer) error) error {
 	hooks, err := freeze.Run(ctx, v.pods(), ids, read)
 	if hooks.AfterErr != nil {
@@ -77,20 +98,25 @@ func (v *diskVolumes) withHooks(ctx context.Context, ids []string, read func(rep
 	return err
 }
 
+// explainRead rewords the errors from reading a volume that a user can act on.
 func explainRead(err error) error {
 	switch {
 	case errors.Is(err, replication.ErrNoVolume):
 		return errors.New("the volume has no data yet, because no Pod has used it")
 	case errors.Is(err, replication.ErrNoScratch):
-		return scratchError{err}
+		return scratchError{err: err}
 	}
 	return err
 }
 
 // A scratchError adds a hint to replication.ErrNoScratch.
-type scratchError struct{ error }
+type scratchError struct {
+	err error
+}
 
-func (e scratchError) Unwrap() error { return e.error }
+func (e scratchError) Error() string { return e.err.Error() }
+
+func (e scratchError) Unwrap() error { return e.err }
 
 func (scratchError) Remedy() string {
 	return "free some space on the volume's node, or back up when the application writes less"
@@ -98,8 +124,8 @@ func (scratchError) Remedy() string {
 
 func volumeIDs(volumes []replication.Member) []string {
 	ids := make([]string, len(volumes))
-	for i, m := range volumes {
-		ids[i] = m.ID
+	for i, member := range volumes {
+		ids[i] = member.ID
 	}
 	return ids
 }
@@ -108,31 +134,42 @@ func volumeIDs(volumes []replication.Member) []string {
 // so the backup that ends first would remove the replica while the other is still reading it.
 func (v *diskVolumes) reserve(ctx context.Context, ids []string) error {
 	for {
-		v.mu.Lock()
-		var busy chan struct{}
-		for _, id := range ids {
-			busy = cmp.Or(busy, v.reserved[id])
-		}
-		if busy == nil {
-			done := make(chan struct{})
-			for _, id := range ids {
-				v.reserved[id] = done
-			}
-			v.mu.Unlock()
+		released, ok := v.tryReserve(ids)
+		if ok {
 			return nil
 		}
-		v.mu.Unlock()
+
 		select {
-		case <-busy:
+		case <-released:
 		case <-ctx.Done():
 			return fmt.Errorf("wait for another backup of the volume: %w", context.Cause(ctx))
 		}
 	}
 }
 
+// tryReserve reserves all of the volumes or none. If another backup uses one of them, it returns a
+// channel that is closed when that backup ends.
+func (v *diskVolumes) tryReserve(ids []string) (released <-chan struct{}, ok bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+
+	for _, id := range ids {
+		if other := v.reserved[id]; other != nil {
+			return other, false
+		}
+	}
+
+	done := make(chan struct{})
+	for _, id := range ids {
+		v.reserved[id] = done
+	}
+	return nil, true
+}
+
 func (v *diskVolumes) release(ids []string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	close(v.reserved[ids[0]])
 	for _, id := range ids {
 		delete(v.reserved, id)
@@ -140,14 +177,17 @@ func (v *diskVolumes) release(ids []string) {
 }
 
 // Quarantined reads quarantined data directly, because nothing writes to it.
-func (v *diskVolumes) Quarantined(ctx context.Context, id, name string, use func(context.Context, Snapshot) error) error {
-	return v.store.ReplicaStore.ReadQuarantined(ctx, id, name, func(ctx context.Context, a replication.Quarantined) error {
-		at := a.Written
+func (v *diskVolumes) Quarantined(
+	ctx context.Context, id, name string, use func(context.Context, Snapshot) error,
+) error {
+	read := func(ctx context.Context, quarantined replication.Quarantined) error {
+		at := quarantined.Written
 		if at.IsZero() {
-			at = a.Since
+			at = quarantined.Since
 		}
-		return use(ctx, Snapshot{Dir: a.Dir, At: at})
-	})
+		return use(ctx, Snapshot{Dir: quarantined.Dir, At: at})
+	}
+	return v.store.ReplicaStore.ReadQuarantined(ctx, id, name, read)
 }
 
 func (v *diskVolumes) Fill(id string, fill func(dir string, room int64) error) error {

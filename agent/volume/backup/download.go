@@ -11,19 +11,23 @@ import (
 // A download reads and decrypts one archive. It does not send its request until the first Read, so
 // that the connection does not sit idle while an earlier archive is being read.
 type download struct {
-	ctx    context.Context
-	from   *bucket
-	backup *stored
-	hash   hash.Hash // hash of the stored bytes
+	ctx    context.Context // kept here because Read takes none
+	dir    *directory
+	backup *storedBackup
+	hash   hash.Hash // of the stored bytes that have been read
 
-	body  io.ReadCloser
-	plain io.Reader
+	body  io.ReadCloser // nil until raw has sent the request
+	plain io.Reader     // nil until open has succeeded
+}
+
+func (d *directory) download(ctx context.Context, backup *storedBackup) *download {
+	return &download{ctx: ctx, dir: d, backup: backup, hash: sha256.New()}
 }
 
 // raw returns the stored bytes that have not been read yet.
 func (d *download) raw() (io.Reader, error) {
 	if d.body == nil {
-		body, err := d.from.client.Get(d.ctx, d.backup.key)
+		body, err := d.dir.client.Get(d.ctx, d.backup.key)
 		if err != nil {
 			return nil, err
 		}
@@ -34,14 +38,20 @@ func (d *download) raw() (io.Reader, error) {
 
 // open starts the download and decrypts the header.
 func (d *download) open() error {
-	r, err := d.raw()
-	if err == nil && d.backup.sealed {
-		r, err = decrypt(d.from.target, r)
+	reader, err := d.raw()
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		d.plain = r
+
+	if d.backup.encrypted {
+		reader, err = decrypt(d.dir.target, reader)
+		if err != nil {
+			return err
+		}
 	}
-	return err
+
+	d.plain = reader
+	return nil
 }
 
 func (d *download) Read(p []byte) (int, error) {
@@ -55,11 +65,11 @@ func (d *download) Read(p []byte) (int, error) {
 
 // sum reads the rest of the archive and returns the SHA-256 of all its stored bytes, in hex.
 func (d *download) sum() (string, error) {
-	r, err := d.raw()
+	rest, err := d.raw()
 	if err != nil {
 		return "", err
 	}
-	if _, err := io.Copy(io.Discard, r); err != nil {
+	if _, err := io.Copy(io.Discard, rest); err != nil {
 		return "", err
 	}
 	return hex.EncodeToString(d.hash.Sum(nil)), nil
@@ -71,40 +81,42 @@ func (d *download) close() {
 	}
 }
 
+// downloads are the archives of a chain, in the order in which they are restored.
 type downloads []*download
 
-func (k *bucket) downloadOne(ctx context.Context, s *stored) *download {
-	return &download{ctx: ctx, from: k, backup: s, hash: sha256.New()}
-}
-
-func (k *bucket) download(ctx context.Context, chain []*stored) (all downloads) {
-	for _, s := range chain {
-		all = append(all, k.downloadOne(ctx, s))
+func (d *directory) downloadChain(ctx context.Context, chain []*storedBackup) downloads {
+	var all downloads
+	for _, backup := range chain {
+		all = append(all, d.download(ctx, backup))
 	}
 	return all
 }
 
-func (all downloads) readers() (readers []io.Reader) {
-	for _, d := range all {
+func (ds downloads) readers() []io.Reader {
+	var readers []io.Reader
+	for _, d := range ds {
 		readers = append(readers, d)
 	}
 	return readers
 }
 
-func (all downloads) close() {
-	for _, d := range all {
+func (ds downloads) close() {
+	for _, d := range ds {
 		d.close()
 	}
 }
 
-// canDecrypt reports whether the target's keys decrypt the header of an archive.
-func (k *bucket) canDecrypt(ctx context.Context, s *stored) (bool, error) {
-	if !s.sealed {
+// canDecrypt reports whether the target's keys decrypt the header of an archive. It returns an error
+// only if the header cannot be downloaded.
+func (d *directory) canDecrypt(ctx context.Context, backup *storedBackup) (bool, error) {
+	if !backup.encrypted {
 		return true, nil
 	}
-	d := k.downloadOne(ctx, s)
-	defer d.close()
-	err := d.open()
+
+	download := d.download(ctx, backup)
+	defer download.close()
+
+	err := download.open()
 	if isStoreError(err) {
 		return false, err
 	}

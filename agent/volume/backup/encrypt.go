@@ -23,99 +23,121 @@ const maxWorkFactor = 18
 // keyRecorder wraps a recipient and records the file key. This lets a backup that is encrypted to a
 // public key be read back once for verification.
 type keyRecorder struct {
-	age.Recipient
-	key []byte
+	recipient age.Recipient
+	fileKey   []byte
 }
 
-func (w *keyRecorder) Wrap(key []byte) ([]*age.Stanza, error) {
-	w.key = slices.Clone(key)
-	return w.Recipient.Wrap(key)
+// Wrap implements age.Recipient.
+func (r *keyRecorder) Wrap(fileKey []byte) ([]*age.Stanza, error) {
+	r.fileKey = slices.Clone(fileKey)
+	return r.recipient.Wrap(fileKey)
 }
 
 // WrapWithLabels forwards the recipient's labels, so that age still enforces its restrictions.
-func (w *keyRecorder) WrapWithLabels(key []byte) ([]*age.Stanza, []string, error) {
-	w.key = slices.Clone(key)
-	if r, ok := w.Recipient.(age.RecipientWithLabels); ok {
-		return r.WrapWithLabels(key)
+func (r *keyRecorder) WrapWithLabels(fileKey []byte) ([]*age.Stanza, []string, error) {
+	r.fileKey = slices.Clone(fileKey)
+	if labeled, ok := r.recipient.(age.RecipientWithLabels); ok {
+		return labeled.WrapWithLabels(fileKey)
 	}
-	stanzas, err := w.Recipient.Wrap(key)
+
+	stanzas, err := r.recipient.Wrap(fileKey)
 	return stanzas, nil, err
 }
 
-// recipients returns the recipients to which a target's backups are encrypted, or none if they are
-// not encrypted.
-func recipients(t *skeinv1.BackupTarget) ([]age.Recipient, error) {
-	if t.GetPassphrase() != "" {
-		r, err := age.NewScryptRecipient(t.GetPassphrase())
+// parseRecipients returns the recipients to which a target's backups are encrypted, or none if they
+// are not encrypted.
+func parseRecipients(target *skeinv1.BackupTarget) ([]age.Recipient, error) {
+	if target.GetPassphrase() != "" {
+		recipient, err := age.NewScryptRecipient(target.GetPassphrase())
 		if err != nil {
 			return nil, fmt.Errorf("backup passphrase: %w", err)
 		}
-		r.SetWorkFactor(workFactor)
-		return []age.Recipient{r}, nil
+		recipient.SetWorkFactor(workFactor)
+		return []age.Recipient{recipient}, nil
 	}
-	if len(t.GetRecipients()) == 0 {
+
+	if len(target.GetRecipients()) == 0 {
 		return nil, nil
 	}
-	list, err := age.ParseRecipients(strings.NewReader(strings.Join(t.GetRecipients(), "\n")))
+
+	lines := strings.Join(target.GetRecipients(), "\n")
+	recipients, err := age.ParseRecipients(strings.NewReader(lines))
 	if err != nil {
 		return nil, errors.New("a backup recipient is not an age public key (age1...)")
 	}
-	return list, nil
+	return recipients, nil
 }
 
-// encrypt returns a writer that encrypts to w, and a function that flushes it.
-func encrypt(w io.Writer, to []age.Recipient) (io.Writer, func() error, error) {
-	if len(to) == 0 {
+// encrypt returns a writer that encrypts to w, and a function that flushes it. Without recipients,
+// the writer is w.
+func encrypt(w io.Writer, recipients []age.Recipient) (plain io.Writer, flush func() error, err error) {
+	if len(recipients) == 0 {
 		return w, func() error { return nil }, nil
 	}
-	sealed, err := age.Encrypt(w, to...)
+
+	encrypter, err := age.Encrypt(w, recipients...)
 	if err != nil {
 		return nil, nil, fmt.Errorf("encrypt the backup: %w", err)
 	}
-	return sealed, sealed.Close, nil
+	return encrypter, encrypter.Close, nil
 }
 
 // keyLabel identifies how a target encrypts the backup with the given ID. All passphrases have the
 // same label, because storing a fast hash of a passphrase would make it cheap to guess. To compare
 // passphrases, checkBase decrypts a header instead.
-func keyLabel(t *skeinv1.BackupTarget, id string) string {
-	switch {
-	case t.GetPassphrase() != "":
+func keyLabel(target *skeinv1.BackupTarget, id string) string {
+	if target.GetPassphrase() != "" {
 		return "passphrase"
-	case len(t.GetRecipients()) > 0:
-		keys := slices.Compact(slices.Sorted(slices.Values(t.GetRecipients())))
-		return fmt.Sprintf("recipients:%x", sha256.Sum256([]byte(id+"\n"+strings.Join(keys, "\n"))))
 	}
-	return ""
+	if len(target.GetRecipients()) == 0 {
+		return ""
+	}
+
+	keys := slices.Sorted(slices.Values(target.GetRecipients()))
+	keys = slices.Compact(keys)
+	sum := sha256.Sum256([]byte(id + "\n" + strings.Join(keys, "\n")))
+	return fmt.Sprintf("recipients:%x", sum)
 }
 
 // ErrKey is returned if none of the available keys decrypts a backup.
 var ErrKey = errors.New("the backup is encrypted, and the key is missing or wrong")
 
 // decrypt decrypts r with the target's keys.
-func decrypt(t *skeinv1.BackupTarget, r io.Reader) (io.Reader, error) {
-	var keys []age.Identity
-	if t.GetPassphrase() != "" {
-		key, err := age.NewScryptIdentity(t.GetPassphrase())
+func decrypt(target *skeinv1.BackupTarget, r io.Reader) (io.Reader, error) {
+	identities, err := parseIdentities(target)
+	if err != nil {
+		return nil, err
+	}
+	if len(identities) == 0 {
+		return nil, ErrKey
+	}
+
+	plain, err := age.Decrypt(r, identities...)
+	var noMatch *age.NoIdentityMatchError
+	if errors.As(err, &noMatch) {
+		return nil, ErrKey
+	}
+	return plain, err
+}
+
+// parseIdentities returns the keys with which a target can decrypt backups.
+func parseIdentities(target *skeinv1.BackupTarget) ([]age.Identity, error) {
+	var identities []age.Identity
+	if target.GetPassphrase() != "" {
+		identity, err := age.NewScryptIdentity(target.GetPassphrase())
 		if err != nil {
 			return nil, err
 		}
-		key.SetMaxWorkFactor(maxWorkFactor)
-		keys = append(keys, key)
+		identity.SetMaxWorkFactor(maxWorkFactor)
+		identities = append(identities, identity)
 	}
-	if t.GetIdentity() != "" {
-		list, err := age.ParseIdentities(strings.NewReader(t.GetIdentity()))
+
+	if target.GetIdentity() != "" {
+		secretKeys, err := age.ParseIdentities(strings.NewReader(target.GetIdentity()))
 		if err != nil {
 			return nil, errors.New("the identity is not an age secret key (AGE-SECRET-KEY-...)")
 		}
-		keys = append(keys, list...)
+		identities = append(identities, secretKeys...)
 	}
-	if len(keys) == 0 {
-		return nil, ErrKey
-	}
-	out, err := age.Decrypt(r, keys...)
-	if noMatch := (*age.NoIdentityMatchError)(nil); errors.As(err, &noMatch) {
-		return nil, ErrKey
-	}
-	return out, err
+	return identities, nil
 }

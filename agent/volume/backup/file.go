@@ -15,93 +15,90 @@ import (
 
 // Archive writes a snapshot of a volume to w. If others is not empty, it snapshots all the volumes
 // in one freeze and writes a group archive whose main member is src.
-func (b *Backups) Archive(ctx context.Context, src *skeinv1.BackupSource, w io.Writer, others ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {
-	sources := append([]*skeinv1.BackupSource{src}, others...)
-	var out *skeinv1.SavedVolume
-	write := func(ctx context.Context, moments []Snapshot) (err error) {
-		out, err = b.writeFile(ctx, w, sources, moments)
+func (b *Backups) Archive(
+	ctx context.Context, src *skeinv1.BackupSource, w io.Writer, others ...*skeinv1.BackupSource,
+) (*skeinv1.SavedVolume, error) {
+	quarantined := quarantineName(src)
+	sources := []*skeinv1.BackupSource{src}
+	if quarantined == "" { // quarantined data is archived without its group
+		sources = append(sources, others...)
+	}
+
+	var saved *skeinv1.SavedVolume
+	write := func(ctx context.Context, snapshots []Snapshot) error {
+		var err error
+		saved, err = b.writeFile(ctx, w, sources, snapshots)
 		return err
 	}
+
 	var err error
-	if quarantineName(src) != "" {
-		sources = sources[:1]
-		err = b.cfg.Volumes.Quarantined(ctx, src.GetVolume(), src.GetAside(), func(ctx context.Context, m Snapshot) error { return write(ctx, []Snapshot{m}) })
+	if quarantined != "" {
+		writeOne := func(ctx context.Context, snapshot Snapshot) error { return write(ctx, []Snapshot{snapshot}) }
+		err = b.cfg.Volumes.Quarantined(ctx, src.GetVolume(), quarantined, writeOne)
 	} else {
 		err = b.snapshot(ctx, sources, write)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("save volume %s: %w", src.GetVolume(), err)
 	}
-	return out, nil
+	return saved, nil
 }
 
-// writeFile writes moments[i] as the archive of sources[i]. The first source is the main one.
-func (b *Backups) writeFile(ctx context.Context, w io.Writer, sources []*skeinv1.BackupSource, moments []Snapshot) (*skeinv1.SavedVolume, error) {
-	list := make([]grouparchive.Member, len(sources))
+// writeFile writes snapshots[i] as the archive of sources[i]. The first source is the main one.
+func (b *Backups) writeFile(
+	ctx context.Context, w io.Writer, sources []*skeinv1.BackupSource, snapshots []Snapshot,
+) (*skeinv1.SavedVolume, error) {
+	members := make([]grouparchive.Member, len(sources))
 	for i, src := range sources {
-		list[i] = groupMember(src, moments[i].At)
+		members[i] = groupMember(src, snapshots[i].At)
 	}
-	out := &skeinv1.SavedVolume{MomentUnixMs: moments[0].At.UnixMilli()}
-	hash := sha256.New()
-	err := grouparchive.Write(io.MultiWriter(w, hash), grouparchive.Index{Main: list[0], Others: list[1:]}, func(m grouparchive.Member, w io.Writer) error {
-		i := slices.Index(list, m)
-		res, _, err := archive.Write(ctx, w, moments[i].Dir, b.metadata(sources[i], formatID(m.Moment), m.Moment), nil)
-		switch {
-		case err != nil && i > 0:
-			return fmt.Errorf("claim %s: %w", m.Claim, err)
-		case err != nil:
-			return err
+	saved := &skeinv1.SavedVolume{MomentUnixMs: snapshots[0].At.UnixMilli()}
+
+	writeMember := func(member grouparchive.Member, w io.Writer) error {
+		i := slices.Index(members, member)
+		isMain := i == 0
+		about := b.metadata(sources[i], formatID(member.Moment), member.Moment)
+
+		result, _, err := archive.Write(ctx, w, snapshots[i].Dir, about, nil)
+		if err != nil {
+			if isMain {
+				return err
+			}
+			return fmt.Errorf("claim %s: %w", member.Claim, err)
 		}
-		addResult(out, m, i == 0, res)
+
+		addResult(saved, member, isMain, result)
 		return nil
-	})
-	out.Sha256 = hash.Sum(nil)
-	return out, err
+	}
+
+	hash := sha256.New()
+	index := grouparchive.Index{Main: members[0], Others: members[1:]}
+	err := grouparchive.Write(io.MultiWriter(w, hash), index, writeMember)
+	saved.Sha256 = hash.Sum(nil)
+	return saved, err
 }
 
 func groupMember(src *skeinv1.BackupSource, at time.Time) grouparchive.Member {
-	return grouparchive.Member{Claim: src.GetClaim(), Volume: src.GetVolume(), Moment: at.UTC(), Size: src.GetSize()}
+	return grouparchive.Member{
+		Claim:  src.GetClaim(),
+		Volume: src.GetVolume(),
+		Moment: at.UTC(),
+		Size:   src.GetSize(),
+	}
 }
 
-// addResult adds the result of archiving one member to out.
-func addResult(out *skeinv1.SavedVolume, m grouparchive.Member, main bool, res *archive.Result) {
-	if main {
-		out.Files = res.Files
-		out.Bytes = res.Bytes
-		out.Notices = append(out.Notices, res.Notices...)
+// addResult adds the result of archiving one member to saved.
+func addResult(saved *skeinv1.SavedVolume, member grouparchive.Member, isMain bool, result *archive.Result) {
+	if isMain {
+		saved.Files = result.Files
+		saved.Bytes = result.Bytes
+		saved.Notices = append(saved.Notices, result.Notices...)
 		return
 	}
-	out.Others = append(out.Others, &skeinv1.SavedClaim{Claim: m.Claim, Files: res.Files, Bytes: res.Bytes})
-	for _, notice := range res.Notices {
-		out.Notices = append(out.Notices, m.Name()+": "+notice)
-	}
-}
 
-// Fill creates a volume from archives, or from a backup in a bucket.
-func (b *Backups) Fill(ctx context.Context, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error) {
-	if start.GetTarget() != nil {
-		from, err := b.open(start.GetTarget())
-		if err != nil {
-			return nil, err
-		}
-		opened, end, err := from.read(ctx, start.GetFrom())
-		if err != nil {
-			return nil, err
-		}
-		defer end()
-		archives = opened
+	claim := &skeinv1.SavedClaim{Claim: member.Claim, Files: result.Files, Bytes: result.Bytes}
+	saved.Others = append(saved.Others, claim)
+	for _, notice := range result.Notices {
+		saved.Notices = append(saved.Notices, member.Name()+": "+notice)
 	}
-	var res *archive.Result
-	err := b.cfg.Volumes.Fill(start.GetVolume(), func(dir string, room int64) (err error) {
-		res, err = archive.Unpack(ctx, dir, room, archives...)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	b.log.Info("volume restored", "volume", start.GetVolume(), "claim", res.Claim, "of", res.Moment, "files", res.Files)
-	return &skeinv1.FilledVolume{
-		MomentUnixMs: res.Moment.UnixMilli(), Files: res.Files, Bytes: res.Bytes,
-		Claim: res.Claim, Size: res.Size, StorageClass: res.Class, Manifest: res.Manifest, Notices: res.Notices,
-	}, nil
 }

@@ -13,19 +13,22 @@ import (
 )
 
 const (
+	// listConcurrency limits the backups whose small files one listing reads at a time.
 	listConcurrency = 16
 	// listHashBudget limits the archive bytes that one listing downloads.
 	listHashBudget = 64 << 20
+	// listHashTimeout limits how long one listing hashes archives.
+	listHashTimeout = 30 * time.Second
 )
-
-// listHashTimeout limits how long one listing hashes archives.
-const listHashTimeout = 30 * time.Second
 
 // A finding is the result of checking one archive during a listing.
 type finding struct {
-	damage    *damageError
+	damage    *damageError // nil if none was found
 	unchecked bool
 }
+
+// findings has an entry for each committed backup of a listing.
+type findings map[*storedBackup]*finding
 
 // List returns the backups of a claim, newest first, with the problems that would make a restore
 // fail. It compares the size of each archive with its record. Archives that have no record, or were
@@ -40,84 +43,109 @@ func (b *Backups) List(ctx context.Context, target *skeinv1.BackupTarget) ([]*sk
 	if err != nil {
 		return nil, err
 	}
-	list = slices.DeleteFunc(list, func(s *stored) bool { return !s.committed() })
-	findings, err := dir.inspect(ctx, list)
+	list = slices.DeleteFunc(list, func(backup *storedBackup) bool { return !backup.committed() })
+
+	found, err := dir.checkRecords(ctx, list)
 	if err != nil {
 		return nil, err
 	}
-	var out []*skeinv1.StoredBackup
-	for _, s := range slices.Backward(list) {
-		info := s.proto()
-		chain, err := chainOf(list, s)
-		if err != nil {
-			info.Problem = err.Error()
-		}
-		for _, part := range chain {
-			f := findings[part]
-			if f.damage != nil && info.GetProblem() == "" {
-				info.Problem = f.damage.Error()
-			}
-			info.Unchecked = info.GetUnchecked() || f.unchecked
-		}
-		out = append(out, info)
+	dir.hashSuspects(ctx, list, found)
+	if err := ctx.Err(); err != nil {
+		return nil, err
 	}
-	return out, nil
+
+	var infos []*skeinv1.StoredBackup
+	for _, backup := range slices.Backward(list) {
+		infos = append(infos, describe(backup, list, found))
+	}
+	return infos, nil
 }
 
-// inspect loads the records of committed backups and checks their archives.
-func (k *bucket) inspect(ctx context.Context, list []*stored) (map[*stored]*finding, error) {
-	findings := map[*stored]*finding{}
-	for _, s := range list {
-		findings[s] = &finding{}
+// describe returns the entry for a backup in a listing, with the first problem in its chain.
+func describe(backup *storedBackup, list []*storedBackup, found findings) *skeinv1.StoredBackup {
+	info := backup.proto()
+	chain, err := chainOf(list, backup)
+	if err != nil {
+		info.Problem = err.Error()
+		return info
 	}
-	group, groupCtx := errgroup.WithContext(ctx)
+
+	for _, part := range chain {
+		result := found[part]
+		if result.damage != nil && info.GetProblem() == "" {
+			info.Problem = result.damage.Error()
+		}
+		if result.unchecked {
+			info.Unchecked = true
+		}
+	}
+	return info
+}
+
+// checkRecords calls checkRecord for all backups concurrently.
+func (d *directory) checkRecords(ctx context.Context, list []*storedBackup) (findings, error) {
+	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(listConcurrency)
-	for _, s := range list {
+
+	found := findings{}
+	for _, backup := range list {
+		result := &finding{}
+		found[backup] = result
+
 		group.Go(func() error {
-			err := k.checkRecord(groupCtx, s)
-			f := findings[s]
-			f.damage = asDamage(err)
-			f.unchecked = errors.Is(err, fs.ErrNotExist) // retention removed the backup after it was listed
-			if f.damage != nil || f.unchecked {
+			err := d.checkRecord(ctx, backup)
+			result.damage = asDamage(err)
+			result.unchecked = errors.Is(err, fs.ErrNotExist) // retention removed the backup after it was listed
+			if result.damage != nil || result.unchecked {
 				return nil //nolint:nilerr // recorded in the finding
 			}
 			return err
 		})
 	}
+
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	var suspects []*stored
-	budget := int64(listHashBudget)
-	for _, s := range slices.Backward(list) {
-		switch trusted := s.record != nil && !s.at.After(s.files[sumSuffix]); {
-		case trusted || findings[s].damage != nil:
-		case s.size <= budget:
-			suspects = append(suspects, s)
-			budget -= s.size
-		default:
-			findings[s].unchecked = true
-		}
-	}
-	// An archive that cannot be read now, such as one in cold storage, must not make the whole
-	// listing fail.
-	hashCtx, cancel := context.WithTimeout(ctx, listHashTimeout)
-	defer cancel()
-	for _, s := range suspects {
-		err := k.checkSum(hashCtx, s)
-		findings[s].damage = asDamage(err)
-		findings[s].unchecked = err != nil && findings[s].damage == nil
-	}
-	return findings, ctx.Err()
+	return found, nil
 }
 
-// checkRecord loads the record of a backup, and compares it with the listing.
-func (k *bucket) checkRecord(ctx context.Context, s *stored) error {
-	if err := k.loadRecord(ctx, s); err != nil {
+// checkRecord loads the record of a backup, and compares it with the listing. It also returns the
+// damage that an earlier check has found.
+func (d *directory) checkRecord(ctx context.Context, backup *storedBackup) error {
+	if err := d.loadRecord(ctx, backup); err != nil {
 		return err
 	}
-	if err := checkSize(s); err != nil {
+	if err := checkSize(backup); err != nil {
 		return err
 	}
-	return k.checkMark(ctx, s)
+	return d.checkMark(ctx, backup)
+}
+
+// hashSuspects hashes the archives that have no record or were modified after their commit, newest
+// first and within listHashBudget. It adds the results to found.
+func (d *directory) hashSuspects(ctx context.Context, list []*storedBackup, found findings) {
+	ctx, cancel := context.WithTimeout(ctx, listHashTimeout)
+	defer cancel()
+
+	budget := int64(listHashBudget)
+	for _, backup := range slices.Backward(list) {
+		result := found[backup]
+		modifiedAfterCommit := backup.modified.After(backup.files[sumSuffix])
+		suspect := backup.record == nil || modifiedAfterCommit
+		if !suspect || result.damage != nil {
+			continue
+		}
+
+		if backup.size > budget {
+			result.unchecked = true
+			continue
+		}
+		budget -= backup.size
+
+		// An archive that cannot be read now, such as one in cold storage, must not make the whole
+		// listing fail.
+		err := d.checkSum(ctx, backup)
+		result.damage = asDamage(err)
+		result.unchecked = err != nil && result.damage == nil
+	}
 }

@@ -5,14 +5,21 @@ import (
 	"time"
 )
 
-// name is the parsed file name of a backup.
-type name struct {
-	id, base string // for an incremental backup, base is the ID of the full backup that it is based on
-	sealed   bool   // encrypted
+// A fileName is the parsed file name of a backup's archive.
+type fileName struct {
+	id        string
+	base      string // for an incremental backup, the ID of the full backup that it is based on
+	encrypted bool
 }
 
+// An ID is a time in UTC. IDs sort in chronological order.
 const (
-	idLayout        = "2006-01-02T150405Z"
+	idLayout     = "2006-01-02T150405Z"
+	idResolution = time.Second
+)
+
+// The parts of a file name.
+const (
 	fullPart        = "-full"
 	incrementalPart = "-changes-of-"
 	archiveExt      = ".tar.zst"
@@ -30,36 +37,43 @@ const (
 // suffixes lists the suffixes in the order in which the objects are removed.
 var suffixes = []string{sumSuffix, archiveSuffix, recordSuffix, damageSuffix}
 
+func (n fileName) String() string {
+	text := n.id + fullPart
+	if n.base != "" {
+		text = n.id + incrementalPart + n.base
+	}
+
+	text += archiveExt
+	if n.encrypted {
+		text += encryptedExt
+	}
+	return text
+}
+
+// parseName parses a file name. It returns false for files that are not backups.
+func parseName(file string) (fileName, bool) {
+	rest, encrypted := strings.CutSuffix(file, encryptedExt)
+	rest, isArchive := strings.CutSuffix(rest, archiveExt)
+	if !isArchive {
+		return fileName{}, false
+	}
+
+	if id, isFull := strings.CutSuffix(rest, fullPart); isFull {
+		if !isID(id) {
+			return fileName{}, false
+		}
+		return fileName{id: id, encrypted: encrypted}, true
+	}
+
+	id, base, isIncremental := strings.Cut(rest, incrementalPart)
+	if !isIncremental || !isID(id) || !isID(base) {
+		return fileName{}, false
+	}
+	return fileName{id: id, base: base, encrypted: encrypted}, true
+}
+
 // formatID returns the ID of a backup taken at the given time.
 func formatID(at time.Time) string { return at.UTC().Format(idLayout) }
-
-func (n name) String() string {
-	out := n.id + fullPart
-	if n.base != "" {
-		out = n.id + incrementalPart + n.base
-	}
-	out += archiveExt
-	if n.sealed {
-		out += encryptedExt
-	}
-	return out
-}
-
-// parseName parses a file name. ok is false for files that are not backups.
-func parseName(file string) (n name, ok bool) {
-	rest, sealed := strings.CutSuffix(file, encryptedExt)
-	rest, ok = strings.CutSuffix(rest, archiveExt)
-	if !ok {
-		return n, false
-	}
-	n.sealed = sealed
-	if id, full := strings.CutSuffix(rest, fullPart); full {
-		n.id = id
-		return n, isID(id)
-	}
-	n.id, n.base, ok = strings.Cut(rest, incrementalPart)
-	return n, ok && isID(n.id) && isID(n.base)
-}
 
 func isID(text string) bool {
 	at, err := time.Parse(idLayout, text)

@@ -22,31 +22,41 @@ type record struct {
 	Group     []string  `json:"group,omitempty"` // the other claims that have a backup with this ID
 }
 
-// loadRecord sets s.record. If the record is missing or unreadable, s.record stays nil. That is not
-// an error, because the archive can be restored without a record.
-func (k *bucket) loadRecord(ctx context.Context, s *stored) error {
-	if s.record != nil || !s.has(recordSuffix) {
+// loadRecord sets backup.record. If the record is missing or invalid, backup.record stays nil. That
+// is not an error, because the archive can be restored without a record.
+func (d *directory) loadRecord(ctx context.Context, backup *storedBackup) error {
+	if backup.record != nil || !backup.has(recordSuffix) {
 		return nil
 	}
-	data, err := k.readSmall(ctx, s.key+recordSuffix)
+
+	data, err := d.readSmall(ctx, backup, recordSuffix)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if r := new(record); json.Unmarshal(data, r) == nil && r.SHA256 != "" {
-		s.record = r
-	}
+
+	backup.record = parseRecord(data)
 	return nil
 }
 
-func (k *bucket) writeRecord(ctx context.Context, s *stored) error {
-	data, err := json.MarshalIndent(s.record, "", "  ")
+// parseRecord returns nil if data is not a valid record.
+func parseRecord(data []byte) *record {
+	var parsed record
+	if err := json.Unmarshal(data, &parsed); err != nil || parsed.SHA256 == "" {
+		return nil
+	}
+	return &parsed
+}
+
+func (d *directory) writeRecord(ctx context.Context, backup *storedBackup) error {
+	data, err := json.MarshalIndent(backup.record, "", "  ")
 	if err != nil {
 		return err
 	}
-	return k.writeSmall(ctx, s, recordSuffix, append(data, '\n'))
+	return d.writeSmall(ctx, backup, recordSuffix, append(data, '\n'))
 }
 
 // commit makes a backup valid by writing its checksum, in the format of sha256sum.
-func (k *bucket) commit(ctx context.Context, s *stored) error {
-	return k.writeSmall(ctx, s, sumSuffix, []byte(s.record.SHA256+"  "+path.Base(s.key)+"\n"))
+func (d *directory) commit(ctx context.Context, backup *storedBackup) error {
+	line := backup.record.SHA256 + "  " + path.Base(backup.key) + "\n"
+	return d.writeSmall(ctx, backup, sumSuffix, []byte(line))
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -28,18 +27,21 @@ const (
 
 // A member is one volume of a backup in progress.
 type member struct {
-	owner      *Backups
+	// These fields are set by prepare.
 	src        *skeinv1.BackupSource
-	dir        *bucket
-	recipients []age.Recipient
-	list       []*stored      // the backups that existed before this one
-	base       *archive.Index // nil for a full backup
-	backup     *stored        // set when the upload starts
-	index      *archive.Index // index of the new backup
+	dir        *directory
+	recipients []age.Recipient // empty if the backup is not encrypted
+	existing   []*storedBackup // the backups that existed before this one, sorted by ID
 	response   *skeinv1.StoreVolumeResponse
+
+	base   *archive.Index // nil for a full backup
+	backup *storedBackup  // set when the upload starts, or by resume
+	index  *archive.Index // index of the new backup
 }
 
-func (m *member) notice(text string) { m.response.Notices = append(m.response.Notices, text) }
+func (m *member) notice(text string) {
+	m.response.Notices = append(m.response.Notices, text)
+}
 
 // Store backs up a volume and the other volumes in its group from a single freeze, and reads the
 // archives back to check them. No backup is committed until all are stored. A repeated request
@@ -48,60 +50,88 @@ func (b *Backups) Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*
 	if !isID(req.GetId()) {
 		return nil, fmt.Errorf("invalid backup ID %q", req.GetId())
 	}
+
+	requests := append([]*skeinv1.StoreVolumeRequest{req}, req.GetOthers()...)
 	var members []*member
-	for _, r := range append([]*skeinv1.StoreVolumeRequest{req}, req.GetOthers()...) {
-		volume := r.GetSource().GetVolume()
+	for _, memberReq := range requests {
+		volume := memberReq.GetSource().GetVolume()
 		if !filepath.IsLocal(volume) || filepath.Base(volume) != volume {
 			return nil, fmt.Errorf("invalid volume ID %q", volume)
 		}
+
 		release, err := b.lock(volume)
 		if err != nil {
 			return nil, err
 		}
-		defer release()
-		m, err := b.prepare(ctx, r)
+		defer release() // all members stay locked until Store returns
+
+		m, err := b.prepare(ctx, memberReq)
 		if err != nil {
 			return nil, err
 		}
 		members = append(members, m)
 	}
-	exists, err := resume(ctx, members, req)
-	if err == nil && !exists {
+
+	resumed, err := resume(ctx, members, req)
+	if err == nil && !resumed {
 		err = b.create(ctx, members, req)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("back up volume %s: %w", req.GetSource().GetVolume(), err)
 	}
-	out := members[0].response
-	for i, m := range members {
-		m.response.Backup = m.backup.proto()
-		if i > 0 {
-			out.Others = append(out.Others, m.response)
-		}
-	}
-	if err := prune(ctx, members, time.Duration(req.GetKeepMs())*time.Millisecond); err != nil {
+
+	keep := time.Duration(req.GetKeepMs()) * time.Millisecond
+	if err := prune(ctx, members, keep); err != nil {
 		members[0].notice("expired backups were not removed: " + err.Error())
 	}
-	return out, nil
+	return groupResponse(members), nil
+}
+
+// groupResponse completes the responses of all members, and nests the others in the first.
+func groupResponse(members []*member) *skeinv1.StoreVolumeResponse {
+	for _, m := range members {
+		m.response.Backup = m.backup.proto()
+	}
+
+	response := members[0].response
+	for _, other := range members[1:] {
+		response.Others = append(response.Others, other.response)
+	}
+	return response
 }
 
 // prepare lists a volume's directory and aborts the uploads that a crash has left there.
-func (b *Backups) prepare(ctx context.Context, req *skeinv1.StoreVolumeRequest) (m *member, err error) {
-	m = &member{owner: b, src: req.GetSource(), response: &skeinv1.StoreVolumeResponse{}}
-	if m.recipients, err = recipients(req.GetTarget()); err != nil {
-		return nil, err
-	}
-	if m.dir, err = b.open(req.GetTarget()); err != nil {
-		return nil, err
-	}
-	if m.list, err = m.dir.list(ctx); err != nil {
-		return nil, err
-	}
-	err = m.dir.client.AbortUploads(ctx, req.GetTarget().GetPrefix(), func(key string, started time.Time) bool {
-		volume, _, _, ok := m.dir.parseKey(key)
-		return ok && (volume == m.src.GetVolume() || b.now().Sub(started) > staleUpload)
-	})
+func (b *Backups) prepare(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*member, error) {
+	target := req.GetTarget()
+	recipients, err := parseRecipients(target)
 	if err != nil {
+		return nil, err
+	}
+	dir, err := b.open(target)
+	if err != nil {
+		return nil, err
+	}
+	existing, err := dir.list(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	m := &member{
+		src:        req.GetSource(),
+		dir:        dir,
+		recipients: recipients,
+		existing:   existing,
+		response:   &skeinv1.StoreVolumeResponse{},
+	}
+
+	abandoned := func(key string, started time.Time) bool {
+		parsed, ok := dir.parseKey(key)
+		if !ok {
+			return false
+		}
+		return parsed.volume == m.src.GetVolume() || b.cfg.Now().Sub(started) > staleUpload
+	}
+	if err := dir.client.AbortUploads(ctx, target.GetPrefix(), abandoned); err != nil {
 		m.notice("unfinished uploads were not aborted: " + err.Error())
 	}
 	return m, nil
@@ -109,67 +139,102 @@ func (b *Backups) prepare(ctx context.Context, req *skeinv1.StoreVolumeRequest) 
 
 // resume looks for a backup that an earlier attempt at req has stored for all members. If there is
 // one, resume commits it for the members that the earlier attempt did not commit.
-func resume(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequest) (exists bool, err error) {
+func resume(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequest) (resumed bool, err error) {
 	if req.GetOnDemand() {
 		return false, nil
 	}
-	first := members[0]
-	id := ""
-	for _, s := range first.list[max(0, len(first.list)-recentBackups):] {
-		if err := first.dir.loadRecord(ctx, s); err != nil {
-			return false, err
-		}
-		// Older builds use the due time as the ID.
-		forRequest := s.record == nil && s.id == req.GetId() || s.record != nil && s.record.Due == req.GetId()
-		if forRequest && s.committed() {
-			id = s.id
-		}
+
+	// Members are committed in order, so an attempt that committed any has committed the first.
+	id, err := members[0].findScheduled(ctx, req.GetId())
+	if err != nil || id == "" {
+		return false, err
 	}
-	var found []*stored
+
+	var backups []*storedBackup
 	for _, m := range members {
-		at := slices.IndexFunc(m.list, func(s *stored) bool { return s.id == id && s.volume == m.src.GetVolume() })
-		if at < 0 {
+		backup := m.existingBackup(id)
+		if backup == nil {
 			return false, nil
 		}
-		s := m.list[at]
-		if err := m.dir.loadRecord(ctx, s); err != nil {
+		if err := m.dir.loadRecord(ctx, backup); err != nil {
 			return false, err
 		}
-		if !s.committed() && s.record == nil || s.has(damageSuffix) || checkSize(s) != nil || req.GetFull() && s.base != "" {
-			return false, nil //nolint:nilerr // a damaged backup is not reused
+		if !reusable(backup, req) {
+			return false, nil
 		}
-		found = append(found, s)
+		backups = append(backups, backup)
 	}
+
 	for i, m := range members {
-		m.backup = found[i]
-		if !m.backup.committed() {
-			if err := m.dir.commit(ctx, m.backup); err != nil {
-				return false, err
-			}
+		m.backup = backups[i]
+		if m.backup.committed() {
+			continue
+		}
+		if err := m.dir.commit(ctx, m.backup); err != nil {
+			return false, err
 		}
 	}
 	return true, nil
 }
 
+// findScheduled returns the ID of the newest committed backup for a due time, or "" if there is none
+// among the recent backups.
+func (m *member) findScheduled(ctx context.Context, due string) (string, error) {
+	recent := m.existing[max(0, len(m.existing)-recentBackups):]
+
+	id := ""
+	for _, backup := range recent {
+		if err := m.dir.loadRecord(ctx, backup); err != nil {
+			return "", err
+		}
+
+		backupDue := backup.id // older builds write no record, and use the due time as the ID
+		if backup.record != nil {
+			backupDue = backup.record.Due
+		}
+		if backupDue == due && backup.committed() {
+			id = backup.id
+		}
+	}
+	return id, nil
+}
+
+// existingBackup returns the backup of the member's volume with the given ID, committed or not, or
+// nil.
+func (m *member) existingBackup(id string) *storedBackup {
+	for _, backup := range m.existing {
+		if backup.id == id && backup.volume == m.src.GetVolume() {
+			return backup
+		}
+	}
+	return nil
+}
+
+// reusable reports whether a backup from an earlier attempt satisfies req. Its record must be loaded.
+func reusable(backup *storedBackup, req *skeinv1.StoreVolumeRequest) bool {
+	complete := backup.committed() || backup.record != nil // the record has the checksum to commit
+	damaged := backup.has(damageSuffix) || checkSize(backup) != nil
+	rightKind := backup.isFull() || !req.GetFull()
+	return complete && !damaged && rightKind
+}
+
 // create stores a new backup of all members.
 func (b *Backups) create(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequest) error {
-	if !req.GetFull() && !needsCommonFull(members, b.now()) {
+	full := req.GetFull() || needsCommonFull(members, b.cfg.Now())
+	if !full {
 		for _, m := range members {
 			m.base = b.chooseBase(ctx, m)
 		}
 	}
-	// IDs have a resolution of one second.
-	if now := b.now(); idTaken(members, formatID(now)) {
-		select {
-		case <-time.After(now.Truncate(time.Second).Add(time.Second).Sub(now)):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+
+	if err := b.awaitFreeID(ctx, members); err != nil {
+		return err
 	}
 	if err := b.uploadAll(ctx, members, req); err != nil {
 		discard(ctx, members)
 		return err
 	}
+
 	// All data is stored at this point. If a commit fails, the next attempt completes the remaining
 	// commits.
 	for _, m := range members {
@@ -177,17 +242,56 @@ func (b *Backups) create(ctx context.Context, members []*member, req *skeinv1.St
 			return err
 		}
 	}
+
 	for _, m := range members {
-		s := m.backup
-		b.log.Info("volume backed up", "volume", s.volume, "claim", m.src.GetClaim(), "to", m.dir.String(), "id", s.id, "base", s.base, "bytes", s.size)
-		if s.base != "" {
+		backup := m.backup
+		b.log.Info("volume backed up", "volume", backup.volume, "claim", m.src.GetClaim(), "to", m.dir.String(),
+			"id", backup.id, "base", backup.base, "bytes", backup.size)
+
+		if !backup.isFull() {
 			continue
 		}
-		if err := b.writeIndex(s.volume, m.index); err != nil {
+		if err := b.writeIndex(backup.volume, m.index); err != nil {
 			m.notice("the next backup may be a full one too: " + err.Error())
 		}
 	}
 	return nil
+}
+
+// awaitFreeID waits for the next second if a backup already has the ID of the current one.
+func (b *Backups) awaitFreeID(ctx context.Context, members []*member) error {
+	now := b.cfg.Now()
+	if !idTaken(members, formatID(now)) {
+		return nil
+	}
+
+	next := now.Truncate(idResolution).Add(idResolution)
+	select {
+	case <-time.After(next.Sub(now)):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// freeID returns the ID of a backup taken at the given time. If that ID is taken because the clock
+// was set back, it returns the next free one.
+func freeID(members []*member, at time.Time) string {
+	for idTaken(members, formatID(at)) {
+		at = at.Add(idResolution)
+	}
+	return formatID(at)
+}
+
+func idTaken(members []*member, id string) bool {
+	for _, m := range members {
+		for _, backup := range m.existing {
+			if backup.id == id {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // uploadAll takes one snapshot of all members, and stores everything but the checksums.
@@ -196,24 +300,18 @@ func (b *Backups) uploadAll(ctx context.Context, members []*member, req *skeinv1
 	for _, m := range members {
 		sources = append(sources, m.src)
 	}
-	return b.snapshot(ctx, sources, func(ctx context.Context, moments []Snapshot) error {
-		at := moments[0].At
-		for idTaken(members, formatID(at)) { // the clock was set back
-			at = at.Add(time.Second)
-		}
+
+	return b.snapshot(ctx, sources, func(ctx context.Context, snapshots []Snapshot) error {
+		id := freeID(members, snapshots[0].At)
 		for i, m := range members {
-			if err := m.upload(ctx, formatID(at), moments[i]); err != nil {
+			if err := b.upload(ctx, m, id, snapshots[i]); err != nil {
 				return err
 			}
+
 			if !req.GetOnDemand() {
 				m.backup.record.Due = req.GetId()
 			}
-			for _, other := range members {
-				_, claim, _ := strings.Cut(other.src.GetClaim(), "/")
-				if other != m {
-					m.backup.record.Group = append(m.backup.record.Group, claim)
-				}
-			}
+			m.backup.record.Group = otherClaims(members, m)
 			if err := m.dir.writeRecord(ctx, m.backup); err != nil {
 				return err
 			}
@@ -222,19 +320,27 @@ func (b *Backups) uploadAll(ctx context.Context, members []*member, req *skeinv1
 	})
 }
 
-func idTaken(members []*member, id string) bool {
-	return slices.ContainsFunc(members, func(m *member) bool {
-		return slices.ContainsFunc(m.list, func(s *stored) bool { return s.id == id })
-	})
+// otherClaims returns the claim names of all members except self, without their namespace.
+func otherClaims(members []*member, self *member) []string {
+	var claims []string
+	for _, m := range members {
+		if m != self {
+			_, claim, _ := strings.Cut(m.src.GetClaim(), "/")
+			claims = append(claims, claim)
+		}
+	}
+	return claims
 }
 
 // discard removes what a failed backup has uploaded.
 func discard(ctx context.Context, members []*member) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
 	defer cancel()
+
 	for _, m := range members {
 		if m.backup != nil {
-			_ = m.dir.remove(ctx, m.backup) // the backup is uncommitted, so retention removes it if this fails
+			// The backup is uncommitted, so retention removes it if this fails.
+			_ = m.dir.remove(ctx, m.backup)
 		}
 	}
 }

@@ -16,93 +16,151 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/archive"
 )
 
-// upload writes the archive of a snapshot to the bucket and reads it back. It sets m.backup and
-// m.index.
-func (m *member) upload(ctx context.Context, id string, moment Snapshot) error {
-	s := &stored{name: name{id: id, sealed: len(m.recipients) > 0}, volume: m.src.GetVolume(), files: map[string]time.Time{}}
-	if m.base != nil {
-		s.base = m.base.ID
-	}
-	s.key = m.dir.target.GetPrefix() + s.volume + "/" + s.String()
-	m.backup = s
+// upload writes the archive of a member's snapshot to the bucket and reads it back. It sets m.backup
+// and m.index. It prepares the backup's record, but does not store it.
+func (b *Backups) upload(ctx context.Context, m *member, id string, snapshot Snapshot) error {
+	backup := m.newBackup(id)
+	m.backup = backup // before the first request, so that discard finds it
 
-	to := slices.Clone(m.recipients)
+	recipients := slices.Clone(m.recipients)
 	var recorder *keyRecorder
-	if s.sealed {
-		recorder = &keyRecorder{Recipient: to[0]}
-		to[0] = recorder
+	if backup.encrypted {
+		recorder = &keyRecorder{recipient: recipients[0]}
+		recipients[0] = recorder
 	}
-	hash := sha256.New()
-	count := &counter{}
-	reader, writer := io.Pipe()
-	written := make(chan error, 1)
-	go func() {
-		err := m.writeArchive(ctx, io.MultiWriter(writer, hash, count), to, moment)
-		_ = writer.CloseWithError(err) // always nil
-		written <- err
-	}()
-	err := m.dir.client.Put(ctx, s.key, reader, moment.Bytes)
-	_ = reader.CloseWithError(cmp.Or(err, io.ErrClosedPipe)) // always nil
-	if err = cmp.Or(err, <-written); err != nil {            // Put returns the writer's error unchanged
+
+	write := func(w io.Writer) error { return b.writeArchive(ctx, m, w, recipients, snapshot) }
+	size, sum, err := m.dir.putStream(ctx, backup.key, snapshot.Bytes, write)
+	if err != nil {
 		return err
 	}
-	s.files[archiveSuffix] = time.Time{}
-	s.size = count.n
-	s.record = &record{
-		Moment: moment.At.UTC(), Size: s.size, SHA256: hex.EncodeToString(hash.Sum(nil)), DataBytes: moment.Bytes, Key: keyLabel(m.dir.target, id),
+
+	backup.files[archiveSuffix] = time.Time{}
+	backup.size = size
+	backup.record = &record{
+		Moment:    snapshot.At.UTC(),
+		Size:      size,
+		SHA256:    sum,
+		DataBytes: snapshot.Bytes,
+		Key:       keyLabel(m.dir.target, id),
 	}
-	if s.size > rehashLimit && s.base == "" {
-		object, err := m.dir.client.Stat(ctx, s.key)
+
+	if backup.isFull() && size > rehashLimit { // see checkUnchanged
+		object, err := m.dir.client.Stat(ctx, backup.key)
 		if err != nil {
 			return err
 		}
-		s.record.ETag = object.ETag
+		backup.record.ETag = object.ETag
 	}
-	if err := m.dir.readBack(ctx, s, recorder); err != nil {
+
+	if err := m.dir.readBack(ctx, backup, recorder); err != nil {
 		return fmt.Errorf("read the backup back from %s: %w", m.dir, err)
 	}
 	return nil
 }
 
-func (m *member) writeArchive(ctx context.Context, w io.Writer, to []age.Recipient, moment Snapshot) error {
-	w, end, err := encrypt(w, to)
+// newBackup returns a backup of the member that has no objects yet.
+func (m *member) newBackup(id string) *storedBackup {
+	backup := &storedBackup{
+		volume:    m.src.GetVolume(),
+		id:        id,
+		encrypted: len(m.recipients) > 0,
+		files:     map[string]time.Time{},
+	}
+	if m.base != nil {
+		backup.base = m.base.ID
+	}
+
+	backup.key = m.dir.target.GetPrefix() + backup.volume + "/" + backup.String()
+	return backup
+}
+
+// writeArchive writes the archive of m.backup to w, encrypted if there are recipients. It sets
+// m.index.
+func (b *Backups) writeArchive(
+	ctx context.Context, m *member, w io.Writer, recipients []age.Recipient, snapshot Snapshot,
+) error {
+	plain, flush, err := encrypt(w, recipients)
 	if err != nil {
 		return err
 	}
-	res, index, err := archive.Write(ctx, w, moment.Dir, m.owner.metadata(m.src, m.backup.id, moment.At), m.base)
+
+	about := b.metadata(m.src, m.backup.id, snapshot.At)
+	result, index, err := archive.Write(ctx, plain, snapshot.Dir, about, m.base)
 	if err != nil {
 		return err
 	}
 	m.index = index
-	m.response.Notices = append(m.response.Notices, res.Notices...)
-	return end()
+	m.response.Notices = append(m.response.Notices, result.Notices...)
+
+	return flush()
 }
 
-type counter struct{ n int64 }
+// putStream stores the output of write as an object, and returns its size and its SHA-256 in hex.
+// write runs in another goroutine, and has always returned when putStream does.
+func (d *directory) putStream(
+	ctx context.Context, key string, sizeHint int64, write func(io.Writer) error,
+) (size int64, sum string, err error) {
+	hash := sha256.New()
+	counter := &byteCounter{}
+	reader, writer := io.Pipe()
 
-func (c *counter) Write(b []byte) (int, error) {
-	c.n += int64(len(b))
-	return len(b), nil
+	written := make(chan error, 1)
+	go func() {
+		err := write(io.MultiWriter(writer, hash, counter))
+		_ = writer.CloseWithError(err) // always nil
+		written <- err
+	}()
+
+	putErr := d.client.Put(ctx, key, reader, sizeHint)
+
+	// Unblock write if Put has returned early.
+	_ = reader.CloseWithError(cmp.Or(putErr, io.ErrClosedPipe)) // always nil
+	writeErr := <-written
+
+	// If write failed first, Put returns that error unchanged.
+	if err := cmp.Or(putErr, writeErr); err != nil {
+		return 0, "", err
+	}
+	return counter.total, hex.EncodeToString(hash.Sum(nil)), nil
+}
+
+type byteCounter struct {
+	total int64
+}
+
+func (c *byteCounter) Write(p []byte) (int, error) {
+	c.total += int64(len(p))
+	return len(p), nil
 }
 
 // readBack downloads a new archive and checks all its files. If the archive is encrypted, recorder
 // has the file key.
-func (k *bucket) readBack(ctx context.Context, s *stored, recorder *keyRecorder) error {
-	d := k.downloadOne(ctx, s)
-	defer d.close()
-	r, err := d.raw()
-	if err == nil && recorder != nil {
-		r, err = age.Decrypt(r, age.NewInjectedFileKeyIdentity(recorder.key))
-	}
+func (d *directory) readBack(ctx context.Context, backup *storedBackup, recorder *keyRecorder) error {
+	download := d.download(ctx, backup)
+	defer download.close()
+
+	reader, err := download.raw()
 	if err != nil {
 		return err
 	}
-	if _, err := archive.Check(ctx, r); err != nil {
+	if recorder != nil {
+		reader, err = age.Decrypt(reader, age.NewInjectedFileKeyIdentity(recorder.fileKey))
+		if err != nil {
+			return err
+		}
+	}
+
+	if _, err := archive.Check(ctx, reader); err != nil {
 		return err
 	}
-	sum, err := d.sum()
-	if err == nil && sum != s.record.SHA256 {
+
+	sum, err := download.sum()
+	if err != nil {
+		return err
+	}
+	if sum != backup.record.SHA256 {
 		return errors.New("the stored data differs from what was written")
 	}
-	return err
+	return nil
 }

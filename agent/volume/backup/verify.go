@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
@@ -20,140 +19,207 @@ func (b *Backups) Verify(ctx context.Context, req *skeinv1.VerifyStoredRequest) 
 	if err != nil {
 		return nil, err
 	}
-	list, err := dir.list(ctx)
+	backup, list, err := dir.lookUp(ctx, req.GetId())
 	if err != nil {
 		return nil, err
 	}
-	s := find(list, req.GetId())
-	if s == nil {
-		return nil, fmt.Errorf("backup %q not found in %s", req.GetId(), dir)
-	}
-	out := &skeinv1.VerifyBackupResponse{}
-	chain, err := chainOf(list, s)
-	for _, part := range chain {
-		if err == nil {
-			err = dir.loadRecord(ctx, part)
-		}
-		if err == nil {
-			err = checkSize(part)
-		}
-	}
-	out.Backup = s.proto()
-	if damage := asDamage(err); damage != nil { // every listing detects this damage, so there is no need to mark it
-		out.Problem = damage.Error()
-		return out, nil
-	}
-	if err == nil {
-		err = b.verifyChain(ctx, dir, chain, out)
-	}
+
+	chain, err := dir.loadChain(ctx, list, backup)
+	response := &skeinv1.VerifyBackupResponse{Backup: backup.proto()}
 	if damage := asDamage(err); damage != nil {
-		out.Problem = damage.Error()
-		if err := dir.mark(ctx, damage); err != nil {
-			out.Notices = append(out.Notices, "the backup was not marked as damaged: "+err.Error())
-		}
-		return out, nil
+		// Every listing detects this damage, so there is no need to mark it.
+		response.Problem = damage.Error()
+		return response, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("verify backup %s: %w", s.id, err)
+		return nil, fmt.Errorf("verify backup %s: %w", backup.id, err)
 	}
+
+	err = b.verifyChain(ctx, dir, chain, response)
+	if damage := asDamage(err); damage != nil {
+		response.Problem = damage.Error()
+		if err := dir.mark(ctx, damage); err != nil {
+			response.Notices = append(response.Notices, "the backup was not marked as damaged: "+err.Error())
+		}
+		return response, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("verify backup %s: %w", backup.id, err)
+	}
+
 	for _, part := range chain {
-		if !part.has(damageSuffix) {
-			continue
-		}
-		if err := dir.client.Remove(ctx, part.key+damageSuffix); err != nil {
-			out.Notices = append(out.Notices, "the backup is still marked as damaged: "+err.Error())
+		if err := dir.unmark(ctx, part); err != nil {
+			response.Notices = append(response.Notices, "the backup is still marked as damaged: "+err.Error())
 		}
 	}
-	return out, nil
+	return response, nil
 }
 
-// verifyChain fills in out. It returns a *damageError if the chain cannot be restored.
-func (b *Backups) verifyChain(ctx context.Context, dir *bucket, chain []*stored, out *skeinv1.VerifyBackupResponse) error {
-	checkSums := func() error {
-		for _, part := range chain {
-			if err := dir.checkSum(ctx, part); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-	last := chain[len(chain)-1]
-	var opened []bool // whether each encrypted archive can be decrypted
-	for _, part := range chain {
-		ok, err := dir.canDecrypt(ctx, part)
-		if err != nil {
-			return err
-		}
-		if part.sealed {
-			opened = append(opened, ok)
-		}
-	}
-	if slices.Contains(opened, false) {
-		if err := checkSums(); err != nil {
-			return err
-		}
-		if slices.Contains(opened, true) { // older builds extended a chain after the key had changed
-			return &damageError{last, "and its full backup " + last.base + " are encrypted with different keys"}
-		}
-		out.NoKey = true
-		out.NotRestored = "it is encrypted, and there is no decryption key"
-		if dir.target.GetPassphrase() != "" || dir.target.GetIdentity() != "" {
-			out.NotRestored = "it is encrypted with a different key"
-		}
-		return nil
+// loadChain returns the chain of a backup with its records loaded. It returns a *damageError if an
+// archive is missing or has the wrong size.
+func (d *directory) loadChain(
+	ctx context.Context, list []*storedBackup, backup *storedBackup,
+) ([]*storedBackup, error) {
+	chain, err := chainOf(list, backup)
+	if err != nil {
+		return nil, err
 	}
 
-	read := func(use func(...io.Reader) (*archive.Result, error)) (*archive.Result, error) {
-		downloads := dir.download(ctx, chain)
-		defer downloads.close()
-		res, err := use(downloads.readers()...)
-		for _, d := range downloads {
-			if err == nil {
-				err = d.checkSum()
-			}
+	for _, part := range chain {
+		if err := d.loadRecord(ctx, part); err != nil {
+			return nil, err
 		}
-		return res, err
+		if err := checkSize(part); err != nil {
+			return nil, err
+		}
 	}
+	return chain, nil
+}
+
+// verifyChain fills in response. It returns a *damageError if the chain cannot be restored.
+func (b *Backups) verifyChain(
+	ctx context.Context, dir *directory, chain []*storedBackup, response *skeinv1.VerifyBackupResponse,
+) error {
+	encrypted, decryptable, err := dir.countDecryptable(ctx, chain)
+	if err != nil {
+		return err
+	}
+	if decryptable == encrypted {
+		return b.verifyFiles(ctx, dir, chain, response)
+	}
+
+	// Without the key, only the checksums of the archives can be compared.
+	if err := dir.checkSums(ctx, chain); err != nil {
+		return err
+	}
+	if decryptable > 0 { // older builds extended a chain after the key had changed
+		last := chain[len(chain)-1]
+		reason := "and its full backup " + last.base + " are encrypted with different keys"
+		return &damageError{backup: last, reason: reason}
+	}
+
+	response.NoKey = true
+	response.NotRestored = "it is encrypted, and there is no decryption key"
+	if dir.target.GetPassphrase() != "" || dir.target.GetIdentity() != "" {
+		response.NotRestored = "it is encrypted with a different key"
+	}
+	return nil
+}
+
+// countDecryptable returns how many archives of a chain are encrypted, and how many of those the
+// target's keys decrypt.
+func (d *directory) countDecryptable(
+	ctx context.Context, chain []*storedBackup,
+) (encrypted, decryptable int, err error) {
+	for _, part := range chain {
+		if !part.encrypted {
+			continue
+		}
+		encrypted++
+
+		ok, err := d.canDecrypt(ctx, part)
+		if err != nil {
+			return 0, 0, err
+		}
+		if ok {
+			decryptable++
+		}
+	}
+	return encrypted, decryptable, nil
+}
+
+// verifyFiles is verifyChain for a chain whose archives can all be read.
+func (b *Backups) verifyFiles(
+	ctx context.Context, dir *directory, chain []*storedBackup, response *skeinv1.VerifyBackupResponse,
+) error {
+	last := chain[len(chain)-1]
 	var need int64
 	if last.record != nil {
 		need = last.record.DataBytes
 	}
-	res, err := read(func(archives ...io.Reader) (*archive.Result, error) { return b.restoreToScratch(ctx, need, archives) })
+
+	restore := func(archives []io.Reader) (*archive.Result, error) {
+		return b.restoreToScratch(ctx, need, archives)
+	}
+	result, err := dir.readChain(ctx, chain, restore)
+
 	if errors.Is(err, archive.ErrNoRoom) {
-		out.NotRestored = "the node has too little free disk space, so the files were compared without writing them"
-		res, err = read(func(archives ...io.Reader) (*archive.Result, error) { return archive.Check(ctx, archives...) })
+		response.NotRestored = "the node has too little free disk space, " +
+			"so the files were compared without writing them"
+		check := func(archives []io.Reader) (*archive.Result, error) {
+			return archive.Check(ctx, archives...)
+		}
+		result, err = dir.readChain(ctx, chain, check)
 	}
-	switch {
-	case err == nil:
-		out.Files = res.Files
-		out.Bytes = res.Bytes
-		out.Notices = res.Notices
-		return nil
-	case asDamage(err) != nil || isStoreError(err) || ctx.Err() != nil:
-		return err
+	if err != nil {
+		return dir.diagnose(ctx, chain, err)
 	}
+
+	response.Files = result.Files
+	response.Bytes = result.Bytes
+	response.Notices = result.Notices
+	return nil
+}
+
+// readChain passes the archives of a chain to use, and then compares each with its checksum.
+func (d *directory) readChain(
+	ctx context.Context, chain []*storedBackup, use func([]io.Reader) (*archive.Result, error),
+) (*archive.Result, error) {
+	downloads := d.downloadChain(ctx, chain)
+	defer downloads.close()
+
+	result, err := use(downloads.readers())
+	if err != nil {
+		return nil, err
+	}
+
+	for _, download := range downloads {
+		if err := download.checkSum(); err != nil {
+			return nil, err
+		}
+	}
+	return result, nil
+}
+
+// diagnose returns the error to report after readChain has failed with readErr. That is a
+// *damageError if the cause is in an archive.
+func (d *directory) diagnose(ctx context.Context, chain []*storedBackup, readErr error) error {
+	if asDamage(readErr) != nil || isStoreError(readErr) || ctx.Err() != nil {
+		return readErr
+	}
+
 	// The checksums show which archive is damaged, and whether damage caused a decryption error.
-	if err := checkSums(); err != nil {
+	if err := d.checkSums(ctx, chain); err != nil {
 		return err
 	}
-	if errors.Is(err, archive.ErrDamaged) {
-		return &damageError{last, "cannot be restored: " + err.Error()}
+
+	if errors.Is(readErr, archive.ErrDamaged) {
+		last := chain[len(chain)-1]
+		return &damageError{backup: last, reason: "cannot be restored: " + readErr.Error()}
 	}
-	return err
+	return readErr
 }
 
 // VerifyArchives restores a full archive, and optionally an incremental one, into scratch space.
 func (b *Backups) VerifyArchives(ctx context.Context, archives []io.Reader) (*skeinv1.VerifyBackupResponse, error) {
-	res, err := b.restoreToScratch(ctx, 0, archives)
+	result, err := b.restoreToScratch(ctx, 0, archives)
 	if errors.Is(err, archive.ErrDamaged) {
 		return &skeinv1.VerifyBackupResponse{Problem: err.Error()}, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("verify the backup: %w", err)
 	}
+
 	return &skeinv1.VerifyBackupResponse{
-		Backup: &skeinv1.StoredBackup{Id: res.ID, Base: res.Base, MomentUnixMs: res.Moment.UnixMilli(), Volume: res.Volume},
-		Files:  res.Files, Bytes: res.Bytes, Notices: res.Notices,
+		Backup: &skeinv1.StoredBackup{
+			Id:           result.ID,
+			Base:         result.Base,
+			MomentUnixMs: result.Moment.UnixMilli(),
+			Volume:       result.Volume,
+		},
+		Files:   result.Files,
+		Bytes:   result.Bytes,
+		Notices: result.Notices,
 	}, nil
 }
 
@@ -163,18 +229,26 @@ var errDiscard = errors.New("the volume was only restored as a test")
 // restoreToScratch restores archives as a real restore does, and removes the result. It uses at
 // most half of the available disk space, to leave room for Pods. need is the expected size, or 0 if
 // it is unknown.
-func (b *Backups) restoreToScratch(ctx context.Context, need int64, archives []io.Reader) (res *archive.Result, err error) {
-	err = b.cfg.Volumes.Fill("verify-"+rand.Text(), func(dir string, room int64) (err error) {
-		if need > room/2 {
+func (b *Backups) restoreToScratch(ctx context.Context, need int64, archives []io.Reader) (*archive.Result, error) {
+	var result *archive.Result
+	unpack := func(dir string, room int64) error {
+		limit := room / 2
+		if need > limit {
 			return archive.ErrNoRoom
 		}
-		if res, err = archive.Unpack(ctx, dir, room/2, archives...); err != nil {
+
+		var err error
+		result, err = archive.Unpack(ctx, dir, limit, archives...)
+		if err != nil {
 			return err
 		}
 		return errDiscard
-	})
+	}
+
+	scratchID := "verify-" + rand.Text()
+	err := b.cfg.Volumes.Fill(scratchID, unpack)
 	if errors.Is(err, errDiscard) {
-		return res, nil
+		return result, nil
 	}
 	return nil, err
 }
