@@ -132,7 +132,6 @@ const syncInterval = 2 * time.Second
 // Run supervises until ctx is done. The mirror process and the mounts remain.
 func (s *Supervisor) Run(ctx context.Context) error {
 	var loops sync.WaitGroup
-	defer loops.Wait()
 
 	// A process that has outlived the previous agent needs its proposals relayed even before the
 	// local state is synced.
@@ -140,13 +139,13 @@ func (s *Supervisor) Run(ctx context.Context) error {
 
 	select {
 	case <-ctx.Done():
-		return nil
 	case <-s.cfg.Synced:
+		loops.Go(func() { s.sendReports(ctx) })
+		loops.Go(func() { s.pullImages(ctx) })
+		loops.Go(func() { s.syncLoop(ctx) })
 	}
 
-	loops.Go(func() { s.sendReports(ctx) })
-	loops.Go(func() { s.pullImages(ctx) })
-	s.syncLoop(ctx)
+	loops.Wait()
 	return nil
 }
 
