@@ -139,8 +139,8 @@ var bugs = []bug{
 		"agent/leader/volume/binding/binding.go", " || s.Move != nil && s.Move.Stopping || ", " || !BUG && s.Move != nil && s.Move.Stopping || ",
 	}}},
 	{name: "only the leader that started a move receives the final report", test: "TestMoveSurvivesLeaderFailureAfterFinalSync", edits: []edit{{
-		"agent/volume/copy/job.go", "				j.copier.reports.add(true, j.stopped...)\n",
-		"				if !BUG {\n					j.copier.reports.add(true, j.stopped...)\n				}\n",
+		"agent/volume/copy/job.go", "	j.copier.reporter.addUrgent(j.finalReports)\n",
+		"	if !BUG {\n		j.copier.reporter.addUrgent(j.finalReports)\n	}\n",
 	}}},
 	{name: "Pods with automatic failover get no lease", test: "TestVolumesFailOverAutomatically", edits: []edit{{
 		"agent/leader/volume/binding/binding.go", "bound.Leased = automatic && ", "bound.Leased = !BUG && automatic && ",
