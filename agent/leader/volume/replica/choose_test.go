@@ -87,7 +87,7 @@ func TestChooseReplicas(t *testing.T) {
 		"owner keeps no replica":     {existing: []storage.VolumeReplica{completeReplica("a", 0), completeReplica("b", 0)}, want: "b"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := &pass{Controller: &Controller{Term: &controller.Term{Cache: cache.New(slog.New(slog.DiscardHandler), time.Now)}}, now: now, nodes: map[string]*node{}}
+			p := &pass{term: &controller.Term{Cache: cache.New(slog.New(slog.DiscardHandler), time.Now)}, now: now, nodes: map[string]*node{}}
 			for _, n := range []node{{name: "a", zone: "1"}, {name: "b", zone: "1"}, {name: "c", zone: "2"}, {name: "d", zone: "1"}} {
 				n.ready = true
 				n.free = 100 << 30
@@ -101,15 +101,15 @@ func TestChooseReplicas(t *testing.T) {
 			if tt.copies != "" {
 				claim.Annotations = map[string]string{storage.AnnotationCopies: tt.copies}
 			}
-			v := &volume{PersistentVolume: storage.ProvisionedVolume{Claim: claim, Node: "a"}.Object(), Claim: claim, Copies: tt.existing, state: &storage.VolumeState{}}
+			v := &volume{pv: storage.ProvisionedVolume{Claim: claim, Node: "a"}.Object(), claim: claim, replicas: tt.existing, state: &storage.VolumeState{}}
 			v.group = &group{volumes: []*volume{v}}
 			if tt.move != "" {
-				v.Move = &storage.VolumeMove{To: tt.move}
+				v.move = &storage.VolumeMove{To: tt.move}
 			}
 			if err := p.chooseReplicas(v); err != nil {
 				t.Fatal(err)
 			}
-			if got := strings.Join(replicaNodes(v.Copies), " "); got != tt.want {
+			if got := strings.Join(replicaNodes(v.replicas), " "); got != tt.want {
 				t.Errorf("replicas are on %q, want %q", got, tt.want)
 			}
 		})

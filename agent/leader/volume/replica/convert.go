@@ -24,155 +24,226 @@ import (
 // Convert starts converting a claim's volume, or cancels a conversion in the other direction. It
 // does nothing if the volume already is, or is becoming, of that kind.
 func (c *Controller) Convert(ctx context.Context, claim state.Key, to storage.Conversion) error {
-	if c.Format() < storage.FormatMirrored {
-		return refuse(`upgrade every node first; "skein get nodes -o wide" shows their versions`, "a node runs an older version that does not support mirrored volumes")
+	if c.term.Format() < storage.FormatMirrored {
+		return refuse(`upgrade every node first; "skein get nodes -o wide" shows their versions`,
+			"a node runs an older version that does not support mirrored volumes")
 	}
-	return c.change(ctx, claim, func(p *pass, v *volume, g *group) error {
-		if v.own.Mirrored == (to == storage.ToMirrored) {
-			v.state.AwaitsMirror = false
-			if v.Move.Converts() {
-				p.cancelConversion(v, "a user requested the opposite")
-			}
-			return nil
-		}
-		if v.Move.Converts() {
-			return nil
-		}
-		if err := p.checkConvertible(v, g); err != nil {
-			return err
-		}
-		p.startConversion(v, to)
-		return nil
+	return c.handleRequest(ctx, claim, func(p *pass, v *volume, g *group) error {
+		return p.requestConversion(v, g, to)
 	})
 }
 
-func (p *pass) checkConvertible(v *volume, g *group) error {
-	owner := p.nodes[v.owner()]
-	size := storage.MirrorSize(v.PersistentVolume)
-	sizeText := resource.NewQuantity(size, resource.BinarySI).String()
-	switch {
-	case core.IsEphemeralClaim(v.Claim):
-		return refuse("set storageClassName in the Pod's volumeClaimTemplate", "%s is deleted with its Pod", v.claimName())
-	case v.own.New:
-		return refuse("start a Pod that uses the claim, and try again", "%s has no data yet", v.claimName())
-	case v.state.Missing():
-		return refuse(failoverCommand(v), "node %s no longer has the data for %s", v.owner(), v.claimName())
-	case owner == nil || !owner.ready:
-		return refuse(`run "skein node ls" to check the nodes`, "node %s has the data of %s but is not ready", v.owner(), v.claimName())
-	case slices.ContainsFunc(g.volumes, func(other *volume) bool { return other.Move != nil && !other.Move.Converts() }):
-		return refuse("wait for the move or the drain to finish", "the data of %s is being moved", v.claimName())
-	case v.own.Mirrored:
+func (p *pass) requestConversion(v *volume, g *group, to storage.Conversion) error {
+	wantMirrored := to == storage.ToMirrored
+	if v.ownership.Mirrored == wantMirrored {
+		v.state.AwaitsMirror = false
+		if v.move.Converts() {
+			p.cancelConversion(v, "a user requested the opposite")
+		}
 		return nil
-	case owner.free < size:
-		return refuse("free up disk space, or move the volume to another node", "node %s has less than the %s of free disk space that a mirrored volume reserves for %s", v.owner(), sizeText, v.claimName())
-	case storage.DesiredReplicas(v.Claim) > 0 && len(p.nodes) >= storage.MinMirrorNodes && len(p.mirrorNodes(v)) == 0:
-		return refuse("free up disk space, or add a node", "no other node is available and has %s of free disk space for a mirror of %s", sizeText, v.claimName())
+	}
+	if v.move.Converts() {
+		return nil
+	}
+
+	if err := p.checkConvertible(v, g); err != nil {
+		return err
+	}
+	if !v.ownership.Mirrored {
+		if err := p.checkRoomForMirrors(v); err != nil {
+			return err
+		}
+	}
+	p.startConversion(v, to)
+	return nil
+}
+
+// checkConvertible makes the checks that apply to both directions.
+func (p *pass) checkConvertible(v *volume, g *group) error {
+	moving := func(other *volume) bool { return other.move != nil && !other.move.Converts() }
+
+	switch {
+	case core.IsEphemeralClaim(v.claim):
+		return refuse("set storageClassName in the Pod's volumeClaimTemplate",
+			"%s is deleted with its Pod", v.claimName())
+	case v.ownership.New:
+		return refuse("start a Pod that uses the claim, and try again",
+			"%s has no data yet", v.claimName())
+	case v.state.Missing():
+		return refuse(failoverHint(v),
+			"node %s no longer has the data for %s", v.owner(), v.claimName())
+	case !p.isReady(v.owner()):
+		return refuse(`run "skein node ls" to check the nodes`,
+			"node %s has the data of %s but is not ready", v.owner(), v.claimName())
+	case slices.ContainsFunc(g.volumes, moving):
+		return refuse("wait for the move or the drain to finish",
+			"the data of %s is being moved", v.claimName())
+	}
+	return nil
+}
+
+// checkRoomForMirrors checks that there is disk space to mirror a directory whose owner is ready.
+func (p *pass) checkRoomForMirrors(v *volume) error {
+	size := storage.MirrorSize(v.pv)
+	sizeText := resource.NewQuantity(size, resource.BinarySI).String()
+
+	if p.nodes[v.owner()].free < size {
+		return refuse("free up disk space, or move the volume to another node",
+			"node %s has less than the %s of free disk space that a mirrored volume reserves for %s",
+			v.owner(), sizeText, v.claimName())
+	}
+
+	needsMirror := storage.DesiredReplicas(v.claim) > 0 && p.canMirror()
+	if needsMirror && len(p.mirrorNodes(v)) == 0 {
+		return refuse("free up disk space, or add a node",
+			"no other node is available and has %s of free disk space for a mirror of %s",
+			sizeText, v.claimName())
 	}
 	return nil
 }
 
 // mirrorNodes chooses the nodes for the mirrors of a directory. It prefers those with its replicas.
-func (p *pass) mirrorNodes(v *volume) (nodes []string) {
-	want := storage.DesiredReplicas(v.Claim)
-	size := storage.MirrorSize(v.PersistentVolume)
-	if want == 0 || len(p.nodes) < storage.MinMirrorNodes {
+func (p *pass) mirrorNodes(v *volume) []string {
+	desired := storage.DesiredReplicas(v.claim)
+	if desired == 0 || !p.canMirror() {
 		return nil
 	}
-	candidates := replicaNodes(v.Copies)
-	if n := p.best(v); n != nil {
-		candidates = append(candidates, n.name)
+
+	candidates := replicaNodes(v.replicas)
+	if best := p.bestReplicaNode(v); best != nil {
+		candidates = append(candidates, best.name)
 	}
+
+	var chosen []string
+	size := storage.MirrorSize(v.pv)
 	for _, name := range candidates {
-		if n := p.nodes[name]; n != nil && n.ready && !n.unschedulable && n.free >= size && len(nodes) < want {
-			nodes = append(nodes, name)
+		n := p.nodes[name]
+		hasRoom := n != nil && n.available() && n.free >= size
+		if hasRoom && len(chosen) < desired {
+			chosen = append(chosen, name)
 		}
 	}
-	return nodes
+	return chosen
 }
 
 func (p *pass) startConversion(v *volume, to storage.Conversion) {
-	v.Move = &storage.VolumeMove{To: v.owner(), Since: p.now.UTC().Truncate(time.Millisecond), Convert: to}
+	v.move = &storage.VolumeMove{
+		To:      v.owner(),
+		Since:   p.now.UTC().Truncate(time.Millisecond),
+		Convert: to,
+	}
 	v.state.ConversionProblem = ""
-	p.event(v, corev1.EventTypeNormal, "VolumeConverts", "converting the data to a "+string(to)+" volume; the Pods keep running until the final copy")
+	p.event(v, corev1.EventTypeNormal, "VolumeConverts",
+		"converting the data to a "+string(to)+" volume; the Pods keep running until the final copy")
 }
 
 // convert advances the conversion of a volume.
 func (p *pass) convert(v *volume) error {
-	if v.state.AwaitsMirror && v.Move == nil && v.Claim != nil { // it was interrupted by a failover or a deletion
+	// Restart the conversion of restored data if a failover or a deletion has interrupted it.
+	if v.state.AwaitsMirror && v.move == nil && v.claim != nil {
 		p.dropMirror(v)
 		p.startConversion(v, storage.ToMirrored)
-		v.Move.Stopping = true
+		v.move.Stopping = true
 	}
-	if !v.Move.Converts() {
+	if !v.move.Converts() {
 		return nil
 	}
-	if v.Claim == nil {
+	if v.claim == nil {
 		p.cancelConversion(v, "the claim was deleted")
 		return nil
 	}
-	progress, problem := p.conversionProgress(v)
-	switch {
-	case problem != "" && !v.state.AwaitsMirror:
-		p.cancelConversion(v, problem)
-		return nil
-	case problem != "":
-		v.Move.Problem = problem
-		p.warnOnce(v, "ConversionFailed", fmt.Sprintf(`cannot mirror the restored data: %s; to use it as a directory, run "skein volume mirror %s -n %s --off"`, problem, v.Claim.Name, v.Claim.Namespace))
-		p.after(placementRetryInterval)
+
+	p.restartIfResized(v)
+	progress, problem := p.checkConversion(v)
+	if problem != "" {
+		p.failConversion(v, problem)
 		return nil
 	}
-	v.Move.Percent = progress.Percent
-	v.Move.Problem = ""
-	g := &group{volumes: []*volume{v}, pods: slices.DeleteFunc(slices.Clone(v.group.pods), func(pod *cache.Pod) bool {
-		return !slices.Contains(pod.Lasting(), v.claimName())
-	})}
-	switch pods := g.localPods(); {
-	case !v.Move.Stopping && progress.Ready:
+
+	v.move.Percent = progress.Percent
+	v.move.Problem = ""
+	return p.advanceConversion(v, progress)
+}
+
+// advanceConversion stops the Pods once the first copy is ready, and finishes the conversion once
+// they are deleted and the final copy is done.
+func (p *pass) advanceConversion(v *volume, progress storage.ConversionProgress) error {
+	// Pods that use only other volumes of the consistency group keep running.
+	g := groupOf(v)
+	for _, pod := range v.group.pods {
+		if slices.Contains(pod.Lasting(), v.claimName()) {
+			g.pods = append(g.pods, pod)
+		}
+	}
+
+	if !v.move.Stopping {
+		if !progress.Ready {
+			return nil
+		}
 		err := p.stopPods(g)
-		if v.Move.Stopping && v.own.Mirrored {
-			v.own.Generation++ // the new directory gets a generation that no other attempt has used
+		if v.move.Stopping && v.ownership.Mirrored {
+			v.ownership.Generation++ // the new directory gets a generation that no other attempt has used
 		}
 		return err
-	case v.Move.Stopping && slices.ContainsFunc(pods, func(pod *cache.Pod) bool { return !pod.Deleting }):
+	}
+
+	localPods := g.localPods()
+	if slices.ContainsFunc(localPods, func(pod *cache.Pod) bool { return !pod.Deleting }) {
 		return p.stopPods(g)
-	case v.Move.Stopping && len(pods) == 0 && progress.Done:
+	}
+	if len(localPods) == 0 && progress.Done {
 		p.finishConversion(v)
 	}
 	return nil
 }
 
-// conversionProgress returns the owner's report, and why the conversion cannot succeed, if so. It
-// creates the mirror record if there is none.
-func (p *pass) conversionProgress(v *volume) (progress storage.ConversionProgress, problem string) {
-	if !v.own.Mirrored && p.confirmed(v) && v.state.Mirror.Size != storage.MirrorSize(v.PersistentVolume) {
-		p.dropMirror(v) // the claim has grown
-		v.Move.Since = v.Move.Since.Add(time.Millisecond)
+// restartIfResized starts a new attempt if the claim has grown since the mirrored volume into which
+// it is copied was created.
+func (p *pass) restartIfResized(v *volume) {
+	if v.ownership.Mirrored || !p.ctrl.confirmed(v) {
+		return
 	}
+	if v.state.Mirror.Size != storage.MirrorSize(v.pv) {
+		p.dropMirror(v)
+		v.move.Since = v.move.Since.Add(time.Millisecond) // Since identifies the attempt
+	}
+}
+
+// checkConversion returns the owner's report, and why the conversion cannot succeed, if so. It
+// creates the mirror record if there is none.
+func (p *pass) checkConversion(v *volume) (progress storage.ConversionProgress, problem string) {
+	owner := v.owner()
 	switch {
-	case p.isLost(v.owner()):
-		return progress, "node " + v.owner() + " is lost"
+	case p.isLost(owner):
+		return progress, "node " + owner + " is lost"
 	case v.state.Missing():
-		return progress, "node " + v.owner() + " no longer has the data"
-	case v.state.Mirror == nil && !v.own.Mirrored:
-		return progress, p.createMirror(v)
-	case !p.confirmed(v):
+		return progress, "node " + owner + " no longer has the data"
+	case v.state.Mirror == nil && !v.ownership.Mirrored:
+		problem = p.createMirror(v)
+		return progress, problem
+	case !p.ctrl.confirmed(v):
 		return progress, "the cluster was recovered"
 	}
-	report, _ := p.mirrorReport(v, v.state.Mirror.Member(v.state.Mirror.Primary))
-	if report.Conversion.Since.Equal(v.Move.Since) {
+
+	report, _ := p.reports.primary(v)
+	if report.Conversion.Since.Equal(v.move.Since) {
 		progress = report.Conversion
 	}
-	switch since := p.failingSince(v.id(), progress.Problem != ""); {
+	failing := progress.Problem != ""
+	failingSince := p.trackFailure(v.id(), failing)
+
+	switch {
 	case report.Failed:
-		problem = "node " + v.owner() + " cannot store the mirrored volume: " + report.Problem
-	case progress.Full && v.own.Mirrored:
-		problem = "node " + v.owner() + " does not have enough free disk space for a copy of the data"
+		problem = "node " + owner + " cannot store the mirrored volume: " + report.Problem
+	case progress.Full && v.ownership.Mirrored:
+		problem = "node " + owner + " does not have enough free disk space for a copy of the data"
 	case progress.Full:
-		problem = "the data does not fit in " + v.Spec.Capacity.Storage().String() + ", which includes the file system's metadata; increase the claim's size"
-	case progress.Problem != "" && p.now.Sub(since) >= transferFailureTimeout:
+		problem = "the data does not fit in " + v.pv.Spec.Capacity.Storage().String() +
+			", which includes the file system's metadata; increase the claim's size"
+	case failing && p.now.Sub(failingSince) >= transferFailureTimeout:
 		problem = progress.Problem
-	case progress.Problem != "":
-		p.after(placementRetryInterval)
+	case failing:
+		p.requeueAfter(placementRetryInterval)
 	}
 	return progress, problem
 }
@@ -180,59 +251,80 @@ func (p *pass) conversionProgress(v *volume) (progress storage.ConversionProgres
 // createMirror creates the record of the empty mirrored volume into which a directory is copied. It
 // returns why it cannot.
 func (p *pass) createMirror(v *volume) (problem string) {
-	if p.generation() > 0 && !p.allMirrorsReported() {
-		p.after(time.Second)
+	if p.mayHaveUnknownMirrors() {
+		p.requeueAfter(newRecordRetryInterval)
 		return ""
 	}
+
 	var former mirrorstate.Record
 	if v.state.FormerMirror != nil {
 		former = *v.state.FormerMirror
 	}
-	if newest, _ := p.newestRecord(v.id()); newest.After(former) { // a new record would replace that copy
-		return "node " + newest.PrimaryNode() + " has a mirrored copy of the volume from before the cluster was recovered, which may have newer data"
+	if newest, _ := p.reports.newestRecord(v.id()); newest.After(former) {
+		// A new record would replace that copy.
+		return "node " + newest.PrimaryNode() + " has a mirrored copy of the volume " +
+			"from before the cluster was recovered, which may have newer data"
 	}
-	members := []mirrorstate.Member{{Image: p.UID(), Node: v.owner()}}
-	for _, name := range p.mirrorNodes(v) {
-		members = append(members, mirrorstate.Member{Image: p.UID(), Node: name})
-	}
-	r := mirrorstate.New(p.generation(), storage.MirrorSize(v.PersistentVolume), members...)
+
 	// A node ignores records that are older than its copy's.
-	r.Revision = former.Revision + 1
-	r.Epoch = former.Epoch + 1
-	v.state.Mirror = &storage.MirrorState{Record: r}
+	record := p.newRecord(v, p.mirrorNodes(v))
+	record.Revision = former.Revision + 1
+	record.Epoch = former.Epoch + 1
+	v.state.Mirror = &storage.MirrorState{Record: record}
 	return ""
 }
 
 func (p *pass) finishConversion(v *volume) {
-	to := v.Move.Convert
-	v.own.Mirrored = to == storage.ToMirrored
-	v.own.Quarantined = ""
-	v.own.Leased = false
-	v.Move = nil
-	v.Copies = nil
+	to := v.move.Convert
+
+	v.ownership.Mirrored = to == storage.ToMirrored
+	v.ownership.Quarantined = ""
+	v.ownership.Leased = false
+	v.move = nil
+	v.replicas = nil
 	v.state.AwaitsMirror = false
-	if v.own.Mirrored {
-		v.own.Generation++ // retires the directory
+	if v.ownership.Mirrored {
+		v.ownership.Generation++ // retires the directory
 		p.readMirror(v)
 	}
+
 	p.event(v, corev1.EventTypeNormal, "VolumeConverted", "converted the data to a "+string(to)+" volume")
+}
+
+// failConversion cancels a conversion that cannot succeed. That of restored data is retried
+// instead, because no Pod may use the data before it is mirrored.
+func (p *pass) failConversion(v *volume, problem string) {
+	if !v.state.AwaitsMirror {
+		p.cancelConversion(v, problem)
+		return
+	}
+
+	v.move.Problem = problem
+	text := fmt.Sprintf("cannot mirror the restored data: %s; "+
+		`to use it as a directory, run "skein volume mirror %s -n %s --off"`,
+		problem, v.claim.Name, v.claim.Namespace)
+	p.warnOnce(v, "ConversionFailed", text)
+	p.requeueAfter(placementRetryInterval)
 }
 
 // cancelConversion leaves the data in its old volume, where the Pods then start again.
 func (p *pass) cancelConversion(v *volume, why string) {
-	if v.own.Mirrored && v.Move.Stopping {
-		v.own.Generation++ // retires the directory, if it was completed
+	if v.ownership.Mirrored && v.move.Stopping {
+		v.ownership.Generation++ // retires the directory, if it was completed
 	}
-	p.event(v, corev1.EventTypeWarning, "ConversionFailed", "canceled the conversion to a "+string(v.Move.Convert)+" volume: "+why)
-	v.Move = nil
+	p.event(v, corev1.EventTypeWarning, "ConversionFailed",
+		"canceled the conversion to a "+string(v.move.Convert)+" volume: "+why)
+
+	v.move = nil
 	v.state.ConversionProblem = why
-	delete(p.failing, v.id())
+	delete(p.memory.failingSince, v.id())
 }
 
-// dropMirror discards the mirror record of a directory, so that the nodes remove their copies. After
-// a recovery they keep them, because the store may have forgotten that the conversion finished.
+// dropMirror discards the mirror record of a directory, so that the nodes remove their copies.
+// After a recovery they keep them, because the store may have forgotten that the conversion
+// finished.
 func (p *pass) dropMirror(v *volume) {
-	if p.confirmed(v) {
+	if p.ctrl.confirmed(v) {
 		v.state.FormerMirror = &v.state.Mirror.Record
 	}
 	v.state.Mirror = nil
@@ -240,19 +332,25 @@ func (p *pass) dropMirror(v *volume) {
 
 // conversion returns the instructions for the owner of a volume, or the zero value.
 func (v *volume) conversion() storage.NodeConversion {
-	if !v.Move.Converts() {
+	if !v.move.Converts() {
 		return storage.NodeConversion{}
 	}
 	return storage.NodeConversion{
-		To: v.Move.Convert, Since: v.Move.Since, Stopping: v.Move.Stopping, Restored: v.state.AwaitsMirror,
-		Generation: v.own.Generation, Quarantined: v.own.Quarantined,
+		To:          v.move.Convert,
+		Since:       v.move.Since,
+		Stopping:    v.move.Stopping,
+		Restored:    v.state.AwaitsMirror,
+		Generation:  v.ownership.Generation,
+		Quarantined: v.ownership.Quarantined,
 	}
 }
 
 // converting returns a volume of the group that is being converted, or nil.
 func (g *group) converting() *volume {
-	if i := slices.IndexFunc(g.volumes, func(v *volume) bool { return v.Move.Converts() }); i >= 0 {
-		return g.volumes[i]
+	for _, v := range g.volumes {
+		if v.move.Converts() {
+			return v
+		}
 	}
 	return nil
 }

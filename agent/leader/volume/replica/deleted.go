@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
@@ -11,65 +10,67 @@ import (
 
 // moveAny advances the move of a volume, whether or not its claim still exists.
 func (p *pass) moveAny(v *volume) error {
-	if v.Move.Converts() {
+	if v.move.Converts() {
 		return nil
 	}
-	if _, released := storage.KeptUntil(v.PersistentVolume); !released || v.Claim != nil {
-		return p.move(v)
+
+	if _, released := storage.KeptUntil(v.pv); released && v.claim == nil {
+		p.moveDeleted(v)
+		return nil
 	}
-	return p.moveDeleted(v)
+	return p.move(v)
 }
 
 // moveDeleted moves a deleted claim's data separately from other volumes, since no Pod uses it.
-func (p *pass) moveDeleted(v *volume) error {
-	g := &group{volumes: []*volume{v}}
-	draining := p.drainedByUser(v.owner())
-	if v.own.New || v.Move == nil && !draining {
-		v.Move = nil
-		return nil
+func (p *pass) moveDeleted(v *volume) {
+	if v.ownership.New {
+		v.move = nil
+		return
 	}
-	if v.Move == nil || v.Move.To == "" {
-		if owner := p.nodes[v.owner()]; !draining || owner == nil || !owner.ready {
-			v.Move = nil
-			return nil
+
+	// A node that is only shutting down will return, so the data can stay on it.
+	draining := p.nodeIs(v.owner(), userDrainsVolumes)
+	g := groupOf(v)
+	if !v.hasMoveTarget() {
+		if !draining || !p.isReady(v.owner()) {
+			v.move = nil
+			return
 		}
-		to, refused := p.target(g)
-		p.startMove(g, storage.VolumeMove{To: to, Drain: true, Problem: refused})
-		if to == "" {
-			p.after(placementRetryInterval)
-			return nil
+
+		target := p.startDrainMove(g)
+		if target == "" {
+			return
 		}
 	}
-	if storage.ReplicaOn(v.Copies, v.Move.To) == nil && p.nodes[v.Move.To] != nil {
-		v.Copies = append(v.Copies, storage.VolumeReplica{Node: v.Move.To})
+	if p.inCluster(v.move.To) {
+		v.addReplica(v.move.To)
 	}
-	switch action, why := p.moveState(g, draining).next(p.now); action {
-	case wait:
-		p.after(transferFailureTimeout)
-	case stop: // no Pod uses the volume, so the next transfer is the last
-		v.Move = &storage.VolumeMove{To: v.Move.To, Since: v.Move.Since, Drain: v.Move.Drain, Stopping: true}
-	case finish:
-		p.finish(g)
-	case abort:
+
+	action, why := p.moveState(g, draining).next(p.now)
+	switch action {
+	case actionWait:
+		p.requeueAfter(transferFailureTimeout)
+	case actionStop: // no Pod uses the volume, so the next transfer is the last
+		v.move = &storage.VolumeMove{
+			To:       v.move.To,
+			Since:    v.move.Since,
+			Drain:    v.move.Drain,
+			Stopping: true,
+		}
+	case actionFinish:
+		p.finishMove(g)
+	case actionAbort:
 		p.cancelMove(g, why)
 	}
-	return nil
-}
-
-// drainedByUser reports whether a user is draining a node together with its volumes. A node that is
-// only shutting down will return, so the data of deleted claims can stay on it.
-func (p *pass) drainedByUser(node string) bool {
-	p.Cache.Lock()
-	defer p.Cache.Unlock()
-	n := p.Cache.Nodes[node]
-	return n != nil && drainsVolumes(n) && n.Drain.Leaving.Reason == core.ReasonDrain
 }
 
 // shouldSend reports whether the volume's owner should update a replica.
-func (v *volume) shouldSend(c storage.VolumeReplica) bool {
-	if v.Claim != nil {
+func (v *volume) shouldSend(replica storage.VolumeReplica) bool {
+	if v.claim != nil {
 		return true
 	}
-	first := c.At.IsZero() && !v.own.New
-	return first || v.Move != nil && v.Move.To == c.Node
+
+	pending := !isComplete(replica) && !v.ownership.New
+	isMoveTarget := v.move != nil && v.move.To == replica.Node
+	return pending || isMoveTarget
 }

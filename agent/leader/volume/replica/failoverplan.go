@@ -2,21 +2,44 @@ package replica
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// A plan describes where a group fails over to.
-type plan struct {
-	to string // the node whose replicas become the volumes; empty if there is none
+const mixedProblem = "the replicas of claims that are used together are from different times"
+
+// A failoverPlan describes where a group fails over to.
+type failoverPlan struct {
+	to      string // the node whose replicas become the volumes; empty if there is none
+	problem string // why no node was found, if to is empty
+
+	at    time.Time // of the oldest of those replicas
+	mixed bool      // the replicas are from different times
+
 	// onward is set if the Pods cannot run on the node to, or its disk is full. It is the node that
 	// the volumes move to after the failover.
-	onward  string
-	mixed   bool   // the replicas are from different times
-	problem string // why no node was found, if to is empty
+	onward string
+}
+
+func (plan failoverPlan) possible() bool { return plan.to != "" }
+
+// betterThan prefers consistent replicas, then a node on which the Pods can run, then the newest
+// replicas.
+func (plan failoverPlan) betterThan(other failoverPlan) bool {
+	return cmp.Or(
+		compareBool(!plan.mixed, !other.mixed),
+		compareBool(plan.onward == "", other.onward == ""),
+		plan.at.Compare(other.at),
+	) > 0
+}
+
+// needsForce reports whether a plan would combine data from different times and therefore requires
+// Force. As long as any node runs a build that replicates each volume separately, different times
+// are normal and only cause a warning.
+func (p *pass) needsForce(plan failoverPlan) bool {
+	return plan.mixed && p.term.Format() >= storage.FormatVolumeState
 }
 
 // failingOver returns the volumes of g that fail over with v. Volumes in use fail over together or
@@ -24,96 +47,109 @@ type plan struct {
 // the same node as the others.
 func (p *pass) failingOver(g *group, v *volume, eligible func(*volume) bool) *group {
 	all := g.filter(func(other *volume) bool { return other == v || other.used || eligible(other) })
-	if p.plan(all).to != "" {
+	if p.planFailover(all).possible() {
 		return all
 	}
-	if own := all.filter(func(other *volume) bool { return other.group == v.group }); p.plan(own).to != "" {
-		return own
-	}
-	if !v.used {
-		return &group{volumes: []*volume{v}}
-	}
-	return g.filter(func(other *volume) bool { return other.used })
-}
 
-// replicated reports whether a volume has a complete replica.
-func (v *volume) replicated() bool {
-	return slices.ContainsFunc(v.Copies, func(c storage.VolumeReplica) bool { return !c.At.IsZero() })
+	sameGroup := all.filter(func(other *volume) bool { return other.group == v.group })
+	if p.planFailover(sameGroup).possible() {
+		return sameGroup
+	}
+
+	if !v.used {
+		return groupOf(v)
+	}
+	return g.inUse()
 }
 
 // replicatedOn returns the time of a group's oldest replica on a node, or zero if one is missing.
-func (g *group) replicatedOn(node string) (oldest time.Time) {
+func (g *group) replicatedOn(node string) time.Time {
+	var oldest time.Time
 	for i, v := range g.volumes {
-		c := storage.ReplicaOn(v.Copies, node)
-		if c == nil || c.At.IsZero() {
+		replica := v.completeReplicaOn(node)
+		if replica == nil {
 			return time.Time{}
 		}
-		if i == 0 || c.At.Before(oldest) {
-			oldest = c.At
+		if i == 0 || replica.At.Before(oldest) {
+			oldest = replica.At
 		}
 	}
 	return oldest
 }
 
-// plan chooses among the nodes that have replicas of the whole group. It prefers consistent
-// replicas, then a node on which the Pods can run, then the newest replicas.
-func (p *pass) plan(g *group) plan {
-	best := plan{}
-	problem := g.incomplete()
-	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
+// planFailover chooses the best of the nodes that have replicas of the whole group.
+func (p *pass) planFailover(g *group) failoverPlan {
+	var best failoverPlan
+	problem := g.incompleteProblem()
+	for _, name := range p.nodeNames() {
 		at := g.replicatedOn(name)
 		if at.IsZero() {
 			continue
 		}
-		if !p.nodes[name].ready {
-			problem = "node " + name + " has the replica but is also down"
-			continue
-		}
-		next := plan{to: name, mixed: g.mixed(name)}
-		if why := p.fitsWithReplica(g, name); why != "" {
-			next.onward = p.onward(g)
-			if next.onward == "" {
-				problem = "node " + name + " has the replica but cannot run the Pods that use the volume: " + why
-				continue
-			}
-		} else if p.nodes[name].full && !g.volumes[0].own.Mirrored { // a mirror has reserved its space
-			next.onward, _ = p.target(g)
-		}
-		if best.to == "" || cmp.Or(boolToInt(best.mixed)-boolToInt(next.mixed), boolToInt(best.onward != "")-boolToInt(next.onward != ""), at.Compare(g.replicatedOn(best.to))) > 0 {
-			best = next
+
+		plan := p.planFailoverTo(g, p.nodes[name], at)
+		switch {
+		case !plan.possible():
+			problem = plan.problem
+		case !best.possible() || plan.betterThan(best):
+			best = plan
 		}
 	}
-	if best.to == "" {
+
+	if !best.possible() {
 		best.problem = problem
 	}
 	return best
 }
 
-// onward returns a node on which the Pods of a group can run after a failover, or "".
-func (p *pass) onward(g *group) string {
-	if to, _ := p.target(g); to != "" {
-		return to
+// planFailoverTo plans the failover to a node that has replicas of the whole group, the oldest of
+// which is from the given time.
+func (p *pass) planFailoverTo(g *group, n *node, at time.Time) failoverPlan {
+	if !n.ready {
+		return failoverPlan{problem: "node " + n.name + " has the replica but is also down"}
 	}
-	if owner := p.nodes[g.volumes[0].owner()]; owner != nil && owner.ready && p.fits(g, owner.name) == "" {
-		return owner.name // the owner was reinstalled
+	plan := failoverPlan{to: n.name, at: at, mixed: g.mixed(n.name)}
+
+	if refusal := p.failoverRefusal(g, n.name); refusal != "" {
+		plan.onward = p.onwardNode(g)
+		if plan.onward == "" {
+			problem := "node " + n.name +
+				" has the replica but cannot run the Pods that use the volume: " + refusal
+			return failoverPlan{problem: problem}
+		}
+		return plan
+	}
+
+	if n.full && !g.volumes[0].ownership.Mirrored { // a mirror has reserved its space
+		plan.onward, _ = p.moveTarget(g)
+	}
+	return plan
+}
+
+// onwardNode returns a node on which the Pods of a group can run after a failover, or "".
+func (p *pass) onwardNode(g *group) string {
+	if target, _ := p.moveTarget(g); target != "" {
+		return target
+	}
+	if owner := g.owner(); p.isReady(owner) && p.moveRefusal(g, owner) == "" {
+		return owner // the owner was reinstalled
 	}
 	return ""
 }
 
-// incomplete explains why no node has replicas of a whole group.
-func (g *group) incomplete() string {
+// incompleteProblem explains why no node has replicas of a whole group.
+func (g *group) incompleteProblem() string {
 	if len(g.volumes) == 1 {
 		return "there is no complete replica"
 	}
 	for _, v := range slices.Backward(g.volumes) {
 		if !v.replicated() {
-			return "there is no complete replica of " + v.claimName() + ", a claim that the same Pods also use"
+			return "there is no complete replica of " + v.claimName() +
+				", a claim that the same Pods also use"
 		}
 	}
 	return "no node has complete replicas of " + g.names() + "; Pods use these claims together"
 }
-
-const mixedProblem = "the replicas of claims that are used together are from different times"
 
 // recordFailoverProblem records why a volume that has a replica could not fail over. The messages
 // contain no numbers, so that the record changes only when the cause does.
@@ -122,19 +158,24 @@ func (p *pass) recordFailoverProblem(v *volume) error {
 	if !v.used || !v.replicated() {
 		return nil
 	}
-	g := p.moveGroup(v).filter(func(other *volume) bool { return other.used })
-	complete := false
-	consistent := false
-	for _, c := range v.Copies {
-		if !g.replicatedOn(c.Node).IsZero() {
-			complete = true
-			consistent = consistent || !g.mixed(c.Node)
+
+	g := p.moveGroup(v).inUse()
+	anyComplete := false
+	anyConsistent := false
+	for _, replica := range v.replicas {
+		if g.replicatedOn(replica.Node).IsZero() {
+			continue
+		}
+		anyComplete = true
+		if !g.mixed(replica.Node) {
+			anyConsistent = true
 		}
 	}
+
 	switch {
-	case !complete:
-		v.state.FailoverProblem = g.incomplete()
-	case !consistent:
+	case !anyComplete:
+		v.state.FailoverProblem = g.incompleteProblem()
+	case !anyConsistent:
 		v.state.FailoverProblem = mixedProblem
 	default:
 		v.state.FailoverProblem = p.placementProblem(v)
@@ -145,23 +186,30 @@ func (p *pass) recordFailoverProblem(v *volume) error {
 // placementProblem explains why the Pods of a volume could run on no other node, or returns "".
 func (p *pass) placementProblem(v *volume) string {
 	best := excluded
-	rated := false
-	for _, name := range slices.Concat(replicaNodes(v.Copies), slices.Sorted(maps.Keys(p.nodes))) {
-		if n := p.nodes[name]; n == nil || !n.ready || n.unschedulable || name == v.owner() && !v.state.Missing() {
+	anyRated := false
+
+	// The nodes with replicas come first, because they are the most likely to end the search.
+	for _, name := range slices.Concat(replicaNodes(v.replicas), p.nodeNames()) {
+		if n := p.nodes[name]; n == nil || !n.available() {
+			continue
+		}
+		if name == v.owner() && !v.state.Missing() {
 			continue
 		}
 
 		best = max(best, p.suitability(v.group, name))
-		rated = true
+		anyRated = true
 		if best == suitable {
 			return ""
 		}
 	}
+
 	switch {
-	case !rated:
+	case !anyRated:
 		return "all other nodes are down or do not accept new Pods"
 	case best == crowded:
 		return "no other node has room for the Pods that use the volume"
 	}
-	return "no other node matches the node selector, affinity and tolerations of the Pods that use the volume"
+	return "no other node matches the node selector, affinity and tolerations " +
+		"of the Pods that use the volume"
 }

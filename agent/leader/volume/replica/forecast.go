@@ -1,8 +1,8 @@
 package replica
 
 import (
+	"cmp"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
@@ -44,28 +44,32 @@ type Forecast struct {
 // Forecast returns a Forecast for c, which must be a controller on a snapshot of the cache that is
 // never run. It uses the nodes' reports to the running controller live.
 func (c *Controller) Forecast(live *Controller) (*Forecast, error) {
-	live.mu.Lock()
-	c.mirrors = maps.Clone(live.mirrors) // a report replaces the inner map
-	live.mu.Unlock()
-	p, err := c.begin()
+	live.reports.mu.Lock()
+	c.reports.mirrors = maps.Clone(live.reports.mirrors) // a report replaces the inner map
+	live.reports.mu.Unlock()
+
+	p, err := c.beginPass()
 	if err != nil {
 		return nil, err
 	}
-	f := &Forecast{pass: p, byOwner: map[string][]*volume{}}
+
+	byOwner := map[string][]*volume{}
 	for _, v := range p.volumes {
-		if v.Claim != nil && !core.IsEphemeralClaim(v.Claim) {
-			f.byOwner[v.owner()] = append(f.byOwner[v.owner()], v)
+		if v.claim != nil && !core.IsEphemeralClaim(v.claim) {
+			byOwner[v.owner()] = append(byOwner[v.owner()], v)
 		}
 	}
-	return f, nil
+	return &Forecast{pass: p, byOwner: byOwner}, nil
 }
 
 // Lose returns the fates of the volumes that a node owns, given the free capacity in the snapshot.
 func (f *Forecast) Lose(node string) (fates []Fate) {
 	if n := f.pass.nodes[node]; n != nil {
-		defer func(ready bool) { n.ready = ready }(n.ready)
+		wasReady := n.ready
 		n.ready = false
+		defer func() { n.ready = wasReady }()
 	}
+
 	for _, v := range f.byOwner[node] {
 		fates = append(fates, f.pass.fate(v))
 	}
@@ -76,7 +80,7 @@ func (f *Forecast) Lose(node string) (fates []Fate) {
 // leader records that the mirror is out of date.
 func (f *Forecast) MirroredTo(node string) (pods []*cache.Pod) {
 	for _, v := range f.pass.volumes {
-		if c := storage.ReplicaOn(v.Copies, node); v.own.Mirrored && c != nil && !c.At.IsZero() {
+		if v.ownership.Mirrored && v.completeReplicaOn(node) != nil {
 			pods = append(pods, v.group.localPods()...)
 		}
 	}
@@ -84,63 +88,82 @@ func (f *Forecast) MirroredTo(node string) (pods []*cache.Pod) {
 }
 
 func (p *pass) fate(v *volume) Fate {
-	f := Fate{Claim: object.KeyOf(v.Claim), Mirrored: v.own.Mirrored, Replicas: storage.DesiredReplicas(v.Claim), Unused: v.own.New, BackupAt: v.state.Backup.ClusterAt}
-	if b := &v.state.Backup; b.Damage == "" && b.DataTime().After(f.BackupAt) {
-		f.BackupAt = b.DataTime()
-	}
-	g, after, automatic := p.automaticFailover(v)
+	g, delay, automatic := p.automaticFailover(v)
 	if !automatic {
 		g = p.failingOver(p.moveGroup(v), v, (*volume).replicated)
 	}
-	plan := p.plan(g)
-	f.Problem = plan.problem
+	plan := p.planFailover(g)
+
+	fate := Fate{
+		Claim:    object.KeyOf(v.claim),
+		Mirrored: v.ownership.Mirrored,
+		Replicas: storage.DesiredReplicas(v.claim),
+		Unused:   v.ownership.New,
+		Problem:  plan.problem,
+		BackupAt: v.newestBackup(),
+	}
 	switch {
 	case p.needsForce(plan):
-		f.Problem = mixedProblem
-	case automatic && plan.to != "":
-		f.Automatic = true
-		f.After = after
-		f.Destination = plan.to
-		if plan.onward != "" {
-			f.Destination = plan.onward
-		}
+		fate.Problem = mixedProblem
+	case automatic && plan.possible():
+		fate.Automatic = true
+		fate.After = delay
+		fate.Destination = cmp.Or(plan.onward, plan.to)
 	}
-	f.Copy, f.CopyAt = p.bestCopy(v, plan.to)
-	return f
+	fate.Copy, fate.CopyAt = p.bestCopy(v, plan.to)
+	return fate
+}
+
+// newestBackup returns the time of the newest backup that is not known to be damaged, or zero.
+func (v *volume) newestBackup() time.Time {
+	status := &v.state.Backup
+	if status.Damage == "" && status.DataTime().After(status.ClusterAt) {
+		return status.DataTime()
+	}
+	return status.ClusterAt
 }
 
 // automaticFailover reports whether failoverMirrored or failover would act on the loss of v's
 // owner, on which group, and how long after the loss.
-func (p *pass) automaticFailover(v *volume) (g *group, after time.Duration, automatic bool) {
-	if v.own.Mirrored {
+func (p *pass) automaticFailover(v *volume) (g *group, delay time.Duration, automatic bool) {
+	if v.ownership.Mirrored {
 		g = p.mirroredGroup(v)
 		if len(g.directories()) == 0 {
-			return g, 0, p.confirmed(v)
+			return g, 0, p.ctrl.confirmed(v)
 		}
 	}
+
 	g = p.automaticGroup(v)
-	after, manual := g.failoverDelay()
-	return g, after, manual == nil
+	delay, manual := g.failoverDelay()
+	return g, delay, manual == nil
 }
 
-// bestCopy returns the copy on the preferred node, or else the newest one on a ready node.
-func (p *pass) bestCopy(v *volume, preferred string) (node string, at time.Time) {
-	copies := slices.DeleteFunc(slices.Clone(v.Copies), func(c storage.VolumeReplica) bool {
-		return p.nodes[c.Node] == nil || !p.nodes[c.Node].ready || preferred != "" && c.Node != preferred
-	})
-	for _, c := range copies {
-		if v.own.Mirrored {
-			if !c.At.IsZero() {
-				return c.Node, time.Time{}
+// bestCopy returns the copy on the preferred node, or else the newest one on a ready node. The time
+// is zero for a mirror that is in sync.
+func (p *pass) bestCopy(v *volume, preferred string) (best string, bestAt time.Time) {
+	for _, replica := range v.replicas {
+		if !p.isReady(replica.Node) {
+			continue
+		}
+		if preferred != "" && replica.Node != preferred {
+			continue
+		}
+
+		at := replica.At
+		if v.ownership.Mirrored {
+			if isComplete(replica) {
+				return replica.Node, time.Time{}
 			}
-			if report, ok := p.mirrorReport(v, v.state.Mirror.On(c.Node)); ok && intact(report) {
-				c.At = v.state.Mirror.StaleSince[c.Node]
+			report, reported := p.reports.member(v, v.state.Mirror.On(replica.Node))
+			if reported && intact(report) {
+				at = v.state.Mirror.StaleSince[replica.Node]
 			}
 		}
-		if c.At.After(at) {
-			node = c.Node
-			at = c.At
+
+		if at.After(bestAt) {
+			best = replica.Node
+			bestAt = at
 		}
 	}
-	return node, at
+	return best, bestAt
 }

@@ -22,68 +22,85 @@ type group struct {
 	pods    []*cache.Pod
 }
 
-func (v *volume) claimName() string {
-	return v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name
-}
+// groupOf returns a group of one volume, without Pods.
+func groupOf(v *volume) *group { return &group{volumes: []*volume{v}} }
 
 // formGroups computes the consistency groups and records them in the volumes' states.
 func (p *pass) formGroups() {
+	// A volume whose claim is deleted stays alone.
 	byClaim := map[string]*volume{}
 	byName := map[string]*volume{}
 	for _, v := range p.volumes {
-		v.group = &group{volumes: []*volume{v}}
-		if v.Claim != nil {
+		v.group = groupOf(v)
+		if v.claim != nil {
 			byClaim[v.claimName()] = v
-			byName[v.Name] = v
+			byName[v.pv.Name] = v
 		}
 	}
+
 	for _, pod := range p.podsWithClaims() {
-		first := map[string]*volume{} // by owner
-		for _, claim := range pod.Lasting() {
-			v := byClaim[claim]
-			if v == nil {
-				continue
-			}
-			v.used = true
-			if other := first[v.owner()]; other != nil {
-				merge(other.group, v.group)
-				continue
-			}
-			first[v.owner()] = v
-			v.group.pods = append(v.group.pods, pod)
-		}
+		groupVolumesOfPod(pod, byClaim)
 	}
+
 	for _, v := range p.volumes {
-		if v.Claim == nil || v.used {
+		if v.claim == nil || v.used {
 			continue
 		}
-		// An unused volume whose data is missing must not block volumes that still have their data.
-		if peer := v.formerPeer(byName); !v.state.Missing() || peer.state.Missing() {
-			merge(peer.group, v.group)
+		peer := v.formerPeer(byName)
+		if v.state.Missing() && !peer.state.Missing() {
+			continue // an unused volume must not block volumes that still have their data
 		}
+		peer.group.merge(v.group)
 	}
+
 	for _, v := range p.volumes {
 		v.state.Group = nil
 		if len(v.group.volumes) > 1 {
 			for _, member := range v.group.volumes {
-				v.state.Group = append(v.state.Group, member.Name)
+				v.state.Group = append(v.state.Group, member.pv.Name)
 			}
 		}
 	}
 }
 
+// groupVolumesOfPod marks a Pod's volumes as used, and merges the groups of those that have the
+// same owner. It adds the Pod to each resulting group.
+func groupVolumesOfPod(pod *cache.Pod, byClaim map[string]*volume) {
+	firstByOwner := map[string]*volume{}
+	for _, claim := range pod.Lasting() {
+		v := byClaim[claim]
+		if v == nil {
+			continue
+		}
+
+		v.used = true
+		if first := firstByOwner[v.owner()]; first != nil {
+			first.group.merge(v.group)
+			continue
+		}
+		firstByOwner[v.owner()] = v
+		v.group.pods = append(v.group.pods, pod)
+	}
+}
+
 // podsWithClaims returns the Pods that use or wait for persistent claims.
-func (p *pass) podsWithClaims() (pods []*cache.Pod) {
-	p.Cache.Lock()
-	defer p.Cache.Unlock()
+func (p *pass) podsWithClaims() []*cache.Pod {
+	p.term.Cache.Lock()
+	defer p.term.Cache.Unlock()
+
+	var pods []*cache.Pod
 	seen := map[string]bool{}
 	for _, v := range p.volumes {
-		if namespace := v.Spec.ClaimRef.Namespace; !seen[namespace] {
-			seen[namespace] = true
-			for _, pod := range p.Cache.ByNamespace[namespace].Sorted() {
-				if len(pod.Lasting()) > 0 && (!pod.Finished() || pod.Node != "") {
-					pods = append(pods, pod)
-				}
+		namespace := v.claimRef().Namespace
+		if seen[namespace] {
+			continue
+		}
+		seen[namespace] = true
+
+		for _, pod := range p.term.Cache.ByNamespace[namespace].Sorted() {
+			finishedUnscheduled := pod.Finished() && pod.Node == ""
+			if len(pod.Lasting()) > 0 && !finishedUnscheduled {
+				pods = append(pods, pod)
 			}
 		}
 	}
@@ -95,7 +112,7 @@ func (p *pass) podsWithClaims() (pods []*cache.Pod) {
 // or else the first. Joining only one member keeps v from tying together groups that have
 // separated.
 func (v *volume) formerPeer(byName map[string]*volume) *volume {
-	var first *volume
+	var best *volume
 	for _, name := range v.state.Group {
 		peer := byName[name]
 		if peer == nil || peer.owner() != v.owner() {
@@ -104,24 +121,25 @@ func (v *volume) formerPeer(byName map[string]*volume) *volume {
 		if peer.used {
 			return peer
 		}
-		if first == nil || first.state.Missing() && !peer.state.Missing() {
-			first = peer
+		if best == nil || (best.state.Missing() && !peer.state.Missing()) {
+			best = peer
 		}
 	}
-	return cmp.Or(first, v)
+	return cmp.Or(best, v)
 }
 
-// merge moves the volumes and Pods of from into g.
-func merge(g, from *group) {
-	if g == from {
+// merge moves the volumes and Pods of other into g.
+func (g *group) merge(other *group) {
+	if g == other {
 		return
 	}
-	for _, v := range from.volumes {
+
+	for _, v := range other.volumes {
 		v.group = g
 	}
-	g.volumes = append(g.volumes, from.volumes...)
-	g.pods = append(g.pods, from.pods...)
-	slices.SortFunc(g.volumes, func(a, b *volume) int { return strings.Compare(a.Name, b.Name) })
+	g.volumes = append(g.volumes, other.volumes...)
+	g.pods = append(g.pods, other.pods...)
+	slices.SortFunc(g.volumes, func(a, b *volume) int { return strings.Compare(a.pv.Name, b.pv.Name) })
 }
 
 // moveGroup returns the volumes that change their owner together with v. If Pods use v's
@@ -132,15 +150,24 @@ func (p *pass) moveGroup(v *volume) *group {
 	if len(v.group.pods) == 0 {
 		candidates = p.volumes
 	}
+
 	g := &group{pods: v.group.pods}
 	for _, other := range candidates {
-		related := other.group == v.group || len(other.group.pods) == 0 && other.state.Missing() == v.state.Missing() &&
-			other.Spec.ClaimRef.Namespace == v.Spec.ClaimRef.Namespace
-		if related && other.Claim != nil && other.owner() == v.owner() {
+		if other.claim == nil || other.owner() != v.owner() {
+			continue
+		}
+		if other.group == v.group || other.mayBeUsedWith(v) {
 			g.volumes = append(g.volumes, other)
 		}
 	}
 	return g
+}
+
+// mayBeUsedWith reports whether v has no Pods now, but a future Pod could use it with other.
+func (v *volume) mayBeUsedWith(other *volume) bool {
+	return len(v.group.pods) == 0 &&
+		v.state.Missing() == other.state.Missing() &&
+		v.claimRef().Namespace == other.claimRef().Namespace
 }
 
 // movingWith returns the members of v's move group that take the next step of a move together with
@@ -148,10 +175,13 @@ func (p *pass) moveGroup(v *volume) *group {
 // to the move nor make the move wait for them.
 func (p *pass) movingWith(v *volume) *group {
 	return p.moveGroup(v).filter(func(other *volume) bool {
-		if core.IsEphemeralClaim(other.Claim) || v.Move != nil && other.Move.Converts() {
-			return false // ephemeral data stays, and a volume that joins later is left to its conversion
+		if core.IsEphemeralClaim(other.claim) {
+			return false // ephemeral data stays
 		}
-		return other.group == v.group || sameStage(other.Move, v.Move)
+		if v.move != nil && other.move.Converts() {
+			return false // a volume that joins later is left to its conversion
+		}
+		return other.group == v.group || sameStage(other.move, v.move)
 	})
 }
 
@@ -164,39 +194,67 @@ func sameStage(a, b *storage.VolumeMove) bool {
 	return a.To == b.To && a.Drain == b.Drain && a.Stopping == b.Stopping
 }
 
-// filter returns the group with only the volumes for which keep is true.
+// owner returns the owner of the group's volumes. The group must not be empty.
+func (g *group) owner() string { return g.volumes[0].owner() }
+
+func (g *group) contains(v *volume) bool { return slices.Contains(g.volumes, v) }
+
+// filter returns the group with only the volumes for which keep is true. It keeps all Pods.
 func (g *group) filter(keep func(*volume) bool) *group {
-	return &group{volumes: slices.DeleteFunc(slices.Clone(g.volumes), func(v *volume) bool { return !keep(v) }), pods: g.pods}
+	filtered := &group{pods: g.pods}
+	for _, v := range g.volumes {
+		if keep(v) {
+			filtered.volumes = append(filtered.volumes, v)
+		}
+	}
+	return filtered
+}
+
+// inUse returns the group with only the volumes that Pods use.
+func (g *group) inUse() *group {
+	return g.filter(func(v *volume) bool { return v.used })
+}
+
+// directories returns the group's volumes that are not mirrored.
+func (g *group) directories() []*volume {
+	return g.filter(func(v *volume) bool { return !v.ownership.Mirrored }).volumes
 }
 
 // localPods returns the group's Pods that are bound to its owner.
 func (g *group) localPods() []*cache.Pod {
-	return slices.DeleteFunc(slices.Clone(g.pods), func(p *cache.Pod) bool { return p.Node != g.volumes[0].owner() })
+	var local []*cache.Pod
+	for _, pod := range g.pods {
+		if pod.Node == g.owner() {
+			local = append(local, pod)
+		}
+	}
+	return local
 }
 
 // names lists the claims in a group, for messages.
 func (g *group) names() string {
-	var out []string
+	var names []string
 	for _, v := range g.volumes {
-		out = append(out, v.claimName())
+		names = append(names, v.claimName())
 	}
-	slices.Sort(out)
-	return strings.Join(out, ", ")
+	slices.Sort(names)
+	return strings.Join(names, ", ")
 }
 
 // mixed reports whether a node's replicas of one consistency group are from different times. All
 // volumes of g must have a replica on the node.
 func (g *group) mixed(node string) bool {
-	first := map[*group]*storage.VolumeReplica{}
+	seen := map[*group]*storage.VolumeReplica{} // one replica of each consistency group
 	for _, v := range g.volumes {
-		if v.own.Mirrored {
+		if v.ownership.Mirrored {
 			continue // always newer than the replicas of directories
 		}
-		c := storage.ReplicaOn(v.Copies, node)
-		if other := first[v.group]; other != nil && !other.At.Equal(c.At) {
+
+		replica := v.replicaOn(node)
+		if other := seen[v.group]; other != nil && !other.At.Equal(replica.At) {
 			return true
 		}
-		first[v.group] = c
+		seen[v.group] = replica
 	}
 	return false
 }
@@ -205,7 +263,8 @@ func (g *group) mixed(node string) bool {
 // has Pods, only the volumes that those Pods use are considered.
 func (g *group) missing() *volume {
 	for _, v := range g.volumes {
-		if v.state.Missing() && (v.used || len(g.pods) == 0) {
+		considered := v.used || len(g.pods) == 0
+		if considered && v.state.Missing() {
 			return v
 		}
 	}

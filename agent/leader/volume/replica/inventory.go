@@ -8,7 +8,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/consensus/state"
 )
 
 // A node's name does not prove that the node has a volume's data: the node may have been
@@ -25,7 +24,20 @@ type Inventory struct {
 // holds reports whether a node has a volume's data, as the owner, as a replica, or as the retained
 // data of a deleted claim.
 func (p Places) holds(id string) bool {
-	return p.Own[id] > 0 || p.Inventory != nil && (slices.Contains(p.Inventory.Replicas, id) || slices.Contains(p.Inventory.Deleted, id))
+	if p.Own[id] > 0 {
+		return true
+	}
+	if p.Inventory == nil {
+		return false
+	}
+	return slices.Contains(p.Inventory.Replicas, id) || slices.Contains(p.Inventory.Deleted, id)
+}
+
+// holdsQuarantined reports whether a node has quarantined data of a volume under the given name.
+func (p Places) holdsQuarantined(id, name string) bool {
+	return slices.ContainsFunc(p.Quarantined, func(data storage.QuarantinedData) bool {
+		return data.ID == id && data.Name == name
+	})
 }
 
 // An absence is data that a node should have according to the store, but has not reported.
@@ -35,79 +47,104 @@ type absence struct {
 	replica    int64 // the time of the replica in Unix milliseconds; 0 for the owner's data
 }
 
-// absences returns the data that a node is missing. It returns nil for a build that reports no
-// inventory.
+// absences returns the data that a node is missing, with all values false; see nodeReports.absent.
+// It returns nil for a build that reports no inventory.
 func (c *Controller) absences(node string, places Places) map[absence]bool {
-	assigned, err := object.VolumeAssignmentOf(c.Store, node)
+	assignment, err := object.VolumeAssignmentOf(c.term.Store, node)
 	if err != nil || places.Inventory == nil {
 		return nil
 	}
-	out := map[absence]bool{}
-	for id, a := range assigned.Volumes {
-		matches := func(q storage.QuarantinedData) bool { return q.ID == id && q.Name == a.Quarantined }
-		if places.holds(id) || slices.ContainsFunc(places.Quarantined, matches) {
+
+	absent := map[absence]bool{}
+	for id, entry := range assignment.Volumes {
+		if places.holds(id) || places.holdsQuarantined(id, entry.Quarantined) {
 			continue
 		}
-		row, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: id})
-		if !ok {
+
+		v, err := c.findVolume(id)
+		if err != nil || v == nil {
 			continue
 		}
-		if v, err := c.read(row); err == nil && v != nil {
-			if key, expected := v.expectedOn(node); expected {
-				out[key] = false
-			}
+		if key, expected := v.expectedOn(node); expected {
+			absent[key] = false
 		}
 	}
-	return out
+	return absent
 }
 
 // expectedOn returns the data of v that a node should have according to the store.
 func (v *volume) expectedOn(node string) (key absence, expected bool) {
-	key = absence{volume: v.id(), generation: v.own.Generation}
+	key = absence{volume: v.id(), generation: v.ownership.Generation}
 	if node == v.owner() {
-		return key, v.Claim != nil && !v.own.New
+		return key, v.claim != nil && !v.ownership.New
 	}
-	c := storage.ReplicaOn(v.Copies, node)
-	if c == nil || c.At.IsZero() {
+
+	replica := v.completeReplicaOn(node)
+	if replica == nil {
 		return key, false
 	}
-	key.replica = c.At.UnixMilli()
+	key.replica = replica.At.UnixMilli()
 	return key, true
 }
 
 // checkInventory records data that is missing from two consecutive reports of a node. One report is
 // not enough: the node may have listed its disk just before the data arrived.
 func (p *pass) checkInventory(v *volume) error {
-	if p.Format() < storage.FormatVolumeState || v.own.Mirrored {
+	if p.term.Format() < storage.FormatVolumeState || v.ownership.Mirrored {
 		return nil
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for i := range v.Copies {
-		node := v.Copies[i].Node
-		if key, expected := v.expectedOn(node); expected && p.absent[node][key] {
-			problem := "node " + node + " has lost its replica"
-			v.Copies[i] = storage.VolumeReplica{Node: node, Lost: true, Problem: problem, Since: p.now.UTC().Truncate(time.Second)}
-			p.event(v, corev1.EventTypeWarning, "CopyLost", problem+"; a new replica will be created")
-		}
-	}
-	key, expected := v.expectedOn(v.owner())
-	confirmed, lacks := p.absent[v.owner()][key]
-	switch {
-	case expected && confirmed && !v.state.Missing():
-		v.state.MissingSince = p.now.UTC().Truncate(time.Second)
-		p.event(v, corev1.EventTypeWarning, "DataMissing", "node "+v.owner()+" no longer has the data: the node was reinstalled, or its disk was replaced")
-	case !lacks && p.places[v.owner()].holds(v.id()):
-		v.state.MissingSince = time.Time{}
-	}
+
+	p.reports.mu.Lock()
+	defer p.reports.mu.Unlock()
+
+	p.checkReplicaData(v)
+	p.checkOwnerData(v)
 	return nil
 }
 
-// lacks reports whether a volume was missing from its owner's last report.
-func (p *pass) lacks(v *volume) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// checkReplicaData marks the replicas that their nodes have lost. The caller holds p.reports.mu.
+func (p *pass) checkReplicaData(v *volume) {
+	for i := range v.replicas {
+		node := v.replicas[i].Node
+		key, expected := v.expectedOn(node)
+		absentTwice := p.reports.absent[node][key]
+		if !expected || !absentTwice {
+			continue
+		}
+
+		problem := "node " + node + " has lost its replica"
+		v.replicas[i] = storage.VolumeReplica{
+			Node:    node,
+			Lost:    true,
+			Problem: problem,
+			Since:   p.now.UTC().Truncate(time.Second),
+		}
+		p.event(v, corev1.EventTypeWarning, "CopyLost", problem+"; a new replica will be created")
+	}
+}
+
+// checkOwnerData records whether the owner has lost the data. The caller holds p.reports.mu.
+func (p *pass) checkOwnerData(v *volume) {
+	owner := v.owner()
+	key, expected := v.expectedOn(owner)
+	absentTwice, absent := p.reports.absent[owner][key]
+
+	switch {
+	case expected && absentTwice && !v.state.Missing():
+		v.state.MissingSince = p.now.UTC().Truncate(time.Second)
+		p.event(v, corev1.EventTypeWarning, "DataMissing",
+			"node "+owner+" no longer has the data: the node was reinstalled, or its disk was replaced")
+	case !absent && p.reports.places[owner].holds(v.id()):
+		v.state.MissingSince = time.Time{}
+	}
+}
+
+// ownerLacks reports whether a volume was missing from its owner's last report.
+func (p *pass) ownerLacks(v *volume) bool {
+	p.reports.mu.Lock()
+	defer p.reports.mu.Unlock()
+
 	key, _ := v.expectedOn(v.owner())
-	_, lacks := p.absent[v.owner()][key]
-	return lacks
+	_, absent := p.reports.absent[v.owner()][key]
+	return absent
 }

@@ -16,41 +16,49 @@ import (
 // determined while the node is down.
 func (p *pass) recordLeased(v *volume, automatic bool) error {
 	if !automatic {
-		v.own.Leased = false
+		v.ownership.Leased = false
 		return nil
 	}
-	if !v.own.Leased && p.lacks(v) {
+	if !v.ownership.Leased && p.ownerLacks(v) {
 		return nil // the node was replaced by another host with the same name
 	}
-	leased := true
-	for _, row := range p.Store.List(object.KindPod, v.Spec.ClaimRef.Namespace, object.NodeIndex(v.owner())) {
+
+	allLeased := true
+	ownerPods := p.term.Store.List(object.KindPod, v.claimRef().Namespace, object.NodeIndex(v.owner()))
+	for _, row := range ownerPods {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
 			return err
 		}
-		if !core.UsesVolume(pod, v.id()) || core.PodFinished(pod) || core.Fenced(pod) {
+		mayWrite := core.UsesVolume(pod, v.id()) && !core.PodFinished(pod)
+		if !mayWrite || core.Fenced(pod) {
 			continue
 		}
-		leased = false
+
+		allLeased = false
 		if err := p.requestLease(v, row, pod); err != nil {
 			return err
 		}
 	}
-	v.own.Leased = leased
+
+	v.ownership.Leased = allLeased
 	return nil
 }
 
 // requestLease asks the node of a Pod that is already scheduled to put the Pod under a lease. The
 // lease counts only once the node has confirmed it, because the request may never arrive.
 func (p *pass) requestLease(v *volume, row *state.Row, pod *corev1.Pod) error {
-	// A transaction can write a Pod only once, and a move replaces the Pod anyway.
-	written := slices.ContainsFunc(p.ops, func(op *logv1.Op) bool {
-		key := op.GetKey()
-		return key.GetKind() == row.Key.Kind && key.GetNamespace() == row.Key.Namespace && key.GetName() == row.Key.Name
-	})
-	if p.Format() < core.FormatLateLease || core.HasLeasedVolume(pod.Annotations) || pod.DeletionTimestamp != nil || v.Move != nil || written {
+	if p.term.Format() < core.FormatLateLease {
 		return nil
 	}
+	if core.HasLeasedVolume(pod.Annotations) || pod.DeletionTimestamp != nil {
+		return nil
+	}
+	// A transaction can write a Pod only once, and a move replaces the Pod anyway.
+	if v.move != nil || p.writes(row.Key) {
+		return nil
+	}
+
 	volumes := core.PodVolumesOf(pod.Annotations)
 	for claim, bound := range volumes {
 		if bound.ID == v.id() {
@@ -62,10 +70,15 @@ func (p *pass) requestLease(v *volume, row *state.Row, pod *corev1.Pod) error {
 	if err := core.SetPodVolumes(pod, volumes); err != nil {
 		return err
 	}
-	op, err := object.Put(pod, row.Version)
-	if err != nil {
-		return err
-	}
-	p.ops = append(p.ops, op)
-	return nil
+	return p.putObject(pod, row.Version)
+}
+
+// writes reports whether the transaction already has an operation on a key.
+func (p *pass) writes(key state.Key) bool {
+	return slices.ContainsFunc(p.ops, func(op *logv1.Op) bool {
+		written := op.GetKey()
+		return written.GetKind() == key.Kind &&
+			written.GetNamespace() == key.Namespace &&
+			written.GetName() == key.Name
+	})
 }

@@ -10,19 +10,32 @@ import (
 // ReportsOf converts a node's reports about replicas.
 func ReportsOf(copies []*skeinv1.CopyReport) []Report {
 	reports := make([]Report, len(copies))
-	for i, c := range copies {
-		reports[i] = Report{
-			Volume: c.GetVolume(), Generation: c.GetGeneration(), Node: c.GetNode(), Bytes: c.GetBytes(), Files: c.GetFiles(),
-			Problem: c.GetProblem(), Full: c.GetFull(), Warning: c.GetWarning(), Sent: c.GetBytesSent(), Stopped: c.GetStopped(),
-		}
-		if c.GetMoveNs() != 0 {
-			reports[i].Move = time.Unix(0, c.GetMoveNs())
-		}
-		if c.GetTimeMs() > 0 {
-			reports[i].At = time.UnixMilli(c.GetTimeMs())
-		}
+	for i, msg := range copies {
+		reports[i] = reportOf(msg)
 	}
 	return reports
+}
+
+func reportOf(msg *skeinv1.CopyReport) Report {
+	report := Report{
+		Volume:     msg.GetVolume(),
+		Generation: msg.GetGeneration(),
+		Node:       msg.GetNode(),
+		Bytes:      msg.GetBytes(),
+		Files:      msg.GetFiles(),
+		Problem:    msg.GetProblem(),
+		Full:       msg.GetFull(),
+		Warning:    msg.GetWarning(),
+		Sent:       msg.GetBytesSent(),
+		Stopped:    msg.GetStopped(),
+	}
+	if msg.GetMoveNs() != 0 {
+		report.Move = time.Unix(0, msg.GetMoveNs())
+	}
+	if msg.GetTimeMs() > 0 {
+		report.At = time.UnixMilli(msg.GetTimeMs())
+	}
+	return report
 }
 
 // PlacesOf converts a node's report about the volumes on its disk.
@@ -31,15 +44,26 @@ func PlacesOf(req *skeinv1.PlaceVolumesRequest) Places {
 	if inventory := req.GetInventory(); inventory != nil {
 		places.Inventory = &Inventory{Replicas: inventory.GetReplicas(), Deleted: inventory.GetDeleted()}
 	}
-	for _, a := range req.GetAsides() {
-		aside := storage.QuarantinedData{ID: a.GetVolume(), Name: a.GetName(), Generation: a.GetGeneration(), Since: time.Unix(a.GetSinceUnix(), 0).UTC()}
-		if at := a.GetWrittenUnix(); at != 0 {
-			aside.Written = time.Unix(at, 0).UTC()
+
+	for _, msg := range req.GetAsides() {
+		data := storage.QuarantinedData{
+			ID:         msg.GetVolume(),
+			Name:       msg.GetName(),
+			Generation: msg.GetGeneration(),
+			Since:      time.Unix(msg.GetSinceUnix(), 0).UTC(),
 		}
-		places.Quarantined = append(places.Quarantined, aside)
+		if written := msg.GetWrittenUnix(); written != 0 {
+			data.Written = time.Unix(written, 0).UTC()
+		}
+		places.Quarantined = append(places.Quarantined, data)
 	}
-	for _, o := range req.GetOrigins() {
-		places.Origins = append(places.Origins, Origin{ID: o.GetVolume(), Generation: o.GetGeneration(), At: time.UnixMilli(o.GetAtUnixMs())})
+
+	for _, msg := range req.GetOrigins() {
+		places.Origins = append(places.Origins, Origin{
+			ID:         msg.GetVolume(),
+			Generation: msg.GetGeneration(),
+			At:         time.UnixMilli(msg.GetAtUnixMs()),
+		})
 	}
 	return places
 }

@@ -1,175 +1,158 @@
 package replica
 
 import (
-	"maps"
-	"slices"
+	"cmp"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
 // A mirrored volume takes the same steps as a directory. Its primary is the owner, and its mirrors
-// appear in volume.Copies, where a mirror in sync is a replica of the present moment. At the end of
-// a pass, the mirror record is made to match.
+// appear in volume.replicas, where a mirror in sync is a replica of the present moment. At the end
+// of a pass, the mirror record is made to match.
 
-// replaceMirrorAfter is how long a mirror must be lost or failing before another node gets a copy.
-// It is long enough for a reboot.
-const replaceMirrorAfter = 5 * time.Minute
-
-// readMirror fills in the Copies of a mirrored volume.
-func (p *pass) readMirror(v *volume) {
-	v.Copies = nil
-	if v.state.Mirror == nil {
-		return
-	}
-	primary, _ := p.mirrorReport(v, v.state.Mirror.Member(v.state.Mirror.Primary))
-	for _, m := range v.state.Mirror.Members {
-		if m.Image == v.state.Mirror.Primary {
-			continue
-		}
-		report, _ := p.mirrorReport(v, m)
-		c := storage.VolumeReplica{Node: m.Node, Bytes: v.state.Mirror.Size, Problem: report.Problem}
-		if m.InSync && !unusable(report) && p.confirmed(v) {
-			c.At = p.now
-			c.Problem = ""
-		} else if i := slices.IndexFunc(primary.Mirrors, func(x mirrorstate.Mirror) bool { return x.Node == m.Node }); i >= 0 && c.Problem == "" {
-			c.Problem = primary.Mirrors[i].Problem
-		}
-		c.Since = p.failingSince(m.Image, c.Problem != "")
-		v.Copies = append(v.Copies, c)
-	}
-}
+const (
+	// replaceMirrorAfter is how long a mirror must be lost or failing before another node gets a
+	// copy. It is long enough for a reboot.
+	replaceMirrorAfter = 5 * time.Minute
+	// newRecordRetryInterval is how often to check whether a volume may get a new mirror record.
+	newRecordRetryInterval = time.Second
+)
 
 // unusable reports whether a copy has disqualified itself from becoming the primary.
-func unusable(c storage.MirrorCopy) bool { return c.Failed || c.Blank && c.Record.Formatted }
-
-// failingSince returns since when a copy has had a problem, in this term.
-func (p *pass) failingSince(image string, failing bool) time.Time {
-	if !failing {
-		delete(p.failing, image)
-	} else if p.failing[image].IsZero() {
-		p.failing[image] = p.now
-	}
-	return p.failing[image]
+func unusable(report storage.MirrorCopy) bool {
+	lostData := report.Blank && report.Record.Formatted
+	return report.Failed || lostData
 }
 
-// writeMirror makes the record of a mirrored volume match its Copies and its size.
-func (p *pass) writeMirror(v *volume) {
-	if v.state.Mirror == nil {
-		// Only a volume that no node knows may start empty.
-		if _, found := p.newestRecord(v.id()); found || !v.own.New || p.generation() > 0 && !p.allMirrorsReported() {
-			p.after(time.Second)
-			return
-		}
-		members := []mirrorstate.Member{{Image: p.UID(), Node: v.owner()}}
-		for _, c := range v.Copies {
-			members = append(members, mirrorstate.Member{Image: p.UID(), Node: c.Node})
-		}
-		v.state.Mirror = &storage.MirrorState{Record: mirrorstate.New(p.generation(), storage.MirrorSize(v.PersistentVolume), members...)}
-	}
-	if !p.confirmed(v) {
+// intact reports whether a copy has a file system that can be used, although it may lack writes.
+func intact(report storage.MirrorCopy) bool {
+	return !report.Blank && !report.Partial && !report.Failed
+}
+
+func hasMemberOn(record mirrorstate.Record, node string) bool { return record.On(node).Image != "" }
+
+// canMirror reports whether the cluster has enough nodes for a volume to get mirrors.
+func (p *pass) canMirror() bool { return len(p.nodes) >= storage.MinMirrorNodes }
+
+// readMirror fills in the replicas of a mirrored volume.
+func (p *pass) readMirror(v *volume) {
+	v.replicas = nil
+	mirror := v.state.Mirror
+	if mirror == nil {
 		return
 	}
-	r := v.state.Mirror.Grow(storage.MirrorSize(v.PersistentVolume))
-	primary, _ := p.mirrorReport(v, r.Member(r.Primary))
-	serving := primary.Epoch == r.Epoch && p.primaryProblem(v) == ""
-	for _, m := range r.Members {
+
+	primary, _ := p.reports.primary(v)
+	for _, member := range mirror.Members {
+		if member.Image == mirror.Primary {
+			continue
+		}
+
+		report, _ := p.reports.member(v, member)
+		replica := storage.VolumeReplica{Node: member.Node, Bytes: mirror.Size}
+		if member.InSync && !unusable(report) && p.ctrl.confirmed(v) {
+			replica.At = p.now
+		} else {
+			replica.Problem = cmp.Or(report.Problem, problemWithMirror(primary, member.Node))
+		}
+		replica.Since = p.trackFailure(member.Image, replica.Problem != "")
+		v.replicas = append(v.replicas, replica)
+	}
+}
+
+// problemWithMirror returns the problem that a primary has reported for its mirror on a node, or "".
+func problemWithMirror(primary storage.MirrorCopy, node string) string {
+	for _, mirror := range primary.Mirrors {
+		if mirror.Node == node {
+			return mirror.Problem
+		}
+	}
+	return ""
+}
+
+// trackFailure records whether a mirror or a conversion has a problem. It returns since when it has
+// had one in this term, or the zero time.
+func (p *pass) trackFailure(id string, failing bool) time.Time {
+	if !failing {
+		delete(p.memory.failingSince, id)
+		return time.Time{}
+	}
+
+	if p.memory.failingSince[id].IsZero() {
+		p.memory.failingSince[id] = p.now
+	}
+	return p.memory.failingSince[id]
+}
+
+// writeMirror makes the record of a mirrored volume match its replicas and its size.
+func (p *pass) writeMirror(v *volume) {
+	if v.state.Mirror == nil {
+		if !p.mayStartEmpty(v) {
+			p.requeueAfter(newRecordRetryInterval)
+			return
+		}
+		v.state.Mirror = &storage.MirrorState{Record: p.newRecord(v, replicaNodes(v.replicas))}
+	}
+	if !p.ctrl.confirmed(v) {
+		return
+	}
+
+	record := v.state.Mirror.Grow(storage.MirrorSize(v.pv))
+	primary, _ := p.reports.member(v, record.Member(record.Primary))
+	serving := primary.Epoch == record.Epoch && p.checkPrimary(v) == ""
+
+	for _, member := range record.Members {
+		if member.Image == record.Primary || v.replicaOn(member.Node) != nil {
+			continue
+		}
 		// Unless the primary is serving, a mirror may be the last good copy.
-		if m.Image != r.Primary && storage.ReplicaOn(v.Copies, m.Node) == nil && (serving || p.nodes[m.Node] == nil) {
-			r = r.Remove(m.Image)
-			delete(p.failing, m.Image)
+		if serving || !p.inCluster(member.Node) {
+			record = record.Remove(member.Image)
+			delete(p.memory.failingSince, member.Image)
 		}
 	}
-	for _, c := range v.Copies {
-		if r.On(c.Node).Image == "" {
-			r = r.Add(p.UID(), c.Node)
+
+	for _, replica := range v.replicas {
+		if !hasMemberOn(record, replica.Node) {
+			image := p.term.UID()
+			record = record.Add(image, replica.Node)
 		}
 	}
-	v.state.Mirror.Set(r, p.now)
+	v.state.Mirror.Set(record, p.now)
+}
+
+// mayStartEmpty reports whether a volume has never been used, and no node has a copy of it.
+func (p *pass) mayStartEmpty(v *volume) bool {
+	if _, found := p.reports.newestRecord(v.id()); found {
+		return false
+	}
+	return v.ownership.New && !p.mayHaveUnknownMirrors()
+}
+
+// mayHaveUnknownMirrors reports whether a node that has not reported yet may have a copy that the
+// store has forgotten.
+func (p *pass) mayHaveUnknownMirrors() bool {
+	return p.ctrl.recovered() && !p.allMirrorsReported()
+}
+
+// newRecord returns the record of an empty mirrored volume whose primary is v's owner.
+func (p *pass) newRecord(v *volume, mirrorNodes []string) mirrorstate.Record {
+	members := []mirrorstate.Member{{Image: p.term.UID(), Node: v.owner()}}
+	for _, name := range mirrorNodes {
+		members = append(members, mirrorstate.Member{Image: p.term.UID(), Node: name})
+	}
+	return mirrorstate.New(p.ctrl.generation(), storage.MirrorSize(v.pv), members...)
 }
 
 // setPrimary changes the record of a mirrored volume, and makes its primary the owner.
-func (p *pass) setPrimary(v *volume, r mirrorstate.Record) {
-	v.state.Mirror.Set(r, p.now)
-	p.setOwner(v, r.PrimaryNode())
+func (p *pass) setPrimary(v *volume, record mirrorstate.Record) {
+	v.state.Mirror.Set(record, p.now)
+	v.setOwner(record.PrimaryNode())
 	p.readMirror(v)
-}
-
-// handOver completes the move of a mirrored volume.
-func (p *pass) handOver(v *volume) {
-	if r, ok := v.state.Mirror.HandOver(v.state.Mirror.On(v.Move.To).Image); ok {
-		p.setPrimary(v, r)
-	}
-}
-
-// mirrorMoveState describes a mirrored volume for the next step of its move. Its target needs no
-// final transfer, only the primary's confirmation that it has flushed everything.
-func (p *pass) mirrorMoveState(v *volume, replica storage.VolumeReplica) moveVolume {
-	mv := moveVolume{since: v.Move.Since, replica: replica}
-	if !replica.At.IsZero() {
-		primary, _ := p.mirrorReport(v, v.state.Mirror.Member(v.state.Mirror.Primary))
-		stopped := primary.Released.Equal(v.Move.Since) && primary.Epoch == v.state.Mirror.Epoch
-		mv.report = Report{At: replica.At, Move: v.Move.Since, Stopped: stopped}
-	}
-	return mv
-}
-
-// assignMirrors returns the copies of mirrored volumes by node and volume ID.
-func (p *pass) assignMirrors() (map[string]map[string]storage.NodeMirror, error) {
-	assigned := map[string]map[string]storage.NodeMirror{}
-	set := func(pv *corev1.PersistentVolume, entry storage.NodeMirror) {
-		entry.Claim = pv.Spec.ClaimRef.Namespace + "/" + pv.Spec.ClaimRef.Name
-		for _, m := range entry.Record.Members {
-			if assigned[m.Node] == nil {
-				assigned[m.Node] = map[string]storage.NodeMirror{}
-			}
-			assigned[m.Node][pv.Spec.CSI.VolumeHandle] = entry
-		}
-	}
-	for _, v := range p.volumes {
-		if v.state.Mirror == nil {
-			continue
-		}
-		images, err := p.runningImages(v.group)
-		if err != nil {
-			return nil, err
-		}
-		entry := storage.NodeMirror{Record: v.state.Mirror.Record, Conversion: v.conversion(), Images: images}
-		if v.Move != nil && v.Move.Stopping && !v.Move.Converts() {
-			entry.Release = v.Move.Since
-		}
-		set(v.PersistentVolume, entry)
-	}
-	p.anyMirrored.Store(len(assigned) > 0)
-	err := p.forEachDeleted(func(pv *corev1.PersistentVolume, s *storage.VolumeState) {
-		if s.Mirror != nil && pv.Spec.ClaimRef != nil {
-			set(pv, storage.NodeMirror{Record: s.Mirror.Record, Remove: true})
-		}
-	})
-	return assigned, err
-}
-
-// forEachDeleted calls visit for each managed volume whose data is being deleted.
-func (p *pass) forEachDeleted(visit func(*corev1.PersistentVolume, *storage.VolumeState)) error {
-	for _, row := range p.Store.List(object.KindPersistentVolume, "", "") {
-		v, err := object.Decode[corev1.PersistentVolume](row)
-		if err != nil {
-			return err
-		}
-		if v.DeletionTimestamp == nil || !storage.IsManaged(v) {
-			continue
-		}
-		recorded, err := object.VolumeStateOf(p.Store, v)
-		if err != nil {
-			return err
-		}
-		visit(v, recorded)
-	}
-	return nil
 }
 
 // confirmed reports whether a mirrored volume has a record that no recovery can have undone.
@@ -177,75 +160,68 @@ func (c *Controller) confirmed(v *volume) bool {
 	return v.state.Mirror != nil && v.state.Mirror.Generation >= c.generation()
 }
 
-func (c *Controller) generation() uint64 {
-	if c.cfg.Generation == nil {
-		return 0
-	}
-	return c.cfg.Generation()
-}
-
-// confirmMirror adopts the newest record that the nodes have stored, after the cluster was recovered
-// or restored. The store may have forgotten that a mirror fell behind, so every copy that is in sync
-// according to that record must have been heard from.
+// confirmMirror adopts the newest record that the nodes have stored, after the cluster was
+// recovered or restored. The store may have forgotten that a mirror fell behind, so every copy that
+// is in sync according to that record must have reported.
 func (p *pass) confirmMirror(v *volume) error {
-	if !v.own.Mirrored || p.confirmed(v) {
+	if !v.ownership.Mirrored || p.ctrl.confirmed(v) {
 		return nil
 	}
-	r, found := p.newestRecord(v.id())
-	if !found && v.state.Mirror == nil {
-		return nil
-	}
+
+	record, found := p.reports.newestRecord(v.id())
 	if v.state.Mirror == nil {
-		v.state.Mirror = &storage.MirrorState{}
-	}
-	if !r.After(v.state.Mirror.Record) {
-		r = v.state.Mirror.Record
-	}
-	for _, m := range r.Members {
-		if report, ok := p.mirrorReport(v, m); m.InSync && (!ok || report.Record.Revision == 0) {
-			if v.state.Mirror.Revision == 0 {
-				v.state.Mirror = nil
-			}
-			if time.Since(p.start) > reportTimeout {
-				p.warnOnce(v, "FailoverImpossible", "the cluster was recovered, and node "+m.Node+" may have newer data; start that node, or "+forceCommand(v))
-			}
-			p.after(reportTimeout)
+		if !found {
 			return nil
 		}
+		v.state.Mirror = &storage.MirrorState{}
 	}
-	v.state.Mirror.Set(r.Confirm(max(r.Generation, p.generation())), p.now)
-	v.own.New = v.own.New && !r.Formatted
-	if r.PrimaryNode() != v.owner() {
-		from := v.owner()
-		p.dropPods(v.group, v.group.localPods())
-		p.setOwner(v, r.PrimaryNode())
-		p.event(v, corev1.EventTypeWarning, "DataFound", "now using the data on "+v.owner()+" because it is newer than that on "+from)
+	if !record.After(v.state.Mirror.Record) {
+		record = v.state.Mirror.Record
 	}
-	p.readMirror(v)
+
+	if member, waiting := p.unreportedMember(v, record); waiting {
+		if v.state.Mirror.Revision == 0 {
+			v.state.Mirror = nil // do not store the placeholder
+		}
+		if p.reportsOverdue() {
+			p.warnOnce(v, "FailoverImpossible", "the cluster was recovered, and node "+member.Node+
+				" may have newer data; start that node, or "+forceHint(v))
+		}
+		p.requeueAfter(reportTimeout)
+		return nil
+	}
+
+	p.adoptRecord(v, record)
 	return nil
 }
 
-// newestRecord returns the newest record of a volume that a node has reported.
-func (c *Controller) newestRecord(id string) (newest mirrorstate.Record, found bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, node := range slices.Sorted(maps.Keys(c.mirrors)) {
-		if r := c.mirrors[node][id].Record; r.After(newest) && r.On(node).Image != "" {
-			newest = r
-			found = true
+// unreportedMember returns a member that is in sync according to a record, but has not reported a
+// record of its own.
+func (p *pass) unreportedMember(v *volume, record mirrorstate.Record) (mirrorstate.Member, bool) {
+	for _, member := range record.Members {
+		if !member.InSync {
+			continue
+		}
+		if report, reported := p.reports.member(v, member); !reported || report.Record.Revision == 0 {
+			return member, true
 		}
 	}
-	return newest, found
+	return mirrorstate.Member{}, false
 }
 
-// allMirrorsReported is like allReported, for the copies of mirrored volumes.
-func (p *pass) allMirrorsReported() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for name, n := range p.nodes {
-		if _, reported := p.mirrors[name]; n.ready && !reported {
-			return time.Since(p.start) > reportTimeout
-		}
+// adoptRecord confirms a record, and makes its primary the owner.
+func (p *pass) adoptRecord(v *volume, record mirrorstate.Record) {
+	generation := max(record.Generation, p.ctrl.generation())
+	v.state.Mirror.Set(record.Confirm(generation), p.now)
+	if record.Formatted {
+		v.ownership.New = false
 	}
-	return true
+
+	if oldOwner := v.owner(); record.PrimaryNode() != oldOwner {
+		p.dropPods(v.group, v.group.localPods())
+		v.setOwner(record.PrimaryNode())
+		p.event(v, corev1.EventTypeWarning, "DataFound",
+			"now using the data on "+v.owner()+" because it is newer than that on "+oldOwner)
+	}
+	p.readMirror(v)
 }

@@ -2,9 +2,11 @@ package replica
 
 import (
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -14,39 +16,48 @@ import (
 // It does if Pods use it and all its volumes have a mirror in sync, because the move then costs no
 // more than the eviction of a Pod without volumes.
 func (p *pass) leavesWithMirrors(v *volume) bool {
-	if !v.own.Mirrored || len(v.group.pods) == 0 {
+	if !v.ownership.Mirrored || len(v.group.pods) == 0 || !p.nodeIs(v.owner(), isLeaving) {
 		return false
 	}
-	p.Cache.Lock()
-	n := p.Cache.Nodes[v.owner()]
-	leaving := n != nil && n.Drain.Leaving != nil
-	p.Cache.Unlock()
-	if !leaving || slices.ContainsFunc(v.group.volumes, func(other *volume) bool { return !other.own.Mirrored || !other.replicated() }) {
-		return false
-	}
-	for _, pod := range v.group.pods {
-		for _, claim := range pod.Lasting() {
-			if p.isLocalManual(pod.Key.Namespace, claim[len(pod.Key.Namespace)+1:]) {
-				return false
-			}
+
+	for _, member := range v.group.volumes {
+		if !member.ownership.Mirrored || !member.replicated() {
+			return false
 		}
 	}
-	return true
+	return !slices.ContainsFunc(v.group.pods, p.usesLocalManualVolume)
 }
 
-// isLocalManual reports whether a claim is bound to a user's volume that is tied to one node.
-func (p *pass) isLocalManual(namespace, name string) bool {
-	row, ok := p.Store.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
-	if !ok {
+func (p *pass) usesLocalManualVolume(pod *cache.Pod) bool {
+	namespace := pod.Key.Namespace
+	for _, claim := range pod.Lasting() {
+		name := strings.TrimPrefix(claim, namespace+"/")
+		if p.isLocalManual(claimKey(namespace, name)) {
+			return true
+		}
+	}
+	return false
+}
+
+// isLocalManual reports whether a claim is bound to a user's volume that is tied to one node. It
+// assumes so if an object cannot be decoded.
+func (p *pass) isLocalManual(key state.Key) bool {
+	claimRow, exists := p.term.Store.Get(key)
+	if !exists {
 		return false
 	}
-	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	claim, err := object.Decode[corev1.PersistentVolumeClaim](claimRow)
 	if err != nil {
 		return true
 	}
-	if row, ok = p.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}); !ok {
+
+	volumeRow, exists := p.term.Store.Get(volumeKey(claim.Spec.VolumeName))
+	if !exists {
 		return false
 	}
-	v, err := object.Decode[corev1.PersistentVolume](row)
-	return err != nil || storage.IsManual(v) && storage.VolumeNode(v) != ""
+	pv, err := object.Decode[corev1.PersistentVolume](volumeRow)
+	if err != nil {
+		return true
+	}
+	return storage.IsManual(pv) && storage.VolumeNode(pv) != ""
 }

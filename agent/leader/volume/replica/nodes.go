@@ -7,8 +7,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -19,138 +20,118 @@ const replaceReplicaAfter = 30 * time.Minute
 
 // A node is a candidate for keeping replicas.
 type node struct {
-	name          string
-	zone          string
+	name string
+	zone string
+
 	ready         bool
-	unschedulable bool // gets no new replicas: cordoned, shutting down or short of disk
-	full          bool // its disk is full
-	// lost is how long this leader has seen the node as not ready, or 0 if it is ready.
-	lost     time.Duration
+	lost          time.Duration // how long this leader has seen it as not ready; 0 only if ready
+	unschedulable bool          // gets no new replicas: cordoned, shutting down or short of disk
+
+	full     bool  // its disk is full
 	free     int64 // estimated free disk space in bytes
 	replicas int   // replicas assigned to it in this pass
 }
 
+// available reports whether a node can take new replicas and Pods.
+func (n *node) available() bool { return n.ready && !n.unschedulable }
+
 func (p *pass) readNodes() {
+	p.term.Cache.Lock()
+	defer p.term.Cache.Unlock()
+
 	p.nodes = map[string]*node{}
-	p.Cache.Lock()
-	defer p.Cache.Unlock()
-	for name, n := range p.Cache.Nodes {
-		out := &node{
-			name: name, zone: n.Place.Zone, ready: n.Place.Ready, free: n.Place.Disk, full: n.Place.Full,
-			unschedulable: n.Place.Cordoned || n.Place.Leaving || n.Place.Unfit || n.Place.Slow,
+	for name, cached := range p.term.Cache.Nodes {
+		place := &cached.Place
+		n := &node{
+			name:          name,
+			zone:          place.Zone,
+			ready:         place.Ready,
+			unschedulable: place.Cordoned || place.Leaving || place.Unfit || place.Slow,
+			full:          place.Full,
+			free:          place.Disk,
 		}
-		if !out.ready {
-			out.lost = max(time.Since(n.Since), time.Nanosecond)
+		if !n.ready {
+			n.lost = max(time.Since(cached.Since), time.Nanosecond)
 		}
-		p.nodes[name] = out
+		p.nodes[name] = n
 	}
-	if p.cfg.DiskUsed == nil {
+
+	diskUsed := p.ctrl.cfg.DiskUsed
+	if diskUsed == nil {
 		return
 	}
 	for name, n := range p.nodes {
-		if used, known := p.cfg.DiskUsed(name); known {
+		if used, known := diskUsed(name); known {
 			n.free = int64(float64(n.free) * max(0, 1-used))
 		}
 	}
 }
 
-// assign updates the VolumeAssignment of each node. As long as any volume exists, every node gets
-// an assignment, even an empty one, because a node removes unlisted replicas only if it has an
-// assignment.
-func (p *pass) assign() error {
-	assigned := map[string]map[string]storage.NodeVolume{}
-	set := func(node, id string, v storage.NodeVolume) {
-		if assigned[node] == nil {
-			assigned[node] = map[string]storage.NodeVolume{}
-		}
-		assigned[node][id] = v
-	}
-	for _, v := range p.volumes {
-		if v.own.Mirrored {
-			continue
-		}
-		ownerEntry := storage.NodeVolume{
-			Claim: v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name, Generation: v.own.Generation,
-			Size: v.Spec.Capacity.Storage().Value(),
-		}
-		replicaEntry := ownerEntry
-		replicaEntry.Owner = v.owner()
-		ownerEntry.Interval = v.group.syncInterval()
-		for _, c := range v.Copies {
-			set(c.Node, v.id(), replicaEntry)
-			if v.shouldSend(c) {
-				ownerEntry.Replicas = append(ownerEntry.Replicas, c.Node)
-			}
-			if c.Lost {
-				ownerEntry.Lost = append(ownerEntry.Lost, c.Node)
-			}
-		}
-		if len(v.state.Group) > 0 {
-			ownerEntry.Group = v.state.Group[0]
-			ownerEntry.New = v.own.New
-		}
-		if v.Move != nil && v.Move.To != "" && !v.Move.Converts() {
-			ownerEntry.Move = v.Move
-		}
-		p.keepQuarantined(v, assigned, replicaEntry, set)
-		ownerEntry.Quarantined = v.own.Quarantined
-		set(v.owner(), v.id(), ownerEntry)
-	}
-	err := p.forEachDeleted(func(v *corev1.PersistentVolume, s *storage.VolumeState) {
-		for _, c := range s.Replicas {
-			set(c.Node, v.Spec.CSI.VolumeHandle, storage.NodeVolume{Generation: storage.OwnershipOf(v).Generation, Remove: true})
-		}
-	})
-	if err != nil {
-		return err
-	}
-	mirrors, err := p.assignMirrors()
-	if err != nil {
-		return err
-	}
-	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
-		if len(p.volumes) == 0 && !p.mayHaveAssignment(name) {
-			continue
-		}
-		ops, err := object.UpdateVolumeAssignment(p.Store, p.Format(), name, func(a *storage.VolumeAssignment) {
-			a.Mirrors = mirrors[name]
-			if len(p.volumes) > 0 || a.Volumes != nil {
-				a.Volumes = map[string]storage.NodeVolume{}
-				maps.Copy(a.Volumes, assigned[name])
-			}
-		})
-		if err != nil {
-			return err
-		}
-		p.ops = append(p.ops, ops...)
-	}
-	return nil
+// nodeNames returns the names of all nodes, sorted so that ties are always broken the same way.
+func (p *pass) nodeNames() []string { return slices.Sorted(maps.Keys(p.nodes)) }
+
+// inCluster reports whether a node existed when the pass began.
+func (p *pass) inCluster(node string) bool { return p.nodes[node] != nil }
+
+// isReady reports whether a node was ready when the pass began.
+func (p *pass) isReady(node string) bool { return p.inCluster(node) && p.nodes[node].ready }
+
+// cachedNode returns the current state of a node, or nil if it is not in the cluster.
+func (p *pass) cachedNode(name string) *cache.Node {
+	p.term.Cache.Lock()
+	defer p.term.Cache.Unlock()
+
+	return p.term.Cache.Nodes[name]
 }
 
-// mayHaveAssignment reports whether a node may have a VolumeAssignment. It avoids decoding every
-// Node in a cluster that never had volumes.
-func (p *pass) mayHaveAssignment(node string) bool {
-	if _, ok := p.Store.Get(state.Key{Kind: object.KindVolumeAssignment, Name: node}); ok {
-		return true
-	}
-	row, ok := p.Store.Get(state.Key{Kind: object.KindNode, Name: node})
-	return ok && object.MayHave(row, object.HintNodeVolumes)
+// isLost reports whether a node has been declared lost, or is not in the cluster.
+func (p *pass) isLost(node string) bool {
+	p.term.Cache.Lock()
+	defer p.term.Cache.Unlock()
+
+	cached := p.term.Cache.Nodes[node]
+	return cached == nil || cached.Lost()
 }
 
-// keepQuarantined tells a volume's earlier owners to keep their quarantined data if the current
-// owner has been down for a long time.
-func (p *pass) keepQuarantined(v *volume, assigned map[string]map[string]storage.NodeVolume, replicaEntry storage.NodeVolume, set func(node, id string, v storage.NodeVolume)) {
-	if !p.stranded(v) {
-		return
+// nodeIs reports whether a node is in the cluster and currently meets a condition.
+func (p *pass) nodeIs(node string, condition func(*cache.Node) bool) bool {
+	p.term.Cache.Lock()
+	defer p.term.Cache.Unlock()
+
+	cached := p.term.Cache.Nodes[node]
+	return cached != nil && condition(cached)
+}
+
+// isLeaving reports whether a node is being drained or shut down.
+func isLeaving(n *cache.Node) bool { return n.Drain.Leaving != nil }
+
+// drainsVolumes reports whether a node's drain request includes its volumes.
+func drainsVolumes(n *cache.Node) bool { return isLeaving(n) && n.Drain.Leaving.Volumes }
+
+// userDrainsVolumes is like drainsVolumes, but excludes a node that is only shutting down.
+func userDrainsVolumes(n *cache.Node) bool {
+	return drainsVolumes(n) && n.Drain.Leaving.Reason == core.ReasonDrain
+}
+
+func nodeKey(name string) state.Key { return state.Key{Kind: object.KindNode, Name: name} }
+
+// nodeObject returns the stored Node, or nil.
+func (p *pass) nodeObject(name string) *corev1.Node {
+	row, exists := p.term.Store.Get(nodeKey(name))
+	if !exists {
+		return nil
 	}
-	for _, a := range v.state.Quarantined {
-		if a.Node == v.owner() {
-			continue
-		}
-		if existing, ok := assigned[a.Node][v.id()]; ok {
-			replicaEntry = existing
-		}
-		replicaEntry.KeepQuarantined = true
-		set(a.Node, v.id(), replicaEntry)
+	n, err := object.Decode[corev1.Node](row)
+	if err != nil {
+		return nil // the code that writes the Node reports the error
 	}
+	return n
+}
+
+// stuckDisk returns core.StuckDisk for the volume's owner.
+func (p *pass) stuckDisk(v *volume) string {
+	if owner := p.nodeObject(v.owner()); owner != nil {
+		return core.StuckDisk(owner)
+	}
+	return ""
 }

@@ -2,107 +2,155 @@ package replica
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
+// placementRetryInterval is how often to look for a node that can take a volume.
+const placementRetryInterval = 5 * time.Second
+
 // siblings counts, for each node, the Pods outside g that belong to the same workloads as g's Pods.
 // Placement uses the counts so that the loss of one node does not stop several Pods of a workload.
 func (p *pass) siblings(g *group) map[string]int {
-	out := map[string]int{}
-	p.Cache.Lock()
-	defer p.Cache.Unlock()
+	p.term.Cache.Lock()
+	defer p.term.Cache.Unlock()
+
+	counts := map[string]int{}
 	for _, pod := range g.pods {
-		for _, other := range p.Cache.ByOwner[pod.Owner] {
+		for _, other := range p.term.Cache.ByOwner[pod.Owner] {
 			if other.Holds() && !slices.Contains(g.pods, other) {
-				out[other.Node]++
+				counts[other.Node]++
 			}
 		}
 	}
-	return out
+	return counts
 }
 
-// target returns the best node to move a group to. The node must be able to run the group's Pods.
-// target prefers a node with few other Pods of the same workloads, and then one that already has
-// many of the replicas, so that little data is left to send. If there is no such node, refused
-// explains why.
-func (p *pass) target(g *group) (best, refused string) {
-	bestScore := -1
+// moveTarget returns the best node to move a group to. The node must be able to run the group's
+// Pods. moveTarget prefers a node with few other Pods of the same workloads, and then one that
+// already has many of the replicas, so that little data is left to send. If there is no such node,
+// refusal explains why.
+func (p *pass) moveTarget(g *group) (best, refusal string) {
 	siblings := p.siblings(g)
-	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
-		n := p.nodes[name]
-		if name == g.volumes[0].owner() || !n.ready || n.unschedulable {
+	bestComplete := 0
+	for _, name := range p.nodeNames() {
+		if name == g.owner() || !p.nodes[name].available() {
 			continue
 		}
-		score := 0
-		broken := false
-		for _, v := range g.volumes {
-			for _, c := range v.Copies {
-				if c.Node == name && !c.At.IsZero() {
-					score++
-				}
-				broken = broken || c.Node == name && c.Problem != ""
-			}
-		}
-		if broken || best != "" && cmp.Or(cmp.Compare(siblings[best], siblings[name]), cmp.Compare(score, bestScore)) <= 0 {
+		complete, failing := g.replicasOn(name)
+		if failing {
 			continue
 		}
-		if why := p.fits(g, name); why != "" {
-			refused = why
+
+		better := best == "" || cmp.Or(
+			cmp.Compare(siblings[best], siblings[name]),
+			cmp.Compare(complete, bestComplete),
+		) > 0
+		if !better {
+			continue
+		}
+
+		if why := p.moveRefusal(g, name); why != "" {
+			refusal = why
 			continue
 		}
 		best = name
-		bestScore = score
+		bestComplete = complete
 	}
-	if best == "" && refused == "" {
-		refused = "all other nodes are down, unschedulable or failing to replicate"
+
+	if best == "" && refusal == "" {
+		refusal = "all other nodes are down, unschedulable or failing to replicate"
 	}
-	return best, refused
+	return best, refusal
 }
 
-// fits returns why a node cannot currently run the Pods of a group, or "" if it can.
-func (p *pass) fits(g *group, node string) (why string) {
-	return p.refusal(g, node, func(*scheduling.Shape) {})
+// replicasOn returns how many of a group's replicas on a node are complete, and whether any has a
+// problem.
+func (g *group) replicasOn(node string) (complete int, failing bool) {
+	for _, v := range g.volumes {
+		for _, replica := range v.replicas {
+			if replica.Node != node {
+				continue
+			}
+			if isComplete(replica) {
+				complete++
+			}
+			if replica.Problem != "" {
+				failing = true
+			}
+		}
+	}
+	return complete, failing
 }
 
-// fitsWithReplica is like fits, for a node whose replica takes over. Such a node gets the Pods even
-// if it is flapping.
-func (p *pass) fitsWithReplica(g *group, node string) (why string) {
-	return p.refusal(g, node, func(s *scheduling.Shape) { s.Anchored = true })
+// moveRefusal returns why a node cannot currently run the Pods of a group, or "" if it can.
+func (p *pass) moveRefusal(g *group, node string) string {
+	return p.schedulerRefusal(g, node, func(*scheduling.Shape) {})
 }
 
-// refusal returns why the scheduler would not place the Pods of a group on a node, or "" if it
-// would. relax is applied to the Pods' requirements first.
-func (p *pass) refusal(g *group, node string, relax func(*scheduling.Shape)) (why string) {
-	var pods []scheduling.Pod
-	var moved []string
-	p.Cache.Lock()
-	defer p.Cache.Unlock()
+// failoverRefusal is like moveRefusal, for a node whose replica takes over. Such a node gets the
+// Pods even if it is flapping.
+func (p *pass) failoverRefusal(g *group, node string) string {
+	return p.schedulerRefusal(g, node, func(shape *scheduling.Shape) { shape.Anchored = true })
+}
+
+// ruleRefusal is like failoverRefusal, but ignores the resources that other Pods could free.
+func (p *pass) ruleRefusal(g *group, node string) string {
+	return p.schedulerRefusal(g, node, func(shape *scheduling.Shape) {
+		shape.Anchored = true
+		shape.CPU = 0
+		shape.Memory = 0
+		shape.Disk = 0
+		shape.Ports = nil
+		shape.Takes = nil
+		shape.Extended = scheduling.Offered(shape.Extended)
+	})
+}
+
+// schedulerRefusal returns why the scheduler would not place the Pods of a group on a node, or ""
+// if it would. relax is applied to the Pods' requirements first.
+func (p *pass) schedulerRefusal(g *group, node string, relax func(*scheduling.Shape)) string {
+	p.term.Cache.Lock()
+	defer p.term.Cache.Unlock()
+
+	var (
+		currentKeys  []string
+		replacements []scheduling.Pod
+	)
 	for _, pod := range g.pods {
 		if pod.Finished() || pod.Deleting {
 			continue
 		}
-		shape := *p.Replacement(pod).Shape
+
+		shape := *p.term.Replacement(pod).Shape
 		shape.Claims = nil
 		shape.Pin = node
 		relax(&shape)
-		pods = append(pods, scheduling.Pod{Key: pod.Placed().Key + "/moved", Shape: &shape, Labels: pod.Neighbor})
-		moved = append(moved, pod.Placed().Key)
+
+		key := pod.Placed().Key
+		currentKeys = append(currentKeys, key)
+		replacements = append(replacements, scheduling.Pod{
+			Key:    key + "/moved",
+			Shape:  &shape,
+			Labels: pod.Neighbor,
+		})
 	}
-	p.Cache.View.Without(moved, func() {
-		for _, c := range scheduling.Choose(p.Cache.View, pods) {
-			if c.Refused != nil && why == "" {
-				why = c.Refused.String()
+
+	refusal := ""
+	view := p.term.Cache.View
+	view.Without(currentKeys, func() {
+		for _, choice := range scheduling.Choose(view, replacements) {
+			if choice.Refused != nil && refusal == "" {
+				refusal = choice.Refused.String()
 			}
 		}
 	})
-	return why
+	return refusal
 }
 
-// A suitability rates whether the Pods of a group could run on a node.
+// A suitability rates whether the Pods of a group could run on a node. Higher is better.
 type suitability int
 
 const (
@@ -115,32 +163,48 @@ const (
 // group, and computing it locks the leader's cache.
 const suitabilityTTL = 30 * time.Second
 
+// A suitabilityKey identifies a group by its first Pod.
 type suitabilityKey struct{ pod, node string }
 
-// suitability rates a node for the Pods of a group. A node that is down, cordoned or flapping counts
-// as suitable, because those states do not depend on the Pods' requirements.
+// expireSuitabilities empties the cache of suitabilities if it is too old or a node has changed.
+func (c *Controller) expireSuitabilities() {
+	nodesChanged := c.nodesChanged.Swap(false)
+	if nodesChanged || time.Since(c.memory.suitabilitiesSince) > suitabilityTTL {
+		c.memory.suitabilities = map[suitabilityKey]suitability{}
+		c.memory.suitabilitiesSince = time.Now()
+	}
+}
+
+// suitability rates a node for the Pods of a group. A node that is down, cordoned or flapping
+// counts as suitable, because those states do not depend on the Pods' requirements.
 func (p *pass) suitability(g *group, node string) suitability {
-	if n := p.nodes[node]; len(g.pods) == 0 || !n.ready || n.unschedulable {
+	if len(g.pods) == 0 || !p.nodes[node].available() {
 		return suitable
 	}
-	key := suitabilityKey{g.pods[0].Placed().Key, node}
-	s, known := p.suitable[key]
-	switch {
-	case known:
-		return s
-	case p.fitsWithReplica(g, node) == "":
-		s = suitable
-	case p.refusal(g, node, func(s *scheduling.Shape) {
-		s.CPU = 0
-		s.Memory = 0
-		s.Disk = 0
-		s.Ports = nil
-		s.Takes = nil
-		s.Anchored = true
-		s.Extended = scheduling.Offered(s.Extended)
-	}) == "":
-		s = crowded
+
+	key := suitabilityKey{pod: g.pods[0].Placed().Key, node: node}
+	if rating, cached := p.memory.suitabilities[key]; cached {
+		return rating
 	}
-	p.suitable[key] = s
-	return s
+
+	rating := excluded
+	switch {
+	case p.failoverRefusal(g, node) == "":
+		rating = suitable
+	case p.ruleRefusal(g, node) == "":
+		rating = crowded
+	}
+	p.memory.suitabilities[key] = rating
+	return rating
+}
+
+// compareBool is like cmp.Compare, with false less than true.
+func compareBool(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
 }

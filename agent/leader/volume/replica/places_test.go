@@ -23,9 +23,9 @@ func TestOwnerCovers(t *testing.T) {
 		"replica from a later owner":  {storage.QuarantinedData{ID: "pvc-1", Written: replicatedAt.Add(-time.Minute)}, node{ready: true}, false},
 		"the owner is lost":           {storage.QuarantinedData{ID: "pvc-1", Generation: 1, Written: replicatedAt.Add(-time.Minute)}, node{}, false},
 	} {
-		v := &volume{PersistentVolume: &corev1.PersistentVolume{}}
-		storage.SetVolumeNode(v.PersistentVolume, "n2")
-		p := &pass{Controller: &Controller{places: map[string]Places{"n2": {Origins: []Origin{{ID: "pvc-1", Generation: 1, At: replicatedAt}}}}}, nodes: map[string]*node{"n2": &tt.owner}}
+		v := &volume{pv: &corev1.PersistentVolume{}}
+		storage.SetVolumeNode(v.pv, "n2")
+		p := &pass{reports: &nodeReports{places: map[string]Places{"n2": {Origins: []Origin{{ID: "pvc-1", Generation: 1, At: replicatedAt}}}}}, nodes: map[string]*node{"n2": &tt.owner}}
 		if got := p.ownerCovers(v, tt.quarantined); got != tt.want {
 			t.Errorf("%s: ownerCovers = %t, want %t", name, got, tt.want)
 		}

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -14,259 +13,328 @@ import (
 // chooseReplicas decides which nodes keep replicas of a volume. A replica is removed only once its
 // replacement is complete, even if the replica's node is down.
 func (p *pass) chooseReplicas(v *volume) error {
-	if v.placed || v.state.Mirror != nil && !p.confirmed(v) {
+	unconfirmed := v.state.Mirror != nil && !p.ctrl.confirmed(v)
+	if v.replicasChosen || unconfirmed {
 		return nil
 	}
-	v.placed = true
-	before := len(v.Copies)
-	v.Copies = slices.DeleteFunc(v.Copies, func(c storage.VolumeReplica) bool {
-		return p.nodes[c.Node] == nil || c.Node == v.owner()
+	v.replicasChosen = true
+
+	hadReplicas := len(v.replicas) > 0
+	v.replicas = slices.DeleteFunc(v.replicas, func(replica storage.VolumeReplica) bool {
+		return !p.inCluster(replica.Node) || replica.Node == v.owner()
 	})
-	if v.Claim == nil { // deleted data does not change, so its existing replicas are enough
-		if before > 0 && len(v.Copies) == 0 { // the nodes with the replicas were removed
+
+	// Deleted data does not change, so its existing replicas are enough.
+	if v.claim == nil {
+		if hadReplicas && len(v.replicas) == 0 { // the nodes with the replicas were removed
 			p.replaceDeletedReplica(v)
 		}
 		return nil
 	}
-	if v.Move != nil && v.Move.To != v.owner() && p.nodes[v.Move.To] != nil && storage.ReplicaOn(v.Copies, v.Move.To) == nil {
-		defer func() { v.addReplica(v.Move.To) }()
+
+	if err := p.adjustReplicas(v); err != nil {
+		return err
 	}
-	if storage.DesiredReplicas(v.Claim) == 0 {
+
+	// The target of a move is added last, so that it does not count as one of the desired replicas
+	// in this pass.
+	if v.move != nil && v.move.To != v.owner() && p.inCluster(v.move.To) {
+		v.addReplica(v.move.To)
+	}
+	return nil
+}
+
+// adjustReplicas adds and drops replicas to reach the number that a volume's group needs.
+func (p *pass) adjustReplicas(v *volume) error {
+	if storage.DesiredReplicas(v.claim) == 0 {
 		p.dropReplicas(v, 0, nil)
 		return nil
 	}
-	lead, want := v.group.lead()
+
+	mayAdd := !v.ownership.Mirrored || p.canMirror()
+	lead, desired := v.group.lead()
 	if lead == v {
-		if !v.own.Mirrored || len(p.nodes) >= storage.MinMirrorNodes {
-			p.addReplicas(v, want)
+		if mayAdd {
+			p.addReplicas(v, desired)
 		}
-		p.dropReplicas(v, want, nil)
+		p.dropReplicas(v, desired, nil)
 		return nil
 	}
+
 	// A group can only fail over to a node that has replicas of all its members.
 	if err := p.chooseReplicas(lead); err != nil {
 		return err
 	}
-	for _, c := range lead.Copies {
-		if p.canSend(v) && p.healthy(lead, c) && (!v.own.Mirrored || len(p.nodes) >= storage.MinMirrorNodes) {
-			p.placeReplica(v, p.nodes[c.Node])
+	for _, replica := range lead.replicas {
+		if p.canSend(v) && p.healthy(lead, replica) && mayAdd {
+			p.placeReplica(v, p.nodes[replica.Node])
 		}
 	}
-	p.dropReplicas(v, want, lead)
+	p.dropReplicas(v, desired, lead)
 	return nil
 }
 
 // lead returns the member of the group whose replica nodes the other members also use, and how many
 // replicas the group needs. It picks the member with the most replicated data, because that
 // member's replicas are the most expensive to relocate.
-func (g *group) lead() (lead *volume, want int) {
+func (g *group) lead() (lead *volume, desired int) {
 	for _, v := range g.volumes {
-		if n := storage.DesiredReplicas(v.Claim); n > 0 {
-			want = max(want, n)
-			if lead == nil || cmp.Or(boolToInt(v.replicated())-boolToInt(lead.replicated()), cmp.Compare(v.size(), lead.size())) > 0 {
-				lead = v
-			}
-		}
-	}
-	return lead, want
-}
-
-// syncInterval returns the shortest interval among the group's replicated claims, or 0 if that is the
-// default.
-func (g *group) syncInterval() (shortest time.Duration) {
-	usesDefault := false
-	for _, v := range g.volumes {
-		if v.Claim == nil || v.own.Mirrored || storage.DesiredReplicas(v.Claim) == 0 {
+		count := storage.DesiredReplicas(v.claim)
+		if count <= 0 {
 			continue
 		}
-		switch interval := storage.SyncInterval(v.Claim); {
+
+		desired = max(desired, count)
+		if lead == nil || v.hasMoreReplicatedData(lead) {
+			lead = v
+		}
+	}
+	return lead, desired
+}
+
+func (v *volume) hasMoreReplicatedData(other *volume) bool {
+	if v.replicated() != other.replicated() {
+		return v.replicated()
+	}
+	return v.size() > other.size()
+}
+
+// syncInterval returns the shortest interval among the group's replicated claims, or 0 if that is
+// the default.
+func (g *group) syncInterval() time.Duration {
+	var shortest time.Duration
+	anyDefault := false
+	for _, v := range g.volumes {
+		if v.claim == nil || v.ownership.Mirrored || storage.DesiredReplicas(v.claim) == 0 {
+			continue
+		}
+
+		interval := storage.SyncInterval(v.claim)
+		switch {
 		case interval == 0:
-			usesDefault = true
+			anyDefault = true
 		case shortest == 0 || interval < shortest:
 			shortest = interval
 		}
 	}
-	if usesDefault && shortest > storage.DefaultSyncInterval {
+
+	if anyDefault && shortest > storage.DefaultSyncInterval {
 		return 0
 	}
 	return shortest
 }
 
 // size returns the bytes in the largest replica of a volume.
-func (v *volume) size() (size int64) {
-	if v.own.Mirrored {
-		return storage.MirrorSize(v.PersistentVolume)
+func (v *volume) size() int64 {
+	if v.ownership.Mirrored {
+		return storage.MirrorSize(v.pv)
 	}
-	for _, c := range v.Copies {
-		size = max(size, c.Bytes)
+
+	var largest int64
+	for _, replica := range v.replicas {
+		largest = max(largest, replica.Bytes)
 	}
-	return size
+	return largest
 }
 
-func (p *pass) canSend(v *volume) bool {
-	owner := p.nodes[v.owner()]
-	return owner != nil && owner.ready && !v.state.Missing()
-}
+// canSend reports whether a volume's owner could fill a new replica.
+func (p *pass) canSend(v *volume) bool { return p.isReady(v.owner()) && !v.state.Missing() }
 
 // addReplicas adds replicas until there are enough. A replica on a node where the Pods are not
 // allowed to run counts only if there is no better node.
-func (p *pass) addReplicas(v *volume, want int) {
+func (p *pass) addReplicas(v *volume, desired int) {
 	healthy := 0
-	usable := 0
-	for _, c := range v.Copies {
-		if p.healthy(v, c) {
-			healthy++
-			usable += boolToInt(p.usable(v, c.Node))
+	usable := 0 // healthy, and on a node where the Pods may run
+	for _, replica := range v.replicas {
+		if !p.healthy(v, replica) {
+			continue
+		}
+		healthy++
+		if p.podsMayRunOn(v, replica.Node) {
+			usable++
 		}
 	}
-	for ; usable < want && p.canSend(v); healthy++ {
-		n := p.best(v)
-		if n == nil || !p.usable(v, n.name) && healthy >= want {
+
+	for usable < desired && p.canSend(v) {
+		n := p.bestReplicaNode(v)
+		if n == nil {
 			return
 		}
-		usable += boolToInt(p.usable(v, n.name))
-		p.placeReplica(v, n)
-	}
-}
-
-func (p *pass) usable(v *volume, node string) bool { return p.suitability(v.group, node) != excluded }
-
-func (p *pass) placeReplica(v *volume, n *node) {
-	if v.addReplica(n.name) {
-		n.replicas++
-		kind := "replica"
-		if v.own.Mirrored {
-			kind = "mirror"
+		podsMayRun := p.podsMayRunOn(v, n.name)
+		if !podsMayRun && healthy >= desired {
+			return
 		}
-		p.event(v, corev1.EventTypeNormal, "CopyPlaced", "node "+n.name+" will keep a "+kind+"; the volume is on "+v.owner())
+
+		p.placeReplica(v, n)
+		healthy++
+		if podsMayRun {
+			usable++
+		}
 	}
 }
 
-// addReplica adds a node to the volume's list of replicas, and reports whether the node was not
-// listed yet.
-func (v *volume) addReplica(node string) bool {
-	if storage.ReplicaOn(v.Copies, node) != nil {
-		return false
+func (p *pass) podsMayRunOn(v *volume, node string) bool {
+	return p.suitability(v.group, node) != excluded
+}
+
+// placeReplica gives a node a replica of a volume, unless it has one.
+func (p *pass) placeReplica(v *volume, n *node) {
+	if v.replicaOn(n.name) != nil {
+		return
 	}
-	v.Copies = append(v.Copies, storage.VolumeReplica{Node: node})
-	return true
+	v.addReplica(n.name)
+	n.replicas++
+
+	noun := "replica"
+	if v.ownership.Mirrored {
+		noun = "mirror"
+	}
+	p.event(v, corev1.EventTypeNormal, "CopyPlaced",
+		"node "+n.name+" will keep a "+noun+"; the volume is on "+v.owner())
 }
 
 // replaceDeletedReplica places a new replica of a deleted claim's data, if a node is available.
 func (p *pass) replaceDeletedReplica(v *volume) {
-	if n := p.best(v); n != nil {
+	if n := p.bestReplicaNode(v); n != nil {
 		n.replicas++
-		v.Copies = []storage.VolumeReplica{{Node: n.name}}
+		v.replicas = []storage.VolumeReplica{{Node: n.name}}
 	}
 }
 
-// healthy reports whether a replica can be expected to stay up to date.
-func (p *pass) healthy(v *volume, c storage.VolumeReplica) bool {
-	n := p.nodes[c.Node]
-	if v.own.Mirrored {
-		return n.lost < replaceMirrorAfter && (c.Problem == "" || p.now.Sub(c.Since) < replaceMirrorAfter)
+// healthy reports whether a replica can be expected to stay up to date. Its node must be in the
+// cluster.
+func (p *pass) healthy(v *volume, replica storage.VolumeReplica) bool {
+	n := p.nodes[replica.Node]
+	failingFor := func(limit time.Duration) bool {
+		return replica.Problem != "" && p.now.Sub(replica.Since) >= limit
 	}
-	if n.lost >= replaceReplicaAfter {
-		return false
-	}
-	if n.lost == 0 && (n.full || c.Full) {
+
+	switch {
+	case v.ownership.Mirrored:
+		return n.lost < replaceMirrorAfter && !failingFor(replaceMirrorAfter)
+	case n.lost > 0:
+		return n.lost < replaceReplicaAfter
+	case n.full || replica.Full:
 		return false // waiting does not help, and the node needs the space
+	case n.unschedulable:
+		return !failingFor(replaceReplicaAfter)
 	}
-	return n.lost > 0 || !n.unschedulable || c.Problem == "" || p.now.Sub(c.Since) < replaceReplicaAfter
+	return true
 }
 
-// best returns the node that should get a new replica of a volume, or nil. In order of importance,
-// it prefers a node that can run the Pods, that has replicas of related volumes, that is in another
-// zone, that has few other Pods of the same workload, and that has the most free disk space per
-// replica.
-func (p *pass) best(v *volume) *node {
-	zones := map[string]bool{}
-	for _, name := range append([]string{v.owner()}, replicaNodes(v.Copies)...) {
-		if n := p.nodes[name]; n != nil && n.zone != "" {
-			zones[n.zone] = true
-		}
+// bestReplicaNode returns the node that should get a new replica of a volume, or nil. In order of
+// importance, it prefers a node that can run the Pods, that has replicas of related volumes, that
+// is in another zone, that has few other Pods of the same workload, and that has the most free disk
+// space per replica.
+func (p *pass) bestReplicaNode(v *volume) *node {
+	related := p.moveGroup(v)
+	hasRelated := related.replicaNodesExcept(v)
+	usedZones := p.zonesOf(v)
+	siblings := p.siblings(related)
+
+	better := func(a, b *node) bool {
+		return cmp.Or(
+			cmp.Compare(p.suitability(v.group, a.name), p.suitability(v.group, b.name)),
+			compareBool(hasRelated[a.name], hasRelated[b.name]),
+			compareBool(!usedZones[a.zone], !usedZones[b.zone]),
+			cmp.Compare(siblings[b.name], siblings[a.name]),
+			cmp.Compare(a.freePerReplica(), b.freePerReplica()),
+			cmp.Compare(b.replicas, a.replicas),
+		) > 0
 	}
-	var size int64
+
+	var groupSize int64
 	for _, member := range v.group.volumes {
-		size += member.size()
+		groupSize += member.size()
 	}
-	related := map[string]bool{}
-	g := p.moveGroup(v)
-	siblings := p.siblings(g)
-	for _, other := range g.volumes {
-		for _, name := range replicaNodes(other.Copies) {
-			related[name] = other != v || related[name]
-		}
-	}
+
 	var best *node
-	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
+	for _, name := range p.nodeNames() {
 		n := p.nodes[name]
-		if !n.ready || n.unschedulable || name == v.owner() || storage.ReplicaOn(v.Copies, name) != nil || n.free < size {
+		hasData := name == v.owner() || v.replicaOn(name) != nil
+		if hasData || !n.available() || n.free < groupSize {
 			continue
 		}
-		if best == nil || cmp.Or(
-			cmp.Compare(p.suitability(v.group, n.name), p.suitability(v.group, best.name)),
-			boolToInt(related[n.name])-boolToInt(related[best.name]),
-			boolToInt(zones[best.zone])-boolToInt(zones[n.zone]),
-			cmp.Compare(siblings[best.name], siblings[n.name]),
-			// Assume similar sizes: twice as many replicas need twice the space.
-			cmp.Compare(n.free/int64(1+n.replicas), best.free/int64(1+best.replicas)),
-			cmp.Compare(best.replicas, n.replicas),
-		) > 0 {
+		if best == nil || better(n, best) {
 			best = n
 		}
 	}
 	return best
 }
 
-func replicaNodes(copies []storage.VolumeReplica) []string {
-	out := make([]string, len(copies))
-	for i, c := range copies {
-		out[i] = c.Node
+// freePerReplica returns the free bytes for each replica if the node gets one more. It assumes
+// similar sizes: twice as many replicas need twice the space.
+func (n *node) freePerReplica() int64 { return n.free / int64(1+n.replicas) }
+
+// zonesOf returns the zones of a volume's owner and replicas.
+func (p *pass) zonesOf(v *volume) map[string]bool {
+	zones := map[string]bool{}
+	for _, name := range append(replicaNodes(v.replicas), v.owner()) {
+		if n := p.nodes[name]; n != nil && n.zone != "" {
+			zones[n.zone] = true
+		}
 	}
-	return out
+	return zones
 }
 
-func boolToInt(b bool) int {
-	if b {
-		return 1
+// replicaNodesExcept returns the nodes that have a replica of a member other than v.
+func (g *group) replicaNodesExcept(v *volume) map[string]bool {
+	nodes := map[string]bool{}
+	for _, other := range g.volumes {
+		if other == v {
+			continue
+		}
+		for _, replica := range other.replicas {
+			nodes[replica.Node] = true
+		}
 	}
-	return 0
+	return nodes
 }
 
 // dropReplicas removes surplus replicas once the preferred ones are complete. If lead is not nil,
-// nodes that also have a replica of lead are preferred.
-func (p *pass) dropReplicas(v *volume, want int, lead *volume) {
-	if len(v.Copies) <= want {
+// the replicas on nodes that also have a replica of lead are preferred, and are never removed.
+func (p *pass) dropReplicas(v *volume, desired int, lead *volume) {
+	if len(v.replicas) <= desired {
 		return
 	}
-	shared := func(c storage.VolumeReplica) int {
-		return boolToInt(lead != nil && storage.ReplicaOn(lead.Copies, c.Node) != nil)
+
+	withLead := func(replica storage.VolumeReplica) bool {
+		return lead != nil && lead.replicaOn(replica.Node) != nil
 	}
-	ranked := slices.Clone(v.Copies)
-	slices.SortStableFunc(ranked, func(a, b storage.VolumeReplica) int {
-		return cmp.Or(shared(b)-shared(a), boolToInt(p.healthy(v, b))-boolToInt(p.healthy(v, a)), boolToInt(p.usable(v, b.Node))-boolToInt(p.usable(v, a.Node)),
-			boolToInt(!b.At.IsZero())-boolToInt(!a.At.IsZero()),
-			boolToInt(p.inOtherZone(v, b))-boolToInt(p.inOtherZone(v, a)), b.At.Truncate(time.Hour).Compare(a.At.Truncate(time.Hour)))
-	})
+	compareValue := func(a, b storage.VolumeReplica) int {
+		return cmp.Or(
+			compareBool(withLead(a), withLead(b)),
+			compareBool(p.healthy(v, a), p.healthy(v, b)),
+			compareBool(p.podsMayRunOn(v, a.Node), p.podsMayRunOn(v, b.Node)),
+			compareBool(isComplete(a), isComplete(b)),
+			compareBool(p.inOtherZone(v, a), p.inOtherZone(v, b)),
+			a.At.Truncate(time.Hour).Compare(b.At.Truncate(time.Hour)),
+		)
+	}
+	bestFirst := slices.Clone(v.replicas)
+	slices.SortStableFunc(bestFirst, func(a, b storage.VolumeReplica) int { return compareValue(b, a) })
+
 	keep := map[string]bool{}
-	if v.Move != nil {
-		keep[v.Move.To] = true
+	if v.move != nil {
+		keep[v.move.To] = true
 	}
-	complete := 0
-	for i, c := range ranked {
-		if i < want || complete < want || shared(c) == 1 {
-			keep[c.Node] = true
+	reliable := 0 // better replicas that are healthy and complete
+	for rank, replica := range bestFirst {
+		if rank < desired || reliable < desired || withLead(replica) {
+			keep[replica.Node] = true
 		}
-		if p.healthy(v, c) && !c.At.IsZero() {
-			complete++
+		if p.healthy(v, replica) && isComplete(replica) {
+			reliable++
 		}
 	}
-	v.Copies = slices.DeleteFunc(v.Copies, func(c storage.VolumeReplica) bool { return !keep[c.Node] })
+
+	v.replicas = slices.DeleteFunc(v.replicas, func(replica storage.VolumeReplica) bool {
+		return !keep[replica.Node]
+	})
 }
 
 // inOtherZone reports whether a replica is in a different zone from the volume.
-func (p *pass) inOtherZone(v *volume, c storage.VolumeReplica) bool {
+func (p *pass) inOtherZone(v *volume, replica storage.VolumeReplica) bool {
 	owner := p.nodes[v.owner()]
-	return owner == nil || owner.zone == "" || owner.zone != p.nodes[c.Node].zone
+	return owner == nil || owner.zone == "" || owner.zone != p.nodes[replica.Node].zone
 }
