@@ -4,6 +4,8 @@ package binding
 
 import (
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -19,73 +21,53 @@ import (
 
 // A Transaction binds Pods' claims to volumes, as part of the transaction that places the Pods.
 type Transaction struct {
-	*controller.Term
-	now           time.Time
-	volumes       map[state.Key]*corev1.PersistentVolume // by claim, including this transaction's changes
-	inventory     *storage.Inventory                     // includes this transaction's changes; loaded on first use
+	term *controller.Term
+	now  time.Time
+
+	// Unlike the store, these include this transaction's changes.
+	volumes       map[state.Key]*corev1.PersistentVolume // by claim
+	inventory     *storage.Inventory                     // loaded by the first call to pick
 	inventoryUsed bool                                   // a volume from inventory was bound
 
 	Ops       []*logv1.Op        // to commit with the Pods
 	NewEvents []controller.Event // to record after the commit
 }
 
+// picks holds the user-created volumes that were chosen for one Pod's unbound claims, by claim.
+type picks map[state.Key]*corev1.PersistentVolume
+
 // NewTransaction returns an empty transaction.
-func NewTransaction(t *controller.Term, now time.Time) *Transaction {
-	return &Transaction{Term: t, now: now, volumes: map[state.Key]*corev1.PersistentVolume{}}
+func NewTransaction(term *controller.Term, now time.Time) *Transaction {
+	return &Transaction{term: term, now: now, volumes: map[state.Key]*corev1.PersistentVolume{}}
 }
 
 // Bind binds the claims of a Pod that is being placed on node, and records the volumes in the Pod.
 // It returns false if the Pod must be scheduled again, for example because another Pod in this
 // transaction has just bound one of the claims on a different node.
-func (b *Transaction) Bind(pod *corev1.Pod, node string) (ready bool, err error) {
+func (tx *Transaction) Bind(pod *corev1.Pod, node string) (ready bool, err error) {
 	names := core.Claims(pod)
 	if len(names) == 0 {
 		return true, nil
 	}
-	if own, err := b.ownsClaims(pod); err != nil || !own {
+	if owns, err := tx.ownsClaims(pod); err != nil || !owns {
 		return false, err
 	}
-	podVolumes := core.PodVolumes{}
-	picked := map[state.Key]*corev1.PersistentVolume{}
+
+	// Check all claims before binding any, so that a Pod that is not ready changes nothing.
+	picked := picks{}
 	for _, name := range names {
-		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: name}
-		v, err := b.volume(key)
-		if err != nil {
-			return false, err
-		}
-		if v == nil {
-			if ready, err := b.pick(key, node, picked); err != nil || !ready {
-				return false, err
-			}
-			continue
-		}
-		s, err := object.VolumeStateOf(b.Store, v)
-		if err != nil || s.Missing() || s.Move != nil && s.Move.Stopping || !b.reaches(node, v) {
+		ready, err := tx.prepareClaim(claimKey(pod.Namespace, name), node, picked)
+		if err != nil || !ready {
 			return false, err
 		}
 	}
+
+	podVolumes := core.PodVolumes{}
 	for _, name := range names {
-		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: name}
-		v := b.volumes[key]
-		switch {
-		case v != nil:
-			err = b.pin(v, node)
-		case picked[key] != nil:
-			v, err = b.bindPicked(key, picked[key], node)
-		default:
-			v, err = b.provision(key, node)
-		}
+		bound, err := tx.bindClaim(claimKey(pod.Namespace, name), node, picked)
 		if err != nil {
 			return false, err
 		}
-		claim, _, err := b.claim(key)
-		if err != nil {
-			return false, err
-		}
-		bound := podVolume(v)
-		// Only a lease guarantees that the Pod has stopped on a lost node.
-		_, automatic := storage.FailoverAfter(claim)
-		bound.Leased = automatic && b.Format() >= storage.FormatVolumeCopies
 		podVolumes[name] = bound
 	}
 	return true, core.SetPodVolumes(pod, podVolumes)
@@ -93,12 +75,14 @@ func (b *Transaction) Bind(pod *corev1.Pod, node string) (ready bool, err error)
 
 // ownsClaims reports whether a Pod controls the claims of its ephemeral volumes. An unrelated claim
 // may have the same name.
-func (b *Transaction) ownsClaims(pod *corev1.Pod) (bool, error) {
+func (tx *Transaction) ownsClaims(pod *corev1.Pod) (bool, error) {
 	for i := range pod.Spec.Volumes {
-		if pod.Spec.Volumes[i].Ephemeral == nil {
+		volume := &pod.Spec.Volumes[i]
+		if volume.Ephemeral == nil {
 			continue
 		}
-		claim, _, err := b.claim(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: core.ClaimOf(pod, &pod.Spec.Volumes[i])})
+
+		claim, _, err := tx.readClaim(claimKey(pod.Namespace, core.ClaimOf(pod, volume)))
 		if err != nil || !metav1.IsControlledBy(claim, pod) {
 			return false, err
 		}
@@ -106,90 +90,193 @@ func (b *Transaction) ownsClaims(pod *corev1.Pod) (bool, error) {
 	return true, nil
 }
 
-// volume returns the volume of a claim, or nil if it is unbound.
-func (b *Transaction) volume(key state.Key) (*corev1.PersistentVolume, error) {
-	if v := b.volumes[key]; v != nil {
-		return v, nil
-	}
-	claim, _, err := b.claim(key)
-	if err != nil || claim.Spec.VolumeName == "" {
-		return nil, err
-	}
-	volumeKey := state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}
-	row, ok := b.Store.Get(volumeKey)
-	if !ok {
-		return nil, &state.ConflictError{Key: volumeKey} // the view is stale
-	}
-	v, err := object.Decode[corev1.PersistentVolume](row)
+// prepareClaim reports whether a Pod on node can use a claim now. It may add to picked.
+func (tx *Transaction) prepareClaim(key state.Key, node string, picked picks) (ready bool, err error) {
+	pv, err := tx.boundVolume(key)
 	if err != nil {
-		return nil, err
+		return false, err
 	}
-	if v.Spec.ClaimRef == nil || claimKeyOf(v) != key {
-		return nil, &state.ConflictError{Key: volumeKey} // bound to another claim; the view is stale
+	if pv == nil {
+		return tx.pick(key, node, picked)
 	}
-	b.volumes[key] = v
-	return v, nil
+
+	volumeState, err := object.VolumeStateOf(tx.term.Store, pv)
+	if err != nil {
+		return false, err
+	}
+	leaving := volumeState.Move != nil && volumeState.Move.Stopping
+	if leaving || volumeState.Missing() {
+		return false, nil
+	}
+	return tx.reaches(node, pv), nil
 }
 
-func (b *Transaction) claim(key state.Key) (*corev1.PersistentVolumeClaim, uint64, error) {
-	row, ok := b.Store.Get(key)
-	if !ok {
-		return nil, 0, &state.ConflictError{Key: key}
+// pick chooses a user-created volume for an unbound claim, among the volumes that node can reach.
+// If no volume matches the claim, pick chooses nothing and a new volume is provisioned. It returns
+// false if all matching volumes have just been bound to other claims.
+func (tx *Transaction) pick(key state.Key, node string, picked picks) (ready bool, err error) {
+	claim, _, err := tx.readClaim(key)
+	if err != nil {
+		return false, err
 	}
-	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
-	return claim, row.Version, err
+
+	retained, err := retainedVolume(tx.term, key)
+	if err != nil {
+		return false, err
+	}
+	if retained != nil {
+		return false, &state.ConflictError{Key: key} // the claim is about to be rebound to it
+	}
+
+	if tx.inventory == nil {
+		tx.inventory, err = loadInventory(tx.term)
+		if err != nil {
+			return false, err
+		}
+	}
+
+	offer := tx.inventory.Offer(claim)
+	blocked := offer.WaitReason != ""
+	if blocked && tx.inventoryUsed {
+		return false, nil // another Pod in this transaction took the volume
+	}
+	bindsWithoutPod := offer.Immediate && (offer.Found != nil || len(offer.Volumes) > 0)
+	if blocked || bindsWithoutPod {
+		return false, &state.ConflictError{Key: key} // the view is stale
+	}
+
+	alreadyPicked := slices.Collect(maps.Values(picked))
+	for _, pv := range offer.Volumes {
+		if tx.reaches(node, pv) && !slices.Contains(alreadyPicked, pv) {
+			picked[key] = pv
+			return true, nil
+		}
+	}
+	return len(offer.Volumes) == 0, nil
+}
+
+func (tx *Transaction) reaches(node string, pv *corev1.PersistentVolume) bool {
+	tx.term.Cache.Lock()
+	defer tx.term.Cache.Unlock()
+
+	cached := tx.term.Cache.Nodes[node]
+	return cached != nil && storage.Reaches(pv, node, cached.Place.Labels)
+}
+
+// bindClaim binds a claim that prepareClaim has accepted, and returns the Pod's record of it.
+func (tx *Transaction) bindClaim(key state.Key, node string, picked picks) (core.PodVolume, error) {
+	var err error
+	pv := tx.volumes[key]
+	switch {
+	case pv != nil:
+		err = tx.pin(pv, node)
+	case picked[key] != nil:
+		pv = picked[key]
+		err = tx.bindPicked(key, pv, node)
+	default:
+		pv, err = tx.provision(key, node)
+	}
+	if err != nil {
+		return core.PodVolume{}, err
+	}
+
+	claim, _, err := tx.readClaim(key)
+	if err != nil {
+		return core.PodVolume{}, err
+	}
+	bound := podVolume(pv)
+
+	// Only a lease guarantees that the Pod has stopped on a lost node.
+	_, automatic := storage.FailoverAfter(claim)
+	bound.Leased = automatic && tx.term.Format() >= storage.FormatVolumeCopies
+	return bound, nil
+}
+
+// pin ties a host directory volume to the node of its first Pod.
+func (tx *Transaction) pin(pv *corev1.PersistentVolume, node string) error {
+	changed := storage.Pin(pv, node)
+	if !changed {
+		return nil
+	}
+	return tx.put(pv, object.Version(pv))
+}
+
+// bindPicked binds a claim to the volume that pick chose.
+func (tx *Transaction) bindPicked(key state.Key, pv *corev1.PersistentVolume, node string) error {
+	claim, claimVersion, err := tx.readClaim(key)
+	if err != nil {
+		return err
+	}
+
+	match := storage.Match{Claim: claim, Volume: pv}
+	tx.NewEvents = append(tx.NewEvents, boundEvent(match)) // before Bind replaces ClaimRef
+	match.Bind()
+	storage.Pin(pv, node)
+
+	tx.volumes[key] = pv
+	tx.inventoryUsed = true
+
+	volumeErr := tx.put(pv, object.Version(pv))
+	claimErr := tx.put(claim, claimVersion)
+	return errors.Join(volumeErr, claimErr)
 }
 
 // provision creates a volume on a node for an unbound claim.
-func (b *Transaction) provision(key state.Key, node string) (*corev1.PersistentVolume, error) {
-	claim, version, err := b.claim(key)
+func (tx *Transaction) provision(key state.Key, node string) (*corev1.PersistentVolume, error) {
+	claim, claimVersion, err := tx.readClaim(key)
 	if err != nil {
 		return nil, err
 	}
-	v, event := newVolume(b.Term, b.inventory, claim, node, b.now)
-	b.volumes[key] = v
-	b.NewEvents = append(b.NewEvents, event)
-	return v, errors.Join(b.put(v, 0), b.put(claim, version))
+
+	pv, event := newVolume(tx.term, tx.inventory, claim, node, tx.now)
+	tx.volumes[key] = pv
+	tx.NewEvents = append(tx.NewEvents, event)
+
+	volumeErr := tx.put(pv, 0)
+	claimErr := tx.put(claim, claimVersion)
+	return pv, errors.Join(volumeErr, claimErr)
 }
 
-func (b *Transaction) put(obj object.Object, version uint64) error {
+// boundVolume returns the volume of a claim, or nil if it is unbound.
+func (tx *Transaction) boundVolume(key state.Key) (*corev1.PersistentVolume, error) {
+	if pv := tx.volumes[key]; pv != nil {
+		return pv, nil
+	}
+
+	claim, _, err := tx.readClaim(key)
+	if err != nil || claim.Spec.VolumeName == "" {
+		return nil, err
+	}
+
+	volumeKey := state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}
+	row, exists := tx.term.Store.Get(volumeKey)
+	if !exists {
+		return nil, &state.ConflictError{Key: volumeKey} // the view is stale
+	}
+	pv, err := object.Decode[corev1.PersistentVolume](row)
+	if err != nil {
+		return nil, err
+	}
+	if pv.Spec.ClaimRef == nil || claimKeyOf(pv) != key {
+		return nil, &state.ConflictError{Key: volumeKey} // bound to another claim; the view is stale
+	}
+
+	tx.volumes[key] = pv
+	return pv, nil
+}
+
+// readClaim returns a claim as it is stored, without this transaction's changes.
+func (tx *Transaction) readClaim(key state.Key) (claim *corev1.PersistentVolumeClaim, version uint64, err error) {
+	row, exists := tx.term.Store.Get(key)
+	if !exists {
+		return nil, 0, &state.ConflictError{Key: key}
+	}
+	claim, err = object.Decode[corev1.PersistentVolumeClaim](row)
+	return claim, row.Version, err
+}
+
+func (tx *Transaction) put(obj object.Object, version uint64) error {
 	op, err := object.Put(obj, version)
-	b.Ops = append(b.Ops, op)
+	tx.Ops = append(tx.Ops, op)
 	return err
-}
-
-// retainedVolume returns the volume of the most recent claim with this name. It returns nil if
-// there was no such claim or the volume's data is deleted.
-func retainedVolume(t *controller.Term, claim state.Key) (last *corev1.PersistentVolume, err error) {
-	if row, ok := t.Store.Get(claim); ok {
-		c, err := object.Decode[corev1.PersistentVolumeClaim](row)
-		if err != nil {
-			return nil, err
-		}
-		if storage.Shared(c) {
-			if inventory, err := loadInventory(t); err != nil || inventory.SkipsRetained(c) {
-				return nil, err
-			}
-		}
-	}
-	for _, row := range t.Store.List(object.KindPersistentVolume, "", "") {
-		v, err := object.Decode[corev1.PersistentVolume](row)
-		if err != nil {
-			return nil, err
-		}
-		if v.Spec.ClaimRef == nil || !storage.IsManaged(v) || v.DeletionTimestamp != nil || claimKeyOf(v) != claim || storage.Discarded(v) {
-			continue
-		}
-		if last == nil || deletedAfter(v, last) {
-			last = v
-		}
-	}
-	return last, nil
-}
-
-// deletedAfter reports whether v's claim was deleted after other's.
-func deletedAfter(v, other *corev1.PersistentVolume) bool {
-	until, released := storage.KeptUntil(v)
-	otherUntil, _ := storage.KeptUntil(other)
-	return !released || until.After(otherUntil)
 }

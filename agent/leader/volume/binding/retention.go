@@ -20,53 +20,61 @@ type retentionClock struct {
 }
 
 // tick returns the time since the previous call.
-func (b *retentionClock) tick() time.Duration {
-	now := time.Now()
-	defer func() { b.last = now }()
-	if b.last.IsZero() {
-		b.unsaved = map[string]time.Duration{}
+func (c *retentionClock) tick() time.Duration {
+	previous := c.last
+	c.last = time.Now()
+
+	if previous.IsZero() {
+		c.unsaved = map[string]time.Duration{}
 		return 0
 	}
-	return now.Sub(b.last)
+	return c.last.Sub(previous)
 }
 
 // advance adds elapsed to a released volume's retention time. It reports whether the retention
-// period has expired, and whether it modified v.
-func (b *retentionClock) advance(v *corev1.PersistentVolume, elapsed time.Duration, now time.Time) (expired, changed bool) {
-	if storage.Retained(v) {
+// period has expired, and whether it modified pv.
+func (c *retentionClock) advance(
+	pv *corev1.PersistentVolume,
+	elapsed time.Duration,
+	now time.Time,
+) (expired, changed bool) {
+	if storage.Retained(pv) {
 		return false, false
 	}
-	if _, known := b.unsaved[v.Name]; !known {
-		elapsed = 0 // not seen in the previous pass
+
+	unsaved, seenInPreviousPass := c.unsaved[pv.Name]
+	if seenInPreviousPass {
+		unsaved += elapsed
 	}
-	b.unsaved[v.Name] += elapsed
-	kept := storage.KeptFor(v) + b.unsaved[v.Name]
-	expired = kept >= storage.KeepDeleted
-	if expired {
-		delete(b.unsaved, v.Name)
+
+	kept := storage.KeptFor(pv) + unsaved
+	if kept >= storage.KeepDeleted {
+		delete(c.unsaved, pv.Name)
 		return true, false
 	}
-	if b.unsaved[v.Name] < persistInterval {
+	if unsaved < persistInterval {
+		c.unsaved[pv.Name] = unsaved
 		return false, false
 	}
-	b.unsaved[v.Name] = 0
-	storage.RecordKept(v, kept, now)
+
+	c.unsaved[pv.Name] = 0
+	storage.RecordKept(pv, kept, now)
 	return false, true
 }
 
 // restart discards the unsaved time, for a volume that was just released or is still mounted.
-func (b *retentionClock) restart(v *corev1.PersistentVolume) { delete(b.unsaved, v.Name) }
+func (c *retentionClock) restart(pv *corev1.PersistentVolume) { delete(c.unsaved, pv.Name) }
 
 // The retention deadlines sent to nodes for released volumes. They are far in the future or the
 // past, because nodes compare them with their own clocks, and those clocks may be wrong.
 var (
-	keepForever = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
+	keepForever = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
 	deleteNow   = time.Unix(0, 0).UTC()
 )
 
 // nodeDeadline returns the time until which a volume's node must keep its data.
-func nodeDeadline(v *corev1.PersistentVolume) time.Time {
-	if v.DeletionTimestamp != nil {
+func nodeDeadline(pv *corev1.PersistentVolume) time.Time {
+	if pv.DeletionTimestamp != nil {
 		return deleteNow
 	}
 	return keepForever
