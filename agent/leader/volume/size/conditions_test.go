@@ -40,7 +40,7 @@ func TestUpdateConditions(t *testing.T) {
 			t.Errorf("at %d%%: got reason %q, changed %v, warnings %q; want %+v", step.used, reason, changed, worse, step)
 		}
 	}
-	if _, worse := updateConditions(claim, measurement{node: "n1", size: 10 * gi, used: 10 * gi, limit: 10 * gi, disk: 85, largest: true}, time.Unix(0, 0)); len(worse) != 2 ||
+	if _, worse := updateConditions(claim, measurement{node: "n1", size: 10 * gi, used: 10 * gi, limit: 10 * gi, diskPercent: 85, largest: true}, time.Unix(0, 0)); len(worse) != 2 ||
 		!strings.Contains(worse[0], "further writes fail; increase") || !strings.Contains(worse[1], "the disk of n1 is more than 80% full, and this is its largest volume (10Gi)") {
 		t.Errorf("full volume on a nearly full disk: got %q, want a warning about each", worse)
 	}
