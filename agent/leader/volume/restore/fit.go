@@ -7,7 +7,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
@@ -23,144 +22,177 @@ const (
 	fitRules                // the Pods would fit if the node also had more free disk space
 	fitPermitted            // selectors, node affinity and taints permit the Pods there
 	fitNode                 // the node is ready and not cordoned
+	fitNone                 // none of the above
 )
 
 // pendingClaim stands for the restored volumes in the view. No real claim can have this key.
 const pendingClaim = "(restore)"
-
-// A chooser evaluates nodes for one request. The cache must be locked while it is used.
-type chooser struct {
-	cache   *cache.Cache
-	ns      *namespace
-	req     *Request
-	users   []*user  // users of the restored and related claims
-	related []string // sorted
-}
-
-func newChooser(c *cache.Cache, ns *namespace, req *Request) *chooser {
-	out := &chooser{cache: c, ns: ns, req: req}
-	out.users, out.related = ns.group(req.Claims)
-	return out
-}
 
 // simulate calls do while the view shows the cluster as it will be after the restore. The view
 // excludes the Pods that are being placed, and includes future Pods whose volumes already tie them
 // to a node.
 func (c *chooser) simulate(do func()) {
 	var keys []string
-	for _, u := range c.users {
-		keys = append(keys, u.key)
+	for _, user := range c.users {
+		keys = append(keys, user.key)
 	}
+
 	view := c.cache.View
 	view.Without(keys, func() {
 		view.Suppose(func(put func(scheduling.Pod)) {
-			for _, u := range c.ns.users {
-				if nodes := c.nodesOf(u.claims); !u.placed && len(nodes) > 0 && !slices.Contains(c.users, u) {
-					pod := c.pod(u)
-					pod.Node = nodes[0]
-					put(pod)
-				}
-			}
+			c.putFuturePods(put)
 			do()
 		})
 	})
 }
 
-// pod returns the next Pod that u would run, without its claims.
-func (c *chooser) pod(u *user) scheduling.Pod {
-	spec := *u.spec
-	if u.placed {
+// putFuturePods calls put for each Pod that has no node yet, but whose volumes tie it to one. It
+// skips the Pods that are being placed.
+func (c *chooser) putFuturePods(put func(scheduling.Pod)) {
+	for _, user := range c.ns.users {
+		if user.placed || slices.Contains(c.users, user) {
+			continue
+		}
+		if nodes := c.nodesOf(user.claims); len(nodes) > 0 {
+			pod := c.nextPod(user)
+			pod.Node = nodes[0]
+			put(pod)
+		}
+	}
+}
+
+// nextPod returns the next Pod that a user would run, without its claims.
+func (c *chooser) nextPod(user *claimUser) scheduling.Pod {
+	spec := *user.spec
+	if user.placed {
 		spec.NodeName = "" // chosen by the scheduler
 	}
+
 	shape := c.cache.ShapeNew(c.req.Namespace, &spec)
 	shape.Claims = nil
 	shape.Takes = nil
-	return scheduling.Pod{Key: u.key + "/restored", Owner: u.owner, Shape: shape, Labels: &scheduling.Labels{Namespace: c.req.Namespace, Set: u.labels}, Replacement: true}
+
+	return scheduling.Pod{
+		Key:         user.key + "/restored",
+		Owner:       user.owner,
+		Shape:       shape,
+		Labels:      &scheduling.Labels{Namespace: c.req.Namespace, Set: user.labels},
+		Replacement: true,
+	}
 }
 
 func (c *chooser) ready(node string) bool {
-	n := c.cache.Nodes[node]
-	return n != nil && n.Place.Ready
+	cached := c.cache.Nodes[node]
+	return cached != nil && cached.Place.Ready
 }
 
+func (c *chooser) cordoned(node string) bool {
+	cached := c.cache.Nodes[node]
+	return cached != nil && cached.Place.Cordoned
+}
+
+// permitted reports whether selectors, node affinity and taints permit all of the Pods on a node.
 func (c *chooser) permitted(node string) bool {
-	return !slices.ContainsFunc(c.users, func(u *user) bool { return !c.cache.View.Belongs(node, c.pod(u).Shape) })
+	for _, user := range c.users {
+		if !c.cache.View.Belongs(node, c.nextPod(user).Shape) {
+			return false
+		}
+	}
+	return true
 }
 
-// need returns how many more bytes a node must reserve for the restored and the related claims.
-func (c *chooser) need(node string) (bytes int64) {
-	for _, name := range slices.Concat(c.related, slices.Collect(maps.Keys(c.req.Claims))) {
+// bytesNeeded returns how many more bytes a node must reserve for the restored and the related
+// claims.
+func (c *chooser) bytesNeeded(node string) int64 {
+	var total int64
+	for _, name := range slices.Concat(c.related, c.restoredClaims()) {
 		if c.ns.claims[name].node == node {
 			continue
 		}
+
 		size := c.ns.claims[name].size
-		if existing := c.cache.Claims[state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: c.req.Namespace, Name: name}]; existing != nil {
+		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: c.req.Namespace, Name: name}
+		if existing := c.cache.Claims[key]; existing != nil {
 			size = existing.Size
 		}
-		bytes += size
+		total += size
 	}
-	return bytes
+	return total
 }
 
 // bestNodes returns the best fit of any node, and all nodes with that fit.
-func (c *chooser) bestNodes() (best fit, nodes []string) {
+func (c *chooser) bestNodes() (fit, []string) {
 	names := slices.Sorted(maps.Keys(c.cache.Nodes))
-	for best = fitFully; best <= fitNode; best++ {
+	for level := fitFully; level < fitNone; level++ {
+		var nodes []string
 		for _, name := range names {
-			if c.fits(name, best) {
+			if c.fits(name, level) {
 				nodes = append(nodes, name)
 			}
 		}
 		if len(nodes) > 0 {
-			break
+			return level, nodes
 		}
 	}
-	return best, nodes
+	return fitNone, nil
 }
 
 func (c *chooser) fits(node string, level fit) bool {
-	switch {
-	case !c.ready(node):
+	if !c.ready(node) {
 		return false
-	case level < fitPermitted:
+	}
+
+	switch level {
+	case fitNode:
+		return !c.cordoned(node)
+	case fitPermitted:
+		return !c.cordoned(node) && c.permitted(node)
+	default:
 		return c.refusal(node, level) == ""
 	}
-	return !c.cache.Nodes[node].Place.Cordoned && (level == fitNode || c.permitted(node))
 }
 
 // refusal returns the scheduler's reason to refuse the Pods on a node, or "" if there is none.
 func (c *chooser) refusal(node string, level fit) string {
 	for _, choice := range c.schedule(node, level) {
-		if choice.Refused == nil {
-			continue
+		if choice.Refused != nil {
+			return c.describeRefusal(node, choice.Refused)
 		}
-		for _, reason := range choice.Refused.Reasons {
-			if reason.Filter > scheduling.Pinned { // the earlier filters may have refused other nodes
-				return strings.TrimSuffix(`the scheduler reports "`+reason.Filter.String()+"\": "+reason.Detail, ": ")
-			}
-		}
-		if n := c.cache.Nodes[node]; n != nil && n.Place.Cordoned {
-			return "the node is cordoned"
-		}
-		return "the node cannot currently run the Pods"
 	}
 	return ""
+}
+
+func (c *chooser) describeRefusal(node string, refusal *scheduling.Refusal) string {
+	for _, reason := range refusal.Reasons {
+		if reason.Filter > scheduling.Pinned { // the earlier filters may have refused other nodes
+			text := `the scheduler reports "` + reason.Filter.String() + `": ` + reason.Detail
+			return strings.TrimSuffix(text, ": ") // Detail may be empty
+		}
+	}
+
+	if c.cordoned(node) {
+		return "the node is cordoned"
+	}
+	return "the node cannot currently run the Pods"
 }
 
 // schedulersChoice returns the node that the scheduler prefers for the Pods, or "".
 func (c *chooser) schedulersChoice() string { return c.schedule("", fitFully)[0].Node }
 
-// schedule asks the scheduler to place the Pods on a node, or anywhere if node is empty.
+// schedule asks the scheduler to place the Pods on a node, or anywhere if node is empty. It returns
+// at least one choice.
 func (c *chooser) schedule(node string, level fit) []scheduling.Choice {
 	users := c.users
 	if len(users) == 0 {
-		users = []*user{{spec: &corev1.PodSpec{}}}
+		users = []*claimUser{{spec: &corev1.PodSpec{}}} // an empty Pod carries the volumes
 	}
+
 	var pods []scheduling.Pod
-	for _, u := range users {
-		pod := c.pod(u)
+	for _, user := range users {
+		pod := c.nextPod(user)
 		if node != "" {
-			if pod.Shape.Pin != "" && pod.Shape.Pin != node {
+			pinnedElsewhere := pod.Shape.Pin != "" && pod.Shape.Pin != node
+			if pinnedElsewhere {
 				return []scheduling.Choice{{Refused: &scheduling.Refusal{}}}
 			}
 			pod.Shape.Pin = node
@@ -171,8 +203,9 @@ func (c *chooser) schedule(node string, level fit) []scheduling.Choice {
 		}
 		pods = append(pods, pod)
 	}
+
 	if level < fitRules {
-		c.cache.View.PutClaim(pendingClaim, scheduling.Claim{Size: c.need(node)})
+		c.cache.View.PutClaim(pendingClaim, scheduling.Claim{Size: c.bytesNeeded(node)})
 		defer c.cache.View.RemoveClaim(pendingClaim)
 		pods[0].Shape.Claims = []string{pendingClaim}
 	}

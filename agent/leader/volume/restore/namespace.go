@@ -24,13 +24,15 @@ import (
 type namespace struct {
 	name   string
 	claims map[string]claim // including those that a restore or a StatefulSet will create
-	users  []*user
+	users  []*claimUser
 }
 
 type claim struct {
-	size    int64
-	bound   bool      // the claim names a volume, which may be missing
-	node    string    // node that has or is receiving its data, if any
+	size  int64
+	bound bool   // the claim names a volume, which may be missing
+	node  string // node that has or is receiving its data, if any
+
+	// At most one of these is set.
 	running bool      // a restore is in progress
 	since   time.Time // when its volume was created
 }
@@ -46,17 +48,20 @@ func (c claim) compareAge(other claim) int {
 	return -1
 }
 
-// A user is a Pod that uses claims. The Pod may exist, or be one that a workload would create.
-type user struct {
+// A claimUser is a Pod that uses claims. The Pod may exist, or be one that a workload would create.
+type claimUser struct {
 	key    string // as in the scheduler's view
-	owner  string
+	owner  string // UID of its controller, if any
 	labels map[string]string
 	spec   *corev1.PodSpec
 	claims []string
 	placed bool // the Pod exists and has a node
 }
 
+func (u *claimUser) uses(claim string) bool { return slices.Contains(u.claims, claim) }
+
 func readNamespace(store *state.Store, req *Request, running []*Request) (*namespace, error) {
+	// Stored claims replace those of the request, and restores in progress replace both.
 	ns := &namespace{name: req.Namespace, claims: map[string]claim{}}
 	for name, size := range req.Claims {
 		ns.claims[name] = claim{size: size}
@@ -65,13 +70,22 @@ func readNamespace(store *state.Store, req *Request, running []*Request) (*names
 		return nil, err
 	}
 	for _, other := range running {
+		if other.Namespace != ns.name {
+			continue
+		}
 		for name, size := range other.Claims {
-			if other.Namespace == ns.name {
-				ns.claims[name] = claim{size: size, node: other.Node, running: true}
-			}
+			ns.claims[name] = claim{size: size, node: other.Node, running: true}
 		}
 	}
-	return ns, ns.readUsers(store)
+
+	active, err := ns.readPods(store)
+	if err != nil {
+		return nil, err
+	}
+	if err := ns.readWorkloads(store, active); err != nil {
+		return nil, err
+	}
+	return ns, nil
 }
 
 func (ns *namespace) readClaims(store *state.Store) error {
@@ -80,67 +94,105 @@ func (ns *namespace) readClaims(store *state.Store) error {
 		if err != nil {
 			return err
 		}
-		c := claim{size: pvc.Spec.Resources.Requests.Storage().Value(), bound: pvc.Spec.VolumeName != ""}
-		if row, ok := store.Get(state.Key{Kind: object.KindPersistentVolume, Name: pvc.Spec.VolumeName}); ok {
-			pv, err := object.Decode[corev1.PersistentVolume](row)
+		entry := claim{
+			size:  pvc.Spec.Resources.Requests.Storage().Value(),
+			bound: pvc.Spec.VolumeName != "",
+		}
+
+		volumeKey := state.Key{Kind: object.KindPersistentVolume, Name: pvc.Spec.VolumeName}
+		if volumeRow, exists := store.Get(volumeKey); exists {
+			pv, err := object.Decode[corev1.PersistentVolume](volumeRow)
 			if err != nil {
 				return err
 			}
-			c.node = storage.VolumeNode(pv)
-			c.since = pv.CreationTimestamp.Time
-			c.bound = c.node != "" // a volume that several nodes can access does not constrain the choice
+			entry.node = storage.VolumeNode(pv)
+			entry.since = pv.CreationTimestamp.Time
+			// A volume that several nodes can access does not constrain the choice.
+			entry.bound = entry.node != ""
 		}
-		ns.claims[pvc.Name] = c
+		ns.claims[pvc.Name] = entry
 	}
 	return nil
 }
 
-func (ns *namespace) readUsers(store *state.Store) error {
-	pods := map[string]bool{}
-	active := map[[2]string]bool{}
+// activePods lists the unfinished Pods of a namespace, and their workloads.
+type activePods struct {
+	names     map[string]bool
+	workloads map[workloadKey]bool
+}
+
+type workloadKey struct{ kind, name string }
+
+// readPods adds a user for each unfinished Pod.
+func (ns *namespace) readPods(store *state.Store) (activePods, error) {
+	active := activePods{names: map[string]bool{}, workloads: map[workloadKey]bool{}}
 	for _, row := range store.List(object.KindPod, ns.name, "") {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
-			return err
+			return activePods{}, err
 		}
 		if core.PodFinished(pod) {
 			continue
 		}
+
 		kind, workload := object.WorkloadOf(pod)
-		pods[pod.Name] = true
-		active[[2]string{kind, workload}] = true
-		u := &user{key: ns.name + "/" + pod.Name, labels: pod.Labels, spec: &pod.Spec, placed: pod.Spec.NodeName != ""}
-		if owner := object.BuiltinController(pod); owner != nil {
-			u.owner = string(owner.UID)
+		active.names[pod.Name] = true
+		active.workloads[workloadKey{kind: kind, name: workload}] = true
+
+		user := &claimUser{
+			key:    ns.name + "/" + pod.Name,
+			labels: pod.Labels,
+			spec:   &pod.Spec,
+			placed: pod.Spec.NodeName != "",
 		}
-		ns.addUser(u)
+		if owner := object.BuiltinController(pod); owner != nil {
+			user.owner = string(owner.UID)
+		}
+		ns.addUser(user)
 	}
+	return active, nil
+}
+
+// readWorkloads adds users for the Pods that workloads would create.
+func (ns *namespace) readWorkloads(store *state.Store, active activePods) error {
 	for _, kind := range object.Kinds() {
 		if kind.PodTemplate == nil || kind.Name == object.KindPod || kind.Name == object.KindRevision {
 			continue
 		}
+
 		for _, row := range store.List(kind.Name, ns.name, "") {
-			obj, err := object.DecodeAny(row)
+			workload, err := object.DecodeAny(row)
 			if err != nil {
 				return err
 			}
-			if set, ok := obj.(*appsv1.StatefulSet); ok {
-				ns.addStatefulSet(set, pods)
+			if set, ok := workload.(*appsv1.StatefulSet); ok {
+				ns.addStatefulSet(set, active)
 				continue
 			}
-			job, isJob := obj.(*batchv1.Job)
-			if active[[2]string{kind.Name, obj.GetName()}] || object.BuiltinController(obj) != nil || isJob && job.Status.CompletionTime != nil {
+
+			// Its Pods or its own controller already stand for such a workload.
+			hasPods := active.workloads[workloadKey{kind: kind.Name, name: workload.GetName()}]
+			if hasPods || object.BuiltinController(workload) != nil {
 				continue
 			}
-			template := kind.PodTemplate(obj)
-			ns.addUser(&user{key: row.Key.String(), owner: row.UID, labels: template.Meta.Labels, spec: template.Spec})
+			if job, ok := workload.(*batchv1.Job); ok && job.Status.CompletionTime != nil {
+				continue
+			}
+
+			template := kind.PodTemplate(workload)
+			ns.addUser(&claimUser{
+				key:    row.Key.String(),
+				owner:  row.UID,
+				labels: template.Meta.Labels,
+				spec:   template.Spec,
+			})
 		}
 	}
 	return nil
 }
 
 // addStatefulSet adds a user for each ordinal that has a claim but no Pod.
-func (ns *namespace) addStatefulSet(set *appsv1.StatefulSet, pods map[string]bool) {
+func (ns *namespace) addStatefulSet(set *appsv1.StatefulSet, active activePods) {
 	ordinals := map[int]bool{}
 	for name := range ns.claims {
 		if ordinal, ok := apps.OrdinalOfClaim(set, name); ok {
@@ -150,62 +202,85 @@ func (ns *namespace) addStatefulSet(set *appsv1.StatefulSet, pods map[string]boo
 	if len(ordinals) == 0 {
 		ordinals[0] = true // the Pod template may refer to claims directly
 	}
+
 	for _, ordinal := range slices.Sorted(maps.Keys(ordinals)) {
 		pod := set.Name + "-" + strconv.Itoa(ordinal)
-		for i := range set.Spec.VolumeClaimTemplates {
-			template := &set.Spec.VolumeClaimTemplates[i]
-			c := ns.claims[apps.ClaimName(template.Name, pod)]
-			c.size = cmp.Or(c.size, template.Spec.Resources.Requests.Storage().Value())
-			ns.claims[apps.ClaimName(template.Name, pod)] = c
+		ns.addTemplateClaims(set, pod)
+		if active.names[pod] {
+			continue
 		}
-		if !pods[pod] {
-			ns.addUser(&user{key: ns.name + "/" + pod, owner: string(set.UID), labels: set.Spec.Template.Labels, spec: apps.WithClaims(set, &set.Spec.Template.Spec, pod)})
-		}
+
+		ns.addUser(&claimUser{
+			key:    ns.name + "/" + pod,
+			owner:  string(set.UID),
+			labels: set.Spec.Template.Labels,
+			spec:   apps.WithClaims(set, &set.Spec.Template.Spec, pod),
+		})
 	}
 }
 
-func (ns *namespace) addUser(u *user) {
-	u.claims = podspec.Claims(u.spec)
-	if len(u.claims) > 0 {
-		ns.users = append(ns.users, u)
+// addTemplateClaims adds the claims that a StatefulSet would create for a Pod.
+func (ns *namespace) addTemplateClaims(set *appsv1.StatefulSet, pod string) {
+	for i := range set.Spec.VolumeClaimTemplates {
+		template := &set.Spec.VolumeClaimTemplates[i]
+		name := apps.ClaimName(template.Name, pod)
+
+		entry := ns.claims[name]
+		entry.size = cmp.Or(entry.size, template.Spec.Resources.Requests.Storage().Value())
+		ns.claims[name] = entry
+	}
+}
+
+// addUser fills in a user's claims, and adds the user if it has any.
+func (ns *namespace) addUser(user *claimUser) {
+	user.claims = podspec.Claims(user.spec)
+	if len(user.claims) > 0 {
+		ns.users = append(ns.users, user)
 	}
 }
 
 // group returns the users that must share a node with the given claims, and the other claims of
 // those users.
-func (ns *namespace) group(claims map[string]int64) (users []*user, related []string) {
-	queue := slices.Sorted(maps.Keys(claims))
-	for i := 0; i < len(queue); i++ {
-		for _, u := range ns.users {
-			if !slices.Contains(u.claims, queue[i]) || slices.Contains(users, u) {
+func (ns *namespace) group(claims map[string]int64) (users []*claimUser, related []string) {
+	// A breadth-first search: reached grows during the loop.
+	reached := slices.Sorted(maps.Keys(claims))
+	for i := 0; i < len(reached); i++ {
+		for _, user := range ns.users {
+			if !user.uses(reached[i]) || slices.Contains(users, user) {
 				continue
 			}
-			users = append(users, u)
-			for _, name := range u.claims {
-				if !slices.Contains(queue, name) {
-					queue = append(queue, name)
+
+			users = append(users, user)
+			for _, name := range user.claims {
+				if !slices.Contains(reached, name) {
+					reached = append(reached, name)
+					related = append(related, name)
 				}
 			}
 		}
 	}
-	return users, slices.Sorted(slices.Values(queue[len(claims):]))
+
+	slices.Sort(related)
+	return users, related
 }
 
 // possiblyRelated returns the claims that a future workload might use together with the given
 // claims. These are the claims that have no user and whose names end in the same StatefulSet
 // ordinal, or likewise in no ordinal.
-func (ns *namespace) possiblyRelated(claims map[string]int64) (out []string) {
+func (ns *namespace) possiblyRelated(claims map[string]int64) []string {
 	ordinals := map[string]bool{}
 	for name := range claims {
 		ordinals[ordinalOf(name)] = true
 	}
+
+	var related []string
 	for name := range ns.claims {
-		used := slices.ContainsFunc(ns.users, func(u *user) bool { return slices.Contains(u.claims, name) })
+		used := slices.ContainsFunc(ns.users, func(user *claimUser) bool { return user.uses(name) })
 		if !used && ordinals[ordinalOf(name)] {
-			out = append(out, name)
+			related = append(related, name)
 		}
 	}
-	return out
+	return related
 }
 
 // ordinalOf returns the number after the last hyphen of a name, or "".

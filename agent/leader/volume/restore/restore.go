@@ -5,10 +5,8 @@ package restore
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -44,128 +42,86 @@ type Placement struct {
 // A Placer places restores during one leader term. A restore cannot outlast the term, because only
 // the leader can bind its claims.
 type Placer struct {
-	*controller.Term
+	term *controller.Term
 
-	mu      sync.Mutex
+	mu      sync.Mutex // guards running; taken before the cache's lock
 	running []*Request // restores in progress, oldest first, with Node set
 }
 
 // New returns a Placer for one term.
-func New(t *controller.Term) *Placer { return &Placer{Term: t} }
+func New(term *controller.Term) *Placer { return &Placer{term: term} }
 
 // Place chooses a node. Until the placement is released, later requests treat the claims as being
 // on that node.
 func (p *Placer) Place(ctx context.Context, req Request) (Placement, error) {
-	ctx, cancel := context.WithTimeout(ctx, cacheTimeout)
-	defer cancel()
-	// Nodes are read from the cache, which may lag behind a label or taint that was just set.
-	for _, row := range p.Store.List(object.KindNode, "", "") {
-		if err := p.Cache.Await(ctx, row.Version); err != nil {
-			return Placement{}, err
-		}
+	if err := p.awaitNodes(ctx); err != nil {
+		return Placement{}, err
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	ns, err := readNamespace(p.Store, &req, p.running)
+
+	ns, err := readNamespace(p.term.Store, &req, p.running)
 	if err != nil {
 		return Placement{}, err
 	}
-	req.Room = maps.Clone(req.Room)
-	for _, other := range p.running {
-		for _, size := range other.Claims {
-			if _, ok := req.Room[other.Node]; ok {
-				req.Room[other.Node] -= size
-			}
+	req.Room = p.roomAfterRunning(req.Room)
+	placement := p.evaluate(ns, &req)
+
+	req.Node = placement.Node
+	p.running = append(p.running, &req)
+	placement.Release = func() { p.release(&req) }
+	return placement, nil
+}
+
+// awaitNodes waits until the cache has all Nodes as they are stored. The cache may lag behind a
+// label or taint that was just set.
+func (p *Placer) awaitNodes(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, cacheTimeout)
+	defer cancel()
+
+	for _, row := range p.term.Store.List(object.KindNode, "", "") {
+		if err := p.term.Cache.Await(ctx, row.Version); err != nil {
+			return err
 		}
 	}
+	return nil
+}
 
-	var out Placement
-	p.Cache.Lock()
-	c := newChooser(p.Cache, ns, &req)
-	c.simulate(func() {
-		out.Node = cmp.Or(req.Node, c.choose())
-		if out.Node != "" {
-			out.Warnings = c.warnings(out.Node)
+// roomAfterRunning returns a copy of room, less the space that the restores in progress will use.
+// The caller holds p.mu.
+func (p *Placer) roomAfterRunning(room map[string]int64) map[string]int64 {
+	room = maps.Clone(room)
+	for _, other := range p.running {
+		if _, known := room[other.Node]; !known {
+			continue
+		}
+		for _, size := range other.Claims {
+			room[other.Node] -= size
+		}
+	}
+	return room
+}
+
+// evaluate returns the placement for a request, without its Release function.
+func (p *Placer) evaluate(ns *namespace, req *Request) Placement {
+	p.term.Cache.Lock()
+	defer p.term.Cache.Unlock()
+
+	chooser := newChooser(p.term.Cache, ns, req)
+	placement := Placement{Related: chooser.related}
+	chooser.simulate(func() {
+		placement.Node = cmp.Or(req.Node, chooser.choose())
+		if placement.Node != "" {
+			placement.Warnings = chooser.warnings(placement.Node)
 		}
 	})
-	p.Cache.Unlock()
-
-	req.Node = out.Node
-	out.Related = c.related
-	p.running = append(p.running, &req)
-	out.Release = func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.running = slices.DeleteFunc(p.running, func(r *Request) bool { return r == &req })
-	}
-	return out, nil
+	return placement
 }
 
-// choose returns the best node, or "" if no node is available.
-func (c *chooser) choose() string {
-	best, candidates := c.bestNodes()
+func (p *Placer) release(req *Request) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 
-	// Prefer a node that has the related claims, unless the Pods may not run there but may run on
-	// another node.
-	for _, node := range c.nodesOf(c.related) {
-		if c.permitted(node) || best > fitPermitted {
-			return node
-		}
-	}
-	for _, node := range c.nodesOf(slices.Collect(maps.Keys(c.req.Claims))) {
-		if len(c.users) == 0 || len(candidates) == 0 || slices.Contains(candidates, node) {
-			return node
-		}
-	}
-	if len(candidates) == 0 {
-		return ""
-	}
-	preferred := c.nodesOf(c.ns.possiblyRelated(c.req.Claims))
-	if len(c.users) > 0 {
-		preferred = []string{c.schedulersChoice()}
-	}
-	for _, node := range preferred {
-		if room, known := c.req.Room[node]; slices.Contains(candidates, node) && (!known || room >= c.need(node)) {
-			return node
-		}
-	}
-	return slices.MaxFunc(candidates, func(a, b string) int { return cmp.Compare(c.req.Room[a], c.req.Room[b]) })
-}
-
-// nodesOf returns the ready nodes that store the claims' data. The node that most recently
-// received a volume comes first, because it reflects the latest decision of the user or of an
-// earlier restore.
-func (c *chooser) nodesOf(claims []string) (nodes []string) {
-	claims = slices.Sorted(slices.Values(claims))
-	slices.SortStableFunc(claims, func(a, b string) int { return c.ns.claims[b].compareAge(c.ns.claims[a]) })
-	for _, name := range claims {
-		if node := c.ns.claims[name].node; c.ready(node) {
-			nodes = append(nodes, node)
-		}
-	}
-	return nodes
-}
-
-func (c *chooser) warnings(node string) (out []string) {
-	var missing []string
-	for _, name := range c.related {
-		switch other := c.ns.claims[name]; {
-		case other.node == node:
-		case c.ready(other.node):
-			out = append(out, fmt.Sprintf("the same Pods use persistentvolumeclaim/%s, which is on node %s: restore it too, or run \"skein volume move %s --to %s -n %s\"",
-				name, other.node, name, node, c.req.Namespace))
-		case other.bound:
-			missing = append(missing, name)
-		}
-	}
-	if len(missing) > 0 {
-		out = append(out, fmt.Sprintf("the Pods also wait for the data of persistentvolumeclaim/%s; a restore will place it on node %s too",
-			strings.Join(missing, ", persistentvolumeclaim/"), node))
-	}
-	if len(c.users) > 0 {
-		if why := c.refusal(node, fitFully); why != "" {
-			out = append(out, fmt.Sprintf("the Pods that use the data may not start on node %s: %s", node, why))
-		}
-	}
-	return out
+	p.running = slices.DeleteFunc(p.running, func(other *Request) bool { return other == req })
 }
