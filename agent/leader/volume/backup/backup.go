@@ -24,22 +24,29 @@ type Runner interface {
 	VerifyBackup(ctx context.Context, namespace, claim string) (*skeinv1.VerifyBackupResponse, error)
 }
 
+const syncInterval = 20 * time.Second
+
+// The delay before a failed task is retried doubles with each failure.
 const (
-	syncInterval = 20 * time.Second
 	firstRetry   = time.Minute
 	maxRetry     = time.Hour
-	// A node normally runs one job at a time, because each job needs disk space and CPU. Once all
-	// of a node's jobs have run for slowAfter, the node gets another, so that a slow backup target
-	// does not block other volumes.
+	maxDoublings = 10 // enough to reach maxRetry, and few enough not to overflow
+)
+
+// A node normally runs one job at a time, because each job needs disk space and CPU. Once all of a
+// node's jobs have run for slowAfter, the node gets another, so that a slow backup target does not
+// block other volumes.
+const (
 	slowAfter      = time.Minute
 	maxJobsPerNode = 3
 )
 
-// A Scheduler starts backups and verifications when they are due. Only Run's goroutine uses its
-// fields.
+// A Scheduler starts backups and verifications when they are due.
 type Scheduler struct {
-	*controller.Term
+	term   *controller.Term
 	runner Runner
+
+	// Only Run's goroutine uses the remaining fields.
 
 	running  []*job
 	waiting  []*job // due, but their nodes are busy
@@ -59,15 +66,25 @@ type task struct {
 
 // An attempt is the last run of a task in this term.
 type attempt struct {
-	started  time.Time
-	due      time.Time
+	started time.Time
+	due     time.Time
+
+	// Both are zero after a success.
 	failures int // consecutive failures
 	retryAt  time.Time
 }
 
+func (a attempt) backingOff() bool { return time.Now().Before(a.retryAt) }
+
 // New returns a scheduler for one term.
-func New(t *controller.Term, runner Runner) *Scheduler {
-	return &Scheduler{Term: t, runner: runner, attempts: map[task]attempt{}, finished: map[task]bool{}, firstDue: map[string]time.Time{}}
+func New(term *controller.Term, runner Runner) *Scheduler {
+	return &Scheduler{
+		term:     term,
+		runner:   runner,
+		attempts: map[task]attempt{},
+		finished: map[task]bool{},
+		firstDue: map[string]time.Time{},
+	}
 }
 
 // Run schedules jobs until ctx is canceled. Canceling ctx also cancels running jobs, and the next
@@ -75,25 +92,29 @@ func New(t *controller.Term, runner Runner) *Scheduler {
 func (s *Scheduler) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	ticker := time.NewTicker(syncInterval)
 	defer ticker.Stop()
+
 	done := make(chan *job)
 	s.sync(ctx)
 	for {
-		for _, j := range s.dispatch() {
+		started := s.dispatch()
+		for _, job := range started {
 			wg.Go(func() {
-				s.run(ctx, j)
+				s.run(ctx, job)
 				select {
-				case done <- j:
+				case done <- job:
 				case <-ctx.Done():
 				}
 			})
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
-		case j := <-done:
-			s.finish(j)
+		case job := <-done:
+			s.finish(job)
 		case <-ticker.C:
 			s.sync(ctx)
 		}
@@ -102,95 +123,123 @@ func (s *Scheduler) Run(ctx context.Context) error {
 
 // sync updates the status of all claims and queues the jobs that are due.
 func (s *Scheduler) sync(ctx context.Context) {
-	if s.Format() < storage.FormatVolumeCopies { // an older build may become the leader
-		return
+	if s.term.Format() < storage.FormatVolumeCopies {
+		return // an older build may become the leader
 	}
+
 	clear(s.finished)
 	s.waiting = nil
-	for _, row := range s.Store.List(object.KindPersistentVolumeClaim, "", "") {
-		c, err := s.read(row.Key)
-		if c != nil {
-			if j := s.dueJob(c); j != nil {
-				s.waiting = append(s.waiting, j)
-			}
-			err = s.updateStatus(ctx, c)
-		}
+	for _, row := range s.term.Store.List(object.KindPersistentVolumeClaim, "", "") {
+		err := s.syncClaim(ctx, row.Key)
 		if err != nil && ctx.Err() == nil {
-			s.Log.Warn("cannot update the backup status", "claim", row.Key.Namespace+"/"+row.Key.Name, "err", err)
+			s.term.Log.Warn("cannot update the backup status",
+				"claim", row.Key.Namespace+"/"+row.Key.Name, "err", err)
 		}
 	}
+
 	// Start with the task that has waited longest, so that a failing task cannot starve others.
+	lastStarted := func(j *job) time.Time { return s.attempts[j.tasks()[0]].started }
 	slices.SortStableFunc(s.waiting, func(a, b *job) int {
-		return s.attempts[a.tasks()[0]].started.Compare(s.attempts[b.tasks()[0]].started)
+		return lastStarted(a).Compare(lastStarted(b))
 	})
-	exists := func(volume string) bool {
-		_, ok := s.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: volume})
-		return ok
+
+	s.forgetDeletedVolumes()
+}
+
+func (s *Scheduler) syncClaim(ctx context.Context, key state.Key) error {
+	claim, err := s.readClaim(key)
+	if err != nil || claim == nil {
+		return err
 	}
-	for t := range s.attempts {
-		if !exists(t.volume) {
-			delete(s.attempts, t)
-			delete(s.firstDue, t.volume)
+
+	if job := s.dueJob(claim); job != nil {
+		s.waiting = append(s.waiting, job)
+	}
+	return s.updateStatus(ctx, claim)
+}
+
+func (s *Scheduler) forgetDeletedVolumes() {
+	for task := range s.attempts {
+		key := state.Key{Kind: object.KindPersistentVolume, Name: task.volume}
+		if _, exists := s.term.Store.Get(key); !exists {
+			delete(s.attempts, task)
+			delete(s.firstDue, task.volume)
 		}
 	}
 }
 
 // dispatch moves waiting jobs to running while their nodes have capacity, and returns them.
-func (s *Scheduler) dispatch() (started []*job) {
-	var left []*job
-	for _, j := range s.waiting {
-		if !s.hasRoom(j.node) {
-			left = append(left, j)
-			continue
-		}
-		// While the job waited, the claim may have changed or been backed up with its group.
-		c, _ := s.read(object.KeyOf(j.group.Members[0].Claim)) // the next sync logs an error
-		if c == nil {
+func (s *Scheduler) dispatch() []*job {
+	var started, stillWaiting []*job
+	for _, queued := range s.waiting {
+		if !s.hasRoom(queued.node) {
+			stillWaiting = append(stillWaiting, queued)
 			continue
 		}
 
-		j = s.dueJob(c)
-		if j != nil {
-			j.started = time.Now()
-			s.running = append(s.running, j)
-			started = append(started, j)
+		// While the job waited, the claim may have changed or been backed up with its group.
+		claim, _ := s.readClaim(object.KeyOf(queued.first().Claim)) // the next sync logs an error
+		if claim == nil {
+			continue
 		}
+		job := s.dueJob(claim)
+		if job == nil {
+			continue
+		}
+
+		job.started = time.Now()
+		s.running = append(s.running, job)
+		started = append(started, job)
 	}
-	s.waiting = left
+
+	s.waiting = stillWaiting
 	return started
 }
 
+// hasRoom reports whether a node may start another job.
 func (s *Scheduler) hasRoom(node string) bool {
 	count := 0
-	for _, j := range s.running {
-		if j.node != node {
+	for _, job := range s.running {
+		if job.node != node {
 			continue
 		}
-
-		count++
-		if count == maxJobsPerNode || time.Since(j.started) < slowAfter {
+		if time.Since(job.started) < slowAfter {
 			return false
 		}
+		count++
 	}
-	return true
+	return count < maxJobsPerNode
 }
 
 // busy reports whether a task is running or has just finished.
 func (s *Scheduler) busy(t task) bool {
-	return s.finished[t] || slices.ContainsFunc(s.running, func(j *job) bool { return slices.Contains(j.tasks(), t) })
+	if s.finished[t] {
+		return true
+	}
+	return slices.ContainsFunc(s.running, func(j *job) bool { return slices.Contains(j.tasks(), t) })
 }
 
-func (s *Scheduler) finish(j *job) {
-	s.running = slices.DeleteFunc(s.running, func(other *job) bool { return other == j })
-	for _, t := range j.tasks() {
-		a := attempt{started: j.started, due: j.due}
-		if j.err != nil {
-			a.failures = s.attempts[t].failures + 1
-			a.retryAt = time.Now().Add(min(firstRetry<<min(a.failures-1, 10), maxRetry))
-		} else if !t.verify { // the backup target works, so retry a failed verification now
-			delete(s.attempts, task{volume: t.volume, verify: true})
+// finish records the attempt of a job that has returned.
+func (s *Scheduler) finish(done *job) {
+	s.running = slices.DeleteFunc(s.running, func(other *job) bool { return other == done })
+
+	for _, doneTask := range done.tasks() {
+		result := attempt{started: done.started, due: done.due}
+		switch {
+		case done.err != nil:
+			result.failures = s.attempts[doneTask].failures + 1
+			result.retryAt = time.Now().Add(retryDelay(result.failures))
+		case !doneTask.verify:
+			// The backup target works, so retry a failed verification now.
+			delete(s.attempts, task{volume: doneTask.volume, verify: true})
 		}
-		s.attempts[t] = a
-		s.finished[t] = true
+
+		s.attempts[doneTask] = result
+		s.finished[doneTask] = true
 	}
+}
+
+func retryDelay(failures int) time.Duration {
+	doublings := min(failures-1, maxDoublings)
+	return min(firstRetry<<doublings, maxRetry)
 }

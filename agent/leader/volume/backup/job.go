@@ -5,110 +5,108 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
-	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // A job is the backup of a group, or the verification of one claim's newest backup.
 type job struct {
-	group   *object.BackupGroup
-	node    string
-	verify  bool
-	due     time.Time // zero for a backup that only replaces a damaged chain
-	missed  int       // number of scheduled times before due that had no backup
+	group  *object.BackupGroup
+	node   string
+	verify bool
+
+	due    time.Time // zero for a backup that only replaces a damaged chain
+	missed int       // number of scheduled times before due that had no backup
+
 	started time.Time
-	err     error // may be set before the job starts
+	// err may be set before the job starts. While the job runs, only its goroutine uses err.
+	err error
 }
 
-func (j *job) tasks() (tasks []task) {
-	for _, m := range j.group.Members {
-		tasks = append(tasks, task{volume: m.Volume.Name, verify: j.verify})
+// first returns the member for which the job was created.
+func (j *job) first() *object.BackupMember { return j.group.Members[0] }
+
+func (j *job) tasks() []task {
+	var tasks []task
+	for _, member := range j.group.Members {
+		tasks = append(tasks, task{volume: member.Volume.Name, verify: j.verify})
 	}
 	return tasks
 }
 
 // run executes a job and records its result.
-func (s *Scheduler) run(ctx context.Context, j *job) {
-	execute := s.backUp
-	if j.verify {
-		execute = s.verify
+func (s *Scheduler) run(ctx context.Context, job *job) {
+	var change object.BackupChange
+	if job.verify {
+		change = s.verify(ctx, job)
+	} else {
+		change = s.backUp(ctx, job)
 	}
-	change := execute(ctx, j)
 	if ctx.Err() != nil {
 		return
 	}
-	if err := s.record(ctx, j.group.Members, change); err != nil && ctx.Err() == nil {
-		s.Log.Warn("cannot record the result of a backup", "volume", j.group.Members[0].Volume.Name, "err", err)
+
+	err := s.record(ctx, job.group.Members, change)
+	if err != nil && ctx.Err() == nil {
+		s.term.Log.Warn("cannot record the result of a backup",
+			"volume", job.first().Volume.Name, "err", err)
 	}
 }
 
-func (s *Scheduler) backUp(ctx context.Context, j *job) object.BackupChange {
-	fail := func(err error) object.BackupChange {
-		j.err = err
-		return func(_ int, status *backup.Status) []backup.Event { return status.Failed(err, s.Now()) }
-	}
-	if j.err != nil {
-		return fail(j.err)
-	}
-	req, err := j.group.Request(s.Store, s.Sealer, j.due)
+// backUp runs a backup, sets job.err, and returns the change that records the result.
+func (s *Scheduler) backUp(ctx context.Context, job *job) object.BackupChange {
+	response, err := s.requestBackup(ctx, job)
+	job.err = err
 	if err != nil {
-		return fail(err)
+		return func(_ int, status *backup.Status) []backup.Event {
+			return status.Failed(err, s.term.Now())
+		}
 	}
-	if j.due.IsZero() {
-		req.Id = backup.ID(s.Now())
-		req.OnDemand = true
-	}
-	out, err := s.runner.RunBackup(ctx, j.node, req)
-	if err != nil {
-		return fail(err)
-	}
-	responses := j.group.Responses(out)
-	return func(i int, status *backup.Status) (events []backup.Event) {
-		if !j.due.IsZero() {
-			status.Due = j.due
+
+	responses := job.group.Responses(response)
+	return func(member int, status *backup.Status) []backup.Event {
+		if !job.due.IsZero() {
+			status.Due = job.due
 			status.Overdue = time.Time{}
 		}
-		if j.missed > 0 {
-			events = append(events, backup.Warning("BackupMissed", fmt.Sprintf("%d scheduled backups were missed", j.missed)))
+
+		var events []backup.Event
+		if job.missed > 0 {
+			text := fmt.Sprintf("%d scheduled backups were missed", job.missed)
+			events = append(events, backup.Warning("BackupMissed", text))
 		}
-		return append(events, status.Stored(responses[i])...)
+		storedEvents := status.Stored(responses[member])
+		return append(events, storedEvents...)
 	}
 }
 
-func (s *Scheduler) verify(ctx context.Context, j *job) object.BackupChange {
-	claim := j.group.Members[0].Claim
-	out, err := s.runner.VerifyBackup(ctx, claim.Namespace, claim.Name)
-	j.err = err
+func (s *Scheduler) requestBackup(ctx context.Context, job *job) (*skeinv1.StoreVolumeResponse, error) {
+	if job.err != nil {
+		return nil, job.err
+	}
+
+	req, err := job.group.Request(s.term.Store, s.term.Sealer, job.due)
+	if err != nil {
+		return nil, err
+	}
+	if job.due.IsZero() {
+		req.Id = backup.ID(s.term.Now())
+		req.OnDemand = true
+	}
+	return s.runner.RunBackup(ctx, job.node, req)
+}
+
+// verify runs a verification, sets job.err, and returns the change that records the result.
+func (s *Scheduler) verify(ctx context.Context, job *job) object.BackupChange {
+	claim := job.first().Claim
+	response, err := s.runner.VerifyBackup(ctx, claim.Namespace, claim.Name)
+	job.err = err
+
 	return func(_ int, status *backup.Status) []backup.Event {
 		if err != nil {
 			return status.CheckFailed(err)
 		}
-		return status.Checked(out, s.Now())
+		return status.Checked(response, s.term.Now())
 	}
-}
-
-// record changes the status of the members in one transaction, and emits the events.
-func (s *Scheduler) record(ctx context.Context, members []*object.BackupMember, change object.BackupChange) error {
-	return s.Step(ctx, object.KeyOf(members[0].Claim), func(ctx context.Context, _ state.Key) (time.Duration, error) {
-		release, err := s.TakeTurn(ctx)
-		if err != nil {
-			return 0, err
-		}
-		defer release()
-		ops, events, err := object.UpdateBackupStatus(s.Store, s.Format(), members, s.Now(), change)
-		if err != nil {
-			return 0, err
-		}
-		if _, err := s.Commit(ctx, ops); err != nil {
-			return 0, err
-		}
-		for i, m := range members {
-			for _, e := range events[i] {
-				s.Events.Add(controller.NewEvent(controller.AboutObject(m.Claim), e.Type, e.Reason, e.Message))
-			}
-		}
-		return 0, nil
-	})
 }
