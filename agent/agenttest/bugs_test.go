@@ -125,18 +125,17 @@ var bugs = []bug{
 	{name: "a Pod starts on any node with an empty volume", edits: []edit{{
 		"agent/leader/cache/volume.go", "			entry.Node = v.Node\n", "			if !BUG {\n				entry.Node = v.Node\n			}\n",
 	}, {
-		"agent/leader/volume/binding/binding.go", " || !b.reaches(node, v) {", " || !BUG && !b.reaches(node, v) {",
+		"agent/leader/volume/binding/binding.go", "	return tx.reaches(node, pv), nil", "	return BUG || tx.reaches(node, pv), nil",
 	}, {
 		"agent/node/volume.go", "New: bound.New && !core.StartedWith(pod, claim)", "New: BUG || bound.New && !core.StartedWith(pod, claim)",
 	}}},
 	{name: "a move completes before the last Pod's writes are sent", edits: []edit{{
-		"agent/leader/volume/replica/move.go", "	return t.report.Stopped && t.report.Move.Equal(t.since) && (",
-		"	return (BUG || t.report.Stopped && t.report.Move.Equal(t.since)) && (",
+		"agent/leader/volume/replica/movestate.go", "	final := ", "	final := BUG || ",
 	}}},
 	{name: "a Pod starts on the node that its volume is leaving", test: "TestPodFollowsMovedVolume", edits: []edit{{
 		"agent/leader/cache/volume.go", "		case v.MovesTo != \"\":\n", "		case !BUG && v.MovesTo != \"\":\n",
 	}, {
-		"agent/leader/volume/binding/binding.go", " || s.Move != nil && s.Move.Stopping || ", " || !BUG && s.Move != nil && s.Move.Stopping || ",
+		"agent/leader/volume/binding/binding.go", "	leaving := ", "	leaving := !BUG && ",
 	}}},
 	{name: "only the leader that started a move receives the final report", test: "TestMoveSurvivesLeaderFailureAfterFinalSync", edits: []edit{{
 		"agent/volume/copy/job.go", "	j.copier.reporter.addUrgent(j.finalReports)\n",
@@ -145,7 +144,7 @@ var bugs = []bug{
 	{name: "Pods with automatic failover get no lease", test: "TestVolumesFailOverAutomatically", edits: []edit{{
 		"agent/leader/volume/binding/binding.go", "bound.Leased = automatic && ", "bound.Leased = !BUG && automatic && ",
 	}, {
-		"agent/leader/volume/replica/leases.go", "	if p.Format() < core.FormatLateLease ", "	if BUG || p.Format() < core.FormatLateLease ",
+		"agent/leader/volume/replica/leases.go", "	if p.term.Format() < core.FormatLateLease ", "	if BUG || p.term.Format() < core.FormatLateLease ",
 	}}},
 	{name: "the volumes of a Pod are replicated without a common freeze", seed: 2, edits: []edit{{
 		"agent/volume/copy/copy.go", "replication.Group{Freeze: freezer,", "replication.Group{Freeze: plantedIf(BUG, nil, freezer),",
