@@ -6,10 +6,12 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // recoverRetryInterval is how often recoverVolumes checks whether all nodes have reported.
@@ -96,6 +98,9 @@ func (p *pass) recoverVolume(claim *corev1.PersistentVolumeClaim, claimVersion u
 	}.Object()
 	pv.Name = id
 	pv.Spec.CSI.VolumeHandle = id
+	if err := p.setReclaimPolicy(pv); err != nil {
+		return err
+	}
 
 	generation := max(1, p.reports.places[found.node].Own[id])
 	storage.SetOwnership(pv, storage.Ownership{Generation: generation, Mirrored: found.mirrored})
@@ -109,5 +114,22 @@ func (p *pass) recoverVolume(claim *corev1.PersistentVolumeClaim, claimVersion u
 	}
 	p.eventAbout(controller.AboutObject(claim), corev1.EventTypeNormal, "DataFound",
 		"found the volume's data on "+found.node)
+	return nil
+}
+
+// setReclaimPolicy gives a volume the reclaim policy of its StorageClass, if that exists.
+func (p *pass) setReclaimPolicy(pv *corev1.PersistentVolume) error {
+	row, exists := p.term.Store.Get(state.Key{Kind: object.KindStorageClass, Name: pv.Spec.StorageClassName})
+	if !exists {
+		return nil
+	}
+
+	class, err := object.Decode[storagev1.StorageClass](row)
+	if err != nil {
+		return err
+	}
+	if class.ReclaimPolicy != nil {
+		pv.Spec.PersistentVolumeReclaimPolicy = *class.ReclaimPolicy
+	}
 	return nil
 }

@@ -66,6 +66,10 @@ func (p *pass) adjustReplicas(v *volume) error {
 		return err
 	}
 	for _, replica := range lead.replicas {
+		// Until its record is confirmed, a mirrored volume also lists nodes that were removed.
+		if !p.inCluster(replica.Node) {
+			continue
+		}
 		if p.canSend(v) && p.healthy(lead, replica) && mayAdd {
 			p.placeReplica(v, p.nodes[replica.Node])
 		}
