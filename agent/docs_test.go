@@ -47,9 +47,9 @@ func TestDocsReferenceExistingTests(t *testing.T) {
 func TestGuaranteesPageMatchesTestList(t *testing.T) {
 	t.Parallel()
 	page := markdownSection.FindAllString(readText(t, "../docs/reference/guarantees.md"), -1)
-	list := markdownSection.FindAllString(readText(t, "testdata/guarantees.md"), -1)
+	list := markdownSection.FindAllString(readText(t, "../docs/reference/guarantee-tests.md"), -1)
 	if len(page) == 0 || !slices.Equal(page, list) {
-		t.Errorf("the manual has the sections %q, but testdata/guarantees.md has %q", page, list)
+		t.Errorf("guarantees.md has the sections %q, but guarantee-tests.md has %q", page, list)
 	}
 }
 

@@ -40,7 +40,7 @@ func TestGuaranteesAreCheckedInGate(t *testing.T) {
 	exempt := func(reference []string) bool {
 		return slices.Contains(nightlyGuarantees, reference[1]+":"+reference[2])
 	}
-	tables := readText(t, "testdata/guarantees.md") + readText(t, "testdata/threats.md")
+	tables := readText(t, "../docs/reference/guarantee-tests.md") + readText(t, "../docs/reference/threats.md")
 	for row := range strings.Lines(tables) {
 		references := testReference.FindAllStringSubmatch(row, -1)
 		if !strings.HasPrefix(row, "|") || len(references) == 0 {
