@@ -45,7 +45,14 @@ func (l *Lab) ensureWorkstation(ctx context.Context) error {
 		return err
 	}
 	for _, program := range []string{"ssh", "scp"} {
-		wrapper := fmt.Sprintf("#!/bin/sh\nexec /usr/bin/%s -F %s \"$@\"\n", program, l.home(".ssh/config"))
+		path, err := exec.LookPath(program)
+		if err != nil {
+			return hintError("install the OpenSSH client", "set up the workstation: %s not found", program)
+		}
+		if path == l.home("bin", program) {
+			continue // this process runs on the workstation, and has found the wrapper
+		}
+		wrapper := fmt.Sprintf("#!/bin/sh\nexec '%s' -F %s \"$@\"\n", path, l.home(".ssh/config"))
 		if err := writeFile(l.home("bin", program), wrapper, 0o700); err != nil {
 			return err
 		}

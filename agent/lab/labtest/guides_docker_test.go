@@ -11,13 +11,14 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/internal/testcgroup"
+	"github.com/skein-dev/skein/internal/testsshd"
 )
 
 // dockerGuide needs a Docker host, so it is not in guideSequences.
 const dockerGuide = "start/move-from-docker"
 
 // dockerHostScript runs Docker Engine and sshd. It starts when a line arrives on standard input,
-// which means that eth0 exists. Its arguments are a directory and a cgroup.
+// which means that eth0 exists. Its arguments are a directory, a cgroup and the sshd program.
 const dockerHostScript = `
 read -r _
 mount -t proc proc /proc
@@ -29,7 +30,7 @@ mkdir /run/sshd
 ip link set lo up
 ip address add 10.213.0.200/24 dev eth0
 ip link set eth0 up
-/usr/sbin/sshd -e -f "$1/sshd_config"
+"$3" -e -f "$1/sshd_config"
 exec dockerd --cgroup-parent "/$2" --default-address-pool base=172.20.0.0/14,size=24
 `
 
@@ -59,17 +60,17 @@ ln -s "$(realpath -e %s)" client/cli-plugins/docker-compose
 ssh-keygen -q -t ed25519 -N '' -f host
 ssh-keygen -q -t ed25519 -N '' -f user
 echo "10.213.0.200 $(cat host.pub)" >known
-printf '%%s\n' "HostKey $PWD/host" "AuthorizedKeysFile $PWD/user.pub" "SetEnv DOCKER_CONFIG=$PWD/client" \
+printf '%%s\n' "HostKey $PWD/host" "AuthorizedKeysFile $PWD/user.pub" "SetEnv DOCKER_CONFIG=$PWD/client \"PATH=%s\"" \
 	'StrictModes no' 'UsePAM no' 'PermitUserRC no' >sshd_config
 printf '%%s\n' "IdentityFile $PWD/user" "UserKnownHostsFile $PWD/known" 'IdentitiesOnly yes' 'BatchMode yes' \
-	'Host old.example.com' 'HostName 10.213.0.200' >"$HOME/ssh_config"`, dir, compose))
+	'Host old.example.com' 'HostName 10.213.0.200' >"$HOME/ssh_config"`, dir, compose, os.Getenv("PATH")))
 
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	cmd := exec.Command("sh", "-ec", dockerHostScript, "sh", dir, cgroup)
+	cmd := exec.Command("sh", "-ec", dockerHostScript, "sh", dir, cgroup, testsshd.Program(t))
 	cmd.Stdout = log
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS}

@@ -17,6 +17,8 @@ import (
 	"testing"
 	"testing/iotest"
 	"time"
+
+	"github.com/skein-dev/skein/internal/testsshd"
 )
 
 var server = Destination{User: "root", Host: "server"}
@@ -32,7 +34,7 @@ func startOpenSSH(t *testing.T) (opt Options, dir string) {
 		"sshd_config": "HostKey DIR/host\nAuthorizedKeysFile DIR/user.pub\nStrictModes no\nUsePAM no\nLogLevel ERROR\nBanner DIR/banner\nForceCommand sh DIR/session\n",
 		"ssh_config": "IdentityFile DIR/user\nIdentitiesOnly yes\nIdentityAgent none\nUserKnownHostsFile DIR/known\nRequestTTY force\nRemoteCommand tmux\n" +
 			"ProxyCommand unshare --net --mount sh DIR/serve\n",
-		"serve":   "mount -t tmpfs tmpfs /run && mkdir /run/sshd && exec /usr/sbin/sshd -i -e -f DIR/sshd_config\n",
+		"serve":   "mount -t tmpfs tmpfs /run && mkdir /run/sshd && exec " + testsshd.Program(t) + " -i -e -f DIR/sshd_config\n",
 		"banner":  "Authorized use only.\n",
 		"session": "printf 'Welcome\\nno newline'; echo noise >&2; eval \"$SSH_ORIGINAL_COMMAND\"\n",
 	} {

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/internal/testsshd"
 	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
@@ -42,7 +43,7 @@ func useOpenSSH(t *testing.T, prefix string) (dir string) {
 		"sshd_config": fmt.Sprintf("HostKey %[1]s/host\nAuthorizedKeysFile %[1]s/user.pub\nStrictModes no\nUsePAM no\nLogLevel ERROR\nForceCommand sh %[1]s/session\n", dir),
 		"ssh_config": fmt.Sprintf("IdentityFile %[1]s/user\nIdentitiesOnly yes\nIdentityAgent none\nBatchMode yes\nUserKnownHostsFile %[1]s/known\n"+
 			"ProxyCommand unshare --net --mount sh %[1]s/serve\n", dir),
-		"serve":   fmt.Sprintf("mount -t tmpfs tmpfs /run && mkdir /run/sshd && echo $$ >%[1]s/pid && exec /usr/sbin/sshd -i -e -f %[1]s/sshd_config\n", dir),
+		"serve":   fmt.Sprintf("mount -t tmpfs tmpfs /run && mkdir /run/sshd && echo $$ >%[1]s/pid && exec %[2]s -i -e -f %[1]s/sshd_config\n", dir, testsshd.Program(t)),
 		"session": "echo welcome\n" + prefix + "\neval \"exec $SSH_ORIGINAL_COMMAND\"\n",
 		"bin/ssh": fmt.Sprintf("#!/bin/sh\nexec %s -F %s/ssh_config \"$@\"\n", ssh, dir),
 	})
