@@ -1,4 +1,5 @@
-# "make demo" and "make test" set up everything they need on a fresh Debian machine.
+# "make demo" and "make test" set up everything they need on a fresh Debian machine. No target
+# enables or starts a service on the host.
 # "make help" lists all targets. docs/contributing/testing.md describes the test tiers.
 
 SHELL := /bin/bash
@@ -25,10 +26,15 @@ export GOFLAGS := $(sort $(GOFLAGS) -trimpath -buildvcs=false)
 help: ## List the targets
 	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-# Installs Debian packages that are missing.
+# Installs Debian packages that are missing. It refuses packages that would bring a service.
 INSTALL := bash .ci/install-packages
+# Provides the programs of such packages in the cache instead. The host's own programs come first.
+UNPACK := bash .ci/unpack-packages
+export PATH := $(PATH):$(CACHE)/debian/bin
 # Installs packages from conda-forge into the directory that is its first argument.
 CONDA := bash .ci/install-conda
+# Runs a command and prints how long it took. The first argument is the step's name.
+STEP := bash .ci/step
 
 .PHONY: root
 root:
@@ -43,8 +49,8 @@ build: deps payload ## Build bin/skeind and bin/skein (default)
 	$(GO) build -ldflags '$(LDFLAGS)' -o bin/ ./agent/skeind ./cli/skein
 
 .PHONY: deps
-deps: ## Install the Debian packages that the build and the tests need
-	@$(INSTALL) gcc libc6-dev libseccomp-dev pkg-config iproute2 nftables iptables e2fsprogs xfsprogs btrfs-progs age jq procps zstd curl openssl git util-linux
+deps: ## Install the Debian packages that the build needs
+	@$(INSTALL) gcc libc6-dev libseccomp-dev pkg-config zstd
 
 PACKAGE_ARCHES ?= amd64 arm64
 CROSS_amd64 := gcc-x86-64-linux-gnu libc6-dev-amd64-cross
@@ -74,25 +80,31 @@ clean: ## Remove build outputs, tools and caches from this checkout
 
 include agent/skeind/payload/payload.mk
 
-# The binaries of an earlier commit, for upgrade tests and benchmarks.
-.cache/commit/%/skeind:
+# The binaries of an earlier commit, for upgrade tests and benchmarks. That commit's own "deps"
+# target is skipped, because it may install services.
+.cache/commit/%/skeind: | deps
 	rm -rf $(@D) && mkdir -p $(@D)/src
 	git archive $* | tar -x -C $(@D)/src
-	$(MAKE) -C $(@D)/src build VERSION=$*
+	$(MAKE) -C $(@D)/src --old-file=deps build VERSION=$*
 	mv $(@D)/src/bin/* $(@D) && rm -rf $(@D)/src
 
 ##@ Try it
 
+.PHONY: demo-deps
+demo-deps: root
+	@$(INSTALL) curl jq
+	@$(UNPACK) e2fsprogs
+
 .PHONY: demo
-demo: root build ## Run a three-node cluster through failures and updates, then remove it
+demo: demo-deps build ## Run a three-node cluster through failures and updates, then remove it
 	bash agent/lab/demo.sh
 
 .PHONY: demo-svg
-demo-svg: root build ## Record "make demo" for the README
+demo-svg: demo-deps build ## Record "make demo" for the README
 	$(GO) run ./agent/lab/record -o docs/images/demo.svg -title 'make demo' bash agent/lab/demo.sh
 
 .PHONY: lab
-lab: root build ## Start a three-node cluster on this machine and leave it running
+lab: demo-deps build ## Start a three-node cluster on this machine and leave it running
 	bin/skeind lab up
 
 # SSH_FLAGS are the options that ssh and "skein cluster up" share: -F, -i and -o.
@@ -119,40 +131,21 @@ $(TOOLS)/done:
 check: deps tools ## Run the formatter, go vet, the linters and the protocol checks
 	PATH=$(TOOLS):$$PATH bash .ci/check
 
-# Debian's package would start a server, so promtool is only unpacked. It has a package of its
-# own since Debian 13.
-PROMTOOL := $(CACHE)/promtool/usr/bin
-$(PROMTOOL)/promtool:
-	rm -rf $(CACHE)/promtool && mkdir -p $(CACHE)/promtool
-	cd $(CACHE)/promtool; \
-	download() { apt-get -qq download promtool 2>/dev/null || apt-get -qq download prometheus 2>/dev/null; }; \
-	download || { apt-get -qq update && download; }; \
-	dpkg-deb --fsys-tarfile *.deb | tar -x ./usr/bin/promtool; rm *.deb
-
-# The tests of DNS providers run Knot DNS. Debian's package would start a server, so it is only
-# unpacked, and just its libraries are installed.
-KNOT := $(CACHE)/knot/usr/sbin
-$(KNOT)/knotd:
-	rm -rf $(CACHE)/knot && mkdir -p $(CACHE)/knot
-	cd $(CACHE)/knot; \
-	apt-get -qq download knot 2>/dev/null || { apt-get -qq update && apt-get -qq download knot; }; \
-	dpkg-deb --field *.deb Depends | tr , '\n' | awk '$$1 ~ /^lib/ { print $$1 }' >libraries
-	$(INSTALL) $$(<$(CACHE)/knot/libraries)
-	cd $(CACHE)/knot; dpkg-deb --fsys-tarfile *.deb | tar -x ./usr/sbin/knotd; rm *.deb
-
 # Tests allocate quickly and exit soon, so they collect garbage less often. Many tests run their
 # own binary as a child process, which the race detector would delay by a second at exit.
-TEST := GOGC=400 PATH="$$PATH:$(PROMTOOL):$(KNOT)" $(GO) test -vet=off
+TEST := GOGC=400 $(GO) test -vet=off
 RACE := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(TEST) -race
 
+# Since Debian 13, promtool has a package of its own, and xfsprogs has a timer.
 .PHONY: test-deps
-test-deps: root deps payload $(PROMTOOL)/promtool $(KNOT)/knotd
-	@$(INSTALL) busybox-static openssh-client openssh-server
+test-deps: root deps demo-deps ## Install or unpack the Debian packages that the tests need
+	@$(INSTALL) age btrfs-progs busybox-static git iproute2 iptables openssl util-linux
+	@$(UNPACK) knot nftables openssh-client openssh-server procps 'promtool|prometheus' xfsprogs
 
 .PHONY: test
-test: test-deps ## Run the unit and kernel tests, then the short ones under the race detector
-	$(TEST) -p 3 -tags kernel ./...
-	$(RACE) -p 3 -short ./...
+test: test-deps payload ## Run the unit and kernel tests, then the short ones under the race detector
+	$(STEP) 'unit and kernel' env $(TEST) -p 3 -tags kernel ./...
+	$(STEP) race env $(RACE) -p 3 -short ./...
 
 SEED ?= 0
 FROM ?= 1
@@ -180,8 +173,7 @@ lab-smoke: root build ## Run the lab tests in agent/lab/labtest/smoke.txt agains
 COMPOSE_TEST := $(TEST) -count=1 -timeout 1h -parallel 8 -tags lab ./cli/compose/composetest
 
 .PHONY: compose-replay
-compose-replay: root build ## Run the Compose scenarios matching RUN on a lab and compare with Docker's recorded results
-	@$(INSTALL) busybox-static
+compose-replay: test-deps build ## Run the Compose scenarios matching RUN on a lab and compare with Docker's recorded results
 	$(COMPOSE_TEST) -run 'TestReplay/$(RUN)'
 
 .PHONY: compose-smoke
@@ -191,7 +183,7 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 ##@ Nightly
 
 # Each part takes at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
-NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts lab-mirror lab-hosts lab-drill clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test arm64-test vm-test-service vm-test-database vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vagrant-validate vagrant-test
+NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts lab-mirror lab-hosts lab-drill clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test cli-builds deps-test arm64-test vm-test-service vm-test-database vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vagrant-validate vagrant-test
 PARTS ?= $(NIGHTLY)
 PART ?= 1/1
 
@@ -209,11 +201,11 @@ $(MINIO)/bin/minio:
 	$(CONDA) $(MINIO) minio-server
 
 .PHONY: test-long
-test-long: test-deps $(SEAWEEDFS)/bin/weed $(MINIO)/bin/minio ## Run the unit, kernel and long tests in random order
+test-long: test-deps payload $(SEAWEEDFS)/bin/weed $(MINIO)/bin/minio ## Run the unit, kernel and long tests in random order
 	PATH=$$PATH:$(SEAWEEDFS)/bin:$(MINIO)/bin $(TEST) -timeout 2h -shuffle=on -tags kernel,long ./...
 
 .PHONY: test-race
-test-race: test-deps ## Run the unit and kernel tests under the race detector, in random order
+test-race: test-deps payload ## Run the unit and kernel tests under the race detector, in random order
 	$(RACE) -timeout 2h -shuffle=on -tags kernel ./...
 
 # With several packages in one command, "go test" would print nothing until a package is done.
@@ -227,13 +219,12 @@ $(COMPOSE)/bin/docker-compose:
 	$(CONDA) $(COMPOSE) docker-compose
 
 .PHONY: docker-deps
-docker-deps: root $(COMPOSE)/bin/docker-compose
-	@command -v dockerd >/dev/null || $(INSTALL) docker.io
-	@command -v docker >/dev/null || $(INSTALL) docker-cli
+docker-deps: test-deps $(COMPOSE)/bin/docker-compose
+	@command -v dockerd >/dev/null || $(UNPACK) docker.io
+	@command -v docker >/dev/null || $(UNPACK) docker-cli
 
 .PHONY: compose-test
-compose-test: root build docker-deps ## Record the Compose scenarios matching RUN on Docker, then compare a lab with them
-	@$(INSTALL) busybox-static
+compose-test: test-deps build docker-deps ## Record the Compose scenarios matching RUN on Docker, then compare a lab with them
 	$(COMPOSE_TEST) -run 'TestRecord/$(RUN)' -record -compose $(COMPOSE)/bin/docker-compose
 	$(COMPOSE_TEST) -run 'TestReplay/$(RUN)'
 
@@ -253,14 +244,19 @@ $(AXE)/package/axe.min.js:
 	mkdir -p $(AXE)
 	cd $(AXE) && npm pack --silent axe-core@$(AXE_VERSION) && tar -xzf axe-core-$(AXE_VERSION).tgz package/axe.min.js
 
-.PHONY: browser-test
-browser-test: $(AXE)/package/axe.min.js ## Test the dashboard in Chromium, and measure its first paint
+# Chromium does not run from the cache. On a host without D-Bus and X11, the user must install it.
+.PHONY: chromium
+chromium:
 	@command -v chromium >/dev/null || $(INSTALL) chromium
+
+.PHONY: browser-test
+browser-test: chromium $(AXE)/package/axe.min.js ## Test the dashboard in Chromium, and measure its first paint
 	$(TEST) -count=1 -tags browser ./agent/api/dashboard -run '^TestBrowser' -bench FirstPaint -benchtime 15x -axe $(abspath $<)
 
 .PHONY: images
-images: root deps ## Build the nginx, Redis, PostgreSQL, Apache, Python and Patroni images for lab tests
-	@$(INSTALL) mmdebstrap docker-registry
+images: root ## Build the nginx, Redis, PostgreSQL, Apache, Python and Patroni images for lab tests
+	@$(INSTALL) jq mmdebstrap
+	@$(UNPACK) docker-registry
 	bash agent/lab/images/build.sh $(CACHE)/images
 
 RELEASES := $(notdir $(patsubst %/,%,$(wildcard agent/agenttest/testdata/released/*/)))
@@ -270,22 +266,22 @@ $(OAUTH2_PROXY)/bin/oauth2-proxy:
 	$(CONDA) $(OAUTH2_PROXY) oauth2-proxy
 
 .PHONY: lab-test
-lab-test: root build images docker-deps $(OAUTH2_PROXY)/bin/oauth2-proxy $(SEAWEEDFS)/bin/weed $(KNOT)/knotd $(RELEASES:%=.cache/commit/%/skeind) ## Run the lab tests matching RUN against bin/, including upgrades from each release
-	@$(INSTALL) busybox-static chromium openssh-client openssh-server
-	PATH=$$PATH:$(SEAWEEDFS)/bin:$(KNOT):$(OAUTH2_PROXY)/bin $(LAB_TEST) '$(or $(RUN),.)'
+lab-test: test-deps chromium build images docker-deps $(OAUTH2_PROXY)/bin/oauth2-proxy $(SEAWEEDFS)/bin/weed $(RELEASES:%=.cache/commit/%/skeind) ## Run the lab tests matching RUN against bin/, including upgrades from each release
+	PATH=$$PATH:$(SEAWEEDFS)/bin:$(OAUTH2_PROXY)/bin $(LAB_TEST) '$(or $(RUN),.)'
 
 .PHONY: lab-rollouts
-lab-rollouts: root build ## Check that no request fails during 30 rollouts and drains
+lab-rollouts: test-deps build ## Check that no request fails during 30 rollouts and drains
 	$(LAB_TEST) '^TestNoIngressRequestsFailDuringRollouts$$' -ingress-rounds 30
 
 .PHONY: lab-mirror
-lab-mirror: root build images ## Check that databases on mirrored volumes lose no commit in 70 power cuts and 40 partitions
+lab-mirror: test-deps build images ## Check that databases on mirrored volumes lose no commit in 70 power cuts and 40 partitions
 	$(LAB_TEST) '^TestMirroredDatabasePostgreSQL$$' -mirror-cuts 50 -mirror-partitions 20
 	$(LAB_TEST) '^TestMirroredDatabase(SQLite|Redis)$$' -mirror-cuts 10 -mirror-partitions 10
 
 .PHONY: hosts-image
 hosts-image: root ## Build the Debian system for "skeind lab hosts" in .cache/hosts
-	@$(INSTALL) mmdebstrap openssh-client
+	@$(INSTALL) mmdebstrap
+	@$(UNPACK) openssh-client
 	bash agent/lab/hosts/image.sh $(CACHE)/hosts
 
 .PHONY: test-packages
@@ -293,12 +289,12 @@ test-packages: build .cache/commit/3c9fb031/skeind ## Package this build, a late
 	bash agent/lab/hosts/packages.sh bin/test-packages current next crashing 3c9fb031
 
 .PHONY: lab-hosts
-lab-hosts: root test-packages hosts-image ## Install, upgrade and reboot clusters on hosts with systemd and OpenSSH; RUN selects tests
+lab-hosts: test-deps test-packages hosts-image ## Install, upgrade and reboot clusters on hosts with systemd and OpenSSH; RUN selects tests
 	TAGS=lab,hosts $(LAB_TEST) '^TestHosts$(RUN)'
 
 .PHONY: lab-drill
-lab-drill: root test-packages hosts-image images $(KNOT)/knotd ## Take a shop on three hosts through power cuts, an upgrade, reboots, a full disk and a total loss
-	PATH=$$PATH:$(KNOT) TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestDrill$$'
+lab-drill: test-deps test-packages hosts-image images ## Take a shop on three hosts through power cuts, an upgrade, reboots, a full disk and a total loss
+	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestDrill$$'
 
 CLIENTS := $(CACHE)/clients
 $(CLIENTS)/bin/traefik:
@@ -306,22 +302,21 @@ $(CLIENTS)/bin/traefik:
 		opentofu terraform-provider-kubernetes python-kubernetes traefik
 
 .PHONY: clients-test
-clients-test: root build images $(CLIENTS)/bin/traefik ## Use a lab with kubectl, Helm, Patroni and other Kubernetes clients; RUN selects tests
-	@$(INSTALL) busybox-static
+clients-test: test-deps build images $(CLIENTS)/bin/traefik ## Use a lab with kubectl, Helm, Patroni and other Kubernetes clients; RUN selects tests
 	PATH=$(CLIENTS)/bin:$$PATH; $(TEST) -count=1 -timeout 1h -v -tags lab,clients ./agent/lab/labtest -run '^TestClients$(RUN)'
 
 FOR ?= 15m
 
 # The nodes would inherit GOGC from TEST, and their uncollected garbage would look like a leak.
 .PHONY: soak-lab
-soak-lab: root build ## Change a lab repeatedly for FOR and check that no node leaks resources
+soak-lab: test-deps build ## Change a lab repeatedly for FOR and check that no node leaks resources
 	$(GO) test -vet=off -count=1 -timeout 0 -v -tags lab,soak ./agent/lab/labtest \
 		-run '^TestSoakNoResourceGrowth$$' -soak.for $(FOR)
 
 FUZZTIME ?= 30s
 
 .PHONY: fuzz
-fuzz: payload ## Run each fuzz target for FUZZTIME; failing inputs are saved in testdata
+fuzz: deps payload ## Run each fuzz target for FUZZTIME; failing inputs are saved in testdata
 	grep -roE --include='*_test.go' '^func Fuzz\w+' * | sort | sed -n '$(subst /,~,$(PART))p' | while IFS=': ' read -r file _ target; do \
 		$(TEST) -tags kernel -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 10x \
 			"./$${file%/*}" </dev/null || exit 1; \
@@ -334,13 +329,24 @@ host-package:
 # This is the only test that compresses the packages as a release does.
 .PHONY: package-test
 package-test: PACKAGE_ARCHES = $(HOST_ARCH)
-package-test: root package ## Install skein on bare systems, from the package, from the archive and with "go install"
+package-test: test-deps package ## Install skein on bare systems, from the package, from the archive and with "go install"
 	@$(INSTALL) mmdebstrap
 	bash agent/skeind/package/test.sh
 
+# The gate only checks the types for these platforms.
+.PHONY: cli-builds
+cli-builds: ## Build the CLI for macOS and Windows
+	GOOS=darwin GOARCH=arm64 $(GO) build -o /dev/null ./cli/skein
+	GOOS=windows GOARCH=amd64 $(GO) build -o /dev/null ./cli/skein
+
+.PHONY: deps-test
+deps-test: root build ## Check on a minimal Debian system that the targets' dependencies enable and start no service
+	@$(INSTALL) git iproute2 mmdebstrap
+	bash .ci/deps-test
+
 .PHONY: vm-test
-vm-test: root host-package ## Test under systemd and cgroup v2 in an emulated machine
-	@$(INSTALL) mmdebstrap qemu-system-x86 qemu-utils e2fsprogs
+vm-test: test-deps host-package ## Test under systemd and cgroup v2 in an emulated machine
+	@$(INSTALL) mmdebstrap qemu-system-x86 qemu-utils
 	bash agent/lab/vm/run.sh
 
 # One part of vm-test. All parts together take more than an hour.
@@ -348,20 +354,24 @@ vm-test-%:
 	@$(MAKE) --no-print-directory vm-test VM_ONLY=$*
 
 .PHONY: arm64-test
-arm64-test: root ## Run a Deployment with the arm64 package in an emulated machine
+arm64-test: test-deps ## Run a Deployment with the arm64 package in an emulated machine
 	@$(MAKE) --no-print-directory package PACKAGE_ARCHES=arm64 COMPRESS=fast
-	@$(INSTALL) mmdebstrap qemu-system-arm kmod cpio
+	@$(INSTALL) mmdebstrap qemu-system-arm cpio
+	@$(UNPACK) kmod
 	bash agent/lab/vm/arm64.sh
 
+# Vagrant and libvirt do not run from the cache, and their packages bring services. Until the user
+# has installed them, the next two targets only print the command that does so.
 .PHONY: vagrant-validate
 vagrant-validate: ## Validate the Vagrantfile
 	@$(INSTALL) vagrant
 	for n in 1 3 9; do NODES=$$n VAGRANT_HOME=$(CACHE)/vagrant vagrant validate --ignore-provider; done
 
 .PHONY: vagrant-test
-vagrant-test: root host-package ## Start, upgrade and destroy NODES emulated machines with Vagrant
+vagrant-test: test-deps ## Start, upgrade and destroy NODES emulated machines with Vagrant
 	@$(INSTALL) vagrant vagrant-libvirt libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils \
-		dnsmasq-base iptables mmdebstrap e2fsprogs openssh-client
+		dnsmasq-base mmdebstrap
+	@$(MAKE) --no-print-directory host-package
 	bash agent/lab/vm/vagrant.sh
 
 ##@ On demand
@@ -385,13 +395,14 @@ $(RESTIC)/bin/restic:
 	$(CONDA) $(RESTIC) restic
 
 .PHONY: bench
-bench: root build bench-proxies docker-deps $(RESTIC)/bin/restic $(KUBERNETES)/bin/kube-apiserver $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit; CHART names an SVG file for docker-swarm
-	@$(INSTALL) skopeo umoci containerd postgresql-client redis-tools fio
+bench: test-deps build bench-proxies docker-deps $(RESTIC)/bin/restic $(KUBERNETES)/bin/kube-apiserver $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit; CHART names an SVG file for docker-swarm
+	@$(INSTALL) umoci postgresql-client redis-tools
+	@$(UNPACK) containerd fio skopeo
 	$(GO) build -o bin/bench ./agent/agenttest/bench
 	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -crds '$(CRDS)' -chart '$(CHART)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
 
 .PHONY: bench-packages
-bench-packages: root deps payload ## Run the Go benchmarks of every package
+bench-packages: test-deps payload ## Run the Go benchmarks of every package
 	$(GO) test -tags kernel -run '^$$' -bench . -benchmem ./...
 
 .PHONY: soak

@@ -38,6 +38,11 @@ jobs:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
+      # The make targets install no package that brings a service. This container is disposable.
+      - if: startsWith(matrix.target, 'lab-test') || matrix.target == 'browser-test'
+        run: apt-get update && apt-get install -y --no-install-recommends chromium npm
+      - if: startsWith(matrix.target, 'vagrant')
+        run: apt-get update && apt-get install -y --no-install-recommends vagrant vagrant-libvirt libvirt-daemon-system
       - run: make nightly PARTS="$TARGET"
         env:
           TARGET: ${{ matrix.target }}

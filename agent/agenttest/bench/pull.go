@@ -30,7 +30,7 @@ const pulledImage = "postgres"
 func pulls(ctx context.Context, b *bench) error {
 	for _, tool := range []string{"docker-registry", "skopeo", "umoci", "containerd", "ctr"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			return fmt.Errorf("%w; install it with: make deps PACKAGES='docker-registry skopeo umoci containerd'", err)
+			return fmt.Errorf("%w; \"make bench\" provides it", err)
 		}
 	}
 	addr, end, err := b.registry(ctx)
