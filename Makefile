@@ -120,11 +120,16 @@ cluster: ## Package this checkout and run "skein cluster up" with HOSTS, FLAGS a
 # go.tool.mod pins the tools. They are rebuilt when it changes.
 TOOLS := $(CACHE)/tools-$(shell cat go.tool.mod go.tool.sum | sha256sum | cut -c1-12)
 
+# These packages are half of the tools' code and do little of their work. They compile a third
+# faster without optimization.
+UNOPTIMIZED := buf.build github.com/bufbuild github.com/golangci/golangci-lint github.com/quic-go github.com/tetratelabs
+
 .PHONY: tools
 tools: $(TOOLS)/done
 $(TOOLS)/done:
 	rm -rf $(CACHE)/tools-*
-	$(GO) build -modfile=go.tool.mod -ldflags '-s -w' -o $(TOOLS)/ tool google.golang.org/protobuf/cmd/protoc-gen-go
+	$(STEP) tools $(GO) build -modfile=go.tool.mod $(UNOPTIMIZED:%=-gcflags='%/...=-N -l -dwarf=false') \
+		-ldflags '-s -w' -o $(TOOLS)/ tool google.golang.org/protobuf/cmd/protoc-gen-go
 	touch $@
 
 .PHONY: check
@@ -161,13 +166,20 @@ sim: ## Simulate whole clusters: RUNS seeds starting at FROM, or one SEED RUNS t
 sim-raft: ## Simulate Raft alone with RUNS seeds
 	$(TEST) -count=1 -timeout 0 ./consensus -run '^TestConsensusUnderFaults$$' -sim.seeds=$(RUNS)
 
-# listed returns a pattern that matches the names in a file, one on each line.
-listed = ^($(shell grep '^[[:alpha:]]' $(1) | paste -sd'|'))$$
+# listed returns a pattern that matches the names in a file, one on each line. The optional
+# second argument holds arguments for a grep that selects among them.
+listed = ^($(shell grep '^[[:alpha:]]' $(1) | grep $(or $(2),.) | paste -sd'|'))$$
 LAB_TEST := bash agent/lab/labtest/run.sh
 
 .PHONY: lab-smoke
-lab-smoke: root build ## Run the lab tests in agent/lab/labtest/smoke.txt against bin/
-	$(LAB_TEST) '$(call listed,agent/lab/labtest/smoke.txt)'
+lab-smoke: test-deps build ## Run the lab tests in agent/lab/labtest/smoke.txt against bin/, except those on hosts
+	TAGS=lab,hosts $(LAB_TEST) '$(call listed,agent/lab/labtest/smoke.txt,-v ^TestHosts)'
+
+# lab-smoke uses the same tags, so that the tests are compiled once.
+.PHONY: hosts-smoke
+hosts-smoke: test-deps build hosts-image ## Install this build on lab hosts: the TestHosts tests in smoke.txt
+	bash agent/lab/hosts/packages.sh bin/test-packages current
+	TAGS=lab,hosts $(LAB_TEST) '$(call listed,agent/lab/labtest/smoke.txt,^TestHosts)'
 
 # The scenarios mostly wait, so more of them run at once than there are processors.
 COMPOSE_TEST := $(TEST) -count=1 -timeout 1h -parallel 8 -tags lab ./cli/compose/composetest
