@@ -297,8 +297,8 @@ hosts-image: root ## Build the Debian system for "skeind lab hosts" in .cache/ho
 	bash agent/lab/hosts/image.sh $(CACHE)/hosts
 
 .PHONY: test-packages
-test-packages: build .cache/commit/3c9fb031/skeind ## Package this build, a later one, one that crashes and release 0.3.0 in bin/test-packages
-	bash agent/lab/hosts/packages.sh bin/test-packages current next crashing 3c9fb031
+test-packages: build .cache/commit/3c9fb031/skeind .cache/commit/4f02f310/skeind ## Package this build, a later one, one that crashes and releases 0.3.0 and 0.4.0 in bin/test-packages
+	bash agent/lab/hosts/packages.sh bin/test-packages current next crashing 3c9fb031 4f02f310
 
 .PHONY: lab-hosts
 lab-hosts: test-deps test-packages hosts-image ## Install, upgrade and reboot clusters on hosts with systemd and OpenSSH; RUN selects tests

@@ -60,7 +60,7 @@ func (l *hostLab) ssh(host, script string) string {
 }
 
 // testPackages returns the directory that "make test-packages" wrote for a kind: current, next,
-// crashing or 3c9fb031.
+// crashing or the commit of a release.
 func testPackages(kind string) string { return filepath.Join(bin, "test-packages", kind) }
 
 // install runs install.sh on a host with the test package of a kind. suffix is .deb or .tar.gz.
