@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -152,11 +153,12 @@ func TestLostSSHConnectionFails(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		// Newer releases of sshd serve the session in a child process.
+		// Newer releases of sshd serve the session in one of their child processes.
 		children, _ := os.ReadFile(fmt.Sprintf("/proc/%[1]d/task/%[1]d/children", pid))
-		var child int
-		if _, err := fmt.Sscan(string(children), &child); err == nil {
-			defer unix.Kill(child, unix.SIGKILL)
+		for field := range strings.FieldsSeq(string(children)) {
+			if child, err := strconv.Atoi(field); err == nil {
+				defer unix.Kill(child, unix.SIGKILL)
+			}
 		}
 		return unix.Kill(pid, unix.SIGKILL)
 	})
