@@ -60,10 +60,9 @@ linters:
         - G602 # an index into a second slice of the same length
         - G706 # input in a log message, which slog quotes
     govet:
-      enable-all: true
-      disable:
-        - fieldalignment # fields are ordered for readability
-        - shadow # shadowing err is idiomatic
+      # Only analyzers that "go vet" lacks, because .ci/check runs that too.
+      disable-all: true
+      enable: [atomicalign, deepequalerrors, httpmux, nilness, reflectvaluecompare, sortslice, unusedwrite]
     staticcheck:
       checks:
         - all
