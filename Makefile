@@ -134,6 +134,7 @@ $(TOOLS)/done:
 
 .PHONY: check
 check: deps tools ## Run the formatter, go vet, the linters and the protocol checks
+	@$(INSTALL) git jq
 	PATH=$(TOOLS):$$PATH bash .ci/check
 
 # Tests allocate quickly and exit soon, so they collect garbage less often. Many tests run their
