@@ -26,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/dnszone"
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -40,6 +41,7 @@ const (
 	release4  release = "cf32de1"  // stored format 4
 	release11 release = "c7227f7"  // stored format 11
 	release12 release = "3c9fb031" // stored format 12
+	release13 release = "4f02f310" // stored format 13
 )
 
 func (r release) file(name string) string { return filepath.Join("testdata/released", string(r), name) }
@@ -131,22 +133,30 @@ func printed(t testing.TB, row *state.Row) (d document) {
 
 func TestReleasedLogDecodesLosslessly(t *testing.T) {
 	t.Parallel()
-	for release, kinds := range map[release]int{release4: 11, release11: 31, release12: 48} {
+	for release, kinds := range map[release]int{release4: 11, release11: 31, release12: 48, release13: 52} {
 		t.Run(string(release), func(t *testing.T) { release.testDecode(t, kinds) })
 	}
 }
 
-// The fixture of release 0.3.0 also has the kinds that "skein get" does not list.
+// From release 0.3.0 on, the fixtures also have the kinds that "skein get" does not list.
 func TestReleasedLogHasInternalKinds(t *testing.T) {
 	t.Parallel()
-	root := t.TempDir()
-	release12.unpack(t, root)
-	store := readReleased(t, filepath.Join(root, "n1")).Store
-	for _, kind := range []string{
+	kinds := []string{
 		object.KindEvent, object.KindImage, object.KindServiceEndpoints, object.KindResolvedNetworkPolicy, object.KindSite,
 		object.KindGatewayAddress, object.KindVolumeState, object.KindVolumeAssignment, object.KindToken, object.KindKeyring,
 		object.KindAuthority, cluster.KindBackupSchedule, cluster.KindNotificationTarget, cluster.KindNotificationSilence,
-	} {
+	}
+	t.Run(string(release12), func(t *testing.T) { release12.testInternalKinds(t, kinds) })
+
+	kinds = append(kinds, dnszone.KindName, cluster.KindRebootWindow)
+	t.Run(string(release13), func(t *testing.T) { release13.testInternalKinds(t, kinds) })
+}
+
+func (r release) testInternalKinds(t *testing.T, kinds []string) {
+	root := t.TempDir()
+	r.unpack(t, root)
+	store := readReleased(t, filepath.Join(root, "n1")).Store
+	for _, kind := range kinds {
 		rows := store.List(kind, "", "")
 		if len(rows) == 0 {
 			t.Errorf("the fixture has no %s", kind)
@@ -322,14 +332,24 @@ func TestUpgradeFromReleaseChangesNothing(t *testing.T) {
 		"deployment/probed",
 	}
 	addedLater := []string{
-		"lease/operator", "namespace/guarded", "deployment/unrestricted", "secret/reader-token", "configmap/held", "service/site",
+		"lease/operator", "namespace/guarded", "secret/reader-token", "configmap/held", "service/site",
 		"ingressclass/public", "router/default", "ingress/site", "gatewayclass.gateway.networking.k8s.io/edge",
 		"gateway.gateway.networking.k8s.io/edge", "httproute.gateway.networking.k8s.io/store", "grpcroute.gateway.networking.k8s.io/orders",
 		"referencegrant.gateway.networking.k8s.io/from-shop", "customresourcedefinition/widgets.example.com", "widget.example.com/small",
 		"customresourcedefinition/regions.example.com", "region.example.com/north", "mutatingwebhookconfiguration/injector",
 		"validatingwebhookconfiguration/checker", "validatingadmissionpolicy/sized", "validatingadmissionpolicybinding/sized",
 	}
-	for release, more := range map[release][]string{release4: nil, release11: added, release12: slices.Concat(added, addedLater)} {
+	addedIn13 := []string{
+		"deployment/restricted", "persistentvolumeclaim/orders", "job/migrate", "storageclass/safe", "runtimeclass/standard",
+		"podtemplate/worker", "controllerrevision/operator-1", "apiservice/v1.reports.example.com", "deployment/tuned",
+		"service/tuned", "ingress/admin",
+	}
+	for release, more := range map[release][]string{
+		release4:  nil,
+		release11: added,
+		release12: slices.Concat(added, addedLater, []string{"deployment/unrestricted"}), // later releases refuse its Pods
+		release13: slices.Concat(added, addedLater, addedIn13),
+	} {
 		t.Run(string(release), func(t *testing.T) {
 			t.Parallel()
 			release.testTakeover(t, more)
@@ -379,8 +399,8 @@ func (r release) testTakeover(t *testing.T, more []string) {
 				c.fail("%s (-released +now):\n%s", when, diff)
 			}
 		}
-		c.eventually(time.Minute, "all Pods are ready on both nodes", func() string {
-			if ready := c.readyNodes(); len(ready) != 2 {
+		c.eventually(time.Minute, "all Pods are ready on all nodes", func() string {
+			if ready := c.readyNodes(); len(ready) != len(c.machines) {
 				return fmt.Sprintf("ready nodes: %v", ready)
 			}
 			for _, pod := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {

@@ -7,9 +7,13 @@ here=$(cd "$(dirname "$0")" && pwd)/$release
 root=$(git -C "$here" rev-parse --show-toplevel)
 name=${LAB:-made} port=${PORT:-7399}
 work=$(mktemp -d)
+unset "${!AWS_@}" # a backup schedule would store the caller's credentials and certificates
 export SKEIN_CONFIG=$work/config.json
 lab() { "$work/bin/skeind" lab "$1" --name "$name" "${@:2}"; }
 skein() { "$work/bin/skein" --context "lab-$name" "$@"; }
+# since FIRST succeeds if the release is FIRST or a later one.
+since() { git -C "$root" merge-base --is-ancestor "$1" "$release"; }
+v020=c7227f7 v030=3c9fb031 v040=4f02f310
 trap '[[ ! -x $work/bin/skeind ]] || lab down; rm -rf --one-file-system "$work"' EXIT
 
 # The only change to the released build: its nodes report a fictional machine.
@@ -25,12 +29,14 @@ sed -i -e 's|unix.ByteSliceToString(uts.Release\[:\])|"6.12.0"|' \
 	-e 's|osName(),|"Debian GNU/Linux 13 (trixie)",|' "$sysinfo"
 make -C "$work" build VERSION="$release"
 
-lab up --nodes 2 --port "$port"
+nodes=(n1 n2)
+! since $v040 || nodes+=(n3) # a smaller cluster gives volumes no mirror
+lab up --nodes ${#nodes[@]} --port "$port"
 sed '/args: /d' "$here/manifests.yaml" | skein apply -f - # start with working versions
 skein set image deploy/web web=skein/demo:v2 # roll out,
 skein rollout undo deploy/web                # undo the rollout,
 skein apply --force -f "$here/manifests.yaml" || true # and apply one that fails and is rolled back
-if [[ $release != cf32de1 && $release != c7227f7 ]]; then # objects that only commands create
+if since $v030; then # objects that only commands create
 	go build -C "$root" -o "$work/outside" "${here%/*}/outside.go"
 	lab exec n1 -- "$work/outside" & # killed with the node
 	(mkdir "$work/images" && cd "$work/images" && bash "$root/agent/lab/labtest/testdata/released/files/prepare.sh" "$(go env GOARCH)")
@@ -38,35 +44,56 @@ if [[ $release != cf32de1 && $release != c7227f7 ]]; then # objects that only co
 	skein token create --role edit -n shop -q >/dev/null
 	skein notify add webhook http://10.213.0.1:9000/hook --after 1s
 	skein notify silence namespace/films --for 7d
-	AWS_ENDPOINT_URL=http://10.213.0.1:9000 AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret \
-		skein backup create s3://backups/shop -n shop --schedule @daily --passphrase-file <(echo correct horse battery staple)
+	export AWS_ENDPOINT_URL=http://10.213.0.1:9000 AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret
+	echo correct horse battery staple >"$work/passphrase"
+	skein backup create s3://backups/shop -n shop --schedule @daily --passphrase-file "$work/passphrase"
+fi
+if since $v040; then
+	echo 'first entry' >"$work/images/journal"
+	tar -c -C "$work/images" journal | skein volume import journal - --size 32Mi
+	skein volume mirror journal # keeps the directory from before the conversion
+	skein backup create s3://backups/cluster --incremental --schedule @daily --passphrase-file "$work/passphrase"
+	skein image expire app --keep 10
+	echo token | skein dns add example.test --provider cloudflare --endpoint http://10.213.0.1:9000/dns --token-file - --private
+	echo token | skein create addresspool routed --addresses 203.0.113.50 --provider webhook --url http://10.213.0.1:9000/hook --token-file -
+	skein cluster reboot --window 'sun 03:00-05:00 Europe/Berlin' --yes # only stored: lab nodes cannot reboot
+	pod=$(skein get pods -l app=tuned -q)
+	skein debug "$pod" --image skein/demo:v1 -- /bin/demo exit
+	curl -fsS -o /dev/null --unix-socket "/run/skein/lab/$name/n1/skein.sock" -X PATCH \
+		-H 'Content-Type: application/strategic-merge-patch+json' \
+		-d '{"spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": "200m"}}}]}}' \
+		"http://localhost/api/v1/namespaces/default/pods/$pod/resize"
 fi
 skein node cordon n2
 sleep 25 # wait for status reports and volume replication
 
 kinds=(namespaces nodes configmaps secrets deployments revisions pods services endpointslices poddisruptionbudgets networkpolicies)
-[[ $release == cf32de1 ]] || kinds+=(
+! since $v020 || kinds+=(
 	statefulsets daemonsets replicasets replicationcontrollers jobs cronjobs horizontalpodautoscalers
 	persistentvolumeclaims persistentvolumes storageclasses resourcequotas limitranges priorityclasses
 	addresspools endpoints serviceaccounts roles clusterroles rolebindings clusterrolebindings
 )
-[[ $release == cf32de1 || $release == c7227f7 ]] || kinds+=(
+! since $v030 || kinds+=(
 	leases ingresses ingressclasses routers tlscertificates gatewayclasses gateways httproutes grpcroutes referencegrants
 	customresourcedefinitions widgets regions mutatingwebhookconfigurations validatingwebhookconfigurations
 	validatingadmissionpolicies validatingadmissionpolicybindings
 )
+! since $v040 || kinds+=(apiservices controllerrevisions podtemplates runtimeclasses)
 for kind in "${kinds[@]}"; do
 	skein get "$kind" -A -o json
 done | jq -s '[.[].items[] | select(.metadata.name | startswith("system-") | not)
+	| select(.kind != "StorageClass" or .metadata.name != "mirrored")
 	| select(.kind != "Endpoints" or .metadata.ownerReferences == null)]' >"$here/objects.json" # without objects that are not stored
 skein snapshot save "$here/cluster.snap"
 
-# Kill the voter first: the other node cannot commit anything alone.
-lab kill n1
-lab kill n2
-for node in n1 n2; do
+# The tests read the log of n1, so it loses power first. It is the leader, and of two nodes the
+# only voter.
+for node in "${nodes[@]}"; do
+	lab kill "$node"
+done
+for node in "${nodes[@]}"; do
 	mkdir -p "$work/data/$node"
 	(cd "/run/skein/lab/$name/$node/data" && cp -r --parents epoch format identity raft replica "$work/data/$node")
 done
-tar -c -C "$work/data" --owner=0 --group=0 --numeric-owner --sort=name n1 n2 | zstd -q -19 -f -o "$here/data.tar.zst"
+tar -c -C "$work/data" --owner=0 --group=0 --numeric-owner --sort=name "${nodes[@]}" | zstd -q -19 -f -o "$here/data.tar.zst"
 ls -l "$here"

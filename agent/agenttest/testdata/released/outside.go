@@ -1,5 +1,6 @@
 // Command outside stands in for the servers that a fixture's cluster connects to: an S3 store with
-// the bucket "backups", and a webhook at /hook. make.sh runs it in a lab node's network namespace.
+// the bucket "backups", a webhook at /hook, and a DNS provider with the zone example.test at /dns.
+// make.sh runs it in a lab node's network namespace.
 package main
 
 import (
@@ -9,6 +10,8 @@ import (
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"github.com/skein-dev/skein/internal/dnsprovider/dnsprovidertest"
 )
 
 func main() {
@@ -17,6 +20,7 @@ func main() {
 	if err == nil {
 		http.Handle("/", gofakes3.New(objects).Server())
 		http.HandleFunc("/hook", func(http.ResponseWriter, *http.Request) {})
+		http.Handle("/dns/", http.StripPrefix("/dns", dnsprovidertest.NewCloudflare("example.test", "token")))
 		err = http.ListenAndServe("10.213.0.1:9000", nil)
 	}
 	fmt.Fprintln(os.Stderr, err)
