@@ -24,6 +24,8 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
 	"github.com/skein-dev/skein/agent/lab/place"
+	"github.com/skein-dev/skein/internal/addressprovider/hetznertest"
+	"github.com/skein-dev/skein/internal/dnsprovider/dnsprovidertest"
 )
 
 // testdata/released has a directory for each release. commands.txt has the command lines that the
@@ -145,7 +147,13 @@ func runLines(t *testing.T, release, client string) outcome {
 		"age1…", ageRecipient, "pvc-…", `"$VOLUME"`, "--passphrase-file FILE", "--passphrase-file passphrase.txt",
 		"shop.example.com", "shop.internal", "https://example.com", "https://shop.internal", "*.example.com", "*.shop.internal",
 		"https://hooks.slack.com", outside+"/hook", "https://ntfy.example.com", outside+"/hook", "https://status.example.com", outside+"/hook",
-		"mail.example.com", "10.213.0.1:2525",
+		"mail.example.com", "10.213.0.1:2525", "https://acme.zerossl.com", "https://10.213.0.1:9001",
+		"--provider hetzner --token-file token.txt", "--provider hetzner --token-file token.txt --url "+outside+"/hetzner/v1",
+		"--url https://example.com/route --token-file -", "--url "+outside+"/hook/route --token-file - <token.txt",
+		"--provider cloudflare", "--provider cloudflare --endpoint "+outside+"/cloudflare",
+		"--provider hetzner --token-file -", "--provider hetzner --endpoint "+outside+"/hetzner-dns --token-file - <token.txt",
+		"nicolaka/netshoot -- ss -ltnp", "app:v2 -- ls", "--size 50Gi --mirrored", "--size 64Mi --mirrored",
+		"2026-12-20T030000Z-5f3a9c", `"$BACKUP"`, "cluster-1a2b3c4d", `"$SCHEDULE"`,
 	)
 	socket := filepath.Join(l.dir, "n1", "skein.sock")
 	script := []string{
@@ -182,8 +190,8 @@ func runLines(t *testing.T, release, client string) outcome {
 	return l.readOutcome(lines, filepath.Join(work, "out"))
 }
 
-// serveOutside serves the bucket "bucket", and accepts all notifications below /hook/. It listens on
-// the lab's first node, and returns its URL.
+// serveOutside serves the bucket "bucket" and mocks of the DNS and address providers, and accepts all
+// requests below /hook/. It listens on the lab's first node, and returns its URL.
 func serveOutside(t *testing.T) string {
 	t.Helper()
 	objects := s3mem.New()
@@ -193,6 +201,10 @@ func serveOutside(t *testing.T) string {
 	mux := http.NewServeMux()
 	mux.Handle("/", gofakes3.New(objects, gofakes3.WithLogger(gofakes3.DiscardLog())).Server())
 	mux.HandleFunc("/hook/", func(http.ResponseWriter, *http.Request) {})
+	project := hetznertest.Project{Token: "token", FloatingIPs: []hetznertest.FloatingIP{{IP: "203.0.113.7"}}}
+	mux.Handle("/hetzner/", http.StripPrefix("/hetzner", hetznertest.New(project)))
+	mux.Handle("/hetzner-dns/", http.StripPrefix("/hetzner-dns", dnsprovidertest.NewHetzner("example.com", "token")))
+	mux.Handle("/cloudflare/", http.StripPrefix("/cloudflare", dnsprovidertest.NewCloudflare("example.com", "token")))
 	ln, err := place.Node(name, "n1").Listen("10.213.0.1:9000")
 	if err != nil {
 		t.Fatal(err)

@@ -22,15 +22,19 @@ const (
 	release010 = "cf32de1"
 	release020 = "c7227f7"
 	release030 = "3c9fb031"
+	release040 = "4f02f310"
 )
 
 // releases are the commits from which a cluster can be upgraded, oldest first.
-var releases = []string{release010, release020, release030}
+var releases = []string{release010, release020, release030, release040}
 
 // atLeast reports whether release is first or a later release.
 func atLeast(release, first string) bool {
 	return slices.Index(releases, release) >= slices.Index(releases, first)
 }
+
+// releasesSince returns first and all later releases.
+func releasesSince(first string) []string { return releases[slices.Index(releases, first):] }
 
 // releasedBin builds the binaries of a release, unless they are cached, and returns their directory.
 func releasedBin(t *testing.T, release string) string {
