@@ -71,12 +71,14 @@ func (l *hostLab) installByHand(kind string, formats map[string]string) {
 	l.skein("ctx", "add", "shop", "--server", "https://"+publicAddress("h1")+":7373", "--token", l.ssh("h1", "skein token create --quiet --role admin"))
 }
 
-func TestHostsUpgrade(t *testing.T) {
-	l := startHosts(t, 3, "--private")
-	l.checkIsolation("h1")
+// runRelease installs a release on three hosts and starts a site. The returned function runs a step
+// after which the nodes must have the test packages of a kind. No request may fail during the step,
+// and no container may restart.
+func (l *hostLab) runRelease(release string) (upgrade func(title, kind string, run func())) {
+	l.Helper()
 	hosts := []string{"h1", "h2", "h3"}
 	formats := map[string]string{"h1": ".deb", "h2": ".deb", "h3": ".tar.gz"}
-	l.installByHand("3c9fb031", formats)
+	l.installByHand(release, formats)
 	l.awaitVoters(3)
 	l.applyWeb(3)
 	l.awaitWeb(hosts...)
@@ -89,8 +91,7 @@ func TestHostsUpgrade(t *testing.T) {
 		return append(all, fmt.Sprint(l.restarts()))
 	}
 	before := containers()
-	// upgrade runs a step after which the nodes must have the test packages of a kind.
-	upgrade := func(title, kind string, run func()) {
+	return func(title, kind string, run func()) {
 		l.step(title, func() {
 			l.withoutFailedRequests(requests, run)
 			l.expectNodes(hosts...)
@@ -101,6 +102,27 @@ func TestHostsUpgrade(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Since 0.4.0, the release's own agents install the new packages, and share the Operation with the
+// upgraded agents.
+func TestHostsUpgradeFromReleaseThroughAPI(t *testing.T) {
+	for _, release := range releasesSince(release040) {
+		t.Run(release, func(t *testing.T) {
+			l := startHosts(t, 3, "--private")
+			upgrade := l.runRelease(release)
+			upgrade("to this build", "current", func() {
+				l.cluster("upgrade", "--package", testPackages("current"), "--settle", "5s")
+			})
+		})
+	}
+}
+
+func TestHostsUpgrade(t *testing.T) {
+	l := startHosts(t, 3, "--private")
+	l.checkIsolation("h1")
+	hosts := []string{"h1", "h2", "h3"}
+	upgrade := l.runRelease(release030)
 
 	upgrade("from 0.3.0 over SSH", "current", func() {
 		l.cluster("up", "--package", testPackages("current"), "h1", "admin@h2", "h3")
