@@ -142,6 +142,8 @@ func restoreBackupsOf(t *testing.T, release string) {
 	restore("bucket", "volume", "restore", "data", "--from", ids[1], "--replace")
 	restore("file", "volume", "restore", "data", "--from", ids[0], "--replace")
 	if atLeast(release, release030) {
+		// The snapshot names the release's demo images, which may differ from those of this build.
+		l.skein("image", "rm", "skein/demo:v1", "skein/demo:v2", "skein/demo:bad")
 		id := l.backups(backups)[0].ID
 		l.skein(withKey("backup", "create", backups, "--incremental")...) // must keep the release's backup
 		restore("cluster", withKey("backup", "restore", backups, "--from", id, "--replace")...)
