@@ -148,7 +148,7 @@ func (s *stream) transmit() error {
 	for {
 		batch = s.nextBatch(batch)
 		if s.ctx.Err() != nil {
-			return nil
+			return nil //nolint:nilerr // the context already holds the cause
 		}
 
 		if err := s.writeBatch(batch); err != nil {
