@@ -16,8 +16,8 @@ import (
 const (
 	// checkInterval is how often the invariants are checked.
 	checkInterval = 200 * time.Millisecond
-	// stuckAfter is how long, in real time, a simulation's trace may stop growing. After that, the
-	// virtual clock is assumed to have stopped and the simulation is aborted. The value allows for
+	// stuckAfter is how long, in real time, a simulation's trace may stay at one virtual time. After
+	// that, the clock is assumed to have stopped and the simulation is aborted. The value allows for
 	// a busy host.
 	stuckAfter = 5 * time.Minute
 )
@@ -105,11 +105,12 @@ func simulate(t *testing.T, s scenario) ([]failure, *trace) {
 	return c.failed(), c.trace
 }
 
-// giveUpWhenStuck calls giveUp if the trace has not grown for stuckAfter.
+// giveUpWhenStuck calls giveUp if the trace has had no event with a later time for stuckAfter. A
+// loop without a delay stops the virtual clock, but may keep adding events.
 func giveUpWhenStuck(running *atomic.Pointer[trace], done <-chan struct{}, giveUp func(*trace)) {
 	ticker := time.NewTicker(stuckAfter)
 	defer ticker.Stop()
-	for before := 0; ; {
+	for before := time.Duration(-1); ; {
 		select {
 		case <-done:
 			return
@@ -119,7 +120,7 @@ func giveUpWhenStuck(running *atomic.Pointer[trace], done <-chan struct{}, giveU
 		if events == nil {
 			continue
 		}
-		if now := events.size(); now > before {
+		if now := events.elapsed(); now > before {
 			before = now
 			continue
 		}

@@ -17,6 +17,7 @@ import (
 type trace struct {
 	mu    sync.Mutex
 	start time.Time
+	last  time.Duration // time of the latest event, since start
 	text  bytes.Buffer
 
 	suspected int                 // number of suspicions that leaders have logged
@@ -65,7 +66,8 @@ func (t *trace) duplicateLeaders() (term uint64, nodes []string) {
 func (t *trace) add(source, format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	fmt.Fprintf(&t.text, "%10.3f %-8s ", time.Since(t.start).Seconds(), source)
+	t.last = time.Since(t.start)
+	fmt.Fprintf(&t.text, "%10.3f %-8s ", t.last.Seconds(), source)
 	fmt.Fprintf(&t.text, format+"\n", args...)
 }
 
@@ -82,11 +84,11 @@ func (t *trace) String() string {
 	return t.text.String()
 }
 
-// size returns the length of the trace in bytes.
-func (t *trace) size() int {
+// elapsed returns the virtual time of the latest event.
+func (t *trace) elapsed() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.text.Len()
+	return t.last
 }
 
 // save writes the trace to a file.

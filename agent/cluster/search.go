@@ -19,19 +19,31 @@ const (
 	// overloadedSearchDelay is the longest delay before a search of such an agent. The delay is
 	// random, so that the nodes do not all connect to a new leader at once.
 	overloadedSearchDelay = 4 * time.Second
+	// maxQuickChanges is how many rounds in a row may find another leader before the next round is
+	// delayed. An election causes at most two: to no leader, and to the new one.
+	maxQuickChanges = 2
 )
 
 // leaderSearch lets the components that need a leader share one round of queries.
 type leaderSearch struct {
-	turn         chan struct{} // holds a token during a round
-	rounds       atomic.Uint64 // number of finished rounds
-	leader, last string        // result of the last round; guarded by turn
+	turn   chan struct{} // holds a token during a round
+	rounds atomic.Uint64 // number of finished rounds
+
+	// These fields are guarded by turn.
+	leader, last string // result of the last round
+	changes      int    // number of rounds in a row whose leader differed from the round before
 }
 
 // findLeader asks each voter in turn for the leader. It also returns the last voter that responded,
 // even if none named a leader. If another call is already asking, it returns that call's result.
 func (c *Cluster) findLeader(ctx context.Context) (leader, last string, err error) {
-	s := &c.search
+	return c.search.share(ctx, c.askVoters)
+}
+
+// share runs one round, or returns the result of the round that is running.
+func (s *leaderSearch) share(
+	ctx context.Context, round func(context.Context) (leader, last string, err error),
+) (leader, last string, err error) {
 	before := s.rounds.Load()
 	select {
 	case <-ctx.Done():
@@ -39,15 +51,34 @@ func (c *Cluster) findLeader(ctx context.Context) (leader, last string, err erro
 	case s.turn <- struct{}{}:
 	}
 	defer func() { <-s.turn }()
-	if s.rounds.Load() == before {
-		if leader, last, err = c.askVoters(ctx); err != nil {
-			return "", "", err
-		}
-		s.leader = leader
-		s.last = last
-		s.rounds.Add(1)
+	if s.rounds.Load() != before {
+		return s.leader, s.last, nil
 	}
-	return s.leader, s.last, nil
+
+	// A change of the leader makes all streams reconnect, which starts another round. Voters that
+	// disagree would keep this node in that loop.
+	if s.changes > maxQuickChanges {
+		select {
+		case <-ctx.Done():
+			return "", "", ctx.Err()
+		case <-time.After(minLeaderPoll):
+		}
+	}
+
+	leader, last, err = round(ctx)
+	if err != nil {
+		return "", "", err
+	}
+
+	if leader == s.leader {
+		s.changes = 0
+	} else {
+		s.changes++
+	}
+	s.leader = leader
+	s.last = last
+	s.rounds.Add(1)
+	return leader, last, nil
 }
 
 // askVoters asks the voters that are up. It waits for the others only if too few have responded to
