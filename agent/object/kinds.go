@@ -141,7 +141,8 @@ const (
 //	   state annotations and the label pod-template-hash in the templates of workloads;
 //	   forward authentication in Ingresses that the router serves
 //	14 AddressPools whose provider translates the address; the annotation exclusive on a Namespace;
-//	   the annotation report-errors; the growth of mirrored volumes; enforced AppArmor profiles
+//	   the annotation report-errors; the growth of mirrored volumes; enforced AppArmor profiles;
+//	   snapshots of mirrored volumes
 const FormatNewest = 14
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.

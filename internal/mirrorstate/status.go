@@ -22,6 +22,8 @@ type Status struct {
 	Failed  bool   `json:"failed,omitempty"`
 	Problem string `json:"problem,omitempty"`
 
+	Snapshots Snapshots `json:"snapshots,omitzero"`
+
 	// The remaining fields are set only by the primary.
 
 	// Epoch is the epoch in which the primary serves I/O, or 0 while it does not.

@@ -44,6 +44,18 @@ type MirrorState struct {
 	StaleSince map[string]time.Time `json:"staleSince,omitempty"`
 	// Failover describes the most recent failover.
 	Failover *MirrorFailover `json:"failover,omitempty"`
+	// ForcedEpoch is the epoch that the most recent forced failover started. A copy that was in sync
+	// in an earlier epoch may have writes that the volume has lost.
+	ForcedEpoch uint64 `json:"forcedEpoch,omitempty"`
+
+	Snapshots []Snapshot `json:"snapshots,omitempty"` // oldest first
+	// SnapshotFailure describes the most recent snapshot that could not be taken.
+	SnapshotFailure *SnapshotFailure `json:"snapshotFailure,omitempty"`
+	// UnsafeResync lets resyncs proceed without a snapshot, until all members are in sync.
+	UnsafeResync bool `json:"unsafeResync,omitempty"`
+
+	Revert     *Revert       `json:"revert,omitempty"`
+	LastRevert *RevertResult `json:"lastRevert,omitempty"`
 }
 
 // A MirrorFailover is the replacement of a mirrored volume's primary.
@@ -79,8 +91,8 @@ func (s *MirrorState) Set(next mirrorstate.Record, now time.Time) {
 type NodeMirror struct {
 	Claim  string             `json:"claim"` // namespace/name
 	Record mirrorstate.Record `json:"record"`
-	// Release is set while a move waits for the primary to stop its Pods and unmount the volume. It
-	// is the time at which the move was requested.
+	// Release is set while a move or a revert needs the primary to stop its Pods and unmount the
+	// volume. It is the time of that request.
 	Release time.Time `json:"release,omitzero"`
 	// Remove tells the node to remove its copy immediately.
 	Remove bool `json:"remove,omitempty"`
@@ -89,4 +101,14 @@ type NodeMirror struct {
 	// Images maps the images of the volume's Pods to their digests, which may be empty. A mirror's
 	// node pulls and keeps them.
 	Images map[string]string `json:"images,omitempty"`
+
+	// ForcedEpoch is that of the volume's MirrorState.
+	ForcedEpoch uint64 `json:"forcedEpoch,omitempty"`
+	// KeepOverwritten makes a mirror take a snapshot before a scrub overwrites its data, and
+	// SafeResync before a resync does. Both are false before FormatSnapshots.
+	KeepOverwritten bool `json:"keepOverwritten,omitempty"`
+	SafeResync      bool `json:"safeResync,omitempty"`
+
+	Cut    NodeCut    `json:"cut,omitzero"`
+	Revert NodeRevert `json:"revert,omitzero"`
 }

@@ -17,6 +17,10 @@ type MirrorCopy struct {
 	Conversion ConversionProgress
 	Growth     MirrorGrowth
 	Slowdown   MirrorSlowdown
+	// Cut and Revert are the primary's latest outcomes in its current epoch. A revert that has
+	// failed is also reported in later epochs.
+	Cut    Outcome
+	Revert Outcome
 }
 
 // A MirrorSlowdown describes how long a primary's writes have waited during the last minute. It is
@@ -48,6 +52,9 @@ func (c MirrorCopy) Message() *skeinv1.MirrorCopy {
 	if s := c.Slowdown; s != (MirrorSlowdown{}) {
 		out.Slowdown = &skeinv1.MirrorSlowdown{Node: s.Node, Percent: s.Percent, PerFlushNs: int64(s.PerFlush), BytesPerSecond: s.BytesPerSecond}
 	}
+	out.Snapshots = snapshotsMessage(c.Snapshots)
+	out.Cut = c.Cut.message()
+	out.Revert = c.Revert.message()
 	for _, m := range c.Mirrors {
 		out.Mirrors = append(out.Mirrors, &skeinv1.MirrorProgress{
 			Node: m.Node, Remaining: m.Remaining, Total: m.Total, Sent: m.Sent, Repaired: m.Repaired, Problem: m.Problem,
@@ -76,6 +83,9 @@ func MirrorCopyOf(c *skeinv1.MirrorCopy) MirrorCopy {
 	if s := c.GetSlowdown(); s != nil {
 		out.Slowdown = MirrorSlowdown{Node: s.GetNode(), Percent: s.GetPercent(), PerFlush: time.Duration(s.GetPerFlushNs()), BytesPerSecond: s.GetBytesPerSecond()}
 	}
+	out.Snapshots = snapshotsOf(c.GetSnapshots())
+	out.Cut = outcomeOf(c.GetCut())
+	out.Revert = outcomeOf(c.GetRevert())
 	for _, m := range c.GetMirrors() {
 		out.Mirrors = append(out.Mirrors, mirrorstate.Mirror{
 			Node: m.GetNode(), Remaining: m.GetRemaining(), Total: m.GetTotal(), Sent: m.GetSent(), Repaired: m.GetRepaired(), Problem: m.GetProblem(),

@@ -69,6 +69,9 @@ type GroupRestore struct {
 // Missing reports whether the owner of the volume has lost its data.
 func (s *VolumeState) Missing() bool { return !s.MissingSince.IsZero() }
 
+// Reverting reports whether the volume is being returned to a snapshot.
+func (s *VolumeState) Reverting() bool { return s.Mirror != nil && s.Mirror.Revert != nil }
+
 // Unrecoverable reports whether the owner has lost the data, and no other node has any of it.
 func (s *VolumeState) Unrecoverable() bool {
 	return s.Missing() && len(s.Quarantined) == 0 && !slices.ContainsFunc(s.Replicas, func(c VolumeReplica) bool { return !c.At.IsZero() })

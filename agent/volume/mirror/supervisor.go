@@ -247,6 +247,7 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 		Node:    s.cfg.Name,
 		Peers:   map[string]process.Peer{},
 		Volumes: map[string]mirrorstate.Record{},
+		Options: map[string]process.Options{},
 	}
 	for _, id := range slices.Sorted(maps.Keys(assigned)) {
 		entry := assigned[id]
@@ -265,6 +266,10 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 		}
 
 		desired.Volumes[id] = entry.Record
+		desired.Options[id] = process.Options{
+			KeepOverwritten: entry.KeepOverwritten,
+			SafeResync:      entry.SafeResync,
+		}
 		s.addPeers(desired.Peers, slices.Concat(entry.Record.Members, status.Record.Members))
 	}
 
@@ -360,6 +365,7 @@ func sameState(a, b mirrorstate.Status) bool {
 		a.Partial == b.Partial &&
 		a.Failed == b.Failed &&
 		a.Problem == b.Problem &&
+		a.Snapshots.SameState(b.Snapshots) &&
 		slices.EqualFunc(a.Mirrors, b.Mirrors, sameMirrorState)
 }
 

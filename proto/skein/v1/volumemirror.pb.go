@@ -330,6 +330,7 @@ func (x *ProposeMirrorResponse) GetRecord() *MirrorRecord {
 type ReportMirrorsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Copies        []*MirrorCopy          `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"` // all copies on the caller's disk
+	Retired       []*RetiredCopy         `protobuf:"bytes,2,rep,name=retired,proto3" json:"retired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -371,11 +372,21 @@ func (x *ReportMirrorsRequest) GetCopies() []*MirrorCopy {
 	return nil
 }
 
+func (x *ReportMirrorsRequest) GetRetired() []*RetiredCopy {
+	if x != nil {
+		return x.Retired
+	}
+	return nil
+}
+
 type ReportMirrorsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Unneeded      []string               `protobuf:"bytes,1,rep,name=unneeded,proto3" json:"unneeded,omitempty"` // IDs of the volumes of which the caller is no longer a member
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Unneeded []string               `protobuf:"bytes,1,rep,name=unneeded,proto3" json:"unneeded,omitempty"` // IDs of the volumes of which the caller is no longer a member
+	// Those among unneeded whose copies may have writes that a forced failover has lost.
+	Diverged        []string       `protobuf:"bytes,2,rep,name=diverged,proto3" json:"diverged,omitempty"`
+	DeleteSnapshots []*SnapshotRef `protobuf:"bytes,3,rep,name=delete_snapshots,json=deleteSnapshots,proto3" json:"delete_snapshots,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ReportMirrorsResponse) Reset() {
@@ -415,16 +426,153 @@ func (x *ReportMirrorsResponse) GetUnneeded() []string {
 	return nil
 }
 
+func (x *ReportMirrorsResponse) GetDiverged() []string {
+	if x != nil {
+		return x.Diverged
+	}
+	return nil
+}
+
+func (x *ReportMirrorsResponse) GetDeleteSnapshots() []*SnapshotRef {
+	if x != nil {
+		return x.DeleteSnapshots
+	}
+	return nil
+}
+
+// SnapshotRef identifies a snapshot or a retired copy on one node.
+type SnapshotRef struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // volume ID
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotRef) Reset() {
+	*x = SnapshotRef{}
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotRef) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotRef) ProtoMessage() {}
+
+func (x *SnapshotRef) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotRef.ProtoReflect.Descriptor instead.
+func (*SnapshotRef) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *SnapshotRef) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *SnapshotRef) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+// RetiredCopy is a copy that no longer belongs to its volume, and that the node keeps for a while.
+type RetiredCopy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // volume ID
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	TimeNs        int64                  `protobuf:"varint,3,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // when it was retired, in Unix nanoseconds
+	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RetiredCopy) Reset() {
+	*x = RetiredCopy{}
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetiredCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetiredCopy) ProtoMessage() {}
+
+func (x *RetiredCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetiredCopy.ProtoReflect.Descriptor instead.
+func (*RetiredCopy) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *RetiredCopy) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *RetiredCopy) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *RetiredCopy) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
+}
+
+func (x *RetiredCopy) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 // MirrorCopy is the state of a node's copy of a mirrored volume.
 type MirrorCopy struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Volume  string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // volume ID
-	Image   string                 `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`
-	Record  *MirrorRecord          `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"`
-	Blank   bool                   `protobuf:"varint,4,opt,name=blank,proto3" json:"blank,omitempty"`
-	Partial bool                   `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`
-	Failed  bool                   `protobuf:"varint,6,opt,name=failed,proto3" json:"failed,omitempty"`
-	Problem string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Volume    string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // volume ID
+	Image     string                 `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`
+	Record    *MirrorRecord          `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"`
+	Blank     bool                   `protobuf:"varint,4,opt,name=blank,proto3" json:"blank,omitempty"`
+	Partial   bool                   `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`
+	Failed    bool                   `protobuf:"varint,6,opt,name=failed,proto3" json:"failed,omitempty"`
+	Problem   string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
+	Snapshots *MirrorSnapshots       `protobuf:"bytes,16,opt,name=snapshots,proto3" json:"snapshots,omitempty"` // absent if they are unknown
 	// The remaining fields are set only by the primary.
 	Epoch       uint64            `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Mirrors     []*MirrorProgress `protobuf:"bytes,9,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
@@ -436,13 +584,15 @@ type MirrorCopy struct {
 	Conversion     *ConversionProgress `protobuf:"bytes,13,opt,name=conversion,proto3" json:"conversion,omitempty"`
 	Growth         *MirrorGrowth       `protobuf:"bytes,14,opt,name=growth,proto3" json:"growth,omitempty"`
 	Slowdown       *MirrorSlowdown     `protobuf:"bytes,15,opt,name=slowdown,proto3" json:"slowdown,omitempty"`
+	Cut            *MirrorOutcome      `protobuf:"bytes,17,opt,name=cut,proto3" json:"cut,omitempty"`
+	Revert         *MirrorOutcome      `protobuf:"bytes,18,opt,name=revert,proto3" json:"revert,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MirrorCopy) Reset() {
 	*x = MirrorCopy{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[6]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -454,7 +604,7 @@ func (x *MirrorCopy) String() string {
 func (*MirrorCopy) ProtoMessage() {}
 
 func (x *MirrorCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[6]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -467,7 +617,7 @@ func (x *MirrorCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorCopy.ProtoReflect.Descriptor instead.
 func (*MirrorCopy) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MirrorCopy) GetVolume() string {
@@ -517,6 +667,13 @@ func (x *MirrorCopy) GetProblem() string {
 		return x.Problem
 	}
 	return ""
+}
+
+func (x *MirrorCopy) GetSnapshots() *MirrorSnapshots {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
 }
 
 func (x *MirrorCopy) GetEpoch() uint64 {
@@ -575,6 +732,194 @@ func (x *MirrorCopy) GetSlowdown() *MirrorSlowdown {
 	return nil
 }
 
+func (x *MirrorCopy) GetCut() *MirrorOutcome {
+	if x != nil {
+		return x.Cut
+	}
+	return nil
+}
+
+func (x *MirrorCopy) GetRevert() *MirrorOutcome {
+	if x != nil {
+		return x.Revert
+	}
+	return nil
+}
+
+// MirrorSnapshots describes the snapshots of one copy.
+type MirrorSnapshots struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	List          []*MirrorSnapshot      `protobuf:"bytes,1,rep,name=list,proto3" json:"list,omitempty"`
+	Lost          []*MirrorOutcome       `protobuf:"bytes,2,rep,name=lost,proto3" json:"lost,omitempty"`
+	Reverting     []string               `protobuf:"bytes,3,rep,name=reverting,proto3" json:"reverting,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorSnapshots) Reset() {
+	*x = MirrorSnapshots{}
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorSnapshots) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorSnapshots) ProtoMessage() {}
+
+func (x *MirrorSnapshots) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorSnapshots.ProtoReflect.Descriptor instead.
+func (*MirrorSnapshots) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *MirrorSnapshots) GetList() []*MirrorSnapshot {
+	if x != nil {
+		return x.List
+	}
+	return nil
+}
+
+func (x *MirrorSnapshots) GetLost() []*MirrorOutcome {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
+}
+
+func (x *MirrorSnapshots) GetReverting() []string {
+	if x != nil {
+		return x.Reverting
+	}
+	return nil
+}
+
+type MirrorSnapshot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	TimeNs        int64                  `protobuf:"varint,2,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // in Unix nanoseconds
+	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorSnapshot) Reset() {
+	*x = MirrorSnapshot{}
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorSnapshot) ProtoMessage() {}
+
+func (x *MirrorSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorSnapshot.ProtoReflect.Descriptor instead.
+func (*MirrorSnapshot) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *MirrorSnapshot) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *MirrorSnapshot) GetTimeNs() int64 {
+	if x != nil {
+		return x.TimeNs
+	}
+	return 0
+}
+
+func (x *MirrorSnapshot) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+// MirrorOutcome says what has become of a snapshot or a revert.
+type MirrorOutcome struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Problem       string                 `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"` // empty after success
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorOutcome) Reset() {
+	*x = MirrorOutcome{}
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorOutcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorOutcome) ProtoMessage() {}
+
+func (x *MirrorOutcome) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorOutcome.ProtoReflect.Descriptor instead.
+func (*MirrorOutcome) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *MirrorOutcome) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *MirrorOutcome) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 // MirrorGrowth is a primary's report on the size of its file system.
 type MirrorGrowth struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -587,7 +932,7 @@ type MirrorGrowth struct {
 
 func (x *MirrorGrowth) Reset() {
 	*x = MirrorGrowth{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[7]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -599,7 +944,7 @@ func (x *MirrorGrowth) String() string {
 func (*MirrorGrowth) ProtoMessage() {}
 
 func (x *MirrorGrowth) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[7]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -612,7 +957,7 @@ func (x *MirrorGrowth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorGrowth.ProtoReflect.Descriptor instead.
 func (*MirrorGrowth) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *MirrorGrowth) GetFileSystemSize() int64 {
@@ -649,7 +994,7 @@ type MirrorSlowdown struct {
 
 func (x *MirrorSlowdown) Reset() {
 	*x = MirrorSlowdown{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[8]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -661,7 +1006,7 @@ func (x *MirrorSlowdown) String() string {
 func (*MirrorSlowdown) ProtoMessage() {}
 
 func (x *MirrorSlowdown) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[8]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -674,7 +1019,7 @@ func (x *MirrorSlowdown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSlowdown.ProtoReflect.Descriptor instead.
 func (*MirrorSlowdown) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MirrorSlowdown) GetNode() string {
@@ -719,7 +1064,7 @@ type MirrorProgress struct {
 
 func (x *MirrorProgress) Reset() {
 	*x = MirrorProgress{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[9]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -731,7 +1076,7 @@ func (x *MirrorProgress) String() string {
 func (*MirrorProgress) ProtoMessage() {}
 
 func (x *MirrorProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[9]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -744,7 +1089,7 @@ func (x *MirrorProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorProgress.ProtoReflect.Descriptor instead.
 func (*MirrorProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MirrorProgress) GetNode() string {
@@ -804,7 +1149,7 @@ type ConversionProgress struct {
 
 func (x *ConversionProgress) Reset() {
 	*x = ConversionProgress{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[10]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -816,7 +1161,7 @@ func (x *ConversionProgress) String() string {
 func (*ConversionProgress) ProtoMessage() {}
 
 func (x *ConversionProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[10]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -829,7 +1174,7 @@ func (x *ConversionProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConversionProgress.ProtoReflect.Descriptor instead.
 func (*ConversionProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ConversionProgress) GetSinceNs() int64 {
@@ -886,7 +1231,7 @@ type ConvertVolumeRequest struct {
 
 func (x *ConvertVolumeRequest) Reset() {
 	*x = ConvertVolumeRequest{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[11]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -898,7 +1243,7 @@ func (x *ConvertVolumeRequest) String() string {
 func (*ConvertVolumeRequest) ProtoMessage() {}
 
 func (x *ConvertVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[11]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -911,7 +1256,7 @@ func (x *ConvertVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ConvertVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ConvertVolumeRequest) GetNamespace() string {
@@ -975,11 +1320,22 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\ain_sync\x18\x05 \x03(\tR\x06inSync\x12\x1c\n" +
 	"\tformatted\x18\x06 \x01(\bR\tformatted\"G\n" +
 	"\x15ProposeMirrorResponse\x12.\n" +
-	"\x06record\x18\x01 \x01(\v2\x16.skein.v1.MirrorRecordR\x06record\"D\n" +
+	"\x06record\x18\x01 \x01(\v2\x16.skein.v1.MirrorRecordR\x06record\"u\n" +
 	"\x14ReportMirrorsRequest\x12,\n" +
-	"\x06copies\x18\x01 \x03(\v2\x14.skein.v1.MirrorCopyR\x06copies\"3\n" +
+	"\x06copies\x18\x01 \x03(\v2\x14.skein.v1.MirrorCopyR\x06copies\x12/\n" +
+	"\aretired\x18\x02 \x03(\v2\x15.skein.v1.RetiredCopyR\aretired\"\x91\x01\n" +
 	"\x15ReportMirrorsResponse\x12\x1a\n" +
-	"\bunneeded\x18\x01 \x03(\tR\bunneeded\"\xa2\x04\n" +
+	"\bunneeded\x18\x01 \x03(\tR\bunneeded\x12\x1a\n" +
+	"\bdiverged\x18\x02 \x03(\tR\bdiverged\x12@\n" +
+	"\x10delete_snapshots\x18\x03 \x03(\v2\x15.skein.v1.SnapshotRefR\x0fdeleteSnapshots\"5\n" +
+	"\vSnapshotRef\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"d\n" +
+	"\vRetiredCopy\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x17\n" +
+	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"\xb7\x05\n" +
 	"\n" +
 	"MirrorCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x14\n" +
@@ -988,7 +1344,8 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\x05blank\x18\x04 \x01(\bR\x05blank\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\x12\x16\n" +
 	"\x06failed\x18\x06 \x01(\bR\x06failed\x12\x18\n" +
-	"\aproblem\x18\a \x01(\tR\aproblem\x12\x14\n" +
+	"\aproblem\x18\a \x01(\tR\aproblem\x127\n" +
+	"\tsnapshots\x18\x10 \x01(\v2\x19.skein.v1.MirrorSnapshotsR\tsnapshots\x12\x14\n" +
 	"\x05epoch\x18\b \x01(\x04R\x05epoch\x122\n" +
 	"\amirrors\x18\t \x03(\v2\x18.skein.v1.MirrorProgressR\amirrors\x12\x18\n" +
 	"\aflushes\x18\n" +
@@ -999,7 +1356,20 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"conversion\x18\r \x01(\v2\x1c.skein.v1.ConversionProgressR\n" +
 	"conversion\x12.\n" +
 	"\x06growth\x18\x0e \x01(\v2\x16.skein.v1.MirrorGrowthR\x06growth\x124\n" +
-	"\bslowdown\x18\x0f \x01(\v2\x18.skein.v1.MirrorSlowdownR\bslowdown\"v\n" +
+	"\bslowdown\x18\x0f \x01(\v2\x18.skein.v1.MirrorSlowdownR\bslowdown\x12)\n" +
+	"\x03cut\x18\x11 \x01(\v2\x17.skein.v1.MirrorOutcomeR\x03cut\x12/\n" +
+	"\x06revert\x18\x12 \x01(\v2\x17.skein.v1.MirrorOutcomeR\x06revert\"\x8a\x01\n" +
+	"\x0fMirrorSnapshots\x12,\n" +
+	"\x04list\x18\x01 \x03(\v2\x18.skein.v1.MirrorSnapshotR\x04list\x12+\n" +
+	"\x04lost\x18\x02 \x03(\v2\x17.skein.v1.MirrorOutcomeR\x04lost\x12\x1c\n" +
+	"\treverting\x18\x03 \x03(\tR\treverting\"O\n" +
+	"\x0eMirrorSnapshot\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
+	"\atime_ns\x18\x02 \x01(\x03R\x06timeNs\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"9\n" +
+	"\rMirrorOutcome\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\aproblem\x18\x02 \x01(\tR\aproblem\"v\n" +
 	"\fMirrorGrowth\x12(\n" +
 	"\x10file_system_size\x18\x01 \x01(\x03R\x0efileSystemSize\x12\x18\n" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12\"\n" +
@@ -1044,7 +1414,7 @@ func file_skein_v1_volumemirror_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumemirror_proto_rawDescData
 }
 
-var file_skein_v1_volumemirror_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_skein_v1_volumemirror_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_skein_v1_volumemirror_proto_goTypes = []any{
 	(*MirrorRecord)(nil),          // 0: skein.v1.MirrorRecord
 	(*MirrorMember)(nil),          // 1: skein.v1.MirrorMember
@@ -1052,27 +1422,39 @@ var file_skein_v1_volumemirror_proto_goTypes = []any{
 	(*ProposeMirrorResponse)(nil), // 3: skein.v1.ProposeMirrorResponse
 	(*ReportMirrorsRequest)(nil),  // 4: skein.v1.ReportMirrorsRequest
 	(*ReportMirrorsResponse)(nil), // 5: skein.v1.ReportMirrorsResponse
-	(*MirrorCopy)(nil),            // 6: skein.v1.MirrorCopy
-	(*MirrorGrowth)(nil),          // 7: skein.v1.MirrorGrowth
-	(*MirrorSlowdown)(nil),        // 8: skein.v1.MirrorSlowdown
-	(*MirrorProgress)(nil),        // 9: skein.v1.MirrorProgress
-	(*ConversionProgress)(nil),    // 10: skein.v1.ConversionProgress
-	(*ConvertVolumeRequest)(nil),  // 11: skein.v1.ConvertVolumeRequest
+	(*SnapshotRef)(nil),           // 6: skein.v1.SnapshotRef
+	(*RetiredCopy)(nil),           // 7: skein.v1.RetiredCopy
+	(*MirrorCopy)(nil),            // 8: skein.v1.MirrorCopy
+	(*MirrorSnapshots)(nil),       // 9: skein.v1.MirrorSnapshots
+	(*MirrorSnapshot)(nil),        // 10: skein.v1.MirrorSnapshot
+	(*MirrorOutcome)(nil),         // 11: skein.v1.MirrorOutcome
+	(*MirrorGrowth)(nil),          // 12: skein.v1.MirrorGrowth
+	(*MirrorSlowdown)(nil),        // 13: skein.v1.MirrorSlowdown
+	(*MirrorProgress)(nil),        // 14: skein.v1.MirrorProgress
+	(*ConversionProgress)(nil),    // 15: skein.v1.ConversionProgress
+	(*ConvertVolumeRequest)(nil),  // 16: skein.v1.ConvertVolumeRequest
 }
 var file_skein_v1_volumemirror_proto_depIdxs = []int32{
 	1,  // 0: skein.v1.MirrorRecord.members:type_name -> skein.v1.MirrorMember
 	0,  // 1: skein.v1.ProposeMirrorResponse.record:type_name -> skein.v1.MirrorRecord
-	6,  // 2: skein.v1.ReportMirrorsRequest.copies:type_name -> skein.v1.MirrorCopy
-	0,  // 3: skein.v1.MirrorCopy.record:type_name -> skein.v1.MirrorRecord
-	9,  // 4: skein.v1.MirrorCopy.mirrors:type_name -> skein.v1.MirrorProgress
-	10, // 5: skein.v1.MirrorCopy.conversion:type_name -> skein.v1.ConversionProgress
-	7,  // 6: skein.v1.MirrorCopy.growth:type_name -> skein.v1.MirrorGrowth
-	8,  // 7: skein.v1.MirrorCopy.slowdown:type_name -> skein.v1.MirrorSlowdown
-	8,  // [8:8] is the sub-list for method output_type
-	8,  // [8:8] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	8,  // 2: skein.v1.ReportMirrorsRequest.copies:type_name -> skein.v1.MirrorCopy
+	7,  // 3: skein.v1.ReportMirrorsRequest.retired:type_name -> skein.v1.RetiredCopy
+	6,  // 4: skein.v1.ReportMirrorsResponse.delete_snapshots:type_name -> skein.v1.SnapshotRef
+	0,  // 5: skein.v1.MirrorCopy.record:type_name -> skein.v1.MirrorRecord
+	9,  // 6: skein.v1.MirrorCopy.snapshots:type_name -> skein.v1.MirrorSnapshots
+	14, // 7: skein.v1.MirrorCopy.mirrors:type_name -> skein.v1.MirrorProgress
+	15, // 8: skein.v1.MirrorCopy.conversion:type_name -> skein.v1.ConversionProgress
+	12, // 9: skein.v1.MirrorCopy.growth:type_name -> skein.v1.MirrorGrowth
+	13, // 10: skein.v1.MirrorCopy.slowdown:type_name -> skein.v1.MirrorSlowdown
+	11, // 11: skein.v1.MirrorCopy.cut:type_name -> skein.v1.MirrorOutcome
+	11, // 12: skein.v1.MirrorCopy.revert:type_name -> skein.v1.MirrorOutcome
+	10, // 13: skein.v1.MirrorSnapshots.list:type_name -> skein.v1.MirrorSnapshot
+	11, // 14: skein.v1.MirrorSnapshots.lost:type_name -> skein.v1.MirrorOutcome
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_volumemirror_proto_init() }
@@ -1086,7 +1468,7 @@ func file_skein_v1_volumemirror_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_volumemirror_proto_rawDesc), len(file_skein_v1_volumemirror_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -43,7 +43,7 @@ type Config struct {
 	// block.
 	Changed func()
 	// SafeResync reports whether a resync may change this copy only while a snapshot keeps its
-	// previous state; see IsResyncSnapshot. It may be nil, and must not block.
+	// previous state; see mirrorstate.ResyncPrefix. It may be nil, and must not block.
 	SafeResync func() bool
 	// Now reads a clock that is never set and keeps running while the host is suspended.
 	Now     func() time.Duration
@@ -113,6 +113,7 @@ func (c *Copy) Status() mirrorstate.Status {
 		status.Record = meta.Record
 		status.Blank = meta.Blank || c.image.isStranded()
 		status.Partial = meta.Partial
+		status.Snapshots = c.describeSnapshots()
 	}
 	if c.primary != nil {
 		c.primary.describe(&status)

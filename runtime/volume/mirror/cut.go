@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skein-dev/skein/internal/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 
@@ -29,7 +30,7 @@ var (
 // The ID must never have been used for these volumes. After an error, some copies may have the
 // snapshot.
 func Cut(id string, devices ...*Device) error {
-	if id == "" || IsResyncSnapshot(id) {
+	if id == "" || mirrorstate.IsResyncSnapshot(id) {
 		return fmt.Errorf("%q is not a valid ID for a snapshot", id)
 	}
 

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skein-dev/skein/internal/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 
@@ -146,12 +147,12 @@ func (r *receiver) takeResyncSnapshot() error {
 	img := r.image
 
 	unusable := img.meta.Load().Blank || img.isReverting()
-	exists := slices.ContainsFunc(img.data.List(), func(info undo.Info) bool { return IsResyncSnapshot(info.ID) })
+	exists := slices.ContainsFunc(img.data.List(), func(info undo.Info) bool { return mirrorstate.IsResyncSnapshot(info.ID) })
 	if unusable || exists || !r.copy.safeResyncEnabled() {
 		return nil
 	}
 
-	id := resyncPrefix + rand.Text()
+	id := mirrorstate.ResyncPrefix + rand.Text()
 	return img.takeSnapshot(undo.Info{ID: id, Time: time.Now(), Size: img.size()})
 }
 

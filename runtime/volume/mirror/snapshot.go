@@ -4,21 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/skein-dev/skein/internal/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 
 const (
-	// MaxSnapshots limits the snapshots of a copy, apart from that of a resync.
-	MaxSnapshots = 32
-	// resyncPrefix starts the ID of the snapshot of a resync. The rest is random, because each copy
-	// takes it at another moment.
-	resyncPrefix = "resync-"
-
 	// maxLosses is the number of lost snapshots that a Copy remembers.
-	maxLosses = MaxSnapshots + 1
+	maxLosses = mirrorstate.MaxSnapshots + 1
 	// mergeRetry is the delay after a merge has failed, usually for lack of space.
 	mergeRetry = 30 * time.Second
 )
@@ -27,12 +21,8 @@ const (
 var (
 	ErrClosed           = errors.New("this node's copy of the volume is not open")
 	ErrResyncing        = errors.New("the snapshot protects a resync that has not finished")
-	ErrTooManySnapshots = fmt.Errorf("the volume already has %d snapshots", MaxSnapshots)
+	ErrTooManySnapshots = fmt.Errorf("the volume already has %d snapshots", mirrorstate.MaxSnapshots)
 )
-
-// IsResyncSnapshot reports whether a mirror has taken a snapshot by itself, before a resync changed
-// it. A copy has at most one such snapshot, which remains until the copy's owner deletes it.
-func IsResyncSnapshot(id string) bool { return strings.HasPrefix(id, resyncPrefix) }
 
 // Snapshots describes the snapshots of one copy.
 type Snapshots struct {
@@ -62,6 +52,18 @@ func (c *Copy) Snapshots() (Snapshots, error) {
 		Lost:      slices.Clone(c.lost),
 		Reverting: c.image.meta.Load().Reverting,
 	}, nil
+}
+
+// describeSnapshots returns the snapshots for a Status. The caller holds mu, and the image is open.
+func (c *Copy) describeSnapshots() mirrorstate.Snapshots {
+	snapshots := mirrorstate.Snapshots{Known: true, Reverting: c.image.meta.Load().Reverting}
+	for _, info := range c.image.data.List() {
+		snapshots.List = append(snapshots.List, mirrorstate.Snapshot{ID: info.ID, Time: info.Time, Bytes: info.Bytes})
+	}
+	for _, lost := range c.lost {
+		snapshots.Lost = append(snapshots.Lost, mirrorstate.LostSnapshot{ID: lost.ID, Cause: lost.Cause.Error()})
+	}
+	return snapshots
 }
 
 // OpenSnapshot returns a reader for a snapshot of this copy, which may be the primary or a mirror.
@@ -114,7 +116,7 @@ func (c *Copy) checkUnpinned(meta *Meta, id string) error {
 	if slices.Contains(meta.Reverting, id) {
 		return ErrReverting
 	}
-	if IsResyncSnapshot(id) && meta.Partial && c.safeResyncEnabled() {
+	if mirrorstate.IsResyncSnapshot(id) && meta.Partial && c.safeResyncEnabled() {
 		return ErrResyncing
 	}
 	return nil
@@ -171,12 +173,12 @@ func (img *image) checkNewSnapshot(id string) error {
 		if info.ID == id {
 			return undo.ErrExists
 		}
-		if !IsResyncSnapshot(info.ID) {
+		if !mirrorstate.IsResyncSnapshot(info.ID) {
 			count++
 		}
 	}
 
-	if count >= MaxSnapshots && !IsResyncSnapshot(id) {
+	if count >= mirrorstate.MaxSnapshots && !mirrorstate.IsResyncSnapshot(id) {
 		return ErrTooManySnapshots
 	}
 	return nil

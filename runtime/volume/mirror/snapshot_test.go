@@ -131,7 +131,7 @@ func TestFullDiskDropsSnapshotsInsteadOfWrites(t *testing.T) {
 func TestNumberOfSnapshotsIsLimited(t *testing.T) {
 	t.Parallel()
 	scenario(t, options{}, func(c *cluster) {
-		for i := range mirror.MaxSnapshots {
+		for i := range mirrorstate.MaxSnapshots {
 			c.takeSnapshot(fmt.Sprint(i))
 		}
 
@@ -338,7 +338,7 @@ func TestResyncSnapshotOutlivesPrimary(t *testing.T) {
 			c.t.Fatal("the resync has finished")
 		}
 		list := c.snapshotsOn(target).List
-		if len(list) != 1 || !mirror.IsResyncSnapshot(list[0].ID) {
+		if len(list) != 1 || !mirrorstate.IsResyncSnapshot(list[0].ID) {
 			c.t.Fatalf("the mirror has the snapshots %v", list)
 		}
 

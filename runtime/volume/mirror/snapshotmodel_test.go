@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skein-dev/skein/internal/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
@@ -116,7 +117,7 @@ func (c *cluster) checkNoneVanished(n *node, p *process, list []undo.Info) {
 // checkSnapshot compares a copy's snapshot with the model.
 func (c *cluster) checkSnapshot(n *node, p *process, id string) {
 	reader, err := p.copy.OpenSnapshot(id)
-	if err != nil || mirror.IsResyncSnapshot(id) {
+	if err != nil || mirrorstate.IsResyncSnapshot(id) {
 		return
 	}
 
@@ -179,7 +180,7 @@ func (c *cluster) requestRevert() {
 	}
 
 	snapshots, _ := c.copyOn(c.primary()).Snapshots()
-	isLocal := func(info undo.Info) bool { return mirror.IsResyncSnapshot(info.ID) }
+	isLocal := func(info undo.Info) bool { return mirrorstate.IsResyncSnapshot(info.ID) }
 	candidates := slices.DeleteFunc(snapshots.List, isLocal)
 	if len(candidates) == 0 || c.pendingRevert() != nil {
 		return

@@ -53,8 +53,16 @@ type Request struct {
 type Desired struct {
 	Node     string                        `json:"node"`
 	Identity identity.Delegation           `json:"identity"`
-	Peers    map[string]Peer               `json:"peers"`   // by node
-	Volumes  map[string]mirrorstate.Record `json:"volumes"` // by ID
+	Peers    map[string]Peer               `json:"peers"`             // by node
+	Volumes  map[string]mirrorstate.Record `json:"volumes"`           // by ID
+	Options  map[string]Options            `json:"options,omitempty"` // by volume ID
+}
+
+// Options are the settings of a copy that are not part of its record. storage.NodeMirror describes
+// them.
+type Options struct {
+	KeepOverwritten bool `json:"keepOverwritten,omitempty"`
+	SafeResync      bool `json:"safeResync,omitempty"`
 }
 
 // A Peer is another node that has a copy of one of the volumes.

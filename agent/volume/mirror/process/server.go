@@ -9,6 +9,7 @@ import (
 	"net"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/skein-dev/skein/internal/mirrorstate"
@@ -54,6 +55,8 @@ type server struct {
 type runningCopy struct {
 	copy *mirror.Copy
 	stop context.CancelFunc
+	// options is never nil. The copy reads it while it holds its own locks, so it needs no mutex.
+	options atomic.Pointer[Options]
 
 	// These fields are guarded by the server's mutex.
 	stopping      bool
@@ -211,6 +214,7 @@ func (s *server) reconcile(ctx context.Context) {
 	for id, running := range s.copies {
 		record, desired := s.desired.Volumes[id]
 		if desired && !running.stopping {
+			running.options.Store(new(s.desired.Options[id]))
 			running.copy.Update(record)
 		} else {
 			running.stopping = true
@@ -231,6 +235,10 @@ func (s *server) reconcile(ctx context.Context) {
 
 // start starts the copy of a volume. The caller holds s.mu.
 func (s *server) start(ctx context.Context, id string, record mirrorstate.Record) {
+	copyCtx, stop := context.WithCancel(ctx)
+	running := &runningCopy{stop: stop}
+	running.options.Store(new(s.desired.Options[id]))
+
 	cfg := mirror.Config{
 		Volume: id,
 		Node:   s.desired.Node,
@@ -242,13 +250,13 @@ func (s *server) start(ctx context.Context, id string, record mirrorstate.Record
 		Lease: func(epoch uint64, until time.Duration) error {
 			return s.fences.renew(id, epoch, until)
 		},
-		Changed: s.changed.Notify,
-		Now:     shim.SinceBoot,
-		Limiter: s.limiter,
-		Logger:  s.log,
+		Changed:    s.changed.Notify,
+		SafeResync: func() bool { return running.options.Load().SafeResync },
+		Now:        shim.SinceBoot,
+		Limiter:    s.limiter,
+		Logger:     s.log,
 	}
-	copyCtx, stop := context.WithCancel(ctx)
-	running := &runningCopy{copy: mirror.New(cfg, record), stop: stop}
+	running.copy = mirror.New(cfg, record)
 	s.copies[id] = running
 
 	go func() {

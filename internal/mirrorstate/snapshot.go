@@ -1,0 +1,95 @@
+package mirrorstate
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// MaxSnapshots limits the snapshots of a copy, apart from that of a resync.
+const MaxSnapshots = 64
+
+// The prefixes of the IDs that nodes choose. Such a snapshot exists on one copy only. The leader
+// chooses all other IDs, which name the same content on each copy.
+const (
+	// ResyncPrefix marks the state of a mirror before a resync changed it. A copy has at most one.
+	ResyncPrefix = "resync-"
+	// ScrubPrefix marks the state of a mirror before a scrub overwrote blocks that differed.
+	ScrubPrefix = "scrub-"
+	// RetiredPrefix marks a whole copy that no longer belongs to its volume, but may have the only
+	// instance of some writes. The Unix time of its retirement follows.
+	RetiredPrefix = "retired-"
+)
+
+// IsResyncSnapshot reports whether an ID has the ResyncPrefix.
+func IsResyncSnapshot(id string) bool { return strings.HasPrefix(id, ResyncPrefix) }
+
+// A Snapshot is an earlier state that a copy can still read.
+type Snapshot struct {
+	ID   string    `json:"id"`
+	Time time.Time `json:"time"`
+	// Bytes is the disk space of the blocks that changed before the copy's next snapshot.
+	Bytes int64 `json:"bytes,omitempty"`
+}
+
+// A LostSnapshot was dropped by a copy, for lack of space or because it was damaged.
+type LostSnapshot struct {
+	ID    string `json:"id"`
+	Cause string `json:"cause"`
+}
+
+// Snapshots describes the snapshots of one copy.
+type Snapshots struct {
+	// Known is false while the copy is not open, and for the mirror process of release 0.4.0.
+	Known bool       `json:"known,omitempty"`
+	List  []Snapshot `json:"list,omitempty"` // oldest first
+	// Lost has the latest snapshots that the copy has dropped since it was started.
+	Lost []LostSnapshot `json:"lost,omitempty"`
+	// Reverting is set while the copy may hold a mixture of two states. It has the IDs of their
+	// snapshots, with the target first.
+	Reverting []string `json:"reverting,omitempty"`
+}
+
+// Has reports whether the copy has a snapshot.
+func (s Snapshots) Has(id string) bool {
+	return slices.ContainsFunc(s.List, func(snapshot Snapshot) bool { return snapshot.ID == id })
+}
+
+// Resync returns the snapshot that protects the copy during a resync.
+func (s Snapshots) Resync() (Snapshot, bool) {
+	for _, snapshot := range s.List {
+		if IsResyncSnapshot(snapshot.ID) {
+			return snapshot, true
+		}
+	}
+	return Snapshot{}, false
+}
+
+// Bytes returns the disk space of all snapshots.
+func (s Snapshots) Bytes() int64 {
+	var total int64
+	for _, snapshot := range s.List {
+		total += snapshot.Bytes
+	}
+	return total
+}
+
+// BytesSince returns the disk space of a snapshot and all newer ones. A revert to that snapshot
+// changes at most this much.
+func (s Snapshots) BytesSince(id string) int64 {
+	for i, snapshot := range s.List {
+		if snapshot.ID == id {
+			return Snapshots{List: s.List[i:]}.Bytes()
+		}
+	}
+	return 0
+}
+
+// SameState reports whether two descriptions are equal, apart from the sizes.
+func (s Snapshots) SameState(other Snapshots) bool {
+	sameID := func(a, b Snapshot) bool { return a.ID == b.ID }
+	return s.Known == other.Known &&
+		slices.EqualFunc(s.List, other.List, sameID) &&
+		slices.Equal(s.Lost, other.Lost) &&
+		slices.Equal(s.Reverting, other.Reverting)
+}
