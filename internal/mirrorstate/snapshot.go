@@ -9,13 +9,15 @@ import (
 // MaxSnapshots limits the snapshots of a copy, apart from that of a resync.
 const MaxSnapshots = 64
 
-// The prefixes of the IDs that nodes choose. Such a snapshot exists on one copy only. The leader
-// chooses all other IDs, which name the same content on each copy.
+// The prefixes of the IDs that nodes choose. The leader chooses all others. An ID names the same
+// content on each copy that has it.
 const (
 	// ResyncPrefix marks the state of a mirror before a resync changed it. A copy has at most one.
 	ResyncPrefix = "resync-"
 	// ScrubPrefix marks the state of a mirror before a scrub overwrote blocks that differed.
 	ScrubPrefix = "scrub-"
+	// ResizePrefix marks the state of a volume before its file system was grown without a journal.
+	ResizePrefix = "resize-"
 	// RetiredPrefix marks a whole copy that no longer belongs to its volume, but may have the only
 	// instance of some writes. The Unix time of its retirement follows.
 	RetiredPrefix = "retired-"

@@ -55,6 +55,7 @@ func (peer *peer) newHello() Hello {
 		Size:       p.size,
 		Checkpoint: p.image.checkpoint(),
 		Snapshots:  true,
+		Stale:      !peer.inSync,
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// ErrPreserved means that Device.Trim has skipped a range.
-var ErrPreserved = errors.New("a snapshot needs the data")
+// trimUnit is the resolution of Device.Trimmable.
+const trimUnit = 1 << 20
 
 // A Device is a mirrored block device during one epoch. Its methods may be called concurrently.
 // They wait as long as a mirror or the leader is needed, and fail only when the epoch has ended.
@@ -106,16 +106,37 @@ func (d *Device) Zero(off, n int64) error {
 	return d.write(change{off: off, n: n})
 }
 
-// Trim is like Zero, unless a snapshot still needs data in the range. It then changes nothing and
-// returns ErrPreserved, because saving that data would use more space than the trim frees.
-func (d *Device) Trim(off, n int64) error {
-	if err := d.checkAccess(off, n); err != nil {
-		return err
+// A Range is a part of a device, in bytes.
+type Range struct {
+	Start int64 `json:"start"`
+	End   int64 `json:"end"` // exclusive
+}
+
+// Trimmable returns the ranges in which no snapshot needs any data. Elsewhere, a trim would use more
+// space than it frees. The device cannot skip such trims by itself, because the kernel sends the
+// same request to write zeros.
+func (d *Device) Trimmable() []Range {
+	data := d.primary.image.data
+	size := d.Size()
+
+	var ranges []Range
+	var start int64
+	for next := data.NextData(0); next < size; {
+		off := next / trimUnit * trimUnit
+		end := min(off+trimUnit, size)
+		if data.Needs(off, end-off) {
+			if start < off {
+				ranges = append(ranges, Range{Start: start, End: off})
+			}
+			start = end
+		}
+		next = data.NextData(end)
 	}
-	if d.primary.image.data.Needs(off, n) {
-		return ErrPreserved
+
+	if start < size {
+		ranges = append(ranges, Range{Start: start, End: size})
 	}
-	return d.Zero(off, n)
+	return ranges
 }
 
 // write applies a change, and flushes after every maxUnflushed bytes.

@@ -26,6 +26,8 @@ type Hello struct {
 	Lease bool `json:"lease,omitempty"`
 	// Snapshots is true if the primary sends opMark when a resync is complete.
 	Snapshots bool `json:"snapshots,omitempty"`
+	// Stale is true if the primary's record says that the mirror is not in sync.
+	Stale bool `json:"stale,omitempty"`
 }
 
 // A welcome answers a Hello.

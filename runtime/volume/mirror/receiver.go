@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -36,8 +35,16 @@ type receiver struct {
 	unreported int  // bytes written since the last opProgress or opFlushed
 }
 
-// run applies the primary's stream, strictly in order.
-func (r *receiver) run(ctx context.Context, conn net.Conn) error {
+// run applies the primary's stream, strictly in order. stale is that of the Hello.
+func (r *receiver) run(ctx context.Context, conn net.Conn, stale bool) error {
+	// Take the snapshot even if this resync changes nothing. Another volume of the group may have
+	// to return to its own, and this one must then return to the same time.
+	if stale && r.copy.safeResyncEnabled() {
+		if err := r.markPartial(); err != nil {
+			return err
+		}
+	}
+
 	reader := frameReader{src: bufio.NewReaderSize(conn, receiveBuffer)}
 	for ctx.Err() == nil {
 		f, err := reader.next()
@@ -46,9 +53,6 @@ func (r *receiver) run(ctx context.Context, conn net.Conn) error {
 		}
 
 		reply, err := r.handle(f)
-		if errors.Is(err, undo.ErrNoRoom) {
-			r.copy.setPaused(fmt.Errorf("the resync is paused: %w", err))
-		}
 		if err != nil {
 			return err
 		}

@@ -60,7 +60,7 @@ func (p *primary) startRevert(target, fallback string) (*undo.Reader, error) {
 
 	previous := p.image.meta.Load().Reverting
 	required := []string{target}
-	if len(previous) == 0 {
+	if len(previous) == 0 && fallback != target {
 		required = append(required, fallback)
 		if err := source.CheckRoomToRevert(); err != nil {
 			return nil, err

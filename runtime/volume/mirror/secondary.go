@@ -2,12 +2,14 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"sync"
 	"time"
 
 	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 
 // A secondary is the role of a mirror during one epoch.
@@ -109,7 +111,11 @@ func (sec *secondary) receive(conn net.Conn, hello Hello) error {
 	}
 
 	r := receiver{copy: sec.copy, image: sec.image, size: hello.Size, oldPrimary: !hello.Snapshots}
-	return r.run(ctx, conn)
+	err := r.run(ctx, conn, hello.Stale)
+	if errors.Is(err, undo.ErrNoRoom) {
+		sec.copy.setPaused(fmt.Errorf("the resync is paused: %w", err))
+	}
+	return err
 }
 
 // resetIfRolledBack makes the image Blank if the primary's Hello shows that this node's disk was

@@ -145,17 +145,14 @@ func TestTrimSkipsDataOfSnapshots(t *testing.T) {
 	t.Parallel()
 	scenario(t, options{}, func(c *cluster) {
 		d := c.device()
-		c.put(d, 1, 0, mib)
+		c.put(d, 1, 2*mib, mib)
 		c.takeSnapshot("a")
 		c.put(d, 2, 8*mib, mib)
 
-		if err := d.Trim(0, mib); !errors.Is(err, mirror.ErrPreserved) {
-			c.t.Errorf("trimming the snapshot's data returned %v", err)
+		want := []mirror.Range{{Start: 0, End: 2 * mib}, {Start: 3 * mib, End: d.Size()}}
+		if got := d.Trimmable(); !slices.Equal(got, want) {
+			c.t.Errorf("the trimmable ranges are %v, want %v", got, want)
 		}
-		must(c.t, d.Trim(4*mib, 8*mib))
-
-		c.expect(1, 0, mib)
-		c.expect(0, 8*mib, mib)
 	})
 }
 
@@ -349,6 +346,26 @@ func TestResyncSnapshotOutlivesPrimary(t *testing.T) {
 		for region := range int64(4) {
 			c.expectInSnapshot(target, id, 1, region*4*mib, mib)
 		}
+	})
+}
+
+// The other volumes of a group may have changed, and a forced failover returns them all.
+func TestStaleMirrorTakesSnapshotOfUnchangedVolume(t *testing.T) {
+	t.Parallel()
+	scenario(t, options{safeResync: true}, func(c *cluster) {
+		target := c.nodes[1]
+		c.populate(1, 1, mib)
+		c.powerOff(target)
+		c.await(10*time.Second, "the mirror's removal", func() bool { return !c.inSync(target) })
+		c.boot(target)
+		c.awaitHealthy()
+		c.populate(2, 1, mib)
+
+		snapshot, ok := c.status(target).Snapshots.Resync()
+		if !ok {
+			c.t.Fatal("the mirror has no snapshot")
+		}
+		c.expectInSnapshot(target, snapshot.ID, 1, 0, mib)
 	})
 }
 

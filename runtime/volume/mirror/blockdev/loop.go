@@ -27,24 +27,35 @@ type Loop struct{ *os.File }
 // Attach attaches a loop device to an exported file. The device holds a flock(2) on the file, so
 // that the file system is never mounted twice.
 func Attach(path string) (Loop, error) {
-	file, err := os.OpenFile(path, os.O_RDWR|unix.O_DIRECT, 0)
+	file, err := Lock(path)
 	if err != nil {
 		return Loop{}, err
 	}
 	defer file.Close()
 
-	err = unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-	if errors.Is(err, unix.EWOULDBLOCK) {
-		return Loop{}, ErrBusy
-	}
-	if err != nil {
-		return Loop{}, &fs.PathError{Op: "lock", Path: path, Err: err}
-	}
-
 	if _, err := file.Stat(); err != nil { // makes the kernel read the size
 		return Loop{}, err
 	}
 	return attachFreeLoop(file)
+}
+
+// Lock opens an exported file, and keeps it from being attached until it is closed.
+func Lock(path string) (*os.File, error) {
+	file, err := os.OpenFile(path, os.O_RDWR|unix.O_DIRECT, 0)
+	if err != nil {
+		return nil, err
+	}
+
+	err = unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	if err == nil {
+		return file, nil
+	}
+
+	file.Close()
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		return nil, ErrBusy
+	}
+	return nil, &fs.PathError{Op: "lock", Path: path, Err: err}
 }
 
 // attachFreeLoop finds an unused loop device and attaches it to file.

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -148,10 +147,10 @@ type trimRange struct {
 	minLength uint64
 }
 
-// Trim discards the free blocks.
-func (m Mount) Trim() error {
-	all := trimRange{start: 0, length: math.MaxUint64, minLength: minTrimLength}
-	return m.ioctl("trim", ioctlTrim, unsafe.Pointer(&all))
+// Trim discards the free blocks from the offset start up to end.
+func (m Mount) Trim(start, end int64) error {
+	part := trimRange{start: uint64(start), length: uint64(end - start), minLength: minTrimLength}
+	return m.ioctl("trim", ioctlTrim, unsafe.Pointer(&part))
 }
 
 // Usage returns the used and the usable bytes, and the number of files.
