@@ -217,6 +217,7 @@ func (a *Agent) openMirrors() node.Mirrors {
 	cfg.Synced = a.replica.SyncedC()
 	cfg.Identity = a.id.Delegation
 	cfg.Pods = mirrorPods{a}
+	cfg.Hooks = func() freeze.Pods { return a.node }
 	cfg.LeaseGroups = driver.LeaseGroups
 	cfg.Leader = func() (string, mirror.Leader) {
 		switch leader := a.cluster.Leader(); leader {
@@ -289,10 +290,6 @@ func (v volumeReplicas) ProposeMirror(ctx context.Context, node string, req *ske
 }
 
 func (v volumeReplicas) ReportMirrors(_ context.Context, node string, req *skeinv1.ReportMirrorsRequest) (*skeinv1.ReportMirrorsResponse, error) {
-	var copies []storage.MirrorCopy
-	for _, c := range req.GetCopies() {
-		copies = append(copies, storage.MirrorCopyOf(c))
-	}
-	unneeded, err := v.agent.leader.ReportMirrors(node, copies)
-	return &skeinv1.ReportMirrorsResponse{Unneeded: unneeded}, err
+	cleanup, err := v.agent.leader.ReportMirrors(node, storage.MirrorReportOf(req))
+	return cleanup.Message(), err
 }

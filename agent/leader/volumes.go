@@ -67,12 +67,47 @@ func (l *Leader) ProposeMirror(ctx context.Context, node, id string, p mirrorsta
 	return r.volumes.ProposeMirror(ctx, node, id, p)
 }
 
-// ReportMirrors records a node's copies of mirrored volumes. It returns the IDs of those that the
-// node should remove.
-func (l *Leader) ReportMirrors(node string, copies []storage.MirrorCopy) (unneeded []string, err error) {
+// ReportMirrors records a node's copies of mirrored volumes. It returns what the node should remove.
+func (l *Leader) ReportMirrors(node string, report storage.MirrorReport) (storage.MirrorCleanup, error) {
+	r := l.active()
+	if r == nil {
+		return storage.MirrorCleanup{}, consensus.ErrNotLeader
+	}
+	return r.volumes.ReportMirrors(node, report), nil
+}
+
+// TakeSnapshot requests a snapshot of a claim's group, without waiting for it.
+func (l *Leader) TakeSnapshot(ctx context.Context, claim state.Key, req storage.SnapshotRequest) (storage.SnapshotPlan, error) {
+	r := l.active()
+	if r == nil {
+		return storage.SnapshotPlan{}, consensus.ErrNotLeader
+	}
+	return r.volumes.TakeSnapshot(ctx, claim, req)
+}
+
+// DeleteSnapshot deletes a snapshot from all claims that it covers, and returns their names.
+func (l *Leader) DeleteSnapshot(ctx context.Context, claim state.Key, name string) (claims []string, err error) {
 	r := l.active()
 	if r == nil {
 		return nil, consensus.ErrNotLeader
 	}
-	return r.volumes.ReportMirrors(node, copies), nil
+	return r.volumes.DeleteSnapshot(ctx, claim, name)
+}
+
+// SkipResyncSnapshot lets the current resyncs of a claim's group continue without a snapshot.
+func (l *Leader) SkipResyncSnapshot(ctx context.Context, claim state.Key) error {
+	r := l.active()
+	if r == nil {
+		return consensus.ErrNotLeader
+	}
+	return r.volumes.SkipResyncSnapshot(ctx, claim)
+}
+
+// RevertVolume starts to return a claim's group to a snapshot, without waiting for the revert.
+func (l *Leader) RevertVolume(ctx context.Context, claim state.Key, req storage.RevertRequest) (storage.RevertPlan, error) {
+	r := l.active()
+	if r == nil {
+		return storage.RevertPlan{}, consensus.ErrNotLeader
+	}
+	return r.volumes.Revert(ctx, claim, req)
 }

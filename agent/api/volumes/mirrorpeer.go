@@ -26,8 +26,8 @@ func (p *volumePeerHandler) ReportMirrors(ctx context.Context, req *skeinv1.Repo
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader
 	}
-	if len(req.GetCopies()) > maxReportCopies {
-		return nil, backend.BadRequest("the report lists too many volumes (%d)", len(req.GetCopies()))
+	if count := len(req.GetCopies()) + len(req.GetRetired()); count > maxReportCopies {
+		return nil, backend.BadRequest("the report lists too many volumes (%d)", count)
 	}
 	return p.Cfg.Copies.ReportMirrors(ctx, identity.PeerName(ctx), req)
 }

@@ -43,6 +43,7 @@ func (c *Cache) SupposeVolume(claim state.Key, node string) (undo func()) {
 	before := *v
 	v.Node = node
 	v.MovesTo = ""
+	v.Reverting = false
 	v.Missing = false
 	c.syncClaim(claim)
 	return func() {

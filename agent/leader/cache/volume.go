@@ -46,6 +46,7 @@ type Volume struct {
 	// MovesTo is the node that the volume is about to switch to, if any. Pods that use the volume
 	// do not start until the move is complete.
 	MovesTo   string
+	Reverting bool // it is being returned to a snapshot, so Pods that use it do not start
 	Missing   bool // its node is running but does not have the data
 	Discarded bool // binds only to a claim that names it
 }
@@ -211,6 +212,7 @@ func (c *Cache) setVolume(v *corev1.PersistentVolume) error {
 	if s.Move != nil && s.Move.Stopping {
 		out.MovesTo = s.Move.To
 	}
+	out.Reverting = s.Reverting()
 	if ref := v.Spec.ClaimRef; ref != nil {
 		out.Claim = state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: ref.Namespace, Name: ref.Name}
 	}
@@ -297,6 +299,8 @@ func (c *Cache) syncClaim(key state.Key) {
 			entry.Waits = "is on persistentvolume " + v.Name + ": no node has a driver for " + storage.Remote(&c.inventory.Volumes[v.Name].Spec) + "; to get a built-in volume, use a ReadWriteOnce claim that does not name that volume"
 		case v.Missing:
 			entry.Waits = "is missing its data on node " + v.Node
+		case v.Reverting:
+			entry.Waits = "is being reverted to a snapshot"
 		case v.MovesTo != "" && v.MovesTo == v.Node:
 			entry.Waits = "is being converted on " + v.Node
 		case v.MovesTo != "":

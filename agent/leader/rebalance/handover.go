@@ -107,7 +107,7 @@ func (p *planner) mirrorsOf(volume string) (nodes []string) {
 		return nil
 	}
 	recorded, err := object.VolumeStateOf(p.Store, pv)
-	if err != nil || recorded.Mirror == nil || recorded.Move != nil {
+	if err != nil || recorded.Mirror == nil || recorded.Move != nil || recorded.Reverting() {
 		return nil
 	}
 

@@ -87,6 +87,14 @@ func (s *MirrorState) Set(next mirrorstate.Record, now time.Time) {
 	s.StaleSince = stale
 }
 
+// Diverged reports whether a copy with the stored record may have writes that the volume with the
+// current record has lost. forcedEpoch is described at [MirrorState].
+func Diverged(stored, current mirrorstate.Record, forcedEpoch uint64) bool {
+	// Epochs are only comparable within a generation.
+	earlier := stored.Epoch < forcedEpoch || stored.Generation < current.Generation
+	return forcedEpoch != 0 && earlier
+}
+
 // A NodeMirror is the part of a VolumeAssignment that describes a copy of a mirrored volume.
 type NodeMirror struct {
 	Claim  string             `json:"claim"` // namespace/name

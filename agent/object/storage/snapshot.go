@@ -23,7 +23,9 @@ const (
 	SnapshotBeforeRevert SnapshotReason = "revert"
 	// SnapshotBeforeScrub is a mirror's data before a scrub replaced it with the primary's.
 	SnapshotBeforeScrub SnapshotReason = "scrub"
-	// SnapshotRetired is a whole copy that a forced failover has set aside. It can be read, but the
+	// SnapshotBeforeResize is the data before the unmounted file system was grown.
+	SnapshotBeforeResize SnapshotReason = "resize"
+	// SnapshotRetired is a whole copy that a failover has set aside. It can be read, but the
 	// volume cannot be reverted to it.
 	SnapshotRetired SnapshotReason = "failover"
 	// SnapshotFound is one that a node has reported, but that the cluster has no record of.
@@ -53,7 +55,8 @@ type Snapshot struct {
 	// Volumes has the names of the PersistentVolumes that were cut together, including this one.
 	Volumes []string `json:"volumes"`
 	// Nodes have the snapshot, according to their latest reports. They may be down.
-	Nodes   []string  `json:"nodes,omitempty"`
+	Nodes []string `json:"nodes,omitempty"`
+	// Expires is when a ready snapshot is deleted. The record of a deleted one remains until then.
 	Expires time.Time `json:"expires,omitzero"`
 	// Epoch is the epoch in which a pending snapshot must be taken.
 	Epoch uint64 `json:"epoch,omitempty"`
@@ -117,5 +120,4 @@ type RetiredCopy struct {
 	Volume string // volume ID
 	ID     string // starts with mirrorstate.RetiredPrefix
 	At     time.Time
-	Bytes  int64
 }

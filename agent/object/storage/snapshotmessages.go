@@ -52,17 +52,52 @@ func outcomeOf(o *skeinv1.MirrorOutcome) Outcome {
 	return Outcome{ID: o.GetId(), Problem: o.GetProblem()}
 }
 
-// Message converts the report for the API.
-func (c RetiredCopy) Message() *skeinv1.RetiredCopy {
-	return &skeinv1.RetiredCopy{Volume: c.Volume, Id: c.ID, TimeNs: c.At.UnixNano(), Bytes: c.Bytes}
+// A MirrorReport lists the copies of mirrored volumes on a node's disk.
+type MirrorReport struct {
+	Copies  []MirrorCopy
+	Retired []RetiredCopy
 }
 
-// RetiredCopyOf is the inverse of [RetiredCopy.Message].
-func RetiredCopyOf(c *skeinv1.RetiredCopy) RetiredCopy {
+// MirrorReportOf converts a report from the API.
+func MirrorReportOf(req *skeinv1.ReportMirrorsRequest) MirrorReport {
+	var report MirrorReport
+	for _, c := range req.GetCopies() {
+		report.Copies = append(report.Copies, MirrorCopyOf(c))
+	}
+	for _, c := range req.GetRetired() {
+		report.Retired = append(report.Retired, retiredCopyOf(c))
+	}
+	return report
+}
+
+// A MirrorCleanup answers a MirrorReport with what the node should remove.
+type MirrorCleanup struct {
+	Unneeded []string // IDs of the volumes of which the node is no longer a member
+	Diverged []string // those among Unneeded for which [Diverged] is true
+	// Snapshots has the IDs of snapshots and retired copies, by volume ID.
+	Snapshots map[string][]string
+}
+
+// Message converts the answer for the API.
+func (c MirrorCleanup) Message() *skeinv1.ReportMirrorsResponse {
+	out := &skeinv1.ReportMirrorsResponse{Unneeded: c.Unneeded, Diverged: c.Diverged}
+	for volume, ids := range c.Snapshots {
+		for _, id := range ids {
+			out.DeleteSnapshots = append(out.DeleteSnapshots, &skeinv1.SnapshotRef{Volume: volume, Id: id})
+		}
+	}
+	return out
+}
+
+// Message converts the report for the API.
+func (c RetiredCopy) Message() *skeinv1.RetiredCopy {
+	return &skeinv1.RetiredCopy{Volume: c.Volume, Id: c.ID, TimeNs: c.At.UnixNano()}
+}
+
+func retiredCopyOf(c *skeinv1.RetiredCopy) RetiredCopy {
 	return RetiredCopy{
 		Volume: c.GetVolume(),
 		ID:     c.GetId(),
 		At:     time.Unix(0, c.GetTimeNs()).UTC(),
-		Bytes:  c.GetBytes(),
 	}
 }

@@ -40,7 +40,7 @@ type client struct {
 	mu sync.Mutex
 	// calls has the unanswered requests by ID. Each channel has room for its one answer. calls is
 	// nil once the connection has ended.
-	calls  map[uint64]chan error
+	calls  map[uint64]chan process.Event
 	lastID uint64
 }
 
@@ -57,29 +57,35 @@ func (c *client) send(req process.Request) error {
 	return err
 }
 
-// call sends a request and waits for the answer.
-func (c *client) call(ctx context.Context, req process.Request) error {
-	answer := make(chan error, 1)
+// ask sends a request and waits for the answer. If that has an error, ask returns both.
+func (c *client) ask(ctx context.Context, req process.Request) (process.Event, error) {
+	answer := make(chan process.Event, 1)
 	id, err := c.register(answer)
 	if err != nil {
-		return err
+		return process.Event{}, err
 	}
 
 	req.ID = id
 	if err := c.send(req); err != nil {
-		return errNoProcess
+		return process.Event{}, errNoProcess
 	}
 
 	select {
-	case err := <-answer:
-		return err
+	case event, answered := <-answer:
+		if !answered {
+			return event, errNoProcess
+		}
+		if event.Error != "" {
+			return event, errors.New(event.Error)
+		}
+		return event, nil
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return process.Event{}, context.Cause(ctx)
 	}
 }
 
 // register returns the ID for a new request, whose result will be sent to answer.
-func (c *client) register(answer chan error) (uint64, error) {
+func (c *client) register(answer chan process.Event) (uint64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -101,12 +107,7 @@ func (c *client) answer(event process.Event) {
 		return
 	}
 	delete(c.calls, event.ID)
-
-	if event.Error != "" {
-		answer <- errors.New(event.Error)
-	} else {
-		answer <- nil
-	}
+	answer <- event
 }
 
 // failCalls fails all pending and future calls.
@@ -115,21 +116,27 @@ func (c *client) failCalls() {
 	defer c.mu.Unlock()
 
 	for _, answer := range c.calls {
-		answer <- errNoProcess
+		close(answer)
 	}
 	c.calls = nil
 }
 
-// call sends a request to the mirror process and waits for the answer.
+// call sends a request to the mirror process and waits for the result.
 func (s *Supervisor) call(ctx context.Context, req process.Request) error {
+	_, err := s.ask(ctx, req)
+	return err
+}
+
+// ask is like call, but also returns the answer.
+func (s *Supervisor) ask(ctx context.Context, req process.Request) (process.Event, error) {
 	s.mu.Lock()
 	client := s.client
 	s.mu.Unlock()
 
 	if client == nil {
-		return errNoProcess
+		return process.Event{}, errNoProcess
 	}
-	return client.call(ctx, req)
+	return client.ask(ctx, req)
 }
 
 // dial connects to a socket of the mirror process.
@@ -154,7 +161,7 @@ func (s *Supervisor) serve(ctx context.Context, conn *net.UnixConn) (heard bool,
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 
-	client := &client{conn: conn, calls: map[uint64]chan error{}}
+	client := &client{conn: conn, calls: map[uint64]chan process.Event{}}
 	defer s.disconnect(client)
 
 	decoder := json.NewDecoder(conn)

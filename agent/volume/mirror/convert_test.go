@@ -20,8 +20,8 @@ func TestConvertedImageIsKeptForSevenDays(t *testing.T) {
 	s := New(Config{Images: images, DiskPresent: func() error { return nil }, Now: func() time.Time { return now }, Logger: slog.New(slog.DiscardHandler)})
 	primary := mirror.Meta{Image: "a", Record: mirrorstate.Record{Primary: "a"}}
 	err := errors.Join(
-		os.Mkdir(filepath.Join(images, "used"), 0o700), s.discard("used", primary),
-		os.Mkdir(filepath.Join(images, "unused"), 0o700), os.WriteFile(filepath.Join(images, "unused", incompleteFile), nil, 0o600), s.discard("unused", primary),
+		os.Mkdir(filepath.Join(images, "used"), 0o700), s.discard("used", primary, false),
+		os.Mkdir(filepath.Join(images, "unused"), 0o700), os.WriteFile(filepath.Join(images, "unused", incompleteFile), nil, 0o600), s.discard("unused", primary, false),
 	)
 	if err != nil {
 		t.Fatal(err)

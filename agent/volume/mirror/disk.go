@@ -17,7 +17,7 @@ import (
 // A copy that may hold the only instance of some writes is not deleted at once. It is retired:
 // renamed to retiredPrefix, the Unix time, a dash and the volume's ID, and kept like the data of a
 // deleted claim.
-const retiredPrefix = ".retired-"
+const retiredPrefix = "." + mirrorstate.RetiredPrefix
 
 // supersedes reports whether a record gives a node another image than the stored record does.
 func supersedes(record, stored mirrorstate.Record, node string) bool {
@@ -32,48 +32,67 @@ func (s *Supervisor) copyDir(id string) string {
 
 // retireIfSuperseded makes room for a new image of a volume. The mirror process must not be running
 // the copy.
-func (s *Supervisor) retireIfSuperseded(id string, record mirrorstate.Record) error {
+func (s *Supervisor) retireIfSuperseded(id string, entry storage.NodeMirror) error {
 	meta, err := mirror.ReadMeta(mirror.Dir(s.copyDir(id)))
 	if err != nil {
 		return err
 	}
-	if meta.Blank || !supersedes(record, meta.Record, s.cfg.Name) {
+	if meta.Blank || !supersedes(entry.Record, meta.Record, s.cfg.Name) {
 		return nil
 	}
-	return s.discard(id, meta)
+	return s.discard(id, meta, storage.Diverged(meta.Record, entry.Record, entry.ForcedEpoch))
 }
 
-// discard removes a copy that no longer belongs to its volume, or retires it if it was the primary
-// according to its own record.
-func (s *Supervisor) discard(id string, meta mirror.Meta) error {
+// discard removes a copy that no longer belongs to its volume. It retires the copy instead if its own
+// record says that it was the primary, or in sync before a failover that was forced without it.
+func (s *Supervisor) discard(id string, meta mirror.Meta, diverged bool) error {
 	dir := s.copyDir(id)
 	_, err := os.Lstat(filepath.Join(dir, incompleteFile))
 	incomplete := err == nil
 	wasPrimary := meta.Record.Primary == meta.Image
-	if incomplete || meta.Blank || !wasPrimary {
+	hasLostWrites := diverged && meta.Record.Member(meta.Image).InSync
+	worthKeeping := wasPrimary || hasLostWrites
+	if incomplete || meta.Blank || !worthKeeping {
 		return os.RemoveAll(dir)
 	}
 
 	stamp := strconv.FormatInt(s.cfg.Now().Unix(), 10)
-	retired := filepath.Join(s.cfg.Images, retiredPrefix+stamp+"-"+id)
-	s.log.Warn("keeping a former primary's copy of a mirrored volume",
+	retired := s.retiredDir(id, mirrorstate.RetiredPrefix+stamp)
+	s.log.Warn("keeping a former copy of a mirrored volume",
 		"volume", id, "path", retired, "for", storage.KeepDeleted)
 	return os.Rename(dir, retired)
 }
 
-// removeIfExpired removes the retired copy with the given directory name once it has expired.
-func (s *Supervisor) removeIfExpired(name string) error {
-	stamp, _, _ := strings.Cut(strings.TrimPrefix(name, retiredPrefix), "-")
+// parseRetired describes the retired copy with a directory name.
+func parseRetired(name string) (retired storage.RetiredCopy, ok bool) {
+	stamp, volume, _ := strings.Cut(strings.TrimPrefix(name, retiredPrefix), "-")
 	seconds, err := strconv.ParseInt(stamp, 10, 64)
-	if err != nil {
-		return nil //nolint:nilerr // a copy of unknown age is kept
-	}
+	retired = storage.RetiredCopy{Volume: volume, ID: mirrorstate.RetiredPrefix + stamp, At: time.Unix(seconds, 0)}
+	return retired, err == nil
+}
 
-	age := s.cfg.Now().Sub(time.Unix(seconds, 0))
-	if age <= storage.KeepDeleted {
-		return nil
+// retiredDir returns the directory of a retired copy.
+func (s *Supervisor) retiredDir(volume, id string) string {
+	return filepath.Join(s.cfg.Images, "."+id+"-"+volume)
+}
+
+// scanRetired returns the retired copies among entries, and removes those that have expired.
+func (s *Supervisor) scanRetired(entries []os.DirEntry) ([]storage.RetiredCopy, error) {
+	var kept []storage.RetiredCopy
+	var errs []error
+	for _, entry := range entries {
+		retired, ok := parseRetired(entry.Name())
+		if !ok || !strings.HasPrefix(entry.Name(), retiredPrefix) {
+			continue // a copy of unknown age is kept
+		}
+
+		if s.cfg.Now().Sub(retired.At) <= storage.KeepDeleted {
+			kept = append(kept, retired)
+		} else if err := os.RemoveAll(s.retiredDir(retired.Volume, retired.ID)); err != nil {
+			errs = append(errs, err)
+		}
 	}
-	return os.RemoveAll(filepath.Join(s.cfg.Images, name))
+	return kept, errors.Join(errs...)
 }
 
 // scan returns the copies on disk that the mirror process does not run, by volume ID. It removes
@@ -88,14 +107,12 @@ func (s *Supervisor) scan() (map[string]mirror.Meta, error) {
 		return nil, err
 	}
 
-	var errs []error
+	retired, retiredErr := s.scanRetired(entries)
+	errs := []error{retiredErr}
 	idle := map[string]mirror.Meta{}
 	onDisk := map[string]bool{}
 	for _, entry := range entries {
 		if strings.HasPrefix(entry.Name(), retiredPrefix) {
-			if err := s.removeIfExpired(entry.Name()); err != nil {
-				errs = append(errs, err)
-			}
 			continue
 		}
 
@@ -126,6 +143,7 @@ func (s *Supervisor) scan() (map[string]mirror.Meta, error) {
 
 	s.mu.Lock()
 	s.onDisk = onDisk
+	s.retired = retired
 	s.mu.Unlock()
 	return idle, errors.Join(errs...)
 }

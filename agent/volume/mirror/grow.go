@@ -2,10 +2,13 @@ package mirror
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"io/fs"
 
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/volume/mirror/process"
+	"github.com/skein-dev/skein/internal/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 )
 
@@ -69,11 +72,28 @@ func (m *mount) mountAtFullSize(ctx context.Context, loop blockdev.Loop, epoch u
 	if err := blockdev.Unmount(string(dir)); err != nil {
 		return err
 	}
+	m.snapshotBeforeResize(ctx, epoch)
 	err := loop.Grow(ctx)
 	if ctx.Err() == nil { // an interrupted attempt is repeated
 		m.offlineErr = err
 	}
 	return loop.Mount(ctx, string(dir))
+}
+
+// snapshotBeforeResize keeps a way back from a resize that a power failure interrupts. The volume
+// grows even without one, as it does in clusters that do not support snapshots yet.
+func (m *mount) snapshotBeforeResize(ctx context.Context, epoch uint64) {
+	if entry, _, _ := m.state(); !entry.KeepOverwritten {
+		return
+	}
+
+	cut := &process.Cut{
+		ID:      mirrorstate.ResizePrefix + rand.Text(),
+		Devices: []process.DeviceRef{{Volume: m.id, Epoch: epoch}},
+	}
+	if err := m.supervisor.call(ctx, process.Request{Cut: cut}); err != nil {
+		m.supervisor.log.Warn("cannot take a snapshot before growing a mirrored volume", "volume", m.id, "err", err)
+	}
 }
 
 // awaitsRemount reports whether the file system must be mounted again in order to grow.

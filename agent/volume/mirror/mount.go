@@ -137,7 +137,9 @@ func (m *mount) sync(ctx context.Context) nextSync {
 		m.setUnmounted(nil)
 		return m.removeIfNotServed()
 	case !entry.Release.IsZero() || m.supervisor.isUnmounting():
-		return m.releaseIfUnused(ctx, status.Epoch, entry.Release)
+		return m.releaseIfUnused(ctx, status.Epoch, entry)
+	case len(status.Snapshots.Reverting) > 0:
+		m.setUnmounted(errors.New("a revert was interrupted, and the leader has not resumed it yet"))
 	case !status.Record.Formatted:
 		m.supervisor.cfg.Pods.VolumeChanged(m.id) // the first Pod creates the file system
 	default:
@@ -172,9 +174,9 @@ func (m *mount) removeIfNotServed() nextSync {
 	return syncNever
 }
 
-// releaseIfUnused releases the volume once its Pods have stopped. A shutdown does not wait for them.
-// request is the time of the leader's request, or zero if there is none.
-func (m *mount) releaseIfUnused(ctx context.Context, epoch uint64, request time.Time) nextSync {
+// releaseIfUnused releases the volume once its Pods have stopped, and reverts it if the leader has
+// requested that. A shutdown does not wait for the Pods.
+func (m *mount) releaseIfUnused(ctx context.Context, epoch uint64, entry storage.NodeMirror) nextSync {
 	used, err := m.supervisor.cfg.Pods.VolumeUsed(ctx, m.id)
 	mayBeUsed := used || err != nil
 	if mayBeUsed && !m.supervisor.isUnmounting() {
@@ -183,9 +185,11 @@ func (m *mount) releaseIfUnused(ctx context.Context, epoch uint64, request time.
 
 	if err := m.release(ctx, epoch); err != nil {
 		m.setUnmounted(err)
-	} else {
-		m.setReleased(request)
+		return syncWhenWoken
 	}
+
+	m.setReleased(entry.Release)
+	m.revert(ctx, epoch, entry)
 	return syncWhenWoken
 }
 
@@ -258,12 +262,16 @@ func (m *mount) attach(ctx context.Context, epoch uint64) (blockdev.Loop, error)
 	if err := m.operate(ctx, epoch, process.OpExport); err != nil {
 		return blockdev.Loop{}, err
 	}
+	return whenDetached(m.device(epoch), blockdev.Attach)
+}
 
+// whenDetached calls open for an exported device, and again while its last loop device is attached.
+func whenDetached[T any](device string, open func(path string) (T, error)) (T, error) {
 	deadline := time.Now().Add(attachTimeout)
 	for {
-		loop, err := blockdev.Attach(m.device(epoch))
+		opened, err := open(device)
 		if !errors.Is(err, blockdev.ErrBusy) || time.Now().After(deadline) {
-			return loop, err
+			return opened, err
 		}
 		time.Sleep(attachRetry)
 	}
@@ -324,10 +332,34 @@ func (m *mount) maintain(ctx context.Context, status mirrorstate.Status) {
 
 	if time.Since(m.trimmedAt) > trimInterval {
 		m.trimmedAt = time.Now()
-		if err := dir.Trim(); err != nil {
+		if err := m.trim(ctx, status); err != nil {
 			m.supervisor.log.Warn("cannot discard the free blocks of a mirrored volume", "volume", m.id, "err", err)
 		}
 	}
+}
+
+// trim discards the free blocks of the mounted volume that no snapshot needs.
+func (m *mount) trim(ctx context.Context, status mirrorstate.Status) error {
+	dir := m.dir(status.Epoch)
+	if len(status.Snapshots.List) == 0 {
+		return dir.Trim(0, m.size)
+	}
+
+	device := &process.DeviceRef{Volume: m.id, Epoch: status.Epoch}
+	answer, err := m.supervisor.ask(ctx, process.Request{Trimmable: device})
+	if err != nil {
+		return err
+	}
+
+	for _, part := range answer.Ranges {
+		if part.Start >= m.size {
+			break // the file system has not grown this far
+		}
+		if err := dir.Trim(part.Start, part.End); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (m *mount) mount(ctx context.Context, epoch uint64) error {

@@ -69,13 +69,20 @@ func (s *Supervisor) sendReport(ctx context.Context) (active bool, err error) {
 	for _, c := range copies {
 		req.Copies = append(req.Copies, c.Message())
 	}
-	ctx, cancel := context.WithTimeout(ctx, reportInterval)
-	defer cancel()
-	res, reportErr := leader.ReportMirrors(ctx, req)
+	s.mu.Lock()
+	for _, c := range s.retired {
+		req.Retired = append(req.Retired, c.Message())
+	}
+	s.mu.Unlock()
 
+	reportCtx, cancel := context.WithTimeout(ctx, reportInterval)
+	defer cancel()
+	res, reportErr := leader.ReportMirrors(reportCtx, req)
+
+	s.deleteSnapshots(ctx, res.GetDeleteSnapshots())
 	firstErr := cmp.Or(scanErr, reportErr)
 	for _, id := range res.GetUnneeded() {
-		discardErr := s.discardUnneeded(id, idle)
+		discardErr := s.discardUnneeded(id, idle, slices.Contains(res.GetDiverged(), id))
 		firstErr = cmp.Or(firstErr, discardErr)
 	}
 	return active, firstErr
@@ -83,7 +90,7 @@ func (s *Supervisor) sendReport(ctx context.Context) (active bool, err error) {
 
 // discardUnneeded discards a copy that the leader no longer needs, provided that the copy is idle
 // and its volume has not been assigned to this node again.
-func (s *Supervisor) discardUnneeded(id string, idle map[string]mirror.Meta) error {
+func (s *Supervisor) discardUnneeded(id string, idle map[string]mirror.Meta, diverged bool) error {
 	s.starting.Lock()
 	defer s.starting.Unlock()
 
@@ -95,7 +102,7 @@ func (s *Supervisor) discardUnneeded(id string, idle map[string]mirror.Meta) err
 	if assigned || !isIdle {
 		return nil
 	}
-	return s.discard(id, meta)
+	return s.discard(id, meta, diverged)
 }
 
 // describe returns the reports on all copies. known is false if the running copies or the assignment
@@ -152,6 +159,12 @@ func (s *Supervisor) describeRunning(id string, status mirrorstate.Status) stora
 	}
 	if conversion := s.conversions[id]; conversion != nil {
 		report.Conversion = conversion.progress
+	}
+	if cut := s.cuts[id]; cut != nil {
+		report.Cut = cut.outcome
+	}
+	if revert := s.reverts[id]; revert.appliesIn(status.Epoch) {
+		report.Revert = revert.Outcome
 	}
 	return report
 }

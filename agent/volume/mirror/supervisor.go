@@ -19,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/agent/volume/mirror/process"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/mirrorstate"
@@ -64,6 +65,8 @@ type Config struct {
 	Identity  func() identity.Delegation
 	Pods      Pods
 	Converter Converter
+	// Hooks returns the Pods whose hooks run around a snapshot.
+	Hooks func() freeze.Pods
 	// PrepareImage pulls and unpacks a container image.
 	PrepareImage func(ctx context.Context, reference, digest string) error
 	// LeaseGroups returns the cgroups to which a Pod's lease applies.
@@ -85,6 +88,8 @@ type Supervisor struct {
 	// starting is held while copies are prepared or discarded, so that a copy is not discarded while
 	// its volume is being assigned again. It is acquired before mu.
 	starting sync.Mutex
+	// deleting is held while snapshots are deleted.
+	deleting sync.Mutex
 
 	// mu guards the following fields, and some fields of each mount and conversion. All maps are
 	// keyed by volume ID.
@@ -103,9 +108,12 @@ type Supervisor struct {
 	changed chan struct{}      // closed and replaced when copies changes
 	samples map[string]samples // of the primaries among copies
 
-	onDisk      map[string]bool // as of the last scan
+	onDisk      map[string]bool       // as of the last scan
+	retired     []storage.RetiredCopy // as of the last scan
 	mounts      map[string]*mount
 	conversions map[string]*conversion
+	cuts        map[string]*cut // the volumes of one cut share an entry
+	reverts     map[string]revertOutcome
 
 	// When the host shuts down, the volumes are first unmounted, and then the copies are stopped.
 	unmounting bool
@@ -126,6 +134,8 @@ func New(cfg Config) *Supervisor {
 		changed:     make(chan struct{}),
 		mounts:      map[string]*mount{},
 		conversions: map[string]*conversion{},
+		cuts:        map[string]*cut{},
+		reverts:     map[string]revertOutcome{},
 	}
 }
 
@@ -208,6 +218,8 @@ func (s *Supervisor) sync(ctx context.Context) (active bool) {
 		s.configure(client, desired, changed)
 	}
 	s.syncConversions(ctx)
+	s.syncCuts(ctx)
+	s.forgetReverts()
 	hasMounts := s.syncMounts(ctx)
 	return hasMounts || len(assigned) > 0
 }
@@ -257,7 +269,7 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 
 		status, running := copies[id]
 		if !running {
-			if err := s.prepare(id, entry.Record); err != nil {
+			if err := s.prepare(id, entry); err != nil {
 				problems[id] = err.Error()
 				continue
 			}
@@ -280,7 +292,7 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 }
 
 // prepare checks that a copy can be started, and makes room for it.
-func (s *Supervisor) prepare(id string, record mirrorstate.Record) error {
+func (s *Supervisor) prepare(id string, entry storage.NodeMirror) error {
 	if err := s.cfg.DiskPresent(); err != nil {
 		return err
 	}
@@ -291,7 +303,7 @@ func (s *Supervisor) prepare(id string, record mirrorstate.Record) error {
 	if err := os.MkdirAll(s.cfg.Images, 0o700); err != nil {
 		return err
 	}
-	return s.retireIfSuperseded(id, record)
+	return s.retireIfSuperseded(id, entry)
 }
 
 // addPeers adds the other nodes among members to peers. It omits those without a readable Node.

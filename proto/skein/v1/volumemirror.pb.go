@@ -499,7 +499,6 @@ type RetiredCopy struct {
 	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // volume ID
 	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
 	TimeNs        int64                  `protobuf:"varint,3,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // when it was retired, in Unix nanoseconds
-	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -551,13 +550,6 @@ func (x *RetiredCopy) GetId() string {
 func (x *RetiredCopy) GetTimeNs() int64 {
 	if x != nil {
 		return x.TimeNs
-	}
-	return 0
-}
-
-func (x *RetiredCopy) GetBytes() int64 {
-	if x != nil {
-		return x.Bytes
 	}
 	return 0
 }
@@ -1330,12 +1322,11 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\x10delete_snapshots\x18\x03 \x03(\v2\x15.skein.v1.SnapshotRefR\x0fdeleteSnapshots\"5\n" +
 	"\vSnapshotRef\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"d\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"N\n" +
 	"\vRetiredCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x17\n" +
-	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\x12\x14\n" +
-	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"\xb7\x05\n" +
+	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\"\xb7\x05\n" +
 	"\n" +
 	"MirrorCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x14\n" +

@@ -105,7 +105,7 @@ func (tx *Transaction) prepareClaim(key state.Key, node string, picked picks) (r
 		return false, err
 	}
 	leaving := volumeState.Move != nil && volumeState.Move.Stopping
-	if leaving || volumeState.Missing() {
+	if leaving || volumeState.Missing() || volumeState.Reverting() {
 		return false, nil
 	}
 	return tx.reaches(node, pv), nil

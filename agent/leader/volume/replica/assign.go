@@ -168,13 +168,23 @@ func (p *pass) assignMirrors() (assignmentTable[storage.NodeMirror], error) {
 		if err != nil {
 			return nil, err
 		}
+		mirror := v.state.Mirror
+		snapshotsAllowed := p.term.Format() >= storage.FormatSnapshots
 		entry := storage.NodeMirror{
-			Record:     v.state.Mirror.Record,
-			Conversion: v.conversion(),
-			Images:     images,
+			Record:          mirror.Record,
+			Conversion:      v.conversion(),
+			Images:          images,
+			ForcedEpoch:     mirror.ForcedEpoch,
+			KeepOverwritten: snapshotsAllowed,
+			SafeResync:      snapshotsAllowed && !mirror.UnsafeResync,
+			Cut:             v.nodeCut(),
+			Revert:          v.nodeRevert(),
 		}
 		if v.moveIsStopping() && !v.move.Converts() {
 			entry.Release = v.move.Since
+		}
+		if mirror.Revert != nil {
+			entry.Release = mirror.Revert.Since
 		}
 		setOnMembers(v.pv, entry)
 	}

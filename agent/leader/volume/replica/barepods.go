@@ -66,7 +66,7 @@ func unscheduledCopy(pod *corev1.Pod) *corev1.Pod {
 // recreatePods recreates the Pods saved with a volume, once the volume's move is over and the Pods'
 // names are free.
 func (p *pass) recreatePods(v *volume) error {
-	if v.moveIsStopping() {
+	if v.moveIsStopping() || v.state.Reverting() {
 		return nil
 	}
 
@@ -85,7 +85,7 @@ func (p *pass) recreatePods(v *volume) error {
 			return err
 		}
 		p.eventAbout(controller.AboutObject(pod), corev1.EventTypeNormal, "MadeAgain",
-			"recreated the Pod after stopping it to move its data; the data is now on "+v.owner())
+			"recreated the Pod after stopping it to move or revert its data; the data is now on "+v.owner())
 	}
 
 	if len(waiting) > 0 {

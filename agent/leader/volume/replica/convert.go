@@ -78,8 +78,10 @@ func (p *pass) checkConvertible(v *volume, g *group) error {
 	case slices.ContainsFunc(g.volumes, moving):
 		return refuse("wait for the move or the drain to finish",
 			"the data of %s is being moved", v.claimName())
+	case v.state.Reverting():
+		return refuse("wait for the revert to finish", "%s is being reverted", v.claimName())
 	}
-	return nil
+	return v.checkNoSnapshots()
 }
 
 // checkRoomForMirrors checks that there is disk space to mirror a directory whose owner is ready.
@@ -169,12 +171,7 @@ func (p *pass) convert(v *volume) error {
 // they are deleted and the final copy is done.
 func (p *pass) advanceConversion(v *volume, progress storage.ConversionProgress) error {
 	// Pods that use only other volumes of the consistency group keep running.
-	g := groupOf(v)
-	for _, pod := range v.group.pods {
-		if slices.Contains(pod.Lasting(), v.claimName()) {
-			g.pods = append(g.pods, pod)
-		}
-	}
+	g := groupUsing([]*volume{v})
 
 	if !v.move.Stopping {
 		if !progress.Ready {

@@ -161,6 +161,7 @@ func (p *pass) dropPods(g *group, localPods []*cache.Pod) {
 	p.savePods(g, localPods)
 	for _, pod := range localPods {
 		p.ops = append(p.ops, object.RemoveAt(p.term.Store, pod.Key, pod.Version, p.term.Now()))
+		p.removed[pod.Key] = true
 	}
 }
 

@@ -35,6 +35,8 @@ func (p *pass) handOverRefusal(g *group, to string) string {
 		switch {
 		case v.move != nil:
 			return "the volume of " + v.claimName() + " is being moved or converted"
+		case v.state.Reverting():
+			return v.claimName() + " is being reverted"
 		case !v.ownership.Mirrored || v.completeReplicaOn(to) == nil:
 			return fmt.Sprintf("%s has no mirror on %s that is in sync", v.claimName(), to)
 		}

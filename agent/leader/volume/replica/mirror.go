@@ -30,7 +30,8 @@ func unusable(report storage.MirrorCopy) bool {
 
 // intact reports whether a copy has a file system that can be used, although it may lack writes.
 func intact(report storage.MirrorCopy) bool {
-	return !report.Blank && !report.Partial && !report.Failed
+	_, protected := report.Snapshots.Resync()
+	return !report.Blank && !report.Failed && (!report.Partial || protected)
 }
 
 func hasMemberOn(record mirrorstate.Record, node string) bool { return record.On(node).Image != "" }
@@ -54,7 +55,7 @@ func (p *pass) readMirror(v *volume) {
 
 		report, _ := p.reports.member(v, member)
 		replica := storage.VolumeReplica{Node: member.Node, Bytes: mirror.Size}
-		if member.InSync && !unusable(report) && p.ctrl.confirmed(v) {
+		if member.InSync && !unusable(report) && p.ctrl.confirmed(v) && v.canContinueRevert(member.Node) {
 			replica.At = p.now
 		} else {
 			replica.Problem = cmp.Or(report.Problem, problemWithMirror(primary, member.Node))

@@ -29,13 +29,26 @@ type mirrorNodes struct {
 	*leadertest.World
 	names  []string
 	copies map[string]map[string]*storage.MirrorCopy // by node and volume ID
-	// behind has the nodes whose copies cannot catch up.
-	behind map[string]bool
+	// behind has the nodes whose copies cannot catch up, or single copies as NODE/VOLUME.
+	behind  map[string]bool
+	retired map[string][]storage.RetiredCopy // by node
+	// holdReverts keeps primaries from completing a revert. revertErrors has the problem with which
+	// they fail, by VOLUME/TARGET.
+	holdReverts  bool
+	revertErrors map[string]string
+	// reverted has the snapshot to which each volume was last reverted, by volume ID.
+	reverted map[string]string
 }
 
 func withMirrors(t *testing.T, nodes int, test func(*mirrorNodes)) {
 	t.Helper()
-	m := &mirrorNodes{copies: map[string]map[string]*storage.MirrorCopy{}, behind: map[string]bool{}}
+	m := &mirrorNodes{
+		copies:       map[string]map[string]*storage.MirrorCopy{},
+		behind:       map[string]bool{},
+		retired:      map[string][]storage.RetiredCopy{},
+		revertErrors: map[string]string{},
+		reverted:     map[string]string{},
+	}
 	for i := range nodes {
 		m.names = append(m.names, fmt.Sprint("n", i+1))
 	}
@@ -76,6 +89,7 @@ func (m *mirrorNodes) act(node string) {
 		c := m.copies[node][id]
 		if image := entry.Record.On(node).Image; c == nil || c.Image != image && entry.Record.After(c.Record) {
 			c = &storage.MirrorCopy{Volume: id, Image: image, Status: mirrorstate.Status{Blank: true}}
+			c.Snapshots.Known = true
 			m.copies[node][id] = c
 		}
 		if entry.Record.After(c.Record) {
@@ -89,16 +103,20 @@ func (m *mirrorNodes) act(node string) {
 			if !slices.ContainsFunc(m.Pods(), func(p *corev1.Pod) bool { return p.Spec.NodeName == node && core.UsesVolume(p, id) }) {
 				c.Released = entry.Release
 			}
+			m.cut(c, entry.Cut)
+			m.revert(c, entry.Revert)
 		}
 	}
 	var report []storage.MirrorCopy
 	for _, c := range m.copies[node] {
 		report = append(report, *c)
 	}
-	unneeded, _ := m.Leader().ReportMirrors(node, report) // fails while there is no leader
-	for _, id := range unneeded {
+	// This fails while there is no leader.
+	cleanup, _ := m.Leader().ReportMirrors(node, storage.MirrorReport{Copies: report, Retired: m.retired[node]})
+	for _, id := range cleanup.Unneeded {
 		delete(m.copies[node], id)
 	}
+	m.deleteSnapshots(node, cleanup.Snapshots)
 }
 
 // lead resyncs the mirrors that can be reached, and proposes them as the set.
@@ -106,7 +124,8 @@ func (m *mirrorNodes) lead(node string, c *storage.MirrorCopy) {
 	p := mirrorstate.Proposal{Generation: c.Record.Generation, Revision: c.Record.Revision, Term: "term-" + c.Image, Formatted: true}
 	for _, member := range c.Record.Members {
 		other := m.copies[member.Node][c.Volume]
-		if other == c || other != nil && other.Image == member.Image && m.up(member.Node) && !m.behind[member.Node] && !other.Failed {
+		behind := m.behind[member.Node] || m.behind[member.Node+"/"+c.Volume]
+		if other == c || other != nil && other.Image == member.Image && m.up(member.Node) && !behind && !other.Failed {
 			other.Blank = false
 			p.InSync = append(p.InSync, member.Image)
 		}

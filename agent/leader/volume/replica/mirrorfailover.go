@@ -132,6 +132,8 @@ func (p *pass) promoteMirror(v *volume, to, cause string) {
 		mirror.Failover.LostAfter = mirror.StaleSince[to]
 		record = mirror.Force(image, p.term.UID)
 		record.Generation = max(record.Generation, p.ctrl.generation())
+		mirror.ForcedEpoch = record.Epoch
+		p.forgetSnapshotsElsewhere(v, to)
 	}
 
 	p.setPrimary(v, record)
@@ -173,7 +175,7 @@ func (p *pass) useNewestRecord(v *volume) {
 // file systems are intact. It reports whether there are any.
 func (p *pass) admitStale(v *volume) bool {
 	mirror := v.state.Mirror
-	if mirror == nil {
+	if mirror == nil || (mirror.Revert != nil && mirror.Revert.Required) {
 		return false
 	}
 
@@ -212,6 +214,10 @@ func (p *pass) describeStale(v *volume, node string) string {
 // forceMirrored fails a group over to copies that are out of date, on a user's request.
 func (p *pass) forceMirrored(g *group, v *volume, plan failoverPlan, consent Consent) (summary string, err error) {
 	losses := ""
+	if reverted := p.returnToResyncSnapshots(g, plan.to); len(reverted) > 0 {
+		losses = fmt.Sprintf("node %s had not finished its resync, and continues with its data from before that for %s; ",
+			plan.to, (&group{volumes: reverted}).names())
+	}
 	for _, member := range g.volumes {
 		if !member.ownership.Mirrored {
 			continue

@@ -94,16 +94,17 @@ func (c *Controller) MirrorCopy(node, id string) (storage.MirrorCopy, bool) {
 	return c.reports.mirrorCopy(node, id)
 }
 
-// ReportMirrors records the copies on a node's disk. It returns the IDs of those that the node
-// should remove, because it is no longer a member.
-func (c *Controller) ReportMirrors(node string, copies []storage.MirrorCopy) (unneeded []string) {
+// ReportMirrors records the copies on a node's disk. It returns what the node should remove.
+func (c *Controller) ReportMirrors(node string, disk storage.MirrorReport) storage.MirrorCleanup {
+	cleanup := storage.MirrorCleanup{Snapshots: c.unneededSnapshots(node, disk)}
+
 	c.reports.mu.Lock()
 	oldOrphans := c.reports.orphans[node]
 	c.reports.mu.Unlock()
 
 	reports := map[string]storage.MirrorCopy{}
 	orphans := map[string]time.Time{}
-	for _, report := range copies {
+	for _, report := range disk.Copies {
 		id := report.Volume
 		reports[id] = report
 
@@ -115,20 +116,36 @@ func (c *Controller) ReportMirrors(node string, copies []storage.MirrorCopy) (un
 		orphanSince, orphan := orphans[id]
 		expired := orphan && time.Since(orphanSince) > keepOrphans
 		if expired || (exists && c.excludes(row, node, report.Record)) {
-			unneeded = append(unneeded, id)
+			cleanup.Unneeded = append(cleanup.Unneeded, id)
+			if c.diverged(report) {
+				cleanup.Diverged = append(cleanup.Diverged, id)
+			}
 		}
+	}
+
+	retired := map[string][]storage.RetiredCopy{}
+	for _, former := range disk.Retired {
+		retired[former.Volume] = append(retired[former.Volume], former)
 	}
 
 	c.reports.mu.Lock()
 	oldReports := c.reports.mirrors[node]
+	oldRetired := c.reports.retired[node]
 	c.reports.mirrors[node] = reports
+	c.reports.retired[node] = retired
 	c.reports.orphans[node] = orphans
 	c.reports.mu.Unlock()
 
-	if !maps.EqualFunc(oldReports, reports, sameForPlanning) {
+	if !maps.EqualFunc(oldReports, reports, sameForPlanning) || !maps.EqualFunc(oldRetired, retired, slices.Equal) {
 		c.queue.Add(controller.Everything)
 	}
-	return unneeded
+	return cleanup
+}
+
+// diverged reports whether a copy may have writes that a forced failover has lost.
+func (c *Controller) diverged(report storage.MirrorCopy) bool {
+	v := c.findConfirmed(report.Volume)
+	return v != nil && storage.Diverged(report.Record, v.state.Mirror.Record, v.state.Mirror.ForcedEpoch)
 }
 
 // mayExpire reports whether a copy without a PersistentVolume is removed after keepOrphans. A copy
@@ -169,5 +186,8 @@ func sameForPlanning(a, b storage.MirrorCopy) bool {
 		a.Released.Equal(b.Released) &&
 		a.Conversion == b.Conversion &&
 		a.Growth == b.Growth &&
+		a.Cut == b.Cut &&
+		a.Revert == b.Revert &&
+		a.Snapshots.SameState(b.Snapshots) &&
 		slices.EqualFunc(a.Mirrors, b.Mirrors, sameProblem)
 }

@@ -64,6 +64,9 @@ func (p *pass) checkMovable(v *volume, g *group, to string) error {
 		return refuse("wait for the conversion to finish",
 			"the volume of %s is being converted", converting.claimName())
 	}
+	if reverting := g.reverting(); reverting != nil {
+		return refuse("wait for the revert to finish", "%s is being reverted", reverting.claimName())
+	}
 	if to == v.owner() {
 		return refuse("", "the data of %s is already on %s", v.claimName(), to)
 	}
@@ -116,6 +119,9 @@ func (p *pass) move(v *volume) error {
 	}
 
 	g := p.movingWith(v)
+	if g.reverting() != nil {
+		return nil
+	}
 	if v.move != nil && !g.allAtStage(v.move) {
 		// A Pod has started using another volume together with v. That volume's data has not been
 		// sent and its Pods have not been stopped, so the move starts again for the whole group.

@@ -29,6 +29,8 @@ type nodeReports struct {
 	absent map[string]map[absence]bool
 	// mirrors holds each node's copies of mirrored volumes, by volume ID.
 	mirrors map[string]map[string]storage.MirrorCopy
+	// retired holds each node's retired copies, by volume ID.
+	retired map[string]map[string][]storage.RetiredCopy
 	// orphans records since when each of those copies has had no PersistentVolume.
 	orphans map[string]map[string]time.Time
 }
@@ -42,6 +44,7 @@ func newNodeReports() *nodeReports {
 		places:   map[string]Places{},
 		absent:   map[string]map[absence]bool{},
 		mirrors:  map[string]map[string]storage.MirrorCopy{},
+		retired:  map[string]map[string][]storage.RetiredCopy{},
 		orphans:  map[string]map[string]time.Time{},
 	}
 }
@@ -71,6 +74,15 @@ func (r *nodeReports) mirrorCopy(node, id string) (storage.MirrorCopy, bool) {
 
 	report, ok := r.mirrors[node][id]
 	return report, ok
+}
+
+// retiredCopies returns the former copies of a volume that a node keeps.
+func (r *nodeReports) retiredCopies(node, id string) (copies []storage.RetiredCopy, reported bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	byVolume, reported := r.retired[node]
+	return byVolume[id], reported
 }
 
 // member returns the latest report on a member of a mirrored volume. It ignores a report on another
@@ -118,6 +130,7 @@ func (c *Controller) forgetRemovedNodes() {
 		delete(c.reports.places, name)
 		delete(c.reports.absent, name)
 		delete(c.reports.mirrors, name)
+		delete(c.reports.retired, name)
 		delete(c.reports.orphans, name)
 	}
 }

@@ -29,12 +29,13 @@ type pass struct {
 	// The result.
 	ops        []*logv1.Op
 	events     []controller.Event // recorded once ops are committed
+	removed    map[state.Key]bool // the Pods that ops delete
 	nextPassIn time.Duration      // 0 if no step has requested another pass
 }
 
 // newPass returns a pass that has read no nodes or volumes.
 func (c *Controller) newPass() *pass {
-	return &pass{ctrl: c, term: c.term, reports: c.reports, memory: c.memory, now: c.term.Now()}
+	return &pass{ctrl: c, term: c.term, reports: c.reports, memory: c.memory, now: c.term.Now(), removed: map[state.Key]bool{}}
 }
 
 // beginPass starts a pass by reading all nodes and all built-in volumes.
@@ -76,6 +77,8 @@ var steps = []func(*pass, *volume) error{
 	(*pass).confirmMirror,
 	(*pass).failoverMirrored,
 	(*pass).failover,
+	(*pass).trackSnapshots,
+	(*pass).revert,
 	(*pass).moveAny,
 	(*pass).chooseReplicas,
 	(*pass).convert,

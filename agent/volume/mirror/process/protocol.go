@@ -12,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/runtime/volume/mirror"
 )
 
 // Command is the argument of skeind that runs [Main].
@@ -47,6 +48,12 @@ type Request struct {
 	Device   *DeviceOp `json:"device,omitempty"`
 	Fence    *Fence    `json:"fence,omitempty"`
 	Decision *Decision `json:"decision,omitempty"`
+
+	// These requests may take long, so later ones can be answered first.
+	Cut            *Cut         `json:"cut,omitempty"`
+	Revert         *Revert      `json:"revert,omitempty"`
+	DeleteSnapshot *SnapshotRef `json:"deleteSnapshot,omitempty"`
+	Trimmable      *DeviceRef   `json:"trimmable,omitempty"` // see mirror.Device.Trimmable
 }
 
 // Desired is the whole configuration. If it has no volumes, the process exits.
@@ -86,6 +93,34 @@ const (
 	OpEnd       = "end"       // end the epoch
 )
 
+// A DeviceRef identifies a volume's device during one epoch.
+type DeviceRef struct {
+	Volume string `json:"volume"`
+	Epoch  uint64 `json:"epoch"`
+}
+
+// A Cut takes a snapshot of several devices at one instant. If it is repeated, it only returns the
+// first result.
+type Cut struct {
+	ID      string      `json:"id"`
+	Devices []DeviceRef `json:"devices"` // sorted by volume
+}
+
+// A Revert calls mirror.Device.Revert. If an attempt is repeated in the same epoch, it only returns
+// the first result, because Pods may have written to the volume since.
+type Revert struct {
+	Device   DeviceRef `json:"device"`
+	Attempt  string    `json:"attempt"`
+	Target   string    `json:"target"`
+	Fallback string    `json:"fallback"`
+}
+
+// A SnapshotRef identifies a snapshot of one of the node's copies.
+type SnapshotRef struct {
+	Volume string `json:"volume"`
+	ID     string `json:"id"`
+}
+
 // A Fence subjects a Pod to the leases of its volumes in the epochs of its mounts. When one of those
 // epochs ends, the Pod's processes are killed.
 type Fence struct {
@@ -104,8 +139,11 @@ type Decision struct {
 // An Event is a message from the process. It has the answer to a request, a proposal, or the status
 // of all copies.
 type Event struct {
-	ID       uint64                        `json:"id,omitempty"`
-	Error    string                        `json:"error,omitempty"`
+	ID    uint64 `json:"id,omitempty"`
+	Error string `json:"error,omitempty"`
+	// Final is true if a new epoch would not help against the Error.
+	Final    bool                          `json:"final,omitempty"`
+	Ranges   []mirror.Range                `json:"ranges,omitempty"` // answers Trimmable
 	Proposal *Proposal                     `json:"proposal,omitempty"`
 	Copies   map[string]mirrorstate.Status `json:"copies,omitzero"` // by volume ID
 }

@@ -61,6 +61,7 @@ type runningCopy struct {
 	// These fields are guarded by the server's mutex.
 	stopping      bool
 	exportedEpoch uint64 // the last epoch whose device was exported
+	operations    operations
 }
 
 // An agentConn is a connection from an agent.
@@ -173,6 +174,11 @@ func (s *server) serveAgent(ctx context.Context, agent *agentConn) {
 			return
 		}
 
+		if req.isSlow() {
+			go func() { _ = agent.send(s.handleSlow(req)) }() // the agent asks again
+			continue
+		}
+
 		answer := Event{ID: req.ID}
 		if err := s.handle(ctx, req); err != nil {
 			answer.Error = err.Error()
@@ -269,15 +275,25 @@ func (s *server) start(ctx context.Context, id string, record mirrorstate.Record
 	}()
 }
 
+// device returns a device and its copy, unless the epoch has ended. The caller holds s.mu.
+func (s *server) device(ref DeviceRef) (*runningCopy, *mirror.Device, error) {
+	running := s.copies[ref.Volume]
+	if running == nil {
+		return nil, nil, errNotServing
+	}
+
+	device := running.copy.Device()
+	if device == nil || device.Epoch() != ref.Epoch {
+		return nil, nil, errNotServing
+	}
+	return running, device, nil
+}
+
 // operate acts on a volume's device. The caller holds s.mu.
 func (s *server) operate(op DeviceOp) error {
-	running := s.copies[op.Volume]
-	if running == nil {
-		return errNotServing
-	}
-	device := running.copy.Device()
-	if device == nil || device.Epoch() != op.Epoch {
-		return errNotServing
+	running, device, err := s.device(DeviceRef{Volume: op.Volume, Epoch: op.Epoch})
+	if err != nil {
+		return err
 	}
 
 	switch op.Op {

@@ -1,0 +1,259 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// A snapshot is listed as pending first. That makes the primary take it and report the outcome.
+
+const (
+	// cutTimeout is how long a primary may take for a snapshot, including the Pods' hooks.
+	cutTimeout = 30 * time.Minute
+	// mirrorReportDelay is how long a snapshot that the primary has reported stays pending for the
+	// mirrors' reports, so that it is first listed with all its nodes.
+	mirrorReportDelay = time.Second
+)
+
+// TakeSnapshot requests a snapshot of a claim and the mirrored claims that its Pods also use.
+func (c *Controller) TakeSnapshot(
+	ctx context.Context, claim state.Key, req storage.SnapshotRequest,
+) (plan storage.SnapshotPlan, err error) {
+	if req.Name != "" && len(validation.IsDNS1123Label(req.Name)) > 0 {
+		return plan, refuse(`use at most 63 lower-case letters, digits and dashes, such as "before-migration"`,
+			"%q is not a valid name for a snapshot", req.Name)
+	}
+
+	err = c.handleSnapshotRequest(ctx, claim, req.Request, func(p *pass, v *volume) error {
+		var err error
+		plan, err = p.requestSnapshot(v, req)
+		return err
+	})
+	return plan, err
+}
+
+func (p *pass) requestSnapshot(v *volume, req storage.SnapshotRequest) (storage.SnapshotPlan, error) {
+	for _, snapshot := range v.state.Mirror.Snapshots {
+		if req.Request != "" && snapshot.Request == req.Request {
+			return p.snapshotPlan(v, snapshot), nil
+		}
+	}
+
+	g := v.group.filter(func(other *volume) bool { return other.ownership.Mirrored && other.hasData() })
+	if !g.contains(v) {
+		return storage.SnapshotPlan{}, refuse("start a Pod that uses the claim, and try again",
+			"%s has no data yet", v.claimName())
+	}
+	for _, member := range g.volumes {
+		if err := p.checkIdle(member); err != nil {
+			return storage.SnapshotPlan{}, err
+		}
+		if count := member.countSnapshots(); count >= storage.MaxSnapshots {
+			return storage.SnapshotPlan{}, refuse(deleteSnapshotHint(member),
+				"%s already has %d snapshots, which is the limit", member.claimName(), count)
+		}
+	}
+
+	name := req.Name
+	if name == "" {
+		name = unusedName(g.volumes, timeName(p.now))
+	}
+	if other := namedIn(g.volumes, name); other != nil {
+		return storage.SnapshotPlan{}, refuse("choose another name, or "+deleteSnapshotHint(other),
+			"%s already has a snapshot named %s", other.claimName(), name)
+	}
+
+	snapshot := p.startCut(g.volumes, storage.Snapshot{Name: name, Reason: storage.SnapshotByUser, Request: req.Request})
+	return p.snapshotPlan(v, snapshot), nil
+}
+
+func (p *pass) snapshotPlan(v *volume, snapshot storage.Snapshot) storage.SnapshotPlan {
+	return storage.SnapshotPlan{
+		ID:      snapshot.ID,
+		Name:    snapshot.Name,
+		Claims:  shortClaimNames(p.mirroredNamed(snapshot.Volumes)),
+		LeftOut: shortClaimNames(v.group.directories()),
+	}
+}
+
+// shortClaimNames returns the sorted names of the volumes' claims, without their namespace.
+func shortClaimNames(volumes []*volume) []string {
+	var names []string
+	for _, v := range volumes {
+		names = append(names, v.claimRef().Name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+func volumeNames(volumes []*volume) []string {
+	var names []string
+	for _, v := range volumes {
+		names = append(names, v.pv.Name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+// hasData reports whether a mirrored volume has a file system.
+func (v *volume) hasData() bool { return v.state.Mirror != nil && v.state.Mirror.Formatted }
+
+// countSnapshots returns the number of snapshots that take up room in a volume's copies.
+func (v *volume) countSnapshots() int {
+	count := 0
+	for _, snapshot := range v.state.Mirror.Snapshots {
+		if snapshot.Phase != storage.SnapshotDeleted && snapshot.Reason != storage.SnapshotRetired {
+			count++
+		}
+	}
+	return count
+}
+
+// pendingSnapshot returns the snapshot that a volume's primary has been asked to take, or nil.
+func (v *volume) pendingSnapshot() *storage.Snapshot {
+	snapshots := v.state.Mirror.Snapshots
+	for i := range snapshots {
+		if snapshots[i].Phase == storage.SnapshotPending {
+			return &snapshots[i]
+		}
+	}
+	return nil
+}
+
+// startCut completes a description and adds it to the volumes as their pending snapshot.
+func (p *pass) startCut(volumes []*volume, snapshot storage.Snapshot) storage.Snapshot {
+	snapshot.ID = p.term.UID()
+	snapshot.At = p.stamp()
+	snapshot.Phase = storage.SnapshotPending
+	snapshot.Volumes = volumeNames(volumes)
+
+	for _, v := range volumes {
+		mirror := v.state.Mirror
+		snapshot.Epoch = mirror.Epoch
+		mirror.Snapshots = append(mirror.Snapshots, snapshot)
+	}
+	return snapshot
+}
+
+// cutTogether returns the volumes that list a snapshot.
+func (p *pass) cutTogether(snapshot *storage.Snapshot) []*volume {
+	lacksIt := func(v *volume) bool { return v.state.Mirror.Snapshot(snapshot.ID) == nil }
+	return slices.DeleteFunc(p.mirroredNamed(snapshot.Volumes), lacksIt)
+}
+
+// finishCut makes a volume's pending snapshot ready or abandons it, in all its volumes at once.
+func (p *pass) finishCut(v *volume) {
+	pending := v.pendingSnapshot()
+	if pending == nil {
+		return
+	}
+	id := pending.ID
+	volumes := p.cutTogether(pending)
+
+	allTaken := true
+	for _, member := range volumes {
+		taken, problem := p.checkCut(member, member.state.Mirror.Snapshot(id))
+		if problem != "" {
+			p.abandonCut(volumes, id, problem)
+			return
+		}
+		allTaken = allTaken && taken
+	}
+	if !allTaken || p.awaitsMirrorReports(volumes, id) {
+		return
+	}
+
+	for _, member := range volumes {
+		snapshot := member.state.Mirror.Snapshot(id)
+		snapshot.Phase = storage.SnapshotReady
+		snapshot.Epoch = 0
+		snapshot.At = p.timeOfCut(member, id)
+		snapshot.Nodes = p.nodesWith(member, snapshot)
+		p.event(member, corev1.EventTypeNormal, "SnapshotTaken",
+			"took snapshot "+snapshot.Name+" on "+strings.Join(snapshot.Nodes, ", "))
+	}
+}
+
+// checkCut reports whether a volume's primary has taken a pending snapshot, or why it never will.
+func (p *pass) checkCut(v *volume, snapshot *storage.Snapshot) (taken bool, problem string) {
+	report, _ := p.reports.primary(v)
+	reported := report.Cut.ID == snapshot.ID
+	owner := v.owner()
+
+	switch {
+	case snapshot.Epoch != v.state.Mirror.Epoch:
+		return false, v.claimName() + " failed over or was restarted meanwhile"
+	case p.isLost(owner):
+		return false, "node " + owner + " is lost"
+	case reported && report.Cut.Problem != "":
+		return false, "node " + owner + ": " + report.Cut.Problem
+	case reported && report.Snapshots.Known && !report.Snapshots.Has(snapshot.ID):
+		return false, "node " + owner + " has dropped it at once: " + p.lossCause(v, owner, snapshot.ID)
+	case p.now.Sub(snapshot.At) > cutTimeout:
+		return false, fmt.Sprintf("node %s has not taken it within %s", owner, cutTimeout)
+	}
+	return reported && report.Snapshots.Known, ""
+}
+
+// awaitsMirrorReports reports whether a mirror in sync is about to report a new snapshot.
+func (p *pass) awaitsMirrorReports(volumes []*volume, id string) bool {
+	unreported := false
+	for _, v := range volumes {
+		for _, member := range v.state.Mirror.Members {
+			report, _ := p.reports.member(v, member)
+			decided := report.Snapshots.Has(id) || p.lossCause(v, member.Node, id) != ""
+			if member.InSync && !decided {
+				unreported = true
+			}
+		}
+	}
+
+	since := p.trackFailure(id, unreported)
+	if remaining := mirrorReportDelay - p.now.Sub(since); unreported && remaining > 0 {
+		p.requeueAfter(remaining)
+		return true
+	}
+	delete(p.memory.failingSince, id)
+	return false
+}
+
+// timeOfCut returns when a volume's primary has taken a snapshot, which is after the Pods' hooks.
+func (p *pass) timeOfCut(v *volume, id string) time.Time {
+	report, _ := p.reports.primary(v)
+	for _, snapshot := range report.Snapshots.List {
+		if snapshot.ID == id {
+			return snapshot.Time.UTC().Truncate(time.Millisecond)
+		}
+	}
+	return p.stamp()
+}
+
+// abandonCut deletes a pending snapshot, which some copies may have taken.
+func (p *pass) abandonCut(volumes []*volume, id, problem string) {
+	delete(p.memory.failingSince, id)
+
+	for _, v := range volumes {
+		mirror := v.state.Mirror
+		snapshot := mirror.Snapshot(id)
+		p.markDeleted(snapshot)
+		mirror.SnapshotFailure = &storage.SnapshotFailure{ID: id, Request: snapshot.Request, Problem: problem}
+		p.event(v, corev1.EventTypeWarning, "SnapshotFailed", "cannot take snapshot "+snapshot.Name+": "+problem)
+	}
+}
+
+// nodeCut returns the request for a volume's primary, or the zero value.
+func (v *volume) nodeCut() storage.NodeCut {
+	if pending := v.pendingSnapshot(); pending != nil {
+		return storage.NodeCut{ID: pending.ID, Epoch: pending.Epoch}
+	}
+	return storage.NodeCut{}
+}

@@ -1,0 +1,351 @@
+package replica
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+// A revert stops the Pods, takes a snapshot of the present data, and has the primaries write the
+// target's blocks back. Until then it can be canceled. From then on it ends only when all volumes
+// have reached the same side: the target, or else the new snapshot.
+
+const (
+	// revertStopTimeout is how long a revert waits for its Pods to stop.
+	revertStopTimeout = 30 * time.Minute
+	// revertRetryInterval is the delay before a revert continues that has failed in both directions.
+	revertRetryInterval = 10 * time.Second
+)
+
+// revert advances the revert of a volume, together with its other volumes.
+func (p *pass) revert(v *volume) error {
+	if !p.supportsSnapshots(v) {
+		return nil
+	}
+	p.resumeUnknownRevert(v)
+	if !v.state.Reverting() {
+		return nil
+	}
+
+	g := p.revertingWith(v)
+	if g.volumes[0] != v {
+		return nil // the first volume handles all
+	}
+	if err := p.stopPodsToRevert(g); err != nil {
+		return err
+	}
+
+	switch v.state.Mirror.Revert.Phase {
+	case storage.RevertStopping:
+		p.awaitRelease(g)
+	case storage.RevertSaving:
+		p.awaitFallback(g)
+	case storage.RevertWriting:
+		p.awaitWriteBack(g)
+	}
+	return nil
+}
+
+// resumeUnknownRevert records the revert of a primary that is in the middle of one, although the
+// store has none. That happens after a recovery, and after a forced failover.
+func (p *pass) resumeUnknownRevert(v *volume) {
+	report, serving := p.servingReport(v)
+	mark := report.Snapshots.Reverting
+	justReverted := report.Revert.ID != "" // the mark in the report may be older than that outcome
+	if !serving || len(mark) != 2 || justReverted || v.state.Reverting() {
+		return
+	}
+
+	name := mark[0]
+	if target := v.state.Mirror.Snapshot(mark[0]); target != nil {
+		name = target.Name
+	}
+	v.state.Mirror.Revert = &storage.Revert{
+		Since:    p.stamp(),
+		Volumes:  []string{v.pv.Name},
+		Phase:    storage.RevertWriting,
+		Name:     name,
+		Target:   mark[0],
+		Fallback: mark[1],
+		Attempt:  p.term.UID(),
+	}
+	p.event(v, corev1.EventTypeWarning, "VolumeReverts", "resuming an interrupted revert to snapshot "+name)
+}
+
+// revertingWith returns the volumes of v's revert, and the Pods that use them.
+func (p *pass) revertingWith(v *volume) *group {
+	revert := v.state.Mirror.Revert
+	isOther := func(other *volume) bool {
+		return !other.state.Reverting() || !other.state.Mirror.Revert.Since.Equal(revert.Since)
+	}
+	return groupUsing(slices.DeleteFunc(p.mirroredNamed(revert.Volumes), isOther))
+}
+
+// groupUsing returns a group of volumes with only the Pods that use one of them.
+func groupUsing(volumes []*volume) *group {
+	g := &group{volumes: volumes}
+	for _, v := range volumes {
+		for _, pod := range v.group.pods {
+			if slices.Contains(pod.Lasting(), v.claimName()) && !slices.Contains(g.pods, pod) {
+				g.pods = append(g.pods, pod)
+			}
+		}
+	}
+	return g
+}
+
+// startedPods returns the group's Pods that are bound to a node and have not finished.
+func (g *group) startedPods() []*cache.Pod {
+	isIdle := func(pod *cache.Pod) bool { return pod.Node == "" || pod.Finished() }
+	return slices.DeleteFunc(slices.Clone(g.pods), isIdle)
+}
+
+// reverting returns a volume of the group that is being reverted, or nil.
+func (g *group) reverting() *volume {
+	for _, v := range g.volumes {
+		if v.state.Reverting() {
+			return v
+		}
+	}
+	return nil
+}
+
+// updateRevert changes the intent of each volume.
+func (g *group) updateRevert(change func(*storage.Revert)) {
+	for _, v := range g.volumes {
+		change(v.state.Mirror.Revert)
+	}
+}
+
+// stopPodsToRevert stops the Pods of a revert. The user has confirmed that, so disruption budgets
+// do not apply.
+func (p *pass) stopPodsToRevert(g *group) error {
+	for _, pod := range g.startedPods() {
+		if pod.Deleting || p.removed[pod.Key] {
+			continue
+		}
+
+		op, err := controller.StopPod(p.term.Store, pod, p.now)
+		if err != nil {
+			return err
+		}
+		if op == nil {
+			continue
+		}
+
+		p.savePods(g, []*cache.Pod{pod})
+		p.ops = append(p.ops, op)
+		p.eventAbout(controller.AboutPod(pod), corev1.EventTypeNormal, "Killing",
+			"stopping the Pod to revert its data to snapshot "+g.volumes[0].state.Mirror.Revert.Name)
+	}
+	return nil
+}
+
+// awaitRelease takes the snapshot of the present data once all volumes are unmounted.
+func (p *pass) awaitRelease(g *group) {
+	revert := g.volumes[0].state.Mirror.Revert
+	if problem := p.revertObstacle(g); problem != "" && !revert.Required {
+		p.endRevert(g, problem)
+		return
+	}
+	if len(g.startedPods()) > 0 {
+		return
+	}
+
+	var toSave []*volume
+	for _, v := range g.volumes {
+		report, serving := p.servingReport(v)
+		if !serving || !report.Released.Equal(revert.Since) || v.pendingSnapshot() != nil {
+			return
+		}
+		if v.state.Mirror.Revert.Fallback == "" {
+			toSave = append(toSave, v)
+		}
+	}
+
+	fallback := p.startCut(toSave, storage.Snapshot{
+		Name:    unusedName(toSave, "before-revert-"+timeName(p.now)),
+		Reason:  storage.SnapshotBeforeRevert,
+		Expires: p.stamp().Add(storage.KeepDeleted),
+	})
+	g.updateRevert(func(r *storage.Revert) {
+		r.Phase = storage.RevertSaving
+		r.Fallback = cmp.Or(r.Fallback, fallback.ID)
+	})
+}
+
+// revertObstacle returns why a revert that has not changed any data should be canceled, or "".
+func (p *pass) revertObstacle(g *group) string {
+	for _, v := range g.volumes {
+		revert := v.state.Mirror.Revert
+		report, serving := p.servingReport(v)
+
+		switch {
+		case p.isLost(v.owner()):
+			return "node " + v.owner() + " is lost"
+		case serving && !report.Snapshots.Has(revert.Target):
+			return "node " + v.owner() + " does not have the snapshot of " + v.claimName()
+		case p.now.Sub(revert.Since) > revertStopTimeout:
+			return fmt.Sprintf("the Pods did not stop within %s", revertStopTimeout)
+		}
+	}
+	return ""
+}
+
+// awaitFallback starts to write once the present data is in a snapshot.
+func (p *pass) awaitFallback(g *group) {
+	for _, v := range g.volumes {
+		mirror := v.state.Mirror
+		revert := mirror.Revert
+		fallback := mirror.Snapshot(revert.Fallback)
+
+		switch {
+		case revert.Fallback == revert.Target:
+		case fallback != nil && fallback.Phase == storage.SnapshotPending:
+			return
+		case fallback != nil && fallback.Phase == storage.SnapshotReady:
+		case revert.Required:
+			revert.Fallback = revert.Target
+		default:
+			problem := "cannot keep the present data in a snapshot"
+			if failure := mirror.SnapshotFailure; failure != nil && failure.ID == revert.Fallback {
+				problem += ": " + failure.Problem
+			}
+			p.endRevert(g, problem)
+			return
+		}
+	}
+
+	attempt := p.term.UID()
+	g.updateRevert(func(r *storage.Revert) {
+		r.Phase = storage.RevertWriting
+		r.Attempt = attempt
+	})
+}
+
+// awaitWriteBack ends a revert once each primary has carried out the current attempt.
+func (p *pass) awaitWriteBack(g *group) {
+	revert := g.volumes[0].state.Mirror.Revert
+	problem := ""
+	anyMixed := false
+	for _, v := range g.volumes {
+		report, serving := p.servingReport(v)
+		if !serving || report.Revert.ID != revert.Attempt {
+			return
+		}
+
+		marked := len(report.Snapshots.Reverting) > 0
+		switch {
+		case report.Revert.Problem != "":
+			problem = "node " + v.owner() + " cannot revert " + v.claimName() + ": " + report.Revert.Problem
+			anyMixed = anyMixed || marked
+		case marked:
+			return // the next report is newer than the outcome
+		}
+	}
+
+	switch {
+	case problem == "":
+		p.endRevert(g, revert.Undoing)
+	case revert.Required:
+		p.retryRevert(g, problem)
+	case revert.Undoing == "":
+		p.startAttempt(g, problem)
+	case anyMixed:
+		p.retryRevert(g, problem)
+	default:
+		// The volume holds one state, but nothing shows which.
+		p.endRevert(g, revert.Undoing+"; undoing the revert has failed too, so check the data: "+problem)
+	}
+}
+
+// startAttempt has the primaries start again. If undoing gives a reason, they return to the data
+// from before the revert.
+func (p *pass) startAttempt(g *group, undoing string) {
+	delete(p.memory.failingSince, g.volumes[0].state.Mirror.Revert.Attempt)
+
+	attempt := p.term.UID()
+	g.updateRevert(func(r *storage.Revert) {
+		r.Attempt = attempt
+		r.Undoing = undoing
+	})
+}
+
+// retryRevert tries to reach the target again after a delay.
+func (p *pass) retryRevert(g *group, problem string) {
+	first := g.volumes[0]
+	g.updateRevert(func(r *storage.Revert) { r.Problem = problem })
+	p.warnOnce(first, "RevertFailed", "the volume is unusable until a revert succeeds: "+problem)
+
+	since := p.trackFailure(first.state.Mirror.Revert.Attempt, true)
+	if remaining := revertRetryInterval - p.now.Sub(since); remaining > 0 {
+		p.requeueAfter(remaining)
+		return
+	}
+	p.startAttempt(g, "")
+}
+
+// endRevert lets the Pods start again. problem is empty if the volumes have reached the target.
+func (p *pass) endRevert(g *group, problem string) {
+	for _, v := range g.volumes {
+		mirror := v.state.Mirror
+		revert := mirror.Revert
+		result := &storage.RevertResult{Since: revert.Since, Request: revert.Request, Name: revert.Name, Problem: problem}
+		mirror.Revert = nil
+		mirror.LastRevert = result
+
+		if problem != "" {
+			p.event(v, corev1.EventTypeWarning, "RevertFailed", "did not revert to snapshot "+revert.Name+": "+problem)
+			continue
+		}
+
+		text := "returned the data to snapshot " + revert.Name
+		if fallback := mirror.Snapshot(revert.Fallback); fallback != nil && revert.Fallback != revert.Target {
+			result.SetAside = fallback.Name
+			text += "; the newer data is in snapshot " + fallback.Name
+		}
+		p.event(v, corev1.EventTypeNormal, "VolumeReverted", text)
+	}
+}
+
+// revertNeeds reports whether a revert of the volume is in progress and depends on a snapshot.
+func (v *volume) revertNeeds(id string) bool {
+	revert := v.state.Mirror.Revert
+	return revert != nil && (revert.Target == id || revert.Fallback == id)
+}
+
+// canContinueRevert reports whether the copy on a node could take over a volume's revert, if there
+// is one. With the snapshot from before the revert, all volumes can always reach the same side.
+func (v *volume) canContinueRevert(node string) bool {
+	revert := v.state.Mirror.Revert
+	switch {
+	case revert == nil:
+		return true
+	case revert.Required:
+		return false // the mirrors have copied a state that only the primary can repair
+	case revert.Phase != storage.RevertWriting:
+		return true
+	}
+
+	fallback := v.state.Mirror.Snapshot(revert.Fallback)
+	return fallback != nil && slices.Contains(fallback.Nodes, node)
+}
+
+// nodeRevert returns the request for a volume's primary, or the zero value.
+func (v *volume) nodeRevert() storage.NodeRevert {
+	revert := v.state.Mirror.Revert
+	switch {
+	case revert == nil || revert.Phase != storage.RevertWriting:
+		return storage.NodeRevert{}
+	case revert.Undoing != "":
+		return storage.NodeRevert{Attempt: revert.Attempt, Target: revert.Fallback, Fallback: revert.Fallback}
+	}
+	return storage.NodeRevert{Attempt: revert.Attempt, Target: revert.Target, Fallback: revert.Fallback}
+}

@@ -1,0 +1,196 @@
+package replica_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+// revert plays a primary that carries out a revert.
+func (m *mirrorNodes) revert(primary *storage.MirrorCopy, request storage.NodeRevert) {
+	if request.Attempt == "" {
+		primary.Revert = storage.Outcome{}
+		return
+	}
+	if primary.Released.IsZero() || m.holdReverts {
+		return
+	}
+
+	problem := m.revertErrors[primary.Volume+"/"+request.Target]
+	primary.Revert = storage.Outcome{ID: request.Attempt, Problem: problem}
+	if problem == "" {
+		primary.Snapshots.Reverting = nil
+		m.reverted[primary.Volume] = request.Target
+	}
+}
+
+func (m *mirrorNodes) requestRevert(req storage.RevertRequest) (storage.RevertPlan, error) {
+	return m.Leader().RevertVolume(m.Ctx, leadertest.ClaimKey("data"), req)
+}
+
+// startRevert reverts the claim data and lets the nodes act.
+func (m *mirrorNodes) startRevert(name string) {
+	m.T.Helper()
+	if _, err := m.requestRevert(storage.RevertRequest{Name: name}); err != nil {
+		m.T.Fatal(err)
+	}
+	m.run(time.Minute)
+}
+
+func (m *mirrorNodes) wantReverted(id string, claims ...string) {
+	m.T.Helper()
+	for _, claim := range claims {
+		revert := m.VolumeStateOf(claim).Mirror.Revert
+		if got := m.reverted[m.VolumeOf(claim).Name]; got != id || revert != nil {
+			m.T.Errorf("%s was reverted to %q and has the intent %+v, want %q and none", claim, got, revert, id)
+		}
+	}
+}
+
+func TestRevertCanBeUndone(t *testing.T) {
+	withDatabase(t, func(m *mirrorNodes, primary, _ string) {
+		id := m.snapshot("a")
+		pod := m.OnlyPod()
+
+		plan, err := m.requestRevert(storage.RevertRequest{Name: "a", Preview: true})
+		if err != nil || !slices.Equal(plan.Claims, []string{"data", "wal"}) || !slices.Equal(plan.Pods, []string{pod.Name}) {
+			t.Fatalf("the preview is %+v, %v", plan, err)
+		}
+		m.run(time.Minute)
+		if m.OnlyPod().UID != pod.UID {
+			t.Fatal("the preview has restarted the Pod")
+		}
+
+		m.startRevert("a")
+		m.wantReverted(id, "data", "wal")
+		m.wantPodOn(primary)
+
+		mirror := m.VolumeStateOf("wal").Mirror
+		setAside := mirror.SnapshotNamed(mirror.LastRevert.SetAside)
+		if setAside == nil || setAside.Expires.IsZero() {
+			t.Fatalf("the revert has set aside %+v, want a snapshot that expires", setAside)
+		}
+		m.startRevert(setAside.Name)
+		m.wantReverted(setAside.ID, "data", "wal")
+	})
+}
+
+func TestRevertExcludesOtherOperations(t *testing.T) {
+	withDatabase(t, func(m *mirrorNodes, _, mirror string) {
+		m.snapshot("a")
+		m.holdReverts = true
+		request := storage.RevertRequest{Name: "a", Request: "r1"}
+		first, err := m.requestRevert(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.run(time.Minute)
+
+		_, err = m.requestRevert(storage.RevertRequest{Name: "a", Request: "r2"})
+		wantRefusal(t, err, "is being reverted")
+		_, err = m.Leader().MoveVolume(m.Ctx, leadertest.ClaimKey("wal"), mirror)
+		wantRefusal(t, err, "is being reverted")
+		_, err = m.Leader().DeleteSnapshot(m.Ctx, leadertest.ClaimKey("wal"), "a")
+		wantRefusal(t, err, "needs snapshot a")
+		if m.ReadyPods("db") > 0 {
+			t.Error("a Pod runs during the revert")
+		}
+
+		m.holdReverts = false
+		m.run(time.Minute)
+		again, err := m.requestRevert(request)
+		if err != nil || !again.Since.Equal(first.Since) || m.VolumeStateOf("data").Reverting() {
+			t.Errorf("repeating the request returned %+v, %v; want the finished revert", again, err)
+		}
+	})
+}
+
+func TestRevertContinuesAfterFailover(t *testing.T) {
+	withDatabase(t, func(m *mirrorNodes, primary, mirror string) {
+		id := m.snapshot("a")
+		m.holdReverts = true
+		m.startRevert("a")
+
+		m.PowerOff(primary)
+		m.holdReverts = false
+		m.run(time.Minute)
+		m.wantReverted(id, "data", "wal")
+		m.wantPodOn(mirror)
+	})
+}
+
+func TestMirrorWithoutWayBackDoesNotTakeOverRevert(t *testing.T) {
+	withDatabase(t, func(m *mirrorNodes, primary, mirror string) {
+		m.snapshot("a")
+		m.holdReverts = true
+		m.startRevert("a")
+		dropSnapshot(m.copyOn(mirror, "wal"), m.VolumeStateOf("wal").Mirror.Revert.Fallback)
+		m.run(time.Second)
+
+		m.PowerOff(primary)
+		m.run(time.Minute)
+		m.want("data", primary, mirror)
+	})
+}
+
+func TestGroupReturnsTogetherIfOneVolumeFails(t *testing.T) {
+	withDatabase(t, func(m *mirrorNodes, primary, _ string) {
+		id := m.snapshot("a")
+		m.revertErrors[m.VolumeOf("wal").Name+"/"+id] = "the snapshot's data is damaged"
+		m.startRevert("a")
+
+		mirror := m.VolumeStateOf("data").Mirror
+		m.wantReverted(mirror.Snapshots[1].ID, "data", "wal")
+		m.wantPodOn(primary)
+		if !strings.Contains(mirror.LastRevert.Problem, "damaged") {
+			t.Errorf("the result is %+v, want the cause", mirror.LastRevert)
+		}
+	})
+}
+
+func TestRevertIsRefusedBeforePodsStop(t *testing.T) {
+	withDatabase(t, func(m *mirrorNodes, primary, mirror string) {
+		pod := m.OnlyPod().UID
+		revert := func(name string) error {
+			_, err := m.requestRevert(storage.RevertRequest{Name: name})
+			return err
+		}
+		wantRefusal(t, revert("typo"), "--list")
+
+		m.snapshot("large")
+		large := slices.Clone(m.copyOn(primary, "wal").Snapshots.List)
+		large[0].Bytes = 60 << 30
+		m.copyOn(primary, "wal").Snapshots.List = large
+		m.run(time.Second)
+		wantRefusal(t, revert("large"), "free disk space")
+
+		dropSnapshot(m.copyOn(primary, "wal"), m.snapshot("a"))
+		m.run(time.Second)
+		wantRefusal(t, revert("a"), "skein volume move wal -n default --to "+mirror)
+
+		m.PowerOff(mirror)
+		m.run(30 * time.Second)
+		wantRefusal(t, revert("a"), "only on node "+mirror+", which is down")
+
+		if m.OnlyPod().UID != pod || m.OnlyPod().DeletionTimestamp != nil {
+			t.Error("a refused revert has stopped the Pod")
+		}
+	})
+}
+
+// After a recovery, the store may lack the intent.
+func TestUnknownRevertIsResumed(t *testing.T) {
+	withDatabase(t, func(m *mirrorNodes, primary, _ string) {
+		target := m.snapshot("a")
+		fallback := m.snapshot("b")
+		m.copyOn(primary, "data").Snapshots.Reverting = []string{target, fallback}
+		m.run(time.Minute)
+
+		m.wantReverted(target, "data")
+		m.wantPodOn(primary)
+	})
+}

@@ -1,0 +1,150 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/volume/freeze"
+	"github.com/skein-dev/skein/agent/volume/mirror/process"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
+	"github.com/skein-dev/skein/runtime/volume/replication"
+)
+
+// listTimeout is how long a new snapshot may be missing from the status of the mirror process.
+const listTimeout = 2 * process.Heartbeat
+
+// A cut is this node's part of one storage.NodeCut.
+type cut struct {
+	request process.Cut
+	cancel  context.CancelFunc
+	outcome storage.Outcome // guarded by the Supervisor's mutex; zero while the cut runs
+}
+
+// syncCuts starts and cancels cuts to match the assignment.
+func (s *Supervisor) syncCuts(ctx context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for id, cut := range s.cuts {
+		if s.assigned[id].Cut.ID != cut.request.ID {
+			cut.cancel()
+			delete(s.cuts, id)
+		}
+	}
+	if s.client == nil {
+		return // a new connection causes another sync
+	}
+
+	requested := map[string][]process.DeviceRef{} // by snapshot ID
+	for _, id := range slices.Sorted(maps.Keys(s.assigned)) {
+		entry := s.assigned[id]
+		if entry.Cut.ID != "" && entry.Record.PrimaryNode() == s.cfg.Name && s.cuts[id] == nil {
+			device := process.DeviceRef{Volume: id, Epoch: entry.Cut.Epoch}
+			requested[entry.Cut.ID] = append(requested[entry.Cut.ID], device)
+		}
+	}
+
+	for snapshot, devices := range requested {
+		cutCtx, cancel := context.WithCancel(ctx)
+		cut := &cut{request: process.Cut{ID: snapshot, Devices: devices}, cancel: cancel}
+		for _, device := range devices {
+			s.cuts[device.Volume] = cut
+		}
+		go s.runCut(cutCtx, cut) // not awaited: it may be blocked on a volume when the agent stops
+	}
+}
+
+// runCut takes a snapshot between the hooks of the volumes' Pods, and reports the outcome.
+func (s *Supervisor) runCut(ctx context.Context, cut *cut) {
+	var ids []string
+	for _, device := range cut.request.Devices {
+		ids = append(ids, device.Volume)
+	}
+
+	// The cut is atomic, so the Pods need not be frozen.
+	take := func(replication.Freezer) error { return s.takeSnapshot(ctx, cut.request) }
+	hooks, err := freeze.Run(ctx, s.cfg.Hooks(), ids, take)
+	if hooks.AfterErr != nil {
+		s.log.Warn("a hook failed after a snapshot", "volumes", ids, "err", hooks.AfterErr)
+	}
+	if ctx.Err() != nil {
+		return
+	}
+
+	outcome := storage.Outcome{ID: cut.request.ID}
+	if err != nil {
+		outcome.Problem = err.Error()
+	}
+	s.mu.Lock()
+	cut.outcome = outcome
+	s.mu.Unlock()
+	s.report.Notify()
+}
+
+// takeSnapshot writes back the volumes' cached data, and takes the snapshot. The status of the
+// copies lists it afterwards, unless they have already dropped it.
+func (s *Supervisor) takeSnapshot(ctx context.Context, req process.Cut) error {
+	var syncs errgroup.Group
+	for _, device := range req.Devices {
+		dir := blockdev.Mount(process.MountPath(s.cfg.RunDir, device.Volume, device.Epoch))
+		if dir.Exists() {
+			syncs.Go(dir.Sync)
+		}
+	}
+	if err := syncs.Wait(); err != nil {
+		return fmt.Errorf("write back the cached data: %w", err)
+	}
+
+	if err := s.call(ctx, process.Request{Cut: &req}); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	unlisted := func(device process.DeviceRef) bool { return !s.copies[device.Volume].Snapshots.Has(req.ID) }
+	_ = s.await(ctx, func() bool { return !slices.ContainsFunc(req.Devices, unlisted) }) // the leader checks
+	return nil
+}
+
+// deleteSnapshots deletes snapshots and retired copies in the background, unless that is already in
+// progress. The leader repeats its request after each report that still lists them.
+func (s *Supervisor) deleteSnapshots(ctx context.Context, refs []*skeinv1.SnapshotRef) {
+	if len(refs) == 0 || !s.deleting.TryLock() {
+		return
+	}
+
+	go func() { // not awaited: it may be blocked on a disk when the agent stops
+		defer s.deleting.Unlock()
+
+		for _, ref := range refs {
+			if err := s.deleteSnapshot(ctx, ref.GetVolume(), ref.GetId()); err != nil {
+				s.log.Debug("cannot delete a snapshot", "volume", ref.GetVolume(), "snapshot", ref.GetId(), "err", err)
+			}
+		}
+	}()
+}
+
+func (s *Supervisor) deleteSnapshot(ctx context.Context, volume, id string) error {
+	s.mu.Lock()
+	isRetired := slices.ContainsFunc(s.retired, func(c storage.RetiredCopy) bool {
+		return c.Volume == volume && c.ID == id
+	})
+	s.mu.Unlock()
+
+	if !isRetired {
+		return s.call(ctx, process.Request{DeleteSnapshot: &process.SnapshotRef{Volume: volume, ID: id}})
+	}
+
+	if err := os.RemoveAll(s.retiredDir(volume, id)); err != nil {
+		return err
+	}
+	s.report.Notify()
+	return nil
+}
