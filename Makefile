@@ -196,7 +196,7 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 ##@ Nightly
 
 # Each part takes at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
-NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts lab-mirror lab-hosts lab-drill clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test cli-builds deps-test arm64-test vm-test-service vm-test-database vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vm-test-crowded vagrant-validate vagrant-test
+NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts lab-mirror lab-snapshots lab-hosts lab-drill clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test cli-builds deps-test arm64-test vm-test-service vm-test-database vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vm-test-crowded vagrant-validate vagrant-test
 PARTS ?= $(NIGHTLY)
 PART ?= 1/1
 
@@ -290,6 +290,10 @@ lab-rollouts: test-deps build ## Check that no request fails during 30 rollouts 
 lab-mirror: test-deps build images ## Check that databases on mirrored volumes lose no commit in 70 power cuts and 40 partitions
 	$(LAB_TEST) '^TestMirroredDatabasePostgreSQL$$' -mirror-cuts 50 -mirror-partitions 20
 	$(LAB_TEST) '^TestMirroredDatabase(SQLite|Redis)$$' -mirror-cuts 10 -mirror-partitions 10
+
+.PHONY: lab-snapshots
+lab-snapshots: test-deps build images ## Check 30 snapshots of PostgreSQL under load, and reverts to them, through 15 power cuts
+	VERBOSE=1 $(LAB_TEST) '^TestSnapshotsOfPostgreSQL$$' -snapshots 30 -snapshot-cuts 15 -snapshot-seed $(SEED)
 
 .PHONY: hosts-image
 hosts-image: root ## Build the Debian system for "skeind lab hosts" in .cache/hosts
