@@ -396,6 +396,7 @@ vagrant-test: test-deps ## Start, upgrade and destroy NODES emulated machines wi
 N ?= 20
 MACHINES ?= 1000
 BACKUP_MB ?= 2000
+SNAPSHOT_MB ?= 10000
 
 # The proxies that the router is compared with. Debian's packages would start servers.
 PROXIES := $(CACHE)/proxies
@@ -416,7 +417,7 @@ bench: test-deps build bench-proxies docker-deps $(RESTIC)/bin/restic $(KUBERNET
 	@$(INSTALL) umoci postgresql-client redis-tools
 	@$(UNPACK) containerd fio skopeo
 	$(GO) build -o bin/bench ./agent/agenttest/bench
-	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -crds '$(CRDS)' -chart '$(CHART)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
+	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -snapshot-mb $(SNAPSHOT_MB) -crds '$(CRDS)' -chart '$(CHART)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
 
 .PHONY: bench-packages
 bench-packages: test-deps payload ## Run the Go benchmarks of every package

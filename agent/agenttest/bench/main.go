@@ -47,15 +47,16 @@ type chapter struct {
 
 // bench holds the state shared by all chapters.
 type bench struct {
-	runs     int
-	port     int
-	machines int    // number of agents that the swarm simulates
-	backupMB int    // size of the larger database that is backed up
-	dir      string // temporary directory for contexts and helper binaries
-	bin      string // directory of the skein and skeind to measure
-	crds     string // directory of CustomResourceDefinitions
-	chart    string // file for the chart of chapter "docker-swarm"
-	out      *os.File
+	runs       int
+	port       int
+	machines   int    // number of agents that the swarm simulates
+	backupMB   int    // size of the larger database that is backed up
+	snapshotMB int    // size of the data on the volume of chapter "snapshots"
+	dir        string // temporary directory for contexts and helper binaries
+	bin        string // directory of the skein and skeind to measure
+	crds       string // directory of CustomResourceDefinitions
+	chart      string // file for the chart of chapter "docker-swarm"
+	out        *os.File
 }
 
 func run(ctx context.Context) error {
@@ -64,6 +65,7 @@ func run(ctx context.Context) error {
 	port := flag.Int("port", 7395, "host port for the lab's API")
 	machines := flag.Int("machines", 1000, "number of simulated agents, 1 to 60000")
 	backupMB := flag.Int("backup-mb", 2000, "size of the larger database in chapter backup-database, at least 10; backup-files has 100 files for each MB")
+	snapshotMB := flag.Int("snapshot-mb", 10000, "size of the data in chapter snapshots, at least 500")
 	otherBuild := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both builds")
 	crds := flag.String("crds", "", "directory with YAML files of CustomResourceDefinitions, for chapter custom-resources")
 	chart := flag.String("chart", "", "SVG file to write with the results of chapter docker-swarm")
@@ -77,7 +79,10 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // temporary
-	b := &bench{runs: max(*runs, 1), port: *port, machines: *machines, backupMB: max(*backupMB, 10), crds: *crds, chart: *chart, dir: dir, out: os.Stdout}
+	b := &bench{
+		runs: max(*runs, 1), port: *port, machines: *machines, backupMB: max(*backupMB, 10), snapshotMB: max(*snapshotMB, 500),
+		crds: *crds, chart: *chart, dir: dir, out: os.Stdout,
+	}
 	b.printHeader()
 	builds := []string{"bin"}
 	if *otherBuild != "" {
@@ -126,6 +131,7 @@ var chapters = []chapter{
 	{"mirror-failover", mirrorFailover},
 	{"mirror-speed", mirrorSpeed},
 	{"mirror-cost", mirrorCost},
+	{"snapshots", snapshots},
 	{"scaling", scaling},
 	{"wake", wake},
 	{"cut", cut},
