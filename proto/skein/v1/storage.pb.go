@@ -23,8 +23,9 @@ const (
 
 type ListVolumesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // empty matches all
-	Claims        []string               `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`       // claim names; empty means all
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`   // empty matches all
+	Claims        []string               `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`         // claim names; empty means all
+	Snapshots     bool                   `protobuf:"varint,30,opt,name=snapshots,proto3" json:"snapshots,omitempty"` // include the snapshots that the caller may list
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -71,6 +72,13 @@ func (x *ListVolumesRequest) GetClaims() []string {
 		return x.Claims
 	}
 	return nil
+}
+
+func (x *ListVolumesRequest) GetSnapshots() bool {
+	if x != nil {
+		return x.Snapshots
+	}
+	return false
 }
 
 type ListVolumesResponse struct {
@@ -152,6 +160,7 @@ type VolumeInfo struct {
 	Made          int64                  `protobuf:"varint,23,opt,name=made,proto3" json:"made,omitempty"`                                  // creation time, in Unix seconds
 	Backup        *VolumeBackupInfo      `protobuf:"bytes,30,opt,name=backup,proto3" json:"backup,omitempty"`                               // absent if the volume has no backup and none has failed
 	Mirror        *VolumeMirrorInfo      `protobuf:"bytes,40,opt,name=mirror,proto3" json:"mirror,omitempty"`                               // absent unless the volume is mirrored; copies is then empty
+	Snapshots     []*VolumeSnapshotInfo  `protobuf:"bytes,41,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                         // oldest first; see ListVolumesRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -361,6 +370,13 @@ func (x *VolumeInfo) GetMirror() *VolumeMirrorInfo {
 	return nil
 }
 
+func (x *VolumeInfo) GetSnapshots() []*VolumeSnapshotInfo {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
 // VolumeMirrorInfo describes the copies of a mirrored volume.
 type VolumeMirrorInfo struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -369,6 +385,9 @@ type VolumeMirrorInfo struct {
 	Problem        string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`                                        // why fewer copies are in sync than desired
 	FlushLatencyUs int64                  `protobuf:"varint,4,opt,name=flush_latency_us,json=flushLatencyUs,proto3" json:"flush_latency_us,omitempty"` // mean since the primary started; 0 if unknown
 	Resize         string                 `protobuf:"bytes,5,opt,name=resize,proto3" json:"resize,omitempty"`                                          // why the volume does not have its requested size yet
+	SnapshotBytes  int64                  `protobuf:"varint,30,opt,name=snapshot_bytes,json=snapshotBytes,proto3" json:"snapshot_bytes,omitempty"`     // disk space of the primary's snapshots; not part of used_bytes
+	Revert         string                 `protobuf:"bytes,31,opt,name=revert,proto3" json:"revert,omitempty"`                                         // the current step of a revert; empty if none is running
+	RevertProblem  string                 `protobuf:"bytes,32,opt,name=revert_problem,json=revertProblem,proto3" json:"revert_problem,omitempty"`      // why that revert makes no progress
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -438,6 +457,27 @@ func (x *VolumeMirrorInfo) GetResize() string {
 	return ""
 }
 
+func (x *VolumeMirrorInfo) GetSnapshotBytes() int64 {
+	if x != nil {
+		return x.SnapshotBytes
+	}
+	return 0
+}
+
+func (x *VolumeMirrorInfo) GetRevert() string {
+	if x != nil {
+		return x.Revert
+	}
+	return ""
+}
+
+func (x *VolumeMirrorInfo) GetRevertProblem() string {
+	if x != nil {
+		return x.RevertProblem
+	}
+	return ""
+}
+
 type MirrorCopyInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -447,6 +487,7 @@ type MirrorCopyInfo struct {
 	StaleSince    int64                  `protobuf:"varint,5,opt,name=stale_since,json=staleSince,proto3" json:"stale_since,omitempty"` // Unix time after which the copy lacks writes; 0 if it is in sync or never was
 	Problem       string                 `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
 	RepairedBytes int64                  `protobuf:"varint,7,opt,name=repaired_bytes,json=repairedBytes,proto3" json:"repaired_bytes,omitempty"` // differences that scrubs have repaired since the primary started
+	ResyncPaused  bool                   `protobuf:"varint,30,opt,name=resync_paused,json=resyncPaused,proto3" json:"resync_paused,omitempty"`   // the disk has no room for the snapshot that protects the copy
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -528,6 +569,13 @@ func (x *MirrorCopyInfo) GetRepairedBytes() int64 {
 		return x.RepairedBytes
 	}
 	return 0
+}
+
+func (x *MirrorCopyInfo) GetResyncPaused() bool {
+	if x != nil {
+		return x.ResyncPaused
+	}
+	return false
 }
 
 // VolumeBackupInfo describes the last backup of a volume.
@@ -1328,13 +1376,14 @@ var File_skein_v1_storage_proto protoreflect.FileDescriptor
 
 const file_skein_v1_storage_proto_rawDesc = "" +
 	"\n" +
-	"\x16skein/v1/storage.proto\x12\bskein.v1\"J\n" +
+	"\x16skein/v1/storage.proto\x12\bskein.v1\x1a\x1dskein/v1/volumesnapshot.proto\"h\n" +
 	"\x12ListVolumesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
-	"\x06claims\x18\x02 \x03(\tR\x06claims\"_\n" +
+	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\x1c\n" +
+	"\tsnapshots\x18\x1e \x01(\bR\tsnapshots\"_\n" +
 	"\x13ListVolumesResponse\x12.\n" +
 	"\avolumes\x18\x01 \x03(\v2\x14.skein.v1.VolumeInfoR\avolumes\x12\x18\n" +
-	"\anotices\x18\x02 \x03(\tR\anotices\"\x97\x06\n" +
+	"\anotices\x18\x02 \x03(\tR\anotices\"\xd3\x06\n" +
 	"\n" +
 	"VolumeInfo\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1c\n" +
@@ -1367,13 +1416,17 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\breplaced\x18\x16 \x01(\bR\breplaced\x12\x12\n" +
 	"\x04made\x18\x17 \x01(\x03R\x04made\x122\n" +
 	"\x06backup\x18\x1e \x01(\v2\x1a.skein.v1.VolumeBackupInfoR\x06backup\x122\n" +
-	"\x06mirror\x18( \x01(\v2\x1a.skein.v1.VolumeMirrorInfoR\x06mirror\"\xba\x01\n" +
+	"\x06mirror\x18( \x01(\v2\x1a.skein.v1.VolumeMirrorInfoR\x06mirror\x12:\n" +
+	"\tsnapshots\x18) \x03(\v2\x1c.skein.v1.VolumeSnapshotInfoR\tsnapshots\"\xa0\x02\n" +
 	"\x10VolumeMirrorInfo\x120\n" +
 	"\x06copies\x18\x01 \x03(\v2\x18.skein.v1.MirrorCopyInfoR\x06copies\x12\x18\n" +
 	"\adesired\x18\x02 \x01(\x05R\adesired\x12\x18\n" +
 	"\aproblem\x18\x03 \x01(\tR\aproblem\x12(\n" +
 	"\x10flush_latency_us\x18\x04 \x01(\x03R\x0eflushLatencyUs\x12\x16\n" +
-	"\x06resize\x18\x05 \x01(\tR\x06resize\"\xe4\x01\n" +
+	"\x06resize\x18\x05 \x01(\tR\x06resize\x12%\n" +
+	"\x0esnapshot_bytes\x18\x1e \x01(\x03R\rsnapshotBytes\x12\x16\n" +
+	"\x06revert\x18\x1f \x01(\tR\x06revert\x12%\n" +
+	"\x0erevert_problem\x18  \x01(\tR\rrevertProblem\"\x89\x02\n" +
 	"\x0eMirrorCopyInfo\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1f\n" +
 	"\vnode_status\x18\x02 \x01(\tR\n" +
@@ -1383,7 +1436,8 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\vstale_since\x18\x05 \x01(\x03R\n" +
 	"staleSince\x12\x18\n" +
 	"\aproblem\x18\x06 \x01(\tR\aproblem\x12%\n" +
-	"\x0erepaired_bytes\x18\a \x01(\x03R\rrepairedBytes\"\xd1\x01\n" +
+	"\x0erepaired_bytes\x18\a \x01(\x03R\rrepairedBytes\x12#\n" +
+	"\rresync_paused\x18\x1e \x01(\bR\fresyncPaused\"\xd1\x01\n" +
 	"\x10VolumeBackupInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x14\n" +
@@ -1489,6 +1543,7 @@ var file_skein_v1_storage_proto_goTypes = []any{
 	(*VolumeUsageResponse)(nil),   // 16: skein.v1.VolumeUsageResponse
 	(*VolumeUsage)(nil),           // 17: skein.v1.VolumeUsage
 	nil,                           // 18: skein.v1.VolumeUsageRequest.SizesEntry
+	(*VolumeSnapshotInfo)(nil),    // 19: skein.v1.VolumeSnapshotInfo
 }
 var file_skein_v1_storage_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.ListVolumesResponse.volumes:type_name -> skein.v1.VolumeInfo
@@ -1496,25 +1551,26 @@ var file_skein_v1_storage_proto_depIdxs = []int32{
 	6,  // 2: skein.v1.VolumeInfo.remains:type_name -> skein.v1.VolumeRemains
 	5,  // 3: skein.v1.VolumeInfo.backup:type_name -> skein.v1.VolumeBackupInfo
 	3,  // 4: skein.v1.VolumeInfo.mirror:type_name -> skein.v1.VolumeMirrorInfo
-	4,  // 5: skein.v1.VolumeMirrorInfo.copies:type_name -> skein.v1.MirrorCopyInfo
-	14, // 6: skein.v1.RemoveVolumesResponse.removed:type_name -> skein.v1.RemovedVolume
-	18, // 7: skein.v1.VolumeUsageRequest.sizes:type_name -> skein.v1.VolumeUsageRequest.SizesEntry
-	17, // 8: skein.v1.VolumeUsageResponse.volumes:type_name -> skein.v1.VolumeUsage
-	0,  // 9: skein.v1.StorageService.ListVolumes:input_type -> skein.v1.ListVolumesRequest
-	8,  // 10: skein.v1.StorageService.RemoveVolumes:input_type -> skein.v1.RemoveVolumesRequest
-	10, // 11: skein.v1.StorageService.RemoveRemains:input_type -> skein.v1.RemoveRemainsRequest
-	15, // 12: skein.v1.StoragePeerService.VolumeUsage:input_type -> skein.v1.VolumeUsageRequest
-	12, // 13: skein.v1.StoragePeerService.RemoveAside:input_type -> skein.v1.RemoveAsideRequest
-	1,  // 14: skein.v1.StorageService.ListVolumes:output_type -> skein.v1.ListVolumesResponse
-	9,  // 15: skein.v1.StorageService.RemoveVolumes:output_type -> skein.v1.RemoveVolumesResponse
-	11, // 16: skein.v1.StorageService.RemoveRemains:output_type -> skein.v1.RemoveRemainsResponse
-	16, // 17: skein.v1.StoragePeerService.VolumeUsage:output_type -> skein.v1.VolumeUsageResponse
-	13, // 18: skein.v1.StoragePeerService.RemoveAside:output_type -> skein.v1.RemoveAsideResponse
-	14, // [14:19] is the sub-list for method output_type
-	9,  // [9:14] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	19, // 5: skein.v1.VolumeInfo.snapshots:type_name -> skein.v1.VolumeSnapshotInfo
+	4,  // 6: skein.v1.VolumeMirrorInfo.copies:type_name -> skein.v1.MirrorCopyInfo
+	14, // 7: skein.v1.RemoveVolumesResponse.removed:type_name -> skein.v1.RemovedVolume
+	18, // 8: skein.v1.VolumeUsageRequest.sizes:type_name -> skein.v1.VolumeUsageRequest.SizesEntry
+	17, // 9: skein.v1.VolumeUsageResponse.volumes:type_name -> skein.v1.VolumeUsage
+	0,  // 10: skein.v1.StorageService.ListVolumes:input_type -> skein.v1.ListVolumesRequest
+	8,  // 11: skein.v1.StorageService.RemoveVolumes:input_type -> skein.v1.RemoveVolumesRequest
+	10, // 12: skein.v1.StorageService.RemoveRemains:input_type -> skein.v1.RemoveRemainsRequest
+	15, // 13: skein.v1.StoragePeerService.VolumeUsage:input_type -> skein.v1.VolumeUsageRequest
+	12, // 14: skein.v1.StoragePeerService.RemoveAside:input_type -> skein.v1.RemoveAsideRequest
+	1,  // 15: skein.v1.StorageService.ListVolumes:output_type -> skein.v1.ListVolumesResponse
+	9,  // 16: skein.v1.StorageService.RemoveVolumes:output_type -> skein.v1.RemoveVolumesResponse
+	11, // 17: skein.v1.StorageService.RemoveRemains:output_type -> skein.v1.RemoveRemainsResponse
+	16, // 18: skein.v1.StoragePeerService.VolumeUsage:output_type -> skein.v1.VolumeUsageResponse
+	13, // 19: skein.v1.StoragePeerService.RemoveAside:output_type -> skein.v1.RemoveAsideResponse
+	15, // [15:20] is the sub-list for method output_type
+	10, // [10:15] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_storage_proto_init() }
@@ -1522,6 +1578,7 @@ func file_skein_v1_storage_proto_init() {
 	if File_skein_v1_storage_proto != nil {
 		return
 	}
+	file_skein_v1_volumesnapshot_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -556,15 +556,16 @@ func (x *RetiredCopy) GetTimeNs() int64 {
 
 // MirrorCopy is the state of a node's copy of a mirrored volume.
 type MirrorCopy struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Volume    string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // volume ID
-	Image     string                 `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`
-	Record    *MirrorRecord          `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"`
-	Blank     bool                   `protobuf:"varint,4,opt,name=blank,proto3" json:"blank,omitempty"`
-	Partial   bool                   `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`
-	Failed    bool                   `protobuf:"varint,6,opt,name=failed,proto3" json:"failed,omitempty"`
-	Problem   string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
-	Snapshots *MirrorSnapshots       `protobuf:"bytes,16,opt,name=snapshots,proto3" json:"snapshots,omitempty"` // absent if they are unknown
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Volume       string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // volume ID
+	Image        string                 `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`
+	Record       *MirrorRecord          `protobuf:"bytes,3,opt,name=record,proto3" json:"record,omitempty"`
+	Blank        bool                   `protobuf:"varint,4,opt,name=blank,proto3" json:"blank,omitempty"`
+	Partial      bool                   `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`
+	Failed       bool                   `protobuf:"varint,6,opt,name=failed,proto3" json:"failed,omitempty"`
+	Problem      string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
+	Snapshots    *MirrorSnapshots       `protobuf:"bytes,16,opt,name=snapshots,proto3" json:"snapshots,omitempty"` // absent if they are unknown
+	ResyncPaused bool                   `protobuf:"varint,30,opt,name=resync_paused,json=resyncPaused,proto3" json:"resync_paused,omitempty"`
 	// The remaining fields are set only by the primary.
 	Epoch       uint64            `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Mirrors     []*MirrorProgress `protobuf:"bytes,9,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
@@ -666,6 +667,13 @@ func (x *MirrorCopy) GetSnapshots() *MirrorSnapshots {
 		return x.Snapshots
 	}
 	return nil
+}
+
+func (x *MirrorCopy) GetResyncPaused() bool {
+	if x != nil {
+		return x.ResyncPaused
+	}
+	return false
 }
 
 func (x *MirrorCopy) GetEpoch() uint64 {
@@ -1326,7 +1334,7 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\vRetiredCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x17\n" +
-	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\"\xb7\x05\n" +
+	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\"\xdc\x05\n" +
 	"\n" +
 	"MirrorCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x14\n" +
@@ -1336,7 +1344,8 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\apartial\x18\x05 \x01(\bR\apartial\x12\x16\n" +
 	"\x06failed\x18\x06 \x01(\bR\x06failed\x12\x18\n" +
 	"\aproblem\x18\a \x01(\tR\aproblem\x127\n" +
-	"\tsnapshots\x18\x10 \x01(\v2\x19.skein.v1.MirrorSnapshotsR\tsnapshots\x12\x14\n" +
+	"\tsnapshots\x18\x10 \x01(\v2\x19.skein.v1.MirrorSnapshotsR\tsnapshots\x12#\n" +
+	"\rresync_paused\x18\x1e \x01(\bR\fresyncPaused\x12\x14\n" +
 	"\x05epoch\x18\b \x01(\x04R\x05epoch\x122\n" +
 	"\amirrors\x18\t \x03(\v2\x18.skein.v1.MirrorProgressR\amirrors\x12\x18\n" +
 	"\aflushes\x18\n" +
