@@ -23,6 +23,9 @@ type Status struct {
 	Problem string `json:"problem,omitempty"`
 
 	Snapshots Snapshots `json:"snapshots,omitzero"`
+	// ResyncPaused is true if the disk has no room for the snapshot that protects the copy during its
+	// resync.
+	ResyncPaused bool `json:"resyncPaused,omitempty"`
 
 	// The remaining fields are set only by the primary.
 

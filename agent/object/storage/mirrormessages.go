@@ -53,6 +53,7 @@ func (c MirrorCopy) Message() *skeinv1.MirrorCopy {
 		out.Slowdown = &skeinv1.MirrorSlowdown{Node: s.Node, Percent: s.Percent, PerFlushNs: int64(s.PerFlush), BytesPerSecond: s.BytesPerSecond}
 	}
 	out.Snapshots = snapshotsMessage(c.Snapshots)
+	out.ResyncPaused = c.ResyncPaused
 	out.Cut = c.Cut.message()
 	out.Revert = c.Revert.message()
 	for _, m := range c.Mirrors {
@@ -84,6 +85,7 @@ func MirrorCopyOf(c *skeinv1.MirrorCopy) MirrorCopy {
 		out.Slowdown = MirrorSlowdown{Node: s.GetNode(), Percent: s.GetPercent(), PerFlush: time.Duration(s.GetPerFlushNs()), BytesPerSecond: s.GetBytesPerSecond()}
 	}
 	out.Snapshots = snapshotsOf(c.GetSnapshots())
+	out.ResyncPaused = c.GetResyncPaused()
 	out.Cut = outcomeOf(c.GetCut())
 	out.Revert = outcomeOf(c.GetRevert())
 	for _, m := range c.GetMirrors() {

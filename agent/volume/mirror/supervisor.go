@@ -377,6 +377,7 @@ func sameState(a, b mirrorstate.Status) bool {
 		a.Partial == b.Partial &&
 		a.Failed == b.Failed &&
 		a.Problem == b.Problem &&
+		a.ResyncPaused == b.ResyncPaused &&
 		a.Snapshots.SameState(b.Snapshots) &&
 		slices.EqualFunc(a.Mirrors, b.Mirrors, sameMirrorState)
 }

@@ -103,7 +103,7 @@ func (c *Copy) Status() mirrorstate.Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	var status mirrorstate.Status
+	status := mirrorstate.Status{ResyncPaused: c.paused != nil}
 	if err := cmp.Or(c.failure, c.noSpace, c.paused); err != nil {
 		status.Problem = err.Error()
 		status.Failed = c.failure != nil

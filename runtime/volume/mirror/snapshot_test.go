@@ -382,12 +382,15 @@ func TestResyncPausesWithoutRoomForItsSnapshot(t *testing.T) {
 		c.sleep(time.Minute)
 
 		status := c.status(target)
-		if c.inSync(target) || status.Partial || !strings.Contains(status.Problem, "no room") {
+		if c.inSync(target) || status.Partial || !status.ResyncPaused || !strings.Contains(status.Problem, "no room") {
 			c.t.Errorf("the mirror has the status %+v", status)
 		}
 
 		target.safeResync.Store(false)
 		c.awaitHealthy()
+		if c.status(target).ResyncPaused {
+			c.t.Error("the mirror is in sync, but reports a paused resync")
+		}
 	})
 }
 
