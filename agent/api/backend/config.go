@@ -142,6 +142,7 @@ type Config struct {
 	Volumes      Volumes
 	Backups      Backups
 	Restores     RestorePlacer
+	Snapshotter  Snapshotter
 	Copies       VolumeCopies // nil if this agent does not replicate volumes
 	DataPlane    DataPlane
 	Placement    Placement

@@ -101,6 +101,7 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 			link = primary.Mirrors[i]
 		}
 		c.Problem = report.Problem
+		c.ResyncPaused = report.ResyncPaused
 		c.RepairedBytes = link.Repaired
 		if since, stale := record.StaleSince[m.Node]; stale {
 			c.StaleSince = since.Unix()
@@ -115,7 +116,7 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 			c.State = CopyPrimary
 		case m.InSync:
 			c.State = CopyInSync
-		case c.NodeStatus != "":
+		case c.NodeStatus != "", c.ResyncPaused:
 			c.State = CopyOutOfDate
 		case link.Total > 0 && link.Problem == "":
 			c.State = CopyResyncing
@@ -127,7 +128,7 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		if m.InSync && c.State != CopyFailed && c.NodeStatus == "" {
 			out.Current++
 		}
-		if !m.InSync && known && !report.Blank && !report.Partial && !report.Failed {
+		if !m.InSync && known && !report.Blank && hasFileSystem(report) && !report.Failed {
 			out.Stale = append(out.Stale, c)
 		}
 		if m.Image == record.Primary {
@@ -140,6 +141,7 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 	if out.Current < int(out.Desired) {
 		out.Problem = out.shortage(store, record.Size)
 	}
+	out.describeSnapshots(v, record, primary)
 	return out
 }
 

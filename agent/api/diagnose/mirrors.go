@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -64,6 +65,7 @@ func (dg *Diagnoser) addMirrors(o *Overview) error {
 	}
 	slices.SortFunc(all, func(a, b *mirroredVolume) int { return strings.Compare(a.subject(), b.subject()) })
 	for _, v := range all {
+		dg.addRevert(o, v)
 		if dg.lostData(v.PersistentVolume) == "" {
 			dg.addMirror(o, v)
 		}
@@ -89,6 +91,7 @@ func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
 		o.Notes = append(o.Notes, v.subject()+" "+text)
 	} else if text != "" {
 		p := objectProblem(claim, "mirror", v.subject()+" "+text)
+		p.Remedy = cmp.Or(m.ResyncRemedy(v.PersistentVolume), p.Remedy)
 		for _, c := range m.GetCopies() {
 			p.Transient = p.Transient || c.GetState() == backend.CopyResyncing
 			if c.GetNodeStatus() != "" {
@@ -250,6 +253,7 @@ func (dg *Diagnoser) explainMirror(e *printer.Explanation, obj object.Object) {
 		return
 	}
 	e.Add("copies", e.Now, "The volume is mirrored", mirrorLines(v.mirror)...)
+	v.explainRevert(e)
 	if f := v.recorded.Mirror.Failover; f != nil {
 		e.Add("failover", f.At, "Failed over from "+f.From+" to "+f.To+" at "+e.When(f.At), "because "+f.Cause+"; "+describeLoss(f))
 	}
