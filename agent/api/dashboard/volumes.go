@@ -14,8 +14,9 @@ import (
 const volumeMaxAge = 10 * time.Second
 
 type volumeList struct {
-	Volumes []volume
-	Notices []string
+	Volumes   []volume
+	Snapshots []volumeSnapshot // of all Volumes; empty unless the caller may list them
+	Notices   []string
 }
 
 type volume struct {
@@ -27,6 +28,13 @@ type volume struct {
 type volumeReplica struct {
 	Node, Problem string
 	At            time.Time // zero if the replica is incomplete
+}
+
+type volumeSnapshot struct {
+	*skeinv1.VolumeSnapshotInfo
+	Claim string
+	Taken time.Time
+	Until time.Time // zero if it does not expire
 }
 
 func unixTime(seconds int64) time.Time {
@@ -51,7 +59,7 @@ func (s *server) volumes(ctx context.Context, v *view, a *application) *volumeLi
 		return nil
 	}
 	return cached(v, "volumes", volumeMaxAge, func() *volumeList {
-		resp, err := s.storage.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: a.Namespace})
+		resp, err := s.storage.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: a.Namespace, Snapshots: true})
 		if err != nil {
 			return &volumeList{Notices: []string{s.failure(ctx, err).Message}}
 		}
@@ -65,6 +73,11 @@ func (s *server) volumes(ctx context.Context, v *view, a *application) *volumeLi
 				vol.Replicas = append(vol.Replicas, volumeReplica{Node: c.GetNode(), Problem: c.GetProblem(), At: unixTime(c.GetAt())})
 			}
 			out.Volumes = append(out.Volumes, vol)
+			for _, snapshot := range info.GetSnapshots() {
+				out.Snapshots = append(out.Snapshots, volumeSnapshot{
+					VolumeSnapshotInfo: snapshot, Claim: info.GetClaim(), Taken: unixTime(snapshot.GetAt()), Until: unixTime(snapshot.GetExpires()).UTC(),
+				})
+			}
 		}
 		return out
 	})
