@@ -46,6 +46,7 @@ func newShopUser(w *apitest.World, role string) *shopUser {
 		skeinv1connect.NewClusterServiceClient(conn), skeinv1connect.NewInsideServiceClient(conn), skeinv1connect.NewImageServiceClient(conn),
 		skeinv1connect.NewRolloutServiceClient(conn), skeinv1connect.NewExplainServiceClient(conn), skeinv1connect.NewStorageServiceClient(conn),
 		skeinv1connect.NewVolumeBackupServiceClient(conn), skeinv1connect.NewVolumeServiceClient(conn), skeinv1connect.NewPlacementServiceClient(conn),
+		skeinv1connect.NewVolumeSnapshotServiceClient(conn),
 	}}
 }
 

@@ -216,6 +216,26 @@ var procedures = map[string]procedure{
 		p.claims(req.GetNamespace(), req.GetClaim())
 	}),
 
+	rpc.VolumeSnapshotServiceTakeVolumeSnapshotProcedure: byRequest("create", backend.ClaimSnapshots, func(p *planner, req *skeinv1.TakeVolumeSnapshotRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
+	rpc.VolumeSnapshotServiceListVolumeSnapshotsProcedure: byRequest("list", backend.ClaimSnapshots, func(p *planner, req *skeinv1.ListVolumeSnapshotsRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
+	rpc.VolumeSnapshotServiceDeleteVolumeSnapshotProcedure: byRequest("delete", backend.ClaimSnapshots, func(p *planner, req *skeinv1.DeleteVolumeSnapshotRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
+	rpc.VolumeSnapshotServiceSkipResyncSnapshotProcedure: byRequest("update", backend.ClaimSnapshots, func(p *planner, req *skeinv1.SkipResyncSnapshotRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
+	rpc.VolumeSnapshotServicePreviewVolumeRevertProcedure: byRequest("list", backend.ClaimSnapshots, func(p *planner, req *skeinv1.PreviewVolumeRevertRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
+	// A revert replaces the data, as a restore does.
+	rpc.VolumeSnapshotServiceRevertVolumeProcedure: byRequest("update", claimData, func(p *planner, req *skeinv1.RevertVolumeRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
+
 	rpc.ImageServiceListImagesProcedure: onImages("list", func(req *skeinv1.ListImagesRequest) (string, string) {
 		return "list", req.GetNamespace()
 	}),

@@ -100,6 +100,7 @@ func TestRolePermissions(t *testing.T) {
 	maps.Copy(calls, insideCalls(t))
 	maps.Copy(calls, imageCalls(t))
 	maps.Copy(calls, rolloutCalls(t))
+	maps.Copy(calls, volumeSnapshotCalls(t))
 	calls["ListVolumes"] = roleCall{role: backend.RoleView, call: func(c clients) error {
 		return apitest.ErrorOf(c.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{}))
 	}}
@@ -179,6 +180,7 @@ func TestRolePermissions(t *testing.T) {
 		skeinv1.File_skein_v1_rollout_proto.Services().ByName("RolloutService"), skeinv1.File_skein_v1_storage_proto.Services().ByName("StorageService"),
 		skeinv1.File_skein_v1_volumebackup_proto.Services().ByName("VolumeBackupService"),
 		skeinv1.File_skein_v1_volume_proto.Services().ByName("VolumeService"),
+		skeinv1.File_skein_v1_volumesnapshot_proto.Services().ByName("VolumeSnapshotService"),
 	} {
 		for i := range service.Methods().Len() {
 			if _, tried := calls[string(service.Methods().Get(i).Name())]; !tried {
@@ -201,6 +203,7 @@ func TestRolePermissions(t *testing.T) {
 			skeinv1connect.NewRolloutServiceClient(conn), skeinv1connect.NewExplainServiceClient(conn), skeinv1connect.NewStorageServiceClient(conn),
 			skeinv1connect.NewVolumeBackupServiceClient(conn),
 			skeinv1connect.NewVolumeServiceClient(conn), skeinv1connect.NewPlacementServiceClient(conn),
+			skeinv1connect.NewVolumeSnapshotServiceClient(conn),
 		}
 		for name, c := range calls {
 			err := c.call(client)
@@ -229,6 +232,7 @@ type clients struct {
 	skeinv1connect.VolumeBackupServiceClient
 	skeinv1connect.VolumeServiceClient
 	skeinv1connect.PlacementServiceClient
+	skeinv1connect.VolumeSnapshotServiceClient
 }
 
 // roleCall is a call and the role it requires. If fail is set, the call fails even for callers who

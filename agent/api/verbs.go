@@ -62,6 +62,9 @@ var connectCalls = map[string]call{
 	skeinv1connect.VolumeServiceMoveVolumeProcedure:    {verb: follow},
 	skeinv1connect.VolumeServiceConvertVolumeProcedure: {verb: follow},
 
+	skeinv1connect.VolumeSnapshotServiceTakeVolumeSnapshotProcedure: {verb: follow},
+	skeinv1connect.VolumeSnapshotServiceRevertVolumeProcedure:       {verb: follow},
+
 	skeinv1connect.ClusterServiceLogsProcedure:       {verb: podAccess},
 	skeinv1connect.ClusterServiceExecProcedure:       {verb: podAccess, upload: true},
 	skeinv1connect.InsideServiceAttachProcedure:      {verb: podAccess, upload: true},

@@ -99,6 +99,11 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 	if err := p.addPods(out.GetVolumes()); err != nil {
 		return nil, err
 	}
+	if req.GetSnapshots() {
+		if err := p.addSnapshots(ctx, out.GetVolumes()); err != nil {
+			return nil, err
+		}
+	}
 	out.Notices = append(p.addUsage(ctx, out.GetVolumes()), conversionNotices(store, out.GetVolumes())...)
 	return out, nil
 }

@@ -40,7 +40,7 @@ const (
 	extensionKinds  = "daemonsets deployments ingresses networkpolicies replicasets"
 	extensionScales = "deployments/scale replicasets/scale"
 	podSessions     = "pods/attach pods/exec pods/portforward"
-	volumeData      = "persistentvolumeclaims/backups persistentvolumeclaims/data"
+	volumeData      = "persistentvolumeclaims/backups persistentvolumeclaims/data persistentvolumeclaims/snapshots"
 	gatewayGroup    = "gateway.networking.k8s.io"
 	gatewayKinds    = "gateways grpcroutes httproutes referencegrants"
 	issuerPaths     = "/.well-known/openid-configuration /.well-known/openid-configuration/ /openid/v1/jwks /openid/v1/jwks/"
