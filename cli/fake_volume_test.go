@@ -47,6 +47,9 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 		replaced.KeptUntil = in(49 * time.Hour)
 		return &skeinv1.ListVolumesResponse{Volumes: []*skeinv1.VolumeInfo{replaced}}, nil
 	}
+	if req.GetNamespace() == "reverting" {
+		return revertingVolume(req), nil
+	}
 	if req.GetNamespace() == "copied" {
 		return &skeinv1.ListVolumesResponse{Volumes: []*skeinv1.VolumeInfo{{Volume: "pvc-7", Namespace: "copied", Claim: "outdated", Node: "n1", Phase: "Bound"}}}, nil
 	}

@@ -196,6 +196,7 @@ func serve(f *fake, listeners ...net.Listener) func() {
 	skeinv1connect.RegisterStorageServiceHandler(server, f)
 	skeinv1connect.RegisterVolumeServiceHandler(server, f)
 	skeinv1connect.RegisterVolumeBackupServiceHandler(server, f)
+	skeinv1connect.RegisterVolumeSnapshotServiceHandler(server, fakeSnapshots{fake: f})
 	skeinv1connect.RegisterClusterBackupServiceHandler(server, fakeClusterBackups{fake: f})
 	skeinv1connect.RegisterImageServiceHandler(server, f)
 	skeinv1connect.RegisterNotificationServiceHandler(server, fakeNotifications{})

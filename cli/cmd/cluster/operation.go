@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -81,27 +80,7 @@ func askLeader[Req, Resp any](ctx context.Context, call func(context.Context, Re
 
 // confirmOperation asks the user, unless --yes is set.
 func confirmOperation(s *cmdutil.Session, c *cli.Context, question string) error {
-	if c.Bool("yes") {
-		return nil
-	}
-	if !s.InTTY {
-		return clierr.Usage("add --yes to continue without a terminal", "this needs confirmation; nothing was changed")
-	}
-	fmt.Fprint(s.RawStderr, question+" [y/N] ")
-	answer := make(chan string, 1)
-	go func() {
-		line, _ := bufio.NewReader(s.Stdin).ReadString('\n') // the end of input means no
-		answer <- strings.ToLower(strings.TrimSpace(line))
-	}()
-	select {
-	case <-c.Context.Done():
-		return c.Context.Err()
-	case text := <-answer:
-		if text != "y" && text != "yes" {
-			return clierr.Failed("", "canceled; nothing was changed")
-		}
-		return nil
-	}
+	return s.Confirm(c, question)
 }
 
 // An operationPrinter prints the changes to an operation.

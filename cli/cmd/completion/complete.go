@@ -153,7 +153,7 @@ func (k *completer) values(app *cli.App, name string) []string {
 func (k *completer) command() string { return strings.TrimPrefix(k.inv.Name(), "skein ") }
 
 func (k *completer) outputs() []string {
-	if len(k.inv.Path) > 0 && slices.Contains([]string{"version", "status", "create"}, k.inv.Leaf().Name) {
+	if len(k.inv.Path) > 0 && slices.Contains([]string{"version", "status", "create", "snapshot"}, k.inv.Leaf().Name) {
 		return []string{"json"}
 	}
 	if len(k.inv.Path) > 0 && slices.Contains([]string{"run", "expose", "autoscale", "apply"}, k.inv.Leaf().Name) {

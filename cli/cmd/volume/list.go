@@ -71,6 +71,7 @@ func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 			rows[i] = append(rows[i], backupText(s, v.GetBackup()))
 		}
 	}
+	addSnapshotsColumn(table, rows, resp.GetVolumes())
 	if err := table.Print(s.Text(), !c.Bool("no-headers"), rows); err != nil {
 		return err
 	}
@@ -83,6 +84,9 @@ func explainMarks(s *cmdutil.Session, volumes []*skeinv1.VolumeInfo) {
 	for _, v := range volumes {
 		if problem := v.GetMirror().GetProblem(); problem != "" {
 			fmt.Fprintf(s.Stderr, "(!) %s has too few current copies: %s\n", textutil.Sanitize(resource.ClaimName(v)), textutil.Sanitize(problem))
+		}
+		if problem := v.GetMirror().GetRevertProblem(); problem != "" {
+			fmt.Fprintf(s.Stderr, "(!) %s: the revert makes no progress: %s\n", textutil.Sanitize(resource.ClaimName(v)), textutil.Sanitize(problem))
 		}
 		for _, c := range v.GetCopies() {
 			if c.GetProblem() != "" {
@@ -183,6 +187,10 @@ func volumeStatus(s *cmdutil.Session, v *skeinv1.VolumeInfo) string {
 		return "will be deleted when pod/" + textutil.Sanitize(pods[0]) + " has stopped"
 	case v.GetPhase() == "Terminating":
 		return "will be deleted when its Pods have stopped"
+	case v.GetMirror().GetRevertProblem() != "":
+		return "reverting to a snapshot (!)"
+	case v.GetMirror().GetRevert() != "":
+		return "reverting to a snapshot"
 	case v.GetMovingTo() != "":
 		return "moving to " + textutil.Sanitize(v.GetMovingTo())
 	case v.GetMirror() != nil && slices.Contains([]string{"Lost", "removed", "no data"}, v.GetNodeStatus()):
@@ -216,7 +224,7 @@ func describeVolume(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	names := c.Args().Slice()
-	resp, err := cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace, Claims: names})
+	resp, err := cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace, Claims: names, Snapshots: true})
 	if err != nil {
 		return err
 	}
@@ -269,11 +277,15 @@ func printVolume(s *cmdutil.Session, v *skeinv1.VolumeInfo) {
 	if v.GetFiles() > 0 {
 		used += fmt.Sprintf(", %d files", v.GetFiles())
 	}
+	if bytes := v.GetMirror().GetSnapshotBytes(); bytes > 0 {
+		used += "; snapshots use another " + bytesize.BinaryWithUnit(bytes) + " of the node's disk"
+	}
 	line("Used", used)
 	if len(v.GetPods()) > 0 {
 		line("Pods", textutil.Sanitize(strings.Join(v.GetPods(), ", ")))
 	}
 	printMirror(line, v.GetMirror())
+	printSnapshots(s, line, v)
 	for _, replica := range v.GetCopies() {
 		node := textutil.Sanitize(replica.GetNode()) + nodeStatusSuffix(replica.GetNodeStatus())
 		text := node + ", none yet"

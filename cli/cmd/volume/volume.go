@@ -20,7 +20,7 @@ skein volume ls -o json  the PersistentVolumes as JSON`,
 				Action: s.Action(listVolumes),
 			},
 			{
-				Name: "describe", Aliases: []string{"inspect"}, ArgsUsage: "CLAIM…", Usage: "show a claim's node, size, replicas, Pods and events",
+				Name: "describe", Aliases: []string{"inspect"}, ArgsUsage: "CLAIM…", Usage: "show a claim's node, size, replicas, snapshots, Pods and events",
 				UsageText: "skein volume describe data",
 				Action:    s.Action(describeVolume),
 			},
@@ -53,6 +53,7 @@ skein volume undelete data --volume pvc-…  choose among several volumes`,
 				Action: s.Action(runUndelete),
 			},
 			importVolumeCommand(s), copyVolumeCommand(s), moveVolumeCommand(s), mirrorVolumeCommand(s), failoverVolumeCommand(s),
+			snapshotCommand(s), revertCommand(s),
 		}, backupCommands(s)...),
 	}
 }

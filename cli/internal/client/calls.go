@@ -42,6 +42,9 @@ var readOnly = map[string]bool{
 	rpc.RouterLogServiceRouterLogsProcedure:           true,
 	rpc.StorageServiceListVolumesProcedure:            true,
 	rpc.VolumeBackupServiceListBackupsProcedure:       true,
+
+	rpc.VolumeSnapshotServiceListVolumeSnapshotsProcedure: true,
+	rpc.VolumeSnapshotServicePreviewVolumeRevertProcedure: true,
 }
 
 func isReadOnly(r *http.Request) bool {

@@ -50,6 +50,7 @@ type Cluster struct {
 	skeinv1connect.VolumeServiceClient
 	skeinv1connect.StorageServiceClient
 	skeinv1connect.VolumeBackupServiceClient
+	skeinv1connect.VolumeSnapshotServiceClient
 	skeinv1connect.ClusterBackupServiceClient
 	skeinv1connect.NotificationServiceClient
 	skeinv1connect.DNSServiceClient
@@ -97,6 +98,7 @@ func Dial(target Target, command string, interceptors ...connect.ClientIntercept
 	result.VolumeServiceClient = skeinv1connect.NewVolumeServiceClient(client)
 	result.StorageServiceClient = skeinv1connect.NewStorageServiceClient(client)
 	result.VolumeBackupServiceClient = skeinv1connect.NewVolumeBackupServiceClient(client)
+	result.VolumeSnapshotServiceClient = skeinv1connect.NewVolumeSnapshotServiceClient(client)
 	result.NotificationServiceClient = skeinv1connect.NewNotificationServiceClient(client)
 	result.DNSServiceClient = skeinv1connect.NewDNSServiceClient(client)
 	result.ClusterBackupServiceClient = skeinv1connect.NewClusterBackupServiceClient(client)

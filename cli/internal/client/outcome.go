@@ -111,6 +111,8 @@ func checkHint(request any) string {
 		command = "skein image ls"
 	case *skeinv1.RemoveVolumesRequest, *skeinv1.RemoveRemainsRequest, *skeinv1.FailoverVolumeRequest, *skeinv1.RunBackupRequest:
 		command = "skein volume ls"
+	case *skeinv1.DeleteVolumeSnapshotRequest:
+		command = "skein volume snapshot " + textutil.ShellQuote(r.GetClaim()) + " --list"
 	case *skeinv1.AddNotificationTargetRequest, *skeinv1.RemoveNotificationTargetRequest, *skeinv1.SilenceNotificationsRequest:
 		command = "skein notify ls"
 	}

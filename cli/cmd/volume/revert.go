@@ -1,0 +1,137 @@
+package volume
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/target"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/wait"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func revertCommand(s *cmdutil.Session) *cli.Command {
+	return &cli.Command{
+		Name: "revert", ArgsUsage: "CLAIM SNAPSHOT", Usage: "return a mirrored volume to a snapshot and wait",
+		UsageText: `skein volume revert data before-upgrade
+skein volume revert data before-upgrade --yes  do not ask`,
+		Description: "All the claims that the snapshot covers return to it, and their Pods restart. The command " +
+			"lists them and asks for confirmation. The current data is kept for seven days as another " +
+			"snapshot, so you can undo the revert. \"skein volume snapshot CLAIM --list\" lists the snapshots.",
+		Flags:  append(cmdutil.WaitFlags(), &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}),
+		Action: s.Action(revertVolume),
+	}
+}
+
+func revertVolume(s *cmdutil.Session, c *cli.Context) error {
+	if c.NArg() < 2 {
+		return clierr.MissingArg(c, "a claim and a snapshot")
+	}
+	if c.NArg() > 2 {
+		return clierr.UnexpectedArg(c, c.Args().Get(2))
+	}
+	r := &revertOp{session: s, claim: c.Args().Get(0), name: c.Args().Get(1), requestID: rand.Text()}
+
+	var err error
+	r.cluster, err = target.ConnectForClaims(s, c, r.claim)
+	if err != nil {
+		return err
+	}
+	waiter, err := wait.New(s, c, r.cluster)
+	if err != nil {
+		return err
+	}
+	if err := r.confirm(c); err != nil {
+		return err
+	}
+
+	subject := "persistentvolumeclaim/" + r.claim
+	if waiter.Disabled {
+		return r.cluster.Repeat(c.Context, func(ctx context.Context) error {
+			return wait.UntilAccepted(ctx, s, subject, "reverting", waiter, r.open)
+		})
+	}
+	waiter.MakesChange = true
+	err = waiter.Follow(c.Context, subject, s.Now().Add(waiter.Timeout), r.open)
+	if r.last.GetReverted() { // also if the Pods do not become ready, which is a reason to undo the revert
+		r.printResult()
+	}
+	return err
+}
+
+// A revertOp is one run of "volume revert".
+type revertOp struct {
+	session   *cmdutil.Session
+	cluster   *client.Cluster
+	claim     string
+	name      string // of the snapshot
+	requestID string
+
+	snapshotID string                        // that the user has confirmed
+	last       *skeinv1.RevertVolumeResponse // nil until the first response
+}
+
+// confirm shows the effects of the revert and asks the user.
+func (r *revertOp) confirm(c *cli.Context) error {
+	plan, err := r.cluster.PreviewVolumeRevert(c.Context, &skeinv1.PreviewVolumeRevertRequest{Namespace: r.cluster.Namespace, Claim: r.claim, Name: r.name})
+	if err != nil {
+		return explainOldLeader(err)
+	}
+	r.snapshotID = plan.GetSnapshotId()
+
+	if !c.Bool("quiet") || !c.Bool("yes") {
+		r.printPlan(plan)
+	}
+	return r.session.Confirm(c, "Revert to this snapshot?")
+}
+
+// printPlan writes to standard error, so that the plan stays next to the question.
+func (r *revertOp) printPlan(plan *skeinv1.VolumeRevertPlan) {
+	s := r.session
+	line := func(name, text string) { fmt.Fprintf(s.Stderr, "%-11s %s\n", name+":", text) }
+
+	line("Snapshot", fmt.Sprintf("%s, %s old, taken at %s", textutil.Sanitize(r.name), ageOf(s, plan.GetAt()), formatTime(plan.GetAt())))
+	line("Reverts", joinRefs("persistentvolumeclaim", plan.GetClaims()))
+	if len(plan.GetLeftOut()) > 0 {
+		line("Keeps data", joinRefs("persistentvolumeclaim", plan.GetLeftOut())+" (not in the snapshot)")
+	}
+	if len(plan.GetPods()) > 0 {
+		line("Restarts", joinRefs("pod", plan.GetPods()))
+	} else {
+		line("Restarts", "no Pods")
+	}
+}
+
+// open starts the revert. After a change of the leader, it follows the same revert.
+func (r *revertOp) open(ctx context.Context, remaining time.Duration) (wait.AwaitStream, error) {
+	stream, err := r.cluster.RevertVolume(ctx, &skeinv1.RevertVolumeRequest{
+		Namespace: r.cluster.Namespace, Claim: r.claim, Name: r.name, SnapshotId: r.snapshotID, RequestId: r.requestID,
+		TimeoutMs: remaining.Milliseconds(), Started: r.last.GetStarted(),
+	})
+	return progressStream[*skeinv1.RevertVolumeResponse]{stream, &r.last}, err
+}
+
+func (r *revertOp) printResult() {
+	s := r.session
+	fmt.Fprintf(s.Text(), "%s reverted to snapshot %s\n", joinRefs("persistentvolumeclaim", r.last.GetStarted().GetClaims()), textutil.Sanitize(r.name))
+
+	previous := r.last.GetSetAside()
+	if previous == nil {
+		s.Warn([]string{"the previous data was not kept, so this revert cannot be undone"})
+		return
+	}
+	text := "the previous data is kept as snapshot " + previous.GetName()
+	if previous.GetExpires() > 0 {
+		text += " until " + formatDate(previous.GetExpires())
+	}
+	undo := fmt.Sprintf(`to undo the revert, run "skein volume revert %s %s"`, textutil.ShellQuote(r.claim), textutil.ShellQuote(previous.GetName()))
+	fmt.Fprintln(s.Text(), textutil.Sanitize(text))
+	fmt.Fprintln(s.Text(), textutil.Sanitize(s.Qualify(undo)))
+}

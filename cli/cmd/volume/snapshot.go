@@ -1,0 +1,189 @@
+package volume
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/target"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/wait"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func snapshotCommand(s *cmdutil.Session) *cli.Command {
+	return &cli.Command{
+		Name: "snapshot", ArgsUsage: "CLAIM", Usage: "take, list or delete snapshots of a mirrored volume",
+		UsageText: `skein volume snapshot data
+skein volume snapshot data --name before-upgrade
+skein volume snapshot data --list
+skein volume snapshot data --delete before-upgrade`,
+		Description: "A snapshot covers all the mirrored claims that the claim's Pods use, at one instant. The " +
+			"Pods keep running. Use \"skein volume revert\" to return to a snapshot, or \"skein cp " +
+			"CLAIM@SNAPSHOT:PATH DESTINATION\" to read its files. A snapshot is stored on the volume's own " +
+			"disks, so it is not a backup.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "name", Usage: "`NAME` of the new snapshot (default: the date and time)"},
+			&cli.BoolFlag{Name: "list", Usage: "list the claim's snapshots, oldest first"},
+			&cli.StringFlag{Name: "delete", Usage: "delete the snapshot `NAME` from all the claims that it covers"},
+			&cli.BoolFlag{Name: "skip-for-resync", Usage: "let a resync that is paused for lack of room continue without a snapshot of the old copy"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "with --list, output `FORMAT`: json"},
+			&cli.BoolFlag{Name: "no-headers", Usage: "omit the column headers"},
+			&cli.StringFlag{Name: "timeout", Value: cmdutil.DefaultWait, Usage: "stop waiting after `DURATION`; 0 waits forever"},
+			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only names"},
+		},
+		Action: s.Action(runSnapshot),
+	}
+}
+
+func runSnapshot(s *cmdutil.Session, c *cli.Context) error {
+	claim, err := claimArg(c)
+	if err != nil {
+		return err
+	}
+	if err := checkSnapshotFlags(c); err != nil {
+		return err
+	}
+	cluster, err := target.ConnectForClaims(s, c, claim)
+	if err != nil {
+		return err
+	}
+
+	run := takeSnapshot
+	switch {
+	case c.Bool("list"):
+		run = listSnapshots
+	case c.IsSet("delete"):
+		run = deleteSnapshot
+	case c.Bool("skip-for-resync"):
+		run = skipResyncSnapshot
+	}
+	return explainOldLeader(run(s, c, cluster, claim))
+}
+
+func checkSnapshotFlags(c *cli.Context) error {
+	modes := slices.DeleteFunc([]string{"name", "list", "delete", "skip-for-resync"}, func(flag string) bool { return !c.IsSet(flag) })
+	if len(modes) > 1 {
+		return clierr.Usage("", "--%s cannot be used with --%s", modes[0], modes[1])
+	}
+	for _, flag := range []string{"name", "delete"} {
+		if c.IsSet(flag) && c.String(flag) == "" {
+			return clierr.Usage("", "--%s requires the name of a snapshot", flag)
+		}
+	}
+	for _, flag := range []string{"output", "no-headers"} {
+		if c.IsSet(flag) && !c.Bool("list") {
+			return clierr.Usage("", "--%s requires --list", flag)
+		}
+	}
+	if format := c.String("output"); format != "" && format != "json" {
+		return clierr.Usage("", "unsupported output format %q: use json", format)
+	}
+	return nil
+}
+
+// explainOldLeader rewords the error of a leader that lacks the snapshot API.
+func explainOldLeader(err error) error {
+	if client.IsUnimplemented(err) {
+		return clierr.Failed(`run "skein cluster upgrade --help" to see how to upgrade the cluster`, "the leader runs an older version that has no snapshots of volumes")
+	}
+	return err
+}
+
+func takeSnapshot(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, claim string) error {
+	waiter, err := wait.New(s, c, cluster)
+	if err != nil {
+		return err
+	}
+	waiter.MakesChange = true
+
+	id := rand.Text() // the same in each attempt
+	var last *skeinv1.TakeVolumeSnapshotResponse
+	open := func(ctx context.Context, remaining time.Duration) (wait.AwaitStream, error) {
+		stream, err := cluster.TakeVolumeSnapshot(ctx, &skeinv1.TakeVolumeSnapshotRequest{
+			Namespace: cluster.Namespace, Claim: claim, Name: c.String("name"), RequestId: id, TimeoutMs: remaining.Milliseconds(),
+		})
+		return progressStream[*skeinv1.TakeVolumeSnapshotResponse]{stream, &last}, err
+	}
+	if err := waiter.Follow(c.Context, "persistentvolumeclaim/"+claim, s.Now().Add(waiter.Timeout), open); err != nil {
+		return err
+	}
+
+	name := textutil.Sanitize(last.GetName())
+	if c.Bool("quiet") {
+		fmt.Fprintln(s.Stdout, name)
+	} else {
+		fmt.Fprintf(s.Text(), "snapshot %s taken of %s\n", name, joinRefs("persistentvolumeclaim", last.GetClaims()))
+	}
+	s.Warn(last.GetWarnings())
+	return nil
+}
+
+func deleteSnapshot(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, claim string) error {
+	name := c.String("delete")
+	resp, err := cluster.DeleteVolumeSnapshot(c.Context, &skeinv1.DeleteVolumeSnapshotRequest{Namespace: cluster.Namespace, Claim: claim, Name: name})
+	if err != nil {
+		return err
+	}
+
+	if c.Bool("quiet") {
+		fmt.Fprintln(s.Stdout, textutil.Sanitize(name))
+	} else {
+		fmt.Fprintf(s.Text(), "snapshot %s deleted from %s\n", textutil.Sanitize(name), joinRefs("persistentvolumeclaim", resp.GetClaims()))
+	}
+	return nil
+}
+
+func skipResyncSnapshot(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, claim string) error {
+	_, err := cluster.SkipResyncSnapshot(c.Context, &skeinv1.SkipResyncSnapshotRequest{Namespace: cluster.Namespace, Claim: claim})
+	if err != nil {
+		return err
+	}
+
+	if !c.Bool("quiet") {
+		fmt.Fprintf(s.Text(), "the resync of persistentvolumeclaim/%s continues without a snapshot\n", textutil.Sanitize(claim))
+	}
+	s.Warn([]string{"until the resync is complete, that mirror is unusable if the primary's node fails"})
+	return nil
+}
+
+// joinRefs lists objects of one kind in the form KIND/NAME.
+func joinRefs(kind string, names []string) string {
+	refs := make([]string, len(names))
+	for i, name := range names {
+		refs[i] = kind + "/" + textutil.Sanitize(name)
+	}
+	return strings.Join(refs, ", ")
+}
+
+type progressMessage interface {
+	GetProgress() *skeinv1.AwaitResponse
+}
+
+// A progressStream is a wait.AwaitStream for messages that have other fields besides their progress.
+type progressStream[M progressMessage] struct {
+	stream interface {
+		Receive() (M, error)
+		Close() error
+	}
+	last *M // receives each message
+}
+
+func (p progressStream[M]) Receive() (*skeinv1.AwaitResponse, error) {
+	message, err := p.stream.Receive()
+	if err != nil {
+		return nil, err
+	}
+	*p.last = message
+	return message.GetProgress(), nil
+}
+
+func (p progressStream[M]) Close() error { return p.stream.Close() }

@@ -1,0 +1,36 @@
+package cmdutil
+
+import (
+	"bufio"
+	"fmt"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+)
+
+// Confirm asks the user, unless --yes is set. It returns an error unless the answer is yes.
+func (s *Session) Confirm(c *cli.Context, question string) error {
+	if c.Bool("yes") {
+		return nil
+	}
+	if !s.InTTY {
+		return clierr.Usage("add --yes to continue without a terminal", "this needs confirmation; nothing was changed")
+	}
+	fmt.Fprint(s.RawStderr, question+" [y/N] ")
+	answer := make(chan string, 1)
+	go func() {
+		line, _ := bufio.NewReader(s.Stdin).ReadString('\n') // the end of input means no
+		answer <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case <-c.Context.Done():
+		return c.Context.Err()
+	case text := <-answer:
+		if text != "y" && text != "yes" {
+			return clierr.Failed("", "canceled; nothing was changed")
+		}
+		return nil
+	}
+}
