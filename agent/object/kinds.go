@@ -313,7 +313,7 @@ var LaterKinds = map[string]string{
 var NeverKinds = map[string]string{
 	"VolumeAttachment":               "remove it; volumes do not need a driver",
 	"VolumeAttributesClass":          "remove it and any volumeAttributesClassName fields",
-	"VolumeSnapshot":                 `volumes are replicated automatically; see "skein volume ls"`,
+	"VolumeSnapshot":                 `run "skein volume snapshot" to take a snapshot of a mirrored volume`,
 	"VolumeSnapshotClass":            "remove it; volumes are replicated automatically",
 	"CSIDriver":                      "remove it; volumes do not need a driver",
 	"CSINode":                        "remove it; volumes do not need a driver",
