@@ -22,8 +22,9 @@ import (
 )
 
 const (
-	exportEnv = "SKEIN_TEST_EXPORT" // makes the test binary export this image
-	imageSize = 32 << 20
+	exportEnv  = "SKEIN_TEST_EXPORT"  // makes the test binary export this image
+	overlayEnv = "SKEIN_TEST_OVERLAY" // makes it export an Overlay of the image
+	imageSize  = 32 << 20
 )
 
 func TestMain(m *testing.M) {
@@ -50,7 +51,14 @@ func exportImage(image string) error {
 	if err != nil {
 		return err
 	}
-	if err := Export(image+".dev", imageDevice{file}, slog.Default()); err != nil {
+	var device Device = imageDevice{file}
+	if os.Getenv(overlayEnv) != "" {
+		device, err = NewOverlay(device, filepath.Dir(image))
+		if err != nil {
+			return err
+		}
+	}
+	if err := Export(image+".dev", device, slog.Default()); err != nil {
 		return err
 	}
 	os.Stdout.Close()
