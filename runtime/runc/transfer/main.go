@@ -2,7 +2,7 @@
 // process enters the container's mount namespace before it opens any path, so symlinks resolve only
 // to the container's own files, even if the container swaps them concurrently. No program is
 // required in the image. The caller is responsible for authorization and for transport between
-// nodes.
+// nodes. [PackBeneath] writes the same archives from a directory that belongs to no container.
 package transfer
 
 import (
@@ -64,6 +64,7 @@ type copier struct {
 	notices        []string
 	omitted        int              // notices beyond maxNotices
 	linked         map[inode]string // first packed name of each hard-linked file
+	strict         bool             // pack fails where it would skip or pad a file that it cannot read
 }
 
 const maxNotices = 20

@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"archive/tar"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -22,11 +23,6 @@ type inode struct{ dev, number uint64 }
 // start with the last element of src.
 func (c *copier) pack(w io.Writer, src string) error {
 	src = path.Clean("/" + src)
-	name, base := path.Base(src), path.Base(src)
-	if src == "/" {
-		name = "."
-		base = "root"
-	}
 	parent, err := unix.Open(path.Dir(src), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s does not exist in the container", src)
@@ -35,12 +31,25 @@ func (c *copier) pack(w io.Writer, src string) error {
 		return &fs.PathError{Op: "open", Path: src, Err: err}
 	}
 	defer unix.Close(parent)
+
+	err = c.packEntry(w, parent, src)
+	if errors.Is(err, fs.ErrNotExist) && c.entries == 0 {
+		return fmt.Errorf("%s does not exist in the container", src)
+	}
+	return err
+}
+
+// packEntry is like pack for a clean, absolute path whose parent directory is open.
+func (c *copier) packEntry(w io.Writer, parent int, src string) error {
+	name, base := path.Base(src), path.Base(src)
+	if src == "/" {
+		name = "."
+		base = "root"
+	}
+
 	out := tar.NewWriter(w)
 	c.linked = map[inode]string{}
 	if err := c.add(out, parent, name, base, 0); err != nil {
-		if errors.Is(err, fs.ErrNotExist) && c.entries == 0 {
-			return fmt.Errorf("%s does not exist in the container", src)
-		}
 		return err
 	}
 	return out.Close()
@@ -124,7 +133,8 @@ func (c *copier) addDir(out *tar.Writer, h *tar.Header, dir int, name string, de
 	slices.Sort(names)
 	for _, n := range names {
 		if err := c.add(out, fd, n, entryName+"/"+n, depth+1); err != nil {
-			if !errors.Is(err, fs.ErrNotExist) { // deleted since it was listed
+			deletedSinceListed := errors.Is(err, fs.ErrNotExist)
+			if c.strict || !deletedSinceListed {
 				return err
 			}
 		}
@@ -135,7 +145,7 @@ func (c *copier) addDir(out *tar.Writer, h *tar.Header, dir int, name string, de
 // skip records a notice for an unreadable file. It returns an error instead if the file does not
 // exist or if fatal is true. Callers set fatal for the requested path itself.
 func (c *copier) skip(entryName string, err error, fatal bool) error {
-	if fatal || errors.Is(err, fs.ErrNotExist) {
+	if fatal || c.strict || errors.Is(err, fs.ErrNotExist) {
 		return &fs.PathError{Op: "open", Path: entryName, Err: err}
 	}
 	c.notice("%s: %v", entryName, err)
@@ -152,6 +162,9 @@ func (c *copier) addFile(out *tar.Writer, h *tar.Header, dir int, name string, s
 	f := os.NewFile(uintptr(fd), h.Name)
 	defer f.Close()
 	if err := unix.Fstat(fd, st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFREG {
+		if c.strict {
+			return &fs.PathError{Op: "stat", Path: h.Name, Err: cmp.Or(err, errors.New("the file type changed"))}
+		}
 		c.notice("%s: the file type changed during the copy", h.Name)
 		return nil // reported as a notice
 	}
@@ -181,6 +194,12 @@ func (c *copier) addFile(out *tar.Writer, h *tar.Header, dir int, name string, s
 	n, err := io.CopyN(out, content, h.Size)
 	if n == h.Size {
 		return nil
+	}
+	if c.strict {
+		if errors.Is(err, io.EOF) {
+			return fmt.Errorf("%s ends after %d of %d bytes", h.Name, n, h.Size)
+		}
+		return err
 	}
 	var pathErr *fs.PathError // an error reading the file; errors writing to out go to the caller
 	if err != nil && !errors.Is(err, io.EOF) && !errors.As(err, &pathErr) {
