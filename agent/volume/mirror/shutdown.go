@@ -96,7 +96,7 @@ func (s *Supervisor) Kill() error {
 			errs = append(errs, err)
 		}
 	}
-	errs = append(errs, globErr)
+	errs = append(errs, globErr, s.removeReadDevices())
 
 	cgroupfs.Remove(s.cgroup())
 	return errors.Join(errs...)

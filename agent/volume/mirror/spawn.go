@@ -71,6 +71,13 @@ func (s *Supervisor) keepProcess(ctx context.Context) {
 		}
 
 		_ = conn.Close()
+
+		// A request from before this connection would start a process that may have no work. If one
+		// is still needed, the next sync requests it again.
+		select {
+		case <-s.needed.C():
+		default:
+		}
 		sleep(ctx, reconnectDelay)
 	}
 }

@@ -115,6 +115,8 @@ type Supervisor struct {
 	cuts        map[string]*cut // the volumes of one cut share an entry
 	reverts     map[string]revertOutcome
 
+	reads int // the number of ReadSnapshot calls in progress
+
 	// When the host shuts down, the volumes are first unmounted, and then the copies are stopped.
 	unmounting bool
 	stopped    bool
@@ -144,6 +146,10 @@ const syncInterval = 2 * time.Second
 
 // Run supervises until ctx is done. The mirror process and the mounts remain.
 func (s *Supervisor) Run(ctx context.Context) error {
+	if err := s.removeReadDevices(); err != nil {
+		s.log.Warn("cannot remove the device of a snapshot", "err", err)
+	}
+
 	var loops sync.WaitGroup
 
 	// A process that has outlived the previous agent needs its proposals relayed even before the
@@ -185,7 +191,7 @@ func (s *Supervisor) syncLoop(ctx context.Context) {
 }
 
 // sync configures the mirror process and wakes the mounts. It reports whether the node has any
-// mirrored volumes. It does no I/O on them.
+// mirrored volumes or reads. It does no I/O on them.
 func (s *Supervisor) sync(ctx context.Context) (active bool) {
 	assignment, err := object.VolumeAssignmentOf(s.cfg.Store, s.cfg.Name)
 	if err != nil {
@@ -221,14 +227,15 @@ func (s *Supervisor) sync(ctx context.Context) (active bool) {
 	s.syncCuts(ctx)
 	s.forgetReverts()
 	hasMounts := s.syncMounts(ctx)
-	return hasMounts || len(assigned) > 0
+	reading := desired != nil && desired.Reading
+	return hasMounts || len(assigned) > 0 || reading
 }
 
 // configure sends desired to the mirror process if it has changed or the connection is new. If
-// client is nil, configure requests a process instead, provided that there are volumes.
+// client is nil, configure requests a process instead, provided that there are volumes or reads.
 func (s *Supervisor) configure(client *client, desired *process.Desired, changed bool) {
 	if client == nil {
-		if len(desired.Volumes) > 0 {
+		if len(desired.Volumes) > 0 || desired.Reading {
 			s.needed.Notify()
 		}
 		return
@@ -248,6 +255,7 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 	s.mu.Lock()
 	copies := s.copies
 	stopped := s.stopped
+	reading := s.reads > 0
 	s.mu.Unlock()
 
 	problems := map[string]string{}
@@ -260,6 +268,7 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 		Peers:   map[string]process.Peer{},
 		Volumes: map[string]mirrorstate.Record{},
 		Options: map[string]process.Options{},
+		Reading: reading,
 	}
 	for _, id := range slices.Sorted(maps.Keys(assigned)) {
 		entry := assigned[id]

@@ -1,5 +1,5 @@
 // Package process is the mirror process, which runs all copies of mirrored volumes on a node. It
-// exists only while there are any, and outlives the agent.
+// exists only while there are any or a retired one is read, and outlives the agent.
 //
 // The agent controls it over a Unix socket, with one JSON value per message. The two may be from
 // different releases, so fields are only ever added.
@@ -54,15 +54,19 @@ type Request struct {
 	Revert         *Revert      `json:"revert,omitempty"`
 	DeleteSnapshot *SnapshotRef `json:"deleteSnapshot,omitempty"`
 	Trimmable      *DeviceRef   `json:"trimmable,omitempty"` // see mirror.Device.Trimmable
+	Read           *Read        `json:"read,omitempty"`
 }
 
-// Desired is the whole configuration. If it has no volumes, the process exits.
+// Desired is the whole configuration. If it has no volumes, the process exits after its reads.
 type Desired struct {
 	Node     string                        `json:"node"`
 	Identity identity.Delegation           `json:"identity"`
 	Peers    map[string]Peer               `json:"peers"`             // by node
 	Volumes  map[string]mirrorstate.Record `json:"volumes"`           // by ID
 	Options  map[string]Options            `json:"options,omitempty"` // by volume ID
+
+	// Reading keeps a process without volumes running while the agent is connected, for a Read.
+	Reading bool `json:"reading,omitempty"`
 }
 
 // Options are the settings of a copy that are not part of its record. storage.NodeMirror describes

@@ -40,6 +40,8 @@ type server struct {
 	log     *slog.Logger
 	changed notify.Signal // the status must be sent to the agent
 
+	reads readCount
+
 	// mu guards the following fields. It is acquired before the mutex of fences.
 	mu      sync.Mutex
 	desired *Desired                // nil until an agent has sent it; replaced, never modified
@@ -101,7 +103,7 @@ func newServer(dir, images string, fences *fences, log *slog.Logger) *server {
 	}
 }
 
-// run sends the status to the agent until no volumes are left.
+// run sends the status to the agent until no volumes and no reads are left.
 func (s *server) run(ctx context.Context, control net.Listener, handOffs *net.UnixConn) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -126,10 +128,12 @@ func (s *server) run(ctx context.Context, control net.Listener, handOffs *net.Un
 		agent := s.agent
 		status := s.status()
 		awaitingAgent := s.desired == nil && time.Since(start) <= unconfiguredTimeout
+		agentReads := s.desired != nil && s.desired.Reading
 		s.mu.Unlock()
 
-		_ = agent.send(Event{Copies: status}) // the next agent gets the status when it connects
-		if len(status) == 0 && !awaitingAgent {
+		sendErr := agent.send(Event{Copies: status}) // the next agent gets the status when it connects
+		awaitingRead := agentReads && sendErr == nil
+		if len(status) == 0 && !awaitingAgent && !awaitingRead && s.reads.closeIfIdle() {
 			return
 		}
 	}
@@ -167,6 +171,9 @@ func (s *server) acceptAgents(ctx context.Context, control net.Listener) {
 func (s *server) serveAgent(ctx context.Context, agent *agentConn) {
 	defer agent.conn.Close()
 
+	reads := newReadSet(s, agent)
+	defer reads.endAll()
+
 	decoder := json.NewDecoder(agent.conn)
 	for {
 		var req Request
@@ -174,6 +181,10 @@ func (s *server) serveAgent(ctx context.Context, agent *agentConn) {
 			return
 		}
 
+		if req.Read != nil {
+			reads.handle(req.ID, *req.Read)
+			continue
+		}
 		if req.isSlow() {
 			go func() { _ = agent.send(s.handleSlow(req)) }() // the agent asks again
 			continue

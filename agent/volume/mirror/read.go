@@ -1,0 +1,231 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/agent/volume/mirror/process"
+	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/runtime/runc/transfer"
+	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
+)
+
+const (
+	// maxReads limits the concurrent reads of snapshots on a node. Each needs a loop device, and
+	// memory in the mirror process.
+	maxReads = 4
+	// readRequestTimeout is how long the mirror process may take to start or end a read.
+	readRequestTimeout = time.Minute
+	// processPoll is how often a read checks whether the mirror process has started.
+	processPoll = 10 * time.Millisecond
+
+	// snapshotDataDir is the directory of a volume's file system that Pods mount.
+	snapshotDataDir = "data"
+)
+
+// ErrTooManyReads means that a read must be tried again after another has finished.
+var ErrTooManyReads = fmt.Errorf("the node is already reading %d snapshots", maxReads)
+
+var (
+	errReadAtShutdown = errors.New("the node is shutting down")
+	errReadTimeout    = errors.New("the node's mirror process did not answer in time")
+)
+
+// PackSnapshot writes a tar archive of a path in a snapshot, as [transfer.PackBeneath] does. After
+// an error, the archive must not be used, even if it looks complete.
+func (s *Supervisor) PackSnapshot(ctx context.Context, volume, snapshot, path string, w io.Writer) (notices []string, err error) {
+	err = s.ReadSnapshot(ctx, volume, snapshot, func(data *os.File) error {
+		var err error
+		notices, err = transfer.PackBeneath(contextWriter{ctx, w}, data, path)
+		return err
+	})
+	return notices, err
+}
+
+// A contextWriter fails once its context is done.
+type contextWriter struct {
+	ctx context.Context
+	w   io.Writer
+}
+
+func (c contextWriter) Write(p []byte) (int, error) {
+	if err := c.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return c.w.Write(p)
+}
+
+// ReadSnapshot mounts a snapshot or a retired copy read-only, and calls read with the directory that
+// the volume's Pods saw. volume and snapshot are IDs.
+//
+// The directory has no path. It holds untrusted symbolic links, so read must resolve names beneath
+// it. read must close all files that it opens, and should return when ctx is done. Its results are
+// valid only if ReadSnapshot returns nil, because the file system may hide a failure of its device.
+func (s *Supervisor) ReadSnapshot(ctx context.Context, volume, snapshot string, read func(data *os.File) error) error {
+	start, err := newRead(volume, snapshot)
+	if err != nil {
+		return err
+	}
+	if err := s.admitRead(); err != nil {
+		return err
+	}
+	defer s.finishRead()
+
+	client, err := s.startRead(ctx, &start)
+	if err != nil {
+		return err
+	}
+
+	readErr := readDevice(process.ReadPath(s.cfg.RunDir, start.Name), read)
+	endErr := endRead(ctx, client, start.Name)
+	return cmp.Or(endErr, readErr) // a failure of the device is the cause of any other
+}
+
+// newRead returns the request that starts a read, without its name.
+func newRead(volume, snapshot string) (process.Read, error) {
+	if !filepath.IsLocal(volume) || strings.Contains(volume, "/") {
+		return process.Read{}, fmt.Errorf("invalid volume ID %q", volume)
+	}
+
+	stamp, retired := strings.CutPrefix(snapshot, mirrorstate.RetiredPrefix)
+	if !retired {
+		return process.Read{Volume: volume, Snapshot: snapshot}, nil
+	}
+
+	if _, err := strconv.ParseUint(stamp, 10, 64); err != nil {
+		return process.Read{}, fmt.Errorf("invalid snapshot ID %q", snapshot)
+	}
+	return process.Read{Retired: retiredPrefix + stamp + "-" + volume}, nil
+}
+
+// admitRead counts a read, which keeps the mirror process running until finishRead.
+func (s *Supervisor) admitRead() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.unmounting {
+		return errReadAtShutdown
+	}
+	if s.reads >= maxReads {
+		return ErrTooManyReads
+	}
+	s.reads++
+	s.wake.Notify()
+	return nil
+}
+
+func (s *Supervisor) finishRead() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.reads--
+	s.wake.Notify()
+}
+
+// startRead makes the mirror process export a snapshot, and returns the connection to which the
+// export belongs. On a node with only retired copies, the process must start first, and the previous
+// one may be about to exit. startRead sets start.Name.
+func (s *Supervisor) startRead(ctx context.Context, start *process.Read) (*client, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, readRequestTimeout, errReadTimeout)
+	defer cancel()
+
+	for {
+		start.Name = rand.Text()
+		client, err := s.tryStartRead(ctx, start)
+		if !errors.Is(err, errNoProcess) {
+			return client, err
+		}
+
+		if !sleep(ctx, processPoll) {
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+func (s *Supervisor) tryStartRead(ctx context.Context, start *process.Read) (*client, error) {
+	s.mu.Lock()
+	client := s.client
+	s.mu.Unlock()
+	if client == nil {
+		return nil, errNoProcess
+	}
+
+	err := client.call(ctx, process.Request{Read: start})
+	if err != nil {
+		// Both steps are needed only if the export has succeeded after all.
+		_ = endRead(ctx, client, start.Name)
+		_ = blockdev.Unmount(process.ReadPath(s.cfg.RunDir, start.Name))
+		return nil, err
+	}
+	return client, nil
+}
+
+// endRead ends an export, and returns an error if its content may have been wrong. It sends the
+// request even if ctx is done.
+func endRead(ctx context.Context, client *client, name string) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, readRequestTimeout, errReadTimeout)
+	defer cancel()
+
+	err := client.call(ctx, process.Request{Read: &process.Read{Name: name, End: true}})
+	if errors.Is(err, errNoProcess) {
+		return errors.New("the connection to the node's mirror process ended during the read")
+	}
+	return err
+}
+
+// readDevice mounts an exported snapshot, and calls read with its data directory.
+func readDevice(device string, read func(data *os.File) error) error {
+	root, err := mountDevice(device)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+
+	const flags = unix.O_RDONLY | unix.O_DIRECTORY | unix.O_NOFOLLOW | unix.O_CLOEXEC
+	fd, err := unix.Openat(int(root.Fd()), snapshotDataDir, flags, 0)
+	if err != nil {
+		return &fs.PathError{Op: "open", Path: snapshotDataDir, Err: err}
+	}
+	data := os.NewFile(uintptr(fd), snapshotDataDir)
+	defer data.Close()
+
+	return read(data)
+}
+
+// mountDevice mounts an exported snapshot, and removes the export's path. Only the returned
+// descriptor then keeps the mount, the loop device and the export alive.
+func mountDevice(device string) (*os.File, error) {
+	loop, attachErr := blockdev.Attach(device)
+	if attachErr == nil {
+		defer loop.Close()
+	}
+
+	unmountErr := blockdev.Unmount(device)
+	if err := cmp.Or(attachErr, unmountErr); err != nil {
+		return nil, err
+	}
+	return loop.MountReadOnly()
+}
+
+// removeReadDevices removes the exports of an earlier agent. One remains only if the agent and the
+// mirror process were both killed while a read was starting.
+func (s *Supervisor) removeReadDevices() error {
+	paths, err := filepath.Glob(process.ReadPath(s.cfg.RunDir, "*"))
+	for _, path := range paths {
+		unmountErr := blockdev.Unmount(path)
+		err = errors.Join(err, unmountErr)
+	}
+	return err
+}
