@@ -47,6 +47,7 @@ func newShopUser(w *apitest.World, role string) *shopUser {
 		skeinv1connect.NewRolloutServiceClient(conn), skeinv1connect.NewExplainServiceClient(conn), skeinv1connect.NewStorageServiceClient(conn),
 		skeinv1connect.NewVolumeBackupServiceClient(conn), skeinv1connect.NewVolumeServiceClient(conn), skeinv1connect.NewPlacementServiceClient(conn),
 		skeinv1connect.NewVolumeSnapshotServiceClient(conn),
+		skeinv1connect.NewVolumeSnapshotReadServiceClient(conn),
 	}}
 }
 
@@ -97,6 +98,7 @@ func TestNamespaceTokenIsConfined(t *testing.T) {
 			"Logs":             apitest.FirstError(u.Logs(ctx, &skeinv1.LogsRequest{Namespace: ns, Objects: []*skeinv1.ObjectRef{own, {Name: "p"}}})),
 			"Logs by selector": apitest.FirstError(u.Logs(ctx, &skeinv1.LogsRequest{Namespace: ns, LabelSelector: "a"})),
 			"CopyOut":          apitest.FirstError(u.CopyOut(ctx, &skeinv1.CopyOutRequest{Pod: pod, Path: "/"})),
+			"ReadSnapshot":     apitest.FirstError(u.ReadSnapshot(ctx, &skeinv1.ReadSnapshotRequest{Namespace: ns, Claim: "c", Snapshot: "s"})),
 			"Top":              apitest.ErrorOf(u.Top(ctx, &skeinv1.TopRequest{Kind: "pods", Namespace: ns})),
 			"UsageHistory":     apitest.ErrorOf(u.UsageHistory(ctx, &skeinv1.UsageHistoryRequest{Object: pod})),
 			"ListVolumes":      apitest.ErrorOf(u.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: ns})),

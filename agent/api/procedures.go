@@ -186,6 +186,9 @@ var procedures = map[string]procedure{
 	rpc.StorageServiceRemoveRemainsProcedure: byRequest("delete", claimData, func(p *planner, req *skeinv1.RemoveRemainsRequest) {
 		p.in(req.GetNamespace(), req.GetClaim())
 	}),
+	rpc.VolumeSnapshotReadServiceReadSnapshotProcedure: byRequest("get", claimData, func(p *planner, req *skeinv1.ReadSnapshotRequest) {
+		p.in(req.GetNamespace(), req.GetClaim())
+	}),
 	// The remaining volume calls can involve all claims of a consistency group, so a permission for
 	// named claims is not enough.
 	rpc.VolumeBackupServiceSaveVolumeProcedure: byRequest("get", claimData, func(p *planner, req *skeinv1.SaveVolumeRequest) {

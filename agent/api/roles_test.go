@@ -113,6 +113,9 @@ func TestRolePermissions(t *testing.T) {
 	calls["SaveVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
 		return apitest.FirstError(c.SaveVolume(t.Context(), &skeinv1.SaveVolumeRequest{Claim: missing}))
 	}}
+	calls["ReadSnapshot"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
+		return apitest.FirstError(c.ReadSnapshot(t.Context(), &skeinv1.ReadSnapshotRequest{Claim: missing, Snapshot: missing, Path: "."}))
+	}}
 	calls["RestoreVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
 		stream, err := c.RestoreVolume(t.Context())
 		if err != nil {
@@ -179,6 +182,7 @@ func TestRolePermissions(t *testing.T) {
 		skeinv1.File_skein_v1_image_proto.Services().ByName("ImageService"), skeinv1.File_skein_v1_explain_proto.Services().ByName("ExplainService"),
 		skeinv1.File_skein_v1_rollout_proto.Services().ByName("RolloutService"), skeinv1.File_skein_v1_storage_proto.Services().ByName("StorageService"),
 		skeinv1.File_skein_v1_volumebackup_proto.Services().ByName("VolumeBackupService"),
+		skeinv1.File_skein_v1_volumesnapshotread_proto.Services().ByName("VolumeSnapshotReadService"),
 		skeinv1.File_skein_v1_volume_proto.Services().ByName("VolumeService"),
 		skeinv1.File_skein_v1_volumesnapshot_proto.Services().ByName("VolumeSnapshotService"),
 	} {
@@ -204,6 +208,7 @@ func TestRolePermissions(t *testing.T) {
 			skeinv1connect.NewVolumeBackupServiceClient(conn),
 			skeinv1connect.NewVolumeServiceClient(conn), skeinv1connect.NewPlacementServiceClient(conn),
 			skeinv1connect.NewVolumeSnapshotServiceClient(conn),
+			skeinv1connect.NewVolumeSnapshotReadServiceClient(conn),
 		}
 		for name, c := range calls {
 			err := c.call(client)
@@ -233,6 +238,7 @@ type clients struct {
 	skeinv1connect.VolumeServiceClient
 	skeinv1connect.PlacementServiceClient
 	skeinv1connect.VolumeSnapshotServiceClient
+	skeinv1connect.VolumeSnapshotReadServiceClient
 }
 
 // roleCall is a call and the role it requires. If fail is set, the call fails even for callers who

@@ -79,6 +79,8 @@ var connectCalls = map[string]call{
 	skeinv1connect.VolumeBackupServiceRunBackupProcedure:     {upload: true},
 	skeinv1connect.VolumeBackupServiceVerifyBackupProcedure:  {upload: true},
 
+	skeinv1connect.VolumeSnapshotReadServiceReadSnapshotProcedure: {verb: podAccess},
+
 	skeinv1connect.ClusterBackupServiceExportClusterProcedure:       {verb: podAccess},
 	skeinv1connect.ClusterBackupServiceExportClusterBlocksProcedure: {verb: podAccess, upload: true},
 	skeinv1connect.ClusterBackupServiceGetBackupSecretProcedure:     {verb: podAccess},

@@ -151,6 +151,9 @@ type Config struct {
 	Images       Images
 	ImageManager ImageManager
 	History      History // may be nil
+	// PackSnapshot writes a tar archive of a path in a snapshot on this node. volume and snapshot are
+	// IDs. An error that is due to the path is a CopyError.
+	PackSnapshot func(ctx context.Context, volume, snapshot, path string, w io.Writer) (notices []string, err error)
 	// RouterLogs sends batches of lines from a log of this node's router.
 	RouterLogs func(ctx context.Context, req *skeinv1.RouterLogsRequest, send func(lines []byte) error) error
 	// UsageHistory reads this node's usage history. It may be nil.
@@ -254,7 +257,7 @@ type AttachRequest struct {
 	Replay    bool
 }
 
-// CopyError is an error from a container's file system during a copy.
+// CopyError is an error from the file system of a container or a snapshot during a copy.
 type CopyError struct{ Err error }
 
 func (e CopyError) Error() string { return e.Err.Error() }

@@ -22,6 +22,7 @@ func New(b *backend.Server) *Server { return &Server{b} }
 // RegisterVolumes registers the volume services for clients.
 func (s *Server) RegisterVolumes(server *connect.Server) {
 	skeinv1connect.RegisterStorageServiceHandler(server, &storageHandler{Server: s})
+	skeinv1connect.RegisterVolumeSnapshotReadServiceHandler(server, &snapshotReadHandler{Server: s})
 	skeinv1connect.RegisterVolumeBackupServiceHandler(server, &backupHandler{Server: s})
 	skeinv1connect.RegisterVolumeServiceHandler(server, &volumeHandler{Server: s})
 	skeinv1connect.RegisterVolumeSnapshotServiceHandler(server, &snapshotHandler{volumeHandler: &volumeHandler{Server: s}})
@@ -30,6 +31,7 @@ func (s *Server) RegisterVolumes(server *connect.Server) {
 // RegisterPeerVolumes registers the volume services for other agents.
 func (s *Server) RegisterPeerVolumes(server *connect.Server) {
 	skeinv1connect.RegisterStoragePeerServiceHandler(server, &PeerHandler{Server: s})
+	skeinv1connect.RegisterVolumeSnapshotReadPeerServiceHandler(server, &snapshotReadPeerHandler{Server: s})
 	skeinv1connect.RegisterVolumeBackupPeerServiceHandler(server, &BackupPeerHandler{Server: s})
 	skeinv1connect.RegisterVolumePeerServiceHandler(server, &volumePeerHandler{Server: s})
 }

@@ -1,0 +1,274 @@
+package volumes
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/tarcopy"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// snapshotReadHandler implements VolumeSnapshotReadService.
+type snapshotReadHandler struct {
+	*Server
+	skeinv1connect.UnimplementedVolumeSnapshotReadServiceHandler
+}
+
+// ReadSnapshot streams files from a snapshot. Until it has sent any data, it tries each node that has
+// the snapshot.
+func (h *snapshotReadHandler) ReadSnapshot(ctx context.Context, req *skeinv1.ReadSnapshotRequest, stream skeinv1connect.VolumeSnapshotReadServiceReadSnapshotServerStream) error {
+	if err := checkReadRequest(req); err != nil {
+		return err
+	}
+	found, err := h.findSnapshotToRead(req)
+	if err != nil {
+		return err
+	}
+	nodes, err := h.nodesToRead(found)
+	if err != nil {
+		return err
+	}
+
+	sent := false
+	send := func(chunk []byte) error {
+		sent = true
+		return stream.Send(&skeinv1.CopyOutResponse{Chunk: chunk})
+	}
+	local := &skeinv1.ReadLocalSnapshotRequest{Volume: found.volume, Snapshot: found.ID, Path: req.GetPath()}
+
+	var notices []string
+	for _, node := range nodes {
+		notices, err = h.readSnapshotOn(ctx, node, local, send)
+		if err == nil || sent || isPathRefusal(err) || ctx.Err() != nil {
+			break
+		}
+	}
+	if err != nil {
+		return err
+	}
+
+	for _, notice := range notices {
+		if err := stream.Send(&skeinv1.CopyOutResponse{Notice: notice}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkReadRequest(req *skeinv1.ReadSnapshotRequest) error {
+	relative := path.Clean(strings.TrimLeft(req.GetPath(), "/"))
+	switch {
+	case req.GetClaim() == "":
+		return backend.BadRequest("no claim specified")
+	case req.GetSnapshot() == "":
+		return backend.BadRequest("no snapshot specified")
+	case len(relative) > tarcopy.MaxName:
+		return backend.BadRequest("the path is longer than %d bytes", tarcopy.MaxName)
+	case strings.ContainsRune(req.GetPath(), 0):
+		return backend.BadRequest("the path %q contains a NUL character", req.GetPath())
+	case relative == ".." || strings.HasPrefix(relative, "../"):
+		return backend.BadRequest("the path %q is outside the volume", req.GetPath())
+	}
+	return nil
+}
+
+// A snapshotToRead is a ready snapshot of a claim.
+type snapshotToRead struct {
+	*storage.Snapshot
+	claim   string
+	volume  string // ID
+	primary string // the volume's node
+}
+
+func (s *Server) findSnapshotToRead(req *skeinv1.ReadSnapshotRequest) (*snapshotToRead, error) {
+	namespace := backend.NamespaceOrDefault(req.GetNamespace())
+	claim := req.GetClaim()
+	claimArgs := claim + backend.NamespaceFlag(namespace)
+
+	bound, err := s.claimAndVolume(namespace, claim)
+	switch {
+	case err != nil:
+		return nil, err
+	case bound.claim == nil:
+		return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: claim})
+	case bound.volume == nil:
+		return nil, readRefusal("", "persistentvolumeclaim %q has no snapshots: no Pod has used it", claim)
+	case !storage.IsManaged(bound.volume):
+		return nil, readRefusal("", "persistentvolumeclaim %q has no snapshots: skein does not manage the data of volume %s", claim, bound.volume.Name)
+	case !storage.OwnershipOf(bound.volume).Mirrored:
+		hint := `convert it to a mirrored volume with "skein volume mirror ` + claimArgs + `"`
+		return nil, readRefusal(hint, "persistentvolumeclaim %q is a directory volume, which has no snapshots", claim)
+	}
+
+	var snapshot *storage.Snapshot
+	mirror := s.VolumeState(bound.volume).Mirror
+	if mirror != nil {
+		snapshot = mirror.SnapshotNamed(req.GetSnapshot())
+	}
+
+	hint := `list its snapshots with "skein volume snapshot ` + claimArgs + ` --list"`
+	switch {
+	case snapshot == nil:
+		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, hint,
+			"persistentvolumeclaim %q has no snapshot %q", claim, req.GetSnapshot())
+	case snapshot.Phase != storage.SnapshotReady:
+		return nil, readRefusal("try again shortly", "snapshot %q of persistentvolumeclaim %q is still being taken", snapshot.Name, claim)
+	case len(snapshot.Nodes) == 0:
+		return nil, readRefusal(hint, "no node has snapshot %q of persistentvolumeclaim %q any more", snapshot.Name, claim)
+	}
+	return &snapshotToRead{Snapshot: snapshot, claim: claim, volume: bound.volume.Spec.CSI.VolumeHandle, primary: mirror.PrimaryNode()}, nil
+}
+
+func readRefusal(hint, format string, args ...any) error {
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint, format, args...)
+}
+
+// nodesToRead returns the nodes that can read a snapshot. The primary is last, because a read there
+// competes with the Pods' I/O.
+func (s *Server) nodesToRead(snapshot *snapshotToRead) ([]string, error) {
+	var mirrors, primary, unusable []string
+	for _, node := range snapshot.Nodes {
+		switch problem := s.readProblem(node); {
+		case problem != "":
+			unusable = append(unusable, fmt.Sprintf("%s (%s)", node, problem))
+		case node == snapshot.primary:
+			primary = append(primary, node)
+		default:
+			mirrors = append(mirrors, node)
+		}
+	}
+
+	nodes := slices.Concat(mirrors, primary)
+	if len(nodes) == 0 {
+		return nil, readRefusal(`check the nodes with "skein node ls"; the snapshot can be read when one of these is ready`,
+			"snapshot %q of persistentvolumeclaim %q is only on nodes that are unavailable: %s",
+			snapshot.Name, snapshot.claim, strings.Join(unusable, ", "))
+	}
+	return nodes, nil
+}
+
+// readProblem returns why a node cannot read snapshots, or "".
+func (s *Server) readProblem(name string) string {
+	if status := backend.UnreadyStatus(s.Cfg.Consensus.Store(), name); status != "" {
+		return status
+	}
+	if node, ok := s.Node(name); ok && core.StuckDisk(node) == core.DiskHangs {
+		return "its disk " + core.DiskHangs
+	}
+	return ""
+}
+
+// isPathRefusal reports whether an error of readSnapshotOn is due to the path, so that any other
+// node would return it too.
+func isPathRefusal(err error) bool {
+	if local, ok := errors.AsType[*backend.Error](err); ok {
+		return local.Code == connect.CodeNotFound
+	}
+	return connect.CodeOf(err) == connect.CodeNotFound
+}
+
+// readSnapshotOn makes a node read a snapshot, and passes the archive to send.
+func (s *Server) readSnapshotOn(ctx context.Context, node string, req *skeinv1.ReadLocalSnapshotRequest, send func(chunk []byte) error) (notices []string, err error) {
+	if node == s.Cfg.Name {
+		return s.readLocalSnapshot(ctx, req, send)
+	}
+
+	httpClient := &http.Client{Transport: s.Cfg.Peers.Transport()}
+	transport := connecthttp.NewTransport(httpClient, "http://"+node, connecthttp.WithReadMaxBytes(2*archiveChunk))
+	peer := skeinv1connect.NewVolumeSnapshotReadPeerServiceClient(connect.NewClient(transport))
+	remote, err := peer.ReadLocalSnapshot(ctx, req)
+	if err != nil {
+		return nil, s.Unreachable(node, err)
+	}
+	defer func() { _ = remote.Close() }() // the result is already decided
+
+	for {
+		msg, err := remote.Receive()
+		if errors.Is(err, io.EOF) {
+			err = io.ErrUnexpectedEOF
+		}
+		if err != nil {
+			return nil, s.Unreachable(node, err)
+		}
+
+		if msg.GetDone() {
+			return msg.GetNotices(), nil
+		}
+		if err := send(msg.GetChunk()); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// readLocalSnapshot reads a snapshot on this node, and passes the archive to send. After an error,
+// it withholds the data that it has buffered.
+func (s *Server) readLocalSnapshot(ctx context.Context, req *skeinv1.ReadLocalSnapshotRequest, send func(chunk []byte) error) ([]string, error) {
+	var sendErr error
+	chunks := writerFunc(func(all []byte) (int, error) {
+		for part := range slices.Chunk(all, archiveChunk) {
+			sendErr = send(slices.Clone(part))
+			if sendErr != nil {
+				return 0, sendErr
+			}
+		}
+		return len(all), nil
+	})
+	out := bufio.NewWriterSize(chunks, archiveChunk)
+
+	notices, err := s.Cfg.PackSnapshot(ctx, req.GetVolume(), req.GetSnapshot(), req.GetPath(), out)
+	switch {
+	case sendErr != nil:
+		return nil, sendErr
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
+	case errors.As(err, new(backend.CopyError)):
+		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed,
+			"the path is relative to the volume's root, not to the container's", "in the snapshot, %s", validText(err.Error()))
+	case err != nil:
+		return nil, readRefusal("", "cannot read the snapshot on node %s: %s", s.Cfg.Name, validText(err.Error()))
+	}
+
+	for i, notice := range notices {
+		notices[i] = validText(notice)
+	}
+	return notices, out.Flush()
+}
+
+// validText makes a text with file names fit for a message, whose strings must be valid UTF-8.
+func validText(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
+
+// snapshotReadPeerHandler implements VolumeSnapshotReadPeerService.
+type snapshotReadPeerHandler struct {
+	*Server
+	skeinv1connect.UnimplementedVolumeSnapshotReadPeerServiceHandler
+}
+
+// ReadLocalSnapshot streams files from a snapshot on this node.
+func (p *snapshotReadPeerHandler) ReadLocalSnapshot(ctx context.Context, req *skeinv1.ReadLocalSnapshotRequest, stream skeinv1connect.VolumeSnapshotReadPeerServiceReadLocalSnapshotServerStream) error {
+	if err := p.RequireVoter(ctx); err != nil {
+		return err
+	}
+
+	notices, err := p.readLocalSnapshot(ctx, req, func(chunk []byte) error {
+		return stream.Send(&skeinv1.ReadLocalSnapshotResponse{Chunk: chunk})
+	})
+	if err != nil {
+		return err
+	}
+	return stream.Send(&skeinv1.ReadLocalSnapshotResponse{Done: true, Notices: notices})
+}
