@@ -31,19 +31,27 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "cp",
 		Category:  cmdutil.GroupContainers,
-		Usage:     "copy files to and from a container",
+		Usage:     "copy files to and from a container, or from a snapshot",
 		ArgsUsage: "SOURCE DEST (one is [NAMESPACE/]POD:/PATH or KIND/NAME:/PATH)",
 		UsageText: `skein cp web.conf web-1:/etc/web.conf
 skein cp web-1:/var/log ./logs     copy a directory recursively
 skein cp ./site/. deploy/web:/srv  copy only a directory's contents
 skein cp dump.sql deploy/db:/tmp/  copy to the first ready Pod
 tar c . | skein cp - web-1:/srv    extract; the image needs no tar
-skein cp web-1:/srv - > srv.tar    write a tar archive`,
+skein cp web-1:/srv - > srv.tar    write a tar archive
+
+# Copy a directory, or all files, from a snapshot of the claim data
+skein cp data@before-upgrade:uploads ./uploads
+skein cp data@before-upgrade:. ./all`,
 		Description: "File modes and modification times are preserved, and so are links inside a copied " +
 			"directory. Symbolic links are not followed, and the source itself cannot be a symbolic " +
 			"link. Files copied into a container are owned by the container's user. Devices, pipes and " +
 			"sockets are skipped. When you copy from a container, an absolute link into the copied " +
-			"directory becomes relative, and a link that points outside it is skipped.",
+			"directory becomes relative, and a link that points outside it is skipped.\n\n" +
+			"The source can also be [NAMESPACE/]CLAIM@SNAPSHOT:PATH, where PATH is relative to the " +
+			"volume's root. \"skein volume snapshot CLAIM --list\" shows the snapshots. No Pod needs to " +
+			"run. Absolute links in a snapshot are skipped. If the snapshot is deleted during the copy, " +
+			"the command fails, and the files that it has written may be incomplete.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the first container)"},
 		},
@@ -60,12 +68,21 @@ type location struct {
 // podKinds lists the kinds that can be given in place of a Pod, as in "skein exec".
 var podKinds = []string{"Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job"}
 
-// parseLocation parses PATH, [NAMESPACE/]POD:/PATH or KIND/NAME:/PATH.
-func parseLocation(text string) (location, error) {
-	before, after, remote := strings.Cut(text, ":")
+// cutRemote splits an argument at its first colon. remote is false for a local path.
+func cutRemote(text string) (before, after string, remote bool) {
+	before, after, remote = strings.Cut(text, ":")
 	switch {
 	case !remote, before == "", before[0] == '.', before[0] == '/', strings.Count(before, "/") > 1,
 		runtime.GOOS == "windows" && len(before) == 1:
+		return "", "", false
+	}
+	return before, after, true
+}
+
+// parseLocation parses PATH, [NAMESPACE/]POD:/PATH or KIND/NAME:/PATH.
+func parseLocation(text string) (location, error) {
+	before, after, remote := cutRemote(text)
+	if !remote {
 		return location{path: text}, nil
 	}
 	p := location{path: after}
@@ -86,6 +103,12 @@ func runCopy(s *cmdutil.Session, c *cli.Context) error {
 	}
 	if c.NArg() > 2 {
 		return clierr.UnexpectedArg(c, c.Args().Get(2))
+	}
+	if snapshot, ok := parseSnapshot(c.Args().Get(1)); ok {
+		return snapshot.readOnlyError()
+	}
+	if snapshot, ok := parseSnapshot(c.Args().Get(0)); ok {
+		return copyFromSnapshot(s, c, snapshot, c.Args().Get(1))
 	}
 	from, err := parseLocation(c.Args().Get(0))
 	if err != nil {
@@ -185,29 +208,44 @@ func copyOut(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, r
 		return err
 	}
 	defer func() { _ = stream.Close() }() // Receive reports any error
+	return receiveFiles(s, stream, request.GetPath(), to)
+}
+
+// receiveFiles extracts the archive of the remote path from to the local path to. If that is "-", it
+// writes the archive to stdout.
+func receiveFiles(s *cmdutil.Session, stream archive.Stream, from, to string) error {
 	tar := &archive.StreamReader{Session: s, Stream: stream}
 	if to == "-" {
 		if err := archive.RestoreHardLinks(s.Stdout, tar); err != nil {
 			return err
 		}
-		_, err = io.Copy(io.Discard, tar) // read the final notices
+		_, err := io.Copy(io.Discard, tar) // read the final notices
 		return err
 	}
 	if _, err := tar.Peek(); err != nil { // fail before creating any local file
 		return err
 	}
 	_, statErr := os.Stat(to)
-	files, dangling, err := archive.Unpack(tar, request.GetPath(), filepath.Clean(to), s.WarnSkipped)
+	files, dangling, err := archive.Unpack(tar, from, filepath.Clean(to), s.WarnSkipped)
 	if err != nil {
 		return err
 	}
 	if _, err = io.Copy(io.Discard, tar); err != nil { // read the final notices
 		return err
 	}
-	inside := filepath.Join(to, path.Base(request.GetPath()))
-	if info, err := os.Stat(inside); statErr == nil && err == nil && info.IsDir() && !archive.ContentsOnly(request.GetPath()) {
+	inside := filepath.Join(to, topName(from))
+	if info, err := os.Stat(inside); statErr == nil && err == nil && info.IsDir() && !archive.ContentsOnly(from) {
 		fmt.Fprintf(s.Stderr, "note: %s exists, so the copy is in %s; use %s/. to copy only the contents\n",
-			textutil.Sanitize(to), textutil.Sanitize(inside), textutil.Sanitize(strings.TrimRight(request.GetPath(), "/")))
+			textutil.Sanitize(to), textutil.Sanitize(inside), textutil.Sanitize(strings.TrimRight(from, "/")))
 	}
 	return reportCopy(s, files, dangling)
+}
+
+// topName returns the first element of the names in the archive of a remote path.
+func topName(from string) string {
+	name := path.Base(path.Join("/", from))
+	if name == "/" {
+		return "root"
+	}
+	return name
 }

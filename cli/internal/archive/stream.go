@@ -28,10 +28,15 @@ func (c ChunkWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// StreamReader reads a tar archive from a CopyOut stream.
+// A Stream delivers a tar archive from a container or a snapshot.
+type Stream interface {
+	Receive() (*skeinv1.CopyOutResponse, error)
+}
+
+// StreamReader reads a tar archive from a Stream.
 type StreamReader struct {
 	Session *cmdutil.Session
-	Stream  skeinv1connect.InsideServiceCopyOutClientStream
+	Stream  Stream
 	rest    []byte
 }
 

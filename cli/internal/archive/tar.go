@@ -162,7 +162,8 @@ func (p *Packer) containsTarget(file, link string) bool {
 
 // Unpack extracts a tar archive of the container's path from into the destination to. The archive is
 // untrusted, so Unpack never writes outside the destination. It returns the number of files and
-// links created, and the names of dangling links.
+// links created, and the names of dangling links. If from is relative, because the tree's location
+// in the container is unknown, all absolute links are skipped.
 func Unpack(r io.Reader, from, to string, warn func(string)) (files int, dangling []string, err error) {
 	dir := filepath.Dir(to)
 	first := filepath.Base(to)
@@ -197,7 +198,7 @@ func Unpack(r io.Reader, from, to string, warn func(string)) (files int, danglin
 // An unpacker creates files under one directory. os.Root prevents writes outside that directory.
 type unpacker struct {
 	root    *os.Root
-	source  string // absolute path of the copied tree in the container
+	source  string // path of the copied tree; see Unpack
 	first   string // replaces the first element of each name, unless empty
 	warn    func(string)
 	in      *tar.Reader

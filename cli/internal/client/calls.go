@@ -57,7 +57,7 @@ func isLengthy(r *http.Request) bool {
 	switch r.URL.Path {
 	case rpc.InsideServiceCopyOutProcedure, rpc.ClusterServiceSaveSnapshotProcedure, rpc.ClusterBackupServiceExportClusterProcedure,
 		rpc.VolumeBackupServiceSaveVolumeProcedure, rpc.VolumeBackupServiceRunBackupProcedure, rpc.VolumeServiceCopyVolumeProcedure,
-		rpc.ImageServicePullImageProcedure:
+		rpc.ImageServicePullImageProcedure, rpc.VolumeSnapshotReadServiceReadSnapshotProcedure:
 		return true
 	}
 	return r.ContentLength < 0 // the client streams
