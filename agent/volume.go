@@ -212,6 +212,7 @@ func (a *Agent) openMirrors() node.Mirrors {
 		return nil
 	}
 	cfg := mirrorConfig(a.cfg)
+	cfg.Version = a.cfg.Version
 	cfg.DiskPresent = store.Present
 	cfg.Store = a.replica.Store()
 	cfg.Synced = a.replica.SyncedC()

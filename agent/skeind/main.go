@@ -44,7 +44,7 @@ func main() {
 		os.Exit(process.Main(os.Args[2:]))
 	}
 	if len(os.Args) > 1 && os.Args[1] == mirrorprocess.Command {
-		os.Exit(mirrorprocess.Main(os.Args[2:]))
+		os.Exit(mirrorprocess.Main(buildVersion(), os.Args[2:]))
 	}
 	if len(os.Args) > 1 && os.Args[1] == unpackName {
 		os.Exit(image.UnpackMain(os.Args[2:]))

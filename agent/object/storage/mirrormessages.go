@@ -12,6 +12,8 @@ type MirrorCopy struct {
 	mirrorstate.Status
 	Volume string // volume ID
 	Image  string
+	// OldProcess is the version of the mirror process that runs the copy, if it is not the agent's.
+	OldProcess string
 	// Released is the NodeMirror.Release that the primary has carried out.
 	Released   time.Time
 	Conversion ConversionProgress
@@ -52,6 +54,7 @@ func (c MirrorCopy) Message() *skeinv1.MirrorCopy {
 	if s := c.Slowdown; s != (MirrorSlowdown{}) {
 		out.Slowdown = &skeinv1.MirrorSlowdown{Node: s.Node, Percent: s.Percent, PerFlushNs: int64(s.PerFlush), BytesPerSecond: s.BytesPerSecond}
 	}
+	out.OldProcess = c.OldProcess
 	out.Snapshots = snapshotsMessage(c.Snapshots)
 	out.ResyncPaused = c.ResyncPaused
 	out.Cut = c.Cut.message()
@@ -84,6 +87,7 @@ func MirrorCopyOf(c *skeinv1.MirrorCopy) MirrorCopy {
 	if s := c.GetSlowdown(); s != nil {
 		out.Slowdown = MirrorSlowdown{Node: s.GetNode(), Percent: s.GetPercent(), PerFlush: time.Duration(s.GetPerFlushNs()), BytesPerSecond: s.GetBytesPerSecond()}
 	}
+	out.OldProcess = c.GetOldProcess()
 	out.Snapshots = snapshotsOf(c.GetSnapshots())
 	out.ResyncPaused = c.GetResyncPaused()
 	out.Cut = outcomeOf(c.GetCut())

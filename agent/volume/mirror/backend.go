@@ -56,8 +56,10 @@ func (s *Supervisor) notReadyReason(id string) string {
 
 	entry, assigned := s.assigned[id]
 	switch {
-	case s.unmounting:
+	case s.shutDown:
 		return "the node is shutting down"
+	case s.unmounting:
+		return "the node's mirror process is being replaced"
 	case !assigned:
 		return "the leader has not assigned it to this node yet"
 	case entry.Record.PrimaryNode() != s.cfg.Name:

@@ -175,6 +175,7 @@ func (s *Supervisor) serve(ctx context.Context, conn *net.UnixConn) (heard bool,
 
 		switch {
 		case event.Copies != nil:
+			s.setProcessVersion(event.Version)
 			s.handleStatus(client, event.Copies)
 		case event.Proposal != nil:
 			proposals.Go(func() {

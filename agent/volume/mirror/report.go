@@ -140,6 +140,7 @@ func (s *Supervisor) describe(idle map[string]mirror.Meta) (copies []storage.Mir
 // describeRunning returns the report on a copy that the mirror process runs. The caller holds s.mu.
 func (s *Supervisor) describeRunning(id string, status mirrorstate.Status) storage.MirrorCopy {
 	report := storage.MirrorCopy{Status: status, Image: status.Record.On(s.cfg.Name).Image}
+	report.OldProcess = s.oldProcess
 	report.Slowdown = s.samples[id].slowdown()
 	mount := s.mounts[id]
 	if mount != nil && status.Epoch != 0 && mount.epoch == status.Epoch {

@@ -20,6 +20,10 @@ const stopTimeout = 3 * time.Second
 // Shutdown unmounts all volumes and stops the mirror process, after the node's Pods have stopped.
 // When ctx is done, it stops the process regardless, which is like a power failure. Resume undoes it.
 func (s *Supervisor) Shutdown(ctx context.Context) error {
+	s.mu.Lock()
+	s.shutDown = true
+	s.mu.Unlock()
+
 	unmountErr := s.unmountAll(ctx)
 	stopErr := s.stopCopies(ctx)
 	return errors.Join(unmountErr, stopErr)
@@ -69,6 +73,7 @@ func (s *Supervisor) Resume() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	s.shutDown = false
 	s.unmounting = false
 	s.stopped = false
 	s.wake.Notify()

@@ -95,6 +95,7 @@ func (s *Supervisor) connect(ctx context.Context) (*net.UnixConn, error) {
 
 	// A new process would do this too, but it may never start.
 	process.EndLeases(shim.Dir(s.cfg.ShimDir), s.log)
+	s.setProcessVersion(s.cfg.Version) // that of the next process
 	s.setCopies(map[string]mirrorstate.Status{})
 
 	select {

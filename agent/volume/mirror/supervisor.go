@@ -57,6 +57,7 @@ type Config struct {
 	CgroupParent string
 	// Program is the binary that runs the mirror process. It defaults to the running binary.
 	Program string
+	Version string // of Program
 
 	Store  *state.Store // the node's local state
 	Synced <-chan struct{}
@@ -118,8 +119,14 @@ type Supervisor struct {
 	reads int // the number of ReadSnapshot calls in progress
 
 	// When the host shuts down, the volumes are first unmounted, and then the copies are stopped.
+	// ReplaceProcess takes the same steps.
 	unmounting bool
 	stopped    bool
+	shutDown   bool // from Shutdown until Resume
+
+	// oldProcess is the version of the mirror process, if it is not Config.Version. It changes only
+	// while copies is nil or there is no process.
+	oldProcess string
 }
 
 // New returns a Supervisor. Call Run to start it.

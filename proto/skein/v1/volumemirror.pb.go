@@ -566,6 +566,7 @@ type MirrorCopy struct {
 	Problem      string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
 	Snapshots    *MirrorSnapshots       `protobuf:"bytes,16,opt,name=snapshots,proto3" json:"snapshots,omitempty"` // absent if they are unknown
 	ResyncPaused bool                   `protobuf:"varint,30,opt,name=resync_paused,json=resyncPaused,proto3" json:"resync_paused,omitempty"`
+	OldProcess   string                 `protobuf:"bytes,50,opt,name=old_process,json=oldProcess,proto3" json:"old_process,omitempty"` // the version of the mirror process, if it is not the agent's
 	// The remaining fields are set only by the primary.
 	Epoch       uint64            `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Mirrors     []*MirrorProgress `protobuf:"bytes,9,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
@@ -674,6 +675,13 @@ func (x *MirrorCopy) GetResyncPaused() bool {
 		return x.ResyncPaused
 	}
 	return false
+}
+
+func (x *MirrorCopy) GetOldProcess() string {
+	if x != nil {
+		return x.OldProcess
+	}
+	return ""
 }
 
 func (x *MirrorCopy) GetEpoch() uint64 {
@@ -1334,7 +1342,7 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\vRetiredCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x17\n" +
-	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\"\xdc\x05\n" +
+	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\"\xfd\x05\n" +
 	"\n" +
 	"MirrorCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x14\n" +
@@ -1345,7 +1353,9 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\x06failed\x18\x06 \x01(\bR\x06failed\x12\x18\n" +
 	"\aproblem\x18\a \x01(\tR\aproblem\x127\n" +
 	"\tsnapshots\x18\x10 \x01(\v2\x19.skein.v1.MirrorSnapshotsR\tsnapshots\x12#\n" +
-	"\rresync_paused\x18\x1e \x01(\bR\fresyncPaused\x12\x14\n" +
+	"\rresync_paused\x18\x1e \x01(\bR\fresyncPaused\x12\x1f\n" +
+	"\vold_process\x182 \x01(\tR\n" +
+	"oldProcess\x12\x14\n" +
 	"\x05epoch\x18\b \x01(\x04R\x05epoch\x122\n" +
 	"\amirrors\x18\t \x03(\v2\x18.skein.v1.MirrorProgressR\amirrors\x12\x18\n" +
 	"\aflushes\x18\n" +

@@ -26,8 +26,9 @@ const (
 	exitUsage   = 2
 )
 
-// Main runs the mirror process in the current directory, and returns its exit code.
-func Main(args []string) int {
+// Main runs the mirror process in the current directory, and returns its exit code. version is
+// that of the program.
+func Main(version string, args []string) int {
 	flags := flag.NewFlagSet(Command, flag.ContinueOnError)
 	images := flags.String("images", "", "directory of the copies")
 	shimDir := flags.String("shim", "", "directory of the shim")
@@ -42,14 +43,14 @@ func Main(args []string) int {
 	handler := slog.NewTextHandler(newLogWriter(os.Stderr), nil)
 	log := slog.New(handler).With("component", "mirror", "pid", os.Getpid())
 
-	if err := run(*images, shim.Dir(*shimDir), *cgroup, log); err != nil {
+	if err := run(version, *images, shim.Dir(*shimDir), *cgroup, log); err != nil {
 		fmt.Fprintln(os.Stderr, "skeind: cannot start the mirror process:", err)
 		return exitFailure
 	}
 	return exitOK
 }
 
-func run(images string, shimDir shim.Dir, cgroup string, log *slog.Logger) error {
+func run(version, images string, shimDir shim.Dir, cgroup string, log *slog.Logger) error {
 	// A host that shuts down must be able to unmount the volumes first.
 	signal.Ignore(unix.SIGTERM, unix.SIGINT, unix.SIGHUP, unix.SIGPIPE)
 
@@ -65,13 +66,14 @@ func run(images string, shimDir shim.Dir, cgroup string, log *slog.Logger) error
 	// The leases of the previous process end before an agent can connect.
 	fences := newFences(shimDir, log)
 	server := newServer(dir, images, fences, log)
+	server.version = version
 
 	control, handOffs, err := listen()
 	if err != nil {
 		return err
 	}
 
-	log.Info("mirror process started")
+	log.Info("mirror process started", "version", version)
 	go debug.FreeOSMemory() // release the garbage from initializing the agent's packages
 	server.run(context.Background(), control, handOffs)
 	log.Info("mirror process stopped")

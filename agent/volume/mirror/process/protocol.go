@@ -150,6 +150,8 @@ type Event struct {
 	Ranges   []mirror.Range                `json:"ranges,omitempty"` // answers Trimmable
 	Proposal *Proposal                     `json:"proposal,omitempty"`
 	Copies   map[string]mirrorstate.Status `json:"copies,omitzero"` // by volume ID
+	// Version accompanies Copies. The process of release 0.4.0 sends none.
+	Version string `json:"version,omitempty"`
 }
 
 // A Proposal asks the agent to send a change to the leader.

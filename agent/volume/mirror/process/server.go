@@ -33,6 +33,7 @@ var (
 
 // A server runs the copies that the agent requests.
 type server struct {
+	version string // of this program
 	dir     string // for sockets, devices and mounts
 	images  string // the directory of the copies
 	fences  *fences
@@ -131,7 +132,8 @@ func (s *server) run(ctx context.Context, control net.Listener, handOffs *net.Un
 		agentReads := s.desired != nil && s.desired.Reading
 		s.mu.Unlock()
 
-		sendErr := agent.send(Event{Copies: status}) // the next agent gets the status when it connects
+		// The next agent gets the status when it connects.
+		sendErr := agent.send(Event{Copies: status, Version: s.version})
 		awaitingRead := agentReads && sendErr == nil
 		if len(status) == 0 && !awaitingAgent && !awaitingRead && s.reads.closeIfIdle() {
 			return
