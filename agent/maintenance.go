@@ -20,10 +20,26 @@ func (a *Agent) newMaintenanceHost(bootID string) *maintenance.Host {
 	return maintenance.New(maintenance.Config{
 		Name: a.cfg.Name, Dir: filepath.Join(a.cfg.DataDir, "maintenance"), Version: a.cfg.Version, Format: a.cfg.Format, Arch: runtime.GOARCH, BootID: bootID,
 		Reboot: a.cfg.Host.Reboot, RebootRequired: a.cfg.Host.RebootRequired, Installer: a.cfg.Host.Installer, ForbidUpgrades: a.cfg.ForbidUpgrades, Logger: a.log,
+		MirrorProcess: mirrorProcess{a},
 		Fetch: func(ctx context.Context, node, checksum string) (io.ReadCloser, error) {
 			return a.api.Maintenance.FetchPackage(ctx, node, checksum)
 		},
 	})
+}
+
+// mirrorProcess joins the supervisor of mirrored volumes and the node, which are created after the
+// maintenance host.
+type mirrorProcess struct{ agent *Agent }
+
+func (p mirrorProcess) Old() (version string, known bool) {
+	if p.agent.mirrors == nil {
+		return "", true
+	}
+	return p.agent.mirrors.OldProcess()
+}
+
+func (p mirrorProcess) Replace(ctx context.Context) error {
+	return p.agent.node.WithoutMirrorUsers(ctx, p.agent.mirrors.ReplaceProcess)
 }
 
 // maintainedCluster lets the leader reach the hosts through the API server, which is created after

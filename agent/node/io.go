@@ -164,6 +164,8 @@ func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []cont
 		}
 		if w.stopBy.Load() != nil {
 			v.health[name] = health{started: true, why: "the node is shutting down"}
+		} else if w.node.isHeld(pod) {
+			v.health[name] = health{started: true, why: errMirrorHold.Error()}
 		}
 	}
 	if !w.hasSandbox && len(statuses) == 0 {

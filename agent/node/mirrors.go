@@ -36,6 +36,9 @@ func mirroredVolumes(pod *corev1.Pod) (ids []string) {
 // mirrorsReady returns why no container of a Pod may start yet, or nil. Even a container without
 // mounts must wait, because the Pod's predecessor may still be running on another node.
 func (n *Node) mirrorsReady(pod *corev1.Pod) error {
+	if n.isHeld(pod) {
+		return errMirrorHold
+	}
 	for _, id := range mirroredVolumes(pod) {
 		if n.cfg.Mirrors == nil {
 			return errors.New("this node does not support mirrored volumes")

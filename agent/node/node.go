@@ -146,6 +146,8 @@ type Node struct {
 	records       *records
 	interruptions *interruptions // wraps the configured driver
 
+	mirrorHold mirrorHold
+
 	shuttingDown atomic.Bool // no container may start; see [Node.Shutdown]
 	shutdownMu   sync.Mutex  // held during Shutdown; guards resume
 	resume       *time.Timer // ends the last shutdown

@@ -180,6 +180,9 @@ func (w *podWorker) sync(ctx context.Context) (next time.Time, done bool, err er
 	if err := w.stopForShutdown(ctx, pod); err != nil {
 		return next, false, err
 	}
+	if err := w.stopForMirrorHold(ctx, pod); err != nil {
+		return next, false, err
+	}
 	return w.ensure(ctx, pod)
 }
 

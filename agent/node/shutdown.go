@@ -146,19 +146,24 @@ func (w *podWorker) stopForShutdown(ctx context.Context, pod *corev1.Pod) error 
 	if limit == nil {
 		return nil
 	}
+	return w.interrupt(ctx, pod, *limit, "the node is shutting down")
+}
+
+// interrupt stops the Pod's containers by limit. Their exits count neither as success nor as a crash.
+func (w *podWorker) interrupt(ctx context.Context, pod *corev1.Pod, limit time.Time, why string) error {
 	statuses := w.relist(ctx, w.node.statuses(w.uid))
 	if !slices.ContainsFunc(statuses, isRunning) {
 		return nil
 	}
-	grace := func() time.Duration { return max(min(terminationGrace(pod), time.Until(*limit)), 0) }
+	grace := func() time.Duration { return max(min(terminationGrace(pod), time.Until(limit)), 0) }
 	w.stopProbes()
 	w.stopHooks()
-	w.event(pod, corev1.EventTypeNormal, "Killing", "stopping with a grace period of "+grace().Round(time.Second).String()+" because the node is shutting down")
-	w.report(ctx, pod, statuses) // not ready, because stopBy is set
-	w.stopTraffic(ctx, pod, time.Until(*limit)/4, grace()/4)
+	w.event(pod, corev1.EventTypeNormal, "Killing", "stopping with a grace period of "+grace().Round(time.Second).String()+" because "+why)
+	w.report(ctx, pod, statuses) // not ready, because of stopBy or the mirrorHold
+	w.stopTraffic(ctx, pod, time.Until(limit)/4, grace()/4)
 	statuses = w.relist(ctx, statuses)
 	if err := w.node.interruptions.add(w.uid, statuses); err != nil { // a full disk must not prevent a clean stop
-		w.log.Warn("cannot record that containers were stopped for a shutdown", "err", err)
+		w.log.Warn("cannot record that containers were interrupted", "err", err)
 	}
 	return w.stopAll(ctx, pod, statuses, time.Now().Add(grace()))
 }

@@ -314,6 +314,7 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	spec.Labels[labelImageName] = c.Image
 	spec.Labels[labelImage] = digest
 	spec.Labels[labelPodVersion] = w.node.podVersion(pod)
+	defer w.node.countStart(pod)()
 	if err := w.node.fenceMirrors(ctx, pod); err != nil { // before the mounts, so that they are not older than the lease
 		return reasonVolume, err
 	}

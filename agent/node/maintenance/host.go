@@ -32,6 +32,15 @@ type Installer interface {
 	Discard() error
 }
 
+// A MirrorProcess is the node's process that serves mirrored volumes.
+type MirrorProcess interface {
+	// Old returns the version of the process, or "" if there is no process or it has the agent's
+	// version. known is false while the agent is connecting to it.
+	Old() (version string, known bool)
+	// Replace restarts the process, and the Pods that use its volumes.
+	Replace(ctx context.Context) error
+}
+
 // Config configures a Host.
 type Config struct {
 	Name    string
@@ -48,6 +57,7 @@ type Config struct {
 	// Installer is nil if the node refuses upgrades.
 	Installer      Installer
 	ForbidUpgrades bool
+	MirrorProcess  MirrorProcess // may be nil
 	// Fetch copies a package from another node.
 	Fetch  func(ctx context.Context, node, checksum string) (io.ReadCloser, error)
 	Logger *slog.Logger
@@ -82,6 +92,7 @@ type Host struct {
 	issued       time.Time
 	rebooting    time.Time // when the reboot began, or when this agent started if that is later
 	staging      bool
+	replacing    bool // the mirror process
 	failedTicket string
 	failure      string
 }
@@ -96,7 +107,7 @@ func New(cfg Config) *Host {
 	return h
 }
 
-// Run waits until ctx is done, and then cancels any staging.
+// Run waits until ctx is done, and then cancels any staging or replacement.
 func (h *Host) Run(ctx context.Context) error {
 	<-ctx.Done()
 	h.cancel()
@@ -163,6 +174,12 @@ func (h *Host) report(ctx context.Context) *skeinv1.HostReport {
 			r.Failure = s.Failure
 		}
 	}
+	if h.cfg.MirrorProcess != nil {
+		version, known := h.cfg.MirrorProcess.Old()
+		r.OldMirrorProcess = version
+		r.MirrorProcessUnknown = !known
+		r.Busy = r.Busy || h.replacing
+	}
 	if h.cfg.ForbidUpgrades {
 		r.UpgradeRefusal = "its setting SKEIN_FORBID_UPGRADES forbids upgrades through the API"
 	}
@@ -211,6 +228,12 @@ func (h *Host) execute(ctx context.Context, c *skeinv1.HostCommand, report *skei
 		return errors.Join(os.RemoveAll(h.packageDir()), h.cfg.Installer.Discard())
 	case action == skeinv1.HostAction_HOST_ACTION_DISCARD:
 		return os.RemoveAll(h.packageDir())
+	case action == skeinv1.HostAction_HOST_ACTION_REPLACE_MIRROR_PROCESS: // installs nothing, so it is never refused
+		if report.GetOldMirrorProcess() != "" {
+			h.replacing = true
+			h.workers.Go(func() { h.replaceMirrorProcess(c) })
+		}
+		return nil
 	case report.GetUpgradeRefusal() != "":
 		return errors.New(report.GetUpgradeRefusal())
 	case action == skeinv1.HostAction_HOST_ACTION_STAGE:
@@ -254,6 +277,19 @@ func (h *Host) stage(c *skeinv1.HostCommand) {
 	defer h.unlock()
 	h.staging = false
 	if h.ctx.Err() == nil && !errors.Is(err, errNoSource) { // otherwise the leader repeats the command
+		h.record(c, err)
+	}
+}
+
+func (h *Host) replaceMirrorProcess(c *skeinv1.HostCommand) {
+	ctx, cancel := context.WithTimeout(h.ctx, time.Duration(c.GetTimeoutSeconds())*time.Second)
+	defer cancel()
+	err := h.cfg.MirrorProcess.Replace(ctx)
+
+	h.turn <- struct{}{}
+	defer h.unlock()
+	h.replacing = false
+	if h.ctx.Err() == nil { // otherwise the leader repeats the command for the next agent
 		h.record(c, err)
 	}
 }

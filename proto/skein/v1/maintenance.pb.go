@@ -24,31 +24,34 @@ const (
 type HostAction int32
 
 const (
-	HostAction_HOST_ACTION_UNSPECIFIED HostAction = 0
-	HostAction_HOST_ACTION_STAGE       HostAction = 1
-	HostAction_HOST_ACTION_INSTALL     HostAction = 2
-	HostAction_HOST_ACTION_REVERT      HostAction = 3
-	HostAction_HOST_ACTION_DISCARD     HostAction = 4 // delete the packages and the previous build
-	HostAction_HOST_ACTION_REBOOT      HostAction = 5
+	HostAction_HOST_ACTION_UNSPECIFIED            HostAction = 0
+	HostAction_HOST_ACTION_STAGE                  HostAction = 1
+	HostAction_HOST_ACTION_INSTALL                HostAction = 2
+	HostAction_HOST_ACTION_REVERT                 HostAction = 3
+	HostAction_HOST_ACTION_DISCARD                HostAction = 4 // delete the packages and the previous build
+	HostAction_HOST_ACTION_REBOOT                 HostAction = 5
+	HostAction_HOST_ACTION_REPLACE_MIRROR_PROCESS HostAction = 50
 )
 
 // Enum value maps for HostAction.
 var (
 	HostAction_name = map[int32]string{
-		0: "HOST_ACTION_UNSPECIFIED",
-		1: "HOST_ACTION_STAGE",
-		2: "HOST_ACTION_INSTALL",
-		3: "HOST_ACTION_REVERT",
-		4: "HOST_ACTION_DISCARD",
-		5: "HOST_ACTION_REBOOT",
+		0:  "HOST_ACTION_UNSPECIFIED",
+		1:  "HOST_ACTION_STAGE",
+		2:  "HOST_ACTION_INSTALL",
+		3:  "HOST_ACTION_REVERT",
+		4:  "HOST_ACTION_DISCARD",
+		5:  "HOST_ACTION_REBOOT",
+		50: "HOST_ACTION_REPLACE_MIRROR_PROCESS",
 	}
 	HostAction_value = map[string]int32{
-		"HOST_ACTION_UNSPECIFIED": 0,
-		"HOST_ACTION_STAGE":       1,
-		"HOST_ACTION_INSTALL":     2,
-		"HOST_ACTION_REVERT":      3,
-		"HOST_ACTION_DISCARD":     4,
-		"HOST_ACTION_REBOOT":      5,
+		"HOST_ACTION_UNSPECIFIED":            0,
+		"HOST_ACTION_STAGE":                  1,
+		"HOST_ACTION_INSTALL":                2,
+		"HOST_ACTION_REVERT":                 3,
+		"HOST_ACTION_DISCARD":                4,
+		"HOST_ACTION_REBOOT":                 5,
+		"HOST_ACTION_REPLACE_MIRROR_PROCESS": 50,
 	}
 )
 
@@ -415,6 +418,66 @@ func (x *StartUpgradeRequest) GetSettleSeconds() int64 {
 	return 0
 }
 
+type ReplaceMirrorProcessesRequest struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	DryRun         bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	TimeoutSeconds int64                  `protobuf:"varint,3,opt,name=timeout_seconds,json=timeoutSeconds,proto3" json:"timeout_seconds,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ReplaceMirrorProcessesRequest) Reset() {
+	*x = ReplaceMirrorProcessesRequest{}
+	mi := &file_skein_v1_maintenance_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplaceMirrorProcessesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplaceMirrorProcessesRequest) ProtoMessage() {}
+
+func (x *ReplaceMirrorProcessesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_maintenance_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplaceMirrorProcessesRequest.ProtoReflect.Descriptor instead.
+func (*ReplaceMirrorProcessesRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ReplaceMirrorProcessesRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ReplaceMirrorProcessesRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *ReplaceMirrorProcessesRequest) GetTimeoutSeconds() int64 {
+	if x != nil {
+		return x.TimeoutSeconds
+	}
+	return 0
+}
+
 type StartRebootRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -427,7 +490,7 @@ type StartRebootRequest struct {
 
 func (x *StartRebootRequest) Reset() {
 	*x = StartRebootRequest{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[6]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -439,7 +502,7 @@ func (x *StartRebootRequest) String() string {
 func (*StartRebootRequest) ProtoMessage() {}
 
 func (x *StartRebootRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[6]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -452,7 +515,7 @@ func (x *StartRebootRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRebootRequest.ProtoReflect.Descriptor instead.
 func (*StartRebootRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StartRebootRequest) GetId() string {
@@ -491,7 +554,7 @@ type AbortOperationRequest struct {
 
 func (x *AbortOperationRequest) Reset() {
 	*x = AbortOperationRequest{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[7]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -503,7 +566,7 @@ func (x *AbortOperationRequest) String() string {
 func (*AbortOperationRequest) ProtoMessage() {}
 
 func (x *AbortOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[7]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -516,7 +579,7 @@ func (x *AbortOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortOperationRequest.ProtoReflect.Descriptor instead.
 func (*AbortOperationRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{8}
 }
 
 type GetOperationRequest struct {
@@ -527,7 +590,7 @@ type GetOperationRequest struct {
 
 func (x *GetOperationRequest) Reset() {
 	*x = GetOperationRequest{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[8]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -539,7 +602,7 @@ func (x *GetOperationRequest) String() string {
 func (*GetOperationRequest) ProtoMessage() {}
 
 func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[8]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -552,7 +615,7 @@ func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
 func (*GetOperationRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{9}
 }
 
 type SetRebootWindowRequest struct {
@@ -565,7 +628,7 @@ type SetRebootWindowRequest struct {
 
 func (x *SetRebootWindowRequest) Reset() {
 	*x = SetRebootWindowRequest{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[9]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -577,7 +640,7 @@ func (x *SetRebootWindowRequest) String() string {
 func (*SetRebootWindowRequest) ProtoMessage() {}
 
 func (x *SetRebootWindowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[9]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -590,7 +653,7 @@ func (x *SetRebootWindowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRebootWindowRequest.ProtoReflect.Descriptor instead.
 func (*SetRebootWindowRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SetRebootWindowRequest) GetWindow() string {
@@ -619,7 +682,7 @@ type OperationResponse struct {
 
 func (x *OperationResponse) Reset() {
 	*x = OperationResponse{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[10]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -631,7 +694,7 @@ func (x *OperationResponse) String() string {
 func (*OperationResponse) ProtoMessage() {}
 
 func (x *OperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[10]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -644,7 +707,7 @@ func (x *OperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationResponse.ProtoReflect.Descriptor instead.
 func (*OperationResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *OperationResponse) GetOperation() *OperationInfo {
@@ -678,7 +741,7 @@ func (x *OperationResponse) GetWarnings() []string {
 type OperationInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Type          string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"` // Upgrade or Reboot
+	Type          string                 `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"` // Upgrade, Reboot or ProcessReplacement
 	Phase         string                 `protobuf:"bytes,3,opt,name=phase,proto3" json:"phase,omitempty"`
 	Message       string                 `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"` // what the operation is waiting for, or its outcome
 	Version       string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"` // the target of an upgrade, once the nodes have checked the packages
@@ -692,7 +755,7 @@ type OperationInfo struct {
 
 func (x *OperationInfo) Reset() {
 	*x = OperationInfo{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[11]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -704,7 +767,7 @@ func (x *OperationInfo) String() string {
 func (*OperationInfo) ProtoMessage() {}
 
 func (x *OperationInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[11]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -717,7 +780,7 @@ func (x *OperationInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationInfo.ProtoReflect.Descriptor instead.
 func (*OperationInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *OperationInfo) GetId() string {
@@ -789,13 +852,14 @@ type OperationNode struct {
 	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
 	FromVersion   string                 `protobuf:"bytes,3,opt,name=from_version,json=fromVersion,proto3" json:"from_version,omitempty"`
 	Package       string                 `protobuf:"bytes,4,opt,name=package,proto3" json:"package,omitempty"` // the file name
+	Pods          []string               `protobuf:"bytes,50,rep,name=pods,proto3" json:"pods,omitempty"`      // that restart with the mirror process, as NAMESPACE/NAME
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OperationNode) Reset() {
 	*x = OperationNode{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[12]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -807,7 +871,7 @@ func (x *OperationNode) String() string {
 func (*OperationNode) ProtoMessage() {}
 
 func (x *OperationNode) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[12]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -820,7 +884,7 @@ func (x *OperationNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationNode.ProtoReflect.Descriptor instead.
 func (*OperationNode) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *OperationNode) GetName() string {
@@ -851,6 +915,13 @@ func (x *OperationNode) GetPackage() string {
 	return ""
 }
 
+func (x *OperationNode) GetPods() []string {
+	if x != nil {
+		return x.Pods
+	}
+	return nil
+}
+
 type InspectHostRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NewTicket     bool                   `protobuf:"varint,1,opt,name=new_ticket,json=newTicket,proto3" json:"new_ticket,omitempty"` // issue a ticket, which voids the previous one
@@ -860,7 +931,7 @@ type InspectHostRequest struct {
 
 func (x *InspectHostRequest) Reset() {
 	*x = InspectHostRequest{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[13]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -872,7 +943,7 @@ func (x *InspectHostRequest) String() string {
 func (*InspectHostRequest) ProtoMessage() {}
 
 func (x *InspectHostRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[13]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -885,7 +956,7 @@ func (x *InspectHostRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectHostRequest.ProtoReflect.Descriptor instead.
 func (*InspectHostRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *InspectHostRequest) GetNewTicket() bool {
@@ -905,7 +976,7 @@ type HostReport struct {
 	Arch                  string                 `protobuf:"bytes,4,opt,name=arch,proto3" json:"arch,omitempty"`
 	BootId                string                 `protobuf:"bytes,5,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
 	Ticket                string                 `protobuf:"bytes,6,opt,name=ticket,proto3" json:"ticket,omitempty"`                                 // permits one command, for a few seconds
-	Busy                  bool                   `protobuf:"varint,7,opt,name=busy,proto3" json:"busy,omitempty"`                                    // a reboot, an installation or its reversal is in progress
+	Busy                  bool                   `protobuf:"varint,7,opt,name=busy,proto3" json:"busy,omitempty"`                                    // a command other than staging is in progress
 	FailedTicket          string                 `protobuf:"bytes,8,opt,name=failed_ticket,json=failedTicket,proto3" json:"failed_ticket,omitempty"` // of the last command that failed
 	Failure               string                 `protobuf:"bytes,9,opt,name=failure,proto3" json:"failure,omitempty"`
 	RebootRefusal         string                 `protobuf:"bytes,10,opt,name=reboot_refusal,json=rebootRefusal,proto3" json:"reboot_refusal,omitempty"` // why the node cannot reboot its host
@@ -918,13 +989,16 @@ type HostReport struct {
 	Staging               bool                   `protobuf:"varint,17,opt,name=staging,proto3" json:"staging,omitempty"`
 	Staged                *StagedPackage         `protobuf:"bytes,18,opt,name=staged,proto3" json:"staged,omitempty"`
 	PreviousVersion       string                 `protobuf:"bytes,19,opt,name=previous_version,json=previousVersion,proto3" json:"previous_version,omitempty"` // the build to which the node can return
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// The version of the mirror process, if there is one and its version is not the agent's.
+	OldMirrorProcess     string `protobuf:"bytes,50,opt,name=old_mirror_process,json=oldMirrorProcess,proto3" json:"old_mirror_process,omitempty"`
+	MirrorProcessUnknown bool   `protobuf:"varint,51,opt,name=mirror_process_unknown,json=mirrorProcessUnknown,proto3" json:"mirror_process_unknown,omitempty"` // the agent has not reached the process yet
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[14]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1010,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[14]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1023,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HostReport) GetNode() string {
@@ -1085,6 +1159,20 @@ func (x *HostReport) GetPreviousVersion() string {
 	return ""
 }
 
+func (x *HostReport) GetOldMirrorProcess() string {
+	if x != nil {
+		return x.OldMirrorProcess
+	}
+	return ""
+}
+
+func (x *HostReport) GetMirrorProcessUnknown() bool {
+	if x != nil {
+		return x.MirrorProcessUnknown
+	}
+	return false
+}
+
 // StagedPackage is a package that a node has checked and is ready to install.
 type StagedPackage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1097,7 +1185,7 @@ type StagedPackage struct {
 
 func (x *StagedPackage) Reset() {
 	*x = StagedPackage{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[15]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1109,7 +1197,7 @@ func (x *StagedPackage) String() string {
 func (*StagedPackage) ProtoMessage() {}
 
 func (x *StagedPackage) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[15]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1122,7 +1210,7 @@ func (x *StagedPackage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagedPackage.ProtoReflect.Descriptor instead.
 func (*StagedPackage) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StagedPackage) GetSha256() string {
@@ -1147,19 +1235,20 @@ func (x *StagedPackage) GetFormat() uint32 {
 }
 
 type HostCommand struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ticket        string                 `protobuf:"bytes,1,opt,name=ticket,proto3" json:"ticket,omitempty"`
-	Action        HostAction             `protobuf:"varint,2,opt,name=action,proto3,enum=skein.v1.HostAction" json:"action,omitempty"`
-	Sha256        string                 `protobuf:"bytes,3,opt,name=sha256,proto3" json:"sha256,omitempty"`
-	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`
-	Sources       []string               `protobuf:"bytes,5,rep,name=sources,proto3" json:"sources,omitempty"` // nodes that have the package
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Ticket         string                 `protobuf:"bytes,1,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	Action         HostAction             `protobuf:"varint,2,opt,name=action,proto3,enum=skein.v1.HostAction" json:"action,omitempty"`
+	Sha256         string                 `protobuf:"bytes,3,opt,name=sha256,proto3" json:"sha256,omitempty"`
+	Size           int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`
+	Sources        []string               `protobuf:"bytes,5,rep,name=sources,proto3" json:"sources,omitempty"`                                       // nodes that have the package
+	TimeoutSeconds int64                  `protobuf:"varint,50,opt,name=timeout_seconds,json=timeoutSeconds,proto3" json:"timeout_seconds,omitempty"` // limits the replacement of the mirror process
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *HostCommand) Reset() {
 	*x = HostCommand{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[16]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1171,7 +1260,7 @@ func (x *HostCommand) String() string {
 func (*HostCommand) ProtoMessage() {}
 
 func (x *HostCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[16]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1184,7 +1273,7 @@ func (x *HostCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostCommand.ProtoReflect.Descriptor instead.
 func (*HostCommand) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HostCommand) GetTicket() string {
@@ -1222,6 +1311,13 @@ func (x *HostCommand) GetSources() []string {
 	return nil
 }
 
+func (x *HostCommand) GetTimeoutSeconds() int64 {
+	if x != nil {
+		return x.TimeoutSeconds
+	}
+	return 0
+}
+
 type CommandHostResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1230,7 +1326,7 @@ type CommandHostResponse struct {
 
 func (x *CommandHostResponse) Reset() {
 	*x = CommandHostResponse{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[17]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1242,7 +1338,7 @@ func (x *CommandHostResponse) String() string {
 func (*CommandHostResponse) ProtoMessage() {}
 
 func (x *CommandHostResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[17]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1255,7 +1351,7 @@ func (x *CommandHostResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandHostResponse.ProtoReflect.Descriptor instead.
 func (*CommandHostResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{18}
 }
 
 type ReadPackageRequest struct {
@@ -1267,7 +1363,7 @@ type ReadPackageRequest struct {
 
 func (x *ReadPackageRequest) Reset() {
 	*x = ReadPackageRequest{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[18]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1279,7 +1375,7 @@ func (x *ReadPackageRequest) String() string {
 func (*ReadPackageRequest) ProtoMessage() {}
 
 func (x *ReadPackageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[18]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1292,7 +1388,7 @@ func (x *ReadPackageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadPackageRequest.ProtoReflect.Descriptor instead.
 func (*ReadPackageRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReadPackageRequest) GetSha256() string {
@@ -1311,7 +1407,7 @@ type ReadPackageResponse struct {
 
 func (x *ReadPackageResponse) Reset() {
 	*x = ReadPackageResponse{}
-	mi := &file_skein_v1_maintenance_proto_msgTypes[19]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1419,7 @@ func (x *ReadPackageResponse) String() string {
 func (*ReadPackageResponse) ProtoMessage() {}
 
 func (x *ReadPackageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_maintenance_proto_msgTypes[19]
+	mi := &file_skein_v1_maintenance_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1432,7 @@ func (x *ReadPackageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadPackageResponse.ProtoReflect.Descriptor instead.
 func (*ReadPackageResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_maintenance_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReadPackageResponse) GetChunk() []byte {
@@ -1371,7 +1467,11 @@ const file_skein_v1_maintenance_proto_rawDesc = "" +
 	"\bpackages\x18\x02 \x03(\v2\x15.skein.v1.PackageInfoR\bpackages\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12'\n" +
 	"\x0ftimeout_seconds\x18\x04 \x01(\x03R\x0etimeoutSeconds\x12%\n" +
-	"\x0esettle_seconds\x18\x05 \x01(\x03R\rsettleSeconds\"|\n" +
+	"\x0esettle_seconds\x18\x05 \x01(\x03R\rsettleSeconds\"q\n" +
+	"\x1dReplaceMirrorProcessesRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12'\n" +
+	"\x0ftimeout_seconds\x18\x03 \x01(\x03R\x0etimeoutSeconds\"|\n" +
 	"\x12StartRebootRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12\x17\n" +
@@ -1396,15 +1496,16 @@ const file_skein_v1_maintenance_proto_rawDesc = "" +
 	"\x05nodes\x18\x06 \x03(\v2\x17.skein.v1.OperationNodeR\x05nodes\x12\x16\n" +
 	"\x06active\x18\a \x01(\bR\x06active\x12!\n" +
 	"\fstarted_unix\x18\b \x01(\x03R\vstartedUnix\x12\x12\n" +
-	"\x04hint\x18\t \x01(\tR\x04hint\"v\n" +
+	"\x04hint\x18\t \x01(\tR\x04hint\"\x8a\x01\n" +
 	"\rOperationNode\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12!\n" +
 	"\ffrom_version\x18\x03 \x01(\tR\vfromVersion\x12\x18\n" +
-	"\apackage\x18\x04 \x01(\tR\apackage\"3\n" +
+	"\apackage\x18\x04 \x01(\tR\apackage\x12\x12\n" +
+	"\x04pods\x182 \x03(\tR\x04pods\"3\n" +
 	"\x12InspectHostRequest\x12\x1d\n" +
 	"\n" +
-	"new_ticket\x18\x01 \x01(\bR\tnewTicket\"\xf1\x04\n" +
+	"new_ticket\x18\x01 \x01(\bR\tnewTicket\"\xd5\x05\n" +
 	"\n" +
 	"HostReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
@@ -1427,22 +1528,25 @@ const file_skein_v1_maintenance_proto_rawDesc = "" +
 	"\bpackages\x18\x10 \x03(\tR\bpackages\x12\x18\n" +
 	"\astaging\x18\x11 \x01(\bR\astaging\x12/\n" +
 	"\x06staged\x18\x12 \x01(\v2\x17.skein.v1.StagedPackageR\x06staged\x12)\n" +
-	"\x10previous_version\x18\x13 \x01(\tR\x0fpreviousVersion\"Y\n" +
+	"\x10previous_version\x18\x13 \x01(\tR\x0fpreviousVersion\x12,\n" +
+	"\x12old_mirror_process\x182 \x01(\tR\x10oldMirrorProcess\x124\n" +
+	"\x16mirror_process_unknown\x183 \x01(\bR\x14mirrorProcessUnknown\"Y\n" +
 	"\rStagedPackage\x12\x16\n" +
 	"\x06sha256\x18\x01 \x01(\tR\x06sha256\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
-	"\x06format\x18\x03 \x01(\rR\x06format\"\x99\x01\n" +
+	"\x06format\x18\x03 \x01(\rR\x06format\"\xc2\x01\n" +
 	"\vHostCommand\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\tR\x06ticket\x12,\n" +
 	"\x06action\x18\x02 \x01(\x0e2\x14.skein.v1.HostActionR\x06action\x12\x16\n" +
 	"\x06sha256\x18\x03 \x01(\tR\x06sha256\x12\x12\n" +
 	"\x04size\x18\x04 \x01(\x03R\x04size\x12\x18\n" +
-	"\asources\x18\x05 \x03(\tR\asources\"\x15\n" +
+	"\asources\x18\x05 \x03(\tR\asources\x12'\n" +
+	"\x0ftimeout_seconds\x182 \x01(\x03R\x0etimeoutSeconds\"\x15\n" +
 	"\x13CommandHostResponse\",\n" +
 	"\x12ReadPackageRequest\x12\x16\n" +
 	"\x06sha256\x18\x01 \x01(\tR\x06sha256\"+\n" +
 	"\x13ReadPackageResponse\x12\x14\n" +
-	"\x05chunk\x18\x01 \x01(\fR\x05chunk*\xa2\x01\n" +
+	"\x05chunk\x18\x01 \x01(\fR\x05chunk*\xca\x01\n" +
 	"\n" +
 	"HostAction\x12\x1b\n" +
 	"\x17HOST_ACTION_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -1450,11 +1554,13 @@ const file_skein_v1_maintenance_proto_rawDesc = "" +
 	"\x13HOST_ACTION_INSTALL\x10\x02\x12\x16\n" +
 	"\x12HOST_ACTION_REVERT\x10\x03\x12\x17\n" +
 	"\x13HOST_ACTION_DISCARD\x10\x04\x12\x16\n" +
-	"\x12HOST_ACTION_REBOOT\x10\x052\xfd\x04\n" +
+	"\x12HOST_ACTION_REBOOT\x10\x05\x12&\n" +
+	"\"HOST_ACTION_REPLACE_MIRROR_PROCESS\x1022\xdd\x05\n" +
 	"\x12MaintenanceService\x12D\n" +
 	"\tListHosts\x12\x1a.skein.v1.ListHostsRequest\x1a\x1b.skein.v1.ListHostsResponse\x12R\n" +
 	"\rUploadPackage\x12\x1e.skein.v1.UploadPackageRequest\x1a\x1f.skein.v1.UploadPackageResponse(\x01\x12J\n" +
-	"\fStartUpgrade\x12\x1d.skein.v1.StartUpgradeRequest\x1a\x1b.skein.v1.OperationResponse\x12L\n" +
+	"\fStartUpgrade\x12\x1d.skein.v1.StartUpgradeRequest\x1a\x1b.skein.v1.OperationResponse\x12^\n" +
+	"\x16ReplaceMirrorProcesses\x12'.skein.v1.ReplaceMirrorProcessesRequest\x1a\x1b.skein.v1.OperationResponse\x12L\n" +
 	"\fAbortUpgrade\x12\x1f.skein.v1.AbortOperationRequest\x1a\x1b.skein.v1.OperationResponse\x12H\n" +
 	"\vStartReboot\x12\x1c.skein.v1.StartRebootRequest\x1a\x1b.skein.v1.OperationResponse\x12K\n" +
 	"\vAbortReboot\x12\x1f.skein.v1.AbortOperationRequest\x1a\x1b.skein.v1.OperationResponse\x12J\n" +
@@ -1479,62 +1585,65 @@ func file_skein_v1_maintenance_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_maintenance_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_skein_v1_maintenance_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_skein_v1_maintenance_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_skein_v1_maintenance_proto_goTypes = []any{
-	(HostAction)(0),                // 0: skein.v1.HostAction
-	(*PackageInfo)(nil),            // 1: skein.v1.PackageInfo
-	(*ListHostsRequest)(nil),       // 2: skein.v1.ListHostsRequest
-	(*ListHostsResponse)(nil),      // 3: skein.v1.ListHostsResponse
-	(*UploadPackageRequest)(nil),   // 4: skein.v1.UploadPackageRequest
-	(*UploadPackageResponse)(nil),  // 5: skein.v1.UploadPackageResponse
-	(*StartUpgradeRequest)(nil),    // 6: skein.v1.StartUpgradeRequest
-	(*StartRebootRequest)(nil),     // 7: skein.v1.StartRebootRequest
-	(*AbortOperationRequest)(nil),  // 8: skein.v1.AbortOperationRequest
-	(*GetOperationRequest)(nil),    // 9: skein.v1.GetOperationRequest
-	(*SetRebootWindowRequest)(nil), // 10: skein.v1.SetRebootWindowRequest
-	(*OperationResponse)(nil),      // 11: skein.v1.OperationResponse
-	(*OperationInfo)(nil),          // 12: skein.v1.OperationInfo
-	(*OperationNode)(nil),          // 13: skein.v1.OperationNode
-	(*InspectHostRequest)(nil),     // 14: skein.v1.InspectHostRequest
-	(*HostReport)(nil),             // 15: skein.v1.HostReport
-	(*StagedPackage)(nil),          // 16: skein.v1.StagedPackage
-	(*HostCommand)(nil),            // 17: skein.v1.HostCommand
-	(*CommandHostResponse)(nil),    // 18: skein.v1.CommandHostResponse
-	(*ReadPackageRequest)(nil),     // 19: skein.v1.ReadPackageRequest
-	(*ReadPackageResponse)(nil),    // 20: skein.v1.ReadPackageResponse
+	(HostAction)(0),                       // 0: skein.v1.HostAction
+	(*PackageInfo)(nil),                   // 1: skein.v1.PackageInfo
+	(*ListHostsRequest)(nil),              // 2: skein.v1.ListHostsRequest
+	(*ListHostsResponse)(nil),             // 3: skein.v1.ListHostsResponse
+	(*UploadPackageRequest)(nil),          // 4: skein.v1.UploadPackageRequest
+	(*UploadPackageResponse)(nil),         // 5: skein.v1.UploadPackageResponse
+	(*StartUpgradeRequest)(nil),           // 6: skein.v1.StartUpgradeRequest
+	(*ReplaceMirrorProcessesRequest)(nil), // 7: skein.v1.ReplaceMirrorProcessesRequest
+	(*StartRebootRequest)(nil),            // 8: skein.v1.StartRebootRequest
+	(*AbortOperationRequest)(nil),         // 9: skein.v1.AbortOperationRequest
+	(*GetOperationRequest)(nil),           // 10: skein.v1.GetOperationRequest
+	(*SetRebootWindowRequest)(nil),        // 11: skein.v1.SetRebootWindowRequest
+	(*OperationResponse)(nil),             // 12: skein.v1.OperationResponse
+	(*OperationInfo)(nil),                 // 13: skein.v1.OperationInfo
+	(*OperationNode)(nil),                 // 14: skein.v1.OperationNode
+	(*InspectHostRequest)(nil),            // 15: skein.v1.InspectHostRequest
+	(*HostReport)(nil),                    // 16: skein.v1.HostReport
+	(*StagedPackage)(nil),                 // 17: skein.v1.StagedPackage
+	(*HostCommand)(nil),                   // 18: skein.v1.HostCommand
+	(*CommandHostResponse)(nil),           // 19: skein.v1.CommandHostResponse
+	(*ReadPackageRequest)(nil),            // 20: skein.v1.ReadPackageRequest
+	(*ReadPackageResponse)(nil),           // 21: skein.v1.ReadPackageResponse
 }
 var file_skein_v1_maintenance_proto_depIdxs = []int32{
-	15, // 0: skein.v1.ListHostsResponse.hosts:type_name -> skein.v1.HostReport
+	16, // 0: skein.v1.ListHostsResponse.hosts:type_name -> skein.v1.HostReport
 	1,  // 1: skein.v1.UploadPackageRequest.package:type_name -> skein.v1.PackageInfo
 	1,  // 2: skein.v1.StartUpgradeRequest.packages:type_name -> skein.v1.PackageInfo
-	12, // 3: skein.v1.OperationResponse.operation:type_name -> skein.v1.OperationInfo
-	13, // 4: skein.v1.OperationInfo.nodes:type_name -> skein.v1.OperationNode
-	16, // 5: skein.v1.HostReport.staged:type_name -> skein.v1.StagedPackage
+	13, // 3: skein.v1.OperationResponse.operation:type_name -> skein.v1.OperationInfo
+	14, // 4: skein.v1.OperationInfo.nodes:type_name -> skein.v1.OperationNode
+	17, // 5: skein.v1.HostReport.staged:type_name -> skein.v1.StagedPackage
 	0,  // 6: skein.v1.HostCommand.action:type_name -> skein.v1.HostAction
 	2,  // 7: skein.v1.MaintenanceService.ListHosts:input_type -> skein.v1.ListHostsRequest
 	4,  // 8: skein.v1.MaintenanceService.UploadPackage:input_type -> skein.v1.UploadPackageRequest
 	6,  // 9: skein.v1.MaintenanceService.StartUpgrade:input_type -> skein.v1.StartUpgradeRequest
-	8,  // 10: skein.v1.MaintenanceService.AbortUpgrade:input_type -> skein.v1.AbortOperationRequest
-	7,  // 11: skein.v1.MaintenanceService.StartReboot:input_type -> skein.v1.StartRebootRequest
-	8,  // 12: skein.v1.MaintenanceService.AbortReboot:input_type -> skein.v1.AbortOperationRequest
-	9,  // 13: skein.v1.MaintenanceService.GetOperation:input_type -> skein.v1.GetOperationRequest
-	10, // 14: skein.v1.MaintenanceService.SetRebootWindow:input_type -> skein.v1.SetRebootWindowRequest
-	14, // 15: skein.v1.MaintenancePeerService.InspectHost:input_type -> skein.v1.InspectHostRequest
-	17, // 16: skein.v1.MaintenancePeerService.CommandHost:input_type -> skein.v1.HostCommand
-	19, // 17: skein.v1.MaintenancePeerService.ReadPackage:input_type -> skein.v1.ReadPackageRequest
-	3,  // 18: skein.v1.MaintenanceService.ListHosts:output_type -> skein.v1.ListHostsResponse
-	5,  // 19: skein.v1.MaintenanceService.UploadPackage:output_type -> skein.v1.UploadPackageResponse
-	11, // 20: skein.v1.MaintenanceService.StartUpgrade:output_type -> skein.v1.OperationResponse
-	11, // 21: skein.v1.MaintenanceService.AbortUpgrade:output_type -> skein.v1.OperationResponse
-	11, // 22: skein.v1.MaintenanceService.StartReboot:output_type -> skein.v1.OperationResponse
-	11, // 23: skein.v1.MaintenanceService.AbortReboot:output_type -> skein.v1.OperationResponse
-	11, // 24: skein.v1.MaintenanceService.GetOperation:output_type -> skein.v1.OperationResponse
-	11, // 25: skein.v1.MaintenanceService.SetRebootWindow:output_type -> skein.v1.OperationResponse
-	15, // 26: skein.v1.MaintenancePeerService.InspectHost:output_type -> skein.v1.HostReport
-	18, // 27: skein.v1.MaintenancePeerService.CommandHost:output_type -> skein.v1.CommandHostResponse
-	20, // 28: skein.v1.MaintenancePeerService.ReadPackage:output_type -> skein.v1.ReadPackageResponse
-	18, // [18:29] is the sub-list for method output_type
-	7,  // [7:18] is the sub-list for method input_type
+	7,  // 10: skein.v1.MaintenanceService.ReplaceMirrorProcesses:input_type -> skein.v1.ReplaceMirrorProcessesRequest
+	9,  // 11: skein.v1.MaintenanceService.AbortUpgrade:input_type -> skein.v1.AbortOperationRequest
+	8,  // 12: skein.v1.MaintenanceService.StartReboot:input_type -> skein.v1.StartRebootRequest
+	9,  // 13: skein.v1.MaintenanceService.AbortReboot:input_type -> skein.v1.AbortOperationRequest
+	10, // 14: skein.v1.MaintenanceService.GetOperation:input_type -> skein.v1.GetOperationRequest
+	11, // 15: skein.v1.MaintenanceService.SetRebootWindow:input_type -> skein.v1.SetRebootWindowRequest
+	15, // 16: skein.v1.MaintenancePeerService.InspectHost:input_type -> skein.v1.InspectHostRequest
+	18, // 17: skein.v1.MaintenancePeerService.CommandHost:input_type -> skein.v1.HostCommand
+	20, // 18: skein.v1.MaintenancePeerService.ReadPackage:input_type -> skein.v1.ReadPackageRequest
+	3,  // 19: skein.v1.MaintenanceService.ListHosts:output_type -> skein.v1.ListHostsResponse
+	5,  // 20: skein.v1.MaintenanceService.UploadPackage:output_type -> skein.v1.UploadPackageResponse
+	12, // 21: skein.v1.MaintenanceService.StartUpgrade:output_type -> skein.v1.OperationResponse
+	12, // 22: skein.v1.MaintenanceService.ReplaceMirrorProcesses:output_type -> skein.v1.OperationResponse
+	12, // 23: skein.v1.MaintenanceService.AbortUpgrade:output_type -> skein.v1.OperationResponse
+	12, // 24: skein.v1.MaintenanceService.StartReboot:output_type -> skein.v1.OperationResponse
+	12, // 25: skein.v1.MaintenanceService.AbortReboot:output_type -> skein.v1.OperationResponse
+	12, // 26: skein.v1.MaintenanceService.GetOperation:output_type -> skein.v1.OperationResponse
+	12, // 27: skein.v1.MaintenanceService.SetRebootWindow:output_type -> skein.v1.OperationResponse
+	16, // 28: skein.v1.MaintenancePeerService.InspectHost:output_type -> skein.v1.HostReport
+	19, // 29: skein.v1.MaintenancePeerService.CommandHost:output_type -> skein.v1.CommandHostResponse
+	21, // 30: skein.v1.MaintenancePeerService.ReadPackage:output_type -> skein.v1.ReadPackageResponse
+	19, // [19:31] is the sub-list for method output_type
+	7,  // [7:19] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
 	7,  // [7:7] is the sub-list for extension extendee
 	0,  // [0:7] is the sub-list for field type_name
@@ -1551,7 +1660,7 @@ func file_skein_v1_maintenance_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_maintenance_proto_rawDesc), len(file_skein_v1_maintenance_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -35,6 +35,9 @@ const (
 	// MaintenanceServiceStartUpgradeProcedure is the procedure name of the MaintenanceService's
 	// StartUpgrade RPC.
 	MaintenanceServiceStartUpgradeProcedure = "/skein.v1.MaintenanceService/StartUpgrade"
+	// MaintenanceServiceReplaceMirrorProcessesProcedure is the procedure name of the
+	// MaintenanceService's ReplaceMirrorProcesses RPC.
+	MaintenanceServiceReplaceMirrorProcessesProcedure = "/skein.v1.MaintenanceService/ReplaceMirrorProcesses"
 	// MaintenanceServiceAbortUpgradeProcedure is the procedure name of the MaintenanceService's
 	// AbortUpgrade RPC.
 	MaintenanceServiceAbortUpgradeProcedure = "/skein.v1.MaintenanceService/AbortUpgrade"
@@ -83,6 +86,13 @@ var (
 			Procedure:  MaintenanceServiceStartUpgradeProcedure,
 		}
 	})
+	maintenanceServiceReplaceMirrorProcessesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_maintenance_proto.Services().ByName("MaintenanceService").Methods().ByName("ReplaceMirrorProcesses"),
+			Procedure:  MaintenanceServiceReplaceMirrorProcessesProcedure,
+		}
+	})
 	maintenanceServiceAbortUpgradeSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeUnary,
@@ -127,7 +137,11 @@ type MaintenanceServiceClient interface {
 	// UploadPackage stores a package on the leader, from which the other nodes copy it.
 	UploadPackage(context.Context) (MaintenanceServiceUploadPackageClientStream, error)
 	StartUpgrade(context.Context, *v1.StartUpgradeRequest) (*v1.OperationResponse, error)
-	// AbortUpgrade returns the upgraded nodes to their previous build.
+	// ReplaceMirrorProcesses starts to replace the mirror processes that have outlived an upgrade.
+	// The response has no operation if there are none.
+	ReplaceMirrorProcesses(context.Context, *v1.ReplaceMirrorProcessesRequest) (*v1.OperationResponse, error)
+	// AbortUpgrade returns the upgraded nodes to their previous build. It also ends a replacement of
+	// mirror processes, which is not undone.
 	AbortUpgrade(context.Context, *v1.AbortOperationRequest) (*v1.OperationResponse, error)
 	StartReboot(context.Context, *v1.StartRebootRequest) (*v1.OperationResponse, error)
 	// AbortReboot reboots no further node, and dismisses a reboot that has stopped.
@@ -180,7 +194,11 @@ type MaintenanceServiceHandler interface {
 	// UploadPackage stores a package on the leader, from which the other nodes copy it.
 	UploadPackage(context.Context, MaintenanceServiceUploadPackageServerStream) (*v1.UploadPackageResponse, error)
 	StartUpgrade(context.Context, *v1.StartUpgradeRequest) (*v1.OperationResponse, error)
-	// AbortUpgrade returns the upgraded nodes to their previous build.
+	// ReplaceMirrorProcesses starts to replace the mirror processes that have outlived an upgrade.
+	// The response has no operation if there are none.
+	ReplaceMirrorProcesses(context.Context, *v1.ReplaceMirrorProcessesRequest) (*v1.OperationResponse, error)
+	// AbortUpgrade returns the upgraded nodes to their previous build. It also ends a replacement of
+	// mirror processes, which is not undone.
 	AbortUpgrade(context.Context, *v1.AbortOperationRequest) (*v1.OperationResponse, error)
 	StartReboot(context.Context, *v1.StartRebootRequest) (*v1.OperationResponse, error)
 	// AbortReboot reboots no further node, and dismisses a reboot that has stopped.
@@ -198,6 +216,7 @@ func RegisterMaintenanceServiceHandler(server *connect.Server, svc MaintenanceSe
 		connect.Method{Spec: maintenanceServiceListHostsSpec(), Handler: adapter.listHosts},
 		connect.Method{Spec: maintenanceServiceUploadPackageSpec(), Handler: adapter.uploadPackage},
 		connect.Method{Spec: maintenanceServiceStartUpgradeSpec(), Handler: adapter.startUpgrade},
+		connect.Method{Spec: maintenanceServiceReplaceMirrorProcessesSpec(), Handler: adapter.replaceMirrorProcesses},
 		connect.Method{Spec: maintenanceServiceAbortUpgradeSpec(), Handler: adapter.abortUpgrade},
 		connect.Method{Spec: maintenanceServiceStartRebootSpec(), Handler: adapter.startReboot},
 		connect.Method{Spec: maintenanceServiceAbortRebootSpec(), Handler: adapter.abortReboot},
@@ -234,6 +253,10 @@ func (UnimplementedMaintenanceServiceHandler) UploadPackage(context.Context, Mai
 
 func (UnimplementedMaintenanceServiceHandler) StartUpgrade(context.Context, *v1.StartUpgradeRequest) (*v1.OperationResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.MaintenanceService.StartUpgrade is not implemented")
+}
+
+func (UnimplementedMaintenanceServiceHandler) ReplaceMirrorProcesses(context.Context, *v1.ReplaceMirrorProcessesRequest) (*v1.OperationResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.MaintenanceService.ReplaceMirrorProcesses is not implemented")
 }
 
 func (UnimplementedMaintenanceServiceHandler) AbortUpgrade(context.Context, *v1.AbortOperationRequest) (*v1.OperationResponse, error) {
@@ -279,6 +302,14 @@ func (c *maintenanceServiceClient) UploadPackage(ctx context.Context) (Maintenan
 func (c *maintenanceServiceClient) StartUpgrade(ctx context.Context, req *v1.StartUpgradeRequest) (*v1.OperationResponse, error) {
 	var res v1.OperationResponse
 	if err := c.client.CallUnary(ctx, maintenanceServiceStartUpgradeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *maintenanceServiceClient) ReplaceMirrorProcesses(ctx context.Context, req *v1.ReplaceMirrorProcessesRequest) (*v1.OperationResponse, error) {
+	var res v1.OperationResponse
+	if err := c.client.CallUnary(ctx, maintenanceServiceReplaceMirrorProcessesSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -352,6 +383,18 @@ func (h maintenanceServiceHandler) startUpgrade(ctx context.Context, _ connect.S
 		return err
 	}
 	res, err := h.svc.StartUpgrade(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h maintenanceServiceHandler) replaceMirrorProcesses(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReplaceMirrorProcessesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ReplaceMirrorProcesses(ctx, &req)
 	if err != nil {
 		return err
 	}
