@@ -142,6 +142,7 @@ const (
 //	   forward authentication in Ingresses that the router serves
 //	14 AddressPools whose provider translates the address; the annotation exclusive on a Namespace;
 //	   the annotation report-errors; the growth of mirrored volumes; enforced AppArmor profiles;
+//	   Operations that replace mirror processes;
 //	   snapshots of mirrored volumes
 const FormatNewest = 14
 

@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 )
 
-// addOperation reports an upgrade or a reboot that is running or has stopped. It must be called after
+// addOperation reports an operation that is running or has stopped. It must be called after
 // the problems of nodes and of the stored format have been added.
 func (dg *Diagnoser) addOperation(o *Overview) error {
 	op, _, err := object.CurrentOperation(dg.Cfg.Consensus.Store())
@@ -16,14 +16,14 @@ func (dg *Diagnoser) addOperation(o *Overview) error {
 		return err
 	}
 	if op.Status.Phase == cluster.PhaseStopped {
-		p := clusterProblem("operation", op.Command()+" --status", "the cluster "+op.Noun()+" has stopped: "+op.Status.Message+"; "+op.Advice())
+		p := clusterProblem("operation", op.Command()+" --status", "the "+op.Title()+" has stopped: "+op.Status.Message+"; "+op.Advice())
 		p.Final = true
 		o.add(p)
 	}
 	if !op.Active() {
 		return nil
 	}
-	o.Notes = append(o.Notes, "a cluster "+op.Noun()+" is in progress: "+cmp.Or(op.Status.Message, strings.ToLower(string(op.Status.Phase))))
+	o.Notes = append(o.Notes, "a "+op.Title()+" is in progress: "+cmp.Or(op.Status.Message, strings.ToLower(string(op.Status.Phase))))
 	// Its expected effects are not worth a notification. If they last too long, the operation stops.
 	expected := map[string]bool{}
 	for _, n := range op.Status.Nodes {

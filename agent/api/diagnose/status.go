@@ -188,6 +188,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addOperation(o); err != nil {
 		return nil, err
 	}
+	if err := dg.addOldMirrorProcesses(o); err != nil {
+		return nil, err
+	}
 	remains, err := dg.quarantineNotes()
 	if err != nil {
 		return nil, err

@@ -112,10 +112,8 @@ func (s *Server) volumeBlocker(otherNodes int) (string, error) {
 		}
 		subject := "persistentvolumeclaim " + row.Key.Namespace + "/" + row.Key.Name
 		if m := s.MirrorOf(v); m != nil {
-			for _, c := range m.GetCopies() {
-				if c.GetState() != backend.CopyPrimary && c.GetState() != backend.CopyInSync {
-					return "the mirror of " + subject + " on node " + c.GetNode() + " is not in sync", nil
-				}
+			if blocker := staleMirror(subject, m); blocker != "" {
+				return blocker, nil
 			}
 			continue
 		}
@@ -136,4 +134,14 @@ func (s *Server) volumeBlocker(otherNodes int) (string, error) {
 		}
 	}
 	return "", nil
+}
+
+// staleMirror describes a copy of a mirrored volume that is not in sync, or returns "".
+func staleMirror(subject string, m *backend.Mirror) string {
+	for _, c := range m.GetCopies() {
+		if c.GetState() != backend.CopyPrimary && c.GetState() != backend.CopyInSync {
+			return "the mirror of " + subject + " on node " + c.GetNode() + " is not in sync"
+		}
+	}
+	return ""
 }

@@ -53,12 +53,13 @@ func TestOnlyAdministratorsChangeHosts(t *testing.T) {
 		upload, _ := c.UploadPackage(ctx)
 		upload.Send(&skeinv1.UploadPackageRequest{})
 		for name, err := range map[string]error{
-			"UploadPackage":   apitest.ErrorOf(upload.CloseAndReceive()),
-			"StartUpgrade":    apitest.ErrorOf(c.StartUpgrade(ctx, &skeinv1.StartUpgradeRequest{})),
-			"AbortUpgrade":    apitest.ErrorOf(c.AbortUpgrade(ctx, &skeinv1.AbortOperationRequest{})),
-			"StartReboot":     apitest.ErrorOf(c.StartReboot(ctx, &skeinv1.StartRebootRequest{})),
-			"AbortReboot":     apitest.ErrorOf(c.AbortReboot(ctx, &skeinv1.AbortOperationRequest{})),
-			"SetRebootWindow": apitest.ErrorOf(c.SetRebootWindow(ctx, &skeinv1.SetRebootWindowRequest{})),
+			"UploadPackage":          apitest.ErrorOf(upload.CloseAndReceive()),
+			"StartUpgrade":           apitest.ErrorOf(c.StartUpgrade(ctx, &skeinv1.StartUpgradeRequest{})),
+			"ReplaceMirrorProcesses": apitest.ErrorOf(c.ReplaceMirrorProcesses(ctx, &skeinv1.ReplaceMirrorProcessesRequest{})),
+			"AbortUpgrade":           apitest.ErrorOf(c.AbortUpgrade(ctx, &skeinv1.AbortOperationRequest{})),
+			"StartReboot":            apitest.ErrorOf(c.StartReboot(ctx, &skeinv1.StartRebootRequest{})),
+			"AbortReboot":            apitest.ErrorOf(c.AbortReboot(ctx, &skeinv1.AbortOperationRequest{})),
+			"SetRebootWindow":        apitest.ErrorOf(c.SetRebootWindow(ctx, &skeinv1.SetRebootWindowRequest{})),
 		} {
 			if denied := connect.CodeOf(err) == connect.CodePermissionDenied; denied != (req.GetRole() != "admin" || req.GetNamespace() != "") {
 				t.Errorf("%s with %v: %v", name, req, err)

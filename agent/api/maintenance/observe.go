@@ -66,8 +66,11 @@ func (s *Server) observe(ctx context.Context, op *cluster.Operation, req *skeinv
 	if o.Voters%2 == 0 || o.Voters < 3 && eligible >= 3 {
 		o.Quorum = "the set of voters is changing"
 	}
-	if o.Degraded, err = s.degradedWorkloads(); err != nil || op == nil || op.Spec.Type != cluster.OperationReboot {
+	if o.Degraded, err = s.degradedWorkloads(); err != nil || op == nil || op.Spec.Type == cluster.OperationUpgrade {
 		return o, err
+	}
+	if op.Spec.Type == cluster.OperationReplacement {
+		return o, s.observeReplacement(op, o)
 	}
 	if i := slices.IndexFunc(op.Status.Nodes, func(n cluster.NodeProgress) bool { return n.State == cluster.NodeDraining }); i >= 0 {
 		name := op.Status.Nodes[i].Name

@@ -42,7 +42,7 @@ func duration(name string, seconds int64) (metav1.Duration, error) {
 func checkExclusive(last *cluster.Operation, typ string) error {
 	switch {
 	case last.Active():
-		return refusal(fmt.Sprintf(`follow it with "%s --status", or end it with "%[1]s --abort"`, last.Command()), "a cluster %s is in progress", last.Noun())
+		return refusal(fmt.Sprintf(`follow it with "%s --status", or end it with "%[1]s --abort"`, last.Command()), "a %s is in progress", last.Title())
 	case last.Reversible() && typ != cluster.OperationUpgrade:
 		return refusal(last.Advice(), "an upgrade has stopped halfway")
 	}
@@ -114,7 +114,8 @@ func (s *Server) store(ctx context.Context, op *cluster.Operation) error {
 	return err
 }
 
-// AbortUpgrade makes the leader return the upgraded nodes to their previous build.
+// AbortUpgrade makes the leader return the upgraded nodes to their previous build. It also
+// ends a replacement of mirror processes, which the same command starts.
 func (s *Server) AbortUpgrade(ctx context.Context, _ *skeinv1.AbortOperationRequest) (*skeinv1.OperationResponse, error) {
 	return s.abort(ctx, cluster.OperationUpgrade)
 }
@@ -130,7 +131,7 @@ func (s *Server) abort(ctx context.Context, typ string) (*skeinv1.OperationRespo
 		op, _ = live.(*cluster.Operation)
 		wanted := (&cluster.Operation{Spec: cluster.OperationSpec{Type: typ}})
 		switch {
-		case op == nil, op.Spec.Type != typ, op.Status.Phase == cluster.PhaseDone && typ == cluster.OperationReboot:
+		case op == nil, op.Command() != wanted.Command(), op.Status.Phase == cluster.PhaseDone && op.Spec.Type != cluster.OperationUpgrade:
 			return nil, refusal(`see "`+wanted.Command()+` --status"`, "no %s is in progress", wanted.Noun())
 		case op.Status.Phase == cluster.PhaseDone:
 			return nil, refusal("if the stored format is unchanged, you can install the old version by hand", "the upgrade to %s is final", op.Status.Version)
@@ -197,7 +198,7 @@ func (s *Server) response(op *cluster.Operation) (*skeinv1.OperationResponse, er
 		info.Hint = op.Advice()
 	}
 	for _, n := range op.Status.Nodes {
-		node := &skeinv1.OperationNode{Name: n.Name, State: string(n.State), FromVersion: n.From}
+		node := &skeinv1.OperationNode{Name: n.Name, State: string(n.State), FromVersion: n.From, Pods: n.Pods}
 		if i := slices.IndexFunc(op.Spec.Packages, func(p cluster.Package) bool { return p.SHA256 == n.Package }); i >= 0 {
 			node.Package = op.Spec.Packages[i].Name
 		}

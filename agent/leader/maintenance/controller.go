@@ -1,6 +1,6 @@
-// Package maintenance carries out rolling upgrades and reboots, and starts reboots in the
-// maintenance window. [Step] makes all decisions. DESIGN.md in the parent directory explains why two
-// nodes never go down together.
+// Package maintenance carries out rolling upgrades, reboots and replacements of mirror processes,
+// and starts reboots in the maintenance window. [Step] makes all decisions. DESIGN.md in the parent
+// directory explains why two nodes never go down together.
 package maintenance
 
 import (
@@ -226,6 +226,8 @@ func (c *Controller) recordEvents(before, after *cluster.Operation) {
 		text := after.Command()
 		if !after.Spec.Until.IsZero() {
 			text = "maintenance window"
+		} else if after.Spec.Type == cluster.OperationReplacement {
+			text = cluster.ReplacementCommand
 		}
 		progress := strings.ToLower(string(n.State))
 		if n.State == cluster.NodeInstructed {

@@ -20,7 +20,8 @@ type Observation struct {
 	Nodes  map[string]Node // all members of the cluster
 	Voters int
 	Quorum string // why the set of voters is about to change
-	// Volumes describes a replica or a mirror that is not in sync.
+	// Volumes describes a replica or a mirror that is not in sync. For a replacement of mirror
+	// processes, it covers only mirrored volumes, and also those that are not served or are moving.
 	Volumes string
 	// Degraded has the workloads that have fewer ready Pods than desired.
 	Degraded map[string]Readiness
@@ -39,7 +40,11 @@ type Node struct {
 	Problem string              // why the node is not healthy
 	Drain   string              // the reason of its drain request
 
-	// The remaining fields are set only for a node that is draining.
+	// MirrorUsers has the Pods with mirrored volumes, as NAMESPACE/NAME, and whether each is ready.
+	// It is set only if the node's mirror process is yet to be replaced, and Budget then refers to it.
+	MirrorUsers map[string]bool
+
+	// The remaining fields are set for a node that is draining.
 	Moving      string          // a Pod, a volume or an address that is still leaving
 	Budget      string          // a budget that the loss of the remaining Pods would violate
 	Departure   zones.Departure // from the DNS records

@@ -65,7 +65,7 @@ func windowIsUsed(op *cluster.Operation, opens, closes time.Time) bool {
 		return false
 	case op.Active(), op.Spec.Until.Time.Equal(closes):
 		return true
-	case op.Status.Phase == cluster.PhaseDone, op.Status.Phase == cluster.PhaseAborted && op.Spec.Type == cluster.OperationUpgrade:
+	case op.Status.Phase == cluster.PhaseDone, op.Status.Phase == cluster.PhaseAborted && op.Spec.Type != cluster.OperationReboot:
 		return false
 	case !op.CreationTimestamp.Time.Before(opens):
 		return true

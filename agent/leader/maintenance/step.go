@@ -115,6 +115,8 @@ func (s *step) pick(match func(*cluster.NodeProgress) bool) (last *cluster.NodeP
 
 func (s *step) run() {
 	switch n := s.inState(cluster.NodeInstructed, cluster.NodeReverting); {
+	case s.op.Spec.Type == cluster.OperationReplacement:
+		s.replace(n)
 	case n != nil && s.isUpgrade():
 		s.awaitInstallation(n)
 	case n != nil:

@@ -26,6 +26,7 @@ type host struct {
 	remaining                               int                  // steps until the action ends
 	unreachable, broken, locked, required   bool
 	stageError                              string
+	oldProcess                              string
 }
 
 // A world is a cluster whose leader calls Step once per second.
@@ -82,6 +83,7 @@ func (w *world) observe() *Observation {
 			n.Report = &skeinv1.HostReport{
 				Version: h.version, Format: 13, BootId: fmt.Sprint(h.boots), Ticket: h.ticket, Busy: h.action != nil, FailedTicket: h.failedTicket, Failure: h.failure,
 				Packages: []string{checksum}, Staged: h.staged, PreviousVersion: h.previous, PackageManagerRunning: h.locked, RebootRequired: h.required,
+				OldMirrorProcess: h.oldProcess,
 			}
 		}
 		o.Nodes[h.name] = n
@@ -138,6 +140,8 @@ func (w *world) tick() {
 			h.failedTicket = h.action.GetTicket()
 			h.failure = "the agent exited"
 			h.staged = nil
+		case action == skeinv1.HostAction_HOST_ACTION_REPLACE_MIRROR_PROCESS:
+			h.oldProcess = ""
 		default:
 			h.version, h.previous, h.staged = newVersion, h.version, nil
 		}

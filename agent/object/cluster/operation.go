@@ -15,6 +15,8 @@ const (
 	OperationName = "current"
 	// FormatMaintenance is the stored format that introduced Operations and RebootWindows.
 	FormatMaintenance = 13
+	// FormatReplacement introduced OperationReplacement, which an older leader would take for a reboot.
+	FormatReplacement = 14
 )
 
 // OperationKind describes the Operation.
@@ -24,7 +26,7 @@ func OperationKind() *kind.Kind {
 	return kind.New(k, kind.Parts[Operation]{})
 }
 
-// An Operation is the running or the last upgrade or reboot of the nodes.
+// An Operation is the running or the last upgrade, reboot or replacement of mirror processes.
 //
 // During an upgrade, leaders of the old and the new build take turns with this object. A later build
 // must therefore keep the meaning of every field and value. It may use new ones only once the
@@ -40,7 +42,12 @@ type Operation struct {
 const (
 	OperationUpgrade = "Upgrade"
 	OperationReboot  = "Reboot"
+	// OperationReplacement replaces the mirror processes that have outlived an upgrade.
+	OperationReplacement = "ProcessReplacement"
 )
+
+// ReplacementCommand starts an OperationReplacement.
+const ReplacementCommand = "skein cluster upgrade --replace-mirror-processes"
 
 // OperationSpec is the request for an Operation.
 type OperationSpec struct {
@@ -118,6 +125,9 @@ type NodeProgress struct {
 	Ticket   string `json:"ticket,omitempty"`
 	BootID   string `json:"bootID,omitempty"`   // at the time of the command
 	Attempts int    `json:"attempts,omitempty"` // commands in this phase
+	// Pods restart with the node's mirror process, and are given as NAMESPACE/NAME. Once the node is
+	// instructed, only those that were ready are listed, because the operation waits for them.
+	Pods []string `json:"pods,omitempty"`
 }
 
 // Active reports whether the leader is working on the operation. It is false for nil.
@@ -135,15 +145,31 @@ func (o *Operation) Reversible() bool {
 	return o.Active() || o.Status.Phase == PhaseStopped && changed
 }
 
-// Command returns the command that starts and aborts the operation.
-func (o *Operation) Command() string { return "skein cluster " + o.Noun() }
+// Command returns the command that shows and aborts the operation.
+func (o *Operation) Command() string {
+	if o.Spec.Type == OperationReboot {
+		return "skein cluster reboot"
+	}
+	return "skein cluster upgrade"
+}
 
-// Noun returns "upgrade" or "reboot".
+// Noun returns "upgrade", "reboot" or "replacement".
 func (o *Operation) Noun() string {
-	if o.Spec.Type == OperationUpgrade {
+	switch o.Spec.Type {
+	case OperationUpgrade:
 		return "upgrade"
+	case OperationReplacement:
+		return "replacement"
 	}
 	return "reboot"
+}
+
+// Title is like Noun, but needs no context.
+func (o *Operation) Title() string {
+	if o.Spec.Type == OperationReplacement {
+		return "replacement of mirror processes"
+	}
+	return "cluster " + o.Noun()
 }
 
 // Advice describes the ways out of an operation that has stopped.

@@ -347,6 +347,7 @@ var withoutRow = map[string]string{
 	"TestWebhooksAdmitEphemeralContainers covers it": "Debug",
 	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages ExpireImages InspectImage PutBackupSchedule
 		DeleteBackupSchedule ResumeBackupSchedule RecordClusterBackup ResumeNotificationTarget RemoveNotificationTarget RunBackup
+		ReplaceMirrorProcesses
 		StartUpgrade AbortUpgrade StartReboot AbortReboot SetRebootWindow AddZone UpdateZone TestZone TakeOverZone ReplaceRecords RemoveZone`,
 	"they concern only the data of mirrored volumes": `TakeVolumeSnapshot ListVolumeSnapshots DeleteVolumeSnapshot SkipResyncSnapshot PreviewVolumeRevert
 		RevertVolume`,
