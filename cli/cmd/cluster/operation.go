@@ -47,7 +47,7 @@ func checkOperationMode(c *cli.Context, allowed map[string]string) error {
 		if c.Args().Present() {
 			return clierr.UnexpectedArg(c, c.Args().First())
 		}
-		for _, name := range strings.Fields("abort status window dry-run no-wait timeout settle package sha256") {
+		for _, name := range strings.Fields("abort status window dry-run no-wait timeout settle package sha256 " + replaceFlag) {
 			if c.IsSet(name) && name != mode && !strings.Contains(allowed[mode], name) {
 				return clierr.Usage("", "--%s cannot be used with --%s", name, mode)
 			}
@@ -110,6 +110,11 @@ func nodeProgress(op *skeinv1.OperationInfo, n *skeinv1.OperationNode) string {
 	if op.GetType() == "Reboot" {
 		return map[string]string{"Draining": "draining", "Instructed": "rebooting", "Done": "rebooted", "Failed": "failed", "Skipped": "skipped"}[n.GetState()]
 	}
+	if op.GetType() == typeReplacement {
+		return map[string]string{
+			"Instructed": "replacing its mirror process", "Done": "has a new mirror process", "Failed": "failed", "Skipped": "skipped",
+		}[n.GetState()]
+	}
 	return map[string]string{
 		"Instructed": "upgrading", "Done": "runs " + op.GetVersion(), "Failed": "failed", "Skipped": "was removed",
 		"Reverting": "reverting", "Reverted": "runs " + n.GetFromVersion() + " again",
@@ -120,8 +125,13 @@ func nodeProgress(op *skeinv1.OperationInfo, n *skeinv1.OperationNode) string {
 // --no-wait. It returns an error unless the outcome is the one that the command asked for.
 func followOperation(s *cmdutil.Session, c *cli.Context, api *client.Cluster, op *skeinv1.OperationInfo) error {
 	noun := strings.ToLower(textutil.Sanitize(op.GetType()))
+	command := noun
+	if op.GetType() == typeReplacement {
+		noun = "replacement"
+		command = "upgrade"
+	}
 	id := op.GetId()
-	reattach := `follow it with "skein cluster ` + noun + ` --status"`
+	reattach := `follow it with "skein cluster ` + command + ` --status"`
 	printer := &operationPrinter{out: s.Text(), states: map[string]string{}}
 	printer.print(op)
 	if op.GetActive() && c.Bool("no-wait") {
@@ -180,7 +190,11 @@ func showOperation(s *cmdutil.Session, c *cli.Context, api *client.Cluster, desc
 		fmt.Fprintln(s.Text(), "No upgrade or reboot has run.")
 		return nil
 	}
-	fmt.Fprintf(s.Text(), "%s started at %s\n", textutil.Sanitize(op.GetType()), formatUnix(op.GetStartedUnix()))
+	title := op.GetType()
+	if title == typeReplacement {
+		title = "Replacement of mirror processes"
+	}
+	fmt.Fprintf(s.Text(), "%s started at %s\n", textutil.Sanitize(title), formatUnix(op.GetStartedUnix()))
 	return followOperation(s, c, api, op)
 }
 

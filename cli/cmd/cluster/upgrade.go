@@ -29,11 +29,14 @@ func upgradeCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein cluster upgrade --package ./release  a directory of packages
 skein cluster upgrade --package skein_0.4.1_amd64.deb --yes
 skein cluster upgrade --status             follow a running upgrade
-skein cluster upgrade --abort              return to the old version`,
+skein cluster upgrade --abort              return to the old version
+skein cluster upgrade --replace-mirror-processes`,
 		Description: "No container restarts. The leader carries on if you disconnect. A node that does not become ready returns to its old version, " +
-			"and the upgrade stops. Requires the admin role.",
+			"and the upgrade stops. The processes that serve mirrored volumes keep their old version until you replace them, " +
+			"which restarts the Pods that use those volumes. Requires the admin role.",
 		Flags: slices.Concat(release.Flags(), operationFlags("upgrade", "return the upgraded nodes to their old version"), []cli.Flag{
 			&cli.StringFlag{Name: "settle", Value: "2m", Usage: "make the upgrade final, which ends --abort, once the cluster has been healthy for `DURATION`"},
+			&cli.BoolFlag{Name: replaceFlag, Usage: "replace old mirror processes, and restart the Pods that use them; with --package, after the upgrade"},
 		}),
 		Action: s.Action(runUpgrade),
 	}
@@ -45,7 +48,7 @@ func runUpgrade(s *cmdutil.Session, c *cli.Context) error {
 	}
 	timeout, timeoutErr := secondsFlag(c, "timeout")
 	settle, settleErr := secondsFlag(c, "settle")
-	if err := cmp.Or(checkOperationMode(c, map[string]string{"abort": "no-wait", "status": "no-wait"}), timeoutErr, settleErr); err != nil {
+	if err := cmp.Or(checkOperationMode(c, map[string]string{"abort": "no-wait", "status": "no-wait"}), checkReplaceFlags(c), timeoutErr, settleErr); err != nil {
 		return err
 	}
 	api, err := s.Connect(c)
@@ -53,11 +56,33 @@ func runUpgrade(s *cmdutil.Session, c *cli.Context) error {
 	case err != nil:
 		return err
 	case c.Bool("status"):
-		return showOperation(s, c, api, func(*skeinv1.OperationResponse) {})
+		if err := showOperation(s, c, api, func(*skeinv1.OperationResponse) {}); err != nil {
+			return err
+		}
+		hintOldMirrorProcesses(s, c, api)
+		return nil
 	case c.Bool("abort"):
 		return abortOperation(s, c, api, api.AbortUpgrade)
+	case c.Bool(replaceFlag) && !c.IsSet("package"):
+		return replaceMirrorProcesses(s, c, api, timeout)
 	}
-	op, err := startUpgrade(s, c, api, &skeinv1.StartUpgradeRequest{Id: rand.Text(), TimeoutSeconds: timeout, SettleSeconds: settle})
+
+	if err := upgrade(s, c, api, &skeinv1.StartUpgradeRequest{Id: rand.Text(), TimeoutSeconds: timeout, SettleSeconds: settle}); err != nil {
+		return err
+	}
+	switch {
+	case c.Bool("dry-run"):
+	case c.Bool(replaceFlag):
+		return replaceMirrorProcesses(s, c, api, timeout)
+	default:
+		hintOldMirrorProcesses(s, c, api)
+	}
+	return nil
+}
+
+// upgrade starts an upgrade if one is needed, and follows it.
+func upgrade(s *cmdutil.Session, c *cli.Context, api *client.Cluster, req *skeinv1.StartUpgradeRequest) error {
+	op, err := startUpgrade(s, c, api, req)
 	if err != nil || op == nil {
 		return err
 	}
@@ -100,6 +125,9 @@ func startUpgrade(s *cmdutil.Session, c *cli.Context, api *client.Cluster, req *
 		return nil, nil
 	}
 	printUpgradePlan(s, plan)
+	if c.Bool(replaceFlag) {
+		fmt.Fprintln(s.Text(), "Afterwards, the mirror processes are replaced, which restarts the Pods that use mirrored volumes.")
+	}
 	if c.Bool("dry-run") {
 		fmt.Fprintln(s.Text(), "Dry run: nothing was changed.")
 		return nil, nil
