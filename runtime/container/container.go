@@ -331,7 +331,8 @@ type Driver interface {
 	// Changed returns a channel that is closed when the result of List changes. Call it before
 	// List.
 	Changed() <-chan struct{}
-	// Watch returns a Watch that collects the Pods whose List results change from now on.
+	// Watch returns a Watch that collects the Pods whose List or LeaseFreeze results change from now
+	// on.
 	Watch() *Watch
 	// Exec runs a command in a running container and returns its exit code.
 	Exec(ctx context.Context, id ID, spec ExecSpec) (int, error)
@@ -361,6 +362,10 @@ type Driver interface {
 	// deadline, they are killed, as is any process started afterwards. The deadlines are enforced
 	// even if the caller dies. A Pod that never had a lease runs indefinitely.
 	Lease(ctx context.Context, pod string, freeze, kill time.Duration) error
+	// LeaseFreeze returns when a Pod was last frozen because any of its leases had expired, and when
+	// it resumed, as durations since boot. end is 0 while the Pod is frozen. Both are 0 if that has
+	// never happened. Calls of Freeze do not count.
+	LeaseFreeze(pod string) (start, end time.Duration)
 	// Freeze pauses all processes of the given Pods, calls work, and resumes the Pods. If work has
 	// not returned after timeout, the Pods resume anyway, even if the caller has died. In that case
 	// work's context is canceled and Freeze returns ErrThawed. Freeze also returns ErrThawed if one

@@ -140,6 +140,9 @@ func New(cfg Config) (*Driver, error) {
 	if err := os.MkdirAll(d.shim.Freezes(), 0o700); err != nil { // must exist before the first freeze, because the shim watches it
 		return nil, err
 	}
+	if err := os.MkdirAll(d.shim.LeaseFreezes(), 0o700); err != nil {
+		return nil, err
+	}
 	for _, name := range ownMounts {
 		dir := filepath.Join(cfg.RunDir, name)
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -172,6 +175,12 @@ func (d *Driver) Run(ctx context.Context) error {
 	defer d.server.Close()
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	wg.Go(func() {
+		if err := d.watchLeaseFreezes(ctx); ctx.Err() == nil {
+			d.log.Warn("cannot watch for frozen Pods", "err", err)
+		}
+	})
+
 	d.mu.Lock()
 	d.unwatched = slices.Collect(maps.Values(d.instances))
 	d.mu.Unlock()

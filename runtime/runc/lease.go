@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
@@ -28,6 +30,40 @@ func (d *Driver) Lease(_ context.Context, pod string, freeze, kill time.Duration
 		return d.shim.RemoveLease(pod)
 	}
 	return nil
+}
+
+// LeaseFreeze implements container.Driver.
+func (d *Driver) LeaseFreeze(pod string) (start, end time.Duration) {
+	if checkPod(pod) != nil {
+		return 0, 0
+	}
+	period := d.shim.ReadLeaseFreeze(pod)
+	return period.Start, period.End
+}
+
+// watchLeaseFreezes notifies the watches when the shim freezes or resumes a Pod, until ctx is done.
+func (d *Driver) watchLeaseFreezes(ctx context.Context) error {
+	watch, err := shim.NewWatch(d.shim.LeaseFreezes(), syscall.IN_MOVED_TO)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = watch.Close() }()
+
+	for {
+		entries, err := os.ReadDir(d.shim.LeaseFreezes())
+		if err != nil {
+			return err
+		}
+		for _, entry := range entries {
+			if !strings.HasPrefix(entry.Name(), ".") { // a temporary file
+				d.watches.Notify(entry.Name())
+			}
+		}
+
+		if err := watch.Wait(ctx); err != nil {
+			return err
+		}
+	}
 }
 
 // LeaseGroups returns the cgroups for a lease that another process writes. Call it before that

@@ -142,7 +142,12 @@ func readLease(path string) (Lease, error) {
 
 // RemoveLease deletes a Pod's leases, so that the shim no longer enforces them.
 func (d Dir) RemoveLease(pod string) error {
-	return errors.Join(remove(filepath.Join(d.MemoryLeases(), pod)), remove(filepath.Join(d.Leases(), pod)), d.RemoveMirrorLease(pod))
+	return errors.Join(
+		remove(filepath.Join(d.MemoryLeases(), pod)),
+		remove(filepath.Join(d.Leases(), pod)),
+		d.RemoveMirrorLease(pod),
+		d.RemoveLeaseFreeze(pod),
+	)
 }
 
 const errMalformedLease = malformed("malformed lease file")

@@ -19,6 +19,7 @@
 //	memory/                 a tmpfs mounted by the runtime; lost on reboot
 //	memory/pipes/ID/        FIFOs of one container
 //	memory/freezes/POD      end of a Pod's freeze; see [Freeze]
+//	memory/frozen/POD       when an expired lease last froze a Pod; see [LeaseFreeze]
 //	leases/POD              end of a Pod's lease; see [Lease]
 package shim
 

@@ -17,20 +17,40 @@ var boot = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 type lease struct {
 	freeze, kill time.Duration
 	killTimer    *time.Timer
+	freezeTimer  *time.Timer
+
+	frozenAt, thawedAt time.Duration // the result of LeaseFreeze
 }
+
+func (l *lease) isFrozen() bool { return l.frozenAt != 0 && l.thawedAt == 0 }
 
 // SinceBoot reads the clock used for leases.
 func (d *Driver) SinceBoot() time.Duration { return time.Since(boot) }
 
-// Lease sets a Pod's deadlines. The freeze deadline only affects the result of Frozen, because fake
-// processes do no work.
+// Lease sets a Pod's deadlines. The freeze deadline only affects the results of Frozen and
+// LeaseFreeze, because fake processes do no work.
 func (d *Driver) Lease(ctx context.Context, pod string, freeze, kill time.Duration) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	l := &lease{freeze: freeze, kill: kill}
 	if old := d.leases[pod]; old != nil {
 		old.killTimer.Stop()
+		old.freezeTimer.Stop()
+		l.frozenAt, l.thawedAt = old.frozenAt, old.thawedAt
 	}
-	l := &lease{freeze: freeze, kill: kill}
+	if now := d.SinceBoot(); l.isFrozen() && now < freeze {
+		l.thawedAt = now
+		d.watches.Notify(pod)
+	}
+
+	l.freezeTimer = time.AfterFunc(freeze-d.SinceBoot(), func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if d.leases[pod] == l && !l.isFrozen() {
+			l.frozenAt, l.thawedAt = d.SinceBoot(), 0
+			d.watches.Notify(pod)
+		}
+	})
 	l.killTimer = time.AfterFunc(kill-d.SinceBoot(), func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -46,6 +66,16 @@ func (d *Driver) Lease(ctx context.Context, pod string, freeze, kill time.Durati
 	})
 	d.leases[pod] = l
 	return ctx.Err()
+}
+
+// LeaseFreeze implements container.Driver.
+func (d *Driver) LeaseFreeze(pod string) (start, end time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if l := d.leases[pod]; l != nil {
+		return l.frozenAt, l.thawedAt
+	}
+	return 0, 0
 }
 
 // Frozen reports whether a Pod is currently frozen.

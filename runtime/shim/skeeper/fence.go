@@ -79,15 +79,39 @@ func (f *fence) sync(thawAll bool) time.Duration {
 			continue
 		}
 		found[pod] = true
+
+		_, wasFrozen := f.frozen[pod]
 		next = min(next, f.enforce(pod, l, thawAll))
+		if _, frozen := f.frozen[pod]; frozen != wasFrozen || thawAll {
+			f.publish(pod, frozen)
+		}
 	}
 	for pod, l := range f.frozen {
 		if !found[pod] { // the Pod is being removed
 			freeze(l.Groups, false)
 			delete(f.frozen, pod)
+			_ = f.dir.RemoveLeaseFreeze(pod) // the agent removes it too
 		}
 	}
 	return next
+}
+
+// publish records for the agent whether a Pod is frozen. A freeze that a previous shim has begun
+// keeps its start.
+func (f *fence) publish(pod string, frozen bool) {
+	period := f.dir.ReadLeaseFreeze(pod)
+	if period.Active() == frozen {
+		return
+	}
+
+	if frozen {
+		period = shim.LeaseFreeze{Start: f.now()}
+	} else {
+		period.End = f.now()
+	}
+	if err := f.dir.WriteLeaseFreeze(pod, period); err != nil {
+		logLine("record the freeze of Pod " + pod + ": " + err.Error())
+	}
 }
 
 // enforce applies one lease and returns the delay until the lease must be checked again. If thaw is

@@ -217,6 +217,50 @@ func TestExpiredLeaseFreezesThenKills(t *testing.T) {
 	p.expectRunning("new lease")
 }
 
+func TestFreezeByLeaseIsPublished(t *testing.T) {
+	t.Parallel()
+	p := newTestPod(t)
+	expect := func(when string, start, end time.Duration) {
+		t.Helper()
+		want := shim.LeaseFreeze{Start: start, End: end}
+		if got := p.dir.ReadLeaseFreeze("pod"); got != want {
+			t.Errorf("%s: got %+v, want %+v", when, got, want)
+		}
+	}
+	f := p.fence()
+	p.lease(8*time.Second, time.Hour)
+	p.now = 5 * time.Second
+	f.sync(true)
+	expect("valid lease", 0, 0)
+
+	p.now = 9 * time.Second
+	f.sync(false)
+	expect("expired lease", 9*time.Second, 0)
+
+	p.now = 15 * time.Second
+	f = p.fence()
+	f.sync(true)
+	expect("new shim", 9*time.Second, 0)
+
+	p.lease(20*time.Second, time.Hour)
+	f.sync(false)
+	expect("renewed lease", 9*time.Second, 15*time.Second)
+
+	p.now = 21 * time.Second
+	f.sync(false)
+	expect("second expiry", 21*time.Second, 0)
+
+	p.now = 22 * time.Second
+	p.lease(30*time.Second, time.Hour)
+	p.fence().sync(true)
+	expect("renewed while no shim ran", 21*time.Second, 22*time.Second)
+
+	if err := p.dir.RemoveLease("pod"); err != nil {
+		t.Fatal(err)
+	}
+	expect("removed lease", 0, 0)
+}
+
 func TestNewShimEnforcesExistingLease(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
