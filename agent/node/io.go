@@ -174,6 +174,9 @@ func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []cont
 	_, v.expired = w.expiry(pod)
 	v.evicted = w.evicted
 	v.rejected = w.rejected
+	if slices.ContainsFunc(statuses, func(s container.Status) bool { return s.State == container.Running }) {
+		v.frozen = w.frozenMessage(pod)
+	}
 	v.resize = w.resize
 	v.nextImages = w.nextImagesCondition()
 	v.leased = w.node.leases.confirms(pod)

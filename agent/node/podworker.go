@@ -283,6 +283,7 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 		statuses = w.relist(ctx, statuses)
 	}
 	w.syncProbes(ctx, pod, statuses)
+	next = earlier(next, w.frozenDeadline())
 	if until := w.reportNotBefore(pod, statuses); time.Now().Before(until) {
 		return earlier(next, until), false, errors.Join(errs...)
 	}

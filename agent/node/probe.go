@@ -90,7 +90,7 @@ func (w *podWorker) startProbe(ctx context.Context, pod *corev1.Pod, c *corev1.C
 	for _, s := range slices.Concat(pod.Status.ContainerStatuses, pod.Status.InitContainerStatuses) {
 		if s.Name == c.Name && s.ContainerID == "runc://"+run.ID.String() && s.State.Running != nil {
 			p.health.started = p.health.started || (s.Started != nil && *s.Started)
-			p.health.ready = p.health.started && (p.health.ready || s.Ready)
+			p.health.ready = p.health.started && (c.ReadinessProbe == nil || s.Ready)
 		}
 	}
 	target := w.target(pod, c, run.ID)

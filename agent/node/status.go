@@ -26,6 +26,7 @@ type view struct {
 	stopReasons    map[container.ID]string   // see [record.stopReasonsOf]
 	evicted        string                    // eviction message; empty if not evicted
 	rejected       bool                      // see [podWorker.rejected]
+	frozen         string                    // see [podWorker.frozenMessage]
 	expired        bool                      // the active deadline has passed
 	blockers       []string                  // init containers and sidecars that block the app containers
 	nextImages     *corev1.PodCondition      // see [podWorker.nextImagesCondition]; may be nil
@@ -99,6 +100,10 @@ func podStatus(v view) corev1.PodStatus {
 			out.Reason = reasonNodePorts
 		}
 	}
+	if v.frozen != "" && (out.Phase == corev1.PodRunning || out.Phase == corev1.PodPending) {
+		out.Reason = core.ReasonFrozen
+		out.Message = v.frozen
+	}
 	setConditions(&out, v)
 	return out
 }
@@ -134,7 +139,7 @@ func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 		s.Image = cmp.Or(last.Labels[labelImageName], c.Image)
 		s.State.Running = &corev1.ContainerStateRunning{StartedAt: metav1.Time{Time: last.StartedAt.Truncate(time.Second)}}
 		s.Started = &h.started
-		s.Ready = h.ready
+		s.Ready = h.ready && v.frozen == ""
 		return s
 	}
 	no := false
@@ -214,6 +219,8 @@ func setConditions(out *corev1.PodStatus, v view) {
 	switch {
 	case out.Phase == corev1.PodSucceeded:
 		ready = corev1.PodCondition{Status: corev1.ConditionFalse, Reason: "PodCompleted"}
+	case out.Reason == core.ReasonFrozen:
+		ready = corev1.PodCondition{Status: corev1.ConditionFalse, Reason: out.Reason, Message: out.Message}
 	case len(unready) > 0:
 		ready = corev1.PodCondition{Status: corev1.ConditionFalse, Reason: "ContainersNotReady"}
 		ready.Message, probed = notReady(v, out, unready)

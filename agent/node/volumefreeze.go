@@ -176,7 +176,10 @@ func (n *Node) setFrozenUntil(pods []string, until time.Time) {
 // frozenSince reports whether the Pod was frozen at or after the given time.
 func (w *podWorker) frozenSince(since time.Time) bool {
 	until := w.frozenUntil.Load()
-	return until != nil && !since.After(*until)
+	if until != nil && !since.After(*until) {
+		return true
+	}
+	return w.frozenByLeaseSince(since)
 }
 
 // LockVolumes waits until no other caller has locked any of the volumes, and then locks them. It is

@@ -29,6 +29,7 @@ func (n *Node) watchPods(ctx context.Context) error {
 	for all := true; ; {
 		var err error
 		changed := containers.Take()
+		n.wakeFrozen(changed)
 		if all {
 			err = n.syncAll(ctx, rows)
 			due.Reset(resync)

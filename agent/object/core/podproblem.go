@@ -55,6 +55,9 @@ const ReasonNeverPulled = "ErrImageNeverPull"
 // of a running container.
 const ReasonProbeFailing = "ProbeFailing"
 
+// ReasonFrozen is the reason of a Pod whose processes are frozen because a lease has expired.
+const ReasonFrozen = "Frozen"
+
 // maxProblem is the maximum length in bytes of a one-line Pod problem.
 const maxProblem = 400
 
