@@ -34,6 +34,8 @@ type VolumeState struct {
 	// Mirror is set for a mirrored volume, which has no Replicas, and for a directory that is being
 	// converted. Ownership.Mirrored says which of the two has the data.
 	Mirror *MirrorState `json:"mirror,omitempty"`
+	// Unconfirmed is set while a mirrored volume waits for its copies after a recovery of the cluster.
+	Unconfirmed *UnconfirmedMirror `json:"unconfirmed,omitempty"`
 	// FormerMirror is the last record of the volume's discarded mirror. It lets nodes remove their
 	// copies, and the next record continues its counters.
 	FormerMirror *mirrorstate.Record `json:"formerMirror,omitempty"`

@@ -40,13 +40,19 @@ func (p *pass) manualFailover(v *volume, candidates *group, consent Consent) (su
 		return "", err
 	}
 
-	g := p.failingOver(candidates, v, func(other *volume) bool {
-		return other.replicated() && p.checkOwnerIsDown(other, "") == nil
-	})
+	if p.mayContinueInPlace(v) {
+		return p.continueInPlace(v, consent)
+	}
+
+	g := p.manualGroup(v, candidates)
 	plan := p.planFailover(g)
 	if !plan.possible() {
-		if stalePlan := p.planWithStaleMirrors(g); stalePlan.possible() {
+		stalePlan := p.planWithStaleMirrors(g)
+		if stalePlan.possible() {
 			return p.forceMirrored(g, v, stalePlan, consent)
+		}
+		if stalePlan.needsNode {
+			plan = stalePlan
 		}
 		return "", p.refuseImpossibleFailover(g, v, plan)
 	}
@@ -69,6 +75,13 @@ func (p *pass) manualFailover(v *volume, candidates *group, consent Consent) (su
 
 	p.promoteAndDropPods(g, plan, "a user requested it")
 	return summary, nil
+}
+
+// manualGroup returns the candidates that a user's failover of v includes.
+func (p *pass) manualGroup(v *volume, candidates *group) *group {
+	return p.failingOver(candidates, v, func(other *volume) bool {
+		return other.replicated() && p.checkOwnerIsDown(other, "") == nil
+	})
 }
 
 // checkOwnerIsDown refuses a failover while the node that has the data is still up.

@@ -180,13 +180,13 @@ func (p *pass) confirmMirror(v *volume) error {
 		record = v.state.Mirror.Record
 	}
 
-	if member, waiting := p.unreportedMember(v, record); waiting {
+	if nodes := p.unreportedNodes(v, record); len(nodes) > 0 {
 		if v.state.Mirror.Revision == 0 {
 			v.state.Mirror = nil // do not store the placeholder
 		}
 		if p.reportsOverdue() {
-			p.warnOnce(v, "FailoverImpossible", "the cluster was recovered, and node "+member.Node+
-				" may have newer data; start that node, or "+forceHint(v))
+			p.warnOnce(v, "FailoverImpossible", "the cluster was recovered, and node "+nodes[0]+
+				" may have newer data; "+p.waitOrForceHint(v))
 		}
 		p.requeueAfter(reportTimeout)
 		return nil
@@ -194,20 +194,6 @@ func (p *pass) confirmMirror(v *volume) error {
 
 	p.adoptRecord(v, record)
 	return nil
-}
-
-// unreportedMember returns a member that is in sync according to a record, but has not reported a
-// record of its own.
-func (p *pass) unreportedMember(v *volume, record mirrorstate.Record) (mirrorstate.Member, bool) {
-	for _, member := range record.Members {
-		if !member.InSync {
-			continue
-		}
-		if report, reported := p.reports.member(v, member); !reported || report.Record.Revision == 0 {
-			return member, true
-		}
-	}
-	return mirrorstate.Member{}, false
 }
 
 // adoptRecord confirms a record, and makes its primary the owner.

@@ -121,6 +121,9 @@ func (p *pass) promoteMirror(v *volume, to, cause string) {
 		At:    p.now.UTC().Truncate(time.Millisecond),
 	}
 	text := "failed over from " + v.owner() + " to " + to + " because " + cause + "; "
+	if to == v.owner() {
+		text = "continued on " + to + " without the other copies because " + cause + "; "
+	}
 
 	image := mirror.On(to).Image
 	record, inSync := mirror.Promote(image)
@@ -197,6 +200,8 @@ func (p *pass) admitStale(v *volume) bool {
 		replica.At = p.now
 		if since, known := mirror.StaleSince[member.Node]; known {
 			replica.At = since
+		} else if !member.InSync {
+			replica.At = p.now.Add(-time.Second) // ranks below an unconfirmed copy that is in sync
 		}
 		admitted = true
 	}
@@ -230,8 +235,7 @@ func (p *pass) forceMirrored(g *group, v *volume, plan failoverPlan, consent Con
 	}
 
 	if consent != Force {
-		hint := "bring back node " + v.owner() + ", or " + forceHint(v)
-		return "", refuse(hint, "%sa failover needs --force", losses)
+		return "", refuse(p.waitOrForceHint(v), "%sa failover needs --force", losses)
 	}
 
 	p.promoteAndDropPods(g, plan, "a user forced it")
@@ -239,7 +243,5 @@ func (p *pass) forceMirrored(g *group, v *volume, plan failoverPlan, consent Con
 }
 
 func forceHint(v *volume) string {
-	return fmt.Sprintf(
-		`run "skein volume failover %s -n %s --node-is-off --force" to continue with older data`,
-		v.claimRef().Name, v.claimRef().Namespace)
+	return `run "` + storage.ForceFailoverCommand(v.pv) + `" to continue with older data`
 }

@@ -75,6 +75,7 @@ var steps = []func(*pass, *volume) error{
 	(*pass).place,
 	(*pass).checkInventory,
 	(*pass).confirmMirror,
+	(*pass).recordUnconfirmed,
 	(*pass).failoverMirrored,
 	(*pass).failover,
 	(*pass).trackSnapshots,
