@@ -74,8 +74,13 @@ func describeFailover(volumes []*mirroredVolume) (text string, settled bool) {
 		claims = append(claims[:maxListed-1], fmt.Sprintf("%s and %d more", claims[maxListed-1], more))
 	}
 	slices.Sort(targets)
-	text = fmt.Sprintf("persistentvolumeclaim %s failed over from %s to %s; this happened at %s because %s; ",
-		strings.Join(claims, ", "), f.From, strings.Join(slices.Compact(targets), " and "), formatTime(f.At), f.Cause)
+	to := strings.Join(slices.Compact(targets), " and ")
+	action := "failed over from " + f.From + " to " + to
+	if to == f.From {
+		action = "continued on " + to + " without the other copies"
+	}
+	text = fmt.Sprintf("persistentvolumeclaim %s %s; this happened at %s because %s; ",
+		strings.Join(claims, ", "), action, formatTime(f.At), f.Cause)
 	took, ready := recoveryTime(pods, f.At)
 	switch {
 	case !ready:
@@ -109,6 +114,8 @@ func describeLoss(f *storage.MirrorFailover) string {
 	switch {
 	case !f.Forced:
 		return "no acknowledged write was lost"
+	case f.From == f.To && f.LostAfter.IsZero():
+		return "any writes that only another node had were lost"
 	case f.LostAfter.IsZero():
 		return "an unknown number of writes were lost"
 	}

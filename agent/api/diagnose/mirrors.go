@@ -142,7 +142,11 @@ func (dg *Diagnoser) failoverObstacle(v *mirroredVolume) string {
 			if !storage.IsManaged(other) {
 				return fmt.Sprintf("its Pods also use persistentvolumeclaim/%s, which is a host path on node %s", claim, storage.VolumeNode(other))
 			}
-			if _, automatic := dg.automaticFailover(other); !automatic && slices.Contains(v.recorded.Group, other.Name) {
+			_, automatic := dg.automaticFailover(other)
+			if _, exists := dg.Node(storage.VolumeNode(other)); !exists {
+				automatic = false // a directory on a removed node waits for the user
+			}
+			if !automatic && slices.Contains(v.recorded.Group, other.Name) {
 				return fmt.Sprintf(`its Pods also use persistentvolumeclaim/%s, which is not mirrored; run "skein volume mirror %[1]s%s"`, claim, backend.NamespaceFlag(pod.Namespace))
 			}
 		}
@@ -255,7 +259,11 @@ func (dg *Diagnoser) explainMirror(e *printer.Explanation, obj object.Object) {
 	e.Add("copies", e.Now, "The volume is mirrored", mirrorLines(v.mirror)...)
 	v.explainRevert(e)
 	if f := v.recorded.Mirror.Failover; f != nil {
-		e.Add("failover", f.At, "Failed over from "+f.From+" to "+f.To+" at "+e.When(f.At), "because "+f.Cause+"; "+describeLoss(f))
+		title := "Failed over from " + f.From + " to " + f.To
+		if f.From == f.To {
+			title = "Continued on " + f.To + " without the other copies"
+		}
+		e.Add("failover", f.At, title+" at "+e.When(f.At), "because "+f.Cause+"; "+describeLoss(f))
 	}
 	if dg.lostData(pv) != "" {
 		return // explainLostData has the advice

@@ -200,6 +200,7 @@ func (dg *Diagnoser) attribute(p *Problem, pods []*corev1.Pod) {
 			p.causes = append(p.causes, dg.nodesMissedBy(pod)...)
 		case severity > core.Unschedulable:
 			failing = true
+		case pod.Status.Reason == core.ReasonFrozen: // neither failing nor starting
 		case now.Sub(changed) < startupGrace && (!restarted || severity == core.Stopping):
 			progressing++
 		}

@@ -237,6 +237,7 @@ func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string)
 	if err := dg.summarizeIngresses(o, visible(object.KindIngress)); err != nil {
 		return nil, err
 	}
+	dg.addUnconfirmed(o, visible(object.KindPersistentVolumeClaim))
 
 	routers, err := dg.recentRequests(ctx)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 
 // lostData describes a volume whose node is lost or removed. The text gives the age of the replica
 // and explains how to fail over. lostData returns "" if the node is available or the claim is
-// deleted.
+// deleted. It also describes a mirrored volume that waits for another node after a recovery.
 func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 	name := storage.VolumeNode(v)
 	if _, released := storage.KeptUntil(v); name == "" || released || !storage.IsManaged(v) || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
@@ -27,6 +27,9 @@ func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 	}
 	node, exists := dg.Node(name)
 	recorded := dg.VolumeState(v)
+	if recorded.Unconfirmed != nil {
+		return dg.describeUnconfirmed(v, recorded.Unconfirmed)
+	}
 	text := fmt.Sprintf("persistentvolumeclaim/%s is waiting for node %s, which was removed from the cluster with its data: ", v.Spec.ClaimRef.Name, name)
 	var startable []string // nodes that have the data and could be started again
 	switch {
@@ -199,6 +202,10 @@ func (dg *Diagnoser) lostVolumes() ([]Problem, error) {
 		}
 		text := dg.lostData(v)
 		if text == "" {
+			continue
+		}
+		if wait := dg.VolumeState(v).Unconfirmed; wait != nil {
+			out = append(out, dg.unconfirmedProblem(v, wait))
 			continue
 		}
 		problem := objectProblem(backend.ClaimOf(v), "data", text).causedBy(nodeDownID(storage.VolumeNode(v)))
