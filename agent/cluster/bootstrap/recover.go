@@ -270,6 +270,7 @@ func (r Recovery) reform(id *identity.Identity, own *voterLog) error {
 	fmt.Fprintf(r.Out, "\n%s is now the only voter of generation %d, which starts at entry %d. The previous Raft log is in %s.\n",
 		own.name, gen.Number, index, filepath.Join(r.DataDir, archiveDir(own.gen)))
 	printLost(r.Out, lost)
+	printWaitingVolumes(r.Out, own.copy.Store, lost)
 	return nil
 }
 
