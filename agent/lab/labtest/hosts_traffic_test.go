@@ -17,12 +17,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// webCompose has a health check, because a Pod without one gets requests before it listens.
 const webCompose = `
 name: site
 services:
   web:
     image: skein/demo:v1
     ports: ["8090:8080"]
+    healthcheck: {test: [CMD, demo, get, "http://127.0.0.1:8080/healthz"]}
     deploy: {replicas: %d}
 `
 

@@ -86,7 +86,7 @@ func (l *hostLab) runRelease(release string) (upgrade func(title, kind string, r
 
 	containers := func() (all []string) {
 		for _, host := range hosts {
-			all = append(all, l.ssh(host, "ps -o pid=,lstart= -C demo"))
+			all = append(all, l.ssh(host, "ps -ww -o pid=,lstart=,args= -C demo | sed -e /healthz/d -e /defunct/d")) // without health checks
 		}
 		return append(all, fmt.Sprint(l.restarts()))
 	}
