@@ -20,6 +20,7 @@ func Command() *cli.Command {
 		UsageText: `skeind lab up                      start a cluster of three nodes
 skeind lab status                  show the nodes
 skeind lab kill n2                 simulate a power loss
+skeind lab start n2                power that node on again
 skeind lab partition n1,n2 n3      split the network in two
 skeind lab firewall n1 ufw         turn on a host firewall
 skeind lab heal                    undo all injected failures
@@ -31,7 +32,7 @@ skeind lab down                    delete the lab`,
 			upCommand(), downCommand(), statusCommand(),
 			nodeCommand("kill", "NODE", "simulate a power loss: disconnect a node and kill its processes", (*Lab).Kill),
 			nodeCommand("stop", "NODE", "simulate an agent crash; the node's containers keep running", (*Lab).Stop),
-			nodeCommand("start", "NODE", "restart a stopped agent, or rejoin a removed node", (*Lab).Start),
+			nodeCommand("start", "NODE", "power on a killed node, restart a stopped agent, or rejoin a removed node", (*Lab).Start),
 			partitionCommand(), healCommand(), renumberCommand(), slowCommand(), starveCommand(), diskCommand(), execCommand(), forwardCommand(), serveDiskCommand(),
 			filterCommand(), firewallCommand(), mtuCommand(), blackHoleCommand(), hostsCommand(),
 		},

@@ -48,7 +48,7 @@ func TestInvalidRequests(t *testing.T) {
 		"too many nodes":            {Up(t.Context(), Options{Name: name, Nodes: 300}), "--nodes 300", "", 2},
 		"port in use":               {Up(t.Context(), Options{Name: "t-other", Port: port, Out: t.Output()}), "is not available", "--port", 1},
 		"move to port in use":       {Up(t.Context(), Options{Name: name, Port: port, Out: t.Output()}), "is not available", "--port", 1},
-		"stop killed node":          {open(func(l *Lab) error { return l.Stop(t.Context(), "n2") }), "n2 was killed", "lab heal --name " + name, 1},
+		"stop killed node":          {open(func(l *Lab) error { return l.Stop(t.Context(), "n2") }), "n2 was killed", "lab start n2 --name " + name, 1},
 		"partition with one group":  {open(func(l *Lab) error { return l.Partition([][]string{{"n1"}}) }), "two groups", "n1,n2 n3", 2},
 		"node in two groups":        {open(func(l *Lab) error { return l.Partition([][]string{{"n1", "n2"}, {"n2"}}) }), "n2 cannot be on two sides", "", 2},
 		"unknown node in partition": {open(func(l *Lab) error { return l.Partition([][]string{{"n1"}, {"x"}}) }), `no node "x"`, "lab status", 2},

@@ -279,6 +279,23 @@ func TestLabLifecycle(t *testing.T) {
 	expectLinks(t, "healed", loadLab(t, name), all)
 }
 
+func TestStartPowersOnOneNode(t *testing.T) {
+	name := startLab(t, 3)
+	onLab(t, name, func(l *Lab) error { return l.Partition([][]string{{"n1"}, {"n2"}}) })
+	for _, node := range []string{"n2", "n3"} {
+		onLab(t, name, func(l *Lab) error { return l.Kill(t.Context(), node) })
+	}
+
+	onLab(t, name, func(l *Lab) error { return l.Start(t.Context(), "n2") })
+	l := loadLab(t, name)
+	expect(t, "after start", states(l), "running up, cut off from n2; running up, cut off from n1; killed down")
+	expect(t, "across the partition", ping(t, l, 1, 2, noReplyTimeout), "silent")
+	expect(t, "the node that is still off", ping(t, l, 2, 3, noReplyTimeout), "silent")
+
+	onLab(t, name, func(l *Lab) error { return l.Start(t.Context(), "n3") })
+	expect(t, "between the started nodes", ping(t, loadLab(t, name), 2, 3, replyTimeout), "n3")
+}
+
 func TestUpAdoptsAndResumes(t *testing.T) {
 	name := startLab(t, 2)
 	l := loadLab(t, name)

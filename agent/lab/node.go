@@ -232,9 +232,16 @@ func (l *Lab) Stop(ctx context.Context, name string) error {
 	return nil
 }
 
-// Start restarts a node's agent and waits until the agent responds. If the node was removed from
-// the cluster, Start erases its data and joins it again.
+// Start restarts a node's agent and waits until the agent responds. It powers a killed node on, and
+// leaves all other failures in place. If the node was removed from the cluster, Start erases its
+// data and joins it again.
 func (l *Lab) Start(ctx context.Context, name string) error {
+	if n, err := l.node(name); err == nil && n.Killed {
+		mustRejoin := l.removed(n) // powerOn does not start such a node
+		if err := l.powerOn(ctx, n); err != nil || !mustRejoin {
+			return err
+		}
+	}
 	if n, err := l.node(name); err == nil && !n.Killed && l.removed(n) {
 		return l.rejoin(ctx, n)
 	}
@@ -286,7 +293,7 @@ func (l *Lab) rejoinHint(name string) string {
 func (l *Lab) runningNode(name string) (*node, error) {
 	n, err := l.node(name)
 	if err == nil && n.Killed {
-		err = hintError(`power it on with "skeind lab heal`+l.nameFlag()+"\"", "node %s was killed and has no running agent", name)
+		err = hintError(`power it on with "skeind lab start `+name+l.nameFlag()+"\"", "node %s was killed and has no running agent", name)
 	}
 	if err == nil && l.removed(n) {
 		err = hintError(l.rejoinHint(name), "node %s was removed from the cluster and has no running agent", name)
