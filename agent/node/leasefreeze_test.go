@@ -65,7 +65,8 @@ func TestPodFrozenByLeaseIsNotReady(t *testing.T) {
 				expectFrozen := func(when string) {
 					t.Helper()
 					pod := w.get("a")
-					status, why := core.PodStatus(pod), core.WhyNotReady(pod)
+					status := core.PodStatus(pod)
+					why := core.WhyNotReady(pod)
 					if core.PodReady(pod) || status != core.ReasonFrozen || !strings.Contains(why, "lease has expired") {
 						t.Errorf("%s: got the status %s, ready %t, because %q; want a frozen Pod", when, status, core.PodReady(pod), why)
 					}

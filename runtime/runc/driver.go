@@ -176,7 +176,8 @@ func (d *Driver) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
-		if err := d.watchLeaseFreezes(ctx); ctx.Err() == nil {
+		err := d.watchLeaseFreezes(ctx)
+		if ctx.Err() == nil {
 			d.log.Warn("cannot watch for frozen Pods", "err", err)
 		}
 	})

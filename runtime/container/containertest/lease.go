@@ -36,7 +36,8 @@ func (d *Driver) Lease(ctx context.Context, pod string, freeze, kill time.Durati
 	if old := d.leases[pod]; old != nil {
 		old.killTimer.Stop()
 		old.freezeTimer.Stop()
-		l.frozenAt, l.thawedAt = old.frozenAt, old.thawedAt
+		l.frozenAt = old.frozenAt
+		l.thawedAt = old.thawedAt
 	}
 	if now := d.SinceBoot(); l.isFrozen() && now < freeze {
 		l.thawedAt = now
@@ -47,7 +48,8 @@ func (d *Driver) Lease(ctx context.Context, pod string, freeze, kill time.Durati
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if d.leases[pod] == l && !l.isFrozen() {
-			l.frozenAt, l.thawedAt = d.SinceBoot(), 0
+			l.frozenAt = d.SinceBoot()
+			l.thawedAt = 0
 			d.watches.Notify(pod)
 		}
 	})
