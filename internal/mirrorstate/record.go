@@ -41,6 +41,16 @@ type Member struct {
 	Node  string `json:"node"`
 	// InSync is true if the copy has every write whose flush was acknowledged.
 	InSync bool `json:"inSync,omitempty"`
+	// Started is the latest start that the copy stored before it proposed it. Release 0.4.0 neither
+	// sets nor keeps it.
+	Started Start `json:"started,omitzero"`
+}
+
+// A Start is a primary's request for an epoch.
+type Start struct {
+	Epoch uint64 `json:"epoch"`
+	// ID is random. A restored disk can request the same epoch again, but with another ID.
+	ID string `json:"id"`
 }
 
 // New returns the record of a new volume. The first member is the primary.
@@ -82,6 +92,11 @@ func (r Record) InSync() (images []string) {
 	return images
 }
 
+// IsForced reports whether Force has appointed the primary, and that has not started yet.
+func (r Record) IsForced() bool {
+	return r.Epoch > 1 && r.Term == "" && r.Lost == "" && !r.Released
+}
+
 // After reports whether r is newer than other.
 func (r Record) After(other Record) bool {
 	return cmp.Or(cmp.Compare(r.Generation, other.Generation), cmp.Compare(r.Revision, other.Revision)) > 0
@@ -102,6 +117,8 @@ type Proposal struct {
 	Term      string   `json:"term"`
 	InSync    []string `json:"inSync"` // image IDs
 	Formatted bool     `json:"formatted,omitempty"`
+	// StartID is the ID of the Start that the primary has stored for a new epoch, if any.
+	StartID string `json:"startID,omitempty"`
 }
 
 // Errors of Accept.
@@ -124,12 +141,23 @@ func (r Record) Accept(node string, p Proposal) (Record, error) {
 		r.Term = p.Term
 		r.Lost = ""
 		r.Released = false
+		r.recordStart(p.StartID)
 	}
 	for i, m := range r.Members {
 		r.Members[i].InSync = slices.Contains(p.InSync, m.Image)
 	}
 	r.Formatted = r.Formatted || p.Formatted
 	return r, nil
+}
+
+// recordStart notes the start of the present epoch in the primary's member, unless id is empty. r
+// must not share its Members.
+func (r *Record) recordStart(id string) {
+	for i, m := range r.Members {
+		if m.Image == r.Primary && id != "" {
+			r.Members[i].Started = Start{Epoch: r.Epoch, ID: id}
+		}
+	}
 }
 
 // Promote replaces a primary that may still be running. It returns false unless the image is in
@@ -169,6 +197,7 @@ func (r Record) Force(image string, newID func() string) Record {
 	r.Released = false
 	for i, m := range r.Members {
 		r.Members[i].InSync = m.Image == image
+		r.Members[i].Started = Start{}
 		if m.Image != image {
 			r.Members[i].Image = newID()
 		}

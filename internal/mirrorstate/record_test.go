@@ -12,7 +12,11 @@ import (
 func serving() Record {
 	return Record{
 		Generation: 1, Revision: 7, Epoch: 3, Primary: "a", Term: "t", Size: MinSize, Formatted: true,
-		Members: []Member{{"a", "n1", true}, {"b", "n2", true}, {"c", "n3", false}},
+		Members: []Member{
+			{Image: "a", Node: "n1", InSync: true, Started: Start{Epoch: 3, ID: "x"}},
+			{Image: "b", Node: "n2", InSync: true},
+			{Image: "c", Node: "n3", Started: Start{Epoch: 1, ID: "y"}},
+		},
 	}
 }
 
@@ -66,10 +70,10 @@ func TestTransitions(t *testing.T) {
 			r.Epoch = 4
 			r.Primary = "c"
 			r.Term = ""
-			r.Members = []Member{{"new", "n1", false}, {"new", "n2", false}, {"c", "n3", true}}
+			r.Members = []Member{{Image: "new", Node: "n1"}, {Image: "new", Node: "n2"}, {Image: "c", Node: "n3", InSync: true}}
 		}},
 		"force an unknown image": {func(r Record) Record { return r.Force("d", newID) }, nil},
-		"add":                    {func(r Record) Record { return r.Add("d", "n4") }, func(r *Record) { r.Members = append(r.Members, Member{"d", "n4", false}) }},
+		"add":                    {func(r Record) Record { return r.Add("d", "n4") }, func(r *Record) { r.Members = append(r.Members, Member{Image: "d", Node: "n4"}) }},
 		"add a node twice":       {func(r Record) Record { return r.Add("d", "n2") }, nil},
 		"add an image twice":     {func(r Record) Record { return r.Add("b", "n4") }, nil},
 		"remove":                 {func(r Record) Record { return r.Remove("b") }, func(r *Record) { r.Members = slices.Delete(r.Members, 1, 2) }},
@@ -118,6 +122,40 @@ func TestReleaseCoversOneMove(t *testing.T) {
 	started, err := moved.Accept("n2", Proposal{Generation: 1, Revision: moved.Revision, Term: "u", InSync: moved.InSync()})
 	if promoted.Released || started.Released || err != nil {
 		t.Errorf("after a promotion: %+v; after a start: %+v, %v", promoted, started, err)
+	}
+}
+
+func TestOnlyNewEpochRecordsStart(t *testing.T) {
+	t.Parallel()
+	for term, want := range map[string]Start{"t": {Epoch: 3, ID: "x"}, "u": {Epoch: 4, ID: "z"}} {
+		before := serving()
+		got, err := before.Accept("n1", Proposal{Generation: 1, Revision: 7, Term: term, InSync: []string{"a"}, StartID: "z"})
+		if err != nil || got.Member("a").Started != want || got.Member("b").Started != (Start{}) {
+			t.Errorf("term %s: got %+v, %v; want only the primary to have %+v", term, got, err, want)
+		}
+		if !cmp.Equal(before, serving()) {
+			t.Errorf("term %s: the original was modified", term)
+		}
+	}
+}
+
+func TestIsForced(t *testing.T) {
+	t.Parallel()
+	forced := serving().Force("a", func() string { return "new" })
+	for _, r := range []Record{forced, forced.Add("d", "n4").Grow(2 * MinSize).Confirm(2)} {
+		if !r.IsForced() {
+			t.Errorf("%+v is not forced", r)
+		}
+	}
+
+	promoted, _ := serving().Promote("b")
+	moved, _ := serving().HandOver("b")
+	started, _ := forced.Accept("n1", Proposal{Generation: 1, Revision: forced.Revision, Term: "u", InSync: []string{"a"}})
+	created := New(0, MinSize, Member{Image: "a", Node: "n1"})
+	for _, r := range []Record{created, serving(), promoted, promoted.Remove("a"), moved, started} {
+		if r.IsForced() {
+			t.Errorf("%+v is forced", r)
+		}
 	}
 }
 

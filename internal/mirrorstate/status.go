@@ -18,6 +18,9 @@ type Status struct {
 	// Partial is true if a resync has changed the copy and has not finished. If the copy is not in
 	// sync, its file system is then unusable.
 	Partial bool `json:"partial,omitempty"`
+	// Restored is true if the copy's disk was restored to an earlier state. The copy has a file
+	// system, but may lack acknowledged writes whatever the Record says. It leads only if forced.
+	Restored bool `json:"restored,omitempty"`
 	// Failed is true if the copy cannot be opened, read or written. Problem has the cause.
 	Failed  bool   `json:"failed,omitempty"`
 	Problem string `json:"problem,omitempty"`
@@ -50,4 +53,22 @@ type Mirror struct {
 	Problem  string `json:"problem,omitempty"` // why the mirror is not connected
 	// Delay is how long writes and flushes have waited for the mirror, and not for the primary's disk.
 	Delay time.Duration `json:"delay,omitempty"`
+
+	Differences Differences `json:"differences,omitzero"`
+}
+
+// BlockSize is the unit in which copies are compared.
+const BlockSize = 16 << 10
+
+// Differences describes the latest scrub that found blocks to differ. Its slices are replaced,
+// never modified.
+type Differences struct {
+	// Offsets has the first few of those blocks. It is not sent to the leader.
+	Offsets []int64 `json:"offsets,omitempty"`
+	// Files has the paths of the files that use these blocks. The primary's agent adds them.
+	Files []string `json:"files,omitempty"`
+	// Unrepaired is the number of bytes that still differ, because the mirror cannot keep its
+	// version of them. Problem has the cause.
+	Unrepaired int64  `json:"unrepaired,omitempty"`
+	Problem    string `json:"problem,omitempty"`
 }

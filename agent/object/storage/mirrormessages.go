@@ -41,6 +41,7 @@ func (c MirrorCopy) Message() *skeinv1.MirrorCopy {
 	out := &skeinv1.MirrorCopy{
 		Volume: c.Volume, Image: c.Image, Record: MirrorRecordMessage(c.Record), Blank: c.Blank, Partial: c.Partial,
 		Failed: c.Failed, Problem: c.Problem, Epoch: c.Epoch, Flushes: c.Flushes, FlushTimeNs: int64(c.FlushTime),
+		Restored: c.Restored,
 	}
 	if !c.Released.IsZero() {
 		out.ReleasedMoveNs = c.Released.UnixNano()
@@ -62,6 +63,7 @@ func (c MirrorCopy) Message() *skeinv1.MirrorCopy {
 	for _, m := range c.Mirrors {
 		out.Mirrors = append(out.Mirrors, &skeinv1.MirrorProgress{
 			Node: m.Node, Remaining: m.Remaining, Total: m.Total, Sent: m.Sent, Repaired: m.Repaired, Problem: m.Problem,
+			DifferingFiles: m.Differences.Files, Unrepaired: m.Differences.Unrepaired, RepairProblem: m.Differences.Problem,
 		})
 	}
 	return out
@@ -72,6 +74,7 @@ func MirrorCopyOf(c *skeinv1.MirrorCopy) MirrorCopy {
 	out := MirrorCopy{Volume: c.GetVolume(), Image: c.GetImage(), Status: mirrorstate.Status{
 		Record: MirrorRecordOf(c.GetRecord()), Blank: c.GetBlank(), Partial: c.GetPartial(), Failed: c.GetFailed(),
 		Problem: c.GetProblem(), Epoch: c.GetEpoch(), Flushes: c.GetFlushes(), FlushTime: time.Duration(c.GetFlushTimeNs()),
+		Restored: c.GetRestored(),
 	}}
 	if ns := c.GetReleasedMoveNs(); ns != 0 {
 		out.Released = time.Unix(0, ns)
@@ -95,6 +98,7 @@ func MirrorCopyOf(c *skeinv1.MirrorCopy) MirrorCopy {
 	for _, m := range c.GetMirrors() {
 		out.Mirrors = append(out.Mirrors, mirrorstate.Mirror{
 			Node: m.GetNode(), Remaining: m.GetRemaining(), Total: m.GetTotal(), Sent: m.GetSent(), Repaired: m.GetRepaired(), Problem: m.GetProblem(),
+			Differences: mirrorstate.Differences{Files: m.GetDifferingFiles(), Unrepaired: m.GetUnrepaired(), Problem: m.GetRepairProblem()},
 		})
 	}
 	return out
@@ -107,7 +111,9 @@ func MirrorRecordMessage(r mirrorstate.Record) *skeinv1.MirrorRecord {
 		Formatted: r.Formatted, Term: r.Term, Lost: r.Lost, Released: r.Released,
 	}
 	for _, m := range r.Members {
-		out.Members = append(out.Members, &skeinv1.MirrorMember{Image: m.Image, Node: m.Node, InSync: m.InSync})
+		out.Members = append(out.Members, &skeinv1.MirrorMember{
+			Image: m.Image, Node: m.Node, InSync: m.InSync, StartedEpoch: m.Started.Epoch, StartedId: m.Started.ID,
+		})
 	}
 	return out
 }
@@ -119,17 +125,24 @@ func MirrorRecordOf(r *skeinv1.MirrorRecord) mirrorstate.Record {
 		Formatted: r.GetFormatted(), Term: r.GetTerm(), Lost: r.GetLost(), Released: r.GetReleased(),
 	}
 	for _, m := range r.GetMembers() {
-		out.Members = append(out.Members, mirrorstate.Member{Image: m.GetImage(), Node: m.GetNode(), InSync: m.GetInSync()})
+		started := mirrorstate.Start{Epoch: m.GetStartedEpoch(), ID: m.GetStartedId()}
+		out.Members = append(out.Members, mirrorstate.Member{Image: m.GetImage(), Node: m.GetNode(), InSync: m.GetInSync(), Started: started})
 	}
 	return out
 }
 
 // MirrorProposalMessage converts a proposal for the API.
 func MirrorProposalMessage(volume string, p mirrorstate.Proposal) *skeinv1.ProposeMirrorRequest {
-	return &skeinv1.ProposeMirrorRequest{Volume: volume, Generation: p.Generation, Revision: p.Revision, Term: p.Term, InSync: p.InSync, Formatted: p.Formatted}
+	return &skeinv1.ProposeMirrorRequest{
+		Volume: volume, Generation: p.Generation, Revision: p.Revision, Term: p.Term, InSync: p.InSync, Formatted: p.Formatted,
+		StartId: p.StartID,
+	}
 }
 
 // MirrorProposalOf is the inverse of MirrorProposalMessage.
 func MirrorProposalOf(p *skeinv1.ProposeMirrorRequest) mirrorstate.Proposal {
-	return mirrorstate.Proposal{Generation: p.GetGeneration(), Revision: p.GetRevision(), Term: p.GetTerm(), InSync: p.GetInSync(), Formatted: p.GetFormatted()}
+	return mirrorstate.Proposal{
+		Generation: p.GetGeneration(), Revision: p.GetRevision(), Term: p.GetTerm(), InSync: p.GetInSync(), Formatted: p.GetFormatted(),
+		StartID: p.GetStartId(),
+	}
 }

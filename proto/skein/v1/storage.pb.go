@@ -482,7 +482,7 @@ type MirrorCopyInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	NodeStatus    string                 `protobuf:"bytes,2,opt,name=node_status,json=nodeStatus,proto3" json:"node_status,omitempty"` // as in VolumeInfo
-	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`                             // primary, in sync, resyncing, out of date or failed
+	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`                             // primary, in sync, resyncing, out of date, restored or failed
 	ResyncPercent int32                  `protobuf:"varint,4,opt,name=resync_percent,json=resyncPercent,proto3" json:"resync_percent,omitempty"`
 	StaleSince    int64                  `protobuf:"varint,5,opt,name=stale_since,json=staleSince,proto3" json:"stale_since,omitempty"` // Unix time after which the copy lacks writes; 0 if it is in sync or never was
 	Problem       string                 `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`

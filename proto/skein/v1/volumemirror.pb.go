@@ -144,6 +144,8 @@ type MirrorMember struct {
 	Image         string                 `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
 	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	InSync        bool                   `protobuf:"varint,3,opt,name=in_sync,json=inSync,proto3" json:"in_sync,omitempty"`
+	StartedEpoch  uint64                 `protobuf:"varint,35,opt,name=started_epoch,json=startedEpoch,proto3" json:"started_epoch,omitempty"`
+	StartedId     string                 `protobuf:"bytes,36,opt,name=started_id,json=startedId,proto3" json:"started_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -199,6 +201,20 @@ func (x *MirrorMember) GetInSync() bool {
 	return false
 }
 
+func (x *MirrorMember) GetStartedEpoch() uint64 {
+	if x != nil {
+		return x.StartedEpoch
+	}
+	return 0
+}
+
+func (x *MirrorMember) GetStartedId() string {
+	if x != nil {
+		return x.StartedId
+	}
+	return ""
+}
+
 type ProposeMirrorRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // volume ID
@@ -207,6 +223,7 @@ type ProposeMirrorRequest struct {
 	Term          string                 `protobuf:"bytes,4,opt,name=term,proto3" json:"term,omitempty"`
 	InSync        []string               `protobuf:"bytes,5,rep,name=in_sync,json=inSync,proto3" json:"in_sync,omitempty"`
 	Formatted     bool                   `protobuf:"varint,6,opt,name=formatted,proto3" json:"formatted,omitempty"`
+	StartId       string                 `protobuf:"bytes,35,opt,name=start_id,json=startId,proto3" json:"start_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -281,6 +298,13 @@ func (x *ProposeMirrorRequest) GetFormatted() bool {
 		return x.Formatted
 	}
 	return false
+}
+
+func (x *ProposeMirrorRequest) GetStartId() string {
+	if x != nil {
+		return x.StartId
+	}
+	return ""
 }
 
 type ProposeMirrorResponse struct {
@@ -567,6 +591,7 @@ type MirrorCopy struct {
 	Snapshots    *MirrorSnapshots       `protobuf:"bytes,16,opt,name=snapshots,proto3" json:"snapshots,omitempty"` // absent if they are unknown
 	ResyncPaused bool                   `protobuf:"varint,30,opt,name=resync_paused,json=resyncPaused,proto3" json:"resync_paused,omitempty"`
 	OldProcess   string                 `protobuf:"bytes,50,opt,name=old_process,json=oldProcess,proto3" json:"old_process,omitempty"` // the version of the mirror process, if it is not the agent's
+	Restored     bool                   `protobuf:"varint,35,opt,name=restored,proto3" json:"restored,omitempty"`
 	// The remaining fields are set only by the primary.
 	Epoch       uint64            `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Mirrors     []*MirrorProgress `protobuf:"bytes,9,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
@@ -682,6 +707,13 @@ func (x *MirrorCopy) GetOldProcess() string {
 		return x.OldProcess
 	}
 	return ""
+}
+
+func (x *MirrorCopy) GetRestored() bool {
+	if x != nil {
+		return x.Restored
+	}
+	return false
 }
 
 func (x *MirrorCopy) GetEpoch() uint64 {
@@ -1059,15 +1091,18 @@ func (x *MirrorSlowdown) GetBytesPerSecond() int64 {
 }
 
 type MirrorProgress struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Remaining     int64                  `protobuf:"varint,2,opt,name=remaining,proto3" json:"remaining,omitempty"`
-	Total         int64                  `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
-	Sent          int64                  `protobuf:"varint,4,opt,name=sent,proto3" json:"sent,omitempty"`
-	Repaired      int64                  `protobuf:"varint,5,opt,name=repaired,proto3" json:"repaired,omitempty"`
-	Problem       string                 `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Node           string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Remaining      int64                  `protobuf:"varint,2,opt,name=remaining,proto3" json:"remaining,omitempty"`
+	Total          int64                  `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
+	Sent           int64                  `protobuf:"varint,4,opt,name=sent,proto3" json:"sent,omitempty"`
+	Repaired       int64                  `protobuf:"varint,5,opt,name=repaired,proto3" json:"repaired,omitempty"`
+	Problem        string                 `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	DifferingFiles []string               `protobuf:"bytes,35,rep,name=differing_files,json=differingFiles,proto3" json:"differing_files,omitempty"`
+	Unrepaired     int64                  `protobuf:"varint,36,opt,name=unrepaired,proto3" json:"unrepaired,omitempty"`
+	RepairProblem  string                 `protobuf:"bytes,37,opt,name=repair_problem,json=repairProblem,proto3" json:"repair_problem,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MirrorProgress) Reset() {
@@ -1138,6 +1173,27 @@ func (x *MirrorProgress) GetRepaired() int64 {
 func (x *MirrorProgress) GetProblem() string {
 	if x != nil {
 		return x.Problem
+	}
+	return ""
+}
+
+func (x *MirrorProgress) GetDifferingFiles() []string {
+	if x != nil {
+		return x.DifferingFiles
+	}
+	return nil
+}
+
+func (x *MirrorProgress) GetUnrepaired() int64 {
+	if x != nil {
+		return x.Unrepaired
+	}
+	return 0
+}
+
+func (x *MirrorProgress) GetRepairProblem() string {
+	if x != nil {
+		return x.RepairProblem
 	}
 	return ""
 }
@@ -1313,11 +1369,14 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\x04term\x18\b \x01(\tR\x04term\x12\x12\n" +
 	"\x04lost\x18\t \x01(\tR\x04lost\x12\x1a\n" +
 	"\breleased\x18\n" +
-	" \x01(\bR\breleased\"Q\n" +
+	" \x01(\bR\breleased\"\x95\x01\n" +
 	"\fMirrorMember\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x17\n" +
-	"\ain_sync\x18\x03 \x01(\bR\x06inSync\"\xb5\x01\n" +
+	"\ain_sync\x18\x03 \x01(\bR\x06inSync\x12#\n" +
+	"\rstarted_epoch\x18# \x01(\x04R\fstartedEpoch\x12\x1d\n" +
+	"\n" +
+	"started_id\x18$ \x01(\tR\tstartedId\"\xd0\x01\n" +
 	"\x14ProposeMirrorRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1e\n" +
 	"\n" +
@@ -1326,7 +1385,8 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x12\n" +
 	"\x04term\x18\x04 \x01(\tR\x04term\x12\x17\n" +
 	"\ain_sync\x18\x05 \x03(\tR\x06inSync\x12\x1c\n" +
-	"\tformatted\x18\x06 \x01(\bR\tformatted\"G\n" +
+	"\tformatted\x18\x06 \x01(\bR\tformatted\x12\x19\n" +
+	"\bstart_id\x18# \x01(\tR\astartId\"G\n" +
 	"\x15ProposeMirrorResponse\x12.\n" +
 	"\x06record\x18\x01 \x01(\v2\x16.skein.v1.MirrorRecordR\x06record\"u\n" +
 	"\x14ReportMirrorsRequest\x12,\n" +
@@ -1342,7 +1402,7 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\vRetiredCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x17\n" +
-	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\"\xfd\x05\n" +
+	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\"\x99\x06\n" +
 	"\n" +
 	"MirrorCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x14\n" +
@@ -1355,7 +1415,8 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\tsnapshots\x18\x10 \x01(\v2\x19.skein.v1.MirrorSnapshotsR\tsnapshots\x12#\n" +
 	"\rresync_paused\x18\x1e \x01(\bR\fresyncPaused\x12\x1f\n" +
 	"\vold_process\x182 \x01(\tR\n" +
-	"oldProcess\x12\x14\n" +
+	"oldProcess\x12\x1a\n" +
+	"\brestored\x18# \x01(\bR\brestored\x12\x14\n" +
 	"\x05epoch\x18\b \x01(\x04R\x05epoch\x122\n" +
 	"\amirrors\x18\t \x03(\v2\x18.skein.v1.MirrorProgressR\amirrors\x12\x18\n" +
 	"\aflushes\x18\n" +
@@ -1389,14 +1450,19 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\apercent\x18\x02 \x01(\x05R\apercent\x12 \n" +
 	"\fper_flush_ns\x18\x03 \x01(\x03R\n" +
 	"perFlushNs\x12(\n" +
-	"\x10bytes_per_second\x18\x04 \x01(\x03R\x0ebytesPerSecond\"\xa2\x01\n" +
+	"\x10bytes_per_second\x18\x04 \x01(\x03R\x0ebytesPerSecond\"\x92\x02\n" +
 	"\x0eMirrorProgress\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1c\n" +
 	"\tremaining\x18\x02 \x01(\x03R\tremaining\x12\x14\n" +
 	"\x05total\x18\x03 \x01(\x03R\x05total\x12\x12\n" +
 	"\x04sent\x18\x04 \x01(\x03R\x04sent\x12\x1a\n" +
 	"\brepaired\x18\x05 \x01(\x03R\brepaired\x12\x18\n" +
-	"\aproblem\x18\x06 \x01(\tR\aproblem\"\xa1\x01\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\x12'\n" +
+	"\x0fdiffering_files\x18# \x03(\tR\x0edifferingFiles\x12\x1e\n" +
+	"\n" +
+	"unrepaired\x18$ \x01(\x03R\n" +
+	"unrepaired\x12%\n" +
+	"\x0erepair_problem\x18% \x01(\tR\rrepairProblem\"\xa1\x01\n" +
 	"\x12ConversionProgress\x12\x19\n" +
 	"\bsince_ns\x18\x01 \x01(\x03R\asinceNs\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x05R\apercent\x12\x14\n" +
