@@ -37,6 +37,16 @@ var bugs = []bug{
 	{"a truncated image is not detected", "image.go", "	if dataLost {\n", "	if BUG && dataLost {\n		return img.file.Reserve(meta.Size)\n	}\n	if dataLost {\n"},
 	{"a restored primary is not detected", "connect.go", "	if !answer.Blank && isRolledBack(", "	if !BUG && !answer.Blank && isRolledBack("},
 
+	{"a Restored copy leads", "copy.go", "|| img.meta.Load().Restored {", "|| !BUG && img.meta.Load().Restored {"},
+	{"a Restored copy keeps its bitmap", "restored.go", "	return img.saveBitmap(fullBitmap(", "	if BUG {\n		return nil\n	}\n	return img.saveBitmap(fullBitmap("},
+	{"a Restored copy grows with clean regions", "image.go", "meta.Blank || meta.Restored {", "meta.Blank || !BUG && meta.Restored {"},
+	{"a start is recognized by its epoch alone", "restored.go", "	return started != m.Claimed", "	return started != m.Claimed && (!BUG || started.Epoch > m.Claimed.Epoch)"},
+	{"each process has its own start", "restored.go", "claimed.Epoch == epoch {", "!BUG && claimed.Epoch == epoch {"},
+	{"the stored record does not cover a start", "restored.go", "started.Epoch <= m.Record.Epoch {", "started.Epoch <= m.Record.Epoch && (!BUG || started.Epoch == 0) {"},
+	{"a scrub takes no snapshot", "scrub.go", "	if readable {", "	if !BUG && readable {"},
+	{"a scrub ignores the lack of room", "scrub.go", `if refusal != "" {`, `if !BUG && refusal != "" {`},
+	{"a scrub takes a snapshot for each region", "scrub.go", "	if exists && ", "	if !BUG && exists && "},
+
 	{"a write does not wait for the undo file", "undo/image.go", "if durable && !s.overlapsHeld(off, n)", "if (BUG || durable) && !s.overlapsHeld(off, n)"},
 	{"the undo file is not synced", "undo/file.go", "	if f.synced == f.count {\n", "	if BUG {\n		f.synced = f.count\n	}\n	if f.synced == f.count {\n"},
 	{"zeroing saves nothing", "undo/image.go", "	// Holes stay as they are", "	if BUG && !s.overlapsHeld(off, n) {\n		return s.cfg.Image.Zero(off, n)\n	}\n	// Holes stay as they are"},

@@ -6,11 +6,13 @@ import (
 	"sync"
 
 	"github.com/zeebo/xxh3"
+
+	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
 const (
 	// blockSize is the unit in which copies are compared. It is part of the protocol.
-	blockSize = 16 << 10
+	blockSize = mirrorstate.BlockSize
 	// chunkSize is the largest write in a stream.
 	chunkSize = 256 << 10
 

@@ -39,8 +39,9 @@ type cluster struct {
 	started time.Time
 	network *mirrortest.Network
 	nodes   []*node
-	// snapshots is that of the options.
-	snapshots bool
+	// These are those of the options.
+	snapshots       bool
+	keepOverwritten bool
 
 	mu     sync.Mutex
 	rand   *rand.Rand
@@ -60,6 +61,10 @@ type node struct {
 	isolated bool // from the leader
 	// restored is true while the disk is rolled back, which the copy cannot detect by itself.
 	restored bool
+	// mayReportRestored is true from a rollback until the copy no longer reports it.
+	mayReportRestored bool
+	// damaged is true while the image has a difference that only a scrub can find.
+	damaged bool
 
 	safeResync atomic.Bool
 	listed     map[string]bool // the snapshots that the node must have
@@ -80,8 +85,9 @@ type options struct {
 	size   int64 // 32 MiB by default
 	pace   time.Duration
 	// snapshots makes the writers take snapshots, and each node check and delete them.
-	snapshots  bool
-	safeResync bool
+	snapshots       bool
+	safeResync      bool
+	keepOverwritten bool
 }
 
 // run runs a test in virtual time. The nodes have just been started.
@@ -91,6 +97,7 @@ func run(t *testing.T, o options, test func(c *cluster)) {
 		ctx, cancel := context.WithCancel(t.Context())
 		c := &cluster{t: t, ctx: ctx, started: time.Now(), network: mirrortest.NewNetwork(), rand: rand.New(rand.NewPCG(o.seed, 1)), pace: o.pace}
 		c.snapshots = o.snapshots
+		c.keepOverwritten = o.keepOverwritten
 		c.model.init()
 		c.network.SetSpeed(500*time.Microsecond, 0)
 		var members []mirrorstate.Member
@@ -239,7 +246,8 @@ func (c *cluster) boot(n *node) {
 	c.locked(func() { old = n.oldProcess })
 	p.copy = mirror.New(mirror.Config{
 		Volume: volumeID, Node: n.name, Disk: n.disk.Mount(), Changed: changed.Notify, Now: c.now, Limiter: n.limiter, Logger: log,
-		SafeResync: n.safeResync.Load,
+		SafeResync:      n.safeResync.Load,
+		KeepOverwritten: func() bool { return c.keepOverwritten },
 		Dial: func(ctx context.Context, to string) (net.Conn, error) {
 			conn, err := c.network.Dial(ctx, n.name, to)
 			if old && err == nil {
@@ -381,7 +389,7 @@ func (c *cluster) healthy() bool {
 	r := c.record()
 	for _, m := range r.Members {
 		s := c.status(c.node(m.Node))
-		if !m.InSync || s.Blank || s.Partial || s.Problem != "" || s.Record.Revision != r.Revision {
+		if !m.InSync || s.Blank || s.Partial || s.Restored || s.Problem != "" || s.Record.Revision != r.Revision {
 			return false
 		}
 	}

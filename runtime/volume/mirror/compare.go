@@ -13,28 +13,29 @@ const repairWindow = 512 << 10
 // A blockSet has a flag for each block of a region.
 type blockSet [blocksPerRegion]bool
 
-// compare makes a region equal on both copies. It returns the size of the blocks that differed,
-// without those that were being written.
-func (s *stream) compare(region int) (int64, error) {
+// compare makes a region equal on both copies.
+func (s *stream) compare(region int) error {
+	ours, theirs, err := s.exchangeSums(region)
+	if err != nil {
+		return err
+	}
+	return s.repairRegion(region, ours, theirs)
+}
+
+// exchangeSums returns the checksums of a region on the primary and on the mirror. Those of a block
+// that is being written can differ although the copies are equal; see stream.touched.
+func (s *stream) exchangeSums(region int) (ours, theirs *regionSums, err error) {
 	img := s.primary.image
 
 	s.requestSums(region)
 
-	ours, err := img.sums(region, s.size)
+	ours, err = img.sums(region, s.size)
 	if err != nil {
-		return 0, img.failOn(fmt.Errorf("read the image: %w", err))
+		return nil, nil, img.failOn(fmt.Errorf("read the image: %w", err))
 	}
 
-	theirs, err := s.awaitSums()
-	if err != nil {
-		return 0, err
-	}
-
-	img.writing.Lock()
-	touched := s.touched
-	img.writing.Unlock()
-
-	return s.repairRegion(region, ours, theirs, &touched)
+	theirs, err = s.awaitSums()
+	return ours, theirs, err
 }
 
 // requestSums asks the mirror for the checksums of a region, and starts to track the writes to it.
@@ -65,7 +66,7 @@ func (s *stream) awaitSums() (*regionSums, error) {
 	return sums, nil
 }
 
-// touch notes a write for compare. The caller holds the image's writing lock.
+// touch notes a write for a scrub. The caller holds the image's writing lock.
 func (s *stream) touch(chg change) {
 	start := regionStart(s.region)
 	from := max(chg.off, start)
@@ -75,22 +76,13 @@ func (s *stream) touch(chg change) {
 	}
 }
 
-// repairRegion sends the blocks whose checksums differ. It returns the size of those among them
-// that are not in touched.
-func (s *stream) repairRegion(
-	region int, ours, theirs *regionSums, touched *blockSet,
-) (int64, error) {
-	var differed, inFlight int64
+// repairRegion sends the blocks whose checksums differ.
+func (s *stream) repairRegion(region int, ours, theirs *regionSums) error {
+	var inFlight int64
 
 	first := 0
 	for first < blocksPerRegion {
 		end := endOfDifference(ours, theirs, first)
-		for block := first; block < end; block++ {
-			if !touched[block] {
-				differed += blockSize
-			}
-		}
-
 		off := regionStart(region) + int64(first)*blockSize
 		n := min(int64(end-first)*blockSize, s.size-off)
 		if n <= 0 { // the block is equal, or beyond the end of the volume
@@ -99,19 +91,19 @@ func (s *stream) repairRegion(
 		}
 
 		if err := s.repair(off, n); err != nil {
-			return 0, err
+			return err
 		}
 		first = end
 
 		inFlight += n
 		if inFlight >= repairWindow {
 			if err := s.drain(); err != nil {
-				return 0, err
+				return err
 			}
 			inFlight = 0
 		}
 	}
-	return differed, nil
+	return nil
 }
 
 // endOfDifference returns the block after the run of differing blocks that starts at first. The run

@@ -45,6 +45,8 @@ type Config struct {
 	// SafeResync reports whether a resync may change this copy only while a snapshot keeps its
 	// previous state; see mirrorstate.ResyncPrefix. It may be nil, and must not block.
 	SafeResync func() bool
+	// KeepOverwritten is like SafeResync for a scrub; see mirrorstate.ScrubPrefix.
+	KeepOverwritten func() bool
 	// Now reads a clock that is never set and keeps running while the host is suspended.
 	Now     func() time.Duration
 	Limiter Limiter
@@ -113,6 +115,7 @@ func (c *Copy) Status() mirrorstate.Status {
 		status.Record = meta.Record
 		status.Blank = meta.Blank || c.image.isStranded()
 		status.Partial = meta.Partial
+		status.Restored = meta.Restored
 		status.Snapshots = c.describeSnapshots()
 	}
 	if c.primary != nil {
@@ -223,7 +226,7 @@ func (c *Copy) apply(ctx context.Context, img *image, record mirrorstate.Record)
 	}
 
 	if record.After(img.meta.Load().Record) {
-		if err := img.saveMeta(func(next *Meta) { next.Record = record }); err != nil {
+		if err := c.storeRecord(img, record); err != nil {
 			return err
 		}
 	}
@@ -275,9 +278,10 @@ func (c *Copy) assumeRole(ctx context.Context, record mirrorstate.Record, self s
 }
 
 // mayLead reports whether an image can serve as the primary. A Blank or stranded image lacks the
-// data of a formatted volume, so the leader must promote a mirror instead.
+// data of a formatted volume, and a Restored one may lack writes, so the leader must promote a
+// mirror instead.
 func mayLead(img *image, record mirrorstate.Record) bool {
-	if img.isStranded() {
+	if img.isStranded() || img.meta.Load().Restored {
 		return false
 	}
 	return !img.meta.Load().Blank || !record.Formatted

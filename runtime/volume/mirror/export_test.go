@@ -6,6 +6,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
 // Age moves the last scrub of a copy that is not running into the past.
@@ -15,6 +17,15 @@ func Age(t *testing.T, d Disk, by time.Duration) {
 	meta.Scrubbed = meta.Scrubbed.Add(-by)
 	body, _ := json.Marshal(meta)
 	if err := d.WriteFile(metaFile, body); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// StoreWithoutClaim stores a Meta as release 0.4.0 does, on a copy that is not running.
+func StoreWithoutClaim(t *testing.T, d Disk, meta Meta) {
+	t.Helper()
+	meta.Claimed = mirrorstate.Start{}
+	if err := writeMeta(d, meta); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -46,6 +57,7 @@ func Requests(size uint64) [][]byte {
 		encode(frame{op: opZero, a: size - 1, b: 1<<64 - 1}),
 		encode(frame{op: opZero, a: size, b: 1}),
 		encode(frame{op: opSum, a: 1 << 62}),
+		encode(frame{op: opKeep, a: 1 << 62, data: []byte("data")}),
 		encode(frame{op: opSettle, b: stageScrubbed}),
 		encode(frame{op: opSettle, b: stageSynced, data: []byte{1}},
 			frame{op: opCut, data: fmt.Appendf(nil, `{"id":"a","size":%d}`, size)},
@@ -64,6 +76,7 @@ func Replies() [][]byte {
 	return [][]byte{
 		encode(ok, sums, frame{op: opProgress}, frame{op: opFlushed, a: 1}),
 		encode(ok, frame{op: opSums, data: []byte{1}}),
+		encode(ok, frame{op: opKept, data: []byte("no")}),
 		encode(ok, frame{op: opFlushed, a: 1 << 60}, frame{op: opPong}),
 		encode(greeting(`{"dirty":"////","allocated":"////","sinceScrub":-1}`), sums, sums, sums, sums, sums, sums),
 		encode(greeting(`{"dirty":""}`)),

@@ -42,7 +42,7 @@ type welcome struct {
 	SinceScrub time.Duration `json:"sinceScrub,omitempty"`
 	Dirty      bitmap        `json:"dirty,omitempty"`
 	Allocated  bitmap        `json:"allocated,omitempty"`
-	// Snapshots is true if the mirror supports opCut and opMark.
+	// Snapshots is true if the mirror supports opCut, opMark and opKeep.
 	Snapshots bool `json:"snapshots,omitempty"`
 }
 

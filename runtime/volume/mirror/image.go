@@ -102,6 +102,7 @@ func (img *image) load() error {
 		img.dirty = nil
 		return img.saveMeta(func(next *Meta) {
 			next.Blank = true
+			next.Restored = false
 			next.Size = 0
 		})
 	}
@@ -183,6 +184,7 @@ func (img *image) reset(id string) error {
 	return img.saveMeta(func(next *Meta) {
 		next.Image = id
 		next.Blank = true
+		next.Restored = false
 		next.Reverting = nil
 	})
 }
@@ -198,7 +200,7 @@ func (img *image) grow(size int64) error {
 	}
 
 	dirty := img.dirty.grown(size)
-	if img.meta.Load().Blank {
+	if meta := img.meta.Load(); meta.Blank || meta.Restored {
 		dirty = fullBitmap(size)
 	}
 

@@ -121,10 +121,11 @@ func (c *cluster) lead() {
 		}
 		usable := func(node string) bool {
 			s := statuses[node]
-			return reached[node] && !s.Failed && (!s.Blank || !r.Formatted)
+			return reached[node] && !s.Failed && !s.Restored && (!s.Blank || !r.Formatted)
 		}
 		if tick%4 == 0 {
 			c.locked(func() { c.checkCopies(c.model.all()) })
+			c.locked(c.checkNoFalseRestore)
 		}
 		if usable(r.PrimaryNode()) {
 			seen = time.Now()

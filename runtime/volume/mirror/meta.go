@@ -13,9 +13,12 @@ import (
 type Meta struct {
 	Image string `json:"image"` // ID
 	Size  int64  `json:"size"`  // bytes reserved
-	// Blank and Partial are described at [mirrorstate.Status].
-	Blank   bool `json:"blank,omitempty"`
-	Partial bool `json:"partial,omitempty"`
+	// Blank, Partial and Restored are described at [mirrorstate.Status].
+	Blank    bool `json:"blank,omitempty"`
+	Partial  bool `json:"partial,omitempty"`
+	Restored bool `json:"restored,omitempty"`
+	// Claimed is the latest start that this copy has proposed, or was about to.
+	Claimed mirrorstate.Start `json:"claimed,omitzero"`
 	// Checkpoint increases twice whenever all members clear their bitmaps together. Members differ
 	// by at most one, unless a disk was restored from a snapshot.
 	Checkpoint uint64             `json:"checkpoint,omitempty"`

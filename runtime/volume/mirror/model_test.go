@@ -132,7 +132,7 @@ func (c *cluster) setLease(n *node, p *process, epoch uint64, until time.Duratio
 func (c *cluster) hasData(m mirrorstate.Member) bool {
 	n := c.node(m.Node)
 	meta, _ := mirror.ReadMeta(n.disk.Mount())
-	return meta.Image == m.Image && !meta.Blank && n.disk.Size(mirror.ImageFile) >= meta.Size && !n.restored
+	return meta.Image == m.Image && !meta.Blank && !meta.Restored && n.disk.Size(mirror.ImageFile) >= meta.Size && !n.restored
 }
 
 // checkCopies checks that each copy that the leader may promote would have the flushed values after

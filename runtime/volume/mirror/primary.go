@@ -256,13 +256,18 @@ func (p *primary) claim() (epoch uint64, notBefore time.Duration) {
 			return epoch, notBefore
 		}
 
+		start, err := p.image.storeStart(base.Epoch + 1)
+		if err != nil {
+			return 0, 0
+		}
+
 		p.copy.mu.Lock()
 		notBefore = max(notBefore, p.copy.grants.expiry(base))
 		p.copy.mu.Unlock()
 
 		isLost := func(imageID string) bool { return imageID == base.Lost }
 		inSync := slices.DeleteFunc(base.InSync(), isLost)
-		p.propose(proposal{base: base, inSync: inSync})
+		p.propose(proposal{base: base, inSync: inSync, startID: start.ID})
 	}
 	return 0, 0
 }

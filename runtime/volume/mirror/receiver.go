@@ -33,6 +33,8 @@ type receiver struct {
 	synced     bool // the resync on this connection is complete
 	hasWritten bool // a write has been applied on this connection
 	unreported int  // bytes written since the last opProgress or opFlushed
+
+	scrubSnapshot string // the ID of the latest that was taken on this connection
 }
 
 // run applies the primary's stream, strictly in order. stale is that of the Hello.
@@ -87,6 +89,8 @@ func (r *receiver) handle(f frame) (frame, error) {
 	case opMark:
 		err := r.handleMark(f)
 		return frame{}, err
+	case opKeep:
+		return r.handleKeep(), nil
 	default:
 		return frame{}, fmt.Errorf("%w: a frame of type %d", errProtocol, f.op)
 	}
@@ -231,7 +235,7 @@ func (r *receiver) keepRegionsBeyondDevice(keep bitmap) {
 // markSynced durably records that the image has all data as of a checkpoint.
 func (r *receiver) markSynced(checkpoint uint64, scrubbed bool) error {
 	meta := r.image.meta.Load()
-	upToDate := !meta.Blank && !meta.Partial && meta.Checkpoint == checkpoint
+	upToDate := !meta.Blank && !meta.Partial && !meta.Restored && meta.Checkpoint == checkpoint
 	if upToDate && !scrubbed {
 		return nil
 	}
@@ -242,6 +246,7 @@ func (r *receiver) markSynced(checkpoint uint64, scrubbed bool) error {
 		}
 		next.Blank = false
 		next.Partial = false
+		next.Restored = false
 		next.Checkpoint = checkpoint
 	})
 	r.copy.cfg.Changed()

@@ -99,7 +99,7 @@ func (s *stream) resyncRegions(todo bitmap) error {
 
 	lastSettle := time.Now()
 	for region := range todo.all() {
-		if _, err := s.compareInTurn(region, resyncWorkRatio); err != nil {
+		if err := s.compareInTurn(s.compare, region, resyncWorkRatio); err != nil {
 			return err
 		}
 		todo.unset(region)
@@ -155,52 +155,29 @@ func (s *stream) scrubPeriodically(sinceLast time.Duration) error {
 	}
 }
 
-// scrub compares all regions, and reports those that differed.
-func (s *stream) scrub() error {
-	p := s.primary
-	peer := s.peer
-
-	for region := range regions(s.size) {
-		differed, err := s.compareInTurn(region, scrubWorkRatio)
-		if err != nil {
-			return err
-		}
-
-		if differed > 0 {
-			p.copy.log.Warn("a scrub has repaired data on a mirror",
-				"node", peer.node, "offset", regionStart(region), "bytes", differed)
-			p.changeState(func() { peer.status.Repaired += differed })
-			p.copy.cfg.Changed()
-		}
-	}
-
-	s.settle(stageScrubbed, nil)
-	return nil
-}
-
-// compareInTurn is like compare, but yields to other work unless flushes are waiting for it.
+// compareInTurn calls compare, but yields to other work unless flushes are waiting for it.
 // workRatio is the ratio of working time to idle time.
-func (s *stream) compareInTurn(region, workRatio int) (int64, error) {
+func (s *stream) compareInTurn(compare func(region int) error, region, workRatio int) error {
 	p := s.primary
 
 	p.mu.Lock()
 	flushesWait := s.peer.required() && !s.synced
 	p.mu.Unlock()
 	if flushesWait {
-		return s.compare(region)
+		return compare(region)
 	}
 
 	turn := lock(p.copy.cfg.Limiter)
 	if !turn.LockContext(s.ctx) {
-		return 0, context.Cause(s.ctx)
+		return context.Cause(s.ctx)
 	}
 	defer turn.Unlock()
 
 	start := time.Now()
-	differed, err := s.compare(region)
+	err := compare(region)
 
 	// Keep the turn while idle, so that the ratio holds for the whole node.
 	idle := time.Since(start) / time.Duration(workRatio)
 	sleep(s.ctx, idle)
-	return differed, err
+	return err
 }

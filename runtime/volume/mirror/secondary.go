@@ -119,10 +119,10 @@ func (sec *secondary) receive(conn net.Conn, hello Hello) error {
 }
 
 // resetIfRolledBack makes the image Blank if the primary's Hello shows that this node's disk was
-// restored from a snapshot.
+// restored from a snapshot. A Restored image already compares all data.
 func (sec *secondary) resetIfRolledBack(hello Hello) error {
 	meta := sec.image.meta.Load()
-	if meta.Blank || !isRolledBack(meta.Checkpoint, hello.Checkpoint) {
+	if meta.Blank || meta.Restored || !isRolledBack(meta.Checkpoint, hello.Checkpoint) {
 		return nil
 	}
 

@@ -45,11 +45,12 @@ func TestSimulation(t *testing.T) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			t.Parallel()
 			o := options{
-				seed:       seed,
-				copies:     2 + int(seed%2),
-				pace:       100 * time.Millisecond,
-				snapshots:  seed%3 > 0,
-				safeResync: seed%3 > 0,
+				seed:            seed,
+				copies:          2 + int(seed%2),
+				pace:            100 * time.Millisecond,
+				snapshots:       seed%3 > 0,
+				safeResync:      seed%3 > 0,
+				keepOverwritten: seed%3 > 0,
 			}
 			run(t, o, func(c *cluster) {
 				if seed%4 > 0 { // otherwise faults also hit the first start
@@ -131,6 +132,11 @@ func (c *cluster) injectFault() {
 		{"failed join", 2, c.interruptJoin},
 		{"lost files", 2, c.loseFiles},
 		{"rollback", 1, func() { c.calm(); c.rollBack(c.anyMember()) }},
+		{"rollback and blackout", 2, c.restoreAfterStart},
+		{"interrupted start", 3, c.interruptStart},
+		{"older process", 2, func() { c.runOlderProcess(n) }},
+		{"older leader", 1, c.dropStarts},
+		{"silent damage", 1, c.damageMirror},
 		{"revert", 3, c.requestRevert},
 		{"interrupted revert", 5, c.interruptRevert},
 		{"damaged undo file", 1, c.damageUndoFile},
@@ -310,9 +316,7 @@ func (c *cluster) rollBack(n *node) {
 		return false
 	})
 	c.powerOff(n)
-	c.excuse(n)
-	c.locked(func() { n.restored = true })
-	restore()
+	c.restoreDisk(n, restore)
 	c.boot(n)
 	c.sleep(time.Second)
 	c.awaitHealthy()

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/internal/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
@@ -83,6 +82,10 @@ func (c *cluster) audit(ctx context.Context, n *node, p *process) {
 		}
 
 		id := snapshots.List[c.intN(len(snapshots.List))].ID
+		if isScrubSnapshot(id) {
+			c.checkScrubHadCause(n, p, id)
+			continue // damageMirror checks and deletes it
+		}
 		c.checkSnapshot(n, p, id)
 
 		if c.intN(12) < len(snapshots.List) {
@@ -117,7 +120,7 @@ func (c *cluster) checkNoneVanished(n *node, p *process, list []undo.Info) {
 // checkSnapshot compares a copy's snapshot with the model.
 func (c *cluster) checkSnapshot(n *node, p *process, id string) {
 	reader, err := p.copy.OpenSnapshot(id)
-	if err != nil || mirrorstate.IsResyncSnapshot(id) {
+	if err != nil || isLocalSnapshot(id) {
 		return
 	}
 
@@ -180,7 +183,7 @@ func (c *cluster) requestRevert() {
 	}
 
 	snapshots, _ := c.copyOn(c.primary()).Snapshots()
-	isLocal := func(info undo.Info) bool { return mirrorstate.IsResyncSnapshot(info.ID) }
+	isLocal := func(info undo.Info) bool { return isLocalSnapshot(info.ID) }
 	candidates := slices.DeleteFunc(snapshots.List, isLocal)
 	if len(candidates) == 0 || c.pendingRevert() != nil {
 		return

@@ -28,6 +28,7 @@ type proposal struct {
 	base      mirrorstate.Record
 	inSync    []string // image IDs
 	formatted bool
+	startID   string // set only for a new epoch
 }
 
 // A plan is the result of one review of all mirrors.
@@ -133,6 +134,7 @@ func (p *primary) propose(desired proposal) {
 		Term:       p.term,
 		InSync:     desired.inSync,
 		Formatted:  desired.formatted,
+		StartID:    desired.startID,
 	})
 	if err != nil || !record.After(base) {
 		p.copy.log.Debug("cannot change the volume's record", "err", err)

@@ -21,12 +21,12 @@ type stream struct {
 	peer    *peer
 	conn    net.Conn
 	size    int64 // of the device, as in the Hello
-	// snapshots is true if the mirror supports opCut and opMark. It is set before attach.
+	// snapshots is true if the mirror supports opCut, opMark and opKeep. It is set before attach.
 	snapshots bool
 
 	ctx     context.Context // done when the stream has ended
 	cancel  context.CancelCauseFunc
-	replies chan frame // answers to opSum and opPing, of which at most one is outstanding
+	replies chan frame // answers to opSum, opPing and opKeep, of which at most one is outstanding
 
 	// These fields are guarded by primary.mu.
 	queue     []byte        // encoded frames that have not been sent
@@ -244,7 +244,7 @@ func (s *stream) handleReply(f frame) error {
 		if !peer.inSync { // the mirror may now be able to join
 			p.wake.Notify()
 		}
-	case opSums, opPong:
+	case opSums, opPong, opKept:
 		s.pending--
 		f.data = bytes.Clone(f.data) // the reader reuses its buffer
 		s.replies <- f
@@ -259,14 +259,14 @@ func (s *stream) expects(f frame) bool {
 		return true
 	case opFlushed:
 		return s.pending > 0 && f.sequence() <= s.requested
-	case opSums, opPong:
+	case opSums, opPong, opKept:
 		return s.pending > 0 && len(s.replies) == 0
 	default:
 		return false
 	}
 }
 
-// awaitReply waits for the answer to the outstanding opSum or opPing.
+// awaitReply waits for the answer to the outstanding opSum, opPing or opKeep.
 func (s *stream) awaitReply() (frame, error) {
 	select {
 	case f := <-s.replies:

@@ -31,6 +31,7 @@ const (
 	// These are sent only to a mirror whose welcome has Snapshots.
 	opCut  // data: an undo.Info
 	opMark // data: the new Meta.Reverting
+	opKeep // a scrub is about to overwrite blocks of one region
 )
 
 // From a mirror to the primary.
@@ -40,10 +41,11 @@ const (
 	opSums                    // data: the checksum of each block
 	opPong                    // everything before the ping has been applied
 	opProgress                // sent during a long run of writes
+	opKept                    // data: why the scrub must not overwrite the blocks; empty if it may
 )
 
 // isRequest reports whether a mirror answers each such frame of a stream.
-func (o op) isRequest() bool { return o == opFlush || o == opSum || o == opPing }
+func (o op) isRequest() bool { return o == opFlush || o == opSum || o == opPing || o == opKeep }
 
 // The stages of opSettle.
 const (
