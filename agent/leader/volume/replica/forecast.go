@@ -156,7 +156,7 @@ func (p *pass) bestCopy(v *volume, preferred string) (best string, bestAt time.T
 			}
 			report, reported := p.reports.member(v, v.state.Mirror.On(replica.Node))
 			if reported && intact(report) {
-				at = v.state.Mirror.StaleSince[replica.Node]
+				at, _ = p.staleSince(v, replica.Node)
 			}
 		}
 

@@ -51,6 +51,9 @@ func (p *pass) manualFailover(v *volume, candidates *group, consent Consent) (su
 		if stalePlan.possible() {
 			return p.forceMirrored(g, v, stalePlan, consent)
 		}
+		if p.primaryRestored(v) {
+			return p.forceRestored(g, v, consent)
+		}
 		if stalePlan.needsNode {
 			plan = stalePlan
 		}

@@ -24,9 +24,11 @@ const (
 
 // unusable reports whether a copy has disqualified itself from becoming the primary.
 func unusable(report storage.MirrorCopy) bool {
-	lostData := report.Blank && report.Record.Formatted
-	return report.Failed || lostData
+	return report.Failed || lostData(report) || report.Restored
 }
+
+// lostData reports whether a copy lacks the file system of a formatted volume.
+func lostData(report storage.MirrorCopy) bool { return report.Blank && report.Record.Formatted }
 
 // intact reports whether a copy has a file system that can be used, although it may lack writes.
 func intact(report storage.MirrorCopy) bool {

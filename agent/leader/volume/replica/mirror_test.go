@@ -94,11 +94,12 @@ func (m *mirrorNodes) act(node string) {
 		}
 		if entry.Record.After(c.Record) {
 			c.Record = entry.Record
+			c.Restored = c.Restored && !c.Record.IsForced()
 		}
 
 		c.Epoch = 0
 		c.Released = (time.Time{})
-		if c.Record.Primary == c.Image && !c.Failed && (!c.Blank || !c.Record.Formatted) {
+		if c.Record.Primary == c.Image && !c.Failed && !c.Restored && (!c.Blank || !c.Record.Formatted) {
 			m.lead(node, c)
 			if !slices.ContainsFunc(m.Pods(), func(p *corev1.Pod) bool { return p.Spec.NodeName == node && core.UsesVolume(p, id) }) {
 				c.Released = entry.Release
@@ -127,6 +128,7 @@ func (m *mirrorNodes) lead(node string, c *storage.MirrorCopy) {
 		behind := m.behind[member.Node] || m.behind[member.Node+"/"+c.Volume]
 		if other == c || other != nil && other.Image == member.Image && m.up(member.Node) && !behind && !other.Failed {
 			other.Blank = false
+			other.Restored = false
 			p.InSync = append(p.InSync, member.Image)
 		}
 	}

@@ -34,8 +34,11 @@ func (p *pass) checkPrimary(v *volume) (problem string) {
 	if report.Failed {
 		return "the copy on node " + v.owner() + " has failed: " + report.Problem
 	}
-	if unusable(report) {
+	if lostData(report) {
 		return "node " + v.owner() + " no longer has the data"
+	}
+	if p.primaryRestored(v) {
+		return restoredCause(v.owner())
 	}
 	if disk := p.stuckDisk(v); disk != "" {
 		return "the disk of node " + v.owner() + " " + disk
@@ -62,7 +65,7 @@ func (p *pass) failoverMirrored(v *volume) error {
 	}
 	plan := p.planFailover(g)
 	if !plan.possible() {
-		p.warnOnce(v, "FailoverImpossible", describeBlockedMirror(v, cause, plan.problem))
+		p.warnOnce(v, "FailoverImpossible", p.describeBlockedMirror(v, cause, plan.problem))
 		p.requeueAfter(placementRetryInterval)
 		return nil
 	}
@@ -80,7 +83,7 @@ func (p *pass) recordPrimaryMissing(v *volume) {
 	}
 
 	switch {
-	case !unusable(report):
+	case !lostData(report):
 		v.state.MissingSince = time.Time{}
 	case !v.state.Missing():
 		v.state.MissingSince = p.now.UTC().Truncate(time.Second)
@@ -88,9 +91,12 @@ func (p *pass) recordPrimaryMissing(v *volume) {
 }
 
 // describeBlockedMirror explains why a mirrored volume that needs another primary does not get one.
-func describeBlockedMirror(v *volume, cause, problem string) string {
+func (p *pass) describeBlockedMirror(v *volume, cause, problem string) string {
 	if v.replicated() {
 		return cause + ", and the volume cannot fail over: " + problem
+	}
+	if p.primaryRestored(v) {
+		return cause + ", and no other copy has all writes; " + forceHint(v)
 	}
 
 	text := cause + ", and no other copy has all writes; bring back node " + v.owner()
@@ -127,12 +133,12 @@ func (p *pass) promoteMirror(v *volume, to, cause string) {
 
 	image := mirror.On(to).Image
 	record, inSync := mirror.Promote(image)
-	if inSync && p.ctrl.confirmed(v) {
+	if inSync && p.ctrl.confirmed(v) && !p.restoredOn(v, to) {
 		text += "no acknowledged write was lost"
 	} else {
 		text += p.describeStale(v, to)
 		mirror.Failover.Forced = true
-		mirror.Failover.LostAfter = mirror.StaleSince[to]
+		mirror.Failover.LostAfter, _ = p.staleSince(v, to)
 		record = mirror.Force(image, p.term.UID)
 		record.Generation = max(record.Generation, p.ctrl.generation())
 		mirror.ForcedEpoch = record.Epoch
@@ -210,7 +216,7 @@ func (p *pass) admitStale(v *volume) bool {
 
 // describeStale describes the writes that a mirrored volume loses if a node's copy takes over.
 func (p *pass) describeStale(v *volume, node string) string {
-	if since, known := v.state.Mirror.StaleSince[node]; known && p.ctrl.confirmed(v) {
+	if since, known := p.staleSince(v, node); known && p.ctrl.confirmed(v) {
 		return "writes after " + formatTime(since) + " are lost"
 	}
 	return "an unknown number of writes may be lost"
@@ -227,7 +233,7 @@ func (p *pass) forceMirrored(g *group, v *volume, plan failoverPlan, consent Con
 		if !member.ownership.Mirrored {
 			continue
 		}
-		if p.ctrl.confirmed(member) && member.state.Mirror.On(plan.to).InSync {
+		if p.ctrl.confirmed(member) && member.state.Mirror.On(plan.to).InSync && !p.restoredOn(member, plan.to) {
 			continue
 		}
 		losses += fmt.Sprintf("the copy of %s on node %s may be out of date: %s; ",

@@ -181,6 +181,7 @@ func sameForPlanning(a, b storage.MirrorCopy) bool {
 		a.Record.Revision == b.Record.Revision &&
 		a.Epoch == b.Epoch &&
 		a.Blank == b.Blank &&
+		a.Restored == b.Restored &&
 		a.Failed == b.Failed &&
 		a.Problem == b.Problem &&
 		a.Released.Equal(b.Released) &&
