@@ -66,6 +66,8 @@ func (s *Supervisor) notReadyReason(id string) string {
 		return "its primary is on node " + entry.Record.PrimaryNode()
 	case status.Blank && status.Record.Formatted:
 		return "this node has lost its copy"
+	case status.Restored:
+		return `this node's disk was restored to an earlier state; see "skein status"`
 	case status.Epoch == 0:
 		return "it is waiting for the leader, for its mirrors, or for the previous Pod's lease to expire"
 	default:

@@ -114,7 +114,7 @@ func (s *Supervisor) describe(idle map[string]mirror.Meta) (copies []storage.Mir
 	// Each of the three sources overrides the ones before it.
 	byID := map[string]storage.MirrorCopy{}
 	for id, meta := range idle {
-		status := mirrorstate.Status{Record: meta.Record, Blank: meta.Blank, Partial: meta.Partial}
+		status := mirrorstate.Status{Record: meta.Record, Blank: meta.Blank, Partial: meta.Partial, Restored: meta.Restored}
 		byID[id] = storage.MirrorCopy{Image: meta.Image, Status: status}
 	}
 	for id, problem := range s.problems {
@@ -142,6 +142,7 @@ func (s *Supervisor) describeRunning(id string, status mirrorstate.Status) stora
 	report := storage.MirrorCopy{Status: status, Image: status.Record.On(s.cfg.Name).Image}
 	report.OldProcess = s.oldProcess
 	report.Slowdown = s.samples[id].slowdown()
+	report.Mirrors = s.withDifferingFiles(id, status.Mirrors)
 	mount := s.mounts[id]
 	if mount != nil && status.Epoch != 0 && mount.epoch == status.Epoch {
 		report.Growth = mount.growth

@@ -85,6 +85,7 @@ type Supervisor struct {
 	report notify.Signal // wakes sendReports
 	needed notify.Signal // wakes keepProcess: the mirror process may have to be started
 	pull   notify.Signal // wakes pullImages: the standby images have changed
+	differ notify.Signal // wakes nameDifferingFiles
 
 	// starting is held while copies are prepared or discarded, so that a copy is not discarded while
 	// its volume is being assigned again. It is acquired before mu.
@@ -108,6 +109,8 @@ type Supervisor struct {
 	copies  map[string]mirrorstate.Status
 	changed chan struct{}      // closed and replaced when copies changes
 	samples map[string]samples // of the primaries among copies
+	// differing has the results of nameDifferingFiles. It is replaced, never modified.
+	differing map[mirrorKey]differingFiles
 
 	onDisk      map[string]bool       // as of the last scan
 	retired     []storage.RetiredCopy // as of the last scan
@@ -140,6 +143,7 @@ func New(cfg Config) *Supervisor {
 		report:      notify.New(),
 		needed:      notify.New(),
 		pull:        notify.New(),
+		differ:      notify.New(),
 		changed:     make(chan struct{}),
 		mounts:      map[string]*mount{},
 		conversions: map[string]*conversion{},
@@ -169,6 +173,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		loops.Go(func() { s.sendReports(ctx) })
 		loops.Go(func() { s.pullImages(ctx) })
 		loops.Go(func() { s.syncLoop(ctx) })
+		go s.nameDifferingFiles(ctx) // not awaited: it may be blocked on a volume
 	}
 
 	loops.Wait()
@@ -363,6 +368,7 @@ func (s *Supervisor) setCopies(copies map[string]mirrorstate.Status) {
 	s.changed = make(chan struct{})
 	s.wake.Notify()
 	s.report.Notify()
+	s.differ.Notify()
 }
 
 // await waits until done returns true. It calls done with s.mu held, whenever s.copies has changed.
@@ -391,6 +397,7 @@ func sameState(a, b mirrorstate.Status) bool {
 		a.Size == b.Size &&
 		a.Blank == b.Blank &&
 		a.Partial == b.Partial &&
+		a.Restored == b.Restored &&
 		a.Failed == b.Failed &&
 		a.Problem == b.Problem &&
 		a.ResyncPaused == b.ResyncPaused &&
@@ -399,7 +406,9 @@ func sameState(a, b mirrorstate.Status) bool {
 }
 
 func sameMirrorState(a, b mirrorstate.Mirror) bool {
-	return a.Problem == b.Problem && a.Total == b.Total && a.Repaired == b.Repaired
+	return a.Problem == b.Problem && a.Total == b.Total && a.Repaired == b.Repaired &&
+		a.Differences.Unrepaired == b.Differences.Unrepaired &&
+		slices.Equal(a.Differences.Offsets, b.Differences.Offsets)
 }
 
 // sleep waits for d. It returns false if ctx is done first.

@@ -269,11 +269,12 @@ func (s *server) start(ctx context.Context, id string, record mirrorstate.Record
 		Lease: func(epoch uint64, until time.Duration) error {
 			return s.fences.renew(id, epoch, until)
 		},
-		Changed:    s.changed.Notify,
-		SafeResync: func() bool { return running.options.Load().SafeResync },
-		Now:        shim.SinceBoot,
-		Limiter:    s.limiter,
-		Logger:     s.log,
+		Changed:         s.changed.Notify,
+		SafeResync:      func() bool { return running.options.Load().SafeResync },
+		KeepOverwritten: func() bool { return running.options.Load().KeepOverwritten },
+		Now:             shim.SinceBoot,
+		Limiter:         s.limiter,
+		Logger:          s.log,
 	}
 	running.copy = mirror.New(cfg, record)
 	s.copies[id] = running
