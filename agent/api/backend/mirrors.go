@@ -23,6 +23,7 @@ const (
 	CopyInSync    = "in sync"
 	CopyResyncing = "resyncing"
 	CopyOutOfDate = "out of date"
+	CopyRestored  = "restored"
 	CopyFailed    = "failed"
 )
 
@@ -47,6 +48,9 @@ type Mirror struct {
 	// Serving is set if the primary serves I/O.
 	Serving  bool
 	Slowdown storage.MirrorSlowdown
+	// Differences has what scrubs have found, by the mirror's node. Its file names are only for
+	// callers that may read the volume.
+	Differences map[string]mirrorstate.Differences
 }
 
 // MirrorOf describes a volume, or returns nil if it is not mirrored.
@@ -60,7 +64,7 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 	if !storage.OwnershipOf(v).Mirrored || !storage.IsManaged(v) {
 		return nil
 	}
-	out := &Mirror{VolumeMirrorInfo: &skeinv1.VolumeMirrorInfo{}}
+	out := &Mirror{VolumeMirrorInfo: &skeinv1.VolumeMirrorInfo{}, Differences: map[string]mirrorstate.Differences{}}
 	recorded, err := object.VolumeStateOf(store, v)
 	if err != nil || recorded.Mirror == nil {
 		return out // the leader has not chosen the nodes yet
@@ -103,7 +107,8 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		c.Problem = report.Problem
 		c.ResyncPaused = report.ResyncPaused
 		c.RepairedBytes = link.Repaired
-		if since, stale := record.StaleSince[m.Node]; stale {
+		out.Differences[m.Node] = link.Differences
+		if since, stale := record.StaleSince[m.Node]; stale && !report.Restored {
 			c.StaleSince = since.Unix()
 		}
 		switch {
@@ -112,9 +117,11 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		case m.InSync && report.Blank && report.Record.Formatted:
 			c.State = CopyFailed
 			c.Problem = "the node no longer has the data"
+		case report.Restored && link.Total == 0:
+			c.State = CopyRestored
 		case m.Image == record.Primary:
 			c.State = CopyPrimary
-		case m.InSync:
+		case m.InSync && !report.Restored:
 			c.State = CopyInSync
 		case c.NodeStatus != "", c.ResyncPaused:
 			c.State = CopyOutOfDate
@@ -125,10 +132,11 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 			c.State = CopyOutOfDate
 			c.Problem = cmp.Or(c.Problem, link.Problem)
 		}
-		if m.InSync && c.State != CopyFailed && c.NodeStatus == "" {
+		if m.InSync && c.State != CopyFailed && !report.Restored && c.NodeStatus == "" {
 			out.Current++
 		}
-		if !m.InSync && known && !report.Blank && hasFileSystem(report) && !report.Failed {
+		lacksWrites := !m.InSync || report.Restored && m.Image != record.Primary
+		if lacksWrites && known && !report.Blank && hasFileSystem(report) && !report.Failed {
 			out.Stale = append(out.Stale, c)
 		}
 		if m.Image == record.Primary {
@@ -142,6 +150,7 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		out.Problem = out.shortage(store, record.Size)
 	}
 	out.describeSnapshots(v, record, primary)
+	out.explainRestoredPrimary(v)
 	return out
 }
 
@@ -178,6 +187,8 @@ func (m *Mirror) shortage(store *state.Store, size int64) string {
 			return "node " + c.Node + " is down"
 		case c.State == CopyFailed:
 			return "the copy on node " + c.Node + " has failed: " + c.Problem
+		case c.State == CopyRestored:
+			return "the disk of node " + c.Node + " was restored to an earlier state"
 		case c.State == CopyOutOfDate && c.Problem != "":
 			return "the copy on node " + c.Node + " is out of date: " + c.Problem
 		case c.State == CopyOutOfDate:

@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,7 +15,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -52,7 +52,7 @@ func (v *mirroredVolume) subject() string {
 
 // addMirrors reports the mirrored volumes that would not survive the loss of their node, and recent
 // failovers. lostVolumes reports those whose primary is lost.
-func (dg *Diagnoser) addMirrors(o *Overview) error {
+func (dg *Diagnoser) addMirrors(ctx context.Context, o *Overview) error {
 	var all []*mirroredVolume
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
 		pv, err := object.Decode[corev1.PersistentVolume](row)
@@ -68,6 +68,7 @@ func (dg *Diagnoser) addMirrors(o *Overview) error {
 		dg.addRevert(o, v)
 		if dg.lostData(v.PersistentVolume) == "" {
 			dg.addMirror(o, v)
+			dg.addScrubs(ctx, o, v)
 		}
 	}
 	dg.addMirrorFailovers(o, all)
@@ -108,12 +109,6 @@ func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
 			o.add(objectProblem(claim, "failover", v.subject()+" cannot fail over automatically: "+obstacle).causedBy(o.downNodes()...))
 		} else if text := v.hostPathWarning(); text != "" {
 			o.Notes = append(o.Notes, v.subject()+" would fail over without some files: "+text)
-		}
-	}
-	for _, c := range m.GetCopies() {
-		if c.GetRepairedBytes() > 0 {
-			o.Notes = append(o.Notes, fmt.Sprintf("%s: a scrub found %s on node %s that differed from the primary, and overwrote them; check the disks of both nodes",
-				v.subject(), bytesize.BinaryWithUnit(c.GetRepairedBytes()), c.GetNode()))
 		}
 	}
 }

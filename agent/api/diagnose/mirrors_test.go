@@ -182,6 +182,37 @@ func TestMirroredVolumeStatus(t *testing.T) {
 			},
 			problem: "has a problem on node n2: resize",
 		},
+		"restored primary": {
+			change: func(s *mirrorScene) {
+				s.reports["n2"].Restored = true
+				s.lost["n3"] = true
+			},
+			problem: `its disk was restored to an earlier state; bring back node n3 to lose nothing, or run "skein volume failover data -n default --node-is-off --force"`,
+		},
+		"restored primary without a current mirror": {
+			change: func(s *mirrorScene) {
+				s.reports["n2"].Restored = true
+				s.fallBehind()
+			},
+			problem: `no other copy has all writes; run "skein volume failover data -n default --node-is-off --force"`,
+		},
+		"restored mirror": {
+			change:  func(s *mirrorScene) { s.reports["n3"].Restored = true },
+			problem: "has only one current copy: the disk of node n3 was restored to an earlier state",
+		},
+		"only a restored mirror": {
+			change: func(s *mirrorScene) {
+				s.reports["n3"].Restored = true
+				s.lost["n2"] = true
+			},
+			problem: "continue with the copy on n3 and lose an unknown number of writes", cause: "node/n2:down",
+		},
+		"scrub without room": {
+			change: func(s *mirrorScene) {
+				s.reports["n2"].Mirrors = []mirrorstate.Mirror{{Node: "n3", Differences: mirrorstate.Differences{Unrepaired: 4096, Problem: "no room"}}}
+			},
+			problem: "node n3 cannot keep its version: no room",
+		},
 		"scrub": {
 			change: func(s *mirrorScene) { s.reports["n2"].Mirrors = []mirrorstate.Mirror{{Node: "n3", Repaired: 4096}} },
 			note:   "a scrub found 4",
@@ -204,6 +235,31 @@ func TestMirroredVolumeStatus(t *testing.T) {
 		}
 		if text, err := w.Explain("pvc", "data"); err != nil || !strings.Contains(text, "The volume is mirrored") || strings.Contains(text, "replica") {
 			t.Errorf("%s: explain returned %v:\n%s", name, err, text)
+		}
+	}
+}
+
+func TestOnlyEditorsSeeScrubbedFiles(t *testing.T) {
+	t.Parallel()
+	s := newMirrorScene()
+	differences := mirrorstate.Differences{Files: []string{"payroll\x1b.csv"}, Unrepaired: 4096, Problem: "no room"}
+	s.reports["n2"].Mirrors = []mirrorstate.Mirror{{Node: "n3", Repaired: 4096, Differences: differences}}
+	w := s.store(t)
+
+	for role, want := range map[backend.Role]bool{backend.RoleView: false, backend.RoleEdit: true} {
+		o, err := w.Server.Diagnoser.Overview(backend.WithCaller(t.Context(), backend.RootCaller("n1", role)))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		notes := strings.Join(o.Notes, "\n")
+		if strings.Contains(notes, `"payroll\x1b.csv"`) != want || !strings.Contains(notes, "a scrub found") {
+			t.Errorf("role %s: got the notes %q; want the quoted file name: %v", role, notes, want)
+		}
+		for _, p := range o.Problems {
+			if strings.Contains(p.Summary, "payroll") {
+				t.Errorf("role %s: notifications would contain the file name: %s", role, p.Summary)
+			}
 		}
 	}
 }

@@ -164,7 +164,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	} else if reason != "" {
 		o.add(clusterProblem("replicas", "skein volume ls -A", reason).causedBy(o.downNodes()...))
 	}
-	if err := dg.addMirrors(o); err != nil {
+	if err := dg.addMirrors(ctx, o); err != nil {
 		return nil, err
 	}
 	if err := dg.addDirectoryFailovers(o); err != nil {

@@ -11,7 +11,7 @@ var (
 
 	mirrorDesired  = mirrorFamilies.gauge("skein_volume_mirror_desired_copies", "Number of copies that the claim requests, including the primary.", "namespace", "persistentvolumeclaim")
 	mirrorCurrent  = mirrorFamilies.gauge("skein_volume_mirror_current_copies", "Copies that have all flushed writes and are on ready nodes, including the primary.", "namespace", "persistentvolumeclaim")
-	mirrorState    = mirrorFamilies.gauge("skein_volume_mirror_copy_info", "Always 1. The state is `primary`, `in sync`, `resyncing`, `out of date` or `failed`.", "namespace", "persistentvolumeclaim", "node", "state")
+	mirrorState    = mirrorFamilies.gauge("skein_volume_mirror_copy_info", "Always 1. The state is `primary`, `in sync`, `resyncing`, `out of date`, `restored` or `failed`.", "namespace", "persistentvolumeclaim", "node", "state")
 	mirrorResync   = mirrorFamilies.gauge("skein_volume_mirror_resync_progress_ratio", "Progress of a running resync, from 0 to 1.", "namespace", "persistentvolumeclaim", "node")
 	mirrorRepaired = mirrorFamilies.counter("skein_volume_mirror_repaired_bytes_total", "Bytes of the copy that scrubs found to differ from the primary.", "namespace", "persistentvolumeclaim", "node")
 	mirrorFlushes  = mirrorFamilies.counter("skein_volume_mirror_flushes_total", "Completed flushes.", "namespace", "persistentvolumeclaim")

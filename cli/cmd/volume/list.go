@@ -195,6 +195,8 @@ func volumeStatus(s *cmdutil.Session, v *skeinv1.VolumeInfo) string {
 		return "moving to " + textutil.Sanitize(v.GetMovingTo())
 	case v.GetMirror() != nil && slices.Contains([]string{"Lost", "removed", "no data"}, v.GetNodeStatus()):
 		return "waiting for node " + textutil.Sanitize(v.GetNode()) + ` or a failover; see "skein status"`
+	case primaryRestored(v.GetMirror()):
+		return `disk was restored; waiting for a failover; see "skein status"`
 	case v.GetNodeStatus() == "Lost", v.GetNodeStatus() == "removed":
 		return "waiting for node " + textutil.Sanitize(v.GetNode()) + ` or for "skein volume failover"`
 	case v.GetNodeStatus() == "no data" && slices.ContainsFunc(v.GetCopies(), func(c *skeinv1.VolumeCopyInfo) bool { return c.GetAt() > 0 }):

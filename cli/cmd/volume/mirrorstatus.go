@@ -24,6 +24,13 @@ func mirrorsText(m *skeinv1.VolumeMirrorInfo) string {
 	return text
 }
 
+// primaryRestored reports whether a volume waits because its primary's disk was restored. m may be
+// nil.
+func primaryRestored(m *skeinv1.VolumeMirrorInfo) bool {
+	copies := m.GetCopies()
+	return len(copies) > 0 && copies[0].GetState() == "restored"
+}
+
 func copyState(c *skeinv1.MirrorCopyInfo) string {
 	if c.GetState() == "resyncing" {
 		return fmt.Sprintf("resyncing %d%%", c.GetResyncPercent())

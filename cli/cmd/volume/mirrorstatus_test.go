@@ -8,6 +8,20 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
+func TestStatusOfRestoredVolume(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct{ primary, mirror, want string }{
+		{"restored", "in sync", `disk was restored; waiting for a failover; see "skein status"`},
+		{"primary", "restored", "used by pod/db"},
+	} {
+		copies := []*skeinv1.MirrorCopyInfo{{Node: "n1", State: tt.primary}, {Node: "n2", State: tt.mirror}}
+		v := &skeinv1.VolumeInfo{Volume: "v", Pods: []string{"db"}, Mirror: &skeinv1.VolumeMirrorInfo{Copies: copies}}
+		if got := volumeStatus(nil, v); got != tt.want {
+			t.Errorf("status with the copies %v = %q, want %q", copies, got, tt.want)
+		}
+	}
+}
+
 func TestMirrorText(t *testing.T) {
 	t.Parallel()
 	m := &skeinv1.VolumeMirrorInfo{Problem: "node n3 is down", FlushLatencyUs: 2540, Copies: []*skeinv1.MirrorCopyInfo{
