@@ -26,7 +26,7 @@ import (
 // The Supervisor starts the test binary as its mirror process.
 func init() {
 	if len(os.Args) > 1 && os.Args[1] == process.Command {
-		os.Exit(process.Main(os.Args[2:]))
+		os.Exit(process.Main("", os.Args[2:]))
 	}
 }
 

@@ -175,8 +175,12 @@ func (p *pass) useNewestRecord(v *volume) {
 	if p.ctrl.confirmed(v) || newest.Revision == 0 {
 		return
 	}
-	if v.state.Mirror == nil || newest.After(v.state.Mirror.Record) {
-		v.state.Mirror = &storage.MirrorState{Record: newest}
+	if v.state.Mirror == nil {
+		v.state.Mirror = &storage.MirrorState{}
+	}
+	if mirror := v.state.Mirror; newest.After(mirror.Record) {
+		mirror.Record = newest
+		mirror.StaleSince = nil
 	}
 }
 

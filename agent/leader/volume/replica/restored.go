@@ -63,6 +63,7 @@ func (p *pass) forceRestored(candidates *group, v *volume, consent Consent) (sum
 		return "", refuse(hint, "%s; continuing with that data needs --force", loss)
 	}
 
+	p.returnToResyncSnapshots(g, v.owner())
 	p.promoteAndDropPods(g, failoverPlan{to: v.owner()}, "a user chose the restored copy")
 	return loss + "; the Pods continue on node " + v.owner(), nil
 }

@@ -76,8 +76,8 @@ func (p *pass) returnToResyncSnapshots(g *group, node string) []*volume {
 			volumes = append(volumes, v)
 		}
 
-		// A copy with a snapshot that is not Partial has finished its resync.
-		if !member.InSync && (report.Partial || !protected) {
+		notStarted := !protected && (!member.InSync || report.Restored)
+		if notStarted || p.isHalfWritten(v, node) {
 			anyBehind = true
 		}
 	}
@@ -91,8 +91,7 @@ func (p *pass) returnToResyncSnapshots(g *group, node string) []*volume {
 		}
 
 		mirror := v.state.Mirror
-		member := mirror.On(node)
-		report, _ := p.reports.member(v, member)
+		report, _ := p.reports.member(v, mirror.On(node))
 		snapshot, _ := report.Snapshots.Resync()
 		mirror.Revert = &storage.Revert{
 			Since:    p.stamp(),
@@ -102,8 +101,8 @@ func (p *pass) returnToResyncSnapshots(g *group, node string) []*volume {
 			Target:   snapshot.ID,
 			Required: true,
 		}
-		if report.Partial && !member.InSync {
-			mirror.Revert.Fallback = snapshot.ID // the present state is not a file system
+		if p.isHalfWritten(v, node) {
+			mirror.Revert.Fallback = snapshot.ID
 		}
 
 		// An earlier resync has taken the snapshot, and when that one started is not recorded.
@@ -112,4 +111,13 @@ func (p *pass) returnToResyncSnapshots(g *group, node string) []*volume {
 		}
 	}
 	return volumes
+}
+
+// isHalfWritten reports whether a resync may have left the copy on a node without a file system.
+// That of a copy which is known to be in sync stays usable.
+func (p *pass) isHalfWritten(v *volume, node string) bool {
+	member := v.state.Mirror.On(node)
+	report, _ := p.reports.member(v, member)
+	knownInSync := member.InSync && !report.Restored && p.ctrl.confirmed(v)
+	return report.Partial && !knownInSync
 }
