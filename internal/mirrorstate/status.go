@@ -8,6 +8,9 @@ const (
 	MaxSize = 16 << 40
 )
 
+// MinNodes is the size of the smallest cluster in which volumes get a mirror.
+const MinNodes = 3
+
 // A Status is what a node knows about its copy of a volume. Only the Record in Raft says whether
 // the copy is current.
 type Status struct {

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/headroom"
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
@@ -26,7 +27,7 @@ func DiskUse(dir string) func() (used, total uint64, err error) {
 // Thresholds at which a node accepts no more Pods. As in Kubernetes, they leave a small reserve of
 // disk and memory.
 const (
-	diskFull   = 950 // thousandths in use
+	diskFull   = 1000 - 10*headroom.PressurePercent // thousandths in use
 	memoryFull = 970
 )
 

@@ -65,10 +65,12 @@ type Copy struct {
 	offered mirrorstate.Record // the newest record; it takes effect once it is stored
 	image   *image             // nil while the copy is closed
 	failure error              // why the copy is closed
-	noSpace error              // why the copy is smaller than the volume
+	noSpace error              // why the copy has not reserved what it should
 	paused  error              // why the copy cannot apply its primary's stream
 	lost    []LostSnapshot
 	grants  grants
+
+	unreserved bool // see SetReserved
 
 	// At most one of the roles is set. Only Run changes them, so it may read them without mu.
 	primary   *primary
@@ -191,7 +193,7 @@ func (c *Copy) runUntilFailure(ctx context.Context) error {
 		}
 
 		var retry <-chan time.Time
-		if img.size() < record.Size {
+		if img.size() < record.Size || c.noSpace != nil { // only Run changes noSpace
 			retry = time.After(growRetry)
 		}
 		select {
@@ -231,9 +233,10 @@ func (c *Copy) apply(ctx context.Context, img *image, record mirrorstate.Record)
 		}
 	}
 
-	var noSpace error
+	noSpace := c.adjustReservation(img)
 	if isMember && img.size() < record.Size {
-		noSpace = img.grow(record.Size)
+		growErr := img.grow(record.Size)
+		noSpace = cmp.Or(growErr, noSpace)
 		if noSpace != nil && img.size() == 0 {
 			return noSpace
 		}

@@ -7,11 +7,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 
 // Dir is the Disk in a directory.
@@ -86,15 +88,16 @@ func (d Dir) List() ([]string, error) {
 	return names, nil
 }
 
+// Free excludes the node's headroom.
 func (d Dir) Free() (int64, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(string(d), &st); err != nil {
 		return 0, &fs.PathError{Op: "statfs", Path: string(d), Err: err}
 	}
-	return int64(st.Bavail) * st.Bsize, nil
+	return aboveHeadroom(&st), nil
 }
 
-// Open also creates the directory if necessary.
+// Open also creates the directory if necessary. An undo file does not grow into the node's headroom.
 func (d Dir) Open(name string) (File, error) {
 	dir := string(d)
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -118,6 +121,10 @@ func (d Dir) Open(name string) (File, error) {
 	f := &osFile{file: file}
 	f.size.Store(info.Size())
 	f.dropCache() // after a failed sync, the cache can hold data that the disk lacks
+
+	if strings.HasPrefix(name, undo.FilePrefix) {
+		return newLimitedFile(f), nil
+	}
 	return f, nil
 }
 
@@ -132,7 +139,8 @@ const (
 // An osFile is a File in a Dir.
 type osFile struct {
 	file     *os.File
-	size     atomic.Int64 // as of Open or Reserve
+	size     atomic.Int64 // as of Open, Reserve or Release
+	sparse   atomic.Bool  // Release was called after Reserve
 	accessed atomic.Int64 // bytes read or written since the cache was dropped
 }
 
@@ -183,6 +191,7 @@ func (f *osFile) Reserve(size int64) error {
 	}
 
 	f.size.Store(max(size, f.Size()))
+	f.sparse.Store(false)
 	return nil
 }
 
@@ -192,9 +201,8 @@ func (f *osFile) allocate(fd int, size int64) error {
 	// A failed allocation would leave the disk full until it is undone.
 	var st unix.Statfs_t
 	if err := unix.Fstatfs(fd, &st); err == nil {
-		needed := size - f.Size()
 		available := int64(st.Bavail) * st.Bsize
-		if needed > available {
+		if f.unallocated(fd, size) > available {
 			return unix.ENOSPC
 		}
 	}
@@ -209,8 +217,23 @@ func (f *osFile) allocate(fd int, size int64) error {
 	return err
 }
 
+// unallocated returns how much space the first size bytes of the file still need.
+func (f *osFile) unallocated(fd int, size int64) int64 {
+	// A file that grows was allocated in full, whatever a compressing file system reports.
+	var st unix.Stat_t
+	if size > f.Size() || unix.Fstat(fd, &st) != nil {
+		return size - f.Size()
+	}
+	return size - allocatedBytes(&st)
+}
+
 func (f *osFile) Zero(off, n int64) error {
-	err := f.control("zero", func(fd int) error { return zeroRange(fd, off, n) })
+	zero := zeroRange
+	if f.sparse.Load() {
+		zero = punchHole // or a trim would reserve the space again
+	}
+
+	err := f.control("zero", func(fd int) error { return zero(fd, off, n) })
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		return f.writeZeros(off, n)
 	}
@@ -224,7 +247,7 @@ func zeroRange(fd int, off, n int64) error {
 		return err
 	}
 
-	err = unix.Fallocate(fd, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, off, n)
+	err = punchHole(fd, off, n)
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ type Disk interface {
 	Remove(name string) error
 	// List returns the names of all files.
 	List() ([]string, error)
-	// Free returns the number of bytes that can still be written.
+	// Free returns the number of bytes by which undo files can still grow.
 	Free() (int64, error)
 }
 
@@ -31,6 +31,9 @@ type File interface {
 	Size() int64
 	// Reserve extends the file with zeros and allocates its space.
 	Reserve(size int64) error
+	// Release frees the space in a range that holds no data, and extends the file with zeros to
+	// include the range. Until the next Reserve, Zero frees space too. No write may be in progress.
+	Release(off, n int64) error
 	// NextData returns the first offset from off on that may hold anything but zeros. The result is
 	// at least Size if there is none.
 	NextData(off int64) int64

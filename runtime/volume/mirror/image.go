@@ -43,6 +43,8 @@ type image struct {
 
 	reverting lock          // held during Device.Revert
 	mergeDue  notify.Signal // a snapshot was deleted
+
+	released bool // release has finished since the image was opened; only Run uses it
 }
 
 func (c *Copy) openImage(fail func(error)) (*image, error) {
@@ -194,7 +196,7 @@ func (img *image) grow(size int64) error {
 	img.writing.Lock()
 	defer img.writing.Unlock()
 
-	if err := img.file.Reserve(size); err != nil {
+	if err := img.extend(size); err != nil {
 		const mib = 1 << 20
 		return fmt.Errorf("reserve %d MiB: %w", size/mib, err)
 	}

@@ -12,7 +12,9 @@ import (
 // Meta is what a copy stores about itself.
 type Meta struct {
 	Image string `json:"image"` // ID
-	Size  int64  `json:"size"`  // bytes reserved
+	Size  int64  `json:"size"`  // of the image, in bytes
+	// Unreserved is true if only part of that size may be allocated; see [Copy.SetReserved].
+	Unreserved bool `json:"unreserved,omitempty"`
 	// Blank, Partial and Restored are described at [mirrorstate.Status].
 	Blank    bool `json:"blank,omitempty"`
 	Partial  bool `json:"partial,omitempty"`

@@ -70,11 +70,11 @@ func (d *Disk) SetFull(full bool) { d.change(func() { d.full = full }) }
 // SetFree leaves room for files to grow by n bytes in total. Removing a file makes more.
 func (d *Disk) SetFree(n int64) { d.change(func() { d.capacity = d.used() + n }) }
 
-// used returns the total size of the files. The caller holds the mutex.
+// used returns the disk space of the files. The caller holds the mutex.
 func (d *Disk) used() int64 {
 	var total int64
 	for _, ino := range d.files {
-		total += ino.size
+		total += ino.allocated()
 	}
 	return total
 }

@@ -23,6 +23,16 @@ type inode struct {
 
 	pending map[int64]sector // written since the last sync; these hide the durable sectors
 	size    int64
+
+	sparse bool // its holes take no space
+}
+
+// allocated returns the disk space of the file. That of a sparse file follows its syncs.
+func (ino *inode) allocated() int64 {
+	if ino.sparse {
+		return int64(len(ino.durable)) * SectorSize
+	}
+	return ino.size
 }
 
 func newInode() *inode {
@@ -36,6 +46,7 @@ func (ino *inode) cloneDurable() *inode {
 		durableSize: ino.durableSize,
 		pending:     map[int64]sector{},
 		size:        ino.durableSize,
+		sparse:      ino.sparse,
 	}
 }
 

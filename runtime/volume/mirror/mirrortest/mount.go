@@ -196,12 +196,23 @@ func (f *file) Sync() error {
 
 func (f *file) Reserve(size int64) error {
 	return f.modify(accessCost, func(d *Disk) error {
-		if size-f.inode.size > d.free() {
+		if size-f.inode.allocated() > d.free() {
 			return syscall.ENOSPC
 		}
 
+		f.inode.sparse = false
 		f.inode.size = max(f.inode.size, size)
 		f.size = max(f.size, size)
+		return nil
+	})
+}
+
+// Release applies to the whole file.
+func (f *file) Release(off, n int64) error {
+	return f.modify(accessCost, func(*Disk) error {
+		f.inode.sparse = true
+		f.inode.size = max(f.inode.size, off+n)
+		f.size = max(f.size, off+n)
 		return nil
 	})
 }

@@ -1,0 +1,58 @@
+package mirror
+
+import (
+	"io/fs"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/internal/headroom"
+	"github.com/skein-dev/skein/runtime/disk"
+)
+
+// growthStep is how far an undo file may grow before the free space is measured again. Together,
+// the files of a node can exceed the headroom by this much for each volume.
+const growthStep = 1 << 20
+
+// aboveHeadroom returns the free bytes of a file system, less the node's headroom.
+func aboveHeadroom(st *unix.Statfs_t) int64 {
+	used, total := disk.InUse(st)
+	return max(0, int64(total-used)-headroom.ForWrites(int64(total)))
+}
+
+// A limitedFile is an osFile that does not grow into the node's headroom.
+type limitedFile struct {
+	*osFile
+	limit atomic.Int64 // the size up to which it may grow without another measurement
+}
+
+func newLimitedFile(f *osFile) *limitedFile {
+	limited := &limitedFile{osFile: f}
+	limited.limit.Store(f.Size())
+	return limited
+}
+
+func (f *limitedFile) WriteAt(p []byte, off int64) (int, error) {
+	if end := off + int64(len(p)); end > f.limit.Load() {
+		if err := f.raiseLimit(end); err != nil {
+			return 0, err
+		}
+	}
+	return f.osFile.WriteAt(p, off)
+}
+
+// raiseLimit lets the file grow to at least size, or returns ENOSPC.
+func (f *limitedFile) raiseLimit(size int64) error {
+	var st unix.Statfs_t
+	if err := f.control("statfs", func(fd int) error { return unix.Fstatfs(fd, &st) }); err != nil {
+		return err
+	}
+
+	highest := f.limit.Load() + aboveHeadroom(&st)
+	if size > highest {
+		return &fs.PathError{Op: "write", Path: f.file.Name(), Err: unix.ENOSPC}
+	}
+
+	f.limit.Store(min(size+growthStep, highest))
+	return nil
+}
