@@ -143,7 +143,7 @@ const (
 //	14 AddressPools whose provider translates the address; the annotation exclusive on a Namespace;
 //	   the annotation report-errors; the growth of mirrored volumes; enforced AppArmor profiles;
 //	   Operations that replace mirror processes;
-//	   snapshots of mirrored volumes
+//	   snapshots of mirrored volumes; mirrored volumes without a reservation
 const FormatNewest = 14
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.

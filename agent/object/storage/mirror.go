@@ -11,6 +11,9 @@ import (
 const (
 	// FormatMirrored is the first stored format with mirrored volumes.
 	FormatMirrored = 13
+	// FormatUnreserved is the first stored format with MirrorState.Unreserved. An older build would
+	// never reserve the space again.
+	FormatUnreserved = 14
 	// ClassMirrored is the built-in class of mirrored volumes. A StorageClass with this name takes
 	// precedence.
 	ClassMirrored = "mirrored"
@@ -18,7 +21,7 @@ const (
 	MirroredProvisioner = "skein.dev/mirrored"
 	// MinMirrorNodes is the smallest cluster in which volumes get a mirror. A smaller cluster has
 	// one voter, and a volume could not outlive that node.
-	MinMirrorNodes = 3
+	MinMirrorNodes = mirrorstate.MinNodes
 )
 
 // Mirrors reports whether a new volume for the claim is mirrored.
@@ -32,8 +35,13 @@ func (s *Inventory) Mirrors(c *corev1.PersistentVolumeClaim) bool {
 
 // MirrorSize returns the size of a mirrored volume's block device.
 func MirrorSize(v *corev1.PersistentVolume) int64 {
+	return MirrorSizeFor(v.Spec.Capacity.Storage().Value())
+}
+
+// MirrorSizeFor is like MirrorSize, for a capacity in bytes.
+func MirrorSizeFor(capacity int64) int64 {
 	const unit = 1 << 20
-	return min(max((v.Spec.Capacity.Storage().Value()+unit-1)/unit*unit, mirrorstate.MinSize), mirrorstate.MaxSize)
+	return min(max((capacity+unit-1)/unit*unit, mirrorstate.MinSize), mirrorstate.MaxSize)
 }
 
 // A MirrorState is the part of a VolumeState that describes a mirrored volume.
@@ -44,6 +52,11 @@ type MirrorState struct {
 	StaleSince map[string]time.Time `json:"staleSince,omitempty"`
 	// Failover describes the most recent failover.
 	Failover *MirrorFailover `json:"failover,omitempty"`
+	// Unreserved is true while the copies occupy only the space of their data: from the deletion of
+	// the claim until a new one exists and every member has room. No Pod starts in that time.
+	Unreserved bool `json:"unreserved,omitempty"`
+	// NoRoom is why a volume with a claim is still Unreserved.
+	NoRoom string `json:"noRoom,omitempty"`
 	// ForcedEpoch is the epoch that the most recent forced failover started. A copy that was in sync
 	// in an earlier epoch may have writes that the volume has lost.
 	ForcedEpoch uint64 `json:"forcedEpoch,omitempty"`
@@ -104,6 +117,8 @@ type NodeMirror struct {
 	Release time.Time `json:"release,omitzero"`
 	// Remove tells the node to remove its copy immediately.
 	Remove bool `json:"remove,omitempty"`
+	// Unreserved is that of the volume's MirrorState.
+	Unreserved bool `json:"unreserved,omitempty"`
 	// Conversion is set while the volume is converted from or to a directory.
 	Conversion NodeConversion `json:"conversion,omitzero"`
 	// Images maps the images of the volume's Pods to their digests, which may be empty. A mirror's

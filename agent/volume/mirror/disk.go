@@ -56,6 +56,7 @@ func (s *Supervisor) discard(id string, meta mirror.Meta, diverged bool) error {
 		return os.RemoveAll(dir)
 	}
 
+	s.releaseReservation(dir)
 	stamp := strconv.FormatInt(s.cfg.Now().Unix(), 10)
 	retired := s.retiredDir(id, mirrorstate.RetiredPrefix+stamp)
 	s.log.Warn("keeping a former copy of a mirrored volume",

@@ -65,7 +65,7 @@ func (s *Supervisor) sendReport(ctx context.Context) (active bool, err error) {
 		return active, scanErr
 	}
 
-	req := &skeinv1.ReportMirrorsRequest{}
+	req := &skeinv1.ReportMirrorsRequest{Disk: s.measureDisk()}
 	for _, c := range copies {
 		req.Copies = append(req.Copies, c.Message())
 	}

@@ -58,6 +58,8 @@ type Config struct {
 	// Program is the binary that runs the mirror process. It defaults to the running binary.
 	Program string
 	Version string // of Program
+	// DiskSpace returns the usable and the free bytes of the disk that holds Images. It may be nil.
+	DiskSpace func() (size, free int64, err error)
 
 	Store  *state.Store // the node's local state
 	Synced <-chan struct{}
@@ -302,6 +304,7 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 		desired.Options[id] = process.Options{
 			KeepOverwritten: entry.KeepOverwritten,
 			SafeResync:      entry.SafeResync,
+			Unreserved:      entry.Unreserved,
 		}
 		s.addPeers(desired.Peers, slices.Concat(entry.Record.Members, status.Record.Members))
 	}

@@ -355,6 +355,7 @@ type ReportMirrorsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Copies        []*MirrorCopy          `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"` // all copies on the caller's disk
 	Retired       []*RetiredCopy         `protobuf:"bytes,2,rep,name=retired,proto3" json:"retired,omitempty"`
+	Disk          *DiskSpace             `protobuf:"bytes,20,opt,name=disk,proto3" json:"disk,omitempty"` // absent if it cannot be measured, and in release 0.4.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -403,6 +404,75 @@ func (x *ReportMirrorsRequest) GetRetired() []*RetiredCopy {
 	return nil
 }
 
+func (x *ReportMirrorsRequest) GetDisk() *DiskSpace {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+// DiskSpace is a measurement of the disk that holds a node's volumes.
+type DiskSpace struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	SizeBytes int64                  `protobuf:"varint,1,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	FreeBytes int64                  `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	// The space that the images of mirrored volumes occupied at that time, by volume ID.
+	ImageBytes    map[string]int64 `protobuf:"bytes,3,rep,name=image_bytes,json=imageBytes,proto3" json:"image_bytes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskSpace) Reset() {
+	*x = DiskSpace{}
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskSpace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskSpace) ProtoMessage() {}
+
+func (x *DiskSpace) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskSpace.ProtoReflect.Descriptor instead.
+func (*DiskSpace) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *DiskSpace) GetSizeBytes() int64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *DiskSpace) GetFreeBytes() int64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
+func (x *DiskSpace) GetImageBytes() map[string]int64 {
+	if x != nil {
+		return x.ImageBytes
+	}
+	return nil
+}
+
 type ReportMirrorsResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Unneeded []string               `protobuf:"bytes,1,rep,name=unneeded,proto3" json:"unneeded,omitempty"` // IDs of the volumes of which the caller is no longer a member
@@ -415,7 +485,7 @@ type ReportMirrorsResponse struct {
 
 func (x *ReportMirrorsResponse) Reset() {
 	*x = ReportMirrorsResponse{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[5]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -427,7 +497,7 @@ func (x *ReportMirrorsResponse) String() string {
 func (*ReportMirrorsResponse) ProtoMessage() {}
 
 func (x *ReportMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[5]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -440,7 +510,7 @@ func (x *ReportMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ReportMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReportMirrorsResponse) GetUnneeded() []string {
@@ -475,7 +545,7 @@ type SnapshotRef struct {
 
 func (x *SnapshotRef) Reset() {
 	*x = SnapshotRef{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[6]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -487,7 +557,7 @@ func (x *SnapshotRef) String() string {
 func (*SnapshotRef) ProtoMessage() {}
 
 func (x *SnapshotRef) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[6]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -500,7 +570,7 @@ func (x *SnapshotRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRef.ProtoReflect.Descriptor instead.
 func (*SnapshotRef) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SnapshotRef) GetVolume() string {
@@ -529,7 +599,7 @@ type RetiredCopy struct {
 
 func (x *RetiredCopy) Reset() {
 	*x = RetiredCopy{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[7]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -541,7 +611,7 @@ func (x *RetiredCopy) String() string {
 func (*RetiredCopy) ProtoMessage() {}
 
 func (x *RetiredCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[7]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -554,7 +624,7 @@ func (x *RetiredCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetiredCopy.ProtoReflect.Descriptor instead.
 func (*RetiredCopy) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RetiredCopy) GetVolume() string {
@@ -611,7 +681,7 @@ type MirrorCopy struct {
 
 func (x *MirrorCopy) Reset() {
 	*x = MirrorCopy{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[8]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -623,7 +693,7 @@ func (x *MirrorCopy) String() string {
 func (*MirrorCopy) ProtoMessage() {}
 
 func (x *MirrorCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[8]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -636,7 +706,7 @@ func (x *MirrorCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorCopy.ProtoReflect.Descriptor instead.
 func (*MirrorCopy) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MirrorCopy) GetVolume() string {
@@ -798,7 +868,7 @@ type MirrorSnapshots struct {
 
 func (x *MirrorSnapshots) Reset() {
 	*x = MirrorSnapshots{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[9]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -810,7 +880,7 @@ func (x *MirrorSnapshots) String() string {
 func (*MirrorSnapshots) ProtoMessage() {}
 
 func (x *MirrorSnapshots) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[9]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -823,7 +893,7 @@ func (x *MirrorSnapshots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSnapshots.ProtoReflect.Descriptor instead.
 func (*MirrorSnapshots) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *MirrorSnapshots) GetList() []*MirrorSnapshot {
@@ -858,7 +928,7 @@ type MirrorSnapshot struct {
 
 func (x *MirrorSnapshot) Reset() {
 	*x = MirrorSnapshot{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[10]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -870,7 +940,7 @@ func (x *MirrorSnapshot) String() string {
 func (*MirrorSnapshot) ProtoMessage() {}
 
 func (x *MirrorSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[10]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -883,7 +953,7 @@ func (x *MirrorSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSnapshot.ProtoReflect.Descriptor instead.
 func (*MirrorSnapshot) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *MirrorSnapshot) GetId() string {
@@ -918,7 +988,7 @@ type MirrorOutcome struct {
 
 func (x *MirrorOutcome) Reset() {
 	*x = MirrorOutcome{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[11]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -930,7 +1000,7 @@ func (x *MirrorOutcome) String() string {
 func (*MirrorOutcome) ProtoMessage() {}
 
 func (x *MirrorOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[11]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -943,7 +1013,7 @@ func (x *MirrorOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorOutcome.ProtoReflect.Descriptor instead.
 func (*MirrorOutcome) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *MirrorOutcome) GetId() string {
@@ -972,7 +1042,7 @@ type MirrorGrowth struct {
 
 func (x *MirrorGrowth) Reset() {
 	*x = MirrorGrowth{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[12]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -984,7 +1054,7 @@ func (x *MirrorGrowth) String() string {
 func (*MirrorGrowth) ProtoMessage() {}
 
 func (x *MirrorGrowth) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[12]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -997,7 +1067,7 @@ func (x *MirrorGrowth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorGrowth.ProtoReflect.Descriptor instead.
 func (*MirrorGrowth) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MirrorGrowth) GetFileSystemSize() int64 {
@@ -1034,7 +1104,7 @@ type MirrorSlowdown struct {
 
 func (x *MirrorSlowdown) Reset() {
 	*x = MirrorSlowdown{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[13]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1046,7 +1116,7 @@ func (x *MirrorSlowdown) String() string {
 func (*MirrorSlowdown) ProtoMessage() {}
 
 func (x *MirrorSlowdown) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[13]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1059,7 +1129,7 @@ func (x *MirrorSlowdown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSlowdown.ProtoReflect.Descriptor instead.
 func (*MirrorSlowdown) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MirrorSlowdown) GetNode() string {
@@ -1107,7 +1177,7 @@ type MirrorProgress struct {
 
 func (x *MirrorProgress) Reset() {
 	*x = MirrorProgress{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[14]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1119,7 +1189,7 @@ func (x *MirrorProgress) String() string {
 func (*MirrorProgress) ProtoMessage() {}
 
 func (x *MirrorProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[14]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1132,7 +1202,7 @@ func (x *MirrorProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorProgress.ProtoReflect.Descriptor instead.
 func (*MirrorProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MirrorProgress) GetNode() string {
@@ -1213,7 +1283,7 @@ type ConversionProgress struct {
 
 func (x *ConversionProgress) Reset() {
 	*x = ConversionProgress{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[15]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1225,7 +1295,7 @@ func (x *ConversionProgress) String() string {
 func (*ConversionProgress) ProtoMessage() {}
 
 func (x *ConversionProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[15]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1238,7 +1308,7 @@ func (x *ConversionProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConversionProgress.ProtoReflect.Descriptor instead.
 func (*ConversionProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ConversionProgress) GetSinceNs() int64 {
@@ -1295,7 +1365,7 @@ type ConvertVolumeRequest struct {
 
 func (x *ConvertVolumeRequest) Reset() {
 	*x = ConvertVolumeRequest{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[16]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1307,7 +1377,7 @@ func (x *ConvertVolumeRequest) String() string {
 func (*ConvertVolumeRequest) ProtoMessage() {}
 
 func (x *ConvertVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[16]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1320,7 +1390,7 @@ func (x *ConvertVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ConvertVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ConvertVolumeRequest) GetNamespace() string {
@@ -1388,10 +1458,21 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\tformatted\x18\x06 \x01(\bR\tformatted\x12\x19\n" +
 	"\bstart_id\x18# \x01(\tR\astartId\"G\n" +
 	"\x15ProposeMirrorResponse\x12.\n" +
-	"\x06record\x18\x01 \x01(\v2\x16.skein.v1.MirrorRecordR\x06record\"u\n" +
+	"\x06record\x18\x01 \x01(\v2\x16.skein.v1.MirrorRecordR\x06record\"\x9e\x01\n" +
 	"\x14ReportMirrorsRequest\x12,\n" +
 	"\x06copies\x18\x01 \x03(\v2\x14.skein.v1.MirrorCopyR\x06copies\x12/\n" +
-	"\aretired\x18\x02 \x03(\v2\x15.skein.v1.RetiredCopyR\aretired\"\x91\x01\n" +
+	"\aretired\x18\x02 \x03(\v2\x15.skein.v1.RetiredCopyR\aretired\x12'\n" +
+	"\x04disk\x18\x14 \x01(\v2\x13.skein.v1.DiskSpaceR\x04disk\"\xce\x01\n" +
+	"\tDiskSpace\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\x01 \x01(\x03R\tsizeBytes\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x02 \x01(\x03R\tfreeBytes\x12D\n" +
+	"\vimage_bytes\x18\x03 \x03(\v2#.skein.v1.DiskSpace.ImageBytesEntryR\n" +
+	"imageBytes\x1a=\n" +
+	"\x0fImageBytesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x91\x01\n" +
 	"\x15ReportMirrorsResponse\x12\x1a\n" +
 	"\bunneeded\x18\x01 \x03(\tR\bunneeded\x12\x1a\n" +
 	"\bdiverged\x18\x02 \x03(\tR\bdiverged\x12@\n" +
@@ -1490,47 +1571,51 @@ func file_skein_v1_volumemirror_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumemirror_proto_rawDescData
 }
 
-var file_skein_v1_volumemirror_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_skein_v1_volumemirror_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_skein_v1_volumemirror_proto_goTypes = []any{
 	(*MirrorRecord)(nil),          // 0: skein.v1.MirrorRecord
 	(*MirrorMember)(nil),          // 1: skein.v1.MirrorMember
 	(*ProposeMirrorRequest)(nil),  // 2: skein.v1.ProposeMirrorRequest
 	(*ProposeMirrorResponse)(nil), // 3: skein.v1.ProposeMirrorResponse
 	(*ReportMirrorsRequest)(nil),  // 4: skein.v1.ReportMirrorsRequest
-	(*ReportMirrorsResponse)(nil), // 5: skein.v1.ReportMirrorsResponse
-	(*SnapshotRef)(nil),           // 6: skein.v1.SnapshotRef
-	(*RetiredCopy)(nil),           // 7: skein.v1.RetiredCopy
-	(*MirrorCopy)(nil),            // 8: skein.v1.MirrorCopy
-	(*MirrorSnapshots)(nil),       // 9: skein.v1.MirrorSnapshots
-	(*MirrorSnapshot)(nil),        // 10: skein.v1.MirrorSnapshot
-	(*MirrorOutcome)(nil),         // 11: skein.v1.MirrorOutcome
-	(*MirrorGrowth)(nil),          // 12: skein.v1.MirrorGrowth
-	(*MirrorSlowdown)(nil),        // 13: skein.v1.MirrorSlowdown
-	(*MirrorProgress)(nil),        // 14: skein.v1.MirrorProgress
-	(*ConversionProgress)(nil),    // 15: skein.v1.ConversionProgress
-	(*ConvertVolumeRequest)(nil),  // 16: skein.v1.ConvertVolumeRequest
+	(*DiskSpace)(nil),             // 5: skein.v1.DiskSpace
+	(*ReportMirrorsResponse)(nil), // 6: skein.v1.ReportMirrorsResponse
+	(*SnapshotRef)(nil),           // 7: skein.v1.SnapshotRef
+	(*RetiredCopy)(nil),           // 8: skein.v1.RetiredCopy
+	(*MirrorCopy)(nil),            // 9: skein.v1.MirrorCopy
+	(*MirrorSnapshots)(nil),       // 10: skein.v1.MirrorSnapshots
+	(*MirrorSnapshot)(nil),        // 11: skein.v1.MirrorSnapshot
+	(*MirrorOutcome)(nil),         // 12: skein.v1.MirrorOutcome
+	(*MirrorGrowth)(nil),          // 13: skein.v1.MirrorGrowth
+	(*MirrorSlowdown)(nil),        // 14: skein.v1.MirrorSlowdown
+	(*MirrorProgress)(nil),        // 15: skein.v1.MirrorProgress
+	(*ConversionProgress)(nil),    // 16: skein.v1.ConversionProgress
+	(*ConvertVolumeRequest)(nil),  // 17: skein.v1.ConvertVolumeRequest
+	nil,                           // 18: skein.v1.DiskSpace.ImageBytesEntry
 }
 var file_skein_v1_volumemirror_proto_depIdxs = []int32{
 	1,  // 0: skein.v1.MirrorRecord.members:type_name -> skein.v1.MirrorMember
 	0,  // 1: skein.v1.ProposeMirrorResponse.record:type_name -> skein.v1.MirrorRecord
-	8,  // 2: skein.v1.ReportMirrorsRequest.copies:type_name -> skein.v1.MirrorCopy
-	7,  // 3: skein.v1.ReportMirrorsRequest.retired:type_name -> skein.v1.RetiredCopy
-	6,  // 4: skein.v1.ReportMirrorsResponse.delete_snapshots:type_name -> skein.v1.SnapshotRef
-	0,  // 5: skein.v1.MirrorCopy.record:type_name -> skein.v1.MirrorRecord
-	9,  // 6: skein.v1.MirrorCopy.snapshots:type_name -> skein.v1.MirrorSnapshots
-	14, // 7: skein.v1.MirrorCopy.mirrors:type_name -> skein.v1.MirrorProgress
-	15, // 8: skein.v1.MirrorCopy.conversion:type_name -> skein.v1.ConversionProgress
-	12, // 9: skein.v1.MirrorCopy.growth:type_name -> skein.v1.MirrorGrowth
-	13, // 10: skein.v1.MirrorCopy.slowdown:type_name -> skein.v1.MirrorSlowdown
-	11, // 11: skein.v1.MirrorCopy.cut:type_name -> skein.v1.MirrorOutcome
-	11, // 12: skein.v1.MirrorCopy.revert:type_name -> skein.v1.MirrorOutcome
-	10, // 13: skein.v1.MirrorSnapshots.list:type_name -> skein.v1.MirrorSnapshot
-	11, // 14: skein.v1.MirrorSnapshots.lost:type_name -> skein.v1.MirrorOutcome
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	9,  // 2: skein.v1.ReportMirrorsRequest.copies:type_name -> skein.v1.MirrorCopy
+	8,  // 3: skein.v1.ReportMirrorsRequest.retired:type_name -> skein.v1.RetiredCopy
+	5,  // 4: skein.v1.ReportMirrorsRequest.disk:type_name -> skein.v1.DiskSpace
+	18, // 5: skein.v1.DiskSpace.image_bytes:type_name -> skein.v1.DiskSpace.ImageBytesEntry
+	7,  // 6: skein.v1.ReportMirrorsResponse.delete_snapshots:type_name -> skein.v1.SnapshotRef
+	0,  // 7: skein.v1.MirrorCopy.record:type_name -> skein.v1.MirrorRecord
+	10, // 8: skein.v1.MirrorCopy.snapshots:type_name -> skein.v1.MirrorSnapshots
+	15, // 9: skein.v1.MirrorCopy.mirrors:type_name -> skein.v1.MirrorProgress
+	16, // 10: skein.v1.MirrorCopy.conversion:type_name -> skein.v1.ConversionProgress
+	13, // 11: skein.v1.MirrorCopy.growth:type_name -> skein.v1.MirrorGrowth
+	14, // 12: skein.v1.MirrorCopy.slowdown:type_name -> skein.v1.MirrorSlowdown
+	12, // 13: skein.v1.MirrorCopy.cut:type_name -> skein.v1.MirrorOutcome
+	12, // 14: skein.v1.MirrorCopy.revert:type_name -> skein.v1.MirrorOutcome
+	11, // 15: skein.v1.MirrorSnapshots.list:type_name -> skein.v1.MirrorSnapshot
+	12, // 16: skein.v1.MirrorSnapshots.lost:type_name -> skein.v1.MirrorOutcome
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_volumemirror_proto_init() }
@@ -1544,7 +1629,7 @@ func file_skein_v1_volumemirror_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_volumemirror_proto_rawDesc), len(file_skein_v1_volumemirror_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -74,6 +74,7 @@ type Desired struct {
 type Options struct {
 	KeepOverwritten bool `json:"keepOverwritten,omitempty"`
 	SafeResync      bool `json:"safeResync,omitempty"`
+	Unreserved      bool `json:"unreserved,omitempty"`
 }
 
 // A Peer is another node that has a copy of one of the volumes.

@@ -234,6 +234,7 @@ func (s *server) reconcile(ctx context.Context) {
 		record, desired := s.desired.Volumes[id]
 		if desired && !running.stopping {
 			running.options.Store(new(s.desired.Options[id]))
+			running.copy.SetReserved(!s.desired.Options[id].Unreserved)
 			running.copy.Update(record)
 		} else {
 			running.stopping = true
@@ -277,6 +278,7 @@ func (s *server) start(ctx context.Context, id string, record mirrorstate.Record
 		Logger:          s.log,
 	}
 	running.copy = mirror.New(cfg, record)
+	running.copy.SetReserved(!s.desired.Options[id].Unreserved)
 	s.copies[id] = running
 
 	go func() {
