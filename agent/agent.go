@@ -214,7 +214,7 @@ func (a *Agent) assemble() error {
 		Certificates:   a.certificateConfig(),
 		DNS:            a.dnsConfig(),
 		Observers:      func() func(string) []string { return a.gossip.Ring().Observers },
-		Load:           a.nodeLoad, DiskUsed: a.nodeDiskUsage, DiskFree: a.nodeDiskFree, Generation: func() uint64 { return a.id.Generation().Number }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writable, Ranges: a.ranges, Logger: a.log,
+		Load:           a.nodeLoad, DiskFree: a.nodeDiskFree, Generation: func() uint64 { return a.id.Generation().Number }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writable, Ranges: a.ranges, Logger: a.log,
 	})
 	a.api = api.New(backend.Config{
 		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.leader, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeReplicas{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.leader.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},

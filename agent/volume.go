@@ -47,15 +47,6 @@ func (a *Agent) newVolumeManager() *nodevolume.Manager {
 	return nodevolume.New(cfg)
 }
 
-// nodeDiskUsage returns the used fraction of a node's disk, as gossiped by that node.
-func (a *Agent) nodeDiskUsage(name string) (float64, bool) {
-	m, ok := a.gossip.Member(name)
-	if !ok || m.State != gossip.StateAlive {
-		return 0, false
-	}
-	return fraction(m.Meta.Load.Disk), true
-}
-
 // nodeDiskFree returns the free bytes of a node's disk, as gossiped by that node.
 func (a *Agent) nodeDiskFree(name string) (int64, bool) {
 	m, ok := a.gossip.Member(name)
@@ -214,6 +205,7 @@ func (a *Agent) openMirrors() node.Mirrors {
 	cfg := mirrorConfig(a.cfg)
 	cfg.Version = a.cfg.Version
 	cfg.DiskPresent = store.Present
+	cfg.DiskSpace = store.Disk
 	cfg.Store = a.replica.Store()
 	cfg.Synced = a.replica.SyncedC()
 	cfg.Identity = a.id.Delegation
@@ -291,6 +283,8 @@ func (v volumeReplicas) ProposeMirror(ctx context.Context, node string, req *ske
 }
 
 func (v volumeReplicas) ReportMirrors(_ context.Context, node string, req *skeinv1.ReportMirrorsRequest) (*skeinv1.ReportMirrorsResponse, error) {
+	v.agent.leader.ReportDisk(node, req.GetDisk())
+
 	cleanup, err := v.agent.leader.ReportMirrors(node, storage.MirrorReportOf(req))
 	return cleanup.Message(), err
 }

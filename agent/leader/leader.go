@@ -116,9 +116,6 @@ type Config struct {
 	// Load returns a node's load, from 0 to 1, and whether the load is known. If nil, no load is
 	// known.
 	Load func(node string) (float64, bool)
-	// DiskUsed returns the used fraction of a node's disk and whether that is known. If nil, no
-	// disk usage is known.
-	DiskUsed func(node string) (float64, bool)
 	// DiskFree returns the free bytes of a node's disk and whether they are known. If nil, none are
 	// known.
 	DiskFree func(node string) (int64, bool)
@@ -196,12 +193,12 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 		Prober: l.cfg.Prober, Leaders: l.cfg.Voting, Answers: l.cfg.Answers, Observers: l.cfg.Observers,
 	}, owners)
 	services := service.New(t, l.acks)
-	volumes := replica.New(t, replica.Config{DiskUsed: l.cfg.DiskUsed, Budgets: disruptions, Generation: l.cfg.Generation})
+	volumes := replica.New(t, replica.Config{Budgets: disruptions, Generation: l.cfg.Generation})
 	r := &leadership{Term: t, health: health, services: services, volumes: volumes, disruptions: disruptions, preemption: preemption.New(t, disruptions), owners: owners, controllers: append(planners,
 		cronjob.New(t).Controller(), scheduler.New(t).Controller(), health.Controller(), gc.Controller(), t.Events.Controller(),
 		autopilot.New(t, l.cfg.Voting, l.cfg.Preparer).Controller(), ipam.New(t).Controller(), (&keyring{t}).controller(), volumes.Controller(), ephemeral.New(t).Controller(),
 	)}
-	r.restores = restore.New(t)
+	r.restores = restore.New(t, l.cfg.VolumeUsage)
 	r.garbage = gc
 	r.rebalancer = l.newRebalancer(t, owners, disruptions, volumes)
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())

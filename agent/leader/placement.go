@@ -68,7 +68,7 @@ func (l *Leader) PredictFailover(ctx context.Context, req failover.Request) (out
 		return nil, err
 	}
 	err = l.withSnapshot(ctx, r.Term, func(t *controller.Term, owners workload.Planners, budgets *disruption.Controller) error {
-		volumes, err := replica.New(t, replica.Config{DiskUsed: l.cfg.DiskUsed, Budgets: budgets, Generation: l.cfg.Generation}).Forecast(r.volumes)
+		volumes, err := replica.New(t, replica.Config{Budgets: budgets, Generation: l.cfg.Generation}).Forecast(r.volumes)
 		if err != nil {
 			return err
 		}

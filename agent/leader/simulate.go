@@ -7,6 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/scheduling"
+	"github.com/skein-dev/skein/agent/scheduling/ledger"
 	"github.com/skein-dev/skein/consensus"
 )
 
@@ -44,6 +45,10 @@ func (l *Leader) Simulate(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([
 		shape.Claims = []string{key}
 		view.PutClaim(key, volume)
 		defer view.RemoveClaim(key)
+		if volume.Node != "" {
+			view.Disks.Put(key, ledger.Share{Node: volume.Node, Kind: ledger.Directory, Bytes: volume.Size})
+			defer view.Disks.Put(key)
+		}
 		pods[i] = scheduling.Pod{Key: key, Shape: shape, Labels: &scheduling.Labels{Namespace: first.Namespace, Set: first.Labels}}
 		if len(first.OwnerReferences) > 0 {
 			pods[i].Owner = string(first.OwnerReferences[0].UID)

@@ -48,6 +48,8 @@ func (s *Shape) constraints() *constraints {
 	c.shape.Memory = 0
 	c.shape.Disk = 0
 	c.shape.newVolumeBytes = 0
+	c.shape.newImageBytes = 0
+	c.shape.newMirrorBytes = 0
 	c.shape.Ports = nil
 	c.shape.Images = nil
 	c.shape.Takes = nil

@@ -202,7 +202,7 @@ func (v *View) capacityFilters(i int32, s *Shape) filterSet {
 	if s.Disk > max(at.disk, 0) {
 		failed |= 1 << Disk
 	}
-	if s.newVolumeBytes > 0 && s.newVolumeBytes > v.space(i) {
+	if s.newVolumeBytes > 0 && s.newVolumeBytes > v.space(i, s) {
 		failed |= 1 << Space
 	}
 	if v.nodes[i].exhausted(s.Extended) {
@@ -243,7 +243,7 @@ func (c *chooser) refuse() *Refusal {
 				lesser.observe(s, at, n.Name, f, failed)
 			}
 			if f == Space {
-				free[f].observe(max(v.space(int32(i)), 0), n.Name)
+				free[f].observe(max(v.space(int32(i), s), 0), n.Name)
 			}
 			break
 		}
@@ -351,6 +351,9 @@ func (v *View) reasons(s *Shape, counts [filters]int, free [filters]maxFree) (ou
 			reason.Detail = s.shortage(reason.Filter, free[f])
 		case Space:
 			reason.Detail = fmt.Sprintf("%s, most free %s on %s", v.claimDetail(Space, s), bytesize.BinaryFloor(free[f].n), free[f].node)
+			if s.newMirrorBytes > 0 {
+				reason.Detail += " and another node"
+			}
 		case Absent:
 			reason.Detail = v.absentDetail(s)
 		case Extended:

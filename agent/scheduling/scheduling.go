@@ -31,6 +31,8 @@ type Choice struct {
 func Choose(v *View, pods []Pod) []Choice {
 	v.compact()
 	c := newChooser(v, v.pinToAddresses(pods))
+	c.holdUnplacedMirrors()
+	defer c.releaseMirrors()
 	for class := range c.classes() {
 		c.reserveAhead(class)
 		c.place(class)
@@ -52,7 +54,8 @@ type chooser struct {
 	view      *View
 	pods      []Pod
 	choices   []Choice
-	tentative []placed // tentative placements, undone at the end
+	tentative []placed     // tentative placements, undone at the end
+	mirrors   []mirrorHold // also undone at the end
 
 	shape shape  // the current class's shape; classes with the same shape are adjacent
 	rooms []rank // by slot: complement of [chooser.room]'s result, or 0 if not cached
@@ -355,6 +358,9 @@ func (c *chooser) assign(k class, i int, slot int32) {
 		c.markPlaced(c.pods[at].Key)
 	}
 	c.view.allocate(placement)
+	if c.shape.newMirrorBytes > 0 {
+		c.holdMirror(c.choices[at].Node, c.shape.newMirrorBytes)
+	}
 	c.rooms[slot] = 0
 	if k.owner != "" {
 		c.view.countOwned(k.owner, slot, 1)

@@ -36,7 +36,7 @@ func (c *chooser) rankBySize(slot int32) rank {
 	memory := 1 - float32(s.memory-c.shape.Memory)*s.perMemory
 	pods := 1 - float32(s.pods-1)*s.perPods
 	if c.shape.newVolumeBytes > 0 {
-		memory = max(memory, c.view.filled(slot, c.shape.newVolumeBytes))
+		memory = max(memory, c.view.filled(slot, c.shape.Shape))
 	}
 	// The scarcest resource determines the utilization. The Pod count distinguishes nodes whose
 	// Pods have no requests.
@@ -74,7 +74,7 @@ func (c *chooser) fits(slot int32) bool {
 	if s.pods < 1 || c.shape.CPU > max(s.cpu, 0) || c.shape.Memory > max(s.memory, 0) || c.shape.Disk > max(s.disk, 0) {
 		return false
 	}
-	if len(c.shape.Claims) > 0 && c.view.inUse(c.shape.Claims) || c.shape.newVolumeBytes > 0 && c.shape.newVolumeBytes > c.view.space(slot) {
+	if len(c.shape.Claims) > 0 && c.view.inUse(c.shape.Claims) || c.shape.newVolumeBytes > 0 && c.shape.newVolumeBytes > c.view.space(slot, c.shape.Shape) {
 		return false
 	}
 	if len(c.shape.Extended) > 0 && c.view.nodes[slot].exhausted(c.shape.Extended) {

@@ -53,7 +53,7 @@ func (e *changeFinder) consider(slot int32, failed filterSet) {
 	case failed.only(CPU, Memory, Disk, Space):
 		lack := shortfall(at.cpu, e.shape.CPU) + shortfall(at.memory, e.shape.Memory) + shortfall(at.disk, e.shape.Disk)
 		if failed.has(Space) {
-			lack += shortfall(e.view.space(slot), e.shape.newVolumeBytes)
+			lack += shortfall(e.view.space(slot, e.shape), e.shape.newVolumeBytes)
 		}
 		exhausted := e.usedUp(slot)
 		if e.full {
@@ -102,7 +102,7 @@ func (e *changeFinder) usedUp(slot int32) (exhausted filterSet) {
 			exhausted |= 1 << f
 		}
 	}
-	if e.shape.newVolumeBytes > 0 && e.view.space(slot) <= 0 {
+	if e.shape.newVolumeBytes > 0 && e.view.space(slot, e.shape) <= 0 {
 		exhausted |= 1 << Space
 	}
 	return exhausted
@@ -140,11 +140,11 @@ func (e *changeFinder) String() string {
 		if max(at.disk, 0) < e.shape.Disk {
 			less = append(less, bytesize.BinaryFloor(max(at.disk, 0))+" ephemeral-storage")
 		}
-		if left := max(e.view.space(e.slot), 0); e.shape.newVolumeBytes > left {
+		if left := max(e.view.space(e.slot, e.shape), 0); e.shape.newVolumeBytes > left {
 			less = append(less, bytesize.BinaryFloor(left)+" storage in its claims")
 		}
 		text := "a request of " + strings.Join(less, " and ") + " would fit on " + e.node
-		if left := max(e.view.space(e.slot), 0); e.shape.newVolumeBytes > left && len(less) == 1 {
+		if left := max(e.view.space(e.slot, e.shape), 0); e.shape.newVolumeBytes > left && len(less) == 1 {
 			text += e.view.shrinkClaimHint(e.shape, left)
 		}
 		return text

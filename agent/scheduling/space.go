@@ -2,43 +2,16 @@ package scheduling
 
 import (
 	"fmt"
-	"math"
 	"strings"
 
+	"github.com/skein-dev/skein/agent/scheduling/ledger"
 	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
-// space tracks the use of a node's disk by volumes.
-type space struct {
-	committed int64 // total size of the node's volumes, in bytes
-	measured  bool
-	left      int64 // measured free bytes, minus the bytes committed since the measurement
-	reported  bool
-	free      int64 // free bytes, as the node last reported them
-}
-
-// SetSpace sets how many bytes of a node's disk are free, excluding the space that its existing
-// volumes may still grow into. Until SetSpace is called, the value is estimated; see SetFree.
-func (v *View) SetSpace(node string, left int64) {
-	s := v.spaces[node]
-	grown := !s.measured || left > s.left
-	s.measured = true
-	s.left = left
-	v.spaces[node] = s
-	if grown && v.hasPendingClaim() {
-		v.generation++
-	}
-}
-
-// SetFree sets how many bytes of a node's disk are free. It applies until SetSpace is called, which
-// happens only after the node has a volume. Until then, all of the node's volumes count as empty.
-func (v *View) SetFree(node string, free int64) {
-	s := v.spaces[node]
-	grown := s.reported && !s.measured && free > s.free
-	s.reported = true
-	s.free = free
-	v.spaces[node] = s
-	if grown && v.hasPendingClaim() {
+// noteRoom lets the Pods whose claims wait for disk space be tried again.
+func (v *View) noteRoom() {
+	if v.hasPendingClaim() {
 		v.generation++
 	}
 }
@@ -53,40 +26,109 @@ func (v *View) hasPendingClaim() bool {
 	return false
 }
 
-// commitSpace adds a claim's size to its node's committed space, or subtracts it if sign is -1.
-func (v *View) commitSpace(c Claim, sign int64) {
-	if c.Node == "" || c.Size == 0 {
-		return
-	}
-	s := v.spaces[c.Node]
-	s.committed += sign * c.Size
-	s.left -= sign * c.Size
-	v.spaces[c.Node] = s
-}
-
-// space returns how many bytes are available for new volumes on a node.
-func (v *View) space(slot int32) int64 {
+// balance returns a node's balance in the ledger, less the new volumes of the current pass.
+func (v *View) balance(slot int32) ledger.Balance {
 	n := &v.nodes[slot]
-	left := int64(math.MaxInt64)
-	s := v.spaces[n.Name]
-	if n.Disk > 0 {
-		left = n.Disk - s.committed
-	}
-	if s.measured {
-		left = min(left, s.left)
-	} else if s.reported {
-		left = min(left, s.free-s.committed)
-	}
-	return left - n.newVolumeBytes
+	b := v.Disks.Balance(n.Name, n.Disk)
+	b.Free -= n.newVolumeBytes
+	b.ForDirectories -= n.newVolumeBytes
+	return b
 }
 
-// filled returns a node's disk utilization, from 0 to 1, after adding volumes of the given size.
-func (v *View) filled(slot int32, size int64) float32 {
+// localSpace returns the largest total size with which a shape's new volumes would fit on a node,
+// apart from their mirrors.
+func (v *View) localSpace(slot int32, s *Shape) int64 {
+	b := v.balance(slot)
+	if s.newImageBytes == 0 {
+		return b.ForDirectories
+	}
+	return min(b.ForDirectories, b.Free+s.newVolumeBytes-s.newImageBytes)
+}
+
+// space is like localSpace, but the mirrors must also fit on another node. That node may be down or
+// cordoned: the volumes then start with one copy.
+func (v *View) space(slot int32, s *Shape) int64 {
+	local := v.localSpace(slot, s)
+	if s.newMirrorBytes == 0 {
+		return local
+	}
+
+	var best int64
+	for other := range int32(len(v.nodes)) {
+		if best >= local {
+			break
+		}
+		if other != slot && v.nodes[other].known {
+			best = max(best, v.balance(other).Free+s.newVolumeBytes-s.newMirrorBytes)
+		}
+	}
+	return min(local, best)
+}
+
+// filled returns a node's disk utilization, from 0 to 1, after adding a shape's new volumes.
+func (v *View) filled(slot int32, s *Shape) float32 {
 	disk := v.nodes[slot].Disk
 	if disk <= 0 {
 		return 0
 	}
-	return min(max(1-float32(float64(v.space(slot)-size)/float64(disk)), 0), 1)
+	return min(max(1-float32(float64(v.localSpace(slot, s)-s.newVolumeBytes)/float64(disk)), 0), 1)
+}
+
+// A mirrorHold is the space that a pass has set aside for the mirror of a new volume.
+type mirrorHold struct {
+	slot  int32
+	bytes int64
+}
+
+// holdMirror sets space aside on the emptiest node other than owner, so that later Pods do not take
+// the room that a mirror is about to need. The leader chooses the actual node afterwards.
+func (c *chooser) holdMirror(owner string, bytes int64) {
+	best := mirrorHold{slot: -1, bytes: bytes}
+	var bestFree int64
+	for slot := range int32(len(c.view.nodes)) {
+		n := &c.view.nodes[slot]
+		if !n.known || n.Name == owner || !n.Ready || n.Cordoned {
+			continue
+		}
+
+		free := c.view.balance(slot).Free
+		winsTie := best.slot >= 0 && free == bestFree && n.Name < c.view.nodes[best.slot].Name
+		if free >= bytes && (free > bestFree || winsTie) {
+			best.slot = slot
+			bestFree = free
+		}
+	}
+	if best.slot < 0 {
+		return
+	}
+
+	c.view.nodes[best.slot].newVolumeBytes += bytes
+	c.mirrors = append(c.mirrors, best)
+	c.rooms[best.slot] = 0
+}
+
+// holdUnplacedMirrors calls holdMirror for the volumes that earlier passes have created.
+func (c *chooser) holdUnplacedMirrors() {
+	unplaced := c.view.Disks.UnplacedMirrors()
+	if len(unplaced) == 0 || !c.view.canMirror() {
+		return
+	}
+	for _, share := range unplaced {
+		c.holdMirror(share.Node, share.Bytes)
+	}
+}
+
+func (c *chooser) releaseMirrors() {
+	for _, hold := range c.mirrors {
+		c.view.nodes[hold.slot].newVolumeBytes -= hold.bytes
+	}
+	c.mirrors = nil
+}
+
+// canMirror reports whether the cluster has enough nodes for volumes to get mirrors.
+func (v *View) canMirror() bool {
+	nodes, _ := v.Len()
+	return nodes >= mirrorstate.MinNodes
 }
 
 // shrinkClaimHint returns a command that reduces the request of a Pod's new claim. It returns ""
@@ -105,19 +147,31 @@ func (v *View) shrinkClaimHint(s *Shape, bytes int64) string {
 	return fmt.Sprintf(": \"skein patch pvc %s -n %s -p 'spec: {resources: {requests: {storage: %s}}}'\"", name, namespace, bytesize.BinaryFloor(bytes))
 }
 
-// withNewVolumes returns s with the total size of its claims that have no volume yet.
+// withNewVolumes returns s with the total sizes of its claims that have no volume yet.
 func (v *View) withNewVolumes(s *Shape) *Shape {
-	var total int64
+	var total, images, mirrors int64
 	for _, key := range s.Claims {
-		if c := v.claims[key]; c.Node == "" {
-			total += c.Size
+		c := v.claims[key]
+		if c.Node != "" {
+			continue
+		}
+
+		total += c.Size
+		if c.Image {
+			images += c.Size
+		}
+		if c.Mirror && v.canMirror() {
+			mirrors += c.Size
 		}
 	}
-	if total == s.newVolumeBytes {
+	if total == s.newVolumeBytes && images == s.newImageBytes && mirrors == s.newMirrorBytes {
 		return s
 	}
+
 	out := *s
 	out.newVolumeBytes = total
+	out.newImageBytes = images
+	out.newMirrorBytes = mirrors
 	return &out
 }
 
@@ -128,7 +182,7 @@ func ChooseVolumes(v *View, claims []string) []Choice {
 	for i, key := range claims {
 		pods[i] = Pod{Key: "volume of " + key, Shape: &Shape{Claims: []string{key}}}
 		if c, ok := v.claims[key]; ok {
-			v.claims[key] = Claim{Size: c.Size} // only Pods must wait for the volume
+			v.claims[key] = Claim{Size: c.Size, Image: c.Image, Mirror: c.Mirror} // only Pods must wait for the volume
 			defer func() { v.claims[key] = c }()
 		}
 	}

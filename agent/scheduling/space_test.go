@@ -1,8 +1,11 @@
 package scheduling
 
 import (
+	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/skein-dev/skein/agent/scheduling/ledger"
 )
 
 func TestNewVolumeNeedsDiskSpace(t *testing.T) {
@@ -28,28 +31,35 @@ func TestNewVolumeNeedsDiskSpace(t *testing.T) {
 			t.Errorf("Choose() = %s, want %s", text, want)
 		}
 	}
+	bind := func(name, node string, size int64) {
+		v.PutClaim(name, Claim{Node: node})
+		v.Disks.Put(name, ledger.Share{Node: node, Kind: ledger.Directory, Bytes: size * gi})
+	}
+	setFree := func(node string, free int64) {
+		v.Disks.Measure(node, ledger.Measurement{Source: ledger.Poll, Free: free * gi})
+	}
 	large := claim("a/large", 60)
 	place("n1", large)
 	place("n1 0/3 nodes fit: 3 with insufficient disk for a new volume (persistentvolumeclaim "+
 		"a/other requests 60Gi, most free 50Gi on n2); a request of 50Gi storage in its claims "+
 		"would fit on n2: \"skein patch pvc other -n a -p 'spec: {resources: {requests: {storage: 50Gi}}}'\"", large, claim("a/other", 60)) // one pass does not commit the same space twice
 
-	v.PutClaim("a/large", Claim{Node: "n1", Size: 60 * gi})
+	bind("a/large", "n1", 60)
 	place("n1", large)                // an existing volume needs no more space
 	place("n2", claim("a/small", 39)) // emptier than n1 would be
 
-	v.SetSpace("n1", 10*gi) // other files fill the disk
-	v.SetSpace("n2", 20*gi)
+	setFree("n1", 70) // other files fill the disk
+	setFree("n2", 20)
 	place("n3", claim("a/small", 39))
 	generation := v.Generation()
-	v.SetSpace("n2", 45*gi)
+	setFree("n2", 45)
 	if v.Generation() == generation {
 		t.Error("more free space did not change the generation while a claim is pending")
 	}
-	v.PutClaim("a/new", Claim{Node: "n3", Size: 30 * gi})
+	bind("a/new", "n3", 30)
 	place("n2", claim("a/small", 39))
-	v.RemoveClaim("a/new")
-	v.SetSpace("n2", 5*gi)
+	v.Disks.Put("a/new")
+	setFree("n2", 5)
 	place("n3", claim("a/small", 39))
 }
 
@@ -59,5 +69,82 @@ func TestUnknownDiskSizeAcceptsVolumes(t *testing.T) {
 	v.PutClaim("a/b", Claim{Size: 60 * gi})
 	if c := Choose(v, []Pod{{Key: "p", Shape: &Shape{Claims: []string{"a/b"}}}})[0]; c.Node != "n1" {
 		t.Errorf("Choose() refused the Pod: %v; want node n1", c.Refused)
+	}
+}
+
+// smallDisks returns a view of nodes that each have room for two images of 6 GiB, or three without
+// the headroom.
+func smallDisks(nodes ...string) *View {
+	v := NewView()
+	for _, name := range nodes {
+		v.PutNode(Node{Name: name, CPU: 1000, Memory: gi, Disk: 18 * gi, Pods: 10, Ready: true})
+		v.Disks.Measure(name, ledger.Measurement{Source: ledger.Report, Size: 20 * gi, Free: 19 * gi})
+	}
+	return v
+}
+
+// placeClaims schedules n Pods that each have a new claim, and returns how many fit.
+func placeClaims(v *View, n int, claim Claim) (placed int, refusal string) {
+	var pods []Pod
+	for i := range n {
+		key := "a/" + strconv.Itoa(i)
+		v.PutClaim(key, claim)
+		pods = append(pods, Pod{Key: key, Shape: &Shape{Claims: []string{key}}})
+	}
+
+	for _, choice := range Choose(v, pods) {
+		if choice.Refused != nil {
+			refusal = choice.Refused.String()
+		} else {
+			placed++
+		}
+	}
+	return placed, refusal
+}
+
+func TestBurstOfClaims(t *testing.T) {
+	mirrored := Claim{Size: 6 * gi, Image: true, Mirror: true}
+	three := []string{"n1", "n2", "n3"}
+	for name, tt := range map[string]struct {
+		nodes []string
+		claim Claim
+		want  int
+	}{
+		"directories may use the headroom": {three, Claim{Size: 6 * gi}, 9},
+		"images may not":                   {three, Claim{Size: 6 * gi, Image: true}, 6},
+		"mirrors count":                    {three, mirrored, 3},
+		"a small cluster has no mirrors":   {three[:2], mirrored, 4},
+	} {
+		v := smallDisks(tt.nodes...)
+		for range 2 { // Choose leaves the view unchanged
+			if got, _ := placeClaims(v, 12, tt.claim); got != tt.want {
+				t.Errorf("%s: %d claims fit, want %d", name, got, tt.want)
+			}
+		}
+	}
+}
+
+func TestMirrorNeedsRoomOnAnotherNode(t *testing.T) {
+	mirrored := Claim{Size: 6 * gi, Image: true, Mirror: true}
+	v := smallDisks("n1", "n2", "n3")
+	v.Disks.Put("large", ledger.Share{Node: "n2", Kind: ledger.Primary, Bytes: 15 * gi}, ledger.Share{Node: "n3", Kind: ledger.Mirror, Bytes: 15 * gi})
+
+	const want = "a/0 requests 6Gi on each of two nodes, most free 2Gi on n1 and another node"
+	if placed, refusal := placeClaims(v, 1, mirrored); placed != 0 || !strings.Contains(refusal, want) {
+		t.Errorf("%d claims fit, and the refusal is %q; want none, and %q", placed, refusal, want)
+	}
+
+	// The mirror can wait for a node that is cordoned.
+	v.PutNode(Node{Name: "n4", Disk: 18 * gi, Ready: true, Cordoned: true})
+	if placed, refusal := placeClaims(v, 1, mirrored); placed != 1 {
+		t.Errorf("with room on a cordoned node, the claim is refused: %s", refusal)
+	}
+}
+
+func TestUnplacedMirrorKeepsItsRoom(t *testing.T) {
+	v := smallDisks("n1", "n2", "n3")
+	v.Disks.Put("new", ledger.Share{Node: "n1", Kind: ledger.Primary, Bytes: 6 * gi}, ledger.Share{Node: "n1", Kind: ledger.UnplacedMirror, Bytes: 6 * gi})
+	if got, _ := placeClaims(v, 6, Claim{Size: 6 * gi, Image: true}); got != 4 {
+		t.Errorf("%d images fit beside a new volume and its mirror, want 4", got)
 	}
 }

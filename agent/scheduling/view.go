@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/netip"
 
+	"github.com/skein-dev/skein/agent/scheduling/ledger"
 	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
@@ -70,6 +71,8 @@ type Shape struct {
 	Address netip.Addr
 
 	newVolumeBytes int64 // bytes of claims without a volume yet; see [View.withNewVolumes]
+	newImageBytes  int64 // those among them with Claim.Image
+	newMirrorBytes int64 // those among them that get a mirror
 }
 
 // Pod is the scheduler's description of a Pod.
@@ -92,6 +95,9 @@ type Pod struct {
 // rebuilt; the cost of an update does not depend on the size of the cluster. It is not safe for
 // concurrent use.
 type View struct {
+	// Disks has the space that the existing volumes leave on each node.
+	Disks *ledger.Ledger
+
 	slots        []slot           // hot: read for every candidate of every Pod
 	nodes        []node           // indexed like slots
 	free         []int32          // unused slots
@@ -102,7 +108,6 @@ type View struct {
 	pods         map[string]placed
 	owners       map[string]map[int32]int32 // Pod count by owner and slot
 	claims       map[string]Claim
-	spaces       map[string]space // by node name
 	users        map[string]int32 // number of placed Pods by claim
 	classes      map[string]Priority
 	defaultClass Priority      // for Pods without a class
@@ -158,7 +163,7 @@ type placed struct {
 
 // NewView returns an empty view.
 func NewView() *View {
-	return &View{
+	v := &View{
 		byName:     map[string]int32{},
 		zones:      newInterner(),
 		images:     newInterner(),
@@ -166,11 +171,12 @@ func NewView() *View {
 		pods:       map[string]placed{},
 		owners:     map[string]map[int32]int32{},
 		claims:     map[string]Claim{},
-		spaces:     map[string]space{},
 		users:      map[string]int32{},
 		classes:    map[string]Priority{}, priorities: map[int32]int{}, nominees: map[string]Pod{},
 		neighbors: neighbors{epoch: epochs.Add(1), namespaces: map[string]map[string]string{}, byKey: map[string]*group{}, rules: map[ruleKey]*boundRules{}},
 	}
+	v.Disks = ledger.New(v.noteRoom)
+	return v
 }
 
 // Generation counts the changes that may make an unschedulable Pod fit or change the reason why it

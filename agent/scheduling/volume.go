@@ -12,7 +12,9 @@ type Claim struct {
 	Node      string // the node with its data; if empty, there is no data yet and any node is allowed
 	Waits     string // why the claim cannot be used now; empty if it can
 	Exclusive bool   // only one Pod may use it at a time
-	Size      int64  // bytes that its volume uses or will use on a node's disk
+	Size      int64  // bytes that a new volume needs on its node's disk; [View.Disks] counts existing ones
+	Image     bool   // a new volume allocates these bytes at once
+	Mirror    bool   // a new volume needs as many on another node
 	Reach     *Reach // the nodes that can access its data or its candidate volumes; nil means all
 }
 
@@ -25,15 +27,12 @@ func (v *View) PutClaim(key string, c Claim) {
 	if existing, ok := v.claims[key]; ok && existing.same(c) {
 		return
 	}
-	v.commitSpace(v.claims[key], -1)
-	v.commitSpace(c, 1)
 	v.claims[key] = c
 	v.generation++
 }
 
 // RemoveClaim removes a claim. Pods that use it become unschedulable.
 func (v *View) RemoveClaim(key string) {
-	v.commitSpace(v.claims[key], -1)
 	delete(v.claims, key)
 }
 
@@ -81,6 +80,8 @@ func (v *View) claimDetail(f Filter, s *Shape) string {
 			out = append(out, v.missing(key))
 		case f == Unclaimed && c.Waits != "":
 			out = append(out, "persistentvolumeclaim "+key+" "+c.Waits)
+		case f == Space && c.Node == "" && c.Mirror && s.newMirrorBytes > 0:
+			out = append(out, "persistentvolumeclaim "+key+" requests "+bytesize.BinaryFloor(c.Size)+" on each of two nodes")
 		case f == Space && c.Node == "" && c.Size > 0:
 			out = append(out, "persistentvolumeclaim "+key+" requests "+bytesize.BinaryFloor(c.Size))
 		case f == Elsewhere && c.Reach != nil:

@@ -25,6 +25,14 @@ func (s *Store) growsMirror(w *write) bool {
 	return err == nil && storage.OwnershipOf(v).Mirrored
 }
 
+// undeletesMirror reports whether a write creates a claim for a mirrored volume that must first
+// reserve its space again, which can fail.
+func (s *Store) undeletesMirror(w *write) bool {
+	next, _ := w.next.(*corev1.PersistentVolumeClaim)
+	old, _ := w.old.(*corev1.PersistentVolumeClaim)
+	return next != nil && old == nil && object.UnreservedMirror(s.state(), next) != nil
+}
+
 // warnResizeObstacles warns about the claims in manifests that still lack a size that an earlier
 // change requested.
 func warnResizeObstacles(set *changeSet) {

@@ -134,7 +134,7 @@ func (s *Store) planWrite(w *write) (ops []*logv1.Op, err error) {
 	w.result.Object = w.next
 	if w.next != nil {
 		w.result.Generation = w.next.GetGeneration()
-		w.result.Settles = w.result.Settles || s.growsMirror(w)
+		w.result.Settles = w.result.Settles || s.growsMirror(w) || s.undeletesMirror(w)
 		w.result.Settles = w.result.Settles && w.next.GetDeletionTimestamp() == nil // a deleted object never becomes ready
 	}
 	return ops, nil

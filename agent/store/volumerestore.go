@@ -31,6 +31,8 @@ type Restore struct {
 	Replace bool
 	// NodeIsOff is the user's confirmation that lost nodes no longer run those Pods.
 	NodeIsOff bool
+	// NoRoom is why the node cannot hold the mirrored volumes. Their conversions then wait for room.
+	NoRoom string
 }
 
 // group returns the consistency group of the restored volumes. Recording the group keeps the
@@ -163,6 +165,7 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 			if result.Mirrored {
 				volumeState.AwaitsMirror = true
 				volumeState.Move = &storage.VolumeMove{To: r.Node, Since: s.cfg.Now().UTC().Truncate(time.Millisecond), Convert: storage.ToMirrored, Stopping: true}
+				volumeState.Move.Problem = r.NoRoom
 			}
 			putVolume, err := object.PutVolumeState(s.state(), s.format(), pv, volumeState)
 			if err != nil {

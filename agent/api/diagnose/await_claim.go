@@ -20,6 +20,10 @@ const restartGrace = 3 * time.Second
 // claimProgress waits until a claim has the size that it requests. It gives up if that needs the
 // user's help.
 func (dg *Diagnoser) claimProgress(claim *corev1.PersistentVolumeClaim) (Progress, error) {
+	if mirror := object.UnreservedMirror(dg.Cfg.Consensus.Store(), claim); mirror != nil {
+		return reservationProgress(claim, mirror), nil
+	}
+
 	capacity := claim.Status.Capacity.Storage().String()
 	if claim.Status.Phase != corev1.ClaimBound {
 		return Progress{Done: true}, nil
@@ -52,6 +56,20 @@ func (dg *Diagnoser) claimProgress(claim *corev1.PersistentVolumeClaim) (Progres
 	s.Error = "persistentvolumeclaim/" + claim.Name + ": " + obstacle.Message
 	s.Hint = hint
 	return s, f.err
+}
+
+// reservationProgress describes an undeleted claim whose volume lacks its reservation.
+func reservationProgress(claim *corev1.PersistentVolumeClaim, mirror *storage.MirrorState) Progress {
+	if mirror.NoRoom == "" {
+		return Progress{Summary: "reserving its disk space again", recheck: time.Second}
+	}
+	return Progress{
+		Done:     true,
+		Summary:  "is waiting for disk space",
+		ExitCode: backend.ExitPending,
+		Error:    "persistentvolumeclaim/" + claim.Name + " cannot be used yet: " + mirror.NoRoom,
+		Hint:     objectProblem(object.KeyOf(claim), "", "").Remedy,
+	}
 }
 
 // isRestarting reports whether a Pod is about to be replaced, is not ready, or has just become ready.

@@ -78,7 +78,7 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "if the node is off and will stay off, add --node-is-off",
 			"%s; nothing was changed", strandedText(stranded[0]))
 	}
-	placement, err := s.placeRestore(ctx, restore.Namespace, start.GetNode(), plan.sources)
+	placement, err := s.placeRestore(ctx, restore, start.GetNode(), plan.sources)
 	if err != nil {
 		return nil, err
 	}
@@ -86,6 +86,9 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	restore.Node = placement.Node
 
 	filled, err := s.fillAll(ctx, &restore, plan.sources)
+	if err == nil {
+		err = s.reserveImages(ctx, &restore, placement)
+	}
 	var done store.RestoreResult
 	startedAt := s.Cfg.Now()
 	if err == nil {
@@ -171,7 +174,7 @@ func restoreResponse(named string, restore store.Restore, filled []*skeinv1.Fill
 				"one Pod, as a database requires, first create the claim as ReadWriteOncePod and then restore into it")
 		}
 		if c.Mirrored {
-			filled[i].Notices = append(filled[i].Notices, "the files of claim "+v.Claim+" are being copied into a mirrored volume; its Pods start after that")
+			filled[i].Notices = append(filled[i].Notices, mirroringNotice(restore, v.Claim))
 		}
 		if v.Claim == named {
 			out.Filled = filled[i]
@@ -218,58 +221,41 @@ func missingFirst(err error) error {
 }
 
 // placeRestore chooses the node that receives the data. node is the user's choice, if any.
-func (s *Server) placeRestore(ctx context.Context, namespace, node string, sources []restoreSource) (none backend.RestorePlacement, err error) {
-	req := backend.RestoreRequest{Namespace: namespace, Node: node, Claims: map[string]int64{}}
-	for _, src := range sources {
+func (s *Server) placeRestore(ctx context.Context, restore store.Restore, node string, sources []restoreSource) (none backend.RestorePlacement, err error) {
+	needs, err := s.Store.RestoreNeeds(restore)
+	if err != nil {
+		return none, err
+	}
+	req := backend.RestoreRequest{
+		Namespace: restore.Namespace, Node: node, Claims: map[string]int64{}, Volumes: map[string]string{}, Images: needs.Images,
+	}
+	for i, src := range sources {
 		req.Claims[src.claim] = src.size
+		req.Volumes[src.claim] = restore.Volumes[i].ID
 	}
-	if node == "" {
-		if req.Room, err = s.room(ctx); err != nil {
-			return none, err
+
+	if node != "" {
+		n, ok := s.Node(node)
+		if !ok {
+			return none, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNode, Name: node})
 		}
-	} else if n, ok := s.Node(node); !ok {
-		return none, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNode, Name: node})
-	} else if core.NodeStatus(n) != "Ready" {
-		return none, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `run "skein node ls" to check the nodes`, "node %s is not ready", node)
+		if core.NodeStatus(n) != "Ready" {
+			return none, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `run "skein node ls" to check the nodes`, "node %s is not ready", node)
+		}
 	}
+
 	placement, err := s.Cfg.Restores.PlaceRestore(ctx, req)
-	if err == nil && placement.Node == "" {
+	switch {
+	case err != nil:
+		return none, err
+	case placement.Node == "":
 		placement.Release()
 		return none, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `run "skein node ls" to check the nodes`, "no node is ready to receive the data")
+	case placement.NoRoom != "" && needs.Replaces:
+		placement.Release()
+		return none, noRoomError(placement.NoRoom)
 	}
-	return placement, err
-}
-
-// room returns roomByNode for the current state of the cluster.
-func (s *Server) room(ctx context.Context) (map[string]int64, error) {
-	var nodes []*corev1.Node
-	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
-		node, err := object.Decode[corev1.Node](row)
-		if err != nil {
-			return nil, err
-		}
-		nodes = append(nodes, node)
-	}
-	volumes, err := List(s.Cfg.Consensus.Store())
-	if err != nil {
-		return nil, err
-	}
-	(&storageHandler{Server: s}).addUsage(ctx, volumes) // an unmeasured volume counts as empty
-	return roomByNode(nodes, s.Cfg.Peers.Health(), volumes), nil
-}
-
-// roomByNode returns each node's free bytes, minus the amount by which its volumes may still grow.
-func roomByNode(nodes []*corev1.Node, health map[string]backend.Health, volumes []*skeinv1.VolumeInfo) map[string]int64 {
-	room := map[string]int64{}
-	for _, n := range nodes {
-		room[n.Name] = int64(float64(n.Status.Capacity.StorageEphemeral().Value()) * (1 - health[n.Name].Disk))
-	}
-	for _, v := range volumes {
-		if v.GetKeptUntil() == 0 && !v.GetRemoving() {
-			room[v.GetNode()] -= max(0, v.GetSizeBytes()-v.GetUsedBytes())
-		}
-	}
-	return room
+	return placement, nil
 }
 
 // fillOn makes a node create a volume from archives, or from the bucket that start names.

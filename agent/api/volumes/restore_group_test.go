@@ -35,6 +35,9 @@ type fakeNode struct {
 	related     []string
 	diskPercent int64
 	oldBuild    bool
+	class       string // of the claims in the backup
+	// The ledger's answers before and after the files are written.
+	noRoomBefore, noRoomAfter string
 }
 
 func (n *fakeNode) Fill(_ context.Context, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error) {
@@ -43,7 +46,7 @@ func (n *fakeNode) Fill(_ context.Context, start *skeinv1.FillVolumeStart, archi
 		return nil, errors.Join(err, grouparchive.ErrDamaged)
 	}
 	n.content[start.GetVolume()] = string(body) + start.GetTarget().GetPrefix() + start.GetTarget().GetPassphrase()
-	return &skeinv1.FilledVolume{Size: "1Gi", Claim: "default/data"}, nil
+	return &skeinv1.FilledVolume{Size: "1Gi", Claim: "default/data", StorageClass: n.class}, nil
 }
 
 func (n *fakeNode) Archive(_ context.Context, _ *skeinv1.BackupSource, _ io.Writer, others ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {
@@ -68,7 +71,8 @@ func (n *fakeNode) VolumeUsage(context.Context, map[string]int64) (*skeinv1.Volu
 }
 
 func (n *fakeNode) PlaceRestore(context.Context, backend.RestoreRequest) (backend.RestorePlacement, error) {
-	return backend.RestorePlacement{Node: "n1", Related: n.related, Release: func() {}}, nil
+	reserve := func(context.Context, map[string]int64) (string, error) { return n.noRoomAfter, nil }
+	return backend.RestorePlacement{Node: "n1", Related: n.related, NoRoom: n.noRoomBefore, Reserve: reserve, Release: func() {}}, nil
 }
 
 type restoreWorld struct {

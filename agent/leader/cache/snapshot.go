@@ -9,8 +9,8 @@ import (
 
 // Load fills a new cache from the store once, instead of following the store. The result is a
 // snapshot that the caller may change to ask what would happen. It has the suspect and flapping
-// nodes of live, whose lock is held only to copy their names. It omits terminating Pods, because
-// their capacity is about to be free.
+// nodes and the disk measurements of live, whose lock is held only to copy them. It omits
+// terminating Pods, because their capacity is about to be free.
 func (c *Cache) Load(ctx context.Context, store *state.Store, live *Cache) error {
 	live.Lock()
 	c.suspect = maps.Clone(live.suspect)
@@ -23,6 +23,9 @@ func (c *Cache) Load(ctx context.Context, store *state.Store, live *Cache) error
 		c.apply(batch)
 		break
 	}
+	live.Lock()
+	c.View.Disks.CopyMeasurements(live.View.Disks)
+	live.Unlock()
 	for key, p := range c.Pods {
 		if p.Deleting {
 			c.RemovePod(key)

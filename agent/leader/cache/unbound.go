@@ -70,9 +70,11 @@ func (c *Cache) syncUnbound() {
 // unboundClaimView returns the scheduler's view of an unbound claim.
 func (c *Cache) unboundClaimView(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
 	offer := c.inventory.Offer(claim)
-	size := reservedBytes(claim, c.projects[claim.Namespace])
+	provisioned := scheduling.Claim{Size: reservedBytes(claim, c.projects[claim.Namespace])}
 	if c.inventory.Mirrors(claim) {
-		size = claim.Spec.Resources.Requests.Storage().Value() // the image is allocated at once
+		provisioned.Size = claim.Spec.Resources.Requests.Storage().Value()
+		provisioned.Image = true
+		provisioned.Mirror = storage.DesiredReplicas(claim) > 0
 	}
 	switch {
 	case offer.WaitReason != "":
@@ -80,9 +82,10 @@ func (c *Cache) unboundClaimView(claim *corev1.PersistentVolumeClaim) scheduling
 	case len(offer.Volumes) > 0 && (offer.Immediate || claim.Spec.VolumeName != ""):
 		return scheduling.Claim{Waits: "is about to be bound to persistentvolume " + offer.Volumes[0].Name}
 	case len(offer.Volumes) == 0 && offer.Immediate && offer.Found != nil:
-		return scheduling.Claim{Waits: "is waiting for a node with room for its volume", Size: size}
+		provisioned.Waits = "is waiting for a node with room for its volume"
+		return provisioned
 	case len(offer.Volumes) == 0:
-		return scheduling.Claim{Size: size}
+		return provisioned
 	}
 	return scheduling.Claim{Reach: reachOf(offer.Volumes...)}
 }

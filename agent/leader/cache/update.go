@@ -127,6 +127,7 @@ func (c *Cache) remove(key state.Key) {
 		delete(c.suspect, key.Name)
 		delete(c.flapping, key.Name)
 		c.View.RemoveNode(key.Name)
+		c.View.Disks.Forget(key.Name)
 		if old != nil {
 			c.nodeChanged(old, nil)
 		}

@@ -29,6 +29,8 @@ type Claim struct {
 
 	// Size equals one of these two fields, depending on whether the namespace is a Compose project.
 	sizeInProject, sizeElsewhere int64
+
+	replicated bool // it requests a replica or a mirror
 }
 
 // A Volume is the cached form of a PersistentVolume.
@@ -49,6 +51,8 @@ type Volume struct {
 	Reverting bool // it is being returned to a snapshot, so Pods that use it do not start
 	Missing   bool // its node is running but does not have the data
 	Discarded bool // binds only to a claim that names it
+
+	state *storage.VolumeState // never nil
 }
 
 // ClaimsOf returns the sorted NAMESPACE/NAME keys of the claims that a Pod spec uses.
@@ -137,6 +141,7 @@ func (c *Cache) putClaim(row *state.Row) error {
 		Alone:         slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod),
 		Held:          claim.Annotations[backup.AnnotationRestoring] != "",
 		sizeInProject: reservedBytes(claim, true), sizeElsewhere: reservedBytes(claim, false),
+		replicated: storage.DesiredReplicas(claim) > 0,
 	}
 	c.Claims[row.Key] = out
 	c.reserve(out)
@@ -217,8 +222,10 @@ func (c *Cache) setVolume(v *corev1.PersistentVolume) error {
 		out.Claim = state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: ref.Namespace, Name: ref.Name}
 	}
 	out.Manual = storage.IsManual(v)
+	out.state = s
 	c.Volumes[v.Name] = out
 	c.inventory.Volumes[v.Name] = v
+	c.syncShares(v.Name)
 	c.syncClaim(out.Claim)
 	c.syncUnbound()
 	return nil
@@ -243,6 +250,9 @@ func (c *Cache) IsRemoved(name string) bool {
 
 func (c *Cache) removeVolume(name string) {
 	if v := c.Volumes[name]; v != nil {
+		if pv := c.inventory.Volumes[name]; storage.IsManaged(pv) {
+			c.View.Disks.Put(pv.Spec.CSI.VolumeHandle)
+		}
 		delete(c.Volumes, name)
 		delete(c.inventory.Volumes, name)
 		c.syncClaim(v.Claim)
@@ -274,6 +284,7 @@ func (c *Cache) syncClaim(key state.Key) {
 	if claim == nil {
 		return
 	}
+	c.syncShares(claim.Volume)
 	if claim.Own {
 		name += scheduling.OwnClaim
 	}
@@ -305,13 +316,12 @@ func (c *Cache) syncClaim(key state.Key) {
 			entry.Waits = "is being converted on " + v.Node
 		case v.MovesTo != "":
 			entry.Waits = "is being moved from " + v.Node + " to " + v.MovesTo
+		case v.awaitsReservation() != "":
+			entry.Waits = v.awaitsReservation()
 		case v.Node == "":
 			entry.Reach = reachOf(c.inventory.Volumes[v.Name])
 		default:
 			entry.Node = v.Node
-			if !v.Manual {
-				entry.Size = claim.Size
-			}
 		}
 	}
 	if claim.Held && !claim.Ending {

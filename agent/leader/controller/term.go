@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/scheduling/ledger"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -156,10 +157,19 @@ func (t *Term) UpdateLoads() {
 				t.Cache.View.SetLoad(name, load)
 			}
 		}
-		if t.DiskFree != nil {
-			if free, ok := t.DiskFree(name); ok {
-				t.Cache.View.SetFree(name, free)
-			}
+	}
+	t.UpdateDisks()
+}
+
+// UpdateDisks gives the ledger the gossiped free space of the nodes, which it uses for those that
+// have sent nothing better. The caller holds the cache's lock.
+func (t *Term) UpdateDisks() {
+	if t.DiskFree == nil {
+		return
+	}
+	for name := range t.Cache.Nodes {
+		if free, ok := t.DiskFree(name); ok {
+			t.Cache.View.Disks.Measure(name, ledger.Measurement{Source: ledger.Gossip, Free: free})
 		}
 	}
 }

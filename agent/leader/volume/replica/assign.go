@@ -174,6 +174,7 @@ func (p *pass) assignMirrors() (assignmentTable[storage.NodeMirror], error) {
 			Record:          mirror.Record,
 			Conversion:      v.conversion(),
 			Images:          images,
+			Unreserved:      mirror.Unreserved,
 			ForcedEpoch:     mirror.ForcedEpoch,
 			KeepOverwritten: snapshotsAllowed,
 			SafeResync:      snapshotsAllowed && !mirror.UnsafeResync,

@@ -39,6 +39,9 @@ func (p *pass) updateCapacity(v *volume) error {
 // capacityOf returns the capacity and the resize conditions that a volume's claim should have.
 func (p *pass) capacityOf(v *volume) (resource.Quantity, []corev1.PersistentVolumeClaimCondition) {
 	target := *v.pv.Spec.Capacity.Storage()
+	if v.growthBlockedBy != "" {
+		return v.blockedCapacity()
+	}
 	if !v.ownership.Mirrored || v.state.Mirror == nil || !v.state.Mirror.Formatted {
 		return target, nil // there is no file system to grow
 	}
@@ -50,10 +53,7 @@ func (p *pass) capacityOf(v *volume) (resource.Quantity, []corev1.PersistentVolu
 	}
 
 	capacity := *v.claim.Status.Capacity.Storage()
-	conditions := []corev1.PersistentVolumeClaimCondition{{
-		Type:    corev1.PersistentVolumeClaimResizing,
-		Message: "the volume is growing to " + target.String(),
-	}}
+	conditions := []corev1.PersistentVolumeClaimCondition{resizing(target)}
 
 	// Without a report, as during a failover or after an election, the last findings remain.
 	if growth.FileSystemSize == 0 {
@@ -76,6 +76,26 @@ func (p *pass) capacityOf(v *volume) (resource.Quantity, []corev1.PersistentVolu
 		conditions = append(conditions, resizeObstacle(growth, v.owner(), capacity.String(), target.String()))
 	}
 	return capacity, conditions
+}
+
+// blockedCapacity is capacityOf for a volume with a copy that has no room to grow.
+func (v *volume) blockedCapacity() (resource.Quantity, []corev1.PersistentVolumeClaimCondition) {
+	target := *v.pv.Spec.Capacity.Storage()
+	capacity := *v.claim.Status.Capacity.Storage()
+	if size := v.state.Mirror.Size; capacity.Value() > size { // a claim that is bound again starts with the target
+		capacity = *resource.NewQuantity(size, resource.BinarySI)
+	}
+
+	growth := storage.MirrorGrowth{Problem: "its disk has no room for the new size; free up disk space, or move the volume"}
+	obstacle := resizeObstacle(growth, v.growthBlockedBy, capacity.String(), target.String())
+	return capacity, []corev1.PersistentVolumeClaimCondition{resizing(target), obstacle}
+}
+
+func resizing(target resource.Quantity) corev1.PersistentVolumeClaimCondition {
+	return corev1.PersistentVolumeClaimCondition{
+		Type:    corev1.PersistentVolumeClaimResizing,
+		Message: "the volume is growing to " + target.String(),
+	}
 }
 
 func resizeObstacle(growth storage.MirrorGrowth, node, capacity, target string) corev1.PersistentVolumeClaimCondition {

@@ -25,9 +25,6 @@ const resyncInterval = time.Minute
 
 // A Config holds the dependencies of a Controller.
 type Config struct {
-	// DiskUsed returns the used fraction of a node's disk and whether that is known. If nil, no
-	// disk usage is known.
-	DiskUsed func(node string) (float64, bool)
 	// Budgets decides which Pods may be stopped for a move.
 	Budgets *disruption.Controller
 	// Generation returns how often the cluster has been recovered from an older Raft log. If nil,

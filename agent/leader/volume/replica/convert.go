@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/bytesize"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
@@ -89,7 +90,7 @@ func (p *pass) checkRoomForMirrors(v *volume) error {
 	size := storage.MirrorSize(v.pv)
 	sizeText := resource.NewQuantity(size, resource.BinarySI).String()
 
-	if p.nodes[v.owner()].free < size {
+	if !p.nodes[v.owner()].fitsImage(v, size) {
 		return refuse("free up disk space, or move the volume to another node",
 			"node %s has less than the %s of free disk space that a mirrored volume reserves for %s",
 			v.owner(), sizeText, v.claimName())
@@ -111,17 +112,18 @@ func (p *pass) mirrorNodes(v *volume) []string {
 		return nil
 	}
 
+	size := storage.MirrorSize(v.pv)
+	hasRoom := func(n *node) bool { return n.fitsImage(v, size) }
+
 	candidates := replicaNodes(v.replicas)
-	if best := p.bestReplicaNode(v); best != nil {
+	if best := p.bestNode(v, hasRoom); best != nil {
 		candidates = append(candidates, best.name)
 	}
 
 	var chosen []string
-	size := storage.MirrorSize(v.pv)
 	for _, name := range candidates {
 		n := p.nodes[name]
-		hasRoom := n != nil && n.available() && n.free >= size
-		if hasRoom && len(chosen) < desired {
+		if n != nil && n.available() && hasRoom(n) && len(chosen) < desired {
 			chosen = append(chosen, name)
 		}
 	}
@@ -248,6 +250,11 @@ func (p *pass) checkConversion(v *volume) (progress storage.ConversionProgress, 
 // createMirror creates the record of the empty mirrored volume into which a directory is copied. It
 // returns why it cannot.
 func (p *pass) createMirror(v *volume) (problem string) {
+	size := storage.MirrorSize(v.pv)
+	if owner := p.nodes[v.owner()]; owner != nil && !owner.fitsImage(v, size) {
+		return "node " + owner.name + " has no room for the " + bytesize.Binary(size) + " that a mirrored volume reserves"
+	}
+
 	if p.mayHaveUnknownMirrors() {
 		p.requeueAfter(newRecordRetryInterval)
 		return ""
@@ -268,6 +275,12 @@ func (p *pass) createMirror(v *volume) (problem string) {
 	record.Revision = former.Revision + 1
 	record.Epoch = former.Epoch + 1
 	v.state.Mirror = &storage.MirrorState{Record: record}
+
+	for _, member := range record.Members {
+		if n := p.nodes[member.Node]; n != nil {
+			n.reserveImage(v, size)
+		}
+	}
 	return ""
 }
 

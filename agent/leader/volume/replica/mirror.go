@@ -91,7 +91,7 @@ func (p *pass) trackFailure(id string, failing bool) time.Time {
 	return p.memory.failingSince[id]
 }
 
-// writeMirror makes the record of a mirrored volume match its replicas and its size.
+// writeMirror makes the record of a mirrored volume match its replicas.
 func (p *pass) writeMirror(v *volume) {
 	if v.state.Mirror == nil {
 		if !p.mayStartEmpty(v) {
@@ -104,7 +104,7 @@ func (p *pass) writeMirror(v *volume) {
 		return
 	}
 
-	record := v.state.Mirror.Grow(storage.MirrorSize(v.pv))
+	record := v.state.Mirror.Record
 	primary, _ := p.reports.member(v, record.Member(record.Primary))
 	serving := primary.Epoch == record.Epoch && p.checkPrimary(v) == ""
 

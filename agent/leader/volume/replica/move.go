@@ -215,6 +215,9 @@ func (p *pass) startMove(g *group, move storage.VolumeMove) {
 			continue
 		}
 
+		if n := p.nodes[move.To]; n != nil && v.ownership.Mirrored {
+			n.reserveCopy(v)
+		}
 		volumeMove := move // later steps modify each volume's move separately
 		v.move = &volumeMove
 		if move.To != "" {

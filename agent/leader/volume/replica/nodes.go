@@ -27,9 +27,13 @@ type node struct {
 	lost          time.Duration // how long this leader has seen it as not ready; 0 only if ready
 	unschedulable bool          // gets no new replicas: cordoned, shutting down or short of disk
 
-	full     bool  // its disk is full
-	free     int64 // estimated free disk space in bytes
-	replicas int   // replicas assigned to it in this pass
+	full     bool // its disk is full
+	replicas int  // replicas assigned to it in this pass
+
+	// Its disk space, less what this pass has placed; see space.go. None of these is negative.
+	free      int64 // bytes that the ledger lets this node still use
+	overdraft int64 // bytes by which it is overcommitted; free is then 0
+	promised  int64 // see ledger.Balance
 }
 
 // available reports whether a node can take new replicas and Pods.
@@ -39,6 +43,7 @@ func (p *pass) readNodes() {
 	p.term.Cache.Lock()
 	defer p.term.Cache.Unlock()
 
+	p.term.UpdateDisks()
 	p.nodes = map[string]*node{}
 	for name, cached := range p.term.Cache.Nodes {
 		place := &cached.Place
@@ -48,22 +53,12 @@ func (p *pass) readNodes() {
 			ready:         place.Ready,
 			unschedulable: place.Cordoned || place.Leaving || place.Unfit || place.Slow,
 			full:          place.Full,
-			free:          place.Disk,
 		}
+		n.readBalance(p.term.Cache.Balance(name))
 		if !n.ready {
 			n.lost = max(time.Since(cached.Since), time.Nanosecond)
 		}
 		p.nodes[name] = n
-	}
-
-	diskUsed := p.ctrl.cfg.DiskUsed
-	if diskUsed == nil {
-		return
-	}
-	for name, n := range p.nodes {
-		if used, known := diskUsed(name); known {
-			n.free = int64(float64(n.free) * max(0, 1-used))
-		}
 	}
 }
 

@@ -54,6 +54,7 @@ func (c *Controller) beginPass() (*pass, error) {
 		}
 
 		p.volumes = append(p.volumes, v)
+		p.readCovered(v)
 		if v.ownership.Mirrored {
 			p.readMirror(v)
 		}
@@ -78,6 +79,7 @@ var steps = []func(*pass, *volume) error{
 	(*pass).recordUnconfirmed,
 	(*pass).failoverMirrored,
 	(*pass).failover,
+	(*pass).reserveSpace,
 	(*pass).trackSnapshots,
 	(*pass).revert,
 	(*pass).moveAny,

@@ -87,6 +87,9 @@ func (g *group) replicasOn(node string) (complete int, failing bool) {
 
 // moveRefusal returns why a node cannot currently run the Pods of a group, or "" if it can.
 func (p *pass) moveRefusal(g *group, node string) string {
+	if refusal := p.moveRoomRefusal(g, node); refusal != "" {
+		return refusal
+	}
 	return p.schedulerRefusal(g, node, "", func(*scheduling.Shape) {})
 }
 

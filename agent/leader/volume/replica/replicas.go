@@ -65,14 +65,24 @@ func (p *pass) adjustReplicas(v *volume) error {
 	if err := p.chooseReplicas(lead); err != nil {
 		return err
 	}
+	noRoom := false
 	for _, replica := range lead.replicas {
 		// Until its record is confirmed, a mirrored volume also lists nodes that were removed.
 		if !p.inCluster(replica.Node) {
 			continue
 		}
-		if p.canSend(v) && p.healthy(lead, replica) && mayAdd {
-			p.placeReplica(v, p.nodes[replica.Node])
+		if !p.canSend(v) || !p.healthy(lead, replica) || !mayAdd {
+			continue
 		}
+
+		if n := p.nodes[replica.Node]; !v.ownership.Mirrored || n.fitsCopies(v) {
+			p.placeReplica(v, n)
+		} else {
+			noRoom = true
+		}
+	}
+	if noRoom {
+		p.addReplicas(v, desired) // a mirror on another node still protects the data
 	}
 	p.dropReplicas(v, desired, lead)
 	return nil
@@ -131,7 +141,7 @@ func (g *group) syncInterval() time.Duration {
 // size returns the bytes in the largest replica of a volume.
 func (v *volume) size() int64 {
 	if v.ownership.Mirrored {
-		return storage.MirrorSize(v.pv)
+		return v.reservation()
 	}
 
 	var largest int64
@@ -162,6 +172,7 @@ func (p *pass) addReplicas(v *volume, desired int) {
 	for usable < desired && p.canSend(v) {
 		n := p.bestReplicaNode(v)
 		if n == nil {
+			p.awaitRoomForMirror(v)
 			return
 		}
 		podsMayRun := p.podsMayRunOn(v, n.name)
@@ -170,6 +181,7 @@ func (p *pass) addReplicas(v *volume, desired int) {
 		}
 
 		p.placeReplica(v, n)
+		n.reserveForGroup(v.group)
 		healthy++
 		if podsMayRun {
 			usable++
@@ -186,6 +198,7 @@ func (p *pass) placeReplica(v *volume, n *node) {
 	if v.replicaOn(n.name) != nil {
 		return
 	}
+	n.reserveCopy(v)
 	v.addReplica(n.name)
 	n.replicas++
 
@@ -200,6 +213,7 @@ func (p *pass) placeReplica(v *volume, n *node) {
 // replaceDeletedReplica places a new replica of a deleted claim's data, if a node is available.
 func (p *pass) replaceDeletedReplica(v *volume) {
 	if n := p.bestReplicaNode(v); n != nil {
+		n.reserveCopy(v)
 		n.replicas++
 		v.replicas = []storage.VolumeReplica{{Node: n.name}}
 	}
@@ -215,7 +229,7 @@ func (p *pass) healthy(v *volume, replica storage.VolumeReplica) bool {
 
 	switch {
 	case v.ownership.Mirrored:
-		return n.lost < replaceMirrorAfter && !failingFor(replaceMirrorAfter)
+		return n.lost < replaceMirrorAfter && !failingFor(replaceMirrorAfter) && !n.blocksReservation(v)
 	case n.lost > 0:
 		return n.lost < replaceReplicaAfter
 	case n.full || replica.Full:
@@ -231,10 +245,20 @@ func (p *pass) healthy(v *volume, replica storage.VolumeReplica) bool {
 // is in another zone, that has few other Pods of the same workload, and that has the most free disk
 // space per replica.
 func (p *pass) bestReplicaNode(v *volume) *node {
+	return p.bestNode(v, func(n *node) bool { return n.fitsCopies(v.group.volumes...) })
+}
+
+// bestNode is like bestReplicaNode, for the nodes that satisfy hasRoom.
+func (p *pass) bestNode(v *volume, hasRoom func(*node) bool) *node {
 	related := p.moveGroup(v)
 	hasRelated := related.replicaNodesExcept(v)
 	usedZones := p.zonesOf(v)
 	siblings := p.siblings(related)
+
+	// A volume's mirror cannot use the room on its own node, so that room is given away first. The
+	// estimate assumes similar sizes: twice as many replicas need twice the space.
+	unplaced := p.unplacedMirrors(v)
+	freePerReplica := func(n *node) int64 { return (n.freeForReplicas() + unplaced[n.name]) / int64(1+n.replicas) }
 
 	better := func(a, b *node) bool {
 		return cmp.Or(
@@ -242,21 +266,15 @@ func (p *pass) bestReplicaNode(v *volume) *node {
 			compareBool(hasRelated[a.name], hasRelated[b.name]),
 			compareBool(!usedZones[a.zone], !usedZones[b.zone]),
 			cmp.Compare(siblings[b.name], siblings[a.name]),
-			cmp.Compare(a.freePerReplica(), b.freePerReplica()),
+			cmp.Compare(freePerReplica(a), freePerReplica(b)),
 			cmp.Compare(b.replicas, a.replicas),
 		) > 0
-	}
-
-	var groupSize int64
-	for _, member := range v.group.volumes {
-		groupSize += member.size()
 	}
 
 	var best *node
 	for _, name := range p.nodeNames() {
 		n := p.nodes[name]
-		hasData := name == v.owner() || v.replicaOn(name) != nil
-		if hasData || !n.available() || n.free < groupSize {
+		if v.hasCopyOn(name) || !n.available() || !hasRoom(n) {
 			continue
 		}
 		if best == nil || better(n, best) {
@@ -265,10 +283,6 @@ func (p *pass) bestReplicaNode(v *volume) *node {
 	}
 	return best
 }
-
-// freePerReplica returns the free bytes for each replica if the node gets one more. It assumes
-// similar sizes: twice as many replicas need twice the space.
-func (n *node) freePerReplica() int64 { return n.free / int64(1+n.replicas) }
 
 // zonesOf returns the zones of a volume's owner and replicas.
 func (p *pass) zonesOf(v *volume) map[string]bool {

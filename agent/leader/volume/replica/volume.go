@@ -27,6 +27,11 @@ type volume struct {
 	group          *group // its consistency group
 	used           bool   // a Pod uses it or waits for it
 	replicasChosen bool   // chooseReplicas has run
+
+	covered         map[string]int64 // the space that it has for an image, by node; see ledger.Ledger.Covered
+	allocated       int64            // disk space of its primary's image
+	promised        int64            // the space into which its directory may still grow
+	growthBlockedBy string           // a node that has no room for its new size
 }
 
 // readVolume decodes a PersistentVolume. It returns nil if the volume is not a built-in volume on

@@ -41,9 +41,19 @@ func (c *chooser) choose() string {
 		}
 	}
 
+	// A mirrored volume needs its whole size, even beside the volume that it replaces.
+	tooFull := func(node string) bool { return !c.fitsImages(node) }
+	anyFits := slices.ContainsFunc(candidates, c.fitsImages)
+	if anyFits {
+		candidates = slices.DeleteFunc(candidates, tooFull)
+	}
+
 	// Then prefer a node that has the restored claims already, unless another suits the Pods better.
 	anyNodeWillDo := len(c.users) == 0 || len(candidates) == 0
 	for _, node := range c.nodesOf(c.restoredClaims()) {
+		if anyFits && tooFull(node) {
+			continue
+		}
 		if anyNodeWillDo || slices.Contains(candidates, node) {
 			return node
 		}
@@ -53,12 +63,12 @@ func (c *chooser) choose() string {
 		return ""
 	}
 	for _, node := range c.preferredNodes() {
-		if slices.Contains(candidates, node) && c.hasRoom(node) {
+		if slices.Contains(candidates, node) && c.room(node) >= c.bytesNeeded(node) {
 			return node
 		}
 	}
 	return slices.MaxFunc(candidates, func(a, b string) int {
-		return cmp.Compare(c.req.Room[a], c.req.Room[b])
+		return cmp.Compare(c.room(a), c.room(b))
 	})
 }
 
@@ -68,12 +78,6 @@ func (c *chooser) preferredNodes() []string {
 		return []string{c.schedulersChoice()}
 	}
 	return c.nodesOf(c.ns.possiblyRelated(c.req.Claims))
-}
-
-// hasRoom reports whether a node has enough free disk space, or its free space is unknown.
-func (c *chooser) hasRoom(node string) bool {
-	room, known := c.req.Room[node]
-	return !known || room >= c.bytesNeeded(node)
 }
 
 // nodesOf returns the ready nodes that store the claims' data. The node that most recently

@@ -5,7 +5,6 @@ package restore
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -24,8 +23,10 @@ type Request struct {
 	Claims map[string]int64
 	// Node is the user's choice, if any.
 	Node string
-	// Room has each node's free bytes, minus the amount by which the node's volumes may still grow.
-	Room map[string]int64
+	// Volumes has the IDs of the new volumes, by claim.
+	Volumes map[string]string
+	// Images has the sizes of those that are known to become mirrored volumes, by claim.
+	Images map[string]int64
 }
 
 // A Placement is the answer to a Request.
@@ -35,6 +36,10 @@ type Placement struct {
 	Related []string
 	// Warnings explain why those Pods may not start on Node.
 	Warnings []string
+	// NoRoom is why the request's Images do not fit on Node, or empty.
+	NoRoom string
+	// Reserve replaces the request's Images once the files are on the node, and checks them again.
+	Reserve func(ctx context.Context, images map[string]int64) (noRoom string, err error)
 	// Release must be called once the claims are bound or the restore has failed.
 	Release func()
 }
@@ -42,21 +47,28 @@ type Placement struct {
 // A Placer places restores during one leader term. A restore cannot outlast the term, because only
 // the leader can bind its claims.
 type Placer struct {
-	term *controller.Term
+	term  *controller.Term
+	usage UsageFetcher
 
 	mu      sync.Mutex // guards running; taken before the cache's lock
 	running []*Request // restores in progress, oldest first, with Node set
 }
 
-// New returns a Placer for one term.
-func New(term *controller.Term) *Placer { return &Placer{term: term} }
+// New returns a Placer for one term. usage may be nil.
+func New(term *controller.Term, usage UsageFetcher) *Placer { return &Placer{term: term, usage: usage} }
 
 // Place chooses a node. Until the placement is released, later requests treat the claims as being
-// on that node.
+// on that node, and the ledger counts their volumes.
 func (p *Placer) Place(ctx context.Context, req Request) (Placement, error) {
 	if err := p.awaitNodes(ctx); err != nil {
 		return Placement{}, err
 	}
+
+	release, err := p.term.TakeTurn(ctx)
+	if err != nil {
+		return Placement{}, err
+	}
+	defer release()
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -65,11 +77,12 @@ func (p *Placer) Place(ctx context.Context, req Request) (Placement, error) {
 	if err != nil {
 		return Placement{}, err
 	}
-	req.Room = p.roomAfterRunning(req.Room)
 	placement := p.evaluate(ns, &req)
 
-	req.Node = placement.Node
 	p.running = append(p.running, &req)
+	placement.Reserve = func(ctx context.Context, images map[string]int64) (string, error) {
+		return p.reserve(ctx, &req, images)
+	}
 	placement.Release = func() { p.release(&req) }
 	return placement, nil
 }
@@ -88,26 +101,12 @@ func (p *Placer) awaitNodes(ctx context.Context) error {
 	return nil
 }
 
-// roomAfterRunning returns a copy of room, less the space that the restores in progress will use.
-// The caller holds p.mu.
-func (p *Placer) roomAfterRunning(room map[string]int64) map[string]int64 {
-	room = maps.Clone(room)
-	for _, other := range p.running {
-		if _, known := room[other.Node]; !known {
-			continue
-		}
-		for _, size := range other.Claims {
-			room[other.Node] -= size
-		}
-	}
-	return room
-}
-
-// evaluate returns the placement for a request, without its Release function.
+// evaluate returns the placement for a request, without its functions. It sets req.Node.
 func (p *Placer) evaluate(ns *namespace, req *Request) Placement {
 	p.term.Cache.Lock()
 	defer p.term.Cache.Unlock()
 
+	p.term.UpdateDisks()
 	chooser := newChooser(p.term.Cache, ns, req)
 	placement := Placement{Related: chooser.related}
 	chooser.simulate(func() {
@@ -116,6 +115,11 @@ func (p *Placer) evaluate(ns *namespace, req *Request) Placement {
 			placement.Warnings = chooser.warnings(placement.Node)
 		}
 	})
+
+	req.Node = placement.Node
+	if req.Node != "" {
+		placement.NoRoom = p.hold(req)
+	}
 	return placement
 }
 
@@ -124,4 +128,5 @@ func (p *Placer) release(req *Request) {
 	defer p.mu.Unlock()
 
 	p.running = slices.DeleteFunc(p.running, func(other *Request) bool { return other == req })
+	p.dropHolds(req)
 }

@@ -14,16 +14,29 @@ import (
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/leader/volume/restore"
 	"github.com/skein-dev/skein/agent/object/storage"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 const gib = 1 << 30
 
+// setFree reports how many GiB of a node's disk are free. Its headroom is 40 GiB.
+func setFree(w *leadertest.World, node string, free int64) {
+	w.Leader().ReportDisk(node, &skeinv1.DiskSpace{SizeBytes: 400 * gib, FreeBytes: free * gib})
+}
+
+func request(claim string, size int64) restore.Request {
+	return restore.Request{Namespace: "default", Claims: map[string]int64{claim: size}, Volumes: map[string]string{claim: "new-" + claim}}
+}
+
 // place requests a node for a claim. The node roomiest has the most free space.
 func place(w *leadertest.World, claim, roomiest string) restore.Placement {
 	w.T.Helper()
-	room := map[string]int64{"n1": 100 * gib, "n2": 100 * gib, "n3": 100 * gib}
-	room[roomiest] *= 2
-	placement, err := w.Leader().PlaceRestore(w.Ctx, restore.Request{Namespace: "default", Claims: map[string]int64{claim: gib}, Room: room})
+	for _, node := range leadertest.ThreeNodes {
+		setFree(w, node, 100)
+	}
+	setFree(w, roomiest, 200)
+
+	placement, err := w.Leader().PlaceRestore(w.Ctx, request(claim, gib))
 	if err != nil {
 		w.T.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/agent/scheduling/ledger"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -19,9 +19,8 @@ const minLargestDivisor = 10
 // A disk holds the state of one node's disk. All maps are keyed by volume ID.
 type disk struct {
 	// Read from the store before the poll.
-	sizes    map[string]int64     // size limits of bound volumes
-	claims   map[string]state.Key // claims of bound volumes
-	deleting map[string]bool      // volumes marked for deletion
+	sizes    map[string]int64 // size limits of bound volumes
+	deleting map[string]bool  // volumes marked for deletion
 
 	// Reported by the node.
 	usage *skeinv1.VolumeUsageResponse // nil if the node did not respond
@@ -31,7 +30,6 @@ type disk struct {
 func newDisk() *disk {
 	return &disk{
 		sizes:    map[string]int64{},
-		claims:   map[string]state.Key{},
 		deleting: map[string]bool{},
 		used:     map[string]*skeinv1.VolumeUsage{},
 	}
@@ -68,9 +66,6 @@ func (d *disk) addVolume(pv *corev1.PersistentVolume) {
 	}
 
 	d.sizes[id] = pv.Spec.Capacity.Storage().Value()
-	if pv.Spec.ClaimRef != nil {
-		d.claims[id] = claimKeyOf(pv)
-	}
 }
 
 // measure polls the nodes concurrently.
@@ -95,35 +90,32 @@ func (c *Controller) measure(ctx context.Context, disks map[string]*disk) {
 	wg.Wait()
 }
 
-// updateFreeSpace gives the scheduler the space that each disk has for new volumes.
-func (c *Controller) updateFreeSpace(disks map[string]*disk) {
+// updateLedger records the measurements in the ledger.
+func (c *Controller) updateLedger(disks map[string]*disk) {
 	c.term.Cache.Lock()
 	defer c.term.Cache.Unlock()
 
 	for node, nodeDisk := range disks {
-		if nodeDisk.usage.GetDiskBytes() != 0 {
-			c.term.Cache.View.SetSpace(node, c.availableBytes(nodeDisk))
+		size := nodeDisk.usage.GetDiskBytes()
+		if size == 0 {
+			continue
 		}
+
+		measured := ledger.Measurement{Source: ledger.Poll, Size: size, Free: nodeDisk.usage.GetFreeBytes()}
+		c.term.Cache.View.Disks.Measure(node, measured)
+		c.term.Cache.View.Disks.SetUsage(node, nodeDisk.volumeUsage())
 	}
 }
 
-// availableBytes returns a disk's free space plus the data of deleted claims, minus the unused
-// reservations of existing volumes. The caller holds the cache's lock.
-func (c *Controller) availableBytes(d *disk) int64 {
-	available := d.usage.GetFreeBytes()
-	for id, reserved := range d.sizes {
-		if claim := c.term.Cache.Claims[d.claims[id]]; claim != nil {
-			reserved = claim.Size
-		}
-		available -= max(0, reserved-d.used[id].GetBytes())
-	}
-
+func (d *disk) volumeUsage() ledger.Usage {
+	usage := ledger.Usage{Volumes: map[string]int64{}}
 	for _, volume := range d.usage.GetVolumes() {
+		usage.Volumes[volume.GetId()] = volume.GetBytes()
 		if volume.GetDeleted() {
-			available += volume.GetBytes()
+			usage.Deleted += volume.GetBytes()
 		}
 	}
-	return available
+	return usage
 }
 
 // usedPercent returns the disk's usage in percent.

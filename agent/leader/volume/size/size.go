@@ -1,5 +1,5 @@
 // Package size monitors volume and disk usage. It polls the nodes, warns users before a volume or
-// disk is full, gives the scheduler each disk's free space, and deletes the retained data of
+// disk is full, gives the ledger each volume's usage, and deletes the retained data of
 // deleted claims when space runs out. Package scheduler decides where volumes go.
 package size
 
@@ -61,7 +61,7 @@ func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 	}
 
 	c.measure(ctx, disks)
-	c.updateFreeSpace(disks)
+	c.updateLedger(disks)
 	return c.term.Step(ctx, key, func(ctx context.Context, _ state.Key) (time.Duration, error) {
 		return 0, c.sync(ctx, disks)
 	})

@@ -1,0 +1,124 @@
+package cache
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/scheduling/ledger"
+)
+
+// Balance returns the disk space that a node has left. The caller holds the cache's lock.
+func (c *Cache) Balance(node string) ledger.Balance {
+	var allocatable int64
+	if n := c.Nodes[node]; n != nil {
+		allocatable = n.Place.Disk
+	}
+	return c.View.Disks.Balance(node, allocatable)
+}
+
+// MeasureDisk records the state of a node's disk in the ledger.
+func (c *Cache) MeasureDisk(node string, m ledger.Measurement) {
+	c.Lock()
+	defer c.Unlock()
+
+	if c.Nodes[node] != nil {
+		c.View.Disks.Measure(node, m)
+	}
+}
+
+// syncShares updates the ledger with the space that a volume needs.
+func (c *Cache) syncShares(name string) {
+	v := c.Volumes[name]
+	if pv := c.inventory.Volumes[name]; v != nil && storage.IsManaged(pv) {
+		c.View.Disks.Put(pv.Spec.CSI.VolumeHandle, c.sharesOf(v, pv)...)
+	}
+}
+
+func (c *Cache) sharesOf(v *Volume, pv *corev1.PersistentVolume) []ledger.Share {
+	if v.Node == "" || v.Gone {
+		return nil
+	}
+
+	claim := c.Claims[v.Claim]
+	_, released := storage.KeptUntil(pv)
+	bound := claim != nil && claim.Volume == v.Name && !released
+	move := v.state.Move
+	converting := move.Converts() && move.Convert == storage.ToMirrored
+
+	switch {
+	case !storage.OwnershipOf(pv).Mirrored && !converting:
+		shares := replicaShares(v.state.Replicas)
+		if bound {
+			shares = append(shares, ledger.Share{Node: v.Node, Kind: ledger.Directory, Bytes: claim.Size})
+		}
+		return shares
+	case v.state.Mirror != nil:
+		return c.imageShares(v, pv.Spec.CSI.VolumeHandle)
+	case !bound, converting && move.Problem != "":
+		return nil // no record is about to be created
+	}
+
+	size := storage.MirrorSize(pv)
+	shares := []ledger.Share{{Node: v.Node, Kind: ledger.Primary, Bytes: size}}
+	if claim.replicated {
+		shares = append(shares, ledger.Share{Node: v.Node, Kind: ledger.UnplacedMirror, Bytes: size})
+	}
+	return shares
+}
+
+// replicaShares returns the shares of a directory's replicas that are being sent for the first
+// time. Another replica shows how large they will be.
+func replicaShares(replicas []storage.VolumeReplica) []ledger.Share {
+	var size int64
+	for _, replica := range replicas {
+		size = max(size, replica.Bytes)
+	}
+
+	var shares []ledger.Share
+	for _, replica := range replicas {
+		if size > 0 && replica.At.IsZero() && replica.Problem == "" {
+			shares = append(shares, ledger.Share{Node: replica.Node, Kind: ledger.Replica, Bytes: size})
+		}
+	}
+	return shares
+}
+
+// imageShares returns the shares of a volume that has a mirror record.
+func (c *Cache) imageShares(v *Volume, id string) []ledger.Share {
+	mirror := v.state.Mirror
+	reserved := mirror.Size
+	if mirror.Unreserved {
+		reserved = c.View.Disks.Allocated(v.Node, id) // what a resync can send
+	}
+
+	var shares []ledger.Share
+	for _, member := range mirror.Members {
+		if mirror.Unreserved && member.InSync {
+			continue // it has all its data
+		}
+
+		share := ledger.Share{Node: member.Node, Kind: ledger.Mirror, Bytes: reserved}
+		if member.Image == mirror.Primary {
+			share.Kind = ledger.Primary
+		}
+		_, wasInSync := mirror.StaleSince[member.Node]
+		share.Settled = mirror.Formatted && (member.InSync || wasInSync)
+		shares = append(shares, share)
+	}
+
+	if move := v.state.Move; move != nil && move.To != "" && mirror.On(move.To).Image == "" {
+		shares = append(shares, ledger.Share{Node: move.To, Kind: ledger.Mirror, Bytes: reserved})
+	}
+	return shares
+}
+
+// awaitsReservation returns why Pods must wait for the space of an undeleted volume, or "".
+func (v *Volume) awaitsReservation() string {
+	switch mirror := v.state.Mirror; {
+	case mirror == nil || !mirror.Unreserved:
+		return ""
+	case mirror.NoRoom != "":
+		return "cannot be used yet: " + mirror.NoRoom
+	}
+	return "is reserving its disk space again"
+}
