@@ -13,11 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/internal/headroom"
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 )
-
-// headroomPercent is the part of a node's disk that snapshots leave free.
-const headroomPercent = 7
 
 // leaveFree fills a node's disk until snapshots have only some MiB left. remove undoes that.
 func (l *lab) leaveFree(node string, mebibytes int64) (remove func()) {
@@ -28,7 +26,7 @@ func (l *lab) leaveFree(node string, mebibytes int64) (remove func()) {
 
 	var disk unix.Statfs_t
 	l.check(unix.Fstatfs(int(f.Fd()), &disk))
-	usable := int64(disk.Bavail-disk.Blocks*headroomPercent/100) * disk.Bsize
+	usable := int64(disk.Bavail)*disk.Bsize - headroom.ForWrites(int64(disk.Blocks)*disk.Bsize)
 	l.check(unix.Fallocate(int(f.Fd()), 0, 0, usable-mebibytes<<20))
 	return func() { l.check(os.Remove(f.Name())) }
 }

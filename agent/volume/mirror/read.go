@@ -162,7 +162,7 @@ func (s *Supervisor) tryStartRead(ctx context.Context, start *process.Read) (*cl
 		return nil, errNoProcess
 	}
 
-	err := client.call(ctx, process.Request{Read: start})
+	_, err := client.ask(ctx, process.Request{Read: start})
 	if err != nil {
 		// Both steps are needed only if the export has succeeded after all.
 		_ = endRead(ctx, client, start.Name)
@@ -178,7 +178,7 @@ func endRead(ctx context.Context, client *client, name string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, readRequestTimeout, errReadTimeout)
 	defer cancel()
 
-	err := client.call(ctx, process.Request{Read: &process.Read{Name: name, End: true}})
+	_, err := client.ask(ctx, process.Request{Read: &process.Read{Name: name, End: true}})
 	if errors.Is(err, errNoProcess) {
 		return errors.New("the connection to the node's mirror process ended during the read")
 	}

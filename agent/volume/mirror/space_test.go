@@ -33,7 +33,7 @@ func TestRetiredCopyReservesNothing(t *testing.T) {
 		t.Errorf("the image is reported with %d bytes, want %d", got, size)
 	}
 
-	if err := s.discard("v", mirror.Meta{Image: "a", Record: mirrorstate.Record{Primary: "a"}}); err != nil {
+	if err := s.discard("v", mirror.Meta{Image: "a", Record: mirrorstate.Record{Primary: "a"}}, false); err != nil {
 		t.Fatal(err)
 	}
 	retired, _ := filepath.Glob(filepath.Join(s.cfg.Images, ".retired-*"))

@@ -78,11 +78,6 @@ func askLeader[Req, Resp any](ctx context.Context, call func(context.Context, Re
 	}
 }
 
-// confirmOperation asks the user, unless --yes is set.
-func confirmOperation(s *cmdutil.Session, c *cli.Context, question string) error {
-	return s.Confirm(c, question)
-}
-
 // An operationPrinter prints the changes to an operation.
 type operationPrinter struct {
 	out     io.Writer

@@ -67,7 +67,7 @@ func runReboot(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintln(s.Text(), "Dry run: nothing was changed.")
 		return nil
 	}
-	if err := confirmOperation(s, c, "Reboot "+textutil.Sanitize(strings.Join(req.GetNodes(), ", "))+"?"); err != nil {
+	if err := s.Confirm(c, "Reboot "+textutil.Sanitize(strings.Join(req.GetNodes(), ", "))+"?"); err != nil {
 		return err
 	}
 	req.DryRun = false

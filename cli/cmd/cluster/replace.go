@@ -67,7 +67,7 @@ func replaceMirrorProcesses(s *cmdutil.Session, c *cli.Context, api *client.Clus
 		fmt.Fprintln(s.Text(), "Dry run: nothing was changed.")
 		return nil
 	case len(plan.GetOperation().GetNodes()) > 0: // otherwise the leader only checks the cluster's health
-		if err := confirmOperation(s, c, "Replace the mirror processes?"); err != nil {
+		if err := s.Confirm(c, "Replace the mirror processes?"); err != nil {
 			return err
 		}
 	}

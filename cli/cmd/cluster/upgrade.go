@@ -132,7 +132,7 @@ func startUpgrade(s *cmdutil.Session, c *cli.Context, api *client.Cluster, req *
 		fmt.Fprintln(s.Text(), "Dry run: nothing was changed.")
 		return nil, nil
 	}
-	if err := confirmOperation(s, c, "Upgrade the cluster?"); err != nil {
+	if err := s.Confirm(c, "Upgrade the cluster?"); err != nil {
 		return nil, err
 	}
 	for i, p := range req.GetPackages() {

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -95,7 +96,7 @@ func (p *pass) checkIdle(v *volume) error {
 		report, reported := p.reports.member(v, member)
 		running := reported && p.isReady(member.Node) && !report.Failed && report.Record.Revision > 0
 		if running && !report.Snapshots.Known {
-			return transientError{refuse(`run "skein cluster upgrade --replace-mirror-processes"`,
+			return transientError{refuse(`run "`+cluster.ReplacementCommand+`"`,
 				"the mirror process on node %s is from an older version that does not support snapshots", member.Node)}
 		}
 	}
