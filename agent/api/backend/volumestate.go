@@ -32,10 +32,17 @@ func (s *Server) VolumeOf(namespace, claim string) *corev1.PersistentVolume {
 		return nil
 	}
 	v, err := object.Decode[corev1.PersistentVolume](row)
-	if err != nil {
+	if err != nil || BelongsToAnother(v, c) {
 		return nil
 	}
 	return v
+}
+
+// BelongsToAnother reports whether a volume is bound to a claim other than c. A claim can name any
+// volume, so that name alone must not give access to the data.
+func BelongsToAnother(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
+	ref := v.Spec.ClaimRef
+	return ref != nil && (ref.Namespace != c.Namespace || ref.Name != c.Name)
 }
 
 // ClaimOf returns the key of the claim that a volume is bound to.

@@ -158,7 +158,7 @@ func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.Pers
 		case manifest.SkipRestore(claim): // it is being deleted, or is deleted together with its Pod
 		case volume == nil && storage.Provisioned(claim.Spec.VolumeName):
 			inv.fail(fmt.Sprintf("restore its data, or delete it with \"skein delete pvc %s%s\"", claim.Name, flag), "the volume of %s is missing", describe(claim))
-		case volume == nil:
+		case volume == nil, backend.BelongsToAnother(volume, claim):
 		case storage.IsManual(volume):
 			inv.warn("the data of %s is not in the backup: skein does not manage its %s volume %s", describe(claim), sourceOf(volume), volume.Name)
 		case storage.OwnershipOf(volume).New && !mounted[claim.Namespace+"/"+claim.Name]:

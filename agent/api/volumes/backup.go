@@ -70,8 +70,13 @@ func (s *Server) claimAndVolume(namespace, name string) (h boundClaim, err error
 	if h.claim, err = object.Decode[corev1.PersistentVolumeClaim](row); err != nil || h.claim.Spec.VolumeName == "" {
 		return h, err
 	}
-	if row, ok = store.Get(state.Key{Kind: object.KindPersistentVolume, Name: h.claim.Spec.VolumeName}); ok {
-		h.volume, err = object.Decode[corev1.PersistentVolume](row)
+	if row, ok = store.Get(state.Key{Kind: object.KindPersistentVolume, Name: h.claim.Spec.VolumeName}); !ok {
+		return h, nil
+	}
+
+	volume, err := object.Decode[corev1.PersistentVolume](row)
+	if err == nil && !backend.BelongsToAnother(volume, h.claim) {
+		h.volume = volume
 	}
 	return h, err
 }

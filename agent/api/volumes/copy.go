@@ -45,6 +45,8 @@ func (c *volumeHandler) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeR
 	switch copies := recorded.Replicas; {
 	case err != nil:
 		return err
+	case backend.BelongsToAnother(volume, claim):
+		return noReplica("", "it has no data yet")
 	case !storage.IsManaged(volume):
 		return noReplica("", "its volume was created manually, and skein replicates only the volumes it provisions")
 	case storage.OwnershipOf(volume).Mirrored:

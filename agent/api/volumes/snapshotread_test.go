@@ -78,6 +78,11 @@ func newReadWorld(t *testing.T, onPrimary, onMirror packFunc) *readWorld {
 	w.putClaim("plain", false)
 	w.Put(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "unused", Namespace: "default", UID: "unused"}})
 
+	w.Put(&corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Name: "impostor", Namespace: "default", UID: "impostor"},
+		Spec:       corev1.PersistentVolumeClaimSpec{VolumeName: volume.Name},
+	})
+
 	mirror := &storage.MirrorState{
 		Record: mirrorstate.Record{Primary: "a", Members: []mirrorstate.Member{{Image: "a", Node: "n1"}, {Image: "b", Node: "n2"}}},
 		Snapshots: []storage.Snapshot{
@@ -239,6 +244,7 @@ func TestReadSnapshotRefusals(t *testing.T) {
 	}{
 		{"plain", "both", ".", connect.CodeFailedPrecondition, `"skein volume mirror plain"`},
 		{"unused", "both", ".", connect.CodeFailedPrecondition, "no Pod has used it"},
+		{"impostor", "both", ".", connect.CodeFailedPrecondition, "no Pod has used it"},
 		{"nothing", "both", ".", connect.CodeNotFound, "nothing"},
 		{"data", "typo", ".", connect.CodeNotFound, `"skein volume snapshot data --list"`},
 		{"data", "deleted", ".", connect.CodeNotFound, `has no snapshot "deleted"`},
