@@ -14,13 +14,17 @@ import (
 // the files of a node can exceed the headroom by this much for each volume.
 const growthStep = 1 << 20
 
+// smallFileShare is the part of a disk, as a divisor, that an undo file may take from the headroom
+// while 1 % is free. The resync after a reboot then also succeeds on a disk that is nearly full.
+const smallFileShare = 1000
+
 // aboveHeadroom returns the free bytes of a file system, less the node's headroom.
 func aboveHeadroom(st *unix.Statfs_t) int64 {
 	used, total := disk.InUse(st)
 	return max(0, int64(total-used)-headroom.ForWrites(int64(total)))
 }
 
-// A limitedFile is an osFile that does not grow into the node's headroom.
+// A limitedFile is an osFile that does not grow into the node's headroom, unless it is small.
 type limitedFile struct {
 	*osFile
 	limit atomic.Int64 // the size up to which it may grow without another measurement
@@ -48,7 +52,11 @@ func (f *limitedFile) raiseLimit(size int64) error {
 		return err
 	}
 
+	used, total := disk.InUse(&st)
 	highest := f.limit.Load() + aboveHeadroom(&st)
+	if total-used > total/100 {
+		highest = max(highest, int64(total/smallFileShare))
+	}
 	if size > highest {
 		return &fs.PathError{Op: "write", Path: f.file.Name(), Err: unix.ENOSPC}
 	}

@@ -41,6 +41,15 @@ func TestUndoFileStopsAtHeadroom(t *testing.T) {
 		t.Errorf("Free = %d, %v; want less than a block", free, err)
 	}
 
+	small, err := d.Open(undo.FilePrefix + "2")
+	must(t, err)
+	defer small.Close()
+	_, firstErr := small.WriteAt(block, 0)
+	_, secondErr := small.WriteAt(block, undo.BlockSize)
+	if firstErr != nil || !errors.Is(secondErr, unix.ENOSPC) {
+		t.Errorf("two blocks in a new file returned %v and %v, want only the first to fit", firstErr, secondErr)
+	}
+
 	// The file's header and other files can still be written.
 	_, err = f.WriteAt(block, 0)
 	must(t, err, d.WriteFile("small", fill(2, mib)))

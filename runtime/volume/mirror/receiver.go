@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/internal/mirrorstate"
@@ -155,8 +154,7 @@ func (r *receiver) takeResyncSnapshot() error {
 	img := r.image
 
 	unusable := img.meta.Load().Blank || img.isReverting()
-	exists := slices.ContainsFunc(img.data.List(), func(info undo.Info) bool { return mirrorstate.IsResyncSnapshot(info.ID) })
-	if unusable || exists || !r.copy.safeResyncEnabled() {
+	if unusable || img.hasResyncSnapshot() || !r.copy.safeResyncEnabled() {
 		return nil
 	}
 

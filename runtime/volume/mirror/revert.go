@@ -215,9 +215,12 @@ func (r *receiver) storeMark(snapshots []string) error {
 
 func (img *image) isReverting() bool { return len(img.meta.Load().Reverting) > 0 }
 
-// isStranded reports whether the image may hold a mixture of two states, and has a snapshot of
-// neither.
+// isStranded reports whether the image may hold a mixture of two states, and has no snapshot to
+// return to. After a forced failover, it can also return to the one from before its resync.
 func (img *image) isStranded() bool {
-	snapshots := img.meta.Load().Reverting
-	return len(snapshots) > 0 && !slices.ContainsFunc(snapshots, img.hasSnapshot)
+	meta := img.meta.Load()
+	if len(meta.Reverting) == 0 || slices.ContainsFunc(meta.Reverting, img.hasSnapshot) {
+		return false
+	}
+	return !img.hasResyncSnapshot()
 }

@@ -166,6 +166,10 @@ func (img *image) hasSnapshot(id string) bool {
 	return ok
 }
 
+func (img *image) hasResyncSnapshot() bool {
+	return slices.ContainsFunc(img.data.List(), func(info undo.Info) bool { return mirrorstate.IsResyncSnapshot(info.ID) })
+}
+
 // checkNewSnapshot returns an error unless the image may get a snapshot with an ID.
 func (img *image) checkNewSnapshot(id string) error {
 	count := 0

@@ -349,6 +349,29 @@ func TestResyncSnapshotOutlivesPrimary(t *testing.T) {
 	})
 }
 
+func TestRevertLeavesResyncingMirrorUsable(t *testing.T) {
+	t.Parallel()
+	scenario(t, options{safeResync: true}, func(c *cluster) {
+		target := c.nodes[1]
+		c.populate(1, 4, mib)
+		c.powerOff(target)
+		c.populate(2, 4, mib)
+		c.takeSnapshot("a")
+		c.populate(3, 4, mib)
+		c.takeSnapshot("b")
+
+		c.network.SetSpeed(time.Millisecond, mib)
+		c.boot(target)
+		c.await(10*time.Second, "the resync", func() bool { return c.status(target).Partial })
+		must(c.t, c.device().Revert("a", "b"))
+		c.await(time.Minute, "the mark", func() bool { return len(c.status(target).Snapshots.Reverting) > 0 })
+
+		if status := c.status(target); status.Blank {
+			c.t.Errorf("the mirror has the status %+v", status)
+		}
+	})
+}
+
 // The other volumes of a group may have changed, and a forced failover returns them all.
 func TestStaleMirrorTakesSnapshotOfUnchangedVolume(t *testing.T) {
 	t.Parallel()
