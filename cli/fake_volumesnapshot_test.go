@@ -125,7 +125,7 @@ func (f fakeSnapshots) RevertVolume(_ context.Context, req *skeinv1.RevertVolume
 		}
 	case "broken":
 		last = &skeinv1.RevertVolumeResponse{
-			Progress: &skeinv1.AwaitResponse{Done: true, ExitCode: clierr.ExitFailed, Error: "the revert failed, and the data is as it was before: no room"},
+			Progress: &skeinv1.AwaitResponse{Done: true, ExitCode: clierr.ExitFailed, Error: "the revert failed: no room; the data is as it was before"},
 		}
 	case "crashing":
 		last.Progress = &skeinv1.AwaitResponse{Done: true, ExitCode: clierr.ExitNotConverged, Error: "timed out"}

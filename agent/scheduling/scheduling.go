@@ -31,7 +31,9 @@ type Choice struct {
 func Choose(v *View, pods []Pod) []Choice {
 	v.compact()
 	c := newChooser(v, v.pinToAddresses(pods))
-	c.holdUnplacedMirrors()
+	if slices.ContainsFunc(pods, func(p Pod) bool { return len(p.Shape.Claims) > 0 }) {
+		c.holdUnplacedMirrors() // only new volumes compete for that space
+	}
 	defer c.releaseMirrors()
 	for class := range c.classes() {
 		c.reserveAhead(class)

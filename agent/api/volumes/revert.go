@@ -89,7 +89,7 @@ func (f *revertFollower) progress(v *corev1.PersistentVolume, s *storage.VolumeS
 		progress.Hint = fmt.Sprintf(`for details, run "skein events -n %s"`, f.claim.Namespace)
 		return progress, nil
 	case m.LastRevert.Problem != "":
-		return failedProgress("the revert failed, and the data is as it was before: " + m.LastRevert.Problem), nil
+		return failedProgress("the revert failed: " + m.LastRevert.Problem), nil
 	default:
 		f.reverted = true
 		if snapshot := m.SnapshotNamed(m.LastRevert.SetAside); snapshot != nil {

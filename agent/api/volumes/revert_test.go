@@ -113,7 +113,7 @@ func TestRevertFails(t *testing.T) {
 	w.record(storage.MirrorState{LastRevert: &storage.RevertResult{Since: revertTime, Problem: "the snapshot is damaged"}})
 
 	last := w.revert(&skeinv1.RevertVolumeRequest{Claim: "data", Name: "a"})()
-	wantFailure(t, last.GetProgress(), backend.ExitFailed, "the data is as it was before: the snapshot is damaged")
+	wantFailure(t, last.GetProgress(), backend.ExitFailed, "the revert failed: the snapshot is damaged")
 	if last.GetReverted() {
 		t.Errorf("got %v, want no result", last)
 	}

@@ -66,7 +66,7 @@ func TestUpgradeFromReleaseReplacesMirrorProcesses(t *testing.T) {
 		s.expectMirrorVersion(node, version)
 	}
 	for _, member := range members {
-		if got := s.record(threeNodes...).On(member.Node); got != member {
+		if got := s.record(threeNodes...).On(member.Node); got.Image != member.Image || !got.InSync {
 			t.Errorf("the copy on %s is %+v, want %+v", member.Node, got, member)
 		}
 	}

@@ -84,6 +84,9 @@ type Balance struct {
 	// ForDirectories is what may still be promised. A promise allocates nothing, so it may count on
 	// the headroom and on the data of deleted claims.
 	ForDirectories int64
+	// ForData is what may be written without a new placement: the data that a revert keeps, or the
+	// reservation that an undeleted volume had. It disregards promises, and keeps less headroom.
+	ForData int64
 }
 
 // A Ledger holds the accounts of all nodes. It is not safe for concurrent use, and it keeps the maps
@@ -307,7 +310,7 @@ func (a *account) balance(allocatable int64) Balance {
 	var kept int64
 	switch {
 	case a.measured.Source == unmeasured && allocatable == 0:
-		return Balance{Free: Unlimited, ForDirectories: Unlimited}
+		return Balance{Free: Unlimited, ForDirectories: Unlimited, ForData: Unlimited}
 	case a.measured.Source == unmeasured:
 		free = allocatable // which excludes the headroom
 	case a.measured.Size == 0:
@@ -318,6 +321,7 @@ func (a *account) balance(allocatable int64) Balance {
 
 	left := free - a.promised - a.unallocated
 	b := Balance{Free: left - a.incoming - kept, Promised: a.promised, ForDirectories: left + a.usage.Deleted}
+	b.ForData = free - a.unallocated - a.incoming - headroom.ForWrites(a.measured.Size)
 	if allocatable > 0 {
 		b.ForDirectories = min(b.ForDirectories, allocatable-a.owned)
 	}

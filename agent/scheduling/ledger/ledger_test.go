@@ -53,7 +53,7 @@ func TestDirectories(t *testing.T) {
 	l.Measure("n1", report(500, nil))
 	l.SetUsage("n1", ledger.Usage{Volumes: map[string]int64{"v": 100}, Deleted: 50})
 
-	want := ledger.Balance{Free: 190, Promised: 200, ForDirectories: 350}
+	want := ledger.Balance{Free: 190, Promised: 200, ForDirectories: 350, ForData: 420}
 	if got := l.Balance("n1", allocatable); got != want || l.Promised("v") != 200 {
 		t.Errorf("the balance is %+v with %d bytes promised to the volume, want %+v", got, l.Promised("v"), want)
 	}

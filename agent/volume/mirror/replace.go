@@ -80,6 +80,11 @@ func (s *Supervisor) stopIfUnmounted() error {
 		return fmt.Errorf("unmount the volume of %s: %s", s.assigned[id].Claim, problem)
 	}
 
+	// A read would keep the process running. It ends with the connection, which is opened again.
+	if s.reads > 0 && s.client != nil {
+		_ = s.client.conn.Close()
+	}
+
 	s.stopped = true
 	s.wake.Notify()
 	return nil

@@ -200,6 +200,8 @@ func (p *pass) confirmMirror(v *volume) error {
 
 // adoptRecord confirms a record, and makes its primary the owner.
 func (p *pass) adoptRecord(v *volume, record mirrorstate.Record) {
+	p.dropStaleOperations(v, record.PrimaryNode())
+
 	generation := max(record.Generation, p.ctrl.generation())
 	v.state.Mirror.Set(record.Confirm(generation), p.now)
 	if record.Formatted {

@@ -100,7 +100,7 @@ func (p *pass) describeBlockedMirror(v *volume, cause, problem string) string {
 	}
 
 	text := cause + ", and no other copy has all writes; bring back node " + v.owner()
-	if len(v.replicas) > 0 {
+	if len(v.replicas) > 0 && !v.needsRevert() {
 		text += ", or " + forceHint(v)
 	}
 	return text
@@ -131,11 +131,20 @@ func (p *pass) promoteMirror(v *volume, to, cause string) {
 		text = "continued on " + to + " without the other copies because " + cause + "; "
 	}
 
+	if !p.ctrl.confirmed(v) {
+		p.dropStaleOperations(v, to)
+	}
+
 	image := mirror.On(to).Image
 	record, inSync := mirror.Promote(image)
-	if inSync && p.ctrl.confirmed(v) && !p.restoredOn(v, to) {
+	current := inSync && p.ctrl.confirmed(v) && !p.restoredOn(v, to)
+	switch {
+	case current && v.needsRevert():
+		text += "it returns to its data from before a resync, like the other volumes of its Pods"
+		mirror.Failover.Forced = true
+	case current:
 		text += "no acknowledged write was lost"
-	} else {
+	default:
 		text += p.describeStale(v, to)
 		mirror.Failover.Forced = true
 		mirror.Failover.LostAfter, _ = p.staleSince(v, to)
@@ -188,7 +197,7 @@ func (p *pass) useNewestRecord(v *volume) {
 // file systems are intact. It reports whether there are any.
 func (p *pass) admitStale(v *volume) bool {
 	mirror := v.state.Mirror
-	if mirror == nil || (mirror.Revert != nil && mirror.Revert.Required) {
+	if mirror == nil || v.needsRevert() {
 		return false
 	}
 

@@ -31,9 +31,10 @@ type node struct {
 	replicas int  // replicas assigned to it in this pass
 
 	// Its disk space, less what this pass has placed; see space.go. None of these is negative.
-	free      int64 // bytes that the ledger lets this node still use
-	overdraft int64 // bytes by which it is overcommitted; free is then 0
-	promised  int64 // see ledger.Balance
+	free         int64 // bytes that the ledger lets this node still use
+	overdraft    int64 // bytes by which it is overcommitted; free is then 0
+	extraForData int64 // see freeForData
+	promised     int64 // see ledger.Balance
 }
 
 // available reports whether a node can take new replicas and Pods.

@@ -34,6 +34,12 @@ func (p *pass) revert(v *volume) error {
 		return nil
 	}
 
+	// A restore may have replaced a volume that cannot be repaired. It must not block the others.
+	if v.claim == nil && v.state.Mirror.Revert.Problem != "" {
+		p.endRevert(groupOf(v), v.state.Mirror.Revert.Problem)
+		return nil
+	}
+
 	g := p.revertingWith(v)
 	if g.volumes[0] != v {
 		return nil // the first volume handles all
@@ -53,13 +59,37 @@ func (p *pass) revert(v *volume) error {
 	return nil
 }
 
+// dropStaleOperations ends the snapshot and the revert that a recovered store lists as running. They
+// may have been completed since, and repeating the revert would discard later writes. The nodes'
+// reports show what remains of them.
+func (p *pass) dropStaleOperations(v *volume, primary string) {
+	mirror := v.state.Mirror
+	mirror.Snapshots = slices.DeleteFunc(mirror.Snapshots, func(snapshot storage.Snapshot) bool {
+		return snapshot.Phase == storage.SnapshotPending
+	})
+
+	revert := mirror.Revert
+	if revert == nil || revert.Since.Equal(p.stamp()) {
+		return
+	}
+
+	// The target of a required revert is deleted soon after that has ended.
+	report, _ := p.reports.mirrorCopy(primary, v.id())
+	if revert.Required && report.Snapshots.Has(revert.Target) {
+		revert.Phase = storage.RevertStopping
+		revert.Fallback = ""
+		return
+	}
+	p.endRevert(groupOf(v), "the cluster was recovered meanwhile; check which data the volume has")
+}
+
 // resumeUnknownRevert records the revert of a primary that is in the middle of one, although the
 // store has none. That happens after a recovery, and after a forced failover.
 func (p *pass) resumeUnknownRevert(v *volume) {
 	report, serving := p.servingReport(v)
 	mark := report.Snapshots.Reverting
 	justReverted := report.Revert.ID != "" // the mark in the report may be older than that outcome
-	if !serving || len(mark) != 2 || justReverted || v.state.Reverting() {
+	if !serving || len(mark) != 2 || justReverted || v.claim == nil || v.state.Reverting() {
 		return
 	}
 
@@ -67,16 +97,31 @@ func (p *pass) resumeUnknownRevert(v *volume) {
 	if target := v.state.Mirror.Snapshot(mark[0]); target != nil {
 		name = target.Name
 	}
-	v.state.Mirror.Revert = &storage.Revert{
-		Since:    p.stamp(),
-		Volumes:  []string{v.pv.Name},
-		Phase:    storage.RevertWriting,
-		Name:     name,
-		Target:   mark[0],
-		Fallback: mark[1],
-		Attempt:  p.term.UID(),
+
+	// The revert has cut all its volumes together.
+	volumes := []*volume{v}
+	for _, other := range p.volumes {
+		if other == v || !p.supportsSnapshots(other) || other.state.Reverting() {
+			continue
+		}
+		if report, _ := p.reports.primary(other); report.Snapshots.Has(mark[1]) {
+			volumes = append(volumes, other)
+		}
 	}
-	p.event(v, corev1.EventTypeWarning, "VolumeReverts", "resuming an interrupted revert to snapshot "+name)
+
+	attempt := p.term.UID()
+	for _, member := range volumes {
+		member.state.Mirror.Revert = &storage.Revert{
+			Since:    p.stamp(),
+			Volumes:  volumeNames(volumes),
+			Phase:    storage.RevertWriting,
+			Name:     name,
+			Target:   mark[0],
+			Fallback: mark[1],
+			Attempt:  attempt,
+		}
+		p.event(member, corev1.EventTypeWarning, "VolumeReverts", "resuming an interrupted revert to snapshot "+name)
+	}
 }
 
 // revertingWith returns the volumes of v's revert, and the Pods that use them.
@@ -152,7 +197,7 @@ func (p *pass) stopPodsToRevert(g *group) error {
 func (p *pass) awaitRelease(g *group) {
 	revert := g.volumes[0].state.Mirror.Revert
 	if problem := p.revertObstacle(g); problem != "" && !revert.Required {
-		p.endRevert(g, problem)
+		p.cancelRevert(g, problem)
 		return
 	}
 	if len(g.startedPods()) > 0 {
@@ -193,7 +238,7 @@ func (p *pass) revertObstacle(g *group) string {
 		case serving && !report.Snapshots.Has(revert.Target):
 			return "node " + v.owner() + " does not have the snapshot of " + v.claimName()
 		case p.now.Sub(revert.Since) > revertStopTimeout:
-			return fmt.Sprintf("the Pods did not stop within %s", revertStopTimeout)
+			return fmt.Sprintf("the revert could not start within %s", revertStopTimeout)
 		}
 	}
 	return ""
@@ -211,6 +256,9 @@ func (p *pass) awaitFallback(g *group) {
 		case fallback != nil && fallback.Phase == storage.SnapshotPending:
 			return
 		case fallback != nil && fallback.Phase == storage.SnapshotReady:
+		case revert.Required && fallback != nil && fallback.Epoch != mirror.Epoch:
+			p.restartRevert(g) // the snapshot was only interrupted
+			return
 		case revert.Required:
 			revert.Fallback = revert.Target
 		default:
@@ -218,7 +266,7 @@ func (p *pass) awaitFallback(g *group) {
 			if failure := mirror.SnapshotFailure; failure != nil && failure.ID == revert.Fallback {
 				problem += ": " + failure.Problem
 			}
-			p.endRevert(g, problem)
+			p.cancelRevert(g, problem)
 			return
 		}
 	}
@@ -252,25 +300,23 @@ func (p *pass) awaitWriteBack(g *group) {
 	}
 
 	switch {
+	case problem == "" && revert.Undoing == "":
+		p.endRevert(g, "")
 	case problem == "":
-		p.endRevert(g, revert.Undoing)
-	case revert.Required:
-		p.retryRevert(g, problem)
-	case revert.Undoing == "":
+		p.cancelRevert(g, revert.Undoing)
+	case revert.Undoing == "" && !revert.Required:
 		p.startAttempt(g, problem)
-	case anyMixed:
-		p.retryRevert(g, problem)
+	case !p.mayRetryRevert(g, problem):
+	case anyMixed || revert.Required:
+		p.startAttempt(g, "")
 	default:
-		// The volume holds one state, but nothing shows which.
-		p.endRevert(g, revert.Undoing+"; undoing the revert has failed too, so check the data: "+problem)
+		p.restartRevert(g) // the volume holds one state, but cannot return to the fallback
 	}
 }
 
 // startAttempt has the primaries start again. If undoing gives a reason, they return to the data
 // from before the revert.
 func (p *pass) startAttempt(g *group, undoing string) {
-	delete(p.memory.failingSince, g.volumes[0].state.Mirror.Revert.Attempt)
-
 	attempt := p.term.UID()
 	g.updateRevert(func(r *storage.Revert) {
 		r.Attempt = attempt
@@ -278,18 +324,43 @@ func (p *pass) startAttempt(g *group, undoing string) {
 	})
 }
 
-// retryRevert tries to reach the target again after a delay.
-func (p *pass) retryRevert(g *group, problem string) {
+// mayRetryRevert records why a revert can reach neither side, and reports whether it is time to try
+// again.
+func (p *pass) mayRetryRevert(g *group, problem string) bool {
 	first := g.volumes[0]
+	attempt := first.state.Mirror.Revert.Attempt
+	problem += "; if that does not pass, restore a backup"
 	g.updateRevert(func(r *storage.Revert) { r.Problem = problem })
 	p.warnOnce(first, "RevertFailed", "the volume is unusable until a revert succeeds: "+problem)
 
-	since := p.trackFailure(first.state.Mirror.Revert.Attempt, true)
+	since := p.trackFailure(attempt, true)
 	if remaining := revertRetryInterval - p.now.Sub(since); remaining > 0 {
 		p.requeueAfter(remaining)
-		return
+		return false
 	}
-	p.startAttempt(g, "")
+	delete(p.memory.failingSince, attempt)
+	return true
+}
+
+// restartRevert starts a revert again, with a new fallback for each volume that lacks one.
+func (p *pass) restartRevert(g *group) {
+	for _, v := range g.volumes {
+		revert := v.state.Mirror.Revert
+		revert.Phase = storage.RevertStopping
+		revert.Undoing = ""
+
+		report, _ := p.reports.primary(v)
+		fallback := v.state.Mirror.Snapshot(revert.Fallback)
+		kept := fallback != nil && fallback.Phase == storage.SnapshotReady && report.Snapshots.Has(fallback.ID)
+		if !kept && revert.Fallback != revert.Target {
+			revert.Fallback = ""
+		}
+	}
+}
+
+// cancelRevert ends a revert whose volumes have the data from before it.
+func (p *pass) cancelRevert(g *group, problem string) {
+	p.endRevert(g, problem+"; the data is as it was before")
 }
 
 // endRevert lets the Pods start again. problem is empty if the volumes have reached the target.

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
@@ -182,6 +183,55 @@ func TestRevertIsRefusedBeforePodsStop(t *testing.T) {
 	})
 }
 
+// The recovered store lists a revert as running, although the Pod has written since it ended.
+func TestRecoveryDoesNotRepeatRevert(t *testing.T) {
+	withDatabase(t, func(m *mirrorNodes, primary, _ string) {
+		m.snapshot("a")
+		m.holdReverts = true
+		m.startRevert("a")
+		oldData := m.VolumeStateOf("data")
+		oldWAL := m.VolumeStateOf("wal")
+		m.holdReverts = false
+		m.run(time.Minute)
+
+		m.StopLeader()
+		m.Put(oldData)
+		m.Put(oldWAL)
+		clear(m.reverted)
+		m.holdReverts = true // a node repeats nothing in the same epoch
+		m.Configure(func(cfg *leader.Config) { cfg.Generation = func() uint64 { return 1 } })
+		m.StartLeader()
+		m.run(time.Minute)
+
+		m.holdReverts = false
+		m.run(time.Minute)
+		m.wantReverted("", "data", "wal")
+		m.wantPodOn(primary)
+	})
+}
+
+func TestRevertIsRetriedIfNeitherSideCanBeReached(t *testing.T) {
+	withDatabase(t, func(m *mirrorNodes, primary, _ string) {
+		id := m.snapshot("a")
+		m.holdReverts = true
+		m.startRevert("a")
+		fallback := m.VolumeStateOf("wal").Mirror.Revert.Fallback
+		for _, target := range []string{id, fallback} {
+			m.revertErrors[m.VolumeOf("wal").Name+"/"+target] = "no room"
+		}
+		m.holdReverts = false
+		m.run(time.Minute)
+		if revert := m.VolumeStateOf("data").Mirror.Revert; revert == nil || revert.Problem == "" || m.ReadyPods("db") > 0 {
+			t.Fatalf("the intent is %+v with %d ready Pods, want a problem and none", revert, m.ReadyPods("db"))
+		}
+
+		clear(m.revertErrors)
+		m.run(time.Minute)
+		m.wantReverted(m.reverted[m.VolumeOf("data").Name], "data", "wal")
+		m.wantPodOn(primary)
+	})
+}
+
 // After a recovery, the store may lack the intent.
 func TestUnknownRevertIsResumed(t *testing.T) {
 	withDatabase(t, func(m *mirrorNodes, primary, _ string) {
@@ -190,7 +240,7 @@ func TestUnknownRevertIsResumed(t *testing.T) {
 		m.copyOn(primary, "data").Snapshots.Reverting = []string{target, fallback}
 		m.run(time.Minute)
 
-		m.wantReverted(target, "data")
+		m.wantReverted(target, "data", "wal")
 		m.wantPodOn(primary)
 	})
 }

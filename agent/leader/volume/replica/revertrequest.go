@@ -166,7 +166,7 @@ func (p *pass) checkRoomToRevert(g *group, target string) error {
 	}
 
 	for _, name := range p.nodeNames() {
-		if n := p.nodes[name]; n.ready && needed[name] > 0 && needed[name] > n.free {
+		if n := p.nodes[name]; n.ready && needed[name] > n.freeForData() {
 			return refuse("free up disk space on that node",
 				"node %s needs %s of free disk space to keep the present data of %s",
 				name, bytesize.BinaryWithUnit(needed[name]), g.names())

@@ -101,7 +101,7 @@ func (p *pass) returnToResyncSnapshots(g *group, node string) []*volume {
 			Target:   snapshot.ID,
 			Required: true,
 		}
-		if p.isHalfWritten(v, node) {
+		if p.isHalfWritten(v, node) && !mirror.On(node).InSync {
 			mirror.Revert.Fallback = snapshot.ID
 		}
 
@@ -112,6 +112,9 @@ func (p *pass) returnToResyncSnapshots(g *group, node string) []*volume {
 	}
 	return volumes
 }
+
+// needsRevert reports whether a mirrored volume is unusable until its revert has ended.
+func (v *volume) needsRevert() bool { return v.state.Reverting() && v.state.Mirror.Revert.Required }
 
 // isHalfWritten reports whether a resync may have left the copy on a node without a file system.
 // That of a copy which is known to be in sync stays usable.

@@ -197,9 +197,32 @@ func (p *pass) adoptSnapshot(v *volume, node, id string, at time.Time, reason st
 		snapshot.Expires = snapshot.At.Add(storage.KeepDeleted) // the node removes it then
 	}
 
+	if reason == storage.SnapshotFound {
+		p.joinOtherVolumes(&snapshot)
+	}
+
 	mirror.Snapshots = append(mirror.Snapshots, snapshot)
 	slices.SortStableFunc(mirror.Snapshots, func(a, b storage.Snapshot) int { return a.At.Compare(b.At) })
 	p.announceAdoption(v, node, snapshot)
+}
+
+// joinOtherVolumes restores the link between a found snapshot and its parts in other volumes.
+func (p *pass) joinOtherVolumes(snapshot *storage.Snapshot) {
+	var parts []*storage.Snapshot
+	for _, other := range p.volumes {
+		if other.state.Mirror == nil {
+			continue
+		}
+		if part := other.state.Mirror.Snapshot(snapshot.ID); part != nil {
+			parts = append(parts, part)
+			snapshot.Volumes = append(snapshot.Volumes, other.pv.Name)
+		}
+	}
+
+	slices.Sort(snapshot.Volumes)
+	for _, part := range parts {
+		part.Volumes = snapshot.Volumes
+	}
 }
 
 func (p *pass) announceAdoption(v *volume, node string, snapshot storage.Snapshot) {

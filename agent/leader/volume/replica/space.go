@@ -18,6 +18,7 @@ import (
 func (n *node) readBalance(b ledger.Balance) {
 	if b.Free != ledger.Unlimited {
 		n.promised = b.Promised
+		n.extraForData = b.ForData - b.Free
 		n.setBalance(b.Free)
 	}
 }
@@ -28,6 +29,9 @@ func (n *node) setBalance(bytes int64) {
 	n.free = max(0, bytes)
 	n.overdraft = max(0, -bytes)
 }
+
+// freeForData returns the space that is described at [ledger.Balance.ForData].
+func (n *node) freeForData() int64 { return max(0, n.balance()+n.extraForData) }
 
 // freeForReplicas returns the space for replicas of directories. These take only the space of their
 // data, and move on when the disk fills up, so they may use what is promised to other directories.
@@ -76,6 +80,9 @@ func (n *node) fitsImage(v *volume, size int64) bool {
 	room := n.balance()
 	if n.name == v.owner() {
 		room += min(v.promised, n.promised) // a directory that is converted stops growing
+	}
+	if mirror := v.state.Mirror; mirror != nil && mirror.Unreserved && hasMemberOn(mirror.Record, n.name) {
+		room = max(room, n.freeForData())
 	}
 
 	missing := size - v.covered[n.name]
