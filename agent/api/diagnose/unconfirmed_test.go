@@ -87,6 +87,7 @@ func TestFrozenPodIsExplained(t *testing.T) {
 		ContainerStatuses: []corev1.ContainerStatus{{Name: "c", State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}},
 	}
 	w := s.store(t)
+	w.Backend.Cfg.Name = s.pod.Spec.NodeName // explain asks that node for the Pod's record
 
 	if got := overviewOf(t, w).Text(); !strings.Contains(got, message) {
 		t.Errorf("status lacks %q:\n%s", message, got)

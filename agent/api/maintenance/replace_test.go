@@ -84,12 +84,14 @@ func TestReplacementNeedsSupport(t *testing.T) {
 			w.Backend.Cfg.Format = func() uint32 { return cluster.FormatReplacement - 1 }
 		}, connect.CodeUnavailable},
 	} {
-		w, c := newWorld(t)
-		tt.change(w, withOldProcess(w))
-		_, err := c.ReplaceMirrorProcesses(t.Context(), &skeinv1.ReplaceMirrorProcessesRequest{Id: "a"})
-		if connect.CodeOf(err) != tt.code || !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("got %v, want %v with %q", err, tt.code, want)
-		}
+		t.Run(want, func(t *testing.T) {
+			w, c := newWorld(t)
+			tt.change(w, withOldProcess(w))
+			_, err := c.ReplaceMirrorProcesses(t.Context(), &skeinv1.ReplaceMirrorProcessesRequest{Id: "a"})
+			if connect.CodeOf(err) != tt.code || !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got %v, want %v with %q", err, tt.code, want)
+			}
+		})
 	}
 }
 

@@ -248,6 +248,7 @@ func TestWindowIsUsed(t *testing.T) {
 	} {
 		op := &cluster.Operation{Status: cluster.OperationStatus{Phase: tt.phase, Nodes: []cluster.NodeProgress{{State: tt.node}}}}
 		op.CreationTimestamp = metav1.NewTime(tt.created)
+		op.Spec.Type = cluster.OperationReboot
 		op.Spec.Until = metav1.NewTime(tt.until)
 		if got := windowIsUsed(op, opens, closes); got != tt.want {
 			t.Errorf("%s: windowIsUsed = %t", name, got)

@@ -20,6 +20,8 @@ import (
 const (
 	mib = 1 << 20
 	gib = 1 << 30
+	// undeleteExtra is the part of the headroom that a volume may use to get its reservation back.
+	undeleteExtra = 3 * gib
 )
 
 // reportRoom reports a disk that has the given room above its headroom. The node's reserved copies
@@ -149,13 +151,13 @@ func TestUndeletedVolumeWaitsForItsReservation(t *testing.T) {
 			t.Fatalf("the deleted volume has no reservation on %v, want both copies", nodes)
 		}
 
-		m.reportRoom(primary, 500*mib)
+		m.reportRoom(primary, 500*mib-undeleteExtra)
 		m.undeleteData()
 		if why := m.UnschedulableMessage(); m.ReadyPods("db") != 0 || !strings.Contains(why, "node "+primary+" has no room") {
 			t.Fatalf("%d Pods are ready, with the message %q; want none, and the full node", m.ReadyPods("db"), why)
 		}
 
-		m.reportRoom(primary, gib)
+		m.reportRoom(primary, gib-undeleteExtra)
 		m.run(20 * time.Second)
 		m.wantPodOn(primary)
 		if m.AssignmentOf(mirror).Mirrors[m.VolumeOf("data").Name].Unreserved {
@@ -170,7 +172,7 @@ func TestUndeletedVolumeReplacesMirrorWithoutRoom(t *testing.T) {
 		primary, mirror := m.deploy("data")
 		m.deleteData()
 
-		m.reportRoom(mirror, 0)
+		m.reportRoom(mirror, -undeleteExtra)
 		m.undeleteData()
 		m.want("data", primary, m.spare(primary, mirror))
 		m.wantPodOn(primary)
