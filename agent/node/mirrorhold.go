@@ -31,15 +31,20 @@ func (n *Node) WithoutMirrorUsers(ctx context.Context, work func(context.Context
 
 	poll := time.NewTicker(stagePoll)
 	defer poll.Stop()
+
+	var cause error
 	for {
 		err := n.checkMirrorsUnused(ctx)
 		if err == nil {
 			return work(ctx)
 		}
+		if cause == nil || ctx.Err() == nil { // a check that the deadline has cut short names no Pod
+			cause = err
+		}
 
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("stop the Pods with mirrored volumes: %w", err)
+			return fmt.Errorf("stop the Pods with mirrored volumes: %w", cause)
 		case <-poll.C:
 		}
 	}
