@@ -166,11 +166,16 @@ func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
 	}
 
 	if n >= largeWrite {
-		err = f.control("start writeback", func(fd int) error {
-			return unix.SyncFileRange(fd, off, int64(n), unix.SYNC_FILE_RANGE_WRITE)
-		})
+		err = f.startWriteback(off, int64(n))
 	}
 	return n, err
+}
+
+// startWriteback sends a range to the disk without waiting for it.
+func (f *osFile) startWriteback(off, n int64) error {
+	return f.control("start writeback", func(fd int) error {
+		return unix.SyncFileRange(fd, off, n, unix.SYNC_FILE_RANGE_WRITE)
+	})
 }
 
 func (f *osFile) Sync() error {

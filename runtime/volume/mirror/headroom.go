@@ -42,7 +42,18 @@ func (f *limitedFile) WriteAt(p []byte, off int64) (int, error) {
 			return 0, err
 		}
 	}
-	return f.osFile.WriteAt(p, off)
+
+	n, err := f.osFile.WriteAt(p, off)
+	if err != nil {
+		return n, err
+	}
+
+	// Blocks are appended one at a time, and the next sync should not have to write them all.
+	start := off / largeWrite * largeWrite
+	if off+int64(n) >= start+largeWrite {
+		err = f.startWriteback(start, largeWrite)
+	}
+	return n, err
 }
 
 // raiseLimit lets the file grow to at least size, or returns ENOSPC.

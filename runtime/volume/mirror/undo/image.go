@@ -16,9 +16,11 @@ const (
 )
 
 // A write that continues a run of at least minRun saved blocks is taken to be sequential. As many
-// blocks as the run has, up to maxAhead, are then saved in advance.
+// blocks as the run has, up to maxAhead, are then saved in advance. A run of that length saves the
+// next blocks while minAhead are still left, so that the disk writes them before a flush needs them.
 const (
 	minRun   = 4
+	minAhead = 16
 	maxAhead = 64
 )
 
@@ -188,14 +190,18 @@ func (s *Store) preserveRange(first, last int64) (durable bool, err error) {
 		durable = durable && blockDurable
 	}
 
-	if entersNewBlock {
-		s.saveAhead(last)
+	switch {
+	case entersNewBlock:
+		s.saveAhead(last, minRun)
+	case s.mustSave(last + minAhead + 1):
+		s.saveAhead(last+minAhead, maxAhead)
 	}
 	return durable, nil
 }
 
-// saveAhead saves the blocks after last if that ends a run. The caller holds busy.
-func (s *Store) saveAhead(last int64) {
+// saveAhead saves the blocks after last if that ends a run of at least shortest blocks. The caller
+// holds busy.
+func (s *Store) saveAhead(last, shortest int64) {
 	if len(s.snapshots) == 0 {
 		return
 	}
@@ -205,7 +211,7 @@ func (s *Store) saveAhead(last int64) {
 	for run < maxAhead && run <= last && newest.index.has(last-run) {
 		run++
 	}
-	if run < minRun {
+	if run < shortest {
 		return
 	}
 
