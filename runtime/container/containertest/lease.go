@@ -74,10 +74,15 @@ func (d *Driver) Lease(ctx context.Context, pod string, freeze, kill time.Durati
 func (d *Driver) LeaseFreeze(pod string) (start, end time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if l := d.leases[pod]; l != nil {
-		return l.frozenAt, l.thawedAt
+
+	l := d.leases[pod]
+	if l == nil {
+		return 0, 0
 	}
-	return 0, 0
+	if now := d.SinceBoot(); now >= l.freeze && !l.isFrozen() {
+		return now, 0 // Frozen is already true, and freezeTimer fires at this instant
+	}
+	return l.frozenAt, l.thawedAt
 }
 
 // Frozen reports whether a Pod is currently frozen.
