@@ -2,10 +2,12 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"slices"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -71,16 +73,14 @@ func (s *Supervisor) runCut(ctx context.Context, cut *cut) {
 	// The cut is atomic, so the Pods need not be frozen.
 	take := func(replication.Freezer) error { return s.takeSnapshot(ctx, cut.request) }
 	hooks, err := freeze.Run(ctx, s.cfg.Hooks(), ids, take)
-	if hooks.AfterErr != nil {
-		s.log.Warn("a hook failed after a snapshot", "volumes", ids, "err", hooks.AfterErr)
-	}
 	if ctx.Err() != nil {
 		return
 	}
 
 	outcome := storage.Outcome{ID: cut.request.ID}
-	if err != nil {
-		outcome.Problem = err.Error()
+	// A failed after-copy hook may leave the application locked, so the command must not succeed.
+	if err := errors.Join(err, hooks.AfterErr); err != nil {
+		outcome.Problem = strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
 	s.mu.Lock()
 	cut.outcome = outcome
