@@ -151,6 +151,16 @@ func TestSnapshotRequestsAreChecked(t *testing.T) {
 	})
 }
 
+func TestConversionDoesNotDiscardDataFromBeforeScrub(t *testing.T) {
+	withDatabase(t, func(m *mirrorNodes, _, mirror string) {
+		addSnapshot(m.copyOn(mirror, "data"), mirrorstate.ScrubPrefix+"x")
+		m.run(time.Second)
+
+		err := m.Leader().ConvertVolume(m.Ctx, leadertest.ClaimKey("data"), storage.ToDirectory)
+		wantRefusal(t, err, "--delete")
+	})
+}
+
 func TestDirectoryHasNoSnapshots(t *testing.T) {
 	withMirrors(t, 3, func(m *mirrorNodes) {
 		m.putMirroredClaim("data", nil)
