@@ -43,7 +43,7 @@ type RevertResult struct {
 	Name    string    `json:"name"` // of the target
 	// SetAside is the name of the snapshot that has the data from before the revert, if any.
 	SetAside string `json:"setAside,omitempty"`
-	// Problem is empty after success. Otherwise the volume has the data from before the revert.
+	// Problem is empty after success. Otherwise it also says which data the volume has, if known.
 	Problem string `json:"problem,omitempty"`
 }
 
