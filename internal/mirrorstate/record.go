@@ -22,6 +22,9 @@ type Record struct {
 	Primary string   `json:"primary"` // image ID
 	Members []Member `json:"members"`
 	Size    int64    `json:"size"` // bytes; never decreases
+	// Thin is true if the copies allocate space as it is written. It never changes. A mirror process
+	// of release 0.4.0 would ignore it.
+	Thin bool `json:"thin,omitempty"`
 	// Formatted is true once the volume has a file system. It is never formatted again.
 	Formatted bool `json:"formatted,omitempty"`
 	// Term is the random ID with which the primary started this epoch. It is empty until then.

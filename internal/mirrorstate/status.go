@@ -32,6 +32,9 @@ type Status struct {
 	// ResyncPaused is true if the disk has no room for the snapshot that protects the copy during its
 	// resync.
 	ResyncPaused bool `json:"resyncPaused,omitempty"`
+	// Full is true if the copy is thin and its disk has no room for a write. The writes of a primary
+	// then wait, and a mirror cannot follow. The copy continues by itself when there is room.
+	Full bool `json:"full,omitempty"`
 
 	// The remaining fields are set only by the primary.
 

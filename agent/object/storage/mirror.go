@@ -35,7 +35,8 @@ func (s *Inventory) Mirrors(c *corev1.PersistentVolumeClaim) bool {
 
 // MirrorSize returns the size of a mirrored volume's block device.
 func MirrorSize(v *corev1.PersistentVolume) int64 {
-	return MirrorSizeFor(v.Spec.Capacity.Storage().Value())
+	capacity := v.Spec.Capacity.Storage().Value()
+	return MirrorSizeFor(max(capacity, OwnershipOf(v).DeviceSize))
 }
 
 // MirrorSizeFor is like MirrorSize, for a capacity in bytes.

@@ -58,6 +58,7 @@ func (c MirrorCopy) Message() *skeinv1.MirrorCopy {
 	out.OldProcess = c.OldProcess
 	out.Snapshots = snapshotsMessage(c.Snapshots)
 	out.ResyncPaused = c.ResyncPaused
+	out.Full = c.Full
 	out.Cut = c.Cut.message()
 	out.Revert = c.Revert.message()
 	for _, m := range c.Mirrors {
@@ -93,6 +94,7 @@ func MirrorCopyOf(c *skeinv1.MirrorCopy) MirrorCopy {
 	out.OldProcess = c.GetOldProcess()
 	out.Snapshots = snapshotsOf(c.GetSnapshots())
 	out.ResyncPaused = c.GetResyncPaused()
+	out.Full = c.GetFull()
 	out.Cut = outcomeOf(c.GetCut())
 	out.Revert = outcomeOf(c.GetRevert())
 	for _, m := range c.GetMirrors() {
@@ -108,7 +110,7 @@ func MirrorCopyOf(c *skeinv1.MirrorCopy) MirrorCopy {
 func MirrorRecordMessage(r mirrorstate.Record) *skeinv1.MirrorRecord {
 	out := &skeinv1.MirrorRecord{
 		Generation: r.Generation, Revision: r.Revision, Epoch: r.Epoch, Primary: r.Primary, Size: r.Size,
-		Formatted: r.Formatted, Term: r.Term, Lost: r.Lost, Released: r.Released,
+		Formatted: r.Formatted, Term: r.Term, Lost: r.Lost, Released: r.Released, Thin: r.Thin,
 	}
 	for _, m := range r.Members {
 		out.Members = append(out.Members, &skeinv1.MirrorMember{
@@ -122,7 +124,7 @@ func MirrorRecordMessage(r mirrorstate.Record) *skeinv1.MirrorRecord {
 func MirrorRecordOf(r *skeinv1.MirrorRecord) mirrorstate.Record {
 	out := mirrorstate.Record{
 		Generation: r.GetGeneration(), Revision: r.GetRevision(), Epoch: r.GetEpoch(), Primary: r.GetPrimary(), Size: r.GetSize(),
-		Formatted: r.GetFormatted(), Term: r.GetTerm(), Lost: r.GetLost(), Released: r.GetReleased(),
+		Formatted: r.GetFormatted(), Term: r.GetTerm(), Lost: r.GetLost(), Released: r.GetReleased(), Thin: r.GetThin(),
 	}
 	for _, m := range r.GetMembers() {
 		started := mirrorstate.Start{Epoch: m.GetStartedEpoch(), ID: m.GetStartedId()}

@@ -24,6 +24,11 @@ type Ownership struct {
 	// Mirrored is true if the data is a mirrored block device instead of a directory. The owner is
 	// then its primary.
 	Mirrored bool
+	// Thin is true if the copies of a mirrored volume occupy only the space of their data.
+	Thin bool
+	// DeviceSize is set if the volume's capacity does not limit it, as for most directories. It is
+	// the size in bytes of a thin volume's device, unless the capacity is larger.
+	DeviceSize int64
 }
 
 // The annotations that store an Ownership. Use OwnershipOf and SetOwnership to access them.
@@ -33,6 +38,8 @@ const (
 	AnnotationVolumeLeased     = "skein.dev/volume-leased"
 	AnnotationVolumeFrom       = "skein.dev/volume-from-aside"
 	AnnotationVolumeMirrored   = "skein.dev/volume-mirrored"
+	AnnotationVolumeThin       = "skein.dev/volume-thin"
+	AnnotationVolumeDeviceSize = "skein.dev/volume-device-size"
 )
 
 // OwnershipOf returns the Ownership of a volume.
@@ -41,10 +48,13 @@ func OwnershipOf(v *corev1.PersistentVolume) Ownership {
 	if err != nil {
 		generation = 1
 	}
+	deviceSize, _ := strconv.ParseInt(v.Annotations[AnnotationVolumeDeviceSize], 10, 64) // usually absent
+
 	return Ownership{
 		Generation: max(1, generation), New: v.Annotations[AnnotationVolumeNew] != "",
 		Leased: v.Annotations[AnnotationVolumeLeased] == "true", Quarantined: v.Annotations[AnnotationVolumeFrom],
 		Mirrored: v.Annotations[AnnotationVolumeMirrored] == "true",
+		Thin:     v.Annotations[AnnotationVolumeThin] == "true", DeviceSize: deviceSize,
 	}
 }
 
@@ -62,6 +72,8 @@ func SetOwnership(v *corev1.PersistentVolume, o Ownership) {
 	store(AnnotationVolumeNew, "true", o.New != old.New, o.New)
 	store(AnnotationVolumeLeased, "true", o.Leased != old.Leased, o.Leased)
 	store(AnnotationVolumeMirrored, "true", o.Mirrored != old.Mirrored, o.Mirrored)
+	store(AnnotationVolumeThin, "true", o.Thin != old.Thin, o.Thin)
+	store(AnnotationVolumeDeviceSize, strconv.FormatInt(o.DeviceSize, 10), o.DeviceSize != old.DeviceSize, o.DeviceSize != 0)
 	store(AnnotationVolumeFrom, o.Quarantined, o.Quarantined != old.Quarantined, o.Quarantined != "")
 }
 

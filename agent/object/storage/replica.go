@@ -163,7 +163,7 @@ func CopyCommand(text string) ([]string, error) {
 var ClusterAnnotations = []string{
 	AnnotationVolumeNew, AnnotationKeptUntil, AnnotationVolumeUnused, AnnotationVolumeDiscarded, AnnotationVolumeGeneration, AnnotationVolumeCopies, AnnotationVolumeMove,
 	AnnotationVolumeLeased, AnnotationVolumePods, AnnotationVolumeQuarantined, AnnotationVolumeFrom, AnnotationVolumeClaim, backup.AnnotationStatus,
-	backup.AnnotationLast, backup.AnnotationState, AnnotationVolumeMirrored,
+	backup.AnnotationLast, backup.AnnotationState, AnnotationVolumeMirrored, AnnotationVolumeThin, AnnotationVolumeDeviceSize,
 }
 
 // A VolumeReplica is a copy of a volume's data on another node.

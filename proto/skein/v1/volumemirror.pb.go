@@ -35,6 +35,7 @@ type MirrorRecord struct {
 	Term          string                 `protobuf:"bytes,8,opt,name=term,proto3" json:"term,omitempty"`
 	Lost          string                 `protobuf:"bytes,9,opt,name=lost,proto3" json:"lost,omitempty"`
 	Released      bool                   `protobuf:"varint,10,opt,name=released,proto3" json:"released,omitempty"`
+	Thin          bool                   `protobuf:"varint,11,opt,name=thin,proto3" json:"thin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -135,6 +136,13 @@ func (x *MirrorRecord) GetLost() string {
 func (x *MirrorRecord) GetReleased() bool {
 	if x != nil {
 		return x.Released
+	}
+	return false
+}
+
+func (x *MirrorRecord) GetThin() bool {
+	if x != nil {
+		return x.Thin
 	}
 	return false
 }
@@ -662,6 +670,7 @@ type MirrorCopy struct {
 	ResyncPaused bool                   `protobuf:"varint,30,opt,name=resync_paused,json=resyncPaused,proto3" json:"resync_paused,omitempty"`
 	OldProcess   string                 `protobuf:"bytes,50,opt,name=old_process,json=oldProcess,proto3" json:"old_process,omitempty"` // the version of the mirror process, if it is not the agent's
 	Restored     bool                   `protobuf:"varint,35,opt,name=restored,proto3" json:"restored,omitempty"`
+	Full         bool                   `protobuf:"varint,19,opt,name=full,proto3" json:"full,omitempty"`
 	// The remaining fields are set only by the primary.
 	Epoch       uint64            `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Mirrors     []*MirrorProgress `protobuf:"bytes,9,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
@@ -782,6 +791,13 @@ func (x *MirrorCopy) GetOldProcess() string {
 func (x *MirrorCopy) GetRestored() bool {
 	if x != nil {
 		return x.Restored
+	}
+	return false
+}
+
+func (x *MirrorCopy) GetFull() bool {
+	if x != nil {
+		return x.Full
 	}
 	return false
 }
@@ -1425,7 +1441,7 @@ var File_skein_v1_volumemirror_proto protoreflect.FileDescriptor
 
 const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\n" +
-	"\x1bskein/v1/volumemirror.proto\x12\bskein.v1\"\xa2\x02\n" +
+	"\x1bskein/v1/volumemirror.proto\x12\bskein.v1\"\xb6\x02\n" +
 	"\fMirrorRecord\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1439,7 +1455,8 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\x04term\x18\b \x01(\tR\x04term\x12\x12\n" +
 	"\x04lost\x18\t \x01(\tR\x04lost\x12\x1a\n" +
 	"\breleased\x18\n" +
-	" \x01(\bR\breleased\"\x95\x01\n" +
+	" \x01(\bR\breleased\x12\x12\n" +
+	"\x04thin\x18\v \x01(\bR\x04thin\"\x95\x01\n" +
 	"\fMirrorMember\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x17\n" +
@@ -1483,7 +1500,7 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\vRetiredCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x17\n" +
-	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\"\x99\x06\n" +
+	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\"\xad\x06\n" +
 	"\n" +
 	"MirrorCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x14\n" +
@@ -1497,7 +1514,8 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\rresync_paused\x18\x1e \x01(\bR\fresyncPaused\x12\x1f\n" +
 	"\vold_process\x182 \x01(\tR\n" +
 	"oldProcess\x12\x1a\n" +
-	"\brestored\x18# \x01(\bR\brestored\x12\x14\n" +
+	"\brestored\x18# \x01(\bR\brestored\x12\x12\n" +
+	"\x04full\x18\x13 \x01(\bR\x04full\x12\x14\n" +
 	"\x05epoch\x18\b \x01(\x04R\x05epoch\x122\n" +
 	"\amirrors\x18\t \x03(\v2\x18.skein.v1.MirrorProgressR\amirrors\x12\x18\n" +
 	"\aflushes\x18\n" +
