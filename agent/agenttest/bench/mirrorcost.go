@@ -32,7 +32,7 @@ func (l *lab) mountMirrored(volumes, mirrors int, size string) (files []string, 
 		fmt.Fprintf(&claims, `
 apiVersion: v1
 kind: PersistentVolumeClaim
-metadata: {name: v%d, annotations: {skein.dev/copies: "%d"}}
+metadata: {name: v%d, annotations: {skein.dev/copies: "%d", skein.dev/thin: "true"}}
 spec: {storageClassName: mirrored, accessModes: [ReadWriteOnce], resources: {requests: {storage: %s}}}
 ---`, i, mirrors, size)
 		fmt.Fprintf(&sources, "{name: v%d, persistentVolumeClaim: {claimName: v%[1]d}},", i)
@@ -93,7 +93,7 @@ func (b *bench) measureMirrorMemory(l *lab, volumes int) error {
 			}
 			b.report(figure{
 				name: fmt.Sprintf("mirror process, %d %s, %s: anonymous", volumes, []string{"primaries", "mirrors"}[i], when),
-				unit: "MB", goal: "30 MB, plus some per volume", values: []float64{m["Anonymous"]},
+				unit: "MB", goal: "150 MB with 30 volumes", values: []float64{m["Anonymous"]},
 				baseline: fmt.Sprintf("PSS %s MB, RSS %s MB, peak RSS %s MB", number(m["Pss"]), number(m["Rss"]), number(m["VmHWM"])),
 			})
 		}

@@ -26,7 +26,7 @@ const speedRound = "2"
 const speedManifest = `
 apiVersion: v1
 kind: PersistentVolumeClaim
-metadata: {name: %[1]s, annotations: {skein.dev/copies: "%[4]d"}}
+metadata: {name: %[1]s, annotations: {skein.dev/copies: "%[4]d", skein.dev/thin: "true"}}
 spec: {%[3]s accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
 ---
 apiVersion: v1
@@ -184,22 +184,36 @@ func (b *bench) compareSpeeds(l *lab, second string, delay time.Duration) error 
 			}
 			order = append(order[1:], order[0])
 		}
-		// A volume that has dropped its mirror would look too fast.
-		if after, err := l.mirrorRevision(); err != nil || after != before {
-			return errors.Join(err, fmt.Errorf("the mirror did not stay in sync during %q", prefix+test.name))
+		if err := l.checkStayedInSync(before); err != nil {
+			return fmt.Errorf("%s: %w", prefix+test.name, err)
 		}
 		var notes []string
 		for _, c := range test.baselines {
-			ratios := slices.Clone(rates[onMirrored])
-			for i := range ratios {
-				ratios[i] /= rates[c][i]
-			}
-			notes = append(notes, fmt.Sprintf("%.2f (%.2f to %.2f) of %s, %s %s",
-				median(ratios), slices.Min(ratios), slices.Max(ratios), c.name, number(median(rates[c])), test.unit))
+			notes = append(notes, describeRatio(rates[onMirrored], rates[c], c.name, test.unit))
 		}
 		b.report(figure{name: prefix + test.name, unit: test.unit, goal: test.goal, values: rates[onMirrored], baseline: strings.Join(notes, "; ")})
 	}
 	return nil
+}
+
+// describeRatio compares rates with those that a baseline had in the same rounds.
+func describeRatio(rates, baseline []float64, name, unit string) string {
+	ratios := slices.Clone(rates)
+	for i := range ratios {
+		ratios[i] /= baseline[i]
+	}
+	return fmt.Sprintf("%.2f (%.2f to %.2f) of %s, %s %s",
+		median(ratios), slices.Min(ratios), slices.Max(ratios), name, number(median(baseline)), unit)
+}
+
+// checkStayedInSync returns an error if the volume's record has changed since a revision. A volume
+// that has dropped its mirror would look too fast.
+func (l *lab) checkStayedInSync(revision uint64) error {
+	current, err := l.mirrorRevision()
+	if err == nil && current != revision {
+		return errors.New("the mirror did not stay in sync")
+	}
+	return err
 }
 
 // mirrorRevision returns the revision of the volume's record, once the mirror is in sync.
@@ -255,8 +269,13 @@ func pgbench(args ...string) func(*lab, candidate) (float64, error) {
 // fio returns a workload that reports reads or writes per second.
 func fio(args ...string) func(*lab, candidate) (float64, error) {
 	return func(l *lab, c candidate) (float64, error) {
-		return l.runFio(c, append([]string{"--time_based", "--runtime=" + speedRound}, args...)...)
+		return l.runFio(c, forOneRound(args...)...)
 	}
+}
+
+// forOneRound adds the options that make fio run for speedRound.
+func forOneRound(args ...string) []string {
+	return append([]string{"--time_based", "--runtime=" + speedRound}, args...)
 }
 
 // runFio runs the host's fio on a file in a candidate's volume.
@@ -265,7 +284,12 @@ func (l *lab) runFio(c candidate, args ...string) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	args = append([]string{"--name=bench", "--output-format=json", "--size=128m", "--filename=" + root + "/data/fio"}, args...)
+	return l.fioOn(root+"/data/fio", "128m", args...)
+}
+
+// fioOn runs the host's fio on a file of the given size, and returns the operations per second.
+func (l *lab) fioOn(path, size string, args ...string) (float64, error) {
+	args = append([]string{"--name=bench", "--output-format=json", "--size=" + size, "--filename=" + path}, args...)
 	cmd := exec.CommandContext(l.ctx, "fio", args...)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
