@@ -120,7 +120,7 @@ func (peer *peer) renewLeases(ctx context.Context) error {
 		if err := peer.renewLease(conn, reader); err != nil {
 			return err
 		}
-		if !sleep(ctx, renewInterval) {
+		if !sleep(ctx, untilTick(p.copy.cfg.Now(), renewInterval)) {
 			return nil
 		}
 	}

@@ -40,8 +40,8 @@ type plan struct {
 
 // steer publishes the lease and keeps the set of in-sync copies true, until the role ends.
 func (p *primary) steer(epoch uint64) {
-	ticker := time.NewTicker(steerInterval)
-	defer ticker.Stop()
+	timer := time.NewTimer(steerInterval)
+	defer timer.Stop()
 
 	published := leaseUnpublished
 	for {
@@ -61,11 +61,12 @@ func (p *primary) steer(epoch uint64) {
 			p.startProposal(next.desired)
 		}
 
+		timer.Reset(untilTick(p.copy.cfg.Now(), steerInterval))
 		select {
 		case <-p.ctx.Done():
 			return
 		case <-p.wake.C():
-		case <-ticker.C:
+		case <-timer.C:
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 // The timing of leases.
 const (
-	// renewInterval is how long the primary waits between a grant and its next request.
+	// renewInterval is the longest that the primary waits between a grant and its next request.
 	renewInterval = 250 * time.Millisecond
 	// leaseDuration is how long a lease lasts, from the request. leaseWait is how long its grantor
 	// waits, from the grant. The difference allows for clock drift and for freezing the Pods.
@@ -31,6 +31,10 @@ const (
 	// recordDelay is how long a connection waits for the record that its Hello refers to.
 	recordDelay = 2 * time.Second
 )
+
+// untilTick returns the time from now until the next multiple of interval. The volumes of a node
+// then do their periodic work together, so that an idle node wakes once for all of them.
+func untilTick(now, interval time.Duration) time.Duration { return interval - now%interval }
 
 // sleep waits for d. It returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) bool {
