@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"sync"
 	"time"
 )
@@ -29,7 +28,7 @@ type stream struct {
 	replies chan frame // answers to opSum, opPing and opKeep, of which at most one is outstanding
 
 	// These fields are guarded by primary.mu.
-	queue     []byte        // encoded frames that have not been sent
+	queue     sendQueue
 	queued    *sync.Cond    // wakes transmit
 	synced    bool          // the frames so far make the mirror equal to the primary
 	requested uint64        // sequence number of the latest opFlush
@@ -65,7 +64,7 @@ func (s *stream) close(cause error) {
 		s.detach(cause)
 	}
 
-	s.queue = nil
+	s.queue = sendQueue{}
 	s.queued.Signal()
 	s.primary.progress.Broadcast()
 }
@@ -96,7 +95,7 @@ func (s *stream) detach(cause error) {
 }
 
 // isFull reports whether writes must wait for the connection. The caller holds primary.mu.
-func (s *stream) isFull() bool { return len(s.queue) >= maxQueued }
+func (s *stream) isFull() bool { return s.queue.size >= maxQueued }
 
 // isStalled reports whether the mirror has made no progress on a request for too long. The caller
 // holds primary.mu.
@@ -117,7 +116,7 @@ func (s *stream) enqueue(f frame) {
 		}
 	}
 
-	s.queue = f.append(s.queue)
+	s.queue.push(f)
 	s.queued.Signal()
 }
 
@@ -146,50 +145,15 @@ func (s *stream) probe() { s.enqueue(flushFrame(s.requested)) }
 
 // transmit sends the queued frames until the stream ends.
 func (s *stream) transmit() error {
-	var batch []byte
 	for {
-		batch = s.nextBatch(batch)
-		if s.ctx.Err() != nil {
-			return nil //nolint:nilerr // the context already holds the cause
+		seg := s.nextSegment()
+		if seg == nil {
+			return nil // the context holds the cause
 		}
 
-		if err := s.writeBatch(batch); err != nil {
-			return err
-		}
-	}
-}
-
-// nextBatch waits until frames are queued or the stream has ended, and takes the whole queue. The
-// buffer of the previous batch becomes the new queue.
-func (s *stream) nextBatch(previous []byte) []byte {
-	s.primary.mu.Lock()
-	defer s.primary.mu.Unlock()
-
-	// Release the large buffers that a burst of writes has left behind.
-	burstEnded := len(s.queue) == 0 && s.pending > 0
-	if burstEnded && cap(previous) > chunkSize {
-		previous = nil
-		s.queue = nil
-	}
-
-	for len(s.queue) == 0 && s.ctx.Err() == nil {
-		s.queued.Wait()
-	}
-
-	wasFull := s.isFull()
-	batch := s.queue
-	s.queue = previous[:0]
-	if wasFull {
-		s.primary.progress.Broadcast()
-	}
-	return batch
-}
-
-// writeBatch writes in chunks, so that the deadline measures progress and not the batch's size.
-func (s *stream) writeBatch(batch []byte) error {
-	for chunk := range slices.Chunk(batch, chunkSize) {
 		_ = s.conn.SetWriteDeadline(time.Now().Add(stallTimeout)) // if this fails, so does the write
-		_, err := s.conn.Write(chunk)
+		_, err := s.conn.Write(seg.bytes())
+		seg.release()
 		if isTimeout(err) {
 			return errStalled
 		}
@@ -197,7 +161,27 @@ func (s *stream) writeBatch(batch []byte) error {
 			return err
 		}
 	}
-	return nil
+}
+
+// nextSegment waits until frames are queued, and takes the first segment. It returns nil if the
+// stream has ended.
+func (s *stream) nextSegment() *segment {
+	s.primary.mu.Lock()
+	defer s.primary.mu.Unlock()
+
+	for s.queue.size == 0 && s.ctx.Err() == nil {
+		s.queued.Wait()
+	}
+	if s.ctx.Err() != nil {
+		return nil
+	}
+
+	wasFull := s.isFull()
+	seg := s.queue.pop()
+	if wasFull && !s.isFull() {
+		s.primary.progress.Broadcast()
+	}
+	return seg
 }
 
 func isTimeout(err error) bool {

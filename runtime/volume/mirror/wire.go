@@ -124,12 +124,13 @@ func (f frame) change(size int64) (change, error) {
 }
 
 // append appends the encoded frame to buf.
-func (f frame) append(buf []byte) []byte {
+func (f frame) append(buf []byte) []byte { return append(f.appendHeader(buf), f.data...) }
+
+func (f frame) appendHeader(buf []byte) []byte {
 	buf = append(buf, byte(f.op))
 	buf = binary.BigEndian.AppendUint64(buf, f.a)
 	buf = binary.BigEndian.AppendUint64(buf, f.b)
-	buf = binary.BigEndian.AppendUint32(buf, uint32(len(f.data)))
-	return append(buf, f.data...)
+	return binary.BigEndian.AppendUint32(buf, uint32(len(f.data)))
 }
 
 // writeFrame sends one frame.

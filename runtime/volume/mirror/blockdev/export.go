@@ -27,9 +27,12 @@ type Device interface {
 }
 
 const (
-	// maxRequest and maxRequests bound the memory that an export needs.
+	// maxRequest is the size of the largest request, and maxRequests their number at a time.
 	maxRequest  = 256 << 10
 	maxRequests = 16
+	// maxBuffered limits the buffers of an export. Each idle reader and each write in progress holds
+	// one for the largest request. Writes take turns, so more of them would not be faster.
+	maxBuffered = 5 * maxRequest
 )
 
 // Export serves a device as the file at path until that is unmounted.
@@ -41,12 +44,13 @@ func Export(path string, d Device, log *slog.Logger) error {
 
 	root := &file{RawFileSystem: fuse.NewDefaultRawFileSystem(), device: d}
 	options := &fuse.MountOptions{
-		MaxWrite:          maxRequest,
-		MaxBackground:     maxRequests,
-		ExtraCapabilities: fuse.CAP_ASYNC_DIO,
-		DisableXAttrs:     true,
-		DisableSplice:     true,
-		Logger:            slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+		MaxWrite:                maxRequest,
+		MaxBackground:           maxRequests,
+		MaxInflightRequestBytes: maxBuffered,
+		ExtraCapabilities:       fuse.CAP_ASYNC_DIO,
+		DisableXAttrs:           true,
+		DisableSplice:           true,
+		Logger:                  slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
 	// With a mount point of this form, the library serves a descriptor that is already mounted.
 	server, err := fuse.NewServer(root, "/dev/fd/"+strconv.Itoa(fd), options)
