@@ -248,7 +248,7 @@ func (s *Store) recoverFromSave(cause error) error {
 	if errors.Is(cause, ErrDamaged) {
 		return s.lose(len(s.snapshots), cause)
 	}
-	if !isDiskFull(cause) {
+	if !IsDiskFull(cause) {
 		return s.giveUp(len(s.snapshots), fmt.Errorf("save a block: %w", cause))
 	}
 
@@ -258,7 +258,8 @@ func (s *Store) recoverFromSave(cause error) error {
 	return s.lose(1, ErrNoRoom)
 }
 
-func isDiskFull(err error) bool {
+// IsDiskFull reports whether a file system has refused an operation for lack of space.
+func IsDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
@@ -273,7 +274,7 @@ func (s *Store) checkRoom(n int64) error {
 		return err
 	}
 
-	if free < 2*n {
+	if max(0, free) < 2*n {
 		return ErrNoRoom
 	}
 	return nil

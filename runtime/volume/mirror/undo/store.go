@@ -38,7 +38,7 @@ type Disk interface {
 	Remove(name string) error
 	// List returns the names of all files.
 	List() ([]string, error)
-	// Free returns the number of bytes that can still be written.
+	// Free returns the number of bytes that can still be written. It may be negative.
 	Free() (int64, error)
 }
 
@@ -218,7 +218,7 @@ func (s *Store) Take(info Info) error {
 	}
 
 	err = s.addSnapshot(info)
-	if isDiskFull(err) {
+	if IsDiskFull(err) {
 		return ErrNoRoom
 	}
 	return err
@@ -271,6 +271,30 @@ func (s *Store) Delete(id string) error {
 
 	s.setSnapshots(next)
 	return nil
+}
+
+// MakeRoom drops as few of the oldest snapshots as free n bytes, and reports them as lost. It drops
+// none and returns false if those before the first pinned one take less than that.
+func (s *Store) MakeRoom(n int64) (dropped bool, err error) {
+	s.lock()
+	defer s.unlock()
+
+	if s.err != nil {
+		return false, s.err
+	}
+
+	for i, info := range s.List() {
+		if s.cfg.Pinned(info.ID) {
+			break
+		}
+
+		n -= info.Bytes
+		if n <= 0 {
+			err := s.lose(i+1, ErrNoRoom)
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
 // lose drops the n oldest snapshots and reports them. The caller holds busy.

@@ -370,6 +370,37 @@ func TestFullDiskDropsOnlyOldestSnapshot(t *testing.T) {
 	v.must(v.check("new"))
 }
 
+func TestMakeRoomDropsOnlyWhatHelps(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		blocks int64
+		pinned string
+		lost   []string
+	}{
+		"the oldest is enough": {blocks: 8, lost: []string{"a"}},
+		"two are needed":       {blocks: 12, lost: []string{"a", "b"}},
+		"all are too few":      {blocks: 30},
+		"a pinned one is next": {blocks: 12, pinned: "b"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			v := newVolume(t, 8*block)
+			v.write(1, 0, 8*block)
+			for i, id := range []string{"a", "b", "c"} {
+				v.take(id)
+				v.write(byte(2+i), 0, 8*block)
+			}
+			v.pinned = tc.pinned
+
+			dropped, err := v.store.MakeRoom(tc.blocks * block)
+			if err != nil || dropped != (len(tc.lost) > 0) || !slices.Equal(v.lost, tc.lost) {
+				t.Errorf("MakeRoom = %v, %v and lost %v, want %v", dropped, err, v.lost, tc.lost)
+			}
+			v.must(v.check("c"))
+		})
+	}
+}
+
 func TestMergeDoesNotFillDisk(t *testing.T) {
 	t.Parallel()
 	v := newVolume(t, 32*block)
