@@ -4,9 +4,11 @@ package headroom
 
 // The limits, in percent of the disk's size.
 const (
-	// reservePercent stops new reservations. The difference to writePercent is left for snapshots.
+	// reservePercent stops new reservations. The difference to writePercent is left for snapshots
+	// and thin volumes.
 	reservePercent = 10
-	// writePercent stops the growth of snapshots, so that Raft and the agent can continue.
+	// writePercent stops the growth of snapshots and thin volumes, so that Raft and the agent can
+	// continue.
 	writePercent = 7
 	// PressurePercent is the free space at which a node has DiskPressure.
 	PressurePercent = 5
@@ -15,5 +17,5 @@ const (
 // ForReservations returns the bytes of a disk that the leader does not give to mirrored volumes.
 func ForReservations(diskSize int64) int64 { return diskSize / 100 * reservePercent }
 
-// ForWrites returns the bytes of a disk that a node does not use for snapshots.
+// ForWrites returns the bytes of a disk that a node does not use for snapshots or thin volumes.
 func ForWrites(diskSize int64) int64 { return diskSize / 100 * writePercent }

@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"bytes"
+	"encoding/binary"
 	"iter"
 	"math/bits"
 )
@@ -83,6 +84,68 @@ func (b bitmap) intersect(other bitmap) bitmap {
 	return out
 }
 
+// isSubsetOf reports whether other has all bits of b.
+func (b bitmap) isSubsetOf(other bitmap) bool {
+	common := min(len(b), len(other))
+	for i := range common {
+		if b[i]&^other[i] != 0 {
+			return false
+		}
+	}
+	return isZero(b[common:])
+}
+
+// unsetRange clears the bits from the region first up to, but excluding, the region end.
+func (b bitmap) unsetRange(first, end int) {
+	end = min(end, b.capacity())
+	for ; first < end && first%regionsPerByte != 0; first++ {
+		b.unset(first)
+	}
+	for ; first < end && end%regionsPerByte != 0; end-- {
+		b.unset(end - 1)
+	}
+	if first < end {
+		clear(b[byteOf(first):byteOf(end)])
+	}
+}
+
+// pack returns b as runs of equal bytes. Each is a length as a uvarint, followed by the byte.
+func (b bitmap) pack() []byte {
+	var packed []byte
+	for len(b) > 0 {
+		n := 1
+		for n < len(b) && b[n] == b[0] {
+			n++
+		}
+
+		packed = binary.AppendUvarint(packed, uint64(n))
+		packed = append(packed, b[0])
+		b = b[n:]
+	}
+	return packed
+}
+
+// unpackBitmap undoes pack. It returns false unless packed is a bitmap for a volume of size bytes.
+func unpackBitmap(packed []byte, size int64) (bitmap, bool) {
+	b := newBitmap(size)
+	rest := b
+	for len(packed) > 0 {
+		n, used := binary.Uvarint(packed)
+		if used <= 0 || used == len(packed) || n > uint64(len(rest)) {
+			return nil, false
+		}
+
+		if value := packed[used]; value != 0 {
+			for i := range n {
+				rest[i] = value
+			}
+		}
+		rest = rest[n:]
+		packed = packed[used+1:]
+	}
+	return b, len(rest) == 0
+}
+
 // count returns the number of bits that are set.
 func (b bitmap) count() int {
 	n := 0
@@ -95,12 +158,11 @@ func (b bitmap) count() int {
 // all yields the regions whose bits are set, in order.
 func (b bitmap) all() iter.Seq[int] {
 	return func(yield func(int) bool) {
-		for region := range b.capacity() {
-			if !b.has(region) {
-				continue
-			}
-			if !yield(region) {
-				return
+		for i := range b {
+			for region := i * regionsPerByte; b[i] != 0 && byteOf(region) == i; region++ {
+				if b.has(region) && !yield(region) {
+					return
+				}
 			}
 		}
 	}

@@ -60,6 +60,13 @@ var bugs = []bug{
 	{"a mirror is not marked during a revert", "revert.go", "	if !marked && !s.synced {", "	if BUG || !marked && !s.synced {"},
 	{"a mirror keeps the mark of a revert", "resync.go", "			s.peer.status.Total = 0\n			s.sendMark()\n", "			s.peer.status.Total = 0\n			if !BUG {\n				s.sendMark()\n			}\n"},
 	{"the mark is cleared before the data is durable", "revert.go", "	if err := d.flushRequired(); err != nil {", "	if BUG {\n	} else if err := d.flushRequired(); err != nil {"},
+
+	{"a thin copy is reserved", "reservation.go", "img.isThin() || meta.Unreserved", "!BUG && img.isThin() || meta.Unreserved"},
+	{"a thin copy takes zeroed space for allocated", "image.go", "		img.space.units.remove(chg.off, chg.off+chg.n)\n", "		if !BUG {\n			img.space.units.remove(chg.off, chg.off+chg.n)\n		}\n"},
+	{"a thin copy takes a partial unit for allocated", "thin.go", "			img.space.units.add(unitEnd(off), unitStart(hole))\n", "			if BUG {\n				img.space.units.add(off, hole)\n			}\n			img.space.units.add(unitEnd(off), unitStart(hole))\n"},
+	{"a thin primary fails a write without room", "thin.go", "if !errors.Is(err, errFull) {", "if BUG || !errors.Is(err, errFull) {"},
+	{"a thin mirror skips a write without room", "receiver.go", "	if err := r.image.allocate(chg); err != nil {\n", "	if err := r.image.allocate(chg); err != nil {\n		if BUG {\n			return nil\n		}\n"},
+	{"a thin copy stays Full", "thin.go", "err != nil || free < minRoom {", "BUG || err != nil || free < minRoom {"},
 }
 
 const bugVariable = "SKEIN_PLANTED_BUG"

@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"bytes"
 	"slices"
 	"time"
 )
@@ -63,9 +62,10 @@ func (p *primary) checkpoint() {
 	img := p.image
 
 	img.writing.Lock()
-	keep := p.recent.grown(img.size())
+	recent := p.recent
+	size := img.size()
 	p.recent = nil
-	nothingToClear := bytes.Equal(img.dirty.intersect(keep), img.dirty)
+	nothingToClear := img.dirty.isSubsetOf(recent)
 	img.writing.Unlock()
 
 	p.mu.Lock()
@@ -85,7 +85,7 @@ func (p *primary) checkpoint() {
 	// is therefore two steps behind.
 	advanced := p.advanceCheckpoint(streams, nil)
 	if advanced {
-		p.advanceCheckpoint(streams, keep)
+		p.advanceCheckpoint(streams, recent.grown(size))
 	}
 }
 
@@ -136,7 +136,7 @@ func (p *primary) sendCheckpoint() {
 	for _, peer := range slices.Clone(p.peers) { // send releases mu
 		if peer.hasSynced() {
 			s := peer.stream
-			s.send(settleFrame(p.image.checkpoint(), stageSynced, s.dirtyOnPrimary()))
+			s.send(s.settleFrame(p.image.checkpoint(), stageSynced, s.dirtyOnPrimary()))
 		}
 	}
 }

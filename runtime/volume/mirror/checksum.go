@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"bytes"
 	"errors"
 	"sync"
 
@@ -38,7 +37,7 @@ type regionSums [blocksPerRegion]uint64
 func blockStart(off int64) int64 { return off / blockSize * blockSize }
 
 func checksum(block []byte) uint64 {
-	if bytes.Equal(block, zeros[:len(block)]) {
+	if isZero(block) {
 		return sumOfZeros
 	}
 	return xxh3.Hash(block) | 1
@@ -53,10 +52,10 @@ func (img *image) sums(region int, size int64) (*regionSums, error) {
 
 	start := regionStart(region)
 	end := min(start+regionSize, size)
-	firstData := blockStart(img.data.NextData(start))
+	nextData := func(off int64) int64 { return blockStart(img.data.NextData(off)) }
 
 	var readErrs error
-	for off := firstData; off < end; off += chunkSize {
+	for off := nextData(start); off < end; off = nextData(off + chunkSize) {
 		chunk := buf[:min(chunkSize, end-off)]
 		_, err := img.data.ReadAt(chunk, off)
 		readErrs = errors.Join(readErrs, err)

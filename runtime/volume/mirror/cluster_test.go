@@ -42,6 +42,8 @@ type cluster struct {
 	// These are those of the options.
 	snapshots       bool
 	keepOverwritten bool
+	thin            bool
+	failOverFull    bool
 
 	mu     sync.Mutex
 	rand   *rand.Rand
@@ -88,6 +90,8 @@ type options struct {
 	snapshots       bool
 	safeResync      bool
 	keepOverwritten bool
+	thin            bool
+	failOverFull    bool // the leader replaces a primary that is Full
 }
 
 // run runs a test in virtual time. The nodes have just been started.
@@ -98,6 +102,8 @@ func run(t *testing.T, o options, test func(c *cluster)) {
 		c := &cluster{t: t, ctx: ctx, started: time.Now(), network: mirrortest.NewNetwork(), rand: rand.New(rand.NewPCG(o.seed, 1)), pace: o.pace}
 		c.snapshots = o.snapshots
 		c.keepOverwritten = o.keepOverwritten
+		c.thin = o.thin
+		c.failOverFull = o.failOverFull
 		c.model.init()
 		c.network.SetSpeed(500*time.Microsecond, 0)
 		var members []mirrorstate.Member
@@ -111,6 +117,7 @@ func run(t *testing.T, o options, test func(c *cluster)) {
 			}
 		}
 		c.leader.record = mirrorstate.New(0, max(32*mib, o.size), members...)
+		c.leader.record.Thin = o.thin
 		defer func() {
 			cancel()
 			for _, n := range c.nodes {
@@ -292,7 +299,7 @@ func (c *cluster) boot(n *node) {
 	})
 }
 
-// An oldConn hides each end's support for snapshots from the other.
+// An oldConn hides each end's support for snapshots and packed bitmaps from the other.
 type oldConn struct{ net.Conn }
 
 func (c oldConn) Write(p []byte) (int, error) {
@@ -306,6 +313,7 @@ func (c oldConn) Read(p []byte) (int, error) {
 }
 
 func hideSupport(message []byte) []byte {
+	message = bytes.Replace(message, []byte(`"packed":`), []byte(`"hidden":`), 1)
 	return bytes.Replace(message, []byte(`"snapshots":`), []byte(`"something":`), 1)
 }
 
@@ -375,6 +383,10 @@ func (c *cluster) heal() {
 		c.pause(n, false)
 		c.locked(func() { n.isolated = false })
 		n.disk.SetFull(false)
+		if c.thin {
+			n.disk.SetFree(1 << 40)
+			n.disk.SetOverQuota(false)
+		}
 		n.disk.SetLatency(2 * time.Millisecond)
 		c.boot(n)
 	}
@@ -425,6 +437,7 @@ func (c *cluster) finish() {
 	c.sleep(2 * maxProposalDelay)
 	c.awaitHealthy()
 	c.locked(func() { c.checkCopies(c.model.all()) })
+	c.checkAllocations()
 	if c.snapshots {
 		c.checkAllSnapshots()
 	}

@@ -59,6 +59,8 @@ func (s *stream) awaitSums() (*regionSums, error) {
 		return nil, err
 	}
 
+	s.nextOnMirror = f.nextRegion()
+
 	sums := new(regionSums)
 	if _, err := binary.Decode(f.data, binary.BigEndian, sums); err != nil {
 		return nil, fmt.Errorf("%w: checksums: %w", errProtocol, err)
@@ -107,11 +109,14 @@ func (s *stream) repairRegion(region int, ours, theirs *regionSums) error {
 }
 
 // endOfDifference returns the block after the run of differing blocks that starts at first. The run
-// is at most one chunk long, and is empty if that block is equal.
+// is at most one chunk long, and is empty if that block is equal. The primary has zeros in all of its
+// blocks or in none.
 func endOfDifference(ours, theirs *regionSums, first int) int {
 	limit := min(first+blocksPerChunk, blocksPerRegion)
+	zero := ours[first] == sumOfZeros
+
 	end := first
-	for end < limit && ours[end] != theirs[end] {
+	for end < limit && ours[end] != theirs[end] && (ours[end] == sumOfZeros) == zero {
 		end++
 	}
 	return end
@@ -129,9 +134,12 @@ func (s *stream) repair(off, n int64) error {
 	chg := change{off: off, n: n}
 	hasData := p.image.data.NextData(off) < off+n
 	if hasData {
-		chg.data = buf[:n]
-		if err := p.image.read(chg.data, off); err != nil {
+		data := buf[:n]
+		if err := p.image.read(data, off); err != nil {
 			return err
+		}
+		if !isZero(data) { // a thin mirror would allocate space for zeros
+			chg.data = data
 		}
 	}
 

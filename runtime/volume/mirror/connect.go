@@ -89,6 +89,9 @@ func (peer *peer) connect(ctx context.Context, hello Hello) (net.Conn, welcome, 
 	if answer.Deposed {
 		p.cancel(errDeposed)
 	}
+	if answer.Full {
+		p.changeState(func() { peer.behindSince = p.copy.cfg.Now() - stallTimeout })
+	}
 	if answer.Refusal != "" {
 		return nil, welcome{}, errors.New(answer.Refusal)
 	}

@@ -70,7 +70,8 @@ type Copy struct {
 	lost    []LostSnapshot
 	grants  grants
 
-	unreserved bool // see SetReserved
+	unreserved     bool          // see SetReserved
+	nextFullResync time.Duration // see mayResyncWhileFull
 
 	// At most one of the roles is set. Only Run changes them, so it may read them without mu.
 	primary   *primary
@@ -107,8 +108,13 @@ func (c *Copy) Status() mirrorstate.Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	status := mirrorstate.Status{ResyncPaused: c.paused != nil}
-	if err := cmp.Or(c.failure, c.noSpace, c.paused); err != nil {
+	var full error
+	if c.image != nil {
+		full = c.image.checkFull()
+	}
+
+	status := mirrorstate.Status{ResyncPaused: c.paused != nil, Full: full != nil}
+	if err := cmp.Or(c.failure, c.noSpace, c.paused, full); err != nil {
 		status.Problem = err.Error()
 		status.Failed = c.failure != nil
 	}
@@ -181,6 +187,7 @@ func (c *Copy) runUntilFailure(ctx context.Context) error {
 	defer c.closeImage(img)
 
 	go c.mergeDeleted(ctx.Done(), img) // its calls fail once the image is closed
+	go c.watchRoom(ctx, img)
 
 	c.Update(img.meta.Load().Record)
 	for ctx.Err() == nil {

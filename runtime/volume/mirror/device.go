@@ -12,8 +12,8 @@ import (
 const trimUnit = 1 << 20
 
 // A Device is a mirrored block device during one epoch. Its methods may be called concurrently.
-// They wait as long as a mirror or the leader is needed, and fail only when the epoch has ended.
-// Nothing that depends on the device may then continue. During a revert, I/O is refused.
+// They wait as long as a mirror, the leader or free space is needed, and fail only when the epoch has
+// ended. Nothing that depends on the device may then continue. During a revert, I/O is refused.
 type Device struct {
 	primary *primary
 }
@@ -141,7 +141,7 @@ func (d *Device) Trimmable() []Range {
 
 // write applies a change, and flushes after every maxUnflushed bytes.
 func (d *Device) write(chg change) error {
-	flushDue, err := d.primary.write(chg)
+	flushDue, err := d.primary.writeWithRoom(chg)
 	if err != nil {
 		return err
 	}

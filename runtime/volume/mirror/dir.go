@@ -61,6 +61,8 @@ func overwrite(path string, data []byte) error {
 		return err
 	}
 
+	disableCopyOnWrite(file)
+
 	_, writeErr := file.Write(data)
 	truncateErr := file.Truncate(int64(len(data)))
 	syncErr := file.Sync()
@@ -109,6 +111,8 @@ func (d Dir) Open(name string) (File, error) {
 		return nil, err
 	}
 
+	disableCopyOnWrite(file)
+
 	info, statErr := file.Stat()
 	syncErr := file.Sync()
 	dirErr := atomicfile.SyncDir(dir)
@@ -154,8 +158,9 @@ func (f *osFile) ReadAt(p []byte, off int64) (int, error) {
 }
 
 func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
-	// A write would extend a truncated file, whose holes would then read as zeros.
-	if err := f.checkIntact(); err != nil {
+	// A write would extend a truncated file, whose holes would then read as zeros. A deleted one
+	// keeps its data, so it is enough that Sync fails.
+	if err := f.checkSize(); err != nil {
 		return 0, err
 	}
 
@@ -277,12 +282,7 @@ func (f *osFile) writeZeros(off, n int64) error {
 }
 
 func (f *osFile) NextData(off int64) int64 {
-	var next int64
-	err := f.control("seek", func(fd int) error {
-		var err error
-		next, err = unix.Seek(fd, off, unix.SEEK_DATA)
-		return err
-	})
+	next, err := f.seek(off, unix.SEEK_DATA)
 	if err == nil {
 		return next
 	}
@@ -294,18 +294,42 @@ func (f *osFile) NextData(off int64) int64 {
 	return off
 }
 
+func (f *osFile) seek(off int64, whence int) (int64, error) {
+	var next int64
+	err := f.control("seek", func(fd int) error {
+		var err error
+		next, err = unix.Seek(fd, off, whence)
+		return err
+	})
+	return next, err
+}
+
+// checkSize is like checkIntact, but cheaper, and ignores a deletion.
+func (f *osFile) checkSize() error {
+	size := f.Size() // first, as in checkIntact
+
+	end, err := f.seek(0, unix.SEEK_END)
+	if err == nil && end < size {
+		return fmt.Errorf("%s was truncated", f.file.Name())
+	}
+	return err
+}
+
 // checkIntact returns an error if the file was deleted or truncated. I/O on such a file succeeds.
 func (f *osFile) checkIntact() error {
 	// Read the expected size first: a concurrent Reserve raises it after it has extended the file.
 	size := f.Size()
 
-	var st unix.Stat_t
-	err := f.control("stat", func(fd int) error { return unix.Fstat(fd, &st) })
+	// Once its times have been read, as by fstat, Linux updates the inode at the next write.
+	var st unix.Statx_t
+	err := f.control("stat", func(fd int) error {
+		return unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_NLINK|unix.STATX_SIZE, &st)
+	})
 	if err != nil {
 		return err
 	}
 
-	if st.Nlink == 0 || st.Size < size {
+	if st.Nlink == 0 || int64(st.Size) < size {
 		return fmt.Errorf("%s was deleted or truncated", f.file.Name())
 	}
 	return nil

@@ -15,7 +15,8 @@ type Disk interface {
 	Remove(name string) error
 	// List returns the names of all files.
 	List() ([]string, error)
-	// Free returns the number of bytes by which undo files can still grow.
+	// Free returns the number of bytes by which undo files and thin images can still grow. If it is
+	// negative, that much must be freed first.
 	Free() (int64, error)
 }
 
@@ -34,6 +35,12 @@ type File interface {
 	// Release frees the space in a range that holds no data, and extends the file with zeros to
 	// include the range. Until the next Reserve, Zero frees space too. No write may be in progress.
 	Release(off, n int64) error
+	// Allocate allocates the space of a range. It changes neither the content nor the size.
+	Allocate(off, n int64) error
+	// Punch fills a range with zeros and frees its space, if possible. It works on a full disk.
+	Punch(off, n int64) error
+	// NextHole returns the first offset from off on at which a write may need space.
+	NextHole(off int64) int64
 	// NextData returns the first offset from off on that may hold anything but zeros. The result is
 	// at least Size if there is none.
 	NextData(off int64) int64

@@ -59,6 +59,8 @@ func Requests(size uint64) [][]byte {
 		encode(frame{op: opSum, a: 1 << 62}),
 		encode(frame{op: opKeep, a: 1 << 62, data: []byte("data")}),
 		encode(frame{op: opSettle, b: stageScrubbed}),
+		encode(frame{op: opSettlePacked, b: stageSynced, data: []byte{1, 3}}),
+		encode(frame{op: opSettlePacked, data: []byte{0xff, 0xff, 0xff, 0xff, 0x7f, 1}}),
 		encode(frame{op: opSettle, b: stageSynced, data: []byte{1}},
 			frame{op: opCut, data: fmt.Appendf(nil, `{"id":"a","size":%d}`, size)},
 			frame{op: opMark, data: []byte(`["a","b"]`)},

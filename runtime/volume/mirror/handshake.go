@@ -35,6 +35,8 @@ type welcome struct {
 	Refusal string `json:"refusal,omitempty"`
 	// Deposed is true if the refusal is due to a later epoch.
 	Deposed bool `json:"deposed,omitempty"`
+	// Full is true if the refusal is due to a full disk. Flushes need not wait for a reconnect then.
+	Full bool `json:"full,omitempty"`
 
 	// These fields describe the mirror's image. They are set only on a data connection.
 	Blank      bool          `json:"blank,omitempty"`
@@ -44,6 +46,8 @@ type welcome struct {
 	Allocated  bitmap        `json:"allocated,omitempty"`
 	// Snapshots is true if the mirror supports opCut, opMark and opKeep.
 	Snapshots bool `json:"snapshots,omitempty"`
+	// Packed is true if the mirror supports opSettlePacked.
+	Packed bool `json:"packed,omitempty"`
 }
 
 // ReadHello reads the first message of a connection that another node has opened.

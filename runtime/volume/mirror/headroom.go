@@ -10,18 +10,22 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// growthStep is how far an undo file may grow before the free space is measured again. Together,
-// the files of a node can exceed the headroom by this much for each volume.
+// errHeadroom lets callers treat the node's headroom like a disk without any free space.
+const errHeadroom = unix.ENOSPC
+
+// growthStep is how far an undo file or a thin image may grow before the free space is measured
+// again. Together, the files of a node can exceed the headroom by this much for each of them.
 const growthStep = 1 << 20
 
 // smallFileShare is the part of a disk, as a divisor, that an undo file may take from the headroom
 // while 1 % is free. The resync after a reboot then also succeeds on a disk that is nearly full.
 const smallFileShare = 1000
 
-// aboveHeadroom returns the free bytes of a file system, less the node's headroom.
+// aboveHeadroom returns the free bytes of a file system, less the node's headroom. The result may
+// be negative.
 func aboveHeadroom(st *unix.Statfs_t) int64 {
 	used, total := disk.InUse(st)
-	return max(0, int64(total-used)-headroom.ForWrites(int64(total)))
+	return int64(total-used) - headroom.ForWrites(int64(total))
 }
 
 // A limitedFile is an osFile that does not grow into the node's headroom, unless it is small.
@@ -64,12 +68,12 @@ func (f *limitedFile) raiseLimit(size int64) error {
 	}
 
 	used, total := disk.InUse(&st)
-	highest := f.limit.Load() + aboveHeadroom(&st)
+	highest := f.limit.Load() + max(0, aboveHeadroom(&st))
 	if total-used > total/100 {
 		highest = max(highest, int64(total/smallFileShare))
 	}
 	if size > highest {
-		return &fs.PathError{Op: "write", Path: f.file.Name(), Err: unix.ENOSPC}
+		return &fs.PathError{Op: "write", Path: f.file.Name(), Err: errHeadroom}
 	}
 
 	f.limit.Store(min(size+growthStep, highest))

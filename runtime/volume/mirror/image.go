@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -32,6 +31,7 @@ type image struct {
 	// writing orders changes to the data and guards dirty. Callers of write and settle hold it.
 	writing lock
 	dirty   bitmap
+	space   space // used only if the image is thin
 
 	// syncing serializes syncs of the data and guards syncErr.
 	syncing lock
@@ -66,6 +66,7 @@ func (c *Copy) openImage(fail func(error)) (*image, error) {
 		bits:      bits,
 		fail:      fail,
 		writing:   newLock(),
+		space:     space{units: unitSet{}, filled: notify.New()},
 		syncing:   newLock(),
 		saving:    newLock(),
 		reverting: newLock(),
@@ -78,7 +79,7 @@ func (c *Copy) openImage(fail func(error)) (*image, error) {
 
 	img.data, err = undo.Open(undo.Config{
 		Disk:   undoDisk{disk},
-		Image:  file,
+		Image:  dataFile{File: file, image: img},
 		Pinned: func(id string) bool { return c.checkUnpinned(img.meta.Load(), id) != nil },
 		Lost:   c.reportLost,
 		Failed: fail,
@@ -161,7 +162,15 @@ func (img *image) saveMeta(modify func(next *Meta)) error {
 // saveBitmap replaces the bitmap durably.
 func (img *image) saveBitmap(dirty bitmap) error {
 	img.dirty = dirty
-	return img.saveBitmapBytes(0, len(dirty))
+
+	padded := make([]byte, max(len(dirty), minFileSize))
+	copy(padded, dirty)
+	if _, err := img.bits.WriteAt(padded, 0); err != nil {
+		return img.failOn(err)
+	}
+
+	err := img.bits.Sync()
+	return img.failOn(err)
 }
 
 // saveBitmapBytes makes dirty[from:to] durable.
@@ -191,14 +200,13 @@ func (img *image) reset(id string) error {
 	})
 }
 
-// grow reserves size bytes. The image remains usable at its old size if there is no space.
+// grow extends the image to size bytes. It remains usable at its old size if there is no space.
 func (img *image) grow(size int64) error {
 	img.writing.Lock()
 	defer img.writing.Unlock()
 
 	if err := img.extend(size); err != nil {
-		const mib = 1 << 20
-		return fmt.Errorf("reserve %d MiB: %w", size/mib, err)
+		return err
 	}
 
 	dirty := img.dirty.grown(size)
@@ -224,7 +232,7 @@ type change struct {
 }
 
 // write applies a change. After undo.ErrNoRoom, the image is unchanged and remains usable. The caller
-// holds writing.
+// holds writing, and has called allocate.
 func (img *image) write(chg change) error {
 	if err := img.markDirty(chg); err != nil {
 		return err
@@ -232,6 +240,7 @@ func (img *image) write(chg change) error {
 
 	var err error
 	if chg.data == nil {
+		img.space.units.remove(chg.off, chg.off+chg.n)
 		err = img.data.Zero(chg.off, chg.n)
 	} else {
 		_, err = img.data.WriteAt(chg.data, chg.off)
@@ -248,6 +257,11 @@ const markAhead = 7
 
 // markDirty durably sets the bits of the regions that a change touches. The caller holds writing.
 func (img *image) markDirty(chg change) error {
+	// Zeroing a hole changes nothing. A trim of a large device would otherwise sync for each request.
+	if chg.data == nil && img.isThin() && img.data.NextData(chg.off) >= chg.off+chg.n {
+		return nil
+	}
+
 	first, last := span(chg.off, chg.n)
 	for first <= last && img.dirty.has(first) {
 		first++
@@ -290,11 +304,35 @@ func (img *image) sync() error {
 // settle clears the bits that keep lacks. The data of those regions must be durable. The caller
 // holds writing.
 func (img *image) settle(keep bitmap) error {
-	next := img.dirty.intersect(keep)
-	if bytes.Equal(next, img.dirty) {
+	const pageSize = 4096 // only the pages that change are written
+
+	changed := false
+	end := min(len(img.dirty), len(keep))
+	for from := 0; from < end; from += pageSize {
+		to := min(from+pageSize, end)
+		page := img.dirty[from:to]
+		if page.isSubsetOf(keep[from:to]) {
+			continue
+		}
+
+		changed = true
+		copy(page, page.intersect(keep[from:to]))
+		if _, err := img.bits.WriteAt(page, int64(from)); err != nil {
+			return img.failOn(err)
+		}
+	}
+	if !changed {
 		return nil
 	}
-	return img.saveBitmap(next)
+
+	err := img.bits.Sync()
+	return img.failOn(err)
+}
+
+// nextRegionWithData returns the first region after the given one that may hold anything but zeros.
+// If there is none, that is the last region or a later one.
+func (img *image) nextRegionWithData(region int) int {
+	return int(img.data.NextData(regionStart(region+1)) / regionSize)
 }
 
 // allocated returns the regions that may hold anything but zeros.

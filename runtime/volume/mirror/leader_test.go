@@ -121,6 +121,9 @@ func (c *cluster) lead() {
 		}
 		usable := func(node string) bool {
 			s := statuses[node]
+			if s.Full && c.failOverFull {
+				return false
+			}
 			return reached[node] && !s.Failed && !s.Restored && (!s.Blank || !r.Formatted)
 		}
 		if tick%4 == 0 {

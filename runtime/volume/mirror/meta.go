@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -51,7 +52,9 @@ func writeMeta(d Disk, meta Meta) error {
 	if err != nil {
 		return err
 	}
-	return d.WriteFile(metaFile, body)
+
+	padding := bytes.Repeat([]byte{' '}, max(0, minFileSize-len(body)))
+	return d.WriteFile(metaFile, append(body, padding...))
 }
 
 // isRolledBack reports whether the checkpoint numbers of two members prove that the disk of the

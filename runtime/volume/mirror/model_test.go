@@ -161,6 +161,16 @@ func (c *cluster) holds(m mirrorstate.Member, off int64) bool {
 	return h.allows(binary.BigEndian.Uint64(durable)) && h.allows(binary.BigEndian.Uint64(cached))
 }
 
+// checkAllocations checks that no thin copy has reserved space, or has written without allocating it.
+// Such a write could find the disk full after it was accepted.
+func (c *cluster) checkAllocations() {
+	for _, n := range c.nodes {
+		if counts := n.disk.Counts(); c.thin && counts.Reservations+counts.UnallocatedWrites > 0 {
+			c.t.Errorf("violation: the thin copy on %s has the counts %+v", n.name, counts)
+		}
+	}
+}
+
 func fill(value uint64, size int) []byte {
 	return bytes.Repeat(binary.BigEndian.AppendUint64(nil, value), size/8)
 }

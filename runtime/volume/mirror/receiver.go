@@ -82,6 +82,9 @@ func (r *receiver) handle(f frame) (frame, error) {
 	case opSettle:
 		err := r.handleSettle(f)
 		return frame{}, err
+	case opSettlePacked:
+		err := r.handleSettlePacked(f)
+		return frame{}, err
 	case opCut:
 		err := r.handleCut(f)
 		return frame{}, err
@@ -107,10 +110,7 @@ func (r *receiver) handleWrite(f frame) (frame, error) {
 		}
 	}
 
-	r.image.writing.Lock()
-	err = r.image.write(chg)
-	r.image.writing.Unlock()
-	if err != nil {
+	if err := r.write(chg); err != nil {
 		return frame{}, err
 	}
 
@@ -125,6 +125,17 @@ func (r *receiver) handleWrite(f frame) (frame, error) {
 	}
 	r.unreported = 0
 	return frame{op: opProgress}, nil
+}
+
+// write applies a change. A mirror does not wait for room, because the primary would wait with it.
+func (r *receiver) write(chg change) error {
+	r.image.writing.Lock()
+	defer r.image.writing.Unlock()
+
+	if err := r.image.allocate(chg); err != nil {
+		return err
+	}
+	return r.image.write(chg)
 }
 
 // markPartial durably records that the image is changing before its resync is complete.
@@ -178,7 +189,22 @@ func (r *receiver) handleSum(f frame) (frame, error) {
 
 	sums, _ := r.image.sums(int(region), r.size) // the primary rewrites unreadable blocks
 	data, err := binary.Append(nil, binary.BigEndian, sums)
-	return frame{op: opSums, data: data}, err
+
+	reply := frame{op: opSums, data: data}
+	if r.image.isThin() {
+		reply.a = uint64(r.image.nextRegionWithData(int(region)))
+	}
+	return reply, err
+}
+
+func (r *receiver) handleSettlePacked(f frame) error {
+	keep, ok := unpackBitmap(f.data, r.size)
+	if !ok {
+		return fmt.Errorf("%w: a packed bitmap does not match the volume", errProtocol)
+	}
+
+	f.data = keep
+	return r.handleSettle(f)
 }
 
 func (r *receiver) handleSettle(f frame) error {
@@ -205,6 +231,7 @@ func (r *receiver) handleSettle(f frame) error {
 		return nil
 	}
 	r.synced = true
+	r.image.space.full.Store(false) // the resync has found room for everything
 	r.copy.setPaused(nil)
 
 	if r.oldPrimary {

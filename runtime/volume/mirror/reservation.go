@@ -14,7 +14,7 @@ const releaseStep = 1 << 30
 
 // SetReserved sets whether the copy occupies its whole size on the disk, or only the space of its
 // data. The default is true. A write to a copy without a reservation can find the disk full, which
-// fails the copy.
+// fails the copy. SetReserved has no effect on a thin copy.
 func (c *Copy) SetReserved(reserved bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -32,6 +32,8 @@ func (c *Copy) adjustReservation(img *image) error {
 	c.mu.Unlock()
 
 	switch {
+	case img.isThin():
+		return nil
 	case unreserved && !img.released:
 		return img.release()
 	case !unreserved && img.meta.Load().Unreserved:
@@ -91,10 +93,29 @@ func (img *image) reserveAgain() error {
 
 // extend enlarges the image's file. The caller holds writing.
 func (img *image) extend(size int64) error {
-	if meta := img.meta.Load(); meta.Unreserved {
-		return img.file.Release(meta.Size, size-meta.Size)
+	meta := img.meta.Load()
+
+	if img.isThin() || meta.Unreserved {
+		if err := img.extendSparse(meta.Size, size); err != nil {
+			return fmt.Errorf("extend the image to %d MiB: %w", size>>20, err)
+		}
+		return nil
 	}
-	return img.file.Reserve(size)
+
+	if err := img.file.Reserve(size); err != nil {
+		return fmt.Errorf("reserve %d MiB: %w", size>>20, err)
+	}
+	return nil
+}
+
+func (img *image) extendSparse(oldSize, size int64) error {
+	// The copy would fail if it found the disk full while it saves the bitmap.
+	if err := img.bits.Allocate(0, int64(bitmapLen(size))); err != nil {
+		return err
+	}
+
+	img.space.units.remove(oldSize, size) // the last unit may have been incomplete
+	return img.file.Release(oldSize, size-oldSize)
 }
 
 // ReleaseReservation frees the space that holds no data in the copy in d. No process may be running

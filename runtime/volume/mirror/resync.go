@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"fmt"
+	"iter"
 	"time"
 )
 
@@ -40,6 +41,7 @@ func (s *stream) resync(hello Hello, answer welcome) error {
 	}
 
 	s.snapshots = answer.Snapshots
+	s.packed = answer.Packed
 
 	// Each write either is in the bitmap or goes to the stream, because none happens in between.
 	p.image.writing.Lock()
@@ -47,8 +49,8 @@ func (s *stream) resync(hello Hello, answer welcome) error {
 	s.attach(hello)
 	p.image.writing.Unlock()
 
-	allocated := p.image.allocated().union(answer.Allocated)
-	todo := dirty.intersect(allocated).truncated(s.size)
+	allocated := p.image.allocated()
+	todo := dirty.intersect(allocated.union(answer.Allocated)).truncated(s.size)
 
 	total := int64(todo.count()) * regionSize
 	p.changeState(func() {
@@ -58,7 +60,7 @@ func (s *stream) resync(hello Hello, answer welcome) error {
 	})
 	p.copy.cfg.Changed()
 
-	if err := s.resyncRegions(todo); err != nil {
+	if err := s.resyncRegions(todo, allocated); err != nil {
 		return err
 	}
 
@@ -93,12 +95,13 @@ func (s *stream) attach(hello Hello) {
 }
 
 // resyncRegions compares the regions in todo, and removes each from todo when it is equal.
-func (s *stream) resyncRegions(todo bitmap) error {
+// allocated has the regions in which the primary has data.
+func (s *stream) resyncRegions(todo, allocated bitmap) error {
 	p := s.primary
 	peer := s.peer
 
 	lastSettle := time.Now()
-	for region := range todo.all() {
+	for region := range holesFirst(todo, allocated) {
 		if err := s.compareInTurn(s.compare, region, resyncWorkRatio); err != nil {
 			return err
 		}
@@ -116,6 +119,30 @@ func (s *stream) resyncRegions(todo bitmap) error {
 	return nil
 }
 
+// holesFirst yields the regions in todo, and those that allocated lacks first. A thin mirror then frees
+// space before it needs more.
+func holesFirst(todo, allocated bitmap) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for _, hasData := range []bool{false, true} {
+			for region := range todo.all() {
+				if allocated.has(region) == hasData && !yield(region) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// settleFrame is like the function of that name, but packs the bitmap if the mirror supports that.
+func (s *stream) settleFrame(checkpoint, stage uint64, keep bitmap) frame {
+	f := settleFrame(checkpoint, stage, keep)
+	if s.packed {
+		f.op = opSettlePacked
+		f.data = keep.pack()
+	}
+	return f
+}
+
 // settle lets the mirror clear the regions that have been compared and are clean on the primary.
 // With stageSynced, it also completes the resync.
 func (s *stream) settle(stage uint64, todo bitmap) {
@@ -125,7 +152,7 @@ func (s *stream) settle(stage uint64, todo bitmap) {
 
 	p.changeState(func() {
 		keep := s.dirtyOnPrimary().union(todo)
-		s.send(settleFrame(p.image.checkpoint(), stage, keep))
+		s.send(s.settleFrame(p.image.checkpoint(), stage, keep))
 
 		if stage == stageSynced {
 			s.synced = true

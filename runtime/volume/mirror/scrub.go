@@ -98,6 +98,7 @@ func (sc *scrubber) scrubRegion(region int) error {
 		return err
 	}
 	sc.ignoreTouched(ours, theirs)
+	sc.skipHolesAfter(region)
 
 	offsets, readable := differingBlocks(region, ours, theirs)
 	if len(offsets) == 0 {
@@ -129,6 +130,18 @@ func (sc *scrubber) scrubRegion(region int) error {
 	p.changeState(func() { sc.peer.status.Repaired += differed })
 	p.copy.cfg.Changed()
 	return nil
+}
+
+// skipHolesAfter removes the regions from todo that follow the one just compared and have no data on
+// either copy. Only a thin mirror reports them.
+func (sc *scrubber) skipHolesAfter(region int) {
+	if sc.nextOnMirror == 0 {
+		return
+	}
+
+	nextOnPrimary := sc.primary.image.nextRegionWithData(region)
+	next := min(sc.nextOnMirror, uint64(nextOnPrimary))
+	sc.todo.unsetRange(region+1, int(next))
 }
 
 // ignoreTouched makes the checksums of the blocks that were written during their comparison equal.

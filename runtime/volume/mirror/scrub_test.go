@@ -109,7 +109,8 @@ func (c *cluster) damageMirror() {
 	c.locked(func() { n.damaged = true })
 	corrupt(n, garbage)
 
-	if c.keepOverwritten && c.intN(2) == 0 {
+	// A thin mirror on a full disk would leave the set before its scrub.
+	if c.keepOverwritten && !c.thin && c.intN(2) == 0 {
 		c.excuse(n)
 		n.disk.SetFull(true)
 		c.awaitUnrepaired(n)

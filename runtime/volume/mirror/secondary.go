@@ -114,6 +114,9 @@ func (sec *secondary) receive(conn net.Conn, hello Hello) error {
 	err := r.run(ctx, conn, hello.Stale)
 	if errors.Is(err, undo.ErrNoRoom) {
 		sec.copy.setPaused(fmt.Errorf("the resync is paused: %w", err))
+		if sec.image.isThin() {
+			sec.image.setFull()
+		}
 	}
 	return err
 }
@@ -146,6 +149,7 @@ func (sec *secondary) sendWelcome(conn net.Conn) error {
 		Dirty:      dirty,
 		Allocated:  img.allocated(),
 		Snapshots:  true,
+		Packed:     true,
 	}
 	return writeMessage(conn, opWelcome, answer)
 }

@@ -15,7 +15,7 @@ func (c *Copy) Serve(conn net.Conn, node string, hello Hello) error {
 
 	sec, refused := c.admit(node, hello)
 	if refused != nil {
-		answer := welcome{Refusal: refused.reason, Deposed: refused.deposed}
+		answer := welcome{Refusal: refused.reason, Deposed: refused.deposed, Full: refused.full}
 		writeErr := writeMessage(conn, opWelcome, answer)
 		return errors.Join(errors.New(refused.reason), writeErr)
 	}
@@ -34,6 +34,7 @@ func (c *Copy) Serve(conn net.Conn, node string, hello Hello) error {
 type refusal struct {
 	reason  string
 	deposed bool // see welcome.Deposed
+	full    bool // see welcome.Full
 	final   bool // the refusal is sent at once, without waiting for a newer record
 }
 
@@ -105,6 +106,11 @@ func (c *Copy) checkHello(node string, hello Hello) *refusal {
 	if !hello.Lease && !sizeFits {
 		err := cmp.Or(c.noSpace, errors.New("the copy has a different size"))
 		return &refusal{reason: err.Error()}
+	}
+
+	err := sec.image.checkFull()
+	if err != nil && !hello.Lease && !c.mayResyncWhileFull(sec.image, hello) {
+		return &refusal{reason: err.Error(), full: true, final: true}
 	}
 	return nil
 }

@@ -51,6 +51,8 @@ func TestSimulation(t *testing.T) {
 				snapshots:       seed%3 > 0,
 				safeResync:      seed%3 > 0,
 				keepOverwritten: seed%3 > 0,
+				thin:            seed%5 < 2,
+				failOverFull:    seed%7 < 4,
 			}
 			run(t, o, func(c *cluster) {
 				if seed%4 > 0 { // otherwise faults also hit the first start
@@ -74,6 +76,11 @@ func (c *cluster) anyMember() *node {
 
 func (c *cluster) injectFault() {
 	n, other := c.anyMember(), c.anyMember()
+	thinWeight := 0
+	if c.thin {
+		thinWeight = 12
+	}
+
 	faults := []struct {
 		name   string
 		weight int
@@ -99,6 +106,7 @@ func (c *cluster) injectFault() {
 		{"hung disk", 2, func() { n.disk.SetHung(true) }},
 		{"failed sync", 2, func() { c.excuse(n); n.disk.FailSync() }},
 		{"full disk", 1, func() { c.excuse(n); n.disk.SetFull(true) }},
+		{"little room", thinWeight, func() { c.limitRoom(n) }},
 		{"no leader", 2, func() { c.locked(func() { c.leader.absent = true }) }},
 		{"flaky leader", 4, func() { c.locked(func() { c.leader.flaky = true }) }},
 		{"late records", 4, func() { c.locked(func() { c.leader.lagging = true }) }},
@@ -158,6 +166,16 @@ func (c *cluster) injectFault() {
 
 // excuse allows a node to lose snapshots from now on.
 func (c *cluster) excuse(n *node) { c.locked(func() { n.mayLoseSnapshots = true }) }
+
+// limitRoom lets a node's next few allocations fail.
+func (c *cluster) limitRoom(n *node) {
+	c.excuse(n)
+	if c.intN(4) == 0 {
+		n.disk.SetOverQuota(true)
+	} else {
+		n.disk.SetFree(int64(c.intN(200 << 10)))
+	}
+}
 
 // interruptRevert starts a revert, and stops a member while that is running.
 func (c *cluster) interruptRevert() {

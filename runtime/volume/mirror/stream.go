@@ -22,6 +22,9 @@ type stream struct {
 	size    int64 // of the device, as in the Hello
 	// snapshots is true if the mirror supports opCut, opMark and opKeep. It is set before attach.
 	snapshots bool
+	packed    bool // like snapshots, for opSettlePacked
+	// nextOnMirror is the nextRegion of the latest opSums. Only comparisons use it.
+	nextOnMirror uint64
 
 	ctx     context.Context // done when the stream has ended
 	cancel  context.CancelCauseFunc

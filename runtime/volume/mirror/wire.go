@@ -32,13 +32,15 @@ const (
 	opCut  // data: an undo.Info
 	opMark // data: the new Meta.Reverting
 	opKeep // a scrub is about to overwrite blocks of one region
+
+	opSettlePacked // like opSettle, with a packed bitmap; only if the welcome has Packed
 )
 
 // From a mirror to the primary.
 const (
 	opWelcome  op = iota + 64 // data: a welcome
 	opFlushed                 // a: sequence number
-	opSums                    // data: the checksum of each block
+	opSums                    // data: the checksum of each block; a: see nextRegion
 	opPong                    // everything before the ping has been applied
 	opProgress                // sent during a long run of writes
 	opKept                    // data: why the scrub must not overwrite the blocks; empty if it may
@@ -89,6 +91,10 @@ func (f frame) sequence() uint64 { return f.a }
 
 // region returns the region of an opSum.
 func (f frame) region() uint64 { return f.a }
+
+// nextRegion returns the first region after that of an opSums in which the mirror may have data, or 0
+// if that is unknown.
+func (f frame) nextRegion() uint64 { return f.a }
 
 // checkpoint returns the checkpoint number of an opSettle.
 func (f frame) checkpoint() uint64 { return f.a }

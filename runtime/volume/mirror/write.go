@@ -11,12 +11,15 @@ import (
 const maxUnflushed = 32 << 20
 
 // write applies a change to the image and to all streams, in the same order. It reports whether
-// maxUnflushed is exceeded.
+// maxUnflushed is exceeded. After errFull, nothing has changed.
 func (p *primary) write(chg change) (flushDue bool, err error) {
 	p.image.writing.Lock()
 	defer p.image.writing.Unlock()
 
 	if err := context.Cause(p.ctx); err != nil {
+		return false, err
+	}
+	if err := p.image.allocate(chg); err != nil {
 		return false, err
 	}
 

@@ -33,7 +33,29 @@ type Disk struct {
 	hung     bool
 	full     bool
 	capacity int64 // limits the total size of the files
+	quota    bool  // allocations fail although there is free space
 	failSync bool
+
+	counts Counts
+}
+
+// Counts has the numbers of some operations since the disk was created.
+type Counts struct {
+	Reservations int // calls of Reserve
+	Allocations  int // calls of Allocate
+	Measurements int // calls of Free
+	Seeks        int // calls of NextData and NextHole
+	Syncs        int
+	// UnallocatedWrites is the number of writes to a sparse file that needed space.
+	UnallocatedWrites int
+}
+
+// Counts returns the numbers of operations so far.
+func (d *Disk) Counts() Counts {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	return d.counts
 }
 
 // NewDisk returns an empty disk. The seed selects the sectors that survive.
@@ -64,11 +86,26 @@ func (d *Disk) SetLatency(latency time.Duration) { d.change(func() { d.latency =
 // SetHung blocks or resumes all I/O.
 func (d *Disk) SetHung(hung bool) { d.change(func() { d.hung = hung }) }
 
-// SetFull makes reservations, and writes that extend a file, fail or succeed.
+// SetFull makes all operations that need space fail or succeed. Removing files does not help.
 func (d *Disk) SetFull(full bool) { d.change(func() { d.full = full }) }
 
-// SetFree leaves room for files to grow by n bytes in total. Removing a file makes more.
+// SetFree leaves room for files to grow by n bytes in total. Removing a file makes more. n may be
+// negative.
 func (d *Disk) SetFree(n int64) { d.change(func() { d.capacity = d.used() + n }) }
+
+// SetOverQuota makes allocations fail or succeed, whatever Free reports.
+func (d *Disk) SetOverQuota(over bool) { d.change(func() { d.quota = over }) }
+
+// Allocated returns the disk space of a file, or 0 if it does not exist.
+func (d *Disk) Allocated(name string) int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if ino := d.files[name]; ino != nil {
+		return ino.allocated()
+	}
+	return 0
+}
 
 // used returns the disk space of the files. The caller holds the mutex.
 func (d *Disk) used() int64 {
@@ -79,13 +116,17 @@ func (d *Disk) used() int64 {
 	return total
 }
 
-// free returns the number of bytes by which files can grow. The caller holds the mutex.
+// free returns the number of bytes by which files can grow, which may be negative. The caller holds
+// the mutex.
 func (d *Disk) free() int64 {
 	if d.full {
-		return 0
+		return -1 << 50
 	}
-	return max(0, d.capacity-d.used())
+	return d.capacity - d.used()
 }
+
+// lacks reports whether files cannot grow by n bytes. The caller holds the mutex.
+func (d *Disk) lacks(n int64) bool { return n > 0 && n > d.free() }
 
 // FailSync makes the next sync that has data to write lose some of it. As on Linux, only that sync
 // returns an error.
@@ -109,6 +150,7 @@ func (d *Disk) PowerOff() {
 			}
 
 			d.lose(ino)
+			ino.dropAllocations()
 			ino.size = ino.durableSize
 		}
 	})
@@ -166,7 +208,7 @@ func (d *Disk) Wipe() {
 func (d *Disk) Truncate(name string, size int64) {
 	d.change(func() {
 		ino := d.files[name]
-		ino.write(nil, size, ino.size-size)
+		ino.zero(size, ino.size-size)
 		ino.size = size
 		ino.sync()
 	})

@@ -24,30 +24,57 @@ type inode struct {
 	pending map[int64]sector // written since the last sync; these hide the durable sectors
 	size    int64
 
-	sparse bool // its holes take no space
+	sparse bool           // only the sectors in backed take space
+	backed map[int64]bool // the sectors that were written or allocated, and not zeroed since
 }
 
-// allocated returns the disk space of the file. That of a sparse file follows its syncs.
+// allocated returns the disk space of the file.
 func (ino *inode) allocated() int64 {
 	if ino.sparse {
-		return int64(len(ino.durable)) * SectorSize
+		return int64(len(ino.backed)) * SectorSize
 	}
 	return ino.size
 }
 
 func newInode() *inode {
-	return &inode{durable: map[int64]sector{}, pending: map[int64]sector{}}
+	return &inode{durable: map[int64]sector{}, pending: map[int64]sector{}, backed: map[int64]bool{}}
+}
+
+// missing returns the space that a write to a range needs.
+func (ino *inode) missing(off, n int64) int64 {
+	if !ino.sparse {
+		allocated := (ino.size + SectorSize - 1) / SectorSize * SectorSize
+		return max(0, off+n-allocated)
+	}
+
+	var missing int64
+	for index := off / SectorSize; index*SectorSize < off+n; index++ {
+		if !ino.backed[index] {
+			missing += SectorSize
+		}
+	}
+	return missing
+}
+
+// dropAllocations frees the sectors without durable data.
+func (ino *inode) dropAllocations() {
+	ino.backed = map[int64]bool{}
+	for index := range ino.durable {
+		ino.backed[index] = true
+	}
 }
 
 // cloneDurable returns a copy without the unsynced changes.
 func (ino *inode) cloneDurable() *inode {
-	return &inode{
+	clone := &inode{
 		durable:     maps.Clone(ino.durable),
 		durableSize: ino.durableSize,
 		pending:     map[int64]sector{},
 		size:        ino.durableSize,
 		sparse:      ino.sparse,
 	}
+	clone.dropAllocations()
+	return clone
 }
 
 // sector returns the version of a sector that a read sees.
@@ -75,6 +102,20 @@ func (ino *inode) sync() {
 	ino.durableSize = ino.size
 }
 
+// zero is like write without data, but its time does not depend on the length.
+func (ino *inode) zero(off, length int64) {
+	if length/SectorSize <= int64(len(ino.backed)) {
+		ino.write(nil, off, length)
+		return
+	}
+
+	for index := range ino.backed {
+		start := max(off, index*SectorSize)
+		end := min(off+length, (index+1)*SectorSize)
+		ino.write(nil, start, end-start)
+	}
+}
+
 // write stores length bytes from p, or zeros if p is nil.
 func (ino *inode) write(p []byte, off, length int64) {
 	end := off + length
@@ -96,6 +137,9 @@ func (ino *inode) write(p []byte, off, length int64) {
 			clear(target)
 			copied := copy(target, p)
 			p = p[copied:]
+			ino.backed[index] = true
+		} else if count == SectorSize {
+			delete(ino.backed, index)
 		}
 
 		if next != nil || old != nil {

@@ -93,6 +93,7 @@ func (m mount) Free() (int64, error) {
 	m.disk.mu.Lock()
 	defer m.disk.mu.Unlock()
 
+	m.disk.counts.Measurements++
 	return m.disk.free(), nil
 }
 
@@ -159,8 +160,11 @@ func (f *file) ReadAt(p []byte, off int64) (int, error) {
 
 func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	err := f.modify(accessCost, func(d *Disk) error {
-		allocated := (f.inode.size + SectorSize - 1) / SectorSize * SectorSize
-		if off+int64(len(p))-allocated > d.free() {
+		missing := f.inode.missing(off, int64(len(p)))
+		if f.inode.sparse && missing > 0 {
+			d.counts.UnallocatedWrites++
+		}
+		if d.lacks(missing) {
 			return syscall.ENOSPC
 		}
 
@@ -174,18 +178,43 @@ func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-func (f *file) Zero(off, n int64) error {
+func (f *file) Zero(off, n int64) error { return f.Punch(off, n) }
+
+// Punch frees space only in a sparse file.
+func (f *file) Punch(off, n int64) error {
 	return f.modify(accessCost, func(*Disk) error {
-		f.inode.write(nil, off, n)
+		f.inode.zero(off, n)
+		return nil
+	})
+}
+
+// Allocate only checks for room unless the file is sparse.
+func (f *file) Allocate(off, n int64) error {
+	return f.modify(accessCost, func(d *Disk) error {
+		d.counts.Allocations++
+		if d.quota {
+			return syscall.EDQUOT
+		}
+		if d.lacks(f.inode.missing(off, n)) {
+			return syscall.ENOSPC
+		}
+
+		for index := off / SectorSize; index*SectorSize < off+n; index++ {
+			f.inode.backed[index] = true
+		}
 		return nil
 	})
 }
 
 func (f *file) Sync() error {
 	return f.modify(syncCost, func(d *Disk) error {
+		d.counts.Syncs++
 		if d.failSync && len(f.inode.pending) > 0 {
 			d.failSync = false
 			d.lose(f.inode)
+			for index := range f.inode.durable { // a lost zeroing has freed nothing
+				f.inode.backed[index] = true
+			}
 			return syscall.EIO
 		}
 
@@ -196,7 +225,8 @@ func (f *file) Sync() error {
 
 func (f *file) Reserve(size int64) error {
 	return f.modify(accessCost, func(d *Disk) error {
-		if size-f.inode.allocated() > d.free() {
+		d.counts.Reservations++
+		if d.lacks(size - f.inode.allocated()) {
 			return syscall.ENOSPC
 		}
 
@@ -231,6 +261,7 @@ func (f *file) NextData(off int64) int64 {
 	f.mount.disk.mu.Lock()
 	defer f.mount.disk.mu.Unlock()
 
+	f.mount.disk.counts.Seeks++
 	if !f.isIntact() {
 		return off
 	}
@@ -253,6 +284,19 @@ func (f *file) NextData(off int64) int64 {
 		}
 	}
 	return next
+}
+
+// NextHole takes allocated sectors without data for holes, as Linux does.
+func (f *file) NextHole(off int64) int64 {
+	f.mount.disk.mu.Lock()
+	defer f.mount.disk.mu.Unlock()
+
+	f.mount.disk.counts.Seeks++
+	index := off / SectorSize
+	for f.inode.sector(index) != nil {
+		index++
+	}
+	return max(off, index*SectorSize)
 }
 
 func (f *file) Close() error {
