@@ -143,7 +143,8 @@ const (
 //	14 AddressPools whose provider translates the address; the annotation exclusive on a Namespace;
 //	   the annotation report-errors; the growth of mirrored volumes; enforced AppArmor profiles;
 //	   Operations that replace mirror processes;
-//	   snapshots of mirrored volumes; mirrored volumes without a reservation
+//	   snapshots of mirrored volumes; mirrored volumes without a reservation;
+//	   thin volumes; the annotations thin, mirrored, automatic and volume-not-mirrored
 const FormatNewest = 14
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.

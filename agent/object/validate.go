@@ -66,6 +66,7 @@ func validateTemplate(p *schema.Problems, obj Object, t PodTemplate) {
 		}
 	}
 	validateVolumeSettings(p, t.Meta.Annotations, annotations, false, true)
+	rejectAutomatic(p, t.Meta.Annotations, annotations)
 	podspec.ValidateComposeNetwork(p, t.Meta.Annotations, annotations)
 	podspec.ValidateUsers(p, t.Meta.Annotations, t.Spec, annotations)
 	podspec.Validate(p, t.Spec, PodName(RevisionName(obj.GetName(), "0123456789"), 0), obj.GetNamespace(), t.Path+".spec")
@@ -136,6 +137,9 @@ func validateMetadata(p *schema.Problems, obj Object) {
 		}
 	}
 	validateVolumeSettings(p, obj.GetAnnotations(), "metadata.annotations", k.Name == KindPersistentVolumeClaim, k.Name == KindPod)
+	if k.Name != KindStorageClass {
+		rejectAutomatic(p, obj.GetAnnotations(), "metadata.annotations")
+	}
 	if k.Name != KindPersistentVolumeClaim && k.Name != KindNamespace {
 		rejectBackupSettings(p, obj.GetAnnotations(), "metadata.annotations")
 	}
@@ -161,7 +165,7 @@ var knownAnnotations = append([]string{
 	batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits, core.AnnotationFirstAccount, core.AnnotationLaterAccount,
 	networking.AnnotationPodAddresses, networking.AnnotationProbe, networking.AnnotationResume, networking.AnnotationServer, ingress.AnnotationTLS, ingress.AnnotationClaims, ingress.AnnotationRenew,
 	autoscaling.AnnotationIdleTimeout, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand,
-	ingress.AnnotationReportErrors,
+	ingress.AnnotationReportErrors, storage.AnnotationAutomatic,
 }, slices.Concat(storage.VolumeSettings, backup.Settings)...)
 
 func validateAnnotations(p *schema.Problems, set map[string]string, path string) {

@@ -11,7 +11,9 @@ import (
 )
 
 // claimSettings are the storage.VolumeSettings that apply to claims. The rest apply to Pods.
-var claimSettings = []string{storage.AnnotationCopies, storage.AnnotationOnNodeLoss, storage.AnnotationSyncInterval}
+var claimSettings = []string{
+	storage.AnnotationCopies, storage.AnnotationOnNodeLoss, storage.AnnotationSyncInterval, storage.AnnotationThin, storage.AnnotationMirrored,
+}
 
 // validateVolumeSettings rejects volume settings on an object or Pod template where they have no
 // effect, with a hint on where they belong.
@@ -40,9 +42,23 @@ func rejectBackupSettings(p *schema.Problems, annotations map[string]string, pat
 	}
 }
 
+// rejectAutomatic rejects the annotation of an automatic class on anything else.
+func rejectAutomatic(p *schema.Problems, annotations map[string]string, path string) {
+	if _, ok := annotations[storage.AnnotationAutomatic]; ok {
+		p.Hint(schema.Keyed(path, storage.AnnotationAutomatic), `remove it, and run "skein volume mirror --default"`, "is only valid on StorageClasses")
+	}
+}
+
 // volumeSettingsFormat returns the lowest stored format that supports the volume settings in the
 // annotation sets, and the setting that requires it. It returns 0 if there are none.
 func volumeSettingsFormat(sets ...map[string]string) (format uint32, cause string) {
+	for _, set := range sets {
+		for _, key := range []string{storage.AnnotationAutomatic, storage.AnnotationThin, storage.AnnotationMirrored} {
+			if _, ok := set[key]; ok {
+				return storage.FormatThin, "the annotation " + key
+			}
+		}
+	}
 	for _, set := range sets {
 		if _, ok := set[storage.AnnotationSyncInterval]; ok {
 			return storage.FormatSyncInterval, "the annotation " + storage.AnnotationSyncInterval

@@ -36,7 +36,7 @@ type Offer struct {
 	Remedy string
 	// Immediate means that the claim is bound without waiting for a Pod.
 	Immediate bool
-	// Class is the name of the claim's class, or "". Found is the StorageClass with that name, or
+	// Class is the result of [Inventory.BindingClass]. Found is the StorageClass with that name, or
 	// nil.
 	Class string
 	Found *storagev1.StorageClass
@@ -65,7 +65,7 @@ func (s *Inventory) ClassOf(c *corev1.PersistentVolumeClaim) string {
 
 // Offer returns the volumes that an unbound claim can be bound to, or why there are none.
 func (s *Inventory) Offer(c *corev1.PersistentVolumeClaim) Offer {
-	out := Offer{Class: s.ClassOf(c)}
+	out := Offer{Class: s.BindingClass(c)}
 	out.Found = s.Classes[out.Class]
 	out.Immediate = out.Found == nil || *out.Found.VolumeBindingMode == storagev1.VolumeBindingImmediate
 	var mismatches []string
@@ -113,7 +113,7 @@ func (s *Inventory) Offer(c *corev1.PersistentVolumeClaim) Offer {
 	case out.Found != nil && out.Found.Provisioner == NoProvisioner, out.Found == nil && out.Class != "" && hasManual:
 		out.WaitReason = "needs a persistentvolume with storageClassName " + out.Class
 		out.Remedy = "create such a volume, or delete the claim and apply it without storageClassName to get a new volume"
-	case s.NoMirrors && s.Mirrors(c):
+	case s.NoMirrors && s.Mirrors(c) && !s.Automatic(c):
 		out.WaitReason = "needs a mirrored volume, which some nodes do not support yet"
 		out.Remedy = `upgrade all nodes; "skein get nodes -o wide" shows their versions`
 		return out

@@ -48,6 +48,7 @@ func explainClaim(e *kind.Explanation, c *corev1.PersistentVolumeClaim, facts ki
 		explainWaiting(e, c, inventory.Offer(c), len(users))
 	}
 	if v != nil {
+		explainNotMirrored(e, c, v)
 		explainReplicas(e, c, v, facts)
 	}
 	explainConditions(e, c)
@@ -56,6 +57,19 @@ func explainClaim(e *kind.Explanation, c *corev1.PersistentVolumeClaim, facts ki
 	} else if v != nil {
 		e.Add("users", e.Now, "No Pod uses the claim.")
 	}
+}
+
+func explainNotMirrored(e *kind.Explanation, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
+	why := v.Annotations[AnnotationVolumeNotMirrored]
+	if why == "" {
+		return
+	}
+
+	lines := []string{"When it was created: " + kind.OneLine(why)}
+	if !core.IsEphemeralClaim(c) {
+		lines = append(lines, fmt.Sprintf(`To convert it, run "skein volume mirror %s -n %s".`, c.Name, c.Namespace))
+	}
+	e.Add("directory", v.CreationTimestamp.Time, "The volume is a directory, and is not mirrored", lines...)
 }
 
 func explainWaiting(e *kind.Explanation, c *corev1.PersistentVolumeClaim, offer Offer, users int) {

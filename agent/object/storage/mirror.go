@@ -24,13 +24,19 @@ const (
 	MinMirrorNodes = mirrorstate.MinNodes
 )
 
-// Mirrors reports whether a new volume for the claim is mirrored.
+// Mirrors reports whether a new volume for the claim is mirrored. If the class is automatic, that
+// also depends on the nodes and on the claim's Pod.
 func (s *Inventory) Mirrors(c *corev1.PersistentVolumeClaim) bool {
 	name := s.ClassOf(c)
-	if class := s.Classes[name]; class != nil {
-		return class.Provisioner == MirroredProvisioner
+	class := s.Classes[name]
+	switch {
+	case class == nil:
+		return name == ClassMirrored
+	case IsAutomatic(class):
+		why, _ := DirectoryReason(c)
+		return why == ""
 	}
-	return name == ClassMirrored
+	return class.Provisioner == MirroredProvisioner
 }
 
 // MirrorSize returns the size of a mirrored volume's block device.

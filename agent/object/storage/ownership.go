@@ -75,6 +75,10 @@ func SetOwnership(v *corev1.PersistentVolume, o Ownership) {
 	store(AnnotationVolumeThin, "true", o.Thin != old.Thin, o.Thin)
 	store(AnnotationVolumeDeviceSize, strconv.FormatInt(o.DeviceSize, 10), o.DeviceSize != old.DeviceSize, o.DeviceSize != 0)
 	store(AnnotationVolumeFrom, o.Quarantined, o.Quarantined != old.Quarantined, o.Quarantined != "")
+
+	if o.Mirrored {
+		delete(v.Annotations, AnnotationVolumeNotMirrored)
+	}
 }
 
 // SetVolumeNode makes a node the owner of a volume.

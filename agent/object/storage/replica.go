@@ -52,7 +52,10 @@ const (
 )
 
 // VolumeSettings are the annotations with which users configure volumes, replication and moves.
-var VolumeSettings = []string{AnnotationCopies, AnnotationOnNodeLoss, AnnotationSyncInterval, AnnotationBeforeCopy, AnnotationAfterCopy, AnnotationImageFiles}
+var VolumeSettings = []string{
+	AnnotationCopies, AnnotationOnNodeLoss, AnnotationSyncInterval, AnnotationBeforeCopy, AnnotationAfterCopy, AnnotationImageFiles,
+	AnnotationThin, AnnotationMirrored,
+}
 
 // MaxReplicas is the maximum number of replicas of a volume.
 const MaxReplicas = 2
@@ -68,6 +71,10 @@ func CheckVolumeSetting(key, value string) (err error) {
 		_, err = parseSyncInterval(value)
 	case AnnotationImageFiles:
 		err = checkImageFiles(value)
+	case AnnotationThin:
+		err = checkThin(value)
+	case AnnotationMirrored:
+		err = checkMirrored(value)
 	default:
 		_, err = CopyCommand(value)
 	}
@@ -164,6 +171,7 @@ var ClusterAnnotations = []string{
 	AnnotationVolumeNew, AnnotationKeptUntil, AnnotationVolumeUnused, AnnotationVolumeDiscarded, AnnotationVolumeGeneration, AnnotationVolumeCopies, AnnotationVolumeMove,
 	AnnotationVolumeLeased, AnnotationVolumePods, AnnotationVolumeQuarantined, AnnotationVolumeFrom, AnnotationVolumeClaim, backup.AnnotationStatus,
 	backup.AnnotationLast, backup.AnnotationState, AnnotationVolumeMirrored, AnnotationVolumeThin, AnnotationVolumeDeviceSize,
+	AnnotationVolumeNotMirrored,
 }
 
 // A VolumeReplica is a copy of a volume's data on another node.

@@ -97,6 +97,7 @@ func validateClass(p *schema.Problems, c *storagev1.StorageClass) {
 	if m := *c.VolumeBindingMode; m != storagev1.VolumeBindingImmediate && m != storagev1.VolumeBindingWaitForFirstConsumer {
 		p.Add("volumeBindingMode", "%q: must be WaitForFirstConsumer or Immediate", schema.Clip(string(m)))
 	}
+	validateAutomatic(p, c)
 }
 
 // IsDefault reports whether c is marked as the default class.
