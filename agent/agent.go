@@ -194,6 +194,7 @@ func (a *Agent) assemble() error {
 		return err
 	}
 	hostInfo.Addresses = a.nodeAddresses
+	hostInfo.AddVolumeSupport = (&supportReporter{agent: a}).addTo
 	a.format = &bootstrap.Format{
 		Name: a.cfg.Name, DataDir: a.cfg.DataDir, Newest: a.cfg.Format, Raft: a.raft, Replica: a.replica, Write: a.disk.Do, SupportedBy: a.nodeFormat, Logger: a.log,
 	}

@@ -123,6 +123,9 @@ func nodeStatus(cfg Config, images []corev1.ContainerImage, pressure map[string]
 	if cfg.Machine.Addresses != nil {
 		status.Addresses = append(status.Addresses, cfg.Machine.Addresses()...)
 	}
+	if cfg.Machine.AddVolumeSupport != nil {
+		cfg.Machine.AddVolumeSupport(status)
+	}
 	// The standard Kubernetes conditions are always reported. skein's own conditions are reported
 	// only while they are true.
 	conditions := map[string]string{

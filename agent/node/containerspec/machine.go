@@ -16,4 +16,6 @@ type Machine struct {
 	Missing []corev1.NodeCondition
 	// Addresses returns the host's current additional addresses. It may be nil.
 	Addresses func() []corev1.NodeAddress
+	// AddVolumeSupport adds to a status which volumes the host can hold now. It may be nil.
+	AddVolumeSupport func(*corev1.NodeStatus)
 }
