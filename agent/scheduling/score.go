@@ -6,7 +6,8 @@ import (
 
 // rank orders the nodes within a zone; the lowest wins. Its bits, from the most significant:
 //
-//	16 Pods of the same owner on the node
+//	15 Pods of the same owner on the node
+//	 1 the node cannot mirror the Pod's new volumes
 //	 4 utilization after placement, in sixteenths
 //	 5 busyness: the load step, plus one for every podsPerStep Pods
 //	 5 missing image data, see sizeStep
@@ -26,7 +27,11 @@ func (c *chooser) rank(slot int32, missing uint8) rank {
 
 // rankByClass returns the bits of a rank that do not depend on the Pod's size.
 func (c *chooser) rankByClass(slot int32, missing uint8) rank {
-	return rank(min(uint32(c.counts[slot]), 0xffff))<<48 | rank(missing)<<34 | rank(mix(c.view.slots[slot].hash^c.seed)>>10)
+	r := rank(min(uint32(c.counts[slot]), 0x7fff))<<49 | rank(missing)<<34 | rank(mix(c.view.slots[slot].hash^c.seed)>>10)
+	if c.shape.prefersMirrors && c.view.nodes[slot].NoMirrors {
+		r |= 1 << 48
+	}
+	return r
 }
 
 // rankBySize returns the bits of a rank that depend on the Pod's size.

@@ -16,6 +16,7 @@ type Score struct {
 	PeerPenalty int    // the part of Penalty that comes from placed Pods
 	Zone        int32  // Pods of the same owner in the node's zone
 	Same        int32  // Pods of the same owner on the node
+	NoMirrors   bool   // the node cannot mirror the Pod's new volumes
 	Full        uint16 // utilization after placement, 0 to 4095; compared in sixteenths first, and exactly as a last resort
 	Load        uint8  // load in percent, quantized
 	Busy        uint8  // load steps plus steps for the Pod count; compared instead of Load
@@ -54,6 +55,8 @@ func (c *Choice) Decided() string {
 		return "its zone had the fewest Pods of the same workload"
 	case a.Same != b.Same:
 		return "it had the fewest Pods of the same workload"
+	case a.NoMirrors != b.NoMirrors:
+		return "it supports mirrored volumes"
 	case a.Full>>8 != b.Full>>8:
 		return "it had the most free capacity"
 	case a.Busy != b.Busy && a.Load < b.Load:
@@ -142,9 +145,10 @@ func (c *chooser) scores() (out [numBest]Score) {
 	for i := range c.topNodes.n {
 		e := &c.topNodes.entry[i]
 		out[i] = Score{
-			Node: c.view.nodes[e.slot].Name, Zone: c.topNodes.tier[i].zone(), Penalty: c.topNodes.tier[i].penalty(), Same: int32(e.rank >> 48),
-			Full: uint16(e.rank >> 22 & 4095),
-			Busy: uint8(e.rank >> 39 & 31), Load: uint8(int(c.view.slots[e.slot].load) * 100 / 7),
+			Node: c.view.nodes[e.slot].Name, Zone: c.topNodes.tier[i].zone(), Penalty: c.topNodes.tier[i].penalty(), Same: int32(e.rank >> 49),
+			NoMirrors: e.rank>>48&1 != 0,
+			Full:      uint16(e.rank >> 22 & 4095),
+			Busy:      uint8(e.rank >> 39 & 31), Load: uint8(int(c.view.slots[e.slot].load) * 100 / 7),
 			Missing: e.missing, PeerPenalty: int(c.limits.peerPenalty(e.slot)),
 		}
 	}

@@ -87,7 +87,7 @@ func (c *chooser) holdMirror(owner string, bytes int64) {
 	var bestFree int64
 	for slot := range int32(len(c.view.nodes)) {
 		n := &c.view.nodes[slot]
-		if !n.known || n.Name == owner || !n.Ready || n.Cordoned {
+		if !n.known || n.Name == owner || !n.Ready || n.Cordoned || n.NoMirrors {
 			continue
 		}
 
@@ -149,7 +149,8 @@ func (v *View) shrinkClaimHint(s *Shape, bytes int64) string {
 
 // withNewVolumes returns s with the total sizes of its claims that have no volume yet.
 func (v *View) withNewVolumes(s *Shape) *Shape {
-	var total, images, mirrors int64
+	var total, images, mirrors, optional int64
+	prefersMirrors := false
 	for _, key := range s.Claims {
 		c := v.claims[key]
 		if c.Node != "" {
@@ -157,6 +158,10 @@ func (v *View) withNewVolumes(s *Shape) *Shape {
 		}
 
 		total += c.Size
+		prefersMirrors = prefersMirrors || c.Image || c.Automatic
+		if c.Automatic {
+			optional += max(0, c.Size-ThinBytes)
+		}
 		if c.Image {
 			images += c.Size
 		}
@@ -164,7 +169,11 @@ func (v *View) withNewVolumes(s *Shape) *Shape {
 			mirrors += c.Size
 		}
 	}
-	if total == s.newVolumeBytes && images == s.newImageBytes && mirrors == s.newMirrorBytes {
+	if optional > 0 && !v.anyNodeHasRoom(total) {
+		total -= optional
+	}
+
+	if total == s.newVolumeBytes && images == s.newImageBytes && mirrors == s.newMirrorBytes && prefersMirrors == s.prefersMirrors {
 		return s
 	}
 
@@ -172,7 +181,19 @@ func (v *View) withNewVolumes(s *Shape) *Shape {
 	out.newVolumeBytes = total
 	out.newImageBytes = images
 	out.newMirrorBytes = mirrors
+	out.prefersMirrors = prefersMirrors
 	return &out
+}
+
+// anyNodeHasRoom reports whether a node that accepts Pods has room for directories of a total size.
+func (v *View) anyNodeHasRoom(bytes int64) bool {
+	for slot := range int32(len(v.nodes)) {
+		n := &v.nodes[slot]
+		if n.known && n.Ready && !n.Cordoned && v.balance(slot).ForDirectories >= bytes {
+			return true
+		}
+	}
+	return false
 }
 
 // ChooseVolumes chooses a node with room for each of the claims, which get their volumes without
@@ -182,7 +203,7 @@ func ChooseVolumes(v *View, claims []string) []Choice {
 	for i, key := range claims {
 		pods[i] = Pod{Key: "volume of " + key, Shape: &Shape{Claims: []string{key}}}
 		if c, ok := v.claims[key]; ok {
-			v.claims[key] = Claim{Size: c.Size, Image: c.Image, Mirror: c.Mirror} // only Pods must wait for the volume
+			v.claims[key] = Claim{Size: c.Size, Image: c.Image, Mirror: c.Mirror, Automatic: c.Automatic} // only Pods must wait for the volume
 			defer func() { v.claims[key] = c }()
 		}
 	}

@@ -39,6 +39,7 @@ type Node struct {
 	Addresses []netip.Addr // the host's own addresses
 
 	NoMemoryCgroup bool // it cannot run Pods with a memory limit
+	NoMirrors      bool // it cannot hold a mirrored volume
 }
 
 // Shape is what a Pod requires of its node. Many Pods share one Shape, so it must not be modified
@@ -73,6 +74,7 @@ type Shape struct {
 	newVolumeBytes int64 // bytes of claims without a volume yet; see [View.withNewVolumes]
 	newImageBytes  int64 // those among them with Claim.Image
 	newMirrorBytes int64 // those among them that get a mirror
+	prefersMirrors bool  // one of those claims should get a mirrored volume
 }
 
 // Pod is the scheduler's description of a Pod.
