@@ -35,6 +35,8 @@ type Cache struct {
 	log    *slog.Logger
 	wall   func() time.Time
 	Synced chan struct{} // closed once the first batch is applied
+	// Format returns the cluster's stored format. If it is nil, the format is the newest.
+	Format func() uint32
 
 	Index            uint64               // last applied log index
 	Changed          chan struct{}        // closed when Index advances

@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -32,6 +33,8 @@ type Node struct {
 
 	Capacity int64 // maximum number of Pods
 	PodCIDRs int   // number of Pod address ranges
+
+	support storage.NodeSupport
 }
 
 func (n *Node) Lost() bool {
@@ -43,7 +46,7 @@ func (n *Node) sameResources(o *Node) bool {
 	a := &n.Place
 	b := &o.Place
 	return a.Zone == b.Zone && a.CPU == b.CPU && a.Memory == b.Memory && a.Disk == b.Disk && a.Pods == b.Pods &&
-		a.Ready == b.Ready && a.Cordoned == b.Cordoned && a.Drained == b.Drained && slices.Equal(a.Taints, b.Taints) && a.Unfit == b.Unfit && a.Full == b.Full && a.Problem == b.Problem && a.Slow == b.Slow && a.Leaving == b.Leaving && a.Users == b.Users && a.NoMemoryCgroup == b.NoMemoryCgroup && maps.Equal(a.Labels, b.Labels) && slices.Equal(a.Images, b.Images) && slices.Equal(a.Ports, b.Ports) &&
+		a.Ready == b.Ready && a.Cordoned == b.Cordoned && a.Drained == b.Drained && slices.Equal(a.Taints, b.Taints) && a.Unfit == b.Unfit && a.Full == b.Full && a.Problem == b.Problem && a.Slow == b.Slow && a.Leaving == b.Leaving && a.Users == b.Users && a.NoMemoryCgroup == b.NoMemoryCgroup && a.NoMirrors == b.NoMirrors && maps.Equal(a.Labels, b.Labels) && slices.Equal(a.Images, b.Images) && slices.Equal(a.Ports, b.Ports) &&
 		slices.Equal(a.Addresses, b.Addresses) && maps.Equal(a.Extended, b.Extended)
 }
 
@@ -89,6 +92,8 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 	out.Place.Cordoned = out.Place.Cordoned || out.Place.Drained
 	out.Capacity = n.Status.Capacity.Pods().Value()
 	out.PodCIDRs = len(object.PodCIDRs(n))
+	out.support = storage.SupportOf(&n.Status)
+	out.Place.NoMirrors = out.support.NoMirrors
 	for _, image := range n.Status.Images {
 		out.Place.Images = append(out.Place.Images, image.Names...)
 	}

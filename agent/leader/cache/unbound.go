@@ -16,6 +16,7 @@ import (
 type inventory struct {
 	storage.Inventory
 	unbound map[state.Key]*corev1.PersistentVolumeClaim
+	format  uint32 // as of the last SetFormat
 }
 
 func newInventory() inventory {
@@ -54,8 +55,9 @@ func (c *Cache) EndingClaims() bool {
 // SetFormat records the cluster's stored format, for which claims may be waiting. The caller holds
 // the cache's lock.
 func (c *Cache) SetFormat(format uint32) {
-	if noMirrors := format < storage.FormatMirrored; noMirrors != c.inventory.NoMirrors {
-		c.inventory.NoMirrors = noMirrors
+	if format != c.inventory.format {
+		c.inventory.format = format
+		c.inventory.NoMirrors = format < storage.FormatMirrored
 		c.syncUnbound()
 	}
 }
@@ -70,12 +72,7 @@ func (c *Cache) syncUnbound() {
 // unboundClaimView returns the scheduler's view of an unbound claim.
 func (c *Cache) unboundClaimView(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
 	offer := c.inventory.Offer(claim)
-	provisioned := scheduling.Claim{Size: reservedBytes(claim, c.projects[claim.Namespace])}
-	if c.inventory.Mirrors(claim) {
-		provisioned.Size = claim.Spec.Resources.Requests.Storage().Value()
-		provisioned.Image = true
-		provisioned.Mirror = storage.DesiredReplicas(claim) > 0
-	}
+	provisioned := c.newVolumeView(claim)
 	switch {
 	case offer.WaitReason != "":
 		return scheduling.Claim{Waits: offer.WaitReason}
@@ -88,6 +85,25 @@ func (c *Cache) unboundClaimView(claim *corev1.PersistentVolumeClaim) scheduling
 		return provisioned
 	}
 	return scheduling.Claim{Reach: reachOf(offer.Volumes...)}
+}
+
+// newVolumeView returns the scheduler's view of a claim that gets a new volume.
+func (c *Cache) newVolumeView(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
+	directory := scheduling.Claim{Size: reservedBytes(claim, c.projects[claim.Namespace])}
+	switch {
+	case !c.inventory.Mirrors(claim):
+		return directory
+	case c.inventory.Automatic(claim):
+		// The kind of the volume is decided once its node is chosen.
+		directory.Automatic = c.Support().AutomaticObstacle() == ""
+		return directory
+	}
+
+	size := claim.Spec.Resources.Requests.Storage().Value()
+	if storage.RequestsThin(claim) && c.Support().ThinObstacle() == "" {
+		size = min(size, scheduling.ThinBytes)
+	}
+	return scheduling.Claim{Size: size, Image: true, Mirror: storage.DesiredReplicas(claim) > 0}
 }
 
 // reachOf returns the set of nodes that can access at least one of the volumes, or nil if every

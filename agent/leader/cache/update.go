@@ -128,6 +128,7 @@ func (c *Cache) remove(key state.Key) {
 		delete(c.flapping, key.Name)
 		c.View.RemoveNode(key.Name)
 		c.View.Disks.Forget(key.Name)
+		c.syncUnbound()
 		if old != nil {
 			c.nodeChanged(old, nil)
 		}
@@ -276,6 +277,9 @@ func (c *Cache) putNode(n *Node) {
 	c.Nodes[n.Place.Name] = n
 	if old == nil || !old.sameResources(n) {
 		c.updateView(n)
+	}
+	if old == nil || old.support != n.support {
+		c.syncUnbound()
 	}
 	c.nodeChanged(old, n)
 }

@@ -62,9 +62,15 @@ func (tx *Transaction) Bind(pod *corev1.Pod, node string) (ready bool, err error
 		}
 	}
 
+	kinds, err := tx.chooseKinds(pod, node, picked)
+	if err != nil {
+		return false, err
+	}
+
 	podVolumes := core.PodVolumes{}
 	for _, name := range names {
-		bound, err := tx.bindClaim(claimKey(pod.Namespace, name), node, picked)
+		key := claimKey(pod.Namespace, name)
+		bound, err := tx.bindClaim(key, node, picked, kinds[key])
 		if err != nil {
 			return false, err
 		}
@@ -163,8 +169,9 @@ func (tx *Transaction) reaches(node string, pv *corev1.PersistentVolume) bool {
 	return cached != nil && storage.Reaches(pv, node, cached.Place.Labels)
 }
 
-// bindClaim binds a claim that prepareClaim has accepted, and returns the Pod's record of it.
-func (tx *Transaction) bindClaim(key state.Key, node string, picked picks) (core.PodVolume, error) {
+// bindClaim binds a claim that prepareClaim has accepted, and returns the Pod's record of it. kind
+// applies if the claim gets a new volume.
+func (tx *Transaction) bindClaim(key state.Key, node string, picked picks, kind volumeKind) (core.PodVolume, error) {
 	var err error
 	pv := tx.volumes[key]
 	switch {
@@ -174,7 +181,7 @@ func (tx *Transaction) bindClaim(key state.Key, node string, picked picks) (core
 		pv = picked[key]
 		err = tx.bindPicked(key, pv, node)
 	default:
-		pv, err = tx.provision(key, node)
+		pv, err = tx.provision(key, node, kind)
 	}
 	if err != nil {
 		return core.PodVolume{}, err
@@ -222,15 +229,15 @@ func (tx *Transaction) bindPicked(key state.Key, pv *corev1.PersistentVolume, no
 }
 
 // provision creates a volume on a node for an unbound claim.
-func (tx *Transaction) provision(key state.Key, node string) (*corev1.PersistentVolume, error) {
+func (tx *Transaction) provision(key state.Key, node string, kind volumeKind) (*corev1.PersistentVolume, error) {
 	claim, claimVersion, err := tx.readClaim(key)
 	if err != nil {
 		return nil, err
 	}
 
-	pv, event := newVolume(tx.term, tx.inventory, claim, node, tx.now)
+	pv, events := newVolume(tx.term, tx.inventory, claim, node, kind, tx.now)
 	tx.volumes[key] = pv
-	tx.NewEvents = append(tx.NewEvents, event)
+	tx.NewEvents = append(tx.NewEvents, events...)
 
 	volumeErr := tx.put(pv, 0)
 	claimErr := tx.put(claim, claimVersion)

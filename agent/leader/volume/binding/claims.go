@@ -118,8 +118,9 @@ func (p *pass) provision(claims []*corev1.PersistentVolumeClaim, inventory *stor
 		}
 
 		claimVersion := object.Version(claim)
-		pv, event := newVolume(p.term, inventory, claim, choices[i].Node, p.now)
-		p.events = append(p.events, event)
+		kind := chooseKind(p.term.Cache, inventory, claim, choices[i].Node)
+		pv, events := newVolume(p.term, inventory, claim, choices[i].Node, kind, p.now)
+		p.events = append(p.events, events...)
 
 		volumeErr := p.put(pv, 0)
 		claimErr := p.put(claim, claimVersion)

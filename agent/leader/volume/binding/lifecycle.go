@@ -28,8 +28,10 @@ type Lifecycle struct {
 	unboundEvents map[types.UID]controller.Event // the last event of each unbound claim
 }
 
-// NewLifecycle returns a Lifecycle for one term.
+// NewLifecycle returns a Lifecycle for one term. It must be called before the term's controllers
+// start, because it gives the cache the stored format, on which the kinds of new volumes depend.
 func NewLifecycle(term *controller.Term) *Lifecycle {
+	term.Cache.Format = term.Format
 	return &Lifecycle{term: term, unboundEvents: map[types.UID]controller.Event{}}
 }
 

@@ -92,8 +92,8 @@ func (p *pass) syncBound(pv *corev1.PersistentVolume, version uint64, claim *cor
 		}
 	}
 
-	// Package replica grants the new size of a mirrored volume once its file system has grown.
-	granted := grown && !storage.OwnershipOf(pv).Mirrored
+	// If a file system must grow, package replica grants the new size afterward.
+	granted := grown && storage.GrowsAtOnce(pv, claim)
 	if claim.Status.Phase == corev1.ClaimBound && !granted {
 		return nil
 	}

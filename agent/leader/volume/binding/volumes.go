@@ -70,8 +70,9 @@ func newVolume(
 	inventory *storage.Inventory,
 	claim *corev1.PersistentVolumeClaim,
 	node string,
+	kind volumeKind,
 	now time.Time,
-) (*corev1.PersistentVolume, controller.Event) {
+) (*corev1.PersistentVolume, []controller.Event) {
 	pv := storage.ProvisionedVolume{
 		Claim: claim,
 		Node:  node,
@@ -79,21 +80,45 @@ func newVolume(
 		Now:   controller.Stamp(now),
 	}.Object()
 	if class := inventory.Classes[inventory.ClassOf(claim)]; class != nil {
-		pv.Spec.StorageClassName = class.Name
 		pv.Spec.PersistentVolumeReclaimPolicy = *class.ReclaimPolicy
+	}
+	if class := inventory.Classes[inventory.BindingClass(claim)]; class != nil {
+		pv.Spec.StorageClassName = class.Name
 		claim.Spec.StorageClassName = &class.Name
 	}
 
-	mirrored := inventory.Mirrors(claim)
-	storage.SetOwnership(pv, storage.Ownership{Generation: 1, New: true, Mirrored: mirrored})
-	storage.BindClaim(claim, pv)
-
-	text := "created volume " + pv.Name + " on " + node
-	if storage.Shared(claim) && !mirrored {
-		text += ": " + storage.LocalSharedWarning(claim)
-		return pv, claimEvent(claim, corev1.EventTypeWarning, "ProvisionedLocally", text)
+	storage.SetOwnership(pv, storage.Ownership{
+		Generation: 1,
+		New:        true,
+		Mirrored:   kind.mirrored,
+		Thin:       kind.thin,
+		DeviceSize: kind.deviceSize,
+	})
+	if kind.notMirrored != "" && term.Format() >= storage.FormatThin {
+		storage.SetNotMirrored(pv, kind.notMirrored)
 	}
-	return pv, claimEvent(claim, corev1.EventTypeNormal, "ProvisioningSucceeded", text)
+	storage.BindClaim(claim, pv)
+	return pv, provisionedEvents(claim, node, kind)
+}
+
+// provisionedEvents returns the events of a claim that has just been bound to a new volume.
+func provisionedEvents(claim *corev1.PersistentVolumeClaim, node string, kind volumeKind) []controller.Event {
+	text := "created volume " + claim.Spec.VolumeName + " on " + node
+	created := claimEvent(claim, corev1.EventTypeNormal, "ProvisioningSucceeded", text)
+	if storage.Shared(claim) && (!kind.mirrored || kind.automatic) {
+		text += ": " + storage.LocalSharedWarning(claim)
+		created = claimEvent(claim, corev1.EventTypeWarning, "ProvisionedLocally", text)
+	}
+	if kind.notMirrored == "" {
+		return []controller.Event{created}
+	}
+
+	eventType := corev1.EventTypeWarning
+	if kind.intended {
+		eventType = corev1.EventTypeNormal
+	}
+	note := claimEvent(claim, eventType, "NotMirrored", "the claim got a directory instead of a mirrored volume: "+kind.notMirrored)
+	return []controller.Event{created, note}
 }
 
 func claimEvent(claim *corev1.PersistentVolumeClaim, eventType, reason, text string) controller.Event {

@@ -8,10 +8,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
-// composePrefix starts the annotations that a per-replica claim inherits from that of replica 0.
+// composePrefix starts the annotations that a per-replica claim inherits from that of replica 0. It
+// also inherits those that choose the kind of volume.
 const composePrefix = "compose.skein.dev/"
 
 // ensureReplicaClaim creates the claim of a per-replica volume as a copy of the claim of replica 0,
@@ -48,7 +50,7 @@ func (c *creator) ensureReplicaClaim(ctx context.Context, volume *corev1.Volume)
 func (c *creator) replicaClaim(name string, model *corev1.PersistentVolumeClaim) *corev1.PersistentVolumeClaim {
 	annotations := map[string]string{}
 	for key, value := range model.Annotations {
-		if strings.HasPrefix(key, composePrefix) {
+		if strings.HasPrefix(key, composePrefix) || key == storage.AnnotationThin || key == storage.AnnotationMirrored {
 			annotations[key] = value
 		}
 	}

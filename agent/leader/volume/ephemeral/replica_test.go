@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
@@ -35,8 +36,18 @@ func TestEachReplicaKeepsItsOwnClaim(t *testing.T) {
 			}
 		}
 		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Settle()
+		claim := func(name string) *corev1.PersistentVolumeClaim {
+			return leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.MustGet(w, leadertest.ClaimKey(name)))
+		}
+		model := claim("data")
+		model.Annotations = map[string]string{storage.AnnotationMirrored: "false"}
+		w.Put(model)
 		w.Deploy("web", 3, "web:v1", leadertest.Recreate, perReplica)
 		check("at first", "data", "data.1", "data.2")
+		if got := claim("data.2").Annotations; got[storage.AnnotationMirrored] != "false" {
+			t.Errorf("replica 2 has the annotations %v, want it to decline a mirror as replica 0 does", got)
+		}
 		volume := w.VolumeOf("data.2").Name
 		w.EditDeployment("web", func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image = "web:v2" })
 		check("after an update", "data", "data.1", "data.2")
