@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// growsMirror reports whether a write enlarges the claim of a mirrored volume. Unlike a directory,
+// growsMirror reports whether a write enlarges the device of a mirrored volume. Unlike a directory,
 // such a volume takes time to grow, and can fail to.
 func (s *Store) growsMirror(w *write) bool {
 	next, _ := w.next.(*corev1.PersistentVolumeClaim)
@@ -22,7 +22,7 @@ func (s *Store) growsMirror(w *write) bool {
 		return false
 	}
 	v, err := object.Decode[corev1.PersistentVolume](row)
-	return err == nil && storage.OwnershipOf(v).Mirrored
+	return err == nil && !storage.GrowsAtOnce(v, next)
 }
 
 // undeletesMirror reports whether a write creates a claim for a mirrored volume that must first

@@ -72,7 +72,7 @@ func (s *Store) checkMirrored(w *write) error {
 	for i := range claims {
 		c := &claims[i]
 		prefix := ""
-		if !inventory.Mirrors(c) {
+		if !inventory.Mirrors(c) || inventory.Automatic(c) {
 			continue
 		}
 		if offer := inventory.Offer(c); len(offer.Volumes) > 0 || offer.WaitReason != "" {
@@ -113,6 +113,10 @@ func checkMirrorSize(subject string, c *corev1.PersistentVolumeClaim) error {
 
 // checkMirrorGrowth rejects expanding a mirrored volume beyond the disk of any of its copies.
 func (s *Store) checkMirrorGrowth(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) error {
+	if storage.IsAutomaticVolume(v, c) {
+		return s.checkAutomaticGrowth(c, v)
+	}
+
 	recorded, err := object.VolumeStateOf(s.state(), v)
 	if err != nil || recorded.Mirror == nil {
 		return err
@@ -128,8 +132,22 @@ func (s *Store) checkMirrorGrowth(c *corev1.PersistentVolumeClaim, v *corev1.Per
 	return checkMirrorSize(describeKey(object.KeyOf(c)), c)
 }
 
+// checkAutomaticGrowth allows what a directory would allow. The mirrors reserve nothing.
+func (s *Store) checkAutomaticGrowth(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) error {
+	if err := s.checkDisk(c, storage.VolumeNode(v)); err != nil {
+		return err
+	}
+	if c.Spec.Resources.Requests.Storage().CmpInt64(mirrorstate.MaxSize) <= 0 {
+		return nil
+	}
+	return checkMirrorSize(describeKey(object.KeyOf(c)), c)
+}
+
 // mirroredWarnings warns about a new claim that gets a mirrored volume.
 func (s *Store) mirroredWarnings(c *corev1.PersistentVolumeClaim, subject string) (out []string) {
+	if c.Annotations[storage.AnnotationMirrored] != "" {
+		out = append(out, subject+": "+storage.AnnotationMirrored+" has no effect, because the claim's class always mirrors")
+	}
 	if storage.Shared(c) {
 		out = append(out, subject+": a mirrored volume is mounted on one node at a time, so all its Pods run on that node; to share files between nodes, use an NFS PersistentVolume")
 	}
@@ -139,8 +157,16 @@ func (s *Store) mirroredWarnings(c *corev1.PersistentVolumeClaim, subject string
 	return out
 }
 
-// WillMirror reports whether a claim that has no volume yet requests a mirrored one.
+// WillMirror reports whether a claim that has no volume yet is expected to get a mirrored one.
 func (s *Store) WillMirror(c *corev1.PersistentVolumeClaim) (bool, error) {
 	inventory, err := s.storageInventory(nil)
-	return err == nil && inventory.Mirrors(c), err
+	if err != nil || !inventory.Mirrors(c) {
+		return false, err
+	}
+	if !inventory.Automatic(c) {
+		return true, nil
+	}
+
+	support, err := s.VolumeSupport()
+	return err == nil && support.AutomaticObstacle() == "", err
 }

@@ -63,6 +63,7 @@ var mutations = []step{
 	}},
 	{kinds(object.KindPod), (*Store).admitRuntimeClass},
 	{kinds(object.KindResourceQuota), (*Store).dropExtendedLimits},
+	{kinds(object.KindPersistentVolumeClaim), (*Store).dropThinSettings},
 	{kinds(object.KindIngress), (*Store).checkIngress},
 	{withPods, func(_ *Store, w *write) error { return checkSize(w.next, w.before) }},
 	{kinds(object.KindEndpoints, object.KindEndpointSlice), func(s *Store, w *write) error { return s.checkManualEndpoints(w.next, w.before) }},

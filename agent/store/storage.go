@@ -140,10 +140,17 @@ func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, inventory *storag
 		return nil, nil
 	case offer.WaitReason != "":
 		return []string{subject + " " + offer.WaitReason + "; " + offer.Remedy}, nil
-	case inventory.Mirrors(c):
+	case inventory.Mirrors(c) && !inventory.Automatic(c):
 		return s.mirroredWarnings(c, subject), nil
 	}
 	var out []string
+	if inventory.Automatic(c) {
+		var err error
+		out, err = s.automaticWarnings(c, subject)
+		if err != nil {
+			return nil, err
+		}
+	}
 	if storage.Shared(c) {
 		if s.format() < storage.FormatLocalShared {
 			return nil, withField("spec.accessModes", errorf(Refused, "upgrade all nodes, use ReadWriteOnce, or apply an nfs PersistentVolume with the claim",
@@ -160,6 +167,9 @@ func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, inventory *storag
 	}
 	if offer.Class != "" && offer.Found == nil {
 		out = append(out, fmt.Sprintf("%s: StorageClass %q does not exist; the claim gets a local volume on the node of its first Pod", subject, offer.Class))
+	}
+	if inventory.MissesDefault(c) {
+		out = append(out, subject+" is not mirrored, because the default class applies only to claims without storageClassName")
 	}
 	if v := matchIgnoringClass(c, inventory); v != nil && storage.Similar(v, c) {
 		out = append(out, fmt.Sprintf("%s gets a new volume instead of persistentvolume %s; to use that volume, set storageClassName: %q", subject, v.Name, v.Spec.StorageClassName))
@@ -236,7 +246,7 @@ func (s *Store) checkGrowth(obj object.Object, before *state.Row) error {
 	if err != nil {
 		return err
 	}
-	if class := inventory.Classes[inventory.ClassOf(c)]; !storage.AllowsExpansion(class) {
+	if class := inventory.Classes[inventory.BindingClass(c)]; !storage.AllowsExpansion(class) {
 		return withField(sizeField, errorf(Refused, "ask a user with the admin role to set allowVolumeExpansion: true on the StorageClass",
 			"persistentvolumeclaim %q cannot grow from %s to %s: StorageClass %s does not allow "+
 				"expansion; nothing was changed", c.Name, oldSize.String(), size.String(), class.Name))

@@ -61,6 +61,7 @@ var warners = []warner{
 		return k.Scale != nil || k.Name == object.KindHorizontalPodAutoscaler || k.Name == object.KindPersistentVolumeClaim
 	}, always, (*Store).warnSharedWrites},
 	{kinds(object.KindPersistentVolumeClaim), always, (*Store).warnChanged},
+	{kinds(object.KindPersistentVolumeClaim), always, (*Store).warnDirectoryOptions},
 	{withPods, onSpec, (*Store).warnChanged},
 }
 
