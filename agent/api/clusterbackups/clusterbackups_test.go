@@ -243,7 +243,10 @@ func (w *world) mustRestore(b *backup, req *request) *skeinv1.RestoreClusterResp
 }
 
 func TestNamespaceBackupIncludesDependencies(t *testing.T) {
-	b := startShop(t).mustExport("shop")
+	w := startShop(t)
+	w.MustApply(`{apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: skein.dev/mirrored, metadata: {name: automatic, ` +
+		`annotations: {storageclass.kubernetes.io/is-default-class: "true", skein.dev/automatic: "true"}}}`) // no claim depends on it
+	b := w.mustExport("shop")
 	var list struct {
 		Items []metav1.PartialObjectMetadata
 	}

@@ -212,7 +212,8 @@ func (n *dependencies) has(obj object.Object) bool {
 	}
 	switch obj := obj.(type) {
 	case *storagev1.StorageClass:
-		return n.defaultStorage && storage.IsDefault(obj)
+		// No claim depends on an automatic default, and restoring it would affect the whole cluster.
+		return n.defaultStorage && storage.IsDefault(obj) && !storage.IsAutomatic(obj)
 	case *schedulingv1.PriorityClass:
 		return n.defaultPriority && obj.GlobalDefault
 	case *cluster.BackupSchedule:
