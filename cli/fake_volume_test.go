@@ -77,6 +77,9 @@ func (f *fake) RemoveRemains(context.Context, *skeinv1.RemoveRemainsRequest) (*s
 }
 
 func (f *fake) CopyVolume(_ context.Context, req *skeinv1.CopyVolumeRequest, stream skeinv1connect.VolumeServiceCopyVolumeServerStream) error {
+	if req.GetClaim() == "automatic" {
+		return stream.Send(&skeinv1.CopyVolumeResponse{Node: "n2", Done: true, Mirror: true, TimeMs: time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC).UnixMilli()})
+	}
 	for _, m := range []*skeinv1.CopyVolumeResponse{
 		{Node: "n2", BytesRead: 1e6, BytesTotal: 2e6, BytesSent: 1000},
 		{Node: "n2", Done: true, TimeMs: time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC).UnixMilli(), Bytes: 2e6, Files: 3, FrozenUs: 12_000},

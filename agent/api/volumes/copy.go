@@ -20,10 +20,14 @@ type volumeHandler struct {
 	skeinv1connect.UnimplementedVolumeServiceHandler
 }
 
-// CopyVolume updates the replicas of a claim immediately.
+// CopyVolume updates the replicas of a claim immediately. For an automatic volume, it waits until
+// the mirrors are in sync.
 func (c *volumeHandler) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeRequest, stream skeinv1connect.VolumeServiceCopyVolumeServerStream) error {
 	row, _, err := c.Row(&skeinv1.ObjectRef{Kind: object.KindPersistentVolumeClaim, Namespace: req.GetNamespace(), Name: req.GetClaim()})
 	if err != nil {
+		return err
+	}
+	if err := c.awaitRestoredMirror(ctx, row.Key); err != nil {
 		return err
 	}
 	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
@@ -49,10 +53,12 @@ func (c *volumeHandler) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeR
 		return noReplica("", "it has no data yet")
 	case !storage.IsManaged(volume):
 		return noReplica("", "its volume was created manually, and skein replicates only the volumes it provisions")
-	case storage.OwnershipOf(volume).Mirrored:
+	case storage.OwnershipOf(volume).Mirrored && !storage.IsAutomaticVolume(volume, claim):
 		return noReplica(`"skein volume ls" shows whether its mirror is in sync`, "its volume is mirrored, so each write is sent to the mirror at once")
 	case storage.DesiredReplicas(claim) == 0:
 		return noReplica("remove the annotation to keep a replica on another node", "its annotation "+storage.AnnotationCopies+" is 0")
+	case storage.OwnershipOf(volume).Mirrored:
+		return c.copyToMirrors(ctx, volume, stream.Send)
 	case len(copies) == 0 && len(c.Cfg.Consensus.Store().List(object.KindNode, "", "")) < 2:
 		return noReplica(`run "skeind run --join" on another host to add a node that can store a replica`, "there is no other node")
 	case len(copies) == 0:

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -171,6 +173,14 @@ func (c *volumeHandler) FailoverVolume(ctx context.Context, req *skeinv1.Failove
 		return nil, err
 	}
 	message, err := c.Cfg.Copies.FailoverVolume(ctx, key, req)
+
+	// The leader refuses if the mirror has already taken over, because the new owner is up.
+	refusal, ok := errors.AsType[*store.Error](err)
+	if ok && refusal.Reason == store.Refused && req.GetNodeIsOff() && req.GetRemains() == "" {
+		if done := c.completedFailover(key); done != "" {
+			return &skeinv1.FailoverVolumeResponse{Message: done}, nil
+		}
+	}
 	return &skeinv1.FailoverVolumeResponse{Message: message}, err
 }
 

@@ -125,6 +125,7 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 		return nil, err
 	}
 	out.Filled.Notices = slices.Concat(out.Filled.Notices, notices, waiting)
+	out.Mirrored = new(s.becomesMirrored(restore.Namespace, start.GetClaim()))
 	return out, nil
 }
 

@@ -67,8 +67,13 @@ func copyVolume(s *cmdutil.Session, c *cli.Context) error {
 			fmt.Fprintf(s.Stderr, "cannot replicate to %s: %s\n", node, textutil.Sanitize(msg.GetProblem()))
 			continue
 		}
+		asOf := time.UnixMilli(msg.GetTimeMs()).UTC().Format("15:04:05 MST")
+		if msg.GetMirror() {
+			fmt.Fprintf(s.Text(), "copied to %s: the mirror is in sync, as of %s\n", node, asOf)
+			continue
+		}
 		fmt.Fprintf(s.Text(), "copied to %s: %s in %d files, as of %s; the claim's Pods were frozen for %s\n", node, textutil.Megabytes(msg.GetBytes()), msg.GetFiles(),
-			time.UnixMilli(msg.GetTimeMs()).UTC().Format("15:04:05 MST"), (time.Duration(msg.GetFrozenUs()) * time.Microsecond).Round(time.Millisecond))
+			asOf, (time.Duration(msg.GetFrozenUs()) * time.Microsecond).Round(time.Millisecond))
 		if msg.GetProblem() != "" {
 			fmt.Fprintln(s.Stderr, textutil.Sanitize(msg.GetProblem()))
 		}

@@ -497,6 +497,7 @@ type RestoreVolumeResponse struct {
 	Pods           []string               `protobuf:"bytes,6,rep,name=pods,proto3" json:"pods,omitempty"`                                              // Pods that were restarted
 	Others         []*RestoredClaim       `protobuf:"bytes,7,rep,name=others,proto3" json:"others,omitempty"`                                          // the other claims of the group, on the same node
 	ReplacedAtRisk bool                   `protobuf:"varint,8,opt,name=replaced_at_risk,json=replacedAtRisk,proto3" json:"replaced_at_risk,omitempty"` // a replaced volume is on a nearly full disk; a notice has the details
+	Mirrored       *bool                  `protobuf:"varint,70,opt,name=mirrored,proto3,oneof" json:"mirrored,omitempty"`                              // the files are or will be in a mirrored volume; unset by release 0.4.0
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -583,6 +584,13 @@ func (x *RestoreVolumeResponse) GetOthers() []*RestoredClaim {
 func (x *RestoreVolumeResponse) GetReplacedAtRisk() bool {
 	if x != nil {
 		return x.ReplacedAtRisk
+	}
+	return false
+}
+
+func (x *RestoreVolumeResponse) GetMirrored() bool {
+	if x != nil && x.Mirrored != nil {
+		return *x.Mirrored
 	}
 	return false
 }
@@ -2175,7 +2183,7 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\n" +
 	"passphrase\x18\v \x01(\tR\n" +
 	"passphraseB\x0e\n" +
-	"\f_node_is_off\"\x92\x02\n" +
+	"\f_node_is_off\"\xc0\x02\n" +
 	"\x15RestoreVolumeResponse\x12.\n" +
 	"\x06filled\x18\x01 \x01(\v2\x16.skein.v1.FilledVolumeR\x06filled\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x16\n" +
@@ -2184,7 +2192,9 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x04made\x18\x05 \x01(\bR\x04made\x12\x12\n" +
 	"\x04pods\x18\x06 \x03(\tR\x04pods\x12/\n" +
 	"\x06others\x18\a \x03(\v2\x17.skein.v1.RestoredClaimR\x06others\x12(\n" +
-	"\x10replaced_at_risk\x18\b \x01(\bR\x0ereplacedAtRisk\"\x9d\x01\n" +
+	"\x10replaced_at_risk\x18\b \x01(\bR\x0ereplacedAtRisk\x12\x1f\n" +
+	"\bmirrored\x18F \x01(\bH\x00R\bmirrored\x88\x01\x01B\v\n" +
+	"\t_mirrored\"\x9d\x01\n" +
 	"\rRestoredClaim\x12\x14\n" +
 	"\x05claim\x18\x01 \x01(\tR\x05claim\x12.\n" +
 	"\x06filled\x18\x02 \x01(\v2\x16.skein.v1.FilledVolumeR\x06filled\x12\x16\n" +
@@ -2436,6 +2446,7 @@ func file_skein_v1_volumebackup_proto_init() {
 		return
 	}
 	file_skein_v1_volumebackup_proto_msgTypes[5].OneofWrappers = []any{}
+	file_skein_v1_volumebackup_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
