@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/scheduling/ledger"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -15,4 +16,13 @@ func (l *Leader) ReportDisk(node string, disk *skeinv1.DiskSpace) {
 		return
 	}
 	r.Cache.MeasureDisk(node, ledger.Measurement{Source: ledger.Report, Size: size, Free: free, Images: disk.GetImageBytes()})
+}
+
+// DiskUsage returns a node's latest report on its disk. Only the leader has reports.
+func (l *Leader) DiskUsage(node string) (usage storage.DiskUsage, reported bool) {
+	r := l.active()
+	if r == nil {
+		return storage.DiskUsage{}, false
+	}
+	return r.Cache.DiskUsage(node)
 }

@@ -1,6 +1,8 @@
 package cache
 
 import (
+	"maps"
+
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -21,9 +23,65 @@ func (c *Cache) MeasureDisk(node string, m ledger.Measurement) {
 	c.Lock()
 	defer c.Unlock()
 
-	if c.Nodes[node] != nil {
-		c.View.Disks.Measure(node, m)
+	if c.Nodes[node] == nil {
+		return
 	}
+	c.View.Disks.Measure(node, m)
+
+	// The shares of a thin volume follow its data.
+	for id := range m.Images {
+		if pv := c.inventory.Volumes[id]; pv != nil && storage.OwnershipOf(pv).Thin {
+			c.syncShares(id)
+		}
+	}
+}
+
+// DiskUsage returns a node's latest report on its disk.
+func (c *Cache) DiskUsage(node string) (usage storage.DiskUsage, reported bool) {
+	c.Lock()
+	defer c.Unlock()
+
+	measured, polled := c.View.Disks.Measured(node)
+	if measured.Source != ledger.Report {
+		return storage.DiskUsage{}, false
+	}
+
+	volumes := maps.Clone(measured.Images)
+	if volumes == nil {
+		volumes = map[string]int64{}
+	}
+	for id, bytes := range polled.Volumes {
+		// The last poll may be from before a move or a failover.
+		pv := c.inventory.Volumes[id]
+		if pv != nil && storage.VolumeNode(pv) == node && !storage.OwnershipOf(pv).Mirrored {
+			volumes[id] += bytes
+		}
+	}
+	return storage.DiskUsage{Size: measured.Size, Free: measured.Free, Volumes: volumes}, true
+}
+
+// ThinSpace returns the disk space that a complete thin copy of a volume needs, which may exceed the
+// volume's size. The volume may still be a directory. The caller holds the cache's lock.
+func (c *Cache) ThinSpace(pv *corev1.PersistentVolume, s *storage.VolumeState) int64 {
+	id := pv.Spec.CSI.VolumeHandle
+	if !storage.OwnershipOf(pv).Mirrored {
+		files := c.View.Disks.Used(storage.VolumeNode(pv), id)
+		if files == 0 { // the node has not been polled yet
+			files = largestReplica(s.Replicas)
+		}
+		return files + storage.ThinOverhead
+	}
+
+	space := int64(storage.ThinOverhead)
+	if s.Mirror == nil {
+		return space
+	}
+	for _, member := range s.Mirror.Members {
+		if member.InSync {
+			space = max(space, c.View.Disks.Allocated(member.Node, id))
+		}
+	}
+	return space
 }
 
 // syncShares updates the ledger with the space that a volume needs.
@@ -52,6 +110,8 @@ func (c *Cache) sharesOf(v *Volume, pv *corev1.PersistentVolume) []ledger.Share 
 			shares = append(shares, ledger.Share{Node: v.Node, Kind: ledger.Directory, Bytes: claim.Size})
 		}
 		return shares
+	case v.state.Mirror != nil && v.state.Mirror.Thin:
+		return c.thinShares(v, pv)
 	case v.state.Mirror != nil:
 		return c.imageShares(v, pv.Spec.CSI.VolumeHandle)
 	case !bound, converting && move.Problem != "":
@@ -59,6 +119,9 @@ func (c *Cache) sharesOf(v *Volume, pv *corev1.PersistentVolume) []ledger.Share 
 	}
 
 	size := storage.MirrorSize(pv)
+	if storage.OwnershipOf(pv).Thin {
+		size = min(size, c.ThinSpace(pv, v.state))
+	}
 	shares := []ledger.Share{{Node: v.Node, Kind: ledger.Primary, Bytes: size}}
 	if claim.replicated {
 		shares = append(shares, ledger.Share{Node: v.Node, Kind: ledger.UnplacedMirror, Bytes: size})
@@ -69,10 +132,7 @@ func (c *Cache) sharesOf(v *Volume, pv *corev1.PersistentVolume) []ledger.Share 
 // replicaShares returns the shares of a directory's replicas that are being sent for the first
 // time. Another replica shows how large they will be.
 func replicaShares(replicas []storage.VolumeReplica) []ledger.Share {
-	var size int64
-	for _, replica := range replicas {
-		size = max(size, replica.Bytes)
-	}
+	size := largestReplica(replicas)
 
 	var shares []ledger.Share
 	for _, replica := range replicas {
@@ -83,7 +143,42 @@ func replicaShares(replicas []storage.VolumeReplica) []ledger.Share {
 	return shares
 }
 
-// imageShares returns the shares of a volume that has a mirror record.
+// largestReplica returns the bytes in the largest of a directory's replicas.
+func largestReplica(replicas []storage.VolumeReplica) int64 {
+	var size int64
+	for _, replica := range replicas {
+		size = max(size, replica.Bytes)
+	}
+	return size
+}
+
+// thinShares returns the shares of a thin volume that has a mirror record. A copy that has all the
+// data needs none, because its node's measurement includes that.
+func (c *Cache) thinShares(v *Volume, pv *corev1.PersistentVolume) []ledger.Share {
+	mirror := v.state.Mirror
+	space := min(mirror.Size, c.ThinSpace(pv, v.state))
+	filled := mirror.Formatted && storage.OwnershipOf(pv).Mirrored
+
+	var shares []ledger.Share
+	for _, member := range mirror.Members {
+		if filled && member.InSync {
+			continue
+		}
+
+		share := ledger.Share{Node: member.Node, Kind: ledger.Mirror, Bytes: space}
+		if member.Image == mirror.Primary {
+			share.Kind = ledger.Primary
+		}
+		shares = append(shares, share)
+	}
+
+	if move := v.state.Move; move != nil && move.To != "" && mirror.On(move.To).Image == "" {
+		shares = append(shares, ledger.Share{Node: move.To, Kind: ledger.Mirror, Bytes: space})
+	}
+	return shares
+}
+
+// imageShares returns the shares of a reserved volume that has a mirror record.
 func (c *Cache) imageShares(v *Volume, id string) []ledger.Share {
 	mirror := v.state.Mirror
 	reserved := mirror.Size

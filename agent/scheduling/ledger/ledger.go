@@ -24,7 +24,8 @@ const (
 	Directory Kind = iota
 	// Replica is a directory's replica that is being sent for the first time.
 	Replica
-	// Primary and Mirror are the images of a mirrored volume, which allocate their space at once.
+	// Primary and Mirror are the images of a mirrored volume. A thin image has a share only while it
+	// is about to receive data.
 	Primary
 	Mirror
 	// UnplacedMirror is a mirror that is about to be placed on any node other than the share's.
@@ -84,8 +85,9 @@ type Balance struct {
 	// ForDirectories is what may still be promised. A promise allocates nothing, so it may count on
 	// the headroom and on the data of deleted claims.
 	ForDirectories int64
-	// ForData is what may be written without a new placement: the data that a revert keeps, or the
-	// reservation that an undeleted volume had. It disregards promises, and keeps less headroom.
+	// ForData is what may be written without a new placement: the writes to thin volumes, the data
+	// that a revert keeps, or the reservation that an undeleted volume had. It disregards promises,
+	// and keeps less headroom.
 	ForData int64
 }
 
@@ -174,6 +176,17 @@ func (l *Ledger) SetUsage(node string, usage Usage) {
 	l.change(a, func() { a.usage = usage })
 }
 
+// SetUsed records how much data one directory has, until the node's next SetUsage.
+func (l *Ledger) SetUsed(node, id string, bytes int64) {
+	usage := l.account(node).usage
+	volumes := map[string]int64{}
+	maps.Copy(volumes, usage.Volumes) // another ledger may share the map
+	volumes[id] = bytes
+
+	usage.Volumes = volumes
+	l.SetUsage(node, usage)
+}
+
 // Forget drops the measurements of a node that has left the cluster.
 func (l *Ledger) Forget(node string) {
 	a := l.account(node)
@@ -244,6 +257,22 @@ func (l *Ledger) Allocated(node, id string) int64 {
 		return a.measured.Images[id]
 	}
 	return 0
+}
+
+// Used returns how much data a volume has on a node, as of the last poll.
+func (l *Ledger) Used(node, id string) int64 {
+	if a := l.accounts[node]; a != nil {
+		return a.usage.Volumes[id]
+	}
+	return 0
+}
+
+// Measured returns what is known about a node's disk. The caller must not modify the maps.
+func (l *Ledger) Measured(node string) (Measurement, Usage) {
+	if a := l.accounts[node]; a != nil {
+		return a.measured, a.usage
+	}
+	return Measurement{}, Usage{}
 }
 
 // UnplacedMirrors returns the shares of that kind, ordered by volume. No Balance includes them.

@@ -107,3 +107,18 @@ func TestGainsAreAnnounced(t *testing.T) {
 		t.Errorf("a deletion and its measurement announced %d gains, want 2", gains)
 	}
 }
+
+func TestSetUsedChangesOneVolume(t *testing.T) {
+	l := ledger.New(func() {})
+	l.SetUsage("n1", ledger.Usage{Volumes: map[string]int64{"old": 100}})
+	snapshot := ledger.New(func() {})
+	snapshot.CopyMeasurements(l)
+
+	l.SetUsed("n1", "new", 50)
+	if l.Used("n1", "old") != 100 || l.Used("n1", "new") != 50 {
+		t.Errorf("the volumes have %d and %d bytes, want 100 and 50", l.Used("n1", "old"), l.Used("n1", "new"))
+	}
+	if got := snapshot.Used("n1", "new"); got != 0 {
+		t.Errorf("an earlier copy of the ledger has %d bytes for the new volume", got)
+	}
+}
