@@ -45,6 +45,9 @@ func (p *pass) capacityOf(v *volume) (resource.Quantity, []corev1.PersistentVolu
 	if !v.ownership.Mirrored || v.state.Mirror == nil || !v.state.Mirror.Formatted {
 		return target, nil // there is no file system to grow
 	}
+	if target.Value() <= v.ownership.DeviceSize {
+		return target, nil // the file system has been large enough from the start
+	}
 
 	report, _ := p.reports.primary(v)
 	growth := report.Growth

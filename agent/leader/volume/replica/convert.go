@@ -51,6 +51,7 @@ func (p *pass) requestConversion(v *volume, g *group, to storage.Conversion) err
 		return err
 	}
 	if !v.ownership.Mirrored {
+		v.setThin(p.newMirror(v))
 		if err := p.checkRoomForMirrors(v); err != nil {
 			return err
 		}
@@ -87,13 +88,16 @@ func (p *pass) checkConvertible(v *volume, g *group) error {
 
 // checkRoomForMirrors checks that there is disk space to mirror a directory whose owner is ready.
 func (p *pass) checkRoomForMirrors(v *volume) error {
-	size := storage.MirrorSize(v.pv)
+	size := v.reservation()
 	sizeText := resource.NewQuantity(size, resource.BinarySI).String()
+	if v.thin() {
+		sizeText = bytesize.Binary(size)
+	}
 
 	if !p.nodes[v.owner()].fitsImage(v, size) {
 		return refuse("free up disk space, or move the volume to another node",
-			"node %s has less than the %s of free disk space that a mirrored volume reserves for %s",
-			v.owner(), sizeText, v.claimName())
+			"node %s has less than the %s of free disk space that a mirrored volume %s for %s",
+			v.owner(), sizeText, v.needsOrReserves(), v.claimName())
 	}
 
 	needsMirror := storage.DesiredReplicas(v.claim) > 0 && p.canMirror()
@@ -105,6 +109,14 @@ func (p *pass) checkRoomForMirrors(v *volume) error {
 	return nil
 }
 
+// needsOrReserves returns the verb for a volume's use of disk space, for messages.
+func (v *volume) needsOrReserves() string {
+	if v.thin() {
+		return "needs"
+	}
+	return "reserves"
+}
+
 // mirrorNodes chooses the nodes for the mirrors of a directory. It prefers those with its replicas.
 func (p *pass) mirrorNodes(v *volume) []string {
 	desired := storage.DesiredReplicas(v.claim)
@@ -112,7 +124,7 @@ func (p *pass) mirrorNodes(v *volume) []string {
 		return nil
 	}
 
-	size := storage.MirrorSize(v.pv)
+	size := v.reservation()
 	hasRoom := func(n *node) bool { return n.fitsImage(v, size) }
 
 	candidates := replicaNodes(v.replicas)
@@ -158,6 +170,11 @@ func (p *pass) convert(v *volume) error {
 	}
 
 	p.restartIfResized(v)
+	p.chooseRestoredKind(v)
+	if !v.move.Converts() {
+		return nil
+	}
+
 	progress, problem := p.checkConversion(v)
 	if problem != "" {
 		p.failConversion(v, problem)
@@ -234,10 +251,14 @@ func (p *pass) checkConversion(v *volume) (progress storage.ConversionProgress, 
 	switch {
 	case report.Failed:
 		problem = "node " + owner + " cannot store the mirrored volume: " + report.Problem
-	case progress.Full && v.ownership.Mirrored:
+	case progress.Full && v.ownership.Mirrored, report.Full && !v.ownership.Mirrored:
 		problem = "node " + owner + " does not have enough free disk space for a copy of the data"
 	case progress.Full:
-		problem = "the data does not fit in " + v.pv.Spec.Capacity.Storage().String() +
+		size := v.pv.Spec.Capacity.Storage().String()
+		if v.ownership.DeviceSize > 0 {
+			size = bytesize.Binary(v.state.Mirror.Size)
+		}
+		problem = "the data does not fit in " + size +
 			", which includes the file system's metadata; increase the claim's size"
 	case failing && p.now.Sub(failingSince) >= transferFailureTimeout:
 		problem = progress.Problem
@@ -250,9 +271,9 @@ func (p *pass) checkConversion(v *volume) (progress storage.ConversionProgress, 
 // createMirror creates the record of the empty mirrored volume into which a directory is copied. It
 // returns why it cannot.
 func (p *pass) createMirror(v *volume) (problem string) {
-	size := storage.MirrorSize(v.pv)
+	size := v.reservation()
 	if owner := p.nodes[v.owner()]; owner != nil && !owner.fitsImage(v, size) {
-		return "node " + owner.name + " has no room for the " + bytesize.Binary(size) + " that a mirrored volume reserves"
+		return "node " + owner.name + " has no room for the " + bytesize.Binary(size) + " that a mirrored volume " + v.needsOrReserves()
 	}
 
 	if p.mayHaveUnknownMirrors() {

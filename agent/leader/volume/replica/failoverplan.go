@@ -23,16 +23,19 @@ type failoverPlan struct {
 	// onward is set if the Pods cannot run on the node to, or its disk is full. It is the node that
 	// the volumes move to after the failover.
 	onward string
+	// noRoom is set if the writes to thin volumes would wait on the node to.
+	noRoom bool
 }
 
 func (plan failoverPlan) possible() bool { return plan.to != "" }
 
-// betterThan prefers consistent replicas, then a node on which the Pods can run, then the newest
-// replicas.
+// betterThan prefers consistent replicas, then a node on which the Pods can run, then one with room
+// for their writes, then the newest replicas.
 func (plan failoverPlan) betterThan(other failoverPlan) bool {
 	return cmp.Or(
 		compareBool(!plan.mixed, !other.mixed),
 		compareBool(plan.onward == "", other.onward == ""),
+		compareBool(!plan.noRoom, !other.noRoom),
 		plan.at.Compare(other.at),
 	) > 0
 }
@@ -105,7 +108,7 @@ func (p *pass) planFailoverTo(g *group, n *node, at time.Time) failoverPlan {
 	if !n.ready {
 		return failoverPlan{problem: "node " + n.name + " has the replica but is also down"}
 	}
-	plan := failoverPlan{to: n.name, at: at, mixed: g.mixed(n.name)}
+	plan := failoverPlan{to: n.name, at: at, mixed: g.mixed(n.name), noRoom: p.lacksRoom(g, n)}
 
 	if refusal := p.failoverRefusal(g, n.name); refusal != "" {
 		plan.onward = p.onwardNode(g)
@@ -117,7 +120,7 @@ func (p *pass) planFailoverTo(g *group, n *node, at time.Time) failoverPlan {
 		return plan
 	}
 
-	if n.full && !g.volumes[0].ownership.Mirrored { // a mirror has reserved its space
+	if n.full && !g.volumes[0].ownership.Mirrored { // a mirror has reserved its space, or is thin; see fulldisk.go
 		plan.onward, _ = p.moveTarget(g)
 	}
 	return plan

@@ -105,6 +105,8 @@ func (p *pass) fate(v *volume) Fate {
 	switch {
 	case p.needsForce(plan):
 		fate.Problem = mixedProblem
+	case p.wouldWaitForRoom(g, plan):
+		fate.Problem = "the disk of node " + plan.to + " is full, so its writes would wait"
 	case automatic && plan.possible():
 		fate.Automatic = true
 		fate.After = delay

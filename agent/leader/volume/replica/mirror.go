@@ -56,10 +56,13 @@ func (p *pass) readMirror(v *volume) {
 		}
 
 		report, _ := p.reports.member(v, member)
-		replica := storage.VolumeReplica{Node: member.Node, Bytes: mirror.Size}
-		if member.InSync && !unusable(report) && p.ctrl.confirmed(v) && v.canContinueRevert(member.Node) {
+		replica := storage.VolumeReplica{Node: member.Node, Bytes: v.reservation()}
+		switch {
+		case member.InSync && !unusable(report) && p.ctrl.confirmed(v) && v.canContinueRevert(member.Node):
 			replica.At = p.now
-		} else {
+		case report.Full:
+			replica.Problem = problemFull
+		default:
 			replica.Problem = cmp.Or(report.Problem, problemWithMirror(primary, member.Node))
 		}
 		replica.Since = p.trackFailure(member.Image, replica.Problem != "")
@@ -105,6 +108,8 @@ func (p *pass) writeMirror(v *volume) {
 	}
 
 	record := v.state.Mirror.Record
+	v.ownership = withKindOf(v.ownership, record, v.pv)
+
 	primary, _ := p.reports.member(v, record.Member(record.Primary))
 	serving := primary.Epoch == record.Epoch && p.checkPrimary(v) == ""
 
@@ -148,7 +153,10 @@ func (p *pass) newRecord(v *volume, mirrorNodes []string) mirrorstate.Record {
 	for _, name := range mirrorNodes {
 		members = append(members, mirrorstate.Member{Image: p.term.UID(), Node: name})
 	}
-	return mirrorstate.New(p.ctrl.generation(), storage.MirrorSize(v.pv), members...)
+
+	record := mirrorstate.New(p.ctrl.generation(), storage.MirrorSize(v.pv), members...)
+	record.Thin = v.ownership.Thin
+	return record
 }
 
 // setPrimary changes the record of a mirrored volume, and makes its primary the owner.
@@ -207,6 +215,12 @@ func (p *pass) adoptRecord(v *volume, record mirrorstate.Record) {
 	if record.Formatted {
 		v.ownership.New = false
 	}
+	if record.Thin { // the store may have an earlier, reserved volume
+		v.state.Mirror.Unreserved = false
+		v.state.Mirror.NoRoom = ""
+	}
+	kind := withKindOf(v.ownership, record, v.pv)
+	v.setThin(kind.Thin, kind.DeviceSize)
 
 	if oldOwner := v.owner(); record.PrimaryNode() != oldOwner {
 		p.dropPods(v.group, v.group.localPods())

@@ -43,7 +43,7 @@ func (p *pass) checkPrimary(v *volume) (problem string) {
 	if disk := p.stuckDisk(v); disk != "" {
 		return "the disk of node " + v.owner() + " " + disk
 	}
-	return ""
+	return p.checkFullPrimary(v)
 }
 
 // failoverMirrored fails a mirrored volume over, together with its group.

@@ -183,6 +183,8 @@ func sameForPlanning(a, b storage.MirrorCopy) bool {
 		a.Blank == b.Blank &&
 		a.Restored == b.Restored &&
 		a.Failed == b.Failed &&
+		a.Full == b.Full &&
+		a.ResyncPaused == b.ResyncPaused &&
 		a.Problem == b.Problem &&
 		a.Released.Equal(b.Released) &&
 		a.Conversion == b.Conversion &&

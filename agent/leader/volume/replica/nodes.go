@@ -27,6 +27,8 @@ type node struct {
 	lost          time.Duration // how long this leader has seen it as not ready; 0 only if ready
 	unschedulable bool          // gets no new replicas: cordoned, shutting down or short of disk
 
+	mirrorObstacle string // why it cannot hold a mirrored volume, if that is known
+
 	full     bool // its disk is full
 	replicas int  // replicas assigned to it in this pass
 
@@ -55,6 +57,7 @@ func (p *pass) readNodes() {
 			unschedulable: place.Cordoned || place.Leaving || place.Unfit || place.Slow,
 			full:          place.Full,
 		}
+		n.mirrorObstacle = p.term.Cache.MirrorObstacle(name)
 		n.readBalance(p.term.Cache.Balance(name))
 		if !n.ready {
 			n.lost = max(time.Since(cached.Since), time.Nanosecond)

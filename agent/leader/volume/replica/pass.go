@@ -133,6 +133,9 @@ func (p *pass) write() error {
 			p.writeMirror(v)
 		} else if !v.move.Converts() {
 			p.dropMirror(v)
+			if !v.state.AwaitsMirror {
+				v.setThin(false, 0)
+			}
 		}
 		if err := p.putVolume(v); err != nil {
 			return err

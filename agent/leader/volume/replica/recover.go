@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
 // recoverRetryInterval is how often recoverVolumes checks whether all nodes have reported.
@@ -21,6 +22,7 @@ const recoverRetryInterval = 5 * time.Second
 type unknownVolume struct {
 	node     string
 	mirrored bool
+	record   mirrorstate.Record // as that node has stored it
 }
 
 // recoverVolumes recreates a missing PersistentVolume if a claim refers to it and some node has its
@@ -78,9 +80,9 @@ func (p *pass) unknownVolumes() map[string]unknownVolume {
 
 	// Any node with a copy will do, because confirmMirror finds the primary.
 	for _, name := range slices.Sorted(maps.Keys(p.reports.mirrors)) {
-		for id := range p.reports.mirrors[name] {
+		for id, report := range p.reports.mirrors[name] {
 			if !known(id) && p.ctrl.recovered() {
-				unknown[id] = unknownVolume{node: name, mirrored: true}
+				unknown[id] = unknownVolume{node: name, mirrored: true, record: report.Record}
 			}
 		}
 	}
@@ -103,7 +105,8 @@ func (p *pass) recoverVolume(claim *corev1.PersistentVolumeClaim, claimVersion u
 	}
 
 	generation := max(1, p.reports.places[found.node].Own[id])
-	storage.SetOwnership(pv, storage.Ownership{Generation: generation, Mirrored: found.mirrored})
+	ownership := storage.Ownership{Generation: generation, Mirrored: found.mirrored}
+	storage.SetOwnership(pv, withKindOf(ownership, found.record, pv))
 	storage.BindClaim(claim, pv)
 
 	if err := p.putObject(pv, 0); err != nil {

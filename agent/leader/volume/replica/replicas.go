@@ -26,7 +26,8 @@ func (p *pass) chooseReplicas(v *volume) error {
 
 	// Deleted data does not change, so its existing replicas are enough.
 	if v.claim == nil {
-		if hadReplicas && len(v.replicas) == 0 { // the nodes with the replicas were removed
+		p.dropDeletedMirrors(v)
+		if hadReplicas && len(v.replicas) == 0 { // their nodes were removed, or need the space
 			p.replaceDeletedReplica(v)
 		}
 		return nil
@@ -154,6 +155,16 @@ func (v *volume) size() int64 {
 // canSend reports whether a volume's owner could fill a new replica.
 func (p *pass) canSend(v *volume) bool { return p.isReady(v.owner()) && !v.state.Missing() }
 
+// knowsSize reports whether the room for another copy of a volume can be checked. A new leader learns
+// the size of a thin volume's data from its primary.
+func (p *pass) knowsSize(v *volume) bool {
+	if !v.ownership.Mirrored || !v.thin() || v.state.Mirror == nil || !v.state.Mirror.Formatted {
+		return true
+	}
+	_, reported := p.reports.primary(v)
+	return reported
+}
+
 // addReplicas adds replicas until there are enough. A replica on a node where the Pods are not
 // allowed to run counts only if there is no better node.
 func (p *pass) addReplicas(v *volume, desired int) {
@@ -169,7 +180,7 @@ func (p *pass) addReplicas(v *volume, desired int) {
 		}
 	}
 
-	for usable < desired && p.canSend(v) {
+	for usable < desired && p.canSend(v) && p.knowsSize(v) {
 		n := p.bestReplicaNode(v)
 		if n == nil {
 			p.awaitRoomForMirror(v)
@@ -228,6 +239,8 @@ func (p *pass) healthy(v *volume, replica storage.VolumeReplica) bool {
 	}
 
 	switch {
+	case n.ready && p.mirrorsNeedRoom(v.group, n):
+		return false
 	case v.ownership.Mirrored:
 		return n.lost < replaceMirrorAfter && !failingFor(replaceMirrorAfter) && !n.blocksReservation(v)
 	case n.lost > 0:
@@ -241,9 +254,9 @@ func (p *pass) healthy(v *volume, replica storage.VolumeReplica) bool {
 }
 
 // bestReplicaNode returns the node that should get a new replica of a volume, or nil. In order of
-// importance, it prefers a node that can run the Pods, that has replicas of related volumes, that
-// is in another zone, that has few other Pods of the same workload, and that has the most free disk
-// space per replica.
+// importance, it prefers a node that supports the volume, that can run the Pods, that has replicas of
+// related volumes, that is in another zone, that has few other Pods of the same workload, and that
+// has the most free disk space per replica.
 func (p *pass) bestReplicaNode(v *volume) *node {
 	return p.bestNode(v, func(n *node) bool { return n.fitsCopies(v.group.volumes...) })
 }
@@ -260,8 +273,12 @@ func (p *pass) bestNode(v *volume, hasRoom func(*node) bool) *node {
 	unplaced := p.unplacedMirrors(v)
 	freePerReplica := func(n *node) int64 { return (n.freeForReplicas() + unplaced[n.name]) / int64(1+n.replicas) }
 
+	needsImage := v.ownership.Mirrored || v.thin()
+	supports := func(n *node) bool { return !needsImage || n.mirrorObstacle == "" }
+
 	better := func(a, b *node) bool {
 		return cmp.Or(
+			compareBool(supports(a), supports(b)),
 			cmp.Compare(p.suitability(v.group, a.name), p.suitability(v.group, b.name)),
 			compareBool(hasRelated[a.name], hasRelated[b.name]),
 			compareBool(!usedZones[a.zone], !usedZones[b.zone]),

@@ -82,6 +82,9 @@ func (p *pass) checkIdle(v *volume) error {
 			"%s is being reverted to snapshot %s", v.claimName(), mirror.Revert.Name)
 	case v.move.Converts():
 		return refuse("wait for the conversion to finish", "the volume of %s is being converted", v.claimName())
+	case p.isFull(v, v.owner()):
+		return refuse(`free up disk space; "skein status" shows what uses it`,
+			"the writes to %s wait, because the disk of node %s is full", v.claimName(), v.owner())
 	case v.pendingSnapshot() != nil:
 		return transientError{refuse("wait for it to finish, or "+deleteSnapshotHint(v),
 			"snapshot %s of %s is still being taken", v.pendingSnapshot().Name, v.claimName())}

@@ -33,8 +33,9 @@ func (n *node) setBalance(bytes int64) {
 // freeForData returns the space that is described at [ledger.Balance.ForData].
 func (n *node) freeForData() int64 { return max(0, n.balance()+n.extraForData) }
 
-// freeForReplicas returns the space for replicas of directories. These take only the space of their
-// data, and move on when the disk fills up, so they may use what is promised to other directories.
+// freeForReplicas returns the space for thin copies and for replicas of directories. These take only
+// the space of their data, and move on when the disk fills up, so they may use what is promised to
+// other directories.
 func (n *node) freeForReplicas() int64 { return max(0, n.balance()+n.promised) }
 
 // readCovered fills in the ledger's figures for a volume.
@@ -45,6 +46,7 @@ func (p *pass) readCovered(v *volume) {
 	disks := p.term.Cache.View.Disks
 	v.allocated = disks.Allocated(v.owner(), v.id())
 	v.promised = disks.Promised(v.id())
+	v.thinSpace = p.term.Cache.ThinSpace(v.pv, v.state)
 
 	nodes := []string{v.owner()}
 	if v.state.Mirror != nil {
@@ -65,6 +67,8 @@ func (p *pass) readCovered(v *volume) {
 // reservation returns the disk space of each copy of a mirrored volume.
 func (v *volume) reservation() int64 {
 	switch mirror := v.state.Mirror; {
+	case v.thin():
+		return min(v.thinSpace, storage.MirrorSize(v.pv))
 	case mirror == nil:
 		return storage.MirrorSize(v.pv)
 	case mirror.Unreserved && v.claim == nil:
@@ -78,7 +82,10 @@ func (v *volume) reservation() int64 {
 // the space that v already has there.
 func (n *node) fitsImage(v *volume, size int64) bool {
 	room := n.balance()
-	if n.name == v.owner() {
+	switch {
+	case v.thin():
+		room = n.freeForReplicas()
+	case n.name == v.owner():
 		room += min(v.promised, n.promised) // a directory that is converted stops growing
 	}
 	if mirror := v.state.Mirror; mirror != nil && mirror.Unreserved && hasMemberOn(mirror.Record, n.name) {
@@ -111,6 +118,8 @@ func (n *node) fitsCopies(volumes ...*volume) bool {
 	for _, v := range volumes {
 		switch {
 		case v.hasCopyOn(n.name):
+		case v.ownership.Mirrored && v.thin():
+			files += max(0, v.reservation()-v.covered[n.name])
 		case v.ownership.Mirrored:
 			images += max(0, v.reservation()-v.covered[n.name])
 		default:
@@ -181,17 +190,30 @@ func (p *pass) moveRoomRefusal(g *group, node string) string {
 		}
 	}
 
-	if n := p.nodes[node]; n == nil || n.fitsCopies(mirrored...) {
+	switch n := p.nodes[node]; {
+	case n == nil:
 		return ""
+	case !n.fitsCopies(mirrored...):
+		return fmt.Sprintf("node %s has no room for the %s that the mirrored data needs", node, bytesize.Binary(size))
+	case len(mirrored) == 0 && p.lacksRoom(g, n):
+		return "node " + node + " has no room for further writes to the mirrored data"
 	}
-	return fmt.Sprintf("node %s has no room for the %s that the mirrored data needs", node, bytesize.Binary(size))
+	return ""
 }
 
 // reserveSpace makes the reservation of a mirrored volume follow its claim: the volume gives it up
-// when the claim is deleted, and gets it back or grows if every copy has room.
+// when the claim is deleted, and gets it back or grows if every copy has room. A thin volume has no
+// reservation, so it grows at once.
 func (p *pass) reserveSpace(v *volume) error {
 	mirror := v.state.Mirror
 	if !v.ownership.Mirrored || mirror == nil {
+		return nil
+	}
+
+	if mirror.Thin {
+		if v.claim != nil && p.ctrl.confirmed(v) {
+			mirror.Set(mirror.Grow(storage.MirrorSize(v.pv)), p.now)
+		}
 		return nil
 	}
 

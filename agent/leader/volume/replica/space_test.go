@@ -211,9 +211,13 @@ func TestMoveNeedsRoom(t *testing.T) {
 	})
 }
 
-// The image replaces the space into which the empty directory could have grown.
+// A reserved image replaces the space into which the empty directory could have grown.
 func TestConversionNeedsRoomOnce(t *testing.T) {
 	withMirrors(t, 3, func(m *mirrorNodes) {
+		m.StopLeader()
+		m.configureFormatBeforeThin()
+		m.StartLeader()
+
 		m.deployDirectory()
 		owner := m.VolumeNode("data")
 
@@ -226,6 +230,7 @@ func TestConversionNeedsRoomOnce(t *testing.T) {
 		m.convert(storage.ToMirrored)
 		m.progress(copyDone)
 		m.wantKind(storage.ToMirrored)
+		m.wantNotThin()
 	})
 }
 

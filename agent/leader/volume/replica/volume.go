@@ -30,6 +30,7 @@ type volume struct {
 
 	covered         map[string]int64 // the space that it has for an image, by node; see ledger.Ledger.Covered
 	allocated       int64            // disk space of its primary's image
+	thinSpace       int64            // see cache.Cache.ThinSpace
 	promised        int64            // the space into which its directory may still grow
 	growthBlockedBy string           // a node that has no room for its new size
 }
