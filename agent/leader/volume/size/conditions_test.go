@@ -6,6 +6,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 
@@ -88,5 +89,23 @@ func TestFullnessCountsOnlyUsableBytes(t *testing.T) {
 	_, worse := updateConditions(&corev1.PersistentVolumeClaim{}, measurement{size: 128 << 20, limit: 104 << 20, used: 100 << 20}, time.Unix(0, 0))
 	if want := "more than 95% full, and writes will fail at 104Mi"; !strings.Contains(strings.Join(worse, "\n"), want) {
 		t.Errorf("got warnings %q, want %q", worse, want)
+	}
+}
+
+func TestLimitOfMirroredVolume(t *testing.T) {
+	for name, tt := range map[string]struct {
+		capacity, deviceSize, fileSystem, want int64
+	}{
+		"the claim's size":             {capacity: 10 * gi, fileSystem: 9 * gi, want: 9 * gi},
+		"as large as the disk":         {capacity: gi, deviceSize: 80 * gi, fileSystem: 78 * gi},
+		"claim larger than the device": {capacity: 100 * gi, deviceSize: 80 * gi, fileSystem: 98 * gi, want: 98 * gi},
+	} {
+		pv := &corev1.PersistentVolume{}
+		pv.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(tt.capacity, resource.BinarySI)}
+		storage.SetOwnership(pv, storage.Ownership{Generation: 1, Mirrored: true, Thin: true, DeviceSize: tt.deviceSize})
+
+		if got := limitOf(pv, &skeinv1.VolumeUsage{LimitBytes: tt.fileSystem}); got != tt.want {
+			t.Errorf("%s: the limit is %d, want %d", name, got, tt.want)
+		}
 	}
 }

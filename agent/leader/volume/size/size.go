@@ -165,7 +165,7 @@ func (c *Controller) updateClaim(tx *transaction, pv *corev1.PersistentVolume, n
 		node:        storage.VolumeNode(pv),
 		size:        pv.Spec.Capacity.Storage().Value(),
 		used:        usage.GetBytes(),
-		limit:       usage.GetLimitBytes(),
+		limit:       limitOf(pv, usage),
 		diskPercent: nodeDisk.usedPercent(),
 		largest:     nodeDisk.largest() == usage.GetId(),
 	}
@@ -178,6 +178,15 @@ func (c *Controller) updateClaim(tx *transaction, pv *corev1.PersistentVolume, n
 		tx.warn(claim, "NearlyFull", text)
 	}
 	return tx.put(claim, row.Version)
+}
+
+// limitOf returns the usage at which a volume's writes fail, or 0 if its size does not limit it.
+func limitOf(pv *corev1.PersistentVolume, usage *skeinv1.VolumeUsage) int64 {
+	limit := usage.GetLimitBytes()
+	if storage.OwnershipOf(pv).DeviceSize > 0 && limit > pv.Spec.Capacity.Storage().Value() {
+		return 0
+	}
+	return limit
 }
 
 // claimKeyOf returns the key of the claim that a volume refers to. ClaimRef must be set.
