@@ -40,13 +40,23 @@ func BackupTarget(store *state.Store, sealer Sealer, plan *backup.Plan, namespac
 func BackupSource(claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) (*skeinv1.BackupSource, error) {
 	size := claim.Spec.Resources.Requests[corev1.ResourceStorage]
 	out := &skeinv1.BackupSource{Volume: volume.Spec.CSI.VolumeHandle, Generation: storage.OwnershipOf(volume).Generation, Claim: claim.Namespace + "/" + claim.Name, Size: size.String()}
-	if storage.OwnershipOf(volume).Mirrored { // the claim of a converted volume does not say so
-		out.StorageClass = storage.ClassMirrored
-	} else if claim.Spec.StorageClassName != nil {
+	if claim.Spec.StorageClassName != nil {
 		out.StorageClass = *claim.Spec.StorageClassName
 	}
+
+	// The claim of a converted volume does not say that it is mirrored. The class "mirrored" does,
+	// but an older build would then limit the restored volume to the claim's size.
+	manifest := backupManifest{PersistentVolumeClaim: *savedClaim(claim)}
+	kind := SavedKindOf(storage.OwnershipOf(volume))
+	if kind == SavedReserved || kind == SavedThin {
+		out.StorageClass = storage.ClassMirrored
+	}
+	if kind == SavedThin || kind == SavedAutomatic {
+		manifest.VolumeKind = kind
+	}
+
 	var err error
-	out.Manifest, err = json.Marshal(savedClaim(claim))
+	out.Manifest, err = json.Marshal(manifest)
 	return out, err
 }
 

@@ -8,12 +8,13 @@ import (
 
 // RestoreNeeds describes the disk space that a restore reserves.
 type RestoreNeeds struct {
-	Images   map[string]int64 // the sizes of the mirrored volumes, by claim
+	Images   map[string]int64 // the disk space of the mirrored volumes, by claim
 	Replaces bool             // one of the claims already has a volume
 }
 
 // RestoreNeeds returns what BindRestored would need now. It omits a claim that does not exist, as
-// long as its RestoredVolume lacks the fields from the backup.
+// long as its RestoredVolume lacks the fields from the backup. It also omits a thin volume until the
+// size of its files is known.
 func (s *Store) RestoreNeeds(r Restore) (RestoreNeeds, error) {
 	inventory, err := s.storageInventory(nil)
 	if err != nil {
@@ -32,14 +33,20 @@ func (s *Store) RestoreNeeds(r Restore) (RestoreNeeds, error) {
 		if err != nil {
 			return RestoreNeeds{}, err
 		}
-		mirrored, err := s.restoresMirrored(inventory, claim, v)
+		kind, err := s.restoredKind(inventory, claim, v)
 		if err != nil {
 			return RestoreNeeds{}, err
 		}
 
 		needs.Replaces = needs.Replaces || s.hasVolume(claim)
-		if mirrored {
-			needs.Images[v.Claim] = storage.MirrorSizeFor(claim.Spec.Resources.Requests.Storage().Value())
+		size := storage.MirrorSizeFor(claim.Spec.Resources.Requests.Storage().Value())
+		switch {
+		case kind == object.SavedReserved:
+			needs.Images[v.Claim] = size
+		case kind == object.SavedThin && v.Bytes > 0:
+			needs.Images[v.Claim] = min(size, v.Bytes+storage.ThinOverhead)
+		case kind == object.SavedAutomatic && v.Bytes > 0:
+			needs.Images[v.Claim] = v.Bytes + storage.ThinOverhead
 		}
 	}
 	return needs, nil

@@ -53,6 +53,8 @@ type RestoredVolume struct {
 	Claim, ID string
 	// With is set if the volume is restored only because the user named another claim in its group.
 	With *storage.GroupRestore
+	// Bytes is the size of the restored files, or 0 until they are on the node.
+	Bytes int64
 	// The remaining fields come from the backup, and are used if the claim must be created.
 	Size, Class string
 	Manifest    []byte // see [object.ClaimFromBackup]
@@ -148,10 +150,13 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 			if s.hasVolume(claim) {
 				result.Old = claim.Spec.VolumeName
 			}
-			if result.Mirrored, err = s.restoresMirrored(inventory, claim, v); err != nil {
+			kind, err := s.restoredKind(inventory, claim, v)
+			if err != nil {
 				return nil, err
 			}
+			result.Mirrored = kind != object.SavedDirectory
 			pv := s.restoredVolume(claim, v.ID, r.Node)
+			planThin(pv, inventory.Volumes[result.Old], kind)
 			if class := inventory.Classes[inventory.ClassOf(claim)]; class != nil && class.ReclaimPolicy != nil {
 				pv.Spec.PersistentVolumeReclaimPolicy = *class.ReclaimPolicy
 			}
@@ -181,23 +186,6 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 		return ops, nil
 	})
 	return out, err
-}
-
-// restoresMirrored reports whether a restored volume must be mirrored. It is of the same kind as the
-// volume that it replaces. Otherwise it is mirrored if the claim asks for that, or if the backup is
-// of a mirrored volume.
-func (s *Store) restoresMirrored(inventory *storage.Inventory, claim *corev1.PersistentVolumeClaim, v *RestoredVolume) (bool, error) {
-	if s.hasVolume(claim) {
-		old := inventory.Volumes[claim.Spec.VolumeName]
-		recorded, err := object.VolumeStateOf(s.state(), old)
-		return err == nil && (storage.OwnershipOf(old).Mirrored || recorded.AwaitsMirror), err
-	}
-	original := &corev1.PersistentVolumeClaim{Spec: corev1.PersistentVolumeClaimSpec{StorageClassName: &v.Class}}
-	mirrored := inventory.Mirrors(claim) || inventory.Mirrors(original)
-	if mirrored && s.format() < storage.FormatMirrored {
-		return false, errorf(Refused, "upgrade every node first", "persistentvolumeclaim %q needs a mirrored volume, which some nodes do not support; nothing was changed", claim.Name)
-	}
-	return mirrored, nil
 }
 
 // DiscardRestored records the volumes of a failed restore as deleted, so that their node removes

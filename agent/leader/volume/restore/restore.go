@@ -25,7 +25,7 @@ type Request struct {
 	Node string
 	// Volumes has the IDs of the new volumes, by claim.
 	Volumes map[string]string
-	// Images has the sizes of those that are known to become mirrored volumes, by claim.
+	// Images has the disk space of those that are known to become mirrored volumes, by claim.
 	Images map[string]int64
 }
 

@@ -3,6 +3,8 @@ package restore
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -20,7 +22,7 @@ type UsageFetcher interface {
 	VolumeUsage(ctx context.Context, node string, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error)
 }
 
-// imageBytes returns the space that the request's mirrored volumes reserve on their node.
+// imageBytes returns the space that the request's mirrored volumes need on their node.
 func (r *Request) imageBytes() int64 {
 	var total int64
 	for _, size := range r.Images {
@@ -57,7 +59,7 @@ func (p *Placer) hold(req *Request) (noRoom string) {
 // reserve implements Placement.Reserve.
 func (p *Placer) reserve(ctx context.Context, req *Request, images map[string]int64) (noRoom string, err error) {
 	// The node's last report may be older than the restored files.
-	free, measured := p.measure(ctx, req.Node)
+	usage := p.measure(ctx, req.Node)
 
 	release, err := p.term.TakeTurn(ctx)
 	if err != nil {
@@ -68,23 +70,36 @@ func (p *Placer) reserve(ctx context.Context, req *Request, images map[string]in
 	p.term.Cache.Lock()
 	defer p.term.Cache.Unlock()
 
-	if measured {
-		p.term.Cache.View.Disks.Lower(req.Node, free)
+	if usage.GetDiskBytes() > 0 {
+		p.term.Cache.View.Disks.Lower(req.Node, usage.GetFreeBytes())
 	}
+
+	// The copies of a thin volume are placed before the next poll.
+	restored := slices.Collect(maps.Values(req.Volumes))
+	for _, volume := range usage.GetVolumes() {
+		if slices.Contains(restored, volume.GetId()) {
+			p.term.Cache.View.Disks.SetUsed(req.Node, volume.GetId(), volume.GetBytes())
+		}
+	}
+
 	final := *req
 	final.Images = images
 	return p.hold(&final), nil
 }
 
-func (p *Placer) measure(ctx context.Context, node string) (free int64, measured bool) {
+// measure returns the usage of a node's disk, or nil if it is unknown.
+func (p *Placer) measure(ctx context.Context, node string) *skeinv1.VolumeUsageResponse {
 	if p.usage == nil {
-		return 0, false
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
 
 	usage, err := p.usage.VolumeUsage(ctx, node, nil)
-	return usage.GetFreeBytes(), err == nil && usage.GetDiskBytes() > 0
+	if err != nil {
+		return nil
+	}
+	return usage
 }
 
 // dropHolds removes the request's volumes from the ledger, except those that now have a

@@ -1,0 +1,59 @@
+package object
+
+import (
+	"encoding/json"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+// A SavedKind is the kind of a volume that is backed up or restored.
+type SavedKind string
+
+// The kinds of volumes. Backups contain the values of the last two.
+const (
+	SavedDirectory SavedKind = "directory"
+	SavedReserved  SavedKind = "reserved"
+	SavedThin      SavedKind = "thin"      // limited by its claim's size
+	SavedAutomatic SavedKind = "automatic" // thin, and not limited by its claim's size
+)
+
+// SavedKindOf returns the kind of a volume.
+func SavedKindOf(o storage.Ownership) SavedKind {
+	switch {
+	case !o.Mirrored:
+		return SavedDirectory
+	case !o.Thin:
+		return SavedReserved
+	case o.DeviceSize == 0:
+		return SavedThin
+	}
+	return SavedAutomatic
+}
+
+// A backupManifest is the claim in a backup. The claim of a converted volume does not show its kind.
+// That is a field and not an annotation, because older builds reject a claim with an unknown
+// annotation, but ignore an unknown field.
+type backupManifest struct {
+	corev1.PersistentVolumeClaim `json:",inline"`
+
+	VolumeKind SavedKind `json:"volumeKind,omitempty"` // set only for thin copies
+}
+
+// KindFromBackup returns the kind of the volume in a backup, and the class that its claim had. kind
+// is empty unless the volume was thin or automatic.
+func KindFromBackup(manifest []byte) (kind SavedKind, class string) {
+	var stored backupManifest
+	if json.Unmarshal(manifest, &stored) != nil {
+		return "", ""
+	}
+	if stored.VolumeKind != SavedThin && stored.VolumeKind != SavedAutomatic {
+		return "", ""
+	}
+
+	if name := stored.Spec.StorageClassName; name != nil {
+		class = *name
+	}
+	return stored.VolumeKind, class
+}

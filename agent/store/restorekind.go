@@ -1,0 +1,90 @@
+package store
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+// restoredKind returns the kind of volume that restored files must become. That is the kind of the
+// volume that they replace, if there is one.
+func (s *Store) restoredKind(inventory *storage.Inventory, claim *corev1.PersistentVolumeClaim, v *RestoredVolume) (object.SavedKind, error) {
+	if s.hasVolume(claim) {
+		old := inventory.Volumes[claim.Spec.VolumeName]
+		recorded, err := object.VolumeStateOf(s.state(), old)
+		if err != nil {
+			return "", err
+		}
+
+		ownership := storage.OwnershipOf(old)
+		ownership.Mirrored = ownership.Mirrored || recorded.AwaitsMirror
+		return object.SavedKindOf(ownership), nil
+	}
+
+	kind := kindForNewData(inventory, claim, v)
+	if s.format() < storage.FormatThin {
+		switch kind {
+		case object.SavedAutomatic:
+			kind = object.SavedDirectory // the data may exceed the claim's size
+		case object.SavedThin:
+			kind = object.SavedReserved
+		default:
+		}
+	}
+	if kind != object.SavedDirectory && s.format() < storage.FormatMirrored {
+		return "", errorf(Refused, "upgrade every node first", "persistentvolumeclaim %q needs a mirrored volume, which some nodes do not support; nothing was changed", claim.Name)
+	}
+	return kind, nil
+}
+
+// kindForNewData is restoredKind for a claim without a volume. The claim decides if it asks for a
+// mirror, and otherwise the backup does.
+func kindForNewData(inventory *storage.Inventory, claim *corev1.PersistentVolumeClaim, v *RestoredVolume) object.SavedKind {
+	saved, savedClass := object.KindFromBackup(v.Manifest)
+	class := claim.Spec.StorageClassName
+	namesOtherClass := class != nil && *class != savedClass
+
+	switch requested := kindRequestedBy(inventory, claim); {
+	case requested == object.SavedAutomatic:
+		return requested
+	case saved != "" && (requested == object.SavedDirectory || !namesOtherClass):
+		return saved // neither a conversion nor the default class shows in the original claim
+	case requested != object.SavedDirectory:
+		return requested
+	}
+
+	// An automatic class does not show that the original volume was mirrored.
+	original := &corev1.PersistentVolumeClaim{Spec: corev1.PersistentVolumeClaimSpec{StorageClassName: &v.Class}}
+	if kindRequestedBy(inventory, original) == object.SavedReserved {
+		return object.SavedReserved
+	}
+	return object.SavedDirectory
+}
+
+// kindRequestedBy returns the kind of volume that a claim would get.
+func kindRequestedBy(inventory *storage.Inventory, claim *corev1.PersistentVolumeClaim) object.SavedKind {
+	switch {
+	case !inventory.Mirrors(claim):
+		return object.SavedDirectory
+	case storage.IsAutomatic(inventory.Classes[inventory.ClassOf(claim)]):
+		return object.SavedAutomatic
+	case claim.Annotations[storage.AnnotationThin] == "true":
+		return object.SavedThin
+	}
+	return object.SavedReserved
+}
+
+// planThin records in a restored directory whether its mirrored volume is thin. old is the volume
+// that it replaces, or nil. The leader chooses the final size of an automatic volume's device.
+func planThin(pv, old *corev1.PersistentVolume, kind object.SavedKind) {
+	ownership := storage.OwnershipOf(pv)
+	ownership.Thin = kind == object.SavedThin || kind == object.SavedAutomatic
+	if kind == object.SavedAutomatic {
+		ownership.DeviceSize = max(1, pv.Spec.Capacity.Storage().Value())
+		if old != nil {
+			ownership.DeviceSize = storage.OwnershipOf(old).DeviceSize
+		}
+	}
+	storage.SetOwnership(pv, ownership)
+}
