@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -195,11 +196,13 @@ type Config struct {
 	Pressure func() map[string]string
 	// MirrorReports has reports only while this node leads. It may be nil.
 	MirrorReports MirrorReports
-	Cluster       Cluster
-	Now           func() time.Time // wall clock for reported times; defaults to time.Now
-	UID           func() string
-	Random        io.Reader
-	Logger        *slog.Logger
+	// DiskUsage returns a node's latest report on its disk, while this node leads. It may be nil.
+	DiskUsage func(node string) (usage storage.DiskUsage, reported bool)
+	Cluster   Cluster
+	Now       func() time.Time // wall clock for reported times; defaults to time.Now
+	UID       func() string
+	Random    io.Reader
+	Logger    *slog.Logger
 }
 
 // Volumes provides access to the persistent volumes on this node.

@@ -65,6 +65,11 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		return nil
 	}
 	out := &Mirror{VolumeMirrorInfo: &skeinv1.VolumeMirrorInfo{}, Differences: map[string]mirrorstate.Differences{}}
+	out.Thin = storage.OwnershipOf(v).Thin
+	if size := storage.OwnershipOf(v).DeviceSize; size > v.Spec.Capacity.Storage().Value() {
+		out.DeviceBytes = size
+	}
+
 	recorded, err := object.VolumeStateOf(store, v)
 	if err != nil || recorded.Mirror == nil {
 		return out // the leader has not chosen the nodes yet
@@ -105,7 +110,8 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 			link = primary.Mirrors[i]
 		}
 		c.Problem = report.Problem
-		c.ResyncPaused = report.ResyncPaused
+		c.ResyncPaused = report.ResyncPaused && !report.Full // a resync without a snapshot would stop too
+		c.Full = report.Full
 		c.RepairedBytes = link.Repaired
 		out.Differences[m.Node] = link.Differences
 		if since, stale := record.StaleSince[m.Node]; stale && !report.Restored {
@@ -123,7 +129,7 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 			c.State = CopyPrimary
 		case m.InSync && !report.Restored:
 			c.State = CopyInSync
-		case c.NodeStatus != "", c.ResyncPaused:
+		case c.NodeStatus != "", c.ResyncPaused, c.Full:
 			c.State = CopyOutOfDate
 		case link.Total > 0 && link.Problem == "":
 			c.State = CopyResyncing
@@ -189,6 +195,8 @@ func (m *Mirror) shortage(store *state.Store, size int64) string {
 			return "the copy on node " + c.Node + " has failed: " + c.Problem
 		case c.State == CopyRestored:
 			return "the disk of node " + c.Node + " was restored to an earlier state"
+		case c.State == CopyOutOfDate && c.Full:
+			return "the disk of node " + c.Node + " is full"
 		case c.State == CopyOutOfDate && c.Problem != "":
 			return "the copy on node " + c.Node + " is out of date: " + c.Problem
 		case c.State == CopyOutOfDate:
@@ -203,9 +211,14 @@ func (m *Mirror) shortage(store *state.Store, size int64) string {
 	for _, row := range nodes {
 		node, err := object.Decode[corev1.Node](row)
 		member := slices.ContainsFunc(m.Copies, func(c *skeinv1.MirrorCopyInfo) bool { return c.Node == row.Key.Name })
-		if err == nil && !member && !node.Spec.Unschedulable && core.NodeStatus(node) == "Ready" {
-			return "no other node has " + bytesize.BinaryWithUnit(size) + " free for a mirror"
+		if err != nil || member || node.Spec.Unschedulable || core.NodeStatus(node) != "Ready" {
+			continue
 		}
+
+		if m.Thin {
+			return "no other node has room for a mirror of its data"
+		}
+		return "no other node has " + bytesize.BinaryWithUnit(size) + " free for a mirror"
 	}
 	return "all other nodes are down or cordoned"
 }

@@ -71,6 +71,7 @@ func (dg *Diagnoser) addMirrors(ctx context.Context, o *Overview) error {
 			dg.addScrubs(ctx, o, v)
 		}
 	}
+	dg.addDiskSpace(o, all)
 	dg.addMirrorFailovers(o, all)
 	return nil
 }
@@ -79,6 +80,10 @@ func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
 	claim := backend.ClaimOf(v.PersistentVolume)
 	m := v.mirror
 	primary := m.GetCopies()[0]
+	if text := v.waitsForRoom(); text != "" {
+		o.add(objectProblem(claim, "space", v.subject()+" "+text).causedBy(diskSpaceID(primary.GetNode())))
+		return
+	}
 	if primary.GetProblem() != "" {
 		state := "is unavailable"
 		if m.Serving && slices.ContainsFunc(v.pods, core.PodReady) { // release 0.4.0 reports a failed resize here
@@ -97,6 +102,9 @@ func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
 			p.Transient = p.Transient || c.GetState() == backend.CopyResyncing
 			if c.GetNodeStatus() != "" {
 				p.causes = append(p.causes, nodeDownID(c.GetNode()))
+			}
+			if c.GetFull() {
+				p.causes = append(p.causes, diskSpaceID(c.GetNode()))
 			}
 		}
 		if len(m.GetCopies()) < int(m.GetDesired()) {
@@ -230,7 +238,9 @@ func mirrorLines(m *backend.Mirror) (lines []string) {
 		if c.GetNodeStatus() != "" {
 			line += " (node status: " + c.GetNodeStatus() + ")"
 		}
-		if c.GetProblem() != "" {
+		if c.GetFull() {
+			line += "; its disk is full"
+		} else if c.GetProblem() != "" {
 			line += "; " + c.GetProblem()
 		}
 		lines = append(lines, line)
@@ -266,7 +276,10 @@ func (dg *Diagnoser) explainMirror(e *printer.Explanation, obj object.Object) {
 	if text := v.shortage(); text != "" {
 		e.Add("mirror", e.Now, "The volume "+text)
 	}
-	if text, _ := v.slowdown(); text != "" {
+	if text := v.waitsForRoom(); text != "" {
+		// The disk's users may be in other namespaces.
+		e.Add("space", e.Now, "The volume "+text, `"skein status" shows what uses the disk, and how to free some of it`)
+	} else if text, _ := v.slowdown(); text != "" {
 		e.Add("mirror", e.Now, "The volume "+text)
 	}
 	if obstacle := dg.failoverObstacle(v); obstacle != "" {

@@ -68,7 +68,7 @@ func (s *mirrorScene) store(t *testing.T) *apitest.World {
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-" + name}.Object()
 		recorded := s.state
 		mirrored := name == "data" || !s.directory
-		storage.SetOwnership(v, storage.Ownership{Generation: 1, Mirrored: mirrored})
+		storage.SetOwnership(v, storage.Ownership{Generation: 1, Mirrored: mirrored, Thin: mirrored && s.state.Mirror != nil && s.state.Mirror.Thin})
 		storage.BindClaim(claim, v)
 		recorded.Name = v.Name
 		recorded.UID = "s-" + v.UID

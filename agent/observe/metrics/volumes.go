@@ -7,6 +7,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/headroom"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -48,10 +49,14 @@ func (v *volumeStats) collect(out *sink) {
 		volume, assigned := assignment.Volumes[u.GetId()]
 		free := usage.GetFreeBytes()
 		if mirror, ok := assignment.Mirrors[u.GetId()]; ok && !assigned && u.GetLimitBytes() > 0 {
-			// The volume has its own file system, whose space is reserved.
+			// The volume has its own file system, whose space is reserved unless it is thin.
 			volume = storage.NodeVolume{Claim: mirror.Claim, Size: u.GetLimitBytes()}
 			assigned = true
-			free = u.GetLimitBytes()
+			if mirror.Record.Thin {
+				free -= headroom.ForWrites(usage.GetDiskBytes())
+			} else {
+				free = u.GetLimitBytes()
+			}
 		}
 		if _, deleted := assignment.Deleted[u.GetId()]; !assigned || deleted || volume.Owner != "" || u.GetDeleted() {
 			continue

@@ -68,3 +68,19 @@ func TestMirrorMetrics(t *testing.T) {
 		}
 	}
 }
+
+func TestThinVolumeHasOnlyTheDisksFreeSpace(t *testing.T) {
+	t.Parallel()
+	s, _ := newServer(t)
+	s.cfg.Volumes = func() (*storage.VolumeAssignment, *skeinv1.VolumeUsageResponse, error) {
+		thin := storage.NodeMirror{Claim: "default/thin"}
+		thin.Record.Thin = true
+		usage := &skeinv1.VolumeUsageResponse{DiskBytes: 1000, FreeBytes: 200, Volumes: []*skeinv1.VolumeUsage{{Id: "v", Bytes: 10, LimitBytes: 900}}}
+		return &storage.VolumeAssignment{Mirrors: map[string]storage.NodeMirror{"v": thin}}, usage, nil
+	}
+
+	const line = `kubelet_volume_stats_available_bytes{namespace="default",persistentvolumeclaim="thin"} 130`
+	if got := scrape(t, s.Node()); !strings.Contains(got, line+"\n") {
+		t.Errorf("scrape lacks the line %s", line)
+	}
+}

@@ -96,6 +96,20 @@ func explainMarks(s *cmdutil.Session, volumes []*skeinv1.VolumeInfo) {
 	}
 }
 
+// sizeText returns a volume's size, and what limits it.
+func sizeText(v *skeinv1.VolumeInfo) string {
+	size := bytesize.BinaryWithUnit(v.GetSizeBytes())
+	switch device := v.GetMirror().GetDeviceBytes(); {
+	case device > 0:
+		return size + " requested; not enforced, limited by the disks and by a file system of " + bytesize.BinaryWithUnit(device)
+	case v.GetLimitBytes() > 0, v.GetMirror() != nil:
+		return size + ", enforced by the file system"
+	case v.GetMeasured():
+		return size + " requested; not enforced, limited only by the disk"
+	}
+	return size
+}
+
 func usedText(v *skeinv1.VolumeInfo) string {
 	switch {
 	case !v.GetMeasured():
@@ -197,6 +211,8 @@ func volumeStatus(s *cmdutil.Session, v *skeinv1.VolumeInfo) string {
 		return "waiting for node " + textutil.Sanitize(v.GetNode()) + ` or a failover; see "skein status"`
 	case primaryRestored(v.GetMirror()):
 		return `disk was restored; waiting for a failover; see "skein status"`
+	case primaryFull(v.GetMirror()):
+		return `writes wait for disk space; see "skein status"`
 	case v.GetNodeStatus() == "Lost", v.GetNodeStatus() == "removed":
 		return "waiting for node " + textutil.Sanitize(v.GetNode()) + ` or for "skein volume failover"`
 	case v.GetNodeStatus() == "no data" && slices.ContainsFunc(v.GetCopies(), func(c *skeinv1.VolumeCopyInfo) bool { return c.GetAt() > 0 }):
@@ -264,14 +280,7 @@ func printVolume(s *cmdutil.Session, v *skeinv1.VolumeInfo) {
 	line("Data", textutil.Sanitize(resource.ClaimName(v))+", "+volumeStatus(s, v))
 	line("Volume", textutil.OrNone(v.GetVolume()))
 	line("Node", textutil.OrNone(v.GetNode())+nodeStatusSuffix(v.GetNodeStatus()))
-	size := bytesize.BinaryWithUnit(v.GetSizeBytes())
-	switch {
-	case v.GetLimitBytes() > 0, v.GetMirror() != nil:
-		size += ", enforced by the file system"
-	case v.GetMeasured():
-		size += " requested; not enforced, limited only by the disk"
-	}
-	line("Size", size)
+	line("Size", sizeText(v))
 	if resize := v.GetMirror().GetResize(); resize != "" {
 		line("Resize", textutil.Sanitize(resize))
 	}

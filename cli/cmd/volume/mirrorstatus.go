@@ -31,7 +31,16 @@ func primaryRestored(m *skeinv1.VolumeMirrorInfo) bool {
 	return len(copies) > 0 && copies[0].GetState() == "restored"
 }
 
+// primaryFull reports whether a volume's writes wait for disk space. m may be nil.
+func primaryFull(m *skeinv1.VolumeMirrorInfo) bool {
+	copies := m.GetCopies()
+	return len(copies) > 0 && copies[0].GetFull()
+}
+
 func copyState(c *skeinv1.MirrorCopyInfo) string {
+	if c.GetFull() {
+		return textutil.Sanitize(c.GetState()) + " (disk full)"
+	}
 	if c.GetState() == "resyncing" {
 		return fmt.Sprintf("resyncing %d%%", c.GetResyncPercent())
 	}
@@ -44,6 +53,9 @@ func printMirror(line func(name, text string), m *skeinv1.VolumeMirrorInfo) {
 		return
 	}
 	text := "yes"
+	if m.GetThin() {
+		text += "; the copies take only the space of their data"
+	}
 	if m.GetFlushLatencyUs() > 0 {
 		text += fmt.Sprintf("; a flush takes %.1f ms on average", float64(m.GetFlushLatencyUs())/1000)
 	}
@@ -53,7 +65,7 @@ func printMirror(line func(name, text string), m *skeinv1.VolumeMirrorInfo) {
 		if c.GetStaleSince() > 0 {
 			text += "; lacks the writes after " + formatDate(c.GetStaleSince())
 		}
-		if c.GetProblem() != "" {
+		if c.GetProblem() != "" && !c.GetFull() {
 			text += "; " + textutil.Sanitize(c.GetProblem())
 		}
 		line("Copy", text)

@@ -43,3 +43,23 @@ func TestMirrorText(t *testing.T) {
 		t.Errorf("text (-want +got):\n%s", diff)
 	}
 }
+
+func TestTextOfFullThinVolume(t *testing.T) {
+	t.Parallel()
+	m := &skeinv1.VolumeMirrorInfo{Thin: true, DeviceBytes: 80 << 30, Copies: []*skeinv1.MirrorCopyInfo{
+		{Node: "n1", State: "primary", Full: true},
+		{Node: "n2", State: "out of date", Full: true},
+	}}
+	v := &skeinv1.VolumeInfo{Volume: "v", SizeBytes: 1 << 30, Measured: true, UsedBytes: 3 << 30, LimitBytes: 78 << 30, Mirror: m}
+
+	got := []string{sizeText(v), usedText(v), mirrorsText(m), volumeStatus(nil, v)}
+	want := []string{
+		"1Gi requested; not enforced, limited by the disks and by a file system of 80Gi",
+		"3Gi (300%)",
+		"n2: out of date (disk full)",
+		`writes wait for disk space; see "skein status"`,
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("text (-want +got):\n%s", diff)
+	}
+}

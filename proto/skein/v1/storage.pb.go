@@ -388,6 +388,8 @@ type VolumeMirrorInfo struct {
 	SnapshotBytes  int64                  `protobuf:"varint,30,opt,name=snapshot_bytes,json=snapshotBytes,proto3" json:"snapshot_bytes,omitempty"`     // disk space of the primary's snapshots; not part of used_bytes
 	Revert         string                 `protobuf:"bytes,31,opt,name=revert,proto3" json:"revert,omitempty"`                                         // the current step of a revert; empty if none is running
 	RevertProblem  string                 `protobuf:"bytes,32,opt,name=revert_problem,json=revertProblem,proto3" json:"revert_problem,omitempty"`      // why that revert makes no progress
+	Thin           bool                   `protobuf:"varint,40,opt,name=thin,proto3" json:"thin,omitempty"`                                            // the copies occupy only the space of their data
+	DeviceBytes    int64                  `protobuf:"varint,41,opt,name=device_bytes,json=deviceBytes,proto3" json:"device_bytes,omitempty"`           // the size that limits the volume, if that is larger than the requested size
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -478,6 +480,20 @@ func (x *VolumeMirrorInfo) GetRevertProblem() string {
 	return ""
 }
 
+func (x *VolumeMirrorInfo) GetThin() bool {
+	if x != nil {
+		return x.Thin
+	}
+	return false
+}
+
+func (x *VolumeMirrorInfo) GetDeviceBytes() int64 {
+	if x != nil {
+		return x.DeviceBytes
+	}
+	return 0
+}
+
 type MirrorCopyInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -488,6 +504,7 @@ type MirrorCopyInfo struct {
 	Problem       string                 `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
 	RepairedBytes int64                  `protobuf:"varint,7,opt,name=repaired_bytes,json=repairedBytes,proto3" json:"repaired_bytes,omitempty"` // differences that scrubs have repaired since the primary started
 	ResyncPaused  bool                   `protobuf:"varint,30,opt,name=resync_paused,json=resyncPaused,proto3" json:"resync_paused,omitempty"`   // the disk has no room for the snapshot that protects the copy
+	Full          bool                   `protobuf:"varint,40,opt,name=full,proto3" json:"full,omitempty"`                                       // the copy is thin, and its disk has no room for a write
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -574,6 +591,13 @@ func (x *MirrorCopyInfo) GetRepairedBytes() int64 {
 func (x *MirrorCopyInfo) GetResyncPaused() bool {
 	if x != nil {
 		return x.ResyncPaused
+	}
+	return false
+}
+
+func (x *MirrorCopyInfo) GetFull() bool {
+	if x != nil {
+		return x.Full
 	}
 	return false
 }
@@ -1417,7 +1441,7 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\x04made\x18\x17 \x01(\x03R\x04made\x122\n" +
 	"\x06backup\x18\x1e \x01(\v2\x1a.skein.v1.VolumeBackupInfoR\x06backup\x122\n" +
 	"\x06mirror\x18( \x01(\v2\x1a.skein.v1.VolumeMirrorInfoR\x06mirror\x12:\n" +
-	"\tsnapshots\x18) \x03(\v2\x1c.skein.v1.VolumeSnapshotInfoR\tsnapshots\"\xa0\x02\n" +
+	"\tsnapshots\x18) \x03(\v2\x1c.skein.v1.VolumeSnapshotInfoR\tsnapshots\"\xd7\x02\n" +
 	"\x10VolumeMirrorInfo\x120\n" +
 	"\x06copies\x18\x01 \x03(\v2\x18.skein.v1.MirrorCopyInfoR\x06copies\x12\x18\n" +
 	"\adesired\x18\x02 \x01(\x05R\adesired\x12\x18\n" +
@@ -1426,7 +1450,9 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\x06resize\x18\x05 \x01(\tR\x06resize\x12%\n" +
 	"\x0esnapshot_bytes\x18\x1e \x01(\x03R\rsnapshotBytes\x12\x16\n" +
 	"\x06revert\x18\x1f \x01(\tR\x06revert\x12%\n" +
-	"\x0erevert_problem\x18  \x01(\tR\rrevertProblem\"\x89\x02\n" +
+	"\x0erevert_problem\x18  \x01(\tR\rrevertProblem\x12\x12\n" +
+	"\x04thin\x18( \x01(\bR\x04thin\x12!\n" +
+	"\fdevice_bytes\x18) \x01(\x03R\vdeviceBytes\"\x9d\x02\n" +
 	"\x0eMirrorCopyInfo\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1f\n" +
 	"\vnode_status\x18\x02 \x01(\tR\n" +
@@ -1437,7 +1463,8 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"staleSince\x12\x18\n" +
 	"\aproblem\x18\x06 \x01(\tR\aproblem\x12%\n" +
 	"\x0erepaired_bytes\x18\a \x01(\x03R\rrepairedBytes\x12#\n" +
-	"\rresync_paused\x18\x1e \x01(\bR\fresyncPaused\"\xd1\x01\n" +
+	"\rresync_paused\x18\x1e \x01(\bR\fresyncPaused\x12\x12\n" +
+	"\x04full\x18( \x01(\bR\x04full\"\xd1\x01\n" +
 	"\x10VolumeBackupInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x14\n" +

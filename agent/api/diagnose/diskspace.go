@@ -1,0 +1,158 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/headroom"
+)
+
+// Thin copies reserve nothing, so any file on their disk can make their writes wait.
+
+const (
+	// The disk usages, in percent, from which status has a warning and a problem.
+	spaceWarningPercent = 80
+	spaceProblemPercent = 85
+
+	maxDiskUsers = 3 // how many are named
+)
+
+func diskSpaceID(node string) string { return nodeProblem(node, "space", "").ID }
+
+// addDiskSpace reports the nodes on which thin copies have no room, or will soon have none.
+func (dg *Diagnoser) addDiskSpace(o *Overview, all []*mirroredVolume) {
+	hasThin := map[string]bool{}
+	full := map[string]bool{}
+	for _, v := range all {
+		for _, c := range v.mirror.GetCopies() {
+			node := c.GetNode()
+			hasThin[node] = hasThin[node] || v.mirror.GetThin() && c.GetNodeStatus() == ""
+			full[node] = full[node] || c.GetFull()
+		}
+	}
+
+	for _, n := range o.Nodes {
+		if hasThin[n.Name] {
+			dg.addNodeSpace(o, n.Name, full[n.Name])
+		}
+	}
+}
+
+// addNodeSpace reports the disk of one node. hasFullCopy is true if a copy has found no room there.
+func (dg *Diagnoser) addNodeSpace(o *Overview, node string, hasFullCopy bool) {
+	var disk storage.DiskUsage
+	if dg.Cfg.DiskUsage != nil {
+		disk, _ = dg.Cfg.DiskUsage(node) // the zero value shows no usage
+	}
+	percent := 100 * (disk.Size - disk.Free) / max(1, disk.Size)
+	limit := 100 - headroom.ForWrites(100)
+	full := hasFullCopy || percent >= limit
+	if !full && percent < spaceWarningPercent {
+		return
+	}
+
+	text := fmt.Sprintf("the disk of node %s is %d%% full, and its thin volumes stop growing at %d%%", node, percent, limit)
+	if full {
+		text = fmt.Sprintf("the disk of node %s is full: its thin volumes cannot grow, because the last %d%% are kept for the node itself",
+			node, 100-limit)
+	}
+
+	users := dg.largestUsers(node, disk)
+	var names, commands []string
+	for _, user := range users {
+		names = append(names, user.name+" ("+bytesize.BinaryWithUnit(user.bytes)+")")
+		if user.command != "" {
+			commands = append(commands, user.command)
+		}
+	}
+	if len(names) > 0 {
+		text += "; the largest users are " + strings.Join(names, ", ")
+	}
+
+	// Deleting files inside a volume is no remedy: that needs writes, which may be waiting.
+	commands = append(commands, "skein image prune")
+	text += `; free up space with "` + strings.Join(commands, `" or "`) + `", enlarge the disk, or add a node`
+
+	if !full && percent < spaceProblemPercent {
+		o.Warnings = append(o.Warnings, text)
+		return
+	}
+	o.add(nodeProblem(node, "space", text).withRemedy("skein volume ls -A"))
+}
+
+// A diskUser is something that takes space on a node's disk.
+type diskUser struct {
+	name    string
+	bytes   int64
+	command string // frees the space without I/O on a volume, or is empty
+}
+
+// largestUsers returns the largest users of a node's disk, in descending order.
+func (dg *Diagnoser) largestUsers(node string, disk storage.DiskUsage) []diskUser {
+	var users []diskUser
+	other := disk.Size - disk.Free
+	for id, bytes := range disk.Volumes {
+		for _, user := range dg.usersForVolume(node, id, bytes) {
+			users = append(users, user)
+			other -= user.bytes
+		}
+	}
+	users = append(users, diskUser{name: "container images and other files", bytes: other})
+
+	users = slices.DeleteFunc(users, func(user diskUser) bool { return user.bytes <= 0 })
+	slices.SortFunc(users, func(a, b diskUser) int {
+		return cmp.Or(cmp.Compare(b.bytes, a.bytes), strings.Compare(a.name, b.name))
+	})
+	return users[:min(len(users), maxDiskUsers)]
+}
+
+// usersForVolume describes the data and the snapshots of a volume on a node. It returns nothing for
+// a volume that the cluster does not know.
+func (dg *Diagnoser) usersForVolume(node, id string, bytes int64) []diskUser {
+	row, exists := dg.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: id})
+	if !exists {
+		return nil
+	}
+	pv, err := object.Decode[corev1.PersistentVolume](row)
+	if err != nil || pv.Spec.ClaimRef == nil {
+		return nil // addMirrors reports an error
+	}
+
+	var snapshots int64
+	if dg.Cfg.MirrorReports != nil && storage.OwnershipOf(pv).Mirrored {
+		report, _ := dg.Cfg.MirrorReports(node, id) // a missing report lists nothing
+		snapshots = report.Snapshots.Bytes()
+	}
+
+	claim := pv.Spec.ClaimRef
+	name := "persistentvolumeclaim " + claim.Namespace + "/" + claim.Name
+	if _, deleted := storage.KeptUntil(pv); deleted {
+		// The command names the volume, because a new claim may have the old one's name.
+		return []diskUser{{name: "the deleted " + name, bytes: bytes + snapshots, command: "skein delete pv " + pv.Name + " --force"}}
+	}
+
+	deleteSnapshot := "skein volume snapshot " + claim.Name + " --delete NAME" + backend.NamespaceFlag(claim.Namespace)
+	return []diskUser{
+		{name: name, bytes: bytes},
+		{name: "the snapshots of " + name, bytes: snapshots, command: deleteSnapshot},
+	}
+}
+
+// waitsForRoom describes a volume whose primary is full, or returns "".
+func (v *mirroredVolume) waitsForRoom() string {
+	primary := v.mirror.GetCopies()[0]
+	if !primary.GetFull() {
+		return ""
+	}
+	return "has no room: its writes wait, because the disk of node " + primary.GetNode() + " is full; " +
+		"they continue when that node has room, or after a failover to one that has"
+}

@@ -1,0 +1,138 @@
+package diagnose_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/diagnose"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/mirrorstate"
+)
+
+// storeWithDisks stores the scene with disks of 100 GiB. used has their usage in GiB, by node. On
+// each, the claim "data" takes 40 GiB and the deleted claim "old" takes 20 GiB.
+func (s *mirrorScene) storeWithDisks(t *testing.T, used map[string]int64) *apitest.World {
+	w := s.store(t)
+	w.Backend.Cfg.DiskUsage = func(node string) (storage.DiskUsage, bool) {
+		volumes := map[string]int64{"pvc-data": 40 << 30, "pvc-old": 20 << 30}
+		return storage.DiskUsage{Size: 100 << 30, Free: (100 - used[node]) << 30, Volumes: volumes}, true
+	}
+
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "old", Namespace: "shop", UID: "old"}}
+	old := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-old"}.Object()
+	storage.ReleaseVolume(old, s.now.Add(time.Hour))
+	w.Put(old)
+	return w
+}
+
+func newThinScene() *mirrorScene {
+	s := newMirrorScene()
+	s.state.Mirror.Thin = true
+	return s
+}
+
+// problemWithID returns the zero value if there is no such problem.
+func problemWithID(o *diagnose.Overview, id string) diagnose.Problem {
+	for _, p := range o.Problems {
+		if p.ID == id {
+			return p
+		}
+	}
+	return diagnose.Problem{}
+}
+
+func TestStatusWarnsBeforeDiskIsFull(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		node             string
+		used             int64
+		reserved         bool
+		warning, problem string
+	}{
+		"room":            {node: "n2", used: 79},
+		"primary's disk":  {node: "n2", used: 80, warning: "the disk of node n2 is 80% full, and its thin volumes stop growing at 93%"},
+		"mirror's disk":   {node: "n3", used: 85, problem: "the disk of node n3 is 85% full"},
+		"idle mirror":     {node: "n3", used: 94, problem: "the disk of node n3 is full"},
+		"no copy":         {node: "n1", used: 94},
+		"reserved volume": {node: "n2", used: 94, reserved: true},
+	} {
+		s := newMirrorScene()
+		s.state.Mirror.Thin = !tt.reserved
+		o := overviewOf(t, s.storeWithDisks(t, map[string]int64{tt.node: tt.used}))
+
+		warning := strings.Join(o.Warnings, "\n")
+		problem := problemWithID(o, "node/"+tt.node+":space").Summary
+		matches := func(got, want string) bool { return strings.Contains(got, want) && (want != "" || got == "") }
+		if !matches(warning, tt.warning) || !matches(problem, tt.problem) {
+			t.Errorf("%s: got the warning %q and the problem %q, want %q and %q", name, warning, problem, tt.warning, tt.problem)
+		}
+	}
+}
+
+func TestStatusOfFullPrimary(t *testing.T) {
+	t.Parallel()
+	s := newThinScene()
+	s.reports["n2"].Full = true
+	s.reports["n2"].Snapshots.List = []mirrorstate.Snapshot{{ID: "1", Bytes: 30 << 30}}
+	s.reports["n2"].Slowdown = storage.MirrorSlowdown{Percent: 99, PerFlush: time.Minute}
+	w := s.storeWithDisks(t, map[string]int64{"n2": 92})
+	o := overviewOf(t, w)
+
+	waiting := problemWithID(o, "default/persistentvolumeclaim/data:space")
+	if !strings.Contains(waiting.Summary, "its writes wait, because the disk of node n2 is full") || waiting.Cause != "node/n2:space" {
+		t.Errorf("the claim has the problem %+v, want waiting writes that the disk explains", waiting)
+	}
+	if len(o.Warnings) > 0 {
+		t.Errorf("got the warnings %q, want none about slow writes", o.Warnings)
+	}
+
+	disk := problemWithID(o, "node/n2:space").Summary
+	for _, want := range []string{
+		"the disk of node n2 is full",
+		"the largest users are persistentvolumeclaim default/data (40Gi), the snapshots of persistentvolumeclaim default/data (30Gi), " +
+			"the deleted persistentvolumeclaim shop/old (20Gi);",
+		`"skein volume snapshot data --delete NAME`,
+		`"skein delete pv pvc-old --force"`,
+		`"skein image prune"`,
+	} {
+		if !strings.Contains(disk, want) {
+			t.Errorf("the node has the problem %q, want it to contain %q", disk, want)
+		}
+	}
+
+	text, err := w.Explain("pvc", "data")
+	if err != nil || !strings.Contains(text, "The volume has no room") || strings.Contains(text, "shop") {
+		t.Errorf("explain returned %v; want the cause, and no claim of another namespace:\n%s", err, text)
+	}
+}
+
+func TestStatusOfFullMirror(t *testing.T) {
+	t.Parallel()
+	s := newThinScene()
+	s.fallBehind()
+	s.reports["n3"].Full = true
+	s.reports["n3"].ResyncPaused = true
+	s.reports["n2"].Mirrors = []mirrorstate.Mirror{{Node: "n3", Remaining: 60, Total: 100}}
+
+	// The cause does not depend on a measurement of the disk.
+	got := problemWithID(overviewOf(t, s.store(t)), "default/persistentvolumeclaim/data:mirror")
+	if !strings.HasSuffix(got.Summary, "has only one current copy: the disk of node n3 is full") || got.Cause != "node/n3:space" || got.Transient {
+		t.Errorf("the claim has the problem %+v, want a lasting one that the disk of n3 explains", got)
+	}
+}
+
+func TestThinVolumeWithoutMirrorDoesNotNameItsDeviceSize(t *testing.T) {
+	t.Parallel()
+	s := newThinScene()
+	s.state.Mirror.Members = s.state.Mirror.Members[:1]
+
+	got := problemWithID(overviewOf(t, s.store(t)), "default/persistentvolumeclaim/data:mirror")
+	if want := "no other node has room for a mirror of its data"; !strings.Contains(got.Summary, want) {
+		t.Errorf("the claim has the problem %q, want %q", got.Summary, want)
+	}
+}
