@@ -49,7 +49,8 @@ func (l *Lab) attach(ctx context.Context, n *node) error {
 			return err
 		}
 	}
-	if err := l.format(image); err != nil {
+	format, err := l.prepareImage(image)
+	if err != nil {
 		return err
 	}
 	if err := l.serveDisk(ctx, n, image, device); err != nil {
@@ -60,7 +61,7 @@ func (l *Lab) attach(ctx context.Context, n *node) error {
 		return fmt.Errorf("attach disk to node %s: %w", n.Name, err)
 	}
 	defer loop.Close() // the device detaches itself when it is unmounted
-	if err := unix.Mount(loop.Name(), l.dataDir(n), "ext4", unix.MS_NOATIME, "errors=remount-ro,noinit_itable"); err != nil {
+	if err := unix.Mount(loop.Name(), l.dataDir(n), format.name, unix.MS_NOATIME, format.mountOptions); err != nil {
 		return fmt.Errorf("mount disk of node %s: %w", n.Name, err)
 	}
 	// A disk is unmounted only when its node loses power, and a power loss destroys all runtime
@@ -75,38 +76,6 @@ func (l *Lab) attach(ctx context.Context, n *node) error {
 func isMount(path string) bool {
 	all, err := mounts()
 	return err == nil && slices.ContainsFunc(all, func(m mount) bool { return m.point == path })
-}
-
-// format creates a disk image, or checks and repairs an existing one.
-func (l *Lab) format(image string) error {
-	if _, err := os.Stat(image); err == nil {
-		out, err := exec.Command("e2fsck", "-y", image).CombinedOutput()
-		var exit *exec.ExitError
-		if errors.As(err, &exit) && exit.ExitCode() < 4 { // all errors were corrected
-			err = nil
-		}
-		if err != nil {
-			return fmt.Errorf("check %s: %w: %s", image, err, out)
-		}
-		return nil
-	}
-	file, err := os.OpenFile(image, os.O_CREATE|os.O_WRONLY, 0o600)
-	if err != nil {
-		return fmt.Errorf("create disk: %w", err)
-	}
-	if err := errors.Join(file.Truncate(l.Disk), file.Close()); err != nil {
-		return fmt.Errorf("create disk: %w", err)
-	}
-	out, err := exec.Command("mkfs.ext4", "-q", "-F", "-m", "0", image).CombinedOutput()
-	if errors.Is(err, exec.ErrNotFound) {
-		_ = os.Remove(image)
-		return hintError("install e2fsprogs", "cannot format node disks: mkfs.ext4 not found")
-	}
-	if err != nil {
-		_ = os.Remove(image)
-		return fmt.Errorf("create file system in %s: %w: %s", image, err, out)
-	}
-	return nil
 }
 
 // serveDisk starts the FUSE server of a node's disk. The server exits when the disk is unmounted.
