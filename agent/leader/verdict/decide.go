@@ -305,7 +305,7 @@ func (m *Machine) declare(now time.Time, n *node, why string, silent []string) {
 		return
 	}
 	e := Evidence{
-		Why: why, Since: n.since, Reporters: m.reporters(now, n),
+		Why: why, Since: n.since, LastHeard: n.lastHeard(), Reporters: m.reporters(now, n),
 		StreamClosed: n.stream == streamClosed, Silent: silent, Rounds: n.rounds,
 	}
 	n.state = Lost

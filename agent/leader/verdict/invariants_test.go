@@ -30,7 +30,7 @@ func TestInvariants(t *testing.T) {
 
 		for range rapid.IntRange(1, 120).Draw(t, "events") {
 			now = now.Add(time.Duration(rapid.IntRange(0, 700).Draw(t, "ms")) * time.Millisecond)
-			l.events(now, rapid.IntRange(0, 7).Draw(t, "event"), anyName, names)
+			l.events(now, rapid.IntRange(0, 8).Draw(t, "event"), anyName, names)
 		}
 	})
 }
@@ -73,6 +73,8 @@ func (l *invariants) events(now time.Time, kind int, anyName *rapid.Generator[st
 		l.answer(now, id)
 	case 6:
 		l.step(now, Members{Nodes: l.nodes(names), Observers: successors(names)})
+	case 7:
+		l.step(now, Answered{Node: anyName.Draw(t, "of")})
 	default:
 		l.step(now, Tick{})
 	}

@@ -43,6 +43,7 @@ type node struct {
 	udpBlocked     bool                 // the node answers RPCs, but its observers get no datagrams from it
 	reports        map[string]time.Time // expiry of each observer's report
 	hostSilentAt   map[string]time.Time // when each observer reported that the host does not answer
+	heardAt        map[string]time.Time // each observer's last heartbeat, according to its report
 	since          time.Time            // when the need for verification arose; zero if there is none
 	suspected      bool                 // Suspect has been emitted
 	until          time.Time            // end of the grace period in state Gone
@@ -94,6 +95,8 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 		m.closed(now, ev)
 	case Probed:
 		m.probed(now, ev)
+	case Answered:
+		m.expedite(ev.Node)
 	case Tick:
 	}
 	m.decide(now)
@@ -216,6 +219,7 @@ func (m *Machine) report(now time.Time, ev Report) {
 	if n.reports == nil {
 		n.reports = map[string]time.Time{}
 		n.hostSilentAt = map[string]time.Time{}
+		n.heardAt = map[string]time.Time{}
 	}
 	if _, exists := n.reports[ev.Reporter]; !exists {
 		n.next = time.Time{} // a new reporter cancels the backoff
@@ -225,7 +229,33 @@ func (m *Machine) report(now time.Time, ev Report) {
 	if ev.MachineSilent {
 		n.hostSilentAt[ev.Reporter] = now
 	}
+	delete(n.heardAt, ev.Reporter)
+	if ev.Silent > 0 {
+		n.heardAt[ev.Reporter] = now.Add(-ev.Silent)
+	}
 	m.activate(n)
+}
+
+// lastHeard returns the latest heartbeat that the node's current reports mention. Without one, it
+// returns when the node's stream closed, or zero.
+func (n *node) lastHeard() time.Time {
+	var last time.Time
+	for by := range n.reports {
+		last = maxTime(last, n.heardAt[by])
+	}
+
+	if last.IsZero() && n.stream == streamClosed {
+		return n.disconnectedAt
+	}
+	return last
+}
+
+// expedite cancels the backoff between the verifications of a lost node.
+func (m *Machine) expedite(name string) {
+	if n := m.nodes[name]; n != nil && n.state == Lost {
+		n.next = time.Time{}
+		m.activate(n)
+	}
 }
 
 func (m *Machine) closed(now time.Time, ev StreamClosed) {

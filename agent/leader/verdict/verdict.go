@@ -98,6 +98,8 @@ type Report struct {
 	Epoch          uint64 // the node's boot epoch as known to the observer, or 0
 	Cleared        bool   // the node's heartbeats have resumed
 	MachineSilent  bool   // neither the agent nor its kernel answered the observer
+	// Silent is the time since the observer's last heartbeat from the node, or 0 if it is unknown.
+	Silent time.Duration
 }
 
 // StreamOpen signals that a node opened an authenticated stream to this leader.
@@ -123,6 +125,10 @@ type Probed struct {
 	Confirmed bool
 }
 
+// Answered signals that a node's agent has answered a probe that no Verify requested. A lost node
+// whose stream is open is then verified at once.
+type Answered struct{ Node string }
+
 // Tick signals that the deadline has passed.
 type Tick struct{}
 
@@ -132,6 +138,7 @@ func (Report) event()       {}
 func (StreamOpen) event()   {}
 func (StreamClosed) event() {}
 func (Probed) event()       {}
+func (Answered) event()     {}
 func (Tick) event()         {}
 
 // An Action is an output of the Machine.
@@ -215,6 +222,7 @@ func (Trust) action()     {}
 type Evidence struct {
 	Why          string    // one-line explanation for the user
 	Since        time.Time // when the suspicion began
+	LastHeard    time.Time // the node's last sign of life; zero if unknown
 	Reporters    []string  // observers that stopped receiving the node's heartbeats
 	StreamClosed bool
 	Silent       []string // helpers that got no answer in the last verification
