@@ -263,6 +263,7 @@ func (l *Leader) Run(ctx context.Context, term uint64) error {
 	select {
 	case <-ctx.Done():
 	case <-r.Cache.Synced:
+		r.health.AwaitLostNodes(ctx)
 		for _, c := range r.controllers {
 			r.ReportFailures(c)
 			group.Go(func() error { c.Run(ctx, log); return nil })

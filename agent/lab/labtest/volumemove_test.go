@@ -152,6 +152,12 @@ func TestVolumeDrainAndFailover(t *testing.T) {
 	l.awaitNode(recoveryTimeout, next, "Unknown NodeLost")
 	waitLogs()
 	l.expectError(1, "before the node was lost", "volume", "failover", "data")
+	l.await(recoveryTimeout, "the writer to be unready", func() string { // it stays for a moment, in case its node returns
+		if pods := l.pods("app=writer"); len(pods) != 1 || isReady(&pods[0]) {
+			return "the leader still waits for node " + next
+		}
+		return ""
+	})
 	contains(l, "explain", l.skein("explain", "pod/"+l.pods("app=writer")[0].Name), "skein volume failover data -n default")
 	start = time.Now()
 	l.skein("volume", "failover", "data", "--node-is-off")

@@ -55,6 +55,7 @@ type Term struct {
 	Store        *state.Store
 	Cache        *cache.Cache
 	Events       *recorder
+	Returns      Returns
 	authorizer   *authz.Authorizer
 	drafts       *drafts
 	turn         chan struct{} // held while planning and writing; see TakeTurn

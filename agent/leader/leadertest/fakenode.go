@@ -102,6 +102,9 @@ func (w *World) StartAgent(name string) {
 	w.Leader().Heard(name)
 }
 
+// HeartbeatAge is how long before PowerOff a node has sent its last heartbeat.
+const HeartbeatAge = 30 * time.Millisecond
+
 // PowerOff cuts a node's power. Two observers report it after 450 ms, and then every second.
 func (w *World) PowerOff(name string) {
 	w.mu.Lock()
@@ -112,6 +115,8 @@ func (w *World) PowerOff(name string) {
 	ctx, cancel := context.WithCancel(w.Ctx)
 	m.stop = cancel
 	w.mu.Unlock()
+
+	lastHeartbeat := time.Now().Add(-HeartbeatAge)
 	go func() {
 		for wait := 450 * time.Millisecond; ; wait = time.Second {
 			select {
@@ -120,7 +125,7 @@ func (w *World) PowerOff(name string) {
 			case <-time.After(wait):
 			}
 			for _, by := range w.observersOf(name)[:2] {
-				w.Leader().Suspect(by, &skeinv1.SuspectRequest{Node: name})
+				w.Leader().Suspect(by, &skeinv1.SuspectRequest{Node: name, SilentMs: time.Since(lastHeartbeat).Milliseconds()})
 			}
 		}
 	}()
@@ -141,6 +146,30 @@ func (w *World) CrashAgent(name string) {
 func (w *World) Restore(name string) {
 	w.Freeze(name)
 	w.StartAgent(name)
+}
+
+// CloseStreams closes all streams of a node, as a TCP timeout or a change of the leader does.
+func (w *World) CloseStreams(name string) {
+	w.mu.Lock()
+	streams := w.nodes[name].streams
+	w.nodes[name].streams = 0
+	w.mu.Unlock()
+
+	for range streams {
+		w.Leader().StreamClosed(name)
+	}
+}
+
+// AnswerProbes makes a node reachable after PowerOff, as at the end of a network interruption. The
+// node opens no stream and updates no Pods until Restore is called.
+func (w *World) AnswerProbes(name string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	m := w.nodes[name]
+	m.power = true
+	m.agent = true
+	m.stop()
 }
 
 // Freeze makes a node stop updating its Pods and renewing leases. It still looks healthy.

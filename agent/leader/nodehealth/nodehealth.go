@@ -1,6 +1,7 @@
 // Package nodehealth maintains the Ready condition of Nodes. It probes unresponsive nodes, marks
 // them as lost, and replaces their Pods in the same transaction. Package verdict decides when a
-// node is lost, and each workload's planner creates the new Pods.
+// node is lost, and each workload's planner creates the new Pods. Pods that cannot start elsewhere
+// at once stay for a moment, in case the node returns.
 package nodehealth
 
 import (
@@ -140,7 +141,10 @@ func (c *Monitor) enqueue(ev verdict.Event) {
 }
 
 func (c *Monitor) Suspect(reporter string, r *skeinv1.SuspectRequest) {
-	c.enqueue(verdict.Report{Reporter: reporter, Node: r.GetNode(), Epoch: r.GetEpoch(), Cleared: r.GetCleared(), MachineSilent: r.GetMachineSilent()})
+	c.enqueue(verdict.Report{
+		Reporter: reporter, Node: r.GetNode(), Epoch: r.GetEpoch(), Cleared: r.GetCleared(),
+		MachineSilent: r.GetMachineSilent(), Silent: time.Duration(r.GetSilentMs()) * time.Millisecond,
+	})
 }
 
 func (c *Monitor) StreamOpened(node string) {
@@ -272,6 +276,7 @@ func (c *Monitor) act(ctx context.Context, a verdict.Action) {
 		text := describeEvidence(a.Evidence)
 		c.Log.Warn("node lost", "node", a.Node, "why", text, "suspectSince", a.Evidence.Since, "verifications", a.Evidence.Rounds)
 		c.Cache.MarkSuspect(a.Node, true)
+		c.awaitReturn(ctx, a.Node, a.Evidence.LastHeard.Add(controller.ReturnWait))
 		c.writer.write(a.Node, readyCondition{status: corev1.ConditionUnknown, reason: object.ReasonNodeLost, message: text})
 	case verdict.Return:
 		c.Log.Info("node is back", "node", a.Node)

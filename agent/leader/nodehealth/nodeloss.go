@@ -62,15 +62,21 @@ func (c *Monitor) replaceLost(ctx context.Context, _ state.Key) error {
 
 // replaceSome commits one transaction for the newly lost nodes in evidence and for those already
 // marked as lost. It reports whether more work remains.
-//
-// After a conflict, it reserves the rows that the transaction depends on. A client that rewrites one
-// of them in a loop would otherwise make every attempt fail.
 func (c *Monitor) replaceSome(ctx context.Context, evidence map[string]string) (more bool, err error) {
 	release, err := c.TakeTurn(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer release()
+
+	return c.replaceInTurn(ctx, evidence)
+}
+
+// replaceInTurn is like replaceSome, but the caller holds the turn.
+//
+// After a conflict, it reserves the rows that the transaction depends on. A client that rewrites one
+// of them in a loop would otherwise make every attempt fail.
+func (c *Monitor) replaceInTurn(ctx context.Context, evidence map[string]string) (more bool, err error) {
 	for attempt := 0; ; attempt++ {
 		// Repeated conflicts must not delay the verdict, so the later attempts leave the replacements
 		// to the workload controllers.
@@ -199,7 +205,11 @@ func (l *nodeLoss) gather(evidence map[string]string) (more bool) {
 			why = "node " + name + " is not in the cluster"
 			cause = workload.NodeRemoved
 		}
+		mayReturn := cause == workload.NodeLost && l.Returns.Pending(name)
 		for _, p := range m.ByNode[name].Sorted() {
+			if mayReturn && l.awaitsNode(p) {
+				continue // endWait handles it
+			}
 			stays := l.owners.Owns(p) && !l.owners.Leaves(p, cause)
 			why := why
 			if stays {

@@ -19,6 +19,7 @@ const (
 	throttleVerdicts  = "verdicts"
 	ThrottleMoves     = "moves"
 	ThrottleNode      = "node"
+	ThrottleReturn    = "return"
 )
 
 // movesPause is how long to let the move budget refill before moving more Pods.
@@ -26,7 +27,7 @@ const movesPause = time.Second
 
 // A Throttle describes work that the leader is delaying to prevent a cascading failure.
 type Throttle struct {
-	Name  string    // verdicts, moves, node or new-leader
+	Name  string    // verdicts, moves, node, return or new-leader
 	Node  string    // affected node; empty for the whole cluster
 	Since time.Time // start time
 	Until time.Time // end time or, if Open, the time of the next check

@@ -6,11 +6,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// A mirrored volume fails over as soon as its primary is lost. The leader waits for nothing: the
-// new primary rejects the old one, and waits until the old Pods' lease has expired.
+// A mirrored volume can fail over at any time: the new primary rejects the old one, and waits until
+// the old Pods' lease has expired. For a lost node, the leader lets that time pass first, so that
+// the Pods continue if the node returns. See [controller.Returns].
 
 // awayDelay is how long the Pods of a mirrored volume keep running on a host whose agent is gone.
 const awayDelay = 30 * time.Second
@@ -52,10 +54,16 @@ func (p *pass) failoverMirrored(v *volume) error {
 		return nil
 	}
 
+	// The owner's return can be committed during a pass. In the other order, that would leave a
+	// cause without a wait.
+	mayReturn := p.ownerMayReturn(v)
 	cause := p.checkPrimary(v)
 	p.recordPrimaryMissing(v)
 	if cause == "" {
 		delete(p.memory.lastWarning, v.id())
+		return nil
+	}
+	if mayReturn {
 		return nil
 	}
 
@@ -72,6 +80,12 @@ func (p *pass) failoverMirrored(v *volume) error {
 
 	p.promoteAndDropPods(g, plan, cause)
 	return nil
+}
+
+// ownerMayReturn reports whether a volume's owner is lost, but the leader still waits for it. If
+// so, it requests a pass for the end of the wait.
+func (p *pass) ownerMayReturn(v *volume) bool {
+	return p.nodeIs(v.owner(), (*cache.Node).Lost) && p.term.Returns.Defer(v.owner(), p.ctrl.queue)
 }
 
 // recordPrimaryMissing records whether the primary has lost the data. A copy that has failed may
