@@ -17,6 +17,10 @@ func (p placement) PredictFailover(ctx context.Context, nodes, impaired []string
 	return p.Leader.PredictFailover(ctx, failover.Request{Nodes: nodes, Impaired: impaired})
 }
 
+func (p placement) CheckSurvival(ctx context.Context, req backend.SurvivalRequest) (*skeinv1.CheckSurvivalResponse, error) {
+	return p.Leader.CheckSurvival(ctx, failover.SurvivalRequest(req))
+}
+
 func (p placement) Rebalance(ctx context.Context, req backend.RebalanceRequest, report func(*skeinv1.RebalanceResponse) error) error {
 	return p.Leader.Rebalance(ctx, rebalance.Request(req), report)
 }

@@ -143,6 +143,8 @@ var procedures = map[string]procedure{
 		}
 	}).redacted(),
 	rpc.PlacementServicePredictFailoverProcedure: readStatus,
+	// The handler ignores the objects that the caller may not get.
+	rpc.PlacementServiceCheckSurvivalProcedure: byKind("get", func(*planner, *skeinv1.CheckSurvivalRequest) {}).redacted(),
 	// Moving a workload's Pods needs the same permission as restarting them.
 	rpc.PlacementServiceRebalanceProcedure: byKind("patch", func(p *planner, req *skeinv1.RebalanceRequest) {
 		if len(req.GetWorkloads()) == 0 {

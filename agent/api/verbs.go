@@ -56,6 +56,7 @@ var connectCalls = map[string]call{
 	skeinv1connect.ClusterServiceDrainProcedure: {verb: follow},
 
 	skeinv1connect.PlacementServicePredictFailoverProcedure: {verb: read},
+	skeinv1connect.PlacementServiceCheckSurvivalProcedure:   {verb: read},
 	skeinv1connect.PlacementServiceRebalanceProcedure:       {verb: follow},
 
 	skeinv1connect.VolumeServiceCopyVolumeProcedure:    {verb: follow},

@@ -12,6 +12,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/rebalance"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/leader/workload"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -59,23 +61,47 @@ func (l *Leader) newRebalancer(live *controller.Term, owners workload.Planners, 
 // PredictFailover reports what would happen if each of the requested nodes failed now. The caller
 // must not hold the cache's lock.
 func (l *Leader) PredictFailover(ctx context.Context, req failover.Request) (out *skeinv1.PredictFailoverResponse, err error) {
+	err = l.withFailoverSnapshot(ctx, func(s failover.Snapshot) error {
+		out, err = failover.Predict(ctx, s, req)
+		return err
+	})
+	return out, err
+}
+
+// CheckSurvival summarizes which objects would not survive the loss of a node. It reports nothing
+// if the cluster is too small for anything to survive. The caller must not hold the cache's lock.
+func (l *Leader) CheckSurvival(ctx context.Context, req failover.SurvivalRequest) (out *skeinv1.CheckSurvivalResponse, err error) {
 	r := l.active()
 	if r == nil {
 		return nil, consensus.ErrNotLeader
 	}
+	if len(req.Objects) == 0 || len(r.Store.List(object.KindNode, "", "")) < storage.MinMirrorNodes {
+		return &skeinv1.CheckSurvivalResponse{}, nil
+	}
+
+	err = l.withFailoverSnapshot(ctx, func(s failover.Snapshot) error {
+		out, err = failover.CheckSurvival(ctx, s, req)
+		return err
+	})
+	return out, err
+}
+
+func (l *Leader) withFailoverSnapshot(ctx context.Context, use func(failover.Snapshot) error) error {
+	r := l.active()
+	if r == nil {
+		return consensus.ErrNotLeader
+	}
 	members, _, err := l.cfg.Voting.Members()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	err = l.withSnapshot(ctx, r.Term, func(t *controller.Term, owners workload.Planners, budgets *disruption.Controller) error {
+	return l.withSnapshot(ctx, r.Term, func(t *controller.Term, owners workload.Planners, budgets *disruption.Controller) error {
 		volumes, err := replica.New(t, replica.Config{Budgets: budgets, Generation: l.cfg.Generation}).Forecast(r.volumes)
 		if err != nil {
 			return err
 		}
-		out, err = failover.Predict(ctx, failover.Snapshot{Term: t, Owners: owners, Preemption: preemption.New(t, budgets), Volumes: volumes, Members: members}, req)
-		return err
+		return use(failover.Snapshot{Term: t, Owners: owners, Preemption: preemption.New(t, budgets), Volumes: volumes, Members: members})
 	})
-	return out, err
 }
 
 // Rebalance spreads Pods across nodes. See [rebalance.Controller.Run]. The caller must hold neither

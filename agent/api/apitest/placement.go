@@ -3,6 +3,7 @@ package apitest
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/consensus/state"
@@ -19,6 +20,21 @@ type Placement struct {
 // PredictFailover returns p.Nodes.
 func (p *Placement) PredictFailover(context.Context, []string, []string) (*skeinv1.PredictFailoverResponse, error) {
 	return &skeinv1.PredictFailoverResponse{Nodes: p.Nodes}, nil
+}
+
+// CheckSurvival returns the names of the requested objects as the summary. It returns a fix if the
+// caller may read the cluster's status.
+func (*Placement) CheckSurvival(_ context.Context, req backend.SurvivalRequest) (*skeinv1.CheckSurvivalResponse, error) {
+	var names []string
+	for _, key := range req.Objects {
+		names = append(names, key.Kind+" "+key.Name)
+	}
+
+	out := &skeinv1.CheckSurvivalResponse{Summary: strings.Join(names, ", ")}
+	if req.ReadsStatus {
+		out.Fix = "skein doctor failover"
+	}
+	return out, nil
 }
 
 // Rebalance reports a move for each workload in p.Uneven that req selects.

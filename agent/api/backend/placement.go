@@ -13,10 +13,19 @@ type Placement interface {
 	// PredictFailover predicts the failure of each of nodes, or of all nodes if there are none.
 	// impaired lists the voters that cannot vote.
 	PredictFailover(ctx context.Context, nodes, impaired []string) (*skeinv1.PredictFailoverResponse, error)
+	// CheckSurvival summarizes which objects would not survive the loss of a node.
+	CheckSurvival(ctx context.Context, req SurvivalRequest) (*skeinv1.CheckSurvivalResponse, error)
 	// Rebalance moves Pods until they are spread evenly, and reports each step.
 	Rebalance(ctx context.Context, req RebalanceRequest, report func(*skeinv1.RebalanceResponse) error) error
 	// SpreadNotes describes the workloads whose replicas share a node without need.
 	SpreadNotes() []string
+}
+
+// A SurvivalRequest selects the objects for CheckSurvival.
+type SurvivalRequest struct {
+	Objects     []state.Key
+	Impaired    []string // voters that cannot vote
+	ReadsStatus bool     // the caller may read the cluster's status
 }
 
 // A RebalanceRequest selects the workloads to rebalance.

@@ -22,6 +22,23 @@ func (h *placementHandler) PredictFailover(ctx context.Context, req *skeinv1.Pre
 	return h.Diagnoser.PredictFailover(ctx, req.GetNodes())
 }
 
+// CheckSurvival checks the objects that the caller may get.
+func (h *placementHandler) CheckSurvival(ctx context.Context, req *skeinv1.CheckSurvivalRequest) (*skeinv1.CheckSurvivalResponse, error) {
+	request := backend.SurvivalRequest{ReadsStatus: h.Allowed(ctx, authz.Action("get", authz.APIGroup, authz.ResourceStatus))}
+	for _, ref := range req.GetObjects() {
+		ref, kind, err := h.Resolve(ref)
+		if err != nil {
+			return nil, err
+		}
+
+		key := state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}
+		if _, exists := h.Cfg.Consensus.Store().Get(key); exists && h.Allowed(ctx, authz.OnKey("get", key)) {
+			request.Objects = append(request.Objects, key)
+		}
+	}
+	return h.Diagnoser.CheckSurvival(ctx, request)
+}
+
 // Rebalance spreads the Pods of the workloads that the caller may patch.
 func (h *placementHandler) Rebalance(ctx context.Context, req *skeinv1.RebalanceRequest, stream skeinv1connect.PlacementServiceRebalanceServerStream) error {
 	request := backend.RebalanceRequest{

@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -55,6 +56,46 @@ func TestPlacementIsLimitedToTheCallersNamespace(t *testing.T) {
 		}
 		if tt.want == 0 && (!errors.Is(err, io.EOF) || strings.Join(moved, " ") != "web") || tt.want != 0 && (connect.CodeOf(err) != tt.want || len(moved) > 0) {
 			t.Errorf("Rebalance(%v) moved %q and returned %v, want code %d", tt.req, moved, err, tt.want)
+		}
+	}
+}
+
+func TestSurvivalCheckOmitsObjectsThatTheCallerCannotGet(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
+	w.MustApply(apitest.WebManifest)
+	request := &skeinv1.CheckSurvivalRequest{Objects: []*skeinv1.ObjectRef{{Kind: "deployment", Name: "web"}, {Kind: "deployment", Name: "missing"}}}
+
+	for namespace, want := range map[string][2]string{
+		"":        {"Deployment web", "skein doctor failover"},
+		"default": {"Deployment web", ""},
+		"shop":    {"", ""},
+	} {
+		token, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: "edit", Namespace: namespace})
+		if err != nil {
+			t.Fatal(err)
+		}
+		client := skeinv1connect.NewPlacementServiceClient(w.Dial(w.Server.ClientHandler(), token.GetToken()))
+		resp, err := client.CheckSurvival(t.Context(), request)
+		if got := [2]string{resp.GetSummary(), resp.GetFix()}; err != nil || got != want {
+			t.Errorf("with a token for namespace %q: got %q, %v; want %q", namespace, got, err, want)
+		}
+	}
+
+	client := skeinv1connect.NewPlacementServiceClient(w.Dial(w.Server.SocketHandler(), ""))
+	_, err := client.CheckSurvival(t.Context(), &skeinv1.CheckSurvivalRequest{Objects: []*skeinv1.ObjectRef{{Kind: "podz", Name: "web"}}})
+	if connect.CodeOf(err) != connect.CodeInvalidArgument {
+		t.Errorf("with an unknown kind: got %v, want InvalidArgument", err)
+	}
+}
+
+func TestVersionReportsVolumeKindsOnceAllNodesHaveThem(t *testing.T) {
+	for format, want := range map[uint32]bool{storage.FormatThin - 1: false, storage.FormatThin: true} {
+		w := apitest.New(t)
+		w.Backend.Cfg.Format = func() uint32 { return format }
+		resp, err := w.Root.Version(t.Context(), &skeinv1.VersionRequest{})
+		if err != nil || resp.GetVolumeKinds() != want {
+			t.Errorf("at format %d: got %v, %v; want VolumeKinds %t", format, resp, err, want)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/rollouts"
 	"github.com/skein-dev/skein/agent/api/snapshots"
 	"github.com/skein-dev/skein/agent/api/streaming"
+	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -92,5 +93,6 @@ func (c *ClusterHandler) Version(context.Context, *skeinv1.VersionRequest) (*ske
 	return &skeinv1.VersionResponse{
 		Version: v.GetVersion(), GoVersion: v.GetGoVersion(), RuncVersion: v.GetRuncVersion(),
 		Node: c.Cfg.Name, Leader: c.Cfg.Consensus.Leader(),
+		VolumeKinds: c.Cfg.Format == nil || c.Cfg.Format() >= storage.FormatThin,
 	}, nil
 }

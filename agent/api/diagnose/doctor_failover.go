@@ -17,11 +17,30 @@ func (dg *Diagnoser) PredictFailover(ctx context.Context, nodes []string) (*skei
 			return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: "node", Name: name})
 		}
 	}
+	impaired, err := dg.impairedVoters()
+	if err != nil {
+		return nil, err
+	}
+	return dg.Cfg.Placement.PredictFailover(ctx, nodes, impaired)
+}
+
+// CheckSurvival summarizes which objects would not survive the loss of a node. It sets req.Impaired.
+func (dg *Diagnoser) CheckSurvival(ctx context.Context, req backend.SurvivalRequest) (_ *skeinv1.CheckSurvivalResponse, err error) {
+	if !dg.Cfg.Consensus.IsLeader() {
+		return nil, backend.ErrNotLeader
+	}
+	if req.Impaired, err = dg.impairedVoters(); err != nil {
+		return nil, err
+	}
+	return dg.Cfg.Placement.CheckSurvival(ctx, req)
+}
+
+// impairedVoters returns the voters that cannot vote.
+func (dg *Diagnoser) impairedVoters() (impaired []string, _ error) {
 	members, _, err := dg.Cfg.Consensus.Members()
 	if err != nil {
 		return nil, err
 	}
-	var impaired []string
 	health := dg.Cfg.Peers.Health()
 	for _, m := range members {
 		node, ok := dg.Node(m.Name)
@@ -29,5 +48,5 @@ func (dg *Diagnoser) PredictFailover(ctx context.Context, nodes []string) (*skei
 			impaired = append(impaired, m.Name)
 		}
 	}
-	return dg.Cfg.Placement.PredictFailover(ctx, nodes, impaired)
+	return impaired, nil
 }

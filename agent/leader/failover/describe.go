@@ -45,15 +45,23 @@ func (s subject) command(verb string) string {
 	return "skein " + verb + " " + strings.ToLower(s.Kind) + "/" + s.Name + " -n " + s.Namespace
 }
 
-// describeWorkloads groups the casualties by workload, worst first.
-func (l *loss) describeWorkloads() (out []*skeinv1.WorkloadFailover) {
+// byWorkload groups the casualties by workload. Both levels are sorted by name.
+func (l *loss) byWorkload() (out [][]*casualty) {
 	groups := map[state.Key][]*casualty{}
 	for _, key := range slices.SortedFunc(maps.Keys(l.casualties), state.Key.Compare) {
 		c := l.casualties[key]
 		groups[c.subject.Key] = append(groups[c.subject.Key], c)
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(groups), state.Key.Compare) {
-		out = append(out, l.describeWorkload(groups[key]))
+		out = append(out, groups[key])
+	}
+	return out
+}
+
+// describeWorkloads describes the workloads that lose a Pod, worst first.
+func (l *loss) describeWorkloads() (out []*skeinv1.WorkloadFailover) {
+	for _, pods := range l.byWorkload() {
+		out = append(out, l.describeWorkload(pods))
 	}
 	slices.SortStableFunc(out, func(a, b *skeinv1.WorkloadFailover) int { return cmp.Compare(severity(b), severity(a)) })
 	return out
@@ -187,6 +195,8 @@ func whyWaits(f replica.Fate) (cause, reason, fix string) {
 		return "volume", "claim " + f.Claim.Name + " has no copy on another node", volumeCommand("mirror", f.Claim)
 	case f.Problem != "":
 		return "volume", "claim " + f.Claim.Name + " cannot fail over: " + f.Problem, explainClaim(f.Claim)
+	case f.Mirrored:
+		return "volume", "claim " + f.Claim.Name + " is used together with a claim that is not mirrored", explainClaim(f.Claim)
 	}
 	return "volume", "claim " + f.Claim.Name + ` is not mirrored, so it needs "` + volumeCommand("failover", f.Claim) + `"`, volumeCommand("mirror", f.Claim)
 }

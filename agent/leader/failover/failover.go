@@ -79,18 +79,10 @@ type census struct{ pods, ready int }
 // Predict returns the effects of the failure of each requested node, worst first. It ignores nodes
 // that do not exist.
 func Predict(ctx context.Context, s Snapshot, req Request) (*skeinv1.PredictFailoverResponse, error) {
-	images, err := imagecopies.Read(s.Store)
+	p, err := newPredictor(s, req.Impaired)
 	if err != nil {
 		return nil, err
 	}
-	p := &predictor{Snapshot: s, impaired: req.Impaired, images: images, workloads: map[subject]*census{}}
-	if p.routes, err = readRoutes(s.Store); err != nil {
-		return nil, err
-	}
-	for _, pod := range s.Cache.Pods {
-		p.count(pod)
-	}
-	s.UpdateLoads()
 	out := &skeinv1.PredictFailoverResponse{}
 	for _, name := range slices.Sorted(maps.Keys(s.Cache.Nodes)) {
 		if ctx.Err() != nil {
@@ -104,6 +96,22 @@ func Predict(ctx context.Context, s Snapshot, req Request) (*skeinv1.PredictFail
 		return cmp.Compare(min(b.GetProblems(), 1), min(a.GetProblems(), 1))
 	})
 	return out, nil
+}
+
+func newPredictor(s Snapshot, impaired []string) (*predictor, error) {
+	images, err := imagecopies.Read(s.Store)
+	if err != nil {
+		return nil, err
+	}
+	p := &predictor{Snapshot: s, impaired: impaired, images: images, workloads: map[subject]*census{}}
+	if p.routes, err = readRoutes(s.Store); err != nil {
+		return nil, err
+	}
+	for _, pod := range s.Cache.Pods {
+		p.count(pod)
+	}
+	s.UpdateLoads()
+	return p, nil
 }
 
 func (p *predictor) count(pod *cache.Pod) {
@@ -127,13 +135,10 @@ func (p *predictor) serves(pod *cache.Pod) bool { return pod.Ready && !p.Cache.I
 func (p *predictor) predict(node string) *skeinv1.NodeFailover {
 	out := &skeinv1.NodeFailover{Node: node, Quorum: p.quorum(node)}
 	l := newLoss(p, node)
-	if out.GetQuorum().GetKept() {
-		l.failOver()
-	} else {
-		l.loseQuorum()
+	l.simulate(out.GetQuorum().GetKept())
+	if !out.GetQuorum().GetKept() {
 		out.Problems++
 	}
-	l.undo()
 	out.Workloads = l.describeWorkloads()
 	out.Volumes = l.describeVolumes()
 	out.Unaffected = int32(len(p.workloads) - len(out.GetWorkloads()))

@@ -42,6 +42,16 @@ func newLoss(p *predictor, node string) *loss {
 	return &loss{predictor: p, node: node, casualties: map[state.Key]*casualty{}, loneImages: p.images.OnlyOn(node)}
 }
 
+// simulate records the outcomes for the Pods and the volumes. It leaves the snapshot as it was.
+func (l *loss) simulate(quorumKept bool) {
+	if quorumKept {
+		l.failOver()
+	} else {
+		l.loseQuorum()
+	}
+	l.undo()
+}
+
 // undo restores the snapshot.
 func (l *loss) undo() {
 	for _, c := range l.casualties {

@@ -20,6 +20,16 @@ func (w *World) Predict(node string) *skeinv1.NodeFailover {
 	return resp.GetNodes()[0]
 }
 
+// CheckSurvival returns the leader's summary of the objects that would not survive a node.
+func (w *World) CheckSurvival(req failover.SurvivalRequest) *skeinv1.CheckSurvivalResponse {
+	w.T.Helper()
+	resp, err := w.Leader().CheckSurvival(w.Ctx, req)
+	if err != nil {
+		w.T.Fatalf("CheckSurvival(%+v): %v", req, err)
+	}
+	return resp
+}
+
 // FailAsPredicted cuts a node's power, calls wait to let d pass, and checks that the Pods are as
 // the leader predicted. It returns the prediction.
 func (w *World) FailAsPredicted(node string, wait func(time.Duration), d time.Duration) *skeinv1.NodeFailover {

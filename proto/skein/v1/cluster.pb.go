@@ -1796,12 +1796,14 @@ func (*VersionRequest) Descriptor() ([]byte, []int) {
 }
 
 type VersionResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	GoVersion     string                 `protobuf:"bytes,2,opt,name=go_version,json=goVersion,proto3" json:"go_version,omitempty"`
-	RuncVersion   string                 `protobuf:"bytes,3,opt,name=runc_version,json=runcVersion,proto3" json:"runc_version,omitempty"`
-	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
-	Leader        string                 `protobuf:"bytes,5,opt,name=leader,proto3" json:"leader,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Version     string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	GoVersion   string                 `protobuf:"bytes,2,opt,name=go_version,json=goVersion,proto3" json:"go_version,omitempty"`
+	RuncVersion string                 `protobuf:"bytes,3,opt,name=runc_version,json=runcVersion,proto3" json:"runc_version,omitempty"`
+	Node        string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
+	Leader      string                 `protobuf:"bytes,5,opt,name=leader,proto3" json:"leader,omitempty"`
+	// Claims may have the annotations skein.dev/mirrored and skein.dev/thin. Older nodes reject them.
+	VolumeKinds   bool `protobuf:"varint,80,opt,name=volume_kinds,json=volumeKinds,proto3" json:"volume_kinds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1869,6 +1871,13 @@ func (x *VersionResponse) GetLeader() string {
 		return x.Leader
 	}
 	return ""
+}
+
+func (x *VersionResponse) GetVolumeKinds() bool {
+	if x != nil {
+		return x.VolumeKinds
+	}
+	return false
 }
 
 type LogsRequest struct {
@@ -4420,14 +4429,15 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\x05pulls\x18\a \x03(\v2\x13.skein.v1.ImagePullR\x05pulls\"#\n" +
 	"\rStatusRequest\x12\x12\n" +
 	"\x04json\x18\x01 \x01(\bR\x04json\"\x10\n" +
-	"\x0eVersionRequest\"\x99\x01\n" +
+	"\x0eVersionRequest\"\xbc\x01\n" +
 	"\x0fVersionResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1d\n" +
 	"\n" +
 	"go_version\x18\x02 \x01(\tR\tgoVersion\x12!\n" +
 	"\frunc_version\x18\x03 \x01(\tR\vruncVersion\x12\x12\n" +
 	"\x04node\x18\x04 \x01(\tR\x04node\x12\x16\n" +
-	"\x06leader\x18\x05 \x01(\tR\x06leader\"\xf0\x02\n" +
+	"\x06leader\x18\x05 \x01(\tR\x06leader\x12!\n" +
+	"\fvolume_kinds\x18P \x01(\bR\vvolumeKinds\"\xf0\x02\n" +
 	"\vLogsRequest\x12-\n" +
 	"\aobjects\x18\x01 \x03(\v2\x13.skein.v1.ObjectRefR\aobjects\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12%\n" +

@@ -653,6 +653,103 @@ func (x *VolumeFailover) GetFix() string {
 	return ""
 }
 
+type CheckSurvivalRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Workloads, Pods and claims. Those that do not exist, or that the caller may not get, are ignored.
+	Objects       []*ObjectRef `protobuf:"bytes,1,rep,name=objects,proto3" json:"objects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckSurvivalRequest) Reset() {
+	*x = CheckSurvivalRequest{}
+	mi := &file_skein_v1_placement_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckSurvivalRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckSurvivalRequest) ProtoMessage() {}
+
+func (x *CheckSurvivalRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_placement_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckSurvivalRequest.ProtoReflect.Descriptor instead.
+func (*CheckSurvivalRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_placement_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CheckSurvivalRequest) GetObjects() []*ObjectRef {
+	if x != nil {
+		return x.Objects
+	}
+	return nil
+}
+
+type CheckSurvivalResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Summary       string                 `protobuf:"bytes,1,opt,name=summary,proto3" json:"summary,omitempty"` // one line; empty if all objects would survive
+	Fix           string                 `protobuf:"bytes,2,opt,name=fix,proto3" json:"fix,omitempty"`         // may be empty
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckSurvivalResponse) Reset() {
+	*x = CheckSurvivalResponse{}
+	mi := &file_skein_v1_placement_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckSurvivalResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckSurvivalResponse) ProtoMessage() {}
+
+func (x *CheckSurvivalResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_placement_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckSurvivalResponse.ProtoReflect.Descriptor instead.
+func (*CheckSurvivalResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_placement_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *CheckSurvivalResponse) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
+func (x *CheckSurvivalResponse) GetFix() string {
+	if x != nil {
+		return x.Fix
+	}
+	return ""
+}
+
 type RebalanceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // empty means all; ignored if there are workloads
@@ -665,7 +762,7 @@ type RebalanceRequest struct {
 
 func (x *RebalanceRequest) Reset() {
 	*x = RebalanceRequest{}
-	mi := &file_skein_v1_placement_proto_msgTypes[8]
+	mi := &file_skein_v1_placement_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -677,7 +774,7 @@ func (x *RebalanceRequest) String() string {
 func (*RebalanceRequest) ProtoMessage() {}
 
 func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_placement_proto_msgTypes[8]
+	mi := &file_skein_v1_placement_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -690,7 +787,7 @@ func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_placement_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_placement_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RebalanceRequest) GetNamespace() string {
@@ -738,7 +835,7 @@ type RebalanceResponse struct {
 
 func (x *RebalanceResponse) Reset() {
 	*x = RebalanceResponse{}
-	mi := &file_skein_v1_placement_proto_msgTypes[9]
+	mi := &file_skein_v1_placement_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -750,7 +847,7 @@ func (x *RebalanceResponse) String() string {
 func (*RebalanceResponse) ProtoMessage() {}
 
 func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_placement_proto_msgTypes[9]
+	mi := &file_skein_v1_placement_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -763,7 +860,7 @@ func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_placement_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_placement_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RebalanceResponse) GetWorkload() *ObjectRef {
@@ -865,7 +962,12 @@ const file_skein_v1_placement_proto_rawDesc = "" +
 	"\x02to\x18\x05 \x01(\tR\x02to\x12\x18\n" +
 	"\aproblem\x18\x06 \x01(\bR\aproblem\x12\x18\n" +
 	"\asummary\x18\a \x01(\tR\asummary\x12\x10\n" +
-	"\x03fix\x18\b \x01(\tR\x03fix\"\xa4\x01\n" +
+	"\x03fix\x18\b \x01(\tR\x03fix\"E\n" +
+	"\x14CheckSurvivalRequest\x12-\n" +
+	"\aobjects\x18\x01 \x03(\v2\x13.skein.v1.ObjectRefR\aobjects\"C\n" +
+	"\x15CheckSurvivalResponse\x12\x18\n" +
+	"\asummary\x18\x01 \x01(\tR\asummary\x12\x10\n" +
+	"\x03fix\x18\x02 \x01(\tR\x03fix\"\xa4\x01\n" +
 	"\x10RebalanceRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x121\n" +
 	"\tworkloads\x18\x02 \x03(\v2\x13.skein.v1.ObjectRefR\tworkloads\x12\x17\n" +
@@ -877,9 +979,10 @@ const file_skein_v1_placement_proto_rawDesc = "" +
 	"\x04from\x18\x03 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\tR\x02to\x12\x14\n" +
 	"\x05state\x18\x05 \x01(\tR\x05state\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason2\xb2\x01\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason2\x84\x02\n" +
 	"\x10PlacementService\x12V\n" +
-	"\x0fPredictFailover\x12 .skein.v1.PredictFailoverRequest\x1a!.skein.v1.PredictFailoverResponse\x12F\n" +
+	"\x0fPredictFailover\x12 .skein.v1.PredictFailoverRequest\x1a!.skein.v1.PredictFailoverResponse\x12P\n" +
+	"\rCheckSurvival\x12\x1e.skein.v1.CheckSurvivalRequest\x1a\x1f.skein.v1.CheckSurvivalResponse\x12F\n" +
 	"\tRebalance\x12\x1a.skein.v1.RebalanceRequest\x1a\x1b.skein.v1.RebalanceResponse0\x01B\x92\x01\n" +
 	"\fcom.skein.v1B\x0ePlacementProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
@@ -895,7 +998,7 @@ func file_skein_v1_placement_proto_rawDescGZIP() []byte {
 	return file_skein_v1_placement_proto_rawDescData
 }
 
-var file_skein_v1_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_skein_v1_placement_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_skein_v1_placement_proto_goTypes = []any{
 	(*PredictFailoverRequest)(nil),  // 0: skein.v1.PredictFailoverRequest
 	(*PredictFailoverResponse)(nil), // 1: skein.v1.PredictFailoverResponse
@@ -905,9 +1008,11 @@ var file_skein_v1_placement_proto_goTypes = []any{
 	(*WorkloadFailover)(nil),        // 5: skein.v1.WorkloadFailover
 	(*PodFailover)(nil),             // 6: skein.v1.PodFailover
 	(*VolumeFailover)(nil),          // 7: skein.v1.VolumeFailover
-	(*RebalanceRequest)(nil),        // 8: skein.v1.RebalanceRequest
-	(*RebalanceResponse)(nil),       // 9: skein.v1.RebalanceResponse
-	(*ObjectRef)(nil),               // 10: skein.v1.ObjectRef
+	(*CheckSurvivalRequest)(nil),    // 8: skein.v1.CheckSurvivalRequest
+	(*CheckSurvivalResponse)(nil),   // 9: skein.v1.CheckSurvivalResponse
+	(*RebalanceRequest)(nil),        // 10: skein.v1.RebalanceRequest
+	(*RebalanceResponse)(nil),       // 11: skein.v1.RebalanceResponse
+	(*ObjectRef)(nil),               // 12: skein.v1.ObjectRef
 }
 var file_skein_v1_placement_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.PredictFailoverResponse.nodes:type_name -> skein.v1.NodeFailover
@@ -915,20 +1020,23 @@ var file_skein_v1_placement_proto_depIdxs = []int32{
 	5,  // 2: skein.v1.NodeFailover.workloads:type_name -> skein.v1.WorkloadFailover
 	7,  // 3: skein.v1.NodeFailover.volumes:type_name -> skein.v1.VolumeFailover
 	3,  // 4: skein.v1.NodeFailover.addresses:type_name -> skein.v1.AddressFailover
-	10, // 5: skein.v1.WorkloadFailover.object:type_name -> skein.v1.ObjectRef
+	12, // 5: skein.v1.WorkloadFailover.object:type_name -> skein.v1.ObjectRef
 	6,  // 6: skein.v1.WorkloadFailover.pods:type_name -> skein.v1.PodFailover
-	10, // 7: skein.v1.VolumeFailover.claim:type_name -> skein.v1.ObjectRef
-	10, // 8: skein.v1.RebalanceRequest.workloads:type_name -> skein.v1.ObjectRef
-	10, // 9: skein.v1.RebalanceResponse.workload:type_name -> skein.v1.ObjectRef
-	0,  // 10: skein.v1.PlacementService.PredictFailover:input_type -> skein.v1.PredictFailoverRequest
-	8,  // 11: skein.v1.PlacementService.Rebalance:input_type -> skein.v1.RebalanceRequest
-	1,  // 12: skein.v1.PlacementService.PredictFailover:output_type -> skein.v1.PredictFailoverResponse
-	9,  // 13: skein.v1.PlacementService.Rebalance:output_type -> skein.v1.RebalanceResponse
-	12, // [12:14] is the sub-list for method output_type
-	10, // [10:12] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	12, // 7: skein.v1.VolumeFailover.claim:type_name -> skein.v1.ObjectRef
+	12, // 8: skein.v1.CheckSurvivalRequest.objects:type_name -> skein.v1.ObjectRef
+	12, // 9: skein.v1.RebalanceRequest.workloads:type_name -> skein.v1.ObjectRef
+	12, // 10: skein.v1.RebalanceResponse.workload:type_name -> skein.v1.ObjectRef
+	0,  // 11: skein.v1.PlacementService.PredictFailover:input_type -> skein.v1.PredictFailoverRequest
+	8,  // 12: skein.v1.PlacementService.CheckSurvival:input_type -> skein.v1.CheckSurvivalRequest
+	10, // 13: skein.v1.PlacementService.Rebalance:input_type -> skein.v1.RebalanceRequest
+	1,  // 14: skein.v1.PlacementService.PredictFailover:output_type -> skein.v1.PredictFailoverResponse
+	9,  // 15: skein.v1.PlacementService.CheckSurvival:output_type -> skein.v1.CheckSurvivalResponse
+	11, // 16: skein.v1.PlacementService.Rebalance:output_type -> skein.v1.RebalanceResponse
+	14, // [14:17] is the sub-list for method output_type
+	11, // [11:14] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_placement_proto_init() }
@@ -943,7 +1051,7 @@ func file_skein_v1_placement_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_placement_proto_rawDesc), len(file_skein_v1_placement_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,6 +27,9 @@ const (
 	// PlacementServicePredictFailoverProcedure is the procedure name of the PlacementService's
 	// PredictFailover RPC.
 	PlacementServicePredictFailoverProcedure = "/skein.v1.PlacementService/PredictFailover"
+	// PlacementServiceCheckSurvivalProcedure is the procedure name of the PlacementService's
+	// CheckSurvival RPC.
+	PlacementServiceCheckSurvivalProcedure = "/skein.v1.PlacementService/CheckSurvival"
 	// PlacementServiceRebalanceProcedure is the procedure name of the PlacementService's Rebalance RPC.
 	PlacementServiceRebalanceProcedure = "/skein.v1.PlacementService/Rebalance"
 )
@@ -37,6 +40,13 @@ var (
 			StreamType: connect.StreamTypeUnary,
 			Schema:     v1.File_skein_v1_placement_proto.Services().ByName("PlacementService").Methods().ByName("PredictFailover"),
 			Procedure:  PlacementServicePredictFailoverProcedure,
+		}
+	})
+	placementServiceCheckSurvivalSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_placement_proto.Services().ByName("PlacementService").Methods().ByName("CheckSurvival"),
+			Procedure:  PlacementServiceCheckSurvivalProcedure,
 		}
 	})
 	placementServiceRebalanceSpec = sync.OnceValue(func() connect.Spec {
@@ -53,6 +63,10 @@ type PlacementServiceClient interface {
 	// PredictFailover reports, for each node, what would happen if only that node failed now. It
 	// changes nothing.
 	PredictFailover(context.Context, *v1.PredictFailoverRequest) (*v1.PredictFailoverResponse, error)
+	// CheckSurvival summarizes which of some objects would not recover by themselves from the failure
+	// of one node. Unlike PredictFailover, it supposes that the copies that are being made are
+	// complete. It reports nothing in a cluster of fewer than three nodes.
+	CheckSurvival(context.Context, *v1.CheckSurvivalRequest) (*v1.CheckSurvivalResponse, error)
 	// Rebalance moves Pods until they are spread evenly. Each replacement is available before the
 	// old Pod stops. If the call or the leader's term ends, the moves in progress are canceled.
 	// Repeating the call continues the work.
@@ -91,6 +105,10 @@ type PlacementServiceHandler interface {
 	// PredictFailover reports, for each node, what would happen if only that node failed now. It
 	// changes nothing.
 	PredictFailover(context.Context, *v1.PredictFailoverRequest) (*v1.PredictFailoverResponse, error)
+	// CheckSurvival summarizes which of some objects would not recover by themselves from the failure
+	// of one node. Unlike PredictFailover, it supposes that the copies that are being made are
+	// complete. It reports nothing in a cluster of fewer than three nodes.
+	CheckSurvival(context.Context, *v1.CheckSurvivalRequest) (*v1.CheckSurvivalResponse, error)
 	// Rebalance moves Pods until they are spread evenly. Each replacement is available before the
 	// old Pod stops. If the call or the leader's term ends, the moves in progress are canceled.
 	// Repeating the call continues the work.
@@ -103,6 +121,7 @@ func RegisterPlacementServiceHandler(server *connect.Server, svc PlacementServic
 	adapter := placementServiceHandler{svc: svc}
 	server.Register(
 		connect.Method{Spec: placementServicePredictFailoverSpec(), Handler: adapter.predictFailover},
+		connect.Method{Spec: placementServiceCheckSurvivalSpec(), Handler: adapter.checkSurvival},
 		connect.Method{Spec: placementServiceRebalanceSpec(), Handler: adapter.rebalance},
 	)
 }
@@ -130,6 +149,10 @@ func (UnimplementedPlacementServiceHandler) PredictFailover(context.Context, *v1
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.PlacementService.PredictFailover is not implemented")
 }
 
+func (UnimplementedPlacementServiceHandler) CheckSurvival(context.Context, *v1.CheckSurvivalRequest) (*v1.CheckSurvivalResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.PlacementService.CheckSurvival is not implemented")
+}
+
 func (UnimplementedPlacementServiceHandler) Rebalance(context.Context, *v1.RebalanceRequest, PlacementServiceRebalanceServerStream) error {
 	return connect.NewError(connect.CodeUnimplemented, "skein.v1.PlacementService.Rebalance is not implemented")
 }
@@ -141,6 +164,14 @@ type placementServiceClient struct {
 func (c *placementServiceClient) PredictFailover(ctx context.Context, req *v1.PredictFailoverRequest) (*v1.PredictFailoverResponse, error) {
 	var res v1.PredictFailoverResponse
 	if err := c.client.CallUnary(ctx, placementServicePredictFailoverSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *placementServiceClient) CheckSurvival(ctx context.Context, req *v1.CheckSurvivalRequest) (*v1.CheckSurvivalResponse, error) {
+	var res v1.CheckSurvivalResponse
+	if err := c.client.CallUnary(ctx, placementServiceCheckSurvivalSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -162,6 +193,18 @@ func (h placementServiceHandler) predictFailover(ctx context.Context, _ connect.
 		return err
 	}
 	res, err := h.svc.PredictFailover(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h placementServiceHandler) checkSurvival(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CheckSurvivalRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CheckSurvival(ctx, &req)
 	if err != nil {
 		return err
 	}
