@@ -43,6 +43,22 @@ func (p *fakePlacement) PredictFailover(_ context.Context, req *skeinv1.PredictF
 	}, safe}}, nil
 }
 
+func (p *fakePlacement) CheckSurvival(ctx context.Context, _ *skeinv1.CheckSurvivalRequest) (*skeinv1.CheckSurvivalResponse, error) {
+	switch p.fake.currentMode() {
+	case "released":
+		return nil, connect.Errorf(connect.CodeUnimplemented, "unknown procedure")
+	case "unanswered":
+		<-ctx.Done()
+		return nil, ctx.Err()
+	case "fragile":
+		return &skeinv1.CheckSurvivalResponse{
+			Summary: "deployment/web would not survive the loss of a node: claim data is not mirrored",
+			Fix:     `run "skein volume mirror data -n shop"`,
+		}, nil
+	}
+	return &skeinv1.CheckSurvivalResponse{}, nil
+}
+
 func (p *fakePlacement) Rebalance(_ context.Context, req *skeinv1.RebalanceRequest, stream skeinv1connect.PlacementServiceRebalanceServerStream) error {
 	send := func(state, reason string) error {
 		return stream.Send(&skeinv1.RebalanceResponse{Workload: inShop("deployment", "web"), Pod: "web-1", From: "n1", To: "n3", State: state, Reason: reason})

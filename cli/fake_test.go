@@ -50,7 +50,7 @@ type fake struct {
 }
 
 func newFake() *fake {
-	return &fake{counts: map[string]int{}, calls: make(chan string, 1000)}
+	return &fake{counts: map[string]int{}, calls: make(chan string, 2000)}
 }
 
 func apiError(code connect.Code, exit int32, hint, format string, args ...any) error {
@@ -484,7 +484,9 @@ func (f *fake) Status(_ context.Context, req *skeinv1.StatusRequest) (*skeinv1.T
 }
 
 func (f *fake) Version(context.Context, *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
-	return &skeinv1.VersionResponse{Version: "v0.1.0", GoVersion: "go1.26", RuncVersion: "1.5.2", Node: "n1", Leader: "n2"}, nil
+	return &skeinv1.VersionResponse{
+		Version: "v0.1.0", GoVersion: "go1.26", RuncVersion: "1.5.2", Node: "n1", Leader: "n2", VolumeKinds: f.currentMode() != "old",
+	}, nil
 }
 
 func (f *fake) RemoveNode(_ context.Context, req *skeinv1.RemoveNodeRequest) (*skeinv1.RemoveNodeResponse, error) {

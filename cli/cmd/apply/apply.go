@@ -55,7 +55,8 @@ skein apply -f manifests/ --prune -l app=shop`,
 			"value that was set with another command, such as \"skein scale\".\n\n" +
 			"You can edit and apply the output of \"skein get -o yaml\"; the resourceVersion in that " +
 			"output is checked only with --if-unchanged. The command also waits for Deployments that " +
-			"use a changed ConfigMap or Secret.",
+			"use a changed ConfigMap or Secret. On three or more nodes, it ends with a warning if an " +
+			"object would not survive the loss of a node.",
 		Flags: append(append(append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag(), project.PullFlag(), project.BuildFlag(), project.BuilderFlag(),
 			&cli.StringSliceFlag{Name: "scale", Usage: "set the replica count for a Compose service, as `SERVICE=N`; may be repeated"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "validate and fill in defaults without changing anything"},

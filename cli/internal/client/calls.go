@@ -36,6 +36,7 @@ var readOnly = map[string]bool{
 	rpc.MaintenanceServiceListHostsProcedure:          true,
 	rpc.MaintenanceServiceGetOperationProcedure:       true,
 	rpc.NotificationServiceListNotificationsProcedure: true,
+	rpc.PlacementServiceCheckSurvivalProcedure:        true,
 	rpc.PlacementServicePredictFailoverProcedure:      true,
 	rpc.RolloutServiceRolloutStatusProcedure:          true,
 	rpc.RolloutServiceRolloutHistoryProcedure:         true,

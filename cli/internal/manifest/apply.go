@@ -64,10 +64,15 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, manifest
 		return nil
 	}
 	err = clierr.Join([]error{listing.PrintChanged(s, c, cluster), wait.All(c.Context, present, false), wait.All(c.Context, pruned, true)})
-	if err == nil {
-		site.Announce(c.Context, wait, present)
+	if err != nil {
+		return err
 	}
-	return err
+
+	site.Announce(c.Context, wait, present)
+	if c.Command.Name == "apply" && !wait.Disabled && !c.Bool("quiet") {
+		warnSurvival(c.Context, s, cluster, present)
+	}
+	return nil
 }
 
 // WarnOnce prints the server's warnings, except those already printed for another part of the same

@@ -1,0 +1,45 @@
+package manifest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// survivalTimeout limits how long the check may delay the end of an apply.
+const survivalTimeout = 2 * time.Second
+
+// survivalKinds lists the kinds that can stay down with a node. A DaemonSet is meant to.
+var survivalKinds = []string{"deployment", "statefulset", "replicaset", "replicationcontroller", "job", "pod", "persistentvolumeclaim"}
+
+// warnSurvival warns about the applied objects that would not survive the loss of a node. The objects
+// must be ready, because the leader examines their Pods.
+func warnSurvival(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, objects []*skeinv1.Applied) {
+	request := &skeinv1.CheckSurvivalRequest{}
+	for _, applied := range objects {
+		if slices.Contains(survivalKinds, applied.GetObject().GetKind()) {
+			request.Objects = append(request.Objects, applied.GetObject())
+		}
+	}
+	if len(request.GetObjects()) == 0 {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, survivalTimeout)
+	defer cancel()
+	response, err := cluster.CheckSurvival(ctx, request)
+	if err != nil || response.GetSummary() == "" {
+		return // the apply has succeeded, and older clusters lack the procedure
+	}
+
+	s.Warn([]string{response.GetSummary()})
+	if fix := response.GetFix(); fix != "" {
+		fmt.Fprintf(s.Stderr, "hint: %s\n", textutil.Sanitize(s.QualifyHint(fix)))
+	}
+}
