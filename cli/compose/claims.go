@@ -66,6 +66,9 @@ type Stored struct {
 	Claims []StoredClaim
 	Uses   []ClaimUse // needed only if a claim lacks SourceAnnotation
 	Scaled []string   // Deployments that are scaled up and give each replica its own host name
+
+	// VolumeKinds is true if the cluster accepts mirroredAnnotation and thinAnnotation.
+	VolumeKinds bool
 }
 
 // A StoredClaim is a claim in the project's namespace.

@@ -208,7 +208,6 @@ func (c *converter) workload(group []types.ServiceConfig) {
 		c.checkRestart(s)
 		p.add(s)
 	}
-	p.warnPartialFailover()
 	spec := p.spec()
 	if p.nodePaths {
 		c.out.hostPathSpecs = append(c.out.hostPathSpecs, spec)

@@ -54,7 +54,9 @@ var optionAnnotations = map[string]string{
 }
 
 const (
-	mirroredClass       = "mirrored" // the built-in StorageClass of mirrored volumes
+	mirroredClass       = "mirrored"           // the built-in StorageClass of mirrored volumes
+	mirroredAnnotation  = "skein.dev/mirrored" // "false" declines the cluster's default
+	thinAnnotation      = "skein.dev/thin"
 	sharedAnnotation    = "volume.skein.dev/shared"
 	defaultBackupSecret = "volume-backup"
 	never               = "never"
@@ -211,14 +213,50 @@ func (p *protection) apply(claim *claimSpec) {
 		claim.spec["accessModes"] = []any{"ReadWriteOncePod"}
 	}
 	stored := p.c.claims.find(p.c.claimName(claim.Source))
+	if stored != nil && stored.Deleted {
+		stored = nil
+	}
+
+	p.annotateKind(claim, stored)
 	if p.mirrored() {
-		claim.size = cmp.Or(claim.size, claimSize)                            // the whole size is reserved
-		if stored == nil || stored.Deleted || stored.Class == mirroredClass { // the class of a claim cannot change
+		claim.size = cmp.Or(claim.size, claimSize)
+		if stored == nil || stored.Class == mirroredClass { // the class of a claim cannot change
 			claim.spec["storageClassName"] = mirroredClass
 		}
 	}
-	if stored != nil && !stored.Deleted {
+	if stored != nil {
 		p.warnUnconverted(stored)
+	}
+}
+
+// annotateKind adds the annotation that selects a directory or a thin volume. The cluster reads it
+// only when it creates the volume. An existing claim therefore neither gains nor loses it, and an
+// unchanged file changes no claim. stored is nil for a new claim.
+func (p *protection) annotateKind(claim *claimSpec, stored *StoredClaim) {
+	var key, value string
+	switch {
+	case p.options[optionMirrored] == "false":
+		key = mirroredAnnotation
+		value = "false"
+	case p.mirrored() && claim.size == "":
+		key = thinAnnotation
+		value = "true"
+	default:
+		return
+	}
+
+	var set bool
+	switch {
+	case stored != nil:
+		set = stored.Annotations[key] == value
+	case p.c.claims.connected:
+		set = p.c.claims.stored.VolumeKinds
+	default:
+		// The output may be applied to any release, so it has only what the file's meaning depends on.
+		set = key == mirroredAnnotation
+	}
+	if set {
+		claim.annotations[key] = value
 	}
 }
 
@@ -253,7 +291,8 @@ func (p *protection) annotations() object {
 // option.
 func (p *protection) warnUnconverted(stored *StoredClaim) {
 	command := "skein volume mirror " + stored.Name + " -n " + p.c.namespace
-	removed := stored.Class == mirroredClass || p.options[optionMirrored] == "false" || len(p.replicaOptions()) > 0
+	removed := stored.Class == mirroredClass || p.options[optionMirrored] == "false" ||
+		p.options[optionInterval] != "" || p.options[optionFailover] != ""
 	switch {
 	case p.mirrored() && !stored.Mirrored:
 		p.c.warn(p.at(optionMirrored), `the volume %s already exists and is not mirrored; convert it with "%s"`, p.volume, command)
@@ -284,16 +323,6 @@ func (p *pod) protect(volume *protection) {
 	case first.GetScale() > 1:
 		volume.refuse(optionWriters, `run one replica, or set "writers: many" if the application supports several`,
 			"is one, but the service %s has %d replicas", first.Name, first.GetScale())
-	}
-}
-
-// warnPartialFailover warns if only some of the Pod's named volumes fail over automatically.
-func (p *pod) warnPartialFailover() {
-	automatic := slices.IndexFunc(p.protections, (*protection).failsOver)
-	manual := slices.IndexFunc(p.protections, func(v *protection) bool { return !v.failsOver() && !v.mirrored() })
-	if automatic >= 0 && manual >= 0 {
-		p.c.warn(p.protections[automatic].at(optionFailover), "x-skein.%s has no effect unless the volume %s has it too, because the service %s mounts both volumes",
-			optionFailover, p.protections[manual].volume, p.group[0].Name)
 	}
 }
 

@@ -3,6 +3,7 @@ package compose
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -29,6 +30,12 @@ func TestMirroredVolume(t *testing.T) {
 		{volume: "{}", stored: existing("mirrored", true), want: "<nil> 10Gi", warning: "skein volume mirror data -n shop --off"},
 		{volume: "{}", stored: existing("", true), want: "<nil> 10Gi"},
 		{volume: "{x-skein: {sync_interval: 30s}}", stored: existing("", true), want: "<nil> 10Gi", warning: "stays mirrored"},
+		{volume: "{x-skein: {failover_after: never}}", stored: existing("mirrored-default", true), want: "<nil> 10Gi", warning: "stays mirrored"},
+		{volume: "{x-skein: {mirrored: false}}", stored: existing("mirrored-default", true), want: "<nil> 10Gi", warning: "stays mirrored"},
+		{volume: "{}", stored: existing("mirrored-default", true), want: "<nil> 10Gi"},
+		{volume: "{x-skein: {mirrored: true}}", stored: existing("mirrored-default", true), want: "<nil> 10Gi"},
+		{volume: "{x-skein: {size: 5G, replicas: 2, writers: one}}", stored: existing("mirrored-default", true), want: "<nil> 5Gi"},
+		{volume: "{x-skein: {mirrored: false}}", stored: existing("mirrored-default", false), want: "<nil> 10Gi"},
 		{volume: "{x-skein: {mirror: true}}", want: `unknown option "mirror"`},
 		{volume: "{x-skein: {mirrored: 2}}", want: "must be true or false"},
 		{volume: "{x-skein: {size: large}}", want: "invalid size"},
@@ -53,6 +60,105 @@ func TestMirroredVolume(t *testing.T) {
 		warnings := formatNotes("", m.Warnings)
 		if got != tt.want || !strings.Contains(warnings, tt.warning) || tt.warning == "" && warnings != "" {
 			t.Errorf("%s with %+v: got %q and warnings %q, want %q and %q", tt.volume, tt.stored, got, warnings, tt.want, tt.warning)
+		}
+	}
+}
+
+// kindAnnotations returns the annotations that select the kind of the first claim's volume.
+func kindAnnotations(m *Manifest) string {
+	annotations := nestedObject(objectOfKind(m, "PersistentVolumeClaim"), "metadata", "annotations")
+	var set []string
+	for _, key := range []string{mirroredAnnotation, thinAnnotation} {
+		if value, ok := annotations[key]; ok {
+			set = append(set, fmt.Sprint(key, "=", value))
+		}
+	}
+	return strings.Join(set, " ")
+}
+
+func TestKindIsChosenOnlyForNewClaims(t *testing.T) {
+	t.Parallel()
+	const (
+		thin      = "skein.dev/thin=true"
+		directory = "skein.dev/mirrored=false"
+	)
+	current := Stored{VolumeKinds: true}
+	deleted := Stored{VolumeKinds: true, Claims: []StoredClaim{{Name: "data", Deleted: true}}}
+	existing := func(annotation string) Stored {
+		annotations := map[string]string{SourceAnnotation: "volume:data"}
+		if key, value, ok := strings.Cut(annotation, "="); ok {
+			annotations[key] = value
+		}
+		return Stored{VolumeKinds: true, Claims: []StoredClaim{{Name: "data", Annotations: annotations}}}
+	}
+
+	for name, tt := range map[string]struct {
+		volume string
+		stored Stored
+		want   string
+	}{
+		"no option":              {"{}", current, ""},
+		"mirrored":               {"{x-skein: {mirrored: true}}", current, thin},
+		"with a size":            {"{x-skein: {mirrored: true, size: 10G}}", current, ""},
+		"with a driver's size":   {"{driver_opts: {size: 5G}, x-skein: {mirrored: true}}", current, ""},
+		"not mirrored":           {"{x-skein: {mirrored: false}}", current, directory},
+		"deleted claim":          {"{x-skein: {mirrored: false}}", deleted, directory},
+		"mirrored on 0.4.0":      {"{x-skein: {mirrored: true}}", Stored{}, ""},
+		"not mirrored on 0.4.0":  {"{x-skein: {mirrored: false}}", Stored{}, ""},
+		"older mirror":           {"{x-skein: {mirrored: true}}", existing(""), ""},
+		"older directory":        {"{x-skein: {mirrored: false}}", existing(""), ""},
+		"second apply, thin":     {"{x-skein: {mirrored: true}}", existing(thin), thin},
+		"second apply, declined": {"{x-skein: {mirrored: false}}", existing(directory), directory},
+		"option reversed":        {"{x-skein: {mirrored: true}}", existing(directory), ""},
+	} {
+		m, err := convertStored(t, "services: {db: {image: db, volumes: [data:/data]}}\nvolumes: {data: "+tt.volume+"}\n", tt.stored)
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if got := kindAnnotations(m); got != tt.want {
+			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		}
+	}
+
+	for mirrored, want := range map[string]string{"true": "", "false": directory} {
+		dir := writeProject(t, map[string]string{
+			"compose.yaml": "services: {db: {image: db, volumes: [data:/data]}}\nvolumes: {data: {x-skein: {mirrored: " + mirrored + "}}}\n",
+		})
+		m, err := Convert(t.Context(), Options{Name: "shop", Files: []string{filepath.Join(dir, "compose.yaml")}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := kindAnnotations(m); got != want {
+			t.Errorf("mirrored: %s without a cluster: got %q, want %q", mirrored, got, want)
+		}
+	}
+}
+
+// A claim that names a class, even an empty one, would not get the cluster's default.
+func TestEveryMountWithDataGetsTheDefaultClass(t *testing.T) {
+	t.Parallel()
+	m, err := convertStored(t, `services:
+  app: {image: keeps, volumes: [data:/data, /scratch, ./uploads:/uploads, ./state.json:/state.json]}
+volumes: {data: }
+`, Stored{VolumeKinds: true}, "uploads/photo", "state.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(m.Claims) != 5 {
+		t.Errorf("got the claims %+v, want one for each mount and one for the image's VOLUME", m.Claims)
+	}
+
+	for _, o := range m.Objects {
+		if o.Fields["kind"] != "PersistentVolumeClaim" {
+			continue
+		}
+		if class, named := nestedObject(o.Fields, "spec")["storageClassName"]; named {
+			t.Errorf("claim %s has the class %q", o.Name(), class)
+		}
+		for key := range nestedObject(o.Fields, "metadata", "annotations") {
+			if strings.HasPrefix(key, "skein.dev/") {
+				t.Errorf("claim %s has the setting %s", o.Name(), key)
+			}
 		}
 	}
 }
@@ -134,7 +240,7 @@ func TestProtectionMessages(t *testing.T) {
 		{"db: {image: db, scale: 2, volumes: [data:/data]}", "{x-skein: {writers: one}}", "x-skein.writers is one, but the service db has 2 replicas"},
 		{"db: {image: db, scale: 2, volumes: [data:/data]}", "{x-skein: {writers: many}}", ""},
 		{db + ", dump: {image: db, volumes: ['data:/data:ro']}", "{x-skein: {writers: one}}", "the services db and dump both mount"},
-		{"db: {image: db, volumes: [data:/data, wal:/wal]}", "{x-skein: {failover_after: 5m}}, wal: {}", "no effect unless the volume wal has it too"},
+		{"db: {image: db, volumes: [data:/data, wal:/wal]}", "{x-skein: {failover_after: 5m}}, wal: {}", ""}, // wal may be mirrored by default
 	} {
 		m, err := convertStored(t, "services: {"+tt.services+"}\nvolumes: {data: "+tt.volumes+"}\n", Stored{})
 		var notes Refusals

@@ -265,7 +265,7 @@ func (p *pod) claimVolume(claim string, m volumeMount, options mountopts.Options
 	p.setOptions(volume, options)
 	p.writes = p.writes || !m.ReadOnly
 	if isGlobal(p.group[0]) && !p.c.claims.remote[claim] {
-		p.c.warn(m.at, "the volume at %s is on one node, so the global service can start only on that node", m.Target)
+		p.c.warn(m.at, "the volume at %s is mounted on one node at a time, so the global service runs only on that node", m.Target)
 	}
 	return volume
 }

@@ -47,7 +47,7 @@ func (v *volumeSetup) copyDir(dir compose.LocalCopy, node string) (string, error
 	fmt.Fprintf(v.Stdout, "persistentvolumeclaim/%s populated from %s: %s, %s, on %s\n",
 		textutil.Sanitize(dir.Claim), textutil.Sanitize(dir.Path), filesText(files), bytesize.BinaryWithUnit(out.GetFilled().GetBytes()), textutil.Sanitize(out.GetNode()))
 	if dir.IsFile {
-		fmt.Fprintf(v.Stderr, "note: %s\n", textutil.Sanitize(dir.At+": "+DisplayPath(dir.Path)+" is stored in a volume, so the services that mount it must run on one node; a small file mounted with "+
+		fmt.Fprintf(v.Stderr, "note: %s\n", textutil.Sanitize(dir.At+": "+DisplayPath(dir.Path)+" is stored in a volume, so the services that mount it run on the same node; a small file mounted with "+
 			":ro does not need a volume"))
 	}
 	return out.GetNode(), nil

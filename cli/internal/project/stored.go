@@ -132,7 +132,11 @@ func storedFunc(s *cmdutil.Session, c *cli.Context) compose.StoredFunc {
 		if err != nil {
 			return nil, err
 		}
-		stored := &compose.Stored{}
+		version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
+		if err != nil {
+			return nil, err
+		}
+		stored := &compose.Stored{VolumeKinds: version.GetVolumeKinds()}
 		if stored.Scaled, err = scaledServices(ctx, cluster, namespace); err != nil {
 			return nil, err
 		}
