@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/spec"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -22,6 +23,25 @@ func TestVolumesByClaim(t *testing.T) {
 	})))
 	if want := []string{"deleted", "used"}; !slices.Equal(got, want) {
 		t.Errorf("volumesByClaim returned the claims %v, want %v", got, want)
+	}
+}
+
+func TestUnboundClaimsHaveNoVolume(t *testing.T) {
+	declared := []compose.Claim{{Name: "new"}, {Name: "recreated"}, {Name: "used"}}
+	volumes := volumesByClaim(withoutUnbound([]*skeinv1.VolumeInfo{
+		{Claim: "external", Phase: "Pending"},
+		{Claim: "new", Phase: "Pending"},
+		{Claim: "recreated", Phase: "Pending"},
+		{Claim: "recreated", Volume: "pvc-1", Node: "n1", KeptUntil: 1},
+		{Claim: "used", Volume: "pvc-2", Node: "n2"},
+	}, declared))
+
+	got := map[string]string{}
+	for claim, info := range volumes {
+		got[claim] = info.GetVolume()
+	}
+	if want := map[string]string{"external": "", "recreated": "pvc-1", "used": "pvc-2"}; !maps.Equal(got, want) {
+		t.Errorf("got the volumes %v, want %v", got, want)
 	}
 }
 

@@ -102,8 +102,18 @@ func (v *volumeSetup) prepareGroups(needed func(claim string) bool) error {
 
 func (v *volumeSetup) listVolumes() error {
 	list, err := v.cluster.ListVolumes(v.c.Context, &skeinv1.ListVolumesRequest{Namespace: v.cluster.Namespace})
-	v.volumes = volumesByClaim(list.GetVolumes())
+	v.volumes = volumesByClaim(withoutUnbound(list.GetVolumes(), v.m.Project.Claims))
 	return err
+}
+
+// withoutUnbound removes the entries of the project's claims that have no volume yet. "run" and an
+// interrupted apply leave such claims, and their local files must still be copied. An external claim
+// keeps its entry, because it may be waiting for an NFS volume.
+func withoutUnbound(list []*skeinv1.VolumeInfo, claims []compose.Claim) []*skeinv1.VolumeInfo {
+	return slices.DeleteFunc(list, func(info *skeinv1.VolumeInfo) bool {
+		declared := slices.ContainsFunc(claims, func(claim compose.Claim) bool { return claim.Name == info.GetClaim() })
+		return declared && info.GetVolume() == ""
+	})
 }
 
 // volumesByClaim returns the volume that each claim has, or would get back if it were recreated.
@@ -242,7 +252,11 @@ func (v *volumeSetup) bind(group *compose.VolumeGroup, claims []string, node str
 	if err := v.applyClaims(); err != nil {
 		return "", err
 	}
-	ref, err := v.createPod("placement", placeholderSpec(group, claims, node))
+	existing, err := v.mountableClaims(group)
+	if err != nil {
+		return "", err
+	}
+	ref, err := v.createPod("placement", placeholderSpec(group, claims, existing, node))
 	if err != nil {
 		return "", err
 	}
@@ -263,9 +277,31 @@ func (v *volumeSetup) bind(group *compose.VolumeGroup, claims []string, node str
 	return node, nil
 }
 
-func placeholderSpec(group *compose.VolumeGroup, claims []string, node string) map[string]any {
+// mountableClaims returns the claims of a group that have a volume and admit another Pod.
+func (v *volumeSetup) mountableClaims(group *compose.VolumeGroup) (claims []string, _ error) {
+	for _, name := range group.Claims {
+		if v.volumes[name] == nil {
+			continue
+		}
+
+		claim, _, err := resource.Read(v.c.Context, v.cluster, v.claimRef(name))
+		if err != nil {
+			return nil, err
+		}
+		modes, _ := output.Field(claim, "spec", "accessModes").([]any)
+		if len(v.volumes[name].GetPods()) == 0 || !slices.Contains(modes, any("ReadWriteOncePod")) {
+			claims = append(claims, name)
+		}
+	}
+	return claims, nil
+}
+
+// placeholderSpec returns a Pod that binds claims on node, or on any suitable node if that is empty.
+// The claims in existing have their volumes on node. They tie the Pod to it in place of a selector,
+// because the new volumes of a Pod that can run on only one node are not mirrored by default.
+func placeholderSpec(group *compose.VolumeGroup, claims, existing []string, node string) map[string]any {
 	var volumes, containers []any
-	for i, claim := range claims {
+	for i, claim := range slices.Concat(claims, existing) {
 		volumes = append(volumes, map[string]any{"name": fmt.Sprint("v", i), "persistentVolumeClaim": map[string]any{"claimName": claim}})
 	}
 	for _, spec := range group.Specs {
@@ -281,7 +317,7 @@ func placeholderSpec(group *compose.VolumeGroup, claims []string, node string) m
 		}
 	}
 	selector := maps.Clone(group.NodeSelector)
-	if node != "" {
+	if node != "" && len(existing) == 0 {
 		selector[hostnameLabel] = node
 	}
 	spec := map[string]any{"containers": containers, "nodeSelector": selector}
