@@ -66,7 +66,8 @@ skein run web --image skein/demo:v1 --dry-run -o yaml`,
 			"Deployment is deleted. During an update, the old Pod stops before the new one starts. The " +
 			"\"shared\" option lets several Pods use the claim, even one that was created for a single " +
 			"Pod. Those Pods all run on the node that has the data. The \"mirrored\" option keeps every " +
-			"flushed write on two nodes, so that the Pod survives the loss of its node.\n\n" +
+			"flushed write on two nodes, so that the Pod survives the loss of its node. If that is the " +
+			"cluster's default, \"mirrored=false\" declines it.\n\n" +
 			"--once creates a Job, which runs to completion and is not retried if it fails. skein " +
 			"shows the Job's output and exits with the Job's exit code. --timeout only limits how long " +
 			"the Job may take to start. If the node is lost or drained, the Job restarts on another node.",

@@ -39,6 +39,12 @@ func parseVolumes(texts []string) ([]spec.MountedVolume, error) {
 		}
 		mounted[v.Path] = true
 		out = append(out, v)
+
+		mirrored := slices.ContainsFunc(out, func(other spec.MountedVolume) bool { return other.Claim == v.Claim && other.Mirrored })
+		directory := slices.ContainsFunc(out, func(other spec.MountedVolume) bool { return other.Claim == v.Claim && other.Directory })
+		if mirrored && directory {
+			return nil, clierr.Usage("", "--volume %q: %s has both mirrored and mirrored=false", text, v.Claim)
+		}
 	}
 	return out, nil
 }
@@ -57,8 +63,15 @@ func strategyFor(volumes []spec.MountedVolume) *spec.Strategy {
 // sharedAnnotation declares that several replicas are meant to write to a claim.
 const sharedAnnotation = "volume.skein.dev/shared"
 
-// claims returns manifests for the claims that do not exist yet.
-func claims(volumes []spec.MountedVolume, namespace string, existing map[string]bool) ([][]byte, error) {
+// The annotations that select the kind of a claim's new volume.
+const (
+	mirroredAnnotation = "skein.dev/mirrored" // "false" declines the cluster's default
+	thinAnnotation     = "skein.dev/thin"
+)
+
+// claims returns manifests for the claims that do not exist yet. If thin is true, a mirrored volume
+// without a size is not reserved in full.
+func claims(volumes []spec.MountedVolume, namespace string, existing map[string]bool, thin bool) ([][]byte, error) {
 	var out [][]byte
 	sizes := map[string]string{}
 	shared := map[string]bool{}
@@ -79,11 +92,18 @@ func claims(volumes []spec.MountedVolume, namespace string, existing map[string]
 		if shared[v.Claim] {
 			claim.Spec.AccessModes = []string{"ReadWriteOnce"}
 		}
+		claim.Metadata.Annotations = map[string]string{}
 		if slices.ContainsFunc(volumes, func(other spec.MountedVolume) bool { return other.Claim == v.Claim && other.Shared && !other.ReadOnly }) {
-			claim.Metadata.Annotations = map[string]string{sharedAnnotation: "true"}
+			claim.Metadata.Annotations[sharedAnnotation] = "true"
+		}
+		if slices.ContainsFunc(volumes, func(other spec.MountedVolume) bool { return other.Claim == v.Claim && other.Directory }) {
+			claim.Metadata.Annotations[mirroredAnnotation] = "false"
 		}
 		if slices.ContainsFunc(volumes, func(other spec.MountedVolume) bool { return other.Claim == v.Claim && other.Mirrored }) {
 			claim.Spec.Class = "mirrored"
+			if thin && sizes[v.Claim] == "" {
+				claim.Metadata.Annotations[thinAnnotation] = "true"
+			}
 		}
 		size := sizes[v.Claim]
 		if size == "" {
@@ -138,12 +158,22 @@ func withClaims(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, vol
 		return nil, err
 	}
 	for _, v := range volumes {
-		if v.Mirrored && existing[v.Claim] {
-			if err := checkMirrored(c, cluster, v.Claim); err != nil {
+		if (v.Mirrored || v.Directory) && existing[v.Claim] {
+			if err := checkKind(c, cluster, v); err != nil {
 				return nil, err
 			}
 		}
 	}
+
+	thin := false
+	if slices.ContainsFunc(volumes, func(v spec.MountedVolume) bool { return v.Mirrored && !existing[v.Claim] }) {
+		version, err := cluster.Version(c.Context, &skeinv1.VersionRequest{})
+		if err != nil {
+			return nil, err
+		}
+		thin = version.GetVolumeKinds()
+	}
+
 	for _, v := range volumes {
 		if v.Shared && existing[v.Claim] {
 			if err := shareClaim(s, c, cluster, v.Claim); err != nil {
@@ -152,7 +182,7 @@ func withClaims(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, vol
 		}
 	}
 	warnProjectClaims(s, c, cluster, volumes, existing)
-	documents, err := claims(volumes, c.String("namespace"), existing)
+	documents, err := claims(volumes, c.String("namespace"), existing, thin)
 	return bytes.Join(append(documents, workload), []byte("\n---\n")), err
 }
 
@@ -181,16 +211,23 @@ func newClaimNames(volumes []spec.MountedVolume, existing map[string]bool) (name
 	return names
 }
 
-// checkMirrored returns an error unless an existing claim has a mirrored volume, or asks for one.
-func checkMirrored(c *cli.Context, cluster *client.Cluster, name string) error {
+// checkKind returns an error unless an existing claim has, or will get, the kind of volume that the
+// flag requests.
+func checkKind(c *cli.Context, cluster *client.Cluster, want spec.MountedVolume) error {
+	name := want.Claim
 	list, err := cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace, Claims: []string{name}})
 	if err != nil {
 		return err
 	}
 	for _, v := range list.GetVolumes() {
-		if v.GetKeptUntil() == 0 && v.GetMirror() == nil {
+		switch mirrored := v.GetMirror() != nil; {
+		case v.GetKeptUntil() != 0:
+		case want.Mirrored && !mirrored:
 			return clierr.Failed(fmt.Sprintf(`convert it with "skein volume mirror %s -n %s", or use another name`, name, cluster.Namespace),
 				"persistentvolumeclaim %q already exists and is not mirrored", name)
+		case want.Directory && mirrored:
+			return clierr.Failed(fmt.Sprintf(`convert it with "skein volume mirror %s -n %s --off", or use another name`, name, cluster.Namespace),
+				"persistentvolumeclaim %q already exists and is mirrored", name)
 		}
 	}
 	return nil
@@ -214,9 +251,10 @@ func shareClaim(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, nam
 	return nil
 }
 
-// printWithClaims prints the manifests that run would send if none of the claims existed.
+// printWithClaims prints the manifests that run would send if none of the claims existed. It does not
+// ask for thin volumes, because the output may be applied to any release.
 func printWithClaims(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume, workload []byte, format string) error {
-	documents, err := claims(volumes, c.String("namespace"), nil)
+	documents, err := claims(volumes, c.String("namespace"), nil, false)
 	if err != nil {
 		return err
 	}

@@ -121,14 +121,16 @@ func ParseVolume(text string) (v MountedVolume, err error) {
 			v.ReadOnly = true
 		case option == "shared":
 			v.Shared = true
-		case option == "mirrored":
+		case option == "mirrored", option == "mirrored=true":
 			v.Mirrored = true
+		case option == "mirrored=false":
+			v.Directory = true
 		case key == "size" && claimSizePattern().MatchString(value):
 			v.Size = value
 		case key == "size":
 			return v, clierr.Usage("for example, size=10Gi or size=500Mi", "--volume %q: invalid size %q", text, value)
 		default:
-			return v, clierr.Usage("valid options are ro, size=10Gi, shared and mirrored", "--volume %q: unknown option %q", text, option)
+			return v, clierr.Usage("valid options are ro, size=10Gi, shared, mirrored and mirrored=false", "--volume %q: unknown option %q", text, option)
 		}
 	}
 	return v, nil

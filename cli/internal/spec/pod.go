@@ -43,6 +43,7 @@ type MountedVolume struct {
 	Size             string
 	ReadOnly, Shared bool
 	Mirrored         bool
+	Directory        bool // mirrored=false
 }
 
 // The fields of volumes and claims that "skein run" sets.
