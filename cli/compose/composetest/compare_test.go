@@ -12,7 +12,8 @@ import (
 var (
 	composeProgram = flag.String("compose", "docker-compose", "the Docker Compose `program` for TestRecord")
 	record         = flag.Bool("record", false, "run the scenarios on Docker and rewrite their recordings")
-	nodeCount      = flag.Int("nodes", 2, "the number of nodes in the lab")
+	nodeCount      = flag.Int("nodes", 3, "the number of nodes in the lab; volumes get a mirror on three or more")
+	directories    = flag.Bool("directories", false, "do not make mirrored volumes the lab's default")
 	stepTimeout    = flag.Duration("step-timeout", 90*time.Second, "how long a step may wait for its condition")
 )
 

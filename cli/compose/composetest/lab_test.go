@@ -47,6 +47,11 @@ func startLab(t *testing.T, nodes int) *lab {
 	skeind("down") // clean up after an interrupted run
 	t.Cleanup(func() { skeind("down") })
 	skeind("up", "--nodes", fmt.Sprint(nodes), "--port", cmp.Or(os.Getenv("SKEIN_LAB_PORT"), freePort(t)))
+	if !*directories {
+		if out, err := l.command(t.Context(), []string{"volume", "mirror", "--default"}).CombinedOutput(); err != nil {
+			t.Fatalf("make mirrored volumes the default: %v\n%s", err, out)
+		}
+	}
 
 	for _, row := range strings.Split(strings.TrimSpace(skeind("status")), "\n")[1:] {
 		// The columns are NODE, STATE, PID, ADDRESS and LINK.
