@@ -2,18 +2,17 @@ package volume
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"strconv"
 	"time"
 
-	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/cli/internal/listing"
+	"github.com/skein-dev/skein/cli/internal/mirrordefault"
 	"github.com/skein-dev/skein/cli/internal/target"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -23,23 +22,35 @@ func mirrorVolumeCommand(s *cmdutil.Session) *cli.Command {
 		Name: "mirror", ArgsUsage: "[CLAIM]", Usage: "convert a claim to a mirrored volume, or back, and wait",
 		UsageText: `skein volume mirror data
 skein volume mirror data --off       convert it back to a directory
+skein volume mirror --all -n shop    convert all claims in a namespace
 skein volume mirror --default        mirror new claims that name no class
 skein volume mirror --default --off  stop doing that`,
 		Description: "The data is copied while the Pods keep running. The Pods are restarted once, for the final " +
-			"copy. The old data stays on its node for seven days. A mirrored volume reserves the claim's " +
-			"whole size on each node that has a copy.",
+			"copy. The old data stays on its node for seven days. The mirrored volume is thin: it takes only the " +
+			"space of its data on each node that has a copy, and holds as much as the directory could. With --all, " +
+			"claims that share a Pod are converted together, one such group after another, and --timeout applies " +
+			"to each group.",
 		Flags: append(cmdutil.WaitFlags(),
-			&cli.BoolFlag{Name: "off", Usage: "convert the claim to a directory volume; with --default, remove the default"},
-			&cli.BoolFlag{Name: "default", Usage: "make mirrored the cluster's default class; existing volumes do not change"},
+			&cli.BoolFlag{Name: "all", Usage: "convert all claims in the namespace that can be converted"},
+			&cli.BoolFlag{Name: "off", Usage: "convert to a directory volume; with --default, remove the default"},
+			&cli.BoolFlag{Name: "default", Usage: "mirror the cluster's new claims by default; existing volumes do not change"},
 		),
 		Action: s.Action(mirrorVolume),
 	}
 }
 
 func mirrorVolume(s *cmdutil.Session, c *cli.Context) error {
-	if c.Bool("default") {
+	switch all, byDefault := c.Bool("all"), c.Bool("default"); {
+	case all && byDefault:
+		return clierr.Usage("run the command once with each flag", "--all and --default cannot be used together")
+	case (all || byDefault) && c.Args().Present():
+		return clierr.UnexpectedArg(c, c.Args().First())
+	case all:
+		return convertNamespace(s, c)
+	case byDefault:
 		return setMirroredDefault(s, c)
 	}
+
 	claim, err := claimArg(c)
 	if err != nil {
 		return err
@@ -48,71 +59,95 @@ func mirrorVolume(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	waiter, err := wait.New(s, c, cluster)
+	conv, err := newConverter(s, c, cluster)
 	if err != nil {
 		return err
 	}
-	open := func(ctx context.Context, remaining time.Duration) (wait.AwaitStream, error) {
-		return cluster.ConvertVolume(ctx, &skeinv1.ConvertVolumeRequest{Namespace: cluster.Namespace, Claim: claim, Mirrored: !c.Bool("off"), TimeoutMs: remaining.Milliseconds()})
-	}
-	subject := "persistentvolumeclaim/" + claim
-	result := "is mirrored"
-	if waiter.Disabled {
-		return wait.UntilAccepted(c.Context, s, subject, "converting", waiter, open)
-	}
-	waiter.MakesChange = true
-	if err := waiter.Follow(c.Context, subject, s.Now().Add(waiter.Timeout), open); err != nil {
-		return err
-	}
-	if c.Bool("off") {
-		result = "is not mirrored"
-	}
-	fmt.Fprintln(s.Text(), subject, result)
-	return nil
+	return conv.convert(c.Context, []string{claim})[0]
 }
 
-// defaultClass is the StorageClass that --default creates. It is not named "mirrored", so that a
-// user's own class of that name stays as it is.
-const defaultClass = "mirrored-default"
+// A converter converts claims of one namespace in one direction.
+type converter struct {
+	session  *cmdutil.Session
+	waiter   *wait.Waiter
+	mirrored bool // the desired kind of volume
+	// request starts a conversion, or follows the one that is running.
+	request func(ctx context.Context, claim string, timeout time.Duration) (wait.AwaitStream, error)
+}
 
-// setMirroredDefault marks or unmarks defaultClass as the default. The class is never deleted,
-// because claims that have no volume yet may name it.
-func setMirroredDefault(s *cmdutil.Session, c *cli.Context) error {
-	if c.NArg() > 0 {
-		return clierr.UnexpectedArg(c, c.Args().First())
+func newConverter(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) (*converter, error) {
+	waiter, err := wait.New(s, c, cluster)
+	if err != nil {
+		return nil, err
 	}
+	waiter.MakesChange = true
+
+	mirrored := !c.Bool("off")
+	request := func(ctx context.Context, claim string, timeout time.Duration) (wait.AwaitStream, error) {
+		return cluster.ConvertVolume(ctx, &skeinv1.ConvertVolumeRequest{
+			Namespace: cluster.Namespace, Claim: claim, Mirrored: mirrored, TimeoutMs: timeout.Milliseconds(),
+		})
+	}
+	return &converter{session: s, waiter: waiter, mirrored: mirrored, request: request}, nil
+}
+
+func claimSubject(claim string) string { return "persistentvolumeclaim/" + textutil.Sanitize(claim) }
+
+// convert converts claims at the same time, which lets the leader restart their Pods only once. It
+// returns the error of each claim.
+func (conv *converter) convert(ctx context.Context, claims []string) []error {
+	open := func(claim string) func(context.Context, time.Duration) (wait.AwaitStream, error) {
+		return func(ctx context.Context, remaining time.Duration) (wait.AwaitStream, error) {
+			return conv.request(ctx, claim, remaining)
+		}
+	}
+
+	if conv.waiter.Disabled {
+		errs := make([]error, len(claims))
+		for i, claim := range claims {
+			errs[i] = wait.UntilAccepted(ctx, conv.session, claimSubject(claim), "converting", conv.waiter, open(claim))
+		}
+		return errs
+	}
+
+	errs := conv.waiter.Each(len(claims), func(i int, deadline time.Time) error {
+		return conv.waiter.Follow(ctx, claimSubject(claims[i]), deadline, open(claims[i]))
+	})
+	for i, claim := range claims {
+		if errs[i] == nil {
+			conv.printResult(claim)
+		}
+	}
+	return errs
+}
+
+// printResult reports that a claim has the desired kind of volume.
+func (conv *converter) printResult(claim string) {
+	result := "is mirrored"
+	if !conv.mirrored {
+		result = "is not mirrored"
+	}
+	fmt.Fprintln(conv.session.Text(), claimSubject(claim), result)
+}
+
+func setMirroredDefault(s *cmdutil.Session, c *cli.Context) error {
 	cluster, err := s.Connect(c)
 	if err != nil {
 		return err
 	}
-	on := !c.Bool("off")
-	document, err := json.Marshal(map[string]any{
-		"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "skein.dev/mirrored",
-		"metadata": map[string]any{
-			"name": defaultClass, "annotations": map[string]string{"storageclass.kubernetes.io/is-default-class": strconv.FormatBool(on)},
-		},
-	})
-	if err != nil {
-		return fmt.Errorf("encode StorageClass: %w", err)
+
+	set := mirrordefault.TurnOn
+	result := "is a default class"
+	if c.Bool("off") {
+		set = mirrordefault.TurnOff
+		result = "is not a default class"
 	}
-	patched, err := listing.SendPatch(s, c, cluster, &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "storageclass", Name: defaultClass}, MergePatch: document})
-	warnings := patched.GetWarnings()
-	if connect.CodeOf(err) == connect.CodeNotFound {
-		err = nil
-		if on {
-			var created *skeinv1.ApplyResponse
-			created, err = cluster.Apply(c.Context, &skeinv1.ApplyRequest{Manifest: document, Filename: "volume mirror", CreateOnly: true})
-			warnings = created.GetWarnings()
-		}
-	}
+
+	warnings, err := set(c.Context, cluster)
 	if err != nil {
 		return err
 	}
 	s.Warn(warnings)
-	if on {
-		fmt.Fprintln(s.Text(), "storageclass/"+defaultClass+" is a default class")
-	} else {
-		fmt.Fprintln(s.Text(), "storageclass/"+defaultClass+" is not a default class")
-	}
+	fmt.Fprintln(s.Text(), "storageclass/"+mirrordefault.Class, result)
 	return nil
 }
