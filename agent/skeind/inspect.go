@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/internal/hostinfo"
 	"github.com/skein-dev/skein/runtime/overlay"
 	"github.com/skein-dev/skein/runtime/preflight"
+	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 )
 
 func inspectCommand() *cli.Command {
@@ -77,6 +78,9 @@ func inspect(c *cli.Context) (*hostinfo.Report, error) {
 	r.Problems = append(r.Problems, findings(preflight.Required(host))...)
 	if !c.Bool("running") {
 		r.Problems = append(r.Problems, findings(preflight.Listen(cfg.Listen))...)
+	}
+	if err := blockdev.Supported(); err != nil {
+		r.MirrorProblem = err.Error()
 	}
 	if r.Member == nil {
 		r.Warnings = append(findings(preflight.Optional(host)), routerPortWarnings()...)

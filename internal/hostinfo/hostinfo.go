@@ -31,6 +31,10 @@ type Report struct {
 	// These apply only if the host gets that tunnel. They are empty for a node.
 	WireGuardProblems []Finding `json:"wireGuardProblems"`
 	VXLANWarnings     []Finding `json:"vxlanWarnings"`
+
+	// MirrorProblem says what the host lacks for mirrored volumes, and how to fix that. It is empty if
+	// the host lacks nothing, and in release 0.4.0.
+	MirrorProblem string `json:"mirrorProblem"`
 }
 
 // Ranges are a cluster's address ranges.

@@ -102,6 +102,7 @@ func TestHostsFormACluster(t *testing.T) {
 		l.Logf("three empty hosts served an application after %v", time.Since(start).Round(100*time.Millisecond))
 
 		l.expectNodes(three...)
+		l.expectMirroredByDefault(true)
 		l.expectVersion("current", map[string]string{"h1": ".deb", "h2": ".deb", "h3": ".tar.gz"})
 		for _, host := range three { // the hosts have only public addresses
 			l.ssh(host, "ufw status | grep -q 'Status: active'; grep -qx SKEIN_ENCRYPT_PODS=true /etc/default/skein")

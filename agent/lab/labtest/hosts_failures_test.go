@@ -193,6 +193,7 @@ func TestHostsResumeAfterFailures(t *testing.T) {
 		}
 		l.expectOutput(0, upArgs("h3", "h2", "h1", "--yes"), "existing cluster of h2", "the network test passed")
 		expectCluster("h1", "web-2", "h3")
+		l.expectMirroredByDefault(true)
 		if got := l.nodes()["web-2"].Labels["disk"]; got != "ssd" {
 			l.Errorf("the label from the user's settings is %q, want ssd", got)
 		}
@@ -257,6 +258,7 @@ func TestHostsGrowAndShrink(t *testing.T) {
 		l.apply(`{"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "each"}, "spec": {"selector": {"matchLabels": {"app": "each"}},
 			"template": {"metadata": {"labels": {"app": "each"}}, "spec": {"containers": [{"name": "main", "image": "skein/demo:v1"}]}}}}`)
 		l.expectOutput(0, upArgs("h2", "h1", "--yes"), "172.24.0.0/14 for Pods", "this one has 2")
+		l.expectMirroredByDefault(false)
 	})
 
 	l.step("remove the only voter", func() {

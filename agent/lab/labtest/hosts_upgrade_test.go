@@ -125,7 +125,9 @@ func TestHostsUpgrade(t *testing.T) {
 	upgrade := l.runRelease(release030)
 
 	upgrade("from 0.3.0 over SSH", "current", func() {
-		l.cluster("up", "--package", testPackages("current"), "h1", "admin@h2", "h3")
+		printed := l.cluster("up", "--package", testPackages("current"), "h1", "admin@h2", "h3")
+		contains(l.lab, "the output", printed, mirrorAdvice)
+		l.expectMirroredByDefault(false)
 		for _, host := range hosts {
 			took := l.await(2*time.Minute, "the stored format to be raised", func() string {
 				return cmp.Diff(fmt.Sprint(object.FormatNewest), l.ssh(host, "cat /var/lib/skein/format"))

@@ -20,6 +20,7 @@ func upCommand(s *cmdutil.Session) *cli.Command {
 		&cli.StringFlag{Name: "service-cidr", Usage: "address `RANGE` of a new cluster's Services"},
 		&cli.BoolFlag{Name: "allow-cidr-overlap", Usage: "accept new hosts whose networks overlap the Pod or Service range"},
 		&cli.BoolFlag{Name: "skip-firewall", Usage: "change no firewall rules, because you manage them yourself"},
+		&cli.BoolFlag{Name: "no-mirror", Usage: "do not mirror a new cluster's volumes by default, and do not suggest it"},
 		&cli.StringSliceFlag{Name: "set", Usage: "add `VARIABLE=VALUE` to /etc/default/skein on new nodes; may be repeated"},
 	)
 	return &cli.Command{
@@ -30,7 +31,8 @@ skein cluster up a b c --dry-run    only check and show the plan
 skein cluster up a b c --package skein_0.4.0_amd64.deb`,
 		Description: "The command checks every host, shows its plan and asks for confirmation. It then installs skein, " +
 			"opens the hosts' firewalls, forms the cluster, tests the network, and saves a context and a kubeconfig. " +
-			"It uses your ssh program and configuration, and sudo unless you log in as root. It is safe to run it again.",
+			"A new cluster of three or more hosts mirrors its volumes by default. " +
+			"The command uses your ssh program and configuration, and sudo unless you log in as root. It is safe to run it again.",
 		Flags:  append(flags, hostFlags()...),
 		Action: s.Action(runUp),
 	}
@@ -86,5 +88,6 @@ func runUp(s *cmdutil.Session, c *cli.Context) error {
 		opt.Settings["SKEIN_ALLOW_CIDR_OVERLAP"] = "true"
 	}
 	opt.SkipFirewall = c.Bool("skip-firewall")
+	opt.NoMirror = c.Bool("no-mirror")
 	return provision.Up(c.Context, s, c.Args().Slice(), opt)
 }

@@ -62,6 +62,9 @@ func (p *plan) describe(kubeconfig string) string {
 	network := map[bool]string{false: "private", true: "public"}[p.public]
 	traffic := map[bool]string{false: "not encrypted", true: "encrypted with WireGuard"}[p.encrypt]
 	fmt.Fprintf(&b, "  Network: %s; Pod traffic is %s\n  Ranges:  %s for Pods, %s for Services\n", network, traffic, p.ranges.Pods, p.ranges.Services)
+	if p.mirrors.summary != "" {
+		fmt.Fprintf(&b, "  Volumes: %s\n", p.mirrors.summary)
+	}
 	for _, st := range p.steps {
 		fmt.Fprintf(&b, "\n%s: node %s at %s\n", st.label, st.name, st.address.Addr())
 		actions := st.actions()

@@ -32,6 +32,7 @@ for program in /usr/bin/skeind /usr/local/bin/skeind; do
 done
 if [ -e /usr/bin/skeind ] && ! dpkg --status skein | grep -q '^Status: .* installed$'; then echo "unfinished=true"; fi
 echo "installed=$(cat /etc/skein/installed)"
+echo "mirror-default=$(cat /etc/skein/mirror-default)"
 
 if [ -d /run/systemd/system ]; then
 	echo "systemd=true"

@@ -269,6 +269,7 @@ func (r *runner) gather(ctx context.Context, s *survey) []error {
 	hosts := slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h.report == nil })
 	s.nodes = clusterNodes(ctx, hosts)
 	s.operation = s.activeOperation(ctx)
+	s.classes = clusterClasses(ctx, hosts)
 	n := network{hosts: hosts, nodes: s.nodes, within: s.Network}
 	if len(hosts) < 2 || !slices.ContainsFunc(hosts, func(h *host) bool { return h.member() == nil }) {
 		return errs

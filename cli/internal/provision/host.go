@@ -3,7 +3,8 @@
 // [Up] has three stages. It gathers facts about every host, without changing any: first with a
 // shell script, and then with the package's own skeind, which it runs from a temporary directory.
 // The pure function newPlan turns the facts into either a plan or a list of problems. Finally, Up
-// carries out the plan. It depends on no record of earlier runs, so it repairs an interrupted one.
+// carries out the plan. It repairs an interrupted run, and needs only one record of it: see
+// [mirrorChoice].
 package provision
 
 import (
@@ -64,6 +65,8 @@ type facts struct {
 	installed  string // "VERSION SHA256" of the package that Up last installed
 	service    string // as "systemctl is-active" prints it
 	enabled    bool
+
+	mirrorChoice mirrorChoice
 }
 
 //go:embed facts.sh
@@ -87,6 +90,7 @@ func parseFacts(text string, now time.Time) facts {
 		id: one("id"), os: one("os"), machine: one("machine"), hostname: one("hostname"), tmp: one("tmp"), free: map[string]int64{},
 		missing: all["missing"], dpkg: one("dpkg") != "", systemd: one("systemd") != "",
 		program: one("program"), unfinished: one("unfinished") != "", installed: one("installed"), service: one("service"), enabled: one("enabled") == "enabled",
+		mirrorChoice: mirrorChoice(one("mirror-default")),
 	}
 	f.version, f.format = parseVersionLine(one("version"))
 	if seconds, err := strconv.ParseInt(one("time"), 10, 64); err == nil {

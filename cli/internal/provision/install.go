@@ -204,6 +204,10 @@ func (r *runner) addNodes(ctx context.Context, p *plan) error {
 	if err := eachStep(p.with(create), func(st *step) error { return r.start(ctx, st, first, "") }); err != nil {
 		return err
 	}
+	if err := r.settleMirrorDefault(ctx, p); err != nil {
+		return err
+	}
+
 	joining := p.with(join)
 	if len(joining) == 0 {
 		return nil
@@ -242,6 +246,9 @@ func (r *runner) prepare(ctx context.Context, p *plan, st *step) error {
 		}
 	}
 	if err := r.openFirewall(ctx, p, st); err != nil {
+		return err
+	}
+	if err := st.recordMirrorChoice(ctx, p.mirrorChoiceFor(st)); err != nil {
 		return err
 	}
 	return st.changeSettings(ctx, st.changes)

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/mirrordefault"
 	"github.com/skein-dev/skein/cli/internal/release"
 	"github.com/skein-dev/skein/internal/hostinfo"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -24,6 +25,7 @@ type Choices struct {
 	Settings map[string]string // for new nodes
 
 	SkipFirewall bool
+	NoMirror     bool // do not mirror volumes by default
 }
 
 // A survey is the input of newPlan.
@@ -35,6 +37,7 @@ type survey struct {
 	contexts *skeinv1.ClientConfig
 	// operation is "upgrade" or "reboot" while the cluster carries one out, and otherwise empty.
 	operation string
+	classes   *mirrordefault.Classes // nil if no member responded
 }
 
 // A plan lists the changes that turn the hosts into a cluster.
@@ -46,6 +49,7 @@ type plan struct {
 	public   bool // some node advertises a public address
 	context  string
 	warnings []string
+	mirrors  mirrorPlan
 
 	skipFirewall bool
 	peers        []peer
@@ -126,6 +130,7 @@ func newPlan(s *survey) (*plan, []error) {
 		return nil, errs
 	}
 	p.addWarnings(s)
+	p.planMirrors(s)
 	return p, nil
 }
 
@@ -387,13 +392,19 @@ func (p *plan) warn(format string, args ...any) {
 	p.warnings = append(p.warnings, fmt.Sprintf(format, args...))
 }
 
-func (p *plan) addWarnings(s *survey) {
+// size returns the number of nodes that the cluster will have.
+func (p *plan) size(s *survey) int {
 	size := len(p.steps)
 	for _, n := range s.nodes {
 		if !slices.ContainsFunc(p.steps, func(st *step) bool { return st.name == n.name }) {
 			size++
 		}
 	}
+	return size
+}
+
+func (p *plan) addWarnings(s *survey) {
+	size := p.size(s)
 	for _, st := range p.steps {
 		for _, f := range st.report.Warnings {
 			p.warn("%s: %s; %s", st.label, f.Problem, f.Fix)

@@ -315,6 +315,9 @@ func (m *removal) clean(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("clean up: %w", err)
 	}
+	if err := h.recordMirrorChoice(ctx, noMirrorChoice); err != nil {
+		return err
+	}
 	changes := map[string]string{}
 	for _, key := range clusterSettings {
 		changes[key] = ""

@@ -85,6 +85,9 @@ func Up(ctx context.Context, session *cmdutil.Session, destinations []string, op
 	r.clearStatus()
 	fmt.Fprint(session.Text(), textutil.Sanitize(p.describe(kube.Path)))
 	session.Warn(p.warnings)
+	if r.DryRun {
+		fmt.Fprint(session.Stderr, p.mirrors.advice)
+	}
 	r.Yes = r.Yes || !p.changesHosts()
 	if ok, err := r.confirm(ctx); !ok {
 		return err
@@ -143,7 +146,7 @@ func (r *runner) execute(ctx context.Context, p *plan, nodes []node, kube *kubec
 	}
 	r.clearStatus()
 	fmt.Fprintf(r.session.Text(), "\nThe cluster is ready, and the context %s is selected.\n", textutil.Sanitize(p.context))
-	fmt.Fprint(r.session.Stderr, textutil.Sanitize(notes))
+	fmt.Fprint(r.session.Stderr, textutil.Sanitize(notes), p.mirrors.advice)
 	if p.ca == nil || len(p.with(join)) > 0 {
 		fmt.Fprint(r.session.Text(), nextSteps)
 	}
