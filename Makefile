@@ -103,9 +103,11 @@ demo: demo-deps build ## Run a three-node cluster through failures and updates, 
 demo-svg: demo-deps build ## Record "make demo" for the README
 	$(GO) run ./agent/lab/record -o docs/images/demo.svg -title 'make demo' bash agent/lab/demo.sh
 
+# The variables that the recipe unsets would override the context, and may name a real cluster.
 .PHONY: lab
-lab: demo-deps build ## Start a three-node cluster on this machine and leave it running
+lab: demo-deps build ## Start a three-node cluster that mirrors its volumes, and leave it running
 	bin/skeind lab up
+	@unset SKEIN_SOCKET SKEIN_SERVER SKEIN_TOKEN SKEIN_CA; bin/skein --context lab volume mirror --default
 
 # SSH_FLAGS are the options that ssh and "skein cluster up" share: -F, -i and -o.
 .PHONY: cluster

@@ -188,7 +188,8 @@ database_node_fails() {
 		return
 	fi
 	local node client url acknowledged stored
-	show skein run orders --image skein/demo:v1 --port 8080 --volume orders:/data,size=64Mi,mirrored -- lines /data
+	show skein volume mirror --default # as "skein cluster up" does
+	show skein run orders --image skein/demo:v1 --port 8080 --volume orders:/data -- lines /data
 	show skein expose deploy/orders --port 80
 	await "the mirror is in sync" mirror_in_sync
 	show skein volume ls
