@@ -18,9 +18,22 @@ var (
 	mirrorPartitions = flag.Int("mirror-partitions", 2, "partitions in each TestMirroredDatabase test")
 )
 
-func TestMirroredDatabasePostgreSQL(t *testing.T) { testMirroredDatabase(t, postgres) }
-func TestMirroredDatabaseSQLite(t *testing.T)     { testMirroredDatabase(t, sqlite) }
-func TestMirroredDatabaseRedis(t *testing.T)      { testMirroredDatabase(t, redis) }
+// A shopVolume is how a shop gets its volume on a cluster that mirrors by default.
+type shopVolume struct {
+	claim claimManifest
+	thin  bool
+}
+
+var (
+	thinByDefault   = shopVolume{claim: claimWithoutClass, thin: true}
+	reservedByClass = shopVolume{claim: mirroredClaim}
+)
+
+func TestMirroredDatabasePostgreSQL(t *testing.T) { testMirroredDatabase(t, postgres, thinByDefault) }
+
+func TestMirroredDatabaseSQLite(t *testing.T) { testMirroredDatabase(t, sqlite, reservedByClass) }
+
+func TestMirroredDatabaseRedis(t *testing.T) { testMirroredDatabase(t, redis, reservedByClass) }
 
 // roles are the nodes that a fault can hit.
 type roles struct{ primary, mirror, leader string }
@@ -70,7 +83,7 @@ func (l *lab) isolate(node string) {
 }
 
 // testMirroredDatabase injects faults under load. It runs no command that changes the cluster.
-func testMirroredDatabase(t *testing.T, db database) {
+func testMirroredDatabase(t *testing.T, db database, volume shopVolume) {
 	var faults []shopFault
 	for i := range *mirrorCuts {
 		faults = append(faults, powerCuts[i%len(powerCuts)])
@@ -80,7 +93,14 @@ func testMirroredDatabase(t *testing.T, db database) {
 	}
 	rand.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
 
-	s := startLab(t, 3, "--disk", "3G").openShop(db)
+	l := startLab(t, 3, "--disk", "3G")
+	l.turnOnMirrorDefault()
+	s := l.openShopWithClaim(db, volume.claim)
+	s.awaitInSync()
+	if r := s.record(threeNodes...); r.Thin != volume.thin {
+		t.Fatalf("got the record %+v, want Thin to be %t", r, volume.thin)
+	}
+
 	times := map[string][]time.Duration{}
 	for round, f := range faults {
 		var r roles

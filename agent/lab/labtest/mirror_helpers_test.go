@@ -5,7 +5,10 @@ package labtest
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/internal/mirrorstate"
@@ -31,6 +35,23 @@ kind: PersistentVolumeClaim
 metadata: {name: %s}
 spec: {storageClassName: mirrored, accessModes: [ReadWriteOnce], resources: {requests: {storage: %s}}}
 ---`, claim, size)
+}
+
+// claimWithoutClass is like mirroredClaim, for a claim that gets the cluster's default.
+func claimWithoutClass(claim, size string) string {
+	return fmt.Sprintf(`
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: %s}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: %s}}}
+---`, claim, size)
+}
+
+// turnOnMirrorDefault gives a lab the default of "skein cluster up".
+func (l *lab) turnOnMirrorDefault() {
+	l.Helper()
+	l.awaitCluster()
+	l.skein("volume", "mirror", "--default")
 }
 
 // A mirrored volume of a lab. Its methods read the nodes' disks, so they need no leader.
@@ -84,26 +105,98 @@ func (v mirrored) awaitInSync() (primary, secondary string) {
 	return primary, secondary
 }
 
+// expectThin waits until the volume is in sync, and checks that it is thin.
+func (v mirrored) expectThin() {
+	v.Helper()
+	v.awaitInSync()
+	if r := v.record(threeNodes...); !r.Thin {
+		v.Fatalf("%s is not thin: %+v", v.claim, r)
+	}
+}
+
+// A sparseImage is the content of an image, which can be as large as a node's disk.
+type sparseImage struct {
+	size   int64
+	chunks map[int64][]byte // by offset; without those that contain only zeros
+}
+
+const sparseChunkSize = 64 << 10
+
+func readSparseImage(path string) (sparseImage, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return sparseImage{}, err
+	}
+	defer f.Close()
+
+	image := sparseImage{chunks: map[int64][]byte{}}
+	image.size, err = f.Seek(0, io.SeekEnd)
+	if err != nil {
+		return sparseImage{}, err
+	}
+
+	buffer := make([]byte, sparseChunkSize)
+	zeros := make([]byte, sparseChunkSize)
+	for offset := int64(0); offset < image.size; offset += sparseChunkSize {
+		offset, err = f.Seek(offset, unix.SEEK_DATA)
+		if errors.Is(err, unix.ENXIO) { // the rest is a hole
+			break
+		}
+		if err != nil {
+			return sparseImage{}, err
+		}
+		offset -= offset % sparseChunkSize
+
+		n, err := f.ReadAt(buffer, offset)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return sparseImage{}, err
+		}
+		if !bytes.Equal(buffer[:n], zeros[:n]) {
+			image.chunks[offset] = bytes.Clone(buffer[:n])
+		}
+	}
+	return image, nil
+}
+
+func (image sparseImage) equal(other sparseImage) bool {
+	return image.size == other.size && maps.EqualFunc(image.chunks, other.chunks, bytes.Equal)
+}
+
+func (image sparseImage) write(path string) error {
+	f, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+
+	for offset, chunk := range image.chunks {
+		if _, err := f.WriteAt(chunk, offset); err != nil {
+			return err
+		}
+	}
+	return f.Truncate(image.size)
+}
+
 // checkCopies checks that both images are equal and hold an intact file system. The volume must be
 // nearly idle. It stays mounted, so the check first replays the journal on a copy of the image.
 func (v mirrored) checkCopies() {
 	v.Helper()
-	var content []byte
+	var content sparseImage
 	v.await(mirrorTimeout, "the copies of "+v.claim+" to be equal", func() string {
 		primary, secondary := v.awaitInSync()
 		var err error
-		content, err = os.ReadFile(v.image(primary))
+		content, err = readSparseImage(v.image(primary))
 		v.check(err)
-		other, err := os.ReadFile(v.image(secondary))
+		other, err := readSparseImage(v.image(secondary))
 		v.check(err)
-		if !bytes.Equal(content, other) {
+		if !content.equal(other) {
 			time.Sleep(time.Second) // the comparison is expensive
 			return "the images on " + primary + " and " + secondary + " differ"
 		}
 		return ""
 	})
 	path := filepath.Join(v.TempDir(), "image")
-	v.check(os.WriteFile(path, content, 0o600))
+	v.check(content.write(path))
 	defer os.Remove(path)
 	if got := v.do(exec.Command("e2fsck", "-p", "-E", "journal_only", path)); got.code > 1 {
 		v.Fatalf("replay the journal of %s: exit code %d\n%s%s", v.claim, got.code, got.out, got.err)

@@ -176,11 +176,20 @@ type order struct {
 	sent, acked time.Time
 }
 
+// openShop opens a shop on a reserved volume.
 func (l *lab) openShop(db database) *webShop {
+	l.Helper()
+	return l.openShopWithClaim(db, mirroredClaim)
+}
+
+// A claimManifest returns a claim with a name and a size.
+type claimManifest func(claim, size string) string
+
+func (l *lab) openShopWithClaim(db database, claim claimManifest) *webShop {
 	l.Helper()
 	l.awaitCluster()
 	l.skein("image", "import", filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), db.archive))
-	l.apply(mirroredClaim("shop", "96Mi")+fmt.Sprintf(shopDeployment, db.image, db.script), "--timeout", "5m")
+	l.apply(claim("shop", "96Mi")+fmt.Sprintf(shopDeployment, db.image, db.script), "--timeout", "5m")
 	s := &webShop{mirrored: l.mirrored("shop"), db: db}
 	var clients sync.WaitGroup
 	l.Cleanup(clients.Wait)

@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 )
 
@@ -82,6 +80,7 @@ type listedSnapshot struct {
 	round    int          // the number in the file "round" of both volumes
 	required []order      // acknowledged before the request, and not undone by an earlier revert
 	stored   storedOrders // as first read, which must never change
+	digest   string       // of the files from which stored was read
 	// onBothNodes is false if a power cut may have kept the snapshot from one of the copies.
 	onBothNodes bool
 }
@@ -118,11 +117,25 @@ func TestSnapshotsOfPostgreSQL(t *testing.T) {
 	s.settle()
 	s.inspect("the database", "")
 	for _, name := range s.names() {
-		if diff := cmp.Diff(s.snapshots[name].stored, s.inspectSnapshot(name)); diff != "" {
-			t.Errorf("the orders in snapshot %s have changed (-first +now):\n%s", name, diff)
-		}
+		s.recheck(name)
 	}
 	t.Logf("after %d rounds, %d snapshots are listed and intact", s.round, len(s.snapshots))
+}
+
+// recheck checks that a snapshot has not changed. The same files would pass the same checks, so it
+// recovers them again only if the archives differ, for example in the order of their entries.
+func (s *snapshotTrial) recheck(name string) {
+	s.Helper()
+	first := s.snapshots[name]
+	files := s.readSnapshotFiles(name)
+	if files.digest() == first.digest {
+		return
+	}
+
+	s.Logf("the archives of snapshot %s have changed; recovering it again", name)
+	if diff := first.stored.diff(s.inspectSnapshot(name, files)); diff != "" {
+		s.Errorf("the orders in snapshot %s have changed (-first +now):\n%s", name, diff)
+	}
 }
 
 func (s *snapshotTrial) names() []string { return slices.Sorted(maps.Keys(s.snapshots)) }
@@ -186,14 +199,15 @@ func (s *snapshotTrial) take(r snapshotRound) {
 // adopt checks a snapshot that was created in this round, and records it.
 func (s *snapshotTrial) adopt(name string, required []order, r snapshotRound) storedOrders {
 	s.Helper()
-	stored := s.inspectSnapshot(name)
+	files := s.readSnapshotFiles(name)
+	stored := s.inspectSnapshot(name, files)
 	for _, o := range required {
 		if !stored.has(o) {
 			s.Fatalf("snapshot %s lacks order %d, which node %s acknowledged at %s", name, o.number, o.node, o.acked.Format(time.StampMilli))
 		}
 	}
 
-	s.snapshots[name] = &listedSnapshot{round: s.round, required: required, stored: stored, onBothNodes: r.cut == noCut}
+	s.snapshots[name] = &listedSnapshot{round: s.round, required: required, stored: stored, digest: files.digest(), onBothNodes: r.cut == noCut}
 	return stored
 }
 
@@ -227,7 +241,7 @@ func (s *snapshotTrial) revert(r snapshotRound) {
 	before := s.acknowledged()
 	stored := s.inspect("the database", "")
 	if reverted {
-		if diff := cmp.Diff(target.stored, stored); diff != "" {
+		if diff := target.stored.diff(stored); diff != "" {
 			s.Fatalf("the orders differ from those in snapshot %s (-snapshot +database):\n%s", name, diff)
 		}
 		s.rewind(target.required)

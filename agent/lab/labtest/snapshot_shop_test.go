@@ -3,6 +3,7 @@
 package labtest
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/google/go-cmp/cmp"
 )
 
 // splitShop is PostgreSQL with its data and its log on two volumes. Beside the shop's orders, a
@@ -45,6 +48,9 @@ spec:
             initdb --no-sync --data-checksums --wal-segsize=1 --waldir=/wal/pg
             pg_ctl -o "-k /tmp -h '' -c fsync=off" start
             psql -h /tmp -c "` + sqlSchema + `" -c 'create extension amcheck' postgres
+            # No check reads the templates, and they are most of the files in each snapshot.
+            psql -h /tmp -c 'update pg_database set datistemplate = false' \
+              -c 'drop database template0' -c 'drop database template1' postgres
             pgbench -h /tmp -i -I dtGp postgres
             pg_ctl stop
             sync -f /data /wal
@@ -96,10 +102,13 @@ func (l *lab) openTwoVolumeShop() *twoVolumeShop {
 		}
 	})
 
-	l.awaitCluster()
+	l.turnOnMirrorDefault()
 	l.skein("image", "import", filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), postgres.archive))
-	l.apply(mirroredClaim("data", "192Mi")+mirroredClaim("wal", "128Mi")+splitShop, "--timeout", "5m")
+	l.apply(claimWithoutClass("data", "192Mi")+claimWithoutClass("wal", "128Mi")+splitShop, "--timeout", "5m")
 	volumes := []mirrored{l.mirrored("data"), l.mirrored("wal")}
+	for _, v := range volumes {
+		v.expectThin()
+	}
 	s := &twoVolumeShop{webShop: &webShop{mirrored: volumes[0], db: postgres}, volumes: volumes}
 
 	var clients sync.WaitGroup
@@ -159,6 +168,14 @@ func (all storedOrders) has(o order) bool {
 	return found
 }
 
+// diff is like cmp.Diff, which is slow for this many orders even if they are equal.
+func (all storedOrders) diff(other storedOrders) string {
+	if slices.Equal(all, other) {
+		return ""
+	}
+	return cmp.Diff(all, other)
+}
+
 // inspect checks the database that the sidecar reaches after the script setUp, and returns its
 // orders.
 func (s *twoVolumeShop) inspect(what, setUp string) storedOrders {
@@ -178,19 +195,37 @@ func (s *twoVolumeShop) inspect(what, setUp string) storedOrders {
 	return slices.Sorted(slices.Values(fields[2:]))
 }
 
-// inspectSnapshot recovers a copy of a snapshot, checks it and returns its orders.
-func (s *twoVolumeShop) inspectSnapshot(snapshot string) storedOrders {
+// snapshotFiles has a tar archive of the database's files for each volume.
+type snapshotFiles []string
+
+func (s *twoVolumeShop) readSnapshotFiles(snapshot string) (files snapshotFiles) {
 	s.Helper()
-	const unpack = `rm -rf "$0"; mkdir "$0"; tar -x -C "$0"`
-	pod := s.readyPod("shop").Name
 	for _, v := range s.volumes {
 		archive := s.try("cp", inSnapshot(v.claim, snapshot, "pg"), "-")
 		if archive.code != 0 {
 			s.Fatalf("read %s@%s: %s", v.claim, snapshot, archive.failure())
 		}
+		files = append(files, archive.out)
+	}
+	return files
+}
 
+func (files snapshotFiles) digest() string {
+	hash := sha256.New()
+	for _, archive := range files {
+		fmt.Fprint(hash, archive)
+	}
+	return string(hash.Sum(nil))
+}
+
+// inspectSnapshot recovers a copy of a snapshot's files, checks it and returns its orders.
+func (s *twoVolumeShop) inspectSnapshot(snapshot string, files snapshotFiles) storedOrders {
+	s.Helper()
+	const unpack = `rm -rf "$0"; mkdir "$0"; tar -x -C "$0"`
+	pod := s.readyPod("shop").Name
+	for i, v := range s.volumes {
 		cmd := s.command("skein", "exec", "-i", pod, "-c", "load", "--", "sh", "-ec", unpack, "/scratch/"+v.claim)
-		cmd.Stdin = strings.NewReader(archive.out)
+		cmd.Stdin = strings.NewReader(files[i])
 		if got := s.do(cmd); got.code != 0 {
 			s.Fatalf("unpack %s@%s: %s", v.claim, snapshot, got.failure())
 		}
