@@ -15,12 +15,12 @@ const (
 	idleWindow = 5 * time.Second
 )
 
-// idlePod is a Pod on n1 and its claim, which names no class. The argument is its number.
+// idlePod is a Pod on n1 and its claim of a thin volume. The argument is its number.
 const idlePod = `
 apiVersion: v1
 kind: PersistentVolumeClaim
-metadata: {name: v%[1]d}
-spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}
+metadata: {name: v%[1]d, annotations: {skein.dev/thin: "true"}}
+spec: {storageClassName: mirrored, accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}
 ---
 apiVersion: v1
 kind: Pod
@@ -34,7 +34,7 @@ spec:
 // mirrorIdle measures the CPU time of a node whose Pods each have an idle mirrored volume.
 func mirrorIdle(ctx context.Context, b *bench) error {
 	return b.withLab(ctx, 3, func(l *lab) error {
-		if err := l.mirrorByDefault(); err != nil {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
 

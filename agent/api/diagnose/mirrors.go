@@ -113,12 +113,30 @@ func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
 		o.add(p)
 	}
 	if m.Current > 1 {
-		if obstacle := dg.failoverObstacle(v); obstacle != "" {
-			o.add(objectProblem(claim, "failover", v.subject()+" cannot fail over automatically: "+obstacle).causedBy(o.downNodes()...))
-		} else if text := v.hostPathWarning(); text != "" {
-			o.Notes = append(o.Notes, v.subject()+" would fail over without some files: "+text)
+		obstacle := dg.failoverObstacle(v)
+		blocked := v.subject() + " cannot fail over automatically: " + obstacle
+		switch {
+		case obstacle != "" && v.staysByDesign(obstacle):
+			o.Notes = append(o.Notes, blocked)
+		case obstacle != "":
+			o.add(objectProblem(claim, "failover", blocked).causedBy(o.downNodes()...))
+		case v.hostPathWarning() != "":
+			o.Notes = append(o.Notes, v.subject()+" would fail over without some files: "+v.hostPathWarning())
 		}
 	}
+}
+
+// staysByDesign reports whether the user has not asked for a failover, and has kept the volume's Pods
+// apart with anti-affinity. Such an application replicates its own data.
+func (v *mirroredVolume) staysByDesign(obstacle string) bool {
+	keptApart := func(pod *corev1.Pod) bool {
+		affinity := pod.Spec.Affinity
+		return affinity != nil && affinity.PodAntiAffinity != nil &&
+			len(affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution) > 0
+	}
+
+	automatic := storage.OwnershipOf(v.PersistentVolume).DeviceSize > 0
+	return automatic && obstacle == v.recorded.FailoverProblem && slices.ContainsFunc(v.pods, keptApart)
 }
 
 // shortage describes a volume with fewer current copies than desired, or returns "".

@@ -144,6 +144,7 @@ func (s *Server) fillAll(ctx context.Context, restore *store.Restore, sources []
 			return filled, err
 		}
 		v.Size = result.GetSize()
+		v.Bytes = result.GetBytes()
 		v.Class = result.GetStorageClass()
 		v.Manifest = result.GetManifest()
 		filled = append(filled, result)

@@ -107,6 +107,8 @@ func (s Support) AutomaticObstacle() string {
 	switch {
 	case able == 0 && len(s.Nodes) > 0:
 		return "no node supports mirrored volumes, which need " + mirrorPrerequisites
+	case len(s.Nodes) == MinMirrorNodes-1:
+		return "the cluster has two nodes, where a directory can have a replica but a mirrored volume has only one copy"
 	case able == 1 && len(s.Nodes) >= MinMirrorNodes:
 		return "only one node supports mirrored volumes, which need " + mirrorPrerequisites
 	}

@@ -135,7 +135,7 @@ func (p *pass) mirrorNodes(v *volume) []string {
 	var chosen []string
 	for _, name := range candidates {
 		n := p.nodes[name]
-		if n != nil && n.available() && hasRoom(n) && len(chosen) < desired {
+		if n != nil && n.available() && n.mirrorObstacle == "" && hasRoom(n) && len(chosen) < desired {
 			chosen = append(chosen, name)
 		}
 	}
@@ -189,20 +189,11 @@ func (p *pass) convert(v *volume) error {
 // advanceConversion stops the Pods once the first copy is ready, and finishes the conversion once
 // they are deleted and the final copy is done.
 func (p *pass) advanceConversion(v *volume, progress storage.ConversionProgress) error {
-	// Pods that use only other volumes of the consistency group keep running.
-	g := groupUsing([]*volume{v})
-
 	if !v.move.Stopping {
-		if !progress.Ready {
-			return nil
-		}
-		err := p.stopPods(g)
-		if v.move.Stopping && v.ownership.Mirrored {
-			v.ownership.Generation++ // the new directory gets a generation that no other attempt has used
-		}
-		return err
+		return p.stopForConversions(v)
 	}
 
+	g := groupUsing([]*volume{v})
 	localPods := g.localPods()
 	if slices.ContainsFunc(localPods, func(pod *cache.Pod) bool { return !pod.Deleting }) {
 		return p.stopPods(g)

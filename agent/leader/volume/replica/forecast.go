@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -131,7 +132,7 @@ func (p *pass) automaticFailover(v *volume) (g *group, delay time.Duration, auto
 	if v.ownership.Mirrored {
 		g = p.mirroredGroup(v)
 		if len(g.directories()) == 0 {
-			return g, 0, p.ctrl.confirmed(v)
+			return g, controller.ReturnWait, p.ctrl.confirmed(v)
 		}
 	}
 

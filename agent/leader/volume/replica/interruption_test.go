@@ -130,6 +130,9 @@ func TestMirrorIsPromotedWhenWaitEnds(t *testing.T) {
 		primary, mirror := m.deploy("data")
 		pod := m.OnlyPod()
 		before := m.record("data")
+		if got := m.Predict(primary).GetWorkloads(); len(got) != 1 || got[0].GetPods()[0].GetDelaySeconds() != 2 {
+			t.Errorf("got the prediction %v, want one Pod that moves after 2 s", got)
+		}
 
 		m.PowerOff(primary)
 		m.Sleep(controller.ReturnWait - leadertest.HeartbeatAge - time.Millisecond)

@@ -76,7 +76,7 @@ func (p *pass) adjustReplicas(v *volume) error {
 			continue
 		}
 
-		if n := p.nodes[replica.Node]; !v.ownership.Mirrored || n.fitsCopies(v) {
+		if n := p.nodes[replica.Node]; !v.ownership.Mirrored || n.supports(v) && n.fitsCopies(v) {
 			p.placeReplica(v, n)
 		} else {
 			noRoom = true
@@ -273,12 +273,8 @@ func (p *pass) bestNode(v *volume, hasRoom func(*node) bool) *node {
 	unplaced := p.unplacedMirrors(v)
 	freePerReplica := func(n *node) int64 { return (n.freeForReplicas() + unplaced[n.name]) / int64(1+n.replicas) }
 
-	needsImage := v.ownership.Mirrored || v.thin()
-	supports := func(n *node) bool { return !needsImage || n.mirrorObstacle == "" }
-
 	better := func(a, b *node) bool {
 		return cmp.Or(
-			compareBool(supports(a), supports(b)),
 			cmp.Compare(p.suitability(v.group, a.name), p.suitability(v.group, b.name)),
 			compareBool(hasRelated[a.name], hasRelated[b.name]),
 			compareBool(!usedZones[a.zone], !usedZones[b.zone]),
@@ -291,7 +287,7 @@ func (p *pass) bestNode(v *volume, hasRoom func(*node) bool) *node {
 	var best *node
 	for _, name := range p.nodeNames() {
 		n := p.nodes[name]
-		if v.hasCopyOn(name) || !n.available() || !hasRoom(n) {
+		if v.hasCopyOn(name) || !n.available() || !n.supports(v) || !hasRoom(n) {
 			continue
 		}
 		if best == nil || better(n, best) {
@@ -299,6 +295,12 @@ func (p *pass) bestNode(v *volume, hasRoom func(*node) bool) *node {
 		}
 	}
 	return best
+}
+
+// supports reports whether the node's host can hold a copy of v.
+func (n *node) supports(v *volume) bool {
+	needsImage := v.ownership.Mirrored || v.thin()
+	return !needsImage || n.mirrorObstacle == ""
 }
 
 // zonesOf returns the zones of a volume's owner and replicas.

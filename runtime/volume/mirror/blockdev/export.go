@@ -143,7 +143,7 @@ func (f *file) Fsync(<-chan struct{}, *fuse.FsyncIn) fuse.Status {
 // Fallocate receives the loop device's requests to discard and to write zeros.
 func (f *file) Fallocate(_ <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
 	if in.Mode&(unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_ZERO_RANGE) == 0 {
-		return fuse.OK // all space is reserved
+		return fuse.OK // a copy allocates its space itself
 	}
 
 	err := f.device.Zero(int64(in.Offset), int64(in.Length))
