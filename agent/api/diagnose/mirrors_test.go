@@ -28,6 +28,8 @@ type mirrorScene struct {
 	pod       *corev1.Pod
 	second    bool // the Pod also uses the claim "logs"
 	directory bool // that claim is not mirrored
+
+	deviceSize int64 // of a volume that is mirrored by default
 }
 
 var staleSince = time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
@@ -45,6 +47,14 @@ func newMirrorScene() *mirrorScene {
 func (s *mirrorScene) fallBehind() {
 	s.state.Mirror.Members[1].InSync = false
 	s.state.Mirror.StaleSince = map[string]time.Time{"n3": staleSince}
+}
+
+func (s *mirrorScene) keepApart() {
+	terms := []corev1.PodAffinityTerm{{TopologyKey: corev1.LabelHostname}}
+	s.pod.Spec.Affinity = &corev1.Affinity{
+		PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: terms},
+	}
+	s.state.FailoverProblem = "every other node has a replica"
 }
 
 func (s *mirrorScene) store(t *testing.T) *apitest.World {
@@ -68,7 +78,8 @@ func (s *mirrorScene) store(t *testing.T) *apitest.World {
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-" + name}.Object()
 		recorded := s.state
 		mirrored := name == "data" || !s.directory
-		storage.SetOwnership(v, storage.Ownership{Generation: 1, Mirrored: mirrored, Thin: mirrored && s.state.Mirror != nil && s.state.Mirror.Thin})
+		thin := mirrored && s.state.Mirror != nil && s.state.Mirror.Thin
+		storage.SetOwnership(v, storage.Ownership{Generation: 1, Mirrored: mirrored, Thin: thin, DeviceSize: s.deviceSize})
 		storage.BindClaim(claim, v)
 		recorded.Name = v.Name
 		recorded.UID = "s-" + v.UID
@@ -159,6 +170,17 @@ func TestMirroredVolumeStatus(t *testing.T) {
 		"node selector": {
 			change:  func(s *mirrorScene) { s.state.FailoverProblem = "no other node matches" },
 			problem: "cannot fail over automatically: no other node matches",
+		},
+		"anti-affinity": {
+			change:  (*mirrorScene).keepApart,
+			problem: "cannot fail over automatically: every other node has a replica",
+		},
+		"anti-affinity of a Pod whose volume is mirrored by default": {
+			change: func(s *mirrorScene) {
+				s.keepApart()
+				s.deviceSize = 1 << 30
+			},
+			note: "cannot fail over automatically: every other node has a replica",
 		},
 		"directory": {
 			change: func(s *mirrorScene) {
