@@ -21,6 +21,9 @@ const blockSize = 4096
 const features = "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg," +
 	"sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum"
 
+// mountOptions apply to every writable mount; see [Loop.Mount].
+const mountOptions = "errors=continue"
+
 // The positions on the device of the superblock's fields, which are little-endian.
 const (
 	superblockStart = 1024
@@ -80,15 +83,20 @@ func (l Loop) run(ctx context.Context, maxCode int, name string, args ...string)
 
 // Format creates an empty file system.
 func (l Loop) Format(ctx context.Context) error {
-	return l.run(ctx, 0, "mke2fs", "-q", "-F",
+	return l.format(ctx, "-O", features, "-E", "nodiscard,lazy_itable_init=0,lazy_journal_init=0")
+}
+
+// format runs mke2fs with the options of all volumes, and those of a layout.
+func (l Loop) format(ctx context.Context, layout ...string) error {
+	args := []string{
+		"-q", "-F",
 		"-t", "ext4",
 		"-b", strconv.Itoa(blockSize),
 		"-I", "256", // size of an inode
 		"-i", "8192", // bytes of space for each inode
 		"-m", "0", // percentage of blocks that are reserved for root
-		"-O", features,
-		"-E", "nodiscard,lazy_itable_init=0,lazy_journal_init=0",
-	)
+	}
+	return l.run(ctx, 0, "mke2fs", append(args, layout...)...)
 }
 
 // ErrDamaged means that a file system needs a manual repair.
@@ -128,6 +136,11 @@ func (l Loop) blockCount() (uint64, error) {
 // With errors=remount-ro, ext4 would discard its current transaction, and an fsync that is in
 // progress could still succeed.
 func (l Loop) Mount(ctx context.Context, dir string) error {
+	return l.mount(ctx, dir, mountOptions)
+}
+
+// mount implements Mount. It uses the first list of options that the kernel accepts.
+func (l Loop) mount(ctx context.Context, dir string, choices ...string) error {
 	hasErrors, err := l.hasErrors()
 	if err != nil {
 		return err
@@ -142,7 +155,12 @@ func (l Loop) Mount(ctx context.Context, dir string) error {
 		return err
 	}
 
-	err = unix.Mount(l.Name(), dir, "ext4", 0, "errors=continue")
+	for _, options := range choices {
+		err = unix.Mount(l.Name(), dir, "ext4", 0, options)
+		if !errors.Is(err, unix.EINVAL) {
+			break
+		}
+	}
 	if errors.Is(err, unix.EUCLEAN) || errors.Is(err, unix.EBADMSG) || errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("%w: mount: %w", ErrDamaged, err)
 	}

@@ -28,9 +28,16 @@ const (
 )
 
 func TestMain(m *testing.M) {
-	if image := os.Getenv(exportEnv); image == "" {
+	var err error
+	switch {
+	case os.Getenv(exportEnv) != "":
+		err = exportImage(os.Getenv(exportEnv))
+	case os.Getenv(writeBackEnv) != "":
+		err = writeBackForTest(os.Getenv(writeBackEnv))
+	default:
 		m.Run()
-	} else if err := exportImage(image); err != nil {
+	}
+	if err != nil {
 		log.Fatal(err)
 	}
 }

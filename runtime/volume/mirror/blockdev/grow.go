@@ -98,7 +98,16 @@ func (l Loop) Grow(ctx context.Context) error {
 	}
 
 	// resize2fs does not use the journal, so it must not be interrupted.
-	return l.run(context.WithoutCancel(ctx), 0, "resize2fs")
+	ctx = context.WithoutCancel(ctx)
+	if err := l.run(ctx, 0, "resize2fs"); err != nil {
+		return err
+	}
+
+	// When it moves the last backup, resize2fs can miscount the free blocks of the previous group.
+	if twoBackups, err := l.hasTwoBackups(); !twoBackups {
+		return err
+	}
+	return l.run(ctx, e2fsckRepaired, "e2fsck", "-f", "-p")
 }
 
 // awaitUnmounted waits until the file system is not mounted in any mount namespace.

@@ -19,12 +19,8 @@ const (
 	ioctlTrim     = 0xc0185879 // FITRIM
 )
 
-const (
-	// loopMajor is the major device number of all loop devices.
-	loopMajor = 7
-	// minTrimLength is the size in bytes of the smallest free range that Trim discards.
-	minTrimLength = 1 << 20
-)
+// loopMajor is the major device number of all loop devices.
+const loopMajor = 7
 
 // A Mount is the directory at which a Loop is mounted.
 type Mount string
@@ -134,23 +130,13 @@ func (m Mount) Grow(exported string) error {
 		return err
 	}
 
+	if err := loop.checkGrowsMounted(); err != nil {
+		return err
+	}
 	if err := unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_SET_CAPACITY, 0); err != nil {
 		return fmt.Errorf("resize %s: %w", loop.Name(), err)
 	}
 	return m.ioctl("resize", ioctlResize, unsafe.Pointer(&desiredBlocks))
-}
-
-// A trimRange is the kernel's struct fstrim_range. All fields are in bytes.
-type trimRange struct {
-	start     uint64
-	length    uint64
-	minLength uint64
-}
-
-// Trim discards the free blocks from the offset start up to end.
-func (m Mount) Trim(start, end int64) error {
-	part := trimRange{start: uint64(start), length: uint64(end - start), minLength: minTrimLength}
-	return m.ioctl("trim", ioctlTrim, unsafe.Pointer(&part))
 }
 
 // Usage returns the used and the usable bytes, and the number of files.
@@ -180,11 +166,30 @@ func (m Mount) withRoot(op string, call func(fd int) error) error {
 
 // ioctl sends a request to the file system. Errors name the operation op.
 func (m Mount) ioctl(op string, request uintptr, arg unsafe.Pointer) error {
+	return m.withRoot(op, func(fd int) error { return ioctl(fd, request, arg) })
+}
+
+func ioctl(fd int, request uintptr, arg unsafe.Pointer) error {
+	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, uintptr(arg))
+	if errno != 0 {
+		return errno
+	}
+	return nil
+}
+
+var errNotMounted = errors.New("the file system is not mounted")
+
+// withMountedRoot is like withRoot, but fails for a bare mount point, where call would act on the
+// host's file system. It is for callers that can race with an unmount.
+func (m Mount) withMountedRoot(op string, call func(fd int) error) error {
 	return m.withRoot(op, func(fd int) error {
-		_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, uintptr(arg))
-		if errno != 0 {
-			return errno
+		var st unix.Statx_t
+		if err := unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, 0, &st); err != nil {
+			return err
 		}
-		return nil
+		if st.Attributes&unix.STATX_ATTR_MOUNT_ROOT == 0 {
+			return errNotMounted
+		}
+		return call(fd)
 	})
 }

@@ -1,0 +1,277 @@
+package blockdev
+
+import (
+	"encoding/binary"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/internal/notify"
+)
+
+const (
+	// writeBackDelay is the time from the first change of a file system until it is synced.
+	writeBackDelay = time.Second
+	// eventPause is the least time between two reads of events. The kernel merges them meanwhile.
+	eventPause = 50 * time.Millisecond
+
+	mountTable = "/proc/self/mountinfo"
+
+	// changeEvents are the fanotify events of a change. A store into mapped memory has none, but the
+	// file is closed when its last mapping ends.
+	changeEvents = unix.FAN_MODIFY | unix.FAN_CLOSE_WRITE | unix.FAN_ATTRIB |
+		unix.FAN_CREATE | unix.FAN_DELETE | unix.FAN_MOVE | unix.FAN_ONDIR
+	// fsidOffset is the position of the file system's ID in an event: after the metadata, and the
+	// header of the first record.
+	fsidOffset = unix.FAN_EVENT_METADATA_LEN + 4
+	fsidEnd    = fsidOffset + 8
+)
+
+// WriteBack syncs each ext4 file system that is mounted directly below dir, a second after it has
+// changed. It sleeps while nothing changes, and returns when no such file system is left. It waits
+// for their devices, so it must not run in the process that exports them.
+//
+// Mount options cannot do this. With commit=1 and nodelalloc, a commit includes only the blocks that
+// are new, so a file that is being written keeps a gap where one commit ended within a block.
+func WriteBack(dir string, log *slog.Logger) error {
+	const flags = unix.FAN_CLASS_NOTIF | unix.FAN_REPORT_FID | unix.FAN_CLOEXEC | unix.FAN_NONBLOCK
+	events, err := unix.FanotifyInit(flags, unix.O_RDONLY)
+	if err != nil {
+		log.Warn("cannot use fanotify", "err", err)
+		events = -1 // poll ignores it, and marks fail
+	}
+	return writeBack(dir, events, log)
+}
+
+// writeBack implements WriteBack. It accesses no mount itself, because even closing a file can wait
+// for the device, and one volume must not delay the others.
+func writeBack(dir string, events int, log *slog.Logger) error {
+	table, err := unix.Open(mountTable, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return &os.PathError{Op: "open", Path: mountTable, Err: err}
+	}
+	defer unix.Close(table)
+
+	set := &syncerSet{events: events, log: log, syncers: map[Mount]*syncer{}}
+	buf := make([]byte, 16<<10)
+	tableChanged := true
+	for {
+		if tableChanged {
+			mounts, err := Mounts(dir)
+			if err != nil {
+				return err
+			}
+			set.update(mounts)
+			if len(mounts) == 0 {
+				return nil
+			}
+		}
+
+		fds := []unix.PollFd{{Fd: int32(table), Events: unix.POLLPRI}, {Fd: int32(events), Events: unix.POLLIN}}
+		if _, err := unix.Poll(fds, -1); err != nil && !errors.Is(err, unix.EINTR) {
+			return os.NewSyscallError("poll", err)
+		}
+		tableChanged = fds[0].Revents != 0
+		if fds[1].Revents != 0 {
+			if err := set.readEvents(buf); err != nil {
+				return err
+			}
+		}
+		time.Sleep(eventPause)
+	}
+}
+
+// mountEscaper escapes a path as the mount table does.
+var mountEscaper = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
+
+// Mounts returns the ext4 file systems that are mounted directly below dir. It does not access them.
+func Mounts(dir string) ([]Mount, error) {
+	resolved, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return nil, err
+	}
+	table, err := os.ReadFile(mountTable)
+	if err != nil {
+		return nil, err
+	}
+
+	const mountPointField = 4
+	prefix := mountEscaper.Replace(resolved) + "/"
+	var mounts []Mount
+	for line := range strings.Lines(string(table)) {
+		head, _, isExt4 := strings.Cut(line, " - ext4 ")
+		if !isExt4 {
+			continue
+		}
+
+		mountPoint := strings.Split(head, " ")[mountPointField]
+		if name, ok := strings.CutPrefix(mountPoint, prefix); ok && !strings.Contains(name, "/") {
+			mounts = append(mounts, Mount(filepath.Join(dir, name)))
+		}
+	}
+	return mounts, nil
+}
+
+// A syncerSet has a syncer for each mount. They share a fanotify group, because a host allows only
+// 128 of those.
+type syncerSet struct {
+	events  int // the group's descriptor
+	log     *slog.Logger
+	syncers map[Mount]*syncer
+}
+
+// update starts and stops syncers to match the mount table.
+func (set *syncerSet) update(mounts []Mount) {
+	for mount, s := range set.syncers {
+		if slices.Contains(mounts, mount) {
+			s.remounted.Notify()
+		} else {
+			close(s.unmounted)
+			delete(set.syncers, mount)
+		}
+	}
+
+	for _, mount := range mounts {
+		if set.syncers[mount] != nil {
+			continue
+		}
+
+		s := &syncer{
+			mount:     mount,
+			events:    set.events,
+			log:       set.log,
+			changed:   make(chan time.Time, 1),
+			remounted: notify.New(),
+			unmounted: make(chan struct{}),
+		}
+		s.setChanged(time.Time{}) // at an unknown time
+		set.syncers[mount] = s
+		go s.run()
+	}
+}
+
+// readEvents passes all queued events to the syncers.
+func (set *syncerSet) readEvents(buf []byte) error {
+	for {
+		n, err := unix.Read(set.events, buf)
+		if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR) {
+			return nil
+		}
+		if err != nil {
+			return os.NewSyscallError("read fanotify events", err)
+		}
+
+		now := time.Now()
+		for rest := buf[:n]; len(rest) > 0; {
+			length := binary.NativeEndian.Uint32(rest)
+			set.dispatch(rest[:length], now)
+			rest = rest[length:]
+		}
+
+		if n < len(buf)/2 {
+			return nil // further events are new, and can wait to be merged
+		}
+	}
+}
+
+// dispatch passes an event to the syncers of its file system. A volume and its duplicate have the
+// same ID. The event for an overflow of the queue has none, and applies to all.
+func (set *syncerSet) dispatch(event []byte, now time.Time) {
+	for _, s := range set.syncers {
+		if len(event) < fsidEnd || s.hasID(event[fsidOffset:fsidEnd]) {
+			s.setChanged(now)
+		}
+	}
+}
+
+// A syncer syncs one mount after its changes.
+type syncer struct {
+	mount  Mount
+	events int
+	log    *slog.Logger
+	fsid   atomic.Pointer[unix.Fsid] // nil until the mount is watched
+
+	changed   chan time.Time // has the time of the oldest change that run has not received
+	remounted notify.Signal  // the mount may be a new one
+	unmounted chan struct{}
+
+	warned bool // only run uses it
+}
+
+func (s *syncer) hasID(id []byte) bool {
+	fsid := s.fsid.Load()
+	return fsid != nil &&
+		fsid.Val[0] == int32(binary.NativeEndian.Uint32(id)) &&
+		fsid.Val[1] == int32(binary.NativeEndian.Uint32(id[4:]))
+}
+
+func (s *syncer) setChanged(at time.Time) {
+	select {
+	case s.changed <- at:
+	default:
+	}
+}
+
+func (s *syncer) run() {
+	for {
+		select {
+		case <-s.unmounted:
+			return
+		case <-s.remounted.C():
+			s.watch()
+		case at := <-s.changed:
+			s.syncAt(at.Add(writeBackDelay))
+		}
+	}
+}
+
+// syncAt syncs the file system at a time. The sync includes all changes until then, so these need
+// not cause events.
+func (s *syncer) syncAt(due time.Time) {
+	_ = s.mark(unix.FAN_MARK_REMOVE) // a failure causes only needless events
+	time.Sleep(time.Until(due))
+
+	select {
+	case <-s.changed:
+	default:
+	}
+	s.watch()
+
+	// The file system is gone or its device has failed, which the agent handles.
+	_ = s.mount.withMountedRoot("sync", unix.Syncfs)
+}
+
+// watch requests an event for the next change. If it cannot, the file system counts as changed.
+func (s *syncer) watch() {
+	err := s.mark(unix.FAN_MARK_ADD)
+	if err == nil {
+		return
+	}
+	s.setChanged(time.Now())
+
+	gone := errors.Is(err, errNotMounted) || errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.EIO)
+	if !gone && !s.warned {
+		s.warned = true
+		s.log.Warn("cannot watch a mirrored volume for changes; syncing it every second", "err", err)
+	}
+}
+
+// mark adds or removes the fanotify mark of the file system. A mark does not keep it mounted.
+func (s *syncer) mark(action uint) error {
+	return s.mount.withMountedRoot("watch", func(fd int) error {
+		var st unix.Statfs_t
+		if err := unix.Fstatfs(fd, &st); err != nil {
+			return err
+		}
+
+		s.fsid.Store(&st.Fsid)
+		return unix.FanotifyMark(s.events, action|unix.FAN_MARK_FILESYSTEM, changeEvents, fd, "")
+	})
+}
