@@ -30,6 +30,9 @@ type Conversion struct {
 	// more, and returns the volume's generation at that time. It fails if the conversion was
 	// canceled, and may be called again to check that.
 	Await func(ctx context.Context) (generation int64, err error)
+	// CheckRoom, if not nil, returns an error unless the target has room for that many bytes. It is
+	// for a target whose file system is larger than the free space of its disk.
+	CheckRoom func(data int64) error
 
 	step func(name string) // called between the changes to the disk; tests simulate crashes here
 }
@@ -162,7 +165,13 @@ func (s *Store) copyVolume(ctx context.Context, c Conversion, dir string, target
 	source.Locate = func(string) (replication.Location, error) {
 		return replication.Location{Dir: dir, Index: filepath.Join(scratch, ".index")}, nil
 	}
-	used, _, _ := disk.Used(filepath.Join(dir, dataDir), maxFiles) // only for the progress
+	used, _, _ := disk.Used(filepath.Join(dir, dataDir), maxFiles) // an estimate is enough
+	if c.CheckRoom != nil {
+		if err := c.CheckRoom(used); err != nil {
+			return 0, err
+		}
+	}
+
 	g := replication.Group{Members: []replication.Member{{ID: c.ID, Generation: 1}}, Progress: func(p replication.Progress) {
 		c.Progress(int32(min(100, p.Read*100/max(1, used))))
 	}}

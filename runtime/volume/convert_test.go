@@ -244,3 +244,21 @@ func TestBackupReadsMirroredVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestConversionChecksRoomBeforeItCopies(t *testing.T) {
+	c := newConversionTest(t, true)
+	shell(t, c.source, `head -c 1048576 /dev/urandom >data/large`)
+
+	var requested int64
+	job := Conversion{ID: "v1", Mount: c.mount, CheckRoom: func(data int64) error {
+		requested = data
+		return ErrNoSpace
+	}}
+	err := c.ToMirrored(t.Context(), job, Persistent{ID: "v1", Generation: 1}, KeepOld)
+	if !errors.Is(err, ErrNoSpace) || requested < 1<<20 || requested > 2<<20 {
+		t.Errorf("got %v after a check for %d bytes, want ErrNoSpace and about a MiB", err, requested)
+	}
+	if _, err := os.Stat(filepath.Join(c.mount, dataDir)); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the target has data: %v", err)
+	}
+}
