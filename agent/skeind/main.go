@@ -46,6 +46,9 @@ func main() {
 	if len(os.Args) > 1 && os.Args[1] == mirrorprocess.Command {
 		os.Exit(mirrorprocess.Main(buildVersion(), os.Args[2:]))
 	}
+	if len(os.Args) > 1 && os.Args[1] == mirrorprocess.WriteBackCommand {
+		os.Exit(mirrorprocess.WriteBackMain(os.Args[2:]))
+	}
 	if len(os.Args) > 1 && os.Args[1] == unpackName {
 		os.Exit(image.UnpackMain(os.Args[2:]))
 	}

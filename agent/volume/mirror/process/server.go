@@ -71,6 +71,9 @@ type runningCopy struct {
 type agentConn struct {
 	conn    net.Conn
 	writing sync.Mutex // serializes writes to conn
+
+	process        shim.Process // zero if it is unknown
+	exitHeartbeats int          // see releaseStuckAgent
 }
 
 // send writes an event. If a is nil, it returns errNoAgent.
@@ -123,6 +126,7 @@ func (s *server) run(ctx context.Context, control net.Listener, handOffs *net.Un
 		case <-s.changed.C():
 		case <-ticker.C:
 			s.fences.sweep()
+			s.releaseStuckAgent()
 		}
 
 		s.mu.Lock()
@@ -159,7 +163,7 @@ func (s *server) acceptAgents(ctx context.Context, control net.Listener) {
 			continue
 		}
 
-		agent := &agentConn{conn: conn}
+		agent := &agentConn{conn: conn, process: peerProcess(conn)}
 		s.mu.Lock()
 		s.agent = agent
 		s.mu.Unlock()

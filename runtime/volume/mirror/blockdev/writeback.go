@@ -93,6 +93,10 @@ var mountEscaper = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, 
 
 // Mounts returns the ext4 file systems that are mounted directly below dir. It does not access them.
 func Mounts(dir string) ([]Mount, error) {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return nil, err
+	}
 	resolved, err := filepath.EvalSymlinks(dir)
 	if err != nil {
 		return nil, err
