@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/cluster"
@@ -206,6 +208,12 @@ func (a *Agent) openMirrors() node.Mirrors {
 	cfg.Version = a.cfg.Version
 	cfg.DiskPresent = store.Present
 	cfg.DiskSpace = store.Disk
+	cfg.FreeSpace = func() {
+		if onSameDisk(a.cfg.DataDir, cfg.Images) {
+			a.node.FreeImages()
+		}
+	}
+	cfg.Warn = func(reason, message string) { a.node.Event(corev1.EventTypeWarning, reason, message) }
 	cfg.Store = a.replica.Store()
 	cfg.Synced = a.replica.SyncedC()
 	cfg.Identity = a.id.Delegation
@@ -228,6 +236,12 @@ func (a *Agent) openMirrors() node.Mirrors {
 	store.Mirrored = a.mirrors
 	a.ports.Mux.SetHandOff(a.mirrors.HandOff)
 	return a.mirrors
+}
+
+// onSameDisk reports whether two paths are known to be on one file system.
+func onSameDisk(a, b string) bool {
+	var statA, statB unix.Stat_t
+	return unix.Stat(a, &statA) == nil && unix.Stat(b, &statB) == nil && statA.Dev == statB.Dev
 }
 
 func (a *Agent) runMirrors(ctx context.Context) error {
@@ -264,6 +278,10 @@ func (p mirrorPods) VolumeUsed(ctx context.Context, id string) (bool, error) {
 
 func (p mirrorPods) VolumeInContainer(ctx context.Context, id string) (bool, error) {
 	return p.agent.node.VolumeInContainer(ctx, id)
+}
+
+func (p mirrorPods) VolumeStopping(id string) (time.Duration, bool) {
+	return p.agent.node.VolumeStopping(id)
 }
 
 // localMirrorLeader is the mirror.Leader of an agent that is itself the leader.

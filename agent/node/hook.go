@@ -82,6 +82,9 @@ const minGracePeriod = 2 * time.Second
 // stopContainer runs the container's preStop hook within the grace period, then sends the stop
 // signal and waits for the rest of the period.
 func (w *podWorker) stopContainer(ctx context.Context, pod *corev1.Pod, id container.ID, grace time.Duration) error {
+	w.stops.Add(1)
+	defer w.stops.Add(-1)
+
 	deadline := time.Now().Add(grace)
 	_, hookRan := w.preStopDone.Load(id) // true if the grace period was shortened after the hook ran
 	if c := containerspec.ContainerNamed(pod, id.Name); c != nil && grace > 0 && !hookRan && c.Lifecycle != nil && c.Lifecycle.PreStop != nil {

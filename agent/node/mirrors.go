@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -16,6 +17,9 @@ type Mirrors interface {
 	Ready(id string) error
 	// Fence subjects a Pod to the leases of its volumes.
 	Fence(ctx context.Context, pod string, ids []string) error
+	// WaitedForRoom reports whether writes to a volume may have waited for disk space at or after a
+	// time.
+	WaitedForRoom(id string, since time.Time) bool
 	// Resume undoes the shutdown of the volumes.
 	Resume()
 }

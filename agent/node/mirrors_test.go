@@ -16,6 +16,7 @@ type readyMirrors struct{}
 
 func (readyMirrors) Ready(string) error                            { return nil }
 func (readyMirrors) Fence(context.Context, string, []string) error { return nil }
+func (readyMirrors) WaitedForRoom(string, time.Time) bool          { return false }
 func (readyMirrors) Resume()                                       {}
 
 // unmountObserver calls onRelease instead of unmounting a container's volumes.

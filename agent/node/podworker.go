@@ -77,6 +77,7 @@ type podWorker struct {
 	frozenUntil       atomic.Pointer[time.Time] // end of the current or last freeze
 	stopBy            atomic.Pointer[time.Time] // set once a shutdown has reached this Pod
 	containersRemoved atomic.Bool               // the containers are removed and no more will start
+	stops             atomic.Int32              // the number of containers that are being stopped
 }
 
 func newPodWorker(n *Node, uid types.UID) *podWorker {

@@ -250,7 +250,8 @@ func (w *podWorker) probeLoop(ctx context.Context, p *prober, t healthcheck.Targ
 		if ctx.Err() != nil {
 			return true
 		}
-		if err != nil && w.frozenSince(start) {
+		// A restart would not help against a full disk, and would discard the writes that wait.
+		if err != nil && (w.frozenSince(start) || fatal && w.node.waitedForRoom(t.Pod, start)) {
 			plan.Record(false, start, time.Now())
 			timer.Reset(time.Until(plan.Next()))
 			continue

@@ -343,7 +343,9 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		w.node.cfg.LogArchive.Track(pod, spec.ID)
 	}
 	w.record.setStartDurations(spec.ID, unpacked.Sub(start), time.Since(unpacked))
-	w.node.runtimeHealth.started(ctx, digest, time.Since(unpacked), err)
+	if !w.node.waitedForRoom(pod, unpacked) { // the runtime creates mount points in volumes
+		w.node.runtimeHealth.started(ctx, digest, time.Since(unpacked), err)
+	}
 	switch {
 	case errors.Is(err, container.ErrNoProfile):
 		return reasonConfig, err

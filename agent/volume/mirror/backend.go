@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/volume/mirror/process"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume"
+	"github.com/skein-dev/skein/runtime/volume/mirror"
 )
 
 const (
@@ -220,6 +221,11 @@ func (s *Supervisor) List() (deleted map[string]bool, err error) {
 func (s *Supervisor) Usage(id string, deleted bool) (volume.Usage, error) {
 	usage := volume.Usage{ID: id, Deleted: deleted}
 	mount, status, err := s.lookUp(id)
+	if deleted && status.Record.Thin {
+		// This is what its removal would free. The volume is not mounted while the disk is full.
+		usage.Bytes, err = mirror.Dir(s.copyDir(id)).Allocated()
+		return usage, err
+	}
 	if err != nil {
 		return usage, err
 	}

@@ -171,6 +171,10 @@ func (c *conversion) attempt(ctx context.Context) error {
 	if entry.Conversion.To == storage.ToDirectory {
 		return c.supervisor.cfg.Converter.ToDirectory(ctx, job)
 	}
+
+	if entry.Record.Thin {
+		job.CheckRoom = func(data int64) error { return c.supervisor.checkRoom(c.id, data) }
+	}
 	return c.toMirrored(ctx, job, entry.Conversion)
 }
 

@@ -60,7 +60,7 @@ func (m *mount) setGrowth(growth storage.MirrorGrowth) {
 // is not protected by the journal.
 func (m *mount) mountAtFullSize(ctx context.Context, loop blockdev.Loop, epoch uint64) error {
 	dir := m.dir(epoch)
-	if err := loop.Mount(ctx, string(dir)); err != nil {
+	if err := m.mountLoop(ctx, loop, epoch); err != nil {
 		return err
 	}
 	if dir.Grow(m.device(epoch)) == nil {
@@ -77,7 +77,7 @@ func (m *mount) mountAtFullSize(ctx context.Context, loop blockdev.Loop, epoch u
 	if ctx.Err() == nil { // an interrupted attempt is repeated
 		m.offlineErr = err
 	}
-	return loop.Mount(ctx, string(dir))
+	return m.mountLoop(ctx, loop, epoch)
 }
 
 // snapshotBeforeResize keeps a way back from a resize that a power failure interrupts. The volume

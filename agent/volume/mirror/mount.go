@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -18,8 +19,9 @@ import (
 )
 
 const (
-	// trimInterval is how often free blocks are discarded, so that resyncs and scrubs skip them.
-	trimInterval = 24 * time.Hour
+	// idleSyncInterval is how often a mount is checked while nothing is written to its device. The
+	// kernel writes to it when it finds an error.
+	idleSyncInterval = 30 * time.Second
 	// releasePoll is how often a move checks whether the volume's Pods have stopped.
 	releasePoll = 50 * time.Millisecond
 	// mountRetry is the delay before a damaged file system is mounted again.
@@ -37,14 +39,17 @@ type mount struct {
 	supervisor *Supervisor
 	id         string
 	wake       notify.Signal
+	// attachedEpoch is the epoch in which this agent has attached the device and not released it.
+	attachedEpoch atomic.Uint64
 
-	// busy is held during operations, and guards the next five fields. It is acquired before
+	// busy is held during operations, and guards the next six fields. It is acquired before
 	// supervisor.mu.
 	busy          sync.Mutex
-	releasedEpoch uint64    // the epoch in which release unmounted the volume
-	size          int64     // of the file system, if it has been checked in this mount
-	offlineErr    error     // why it could not be grown before this mount
-	trimmedAt     time.Time // or when this mount was created
+	releasedEpoch uint64 // the epoch in which release unmounted the volume
+	size          int64  // of the file system, if it has been checked in this mount
+	offlineErr    error  // why it could not be grown before this mount
+	trim          *trim  // nil once its end has been noted
+	trims         trimHistory
 	damagedAt     time.Time // when mounting last failed because of a damaged file system
 
 	// These fields are guarded by supervisor.mu.
@@ -52,11 +57,33 @@ type mount struct {
 	problem  string
 	growth   storage.MirrorGrowth
 	released time.Time // the leader's request to release the volume, once it has been carried out
+
+	fullUntil time.Time // when the volume was last known to wait for room
+	idle      idleState // zero unless the last sync has left nothing to do
+}
+
+// An idleState has the time of a sync, and the counters of the device from before it.
+type idleState struct {
+	at      time.Time
+	written uint64
+	flushes uint64 // a process of release 0.4.0 counts only these
+}
+
+// isIdle reports whether a periodic sync can be skipped. The caller holds supervisor.mu.
+func (m *mount) isIdle(status mirrorstate.Status) bool {
+	unchanged := m.idle.written == status.Written && m.idle.flushes == status.Flushes
+	return unchanged && time.Since(m.idle.at) < idleSyncInterval
+}
+
+func (m *mount) setIdle(idle idleState) {
+	m.supervisor.mu.Lock()
+	defer m.supervisor.mu.Unlock()
+	m.idle = idle
 }
 
 // syncMounts starts a mount for each volume that this node serves or has left mounted, and wakes
-// them. It reports whether there are any.
-func (s *Supervisor) syncMounts(ctx context.Context) bool {
+// them, except for the idle ones if skipIdle is set. It reports whether there are any.
+func (s *Supervisor) syncMounts(ctx context.Context, skipIdle bool) bool {
 	ids := map[string]bool{}
 	entries, _ := os.ReadDir(s.cfg.RunDir) // it exists only if there were mirrored volumes
 	for _, entry := range entries {
@@ -76,14 +103,16 @@ func (s *Supervisor) syncMounts(ctx context.Context) bool {
 
 	for id := range ids {
 		if s.mounts[id] == nil {
-			m := &mount{supervisor: s, id: id, wake: notify.New(), trimmedAt: time.Now()}
+			m := &mount{supervisor: s, id: id, wake: notify.New(), trims: trimHistory{at: time.Now()}}
 			s.mounts[id] = m
 			go m.run(ctx) // not awaited: it may be blocked on a volume when the agent stops
 		}
 	}
 
-	for _, m := range s.mounts {
-		m.wake.Notify()
+	for id, m := range s.mounts {
+		if !skipIdle || !m.isIdle(s.copies[id]) {
+			m.wake.Notify()
+		}
 	}
 	return len(s.mounts) > 0
 }
@@ -122,6 +151,7 @@ func (m *mount) sync(ctx context.Context) nextSync {
 	m.busy.Lock()
 	defer m.busy.Unlock()
 
+	m.setIdle(idleState{})
 	entry, status, known := m.state()
 	if !known {
 		return syncWhenWoken
@@ -138,6 +168,12 @@ func (m *mount) sync(ctx context.Context) nextSync {
 		return m.removeIfNotServed()
 	case !entry.Release.IsZero() || m.supervisor.isUnmounting():
 		return m.releaseIfUnused(ctx, status.Epoch, entry)
+	case status.Full && m.isAbandoned(ctx):
+		// Its writes must not wait for the days that its data is kept. A new mount could wait too.
+		m.setUnmounted(nil)
+		if err := m.release(ctx, status.Epoch); err != nil {
+			m.setUnmounted(err)
+		}
 	case len(status.Snapshots.Reverting) > 0:
 		m.setUnmounted(errors.New("a revert was interrupted, and the leader has not resumed it yet"))
 	case !status.Record.Formatted:
@@ -222,6 +258,9 @@ func (m *mount) set(epoch uint64, released time.Time, problem error) {
 	if problem != nil {
 		m.supervisor.log.Warn("cannot use a mirrored volume", "volume", m.id, "err", problem)
 	}
+	if epoch != 0 {
+		m.supervisor.mounted.Notify()
+	}
 	m.supervisor.report.Notify()
 	m.supervisor.cfg.Pods.VolumeChanged(m.id)
 }
@@ -262,6 +301,7 @@ func (m *mount) attach(ctx context.Context, epoch uint64) (blockdev.Loop, error)
 	if err := m.operate(ctx, epoch, process.OpExport); err != nil {
 		return blockdev.Loop{}, err
 	}
+	m.attachedEpoch.Store(epoch)
 	return whenDetached(m.device(epoch), blockdev.Attach)
 }
 
@@ -286,14 +326,18 @@ func (m *mount) format(ctx context.Context, epoch uint64, fill func(dir string) 
 	}
 	defer loop.Close()
 
-	if err := loop.Format(ctx); err != nil {
+	format := loop.Format
+	if m.isThin() {
+		format = loop.FormatThin
+	}
+	if err := format(ctx); err != nil {
 		return err
 	}
-	dir := m.dir(epoch)
-	if err := loop.Mount(ctx, string(dir)); err != nil {
+	if err := m.mountLoop(ctx, loop, epoch); err != nil {
 		return err
 	}
 
+	dir := m.dir(epoch)
 	err = fill(string(dir))
 	if err == nil {
 		err = dir.Sync()
@@ -303,6 +347,21 @@ func (m *mount) format(ctx context.Context, epoch uint64, fill func(dir string) 
 		return errors.Join(err, unmountErr)
 	}
 	return nil
+}
+
+// isThin reports whether the volume is thin. That never changes, so either record will do.
+func (m *mount) isThin() bool {
+	entry, status, _ := m.state()
+	return entry.Record.Thin || status.Record.Thin
+}
+
+// mountLoop mounts the file system on a loop device.
+func (m *mount) mountLoop(ctx context.Context, loop blockdev.Loop, epoch uint64) error {
+	dir := string(m.dir(epoch))
+	if m.isThin() {
+		return loop.MountThin(ctx, dir)
+	}
+	return loop.Mount(ctx, dir)
 }
 
 // maintain mounts a formatted volume, and checks, grows and trims it.
@@ -330,36 +389,10 @@ func (m *mount) maintain(ctx context.Context, status mirrorstate.Status) {
 		m.grow(status.Epoch)
 	}
 
-	if time.Since(m.trimmedAt) > trimInterval {
-		m.trimmedAt = time.Now()
-		if err := m.trim(ctx, status); err != nil {
-			m.supervisor.log.Warn("cannot discard the free blocks of a mirrored volume", "volume", m.id, "err", err)
-		}
+	trimPending := m.syncTrim(ctx, status)
+	if err == nil && m.size == status.Size && !status.Full && !trimPending {
+		m.setIdle(idleState{at: time.Now(), written: status.Written, flushes: status.Flushes})
 	}
-}
-
-// trim discards the free blocks of the mounted volume that no snapshot needs.
-func (m *mount) trim(ctx context.Context, status mirrorstate.Status) error {
-	dir := m.dir(status.Epoch)
-	if len(status.Snapshots.List) == 0 {
-		return dir.Trim(0, m.size)
-	}
-
-	device := &process.DeviceRef{Volume: m.id, Epoch: status.Epoch}
-	answer, err := m.supervisor.ask(ctx, process.Request{Trimmable: device})
-	if err != nil {
-		return err
-	}
-
-	for _, part := range answer.Ranges {
-		if part.Start >= m.size {
-			break // the file system has not grown this far
-		}
-		if err := dir.Trim(part.Start, part.End); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func (m *mount) mount(ctx context.Context, epoch uint64) error {
@@ -394,9 +427,11 @@ func (m *mount) mount(ctx context.Context, epoch uint64) error {
 func (m *mount) release(ctx context.Context, epoch uint64) error {
 	dir := m.dir(epoch)
 	if !dir.Exists() {
+		m.attachedEpoch.Store(0)
 		return nil
 	}
 
+	m.stopTrim()
 	if !dir.Failed() {
 		if err := dir.Sync(); err != nil {
 			return err
@@ -406,6 +441,7 @@ func (m *mount) release(ctx context.Context, epoch uint64) error {
 		return err
 	}
 	m.releasedEpoch = epoch
+	m.attachedEpoch.Store(0)
 
 	return m.operate(ctx, epoch, process.OpIdle)
 }

@@ -59,13 +59,15 @@ func (s *Supervisor) sendReport(ctx context.Context) (active bool, err error) {
 	idle, scanErr := s.scan()
 	copies, known := s.describe(idle)
 	active = len(copies) > 0
+	disk := s.measureDisk()
+	s.noteDisk(disk)
 
 	leaderName, leader := s.cfg.Leader()
 	if !known || leaderName == "" {
 		return active, scanErr
 	}
 
-	req := &skeinv1.ReportMirrorsRequest{Disk: s.measureDisk()}
+	req := &skeinv1.ReportMirrorsRequest{Disk: disk}
 	for _, c := range copies {
 		req.Copies = append(req.Copies, c.Message())
 	}
@@ -161,6 +163,12 @@ func (s *Supervisor) describeRunning(id string, status mirrorstate.Status) stora
 	}
 	if conversion := s.conversions[id]; conversion != nil {
 		report.Conversion = conversion.progress
+
+		// The conversion would wait for room without an error, and its Pods may have stopped.
+		if status.Full && !conversion.progress.Done {
+			report.Conversion.Problem = errDiskFull.Error()
+			report.Conversion.Full = true
+		}
 	}
 	if cut := s.cuts[id]; cut != nil {
 		report.Cut = cut.outcome

@@ -85,8 +85,8 @@ func (s *Supervisor) isUnmounting() bool {
 	return s.unmounting
 }
 
-// Kill kills the mirror process and removes its mounts, on a node that has left its cluster. The
-// copies stay on disk. The Supervisor must not be running.
+// Kill kills the mirror and write-back processes and removes the mounts, on a node that has left its
+// cluster. The copies stay on disk. The Supervisor must not be running.
 func (s *Supervisor) Kill() error {
 	var errs []error
 	if conn, err := s.dial("unix", process.ControlSocket); err == nil {
@@ -101,8 +101,9 @@ func (s *Supervisor) Kill() error {
 			errs = append(errs, err)
 		}
 	}
-	errs = append(errs, globErr, s.removeReadDevices())
+	errs = append(errs, globErr, s.removeReadDevices(), process.KillWriteBack(s.cfg.RunDir))
 
-	cgroupfs.Remove(s.cgroup())
+	cgroupfs.Remove(s.cgroup(cgroupName))
+	cgroupfs.Remove(s.cgroup(writeBackCgroup))
 	return errors.Join(errs...)
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -91,6 +92,13 @@ func (s *Supervisor) runCut(ctx context.Context, cut *cut) {
 // takeSnapshot writes back the volumes' cached data, and takes the snapshot. The status of the
 // copies lists it afterwards, unless they have already dropped it.
 func (s *Supervisor) takeSnapshot(ctx context.Context, req process.Cut) error {
+	// The sync could wait indefinitely, and keep the application between its hooks.
+	for _, device := range req.Devices {
+		if s.WaitedForRoom(device.Volume, time.Now()) {
+			return errors.New("the node's disk is full")
+		}
+	}
+
 	var syncs errgroup.Group
 	for _, device := range req.Devices {
 		dir := blockdev.Mount(process.MountPath(s.cfg.RunDir, device.Volume, device.Epoch))

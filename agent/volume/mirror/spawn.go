@@ -118,7 +118,7 @@ func (s *Supervisor) spawn(ctx context.Context) (*net.UnixConn, error) {
 			"skeind", process.Command,
 			"--images", s.cfg.Images,
 			"--shim", s.cfg.ShimDir,
-			"--cgroup", s.cgroup(),
+			"--cgroup", s.cgroup(cgroupName),
 		},
 		Dir:         s.cfg.RunDir,
 		Env:         []string{}, // the agent's environment may contain a join token
@@ -150,12 +150,12 @@ func (s *Supervisor) spawn(ctx context.Context) (*net.UnixConn, error) {
 	}
 }
 
-// cgroup returns the cgroup of the mirror process, or "" if it has none of its own.
-func (s *Supervisor) cgroup() string {
+// cgroup returns the cgroup with a name, or "" if processes get none of their own.
+func (s *Supervisor) cgroup(name string) string {
 	if s.cfg.CgroupParent == "" {
 		return ""
 	}
-	return filepath.Join(s.cfg.CgroupParent, cgroupName)
+	return filepath.Join(s.cfg.CgroupParent, name)
 }
 
 // kill kills the process at the other end of a connection.

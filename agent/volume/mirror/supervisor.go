@@ -40,6 +40,9 @@ type Pods interface {
 	VolumeUsed(ctx context.Context, id string) (bool, error)
 	// VolumeInContainer reports whether a running container may have the volume mounted.
 	VolumeInContainer(ctx context.Context, id string) (bool, error)
+	// VolumeStopping reports whether containers that use the volume should stop, and returns the
+	// shortest of their grace periods.
+	VolumeStopping(id string) (grace time.Duration, stopping bool)
 	// VolumeChanged wakes the Pods that use a volume.
 	VolumeChanged(id string)
 }
@@ -60,6 +63,13 @@ type Config struct {
 	Version string // of Program
 	// DiskSpace returns the usable and the free bytes of the disk that holds Images. It may be nil.
 	DiskSpace func() (size, free int64, err error)
+	// FreeSpace starts to delete what the node does not need from that disk. It may be nil.
+	FreeSpace func()
+	// CanReserve reports whether that disk's file system can set space aside for later writes, and
+	// returns its type. It may be nil.
+	CanReserve func() (ok bool, fsType string)
+	// Warn records a warning Event about this node.
+	Warn func(reason, message string)
 
 	Store  *state.Store // the node's local state
 	Synced <-chan struct{}
@@ -88,10 +98,14 @@ type Supervisor struct {
 	needed notify.Signal // wakes keepProcess: the mirror process may have to be started
 	pull   notify.Signal // wakes pullImages: the standby images have changed
 	differ notify.Signal // wakes nameDifferingFiles
+	filled notify.Signal // wakes watchFull
+
+	mounted notify.Signal // wakes keepWriteBack
 
 	// starting is held while copies are prepared or discarded, so that a copy is not discarded while
 	// its volume is being assigned again. It is acquired before mu.
-	starting sync.Mutex
+	starting       sync.Mutex
+	reserveChecked bool // guarded by starting
 	// deleting is held while snapshots are deleted.
 	deleting sync.Mutex
 
@@ -114,6 +128,7 @@ type Supervisor struct {
 	// differing has the results of nameDifferingFiles. It is replaced, never modified.
 	differing map[mirrorKey]differingFiles
 
+	diskTight   bool                  // as of the last report; see tightPercent
 	onDisk      map[string]bool       // as of the last scan
 	retired     []storage.RetiredCopy // as of the last scan
 	mounts      map[string]*mount
@@ -146,6 +161,8 @@ func New(cfg Config) *Supervisor {
 		needed:      notify.New(),
 		pull:        notify.New(),
 		differ:      notify.New(),
+		filled:      notify.New(),
+		mounted:     notify.New(),
 		changed:     make(chan struct{}),
 		mounts:      map[string]*mount{},
 		conversions: map[string]*conversion{},
@@ -157,7 +174,7 @@ func New(cfg Config) *Supervisor {
 // syncInterval is how often a node with mirrored volumes checks its mounts and its certificate.
 const syncInterval = 2 * time.Second
 
-// Run supervises until ctx is done. The mirror process and the mounts remain.
+// Run supervises until ctx is done. The processes and the mounts remain.
 func (s *Supervisor) Run(ctx context.Context) error {
 	if err := s.removeReadDevices(); err != nil {
 		s.log.Warn("cannot remove the device of a snapshot", "err", err)
@@ -168,6 +185,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 	// A process that has outlived the previous agent needs its proposals relayed even before the
 	// local state is synced.
 	loops.Go(func() { s.keepProcess(ctx) })
+	loops.Go(func() { s.keepWriteBack(ctx) })
 
 	select {
 	case <-ctx.Done():
@@ -175,6 +193,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		loops.Go(func() { s.sendReports(ctx) })
 		loops.Go(func() { s.pullImages(ctx) })
 		loops.Go(func() { s.syncLoop(ctx) })
+		loops.Go(func() { s.watchFull(ctx) })
 		go s.nameDifferingFiles(ctx) // not awaited: it may be blocked on a volume
 	}
 
@@ -187,8 +206,9 @@ func (s *Supervisor) syncLoop(ctx context.Context) {
 	watch := s.cfg.Store.Changed(state.Selector{Kind: object.KindVolumeAssignment})
 	defer watch.Close()
 
+	periodic := false
 	for {
-		active := s.sync(ctx)
+		active := s.sync(ctx, periodic)
 
 		var again <-chan time.Time
 		if active {
@@ -198,15 +218,18 @@ func (s *Supervisor) syncLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-watch.C():
+			periodic = false
 		case <-s.wake.C():
+			periodic = false
 		case <-again:
+			periodic = true
 		}
 	}
 }
 
-// sync configures the mirror process and wakes the mounts. It reports whether the node has any
-// mirrored volumes or reads. It does no I/O on them.
-func (s *Supervisor) sync(ctx context.Context) (active bool) {
+// sync configures the mirror process and wakes the mounts, except for the idle ones if it is only
+// periodic. It reports whether the node has any mirrored volumes or reads. It does no I/O on them.
+func (s *Supervisor) sync(ctx context.Context, periodic bool) (active bool) {
 	assignment, err := object.VolumeAssignmentOf(s.cfg.Store, s.cfg.Name)
 	if err != nil {
 		s.log.Warn("cannot read this node's volumes", "err", err)
@@ -219,7 +242,8 @@ func (s *Supervisor) sync(ctx context.Context) (active bool) {
 	desired, problems := s.plan(assigned)
 
 	s.mu.Lock()
-	if !reflect.DeepEqual(assigned, s.assigned) || !maps.Equal(problems, s.problems) {
+	reassigned := !reflect.DeepEqual(assigned, s.assigned)
+	if reassigned || !maps.Equal(problems, s.problems) {
 		s.report.Notify()
 	}
 	if !maps.Equal(standbyImages(assigned, s.cfg.Name), standbyImages(s.assigned, s.cfg.Name)) {
@@ -240,7 +264,7 @@ func (s *Supervisor) sync(ctx context.Context) (active bool) {
 	s.syncConversions(ctx)
 	s.syncCuts(ctx)
 	s.forgetReverts()
-	hasMounts := s.syncMounts(ctx)
+	hasMounts := s.syncMounts(ctx, periodic && !reassigned)
 	reading := desired != nil && desired.Reading
 	return hasMounts || len(assigned) > 0 || reading
 }
@@ -270,6 +294,7 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 	copies := s.copies
 	stopped := s.stopped
 	reading := s.reads > 0
+	supportsThin := s.oldProcess != unreportedVersion
 	s.mu.Unlock()
 
 	problems := map[string]string{}
@@ -287,6 +312,11 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 	for _, id := range slices.Sorted(maps.Keys(assigned)) {
 		entry := assigned[id]
 		if entry.Remove || stopped {
+			continue
+		}
+
+		if entry.Record.Thin && !supportsThin {
+			problems[id] = errThinUnsupported.Error()
 			continue
 		}
 
@@ -327,6 +357,7 @@ func (s *Supervisor) prepare(id string, entry storage.NodeMirror) error {
 	if err := os.MkdirAll(s.cfg.Images, 0o700); err != nil {
 		return err
 	}
+	s.warnUnlessReserving()
 	return s.retireIfSuperseded(id, entry)
 }
 
@@ -361,6 +392,7 @@ func (s *Supervisor) setCopies(copies map[string]mirrorstate.Status) {
 	wasKnown := s.copies != nil
 	isKnown := copies != nil
 	same := wasKnown == isKnown && maps.EqualFunc(copies, s.copies, sameState)
+	s.noteWaits()
 	s.copies = copies
 	s.samples = recordSamples(s.samples, copies, time.Now())
 	if same {
@@ -372,6 +404,7 @@ func (s *Supervisor) setCopies(copies map[string]mirrorstate.Status) {
 	s.wake.Notify()
 	s.report.Notify()
 	s.differ.Notify()
+	s.filled.Notify()
 }
 
 // await waits until done returns true. It calls done with s.mu held, whenever s.copies has changed.

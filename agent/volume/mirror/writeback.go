@@ -1,0 +1,70 @@
+package mirror
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"syscall"
+	"time"
+
+	"github.com/skein-dev/skein/agent/volume/mirror/process"
+	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
+)
+
+const (
+	writeBackCgroup = "write-back"
+	// writeBackRetry is the least time between two starts of the write-back process.
+	writeBackRetry = time.Second
+)
+
+// keepWriteBack runs the write-back process whenever a volume is mounted, until ctx is done. The
+// process finds the mounts by itself, exits after the last one, and outlives the agent.
+func (s *Supervisor) keepWriteBack(ctx context.Context) {
+	var lastErr string
+	for ctx.Err() == nil {
+		// The directory exists only if there were mirrored volumes.
+		if mounts, _ := blockdev.Mounts(s.cfg.RunDir); len(mounts) == 0 {
+			select {
+			case <-ctx.Done():
+			case <-s.mounted.C():
+			}
+			continue
+		}
+
+		start := time.Now()
+		err := s.runWriteBack(ctx)
+		if err != nil && err.Error() != lastErr {
+			lastErr = err.Error()
+			s.log.Warn("the write-back process has failed", "err", err)
+		}
+		sleep(ctx, writeBackRetry-time.Since(start))
+	}
+}
+
+// runWriteBack starts the write-back process, and waits until it exits or ctx is done.
+func (s *Supervisor) runWriteBack(ctx context.Context) error {
+	cmd := &exec.Cmd{
+		Path: s.cfg.Program,
+		Args: []string{
+			"skeind", process.WriteBackCommand,
+			"--dir", s.cfg.RunDir,
+			"--cgroup", s.cgroup(writeBackCgroup),
+		},
+		Env:         []string{}, // the agent's environment may contain a join token
+		Stderr:      os.Stderr,
+		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }() // if the agent exits first, the shim reaps the process
+
+	select {
+	case <-ctx.Done():
+		return nil
+	case err := <-exited:
+		return err
+	}
+}
