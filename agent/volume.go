@@ -28,6 +28,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/runc"
 	"github.com/skein-dev/skein/runtime/volume"
+	mirrorcopy "github.com/skein-dev/skein/runtime/volume/mirror"
 )
 
 // Replicas holds the replicas of other nodes' volumes. A VolumeStore that supports replicas
@@ -213,6 +214,7 @@ func (a *Agent) openMirrors() node.Mirrors {
 			a.node.FreeImages()
 		}
 	}
+	cfg.CanReserve = mirrorcopy.Dir(cfg.Images).CanReserve
 	cfg.Warn = func(reason, message string) { a.node.Event(corev1.EventTypeWarning, reason, message) }
 	cfg.Store = a.replica.Store()
 	cfg.Synced = a.replica.SyncedC()

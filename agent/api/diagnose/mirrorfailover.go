@@ -113,7 +113,7 @@ func recoveryTime(pods []*corev1.Pod, failover time.Time) (took time.Duration, r
 func describeLoss(f *storage.MirrorFailover) string {
 	switch {
 	case !f.Forced:
-		return "no acknowledged write was lost"
+		return storage.LossInFailover
 	case f.From == f.To && f.LostAfter.IsZero():
 		return "any writes that only another node had were lost"
 	case f.LostAfter.IsZero():

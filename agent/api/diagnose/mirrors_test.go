@@ -331,8 +331,8 @@ func TestMirrorFailoverNotice(t *testing.T) {
 	}{
 		"starting":  {age: 5 * time.Second},
 		"ready":     {age: 5 * time.Second, ready: true, want: "default/data, default/logs failed over from n3 to n2; this happened at "},
-		"duration":  {age: 5 * time.Second, ready: true, want: "the Pods were ready within 3s; no acknowledged write was lost"},
-		"not ready": {age: 2 * time.Minute, want: "the Pods are not ready; no acknowledged write was lost"},
+		"duration":  {age: 5 * time.Second, ready: true, want: "the Pods were ready within 3s; no flushed write was lost"},
+		"not ready": {age: 2 * time.Minute, want: "the Pods are not ready; no flushed write was lost"},
 		"forced":    {age: 5 * time.Second, ready: true, forced: true, want: "the writes after 2026-03-04 05:06:07 UTC were lost"},
 		"old":       {age: time.Hour, ready: true},
 	} {

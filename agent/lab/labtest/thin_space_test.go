@@ -192,7 +192,7 @@ func testThinVolumeOnFullDisks(t *testing.T, format string, magic int64) {
 	t.Log("a full primary fails over")
 	freePrimary = l.keepDiskFull(primary)
 	s.wantCopiesOn(secondary, third)
-	l.awaitStatusText("because the disk of node "+primary+" is full", "no acknowledged write was lost")
+	l.awaitStatusText("because the disk of node "+primary+" is full", "no flushed write was lost")
 	freePrimary()
 
 	l.skein("scale", "deploy/shop", "--replicas", "0")

@@ -90,6 +90,10 @@ type MirrorFailover struct {
 	LostAfter time.Time `json:"lostAfter,omitzero"`
 }
 
+// LossInFailover describes what a failover to a mirror in sync can lose. It names no time, because a
+// slow or full disk delays the write-back.
+const LossInFailover = "no flushed write was lost, but the last writes without fsync may be missing"
+
 // Set replaces the record, and notes which members have left the set.
 func (s *MirrorState) Set(next mirrorstate.Record, now time.Time) {
 	stale := map[string]time.Time{}

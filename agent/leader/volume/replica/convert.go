@@ -244,12 +244,10 @@ func (p *pass) checkConversion(v *volume) (progress storage.ConversionProgress, 
 		problem = "node " + owner + " cannot store the mirrored volume: " + report.Problem
 	case progress.Full && v.ownership.Mirrored, report.Full && !v.ownership.Mirrored:
 		problem = "node " + owner + " does not have enough free disk space for a copy of the data"
+	case progress.Full && v.ownership.DeviceSize > 0:
+		problem = progress.Problem // the disk is the limit, and not the claim
 	case progress.Full:
-		size := v.pv.Spec.Capacity.Storage().String()
-		if v.ownership.DeviceSize > 0 {
-			size = bytesize.Binary(v.state.Mirror.Size)
-		}
-		problem = "the data does not fit in " + size +
+		problem = "the data does not fit in " + v.pv.Spec.Capacity.Storage().String() +
 			", which includes the file system's metadata; increase the claim's size"
 	case failing && p.now.Sub(failingSince) >= transferFailureTimeout:
 		problem = progress.Problem

@@ -157,7 +157,7 @@ func (p *pass) promoteMirror(v *volume, to, cause string) {
 		text += "it returns to its data from before a resync, like the other volumes of its Pods"
 		mirror.Failover.Forced = true
 	case current:
-		text += "no acknowledged write was lost"
+		text += storage.LossInFailover
 	default:
 		text += p.describeStale(v, to)
 		mirror.Failover.Forced = true
