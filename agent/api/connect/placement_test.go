@@ -90,8 +90,8 @@ func TestSurvivalCheckOmitsObjectsThatTheCallerCannotGet(t *testing.T) {
 }
 
 func TestVersionReportsVolumeKindsOnceAllNodesHaveThem(t *testing.T) {
+	w := apitest.New(t)
 	for format, want := range map[uint32]bool{storage.FormatThin - 1: false, storage.FormatThin: true} {
-		w := apitest.New(t)
 		w.Backend.Cfg.Format = func() uint32 { return format }
 		resp, err := w.Root.Version(t.Context(), &skeinv1.VersionRequest{})
 		if err != nil || resp.GetVolumeKinds() != want {

@@ -54,7 +54,7 @@ func (s *mirrorScene) keepApart() {
 	s.pod.Spec.Affinity = &corev1.Affinity{
 		PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: terms},
 	}
-	s.state.FailoverProblem = "every other node has a replica"
+	s.state.FailoverProblem = "every other node has such a Pod"
 }
 
 func (s *mirrorScene) store(t *testing.T) *apitest.World {
@@ -173,14 +173,14 @@ func TestMirroredVolumeStatus(t *testing.T) {
 		},
 		"anti-affinity": {
 			change:  (*mirrorScene).keepApart,
-			problem: "cannot fail over automatically: every other node has a replica",
+			problem: "cannot fail over automatically: every other node has such a Pod",
 		},
 		"anti-affinity of a Pod whose volume is mirrored by default": {
 			change: func(s *mirrorScene) {
 				s.keepApart()
 				s.deviceSize = 1 << 30
 			},
-			note: "cannot fail over automatically: every other node has a replica",
+			note: "cannot fail over automatically: every other node has such a Pod",
 		},
 		"directory": {
 			change: func(s *mirrorScene) {

@@ -31,15 +31,6 @@ func startThinLab(t *testing.T, diskSize string) *lab {
 	return l
 }
 
-func claimWithoutClass(claim string) string {
-	return fmt.Sprintf(`
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata: {name: %s}
-spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
----`, claim)
-}
-
 // thinWriter writes 1 MiB to each of the claims NAME-a, NAME-b and NAME-c before it becomes ready.
 const thinWriter = `
 apiVersion: apps/v1
@@ -94,7 +85,7 @@ func TestThinVolumesTakeOnlyTheirData(t *testing.T) {
 		app := fmt.Sprint("app", i)
 		for _, suffix := range []string{"-a", "-b", "-c"} {
 			claims = append(claims, app+suffix)
-			manifest.WriteString(claimWithoutClass(app + suffix))
+			manifest.WriteString(claimWithoutClass(app + suffix, "1Gi"))
 		}
 		fmt.Fprintf(&manifest, thinWriter, app)
 	}
@@ -207,7 +198,7 @@ func (l *lab) openGrowingShop() *webShop {
 	db.order = `create table if not exists padding (body text); insert into padding select repeat('x', 1000) from generate_series(1, 16); ` + db.order
 
 	l.skein("image", "import", filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), db.archive))
-	l.apply(claimWithoutClass("shop")+fmt.Sprintf(shopDeployment, db.image, db.script), "--timeout", "5m")
+	l.apply(claimWithoutClass("shop", "1Gi")+fmt.Sprintf(shopDeployment, db.image, db.script), "--timeout", "5m")
 	s := &webShop{mirrored: l.mirrored("shop"), db: db}
 
 	var clients sync.WaitGroup
