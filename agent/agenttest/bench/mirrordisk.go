@@ -8,17 +8,18 @@ import (
 	"path/filepath"
 )
 
-// diskManifest is an idle Pod with a directory volume and a volume of the default class.
+// diskManifest is an idle Pod with a directory volume and a thin mirrored volume. The directory has no
+// replica, whose syncs would disturb both.
 const diskManifest = `
 apiVersion: v1
 kind: PersistentVolumeClaim
-metadata: {name: directory}
-spec: {storageClassName: local, accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
+metadata: {name: directory, annotations: {skein.dev/copies: "0"}}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
-metadata: {name: mirrored}
-spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
+metadata: {name: mirrored, annotations: {skein.dev/thin: "true"}}
+spec: {storageClassName: mirrored, accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
 ---
 apiVersion: v1
 kind: Pod
@@ -61,10 +62,10 @@ var diskTests = []diskTest{
 	},
 }
 
-// mirrorDisk compares a volume that is mirrored by default with a directory in the same Pod.
+// mirrorDisk compares a thin mirrored volume with a directory in the same Pod.
 func mirrorDisk(ctx context.Context, b *bench) error {
 	return b.withLab(ctx, 3, func(l *lab) error {
-		if err := l.mirrorByDefault(); err != nil {
+		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
 		if err := l.apply(diskManifest, "--timeout", "3m"); err != nil {
@@ -87,16 +88,6 @@ func mirrorDisk(ctx context.Context, b *bench) error {
 		}
 		return nil
 	})
-}
-
-// mirrorByDefault makes the lab mirror the claims that name no class.
-func (l *lab) mirrorByDefault() error {
-	if err := l.awaitNodes(3); err != nil {
-		return err
-	}
-
-	_, err := l.skein("volume", "mirror", "--default")
-	return err
 }
 
 // compareDisks runs a workload on both volumes under root in turn.
