@@ -192,10 +192,7 @@ func (peer *peer) runStream(ctx context.Context, cancel context.CancelCauseFunc)
 	}
 
 	s := peer.newStream(ctx, cancel, conn, hello.Size)
-	p.tasks.Go(func() {
-		err := s.transmit()
-		s.fail(err)
-	})
+	p.tasks.Go(s.transmit)
 	p.tasks.Go(func() {
 		err := s.readReplies()
 		s.fail(err)

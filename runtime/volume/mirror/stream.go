@@ -11,8 +11,12 @@ import (
 	"time"
 )
 
-// maxQueued is the number of bytes from which writes wait for a mirror's connection.
-const maxQueued = 1 << 20
+const (
+	// minBatch is the number of bytes from which writes are sent without waiting for another frame.
+	minBatch = 64 << 10
+	// maxQueued is the number of bytes from which writes wait for a mirror's connection.
+	maxQueued = 1 << 20
+)
 
 // A stream is the primary's end of a data connection.
 type stream struct {
@@ -33,6 +37,7 @@ type stream struct {
 	// These fields are guarded by primary.mu.
 	queue     sendQueue
 	queued    *sync.Cond    // wakes transmit
+	sending   bool          // a segment is being written to conn
 	synced    bool          // the frames so far make the mirror equal to the primary
 	requested uint64        // sequence number of the latest opFlush
 	pending   int           // requests without a reply
@@ -108,6 +113,16 @@ func (s *stream) isStalled(now time.Duration) bool {
 
 // enqueue adds a frame to the stream, unless that has ended. The caller holds primary.mu.
 func (s *stream) enqueue(f frame) {
+	s.push(f)
+
+	// A small write waits for the next frame, which is usually its flush.
+	if f.op != opWrite || s.queue.size >= minBatch {
+		s.wakeSender()
+	}
+}
+
+// push is like enqueue, but the caller must have the frame sent.
+func (s *stream) push(f frame) {
 	if s.ctx.Err() != nil {
 		return
 	}
@@ -120,7 +135,6 @@ func (s *stream) enqueue(f frame) {
 	}
 
 	s.queue.push(f)
-	s.queued.Signal()
 }
 
 // send is like enqueue, but first waits for room, and releases primary.mu meanwhile. The caller
@@ -135,10 +149,16 @@ func (s *stream) send(f frame) {
 // requestFlush asks the mirror to flush all completed writes. It does nothing during the resync,
 // when the mirror may lack some of them. The caller holds primary.mu.
 func (s *stream) requestFlush() {
+	s.pushFlush()
+	s.wakeSender()
+}
+
+// pushFlush is like requestFlush, but the caller must have the frame sent.
+func (s *stream) pushFlush() {
 	written := s.primary.written
 	if s.synced && s.requested < written {
 		s.requested = written
-		s.enqueue(flushFrame(written))
+		s.push(flushFrame(written))
 	}
 }
 
@@ -147,44 +167,59 @@ func (s *stream) requestFlush() {
 func (s *stream) probe() { s.enqueue(flushFrame(s.requested)) }
 
 // transmit sends the queued frames until the stream ends.
-func (s *stream) transmit() error {
-	for {
-		seg := s.nextSegment()
-		if seg == nil {
-			return nil // the context holds the cause
-		}
+func (s *stream) transmit() {
+	s.primary.mu.Lock()
+	defer s.primary.mu.Unlock()
 
-		_ = s.conn.SetWriteDeadline(time.Now().Add(stallTimeout)) // if this fails, so does the write
-		_, err := s.conn.Write(seg.bytes())
-		seg.release()
-		if isTimeout(err) {
-			return errStalled
-		}
-		if err != nil {
-			return err
+	for s.ctx.Err() == nil {
+		if s.sending || s.queue.size == 0 {
+			s.queued.Wait()
+		} else {
+			s.sendSegment()
 		}
 	}
 }
 
-// nextSegment waits until frames are queued, and takes the first segment. It returns nil if the
-// stream has ended.
-func (s *stream) nextSegment() *segment {
-	s.primary.mu.Lock()
-	defer s.primary.mu.Unlock()
-
-	for s.queue.size == 0 && s.ctx.Err() == nil {
-		s.queued.Wait()
+// sendNow sends a short queue in the calling goroutine, and leaves any other to transmit. Waking
+// another thread takes about as long as the mirror's sync. The caller holds primary.mu, which is
+// released meanwhile, and must be able to wait for the mirror.
+func (s *stream) sendNow() {
+	if !s.sending && s.queue.size > 0 && s.queue.size <= segmentSize {
+		s.sendSegment()
 	}
-	if s.ctx.Err() != nil {
-		return nil
-	}
+	s.wakeSender()
+}
 
+// wakeSender makes transmit send the queue. The caller holds primary.mu.
+func (s *stream) wakeSender() {
+	if s.queue.size > 0 {
+		s.queued.Signal()
+	}
+}
+
+// sendSegment sends the first segment of the queue, and ends the stream if that fails. The caller
+// holds primary.mu, which is released meanwhile.
+func (s *stream) sendSegment() {
 	wasFull := s.isFull()
 	seg := s.queue.pop()
 	if wasFull && !s.isFull() {
 		s.primary.progress.Broadcast()
 	}
-	return seg
+	s.sending = true
+
+	s.primary.mu.Unlock()
+	_ = s.conn.SetWriteDeadline(time.Now().Add(stallTimeout)) // if this fails, so does the write
+	_, err := s.conn.Write(seg.bytes())
+	seg.release()
+	s.primary.mu.Lock()
+
+	s.sending = false
+	if isTimeout(err) {
+		err = errStalled
+	}
+	if err != nil {
+		s.close(err)
+	}
 }
 
 func isTimeout(err error) bool {

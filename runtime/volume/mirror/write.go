@@ -76,11 +76,7 @@ func (p *primary) flush(waitFor func(*peer) bool) error {
 	defer p.mu.Unlock()
 
 	target := p.written
-	for _, peer := range p.peers {
-		if peer.stream != nil {
-			peer.stream.requestFlush()
-		}
-	}
+	p.requestFlushes(waitFor)
 
 	for p.ctx.Err() == nil {
 		durableHere := p.synced >= target
@@ -95,6 +91,29 @@ func (p *primary) flush(waitFor func(*peer) bool) error {
 		}
 	}
 	return context.Cause(p.ctx)
+}
+
+// requestFlushes asks each mirror to flush all completed writes. It sends one request itself, so that
+// this mirror's sync overlaps with the local one. The caller holds mu, which is released meanwhile.
+func (p *primary) requestFlushes(waitFor func(*peer) bool) {
+	var direct *stream
+	for _, peer := range p.peers {
+		switch {
+		case peer.stream == nil:
+		case direct == nil && peer.hasSynced() && waitFor(peer):
+			direct = peer.stream
+		default:
+			peer.stream.requestFlush()
+		}
+	}
+	if direct == nil {
+		return
+	}
+
+	start := time.Now()
+	direct.pushFlush()
+	direct.sendNow()
+	direct.peer.status.Delay += time.Since(start)
 }
 
 // durableOnMirrors reports whether each mirror that waitFor selects has flushed the writes up to

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"runtime"
 	"runtime/debug"
 	"syscall"
 
@@ -25,6 +26,10 @@ const (
 	exitFailure = 1
 	exitUsage   = 2
 )
+
+// minProcs is the least GOMAXPROCS. Most threads wait in system calls, and each keeps its processor
+// until the runtime's monitor notices that. With few cores, the others would wait for the monitor.
+const minProcs = 8
 
 // Main runs the mirror process in the current directory, and returns its exit code. version is
 // that of the program.
@@ -62,6 +67,7 @@ func run(version, images string, shimDir shim.Dir, cgroup string, log *slog.Logg
 		return fmt.Errorf("wait for the previous process to exit: %w", err)
 	}
 	protect(cgroup, log)
+	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), minProcs))
 
 	// The leases of the previous process end before an agent can connect.
 	fences := newFences(shimDir, log)
