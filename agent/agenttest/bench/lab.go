@@ -46,6 +46,15 @@ func (b *bench) withLab(ctx context.Context, nodes int, measure func(*lab) error
 	return measure(l)
 }
 
+// applyThin is like apply, but makes the claims with the class "mirrored" thin. Release 0.4.0 has no
+// thin volumes, so the build that is measured for comparison reserves them.
+func (l *lab) applyThin(manifest string, flags ...string) error {
+	if l.b.bin != ownBuild {
+		manifest = strings.ReplaceAll(manifest, `skein.dev/thin: "true"`, "")
+	}
+	return l.apply(manifest, flags...)
+}
+
 func (l *lab) down() {
 	l.ctx = context.WithoutCancel(l.ctx)
 	if _, err := l.skeind("lab", "down", "--name", labName); err != nil {

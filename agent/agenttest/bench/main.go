@@ -39,6 +39,9 @@ func main() {
 	}
 }
 
+// ownBuild is the directory of the programs that "make" builds.
+const ownBuild = "bin"
+
 // A chapter is a group of figures that are measured on the same cluster.
 type chapter struct {
 	name    string
@@ -84,9 +87,9 @@ func run(ctx context.Context) error {
 		crds: *crds, chart: *chart, dir: dir, out: os.Stdout,
 	}
 	b.printHeader()
-	builds := []string{"bin"}
+	builds := []string{ownBuild}
 	if *otherBuild != "" {
-		builds = []string{*otherBuild, "bin"}
+		builds = []string{*otherBuild, ownBuild}
 	}
 	var failed error
 	for _, c := range chapters {

@@ -47,7 +47,7 @@ spec:
   volumes: [%s]
   containers: [{name: main, image: "skein/demo:v1", args: [sleep], volumeMounts: [%s]}]
 `, &sources, &mounts)
-	if err := errors.Join(l.awaitNodes(3), l.apply(manifest, "--timeout", "3m")); err != nil {
+	if err := errors.Join(l.awaitNodes(3), l.applyThin(manifest, "--timeout", "3m")); err != nil {
 		return nil, c, err
 	}
 	if c, err = l.awaitInSync(volumes, mirrors); err != nil {

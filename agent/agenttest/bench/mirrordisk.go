@@ -68,7 +68,7 @@ func mirrorDisk(ctx context.Context, b *bench) error {
 		if err := l.awaitNodes(3); err != nil {
 			return err
 		}
-		if err := l.apply(diskManifest, "--timeout", "3m"); err != nil {
+		if err := l.applyThin(diskManifest, "--timeout", "3m"); err != nil {
 			return err
 		}
 

@@ -42,7 +42,7 @@ func mirrorIdle(ctx context.Context, b *bench) error {
 		for i := range idleVolumes {
 			fmt.Fprintf(&manifest, idlePod, i)
 		}
-		if err := l.apply(manifest.String(), "--timeout", "3m"); err != nil {
+		if err := l.applyThin(manifest.String(), "--timeout", "3m"); err != nil {
 			return err
 		}
 		if _, err := l.awaitInSync(idleVolumes, 1); err != nil {

@@ -113,7 +113,7 @@ func (l *lab) startCandidates() (second string, err error) {
 		fmt.Sprintf(speedManifest, onMirrored.name, speedNode, "storageClassName: mirrored,", 1, initdb, onMirrored.port),
 		fmt.Sprintf(speedManifest, withStandby.name, speedNode, "", 0, initdb, withStandby.port),
 	}
-	if err := errors.Join(l.awaitNodes(3), l.apply(strings.Join(manifests, "---"), "--timeout", "3m")); err != nil {
+	if err := errors.Join(l.awaitNodes(3), l.applyThin(strings.Join(manifests, "---"), "--timeout", "3m")); err != nil {
 		return "", err
 	}
 	for _, c := range []candidate{onDirectory, onMirrored, withStandby} {
@@ -137,7 +137,7 @@ func (l *lab) startCandidates() (second string, err error) {
 		return "", err
 	}
 	clone := fmt.Sprintf("pg_basebackup -R -c fast -D $PGDATA -U postgres -h %s -p %s", addr, withStandby.port)
-	if err := l.apply(fmt.Sprintf(speedManifest, "replica", c.mirrors[0], "", 0, clone, withStandby.port), "--timeout", "3m"); err != nil {
+	if err := l.applyThin(fmt.Sprintf(speedManifest, "replica", c.mirrors[0], "", 0, clone, withStandby.port), "--timeout", "3m"); err != nil {
 		return "", err
 	}
 	_, err = l.postgresClient(withStandby, "psql", "-X", "-c", "ALTER SYSTEM SET synchronous_standby_names = '*'", "-c", "SELECT pg_reload_conf()")

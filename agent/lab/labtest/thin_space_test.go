@@ -279,19 +279,23 @@ func growBallast(ballast *os.File) error {
 	}
 	used, total := disk.InUse(&st)
 	excess := int64(total-used) - int64(total)/100*6
-	if excess < 1<<20 {
-		return nil
-	}
 
-	info, err := ballast.Stat()
-	if err != nil {
-		return err
+	// btrfs can refuse space that it reports as free, until it has committed a deletion.
+	for ; excess >= 1<<20; excess /= 2 {
+		info, err := ballast.Stat()
+		if err != nil {
+			return err
+		}
+
+		err = unix.Fallocate(int(ballast.Fd()), 0, info.Size(), excess)
+		if errors.Is(err, unix.EINTR) {
+			return nil // the next call continues
+		}
+		if !errors.Is(err, unix.ENOSPC) {
+			return err
+		}
 	}
-	err = unix.Fallocate(int(ballast.Fd()), 0, info.Size(), excess)
-	if errors.Is(err, unix.EINTR) {
-		return nil // the next call continues
-	}
-	return err
+	return nil
 }
 
 // checkSparseCopies is like checkCopies, for images that are too large to read into memory. It also
