@@ -431,6 +431,7 @@ func (m *mount) release(ctx context.Context, epoch uint64) error {
 		return nil
 	}
 
+	m.attachedEpoch.Store(epoch) // the previous agent may have mounted it
 	m.stopTrim()
 	if !dir.Failed() {
 		if err := dir.Sync(); err != nil {
@@ -439,6 +440,11 @@ func (m *mount) release(ctx context.Context, epoch uint64) error {
 	}
 	if err := blockdev.Unmount(string(dir)); err != nil {
 		return err
+	}
+
+	// The write-back process may have the file system open, and then completes the unmount itself.
+	if lock, err := whenDetached(m.device(epoch), blockdev.Lock); err == nil {
+		_ = lock.Close() // it was only locked
 	}
 	m.releasedEpoch = epoch
 	m.attachedEpoch.Store(0)
