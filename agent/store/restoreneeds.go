@@ -10,6 +10,7 @@ import (
 type RestoreNeeds struct {
 	Images   map[string]int64 // the disk space of the mirrored volumes, by claim
 	Replaces bool             // one of the claims already has a volume
+	Required bool             // one of the claims cannot stay a directory
 }
 
 // RestoreNeeds returns what BindRestored would need now. It omits a claim that does not exist, as
@@ -39,6 +40,7 @@ func (s *Store) RestoreNeeds(r Restore) (RestoreNeeds, error) {
 		}
 
 		needs.Replaces = needs.Replaces || s.hasVolume(claim)
+		needs.Required = needs.Required || kind == object.SavedReserved || kind == object.SavedThin
 		size := storage.MirrorSizeFor(claim.Spec.Resources.Requests.Storage().Value())
 		switch {
 		case kind == object.SavedReserved:

@@ -126,17 +126,21 @@ func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
 	}
 }
 
-// staysByDesign reports whether the user has not asked for a failover, and has kept the volume's Pods
-// apart with anti-affinity. Such an application replicates its own data.
+// staysByDesign reports whether the user has not asked for a failover, and has pinned the volume's
+// Pods to their node or kept them apart with anti-affinity.
 func (v *mirroredVolume) staysByDesign(obstacle string) bool {
-	keptApart := func(pod *corev1.Pod) bool {
+	confined := func(pod *corev1.Pod) bool {
+		if pod.Spec.NodeSelector[corev1.LabelHostname] != "" {
+			return true
+		}
+
 		affinity := pod.Spec.Affinity
 		return affinity != nil && affinity.PodAntiAffinity != nil &&
 			len(affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution) > 0
 	}
 
 	automatic := storage.OwnershipOf(v.PersistentVolume).DeviceSize > 0
-	return automatic && obstacle == v.recorded.FailoverProblem && slices.ContainsFunc(v.pods, keptApart)
+	return automatic && obstacle == v.recorded.FailoverProblem && slices.ContainsFunc(v.pods, confined)
 }
 
 // shortage describes a volume with fewer current copies than desired, or returns "".

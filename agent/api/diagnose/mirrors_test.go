@@ -182,6 +182,14 @@ func TestMirroredVolumeStatus(t *testing.T) {
 			},
 			note: "cannot fail over automatically: every other node has such a Pod",
 		},
+		"pinned Pod whose volume is mirrored by default": {
+			change: func(s *mirrorScene) {
+				s.pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "n2"}
+				s.state.FailoverProblem = "no other node matches"
+				s.deviceSize = 1 << 30
+			},
+			note: "cannot fail over automatically: no other node matches",
+		},
 		"directory": {
 			change: func(s *mirrorScene) {
 				s.second = true

@@ -46,7 +46,7 @@ func (s *Server) becomesMirrored(namespace, claim string) bool {
 
 	// The leader leaves an automatic volume a directory if it cannot be mirrored.
 	support, err := s.Store.VolumeSupport()
-	return err == nil && support.ThinObstacle() == "" && !support.Nodes[storage.VolumeNode(v)].NoMirrors
+	return err == nil && support.AutomaticObstacle() == "" && !support.Nodes[storage.VolumeNode(v)].NoMirrors
 }
 
 // awaitRestoredMirror waits while the restored files of a claim are copied into a mirrored volume.

@@ -22,6 +22,9 @@ func (s *Server) reserveImages(ctx context.Context, restore *store.Restore, plac
 	}
 
 	restore.NoRoom, err = placement.Reserve(ctx, needs.Images)
+	if !needs.Required {
+		restore.NoRoom = "" // an automatic volume can stay a directory
+	}
 	if err == nil && restore.NoRoom != "" && needs.Replaces {
 		return noRoomError(restore.NoRoom)
 	}

@@ -193,6 +193,8 @@ func (p *pass) moveRoomRefusal(g *group, node string) string {
 	switch n := p.nodes[node]; {
 	case n == nil:
 		return ""
+	case len(mirrored) > 0 && n.mirrorObstacle != "":
+		return n.mirrorObstacle
 	case !n.fitsCopies(mirrored...):
 		return fmt.Sprintf("node %s has no room for the %s that the mirrored data needs", node, bytesize.Binary(size))
 	case len(mirrored) == 0 && p.lacksRoom(g, n):

@@ -52,13 +52,7 @@ func (p *pass) chooseRestoredKind(v *volume) {
 		return
 	}
 
-	obstacle := ""
-	if !thin {
-		obstacle = "some nodes do not support thin volumes yet"
-	} else if owner := p.nodes[v.owner()]; owner != nil {
-		obstacle = owner.mirrorObstacle
-	}
-	if obstacle != "" {
+	if obstacle := p.automaticObstacle(v, thin); obstacle != "" {
 		v.state.AwaitsMirror = false
 		p.cancelConversion(v, obstacle)
 		return
@@ -69,6 +63,25 @@ func (p *pass) chooseRestoredKind(v *volume) {
 	if deviceSize > 0 || !replacedWasLarger {
 		v.setThin(true, deviceSize)
 	}
+}
+
+// automaticObstacle returns why a restored directory cannot become an automatic volume, or "". thin
+// is the result of newMirror.
+func (p *pass) automaticObstacle(v *volume, thin bool) string {
+	owner := p.nodes[v.owner()]
+	switch {
+	case !thin:
+		return "some nodes do not support thin volumes yet"
+	case owner != nil && owner.mirrorObstacle != "":
+		return owner.mirrorObstacle
+	case owner != nil && !owner.fitsImage(v, v.reservation()):
+		return "the disk of node " + owner.name + " is nearly full"
+	}
+
+	p.term.Cache.Lock()
+	defer p.term.Cache.Unlock()
+
+	return p.term.Cache.Support().AutomaticObstacle()
 }
 
 // withKindOf returns the Ownership of a volume whose record was found on the nodes. After a recovery,

@@ -197,6 +197,21 @@ func TestRestoredAutomaticDataIsNeverReserved(t *testing.T) {
 	})
 }
 
+func TestRestoredAutomaticDataStaysDirectoryOnTwoNodes(t *testing.T) {
+	withMirrors(t, 2, func(m *mirrorNodes) {
+		m.deployDirectory()
+		m.StopLeader()
+		m.awaitAutomatic()
+		m.StartLeader()
+
+		m.run(20 * time.Second)
+		m.wantKind(storage.ToDirectory)
+		if s := m.VolumeStateOf("data"); s.AwaitsMirror || s.Mirror != nil || s.Move != nil {
+			t.Errorf("the volume's state is %+v, want a plain directory", s)
+		}
+	})
+}
+
 func TestAutomaticVolumeGrowsAtOnce(t *testing.T) {
 	withMirrors(t, 3, func(m *mirrorNodes) {
 		primary, mirror := m.deployThin("data")
