@@ -2,6 +2,8 @@ package leader
 
 import (
 	"context"
+	"fmt"
+	"time"
 
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -64,7 +66,29 @@ func (l *Leader) ProposeMirror(ctx context.Context, node, id string, p mirrorsta
 	if r == nil {
 		return mirrorstate.Record{}, consensus.ErrNotLeader
 	}
+
+	// A primary that can send but not receive loses its mirrors, and is then lost itself. Without a
+	// mirror in sync, the volume could not fail over.
+	dropsAllMirrors := len(p.InSync) == 1 && p.StartID == ""
+	if dropsAllMirrors && !l.canReach(ctx, node) {
+		return mirrorstate.Record{}, fmt.Errorf("the leader cannot reach node %s, so its mirrors stay in sync", node)
+	}
 	return r.volumes.ProposeMirror(ctx, node, id, p)
+}
+
+// reachTimeout is how long canReach waits. A primary repeats its proposal after that time.
+const reachTimeout = time.Second
+
+// canReach reports whether a node answers a new request, or if that cannot be checked.
+func (l *Leader) canReach(ctx context.Context, node string) bool {
+	if node == l.cfg.Name || l.cfg.Answers == nil {
+		return true
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	defer cancel()
+
+	return l.cfg.Answers(ctx, node)
 }
 
 // ReportMirrors records a node's copies of mirrored volumes. It returns what the node should remove.

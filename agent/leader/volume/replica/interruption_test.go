@@ -1,6 +1,7 @@
 package replica_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -43,6 +44,31 @@ func (m *mirrorNodes) excludeMirror(base mirrorstate.Record) mirrorstate.Record 
 		m.T.Fatal(err)
 	}
 	return got
+}
+
+func TestPrimaryThatCannotReceiveKeepsItsMirrorInSync(t *testing.T) {
+	withMirrors(t, 3, func(m *mirrorNodes) {
+		m.putMirroredClaim("data", nil)
+		primary, mirror := m.deploy("data")
+		m.StopLeader()
+		m.Configure(func(cfg *leader.Config) {
+			cfg.Answers = func(_ context.Context, node string) bool { return node != primary }
+		})
+		m.StartLeader()
+		m.run(10 * time.Second)
+
+		base := m.record("data")
+		alone := mirrorstate.Proposal{Revision: base.Revision, Term: base.Term, InSync: []string{base.Primary}}
+		if _, err := m.Leader().ProposeMirror(m.Ctx, primary, m.VolumeOf("data").Name, alone); err == nil {
+			t.Error("the leader has accepted the removal of the mirror")
+		}
+
+		m.PowerOff(primary)
+		m.run(10 * time.Second)
+		if got := m.record("data").PrimaryNode(); got != mirror {
+			t.Errorf("the primary is on %s, want %s", got, mirror)
+		}
+	})
 }
 
 func TestShortInterruptionCausesNoFailover(t *testing.T) {
