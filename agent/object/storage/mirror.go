@@ -71,6 +71,8 @@ type MirrorState struct {
 	Snapshots []Snapshot `json:"snapshots,omitempty"` // oldest first
 	// SnapshotFailure describes the most recent snapshot that could not be taken.
 	SnapshotFailure *SnapshotFailure `json:"snapshotFailure,omitempty"`
+	// LostSnapshots lists the snapshots that were lost within KeepLostSnapshot, in that order.
+	LostSnapshots []LostSnapshot `json:"lostSnapshots,omitempty"`
 	// UnsafeResync lets resyncs proceed without a snapshot, until all members are in sync.
 	UnsafeResync bool `json:"unsafeResync,omitempty"`
 

@@ -12,6 +12,8 @@ const (
 	// MaxSnapshots is the number of snapshots at which a volume refuses another from a user. A copy
 	// can hold more, so that a revert remains possible.
 	MaxSnapshots = 50
+	// KeepLostSnapshot is how long the loss of a snapshot is reported.
+	KeepLostSnapshot = 24 * time.Hour
 )
 
 // A SnapshotReason says why a snapshot exists. Only a user's snapshot has no expiry.
@@ -67,6 +69,15 @@ type SnapshotFailure struct {
 	ID      string `json:"id"`
 	Request string `json:"request,omitempty"`
 	Problem string `json:"problem"`
+}
+
+// A LostSnapshot is a snapshot that no node has any more, although it was neither deleted nor expired.
+type LostSnapshot struct {
+	ID    string    `json:"id"`
+	Name  string    `json:"name"`
+	Node  string    `json:"node"` // the last that had it
+	Cause string    `json:"cause"`
+	At    time.Time `json:"at"` // of the loss
 }
 
 // Snapshot returns the snapshot with an ID in any phase, or nil. The result points into s.

@@ -20,9 +20,10 @@ const (
 	// keepDeletedRecord is how long the list remembers a deleted snapshot that no node has reported.
 	// A report that arrives later makes the snapshot appear again.
 	keepDeletedRecord = 10 * time.Minute
-	// maxListed and maxIDLength limit what nodes can add to a volume's list, which is stored in Raft.
-	maxListed   = 3 * mirrorstate.MaxSnapshots
-	maxIDLength = 64
+	// These limit what nodes can add to a volume's lists, which are stored in Raft.
+	maxListed      = 3 * mirrorstate.MaxSnapshots
+	maxIDLength    = 64
+	maxCauseLength = 200
 )
 
 // supportsSnapshots reports whether a volume's list of snapshots can be maintained.
@@ -47,6 +48,11 @@ func (p *pass) trackSnapshots(v *volume) error {
 		}
 	}
 	mirror.Snapshots = kept
+
+	mirror.LostSnapshots = slices.DeleteFunc(mirror.LostSnapshots, func(lost storage.LostSnapshot) bool {
+		foundAgain := mirror.Snapshot(lost.ID) != nil
+		return foundAgain || p.now.Sub(lost.At) > storage.KeepLostSnapshot
+	})
 
 	if len(mirror.InSync()) == len(mirror.Members) {
 		mirror.UnsafeResync = false
@@ -125,8 +131,28 @@ func (p *pass) announceLoss(v *volume, snapshot *storage.Snapshot, node string) 
 		text += "it remains on " + strings.Join(snapshot.Nodes, ", ")
 	} else {
 		text += "no other node has it"
+		p.recordLoss(v, snapshot, node, cause)
 	}
 	p.event(v, corev1.EventTypeWarning, "SnapshotLost", text)
+}
+
+// recordLoss adds a snapshot to the lost ones, which status reports.
+func (p *pass) recordLoss(v *volume, snapshot *storage.Snapshot, node, cause string) {
+	mirror := v.state.Mirror
+	if slices.ContainsFunc(mirror.LostSnapshots, func(lost storage.LostSnapshot) bool { return lost.ID == snapshot.ID }) {
+		return // several nodes have dropped it since the last pass
+	}
+
+	mirror.LostSnapshots = append(mirror.LostSnapshots, storage.LostSnapshot{
+		ID:    snapshot.ID,
+		Name:  snapshot.Name,
+		Node:  node,
+		Cause: fmt.Sprintf("%.*s", maxCauseLength, cause),
+		At:    p.stamp(),
+	})
+	if len(mirror.LostSnapshots) > maxListed {
+		mirror.LostSnapshots = mirror.LostSnapshots[1:]
+	}
 }
 
 // lossCause returns why a node has reported that it dropped a snapshot, or "".

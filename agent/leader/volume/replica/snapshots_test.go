@@ -226,9 +226,37 @@ func TestDroppedSnapshotIsAnnounced(t *testing.T) {
 			if got := m.Events("data")["SnapshotLost"]; got == 0 {
 				t.Errorf("no event after %d nodes have dropped the snapshot", i+1)
 			}
+			if lost := m.VolumeStateOf("data").Mirror.LostSnapshots; len(lost) != i {
+				t.Errorf("after %d nodes have dropped the snapshot, the lost ones are %+v", i+1, lost)
+			}
 		}
 		m.wantSnapshots("data")
 		m.wantSnapshots("wal", on("a", primary, mirror))
+	})
+}
+
+func TestLostSnapshotIsRecordedForADay(t *testing.T) {
+	withDatabase(t, func(m *mirrorNodes, primary, mirror string) {
+		id := m.snapshot("a")
+		for _, node := range []string{primary, mirror} {
+			c := m.copyOn(node, "data")
+			dropSnapshot(c, id)
+			c.Snapshots.Lost = []mirrorstate.LostSnapshot{{ID: id, Cause: "no room"}}
+		}
+		m.run(5 * time.Second)
+
+		aged := m.VolumeStateOf("data")
+		lost := aged.Mirror.LostSnapshots
+		if len(lost) != 1 || lost[0].Name != "a" || lost[0].Cause != "no room" {
+			t.Fatalf("the lost snapshots are %+v, want a with its cause", lost)
+		}
+
+		lost[0].At = lost[0].At.Add(-storage.KeepLostSnapshot)
+		m.Put(aged)
+		m.run(2 * time.Minute)
+		if left := m.VolumeStateOf("data").Mirror.LostSnapshots; len(left) > 0 {
+			t.Errorf("after a day, the lost snapshots are %+v", left)
+		}
 	})
 }
 
