@@ -113,8 +113,11 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 			"time may be inconsistent", strings.Join(rest, ", ")))
 	}
 	var replaced []string
-	for _, c := range done.Claims {
+	for i, c := range done.Claims {
 		replaced = append(replaced, c.Old)
+		if text := s.replacedSnapshotsNotice(restore.Volumes[i].Claim, c.Old); text != "" {
+			notices = append(notices, text)
+		}
 	}
 	if risk := s.RetentionRisk(ctx, replaced...); risk != "" {
 		out.ReplacedAtRisk = true
@@ -127,6 +130,25 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	out.Filled.Notices = slices.Concat(out.Filled.Notices, notices, waiting)
 	out.Mirrored = new(s.becomesMirrored(restore.Namespace, start.GetClaim()))
 	return out, nil
+}
+
+// replacedSnapshotsNotice names the snapshots of a claim's previous volume, or returns "".
+func (s *Server) replacedSnapshotsNotice(claim, old string) string {
+	v := s.volumeNamed(old)
+	if v == nil {
+		return ""
+	}
+	snapshots, _ := s.snapshotsOf(v) // "volume ls" reports a decoding error
+	if len(snapshots) == 0 {
+		return ""
+	}
+
+	var names []string
+	for _, snapshot := range snapshots {
+		names = append(names, snapshot.GetName())
+	}
+	return fmt.Sprintf("the snapshots of claim %s (%s) stay with the replaced volume %s, and will be deleted with it",
+		claim, strings.Join(names, ", "), old)
 }
 
 // fillAll creates the volumes being restored and sets their properties from the backup. If it fails,
