@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -42,13 +43,13 @@ func (dg *Diagnoser) addDiskSpace(o *Overview, all []*mirroredVolume) {
 
 	for _, n := range o.Nodes {
 		if hasThin[n.Name] {
-			dg.addNodeSpace(o, n.Name, full[n.Name])
+			dg.addNodeSpace(o, n.Name, full[n.Name], all)
 		}
 	}
 }
 
 // addNodeSpace reports the disk of one node. hasFullCopy is true if a copy has found no room there.
-func (dg *Diagnoser) addNodeSpace(o *Overview, node string, hasFullCopy bool) {
+func (dg *Diagnoser) addNodeSpace(o *Overview, node string, hasFullCopy bool, all []*mirroredVolume) {
 	var disk storage.DiskUsage
 	if dg.Cfg.DiskUsage != nil {
 		disk, _ = dg.Cfg.DiskUsage(node) // the zero value shows no usage
@@ -78,9 +79,14 @@ func (dg *Diagnoser) addNodeSpace(o *Overview, node string, hasFullCopy bool) {
 		text += "; the largest users are " + strings.Join(names, ", ")
 	}
 
-	// Deleting files inside a volume is no remedy: that needs writes, which may be waiting.
 	commands = append(commands, "skein image prune")
 	text += `; free up space with "` + strings.Join(commands, `" or "`) + `", enlarge the disk, or add a node`
+	for _, v := range all {
+		primary := v.mirror.GetCopies()[0]
+		if primary.GetFull() && primary.GetNode() == node && len(users) > 0 && users[0].volume == v.Name {
+			text += "; " + dg.deleteFilesAdvice(v)
+		}
+	}
 
 	if !full && percent < spaceProblemPercent {
 		o.Warnings = append(o.Warnings, text)
@@ -89,11 +95,57 @@ func (dg *Diagnoser) addNodeSpace(o *Overview, node string, hasFullCopy bool) {
 	o.add(nodeProblem(node, "space", text).withRemedy("skein volume ls -A"))
 }
 
+// deleteFilesAdvice explains how to delete files in a volume whose primary is full. A deletion would
+// wait behind the other writes.
+func (dg *Diagnoser) deleteFilesAdvice(v *mirroredVolume) string {
+	stop := "scale its workload to zero"
+	start := "scale it up again"
+	if name, replicas := dg.scalableWorkload(v.pods); replicas > 0 {
+		flag := backend.NamespaceFlag(v.Spec.ClaimRef.Namespace)
+		stop = fmt.Sprintf(`run "skein scale %s --replicas 0%s"`, name, flag)
+		start = fmt.Sprintf(`run "skein scale %s --replicas %d%s"`, name, replicas, flag)
+	}
+	return "to make room in " + v.subject() + " itself, " + stop + ", which discards the waiting writes, then " + start + " and delete files"
+}
+
+// scalableWorkload returns the Deployment or StatefulSet that has all the Pods, as KIND/NAME.
+// replicas is 0 if there is none.
+func (dg *Diagnoser) scalableWorkload(pods []*corev1.Pod) (name string, replicas int32) {
+	var key state.Key
+	for i, pod := range pods {
+		owner := state.Key{Namespace: pod.Namespace}
+		owner.Kind, owner.Name = object.WorkloadOf(pod)
+		if i > 0 && owner != key {
+			return "", 0
+		}
+		key = owner
+	}
+
+	row, exists := dg.Cfg.Consensus.Store().Get(key)
+	if !exists {
+		return "", 0
+	}
+	workload, _ := object.DecodeAny(row) // the advice then has no commands
+
+	var desired *int32
+	switch w := workload.(type) {
+	case *appsv1.Deployment:
+		desired = w.Spec.Replicas
+	case *appsv1.StatefulSet:
+		desired = w.Spec.Replicas
+	}
+	if desired == nil {
+		return "", 0
+	}
+	return strings.ToLower(key.Kind) + "/" + key.Name, *desired
+}
+
 // A diskUser is something that takes space on a node's disk.
 type diskUser struct {
 	name    string
 	bytes   int64
 	command string // frees the space without I/O on a volume, or is empty
+	volume  string // the PersistentVolume's name, if this is the data of an existing claim
 }
 
 // largestUsers returns the largest users of a node's disk, in descending order.
@@ -142,7 +194,7 @@ func (dg *Diagnoser) usersForVolume(node, id string, bytes int64) []diskUser {
 
 	deleteSnapshot := "skein volume snapshot " + claim.Name + " --delete NAME" + backend.NamespaceFlag(claim.Namespace)
 	return []diskUser{
-		{name: name, bytes: bytes},
+		{name: name, bytes: bytes, volume: pv.Name},
 		{name: "the snapshots of " + name, bytes: snapshots, command: deleteSnapshot},
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -99,6 +100,7 @@ func TestStatusOfFullPrimary(t *testing.T) {
 		`"skein volume snapshot data --delete NAME`,
 		`"skein delete pv pvc-old --force"`,
 		`"skein image prune"`,
+		"scale its workload to zero, which discards the waiting writes",
 	} {
 		if !strings.Contains(disk, want) {
 			t.Errorf("the node has the problem %q, want it to contain %q", disk, want)
@@ -108,6 +110,37 @@ func TestStatusOfFullPrimary(t *testing.T) {
 	text, err := w.Explain("pvc", "data")
 	if err != nil || !strings.Contains(text, "The volume has no room") || strings.Contains(text, "shop") {
 		t.Errorf("explain returned %v; want the cause, and no claim of another namespace:\n%s", err, text)
+	}
+}
+
+func TestStatusExplainsHowToDeleteFiles(t *testing.T) {
+	t.Parallel()
+	const advice = `run "skein scale statefulset/db --replicas 0", which discards the waiting writes, ` +
+		`then run "skein scale statefulset/db --replicas 3" and delete files`
+
+	for name, tt := range map[string]struct {
+		fullNode  string
+		snapshots int64
+		want      bool
+	}{
+		"full primary":         {fullNode: "n2", want: true},
+		"full mirror":          {fullNode: "n3"},
+		"snapshots are larger": {fullNode: "n2", snapshots: 41 << 30},
+	} {
+		set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "set"}}
+		set.Spec.Replicas = new(int32(3))
+
+		s := newThinScene()
+		s.pod.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(set, appsv1.SchemeGroupVersion.WithKind("StatefulSet"))}
+		s.reports[tt.fullNode].Full = true
+		s.reports[tt.fullNode].Snapshots.List = []mirrorstate.Snapshot{{ID: "1", Bytes: tt.snapshots}}
+		w := s.storeWithDisks(t, map[string]int64{tt.fullNode: 93})
+		w.Put(set)
+
+		got := problemWithID(overviewOf(t, w), "node/"+tt.fullNode+":space").Summary
+		if got == "" || strings.Contains(got, advice) != tt.want {
+			t.Errorf("%s: the node has the problem %q, want the advice: %t", name, got, tt.want)
+		}
 	}
 }
 
