@@ -29,14 +29,20 @@ const (
 
 func diskSpaceID(node string) string { return nodeProblem(node, "space", "").ID }
 
-// addDiskSpace reports the nodes on which thin copies have no room, or will soon have none.
-func (dg *Diagnoser) addDiskSpace(o *Overview, all []*mirroredVolume) {
+// addDiskSpace reports the nodes on which thin copies have no room, or will soon have none. deleted
+// describes the volumes of deleted claims, which still take space.
+func (dg *Diagnoser) addDiskSpace(o *Overview, all []*mirroredVolume, deleted []*backend.Mirror) {
+	mirrors := slices.Clone(deleted)
+	for _, v := range all {
+		mirrors = append(mirrors, v.mirror)
+	}
+
 	hasThin := map[string]bool{}
 	full := map[string]bool{}
-	for _, v := range all {
-		for _, c := range v.mirror.GetCopies() {
+	for _, m := range mirrors {
+		for _, c := range m.GetCopies() {
 			node := c.GetNode()
-			hasThin[node] = hasThin[node] || v.mirror.GetThin() && c.GetNodeStatus() == ""
+			hasThin[node] = hasThin[node] || m.GetThin() && c.GetNodeStatus() == ""
 			full[node] = full[node] || c.GetFull()
 		}
 	}

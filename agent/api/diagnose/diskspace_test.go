@@ -75,6 +75,20 @@ func TestStatusWarnsBeforeDiskIsFull(t *testing.T) {
 	}
 }
 
+func TestStatusOfDiskWithOnlyDeletedThinVolume(t *testing.T) {
+	t.Parallel()
+	s := newThinScene()
+	w := s.storeWithDisks(t, map[string]int64{"n3": 93})
+	v := w.Backend.VolumeOf("default", "data")
+	storage.ReleaseVolume(v, s.now.Add(time.Hour))
+	w.Put(v)
+
+	got := problemWithID(overviewOf(t, w), "node/n3:space").Summary
+	if want := `"skein delete pv pvc-data --force"`; !strings.Contains(got, want) {
+		t.Errorf("the node has the problem %q, want it to contain %s", got, want)
+	}
+}
+
 func TestStatusOfFullPrimary(t *testing.T) {
 	t.Parallel()
 	s := newThinScene()

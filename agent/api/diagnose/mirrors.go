@@ -54,6 +54,7 @@ func (v *mirroredVolume) subject() string {
 // failovers. lostVolumes reports those whose primary is lost.
 func (dg *Diagnoser) addMirrors(ctx context.Context, o *Overview) error {
 	var all []*mirroredVolume
+	var deleted []*backend.Mirror
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
 		pv, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
@@ -61,6 +62,11 @@ func (dg *Diagnoser) addMirrors(ctx context.Context, o *Overview) error {
 		}
 		if v := dg.mirrored(pv); v != nil {
 			all = append(all, v)
+		}
+		if _, released := storage.KeptUntil(pv); released {
+			if m := dg.MirrorOf(pv); m != nil {
+				deleted = append(deleted, m)
+			}
 		}
 	}
 	slices.SortFunc(all, func(a, b *mirroredVolume) int { return strings.Compare(a.subject(), b.subject()) })
@@ -74,7 +80,7 @@ func (dg *Diagnoser) addMirrors(ctx context.Context, o *Overview) error {
 			dg.addScrubs(ctx, o, v)
 		}
 	}
-	dg.addDiskSpace(o, all)
+	dg.addDiskSpace(o, all, deleted)
 	dg.addMirrorFailovers(o, all)
 	return nil
 }
