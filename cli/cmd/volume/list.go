@@ -111,10 +111,11 @@ func sizeText(v *skeinv1.VolumeInfo) string {
 }
 
 func usedText(v *skeinv1.VolumeInfo) string {
+	deleted := v.GetKeptUntil() > 0 || v.GetRemoving()
 	switch {
 	case !v.GetMeasured():
 		return "-"
-	case v.GetSizeBytes() <= 0:
+	case v.GetSizeBytes() <= 0, deleted && v.GetMirror().GetThin(): // the size of an image, not of its files
 		return bytesize.BinaryWithUnit(v.GetUsedBytes())
 	}
 	usable := min(v.GetSizeBytes(), cmp.Or(v.GetLimitBytes(), v.GetSizeBytes())) // a file system needs a part of the size

@@ -63,3 +63,11 @@ func TestTextOfFullThinVolume(t *testing.T) {
 		t.Errorf("text (-want +got):\n%s", diff)
 	}
 }
+
+func TestDeletedThinVolumeHasNoPercentage(t *testing.T) {
+	t.Parallel()
+	v := &skeinv1.VolumeInfo{SizeBytes: 1 << 20, Measured: true, UsedBytes: 9 << 20, KeptUntil: 60, Mirror: &skeinv1.VolumeMirrorInfo{Thin: true}}
+	if got := usedText(v); got != "9Mi" {
+		t.Errorf("usedText = %q, want 9Mi", got)
+	}
+}
