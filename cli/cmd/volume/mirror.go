@@ -43,7 +43,9 @@ func mirrorVolume(s *cmdutil.Session, c *cli.Context) error {
 	switch all, byDefault := c.Bool("all"), c.Bool("default"); {
 	case all && byDefault:
 		return clierr.Usage("run the command once with each flag", "--all and --default cannot be used together")
-	case (all || byDefault) && c.Args().Present():
+	case all && c.Args().Present():
+		return clierr.Usage("omit --all to convert one claim, or omit the claim to convert the whole namespace", "--all cannot be used with a claim")
+	case byDefault && c.Args().Present():
 		return clierr.UnexpectedArg(c, c.Args().First())
 	case all:
 		return convertNamespace(s, c)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -31,6 +32,9 @@ skein volume revert data before-upgrade --yes  do not ask`,
 }
 
 func revertVolume(s *cmdutil.Session, c *cli.Context) error {
+	if claim, name, _ := strings.Cut(c.Args().First(), "@"); c.NArg() == 1 && claim != "" && name != "" {
+		return clierr.Usage(suggestCommand(c, "revert", claim, name), "the claim and the snapshot must be separate arguments")
+	}
 	if c.NArg() < 2 {
 		return clierr.MissingArg(c, "a claim and a snapshot")
 	}

@@ -45,6 +45,10 @@ skein volume snapshot data --delete before-upgrade`,
 }
 
 func runSnapshot(s *cmdutil.Session, c *cli.Context) error {
+	if claim, name := misplacedName(c); claim != "" && name != "" {
+		return clierr.Usage(suggestCommand(c, "snapshot", claim, "--name", name), "the name of a snapshot must be given with --name")
+	}
+
 	claim, err := claimArg(c)
 	if err != nil {
 		return err
@@ -69,8 +73,45 @@ func runSnapshot(s *cmdutil.Session, c *cli.Context) error {
 	return explainOldLeader(run(s, c, cluster, claim))
 }
 
+// misplacedName recognizes the arguments "CLAIM NAME" and "CLAIM@NAME" for a new snapshot. name is
+// empty for other command lines.
+func misplacedName(c *cli.Context) (claim, name string) {
+	first := c.Args().First()
+	likeSubcommand := slices.Contains([]string{"create", "delete", "list", "ls", "rm"}, first)
+	if likeSubcommand || len(snapshotModes(c)) > 0 {
+		return "", ""
+	}
+
+	claim, name, joined := strings.Cut(first, "@")
+	switch {
+	case c.NArg() == 1:
+		return claim, name
+	case c.NArg() == 2 && !joined:
+		return claim, c.Args().Get(1)
+	}
+	return "", ""
+}
+
+// suggestCommand returns a hint with a volume command, in the namespace that the user has named.
+func suggestCommand(c *cli.Context, args ...string) string {
+	if c.IsSet("namespace") {
+		args = append(args, "-n", c.String("namespace"))
+	}
+
+	command := "skein volume"
+	for _, arg := range args {
+		command += " " + textutil.ShellQuote(arg)
+	}
+	return `run "` + command + `"`
+}
+
+// snapshotModes returns the flags that are set, among those that exclude each other.
+func snapshotModes(c *cli.Context) []string {
+	return slices.DeleteFunc([]string{"name", "list", "delete", "skip-for-resync"}, func(flag string) bool { return !c.IsSet(flag) })
+}
+
 func checkSnapshotFlags(c *cli.Context) error {
-	modes := slices.DeleteFunc([]string{"name", "list", "delete", "skip-for-resync"}, func(flag string) bool { return !c.IsSet(flag) })
+	modes := snapshotModes(c)
 	if len(modes) > 1 {
 		return clierr.Usage("", "--%s cannot be used with --%s", modes[0], modes[1])
 	}
