@@ -141,7 +141,7 @@ volumes:
 `})
 
 	const want = "warning: deployment/search " + survivalWarning + ": claim index is not mirrored\n" +
-		`hint: run "skein volume mirror index -n shop"` + "\n"
+		`hint: run "skein volume mirror index -n shop"; also remove "mirrored: false" (the annotation skein.dev/mirrored) from index in the file` + "\n"
 	for _, action := range []string{"created", "unchanged"} {
 		out := l.show("apply", "-f", dir)
 		contains(l, "apply", out, "persistentvolumeclaim/index "+action)

@@ -39,6 +39,7 @@ type risk struct {
 	subject     subject
 	kind        riskKind
 	claim       state.Key // for riskDirectory
+	optedOut    bool      // that claim requests a directory
 	reason, fix string
 }
 
@@ -203,8 +204,11 @@ func (s *survey) volumeRisk(node string, f replica.Fate) risk {
 	case obstacle != "":
 		r.reason = "claim " + f.Claim.Name + " cannot be mirrored: " + obstacle
 		r.fix = `fix that on the node, and run "` + volumeCommand("mirror", f.Claim) + `"`
+		if f.OptedOut {
+			r.fix += optOutAdvice([]string{f.Claim.Name})
+		}
 	default:
-		r = risk{kind: riskDirectory, claim: f.Claim}
+		r = risk{kind: riskDirectory, claim: f.Claim, optedOut: f.OptedOut}
 	}
 	return r
 }
@@ -221,7 +225,12 @@ func (s *survey) summarize() *skeinv1.CheckSurvivalResponse {
 	first := s.risks[0]
 	var explained, others []subject
 	var claims []state.Key
+	var optedOut []string
 	for _, r := range s.risks {
+		if r.optedOut {
+			optedOut = appendNew(optedOut, r.claim.Name)
+		}
+
 		alike := r.kind == first.kind && r.reason == first.reason && (r.kind != riskPod || r.subject == first.subject)
 		if alike {
 			explained = appendNew(explained, r.subject)
@@ -233,6 +242,7 @@ func (s *survey) summarize() *skeinv1.CheckSurvivalResponse {
 	others = slices.DeleteFunc(others, func(who subject) bool { return slices.Contains(explained, who) })
 	if first.kind == riskDirectory {
 		first.reason, first.fix = describeDirectories(claims)
+		first.fix += optOutAdvice(optedOut)
 	}
 
 	out := &skeinv1.CheckSurvivalResponse{
@@ -266,6 +276,15 @@ func describeDirectories(claims []state.Key) (reason, fix string) {
 		names = append(names, claim.Name)
 	}
 	return "claims " + abbreviate(names) + " are not mirrored", fix + ", and the same for each other claim, or use --all"
+}
+
+// optOutAdvice continues the advice to convert claims, for those that request a directory. The next
+// apply would otherwise advise converting them back.
+func optOutAdvice(claims []string) string {
+	if len(claims) == 0 {
+		return ""
+	}
+	return `; also remove "mirrored: false" (the annotation ` + storage.AnnotationMirrored + ") from " + abbreviate(claims) + " in the file"
 }
 
 func listSubjects(subjects []subject) string {

@@ -17,6 +17,7 @@ import (
 type Fate struct {
 	Claim    state.Key
 	Mirrored bool
+	OptedOut bool // the claim's annotation requests a directory
 	Replicas int  // desired
 	Unused   bool // no container has been started with it, so it has no data
 
@@ -98,6 +99,7 @@ func (p *pass) fate(v *volume) Fate {
 	fate := Fate{
 		Claim:    object.KeyOf(v.claim),
 		Mirrored: v.ownership.Mirrored,
+		OptedOut: v.claim.Annotations[storage.AnnotationMirrored] == "false",
 		Replicas: storage.DesiredReplicas(v.claim),
 		Unused:   v.ownership.New,
 		Problem:  plan.problem,

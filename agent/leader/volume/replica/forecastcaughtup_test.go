@@ -6,6 +6,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/failover"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
@@ -69,6 +71,19 @@ func TestSurvivalOfVolumes(t *testing.T) {
 			wantSurvival(m.World, "persistentvolumeclaim/cache would not survive the loss of a node: claim cache is not mirrored", fix, cache)
 			wantSurvival(m.World, "persistentvolumeclaim/data would not survive the loss of a node: claim data is used together with a claim that is not mirrored",
 				"skein explain pvc/data", data)
+		},
+		"claim that requests a directory": func(m *mirrorNodes) {
+			m.putMirroredClaim("data", nil)
+			c := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "cache", Namespace: "default", UID: "claim-cache"}}
+			c.Annotations = map[string]string{storage.AnnotationMirrored: "false"}
+			c.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
+			c.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
+			c.Status.Phase = corev1.ClaimPending
+			m.Put(c)
+			m.deploy("data", "cache")
+
+			const fix = `run "skein volume mirror cache -n default"; also remove "mirrored: false" (the annotation skein.dev/mirrored) from cache in the file`
+			wantSurvival(m.World, down+"claim cache is not mirrored", fix, db)
 		},
 		"claim without a volume": func(m *mirrorNodes) {
 			m.PutClaim("data", corev1.ReadWriteOnce)
