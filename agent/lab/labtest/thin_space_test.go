@@ -85,7 +85,7 @@ func TestThinVolumesTakeOnlyTheirData(t *testing.T) {
 		app := fmt.Sprint("app", i)
 		for _, suffix := range []string{"-a", "-b", "-c"} {
 			claims = append(claims, app+suffix)
-			manifest.WriteString(claimWithoutClass(app + suffix, "1Gi"))
+			manifest.WriteString(claimWithoutClass(app+suffix, "1Gi"))
 		}
 		fmt.Fprintf(&manifest, thinWriter, app)
 	}
