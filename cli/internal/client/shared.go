@@ -71,7 +71,8 @@ func (c *Cluster) KubeServer(ctx context.Context) (KubeServer, error) {
 	}
 	notes += "The kubeconfig uses " + server + ". If that is a single node, kubectl and Helm fail while it is down.\n"
 	if len(shared) == 0 {
-		notes += `hint: run "skein router set --address IP" or "skein dns set ZONE --api-name NAME", then "skein ctx kubeconfig --write"` + "\n"
+		notes += `hint: with a floating IP in an AddressPool, run "skein router set --address IP"; with a DNS zone, ` +
+			`"skein dns set ZONE --api-name NAME"; then "skein ctx kubeconfig --write"` + "\n"
 	} else {
 		notes += `hint: allow the API's port at that address from this computer, then run "skein ctx kubeconfig --write"` + "\n"
 	}
