@@ -17,7 +17,7 @@ import (
 func mountNew(t *testing.T, fsType string) string {
 	t.Helper()
 	if _, err := exec.LookPath("mkfs." + fsType); err != nil {
-		t.Skip(err)
+		t.Fatalf(`%v; run "make test-deps"`, err)
 	}
 
 	backing := filepath.Join(t.TempDir(), "disk")
