@@ -94,6 +94,17 @@ type Record struct {
 	// DataOnly means that the backup has no objects, so it is not a cluster backup.
 	DataOnly bool              `json:"dataOnly,omitempty"`
 	Labels   map[string]string `json:"labels,omitempty"` // see Options
+
+	// These fields list claims as NAMESPACE/NAME. They are nil in a backup of release 0.4.0 or earlier.
+
+	Claims []string `json:"claims,omitzero"` // those whose data the backup has
+	// Missing has the claims whose data could not be saved. The backup is then incomplete.
+	Missing []string `json:"missing,omitempty"`
+	// Unfrozen has those among Claims whose files were read while their Pods could change them.
+	Unfrozen []string `json:"unfrozen,omitempty"`
+
+	// RestoredFrom has the IDs of the clusters from whose backups Cluster had been restored.
+	RestoredFrom []string `json:"restoredFrom,omitempty"`
 }
 
 // Packs summarizes the packs that an incremental backup needs.
@@ -184,6 +195,17 @@ type Contents struct {
 	Parts     []Part   `json:"parts"`
 	Warnings  []string `json:"warnings,omitempty"` // descriptions of data missing from the backup
 	BlockKey  []byte   `json:"blockKey,omitempty"` // the blocks.Key of an incremental backup
+	// Missing is like Record.Missing, but authenticated, and with the causes.
+	Missing []MissingData `json:"missing,omitempty"`
+	// HostPaths describes each directory on a host that Pods write to, and that is not saved.
+	HostPaths []string `json:"hostPaths,omitempty"`
+}
+
+// MissingData describes a consistency group that could not be saved.
+type MissingData struct {
+	Namespace string   `json:"namespace"`
+	Claims    []string `json:"claims"`
+	Reason    string   `json:"reason"`
 }
 
 // A PartKind is the type of a part's data.
@@ -203,7 +225,8 @@ type Part struct {
 	Namespace string   `json:"namespace,omitempty"`
 	Claims    []string `json:"claims,omitempty"`
 	Image     string   `json:"image,omitempty"`
-	SHA256    string   `json:"sha256"` // checksum of the decrypted file
+	SHA256    string   `json:"sha256"`             // checksum of the decrypted file
+	Unfrozen  bool     `json:"unfrozen,omitempty"` // see Record
 
 	// These fields are set if the file is a list of ranges of packs.
 	Blocks string `json:"blocks,omitempty"` // SHA-256 of the encoded blocks.Refs

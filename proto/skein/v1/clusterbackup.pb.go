@@ -538,7 +538,8 @@ func (x *ExportBlocks) GetAppend() []byte {
 type ExportStart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"` // agent version
+	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`                               // agent version
+	RestoredFrom  []string               `protobuf:"bytes,3,rep,name=restored_from,json=restoredFrom,proto3" json:"restored_from,omitempty"` // the IDs of the clusters whose backups were restored here
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -585,6 +586,13 @@ func (x *ExportStart) GetVersion() string {
 		return x.Version
 	}
 	return ""
+}
+
+func (x *ExportStart) GetRestoredFrom() []string {
+	if x != nil {
+		return x.RestoredFrom
+	}
+	return nil
 }
 
 type ExportPart struct {
@@ -652,6 +660,7 @@ type ExportPartEnd struct {
 	Sha256        []byte                 `protobuf:"bytes,1,opt,name=sha256,proto3" json:"sha256,omitempty"`       // checksum of the part's chunks, or of its lists of appended blocks
 	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // namespace of the claims
 	Claims        []string               `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"`       // claims in a volume archive, the main one first
+	Unfrozen      bool                   `protobuf:"varint,4,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"`  // the files were read while their Pods could change them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -705,6 +714,13 @@ func (x *ExportPartEnd) GetClaims() []string {
 		return x.Claims
 	}
 	return nil
+}
+
+func (x *ExportPartEnd) GetUnfrozen() bool {
+	if x != nil {
+		return x.Unfrozen
+	}
+	return false
 }
 
 type RestoreClusterRequest struct {
@@ -1839,20 +1855,22 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\fExportBlocks\x12\x10\n" +
 	"\x03put\x18\x01 \x01(\fR\x03put\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x16\n" +
-	"\x06append\x18\x03 \x01(\fR\x06append\"F\n" +
+	"\x06append\x18\x03 \x01(\fR\x06append\"k\n" +
 	"\vExportStart\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\tR\aversion\"m\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\x12#\n" +
+	"\rrestored_from\x18\x03 \x03(\tR\frestoredFrom\"m\n" +
 	"\n" +
 	"ExportPart\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.skein.v1.ExportPartKindR\x04kind\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\tR\x05image\x12\x1b\n" +
-	"\tsize_hint\x18\x03 \x01(\x03R\bsizeHint\"]\n" +
+	"\tsize_hint\x18\x03 \x01(\x03R\bsizeHint\"y\n" +
 	"\rExportPartEnd\x12\x16\n" +
 	"\x06sha256\x18\x01 \x01(\fR\x06sha256\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x16\n" +
-	"\x06claims\x18\x03 \x03(\tR\x06claims\"b\n" +
+	"\x06claims\x18\x03 \x03(\tR\x06claims\x12\x1a\n" +
+	"\bunfrozen\x18\x04 \x01(\bR\bunfrozen\"b\n" +
 	"\x15RestoreClusterRequest\x123\n" +
 	"\x05start\x18\x01 \x01(\v2\x1d.skein.v1.RestoreClusterStartR\x05start\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\x95\x02\n" +
