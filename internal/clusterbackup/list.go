@@ -99,6 +99,18 @@ func List(ctx context.Context, store Store) ([]*Listed, error) {
 	return all, nil
 }
 
+// LastWith returns the newest intact backup of a cluster that has the data of a claim, or nil. all
+// is a result of List, and claim is NAMESPACE/NAME. An empty cluster matches every cluster. The
+// records of releases up to 0.4.0 list no claims, so their backups never match.
+func LastWith(all []*Listed, cluster, claim string) *Listed {
+	for _, b := range all {
+		if b.Err == nil && (cluster == "" || b.Record.Cluster == cluster) && slices.Contains(b.Record.Claims, claim) {
+			return b
+		}
+	}
+	return nil
+}
+
 // checkPacks sets b.Err if a pack is missing, has the wrong size or is marked as damaged.
 func (l *listing) checkPacks(ctx context.Context, store Store, b *Listed) error {
 	if b.Err != nil {
