@@ -32,6 +32,8 @@ type Options struct {
 	Labels map[string]string
 	// Stored is called after each part, with the number of bytes that it added. It may be nil.
 	Stored func(p Part, size int64)
+	// Waiting is called with the reason for a pause of the export. It may be nil.
+	Waiting func(reason string)
 
 	packSize int64 // replaces defaultPackSize in tests
 }
@@ -44,7 +46,7 @@ var (
 	errTruncated = errors.New("the export ended before all data was sent")
 )
 
-// Create writes a self-contained backup, reads it back, and then marks it as complete. If it fails,
+// Create writes a self-contained backup, reads it back, and then marks it as finished. If it fails,
 // it tries to remove the files that it wrote.
 func Create(ctx context.Context, store Store, source Source, opt Options) (*Record, *Contents, error) {
 	w, err := newWriter(store, opt)
@@ -103,6 +105,12 @@ func (w *writer) exported() bool {
 
 // finish writes the contents, reads the directory back, and writes the record.
 func (w *writer) finish(ctx context.Context) error {
+	w.contents.Cluster = w.record.Cluster
+	w.record.summarize(&w.contents)
+	if err := w.record.checkSummary(); err != nil {
+		return fmt.Errorf("the export is invalid: %s %w", recordFile, err)
+	}
+
 	data, err := json.MarshalIndent(w.contents, "", "  ")
 	if err != nil {
 		return err
@@ -128,6 +136,12 @@ func (w *writer) receive(ctx context.Context, m *skeinv1.ExportClusterResponse) 
 	case *skeinv1.ExportClusterResponse_Start:
 		w.record.Cluster = m.Start.GetClusterId()
 		w.contents.Version = m.Start.GetVersion()
+		w.contents.HostPaths = m.Start.GetHostPaths()
+		for _, id := range m.Start.GetRestoredFrom() {
+			if clusterPattern.MatchString(id) { // it was read from a record, which anyone could have edited
+				w.contents.RestoredFrom = append(w.contents.RestoredFrom, id)
+			}
+		}
 		return w.putKey(ctx)
 	case *skeinv1.ExportClusterResponse_Part:
 		if w.upload != nil || len(w.record.Files) == 0 {
@@ -146,8 +160,31 @@ func (w *writer) receive(ctx context.Context, m *skeinv1.ExportClusterResponse) 
 		return w.endPart(m.PartEnd)
 	case *skeinv1.ExportClusterResponse_Warning:
 		w.contents.Warnings = append(w.contents.Warnings, m.Warning)
+	case *skeinv1.ExportClusterResponse_PartAbort:
+		return errOrder // only a part that consists of blocks can be aborted
+	case *skeinv1.ExportClusterResponse_Missing:
+		return w.addMissing(m.Missing)
+	case *skeinv1.ExportClusterResponse_Waiting:
+		if w.opt.Waiting != nil {
+			w.opt.Waiting(m.Waiting)
+		}
 	case *skeinv1.ExportClusterResponse_Done:
 		w.done = true
+	}
+	return nil
+}
+
+func (w *writer) addMissing(m *skeinv1.ExportMissing) error {
+	c := &w.contents
+	switch {
+	case w.upload != nil || w.record.Packs == nil:
+		return errOrder
+	case len(m.GetClaims()) > 0:
+		c.Missing = append(c.Missing, MissingData{Namespace: m.GetNamespace(), Claims: m.GetClaims(), Reason: m.GetReason(), Hint: m.GetHint()})
+	case m.GetImage() != "":
+		c.MissingImages = append(c.MissingImages, MissingImage{Image: m.GetImage(), Reason: m.GetReason(), Hint: m.GetHint()})
+	default:
+		return errors.New("the cluster could not export an unknown kind of data; upgrade skein")
 	}
 	return nil
 }
@@ -186,6 +223,7 @@ func (w *writer) endPart(end *skeinv1.ExportPartEnd) error {
 	}
 	w.part.Namespace = end.GetNamespace()
 	w.part.Claims = end.GetClaims()
+	w.part.Unfrozen = end.GetUnfrozen()
 	w.part.SHA256 = hex.EncodeToString(sum)
 	w.record.Files = append(w.record.Files, f)
 	w.contents.Parts = append(w.contents.Parts, w.part)
@@ -238,7 +276,7 @@ func (w *writer) abort(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	for _, name := range slices.Backward(w.started) {
-		// Leftovers are reported as incomplete, but a record that remains must keep its files.
+		// Leftovers are reported as unfinished, but a record that remains must keep its files.
 		if err := w.store.Remove(ctx, name); err != nil && name == w.record.ID+"/"+recordFile {
 			return
 		}

@@ -14,7 +14,8 @@ import (
 // It must have finished with known before it calls send.
 type BlockSource func(ctx context.Context, key *blocks.Key, known iter.Seq[blocks.ID], send func(*skeinv1.ExportClusterResponse) error) error
 
-// Export writes a cluster's export, and commits the backup. If it fails, it aborts the backup.
+// Export writes a cluster's export, and commits the backup. If it fails, it aborts the backup. Data
+// that the cluster reports as missing is not an error; see Record.Incomplete.
 func (w *Writer) Export(source BlockSource) (*Record, *Contents, error) {
 	r := &blockReceiver{Writer: w}
 	err := source(w.ctx, w.BlockKey(), w.Known(), r.receive)
@@ -47,10 +48,15 @@ func (r *blockReceiver) receive(m *skeinv1.ExportClusterResponse) error {
 	case r.part != nil && m.GetBlocks() != nil:
 		b := m.GetBlocks()
 		return blocks.Batch{Put: b.GetPut(), Data: b.GetData(), Append: b.GetAppend()}.Deliver(r.part)
+	case r.part != nil && m.GetPartAbort():
+		// The backup keeps the part's packs, so that the next attempt can reuse them.
+		r.part = nil
+		return nil
 	case r.part != nil && m.GetPartEnd() != nil:
 		end := m.GetPartEnd()
 		r.description.Namespace = end.GetNamespace()
 		r.description.Claims = end.GetClaims()
+		r.description.Unfrozen = end.GetUnfrozen()
 		if !bytes.Equal(end.GetSha256(), r.part.refs.Sum(nil)) {
 			return fmt.Errorf("%s was damaged in transit", r.description)
 		}

@@ -189,7 +189,7 @@ func (p *PartWriter) End(part Part) {
 	}
 }
 
-// Commit stores the rest of the backup and marks it as complete. If it fails, it aborts the backup.
+// Commit stores the rest of the backup and marks it as finished. If it fails, it aborts the backup.
 func (w *Writer) Commit() (*Record, *Contents, error) {
 	if err := w.commit(); err != nil {
 		w.Abort()

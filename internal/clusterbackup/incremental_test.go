@@ -271,6 +271,9 @@ func TestIncrementalBackupRevealsNothing(t *testing.T) {
 	// The recipient would let a writer of the store forge a backup.
 	for _, secret := range []string{"hunter2", "ledger", "AGE-SECRET-KEY", w.files.opt.Key.Recipient, string(c.volume[:32]), string(id[:])} {
 		for name, f := range c.mem.files {
+			if secret == "ledger" && name == w.files.record.ID+"/"+recordFile { // the record lists the claims
+				continue
+			}
 			if bytes.Contains(f.data, []byte(secret)) {
 				t.Errorf("%s reveals %q", name, secret)
 			}
@@ -288,7 +291,7 @@ func TestOlderBuildsRefuseIncrementalBackups(t *testing.T) {
 	if err := json.Unmarshal(c.mem.files[r.ID+"/"+recordFile].data, &record); err != nil || record.Format < 2 || IsID(packsDir) {
 		t.Errorf("the record has format %d (%v)", record.Format, err)
 	}
-	c.mem.edit(r.ID+"/"+recordFile, func(b []byte) []byte { return bytes.Replace(b, []byte(`"format": 2`), []byte(`"format": 3`), 1) })
+	c.mem.edit(r.ID+"/"+recordFile, func(b []byte) []byte { return bytes.Replace(b, []byte(`"format": 2`), []byte(`"format": 4`), 1) })
 	c.scatter(1)
 	packs := c.mem.names(packsDir, "")
 	removed, err := Prune(t.Context(), c.store, c.backUp().ID, 0)

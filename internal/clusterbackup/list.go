@@ -12,14 +12,18 @@ import (
 	"time"
 )
 
-// ErrIncomplete reports a backup without a record: it was interrupted, or is still being written.
-var ErrIncomplete = errors.New("it was interrupted or is still being written")
+// ErrUnfinished reports a backup without a record: it was interrupted, or is still being written.
+var ErrUnfinished = errors.New("it was interrupted or is still being written")
+
+// ErrIncomplete is another name for ErrUnfinished. It is unrelated to Record.Incomplete.
+var ErrIncomplete = ErrUnfinished
 
 // Listed describes a backup found in a Store.
 type Listed struct {
 	ID     string
 	Record *Record // nil if it is missing or invalid
-	// Err is nil if the backup is complete and all of its files exist with the right size.
+	// Err is nil if the backup is finished and all of its files exist with the right size. Such a
+	// backup is intact, but may be incomplete; see Record.Incomplete.
 	Err error
 
 	// Marked means that the only problem is a pack that failed an earlier Check. The parts that do
@@ -33,9 +37,9 @@ type Listed struct {
 
 // Running reports whether an incremental backup appears to be in progress.
 func (b *Listed) Running(now time.Time) bool {
-	_, complete := b.files[recordFile]
+	_, finished := b.files[recordFile]
 	_, leased := b.files[runningFile]
-	return leased && !complete && now.Sub(b.modified) < leaseDuration
+	return leased && !finished && now.Sub(b.modified) < leaseDuration
 }
 
 // A listing has the files of a store.
@@ -86,7 +90,7 @@ func scanRecords(ctx context.Context, store Store) (*listing, error) {
 
 func (l *listing) sorted() []*Listed { return slices.SortedFunc(maps.Values(l.backups), newestFirst) }
 
-// List returns the backups in a store, newest first, including incomplete and damaged ones.
+// List returns the backups in a store, newest first, including unfinished and damaged ones.
 func List(ctx context.Context, store Store) ([]*Listed, error) {
 	l, err := scanRecords(ctx, store)
 	if err != nil {
@@ -179,7 +183,7 @@ func (b *Listed) load(ctx context.Context, store Store) error {
 		data, err = readMetadata(ctx, store, b.ID+"/"+recordFile)
 	}
 	if errors.Is(err, fs.ErrNotExist) { // possibly removed since the listing
-		b.Err = fmt.Errorf("backup %s is incomplete: %w", b.ID, ErrIncomplete)
+		b.Err = fmt.Errorf("backup %s is unfinished: %w", b.ID, ErrUnfinished)
 		return nil
 	}
 	if err != nil {

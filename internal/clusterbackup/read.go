@@ -101,7 +101,7 @@ func Open(ctx context.Context, store Store, r *Record, identities []age.Identity
 		return nil, err
 	}
 	c := &b.Contents
-	if json.Unmarshal(data, c) != nil || !c.matches(r) {
+	if json.Unmarshal(data, c) != nil || !c.matches(r) || !c.matchesSummary(r) {
 		return nil, damaged(r.ID, "%s does not match %s", contentsFile, recordFile)
 	}
 	if b.packs, err = readPackList(ctx, store, r); err != nil {

@@ -4,7 +4,7 @@
 //
 // Each backup is a directory named by its ID:
 //
-//	backup.json             the Record; written last, so it marks the backup as complete
+//	backup.json             the Record; written last, so it marks the backup as finished
 //	key.txt.age             the backup key, encrypted for the user's passphrase or recipients
 //	contents.json.age       the Contents
 //	objects.json.age        a Kubernetes List
@@ -21,6 +21,10 @@
 //	image-N.list.zst.age    the ranges of packs that make up the tar file
 //	volumes-N.list.zst.age
 //	running                 exists while the backup is being written
+//
+// A backup without a record is unfinished: it was interrupted or is still running, and cannot be
+// read. An incomplete backup is finished and can be restored, but lacks data that the cluster could
+// not read. Only incremental backups can be incomplete.
 package clusterbackup
 
 import (
@@ -44,9 +48,12 @@ const (
 
 	idTime = "2006-01-02T150405Z" // the layout of the time in an ID
 
-	// format is the version of the layout. Readers refuse a newer one than formatIncremental.
+	// format is the version of the layout. Readers refuse a newer one than formatIncomplete.
 	format            = 1
 	formatIncremental = 2
+	// formatIncomplete has the layout of formatIncremental. Release 0.4.0 would otherwise restore
+	// such a backup as a complete one. It deletes no packs while a backup has an unknown format.
+	formatIncomplete = 3
 
 	// maxMetadata bounds the record, the key and the contents, which are read into memory.
 	maxMetadata = 32 << 20
@@ -105,7 +112,14 @@ type Record struct {
 
 	// RestoredFrom has the IDs of the clusters from whose backups Cluster had been restored.
 	RestoredFrom []string `json:"restoredFrom,omitempty"`
+
+	// MissingImages is the number of pushed images that could not be saved. The backup is then
+	// incomplete. Only the Contents have their names.
+	MissingImages int `json:"missingImages,omitempty"`
 }
+
+// Incomplete reports whether the backup lacks the data of a claim, or a pushed image.
+func (r *Record) Incomplete() bool { return len(r.Missing) > 0 || r.MissingImages > 0 }
 
 // Packs summarizes the packs that an incremental backup needs.
 type Packs struct {
@@ -160,14 +174,15 @@ func parseRecord(id string, data []byte) (*Record, error) {
 	if err := json.Unmarshal(data, &r); err != nil {
 		return nil, damaged(id, "%s is not valid JSON", recordFile)
 	}
-	if r.Format > formatIncremental {
-		return nil, fmt.Errorf("backup %s has format %d, but this build supports only formats up to %d; %w", id, r.Format, formatIncremental, errNewerFormat)
+	if r.Format > formatIncomplete {
+		return nil, fmt.Errorf("backup %s has format %d, but this build supports only formats up to %d; %w", id, r.Format, formatIncomplete, errNewerFormat)
 	}
 	required := []string{keyFile, contentsFile}
-	if r.Format == formatIncremental {
+	incremental := r.Format >= formatIncremental
+	if incremental {
 		required = append(required, packsFile)
 	}
-	if (r.Packs != nil) != (r.Format == formatIncremental) || r.Packs != nil && !setPattern.MatchString(r.Packs.Set) {
+	if (r.Packs != nil) != incremental || r.Packs != nil && !setPattern.MatchString(r.Packs.Set) {
 		return nil, damaged(id, "%s names no valid set of packs", recordFile)
 	}
 	if r.ID != id {
@@ -182,6 +197,9 @@ func parseRecord(id string, data []byte) (*Record, error) {
 		if f, ok := r.file(name); !ok || f.Size > maxMetadata {
 			return nil, damaged(id, "%s has no valid entry for %s", recordFile, name)
 		}
+	}
+	if err := r.checkSummary(); err != nil {
+		return nil, damaged(id, "%s %v", recordFile, err)
 	}
 	return &r, nil
 }
@@ -199,6 +217,12 @@ type Contents struct {
 	Missing []MissingData `json:"missing,omitempty"`
 	// HostPaths describes each directory on a host that Pods write to, and that is not saved.
 	HostPaths []string `json:"hostPaths,omitempty"`
+
+	MissingImages []MissingImage `json:"missingImages,omitempty"`
+	// These fields authenticate those of the Record. Cluster is empty in a backup of release 0.4.0
+	// or earlier.
+	Cluster      string   `json:"cluster,omitempty"`
+	RestoredFrom []string `json:"restoredFrom,omitempty"`
 }
 
 // MissingData describes a consistency group that could not be saved.
@@ -206,6 +230,15 @@ type MissingData struct {
 	Namespace string   `json:"namespace"`
 	Claims    []string `json:"claims"`
 	Reason    string   `json:"reason"`
+	Hint      string   `json:"hint,omitempty"` // how to make the data available
+}
+
+// A MissingImage is a pushed image that could not be saved. The backup's objects still have its
+// reference and digest, so that restored Pods do not pull another image with the same name.
+type MissingImage struct {
+	Image  string `json:"image"`
+	Reason string `json:"reason"`
+	Hint   string `json:"hint,omitempty"`
 }
 
 // A PartKind is the type of a part's data.

@@ -250,12 +250,15 @@ func (x *GetBackupSecretResponse) GetSecret() []byte {
 }
 
 type ExportClusterBlocksRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`               // set in the first message; empty means the whole cluster
-	BlockKey      []byte                 `protobuf:"bytes,2,opt,name=block_key,json=blockKey,proto3" json:"block_key,omitempty"` // set in the first message; the key of the block IDs
-	Known         []byte                 `protobuf:"bytes,3,opt,name=known,proto3" json:"known,omitempty"`                       // concatenated IDs of blocks that the client has
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`               // set in the first message; empty means the whole cluster
+	BlockKey  []byte                 `protobuf:"bytes,2,opt,name=block_key,json=blockKey,proto3" json:"block_key,omitempty"` // set in the first message; the key of the block IDs
+	Known     []byte                 `protobuf:"bytes,3,opt,name=known,proto3" json:"known,omitempty"`                       // concatenated IDs of blocks that the client has
+	// Set in the first message by a client that handles the messages part_abort and missing. For
+	// other clients, the export fails if any data cannot be read.
+	AllowIncomplete bool `protobuf:"varint,30,opt,name=allow_incomplete,json=allowIncomplete,proto3" json:"allow_incomplete,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ExportClusterBlocksRequest) Reset() {
@@ -309,6 +312,13 @@ func (x *ExportClusterBlocksRequest) GetKnown() []byte {
 	return nil
 }
 
+func (x *ExportClusterBlocksRequest) GetAllowIncomplete() bool {
+	if x != nil {
+		return x.AllowIncomplete
+	}
+	return false
+}
+
 // The stream consists of start, then part, chunks or blocks, and part_end for each part, and finally
 // done.
 type ExportClusterResponse struct {
@@ -322,6 +332,9 @@ type ExportClusterResponse struct {
 	//	*ExportClusterResponse_Warning
 	//	*ExportClusterResponse_Done
 	//	*ExportClusterResponse_Blocks
+	//	*ExportClusterResponse_PartAbort
+	//	*ExportClusterResponse_Missing
+	//	*ExportClusterResponse_Waiting
 	Message       isExportClusterResponse_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -427,6 +440,33 @@ func (x *ExportClusterResponse) GetBlocks() *ExportBlocks {
 	return nil
 }
 
+func (x *ExportClusterResponse) GetPartAbort() bool {
+	if x != nil {
+		if x, ok := x.Message.(*ExportClusterResponse_PartAbort); ok {
+			return x.PartAbort
+		}
+	}
+	return false
+}
+
+func (x *ExportClusterResponse) GetMissing() *ExportMissing {
+	if x != nil {
+		if x, ok := x.Message.(*ExportClusterResponse_Missing); ok {
+			return x.Missing
+		}
+	}
+	return nil
+}
+
+func (x *ExportClusterResponse) GetWaiting() string {
+	if x != nil {
+		if x, ok := x.Message.(*ExportClusterResponse_Waiting); ok {
+			return x.Waiting
+		}
+	}
+	return ""
+}
+
 type isExportClusterResponse_Message interface {
 	isExportClusterResponse_Message()
 }
@@ -459,6 +499,19 @@ type ExportClusterResponse_Blocks struct {
 	Blocks *ExportBlocks `protobuf:"bytes,7,opt,name=blocks,proto3,oneof"`
 }
 
+type ExportClusterResponse_PartAbort struct {
+	// Replaces part_end if the part has failed. The blocks that it has put remain known.
+	PartAbort bool `protobuf:"varint,30,opt,name=part_abort,json=partAbort,proto3,oneof"`
+}
+
+type ExportClusterResponse_Missing struct {
+	Missing *ExportMissing `protobuf:"bytes,31,opt,name=missing,proto3,oneof"` // sent between parts
+}
+
+type ExportClusterResponse_Waiting struct {
+	Waiting string `protobuf:"bytes,32,opt,name=waiting,proto3,oneof"` // why the export is pausing
+}
+
 func (*ExportClusterResponse_Start) isExportClusterResponse_Message() {}
 
 func (*ExportClusterResponse_Part) isExportClusterResponse_Message() {}
@@ -473,6 +526,89 @@ func (*ExportClusterResponse_Done) isExportClusterResponse_Message() {}
 
 func (*ExportClusterResponse_Blocks) isExportClusterResponse_Message() {}
 
+func (*ExportClusterResponse_PartAbort) isExportClusterResponse_Message() {}
+
+func (*ExportClusterResponse_Missing) isExportClusterResponse_Message() {}
+
+func (*ExportClusterResponse_Waiting) isExportClusterResponse_Message() {}
+
+// ExportMissing describes a consistency group or a pushed image that could not be exported.
+type ExportMissing struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // namespace of the claims
+	Claims        []string               `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`
+	Image         string                 `protobuf:"bytes,3,opt,name=image,proto3" json:"image,omitempty"` // the image's reference in the cluster; empty for claims
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Hint          string                 `protobuf:"bytes,5,opt,name=hint,proto3" json:"hint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportMissing) Reset() {
+	*x = ExportMissing{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportMissing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportMissing) ProtoMessage() {}
+
+func (x *ExportMissing) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportMissing.ProtoReflect.Descriptor instead.
+func (*ExportMissing) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ExportMissing) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ExportMissing) GetClaims() []string {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *ExportMissing) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *ExportMissing) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ExportMissing) GetHint() string {
+	if x != nil {
+		return x.Hint
+	}
+	return ""
+}
+
 // ExportBlocks stores blocks, and then appends stored blocks to the current part. A list of blocks
 // has 20 bytes for each: the ID, and the size as a big-endian integer.
 type ExportBlocks struct {
@@ -486,7 +622,7 @@ type ExportBlocks struct {
 
 func (x *ExportBlocks) Reset() {
 	*x = ExportBlocks{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -498,7 +634,7 @@ func (x *ExportBlocks) String() string {
 func (*ExportBlocks) ProtoMessage() {}
 
 func (x *ExportBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -511,7 +647,7 @@ func (x *ExportBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportBlocks.ProtoReflect.Descriptor instead.
 func (*ExportBlocks) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ExportBlocks) GetPut() []byte {
@@ -540,13 +676,14 @@ type ExportStart struct {
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`                               // agent version
 	RestoredFrom  []string               `protobuf:"bytes,3,rep,name=restored_from,json=restoredFrom,proto3" json:"restored_from,omitempty"` // the IDs of the clusters whose backups were restored here
+	HostPaths     []string               `protobuf:"bytes,30,rep,name=host_paths,json=hostPaths,proto3" json:"host_paths,omitempty"`         // the directories on hosts that Pods write to; they are not exported
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExportStart) Reset() {
 	*x = ExportStart{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -558,7 +695,7 @@ func (x *ExportStart) String() string {
 func (*ExportStart) ProtoMessage() {}
 
 func (x *ExportStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -571,7 +708,7 @@ func (x *ExportStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStart.ProtoReflect.Descriptor instead.
 func (*ExportStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ExportStart) GetClusterId() string {
@@ -595,6 +732,13 @@ func (x *ExportStart) GetRestoredFrom() []string {
 	return nil
 }
 
+func (x *ExportStart) GetHostPaths() []string {
+	if x != nil {
+		return x.HostPaths
+	}
+	return nil
+}
+
 type ExportPart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          ExportPartKind         `protobuf:"varint,1,opt,name=kind,proto3,enum=skein.v1.ExportPartKind" json:"kind,omitempty"`
@@ -606,7 +750,7 @@ type ExportPart struct {
 
 func (x *ExportPart) Reset() {
 	*x = ExportPart{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -618,7 +762,7 @@ func (x *ExportPart) String() string {
 func (*ExportPart) ProtoMessage() {}
 
 func (x *ExportPart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -631,7 +775,7 @@ func (x *ExportPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPart.ProtoReflect.Descriptor instead.
 func (*ExportPart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ExportPart) GetKind() ExportPartKind {
@@ -667,7 +811,7 @@ type ExportPartEnd struct {
 
 func (x *ExportPartEnd) Reset() {
 	*x = ExportPartEnd{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -679,7 +823,7 @@ func (x *ExportPartEnd) String() string {
 func (*ExportPartEnd) ProtoMessage() {}
 
 func (x *ExportPartEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -692,7 +836,7 @@ func (x *ExportPartEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPartEnd.ProtoReflect.Descriptor instead.
 func (*ExportPartEnd) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ExportPartEnd) GetSha256() []byte {
@@ -733,7 +877,7 @@ type RestoreClusterRequest struct {
 
 func (x *RestoreClusterRequest) Reset() {
 	*x = RestoreClusterRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -745,7 +889,7 @@ func (x *RestoreClusterRequest) String() string {
 func (*RestoreClusterRequest) ProtoMessage() {}
 
 func (x *RestoreClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -758,7 +902,7 @@ func (x *RestoreClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterRequest.ProtoReflect.Descriptor instead.
 func (*RestoreClusterRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RestoreClusterRequest) GetStart() *RestoreClusterStart {
@@ -794,7 +938,7 @@ type RestoreClusterStart struct {
 
 func (x *RestoreClusterStart) Reset() {
 	*x = RestoreClusterStart{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -806,7 +950,7 @@ func (x *RestoreClusterStart) String() string {
 func (*RestoreClusterStart) ProtoMessage() {}
 
 func (x *RestoreClusterStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -819,7 +963,7 @@ func (x *RestoreClusterStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterStart.ProtoReflect.Descriptor instead.
 func (*RestoreClusterStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RestoreClusterStart) GetPhase() RestorePhase {
@@ -890,7 +1034,7 @@ type RestoreGroup struct {
 
 func (x *RestoreGroup) Reset() {
 	*x = RestoreGroup{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -902,7 +1046,7 @@ func (x *RestoreGroup) String() string {
 func (*RestoreGroup) ProtoMessage() {}
 
 func (x *RestoreGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -915,7 +1059,7 @@ func (x *RestoreGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreGroup.ProtoReflect.Descriptor instead.
 func (*RestoreGroup) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RestoreGroup) GetNamespace() string {
@@ -963,7 +1107,7 @@ type RestoreClusterResponse struct {
 
 func (x *RestoreClusterResponse) Reset() {
 	*x = RestoreClusterResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -975,7 +1119,7 @@ func (x *RestoreClusterResponse) String() string {
 func (*RestoreClusterResponse) ProtoMessage() {}
 
 func (x *RestoreClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -988,7 +1132,7 @@ func (x *RestoreClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterResponse.ProtoReflect.Descriptor instead.
 func (*RestoreClusterResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RestoreClusterResponse) GetApplied() []*Applied {
@@ -1100,7 +1244,7 @@ type UnschedulableWorkload struct {
 
 func (x *UnschedulableWorkload) Reset() {
 	*x = UnschedulableWorkload{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1256,7 @@ func (x *UnschedulableWorkload) String() string {
 func (*UnschedulableWorkload) ProtoMessage() {}
 
 func (x *UnschedulableWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1269,7 @@ func (x *UnschedulableWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnschedulableWorkload.ProtoReflect.Descriptor instead.
 func (*UnschedulableWorkload) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UnschedulableWorkload) GetObject() *ObjectRef {
@@ -1174,7 +1318,7 @@ type PutBackupScheduleRequest struct {
 
 func (x *PutBackupScheduleRequest) Reset() {
 	*x = PutBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1186,7 +1330,7 @@ func (x *PutBackupScheduleRequest) String() string {
 func (*PutBackupScheduleRequest) ProtoMessage() {}
 
 func (x *PutBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1199,7 +1343,7 @@ func (x *PutBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PutBackupScheduleRequest) GetDestination() string {
@@ -1304,7 +1448,7 @@ type PutBackupScheduleResponse struct {
 
 func (x *PutBackupScheduleResponse) Reset() {
 	*x = PutBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1316,7 +1460,7 @@ func (x *PutBackupScheduleResponse) String() string {
 func (*PutBackupScheduleResponse) ProtoMessage() {}
 
 func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1329,7 +1473,7 @@ func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PutBackupScheduleResponse) GetSchedule() *BackupScheduleInfo {
@@ -1361,7 +1505,7 @@ type ListBackupSchedulesRequest struct {
 
 func (x *ListBackupSchedulesRequest) Reset() {
 	*x = ListBackupSchedulesRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1517,7 @@ func (x *ListBackupSchedulesRequest) String() string {
 func (*ListBackupSchedulesRequest) ProtoMessage() {}
 
 func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1386,7 +1530,7 @@ func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
 }
 
 type ListBackupSchedulesResponse struct {
@@ -1398,7 +1542,7 @@ type ListBackupSchedulesResponse struct {
 
 func (x *ListBackupSchedulesResponse) Reset() {
 	*x = ListBackupSchedulesResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1410,7 +1554,7 @@ func (x *ListBackupSchedulesResponse) String() string {
 func (*ListBackupSchedulesResponse) ProtoMessage() {}
 
 func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1423,7 +1567,7 @@ func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListBackupSchedulesResponse) GetSchedules() []*BackupScheduleInfo {
@@ -1453,7 +1597,7 @@ type BackupScheduleInfo struct {
 
 func (x *BackupScheduleInfo) Reset() {
 	*x = BackupScheduleInfo{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1465,7 +1609,7 @@ func (x *BackupScheduleInfo) String() string {
 func (*BackupScheduleInfo) ProtoMessage() {}
 
 func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1478,7 +1622,7 @@ func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupScheduleInfo.ProtoReflect.Descriptor instead.
 func (*BackupScheduleInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BackupScheduleInfo) GetName() string {
@@ -1574,7 +1718,7 @@ type DeleteBackupScheduleRequest struct {
 
 func (x *DeleteBackupScheduleRequest) Reset() {
 	*x = DeleteBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1586,7 +1730,7 @@ func (x *DeleteBackupScheduleRequest) String() string {
 func (*DeleteBackupScheduleRequest) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1599,7 +1743,7 @@ func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeleteBackupScheduleRequest) GetName() string {
@@ -1617,7 +1761,7 @@ type DeleteBackupScheduleResponse struct {
 
 func (x *DeleteBackupScheduleResponse) Reset() {
 	*x = DeleteBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1629,7 +1773,7 @@ func (x *DeleteBackupScheduleResponse) String() string {
 func (*DeleteBackupScheduleResponse) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1642,7 +1786,7 @@ func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
 }
 
 type ResumeBackupScheduleRequest struct {
@@ -1654,7 +1798,7 @@ type ResumeBackupScheduleRequest struct {
 
 func (x *ResumeBackupScheduleRequest) Reset() {
 	*x = ResumeBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1810,7 @@ func (x *ResumeBackupScheduleRequest) String() string {
 func (*ResumeBackupScheduleRequest) ProtoMessage() {}
 
 func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1823,7 @@ func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*ResumeBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ResumeBackupScheduleRequest) GetName() string {
@@ -1698,7 +1842,7 @@ type ResumeBackupScheduleResponse struct {
 
 func (x *ResumeBackupScheduleResponse) Reset() {
 	*x = ResumeBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1710,7 +1854,7 @@ func (x *ResumeBackupScheduleResponse) String() string {
 func (*ResumeBackupScheduleResponse) ProtoMessage() {}
 
 func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1723,7 +1867,7 @@ func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*ResumeBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ResumeBackupScheduleResponse) GetResumed() bool {
@@ -1744,7 +1888,7 @@ type RecordClusterBackupRequest struct {
 
 func (x *RecordClusterBackupRequest) Reset() {
 	*x = RecordClusterBackupRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1756,7 +1900,7 @@ func (x *RecordClusterBackupRequest) String() string {
 func (*RecordClusterBackupRequest) ProtoMessage() {}
 
 func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1769,7 +1913,7 @@ func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClusterBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordClusterBackupRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RecordClusterBackupRequest) GetBackupId() string {
@@ -1801,7 +1945,7 @@ type RecordClusterBackupResponse struct {
 
 func (x *RecordClusterBackupResponse) Reset() {
 	*x = RecordClusterBackupResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +1957,7 @@ func (x *RecordClusterBackupResponse) String() string {
 func (*RecordClusterBackupResponse) ProtoMessage() {}
 
 func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +1970,7 @@ func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClusterBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordClusterBackupResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{25}
 }
 
 var File_skein_v1_clusterbackup_proto protoreflect.FileDescriptor
@@ -1838,11 +1982,12 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\x18\n" +
 	"\x16GetBackupSecretRequest\"1\n" +
 	"\x17GetBackupSecretResponse\x12\x16\n" +
-	"\x06secret\x18\x01 \x01(\fR\x06secret\"m\n" +
+	"\x06secret\x18\x01 \x01(\fR\x06secret\"\x98\x01\n" +
 	"\x1aExportClusterBlocksRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1b\n" +
 	"\tblock_key\x18\x02 \x01(\fR\bblockKey\x12\x14\n" +
-	"\x05known\x18\x03 \x01(\fR\x05known\"\xaf\x02\n" +
+	"\x05known\x18\x03 \x01(\fR\x05known\x12)\n" +
+	"\x10allow_incomplete\x18\x1e \x01(\bR\x0fallowIncomplete\"\xa1\x03\n" +
 	"\x15ExportClusterResponse\x12-\n" +
 	"\x05start\x18\x01 \x01(\v2\x15.skein.v1.ExportStartH\x00R\x05start\x12*\n" +
 	"\x04part\x18\x02 \x01(\v2\x14.skein.v1.ExportPartH\x00R\x04part\x12\x16\n" +
@@ -1850,17 +1995,29 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\bpart_end\x18\x04 \x01(\v2\x17.skein.v1.ExportPartEndH\x00R\apartEnd\x12\x1a\n" +
 	"\awarning\x18\x05 \x01(\tH\x00R\awarning\x12\x14\n" +
 	"\x04done\x18\x06 \x01(\bH\x00R\x04done\x120\n" +
-	"\x06blocks\x18\a \x01(\v2\x16.skein.v1.ExportBlocksH\x00R\x06blocksB\t\n" +
-	"\amessage\"L\n" +
+	"\x06blocks\x18\a \x01(\v2\x16.skein.v1.ExportBlocksH\x00R\x06blocks\x12\x1f\n" +
+	"\n" +
+	"part_abort\x18\x1e \x01(\bH\x00R\tpartAbort\x123\n" +
+	"\amissing\x18\x1f \x01(\v2\x17.skein.v1.ExportMissingH\x00R\amissing\x12\x1a\n" +
+	"\awaiting\x18  \x01(\tH\x00R\awaitingB\t\n" +
+	"\amessage\"\x87\x01\n" +
+	"\rExportMissing\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
+	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\x14\n" +
+	"\x05image\x18\x03 \x01(\tR\x05image\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x12\n" +
+	"\x04hint\x18\x05 \x01(\tR\x04hint\"L\n" +
 	"\fExportBlocks\x12\x10\n" +
 	"\x03put\x18\x01 \x01(\fR\x03put\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x16\n" +
-	"\x06append\x18\x03 \x01(\fR\x06append\"k\n" +
+	"\x06append\x18\x03 \x01(\fR\x06append\"\x8a\x01\n" +
 	"\vExportStart\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12#\n" +
-	"\rrestored_from\x18\x03 \x03(\tR\frestoredFrom\"m\n" +
+	"\rrestored_from\x18\x03 \x03(\tR\frestoredFrom\x12\x1d\n" +
+	"\n" +
+	"host_paths\x18\x1e \x03(\tR\thostPaths\"m\n" +
 	"\n" +
 	"ExportPart\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.skein.v1.ExportPartKindR\x04kind\x12\x14\n" +
@@ -1993,7 +2150,7 @@ func file_skein_v1_clusterbackup_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_clusterbackup_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(ExportPartKind)(0),                  // 0: skein.v1.ExportPartKind
 	(RestorePhase)(0),                    // 1: skein.v1.RestorePhase
@@ -2002,70 +2159,72 @@ var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(*GetBackupSecretResponse)(nil),      // 4: skein.v1.GetBackupSecretResponse
 	(*ExportClusterBlocksRequest)(nil),   // 5: skein.v1.ExportClusterBlocksRequest
 	(*ExportClusterResponse)(nil),        // 6: skein.v1.ExportClusterResponse
-	(*ExportBlocks)(nil),                 // 7: skein.v1.ExportBlocks
-	(*ExportStart)(nil),                  // 8: skein.v1.ExportStart
-	(*ExportPart)(nil),                   // 9: skein.v1.ExportPart
-	(*ExportPartEnd)(nil),                // 10: skein.v1.ExportPartEnd
-	(*RestoreClusterRequest)(nil),        // 11: skein.v1.RestoreClusterRequest
-	(*RestoreClusterStart)(nil),          // 12: skein.v1.RestoreClusterStart
-	(*RestoreGroup)(nil),                 // 13: skein.v1.RestoreGroup
-	(*RestoreClusterResponse)(nil),       // 14: skein.v1.RestoreClusterResponse
-	(*UnschedulableWorkload)(nil),        // 15: skein.v1.UnschedulableWorkload
-	(*PutBackupScheduleRequest)(nil),     // 16: skein.v1.PutBackupScheduleRequest
-	(*PutBackupScheduleResponse)(nil),    // 17: skein.v1.PutBackupScheduleResponse
-	(*ListBackupSchedulesRequest)(nil),   // 18: skein.v1.ListBackupSchedulesRequest
-	(*ListBackupSchedulesResponse)(nil),  // 19: skein.v1.ListBackupSchedulesResponse
-	(*BackupScheduleInfo)(nil),           // 20: skein.v1.BackupScheduleInfo
-	(*DeleteBackupScheduleRequest)(nil),  // 21: skein.v1.DeleteBackupScheduleRequest
-	(*DeleteBackupScheduleResponse)(nil), // 22: skein.v1.DeleteBackupScheduleResponse
-	(*ResumeBackupScheduleRequest)(nil),  // 23: skein.v1.ResumeBackupScheduleRequest
-	(*ResumeBackupScheduleResponse)(nil), // 24: skein.v1.ResumeBackupScheduleResponse
-	(*RecordClusterBackupRequest)(nil),   // 25: skein.v1.RecordClusterBackupRequest
-	(*RecordClusterBackupResponse)(nil),  // 26: skein.v1.RecordClusterBackupResponse
-	(*Applied)(nil),                      // 27: skein.v1.Applied
-	(*ObjectRef)(nil),                    // 28: skein.v1.ObjectRef
+	(*ExportMissing)(nil),                // 7: skein.v1.ExportMissing
+	(*ExportBlocks)(nil),                 // 8: skein.v1.ExportBlocks
+	(*ExportStart)(nil),                  // 9: skein.v1.ExportStart
+	(*ExportPart)(nil),                   // 10: skein.v1.ExportPart
+	(*ExportPartEnd)(nil),                // 11: skein.v1.ExportPartEnd
+	(*RestoreClusterRequest)(nil),        // 12: skein.v1.RestoreClusterRequest
+	(*RestoreClusterStart)(nil),          // 13: skein.v1.RestoreClusterStart
+	(*RestoreGroup)(nil),                 // 14: skein.v1.RestoreGroup
+	(*RestoreClusterResponse)(nil),       // 15: skein.v1.RestoreClusterResponse
+	(*UnschedulableWorkload)(nil),        // 16: skein.v1.UnschedulableWorkload
+	(*PutBackupScheduleRequest)(nil),     // 17: skein.v1.PutBackupScheduleRequest
+	(*PutBackupScheduleResponse)(nil),    // 18: skein.v1.PutBackupScheduleResponse
+	(*ListBackupSchedulesRequest)(nil),   // 19: skein.v1.ListBackupSchedulesRequest
+	(*ListBackupSchedulesResponse)(nil),  // 20: skein.v1.ListBackupSchedulesResponse
+	(*BackupScheduleInfo)(nil),           // 21: skein.v1.BackupScheduleInfo
+	(*DeleteBackupScheduleRequest)(nil),  // 22: skein.v1.DeleteBackupScheduleRequest
+	(*DeleteBackupScheduleResponse)(nil), // 23: skein.v1.DeleteBackupScheduleResponse
+	(*ResumeBackupScheduleRequest)(nil),  // 24: skein.v1.ResumeBackupScheduleRequest
+	(*ResumeBackupScheduleResponse)(nil), // 25: skein.v1.ResumeBackupScheduleResponse
+	(*RecordClusterBackupRequest)(nil),   // 26: skein.v1.RecordClusterBackupRequest
+	(*RecordClusterBackupResponse)(nil),  // 27: skein.v1.RecordClusterBackupResponse
+	(*Applied)(nil),                      // 28: skein.v1.Applied
+	(*ObjectRef)(nil),                    // 29: skein.v1.ObjectRef
 }
 var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
-	8,  // 0: skein.v1.ExportClusterResponse.start:type_name -> skein.v1.ExportStart
-	9,  // 1: skein.v1.ExportClusterResponse.part:type_name -> skein.v1.ExportPart
-	10, // 2: skein.v1.ExportClusterResponse.part_end:type_name -> skein.v1.ExportPartEnd
-	7,  // 3: skein.v1.ExportClusterResponse.blocks:type_name -> skein.v1.ExportBlocks
-	0,  // 4: skein.v1.ExportPart.kind:type_name -> skein.v1.ExportPartKind
-	12, // 5: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
-	1,  // 6: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
-	13, // 7: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
-	27, // 8: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
-	13, // 9: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
-	13, // 10: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
-	15, // 11: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
-	27, // 12: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
-	28, // 13: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
-	20, // 14: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
-	20, // 15: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
-	13, // 16: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
-	2,  // 17: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
-	3,  // 18: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
-	5,  // 19: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
-	11, // 20: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
-	16, // 21: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
-	18, // 22: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
-	21, // 23: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
-	23, // 24: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
-	25, // 25: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
-	6,  // 26: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
-	4,  // 27: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
-	6,  // 28: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
-	14, // 29: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
-	17, // 30: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
-	19, // 31: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
-	22, // 32: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
-	24, // 33: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
-	26, // 34: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
-	26, // [26:35] is the sub-list for method output_type
-	17, // [17:26] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	9,  // 0: skein.v1.ExportClusterResponse.start:type_name -> skein.v1.ExportStart
+	10, // 1: skein.v1.ExportClusterResponse.part:type_name -> skein.v1.ExportPart
+	11, // 2: skein.v1.ExportClusterResponse.part_end:type_name -> skein.v1.ExportPartEnd
+	8,  // 3: skein.v1.ExportClusterResponse.blocks:type_name -> skein.v1.ExportBlocks
+	7,  // 4: skein.v1.ExportClusterResponse.missing:type_name -> skein.v1.ExportMissing
+	0,  // 5: skein.v1.ExportPart.kind:type_name -> skein.v1.ExportPartKind
+	13, // 6: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
+	1,  // 7: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
+	14, // 8: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
+	28, // 9: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
+	14, // 10: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
+	14, // 11: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
+	16, // 12: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
+	28, // 13: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
+	29, // 14: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
+	21, // 15: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
+	21, // 16: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
+	14, // 17: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
+	2,  // 18: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
+	3,  // 19: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
+	5,  // 20: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
+	12, // 21: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
+	17, // 22: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
+	19, // 23: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
+	22, // 24: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
+	24, // 25: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
+	26, // 26: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
+	6,  // 27: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
+	4,  // 28: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
+	6,  // 29: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
+	15, // 30: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
+	18, // 31: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
+	20, // 32: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
+	23, // 33: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
+	25, // 34: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
+	27, // 35: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
+	27, // [27:36] is the sub-list for method output_type
+	18, // [18:27] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_clusterbackup_proto_init() }
@@ -2082,6 +2241,9 @@ func file_skein_v1_clusterbackup_proto_init() {
 		(*ExportClusterResponse_Warning)(nil),
 		(*ExportClusterResponse_Done)(nil),
 		(*ExportClusterResponse_Blocks)(nil),
+		(*ExportClusterResponse_PartAbort)(nil),
+		(*ExportClusterResponse_Missing)(nil),
+		(*ExportClusterResponse_Waiting)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2089,7 +2251,7 @@ func file_skein_v1_clusterbackup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_clusterbackup_proto_rawDesc), len(file_skein_v1_clusterbackup_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
