@@ -1,6 +1,7 @@
 package clusterbackups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -38,6 +39,7 @@ func (h *handler) ExportClusterBlocks(ctx context.Context, stream skeinv1connect
 		return backend.BadRequest("the first message must have a block key")
 	}
 	e := &blockExport{Server: h.Server, key: (*blocks.Key)(first.GetBlockKey()), known: map[blocks.ID]struct{}{}}
+	e.strict = !first.GetAllowIncomplete()
 	for m := first; err == nil; m, err = stream.Receive() {
 		for ids := m.GetKnown(); len(ids) > 0; ids = ids[len(blocks.ID{}):] {
 			if len(ids) < len(blocks.ID{}) {
@@ -58,6 +60,8 @@ type blockExport struct {
 	*Server
 	key   *blocks.Key
 	known map[blocks.ID]struct{}
+
+	strict bool // the receiver cannot store an incomplete backup
 }
 
 func (e *blockExport) image(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, img *imageLayout) error {
@@ -87,7 +91,7 @@ func (e *blockExport) sendPart(send func(*exportMessage) error, part *skeinv1.Ex
 	})
 	end := &skeinv1.ExportPartEnd{}
 	if err := write(messageSink{batches, e.known}, end); err != nil {
-		return err
+		return cmp.Or(batches.Flush(), err) // e.known has these blocks, so later parts omit them
 	}
 	if err := batches.Flush(); err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -32,7 +33,8 @@ type dataExport interface {
 	group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, claim *corev1.PersistentVolumeClaim) (*skeinv1.SavedVolume, error)
 }
 
-// export sends the parts of a backup. send must not retain a message's chunk.
+// export sends the parts of a backup. send must not retain a message's chunk. If data allows it,
+// export reports what it cannot read and continues.
 func (s *Server) export(ctx context.Context, namespace string, data dataExport, send func(*exportMessage) error) error {
 	if !s.IsVoter() {
 		return refuse("try again, or connect to a voter with --server", "node %s is not a voter, so it stores only some of the cluster's objects", s.Cfg.Name)
@@ -41,10 +43,18 @@ func (s *Server) export(ctx context.Context, namespace string, data dataExport, 
 	if err != nil {
 		return err
 	}
+	exportData := s.exportAvailable
+	if !allowsIncomplete(data) {
+		if err := inv.requireAll(data); err != nil {
+			return err
+		}
+		exportData = s.exportAll
+	}
 	if s.Cfg.Consensus.Leader() == "" {
 		inv.warn("the cluster has no leader; the backup contains the objects as node %s last received them", s.Cfg.Name)
 	}
 	start := &skeinv1.ExportStart{ClusterId: s.Cfg.Cluster.ID, Version: s.Cfg.Versions.GetVersion()}
+	start.HostPaths = inv.hostPaths
 	if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Start{Start: start}}); err != nil {
 		return err
 	}
@@ -54,16 +64,8 @@ func (s *Server) export(ctx context.Context, namespace string, data dataExport, 
 	if err != nil {
 		return err
 	}
-	// Export volumes before images, so that the volume data is saved as soon as possible after the
-	// objects.
-	if err := s.exportVolumes(ctx, inv, data, send); err != nil {
+	if err := exportData(ctx, inv, data, send); err != nil {
 		return err
-	}
-	for _, img := range inv.images {
-		part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE, Image: img.spec.Reference, SizeHint: img.spec.Size}
-		if err := data.image(ctx, send, part, img); err != nil {
-			return refuse("", "back up image %s: %v", img.spec.Reference, err)
-		}
 	}
 	for _, text := range inv.warnings {
 		if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Warning{Warning: text}}); err != nil {
@@ -73,26 +75,45 @@ func (s *Server) export(ctx context.Context, namespace string, data dataExport, 
 	return send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Done{Done: true}})
 }
 
-// exportVolumes sends one archive for each consistency group.
-func (s *Server) exportVolumes(ctx context.Context, inv *inventory, data dataExport, send func(*exportMessage) error) error {
-	saved := map[string]bool{}
+// exportAll sends one part for each consistency group and each image, and stops at the first
+// failure. The volumes come first, so that they are saved as soon as possible after the objects.
+func (s *Server) exportAll(ctx context.Context, inv *inventory, data dataExport, send func(*exportMessage) error) error {
 	for _, claim := range inv.claims {
-		if saved[claim.Namespace+"/"+claim.Name] {
+		if inv.saved[object.KeyOf(claim)] {
 			continue
 		}
-		part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES, SizeHint: claim.Spec.Resources.Requests.Storage().Value()}
-		result, err := data.group(ctx, send, part, claim)
-		if err != nil {
+		if err := exportGroup(ctx, inv, data, send, claim); err != nil {
 			return s.withContext(ctx, "back up "+describe(claim), err)
 		}
-		for _, name := range savedClaims(claim, result) {
-			saved[claim.Namespace+"/"+name] = true
-		}
-		for _, notice := range result.GetNotices() {
-			inv.warn("%s: %s", describe(claim), notice)
+	}
+	for _, img := range inv.images {
+		if err := exportImage(ctx, data, send, img); err != nil {
+			return refuse("", "back up image %s: %v", img.spec.Reference, err)
 		}
 	}
 	return nil
+}
+
+// exportGroup sends a claim's consistency group, and adds its claims to inv.saved.
+func exportGroup(ctx context.Context, inv *inventory, data dataExport, send func(*exportMessage) error, claim *corev1.PersistentVolumeClaim) error {
+	part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES, SizeHint: claim.Spec.Resources.Requests.Storage().Value()}
+	result, err := data.group(ctx, send, part, claim)
+	if err != nil {
+		return err
+	}
+
+	for _, name := range savedClaims(claim, result) {
+		inv.saved[claimKey(claim.Namespace, name)] = true
+	}
+	for _, notice := range result.GetNotices() {
+		inv.warn("%s: %s", describe(claim), notice)
+	}
+	return nil
+}
+
+func exportImage(ctx context.Context, data dataExport, send func(*exportMessage) error, img *imageLayout) error {
+	part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE, Image: img.spec.Reference, SizeHint: img.spec.Size}
+	return data.image(ctx, send, part, img)
 }
 
 // savedClaims returns the names of the claims in an archive, the main one first.

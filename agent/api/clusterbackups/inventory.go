@@ -1,7 +1,6 @@
 package clusterbackups
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -26,8 +25,11 @@ type inventory struct {
 	claims   []*corev1.PersistentVolumeClaim // claims whose data is backed up
 	warnings []string                        // about data that skein does not manage or back up
 
-	problems []string // about data that skein manages but cannot read
-	hint     string   // hint for the first problem
+	hostPaths []string           // the directories on hosts that Pods write to
+	saved     map[state.Key]bool // the claims that have been exported
+
+	// problems lists the data that skein manages but cannot read. Its claims are also in claims.
+	problems []*skeinv1.ExportMissing
 }
 
 func (inv *inventory) warn(format string, args ...any) {
@@ -36,12 +38,30 @@ func (inv *inventory) warn(format string, args ...any) {
 	}
 }
 
-func (inv *inventory) fail(hint, format string, args ...any) {
-	inv.problems = append(inv.problems, fmt.Sprintf(format, args...))
-	inv.hint = cmp.Or(inv.hint, hint)
+// addHostPath notes a directory on a host that is not saved. user is its workload or claim.
+func (inv *inventory) addHostPath(path string, user object.Object) {
+	if text := path + " of " + describe(user); !slices.Contains(inv.hostPaths, text) {
+		inv.hostPaths = append(inv.hostPaths, text)
+	}
 }
 
-// takeInventory reads the objects at one log index, and checks that all data is available.
+// requireAll returns an error if any data is unavailable.
+func (inv *inventory) requireAll(data dataExport) error {
+	if len(inv.problems) == 0 {
+		return nil
+	}
+	var reasons []string
+	for _, p := range inv.problems {
+		reasons = append(reasons, p.GetReason())
+	}
+	hint := inv.problems[0].GetHint()
+	if _, ok := data.(archiveExport); ok {
+		hint += "; a backup with --incremental saves everything else"
+	}
+	return refuse(hint, "cannot create a complete backup: %s", summarize(reasons, "; "))
+}
+
+// takeInventory reads the objects at one log index, and checks which data is available.
 func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventory, error) {
 	everything, err := s.currentObjects(namespace)
 	if err != nil {
@@ -54,7 +74,7 @@ func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventor
 			return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNamespace, Name: namespace})
 		}
 	}
-	inv := &inventory{}
+	inv := &inventory{saved: map[state.Key]bool{}}
 	for _, obj := range scope {
 		if isRestorable(obj) {
 			inv.objects = append(inv.objects, obj)
@@ -65,9 +85,6 @@ func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventor
 	s.addImages(ctx, inv, all[*corev1.Pod](scope))
 	if err := ctx.Err(); err != nil {
 		return nil, err
-	}
-	if len(inv.problems) > 0 {
-		return nil, refuse(inv.hint, "cannot create a complete backup: %s", summarize(inv.problems, "; "))
 	}
 	return inv, nil
 }
@@ -126,6 +143,7 @@ func (inv *inventory) warnHostVolumes(obj object.Object) {
 			// The workload keeps no data there.
 		case v.HostPath != nil:
 			inv.warn("the hostPath volume %s of %s is not in the backup", v.HostPath.Path, describe(obj))
+			inv.addHostPath(v.HostPath.Path, obj)
 		case v.NFS != nil:
 			inv.warn("the nfs volume %s:%s of %s is not in the backup", v.NFS.Server, v.NFS.Path, describe(obj))
 		}
@@ -152,28 +170,73 @@ func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.Pers
 	}
 	for _, claim := range all[*corev1.PersistentVolumeClaim](scope) {
 		volume := byName[claim.Spec.VolumeName]
-		flag := backend.NamespaceFlag(claim.Namespace)
 		switch {
 		case claim.Spec.VolumeName == "":
 		case manifest.SkipRestore(claim): // it is being deleted, or is deleted together with its Pod
 		case volume == nil && storage.Provisioned(claim.Spec.VolumeName):
-			inv.fail(fmt.Sprintf("restore its data, or delete it with \"skein delete pvc %s%s\"", claim.Name, flag), "the volume of %s is missing", describe(claim))
+			s.addClaim(inv, claim, nil)
 		case volume == nil, backend.BelongsToAnother(volume, claim):
 		case storage.IsManual(volume):
 			inv.warn("the data of %s is not in the backup: skein does not manage its %s volume %s", describe(claim), sourceOf(volume), volume.Name)
+			if path := hostPathOf(volume); path != "" {
+				inv.addHostPath(path, claim)
+			}
 		case storage.OwnershipOf(volume).New && !mounted[claim.Namespace+"/"+claim.Name]:
 			// No container has used the claim, so it is restored without data.
 		default:
-			name := storage.VolumeNode(volume)
-			if node, ok := s.Node(name); !ok || core.NodeStatus(node) == "Lost" {
-				inv.fail(fmt.Sprintf("bring the node back, or fail over with \"skein volume failover %s%s\"", claim.Name, flag),
-					"the data of %s is on node %s, which is lost", describe(claim), name)
-			} else if s.VolumeState(volume).Missing() {
-				inv.fail(`for details, run "skein status"`, "the data for %s is missing from node %s", describe(claim), name)
-			}
-			inv.claims = append(inv.claims, claim)
+			s.addClaim(inv, claim, volume)
 		}
 	}
+}
+
+func (s *Server) addClaim(inv *inventory, claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) {
+	inv.claims = append(inv.claims, claim)
+	if problem := s.checkVolume(claim, volume); problem != nil {
+		inv.problems = append(inv.problems, problem)
+	}
+}
+
+// checkVolume returns why a claim's data cannot be read, or nil. volume is nil if it is missing.
+func (s *Server) checkVolume(claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) *skeinv1.ExportMissing {
+	flag := backend.NamespaceFlag(claim.Namespace)
+	if volume == nil {
+		return &skeinv1.ExportMissing{
+			Reason: fmt.Sprintf("the volume of %s is missing", describe(claim)),
+			Hint:   fmt.Sprintf("restore its data, or delete it with \"skein delete pvc %s%s\"", claim.Name, flag),
+		}
+	}
+
+	name := storage.VolumeNode(volume)
+	if s.isLost(name) {
+		return &skeinv1.ExportMissing{
+			Reason: fmt.Sprintf("the data of %s is on node %s, which is lost", describe(claim), name),
+			Hint:   fmt.Sprintf("bring the node back, or fail over with \"skein volume failover %s%s\"", claim.Name, flag),
+		}
+	}
+	if s.VolumeState(volume).Missing() {
+		return &skeinv1.ExportMissing{
+			Reason: fmt.Sprintf("the data for %s is missing from node %s", describe(claim), name),
+			Hint:   `for details, run "skein status"`,
+		}
+	}
+	return nil
+}
+
+// isLost reports whether a node is lost or was removed.
+func (s *Server) isLost(name string) bool {
+	node, ok := s.Node(name)
+	return !ok || core.NodeStatus(node) == "Lost"
+}
+
+// hostPathOf returns the directory of a hostPath or local volume, or "".
+func hostPathOf(v *corev1.PersistentVolume) string {
+	switch {
+	case v.Spec.HostPath != nil:
+		return v.Spec.HostPath.Path
+	case v.Spec.Local != nil:
+		return v.Spec.Local.Path
+	}
+	return ""
 }
 
 func sourceOf(v *corev1.PersistentVolume) string {
@@ -229,9 +292,17 @@ func (s *Server) addImages(ctx context.Context, inv *inventory, pods []*corev1.P
 		}
 		layout, err := s.locateImage(ctx, img.Spec)
 		if err != nil {
-			inv.fail(fmt.Sprintf("push it again, or remove it with \"skein image rm %s\"", img.Spec.Reference), "image %s is unavailable: %v", img.Spec.Reference, err)
+			inv.problems = append(inv.problems, missingImage(img.Spec.Reference, err))
 			continue
 		}
 		inv.images = append(inv.images, layout)
+	}
+}
+
+func missingImage(reference string, cause error) *skeinv1.ExportMissing {
+	return &skeinv1.ExportMissing{
+		Image:  reference,
+		Reason: fmt.Sprintf("image %s is unavailable: %v", reference, cause),
+		Hint:   fmt.Sprintf("push it again, or remove it with \"skein image rm %s\"", reference),
 	}
 }
