@@ -24,33 +24,39 @@ const minBackupPassphrase = 12
 func backupCreateCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "create", ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "back up objects, Secrets, volumes and pushed images",
-		UsageText: `skein backup create backups/ --passphrase-file backup.pass
-
-# Store only what has changed since the last incremental backup
-skein backup create backups/ --passphrase-file backup.pass --incremental
+		UsageText: `skein backup create backups/ --incremental --passphrase-file backup.pass
 
 # Back up one namespace instead of the whole cluster
-skein backup create backups/ --passphrase-file backup.pass -n shop
+skein backup create backups/ --incremental --passphrase-file backup.pass -n shop
 
 # Encrypt to an age public key
-skein backup create s3://bucket/skein --recipient age1…
+skein backup create s3://bucket/skein --incremental --recipient age1…
 
 # Back up every day
-skein backup create s3://bucket/skein --passphrase-file backup.pass \
-    --schedule @daily --keep 30d`,
-		Description: "Requires the admin role. Only -n limits the backup to a namespace; the context's " +
+skein backup create s3://bucket/skein --incremental \
+    --passphrase-file backup.pass --schedule @daily --keep 30d`,
+		Description: "Use --incremental, which stores only what has changed. If a volume or a pushed image " +
+			"cannot be read, an incremental backup saves everything else, is marked as incomplete, and " +
+			"the exit code is 1. Without --incremental, no backup is created in that case.\n\n" +
+			"Requires the admin role. Only -n limits the backup to a namespace; the context's " +
 			"namespace does not. For a bucket, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and " +
 			"also AWS_ENDPOINT_URL unless the bucket is on Amazon S3. With --schedule, the cluster " +
 			"stores these credentials and creates the backups itself, starting immediately.",
 		Flags: []cli.Flag{
 			encryption.PassphraseFlag("to encrypt the backup with; keep a copy outside the cluster"),
 			&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the backup to the age public `KEY`; may be repeated"},
-			&cli.BoolFlag{Name: "incremental", Usage: "share unchanged data with the other incremental backups in the destination"},
+			&cli.BoolFlag{Name: "incremental", Usage: "share unchanged data with the other incremental backups in the destination (recommended)"},
 			&cli.StringFlag{Name: "schedule", Usage: "back up to the bucket on a `CRON` schedule, in UTC unless it starts with TZ=ZONE"},
 			&cli.StringFlag{Name: "keep", Value: "30d", Usage: "with --schedule, delete scheduled backups after `DURATION`, except the newest successful backup"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the backup's ID"},
 		},
-		Action: s.Action(createClusterBackup),
+		Action: s.Action(func(s *cmdutil.Session, c *cli.Context) error {
+			err := createClusterBackup(s, c)
+			if err == nil && !c.Bool("incremental") && !c.Bool("quiet") {
+				fmt.Fprintln(s.Stderr, "hint: add --incremental to store only what has changed, and to save the other volumes while a node is down")
+			}
+			return err
+		}),
 	}
 }
 
@@ -112,6 +118,7 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 			}
 			fmt.Fprintf(s.Stderr, "saved %s (%s)\n", textutil.Sanitize(p.String()), text)
 		}
+		opt.Waiting = func(reason string) { fmt.Fprintln(s.Stderr, textutil.Sanitize(reason)) }
 	}
 	record, contents, err := writeBackup(s, c, cluster, location, keys, opt)
 	if damaged := (*clusterbackup.DamagedError)(nil); errors.As(err, &damaged) {
@@ -127,10 +134,10 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	recordBackup(c.Context, s, cluster, record, contents)
 	if c.Bool("quiet") {
 		fmt.Fprintln(s.Stdout, record.ID)
-		return nil
+	} else {
+		fmt.Fprintf(s.Text(), "%s of %s created in %s: %s, %s\n", backupName(record), backupScope(record.Namespace), location.name, backupSummary(contents), backupSize(record))
 	}
-	fmt.Fprintf(s.Text(), "backup %s of %s created in %s: %s, %s\n", record.ID, backupScope(record.Namespace), location.name, backupSummary(contents), backupSize(record))
-	return nil
+	return reportMarks(c.Context, s, location, record, contents, missingHint(contents))
 }
 
 func writeBackup(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, store clusterbackup.Store, keys *backupKeys, opt clusterbackup.Options) (_ *clusterbackup.Record, _ *clusterbackup.Contents, err error) {

@@ -79,7 +79,7 @@ func exportBlocks(cluster *client.Cluster, namespace string) clusterbackup.Block
 		}
 		defer func() { _ = stream.Close() }() // the outcome is already known
 		// If a send fails, Receive returns the cause.
-		req := &skeinv1.ExportClusterBlocksRequest{Namespace: namespace, BlockKey: key[:]}
+		req := &skeinv1.ExportClusterBlocksRequest{Namespace: namespace, BlockKey: key[:], AllowIncomplete: true}
 		for id := range known {
 			req.Known = append(req.Known, id[:]...)
 			if len(req.GetKnown()) >= batch {

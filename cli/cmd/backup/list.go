@@ -3,6 +3,8 @@ package backup
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -12,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/clusterbackup"
 )
 
 func backupOutputFlags() []cli.Flag {
@@ -23,12 +26,15 @@ func backupOutputFlags() []cli.Flag {
 
 func backupListCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "ls", Aliases: []string{"list"}, ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "list complete cluster backups, newest first",
+		Name: "ls", Aliases: []string{"list"}, ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "list cluster backups, newest first",
 		UsageText: `skein backup ls backups/
 skein backup ls s3://bucket/skein -o json`,
 		Description: "Works without a cluster or the encryption key. Backups that were interrupted or have " +
 			"missing or truncated files are reported as warnings instead of being listed. Use \"skein " +
-			"backup verify\" to also check the checksums.",
+			"backup verify\" to also check the checksums.\n\n" +
+			"The column NOTES appears if a backup is incomplete because it lacks volumes or images, or if " +
+			"volumes were read while their Pods were not frozen. The column CLUSTER appears if the " +
+			"destination has backups of several clusters.",
 		Flags:  backupOutputFlags(),
 		Action: s.Action(listClusterBackups),
 	}
@@ -42,6 +48,25 @@ type listedBackup struct {
 	Cluster   string    `json:"cluster"`
 	Size      int64     `json:"size"`
 	Added     int64     `json:"added,omitempty"` // by an incremental backup
+
+	Claims        []string `json:"claims,omitzero"` // absent if release 0.4.0 or earlier wrote the backup
+	Incomplete    bool     `json:"incomplete,omitempty"`
+	Missing       []string `json:"missing,omitempty"`
+	MissingImages int      `json:"missingImages,omitempty"`
+	Unfrozen      []string `json:"unfrozen,omitempty"`
+	RestoredFrom  []string `json:"restoredFrom,omitempty"`
+}
+
+func newListedBackup(r *clusterbackup.Record) listedBackup {
+	item := listedBackup{
+		ID: r.ID, Time: r.Time, Namespace: r.Namespace, Schedule: r.Schedule, Cluster: r.Cluster, Size: r.Size(),
+		Claims: r.Claims, Incomplete: r.Incomplete(), Missing: r.Missing, MissingImages: r.MissingImages,
+		Unfrozen: r.Unfrozen, RestoredFrom: r.RestoredFrom,
+	}
+	if r.Packs != nil {
+		item.Added = r.Added()
+	}
+	return item
 }
 
 func listClusterBackups(s *cmdutil.Session, c *cli.Context) error {
@@ -58,21 +83,73 @@ func listClusterBackups(s *cmdutil.Session, c *cli.Context) error {
 	}
 	namespace := backupNamespace(s, c)
 	items := []listedBackup{}
-	var rows [][]string
+	var records []*clusterbackup.Record
 	for _, b := range all {
 		switch r := b.Record; {
 		case location.id != "" && b.ID != location.id:
 		case b.Err != nil:
 			s.Warn([]string{b.Err.Error()})
 		case namespace == "" || r.Namespace == "" || r.Namespace == namespace:
-			items = append(items, listedBackup{ID: r.ID, Time: r.Time, Namespace: r.Namespace, Schedule: r.Schedule, Cluster: r.Cluster, Size: r.Size()})
-			if r.Packs != nil {
-				items[len(items)-1].Added = r.Added()
-			}
-			rows = append(rows, []string{r.ID, textutil.Age(s.Now().Sub(r.Time)), namespaceCell(r.Namespace), bytesize.BinaryWithUnit(r.Size()), textutil.OrNone(textutil.Sanitize(r.Schedule))})
+			items = append(items, newListedBackup(r))
+			records = append(records, r)
 		}
 	}
-	return printBackupList(s, c, items, []string{"ID", "AGE", "NAMESPACE", "SIZE", "SCHEDULE"}, rows, "no cluster backups in "+location.name)
+
+	clusters := countClusters(all)
+	if clusters > 1 {
+		s.Warn([]string{fmt.Sprintf("%s has backups of %d clusters; check the cluster before you restore one, and select it with --from ID", location.name, clusters)})
+	}
+	columns, rows := backupTable(records, clusters > 1, s.Now())
+	return printBackupList(s, c, items, columns, rows, "no cluster backups in "+location.name)
+}
+
+func countClusters(all []*clusterbackup.Listed) int {
+	clusters := map[string]bool{}
+	for _, b := range all {
+		if b.Record != nil {
+			clusters[b.Record.Cluster] = true
+		}
+	}
+	return len(clusters)
+}
+
+// backupTable returns the table of "skein backup ls". The optional columns come last, so that the
+// others keep their positions.
+func backupTable(records []*clusterbackup.Record, showCluster bool, now time.Time) (columns []string, rows [][]string) {
+	columns = []string{"ID", "AGE", "NAMESPACE", "SIZE", "SCHEDULE"}
+	if showCluster {
+		columns = append(columns, "CLUSTER")
+	}
+	showNotes := slices.ContainsFunc(records, func(r *clusterbackup.Record) bool { return notesCell(r) != "" })
+	if showNotes {
+		columns = append(columns, "NOTES")
+	}
+
+	for _, r := range records {
+		row := []string{
+			r.ID, textutil.Age(now.Sub(r.Time)), namespaceCell(r.Namespace), bytesize.BinaryWithUnit(r.Size()),
+			textutil.OrNone(textutil.Sanitize(r.Schedule)),
+		}
+		if showCluster {
+			row = append(row, textutil.OrNone(r.Cluster))
+		}
+		if showNotes {
+			row = append(row, textutil.OrNone(notesCell(r)))
+		}
+		rows = append(rows, row)
+	}
+	return columns, rows
+}
+
+func notesCell(r *clusterbackup.Record) string {
+	var notes []string
+	if r.Incomplete() {
+		notes = append(notes, "incomplete: lacks "+describeMissing(r))
+	}
+	if len(r.Unfrozen) > 0 {
+		notes = append(notes, "not frozen: "+abbreviateClaims(r.Unfrozen))
+	}
+	return strings.Join(notes, "; ")
 }
 
 func namespaceCell(namespace string) string {

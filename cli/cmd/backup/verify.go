@@ -45,7 +45,8 @@ skein backup verify backups/ --passphrase-file pass`,
 			"only the checksums of the archives are checked and no restore is tested. The exit code is " +
 			"0 only if all backups are good.\n\n" +
 			"A directory or s3:// URL refers to cluster backups. The CLI reads those backups directly. " +
-			"If you provide the key, it also decrypts and checks every part.",
+			"If you provide the key, it also decrypts and checks every part. The exit code is 1 for an " +
+			"incomplete backup, even if the data that it has is intact.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "verify claims in all namespaces"},
 			&cli.StringFlag{Name: "from", Usage: "backup `ID` (default: the newest backup)"},

@@ -40,6 +40,7 @@ func verifyClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	listHint := fmt.Sprintf("run \"skein backup ls %s\" to list the other backups", location.name)
 	size := bytesize.BinaryWithUnit(record.Size())
 	files := len(record.Files)
 	if record.Packs != nil {
@@ -52,9 +53,9 @@ func verifyClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 	if len(keys.Parsed) == 0 {
-		fmt.Fprintf(s.Text(), "backup %s: the checksums of %d files (%s) match; no restore was tested, and nothing was decrypted because no key was given\n", record.ID, files, size)
+		fmt.Fprintf(s.Text(), "%s: the checksums of %d files (%s) match; no restore was tested, and nothing was decrypted because no key was given\n", backupName(record), files, size)
 		fmt.Fprintln(s.Stderr, "hint: add --passphrase-file FILE or --identity-file FILE to decrypt and check every part")
-		return nil
+		return reportMarks(c.Context, s, location, record, nil, listHint)
 	}
 	backup, err := clusterbackup.Open(c.Context, location, record, keys.Parsed)
 	if err != nil {
@@ -67,6 +68,6 @@ func verifyClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintf(s.Text(), "%s: ok\n", textutil.Sanitize(part.String()))
 	}
 	s.Warn(backup.Contents.Warnings)
-	fmt.Fprintf(s.Text(), "backup %s of %s: decrypted and checked %s (%s)\n", record.ID, backupScope(record.Namespace), backupSummary(&backup.Contents), size)
-	return nil
+	fmt.Fprintf(s.Text(), "%s of %s: decrypted and checked %s (%s)\n", backupName(record), backupScope(record.Namespace), backupSummary(&backup.Contents), size)
+	return reportMarks(c.Context, s, location, record, &backup.Contents, listHint)
 }
