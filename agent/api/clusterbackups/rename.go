@@ -20,8 +20,8 @@ import (
 // namespace. A reference that stayed would connect the copy to the original.
 type renamer struct {
 	from, into string
-	services   map[string]bool // the names of the namespace's Services
-	project    bool            // the namespace holds a Compose project
+	names      serviceNames
+	project    bool // the namespace holds a Compose project
 }
 
 const (
@@ -34,13 +34,7 @@ const (
 )
 
 func newRenamer(list objects, from, into string) renamer {
-	n := renamer{from: from, into: into, services: map[string]bool{}}
-	for _, svc := range all[*corev1.Service](list) {
-		n.services[svc.Name] = true
-		for _, alias := range podspec.SplitList(svc.Annotations[networking.AnnotationNames]) {
-			n.services[alias] = true
-		}
-	}
+	n := renamer{from: from, into: into, names: serviceNamesOf(list)}
 	for _, ns := range all[*corev1.Namespace](list) {
 		_, n.project = ns.Annotations[annotationComposeFile]
 	}
@@ -58,7 +52,7 @@ func (n *renamer) rename(obj object.Object) (object.Object, []string, error) {
 		return nil, nil, err
 	}
 	changes := map[string]bool{}
-	body, err := json.Marshal(n.value("", fields, changes))
+	body, err := json.Marshal(n.value("", "", fields, changes))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -69,7 +63,7 @@ func (n *renamer) rename(obj object.Object) (object.Object, []string, error) {
 	if secret, ok := out.(*corev1.Secret); ok {
 		for key, value := range secret.Data {
 			if utf8.Valid(value) {
-				secret.Data[key] = []byte(n.hosts(string(value), changes))
+				secret.Data[key] = []byte(n.hosts(key, string(value), changes))
 			}
 		}
 	}
@@ -82,34 +76,52 @@ func (n *renamer) rename(obj object.Object) (object.Object, []string, error) {
 	return out, slices.Sorted(maps.Keys(changes)), nil
 }
 
-// value renames the references in the JSON value of a field.
-func (n *renamer) value(field string, v any, changes map[string]bool) any {
+// value renames the references in the JSON value of a field. name is the user's name for the value,
+// such as that of a variable, or else the field.
+func (n *renamer) value(field, name string, v any, changes map[string]bool) any {
 	switch v := v.(type) {
 	case []any:
 		for i := range v {
-			v[i] = n.value(field, v[i], changes)
+			v[i] = n.value(field, nameOfItem(name, v[:i]), v[i], changes)
 		}
 	case map[string]any:
+		variable, _ := v["name"].(string)
 		for key := range v {
 			switch {
 			case field == "labels" && strings.HasPrefix(key, labelSharedNetwork) && key != labelNamedNetworks:
 				delete(v, key)
 			case field == "data": // the keys are the user's
-				v[key] = n.value(field, v[key], changes)
+				v[key] = n.value(field, key, v[key], changes)
+			case key == "value" && variable != "":
+				v[key] = n.value(key, variable, v[key], changes)
 			default:
-				v[key] = n.value(key, v[key], changes)
+				v[key] = n.value(key, key, v[key], changes)
 			}
 		}
 	case string:
-		return n.text(field, v, changes)
+		return n.text(field, name, v, changes)
 	}
 	return v
 }
 
-func (n *renamer) text(field, text string, changes map[string]bool) string {
+var longFlag = regexp.MustCompile(`^--[a-z][a-z.-]*$`)
+
+// nameOfItem returns the name of the item that follows earlier in a list: the flag that precedes it,
+// or else the name of the list.
+func nameOfItem(list string, earlier []any) string {
+	if len(earlier) == 0 {
+		return list
+	}
+	if flag, _ := earlier[len(earlier)-1].(string); longFlag.MatchString(flag) {
+		return flag
+	}
+	return list
+}
+
+func (n *renamer) text(field, name, text string, changes map[string]bool) string {
 	switch field {
 	case "value", "command", "args", "data", "externalName", podspec.AnnotationLinks:
-		return n.hosts(text, changes)
+		return n.hosts(name, text, changes)
 	case corev1.LabelMetadataName, annotationHelmRelease, "namespaces", labelPartOf:
 		if text == n.from && (n.project || field != labelPartOf) {
 			return n.into
@@ -124,27 +136,6 @@ func (n *renamer) text(field, text string, changes map[string]bool) string {
 		return never
 	}
 	return text
-}
-
-var hostPattern = regexp.MustCompile(`[\w.-]+`)
-
-// hosts renames the DNS names of the namespace's Services in text: SERVICE.NAMESPACE, and any name
-// that continues with NAMESPACE.svc.
-func (n *renamer) hosts(text string, changes map[string]bool) string {
-	if !strings.Contains(text, "."+n.from) {
-		return text
-	}
-	return hostPattern.ReplaceAllStringFunc(text, func(host string) string {
-		labels := strings.Split(host, ".")
-		for i := 1; i < len(labels); i++ {
-			rest := strings.Join(labels[i+1:], ".")
-			if labels[i] == n.from && (rest == "svc" || strings.HasPrefix(rest, "svc.") || rest == "" && n.services[labels[i-1]]) {
-				labels[i] = n.into
-				changes["host names in namespace "+n.from+" now refer to "+n.into] = true
-			}
-		}
-		return strings.Join(labels, ".")
-	})
 }
 
 // networks renames the Compose networks in a list of NETWORK or NETWORK/VALUE. Projects that use the
