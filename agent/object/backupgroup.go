@@ -1,6 +1,7 @@
 package object
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -102,7 +103,17 @@ func BackupPlanOf(store *state.Store, namespace, claim string) (*backup.Plan, er
 	for _, other := range others {
 		group = append(group, other.Claim.Annotations)
 	}
-	return backup.PlanOf(sets[0], sets[1], group...)
+	plan, err := backup.PlanOf(sets[0], sets[1], group...)
+	if err != nil || plan == nil {
+		return plan, err
+	}
+
+	origin, _, err := OriginOf(store)
+	if err != nil {
+		return nil, err
+	}
+	plan.Paused = origin.IsPaused(namespace, plan.URL())
+	return plan, nil
 }
 
 // A BackupGroup is a set of claims whose volumes are frozen and backed up together.
@@ -146,6 +157,9 @@ func (g *BackupGroup) Request(store *state.Store, sealer Sealer, due time.Time) 
 		}
 		if plan == nil {
 			return nil, fmt.Errorf("claim %s has no %s", m.Claim.Name, backup.AnnotationTo)
+		}
+		if plan.Paused { // any backup also deletes expired ones
+			return nil, errors.New(PausedBackupsText(m.Claim.Namespace))
 		}
 		req.KeepMs = max(req.GetKeepMs(), plan.Keep.Milliseconds())
 		part := req

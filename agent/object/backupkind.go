@@ -6,6 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // A SavedKind is the kind of a volume that is backed up or restored.
@@ -39,6 +41,33 @@ type backupManifest struct {
 	corev1.PersistentVolumeClaim `json:",inline"`
 
 	VolumeKind SavedKind `json:"volumeKind,omitempty"` // set only for thin copies
+	Cluster    string    `json:"cluster,omitempty"`    // the ID of the cluster that created the backup
+}
+
+// SetBackupCluster records in a result of BackupSource which cluster creates the backup.
+func SetBackupCluster(src *skeinv1.BackupSource, id string) error {
+	if len(src.GetManifest()) == 0 {
+		return nil
+	}
+	var stored backupManifest
+	if err := json.Unmarshal(src.GetManifest(), &stored); err != nil {
+		return err
+	}
+
+	stored.Cluster = id
+	var err error
+	src.Manifest, err = json.Marshal(stored)
+	return err
+}
+
+// OriginOfBackup returns the cluster and the claim that a backup was created from. cluster is empty
+// for a backup of release 0.4.0 or earlier.
+func OriginOfBackup(manifest []byte) (cluster string, claim state.Key) {
+	var stored backupManifest
+	if json.Unmarshal(manifest, &stored) != nil {
+		return "", state.Key{}
+	}
+	return stored.Cluster, KeyOf(&stored.PersistentVolumeClaim)
 }
 
 // KindFromBackup returns the kind of the volume in a backup, and the class that its claim had. kind

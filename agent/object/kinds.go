@@ -142,7 +142,7 @@ const (
 //	   forward authentication in Ingresses that the router serves
 //	14 AddressPools whose provider translates the address; the annotation exclusive on a Namespace;
 //	   the annotation report-errors; the growth of mirrored volumes; enforced AppArmor profiles;
-//	   Operations that replace mirror processes;
+//	   Operations that replace mirror processes; Origin;
 //	   snapshots of mirrored volumes; mirrored volumes without a reservation;
 //	   thin volumes; the annotations thin, mirrored, automatic and volume-not-mirrored
 const FormatNewest = 14
@@ -157,7 +157,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	apiregistration.APIServiceKind(),
 	networking.ResolvedNetworkPolicyKind(), networking.ServiceEndpointsKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(), cluster.NotificationTargetKind(), cluster.NotificationSilenceKind(),
-	cluster.OperationKind(), cluster.RebootWindowKind(), dnszone.Kind(),
+	cluster.OperationKind(), cluster.RebootWindowKind(), cluster.OriginKind(), dnszone.Kind(),
 	runtimeclass.Kind(), core.PodTemplateKind(), apps.ControllerRevisionKind(),
 })
 

@@ -33,6 +33,8 @@ type Restore struct {
 	NodeIsOff bool
 	// NoRoom is why the node cannot hold the mirrored volumes. Their conversions then wait for room.
 	NoRoom string
+	// Cluster is the ID of this cluster.
+	Cluster string
 }
 
 // group returns the consistency group of the restored volumes. Recording the group keeps the
@@ -66,6 +68,7 @@ type RestoreResult struct {
 	Pods   []string        // the Pods that were deleted so that their owners replace them
 	// Stranded lists the deleted Pods that cannot be replaced while their node is lost.
 	Stranded []*corev1.Pod
+	Warnings []string
 }
 
 // A RestoredClaim reports the effect of a Restore on one claim.
@@ -183,7 +186,8 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 			ops = append(append(ops, putVolume...), putClaim)
 			out.Claims = append(out.Claims, result)
 		}
-		return ops, nil
+		pause, err := s.pauseRecreated(&r, &out)
+		return append(ops, pause...), err
 	})
 	return out, err
 }

@@ -73,7 +73,7 @@ type copier struct {
 	renamer
 	target   *corev1.Namespace // as it is after the restore
 	storage  storage.Inventory
-	hasData  map[string]bool // by claim
+	hasData  map[string]bool // by claim; true also for data that an incomplete backup lacks
 	excluded []state.Key     // the claims that are left out
 	notes    []string
 }
@@ -112,7 +112,7 @@ func (r *restore) selectCopy() error {
 
 func (r *restore) newCopier() (*copier, error) {
 	c := &copier{renamer: newRenamer(r.objects, r.req.GetNamespace(), r.req.GetInto()), hasData: map[string]bool{}}
-	for _, g := range r.req.GetGroups() {
+	for _, g := range slices.Concat(r.req.GetGroups(), r.req.GetMissing()) {
 		for _, name := range g.GetClaims() {
 			c.hasData[name] = c.hasData[name] || g.GetNamespace() == c.from
 		}

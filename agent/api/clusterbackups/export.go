@@ -54,6 +54,9 @@ func (s *Server) export(ctx context.Context, namespace string, data dataExport, 
 		inv.warn("the cluster has no leader; the backup contains the objects as node %s last received them", s.Cfg.Name)
 	}
 	start := &skeinv1.ExportStart{ClusterId: s.Cfg.Cluster.ID, Version: s.Cfg.Versions.GetVersion()}
+	if start.RestoredFrom, err = s.restoredFrom(namespace); err != nil {
+		return err
+	}
 	start.HostPaths = inv.hostPaths
 	if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Start{Start: start}}); err != nil {
 		return err

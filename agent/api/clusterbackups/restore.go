@@ -30,7 +30,10 @@ type restore struct {
 	out     *skeinv1.RestoreClusterResponse
 	objects objects
 	groups  []*skeinv1.RestoreGroup // groups in scope, limited to claims in the backup
+	missing []state.Key             // claims in scope whose data the backup lacks
 	dryRun  bool
+
+	ownBackup bool // this cluster created the backup
 
 	awaitingData map[state.Key]bool // empty claims that will get the backup's data
 	keptData     map[state.Key]bool // claims that keep their current data
@@ -49,7 +52,7 @@ func (h *handler) RestoreCluster(ctx context.Context, stream skeinv1connect.Clus
 		return nil, backend.BadRequest("the first message must name the backup")
 	}
 	r := &restore{
-		Server: h.Server, req: first.GetStart(), out: &skeinv1.RestoreClusterResponse{},
+		Server: h.Server, req: first.GetStart(), out: &skeinv1.RestoreClusterResponse{ReadsOrigin: true},
 		dryRun:       first.GetStart().GetPhase() == skeinv1.RestorePhase_RESTORE_PHASE_PLAN,
 		awaitingData: map[state.Key]bool{}, keptData: map[state.Key]bool{}, held: map[state.Key]bool{},
 		created: map[state.Key]bool{}, updated: map[string]bool{},
@@ -64,6 +67,7 @@ func (h *handler) RestoreCluster(ctx context.Context, stream skeinv1connect.Clus
 }
 
 func (r *restore) run(ctx context.Context) error {
+	r.ownBackup = r.isOwnBackup()
 	if err := r.selectScope(); err != nil {
 		return err
 	}
@@ -80,6 +84,9 @@ func (r *restore) run(ctx context.Context) error {
 	saved, err := r.objects.restorable()
 	if err != nil {
 		return backend.BadRequest("this cluster cannot restore the objects of the backup: %v", err)
+	}
+	if err := r.pauseAndReport(ctx); err != nil {
+		return err
 	}
 	late := slices.IndexFunc(saved, func(s *manifest.Saved) bool { return s.Kind.Restore == kind.RestoreLast })
 	if late < 0 {
@@ -160,17 +167,28 @@ func (r *restore) selectScope() error {
 	for _, claim := range all[*corev1.PersistentVolumeClaim](r.objects) {
 		known[object.KeyOf(claim)] = true
 	}
-	for _, g := range r.req.GetGroups() {
+	r.groups = r.inScope(r.req.GetGroups(), known)
+	for _, g := range r.inScope(r.req.GetMissing(), known) {
+		for _, name := range g.GetClaims() {
+			r.missing = append(r.missing, claimKey(g.GetNamespace(), name))
+		}
+	}
+	return nil
+}
+
+// inScope limits groups of the backup to the known claims, and moves those of a copy to its namespace.
+func (r *restore) inScope(groups []*skeinv1.RestoreGroup, known map[state.Key]bool) (out []*skeinv1.RestoreGroup) {
+	for _, g := range groups {
 		if ns := r.req.GetNamespace(); ns != "" && ns != g.GetNamespace() {
 			continue
 		}
 		namespace := cmp.Or(r.scope(), g.GetNamespace())
 		claims := slices.DeleteFunc(slices.Clone(g.GetClaims()), func(name string) bool { return !known[claimKey(namespace, name)] })
 		if len(claims) > 0 {
-			r.groups = append(r.groups, &skeinv1.RestoreGroup{Namespace: namespace, Claims: claims})
+			out = append(out, &skeinv1.RestoreGroup{Namespace: namespace, Claims: claims})
 		}
 	}
-	return nil
+	return out
 }
 
 // current returns a claim of this cluster and its volume. The volume is nil if the claim has no
@@ -192,6 +210,10 @@ func (s *Server) current(key state.Key) (claim *corev1.PersistentVolumeClaim, vo
 // classifyGroups decides which archives to restore. It fails if restoring would overwrite existing
 // data and the request specifies neither Replace nor SkipExisting.
 func (r *restore) classifyGroups() error {
+	if err := r.classifyMissing(); err != nil {
+		return err
+	}
+
 	var conflicts []string
 	for _, g := range r.groups {
 		var withData []string
@@ -244,10 +266,13 @@ func (r *restore) classifyGroups() error {
 		return refuse("restore only what is missing with --skip-existing or -n NAMESPACE, or overwrite with --replace (the current data is kept for seven days)",
 			"these claims already have data: %s; nothing was changed", summarize(conflicts, ", "))
 	}
-	if r.req.GetReplace() {
-		return r.chooseHeld()
+	if !r.req.GetReplace() {
+		return nil
 	}
-	return nil
+	if err := r.noteSetAside(); err != nil {
+		return err
+	}
+	return r.chooseHeld()
 }
 
 // checkReplaceable checks that a group's data can be replaced, before anything is changed.
@@ -287,7 +312,7 @@ func (r *restore) prepareClaims() {
 	for _, claim := range all[*corev1.PersistentVolumeClaim](r.objects) {
 		delete(claim.Annotations, backup.AnnotationRestoredFrom)
 		if r.held[object.KeyOf(claim)] && !r.dryRun {
-			annotate(claim, backup.AnnotationRestoring, r.req.GetBackupId())
+			r.hold(claim)
 		}
 		switch {
 		case r.awaitingData[object.KeyOf(claim)]:
@@ -319,6 +344,8 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 		switch {
 		case err != nil:
 			return err
+		case r.lacksImage(img):
+			r.out.MissingImages = append(r.out.MissingImages, img.Spec.Reference)
 		case existing == "" || existing == img.Spec.Digest || r.replacesImages():
 			r.out.Images = append(r.out.Images, img.Spec.Reference)
 		case r.isCopy():
@@ -327,6 +354,7 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 			r.warn("image %s differs from the one in the backup and is kept; pass --replace to overwrite it", img.Spec.Reference)
 		}
 	}
+	r.listWaiting(saved)
 	return r.place(saved)
 }
 
@@ -351,7 +379,7 @@ func (r *restore) imageDigest(reference string) (string, error) {
 func (r *restore) nameImages(ctx context.Context) error {
 	for _, img := range all[*object.Image](r.objects) {
 		existing, err := r.imageDigest(img.Spec.Reference)
-		if err == nil && (existing == "" || r.replacesImages()) {
+		if err == nil && (existing == "" || r.replacesImages() && !r.lacksImage(img)) {
 			err = r.images.Name(ctx, img.Spec)
 		}
 		if err == nil && r.isCopy() {

@@ -178,7 +178,11 @@ func scheduleInfo(b *cluster.BackupSchedule, now time.Time) *skeinv1.BackupSched
 
 // ListBackupSchedules implements ClusterBackupService.
 func (h *handler) ListBackupSchedules(ctx context.Context, _ *skeinv1.ListBackupSchedulesRequest) (*skeinv1.ListBackupSchedulesResponse, error) {
-	out := &skeinv1.ListBackupSchedulesResponse{}
+	paused, err := h.pausedVolumeSchedules()
+	if err != nil {
+		return nil, err
+	}
+	out := &skeinv1.ListBackupSchedulesResponse{PausedVolumeSchedules: paused}
 	for _, row := range h.Cfg.Consensus.Store().List(cluster.KindBackupSchedule, "", "") {
 		b, err := object.Decode[cluster.BackupSchedule](row)
 		if err != nil {

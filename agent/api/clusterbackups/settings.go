@@ -122,6 +122,10 @@ func (r *restore) createSetting(ctx context.Context, obj object.Object, noun, co
 
 // ResumeBackupSchedule implements ClusterBackupService.
 func (h *handler) ResumeBackupSchedule(ctx context.Context, req *skeinv1.ResumeBackupScheduleRequest) (*skeinv1.ResumeBackupScheduleResponse, error) {
+	if namespace, ok := cluster.ParseVolumeSchedulesName(req.GetName()); ok {
+		return h.resumeVolumeBackups(ctx, namespace)
+	}
+
 	out := &skeinv1.ResumeBackupScheduleResponse{}
 	key := state.Key{Kind: cluster.KindBackupSchedule, Name: req.GetName()}
 	_, err := h.Store.Change(ctx, h.Writer(ctx), store.Options{}, store.Change{Key: key, Edit: func(live object.Object) (object.Object, error) {

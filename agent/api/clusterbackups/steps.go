@@ -115,6 +115,12 @@ func (r *restore) start(ctx context.Context, steps []step, everything []*manifes
 	if err := r.recordOrigin(ctx); err != nil {
 		return err
 	}
+	if err := r.recordAncestors(ctx); err != nil {
+		return err
+	}
+	if err := r.listClaimUsers(); err != nil {
+		return err
+	}
 	if err := r.restoreExpiry(ctx); err != nil {
 		return err
 	}

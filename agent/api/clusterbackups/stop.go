@@ -56,7 +56,7 @@ func annotate(obj object.Object, key, value string) {
 // clearStops undoes the effects of a restore that was unfinished when the objects were saved.
 func (list objects) clearStops() {
 	for _, obj := range list {
-		annotate(obj, backup.AnnotationRestoring, "")
+		unhold(obj)
 		if n := backup.StoppedReplicas(obj, object.KindOf(obj).Scale); n > 0 {
 			*object.KindOf(obj).Scale(obj) = &n
 		}
@@ -77,7 +77,7 @@ func (r *restore) edit(ctx context.Context, key state.Key, change func(object.Ob
 // stop holds the claims whose data is about to be replaced, and waits until no Pod uses them.
 func (r *restore) stop(ctx context.Context, workloads []*manifest.Saved) error {
 	for key := range r.held {
-		if err := r.edit(ctx, key, func(claim object.Object) { annotate(claim, backup.AnnotationRestoring, r.req.GetBackupId()) }); err != nil {
+		if err := r.edit(ctx, key, r.hold); err != nil {
 			return err
 		}
 	}
@@ -251,7 +251,7 @@ func (r *restore) release(ctx context.Context, started, later []*manifest.Saved)
 		return err
 	}
 	for key := range released {
-		if err := r.edit(ctx, key, func(claim object.Object) { annotate(claim, backup.AnnotationRestoring, "") }); err != nil {
+		if err := r.edit(ctx, key, unhold); err != nil {
 			return err
 		}
 	}

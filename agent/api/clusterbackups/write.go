@@ -14,16 +14,42 @@ import (
 )
 
 // RestoreObjects restores a snapshot, which is a backup without data that overwrites existing
-// objects. Secrets must already be decrypted. It returns one result for each object that a restore
-// uses, and can be repeated after a failure.
-func (s *Server) RestoreObjects(ctx context.Context, list []object.Object, dryRun bool) ([]store.Result, error) {
-	r := &restore{Server: s, req: &skeinv1.RestoreClusterStart{Replace: true}, objects: objects(list).withoutTerminating(), dryRun: dryRun}
+// objects. clusterID identifies the cluster that saved it. Secrets must already be decrypted. It
+// returns one result for each object that a restore uses, and can be repeated after a failure.
+func (s *Server) RestoreObjects(ctx context.Context, clusterID string, list []object.Object, dryRun bool) ([]store.Result, error) {
+	req := &skeinv1.RestoreClusterStart{Replace: true, ClusterId: clusterID}
+	r := &restore{Server: s, req: req, objects: objects(list).withoutTerminating(), dryRun: dryRun}
+	r.ownBackup = r.isOwnBackup()
 	r.objects.clearStops()
 	saved, err := r.objects.restorable()
 	if err != nil {
 		return nil, backend.BadRequest("%v; nothing was changed", err)
 	}
-	if dryRun {
+	paused, running, err := r.pauseVolumeBackups(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	results, err := r.writeSnapshot(ctx, saved)
+	warnInNamespaces(results, paused, object.PausedBackupsText)
+	warnInNamespaces(results, running, object.CannotPauseBackupsText)
+	return results, err
+}
+
+// warnInNamespaces adds a warning to the first result of each namespace.
+func warnInNamespaces(results []store.Result, namespaces []string, text func(namespace string) string) {
+	for _, namespace := range namespaces {
+		i := slices.IndexFunc(results, func(result store.Result) bool {
+			return result.Key.Namespace == namespace || result.Key == state.Key{Kind: object.KindNamespace, Name: namespace}
+		})
+		if i >= 0 {
+			results[i].Warnings = append(results[i].Warnings, text(namespace))
+		}
+	}
+}
+
+func (r *restore) writeSnapshot(ctx context.Context, saved []*manifest.Saved) ([]store.Result, error) {
+	if r.dryRun {
 		return r.commit(ctx, saved)
 	}
 	if err := r.nameImages(ctx); err != nil {
@@ -32,7 +58,7 @@ func (s *Server) RestoreObjects(ctx context.Context, list []object.Object, dryRu
 	results, err := r.commit(ctx, saved)
 	switch {
 	case err == nil:
-		return results, s.Store.RestoreOwners(ctx, saved)
+		return results, r.Store.RestoreOwners(ctx, saved)
 	case len(results) > 0:
 		return nil, fmt.Errorf("failed after restoring %d of %d objects: %w", len(results), len(saved), err)
 	}

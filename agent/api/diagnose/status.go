@@ -185,6 +185,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addBackupScheduleProblems(ctx, o); err != nil {
 		return nil, err
 	}
+	if err := dg.addPausedVolumeBackups(o); err != nil {
+		return nil, err
+	}
 	if err := dg.addOperation(o); err != nil {
 		return nil, err
 	}

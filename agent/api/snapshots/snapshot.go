@@ -140,7 +140,7 @@ func (s *Server) RestoreSnapshot(ctx context.Context, stream skeinv1connect.Clus
 	if err := s.unseal(content, header.GetSeal(), first.GetPassphrase()); err != nil {
 		return nil, err
 	}
-	results, err := s.backups.RestoreObjects(ctx, content.objects, first.GetDryRun())
+	results, err := s.backups.RestoreObjects(ctx, header.GetClusterId(), content.objects, first.GetDryRun())
 	if err != nil {
 		return nil, err
 	}

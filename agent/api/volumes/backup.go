@@ -106,7 +106,7 @@ func (s *Server) sourceVolume(namespace, name string) (*skeinv1.BackupSource, *c
 	case !storage.IsManaged(h.volume) || storage.VolumeNode(h.volume) == "":
 		return nil, nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "back up the volume with the tools of the storage system that holds it", "volume %s of persistentvolumeclaim %q was created manually, and skein does not manage its data", h.volume.Name, name)
 	}
-	src, err := object.BackupSource(h.claim, h.volume)
+	src, err := s.backupSource(h.claim, h.volume)
 	return src, h.volume, err
 }
 

@@ -103,6 +103,9 @@ func (s *Server) emit(claim *corev1.PersistentVolumeClaim, events ...backup.Even
 func (s *Server) StoreVolume(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
 	var sources []*skeinv1.BackupSource
 	for _, part := range append([]*skeinv1.StoreVolumeRequest{req}, req.GetOthers()...) {
+		if err := object.SetBackupCluster(part.GetSource(), s.Cfg.Cluster.ID); err != nil {
+			return nil, err
+		}
 		sources = append(sources, part.GetSource())
 		if t := part.GetTarget(); t != nil {
 			t.Identity = "" // encrypting for recipients needs no secret key

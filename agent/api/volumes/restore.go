@@ -59,6 +59,7 @@ func (b *backupHandler) RestoreVolume(ctx context.Context, stream skeinv1connect
 // authorized the request.
 func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolumeStart, archives ...io.Reader) (*skeinv1.RestoreVolumeResponse, error) {
 	restore := store.Restore{Namespace: backend.NamespaceOrDefault(start.GetNamespace()), Replace: start.GetReplace(), NodeIsOff: start.GetNodeIsOff()}
+	restore.Cluster = s.Cfg.Cluster.ID
 	plan, err := s.planRestore(ctx, restore.Namespace, start, archives)
 	if err != nil {
 		return nil, err
@@ -106,7 +107,7 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	}
 
 	out := restoreResponse(start.GetClaim(), restore, filled, done)
-	notices := placement.Warnings
+	notices := slices.Concat(placement.Warnings, done.Warnings)
 	// An import has no claim of origin, and fills one claim at a time.
 	if rest := plan.omitted(placement.Related); len(rest) > 0 && out.GetFilled().GetClaim() != "" {
 		notices = append(notices, fmt.Sprintf("this restore did not include %s, which the same Pods use; data from different points in "+

@@ -99,7 +99,7 @@ func (s *Server) otherSources(volume *corev1.PersistentVolume) (sources []*skein
 		if storage.OwnershipOf(v).New && !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return core.StartedWith(p, name) }) {
 			continue // no container has mounted it, so it may have no directory
 		}
-		src, err := object.BackupSource(h.claim, v)
+		src, err := s.backupSource(h.claim, v)
 		if err != nil {
 			return nil, nil, err
 		}

@@ -931,7 +931,14 @@ type RestoreClusterStart struct {
 	// the client must find it in the response to its plan.
 	Into string `protobuf:"bytes,7,opt,name=into,proto3" json:"into,omitempty"`
 	// The step of RESTORE_PHASE_WORKLOADS to run, starting with 1. 0 runs all steps.
-	Step          int32 `protobuf:"varint,8,opt,name=step,proto3" json:"step,omitempty"`
+	Step            int32    `protobuf:"varint,8,opt,name=step,proto3" json:"step,omitempty"`
+	ClusterId       string   `protobuf:"bytes,60,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`                   // of the cluster that created the backup
+	RestoredFrom    []string `protobuf:"bytes,61,rep,name=restored_from,json=restoredFrom,proto3" json:"restored_from,omitempty"`          // as in the ExportStart of the backup
+	BackupNamespace string   `protobuf:"bytes,62,opt,name=backup_namespace,json=backupNamespace,proto3" json:"backup_namespace,omitempty"` // the namespace of the backup; empty if it has the whole cluster
+	// The claims whose data an incomplete backup lacks. Older agents would give them empty volumes, so
+	// the client must find reads_origin in the response to its plan.
+	Missing       []*RestoreGroup `protobuf:"bytes,63,rep,name=missing,proto3" json:"missing,omitempty"`
+	MissingImages []string        `protobuf:"bytes,64,rep,name=missing_images,json=missingImages,proto3" json:"missing_images,omitempty"` // references of the pushed images that it lacks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1022,6 +1029,41 @@ func (x *RestoreClusterStart) GetStep() int32 {
 	return 0
 }
 
+func (x *RestoreClusterStart) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *RestoreClusterStart) GetRestoredFrom() []string {
+	if x != nil {
+		return x.RestoredFrom
+	}
+	return nil
+}
+
+func (x *RestoreClusterStart) GetBackupNamespace() string {
+	if x != nil {
+		return x.BackupNamespace
+	}
+	return ""
+}
+
+func (x *RestoreClusterStart) GetMissing() []*RestoreGroup {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+func (x *RestoreClusterStart) GetMissingImages() []string {
+	if x != nil {
+		return x.MissingImages
+	}
+	return nil
+}
+
 // RestoreGroup lists the claims in one volume archive.
 type RestoreGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1095,12 +1137,18 @@ type RestoreClusterResponse struct {
 	Into          string                   `protobuf:"bytes,7,opt,name=into,proto3" json:"into,omitempty"`   // as in the request
 	Notes         []string                 `protobuf:"bytes,8,rep,name=notes,proto3" json:"notes,omitempty"` // the objects that a copy omits or changes
 	// The number of steps in which the workloads start, in the order of their dependencies.
-	Steps           int32      `protobuf:"varint,9,opt,name=steps,proto3" json:"steps,omitempty"`
-	Dependencies    []*Applied `protobuf:"bytes,10,rep,name=dependencies,proto3" json:"dependencies,omitempty"`                              // workloads that must be ready before the next step
-	StoppedPods     []string   `protobuf:"bytes,11,rep,name=stopped_pods,json=stoppedPods,proto3" json:"stopped_pods,omitempty"`             // NAMESPACE/NAME; for a plan, the Pods that would be stopped
-	PausedSchedules []string   `protobuf:"bytes,12,rep,name=paused_schedules,json=pausedSchedules,proto3" json:"paused_schedules,omitempty"` // restored backup schedules that are paused
-	PausedTargets   []string   `protobuf:"bytes,13,rep,name=paused_targets,json=pausedTargets,proto3" json:"paused_targets,omitempty"`       // restored notification targets that are paused
-	PausedZones     []string   `protobuf:"bytes,14,rep,name=paused_zones,json=pausedZones,proto3" json:"paused_zones,omitempty"`             // restored DNS zones that are paused
+	Steps           int32             `protobuf:"varint,9,opt,name=steps,proto3" json:"steps,omitempty"`
+	Dependencies    []*Applied        `protobuf:"bytes,10,rep,name=dependencies,proto3" json:"dependencies,omitempty"`                                                                                   // workloads that must be ready before the next step
+	StoppedPods     []string          `protobuf:"bytes,11,rep,name=stopped_pods,json=stoppedPods,proto3" json:"stopped_pods,omitempty"`                                                                  // NAMESPACE/NAME; for a plan, the Pods that would be stopped
+	PausedSchedules []string          `protobuf:"bytes,12,rep,name=paused_schedules,json=pausedSchedules,proto3" json:"paused_schedules,omitempty"`                                                      // restored backup schedules that are paused
+	PausedTargets   []string          `protobuf:"bytes,13,rep,name=paused_targets,json=pausedTargets,proto3" json:"paused_targets,omitempty"`                                                            // restored notification targets that are paused
+	PausedZones     []string          `protobuf:"bytes,14,rep,name=paused_zones,json=pausedZones,proto3" json:"paused_zones,omitempty"`                                                                  // restored DNS zones that are paused
+	ReadsOrigin     bool              `protobuf:"varint,60,opt,name=reads_origin,json=readsOrigin,proto3" json:"reads_origin,omitempty"`                                                                 // the agent honours cluster_id and missing, and sets the following fields
+	WithoutData     []string          `protobuf:"bytes,61,rep,name=without_data,json=withoutData,proto3" json:"without_data,omitempty"`                                                                  // NAMESPACE/NAME of the missing claims that have no data here
+	Waiting         []*ObjectRef      `protobuf:"bytes,62,rep,name=waiting,proto3" json:"waiting,omitempty"`                                                                                             // for a plan, the workloads that use those claims
+	SetAside        map[string]string `protobuf:"bytes,63,rep,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // for a plan, the volume with the replaced data, by NAMESPACE/NAME
+	Users           []*ClaimUser      `protobuf:"bytes,64,rep,name=users,proto3" json:"users,omitempty"`                                                                                                 // set in the last step if the request has replace
+	MissingImages   []string          `protobuf:"bytes,65,rep,name=missing_images,json=missingImages,proto3" json:"missing_images,omitempty"`                                                            // for a plan, those of the request that are in scope
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1233,6 +1281,109 @@ func (x *RestoreClusterResponse) GetPausedZones() []string {
 	return nil
 }
 
+func (x *RestoreClusterResponse) GetReadsOrigin() bool {
+	if x != nil {
+		return x.ReadsOrigin
+	}
+	return false
+}
+
+func (x *RestoreClusterResponse) GetWithoutData() []string {
+	if x != nil {
+		return x.WithoutData
+	}
+	return nil
+}
+
+func (x *RestoreClusterResponse) GetWaiting() []*ObjectRef {
+	if x != nil {
+		return x.Waiting
+	}
+	return nil
+}
+
+func (x *RestoreClusterResponse) GetSetAside() map[string]string {
+	if x != nil {
+		return x.SetAside
+	}
+	return nil
+}
+
+func (x *RestoreClusterResponse) GetUsers() []*ClaimUser {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *RestoreClusterResponse) GetMissingImages() []string {
+	if x != nil {
+		return x.MissingImages
+	}
+	return nil
+}
+
+// ClaimUser is a workload that uses restored claims.
+type ClaimUser struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Object        *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
+	Claims        []string               `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`
+	Replicas      *int32                 `protobuf:"varint,3,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"` // absent if scaling does not stop the workload
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimUser) Reset() {
+	*x = ClaimUser{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimUser) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimUser) ProtoMessage() {}
+
+func (x *ClaimUser) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimUser.ProtoReflect.Descriptor instead.
+func (*ClaimUser) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ClaimUser) GetObject() *ObjectRef {
+	if x != nil {
+		return x.Object
+	}
+	return nil
+}
+
+func (x *ClaimUser) GetClaims() []string {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *ClaimUser) GetReplicas() int32 {
+	if x != nil && x.Replicas != nil {
+		return *x.Replicas
+	}
+	return 0
+}
+
 type UnschedulableWorkload struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Object        *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
@@ -1244,7 +1395,7 @@ type UnschedulableWorkload struct {
 
 func (x *UnschedulableWorkload) Reset() {
 	*x = UnschedulableWorkload{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1256,7 +1407,7 @@ func (x *UnschedulableWorkload) String() string {
 func (*UnschedulableWorkload) ProtoMessage() {}
 
 func (x *UnschedulableWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1269,7 +1420,7 @@ func (x *UnschedulableWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnschedulableWorkload.ProtoReflect.Descriptor instead.
 func (*UnschedulableWorkload) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UnschedulableWorkload) GetObject() *ObjectRef {
@@ -1318,7 +1469,7 @@ type PutBackupScheduleRequest struct {
 
 func (x *PutBackupScheduleRequest) Reset() {
 	*x = PutBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1330,7 +1481,7 @@ func (x *PutBackupScheduleRequest) String() string {
 func (*PutBackupScheduleRequest) ProtoMessage() {}
 
 func (x *PutBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1343,7 +1494,7 @@ func (x *PutBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PutBackupScheduleRequest) GetDestination() string {
@@ -1448,7 +1599,7 @@ type PutBackupScheduleResponse struct {
 
 func (x *PutBackupScheduleResponse) Reset() {
 	*x = PutBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1460,7 +1611,7 @@ func (x *PutBackupScheduleResponse) String() string {
 func (*PutBackupScheduleResponse) ProtoMessage() {}
 
 func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1473,7 +1624,7 @@ func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PutBackupScheduleResponse) GetSchedule() *BackupScheduleInfo {
@@ -1505,7 +1656,7 @@ type ListBackupSchedulesRequest struct {
 
 func (x *ListBackupSchedulesRequest) Reset() {
 	*x = ListBackupSchedulesRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1517,7 +1668,7 @@ func (x *ListBackupSchedulesRequest) String() string {
 func (*ListBackupSchedulesRequest) ProtoMessage() {}
 
 func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1530,19 +1681,21 @@ func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
 }
 
 type ListBackupSchedulesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Schedules     []*BackupScheduleInfo  `protobuf:"bytes,1,rep,name=schedules,proto3" json:"schedules,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Schedules []*BackupScheduleInfo  `protobuf:"bytes,1,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	// volumes/NAMESPACE for each namespace whose volume backups a restore has paused
+	PausedVolumeSchedules []string `protobuf:"bytes,60,rep,name=paused_volume_schedules,json=pausedVolumeSchedules,proto3" json:"paused_volume_schedules,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *ListBackupSchedulesResponse) Reset() {
 	*x = ListBackupSchedulesResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1554,7 +1707,7 @@ func (x *ListBackupSchedulesResponse) String() string {
 func (*ListBackupSchedulesResponse) ProtoMessage() {}
 
 func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1567,12 +1720,19 @@ func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListBackupSchedulesResponse) GetSchedules() []*BackupScheduleInfo {
 	if x != nil {
 		return x.Schedules
+	}
+	return nil
+}
+
+func (x *ListBackupSchedulesResponse) GetPausedVolumeSchedules() []string {
+	if x != nil {
+		return x.PausedVolumeSchedules
 	}
 	return nil
 }
@@ -1597,7 +1757,7 @@ type BackupScheduleInfo struct {
 
 func (x *BackupScheduleInfo) Reset() {
 	*x = BackupScheduleInfo{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1609,7 +1769,7 @@ func (x *BackupScheduleInfo) String() string {
 func (*BackupScheduleInfo) ProtoMessage() {}
 
 func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1622,7 +1782,7 @@ func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupScheduleInfo.ProtoReflect.Descriptor instead.
 func (*BackupScheduleInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BackupScheduleInfo) GetName() string {
@@ -1718,7 +1878,7 @@ type DeleteBackupScheduleRequest struct {
 
 func (x *DeleteBackupScheduleRequest) Reset() {
 	*x = DeleteBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1730,7 +1890,7 @@ func (x *DeleteBackupScheduleRequest) String() string {
 func (*DeleteBackupScheduleRequest) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1743,7 +1903,7 @@ func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DeleteBackupScheduleRequest) GetName() string {
@@ -1761,7 +1921,7 @@ type DeleteBackupScheduleResponse struct {
 
 func (x *DeleteBackupScheduleResponse) Reset() {
 	*x = DeleteBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1773,7 +1933,7 @@ func (x *DeleteBackupScheduleResponse) String() string {
 func (*DeleteBackupScheduleResponse) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1786,19 +1946,19 @@ func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
 }
 
 type ResumeBackupScheduleRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // of a schedule, or volumes/NAMESPACE for the volume backups of a namespace
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ResumeBackupScheduleRequest) Reset() {
 	*x = ResumeBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +1970,7 @@ func (x *ResumeBackupScheduleRequest) String() string {
 func (*ResumeBackupScheduleRequest) ProtoMessage() {}
 
 func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +1983,7 @@ func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*ResumeBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ResumeBackupScheduleRequest) GetName() string {
@@ -1842,7 +2002,7 @@ type ResumeBackupScheduleResponse struct {
 
 func (x *ResumeBackupScheduleResponse) Reset() {
 	*x = ResumeBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1854,7 +2014,7 @@ func (x *ResumeBackupScheduleResponse) String() string {
 func (*ResumeBackupScheduleResponse) ProtoMessage() {}
 
 func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1867,7 +2027,7 @@ func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*ResumeBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ResumeBackupScheduleResponse) GetResumed() bool {
@@ -1888,7 +2048,7 @@ type RecordClusterBackupRequest struct {
 
 func (x *RecordClusterBackupRequest) Reset() {
 	*x = RecordClusterBackupRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1900,7 +2060,7 @@ func (x *RecordClusterBackupRequest) String() string {
 func (*RecordClusterBackupRequest) ProtoMessage() {}
 
 func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1913,7 +2073,7 @@ func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClusterBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordClusterBackupRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RecordClusterBackupRequest) GetBackupId() string {
@@ -1945,7 +2105,7 @@ type RecordClusterBackupResponse struct {
 
 func (x *RecordClusterBackupResponse) Reset() {
 	*x = RecordClusterBackupResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1957,7 +2117,7 @@ func (x *RecordClusterBackupResponse) String() string {
 func (*RecordClusterBackupResponse) ProtoMessage() {}
 
 func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1970,7 +2130,7 @@ func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClusterBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordClusterBackupResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{26}
 }
 
 var File_skein_v1_clusterbackup_proto protoreflect.FileDescriptor
@@ -2030,7 +2190,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\bunfrozen\x18\x04 \x01(\bR\bunfrozen\"b\n" +
 	"\x15RestoreClusterRequest\x123\n" +
 	"\x05start\x18\x01 \x01(\v2\x1d.skein.v1.RestoreClusterStartR\x05start\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\x95\x02\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\xdd\x03\n" +
 	"\x13RestoreClusterStart\x12,\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x16.skein.v1.RestorePhaseR\x05phase\x12\x1b\n" +
 	"\tbackup_id\x18\x02 \x01(\tR\bbackupId\x12\x1c\n" +
@@ -2039,11 +2199,17 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\rskip_existing\x18\x05 \x01(\bR\fskipExisting\x12.\n" +
 	"\x06groups\x18\x06 \x03(\v2\x16.skein.v1.RestoreGroupR\x06groups\x12\x12\n" +
 	"\x04into\x18\a \x01(\tR\x04into\x12\x12\n" +
-	"\x04step\x18\b \x01(\x05R\x04step\"X\n" +
+	"\x04step\x18\b \x01(\x05R\x04step\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18< \x01(\tR\tclusterId\x12#\n" +
+	"\rrestored_from\x18= \x03(\tR\frestoredFrom\x12)\n" +
+	"\x10backup_namespace\x18> \x01(\tR\x0fbackupNamespace\x120\n" +
+	"\amissing\x18? \x03(\v2\x16.skein.v1.RestoreGroupR\amissing\x12%\n" +
+	"\x0emissing_images\x18@ \x03(\tR\rmissingImages\"X\n" +
 	"\fRestoreGroup\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\x12\n" +
-	"\x04node\x18\x03 \x01(\tR\x04node\"\xab\x04\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\"\xfc\x06\n" +
 	"\x16RestoreClusterResponse\x12+\n" +
 	"\aapplied\x18\x01 \x03(\v2\x11.skein.v1.AppliedR\aapplied\x12\x16\n" +
 	"\x06images\x18\x02 \x03(\tR\x06images\x12.\n" +
@@ -2059,7 +2225,21 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\fstopped_pods\x18\v \x03(\tR\vstoppedPods\x12)\n" +
 	"\x10paused_schedules\x18\f \x03(\tR\x0fpausedSchedules\x12%\n" +
 	"\x0epaused_targets\x18\r \x03(\tR\rpausedTargets\x12!\n" +
-	"\fpaused_zones\x18\x0e \x03(\tR\vpausedZones\"p\n" +
+	"\fpaused_zones\x18\x0e \x03(\tR\vpausedZones\x12!\n" +
+	"\freads_origin\x18< \x01(\bR\vreadsOrigin\x12!\n" +
+	"\fwithout_data\x18= \x03(\tR\vwithoutData\x12-\n" +
+	"\awaiting\x18> \x03(\v2\x13.skein.v1.ObjectRefR\awaiting\x12K\n" +
+	"\tset_aside\x18? \x03(\v2..skein.v1.RestoreClusterResponse.SetAsideEntryR\bsetAside\x12)\n" +
+	"\x05users\x18@ \x03(\v2\x13.skein.v1.ClaimUserR\x05users\x12%\n" +
+	"\x0emissing_images\x18A \x03(\tR\rmissingImages\x1a;\n" +
+	"\rSetAsideEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"~\n" +
+	"\tClaimUser\x12+\n" +
+	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x16\n" +
+	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\x1f\n" +
+	"\breplicas\x18\x03 \x01(\x05H\x00R\breplicas\x88\x01\x01B\v\n" +
+	"\t_replicas\"p\n" +
 	"\x15UnschedulableWorkload\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
@@ -2085,9 +2265,10 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\bschedule\x18\x01 \x01(\v2\x1c.skein.v1.BackupScheduleInfoR\bschedule\x12\x1a\n" +
 	"\breplaced\x18\x02 \x01(\bR\breplaced\x12\x18\n" +
 	"\anotices\x18\x14 \x03(\tR\anotices\"\x1c\n" +
-	"\x1aListBackupSchedulesRequest\"Y\n" +
+	"\x1aListBackupSchedulesRequest\"\x91\x01\n" +
 	"\x1bListBackupSchedulesResponse\x12:\n" +
-	"\tschedules\x18\x01 \x03(\v2\x1c.skein.v1.BackupScheduleInfoR\tschedules\"\xfb\x02\n" +
+	"\tschedules\x18\x01 \x03(\v2\x1c.skein.v1.BackupScheduleInfoR\tschedules\x126\n" +
+	"\x17paused_volume_schedules\x18< \x03(\tR\x15pausedVolumeSchedules\"\xfb\x02\n" +
 	"\x12BackupScheduleInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x1c\n" +
@@ -2150,7 +2331,7 @@ func file_skein_v1_clusterbackup_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_clusterbackup_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(ExportPartKind)(0),                  // 0: skein.v1.ExportPartKind
 	(RestorePhase)(0),                    // 1: skein.v1.RestorePhase
@@ -2168,20 +2349,22 @@ var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(*RestoreClusterStart)(nil),          // 13: skein.v1.RestoreClusterStart
 	(*RestoreGroup)(nil),                 // 14: skein.v1.RestoreGroup
 	(*RestoreClusterResponse)(nil),       // 15: skein.v1.RestoreClusterResponse
-	(*UnschedulableWorkload)(nil),        // 16: skein.v1.UnschedulableWorkload
-	(*PutBackupScheduleRequest)(nil),     // 17: skein.v1.PutBackupScheduleRequest
-	(*PutBackupScheduleResponse)(nil),    // 18: skein.v1.PutBackupScheduleResponse
-	(*ListBackupSchedulesRequest)(nil),   // 19: skein.v1.ListBackupSchedulesRequest
-	(*ListBackupSchedulesResponse)(nil),  // 20: skein.v1.ListBackupSchedulesResponse
-	(*BackupScheduleInfo)(nil),           // 21: skein.v1.BackupScheduleInfo
-	(*DeleteBackupScheduleRequest)(nil),  // 22: skein.v1.DeleteBackupScheduleRequest
-	(*DeleteBackupScheduleResponse)(nil), // 23: skein.v1.DeleteBackupScheduleResponse
-	(*ResumeBackupScheduleRequest)(nil),  // 24: skein.v1.ResumeBackupScheduleRequest
-	(*ResumeBackupScheduleResponse)(nil), // 25: skein.v1.ResumeBackupScheduleResponse
-	(*RecordClusterBackupRequest)(nil),   // 26: skein.v1.RecordClusterBackupRequest
-	(*RecordClusterBackupResponse)(nil),  // 27: skein.v1.RecordClusterBackupResponse
-	(*Applied)(nil),                      // 28: skein.v1.Applied
-	(*ObjectRef)(nil),                    // 29: skein.v1.ObjectRef
+	(*ClaimUser)(nil),                    // 16: skein.v1.ClaimUser
+	(*UnschedulableWorkload)(nil),        // 17: skein.v1.UnschedulableWorkload
+	(*PutBackupScheduleRequest)(nil),     // 18: skein.v1.PutBackupScheduleRequest
+	(*PutBackupScheduleResponse)(nil),    // 19: skein.v1.PutBackupScheduleResponse
+	(*ListBackupSchedulesRequest)(nil),   // 20: skein.v1.ListBackupSchedulesRequest
+	(*ListBackupSchedulesResponse)(nil),  // 21: skein.v1.ListBackupSchedulesResponse
+	(*BackupScheduleInfo)(nil),           // 22: skein.v1.BackupScheduleInfo
+	(*DeleteBackupScheduleRequest)(nil),  // 23: skein.v1.DeleteBackupScheduleRequest
+	(*DeleteBackupScheduleResponse)(nil), // 24: skein.v1.DeleteBackupScheduleResponse
+	(*ResumeBackupScheduleRequest)(nil),  // 25: skein.v1.ResumeBackupScheduleRequest
+	(*ResumeBackupScheduleResponse)(nil), // 26: skein.v1.ResumeBackupScheduleResponse
+	(*RecordClusterBackupRequest)(nil),   // 27: skein.v1.RecordClusterBackupRequest
+	(*RecordClusterBackupResponse)(nil),  // 28: skein.v1.RecordClusterBackupResponse
+	nil,                                  // 29: skein.v1.RestoreClusterResponse.SetAsideEntry
+	(*Applied)(nil),                      // 30: skein.v1.Applied
+	(*ObjectRef)(nil),                    // 31: skein.v1.ObjectRef
 }
 var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	9,  // 0: skein.v1.ExportClusterResponse.start:type_name -> skein.v1.ExportStart
@@ -2193,38 +2376,43 @@ var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	13, // 6: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
 	1,  // 7: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
 	14, // 8: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
-	28, // 9: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
-	14, // 10: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
-	14, // 11: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
-	16, // 12: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
-	28, // 13: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
-	29, // 14: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
-	21, // 15: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
-	21, // 16: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
-	14, // 17: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
-	2,  // 18: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
-	3,  // 19: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
-	5,  // 20: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
-	12, // 21: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
-	17, // 22: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
-	19, // 23: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
-	22, // 24: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
-	24, // 25: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
-	26, // 26: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
-	6,  // 27: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
-	4,  // 28: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
-	6,  // 29: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
-	15, // 30: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
-	18, // 31: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
-	20, // 32: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
-	23, // 33: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
-	25, // 34: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
-	27, // 35: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
-	27, // [27:36] is the sub-list for method output_type
-	18, // [18:27] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	14, // 9: skein.v1.RestoreClusterStart.missing:type_name -> skein.v1.RestoreGroup
+	30, // 10: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
+	14, // 11: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
+	14, // 12: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
+	17, // 13: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
+	30, // 14: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
+	31, // 15: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
+	29, // 16: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
+	16, // 17: skein.v1.RestoreClusterResponse.users:type_name -> skein.v1.ClaimUser
+	31, // 18: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
+	31, // 19: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
+	22, // 20: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
+	22, // 21: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
+	14, // 22: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
+	2,  // 23: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
+	3,  // 24: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
+	5,  // 25: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
+	12, // 26: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
+	18, // 27: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
+	20, // 28: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
+	23, // 29: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
+	25, // 30: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
+	27, // 31: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
+	6,  // 32: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
+	4,  // 33: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
+	6,  // 34: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
+	15, // 35: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
+	19, // 36: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
+	21, // 37: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
+	24, // 38: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
+	26, // 39: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
+	28, // 40: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
+	32, // [32:41] is the sub-list for method output_type
+	23, // [23:32] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_clusterbackup_proto_init() }
@@ -2245,13 +2433,14 @@ func file_skein_v1_clusterbackup_proto_init() {
 		(*ExportClusterResponse_Missing)(nil),
 		(*ExportClusterResponse_Waiting)(nil),
 	}
+	file_skein_v1_clusterbackup_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_clusterbackup_proto_rawDesc), len(file_skein_v1_clusterbackup_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   26,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

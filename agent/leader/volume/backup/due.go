@@ -54,6 +54,10 @@ func (s *Scheduler) readClaim(key state.Key) (*claimState, error) {
 	}
 
 	plan, planErr := object.BackupPlanOf(s.term.Store, key.Namespace, key.Name)
+	if plan != nil && plan.Paused {
+		plan.Schedule = nil
+		plan.Verify = nil
+	}
 	return &claimState{member: member, plan: plan, planErr: planErr}, nil
 }
 

@@ -65,6 +65,8 @@ type Plan struct {
 	Prefix   string // shared by all claims; no trailing slash
 	Secret   string
 	Keep     time.Duration
+	// Paused means that a restore brought the destination from another cluster, which may still use it.
+	Paused bool
 }
 
 // Check validates the value of one of the Settings.

@@ -16,6 +16,8 @@ const (
 	// claim names a volume that does not exist yet, so the claim's Pods wait and no empty volume is
 	// provisioned. Once the volume exists, a repeated restore treats the claim as restored.
 	AnnotationRestoredFrom = "backup.skein.dev/restored-from"
+	// AnnotationSetAside names the volume that a held claim had before the restore.
+	AnnotationSetAside = "backup.skein.dev/set-aside"
 	// AnnotationStoppedReplicas is the number of replicas that a workload had before a restore scaled
 	// it to zero.
 	AnnotationStoppedReplicas = "backup.skein.dev/stopped-replicas"
