@@ -39,7 +39,7 @@ func (f fakeClusterBackups) ExportCluster(_ context.Context, _ *skeinv1.ExportCl
 }
 
 // RestoreCluster restores one Deployment. In "pinned" mode the Deployment is pinned to a missing
-// node. Except in "current" mode, it answers like release 0.3.0.
+// node. Except in the modes "current" and "reads-origin", it answers like release 0.3.0.
 func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1connect.ClusterBackupServiceRestoreClusterServerStream) (*skeinv1.RestoreClusterResponse, error) {
 	first, err := stream.Receive()
 	for err == nil {
@@ -66,6 +66,9 @@ func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1conn
 		if start.GetStep() == 2 {
 			web.Name = "second"
 		}
+	}
+	if f.fake.currentMode() == "reads-origin" {
+		answerWithOrigin(start, out)
 	}
 	if f.fake.currentMode() == "pinned" {
 		out.Unschedulable = []*skeinv1.UnschedulableWorkload{{Object: web, Reason: "deployment default/web is pinned to node old1"}}

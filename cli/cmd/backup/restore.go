@@ -45,8 +45,10 @@ skein backup restore backups/ --passphrase-file backup.pass \
 			"configuration, data and finally workloads. If the restore is interrupted, run the command " +
 			"again. Without --replace, nothing is overwritten: existing objects are kept, and the " +
 			"restore fails if a claim holds different data. With --replace, the Pods that use the claims " +
-			"are stopped until all data is replaced. Backup schedules and notification targets are " +
-			"restored paused. For a bucket, set AWS_ACCESS_KEY_ID and " +
+			"are stopped until all data is replaced. If the destination has backups of several clusters, " +
+			"and the newest lacks claims of another, --from is required. The restore of an incomplete " +
+			"backup exits with code 1. Backup schedules, notification targets, DNS zones and floating " +
+			"addresses are restored paused; see \"skein backup resume\". For a bucket, set AWS_ACCESS_KEY_ID and " +
 			"AWS_SECRET_ACCESS_KEY, and also AWS_ENDPOINT_URL unless the bucket is on Amazon S3.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "from", Usage: "backup `ID` or a unique prefix of it (default: the newest backup)"},
@@ -69,7 +71,7 @@ skein backup restore backups/ --passphrase-file backup.pass \
 type clusterRestore struct {
 	*cmdutil.Session
 	cluster *client.Cluster
-	backup  *clusterbackup.Backup
+	backup  *chosenBackup
 	objects []byte
 	start   *skeinv1.RestoreClusterStart
 	out     io.Writer // progress output
@@ -95,6 +97,11 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if plan.GetInto() != r.start.GetInto() { // an older agent has planned to restore the original
 		return clierr.Failed("upgrade every node", "the cluster runs a version that does not support --into; nothing was changed")
 	}
+	if !plan.GetReadsOrigin() {
+		if err := r.checkOlderAgent(); err != nil {
+			return err
+		}
+	}
 	parts := r.requiredParts(plan)
 	if !c.Bool("no-verify") {
 		for _, part := range parts {
@@ -104,6 +111,8 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 	s.Warn(slices.Concat(r.backup.Contents.Warnings, plan.GetWarnings()))
+	r.warnUnfrozen(parts)
+	gaps := r.gapErrors(c, plan)
 	var unschedulable []error
 	for _, u := range plan.GetUnschedulable() {
 		s.Warn([]string{u.GetReason()})
@@ -115,10 +124,17 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	for _, note := range plan.GetNotes() {
 		fmt.Fprintln(s.Stderr, "note: "+textutil.Sanitize(note))
 	}
+	replaced := r.findSetAside(c.Context, plan)
 	if c.Bool("dry-run") {
+		r.announceSetAside(replaced, " (dry run)")
 		r.printPlan(plan)
-		return nil
+		return clierr.Join(gaps)
 	}
+
+	for _, gap := range gaps {
+		s.Warn([]string{gap.Error()})
+	}
+	r.announceSetAside(replaced, "")
 	done, err := r.apply(c.Context, plan)
 	if err != nil {
 		fmt.Fprintln(s.Stderr, "the restore is incomplete; run the same command again to continue")
@@ -127,23 +143,35 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		}
 		return clierr.ForObject(location.explain(err), true) // omit "nothing was changed": earlier steps made changes
 	}
-	err = clierr.Join(append(unschedulable, waitByNamespace(c.Context, r.wait, schedulable(plan, done.GetApplied()))))
-	if into := r.start.GetInto(); into != "" {
-		fmt.Fprintf(s.Text(), "backup %s restored into namespace %s\n", r.backup.Record.ID, into)
-		return err
+	r.printUndo(replaced, done) // before the wait, which the user may interrupt
+	notReady := waitByNamespace(c.Context, r.wait, schedulable(plan, done.GetApplied()))
+	r.printResult(done, len(gaps) > 0)
+	return clierr.Join(slices.Concat(unschedulable, []error{notReady}, gaps))
+}
+
+func (r *clusterRestore) printResult(done *skeinv1.RestoreClusterResponse, incomplete bool) {
+	outcome := "restored"
+	if incomplete {
+		outcome = "partly restored"
 	}
-	fmt.Fprintf(s.Text(), "backup %s restored\n", r.backup.Record.ID)
+	if into := r.start.GetInto(); into != "" {
+		fmt.Fprintf(r.Text(), "backup %s %s into namespace %s\n", r.backup.Record.ID, outcome, into)
+		return
+	}
+	fmt.Fprintf(r.Text(), "backup %s %s\n", r.backup.Record.ID, outcome)
 	r.printPaused(done)
-	return err
 }
 
 // schedulable omits the workloads that cannot become ready.
 func schedulable(plan *skeinv1.RestoreClusterResponse, workloads []*skeinv1.Applied) []*skeinv1.Applied {
-	return slices.DeleteFunc(workloads, func(a *skeinv1.Applied) bool {
-		return slices.ContainsFunc(plan.GetUnschedulable(), func(u *skeinv1.UnschedulableWorkload) bool {
-			return resource.DisplayName(u.GetObject()) == resource.DisplayName(a.GetObject())
-		})
-	})
+	blocked := map[string]bool{}
+	for _, u := range plan.GetUnschedulable() {
+		blocked[resource.DisplayName(u.GetObject())] = true
+	}
+	for _, ref := range plan.GetWaiting() {
+		blocked[resource.DisplayName(ref)] = true
+	}
+	return slices.DeleteFunc(workloads, func(a *skeinv1.Applied) bool { return blocked[resource.DisplayName(a.GetObject())] })
 }
 
 // printPaused prints the commands that resume the restored schedules, targets and zones.
@@ -178,12 +206,15 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLoca
 	case c.IsSet("into") && c.String("into") == "":
 		return nil, clierr.Usage("", "--into requires a namespace name")
 	}
-	record, err := chooseBackup(s, c, location)
+	chosen, err := openChosenBackup(s, c, location, keys)
 	if err != nil {
 		return nil, err
 	}
-	r := &clusterRestore{Session: s, out: s.Text(), start: &skeinv1.RestoreClusterStart{
+	record := chosen.Record
+	r := &clusterRestore{Session: s, backup: chosen, out: s.Text(), start: &skeinv1.RestoreClusterStart{
 		BackupId: record.ID, Namespace: backupNamespace(s, c), Replace: c.Bool("replace"), SkipExisting: c.Bool("skip-existing"),
+		ClusterId: record.Cluster, RestoredFrom: record.RestoredFrom, BackupNamespace: record.Namespace,
+		Missing: chosen.missingInScope(), MissingImages: chosen.missingImages(),
 	}}
 	r.start.Into = c.String("into")
 	if r.start.GetInto() != "" {
@@ -194,9 +225,6 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLoca
 	}
 	if c.Bool("quiet") {
 		r.out = io.Discard
-	}
-	if r.backup, err = clusterbackup.Open(c.Context, location, record, keys.Parsed); err != nil {
-		return nil, err
 	}
 	if r.objects, err = r.backup.ReadAll(c.Context, r.backup.Contents.Of(clusterbackup.Objects)[0]); err != nil {
 		return nil, err

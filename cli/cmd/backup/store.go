@@ -193,6 +193,11 @@ func chooseBackup(s *cmdutil.Session, c *cli.Context, location *backupLocation) 
 	if err != nil {
 		return nil, err
 	}
+	return chooseListed(s, c, location, all)
+}
+
+// chooseListed is chooseBackup for a result of location.list, which it modifies.
+func chooseListed(s *cmdutil.Session, c *cli.Context, location *backupLocation, all []*clusterbackup.Listed) (*clusterbackup.Record, error) {
 	listHint := fmt.Sprintf("run \"skein backup ls %s\" to list the backups", location.name)
 	if id := cmp.Or(c.String("from"), location.id); id != "" && id != "latest" {
 		all = slices.DeleteFunc(all, func(b *clusterbackup.Listed) bool { return !strings.HasPrefix(b.ID, id) })
