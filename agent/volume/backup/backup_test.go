@@ -324,9 +324,21 @@ func TestRetention(t *testing.T) {
 	for _, s := range expiredInGroup([][]*storedBackup{list}, 7*24*time.Hour) {
 		expiredIDs = append(expiredIDs, s.volume+s.id[5:10])
 	}
-	want := "old01-02 v01-11 v01-12 v01-22 v01-31"
+	want := "old01-02 v01-11 v01-12 v01-31" // the backup of 01-22 is one of the newest three
 	if got := strings.Join(expiredIDs, " "); got != want {
 		t.Errorf("expired: %s\nwant:    %s", got, want)
+	}
+}
+
+func TestRetentionAfterLongPause(t *testing.T) {
+	var list []*storedBackup
+	for _, day := range []int{1, 2, 3, 4, 400} {
+		at := time.Unix(0, 0).AddDate(0, 0, day)
+		list = append(list, &storedBackup{id: formatID(at), volume: "v", modified: at, files: map[string]time.Time{archiveSuffix: at, sumSuffix: at}})
+	}
+	got := expiredInGroup([][]*storedBackup{list}, 7*24*time.Hour)
+	if len(got) != 2 || got[0] != list[0] || got[1] != list[1] {
+		t.Errorf("expired: %v, want the two oldest backups", got)
 	}
 }
 

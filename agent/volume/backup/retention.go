@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -9,6 +10,10 @@ import (
 
 	"github.com/skein-dev/skein/internal/s3bucket"
 )
+
+// minBackups is the number of a claim's newest backups that never expire. Without it, the first
+// backup after a long pause would be the only one.
+const minBackups = 3
 
 // prune removes the expired backups of a group. The group's new backup must be committed. If keep is
 // not positive, nothing expires.
@@ -137,16 +142,18 @@ func expiredInGroup(lists [][]*storedBackup, keep time.Duration) []*storedBackup
 
 // expired returns the backups of one claim that are older than keep, even if other backups need
 // them as a base. Ages use the S3 server's timestamps and are relative to the newest backup, so a
-// clock jump removes nothing. The last backup of each volume never expires. An uncommitted backup
-// expires once its volume has a newer committed backup.
+// clock jump removes nothing. The newest minBackups and the last backup of each volume never
+// expire. An uncommitted backup expires once its volume has a newer committed backup.
 func expired(list []*storedBackup, keep time.Duration) []*storedBackup {
 	var newest time.Time
+	var usable []*storedBackup
 	lastByVolume := map[string]*storedBackup{}
 	for _, backup := range list {
 		if !backup.committed() || !backup.has(archiveSuffix) {
 			continue
 		}
 
+		usable = append(usable, backup)
 		if backup.modified.After(newest) {
 			newest = backup.modified
 		}
@@ -156,12 +163,15 @@ func expired(list []*storedBackup, keep time.Duration) []*storedBackup {
 		}
 	}
 
+	slices.SortFunc(usable, func(a, b *storedBackup) int { return cmp.Or(b.modified.Compare(a.modified), newestFirst(a, b)) })
+	minimum := usable[:min(len(usable), minBackups)]
+
 	isExpired := func(backup *storedBackup) bool {
 		last := lastByVolume[backup.volume]
 		if !backup.committed() {
 			return last != nil && last.modified.After(backup.modified)
 		}
-		return backup != last && newest.Sub(backup.modified) > keep
+		return backup != last && !slices.Contains(minimum, backup) && newest.Sub(backup.modified) > keep
 	}
 
 	var result []*storedBackup
