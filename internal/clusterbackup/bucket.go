@@ -91,6 +91,9 @@ func (b *Bucket) Reclaim(ctx context.Context, latest string, now time.Time, keep
 		return err
 	}
 	return b.client.Purge(ctx, b.prefix, func(key string) bool {
+		if catalogPattern.MatchString(strings.TrimPrefix(key, b.prefix)) {
+			return true
+		}
 		return IsID(latest) && olderThan(key, keep) && strings.HasSuffix(path.Dir(key), latest[len(idTime):])
 	})
 }

@@ -291,17 +291,17 @@ func TestPrune(t *testing.T) {
 	keep := []string{latest, add(29*day, "c1", "nightly"), add(40*day, "c1", ""), add(41*day, "c1", "weekly"), add(42*day, "c2", "nightly")}
 	expired := []string{add(8*day, "c1", "nightly", recordFile), add(31*day, "c1", "nightly")}
 
-	if removed, err := Prune(t.Context(), f.dir, broken, time.Second); !isDamaged(err) || len(removed) > 0 {
-		t.Fatalf("Prune() with a damaged latest backup = %v, %v, want nothing removed and a DamagedError", removed, err)
+	if pruned, err := Prune(t.Context(), f.dir, broken, Retention{Keep: time.Second}); !isDamaged(err) || pruned != nil {
+		t.Fatalf("Prune() with a damaged latest backup = %v, %v, want nothing removed and a DamagedError", pruned, err)
 	}
-	removed, err := Prune(t.Context(), f.dir, latest, 30*day)
+	pruned, err := Prune(t.Context(), f.dir, latest, Retention{Keep: 30 * day})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff([][]string{expired, keep}, [][]string{removed, f.good()}); diff != "" {
+	if diff := cmp.Diff([][]string{expired, keep}, [][]string{pruned.Removed, f.good()}); diff != "" {
 		t.Errorf("removed and kept (-want +got):\n%s", diff)
 	}
-	if _, err := Prune(t.Context(), f.dir, latest, 0); err != nil || !slices.Contains(f.good(), latest) {
+	if _, err := Prune(t.Context(), f.dir, latest, Retention{}); err != nil || !slices.Contains(f.good(), latest) {
 		t.Errorf("Prune() with keep = 0 returned %v and left %v, want the latest backup to remain", err, f.good())
 	}
 }

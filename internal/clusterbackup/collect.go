@@ -15,7 +15,8 @@ import (
 	"github.com/skein-dev/skein/internal/s3bucket"
 )
 
-// collect deletes the packs that no backup needs, and returns their size. l has the records.
+// collect deletes the packs that no backup needs, and returns their size. It reads the backups that
+// known has no valid summary of.
 //
 // It takes no lock, and is safe against concurrent backups because of the order of the steps:
 //
@@ -26,11 +27,12 @@ import (
 //
 // Either collect sees the backup's list, or the backup sees that an index is missing, and fails.
 // Restores need no index, so collect can stop after any step.
-func collect(ctx context.Context, store Store, l *listing, now time.Time) (int64, error) {
+func collect(ctx context.Context, store Store, l *listing, known *catalog, now time.Time) (int64, error) {
 	if len(l.sets) == 0 {
 		return 0, nil
 	}
-	c := &collector{store: store, now: now, read: map[string]bool{}, needed: map[string]bool{}, usedSets: map[string]bool{}}
+	c := &collector{store: store, known: known, now: now, read: map[string]bool{}, needed: map[string]bool{}, usedSets: map[string]bool{}}
+	c.markKnown(l)
 	if err := c.mark(ctx, l); err != nil {
 		return 0, err
 	}
@@ -59,6 +61,7 @@ func collect(ctx context.Context, store Store, l *listing, now time.Time) (int64
 
 type collector struct {
 	store Store
+	known *catalog
 	now   time.Time
 	freed atomic.Int64
 
@@ -77,6 +80,30 @@ type setEntry struct {
 func (f setEntry) pack() string {
 	name, _, _ := strings.Cut(f.name, ".")
 	return name
+}
+
+// markKnown adds the packs that the summarized backups need.
+func (c *collector) markKnown(l *listing) {
+	for id, s := range c.known.backups {
+		if !s.Invalid && !l.backups[id].removed {
+			c.read[id] = true
+			c.usedSets[s.Set] = true
+		}
+	}
+	for _, p := range c.known.needed(func(s *summary) bool { return c.read[s.ID] }) {
+		c.needed[p.Name] = true
+	}
+}
+
+// setOf returns the set of a backup, or "".
+func (c *collector) setOf(b *Listed) string {
+	if b.Record != nil && b.Record.Packs != nil {
+		return b.Record.Packs.Set
+	}
+	if s := c.known.backups[b.ID]; s != nil {
+		return s.Set
+	}
+	return ""
 }
 
 // mark adds the packs that the backups in l need. It fails if it cannot determine them.
@@ -105,7 +132,7 @@ func (c *collector) mark(ctx context.Context, l *listing) error {
 	})
 }
 
-// neededBy returns the packs that a backup lists, even if the backup is incomplete or damaged.
+// neededBy returns the packs that a backup lists, even if the backup is unfinished or damaged.
 func neededBy(ctx context.Context, store Store, b *Listed) ([]packUse, error) {
 	if b.Record == nil && b.Err == nil {
 		if err := b.load(ctx, store); err != nil {
@@ -133,8 +160,8 @@ func neededBy(ctx context.Context, store Store, b *Listed) ([]packUse, error) {
 func (c *collector) garbage(l *listing) (garbage []setEntry) {
 	newest := map[string]time.Time{}
 	for _, b := range l.backups {
-		if b.Record != nil && b.Record.Packs != nil && b.modified.After(newest[b.Record.Packs.Set]) {
-			newest[b.Record.Packs.Set] = b.modified
+		if set := c.setOf(b); b.modified.After(newest[set]) {
+			newest[set] = b.modified
 		}
 	}
 	for set, files := range l.sets {

@@ -14,15 +14,17 @@ import (
 )
 
 // checkNoGarbage waits out the interrupted backups, and checks that a backup and a prune then leave
-// only the files of that backup.
+// only the files of that backup, and one catalog.
 func (c *chain) checkNoGarbage() {
 	c.t.Helper()
 	c.mem.now = c.mem.now.Add(abandonedAfter)
 	r := c.backUp()
-	if _, err := Prune(c.t.Context(), c.store, r.ID, 0); err != nil {
-		c.t.Fatalf("Prune: %v", err)
+	for range 1 + len(c.list())/catchUp {
+		if _, err := Prune(c.t.Context(), c.store, r.ID, Retention{}); err != nil {
+			c.t.Fatalf("Prune: %v", err)
+		}
 	}
-	if want := len(r.Files) + 1 + 2*r.Packs.Count + 1; len(c.mem.files) != want || len(c.restoreAll()) != 1 {
+	if want := len(r.Files) + 1 + 2*r.Packs.Count + 1 + 1; len(c.mem.files) != want || len(c.restoreAll()) != 1 {
 		c.t.Fatalf("want the %d files of %s, have %v", want, r.ID, slices.Sorted(maps.Keys(c.mem.files)))
 	}
 }
@@ -43,7 +45,7 @@ func TestFaultAtEveryOperation(t *testing.T) {
 		"create": func(c *chain, s Store) (*Record, error) { return c.try(s) },
 		"remove": func(c *chain, s Store) (*Record, error) { return second, c.remove(s, first.ID) },
 		"prune": func(_ *chain, s Store) (*Record, error) {
-			_, err := Prune(t.Context(), s, second.ID, 0)
+			_, err := Prune(t.Context(), s, second.ID, Retention{})
 			return second, err
 		},
 	} {
@@ -152,7 +154,7 @@ func TestTwoBackupsAtOnce(t *testing.T) {
 			var finish func()
 			paused, finish = pause(c.mem, at, func(s Store) { _, err = c.try(s) })
 			other.mem = newMemStore() // only its clock is used, so that the paused backup's lease lasts
-			_, errPrune := Prune(t.Context(), other.store, other.backUp().ID, time.Hour)
+			_, errPrune := Prune(t.Context(), other.store, other.backUp().ID, Retention{Keep: time.Hour})
 			finish()
 			maps.Copy(c.saved, other.saved)
 			if ids := c.restoreAll(); err != nil || errPrune != nil || len(ids) != earlier+2 {
@@ -224,7 +226,7 @@ func TestChains(t *testing.T) {
 				written := func(id string) time.Time { return c.mem.files[id+"/"+recordFile].modified }
 				keep := time.Duration(rapid.IntRange(0, 4).Draw(t, "hours")) * time.Hour
 				kept = slices.DeleteFunc(kept, func(id string) bool { return written(latest).Sub(written(id)) > keep })
-				Prune(t.Context(), store(t), latest, keep)
+				Prune(t.Context(), store(t), latest, Retention{Keep: keep})
 			},
 			"": func(t *rapid.T) {
 				ids := c.restoreAll()

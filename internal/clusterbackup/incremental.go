@@ -74,7 +74,7 @@ func Begin(ctx context.Context, store Store, inc *Incremental, opt Options) (*Wr
 	files.contents.BlockKey = s.blockKey[:]
 	w := &Writer{ctx: ctx, files: files, fresh: isNew && len(l.sets) > 0, stopLease: func() {}}
 	w.packs = &packWriter{
-		store: store, id: files.record.ID, set: s, recipient: files.recipient,
+		store: store, id: files.record.ID, scheduled: opt.Schedule != "", set: s, recipient: files.recipient,
 		packSize: cmp.Or(opt.packSize, defaultPackSize), known: map[blocks.ID]location{},
 	}
 	if err := w.start(l, isNew); err != nil {

@@ -294,9 +294,9 @@ func TestOlderBuildsRefuseIncrementalBackups(t *testing.T) {
 	c.mem.edit(r.ID+"/"+recordFile, func(b []byte) []byte { return bytes.Replace(b, []byte(`"format": 2`), []byte(`"format": 4`), 1) })
 	c.scatter(1)
 	packs := c.mem.names(packsDir, "")
-	removed, err := Prune(t.Context(), c.store, c.backUp().ID, 0)
-	if len(removed) > 0 || !errors.Is(err, errNewerFormat) || !errors.Is(c.remove(c.store, r.ID), errNewerFormat) {
-		t.Errorf("Prune() beside a backup of a newer format = %v, %v", removed, err)
+	pruned, err := Prune(t.Context(), c.store, c.backUp().ID, Retention{})
+	if len(pruned.Removed) > 0 || !errors.Is(err, errNewerFormat) || !errors.Is(c.remove(c.store, r.ID), errNewerFormat) {
+		t.Errorf("Prune() beside a backup of a newer format = %v, %v", pruned, err)
 	}
 	for _, name := range packs {
 		if _, ok := c.mem.files[name]; !ok {
@@ -331,7 +331,7 @@ func TestChangedKeyStartsFreshSet(t *testing.T) {
 		if err := errors.Join(old.restore(first), c.restore(second)); err != nil || !errors.Is(old.restore(second), ErrWrongKey) {
 			t.Errorf("%s: each backup must open with its own key only: %v", name, err)
 		}
-		if _, err := Prune(t.Context(), c.store, second.ID, 0); err != nil || c.mem.size(packPath(first.Packs.Set, "")) > 0 {
+		if _, err := Prune(t.Context(), c.store, second.ID, Retention{}); err != nil || c.mem.size(packPath(first.Packs.Set, "")) > 0 {
 			t.Errorf("%s: the old set remains after its last backup: %v", name, err)
 		}
 	}
@@ -512,7 +512,7 @@ func TestSpaceStaysBounded(t *testing.T) {
 		for i := range 60 {
 			change(c)
 			r := c.backUp()
-			if _, err := Prune(t.Context(), c.store, r.ID, 0); err != nil {
+			if _, err := Prune(t.Context(), c.store, r.ID, Retention{}); err != nil {
 				t.Fatal(err)
 			}
 			if size := c.mem.size(""); size > 3*int64(len(c.volume)) || r.Packs.Count > maxSmallPacks+10 {

@@ -46,6 +46,8 @@ func (b *Listed) Running(now time.Time) bool {
 type listing struct {
 	backups map[string]*Listed
 	sets    map[string]map[string]Entry // by set and file name
+
+	catalogs []Entry
 }
 
 // scan lists a store. It reads no file.
@@ -60,6 +62,8 @@ func scan(ctx context.Context, store Store) (*listing, error) {
 		dir, name, _ := strings.Cut(rest, "/")
 		switch {
 		case name == "" || strings.Contains(name, "/"):
+		case catalogPattern.MatchString(e.Name):
+			l.catalogs = append(l.catalogs, e)
 		case inSet && setPattern.MatchString(dir):
 			if l.sets[dir] == nil {
 				l.sets[dir] = map[string]Entry{}

@@ -19,6 +19,7 @@ import (
 type packWriter struct {
 	store     Store
 	id        string // of the backup
+	scheduled bool   // the backup belongs to a schedule
 	set       *set
 	recipient age.Recipient
 	packSize  int64

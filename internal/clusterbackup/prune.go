@@ -5,21 +5,32 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 )
 
-// abandonedAfter is how long an incomplete backup must be unchanged before it is removed.
+// abandonedAfter is how long an unfinished backup must be unchanged before it is removed.
 const abandonedAfter = 7 * 24 * time.Hour
 
-// Prune removes old backups and returns their IDs. latest is the ID of the newest backup. Prune
-// removes backups of the same cluster and schedule that are older than that backup by more than
-// keep. It also removes incomplete backups that were abandoned, and packs that no backup needs. It
-// removes nothing unless the newest backup is intact.
+// catchUp is the number of older backups that one Prune adds to the catalog.
+const catchUp = 6
+
+// Pruned is the outcome of Prune.
+type Pruned struct {
+	Removed []string // IDs
+	Damaged int      // the number of the schedule's remaining backups that are known to be damaged
+}
+
+// Prune removes the backups that keep does not retain. latest is the ID of the newest backup, and
+// only backups of the same cluster and schedule expire. Prune also removes unfinished backups that
+// were abandoned, and packs that no backup needs. It removes nothing unless the newest backup is
+// intact. It returns a result together with an error if only some steps have failed.
 //
-// Ages come from the store's clock, so a node with a wrong clock cannot expire backups early.
-func Prune(ctx context.Context, store Store, latest string, keep time.Duration) (removed []string, err error) {
-	l, err := scanRecords(ctx, store)
+// It reads the backups that were created since the last Prune, and a few older ones if the catalog
+// lacks them. A backup that has not been read does not expire, and keeps all packs.
+func Prune(ctx context.Context, store Store, latest string, keep Retention) (*Pruned, error) {
+	l, err := scan(ctx, store)
 	if err != nil {
 		return nil, err
 	}
@@ -27,28 +38,99 @@ func Prune(ctx context.Context, store Store, latest string, keep time.Duration) 
 	if newest == nil {
 		return nil, fmt.Errorf("backup %s is not listed", latest)
 	}
+	if err := newest.load(ctx, store); err != nil {
+		return nil, err
+	}
 	if err := l.checkPacks(ctx, store, newest); err != nil || newest.Err != nil {
 		return nil, cmp.Or(err, newest.Err)
 	}
+
+	c := loadCatalog(ctx, store, l)
+	if err := c.read(ctx, store, l, c.nextToRead(l, newest)); err != nil {
+		return nil, err
+	}
+	damaged := c.damaged(l, newest.Record.owner())
+	expired := c.expired(l, newest, damaged, keep)
+	maps.DeleteFunc(damaged, func(id string, _ bool) bool { return expired[id] })
+	out := &Pruned{}
+	if out.Damaged, err = countRemaining(ctx, store, damaged); err != nil {
+		return nil, err
+	}
+
 	var errs []error
 	for _, b := range l.sorted() {
-		age := newest.modified.Sub(b.modified)
-		expired := b.Record != nil && b.Record.Schedule != "" && b.Record.Schedule == newest.Record.Schedule &&
-			b.Record.Cluster == newest.Record.Cluster && age > keep
-		abandoned := errors.Is(b.Err, ErrIncomplete) && age > abandonedAfter
-		if b == newest || !expired && !abandoned {
+		abandoned := !b.hasRecord() && newest.modified.Sub(b.modified) > abandonedAfter
+		if !expired[b.ID] && !abandoned {
 			continue
 		}
 		if err := b.remove(ctx, store); err != nil {
 			errs = append(errs, fmt.Errorf("remove backup %s: %w", b.ID, err))
 			continue
 		}
-		removed = append(removed, b.ID)
+		out.Removed = append(out.Removed, b.ID)
 	}
-	if _, err := collect(ctx, store, l, newest.modified); !errors.Is(err, ErrRunning) {
-		errs = append(errs, err)
+
+	if len(c.unread(l)) == 0 {
+		if _, err := collect(ctx, store, l, c, newest.modified); !errors.Is(err, ErrRunning) {
+			errs = append(errs, err)
+		}
 	}
-	return removed, cmp.Or(errs...)
+
+	// Save last: in a full store, it needs the space that was freed.
+	for _, id := range out.Removed {
+		delete(c.backups, id)
+	}
+	errs = append(errs, c.save(ctx, store, l))
+	return out, cmp.Or(errs...)
+}
+
+// sameSuffix reports whether two backups appear to be of one schedule; see newID.
+func sameSuffix(a, b string) bool { return a[len(idTime):] == b[len(idTime):] }
+
+// nextToRead returns newest, the backups that were created since the catalog was written, and
+// catchUp others. It prefers the schedule's oldest ones, because they expire first.
+func (c *catalog) nextToRead(l *listing, newest *Listed) []*Listed {
+	next := []*Listed{newest}
+	var own, others []*Listed
+	for _, b := range slices.Backward(c.unread(l)) {
+		switch {
+		case b == newest:
+		case !c.written.IsZero() && b.modified.After(c.written):
+			next = append(next, b)
+		case sameSuffix(b.ID, newest.ID):
+			own = append(own, b)
+		default:
+			others = append(others, b)
+		}
+	}
+	older := slices.Concat(own, others)
+	return append(next, older[:min(len(older), catchUp)]...)
+}
+
+// expired returns the IDs of the backups of newest's schedule that keep does not retain. c has
+// the summary of newest.
+func (c *catalog) expired(l *listing, newest *Listed, damaged map[string]bool, keep Retention) map[string]bool {
+	owner := newest.Record.owner()
+	if owner.Schedule == "" {
+		return nil
+	}
+
+	var latest *candidate
+	var backups []*candidate
+	for id, b := range l.backups {
+		switch s := c.backups[id]; {
+		case s != nil && s.Owner == owner:
+			next := &candidate{id: id, started: s.Time, stored: b.modified, claims: s.Claims, missing: s.Missing, incomplete: s.Incomplete, damaged: damaged[id]}
+			backups = append(backups, next)
+			if b == newest {
+				latest = next
+			}
+		case s == nil && b.hasRecord() && sameSuffix(id, newest.ID):
+			started, _ := TimeOf(id) // if it is invalid, the store's time still orders the backup
+			backups = append(backups, &candidate{id: id, started: started, stored: b.modified, unread: true})
+		}
+	}
+	return keep.expired(backups, latest)
 }
 
 // ErrRunning reports that a backup is being written.
@@ -76,10 +158,10 @@ func Remove(ctx context.Context, store Store, ids []string, now time.Time, remov
 		}
 		removed(l.backups[id])
 	}
-	return collect(ctx, store, l, now)
+	return collect(ctx, store, l, newCatalog(), now)
 }
 
-// remove deletes the record first, so that a partly removed backup counts as incomplete.
+// remove deletes the record first, so that a partly removed backup counts as unfinished.
 func (b *Listed) remove(ctx context.Context, store Store) error {
 	names := []string{recordFile, packsFile}
 	for name := range b.files {

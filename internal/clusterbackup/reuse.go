@@ -25,26 +25,56 @@ const (
 	smallPackRatio = 8
 )
 
+// maxBaselineReads limits the records that a scheduled backup reads in search of its baseline. It
+// applies separately to the schedule's own backups and to others.
+const maxBaselineReads = 3
+
 // A baseline describes the backup that a new one continues. It is zero if there is none.
 type baseline struct {
 	packs    []packUse
 	finished time.Time // by the store's clock
+	// earlier is set if that backup is incomplete. It has the packs of the last complete one, so that a
+	// volume is not stored again in full when its node returns.
+	earlier []packUse
 }
 
-// findBaseline returns the newest backup of a set and a namespace, or else the newest of the set.
-func findBaseline(ctx context.Context, store Store, l *listing, set, namespace string) (baseline, error) {
+// findBaseline returns the newest backup of the set and a namespace, or else the newest of the set.
+func (w *packWriter) findBaseline(ctx context.Context, l *listing, namespace string) (baseline, error) {
 	var base baseline
+	matched := false // base has the namespace
+	isUseful := func(set, other string, incomplete bool) bool {
+		if matched && incomplete {
+			return false
+		}
+		return set == w.set.name && (other == namespace || base.finished.IsZero())
+	}
+
+	known := loadCatalog(ctx, w.store, l)
+	reads := map[bool]int{} // by whether the backup is the schedule's own
 	for _, b := range slices.SortedFunc(maps.Values(l.backups), func(a, b *Listed) int { return b.modified.Compare(a.modified) }) {
-		if _, ok := b.files[packsFile]; !ok {
+		if _, ok := b.files[packsFile]; !ok || !b.hasRecord() {
 			continue
 		}
-		if err := b.load(ctx, store); err != nil {
+		s := known.backups[b.ID]
+		if s != nil && (s.Damaged || !isUseful(s.Set, s.Namespace, s.Incomplete)) {
+			continue
+		}
+		if s == nil && w.scheduled {
+			own := sameSuffix(b.ID, w.id)
+			reads[own]++
+			if reads[own] > maxBaselineReads {
+				continue
+			}
+		}
+
+		if err := b.load(ctx, w.store); err != nil {
 			return base, err
 		}
-		if b.Err != nil || b.Record.Packs == nil || b.Record.Packs.Set != set || b.Record.Namespace != namespace && !base.finished.IsZero() {
+		r := b.Record
+		if b.Err != nil || r.Packs == nil || !isUseful(r.Packs.Set, r.Namespace, r.Incomplete()) {
 			continue
 		}
-		packs, err := readPackList(ctx, store, b.Record)
+		packs, err := readPackList(ctx, w.store, r)
 		if isUnreadable(err) {
 			continue
 		}
@@ -52,8 +82,13 @@ func findBaseline(ctx context.Context, store Store, l *listing, set, namespace s
 			return base, err
 		}
 
-		base = (baseline{packs: packs, finished: b.modified})
-		if b.Record.Namespace == namespace {
+		if matched {
+			base.earlier = packs
+			break
+		}
+		base = baseline{packs: packs, finished: b.modified}
+		matched = r.Namespace == namespace
+		if matched && !r.Incomplete() {
 			break
 		}
 	}
@@ -90,16 +125,28 @@ func (base baseline) reusable(files map[string]Entry, packSize int64) (kept, new
 	return kept, newer
 }
 
+// reusableEarlier returns the names of the packs in base.earlier that are worth keeping, except
+// those in taken, which is sorted.
+func (base baseline) reusableEarlier(taken []string) (names []string) {
+	for _, p := range base.earlier {
+		if _, ok := slices.BinarySearch(taken, p.name); !ok && p.percent >= minLivePercent {
+			names = append(names, p.name)
+		}
+	}
+	return names
+}
+
 // loadKnown adds the blocks of the reusable packs to the writer.
 func (w *packWriter) loadKnown(ctx context.Context, l *listing, namespace string) error {
-	base, err := findBaseline(ctx, w.store, l, w.set.name, namespace)
+	base, err := w.findBaseline(ctx, l, namespace)
 	if err != nil {
 		return err
 	}
 	files := l.sets[w.set.name]
 	kept, newer := base.reusable(files, w.packSize)
+	earlier := base.reusableEarlier(slices.Sorted(slices.Values(slices.Concat(kept, newer))))
 	var mu sync.Mutex
-	for _, names := range [][]string{kept, newer} { // the first pack with a block is used
+	for _, names := range [][]string{kept, newer, earlier} { // the first pack with a block is used
 		err := forEach(ctx, names, func(ctx context.Context, name string) error {
 			frames, err := w.readIndex(ctx, files, name, base.finished)
 			if len(frames) > 0 {

@@ -104,7 +104,7 @@ func (d Dir) OpenRange(_ context.Context, name string, offset, length int64) (io
 
 // List implements Store.
 func (d Dir) List(context.Context) ([]Entry, error) {
-	backups, err := d.listDirs("", IsID)
+	backups, err := d.listDirs("", func(name string) bool { return IsID(name) || name == stateDir })
 	if err != nil {
 		return nil, err
 	}
