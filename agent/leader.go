@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/certificate"
 	"github.com/skein-dev/skein/agent/object"
 	clusterobject "github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/internal/clusterbackup"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -119,12 +120,20 @@ func (a *Agent) awaitRouter(ctx context.Context, node string, index uint64) erro
 // because the server is created after the leader.
 type scheduledBackups struct{ agent *Agent }
 
-func (s scheduledBackups) CreateBackup(ctx context.Context, b *clusterobject.BackupSchedule) (string, []string, error) {
+func (s scheduledBackups) CreateBackup(ctx context.Context, b *clusterobject.BackupSchedule) (*clusterbackup.Record, *clusterbackup.Contents, error) {
 	return s.agent.api.ClusterBackups.CreateBackup(ctx, b)
 }
 
-func (s scheduledBackups) PruneBackups(ctx context.Context, b *clusterobject.BackupSchedule, latest string) ([]string, error) {
+func (s scheduledBackups) PruneBackups(ctx context.Context, b *clusterobject.BackupSchedule, latest string) (*clusterbackup.Pruned, error) {
 	return s.agent.api.ClusterBackups.PruneBackups(ctx, b, latest)
+}
+
+func (s scheduledBackups) CheckPacks(ctx context.Context, b *clusterobject.BackupSchedule, cursor string, limit time.Duration) (clusterbackup.PackCheck, error) {
+	return s.agent.api.ClusterBackups.CheckPacks(ctx, b, cursor, limit)
+}
+
+func (s scheduledBackups) LastVerification(ctx context.Context, b *clusterobject.BackupSchedule) (clusterbackup.Verification, error) {
+	return s.agent.api.ClusterBackups.LastVerification(ctx, b)
 }
 
 // podUsage collects Pod resource usage and Service traffic from nodes for the leader's autoscalers.

@@ -143,6 +143,7 @@ const (
 //	14 AddressPools whose provider translates the address; the annotation exclusive on a Namespace;
 //	   the annotation report-errors; the growth of mirrored volumes; enforced AppArmor profiles;
 //	   Operations that replace mirror processes; Origin;
+//	   the retention tiers and the checks of BackupSchedules;
 //	   snapshots of mirrored volumes; mirrored volumes without a reservation;
 //	   thin volumes; the annotations thin, mirrored, automatic and volume-not-mirrored
 const FormatNewest = 14

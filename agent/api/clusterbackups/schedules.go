@@ -73,13 +73,22 @@ func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupS
 	if next.Spec.Incremental && h.startsFreshSet(ctx, next) {
 		out.Notices = append(out.Notices, clusterbackup.FreshSetNotice)
 	}
+
+	var notices []string
 	_, err = h.Store.Change(ctx, h.Writer(ctx), store.Options{}, store.Change{Key: object.KeyOf(next), Edit: func(live object.Object) (object.Object, error) {
 		out.Replaced = live != nil
+		var retention cluster.BackupRetention
+		if old, ok := live.(*cluster.BackupSchedule); ok {
+			retention = old.Spec.Retention
+			next.Status = h.inheritedStatus(old)
+		}
+		next.Spec.Retention, notices = mergeRetention(retention, req.GetRetention())
 		return next, nil
 	}})
 	if err != nil {
 		return nil, err
 	}
+	out.Notices = append(out.Notices, notices...)
 	out.Schedule = scheduleInfo(next, h.Cfg.Now())
 	return out, nil
 }
@@ -112,8 +121,8 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 	if cron.Next(now).IsZero() {
 		return nil, backend.BadRequest("the schedule %q would never run", req.GetSchedule())
 	}
-	if keep := req.GetKeepSeconds(); keep < 1 || keep > maxKeepSeconds {
-		return nil, backend.BadRequest("the retention period must be between one second and 100 years")
+	if err := s.checkRetention(req); err != nil {
+		return nil, err
 	}
 	if ns := req.GetNamespace(); ns != "" {
 		if _, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindNamespace, Name: ns}); !ok {
@@ -129,7 +138,7 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 	}
 	spec := cluster.BackupScheduleSpec{
 		Destination: req.GetDestination(), Namespace: req.GetNamespace(), Schedule: req.GetSchedule(),
-		Keep: metav1.Duration{Duration: time.Duration(req.GetKeepSeconds()) * time.Second}, Endpoint: req.GetEndpoint(), Region: req.GetRegion(),
+		Keep: seconds(requestedKeep(req)), Endpoint: req.GetEndpoint(), Region: req.GetRegion(),
 		Incremental: len(keys.Fingerprint) > 0,
 	}
 	bucket, err := s.openBucket(&spec, keys)
@@ -161,14 +170,26 @@ func bucketHint(err error) string {
 	return ""
 }
 
+func unixOrZero(t metav1.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.Unix()
+}
+
 func scheduleInfo(b *cluster.BackupSchedule, now time.Time) *skeinv1.BackupScheduleInfo {
+	gaps := &b.Status.Gaps
 	info := &skeinv1.BackupScheduleInfo{
 		Name: b.Name, Destination: b.Spec.Destination, Namespace: b.Spec.Namespace, Schedule: b.Spec.Schedule,
 		KeepSeconds: int64(b.Spec.Keep.Seconds()), LastBackup: b.Status.LastBackup, Error: b.Status.Error, Overdue: b.Overdue(now), Paused: b.Spec.Paused,
-		Incremental: b.Spec.Incremental,
+		Incremental: b.Spec.Incremental, Retention: retentionInfo(&b.Spec), LastSuccessUnix: unixOrZero(b.Status.LastCompleteTime()),
+		MissingClaims: gaps.MissingClaims, MissingImages: gaps.MissingImages, UnfrozenClaims: gaps.Unfrozen, HostPaths: gaps.HostPaths, Notes: gaps.Notes(),
+		VerifiedBackup: b.Status.VerifiedBackup, VerifiedUnix: unixOrZero(b.Status.Verified),
+		PacksCheckedUnix: unixOrZero(b.Status.Check.Finished), CheckError: b.Status.Check.Error, DamagedBackups: int64(b.Status.Damaged),
 	}
-	if !b.Status.LastSuccess.IsZero() {
-		info.LastSuccessUnix = b.Status.LastSuccess.Unix()
+	if gaps.Incomplete() && b.Status.Error == "" {
+		info.Incomplete = true
+		info.Error = fmt.Sprintf("backup %s lacks %s: %s", b.Status.LastBackup, gaps.DescribeMissing(), gaps.Reason)
 	}
 	if due, err := b.Due(now); err == nil {
 		info.NextUnix = due.Unix()
@@ -182,7 +203,10 @@ func (h *handler) ListBackupSchedules(ctx context.Context, _ *skeinv1.ListBackup
 	if err != nil {
 		return nil, err
 	}
-	out := &skeinv1.ListBackupSchedulesResponse{PausedVolumeSchedules: paused}
+	out := &skeinv1.ListBackupSchedulesResponse{
+		PausedVolumeSchedules: paused,
+		SupportsRetention:     h.supports(cluster.FormatBackupRetention),
+	}
 	for _, row := range h.Cfg.Consensus.Store().List(cluster.KindBackupSchedule, "", "") {
 		b, err := object.Decode[cluster.BackupSchedule](row)
 		if err != nil {
@@ -276,19 +300,18 @@ func (s *Server) writeBackup(ctx context.Context, b *cluster.BackupSchedule, buc
 	})
 }
 
-// CreateBackup writes one backup for a schedule. It returns the backup's ID, and warnings about
-// data that the backup omits.
-func (s *Server) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (id string, warnings []string, err error) {
+// CreateBackup writes one backup for a schedule. An incomplete backup is not an error.
+func (s *Server) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (*clusterbackup.Record, *clusterbackup.Contents, error) {
 	bucket, keys, err := s.openSchedule(b)
 	if err != nil {
-		return "", nil, err
+		return nil, nil, err
 	}
 	record, contents, err := s.writeBackup(ctx, b, bucket, keys)
 	if err == nil {
 		if err := s.recordBackup(ctx, record.ID, record.Time, contents.Groups()); err != nil {
 			s.Log.Warn("cannot record a cluster backup on its volumes", "backup", record.ID, "err", err)
 		}
-		return record.ID, contents.Warnings, nil
+		return record, contents, nil
 	}
 	hint := bucketHint(err)
 	_, _, info := s.Explain(ctx, err)
@@ -298,19 +321,5 @@ func (s *Server) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (i
 	if hint != "" {
 		err = fmt.Errorf("%w; %s", err, hint)
 	}
-	return "", nil, err
-}
-
-// PruneBackups deletes the backups that a schedule no longer retains. latest is the ID of the
-// schedule's newest backup.
-func (s *Server) PruneBackups(ctx context.Context, b *cluster.BackupSchedule, latest string) (removed []string, err error) {
-	bucket, _, err := s.openSchedule(b)
-	if err != nil {
-		return nil, err
-	}
-	removed, err = clusterbackup.Prune(ctx, bucket, latest, b.Spec.Keep.Duration)
-	if errors.Is(err, s3bucket.ErrLocked) { // a later run removes the locked backup
-		err = nil
-	}
-	return removed, errors.Join(err, bucket.Reclaim(ctx, latest, s.Cfg.Now(), b.Spec.Keep.Duration))
+	return nil, nil, err
 }

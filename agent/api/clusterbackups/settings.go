@@ -62,6 +62,10 @@ func (r *restore) restoreSettings(ctx context.Context) error {
 		if r.Cfg.Sealer == nil {
 			return store.ErrNoSealer
 		}
+		if b.Spec.Retention != (cluster.BackupRetention{}) && !r.supports(cluster.FormatBackupRetention) {
+			r.warn("backup schedule %s is not restored, because a node runs an older version; create it with \"skein backup create --schedule\"", b.Name)
+			continue
+		}
 		next := &cluster.BackupSchedule{ObjectMeta: r.newMeta(b.Name), Spec: b.Spec}
 		sealed, err := r.Cfg.Sealer.Seal(b.Spec.SealedKeys, sealPurpose(b.Name))
 		if err != nil {

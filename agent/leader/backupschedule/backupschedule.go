@@ -1,27 +1,35 @@
 // Package backupschedule runs the BackupSchedules of the cluster: it starts each backup when it is
-// due, retries failures, and records the outcome. The Runner writes and prunes the backups.
+// due, retries failures, and records the outcome. It also checks the stored packs once a week. The
+// Runner does everything that involves the bucket.
 package backupschedule
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/clusterbackup"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A Runner writes and prunes the backups of a schedule.
+// A Runner writes, prunes and checks the backups of a schedule. It must be safe for concurrent use.
+// See the functions of package clusterbackup for the results.
 type Runner interface {
-	CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (id string, warnings []string, err error)
-	PruneBackups(ctx context.Context, b *cluster.BackupSchedule, latest string) (removed []string, err error)
+	CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (*clusterbackup.Record, *clusterbackup.Contents, error)
+	PruneBackups(ctx context.Context, b *cluster.BackupSchedule, latest string) (*clusterbackup.Pruned, error)
+	CheckPacks(ctx context.Context, b *cluster.BackupSchedule, cursor string, limit time.Duration) (clusterbackup.PackCheck, error)
+	LastVerification(ctx context.Context, b *cluster.BackupSchedule) (clusterbackup.Verification, error)
 }
 
 const (
@@ -52,8 +60,18 @@ func New(t *controller.Term, runner Runner) *Scheduler {
 	return &Scheduler{Term: t, runner: runner, retries: map[types.UID]retry{}}
 }
 
-// Run creates backups until ctx is canceled. The next leader repeats an interrupted backup.
+// Run creates and checks backups until ctx is canceled. The next leader repeats an interrupted
+// backup, and continues an interrupted check.
 func (s *Scheduler) Run(ctx context.Context) error {
+	c := &checker{Scheduler: s, nextPoll: map[types.UID]time.Time{}, nextAttempt: map[types.UID]time.Time{}}
+	var group errgroup.Group
+	group.Go(func() error { return s.loop(ctx, s.sync) })
+	group.Go(func() error { return s.loop(ctx, c.sync) })
+	return group.Wait()
+}
+
+// loop calls sync for each schedule after every change, and after the duration that sync returns.
+func (s *Scheduler) loop(ctx context.Context, sync func(context.Context, state.Key) time.Duration) error {
 	watch := s.Store.Changed(state.Selector{Kind: cluster.KindBackupSchedule})
 	defer watch.Close()
 	for {
@@ -61,7 +79,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 		if rows := s.Store.List(cluster.KindBackupSchedule, "", ""); len(rows) > 0 {
 			sleep := maxSleep
 			for _, row := range rows {
-				sleep = min(sleep, s.sync(ctx, row.Key))
+				sleep = min(sleep, sync(ctx, row.Key))
 			}
 			wake = time.After(sleep)
 		}
@@ -138,34 +156,90 @@ func (s *Scheduler) backUp(ctx context.Context, b *cluster.BackupSchedule) error
 	ctx, cancel := context.WithTimeoutCause(ctx, runTimeout, errTimeout)
 	defer cancel()
 	start := s.Now()
-	id, warnings, err := s.runner.CreateBackup(ctx, b)
+	record, contents, err := s.runner.CreateBackup(ctx, b)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil {
 			return cause
 		}
 		return err
 	}
-	err = s.setStatus(ctx, b, func(status *cluster.BackupScheduleStatus) {
-		*status = cluster.BackupScheduleStatus{LastBackup: id, LastStart: controller.Stamp(start), LastSuccess: controller.Stamp(s.Now())}
-	})
+
+	gaps := gapsOf(record, contents)
+	err = s.setStatus(ctx, b, func(status *cluster.BackupScheduleStatus) { s.recordBackup(status, record.ID, start, gaps) })
 	if err != nil {
-		return fmt.Errorf("record backup %s: %w", id, err)
+		return fmt.Errorf("record backup %s: %w", record.ID, err)
 	}
 	delete(s.retries, b.UID)
+
 	about := controller.AboutObject(b)
-	s.Events.Eventf(about, corev1.EventTypeNormal, "BackedUp", "created backup %s", id)
-	for _, text := range warnings {
+	if gaps.Incomplete() {
+		// The event omits the names, because it is visible in the namespace default.
+		s.Events.Eventf(about, corev1.EventTypeWarning, "BackupIncomplete", "created backup %s, which is incomplete; run \"skein backup schedules\" to see what it lacks", record.ID)
+	} else {
+		s.Events.Eventf(about, corev1.EventTypeNormal, "BackedUp", "created backup %s", record.ID)
+	}
+	for _, text := range contents.Warnings {
 		s.Events.Eventf(about, corev1.EventTypeWarning, "BackupOmitsData", "%s", text)
 	}
-	removed, err := s.runner.PruneBackups(ctx, b, id)
-	if len(removed) > 0 {
-		s.Events.Eventf(about, corev1.EventTypeNormal, "BackupsPruned", "removed %d expired backups", len(removed))
-	}
-	if err != nil && ctx.Err() == nil {
+
+	if err := s.prune(ctx, b, record.ID); err != nil && ctx.Err() == nil {
 		s.Log.Warn("cannot remove expired backups", "schedule", b.Name, "err", err)
 		s.Events.Eventf(about, corev1.EventTypeWarning, "BackupPruneFailed", "cannot remove expired backups; see the log of node %s for details", s.Name)
 	}
 	return nil
+}
+
+func gapsOf(record *clusterbackup.Record, contents *clusterbackup.Contents) cluster.BackupGaps {
+	gaps := cluster.BackupGaps{MissingClaims: record.Missing, Unfrozen: record.Unfrozen, HostPaths: contents.HostPaths}
+	if len(contents.Missing) > 0 {
+		gaps.Reason = contents.Missing[0].Reason
+	}
+	for _, m := range contents.MissingImages {
+		gaps.MissingImages = append(gaps.MissingImages, m.Image)
+		gaps.Reason = cmp.Or(gaps.Reason, m.Reason)
+	}
+	return gaps
+}
+
+// recordBackup makes a backup that has just finished the last one.
+func (s *Scheduler) recordBackup(status *cluster.BackupScheduleStatus, id string, start time.Time, gaps cluster.BackupGaps) {
+	lastComplete := status.LastCompleteTime()
+	status.LastBackup = id
+	status.LastStart = controller.Stamp(start)
+	status.LastSuccess = controller.Stamp(s.Now())
+	status.Error = ""
+
+	if s.Format() < cluster.FormatBackupRetention {
+		if gaps.Incomplete() { // older builds report only Error
+			status.Error = fmt.Sprintf("backup %s is incomplete; it lacks %s", id, gaps.DescribeMissing())
+		}
+		return
+	}
+
+	status.Gaps = gaps
+	if gaps.Incomplete() {
+		status.IncompleteRuns++
+		status.LastComplete = lastComplete
+	} else {
+		status.IncompleteRuns = 0
+		status.LastComplete = metav1.Time{}
+	}
+}
+
+// prune removes the expired backups, and records how many of the others are damaged.
+func (s *Scheduler) prune(ctx context.Context, b *cluster.BackupSchedule, latest string) error {
+	pruned, err := s.runner.PruneBackups(ctx, b, latest)
+	if pruned == nil {
+		return err
+	}
+	if len(pruned.Removed) > 0 {
+		s.Events.Eventf(controller.AboutObject(b), corev1.EventTypeNormal, "BackupsPruned", "removed %d expired backups", len(pruned.Removed))
+	}
+
+	if pruned.Damaged == b.Status.Damaged || s.Format() < cluster.FormatBackupRetention {
+		return err
+	}
+	return errors.Join(err, s.setStatus(ctx, b, func(status *cluster.BackupScheduleStatus) { status.Damaged = pruned.Damaged }))
 }
 
 // setStatus updates the status, unless the schedule was deleted or replaced.

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/internal/clusterbackup"
 )
 
 // runner is a fake Runner that takes a minute for each backup and records its calls.
@@ -21,6 +22,12 @@ type runner struct {
 	mu    sync.Mutex
 	err   error
 	calls []string
+
+	missing      []string // claims
+	damaged      int
+	checkErr     error
+	checks       []string // the time and the number of each step
+	verification clusterbackup.Verification
 }
 
 func (r *runner) log(call string) error {
@@ -30,22 +37,32 @@ func (r *runner) log(call string) error {
 	return r.err
 }
 
-func (r *runner) CreateBackup(ctx context.Context, _ *cluster.BackupSchedule) (string, []string, error) {
+func (r *runner) CreateBackup(ctx context.Context, _ *cluster.BackupSchedule) (*clusterbackup.Record, *clusterbackup.Contents, error) {
 	id := time.Now().UTC().Format("15:04")
 	if err := r.log(id); err != nil {
-		return "", nil, err
+		return nil, nil, err
 	}
 	select {
 	case <-ctx.Done():
 		r.log("cancelled")
-		return "", nil, ctx.Err()
+		return nil, nil, ctx.Err()
 	case <-time.After(time.Minute):
-		return id, nil, nil
 	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	contents := &clusterbackup.Contents{HostPaths: []string{"/srv of deployment shop/web"}}
+	if len(r.missing) > 0 {
+		contents.Missing = []clusterbackup.MissingData{{Reason: "node n2 is lost"}}
+	}
+	return &clusterbackup.Record{ID: id, Missing: r.missing}, contents, nil
 }
 
-func (r *runner) PruneBackups(context.Context, *cluster.BackupSchedule, string) ([]string, error) {
-	return nil, r.log("prune")
+func (r *runner) PruneBackups(context.Context, *cluster.BackupSchedule, string) (*clusterbackup.Pruned, error) {
+	err := r.log("prune")
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return &clusterbackup.Pruned{Damaged: r.damaged}, err
 }
 
 // expect checks the calls since the last expect, and makes later calls return the error next.

@@ -24,6 +24,9 @@ const (
 	// FormatPaused is the stored format that introduced paused BackupSchedules and
 	// NotificationTargets. Older builds would run them.
 	FormatPaused = 13
+	// FormatBackupRetention is the stored format that introduced BackupRetention, which an older
+	// leader would ignore, and the fields of BackupScheduleStatus that follow Error.
+	FormatBackupRetention = 14
 )
 
 // BackupScheduleKind describes BackupSchedules.
@@ -55,17 +58,49 @@ type BackupScheduleSpec struct {
 	Paused bool `json:"paused,omitempty"`
 	// SealedKeys holds the bucket's credentials and the backup key, sealed like a Secret's values.
 	SealedKeys []byte `json:"sealedKeys"`
+
+	Retention BackupRetention `json:"retention,omitzero"`
+}
+
+// BackupRetention keeps some backups for longer than BackupScheduleSpec.Keep.
+type BackupRetention struct {
+	// These tiers are how long the first backup of each hour, day and month is kept.
+	Hourly  metav1.Duration `json:"hourly,omitzero"`
+	Daily   metav1.Duration `json:"daily,omitzero"`
+	Monthly metav1.Duration `json:"monthly,omitzero"`
+	// Min is the number of newest backups that are kept at any age. Zero means the default.
+	Min int `json:"min,omitempty"`
 }
 
 // BackupScheduleStatus holds the outcome of recent attempts.
 type BackupScheduleStatus struct {
-	LastBackup string `json:"lastBackup,omitempty"` // ID of the last good backup
+	LastBackup string `json:"lastBackup,omitempty"` // ID of the last backup, which may be incomplete
 	// LastStart and LastSuccess are when that backup started and completed.
 	LastStart   metav1.Time `json:"lastStart,omitzero"`
 	LastSuccess metav1.Time `json:"lastSuccess,omitzero"`
 	// Error is the error of the last attempt. It can contain the bucket's name, so only
 	// administrators may see it.
 	Error string `json:"error,omitempty"`
+
+	Gaps BackupGaps `json:"gaps,omitzero"` // of LastBackup
+	// IncompleteRuns is the number of backups since the last complete one, and LastComplete is the
+	// LastSuccess of that backup. Both are zero unless LastBackup is incomplete.
+	IncompleteRuns int         `json:"incompleteRuns,omitempty"`
+	LastComplete   metav1.Time `json:"lastComplete,omitzero"`
+
+	Damaged int       `json:"damaged,omitempty"` // the number of stored backups that are known to be damaged
+	Check   PackCheck `json:"check,omitzero"`
+	// Verified is when a user last decrypted and checked a backup, which was VerifiedBackup.
+	Verified       metav1.Time `json:"verified,omitzero"`
+	VerifiedBackup string      `json:"verifiedBackup,omitempty"`
+}
+
+// LastCompleteTime returns when the last complete backup finished, or zero if there is none.
+func (s *BackupScheduleStatus) LastCompleteTime() metav1.Time {
+	if s.Gaps.Incomplete() {
+		return s.LastComplete
+	}
+	return s.LastSuccess
 }
 
 // ParseBackupSchedule parses a cron schedule. Times are in UTC unless it starts with TZ=ZONE.
@@ -106,10 +141,20 @@ func (b *BackupSchedule) Due(now time.Time) (time.Time, error) {
 	if next.IsZero() {
 		return next, errors.New("the schedule has no upcoming runs")
 	}
+	if n := b.Status.IncompleteRuns; n > 0 && n <= incompleteRetries {
+		if retry := b.Status.LastSuccess.Add(firstIncompleteRetry << (2 * (n - 1))); retry.Before(next) {
+			return retry, nil
+		}
+	}
 	return next, nil
 }
 
 const (
+	// An incomplete backup is repeated after 15 minutes, 1 hour and 4 hours, so that a short outage
+	// does not cost a volume its daily backup. Each attempt is stored, so their number is limited.
+	firstIncompleteRetry = 15 * time.Minute
+	incompleteRetries    = 3
+
 	maxClockSkew = 10 * time.Minute
 	// backupGrace is how late a backup may be, on top of twice the duration of the last one.
 	backupGrace = time.Hour

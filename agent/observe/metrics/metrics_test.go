@@ -326,11 +326,37 @@ func TestMetricsPassLint(t *testing.T) {
 	}
 }
 
+func incompleteSchedule() *cluster.BackupSchedule {
+	return &cluster.BackupSchedule{
+		ObjectMeta: metav1.ObjectMeta{Name: "nightly", UID: "nightly"},
+		Status: cluster.BackupScheduleStatus{
+			LastSuccess: metav1.Unix(2000, 0), LastComplete: metav1.Unix(1000, 0), Gaps: cluster.BackupGaps{MissingClaims: []string{"shop/data"}},
+			Check: cluster.PackCheck{Finished: metav1.Unix(3000, 0)}, Verified: metav1.Unix(4000, 0),
+		},
+	}
+}
+
+// Existing alerts on failed and old backups must also fire for incomplete ones.
+func TestIncompleteBackupIsNoSuccess(t *testing.T) {
+	s, a := newServer(t)
+	a.put(incompleteSchedule())
+	out := scrape(t, s.Cluster())
+	for _, want := range []string{
+		`skein_cluster_backup_failed{schedule="nightly"} 1`,
+		`skein_cluster_backup_last_success_timestamp_seconds{schedule="nightly"} 1000`,
+		`persistentvolumeclaim="data"`,
+	} {
+		if !strings.Contains(out, want) {
+			t.Errorf("the metrics lack %s:\n%s", want, out)
+		}
+	}
+}
+
 func TestEveryFamilyHasSamples(t *testing.T) {
 	s, a := newServer(t)
 	a.put(allObjects()...)
 	addBackedUpVolume(s, a)
-	a.put(&cluster.BackupSchedule{ObjectMeta: metav1.ObjectMeta{Name: "nightly", UID: "nightly"}, Status: cluster.BackupScheduleStatus{LastSuccess: metav1.Unix(1e9, 0)}})
+	a.put(incompleteSchedule())
 	a.put(issuedCertificate("shop.example.com"))
 	pod := webPod(1)
 	pod.Spec.Containers[0].Resources.Limits = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("64Mi")}

@@ -1463,8 +1463,11 @@ type PutBackupScheduleRequest struct {
 	// If set, the backups are incremental. The value identifies the passphrase or the recipients, so
 	// that backups share data only with others that the same key decrypts.
 	KeyFingerprint []byte `protobuf:"bytes,20,opt,name=key_fingerprint,json=keyFingerprint,proto3" json:"key_fingerprint,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// If this is set, keep_seconds should be zero. An agent that does not support the field then
+	// rejects the request, instead of deleting the backups that the tiers would keep.
+	Retention     *BackupRetention `protobuf:"bytes,40,opt,name=retention,proto3" json:"retention,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutBackupScheduleRequest) Reset() {
@@ -1588,6 +1591,92 @@ func (x *PutBackupScheduleRequest) GetKeyFingerprint() []byte {
 	return nil
 }
 
+func (x *PutBackupScheduleRequest) GetRetention() *BackupRetention {
+	if x != nil {
+		return x.Retention
+	}
+	return nil
+}
+
+// BackupRetention selects the backups that a schedule keeps. A backup is kept if any field keeps it.
+// If a request omits an optional field, the value of the replaced schedule stays in effect.
+type BackupRetention struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	KeepSeconds int64                  `protobuf:"varint,1,opt,name=keep_seconds,json=keepSeconds,proto3" json:"keep_seconds,omitempty"` // how long every backup is kept
+	// How long the first backup of each hour, day and month in UTC is kept. Zero disables a tier.
+	HourlySeconds  *int64 `protobuf:"varint,2,opt,name=hourly_seconds,json=hourlySeconds,proto3,oneof" json:"hourly_seconds,omitempty"`
+	DailySeconds   *int64 `protobuf:"varint,3,opt,name=daily_seconds,json=dailySeconds,proto3,oneof" json:"daily_seconds,omitempty"`
+	MonthlySeconds *int64 `protobuf:"varint,4,opt,name=monthly_seconds,json=monthlySeconds,proto3,oneof" json:"monthly_seconds,omitempty"`
+	MinCount       *int64 `protobuf:"varint,5,opt,name=min_count,json=minCount,proto3,oneof" json:"min_count,omitempty"` // the number of newest backups that are kept at any age
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *BackupRetention) Reset() {
+	*x = BackupRetention{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupRetention) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupRetention) ProtoMessage() {}
+
+func (x *BackupRetention) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupRetention.ProtoReflect.Descriptor instead.
+func (*BackupRetention) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *BackupRetention) GetKeepSeconds() int64 {
+	if x != nil {
+		return x.KeepSeconds
+	}
+	return 0
+}
+
+func (x *BackupRetention) GetHourlySeconds() int64 {
+	if x != nil && x.HourlySeconds != nil {
+		return *x.HourlySeconds
+	}
+	return 0
+}
+
+func (x *BackupRetention) GetDailySeconds() int64 {
+	if x != nil && x.DailySeconds != nil {
+		return *x.DailySeconds
+	}
+	return 0
+}
+
+func (x *BackupRetention) GetMonthlySeconds() int64 {
+	if x != nil && x.MonthlySeconds != nil {
+		return *x.MonthlySeconds
+	}
+	return 0
+}
+
+func (x *BackupRetention) GetMinCount() int64 {
+	if x != nil && x.MinCount != nil {
+		return *x.MinCount
+	}
+	return 0
+}
+
 type PutBackupScheduleResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Schedule      *BackupScheduleInfo    `protobuf:"bytes,1,opt,name=schedule,proto3" json:"schedule,omitempty"`
@@ -1599,7 +1688,7 @@ type PutBackupScheduleResponse struct {
 
 func (x *PutBackupScheduleResponse) Reset() {
 	*x = PutBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1611,7 +1700,7 @@ func (x *PutBackupScheduleResponse) String() string {
 func (*PutBackupScheduleResponse) ProtoMessage() {}
 
 func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1624,7 +1713,7 @@ func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PutBackupScheduleResponse) GetSchedule() *BackupScheduleInfo {
@@ -1656,7 +1745,7 @@ type ListBackupSchedulesRequest struct {
 
 func (x *ListBackupSchedulesRequest) Reset() {
 	*x = ListBackupSchedulesRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1668,7 +1757,7 @@ func (x *ListBackupSchedulesRequest) String() string {
 func (*ListBackupSchedulesRequest) ProtoMessage() {}
 
 func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,12 +1770,13 @@ func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
 }
 
 type ListBackupSchedulesResponse struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Schedules []*BackupScheduleInfo  `protobuf:"bytes,1,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Schedules         []*BackupScheduleInfo  `protobuf:"bytes,1,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	SupportsRetention bool                   `protobuf:"varint,40,opt,name=supports_retention,json=supportsRetention,proto3" json:"supports_retention,omitempty"` // PutBackupSchedule accepts the field retention
 	// volumes/NAMESPACE for each namespace whose volume backups a restore has paused
 	PausedVolumeSchedules []string `protobuf:"bytes,60,rep,name=paused_volume_schedules,json=pausedVolumeSchedules,proto3" json:"paused_volume_schedules,omitempty"`
 	unknownFields         protoimpl.UnknownFields
@@ -1695,7 +1785,7 @@ type ListBackupSchedulesResponse struct {
 
 func (x *ListBackupSchedulesResponse) Reset() {
 	*x = ListBackupSchedulesResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1707,7 +1797,7 @@ func (x *ListBackupSchedulesResponse) String() string {
 func (*ListBackupSchedulesResponse) ProtoMessage() {}
 
 func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1720,7 +1810,7 @@ func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListBackupSchedulesResponse) GetSchedules() []*BackupScheduleInfo {
@@ -1728,6 +1818,13 @@ func (x *ListBackupSchedulesResponse) GetSchedules() []*BackupScheduleInfo {
 		return x.Schedules
 	}
 	return nil
+}
+
+func (x *ListBackupSchedulesResponse) GetSupportsRetention() bool {
+	if x != nil {
+		return x.SupportsRetention
+	}
+	return false
 }
 
 func (x *ListBackupSchedulesResponse) GetPausedVolumeSchedules() []string {
@@ -1751,13 +1848,28 @@ type BackupScheduleInfo struct {
 	Overdue         bool                   `protobuf:"varint,10,opt,name=overdue,proto3" json:"overdue,omitempty"`
 	Paused          bool                   `protobuf:"varint,11,opt,name=paused,proto3" json:"paused,omitempty"`
 	Incremental     bool                   `protobuf:"varint,20,opt,name=incremental,proto3" json:"incremental,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	Retention       *BackupRetention       `protobuf:"bytes,40,opt,name=retention,proto3" json:"retention,omitempty"`
+	// The last attempt created an incomplete backup. The field error then describes what it lacks, so
+	// that older clients report a failure.
+	Incomplete bool `protobuf:"varint,41,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// These fields describe last_backup. Claims have the form NAMESPACE/NAME.
+	MissingClaims    []string `protobuf:"bytes,42,rep,name=missing_claims,json=missingClaims,proto3" json:"missing_claims,omitempty"`
+	MissingImages    []string `protobuf:"bytes,43,rep,name=missing_images,json=missingImages,proto3" json:"missing_images,omitempty"`
+	UnfrozenClaims   []string `protobuf:"bytes,44,rep,name=unfrozen_claims,json=unfrozenClaims,proto3" json:"unfrozen_claims,omitempty"` // read while their Pods could change them
+	HostPaths        []string `protobuf:"bytes,45,rep,name=host_paths,json=hostPaths,proto3" json:"host_paths,omitempty"`                // directories on hosts that Pods write to, and that are not saved
+	Notes            []string `protobuf:"bytes,46,rep,name=notes,proto3" json:"notes,omitempty"`                                         // sentences about unfrozen_claims and host_paths
+	VerifiedBackup   string   `protobuf:"bytes,47,opt,name=verified_backup,json=verifiedBackup,proto3" json:"verified_backup,omitempty"` // ID of the backup that a user last decrypted and checked
+	VerifiedUnix     int64    `protobuf:"varint,48,opt,name=verified_unix,json=verifiedUnix,proto3" json:"verified_unix,omitempty"`
+	PacksCheckedUnix int64    `protobuf:"varint,49,opt,name=packs_checked_unix,json=packsCheckedUnix,proto3" json:"packs_checked_unix,omitempty"` // when the leader last finished checking the packs
+	CheckError       string   `protobuf:"bytes,50,opt,name=check_error,json=checkError,proto3" json:"check_error,omitempty"`                      // why the running check cannot continue
+	DamagedBackups   int64    `protobuf:"varint,51,opt,name=damaged_backups,json=damagedBackups,proto3" json:"damaged_backups,omitempty"`         // the number of stored backups that are known to be damaged
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *BackupScheduleInfo) Reset() {
 	*x = BackupScheduleInfo{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1769,7 +1881,7 @@ func (x *BackupScheduleInfo) String() string {
 func (*BackupScheduleInfo) ProtoMessage() {}
 
 func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1782,7 +1894,7 @@ func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupScheduleInfo.ProtoReflect.Descriptor instead.
 func (*BackupScheduleInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BackupScheduleInfo) GetName() string {
@@ -1869,6 +1981,90 @@ func (x *BackupScheduleInfo) GetIncremental() bool {
 	return false
 }
 
+func (x *BackupScheduleInfo) GetRetention() *BackupRetention {
+	if x != nil {
+		return x.Retention
+	}
+	return nil
+}
+
+func (x *BackupScheduleInfo) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
+func (x *BackupScheduleInfo) GetMissingClaims() []string {
+	if x != nil {
+		return x.MissingClaims
+	}
+	return nil
+}
+
+func (x *BackupScheduleInfo) GetMissingImages() []string {
+	if x != nil {
+		return x.MissingImages
+	}
+	return nil
+}
+
+func (x *BackupScheduleInfo) GetUnfrozenClaims() []string {
+	if x != nil {
+		return x.UnfrozenClaims
+	}
+	return nil
+}
+
+func (x *BackupScheduleInfo) GetHostPaths() []string {
+	if x != nil {
+		return x.HostPaths
+	}
+	return nil
+}
+
+func (x *BackupScheduleInfo) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+func (x *BackupScheduleInfo) GetVerifiedBackup() string {
+	if x != nil {
+		return x.VerifiedBackup
+	}
+	return ""
+}
+
+func (x *BackupScheduleInfo) GetVerifiedUnix() int64 {
+	if x != nil {
+		return x.VerifiedUnix
+	}
+	return 0
+}
+
+func (x *BackupScheduleInfo) GetPacksCheckedUnix() int64 {
+	if x != nil {
+		return x.PacksCheckedUnix
+	}
+	return 0
+}
+
+func (x *BackupScheduleInfo) GetCheckError() string {
+	if x != nil {
+		return x.CheckError
+	}
+	return ""
+}
+
+func (x *BackupScheduleInfo) GetDamagedBackups() int64 {
+	if x != nil {
+		return x.DamagedBackups
+	}
+	return 0
+}
+
 type DeleteBackupScheduleRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1878,7 +2074,7 @@ type DeleteBackupScheduleRequest struct {
 
 func (x *DeleteBackupScheduleRequest) Reset() {
 	*x = DeleteBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1890,7 +2086,7 @@ func (x *DeleteBackupScheduleRequest) String() string {
 func (*DeleteBackupScheduleRequest) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1903,7 +2099,7 @@ func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DeleteBackupScheduleRequest) GetName() string {
@@ -1921,7 +2117,7 @@ type DeleteBackupScheduleResponse struct {
 
 func (x *DeleteBackupScheduleResponse) Reset() {
 	*x = DeleteBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1933,7 +2129,7 @@ func (x *DeleteBackupScheduleResponse) String() string {
 func (*DeleteBackupScheduleResponse) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1946,7 +2142,7 @@ func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
 }
 
 type ResumeBackupScheduleRequest struct {
@@ -1958,7 +2154,7 @@ type ResumeBackupScheduleRequest struct {
 
 func (x *ResumeBackupScheduleRequest) Reset() {
 	*x = ResumeBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1970,7 +2166,7 @@ func (x *ResumeBackupScheduleRequest) String() string {
 func (*ResumeBackupScheduleRequest) ProtoMessage() {}
 
 func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1983,7 +2179,7 @@ func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*ResumeBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ResumeBackupScheduleRequest) GetName() string {
@@ -2002,7 +2198,7 @@ type ResumeBackupScheduleResponse struct {
 
 func (x *ResumeBackupScheduleResponse) Reset() {
 	*x = ResumeBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2014,7 +2210,7 @@ func (x *ResumeBackupScheduleResponse) String() string {
 func (*ResumeBackupScheduleResponse) ProtoMessage() {}
 
 func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2027,7 +2223,7 @@ func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*ResumeBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ResumeBackupScheduleResponse) GetResumed() bool {
@@ -2048,7 +2244,7 @@ type RecordClusterBackupRequest struct {
 
 func (x *RecordClusterBackupRequest) Reset() {
 	*x = RecordClusterBackupRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2060,7 +2256,7 @@ func (x *RecordClusterBackupRequest) String() string {
 func (*RecordClusterBackupRequest) ProtoMessage() {}
 
 func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2073,7 +2269,7 @@ func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClusterBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordClusterBackupRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RecordClusterBackupRequest) GetBackupId() string {
@@ -2105,7 +2301,7 @@ type RecordClusterBackupResponse struct {
 
 func (x *RecordClusterBackupResponse) Reset() {
 	*x = RecordClusterBackupResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2117,7 +2313,7 @@ func (x *RecordClusterBackupResponse) String() string {
 func (*RecordClusterBackupResponse) ProtoMessage() {}
 
 func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2130,7 +2326,7 @@ func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClusterBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordClusterBackupResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{26}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{27}
 }
 
 var File_skein_v1_clusterbackup_proto protoreflect.FileDescriptor
@@ -2243,7 +2439,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x15UnschedulableWorkload\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
-	"\x04hint\x18\x03 \x01(\tR\x04hint\"\xb9\x03\n" +
+	"\x04hint\x18\x03 \x01(\tR\x04hint\"\xf2\x03\n" +
 	"\x18PutBackupScheduleRequest\x12 \n" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1a\n" +
@@ -2260,15 +2456,28 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	" \x01(\tR\trecipient\x12#\n" +
 	"\rencrypted_key\x18\v \x01(\fR\fencryptedKey\x12\x1b\n" +
 	"\tca_bundle\x18\f \x01(\fR\bcaBundle\x12'\n" +
-	"\x0fkey_fingerprint\x18\x14 \x01(\fR\x0ekeyFingerprint\"\x8b\x01\n" +
+	"\x0fkey_fingerprint\x18\x14 \x01(\fR\x0ekeyFingerprint\x127\n" +
+	"\tretention\x18( \x01(\v2\x19.skein.v1.BackupRetentionR\tretention\"\xa1\x02\n" +
+	"\x0fBackupRetention\x12!\n" +
+	"\fkeep_seconds\x18\x01 \x01(\x03R\vkeepSeconds\x12*\n" +
+	"\x0ehourly_seconds\x18\x02 \x01(\x03H\x00R\rhourlySeconds\x88\x01\x01\x12(\n" +
+	"\rdaily_seconds\x18\x03 \x01(\x03H\x01R\fdailySeconds\x88\x01\x01\x12,\n" +
+	"\x0fmonthly_seconds\x18\x04 \x01(\x03H\x02R\x0emonthlySeconds\x88\x01\x01\x12 \n" +
+	"\tmin_count\x18\x05 \x01(\x03H\x03R\bminCount\x88\x01\x01B\x11\n" +
+	"\x0f_hourly_secondsB\x10\n" +
+	"\x0e_daily_secondsB\x12\n" +
+	"\x10_monthly_secondsB\f\n" +
+	"\n" +
+	"_min_count\"\x8b\x01\n" +
 	"\x19PutBackupScheduleResponse\x128\n" +
 	"\bschedule\x18\x01 \x01(\v2\x1c.skein.v1.BackupScheduleInfoR\bschedule\x12\x1a\n" +
 	"\breplaced\x18\x02 \x01(\bR\breplaced\x12\x18\n" +
 	"\anotices\x18\x14 \x03(\tR\anotices\"\x1c\n" +
-	"\x1aListBackupSchedulesRequest\"\x91\x01\n" +
+	"\x1aListBackupSchedulesRequest\"\xc0\x01\n" +
 	"\x1bListBackupSchedulesResponse\x12:\n" +
-	"\tschedules\x18\x01 \x03(\v2\x1c.skein.v1.BackupScheduleInfoR\tschedules\x126\n" +
-	"\x17paused_volume_schedules\x18< \x03(\tR\x15pausedVolumeSchedules\"\xfb\x02\n" +
+	"\tschedules\x18\x01 \x03(\v2\x1c.skein.v1.BackupScheduleInfoR\tschedules\x12-\n" +
+	"\x12supports_retention\x18( \x01(\bR\x11supportsRetention\x126\n" +
+	"\x17paused_volume_schedules\x18< \x03(\tR\x15pausedVolumeSchedules\"\xc6\x06\n" +
 	"\x12BackupScheduleInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x1c\n" +
@@ -2283,7 +2492,23 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\aoverdue\x18\n" +
 	" \x01(\bR\aoverdue\x12\x16\n" +
 	"\x06paused\x18\v \x01(\bR\x06paused\x12 \n" +
-	"\vincremental\x18\x14 \x01(\bR\vincremental\"1\n" +
+	"\vincremental\x18\x14 \x01(\bR\vincremental\x127\n" +
+	"\tretention\x18( \x01(\v2\x19.skein.v1.BackupRetentionR\tretention\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18) \x01(\bR\n" +
+	"incomplete\x12%\n" +
+	"\x0emissing_claims\x18* \x03(\tR\rmissingClaims\x12%\n" +
+	"\x0emissing_images\x18+ \x03(\tR\rmissingImages\x12'\n" +
+	"\x0funfrozen_claims\x18, \x03(\tR\x0eunfrozenClaims\x12\x1d\n" +
+	"\n" +
+	"host_paths\x18- \x03(\tR\thostPaths\x12\x14\n" +
+	"\x05notes\x18. \x03(\tR\x05notes\x12'\n" +
+	"\x0fverified_backup\x18/ \x01(\tR\x0everifiedBackup\x12#\n" +
+	"\rverified_unix\x180 \x01(\x03R\fverifiedUnix\x12,\n" +
+	"\x12packs_checked_unix\x181 \x01(\x03R\x10packsCheckedUnix\x12\x1f\n" +
+	"\vcheck_error\x182 \x01(\tR\n" +
+	"checkError\x12'\n" +
+	"\x0fdamaged_backups\x183 \x01(\x03R\x0edamagedBackups\"1\n" +
 	"\x1bDeleteBackupScheduleRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x1e\n" +
 	"\x1cDeleteBackupScheduleResponse\"1\n" +
@@ -2331,7 +2556,7 @@ func file_skein_v1_clusterbackup_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_clusterbackup_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(ExportPartKind)(0),                  // 0: skein.v1.ExportPartKind
 	(RestorePhase)(0),                    // 1: skein.v1.RestorePhase
@@ -2352,19 +2577,20 @@ var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(*ClaimUser)(nil),                    // 16: skein.v1.ClaimUser
 	(*UnschedulableWorkload)(nil),        // 17: skein.v1.UnschedulableWorkload
 	(*PutBackupScheduleRequest)(nil),     // 18: skein.v1.PutBackupScheduleRequest
-	(*PutBackupScheduleResponse)(nil),    // 19: skein.v1.PutBackupScheduleResponse
-	(*ListBackupSchedulesRequest)(nil),   // 20: skein.v1.ListBackupSchedulesRequest
-	(*ListBackupSchedulesResponse)(nil),  // 21: skein.v1.ListBackupSchedulesResponse
-	(*BackupScheduleInfo)(nil),           // 22: skein.v1.BackupScheduleInfo
-	(*DeleteBackupScheduleRequest)(nil),  // 23: skein.v1.DeleteBackupScheduleRequest
-	(*DeleteBackupScheduleResponse)(nil), // 24: skein.v1.DeleteBackupScheduleResponse
-	(*ResumeBackupScheduleRequest)(nil),  // 25: skein.v1.ResumeBackupScheduleRequest
-	(*ResumeBackupScheduleResponse)(nil), // 26: skein.v1.ResumeBackupScheduleResponse
-	(*RecordClusterBackupRequest)(nil),   // 27: skein.v1.RecordClusterBackupRequest
-	(*RecordClusterBackupResponse)(nil),  // 28: skein.v1.RecordClusterBackupResponse
-	nil,                                  // 29: skein.v1.RestoreClusterResponse.SetAsideEntry
-	(*Applied)(nil),                      // 30: skein.v1.Applied
-	(*ObjectRef)(nil),                    // 31: skein.v1.ObjectRef
+	(*BackupRetention)(nil),              // 19: skein.v1.BackupRetention
+	(*PutBackupScheduleResponse)(nil),    // 20: skein.v1.PutBackupScheduleResponse
+	(*ListBackupSchedulesRequest)(nil),   // 21: skein.v1.ListBackupSchedulesRequest
+	(*ListBackupSchedulesResponse)(nil),  // 22: skein.v1.ListBackupSchedulesResponse
+	(*BackupScheduleInfo)(nil),           // 23: skein.v1.BackupScheduleInfo
+	(*DeleteBackupScheduleRequest)(nil),  // 24: skein.v1.DeleteBackupScheduleRequest
+	(*DeleteBackupScheduleResponse)(nil), // 25: skein.v1.DeleteBackupScheduleResponse
+	(*ResumeBackupScheduleRequest)(nil),  // 26: skein.v1.ResumeBackupScheduleRequest
+	(*ResumeBackupScheduleResponse)(nil), // 27: skein.v1.ResumeBackupScheduleResponse
+	(*RecordClusterBackupRequest)(nil),   // 28: skein.v1.RecordClusterBackupRequest
+	(*RecordClusterBackupResponse)(nil),  // 29: skein.v1.RecordClusterBackupResponse
+	nil,                                  // 30: skein.v1.RestoreClusterResponse.SetAsideEntry
+	(*Applied)(nil),                      // 31: skein.v1.Applied
+	(*ObjectRef)(nil),                    // 32: skein.v1.ObjectRef
 }
 var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	9,  // 0: skein.v1.ExportClusterResponse.start:type_name -> skein.v1.ExportStart
@@ -2377,42 +2603,44 @@ var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	1,  // 7: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
 	14, // 8: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
 	14, // 9: skein.v1.RestoreClusterStart.missing:type_name -> skein.v1.RestoreGroup
-	30, // 10: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
+	31, // 10: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
 	14, // 11: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
 	14, // 12: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
 	17, // 13: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
-	30, // 14: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
-	31, // 15: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
-	29, // 16: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
+	31, // 14: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
+	32, // 15: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
+	30, // 16: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
 	16, // 17: skein.v1.RestoreClusterResponse.users:type_name -> skein.v1.ClaimUser
-	31, // 18: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
-	31, // 19: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
-	22, // 20: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
-	22, // 21: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
-	14, // 22: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
-	2,  // 23: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
-	3,  // 24: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
-	5,  // 25: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
-	12, // 26: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
-	18, // 27: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
-	20, // 28: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
-	23, // 29: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
-	25, // 30: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
-	27, // 31: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
-	6,  // 32: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
-	4,  // 33: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
-	6,  // 34: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
-	15, // 35: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
-	19, // 36: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
-	21, // 37: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
-	24, // 38: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
-	26, // 39: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
-	28, // 40: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
-	32, // [32:41] is the sub-list for method output_type
-	23, // [23:32] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	32, // 18: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
+	32, // 19: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
+	19, // 20: skein.v1.PutBackupScheduleRequest.retention:type_name -> skein.v1.BackupRetention
+	23, // 21: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
+	23, // 22: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
+	19, // 23: skein.v1.BackupScheduleInfo.retention:type_name -> skein.v1.BackupRetention
+	14, // 24: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
+	2,  // 25: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
+	3,  // 26: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
+	5,  // 27: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
+	12, // 28: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
+	18, // 29: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
+	21, // 30: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
+	24, // 31: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
+	26, // 32: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
+	28, // 33: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
+	6,  // 34: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
+	4,  // 35: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
+	6,  // 36: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
+	15, // 37: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
+	20, // 38: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
+	22, // 39: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
+	25, // 40: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
+	27, // 41: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
+	29, // 42: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
+	34, // [34:43] is the sub-list for method output_type
+	25, // [25:34] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_clusterbackup_proto_init() }
@@ -2434,13 +2662,14 @@ func file_skein_v1_clusterbackup_proto_init() {
 		(*ExportClusterResponse_Waiting)(nil),
 	}
 	file_skein_v1_clusterbackup_proto_msgTypes[14].OneofWrappers = []any{}
+	file_skein_v1_clusterbackup_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_clusterbackup_proto_rawDesc), len(file_skein_v1_clusterbackup_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

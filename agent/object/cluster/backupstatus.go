@@ -1,0 +1,92 @@
+package cluster
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// BackupGaps describes what a backup lacks. Claims have the form NAMESPACE/NAME.
+type BackupGaps struct {
+	// The backup is incomplete if one of these lists is not empty.
+	MissingClaims []string `json:"missingClaims,omitempty"`
+	MissingImages []string `json:"missingImages,omitempty"`
+	// Reason is why the first of them is missing. Only administrators may see it.
+	Reason string `json:"reason,omitempty"`
+
+	Unfrozen  []string `json:"unfrozen,omitempty"`  // claims that were read while Pods could change them
+	HostPaths []string `json:"hostPaths,omitempty"` // descriptions of host directories that Pods write to
+}
+
+// Incomplete reports whether data that skein manages could not be saved.
+func (g *BackupGaps) Incomplete() bool { return len(g.MissingClaims)+len(g.MissingImages) > 0 }
+
+// DescribeMissing names the data that an incomplete backup lacks.
+func (g *BackupGaps) DescribeMissing() string {
+	var parts []string
+	if len(g.MissingClaims) > 0 {
+		parts = append(parts, "the data of "+abbreviate(g.MissingClaims))
+	}
+	switch len(g.MissingImages) {
+	case 0:
+	case 1:
+		parts = append(parts, "the image "+g.MissingImages[0])
+	default:
+		parts = append(parts, "the images "+abbreviate(g.MissingImages))
+	}
+	return strings.Join(parts, " and ")
+}
+
+// Notes describes the gaps that do not make the schedule's last backup incomplete.
+func (g *BackupGaps) Notes() (notes []string) {
+	if len(g.HostPaths) > 0 {
+		notes = append(notes, "the last backup leaves out directories on hosts: "+abbreviate(g.HostPaths))
+	}
+	if len(g.Unfrozen) > 0 {
+		notes = append(notes, "the last backup read "+abbreviate(g.Unfrozen)+" without a freeze, so the files may not be from one instant")
+	}
+	return notes
+}
+
+// DescribeDamaged describes a positive BackupScheduleStatus.Damaged.
+func DescribeDamaged(backups int) string {
+	if backups == 1 {
+		return "1 stored backup is damaged"
+	}
+	return fmt.Sprintf("%d stored backups are damaged", backups)
+}
+
+func abbreviate(items []string) string {
+	const limit = 10
+	if len(items) <= limit {
+		return strings.Join(items, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(items[:limit], ", "), len(items)-limit)
+}
+
+// PackCheckInterval is the time between two checks of an incremental schedule's packs.
+const PackCheckInterval = 7 * 24 * time.Hour
+
+// A PackCheck is the state of the check that compares a schedule's packs with their checksums.
+type PackCheck struct {
+	Due      metav1.Time `json:"due,omitzero"`      // see BackupSchedule.CheckDue
+	Finished metav1.Time `json:"finished,omitzero"` // when the last check was completed
+	Cursor   string      `json:"cursor,omitempty"`  // where the running check continues
+	// Error is why the running check cannot continue. Only administrators may see it.
+	Error string `json:"error,omitempty"`
+}
+
+// CheckDue returns when the next check of the packs is due. The time stays in the past until that
+// check is completed. New packs are read back when they are written, so the first check can wait.
+func (b *BackupSchedule) CheckDue(now time.Time) time.Time {
+	due := b.Status.Check.Due.Time
+	if due.IsZero() {
+		due = b.CreationTimestamp.Add(PackCheckInterval)
+	}
+	if due.After(now.Add(PackCheckInterval + maxClockSkew)) { // written by a leader whose clock was wrong
+		return now
+	}
+	return due
+}
