@@ -197,7 +197,7 @@ func serve(f *fake, listeners ...net.Listener) func() {
 	skeinv1connect.RegisterVolumeServiceHandler(server, f)
 	skeinv1connect.RegisterVolumeBackupServiceHandler(server, f)
 	skeinv1connect.RegisterVolumeSnapshotServiceHandler(server, fakeSnapshots{fake: f})
-	skeinv1connect.RegisterClusterBackupServiceHandler(server, fakeClusterBackups{fake: f})
+	skeinv1connect.RegisterClusterBackupServiceHandler(server, fakeBackupSchedules{fakeClusterBackups{fake: f}})
 	skeinv1connect.RegisterVolumeSnapshotReadServiceHandler(server, fakeSnapshotFiles{})
 	skeinv1connect.RegisterImageServiceHandler(server, f)
 	skeinv1connect.RegisterNotificationServiceHandler(server, fakeNotifications{})

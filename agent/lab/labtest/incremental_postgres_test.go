@@ -130,7 +130,7 @@ func TestScheduledIncrementalBackupOfPostgreSQL(t *testing.T) {
 		leader := l.awaitCluster()
 		useBucket(t, l.serveToNodes(gate))
 		gate.interrupt(l, func() {
-			l.skein("backup", "create", destination, "--incremental", "--recipient", key.recipient, "--schedule", "* * * * *", "--keep", "1s")
+			l.skein("backup", "create", destination, "--incremental", "--recipient", key.recipient, "--schedule", "* * * * *", "--keep", "1s", "--keep-min", "1")
 		}, func() { l.lab("kill", leader) })
 		useBucket(t, server.URL)
 		l.lab("heal")

@@ -47,7 +47,11 @@ skein backup create s3://bucket/skein --incremental \
 			&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the backup to the age public `KEY`; may be repeated"},
 			&cli.BoolFlag{Name: "incremental", Usage: "share unchanged data with the other incremental backups in the destination (recommended)"},
 			&cli.StringFlag{Name: "schedule", Usage: "back up to the bucket on a `CRON` schedule, in UTC unless it starts with TZ=ZONE"},
-			&cli.StringFlag{Name: "keep", Value: "30d", Usage: "with --schedule, delete scheduled backups after `DURATION`, except the newest successful backup"},
+			&cli.StringFlag{Name: "keep", Value: "30d", Usage: "with --schedule, keep every scheduled backup for `DURATION`"},
+			&cli.StringFlag{Name: "keep-hourly", Usage: "with --schedule and --incremental, also keep the first backup of each hour for `DURATION`"},
+			&cli.StringFlag{Name: "keep-daily", Usage: "with --schedule and --incremental, also keep the first backup of each day for `DURATION`"},
+			&cli.StringFlag{Name: "keep-monthly", Usage: "with --schedule and --incremental, also keep the first backup of each month for `DURATION`"},
+			&cli.IntFlag{Name: "keep-min", Value: clusterbackup.DefaultMinBackups, Usage: "with --schedule, keep the newest `N` complete backups at any age"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the backup's ID"},
 		},
 		Action: s.Action(func(s *cmdutil.Session, c *cli.Context) error {
@@ -98,8 +102,8 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		return clierr.Usage("use "+location.name, "%s is a single backup, not a backup destination", c.Args().First())
 	case c.IsSet("schedule"):
 		return scheduleClusterBackup(s, c, location)
-	case c.IsSet("keep"):
-		return clierr.Usage("", "--keep requires --schedule; manual backups are never deleted automatically")
+	case firstRetentionFlag(c) != "":
+		return clierr.Usage("", "--%s requires --schedule; manual backups are never deleted automatically", firstRetentionFlag(c))
 	}
 	keys, err := readBackupKeys(c)
 	if err != nil {

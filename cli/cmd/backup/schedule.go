@@ -18,10 +18,12 @@ import (
 func backupSchedulesCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "schedules", Usage: "list backup schedules and their latest results",
-		UsageText:   "skein backup schedules",
-		Description: "Requires the admin role.",
-		Flags:       backupOutputFlags(),
-		Action:      s.Action(listBackupSchedules),
+		UsageText: "skein backup schedules",
+		Description: "Requires the admin role. VERIFIED is the time since \"skein backup verify\" last decrypted " +
+			"and checked one of the schedule's backups. CHECKED is the time since the cluster last compared " +
+			"the stored packs of an incremental schedule with their checksums, which it does every week.",
+		Flags:  backupOutputFlags(),
+		Action: s.Action(listBackupSchedules),
 	}
 }
 
@@ -40,6 +42,10 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 		return clierr.Usage("for a directory, run \"skein backup create\" from cron or a systemd timer", "--schedule requires a bucket: s3://BUCKET/PREFIX")
 	}
 	keep, err := cmdutil.ParseDuration("--keep", c.String("keep"))
+	if err != nil {
+		return err
+	}
+	retention, err := readRetention(s, c, keep)
 	if err != nil {
 		return err
 	}
@@ -67,12 +73,16 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 	if err != nil {
 		return err
 	}
-	out, err := cluster.PutBackupSchedule(c.Context, &skeinv1.PutBackupScheduleRequest{
+	req := &skeinv1.PutBackupScheduleRequest{
 		Destination: location.name, Namespace: backupNamespace(s, c), Schedule: c.String("schedule"), KeepSeconds: int64(keep / time.Second),
 		Endpoint: bucket.Endpoint, Region: bucket.Region, AccessKey: bucket.AccessKey, SecretKey: bucket.SecretKey, SessionToken: bucket.SessionToken,
 		CaBundle:  bucket.CABundle,
 		Recipient: key.Recipient, EncryptedKey: key.Encrypted, KeyFingerprint: fingerprint,
-	})
+	}
+	if err := setRetention(c.Context, cluster, req, retention); err != nil {
+		return err
+	}
+	out, err := cluster.PutBackupSchedule(c.Context, req)
 	if err != nil {
 		return needsUpgrade(err)
 	}
@@ -105,6 +115,22 @@ type listedSchedule struct {
 	LastSuccess time.Time `json:"lastSuccess,omitzero"`
 	Next        time.Time `json:"next,omitzero"`
 	Error       string    `json:"error,omitempty"`
+
+	KeepHourlySeconds  int64 `json:"keepHourlySeconds,omitempty"`
+	KeepDailySeconds   int64 `json:"keepDailySeconds,omitempty"`
+	KeepMonthlySeconds int64 `json:"keepMonthlySeconds,omitempty"`
+	KeepMin            int64 `json:"keepMin,omitempty"`
+
+	Missing       []string `json:"missing,omitempty"`
+	MissingImages []string `json:"missingImages,omitempty"`
+	Unfrozen      []string `json:"unfrozen,omitempty"`
+	HostPaths     []string `json:"hostPaths,omitempty"`
+
+	Verified       time.Time `json:"verified,omitzero"`
+	VerifiedBackup string    `json:"verifiedBackup,omitempty"`
+	PacksChecked   time.Time `json:"packsChecked,omitzero"`
+	CheckError     string    `json:"checkError,omitempty"`
+	DamagedBackups int64     `json:"damagedBackups,omitempty"`
 }
 
 func backupSchedules(s *cmdutil.Session, c *cli.Context) (*client.Cluster, []*skeinv1.BackupScheduleInfo, error) {
@@ -133,33 +159,74 @@ func listBackupSchedules(s *cmdutil.Session, c *cli.Context) error {
 		}
 		return time.Unix(seconds, 0).UTC()
 	}
+	since := func(seconds int64) string {
+		if seconds == 0 {
+			return textutil.OrNone("")
+		}
+		return textutil.Age(s.Now().Sub(unix(seconds)))
+	}
+
 	items := []listedSchedule{}
 	var rows [][]string
 	for _, b := range schedules {
+		r := b.GetRetention()
 		items = append(items, listedSchedule{
 			Name: b.GetName(), Destination: b.GetDestination(), Namespace: b.GetNamespace(), Schedule: b.GetSchedule(), KeepSeconds: b.GetKeepSeconds(),
 			Status: scheduleStatus(b), LastBackup: b.GetLastBackup(), LastSuccess: unix(b.GetLastSuccessUnix()), Next: unix(b.GetNextUnix()), Error: b.GetError(),
 			Incremental: b.GetIncremental(),
+
+			KeepHourlySeconds: r.GetHourlySeconds(), KeepDailySeconds: r.GetDailySeconds(), KeepMonthlySeconds: r.GetMonthlySeconds(), KeepMin: r.GetMinCount(),
+			Missing: b.GetMissingClaims(), MissingImages: b.GetMissingImages(), Unfrozen: b.GetUnfrozenClaims(), HostPaths: b.GetHostPaths(),
+			Verified: unix(b.GetVerifiedUnix()), VerifiedBackup: b.GetVerifiedBackup(),
+			PacksChecked: unix(b.GetPacksCheckedUnix()), CheckError: b.GetCheckError(), DamagedBackups: b.GetDamagedBackups(),
 		})
 		rows = append(rows, []string{
 			textutil.Sanitize(b.GetName()), textutil.Sanitize(b.GetDestination()), namespaceCell(b.GetNamespace()), textutil.Sanitize(b.GetSchedule()),
-			textutil.Age(time.Duration(b.GetKeepSeconds()) * time.Second), textutil.OrNone(textutil.Sanitize(b.GetLastBackup())), scheduleStatus(b),
+			keepCell(b), textutil.OrNone(textutil.Sanitize(b.GetLastBackup())), scheduleStatus(b), since(b.GetVerifiedUnix()), since(b.GetPacksCheckedUnix()),
 		})
-		if b.GetError() != "" {
-			s.Warn([]string{fmt.Sprintf("the last backup for schedule %s failed: %s", b.GetName(), b.GetError())})
+
+		s.Warn(scheduleWarnings(b))
+		for _, note := range b.GetNotes() {
+			fmt.Fprintf(s.Stderr, "note: schedule %s: %s\n", textutil.Sanitize(b.GetName()), textutil.Sanitize(note))
 		}
 	}
-	return printBackupList(s, c, items, []string{"NAME", "DESTINATION", "NAMESPACE", "SCHEDULE", "KEEP", "LAST BACKUP", "STATUS"}, rows, "no backup schedules")
+	columns := []string{"NAME", "DESTINATION", "NAMESPACE", "SCHEDULE", "KEEP", "LAST BACKUP", "STATUS", "VERIFIED", "CHECKED"}
+	return printBackupList(s, c, items, columns, rows, "no backup schedules")
+}
+
+func scheduleWarnings(b *skeinv1.BackupScheduleInfo) (warnings []string) {
+	switch {
+	case b.GetIncomplete():
+		warnings = append(warnings, fmt.Sprintf("the last backup for schedule %s is incomplete: %s", b.GetName(), b.GetError()))
+	case b.GetError() != "":
+		warnings = append(warnings, fmt.Sprintf("the last backup for schedule %s failed: %s", b.GetName(), b.GetError()))
+	}
+	if n := b.GetDamagedBackups(); n > 0 {
+		warnings = append(warnings, fmt.Sprintf(
+			"schedule %s has %s; new backups store the damaged data again. List the damage with \"skein backup ls %s\"; "+
+				"it is reported until those backups expire or you delete them",
+			b.GetName(), pluralize(int(n), "damaged backup"), b.GetDestination()))
+	}
+	if b.GetCheckError() != "" {
+		warnings = append(warnings, fmt.Sprintf("the packs of schedule %s cannot be checked: %s", b.GetName(), b.GetCheckError()))
+	}
+	return warnings
 }
 
 func scheduleStatus(b *skeinv1.BackupScheduleInfo) string {
 	switch {
 	case b.GetPaused():
 		return "Paused"
-	case b.GetError() != "":
+	case b.GetError() != "" && !b.GetIncomplete():
 		return "Failed"
 	case b.GetOverdue():
 		return "Overdue"
+	case b.GetIncomplete():
+		return "Incomplete"
+	case b.GetDamagedBackups() > 0:
+		return "Damaged"
+	case b.GetCheckError() != "":
+		return "Unchecked"
 	case b.GetLastBackup() == "":
 		return "Pending"
 	}

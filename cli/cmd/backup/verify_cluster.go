@@ -67,6 +67,7 @@ func verifyClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		}
 		fmt.Fprintf(s.Text(), "%s: ok\n", textutil.Sanitize(part.String()))
 	}
+	recordVerification(c.Context, s, location, record)
 	s.Warn(backup.Contents.Warnings)
 	fmt.Fprintf(s.Text(), "%s of %s: decrypted and checked %s (%s)\n", backupName(record), backupScope(record.Namespace), backupSummary(&backup.Contents), size)
 	return reportMarks(c.Context, s, location, record, &backup.Contents, listHint)
