@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// MaxSnapshots limits the snapshots of a copy, apart from that of a resync.
+// MaxSnapshots limits the snapshots of a copy, apart from those of a resync and of backups.
 const MaxSnapshots = 64
 
 // The prefixes of the IDs that nodes choose. The leader chooses all others. An ID names the same
@@ -18,6 +18,8 @@ const (
 	ScrubPrefix = "scrub-"
 	// ResizePrefix marks the state of a volume before its file system was grown without a journal.
 	ResizePrefix = "resize-"
+	// BackupPrefix marks a snapshot that only a running backup reads. Nodes do not report it.
+	BackupPrefix = "backup-"
 	// RetiredPrefix marks a whole copy that no longer belongs to its volume, but may have the only
 	// instance of some writes. The Unix time of its retirement follows.
 	RetiredPrefix = "retired-"
@@ -25,6 +27,9 @@ const (
 
 // IsResyncSnapshot reports whether an ID has the ResyncPrefix.
 func IsResyncSnapshot(id string) bool { return strings.HasPrefix(id, ResyncPrefix) }
+
+// IsBackupSnapshot reports whether an ID has the BackupPrefix.
+func IsBackupSnapshot(id string) bool { return strings.HasPrefix(id, BackupPrefix) }
 
 // A Snapshot is an earlier state that a copy can still read.
 type Snapshot struct {

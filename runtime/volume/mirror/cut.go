@@ -30,7 +30,7 @@ var (
 // The ID must never have been used for these volumes. After an error, some copies may have the
 // snapshot.
 func Cut(id string, devices ...*Device) error {
-	if id == "" || mirrorstate.IsResyncSnapshot(id) {
+	if id == "" || mirrorstate.IsResyncSnapshot(id) || mirrorstate.IsBackupSnapshot(id) {
 		return fmt.Errorf("%q is not a valid ID for a snapshot", id)
 	}
 
@@ -59,6 +59,22 @@ func forAll(devices []*Device, do func(*Device) error) error {
 
 // cutTogether pauses the writes of all devices, and takes the snapshot on each.
 func cutTogether(id string, devices []*Device) error {
+	return whilePaused(devices, func() error {
+		for _, d := range devices {
+			if err := d.primary.checkCut(id); err != nil {
+				return err
+			}
+		}
+
+		now := time.Now()
+		return forAll(devices, func(d *Device) error {
+			return d.primary.cut(undo.Info{ID: id, Time: now})
+		})
+	})
+}
+
+// whilePaused calls do while it holds image.writing of all devices.
+func whilePaused(devices []*Device, do func() error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), pauseTimeout)
 	defer cancel()
 
@@ -72,25 +88,26 @@ func cutTogether(id string, devices []*Device) error {
 			return ErrSlowWrite
 		}
 		defer writing.Unlock()
-
-		if err := d.primary.checkCut(id); err != nil {
-			return err
-		}
 	}
-
-	now := time.Now()
-	return forAll(devices, func(d *Device) error {
-		return d.primary.cut(undo.Info{ID: id, Time: now})
-	})
+	return do()
 }
 
-// checkCut returns an error unless the volume can take a snapshot. The caller holds image.writing.
-func (p *primary) checkCut(id string) error {
+// checkReadable returns an error unless the image holds the volume's data. The caller holds
+// image.writing.
+func (p *primary) checkReadable() error {
 	if err := context.Cause(p.ctx); err != nil {
 		return err
 	}
 	if p.image.isReverting() {
 		return ErrReverting
+	}
+	return nil
+}
+
+// checkCut returns an error unless the volume can take a snapshot. The caller holds image.writing.
+func (p *primary) checkCut(id string) error {
+	if err := p.checkReadable(); err != nil {
+		return err
 	}
 	if err := p.checkMirrorVersions(); err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"github.com/skein-dev/skein/internal/mirrorstate"
 	"github.com/skein-dev/skein/internal/notify"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
@@ -42,7 +43,8 @@ type image struct {
 	meta   atomic.Pointer[Meta]
 
 	reverting lock          // held during Device.Revert
-	mergeDue  notify.Signal // a snapshot was deleted
+	mergeDue  notify.Signal // a snapshot was deleted or released
+	backups   backups
 
 	released bool // release has finished since the image was opened; only Run uses it
 }
@@ -78,10 +80,14 @@ func (c *Copy) openImage(fail func(error)) (*image, error) {
 	}
 
 	img.data, err = undo.Open(undo.Config{
-		Disk:   undoDisk{disk},
-		Image:  dataFile{File: file, image: img},
-		Pinned: func(id string) bool { return c.checkUnpinned(img.meta.Load(), id) != nil },
-		Lost:   c.reportLost,
+		Disk:      undoDisk{disk},
+		Image:     dataFile{File: file, image: img},
+		Pinned:    func(id string) bool { return c.checkUnpinned(img.meta.Load(), id) != nil },
+		Temporary: mirrorstate.IsBackupSnapshot,
+		Lost: func(id string, cause error) {
+			c.reportLost(id, cause)
+			img.mergeDue.Notify()
+		},
 		Failed: fail,
 	})
 	if err != nil {
@@ -237,6 +243,7 @@ func (img *image) write(chg change) error {
 	if err := img.markDirty(chg); err != nil {
 		return err
 	}
+	img.recordChange(chg)
 
 	var err error
 	if chg.data == nil {

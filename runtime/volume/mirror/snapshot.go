@@ -58,6 +58,9 @@ func (c *Copy) Snapshots() (Snapshots, error) {
 func (c *Copy) describeSnapshots() mirrorstate.Snapshots {
 	snapshots := mirrorstate.Snapshots{Known: true, Reverting: c.image.meta.Load().Reverting}
 	for _, info := range c.image.data.List() {
+		if mirrorstate.IsBackupSnapshot(info.ID) {
+			continue
+		}
 		snapshots.List = append(snapshots.List, mirrorstate.Snapshot{ID: info.ID, Time: info.Time, Bytes: info.Bytes})
 	}
 	for _, lost := range c.lost {
@@ -125,6 +128,9 @@ func (c *Copy) checkUnpinned(meta *Meta, id string) error {
 // reportLost records that the image has dropped a snapshot.
 func (c *Copy) reportLost(id string, cause error) {
 	c.log.Warn("dropped a snapshot", "snapshot", id, "cause", cause)
+	if mirrorstate.IsBackupSnapshot(id) {
+		return // the backup reports it
+	}
 
 	c.mu.Lock()
 	c.lost = append(c.lost, LostSnapshot{ID: id, Cause: cause})
@@ -136,12 +142,14 @@ func (c *Copy) reportLost(id string, cause error) {
 	c.cfg.Changed()
 }
 
-// mergeDeleted releases the space of deleted snapshots, until done is closed. It idles half of the
-// time, because writes wait for each step.
+// mergeDeleted releases the space of deleted and released snapshots, until done is closed. It idles
+// half of the time, because writes wait for each step.
 func (c *Copy) mergeDeleted(done <-chan struct{}, img *image) {
 	for {
 		start := time.Now()
-		worked, err := img.data.Merge()
+		deleteErr := img.deleteReleased()
+		worked, mergeErr := img.data.Merge()
+		err := errors.Join(deleteErr, mergeErr)
 
 		var again <-chan time.Time
 		switch {
@@ -177,15 +185,19 @@ func (img *image) checkNewSnapshot(id string) error {
 		if info.ID == id {
 			return undo.ErrExists
 		}
-		if !mirrorstate.IsResyncSnapshot(info.ID) {
+		if countsTowardLimit(info.ID) {
 			count++
 		}
 	}
 
-	if count >= mirrorstate.MaxSnapshots && !mirrorstate.IsResyncSnapshot(id) {
+	if count >= mirrorstate.MaxSnapshots && countsTowardLimit(id) {
 		return ErrTooManySnapshots
 	}
 	return nil
+}
+
+func countsTowardLimit(id string) bool {
+	return !mirrorstate.IsResyncSnapshot(id) && !mirrorstate.IsBackupSnapshot(id)
 }
 
 // takeSnapshot adds a snapshot of the image's present content. The caller holds writing.

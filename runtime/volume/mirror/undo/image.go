@@ -24,6 +24,9 @@ const (
 	maxAhead = 64
 )
 
+// roomCheckRecords is how many blocks a temporary snapshot saves between two checks of the free space.
+const roomCheckRecords = 64
+
 // A heldWrite has been accepted, but has not been passed to the image.
 type heldWrite struct {
 	off  int64
@@ -179,6 +182,9 @@ func (s *Store) Needs(off, n int64) bool {
 // preserveRange is like preserve for the blocks from first to last. If they continue a sequential
 // run, it also saves the blocks that follow. The caller holds busy.
 func (s *Store) preserveRange(first, last int64) (durable bool, err error) {
+	if err := s.yieldRoom(); err != nil {
+		return false, err
+	}
 	entersNewBlock := s.mustSave(last)
 
 	durable = true
@@ -241,6 +247,38 @@ func (s *Store) preserve(block int64) (durable bool, err error) {
 	}
 	durable, found := s.newestFile().isDurable(block)
 	return durable || !found, nil
+}
+
+// yieldRoom drops the newest snapshot if it is temporary, and would otherwise soon displace an older
+// one that is not. That must happen early, because Merge needs room to release its space. The caller
+// holds busy.
+func (s *Store) yieldRoom() error {
+	isKept := func(snap *snapshot) bool { return s.cfg.Temporary == nil || !s.cfg.Temporary(snap.info.ID) }
+
+	last := len(s.snapshots) - 1
+	if last < 1 || isKept(s.snapshots[last]) || !slices.ContainsFunc(s.snapshots, isKept) {
+		return nil
+	}
+	temporary := s.snapshots[last]
+	own := temporary.files[0]
+	if own.count < temporary.nextRoomCheck {
+		return nil
+	}
+
+	temporary.nextRoomCheck = own.count + roomCheckRecords
+	const margin = 2 * (roomCheckRecords + maxAhead) * BlockSize // for the writes until the next check
+	if err := s.checkRoom(own.end.Load() + margin); !errors.Is(err, ErrNoRoom) {
+		return nil //nolint:nilerr // the change itself reveals a disk that has failed
+	}
+
+	if err := s.release(); err != nil {
+		return err
+	}
+	// The release may have dropped it. If it cannot be deleted, the next check tries again.
+	if i := slices.Index(s.snapshots, temporary); i > 0 && s.leaveToOlder(i) == nil {
+		s.cfg.Lost(temporary.info.ID, ErrNoRoom)
+	}
+	return nil
 }
 
 // recoverFromSave drops snapshots so that a change can proceed. The caller holds busy.

@@ -92,5 +92,6 @@ func (s *Store) finishMerge(i int) error {
 	}
 	s.setSnapshots(next)
 
+	s.closeLater(inherited)
 	return inherited.remove(s.cfg.Disk)
 }

@@ -50,20 +50,60 @@ func (r *Reader) ReadAt(p []byte, off int64) (int, error) {
 	available := max(0, r.info.Size-off)
 	desired := int(min(int64(len(p)), available))
 
-	content := new([BlockSize]byte)
+	// As in readBlock, the image comes first. It is read in one piece, because few blocks are saved.
+	_, imageErr := r.store.cfg.Image.ReadAt(p[:desired], off)
+	saved, err := r.findSaved(off, int64(desired))
+	if err != nil {
+		return 0, err
+	}
+
+	var content *[BlockSize]byte
 	n := 0
 	for n < desired {
 		next := off + int64(n)
-		if err := r.readBlock(next/BlockSize, content); err != nil {
-			return n, err
+		part := p[n:min(desired, n+int(BlockSize-next%BlockSize))]
+
+		if imageErr != nil || saved[next/BlockSize] {
+			if content == nil {
+				content = new([BlockSize]byte)
+			}
+			if err := r.readBlock(next/BlockSize, content); err != nil {
+				return n, err
+			}
+			copy(part, content[next%BlockSize:])
 		}
-		n += copy(p[n:desired], content[next%BlockSize:])
+		n += len(part)
 	}
 
 	if n < len(p) {
 		return n, io.EOF
 	}
 	return n, nil
+}
+
+// findSaved returns the blocks of a range that the snapshot does not read from the image.
+func (r *Reader) findSaved(off, n int64) (map[int64]bool, error) {
+	s := r.store
+	s.lock()
+	defer s.unlock()
+
+	start, err := r.position()
+	if err != nil {
+		return nil, err
+	}
+
+	saved := map[int64]bool{}
+	first, last := blocksOf(off, n)
+	for _, snap := range s.snapshots[start:] {
+		for _, f := range snap.files {
+			for block := first; block <= last; block++ {
+				if f.index.has(block) {
+					saved[block] = true
+				}
+			}
+		}
+	}
+	return saved, nil
 }
 
 // readBlock reads a block from the oldest file that has it, or else from the image.

@@ -61,6 +61,9 @@ type Config struct {
 	// Pinned reports whether a snapshot is more important than a change to the image. The Store
 	// drops any other snapshot rather than fail. Pinned must not block.
 	Pinned func(id string) bool
+	// Temporary reports whether a snapshot must not take the room that older ones need. It may be nil,
+	// and must not block.
+	Temporary func(id string) bool
 	// Lost is called after the Store has dropped a snapshot. It must not block.
 	Lost func(id string, cause error)
 	// Failed is called when the Store can no longer be used until it is opened again. It must not
@@ -85,6 +88,8 @@ type snapshot struct {
 	files []*file
 	// merged is the number of records of files[1] that Merge has examined.
 	merged uint32
+	// nextRoomCheck is the number of records of files[0] at which yieldRoom measures the disk again.
+	nextRoomCheck uint32
 }
 
 // A Store is an image with its snapshots. All access to the image must go through it.
@@ -106,6 +111,7 @@ type Store struct {
 
 	heldBytes int
 	buf       *[BlockSize]byte // see blockBuffer
+	retired   []File           // see closeLater
 }
 
 // Open loads the snapshots of an image. It drops those that are damaged.
@@ -135,8 +141,26 @@ func (s *Store) Close() {
 	s.err = fs.ErrClosed
 }
 
-func (s *Store) lock()   { s.busy <- struct{}{} }
-func (s *Store) unlock() { <-s.busy }
+func (s *Store) lock() { s.busy <- struct{}{} }
+
+func (s *Store) unlock() {
+	retired := s.retired
+	s.retired = nil
+	<-s.busy
+
+	for _, data := range retired {
+		_ = data.Close() // it was removed
+	}
+}
+
+// closeLater keeps a file that is about to be removed open until the next unlock. Writes then do not
+// wait while the file system frees its blocks. The caller holds busy.
+func (s *Store) closeLater(f *file) {
+	if f.data != nil {
+		s.retired = append(s.retired, f.data)
+		f.data = nil
+	}
+}
 
 // fail makes all further calls return err, and returns it. The caller holds busy.
 func (s *Store) fail(err error) error {
@@ -258,10 +282,19 @@ func (s *Store) Delete(id string) error {
 	if err != nil {
 		return err
 	}
-	if i == 0 {
-		return s.dropOldest(1)
+	if i > 0 {
+		return s.leaveToOlder(i)
 	}
 
+	for _, f := range s.snapshots[0].files {
+		s.closeLater(f)
+	}
+	return s.dropOldest(1)
+}
+
+// leaveToOlder deletes the snapshot at position i, and passes its files to the next older one. The
+// caller holds busy, and has called release.
+func (s *Store) leaveToOlder(i int) error {
 	older := *s.snapshots[i-1]
 	older.files = slices.Concat(older.files, s.snapshots[i].files)
 	next := slices.Concat(s.snapshots[:i-1], []*snapshot{&older}, s.snapshots[i+1:])
