@@ -8,6 +8,18 @@ type Writer interface {
 	Put(data []byte) (ID, error)
 	// Append is like Sink.Append. size is the length of the data that was passed to Put.
 	Append(id ID, size int) error
+	// Has reports for each block whether it is stored. It may take a round trip.
+	Has(ids []ID) ([]bool, error)
+	// Scheme returns a name that two Writers share if they give all data the same IDs. It is not
+	// secret, and can be part of a file name.
+	Scheme() string
+}
+
+// A RemoteSink is a Sink whose Has does not know the blocks of earlier backups.
+type RemoteSink interface {
+	Sink
+	// Ask reports for each block whether it is stored.
+	Ask(ids []ID) ([]bool, error)
 }
 
 // NewWriter returns a Writer that passes its blocks to sink.
@@ -27,6 +39,20 @@ func (w *writer) Put(data []byte) (ID, error) {
 }
 
 func (w *writer) Append(id ID, size int) error { return w.sink.Append(id, size) }
+
+func (w *writer) Has(ids []ID) ([]bool, error) {
+	if remote, ok := w.sink.(RemoteSink); ok {
+		return remote.Ask(ids)
+	}
+
+	stored := make([]bool, len(ids))
+	for i, id := range ids {
+		stored[i] = w.sink.Has(id)
+	}
+	return stored, nil
+}
+
+func (w *writer) Scheme() string { return w.key.Sum(nil).String() } // no block is empty
 
 // Write stores data and appends it to the file. The data shares no block with its neighbors.
 func Write(w Writer, data []byte) error {

@@ -81,6 +81,10 @@ func (r *rawWriter) Append(id blocks.ID, size int) error {
 	return r.file.Append(id, size+(size+windowSize-1)/windowSize*blockHeaderSize)
 }
 
+func (r *rawWriter) Has(ids []blocks.ID) ([]bool, error) { return r.file.Has(ids) }
+
+func (r *rawWriter) Scheme() string { return r.file.Scheme() + "-raw" }
+
 // A blockParts turns the appended blocks into the parts of a member.
 type blockParts struct {
 	blocks.Writer

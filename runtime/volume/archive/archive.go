@@ -5,7 +5,7 @@
 //	deleted       in an incremental archive: what to remove first, one name per line
 //	data/         the files, with owners, modes, extended attributes and holes
 //	SPARSESUMS    checksums of files with very large holes, if there are any
-//	BLOCKSUMS     checksums of files that changed while a Builder received them, if there are any
+//	BLOCKSUMS     in an archive of blocks: checksums of files that are large or were changing
 //	SHA256SUMS    checksums of all other files of the volume, for "sha256sum -c"
 //
 // An incremental archive is based on one full archive. To restore both by hand:
@@ -62,6 +62,9 @@ type About struct {
 	// Remains is the name of the quarantined data that was saved, or empty for the volume's current
 	// data.
 	Remains string `json:"remains,omitempty"`
+	// Unfrozen means that the files were read while Pods could change them, so they may be from
+	// different times. Releases up to 0.4.0 ignore it.
+	Unfrozen bool `json:"unfrozen,omitempty"`
 	// Size and Class are the claim's size and storage class. They are used to recreate the claim.
 	Size  string `json:"size,omitempty"`
 	Class string `json:"class,omitempty"`

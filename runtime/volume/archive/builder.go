@@ -28,10 +28,13 @@ type Builder struct {
 
 // A storedFile is the latest version of a regular file.
 type storedFile struct {
-	ids   []blocks.ID // meaningless for blocks of zeros
-	sum   sum
-	plain bool // sum is the file's SHA-256; otherwise, Write sets it to a blockDigest
+	ids    []blocks.ID // zero for blocks of zeros, but in a Builder not until Write
+	sum    sum
+	plain  bool       // sum is the file's SHA-256, and not a blockDigest
+	header blocks.Ref // the stored header; zero if it remains to be stored
 }
+
+func (s *storedFile) hasData(block int) bool { return s.ids[block] != blocks.ID{} }
 
 // NewBuilder returns a Builder that stores the blocks of files in store.
 func NewBuilder(ctx context.Context, store blocks.Writer) *Builder {

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
@@ -24,6 +25,29 @@ func (b *Builder) Write(w blocks.Writer, about About, files iter.Seq[replication
 	if err := b.endFile(); err != nil {
 		return nil, err
 	}
+
+	for f := range files {
+		if f.Mode&unix.S_IFMT != unix.S_IFREG || f.Link != "" {
+			continue
+		}
+
+		stored := b.files[f.Path]
+		for i := range f.Blocks() {
+			if _, ok := f.BlockSum(i); !ok {
+				stored.ids[i] = blocks.ID{}
+			}
+		}
+		if !stored.plain {
+			stored.sum = digestOf(&f)
+		}
+	}
+	return writeBlocks(b.ctx, w, about, files, b.files)
+}
+
+// writeBlocks appends an archive to w. contents has the regular files by their first path.
+func writeBlocks(
+	ctx context.Context, w blocks.Writer, about About, files iter.Seq[replication.File], contents map[string]*storedFile,
+) (*Result, error) {
 	about.Format = CompatibleFormat
 	var plainSums, blockSums []byte
 	for f := range files {
@@ -33,13 +57,10 @@ func (b *Builder) Write(w blocks.Writer, about About, files iter.Seq[replication
 		if f.Mode&unix.S_IFMT != unix.S_IFREG {
 			continue
 		}
-		stored := b.files[cmp.Or(f.Link, f.Path)]
+		stored := contents[cmp.Or(f.Link, f.Path)]
 		list := &plainSums
 		if !stored.plain {
 			list = &blockSums
-			if f.Link == "" {
-				stored.sum = digestOf(&f)
-			}
 		}
 		*list = append(*list, nameLine(fmt.Sprintf("%x  ", stored.sum), dataDir+"/"+f.Path)...)
 	}
@@ -55,7 +76,7 @@ func (b *Builder) Write(w blocks.Writer, about About, files iter.Seq[replication
 		return nil, err
 	}
 	for f := range files {
-		if err := cmp.Or(b.ctx.Err(), a.file(&f, b.files[f.Path])); err != nil {
+		if err := cmp.Or(ctx.Err(), a.file(&f, contents[f.Path])); err != nil {
 			return nil, fmt.Errorf("%s: %w", disk.QuotePath(f.Path), err)
 		}
 	}
@@ -125,16 +146,12 @@ func (a *blockArchive) writeHeader(h *tar.Header) error {
 // file writes one entry. stored is used only for a regular file.
 func (a *blockArchive) file(f *replication.File, stored *storedFile) error {
 	a.result.Files++
-	h := fileHeader(f)
-	if h.Typeflag != tar.TypeReg {
-		return a.writeHeader(h)
+	if f.Mode&unix.S_IFMT != unix.S_IFREG || f.Link != "" {
+		return a.writeHeader(fileHeader(f))
 	}
-	if !stored.plain {
-		h.PAXRecords[commentRecord] = blockComment + strconv.FormatInt(f.BlockSize(), 10)
-	}
-	parts := joinParts(blockParts(f), maxParts)
+	parts := joinParts(blockParts(f, stored), maxParts)
 	a.result.Bytes += dataBytes(parts)
-	if err := a.writeFileHeader(h, parts); err != nil {
+	if err := a.writeFileHeader(f, stored, parts); err != nil {
 		return err
 	}
 	for _, p := range parts {
@@ -147,8 +164,14 @@ func (a *blockArchive) file(f *replication.File, stored *storedFile) error {
 	return nil
 }
 
-func (a *blockArchive) writeFileHeader(h *tar.Header, parts []part) error {
-	if dataBytes(parts) == h.Size {
+func (a *blockArchive) writeFileHeader(f *replication.File, stored *storedFile, parts []part) error {
+	hasHoles := dataBytes(parts) != f.Size
+	if !hasHoles && stored.header.Size > 0 {
+		return a.w.Append(stored.header.ID, stored.header.Size)
+	}
+
+	h := regularHeader(f, stored)
+	if !hasHoles {
 		return a.writeHeader(h)
 	}
 	var header bytes.Buffer
@@ -161,16 +184,16 @@ func (a *blockArchive) writeFileHeader(h *tar.Header, parts []part) error {
 func (a *blockArchive) appendBlock(f *replication.File, stored *storedFile, offset int64) error {
 	i := int(offset / f.BlockSize())
 	size := min(f.BlockSize(), f.Size-offset)
-	if _, ok := f.BlockSum(i); !ok { // a hole that joinParts has filled
+	if !stored.hasData(i) { // a hole that joinParts has filled
 		return blocks.Write(a.w, make([]byte, size))
 	}
 	return a.w.Append(stored.ids[i], int(size+padding(size)))
 }
 
 // blockParts returns the regions of a file that are not blocks of zeros.
-func blockParts(f *replication.File) (parts []part) {
+func blockParts(f *replication.File, stored *storedFile) (parts []part) {
 	for i := range f.Blocks() {
-		if _, ok := f.BlockSum(i); !ok {
+		if !stored.hasData(i) {
 			continue
 		}
 		offset := int64(i) * f.BlockSize()
@@ -202,6 +225,15 @@ func fileHeader(f *replication.File) *tar.Header {
 		h.Linkname = dataDir + "/" + f.Link
 		h.Size = 0
 		h.PAXRecords = nil
+	}
+	return h
+}
+
+// regularHeader is like fileHeader, but also names the kind of the file's checksum.
+func regularHeader(f *replication.File, stored *storedFile) *tar.Header {
+	h := fileHeader(f)
+	if !stored.plain {
+		h.PAXRecords[commentRecord] = blockComment + strconv.FormatInt(f.BlockSize(), 10)
 	}
 	return h
 }

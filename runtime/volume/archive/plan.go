@@ -32,13 +32,17 @@ type plan struct {
 	isDir   map[string]bool // contains every name
 	sparse  map[inode]bool  // files that get a sparseChecksum
 	deleted map[string]bool // names to remove before unpacking; those that still exist are written again
+
+	layouts map[inode]layout // of the regular files, if there is a Cache
+	reads   []fileRead       // the files that will probably be read, in order
 }
 
 // newPlan lists the volume in dir and chooses the oldest format that can hold it. If compatible is
 // set, it chooses format 2 only if format 1 cannot hold the volume, even where format 1 is slower
 // or less convenient.
-func newPlan(ctx context.Context, dir string, base *Index, compatible bool) (*plan, error) {
+func newPlan(ctx context.Context, dir string, base *Index, cache *Cache, compatible bool) (*plan, error) {
 	p := &plan{format: CompatibleFormat, isDir: map[string]bool{}, sparse: map[inode]bool{}, deleted: map[string]bool{}}
+	p.layouts = map[inode]layout{}
 	holes := map[inode]int64{}
 	longPaths := false
 	var order []inode
@@ -59,6 +63,11 @@ func newPlan(ctx context.Context, dir string, base *Index, compatible bool) (*pl
 			if n > 0 {
 				holes[id] = n
 				order = append(order, id)
+			}
+		}
+		if e.Type() == unix.S_IFREG && e.Stat.Size > 0 {
+			if err := p.addFile(e, name, base, cache); err != nil {
+				return err
 			}
 		}
 		return ctx.Err()
@@ -82,6 +91,32 @@ func newPlan(ctx context.Context, dir string, base *Index, compatible bool) (*pl
 		p.format = format
 	}
 	return p, nil
+}
+
+// addFile looks up a regular file in the cache, and predicts whether it will be read.
+func (p *plan) addFile(e *disk.Entry, name string, base *Index, cache *Cache) error {
+	id := inode{e.Stat.Dev, e.Stat.Ino}
+	if _, linked := p.layouts[id]; linked {
+		return nil
+	}
+
+	var found layout
+	if cache != nil {
+		fd, err := openFile(e.Dir, e.Name)
+		if err != nil {
+			return err
+		}
+		found = cache.find(fd, &e.Stat)
+		unix.Close(fd)
+	}
+	if cache != nil || e.Stat.Nlink > 1 {
+		p.layouts[id] = found
+	}
+
+	if base == nil || found.cached == nil || found.cached.sum != base.entries[name].data {
+		p.reads = append(p.reads, fileRead{name: name, size: aheadSize(&e.Stat)})
+	}
+	return nil
 }
 
 func holeBytes(e *disk.Entry) (int64, error) {

@@ -83,7 +83,7 @@ func TestPlanPrefersTheCompatibleFormat(t *testing.T) {
 		dir := t.TempDir()
 		writeAt(t, dir+"/a", tt.size, 0, "a")
 		writeAt(t, dir+"/b", tt.size, 0, "b")
-		p, err := newPlan(t.Context(), dir, nil, tt.compatible)
+		p, err := newPlan(t.Context(), dir, nil, nil, tt.compatible)
 		noError(t, err)
 		if p.format != tt.want {
 			t.Errorf("two files of %d bytes, compatible %v: format %d, want %d", tt.size, tt.compatible, p.format, tt.want)

@@ -27,7 +27,15 @@ import (
 // an incremental archive that omits unchanged files. The returned Index can be the base of later
 // archives.
 func Write(ctx context.Context, w io.Writer, dir string, about About, base *Index) (*Result, *Index, error) {
-	p, err := newPlan(ctx, dir, base, about.Format == CompatibleFormat)
+	return WriteCached(ctx, w, dir, about, base, nil)
+}
+
+// WriteCached is like Write, but takes the checksums of unchanged files from a Cache, which may be
+// nil. An incremental archive then does not read the files that it omits.
+func WriteCached(
+	ctx context.Context, w io.Writer, dir string, about About, base *Index, cache *Cache,
+) (*Result, *Index, error) {
+	p, err := newPlan(ctx, dir, base, cache, about.Format == CompatibleFormat)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -48,6 +56,7 @@ func Write(ctx context.Context, w io.Writer, dir string, about About, base *Inde
 	a := &writer{
 		ctx: ctx, zw: zw, tar: tar.NewWriter(zw), root: root, plan: p, base: base, result: &Result{About: about},
 		index: &Index{ID: about.ID, entries: map[string]entry{}}, links: map[inode]firstLink{}, buf: make([]byte, 256<<10),
+		cache: cache, ahead: newReadAhead(root, p.reads),
 	}
 	err = a.writeAll()
 	if err == nil {
@@ -77,6 +86,8 @@ type writer struct {
 	index  *Index
 	links  map[inode]firstLink
 	buf    []byte
+	cache  *Cache
+	ahead  *readAhead
 }
 
 func (a *writer) writeAll() error {
@@ -194,9 +205,13 @@ func (a *writer) file(name string) error {
 	written := false
 	switch h.Typeflag {
 	case tar.TypeReg:
-		if written, err = a.regular(fd, h, &e, same, prev.data); err != nil {
+		layout := a.plan.layouts[key]
+		if same && layout.hasSum(prev.data, e.sparse) {
+			e.data = prev.data
+		} else if written, err = a.regular(fd, name, h, &e, same, prev.data); err != nil {
 			return err
 		}
+		a.cache.add(layout, cachedFile{sum: e.data, sparse: e.sparse})
 		if st.Nlink > 1 {
 			a.links[key] = firstLink{name, e.data, written}
 		}
@@ -270,13 +285,14 @@ var errChanged = errors.New("file changed while it was being read")
 
 // regular sets e.data, and writes the file unless the base has the same metadata and checksum.
 // Equal metadata does not imply equal contents, because programs can set the modification time.
-func (a *writer) regular(fd int, h *tar.Header, e *entry, sameMeta bool, baseData sum) (written bool, err error) {
+func (a *writer) regular(fd int, name string, h *tar.Header, e *entry, sameMeta bool, baseData sum) (written bool, err error) {
 	f, err := os.Open("/proc/self/fd/" + strconv.Itoa(fd))
 	if err != nil {
 		return false, err
 	}
 	defer f.Close()
 	c := &content{size: h.Size, sparse: e.sparse, read: func(b []byte, offset int64) (int, error) {
+		a.ahead.reach(name, offset)
 		n, err := f.ReadAt(b, offset)
 		if errors.Is(err, io.EOF) {
 			err = errChanged

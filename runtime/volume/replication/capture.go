@@ -62,8 +62,9 @@ func (e *entry) file() File {
 // A Capture reads a group of volumes at one point in time, as Send does, but without a replica. It
 // keeps only an index of the files, and leaves their content to a Destination.
 type Capture struct {
-	store   *Store
-	members []*capturer
+	store    *Store
+	members  []*capturer
+	unfrozen bool
 }
 
 // Capture makes the first pass over a group of volumes, which reads all of their data. dst[i]
@@ -88,6 +89,7 @@ func (s *Store) Capture(ctx context.Context, members []Member, dst []Destination
 // Finish sends what has changed since, and returns the point in time of the data. freeze is as in
 // Group; no Destination is called during the freeze. After ErrFreeze, Finish can be called again.
 func (c *Capture) Finish(ctx context.Context, freeze Freezer) (time.Time, error) {
+	c.unfrozen = freeze == nil
 	p := &passes{Group: Group{Freeze: freeze}, spoolDir: c.store.dir}
 	for _, w := range c.members {
 		p.members = append(p.members, w)
@@ -100,6 +102,9 @@ func (c *Capture) Finish(ctx context.Context, freeze Freezer) (time.Time, error)
 	}
 	return at, err
 }
+
+// Unfrozen reports whether the last call to Finish had no Freezer.
+func (c *Capture) Unfrozen() bool { return c.unfrozen }
 
 // Files returns the files of a member after Finish. A directory precedes its contents, and a file
 // its hard links.

@@ -38,8 +38,8 @@ func (s *scan) file(fd int, name string, e *entry) error {
 	e.mtime = st.mtime
 	e.seen = st.stamp
 	e.size = st.size
-	if e.size > maxFileSize { // the size includes holes, so any container can create such a file
-		return fmt.Errorf("the file is %d GiB, but only files up to %d GiB can be replicated: shrink or remove it", e.size>>30, int64(maxFileSize)>>30)
+	if err := CheckSize(e.size); err != nil {
+		return err
 	}
 	e.blocks = make([]sum, numBlocks(e.size))
 	s.reading = e
@@ -59,6 +59,15 @@ func (s *scan) file(fd int, name string, e *entry) error {
 		}
 	}
 	return r.readAll(st.sparse)
+}
+
+// CheckSize returns an error if a file has too many blocks. The size includes holes, so any container
+// can create such a file.
+func CheckSize(size int64) error {
+	if size > maxFileSize {
+		return fmt.Errorf("the file is %d GiB, but only files up to %d GiB can be replicated: shrink or remove it", size>>30, int64(maxFileSize)>>30)
+	}
+	return nil
 }
 
 // fileReader reads one file during a scan.

@@ -1,0 +1,56 @@
+package archive
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	"github.com/zeebo/xxh3"
+
+	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
+)
+
+func sampleCache(t testing.TB) (*Cache, []byte) {
+	c := NewCache(changes.Position{Log: "log", Number: 300})
+	c.files[fingerprint{1}] = &cachedFile{sum: sum{2}, ids: []blocks.ID{{3}, {}, {4}}}
+	c.files[fingerprint{5}] = &cachedFile{sum: sum{6}, sparse: true}
+
+	var stored bytes.Buffer
+	if err := c.Write(&stored); err != nil {
+		t.Fatal(err)
+	}
+	return c, stored.Bytes()
+}
+
+func TestCacheIsParsedOnlyIfIntact(t *testing.T) {
+	t.Parallel()
+	want, stored := sampleCache(t)
+	got, err := ParseCache(stored)
+	noError(t, err)
+	if diff := cmp.Diff(want.files, got.files, cmp.AllowUnexported(cachedFile{}), cmpopts.EquateEmpty()); diff != "" || got.position != want.position {
+		t.Errorf("got the position %v, and the files (-want +got):\n%s", got.position, diff)
+	}
+
+	for i := range stored {
+		changed := slices.Clone(stored)
+		changed[i]++
+		_, changedErr := ParseCache(changed)
+		_, truncatedErr := ParseCache(stored[:i])
+		if changedErr == nil || truncatedErr == nil {
+			t.Errorf("at byte %d: got %v after a change, and %v after a truncation", i, changedErr, truncatedErr)
+		}
+	}
+}
+
+func FuzzParseCache(f *testing.F) {
+	_, stored := sampleCache(f)
+	f.Add(stored[:len(stored)-16])
+	f.Add([]byte(cacheMagic + "\x00\x01\xff\xff\xff\xff\x7f"))
+	f.Fuzz(func(_ *testing.T, body []byte) {
+		check := xxh3.Hash128(body).Bytes()
+		_, _ = ParseCache(slices.Concat(body, check[:]))
+	})
+}

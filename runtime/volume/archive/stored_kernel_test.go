@@ -1,0 +1,211 @@
+//go:build kernel
+
+package archive
+
+import (
+	"bytes"
+	"crypto/rand"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/runtime/disk"
+	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
+	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
+)
+
+// storeAndRestore backs up a directory as blocks, and returns the restored directory.
+func storeAndRestore(t *testing.T, file *memoryFile, dir string, cache *Cache) (restored string, read int64) {
+	t.Helper()
+	file.data = nil
+	w := blocks.NewWriter(&blocks.Key{}, file)
+	stored, err := StoreBlocks(t.Context(), w, dir, cache)
+	noError(t, err)
+	_, err = stored.Write(t.Context(), w, About{})
+	noError(t, err)
+
+	restored = t.TempDir()
+	_, err = Unpack(t.Context(), restored, 1<<30, bytes.NewReader(compressed(t, file.data)))
+	noError(t, err)
+	return restored, stored.Read
+}
+
+func randomData(n int) []byte {
+	data := make([]byte, n)
+	rand.Read(data)
+	return data
+}
+
+func TestStoredBlocksPreserveAllFileTypes(t *testing.T) {
+	t.Parallel()
+	dir := newTestVolume(t)
+	for name, data := range map[string][]byte{
+		"plain":          randomData(maxPlainSize),
+		"large":          randomData(2*readSize + 1),
+		"zeros":          make([]byte, maxPlainSize+1),
+		"starts-as-zero": append(make([]byte, 40<<10), 1),
+	} {
+		noError(t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
+	}
+	noError(t, os.Link(filepath.Join(dir, "large"), filepath.Join(dir, "large-link")))
+
+	file := &memoryFile{stored: map[blocks.ID][]byte{}}
+	restored, _ := storeAndRestore(t, file, dir, NewCache(changes.Position{}))
+	want := describeTree(t, dir)
+	if diff := cmp.Diff(want, describeTree(t, restored)); diff != "" {
+		t.Errorf("restored tree (-want +got):\n%s", diff)
+	}
+
+	byHand := t.TempDir()
+	unpackByHand(t, byHand, compressed(t, file.data))
+	run(t, byHand, "sha256sum", "--quiet", "-c", "SHA256SUMS")
+	if diff := cmp.Diff(want, describeTree(t, filepath.Join(byHand, dataDir))); diff != "" {
+		t.Errorf("tree from tar (-want +got):\n%s", diff)
+	}
+}
+
+// A testDevice is an ext4 image whose files a test changes without touching their metadata.
+type testDevice struct {
+	t     *testing.T
+	image string
+	files map[string][]byte
+	log   *changes.Log
+	cache *Cache // of the last snapshot
+}
+
+const testFileSize = 1 << 20
+
+func newTestDevice(t *testing.T) *testDevice {
+	d := &testDevice{t: t, image: filepath.Join(t.TempDir(), "image"), files: map[string][]byte{}, log: changes.NewLog()}
+	tree := t.TempDir()
+	for _, name := range []string{"a", "b", "c"} {
+		d.files[name] = randomData(testFileSize)
+		noError(t, os.WriteFile(filepath.Join(tree, name), d.files[name], 0o600))
+	}
+
+	if out, err := exec.Command("mke2fs", "-q", "-t", "ext4", "-b", "4096", "-d", tree, d.image, "16M").CombinedOutput(); err != nil {
+		t.Fatalf("mke2fs: %v: %s", err, out)
+	}
+	return d
+}
+
+// overwrite changes the middle of a file on the device, as a store into a memory map does.
+func (d *testDevice) overwrite(name string) {
+	part := d.files[name][testFileSize/2:][:64]
+	content, err := os.ReadFile(d.image)
+	noError(d.t, err)
+	off := bytes.Index(content, part)
+
+	rand.Read(part)
+	copy(content[off:], part)
+	noError(d.t, os.WriteFile(d.image, content, 0o600))
+	d.log.Record(int64(off), int64(len(part)))
+}
+
+// snapshot calls use with the mounted image, and a Cache that continues the previous one.
+func (d *testDevice) snapshot(use func(dir string, cache *Cache)) {
+	content, err := os.ReadFile(d.image)
+	path := filepath.Join(d.t.TempDir(), "snapshot")
+	noError(d.t, err, os.WriteFile(path, content, 0o600))
+
+	loop, err := blockdev.Attach(path)
+	noError(d.t, err)
+	defer loop.Close()
+	root, err := loop.MountReadOnly()
+	noError(d.t, err)
+	defer root.Close()
+
+	cache := NewCache(d.log.Mark())
+	if d.cache != nil {
+		cache.Continue(d.cache, d.log.Between(d.cache.Position(), cache.Position()))
+	}
+	use(disk.PathAt(int(root.Fd()), "."), cache)
+
+	var stored bytes.Buffer
+	noError(d.t, cache.Write(&stored))
+	d.cache, err = ParseCache(stored.Bytes())
+	noError(d.t, err)
+}
+
+func (d *testDevice) checkFiles(step, dir string) {
+	d.t.Helper()
+	for name, want := range d.files {
+		if got, err := os.ReadFile(filepath.Join(dir, name)); !bytes.Equal(got, want) {
+			d.t.Errorf("%s: %s has the wrong content (%v)", step, name, err)
+		}
+	}
+}
+
+func TestStoreBlocksReadsOnlyWhatItMust(t *testing.T) {
+	t.Parallel()
+	d := newTestDevice(t)
+	file := &memoryFile{stored: map[blocks.ID][]byte{}}
+
+	for _, step := range []struct {
+		name   string
+		change func()
+		files  int64 // that are read
+	}{
+		{"first backup", func() {}, 3},
+		{"no change", func() {}, 0},
+		{"change with the same times", func() { d.overwrite("b") }, 1},
+		{"block is no longer stored", func() { delete(file.stored, (&blocks.Key{}).Sum(d.files["c"][:16<<10])) }, 1},
+		{"no further change", func() {}, 0},
+		{"record of changes is lost", func() {
+			d.overwrite("a")
+			d.log = changes.NewLog()
+		}, 3},
+	} {
+		step.change()
+		d.snapshot(func(dir string, cache *Cache) {
+			restored, read := storeAndRestore(t, file, dir, cache)
+			d.checkFiles(step.name, restored)
+			if read != step.files*testFileSize {
+				t.Errorf("%s: read %d bytes, want %d files", step.name, read, step.files)
+			}
+		})
+	}
+}
+
+func TestIncrementalArchiveUsesCachedChecksums(t *testing.T) {
+	t.Parallel()
+	d := newTestDevice(t)
+	var full bytes.Buffer
+	var base *Index
+	d.snapshot(func(dir string, cache *Cache) {
+		var err error
+		_, base, err = WriteCached(t.Context(), &full, dir, About{ID: "full"}, nil, cache)
+		noError(t, err)
+	})
+
+	backUp := func(step string) (restored string) {
+		var incremental bytes.Buffer
+		d.snapshot(func(dir string, cache *Cache) {
+			result, _, err := WriteCached(t.Context(), &incremental, dir, About{ID: step}, base, cache)
+			noError(t, err)
+			if result.Bytes != testFileSize {
+				t.Errorf("%s: the archive has %d bytes, want one file", step, result.Bytes)
+			}
+		})
+
+		restored = t.TempDir()
+		_, err := Unpack(t.Context(), restored, 1<<30, bytes.NewReader(full.Bytes()), &incremental)
+		noError(t, err)
+		return restored
+	}
+
+	d.overwrite("b")
+	d.checkFiles("first", backUp("first"))
+	d.checkFiles("second", backUp("second")) // b is unchanged, but still differs from the base
+
+	// A change that the log misses shows that the file is not read.
+	log := d.log
+	d.log = changes.NewLog()
+	d.overwrite("a")
+	d.log = log
+	backUp("third")
+}
