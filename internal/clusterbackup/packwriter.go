@@ -114,7 +114,7 @@ func (w *packWriter) upload(ctx context.Context, name string, pack, index []byte
 	if err := w.store.Put(ctx, path, bytes.NewReader(pack), int64(len(pack))); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
-	switch ok, err := matchesName(ctx, w.store, w.set.name, name); {
+	switch ok, err := hasContent(ctx, w.store, path, pack); {
 	case err != nil:
 		return err
 	case !ok:
