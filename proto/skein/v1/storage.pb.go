@@ -1320,6 +1320,7 @@ type VolumeUsage struct {
 	LimitBytes    int64                  `protobuf:"varint,4,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"` // limit enforced by the file system; 0 if there is none
 	AgeMs         int64                  `protobuf:"varint,5,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`                // time since it was measured
 	Deleted       bool                   `protobuf:"varint,6,opt,name=deleted,proto3" json:"deleted,omitempty"`                         // the volume is in the trash
+	FreezeMs      int64                  `protobuf:"varint,40,opt,name=freeze_ms,json=freezeMs,proto3" json:"freeze_ms,omitempty"`      // the longest recent freeze of its Pods for a sync or a backup
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1394,6 +1395,13 @@ func (x *VolumeUsage) GetDeleted() bool {
 		return x.Deleted
 	}
 	return false
+}
+
+func (x *VolumeUsage) GetFreezeMs() int64 {
+	if x != nil {
+		return x.FreezeMs
+	}
+	return 0
 }
 
 var File_skein_v1_storage_proto protoreflect.FileDescriptor
@@ -1519,7 +1527,7 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"disk_bytes\x18\x02 \x01(\x03R\tdiskBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\x03 \x01(\x03R\tfreeBytes\"\x9b\x01\n" +
+	"free_bytes\x18\x03 \x01(\x03R\tfreeBytes\"\xb8\x01\n" +
 	"\vVolumeUsage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x14\n" +
@@ -1527,7 +1535,8 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\vlimit_bytes\x18\x04 \x01(\x03R\n" +
 	"limitBytes\x12\x15\n" +
 	"\x06age_ms\x18\x05 \x01(\x03R\x05ageMs\x12\x18\n" +
-	"\adeleted\x18\x06 \x01(\bR\adeleted2\x80\x02\n" +
+	"\adeleted\x18\x06 \x01(\bR\adeleted\x12\x1b\n" +
+	"\tfreeze_ms\x18( \x01(\x03R\bfreezeMs2\x80\x02\n" +
 	"\x0eStorageService\x12J\n" +
 	"\vListVolumes\x12\x1c.skein.v1.ListVolumesRequest\x1a\x1d.skein.v1.ListVolumesResponse\x12P\n" +
 	"\rRemoveVolumes\x12\x1e.skein.v1.RemoveVolumesRequest\x1a\x1f.skein.v1.RemoveVolumesResponse\x12P\n" +

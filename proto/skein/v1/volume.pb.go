@@ -87,6 +87,7 @@ type CopyVolumeResponse struct {
 	Bytes         int64 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`                 // total size of its files
 	Files         int64 `protobuf:"varint,8,opt,name=files,proto3" json:"files,omitempty"`
 	FrozenUs      int64 `protobuf:"varint,9,opt,name=frozen_us,json=frozenUs,proto3" json:"frozen_us,omitempty"` // how long the Pods were frozen
+	Unfrozen      bool  `protobuf:"varint,40,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"`                // the files were read while their Pods could change them
 	Mirror        bool  `protobuf:"varint,70,opt,name=mirror,proto3" json:"mirror,omitempty"`                    // the replica is a mirror, so bytes, files and frozen_us are not set
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -190,6 +191,13 @@ func (x *CopyVolumeResponse) GetFrozenUs() int64 {
 		return x.FrozenUs
 	}
 	return 0
+}
+
+func (x *CopyVolumeResponse) GetUnfrozen() bool {
+	if x != nil {
+		return x.Unfrozen
+	}
+	return false
 }
 
 func (x *CopyVolumeResponse) GetMirror() bool {
@@ -579,7 +587,7 @@ const file_skein_v1_volume_proto_rawDesc = "" +
 	"\x15skein/v1/volume.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x1bskein/v1/volumemirror.proto\x1a\x19skein/v1/volumemove.proto\"G\n" +
 	"\x11CopyVolumeRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
-	"\x05claim\x18\x02 \x01(\tR\x05claim\"\xaf\x02\n" +
+	"\x05claim\x18\x02 \x01(\tR\x05claim\"\xcb\x02\n" +
 	"\x12CopyVolumeResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
@@ -594,7 +602,8 @@ const file_skein_v1_volume_proto_rawDesc = "" +
 	"\atime_ms\x18\x06 \x01(\x03R\x06timeMs\x12\x14\n" +
 	"\x05bytes\x18\a \x01(\x03R\x05bytes\x12\x14\n" +
 	"\x05files\x18\b \x01(\x03R\x05files\x12\x1b\n" +
-	"\tfrozen_us\x18\t \x01(\x03R\bfrozenUs\x12\x16\n" +
+	"\tfrozen_us\x18\t \x01(\x03R\bfrozenUs\x12\x1a\n" +
+	"\bunfrozen\x18( \x01(\bR\bunfrozen\x12\x16\n" +
 	"\x06mirror\x18F \x01(\bR\x06mirror\"\xd7\x01\n" +
 	"\x0fTakeCopyRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1e\n" +

@@ -153,6 +153,7 @@ type SavedVolume struct {
 	Others       []*SavedClaim          `protobuf:"bytes,6,rep,name=others,proto3" json:"others,omitempty"`   // the other claims in a group archive; files and bytes exclude them
 	// The names of all claims of the group, whether saved or not. Older agents leave it empty.
 	Group         []string `protobuf:"bytes,7,rep,name=group,proto3" json:"group,omitempty"`
+	Unfrozen      bool     `protobuf:"varint,40,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"` // the files were read while their Pods could change them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -234,6 +235,13 @@ func (x *SavedVolume) GetGroup() []string {
 		return x.Group
 	}
 	return nil
+}
+
+func (x *SavedVolume) GetUnfrozen() bool {
+	if x != nil {
+		return x.Unfrozen
+	}
+	return false
 }
 
 type SavedClaim struct {
@@ -906,6 +914,7 @@ type StoredBackup struct {
 	Group         []string               `protobuf:"bytes,6,rep,name=group,proto3" json:"group,omitempty"`          // the other claims of the namespace that have a backup with this ID from the same freeze
 	Problem       string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`      // why the backup cannot be restored; empty if no problem is known
 	Unchecked     bool                   `protobuf:"varint,8,opt,name=unchecked,proto3" json:"unchecked,omitempty"` // ListBackups could not verify that the archives are unchanged
+	Unfrozen      bool                   `protobuf:"varint,40,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"`  // as in SavedVolume
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -992,6 +1001,13 @@ func (x *StoredBackup) GetProblem() string {
 func (x *StoredBackup) GetUnchecked() bool {
 	if x != nil {
 		return x.Unchecked
+	}
+	return false
+}
+
+func (x *StoredBackup) GetUnfrozen() bool {
+	if x != nil {
+		return x.Unfrozen
 	}
 	return false
 }
@@ -1490,8 +1506,9 @@ type BackupSource struct {
 	Claim         string                 `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"` // namespace/name
 	Size          string                 `protobuf:"bytes,4,opt,name=size,proto3" json:"size,omitempty"`   // the claim's size, used to recreate it
 	StorageClass  string                 `protobuf:"bytes,5,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"`
-	Aside         string                 `protobuf:"bytes,6,opt,name=aside,proto3" json:"aside,omitempty"`       // name of quarantined data to save; empty saves the current data
-	Manifest      []byte                 `protobuf:"bytes,7,opt,name=manifest,proto3" json:"manifest,omitempty"` // the claim as JSON, used to recreate it
+	Aside         string                 `protobuf:"bytes,6,opt,name=aside,proto3" json:"aside,omitempty"`         // name of quarantined data to save; empty saves the current data
+	Manifest      []byte                 `protobuf:"bytes,7,opt,name=manifest,proto3" json:"manifest,omitempty"`   // the claim as JSON, used to recreate it
+	Unfrozen      bool                   `protobuf:"varint,40,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"` // the replica that aside selects was read without a freeze
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1573,6 +1590,13 @@ func (x *BackupSource) GetManifest() []byte {
 		return x.Manifest
 	}
 	return nil
+}
+
+func (x *BackupSource) GetUnfrozen() bool {
+	if x != nil {
+		return x.Unfrozen
+	}
+	return false
 }
 
 type FillVolumeRequest struct {
@@ -1757,7 +1781,8 @@ type FilledVolume struct {
 	Size          string                 `protobuf:"bytes,5,opt,name=size,proto3" json:"size,omitempty"`   // size that the saved claim requested
 	StorageClass  string                 `protobuf:"bytes,6,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"`
 	Notices       []string               `protobuf:"bytes,7,rep,name=notices,proto3" json:"notices,omitempty"`
-	Manifest      []byte                 `protobuf:"bytes,8,opt,name=manifest,proto3" json:"manifest,omitempty"` // the saved claim as JSON; empty in backups from older builds
+	Manifest      []byte                 `protobuf:"bytes,8,opt,name=manifest,proto3" json:"manifest,omitempty"`   // the saved claim as JSON; empty in backups from older builds
+	Unfrozen      bool                   `protobuf:"varint,40,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"` // as in SavedVolume
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1846,6 +1871,13 @@ func (x *FilledVolume) GetManifest() []byte {
 		return x.Manifest
 	}
 	return nil
+}
+
+func (x *FilledVolume) GetUnfrozen() bool {
+	if x != nil {
+		return x.Unfrozen
+	}
+	return false
 }
 
 type StoreVolumeRequest struct {
@@ -2150,7 +2182,7 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x05group\x18\x04 \x01(\bR\x05group\"W\n" +
 	"\x12SaveVolumeResponse\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\fR\x05chunk\x12+\n" +
-	"\x05saved\x18\x02 \x01(\v2\x15.skein.v1.SavedVolumeR\x05saved\"\xd5\x01\n" +
+	"\x05saved\x18\x02 \x01(\v2\x15.skein.v1.SavedVolumeR\x05saved\"\xf1\x01\n" +
 	"\vSavedVolume\x12$\n" +
 	"\x0emoment_unix_ms\x18\x01 \x01(\x03R\fmomentUnixMs\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x03R\x05files\x12\x14\n" +
@@ -2158,7 +2190,8 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x06sha256\x18\x04 \x01(\fR\x06sha256\x12\x18\n" +
 	"\anotices\x18\x05 \x03(\tR\anotices\x12,\n" +
 	"\x06others\x18\x06 \x03(\v2\x14.skein.v1.SavedClaimR\x06others\x12\x14\n" +
-	"\x05group\x18\a \x03(\tR\x05group\"N\n" +
+	"\x05group\x18\a \x03(\tR\x05group\x12\x1a\n" +
+	"\bunfrozen\x18( \x01(\bR\bunfrozen\"N\n" +
 	"\n" +
 	"SavedClaim\x12\x14\n" +
 	"\x05claim\x18\x01 \x01(\tR\x05claim\x12\x14\n" +
@@ -2217,7 +2250,7 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\"_\n" +
 	"\x13ListBackupsResponse\x120\n" +
 	"\abackups\x18\x01 \x03(\v2\x16.skein.v1.StoredBackupR\abackups\x12\x16\n" +
-	"\x06target\x18\x02 \x01(\tR\x06target\"\xd2\x01\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\"\xee\x01\n" +
 	"\fStoredBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12$\n" +
@@ -2226,7 +2259,8 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x06volume\x18\x05 \x01(\tR\x06volume\x12\x14\n" +
 	"\x05group\x18\x06 \x03(\tR\x05group\x12\x18\n" +
 	"\aproblem\x18\a \x01(\tR\aproblem\x12\x1c\n" +
-	"\tunchecked\x18\b \x01(\bR\tunchecked\"r\n" +
+	"\tunchecked\x18\b \x01(\bR\tunchecked\x12\x1a\n" +
+	"\bunfrozen\x18( \x01(\bR\bunfrozen\"r\n" +
 	"\x13VerifyBackupRequest\x121\n" +
 	"\x05start\x18\x01 \x01(\v2\x1b.skein.v1.VerifyBackupStartR\x05start\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\x12\x12\n" +
@@ -2264,7 +2298,7 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x03put\x18\x02 \x01(\fR\x03put\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x16\n" +
 	"\x06append\x18\x04 \x01(\fR\x06append\x12+\n" +
-	"\x05saved\x18\x05 \x01(\v2\x15.skein.v1.SavedVolumeR\x05saved\"\xc7\x01\n" +
+	"\x05saved\x18\x05 \x01(\v2\x15.skein.v1.SavedVolumeR\x05saved\"\xe3\x01\n" +
 	"\fBackupSource\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1e\n" +
 	"\n" +
@@ -2274,7 +2308,8 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x04size\x18\x04 \x01(\tR\x04size\x12#\n" +
 	"\rstorage_class\x18\x05 \x01(\tR\fstorageClass\x12\x14\n" +
 	"\x05aside\x18\x06 \x01(\tR\x05aside\x12\x1a\n" +
-	"\bmanifest\x18\a \x01(\fR\bmanifest\"n\n" +
+	"\bmanifest\x18\a \x01(\fR\bmanifest\x12\x1a\n" +
+	"\bunfrozen\x18( \x01(\bR\bunfrozen\"n\n" +
 	"\x11FillVolumeRequest\x12/\n" +
 	"\x05start\x18\x01 \x01(\v2\x19.skein.v1.FillVolumeStartR\x05start\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\x12\x12\n" +
@@ -2285,7 +2320,7 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x04from\x18\x03 \x01(\tR\x04from\x12\x1a\n" +
 	"\barchives\x18\x04 \x01(\x05R\barchives\"D\n" +
 	"\x12FillVolumeResponse\x12.\n" +
-	"\x06filled\x18\x01 \x01(\v2\x16.skein.v1.FilledVolumeR\x06filled\"\xe5\x01\n" +
+	"\x06filled\x18\x01 \x01(\v2\x16.skein.v1.FilledVolumeR\x06filled\"\x81\x02\n" +
 	"\fFilledVolume\x12$\n" +
 	"\x0emoment_unix_ms\x18\x01 \x01(\x03R\fmomentUnixMs\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x03R\x05files\x12\x14\n" +
@@ -2294,7 +2329,8 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x04size\x18\x05 \x01(\tR\x04size\x12#\n" +
 	"\rstorage_class\x18\x06 \x01(\tR\fstorageClass\x12\x18\n" +
 	"\anotices\x18\a \x03(\tR\anotices\x12\x1a\n" +
-	"\bmanifest\x18\b \x01(\fR\bmanifest\"\x84\x02\n" +
+	"\bmanifest\x18\b \x01(\fR\bmanifest\x12\x1a\n" +
+	"\bunfrozen\x18( \x01(\bR\bunfrozen\"\x84\x02\n" +
 	"\x12StoreVolumeRequest\x12.\n" +
 	"\x06source\x18\x01 \x01(\v2\x16.skein.v1.BackupSourceR\x06source\x12.\n" +
 	"\x06target\x18\x02 \x01(\v2\x16.skein.v1.BackupTargetR\x06target\x12\x0e\n" +
