@@ -162,6 +162,9 @@ func (n *Node) FreezeVolumes(ctx context.Context, ids []string, timeout time.Dur
 	return err
 }
 
+// NoteFreeze implements freeze.Meter.
+func (n *Node) NoteFreeze(ids []string, took time.Duration) { n.volumeMeter.NoteFreeze(ids, took) }
+
 // setFrozenUntil makes the Pods ignore failures of probes that start before until.
 func (n *Node) setFrozenUntil(pods []string, until time.Time) {
 	n.mu.Lock()

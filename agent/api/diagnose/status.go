@@ -167,6 +167,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addMirrors(ctx, o); err != nil {
 		return nil, err
 	}
+	dg.addLongFreezes(o)
 	if err := dg.addDirectoryFailovers(o); err != nil {
 		return nil, err
 	}

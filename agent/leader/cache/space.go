@@ -57,7 +57,7 @@ func (c *Cache) DiskUsage(node string) (usage storage.DiskUsage, reported bool) 
 			volumes[id] += bytes
 		}
 	}
-	return storage.DiskUsage{Size: measured.Size, Free: measured.Free, Volumes: volumes}, true
+	return storage.DiskUsage{Size: measured.Size, Free: measured.Free, Volumes: volumes, Freezes: maps.Clone(polled.Freezes)}, true
 }
 
 // ThinSpace returns the disk space that a complete thin copy of a volume needs, which may exceed the

@@ -46,9 +46,10 @@ type VolumeMeter struct {
 
 	measureMu sync.Mutex // held while measuring
 
-	mu     sync.Mutex
-	last   map[string]volumeSample
-	result *skeinv1.VolumeUsageResponse
+	mu      sync.Mutex
+	last    map[string]volumeSample
+	result  *skeinv1.VolumeUsageResponse
+	freezes map[string]freezeSample // by volume ID; guarded by mu
 }
 
 // NewVolumeMeter returns a VolumeMeter for store, which may be nil.
@@ -138,6 +139,7 @@ func (m *VolumeMeter) Read(ctx context.Context, sizes map[string]int64) (*skeinv
 		}
 		out.Volumes = append(out.Volumes, &skeinv1.VolumeUsage{
 			Id: id, Bytes: s.Bytes, Files: s.Files, LimitBytes: s.Limit, Deleted: deleted, AgeMs: time.Since(s.at).Milliseconds(),
+			FreezeMs: m.longestFreeze(id).Milliseconds(),
 		})
 	}
 	m.mu.Lock()

@@ -1,5 +1,7 @@
 package storage
 
+import "time"
+
 // ThinOverhead is the disk space that is planned for the file system of a thin copy, apart from its
 // files. Most of it is the journal.
 const ThinOverhead = 64 << 20
@@ -11,4 +13,9 @@ type DiskUsage struct {
 	// Volumes has the space of the node's directories and images, by volume ID. It omits replicas
 	// of directories, and snapshots.
 	Volumes map[string]int64
+	// Freezes has the longest recent freeze of each volume's Pods, by volume ID.
+	Freezes map[string]time.Duration
 }
+
+// MaxFreeze is how long Pods may be frozen while their directories are read.
+const MaxFreeze = 3 * time.Second

@@ -11,6 +11,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/skein-dev/skein/internal/headroom"
 )
@@ -71,6 +72,8 @@ type Measurement struct {
 type Usage struct {
 	Volumes map[string]int64 // bytes, by volume ID
 	Deleted int64            // bytes of deleted claims, which are removed when the disk fills up
+	// Freezes is passed on as in storage.DiskUsage.
+	Freezes map[string]time.Duration
 }
 
 // Unlimited is the balance of a disk of unknown size. It leaves room for additions.

@@ -26,9 +26,18 @@ type Pods interface {
 	LockVolumes(ctx context.Context, ids []string) (unlock func(), err error)
 }
 
+// A Meter is an optional interface of Pods.
+type Meter interface {
+	// NoteFreeze records for how long the Pods of some volumes were frozen. If they could not be read
+	// in time, that is the limit.
+	NoteFreeze(ids []string, took time.Duration)
+}
+
 // Hooks describes the hooks of one Run.
 type Hooks struct {
 	Took time.Duration
+	// Unfrozen means that the files were read with a nil Freezer.
+	Unfrozen bool
 	// AfterErr is the error of the after-copy hook. It does not invalidate the data that was read.
 	AfterErr error
 }
@@ -61,7 +70,12 @@ func Run(ctx context.Context, pods Pods, ids []string, read func(replication.Fre
 		err = fmt.Errorf("%s: %w", storage.AnnotationBeforeCopy, err)
 	} else {
 		err = read(freezer(pods, ids))
-		if errors.Is(err, replication.ErrFreeze) && prepared {
+		tooSlow := errors.Is(err, replication.ErrFreeze)
+		if tooSlow {
+			noteFreeze(pods, ids, replication.DefaultMaxFreeze)
+		}
+		if tooSlow && prepared {
+			hooks.Unfrozen = true
 			err = read(nil)
 		}
 	}
@@ -78,7 +92,18 @@ func Run(ctx context.Context, pods Pods, ids []string, read func(replication.Fre
 // freezer returns a Freezer for the Pods that use any of the volumes.
 func freezer(pods Pods, ids []string) replication.Freezer {
 	return func(ctx context.Context, work func(context.Context) error) error {
-		return pods.FreezeVolumes(ctx, ids, replication.DefaultMaxFreeze, work)
+		return pods.FreezeVolumes(ctx, ids, replication.DefaultMaxFreeze, func(ctx context.Context) error {
+			start := time.Now()
+			err := work(ctx)
+			noteFreeze(pods, ids, time.Since(start))
+			return err
+		})
+	}
+}
+
+func noteFreeze(pods Pods, ids []string, took time.Duration) {
+	if meter, ok := pods.(Meter); ok {
+		meter.NoteFreeze(ids, took)
 	}
 }
 

@@ -144,3 +144,56 @@ func TestOverlappingRuns(t *testing.T) {
 		})
 	}
 }
+
+// A meteredApp can be frozen for any time, and has hooks only if prepared is set.
+type meteredApp struct {
+	app
+	prepared bool
+	longest  time.Duration
+}
+
+func (m *meteredApp) FreezeVolumes(ctx context.Context, _ []string, _ time.Duration, work func(context.Context) error) error {
+	return work(ctx)
+}
+
+func (m *meteredApp) VolumeHook(context.Context, []string, string) (bool, error) {
+	return m.prepared, nil
+}
+
+func (m *meteredApp) NoteFreeze(_ []string, took time.Duration) { m.longest = max(m.longest, took) }
+
+func TestRunReportsHowFilesWereRead(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		prepared, tooSlow bool
+		wantUnfrozen      bool
+		wantFreeze        time.Duration
+	}{
+		"frozen":               {wantFreeze: time.Second},
+		"frozen after a hook":  {prepared: true, wantFreeze: time.Second},
+		"too slow":             {tooSlow: true, wantFreeze: storage.MaxFreeze},
+		"too slow with a hook": {prepared: true, tooSlow: true, wantUnfrozen: true, wantFreeze: storage.MaxFreeze},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				pods := &meteredApp{prepared: tt.prepared}
+				hooks, _ := Run(t.Context(), pods, []string{"v1"}, func(freeze replication.Freezer) error {
+					switch {
+					case freeze == nil:
+						return nil
+					case tt.tooSlow:
+						return replication.ErrFreeze
+					}
+					return freeze(t.Context(), func(context.Context) error {
+						time.Sleep(time.Second)
+						return nil
+					})
+				})
+
+				if hooks.Unfrozen != tt.wantUnfrozen || pods.longest != tt.wantFreeze {
+					t.Errorf("got unfrozen %v and a freeze of %v, want %v and %v", hooks.Unfrozen, pods.longest, tt.wantUnfrozen, tt.wantFreeze)
+				}
+			})
+		})
+	}
+}

@@ -3,6 +3,7 @@ package size
 import (
 	"context"
 	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -108,11 +109,14 @@ func (c *Controller) updateLedger(disks map[string]*disk) {
 }
 
 func (d *disk) volumeUsage() ledger.Usage {
-	usage := ledger.Usage{Volumes: map[string]int64{}}
+	usage := ledger.Usage{Volumes: map[string]int64{}, Freezes: map[string]time.Duration{}}
 	for _, volume := range d.usage.GetVolumes() {
 		usage.Volumes[volume.GetId()] = volume.GetBytes()
 		if volume.GetDeleted() {
 			usage.Deleted += volume.GetBytes()
+		}
+		if ms := volume.GetFreezeMs(); ms > 0 {
+			usage.Freezes[volume.GetId()] = time.Duration(ms) * time.Millisecond
 		}
 	}
 	return usage
