@@ -29,6 +29,7 @@ import (
 	"github.com/skein-dev/skein/runtime/runc"
 	"github.com/skein-dev/skein/runtime/volume"
 	mirrorcopy "github.com/skein-dev/skein/runtime/volume/mirror"
+	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
 )
 
 // Replicas holds the replicas of other nodes' volumes. A VolumeStore that supports replicas
@@ -167,6 +168,7 @@ func (a *Agent) volumeBackups() backend.Backups {
 		a.log.Warn("cannot remove a partly restored volume", "err", err)
 	}
 	cfg.Volumes = backup.DiskVolumes(store, pods, a.log)
+	cfg.Mirrors = backupMirrors{a}
 	backups := backup.New(cfg)
 	existing, err := volume.Kept(filepath.Join(a.cfg.DataDir, VolumesDir))
 	if err == nil {
@@ -176,6 +178,22 @@ func (a *Agent) volumeBackups() backend.Backups {
 		a.log.Warn("cannot remove the backup indexes of deleted volumes", "err", err)
 	}
 	return backups
+}
+
+var _ freeze.Meter = (*node.Node)(nil)
+
+// backupMirrors gives backups the supervisor of mirrored volumes, which is created later, if at all.
+type backupMirrors struct{ agent *Agent }
+
+func (b backupMirrors) ReadGroup(ctx context.Context, ids []string, use func([]mirror.View) error) error {
+	if b.agent.mirrors == nil {
+		return mirror.ErrNoSnapshot
+	}
+	return b.agent.mirrors.ReadGroup(ctx, ids, use)
+}
+
+func (b backupMirrors) Changes(ctx context.Context, id string, from, to changes.Position) *changes.Set {
+	return b.agent.mirrors.Changes(ctx, id, from, to)
 }
 
 // dueBackups runs the backups and verifications that the leader schedules.

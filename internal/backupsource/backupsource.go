@@ -11,3 +11,7 @@ const Replica = ".replica"
 // ErrNoRoom means that the volume's node cannot take a snapshot. Nothing has been written, so the
 // backup can be repeated from a replica.
 var ErrNoRoom = errors.New("the volume's disk is too full for a temporary copy")
+
+// UnfrozenWarning describes a volume backup whose files were read without a freeze.
+const UnfrozenWarning = "the files changed too quickly for a freeze and were read while their Pods were running, " +
+	"so the backup is consistent only if the before-copy hook made them safe to read"

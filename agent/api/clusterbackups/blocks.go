@@ -75,6 +75,7 @@ func (e *blockExport) group(ctx context.Context, send func(*exportMessage) error
 		saved, err = e.volumes.WriteBlocks(ctx, claim.Namespace, claim.Name, e.key, sink)
 		end.Namespace = claim.Namespace
 		end.Claims = savedClaims(claim, saved)
+		end.Unfrozen = saved.GetUnfrozen()
 		return err
 	})
 	return saved, err

@@ -149,6 +149,7 @@ func (e archiveExport) group(ctx context.Context, send func(*exportMessage) erro
 		saved, err = e.saveGroup(ctx, w, claim)
 		end.Namespace = claim.Namespace
 		end.Claims = savedClaims(claim, saved)
+		end.Unfrozen = saved.GetUnfrozen()
 		return err
 	})
 	return saved, err

@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -24,7 +26,7 @@ type backupAttempt func(node string) (wrote bool, err error)
 func (s *Server) backUpWithRoom(ctx context.Context, node string, sources []*skeinv1.BackupSource, attempt backupAttempt) ([]string, error) {
 	// Measurements can be out of date, so they only decide the order. Trying the replica first keeps
 	// a copy that cannot succeed from filling the disk.
-	replicaFirst := s.lacksRoom(ctx, node, sources)
+	replicaFirst := !s.isMirrored(sources[0]) && s.lacksRoom(ctx, node, sources)
 	var replicaErr error
 	if replicaFirst {
 		notices, wrote, err := s.backUpReplica(ctx, node, sources, attempt)
@@ -46,6 +48,14 @@ func (s *Server) backUpWithRoom(ctx context.Context, node string, sources []*ske
 	return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed,
 		`use "skein backup create --incremental", which needs no copy; or free as much space on that disk as the data takes, or check the replicas with "skein volume ls"`,
 		"the disk of node %s is too full for a temporary copy of the data, and no replica could be backed up instead: %s", node, s.ErrorText(ctx, replicaErr))
+}
+
+// isMirrored reports whether a source is a mirrored volume. It has no replica, and usually needs no
+// copy.
+func (s *Server) isMirrored(src *skeinv1.BackupSource) bool {
+	namespace, claim, _ := strings.Cut(src.GetClaim(), "/")
+	volume := s.VolumeOf(namespace, claim)
+	return volume != nil && storage.OwnershipOf(volume).Mirrored
 }
 
 // isNoRoom reports whether err is the result of backupError for backupsource.ErrNoRoom, on any node.
@@ -93,13 +103,14 @@ func (s *Server) backUpReplica(ctx context.Context, node string, sources []*skei
 	if updated == nil {
 		return nil, false, backupError(errors.New(cmp.Or(problem, "no replica was updated")))
 	}
-	name := func(data string) {
+	selectData := func(name string, unfrozen bool) {
 		for _, src := range sources {
-			src.Aside = data
+			src.Aside = name
+			src.Unfrozen = unfrozen
 		}
 	}
-	name(backupsource.Replica)
-	defer name("")
+	selectData(backupsource.Replica, updated.GetUnfrozen())
+	defer selectData("", false)
 	if wrote, err = attempt(updated.GetNode()); err != nil {
 		return nil, wrote, err
 	}

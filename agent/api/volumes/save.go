@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -27,6 +28,9 @@ func (b *backupHandler) SaveVolume(ctx context.Context, req *skeinv1.SaveVolumeR
 	saved, err := b.WriteArchive(ctx, req, chunkWriter(stream.Send))
 	if err != nil {
 		return err
+	}
+	if saved.GetUnfrozen() {
+		saved.Notices = append(saved.Notices, backupsource.UnfrozenWarning)
 	}
 	return stream.Send(&skeinv1.SaveVolumeResponse{Saved: saved})
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"io"
+	"slices"
 
 	"connectrpc.com/connect/v2"
 
@@ -173,20 +174,49 @@ type offerSink struct {
 
 func (*offerSink) Has(blocks.ID) bool { return false }
 
+// Ask implements blocks.RemoteSink. It makes offers that no data follows, which every release accepts.
+func (o *offerSink) Ask(ids []blocks.ID) ([]bool, error) {
+	var stored []bool
+	for part := range slices.Chunk(ids, archiveChunk/blocks.RefSize) {
+		var refs []byte
+		for _, id := range part {
+			refs = blocks.Ref{ID: id, Size: 1}.AppendTo(refs) // the caller ignores the size
+		}
+
+		answer, err := o.findMissing(refs)
+		if err != nil {
+			return nil, err
+		}
+		for _, missing := range answer {
+			stored = append(stored, !missing)
+		}
+	}
+	return stored, nil
+}
+
+// findMissing offers a list of blocks, and reports for each whether the caller lacks it.
+func (o *offerSink) findMissing(refs []byte) ([]bool, error) {
+	if err := o.caller.Send(&blocksResponse{Offer: refs}); err != nil {
+		return nil, err
+	}
+	answer, err := o.caller.Receive()
+	if err != nil {
+		return nil, err
+	}
+	if len(answer.GetMissing())*blocks.RefSize != len(refs) {
+		return nil, backend.BadRequest("the answer does not match the offer")
+	}
+	return answer.GetMissing(), nil
+}
+
 func (o *offerSink) offer(b blocks.Batch) error {
 	if len(b.Put) > 0 {
-		if err := o.caller.Send(&blocksResponse{Offer: b.Put}); err != nil {
-			return err
-		}
-		answer, err := o.caller.Receive()
+		answer, err := o.findMissing(b.Put)
 		if err != nil {
 			return err
 		}
-		if len(answer.GetMissing())*blocks.RefSize != len(b.Put) {
-			return backend.BadRequest("the answer does not match the offer")
-		}
 		clear(o.needed)
-		for i, missing := range answer.GetMissing() {
+		for i, missing := range answer {
 			o.needed[blocks.ID(b.Put[i*blocks.RefSize:])] = missing
 		}
 	}

@@ -62,6 +62,11 @@ func (s *memorySink) Append(id blocks.ID, _ int) error {
 
 // transfer sends file from a node to a voter. Either breaks the stream when it returns.
 func transfer(file []byte, nodeFails error, to *memorySink) (sent int, nodeErr, voterErr error) {
+	return transferWith(to, func(w blocks.Writer) error { return errors.Join(blocks.Write(w, file), nodeFails) })
+}
+
+// transferWith is like transfer, but the node calls write.
+func transferWith(to *memorySink, write func(blocks.Writer) error) (sent int, nodeErr, voterErr error) {
 	requests := make(chan *blocksRequest)
 	responses := make(chan *blocksResponse)
 	closed := make(chan struct{})
@@ -69,7 +74,7 @@ func transfer(file []byte, nodeFails error, to *memorySink) (sent int, nodeErr, 
 	done := make(chan struct{})
 	go func() {
 		nodeErr = sendBlocks(node, func(sink blocks.Sink) (*skeinv1.SavedVolume, error) {
-			return &skeinv1.SavedVolume{}, errors.Join(blocks.Write(blocks.NewWriter(&blocks.Key{}, sink), file), nodeFails)
+			return &skeinv1.SavedVolume{}, write(blocks.NewWriter(&blocks.Key{}, sink))
 		})
 		done <- struct{}{}
 	}()
@@ -110,5 +115,28 @@ func TestBlockTransferEndsWhenEitherSideDisappears(t *testing.T) {
 	}
 	if _, _, voterErr := transfer(file, failure, &memorySink{stored: map[blocks.ID][]byte{}}); !errors.Is(voterErr, io.ErrUnexpectedEOF) {
 		t.Errorf("after the node failed: voter %v", voterErr)
+	}
+}
+
+func TestNodeAsksWhichBlocksAreStored(t *testing.T) {
+	t.Parallel()
+	store := &memorySink{stored: map[blocks.ID][]byte{}}
+	ids := make([]blocks.ID, 2*archiveChunk/blocks.RefSize+1)
+	want := make([]bool, len(ids))
+	for i := range ids {
+		rand.Read(ids[i][:])
+		if i%3 == 0 {
+			want[i] = true
+			store.stored[ids[i]] = []byte("stored")
+		}
+	}
+
+	var got []bool
+	_, nodeErr, voterErr := transferWith(store, func(w blocks.Writer) (err error) {
+		got, err = w.Has(ids)
+		return errors.Join(err, blocks.Write(w, []byte("data")))
+	})
+	if err := errors.Join(nodeErr, voterErr); err != nil || !slices.Equal(got, want) || string(store.file) != "data" {
+		t.Errorf("got the error %v and the file %q; the answers are right: %v", err, store.file, slices.Equal(got, want))
 	}
 }

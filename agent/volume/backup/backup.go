@@ -25,10 +25,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/internal/backupsource"
 	"github.com/skein-dev/skein/internal/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
+	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
@@ -37,6 +39,10 @@ type Snapshot struct {
 	Dir   string
 	At    time.Time
 	Bytes int64 // total file size, if known
+	// Unfrozen means that the files were read while the Pods could change them.
+	Unfrozen bool
+
+	position *changes.Position // set if the directory is in a snapshot of a device
 }
 
 // Volumes provides access to this node's persistent volumes.
@@ -61,7 +67,9 @@ type Volumes interface {
 // Config configures Backups.
 type Config struct {
 	Volumes Volumes
-	// Dir stores the index of each volume's last full backup.
+	// Mirrors is preferred to Volumes for a group that has only mirrored volumes. It may be nil.
+	Mirrors Mirrors
+	// Dir stores the index of each volume's last full backup, and the caches of mirrored volumes.
 	Dir string
 	// Transport is used to reach buckets. If it is nil, a default transport is used that refuses to
 	// connect to this host.
@@ -82,6 +90,8 @@ type Backups struct {
 
 	mu   sync.Mutex      // guards busy
 	busy map[string]bool // volumes with a backup in progress
+
+	cacheMu sync.Mutex // held while a cache is written
 }
 
 // New returns a Backups.
@@ -121,13 +131,24 @@ func (b *Backups) lock(volume string) (release func(), err error) {
 	return release, nil
 }
 
-// snapshot calls use with the data that the first source selects for the whole group.
+// snapshot calls use with the data that the first source selects for the whole group. The results of
+// use are valid only if snapshot returns nil.
 func (b *Backups) snapshot(
 	ctx context.Context, sources []*skeinv1.BackupSource, use func(context.Context, []Snapshot) error,
 ) error {
 	volumes := volumesOf(sources)
 	if sources[0].GetAside() == backupsource.Replica {
-		return b.cfg.Volumes.Replicas(ctx, volumes, use)
+		return b.cfg.Volumes.Replicas(ctx, volumes, func(ctx context.Context, replicas []Snapshot) error {
+			for i := range replicas {
+				replicas[i].Unfrozen = sources[0].GetUnfrozen()
+			}
+			return use(ctx, replicas)
+		})
+	}
+
+	err := b.readMirrored(ctx, sources, func(snapshots []Snapshot) error { return use(ctx, snapshots) })
+	if !errors.Is(err, mirror.ErrNoSnapshot) {
+		return err
 	}
 	return b.cfg.Volumes.Snapshot(ctx, volumes, use)
 }
@@ -149,12 +170,13 @@ func quarantineName(src *skeinv1.BackupSource) string {
 }
 
 // metadata returns the description that is stored inside an archive of src.
-func (b *Backups) metadata(src *skeinv1.BackupSource, id string, at time.Time) archive.About {
+func (b *Backups) metadata(src *skeinv1.BackupSource, id string, snapshot Snapshot) archive.About {
 	about := archive.About{
 		ID:       id,
 		Volume:   src.GetVolume(),
 		Claim:    src.GetClaim(),
-		Moment:   at.UTC(),
+		Moment:   snapshot.At.UTC(),
+		Unfrozen: snapshot.Unfrozen,
 		Remains:  quarantineName(src),
 		Size:     src.GetSize(),
 		Class:    src.GetStorageClass(),

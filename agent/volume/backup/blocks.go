@@ -2,9 +2,11 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/internal/blocks"
 	"github.com/skein-dev/skein/internal/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -17,31 +19,26 @@ import (
 func (b *Backups) ArchiveBlocks(
 	ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer,
 ) (*skeinv1.SavedVolume, error) {
-	builders := make([]*archive.Builder, len(sources))
-	destinations := make([]replication.Destination, len(sources))
-	for i := range sources {
-		isMain := i == 0
-		builders[i] = archive.NewBuilder(ctx, grouparchive.MemberWriter(w, isMain))
-		destinations[i] = builders[i]
+	group, err := b.storeMirrored(ctx, sources, w)
+	if errors.Is(err, mirror.ErrNoSnapshot) {
+		group, err = b.storeLive(ctx, sources, w)
 	}
-
-	capture, at, err := b.cfg.Volumes.Capture(ctx, volumesOf(sources), destinations)
 	if err != nil {
 		return nil, fmt.Errorf("save volume %s: %w", sources[0].GetVolume(), err)
 	}
 
 	members := make([]grouparchive.Member, len(sources))
 	for i, src := range sources {
-		members[i] = groupMember(src, at)
+		members[i] = groupMember(src, group.At)
 	}
-	saved := &skeinv1.SavedVolume{MomentUnixMs: at.UnixMilli()}
+	saved := &skeinv1.SavedVolume{MomentUnixMs: group.At.UnixMilli(), Unfrozen: group.Unfrozen}
 
 	writeMember := func(member grouparchive.Member, w blocks.Writer) error {
 		i := slices.Index(members, member)
 		isMain := i == 0
-		about := b.metadata(sources[i], formatID(member.Moment), member.Moment)
+		about := b.metadata(sources[i], formatID(member.Moment), group.Snapshot)
 
-		result, err := builders[i].Write(w, about, capture.Files(i))
+		result, err := group.write(i, w, about)
 		if err != nil {
 			return fmt.Errorf("claim %s: %w", member.Claim, err)
 		}
@@ -53,4 +50,77 @@ func (b *Backups) ArchiveBlocks(
 	index := grouparchive.Index{Main: members[0], Others: members[1:]}
 	err = grouparchive.WriteBlocks(w, index, writeMember)
 	return saved, err
+}
+
+// A storedGroup is a group of volumes whose blocks are stored, but have not been appended.
+type storedGroup struct {
+	Snapshot // without a directory
+
+	// write appends the archive of the member with index i.
+	write func(i int, w blocks.Writer, about archive.About) (*archive.Result, error)
+}
+
+// storeMirrored stores the blocks of the files that have changed since the previous backup, from a
+// snapshot. It may return mirror.ErrNoSnapshot.
+func (b *Backups) storeMirrored(ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer) (*storedGroup, error) {
+	group := &storedGroup{}
+	stored := make([]*archive.Stored, len(sources))
+	caches := make([]*archive.Cache, len(sources))
+	writers := memberWriters(w, len(sources))
+
+	err := b.readMirrored(ctx, sources, func(snapshots []Snapshot) (err error) {
+		group.At = snapshots[0].At
+		for i, src := range sources {
+			caches[i] = b.openCache(ctx, src.GetVolume(), writers[i].Scheme(), snapshots[i])
+			stored[i], err = archive.StoreBlocks(ctx, writers[i], snapshots[i].Dir, caches[i])
+			if err != nil {
+				return fmt.Errorf("claim %s: %w", src.GetClaim(), err)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	// The backup may still fail, but the next one asks whether the blocks are stored.
+	for i, src := range sources {
+		b.saveCache(src.GetVolume(), writers[i].Scheme(), caches[i])
+		b.log.Info("volume read from a snapshot", "volume", src.GetVolume(), "claim", src.GetClaim(), "bytes", stored[i].Read)
+	}
+
+	group.write = func(i int, w blocks.Writer, about archive.About) (*archive.Result, error) {
+		return stored[i].Write(ctx, w, about)
+	}
+	return group, nil
+}
+
+// storeLive stores the blocks of all files while the Pods use them.
+func (b *Backups) storeLive(ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer) (*storedGroup, error) {
+	builders := make([]*archive.Builder, len(sources))
+	destinations := make([]replication.Destination, len(sources))
+	for i, writer := range memberWriters(w, len(sources)) {
+		builders[i] = archive.NewBuilder(ctx, writer)
+		destinations[i] = builders[i]
+	}
+
+	capture, at, err := b.cfg.Volumes.Capture(ctx, volumesOf(sources), destinations)
+	if err != nil {
+		return nil, err
+	}
+
+	write := func(i int, w blocks.Writer, about archive.About) (*archive.Result, error) {
+		return builders[i].Write(w, about, capture.Files(i))
+	}
+	return &storedGroup{Snapshot: Snapshot{At: at, Unfrozen: capture.Unfrozen()}, write: write}, nil
+}
+
+// memberWriters returns the Writers for the members of a group, the main one first.
+func memberWriters(w blocks.Writer, members int) []blocks.Writer {
+	writers := make([]blocks.Writer, members)
+	for i := range writers {
+		isMain := i == 0
+		writers[i] = grouparchive.MemberWriter(w, isMain)
+	}
+	return writers
 }

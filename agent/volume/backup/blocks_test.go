@@ -38,6 +38,7 @@ type liveGroup struct {
 	stored   map[blocks.ID][]byte
 	file     []byte
 	received int
+	saved    *skeinv1.SavedVolume
 	onPut    func() error
 
 	busy     bool // the Pod commits after every block
@@ -168,7 +169,8 @@ func (g *liveGroup) backUp() error {
 	g.file = nil
 	g.received = 0
 	g.record()
-	_, err := New(Config{Volumes: volumes, Logger: log}).ArchiveBlocks(g.t.Context(), sources, blocks.NewWriter(&blocks.Key{}, g))
+	var err error
+	g.saved, err = New(Config{Volumes: volumes, Logger: log}).ArchiveBlocks(g.t.Context(), sources, blocks.NewWriter(&blocks.Key{}, g))
 	return err
 }
 
@@ -244,6 +246,9 @@ func TestBlocksAreOfOnePointInTime(t *testing.T) {
 			if !done || cmp.Equal(g.want["wal"], g.describe(g.path("wal", ""))) {
 				t.Error("the files did not change both before and after the freeze")
 			}
+			if g.saved.GetUnfrozen() {
+				t.Error("the backup is marked as read without a freeze")
+			}
 			g.checkRestore()
 		})
 	}
@@ -284,6 +289,9 @@ func TestHooksReplaceAFreezeThatIsTooLong(t *testing.T) {
 	g.busy = true
 	g.must(g.commit(), g.backUp())
 	g.checkRestore()
+	if !g.saved.GetUnfrozen() {
+		t.Error("the backup is not marked as read without a freeze")
+	}
 }
 
 func TestBlocksFailWhenTheStoreOrTheVolumeDisappears(t *testing.T) {

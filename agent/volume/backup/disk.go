@@ -56,7 +56,9 @@ func (v *diskVolumes) Snapshot(
 		}
 	}()
 
+	var unfrozen bool
 	err = v.withHooks(ctx, ids, func(freezer replication.Freezer) error {
+		unfrozen = freezer == nil
 		group := replication.Group{Members: volumes, Freeze: freezer}
 		_, err := v.local.ReplicateFrom(ctx, v.store.ReplicaStore, group)
 		return err
@@ -68,7 +70,12 @@ func (v *diskVolumes) Snapshot(
 		return explainRead(err)
 	}
 
-	return readReplicas(ctx, v.local, volumes, nil, use)
+	return readReplicas(ctx, v.local, volumes, nil, func(ctx context.Context, snapshots []Snapshot) error {
+		for i := range snapshots {
+			snapshots[i].Unfrozen = unfrozen
+		}
+		return use(ctx, snapshots)
+	})
 }
 
 // Capture runs the Pods' hooks only after the first pass, which lasts as long as the upload.

@@ -24,10 +24,14 @@ func (b *Backups) Archive(
 		sources = append(sources, others...)
 	}
 
+	// A snapshot is known to have been read correctly only at the end. Until then, the file must not
+	// look complete.
+	out := &delayedWriter{w: w}
+
 	var saved *skeinv1.SavedVolume
 	write := func(ctx context.Context, snapshots []Snapshot) error {
 		var err error
-		saved, err = b.writeFile(ctx, w, sources, snapshots)
+		saved, err = b.writeFile(ctx, out, sources, snapshots)
 		return err
 	}
 
@@ -38,10 +42,41 @@ func (b *Backups) Archive(
 	} else {
 		err = b.snapshot(ctx, sources, write)
 	}
+	if err == nil {
+		err = out.flush()
+	}
 	if err != nil {
 		return nil, fmt.Errorf("save volume %s: %w", src.GetVolume(), err)
 	}
 	return saved, nil
+}
+
+// A delayedWriter passes on the data of each write at the next one.
+type delayedWriter struct {
+	w       io.Writer
+	pending []byte
+}
+
+func (d *delayedWriter) Write(p []byte) (int, error) {
+	if len(p) == 0 {
+		return 0, nil
+	}
+	if err := d.flush(); err != nil {
+		return 0, err
+	}
+
+	d.pending = append(d.pending, p...)
+	return len(p), nil
+}
+
+func (d *delayedWriter) flush() error {
+	if len(d.pending) == 0 {
+		return nil
+	}
+
+	_, err := d.w.Write(d.pending)
+	d.pending = d.pending[:0]
+	return err
 }
 
 // writeFile writes snapshots[i] as the archive of sources[i]. The first source is the main one.
@@ -52,12 +87,12 @@ func (b *Backups) writeFile(
 	for i, src := range sources {
 		members[i] = groupMember(src, snapshots[i].At)
 	}
-	saved := &skeinv1.SavedVolume{MomentUnixMs: snapshots[0].At.UnixMilli()}
+	saved := &skeinv1.SavedVolume{MomentUnixMs: snapshots[0].At.UnixMilli(), Unfrozen: snapshots[0].Unfrozen}
 
 	writeMember := func(member grouparchive.Member, w io.Writer) error {
 		i := slices.Index(members, member)
 		isMain := i == 0
-		about := b.metadata(sources[i], formatID(member.Moment), member.Moment)
+		about := b.metadata(sources[i], formatID(member.Moment), snapshots[i])
 
 		result, _, err := archive.Write(ctx, w, snapshots[i].Dir, about, nil)
 		if err != nil {

@@ -33,7 +33,7 @@ func (b *Backups) writeIndex(volume string, index *archive.Index) error {
 	return atomicfile.Replace(b.indexFile(volume), atomicfile.Synced, index.Write)
 }
 
-// Forget removes the indexes of volumes that are no longer on this node.
+// Forget removes the indexes and caches of volumes that are no longer on this node.
 func (b *Backups) Forget(exists func(volume string) bool) error {
 	entries, listErr := os.ReadDir(b.cfg.Dir)
 	if errors.Is(listErr, fs.ErrNotExist) {

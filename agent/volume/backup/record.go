@@ -17,9 +17,10 @@ type record struct {
 	Size      int64     `json:"size"`
 	SHA256    string    `json:"sha256"`
 	ETag      string    `json:"etag,omitempty"`
-	DataBytes int64     `json:"dataBytes"`       // total size of the volume's files
-	Key       string    `json:"key,omitempty"`   // see keyLabel
-	Group     []string  `json:"group,omitempty"` // the other claims that have a backup with this ID
+	DataBytes int64     `json:"dataBytes"`          // total size of the volume's files
+	Key       string    `json:"key,omitempty"`      // see keyLabel
+	Group     []string  `json:"group,omitempty"`    // the other claims that have a backup with this ID
+	Unfrozen  bool      `json:"unfrozen,omitempty"` // as in Snapshot
 }
 
 // loadRecord sets backup.record. If the record is missing or invalid, backup.record stays nil. That

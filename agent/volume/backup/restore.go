@@ -47,5 +47,6 @@ func (b *Backups) Fill(
 		StorageClass: result.Class,
 		Manifest:     result.Manifest,
 		Notices:      result.Notices,
+		Unfrozen:     result.Unfrozen,
 	}, nil
 }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"filippo.io/age"
 
+	"github.com/skein-dev/skein/internal/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 )
@@ -37,6 +39,7 @@ type member struct {
 	base   *archive.Index // nil for a full backup
 	backup *storedBackup  // set when the upload starts, or by resume
 	index  *archive.Index // index of the new backup
+	cache  *archive.Cache // nil unless the volume is read from a snapshot of its device
 }
 
 func (m *member) notice(text string) {
@@ -94,6 +97,9 @@ func groupResponse(members []*member) *skeinv1.StoreVolumeResponse {
 	}
 
 	response := members[0].response
+	if response.GetBackup().GetUnfrozen() {
+		response.Notices = slices.Insert(response.Notices, 0, backupsource.UnfrozenWarning)
+	}
 	for _, other := range members[1:] {
 		response.Others = append(response.Others, other.response)
 	}
@@ -248,6 +254,7 @@ func (b *Backups) create(ctx context.Context, members []*member, req *skeinv1.St
 		b.log.Info("volume backed up", "volume", backup.volume, "claim", m.src.GetClaim(), "to", m.dir.String(),
 			"id", backup.id, "base", backup.base, "bytes", backup.size)
 
+		b.saveCache(backup.volume, chainCache, m.cache)
 		if !backup.isFull() {
 			continue
 		}

@@ -55,6 +55,7 @@ func (s *storedBackup) proto() *skeinv1.StoredBackup {
 	if s.record != nil {
 		info.MomentUnixMs = s.record.Moment.UnixMilli()
 		info.Group = s.record.Group
+		info.Unfrozen = s.record.Unfrozen
 	}
 	return info
 }

@@ -39,6 +39,7 @@ func (b *Backups) upload(ctx context.Context, m *member, id string, snapshot Sna
 	backup.size = size
 	backup.record = &record{
 		Moment:    snapshot.At.UTC(),
+		Unfrozen:  snapshot.Unfrozen,
 		Size:      size,
 		SHA256:    sum,
 		DataBytes: snapshot.Bytes,
@@ -76,7 +77,7 @@ func (m *member) newBackup(id string) *storedBackup {
 }
 
 // writeArchive writes the archive of m.backup to w, encrypted if there are recipients. It sets
-// m.index.
+// m.index and m.cache.
 func (b *Backups) writeArchive(
 	ctx context.Context, m *member, w io.Writer, recipients []age.Recipient, snapshot Snapshot,
 ) error {
@@ -85,8 +86,9 @@ func (b *Backups) writeArchive(
 		return err
 	}
 
-	about := b.metadata(m.src, m.backup.id, snapshot.At)
-	result, index, err := archive.Write(ctx, plain, snapshot.Dir, about, m.base)
+	about := b.metadata(m.src, m.backup.id, snapshot)
+	m.cache = b.openCache(ctx, m.backup.volume, chainCache, snapshot)
+	result, index, err := archive.WriteCached(ctx, plain, snapshot.Dir, about, m.base, m.cache)
 	if err != nil {
 		return err
 	}

@@ -106,7 +106,7 @@ func (j *job) sendLive(ctx context.Context, present []replication.Member) outcom
 	}
 	hooks, err := freeze.Run(ctx, j.copier.cfg.Pods, j.ids, send)
 
-	result := outcome{reports: reports, err: err, hooks: hooks.Took}
+	result := outcome{reports: reports, err: err, hooks: hooks.Took, unfrozen: hooks.Unfrozen}
 	if err != nil {
 		result.problem = explain(j.node, err)
 	} else if hooks.AfterErr != nil {

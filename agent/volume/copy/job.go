@@ -61,6 +61,7 @@ type outcome struct {
 	err      error
 	problem  string          // user-facing text for err, or for a failure of the after-copy hook
 	hooks    time.Duration   // time spent in hooks
+	unfrozen bool            // see freeze.Hooks
 	stopped  bool            // no container was using the volumes, and none will start to
 	recorded <-chan struct{} // closed when the leader has recorded a requested transfer
 }

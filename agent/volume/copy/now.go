@@ -172,6 +172,7 @@ func (o *outcome) message(id, node string) *skeinv1.CopyVolumeResponse {
 	msg.Bytes = report.Replica.Bytes
 	msg.Files = report.Replica.Files
 	msg.FrozenUs = report.Frozen.Microseconds()
+	msg.Unfrozen = o.unfrozen
 	if report.Replica.Warning != "" && msg.Problem == "" {
 		msg.Problem = "warning: the replica on node " + node + " is incomplete: " + report.Replica.Warning
 	}

@@ -58,6 +58,7 @@ type mount struct {
 	growth   storage.MirrorGrowth
 	released time.Time // the leader's request to release the volume, once it has been carried out
 
+	backups   int       // the number of ReadGroup calls that include the volume
 	fullUntil time.Time // when the volume was last known to wait for room
 	idle      idleState // zero unless the last sync has left nothing to do
 }

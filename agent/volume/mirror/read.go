@@ -83,6 +83,11 @@ func (s *Supervisor) ReadSnapshot(ctx context.Context, volume, snapshot string, 
 	}
 	defer s.finishRead()
 
+	return s.read(ctx, start, read)
+}
+
+// read implements ReadSnapshot, without the limit on the number of reads.
+func (s *Supervisor) read(ctx context.Context, start process.Read, read func(data *os.File) error) error {
 	client, err := s.startRead(ctx, &start)
 	if err != nil {
 		return err

@@ -81,7 +81,7 @@ func (s *Supervisor) stopIfUnmounted() error {
 	}
 
 	// A read would keep the process running. It ends with the connection, which is opened again.
-	if s.reads > 0 && s.client != nil {
+	if s.reads+s.backups > 0 && s.client != nil {
 		_ = s.client.conn.Close()
 	}
 

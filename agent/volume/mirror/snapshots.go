@@ -92,24 +92,9 @@ func (s *Supervisor) runCut(ctx context.Context, cut *cut) {
 // takeSnapshot writes back the volumes' cached data, and takes the snapshot. The status of the
 // copies lists it afterwards, unless they have already dropped it.
 func (s *Supervisor) takeSnapshot(ctx context.Context, req process.Cut) error {
-	// The sync could wait indefinitely, and keep the application between its hooks.
-	for _, device := range req.Devices {
-		if s.WaitedForRoom(device.Volume, time.Now()) {
-			return errors.New("the node's disk is full")
-		}
+	if err := s.writeBackCached(req.Devices); err != nil {
+		return err
 	}
-
-	var syncs errgroup.Group
-	for _, device := range req.Devices {
-		dir := blockdev.Mount(process.MountPath(s.cfg.RunDir, device.Volume, device.Epoch))
-		if dir.Exists() {
-			syncs.Go(dir.Sync)
-		}
-	}
-	if err := syncs.Wait(); err != nil {
-		return fmt.Errorf("write back the cached data: %w", err)
-	}
-
 	if err := s.call(ctx, process.Request{Cut: &req}); err != nil {
 		return err
 	}
@@ -118,6 +103,28 @@ func (s *Supervisor) takeSnapshot(ctx context.Context, req process.Cut) error {
 	defer cancel()
 	unlisted := func(device process.DeviceRef) bool { return !s.copies[device.Volume].Snapshots.Has(req.ID) }
 	_ = s.await(ctx, func() bool { return !slices.ContainsFunc(req.Devices, unlisted) }) // the leader checks
+	return nil
+}
+
+// writeBackCached writes the cached data of mounted volumes to their devices.
+func (s *Supervisor) writeBackCached(devices []process.DeviceRef) error {
+	// The sync could wait indefinitely, and keep the application between its hooks.
+	for _, device := range devices {
+		if s.WaitedForRoom(device.Volume, time.Now()) {
+			return errors.New("the node's disk is full")
+		}
+	}
+
+	var syncs errgroup.Group
+	for _, device := range devices {
+		dir := blockdev.Mount(process.MountPath(s.cfg.RunDir, device.Volume, device.Epoch))
+		if dir.Exists() {
+			syncs.Go(dir.Sync)
+		}
+	}
+	if err := syncs.Wait(); err != nil {
+		return fmt.Errorf("write back the cached data: %w", err)
+	}
 	return nil
 }
 

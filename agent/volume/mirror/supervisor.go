@@ -136,7 +136,8 @@ type Supervisor struct {
 	cuts        map[string]*cut // the volumes of one cut share an entry
 	reverts     map[string]revertOutcome
 
-	reads int // the number of ReadSnapshot calls in progress
+	reads   int // the number of ReadSnapshot calls in progress
+	backups int // the number of ReadGroup calls in progress
 
 	// When the host shuts down, the volumes are first unmounted, and then the copies are stopped.
 	// ReplaceProcess takes the same steps.

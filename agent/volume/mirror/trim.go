@@ -117,6 +117,11 @@ func (m *mount) syncTrim(ctx context.Context, status mirrorstate.Status) (pendin
 		}
 	}
 
+	// The status omits the snapshots of backups, which would have to save the discarded data.
+	if m.isBackedUp() {
+		return true
+	}
+
 	var due time.Time
 	if isThin {
 		due = m.trims.next(sample)

@@ -294,6 +294,10 @@ func backupStatus(b *skeinv1.StoredBackup) string {
 	switch {
 	case b.GetProblem() != "":
 		return "damaged: " + textutil.Sanitize(b.GetProblem())
+	case b.GetUnfrozen() && b.GetUnchecked():
+		return "unchecked, not frozen"
+	case b.GetUnfrozen():
+		return "ok, not frozen"
 	case b.GetUnchecked():
 		return "unchecked"
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/upload"
 	"github.com/skein-dev/skein/cli/internal/wait"
+	"github.com/skein-dev/skein/internal/backupsource"
 	"github.com/skein-dev/skein/internal/bytesize"
 	"github.com/skein-dev/skein/internal/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -166,6 +167,9 @@ func printReplaced(s *cmdutil.Session, operation, namespace, claim, volume strin
 }
 
 func printRestored(s *cmdutil.Session, claim, namespace string, out *skeinv1.RestoreVolumeResponse) {
+	if out.GetFilled().GetUnfrozen() {
+		s.Warn([]string{backupsource.UnfrozenWarning})
+	}
 	s.Warn(out.GetFilled().GetNotices())
 	for _, other := range out.GetOthers() {
 		for _, notice := range other.GetFilled().GetNotices() {

@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 	"github.com/skein-dev/skein/runtime/volume/mirror"
+	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
 )
 
 // Command is the argument of skeind that runs [Main].
@@ -55,6 +56,8 @@ type Request struct {
 	DeleteSnapshot *SnapshotRef `json:"deleteSnapshot,omitempty"`
 	Trimmable      *DeviceRef   `json:"trimmable,omitempty"` // see mirror.Device.Trimmable
 	Read           *Read        `json:"read,omitempty"`
+	Hold           *Hold        `json:"hold,omitempty"`
+	Compare        *Comparison  `json:"compare,omitempty"`
 }
 
 // Desired is the whole configuration. If it has no volumes, the process exits after its reads.
@@ -149,6 +152,8 @@ type Event struct {
 	// Final is true if a new epoch would not help against the Error.
 	Final    bool                          `json:"final,omitempty"`
 	Ranges   []mirror.Range                `json:"ranges,omitempty"` // answers Trimmable
+	Held     *Held                         `json:"held,omitempty"`
+	Changes  *changes.Set                  `json:"changes,omitempty"` // answers Compare
 	Proposal *Proposal                     `json:"proposal,omitempty"`
 	Copies   map[string]mirrorstate.Status `json:"copies,omitzero"` // by volume ID
 	// Version accompanies Copies. The process of release 0.4.0 sends none.

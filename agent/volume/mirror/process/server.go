@@ -179,6 +179,8 @@ func (s *server) serveAgent(ctx context.Context, agent *agentConn) {
 
 	reads := newReadSet(s, agent)
 	defer reads.endAll()
+	holds := newHoldSet(s, agent)
+	defer holds.endAll()
 
 	decoder := json.NewDecoder(agent.conn)
 	for {
@@ -189,6 +191,10 @@ func (s *server) serveAgent(ctx context.Context, agent *agentConn) {
 
 		if req.Read != nil {
 			reads.handle(req.ID, *req.Read)
+			continue
+		}
+		if req.Hold != nil {
+			holds.handle(req.ID, *req.Hold)
 			continue
 		}
 		if req.isSlow() {

@@ -30,7 +30,7 @@ func (o *operations) once(epoch uint64, id string, do func() error) func() error
 
 // isSlow reports whether a request waits for a disk or for other nodes.
 func (r Request) isSlow() bool {
-	return r.Cut != nil || r.Revert != nil || r.DeleteSnapshot != nil || r.Trimmable != nil
+	return r.Cut != nil || r.Revert != nil || r.DeleteSnapshot != nil || r.Trimmable != nil || r.Compare != nil
 }
 
 // handleSlow carries out a request for which isSlow is true.
@@ -47,6 +47,8 @@ func (s *server) handleSlow(req Request) Event {
 		err = s.deleteSnapshot(*req.DeleteSnapshot)
 	case req.Trimmable != nil:
 		answer.Ranges, err = s.trimmable(*req.Trimmable)
+	case req.Compare != nil:
+		answer.Changes = s.compare(*req.Compare)
 	}
 
 	if err != nil {
@@ -73,20 +75,12 @@ func (s *server) cut(req Cut) error {
 }
 
 func (s *server) prepareCut(req Cut) (run func() error, err error) {
-	if len(req.Devices) == 0 {
-		return nil, errors.New("the request names no volume")
-	}
-
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	var devices []*mirror.Device
-	for _, ref := range req.Devices {
-		_, device, err := s.device(ref)
-		if err != nil {
-			return nil, err
-		}
-		devices = append(devices, device)
+	devices, err := s.devices(req.Devices)
+	if err != nil {
+		return nil, err
 	}
 
 	first := req.Devices[0]

@@ -1,0 +1,228 @@
+package mirror
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/volume/freeze"
+	"github.com/skein-dev/skein/agent/volume/mirror/process"
+	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/runtime/disk"
+	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
+	"github.com/skein-dev/skein/runtime/volume/replication"
+)
+
+// holdTimeout is how long the cached data and the snapshot of a backup may take to reach the disk.
+const holdTimeout = 5 * time.Minute
+
+// ErrNoSnapshot means that a group must be backed up without a snapshot.
+var ErrNoSnapshot = errors.New("the volumes cannot be backed up from a snapshot")
+
+var errHoldTimeout = errors.New("the volumes were not written back in time")
+
+// A View is the content of a volume in the snapshot of a backup.
+type View struct {
+	// Dir is a path of the directory that the Pods saw. It holds untrusted symbolic links.
+	Dir      string
+	At       time.Time
+	Bytes    int64 // that the file system uses
+	Position changes.Position
+}
+
+// A backup is one call to ReadGroup.
+type backup struct {
+	supervisor *Supervisor
+	client     *client // the snapshot ends with this connection
+	request    process.Hold
+	mounts     []*mount // in the order of the request's devices
+}
+
+// ReadGroup takes a snapshot of a group of volumes between the hooks of their Pods, calls use with the
+// volumes in the order of ids, and deletes the snapshot. The leader never learns of it.
+//
+// As in ReadSnapshot, the results of use are valid only if ReadGroup returns nil. After
+// ErrNoSnapshot, use has not been called.
+func (s *Supervisor) ReadGroup(ctx context.Context, ids []string, use func([]View) error) error {
+	b := s.startBackup(ids)
+	if b == nil {
+		return ErrNoSnapshot
+	}
+	defer b.finish()
+
+	var held *process.Held
+	take := func(replication.Freezer) (err error) { // the cut is atomic, so the Pods need not be frozen
+		held, err = b.take(ctx)
+		if err != nil && ctx.Err() == nil {
+			s.log.Warn("cannot take a snapshot for a backup", "volumes", ids, "err", err)
+			return ErrNoSnapshot
+		}
+		return err
+	}
+	hooks, err := freeze.Run(ctx, s.cfg.Hooks(), ids, take)
+	if hooks.AfterErr != nil {
+		s.log.Warn("hook failed after a backup", "volumes", ids, "err", hooks.AfterErr)
+	}
+	if err != nil {
+		return err
+	}
+
+	return b.read(ctx, held, nil, use)
+}
+
+// startBackup returns nil unless all volumes support snapshots, and are mounted on this node.
+func (s *Supervisor) startBackup(ids []string) *backup {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.client == nil || s.unmounting {
+		return nil
+	}
+
+	b := &backup{supervisor: s, client: s.client, request: process.Hold{ID: mirrorstate.BackupPrefix + rand.Text()}}
+	for _, id := range ids {
+		entry := s.assigned[id]
+		status := s.copies[id]
+		m := s.mounts[id]
+
+		supported := entry.KeepOverwritten && status.Snapshots.Known
+		hasData := entry.Record.PrimaryNode() == s.cfg.Name && entry.Conversion.To != storage.ToMirrored
+		mounted := m != nil && m.epoch != 0 && m.epoch == status.Epoch
+		if !supported || !hasData || !mounted {
+			return nil
+		}
+
+		b.request.Devices = append(b.request.Devices, process.DeviceRef{Volume: id, Epoch: status.Epoch})
+		b.mounts = append(b.mounts, m)
+	}
+
+	for _, m := range b.mounts {
+		m.backups++
+	}
+	s.backups++
+	return b
+}
+
+// finish releases the snapshot.
+func (b *backup) finish() {
+	// An error ends the connection, which has the same effect.
+	_ = b.client.send(process.Request{Hold: &process.Hold{ID: b.request.ID, End: true}})
+
+	s := b.supervisor
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for _, m := range b.mounts {
+		m.backups--
+	}
+	s.backups--
+}
+
+// take writes back the volumes' cached data, and takes the snapshot.
+func (b *backup) take(ctx context.Context) (*process.Held, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, holdTimeout, errHoldTimeout)
+	defer cancel()
+
+	prepared := make(chan error, 1)
+	go func() { prepared <- b.prepare() }() // not awaited: it may be blocked on a volume
+	select {
+	case err := <-prepared:
+		if err != nil {
+			return nil, err
+		}
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+
+	answer, err := b.client.ask(ctx, process.Request{Hold: &b.request})
+	if err != nil {
+		return nil, err
+	}
+	if answer.Held == nil || len(answer.Held.Positions) != len(b.mounts) {
+		return nil, errors.New("the mirror process has sent an invalid answer")
+	}
+	return answer.Held, nil
+}
+
+// prepare stops the trims, whose data the snapshot would have to save, and writes back the volumes.
+func (b *backup) prepare() error {
+	if err := b.supervisor.writeBackCached(b.request.Devices); err != nil {
+		return err
+	}
+
+	for _, m := range b.mounts {
+		m.busy.Lock()
+		m.stopTrim()
+		m.busy.Unlock()
+	}
+	return nil
+}
+
+// isBackedUp reports whether a backup holds a snapshot of the volume, or is about to.
+func (m *mount) isBackedUp() bool {
+	m.supervisor.mu.Lock()
+	defer m.supervisor.mu.Unlock()
+	return m.backups > 0
+}
+
+// read calls use while the snapshots of all volumes are mounted. A snapshot is mounted only during a
+// callback, so read recurses once per volume. views has those that the outer calls have mounted.
+func (b *backup) read(ctx context.Context, held *process.Held, views []View, use func([]View) error) error {
+	i := len(views)
+	if i == len(b.mounts) {
+		return use(views)
+	}
+
+	var innerErr error
+	start := process.Read{Volume: b.mounts[i].id, Snapshot: b.request.ID}
+	err := b.supervisor.read(ctx, start, func(data *os.File) error {
+		var st unix.Statfs_t
+		if err := unix.Fstatfs(int(data.Fd()), &st); err != nil {
+			return &fs.PathError{Op: "statfs", Path: data.Name(), Err: err}
+		}
+
+		view := View{
+			Dir:      disk.PathAt(int(data.Fd()), "."),
+			At:       held.Time,
+			Bytes:    int64(st.Blocks-st.Bfree) * st.Bsize,
+			Position: held.Positions[i],
+		}
+		innerErr = b.read(ctx, held, append(views, view), use)
+		return innerErr
+	})
+	if err != nil && !errors.Is(err, innerErr) && ctx.Err() == nil {
+		return snapshotError{err: fmt.Errorf("read the snapshot for the backup: %w", err)}
+	}
+	return err
+}
+
+// A snapshotError is a failure of a backup's snapshot.
+type snapshotError struct {
+	err error
+}
+
+func (e snapshotError) Error() string { return e.err.Error() }
+
+func (e snapshotError) Unwrap() error { return e.err }
+
+func (snapshotError) Remedy() string {
+	return `try again; the volume's node needs room for the data that changes during the backup, so check its disk with "skein status"`
+}
+
+// Changes returns the parts of a volume's device that may differ between two Views. It returns nil if
+// that is unknown.
+func (s *Supervisor) Changes(ctx context.Context, volume string, a, b changes.Position) *changes.Set {
+	ctx, cancel := context.WithTimeout(ctx, readRequestTimeout)
+	defer cancel()
+
+	// After an error, the answer has no changes.
+	answer, _ := s.ask(ctx, process.Request{Compare: &process.Comparison{Volume: volume, A: a, B: b}})
+	return answer.Changes
+}
