@@ -1,13 +1,8 @@
 package main
 
 import (
-	"archive/tar"
-	"bufio"
 	"context"
-	"crypto/rand"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,11 +11,9 @@ import (
 )
 
 const (
-	diskPercent   = 80
-	changedRows   = 100 // one row in 100 is changed between two backups
-	databasePage  = 8 << 10
-	filesPerMB    = 100 // the number of small files for each MB of -backup-mb
-	smallFileSize = 1000
+	diskPercent  = 80
+	changedRows  = 100 // one row in 100 is changed between two backups
+	databasePage = 8 << 10
 )
 
 // backupDatabase measures incremental backups of PostgreSQL at two sizes, beside restic.
@@ -64,7 +57,7 @@ func (b *bench) measureDatabaseBackups(l *lab, megabytes int) error {
 	if err != nil {
 		return err
 	}
-	pair, err := l.newBackupPair()
+	pair, err := l.newBackupPair(directoryVolumes)
 	if err != nil {
 		return err
 	}
@@ -128,61 +121,4 @@ func fillDisk(volume string) error {
 	}
 	defer f.Close()
 	return os.NewSyscallError("fallocate", unix.Fallocate(int(f.Fd()), 0, 0, int64(want-used)*disk.Bsize))
-}
-
-// backupFiles measures incremental backups of two numbers of small files, beside restic.
-func backupFiles(ctx context.Context, b *bench) error {
-	for _, files := range []int{b.backupMB * filesPerMB / 10, b.backupMB * filesPerMB} {
-		if err := b.withLab(ctx, 3, func(l *lab) error { return b.measureFileBackups(l, files) }); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (b *bench) measureFileBackups(l *lab, files int) error {
-	archive := filepath.Join(b.dir, "files.tar")
-	defer func() { _ = os.Remove(archive) }() // temporary
-	const claim = `{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data, annotations: {skein.dev/copies: "0"}},
-  spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 4Gi}}}}`
-	if err := errors.Join(writeSmallFiles(archive, files), l.awaitNodes(3), l.apply(claim)); err != nil {
-		return err
-	}
-	if _, err := l.skein("volume", "import", "data", archive, "--strip-components", "0"); err != nil {
-		return err
-	}
-	pair, err := l.newBackupPair()
-	if err != nil {
-		return err
-	}
-	defer pair.remove()
-	var first, next backupFigures
-	defer func() { // report partial results on failure
-		b.reportBackups(fmt.Sprintf("%d files, first backup", files), &first)
-		b.reportBackups(fmt.Sprintf("%d files, no changes", files), &next)
-	}()
-	if err := pair.backUp(&first); err != nil {
-		return err
-	}
-	return pair.backUp(&next)
-}
-
-// writeSmallFiles writes a tar file with 1,000 files per directory.
-func writeSmallFiles(path string, files int) error {
-	f, err := os.Create(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	buffered := bufio.NewWriter(f)
-	w := tar.NewWriter(buffered)
-	for i := range files {
-		if err := w.WriteHeader(&tar.Header{Name: fmt.Sprintf("%d/%d", i/1000, i), Size: smallFileSize, Mode: 0o644}); err != nil {
-			return err
-		}
-		if _, err := io.CopyN(w, rand.Reader, smallFileSize); err != nil {
-			return err
-		}
-	}
-	return errors.Join(w.Close(), buffered.Flush())
 }

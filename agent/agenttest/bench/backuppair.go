@@ -16,6 +16,12 @@ import (
 	"filippo.io/age"
 )
 
+// These patterns match the files of volumes, below the data directory of a node.
+const (
+	directoryVolumes = "persistent/pvc-*"
+	mountedVolumes   = "run/volumes/.mirrors/pvc-*@*/data"
+)
+
 // A backupPair backs up a lab with skein, and the directory of its only volume with restic.
 type backupPair struct {
 	lab       *lab
@@ -30,12 +36,15 @@ type backupSamples struct{ time, stored, memory []float64 }
 
 type backupFigures struct {
 	skein, restic backupSamples
-	agents        []float64 // the peak memory of the agent that used the most
 	changed       []float64 // the size of the volume's new pages
+
+	agent, mirror []float64 // the peak memory of the process of that kind that used the most
+	total         []float64 // the sum of the peaks of the CLI, all agents and all mirror processes
+	before        []float64 // the memory of the same processes before the backup
 }
 
-func (l *lab) newBackupPair() (*backupPair, error) {
-	volumes, err := filepath.Glob(filepath.Join("/run/skein/lab", labName, "n*", "data", "persistent", "pvc-*"))
+func (l *lab) newBackupPair(pattern string) (*backupPair, error) {
+	volumes, err := filepath.Glob(filepath.Join("/run/skein/lab", labName, "n*", "data", pattern))
 	if err != nil || len(volumes) != 1 {
 		return nil, errors.Join(err, fmt.Errorf("found the volumes %v, want one", volumes))
 	}
@@ -61,35 +70,74 @@ func (p *backupPair) restic(args ...string) *exec.Cmd {
 	return cmd
 }
 
-// backUp runs both programs. It first reads the volume, so both find it in the page cache.
+// backUp runs both programs. It first reads the volume into the page cache. restic runs directly
+// afterwards, because reading a large snapshot could evict those pages.
 func (p *backupPair) backUp(f *backupFigures) error {
 	changed, err := p.pages.add(p.volume)
 	if err != nil {
 		return err
 	}
-	agents, err := p.lab.agents()
+	f.changed = append(f.changed, float64(changed)/1e6)
+
+	if err := f.restic.measure(p.restic("backup", p.volume), filepath.Join(p.dir, "restic")); err != nil {
+		return err
+	}
+	return p.backUpWithSkein(f)
+}
+
+func (p *backupPair) backUpWithSkein(f *backupFigures) error {
+	agents, mirrors, err := p.lab.backupProcesses()
 	if err != nil {
 		return err
 	}
-	for _, pid := range agents {
+	all := slices.Concat(agents, mirrors)
+	for _, pid := range all {
 		const resetPeak = "5" // see proc_pid_clear_refs(5)
 		if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte(resetPeak), 0o600); err != nil {
 			return err
 		}
 	}
+	_, before := peaks(all)
+
 	destination := filepath.Join(p.dir, "skein")
 	cmd := exec.CommandContext(p.lab.ctx, filepath.Join(p.lab.b.bin, "skein"), "backup", "create", destination, "--incremental", "--recipient", p.recipient)
 	cmd.Env = p.lab.env
 	if err := f.skein.measure(cmd, destination); err != nil {
 		return err
 	}
-	var peak float64
-	for _, pid := range agents {
-		peak = max(peak, peakMemory(pid))
+
+	cli := f.skein.memory[len(f.skein.memory)-1]
+	agent, allAgents := peaks(agents)
+	mirror, allMirrors := peaks(mirrors)
+	f.agent = append(f.agent, agent)
+	if len(mirrors) > 0 {
+		f.mirror = append(f.mirror, mirror)
 	}
-	f.agents = append(f.agents, peak)
-	f.changed = append(f.changed, float64(changed)/1e6)
-	return f.restic.measure(p.restic("backup", p.volume), filepath.Join(p.dir, "restic"))
+	f.total = append(f.total, cli+allAgents+allMirrors)
+	f.before = append(f.before, before)
+	return nil
+}
+
+// backupProcesses returns the agents and mirror processes, which all may take part in a backup.
+func (l *lab) backupProcesses() (agents, mirrors []int, err error) {
+	byNode, err := l.agents()
+	for node, agent := range byNode {
+		agents = append(agents, agent)
+		if mirror, err := findProcess(node, "mirror"); err == nil { // a node without copies has none
+			mirrors = append(mirrors, mirror)
+		}
+	}
+	return agents, mirrors, err
+}
+
+// peaks returns the largest peak memory among processes, and the sum of their peaks.
+func peaks(pids []int) (largest, sum float64) {
+	for _, pid := range pids {
+		peak := peakMemory(pid)
+		largest = max(largest, peak)
+		sum += peak
+	}
+	return largest, sum
 }
 
 // measure runs a backup command, and adds a sample.
@@ -146,17 +194,22 @@ func dirSize(dir string) (size int64, err error) {
 }
 
 func (b *bench) reportBackups(name string, f *backupFigures) {
-	if len(f.restic.time) == 0 {
+	if len(f.total) == 0 {
 		return
 	}
 	median := func(v []float64) string { return number(slices.Sorted(slices.Values(v))[len(v)/2]) }
-	b.report(figure{name: name + ": time", unit: "s", values: f.skein.time, baseline: "restic " + median(f.restic.time) + " s"})
+	b.report(figure{name: name + ": time", unit: "s", goal: "no longer than restic", values: f.skein.time, baseline: "restic " + median(f.restic.time) + " s"})
 	b.report(figure{
 		name: name + ": stored", unit: "MB", goal: "about the new pages", values: f.skein.stored,
 		baseline: fmt.Sprintf("restic %s MB; new pages %s MB", median(f.restic.stored), median(f.changed)),
 	})
 	b.report(figure{name: name + ": CLI memory", unit: "MB", values: f.skein.memory, baseline: "restic " + median(f.restic.memory) + " MB"})
-	b.report(figure{name: name + ": agent memory", unit: "MB", values: f.agents})
+	b.report(figure{name: name + ": agent memory", unit: "MB", values: f.agent})
+	b.report(figure{name: name + ": mirror process memory", unit: "MB", values: f.mirror})
+	b.report(figure{
+		name: name + ": memory of all processes", unit: "MB", values: f.total,
+		baseline: fmt.Sprintf("%s MB before the backup; restic %s MB", median(f.before), median(f.restic.memory)),
+	})
 }
 
 // A pageSet has the hashes of the pages that a directory's files have contained.

@@ -34,23 +34,31 @@ type beaconFiles struct {
 	socketDir string // mounted at beaconMount
 }
 
-func buildBeacon(ctx context.Context, dir string) (*beaconFiles, error) {
-	program := filepath.Join(dir, "beacon")
-	if err := runQuiet(ctx, "env", "CGO_ENABLED=0", "go", "build", "-o", program, "./agent/agenttest/bench/beacon"); err != nil {
+// buildImage builds the program in a subdirectory of this package in dir, and returns an image that
+// runs it with args.
+func buildImage(ctx context.Context, dir, name string, args ...string) (v1.Image, error) {
+	program := filepath.Join(dir, name)
+	if err := runQuiet(ctx, "env", "CGO_ENABLED=0", "go", "build", "-o", program, "./agent/agenttest/bench/"+name); err != nil {
 		return nil, err
 	}
-	layer, err := programLayer(program, "beacon")
+	layer, err := programLayer(program, name)
 	if err != nil {
 		return nil, err
 	}
 	img, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{
 		OS: "linux", Architecture: runtime.GOARCH, RootFS: v1.RootFS{Type: "layers"},
-		Config: v1.Config{Entrypoint: []string{"/demo", filepath.Join(beaconMount, beaconSocket)}},
+		Config: v1.Config{Entrypoint: append([]string{"/demo"}, args...)},
 	})
 	if err != nil {
 		return nil, err
 	}
-	if img, err = mutate.AppendLayers(img, layer); err != nil {
+	return mutate.AppendLayers(img, layer)
+}
+
+func buildBeacon(ctx context.Context, dir string) (*beaconFiles, error) {
+	program := filepath.Join(dir, "beacon")
+	img, err := buildImage(ctx, dir, "beacon", filepath.Join(beaconMount, beaconSocket))
+	if err != nil {
 		return nil, err
 	}
 	id, err := img.ConfigName()

@@ -54,6 +54,7 @@ type bench struct {
 	port       int
 	machines   int    // number of agents that the swarm simulates
 	backupMB   int    // size of the larger database that is backed up
+	filesMB    int    // size of the larger set of files that is backed up
 	snapshotMB int    // size of the data on the volume of chapter "snapshots"
 	dir        string // temporary directory for contexts and helper binaries
 	bin        string // directory of the skein and skeind to measure
@@ -67,7 +68,8 @@ func run(ctx context.Context) error {
 	runs := flag.Int("n", 20, "number of runs for figures measured on a cluster, at least 1")
 	port := flag.Int("port", 7395, "host port for the lab's API")
 	machines := flag.Int("machines", 1000, "number of simulated agents, 1 to 60000")
-	backupMB := flag.Int("backup-mb", 2000, "size of the larger database in chapter backup-database, at least 10; backup-files has 100 files for each MB")
+	backupMB := flag.Int("backup-mb", 2000, "size of the larger database in chapter backup-database, at least 10; backup-files has 100 small files for each MB")
+	filesMB := flag.Int("files-mb", 10000, "size of the larger set of files in chapter backup-files, at least 100; the busy volume has a fifth more")
 	snapshotMB := flag.Int("snapshot-mb", 10000, "size of the data in chapter snapshots, at least 500")
 	otherBuild := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both builds")
 	crds := flag.String("crds", "", "directory with YAML files of CustomResourceDefinitions, for chapter custom-resources")
@@ -83,7 +85,8 @@ func run(ctx context.Context) error {
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // temporary
 	b := &bench{
-		runs: max(*runs, 1), port: *port, machines: *machines, backupMB: max(*backupMB, 10), snapshotMB: max(*snapshotMB, 500),
+		runs: max(*runs, 1), port: *port, machines: *machines,
+		backupMB: max(*backupMB, 10), filesMB: max(*filesMB, 100), snapshotMB: max(*snapshotMB, 500),
 		crds: *crds, chart: *chart, dir: dir, out: os.Stdout,
 	}
 	b.printHeader()

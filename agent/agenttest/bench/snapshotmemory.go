@@ -12,7 +12,7 @@ import (
 const (
 	// pieceMB is the size of the files that fill a volume.
 	pieceMB = 10
-	// hostReserveMB is the disk space that chapter "snapshots" leaves to the host.
+	// hostReserveMB is the disk space that the chapters with large volumes leave to the host.
 	hostReserveMB = 20_000
 )
 
@@ -21,7 +21,8 @@ const (
 func volumeSizeFor(dataMB int) int { return dataMB*11/10 + 1000 }
 
 // checkRoom returns an error unless the running lab can use that much more of the host's disk.
-func checkRoom(megabytes int) error {
+// setting is the make variable that reduces the need.
+func checkRoom(megabytes int, setting string) error {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(filepath.Join("/run/skein/lab", labName), &disk); err != nil {
 		return os.NewSyscallError("statfs", err)
@@ -29,7 +30,7 @@ func checkRoom(megabytes int) error {
 
 	free := int(int64(disk.Bavail) * disk.Bsize / 1e6)
 	if needed := megabytes + hostReserveMB; free < needed {
-		return fmt.Errorf("the lab's disk has %d MB free, but needs %d MB; reduce SNAPSHOT_MB", free, needed)
+		return fmt.Errorf("the lab's disk has %d MB free, but needs %d MB; reduce %s", free, needed, setting)
 	}
 	return nil
 }
@@ -57,11 +58,11 @@ func writePieces(ctx context.Context, dir string, fromMB, toMB int) error {
 func (b *bench) measureSnapshotMemory(l *lab) error {
 	volumeMB := volumeSizeFor(b.snapshotMB)
 	copyMB := volumeMB + b.snapshotMB
-	if err := checkRoom(copyMB); err != nil {
+	if err := checkRoom(copyMB, "SNAPSHOT_MB"); err != nil {
 		return err
 	}
 	mirrors := 1
-	if checkRoom(2*copyMB) != nil {
+	if checkRoom(2*copyMB, "SNAPSHOT_MB") != nil {
 		mirrors = 0
 	}
 

@@ -92,7 +92,7 @@ func (s *snapshotBench) fill() error {
 	databaseMB := s.scale * pgbenchScaleMB
 	volumeMB := volumeSizeFor(s.b.snapshotMB)
 	undoMB := 2*databaseMB + 500
-	if err := checkRoom(2 * (volumeMB + undoMB)); err != nil {
+	if err := checkRoom(2*(volumeMB+undoMB), "SNAPSHOT_MB"); err != nil {
 		return err
 	}
 
