@@ -198,7 +198,7 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 ##@ Nightly
 
 # Each part takes at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
-NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts lab-mirror lab-snapshots lab-hosts lab-drill clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test cli-builds deps-test arm64-test vm-test-service vm-test-database vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vm-test-crowded vagrant-validate vagrant-test
+NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts lab-mirror lab-snapshots lab-backups lab-hosts lab-drill clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test cli-builds deps-test arm64-test vm-test-service vm-test-database vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vm-test-crowded vagrant-validate vagrant-test
 PARTS ?= $(NIGHTLY)
 PART ?= 1/1
 
@@ -296,6 +296,11 @@ lab-mirror: test-deps build images ## Check that databases on mirrored volumes l
 .PHONY: lab-snapshots
 lab-snapshots: test-deps build images ## Check 30 snapshots of PostgreSQL under load, and reverts to them, through 15 power cuts
 	VERBOSE=1 $(LAB_TEST) '^TestSnapshotsOfPostgreSQL$$' -snapshots 30 -snapshot-cuts 15 -snapshot-seed $(SEED)
+
+.PHONY: lab-backups
+lab-backups: test-deps build images ## Back up 12 GB of changing files without a freeze, and PostgreSQL through 6 power cuts
+	VERBOSE=1 $(LAB_TEST) '^TestBackupOfBusyMirroredVolume$$' -busy-mb 12000
+	VERBOSE=1 $(LAB_TEST) '^TestBackupOfPostgreSQLAfterPowerLoss$$' -backup-cuts 6
 
 .PHONY: hosts-image
 hosts-image: root ## Build the Debian system for "skeind lab hosts" in .cache/hosts
@@ -398,6 +403,7 @@ vagrant-test: test-deps ## Start, upgrade and destroy NODES emulated machines wi
 N ?= 20
 MACHINES ?= 1000
 BACKUP_MB ?= 2000
+FILES_MB ?= 10000
 SNAPSHOT_MB ?= 10000
 
 # The proxies that the router is compared with. Debian's packages would start servers.
@@ -419,7 +425,7 @@ bench: test-deps build bench-proxies docker-deps $(RESTIC)/bin/restic $(KUBERNET
 	@$(INSTALL) umoci postgresql-client redis-tools
 	@$(UNPACK) containerd fio skopeo
 	$(GO) build -o bin/bench ./agent/agenttest/bench
-	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -snapshot-mb $(SNAPSHOT_MB) -crds '$(CRDS)' -chart '$(CHART)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
+	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -files-mb $(FILES_MB) -snapshot-mb $(SNAPSHOT_MB) -crds '$(CRDS)' -chart '$(CHART)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
 
 .PHONY: bench-packages
 bench-packages: test-deps payload ## Run the Go benchmarks of every package
