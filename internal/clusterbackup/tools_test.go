@@ -22,10 +22,12 @@ func TestExtractWithStandardTools(t *testing.T) {
 	c.backUp()
 	c.scatter(10)
 	backup := filepath.Join(dir, c.backUp().ID)
-	manual, _ := os.ReadFile("../../docs/reference/storage.md")
+	manual, _ := os.ReadFile("../../docs/reference/backups.md")
 	_, section, _ := strings.Cut(string(manual), "### Incremental backup layout")
+	_, script, _ := strings.Cut(section, "```text\n")
+	script, _, _ = strings.Cut(script, "```")
 	os.WriteFile(filepath.Join(backup, "identity"), []byte(c.identity.String()), 0o600)
-	cmd := exec.CommandContext(t.Context(), "sh", "-ec", strings.Replace(strings.Split(section, "```")[1], "age -d key", "age -d -i identity key", 1))
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", strings.Replace(script, "age -d key", "age -d -i identity key", 1))
 	cmd.Dir = backup
 	out, err := cmd.CombinedOutput()
 	if got, _ := os.ReadFile(filepath.Join(backup, "data/table")); err != nil || !bytes.Equal(got, c.volume) {

@@ -27,7 +27,8 @@ import (
 	"github.com/skein-dev/skein/agent/lab/place"
 )
 
-// The tests in this file run the guides in docs/start, docs/deploy and docs/operate.
+// The tests in this file run the guides in docs/start, docs/deploy and docs/operate, and the
+// examples in docs/reference/backups.md.
 //
 // Each sh block runs in its own bash with -e and pipefail. Exported variables carry over to the
 // page's next block. A yaml block whose first line is "# NAME.yaml" is written to that file. The
@@ -60,7 +61,7 @@ const (
 // leader. Pages that create an Ingress cannot follow deploy/exposing, whose Service takes port 80.
 var guideSequences = [][]string{
 	{"start/install", "start/first-application", "start/concepts", "start/coming-from", "deploy/compose", "deploy/ci", "deploy/examples", "operate/monitoring", "operate/dashboard"},
-	{"operate/backup", "operate/access", "operate/production", "operate/logs", "deploy/https", "deploy/login", "deploy/gateway", "operate/troubleshooting", "deploy/jobs", "deploy/autoscaling", "deploy/database"},
+	{"operate/backup", "reference/backups", "operate/access", "operate/production", "operate/logs", "deploy/https", "deploy/login", "deploy/gateway", "operate/troubleshooting", "deploy/jobs", "deploy/autoscaling", "deploy/database"},
 	{"operate/nodes", "operate/security", "deploy/exposing", "deploy/volumes", "deploy/images", "deploy/updates", "deploy/api-access", "deploy/configuration", "deploy/kubectl"},
 	{"operate/failures", "operate/notifications", "operate/drill", "deploy/dns", "deploy/helm", "deploy/operators", "deploy/gitops"},
 	{"deploy/mirrored-volumes"},

@@ -41,7 +41,7 @@ skein volume backup data backups/
 # Encrypt and write to standard output
 skein volume backup data - --recipient age1… | ssh …
 
-# Back up to the claim's bucket (see docs/operate/backup.md)
+# Back up to the claim's bucket (see docs/reference/backups.md)
 skein volume backup data`,
 			Description: "Claims that are used by the same Pods are saved in one file, as of the same point in " +
 				"time. The file is a zstd-compressed tar archive that can be read without skein; decrypt " +

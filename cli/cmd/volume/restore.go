@@ -106,7 +106,7 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 			return f
 		case f.Code == clierr.ExitFailed && f.Hint == "" && groupFile && versionDiffers(c.Context, cluster, s.Version):
 			f.Hint = "older versions cannot read a backup of several claims: upgrade the cluster, or extract " +
-				"each claim as described in docs/reference/storage.md in the manual"
+				"each claim as described in docs/reference/backups.md in the manual"
 			return f
 		}
 		return err

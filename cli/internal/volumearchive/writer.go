@@ -1,5 +1,5 @@
 // Package volumearchive writes files in the format of a volume backup, so that the cluster can fill
-// a volume from them in the same atomic way as it restores one. docs/reference/storage.md describes
+// a volume from them in the same atomic way as it restores one. docs/reference/backups.md describes
 // the format.
 package volumearchive
 

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/runtime/disk/disktest"
 )
 
-// The commands for removing deleted files, from docs/reference/storage.md.
+// The commands for removing deleted files, from docs/reference/backups.md.
 const (
 	removeDeleted = `xargs -rd '\n' rm -rf -- <deleted`
 	removeEscaped = `sed -n 's/^\\//p' deleted | xargs -rd '\n' printf '%b\0' | xargs -r0 rm -rf --`
