@@ -140,6 +140,7 @@ type PartWriter struct {
 	w       *Writer
 	extents []extent
 	refs    hash.Hash // of the appended Refs
+	last    blocks.Ref
 	size    int64
 	written int64 // by the packWriter before this part
 }
@@ -166,6 +167,7 @@ func (p *PartWriter) Append(id blocks.ID, size int) error {
 	}
 	var ref [blocks.RefSize]byte
 	p.refs.Write(blocks.Ref{ID: id, Size: size}.AppendTo(ref[:0]))
+	p.last = blocks.Ref{ID: id, Size: size}
 	p.size += int64(size)
 	if n := len(p.extents) - 1; n >= 0 && p.extents[n].pack == e.pack && p.extents[n].offset+p.extents[n].length == e.offset {
 		p.extents[n].length += e.length
@@ -182,6 +184,7 @@ func (p *PartWriter) End(part Part) {
 	part.File = fmt.Sprintf("%s-%d.list.zst.age", part.Kind, len(files.contents.Of(part.Kind))+1)
 	part.Size = p.size
 	part.Blocks = hex.EncodeToString(p.refs.Sum(nil))
+	part.LastBlock = p.last.AppendTo(nil)
 	p.w.lists = append(p.w.lists, partList{part: len(files.contents.Parts), extents: p.extents})
 	files.contents.Parts = append(files.contents.Parts, part)
 	if files.opt.Stored != nil {

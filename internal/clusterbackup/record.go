@@ -264,6 +264,8 @@ type Part struct {
 	// These fields are set if the file is a list of ranges of packs.
 	Blocks string `json:"blocks,omitempty"` // SHA-256 of the encoded blocks.Refs
 	Size   int64  `json:"size,omitempty"`   // of the tar file
+	// LastBlock is the last of those Refs, which authenticates a pathindex. Release 0.4.0 omits it.
+	LastBlock []byte `json:"lastBlock,omitempty"`
 }
 
 // String describes the part's data.

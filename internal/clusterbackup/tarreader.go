@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
-	"hash"
 	"io"
 	"maps"
 	"slices"
@@ -36,11 +35,16 @@ type tarReader struct {
 	backup  *Backup
 	part    Part
 	decoder *zstd.Decoder
-	refs    hash.Hash
+
+	// accept receives each block before it is read, and complete is called after the last one. They
+	// return false if the blocks are not those that were stored.
+	accept   func(blocks.Ref) bool
+	complete func() bool
 
 	extents []extent       // not read yet
 	uses    map[uint32]int // the number of those extents in each pack
 	open    map[uint32]*packReader
+	shared  bool // later readers use open, so a pack stays open after its last extent
 	window  []byte
 	unread  []byte
 	err     error
@@ -49,28 +53,61 @@ type tarReader struct {
 // ReadTar returns a part of an incremental backup as an uncompressed tar file. The reader returns
 // EOF only after all checksums have matched.
 func (b *Backup) ReadTar(ctx context.Context, p Part) (io.ReadCloser, error) {
+	extents, err := b.readExtents(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	r, err := b.newTarReader(ctx, p, extents)
+	if err != nil {
+		return nil, err
+	}
+
+	refs := sha256.New()
+	encoded := make([]byte, 0, blocks.RefSize)
+	r.accept = func(ref blocks.Ref) bool {
+		refs.Write(ref.AppendTo(encoded))
+		return true
+	}
+	r.complete = func() bool { return hex.EncodeToString(refs.Sum(nil)) == p.Blocks }
+	return r, nil
+}
+
+// readExtents reads the list of a part.
+func (b *Backup) readExtents(ctx context.Context, p Part) ([]extent, error) {
 	list, err := b.ReadAll(ctx, Part{File: p.File, SHA256: p.SHA256})
 	if err != nil {
 		return nil, err
 	}
-	r := &tarReader{ctx: ctx, backup: b, part: p, refs: sha256.New(), uses: map[uint32]int{}, open: map[uint32]*packReader{}}
 	lines, err := zstd.NewReader(bytes.NewReader(list), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8<<20))
 	if err != nil {
 		return nil, err
 	}
 	defer lines.Close()
-	if r.extents, err = parseExtents(lines, b.packs); err != nil {
+
+	extents, err := parseExtents(lines, b.packs)
+	if err != nil {
 		return nil, damaged(b.Record.ID, "%s: %v", p.File, err)
 	}
+	return extents, nil
+}
+
+// newTarReader returns a reader that consumes extents. The caller must set accept and complete.
+func (b *Backup) newTarReader(ctx context.Context, p Part, extents []extent) (*tarReader, error) {
+	decoder, err := zstd.NewReader(nil, zstd.WithDecoderMaxMemory(4*maxFrameData))
+	if err != nil {
+		return nil, err
+	}
+	r := &tarReader{
+		ctx: ctx, backup: b, part: p, decoder: decoder,
+		extents: extents, uses: map[uint32]int{}, open: map[uint32]*packReader{},
+	}
+
 	var size int64
-	for _, e := range r.extents {
+	for _, e := range extents {
 		r.uses[e.pack]++
 		size += int64(e.length)
 	}
 	r.window = make([]byte, min(size, cmp.Or(b.window, defaultWindow)))
-	if r.decoder, err = zstd.NewReader(nil, zstd.WithDecoderMaxMemory(4*maxFrameData)); err != nil {
-		return nil, err
-	}
 	return r, nil
 }
 
@@ -94,12 +131,13 @@ func (r *tarReader) Close() error {
 // fill reads the next window.
 func (r *tarReader) fill() error {
 	if len(r.extents) == 0 {
-		if hex.EncodeToString(r.refs.Sum(nil)) != r.part.Blocks {
+		if !r.complete() {
 			return damaged(r.backup.Record.ID, "the packs of %s contain other blocks than were stored", r.part.File)
 		}
 		return io.EOF
 	}
 	if err := r.openPacks(); err != nil {
+		clear(r.open) // some are empty
 		return err
 	}
 	pieces, size, err := r.plan()
@@ -111,7 +149,7 @@ func (r *tarReader) fill() error {
 		slices.SortFunc(pieces[pack], func(a, b piece) int { return a.frame - b.frame })
 		return r.open[pack].fill(pieces[pack], r.decoder, &key)
 	})
-	maps.DeleteFunc(r.open, func(pack uint32, _ *packReader) bool { return r.uses[pack] == 0 })
+	maps.DeleteFunc(r.open, func(pack uint32, _ *packReader) bool { return r.uses[pack] == 0 && !r.shared })
 	maps.DeleteFunc(r.open, func(uint32, *packReader) bool { return len(r.open) > maxOpenPacks })
 	r.unread = r.window[:size]
 	return err
@@ -157,7 +195,7 @@ func (r *tarReader) plan() (pieces map[uint32][]piece, size int, err error) {
 		}
 		p.offset = int(int64(e.offset) - f.data)
 		p.to = r.window[size : size+length]
-		if !r.hashRefs(f, p.offset, length) {
+		if !r.acceptRefs(f, p.offset, length) {
 			return nil, 0, pack.explain(errExtent)
 		}
 		pieces[e.pack] = append(pieces[e.pack], p)
@@ -174,16 +212,17 @@ func (r *tarReader) plan() (pieces map[uint32][]piece, size int, err error) {
 
 var errExtent = errors.New("it does not contain the blocks that were stored")
 
-// hashRefs adds the blocks in a range of a frame to r.refs. It reports whether the range consists
-// of whole blocks.
-func (r *tarReader) hashRefs(f frame, offset, length int) bool {
-	var encoded [blocks.RefSize]byte
+// acceptRefs passes the blocks in a range of a frame to r.accept. It reports whether the range
+// consists of whole blocks that are accepted.
+func (r *tarReader) acceptRefs(f frame, offset, length int) bool {
 	for _, ref := range f.blocks {
 		if offset > 0 {
 			offset -= ref.Size
 			continue
 		}
-		r.refs.Write(ref.AppendTo(encoded[:0]))
+		if !r.accept(ref) {
+			return false
+		}
 		length -= ref.Size
 		if length <= 0 {
 			break

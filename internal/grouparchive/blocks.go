@@ -4,10 +4,13 @@ import (
 	"archive/tar"
 	"bytes"
 	"errors"
+	"fmt"
+	"io"
 	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/pathindex"
 )
 
 // The archive of a member other than the main one must be zstd data, but compression would make
@@ -29,10 +32,25 @@ func MemberWriter(w blocks.Writer, main bool) blocks.Writer {
 }
 
 // WriteBlocks is like Write, but writes the file as Compress reads it. archive appends the blocks
-// of a member, which were stored through its MemberWriter, to the given Writer.
+// of a member, which were stored through its MemberWriter, to the given Writer. That Writer is a
+// pathindex.Marker. If archive marks the entries of every member, the file ends with their index.
 func WriteBlocks(w blocks.Writer, index Index, archive func(Member, blocks.Writer) error) error {
+	file := pathindex.NewWriter(w)
+	if err := writeOthers(file, index, archive); err != nil {
+		return err
+	}
+
+	main := file.AddVolume(index.Main.Name(), false)
+	if err := archive(index.Main, main.Marker(main.Locator())); err != nil {
+		return err
+	}
+	return file.Finish()
+}
+
+// writeOthers writes everything that precedes the main archive.
+func writeOthers(w *pathindex.Writer, index Index, archive func(Member, blocks.Writer) error) error {
 	if len(index.Others) == 0 {
-		return archive(index.Main, w)
+		return nil
 	}
 	var head bytes.Buffer
 	if err := index.write(tar.NewWriter(&head)); err != nil {
@@ -42,21 +60,23 @@ func WriteBlocks(w blocks.Writer, index Index, archive func(Member, blocks.Write
 		return err
 	}
 	for _, m := range index.Others {
-		parts := &blockParts{Writer: w, member: m}
-		if err := blocks.Write(parts, []byte(rawFrameStart)); err != nil {
+		volume := w.AddVolume(m.Name(), true)
+		parts := &blockParts{Writer: w, data: volume.Locator(), member: m}
+		frame := volume.Marker(parts)
+		if err := blocks.Write(frame, []byte(rawFrameStart)); err != nil {
 			return err
 		}
-		if err := archive(m, &rawWriter{file: parts}); err != nil {
+		if err := archive(m, &rawWriter{file: frame}); err != nil {
 			return err
 		}
-		if err := blocks.Write(parts, []byte(rawFrameEnd)); err != nil {
+		if err := blocks.Write(frame, []byte(rawFrameEnd)); err != nil {
 			return err
 		}
 		if err := parts.flush(); err != nil {
 			return err
 		}
 	}
-	return archive(index.Main, w)
+	return nil
 }
 
 // A rawWriter encodes each block as raw zstd blocks.
@@ -85,9 +105,46 @@ func (r *rawWriter) Has(ids []blocks.ID) ([]bool, error) { return r.file.Has(ids
 
 func (r *rawWriter) Scheme() string { return r.file.Scheme() + "-raw" }
 
+// BeginEntry implements pathindex.Marker.
+func (r *rawWriter) BeginEntry(path string) { pathindex.BeginEntry(r.file, path) }
+
+// EndEntries implements pathindex.Marker.
+func (r *rawWriter) EndEntries() { pathindex.EndEntries(r.file) }
+
+// Unframe returns the data of the raw zstd blocks in r. WriteBlocks stores the entries of each member
+// other than the main one in that form.
+func Unframe(r io.Reader) io.Reader { return &rawReader{r: r} }
+
+type rawReader struct {
+	r    io.Reader
+	left int // of the current block
+}
+
+func (r *rawReader) Read(b []byte) (int, error) {
+	for r.left == 0 {
+		var head [blockHeaderSize]byte
+		if _, err := io.ReadFull(r.r, head[:]); err != nil {
+			return 0, err
+		}
+		bits := int(head[0]) | int(head[1])<<8 | int(head[2])<<16
+		if bits&7 != 0 {
+			return 0, fmt.Errorf("%w: a block is not a raw zstd block", ErrDamaged)
+		}
+		r.left = bits >> 3
+	}
+
+	n, err := r.r.Read(b[:min(len(b), r.left)])
+	r.left -= n
+	if r.left > 0 {
+		err = truncated(err)
+	}
+	return n, err
+}
+
 // A blockParts turns the appended blocks into the parts of a member.
 type blockParts struct {
 	blocks.Writer
+	data    blocks.Writer // for the member's own blocks; it appends to the same file
 	member  Member
 	parts   int
 	pending []blocks.Ref
@@ -116,7 +173,7 @@ func (p *blockParts) flush() error {
 		return err
 	}
 	for _, ref := range p.pending {
-		if err := p.Writer.Append(ref.ID, ref.Size); err != nil {
+		if err := p.data.Append(ref.ID, ref.Size); err != nil {
 			return err
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/pathindex"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
@@ -76,10 +77,12 @@ func writeBlocks(
 		return nil, err
 	}
 	for f := range files {
+		pathindex.BeginEntry(w, f.Path)
 		if err := cmp.Or(ctx.Err(), a.file(&f, contents[f.Path])); err != nil {
 			return nil, fmt.Errorf("%s: %w", disk.QuotePath(f.Path), err)
 		}
 	}
+	pathindex.EndEntries(w)
 	return a.result, a.finish(plainSums, blockSums)
 }
 
