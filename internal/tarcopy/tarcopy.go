@@ -72,23 +72,31 @@ func WriteFile(f *os.File, h *tar.Header, content io.Reader) error {
 var zeroes [32 << 10]byte
 
 func writeSparse(f *os.File, r io.Reader) error {
-	var size int64
-	block := make([]byte, len(zeroes))
+	size, err := writeAt(f, 0, r, make([]byte, len(zeroes)))
+	if err != nil {
+		return err
+	}
+	return f.Truncate(size)
+}
+
+// writeAt copies r to an offset of f, except for blocks of zeroes, and returns the end of the data.
+// block is a buffer that is not larger than zeroes.
+func writeAt(f *os.File, offset int64, r io.Reader, block []byte) (int64, error) {
 	for {
 		n, err := io.ReadFull(r, block)
 		if !bytes.Equal(block[:n], zeroes[:n]) {
-			if _, err := f.WriteAt(block[:n], size); err != nil {
-				return err
+			if _, err := f.WriteAt(block[:n], offset); err != nil {
+				return 0, err
 			}
 		}
-		size += int64(n)
+		offset += int64(n)
 		if errors.Is(err, io.EOF) {
-			return f.Truncate(size)
+			return offset, nil
 		}
 		// After a short block, read again: the next read returns io.EOF at the end of the content,
 		// and another error if the stream was truncated.
 		if err != nil && (!errors.Is(err, io.ErrUnexpectedEOF) || n == 0) {
-			return err
+			return 0, err
 		}
 	}
 }
