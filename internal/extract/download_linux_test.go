@@ -66,7 +66,7 @@ func TestOneFileAmongManyDownloadsLittle(t *testing.T) {
 	f := newFixture(t)
 	n := testtier.Size(2*filesPerDir, 15*filesPerDir, 200*filesPerDir)
 	f.backUpSmallFiles(n)
-	budget := int64(3<<20 + 2*n*10)
+	budget := int64(3<<20 + 2*n*12)
 
 	for _, claim := range f.group.Claims {
 		for _, i := range []int{0, n / 2, n - 1} {

@@ -39,17 +39,15 @@ func EndEntries(w blocks.Writer) {
 
 // A Writer passes an archive to a blocks.Writer, and then appends its index.
 type Writer struct {
-	file    blocks.Writer
+	blocks.Writer // the file
+
 	size    int64 // of the appended blocks
 	volumes []*VolumeWriter
 	err     error // the first failure to store a leaf
 }
 
 // NewWriter returns a Writer for the empty file.
-func NewWriter(file blocks.Writer) *Writer { return &Writer{file: file} }
-
-// Put implements blocks.Writer.
-func (w *Writer) Put(data []byte) (blocks.ID, error) { return w.file.Put(data) }
+func NewWriter(file blocks.Writer) *Writer { return &Writer{Writer: file} }
 
 // Append implements blocks.Writer.
 func (w *Writer) Append(id blocks.ID, size int) error {
@@ -57,7 +55,7 @@ func (w *Writer) Append(id blocks.ID, size int) error {
 		return w.err
 	}
 	w.size += int64(size)
-	return w.file.Append(id, size)
+	return w.Writer.Append(id, size)
 }
 
 // put stores a leaf or the root without appending it.
@@ -66,7 +64,7 @@ func (w *Writer) put(data []byte) (refs []blocks.Ref, s span) {
 	for block := range slices.Chunk(data, 2*fullLeaf) {
 		ref := blocks.Ref{Size: len(block)}
 		if w.err == nil {
-			ref.ID, w.err = w.file.Put(block)
+			ref.ID, w.err = w.Put(block)
 		}
 		h.add(ref)
 		refs = append(refs, ref)
