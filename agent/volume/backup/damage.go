@@ -71,8 +71,24 @@ func (d *directory) checkMark(ctx context.Context, backup *storedBackup) error {
 	return &damageError{backup: backup, reason: reason}
 }
 
+// checksumMismatch is the reason in a mark that needs no key to be found or ruled out. It is stored
+// in buckets, so it must not change.
+const checksumMismatch = "does not match its checksum"
+
+// checkKeyedMark is like checkMark, but returns only damage that matching checksums do not rule out.
+func (d *directory) checkKeyedMark(ctx context.Context, backup *storedBackup) error {
+	err := d.checkMark(ctx, backup)
+	if damage := asDamage(err); damage != nil && damage.reason == checksumMismatch {
+		return nil
+	}
+	return err
+}
+
 // mark records damage in the bucket, so that the information survives the loss of the cluster.
 func (d *directory) mark(ctx context.Context, damage *damageError) error {
+	if damage.reason == checksumMismatch && asDamage(d.checkKeyedMark(ctx, damage.backup)) != nil {
+		return nil // repairing the checksum must not clear the other damage
+	}
 	return d.writeSmall(ctx, damage.backup, damageSuffix, []byte(damage.reason+"\n"))
 }
 
@@ -115,7 +131,7 @@ func (d *download) checkSum() error {
 		return err
 	}
 	if !strings.HasPrefix(string(line), got) {
-		return &damageError{backup: d.backup, reason: "does not match its checksum"}
+		return &damageError{backup: d.backup, reason: checksumMismatch}
 	}
 	return nil
 }

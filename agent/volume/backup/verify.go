@@ -98,6 +98,13 @@ func (b *Backups) verifyChain(
 		return &damageError{backup: last, reason: reason}
 	}
 
+	// This check cannot rule out what a verification with the key has found.
+	for _, part := range chain {
+		if err := dir.checkKeyedMark(ctx, part); err != nil {
+			return err
+		}
+	}
+
 	response.NoKey = true
 	response.NotRestored = "it is encrypted, and there is no decryption key"
 	if dir.target.GetPassphrase() != "" || dir.target.GetIdentity() != "" {
