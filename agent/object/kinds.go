@@ -141,6 +141,7 @@ const (
 //	   state annotations and the label pod-template-hash in the templates of workloads;
 //	   forward authentication in Ingresses that the router serves
 //	14 AddressPools whose provider translates the address; the annotation exclusive on a Namespace;
+//	   the addressing style of BackupSchedules;
 //	   the annotation report-errors; the growth of mirrored volumes; enforced AppArmor profiles;
 //	   Operations that replace mirror processes; Origin;
 //	   the retention tiers and the checks of BackupSchedules;

@@ -45,6 +45,10 @@ func (e *Error) Is(target error) bool {
 
 // Remedy returns a hint for the user, or "".
 func (e *Error) Remedy() string {
+	if rejectsPathStyle(e.Code) {
+		return "set " + AddressingVariable + "=virtual, and use the store's host name, without the bucket, in AWS_ENDPOINT_URL"
+	}
+
 	switch e.Code {
 	case minio.AccessDenied:
 		return "the access key needs permission to list, read, write and delete objects in this bucket"

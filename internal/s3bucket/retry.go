@@ -73,6 +73,7 @@ type retrier struct {
 
 	failures int       // since the last progress
 	since    time.Time // of the first of those failures
+	switched bool      // a request was repeated in the virtual-hosted style
 }
 
 func (b *Bucket) newRetrier(op, key string) *retrier { return &retrier{bucket: b, op: op, key: key} }
@@ -93,6 +94,10 @@ func (r *retrier) do(ctx context.Context, request func(context.Context) error) e
 		}
 		if err == nil {
 			return nil
+		}
+		if !r.switched && r.bucket.switchToVirtual(err) {
+			r.switched = true
+			continue
 		}
 		if err := r.backOff(ctx, a, err); err != nil {
 			return err

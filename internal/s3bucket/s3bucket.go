@@ -27,6 +27,9 @@ type Config struct {
 	AccessKey    string
 	SecretKey    string
 	SessionToken string
+	// AddressingStyle selects whether the bucket is in the host name or in the path. It is empty, or
+	// one of the Addressing constants.
+	AddressingStyle string
 	// Transport sends the requests. If nil, http.DefaultTransport is used. Agents must use
 	// RemoteTransport.
 	Transport http.RoundTripper
@@ -45,6 +48,9 @@ type Config struct {
 type Bucket struct {
 	name string
 	core *minio.Core
+
+	lookup    atomic.Int32 // a minio.BucketLookupType; BucketLookupAuto is 0
+	maySwitch bool         // see switchToVirtual
 
 	retryFor time.Duration
 	retrying func(error, time.Duration)
@@ -65,17 +71,24 @@ func Open(cfg Config) (*Bucket, error) {
 			return nil, err
 		}
 	}
-	core, err := minio.NewCore(u.Host, &minio.Options{
+
+	b := &Bucket{name: cfg.Bucket, retryFor: cmp.Or(cfg.RetryFor, defaultRetryFor), retrying: cfg.Retrying}
+	if err := b.setAddressing(cfg.AddressingStyle, u); err != nil {
+		return nil, err
+	}
+	b.core, err = minio.NewCore(u.Host, &minio.Options{
 		Creds:      credentials.NewStaticV4(cfg.AccessKey, cfg.SecretKey, cfg.SessionToken),
 		Secure:     u.Scheme == "https",
 		Region:     cfg.Region,
 		Transport:  progressTransport{cfg.Transport},
 		MaxRetries: 1, // the library ignores Retry-After, and cannot resume a download
+
+		BucketLookupViaURL: b.addressing,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open the bucket: %w", err)
 	}
-	return &Bucket{name: cfg.Bucket, core: core, retryFor: cmp.Or(cfg.RetryFor, defaultRetryFor), retrying: cfg.Retrying}, nil
+	return b, nil
 }
 
 // trusting returns a copy of base that trusts only the certificate authorities in bundle.

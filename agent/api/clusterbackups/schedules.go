@@ -39,6 +39,8 @@ type scheduleKeys struct {
 	CABundle     []byte            `json:"caBundle,omitempty"`
 	Backup       clusterbackup.Key `json:"backup"`
 	Fingerprint  []byte            `json:"fingerprint,omitempty"` // see clusterbackup.Incremental
+
+	AddressingStyle string `json:"addressingStyle,omitempty"` // see s3bucket.Config
 }
 
 func sealPurpose(name string) string { return "backupschedule\x00" + name }
@@ -55,7 +57,7 @@ func scheduleName(spec *cluster.BackupScheduleSpec) string {
 
 func (s *Server) openBucket(spec *cluster.BackupScheduleSpec, keys *scheduleKeys) (*clusterbackup.Bucket, error) {
 	return clusterbackup.OpenBucket(spec.Destination, s3bucket.Config{
-		Endpoint: spec.Endpoint, Region: spec.Region, Transport: s.transport,
+		Endpoint: spec.Endpoint, Region: spec.Region, Transport: s.transport, AddressingStyle: keys.AddressingStyle,
 		AccessKey: keys.AccessKey, SecretKey: keys.SecretKey, SessionToken: keys.SessionToken, CABundle: keys.CABundle,
 		Retrying: func(err error, wait time.Duration) {
 			s.Log.Warn("retrying a request to a backup bucket", "wait", wait, "err", err)
@@ -103,6 +105,9 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 	if len(req.GetCaBundle()) > 0 && !s.supports(cluster.FormatBucketCA) {
 		return nil, refuse("upgrade every node, or unset AWS_CA_BUNDLE", "a schedule with its own certificate authority requires a newer cluster version; nothing was changed")
 	}
+	if req.GetAddressingStyle() != "" && !s.supports(cluster.FormatBucketAddressing) {
+		return nil, refuse("upgrade every node, or unset "+s3bucket.AddressingVariable, "a schedule with an addressing style requires a newer cluster version; nothing was changed")
+	}
 	if len(req.GetKeyFingerprint()) > 0 && !s.supports(cluster.FormatIncrementalBackups) {
 		return nil, refuse("upgrade every node, or omit --incremental", "an incremental schedule requires a newer cluster version; nothing was changed")
 	}
@@ -132,6 +137,7 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 	keys := &scheduleKeys{
 		AccessKey: req.GetAccessKey(), SecretKey: req.GetSecretKey(), SessionToken: req.GetSessionToken(), CABundle: req.GetCaBundle(),
 		Backup: clusterbackup.Key{Recipient: req.GetRecipient(), Encrypted: req.GetEncryptedKey()}, Fingerprint: req.GetKeyFingerprint(),
+		AddressingStyle: req.GetAddressingStyle(),
 	}
 	if err := keys.Backup.Validate(); err != nil {
 		return nil, backend.BadRequest("%v", err)

@@ -21,6 +21,8 @@ const (
 	FormatIncrementalBackups = 13
 	// FormatBucketCA is the stored format from which a schedule can have a certificate authority.
 	FormatBucketCA = 13
+	// FormatBucketAddressing is the stored format from which a schedule can have an addressing style.
+	FormatBucketAddressing = 14
 	// FormatPaused is the stored format that introduced paused BackupSchedules and
 	// NotificationTargets. Older builds would run them.
 	FormatPaused = 13

@@ -31,8 +31,11 @@ func (b *Backups) open(target *skeinv1.BackupTarget) (*directory, error) {
 		SecretKey:    target.GetSecretKey(),
 		SessionToken: target.GetSessionToken(),
 		CABundle:     target.GetCaBundle(),
-		Transport:    b.cfg.Transport,
-		RetryFor:     b.cfg.RetryFor,
+
+		AddressingStyle: target.GetAddressingStyle(),
+
+		Transport: b.cfg.Transport,
+		RetryFor:  b.cfg.RetryFor,
 		Retrying: func(err error, wait time.Duration) {
 			b.log.Warn("retrying a request to a backup bucket", "wait", wait, "err", err)
 		},

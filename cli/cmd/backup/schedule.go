@@ -39,7 +39,7 @@ skein backup unschedule s3://bucket/skein -n shop  a namespace's schedule`,
 
 func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupLocation) error {
 	if !isBucket(location.name) {
-		return clierr.Usage("for a directory, run \"skein backup create\" from cron or a systemd timer", "--schedule requires a bucket: s3://BUCKET/PREFIX")
+		return clierr.Usage("for a directory, run \"skein backup create --incremental\" from cron or a systemd timer", "--schedule requires a bucket: s3://BUCKET/PREFIX")
 	}
 	keep, err := cmdutil.ParseDuration("--keep", c.String("keep"))
 	if err != nil {
@@ -76,7 +76,7 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 	req := &skeinv1.PutBackupScheduleRequest{
 		Destination: location.name, Namespace: backupNamespace(s, c), Schedule: c.String("schedule"), KeepSeconds: int64(keep / time.Second),
 		Endpoint: bucket.Endpoint, Region: bucket.Region, AccessKey: bucket.AccessKey, SecretKey: bucket.SecretKey, SessionToken: bucket.SessionToken,
-		CaBundle:  bucket.CABundle,
+		CaBundle: bucket.CABundle, AddressingStyle: bucket.AddressingStyle,
 		Recipient: key.Recipient, EncryptedKey: key.Encrypted, KeyFingerprint: fingerprint,
 	}
 	if err := setRetention(c.Context, cluster, req, retention); err != nil {

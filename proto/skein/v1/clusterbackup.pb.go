@@ -1457,9 +1457,10 @@ type PutBackupScheduleRequest struct {
 	SessionToken string                 `protobuf:"bytes,9,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
 	// The public half of the backup key, and the private half encrypted with the user's passphrase or
 	// recipients. The cluster can therefore write backups but not decrypt them.
-	Recipient    string `protobuf:"bytes,10,opt,name=recipient,proto3" json:"recipient,omitempty"`
-	EncryptedKey []byte `protobuf:"bytes,11,opt,name=encrypted_key,json=encryptedKey,proto3" json:"encrypted_key,omitempty"`
-	CaBundle     []byte `protobuf:"bytes,12,opt,name=ca_bundle,json=caBundle,proto3" json:"ca_bundle,omitempty"` // PEM; replaces the system's certificate authorities
+	Recipient       string `protobuf:"bytes,10,opt,name=recipient,proto3" json:"recipient,omitempty"`
+	EncryptedKey    []byte `protobuf:"bytes,11,opt,name=encrypted_key,json=encryptedKey,proto3" json:"encrypted_key,omitempty"`
+	CaBundle        []byte `protobuf:"bytes,12,opt,name=ca_bundle,json=caBundle,proto3" json:"ca_bundle,omitempty"`                      // PEM; replaces the system's certificate authorities
+	AddressingStyle string `protobuf:"bytes,70,opt,name=addressing_style,json=addressingStyle,proto3" json:"addressing_style,omitempty"` // "virtual" or "path"; empty to detect it
 	// If set, the backups are incremental. The value identifies the passphrase or the recipients, so
 	// that backups share data only with others that the same key decrypts.
 	KeyFingerprint []byte `protobuf:"bytes,20,opt,name=key_fingerprint,json=keyFingerprint,proto3" json:"key_fingerprint,omitempty"`
@@ -1582,6 +1583,13 @@ func (x *PutBackupScheduleRequest) GetCaBundle() []byte {
 		return x.CaBundle
 	}
 	return nil
+}
+
+func (x *PutBackupScheduleRequest) GetAddressingStyle() string {
+	if x != nil {
+		return x.AddressingStyle
+	}
+	return ""
 }
 
 func (x *PutBackupScheduleRequest) GetKeyFingerprint() []byte {
@@ -2439,7 +2447,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x15UnschedulableWorkload\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
-	"\x04hint\x18\x03 \x01(\tR\x04hint\"\xf2\x03\n" +
+	"\x04hint\x18\x03 \x01(\tR\x04hint\"\x9d\x04\n" +
 	"\x18PutBackupScheduleRequest\x12 \n" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1a\n" +
@@ -2455,7 +2463,8 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\trecipient\x18\n" +
 	" \x01(\tR\trecipient\x12#\n" +
 	"\rencrypted_key\x18\v \x01(\fR\fencryptedKey\x12\x1b\n" +
-	"\tca_bundle\x18\f \x01(\fR\bcaBundle\x12'\n" +
+	"\tca_bundle\x18\f \x01(\fR\bcaBundle\x12)\n" +
+	"\x10addressing_style\x18F \x01(\tR\x0faddressingStyle\x12'\n" +
 	"\x0fkey_fingerprint\x18\x14 \x01(\fR\x0ekeyFingerprint\x127\n" +
 	"\tretention\x18( \x01(\v2\x19.skein.v1.BackupRetentionR\tretention\"\xa1\x02\n" +
 	"\x0fBackupRetention\x12!\n" +

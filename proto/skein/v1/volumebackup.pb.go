@@ -800,11 +800,13 @@ func (x *RunBackupResponse) GetOthers() map[string]*StoredBackup {
 }
 
 type ListBackupsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Claim     string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
+	// Also list cluster backups. The claim then needs no bucket of its own if a schedule covers it.
+	ClusterBackups bool `protobuf:"varint,70,opt,name=cluster_backups,json=clusterBackups,proto3" json:"cluster_backups,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ListBackupsRequest) Reset() {
@@ -851,12 +853,20 @@ func (x *ListBackupsRequest) GetClaim() string {
 	return ""
 }
 
+func (x *ListBackupsRequest) GetClusterBackups() bool {
+	if x != nil {
+		return x.ClusterBackups
+	}
+	return false
+}
+
 type ListBackupsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Backups       []*StoredBackup        `protobuf:"bytes,1,rep,name=backups,proto3" json:"backups,omitempty"` // newest first
-	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`   // location of the backups
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Backups        []*StoredBackup        `protobuf:"bytes,1,rep,name=backups,proto3" json:"backups,omitempty"`                                      // newest first
+	Target         string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`                                        // location of the backups
+	ClusterBackups *ClaimClusterBackups   `protobuf:"bytes,70,opt,name=cluster_backups,json=clusterBackups,proto3" json:"cluster_backups,omitempty"` // unset if none is scheduled or known
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ListBackupsResponse) Reset() {
@@ -903,6 +913,174 @@ func (x *ListBackupsResponse) GetTarget() string {
 	return ""
 }
 
+func (x *ListBackupsResponse) GetClusterBackups() *ClaimClusterBackups {
+	if x != nil {
+		return x.ClusterBackups
+	}
+	return nil
+}
+
+type ClaimClusterBackups struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Backups       []*ClaimClusterBackup  `protobuf:"bytes,1,rep,name=backups,proto3" json:"backups,omitempty"` // newest first
+	Notices       []string               `protobuf:"bytes,2,rep,name=notices,proto3" json:"notices,omitempty"` // about the schedules that could not be listed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimClusterBackups) Reset() {
+	*x = ClaimClusterBackups{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimClusterBackups) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimClusterBackups) ProtoMessage() {}
+
+func (x *ClaimClusterBackups) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimClusterBackups.ProtoReflect.Descriptor instead.
+func (*ClaimClusterBackups) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ClaimClusterBackups) GetBackups() []*ClaimClusterBackup {
+	if x != nil {
+		return x.Backups
+	}
+	return nil
+}
+
+func (x *ClaimClusterBackups) GetNotices() []string {
+	if x != nil {
+		return x.Notices
+	}
+	return nil
+}
+
+// ClaimClusterBackup describes a cluster backup from the point of view of one claim.
+type ClaimClusterBackup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	TimeUnixMs    int64                  `protobuf:"varint,2,opt,name=time_unix_ms,json=timeUnixMs,proto3" json:"time_unix_ms,omitempty"` // when the backup started
+	Destination   string                 `protobuf:"bytes,3,opt,name=destination,proto3" json:"destination,omitempty"`                    // set only for a caller who may list backup schedules
+	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`                            // why the backup cannot be restored; empty if no problem is known
+	Missing       bool                   `protobuf:"varint,5,opt,name=missing,proto3" json:"missing,omitempty"`                           // the claim could not be saved, so the backup lacks its data
+	Unfrozen      bool                   `protobuf:"varint,6,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"`                         // the claim's files were read while its Pods could change them
+	Uncertain     bool                   `protobuf:"varint,7,opt,name=uncertain,proto3" json:"uncertain,omitempty"`                       // the record of release 0.4.0 or earlier does not list the claims
+	Unlisted      bool                   `protobuf:"varint,8,opt,name=unlisted,proto3" json:"unlisted,omitempty"`                         // the claim's volume records this backup, but no schedule's destination listed it
+	Inherited     bool                   `protobuf:"varint,9,opt,name=inherited,proto3" json:"inherited,omitempty"`                       // written by a cluster that this one was restored from
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimClusterBackup) Reset() {
+	*x = ClaimClusterBackup{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimClusterBackup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimClusterBackup) ProtoMessage() {}
+
+func (x *ClaimClusterBackup) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimClusterBackup.ProtoReflect.Descriptor instead.
+func (*ClaimClusterBackup) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ClaimClusterBackup) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ClaimClusterBackup) GetTimeUnixMs() int64 {
+	if x != nil {
+		return x.TimeUnixMs
+	}
+	return 0
+}
+
+func (x *ClaimClusterBackup) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+func (x *ClaimClusterBackup) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *ClaimClusterBackup) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
+}
+
+func (x *ClaimClusterBackup) GetUnfrozen() bool {
+	if x != nil {
+		return x.Unfrozen
+	}
+	return false
+}
+
+func (x *ClaimClusterBackup) GetUncertain() bool {
+	if x != nil {
+		return x.Uncertain
+	}
+	return false
+}
+
+func (x *ClaimClusterBackup) GetUnlisted() bool {
+	if x != nil {
+		return x.Unlisted
+	}
+	return false
+}
+
+func (x *ClaimClusterBackup) GetInherited() bool {
+	if x != nil {
+		return x.Inherited
+	}
+	return false
+}
+
 // StoredBackup is a backup in a bucket.
 type StoredBackup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -921,7 +1099,7 @@ type StoredBackup struct {
 
 func (x *StoredBackup) Reset() {
 	*x = StoredBackup{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -933,7 +1111,7 @@ func (x *StoredBackup) String() string {
 func (*StoredBackup) ProtoMessage() {}
 
 func (x *StoredBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -946,7 +1124,7 @@ func (x *StoredBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredBackup.ProtoReflect.Descriptor instead.
 func (*StoredBackup) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StoredBackup) GetId() string {
@@ -1023,7 +1201,7 @@ type VerifyBackupRequest struct {
 
 func (x *VerifyBackupRequest) Reset() {
 	*x = VerifyBackupRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +1213,7 @@ func (x *VerifyBackupRequest) String() string {
 func (*VerifyBackupRequest) ProtoMessage() {}
 
 func (x *VerifyBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,7 +1226,7 @@ func (x *VerifyBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyBackupRequest.ProtoReflect.Descriptor instead.
 func (*VerifyBackupRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VerifyBackupRequest) GetStart() *VerifyBackupStart {
@@ -1086,7 +1264,7 @@ type VerifyBackupStart struct {
 
 func (x *VerifyBackupStart) Reset() {
 	*x = VerifyBackupStart{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1098,7 +1276,7 @@ func (x *VerifyBackupStart) String() string {
 func (*VerifyBackupStart) ProtoMessage() {}
 
 func (x *VerifyBackupStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1111,7 +1289,7 @@ func (x *VerifyBackupStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyBackupStart.ProtoReflect.Descriptor instead.
 func (*VerifyBackupStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *VerifyBackupStart) GetNamespace() string {
@@ -1166,7 +1344,7 @@ type VerifyStoredRequest struct {
 
 func (x *VerifyStoredRequest) Reset() {
 	*x = VerifyStoredRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1356,7 @@ func (x *VerifyStoredRequest) String() string {
 func (*VerifyStoredRequest) ProtoMessage() {}
 
 func (x *VerifyStoredRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1369,7 @@ func (x *VerifyStoredRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyStoredRequest.ProtoReflect.Descriptor instead.
 func (*VerifyStoredRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *VerifyStoredRequest) GetTarget() *BackupTarget {
@@ -1224,7 +1402,7 @@ type VerifyBackupResponse struct {
 
 func (x *VerifyBackupResponse) Reset() {
 	*x = VerifyBackupResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1236,7 +1414,7 @@ func (x *VerifyBackupResponse) String() string {
 func (*VerifyBackupResponse) ProtoMessage() {}
 
 func (x *VerifyBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1249,7 +1427,7 @@ func (x *VerifyBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyBackupResponse.ProtoReflect.Descriptor instead.
 func (*VerifyBackupResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *VerifyBackupResponse) GetBackup() *StoredBackup {
@@ -1318,7 +1496,7 @@ type ArchiveVolumeRequest struct {
 
 func (x *ArchiveVolumeRequest) Reset() {
 	*x = ArchiveVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1330,7 +1508,7 @@ func (x *ArchiveVolumeRequest) String() string {
 func (*ArchiveVolumeRequest) ProtoMessage() {}
 
 func (x *ArchiveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1343,7 +1521,7 @@ func (x *ArchiveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ArchiveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ArchiveVolumeRequest) GetSource() *BackupSource {
@@ -1372,7 +1550,7 @@ type ArchiveVolumeBlocksRequest struct {
 
 func (x *ArchiveVolumeBlocksRequest) Reset() {
 	*x = ArchiveVolumeBlocksRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1562,7 @@ func (x *ArchiveVolumeBlocksRequest) String() string {
 func (*ArchiveVolumeBlocksRequest) ProtoMessage() {}
 
 func (x *ArchiveVolumeBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1575,7 @@ func (x *ArchiveVolumeBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveVolumeBlocksRequest.ProtoReflect.Descriptor instead.
 func (*ArchiveVolumeBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ArchiveVolumeBlocksRequest) GetVolumes() *ArchiveVolumeRequest {
@@ -1435,7 +1613,7 @@ type ArchiveVolumeBlocksResponse struct {
 
 func (x *ArchiveVolumeBlocksResponse) Reset() {
 	*x = ArchiveVolumeBlocksResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1447,7 +1625,7 @@ func (x *ArchiveVolumeBlocksResponse) String() string {
 func (*ArchiveVolumeBlocksResponse) ProtoMessage() {}
 
 func (x *ArchiveVolumeBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1460,7 +1638,7 @@ func (x *ArchiveVolumeBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveVolumeBlocksResponse.ProtoReflect.Descriptor instead.
 func (*ArchiveVolumeBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ArchiveVolumeBlocksResponse) GetOffer() []byte {
@@ -1515,7 +1693,7 @@ type BackupSource struct {
 
 func (x *BackupSource) Reset() {
 	*x = BackupSource{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1527,7 +1705,7 @@ func (x *BackupSource) String() string {
 func (*BackupSource) ProtoMessage() {}
 
 func (x *BackupSource) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1540,7 +1718,7 @@ func (x *BackupSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupSource.ProtoReflect.Descriptor instead.
 func (*BackupSource) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BackupSource) GetVolume() string {
@@ -1610,7 +1788,7 @@ type FillVolumeRequest struct {
 
 func (x *FillVolumeRequest) Reset() {
 	*x = FillVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1622,7 +1800,7 @@ func (x *FillVolumeRequest) String() string {
 func (*FillVolumeRequest) ProtoMessage() {}
 
 func (x *FillVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1635,7 +1813,7 @@ func (x *FillVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FillVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FillVolumeRequest) GetStart() *FillVolumeStart {
@@ -1671,7 +1849,7 @@ type FillVolumeStart struct {
 
 func (x *FillVolumeStart) Reset() {
 	*x = FillVolumeStart{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1683,7 +1861,7 @@ func (x *FillVolumeStart) String() string {
 func (*FillVolumeStart) ProtoMessage() {}
 
 func (x *FillVolumeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1696,7 +1874,7 @@ func (x *FillVolumeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeStart.ProtoReflect.Descriptor instead.
 func (*FillVolumeStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FillVolumeStart) GetVolume() string {
@@ -1736,7 +1914,7 @@ type FillVolumeResponse struct {
 
 func (x *FillVolumeResponse) Reset() {
 	*x = FillVolumeResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1748,7 +1926,7 @@ func (x *FillVolumeResponse) String() string {
 func (*FillVolumeResponse) ProtoMessage() {}
 
 func (x *FillVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1761,7 +1939,7 @@ func (x *FillVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FillVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *FillVolumeResponse) GetFilled() *FilledVolume {
@@ -1789,7 +1967,7 @@ type FilledVolume struct {
 
 func (x *FilledVolume) Reset() {
 	*x = FilledVolume{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1801,7 +1979,7 @@ func (x *FilledVolume) String() string {
 func (*FilledVolume) ProtoMessage() {}
 
 func (x *FilledVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1814,7 +1992,7 @@ func (x *FilledVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FilledVolume.ProtoReflect.Descriptor instead.
 func (*FilledVolume) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FilledVolume) GetMomentUnixMs() int64 {
@@ -1900,7 +2078,7 @@ type StoreVolumeRequest struct {
 
 func (x *StoreVolumeRequest) Reset() {
 	*x = StoreVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1912,7 +2090,7 @@ func (x *StoreVolumeRequest) String() string {
 func (*StoreVolumeRequest) ProtoMessage() {}
 
 func (x *StoreVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1925,7 +2103,7 @@ func (x *StoreVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreVolumeRequest.ProtoReflect.Descriptor instead.
 func (*StoreVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StoreVolumeRequest) GetSource() *BackupSource {
@@ -1989,7 +2167,7 @@ type StoreVolumeResponse struct {
 
 func (x *StoreVolumeResponse) Reset() {
 	*x = StoreVolumeResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[26]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2001,7 +2179,7 @@ func (x *StoreVolumeResponse) String() string {
 func (*StoreVolumeResponse) ProtoMessage() {}
 
 func (x *StoreVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[26]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2014,7 +2192,7 @@ func (x *StoreVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreVolumeResponse.ProtoReflect.Descriptor instead.
 func (*StoreVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{26}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StoreVolumeResponse) GetBackup() *StoredBackup {
@@ -2047,25 +2225,26 @@ func (x *StoreVolumeResponse) GetDamage() string {
 
 // BackupTarget is a backup location with its credentials and keys. It is never logged or stored.
 type BackupTarget struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Bucket        string                 `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
-	Prefix        string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`     // prefix of all of the claim's objects, ending in a slash
-	Endpoint      string                 `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // a URL
-	Region        string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`
-	AccessKey     string                 `protobuf:"bytes,5,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"`
-	SecretKey     string                 `protobuf:"bytes,6,opt,name=secret_key,json=secretKey,proto3" json:"secret_key,omitempty"`
-	SessionToken  string                 `protobuf:"bytes,7,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
-	Recipients    []string               `protobuf:"bytes,8,rep,name=recipients,proto3" json:"recipients,omitempty"`              // age recipients to encrypt backups for
-	Passphrase    string                 `protobuf:"bytes,9,opt,name=passphrase,proto3" json:"passphrase,omitempty"`              // instead of recipients
-	Identity      string                 `protobuf:"bytes,10,opt,name=identity,proto3" json:"identity,omitempty"`                 // age identity that decrypts backups encrypted for recipients
-	CaBundle      []byte                 `protobuf:"bytes,11,opt,name=ca_bundle,json=caBundle,proto3" json:"ca_bundle,omitempty"` // PEM; replaces the system's certificate authorities
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Bucket          string                 `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	Prefix          string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`     // prefix of all of the claim's objects, ending in a slash
+	Endpoint        string                 `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // a URL
+	Region          string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`
+	AccessKey       string                 `protobuf:"bytes,5,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"`
+	SecretKey       string                 `protobuf:"bytes,6,opt,name=secret_key,json=secretKey,proto3" json:"secret_key,omitempty"`
+	SessionToken    string                 `protobuf:"bytes,7,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
+	Recipients      []string               `protobuf:"bytes,8,rep,name=recipients,proto3" json:"recipients,omitempty"`                                   // age recipients to encrypt backups for
+	Passphrase      string                 `protobuf:"bytes,9,opt,name=passphrase,proto3" json:"passphrase,omitempty"`                                   // instead of recipients
+	Identity        string                 `protobuf:"bytes,10,opt,name=identity,proto3" json:"identity,omitempty"`                                      // age identity that decrypts backups encrypted for recipients
+	CaBundle        []byte                 `protobuf:"bytes,11,opt,name=ca_bundle,json=caBundle,proto3" json:"ca_bundle,omitempty"`                      // PEM; replaces the system's certificate authorities
+	AddressingStyle string                 `protobuf:"bytes,70,opt,name=addressing_style,json=addressingStyle,proto3" json:"addressing_style,omitempty"` // "virtual" or "path"; "auto" or empty to detect it
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *BackupTarget) Reset() {
 	*x = BackupTarget{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[27]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2077,7 +2256,7 @@ func (x *BackupTarget) String() string {
 func (*BackupTarget) ProtoMessage() {}
 
 func (x *BackupTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[27]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2090,7 +2269,7 @@ func (x *BackupTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupTarget.ProtoReflect.Descriptor instead.
 func (*BackupTarget) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{27}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BackupTarget) GetBucket() string {
@@ -2170,6 +2349,13 @@ func (x *BackupTarget) GetCaBundle() []byte {
 	return nil
 }
 
+func (x *BackupTarget) GetAddressingStyle() string {
+	if x != nil {
+		return x.AddressingStyle
+	}
+	return ""
+}
+
 var File_skein_v1_volumebackup_proto protoreflect.FileDescriptor
 
 const file_skein_v1_volumebackup_proto_rawDesc = "" +
@@ -2244,13 +2430,29 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x06others\x18\x03 \x03(\v2'.skein.v1.RunBackupResponse.OthersEntryR\x06others\x1aQ\n" +
 	"\vOthersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
-	"\x05value\x18\x02 \x01(\v2\x16.skein.v1.StoredBackupR\x05value:\x028\x01\"H\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.skein.v1.StoredBackupR\x05value:\x028\x01\"q\n" +
 	"\x12ListBackupsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
-	"\x05claim\x18\x02 \x01(\tR\x05claim\"_\n" +
+	"\x05claim\x18\x02 \x01(\tR\x05claim\x12'\n" +
+	"\x0fcluster_backups\x18F \x01(\bR\x0eclusterBackups\"\xa7\x01\n" +
 	"\x13ListBackupsResponse\x120\n" +
 	"\abackups\x18\x01 \x03(\v2\x16.skein.v1.StoredBackupR\abackups\x12\x16\n" +
-	"\x06target\x18\x02 \x01(\tR\x06target\"\xee\x01\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\x12F\n" +
+	"\x0fcluster_backups\x18F \x01(\v2\x1d.skein.v1.ClaimClusterBackupsR\x0eclusterBackups\"g\n" +
+	"\x13ClaimClusterBackups\x126\n" +
+	"\abackups\x18\x01 \x03(\v2\x1c.skein.v1.ClaimClusterBackupR\abackups\x12\x18\n" +
+	"\anotices\x18\x02 \x03(\tR\anotices\"\x90\x02\n" +
+	"\x12ClaimClusterBackup\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
+	"\ftime_unix_ms\x18\x02 \x01(\x03R\n" +
+	"timeUnixMs\x12 \n" +
+	"\vdestination\x18\x03 \x01(\tR\vdestination\x12\x18\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x18\n" +
+	"\amissing\x18\x05 \x01(\bR\amissing\x12\x1a\n" +
+	"\bunfrozen\x18\x06 \x01(\bR\bunfrozen\x12\x1c\n" +
+	"\tuncertain\x18\a \x01(\bR\tuncertain\x12\x1a\n" +
+	"\bunlisted\x18\b \x01(\bR\bunlisted\x12\x1c\n" +
+	"\tinherited\x18\t \x01(\bR\tinherited\"\xee\x01\n" +
 	"\fStoredBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12$\n" +
@@ -2343,7 +2545,7 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x06backup\x18\x01 \x01(\v2\x16.skein.v1.StoredBackupR\x06backup\x12\x18\n" +
 	"\anotices\x18\x02 \x03(\tR\anotices\x125\n" +
 	"\x06others\x18\x03 \x03(\v2\x1d.skein.v1.StoreVolumeResponseR\x06others\x12\x16\n" +
-	"\x06damage\x18\x04 \x01(\tR\x06damage\"\xce\x02\n" +
+	"\x06damage\x18\x04 \x01(\tR\x06damage\"\xf9\x02\n" +
 	"\fBackupTarget\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x1a\n" +
@@ -2362,7 +2564,8 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"passphrase\x12\x1a\n" +
 	"\bidentity\x18\n" +
 	" \x01(\tR\bidentity\x12\x1b\n" +
-	"\tca_bundle\x18\v \x01(\fR\bcaBundle2\x97\x03\n" +
+	"\tca_bundle\x18\v \x01(\fR\bcaBundle\x12)\n" +
+	"\x10addressing_style\x18F \x01(\tR\x0faddressingStyle2\x97\x03\n" +
 	"\x13VolumeBackupService\x12I\n" +
 	"\n" +
 	"SaveVolume\x12\x1b.skein.v1.SaveVolumeRequest\x1a\x1c.skein.v1.SaveVolumeResponse0\x01\x12R\n" +
@@ -2391,7 +2594,7 @@ func file_skein_v1_volumebackup_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumebackup_proto_rawDescData
 }
 
-var file_skein_v1_volumebackup_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_skein_v1_volumebackup_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_skein_v1_volumebackup_proto_goTypes = []any{
 	(*SaveVolumeRequest)(nil),           // 0: skein.v1.SaveVolumeRequest
 	(*SaveVolumeResponse)(nil),          // 1: skein.v1.SaveVolumeResponse
@@ -2405,75 +2608,79 @@ var file_skein_v1_volumebackup_proto_goTypes = []any{
 	(*RunBackupResponse)(nil),           // 9: skein.v1.RunBackupResponse
 	(*ListBackupsRequest)(nil),          // 10: skein.v1.ListBackupsRequest
 	(*ListBackupsResponse)(nil),         // 11: skein.v1.ListBackupsResponse
-	(*StoredBackup)(nil),                // 12: skein.v1.StoredBackup
-	(*VerifyBackupRequest)(nil),         // 13: skein.v1.VerifyBackupRequest
-	(*VerifyBackupStart)(nil),           // 14: skein.v1.VerifyBackupStart
-	(*VerifyStoredRequest)(nil),         // 15: skein.v1.VerifyStoredRequest
-	(*VerifyBackupResponse)(nil),        // 16: skein.v1.VerifyBackupResponse
-	(*ArchiveVolumeRequest)(nil),        // 17: skein.v1.ArchiveVolumeRequest
-	(*ArchiveVolumeBlocksRequest)(nil),  // 18: skein.v1.ArchiveVolumeBlocksRequest
-	(*ArchiveVolumeBlocksResponse)(nil), // 19: skein.v1.ArchiveVolumeBlocksResponse
-	(*BackupSource)(nil),                // 20: skein.v1.BackupSource
-	(*FillVolumeRequest)(nil),           // 21: skein.v1.FillVolumeRequest
-	(*FillVolumeStart)(nil),             // 22: skein.v1.FillVolumeStart
-	(*FillVolumeResponse)(nil),          // 23: skein.v1.FillVolumeResponse
-	(*FilledVolume)(nil),                // 24: skein.v1.FilledVolume
-	(*StoreVolumeRequest)(nil),          // 25: skein.v1.StoreVolumeRequest
-	(*StoreVolumeResponse)(nil),         // 26: skein.v1.StoreVolumeResponse
-	(*BackupTarget)(nil),                // 27: skein.v1.BackupTarget
-	nil,                                 // 28: skein.v1.RunBackupResponse.OthersEntry
+	(*ClaimClusterBackups)(nil),         // 12: skein.v1.ClaimClusterBackups
+	(*ClaimClusterBackup)(nil),          // 13: skein.v1.ClaimClusterBackup
+	(*StoredBackup)(nil),                // 14: skein.v1.StoredBackup
+	(*VerifyBackupRequest)(nil),         // 15: skein.v1.VerifyBackupRequest
+	(*VerifyBackupStart)(nil),           // 16: skein.v1.VerifyBackupStart
+	(*VerifyStoredRequest)(nil),         // 17: skein.v1.VerifyStoredRequest
+	(*VerifyBackupResponse)(nil),        // 18: skein.v1.VerifyBackupResponse
+	(*ArchiveVolumeRequest)(nil),        // 19: skein.v1.ArchiveVolumeRequest
+	(*ArchiveVolumeBlocksRequest)(nil),  // 20: skein.v1.ArchiveVolumeBlocksRequest
+	(*ArchiveVolumeBlocksResponse)(nil), // 21: skein.v1.ArchiveVolumeBlocksResponse
+	(*BackupSource)(nil),                // 22: skein.v1.BackupSource
+	(*FillVolumeRequest)(nil),           // 23: skein.v1.FillVolumeRequest
+	(*FillVolumeStart)(nil),             // 24: skein.v1.FillVolumeStart
+	(*FillVolumeResponse)(nil),          // 25: skein.v1.FillVolumeResponse
+	(*FilledVolume)(nil),                // 26: skein.v1.FilledVolume
+	(*StoreVolumeRequest)(nil),          // 27: skein.v1.StoreVolumeRequest
+	(*StoreVolumeResponse)(nil),         // 28: skein.v1.StoreVolumeResponse
+	(*BackupTarget)(nil),                // 29: skein.v1.BackupTarget
+	nil,                                 // 30: skein.v1.RunBackupResponse.OthersEntry
 }
 var file_skein_v1_volumebackup_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.SaveVolumeResponse.saved:type_name -> skein.v1.SavedVolume
 	3,  // 1: skein.v1.SavedVolume.others:type_name -> skein.v1.SavedClaim
 	5,  // 2: skein.v1.RestoreVolumeRequest.start:type_name -> skein.v1.RestoreVolumeStart
-	24, // 3: skein.v1.RestoreVolumeResponse.filled:type_name -> skein.v1.FilledVolume
+	26, // 3: skein.v1.RestoreVolumeResponse.filled:type_name -> skein.v1.FilledVolume
 	7,  // 4: skein.v1.RestoreVolumeResponse.others:type_name -> skein.v1.RestoredClaim
-	24, // 5: skein.v1.RestoredClaim.filled:type_name -> skein.v1.FilledVolume
-	12, // 6: skein.v1.RunBackupResponse.backup:type_name -> skein.v1.StoredBackup
-	28, // 7: skein.v1.RunBackupResponse.others:type_name -> skein.v1.RunBackupResponse.OthersEntry
-	12, // 8: skein.v1.ListBackupsResponse.backups:type_name -> skein.v1.StoredBackup
-	14, // 9: skein.v1.VerifyBackupRequest.start:type_name -> skein.v1.VerifyBackupStart
-	27, // 10: skein.v1.VerifyStoredRequest.target:type_name -> skein.v1.BackupTarget
-	12, // 11: skein.v1.VerifyBackupResponse.backup:type_name -> skein.v1.StoredBackup
-	20, // 12: skein.v1.ArchiveVolumeRequest.source:type_name -> skein.v1.BackupSource
-	20, // 13: skein.v1.ArchiveVolumeRequest.others:type_name -> skein.v1.BackupSource
-	17, // 14: skein.v1.ArchiveVolumeBlocksRequest.volumes:type_name -> skein.v1.ArchiveVolumeRequest
-	2,  // 15: skein.v1.ArchiveVolumeBlocksResponse.saved:type_name -> skein.v1.SavedVolume
-	22, // 16: skein.v1.FillVolumeRequest.start:type_name -> skein.v1.FillVolumeStart
-	27, // 17: skein.v1.FillVolumeStart.target:type_name -> skein.v1.BackupTarget
-	24, // 18: skein.v1.FillVolumeResponse.filled:type_name -> skein.v1.FilledVolume
-	20, // 19: skein.v1.StoreVolumeRequest.source:type_name -> skein.v1.BackupSource
-	27, // 20: skein.v1.StoreVolumeRequest.target:type_name -> skein.v1.BackupTarget
-	25, // 21: skein.v1.StoreVolumeRequest.others:type_name -> skein.v1.StoreVolumeRequest
-	12, // 22: skein.v1.StoreVolumeResponse.backup:type_name -> skein.v1.StoredBackup
-	26, // 23: skein.v1.StoreVolumeResponse.others:type_name -> skein.v1.StoreVolumeResponse
-	12, // 24: skein.v1.RunBackupResponse.OthersEntry.value:type_name -> skein.v1.StoredBackup
-	0,  // 25: skein.v1.VolumeBackupService.SaveVolume:input_type -> skein.v1.SaveVolumeRequest
-	4,  // 26: skein.v1.VolumeBackupService.RestoreVolume:input_type -> skein.v1.RestoreVolumeRequest
-	8,  // 27: skein.v1.VolumeBackupService.RunBackup:input_type -> skein.v1.RunBackupRequest
-	10, // 28: skein.v1.VolumeBackupService.ListBackups:input_type -> skein.v1.ListBackupsRequest
-	13, // 29: skein.v1.VolumeBackupService.VerifyBackup:input_type -> skein.v1.VerifyBackupRequest
-	17, // 30: skein.v1.VolumeBackupPeerService.ArchiveVolume:input_type -> skein.v1.ArchiveVolumeRequest
-	18, // 31: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:input_type -> skein.v1.ArchiveVolumeBlocksRequest
-	21, // 32: skein.v1.VolumeBackupPeerService.FillVolume:input_type -> skein.v1.FillVolumeRequest
-	25, // 33: skein.v1.VolumeBackupPeerService.StoreVolume:input_type -> skein.v1.StoreVolumeRequest
-	15, // 34: skein.v1.VolumeBackupPeerService.VerifyStored:input_type -> skein.v1.VerifyStoredRequest
-	1,  // 35: skein.v1.VolumeBackupService.SaveVolume:output_type -> skein.v1.SaveVolumeResponse
-	6,  // 36: skein.v1.VolumeBackupService.RestoreVolume:output_type -> skein.v1.RestoreVolumeResponse
-	9,  // 37: skein.v1.VolumeBackupService.RunBackup:output_type -> skein.v1.RunBackupResponse
-	11, // 38: skein.v1.VolumeBackupService.ListBackups:output_type -> skein.v1.ListBackupsResponse
-	16, // 39: skein.v1.VolumeBackupService.VerifyBackup:output_type -> skein.v1.VerifyBackupResponse
-	1,  // 40: skein.v1.VolumeBackupPeerService.ArchiveVolume:output_type -> skein.v1.SaveVolumeResponse
-	19, // 41: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:output_type -> skein.v1.ArchiveVolumeBlocksResponse
-	23, // 42: skein.v1.VolumeBackupPeerService.FillVolume:output_type -> skein.v1.FillVolumeResponse
-	26, // 43: skein.v1.VolumeBackupPeerService.StoreVolume:output_type -> skein.v1.StoreVolumeResponse
-	16, // 44: skein.v1.VolumeBackupPeerService.VerifyStored:output_type -> skein.v1.VerifyBackupResponse
-	35, // [35:45] is the sub-list for method output_type
-	25, // [25:35] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	26, // 5: skein.v1.RestoredClaim.filled:type_name -> skein.v1.FilledVolume
+	14, // 6: skein.v1.RunBackupResponse.backup:type_name -> skein.v1.StoredBackup
+	30, // 7: skein.v1.RunBackupResponse.others:type_name -> skein.v1.RunBackupResponse.OthersEntry
+	14, // 8: skein.v1.ListBackupsResponse.backups:type_name -> skein.v1.StoredBackup
+	12, // 9: skein.v1.ListBackupsResponse.cluster_backups:type_name -> skein.v1.ClaimClusterBackups
+	13, // 10: skein.v1.ClaimClusterBackups.backups:type_name -> skein.v1.ClaimClusterBackup
+	16, // 11: skein.v1.VerifyBackupRequest.start:type_name -> skein.v1.VerifyBackupStart
+	29, // 12: skein.v1.VerifyStoredRequest.target:type_name -> skein.v1.BackupTarget
+	14, // 13: skein.v1.VerifyBackupResponse.backup:type_name -> skein.v1.StoredBackup
+	22, // 14: skein.v1.ArchiveVolumeRequest.source:type_name -> skein.v1.BackupSource
+	22, // 15: skein.v1.ArchiveVolumeRequest.others:type_name -> skein.v1.BackupSource
+	19, // 16: skein.v1.ArchiveVolumeBlocksRequest.volumes:type_name -> skein.v1.ArchiveVolumeRequest
+	2,  // 17: skein.v1.ArchiveVolumeBlocksResponse.saved:type_name -> skein.v1.SavedVolume
+	24, // 18: skein.v1.FillVolumeRequest.start:type_name -> skein.v1.FillVolumeStart
+	29, // 19: skein.v1.FillVolumeStart.target:type_name -> skein.v1.BackupTarget
+	26, // 20: skein.v1.FillVolumeResponse.filled:type_name -> skein.v1.FilledVolume
+	22, // 21: skein.v1.StoreVolumeRequest.source:type_name -> skein.v1.BackupSource
+	29, // 22: skein.v1.StoreVolumeRequest.target:type_name -> skein.v1.BackupTarget
+	27, // 23: skein.v1.StoreVolumeRequest.others:type_name -> skein.v1.StoreVolumeRequest
+	14, // 24: skein.v1.StoreVolumeResponse.backup:type_name -> skein.v1.StoredBackup
+	28, // 25: skein.v1.StoreVolumeResponse.others:type_name -> skein.v1.StoreVolumeResponse
+	14, // 26: skein.v1.RunBackupResponse.OthersEntry.value:type_name -> skein.v1.StoredBackup
+	0,  // 27: skein.v1.VolumeBackupService.SaveVolume:input_type -> skein.v1.SaveVolumeRequest
+	4,  // 28: skein.v1.VolumeBackupService.RestoreVolume:input_type -> skein.v1.RestoreVolumeRequest
+	8,  // 29: skein.v1.VolumeBackupService.RunBackup:input_type -> skein.v1.RunBackupRequest
+	10, // 30: skein.v1.VolumeBackupService.ListBackups:input_type -> skein.v1.ListBackupsRequest
+	15, // 31: skein.v1.VolumeBackupService.VerifyBackup:input_type -> skein.v1.VerifyBackupRequest
+	19, // 32: skein.v1.VolumeBackupPeerService.ArchiveVolume:input_type -> skein.v1.ArchiveVolumeRequest
+	20, // 33: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:input_type -> skein.v1.ArchiveVolumeBlocksRequest
+	23, // 34: skein.v1.VolumeBackupPeerService.FillVolume:input_type -> skein.v1.FillVolumeRequest
+	27, // 35: skein.v1.VolumeBackupPeerService.StoreVolume:input_type -> skein.v1.StoreVolumeRequest
+	17, // 36: skein.v1.VolumeBackupPeerService.VerifyStored:input_type -> skein.v1.VerifyStoredRequest
+	1,  // 37: skein.v1.VolumeBackupService.SaveVolume:output_type -> skein.v1.SaveVolumeResponse
+	6,  // 38: skein.v1.VolumeBackupService.RestoreVolume:output_type -> skein.v1.RestoreVolumeResponse
+	9,  // 39: skein.v1.VolumeBackupService.RunBackup:output_type -> skein.v1.RunBackupResponse
+	11, // 40: skein.v1.VolumeBackupService.ListBackups:output_type -> skein.v1.ListBackupsResponse
+	18, // 41: skein.v1.VolumeBackupService.VerifyBackup:output_type -> skein.v1.VerifyBackupResponse
+	1,  // 42: skein.v1.VolumeBackupPeerService.ArchiveVolume:output_type -> skein.v1.SaveVolumeResponse
+	21, // 43: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:output_type -> skein.v1.ArchiveVolumeBlocksResponse
+	25, // 44: skein.v1.VolumeBackupPeerService.FillVolume:output_type -> skein.v1.FillVolumeResponse
+	28, // 45: skein.v1.VolumeBackupPeerService.StoreVolume:output_type -> skein.v1.StoreVolumeResponse
+	18, // 46: skein.v1.VolumeBackupPeerService.VerifyStored:output_type -> skein.v1.VerifyBackupResponse
+	37, // [37:47] is the sub-list for method output_type
+	27, // [27:37] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_volumebackup_proto_init() }
@@ -2489,7 +2696,7 @@ func file_skein_v1_volumebackup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_volumebackup_proto_rawDesc), len(file_skein_v1_volumebackup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   29,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -152,6 +152,7 @@ const minPassphrase = 12
 // secretKeys are the keys that the Secret may have.
 var secretKeys = []string{
 	"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_ENDPOINT_URL", "AWS_CA_BUNDLE",
+	"AWS_S3_ADDRESSING_STYLE",
 	"AGE_RECIPIENTS", "AGE_PASSPHRASE", "AGE_IDENTITY",
 }
 
@@ -173,6 +174,7 @@ func (p *Plan) Target(namespace, claim string, secret map[string][]byte) (*skein
 		Bucket: p.Bucket, Prefix: strings.TrimPrefix(p.Prefix+"/", "/") + namespace + "/" + claim + "/",
 		AccessKey: value("AWS_ACCESS_KEY_ID"), SecretKey: value("AWS_SECRET_ACCESS_KEY"), SessionToken: value("AWS_SESSION_TOKEN"),
 		Region: value("AWS_REGION"), Endpoint: value("AWS_ENDPOINT_URL"), Passphrase: value("AGE_PASSPHRASE"), Identity: value("AGE_IDENTITY"),
+		AddressingStyle: value("AWS_S3_ADDRESSING_STYLE"),
 	}
 	if text := value("AWS_CA_BUNDLE"); text != "" {
 		t.CaBundle = []byte(text)

@@ -51,8 +51,9 @@ func TestClaimOverridesNamespace(t *testing.T) {
 func TestTarget(t *testing.T) {
 	p := &Plan{Bucket: "b", Prefix: "p", Secret: "keys"}
 	secret := map[string][]byte{"AWS_ACCESS_KEY_ID": []byte("id\n"), "AWS_SECRET_ACCESS_KEY": []byte("hidden"), "AGE_RECIPIENTS": []byte("age1a, age1b\n")}
+	secret["AWS_S3_ADDRESSING_STYLE"] = []byte("virtual")
 	got, err := p.Target("default", "data", secret)
-	want := &skeinv1.BackupTarget{Bucket: "b", Prefix: "p/default/data/", AccessKey: "id", SecretKey: "hidden", Recipients: []string{"age1a", "age1b"}}
+	want := &skeinv1.BackupTarget{Bucket: "b", Prefix: "p/default/data/", AccessKey: "id", SecretKey: "hidden", Recipients: []string{"age1a", "age1b"}, AddressingStyle: "virtual"}
 	if diff := cmp.Diff(want, got, protocmp.Transform()); err != nil || diff != "" {
 		t.Errorf("Target: error %v, (-want +got):\n%s", err, diff)
 	}
