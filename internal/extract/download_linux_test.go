@@ -44,7 +44,8 @@ func (f *fixture) backUpSmallFiles(n int) {
 
 		f.must(writeEntry(w, &tar.Header{Name: dataDir, Typeflag: tar.TypeDir}, nil))
 		for i := range n {
-			if dir, _ := split(smallName(i)); i%filesPerDir == 0 {
+			if i%filesPerDir == 0 {
+				dir, _ := split(smallName(i))
 				f.must(writeEntry(w, &tar.Header{Name: dataDir + dir + "/", Typeflag: tar.TypeDir}, nil))
 			}
 			f.must(writeEntry(w, smallHeader(i), smallData(i)))
@@ -74,7 +75,8 @@ func TestOneFileAmongManyDownloadsLittle(t *testing.T) {
 			if err != nil || !bytes.Equal(got, smallData(i)) {
 				t.Errorf("%s:%s has the wrong content (%v)", claim, smallName(i), err)
 			}
-			bytes, requests := f.store.bytes.Load(), f.store.requests.Load()
+			bytes := f.store.bytes.Load()
+			requests := f.store.requests.Load()
 			t.Logf("%s:%s: %d of %d bytes in %d requests", claim, smallName(i), bytes, f.record.Size(), requests)
 			if bytes > budget || requests > 40 {
 				t.Errorf("%s:%s took %d bytes in %d requests, want at most %d in 40", claim, smallName(i), bytes, requests, budget)

@@ -34,6 +34,10 @@ func backupRestoreCommand(s *cmdutil.Session) *cli.Command {
 # Restore one namespace from the newest backup
 skein backup restore s3://bucket/skein --identity-file key.txt -n shop
 
+# Copy a file or directory of a claim to this computer; needs no cluster
+skein backup restore backups/ --passphrase-file backup.pass \
+    -n shop --path data:uploads/logo.png --to .
+
 # Create a staging copy of a namespace
 skein backup restore backups/ --passphrase-file backup.pass \
     -n shop --into shop-staging
@@ -41,7 +45,7 @@ skein backup restore backups/ --passphrase-file backup.pass \
 # Preview the restore of an older backup
 skein backup restore backups/ --passphrase-file backup.pass \
     --from 2026-12-20T03 --dry-run`,
-		Description: "Requires the admin role. Verifies the whole backup first, then restores images, " +
+		Description: "Requires the admin role, except with --path. Verifies the whole backup first, then restores images, " +
 			"configuration, data and finally workloads. If the restore is interrupted, run the command " +
 			"again. Without --replace, nothing is overwritten: existing objects are kept, and the " +
 			"restore fails if a claim holds different data. With --replace, the Pods that use the claims " +
@@ -55,7 +59,9 @@ skein backup restore backups/ --passphrase-file backup.pass \
 			encryption.PassphraseFlag("that the backup was created with"),
 			&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the age secret key of one of the backup's recipients"},
 			&cli.StringFlag{Name: "into", Usage: "restore a copy of one namespace as `NAMESPACE`, without its host names, published ports and privileges"},
-			&cli.BoolFlag{Name: "replace", Usage: "overwrite existing objects, images and data; replaced data is kept for seven days"},
+			&cli.StringFlag{Name: "path", Usage: "restore nothing to a cluster, and copy `CLAIM:PATH` to this computer; PATH is relative to the volume's root"},
+			&cli.StringFlag{Name: "to", Usage: "with --path, the name of the copy, or a `LOCAL` directory to create it in"},
+			&cli.BoolFlag{Name: "replace", Usage: "overwrite existing objects, images and data; replaced data is kept for seven days. With --path, overwrite local files, which are not kept"},
 			&cli.BoolFlag{Name: "skip-existing", Usage: "skip claims that already have data, and restore everything else"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "verify the backup and print the plan without changing anything"},
 			&cli.BoolFlag{Name: "no-verify", Usage: "skip the initial verification; corruption is then detected only during the restore"},
@@ -82,6 +88,9 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	location, err := openBackupLocation(s, c)
 	if err != nil {
 		return err
+	}
+	if c.IsSet("path") || c.IsSet("to") {
+		return extractPath(s, c, location)
 	}
 	r, err := openClusterRestore(s, c, location)
 	if err != nil {

@@ -28,6 +28,8 @@ type backupLocation struct {
 	clusterbackup.Store
 	name string
 	id   string // set if the user gave the directory of a single backup
+	// recordsOnly makes list skip the packs, for a command that needs only a few of them.
+	recordsOnly bool
 }
 
 func isBucket(name string) bool { return strings.HasPrefix(name, "s3://") }
@@ -58,6 +60,9 @@ func bucketConfig() (s3bucket.Config, error) {
 		Endpoint:  cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL")),
 		Region:    cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
 		AccessKey: os.Getenv("AWS_ACCESS_KEY_ID"), SecretKey: os.Getenv("AWS_SECRET_ACCESS_KEY"), SessionToken: os.Getenv("AWS_SESSION_TOKEN"),
+	}
+	if style := os.Getenv(s3bucket.AddressingVariable); style != s3bucket.AddressingAuto {
+		cfg.AddressingStyle = style
 	}
 	if cfg.AccessKey == "" || cfg.SecretKey == "" {
 		return cfg, clierr.Usage("also set AWS_ENDPOINT_URL unless the bucket is on Amazon S3", "a bucket requires the environment variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
@@ -141,7 +146,12 @@ func (location *backupLocation) explain(err error) error {
 }
 
 func (location *backupLocation) list(ctx context.Context) ([]*clusterbackup.Listed, error) {
-	all, err := clusterbackup.List(ctx, location)
+	list := clusterbackup.List
+	if location.recordsOnly {
+		list = clusterbackup.ListRecords
+	}
+
+	all, err := list(ctx, location)
 	if errors.Is(err, fs.ErrNotExist) && !isBucket(location.name) {
 		return nil, clierr.Failed("", "%s does not exist", location.name)
 	}
