@@ -97,6 +97,9 @@ func (f *fake) RunBackup(context.Context, *skeinv1.RunBackupRequest) (*skeinv1.R
 }
 
 func (f *fake) ListBackups(_ context.Context, req *skeinv1.ListBackupsRequest) (*skeinv1.ListBackupsResponse, error) {
+	if out := claimWithClusterBackups(req); out != nil {
+		return out, nil
+	}
 	if req.GetClaim() == "new" {
 		return &skeinv1.ListBackupsResponse{Target: "s3://bucket"}, nil
 	}

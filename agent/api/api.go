@@ -78,6 +78,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 			Page{Path: peer.PathAccountKeys, Leader: true, Handler: http.HandlerFunc(p.AccountKeys)},
 		),
 	}
+	v.ClaimLister = clusterbackups.NewClaimLister(s.ClusterBackups)
 	s.kube = s.newKubeServer()
 	s.dashboard = s.lazyDashboard()
 	s.browsers = &websession.Gate{MaxAge: sessionMaxAge, MaxIdle: sessionMaxIdle}

@@ -130,8 +130,8 @@ func (s *Server) target(namespace, name string) (*skeinv1.BackupTarget, *backup.
 		return nil, nil, refuse("", "%v", err)
 	}
 	if plan == nil {
-		return nil, nil, refuse(`set one with "skein annotate pvc `+name+backend.NamespaceFlag(namespace)+" "+backup.AnnotationTo+`=s3://BUCKET/PREFIX"; for a deleted claim, annotate its namespace`,
-			"persistentvolumeclaim %q has no backup destination", name)
+		return nil, nil, refuse(scheduleHint+"; for volume backups, set "+backup.AnnotationTo+" on the claim, or on its namespace if the claim is deleted",
+			"persistentvolumeclaim %q has no backup destination of its own", name)
 	}
 	t, err := object.BackupTarget(s.Cfg.Consensus.Store(), s.Cfg.Sealer, plan, namespace, name)
 	if err != nil {

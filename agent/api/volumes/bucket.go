@@ -150,20 +150,6 @@ func (s *Server) storeOn(ctx context.Context, node string, req *skeinv1.StoreVol
 	return out, nil
 }
 
-// ListBackups lists the backups of a claim.
-func (b *backupHandler) ListBackups(ctx context.Context, req *skeinv1.ListBackupsRequest) (*skeinv1.ListBackupsResponse, error) {
-	ns := backend.NamespaceOrDefault(req.GetNamespace())
-	_, plan, err := b.target(ns, req.GetClaim())
-	if err != nil {
-		return nil, err
-	}
-	list, err := b.listChecked(ctx, ns, req.GetClaim(), plan)
-	if err != nil {
-		return nil, err
-	}
-	return &skeinv1.ListBackupsResponse{Backups: list, Target: "s3://" + plan.Bucket + "/" + plan.Prefix}, nil
-}
-
 // listTimeout limits how long it may take to list a claim's backups, including those of the other
 // claims in its group.
 const listTimeout = 2 * time.Minute

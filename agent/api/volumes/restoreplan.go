@@ -97,6 +97,9 @@ func (s *Server) planFromBucket(ctx context.Context, namespace string, start *sk
 		sourceClaim = start.GetClaim()
 		id = start.GetFrom()
 	}
+	if err := checkVolumeBackupID(namespace, sourceClaim, id); err != nil {
+		return nil, err
+	}
 	target, settings, err := s.target(namespace, sourceClaim)
 	if err != nil {
 		return nil, err

@@ -14,10 +14,14 @@ import (
 )
 
 // Server serves the volume APIs.
-type Server struct{ *backend.Server }
+type Server struct {
+	*backend.Server
+	// ClaimLister must be set before the first request. If it is nil, no cluster backups are listed.
+	ClaimLister ClusterBackupLister
+}
 
 // New returns a Server.
-func New(b *backend.Server) *Server { return &Server{b} }
+func New(b *backend.Server) *Server { return &Server{Server: b} }
 
 // RegisterVolumes registers the volume services for clients.
 func (s *Server) RegisterVolumes(server *connect.Server) {

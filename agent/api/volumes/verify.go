@@ -68,8 +68,12 @@ func (s *Server) verifyArchives(ctx context.Context, count int, receive func() (
 func (s *Server) VerifyClaim(ctx context.Context, start *skeinv1.VerifyBackupStart) (*skeinv1.VerifyBackupResponse, error) {
 	ns := backend.NamespaceOrDefault(start.GetNamespace())
 	claim := start.GetClaim()
+	if err := checkVolumeBackupID(ns, claim, start.GetFrom()); err != nil {
+		return nil, err
+	}
 	if plan, err := object.BackupPlanOf(s.Cfg.Consensus.Store(), ns, claim); err == nil && plan == nil {
-		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "set "+backup.AnnotationTo+"=s3://BUCKET/PREFIX on the claim, or on its namespace if the claim is deleted",
+		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed,
+			`to verify a cluster backup, run "skein backup verify s3://BUCKET/PREFIX"; for the volume backups of a deleted claim, set `+backup.AnnotationTo+" on its namespace",
 			"persistentvolumeclaim %q has no bucket for backups", claim)
 	}
 	target, plan, err := s.target(ns, claim)

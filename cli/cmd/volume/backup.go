@@ -19,7 +19,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/encryption"
-	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/target"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/atomicfile"
@@ -41,9 +40,11 @@ skein volume backup data backups/
 # Encrypt and write to standard output
 skein volume backup data - --recipient age1… | ssh …
 
-# Back up to the claim's bucket (see docs/reference/backups.md)
+# Back up to the claim's own bucket (see docs/reference/backups.md)
 skein volume backup data`,
-			Description: "Claims that are used by the same Pods are saved in one file, as of the same point in " +
+			Description: "For regular backups, use \"skein backup create --incremental\", which also saves objects " +
+				"and Secrets, and always encrypts. This command saves only the data of volumes.\n\n" +
+				"Claims that are used by the same Pods are saved in one file, as of the same point in " +
 				"time. The file is a zstd-compressed tar archive that can be read without skein; decrypt " +
 				"an encrypted one with \"age -d\". The file contains all of the application's data, so store " +
 				"it securely.\n\n" +
@@ -61,9 +62,11 @@ skein volume backup data`,
 			Action: s.Action(backupVolume),
 		},
 		{
-			Name: "backups", ArgsUsage: "CLAIM", Usage: "list a claim's backups in its bucket, even if the claim was deleted",
+			Name: "backups", ArgsUsage: "CLAIM", Usage: "list the backups that contain a claim, even if the claim was deleted",
 			UsageText: "skein volume backups data",
-			Action:    s.Action(listBackups),
+			Description: "Lists the volume backups in the claim's own bucket, and then the cluster backups in the " +
+				"destinations of the backup schedules. The commands that restore each kind follow on standard error.",
+			Action: s.Action(listBackups),
 		},
 		{
 			Name: "restore", ArgsUsage: "CLAIM [FILE|- [CHANGES]]", Usage: "restore a claim from a backup, creating it if needed",
@@ -80,7 +83,8 @@ skein volume restore data --from 2026-12-20T030000Z
 
 # Restore from the bucket into another claim
 skein volume restore copy --from data/2026-12-20T030000Z`,
-			Description: "The claim switches to a new volume once all data has been restored; nothing changes until " +
+			Description: "Reads the backups of \"skein volume backup\"; for a cluster backup, use \"skein backup " +
+				"restore\". The claim switches to a new volume once all data has been restored; nothing changes until " +
 				"then. Claims that were backed up together are restored together, unless you restore under " +
 				"a different name. The old data is kept for seven days or until its disk is 90% full, and " +
 				"is listed by \"skein volume ls\". On a terminal, the command asks for confirmation before " +
@@ -302,34 +306,4 @@ func backupStatus(b *skeinv1.StoredBackup) string {
 		return "unchecked"
 	}
 	return "ok"
-}
-
-func listBackups(s *cmdutil.Session, c *cli.Context) error {
-	switch {
-	case !c.Args().Present():
-		return clierr.MissingArg(c, "a claim")
-	case c.NArg() > 1:
-		return clierr.UnexpectedArg(c, c.Args().Get(1))
-	}
-	cluster, ns, err := backupClient(s, c)
-	if err != nil {
-		return err
-	}
-	out, err := cluster.ListBackups(c.Context, &skeinv1.ListBackupsRequest{Namespace: ns, Claim: c.Args().First()})
-	if err != nil {
-		return err
-	}
-	if len(out.GetBackups()) == 0 {
-		fmt.Fprintf(s.Stderr, "no backups of %s found in %s\n", textutil.Sanitize(c.Args().First()), textutil.Sanitize(out.GetTarget()))
-		return nil
-	}
-	var rows [][]string
-	for _, b := range out.GetBackups() {
-		rows = append(rows, []string{
-			textutil.Sanitize(b.GetId()), textutil.Age(s.Now().Sub(time.UnixMilli(b.GetMomentUnixMs()))), bytesize.BinaryWithUnit(b.GetSize()), backupKind(b), textutil.Sanitize(b.GetVolume()),
-			textutil.OrNone(strings.Join(b.GetGroup(), ",")), backupStatus(b),
-		})
-	}
-	table := output.Table{Columns: []string{"ID", "AGE", "SIZE", "HOLDS", "VOLUME", "WITH", "STATUS"}, Now: s.Now}
-	return table.Print(s.Text(), true, rows)
 }
