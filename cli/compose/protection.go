@@ -76,6 +76,8 @@ type protection struct {
 	c       *converter
 	volume  string            // the volume's key
 	options map[string]string // never has empty values
+
+	backupsExplained bool // apply runs for each mount
 }
 
 // protection returns the options of a top-level volume. It parses them on the first call.
@@ -217,6 +219,7 @@ func (p *protection) apply(claim *claimSpec) {
 		stored = nil
 	}
 
+	p.warnVolumeBackups(claim, stored)
 	p.annotateKind(claim, stored)
 	if p.mirrored() {
 		claim.size = cmp.Or(claim.size, claimSize)
@@ -227,6 +230,28 @@ func (p *protection) apply(claim *claimSpec) {
 	if stored != nil {
 		p.warnUnconverted(stored)
 	}
+}
+
+// warnVolumeBackups explains the option backup when applying the file would create or change the
+// volume's schedule. stored is nil for a new claim.
+func (p *protection) warnVolumeBackups(claim *claimSpec, stored *StoredClaim) {
+	if !p.c.claims.connected || p.backupsExplained || cmp.Or(p.options[optionSchedule], never) == never {
+		return
+	}
+
+	changed := stored == nil
+	for _, option := range []string{optionSchedule, optionTo, optionSecret, optionKeep, optionVerify} {
+		key := optionAnnotations[option]
+		value, _ := claim.annotations[key].(string)
+		changed = changed || stored.Annotations[key] != value
+	}
+	if !changed {
+		return
+	}
+
+	p.backupsExplained = true
+	p.c.warn(p.at(optionBackup), `x-skein.backup saves only the files of the volume %s, is not encrypted unless its Secret has AGE_PASSPHRASE `+
+		`or AGE_RECIPIENTS, and is unknown to "skein backup restore"; to back up the whole application, use "skein backup create --incremental"`, p.volume)
 }
 
 // annotateKind adds the annotation that selects a directory or a thin volume. The cluster reads it

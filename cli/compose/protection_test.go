@@ -255,6 +255,34 @@ func TestProtectionMessages(t *testing.T) {
 	}
 }
 
+func TestBackupOptionIsExplainedWhenItChanges(t *testing.T) {
+	t.Parallel()
+	applied := StoredClaim{Name: "data", Annotations: map[string]string{
+		SourceAnnotation: "volume:data", "skein.dev/backup": "@daily", "skein.dev/backup-to": "s3://b", "skein.dev/backup-secret": "volume-backup",
+	}}
+	plain := StoredClaim{Name: "data", Annotations: map[string]string{SourceAnnotation: "volume:data"}}
+	for name, tt := range map[string]struct {
+		backup string
+		claims []StoredClaim
+		want   int
+	}{
+		"new volume":     {"{schedule: '@daily', to: s3://b}", nil, 1},
+		"new schedule":   {"{schedule: '@daily', to: s3://b}", []StoredClaim{plain}, 1},
+		"other schedule": {"{schedule: '@hourly', to: s3://b}", []StoredClaim{applied}, 1},
+		"unchanged":      {"{schedule: '@daily', to: s3://b}", []StoredClaim{applied}, 0},
+		"turned off":     {"{schedule: never}", []StoredClaim{applied}, 0},
+	} {
+		file := "services: {db: {image: db, volumes: [data:/a, data:/b]}}\nvolumes: {data: {x-skein: {backup: " + tt.backup + "}}}\n"
+		m, err := convertStored(t, file, Stored{Claims: tt.claims})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := formatNotes("", m.Warnings); strings.Count(got, "skein backup create --incremental") != tt.want {
+			t.Errorf("%s: the warnings are %q, want %d about x-skein.backup", name, got, tt.want)
+		}
+	}
+}
+
 func TestNameOptions(t *testing.T) {
 	t.Parallel()
 	got := NameOptions(`metadata.annotations["skein.dev/backup-keep"]: "7": must be a number of days`)

@@ -242,7 +242,7 @@ func (dg *Diagnoser) lostVolumes() ([]Problem, error) {
 			named += fmt.Sprintf(" and %d more", n-limit)
 		}
 		out = append(out, clusterProblem("volumes", "skein get pvc -A", fmt.Sprintf("persistentvolumeclaims %s have no data in this cluster because their volumes are missing: "+
-			"restore each from a backup with \"skein volume restore CLAIM FILE -n NAMESPACE\"", named)))
+			"restore a cluster backup with \"skein backup restore\", or each from a file with \"skein volume restore CLAIM FILE -n NAMESPACE\"", named)))
 	}
 	return out, nil
 }

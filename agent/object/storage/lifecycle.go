@@ -98,17 +98,24 @@ func Provisioned(name string) bool { return strings.HasPrefix(name, provisionedP
 
 // RestoreCommand returns advice for a claim whose volume is missing.
 func RestoreCommand(namespace, claim string) string {
-	return fmt.Sprintf(`run "skein volume restore %s FILE -n %s" to restore the data from a backup`, claim, namespace)
+	return fmt.Sprintf(`run "skein volume restore %s FILE -n %s" to restore the data from a backup`, claim, namespace) +
+		" (" + listBackupsAdvice(namespace, claim) + ")"
+}
+
+// listBackupsAdvice names the command that also finds a claim's cluster backups.
+func listBackupsAdvice(namespace, claim string) string {
+	return fmt.Sprintf(`for a scheduled backup, see "skein volume backups %s -n %s"`, claim, namespace)
 }
 
 // RecoveryAdvice explains how to recover a volume whose data exists only on nodes that are down.
 // nodes are the names of those nodes.
 func RecoveryAdvice(v *corev1.PersistentVolume, nodes []string) string {
 	command := fmt.Sprintf("skein volume restore %s FILE -n %s", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
+	scheduled := listBackupsAdvice(v.Spec.ClaimRef.Namespace, v.Spec.ClaimRef.Name)
 	if len(nodes) == 0 {
-		return `run "` + command + `" to restore a backup`
+		return `run "` + command + `" to restore a backup (` + scheduled + ")"
 	}
-	return "bring back node " + strings.Join(nodes, " or ") + `, or run "` + command + `" to restore a backup (switch the host off first, and add --replace --node-is-off)`
+	return "bring back node " + strings.Join(nodes, " or ") + `, or run "` + command + `" to restore a backup (switch the host off first, and add --replace --node-is-off; ` + scheduled + ")"
 }
 
 // A ProvisionedVolume is a volume to create for a claim.

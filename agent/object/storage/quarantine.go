@@ -74,12 +74,12 @@ func StuckDiskAdvice(v *corev1.PersistentVolume, s *VolumeState, disk string) st
 	case OwnershipOf(v).Mirrored && s.Mirror != nil && len(s.Mirror.InSync()) > 1:
 		return "the volume fails over to its mirror automatically"
 	case OwnershipOf(v).Mirrored:
-		return fmt.Sprintf(`no other copy has all writes: repair the disk of node %s and restart the node, or restore a backup with "skein volume restore"`, node)
+		return fmt.Sprintf(`no other copy has all writes: repair the disk of node %s and restart the node, or restore a backup (see "skein volume backups %s")`, node, claim)
 	case disk != core.DiskHangs:
 		return fmt.Sprintf(`run "skein volume copy %s" to replicate what is still readable, then %s`, claim, failover)
 	case hasReplica:
 		return failover
 	}
 	return fmt.Sprintf("the volume has no complete replica: repair the disk of node %s and restart the node, or restore a "+
-		"backup with \"skein volume restore\"", node)
+		"backup (see \"skein volume backups %s\")", node, claim)
 }
