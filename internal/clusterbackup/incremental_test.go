@@ -194,7 +194,7 @@ func (c *chain) list() []*Listed {
 func (c *chain) restoreAll() (ids []string) {
 	c.t.Helper()
 	for _, b := range c.list() {
-		if errors.Is(b.Err, ErrIncomplete) {
+		if errors.Is(b.Err, ErrUnfinished) {
 			continue
 		}
 		err := b.Err

@@ -15,9 +15,6 @@ import (
 // ErrUnfinished reports a backup without a record: it was interrupted, or is still being written.
 var ErrUnfinished = errors.New("it was interrupted or is still being written")
 
-// ErrIncomplete is another name for ErrUnfinished. It is unrelated to Record.Incomplete.
-var ErrIncomplete = ErrUnfinished
-
 // Listed describes a backup found in a Store.
 type Listed struct {
 	ID     string

@@ -137,7 +137,7 @@ func (location *backupLocation) explain(err error) error {
 		return err
 	case errors.Is(err, clusterbackup.ErrWrongKey):
 		return clierr.Failed("use the passphrase that the backup was created with, or the age secret key for one of its recipients", "%v", err)
-	case errors.As(err, &damaged), errors.Is(err, clusterbackup.ErrIncomplete):
+	case errors.As(err, &damaged), errors.Is(err, clusterbackup.ErrUnfinished):
 		return clierr.Failed(fmt.Sprintf("run \"skein backup ls %s\" to list the other backups, then choose one with --from ID", location.name), "%v", err)
 	case errors.As(err, &bucket):
 		return clierr.Failed(bucket.Remedy(), "%v", err)
@@ -223,7 +223,7 @@ func chooseListed(s *cmdutil.Session, c *cli.Context, location *backupLocation, 
 	others := map[string]*clusterbackup.Listed{} // the newest backup of each other namespace
 	for _, b := range all {
 		switch {
-		case errors.Is(b.Err, clusterbackup.ErrIncomplete):
+		case errors.Is(b.Err, clusterbackup.ErrUnfinished):
 			s.Warn([]string{b.Err.Error()})
 		case b.Record == nil || b.Record.Namespace == "" || b.Record.Namespace == namespace:
 			if namespace == "" && len(others) > 0 {
@@ -236,7 +236,7 @@ func chooseListed(s *cmdutil.Session, c *cli.Context, location *backupLocation, 
 	}
 	switch {
 	case len(others) == 0:
-		return nil, clierr.Failed("", "%s has no complete cluster backup", location.name)
+		return nil, clierr.Failed("", "%s has no finished cluster backup", location.name)
 	case namespace != "":
 		return nil, clierr.Failed(listHint, "%s has no backup of namespace %q", location.name, namespace)
 	case len(others) == 1:
