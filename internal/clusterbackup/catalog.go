@@ -81,6 +81,8 @@ type summary struct {
 	Damaged    bool      `json:"damaged,omitempty"` // a file in the backup's directory
 	// Invalid means that the record or the pack list could not be parsed, so Packs is unknown.
 	Invalid bool `json:"invalid,omitempty"`
+
+	MissingImageHashes []string `json:"missingImageHashes,omitempty"`
 }
 
 // An Owner identifies the backups of one schedule.
@@ -251,7 +253,7 @@ func summarize(ctx context.Context, store Store, b *Listed) (*summary, []packUse
 	}
 	s := &summary{
 		ID: b.ID, Stamp: b.stamp(), Owner: r.owner(), Time: r.Time, Namespace: r.Namespace, Claims: r.Claims, Missing: r.Missing,
-		Incomplete: r.Incomplete(), Damaged: b.checkSizes() != nil || err != nil, Invalid: err != nil,
+		MissingImageHashes: r.MissingImageHashes, Incomplete: r.Incomplete(), Damaged: b.checkSizes() != nil || err != nil, Invalid: err != nil,
 	}
 	if r.Packs != nil {
 		s.Set = r.Packs.Set

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // A countingStore counts the requests to a store.
@@ -343,6 +345,27 @@ func TestLastGoodBackupOutlastsAnOutage(t *testing.T) {
 	_, err := Prune(t.Context(), c.store, c.backUp().ID, Retention{})
 	if err != nil || c.sent > 0 || len(c.restoreAll()) != 1 {
 		t.Errorf("after the outage: %v; %d bytes were stored again, and %d backups remain", err, c.sent, len(c.list()))
+	}
+}
+
+func TestLastCopyOfAnImageOutlastsAnOutage(t *testing.T) {
+	t.Parallel()
+	c := newSmallChain(t)
+	var ids []string
+	for _, lost := range []string{"blog:1", "blog:1", "shop:1", "shop:1", "shop:1"} {
+		r := c.backUpEdited(beforeDone(missingMessage(&skeinv1.ExportMissing{Image: lost})))
+		if _, err := Prune(t.Context(), c.store, r.ID, Retention{}); err != nil {
+			t.Fatal(err)
+		}
+		ids = append(ids, r.ID)
+	}
+
+	var kept []string
+	for _, b := range c.list() {
+		kept = append(kept, b.ID)
+	}
+	if diff := cmp.Diff([]string{ids[4], ids[1]}, kept); diff != "" {
+		t.Errorf("backups (-want +got):\n%s", diff)
 	}
 }
 

@@ -120,7 +120,10 @@ func (c *catalog) expired(l *listing, newest *Listed, damaged map[string]bool, k
 	for id, b := range l.backups {
 		switch s := c.backups[id]; {
 		case s != nil && s.Owner == owner:
-			next := &candidate{id: id, started: s.Time, stored: b.modified, claims: s.Claims, missing: s.Missing, incomplete: s.Incomplete, damaged: damaged[id]}
+			next := &candidate{
+				id: id, started: s.Time, stored: b.modified, claims: s.Claims, missing: s.Missing, missingImages: s.MissingImageHashes,
+				incomplete: s.Incomplete, damaged: damaged[id],
+			}
 			backups = append(backups, next)
 			if b == newest {
 				latest = next

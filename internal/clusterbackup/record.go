@@ -116,6 +116,8 @@ type Record struct {
 	// MissingImages is the number of pushed images that could not be saved. The backup is then
 	// incomplete. Only the Contents have their names.
 	MissingImages int `json:"missingImages,omitempty"`
+	// MissingImageHashes identifies those images, so that retention can keep the last copy of each.
+	MissingImageHashes []string `json:"missingImageHashes,omitempty"`
 }
 
 // Incomplete reports whether the backup lacks the data of a claim, or a pushed image.

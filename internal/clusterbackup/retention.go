@@ -26,6 +26,8 @@ type candidate struct {
 	claims  []string  // nil if the record is too old to list them
 	missing []string
 
+	missingImages []string // see Record.MissingImageHashes
+
 	incomplete bool // claims or images are missing
 	damaged    bool
 	unread     bool // only the ID and the times are known
@@ -40,6 +42,17 @@ func (b *candidate) has(claim string) bool {
 		return !slices.Contains(b.missing, claim)
 	}
 	return slices.Contains(b.claims, claim)
+}
+
+// An item is a claim or a pushed image. One of the fields is set.
+type item struct{ claim, image string }
+
+// hasItem is like has, but also accepts an image. A backup names only the images that it lacks.
+func (b *candidate) hasItem(it item) bool {
+	if it.image != "" {
+		return !slices.Contains(b.missingImages, it.image)
+	}
+	return b.has(it.claim)
 }
 
 // age returns how much older b is than latest. It trusts the clock that shows less, so that one
@@ -158,12 +171,12 @@ func newestOf(order []*candidate, n int) (out []*candidate) {
 	return out
 }
 
-// lastCopies returns, for each claim that a kept backup is missing, the last earlier backup with
-// that claim. A claim that was deleted is not missing, so its last copy expires after the last
+// lastCopies returns, for each item that a kept backup is missing, the last earlier backup with
+// that item. An item that was deleted is not missing, so its last copy expires after the last
 // backup that failed to save it. order is newest first.
 func lastCopies(order []*candidate, kept map[*candidate]bool) (out []*candidate) {
-	needed := map[string]bool{}
-	needAll := false // an unread backup may be missing any claim
+	needed := map[item]bool{}
+	needAll := false // an unread backup may be missing any item
 	for _, b := range order {
 		if b.unread {
 			needAll = true
@@ -171,13 +184,13 @@ func lastCopies(order []*candidate, kept map[*candidate]bool) (out []*candidate)
 		}
 
 		isCopy := needAll
-		for claim := range needed {
-			if !b.has(claim) {
+		for it := range needed {
+			if !b.hasItem(it) {
 				continue
 			}
 			isCopy = true
 			if !b.damaged {
-				delete(needed, claim)
+				delete(needed, it)
 			}
 		}
 		if isCopy {
@@ -187,7 +200,10 @@ func lastCopies(order []*candidate, kept map[*candidate]bool) (out []*candidate)
 		needAll = needAll && !b.good()
 		if kept[b] {
 			for _, claim := range b.missing {
-				needed[claim] = true
+				needed[item{claim: claim}] = true
+			}
+			for _, image := range b.missingImages {
+				needed[item{image: image}] = true
 			}
 		}
 	}

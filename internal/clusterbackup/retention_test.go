@@ -78,7 +78,12 @@ func TestRetentionRules(t *testing.T) {
 	variant("deleted-a", func(b *candidate) { b.claims = []string{"b"} })
 	variant("damaged", func(b *candidate) { b.damaged = true })
 	variant("unread", func(b *candidate) { b.unread = true })
-	variant("-image", func(b *candidate) { b.incomplete = true })
+	for name, images := range map[string][]string{"-image": {"x"}, "-other": {"y"}, "-both": {"x", "y"}} {
+		variant(name, func(b *candidate) {
+			b.missingImages = images
+			b.incomplete = true
+		})
+	}
 	variant("future", func(b *candidate) { b.started = b.started.AddDate(70, 0, 0) })
 
 	for name, tt := range map[string]struct {
@@ -86,13 +91,15 @@ func TestRetentionRules(t *testing.T) {
 		history, want string
 	}{
 		"the minimum survives a pause":             {Retention{Min: 3}, "ok ok ok ok ok", "[2 3 4]"},
-		"incomplete ones are not the minimum":      {Retention{Min: 2}, "ok ok ok -a -image -a", "[1 2 4 5]"},
+		"incomplete ones are not the minimum":      {Retention{Min: 2}, "ok ok ok -a -image -a", "[1 2 3 4 5]"},
 		"damaged ones are not the minimum":         {Retention{Min: 2}, "ok ok damaged damaged ok", "[1 3 4]"},
 		"a tier prefers a complete backup":         {Retention{Daily: oneDay}, "-a -image damaged ok ok ok", "[3 5]"},
 		"a tier falls back to an incomplete one":   {Retention{Daily: oneDay}, "-a -a -a", "[0 2]"},
 		"the last copy may be incomplete":          {Retention{}, "ok -b -b -a -a", "[2 4]"},
 		"the last copy may list no claims":         {Retention{}, "legacy legacy -a -a", "[1 3]"},
 		"a damaged copy is not the last good one":  {Retention{}, "ok ok damaged -a", "[1 2 3]"},
+		"the last copy of an image is kept":        {Retention{Min: 1}, "ok -a -a -image -image", "[0 2 4]"},
+		"each image has its own last copy":         {Retention{}, "ok -other -other -both -image", "[2 4]"},
 		"the copy outlives the claim":              {Retention{Keep: time.Hour}, "ok -a -a deleted-a", "[0 2 3]"},
 		"the copy of a deleted claim expires":      {Retention{Keep: time.Hour}, "ok -a -a deleted-a deleted-a", "[3 4]"},
 		"an unread backup may be missing a claim":  {Retention{}, "ok ok -b unread ok", "[1 2 3 4]"},

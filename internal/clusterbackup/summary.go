@@ -1,6 +1,8 @@
 package clusterbackup
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"regexp"
@@ -29,6 +31,15 @@ func (c *Contents) claims() (saved, missing, unfrozen []string) {
 	return sortedSet(saved), sortedSet(missing), sortedSet(unfrozen)
 }
 
+// missingImageHashes returns the sorted list for the Record.
+func (c *Contents) missingImageHashes() (hashes []string) {
+	for _, m := range c.MissingImages {
+		sum := sha256.Sum256([]byte(m.Image))
+		hashes = append(hashes, hex.EncodeToString(sum[:8]))
+	}
+	return sortedSet(hashes)
+}
+
 func appendClaims(list []string, namespace string, claims []string) []string {
 	for _, name := range claims {
 		list = append(list, namespace+"/"+name)
@@ -46,6 +57,7 @@ func sortedSet(list []string) []string {
 func (r *Record) summarize(c *Contents) {
 	r.Claims, r.Missing, r.Unfrozen = c.claims()
 	r.MissingImages = len(c.MissingImages)
+	r.MissingImageHashes = c.missingImageHashes()
 	r.RestoredFrom = c.RestoredFrom
 	if r.Incomplete() {
 		r.Format = formatIncomplete
@@ -61,7 +73,8 @@ func (c *Contents) matchesSummary(r *Record) bool {
 		return false
 	}
 	return slices.Equal(r.Claims, saved) && slices.Equal(r.Missing, missing) && slices.Equal(r.Unfrozen, unfrozen) &&
-		r.MissingImages == len(c.MissingImages) && slices.Equal(r.RestoredFrom, c.RestoredFrom)
+		r.MissingImages == len(c.MissingImages) && slices.Equal(r.MissingImageHashes, c.missingImageHashes()) &&
+		slices.Equal(r.RestoredFrom, c.RestoredFrom)
 }
 
 // checkSummary validates the fields that describe the contents. Its errors complete a sentence that

@@ -80,6 +80,7 @@ func TestIncompleteBackupKeepsTheRest(t *testing.T) {
 	want.Claims = []string{"shop/ledger"}
 	want.Missing = []string{"shop/data", "shop/wal"}
 	want.MissingImages = 1
+	want.MissingImageHashes = []string{"c4b0d8f234a772e9"}
 	want.Unfrozen = []string{"shop/ledger"}
 	want.RestoredFrom = []string{"c0"}
 	if diff := cmp.Diff(&want, r); diff != "" {
@@ -199,6 +200,7 @@ func TestEditedRecordIsRefused(t *testing.T) {
 	for name, edit := range map[string]func(*Record){
 		"no missing claims":   func(r *Record) { r.Missing = nil },
 		"no missing images":   func(r *Record) { r.MissingImages = 0 },
+		"another image":       func(r *Record) { r.MissingImageHashes = []string{"0"} },
 		"frozen":              func(r *Record) { r.Unfrozen = nil },
 		"another claim":       func(r *Record) { r.Claims = []string{"shop/ledger", "shop/other"} },
 		"as of release 0.4.0": func(r *Record) { r.Claims = nil },
