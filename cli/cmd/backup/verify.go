@@ -147,7 +147,9 @@ func (v *verification) allClaims() (err error) {
 		}
 	}
 	if v.total == 0 {
-		return clierr.Failed("set up backups to a bucket first; see docs/operate/backup.md in the manual", "no claim in %s has a backup to verify", where)
+		const hint = `to verify a cluster backup, pass its directory or bucket; to set one up, run ` +
+			`"skein backup create s3://BUCKET/PREFIX --incremental --schedule @daily --passphrase-file FILE"`
+		return clierr.Failed(hint, "no claim in %s has a backup to verify", where)
 	}
 	return v.result(otherBackupsHint)
 }
