@@ -151,6 +151,21 @@ func TestFailedCheckIsRetried(t *testing.T) {
 	})
 }
 
+func TestPausedScheduleIsNotChecked(t *testing.T) {
+	runScene(t, &runner{}, object.FormatNewest, "@daily", cluster.PackCheckInterval-10*time.Minute, func(s *scene) {
+		s.until(5)
+		b := s.current()
+		if b.Status.LastBackup == "" {
+			t.Error("the schedule has no backup to check")
+		}
+		b.Spec.Paused = true
+		s.Put(b)
+
+		s.until(30)
+		s.expectChecks("")
+	})
+}
+
 func TestVerificationIsPickedUp(t *testing.T) {
 	r := &runner{}
 	runScene(t, r, object.FormatNewest, "*/10 * * * *", 0, func(s *scene) {
