@@ -29,7 +29,8 @@ const (
 )
 
 // filesManifest is a Pod with a volume of the default class. The arguments are the volume's size in
-// MB, the image and the container's arguments.
+// MB, the image and the container's arguments. The claim would get a directory if the Pod were pinned
+// to a node, or also used a directory.
 const filesManifest = `
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -60,6 +61,16 @@ func backupFiles(ctx context.Context, b *bench) error {
 		errs = append(errs, b.withLab(ctx, 3, func(l *lab) error { return b.measureFileBackups(l, set) }))
 	}
 	return errors.Join(append(errs, b.withLab(ctx, 3, b.measureWriterWaits))...)
+}
+
+// mirrorByDefault makes the lab mirror the claims that name no class.
+func (l *lab) mirrorByDefault() error {
+	if err := l.awaitNodes(3); err != nil {
+		return err
+	}
+
+	_, err := l.skein("volume", "mirror", "--default")
+	return err
 }
 
 // startFilesPod starts filesManifest, and waits until its volume has a mirror.
