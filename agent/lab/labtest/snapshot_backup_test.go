@@ -5,9 +5,12 @@ package labtest
 import (
 	"crypto/rand"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -306,9 +309,7 @@ func TestBackupsFromSnapshotsAtOnceAndAfterPowerLoss(t *testing.T) {
 	interrupted := s.startHeld(incremental)
 	large := s.overwriteLarge(8)
 	s.killUnpredicted("it fails during a backup", primary)
-	if got := <-interrupted; got.code == 0 {
-		t.Fatal("the interrupted backup succeeded")
-	}
+	attempt := <-interrupted
 
 	s.readyPod("db", primary)
 	s.lab.lab("heal")
@@ -323,4 +324,41 @@ func TestBackupsFromSnapshotsAtOnceAndAfterPowerLoss(t *testing.T) {
 	s.restore(incremental, output)
 	s.expectVersion("second")
 	s.expectLarge(large)
+
+	// Unless the CLI has lost its own node, the backup starts over after the failover. It then has
+	// what was written after its first snapshot.
+	if attempt.code == 0 {
+		s.restore(incremental, attempt.out)
+		s.expectVersion("first")
+		s.expectLarge(large)
+	}
+}
+
+func TestPathOfMirroredVolumeDownloadsLittle(t *testing.T) {
+	const destination, largeMiB = "s3://backups/skein", 48
+	s := startSnapshotBackupLab(t)
+	s.overwriteLarge(largeMiB)
+	s.writeVersion("saved")
+	s.shell("for claim in data logs; do mkdir /$claim/a; touch /$claim/a/b /$claim/a.txt; done") // "." sorts before "/"
+
+	var sent atomic.Int64
+	bucket := gofakes3.New(s3mem.New(), gofakes3.WithLogger(gofakes3.DiscardLog()), gofakes3.WithAutoBucket(true)).Server()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		bucket.ServeHTTP(&countingWriter{w, &sent}, r)
+	}))
+	t.Cleanup(server.Close)
+	useBucket(t, server.URL)
+	s.skein("backup", "create", destination, "--incremental", "--recipient", s.key.recipient)
+
+	for _, claim := range s.claims { // only one of them is the main claim of the archive
+		local := filepath.Join(s.dir, claim)
+		sent.Store(0)
+		s.show("backup", "restore", destination, "--identity-file", s.key.file, "-n", "default", "--path", claim+":version", "--to", local)
+		if got, err := os.ReadFile(local); err != nil || string(got) != "saved\n" {
+			t.Errorf("%s: extracted %q, %v; want the saved version", claim, got, err)
+		}
+		if n := sent.Load(); n == 0 || n > largeMiB<<20/2 {
+			t.Errorf("%s: downloaded %d bytes for one small file, want less than half of the volume's %d MiB", claim, n, largeMiB)
+		}
+	}
 }
