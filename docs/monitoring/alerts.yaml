@@ -181,6 +181,12 @@ groups:
     annotations:
       summary: The cluster backup for schedule {{ $labels.schedule }} is overdue
       description: '"skein backup schedules" shows the last good backup.'
+  - alert: SkeinClusterBackupDamaged
+    expr: skein_cluster_backup_damaged_backups > 0
+    labels: {severity: warning}
+    annotations:
+      summary: Stored backups of schedule {{ $labels.schedule }} are damaged
+      description: '"skein backup ls" names them. New backups store the damaged data again.'
   - alert: SkeinIngressErrors
     # The second condition ignores a few failures on a host with little traffic.
     expr: >-

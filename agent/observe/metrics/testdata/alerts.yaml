@@ -108,7 +108,7 @@ tests:
     exp_samples:
     - {labels: '{alertname="SkeinCertificateExpiresSoon",host="old"}', value: 1}
     - {labels: '{alertname="SkeinCertificateFailed",host="failing"}', value: 1}
-- name: cluster backups that keep failing or are overdue fire, and a successful retry does not
+- name: cluster backups that keep failing, are overdue or are damaged fire, and a successful retry does not
   interval: 1m
   input_series:
   - {series: 'skein_raft_term{job="skein"}', values: 1+0x20}
@@ -116,12 +116,15 @@ tests:
   - {series: 'skein_cluster_backup_failed{schedule="retried"}', values: 1+0x3 0+0x17}
   - {series: 'skein_cluster_backup_overdue{schedule="late"}', values: 1+0x20}
   - {series: 'skein_cluster_backup_overdue{schedule="retried"}', values: 0+0x20}
+  - {series: 'skein_cluster_backup_damaged_backups{schedule="damaged"}', values: 2+0x20}
+  - {series: 'skein_cluster_backup_damaged_backups{schedule="retried"}', values: 0+0x20}
   promql_expr_test:
   - expr: count by (alertname, schedule) (count_over_time(ALERTS{alertstate="firing"}[20m]))
     eval_time: 20m
     exp_samples:
     - {labels: '{alertname="SkeinClusterBackupFailed",schedule="failing"}', value: 1}
     - {labels: '{alertname="SkeinClusterBackupOverdue",schedule="late"}', value: 1}
+    - {labels: '{alertname="SkeinClusterBackupDamaged",schedule="damaged"}', value: 1}
 - name: only the unhealthy object of each pair fires
   interval: 1m
   input_series:
