@@ -41,7 +41,10 @@ func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectIma
 	if err != nil {
 		return nil, backend.BadRequest("%v", err)
 	}
-	ref = object.ResolveImage(c.Cfg.Consensus.Store(), req.GetNamespace(), ref, "")
+	outdated, shared := c.outdatedImage(ctx, req.GetNamespace(), ref)
+	if outdated == nil {
+		ref = object.ResolveImage(c.Cfg.Consensus.Store(), req.GetNamespace(), ref, "")
+	}
 	policy := req.GetPullPolicy()
 	if maxAge := req.GetMaxAgeSeconds(); policy == skeinv1.PullPolicy_PULL_POLICY_ALWAYS && maxAge > 0 {
 		if img := object.ImageOf(c.Cfg.Consensus.Store(), ref); img != nil && c.Cfg.Now().Sub(resolvedAt(img)).Seconds() < float64(maxAge) {
@@ -51,6 +54,11 @@ func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectIma
 	out, err := c.inspect(ctx, &skeinv1.InspectImageRequest{Reference: ref, PullPolicy: policy}, req.GetArchitecture())
 	if err != nil {
 		return nil, err
+	}
+	if outdated != nil && !req.GetDryRun() {
+		if err := c.supersede(ctx, outdated, shared); err != nil {
+			return nil, err
+		}
 	}
 	// All namespaces share the record, so changing an existing one needs a cluster-wide permission.
 	existing := object.ImageOf(c.Cfg.Consensus.Store(), ref)

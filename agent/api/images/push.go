@@ -44,6 +44,13 @@ func (c *imageHandler) PushImage(ctx context.Context, stream skeinv1connect.Imag
 	if err != nil {
 		return err
 	}
+	if in == "" {
+		warnings, err := c.shareWith(ctx, first.GetStart().GetNamespace(), done.GetReferences())
+		if err != nil {
+			return err
+		}
+		done.Warnings = append(done.Warnings, warnings...)
+	}
 	done.References = in.names(done.GetReferences())
 	return stream.Send(&skeinv1.PushImageResponse{Message: &skeinv1.PushImageResponse_Done{Done: done}})
 }

@@ -1447,8 +1447,8 @@ type PushStart struct {
 	Reference string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"` // name for the image; empty uses the name in the archive
 	Node      string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`           // node to store the image on; empty means any
 	Entries   []*PushEntry           `protobuf:"bytes,3,rep,name=entries,proto3" json:"entries,omitempty"`
-	// The namespace whose own images the request is about. It is ignored if the caller may manage the
-	// images that all namespaces share.
+	// The namespace whose own images the request is about. If the caller may manage the images that
+	// all namespaces share, the image is shared, and also replaces this namespace's of the same name.
 	Namespace     string `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
