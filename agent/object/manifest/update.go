@@ -146,6 +146,7 @@ func (m *Manifest) Update(row *state.Row) (object.Object, string, error) {
 	object.KeepStatus(next, old)
 	m.keepUnspecified(next, old, before)
 	keepEquivalentTemplate(next, old)
+	endUndo(next, old)
 	var p schema.Problems
 	object.ValidateUpdate(next, old, &p)
 	object.Validate(next, &p)
