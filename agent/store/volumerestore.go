@@ -35,6 +35,8 @@ type Restore struct {
 	NoRoom string
 	// Cluster is the ID of this cluster.
 	Cluster string
+	// CurrentData means that the volumes continue the claims' data instead of replacing it.
+	CurrentData bool
 }
 
 // group returns the consistency group of the restored volumes. Recording the group keeps the
@@ -170,6 +172,9 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 			}
 			volumeState.Group = r.group()
 			volumeState.RestoredWith = v.With
+			if volumeState.DataReplaced, err = s.dataReplaced(&r, inventory.Volumes[result.Old]); err != nil {
+				return nil, err
+			}
 			if result.Mirrored {
 				volumeState.AwaitsMirror = true
 				volumeState.Move = &storage.VolumeMove{To: r.Node, Since: s.cfg.Now().UTC().Truncate(time.Millisecond), Convert: storage.ToMirrored, Stopping: true}
@@ -190,6 +195,20 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 		return append(ops, pause...), err
 	})
 	return out, err
+}
+
+// dataReplaced returns the VolumeState.DataReplaced of a restored volume. old is the claim's previous
+// volume, or nil.
+func (s *Store) dataReplaced(r *Restore, old *corev1.PersistentVolume) (time.Time, error) {
+	switch {
+	case !r.CurrentData:
+		return s.cfg.Now().UTC().Truncate(time.Millisecond), nil
+	case old == nil:
+		return time.Time{}, nil
+	}
+
+	previous, err := object.VolumeStateOf(s.state(), old)
+	return previous.DataReplaced, err
 }
 
 // DiscardRestored records the volumes of a failed restore as deleted, so that their node removes

@@ -60,6 +60,7 @@ func (b *backupHandler) RestoreVolume(ctx context.Context, stream skeinv1connect
 func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolumeStart, archives ...io.Reader) (*skeinv1.RestoreVolumeResponse, error) {
 	restore := store.Restore{Namespace: backend.NamespaceOrDefault(start.GetNamespace()), Replace: start.GetReplace(), NodeIsOff: start.GetNodeIsOff()}
 	restore.Cluster = s.Cfg.Cluster.ID
+	restore.CurrentData = start.GetCurrentData()
 	plan, err := s.planRestore(ctx, restore.Namespace, start, archives)
 	if err != nil {
 		return nil, err

@@ -191,6 +191,9 @@ func volumeInfo(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.Volume
 		return nil, err
 	}
 	info.Backup = recorded.Backup.Info()
+	if !recorded.DataReplaced.IsZero() {
+		info.DataReplacedUnixMs = recorded.DataReplaced.UnixMilli()
+	}
 	for _, c := range recorded.Replicas {
 		entry := &skeinv1.VolumeCopyInfo{Node: c.Node, Bytes: c.Bytes, Problem: c.Problem}
 		if !c.At.IsZero() {

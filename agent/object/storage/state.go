@@ -58,6 +58,9 @@ type VolumeState struct {
 	Backup          backup.Status `json:"backup,omitzero"`
 	// RestoredWith is set if the volume was created by the restore of another claim of its group.
 	RestoredWith *GroupRestore `json:"restoredWith,omitempty"`
+	// DataReplaced is when a restore, an import or a revert last gave the claim other data. Failovers,
+	// moves and conversions do not change it.
+	DataReplaced time.Time `json:"dataReplaced,omitzero"`
 }
 
 // A GroupRestore describes how a volume was restored together with another claim.

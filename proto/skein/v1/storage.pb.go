@@ -134,35 +134,36 @@ func (x *ListVolumesResponse) GetNotices() []string {
 }
 
 type VolumeInfo struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`       // name of the PersistentVolume
-	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // namespace of the claim
-	Claim         string                 `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"`
-	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`   // node that has the data; empty if it is not tied to one node
-	Phase         string                 `protobuf:"bytes,5,opt,name=phase,proto3" json:"phase,omitempty"` // PersistentVolume phase; Terminating means the claim is deleted once no Pod uses it
-	StorageClass  string                 `protobuf:"bytes,6,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"`
-	SizeBytes     int64                  `protobuf:"varint,7,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // requested size
-	UsedBytes     int64                  `protobuf:"varint,8,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
-	Files         int64                  `protobuf:"varint,9,opt,name=files,proto3" json:"files,omitempty"`
-	Measured      bool                   `protobuf:"varint,10,opt,name=measured,proto3" json:"measured,omitempty"`                       // used_bytes and files are known
-	LimitBytes    int64                  `protobuf:"varint,11,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"` // limit enforced by the file system; 0 if there is none
-	Copies        []*VolumeCopyInfo      `protobuf:"bytes,12,rep,name=copies,proto3" json:"copies,omitempty"`
-	MovingTo      string                 `protobuf:"bytes,13,opt,name=moving_to,json=movingTo,proto3" json:"moving_to,omitempty"`
-	KeptUntil     int64                  `protobuf:"varint,14,opt,name=kept_until,json=keptUntil,proto3" json:"kept_until,omitempty"`       // Unix time at which a deleted claim's data is removed; 0 if the claim exists
-	Removing      bool                   `protobuf:"varint,15,opt,name=removing,proto3" json:"removing,omitempty"`                          // the data is about to be removed
-	Pods          []string               `protobuf:"bytes,16,rep,name=pods,proto3" json:"pods,omitempty"`                                   // Pods that use the volume
-	Discarded     bool                   `protobuf:"varint,17,opt,name=discarded,proto3" json:"discarded,omitempty"`                        // a new claim with the same name will start empty
-	Mine          bool                   `protobuf:"varint,18,opt,name=mine,proto3" json:"mine,omitempty"`                                  // the directory is managed by skein
-	Remains       []*VolumeRemains       `protobuf:"bytes,19,rep,name=remains,proto3" json:"remains,omitempty"`                             // data left by previous owners
-	NodeStatus    string                 `protobuf:"bytes,20,opt,name=node_status,json=nodeStatus,proto3" json:"node_status,omitempty"`     // Lost, NotReady or removed; empty if the node is available
-	UnusedSince   int64                  `protobuf:"varint,21,opt,name=unused_since,json=unusedSince,proto3" json:"unused_since,omitempty"` // Unix time since which no Pod has used it; 0 if in use or unknown
-	Replaced      bool                   `protobuf:"varint,22,opt,name=replaced,proto3" json:"replaced,omitempty"`                          // the claim still exists, but a restore gave it another volume
-	Made          int64                  `protobuf:"varint,23,opt,name=made,proto3" json:"made,omitempty"`                                  // creation time, in Unix seconds
-	Backup        *VolumeBackupInfo      `protobuf:"bytes,30,opt,name=backup,proto3" json:"backup,omitempty"`                               // absent if the volume has no backup and none has failed
-	Mirror        *VolumeMirrorInfo      `protobuf:"bytes,40,opt,name=mirror,proto3" json:"mirror,omitempty"`                               // absent unless the volume is mirrored; copies is then empty
-	Snapshots     []*VolumeSnapshotInfo  `protobuf:"bytes,41,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                         // oldest first; see ListVolumesRequest
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Volume             string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`       // name of the PersistentVolume
+	Namespace          string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // namespace of the claim
+	Claim              string                 `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"`
+	Node               string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`   // node that has the data; empty if it is not tied to one node
+	Phase              string                 `protobuf:"bytes,5,opt,name=phase,proto3" json:"phase,omitempty"` // PersistentVolume phase; Terminating means the claim is deleted once no Pod uses it
+	StorageClass       string                 `protobuf:"bytes,6,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"`
+	SizeBytes          int64                  `protobuf:"varint,7,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // requested size
+	UsedBytes          int64                  `protobuf:"varint,8,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	Files              int64                  `protobuf:"varint,9,opt,name=files,proto3" json:"files,omitempty"`
+	Measured           bool                   `protobuf:"varint,10,opt,name=measured,proto3" json:"measured,omitempty"`                       // used_bytes and files are known
+	LimitBytes         int64                  `protobuf:"varint,11,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"` // limit enforced by the file system; 0 if there is none
+	Copies             []*VolumeCopyInfo      `protobuf:"bytes,12,rep,name=copies,proto3" json:"copies,omitempty"`
+	MovingTo           string                 `protobuf:"bytes,13,opt,name=moving_to,json=movingTo,proto3" json:"moving_to,omitempty"`
+	KeptUntil          int64                  `protobuf:"varint,14,opt,name=kept_until,json=keptUntil,proto3" json:"kept_until,omitempty"`                                 // Unix time at which a deleted claim's data is removed; 0 if the claim exists
+	Removing           bool                   `protobuf:"varint,15,opt,name=removing,proto3" json:"removing,omitempty"`                                                    // the data is about to be removed
+	Pods               []string               `protobuf:"bytes,16,rep,name=pods,proto3" json:"pods,omitempty"`                                                             // Pods that use the volume
+	Discarded          bool                   `protobuf:"varint,17,opt,name=discarded,proto3" json:"discarded,omitempty"`                                                  // a new claim with the same name will start empty
+	Mine               bool                   `protobuf:"varint,18,opt,name=mine,proto3" json:"mine,omitempty"`                                                            // the directory is managed by skein
+	Remains            []*VolumeRemains       `protobuf:"bytes,19,rep,name=remains,proto3" json:"remains,omitempty"`                                                       // data left by previous owners
+	NodeStatus         string                 `protobuf:"bytes,20,opt,name=node_status,json=nodeStatus,proto3" json:"node_status,omitempty"`                               // Lost, NotReady or removed; empty if the node is available
+	UnusedSince        int64                  `protobuf:"varint,21,opt,name=unused_since,json=unusedSince,proto3" json:"unused_since,omitempty"`                           // Unix time since which no Pod has used it; 0 if in use or unknown
+	Replaced           bool                   `protobuf:"varint,22,opt,name=replaced,proto3" json:"replaced,omitempty"`                                                    // the claim still exists, but a restore gave it another volume
+	Made               int64                  `protobuf:"varint,23,opt,name=made,proto3" json:"made,omitempty"`                                                            // creation time, in Unix seconds
+	Backup             *VolumeBackupInfo      `protobuf:"bytes,30,opt,name=backup,proto3" json:"backup,omitempty"`                                                         // absent if the volume has no backup and none has failed
+	Mirror             *VolumeMirrorInfo      `protobuf:"bytes,40,opt,name=mirror,proto3" json:"mirror,omitempty"`                                                         // absent unless the volume is mirrored; copies is then empty
+	Snapshots          []*VolumeSnapshotInfo  `protobuf:"bytes,41,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                                                   // oldest first; see ListVolumesRequest
+	DataReplacedUnixMs int64                  `protobuf:"varint,100,opt,name=data_replaced_unix_ms,json=dataReplacedUnixMs,proto3" json:"data_replaced_unix_ms,omitempty"` // when a restore, an import or a revert last replaced the data; 0 if never
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *VolumeInfo) Reset() {
@@ -375,6 +376,13 @@ func (x *VolumeInfo) GetSnapshots() []*VolumeSnapshotInfo {
 		return x.Snapshots
 	}
 	return nil
+}
+
+func (x *VolumeInfo) GetDataReplacedUnixMs() int64 {
+	if x != nil {
+		return x.DataReplacedUnixMs
+	}
+	return 0
 }
 
 // VolumeMirrorInfo describes the copies of a mirrored volume.
@@ -1415,7 +1423,7 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\tsnapshots\x18\x1e \x01(\bR\tsnapshots\"_\n" +
 	"\x13ListVolumesResponse\x12.\n" +
 	"\avolumes\x18\x01 \x03(\v2\x14.skein.v1.VolumeInfoR\avolumes\x12\x18\n" +
-	"\anotices\x18\x02 \x03(\tR\anotices\"\xd3\x06\n" +
+	"\anotices\x18\x02 \x03(\tR\anotices\"\x86\a\n" +
 	"\n" +
 	"VolumeInfo\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1c\n" +
@@ -1449,7 +1457,8 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\x04made\x18\x17 \x01(\x03R\x04made\x122\n" +
 	"\x06backup\x18\x1e \x01(\v2\x1a.skein.v1.VolumeBackupInfoR\x06backup\x122\n" +
 	"\x06mirror\x18( \x01(\v2\x1a.skein.v1.VolumeMirrorInfoR\x06mirror\x12:\n" +
-	"\tsnapshots\x18) \x03(\v2\x1c.skein.v1.VolumeSnapshotInfoR\tsnapshots\"\xd7\x02\n" +
+	"\tsnapshots\x18) \x03(\v2\x1c.skein.v1.VolumeSnapshotInfoR\tsnapshots\x121\n" +
+	"\x15data_replaced_unix_ms\x18d \x01(\x03R\x12dataReplacedUnixMs\"\xd7\x02\n" +
 	"\x10VolumeMirrorInfo\x120\n" +
 	"\x06copies\x18\x01 \x03(\v2\x18.skein.v1.MirrorCopyInfoR\x06copies\x12\x18\n" +
 	"\adesired\x18\x02 \x01(\x05R\adesired\x12\x18\n" +

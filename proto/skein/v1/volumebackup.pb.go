@@ -382,8 +382,11 @@ type RestoreVolumeStart struct {
 	// Applies if the claim's Pods ran on a node that is now lost. True means that the user confirms
 	// that the node is powered off. If false, a restore that cannot replace those Pods is rejected.
 	// If absent, it proceeds with a warning.
-	NodeIsOff     *bool  `protobuf:"varint,10,opt,name=node_is_off,json=nodeIsOff,proto3,oneof" json:"node_is_off,omitempty"`
-	Passphrase    string `protobuf:"bytes,11,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // with from, overrides the passphrase in the claim's Secret
+	NodeIsOff  *bool  `protobuf:"varint,10,opt,name=node_is_off,json=nodeIsOff,proto3,oneof" json:"node_is_off,omitempty"`
+	Passphrase string `protobuf:"bytes,11,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // with from, overrides the passphrase in the claim's Secret
+	// The archive holds the claim's current files, such as a project's local directory, so the restore
+	// does not change VolumeInfo.data_replaced_unix_ms.
+	CurrentData   bool `protobuf:"varint,100,opt,name=current_data,json=currentData,proto3" json:"current_data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -493,6 +496,13 @@ func (x *RestoreVolumeStart) GetPassphrase() string {
 		return x.Passphrase
 	}
 	return ""
+}
+
+func (x *RestoreVolumeStart) GetCurrentData() bool {
+	if x != nil {
+		return x.CurrentData
+	}
+	return false
 }
 
 type RestoreVolumeResponse struct {
@@ -2386,7 +2396,7 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x14RestoreVolumeRequest\x122\n" +
 	"\x05start\x18\x01 \x01(\v2\x1c.skein.v1.RestoreVolumeStartR\x05start\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\x12\x12\n" +
-	"\x04next\x18\x03 \x01(\bR\x04next\"\xc6\x02\n" +
+	"\x04next\x18\x03 \x01(\bR\x04next\"\xe9\x02\n" +
 	"\x12RestoreVolumeStart\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -2401,7 +2411,8 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	" \x01(\bH\x00R\tnodeIsOff\x88\x01\x01\x12\x1e\n" +
 	"\n" +
 	"passphrase\x18\v \x01(\tR\n" +
-	"passphraseB\x0e\n" +
+	"passphrase\x12!\n" +
+	"\fcurrent_data\x18d \x01(\bR\vcurrentDataB\x0e\n" +
 	"\f_node_is_off\"\xc0\x02\n" +
 	"\x15RestoreVolumeResponse\x12.\n" +
 	"\x06filled\x18\x01 \x01(\v2\x16.skein.v1.FilledVolumeR\x06filled\x12\x12\n" +

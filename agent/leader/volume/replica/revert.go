@@ -80,6 +80,9 @@ func (p *pass) dropStaleOperations(v *volume, primary string) {
 		revert.Fallback = ""
 		return
 	}
+	if !revert.Required {
+		v.state.DataReplaced = revert.Since // the revert may have been completed
+	}
 	p.endRevert(groupOf(v), "the cluster was recovered meanwhile; check which data the volume has")
 }
 
@@ -375,6 +378,10 @@ func (p *pass) endRevert(g *group, problem string) {
 		if problem != "" {
 			p.event(v, corev1.EventTypeWarning, "RevertFailed", "did not revert to snapshot "+revert.Name+": "+problem)
 			continue
+		}
+
+		if !revert.Required { // that is part of a failover
+			v.state.DataReplaced = revert.Since
 		}
 
 		text := "returned the data to snapshot " + revert.Name
