@@ -78,6 +78,7 @@ type StoredClaim struct {
 	Deleted     bool   // only the data remains; the next claim with this name inherits it
 	Class       string // its storageClassName
 	Mirrored    bool   // it has a mirrored volume, or will get one
+	Replaced    int64  // identifies the last restore, import or revert of its data; 0 if there was none
 }
 
 // A ClaimUse is a mount of a claim in a stored workload.

@@ -127,6 +127,7 @@ func (c *converter) convert() {
 	c.applyLabels()
 	c.policies()
 	c.linkDependencies()
+	c.bindJobsToData()
 	for _, name := range c.project.ServiceNames() {
 		c.out.services = append(c.out.services, objectName(name))
 	}

@@ -87,6 +87,7 @@ func (v *volumeSetup) sendVolume(ctx context.Context, start *skeinv1.RestoreVolu
 	}
 	start.Namespace = v.cluster.Namespace
 	start.Archives = 1
+	start.CurrentData = true // no Job runs again because of it
 	reader, writer := io.Pipe()
 	packed := make(chan error, 1)
 	go func() {

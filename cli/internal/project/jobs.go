@@ -75,7 +75,7 @@ func keepExistingJobs(s *cmdutil.Session, c *cli.Context, cluster *client.Cluste
 				}
 				continue
 			}
-			if !same {
+			if !same && want.SameData(job) {
 				if same, err = sameVersion(s, c, cluster, m, want, job); err != nil {
 					return nil, err
 				}

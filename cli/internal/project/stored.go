@@ -158,6 +158,10 @@ func storedFunc(s *cmdutil.Session, c *cli.Context) compose.StoredFunc {
 				stored.Claims = append(stored.Claims, compose.StoredClaim{Name: v.GetClaim(), Deleted: true})
 			}
 		}
+		byClaim := volumesByClaim(volumes.GetVolumes())
+		for i := range stored.Claims {
+			stored.Claims[i].Replaced = byClaim[stored.Claims[i].Name].GetDataReplacedUnixMs()
+		}
 		if slices.ContainsFunc(stored.Claims, func(claim compose.StoredClaim) bool { return claim.Annotations[compose.SourceAnnotation] == "" }) {
 			stored.Uses, err = claimUses(ctx, cluster, namespace)
 		}

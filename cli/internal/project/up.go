@@ -284,6 +284,8 @@ func (l *launch) deleteReplaced(c *cli.Context, services []string) error {
 			}
 			if hasCondition(job, "Failed") {
 				fmt.Fprintf(l.session.Stdout, "job/%s failed earlier and will run again\n", textutil.Sanitize(job.Name()))
+			} else if want.IsJob() && !want.SameData(job) {
+				fmt.Fprintf(l.session.Stdout, "job/%s ran before its data was replaced and will run again\n", textutil.Sanitize(job.Name()))
 			}
 			refs = append(refs, &skeinv1.ObjectRef{Kind: "job", Namespace: l.cluster.Namespace, Name: job.Name()})
 		}
