@@ -3,6 +3,7 @@ package cli
 import (
 	"encoding/json"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/skein-dev/skein/cli/compose"
@@ -23,7 +24,8 @@ func (f *fake) recordProject(manifest string) {
 // projectObjects returns the JSON list of a project's objects of a kind, or "" if the current mode
 // defines no such list. In "stopped" mode the services are scaled to 0. In "elsewhere" mode the
 // Compose file was applied as project "blog". In "former" mode the file has changed since it was
-// applied: service "old" was removed, and service "web" no longer mounts anything.
+// applied: service "old" was removed, and service "web" no longer mounts anything. In "replaced"
+// mode, each list has another Pod of "web".
 func (f *fake) projectObjects(kind string) string {
 	var object map[string]any
 	switch mode := f.currentMode(); {
@@ -33,6 +35,9 @@ func (f *fake) projectObjects(kind string) string {
 			{"metadata":{"name":"old"},"spec":{"volumes":[{"secret":{"secretName":"old-conf"}},{"secret":{"secretName":"both"}}]}}]}`
 	case mode == "stopped" && kind == "deployment":
 		object = map[string]any{"metadata": map[string]any{"name": "web"}, "spec": map[string]any{"replicas": 0}}
+	case mode == "replaced" && kind == "pod":
+		return `{"kind":"List","items":[{"metadata":{"name":"web-` + strconv.Itoa(f.count("replaced")) + `","labels":{"app":"web"}},
+			"status":{"containerStatuses":[{"name":"web","state":{"running":{}}}]}}]}`
 	case mode == "elsewhere" && kind == "namespace":
 		f.mu.Lock()
 		defer f.mu.Unlock()

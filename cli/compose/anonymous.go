@@ -67,7 +67,7 @@ func (c *converter) isVolumesFromSource(s types.ServiceConfig) bool {
 func (p *pod) anonymousVolume(m volumeMount) string {
 	source := anonymousSource(m.owner.Name, m.Target)
 	options := volumeOptions(m)
-	options.PerReplica = !m.inherited
+	options.PerReplica = !m.inherited && !p.c.hasOwnWriters(m)
 	if isGlobal(m.owner) && p.c.claims.names[source] == "" {
 		p.c.warn(m.at, "the anonymous volume at %s is emptied when a Pod of a global service is replaced; mount a "+
 			"host directory to keep the data", m.Target)
@@ -76,7 +76,7 @@ func (p *pod) anonymousVolume(m volumeMount) string {
 		p.setOptions(volume, options)
 		return volume
 	}
-	if p.c.oldCluster && !m.inherited && m.owner.GetScale() > 1 {
+	if p.c.oldCluster && options.PerReplica && m.owner.GetScale() > 1 {
 		p.c.warn(m.at, "the replicas share the anonymous volume at %s until all nodes are upgraded", m.Target)
 	}
 	want := claimSpec{Claim: Claim{Source: source, At: m.at}, annotations: object{mountopts.AnnotationReserve: smallReservation}}

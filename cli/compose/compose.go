@@ -80,6 +80,7 @@ type Manifest struct {
 	disabled      []string                // object names of the services in inactive profiles
 	remoteClaims  map[string]bool
 	directories   []mountedDir
+	outages       []Outage // of all services, with or without a host name
 	External      []External
 	Images        []ImageRequest // one for each service
 }

@@ -227,6 +227,7 @@ func (c *converter) workload(group []types.ServiceConfig) {
 			spec["replicas"] = first.GetScale() // otherwise omit it, so that apply preserves "skein scale"
 		}
 		put(spec, "strategy", p.updateStrategy(first))
+		p.recordOutage(nestedObject(spec, "strategy"))
 	}
 	c.put(at, "apps/v1", kind, app, c.labels(app), object{"spec": spec})
 	c.markWorkload(first)

@@ -114,7 +114,7 @@ func (p *pod) checkDeploy(s types.ServiceConfig) {
 		p.c.warn(at, "update_config is ignored: %s shares its Pods with service %s", s.Name, first.Name)
 	case s.Deploy.Mode == "global":
 		p.c.warn(at, "update_config is ignored: a global service is updated on one node at a time")
-	case (p.writes || p.hostPorts) && (s.Deploy.UpdateConfig.Order == "start-first" || s.GetScale() > 1):
+	case p.recreates() && (s.Deploy.UpdateConfig.Order == startFirst || s.GetScale() > 1):
 		p.c.warn(at, "update_config is ignored: %s writes to a volume or uses host ports, so all its replicas "+
 			"stop before the new ones start", s.Name)
 	}
@@ -122,7 +122,7 @@ func (p *pod) checkDeploy(s types.ServiceConfig) {
 
 // updateStrategy returns the strategy for replacing the Pods of a service.
 func (p *pod) updateStrategy(s types.ServiceConfig) object {
-	if p.writes || p.hostPorts {
+	if p.recreates() {
 		return object{"type": "Recreate"}
 	}
 	if s.Deploy == nil || s.Deploy.UpdateConfig == nil {
@@ -135,7 +135,7 @@ func (p *pod) updateStrategy(s types.ServiceConfig) object {
 	} else if n != nil {
 		count = int(min(*n, math.MaxInt32))
 	}
-	if s.Deploy.UpdateConfig.Order == "start-first" {
+	if s.Deploy.UpdateConfig.Order == startFirst {
 		return object{"type": "RollingUpdate", "rollingUpdate": object{"maxSurge": count, "maxUnavailable": 0}}
 	}
 	return object{"type": "RollingUpdate", "rollingUpdate": object{"maxSurge": 0, "maxUnavailable": count}}

@@ -26,10 +26,11 @@ type pod struct {
 	published      []any    // ports published on every node
 	ephemeral      []object // ports published on a node port that the cluster chooses
 	hostPorts      bool     // uses host ports, so old and new Pods cannot overlap
-	writes         bool     // writes to persistent volumes, so only one Pod may run at a time
+	exclusive      bool     // writes to a host path or has a volume with one writer, so they cannot either
 	nodePaths      bool     // mounts host paths without selecting a node
 
 	protections []*protection // of the named volumes that the project creates
+	claimWrites []volumeMount // the writable mounts of claims
 }
 
 func (p *pod) meta() object {

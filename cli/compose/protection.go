@@ -305,7 +305,7 @@ func (p *protection) annotations() object {
 	for option, annotation := range optionAnnotations {
 		put(out, annotation, values[option])
 	}
-	if values[optionWriters] == "many" {
+	if values[optionWriters] == manyWriters {
 		out[sharedAnnotation] = "true"
 	}
 	return out
@@ -335,7 +335,7 @@ func (p *pod) protect(volume *protection) {
 	if !volume.oneWriter() {
 		return
 	}
-	p.writes = true // even a read-only mount keeps the next Pod from starting
+	p.exclusive = true // even a read-only mount keeps the next Pod from starting
 	first := p.group[0]
 	other, taken := p.c.soleUsers[volume.volume]
 	p.c.soleUsers[volume.volume] = first.Name
@@ -364,8 +364,8 @@ func (c *converter) warnMisplacedOptions() {
 	for _, name := range c.project.ServiceNames() {
 		s := c.project.Services[name]
 		check(s.Extensions[extensionKey], "services", name, extensionKey)
-		for i, mount := range s.Volumes {
-			check(mount.Extensions[extensionKey], "services", name, "volumes", strconv.Itoa(i), extensionKey)
+		for i, mount := range c.ownMounts(s) {
+			check(c.unreadOptions(mount), "services", name, "volumes", strconv.Itoa(i), extensionKey)
 		}
 	}
 	for _, volume := range sortedKeys(c.project.Volumes) {

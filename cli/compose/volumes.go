@@ -196,7 +196,7 @@ func (p *pod) namedMount(m volumeMount) object {
 		p.c.refuse(p.c.sources.at("volumes", key, "driver"), "remove the driver key; the cluster stores the data and keeps a replica on another node", "the volume driver %s is not supported", defined.Driver)
 		return nil
 	case options["type"] == "none" && strings.Contains(options["o"], "bind"):
-		p.writes = p.writes || !m.ReadOnly
+		p.exclusive = p.exclusive || !m.ReadOnly
 		return p.hostPath(options["device"], "DirectoryOrCreate", p.c.sources.at("volumes", key), mount)
 	case options["type"] == "nfs" || options["type"] == "nfs4":
 		mount["name"] = p.claimVolume(p.c.nfsClaim(key, options), m, mountopts.Options{})
@@ -263,7 +263,7 @@ func (p *pod) populatedMount(m volumeMount, volume string) object {
 func (p *pod) claimVolume(claim string, m volumeMount, options mountopts.Options) string {
 	volume := p.volume(strings.ReplaceAll(claim, ".", "-"), object{"persistentVolumeClaim": object{"claimName": claim}})
 	p.setOptions(volume, options)
-	p.writes = p.writes || !m.ReadOnly
+	p.recordClaimMount(claim, m)
 	if isGlobal(p.group[0]) && !p.c.claims.remote[claim] {
 		p.c.warn(m.at, "the volume at %s is mounted on one node at a time, so the global service runs only on that node", m.Target)
 	}
@@ -331,7 +331,7 @@ func (p *pod) nodeMount(m volumeMount) object {
 	}
 	if !slices.Contains(commonHostPaths, source) {
 		p.c.recordNodePath(p, m.at, source)
-		p.writes = p.writes || !m.ReadOnly
+		p.exclusive = p.exclusive || !m.ReadOnly
 	}
 	return p.hostPath(source, "", m.at, m.object())
 }

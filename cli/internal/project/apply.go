@@ -88,6 +88,7 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 
 // applyChecked applies a project that has passed the dry run.
 func applyChecked(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, actions map[string]string, obsolete obsoleteSet) error {
+	reportOutages := watchOutages(s, c, cluster, m.Project)
 	if err := prepareVolumes(s, c, cluster, m, request, actions); err != nil {
 		return err
 	}
@@ -110,8 +111,12 @@ func applyChecked(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m
 	if err := startServices(s, c, cluster, m, request, actions); err != nil {
 		return err
 	}
-	if err := manifest.Apply(s, c, cluster, m, request); err != nil || len(mounted) == 0 {
+	if err := manifest.Apply(s, c, cluster, m, request); err != nil {
 		return err
+	}
+	reportOutages()
+	if len(mounted) == 0 {
+		return nil
 	}
 	return DeleteAll(s, c, cluster, mounted)
 }

@@ -1,0 +1,81 @@
+package compose
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// The old and the new Pod of a service that writes to a claim overlap only if the file asks for it
+// twice: with "order: start-first" on the service, and with "writers: many" for each such mount.
+
+const (
+	startFirst  = "start-first"
+	manyWriters = "many"
+)
+
+// updateOrder returns the order in a service's update_config, or "".
+func updateOrder(s types.ServiceConfig) string {
+	if s.Deploy == nil || s.Deploy.UpdateConfig == nil {
+		return ""
+	}
+	return s.Deploy.UpdateConfig.Order
+}
+
+// isNamed reports whether m mounts a top-level volume.
+func (m volumeMount) isNamed() bool { return m.Type == types.VolumeTypeVolume && m.Source != "" }
+
+// hasOwnWriters reports whether "writers: many" is set on the mount itself. That is the place for the
+// option of a local path or an anonymous volume, which have no top-level entry.
+func (c *converter) hasOwnWriters(m volumeMount) bool {
+	options, _ := m.Extensions[extensionKey].(map[string]any)
+	anonymous := m.Type == types.VolumeTypeVolume && m.Source == ""
+	return options[optionWriters] == manyWriters && (anonymous || c.isLocal(m))
+}
+
+// unreadOptions returns the x-skein options of a mount that have no effect.
+func (c *converter) unreadOptions(m volumeMount) any {
+	options, _ := m.Extensions[extensionKey].(map[string]any)
+	if c.hasOwnWriters(m) {
+		options = maps.Clone(options)
+		delete(options, optionWriters)
+	}
+	return options
+}
+
+// allowsManyWriters reports whether several Pods may write through a mount at the same time.
+func (c *converter) allowsManyWriters(m volumeMount) bool {
+	if m.isNamed() {
+		return c.protection(m.Source).options[optionWriters] == manyWriters
+	}
+	return c.hasOwnWriters(m)
+}
+
+// recordClaimMount records that the Pod mounts a claim, which is in the manifest unless it is
+// external.
+func (p *pod) recordClaimMount(claim string, m volumeMount) {
+	if !m.ReadOnly {
+		p.claimWrites = append(p.claimWrites, m)
+	}
+	if !p.c.hasOwnWriters(m) {
+		return
+	}
+
+	for _, o := range p.c.out.Objects {
+		if o.ref() == "persistentvolumeclaim/"+claim {
+			annotate(nestedObject(o.Fields, "metadata"), sharedAnnotation, "true")
+		}
+	}
+}
+
+// soleWrites returns the writable mounts of claims that lack "writers: many".
+func (p *pod) soleWrites() []volumeMount {
+	return slices.DeleteFunc(slices.Clone(p.claimWrites), p.c.allowsManyWriters)
+}
+
+// recreates reports whether all old Pods must exit before a new one starts.
+func (p *pod) recreates() bool {
+	shares := updateOrder(p.group[0]) == startFirst && len(p.soleWrites()) == 0
+	return p.exclusive || p.hostPorts || len(p.claimWrites) > 0 && !shares
+}
