@@ -33,6 +33,9 @@ type Options struct {
 	Service  string            // service for "run"; activates its profiles and limits the images to inspect
 	Scale    map[string]int    // replicas by service name; overrides the files
 	Stored   StoredFunc        // returns the existing claims; nil if there is no cluster
+
+	Env            EnvStore // if not nil, private values are kept in Secrets
+	EnvFromCluster bool     // take the variables and env files that are missing locally from Env
 }
 
 // Note is a warning or error about a line of a Compose file.
@@ -83,6 +86,8 @@ type Manifest struct {
 	outages       []Outage // of all services, with or without a host name
 	External      []External
 	Images        []ImageRequest // one for each service
+
+	PrivateConfigs []string // names of the ConfigMaps that contain private values
 }
 
 // External is an object that the Compose file declares as external, so it must already exist.
@@ -149,7 +154,15 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 			return nil, err
 		}
 	}
-	loaded, err := sources.loadProject(ctx, settings)
+	env, err := newProjectEnv(ctx, input, sources, settings, options)
+	if err != nil {
+		return nil, err
+	}
+	settings = env.settings
+	loaded, err := sources.loadProject(ctx, env)
+	if lacking := env.lacking(); len(lacking) > 0 { // an empty value may be the cause of err
+		return nil, lacking
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -170,6 +183,7 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 			out: &Manifest{Project: objectName(loaded.Name), Source: options.source()},
 		}
 		c.claims = claimSet{connected: options.Stored != nil, stored: stored}
+		c.env = env
 		c.scale(options.Scale)
 		c.warnUnset(settings)
 		c.warnRepeatedVariables()
@@ -192,6 +206,11 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 			return nil, &InspectError{err}
 		}
 	}
+	if len(c.refused) == 0 && options.Env != nil {
+		if c, err = c.withPrivateValues(ctx, newConverter); err != nil {
+			return nil, &InspectError{err}
+		}
+	}
 	if len(c.refused) > 0 {
 		return nil, Refusals(sorted(c.refused))
 	}
@@ -202,9 +221,13 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 // loadUnresolved loads the project without resolving paths. The converter needs the paths as
 // written to distinguish a local directory from a host path on a node.
 func loadUnresolved(ctx context.Context, settings *project.ProjectOptions) (*types.Project, error) {
-	return loadWith(ctx, settings,
+	p, err := loadWith(ctx, settings,
 		project.WithResolvedPaths(false), project.WithoutEnvironmentResolution, project.WithoutLabelsResolution,
 		project.WithLoadOptions(func(o *loader.Options) { o.SkipConsistencyCheck = true }))
+	if err == nil {
+		enableScheduled(p)
+	}
+	return p, err
 }
 
 // loadWith loads the project with additional options. It does not modify settings.

@@ -16,6 +16,7 @@ type converter struct {
 	project    *types.Project
 	unresolved *types.Project // the project with paths as written in the files
 	sources    *sources
+	env        *projectEnv
 	namespace  string
 	root       string            // root of the local file system
 	fetched    bool              // the Compose file came from a URL
@@ -116,6 +117,7 @@ func (c *converter) convert() {
 	c.checkNames()
 	c.warnMisplacedOptions()
 	c.resolveContainerRefs()
+	c.checkSchedules()
 	c.planBuilds()
 	c.planClaims()
 	c.recordDirectories(annotations)
@@ -214,6 +216,10 @@ func (c *converter) workload(group []types.ServiceConfig) {
 		c.out.hostPathSpecs = append(c.out.hostPathSpecs, spec)
 	}
 	template := object{"metadata": p.meta(), "spec": spec}
+	if isScheduled(first) {
+		c.cronJob(first, app, template)
+		return
+	}
 	if c.runsOnce(first) {
 		c.job(group, app, template)
 		c.expose(p)
@@ -244,7 +250,8 @@ const NodeAnnotation = "compose.skein.dev/node"
 
 // Component is the key of a label that marks two special kinds of project objects. The value Once
 // marks the Jobs of services that run once; only the latest Job of each service is kept. The value
-// Data marks claims, which are deleted only at the user's explicit request.
+// Data marks claims, which are deleted only at the user's explicit request, and the Secrets that have
+// EnvLabel. No selector prunes either.
 const (
 	Component = "app.kubernetes.io/component"
 	Once      = "once"

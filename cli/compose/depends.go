@@ -94,7 +94,7 @@ func (c *converter) annotateDependencies() {
 	versions := map[string]string{} // computed first, because the loop below changes the templates
 	for _, o := range c.out.Objects {
 		if o.Service != "" {
-			versions[o.Service] = hash(nestedObject(o.Fields, "spec", "template"), c.out.mountedData(o))
+			versions[o.Service] = hash(c.keyed(o.Service, o.Template(), c.out.mountedData(o))...)
 		}
 	}
 	for _, o := range c.out.Objects {
@@ -112,7 +112,7 @@ func (c *converter) annotateDependencies() {
 		if len(entries) > 0 {
 			annotate(nestedObject(o.Fields, "metadata"), DependsOnAnnotation, strings.Join(slices.Compact(entries), ","))
 		}
-		if len(restartWith) > 0 && !o.IsJob() {
+		if len(restartWith) > 0 && !o.IsJob() && !o.IsScheduled() {
 			annotate(nestedObject(o.Fields, "spec", "template", "metadata"), restartWithAnnotation, hash(restartWith))
 		}
 	}

@@ -101,8 +101,9 @@ func (s *sources) checkEnvFiles(p *types.Project) []Note {
 }
 
 // loadProject loads the project. Each error includes the file and line that caused it.
-func (s *sources) loadProject(ctx context.Context, settings *project.ProjectOptions) (*types.Project, error) {
-	loaded, loadErr := settings.LoadProject(ctx)
+func (s *sources) loadProject(ctx context.Context, env *projectEnv) (*types.Project, error) {
+	settings := env.settings
+	loaded, loadErr := env.load(ctx)
 	checked := loaded
 	if loadErr != nil {
 		for _, file := range append(s.files[:len(s.files):len(s.files)], s.referenced...) {

@@ -337,6 +337,12 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 		name = objectName(defined.Name)
 		key = fileKey(defined.Name)
 	}
+	if kind == configKind {
+		if secret := p.privateConfig(ref.Source, name, defined, at); secret != "" {
+			kind = secretKind
+			name = secret
+		}
+	}
 	file := configFile{key: key, mode: 0o444}
 	if info, err := os.Stat(defined.File); err == nil && info.Mode()&0o004 != 0 {
 		file.mode = fileMode(info.Mode()) // Docker Compose bind-mounts the file, which keeps its mode

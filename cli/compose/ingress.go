@@ -93,6 +93,10 @@ func (c *converter) ingresses() {
 			if len(routes) == 0 {
 				routes = traefik[s.Name]
 			}
+			if len(routes) > 0 && isScheduled(s) {
+				c.refuse(routes[0].at, "remove the label", "%s runs on a schedule, so it cannot serve a host name", s.Name)
+				continue
+			}
 			for _, r := range routes {
 				c.ingress(group[0], s, r)
 			}

@@ -35,7 +35,7 @@ func (c *converter) job(group []types.ServiceConfig, app string, template object
 		}
 		version = append(version, member.Image, digest, member.Entrypoint, member.Command, member.Environment, member.User, member.WorkingDir, mounts)
 	}
-	nestedObject(fields, "metadata")["name"] = app + "-" + hash(version...)
+	nestedObject(fields, "metadata")["name"] = app + "-" + hash(c.keyed(s.Name, version...)...)
 }
 
 // IsJob reports whether the object is a Job.
@@ -44,7 +44,7 @@ func (o Object) IsJob() bool { return o.Fields["kind"] == "Job" }
 // Digests returns the digests that a workload is pinned to, by image reference.
 func (o Object) Digests() map[string]string {
 	var digests map[string]string
-	text, _ := nestedObject(o.Fields, "spec", "template", "metadata", "annotations")[imageDigestsAnnotation].(string)
+	text, _ := nestedObject(o.Template(), "metadata", "annotations")[imageDigestsAnnotation].(string)
 	if json.Unmarshal([]byte(text), &digests) != nil {
 		return nil
 	}
@@ -65,6 +65,7 @@ func (o Object) program() string {
 		for _, variable := range list {
 			name, _ := nestedObject(variable)["name"].(string)
 			env[name], _ = nestedObject(variable)["value"].(string) // the API omits an empty value
+			env[name] += secretOf(variable)
 		}
 		parts = append(parts, c["image"], c["command"], c["args"], c["workingDir"], env)
 	}

@@ -73,7 +73,7 @@ func (c *converter) applyLabels() {
 			continue
 		}
 		workload := c.out.Objects[i].Fields
-		target := nestedObject(workload, "spec", "template", "metadata")
+		target := nestedObject(c.out.Objects[i].Template(), "metadata")
 		if workload["kind"] == "Job" {
 			target = nestedObject(workload, "metadata")
 		}

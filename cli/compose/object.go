@@ -28,7 +28,7 @@ func (o Object) ref() string {
 // that Document.Object uses.
 func (o Object) Mounts() []string {
 	var out []string
-	volumes, _ := nestedObject(o.Fields, "spec", "template", "spec")["volumes"].([]any)
+	volumes, _ := nestedObject(o.Template(), "spec")["volumes"].([]any)
 	for _, volume := range volumes {
 		for source, key := range map[string]string{"secret": "secretName", "configMap": "name", "persistentVolumeClaim": "claimName"} {
 			if name, ok := nestedObject(volume, source)[key].(string); ok {

@@ -38,7 +38,7 @@ func (m *Manifest) Defines(service string) bool {
 // workload, Services, Ingresses or NetworkPolicies of an active service.
 func (m *Manifest) BelongsToService(kind, name string) bool {
 	switch kind {
-	case "deployment", "daemonset":
+	case "deployment", "daemonset", "cronjob":
 		return m.HasActive(name)
 	case "service":
 		return m.HasActive(name) || m.HasActive(workloadOfService(name))

@@ -80,7 +80,7 @@ func (p *pod) add(s types.ServiceConfig) {
 	container := object{"name": objectName(s.Name), "image": s.Image}
 	p.command(s, container)
 	put(container, "workingDir", s.WorkingDir)
-	put(container, "env", environment(s.Environment))
+	put(container, "env", p.environment(s))
 	put(container, "ports", p.ports(s))
 	put(container, "volumeMounts", p.mounts(s))
 	put(container, "tty", s.Tty)

@@ -68,7 +68,7 @@ func NameOptions(message string) string {
 	for option, annotation := range optionAnnotations {
 		message = strings.ReplaceAll(message, "metadata.annotations["+strconv.Quote(annotation)+"]", extensionKey+"."+option)
 	}
-	return message
+	return nameScheduleOption(message)
 }
 
 // A protection holds the x-skein options of one top-level volume.

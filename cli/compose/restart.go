@@ -61,8 +61,12 @@ func (c *converter) checkRestart(s types.ServiceConfig) {
 }
 
 // runsOnce reports whether a service becomes a Job. It does if another service waits for its
-// completion, or if it has restart "no" and nothing in the file indicates that it is a server.
+// completion, or if it has restart "no" and nothing in the file indicates that it is a server. A
+// scheduled service becomes a Job at each scheduled time.
 func (c *converter) runsOnce(s types.ServiceConfig) bool {
+	if isScheduled(s) {
+		return true
+	}
 	needed := false
 	for _, other := range c.project.Services {
 		d, depends := other.DependsOn[s.Name]

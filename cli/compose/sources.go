@@ -31,6 +31,8 @@ type sources struct {
 
 	referenced []source                     // included and extended files
 	indexed    map[string]map[string]string // index of each referenced file, by path
+
+	assignments map[assignment]bool // use sources.spellsOut
 }
 
 type source struct {

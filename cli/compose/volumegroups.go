@@ -21,7 +21,7 @@ type VolumeGroup struct {
 func (m *Manifest) VolumeGroups(remote func(claim string) bool) []VolumeGroup {
 	var groups []VolumeGroup
 	for _, o := range m.Objects {
-		spec := nestedObject(o.Fields, "spec", "template", "spec")
+		spec := nestedObject(o.Template(), "spec")
 		group := VolumeGroup{Specs: []object{spec}, At: o.At, NodeSelector: object{}}
 		maps.Copy(group.NodeSelector, nestedObject(spec, "nodeSelector"))
 		group.Claims = slices.DeleteFunc(claimNames(spec), func(claim string) bool { return m.remoteClaims[claim] || remote(claim) })
