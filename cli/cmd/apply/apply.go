@@ -45,6 +45,9 @@ skein apply -f compose.yaml --pull
 # Build the images first
 skein apply -f compose.yaml --build
 
+# Deploy from CI, with the values of .env that the cluster already has
+skein apply -f compose.yaml --env-from-cluster
+
 # Validate only ("skein diff" shows what would change)
 skein apply -f web.yaml --dry-run
 
@@ -64,6 +67,7 @@ skein apply -f manifests/ --prune -l app=shop`,
 			&cli.BoolFlag{Name: "force", Usage: "overwrite values that were set with other commands"},
 			&cli.BoolFlag{Name: "allow", Usage: "allow the host access that the Pods request in their namespaces (hostPath, privileged, capabilities)"},
 			unsupportedFlag(),
+			project.EnvFromClusterFlag(),
 			&cli.BoolFlag{Name: "create-only", Usage: `fail if an object already exists; same as "skein create -f FILE"`},
 			&cli.BoolFlag{Name: "if-unchanged", Usage: "fail if an object's resourceVersion or uid differs from the manifest"},
 		), pruneFlags()...), cmdutil.WaitFlags()...),

@@ -33,7 +33,7 @@ skein diff -f web.yaml || skein apply -f web.yaml`,
 			"For Secrets, the diff shows which values change but not the values themselves. Conflicts " +
 			"that would make apply fail are shown as warnings. Like \"skein apply --dry-run\", this " +
 			"requires the edit role, because the server simulates the change.",
-		Flags:  append(append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag(), project.PullFlag(), unsupportedFlag()), pruneFlags()...),
+		Flags:  append(append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag(), project.PullFlag(), project.EnvFromClusterFlag(), unsupportedFlag()), pruneFlags()...),
 		Action: s.Action(runDiff),
 	}
 }

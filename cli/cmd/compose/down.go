@@ -102,7 +102,14 @@ func projectClaims(cluster *client.Cluster, c *cli.Context) ([]string, error) {
 
 // projectObjects returns the objects of a project.
 func projectObjects(cluster *client.Cluster, c *cli.Context, proj string) ([]*skeinv1.ObjectRef, error) {
+	cronJobs, err := project.ScheduledServices(c.Context, cluster, project.Selector(proj))
+	if err != nil {
+		return nil, err
+	}
 	var found []*skeinv1.ObjectRef
+	for _, o := range cronJobs {
+		found = append(found, &skeinv1.ObjectRef{Kind: "cronjobs", Namespace: proj, Name: o.Name()})
+	}
 	for _, kind := range project.Kinds {
 		resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: proj, LabelSelector: project.Selector(proj)})
 		if err != nil && !project.IsUnknownKind(kind, err) {

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"path/filepath"
@@ -55,7 +56,25 @@ func runPs(s *cmdutil.Session, c *cli.Context) error {
 	if project != "" && resource.IsMissing(c.Context, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: project}) {
 		hintProjectName(s, c, cluster)
 	}
+	if project != "" {
+		noteScheduled(s, c, cluster)
+	}
 	return nil
+}
+
+// noteScheduled prints the scheduled services, which have no Pod before their first run. It prints
+// nothing unless the output is a table.
+func noteScheduled(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) {
+	if format := c.String("output"); format != "" && format != "wide" || c.Bool("quiet") {
+		return
+	}
+	cronJobs, _ := project.ScheduledServices(c.Context, cluster, c.String("selector")) // the list of Pods is still valid
+	for _, o := range cronJobs {
+		schedule, _ := output.Field(o.Fields, "spec", "schedule").(string)
+		zone, _ := output.Field(o.Fields, "spec", "timeZone").(string)
+		text := fmt.Sprintf(`%s runs on the schedule %q (%s); "skein runs %[1]s" lists its runs`, o.Name(), schedule, cmp.Or(zone, "UTC"))
+		fmt.Fprintf(s.Stderr, "note: %s\n", textutil.Sanitize(s.Qualify(text)))
+	}
 }
 
 // listServices prints the names of the workloads in a project or namespace.
@@ -70,7 +89,12 @@ func listServices(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) e
 			fmt.Fprintln(s.Stdout, textutil.Sanitize(name))
 		}
 	}
-	return nil
+
+	cronJobs, err := project.ScheduledServices(c.Context, cluster, c.String("selector"))
+	for _, o := range cronJobs {
+		fmt.Fprintln(s.Stdout, textutil.Sanitize(o.Name()))
+	}
+	return err
 }
 
 // hintProjectName prints a hint if the Compose file was applied under another project name with -p,

@@ -162,10 +162,11 @@ type podOverrides struct {
 // labels so that the Pod is not mistaken for a replica.
 func (p *podOverrides) manifest(service map[string]any, namespace string) (document []byte, name string, err error) {
 	owner, _ := output.Field(service, "metadata", "name").(string)
-	objSpec, _ := output.Field(service, "spec", "template", "spec").(map[string]any)
+	template := compose.Object{Fields: service}.Template()
+	objSpec, _ := output.Field(template, "spec").(map[string]any)
 	containers, _ := objSpec["containers"].([]any)
 	if len(containers) == 0 {
-		return nil, "", clierr.Usage("specify a Deployment, StatefulSet, DaemonSet or Job", "%s has no Pod template", owner)
+		return nil, "", clierr.Usage("specify a Deployment, StatefulSet, DaemonSet, Job or CronJob", "%s has no Pod template", owner)
 	}
 	main, _ := containers[0].(map[string]any)
 	inits, _ := objSpec["initContainers"].([]any)
@@ -204,13 +205,13 @@ func (p *podOverrides) manifest(service map[string]any, namespace string) (docum
 	objSpec["containers"] = []any{main}
 	objSpec["restartPolicy"] = "Never"
 
-	labels, _ := output.Field(service, "spec", "template", "metadata", "labels").(map[string]any)
+	labels, _ := output.Field(template, "metadata", "labels").(map[string]any)
 	selector, _ := output.Field(service, "spec", "selector", "matchLabels").(map[string]any)
 	maps.DeleteFunc(labels, func(key string, _ any) bool {
 		_, inSelector := selector[key]
 		return inSelector || key == "app" || strings.Contains(key, "job-name") || strings.Contains(key, "controller-uid")
 	})
-	annotations, _ := output.Field(service, "spec", "template", "metadata", "annotations").(map[string]any)
+	annotations, _ := output.Field(template, "metadata", "annotations").(map[string]any)
 	delete(annotations, spec.AnnotationRestartedAt)
 	compose.RenewAnonymousVolumes(objSpec, annotations)
 	if p.user != "" {

@@ -89,6 +89,7 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 // applyChecked applies a project that has passed the dry run.
 func applyChecked(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, actions map[string]string, obsolete obsoleteSet) error {
 	reportOutages := watchOutages(s, c, cluster, m.Project)
+	pruneEnvSecrets(s, c, cluster, m)
 	if err := prepareVolumes(s, c, cluster, m, request, actions); err != nil {
 		return err
 	}

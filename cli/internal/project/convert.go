@@ -83,6 +83,9 @@ func ConvertFiles(s *cmdutil.Session, c *cli.Context, files []string, texts map[
 	if c.Command.Name != "convert" {
 		options.Stored = storedFunc(s, c)
 	}
+	if inspect != nil { // apply and diff; other commands need only the names of the objects
+		useEnvStore(s, c, &options)
+	}
 	options.Files, options.Texts = projectFiles(composeFiles, texts)
 	return convert(c.Context, s, options)
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/cli/compose"
-	"github.com/skein-dev/skein/cli/internal/output"
 )
 
 // writerSet maps a service's app label to the claims and host paths that it mounts read-write.
@@ -35,7 +34,7 @@ func handovers(pods []storedPod, objects []compose.Object) (map[string]bool, err
 			continue
 		}
 		var template storedPod
-		data, err := json.Marshal(output.Field(o.Fields, "spec", "template"))
+		data, err := json.Marshal(o.Template())
 		if err == nil {
 			err = json.Unmarshal(data, &template)
 		}

@@ -23,9 +23,11 @@ type workload struct {
 	name     string
 	replicas *int
 	text     string // the object's JSON
+
+	scheduled bool // it is a CronJob
 }
 
-// currentWorkloads returns the Deployments and DaemonSets of a project.
+// currentWorkloads returns the Deployments, DaemonSets and scheduled services of a project.
 func currentWorkloads(cluster *client.Cluster, c *cli.Context) ([]workload, error) {
 	var all []workload
 	for _, kind := range []string{"deployments", "daemonsets"} {
@@ -52,7 +54,13 @@ func currentWorkloads(cluster *client.Cluster, c *cli.Context) ([]workload, erro
 			all = append(all, workload{name: object.Metadata.Name, replicas: object.Spec.Replicas, text: string(raw)})
 		}
 	}
-	return all, nil
+
+	cronJobs, err := ScheduledServices(c.Context, cluster, Selector(cluster.Namespace))
+	for _, o := range cronJobs {
+		text, _ := json.Marshal(o.Fields) // it was just decoded
+		all = append(all, workload{name: o.Name(), text: string(text), scheduled: true})
+	}
+	return all, err
 }
 
 // orphans returns the services that exist in the cluster but are no longer in the file.
@@ -88,11 +96,15 @@ func findObsolete(project *compose.Manifest, checked []*skeinv1.Applied, existin
 		ref := applied.GetObject()
 		switch kind := ref.GetKind(); {
 		case applied.GetAction() != "pruned":
+		case kind == "cronjob" && !slices.ContainsFunc(existing, func(w workload) bool { return w.scheduled && w.name == ref.GetName() }):
 		case project.BelongsToService(kind, ref.GetName()), prune && (kind == "service" || kind == "ingress"):
 			out.ports = append(out.ports, ref)
 		case (kind == "configmap" || kind == "secret") && uses(ref.GetName(), true) && !uses(ref.GetName(), false):
 			out.files = append(out.files, ref)
 		}
+	}
+	for _, applied := range unscheduled(project, existing) {
+		out.ports = append(out.ports, applied.GetObject())
 	}
 	return out
 }
@@ -121,7 +133,8 @@ func PreviewOrphans(c *cli.Context, cluster *client.Cluster, m *manifest.Manifes
 	}
 	obsolete := findObsolete(m.Project, resp.GetApplied(), running, false)
 	refs := slices.Concat(obsolete.ports, obsolete.files)
-	return slices.DeleteFunc(resp.GetApplied(), func(applied *skeinv1.Applied) bool {
+	deleted := slices.DeleteFunc(resp.GetApplied(), func(applied *skeinv1.Applied) bool {
 		return !slices.Contains(refs, applied.GetObject())
-	}), nil
+	})
+	return append(deleted, unscheduled(m.Project, running)...), nil
 }

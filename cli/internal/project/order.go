@@ -31,7 +31,7 @@ func graphKey(ref *skeinv1.ObjectRef) string {
 // empty if the namespace has no project.
 func Dependencies(ctx context.Context, cluster *client.Cluster) (*DependencyGraph, error) {
 	g := &DependencyGraph{apps: map[string]string{}, refs: map[string]*skeinv1.ObjectRef{}, dependsOn: map[string]map[string]bool{}}
-	for _, kind := range []string{"deployment", "daemonset", "job"} {
+	for _, kind := range []string{"deployment", "daemonset", "job", "cronjob"} {
 		list, err := listAs[map[string]any](ctx, cluster, kind, Selector(cluster.Namespace))
 		if err != nil {
 			return nil, err
@@ -42,7 +42,7 @@ func Dependencies(ctx context.Context, cluster *client.Cluster) (*DependencyGrap
 			text, _ := output.Field(fields, "metadata", "annotations", compose.DependsOnAnnotation).(string)
 			g.apps[graphKey(ref)] = o.App()
 			g.dependsOn[o.App()] = compose.ParseDependsOn(text)
-			if kind != "job" {
+			if kind != "job" && kind != "cronjob" {
 				g.refs[o.App()] = ref
 			}
 		}

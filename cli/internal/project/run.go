@@ -34,6 +34,7 @@ func RunFlags() []cli.Flag {
 		&cli.StringSliceFlag{Name: "filename", Aliases: []string{"f"}, Usage: "Compose `FILE` that defines the service; may be repeated"},
 		&cli.StringSliceFlag{Name: "profile", Usage: "also enable the Compose profile `NAME`; may be repeated"},
 		&cli.StringSliceFlag{Name: "env-file", Usage: "read Compose variables from `FILE` instead of .env; may be repeated"},
+		EnvFromClusterFlag(),
 	}
 }
 
@@ -94,6 +95,7 @@ func ServiceInFile(s *cmdutil.Session, c *cli.Context, project, service string) 
 	options.Service = service
 	options.Inspect = Inspector(s, c, false)
 	options.Stored = storedFunc(s, c)
+	useEnvStore(s, c, &options)
 	m, err := convert(c.Context, s, options)
 	if err != nil || m.Project.Workload(service) == nil {
 		return nil, err
@@ -181,20 +183,21 @@ func objectRef(cluster *client.Cluster, o compose.Object) *skeinv1.ObjectRef {
 }
 
 // neededToRun returns the part of a project that a one-off Pod of workload needs. That part has the
-// namespace, the missing dependencies, the files that the workload and those dependencies mount,
-// and any missing claims and NetworkPolicies.
+// namespace, the missing dependencies, the files and variables of the workload and those
+// dependencies, and any missing claims, NetworkPolicies and record of the project's variables.
 func neededToRun(ctx context.Context, cluster *client.Cluster, m *manifest.Manifest, workload compose.Object, missing []compose.Object) *manifest.Manifest {
-	mounts := workload.Mounts()
+	mounts := append(workload.Mounts(), workload.EnvSecrets()...)
 	apps := []string{}
 	for _, o := range missing {
-		mounts = append(mounts, o.Mounts()...)
+		mounts = slices.Concat(mounts, o.Mounts(), o.EnvSecrets())
 		apps = append(apps, o.App())
 	}
 	documents := []compose.Document{m.Documents[0]}
 	for i, o := range m.Project.Objects[1:] {
 		d := m.Documents[i+1]
 		mounted := slices.Contains(mounts, d.Object)
-		if mounted && isFiles(d) || slices.Contains(apps, o.App()) || (mounted || o.Fields["kind"] == "NetworkPolicy") && resource.IsMissing(ctx, cluster, objectRef(cluster, o)) {
+		shared := o.Fields["kind"] == "NetworkPolicy" || d.Object == "secret/"+compose.RecordName
+		if mounted && isFiles(d) || slices.Contains(apps, o.App()) || (mounted || shared) && resource.IsMissing(ctx, cluster, objectRef(cluster, o)) {
 			documents = append(documents, d)
 		}
 	}

@@ -290,7 +290,7 @@ func (l *launch) deleteReplaced(c *cli.Context, services []string) error {
 			refs = append(refs, &skeinv1.ObjectRef{Kind: "job", Namespace: l.cluster.Namespace, Name: job.Name()})
 		}
 		for _, pod := range l.pods {
-			if !changed && !want.IsJob() && pod.Metadata.Labels["app"] == want.App() && pod.exited() {
+			if !changed && !want.IsJob() && !want.IsScheduled() && pod.Metadata.Labels["app"] == want.App() && pod.exited() {
 				refs = append(refs, &skeinv1.ObjectRef{Kind: "pod", Namespace: l.cluster.Namespace, Name: pod.Metadata.Name})
 			}
 		}

@@ -377,6 +377,10 @@ func (v *volumeSetup) stopReplacedWriters(actions map[string]string) error {
 			workload.Kind = strings.ToLower(owner.Kind)
 			workload.Name = owner.Name
 		}
+		if pod.Metadata.Labels[compose.Component] == compose.Scheduled {
+			workload.Kind = "cronjob"
+			workload.Name = app
+		}
 		stays := slices.ContainsFunc(v.m.Documents, func(d compose.Document) bool { return d.Object == resource.FormatRef(workload) })
 		replaced := !stays && (project.HasActive(app) || !project.Defines(app) && v.request.GetPruneSelector() == project.OrphanSelector())
 		if stays && handsOver[app] && workload.GetKind() != "job" { // a Job with different mounts has a different name

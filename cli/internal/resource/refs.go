@@ -172,7 +172,7 @@ func PodRef(ctx context.Context, cluster *client.Cluster, namespace, arg string)
 		return pod
 	}
 	name := compose.Namespace(arg) // service names are normalized like project names
-	for _, kind := range []string{"deployment", "job", "statefulset", "daemonset"} {
+	for _, kind := range []string{"deployment", "job", "statefulset", "daemonset", "cronjob"} {
 		if other := (&skeinv1.ObjectRef{Kind: kind, Namespace: namespace, Name: name}); Exists(ctx, cluster, other) {
 			return other
 		}
