@@ -107,6 +107,7 @@ func (r *restore) selectCopy() error {
 	r.objects = out
 	r.out.Into = c.into
 	r.out.Notes = c.notes
+	r.out.Warnings = append(r.out.Warnings, c.envWarnings(out)...)
 	return nil
 }
 
