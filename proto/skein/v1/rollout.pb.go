@@ -79,6 +79,114 @@ func (RolloutChange) EnumDescriptor() ([]byte, []int) {
 	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{0}
 }
 
+type ReleaseStep int32
+
+const (
+	ReleaseStep_RELEASE_STEP_UNSPECIFIED ReleaseStep = 0
+	// Exclude other applies and undos of the project. The client repeats this every few seconds.
+	ReleaseStep_RELEASE_STEP_HOLD  ReleaseStep = 1
+	ReleaseStep_RELEASE_STEP_BEGIN ReleaseStep = 2 // record the release and take snapshots, before the first change
+	ReleaseStep_RELEASE_STEP_END   ReleaseStep = 3 // record the outcome and end the hold
+)
+
+// Enum value maps for ReleaseStep.
+var (
+	ReleaseStep_name = map[int32]string{
+		0: "RELEASE_STEP_UNSPECIFIED",
+		1: "RELEASE_STEP_HOLD",
+		2: "RELEASE_STEP_BEGIN",
+		3: "RELEASE_STEP_END",
+	}
+	ReleaseStep_value = map[string]int32{
+		"RELEASE_STEP_UNSPECIFIED": 0,
+		"RELEASE_STEP_HOLD":        1,
+		"RELEASE_STEP_BEGIN":       2,
+		"RELEASE_STEP_END":         3,
+	}
+)
+
+func (x ReleaseStep) Enum() *ReleaseStep {
+	p := new(ReleaseStep)
+	*p = x
+	return p
+}
+
+func (x ReleaseStep) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReleaseStep) Descriptor() protoreflect.EnumDescriptor {
+	return file_skein_v1_rollout_proto_enumTypes[1].Descriptor()
+}
+
+func (ReleaseStep) Type() protoreflect.EnumType {
+	return &file_skein_v1_rollout_proto_enumTypes[1]
+}
+
+func (x ReleaseStep) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReleaseStep.Descriptor instead.
+func (ReleaseStep) EnumDescriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{1}
+}
+
+type ReleaseOutcome int32
+
+const (
+	ReleaseOutcome_RELEASE_OUTCOME_UNSPECIFIED ReleaseOutcome = 0
+	ReleaseOutcome_RELEASE_OUTCOME_SUCCEEDED   ReleaseOutcome = 1
+	ReleaseOutcome_RELEASE_OUTCOME_APPLIED     ReleaseOutcome = 2 // the client did not wait for the Pods
+	ReleaseOutcome_RELEASE_OUTCOME_FAILED      ReleaseOutcome = 3
+	ReleaseOutcome_RELEASE_OUTCOME_INTERRUPTED ReleaseOutcome = 4
+)
+
+// Enum value maps for ReleaseOutcome.
+var (
+	ReleaseOutcome_name = map[int32]string{
+		0: "RELEASE_OUTCOME_UNSPECIFIED",
+		1: "RELEASE_OUTCOME_SUCCEEDED",
+		2: "RELEASE_OUTCOME_APPLIED",
+		3: "RELEASE_OUTCOME_FAILED",
+		4: "RELEASE_OUTCOME_INTERRUPTED",
+	}
+	ReleaseOutcome_value = map[string]int32{
+		"RELEASE_OUTCOME_UNSPECIFIED": 0,
+		"RELEASE_OUTCOME_SUCCEEDED":   1,
+		"RELEASE_OUTCOME_APPLIED":     2,
+		"RELEASE_OUTCOME_FAILED":      3,
+		"RELEASE_OUTCOME_INTERRUPTED": 4,
+	}
+)
+
+func (x ReleaseOutcome) Enum() *ReleaseOutcome {
+	p := new(ReleaseOutcome)
+	*p = x
+	return p
+}
+
+func (x ReleaseOutcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReleaseOutcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_skein_v1_rollout_proto_enumTypes[2].Descriptor()
+}
+
+func (ReleaseOutcome) Type() protoreflect.EnumType {
+	return &file_skein_v1_rollout_proto_enumTypes[2]
+}
+
+func (x ReleaseOutcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReleaseOutcome.Descriptor instead.
+func (ReleaseOutcome) EnumDescriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{2}
+}
+
 type RolloutStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Object        *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
@@ -416,6 +524,854 @@ func (x *ChangeRolloutResponse) GetWarnings() []string {
 	return nil
 }
 
+type GitCommit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          string                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	Subject       string                 `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	Dirty         bool                   `protobuf:"varint,3,opt,name=dirty,proto3" json:"dirty,omitempty"` // tracked files had uncommitted changes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GitCommit) Reset() {
+	*x = GitCommit{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GitCommit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GitCommit) ProtoMessage() {}
+
+func (x *GitCommit) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GitCommit.ProtoReflect.Descriptor instead.
+func (*GitCommit) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *GitCommit) GetHash() string {
+	if x != nil {
+		return x.Hash
+	}
+	return ""
+}
+
+func (x *GitCommit) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *GitCommit) GetDirty() bool {
+	if x != nil {
+		return x.Dirty
+	}
+	return false
+}
+
+type RecordReleaseRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // the same in all requests of one apply
+	Step          ReleaseStep            `protobuf:"varint,3,opt,name=step,proto3,enum=skein.v1.ReleaseStep" json:"step,omitempty"`
+	Changes       bool                   `protobuf:"varint,4,opt,name=changes,proto3" json:"changes,omitempty"` // the apply changes the project; otherwise no release is recorded
+	Commit        *GitCommit             `protobuf:"bytes,5,opt,name=commit,proto3" json:"commit,omitempty"`
+	Outcome       ReleaseOutcome         `protobuf:"varint,6,opt,name=outcome,proto3,enum=skein.v1.ReleaseOutcome" json:"outcome,omitempty"` // for the last step; unspecified if the apply did not begin
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordReleaseRequest) Reset() {
+	*x = RecordReleaseRequest{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordReleaseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordReleaseRequest) ProtoMessage() {}
+
+func (x *RecordReleaseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordReleaseRequest.ProtoReflect.Descriptor instead.
+func (*RecordReleaseRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *RecordReleaseRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *RecordReleaseRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *RecordReleaseRequest) GetStep() ReleaseStep {
+	if x != nil {
+		return x.Step
+	}
+	return ReleaseStep_RELEASE_STEP_UNSPECIFIED
+}
+
+func (x *RecordReleaseRequest) GetChanges() bool {
+	if x != nil {
+		return x.Changes
+	}
+	return false
+}
+
+func (x *RecordReleaseRequest) GetCommit() *GitCommit {
+	if x != nil {
+		return x.Commit
+	}
+	return nil
+}
+
+func (x *RecordReleaseRequest) GetOutcome() ReleaseOutcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return ReleaseOutcome_RELEASE_OUTCOME_UNSPECIFIED
+}
+
+type RecordReleaseResponse struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Unsupported bool                   `protobuf:"varint,1,opt,name=unsupported,proto3" json:"unsupported,omitempty"`    // some nodes run an older version, so nothing is recorded
+	HeldBy      string                 `protobuf:"bytes,2,opt,name=held_by,json=heldBy,proto3" json:"held_by,omitempty"` // the release or undo that has the project instead
+	Pending     bool                   `protobuf:"varint,3,opt,name=pending,proto3" json:"pending,omitempty"`            // snapshots are being taken; repeat the request
+	Number      int64                  `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`              // 0 if no release is recorded yet
+	Warnings    []string               `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// A failed release may have changed data, which stays as it is.
+	DataWarning   string `protobuf:"bytes,6,opt,name=data_warning,json=dataWarning,proto3" json:"data_warning,omitempty"`
+	DataHint      string `protobuf:"bytes,7,opt,name=data_hint,json=dataHint,proto3" json:"data_hint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordReleaseResponse) Reset() {
+	*x = RecordReleaseResponse{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordReleaseResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordReleaseResponse) ProtoMessage() {}
+
+func (x *RecordReleaseResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordReleaseResponse.ProtoReflect.Descriptor instead.
+func (*RecordReleaseResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RecordReleaseResponse) GetUnsupported() bool {
+	if x != nil {
+		return x.Unsupported
+	}
+	return false
+}
+
+func (x *RecordReleaseResponse) GetHeldBy() string {
+	if x != nil {
+		return x.HeldBy
+	}
+	return ""
+}
+
+func (x *RecordReleaseResponse) GetPending() bool {
+	if x != nil {
+		return x.Pending
+	}
+	return false
+}
+
+func (x *RecordReleaseResponse) GetNumber() int64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *RecordReleaseResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *RecordReleaseResponse) GetDataWarning() string {
+	if x != nil {
+		return x.DataWarning
+	}
+	return ""
+}
+
+func (x *RecordReleaseResponse) GetDataHint() string {
+	if x != nil {
+		return x.DataHint
+	}
+	return ""
+}
+
+type ListReleasesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListReleasesRequest) Reset() {
+	*x = ListReleasesRequest{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListReleasesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListReleasesRequest) ProtoMessage() {}
+
+func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
+func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ListReleasesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+type ListReleasesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Releases      []*ReleaseInfo         `protobuf:"bytes,1,rep,name=releases,proto3" json:"releases,omitempty"`         // newest first
+	Undo          string                 `protobuf:"bytes,2,opt,name=undo,proto3" json:"undo,omitempty"`                 // describes an undo that is in progress or has recently failed
+	AgeMs         int64                  `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"` // as in GetResponse
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListReleasesResponse) Reset() {
+	*x = ListReleasesResponse{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListReleasesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListReleasesResponse) ProtoMessage() {}
+
+func (x *ListReleasesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListReleasesResponse.ProtoReflect.Descriptor instead.
+func (*ListReleasesResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ListReleasesResponse) GetReleases() []*ReleaseInfo {
+	if x != nil {
+		return x.Releases
+	}
+	return nil
+}
+
+func (x *ListReleasesResponse) GetUndo() string {
+	if x != nil {
+		return x.Undo
+	}
+	return ""
+}
+
+func (x *ListReleasesResponse) GetAgeMs() int64 {
+	if x != nil {
+		return x.AgeMs
+	}
+	return 0
+}
+
+type ReleaseInfo struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        int64                  `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	At            int64                  `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"` // in Unix seconds
+	User          string                 `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
+	Commit        *GitCommit             `protobuf:"bytes,4,opt,name=commit,proto3" json:"commit,omitempty"`
+	Images        []*ReleaseImage        `protobuf:"bytes,5,rep,name=images,proto3" json:"images,omitempty"`
+	Outcome       string                 `protobuf:"bytes,6,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Origin        string                 `protobuf:"bytes,7,opt,name=origin,proto3" json:"origin,omitempty"`                         // describes a release that is not an apply, such as "undo to release 3"
+	DataUntil     int64                  `protobuf:"varint,8,opt,name=data_until,json=dataUntil,proto3" json:"data_until,omitempty"` // when the snapshots of its data expire, in Unix seconds; 0 if there are none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseInfo) Reset() {
+	*x = ReleaseInfo{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseInfo) ProtoMessage() {}
+
+func (x *ReleaseInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseInfo.ProtoReflect.Descriptor instead.
+func (*ReleaseInfo) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ReleaseInfo) GetNumber() int64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *ReleaseInfo) GetAt() int64 {
+	if x != nil {
+		return x.At
+	}
+	return 0
+}
+
+func (x *ReleaseInfo) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *ReleaseInfo) GetCommit() *GitCommit {
+	if x != nil {
+		return x.Commit
+	}
+	return nil
+}
+
+func (x *ReleaseInfo) GetImages() []*ReleaseImage {
+	if x != nil {
+		return x.Images
+	}
+	return nil
+}
+
+func (x *ReleaseInfo) GetOutcome() string {
+	if x != nil {
+		return x.Outcome
+	}
+	return ""
+}
+
+func (x *ReleaseInfo) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
+func (x *ReleaseInfo) GetDataUntil() int64 {
+	if x != nil {
+		return x.DataUntil
+	}
+	return 0
+}
+
+type ReleaseImage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Reference     string                 `protobuf:"bytes,2,opt,name=reference,proto3" json:"reference,omitempty"`
+	Digest        string                 `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseImage) Reset() {
+	*x = ReleaseImage{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseImage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseImage) ProtoMessage() {}
+
+func (x *ReleaseImage) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseImage.ProtoReflect.Descriptor instead.
+func (*ReleaseImage) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ReleaseImage) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *ReleaseImage) GetReference() string {
+	if x != nil {
+		return x.Reference
+	}
+	return ""
+}
+
+func (x *ReleaseImage) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+type UndoReleaseRequest struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Namespace  string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Deployment string                 `protobuf:"bytes,2,opt,name=deployment,proto3" json:"deployment,omitempty"` // empty for the project; requires data
+	To         int64                  `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`                // 0 means the previous good release or revision
+	Data       bool                   `protobuf:"varint,4,opt,name=data,proto3" json:"data,omitempty"`
+	// The preview that the user has confirmed. Without it, the call changes nothing.
+	Confirmed     *UndoPlan `protobuf:"bytes,5,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	Id            string    `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"` // requests with the same ID start only one undo
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UndoReleaseRequest) Reset() {
+	*x = UndoReleaseRequest{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UndoReleaseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UndoReleaseRequest) ProtoMessage() {}
+
+func (x *UndoReleaseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UndoReleaseRequest.ProtoReflect.Descriptor instead.
+func (*UndoReleaseRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *UndoReleaseRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *UndoReleaseRequest) GetDeployment() string {
+	if x != nil {
+		return x.Deployment
+	}
+	return ""
+}
+
+func (x *UndoReleaseRequest) GetTo() int64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *UndoReleaseRequest) GetData() bool {
+	if x != nil {
+		return x.Data
+	}
+	return false
+}
+
+func (x *UndoReleaseRequest) GetConfirmed() *UndoPlan {
+	if x != nil {
+		return x.Confirmed
+	}
+	return nil
+}
+
+func (x *UndoReleaseRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+// UndoPlan describes the effects of an undo.
+type UndoPlan struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	From    int64                  `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	To      int64                  `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
+	Commit  *GitCommit             `protobuf:"bytes,3,opt,name=commit,proto3" json:"commit,omitempty"` // of the target
+	Changes []*Applied             `protobuf:"bytes,4,rep,name=changes,proto3" json:"changes,omitempty"`
+	HasData bool                   `protobuf:"varint,5,opt,name=has_data,json=hasData,proto3" json:"has_data,omitempty"` // an undo without data could have included it
+	// The remaining fields are set for an undo with data.
+	Claims        []string `protobuf:"bytes,6,rep,name=claims,proto3" json:"claims,omitempty"`                            // that return to their snapshots
+	Kept          []string `protobuf:"bytes,7,rep,name=kept,proto3" json:"kept,omitempty"`                                // claims and host paths that keep their data
+	SnapshotAt    int64    `protobuf:"varint,8,opt,name=snapshot_at,json=snapshotAt,proto3" json:"snapshot_at,omitempty"` // in Unix seconds
+	Bytes         int64    `protobuf:"varint,9,opt,name=bytes,proto3" json:"bytes,omitempty"`                             // that have been overwritten since then
+	Pods          []string `protobuf:"bytes,10,rep,name=pods,proto3" json:"pods,omitempty"`                               // that stop
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UndoPlan) Reset() {
+	*x = UndoPlan{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UndoPlan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UndoPlan) ProtoMessage() {}
+
+func (x *UndoPlan) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UndoPlan.ProtoReflect.Descriptor instead.
+func (*UndoPlan) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *UndoPlan) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *UndoPlan) GetTo() int64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *UndoPlan) GetCommit() *GitCommit {
+	if x != nil {
+		return x.Commit
+	}
+	return nil
+}
+
+func (x *UndoPlan) GetChanges() []*Applied {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *UndoPlan) GetHasData() bool {
+	if x != nil {
+		return x.HasData
+	}
+	return false
+}
+
+func (x *UndoPlan) GetClaims() []string {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *UndoPlan) GetKept() []string {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
+func (x *UndoPlan) GetSnapshotAt() int64 {
+	if x != nil {
+		return x.SnapshotAt
+	}
+	return 0
+}
+
+func (x *UndoPlan) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *UndoPlan) GetPods() []string {
+	if x != nil {
+		return x.Pods
+	}
+	return nil
+}
+
+type AwaitUndoRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Deployment    string                 `protobuf:"bytes,2,opt,name=deployment,proto3" json:"deployment,omitempty"`
+	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	TimeoutMs     int64                  `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitUndoRequest) Reset() {
+	*x = AwaitUndoRequest{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitUndoRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitUndoRequest) ProtoMessage() {}
+
+func (x *AwaitUndoRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitUndoRequest.ProtoReflect.Descriptor instead.
+func (*AwaitUndoRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *AwaitUndoRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *AwaitUndoRequest) GetDeployment() string {
+	if x != nil {
+		return x.Deployment
+	}
+	return ""
+}
+
+func (x *AwaitUndoRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *AwaitUndoRequest) GetTimeoutMs() int64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+type AwaitUndoResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Progress      *AwaitResponse         `protobuf:"bytes,1,opt,name=progress,proto3" json:"progress,omitempty"`
+	SetAside      string                 `protobuf:"bytes,2,opt,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty"`                   // the snapshot with the data from before the undo, once that exists
+	SetAsideUntil int64                  `protobuf:"varint,3,opt,name=set_aside_until,json=setAsideUntil,proto3" json:"set_aside_until,omitempty"` // in Unix seconds
+	Workloads     []*Applied             `protobuf:"bytes,4,rep,name=workloads,proto3" json:"workloads,omitempty"`                                 // for use with Await; set in the last message after success
+	Warning       string                 `protobuf:"bytes,5,opt,name=warning,proto3" json:"warning,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitUndoResponse) Reset() {
+	*x = AwaitUndoResponse{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitUndoResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitUndoResponse) ProtoMessage() {}
+
+func (x *AwaitUndoResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitUndoResponse.ProtoReflect.Descriptor instead.
+func (*AwaitUndoResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *AwaitUndoResponse) GetProgress() *AwaitResponse {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
+func (x *AwaitUndoResponse) GetSetAside() string {
+	if x != nil {
+		return x.SetAside
+	}
+	return ""
+}
+
+func (x *AwaitUndoResponse) GetSetAsideUntil() int64 {
+	if x != nil {
+		return x.SetAsideUntil
+	}
+	return 0
+}
+
+func (x *AwaitUndoResponse) GetWorkloads() []*Applied {
+	if x != nil {
+		return x.Workloads
+	}
+	return nil
+}
+
+func (x *AwaitUndoResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 var File_skein_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_skein_v1_rollout_proto_rawDesc = "" +
@@ -442,18 +1398,108 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x15ChangeRolloutResponse\x12+\n" +
 	"\aapplied\x18\x01 \x01(\v2\x11.skein.v1.AppliedR\aapplied\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings*\xb3\x01\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"O\n" +
+	"\tGitCommit\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\tR\x04hash\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\tR\asubject\x12\x14\n" +
+	"\x05dirty\x18\x03 \x01(\bR\x05dirty\"\xea\x01\n" +
+	"\x14RecordReleaseRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12)\n" +
+	"\x04step\x18\x03 \x01(\x0e2\x15.skein.v1.ReleaseStepR\x04step\x12\x18\n" +
+	"\achanges\x18\x04 \x01(\bR\achanges\x12+\n" +
+	"\x06commit\x18\x05 \x01(\v2\x13.skein.v1.GitCommitR\x06commit\x122\n" +
+	"\aoutcome\x18\x06 \x01(\x0e2\x18.skein.v1.ReleaseOutcomeR\aoutcome\"\xe0\x01\n" +
+	"\x15RecordReleaseResponse\x12 \n" +
+	"\vunsupported\x18\x01 \x01(\bR\vunsupported\x12\x17\n" +
+	"\aheld_by\x18\x02 \x01(\tR\x06heldBy\x12\x18\n" +
+	"\apending\x18\x03 \x01(\bR\apending\x12\x16\n" +
+	"\x06number\x18\x04 \x01(\x03R\x06number\x12\x1a\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings\x12!\n" +
+	"\fdata_warning\x18\x06 \x01(\tR\vdataWarning\x12\x1b\n" +
+	"\tdata_hint\x18\a \x01(\tR\bdataHint\"3\n" +
+	"\x13ListReleasesRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"t\n" +
+	"\x14ListReleasesResponse\x121\n" +
+	"\breleases\x18\x01 \x03(\v2\x15.skein.v1.ReleaseInfoR\breleases\x12\x12\n" +
+	"\x04undo\x18\x02 \x01(\tR\x04undo\x12\x15\n" +
+	"\x06age_ms\x18\x03 \x01(\x03R\x05ageMs\"\xf7\x01\n" +
+	"\vReleaseInfo\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x03R\x06number\x12\x0e\n" +
+	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x12\n" +
+	"\x04user\x18\x03 \x01(\tR\x04user\x12+\n" +
+	"\x06commit\x18\x04 \x01(\v2\x13.skein.v1.GitCommitR\x06commit\x12.\n" +
+	"\x06images\x18\x05 \x03(\v2\x16.skein.v1.ReleaseImageR\x06images\x12\x18\n" +
+	"\aoutcome\x18\x06 \x01(\tR\aoutcome\x12\x16\n" +
+	"\x06origin\x18\a \x01(\tR\x06origin\x12\x1d\n" +
+	"\n" +
+	"data_until\x18\b \x01(\x03R\tdataUntil\"^\n" +
+	"\fReleaseImage\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
+	"\treference\x18\x02 \x01(\tR\treference\x12\x16\n" +
+	"\x06digest\x18\x03 \x01(\tR\x06digest\"\xb8\x01\n" +
+	"\x12UndoReleaseRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1e\n" +
+	"\n" +
+	"deployment\x18\x02 \x01(\tR\n" +
+	"deployment\x12\x0e\n" +
+	"\x02to\x18\x03 \x01(\x03R\x02to\x12\x12\n" +
+	"\x04data\x18\x04 \x01(\bR\x04data\x120\n" +
+	"\tconfirmed\x18\x05 \x01(\v2\x12.skein.v1.UndoPlanR\tconfirmed\x12\x0e\n" +
+	"\x02id\x18\x06 \x01(\tR\x02id\"\x9a\x02\n" +
+	"\bUndoPlan\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\x03R\x02to\x12+\n" +
+	"\x06commit\x18\x03 \x01(\v2\x13.skein.v1.GitCommitR\x06commit\x12+\n" +
+	"\achanges\x18\x04 \x03(\v2\x11.skein.v1.AppliedR\achanges\x12\x19\n" +
+	"\bhas_data\x18\x05 \x01(\bR\ahasData\x12\x16\n" +
+	"\x06claims\x18\x06 \x03(\tR\x06claims\x12\x12\n" +
+	"\x04kept\x18\a \x03(\tR\x04kept\x12\x1f\n" +
+	"\vsnapshot_at\x18\b \x01(\x03R\n" +
+	"snapshotAt\x12\x14\n" +
+	"\x05bytes\x18\t \x01(\x03R\x05bytes\x12\x12\n" +
+	"\x04pods\x18\n" +
+	" \x03(\tR\x04pods\"\x7f\n" +
+	"\x10AwaitUndoRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1e\n" +
+	"\n" +
+	"deployment\x18\x02 \x01(\tR\n" +
+	"deployment\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x04 \x01(\x03R\ttimeoutMs\"\xd8\x01\n" +
+	"\x11AwaitUndoResponse\x123\n" +
+	"\bprogress\x18\x01 \x01(\v2\x17.skein.v1.AwaitResponseR\bprogress\x12\x1b\n" +
+	"\tset_aside\x18\x02 \x01(\tR\bsetAside\x12&\n" +
+	"\x0fset_aside_until\x18\x03 \x01(\x03R\rsetAsideUntil\x12/\n" +
+	"\tworkloads\x18\x04 \x03(\v2\x11.skein.v1.AppliedR\tworkloads\x12\x18\n" +
+	"\awarning\x18\x05 \x01(\tR\awarning*\xb3\x01\n" +
 	"\rRolloutChange\x12\x1e\n" +
 	"\x1aROLLOUT_CHANGE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13ROLLOUT_CHANGE_UNDO\x10\x01\x12\x18\n" +
 	"\x14ROLLOUT_CHANGE_PAUSE\x10\x02\x12\x19\n" +
 	"\x15ROLLOUT_CHANGE_RESUME\x10\x03\x12\x1a\n" +
 	"\x16ROLLOUT_CHANGE_PROMOTE\x10\x04\x12\x18\n" +
-	"\x14ROLLOUT_CHANGE_ABORT\x10\x052\x89\x02\n" +
+	"\x14ROLLOUT_CHANGE_ABORT\x10\x05*p\n" +
+	"\vReleaseStep\x12\x1c\n" +
+	"\x18RELEASE_STEP_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11RELEASE_STEP_HOLD\x10\x01\x12\x16\n" +
+	"\x12RELEASE_STEP_BEGIN\x10\x02\x12\x14\n" +
+	"\x10RELEASE_STEP_END\x10\x03*\xaa\x01\n" +
+	"\x0eReleaseOutcome\x12\x1f\n" +
+	"\x1bRELEASE_OUTCOME_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19RELEASE_OUTCOME_SUCCEEDED\x10\x01\x12\x1b\n" +
+	"\x17RELEASE_OUTCOME_APPLIED\x10\x02\x12\x1a\n" +
+	"\x16RELEASE_OUTCOME_FAILED\x10\x03\x12\x1f\n" +
+	"\x1bRELEASE_OUTCOME_INTERRUPTED\x10\x042\xb3\x04\n" +
 	"\x0eRolloutService\x12P\n" +
 	"\rRolloutStatus\x12\x1e.skein.v1.RolloutStatusRequest\x1a\x1f.skein.v1.RolloutStatusResponse\x12S\n" +
 	"\x0eRolloutHistory\x12\x1f.skein.v1.RolloutHistoryRequest\x1a .skein.v1.RolloutHistoryResponse\x12P\n" +
-	"\rChangeRollout\x12\x1e.skein.v1.ChangeRolloutRequest\x1a\x1f.skein.v1.ChangeRolloutResponseB\x90\x01\n" +
+	"\rChangeRollout\x12\x1e.skein.v1.ChangeRolloutRequest\x1a\x1f.skein.v1.ChangeRolloutResponse\x12P\n" +
+	"\rRecordRelease\x12\x1e.skein.v1.RecordReleaseRequest\x1a\x1f.skein.v1.RecordReleaseResponse\x12M\n" +
+	"\fListReleases\x12\x1d.skein.v1.ListReleasesRequest\x1a\x1e.skein.v1.ListReleasesResponse\x12?\n" +
+	"\vUndoRelease\x12\x1c.skein.v1.UndoReleaseRequest\x1a\x12.skein.v1.UndoPlan\x12F\n" +
+	"\tAwaitUndo\x12\x1a.skein.v1.AwaitUndoRequest\x1a\x1b.skein.v1.AwaitUndoResponse0\x01B\x90\x01\n" +
 	"\fcom.skein.v1B\fRolloutProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (
@@ -468,39 +1514,72 @@ func file_skein_v1_rollout_proto_rawDescGZIP() []byte {
 	return file_skein_v1_rollout_proto_rawDescData
 }
 
-var file_skein_v1_rollout_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_skein_v1_rollout_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_skein_v1_rollout_proto_goTypes = []any{
 	(RolloutChange)(0),             // 0: skein.v1.RolloutChange
-	(*RolloutStatusRequest)(nil),   // 1: skein.v1.RolloutStatusRequest
-	(*RolloutStatusResponse)(nil),  // 2: skein.v1.RolloutStatusResponse
-	(*RolloutHistoryRequest)(nil),  // 3: skein.v1.RolloutHistoryRequest
-	(*RolloutHistoryResponse)(nil), // 4: skein.v1.RolloutHistoryResponse
-	(*ChangeRolloutRequest)(nil),   // 5: skein.v1.ChangeRolloutRequest
-	(*ChangeRolloutResponse)(nil),  // 6: skein.v1.ChangeRolloutResponse
-	(*ObjectRef)(nil),              // 7: skein.v1.ObjectRef
-	(*Table)(nil),                  // 8: skein.v1.Table
-	(*Applied)(nil),                // 9: skein.v1.Applied
+	(ReleaseStep)(0),               // 1: skein.v1.ReleaseStep
+	(ReleaseOutcome)(0),            // 2: skein.v1.ReleaseOutcome
+	(*RolloutStatusRequest)(nil),   // 3: skein.v1.RolloutStatusRequest
+	(*RolloutStatusResponse)(nil),  // 4: skein.v1.RolloutStatusResponse
+	(*RolloutHistoryRequest)(nil),  // 5: skein.v1.RolloutHistoryRequest
+	(*RolloutHistoryResponse)(nil), // 6: skein.v1.RolloutHistoryResponse
+	(*ChangeRolloutRequest)(nil),   // 7: skein.v1.ChangeRolloutRequest
+	(*ChangeRolloutResponse)(nil),  // 8: skein.v1.ChangeRolloutResponse
+	(*GitCommit)(nil),              // 9: skein.v1.GitCommit
+	(*RecordReleaseRequest)(nil),   // 10: skein.v1.RecordReleaseRequest
+	(*RecordReleaseResponse)(nil),  // 11: skein.v1.RecordReleaseResponse
+	(*ListReleasesRequest)(nil),    // 12: skein.v1.ListReleasesRequest
+	(*ListReleasesResponse)(nil),   // 13: skein.v1.ListReleasesResponse
+	(*ReleaseInfo)(nil),            // 14: skein.v1.ReleaseInfo
+	(*ReleaseImage)(nil),           // 15: skein.v1.ReleaseImage
+	(*UndoReleaseRequest)(nil),     // 16: skein.v1.UndoReleaseRequest
+	(*UndoPlan)(nil),               // 17: skein.v1.UndoPlan
+	(*AwaitUndoRequest)(nil),       // 18: skein.v1.AwaitUndoRequest
+	(*AwaitUndoResponse)(nil),      // 19: skein.v1.AwaitUndoResponse
+	(*ObjectRef)(nil),              // 20: skein.v1.ObjectRef
+	(*Table)(nil),                  // 21: skein.v1.Table
+	(*Applied)(nil),                // 22: skein.v1.Applied
+	(*AwaitResponse)(nil),          // 23: skein.v1.AwaitResponse
 }
 var file_skein_v1_rollout_proto_depIdxs = []int32{
-	7,  // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
-	7,  // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
-	8,  // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
-	7,  // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
+	20, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
+	20, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
+	21, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
+	20, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
 	0,  // 4: skein.v1.ChangeRolloutRequest.change:type_name -> skein.v1.RolloutChange
-	5,  // 5: skein.v1.ChangeRolloutRequest.dry_run:type_name -> skein.v1.ChangeRolloutRequest
-	9,  // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
-	1,  // 7: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
-	3,  // 8: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
-	5,  // 9: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
-	2,  // 10: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
-	4,  // 11: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
-	6,  // 12: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
-	10, // [10:13] is the sub-list for method output_type
-	7,  // [7:10] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	7,  // 5: skein.v1.ChangeRolloutRequest.dry_run:type_name -> skein.v1.ChangeRolloutRequest
+	22, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
+	1,  // 7: skein.v1.RecordReleaseRequest.step:type_name -> skein.v1.ReleaseStep
+	9,  // 8: skein.v1.RecordReleaseRequest.commit:type_name -> skein.v1.GitCommit
+	2,  // 9: skein.v1.RecordReleaseRequest.outcome:type_name -> skein.v1.ReleaseOutcome
+	14, // 10: skein.v1.ListReleasesResponse.releases:type_name -> skein.v1.ReleaseInfo
+	9,  // 11: skein.v1.ReleaseInfo.commit:type_name -> skein.v1.GitCommit
+	15, // 12: skein.v1.ReleaseInfo.images:type_name -> skein.v1.ReleaseImage
+	17, // 13: skein.v1.UndoReleaseRequest.confirmed:type_name -> skein.v1.UndoPlan
+	9,  // 14: skein.v1.UndoPlan.commit:type_name -> skein.v1.GitCommit
+	22, // 15: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
+	23, // 16: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
+	22, // 17: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
+	3,  // 18: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
+	5,  // 19: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
+	7,  // 20: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
+	10, // 21: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
+	12, // 22: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
+	16, // 23: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
+	18, // 24: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
+	4,  // 25: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
+	6,  // 26: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
+	8,  // 27: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
+	11, // 28: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
+	13, // 29: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
+	17, // 30: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
+	19, // 31: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
+	25, // [25:32] is the sub-list for method output_type
+	18, // [18:25] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_rollout_proto_init() }
@@ -514,8 +1593,8 @@ func file_skein_v1_rollout_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_rollout_proto_rawDesc), len(file_skein_v1_rollout_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   6,
+			NumEnums:      3,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

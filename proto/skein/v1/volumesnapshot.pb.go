@@ -31,7 +31,7 @@ type VolumeSnapshotInfo struct {
 	Measured      bool     `protobuf:"varint,4,opt,name=measured,proto3" json:"measured,omitempty"`       // bytes is known
 	Nodes         []string `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`              // that have it
 	Unavailable   bool     `protobuf:"varint,6,opt,name=unavailable,proto3" json:"unavailable,omitempty"` // none of those nodes is ready
-	Reason        string   `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`            // user, revert, scrub, failover or found
+	Reason        string   `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`            // user, release, revert, scrub, failover or found
 	Expires       int64    `protobuf:"varint,8,opt,name=expires,proto3" json:"expires,omitempty"`         // in Unix seconds; 0 if it is kept until a user deletes it
 	Claims        []string `protobuf:"bytes,9,rep,name=claims,proto3" json:"claims,omitempty"`            // that it covers
 	unknownFields protoimpl.UnknownFields

@@ -33,6 +33,16 @@ const (
 	// RolloutServiceChangeRolloutProcedure is the procedure name of the RolloutService's ChangeRollout
 	// RPC.
 	RolloutServiceChangeRolloutProcedure = "/skein.v1.RolloutService/ChangeRollout"
+	// RolloutServiceRecordReleaseProcedure is the procedure name of the RolloutService's RecordRelease
+	// RPC.
+	RolloutServiceRecordReleaseProcedure = "/skein.v1.RolloutService/RecordRelease"
+	// RolloutServiceListReleasesProcedure is the procedure name of the RolloutService's ListReleases
+	// RPC.
+	RolloutServiceListReleasesProcedure = "/skein.v1.RolloutService/ListReleases"
+	// RolloutServiceUndoReleaseProcedure is the procedure name of the RolloutService's UndoRelease RPC.
+	RolloutServiceUndoReleaseProcedure = "/skein.v1.RolloutService/UndoRelease"
+	// RolloutServiceAwaitUndoProcedure is the procedure name of the RolloutService's AwaitUndo RPC.
+	RolloutServiceAwaitUndoProcedure = "/skein.v1.RolloutService/AwaitUndo"
 )
 
 var (
@@ -57,6 +67,34 @@ var (
 			Procedure:  RolloutServiceChangeRolloutProcedure,
 		}
 	})
+	rolloutServiceRecordReleaseSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_rollout_proto.Services().ByName("RolloutService").Methods().ByName("RecordRelease"),
+			Procedure:  RolloutServiceRecordReleaseProcedure,
+		}
+	})
+	rolloutServiceListReleasesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_rollout_proto.Services().ByName("RolloutService").Methods().ByName("ListReleases"),
+			Procedure:  RolloutServiceListReleasesProcedure,
+		}
+	})
+	rolloutServiceUndoReleaseSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_rollout_proto.Services().ByName("RolloutService").Methods().ByName("UndoRelease"),
+			Procedure:  RolloutServiceUndoReleaseProcedure,
+		}
+	})
+	rolloutServiceAwaitUndoSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeServer,
+			Schema:     v1.File_skein_v1_rollout_proto.Services().ByName("RolloutService").Methods().ByName("AwaitUndo"),
+			Procedure:  RolloutServiceAwaitUndoProcedure,
+		}
+	})
 )
 
 // RolloutServiceClient is a client for the skein.v1.RolloutService service.
@@ -67,12 +105,41 @@ type RolloutServiceClient interface {
 	RolloutHistory(context.Context, *v1.RolloutHistoryRequest) (*v1.RolloutHistoryResponse, error)
 	// ChangeRollout undoes, pauses, resumes, promotes or aborts a rollout.
 	ChangeRollout(context.Context, *v1.ChangeRolloutRequest) (*v1.ChangeRolloutResponse, error)
+	// RecordRelease accompanies the apply of a Compose project. Repeating a request is safe.
+	RecordRelease(context.Context, *v1.RecordReleaseRequest) (*v1.RecordReleaseResponse, error)
+	// ListReleases lists the releases of a Compose project.
+	ListReleases(context.Context, *v1.ListReleasesRequest) (*v1.ListReleasesResponse, error)
+	// UndoRelease previews or starts the return of a project to an earlier release, or of a
+	// Deployment to an earlier revision and its data. The leader completes the undo on its own.
+	UndoRelease(context.Context, *v1.UndoReleaseRequest) (*v1.UndoPlan, error)
+	// AwaitUndo streams the progress of an undo until all its workloads may start.
+	AwaitUndo(context.Context, *v1.AwaitUndoRequest) (RolloutServiceAwaitUndoClientStream, error)
 }
 
 // NewRolloutServiceClient constructs a client for the skein.v1.RolloutService service. Multiple
 // service clients may share a single connect.Client.
 func NewRolloutServiceClient(client *connect.Client) RolloutServiceClient {
 	return &rolloutServiceClient{client: client}
+}
+
+// RolloutServiceAwaitUndoClientStream is the client stream for the RolloutService's AwaitUndo RPC.
+type RolloutServiceAwaitUndoClientStream struct {
+	stream connect.ClientStream
+}
+
+// Receive returns the next response message from the server.
+func (s RolloutServiceAwaitUndoClientStream) Receive() (*v1.AwaitUndoResponse, error) {
+	var res v1.AwaitUndoResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s RolloutServiceAwaitUndoClientStream) Close() error {
+	return s.stream.Close()
 }
 
 // RolloutServiceHandler is an implementation of the skein.v1.RolloutService service.
@@ -83,6 +150,15 @@ type RolloutServiceHandler interface {
 	RolloutHistory(context.Context, *v1.RolloutHistoryRequest) (*v1.RolloutHistoryResponse, error)
 	// ChangeRollout undoes, pauses, resumes, promotes or aborts a rollout.
 	ChangeRollout(context.Context, *v1.ChangeRolloutRequest) (*v1.ChangeRolloutResponse, error)
+	// RecordRelease accompanies the apply of a Compose project. Repeating a request is safe.
+	RecordRelease(context.Context, *v1.RecordReleaseRequest) (*v1.RecordReleaseResponse, error)
+	// ListReleases lists the releases of a Compose project.
+	ListReleases(context.Context, *v1.ListReleasesRequest) (*v1.ListReleasesResponse, error)
+	// UndoRelease previews or starts the return of a project to an earlier release, or of a
+	// Deployment to an earlier revision and its data. The leader completes the undo on its own.
+	UndoRelease(context.Context, *v1.UndoReleaseRequest) (*v1.UndoPlan, error)
+	// AwaitUndo streams the progress of an undo until all its workloads may start.
+	AwaitUndo(context.Context, *v1.AwaitUndoRequest, RolloutServiceAwaitUndoServerStream) error
 }
 
 // RegisterRolloutServiceHandler registers svc as the skein.v1.RolloutService implementation on
@@ -93,7 +169,26 @@ func RegisterRolloutServiceHandler(server *connect.Server, svc RolloutServiceHan
 		connect.Method{Spec: rolloutServiceRolloutStatusSpec(), Handler: adapter.rolloutStatus},
 		connect.Method{Spec: rolloutServiceRolloutHistorySpec(), Handler: adapter.rolloutHistory},
 		connect.Method{Spec: rolloutServiceChangeRolloutSpec(), Handler: adapter.changeRollout},
+		connect.Method{Spec: rolloutServiceRecordReleaseSpec(), Handler: adapter.recordRelease},
+		connect.Method{Spec: rolloutServiceListReleasesSpec(), Handler: adapter.listReleases},
+		connect.Method{Spec: rolloutServiceUndoReleaseSpec(), Handler: adapter.undoRelease},
+		connect.Method{Spec: rolloutServiceAwaitUndoSpec(), Handler: adapter.awaitUndo},
 	)
+}
+
+// RolloutServiceAwaitUndoServerStream is the server stream for the RolloutService's AwaitUndo RPC.
+type RolloutServiceAwaitUndoServerStream struct {
+	stream connect.ServerStream
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s RolloutServiceAwaitUndoServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s RolloutServiceAwaitUndoServerStream) Send(res *v1.AwaitUndoResponse) error {
+	return s.stream.Send(res)
 }
 
 // UnimplementedRolloutServiceHandler returns CodeUnimplemented from all methods.
@@ -109,6 +204,22 @@ func (UnimplementedRolloutServiceHandler) RolloutHistory(context.Context, *v1.Ro
 
 func (UnimplementedRolloutServiceHandler) ChangeRollout(context.Context, *v1.ChangeRolloutRequest) (*v1.ChangeRolloutResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RolloutService.ChangeRollout is not implemented")
+}
+
+func (UnimplementedRolloutServiceHandler) RecordRelease(context.Context, *v1.RecordReleaseRequest) (*v1.RecordReleaseResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RolloutService.RecordRelease is not implemented")
+}
+
+func (UnimplementedRolloutServiceHandler) ListReleases(context.Context, *v1.ListReleasesRequest) (*v1.ListReleasesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RolloutService.ListReleases is not implemented")
+}
+
+func (UnimplementedRolloutServiceHandler) UndoRelease(context.Context, *v1.UndoReleaseRequest) (*v1.UndoPlan, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RolloutService.UndoRelease is not implemented")
+}
+
+func (UnimplementedRolloutServiceHandler) AwaitUndo(context.Context, *v1.AwaitUndoRequest, RolloutServiceAwaitUndoServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "skein.v1.RolloutService.AwaitUndo is not implemented")
 }
 
 type rolloutServiceClient struct {
@@ -137,6 +248,38 @@ func (c *rolloutServiceClient) ChangeRollout(ctx context.Context, req *v1.Change
 		return nil, err
 	}
 	return &res, nil
+}
+
+func (c *rolloutServiceClient) RecordRelease(ctx context.Context, req *v1.RecordReleaseRequest) (*v1.RecordReleaseResponse, error) {
+	var res v1.RecordReleaseResponse
+	if err := c.client.CallUnary(ctx, rolloutServiceRecordReleaseSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *rolloutServiceClient) ListReleases(ctx context.Context, req *v1.ListReleasesRequest) (*v1.ListReleasesResponse, error) {
+	var res v1.ListReleasesResponse
+	if err := c.client.CallUnary(ctx, rolloutServiceListReleasesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *rolloutServiceClient) UndoRelease(ctx context.Context, req *v1.UndoReleaseRequest) (*v1.UndoPlan, error) {
+	var res v1.UndoPlan
+	if err := c.client.CallUnary(ctx, rolloutServiceUndoReleaseSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *rolloutServiceClient) AwaitUndo(ctx context.Context, req *v1.AwaitUndoRequest) (RolloutServiceAwaitUndoClientStream, error) {
+	stream, err := c.client.CallServerStream(ctx, rolloutServiceAwaitUndoSpec(), req)
+	if err != nil {
+		return RolloutServiceAwaitUndoClientStream{}, err
+	}
+	return RolloutServiceAwaitUndoClientStream{stream: stream}, nil
 }
 
 type rolloutServiceHandler struct{ svc RolloutServiceHandler }
@@ -175,4 +318,48 @@ func (h rolloutServiceHandler) changeRollout(ctx context.Context, _ connect.Spec
 		return err
 	}
 	return stream.Send(res)
+}
+
+func (h rolloutServiceHandler) recordRelease(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RecordReleaseRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RecordRelease(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h rolloutServiceHandler) listReleases(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListReleasesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListReleases(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h rolloutServiceHandler) undoRelease(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.UndoReleaseRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UndoRelease(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h rolloutServiceHandler) awaitUndo(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.AwaitUndoRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	return h.svc.AwaitUndo(ctx, &req, RolloutServiceAwaitUndoServerStream{stream: stream})
 }
