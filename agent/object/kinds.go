@@ -27,6 +27,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/policy"
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/object/rbac"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/runtimeclass"
 	"github.com/skein-dev/skein/agent/object/scheduling"
 	"github.com/skein-dev/skein/agent/object/schema"
@@ -143,7 +144,7 @@ const (
 //	14 AddressPools whose provider translates the address; the annotation exclusive on a Namespace;
 //	   the addressing style of BackupSchedules;
 //	   the annotation report-errors; the growth of mirrored volumes; enforced AppArmor profiles;
-//	   Operations that replace mirror processes; Origin;
+//	   Operations that replace mirror processes; Origin; ReleaseHistory and ReleaseContent;
 //	   the retention tiers and the checks of BackupSchedules;
 //	   snapshots of mirrored volumes; mirrored volumes without a reservation;
 //	   thin volumes; the annotations thin, mirrored, automatic and volume-not-mirrored
@@ -158,6 +159,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	admissionregistration.MutatingKind(), admissionregistration.ValidatingKind(), admissionpolicy.PolicyKind(), admissionpolicy.BindingKind(),
 	apiregistration.APIServiceKind(),
 	networking.ResolvedNetworkPolicyKind(), networking.ServiceEndpointsKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
+	release.HistoryKind(), release.ContentKind(),
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(), cluster.NotificationTargetKind(), cluster.NotificationSilenceKind(),
 	cluster.OperationKind(), cluster.RebootWindowKind(), cluster.OriginKind(), dnszone.Kind(),
 	runtimeclass.Kind(), core.PodTemplateKind(), apps.ControllerRevisionKind(),

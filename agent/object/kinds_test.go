@@ -39,6 +39,7 @@ var mayNameKinds = map[string]string{
 	"leader/workload/deployment":         "a Deployment adopts ReplicaSets",
 	"leader/controller/review.go":        "Kubernetes has an account for each kind's controller",
 	"store/webhook/repair.go":            "reads Kubernetes' views, which have no descriptors",
+	"leader/releases":                    "a Compose service becomes one of four kinds, and an undo treats each differently",
 	"leader/leadertest":                  "test fixture",
 	"agenttest":                          "the simulation checks each kind's guarantees",
 }

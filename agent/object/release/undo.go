@@ -1,0 +1,110 @@
+package release
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+// An UndoPhase is the stage of an Undo.
+type UndoPhase string
+
+// The phases of an Undo. One without data has only UndoRestoring.
+const (
+	UndoStopping  UndoPhase = "stopping"  // the Pods stop, and the revert is requested
+	UndoReverting UndoPhase = "reverting" // the volumes return to their snapshots
+	UndoRestoring UndoPhase = "restoring" // the objects are written
+	UndoStarting  UndoPhase = "starting"  // the services start in the order of their dependencies
+)
+
+// An Undo is the intent to return to an earlier release. Any leader can continue it.
+type Undo struct {
+	ID    string    `json:"id"` // of the request
+	User  string    `json:"user"`
+	Since time.Time `json:"since"`
+	From  int64     `json:"from"`
+	To    int64     `json:"to"`
+	// Revision is the name of a Deployment's Revision with the number From.
+	Revision string `json:"revision,omitempty"`
+	// Claims return to their snapshots. If there are any, the undo holds the Pods.
+	Claims []storage.ReleaseClaim `json:"claims,omitempty"`
+	// Kept lists the other writable claims. They keep their data.
+	Kept []string `json:"kept,omitempty"`
+	// Generation is how often the cluster had been recovered from an older Raft log.
+	Generation uint64 `json:"generation,omitempty"`
+
+	Phase   UndoPhase `json:"phase"`
+	Waiting string    `json:"waiting,omitempty"` // the reason for the current wait
+	// Problem is why the objects cannot be written. In History.LastUndo, it is why the undo failed.
+	Problem string    `json:"problem,omitempty"`
+	Started []string  `json:"started,omitempty"` // services that are no longer held
+	Warning string    `json:"warning,omitempty"`
+	Ended   time.Time `json:"ended,omitzero"`
+
+	// SetAside is the name of the snapshot with the data from before the undo, once that exists.
+	SetAside      string    `json:"setAside,omitempty"`
+	SetAsideUntil time.Time `json:"setAsideUntil,omitzero"`
+}
+
+// WithData reports whether the undo reverts volumes.
+func (u *Undo) WithData() bool { return len(u.Claims) > 0 }
+
+// Reverts reports whether the undo reverts a claim.
+func (u *Undo) Reverts(claim string) bool {
+	return slices.ContainsFunc(u.Claims, func(c storage.ReleaseClaim) bool { return c.Claim == claim })
+}
+
+// Stuck reports whether the undo needs the user's help. An apply or another undo may then replace it.
+func (u *Undo) Stuck() bool { return u.Problem != "" }
+
+// Step describes what the undo is doing.
+func (u *Undo) Step() string {
+	switch {
+	case u.Stuck():
+		return "cannot restore the objects: " + u.Problem
+	case u.Waiting != "":
+		return u.Waiting
+	case u.Phase == UndoStopping:
+		return "stopping the Pods"
+	case u.Phase == UndoReverting:
+		return "reverting the data"
+	case u.Phase == UndoRestoring:
+		return "restoring the objects"
+	}
+	return "starting the services"
+}
+
+// failureReportTime is how long a failed undo is reported, unless another release follows.
+const failureReportTime = time.Hour
+
+// DescribeUndo describes an undo that is in progress or has recently failed, or returns "".
+func (h *History) DescribeUndo(now time.Time) string {
+	if u := h.Undo; u != nil {
+		text := fmt.Sprintf("%s is returning %s to %s", u.User, h.Subject(), h.Label(u.To))
+		if u.WithData() {
+			text += " with its data"
+		}
+		text += ": " + u.Step()
+		if u.Stuck() {
+			text += "; the undo continues once that is fixed, or another undo can replace it"
+		}
+		return text
+	}
+
+	u := h.LastUndo
+	if u == nil || u.Problem == "" || now.Sub(u.Ended) > failureReportTime {
+		return ""
+	}
+	if head := h.Head(); head != nil && head.ID != u.ID && head.At.After(u.Since) {
+		return ""
+	}
+	return fmt.Sprintf("%s did not return to %s: %s", h.Subject(), h.Label(u.To), u.Problem)
+}
+
+// HoldsService reports whether the undo of a project keeps Pods with the given labels from running.
+func (h *History) HoldsService(labels map[string]string) bool {
+	u := h.Undo
+	return u != nil && u.WithData() && labels[LabelProject] == h.Namespace && !slices.Contains(u.Started, labels[LabelService])
+}

@@ -1,0 +1,290 @@
+package object
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/mountopts"
+)
+
+// ProjectHistoryKey returns the key of the History of a namespace's Compose project.
+func ProjectHistoryKey(namespace string) state.Key {
+	return state.Key{Kind: release.KindHistory, Namespace: namespace, Name: release.ProjectHistory}
+}
+
+// DeploymentHistoryKey returns the key of a Deployment's History.
+func DeploymentHistoryKey(namespace, name string) state.Key {
+	return state.Key{Kind: release.KindHistory, Namespace: namespace, Name: release.DeploymentHistory(name)}
+}
+
+// ReadHistory returns a History. If it does not exist, the result is empty and has no UID.
+func ReadHistory(store Getter, key state.Key) (*release.History, error) {
+	if row, ok := store.Get(key); ok {
+		return Decode[release.History](row)
+	}
+	h := &release.History{}
+	h.Namespace = key.Namespace
+	h.Name = key.Name
+	return h, nil
+}
+
+// HistoryOf is like ReadHistory for a Deployment. It ignores the records of an earlier Deployment
+// with the same name.
+func HistoryOf(store Getter, d *appsv1.Deployment) (*release.History, error) {
+	h, err := ReadHistory(store, DeploymentHistoryKey(d.Namespace, d.Name))
+	if err != nil || h.DeploymentUID == d.UID {
+		return h, err
+	}
+	return &release.History{ObjectMeta: h.ObjectMeta, DeploymentUID: d.UID}, nil
+}
+
+// UndoHolding returns the History whose undo keeps a workload from creating Pods, or nil. It decodes
+// nothing unless an undo is in progress.
+func UndoHolding(store Getter, workload Object) (*release.History, error) {
+	isUndoing := func(key state.Key) bool {
+		row, ok := store.Get(key)
+		return ok && slices.Contains(row.Index, release.IndexUndo)
+	}
+
+	if d, ok := workload.(*appsv1.Deployment); ok && isUndoing(DeploymentHistoryKey(d.Namespace, d.Name)) {
+		if h, err := HistoryOf(store, d); err != nil || h.Undo != nil {
+			return h, err
+		}
+	}
+
+	key := ProjectHistoryKey(workload.GetNamespace())
+	template, ok := PodTemplateOf(workload)
+	if !ok || !isUndoing(key) {
+		return nil, nil
+	}
+	h, err := ReadHistory(store, key)
+	if err != nil || !h.HoldsService(template.Meta.Labels) {
+		return nil, err
+	}
+	return h, nil
+}
+
+// restartAnnotations are the annotations of a Pod template that only restart its Pods.
+var restartAnnotations = []string{AnnotationRestarted, "kubectl.kubernetes.io/restartedAt"}
+
+// ProgramHash is like TemplateHash, but a restart does not change it.
+func ProgramHash(template PodTemplate) string {
+	t := corev1.PodTemplateSpec{ObjectMeta: *template.Meta, Spec: *template.Spec}
+	t.Annotations = maps.Clone(t.Annotations)
+	for _, key := range restartAnnotations {
+		delete(t.Annotations, key)
+	}
+	return TemplateHash(&t)
+}
+
+// DigestsByReference returns the digests to which a Compose service's images are pinned.
+func DigestsByReference(annotations map[string]string) map[string]string {
+	return parseDigests(annotations[AnnotationImageDigests])
+}
+
+// Mounts lists the lasting storage that Pods mount. The values are true for writable mounts.
+type Mounts struct {
+	Claims    map[string]bool
+	HostPaths map[string]bool
+}
+
+// MountsOf returns the mounts of workloads, including the claims of further replicas.
+func MountsOf(store *state.Store, workloads ...Object) Mounts {
+	m := Mounts{Claims: map[string]bool{}, HostPaths: map[string]bool{}}
+	for _, workload := range workloads {
+		if template, ok := PodTemplateOf(workload); ok {
+			m.add(store, workload.GetNamespace(), template)
+		}
+	}
+	return m
+}
+
+func (m Mounts) add(store *state.Store, namespace string, template PodTemplate) {
+	written := map[string]bool{}
+	for _, c := range slices.Concat(template.Spec.InitContainers, template.Spec.Containers) {
+		for _, mount := range c.VolumeMounts {
+			written[mount.Name] = written[mount.Name] || !mount.ReadOnly
+		}
+	}
+
+	options, _ := mountopts.Parse(template.Meta.Annotations[mountopts.Annotation]) // the node reports errors
+	for _, v := range template.Spec.Volumes {
+		if path := v.HostPath; path != nil && (path.Type == nil || *path.Type != corev1.HostPathSocket && *path.Type != corev1.HostPathCharDev) {
+			m.HostPaths[path.Path] = m.HostPaths[path.Path] || written[v.Name]
+		}
+		source := v.PersistentVolumeClaim
+		if source == nil {
+			continue
+		}
+
+		for index := 0; ; index++ {
+			name := mountopts.ReplicaClaim(source.ClaimName, index)
+			_, exists := store.Get(state.Key{Kind: KindPersistentVolumeClaim, Namespace: namespace, Name: name})
+			if index > 0 && (!exists || !options[v.Name].PerReplica) {
+				break
+			}
+			m.Claims[name] = m.Claims[name] || written[v.Name] && !source.ReadOnly
+		}
+	}
+}
+
+// WritableClaims returns the sorted names of the claims that are mounted writable.
+func (m Mounts) WritableClaims() []string { return trueKeys(m.Claims) }
+
+// WritableHostPaths returns the sorted host paths that are mounted writable.
+func (m Mounts) WritableHostPaths() []string { return trueKeys(m.HostPaths) }
+
+// Writable reports whether anything is mounted writable.
+func (m Mounts) Writable() bool { return len(m.WritableClaims())+len(m.WritableHostPaths()) > 0 }
+
+func trueKeys(set map[string]bool) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(set)), func(key string) bool { return !set[key] })
+}
+
+// MirrorOf returns the state of a mirrored volume, or nil if there is no such volume.
+func MirrorOf(store Getter, volume string) *storage.MirrorState {
+	row, ok := store.Get(state.Key{Kind: KindVolumeState, Name: volume})
+	if !ok {
+		return nil
+	}
+	s, err := Decode[storage.VolumeState](row)
+	if err != nil {
+		return nil // the volume controller reports the error
+	}
+	return s.Mirror
+}
+
+// DataKeptUntil returns when the first of a release's snapshots expires. It returns the zero time if
+// there are none, or if one is missing. data may be nil.
+func DataKeptUntil(store Getter, data *release.Data) (until time.Time) {
+	if len(data.In(storage.ClaimFailed))+len(data.In(storage.ClaimPending)) > 0 {
+		return time.Time{}
+	}
+
+	for _, claim := range data.In(storage.ClaimSaved) {
+		mirror := MirrorOf(store, claim.Volume)
+		if mirror == nil {
+			return time.Time{}
+		}
+		snapshot := mirror.Snapshot(claim.Snapshot)
+		if snapshot == nil || snapshot.Phase != storage.SnapshotReady {
+			return time.Time{}
+		}
+		if until.IsZero() || snapshot.Expires.Before(until) {
+			until = snapshot.Expires
+		}
+	}
+	return until
+}
+
+// DataTarget returns the record of the revision to which an undo with data returns by default: the
+// most recently replaced one that has not failed. It returns nil if there is none.
+func (r *Rollout) DataTarget(h *release.History) *release.Release {
+	return h.Newest(func(record *release.Release) bool {
+		rev := r.Named(record.Revision)
+		return rev != nil && rev.Status.Failure == nil
+	})
+}
+
+// A DataWarning reports that a failed version may have changed data, and that the change remains.
+type DataWarning struct {
+	Text    string
+	Command string // returns code and data together; empty if there is no snapshot
+}
+
+func newDataWarning(store Getter, cause string, h *release.History, target *release.Release) *DataWarning {
+	w := &DataWarning{Text: "the data was not rolled back, and " + cause + " may have changed it"}
+	if target == nil || DataKeptUntil(store, target.Data).IsZero() {
+		w.Text += "; there is no snapshot of the earlier data"
+	} else {
+		w.Command = h.Command("undo", "--data")
+	}
+	return w
+}
+
+// Advice returns the way back to the earlier data.
+func (w *DataWarning) Advice() string {
+	if w.Command == "" {
+		return "if the data is damaged, restore a backup"
+	}
+	return `to return to the earlier code and data, run "` + w.Command + `"`
+}
+
+// rolloutDelay is how long after the end of a release a revision may be created that belongs to it.
+const rolloutDelay = 5 * time.Second
+
+// RollbackWarning returns the warning for a Deployment that the leader has rolled back. It returns
+// nil if there was no rollback, or if nothing can have written to a volume.
+func RollbackWarning(store *state.Store, r *Rollout) (*DataWarning, error) {
+	if r.RollbackTarget == nil || r.RollbackTarget.By != ByRollback {
+		return nil, nil
+	}
+	failed := r.Desired()
+	if failed == nil || failed.Status.Failure == nil {
+		return nil, nil
+	}
+	d := r.Deployment
+	started := failed.Status.Failure.Pod != "" || failed.Status.Failure.Node == "" // not just a failed pull
+	wrote := started && MountsOf(store, failed).Writable()
+
+	project, err := ReadHistory(store, ProjectHistoryKey(d.Namespace))
+	if err != nil {
+		return nil, err
+	}
+	head := project.Head()
+	inRelease := head != nil && d.Labels[release.LabelProject] == d.Namespace && !failed.Applied().Before(head.At) &&
+		(head.Ended.IsZero() || failed.Applied().Before(head.Ended.Add(rolloutDelay)))
+	switch {
+	case inRelease && wrote:
+		return newDataWarning(store, project.Label(head.Number), project, project.DefaultTarget(true)), nil
+	case inRelease:
+		return MigrationWarning(store, project)
+	case !wrote:
+		return nil, nil
+	}
+
+	own, err := HistoryOf(store, d)
+	if err != nil {
+		return nil, err
+	}
+	return newDataWarning(store, own.Label(failed.Spec.Number), own, r.DataTarget(own)), nil
+}
+
+// MigrationWarning returns the warning for a project whose newest release has failed. It returns nil
+// unless the release has run a one-shot service while the project had data.
+func MigrationWarning(store *state.Store, h *release.History) (*DataWarning, error) {
+	head := h.Head()
+	if head == nil || head.Origin != release.ByApply {
+		return nil, nil
+	}
+	previous := h.Numbered(head.Number - 1)
+	if previous == nil || previous.Data == nil || len(previous.Data.Claims) == len(previous.Data.In(storage.ClaimEmpty)) {
+		return nil, nil
+	}
+
+	var services []string
+	for _, row := range store.List(state.AllKinds, h.Namespace, LabelIndex(release.LabelComponent, release.ComponentOnce)) {
+		meta, err := Meta(row)
+		if err != nil {
+			return nil, err
+		}
+		if created := meta.GetCreationTimestamp().Time; !created.Before(head.At) {
+			services = append(services, meta.GetLabels()[release.LabelService])
+		}
+	}
+	if len(services) == 0 {
+		return nil, nil
+	}
+
+	slices.Sort(services)
+	cause := "service " + strings.Join(slices.Compact(services), ", ") + " of " + h.Label(head.Number)
+	return newDataWarning(store, cause, h, h.DefaultTarget(true)), nil
+}
