@@ -57,7 +57,7 @@ func (p *pass) requestSnapshot(v *volume, req storage.SnapshotRequest) (storage.
 		if err := p.checkIdle(member); err != nil {
 			return storage.SnapshotPlan{}, err
 		}
-		if count := member.countSnapshots(); count >= storage.MaxSnapshots {
+		if count := member.countSnapshots() - len(member.releaseSnapshots()); count >= storage.MaxSnapshots {
 			return storage.SnapshotPlan{}, refuse(deleteSnapshotHint(member),
 				"%s already has %d snapshots, which is the limit", member.claimName(), count)
 		}

@@ -165,6 +165,7 @@ func (v *volume) checkNoSnapshots() error {
 	for _, snapshot := range v.state.Mirror.Snapshots {
 		// A retired copy outlives the conversion, and a volume that can be read has survived its resize.
 		dispensable := snapshot.Reason == storage.SnapshotRetired || snapshot.Reason == storage.SnapshotBeforeResize
+		dispensable = dispensable || snapshot.Reason == storage.SnapshotBeforeRelease
 		if !dispensable && snapshot.Phase != storage.SnapshotDeleted {
 			return refuse(deleteSnapshotHint(v),
 				"%s has snapshots, such as %s, and a directory cannot keep them", v.claimName(), snapshot.Name)

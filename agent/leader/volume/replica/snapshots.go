@@ -40,6 +40,7 @@ func (p *pass) trackSnapshots(v *volume) error {
 
 	p.adoptSnapshots(v)
 	p.finishCut(v)
+	p.yieldReleaseSnapshots(v)
 
 	var kept []storage.Snapshot
 	for _, snapshot := range mirror.Snapshots {
