@@ -156,6 +156,7 @@ var leaderImports = map[string][]string{
 	"ipam":                  {"cache", "controller"},
 	"scheduler":             {"cache", "controller", "volume/binding"},
 	"service":               {"cache", "controller"},
+	"releases":              {"cache", "controller"},
 	"sleep":                 {"cache", "controller"},
 	"volume/binding":        {"cache", "controller"},
 	"volume/replica":        {"cache", "controller", "disruption", "workload"},

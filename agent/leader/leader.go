@@ -9,7 +9,7 @@
 //	       → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
 //	       → workload
-//	       → cronjob · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam · addressroute · dnsrecords · quotastatus · policystatus · apiservices
+//	       → cronjob · releases · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam · addressroute · dnsrecords · quotastatus · policystatus · apiservices
 //	       → controller → cache
 //
 // Every controller reads the cache, which follows the store, plans without side effects, and
@@ -52,6 +52,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/quotastatus"
 	"github.com/skein-dev/skein/agent/leader/rebalance"
 	"github.com/skein-dev/skein/agent/leader/reconcile"
+	"github.com/skein-dev/skein/agent/leader/releases"
 	"github.com/skein-dev/skein/agent/leader/scheduler"
 	"github.com/skein-dev/skein/agent/leader/service"
 	"github.com/skein-dev/skein/agent/leader/sleep"
@@ -170,6 +171,7 @@ type leadership struct {
 	health      *nodehealth.Monitor
 	services    *service.Controller
 	volumes     *replica.Controller
+	releases    *releases.Controller
 	restores    *restore.Placer
 	disruptions *disruption.Controller
 	preemption  *preemption.Controller
@@ -199,6 +201,8 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 		autopilot.New(t, l.cfg.Voting, l.cfg.Preparer).Controller(), ipam.New(t).Controller(), (&keyring{t}).controller(), volumes.Controller(), ephemeral.New(t).Controller(),
 	)}
 	r.restores = restore.New(t, l.cfg.VolumeUsage)
+	r.releases = releases.New(t, releases.Config{Volumes: volumes, Objects: l.cfg.Objects, Generation: l.cfg.Generation})
+	r.controllers = append(r.controllers, r.releases.Controller())
 	r.garbage = gc
 	r.rebalancer = l.newRebalancer(t, owners, disruptions, volumes)
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())

@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -75,7 +76,21 @@ func (d *Driver) Controller(name string) *controller.Controller {
 	for _, kind := range d.cfg.Kinds {
 		out.Watches.OnRow = append(out.Watches.OnRow, cache.RowWatch{Kind: kind, Put: d.put})
 	}
+	out.Watches.OnRow = append(out.Watches.OnRow, cache.RowWatch{Kind: release.KindHistory, Put: d.putHistory})
 	return out
+}
+
+// putHistory enqueues the workloads that the undo of a project may have held.
+func (d *Driver) putHistory(history state.Key, _ *state.Row) error {
+	if history.Name != release.ProjectHistory {
+		return nil
+	}
+	for key := range d.uids {
+		if key.Namespace == history.Namespace {
+			d.Queue.Add(key)
+		}
+	}
+	return nil
 }
 
 func (d *Driver) clear() {
@@ -188,6 +203,9 @@ func (d *Driver) Plan(key state.Key, gone map[state.Key]bool, now time.Time) (*P
 	}
 	if obj.GetDeletionTimestamp() != nil {
 		return d.planDeleted(obj, row)
+	}
+	if undo, err := object.UndoHolding(d.Store, obj); err != nil || undo != nil {
+		return nil, err // the undo stops its Pods
 	}
 	if gone == nil {
 		out := &Proposal{About: controller.AboutObject(obj)}

@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -54,6 +55,7 @@ func (d *Controller) Controller() *controller.Controller {
 			{Kind: object.KindReplicaSet, Put: d.putReplicaSet},
 			{Kind: object.KindConfigMap, Put: d.putConfig},
 			{Kind: object.KindSecret, Put: d.putConfig},
+			{Kind: release.KindHistory, Put: d.putHistory},
 		}},
 	}
 }
@@ -142,6 +144,11 @@ func (d *Controller) rollout(key state.Key, gone map[state.Key]bool, now time.Ti
 			return e, err
 		}
 	}
+	undo, err := object.UndoHolding(d.Store, full)
+	if err != nil {
+		return nil, err
+	}
+	e.undoing = undo != nil
 	e.load(gone)
 	if err := e.write(); err != nil {
 		return nil, err

@@ -221,7 +221,7 @@ func (e *rollout) countFailedPod(p *cache.Pod) {
 // healthy revision, provided that such a revision exists and rollback is enabled. The rollback
 // target can itself fail later if it was still in its trial period.
 func (e *rollout) detectFailure() error {
-	if e.current == nil || e.strategy.paused || e.isReapplied() || e.current == e.adopts {
+	if e.current == nil || e.strategy.paused || e.undoing || e.isReapplied() || e.current == e.adopts {
 		return nil
 	}
 	m := e.healthOf(e.current)

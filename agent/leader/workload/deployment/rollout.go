@@ -45,6 +45,7 @@ type rollout struct {
 	indexes   map[int]bool         // replica indexes in use, nil until assignReplicaClaims needs them
 	number    int64                // highest Revision number, including proposed Revisions
 	batched   bool                 // the transaction includes proposals for other Deployments
+	undoing   bool                 // an undo with data keeps all Pods from running
 
 	target  *object.Revision                  // Revision of the new Pods; nil if it is not needed
 	changed bool                              // target must be written
@@ -156,6 +157,9 @@ func (e *rollout) write() error {
 	}
 	e.splitLargeStep()
 	if err := e.revision(); err != nil {
+		return err
+	}
+	if err := e.awaitData(); err != nil {
 		return err
 	}
 	created := e.draft(e.target, e.step.create)

@@ -1,0 +1,27 @@
+package leader
+
+import (
+	"context"
+
+	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/consensus"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// RecordRelease handles one step of the apply of a Compose project.
+func (l *Leader) RecordRelease(ctx context.Context, user string, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error) {
+	r := l.active()
+	if r == nil {
+		return nil, consensus.ErrNotLeader
+	}
+	return r.releases.Record(ctx, user, req)
+}
+
+// UndoRelease previews or starts an undo, without waiting for it.
+func (l *Leader) UndoRelease(ctx context.Context, req releases.UndoRequest) (*skeinv1.UndoPlan, error) {
+	r := l.active()
+	if r == nil {
+		return nil, consensus.ErrNotLeader
+	}
+	return r.releases.Undo(ctx, req)
+}
