@@ -294,7 +294,7 @@ func (s *Server) imageUsers() (map[string][]string, error) {
 			}
 		}
 	}
-	return out, nil
+	return out, s.noteReleases(out, note)
 }
 
 // RemoveImage removes a reference from the store and from every node.
