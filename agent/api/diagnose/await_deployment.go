@@ -173,11 +173,13 @@ func (dg *Diagnoser) rolloutOutcome(s *Progress, rollout *object.Rollout) {
 		s.Done = progress.Reason != object.ReasonRollingBack
 		if !s.Done {
 			s.Lines = append(s.Lines, rollbackText(rollout, failed, message))
+			dg.warnAboutData(s, d)
 			return
 		}
 		s.ExitCode = backend.ExitPending
 		s.Error = message
 		s.Hint = failureHint(rollout)
+		dg.warnAboutData(s, d)
 		if progress.Reason == object.ReasonRolledBack {
 			s.ExitCode = exitRolledBack
 			s.Summary = "" // the summary counts Pods of the old revision

@@ -404,6 +404,7 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 			health := k.Health(obj, pods)
 			o.add(dg.healthProblems(obj, &health, pods)...)
 			dg.addSharedWrites(o, obj)
+			dg.addDataWarning(o, obj)
 			if health.Desired > 0 && o.Partial == "" { // one workload's surplus does not offset another's shortfall
 				o.Pods.Ready += min(health.Desired, countReady(silent, pods()...))
 			}
@@ -418,7 +419,7 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 		return nil, err
 	}
 	o.add(dg.customProblems(list)...)
-	return perNode, nil
+	return perNode, dg.addReleases(o)
 }
 
 func countReady(silent map[string]bool, pods ...*corev1.Pod) (n int) {

@@ -1,0 +1,144 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/printer"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+// dataWarning returns the warning for a Deployment that was rolled back without its data, or nil.
+// Other parts of each report read the same rows, and return the errors.
+func (dg *Diagnoser) dataWarning(obj object.Object) *object.DataWarning {
+	d, ok := obj.(*appsv1.Deployment)
+	if !ok || d.Annotations[object.AnnotationRollbackTarget] == "" {
+		return nil
+	}
+	rollout, err := dg.rollouts.RolloutOf(d)
+	if err != nil {
+		return nil
+	}
+	warning, _ := object.RollbackWarning(dg.Cfg.Consensus.Store(), rollout)
+	return warning
+}
+
+// warnAboutData adds the warning about a rollback's data to the progress of a rollout.
+func (dg *Diagnoser) warnAboutData(s *Progress, d *appsv1.Deployment) {
+	switch warning := dg.dataWarning(d); {
+	case warning == nil:
+	case s.Done:
+		s.Error += "; " + warning.Text
+		s.Hint = warning.Advice() + "; " + s.Hint
+	default:
+		s.Lines = append(s.Lines, warning.Text+"; "+warning.Advice())
+	}
+}
+
+// addDataWarning reports the data of a rollback as a problem of its own, so that it is sent even if
+// the Deployment's failure has been sent before.
+func (dg *Diagnoser) addDataWarning(o *Overview, obj object.Object) {
+	warning := dg.dataWarning(obj)
+	if warning == nil {
+		return
+	}
+	text := fmt.Sprintf("deployment %s/%s: %s; %s", obj.GetNamespace(), obj.GetName(), warning.Text, warning.Advice())
+	p := objectProblem(object.KeyOf(obj), "data", text)
+	p.Final = true
+	if warning.Command != "" {
+		p.Remedy = warning.Command
+	}
+	o.add(p)
+}
+
+// addReleases reports the undos and the releases that have not been completed.
+func (dg *Diagnoser) addReleases(o *Overview) error {
+	store := dg.Cfg.Consensus.Store()
+	for _, row := range store.List(release.KindHistory, "", "") {
+		if len(o.Namespaces) > 0 && !slices.Contains(o.Namespaces, row.Key.Namespace) {
+			continue
+		}
+		h, err := object.Decode[release.History](row)
+		if err != nil {
+			return err
+		}
+
+		dg.addUndo(o, h)
+		if h.Pending() != nil {
+			o.Notes = append(o.Notes, h.Subject()+" is waiting for a snapshot of its volumes before an update")
+		}
+
+		head := h.Head()
+		switch {
+		case head == nil || h.Undo != nil:
+		case head.Outcome == release.InProgress:
+			o.Notes = append(o.Notes, fmt.Sprintf("%s is applying %s of %s", head.User, h.Label(head.Number), h.Subject()))
+		case head.Outcome == release.Interrupted && len(store.List(object.KindPod, h.Namespace, object.LabelIndex(release.LabelProject, h.Namespace))) > 0:
+			o.Warnings = append(o.Warnings, fmt.Sprintf(`%s of %s was interrupted, so some services may not be updated; apply it again, or run "%s"`,
+				h.Label(head.Number), h.Subject(), h.Command("undo")))
+		}
+	}
+	return nil
+}
+
+func (dg *Diagnoser) addUndo(o *Overview, h *release.History) {
+	text := h.DescribeUndo(dg.Cfg.Now())
+	if text == "" {
+		return
+	}
+	p := Problem{ID: h.Namespace + "/" + h.Name + ":undo", Namespace: h.Namespace, Summary: text, Remedy: h.Command("history")}
+
+	u := h.Undo
+	if u == nil { // it has failed
+		p.ID += "-" + h.LastUndo.ID
+		p.Since = h.LastUndo.Ended
+		o.Notes = append(o.Notes, text)
+		o.Notices = append(o.Notices, p)
+		return
+	}
+	p.Since = u.Since
+	p.Transient = !u.Stuck() && dg.Cfg.Now().Sub(u.Since) < startupGrace
+	o.add(p)
+}
+
+// explainRelease explains a workload that waits for an undo or a snapshot, or whose data a rollback
+// has left as it is.
+func (f *facts) explainRelease(e *printer.Explanation, obj object.Object) {
+	store := f.Cfg.Consensus.Store()
+	count := len(e.Findings)
+
+	if warning := f.dataWarning(obj); warning != nil {
+		e.Add("data", e.Now, "The data was not rolled back", warning.Text+"; "+warning.Advice())
+	}
+	if h, err := object.UndoHolding(store, obj); !f.failed(err) && h != nil {
+		e.Add("undo", e.Now, "No Pod starts until an undo allows it", h.DescribeUndo(e.Now))
+	}
+	if d, ok := obj.(*appsv1.Deployment); ok {
+		if h, err := object.HistoryOf(store, d); !f.failed(err) {
+			explainSnapshot(e, d, h)
+		}
+	}
+
+	if len(e.Findings) > count {
+		e.Findings = slices.DeleteFunc(e.Findings, func(finding kind.Finding) bool { return finding.About == "fine" })
+	}
+}
+
+// explainSnapshot explains the snapshot before a Deployment's newest revision, unless it was taken.
+func explainSnapshot(e *printer.Explanation, d *appsv1.Deployment, h *release.History) {
+	last := h.Head()
+	if last == nil || fmt.Sprint(last.Next) != d.Annotations[object.AnnotationRevision] {
+		return
+	}
+	if h.Pending() != nil {
+		e.Add("snapshot", last.At, "The rollout is waiting for a snapshot of the volumes")
+	}
+	for _, claim := range last.Data.In(storage.ClaimFailed) {
+		e.Add("snapshot", last.At, fmt.Sprintf("Revision %d started without a snapshot of persistentvolumeclaim/%s", last.Next, claim.Claim), claim.Problem)
+	}
+}

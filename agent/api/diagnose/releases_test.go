@@ -1,0 +1,120 @@
+package diagnose_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/diagnose"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/storage"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func webHistory(p *apitest.Rollout) *release.History {
+	return &release.History{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: release.DeploymentHistory("web"), UID: "history"}, DeploymentUID: p.Web.UID,
+	}
+}
+
+// saveDataOfRevision2 records a snapshot for the revision to which Rollout.RollBack returns.
+func saveDataOfRevision2(p *apitest.Rollout) {
+	template := p.Web.Spec.Template.DeepCopy()
+	template.Spec.Containers[0].Image = "web:2"
+	claim := storage.ReleaseClaim{Claim: "data", State: storage.ClaimSaved, Volume: "pv", Snapshot: "s1"}
+
+	h := webHistory(p)
+	h.Releases = []release.Release{{
+		Number: 2, Next: 3, Revision: object.RevisionName("web", object.TemplateHash(template)), Data: &release.Data{Claims: []storage.ReleaseClaim{claim}},
+	}}
+	p.Put(h)
+	p.Put(&storage.VolumeState{ObjectMeta: metav1.ObjectMeta{Name: "pv", UID: "pv"}, Mirror: &storage.MirrorState{
+		Snapshots: []storage.Snapshot{{ID: "s1", Name: "before-revision-3", Phase: storage.SnapshotReady, Expires: time.Now().Add(time.Hour)}},
+	}})
+}
+
+func TestRollbackReportsData(t *testing.T) {
+	t.Parallel()
+	const warning = "the data was not rolled back, and revision 3 may have changed it"
+
+	for name, tt := range map[string]struct {
+		readOnly, saved bool
+		advice          string
+	}{
+		"snapshot":        {saved: true, advice: `run "skein rollout undo deploy/web --data -n default"`},
+		"no snapshot":     {advice: "restore a backup"},
+		"read-only mount": {readOnly: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := apitest.NewRollout(t)
+			spec := &p.Web.Spec.Template.Spec
+			spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{
+				PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"},
+			}}}
+			spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data", MountPath: "/data", ReadOnly: tt.readOnly}}
+			p.RollBack(object.ReasonRolledBack)
+			if tt.saved {
+				saveDataOfRevision2(p)
+			}
+
+			last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 1000})
+			explanation, err := p.Explain("deploy", "web")
+			if err != nil {
+				t.Fatal(err)
+			}
+			notification := ""
+			for _, problem := range overviewOf(t, p.World).Problems {
+				if problem.Final {
+					notification += problem.Summary
+				}
+			}
+
+			for where, text := range map[string]string{"apply": last.GetError() + last.GetHint(), "explain": explanation, "status": notification} {
+				text = strings.Join(strings.Fields(text), " ")
+				if strings.Contains(text, warning) == tt.readOnly || !strings.Contains(text, tt.advice) {
+					t.Errorf("%s says %q; want a warning = %t, with %q", where, text, !tt.readOnly, tt.advice)
+				}
+			}
+		})
+	}
+}
+
+func TestUndoShowsItsWait(t *testing.T) {
+	t.Parallel()
+	p := apitest.NewRollout(t)
+	p.AddRevision(1, "web:1", apitest.Healthy)
+	h := webHistory(p)
+	h.Undo = &release.Undo{
+		User: "ana", To: 1, Since: time.Now(), Claims: []storage.ReleaseClaim{{Claim: "data"}},
+		Phase: release.UndoRestoring, Waiting: "waiting for pod web-x to stop",
+	}
+
+	wantReport := func(step string, transient bool) {
+		t.Helper()
+		p.Put(h)
+		want := "ana is returning deployment default/web to revision 1 with its data: " + step
+
+		problems := overviewOf(t, p.World).Problems
+		isIt := func(got diagnose.Problem) bool {
+			return strings.HasPrefix(got.Summary, want) && got.Transient == transient
+		}
+		if !slices.ContainsFunc(problems, isIt) {
+			t.Errorf("the problems are %+v, want %q with Transient = %t", problems, want, transient)
+		}
+		text, err := p.Explain("deploy", "web")
+		if err != nil || !strings.Contains(strings.Join(strings.Fields(text), " "), want) {
+			t.Errorf("explain returned %q, %v; want %q", text, err, want)
+		}
+	}
+
+	wantReport("waiting for pod web-x to stop", true)
+	h.Undo.Problem = "the quota is exceeded"
+	wantReport("cannot restore the objects: the quota is exceeded", false)
+}
