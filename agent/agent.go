@@ -225,6 +225,7 @@ func (a *Agent) assemble() error {
 		MirrorReports: a.leader.MirrorCopy,
 		DiskUsage:     a.leader.DiskUsage,
 		Snapshotter:   a.leader,
+		Releases:      a.leader,
 		Placement:     placement{a.leader},
 		Audit:         audit.New(filepath.Join(a.cfg.DataDir, "audit"), audit.DefaultFileSize),
 		History:       a.history,

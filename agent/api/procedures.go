@@ -116,6 +116,23 @@ var procedures = map[string]procedure{
 	rpc.RolloutServiceRolloutHistoryProcedure: byKind("get", func(p *planner, req *skeinv1.RolloutHistoryRequest) {
 		p.summary("get", p.ref(req.GetObject()))
 	}),
+	rpc.RolloutServiceListReleasesProcedure: byKind("list", func(p *planner, req *skeinv1.ListReleasesRequest) {
+		p.deployments("list", req.GetNamespace(), "")
+	}).redacted(),
+	// The handler also requires the permission to change Deployments.
+	rpc.RolloutServiceRecordReleaseProcedure: byKind("list", func(p *planner, req *skeinv1.RecordReleaseRequest) {
+		p.deployments("list", req.GetNamespace(), "")
+	}),
+	// The leader also authorizes each object that the undo writes.
+	rpc.RolloutServiceUndoReleaseProcedure: byKind("patch", func(p *planner, req *skeinv1.UndoReleaseRequest) {
+		p.deployments("patch", req.GetNamespace(), req.GetDeployment())
+		if req.GetData() {
+			p.add(authz.Action("update", "", claimData).In(backend.NamespaceOrDefault(req.GetNamespace()), ""))
+		}
+	}).redacted(),
+	rpc.RolloutServiceAwaitUndoProcedure: byKind("get", func(p *planner, req *skeinv1.AwaitUndoRequest) {
+		p.deployments("get", req.GetNamespace(), req.GetDeployment())
+	}).redacted(),
 	rpc.InsideServiceTopProcedure: byKind("list", (*planner).top),
 	rpc.InsideServiceUsageHistoryProcedure: byKind("get", func(p *planner, req *skeinv1.UsageHistoryRequest) {
 		key := p.ref(req.GetObject())
@@ -350,6 +367,11 @@ func (p *planner) in(namespace, name string) authz.Attributes {
 func (p *planner) claims(namespace, claim string) {
 	p.in(namespace, "")
 	p.subject = claim
+}
+
+// deployments adds an action on a Deployment, or on all of a namespace if name is empty.
+func (p *planner) deployments(verb, namespace, name string) {
+	p.add(authz.Action(verb, "apps", "deployments").In(backend.NamespaceOrDefault(namespace), name))
 }
 
 // pod adds the procedure's action for a Pod. A workload or a Service may resolve to any Pod of its

@@ -336,6 +336,18 @@ func rolloutCalls(t *testing.T) map[string]roleCall {
 		"RolloutHistory": {role: backend.RoleView, call: func(c clients) error {
 			return apitest.ErrorOf(c.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: web}))
 		}},
+		"ListReleases": {role: backend.RoleView, call: func(c clients) error {
+			return apitest.ErrorOf(c.ListReleases(t.Context(), &skeinv1.ListReleasesRequest{}))
+		}},
+		"AwaitUndo": {role: backend.RoleView, call: func(c clients) error {
+			return apitest.FirstError(c.AwaitUndo(t.Context(), &skeinv1.AwaitUndoRequest{Id: "unknown"}))
+		}},
+		"RecordRelease": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
+			return apitest.ErrorOf(c.RecordRelease(t.Context(), &skeinv1.RecordReleaseRequest{}))
+		}},
+		"UndoRelease": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
+			return apitest.ErrorOf(c.UndoRelease(t.Context(), &skeinv1.UndoReleaseRequest{Data: true}))
+		}},
 		"ChangeRollout": {role: backend.RoleEdit, call: func(c clients) error {
 			return apitest.ErrorOf(c.ChangeRollout(t.Context(), &skeinv1.ChangeRolloutRequest{Object: web, Change: skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE}))
 		}},

@@ -43,6 +43,7 @@ var connectCalls = map[string]call{
 	skeinv1connect.ClusterServiceReviewAccessProcedure:    {verb: read},
 	skeinv1connect.RolloutServiceRolloutStatusProcedure:   {verb: read},
 	skeinv1connect.RolloutServiceRolloutHistoryProcedure:  {verb: read},
+	skeinv1connect.RolloutServiceListReleasesProcedure:    {verb: read},
 	skeinv1connect.ExplainServiceExplainProcedure:         {verb: read},
 	skeinv1connect.ExplainServiceExplainFieldsProcedure:   {verb: read},
 	skeinv1connect.ExplainServiceListCustomKindsProcedure: {verb: read},
@@ -54,6 +55,8 @@ var connectCalls = map[string]call{
 	skeinv1connect.ClusterServiceWatchProcedure: {verb: follow},
 	skeinv1connect.ClusterServiceAwaitProcedure: {verb: follow},
 	skeinv1connect.ClusterServiceDrainProcedure: {verb: follow},
+
+	skeinv1connect.RolloutServiceAwaitUndoProcedure: {verb: follow},
 
 	skeinv1connect.PlacementServicePredictFailoverProcedure: {verb: read},
 	skeinv1connect.PlacementServiceCheckSurvivalProcedure:   {verb: read},

@@ -144,6 +144,7 @@ type Config struct {
 	Backups      Backups
 	Restores     RestorePlacer
 	Snapshotter  Snapshotter
+	Releases     Releases     // nil if no controllers run
 	Copies       VolumeCopies // nil if this agent does not replicate volumes
 	DataPlane    DataPlane
 	Placement    Placement

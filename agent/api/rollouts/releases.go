@@ -1,0 +1,197 @@
+package rollouts
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	"google.golang.org/protobuf/proto"
+	appsv1 "k8s.io/api/apps/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+const defaultUndoTimeout = 2 * time.Minute
+
+var errNoReleases = backend.Errorf(connect.CodeUnimplemented, backend.ExitFailed, "", "this server does not record releases")
+
+// userName returns the caller's name in a release.
+func userName(ctx context.Context) string {
+	caller := backend.CallerFrom(ctx)
+	return cmp.Or(backend.Printable(caller.Description), caller.Name)
+}
+
+// RecordRelease handles one step of the apply of a Compose project.
+func (r *handler) RecordRelease(ctx context.Context, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error) {
+	// The check is here so that the frequent calls stay out of the audit log, which has the applies.
+	req.Namespace = backend.NamespaceOrDefault(req.GetNamespace())
+	if err := r.Authorize(ctx, authz.Action("patch", "apps", "deployments").In(req.GetNamespace(), "")); err != nil {
+		return nil, err
+	}
+	if r.Cfg.Releases == nil {
+		return nil, errNoReleases
+	}
+	return r.Cfg.Releases.RecordRelease(ctx, userName(ctx), req)
+}
+
+// ListReleases lists the releases of a project. It reveals none of their objects.
+func (r *handler) ListReleases(ctx context.Context, req *skeinv1.ListReleasesRequest) (*skeinv1.ListReleasesResponse, error) {
+	age, err := r.Freshness(ctx)
+	if err != nil {
+		return nil, err
+	}
+	store := r.Cfg.Consensus.Store()
+	h, err := object.ReadHistory(store, object.ProjectHistoryKey(backend.NamespaceOrDefault(req.GetNamespace())))
+	if err != nil {
+		return nil, err
+	}
+
+	out := &skeinv1.ListReleasesResponse{Undo: h.DescribeUndo(r.Cfg.Now()), AgeMs: age.Milliseconds()}
+	for _, rel := range slices.Backward(h.Releases) {
+		info := &skeinv1.ReleaseInfo{
+			Number: rel.Number, At: rel.At.Unix(), User: rel.User, Commit: rel.Commit.Message(), Outcome: string(rel.Outcome), Origin: originText(&rel),
+		}
+		for _, image := range rel.Images {
+			info.Images = append(info.Images, &skeinv1.ReleaseImage{Service: image.Service, Reference: image.Reference, Digest: image.Digest})
+		}
+		if until := object.DataKeptUntil(store, rel.Data); !until.IsZero() {
+			info.DataUntil = until.Unix()
+		}
+		out.Releases = append(out.Releases, info)
+	}
+	return out, nil
+}
+
+func originText(r *release.Release) string {
+	switch {
+	case r.Origin == release.Found:
+		return "found running"
+	case r.Origin != release.ByUndo:
+		return ""
+	case r.WithData:
+		return fmt.Sprintf("undo to release %d with its data", r.ReturnsTo)
+	}
+	return fmt.Sprintf("undo to release %d", r.ReturnsTo)
+}
+
+// UndoRelease previews or starts an undo.
+func (r *handler) UndoRelease(ctx context.Context, req *skeinv1.UndoReleaseRequest) (*skeinv1.UndoPlan, error) {
+	if r.Cfg.Releases == nil {
+		return nil, errNoReleases
+	}
+	req.Namespace = backend.NamespaceOrDefault(req.GetNamespace())
+	revertTo := func(d *appsv1.Deployment, target *object.Revision) error {
+		_, err := r.revertTo(d, target)
+		return err
+	}
+	return r.Cfg.Releases.UndoRelease(ctx, releases.UndoRequest{UndoReleaseRequest: req, User: userName(ctx), Writer: r.Writer(ctx), RevertTo: revertTo})
+}
+
+// AwaitUndo reports the progress of an undo until it has ended.
+func (r *handler) AwaitUndo(ctx context.Context, req *skeinv1.AwaitUndoRequest, stream skeinv1connect.RolloutServiceAwaitUndoServerStream) error {
+	namespace := backend.NamespaceOrDefault(req.GetNamespace())
+	key := object.ProjectHistoryKey(namespace)
+	if req.GetDeployment() != "" {
+		key = object.DeploymentHistoryKey(namespace, req.GetDeployment())
+	}
+	timeout := cmp.Or(time.Duration(max(0, req.GetTimeoutMs()))*time.Millisecond, defaultUndoTimeout)
+
+	watch := r.Cfg.Consensus.Store().Changed(state.Selector{Kind: key.Kind, Namespace: key.Namespace})
+	defer watch.Close()
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
+
+	var sent *skeinv1.AwaitUndoResponse
+	for {
+		leaderChanged := r.Cfg.Consensus.LeaderChanged()
+		if !r.Cfg.Consensus.IsLeader() {
+			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, `the undo continues; check it with "skein status"`, "this node is no longer the leader")
+		}
+		resp, err := r.undoProgress(key, req.GetId())
+		if err != nil {
+			return err
+		}
+		if !proto.Equal(resp, sent) {
+			if err := stream.Send(resp); err != nil || resp.GetProgress().GetDone() {
+				return err
+			}
+			sent = resp
+		}
+
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-watch.C():
+		case <-leaderChanged:
+		case <-timer.C:
+			step := resp.GetProgress().GetSummary()
+			resp.Progress = &skeinv1.AwaitResponse{
+				Done: true, ExitCode: backend.ExitPending, Error: "timed out after " + timeout.String() + ": " + step,
+				Hint: `the undo continues; check it with "skein status"`,
+			}
+			return stream.Send(resp)
+		}
+	}
+}
+
+func (r *handler) undoProgress(key state.Key, id string) (*skeinv1.AwaitUndoResponse, error) {
+	h, err := object.ReadHistory(r.Cfg.Consensus.Store(), key)
+	if err != nil {
+		return nil, err
+	}
+	u := h.Undo
+	if u == nil || u.ID != id {
+		u = h.LastUndo
+	}
+	if u == nil || u.ID != id {
+		return &skeinv1.AwaitUndoResponse{Progress: &skeinv1.AwaitResponse{
+			Done: true, ExitCode: backend.ExitFailed, Error: "the result of the undo is no longer known", Hint: h.Command("history"),
+		}}, nil
+	}
+
+	out := &skeinv1.AwaitUndoResponse{SetAside: u.SetAside, Warning: u.Warning}
+	if u.SetAside != "" {
+		out.SetAsideUntil = u.SetAsideUntil.Unix()
+	}
+	switch {
+	case u == h.Undo:
+		out.Progress = &skeinv1.AwaitResponse{Summary: u.Step()}
+	case u.Problem != "":
+		out.Progress = &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the undo failed: " + u.Problem}
+	default:
+		out.Progress = &skeinv1.AwaitResponse{Done: true}
+		out.Workloads = r.workloadsOf(h)
+	}
+	return out, nil
+}
+
+// workloadsOf returns the long-running workloads of a History's owner, for use with Await.
+func (r *handler) workloadsOf(h *release.History) (workloads []*skeinv1.Applied) {
+	add := func(key state.Key) {
+		workloads = append(workloads, &skeinv1.Applied{Object: backend.RefOf(key), Awaitable: true})
+	}
+	if !h.IsProject() {
+		add(state.Key{Kind: object.KindDeployment, Namespace: h.Namespace, Name: release.DeploymentOf(h.Name)})
+		return workloads
+	}
+
+	for _, kind := range object.Kinds() {
+		if kind.Pods.RollOut != object.Yes {
+			continue
+		}
+		for _, row := range r.Cfg.Consensus.Store().List(kind.Name, h.Namespace, object.LabelIndex(release.LabelProject, h.Namespace)) {
+			add(row.Key)
+		}
+	}
+	return workloads
+}
