@@ -30,6 +30,7 @@ type applicationDetails struct {
 	// The summary tab.
 	Rollout     string
 	Revisions   []revision
+	Releases    *releaseList
 	Explanation *explanation
 	Pods        *podTable
 	Notices     []string
@@ -89,6 +90,7 @@ func (s *server) applicationPage(ctx context.Context, v *view) (any, error) {
 	if d.Tab == "summary" {
 		d.Pods = s.podTable(d.pods, report, v.query.Get("q"))
 		d.Pods.NodeLinks = s.Backend.Allowed(ctx, authz.Action("get", "", "nodes"))
+		d.Releases = s.releases(ctx, obj)
 		s.addSummary(ctx, v, d)
 		return d, nil
 	}
