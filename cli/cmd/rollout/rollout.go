@@ -27,7 +27,7 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "rollout",
 		Category: cmdutil.GroupManage,
-		Usage:    "manage the rollout of a Deployment",
+		Usage:    "manage the rollout of a Deployment or a Compose project",
 		Subcommands: []*cli.Command{
 			{
 				Name: "status", ArgsUsage: "deploy/NAME", Usage: "show the progress of a rollout",
@@ -43,26 +43,43 @@ skein rollout status deploy/web -w && echo done`,
 				Action: s.Action(rolloutStatus),
 			},
 			{
-				Name: "history", ArgsUsage: "deploy/NAME", Usage: "list the revisions of a Deployment and their outcomes",
-				UsageText: `skein rollout history deploy/web
+				Name: "history", ArgsUsage: "[deploy/NAME]", Usage: "list the releases of a Compose project or the revisions of a Deployment",
+				UsageText: `skein rollout history                          the project in this directory
+skein rollout history -p shop --revision 3     commit and image digests
+skein rollout history deploy/web
 skein rollout history deploy/web --revision 3  template and failure reason`,
-				Description: "CHANGE-CAUSE is the value of the Deployment's kubernetes.io/change-cause annotation when " +
-					"the revision was created.",
+				Description: "Each apply that changes a Compose project records a release, and the last ten are kept. DATA " +
+					"shows for how long \"skein rollout undo --data\" can return to a release, and IMAGES shows the images " +
+					"that it changed. CHANGE-CAUSE is the value of a Deployment's kubernetes.io/change-cause annotation " +
+					"when the revision was created.",
 				Flags: []cli.Flag{
-					&cli.IntFlag{Name: "revision", Usage: "show the details of revision `N`"},
+					projectFileFlag(),
+					&cli.IntFlag{Name: "revision", Usage: "show the details of release or revision `N`"},
 					&cli.BoolFlag{Name: "no-headers", Usage: "omit the column headers"},
 				},
 				Action: s.Action(rolloutHistory),
 			},
 			{
-				Name: "undo", ArgsUsage: "deploy/NAME", Usage: "roll back to an earlier revision and wait",
-				UsageText: `skein rollout undo deploy/web
+				Name: "undo", ArgsUsage: "[deploy/NAME]", Usage: "roll back to an earlier release or revision and wait",
+				UsageText: `skein rollout undo         the project in this directory
+skein rollout undo --data  also return its volumes to their earlier data
+skein rollout undo deploy/web
 skein rollout undo deploy/web --to-revision 2`,
-				Description: "By default, this rolls back to the previous good revision. It also restores the " +
-					"ConfigMaps and Secrets of that revision. To retry a revision that was rolled back, pass " +
-					"its number to --to-revision.",
-				Flags:  append([]cli.Flag{&cli.IntFlag{Name: "to-revision", Usage: "roll back to revision `N` from \"skein rollout history\""}, cmdutil.DryRunFlag()}, cmdutil.WaitFlags()...),
-				Action: changeRollout(s, skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO),
+				Description: "By default, this rolls back to the previous good release or revision. It also restores the " +
+					"ConfigMaps and Secrets of that version. To retry a revision that was rolled back, pass " +
+					"its number to --to-revision.\n\n" +
+					"With --data, the Pods stop and the mirrored volumes return to the snapshots from before the " +
+					"following release. The command first shows what it will set aside and asks for confirmation. The " +
+					"newer data is kept for seven days, so you can undo the undo. The cluster completes the undo even if " +
+					"the command is interrupted.",
+				Flags: append([]cli.Flag{
+					projectFileFlag(),
+					&cli.IntFlag{Name: "to-revision", Usage: "roll back to release or revision `N` from \"skein rollout history\""},
+					&cli.BoolFlag{Name: "data", Usage: "also return the mirrored volumes to the data of that version"},
+					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+					cmdutil.DryRunFlag(),
+				}, cmdutil.WaitFlags()...),
+				Action: s.Action(undo),
 			},
 			{
 				Name: "restart", ArgsUsage: restart.ArgsUsage, Usage: `same as "skein restart"`,
@@ -275,6 +292,9 @@ func rolloutHistory(s *cmdutil.Session, c *cli.Context) error {
 	if c.IsSet("revision") && c.Int("revision") < 1 {
 		return clierr.Usage("", "--revision %d: must be at least 1", c.Int("revision"))
 	}
+	if !c.Args().Present() {
+		return projectHistory(s, c)
+	}
 	cluster, ref, err := deploymentArg(s, c)
 	if err != nil {
 		return err
@@ -300,10 +320,17 @@ func rolloutHistory(s *cmdutil.Session, c *cli.Context) error {
 	return table.Print(s.Text(), !c.Bool("no-headers"), rows)
 }
 
+func checkToRevision(c *cli.Context) error {
+	if c.IsSet("to-revision") && c.Int("to-revision") < 1 {
+		return clierr.Usage(`run "skein rollout history" to list the revisions`, "--to-revision %d: must be at least 1", c.Int("to-revision"))
+	}
+	return nil
+}
+
 func changeRollout(s *cmdutil.Session, change skeinv1.RolloutChange) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if c.IsSet("to-revision") && c.Int("to-revision") < 1 {
-			return clierr.Usage(`run "skein rollout history" to list the revisions`, "--to-revision %d: must be at least 1", c.Int("to-revision"))
+		if err := checkToRevision(c); err != nil {
+			return err
 		}
 		cluster, ref, err := deploymentArg(s, c)
 		if err != nil {

@@ -40,6 +40,8 @@ var readOnly = map[string]bool{
 	rpc.PlacementServicePredictFailoverProcedure:      true,
 	rpc.RolloutServiceRolloutStatusProcedure:          true,
 	rpc.RolloutServiceRolloutHistoryProcedure:         true,
+	rpc.RolloutServiceListReleasesProcedure:           true,
+	rpc.RolloutServiceAwaitUndoProcedure:              true,
 	rpc.RouterLogServiceRouterLogsProcedure:           true,
 	rpc.StorageServiceListVolumesProcedure:            true,
 	rpc.VolumeBackupServiceListBackupsProcedure:       true,

@@ -45,6 +45,11 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 		}
 		return printObsolete(s, c, cluster, m, request)
 	}
+	release, err := holdRelease(s, c, cluster)
+	if err != nil {
+		return err
+	}
+	defer release.close()
 	running, err := currentWorkloads(cluster, c)
 	if err != nil {
 		return err
@@ -83,7 +88,10 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 		noteStarted(s, stopped)
 	}
 	m.Warned = map[string]bool{}
-	return applyChecked(s, c, cluster, m, request, actionsByObject(resp), findObsolete(project, resp.GetApplied(), running, prune))
+	obsolete := findObsolete(project, resp.GetApplied(), running, prune)
+	return release.run(project, len(stopped) > 0 || changesProject(resp.GetApplied(), obsolete, prune), func() error {
+		return applyChecked(s, c, cluster, m, request, actionsByObject(resp), obsolete)
+	})
 }
 
 // applyChecked applies a project that has passed the dry run.

@@ -1,0 +1,231 @@
+package rollout
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/wait"
+	"github.com/skein-dev/skein/internal/bytesize"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// An undoOp is one run of "rollout undo" for a project, or with --data.
+type undoOp struct {
+	session *cmdutil.Session
+	cluster *client.Cluster
+	request *skeinv1.UndoReleaseRequest
+	plan    *skeinv1.UndoPlan
+	last    *skeinv1.AwaitUndoResponse // nil until the first response
+}
+
+func undo(s *cmdutil.Session, c *cli.Context) error {
+	if c.Args().Present() && !c.Bool("data") {
+		return changeRollout(s, skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO)(c)
+	}
+	u, err := newUndoOp(s, c)
+	if err != nil {
+		return err
+	}
+	waiter, err := wait.New(s, c, u.cluster)
+	if err != nil {
+		return err
+	}
+
+	u.plan, err = u.cluster.UndoRelease(client.Idempotent(c.Context), u.request)
+	if err != nil {
+		return explainOldLeader(err)
+	}
+	if u.request.GetData() && (!c.Bool("quiet") || !c.Bool("yes")) {
+		u.printPlan()
+	}
+	if c.Bool("dry-run") {
+		u.printChanges(c)
+		return nil
+	}
+	if u.request.GetData() {
+		if err := s.Confirm(c, "Return to this code and data?"); err != nil {
+			return err
+		}
+	}
+
+	u.request.Confirmed = u.plan
+	if _, err := u.cluster.UndoRelease(client.Idempotent(c.Context), u.request); err != nil {
+		return err
+	}
+	u.printChanges(c)
+	if waiter.Disabled {
+		u.printNextSteps()
+		return nil
+	}
+	return u.await(c.Context, waiter)
+}
+
+func newUndoOp(s *cmdutil.Session, c *cli.Context) (*undoOp, error) {
+	if err := checkToRevision(c); err != nil {
+		return nil, err
+	}
+	u := &undoOp{session: s, request: &skeinv1.UndoReleaseRequest{To: int64(c.Int("to-revision")), Data: c.Bool("data"), Id: rand.Text()}}
+
+	var err error
+	if !c.Args().Present() {
+		if u.cluster, err = connectToProject(s, c); err != nil {
+			return nil, err
+		}
+		u.request.Namespace = u.cluster.Namespace
+		return u, nil
+	}
+
+	var ref *skeinv1.ObjectRef
+	if u.cluster, ref, err = deploymentArg(s, c); err != nil {
+		return nil, err
+	}
+	if resource.LookupKind(ref.GetKind()).Name != "Deployment" {
+		return nil, clierr.Usage(`to return another workload's volumes to a snapshot, use "skein volume revert"`, "--data requires a Deployment or a Compose project")
+	}
+	u.request.Namespace = ref.GetNamespace()
+	u.request.Deployment = ref.GetName()
+	return u, nil
+}
+
+func (u *undoOp) subject() string {
+	if name := u.request.GetDeployment(); name != "" {
+		return "deployment/" + name
+	}
+	return "project " + u.cluster.Namespace
+}
+
+func (u *undoOp) label(number int64) string {
+	if u.request.GetDeployment() != "" {
+		return fmt.Sprint("revision ", number)
+	}
+	return fmt.Sprint("release ", number)
+}
+
+// commandFor returns the command that returns to a release and its data.
+func (u *undoOp) commandFor(number int64) string {
+	name := ""
+	if deployment := u.request.GetDeployment(); deployment != "" {
+		name = " deploy/" + deployment
+	}
+	return fmt.Sprintf("skein rollout undo%s --data --to-revision %d -n %s", name, number, u.cluster.Namespace)
+}
+
+func joinRefs(kind string, names []string) string {
+	return kind + "/" + strings.Join(names, ", "+kind+"/")
+}
+
+// printPlan writes to standard error, so that the plan stays next to the question.
+func (u *undoOp) printPlan() {
+	s := u.session
+	plan := u.plan
+	line := func(name, text string) { fmt.Fprintf(s.Stderr, "%-11s %s\n", name+":", textutil.Sanitize(text)) }
+
+	target := u.label(plan.GetTo()) + " of " + u.subject()
+	if commit := plan.GetCommit(); commit != nil {
+		target += " (" + strings.TrimSpace(shortCommit(commit)+" "+commit.GetSubject()) + ")"
+	}
+	line("Returns to", target+", from "+u.label(plan.GetFrom()))
+	line("Reverts", joinRefs("persistentvolumeclaim", plan.GetClaims()))
+
+	age := textutil.Age(max(0, s.Now().Sub(time.Unix(plan.GetSnapshotAt(), 0))))
+	line("Sets aside", fmt.Sprintf("all writes of the last %s, since %s (%s changed)", age, formatTime(plan.GetSnapshotAt()), bytesize.BinaryWithUnit(plan.GetBytes())))
+	if len(plan.GetKept()) > 0 {
+		line("Keeps data", strings.Join(plan.GetKept(), ", ")+" (not in a snapshot)")
+	}
+	if len(plan.GetPods()) > 0 {
+		line("Stops", joinRefs("pod", plan.GetPods()))
+	}
+}
+
+func (u *undoOp) printChanges(c *cli.Context) {
+	s := u.session
+	note := cmdutil.DryRunNote(c)
+	if u.request.GetDeployment() == "" && !c.Bool("quiet") {
+		for _, change := range u.plan.GetChanges() {
+			fmt.Fprintf(s.Text(), "%s%s\n", textutil.Sanitize(resource.FormatRef(change.GetObject())+" "+change.GetAction()), note)
+		}
+	}
+
+	text := u.subject() + " back to " + u.label(u.plan.GetTo())
+	if u.request.GetData() {
+		text += " with its data"
+	}
+	fmt.Fprintf(s.Text(), "%s%s\n", textutil.Sanitize(text), note)
+}
+
+// await follows the undo, and then its workloads.
+func (u *undoOp) await(ctx context.Context, waiter *wait.Waiter) error {
+	err := waiter.Follow(ctx, u.subject(), u.session.Now().Add(waiter.Timeout), u.open)
+	if ctx.Err() != nil {
+		return &clierr.Failure{Message: "stopped waiting; the undo continues in the cluster", Hint: `run "skein status" to see its progress`, Code: clierr.ExitCanceled}
+	}
+	if warning := u.last.GetWarning(); warning != "" {
+		u.session.Warn([]string{warning})
+	}
+
+	returned := err == nil || u.last.GetSetAside() != ""
+	if err == nil {
+		err = waiter.All(ctx, u.last.GetWorkloads(), false)
+	}
+	if returned { // also if the Pods do not become ready, which is a reason to undo the undo
+		u.printNextSteps()
+	}
+	return err
+}
+
+func (u *undoOp) open(ctx context.Context, remaining time.Duration) (wait.AwaitStream, error) {
+	stream, err := u.cluster.AwaitUndo(ctx, &skeinv1.AwaitUndoRequest{
+		Namespace: u.request.GetNamespace(), Deployment: u.request.GetDeployment(), Id: u.request.GetId(), TimeoutMs: remaining.Milliseconds(),
+	})
+	return undoStream{stream, u}, err
+}
+
+// An undoStream passes on the progress of an undo, and keeps the latest message.
+type undoStream struct {
+	stream interface {
+		Receive() (*skeinv1.AwaitUndoResponse, error)
+		Close() error
+	}
+	op *undoOp
+}
+
+func (s undoStream) Receive() (*skeinv1.AwaitResponse, error) {
+	message, err := s.stream.Receive()
+	if err != nil {
+		return nil, err
+	}
+	s.op.last = message
+	return message.GetProgress(), nil
+}
+
+func (s undoStream) Close() error { return s.stream.Close() }
+
+// printNextSteps prints where the data is, and the command that changes that.
+func (u *undoOp) printNextSteps() {
+	s := u.session
+	printLine := func(format string, args ...any) {
+		fmt.Fprintln(s.Text(), textutil.Sanitize(s.Qualify(fmt.Sprintf(format, args...))))
+	}
+
+	if !u.request.GetData() {
+		if u.plan.GetHasData() {
+			printLine(`the data was not rolled back; to return it too, run "%s"`, u.commandFor(u.plan.GetTo()))
+		}
+		return
+	}
+	if name := u.last.GetSetAside(); name != "" {
+		printLine("the newer data is kept as snapshot %s until %s", name, formatTime(u.last.GetSetAsideUntil()))
+		printLine(`to read it, run "skein cp -n %s %s@%s:. DIRECTORY"`, u.cluster.Namespace, u.plan.GetClaims()[0], name)
+	}
+	printLine(`to undo the undo, run "%s"`, u.commandFor(u.plan.GetFrom()))
+}
