@@ -216,7 +216,9 @@ type ApplyRequest struct {
 	AllowUnsupported bool `protobuf:"varint,18,opt,name=allow_unsupported,json=allowUnsupported,proto3" json:"allow_unsupported,omitempty"`
 	// The client will apply more manifests of the same set next. Objects that this manifest refers to
 	// but does not contain may be in those manifests.
-	MoreFollows   bool `protobuf:"varint,19,opt,name=more_follows,json=moreFollows,proto3" json:"more_follows,omitempty"`
+	MoreFollows bool `protobuf:"varint,19,opt,name=more_follows,json=moreFollows,proto3" json:"more_follows,omitempty"`
+	// With dry_run, check the manifest as if the namespace were a copy of this project.
+	CopyOf        string `protobuf:"bytes,130,opt,name=copy_of,json=copyOf,proto3" json:"copy_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -354,6 +356,13 @@ func (x *ApplyRequest) GetMoreFollows() bool {
 		return x.MoreFollows
 	}
 	return false
+}
+
+func (x *ApplyRequest) GetCopyOf() string {
+	if x != nil {
+		return x.CopyOf
+	}
+	return ""
 }
 
 type ApplyResponse struct {
@@ -4283,7 +4292,7 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\tObjectRef\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"\xee\x03\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\"\x88\x04\n" +
 	"\fApplyRequest\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\fR\bmanifest\x12\x1a\n" +
 	"\bfilename\x18\x02 \x01(\tR\bfilename\x12\x1c\n" +
@@ -4302,7 +4311,8 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\x11enforce_namespace\x18\x10 \x01(\bR\x10enforceNamespace\x12\x14\n" +
 	"\x05allow\x18\x11 \x01(\bR\x05allow\x12+\n" +
 	"\x11allow_unsupported\x18\x12 \x01(\bR\x10allowUnsupported\x12!\n" +
-	"\fmore_follows\x18\x13 \x01(\bR\vmoreFollows\"\xa2\x01\n" +
+	"\fmore_follows\x18\x13 \x01(\bR\vmoreFollows\x12\x18\n" +
+	"\acopy_of\x18\x82\x01 \x01(\tR\x06copyOf\"\xa2\x01\n" +
 	"\rApplyResponse\x12+\n" +
 	"\aapplied\x18\x01 \x03(\v2\x11.skein.v1.AppliedR\aapplied\x12\x1a\n" +
 	"\bdocument\x18\n" +

@@ -1853,6 +1853,8 @@ type FillVolumeStart struct {
 	Target        *BackupTarget          `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"` // location of the backup; absent if archives follow
 	From          string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
 	Archives      int32                  `protobuf:"varint,4,opt,name=archives,proto3" json:"archives,omitempty"`
+	MaxBytes      int64                  `protobuf:"varint,130,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"` // fail rather than write more; 0 leaves the limit to the node
+	Paced         bool                   `protobuf:"varint,131,opt,name=paced,proto3" json:"paced,omitempty"`                       // write back continuously, so that other users of the disk are not delayed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1913,6 +1915,20 @@ func (x *FillVolumeStart) GetArchives() int32 {
 		return x.Archives
 	}
 	return 0
+}
+
+func (x *FillVolumeStart) GetMaxBytes() int64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *FillVolumeStart) GetPaced() bool {
+	if x != nil {
+		return x.Paced
+	}
+	return false
 }
 
 type FillVolumeResponse struct {
@@ -2526,12 +2542,14 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x11FillVolumeRequest\x12/\n" +
 	"\x05start\x18\x01 \x01(\v2\x19.skein.v1.FillVolumeStartR\x05start\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\x12\x12\n" +
-	"\x04next\x18\x03 \x01(\bR\x04next\"\x89\x01\n" +
+	"\x04next\x18\x03 \x01(\bR\x04next\"\xbe\x01\n" +
 	"\x0fFillVolumeStart\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12.\n" +
 	"\x06target\x18\x02 \x01(\v2\x16.skein.v1.BackupTargetR\x06target\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\tR\x04from\x12\x1a\n" +
-	"\barchives\x18\x04 \x01(\x05R\barchives\"D\n" +
+	"\barchives\x18\x04 \x01(\x05R\barchives\x12\x1c\n" +
+	"\tmax_bytes\x18\x82\x01 \x01(\x03R\bmaxBytes\x12\x15\n" +
+	"\x05paced\x18\x83\x01 \x01(\bR\x05paced\"D\n" +
 	"\x12FillVolumeResponse\x12.\n" +
 	"\x06filled\x18\x01 \x01(\v2\x16.skein.v1.FilledVolumeR\x06filled\"\x81\x02\n" +
 	"\fFilledVolume\x12$\n" +
