@@ -112,7 +112,8 @@ func BackupPlanOf(store *state.Store, namespace, claim string) (*backup.Plan, er
 	if err != nil {
 		return nil, err
 	}
-	plan.Paused = origin.IsPaused(namespace, plan.URL())
+	_, isCopy := store.Get(ProjectCopyKey(namespace)) // its file names the bucket of its source
+	plan.Paused = isCopy || origin.IsPaused(namespace, plan.URL())
 	return plan, nil
 }
 
@@ -157,6 +158,9 @@ func (g *BackupGroup) Request(store *state.Store, sealer Sealer, due time.Time) 
 		}
 		if plan == nil {
 			return nil, fmt.Errorf("claim %s has no %s", m.Claim.Name, backup.AnnotationTo)
+		}
+		if _, isCopy := store.Get(ProjectCopyKey(m.Claim.Namespace)); isCopy {
+			return nil, fmt.Errorf("project %s is a copy, and writes no backups to a bucket", m.Claim.Namespace)
 		}
 		if plan.Paused { // any backup also deletes expired ones
 			return nil, errors.New(PausedBackupsText(m.Claim.Namespace))

@@ -145,6 +145,7 @@ const (
 //	   the addressing style of BackupSchedules;
 //	   the annotation report-errors; the growth of mirrored volumes; enforced AppArmor profiles;
 //	   Operations that replace mirror processes; Origin; ReleaseHistory and ReleaseContent;
+//	   ProjectCopy and its egress limit;
 //	   the retention tiers and the checks of BackupSchedules;
 //	   snapshots of mirrored volumes; mirrored volumes without a reservation;
 //	   thin volumes; the annotations thin, mirrored, automatic and volume-not-mirrored
@@ -163,6 +164,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(), cluster.NotificationTargetKind(), cluster.NotificationSilenceKind(),
 	cluster.OperationKind(), cluster.RebootWindowKind(), cluster.OriginKind(), dnszone.Kind(),
 	runtimeclass.Kind(), core.PodTemplateKind(), apps.ControllerRevisionKind(),
+	cluster.ProjectCopyKind(),
 })
 
 // workloads are the kinds with a PodTemplate.

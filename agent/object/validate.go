@@ -166,6 +166,7 @@ var knownAnnotations = append([]string{
 	networking.AnnotationPodAddresses, networking.AnnotationProbe, networking.AnnotationResume, networking.AnnotationServer, ingress.AnnotationTLS, ingress.AnnotationClaims, ingress.AnnotationRenew,
 	autoscaling.AnnotationIdleTimeout, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand,
 	ingress.AnnotationReportErrors, storage.AnnotationAutomatic,
+	core.AnnotationCopyOf, core.AnnotationExpires,
 }, slices.Concat(storage.VolumeSettings, backup.Settings)...)
 
 func validateAnnotations(p *schema.Problems, set map[string]string, path string) {

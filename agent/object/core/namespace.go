@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -35,6 +36,13 @@ var KubernetesNamespaces = []string{"kube-system", "kube-public", corev1.Namespa
 // listings and backups omit such a namespace.
 const AnnotationUnused = "skein.dev/unused"
 
+// The cluster sets these annotations on a namespace that is a copy of another project. They only
+// describe its ProjectCopy: neither of them makes a namespace expire.
+const (
+	AnnotationCopyOf  = "skein.dev/copy-of"
+	AnnotationExpires = "skein.dev/expires" // an estimate, in RFC 3339
+)
+
 var namespaceColumns = []kind.ColumnOf[corev1.Namespace]{
 	kind.NameColumn[corev1.Namespace](),
 	{Name: "Status", Cell: func(n *corev1.Namespace, _ *kind.TableOptions) string {
@@ -47,6 +55,12 @@ var namespaceColumns = []kind.ColumnOf[corev1.Namespace]{
 		return string(n.Status.Phase)
 	}},
 	kind.AgeColumn[corev1.Namespace](),
+	{Name: "Copy-Of", Wide: true, SkeinOnly: true, Cell: func(n *corev1.Namespace, _ *kind.TableOptions) string {
+		return cmp.Or(n.Annotations[AnnotationCopyOf], kind.None)
+	}},
+	{Name: "Expires", Wide: true, SkeinOnly: true, Cell: func(n *corev1.Namespace, _ *kind.TableOptions) string {
+		return cmp.Or(n.Annotations[AnnotationExpires], kind.None)
+	}},
 }
 
 // Namespace annotations. Only administrators may set them; permission to create namespaces is not

@@ -165,6 +165,8 @@ type ResolvedNetworkPolicySpec struct {
 	// Like ResolvedRule.Router, the field is set only while an Ingress in the namespace has rules.
 	// Such Ingresses require stored format 12.
 	Isolated map[string]map[string]int32 `json:"isolated,omitempty"`
+	// Limit makes Egress an upper bound for the other policies, instead of an addition to them.
+	Limit bool `json:"limit,omitempty"`
 }
 
 // A ResolvedRule allows traffic from or to its peers on its ports.
