@@ -25,6 +25,8 @@ type ApplyOptions struct {
 	// Prune, if not nil, deletes objects that earlier manifests created and that these manifests
 	// omit. Only objects whose labels it returns true for are deleted.
 	Prune func(labels map[string]string) bool
+	// Copy makes a dry run apply the rules for copies to a project that may not be one yet.
+	Copy PlannedCopy
 }
 
 // Applied is the result of applying a set of manifests.

@@ -90,6 +90,7 @@ var validations = []step{
 	{kinds(admissionpolicy.KindPolicy, admissionpolicy.KindBinding), (*Store).admitPolicy},
 	{kinds(object.KindAPIService), (*Store).checkAPIGroup},
 	{func(k *object.Kind) bool { return object.IsCustom(k.Name) }, policy((*Store).checkCustomVersion)},
+	{concernsCopies, unlessFinalizing((*Store).checkCopy)},
 	{withPods, unlessFinalizing((*Store).checkPodSecurity)},
 	{kinds(object.KindPod), (*Store).checkHeldClaims},
 	{withPods, policy((*Store).checkNamedNode)},

@@ -83,6 +83,7 @@ func (s *Store) draftRestored(w *write, saved *manifest.Saved) error {
 		return err
 	}
 	w.setNext(next, manifest.Created)
+	s.restoreCopy(w, saved)
 	if saved.Start != nil {
 		w.result.Action += saved.Start.Text()
 	}

@@ -23,6 +23,9 @@ func (s *Store) restoredKind(inventory *storage.Inventory, claim *corev1.Persist
 	}
 
 	kind := kindForNewData(inventory, claim, v)
+	if v.Thin && kind == object.SavedReserved {
+		kind = object.SavedThin
+	}
 	if s.format() < storage.FormatThin {
 		switch kind {
 		case object.SavedAutomatic:

@@ -59,6 +59,8 @@ type RestoredVolume struct {
 	With *storage.GroupRestore
 	// Bytes is the size of the restored files, or 0 until they are on the node.
 	Bytes int64
+	// Thin turns a volume that would be reserved in full into a thin one.
+	Thin bool
 	// The remaining fields come from the backup, and are used if the claim must be created.
 	Size, Class string
 	Manifest    []byte // see [object.ClaimFromBackup]

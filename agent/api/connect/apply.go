@@ -35,6 +35,9 @@ func (c *ClusterHandler) Apply(ctx context.Context, req *skeinv1.ApplyRequest) (
 		}
 	}
 	opt := store.ApplyOptions{Create: req.GetCreateOnly(), Force: req.GetForce(), DryRun: req.GetDryRun(), Diff: req.GetDiff(), Allow: req.GetAllow()}
+	if opt.Copy, err = c.plannedCopy(ctx, req); err != nil {
+		return nil, err
+	}
 	if opt.Prune, err = pruneSelector(req.GetPruneSelector()); err != nil {
 		return nil, err
 	}

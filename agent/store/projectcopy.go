@@ -1,0 +1,373 @@
+package store
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+)
+
+// maxCopyImages limits the shared images that a ProjectCopy lists.
+const maxCopyImages = 256
+
+// CopySettings makes a project a copy of another one, or changes a copy.
+type CopySettings struct {
+	Project string
+	// Source may be empty if the project is a copy.
+	Source string
+	// Claims lists the project's claims for which the source has data. It needs Source.
+	Claims      []string
+	TTL         time.Duration // 0 keeps the expiry
+	AllowEgress *bool         // nil keeps the setting
+	Images      []string      // added to those of the record
+	DryRun      bool
+}
+
+// SetCopy stores the settings of a copy, and returns its record. One transaction creates a new copy's
+// record, its isolation and, if necessary, its namespace. created reports the latter. The caller
+// authorizes the use of both projects, and SetCopy the creation of the namespace.
+func (s *Store) SetCopy(ctx context.Context, by Writer, settings CopySettings) (record *cluster.ProjectCopy, created bool, err error) {
+	if s.format() < cluster.FormatProjectCopy {
+		return nil, false, errorf(Refused, `upgrade every node first; "skein get nodes -o wide" shows their versions`,
+			"a node runs an older version that does not support copies of projects%s", nothingChanged)
+	}
+
+	if _, exists := s.state().Get(namespaceKey(settings.Project)); !exists {
+		record, err = s.createCopy(ctx, by, &settings)
+		if record != nil || err != nil {
+			return record, err == nil, err
+		}
+	}
+
+	err = s.transact(ctx, func() ([]*logv1.Op, error) {
+		row, exists := s.state().Get(namespaceKey(settings.Project))
+		if !exists {
+			return nil, errorf(Conflict, "try again", "namespace %q has just been deleted%s", settings.Project, nothingChanged)
+		}
+		if err := s.checkNamespace(settings.Project, nil); err != nil {
+			return nil, err
+		}
+
+		var version uint64
+		var err error
+		record, version, err = s.planCopy(&settings, row.UID)
+		if err != nil || settings.DryRun {
+			return nil, err
+		}
+
+		return s.putCopy(record, version)
+	})
+
+	return record, false, err
+}
+
+func namespaceKey(name string) state.Key { return state.Key{Kind: object.KindNamespace, Name: name} }
+
+// createCopy is SetCopy for a namespace that does not exist. It returns no record if another request
+// has created the namespace first.
+func (s *Store) createCopy(ctx context.Context, by Writer, settings *CopySettings) (*cluster.ProjectCopy, error) {
+	if problems := validation.IsDNS1123Label(settings.Project); len(problems) > 0 {
+		return nil, errorf(Invalid, "", "%.300q is not a valid project name: %s", settings.Project, problems[0])
+	}
+
+	var record *cluster.ProjectCopy
+	change := Change{Key: namespaceKey(settings.Project)}
+	change.Edit = func(live object.Object) (object.Object, error) {
+		record = nil
+		if live != nil {
+			return nil, nil
+		}
+
+		ns := &corev1.Namespace{ObjectMeta: s.newCopyMeta("", settings.Project)}
+		planned, _, err := s.planCopy(settings, string(ns.UID))
+		if err != nil {
+			return nil, err
+		}
+		if err := checkApply(by, change.Key, false); err != nil {
+			return nil, err
+		}
+
+		record = planned
+		record.OwnsNamespace = true
+		annotateCopy(ns, record)
+		object.Default(ns)
+
+		return ns, nil
+	}
+	change.Also = func(result *Result) ([]*logv1.Op, error) {
+		if record == nil {
+			return nil, nil
+		}
+
+		// After a conflict, the namespace may be the one that webhooks saw in an earlier attempt.
+		record.NamespaceUID = string(result.Object.GetUID())
+
+		return s.putCopy(record, 0)
+	}
+
+	if _, err := s.Change(ctx, by, Options{DryRun: settings.DryRun}, change); err != nil {
+		return nil, err
+	}
+
+	return record, nil
+}
+
+func (s *Store) newCopyMeta(namespace, name string) metav1.ObjectMeta {
+	return metav1.ObjectMeta{
+		Namespace: namespace, Name: name, UID: types.UID(s.cfg.UID()), Generation: 1,
+		CreationTimestamp: metav1.NewTime(s.cfg.Now()).Rfc3339Copy(),
+	}
+}
+
+// planCopy returns the record that results from settings, and the version of the stored one.
+func (s *Store) planCopy(settings *CopySettings, namespaceUID string) (*cluster.ProjectCopy, uint64, error) {
+	record, version, err := object.ProjectCopyOf(s.state(), settings.Project)
+
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case record == nil:
+		if err := s.checkNewCopy(settings); err != nil {
+			return nil, 0, err
+		}
+		record = &cluster.ProjectCopy{ObjectMeta: s.newCopyMeta("", settings.Project), Source: settings.Source, NamespaceUID: namespaceUID}
+	case record.Expired || record.NamespaceUID != namespaceUID:
+		return nil, 0, copyEndedError(settings.Project)
+	case settings.Source != "" && settings.Source != record.Source:
+		return nil, 0, errorf(Refused, "choose another project name with -p",
+			"project %s is a copy of %s, not of %s%s", settings.Project, record.Source, settings.Source, nothingChanged)
+	}
+
+	if settings.Source != "" {
+		if record.Unfilled, err = s.ClaimsWithoutData(record, settings.Claims); err != nil {
+			return nil, 0, err
+		}
+	}
+	if settings.TTL > 0 {
+		at := metav1.NewTime(s.cfg.Now().Add(settings.TTL)).Rfc3339Copy()
+		record.Expiry = &cluster.CopyExpiry{ID: s.cfg.UID(), Remaining: settings.TTL, At: at}
+	}
+	if settings.AllowEgress != nil {
+		record.AllowEgress = *settings.AllowEgress
+	}
+	for _, image := range settings.Images {
+		if !slices.Contains(record.Images, image) && len(record.Images) < maxCopyImages {
+			record.Images = append(record.Images, image)
+		}
+	}
+
+	return record, version, nil
+}
+
+func copyEndedError(project string) error {
+	return errorf(Refused, `try again when "skein status" no longer lists it`,
+		"the copy %s has ended and is being removed%s", project, nothingChanged)
+}
+
+// checkNewCopy rejects a project that has anything to lose, because a copy's expiry deletes all of
+// its workloads and volumes.
+func (s *Store) checkNewCopy(settings *CopySettings) error {
+	const otherName = "choose a new project name with -p"
+	project := settings.Project
+	_, sourceExists := s.state().Get(namespaceKey(settings.Source))
+
+	switch {
+	case settings.Source == "":
+		return errorf(Refused, "to run a copy of a project, add --data-from PROJECT and a new name with -p",
+			"project %s is not a copy, so it can neither expire nor be isolated%s", project, nothingChanged)
+	case settings.Source == project:
+		return errorf(Invalid, otherName, "project %s cannot be a copy of itself%s", project, nothingChanged)
+	case !sourceExists && settings.Source != DefaultNamespace:
+		return errorf(NotFound, `list the projects with "skein get namespaces"`, "project %q not found%s", settings.Source, nothingChanged)
+	case project == DefaultNamespace || project == ingress.SystemNamespace || slices.Contains(core.KubernetesNamespaces, project):
+		return errorf(Refused, otherName, "namespace %s cannot be a copy%s", project, nothingChanged)
+	}
+
+	volumes, err := s.volumesOfNamespace(project)
+	if err != nil {
+		return err
+	}
+	for _, v := range volumes {
+		claim := v.Spec.ClaimRef.Name
+		if _, released := storage.KeptUntil(v); !released {
+			return errorf(Refused, otherName, "project %s already has data in persistentvolumeclaim/%s%s", project, claim, nothingChanged)
+		}
+	}
+	if len(volumes) > 0 {
+		claim := volumes[0].Spec.ClaimRef.Name
+		return errorf(Refused, otherName+`, or delete that data with "skein volume rm `+claim+" -n "+project+` --now"`,
+			"project %s still has the data of the deleted persistentvolumeclaim/%s%s", project, claim, nothingChanged)
+	}
+
+	for _, row := range s.state().List(state.AllKinds, project, "") {
+		if runsOrRoutes(row.Key.Kind) {
+			return errorf(Refused, otherName, "project %s is not a copy, and already has %s/%s%s", project, singular(row.Key), row.Key.Name, nothingChanged)
+		}
+	}
+
+	return nil
+}
+
+// runsOrRoutes reports whether a kind runs Pods or sends traffic to them.
+func runsOrRoutes(kind string) bool {
+	k, _ := object.KindNamed(kind)
+
+	return k.PodTemplate != nil || kind == object.KindService || kind == object.KindIngress
+}
+
+// volumesOfNamespace returns the volumes of a namespace's present and former claims, except those
+// whose data is being deleted.
+func (s *Store) volumesOfNamespace(namespace string) ([]*corev1.PersistentVolume, error) {
+	var volumes []*corev1.PersistentVolume
+
+	for _, row := range s.state().List(object.KindPersistentVolume, "", "") {
+		v, err := object.Decode[corev1.PersistentVolume](row)
+		if err != nil {
+			return nil, err
+		}
+		if v.Spec.ClaimRef != nil && v.Spec.ClaimRef.Namespace == namespace && v.DeletionTimestamp == nil {
+			volumes = append(volumes, v)
+		}
+	}
+
+	return volumes, nil
+}
+
+// ClaimsWithoutData returns those claims of a copy that have no data, and would get none back if they
+// were recreated.
+func (s *Store) ClaimsWithoutData(record *cluster.ProjectCopy, claims []string) ([]string, error) {
+	volumes, err := s.volumesOfNamespace(record.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	hasData := map[string]bool{}
+	for _, v := range volumes {
+		claim := v.Spec.ClaimRef.Name
+		// A volume stays new for a moment after its first use, but no Pod can use an unfilled claim.
+		empty := storage.OwnershipOf(v).New && slices.Contains(record.Unfilled, claim)
+		if !empty && !storage.Discarded(v) {
+			hasData[claim] = true
+		}
+	}
+
+	return slices.DeleteFunc(slices.Clone(claims), func(claim string) bool { return hasData[claim] }), nil
+}
+
+// UpdateCopy changes the record of a copy. edit reports whether it has changed anything, and is called
+// again after a conflict.
+func (s *Store) UpdateCopy(ctx context.Context, project string, edit func(*cluster.ProjectCopy) bool) error {
+	return s.transact(ctx, func() ([]*logv1.Op, error) {
+		record, version, err := object.ProjectCopyOf(s.state(), project)
+		if err != nil {
+			return nil, err
+		}
+		if record == nil {
+			return nil, errorf(NotFound, "", "project %s is not a copy", project)
+		}
+		if !edit(record) {
+			return nil, nil
+		}
+
+		return s.putCopy(record, version)
+	})
+}
+
+// putCopy returns the operations that store a record, and show it on its namespace if that exists.
+// A new record comes with a limit that allows no traffic, which the leader then widens. Every node
+// therefore receives a limit before any Pod of the copy.
+func (s *Store) putCopy(record *cluster.ProjectCopy, version uint64) ([]*logv1.Op, error) {
+	put, err := object.Put(record, version)
+	if err != nil {
+		return nil, err
+	}
+
+	ops, err := s.showCopy(record.Name, record.NamespaceUID, record)
+	if err != nil {
+		return nil, err
+	}
+	ops = append(ops, put)
+	if version != 0 {
+		return ops, nil
+	}
+
+	limit := &object.ResolvedNetworkPolicy{ObjectMeta: s.newCopyMeta(record.Name, networking.EgressLimitName)}
+	limit.Spec = networking.EgressLimit()
+	stale, _ := s.state().Get(object.KeyOf(limit))
+	put, err = object.Put(limit, versionOf(stale))
+
+	return append(ops, put), err
+}
+
+// showCopy returns the operation that brings the annotations of a namespace up to date, if there is
+// one with that UID. record may be nil.
+func (s *Store) showCopy(name, uid string, record *cluster.ProjectCopy) ([]*logv1.Op, error) {
+	row, exists := s.state().Get(namespaceKey(name))
+	if !exists || row.UID != uid {
+		return nil, nil
+	}
+
+	ns, err := object.Decode[corev1.Namespace](row)
+	if err != nil {
+		return nil, err
+	}
+
+	before := maps.Clone(ns.Annotations)
+	annotateCopy(ns, record)
+	if maps.Equal(before, ns.Annotations) {
+		return nil, nil
+	}
+
+	op, err := object.Put(ns, row.Version)
+
+	return []*logv1.Op{op}, err
+}
+
+// annotateCopy sets the annotations that describe record, or removes them if record is nil.
+func annotateCopy(ns *corev1.Namespace, record *cluster.ProjectCopy) {
+	delete(ns.Annotations, core.AnnotationCopyOf)
+	delete(ns.Annotations, core.AnnotationExpires)
+	if record == nil {
+		return
+	}
+
+	metav1.SetMetaDataAnnotation(&ns.ObjectMeta, core.AnnotationCopyOf, record.Source)
+	if record.Expiry != nil {
+		ns.Annotations[core.AnnotationExpires] = record.Expiry.At.UTC().Format(time.RFC3339)
+	}
+}
+
+// restoreCopy isolates a new namespace that was a copy when it was saved. It never expires, because a
+// backup must not be able to delete anything.
+func (s *Store) restoreCopy(w *write, saved *manifest.Saved) {
+	ns, ok := w.next.(*corev1.Namespace)
+	source := saved.Original().GetAnnotations()[core.AnnotationCopyOf]
+	if !ok || len(validation.IsDNS1123Label(source)) > 0 || s.format() < cluster.FormatProjectCopy {
+		return
+	}
+
+	// A restore that turns a copy into its source is meant to replace that project.
+	if ns.Name == source {
+		return
+	}
+
+	record := &cluster.ProjectCopy{ObjectMeta: s.newCopyMeta("", ns.Name), Source: source, NamespaceUID: string(ns.UID), OwnsNamespace: true}
+	annotateCopy(ns, record)
+	w.result.Warnings = append(w.result.Warnings, describeKey(w.Key)+" is a copy of "+source+"; it stays isolated, but no longer expires")
+	w.Also = func(*Result) ([]*logv1.Op, error) { return s.putCopy(record, 0) }
+}
