@@ -31,6 +31,8 @@ type Client struct {
 type Scope struct {
 	Namespace, Service string
 	Records            []Record
+	// Private keeps the Records from answering other namespaces, unless the query names Namespace.
+	Private bool
 }
 
 // A Record is a name on one network.
@@ -119,7 +121,7 @@ func (s scopes) visible(c *Client, name string) []scopedRecord {
 			switch {
 			case r.scope.Namespace == c.Namespace:
 				own = append(own, r)
-			case !strings.Contains(r.Name, "."):
+			case !strings.Contains(r.Name, ".") && !r.scope.Private:
 				others = append(others, r)
 			}
 		}

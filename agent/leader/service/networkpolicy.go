@@ -112,6 +112,10 @@ func (p *policy) concerns(pod *cache.Pod, nsLabels map[string]string) bool {
 
 // reconcilePolicy updates the ResolvedNetworkPolicy of a NetworkPolicy.
 func (w *Controller) reconcilePolicy(ctx context.Context, key state.Key) error {
+	if key.Name == object.EgressLimitKey(key.Namespace).Name {
+		return w.reconcileLimit(ctx, key.Namespace)
+	}
+
 	resolvedKey := state.Key{Kind: object.KindResolvedNetworkPolicy, Namespace: key.Namespace, Name: key.Name}
 	want := w.resolvePolicy(key)
 	row, exists := w.Store.Get(resolvedKey)

@@ -19,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -49,6 +50,7 @@ type Controller struct {
 	// Pod's labels finds each candidate Service exactly once.
 	bySelector map[string]map[state.Key]*corev1.Service
 	policies   map[state.Key]*policy
+	copies     map[string]*cluster.ProjectCopy // by namespace
 	router     routerState
 	namespaces map[string]map[string]string // labels, by name
 	removed    map[string]uint64            // index at which each Pod was removed from slices, by UID
@@ -92,6 +94,7 @@ func (w *Controller) clear() {
 	w.replies = nil
 	w.manual = map[state.Key]*object.Endpoints{}
 	w.policies = map[state.Key]*policy{}
+	w.copies = map[string]*cluster.ProjectCopy{}
 	w.namespaces = map[string]map[string]string{}
 	if w.written != nil {
 		close(w.written)
@@ -111,6 +114,7 @@ func (w *Controller) Controllers() []*controller.Controller {
 					{Kind: object.KindService, Put: w.serviceChanged},
 					{Kind: object.KindEndpoints, Put: w.endpointsChanged},
 					{Kind: object.KindNetworkPolicy, Put: w.policyChanged},
+					{Kind: cluster.KindProjectCopy, Put: w.copyChanged},
 					{Kind: object.KindAddressPool, Put: w.poolChanged},
 					{Kind: object.KindRouter, Put: w.routerChanged},
 					{Kind: object.KindSite, Put: w.siteChanged},
@@ -133,7 +137,12 @@ func (w *Controller) Controllers() []*controller.Controller {
 func (w *Controller) policyKeys() []state.Key {
 	w.Cache.Lock()
 	defer w.Cache.Unlock()
-	return slices.Collect(maps.Keys(w.policies))
+	keys := slices.Collect(maps.Keys(w.policies))
+	for namespace := range w.copies {
+		keys = append(keys, object.EgressLimitKey(namespace))
+	}
+
+	return keys
 }
 
 func (w *Controller) serviceChanged(key state.Key, row *state.Row) error {
@@ -250,6 +259,7 @@ func (w *Controller) podChanged(old, cur *cache.Pod) {
 				w.addressQueue.Add(controller.Everything)
 			}
 		})
+		w.requeueLimits(p)
 		for key, pol := range w.policies {
 			if pol.concerns(p, w.namespaces[p.Key.Namespace]) || w.isolatesFromRouter(pol, p) {
 				w.stalePolicies.Add(key)

@@ -18,6 +18,10 @@ func (t *DataPlane) Admit(ctx context.Context, pod *corev1.Pod, addr netip.Addr)
 		return ctx.Err()
 	case <-t.ready:
 	}
+	if err := t.checkLimit(pod.Namespace); err != nil {
+		return err
+	}
+
 	local := newLocalPod(pod, addr)
 	return t.submit(ctx, &podChange{uid: string(pod.UID), pod: &local})
 }

@@ -173,7 +173,7 @@ func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
 	if len(s.networks) == 0 {
 		return
 	}
-	scope := &dns.Scope{Namespace: s.Namespace, Service: s.Spec.Selector[labelService]}
+	scope := &dns.Scope{Namespace: s.Namespace, Service: s.Spec.Selector[labelService], Private: t.model.isCopy(s.Namespace)}
 	members := candidateAddrs(running)
 	prefix := s.Annotations[networking.AnnotationReplicaPrefix]
 	replicas := replicaAddrs(s, len(running))

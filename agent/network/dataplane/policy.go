@@ -35,14 +35,16 @@ func (t *DataPlane) policy() loadbalancer.Policy {
 			if s.Spec.Ingress != nil {
 				ingress = append(ingress, s)
 			}
-			if s.Spec.Egress != nil {
+			if s.Spec.Egress != nil && !s.Spec.Limit {
 				egress = append(egress, s)
 			}
 		}
 		if len(ingress) > 0 {
 			out.Ingress[l.Addr] = t.model.policyClass(classes, l, ingress, func(s *object.ResolvedNetworkPolicy) []object.ResolvedRule { return *s.Spec.Ingress }, "in")
 		}
-		if len(egress) > 0 {
+		if limit := t.model.policies[object.EgressLimitKey(l.namespace)]; limit != nil {
+			out.Egress[l.Addr] = t.model.limitedClass(classes, l, egress, limit)
+		} else if len(egress) > 0 {
 			out.Egress[l.Addr] = t.model.policyClass(classes, l, egress, func(s *object.ResolvedNetworkPolicy) []object.ResolvedRule { return *s.Spec.Egress }, "out")
 		}
 	}
