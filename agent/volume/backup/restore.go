@@ -28,6 +28,13 @@ func (b *Backups) Fill(
 
 	var result *archive.Result
 	unpack := func(dir string, room int64) error {
+		if limit := start.GetMaxBytes(); limit > 0 {
+			room = min(room, limit)
+		}
+		if start.GetPaced() {
+			archives = paced(archives, func() error { return syncFileSystem(dir) })
+		}
+
 		var err error
 		result, err = archive.Unpack(ctx, dir, room, archives...)
 		return err
