@@ -254,6 +254,7 @@ func (a *Agent) assemble() error {
 	a.raft.Lead(a.leader.Run)
 	a.raft.Lead(a.api.ReplicateImages)
 	a.raft.Lead(a.api.RunImageExpiry)
+	a.raft.Lead(a.api.ProjectCopies.Run)
 	a.notifier = a.newNotifier()
 	a.raft.Lead(a.notifier.Lead)
 	return nil

@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/maintenance"
 	"github.com/skein-dev/skein/agent/api/notifications"
 	"github.com/skein-dev/skein/agent/api/peer"
+	"github.com/skein-dev/skein/agent/api/projectcopies"
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/agent/object/inflight"
@@ -43,6 +44,7 @@ type Server struct {
 	*streamServer
 	*imageServer
 	*volumeServer
+	ProjectCopies  *projectcopies.Server
 	ClusterBackups *clusterbackups.Server
 	Notifications  *notifications.Server
 	Maintenance    *maintenance.Server
@@ -71,6 +73,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	v := volumes.New(b)
 	s := &Server{
 		Server: b, connectServer: objects.New(b, c, i), peerServer: p, streamServer: c, imageServer: i, volumeServer: v,
+		ProjectCopies:  projectcopies.New(b, i, v),
 		ClusterBackups: clusterbackups.New(b, i, v), Notifications: notifications.New(b), Maintenance: maintenance.New(b), DNSZones: dnszones.New(b),
 		calls: newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels), accountStreams: newCallLimit(maxAccountStreams),
 		pages: append(pages,
@@ -116,6 +119,7 @@ func (s *Server) registerClientServices(server *connect.Server) {
 	s.RegisterContainers(server)
 	s.RegisterImages(server)
 	s.RegisterVolumes(server)
+	s.ProjectCopies.Register(server)
 	s.ClusterBackups.Register(server)
 	s.Notifications.Register(server)
 	s.Maintenance.Register(server)
@@ -158,6 +162,7 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.Handle("/"+skeinv1connect.VolumeServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.VolumeSnapshotServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.VolumeSnapshotReadServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	mux.Handle("/"+skeinv1connect.ProjectCopyServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.ClusterBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.NotificationServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.DNSServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))

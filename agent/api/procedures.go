@@ -8,6 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/images"
+	"github.com/skein-dev/skein/agent/api/projectcopies"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
@@ -258,6 +259,14 @@ var procedures = map[string]procedure{
 		p.claims(req.GetNamespace(), req.GetClaim())
 	}),
 
+	// The handler authorizes the source of an existing copy, and the store a new namespace.
+	rpc.ProjectCopyServiceSetProjectCopyProcedure: byRequest("update", claimData, func(p *planner, req *skeinv1.SetProjectCopyRequest) {
+		p.projectCopy(req.GetProject(), req.GetSource())
+	}),
+	rpc.ProjectCopyServiceFillProjectCopyProcedure: byRequest("update", claimData, func(p *planner, req *skeinv1.FillProjectCopyRequest) {
+		p.projectCopy(req.GetProject(), req.GetSource())
+	}),
+
 	rpc.ImageServiceListImagesProcedure: onImages("list", func(req *skeinv1.ListImagesRequest) (string, string) {
 		return "list", req.GetNamespace()
 	}),
@@ -372,6 +381,16 @@ func (p *planner) claims(namespace, claim string) {
 // deployments adds an action on a Deployment, or on all of a namespace if name is empty.
 func (p *planner) deployments(verb, namespace, name string) {
 	p.add(authz.Action(verb, "apps", "deployments").In(backend.NamespaceOrDefault(namespace), name))
+}
+
+// projectCopy adds the actions of copying a project. An expiry deletes the copy's workloads and data.
+func (p *planner) projectCopy(project, source string) {
+	p.in(project, "")
+	p.add(authz.Action("delete", "", claimData).In(project, ""))
+	p.add(authz.Action("delete", "apps", "deployments").In(project, ""))
+	if source != "" {
+		p.add(projectcopies.ReadData(source))
+	}
 }
 
 // pod adds the procedure's action for a Pod. A workload or a Service may resolve to any Pod of its

@@ -85,6 +85,8 @@ var connectCalls = map[string]call{
 
 	skeinv1connect.VolumeSnapshotReadServiceReadSnapshotProcedure: {verb: podAccess},
 
+	skeinv1connect.ProjectCopyServiceFillProjectCopyProcedure: {upload: true},
+
 	skeinv1connect.ClusterBackupServiceExportClusterProcedure:       {verb: podAccess},
 	skeinv1connect.ClusterBackupServiceExportClusterBlocksProcedure: {verb: podAccess, upload: true},
 	skeinv1connect.ClusterBackupServiceGetBackupSecretProcedure:     {verb: podAccess},

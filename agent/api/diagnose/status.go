@@ -189,6 +189,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addPausedVolumeBackups(o); err != nil {
 		return nil, err
 	}
+	if err := dg.addProjectCopies(o); err != nil {
+		return nil, err
+	}
 	if err := dg.addOperation(o); err != nil {
 		return nil, err
 	}
@@ -242,6 +245,9 @@ func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string)
 		return nil, err
 	}
 	dg.addUnconfirmed(o, visible(object.KindPersistentVolumeClaim))
+	if err := dg.addProjectCopies(o); err != nil {
+		return nil, err
+	}
 
 	routers, err := dg.recentRequests(ctx)
 	if err != nil {
