@@ -46,6 +46,9 @@ func (c *converter) planBuilds() {
 			c.refuse(build.At, "give each service its own image", "%s and %s build the same image %s with different settings", other.Name, name, image)
 		}
 		builders[image] = s
+		if s.Image == "" {
+			c.out.OwnImages = append(c.out.OwnImages, image)
+		}
 		if s.Image == "" || build.Always {
 			// Never pull this image: an image with the same name in a registry would be unrelated.
 			s.Image = image

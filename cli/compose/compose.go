@@ -66,13 +66,16 @@ func (r Refusals) Error() string {
 
 // Manifest is the result of converting a project.
 type Manifest struct {
-	Project       string // the namespace
-	Objects       []Object
-	Warnings      []Note
-	LocalCopies   []LocalCopy // copied into volumes before any service starts
-	MissingDirs   []MissingDir
-	NodePaths     []Note // lines that mount a host path without selecting a node
-	Builds        []Note // images that can be built but may already exist; the hint explains how to build
+	Project     string // the namespace
+	Objects     []Object
+	Warnings    []Note
+	LocalCopies []LocalCopy // copied into volumes before any service starts
+	MissingDirs []MissingDir
+	NodePaths   []Note // lines that mount a host path without selecting a node
+	Builds      []Note // images that can be built but may already exist; the hint explains how to build
+
+	OwnImages []string // built images that are named after the project
+
 	Claims        []Claim
 	Files         []string                // names of the Secrets that hold mounted files
 	Source        string                  // absolute path of the first file

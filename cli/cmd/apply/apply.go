@@ -48,6 +48,9 @@ skein apply -f compose.yaml --build
 # Deploy from CI, with the values of .env that the cluster already has
 skein apply -f compose.yaml --env-from-cluster
 
+# Run a copy of the project shop, with its data, for three days
+skein apply -f compose.yaml -p pr-12 --data-from shop --ttl 3d
+
 # Validate only ("skein diff" shows what would change)
 skein apply -f web.yaml --dry-run
 
@@ -60,7 +63,7 @@ skein apply -f manifests/ --prune -l app=shop`,
 			"output is checked only with --if-unchanged. The command also waits for Deployments that " +
 			"use a changed ConfigMap or Secret. On three or more nodes, it ends with a warning if an " +
 			"object would not survive the loss of a node.",
-		Flags: append(append(append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag(), project.PullFlag(), project.BuildFlag(), project.BuilderFlag(),
+		Flags: append(append(append(append(cmdutil.ManifestFlags(), project.WithCopyFlags(project.Flags())...), project.NodeFlag(), project.PullFlag(), project.BuildFlag(), project.BuilderFlag(),
 			&cli.StringSliceFlag{Name: "scale", Usage: "set the replica count for a Compose service, as `SERVICE=N`; may be repeated"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "validate and fill in defaults without changing anything"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, yaml or json; with --dry-run, print the resulting objects"},
@@ -94,6 +97,9 @@ func runApply(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 
+	if err := project.CheckCopyFlags(c, m); err != nil {
+		return err
+	}
 	request.CreateOnly = c.Bool("create-only")
 	if request.GetCreateOnly() && (m.Project != nil || request.GetPruneSelector() != "") {
 		return clierr.Usage("skein apply -f FILE", "create-only mode cannot be used with a Compose file or --prune")

@@ -36,10 +36,15 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 		// old Jobs.
 		request.PruneSelector = compose.Component + "=" + compose.Once + "," + compose.PartOf + "=" + project.Project
 	}
+	copied, err := planCopy(s, c, cluster, project, request)
+	if err != nil {
+		return err
+	}
 	if err := checkProject(s, c, cluster, project); err != nil {
 		return err
 	}
 	if request.GetDryRun() {
+		copied.preview()
 		if err := manifest.Apply(s, c, cluster, m, request); err != nil || prune || c.String("output") != "" {
 			return err
 		}
@@ -88,6 +93,9 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 		noteStarted(s, stopped)
 	}
 	m.Warned = map[string]bool{}
+	if err := copied.start(m, request); err != nil {
+		return err
+	}
 	obsolete := findObsolete(project, resp.GetApplied(), running, prune)
 	return release.run(project, len(stopped) > 0 || changesProject(resp.GetApplied(), obsolete, prune), func() error {
 		return applyChecked(s, c, cluster, m, request, actionsByObject(resp), obsolete)
