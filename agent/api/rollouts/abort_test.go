@@ -123,3 +123,23 @@ func TestRevertWithMissingConfigMap(t *testing.T) {
 		})
 	}
 }
+
+// Like the dashboard, the fixture's client does not name its command.
+func TestApplyAfterRevertNeedsNoForce(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]skeinv1.RolloutChange{"abort": abort, "undo": undo} {
+		t.Run(name, func(t *testing.T) {
+			p := apitest.NewRollout(t)
+			p.AddRevision(1, "web:1", apitest.Healthy)
+			p.AddRevision(2, "web:2", nil)
+			p.SetProgress("RevisionUpdated", "")
+			if _, err := changeRollout(p, change, 0); err != nil || currentImage(p) != "web:1" {
+				t.Fatalf("got %v and image %s, want web:1", err, currentImage(p))
+			}
+
+			if _, err := p.Apply(apitest.WebManifest); err != nil {
+				t.Errorf("the next apply has failed: %v", err)
+			}
+		})
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -146,8 +147,14 @@ func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutR
 		out.Message, err = r.change(rollout, req)
 		return rollout.Deployment, err
 	}
+
+	by := r.Writer(ctx)
+	if change := req.GetChange(); change == skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO || change == skeinv1.RolloutChange_ROLLOUT_CHANGE_ABORT {
+		by.Name = ownership.AsUndo(by.Name)
+	}
+
 	key := state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}
-	done, err := r.Store.Change(ctx, r.Writer(ctx), store.Options{DryRun: dry}, store.Change{Key: key, MustExist: true, Edit: edit})
+	done, err := r.Store.Change(ctx, by, store.Options{DryRun: dry}, store.Change{Key: key, MustExist: true, Edit: edit})
 	if err != nil {
 		return nil, err
 	}
