@@ -48,7 +48,7 @@ func (d *Controller) Obstacle(p *cache.Pod) workload.Obstacle {
 // service stops first by default, to keep versions apart. If it has several replicas, it evidently
 // tolerates one more of the same version.
 func (w strategy) surgesForMoves() bool {
-	return w.noOverlap && w.replicas > 1 && !w.recreate && !w.exclusive && w.hostPath == ""
+	return w.noOverlap && w.replicas > 1 && !w.recreate && !w.exclusive && !w.perReplica && w.hostPath == ""
 }
 
 // allowMoves allows one extra Pod while the only Pods to replace are those with a Move.

@@ -33,6 +33,7 @@ type revision struct {
 	settings   *apps.RevisionDeployment
 	ignored    *podspec.Ignored // nil if the template has no such fields
 	pinned     bool             // its image digests are recorded
+	perReplica bool             // see writesReplicaClaims
 	healthyAt  time.Time        // when it became healthy, by this agent's clock
 }
 
@@ -50,6 +51,7 @@ func newRevisionInfo(row *state.Row) (*revision, error) {
 		labels: &scheduling.Labels{Namespace: r.Namespace, Set: r.Spec.Template.Labels}, status: r.Status,
 		ignored: ignored, settings: r.Spec.Deployment, cause: r.Annotations[object.AnnotationCause], pinned: r.Annotations[object.AnnotationImages] != "",
 	}
+	out.perReplica = writesReplicaClaims(&r.Spec.Template)
 	if owner := metav1.GetControllerOf(r); owner != nil {
 		out.deployment = string(owner.UID)
 	}
@@ -86,6 +88,9 @@ func strategyOf(d *appsv1.Deployment) strategy {
 	}
 	w.stopFirst(workload.WritableHostPath(&d.Spec.Template.Spec))
 	w.noOverlap = w.surge == 0 && d.Spec.Template.Annotations[object.AnnotationImageDigests] != ""
+	if writesReplicaClaims(&d.Spec.Template) {
+		w.keepReplicaClaims()
+	}
 	return w
 }
 

@@ -123,6 +123,9 @@ func (e *rollout) sortPods(without map[state.Key]bool) {
 	if e.current != nil {
 		e.pods.currentUID = e.current.uid
 	}
+	if e.current != nil && e.current.perReplica { // a rollback keeps the Deployment's newer template
+		e.strategy.keepReplicaClaims()
+	}
 	e.allowMoves()
 	e.strategy.settleTime = e.settleTime(time.Now())
 	if e.strategy.exclusive {

@@ -26,6 +26,7 @@ type strategy struct {
 	replaceReason string // why old Pods are removed; empty means the template changed
 	hostPath      string // host path that Pods write to; old and new Pods must not overlap
 	noOverlap     bool   // terminating Pods count as replicas; set for Compose services without surge
+	perReplica    bool   // each replica writes to its own claims, so there is never an extra Pod
 	proportional  bool   // scaling during a rollout adds Pods to both revisions, as in Kubernetes
 	rescaled      bool   // the spec has changed since the last step
 }
