@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus"
@@ -42,6 +43,9 @@ func newRestoration(saved, live objects) (*restoration, error) {
 	for _, obj := range live {
 		switch key := object.KeyOf(obj); {
 		case saved.find(key) != nil, key.Kind == object.KindPersistentVolumeClaim:
+		case key.Kind == object.KindSecret && obj.GetLabels()[release.LabelEnv] != "":
+			// Later Revisions refer to the values, and CI may have no other copy of them. Without
+			// the project's key, the next apply would restart services and run migrations again.
 		case key.Kind == object.KindSecret, key.Kind == object.KindConfigMap:
 			r.removeLast = append(r.removeLast, key)
 		default:
@@ -124,7 +128,7 @@ func (c *Controller) restoreObjects(ctx context.Context, h *history) (done bool,
 		return false, err
 	}
 
-	r := &restorer{Controller: c, h: h, store: c.cfg.Objects(), by: store.Cluster(h.Undo.User + " (skein rollout undo)")}
+	r := &restorer{Controller: c, h: h, store: c.cfg.Objects(), by: store.Cluster(ownership.AsUndo(h.Undo.User))}
 	if err := r.deleteAll(ctx, plan.remove); err != nil {
 		return false, err
 	}

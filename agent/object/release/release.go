@@ -39,6 +39,7 @@ const (
 	LabelComponent      = "app.kubernetes.io/component"
 	ComponentOnce       = "once" // the Job of a service that runs once
 	LabelService        = "app"
+	LabelEnv            = "compose.skein.dev/env" // on the Secrets with the project's variables
 	AnnotationDependsOn = "compose.skein.dev/depends-on"
 )
 
