@@ -8,13 +8,11 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
-
-// labelPartOf names the Compose project that an object belongs to.
-const labelPartOf = "app.kubernetes.io/part-of"
 
 // RemoveCopyObjects takes the next step in deleting the objects of an expired copy, and reports
 // whether they are gone. A namespace that is older than the copy keeps its other objects, such as
@@ -35,10 +33,7 @@ func (s *Store) RemoveCopyObjects(ctx context.Context, record *cluster.ProjectCo
 		return kind.PodTemplate == nil
 	})
 	if len(doomed) == 0 {
-		doomed = slices.DeleteFunc(slices.Clone(rows), func(row *state.Row) bool {
-			labeled := object.Labels(row)[labelPartOf] == record.Name
-			return !labeled && !runsOrRoutes(row.Key.Kind) && row.Key.Kind != object.KindPersistentVolumeClaim
-		})
+		doomed = slices.DeleteFunc(slices.Clone(rows), func(row *state.Row) bool { return !belongsToProject(row) })
 	}
 
 	for _, row := range doomed {
@@ -48,6 +43,17 @@ func (s *Store) RemoveCopyObjects(ctx context.Context, record *cluster.ProjectCo
 	}
 
 	return len(doomed) == 0, nil
+}
+
+// belongsToProject reports whether a row is part of its namespace's Compose project. That includes
+// the releases, which hold the project's variables, and from which an undo could start it again.
+func belongsToProject(row *state.Row) bool {
+	switch row.Key.Kind {
+	case object.KindPersistentVolumeClaim, release.KindHistory, release.KindContent:
+		return true
+	}
+
+	return runsOrRoutes(row.Key.Kind) || object.Labels(row)[release.LabelProject] == row.Key.Namespace
 }
 
 // removeRow deletes the object in row and its dependents, unless another object has taken its name.

@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -106,6 +107,10 @@ func TestExpiryKeepsOlderNamespace(t *testing.T) {
 	w.mustFill()
 	w.MustApply(deployment("pr", mountsDB, ""))
 	w.MustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: files, namespace: pr, labels: {app.kubernetes.io/part-of: pr}}}")
+	w.MustApply("{apiVersion: v1, kind: Secret, metadata: {name: compose.env, namespace: pr, labels: " +
+		"{app.kubernetes.io/part-of: pr, app.kubernetes.io/component: data, compose.skein.dev/env: record}}}")
+	w.Put(&release.History{ObjectMeta: metav1.ObjectMeta{Namespace: "pr", Name: release.ProjectHistory, UID: "history"}})
+	w.Put(&release.Content{ObjectMeta: metav1.ObjectMeta{Namespace: "pr", Name: "project.1", UID: "content"}, History: release.ProjectHistory})
 
 	w.advance(0)
 	w.advance(time.Hour)
