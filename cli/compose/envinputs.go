@@ -70,8 +70,19 @@ func newProjectEnv(ctx context.Context, input *projectFiles, sources *sources, s
 			options.Environ = append(options.Environ, name+"="+value)
 		}
 	}
-	e.settings, err = loaderOptions(input, options)
-	return e, err
+	if e.settings, err = loaderOptions(input, options); err != nil {
+		return nil, err
+	}
+
+	// A stored value in the name would pass this project's values to another one.
+	name, err := resolveName(input, sources, e.settings, options)
+	if err != nil {
+		return nil, err
+	}
+	if name != namespace {
+		return nil, Refusals{{Text: "the stored variables of project " + namespace + " change its name to " + name, Hint: "set the project name with -p"}}
+	}
+	return e, nil
 }
 
 func (e *projectEnv) hasInputs() bool {

@@ -1,8 +1,10 @@
 package compose
 
 import (
+	"context"
 	"errors"
 	"maps"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -143,5 +145,36 @@ func TestEnvFromClusterLacksIncludedEnvFiles(t *testing.T) {
 	delete(files, "sub/.env")
 	if _, err := env.convert(files, Options{EnvFromCluster: true}); err == nil || !strings.Contains(err.Error(), "variable OWN is not set") {
 		t.Errorf("without the file, got error %v, want one about OWN", err)
+	}
+}
+
+// shopEnv is an EnvStore in which only the project shop has a record.
+type shopEnv struct{ *memoryEnv }
+
+func (e shopEnv) Record(ctx context.Context, namespace string) (map[string][]byte, error) {
+	if namespace != "shop" {
+		return nil, nil
+	}
+	return e.memoryEnv.Record(ctx, namespace)
+}
+
+func TestOtherProjectGetsNoStoredValues(t *testing.T) {
+	t.Parallel()
+	files := map[string]string{"compose.yaml": `
+name: ${STAGE:-shop}
+services: {web: {image: web, environment: {KEY: "${KEY}", STAGE: "${STAGE:-}"}}}
+`}
+	env := &memoryEnv{t: t}
+	env.apply(files, Options{Name: "shop", Environ: []string{"KEY=live", "STAGE=pr"}})
+
+	file := filepath.Join(writeProject(t, files), "compose.yaml")
+	for name, want := range map[string]string{
+		"pr": "variable KEY is not set, and the cluster has no value for it",
+		"":   "the stored variables of project shop change its name to pr",
+	} {
+		_, err := Convert(t.Context(), Options{Name: name, Files: []string{file}, Env: shopEnv{env}, EnvFromCluster: true})
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("with the name %q, got error %v, want %q", name, err, want)
+		}
 	}
 }

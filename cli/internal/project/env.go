@@ -95,6 +95,8 @@ func (e *envStore) Workloads(ctx context.Context, namespace string) (workloads [
 	return workloads, nil
 }
 
+// Unchanged may be called several times before Adapt, so neither it nor the steps that it shares
+// with Adapt print anything.
 func (e *envStore) Unchanged(ctx context.Context, project *compose.Manifest, services []string) (unchanged []string, _ error) {
 	cluster, err := e.connect(project.Project)
 	if err != nil {
