@@ -203,6 +203,7 @@ func serve(f *fake, listeners ...net.Listener) func() {
 	skeinv1connect.RegisterNotificationServiceHandler(server, fakeNotifications{})
 	skeinv1connect.RegisterDNSServiceHandler(server, fakeDNS{})
 	skeinv1connect.RegisterRolloutServiceHandler(server, f)
+	skeinv1connect.RegisterProjectCopyServiceHandler(server, fakeCopies{fake: f})
 	mux := http.NewServeMux()
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(0))
 	web := &http.Server{Handler: mux, Protocols: new(http.Protocols), ErrorLog: log.New(io.Discard, "", 0), ReadHeaderTimeout: time.Minute}

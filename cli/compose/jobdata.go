@@ -29,21 +29,26 @@ func (c *converter) bindJobsToData() {
 
 // replacedData returns the value of dataAnnotation for a Job.
 func (c *converter) replacedData(job Object) string {
-	mounts := job.Mounts()
-	for _, service := range c.out.Closure(job.Service) {
-		if dependency := c.out.Workload(service); dependency != nil {
-			mounts = append(mounts, dependency.Mounts()...)
-		}
-	}
-
 	var entries []string
 	for _, claim := range c.claims.stored.Claims {
-		if claim.Replaced != 0 && slices.Contains(mounts, "persistentvolumeclaim/"+claim.Name) {
+		if claim.Replaced != 0 && c.out.ReachesClaim(job, claim.Name) {
 			entries = append(entries, claim.Name+"="+strconv.FormatInt(claim.Replaced, 10))
 		}
 	}
 	slices.Sort(entries)
 	return strings.Join(entries, ",")
+}
+
+// ReachesClaim reports whether a workload or any of its direct and indirect dependencies mounts a
+// claim.
+func (m *Manifest) ReachesClaim(workload Object, claim string) bool {
+	mounts := workload.Mounts()
+	for _, service := range m.Closure(workload.Service) {
+		if dependency := m.Workload(service); dependency != nil {
+			mounts = append(mounts, dependency.Mounts()...)
+		}
+	}
+	return slices.Contains(mounts, "persistentvolumeclaim/"+claim)
 }
 
 // SameData reports whether two Jobs are for the same data: none of it was replaced between them.

@@ -151,3 +151,22 @@ func TestOutageAdvice(t *testing.T) {
 		}
 	}
 }
+
+func TestStartFirstWithPrivateValuesAndSchedule(t *testing.T) {
+	t.Parallel()
+	env := &memoryEnv{t: t}
+	m, _ := env.apply(map[string]string{"app.env": "KEY=private", "compose.yaml": `
+services:
+  web: {image: app, env_file: app.env, volumes: [uploads:/uploads], ` + orderStartFirst + `}
+  report: {image: app, env_file: app.env, volumes: [uploads:/uploads], x-skein: {schedule: "@daily"}}
+volumes: {uploads: {x-skein: {writers: many}}}
+`}, Options{})
+
+	web := m.Workload("web")
+	if got := nestedObject(web.Fields, "spec", "strategy")["type"]; got != "RollingUpdate" || !web.HidesValues() {
+		t.Errorf("web has the strategy %v, and HidesValues = %t; want RollingUpdate and true", got, web.HidesValues())
+	}
+	if report := m.Workload("report"); !report.IsScheduled() || !report.HidesValues() || !m.ReachesClaim(*report, "uploads") {
+		t.Errorf("want a CronJob with private values and the claim uploads; got:\n%s", visibleText(m))
+	}
+}

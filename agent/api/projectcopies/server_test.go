@@ -268,3 +268,16 @@ func TestCopyWritesNoBackups(t *testing.T) {
 		}
 	}
 }
+
+// Otherwise the second apply of an unchanged file would run the copy's migrations again.
+func TestCopiedDataDoesNotCountAsReplaced(t *testing.T) {
+	w := newWorld(t)
+	w.start(0)
+	w.mustFill()
+
+	name := get[corev1.PersistentVolumeClaim](w, key(object.KindPersistentVolumeClaim, "pr", "db")).Spec.VolumeName
+	recorded, err := object.VolumeStateOf(w.Consensus.Store(), get[corev1.PersistentVolume](w, key(object.KindPersistentVolume, "", name)))
+	if err != nil || !recorded.DataReplaced.IsZero() {
+		t.Errorf("DataReplaced = %v, %v; want none", recorded.DataReplaced, err)
+	}
+}

@@ -115,6 +115,10 @@ func (s *Server) newGroupCopy(record *cluster.ProjectCopy, claims []*skeinv1.Cop
 	}
 
 	g := &groupCopy{Server: s, main: volume, restore: store.Restore{Namespace: record.Name, Cluster: s.Cfg.Cluster.ID}}
+	// This is the claims' first data. The client has already named the Jobs that will run on it, and
+	// the next apply would run them again if it counted as replaced.
+	g.restore.CurrentData = true
+
 	add := func(c *skeinv1.CopiedClaim, source *skeinv1.BackupSource) {
 		g.claims = append(g.claims, c)
 		g.sources = append(g.sources, source)

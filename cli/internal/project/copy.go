@@ -217,8 +217,43 @@ func (p *projectCopy) start(m *manifest.Manifest, request *skeinv1.ApplyRequest)
 	if err != nil {
 		return err
 	}
+	if err := p.deleteOutdatedJobs(m.Project, unfilled); err != nil {
+		return err
+	}
 
 	return p.fill(claims)
+}
+
+// deleteOutdatedJobs makes the one-shot services run again whose data is about to be copied. It must
+// precede the copying, which a repeated command skips.
+func (p *projectCopy) deleteOutdatedJobs(project *compose.Manifest, unfilled []claimMatch) error {
+	jobs, err := projectJobs(p.c.Context, p.cluster)
+	if err != nil {
+		return err
+	}
+
+	var refs []*skeinv1.ObjectRef
+	for _, job := range outdatedJobs(project, jobs, unfilled) {
+		refs = append(refs, &skeinv1.ObjectRef{Kind: "job", Namespace: p.cluster.Namespace, Name: job.Name()})
+	}
+	if len(refs) == 0 {
+		return nil
+	}
+
+	return DeleteAll(p.Session, p.c, p.cluster, refs)
+}
+
+// outdatedJobs returns the existing Jobs whose services reach one of the claims.
+func outdatedJobs(project *compose.Manifest, existing []compose.Object, unfilled []claimMatch) (outdated []compose.Object) {
+	for _, job := range existing {
+		i := slices.IndexFunc(project.Objects, func(o compose.Object) bool { return o.IsJob() && o.App() == job.App() })
+		reaches := func(m claimMatch) bool { return project.ReachesClaim(project.Objects[i], m.claim) }
+		if i >= 0 && slices.ContainsFunc(unfilled, reaches) {
+			outdated = append(outdated, job)
+		}
+	}
+
+	return outdated
 }
 
 func describeCopy(project string, state *skeinv1.SetProjectCopyResponse) string {

@@ -1,0 +1,46 @@
+package project
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/skein-dev/skein/cli/compose"
+)
+
+func TestOutdatedJobs(t *testing.T) {
+	const text = `
+services:
+  db: {image: db, volumes: [data:/data]}
+  migrate: {image: app, depends_on: [db]}
+  assets: {image: app, volumes: [static:/static]}
+  web:
+    image: app
+    volumes: [uploads:/uploads]
+    depends_on:
+      migrate: {condition: service_completed_successfully}
+      assets: {condition: service_completed_successfully}
+volumes: {data: {}, static: {}, uploads: {}}
+`
+	file := filepath.Join(t.TempDir(), "compose.yaml")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	project, err := compose.Convert(t.Context(), compose.Options{Name: "pr", Files: []string{file}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	orphan := compose.Object{Fields: map[string]any{"kind": "Job"}}
+	existing := []compose.Object{*project.Workload("migrate"), *project.Workload("assets"), orphan}
+	for claim, want := range map[string][]string{"data": {"migrate"}, "static": {"assets"}, "uploads": nil} {
+		var got []string
+		for _, job := range outdatedJobs(project, existing, []claimMatch{{claim: claim}}) {
+			got = append(got, job.App())
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("new data in %s outdates the Jobs of %q, want %q", claim, got, want)
+		}
+	}
+}
