@@ -1,0 +1,88 @@
+//go:build lab
+
+package labtest
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// releasedEnvProject takes values from .env and from an env_file. Its migration counts its runs.
+const releasedEnvProject = `
+name: shop
+x-app: &app
+  image: busybox:1
+  env_file: app.env
+  environment: {URL: "postgres://shop:${DB_PASSWORD}@db"}
+  volumes: ["uploads:/uploads"]
+  stop_grace_period: 1s
+services:
+  web:
+    <<: *app
+    entrypoint: [busybox, sleep, "3600"]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  migrate:
+    <<: *app
+    entrypoint: [busybox, sh, -c, 'echo ran >>/uploads/migrations']
+  db:
+    image: skein/demo:v1
+    environment: {PASSWORD: "${DB_PASSWORD}"}
+    volumes: ["data:/data"]
+volumes: {data: {}, uploads: {}}
+`
+
+// Release 0.4.0 stores these values in the Pod templates, and this build stores them in Secrets.
+func TestUpgradeFromReleaseKeepsProjectWithVariables(t *testing.T) {
+	current := bin
+	bin = releasedBin(t, release040)
+	t.Cleanup(func() { bin = current })
+
+	l := startLab(t, 3)
+	l.skein("image", "import", busyboxImage(t))
+	dir := l.writeProjectFiles(map[string]string{
+		"compose.yaml": releasedEnvProject,
+		".env":         "DB_PASSWORD=hunter22\n",
+		"app.env":      "PAYMENT_KEY=live-4242\n",
+	})
+	l.show("apply", "-f", dir)
+	containers := pids(t, threeNodes...)
+
+	bin = current
+	program := filepath.Join(current, "skeind")
+	version := l.programVersion(program)
+	for _, node := range threeNodes {
+		l.reload(node, program, version)
+	}
+
+	// Releases are recorded only once the stored format has been raised.
+	l.await(time.Minute, "the cluster to support releases", func() string {
+		if got := l.try("rollout", "undo", "-p", "shop", "--dry-run"); !strings.Contains(got.err, "has no releases") {
+			return got.out + got.err + "."
+		}
+		return ""
+	})
+
+	applyUnchanged := func(flags ...string) {
+		t.Helper()
+		out := l.show(append([]string{"apply", "-f", dir}, flags...)...)
+		contains(l, "apply", out, "deployment/web unchanged", "deployment/db unchanged")
+
+		if diff := cmp.Diff(containers, pids(t, threeNodes...)); diff != "" {
+			t.Errorf("processes in containers (-before +after):\n%s", diff)
+		}
+		if got := l.skein("exec", "-n", "shop", "deploy/web", "--", "busybox", "cat", "/uploads/migrations"); got != "ran\n" {
+			t.Errorf("the runs of the migration are %q, want one", got)
+		}
+	}
+	applyUnchanged()
+
+	// That apply has stored the values, so CI can follow without the files.
+	l.check(os.Remove(filepath.Join(dir, ".env")))
+	l.check(os.Remove(filepath.Join(dir, "app.env")))
+	applyUnchanged("--env-from-cluster")
+}
