@@ -38,6 +38,7 @@ import (
 // A comment of the form <!-- test: DIRECTIVE --> controls the test:
 //
 //	skip REASON         do not run the next block
+//	needs-postgres      run the next block only with real PostgreSQL, not with its stand-in
 //	exit CODE           the next block must exit with CODE instead of 0
 //	output TEXT         the next block must print TEXT
 //	retry               repeat the next block until it passes, for state that settles
@@ -85,6 +86,18 @@ func TestFirstApplicationWithPostgreSQL(t *testing.T) {
 	runGuides(t, "pg", images, []string{"start/first-application"})
 }
 
+// postgresGuides are the pages that have blocks with the directive needs-postgres.
+var postgresGuides = []string{"deploy/ci", "deploy/database"}
+
+// This test needs "make images".
+func TestGuidesWithPostgreSQL(t *testing.T) {
+	images := guideImages(t)
+	images["postgres:18"] = realPostgres(t)
+	g := newGuideLab(t, "db", images)
+	g.hasPostgres = true
+	g.runPages(t, postgresGuides)
+}
+
 var (
 	// guideCommand matches a skein or skeind command and its arguments, up to the next shell
 	// operator.
@@ -124,7 +137,10 @@ func TestGuidesNameExistingCommands(t *testing.T) {
 				lines = append(lines, span[1])
 			}
 			for _, step := range parseGuide(t, page) {
-				if step.skip {
+				if step.needsPostgres && !slices.Contains(postgresGuides, page) {
+					t.Errorf("%s is not in postgresGuides", page)
+				}
+				if step.skip || step.needsPostgres {
 					lines = append(lines, strings.ReplaceAll(step.text, "\\\n", " "))
 				}
 				if step.kind != "ini" {
@@ -171,6 +187,8 @@ type guideStep struct {
 	exit    int
 	outputs []string
 	replace []string // pairs of old and new text
+
+	needsPostgres bool
 }
 
 var (
@@ -211,6 +229,9 @@ func parseGuide(t *testing.T, page string) []guideStep {
 			valid = true
 		case "skip":
 			next.skip = true
+		case "needs-postgres":
+			next.needsPostgres = true
+			valid = true
 		case "retry":
 			next.retry = true
 			valid = true
@@ -246,6 +267,8 @@ type guideLab struct {
 	dir       string
 	images    guideImageSet
 	bucket    http.Handler
+
+	hasPostgres bool // images has real PostgreSQL
 
 	workstation string // path of its network namespace
 	stop        func() // removes the workstation; nil while the lab is down
@@ -292,7 +315,11 @@ func newGuideLab(t *testing.T, id string, images guideImageSet) *guideLab {
 
 func runGuides(t *testing.T, id string, images guideImageSet, pages []string) {
 	t.Helper()
-	g := newGuideLab(t, id, images)
+	newGuideLab(t, id, images).runPages(t, pages)
+}
+
+func (g *guideLab) runPages(t *testing.T, pages []string) {
+	t.Helper()
 	for i, page := range pages {
 		namespace := path.Base(page)
 		if i == 0 {
@@ -428,7 +455,7 @@ func (g *guideLab) runPage(t *testing.T, page, namespace string) {
 		}
 		step.text = addresses.Replace(strings.NewReplacer(step.replace...).Replace(step.text))
 		switch file := guideFile.FindStringSubmatch(step.text); {
-		case step.skip:
+		case step.skip, step.needsPostgres && !g.hasPostgres:
 		case step.kind == "new-cluster":
 			g.down(t)
 			g.up(t)
