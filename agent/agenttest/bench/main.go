@@ -140,6 +140,7 @@ var chapters = []chapter{
 	{"mirror-cost", mirrorCost},
 	{"mirror-idle", mirrorIdle},
 	{"snapshots", snapshots},
+	{"releases", releases},
 	{"scaling", scaling},
 	{"wake", wake},
 	{"cut", cut},
