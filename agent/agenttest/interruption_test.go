@@ -75,7 +75,7 @@ func TestShortInterruptionRestartsNoPodWithVolume(t *testing.T) {
 		// flapping limit, which would otherwise delay the verdicts.
 		for _, m := range c.machines {
 			if lead := c.leader(); lead != nil && lead != m {
-				if err := lead.proc.current().Consensus().TransferLeadership(t.Context(), m.Name); err != nil {
+				if err := lead.proc.current().Consensus().TransferLeadership(c.t.Context(), m.Name); err != nil {
 					t.Errorf("transfer leadership to %s: %v", m.Name, err)
 				}
 				time.Sleep(5 * time.Second)
