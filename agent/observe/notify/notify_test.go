@@ -329,7 +329,7 @@ func TestRejectedRecipient(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := w.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
+		if _, err := w.Commit(w.t.Context(), &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
 			t.Fatal(err)
 		}
 		w.pass(time.Hour, nodeDown)
