@@ -47,6 +47,10 @@ func (p *fakePlacement) CheckSurvival(ctx context.Context, _ *skeinv1.CheckSurvi
 	switch p.fake.currentMode() {
 	case "released":
 		return nil, connect.Errorf(connect.CodeUnimplemented, "unknown procedure")
+	case "survival-denied":
+		return nil, apiError(connect.CodePermissionDenied, clierr.ExitForbidden, "", "permission denied")
+	case "survival-fails":
+		return nil, apiError(connect.CodeInternal, clierr.ExitFailed, "", "cannot read the members")
 	case "unanswered":
 		<-ctx.Done()
 		return nil, ctx.Err()

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"connectrpc.com/connect/v2"
+
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/textutil"
@@ -31,11 +33,17 @@ func warnSurvival(ctx context.Context, s *cmdutil.Session, cluster *client.Clust
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, survivalTimeout)
+	limited, cancel := context.WithTimeout(ctx, survivalTimeout)
 	defer cancel()
-	response, err := cluster.CheckSurvival(ctx, request)
-	if err != nil || response.GetSummary() == "" {
-		return // the apply has succeeded, and older clusters lack the procedure
+	response, err := cluster.CheckSurvival(limited, request)
+	switch {
+	case client.IsUnimplemented(err), connect.CodeOf(err) == connect.CodePermissionDenied, ctx.Err() != nil:
+		return
+	case err != nil: // silence would mean that everything survives
+		s.Warn([]string{`could not check whether everything would survive the loss of a node; run "skein doctor failover"`})
+		return
+	case response.GetSummary() == "":
+		return
 	}
 
 	s.Warn([]string{response.GetSummary()})
