@@ -206,7 +206,9 @@ type syncer struct {
 	remounted notify.Signal  // the mount may be a new one
 	unmounted chan struct{}
 
-	warned bool // only run uses it
+	// Only run uses these fields.
+	warned     bool     // that the mount cannot be watched
+	syncErrors []string // those that were logged
 }
 
 func (s *syncer) hasID(id []byte) bool {
@@ -247,9 +249,26 @@ func (s *syncer) syncAt(due time.Time) {
 	default:
 	}
 	s.watch()
+	s.sync()
+}
 
-	// The file system is gone or its device has failed, which the agent handles.
-	_ = s.mount.withMountedRoot("sync", unix.Syncfs)
+// sync syncs the file system. If it cannot, the file system counts as changed, and each cause is
+// logged once.
+func (s *syncer) sync() {
+	err := s.mount.withMountedRoot("sync", unix.Syncfs)
+	if err == nil || isUnmounted(err) {
+		return
+	}
+	s.setChanged(time.Now())
+
+	if !slices.Contains(s.syncErrors, err.Error()) {
+		s.syncErrors = append(s.syncErrors, err.Error())
+		s.log.Warn("cannot write back a mirrored volume; a failover may lose writes without fsync", "err", err)
+	}
+}
+
+func isUnmounted(err error) bool {
+	return errors.Is(err, errNotMounted) || errors.Is(err, os.ErrNotExist)
 }
 
 // watch requests an event for the next change. If it cannot, the file system counts as changed.
@@ -260,7 +279,7 @@ func (s *syncer) watch() {
 	}
 	s.setChanged(time.Now())
 
-	gone := errors.Is(err, errNotMounted) || errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.EIO)
+	gone := isUnmounted(err) || errors.Is(err, unix.EIO)
 	if !gone && !s.warned {
 		s.warned = true
 		s.log.Warn("cannot watch a mirrored volume for changes; syncing it every second", "err", err)
