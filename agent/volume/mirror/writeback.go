@@ -2,6 +2,8 @@ package mirror
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"os"
 	"os/exec"
 	"syscall"
@@ -15,15 +17,28 @@ const (
 	writeBackCgroup = "write-back"
 	// writeBackRetry is the least time between two starts of the write-back process.
 	writeBackRetry = time.Second
+	// writeBackStable is how long the process must have run for a repeated failure to be logged again.
+	writeBackStable = time.Minute
 )
 
 // keepWriteBack runs the write-back process whenever a volume is mounted, until ctx is done. The
 // process finds the mounts by itself, exits after the last one, and outlives the agent.
 func (s *Supervisor) keepWriteBack(ctx context.Context) {
+	s.restartWriteBack(ctx, s.mayHaveMounts, s.runWriteBack)
+}
+
+// mayHaveMounts reports whether a volume is mounted, or whether that is unknown.
+func (s *Supervisor) mayHaveMounts() bool {
+	// The directory exists only if there were mirrored volumes.
+	mounts, err := blockdev.Mounts(s.cfg.RunDir)
+	return len(mounts) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
+}
+
+// restartWriteBack calls run again and again while needed returns true, until ctx is done.
+func (s *Supervisor) restartWriteBack(ctx context.Context, needed func() bool, run func(context.Context) error) {
 	var lastErr string
 	for ctx.Err() == nil {
-		// The directory exists only if there were mirrored volumes.
-		if mounts, _ := blockdev.Mounts(s.cfg.RunDir); len(mounts) == 0 {
+		if !needed() {
 			select {
 			case <-ctx.Done():
 			case <-s.mounted.C():
@@ -32,10 +47,13 @@ func (s *Supervisor) keepWriteBack(ctx context.Context) {
 		}
 
 		start := time.Now()
-		err := s.runWriteBack(ctx)
+		err := run(ctx)
+		if err == nil || time.Since(start) >= writeBackStable {
+			lastErr = ""
+		}
 		if err != nil && err.Error() != lastErr {
 			lastErr = err.Error()
-			s.log.Warn("the write-back process has failed", "err", err)
+			s.log.Warn("the write-back process has failed; restarting it", "err", err)
 		}
 		sleep(ctx, writeBackRetry-time.Since(start))
 	}
