@@ -17,7 +17,7 @@ func TestNewMirroredVolumePrefersSupportingNode(t *testing.T) {
 	if got := Choose(v, []Pod{pod("a/directory", "", Claim{Size: 5 * gi})})[0]; got.Node != "n1" {
 		t.Errorf("a directory went to %q, want n1, which is emptier", got.Node)
 	}
-	for _, c := range []Claim{{Size: 5 * gi, Automatic: true}, {Size: 5 * gi, Image: true}} {
+	for _, c := range []Claim{{Size: 5 * gi, ThinSize: 64 << 20}, {Size: 5 * gi, Image: true}} {
 		got := Choose(v, []Pod{pod("a/mirrored", "", c)})[0]
 		if got.Node != "n2" || got.Decided() != "it supports mirrored volumes" {
 			t.Errorf("%+v went to %q because %s, want n2", c, got.Node, got.Decided())
@@ -25,7 +25,7 @@ func TestNewMirroredVolumePrefersSupportingNode(t *testing.T) {
 	}
 
 	// Spreading a workload matters more.
-	small := Claim{Size: gi, Automatic: true}
+	small := Claim{Size: gi, ThinSize: 64 << 20}
 	if got := Choose(v, []Pod{pod("a/db-0", "db", small), pod("a/db-1", "db", small)}); got[0].Node == got[1].Node {
 		t.Errorf("both replicas went to %q", got[0].Node)
 	}
@@ -37,7 +37,7 @@ func TestAutomaticVolumeDoesNotWaitForRoom(t *testing.T) {
 		v.PutNode(Node{Name: name, CPU: 1000, Memory: gi, Disk: disk, Pods: 100, Ready: true})
 	}
 
-	v.PutClaim("a/large", Claim{Size: 99 * gi, Automatic: true})
+	v.PutClaim("a/large", Claim{Size: 99 * gi, ThinSize: 64 << 20})
 	if got := Choose(v, []Pod{{Key: "large", Shape: &Shape{Claims: []string{"a/large"}}}})[0]; got.Node != "n2" {
 		t.Errorf("got node %q, want n2, where a directory would be", got.Node)
 	}
@@ -45,7 +45,7 @@ func TestAutomaticVolumeDoesNotWaitForRoom(t *testing.T) {
 	var pods []Pod
 	for i := range 30 {
 		key := "a/" + strconv.Itoa(i)
-		v.PutClaim(key, Claim{Size: 10 * gi, Automatic: true})
+		v.PutClaim(key, Claim{Size: 10 * gi, ThinSize: 64 << 20})
 		pods = append(pods, Pod{Key: key, Shape: &Shape{Claims: []string{key}}})
 	}
 	for i, choice := range Choose(v, pods) {

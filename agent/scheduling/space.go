@@ -158,9 +158,9 @@ func (v *View) withNewVolumes(s *Shape) *Shape {
 		}
 
 		total += c.Size
-		prefersMirrors = prefersMirrors || c.Image || c.Automatic
-		if c.Automatic {
-			optional += max(0, c.Size-ThinBytes)
+		prefersMirrors = prefersMirrors || c.Image || c.ThinSize > 0
+		if c.ThinSize > 0 {
+			optional += max(0, c.Size-c.ThinSize)
 		}
 		if c.Image {
 			images += c.Size
@@ -203,7 +203,7 @@ func ChooseVolumes(v *View, claims []string) []Choice {
 	for i, key := range claims {
 		pods[i] = Pod{Key: "volume of " + key, Shape: &Shape{Claims: []string{key}}}
 		if c, ok := v.claims[key]; ok {
-			v.claims[key] = Claim{Size: c.Size, Image: c.Image, Mirror: c.Mirror, Automatic: c.Automatic} // only Pods must wait for the volume
+			v.claims[key] = Claim{Size: c.Size, Image: c.Image, Mirror: c.Mirror, ThinSize: c.ThinSize} // only Pods must wait for the volume
 			defer func() { v.claims[key] = c }()
 		}
 	}

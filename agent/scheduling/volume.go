@@ -15,12 +15,9 @@ type Claim struct {
 	Size      int64  // bytes that a new volume needs on its node's disk; [View.Disks] counts existing ones
 	Image     bool   // a new volume allocates these bytes at once
 	Mirror    bool   // a new volume needs as many on another node
-	Automatic bool   // a new volume is probably thin, so it can start with ThinBytes if Size fits nowhere
+	ThinSize  int64  // if not 0, a new volume is probably thin, and can start with these bytes if Size fits nowhere
 	Reach     *Reach // the nodes that can access its data or its candidate volumes; nil means all
 }
-
-// ThinBytes is the disk space that a new thin volume needs for its file system and its first writes.
-const ThinBytes = 64 << 20
 
 // OwnClaim is the key suffix of a claim that is created for a single Pod. The Pod cannot use
 // another claim with the same name.

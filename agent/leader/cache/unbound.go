@@ -95,13 +95,15 @@ func (c *Cache) newVolumeView(claim *corev1.PersistentVolumeClaim) scheduling.Cl
 		return directory
 	case c.inventory.Automatic(claim):
 		// The kind of the volume is decided once its node is chosen.
-		directory.Automatic = c.Support().AutomaticObstacle() == ""
+		if c.Support().AutomaticObstacle() == "" {
+			directory.ThinSize = storage.ThinOverhead
+		}
 		return directory
 	}
 
 	size := claim.Spec.Resources.Requests.Storage().Value()
 	if storage.RequestsThin(claim) && c.Support().ThinObstacle() == "" {
-		size = min(size, scheduling.ThinBytes)
+		size = min(size, storage.ThinOverhead)
 	}
 	return scheduling.Claim{Size: size, Image: true, Mirror: storage.DesiredReplicas(claim) > 0}
 }

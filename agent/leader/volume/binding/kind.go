@@ -12,7 +12,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/bytesize"
 	"github.com/skein-dev/skein/internal/mirrorstate"
@@ -69,7 +68,7 @@ func automaticKind(c *cache.Cache, claim *corev1.PersistentVolumeClaim, node str
 	case deviceSize == 0 && claim.Spec.Resources.Requests.Storage().CmpInt64(mirrorstate.MinSize) < 0:
 		return volumeKind{notMirrored: "node " + node + " enforces the claim's size, and a mirrored volume needs at least " +
 			bytesize.BinaryWithUnit(mirrorstate.MinSize)}
-	case c.Balance(node).ForData < scheduling.ThinBytes:
+	case c.Balance(node).ForData < storage.ThinOverhead:
 		// A directory may use the headroom, but a thin volume would wait.
 		return volumeKind{notMirrored: "the disk of node " + node + " is nearly full"}
 	}
