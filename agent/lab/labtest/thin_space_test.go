@@ -138,7 +138,11 @@ func testThinVolumeOnFullDisks(t *testing.T, format string, magic int64) {
 	if st.Type != magic {
 		t.Fatalf("the disk has a file system of type %#x, want %s", st.Type, format)
 	}
-	s := l.openGrowingShop()
+
+	// Each order adds 16 kB to the database, so that the volume needs more space all the time.
+	db := postgres
+	db.order = `create table if not exists padding (body text); insert into padding select repeat('x', 1000) from generate_series(1, 16); ` + db.order
+	s := l.openShopWithClaim(db, func(claim, _ string) string { return claimWithoutClass(claim, "1Gi") })
 
 	t.Log("a full mirror leaves the set, and rejoins")
 	primary, secondary := s.settle()
@@ -188,30 +192,6 @@ func testThinVolumeOnFullDisks(t *testing.T, format string, magic int64) {
 
 	l.skein("scale", "deploy/shop", "--replicas", "0")
 	s.checkSparseCopies()
-}
-
-// openGrowingShop is like openShop, for PostgreSQL on a claim without a class. Each order adds 16 kB
-// to the database, so that the volume needs more space all the time.
-func (l *lab) openGrowingShop() *webShop {
-	l.Helper()
-	db := postgres
-	db.order = `create table if not exists padding (body text); insert into padding select repeat('x', 1000) from generate_series(1, 16); ` + db.order
-
-	l.skein("image", "import", filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), db.archive))
-	l.apply(claimWithoutClass("shop", "1Gi")+fmt.Sprintf(shopDeployment, db.image, db.script), "--timeout", "5m")
-	s := &webShop{mirrored: l.mirrored("shop"), db: db}
-
-	var clients sync.WaitGroup
-	l.Cleanup(clients.Wait)
-	for _, node := range threeNodes {
-		clients.Go(func() {
-			for ctx := l.Context(); ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
-				s.placeOrders(ctx, node)
-			}
-		})
-	}
-	s.awaitOrders()
-	return s
 }
 
 // wantCopiesOn waits until the volume has just these two copies, in sync, and verifies the shop.
