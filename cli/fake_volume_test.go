@@ -63,6 +63,9 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 
 func (f *fake) RemoveVolumes(_ context.Context, req *skeinv1.RemoveVolumesRequest) (*skeinv1.RemoveVolumesResponse, error) {
 	removed := &skeinv1.RemovedVolume{Claim: req.GetClaims()[0], Volume: "pvc-1"}
+	if removed.GetClaim() == "wbe" {
+		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "", "persistentvolumeclaim %q not found in namespace %s", "wbe", req.GetNamespace())
+	}
 	if removed.GetClaim() == "busy" {
 		return nil, apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "delete the Pods that use it first", "persistentvolumeclaim %q is in use by pod/db-1; nothing was changed", "busy")
 	}
@@ -77,6 +80,9 @@ func (f *fake) RemoveRemains(context.Context, *skeinv1.RemoveRemainsRequest) (*s
 }
 
 func (f *fake) CopyVolume(_ context.Context, req *skeinv1.CopyVolumeRequest, stream skeinv1connect.VolumeServiceCopyVolumeServerStream) error {
+	if req.GetClaim() == "wbe" {
+		return apiError(connect.CodeNotFound, clierr.ExitFailed, "", "persistentvolumeclaim %q not found in namespace %s", "wbe", req.GetNamespace())
+	}
 	if req.GetClaim() == "automatic" {
 		return stream.Send(&skeinv1.CopyVolumeResponse{Node: "n2", Done: true, Mirror: true, TimeMs: time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC).UnixMilli()})
 	}

@@ -252,7 +252,8 @@ func describeVolume(s *cmdutil.Session, c *cli.Context) error {
 	for i, name := range names {
 		found := slices.DeleteFunc(slices.Clone(resp.GetVolumes()), func(v *skeinv1.VolumeInfo) bool { return v.GetClaim() != name })
 		if len(found) == 0 {
-			failures = append(failures, clierr.Failed(`run "skein volume ls" to list claims, including deleted claims that can be recovered`, "persistentvolumeclaim %q not found in namespace %s", name, cluster.Namespace))
+			missing := clierr.Failed(`run "skein volume ls" to list claims, including deleted claims that can be recovered`, "persistentvolumeclaim %q not found in namespace %s", name, cluster.Namespace)
+			failures = append(failures, target.SuggestClaim(s, c, cluster, missing, name))
 			continue
 		}
 		for j, v := range found {

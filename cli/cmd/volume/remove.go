@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"strings"
 
+	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/target"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -40,6 +42,9 @@ func removeVolumes(s *cmdutil.Session, c *cli.Context) error {
 		resp, err := cluster.RemoveVolumes(c.Context, &skeinv1.RemoveVolumesRequest{Namespace: cluster.Namespace, Claims: []string{name}, Now: c.Bool("now")})
 		if client.IsUnimplemented(err) {
 			err = clierr.Failed(`run "skein delete pvc `+name+`", then "skein delete pv NAME" with the volume name from "skein volume ls"`, "the leader runs an older version that cannot delete a claim and its data in one step")
+		}
+		if connect.CodeOf(err) == connect.CodeNotFound {
+			err = target.SuggestClaim(s, c, cluster, err, name)
 		}
 		if err != nil {
 			failures = append(failures, err)

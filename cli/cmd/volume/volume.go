@@ -5,10 +5,11 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/target"
 )
 
 func NewCommand(s *cmdutil.Session) *cli.Command {
-	return &cli.Command{
+	command := &cli.Command{
 		Name: "volume", Category: cmdutil.GroupManage, Usage: "manage, back up and restore persistent volumes",
 		Subcommands: append([]*cli.Command{
 			{
@@ -55,5 +56,22 @@ skein volume undelete data --volume pvc-…  choose among several volumes`,
 			importVolumeCommand(s), copyVolumeCommand(s), moveVolumeCommand(s), mirrorVolumeCommand(s), failoverVolumeCommand(s),
 			snapshotCommand(s), revertCommand(s),
 		}, backupCommands(s)...),
+	}
+
+	for _, name := range []string{"backup", "backups", "copy", "failover", "mirror", "move", "revert", "snapshot"} {
+		sub := command.Command(name)
+		sub.Action = suggestingClaim(s, sub.Action)
+	}
+	return command
+}
+
+// suggestingClaim wraps the action of a command whose first argument must be an existing claim.
+func suggestingClaim(s *cmdutil.Session, action cli.ActionFunc) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		err := action(c)
+		if err == nil || s.Cluster == nil || !c.Args().Present() {
+			return err
+		}
+		return target.SuggestClaim(s, c, s.Cluster, err, c.Args().First())
 	}
 }

@@ -1,0 +1,72 @@
+package target
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"connectrpc.com/connect/v2"
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/project"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// SuggestClaim replaces the hint of a command's error if the named claim does not exist. The hint
+// names the claim that the user probably meant, or the claims of the project in the working directory.
+func SuggestClaim(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, err error, name string) error {
+	failure := *clierr.From(err)
+	if failure.Code != clierr.ExitFailed {
+		return err
+	}
+	lookupErr := resource.Lookup(c.Context, cluster, &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: cluster.Namespace, Name: name})
+	if connect.CodeOf(lookupErr) != connect.CodeNotFound {
+		return err
+	}
+
+	fromServer := clierr.From(lookupErr).Hint
+	if !strings.HasPrefix(fromServer, "did you mean ") && !strings.HasPrefix(fromServer, "add -n ") {
+		fromServer = ""
+	}
+	match, overview := projectClaimHints(s, c, cluster, name)
+	failure.Hint = cmp.Or(match, fromServer, overview, failure.Hint)
+	return &failure
+}
+
+// projectClaimHints returns a hint with the project's claim that matches name, or else one that
+// lists the project's claims. Both are empty outside a project.
+func projectClaimHints(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name string) (match, overview string) {
+	namespace, err := project.Name(s, c)
+	if err != nil || namespace == "" {
+		return "", ""
+	}
+
+	scoped := *cluster // FindClaim changes the namespace
+	if claim, _ := project.FindClaim(s, c, &scoped, name); claim != nil && claim.Name != name {
+		return fmt.Sprintf("the Compose file's %s is the claim %s in namespace %s", name, claim.Name, scoped.Namespace), ""
+	}
+
+	resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", Namespace: namespace})
+	if err != nil {
+		return "", ""
+	}
+	var claims []string
+	for _, row := range resp.GetTable().GetRows() {
+		_, claim, _ := strings.Cut(row.GetKey(), "/")
+		claims = append(claims, claim)
+	}
+
+	switch near := textutil.Nearest(name, claims); near {
+	case "":
+		return "", fmt.Sprintf("the project in this directory uses namespace %s; its claims are: %s", namespace, textutil.OrNone(strings.Join(claims, ", ")))
+	case name:
+		return "add -n " + namespace + " to use the one in that namespace", ""
+	default:
+		return fmt.Sprintf("did you mean %s in namespace %s?", near, namespace), ""
+	}
+}
