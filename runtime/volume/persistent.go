@@ -25,6 +25,10 @@ const (
 	creatingPrefix = ".new-" // name prefix of a volume that is being created
 )
 
+// LayoutFiles is the number of entries in a volume's directory that are not the user's: the data
+// directory and the identity file.
+const LayoutFiles = 2
+
 // Persistent describes a volume that outlives Pods.
 type Persistent struct {
 	ID string

@@ -65,7 +65,7 @@ func (v *volumeStats) collect(out *sink) {
 		out.emit(volumeCapacity, float64(volume.Size), namespace, claim)
 		out.emit(volumeUsed, float64(u.GetBytes()), namespace, claim)
 		out.emit(volumeAvailable, float64(max(0, min(volume.Size-u.GetBytes(), free))), namespace, claim)
-		if u.GetFiles() > 0 {
+		if u.GetFiles() > 0 || u.GetLimitBytes() > 0 { // a volume with a limit is counted, and may be empty
 			out.emit(volumeInodesUsed, float64(u.GetFiles()), namespace, claim)
 		}
 	}

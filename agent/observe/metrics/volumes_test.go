@@ -58,6 +58,7 @@ func TestMirrorMetrics(t *testing.T) {
 	for _, line := range []string{
 		`kubelet_volume_stats_capacity_bytes{namespace="default",persistentvolumeclaim="mirrored"} 90`,
 		`kubelet_volume_stats_available_bytes{namespace="default",persistentvolumeclaim="mirrored"} 80`,
+		`kubelet_volume_stats_inodes_used{namespace="default",persistentvolumeclaim="mirrored"} 0`,
 		`skein_volume_mirror_current_copies{namespace="default",persistentvolumeclaim="mirrored"} 1`,
 		`skein_volume_mirror_flush_seconds_total{namespace="default",persistentvolumeclaim="mirrored"} 2`,
 		`skein_volume_mirror_copy_info{namespace="default",node="n2",persistentvolumeclaim="mirrored",state="resyncing"} 1`,

@@ -234,5 +234,6 @@ func (s *Supervisor) Usage(id string, deleted bool) (volume.Usage, error) {
 	}
 
 	usage.Bytes, usage.Limit, usage.Files, err = mount.dir(status.Epoch).Usage()
+	usage.Files = max(0, usage.Files-volume.LayoutFiles)
 	return usage, err
 }

@@ -139,14 +139,19 @@ func (m Mount) Grow(exported string) error {
 	return m.ioctl("resize", ioctlResize, unsafe.Pointer(&desiredBlocks))
 }
 
-// Usage returns the used and the usable bytes, and the number of files.
+// ownInodes is the number of inodes that an empty file system uses: ten that ext4 reserves, which
+// include the root, and lost+found.
+const ownInodes = 11
+
+// Usage returns the used and the usable bytes, and the number of files and directories that were
+// added to the file system.
 func (m Mount) Usage() (used, size, files int64, err error) {
 	var st unix.Statfs_t
 	err = m.withRoot("statfs", func(fd int) error { return unix.Fstatfs(fd, &st) })
 
 	used = int64(st.Blocks-st.Bfree) * st.Bsize
 	size = used + int64(st.Bavail)*st.Bsize
-	files = int64(st.Files - st.Ffree)
+	files = max(0, int64(st.Files-st.Ffree)-ownInodes)
 	return used, size, files, err
 }
 

@@ -99,12 +99,15 @@ func TestThinFileSystemIsSmall(t *testing.T) {
 
 			footprint := v.footprint()
 			journal := v.journalSize()
-			used, usable, _, err := v.dir.Usage()
+			used, usable, files, err := v.dir.Usage()
 			check(t, err)
 			t.Logf("created in %v; %d KiB allocated, %d KiB used, a journal of %d MiB", took, footprint>>10, used>>10, journal/mib)
 
 			if footprint+journal > 80e6 {
 				t.Errorf("the image has %d bytes, and its journal will add %d", footprint, journal)
+			}
+			if files != 201 {
+				t.Errorf("100 files and 101 directories count as %d files", files)
 			}
 			if used > 2*mib {
 				t.Errorf("100 small files count as %d bytes", used)
