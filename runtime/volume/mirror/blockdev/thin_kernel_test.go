@@ -193,6 +193,46 @@ func TestThinFileSystemGrowsAndIsRead(t *testing.T) {
 	}
 }
 
+func TestMountedThinFileSystemGrows(t *testing.T) {
+	if has, _ := unix.PrctlRetInt(unix.PR_CAPBSET_READ, unix.CAP_SYS_RESOURCE, 0, 0, 0); has != 1 {
+		t.Skip("growing a mounted file system needs CAP_SYS_RESOURCE")
+	}
+
+	for name, tt := range map[string]struct{ from, to int64 }{
+		"small":        {from: 64 * mib, to: 8 * gib},
+		"large groups": {from: 33 * gib, to: 70 * gib},
+	} {
+		t.Run(name, func(t *testing.T) {
+			isolateMounts(t)
+			v := newThinVolume(t, t.TempDir(), tt.from)
+			check(t, os.WriteFile(v.path("file"), []byte("order"), 0o600))
+
+			check(t, os.Truncate(v.image, tt.to))
+			check(t, v.dir.Grow(v.image))
+			check(t, v.dir.Sync())
+
+			if got, err := v.dir.Size(v.image); got != tt.to || err != nil {
+				t.Errorf("Size() = %d, %v; want %d", got, err, tt.to)
+			}
+			if _, usable, _, err := v.dir.Usage(); usable < tt.to/100*90 || err != nil {
+				t.Errorf("%d of %d bytes are usable (%v)", usable, tt.to, err)
+			}
+			// The kernel zeroes the new inode tables, which are 3% of the added size.
+			if footprint := v.footprint(); footprint > 64*mib {
+				t.Errorf("the image has %d bytes after the resize", footprint)
+			}
+
+			check(t, Unmount(string(v.dir)))
+			check(t, v.loop.awaitUnmounted())
+			check(t, v.loop.run(t.Context(), 0, "e2fsck", "-f", "-n"))
+			check(t, v.loop.MountThin(t.Context(), string(v.dir)))
+			if got, err := os.ReadFile(v.path("file")); string(got) != "order" {
+				t.Errorf("got %q, %v for the file that was written before the resize", got, err)
+			}
+		})
+	}
+}
+
 func TestTrimFreesDeletedData(t *testing.T) {
 	isolateMounts(t)
 	v := newThinVolume(t, t.TempDir(), tib)
