@@ -175,6 +175,34 @@ func (t *Reporter) Report(s Progress) error {
 
 // ProgressOf returns the current progress of an object.
 func (dg *Diagnoser) ProgressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *skeinv1.AwaitRequest) (Progress, error) {
+	s, err := dg.progressOf(kind, ref, req)
+	for _, p := range s.unready {
+		dg.noteRestoredClaim(&s, p)
+	}
+	return s, err
+}
+
+// noteRestoredClaim replaces the scheduler's refusal of a Pod while the files of one of its claims
+// are copied into a mirrored volume, which is a normal step of a first apply.
+func (dg *Diagnoser) noteRestoredClaim(s *Progress, p *corev1.Pod) {
+	if core.ProblemOf(p).Severity != core.Unschedulable {
+		return
+	}
+
+	refusal := podNotes(p)
+	for _, claim := range core.Claims(p) {
+		v := dg.VolumeOf(p.Namespace, claim)
+		if v == nil {
+			continue
+		}
+		if recorded := dg.VolumeState(v); recorded.AwaitsMirror && recorded.Move.Converts() && recorded.Move.Problem == "" {
+			s.Lines = slices.DeleteFunc(s.Lines, func(line string) bool { return slices.Contains(refusal, line) })
+			s.Lines = append(s.Lines, "pod/"+p.Name+" starts when the files of claim "+claim+" are in its mirrored volume")
+		}
+	}
+}
+
+func (dg *Diagnoser) progressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *skeinv1.AwaitRequest) (Progress, error) {
 	row, ok := dg.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()})
 	if req.GetGone() {
 		ok = ok && (req.GetUid() == "" || row.UID == req.GetUid())
