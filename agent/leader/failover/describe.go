@@ -191,6 +191,8 @@ func whyWaits(f replica.Fate) (cause, reason, fix string) {
 	switch {
 	case f.Mirrored && (f.Copy == "" || !f.CopyAt.IsZero()):
 		return "mirror", "claim " + f.Claim.Name + " has no mirror that is in sync", explainClaim(f.Claim)
+	case f.CopyProblem != "":
+		return "volume", "claim " + f.Claim.Name + " cannot fail over: " + f.CopyProblem, explainClaim(f.Claim)
 	case f.Copy == "":
 		return "volume", "claim " + f.Claim.Name + " has no copy on another node", volumeCommand("mirror", f.Claim)
 	case f.Problem != "":
@@ -253,7 +255,11 @@ func (l *loss) describeVolume(f replica.Fate) *skeinv1.VolumeFailover {
 	case !f.BackupAt.IsZero():
 		v.Loss = LossSinceBackup
 		v.Problem = true
-		v.Summary = since(f.BackupAt) + "it has a backup, but no copy on another node"
+		v.Summary = since(f.BackupAt) + "it has a backup, but " + cmp.Or(f.CopyProblem, "no copy on another node")
+	case f.CopyProblem != "":
+		v.Loss = LossAll
+		v.Problem = true
+		v.Summary = "all data is at risk: it has no backup, and " + f.CopyProblem
 	default:
 		v.Loss = LossAll
 		v.Problem = true

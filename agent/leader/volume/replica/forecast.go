@@ -33,6 +33,8 @@ type Fate struct {
 	// zero for a mirror that is in sync.
 	Copy   string
 	CopyAt time.Time
+	// CopyProblem is set if Copy is empty although another node has data. It describes that copy.
+	CopyProblem string
 	// BackupAt is the time of the newest backup that is not known to be damaged, or zero.
 	BackupAt time.Time
 }
@@ -116,7 +118,35 @@ func (p *pass) fate(v *volume) Fate {
 		fate.Destination = cmp.Or(plan.onward, plan.to)
 	}
 	fate.Copy, fate.CopyAt = p.bestCopy(v, plan.to)
+	if fate.Copy == "" {
+		fate.CopyProblem = p.copyProblem(v)
+	}
 	return fate
+}
+
+// copyProblem describes a copy that bestCopy has rejected. It returns "" if no other node has data.
+func (p *pass) copyProblem(v *volume) string {
+	for _, replica := range v.replicas {
+		var report storage.MirrorCopy
+		var reported, stale bool
+		if v.ownership.Mirrored {
+			report, reported = p.reports.member(v, v.state.Mirror.On(replica.Node))
+			_, stale = v.state.Mirror.StaleSince[replica.Node]
+		}
+
+		switch ready := p.isReady(replica.Node); {
+		case report.Blank, report.Failed:
+		case !ready && stale:
+			return "its out-of-date copy is on " + replica.Node + ", which is down"
+		case !ready && isComplete(replica):
+			return "its other copy is on " + replica.Node + ", which is down"
+		case stale && reported && !intact(report):
+			return "its out-of-date copy on " + replica.Node + " is unusable until its resync ends"
+		case stale, report.Restored:
+			return "its copy on " + replica.Node + " is out of date by an unknown time"
+		}
+	}
+	return ""
 }
 
 // newestBackup returns the time of the newest backup that is not known to be damaged, or zero.

@@ -1,6 +1,7 @@
 package replica_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -53,6 +54,43 @@ func TestForecastForMirrors(t *testing.T) {
 				primary := tt.setUp(m)
 				m.run(time.Minute)
 				wantForecast(m.T, m.FailAsPredicted(primary, m.run, 30*time.Second), tt.outcome, tt.cause, tt.loss)
+			})
+		})
+	}
+}
+
+func TestForecastNamesOutOfDateCopy(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		change func(m *mirrorNodes, mirror string)
+		want   string
+	}{
+		"node is down": {
+			func(m *mirrorNodes, mirror string) { m.PowerOff(mirror) },
+			"its out-of-date copy is on %s, which is down",
+		},
+		"resync without a snapshot": {
+			func(m *mirrorNodes, mirror string) { m.copyOn(mirror, "data").Partial = true },
+			"its out-of-date copy on %s is unusable until its resync ends",
+		},
+		"restored disk": {
+			func(m *mirrorNodes, mirror string) { m.copyOn(mirror, "data").Restored = true },
+			"its copy on %s is out of date by an unknown time",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withMirrors(t, 3, func(m *mirrorNodes) {
+				m.putMirroredClaim("data", nil)
+				primary, mirror := m.deploy("data")
+				m.behind[mirror] = true
+				m.run(time.Second)
+				tt.change(m, mirror)
+				m.run(time.Minute)
+
+				want := "all data is at risk: it has no backup, and " + fmt.Sprintf(tt.want, mirror)
+				if got := m.Predict(primary).GetVolumes(); len(got) != 1 || got[0].GetSummary() != want {
+					m.T.Errorf("got %v, want one volume with the summary %q", got, want)
+				}
 			})
 		})
 	}
