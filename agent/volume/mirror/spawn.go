@@ -141,6 +141,9 @@ func (s *Supervisor) spawn(ctx context.Context) (*net.UnixConn, error) {
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case err := <-exited:
+			if err == nil {
+				return nil, errors.New("the process exited before it opened its socket")
+			}
 			return nil, fmt.Errorf("the process exited: %w", err)
 		case <-timeout:
 			killErr := cmd.Process.Kill()
