@@ -43,6 +43,7 @@ type Snapshot struct {
 	Unfrozen bool
 
 	position *changes.Position // set if the directory is in a snapshot of a device
+	notices  []string          // about the whole group; only its first Snapshot has them
 }
 
 // Volumes provides access to this node's persistent volumes.
@@ -150,7 +151,12 @@ func (b *Backups) snapshot(
 	if !errors.Is(err, mirror.ErrNoSnapshot) {
 		return err
 	}
-	return b.cfg.Volumes.Snapshot(ctx, volumes, use)
+
+	copyErr := b.cfg.Volumes.Snapshot(ctx, volumes, func(ctx context.Context, snapshots []Snapshot) error {
+		snapshots[0].notices = fallbackNotices(err)
+		return use(ctx, snapshots)
+	})
+	return explainFallback(err, copyErr)
 }
 
 func volumesOf(sources []*skeinv1.BackupSource) []replication.Member {

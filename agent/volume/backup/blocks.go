@@ -21,7 +21,7 @@ func (b *Backups) ArchiveBlocks(
 ) (*skeinv1.SavedVolume, error) {
 	group, err := b.storeMirrored(ctx, sources, w)
 	if errors.Is(err, mirror.ErrNoSnapshot) {
-		group, err = b.storeLive(ctx, sources, w)
+		group, err = b.storeLive(ctx, sources, w, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("save volume %s: %w", sources[0].GetVolume(), err)
@@ -31,7 +31,7 @@ func (b *Backups) ArchiveBlocks(
 	for i, src := range sources {
 		members[i] = groupMember(src, group.At)
 	}
-	saved := &skeinv1.SavedVolume{MomentUnixMs: group.At.UnixMilli(), Unfrozen: group.Unfrozen}
+	saved := newSavedVolume(group.Snapshot)
 
 	writeMember := func(member grouparchive.Member, w blocks.Writer) error {
 		i := slices.Index(members, member)
@@ -95,8 +95,9 @@ func (b *Backups) storeMirrored(ctx context.Context, sources []*skeinv1.BackupSo
 	return group, nil
 }
 
-// storeLive stores the blocks of all files while the Pods use them.
-func (b *Backups) storeLive(ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer) (*storedGroup, error) {
+// storeLive stores the blocks of all files while the Pods use them. cause is the error of
+// storeMirrored.
+func (b *Backups) storeLive(ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer, cause error) (*storedGroup, error) {
 	builders := make([]*archive.Builder, len(sources))
 	destinations := make([]replication.Destination, len(sources))
 	for i, writer := range memberWriters(w, len(sources)) {
@@ -106,13 +107,14 @@ func (b *Backups) storeLive(ctx context.Context, sources []*skeinv1.BackupSource
 
 	capture, at, err := b.cfg.Volumes.Capture(ctx, volumesOf(sources), destinations)
 	if err != nil {
-		return nil, err
+		return nil, explainFallback(cause, err)
 	}
 
 	write := func(i int, w blocks.Writer, about archive.About) (*archive.Result, error) {
 		return builders[i].Write(w, about, capture.Files(i))
 	}
-	return &storedGroup{Snapshot: Snapshot{At: at, Unfrozen: capture.Unfrozen()}, write: write}, nil
+	snapshot := Snapshot{At: at, Unfrozen: capture.Unfrozen(), notices: fallbackNotices(cause)}
+	return &storedGroup{Snapshot: snapshot, write: write}, nil
 }
 
 // memberWriters returns the Writers for the members of a group, the main one first.

@@ -87,7 +87,7 @@ func (b *Backups) writeFile(
 	for i, src := range sources {
 		members[i] = groupMember(src, snapshots[i].At)
 	}
-	saved := &skeinv1.SavedVolume{MomentUnixMs: snapshots[0].At.UnixMilli(), Unfrozen: snapshots[0].Unfrozen}
+	saved := newSavedVolume(snapshots[0])
 
 	writeMember := func(member grouparchive.Member, w io.Writer) error {
 		i := slices.Index(members, member)
@@ -111,6 +111,11 @@ func (b *Backups) writeFile(
 	err := grouparchive.Write(io.MultiWriter(w, hash), index, writeMember)
 	saved.Sha256 = hash.Sum(nil)
 	return saved, err
+}
+
+// newSavedVolume starts the result of a backup from the Snapshot of its main volume.
+func newSavedVolume(snapshot Snapshot) *skeinv1.SavedVolume {
+	return &skeinv1.SavedVolume{MomentUnixMs: snapshot.At.UnixMilli(), Unfrozen: snapshot.Unfrozen, Notices: snapshot.notices}
 }
 
 func groupMember(src *skeinv1.BackupSource, at time.Time) grouparchive.Member {

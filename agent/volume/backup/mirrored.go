@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -45,6 +46,24 @@ func (b *Backups) readMirrored(ctx context.Context, sources []*skeinv1.BackupSou
 		}
 		return use(snapshots)
 	})
+}
+
+// fallbackNotices returns the notices of a backup that readMirrored has refused with cause.
+func fallbackNotices(cause error) []string {
+	var failed *mirror.HoldError
+	if !errors.As(cause, &failed) {
+		return nil
+	}
+	return []string{failed.Error() + ", so the files were read in full, like those of a directory"}
+}
+
+// explainFallback adds the failure of a snapshot to the result of reading its volumes without one.
+func explainFallback(cause, err error) error {
+	var failed *mirror.HoldError
+	if err == nil || !errors.As(cause, &failed) {
+		return err
+	}
+	return fmt.Errorf("%s, and the backup without one failed: %w", failed.Error(), err)
 }
 
 // openCache returns the cache for a backup of a snapshot, which continues the volume's stored cache

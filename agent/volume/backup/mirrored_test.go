@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/skein-dev/skein/agent/volume/mirror"
@@ -25,6 +26,7 @@ type fakeMirrors struct {
 	volumes     *fakeVolumes
 	log         *changes.Log
 	unsupported bool
+	holdErr     error
 	readErr     error // is discovered after the read
 	compared    int
 }
@@ -38,6 +40,9 @@ func (w *fixture) useMirrors() *fakeMirrors {
 func (m *fakeMirrors) ReadGroup(_ context.Context, ids []string, use func([]mirror.View) error) error {
 	if m.unsupported {
 		return mirror.ErrNoSnapshot
+	}
+	if m.holdErr != nil {
+		return &mirror.HoldError{Cause: m.holdErr}
 	}
 
 	var views []mirror.View
@@ -103,6 +108,38 @@ func TestSnapshotReplacesFreezeWherePossible(t *testing.T) {
 		if errors.Is(err, errors.ErrUnsupported) != unsupported || bytes.Contains(data, []byte("data/large")) == unsupported {
 			t.Errorf("unsupported %v: got %d bytes of blocks and the error %v", unsupported, len(data), err)
 		}
+	}
+}
+
+func TestUnexpectedFreezeIsReported(t *testing.T) {
+	t.Parallel()
+	const cause = "a write does not complete"
+	for _, isDirectory := range []bool{false, true} {
+		w := newFixture(t)
+		mirrors := w.useMirrors()
+		mirrors.unsupported = isDirectory
+		mirrors.holdErr = errors.New(cause)
+		check := func(format string, messages ...string) {
+			t.Helper()
+			if reported := strings.Contains(strings.Join(messages, "\n"), cause); reported == isDirectory {
+				t.Errorf("%s, directory %v: got the messages %q", format, isDirectory, messages)
+			}
+		}
+
+		saved, fileErr := w.backups.Archive(t.Context(), testSource, io.Discard)
+		stored, bucketErr := w.store(t.Context(), first, false)
+		if err := errors.Join(fileErr, bucketErr); err != nil || w.freezes != 2 {
+			t.Fatalf("directory %v: got %d freezes and the error %v, want 2 and none", isDirectory, w.freezes, err)
+		}
+		check("file", saved.GetNotices()...)
+		check("bucket", stored.GetNotices()...)
+
+		// The fake's Capture fails.
+		_, err := w.archiveBlocks(t.Context(), 0)
+		if !errors.Is(err, errors.ErrUnsupported) {
+			t.Fatalf("directory %v: got %v, want the error of Capture", isDirectory, err)
+		}
+		check("blocks", err.Error())
 	}
 }
 

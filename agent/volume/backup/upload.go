@@ -93,7 +93,7 @@ func (b *Backups) writeArchive(
 		return err
 	}
 	m.index = index
-	m.response.Notices = append(m.response.Notices, result.Notices...)
+	m.response.Notices = slices.Concat(m.response.Notices, snapshot.notices, result.Notices)
 
 	return flush()
 }

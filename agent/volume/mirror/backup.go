@@ -26,6 +26,16 @@ const holdTimeout = 5 * time.Minute
 // ErrNoSnapshot means that a group must be backed up without a snapshot.
 var ErrNoSnapshot = errors.New("the volumes cannot be backed up from a snapshot")
 
+// A HoldError is the ErrNoSnapshot of volumes that support snapshots. Unlike a directory's freeze,
+// theirs is unexpected, so the caller reports it.
+type HoldError struct {
+	Cause error
+}
+
+func (e *HoldError) Error() string { return "no snapshot could be taken (" + e.Cause.Error() + ")" }
+
+func (e *HoldError) Unwrap() error { return ErrNoSnapshot }
+
 var errHoldTimeout = errors.New("the volumes were not written back in time")
 
 // A View is the content of a volume in the snapshot of a backup.
@@ -61,8 +71,7 @@ func (s *Supervisor) ReadGroup(ctx context.Context, ids []string, use func([]Vie
 	take := func(replication.Freezer) (err error) { // the cut is atomic, so the Pods need not be frozen
 		held, err = b.take(ctx)
 		if err != nil && ctx.Err() == nil {
-			s.log.Warn("cannot take a snapshot for a backup", "volumes", ids, "err", err)
-			return ErrNoSnapshot
+			return &HoldError{Cause: err}
 		}
 		return err
 	}
