@@ -319,7 +319,7 @@ func (c *chain) loseClaim() *Record {
 	c.random.Read(c.volume)
 	r := c.backUp()
 	r.Claims = []string{}
-	r.Missing = []string{"shop/ledger"}
+	r.Missing = []string{r.HashClaim("shop/ledger")}
 	data, err := json.Marshal(r)
 	if err != nil {
 		c.t.Fatalf("%v", err)

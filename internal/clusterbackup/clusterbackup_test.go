@@ -144,9 +144,6 @@ func TestBackupIsEncryptedAndOpensWithAge(t *testing.T) {
 	for _, e := range entries {
 		data, _ := os.ReadFile(f.dir.path(e.Name))
 		for _, word := range []string{"hunter2", "ledger", "storefront", "AGE-SECRET-KEY"} {
-			if word == "ledger" && e.Name == r.ID+"/"+recordFile { // the record lists the claims
-				continue
-			}
 			if bytes.Contains(data, []byte(word)) || strings.Contains(e.Name, word) {
 				t.Errorf("%s reveals %q", e.Name, word)
 			}

@@ -105,6 +105,9 @@ func (w *writer) exported() bool {
 
 // finish writes the contents, reads the directory back, and writes the record.
 func (w *writer) finish(ctx context.Context) error {
+	if err := w.contents.checkClaimNames(); err != nil {
+		return fmt.Errorf("the export is invalid: %w", err)
+	}
 	w.contents.Cluster = w.record.Cluster
 	w.record.summarize(&w.contents)
 	if err := w.record.checkSummary(); err != nil {

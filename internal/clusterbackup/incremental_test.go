@@ -271,9 +271,6 @@ func TestIncrementalBackupRevealsNothing(t *testing.T) {
 	// The recipient would let a writer of the store forge a backup.
 	for _, secret := range []string{"hunter2", "ledger", "AGE-SECRET-KEY", w.files.opt.Key.Recipient, string(c.volume[:32]), string(id[:])} {
 		for name, f := range c.mem.files {
-			if secret == "ledger" && name == w.files.record.ID+"/"+recordFile { // the record lists the claims
-				continue
-			}
 			if bytes.Contains(f.data, []byte(secret)) {
 				t.Errorf("%s reveals %q", name, secret)
 			}

@@ -109,7 +109,7 @@ func List(ctx context.Context, store Store) ([]*Listed, error) {
 // records of releases up to 0.4.0 list no claims, so their backups never match.
 func LastWith(all []*Listed, cluster, claim string) *Listed {
 	for _, b := range all {
-		if b.Err == nil && (cluster == "" || b.Record.Cluster == cluster) && slices.Contains(b.Record.Claims, claim) {
+		if b.Err == nil && (cluster == "" || b.Record.Cluster == cluster) && slices.Contains(b.Record.Claims, b.Record.HashClaim(claim)) {
 			return b
 		}
 	}

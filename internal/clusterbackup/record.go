@@ -102,7 +102,8 @@ type Record struct {
 	DataOnly bool              `json:"dataOnly,omitempty"`
 	Labels   map[string]string `json:"labels,omitempty"` // see Options
 
-	// These fields list claims as NAMESPACE/NAME. They are nil in a backup of release 0.4.0 or earlier.
+	// These fields list the hashes of claims; see HashClaim. Only the Contents have the names. The
+	// lists are nil in a backup of release 0.4.0 or earlier.
 
 	Claims []string `json:"claims,omitzero"` // those whose data the backup has
 	// Missing has the claims whose data could not be saved. The backup is then incomplete.

@@ -23,7 +23,7 @@ type candidate struct {
 	id      string
 	started time.Time // by the leader's clock
 	stored  time.Time // by the store's clock
-	claims  []string  // nil if the record is too old to list them
+	claims  []string  // hashes; nil if the record is too old to list them
 	missing []string
 
 	missingImages []string // see Record.MissingImageHashes

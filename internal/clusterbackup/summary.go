@@ -7,17 +7,49 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 )
 
-// The names in a record are printed and compared, but never used as paths. The patterns admit
-// visible ASCII characters.
 var (
+	// Names are printed and compared, but never used as paths. These patterns admit visible ASCII
+	// characters.
 	claimPattern   = regexp.MustCompile(`^[!-.0-~]+/[!-.0-~]+$`)
 	clusterPattern = regexp.MustCompile(`^[!-~]+$`)
+
+	claimHashPattern = regexp.MustCompile(`^[0-9a-f]{16}/[0-9a-f]{16}$`)
 )
 
-// claims returns the sorted lists of claims for the Record. saved is not nil.
-func (c *Contents) claims() (saved, missing, unfrozen []string) {
+// hash hides a name in a record. The salt is the cluster's ID, so that retention can compare the
+// backups of one cluster. It is no secret, because a restored cluster must find a claim in the
+// original's backups without their key. A name can therefore be guessed, but not read.
+func (r *Record) hash(name string) string {
+	sum := sha256.Sum256([]byte(r.Cluster + "\x00" + name))
+	return hex.EncodeToString(sum[:8])
+}
+
+// HashClaim returns the form in which the record lists a claim, which is NAMESPACE/NAME.
+func (r *Record) HashClaim(claim string) string {
+	namespace, _, _ := strings.Cut(claim, "/")
+	return r.hash(namespace) + "/" + r.hash(claim)
+}
+
+// HashClaims returns the sorted results of HashClaim. The result is nil only if claims is nil.
+func (r *Record) HashClaims(claims []string) []string {
+	hashes := slices.Clone(claims)
+	for i, claim := range claims {
+		hashes[i] = r.HashClaim(claim)
+	}
+	return sortedSet(hashes)
+}
+
+// InNamespace reports whether a result of HashClaim is that of a claim in a namespace.
+func (r *Record) InNamespace(hash, namespace string) bool {
+	return strings.HasPrefix(hash, r.hash(namespace)+"/")
+}
+
+// ClaimNames returns the names of the claims that the Record lists, sorted and as NAMESPACE/NAME.
+// saved is not nil.
+func (c *Contents) ClaimNames() (saved, missing, unfrozen []string) {
 	saved = []string{}
 	for _, p := range c.Of(Volumes) {
 		saved = appendClaims(saved, p.Namespace, p.Claims)
@@ -31,11 +63,21 @@ func (c *Contents) claims() (saved, missing, unfrozen []string) {
 	return sortedSet(saved), sortedSet(missing), sortedSet(unfrozen)
 }
 
-// missingImageHashes returns the sorted list for the Record.
-func (c *Contents) missingImageHashes() (hashes []string) {
-	for _, m := range c.MissingImages {
-		sum := sha256.Sum256([]byte(m.Image))
-		hashes = append(hashes, hex.EncodeToString(sum[:8]))
+// checkClaimNames validates the names of the claims.
+func (c *Contents) checkClaimNames() error {
+	saved, missing, _ := c.ClaimNames()
+	for _, claim := range slices.Concat(saved, missing) {
+		if !claimPattern.MatchString(claim) {
+			return fmt.Errorf("invalid claim %.40q", claim)
+		}
+	}
+	return nil
+}
+
+// hashImages returns the sorted list for Record.MissingImageHashes.
+func (r *Record) hashImages(missing []MissingImage) (hashes []string) {
+	for _, m := range missing {
+		hashes = append(hashes, r.hash(m.Image))
 	}
 	return sortedSet(hashes)
 }
@@ -55,9 +97,12 @@ func sortedSet(list []string) []string {
 
 // summarize sets the fields of the record that repeat the contents.
 func (r *Record) summarize(c *Contents) {
-	r.Claims, r.Missing, r.Unfrozen = c.claims()
+	saved, missing, unfrozen := c.ClaimNames()
+	r.Claims = r.HashClaims(saved)
+	r.Missing = r.HashClaims(missing)
+	r.Unfrozen = r.HashClaims(unfrozen)
 	r.MissingImages = len(c.MissingImages)
-	r.MissingImageHashes = c.missingImageHashes()
+	r.MissingImageHashes = r.hashImages(c.MissingImages)
 	r.RestoredFrom = c.RestoredFrom
 	if r.Incomplete() {
 		r.Format = formatIncomplete
@@ -66,22 +111,23 @@ func (r *Record) summarize(c *Contents) {
 
 // matchesSummary reports whether the record repeats the contents correctly.
 func (c *Contents) matchesSummary(r *Record) bool {
-	saved, missing, unfrozen := c.claims()
+	want := Record{Cluster: r.Cluster}
+	want.summarize(c)
 	if c.Cluster == "" && r.Claims == nil { // written by release 0.4.0 or earlier
-		saved = nil
+		want.Claims = nil
 	} else if c.Cluster != r.Cluster || r.Claims == nil {
 		return false
 	}
-	return slices.Equal(r.Claims, saved) && slices.Equal(r.Missing, missing) && slices.Equal(r.Unfrozen, unfrozen) &&
-		r.MissingImages == len(c.MissingImages) && slices.Equal(r.MissingImageHashes, c.missingImageHashes()) &&
-		slices.Equal(r.RestoredFrom, c.RestoredFrom)
+	return slices.Equal(r.Claims, want.Claims) && slices.Equal(r.Missing, want.Missing) && slices.Equal(r.Unfrozen, want.Unfrozen) &&
+		r.MissingImages == want.MissingImages && slices.Equal(r.MissingImageHashes, want.MissingImageHashes) &&
+		slices.Equal(r.RestoredFrom, want.RestoredFrom) && c.checkClaimNames() == nil
 }
 
 // checkSummary validates the fields that describe the contents. Its errors complete a sentence that
 // starts with the name of the record's file.
 func (r *Record) checkSummary() error {
 	for _, claim := range slices.Concat(r.Claims, r.Missing) {
-		if !claimPattern.MatchString(claim) {
+		if !claimHashPattern.MatchString(claim) {
 			return fmt.Errorf("has the invalid claim %.40q", claim)
 		}
 	}

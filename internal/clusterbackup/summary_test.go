@@ -77,11 +77,11 @@ func TestIncompleteBackupKeepsTheRest(t *testing.T) {
 
 	want := *r
 	want.Format = formatIncomplete
-	want.Claims = []string{"shop/ledger"}
-	want.Missing = []string{"shop/data", "shop/wal"}
+	want.Claims = r.HashClaims([]string{"shop/ledger"})
+	want.Missing = r.HashClaims([]string{"shop/data", "shop/wal"})
 	want.MissingImages = 1
-	want.MissingImageHashes = []string{"c4b0d8f234a772e9"}
-	want.Unfrozen = []string{"shop/ledger"}
+	want.MissingImageHashes = []string{r.hash("storefront:1")}
+	want.Unfrozen = want.Claims
 	want.RestoredFrom = []string{"c0"}
 	if diff := cmp.Diff(&want, r); diff != "" {
 		t.Errorf("record (-want +got):\n%s", diff)
@@ -89,8 +89,11 @@ func TestIncompleteBackupKeepsTheRest(t *testing.T) {
 	if complete.Format != formatIncremental || complete.Incomplete() {
 		t.Errorf("the complete backup has the record %+v, want one that release 0.4.0 can read", complete)
 	}
-	if stored := c.mem.files[r.ID+"/"+recordFile].data; strings.Contains(string(stored), "storefront") || strings.Contains(string(stored), "is lost") {
-		t.Errorf("the record reveals an image or a cause:\n%s", stored)
+	stored := string(c.mem.files[r.ID+"/"+recordFile].data)
+	for _, word := range []string{"shop/", "ledger", "wal", "storefront", "is lost"} {
+		if strings.Contains(stored, word) {
+			t.Errorf("the record reveals %q:\n%s", word, stored)
+		}
 	}
 
 	b, part, err := c.open(r)
@@ -123,7 +126,7 @@ func TestSelfContainedBackupListsItsClaims(t *testing.T) {
 	messages := export("c1", "layer")
 	messages[volumeStart(messages)+3].GetPartEnd().Unfrozen = true
 	r := f.create(messages)
-	want := []string{"shop/ledger", "shop/wal"}
+	want := r.HashClaims([]string{"shop/ledger", "shop/wal"})
 	if r.Format != format || !slices.Equal(r.Claims, want) || !slices.Equal(r.Unfrozen, want) {
 		t.Errorf("record = %+v, want format %d and the unfrozen claims %v", r, format, want)
 	}
@@ -202,7 +205,7 @@ func TestEditedRecordIsRefused(t *testing.T) {
 		"no missing images":   func(r *Record) { r.MissingImages = 0 },
 		"another image":       func(r *Record) { r.MissingImageHashes = []string{"0"} },
 		"frozen":              func(r *Record) { r.Unfrozen = nil },
-		"another claim":       func(r *Record) { r.Claims = []string{"shop/ledger", "shop/other"} },
+		"another claim":       func(r *Record) { r.Claims = r.HashClaims([]string{"shop/ledger", "shop/other"}) },
 		"as of release 0.4.0": func(r *Record) { r.Claims = nil },
 		"another cluster":     func(r *Record) { r.Cluster = "c2" },
 		"another origin":      func(r *Record) { r.RestoredFrom = []string{"c2"} },
@@ -226,10 +229,28 @@ func TestRecordOfEarlierReleaseMatchesItsContents(t *testing.T) {
 	}
 }
 
+// The hashes are stored, so they must not change.
+func TestClaimHashes(t *testing.T) {
+	t.Parallel()
+	r := &Record{Cluster: "c1"}
+	hash := r.HashClaim("shop/data")
+	if want := "1f92144cddd8ab2f/ff0e75dbd5b73b37"; hash != want {
+		t.Errorf("HashClaim() = %s, want %s", hash, want)
+	}
+	if !r.InNamespace(hash, "shop") || r.InNamespace(hash, "blog") || r.InNamespace(hash, "") {
+		t.Error("the claim must be only in its own namespace")
+	}
+	if other := (&Record{Cluster: "c2"}); other.HashClaim("shop/data") == hash || other.InNamespace(hash, "shop") {
+		t.Error("another cluster has the same hashes")
+	}
+}
+
 func TestLastWith(t *testing.T) {
 	t.Parallel()
 	listed := func(id, cluster string, err error, claims ...string) *Listed {
-		return &Listed{ID: id, Err: err, Record: &Record{Cluster: cluster, Claims: claims}}
+		r := &Record{Cluster: cluster}
+		r.Claims = r.HashClaims(claims)
+		return &Listed{ID: id, Err: err, Record: r}
 	}
 	all := []*Listed{
 		{ID: "unfinished", Err: ErrUnfinished},
@@ -264,17 +285,19 @@ func encodeIncomplete(edit func(*Record)) []byte {
 	sum := strings.Repeat("0", 64)
 	r := Record{
 		Format: formatIncomplete, ID: summaryID, Packs: &Packs{Set: sum[:16]},
-		Files:  []File{{keyFile, 1, sum}, {contentsFile, 1, sum}, {packsFile, 1, sum}},
-		Claims: []string{"shop/ledger"}, Missing: []string{"shop/data"}, Unfrozen: []string{"shop/ledger"},
+		Files:        []File{{keyFile, 1, sum}, {contentsFile, 1, sum}, {packsFile, 1, sum}},
 		RestoredFrom: []string{"c0"},
 	}
+	r.Claims = []string{r.HashClaim("shop/ledger")}
+	r.Missing = []string{r.HashClaim("shop/data")}
+	r.Unfrozen = r.Claims
 	edit(&r)
 	data, _ := json.Marshal(r)
 	return data
 }
 
 var invalidSummaries = map[string]func(*Record){
-	"no namespace":           func(r *Record) { r.Missing = []string{"data"} },
+	"no hash":                func(r *Record) { r.Missing = []string{"shop/data"} },
 	"escape sequence":        func(r *Record) { r.Claims = append(r.Claims, "shop/\x1b[2J") },
 	"saved and missing":      func(r *Record) { r.Missing = r.Claims },
 	"unfrozen but not saved": func(r *Record) { r.Unfrozen = r.Missing },

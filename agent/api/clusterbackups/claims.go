@@ -231,7 +231,7 @@ func (q *claimQuery) describe(listed *clusterbackup.Listed, b *cluster.BackupSch
 		return nil // another cluster's claim may have the same name
 	}
 
-	claim := q.namespace + "/" + q.name
+	claim := r.HashClaim(q.namespace + "/" + q.name)
 	info := &skeinv1.ClaimClusterBackup{
 		Id: r.ID, TimeUnixMs: r.Time.UnixMilli(), Inherited: r.Cluster != q.cluster,
 		Missing: slices.Contains(r.Missing, claim), Unfrozen: slices.Contains(r.Unfrozen, claim),

@@ -100,12 +100,16 @@ func startShopWithBucket(t *testing.T) *shopWithBucket {
 func storedTime(hour int) time.Time { return time.Date(2020, 1, 1, hour, 0, 0, 0, time.UTC) }
 func storedID(hour int) string      { return storedTime(hour).Format("2006-01-02T150405Z") + "-000000" }
 
-// store writes an incremental backup whose files are empty. r has its claims and its cluster.
+// store writes an incremental backup whose files are empty. r has its cluster, and the names of
+// its claims.
 func (s *shopWithBucket) store(hour int, r clusterbackup.Record) {
 	s.t.Helper()
 	r.ID = storedID(hour)
 	r.Time = storedTime(hour)
 	r.Packs = &clusterbackup.Packs{Set: "0123456789abcdef"}
+	r.Claims = r.HashClaims(r.Claims)
+	r.Missing = r.HashClaims(r.Missing)
+	r.Unfrozen = r.HashClaims(r.Unfrozen)
 	r.Format = 2
 	if r.Incomplete() {
 		r.Format = 3

@@ -93,11 +93,8 @@ func TestTotalLossIsRestoredWithOneCommand(t *testing.T) {
 		contains(l, "verify", l.skein("backup", "verify", backups), "no restore was tested")
 		contains(l, "verify with the key", l.skein("backup", "verify", backups, "--passphrase-file", passphrase),
 			"image visitor:1: ok", "data of shop/data-db-0, shop/wal-db-0: ok")
-		if leaks := findInFiles(t, backups, "correct-horse-battery", "visitor:1"); len(leaks) > 0 {
+		if leaks := findInFiles(t, backups, "correct-horse-battery", "data-db-0", "visitor:1"); len(leaks) > 0 {
 			t.Errorf("these backup files contain plain text: %v", leaks)
-		}
-		if named := findInFiles(t, backups, "data-db-0"); len(named) != 1 || filepath.Base(named[0]) != "backup.json" {
-			t.Errorf("the files %v name a claim, want only backup.json", named)
 		}
 	}) {
 		return

@@ -164,7 +164,7 @@ func (s *Scheduler) backUp(ctx context.Context, b *cluster.BackupSchedule) error
 		return err
 	}
 
-	gaps := gapsOf(record, contents)
+	gaps := gapsOf(contents)
 	err = s.setStatus(ctx, b, func(status *cluster.BackupScheduleStatus) { s.recordBackup(status, record.ID, start, gaps) })
 	if err != nil {
 		return fmt.Errorf("record backup %s: %w", record.ID, err)
@@ -189,8 +189,9 @@ func (s *Scheduler) backUp(ctx context.Context, b *cluster.BackupSchedule) error
 	return nil
 }
 
-func gapsOf(record *clusterbackup.Record, contents *clusterbackup.Contents) cluster.BackupGaps {
-	gaps := cluster.BackupGaps{MissingClaims: record.Missing, Unfrozen: record.Unfrozen, HostPaths: contents.HostPaths}
+func gapsOf(contents *clusterbackup.Contents) cluster.BackupGaps {
+	_, missing, unfrozen := contents.ClaimNames()
+	gaps := cluster.BackupGaps{MissingClaims: missing, Unfrozen: unfrozen, HostPaths: contents.HostPaths}
 	if len(contents.Missing) > 0 {
 		gaps.Reason = contents.Missing[0].Reason
 	}

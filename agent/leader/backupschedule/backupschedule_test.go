@@ -52,10 +52,11 @@ func (r *runner) CreateBackup(ctx context.Context, _ *cluster.BackupSchedule) (*
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	contents := &clusterbackup.Contents{HostPaths: []string{"/srv of deployment shop/web"}}
-	if len(r.missing) > 0 {
-		contents.Missing = []clusterbackup.MissingData{{Reason: "node n2 is lost"}}
+	for _, claim := range r.missing {
+		namespace, name, _ := strings.Cut(claim, "/")
+		contents.Missing = append(contents.Missing, clusterbackup.MissingData{Namespace: namespace, Claims: []string{name}, Reason: "node n2 is lost"})
 	}
-	return &clusterbackup.Record{ID: id, Missing: r.missing}, contents, nil
+	return &clusterbackup.Record{ID: id}, contents, nil
 }
 
 func (r *runner) PruneBackups(context.Context, *cluster.BackupSchedule, string) (*clusterbackup.Pruned, error) {

@@ -103,13 +103,13 @@ func printCandidates(s *cmdutil.Session, chosen *clusterbackup.Record, others []
 // ignores the clusters that the backup's cluster was restored from, because their claims may have
 // been deleted on purpose.
 func (b *chosenBackup) checkAgainst(ctx context.Context, others []*clusterbackup.Record) error {
-	has := savedClaimNames(&b.Contents)
+	names := savedClaimNames(&b.Contents)
 	for i, other := range others {
 		if slices.Contains(b.Record.RestoredFrom, other.Cluster) {
 			continue
 		}
 		hint := fmt.Sprintf("add --from %s for the other cluster's backup, or --from %s for the newest", other.ID, b.Record.ID)
-		claims, err := b.claimsOf(ctx, other)
+		claims, err := b.claimHashes(ctx, other)
 		if cannotOpen(err) {
 			return clierr.Usage(hint, "cannot check whether the newest backup lacks claims of another cluster: %v", err)
 		}
@@ -117,24 +117,25 @@ func (b *chosenBackup) checkAgainst(ctx context.Context, others []*clusterbackup
 			return err
 		}
 
-		lacking := slices.DeleteFunc(slices.Concat(claims, other.Missing), func(claim string) bool {
-			namespace, _, _ := strings.Cut(claim, "/")
+		has := other.HashClaims(names)
+		lacking := slices.DeleteFunc(slices.Concat(claims, other.Missing), func(hash string) bool {
 			superseded := slices.ContainsFunc(others[:i], func(newer *clusterbackup.Record) bool {
-				return newer.Cluster == other.Cluster && newer.Namespace == namespace
+				return newer.Cluster == other.Cluster && other.InNamespace(hash, newer.Namespace)
 			})
-			return superseded || !covers(b.scope, namespace) || slices.Contains(has, claim)
+			inScope := b.scope == "" || other.InNamespace(hash, b.scope)
+			return superseded || !inScope || slices.Contains(has, hash)
 		})
 		if len(lacking) > 0 {
 			return clierr.Usage(hint, "the newest backup lacks %s, which another cluster had at %s; nothing was restored",
-				abbreviateClaims(lacking), other.Time.UTC().Format(time.RFC3339))
+				b.describeHashes(ctx, other, lacking), other.Time.UTC().Format(time.RFC3339))
 		}
 	}
 	return nil
 }
 
-// claimsOf returns the claims whose data another backup has. The record of release 0.4.0 or earlier
-// does not list them, so that backup is decrypted, unless it has no volumes.
-func (b *chosenBackup) claimsOf(ctx context.Context, r *clusterbackup.Record) ([]string, error) {
+// claimHashes returns the Claims of another backup. The record of release 0.4.0 or earlier does not
+// list them, so that backup is decrypted, unless it has no volumes.
+func (b *chosenBackup) claimHashes(ctx context.Context, r *clusterbackup.Record) ([]string, error) {
 	isVolumes := func(f clusterbackup.File) bool { return strings.HasPrefix(f.Name, string(clusterbackup.Volumes)+"-") }
 	if r.Claims != nil || !slices.ContainsFunc(r.Files, isVolumes) {
 		return r.Claims, nil
@@ -148,7 +149,18 @@ func (b *chosenBackup) claimsOf(ctx context.Context, r *clusterbackup.Record) ([
 	if err != nil {
 		return nil, err
 	}
-	return savedClaimNames(&opened.Contents), nil
+	return r.HashClaims(savedClaimNames(&opened.Contents)), nil
+}
+
+// describeHashes names some claims of another backup, or counts them if it cannot be decrypted.
+func (b *chosenBackup) describeHashes(ctx context.Context, r *clusterbackup.Record, hashes []string) string {
+	opened, err := clusterbackup.Open(ctx, b.location, r, b.keys.Parsed)
+	if err != nil {
+		return pluralize(len(hashes), "claim")
+	}
+	saved, missing, _ := opened.Contents.ClaimNames()
+	isOther := func(claim string) bool { return !slices.Contains(hashes, r.HashClaim(claim)) }
+	return abbreviateClaims(slices.DeleteFunc(slices.Concat(saved, missing), isOther))
 }
 
 // cannotOpen reports whether err concerns one backup, and not its destination.
@@ -158,11 +170,6 @@ func cannotOpen(err error) bool {
 
 // savedClaimNames returns the claims whose data a backup has, as NAMESPACE/NAME.
 func savedClaimNames(contents *clusterbackup.Contents) []string {
-	var names []string
-	for _, part := range contents.Of(clusterbackup.Volumes) {
-		for _, claim := range part.Claims {
-			names = append(names, part.Namespace+"/"+claim)
-		}
-	}
-	return names
+	saved, _, _ := contents.ClaimNames()
+	return saved
 }

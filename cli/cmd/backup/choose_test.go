@@ -147,6 +147,12 @@ func TestChoiceAmongSeveralClusters(t *testing.T) {
 		"newer backup of a namespace": {
 			backups: []storedBackup{old, {cluster: "old", namespace: "shop"}, {cluster: "new", claims: "blog/posts"}}, chosen: 2,
 		},
+		"another key": {
+			backups: []storedBackup{{cluster: "old", claims: old.claims, otherKey: true}, empty}, args: "--namespace shop", refusal: "lacks 1 claim,",
+		},
+		"another key and the same claims": {
+			backups: []storedBackup{{cluster: "old", claims: old.claims, otherKey: true}, {cluster: "new", claims: old.claims}}, chosen: 1,
+		},
 		"released backup": {
 			backups: []storedBackup{{cluster: "old", claims: "shop/data", released: true}, empty}, refusal: "lacks shop/data,",
 		},

@@ -33,8 +33,8 @@ skein backup ls s3://bucket/skein -o json`,
 			"missing or truncated files are reported as warnings instead of being listed. Use \"skein " +
 			"backup verify\" to also check the checksums.\n\n" +
 			"The column NOTES appears if a backup is incomplete because it lacks volumes or images, or if " +
-			"volumes were read while their Pods were not frozen. The column CLUSTER appears if the " +
-			"destination has backups of several clusters.",
+			"volumes were read while their Pods were not frozen. With the key, \"skein backup verify\" " +
+			"names them. The column CLUSTER appears if the destination has backups of several clusters.",
 		Flags:  backupOutputFlags(),
 		Action: s.Action(listClusterBackups),
 	}
@@ -49,19 +49,18 @@ type listedBackup struct {
 	Size      int64     `json:"size"`
 	Added     int64     `json:"added,omitempty"` // by an incremental backup
 
-	Claims        []string `json:"claims,omitzero"` // absent if release 0.4.0 or earlier wrote the backup
-	Incomplete    bool     `json:"incomplete,omitempty"`
-	Missing       []string `json:"missing,omitempty"`
-	MissingImages int      `json:"missingImages,omitempty"`
-	Unfrozen      []string `json:"unfrozen,omitempty"`
-	RestoredFrom  []string `json:"restoredFrom,omitempty"`
+	Incomplete      bool     `json:"incomplete,omitempty"`
+	MissingVolumes  int      `json:"missingVolumes,omitempty"`
+	MissingImages   int      `json:"missingImages,omitempty"`
+	UnfrozenVolumes int      `json:"unfrozenVolumes,omitempty"`
+	RestoredFrom    []string `json:"restoredFrom,omitempty"`
 }
 
 func newListedBackup(r *clusterbackup.Record) listedBackup {
 	item := listedBackup{
 		ID: r.ID, Time: r.Time, Namespace: r.Namespace, Schedule: r.Schedule, Cluster: r.Cluster, Size: r.Size(),
-		Claims: r.Claims, Incomplete: r.Incomplete(), Missing: r.Missing, MissingImages: r.MissingImages,
-		Unfrozen: r.Unfrozen, RestoredFrom: r.RestoredFrom,
+		Incomplete: r.Incomplete(), MissingVolumes: len(r.Missing), MissingImages: r.MissingImages,
+		UnfrozenVolumes: len(r.Unfrozen), RestoredFrom: r.RestoredFrom,
 	}
 	if r.Packs != nil {
 		item.Added = r.Added()
@@ -144,10 +143,10 @@ func backupTable(records []*clusterbackup.Record, showCluster bool, now time.Tim
 func notesCell(r *clusterbackup.Record) string {
 	var notes []string
 	if r.Incomplete() {
-		notes = append(notes, "incomplete: lacks "+describeMissing(r))
+		notes = append(notes, "incomplete: lacks "+describeMissing(r, nil))
 	}
 	if len(r.Unfrozen) > 0 {
-		notes = append(notes, "not frozen: "+abbreviateClaims(r.Unfrozen))
+		notes = append(notes, "not frozen: "+pluralize(len(r.Unfrozen), "volume"))
 	}
 	return strings.Join(notes, "; ")
 }

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -30,11 +31,12 @@ func abbreviateClaims(claims []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(claims[:limit], ", "), len(claims)-limit)
 }
 
-// describeMissing summarizes the data that an incomplete backup lacks.
-func describeMissing(r *clusterbackup.Record) string {
+// describeMissing summarizes the data that an incomplete backup lacks. claims has the names of the
+// missing claims, or is nil if the backup was not decrypted.
+func describeMissing(r *clusterbackup.Record, claims []string) string {
 	var missing []string
 	if len(r.Missing) > 0 {
-		missing = append(missing, abbreviateClaims(r.Missing))
+		missing = append(missing, cmp.Or(abbreviateClaims(claims), pluralize(len(r.Missing), "volume")))
 	}
 	if r.MissingImages > 0 {
 		missing = append(missing, pluralize(r.MissingImages, "image"))
@@ -59,8 +61,12 @@ func missingHint(contents *clusterbackup.Contents) string {
 // what is missing and where other backups have it, and returns an error with hint. contents is nil
 // if the backup was not decrypted.
 func reportMarks(ctx context.Context, s *cmdutil.Session, location *backupLocation, r *clusterbackup.Record, contents *clusterbackup.Contents, hint string) error {
+	var missing, unfrozen []string
+	if contents != nil {
+		_, missing, unfrozen = contents.ClaimNames()
+	}
 	if len(r.Unfrozen) > 0 {
-		s.Warn([]string{"not frozen: " + strings.Join(r.Unfrozen, ", ") + ": the Pods could change the files while they were read"})
+		s.Warn([]string{"not frozen: " + cmp.Or(strings.Join(unfrozen, ", "), pluralize(len(r.Unfrozen), "volume")) + ": the Pods could change the files while they were read"})
 	}
 	if !r.Incomplete() {
 		return nil
@@ -80,15 +86,16 @@ func reportMarks(ctx context.Context, s *cmdutil.Session, location *backupLocati
 	if err != nil {
 		s.Warn([]string{"cannot look for the missing data in other backups: " + err.Error()})
 	} else {
-		for _, note := range describeLastCopies(all, r, s.Now()) {
+		for _, note := range describeLastCopies(all, r, missing, s.Now()) {
 			fmt.Fprintln(s.Stderr, "note: "+textutil.Sanitize(note))
 		}
 	}
-	return clierr.Failed(hint, "backup %s is incomplete: it lacks %s", r.ID, describeMissing(r))
+	return clierr.Failed(hint, "backup %s is incomplete: it lacks %s", r.ID, describeMissing(r, missing))
 }
 
 // describeLastCopies returns sentences that name the other backups with the data that r lacks.
-func describeLastCopies(all []*clusterbackup.Listed, r *clusterbackup.Record, now time.Time) (notes []string) {
+// missing has the names of its missing claims, if they are known.
+func describeLastCopies(all []*clusterbackup.Listed, r *clusterbackup.Record, missing []string, now time.Time) (notes []string) {
 	name := func(b *clusterbackup.Listed) string {
 		return fmt.Sprintf("backup %s (%s old)", b.ID, textutil.Age(now.Sub(b.Record.Time)))
 	}
@@ -105,7 +112,7 @@ func describeLastCopies(all []*clusterbackup.Listed, r *clusterbackup.Record, no
 
 	var formats []string // in the order of their first claims
 	claims := map[string][]string{}
-	for _, claim := range r.Missing {
+	for _, claim := range missing {
 		namespace, _, _ := strings.Cut(claim, "/")
 		unlisted := func(o *clusterbackup.Record) bool {
 			return o.Claims == nil && (o.Namespace == "" || o.Namespace == namespace)

@@ -13,12 +13,11 @@ func TestDescribeLastCopies(t *testing.T) {
 	now := time.Now()
 	listed := func(id string, r clusterbackup.Record) *clusterbackup.Listed {
 		r.Time = now.Add(-5 * time.Hour)
+		r.Claims = r.HashClaims(r.Claims)
 		return &clusterbackup.Listed{ID: id, Record: &r}
 	}
-	newest := listed("newest", clusterbackup.Record{
-		Cluster: "c2", RestoredFrom: []string{"c1"}, Claims: []string{}, MissingImages: 1,
-		Missing: []string{"blog/posts", "mail/spool", "shop/data", "shop/uploads", "shop/wal"},
-	})
+	newest := listed("newest", clusterbackup.Record{Cluster: "c2", RestoredFrom: []string{"c1"}, Claims: []string{}, MissingImages: 1})
+	missing := []string{"blog/posts", "mail/spool", "shop/data", "shop/uploads", "shop/wal"}
 	all := []*clusterbackup.Listed{
 		{ID: "unfinished", Err: clusterbackup.ErrUnfinished},
 		newest,
@@ -35,14 +34,20 @@ func TestDescribeLastCopies(t *testing.T) {
 		"the last good copy of shop/uploads is in backup original (5h old)",
 		"the last backup that lacks no image is backup original (5h old)",
 	}
-	if diff := cmp.Diff(want, describeLastCopies(all, newest.Record, now)); diff != "" {
+	if diff := cmp.Diff(want, describeLastCopies(all, newest.Record, missing, now)); diff != "" {
 		t.Errorf("notes (-want +got):\n%s", diff)
 	}
 }
 
-func TestNotesAbbreviateClaims(t *testing.T) {
-	r := &clusterbackup.Record{Missing: []string{"a/1", "a/2", "a/3", "a/4", "a/5"}, Unfrozen: []string{"b/1"}}
-	if got, want := notesCell(r), "incomplete: lacks a/1, a/2, a/3 and 2 more; not frozen: b/1"; got != want {
+func TestClaimsAreAbbreviatedOrCounted(t *testing.T) {
+	missing := []string{"a/1", "a/2", "a/3", "a/4", "a/5"}
+	r := &clusterbackup.Record{}
+	r.Missing = r.HashClaims(missing)
+	r.Unfrozen = r.HashClaims([]string{"b/1"})
+	if got, want := describeMissing(r, missing), "a/1, a/2, a/3 and 2 more"; got != want {
+		t.Errorf("describeMissing() = %q, want %q", got, want)
+	}
+	if got, want := notesCell(r), "incomplete: lacks 5 volumes; not frozen: 1 volume"; got != want {
 		t.Errorf("notesCell() = %q, want %q", got, want)
 	}
 }

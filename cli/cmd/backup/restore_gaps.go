@@ -54,8 +54,9 @@ func (b *chosenBackup) lastCopy(ctx context.Context, namespace, name string) *cl
 		if i < 0 {
 			continue
 		}
-		if claims, err := b.claimsOf(ctx, b.all[i].Record); err == nil && slices.Contains(claims, claim) {
-			return b.all[i].Record
+		r := b.all[i].Record
+		if hashes, err := b.claimHashes(ctx, r); err == nil && slices.Contains(hashes, r.HashClaim(claim)) {
+			return r
 		}
 	}
 	return nil
