@@ -110,6 +110,31 @@ func TestReplacedScheduleKeepsItsTiers(t *testing.T) {
 	}
 }
 
+func TestNewIncrementalSchedulesCheckTheirPacks(t *testing.T) {
+	t.Parallel()
+	w := start(t)
+	req := serveScheduleBucket(t, w)
+	checks := func(format uint32) bool {
+		w.Backend.Cfg.Format = func() uint32 { return format }
+		out, err := w.client.PutBackupSchedule(t.Context(), req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return w.schedule(out.GetSchedule().GetName()).Spec.CheckPacks
+	}
+
+	if checks(cluster.FormatBackupRetention - 1) {
+		t.Error("a schedule has the check while a node runs an older version")
+	}
+	if !checks(cluster.FormatBackupRetention) {
+		t.Error("creating the schedule again does not enable the check")
+	}
+	req.KeyFingerprint = nil
+	if checks(cluster.FormatBackupRetention) {
+		t.Error("a schedule of full backups has the check")
+	}
+}
+
 func TestScheduleRunsAgainstBucket(t *testing.T) {
 	t.Parallel()
 	w := start(t)

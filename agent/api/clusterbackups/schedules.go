@@ -147,6 +147,7 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 		Keep: seconds(requestedKeep(req)), Endpoint: req.GetEndpoint(), Region: req.GetRegion(),
 		Incremental: len(keys.Fingerprint) > 0,
 	}
+	spec.CheckPacks = spec.Incremental && s.supports(cluster.FormatBackupRetention)
 	bucket, err := s.openBucket(&spec, keys)
 	if err != nil {
 		return nil, backend.BadRequest("%v", err)

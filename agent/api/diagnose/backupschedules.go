@@ -77,6 +77,8 @@ func backupScheduleNotes(b *cluster.BackupSchedule, now time.Time) []string {
 	}
 	switch checked := b.Status.Check.Finished.Time; {
 	case !b.Spec.Incremental:
+	case !b.Spec.CheckPacks:
+		checks += "; the packs are not checked (for a weekly check, which downloads them, create the schedule again when all nodes are upgraded)"
 	case checked.IsZero():
 		checks += "; the packs have not been checked yet"
 	default:

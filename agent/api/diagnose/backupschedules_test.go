@@ -18,6 +18,7 @@ func TestBackupScheduleStatus(t *testing.T) {
 	for name, tt := range map[string]struct {
 		change        func(s *status, now time.Time)
 		problem, note string
+		released      bool
 	}{
 		"never verified": {
 			change: func(*status, time.Time) {},
@@ -29,6 +30,10 @@ func TestBackupScheduleStatus(t *testing.T) {
 				s.Check.Finished = metav1.NewTime(now.Add(-10*time.Hour - time.Minute))
 			},
 			note: "a backup was last fully verified 30d ago; the packs were last checked 10h ago",
+		},
+		"schedule of release 0.4.0": {
+			change: func(*status, time.Time) {},
+			note:   "the packs are not checked (for a weekly check", released: true,
 		},
 		"host directory": {
 			change: func(s *status, _ time.Time) { s.Gaps.HostPaths = []string{"/srv of deployment shop/web"} },
@@ -59,7 +64,7 @@ func TestBackupScheduleStatus(t *testing.T) {
 			now := w.Backend.Cfg.Now()
 			b := &cluster.BackupSchedule{
 				ObjectMeta: metav1.ObjectMeta{Name: "nightly", UID: "s"},
-				Spec:       cluster.BackupScheduleSpec{Schedule: "@daily", Incremental: true},
+				Spec:       cluster.BackupScheduleSpec{Schedule: "@daily", Incremental: true, CheckPacks: !tt.released},
 				Status:     status{LastBackup: "b1", LastStart: metav1.NewTime(now), LastSuccess: metav1.NewTime(now)},
 			}
 			tt.change(&b.Status, now)

@@ -54,7 +54,7 @@ func (c *checker) sync(ctx context.Context, key state.Key) time.Duration {
 	}
 
 	now := c.Now()
-	if !b.Spec.Incremental || now.Before(b.CheckDue(now)) || time.Now().Before(c.nextAttempt[b.UID]) {
+	if !b.Spec.CheckPacks || now.Before(b.CheckDue(now)) || time.Now().Before(c.nextAttempt[b.UID]) {
 		return maxSleep
 	}
 	if err := c.checkPacks(ctx, b); err != nil && ctx.Err() == nil {

@@ -76,7 +76,7 @@ func runScene(t *testing.T, r *runner, format uint32, cron string, age time.Dura
 
 		b := &cluster.BackupSchedule{
 			ObjectMeta: metav1.ObjectMeta{Name: "nightly", UID: "u", CreationTimestamp: metav1.NewTime(time.Now().Add(-age))},
-			Spec:       cluster.BackupScheduleSpec{Schedule: cron, Incremental: true},
+			Spec:       cluster.BackupScheduleSpec{Schedule: cron, Incremental: true, CheckPacks: true},
 		}
 		w.Put(b)
 		test(&scene{World: w, t: t, runner: r, schedule: b, midnight: time.Now().Truncate(24 * time.Hour)})
@@ -159,6 +159,21 @@ func TestPausedScheduleIsNotChecked(t *testing.T) {
 			t.Error("the schedule has no backup to check")
 		}
 		b.Spec.Paused = true
+		s.Put(b)
+
+		s.until(30)
+		s.expectChecks("")
+	})
+}
+
+func TestReleasedScheduleIsNotChecked(t *testing.T) {
+	runScene(t, &runner{}, object.FormatNewest, "@daily", cluster.PackCheckInterval-10*time.Minute, func(s *scene) {
+		s.until(5)
+		b := s.current()
+		if b.Status.LastBackup == "" {
+			t.Error("the schedule has no backup to check")
+		}
+		b.Spec.CheckPacks = false
 		s.Put(b)
 
 		s.until(30)

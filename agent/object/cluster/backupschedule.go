@@ -26,8 +26,8 @@ const (
 	// FormatPaused is the stored format that introduced paused BackupSchedules and
 	// NotificationTargets. Older builds would run them.
 	FormatPaused = 13
-	// FormatBackupRetention is the stored format that introduced BackupRetention, which an older
-	// leader would ignore, and the fields of BackupScheduleStatus that follow Error.
+	// FormatBackupRetention is the stored format that introduced BackupRetention and CheckPacks, which
+	// an older leader would ignore, and the fields of BackupScheduleStatus that follow Error.
 	FormatBackupRetention = 14
 )
 
@@ -62,6 +62,9 @@ type BackupScheduleSpec struct {
 	SealedKeys []byte `json:"sealedKeys"`
 
 	Retention BackupRetention `json:"retention,omitzero"`
+	// CheckPacks enables the weekly PackCheck. The schedules of release 0.4.0 lack it, so that an
+	// upgrade does not start downloads that the user pays for.
+	CheckPacks bool `json:"checkPacks,omitempty"`
 }
 
 // BackupRetention keeps some backups for longer than BackupScheduleSpec.Keep.

@@ -21,7 +21,8 @@ func backupSchedulesCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: "skein backup schedules",
 		Description: "Requires the admin role. VERIFIED is the time since \"skein backup verify\" last decrypted " +
 			"and checked one of the schedule's backups. CHECKED is the time since the cluster last compared " +
-			"the stored packs of an incremental schedule with their checksums, which it does every week.",
+			"the stored packs of an incremental schedule with their checksums, which it does every week. " +
+			"A schedule of release 0.4.0 gets that check when you create it again.",
 		Flags:  backupOutputFlags(),
 		Action: s.Action(listBackupSchedules),
 	}
