@@ -23,7 +23,9 @@ func TestScheduleWithTiersReportsVerification(t *testing.T) {
 	l.skein("backup", "create", destination, "--incremental", "--recipient", key.recipient,
 		"--schedule", "* * * * *", "--keep", "1s", "--keep-monthly", "365d", "--keep-min", "1")
 	useBucket(t, server.URL)
-	first := l.awaitScheduledBackup(destination, time.Time{})
+	l.awaitScheduledBackup(destination, time.Time{})
+	backups := l.backups(destination) // the next minute may have begun
+	first := backups[len(backups)-1]
 	contains(l, "the status", l.try("status").out, "no backup has been fully verified")
 	l.skein("backup", "verify", destination, "--from", first.ID, "--identity-file", key.file)
 
