@@ -15,7 +15,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -179,10 +178,9 @@ func copyEndedError(project string) error {
 		"the copy %s has ended and is being removed%s", project, nothingChanged)
 }
 
-// checkNewCopy rejects a project that has anything to lose, because a copy's expiry deletes all of
-// its workloads and volumes.
+const otherNameHint = "choose a new project name with -p"
+
 func (s *Store) checkNewCopy(settings *CopySettings) error {
-	const otherName = "choose a new project name with -p"
 	project := settings.Project
 	_, sourceExists := s.state().Get(namespaceKey(settings.Source))
 
@@ -191,11 +189,19 @@ func (s *Store) checkNewCopy(settings *CopySettings) error {
 		return errorf(Refused, "to run a copy of a project, add --data-from PROJECT and a new name with -p",
 			"project %s is not a copy, so it can neither expire nor be isolated%s", project, nothingChanged)
 	case settings.Source == project:
-		return errorf(Invalid, otherName, "project %s cannot be a copy of itself%s", project, nothingChanged)
+		return errorf(Invalid, otherNameHint, "project %s cannot be a copy of itself%s", project, nothingChanged)
 	case !sourceExists && settings.Source != DefaultNamespace:
 		return errorf(NotFound, `list the projects with "skein get namespaces"`, "project %q not found%s", settings.Source, nothingChanged)
-	case project == DefaultNamespace || project == ingress.SystemNamespace || slices.Contains(core.KubernetesNamespaces, project):
-		return errorf(Refused, otherName, "namespace %s cannot be a copy%s", project, nothingChanged)
+	}
+
+	return s.checkCopyTarget(project)
+}
+
+// checkCopyTarget rejects a project that has anything to lose, because a copy's expiry deletes all of
+// its workloads and volumes.
+func (s *Store) checkCopyTarget(project string) error {
+	if project == DefaultNamespace || project == ingress.SystemNamespace || slices.Contains(core.KubernetesNamespaces, project) {
+		return errorf(Refused, otherNameHint, "namespace %s cannot be a copy%s", project, nothingChanged)
 	}
 
 	volumes, err := s.volumesOfNamespace(project)
@@ -205,18 +211,29 @@ func (s *Store) checkNewCopy(settings *CopySettings) error {
 	for _, v := range volumes {
 		claim := v.Spec.ClaimRef.Name
 		if _, released := storage.KeptUntil(v); !released {
-			return errorf(Refused, otherName, "project %s already has data in persistentvolumeclaim/%s%s", project, claim, nothingChanged)
+			return errorf(Refused, otherNameHint, "project %s already has data in persistentvolumeclaim/%s%s", project, claim, nothingChanged)
 		}
 	}
 	if len(volumes) > 0 {
 		claim := volumes[0].Spec.ClaimRef.Name
-		return errorf(Refused, otherName+`, or delete that data with "skein volume rm `+claim+" -n "+project+` --now"`,
+		return errorf(Refused, otherNameHint+`, or delete that data with "skein volume rm `+claim+" -n "+project+` --now"`,
 			"project %s still has the data of the deleted persistentvolumeclaim/%s%s", project, claim, nothingChanged)
+	}
+
+	// After a restore or a recovery, a claim names a volume whose data has yet to return.
+	for _, row := range s.state().List(object.KindPersistentVolumeClaim, project, "") {
+		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+		if err != nil {
+			return err
+		}
+		if claim.Spec.VolumeName != "" {
+			return errorf(Refused, otherNameHint, "project %s is waiting for the data of persistentvolumeclaim/%s%s", project, claim.Name, nothingChanged)
+		}
 	}
 
 	for _, row := range s.state().List(state.AllKinds, project, "") {
 		if runsOrRoutes(row.Key.Kind) {
-			return errorf(Refused, otherName, "project %s is not a copy, and already has %s/%s%s", project, singular(row.Key), row.Key.Name, nothingChanged)
+			return errorf(Refused, otherNameHint, "project %s is not a copy, and already has %s/%s%s", project, singular(row.Key), row.Key.Name, nothingChanged)
 		}
 	}
 
@@ -289,19 +306,27 @@ func (s *Store) UpdateCopy(ctx context.Context, project string, edit func(*clust
 }
 
 // putCopy returns the operations that store a record, and show it on its namespace if that exists.
-// A new record comes with a limit that allows no traffic, which the leader then widens. Every node
-// therefore receives a limit before any Pod of the copy.
 func (s *Store) putCopy(record *cluster.ProjectCopy, version uint64) ([]*logv1.Op, error) {
+	shown, err := s.showCopy(record.Name, record.NamespaceUID, record)
+	if err != nil {
+		return nil, err
+	}
+
+	ops, err := s.putCopyRecord(record, version)
+
+	return append(shown, ops...), err
+}
+
+// putCopyRecord is putCopy for a transaction that writes the namespace itself. A new record comes with
+// a limit that allows no traffic, which the leader then widens. Every node therefore receives a limit
+// before any Pod of the copy.
+func (s *Store) putCopyRecord(record *cluster.ProjectCopy, version uint64) ([]*logv1.Op, error) {
 	put, err := object.Put(record, version)
 	if err != nil {
 		return nil, err
 	}
 
-	ops, err := s.showCopy(record.Name, record.NamespaceUID, record)
-	if err != nil {
-		return nil, err
-	}
-	ops = append(ops, put)
+	ops := []*logv1.Op{put}
 	if version != 0 {
 		return ops, nil
 	}
@@ -350,24 +375,4 @@ func annotateCopy(ns *corev1.Namespace, record *cluster.ProjectCopy) {
 	if record.Expiry != nil {
 		ns.Annotations[core.AnnotationExpires] = record.Expiry.At.UTC().Format(time.RFC3339)
 	}
-}
-
-// restoreCopy isolates a new namespace that was a copy when it was saved. It never expires, because a
-// backup must not be able to delete anything.
-func (s *Store) restoreCopy(w *write, saved *manifest.Saved) {
-	ns, ok := w.next.(*corev1.Namespace)
-	source := saved.Original().GetAnnotations()[core.AnnotationCopyOf]
-	if !ok || len(validation.IsDNS1123Label(source)) > 0 || s.format() < cluster.FormatProjectCopy {
-		return
-	}
-
-	// A restore that turns a copy into its source is meant to replace that project.
-	if ns.Name == source {
-		return
-	}
-
-	record := &cluster.ProjectCopy{ObjectMeta: s.newCopyMeta("", ns.Name), Source: source, NamespaceUID: string(ns.UID), OwnsNamespace: true}
-	annotateCopy(ns, record)
-	w.result.Warnings = append(w.result.Warnings, describeKey(w.Key)+" is a copy of "+source+"; it stays isolated, but no longer expires")
-	w.Also = func(*Result) ([]*logv1.Op, error) { return s.putCopy(record, 0) }
 }

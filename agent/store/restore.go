@@ -76,14 +76,16 @@ func (s *Store) draftRestored(w *write, saved *manifest.Saved) error {
 		if text := saved.OtherVolume(next); text != "" {
 			w.result.Action += ": " + text
 		}
-		return nil
+		return s.restoreCopy(w, saved)
 	}
 	next, err := saved.Create(s.cfg.UID(), s.cfg.Now())
 	if err != nil {
 		return err
 	}
 	w.setNext(next, manifest.Created)
-	s.restoreCopy(w, saved)
+	if err := s.restoreCopy(w, saved); err != nil {
+		return err
+	}
 	if saved.Start != nil {
 		w.result.Action += saved.Start.Text()
 	}

@@ -13,8 +13,10 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -231,5 +233,94 @@ func TestRestoredCopyIsIsolatedAndDoesNotExpire(t *testing.T) {
 	}
 	if restored.exists(object.ProjectCopyKey("shop")) || !strings.Contains(resp.String(), "no longer expires") {
 		t.Errorf("the restore returned %v, want only pr to be a copy, with a warning", resp)
+	}
+}
+
+func TestRestoredProjectDoesNotExpireWithCopyOfItsName(t *testing.T) {
+	w := &world{World: apitest.New(t), now: time.Now()}
+	w.term = w.Server.ProjectCopies.NewTerm()
+	w.MustApply(namespace("shop"))
+	w.MustApply(namespace("pr"))
+	ordinary := w.SaveSnapshot()
+
+	req := &skeinv1.SetProjectCopyRequest{Project: "pr", Source: "shop", TtlMs: time.Hour.Milliseconds()}
+	if _, err := newClient(w.World).SetProjectCopy(t.Context(), req); err != nil {
+		t.Fatal(err)
+	}
+	w.advance(0)
+
+	if _, err := w.RestoreSnapshot(w.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil {
+		t.Fatal(err)
+	}
+	if w.record().Expiry == nil {
+		t.Fatal("restoring the copy itself has canceled its expiry")
+	}
+
+	resp, err := w.RestoreSnapshot(ordinary, &skeinv1.RestoreSnapshotRequest{})
+	if err != nil || !strings.Contains(resp.String(), "no longer expires") {
+		t.Fatalf("the restore returned %v, %v; want a warning", resp, err)
+	}
+
+	w.advance(2 * time.Hour)
+	if r := w.record(); r.Expired || r.Expiry != nil || w.namespace("pr").Annotations[core.AnnotationExpires] != "" {
+		t.Errorf("the record is %+v and the namespace %+v, want no expiry", r, w.namespace("pr").ObjectMeta)
+	}
+}
+
+func TestCopyIsRestoredIntoExistingNamespace(t *testing.T) {
+	for name, tt := range map[string]struct {
+		existing string
+		isolated bool
+		warning  string
+	}{
+		"empty":           {"{apiVersion: v1, kind: ConfigMap, metadata: {name: earlier, namespace: pr}}", true, "stays isolated"},
+		"another project": {deployment("pr", "", ""), false, "are not isolated"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := &world{World: apitest.New(t)}
+			w.MustApply(namespace("shop"))
+			req := &skeinv1.SetProjectCopyRequest{Project: "pr", Source: "shop", TtlMs: time.Hour.Milliseconds()}
+			if _, err := newClient(w.World).SetProjectCopy(t.Context(), req); err != nil {
+				t.Fatal(err)
+			}
+
+			restored := &world{World: apitest.Start(t)}
+			restored.MustApply(namespace("pr"))
+			restored.MustApply(tt.existing)
+			resp, err := restored.RestoreSnapshot(w.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{})
+			if err != nil || !strings.Contains(resp.String(), tt.warning) {
+				t.Fatalf("the restore returned %v, %v; want a warning with %q", resp, err, tt.warning)
+			}
+
+			r := restored.record()
+			if (r != nil) != tt.isolated || restored.exists(object.EgressLimitKey("pr")) != tt.isolated {
+				t.Fatalf("the record is %+v, want isolated = %t", r, tt.isolated)
+			}
+			if r != nil && (r.Expiry != nil || r.OwnsNamespace || r.NamespaceUID != string(restored.namespace("pr").UID)) {
+				t.Errorf("the record is %+v, want one for the existing namespace, without an expiry", r)
+			}
+		})
+	}
+}
+
+// The restore of a cluster backup does not write a namespace that exists.
+func TestKeptNamespaceOfRestoredProjectDoesNotExpire(t *testing.T) {
+	w := newWorld(t)
+	w.MustApply(namespace("pr"))
+	row, _ := w.Consensus.Store().Get(key(object.KindNamespace, "", "pr"))
+	ordinary, err := manifest.FromSnapshot(row)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.start(time.Hour)
+
+	for _, dryRun := range []bool{true, false} {
+		warnings, err := w.Backend.Store.RestoreKept(t.Context(), store.Cluster("n1"), ordinary, dryRun)
+		if err != nil || len(warnings) != 1 {
+			t.Fatalf("RestoreKept() = %q, %v; want one warning", warnings, err)
+		}
+		if expires := w.record().Expiry != nil; expires != dryRun {
+			t.Errorf("with dryRun = %t, the copy expires: %t", dryRun, expires)
+		}
 	}
 }

@@ -71,7 +71,7 @@ func TestVolumeThatSourceLacksStartsAsUsual(t *testing.T) {
 
 func TestRefusedCopies(t *testing.T) {
 	w := newWorld(t)
-	for _, name := range []string{"live", "deleted", "stateless"} {
+	for _, name := range []string{"live", "deleted", "stateless", "restoring"} {
 		w.MustApply(namespace(name))
 	}
 	w.addVolume("live", "data", "orders")
@@ -79,6 +79,7 @@ func TestRefusedCopies(t *testing.T) {
 	storage.ReleaseVolume(retained, time.Now().Add(time.Hour))
 	w.Put(retained)
 	w.MustApply(deployment("stateless", "", ""))
+	w.MustApply(strings.Replace(claim("restoring", "data"), "spec: {", "spec: {volumeName: pvc-1, ", 1))
 	w.start(0)
 
 	for want, req := range map[string]*skeinv1.SetProjectCopyRequest{
@@ -87,6 +88,7 @@ func TestRefusedCopies(t *testing.T) {
 		"live already has data":                  {Project: "live", Source: "shop"},
 		"still has the data of the deleted":      {Project: "deleted", Source: "shop"},
 		"is not a copy, and already has deploym": {Project: "stateless", Source: "shop", TtlMs: 1000},
+		"restoring is waiting for the data":      {Project: "restoring", Source: "shop"},
 		"default cannot be a copy":               {Project: "default", Source: "shop"},
 		"shop is not a copy":                     {Project: "shop", TtlMs: 1000},
 		"new is not a copy":                      {Project: "new", TtlMs: 1000},

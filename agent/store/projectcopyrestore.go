@@ -1,0 +1,106 @@
+package store
+
+import (
+	"context"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/manifest"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+)
+
+// RestoreKept must be called for each existing object that a restore does not write. If that is a
+// namespace, it still has to be isolated like the saved one, and must not expire unless that was a copy.
+func (s *Store) RestoreKept(ctx context.Context, by Writer, saved *manifest.Saved, dryRun bool) (warnings []string, _ error) {
+	if saved.Kind.Name != object.KindNamespace {
+		return nil, nil
+	}
+
+	draft := func(_ context.Context, w *write) error {
+		if w.before == nil {
+			return nil
+		}
+
+		live, err := decodeLive(w.unsealed)
+		if err != nil {
+			return err
+		}
+		w.setNext(live, manifest.Unchanged)
+
+		return s.restoreCopy(w, saved)
+	}
+
+	set := newChangeSet(by.From(FromRestore), Options{DryRun: dryRun}, Change{Key: saved.Key(), draft: draft})
+	if err := s.run(ctx, set); err != nil {
+		return nil, err
+	}
+
+	return set.results()[0].Warnings, nil
+}
+
+// restoreCopy adjusts the restore of a namespace that was a copy when it was saved, or is one now. It
+// never sets an expiry, because a backup must not be able to delete anything.
+func (s *Store) restoreCopy(w *write, saved *manifest.Saved) error {
+	ns, ok := w.next.(*corev1.Namespace)
+	if !ok || ns.DeletionTimestamp != nil || s.format() < cluster.FormatProjectCopy {
+		return nil
+	}
+
+	record, version, err := object.ProjectCopyOf(s.state(), ns.Name)
+	if err != nil {
+		return err
+	}
+
+	// A restore that turns a copy into its source is meant to replace that project.
+	source := saved.Original().GetAnnotations()[core.AnnotationCopyOf]
+	wasCopy := len(validation.IsDNS1123Label(source)) == 0 && source != ns.Name
+
+	switch {
+	case wasCopy && record == nil:
+		s.isolateRestored(w, ns, source)
+	case !wasCopy && record != nil && record.Expiry != nil && w.before != nil:
+		return s.cancelExpiry(w, ns, record, version)
+	}
+
+	return nil
+}
+
+// isolateRestored makes a restored namespace a copy again. An existing namespace qualifies if it is
+// empty, as an expiry leaves one that is older than its copy.
+func (s *Store) isolateRestored(w *write, ns *corev1.Namespace, source string) {
+	exists := w.before != nil
+	if exists && s.checkCopyTarget(ns.Name) != nil {
+		w.result.Warnings = append(w.result.Warnings, describeKey(w.Key)+" was a copy of "+source+", but has another project now; the restored workloads are not isolated")
+		return
+	}
+
+	record := &cluster.ProjectCopy{ObjectMeta: s.newCopyMeta("", ns.Name), Source: source, NamespaceUID: string(ns.UID), OwnsNamespace: !exists}
+	annotateCopy(ns, record)
+	if exists {
+		w.setNext(ns, manifest.Configured)
+	}
+
+	w.result.Warnings = append(w.result.Warnings, describeKey(w.Key)+" is a copy of "+source+"; it stays isolated, but no longer expires")
+	w.Also = func(*Result) ([]*logv1.Op, error) { return s.putCopyRecord(record, 0) }
+}
+
+// cancelExpiry keeps the expiry of a copy from deleting an ordinary project of the same name that is
+// restored into its namespace.
+func (s *Store) cancelExpiry(w *write, ns *corev1.Namespace, record *cluster.ProjectCopy, version uint64) error {
+	if record.Expired {
+		return copyEndedError(ns.Name)
+	}
+
+	record.Expiry = nil
+	annotateCopy(ns, record)
+	w.setNext(ns, manifest.Configured)
+	w.result.Warnings = append(w.result.Warnings, describeKey(w.Key)+" has become a copy of "+record.Source+
+		" since it was saved; it no longer expires, but stays isolated unless you delete it and restore it again")
+	w.Also = func(*Result) ([]*logv1.Op, error) { return s.putCopyRecord(record, version) }
+
+	return nil
+}
