@@ -155,7 +155,7 @@ func applyRequest(s *cmdutil.Session, c *cli.Context, dryRun bool) (*skeinv1.App
 		}
 		return nil, nil, nil, clierr.Usage(hint, "use -f to specify files")
 	}
-	manifest, err := target.ReadManifestsWith(s, c, project.Inspector(s, c, dryRun))
+	manifest, err := target.ReadManifestsWith(s, c, project.CheckCopyBeforeBuild(s, c, project.Inspector(s, c, dryRun)))
 	if err != nil {
 		return nil, nil, nil, err
 	}

@@ -2,6 +2,7 @@ package project
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -45,6 +46,33 @@ func CheckCopyFlags(c *cli.Context, m *manifest.Manifest) error {
 	}
 
 	return nil
+}
+
+// CheckCopyBeforeBuild returns an Inspector that checks the flags for copies before inspect can build
+// images. Without -p, for example, the images would get the names of the source's, and its next apply
+// would run them.
+func CheckCopyBeforeBuild(s *cmdutil.Session, c *cli.Context, inspect compose.Inspector) compose.Inspector {
+	return func(ctx context.Context, requests []compose.ImageRequest) (map[string]*compose.Image, error) {
+		builds := slices.ContainsFunc(requests, func(r compose.ImageRequest) bool { return r.Build != nil })
+		if !builds || !slices.ContainsFunc(copyFlags, c.IsSet) {
+			return inspect(ctx, requests)
+		}
+
+		cluster, err := s.Connect(c)
+		if err != nil {
+			return nil, err
+		}
+
+		p := &projectCopy{Session: s, c: c, cluster: cluster}
+		if err := p.parseFlags(&compose.Manifest{Project: requests[0].Namespace}); err != nil {
+			return nil, err
+		}
+		if err := p.check(); err != nil {
+			return nil, err
+		}
+
+		return inspect(ctx, requests)
+	}
 }
 
 // A projectCopy is the part of an apply that concerns a copy of another project. The methods of a nil
