@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -84,7 +85,7 @@ func (s *Store) ToMirrored(ctx context.Context, c Conversion, v Persistent, old 
 	defer func() { _ = os.RemoveAll(s.conversionDir(c.ID)) }()
 	target := replication.Open(stage)
 	target.NoReserve = true
-	if _, err := s.copyVolume(ctx, c, s.persistent(c.ID), target); err != nil {
+	if err := s.copyPaced(ctx, c, target); err != nil {
 		return err
 	}
 	replica, err := target.Promote(ctx, c.ID, 1)
@@ -109,6 +110,23 @@ func (s *Store) ToMirrored(ctx context.Context, c Conversion, v Persistent, old 
 	}
 	c.reached("recorded")
 	return explainSpace(writeIdentity(c.Mount, identity{ID: c.ID, Generation: 1, Group: replica.Group}))
+}
+
+// copyPaced is copyVolume for the directory of c. It keeps the first pass from reaching the disks of
+// the mirrored volume in bursts, which would delay the commits of other volumes.
+func (s *Store) copyPaced(ctx context.Context, c Conversion, target *replication.Store) error {
+	mount := c.Mount
+	p := newPacer(func() error { return syncAll(mount) })
+
+	report := c.Progress
+	c.Progress = func(percent int32) {
+		p.pace()
+		report(percent)
+	}
+	_, err := s.copyVolume(ctx, c, s.persistent(c.ID), target)
+	syncErr := p.wait()
+
+	return cmp.Or(err, explainSpace(syncErr))
 }
 
 // ToDirectory copies a mirrored volume into a directory with the generation that c.Await returns.
