@@ -36,12 +36,18 @@ services:
 	if !reaches("pr", "web") || !reaches("shop", "web.shop.svc") {
 		t.Fatal("a project cannot reach its own service")
 	}
-	if reaches("pr", "web.shop.svc") {
+
+	// Unlike a name, the address cannot fail for a reason other than the isolation.
+	source := strings.TrimSpace(l.skein("get", "pods", "-n", "shop", "-l", "app=web", "-o", "jsonpath={.items[0].status.podIP}"))
+	if !reaches("shop", source) {
+		t.Fatalf("the source cannot reach its own Pod at %q", source)
+	}
+	if reaches("pr", source) || reaches("pr", "web.shop.svc") {
 		t.Error("the copy can reach its source")
 	}
 
 	l.skein("apply", "-f", checkout, "-p", "pr", "--prune", "--allow-egress")
-	if reaches("pr", "web.shop.svc") {
+	if reaches("pr", source) {
 		t.Error("with --allow-egress, the copy can reach its source")
 	}
 
