@@ -64,7 +64,10 @@ services:
 
 	c.write("compose.yaml", project)
 	c.write(".env", "SHOP_PASSWORD=hunter22\nSHOP_KEY=live-1234\n")
-	c.run(apply+" --scale db=1", "can still read the variables of db, migrate, web")
+	c.run("diff -f DIR")
+	if out := c.run(apply+" --scale db=1", "can still read the variables of db, migrate, web", "secret/compose.env created"); strings.Contains(out, "recorded") {
+		t.Errorf("storing the variables has recorded a release:\n%s", out)
+	}
 	if after := c.run(templates); after != before {
 		t.Fatalf("the unchanged project got other templates:\n%s\n%s", before, after)
 	}

@@ -61,7 +61,7 @@ func TestUpgradeFromReleaseKeepsProjectWithVariables(t *testing.T) {
 
 	// Releases are recorded only once the stored format has been raised.
 	l.await(time.Minute, "the cluster to support releases", func() string {
-		if got := l.try("rollout", "undo", "-p", "shop", "--dry-run"); !strings.Contains(got.err, "has no releases") {
+		if got := l.try("rollout", "undo", "-p", "shop", "--dry-run"); !strings.Contains(got.err, "project shop has no releases") {
 			return got.out + got.err + "."
 		}
 		return ""
@@ -69,8 +69,13 @@ func TestUpgradeFromReleaseKeepsProjectWithVariables(t *testing.T) {
 
 	applyUnchanged := func(flags ...string) {
 		t.Helper()
+		l.show(append([]string{"diff", "-f", dir}, flags...)...) // exits with code 0
+
 		out := l.show(append([]string{"apply", "-f", dir}, flags...)...)
 		contains(l, "apply", out, "deployment/web unchanged", "deployment/db unchanged")
+		if strings.Contains(out, "recorded") {
+			t.Error("an unchanged apply has recorded a release")
+		}
 
 		if diff := cmp.Diff(containers, pids(t, threeNodes...)); diff != "" {
 			t.Errorf("processes in containers (-before +after):\n%s", diff)

@@ -69,6 +69,9 @@ func showDiff(s *cmdutil.Session, c *cli.Context) error {
 	}
 	s.Warn(manifest.LocateAll(response.GetWarnings()))
 	changes := response.GetApplied()
+	if manifest.Project != nil {
+		changes = project.WithoutEnvRecord(changes)
+	}
 	if manifest.Project != nil && request.GetPruneSelector() == "" {
 		orphans, err := project.PreviewOrphans(c, cluster, manifest, request)
 		if err != nil {

@@ -97,7 +97,7 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 		return err
 	}
 	obsolete := findObsolete(project, resp.GetApplied(), running, prune)
-	return release.run(project, len(stopped) > 0 || changesProject(resp.GetApplied(), obsolete, prune), func() error {
+	return release.run(project, len(stopped) > 0 || changesProject(WithoutEnvRecord(resp.GetApplied()), obsolete, prune), func() error {
 		return applyChecked(s, c, cluster, m, request, actionsByObject(resp), obsolete)
 	})
 }

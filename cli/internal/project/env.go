@@ -32,6 +32,14 @@ func useEnvStore(s *cmdutil.Session, c *cli.Context, options *compose.Options) {
 	options.EnvFromCluster = c.Bool("env-from-cluster")
 }
 
+// WithoutEnvRecord returns the results of a dry run without that for the project's stored variables.
+// Those are the inputs of an apply. If they affect a service, another object changes too.
+func WithoutEnvRecord(results []*skeinv1.Applied) []*skeinv1.Applied {
+	return slices.DeleteFunc(slices.Clone(results), func(applied *skeinv1.Applied) bool {
+		return resource.FormatRef(applied.GetObject()) == "secret/"+compose.RecordName
+	})
+}
+
 // envStore implements [compose.EnvStore]. It connects to the cluster on first use.
 type envStore struct {
 	session *cmdutil.Session
