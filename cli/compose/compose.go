@@ -91,6 +91,8 @@ type Manifest struct {
 	Images        []ImageRequest // one for each service
 
 	PrivateConfigs []string // names of the ConfigMaps that contain private values
+
+	readRecord, writtenRecord envRecord // the cluster's record during the conversion, and that in Objects
 }
 
 // External is an object that the Compose file declares as external, so it must already exist.

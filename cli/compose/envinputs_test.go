@@ -178,3 +178,30 @@ services: {web: {image: web, environment: {KEY: "${KEY}", STAGE: "${STAGE:-}"}}}
 		}
 	}
 }
+
+func TestRevertedInputs(t *testing.T) {
+	t.Parallel()
+	const project = `services: {web: {image: "web:${TAG}", env_file: web.env, environment: {KEY: "${KEY}", LEVEL: "${LEVEL:-info}"}}}`
+	for name, tt := range map[string]struct{ dotEnv, file, want string }{
+		"no change":            {"TAG=1\nKEY=a", "A=1", ""},
+		"a value that CI sets": {"TAG=2\nKEY=a", "A=1", ""},
+		"a new password":       {"TAG=1\nKEY=b", "A=1", "KEY"},
+		"a new variable":       {"TAG=1\nKEY=a\nLEVEL=debug", "A=1", "LEVEL"},
+		"an env file":          {"TAG=1\nKEY=a", "A=2", "web.env"},
+	} {
+		env := &memoryEnv{t: t}
+		env.apply(map[string]string{"compose.yaml": project, ".env": "TAG=1\nKEY=a", "web.env": "A=1"}, Options{})
+		ci, err := env.convert(map[string]string{"compose.yaml": project}, Options{EnvFromCluster: true, Environ: []string{"TAG=3"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		// The laptop applies while CI builds.
+		env.apply(map[string]string{"compose.yaml": project, ".env": tt.dotEnv, "web.env": tt.file}, Options{})
+
+		got, err := ci.RevertedInputs(secretData(t, env.objects, RecordName))
+		if err != nil || strings.Join(got, " ") != tt.want {
+			t.Errorf("%s: got %v, %v; want %q", name, got, err, tt.want)
+		}
+	}
+}

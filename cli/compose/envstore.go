@@ -58,12 +58,46 @@ func (e *projectEnv) fetch(ctx context.Context, namespace string) error {
 	if e.key == "" {
 		e.key = rand.Text()
 	}
+	e.stored, err = decodeRecord(data, namespace)
+	return err
+}
+
+func decodeRecord(data map[string][]byte, namespace string) (record envRecord, _ error) {
 	if inputs := data[recordInputsKey]; inputs != nil {
-		if err := json.Unmarshal(inputs, &e.stored); err != nil {
-			return fmt.Errorf("decode secret/%s in namespace %s: %w", RecordName, namespace, err)
+		if err := json.Unmarshal(inputs, &record); err != nil {
+			return record, fmt.Errorf("decode secret/%s in namespace %s: %w", RecordName, namespace, err)
 		}
 	}
-	return nil
+	return record, nil
+}
+
+// RevertedInputs returns the variables and env files that have changed in the cluster since the
+// conversion, and that applying m would change back. data is the current result of [EnvStore.Record].
+func (m *Manifest) RevertedInputs(data map[string][]byte) ([]string, error) {
+	if m.writtenRecord.Values == nil { // the manifest has no record
+		return nil, nil
+	}
+	current, err := decodeRecord(data, m.Project)
+	if err != nil {
+		return nil, err
+	}
+
+	reverted := func(read, written, current map[string]string) []string {
+		return slices.DeleteFunc(sortedKeys(current), func(name string) bool {
+			return sameEntry(current, read, name) || !sameEntry(written, read, name)
+		})
+	}
+	return slices.Concat(
+		reverted(m.readRecord.Values, m.writtenRecord.Values, current.Values),
+		reverted(m.readRecord.Files, m.writtenRecord.Files, current.Files),
+	), nil
+}
+
+// sameEntry reports whether two maps have the same value for key, or both lack it.
+func sameEntry(a, b map[string]string, key string) bool {
+	first, inA := a[key]
+	second, inB := b[key]
+	return inA == inB && first == second
 }
 
 // withPrivateValues converts the project again with its private values in Secrets, and adds the
@@ -158,6 +192,9 @@ func (c *converter) addRecord(exposed []string) {
 	if len(services) > 0 {
 		c.warn("", "the view role can still read the variables of %s; they move into a Secret when you next change the service", strings.Join(services, ", "))
 	}
+
+	c.out.readRecord = e.stored
+	c.out.writtenRecord = record
 
 	inputs, _ := json.Marshal(record) // strings always encode
 	data := encodeSecretData(map[string]string{recordKeyKey: e.key, recordInputsKey: string(inputs)})

@@ -55,6 +55,9 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 		return err
 	}
 	defer release.close()
+	if err := checkStoredEnv(c, cluster, project); err != nil {
+		return err
+	}
 	running, err := currentWorkloads(cluster, c)
 	if err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -77,6 +78,10 @@ func (e *envStore) Record(ctx context.Context, namespace string) (map[string][]b
 	if err != nil {
 		return nil, err
 	}
+	return readEnvRecord(ctx, cluster)
+}
+
+func readEnvRecord(ctx context.Context, cluster *client.Cluster) (map[string][]byte, error) {
 	secrets, err := listEnvSecrets(ctx, cluster, compose.EnvRecord)
 	for _, secret := range secrets {
 		if secret.Metadata.Name == compose.RecordName {
@@ -84,6 +89,25 @@ func (e *envStore) Record(ctx context.Context, namespace string) (map[string][]b
 		}
 	}
 	return nil, err
+}
+
+// checkStoredEnv fails if the values that --env-from-cluster has read are outdated. A build and the
+// wait for another release lie between that read and the hold.
+func checkStoredEnv(c *cli.Context, cluster *client.Cluster, project *compose.Manifest) error {
+	if !c.Bool("env-from-cluster") {
+		return nil
+	}
+	record, err := readEnvRecord(c.Context, cluster)
+	if err != nil {
+		return err
+	}
+
+	names, err := project.RevertedInputs(record)
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	return clierr.Failed("run the command again to use the new values",
+		"another command has changed %s in project %s meanwhile; nothing was applied", strings.Join(names, ", "), project.Project)
 }
 
 func (e *envStore) Workloads(ctx context.Context, namespace string) (workloads []compose.Object, _ error) {
