@@ -188,6 +188,9 @@ func applyCommand(c *cli.Context, extra ...string) string {
 	if name := c.String("project-name"); name != "" {
 		words = append(words, "-p", textutil.ShellQuote(name))
 	}
+	if c.Bool("env-from-cluster") { // without it, the command would apply and store empty values
+		words = append(words, "--env-from-cluster")
+	}
 	return strings.Join(append(words, extra...), " ")
 }
 

@@ -2,6 +2,7 @@ package project
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
+	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/manifest"
@@ -61,6 +63,17 @@ func TestUnusedEnvSecrets(t *testing.T) {
 		}
 		if !slices.Equal(got, tt.want) || (err != nil) != (tt.want == nil) {
 			t.Errorf("%s: got %v and error %v, want %v", name, got, err, tt.want)
+		}
+	}
+}
+
+func TestSuggestedApplyKeepsEnvFromCluster(t *testing.T) {
+	t.Parallel()
+	for fromCluster, want := range map[bool]string{false: "skein apply --prune", true: "skein apply --env-from-cluster --prune"} {
+		flags := flag.NewFlagSet("apply", flag.ContinueOnError)
+		flags.Bool("env-from-cluster", fromCluster, "")
+		if got := applyCommand(cli.NewContext(cli.NewApp(), flags, nil), "--prune"); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
