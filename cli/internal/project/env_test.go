@@ -77,3 +77,21 @@ func TestSuggestedApplyKeepsEnvFromCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestProjectNeedsNoPermissionForCronJobs(t *testing.T) {
+	t.Parallel()
+	const empty = `{"kind":"List","items":[]}`
+	for code, fails := range map[connect.Code]bool{connect.CodePermissionDenied: false, connect.CodeUnavailable: true} {
+		cluster := &client.Cluster{Namespace: "shop", ClusterServiceClient: listsByKind{
+			documents: map[string]string{"deployment": empty, "daemonset": empty, "job": empty},
+			failures:  map[string]connect.Code{"cronjob": code, "cronjobs": code},
+		}}
+
+		if _, err := ScheduledServices(t.Context(), cluster, ""); (err != nil) != fails {
+			t.Errorf("%v: ScheduledServices returned %v", code, err)
+		}
+		if _, err := Dependencies(t.Context(), cluster); (err != nil) != fails {
+			t.Errorf("%v: Dependencies returned %v", code, err)
+		}
+	}
+}

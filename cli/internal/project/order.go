@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/compose"
@@ -33,6 +34,9 @@ func Dependencies(ctx context.Context, cluster *client.Cluster) (*DependencyGrap
 	g := &DependencyGraph{apps: map[string]string{}, refs: map[string]*skeinv1.ObjectRef{}, dependsOn: map[string]map[string]bool{}}
 	for _, kind := range []string{"deployment", "daemonset", "job", "cronjob"} {
 		list, err := listAs[map[string]any](ctx, cluster, kind, Selector(cluster.Namespace))
+		if kind == "cronjob" && connect.CodeOf(err) == connect.CodePermissionDenied {
+			continue // see ScheduledServices
+		}
 		if err != nil {
 			return nil, err
 		}
