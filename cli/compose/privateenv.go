@@ -241,7 +241,7 @@ var (
 const minCredential = 4
 
 // visibleCredential returns a warning if a variable looks like a credential, and its value is part
-// of a command or label. ok is false otherwise.
+// of a command, hook or label. ok is false otherwise.
 func (c *converter) visibleCredential(name, value string) (_ Note, ok bool) {
 	if len(value) < minCredential || !credentialName().MatchString(name) && !credentialURL().MatchString(value) {
 		return Note{}, false
@@ -251,6 +251,11 @@ func (c *converter) visibleCredential(name, value string) (_ Note, ok bool) {
 		texts := map[string][]string{"command": s.Command, "entrypoint": s.Entrypoint}
 		if s.HealthCheck != nil {
 			texts["healthcheck"] = s.HealthCheck.Test
+		}
+		for key, hooks := range map[string][]types.ServiceHook{"post_start": s.PostStart, "pre_stop": s.PreStop} {
+			for _, hook := range hooks {
+				texts[key] = append(texts[key], hook.Command...)
+			}
 		}
 		for _, label := range allLabels(s) {
 			texts["labels"] = append(texts["labels"], label)

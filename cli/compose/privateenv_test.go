@@ -323,3 +323,23 @@ func TestVisibleCredentialIsReportedOnce(t *testing.T) {
 		t.Errorf("the second apply warns: %v", m.Warnings)
 	}
 }
+
+func TestCredentialInHookIsReported(t *testing.T) {
+	t.Parallel()
+	for hook, warns := range map[string]bool{
+		`post_start: [{command: [sh, -c, "login $PASSWORD"]}]`:  true,
+		`pre_stop: [{command: [sh, -c, "login $PASSWORD"]}]`:    true,
+		`post_start: [{command: [sh, -c, "login $$PASSWORD"]}]`: false,
+	} {
+		env := &memoryEnv{t: t}
+		m, _ := env.apply(map[string]string{
+			".env":         "PASSWORD=hunter22",
+			"compose.yaml": "services: {db: {image: db, environment: [PASSWORD], " + hook + "}}",
+		}, Options{})
+
+		warnings := formatNotes("", m.Warnings)
+		if strings.Contains(warnings, "the view role can read the value of PASSWORD") != warns {
+			t.Errorf("%s: got the warnings %q", hook, warnings)
+		}
+	}
+}
