@@ -167,6 +167,20 @@ func TestNamespaceTokenAppliesComposeProject(t *testing.T) {
 	}
 }
 
+func TestNamespaceTokenAppliesProjectWithOutsideDirectory(t *testing.T) {
+	const namespace = `{apiVersion: v1, kind: Namespace, metadata: {name: shop,
+  annotations: {com.docker.compose.project.config_files: %s, compose.skein.dev/uploaded: %s}}}`
+	w := apitest.New(t)
+	ci := newShopUser(w, "edit")
+
+	if err := ci.apply(fmt.Sprintf(namespace, "/runner/compose.yaml", "conf")); err != nil {
+		t.Errorf("apply from CI: %v", err)
+	}
+	if _, err := w.Apply(fmt.Sprintf(namespace, "/laptop/compose.yaml", "templates")); err != nil {
+		t.Errorf("apply from the laptop: %v", err)
+	}
+}
+
 func TestNamespaceTokenDoesNotMoveRecordedTags(t *testing.T) {
 	w := apitest.New(t)
 	u := newShopUser(w, "edit")

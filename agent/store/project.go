@@ -12,6 +12,10 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
+// annotationUploaded lists local directories of a Compose project. The CLI needs it only for a
+// warning, so it is dropped if the writer may not change the namespace.
+const annotationUploaded = "compose.skein.dev/uploaded"
+
 // marksProjectOnly reports whether m requests nothing new for the existing namespace in row, except
 // perhaps to mark it as a Compose project, and the writer may deploy to that namespace but not
 // change it. Many manifests and every converted Compose file include their namespace. The marker
@@ -28,6 +32,7 @@ func marksProjectOnly(by Writer, m *manifest.Manifest, row *state.Row) bool {
 	}
 	annotations := maps.Clone(ns.Annotations)
 	delete(annotations, object.AnnotationProject)
+	delete(annotations, annotationUploaded)
 	return includes(old.Labels, ns.Labels) && includes(old.Annotations, annotations)
 }
 
@@ -40,15 +45,18 @@ func includes(all, some map[string]string) bool {
 	return true
 }
 
-// markProject sets the annotations of m on the namespace. Unlike a merge, it removes nothing that an
+// markProject sets the marker of m on the namespace. Unlike a merge, it removes nothing that an
 // administrator's manifest has set.
 func markProject(w *write, m *manifest.Manifest) error {
 	next := w.old.(*corev1.Namespace).DeepCopy()
 	w.next = next
-	if includes(next.Annotations, m.Object.GetAnnotations()) {
+
+	annotations := maps.Clone(m.Object.GetAnnotations())
+	delete(annotations, annotationUploaded)
+	if includes(next.Annotations, annotations) {
 		return nil
 	}
-	for key, value := range m.Object.GetAnnotations() {
+	for key, value := range annotations {
 		metav1.SetMetaDataAnnotation(&next.ObjectMeta, key, value)
 	}
 	w.setNext(next, manifest.Configured)
