@@ -152,7 +152,7 @@ func TestExportSavesWhatItCan(t *testing.T) {
 			}
 
 			record, contents := partialBackup{world: w}.mustCreate()
-			if diff := cmp.Diff([][]string{tt.saved, tt.missing}, [][]string{record.Claims, record.Missing}); diff != "" {
+			if diff := cmp.Diff([][]string{record.HashClaims(tt.saved), record.HashClaims(tt.missing)}, [][]string{record.Claims, record.Missing}); diff != "" {
 				t.Errorf("saved and missing claims (-want +got):\n%s", diff)
 			}
 			if got := len(contents.Of(clusterbackup.Image)); got != tt.images || got+record.MissingImages != 1 {
@@ -242,7 +242,7 @@ func TestWaitForFailoverIsBounded(t *testing.T) {
 				waited = true
 				advance(2 * time.Minute)
 			}}.mustCreate()
-			if waited != tt.waits || !slices.Equal(record.Missing, []string{"shop/data"}) {
+			if waited != tt.waits || !slices.Equal(record.Missing, []string{record.HashClaim("shop/data")}) {
 				t.Errorf("waited = %v, want %v; the backup lacks %v, want shop/data", waited, tt.waits, record.Missing)
 			}
 		})

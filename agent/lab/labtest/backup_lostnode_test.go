@@ -64,7 +64,7 @@ func TestBackupWithLostNodeSavesTheRest(t *testing.T) {
 	b.saved[id] = b.describeFiles("default")
 	contains(b.lab, "create", got.err, "is incomplete: it lacks pinned/notes\n", "on node "+victim+", which is lost",
 		"the last good copy of pinned/notes is in backup "+complete)
-	contains(b.lab, "ls", b.skein("backup", "ls", b.destination), "incomplete: lacks pinned/notes")
+	contains(b.lab, "ls", b.skein("backup", "ls", b.destination), "incomplete: lacks 1 volume")
 
 	const refusal = "has format 3"
 	expectRefused(refusal, "backup", "restore", b.destination, "--identity-file", b.key.file, "--replace")
