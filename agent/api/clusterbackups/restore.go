@@ -456,6 +456,15 @@ func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 			return err
 		}
 		r.out.Applied = append(r.out.Applied, &skeinv1.Applied{Object: backend.RefOf(s.Key()), Action: action, Awaitable: becomesReady(s)})
+
+		if action == manifest.Unchanged || action == actionKept {
+			warnings, err := r.Store.RestoreKept(ctx, r.Writer(ctx), s, r.dryRun)
+			if err != nil {
+				return err
+			}
+			r.out.Warnings = append(r.out.Warnings, warnings...)
+		}
+
 		switch action {
 		case manifest.Unchanged:
 			continue
