@@ -68,7 +68,7 @@ func run(ctx context.Context) error {
 	runs := flag.Int("n", 20, "number of runs for figures measured on a cluster, at least 1")
 	port := flag.Int("port", 7395, "host port for the lab's API")
 	machines := flag.Int("machines", 1000, "number of simulated agents, 1 to 60000")
-	backupMB := flag.Int("backup-mb", 2000, "size of the larger database in chapter backup-database, at least 10; backup-files has 100 small files for each MB")
+	backupMB := flag.Int("backup-mb", 2000, "size of the larger database in chapters backup-database and releases, at least 10; backup-files has 100 small files for each MB")
 	filesMB := flag.Int("files-mb", 10000, "size of the larger set of files in chapter backup-files, at least 100; the busy volume has a fifth more")
 	snapshotMB := flag.Int("snapshot-mb", 10000, "size of the data in chapter snapshots, at least 500")
 	otherBuild := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both builds")
