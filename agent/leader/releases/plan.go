@@ -65,7 +65,7 @@ func (c *Controller) Undo(ctx context.Context, req UndoRequest) (plan *skeinv1.U
 			plan = req.GetConfirmed()
 			return nil
 		}
-		obstacle, err := c.acquire(key, id, req.User)
+		obstacle, err := c.acquire(key, id, req.User, req.GetData())
 		if err != nil {
 			return err
 		}

@@ -37,9 +37,9 @@ type hold struct {
 	renewed  time.Time
 }
 
-// obstacle returns what keeps the request id from changing the owner of a History, or "". The
-// caller holds c.mu.
-func (c *Controller) obstacle(key state.Key, id string) (string, error) {
+// obstacle returns what keeps the request id from changing the owner of a History, or "". withData is
+// true for an undo with data. The caller holds c.mu.
+func (c *Controller) obstacle(key state.Key, id string, withData bool) (string, error) {
 	for _, row := range c.term.Store.List(release.KindHistory, key.Namespace, "") {
 		if key.Name != release.ProjectHistory && row.Key.Name != release.ProjectHistory && row.Key != key {
 			continue // Deployments do not exclude each other
@@ -49,10 +49,15 @@ func (c *Controller) obstacle(key state.Key, id string) (string, error) {
 			return "", err
 		}
 
+		mismatched, err := c.holdsMismatchedCode(h)
+		if err != nil {
+			return "", err
+		}
+
 		head := h.Head()
 		own := h.Newest(func(r *release.Release) bool { return id != "" && r.ID == id })
 		switch {
-		case h.Undo != nil && !h.Undo.Stuck():
+		case h.Undo != nil && !h.Undo.Stuck(), mismatched && !withData:
 			return fmt.Sprintf("an undo of %s by %s", h.Subject(), h.Undo.User), nil
 		case own == head && own != nil:
 			return "", nil
@@ -67,12 +72,29 @@ func (c *Controller) obstacle(key state.Key, id string) (string, error) {
 	return "", nil
 }
 
+// holdsMismatchedCode reports whether a stuck undo has reverted a project's data, but not its
+// workloads. Only another undo with data may replace it, because anything else would start those
+// workloads before it has changed them.
+func (c *Controller) holdsMismatchedCode(h *release.History) (bool, error) {
+	u := h.Undo
+	if u == nil || !u.Stuck() || !u.WithData() || !h.IsProject() {
+		return false, nil
+	}
+
+	live, err := c.projectObjects(h.Namespace, workloadKinds)
+	if err != nil || len(live) == 0 {
+		return false, err
+	}
+	target := h.Numbered(u.To)
+	return target == nil || target.Fingerprint != live.fingerprint(), nil
+}
+
 // acquire takes or renews a hold, unless it returns an obstacle. Without an ID, it only checks.
-func (c *Controller) acquire(key state.Key, id, user string) (obstacle string, err error) {
+func (c *Controller) acquire(key state.Key, id, user string, withData bool) (obstacle string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	obstacle, err = c.obstacle(key, id)
+	obstacle, err = c.obstacle(key, id, withData)
 	if obstacle == "" && err == nil && id != "" {
 		maps.DeleteFunc(c.holds, func(_ string, other hold) bool { return time.Since(other.renewed) >= holdTimeout })
 		c.holds[key.Namespace] = hold{id: id, user: user, renewed: time.Now()}
@@ -117,7 +139,7 @@ func (c *Controller) Record(ctx context.Context, user string, req *skeinv1.Recor
 	}
 
 	key := object.ProjectHistoryKey(req.GetNamespace())
-	obstacle, err := c.acquire(key, req.GetId(), user)
+	obstacle, err := c.acquire(key, req.GetId(), user, false)
 	if obstacle != "" || err != nil {
 		return &skeinv1.RecordReleaseResponse{HeldBy: obstacle}, err
 	}

@@ -3,6 +3,7 @@ package release
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -56,7 +57,7 @@ func (u *Undo) Reverts(claim string) bool {
 	return slices.ContainsFunc(u.Claims, func(c storage.ReleaseClaim) bool { return c.Claim == claim })
 }
 
-// Stuck reports whether the undo needs the user's help. An apply or another undo may then replace it.
+// Stuck reports whether the undo needs the user's help. Another command may then replace it.
 func (u *Undo) Stuck() bool { return u.Problem != "" }
 
 // Step describes what the undo is doing.
@@ -87,7 +88,11 @@ func (h *History) DescribeUndo(now time.Time) string {
 			text += " with its data"
 		}
 		text += ": " + u.Step()
-		if u.Stuck() {
+		switch {
+		case u.Stuck() && u.WithData():
+			back := h.Command("undo", "--data", "--to-revision", strconv.FormatInt(u.From, 10))
+			text += `; the undo continues once that is fixed; to return to the newer code and data instead, run "` + back + `"`
+		case u.Stuck():
 			text += "; the undo continues once that is fixed, or another undo can replace it"
 		}
 		return text

@@ -11,6 +11,8 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
@@ -531,5 +533,58 @@ func TestFailedRevertKeepsCurrentRelease(t *testing.T) {
 		if text := s.project().DescribeUndo(time.Now()); !strings.Contains(text, "did not return to release 1") || !strings.Contains(text, "damaged") {
 			t.Errorf("the undo is described as %q, want its failure", text)
 		}
+	})
+}
+
+// blockUndo starts an undo from release 2 to 1 that reverts the data, but cannot write the objects.
+func (s *shop) blockUndo() {
+	s.T.Helper()
+	s.release(1, 2)
+	s.holdReverts = true
+	s.startUndo(withData())
+	s.Put(&corev1.ResourceQuota{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "full", UID: "full"},
+		Spec:       corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceSecrets: resource.MustParse("1")}},
+	})
+
+	s.holdReverts = false
+	s.run(30 * time.Second)
+	if u := s.project().Undo; u == nil || !u.Stuck() {
+		s.T.Fatalf("the undo is %+v, want it to be stuck", u)
+	}
+}
+
+func TestStuckUndoKeepsNewerCodeFromEarlierData(t *testing.T) {
+	withShop(t, func(s *shop) {
+		s.blockUndo()
+
+		if s.newApplier("ana").send(skeinv1.ReleaseStep_RELEASE_STEP_BEGIN).GetHeldBy() == "" {
+			t.Error("an apply has replaced the undo")
+		}
+		s.wantUndoRefused(&skeinv1.UndoReleaseRequest{To: 2}, "is in progress")
+		s.run(10 * time.Second)
+		s.wantRunning()
+		if text := s.project().DescribeUndo(time.Now()); !strings.Contains(text, "skein rollout undo --data --to-revision 2") {
+			t.Errorf("the undo is described as %q, want the way back", text)
+		}
+
+		setAside := s.snapshotNamed(s.project().Undo.SetAside)
+		s.undo(&skeinv1.UndoReleaseRequest{Data: true, To: 2})
+
+		s.wantReverted(setAside.ID, "data")
+		s.wantRunning("db:v1", "web:v2")
+	})
+}
+
+func TestApplyReplacesStuckUndoAfterDown(t *testing.T) {
+	withShop(t, func(s *shop) {
+		s.blockUndo()
+		s.Delete(leadertest.DeploymentKey("db"))
+		s.Delete(leadertest.DeploymentKey("web"))
+		s.run(10 * time.Second)
+
+		s.release(2)
+
+		s.wantRunning("db:v1", "web:v2")
 	})
 }
