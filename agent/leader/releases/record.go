@@ -9,6 +9,8 @@ import (
 	"time"
 	"unicode"
 
+	appsv1 "k8s.io/api/apps/v1"
+
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -264,7 +266,33 @@ func (c *Controller) supersede(h *history, live objects) error {
 	if head == nil {
 		return nil
 	}
-	return c.capture(h, head, live)
+	return c.capture(h, head, c.withStoppedServicesStarted(h, head, live))
+}
+
+// withStoppedServicesStarted gives the services that were scaled to 0 after a release the replicas
+// that they had in it. An undo to the release would otherwise stop them again.
+func (c *Controller) withStoppedServicesStarted(h *history, r *release.Release, live objects) objects {
+	isStopped := func(obj object.Object) bool {
+		d, ok := obj.(*appsv1.Deployment)
+		return ok && kind.Deref(d.Spec.Replicas) == 0
+	}
+	if !slices.ContainsFunc(live, isStopped) {
+		return live
+	}
+	applied, err := c.readContent(h, r.Number)
+	if err != nil {
+		return live // the release has no earlier record
+	}
+
+	started := slices.Clone(live)
+	for i, obj := range live {
+		if earlier, ok := applied.find(object.KeyOf(obj)).(*appsv1.Deployment); ok && isStopped(obj) {
+			d := obj.(*appsv1.Deployment).DeepCopy()
+			d.Spec.Replicas = earlier.Spec.Replicas
+			started[i] = d
+		}
+	}
+	return started
 }
 
 // laterOutcome returns the outcome of a release whose workloads show another one by now.

@@ -588,3 +588,16 @@ func TestApplyReplacesStuckUndoAfterDown(t *testing.T) {
 		s.wantRunning("db:v1", "web:v2")
 	})
 }
+
+func TestUndoStartsServiceThatWasStoppedBeforeRelease(t *testing.T) {
+	withShop(t, func(s *shop) {
+		s.release(1)
+		s.EditDeployment("web", leadertest.Replicas(0))
+		s.run(10 * time.Second)
+		s.release(2)
+
+		s.undo(withData())
+
+		s.wantRunning("db:v1", "web:v1")
+	})
+}
