@@ -3,6 +3,7 @@ package object
 import (
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -210,6 +211,22 @@ func newDataWarning(store Getter, cause string, h *release.History, target *rele
 	return w
 }
 
+// projectWarning is like newDataWarning for the newest release of a project. The last good release
+// may have lost its data long before, while a later one that did not succeed was running.
+func projectWarning(store Getter, cause string, h *release.History) *DataWarning {
+	w := newDataWarning(store, cause, h, h.DefaultTarget(true))
+	if w.Command != "" {
+		return w
+	}
+
+	previous := h.Numbered(h.Head().Number - 1)
+	w = newDataWarning(store, cause, h, previous)
+	if w.Command != "" {
+		w.Command = h.Command("undo", "--data", "--to-revision", strconv.FormatInt(previous.Number, 10))
+	}
+	return w
+}
+
 // Advice returns the way back to the earlier data.
 func (w *DataWarning) Advice() string {
 	if w.Command == "" {
@@ -244,7 +261,7 @@ func RollbackWarning(store *state.Store, r *Rollout) (*DataWarning, error) {
 		(head.Ended.IsZero() || failed.Applied().Before(head.Ended.Add(rolloutDelay)))
 	switch {
 	case inRelease && wrote:
-		return newDataWarning(store, project.Label(head.Number), project, project.DefaultTarget(true)), nil
+		return projectWarning(store, project.Label(head.Number), project), nil
 	case inRelease:
 		return MigrationWarning(store, project)
 	case !wrote:
@@ -286,5 +303,5 @@ func MigrationWarning(store *state.Store, h *release.History) (*DataWarning, err
 
 	slices.Sort(services)
 	cause := "service " + strings.Join(slices.Compact(services), ", ") + " of " + h.Label(head.Number)
-	return newDataWarning(store, cause, h, h.DefaultTarget(true)), nil
+	return projectWarning(store, cause, h), nil
 }

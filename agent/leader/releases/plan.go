@@ -269,6 +269,9 @@ func (c *Controller) planData(ctx context.Context, h *history, t *target, plan *
 	for _, name := range slices.Sorted(maps.Keys(mounts.Claims)) {
 		entry := t.data.Claim(name)
 		if entry != nil && entry.State == storage.ClaimSaved {
+			if object.DataKeptUntil(c.term.Store, &release.Data{Claims: []storage.ReleaseClaim{*entry}}).IsZero() {
+				return refuse(c.otherDataHint(h, t), "the snapshot of persistentvolumeclaim/%s with the data of %s has expired or was deleted", name, h.Label(t.undo.To))
+			}
 			t.undo.Claims = append(t.undo.Claims, *entry)
 			plan.Claims = append(plan.Claims, name)
 		} else if mounts.Claims[name] {

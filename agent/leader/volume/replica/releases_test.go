@@ -601,3 +601,46 @@ func TestUndoStartsServiceThatWasStoppedBeforeRelease(t *testing.T) {
 		s.wantRunning("db:v1", "web:v1")
 	})
 }
+
+func TestDeploymentReturnsToRevisionThatRanSinceRollback(t *testing.T) {
+	withShop(t, func(s *shop) {
+		s.write(plainDatabase("db:v1"))
+		s.write(plainDatabase("db:crash"))
+		s.run(time.Minute)
+		s.wantRunning("db:v1")
+
+		aged := s.history(object.DeploymentHistoryKey("default", "db"))
+		aged.Head().At = time.Now().Add(-2 * storage.KeepReleaseSnapshots)
+		s.Put(aged)
+		s.write(plainDatabase("db:v3"))
+		id := s.snapshotNamed("before-revision-3").ID
+
+		s.undo(&skeinv1.UndoReleaseRequest{Deployment: "db", Data: true})
+
+		s.wantReverted(id, "data")
+		s.wantRunning("db:v1")
+	})
+}
+
+func TestFailedReleaseOffersDataOfItsPredecessor(t *testing.T) {
+	withShop(t, func(s *shop) {
+		fail := func(version int) *skeinv1.RecordReleaseResponse {
+			a := s.newApplier("ana")
+			a.begin()
+			s.write(shopVersion(version))
+			return a.end(skeinv1.ReleaseOutcome_RELEASE_OUTCOME_FAILED)
+		}
+		s.release(1)
+		fail(2)
+
+		aged := s.VolumeStateOf("data")
+		aged.Mirror.Snapshots[0].Expires = time.Now().Add(-time.Second)
+		s.Put(aged)
+		s.run(time.Minute)
+
+		if hint := fail(3).GetDataHint(); !strings.Contains(hint, "skein rollout undo --data --to-revision 2") {
+			t.Errorf("the hint is %q, want the command that returns to release 2", hint)
+		}
+		s.wantUndoRefused(withData(), "a release that has its data (2)")
+	})
+}

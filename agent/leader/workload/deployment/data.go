@@ -9,6 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -74,17 +75,26 @@ func (e *rollout) startsNewRevision() bool {
 }
 
 // predecessor returns the revision whose data the volumes have. Newer revisions than the last
-// healthy one have had Pods only if that one's data was saved for them.
+// healthy one have had Pods only if that one's data was saved for them. After a rollback, the data
+// belongs to the healthy revision again once the snapshot from before the failure has expired.
 func (e *rollout) predecessor(h *release.History) *revision {
-	if healthy := e.lastHealthy(); healthy != nil && h.Numbered(healthy.number) == nil {
-		return healthy
-	}
-	for _, rev := range slices.Backward(e.revisions) {
+	var newest *revision
+	for _, rev := range e.revisions {
 		if rev != e.current {
-			return rev
+			newest = rev
 		}
 	}
-	return nil
+	healthy := e.lastHealthy()
+	if healthy == nil {
+		return newest
+	}
+
+	record := h.Numbered(healthy.number)
+	rolledBack := e.healthOf(newest).failure != nil && e.rollbackForbidden() == ""
+	if record == nil || rolledBack && e.now.Sub(record.At) > storage.KeepReleaseSnapshots {
+		return healthy
+	}
+	return newest
 }
 
 func (e *rollout) requestSnapshot(h *release.History) error {
