@@ -10,6 +10,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -244,20 +245,49 @@ func RollbackWarning(store *state.Store, r *Rollout) (*DataWarning, error) {
 	if r.RollbackTarget == nil || r.RollbackTarget.By != ByRollback {
 		return nil, nil
 	}
-	failed := r.Desired()
+	own, err := HistoryOf(store, r.Deployment)
+	if err != nil {
+		return nil, err
+	}
+	return revisionWarning(store, r.Deployment, r.Desired(), own, r.DataTarget(own))
+}
+
+// DaemonSetWarning is like RollbackWarning for a DaemonSet. A StatefulSet needs no warning, because
+// it is only rolled back if none of its containers has started.
+func DaemonSetWarning(store *state.Store, set *appsv1.DaemonSet) (*DataWarning, error) {
+	target := kind.JSONAnnotation[RollbackTarget](set, AnnotationRollbackTarget)
+	if target == nil || target.By != ByRollback {
+		return nil, nil
+	}
+
+	for _, row := range store.List(KindRevision, set.Namespace, OwnerIndex(string(set.UID))) {
+		rev, err := Decode[Revision](row)
+		if err != nil {
+			return nil, err
+		}
+		if rev.Hash() == target.Wanted {
+			return revisionWarning(store, set, rev, &release.History{}, nil)
+		}
+	}
+	return nil, nil
+}
+
+// revisionWarning returns the warning for a workload's failed revision, which may be nil. target is
+// the record in own that has the earlier data, or nil.
+func revisionWarning(store *state.Store, workload Object, failed *Revision, own *release.History, target *release.Release) (*DataWarning, error) {
 	if failed == nil || failed.Status.Failure == nil {
 		return nil, nil
 	}
-	d := r.Deployment
 	started := failed.Status.Failure.Pod != "" || failed.Status.Failure.Node == "" // not just a failed pull
 	wrote := started && MountsOf(store, failed).Writable()
 
-	project, err := ReadHistory(store, ProjectHistoryKey(d.Namespace))
+	namespace := workload.GetNamespace()
+	project, err := ReadHistory(store, ProjectHistoryKey(namespace))
 	if err != nil {
 		return nil, err
 	}
 	head := project.Head()
-	inRelease := head != nil && d.Labels[release.LabelProject] == d.Namespace && !failed.Applied().Before(head.At) &&
+	inRelease := head != nil && workload.GetLabels()[release.LabelProject] == namespace && !failed.Applied().Before(head.At) &&
 		(head.Ended.IsZero() || failed.Applied().Before(head.Ended.Add(rolloutDelay)))
 	switch {
 	case inRelease && wrote:
@@ -267,12 +297,7 @@ func RollbackWarning(store *state.Store, r *Rollout) (*DataWarning, error) {
 	case !wrote:
 		return nil, nil
 	}
-
-	own, err := HistoryOf(store, d)
-	if err != nil {
-		return nil, err
-	}
-	return newDataWarning(store, own.Label(failed.Spec.Number), own, r.DataTarget(own)), nil
+	return newDataWarning(store, own.Label(failed.Spec.Number), own, target), nil
 }
 
 // MigrationWarning returns the warning for a project whose newest release has failed. It returns nil

@@ -13,9 +13,14 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// dataWarning returns the warning for a Deployment that was rolled back without its data, or nil.
+// dataWarning returns the warning for a workload that was rolled back without its data, or nil.
 // Other parts of each report read the same rows, and return the errors.
 func (dg *Diagnoser) dataWarning(obj object.Object) *object.DataWarning {
+	if set, ok := obj.(*appsv1.DaemonSet); ok {
+		warning, _ := object.DaemonSetWarning(dg.Cfg.Consensus.Store(), set)
+		return warning
+	}
+
 	d, ok := obj.(*appsv1.Deployment)
 	if !ok || d.Annotations[object.AnnotationRollbackTarget] == "" {
 		return nil
@@ -29,8 +34,8 @@ func (dg *Diagnoser) dataWarning(obj object.Object) *object.DataWarning {
 }
 
 // warnAboutData adds the warning about a rollback's data to the progress of a rollout.
-func (dg *Diagnoser) warnAboutData(s *Progress, d *appsv1.Deployment) {
-	switch warning := dg.dataWarning(d); {
+func (dg *Diagnoser) warnAboutData(s *Progress, obj object.Object) {
+	switch warning := dg.dataWarning(obj); {
 	case warning == nil:
 	case s.Done:
 		s.Error += "; " + warning.Text
@@ -41,13 +46,13 @@ func (dg *Diagnoser) warnAboutData(s *Progress, d *appsv1.Deployment) {
 }
 
 // addDataWarning reports the data of a rollback as a problem of its own, so that it is sent even if
-// the Deployment's failure has been sent before.
+// the workload's failure has been sent before.
 func (dg *Diagnoser) addDataWarning(o *Overview, obj object.Object) {
 	warning := dg.dataWarning(obj)
 	if warning == nil {
 		return
 	}
-	text := fmt.Sprintf("deployment %s/%s: %s; %s", obj.GetNamespace(), obj.GetName(), warning.Text, warning.Advice())
+	text := fmt.Sprintf("%s %s/%s: %s; %s", object.KindOf(obj).Singular, obj.GetNamespace(), obj.GetName(), warning.Text, warning.Advice())
 	p := objectProblem(object.KeyOf(obj), "data", text)
 	p.Final = true
 	if warning.Command != "" {

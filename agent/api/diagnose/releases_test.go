@@ -1,17 +1,20 @@
 package diagnose_test
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/diagnose"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -117,4 +120,51 @@ func TestUndoShowsItsWait(t *testing.T) {
 	wantReport("waiting for pod web-x to stop", true)
 	h.Undo.Problem = "the quota is exceeded"
 	wantReport("cannot restore the objects: the quota is exceeded", false)
+}
+
+func TestDaemonSetRollbackReportsData(t *testing.T) {
+	w := apitest.New(t)
+	labels := map[string]string{"app": "agent"}
+	template := corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: corev1.PodSpec{
+		Containers: []corev1.Container{{Name: "main", Image: "agent:2", VolumeMounts: []corev1.VolumeMount{{Name: "state", MountPath: "/state"}}}},
+		Volumes:    []corev1.Volume{{Name: "state", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/state"}}}},
+	}}
+	set := &appsv1.DaemonSet{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "agent", UID: "agent"},
+		Spec:       appsv1.DaemonSetSpec{Selector: &metav1.LabelSelector{MatchLabels: labels}, Template: template},
+		Status: appsv1.DaemonSetStatus{Conditions: []appsv1.DaemonSetCondition{
+			{Type: apps.DaemonSetProgressing, Status: corev1.ConditionFalse, Reason: object.ReasonRolledBack, Message: "revision 2 was rolled back to revision 1"},
+		}},
+	}
+	object.Default(set)
+
+	hash := object.TemplateHash(&template)
+	failed := &object.Revision{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: "default", Name: object.RevisionName("agent", hash), UID: "failed",
+			OwnerReferences: []metav1.OwnerReference{object.ControllerRef(set)}, Labels: map[string]string{object.LabelTemplateHash: hash},
+		},
+		Spec: object.RevisionSpec{Number: 2, Template: template},
+	}
+	apitest.Failed(failed)
+
+	target, err := json.Marshal(object.RollbackTarget{Wanted: failed.Hash(), Revision: "agent-earlier", By: object.ByRollback})
+	if err != nil {
+		t.Fatal(err)
+	}
+	set.Annotations = map[string]string{object.AnnotationRollbackTarget: string(target)}
+	w.Put(set)
+	w.Put(failed)
+
+	explanation, err := w.Explain("daemonset", "agent")
+	if err != nil {
+		t.Fatal(err)
+	}
+	reports := map[string]string{"explain": explanation, "status": overviewOf(t, w).Text()}
+
+	for where, text := range reports {
+		if !strings.Contains(strings.Join(strings.Fields(text), " "), "the data was not rolled back, and revision 2 may have changed it") {
+			t.Errorf("%s does not warn about the data:\n%s", where, text)
+		}
+	}
 }
