@@ -1,16 +1,19 @@
 package diagnose
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 
+	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // dataWarning returns the warning for a workload that was rolled back without its data, or nil.
@@ -61,13 +64,20 @@ func (dg *Diagnoser) addDataWarning(o *Overview, obj object.Object) {
 	o.add(p)
 }
 
-// addReleases reports the undos and the releases that have not been completed.
-func (dg *Diagnoser) addReleases(o *Overview) error {
-	store := dg.Cfg.Consensus.Store()
-	for _, row := range store.List(release.KindHistory, "", "") {
-		if len(o.Namespaces) > 0 && !slices.Contains(o.Namespaces, row.Key.Namespace) {
-			continue
+// visibleHistories returns the Histories of the namespaces whose releases the caller may list.
+func (dg *Diagnoser) visibleHistories(ctx context.Context, namespaces []string) (rows []*state.Row) {
+	for _, namespace := range namespaces {
+		if dg.Allowed(ctx, authz.OnKey("list", state.Key{Kind: object.KindDeployment, Namespace: namespace})) {
+			rows = append(rows, dg.Cfg.Consensus.Store().List(release.KindHistory, namespace, "")...)
 		}
+	}
+	return rows
+}
+
+// addReleases reports the undos and the releases that have not been completed.
+func (dg *Diagnoser) addReleases(o *Overview, histories []*state.Row) error {
+	store := dg.Cfg.Consensus.Store()
+	for _, row := range histories {
 		h, err := object.Decode[release.History](row)
 		if err != nil {
 			return err

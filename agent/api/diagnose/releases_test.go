@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/diagnose"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
@@ -165,6 +166,25 @@ func TestDaemonSetRollbackReportsData(t *testing.T) {
 	for where, text := range reports {
 		if !strings.Contains(strings.Join(strings.Fields(text), " "), "the data was not rolled back, and revision 2 may have changed it") {
 			t.Errorf("%s does not warn about the data:\n%s", where, text)
+		}
+	}
+}
+
+func TestUndoIsHiddenFromUserWhoMayNotListReleases(t *testing.T) {
+	p := apitest.NewRollout(t)
+	h := webHistory(p)
+	h.Undo = &release.Undo{User: "ana", To: 1, Phase: release.UndoRestoring, Problem: "the quota is exceeded"}
+	p.Put(h)
+
+	for namespace, want := range map[string]bool{"default": true, "other": false} {
+		caller := backend.Caller{User: backend.RoleView.User("ben", namespace)}
+		o, err := p.Server.Diagnoser.NamespaceOverview(backend.WithCaller(t.Context(), caller), []string{"default"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		isUndo := func(problem diagnose.Problem) bool { return strings.Contains(problem.Summary, "ana is returning") }
+		if got := slices.ContainsFunc(o.Problems, isUndo); got != want {
+			t.Errorf("a viewer of namespace %s sees the undo = %t, want %t", namespace, got, want)
 		}
 	}
 }

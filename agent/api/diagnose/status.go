@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/routernet"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -93,6 +94,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	all := func(kind string) []*state.Row { return store.List(kind, "", "") }
 	perNode, err := dg.summarize(o, silent, all)
 	if err != nil {
+		return nil, err
+	}
+	if err := dg.addReleases(o, all(release.KindHistory)); err != nil {
 		return nil, err
 	}
 	if problem := cmp.Or(routernet.AddressProblem(store), routernet.ExclusionProblem(store)); problem != "" {
@@ -239,6 +243,9 @@ func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string)
 		return rows
 	}
 	if _, err := dg.summarize(o, dg.silentNodes(), visible); err != nil {
+		return nil, err
+	}
+	if err := dg.addReleases(o, dg.visibleHistories(ctx, namespaces)); err != nil {
 		return nil, err
 	}
 	if err := dg.summarizeIngresses(o, visible(object.KindIngress)); err != nil {
@@ -425,7 +432,7 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 		return nil, err
 	}
 	o.add(dg.customProblems(list)...)
-	return perNode, dg.addReleases(o)
+	return perNode, nil
 }
 
 func countReady(silent map[string]bool, pods ...*corev1.Pod) (n int) {
