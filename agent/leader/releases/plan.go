@@ -399,6 +399,9 @@ func (c *Controller) planObjects(ctx context.Context, by store.Writer, t *target
 		if err := by.Can(authz.OnKey("delete", key)); err != nil {
 			return err
 		}
+		if _, err := c.cfg.Objects().Change(ctx, by, store.Options{DryRun: true}, deletion(key)); err != nil {
+			return err
+		}
 		if t.saved.find(key) == nil {
 			addChange(key, store.Deleted)
 		}

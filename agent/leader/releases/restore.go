@@ -179,11 +179,14 @@ func (c *Controller) hasStoppingWriter(h *history) bool {
 	return false
 }
 
+func deletion(key state.Key) store.Change {
+	return store.Change{Key: key, Delete: &store.DeleteOptions{Propagation: metav1.DeletePropagationBackground}}
+}
+
 // deleteAll deletes objects, and returns once the cache shows that their Pods are terminating.
 func (r *restorer) deleteAll(ctx context.Context, keys []state.Key) error {
 	for _, key := range keys {
-		change := store.Change{Key: key, Delete: &store.DeleteOptions{Propagation: metav1.DeletePropagationBackground}}
-		result, err := r.store.Change(ctx, r.by, store.Options{}, change)
+		result, err := r.store.Change(ctx, r.by, store.Options{}, deletion(key))
 		if err != nil {
 			return err
 		}

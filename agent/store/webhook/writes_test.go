@@ -2,6 +2,7 @@ package webhook_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -24,8 +25,10 @@ import (
 	"github.com/skein-dev/skein/agent/auth/audit"
 	"github.com/skein-dev/skein/agent/leader/autoscale"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/releases"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podsecurity"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	rpc "github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -342,16 +345,18 @@ var withoutRow = map[string]string{
 	"they store nothing": `Version ReviewAccess ExplainFields ListCustomKinds Get Watch Describe Explain Await RolloutStatus RolloutHistory Top
 		UsageHistory Status Doctor PredictFailover CheckSurvival ListRouters CheckSites RouterLogs Logs ListVolumes SaveVolume VerifyBackup ListBackups ListImages ListTokens
 		AuditLog SaveSnapshot ReadSnapshot ExportCluster ExportClusterBlocks GetBackupSecret ListBackupSchedules
-		ListNotifications ListZones TestNotificationTarget RemoveRemains ListHosts GetOperation UploadPackage`,
+		ListNotifications ListZones TestNotificationTarget RemoveRemains ListHosts GetOperation UploadPackage ListReleases AwaitUndo`,
 	"TestWebhooksGuardStreams covers them":           "Exec CopyIn CopyOut Attach PortForward",
 	"TestWebhooksAdmitEphemeralContainers covers it": "Debug",
+	"TestWebhooksGuardUndo covers it":                "UndoRelease",
+	"it creates a Namespace, like the row for apply": "SetProjectCopy",
 	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages ExpireImages InspectImage PutBackupSchedule
 		DeleteBackupSchedule ResumeBackupSchedule RecordClusterBackup ResumeNotificationTarget RemoveNotificationTarget RunBackup
-		ReplaceMirrorProcesses
+		ReplaceMirrorProcesses RecordRelease
 		StartUpgrade AbortUpgrade StartReboot AbortReboot SetRebootWindow AddZone UpdateZone TestZone TakeOverZone ReplaceRecords RemoveZone`,
 	"they concern only the data of mirrored volumes": `TakeVolumeSnapshot ListVolumeSnapshots DeleteVolumeSnapshot SkipResyncSnapshot PreviewVolumeRevert
 		RevertVolume`,
-	"they are restores, like the row for snapshots": "RestoreCluster RestoreVolume",
+	"they are restores, like the row for snapshots": "RestoreCluster RestoreVolume FillProjectCopy",
 	"the leader's controllers carry them out":       "ConvertVolume CopyVolume MoveVolume FailoverVolume Rebalance",
 }
 
@@ -404,6 +409,54 @@ func TestWebhooksGuardStreams(t *testing.T) {
 	wantError(t, apitest.ErrorOf(forward.Receive()), "not today")
 	a.wantCalls("CONNECT PodExecOptions running", "CONNECT PodExecOptions running", "CONNECT PodExecOptions running",
 		"CONNECT PodAttachOptions running", "CONNECT PodPortForwardOptions running")
+}
+
+// releaseLeader serves the requests for releases, but carries out no undo.
+type releaseLeader struct{ *releases.Controller }
+
+func (l releaseLeader) RecordRelease(ctx context.Context, user string, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error) {
+	return l.Record(ctx, user, req)
+}
+
+func (l releaseLeader) UndoRelease(ctx context.Context, req releases.UndoRequest) (*skeinv1.UndoPlan, error) {
+	return l.Undo(ctx, req)
+}
+
+func TestWebhooksGuardUndo(t *testing.T) {
+	const (
+		first = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: old, labels: {app.kubernetes.io/part-of: old}},
+  spec: {selector: {matchLabels: {app: web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: "web:1"}]}}}}`
+		added = `{apiVersion: v1, kind: ConfigMap, metadata: {name: added, namespace: old, labels: {app.kubernetes.io/part-of: old}}}`
+	)
+	second := strings.Replace(first, "web:1", "web:2", 1) + "\n---\n" + added
+
+	for change, plural := range map[string]string{"update": "deployments", "deletion": "configmaps"} {
+		t.Run(change, func(t *testing.T) {
+			a := newAdmin(t)
+			term := controller.NewTerm(controller.Config{
+				Consensus: soleWriter{a.Consensus}, Now: time.Now, UID: rand.Text, Sealer: a.Backend.Cfg.Sealer,
+			}, slog.New(slog.DiscardHandler))
+			defer term.Close()
+			a.Backend.Cfg.Releases = releaseLeader{releases.New(term, releases.Config{Objects: func() *store.Store { return a.Backend.Store }})}
+			rollouts := rpc.NewRolloutServiceClient(a.conn)
+
+			for _, manifest := range []string{first, second} {
+				req := &skeinv1.RecordReleaseRequest{Namespace: "old", Id: rand.Text(), Changes: true, Outcome: skeinv1.ReleaseOutcome_RELEASE_OUTCOME_SUCCEEDED}
+				record := func(step skeinv1.ReleaseStep) {
+					req.Step = step
+					if _, err := rollouts.RecordRelease(a.ctx, req); err != nil {
+						t.Fatal(err)
+					}
+				}
+				record(skeinv1.ReleaseStep_RELEASE_STEP_BEGIN)
+				a.MustApply(manifest)
+				record(skeinv1.ReleaseStep_RELEASE_STEP_END)
+			}
+
+			a.register("Validating", "no", plural, "", deny)
+			wantError(t, apitest.ErrorOf(rollouts.UndoRelease(a.ctx, &skeinv1.UndoReleaseRequest{Namespace: "old"})), "not today")
+		})
+	}
 }
 
 func TestNodeRemovalWithFailingWebhook(t *testing.T) {
