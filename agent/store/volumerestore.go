@@ -203,6 +203,8 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 // volume, or nil.
 func (s *Store) dataReplaced(r *Restore, old *corev1.PersistentVolume) (time.Time, error) {
 	switch {
+	case s.format() < storage.FormatSnapshots:
+		return time.Time{}, nil // an older leader would drop it, and a migration would then run again
 	case !r.CurrentData:
 		return s.cfg.Now().UTC().Truncate(time.Millisecond), nil
 	case old == nil:
