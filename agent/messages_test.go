@@ -54,6 +54,7 @@ var messageSearches = map[string]string{
 	"(*agent/api/connect.ClusterHandler).failure":              "strips the note about the whole request",
 	"(*agent/api/connect.ClusterHandler).toApply":              "strips the note about the whole request",
 	"(*agent/store.rejections).err":                            "strips the note about the whole request",
+	"agent/store.Cause":                                        "strips the note about the whole request",
 	"cli/internal/wait.verdict":                                "adds the object's name unless an older node has already included it",
 	"cli/cmd/run.removedJobError":                              "strips the note that the Job is kept, which nodes add for every awaited object",
 	"(*cli/internal/output.Progress).print":                    "adds the object's name unless the line names another object",
