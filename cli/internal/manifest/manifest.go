@@ -36,6 +36,8 @@ type Manifest struct {
 	Documents []compose.Document
 	Warned    map[string]bool
 	Excused   map[string]bool // failed optional dependencies, which apply does not wait for
+	// Reconvert converts the same files with the same images, for the cluster's present state.
+	Reconvert func(context.Context) (*Manifest, error)
 }
 
 type Part struct {

@@ -55,6 +55,12 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 		return err
 	}
 	defer release.close()
+	if release.mayBeStale() {
+		if m, err = release.convertAgain(m, request); err != nil {
+			return err
+		}
+		project = m.Project
+	}
 	if err := checkStoredEnv(c, cluster, project); err != nil {
 		return err
 	}
@@ -338,9 +344,14 @@ func readJob(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRe
 // namespace.
 func Adapt(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest) (*manifest.Manifest, error) {
 	cluster.Namespace = m.Project.Project
-	m, err := chooseNode(c, cluster, m)
+	adapted, err := chooseNode(c, cluster, m)
 	if err != nil {
 		return nil, err
 	}
-	return keepExistingJobs(s, c, cluster, m)
+	adapted, err = keepExistingJobs(s, c, cluster, adapted)
+	if err != nil {
+		return nil, err
+	}
+	adapted.Reconvert = m.Reconvert
+	return adapted, nil
 }

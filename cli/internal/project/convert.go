@@ -85,9 +85,39 @@ func ConvertFiles(s *cmdutil.Session, c *cli.Context, files []string, texts map[
 	}
 	if inspect != nil { // apply and diff; other commands need only the names of the objects
 		useEnvStore(s, c, &options)
+		options.Inspect = inspectOnce(inspect)
 	}
 	options.Files, options.Texts = projectFiles(composeFiles, texts)
-	return convert(c.Context, s, options)
+	m, err := convert(c.Context, s, options)
+	if err != nil {
+		return nil, err
+	}
+
+	m.Reconvert = func(ctx context.Context) (*manifest.Manifest, error) {
+		project, err := convertQuietly(ctx, options)
+		if err != nil {
+			return nil, err
+		}
+		documents, err := project.Documents()
+		return buildManifest(project, documents), err
+	}
+	return m, nil
+}
+
+// inspectOnce returns an Inspector that repeats its result for as long as the references stay the
+// same, so that a second conversion builds nothing and keeps the digests.
+func inspectOnce(inspect compose.Inspector) compose.Inspector {
+	var inspected []compose.ImageRequest
+	var images map[string]*compose.Image
+	same := func(a, b compose.ImageRequest) bool { return a.Service == b.Service && a.Reference == b.Reference }
+
+	return func(ctx context.Context, requests []compose.ImageRequest) (_ map[string]*compose.Image, err error) {
+		if images == nil || !slices.EqualFunc(inspected, requests, same) {
+			inspected = requests
+			images, err = inspect(ctx, requests)
+		}
+		return images, err
+	}
 }
 
 // projectFiles returns the names of a project's files and the contents of those that are not on

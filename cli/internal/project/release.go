@@ -19,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -46,6 +47,7 @@ type release struct {
 	commit  *skeinv1.GitCommit
 
 	held   bool
+	waited bool // for another command
 	denied bool // the user may not record releases
 
 	ctx      context.Context // canceled with a *clierr.Failure if another command takes over
@@ -99,6 +101,7 @@ func (r *release) acquire() error {
 			}
 		case holder != announced:
 			announced = holder
+			r.waited = true
 			fmt.Fprintf(r.Stderr, "note: waiting for %s to finish\n", textutil.Sanitize(holder))
 		}
 
@@ -128,6 +131,26 @@ func (r *release) renew() {
 			return
 		}
 	}
+}
+
+// mayBeStale reports whether another command has had time to change the project since its conversion,
+// which has read the stored variables, the Jobs and the volumes.
+func (r *release) mayBeStale() bool { return r.waited || r.held && r.c.Bool("build") }
+
+// convertAgain returns m for the project's present state, and updates request.
+func (r *release) convertAgain(m *manifest.Manifest, request *skeinv1.ApplyRequest) (*manifest.Manifest, error) {
+	m, err := m.Reconvert(r.c.Context)
+	if err != nil {
+		return nil, err
+	}
+	m, err = Adapt(r.Session, r.c, r.cluster, m)
+	if err != nil {
+		return nil, err
+	}
+
+	request.Manifest = m.Data
+	request.FileLines = m.FileLines()
+	return m, nil
 }
 
 func takenOver(holder string) error {
