@@ -291,6 +291,7 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 			s.ExitCode = exitRolledBack
 		}
 		s.Hint = `for details, run "skein describe ` + name + backend.NamespaceFlag(row.Key.Namespace) + "\""
+		dg.warnAboutData(&s, obj)
 	case !scaled:
 		dg.failIfPortClosed(&s, pods)
 	}

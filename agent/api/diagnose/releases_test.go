@@ -161,7 +161,8 @@ func TestDaemonSetRollbackReportsData(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	reports := map[string]string{"explain": explanation, "status": overviewOf(t, w).Text()}
+	last, _ := w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "daemonset", Name: "agent"}, TimeoutMs: 1000})
+	reports := map[string]string{"apply": last.GetError(), "explain": explanation, "status": overviewOf(t, w).Text()}
 
 	for where, text := range reports {
 		if !strings.Contains(strings.Join(strings.Fields(text), " "), "the data was not rolled back, and revision 2 may have changed it") {
