@@ -223,6 +223,7 @@ func (a *Agent) assemble() error {
 		Versions: versions(a.cfg), Simulate: a.leader.Simulate, Evict: a.leader.Evict, Resize: a.leader.Resize, Router: a.routing, LookupIP: a.cfg.Host.LookupIP, DialOutward: a.cfg.Host.DialOutward, NodeDown: a.nodeDown, RouterLogs: a.routerLogs, Activity: use,
 		UsageHistory:  a.usageHistory().Read,
 		MirrorReports: a.leader.MirrorCopy,
+		Buckets:       a.cfg.Host.Buckets,
 		DiskUsage:     a.leader.DiskUsage,
 		Snapshotter:   a.leader,
 		Releases:      a.leader,

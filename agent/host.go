@@ -47,7 +47,7 @@ type Host struct {
 	// required unless that store is a *volume.Store. The pods function must not be called before
 	// the agent runs.
 	BackupVolumes func(pods func() freeze.Pods) backup.Volumes
-	// Buckets sends the S3 requests of volume backups.
+	// Buckets sends the S3 requests of backups.
 	Buckets http.RoundTripper
 	// DialOutward connects to notification targets and webhooks.
 	DialOutward func(ctx context.Context, network, address string) (net.Conn, error)

@@ -190,6 +190,8 @@ type Config struct {
 	NodeDown func(node string) bool
 	// DialOutward connects to notification targets and webhooks. Nil means outward.Dial.
 	DialOutward func(ctx context.Context, network, address string) (net.Conn, error)
+	// Buckets sends the S3 requests of cluster backups. Nil means s3bucket.RemoteTransport.
+	Buckets http.RoundTripper
 	// LookupIP resolves the names of sites. It may be nil.
 	LookupIP func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	// Pressure describes the resources that this node is low on, by condition type. The function

@@ -38,7 +38,12 @@ type Server struct {
 
 // New returns a Server.
 func New(b *backend.Server, i *images.Server, v Volumes) *Server {
-	return &Server{Server: b, images: i, volumes: v, transport: s3bucket.RemoteTransport()}
+	transport := b.Cfg.Buckets
+	if transport == nil {
+		transport = s3bucket.RemoteTransport()
+	}
+
+	return &Server{Server: b, images: i, volumes: v, transport: transport}
 }
 
 // Register adds the service to server.
