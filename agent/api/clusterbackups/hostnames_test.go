@@ -57,7 +57,7 @@ func TestCopyRenamesOnlyServiceNames(t *testing.T) {
 
 func TestCopyListsKeysButNoValues(t *testing.T) {
 	n := appRenamer()
-	meta := metav1.ObjectMeta{Namespace: "app", Name: "x"}
+	meta := metav1.ObjectMeta{Namespace: "app", Name: "x", UID: "x"}
 	secret := &corev1.Secret{ObjectMeta: meta, Data: map[string][]byte{
 		"url": []byte("postgres://u:hunter2@db.app/"), "password": []byte("db.app"), "site": []byte("myshop.web.app"),
 	}}

@@ -56,7 +56,6 @@ func TestRollbackReportsData(t *testing.T) {
 		"read-only mount": {readOnly: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			p := apitest.NewRollout(t)
 			spec := &p.Web.Spec.Template.Spec
 			spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{
@@ -91,7 +90,6 @@ func TestRollbackReportsData(t *testing.T) {
 }
 
 func TestUndoShowsItsWait(t *testing.T) {
-	t.Parallel()
 	p := apitest.NewRollout(t)
 	p.AddRevision(1, "web:1", apitest.Healthy)
 	h := webHistory(p)

@@ -37,6 +37,10 @@ func TestEgressLimitFollowsPods(t *testing.T) {
 
 				w.Deploy("web", 1, "web:v1")
 				w.Settle()
+				pod := w.OnlyPod()
+				pod.Status.PodIP = "10.64.0.1"
+				w.Put(pod)
+				w.Settle()
 
 				limit := leadertest.Decode[object.ResolvedNetworkPolicy](w, leadertest.MustGet(w, object.EgressLimitKey(tt.project)))
 				reaches := func(addr string) bool {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/agent/network/dataplane/dataplanetest"
+	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
@@ -66,7 +67,8 @@ func (b *brokenTable) Apply(ctx context.Context, change loadbalancer.Change) err
 
 func TestAdmitRollsBackOnTableError(t *testing.T) {
 	table := &brokenTable{}
-	dp := New(Config{Node: "n1", Names: &dataplanetest.Names{}, Table: table, Logger: slog.New(slog.DiscardHandler)})
+	replica := &fixture{store: state.New()}
+	dp := New(Config{Node: "n1", Replica: replica, Names: &dataplanetest.Names{}, Table: table, Logger: slog.New(slog.DiscardHandler)})
 	dp.initialized = true
 	close(dp.ready)
 	admit := func() error { return dp.Admit(t.Context(), pod("a", nil), netip.MustParseAddr("10.64.0.1")) }

@@ -27,7 +27,8 @@ func backupCreateCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein backup create backups/ --incremental --passphrase-file backup.pass
 
 # Back up one namespace instead of the whole cluster
-skein backup create backups/ --incremental --passphrase-file backup.pass -n shop
+skein backup create backups/ -n shop \
+  --incremental --passphrase-file backup.pass
 
 # Encrypt to an age public key
 skein backup create s3://bucket/skein --incremental --recipient age1…
