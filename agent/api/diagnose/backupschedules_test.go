@@ -59,7 +59,6 @@ func TestBackupScheduleStatus(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			w := apitest.New(t)
 			now := w.Backend.Cfg.Now()
 			b := &cluster.BackupSchedule{
