@@ -185,9 +185,17 @@ func TestReinvocationAndMatchConditions(t *testing.T) {
 	wantError(t, err, "matchConditions[0].expression")
 }
 
+// neverRespond waits until the client gives up. If it returned then, the client could still receive
+// an empty response.
+func neverRespond(_ http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	<-r.Context().Done()
+	panic(http.ErrAbortHandler)
+}
+
 func TestFailingWebhook(t *testing.T) {
 	for want, handler := range map[string]http.HandlerFunc{
-		`?timeout=1s": context deadline exceeded (no response within 1s)`: func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body); <-r.Context().Done() },
+		`?timeout=1s": context deadline exceeded (no response within 1s)`: neverRespond,
 		"decode the response": func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "garbage") },
 		"has no response":     func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "{}") },
 		"larger than":         func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 5<<20)) },
