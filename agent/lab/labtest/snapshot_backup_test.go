@@ -47,6 +47,9 @@ func startSnapshotBackupLab(t *testing.T) *snapshotBackupLab {
 	const mounts = "{name: data, mountPath: /data}, {name: logs, mountPath: /logs}"
 	deployment := fmt.Sprintf(idleDeployment, volumes, mounts, "hooked")
 	s.apply(strings.Replace(deployment, "metadata: {labels:", "metadata: {"+holdingHook+"labels:", 1), "--timeout", "2m")
+	s.skein("volume", "snapshot", "data", "--delete", "before-revision-2") // so that only backups have undo files
+	primary, _ := s.awaitMirrors()
+	s.awaitNoUndoFiles(primary)
 
 	bucket := gofakes3.New(s3mem.New(), gofakes3.WithLogger(gofakes3.DiscardLog()), gofakes3.WithAutoBucket(true)).Server()
 	s.skein("create", "secret", "generic", "volume-backup", "--from-literal", "AWS_ENDPOINT_URL="+s.serveToNodes(bucket),
