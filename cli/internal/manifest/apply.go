@@ -70,7 +70,10 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, manifest
 
 	site.Announce(c.Context, wait, present)
 	if c.Command.Name == "apply" && !wait.Disabled && !c.Bool("quiet") {
-		warnSurvival(c.Context, s, cluster, present)
+		manifest.awaited = present
+	}
+	if manifest.Project == nil { // a project's apply goes on to record its release
+		manifest.WarnSurvival(c.Context, s, cluster)
 	}
 	return nil
 }

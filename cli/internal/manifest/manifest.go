@@ -21,6 +21,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // Manifest is the input sent to the server. Several files are concatenated so that they are applied
@@ -38,6 +39,8 @@ type Manifest struct {
 	Excused   map[string]bool // failed optional dependencies, which apply does not wait for
 	// Reconvert converts the same files with the same images, for the cluster's present state.
 	Reconvert func(context.Context) (*Manifest, error)
+
+	awaited []*skeinv1.Applied // set by Apply, for WarnSurvival
 }
 
 type Part struct {

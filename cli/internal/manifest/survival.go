@@ -20,11 +20,11 @@ const survivalTimeout = 2 * time.Second
 // survivalKinds lists the kinds that can stay down with a node. A DaemonSet is meant to.
 var survivalKinds = []string{"deployment", "statefulset", "replicaset", "replicationcontroller", "job", "pod", "persistentvolumeclaim"}
 
-// warnSurvival warns about the applied objects that would not survive the loss of a node. The objects
-// must be ready, because the leader examines their Pods.
-func warnSurvival(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, objects []*skeinv1.Applied) {
+// WarnSurvival warns about the applied objects that would not survive the loss of a node. It covers
+// only those that Apply has waited for, because the leader examines their Pods.
+func (m *Manifest) WarnSurvival(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster) {
 	request := &skeinv1.CheckSurvivalRequest{}
-	for _, applied := range objects {
+	for _, applied := range m.awaited {
 		if slices.Contains(survivalKinds, applied.GetObject().GetKind()) {
 			request.Objects = append(request.Objects, applied.GetObject())
 		}

@@ -106,9 +106,16 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 		return err
 	}
 	obsolete := findObsolete(project, resp.GetApplied(), running, prune)
-	return release.run(project, len(stopped) > 0 || changesProject(WithoutEnvRecord(resp.GetApplied()), obsolete, prune), func() error {
+	changes := len(stopped) > 0 || changesProject(WithoutEnvRecord(resp.GetApplied()), obsolete, prune)
+	err = release.run(project, changes, func() error {
 		return applyChecked(s, c, cluster, m, request, actionsByObject(resp), obsolete)
 	})
+	if err != nil {
+		return err
+	}
+
+	m.WarnSurvival(c.Context, s, cluster)
+	return nil
 }
 
 // applyChecked applies a project that has passed the dry run.
