@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -67,6 +68,8 @@ func TestFullDiskDropsOldestSnapshot(t *testing.T) {
 	for _, node := range []string{primary, secondary} {
 		s.await(mirrorTimeout, node+" to have room", func() string { return condition(s.nodes()[node], corev1.NodeDiskPressure) })
 	}
+	nearlyFull := regexp.MustCompile(`(?m)^.* [89]\d% +[\d.:]+$`) // a row of status, which ends with DISK and ADDRESS
+	s.await(mirrorTimeout, "the leader to learn of the room", func() string { return nearlyFull.FindString(s.skein("status")) })
 	s.awaitMirrors()
 
 	setAside := s.revert("newest")
