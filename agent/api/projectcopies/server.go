@@ -111,7 +111,7 @@ func checkRequest(project string, claims []*skeinv1.CopiedClaim) error {
 func (h *handler) settings(ctx context.Context, req *skeinv1.SetProjectCopyRequest) (store.CopySettings, error) {
 	settings := store.CopySettings{
 		Project: req.GetProject(), Source: req.GetSource(), TTL: time.Duration(req.GetTtlMs()) * time.Millisecond,
-		AllowEgress: req.AllowEgress, DryRun: req.GetDryRun(), //nolint:protogetter // nil keeps the setting
+		AllowEgress: req.AllowEgress, DryRun: req.GetDryRun(), // a nil AllowEgress keeps the setting
 	}
 
 	// These settings decide how long the source's data stays in the copy, and where it can go.
