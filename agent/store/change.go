@@ -92,8 +92,8 @@ type changeSet struct {
 	out           *Applied           // the objects that are not deleted
 	changedConfig map[state.Key]bool // ConfigMaps and Secrets whose contents change
 	resolver      *sites.Resolver    // created for the first Ingress
-	// edited is the previous state if the set is a change to one object that does not come from a
-	// manifest. Otherwise it is nil.
+	// edited is the previous state of the object whose warnings are being collected, if the set does
+	// not come from a manifest. Otherwise it is nil.
 	edited object.Object
 	// rechecked is set once an attempt has found that a namespace is closed.
 	rechecked bool

@@ -52,9 +52,9 @@ func (o sharedObject) must(err error) {
 }
 
 // put stores d as a controller or an earlier release would.
-func (o sharedObject) put(d *appsv1.Deployment) {
+func (o sharedObject) put(obj object.Object) {
 	o.t.Helper()
-	op, err := object.Put(d, object.AnyVersion)
+	op, err := object.Put(obj, object.AnyVersion)
 	o.must(err)
 	_, err = o.s.cfg.Log.Commit(o.t.Context(), &logv1.Txn{Ops: []*logv1.Op{op}})
 	o.must(err)

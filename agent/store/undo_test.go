@@ -44,6 +44,26 @@ func TestUndoCausesNoConflict(t *testing.T) {
 	}
 }
 
+// The undo of a project changes its variables and its services at once.
+func TestChangeOfSeveralKinds(t *testing.T) {
+	t.Parallel()
+	o := newSharedObject(t)
+	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: o.get().Namespace, Name: "env", UID: "env"}}
+	o.put(secret)
+	label := func(live object.Object) (object.Object, error) {
+		live.SetLabels(map[string]string{"release": "1"})
+		return live, nil
+	}
+
+	_, err := o.s.Change(t.Context(), Writer{Name: "ben", Can: Unrestricted}, Options{},
+		Change{Key: object.KeyOf(secret), Edit: label}, Change{Key: object.KeyOf(o.get()), Edit: label})
+	o.must(err)
+
+	if got := o.get().Labels["release"]; got != "1" {
+		t.Errorf("the Deployment has the label release=%q, want 1", got)
+	}
+}
+
 func TestUndoKeepsConflictWithOtherManager(t *testing.T) {
 	t.Parallel()
 	o := newSharedObject(t)

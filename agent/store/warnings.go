@@ -9,23 +9,25 @@ import (
 // A warner returns the warnings for the object at index i of a set.
 type warner struct {
 	applies func(*object.Kind) bool
-	when    func(*changeSet) bool
+	when    func(set *changeSet, i int) bool
 	warn    func(s *Store, set *changeSet, i int) ([]string, error)
 }
 
-func always(*changeSet) bool { return true }
+func always(*changeSet, int) bool { return true }
 
 // onEdit selects changes to an existing object that do not come from a manifest.
-func onEdit(set *changeSet) bool { return set.edited != nil }
+func onEdit(set *changeSet, _ int) bool { return set.edited != nil }
 
 // onSpec selects everything but edits that leave the spec as it is.
-func onSpec(set *changeSet) bool {
-	return set.edited == nil || set.edited.GetGeneration() != set.out.Objects[0].GetGeneration()
+func onSpec(set *changeSet, i int) bool {
+	return set.edited == nil || set.edited.GetGeneration() != set.out.Objects[i].GetGeneration()
 }
 
 // onDeclare selects the writes in which a user describes a whole object. A command such as "skein
 // scale" does not repeat those warnings. The Kubernetes API does not distinguish the two.
-func onDeclare(set *changeSet) bool { return set.edited == nil || set.by.WarnOnUpdate && onSpec(set) }
+func onDeclare(set *changeSet, i int) bool {
+	return set.edited == nil || set.by.WarnOnUpdate && onSpec(set, i)
+}
 
 // warners lists the warnings about single objects, in the order in which users see them.
 var warners = []warner{
@@ -37,8 +39,8 @@ var warners = []warner{
 	{kinds(object.KindStatefulSet, object.KindPersistentVolumeClaim, object.KindPersistentVolume, object.KindStorageClass), onDeclare, (*Store).warnStorage},
 	{withPods, onDeclare, (*Store).warnImageFiles},
 	{withPods, onDeclare, (*Store).warnCreated},
-	{withPods, func(set *changeSet) bool {
-		return set.edited == nil || set.out.Results[0].Key.Kind != object.KindPod && (!set.by.WarnOnUpdate || onSpec(set))
+	{withPods, func(set *changeSet, i int) bool {
+		return set.edited == nil || set.out.Results[i].Key.Kind != object.KindPod && (!set.by.WarnOnUpdate || onSpec(set, i))
 	}, (*Store).warnBlockedPods},
 	{withPods, onSpec, (*Store).warnPodSecurity},
 	{kinds(object.KindNamespace), always, (*Store).warnPodSecurityLabels},
@@ -84,13 +86,14 @@ func (s *Store) warn(set *changeSet) error {
 	}
 	if len(described) == 0 {
 		return nil
-	} else if set.manifests == nil {
-		set.edited = described[0].old
 	}
 	for i, obj := range set.out.Objects {
+		if set.manifests == nil {
+			set.edited = described[i].old
+		}
 		kind := object.KindOf(obj)
 		for _, w := range warners {
-			if !w.applies(kind) || !w.when(set) {
+			if !w.applies(kind) || !w.when(set, i) {
 				continue
 			}
 			warnings, err := w.warn(s, set, i)
@@ -100,13 +103,16 @@ func (s *Store) warn(set *changeSet) error {
 			set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, warnings...)
 		}
 	}
-	if onDeclare(set) && !set.by.SeparateRequests {
+	if set.manifests == nil { // the first object decides on the warnings about the whole set
+		set.edited = described[0].old
+	}
+	if onDeclare(set, 0) && !set.by.SeparateRequests {
 		s.warnMissingConfig(set)
 	}
-	if onSpec(set) {
+	if onSpec(set, 0) {
 		s.warnIneffective(set)
 	}
-	if onDeclare(set) {
+	if onDeclare(set, 0) {
 		s.warnRouterPorts(set)
 	}
 	s.warnIngresses(set)

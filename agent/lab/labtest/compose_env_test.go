@@ -43,6 +43,12 @@ func TestComposeVariablesAreSecretAndScheduleRuns(t *testing.T) {
 	const variables = "API_KEY=live-$(URL)$$\nEMPTY=\nLINES=a\nb\nURL=postgres://shop:hunter22@db\nodd name=hunter22\n"
 	contains(l, "the service's variables", l.skein("exec", "-n", "shop", "web", "--", "busybox", "env"), variables)
 
+	// An undo returns the variables too.
+	l.check(os.WriteFile(filepath.Join(dir, ".env"), []byte("SHOP_PASSWORD=mistaken\n"), 0o600))
+	l.skein("apply", "-f", file)
+	l.skein("rollout", "undo", "-p", "shop")
+	contains(l, "the variables after an undo", l.skein("exec", "-n", "shop", "web", "--", "busybox", "env"), variables)
+
 	// CI has neither file.
 	l.check(os.Remove(filepath.Join(dir, ".env")))
 	l.check(os.Remove(filepath.Join(dir, "app.env")))
