@@ -89,7 +89,7 @@ func (c *Cluster) statusIsTruthful() string {
 			}
 		}
 		lost := !storage.OwnershipOf(v.PersistentVolume).New && !owner.volumes.Holds(v.Name)
-		if lost && (strings.Contains(res.GetText(), statusHealthy) || !strings.Contains(res.GetText(), "persistentvolumeclaim/"+claim+" has no data")) {
+		if lost && (strings.Contains(res.GetText(), statusHealthy) || !strings.Contains(res.GetText(), "persistentvolumeclaim "+v.Spec.ClaimRef.Namespace+"/"+claim+" has no data")) {
 			return fmt.Sprintf("node %s does not have the volume of %s, but status does not report that:\n%s", owner.Name, claim, res.GetText())
 		}
 	}

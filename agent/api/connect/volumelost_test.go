@@ -50,7 +50,7 @@ func TestDataOnLostNodeReportsReplica(t *testing.T) {
 	}
 	for source, text := range map[string]string{"explain": explained, "status": status.GetText()} {
 		text = strings.Join(strings.Fields(text), " ") // undo line wrapping
-		for _, want := range []string{"the replica on n2 is from 2026-03-01 12:00:00 UTC", `"skein volume failover data -n default --node-is-off"`} {
+		for _, want := range []string{"persistentvolumeclaim default/data is waiting for node", "the replica on n2 is from 2026-03-01 12:00:00 UTC", `"skein volume failover data -n default --node-is-off"`} {
 			if strings.Count(text, want) != 1 {
 				t.Errorf("%s should contain %q exactly once:\n%s", source, want, text)
 			}

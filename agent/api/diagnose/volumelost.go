@@ -30,15 +30,16 @@ func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 	if recorded.Unconfirmed != nil {
 		return dg.describeUnconfirmed(v, recorded.Unconfirmed)
 	}
-	text := fmt.Sprintf("persistentvolumeclaim/%s is waiting for node %s, which was removed from the cluster with its data: ", v.Spec.ClaimRef.Name, name)
+	claim := v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name
+	text := fmt.Sprintf("persistentvolumeclaim %s is waiting for node %s, which was removed from the cluster with its data: ", claim, name)
 	var startable []string // nodes that have the data and could be started again
 	switch {
 	case recorded.Missing():
-		text = fmt.Sprintf("persistentvolumeclaim/%s has no data on node %s, which was reinstalled or lost the data: ", v.Spec.ClaimRef.Name, name)
+		text = fmt.Sprintf("persistentvolumeclaim %s has no data on node %s, which was reinstalled or lost the data: ", claim, name)
 	case exists && core.NodeStatus(node) != "Lost":
 		return ""
 	case exists:
-		text = fmt.Sprintf("persistentvolumeclaim/%s is waiting for node %s, which has the claim's data but is lost: ", v.Spec.ClaimRef.Name, name)
+		text = fmt.Sprintf("persistentvolumeclaim %s is waiting for node %s, which has the claim's data but is lost: ", claim, name)
 		startable = []string{name}
 	}
 	if storage.OwnershipOf(v).Mirrored {
@@ -107,7 +108,7 @@ func (dg *Diagnoser) missingData(claim state.Key) string {
 	if _, exists := dg.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); exists {
 		return ""
 	}
-	return fmt.Sprintf("persistentvolumeclaim/%s has no data in this cluster because its volume %s is missing: %s", c.Name, c.Spec.VolumeName, storage.RestoreCommand(c.Namespace, c.Name))
+	return fmt.Sprintf("persistentvolumeclaim %s/%s has no data in this cluster because its volume %s is missing: %s", c.Namespace, c.Name, c.Spec.VolumeName, storage.RestoreCommand(c.Namespace, c.Name))
 }
 
 // describeQuarantined describes the data left on a node that previously owned a volume, and the
