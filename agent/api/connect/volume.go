@@ -57,9 +57,13 @@ func (c *ClusterHandler) claimDataWarning(ctx context.Context, key state.Key) st
 			break
 		}
 	}
-	return fmt.Sprintf("the data of persistentvolumeclaim/%s %s; recover it with \"skein volume undelete %s -n %s\" "+
+	warning := fmt.Sprintf("the data of persistentvolumeclaim/%s %s; recover it with \"skein volume undelete %s -n %s\" "+
 		"or by creating a claim with the same name",
 		key.Name, c.retention(ctx, period, v.Name), key.Name, key.Namespace)
+	if c.isExpiringCopy(key.Namespace) {
+		warning += "; it cannot be recovered once the copy " + key.Namespace + " expires or is deleted"
+	}
+	return warning
 }
 
 // volumesOn lists the volumes whose data is on a node, including those of deleted claims.

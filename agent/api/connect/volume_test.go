@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -81,5 +82,35 @@ func TestDeleteVolumeSuggestsUndelete(t *testing.T) {
 	request.GraceSeconds = 0
 	if done, err = w.Root.Delete(t.Context(), request); err != nil || len(done.GetWarnings()) > 0 {
 		t.Errorf("forced Delete(): got warnings %q, %v; want none", done.GetWarnings(), err)
+	}
+}
+
+func TestDeleteInCopyPromisesOnlyDataThatIsKept(t *testing.T) {
+	namespace := &skeinv1.ObjectRef{Kind: "namespace", Name: "pr"}
+	expiry := &cluster.CopyExpiry{ID: "e", Remaining: time.Hour}
+	for name, tt := range map[string]struct {
+		ref    *skeinv1.ObjectRef
+		expiry *cluster.CopyExpiry
+		want   string
+	}{
+		"namespace":                {namespace, expiry, "is deleted permanently"},
+		"namespace without expiry": {namespace, nil, "skein volume undelete data -n pr"},
+		"claim":                    {&skeinv1.ObjectRef{Kind: "pvc", Namespace: "pr", Name: "data"}, expiry, "once the copy pr expires"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := apitest.New(t)
+			w.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "pr", UID: "pr"}})
+			w.Put(&cluster.ProjectCopy{ObjectMeta: metav1.ObjectMeta{Name: "pr", UID: "copy"}, Source: "shop", NamespaceUID: "pr", Expiry: tt.expiry})
+			claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "pr", UID: "c"}}
+			v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
+			storage.BindClaim(claim, v)
+			w.Put(v)
+			w.Put(claim)
+
+			done, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{tt.ref}, GraceSeconds: -1})
+			if warnings := strings.Join(done.GetWarnings(), "\n"); err != nil || !strings.Contains(warnings, tt.want) {
+				t.Errorf("got warnings %q, %v; want %q", warnings, err, tt.want)
+			}
+		})
 	}
 }

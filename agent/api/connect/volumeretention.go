@@ -31,9 +31,18 @@ func (c *ClusterHandler) namespaceDataWarning(ctx context.Context, namespace str
 	if more := len(names) - limit; more > 0 {
 		listed += fmt.Sprintf(" and %d more", more)
 	}
+	if c.isExpiringCopy(namespace) {
+		return fmt.Sprintf("the data of persistentvolumeclaim %s is deleted permanently, because %s is a copy with an expiry", listed, namespace)
+	}
 	return fmt.Sprintf("the data of persistentvolumeclaim %s %s; recover it and the namespace with \"skein volume "+
 		"undelete %s -n %s\", or by creating a claim with the same name",
 		listed, c.retention(ctx, "for seven days", volumes...), names[0], namespace)
+}
+
+// isExpiringCopy reports whether a namespace is a copy whose data is not kept after its removal.
+func (c *ClusterHandler) isExpiringCopy(namespace string) bool {
+	record, _, err := object.ProjectCopyOf(c.Cfg.Consensus.Store(), namespace)
+	return err == nil && record != nil && record.Expiry != nil
 }
 
 // retention returns "is kept " followed by period. If a nearly full disk may shorten that period
