@@ -32,6 +32,8 @@ const (
 	dependencyTimeout = 2 * time.Minute
 	// maxProblem limits the text of an error in a History, in bytes.
 	maxProblem = 1000
+
+	stoppingPods = "stopping the Pods"
 )
 
 // advanceUndo takes the next step of an undo.
@@ -148,7 +150,7 @@ func (c *Controller) startRevert(ctx context.Context, h *history) (time.Duration
 		return 0, err
 	}
 
-	enter(u, release.UndoReverting)
+	enterReverting(u)
 	return 0, c.commit(ctx, h)
 }
 
@@ -174,7 +176,7 @@ func (c *Controller) awaitRevert(ctx context.Context, h *history) (time.Duration
 		mirror := object.MirrorOf(c.term.Store, claim.Volume)
 		switch {
 		case mirror != nil && mirror.Revert != nil && mirror.Revert.Request == revertRequest(u):
-			return c.wait(ctx, h, revertWait(mirror.Revert))
+			return c.wait(ctx, h, revertWait(u, mirror.Revert))
 		case mirror == nil || mirror.LastRevert == nil || mirror.LastRevert.Request != revertRequest(u):
 			return 0, c.failUndo(ctx, h, "persistentvolumeclaim/"+claim.Claim+" was deleted or replaced meanwhile; check which data the volumes have")
 		case mirror.LastRevert.Problem != "":
@@ -198,12 +200,20 @@ func (c *Controller) awaitRevert(ctx context.Context, h *history) (time.Duration
 	return 0, c.commit(ctx, h)
 }
 
-func revertWait(r *storage.Revert) string {
+// enterReverting starts the phase in which the revert runs, which first waits for the Pods to stop.
+func enterReverting(u *release.Undo) {
+	enter(u, release.UndoReverting)
+	u.Waiting = stoppingPods
+}
+
+// revertWait returns the reason for a wait, or "" while data is reverted. Once it has been "", a
+// volume whose Pods stop later does not take the progress back.
+func revertWait(u *release.Undo, r *storage.Revert) string {
 	switch {
 	case r.Problem != "":
 		return "the revert makes no progress: " + r.Problem
-	case r.Phase == storage.RevertStopping:
-		return "stopping the Pods"
+	case r.Phase == storage.RevertStopping && u.Waiting != "":
+		return stoppingPods
 	}
 	return ""
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/storage"
 )
 
 func service(name, dependsOn string) object.Object {
@@ -36,5 +37,22 @@ func TestStartable(t *testing.T) {
 		if !slices.Equal(started, tt.started) || !slices.Equal(awaited, tt.awaited) {
 			t.Errorf("%s: %q may start and %q are awaited, want %q and %q", name, started, awaited, tt.started, tt.awaited)
 		}
+	}
+}
+
+func TestUndoProgressNeverGoesBack(t *testing.T) {
+	u := &release.Undo{Phase: release.UndoStopping}
+	steps := []string{u.Step()}
+	enterReverting(u)
+	steps = append(steps, u.Step())
+
+	// The second RevertStopping is that of another volume.
+	for _, phase := range []storage.RevertPhase{storage.RevertStopping, storage.RevertSaving, storage.RevertStopping, storage.RevertWriting} {
+		u.Waiting = revertWait(u, &storage.Revert{Phase: phase})
+		steps = append(steps, u.Step())
+	}
+
+	if got, want := slices.Compact(steps), []string{"stopping the Pods", "reverting the data"}; !slices.Equal(got, want) {
+		t.Errorf("the steps are %q, want %q", got, want)
 	}
 }
