@@ -34,6 +34,7 @@ func (r *restore) classifyMissing() error {
 			return refuseEmpty(claim)
 		default:
 			r.keptData[key] = true
+			r.unavailable[key] = r.checkVolume(claim, volume) != nil
 		}
 	}
 	return nil
@@ -53,7 +54,9 @@ func (r *restore) lacksImage(img *object.Image) bool {
 // listWaiting adds the workloads that cannot start for lack of data to the response.
 func (r *restore) listWaiting(saved []*manifest.Saved) {
 	for _, s := range saved {
-		waits := func(claim state.Key) bool { return r.awaitingData[claim] && usesClaim(s.Object, claim) }
+		waits := func(claim state.Key) bool {
+			return (r.awaitingData[claim] || r.unavailable[claim]) && usesClaim(s.Object, claim)
+		}
 		if slices.ContainsFunc(r.missing, waits) {
 			r.out.Waiting = append(r.out.Waiting, backend.RefOf(object.KeyOf(s.Object)))
 		}

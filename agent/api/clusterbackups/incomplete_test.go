@@ -139,3 +139,17 @@ func TestReplaceReportsTheDataThatItSetsAside(t *testing.T) {
 	want["shop/data"] = restored.Name
 	check("after the restore")
 }
+
+func TestRestoreDoesNotWaitForDataOnLostNode(t *testing.T) {
+	w := startShop(t)
+	b, missing := withoutWAL(w.mustExport(""))
+	req := &request{Phase: plan, SkipExisting: true, Missing: missing}
+	if waiting := w.mustRestore(b, req).GetWaiting(); len(waiting) > 0 {
+		t.Errorf("waiting = %v, want none while the current data is available", waiting)
+	}
+
+	w.bind("wal", "gone")
+	if waiting := w.mustRestore(b, req).GetWaiting(); len(waiting) != 1 || waiting[0].GetName() != "db" {
+		t.Errorf("waiting = %v, want db", waiting)
+	}
+}

@@ -210,7 +210,7 @@ func (s *Server) checkVolume(claim *corev1.PersistentVolumeClaim, volume *corev1
 	if s.isLost(name) {
 		return &skeinv1.ExportMissing{
 			Reason: fmt.Sprintf("the data of %s is on node %s, which is lost", describe(claim), name),
-			Hint:   fmt.Sprintf("bring the node back, or fail over with \"skein volume failover %s%s\"", claim.Name, flag),
+			Hint:   fmt.Sprintf("bring the node back, or make sure that it is powered off and run \"skein volume failover %s%s --node-is-off\"", claim.Name, flag),
 		}
 	}
 	if s.VolumeState(volume).Missing() {

@@ -172,6 +172,18 @@ func TestExportSavesWhatItCan(t *testing.T) {
 	}
 }
 
+func TestHintForLostNodeConfirmsFailover(t *testing.T) {
+	w := startShop(t)
+	w.Backend.Cfg.Backups = &flakyArchiver{}
+	w.bind("data", "gone")
+
+	_, contents := partialBackup{world: w}.mustCreate()
+	const want = `"skein volume failover data -n shop --node-is-off"`
+	if len(contents.Missing) != 1 || !strings.Contains(contents.Missing[0].Hint, want) {
+		t.Errorf("missing = %v, want a hint with %s", contents.Missing, want)
+	}
+}
+
 func TestFailedGroupIsReadOnce(t *testing.T) {
 	w := startShop(t)
 	volumes := &flakyArchiver{failing: "shop/wal"}

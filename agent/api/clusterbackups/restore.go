@@ -37,6 +37,7 @@ type restore struct {
 
 	awaitingData map[state.Key]bool // empty claims that will get the backup's data
 	keptData     map[state.Key]bool // claims that keep their current data
+	unavailable  map[state.Key]bool // missing claims whose current data is lost, or on a lost node
 	held         map[state.Key]bool // claims that no Pod may use until all data is replaced
 	created      map[state.Key]bool // objects that this call has created
 	updated      map[string]bool    // UIDs of the objects that this call has changed and that cannot be scaled
@@ -55,7 +56,7 @@ func (h *handler) RestoreCluster(ctx context.Context, stream skeinv1connect.Clus
 		Server: h.Server, req: first.GetStart(), out: &skeinv1.RestoreClusterResponse{ReadsOrigin: true},
 		dryRun:       first.GetStart().GetPhase() == skeinv1.RestorePhase_RESTORE_PHASE_PLAN,
 		awaitingData: map[state.Key]bool{}, keptData: map[state.Key]bool{}, held: map[state.Key]bool{},
-		created: map[state.Key]bool{}, updated: map[string]bool{},
+		created: map[state.Key]bool{}, updated: map[string]bool{}, unavailable: map[state.Key]bool{},
 	}
 	if r.objects, err = readObjects(&backend.Chunks[*skeinv1.RestoreClusterRequest]{Stream: stream, Pending: first.GetChunk()}, h.Store.Definitions().Current()); err != nil {
 		return nil, err
