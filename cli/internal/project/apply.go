@@ -103,7 +103,7 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 	}
 	m.Warned = map[string]bool{}
 	if err := copied.start(m, request); err != nil {
-		return err
+		return explainInterruptedCopy(c.Context, err)
 	}
 	obsolete := findObsolete(project, resp.GetApplied(), running, prune)
 	changes := len(stopped) > 0 || changesProject(WithoutEnvRecord(resp.GetApplied()), obsolete, prune)

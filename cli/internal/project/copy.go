@@ -26,6 +26,8 @@ import (
 const (
 	copyOfAnnotation       = "skein.dev/copy-of"
 	backupSecretAnnotation = "skein.dev/backup-secret" //nolint:gosec // the name of an annotation
+
+	continueHint = "to continue, run the command again"
 )
 
 var copyFlags = []string{"data-from", "ttl", "allow-egress"}
@@ -252,6 +254,15 @@ func (p *projectCopy) start(m *manifest.Manifest, request *skeinv1.ApplyRequest)
 	return p.fill(claims)
 }
 
+// explainInterruptedCopy replaces an error of start that only results from an interrupt.
+func explainInterruptedCopy(ctx context.Context, err error) error {
+	if ctx.Err() == nil && clierr.From(err).Code != clierr.ExitCanceled {
+		return err
+	}
+
+	return &clierr.Failure{Message: "interrupted before the copy was complete", Hint: continueHint, Code: clierr.ExitCanceled}
+}
+
 // deleteOutdatedJobs makes the one-shot services run again whose data is about to be copied. It must
 // precede the copying, which a repeated command skips.
 func (p *projectCopy) deleteOutdatedJobs(project *compose.Manifest, unfilled []claimMatch) error {
@@ -312,7 +323,7 @@ func (p *projectCopy) fill(claims []*skeinv1.CopiedClaim) error {
 	if err != nil {
 		f := *clierr.From(err)
 		f.Message = "copy the data of " + source + ": " + f.Message
-		f.Hint = cmp.Or(f.Hint, "to continue, run the command again")
+		f.Hint = cmp.Or(f.Hint, continueHint)
 		return &f
 	}
 

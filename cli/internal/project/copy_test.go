@@ -1,12 +1,15 @@
 package project
 
 import (
+	"context"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 
 	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/clierr"
 )
 
 func TestOutdatedJobs(t *testing.T) {
@@ -41,6 +44,21 @@ volumes: {data: {}, static: {}, uploads: {}}
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("new data in %s outdates the Jobs of %q, want %q", claim, got, want)
+		}
+	}
+}
+
+func TestInterruptedCopySaysHowToContinue(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	if got := clierr.From(explainInterruptedCopy(ctx, io.ErrUnexpectedEOF)); got.Code != clierr.ExitFailed {
+		t.Errorf("without an interrupt: got %+v, want the original failure", *got)
+	}
+
+	cancel()
+	want := clierr.Failure{Message: "interrupted before the copy was complete", Hint: continueHint, Code: clierr.ExitCanceled}
+	for _, err := range []error{context.Canceled, io.ErrUnexpectedEOF} {
+		if got := *clierr.From(explainInterruptedCopy(ctx, err)); got != want {
+			t.Errorf("for %v: got %+v, want %+v", err, got, want)
 		}
 	}
 }
