@@ -55,7 +55,7 @@ func (f *fake) UndoRelease(ctx context.Context, req *skeinv1.UndoReleaseRequest)
 		return nil, apiError(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "the snapshot has expired; nothing was changed")
 	}
 
-	plan := &skeinv1.UndoPlan{From: 2, To: 1, HasData: true, Changes: []*skeinv1.Applied{{Object: deploy("web"), Action: "configured"}}}
+	plan := &skeinv1.UndoPlan{From: max(2, req.GetTo()+1), To: max(1, req.GetTo()), HasData: true, Changes: []*skeinv1.Applied{{Object: deploy("web"), Action: "configured"}}}
 	if req.GetData() {
 		plan.Claims = []string{"data"}
 		plan.Pods = []string{"db-1", "web-1"}

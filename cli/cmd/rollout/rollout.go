@@ -144,6 +144,11 @@ func deploymentArg(s *cmdutil.Session, c *cli.Context) (*client.Cluster, *skeinv
 }
 
 func rolloutStatus(s *cmdutil.Session, c *cli.Context) error {
+	if !c.Args().Present() {
+		missing := clierr.MissingArg(c, "a Deployment")
+		missing.Hint += `; for the releases of a Compose project, run "skein rollout history"`
+		return missing
+	}
 	cluster, ref, err := deploymentArg(s, c)
 	if err != nil {
 		return err

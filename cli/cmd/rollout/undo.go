@@ -46,7 +46,7 @@ func undo(s *cmdutil.Session, c *cli.Context) error {
 		return explainOldLeader(err)
 	}
 	if u.request.GetData() && (!c.Bool("quiet") || !c.Bool("yes")) {
-		u.printPlan()
+		u.printPlan(c.Context)
 	}
 	if c.Bool("dry-run") {
 		u.printChanges(c)
@@ -125,7 +125,7 @@ func joinRefs(kind string, names []string) string {
 }
 
 // printPlan writes to standard error, so that the plan stays next to the question.
-func (u *undoOp) printPlan() {
+func (u *undoOp) printPlan(ctx context.Context) {
 	s := u.session
 	plan := u.plan
 	line := func(name, text string) { fmt.Fprintf(s.Stderr, "%-11s %s\n", name+":", textutil.Sanitize(text)) }
@@ -134,7 +134,7 @@ func (u *undoOp) printPlan() {
 	if commit := plan.GetCommit(); commit != nil {
 		target += " (" + strings.TrimSpace(shortCommit(commit)+" "+commit.GetSubject()) + ")"
 	}
-	line("Returns to", target+", from "+u.label(plan.GetFrom()))
+	line("Returns to", target+", from "+u.label(plan.GetFrom())+u.targetFailure(ctx))
 	line("Reverts", joinRefs("persistentvolumeclaim", plan.GetClaims()))
 
 	age := textutil.Age(max(0, s.Now().Sub(time.Unix(plan.GetSnapshotAt(), 0))))
@@ -145,6 +145,23 @@ func (u *undoOp) printPlan() {
 	if len(plan.GetPods()) > 0 {
 		line("Stops", joinRefs("pod", plan.GetPods()))
 	}
+}
+
+// targetFailure returns a clause for the plan if the project's target release had failed, or "".
+func (u *undoOp) targetFailure(ctx context.Context) string {
+	if u.request.GetDeployment() != "" {
+		return ""
+	}
+	resp, err := u.cluster.ListReleases(ctx, &skeinv1.ListReleasesRequest{Namespace: u.request.GetNamespace()})
+	if err != nil {
+		return "; its outcome is unknown: " + clierr.From(err).Message
+	}
+	for _, r := range resp.GetReleases() {
+		if r.GetNumber() == u.plan.GetTo() && (r.GetOutcome() == "failed" || r.GetOutcome() == "rolled back") {
+			return "; " + u.label(r.GetNumber()) + " had failed"
+		}
+	}
+	return ""
 }
 
 func (u *undoOp) printChanges(c *cli.Context) {
