@@ -55,9 +55,9 @@ func TestChangeOfSeveralKinds(t *testing.T) {
 		return live, nil
 	}
 
-	_, err := o.s.Change(t.Context(), Writer{Name: "ben", Can: Unrestricted}, Options{},
+	set := newChangeSet(Writer{Name: "ben", Can: Unrestricted}, Options{},
 		Change{Key: object.KeyOf(secret), Edit: label}, Change{Key: object.KeyOf(o.get()), Edit: label})
-	o.must(err)
+	o.must(o.s.run(t.Context(), set))
 
 	if got := o.get().Labels["release"]; got != "1" {
 		t.Errorf("the Deployment has the label release=%q, want 1", got)
