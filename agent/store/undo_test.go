@@ -48,15 +48,15 @@ func TestUndoCausesNoConflict(t *testing.T) {
 func TestChangeOfSeveralKinds(t *testing.T) {
 	t.Parallel()
 	o := newSharedObject(t)
-	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: o.get().Namespace, Name: "env", UID: "env"}}
-	o.put(secret)
+	config := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: o.get().Namespace, Name: "env", UID: "env"}}
+	o.put(config)
 	label := func(live object.Object) (object.Object, error) {
 		live.SetLabels(map[string]string{"release": "1"})
 		return live, nil
 	}
 
 	set := newChangeSet(Writer{Name: "ben", Can: Unrestricted}, Options{},
-		Change{Key: object.KeyOf(secret), Edit: label}, Change{Key: object.KeyOf(o.get()), Edit: label})
+		Change{Key: object.KeyOf(config), Edit: label}, Change{Key: object.KeyOf(o.get()), Edit: label})
 	o.must(o.s.run(t.Context(), set))
 
 	if got := o.get().Labels["release"]; got != "1" {
