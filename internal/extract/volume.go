@@ -308,7 +308,7 @@ func (s *source) Read(b []byte) (int, error) {
 	}
 
 	n, err := s.r.Read(b)
-	if err != io.EOF { //nolint:errorlint // a failure of the store may wrap io.EOF
+	if err != io.EOF { // a failure of the store may wrap io.EOF
 		s.err = err
 	}
 	return n, err

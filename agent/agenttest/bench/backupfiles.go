@@ -267,7 +267,7 @@ func (l *lab) awaitWaits(count int, timeout time.Duration) (waits []time.Duratio
 		}
 
 		waits, invalid = parseWaits(out)
-		return invalid != nil || len(waits) >= count, nil
+		return invalid != nil || len(waits) >= count, nil //nolint:nilerr // until would retry, so it is returned below
 	})
 	return waits, errors.Join(err, invalid)
 }

@@ -87,7 +87,7 @@ func (d *directory) checkKeyedMark(ctx context.Context, backup *storedBackup) er
 // mark records damage in the bucket, so that the information survives the loss of the cluster.
 func (d *directory) mark(ctx context.Context, damage *damageError) error {
 	if damage.reason == checksumMismatch && asDamage(d.checkKeyedMark(ctx, damage.backup)) != nil {
-		return nil // repairing the checksum must not clear the other damage
+		return nil //nolint:nilerr // repairing the checksum must not clear the other damage
 	}
 	return d.writeSmall(ctx, damage.backup, damageSuffix, []byte(damage.reason+"\n"))
 }

@@ -25,7 +25,7 @@ import (
 
 const (
 	copyOfAnnotation       = "skein.dev/copy-of"
-	backupSecretAnnotation = "skein.dev/backup-secret" //nolint:gosec // the name of an annotation
+	backupSecretAnnotation = "skein.dev/backup-secret"
 
 	continueHint = "to continue, run the command again"
 )

@@ -268,7 +268,7 @@ func (s *Store) yieldRoom() error {
 	temporary.nextRoomCheck = own.count + roomCheckRecords
 	const margin = 2 * (roomCheckRecords + maxAhead) * BlockSize // for the writes until the next check
 	if err := s.checkRoom(own.end.Load() + margin); !errors.Is(err, ErrNoRoom) {
-		return nil //nolint:nilerr // the change itself reveals a disk that has failed
+		return nil // the change itself reveals a disk that has failed
 	}
 
 	if err := s.release(); err != nil {
