@@ -252,21 +252,24 @@ func RollbackWarning(store *state.Store, r *Rollout) (*DataWarning, error) {
 	return revisionWarning(store, r.Deployment, r.Desired(), own, r.DataTarget(own))
 }
 
-// DaemonSetWarning is like RollbackWarning for a DaemonSet. A StatefulSet needs no warning, because
-// it is only rolled back if none of its containers has started.
-func DaemonSetWarning(store *state.Store, set *appsv1.DaemonSet) (*DataWarning, error) {
-	target := kind.JSONAnnotation[RollbackTarget](set, AnnotationRollbackTarget)
+// WorkloadWarning is like RollbackWarning for the other kinds with revisions. A StatefulSet needs no
+// warning, because it is only rolled back if none of its containers has started.
+func WorkloadWarning(store *state.Store, workload Object) (*DataWarning, error) {
+	if _, ok := workload.(*appsv1.StatefulSet); ok {
+		return nil, nil
+	}
+	target := kind.JSONAnnotation[RollbackTarget](workload, AnnotationRollbackTarget)
 	if target == nil || target.By != ByRollback {
 		return nil, nil
 	}
 
-	for _, row := range store.List(KindRevision, set.Namespace, OwnerIndex(string(set.UID))) {
+	for _, row := range store.List(KindRevision, workload.GetNamespace(), OwnerIndex(string(workload.GetUID()))) {
 		rev, err := Decode[Revision](row)
 		if err != nil {
 			return nil, err
 		}
 		if rev.Hash() == target.Wanted {
-			return revisionWarning(store, set, rev, &release.History{}, nil)
+			return revisionWarning(store, workload, rev, &release.History{}, nil)
 		}
 	}
 	return nil, nil

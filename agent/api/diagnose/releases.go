@@ -19,13 +19,13 @@ import (
 // dataWarning returns the warning for a workload that was rolled back without its data, or nil.
 // Other parts of each report read the same rows, and return the errors.
 func (dg *Diagnoser) dataWarning(obj object.Object) *object.DataWarning {
-	if set, ok := obj.(*appsv1.DaemonSet); ok {
-		warning, _ := object.DaemonSetWarning(dg.Cfg.Consensus.Store(), set)
+	d, ok := obj.(*appsv1.Deployment)
+	if !ok {
+		warning, _ := object.WorkloadWarning(dg.Cfg.Consensus.Store(), obj)
 		return warning
 	}
 
-	d, ok := obj.(*appsv1.Deployment)
-	if !ok || d.Annotations[object.AnnotationRollbackTarget] == "" {
+	if d.Annotations[object.AnnotationRollbackTarget] == "" {
 		return nil
 	}
 	rollout, err := dg.rollouts.RolloutOf(d)
