@@ -54,6 +54,8 @@ const (
 	guideTimeout = 90 * time.Second
 	// labGuide creates its own lab, so it runs on the host and not on a workstation.
 	labGuide = "start/lab"
+	// tutorialGuide also runs alone, with real PostgreSQL.
+	tutorialGuide = "start/first-application"
 )
 
 // guideSequences lists every guide. The pages of a sequence run in order on one lab. The first page
@@ -61,7 +63,7 @@ const (
 // parallel. With more than one lab per processor, the agents are starved of CPU and lose their
 // leader. Pages that create an Ingress cannot follow deploy/exposing, whose Service takes port 80.
 var guideSequences = [][]string{
-	{"start/install", "start/first-application", "start/concepts", "start/coming-from", "deploy/compose", "deploy/ci", "deploy/examples", "operate/monitoring", "operate/dashboard"},
+	{"start/install", tutorialGuide, "start/concepts", "start/coming-from", "deploy/compose", "deploy/ci", "deploy/examples", "operate/monitoring", "operate/dashboard"},
 	{"operate/backup", "reference/backups", "operate/access", "operate/production", "operate/logs", "deploy/https", "deploy/login", "deploy/gateway", "operate/troubleshooting", "deploy/jobs", "deploy/autoscaling", "deploy/database"},
 	{"operate/nodes", "operate/security", "deploy/exposing", "deploy/volumes", "deploy/images", "deploy/updates", "deploy/api-access", "deploy/configuration", "deploy/kubectl"},
 	{"operate/failures", "operate/notifications", "operate/drill", "deploy/dns", "deploy/helm", "deploy/operators", "deploy/gitops"},
@@ -83,10 +85,12 @@ func TestGuides(t *testing.T) {
 func TestFirstApplicationWithPostgreSQL(t *testing.T) {
 	images := guideImages(t)
 	images["postgres:18"] = realPostgres(t)
-	runGuides(t, "pg", images, []string{"start/first-application"})
+	g := newGuideLab(t, "pg", images)
+	g.hasPostgres = true
+	g.runPages(t, []string{tutorialGuide})
 }
 
-// postgresGuides are the pages that have blocks with the directive needs-postgres.
+// postgresGuides are the other pages that have blocks with the directive needs-postgres.
 var postgresGuides = []string{"deploy/ci", "deploy/database"}
 
 // This test needs "make images".
@@ -137,7 +141,7 @@ func TestGuidesNameExistingCommands(t *testing.T) {
 				lines = append(lines, span[1])
 			}
 			for _, step := range parseGuide(t, page) {
-				if step.needsPostgres && !slices.Contains(postgresGuides, page) {
+				if step.needsPostgres && page != tutorialGuide && !slices.Contains(postgresGuides, page) {
 					t.Errorf("%s is not in postgresGuides", page)
 				}
 				if step.skip || step.needsPostgres {
