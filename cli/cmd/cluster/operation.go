@@ -47,7 +47,7 @@ func checkOperationMode(c *cli.Context, allowed map[string]string) error {
 		if c.Args().Present() {
 			return clierr.UnexpectedArg(c, c.Args().First())
 		}
-		for _, name := range strings.Fields("abort status window dry-run no-wait timeout settle package sha256 " + replaceFlag) {
+		for _, name := range strings.Fields("abort status window dry-run no-wait timeout settle package sha256 signed-by " + replaceFlag) {
 			if c.IsSet(name) && name != mode && !strings.Contains(allowed[mode], name) {
 				return clierr.Usage("", "--%s cannot be used with --%s", name, mode)
 			}

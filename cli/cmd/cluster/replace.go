@@ -35,7 +35,7 @@ func checkReplaceFlags(c *cli.Context) error {
 		return nil
 	}
 
-	for _, name := range []string{"settle", "sha256"} {
+	for _, name := range []string{"settle", "sha256", "signed-by"} {
 		if c.IsSet(name) {
 			return clierr.Usage("", "--%s needs --package when it is used with --%s", name, replaceFlag)
 		}

@@ -28,7 +28,8 @@ func upCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein cluster up root@a root@b root@c
 skein cluster up root@a root@d      add d to the cluster of a
 skein cluster up a b c --dry-run    only check and show the plan
-skein cluster up a b c --package skein_0.4.0_amd64.deb`,
+skein cluster up a b c --package skein_0.4.0_amd64.deb
+skein cluster up a b c --package ./release --signed-by release.pub`,
 		Description: "The command checks every host, shows its plan and asks for confirmation. It then installs skein, " +
 			"opens the hosts' firewalls, forms the cluster, tests the network, and saves a context and a kubeconfig. " +
 			"A new cluster of three or more hosts mirrors its volumes by default. " +
@@ -67,7 +68,12 @@ func runUp(s *cmdutil.Session, c *cli.Context) error {
 	if !c.Args().Present() {
 		return clierr.MissingArg(c, "a host")
 	}
-	opt := provision.UpOptions{Options: hostOptions(c), Package: release.OptionsFrom(c)}
+	packages, err := release.OptionsFrom(c)
+	if err != nil {
+		return err
+	}
+
+	opt := provision.UpOptions{Options: hostOptions(c), Package: packages}
 	opt.Context = c.String("name")
 	if opt.Context == "" {
 		opt.Context = c.String("context")
@@ -80,7 +86,6 @@ func runUp(s *cmdutil.Session, c *cli.Context) error {
 			return clierr.Usage("", "invalid --%s %q: expected an IPv4 range, such as 172.28.0.0/16", flag, c.String(flag))
 		}
 	}
-	var err error
 	if opt.Settings, err = provision.ParseSettings(c.StringSlice("set")); err != nil {
 		return err
 	}

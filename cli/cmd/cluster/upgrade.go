@@ -28,6 +28,7 @@ func upgradeCommand(s *cmdutil.Session) *cli.Command {
 		Name: "upgrade", Usage: "upgrade skein on all nodes, one at a time",
 		UsageText: `skein cluster upgrade --package ./release  a directory of packages
 skein cluster upgrade --package skein_0.4.1_amd64.deb --yes
+skein cluster upgrade --package ./release --signed-by release.pub
 skein cluster upgrade --status             follow a running upgrade
 skein cluster upgrade --abort              return to the old version
 skein cluster upgrade --replace-mirror-processes`,
@@ -98,11 +99,14 @@ func upgrade(s *cmdutil.Session, c *cli.Context, api *client.Cluster, req *skein
 // startUpgrade prints the plan, uploads the packages and starts the upgrade. It returns nil if there
 // is nothing to follow.
 func startUpgrade(s *cmdutil.Session, c *cli.Context, api *client.Cluster, req *skeinv1.StartUpgradeRequest) (*skeinv1.OperationInfo, error) {
+	opt, err := release.OptionsFrom(c)
+	if err != nil {
+		return nil, err
+	}
 	hosts, err := askLeader(c.Context, api.ListHosts, &skeinv1.ListHostsRequest{})
 	if err != nil {
 		return nil, err
 	}
-	opt := release.OptionsFrom(c)
 	for _, host := range hosts.GetHosts() {
 		opt.Arches = append(opt.Arches, host.GetArch())
 	}
@@ -111,6 +115,10 @@ func startUpgrade(s *cmdutil.Session, c *cli.Context, api *client.Cluster, req *
 		return nil, err
 	}
 	defer files.Close()
+	if files.Signer != "" {
+		fmt.Fprintf(s.Text(), "The packages of %s are signed by %s.\n", textutil.Sanitize(files.Version), files.Signer)
+	}
+
 	for _, f := range files.Files {
 		kind := map[release.Kind]string{release.Deb: "deb", release.Archive: "archive"}[f.Kind]
 		req.Packages = append(req.Packages, &skeinv1.PackageInfo{Name: filepath.Base(f.Path), Sha256: f.SHA256, Size: f.Size, Arch: f.Arch, Type: kind, Version: f.Version})

@@ -65,6 +65,9 @@ func (p *plan) describe(kubeconfig string) string {
 	if p.mirrors.summary != "" {
 		fmt.Fprintf(&b, "  Volumes: %s\n", p.mirrors.summary)
 	}
+	if p.release != nil && p.release.Signer != "" {
+		fmt.Fprintf(&b, "  Package: %s, signed by %s\n", p.release.Version, p.release.Signer)
+	}
 	for _, st := range p.steps {
 		fmt.Fprintf(&b, "\n%s: node %s at %s\n", st.label, st.name, st.address.Addr())
 		actions := st.actions()

@@ -50,6 +50,7 @@ type plan struct {
 	context  string
 	warnings []string
 	mirrors  mirrorPlan
+	release  *release.Release // nil if there is no package
 
 	skipFirewall bool
 	peers        []peer
@@ -97,7 +98,7 @@ func newPlan(s *survey) (*plan, []error) {
 		return nil, errs
 	}
 
-	p := &plan{ranges: s.targetRanges(), skipFirewall: s.SkipFirewall}
+	p := &plan{ranges: s.targetRanges(), release: s.release, skipFirewall: s.SkipFirewall}
 	for _, h := range inspected {
 		st := &step{host: h, name: h.nodeName(), action: join}
 		if h.member() != nil {

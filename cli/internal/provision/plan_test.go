@@ -197,6 +197,8 @@ func TestPlanChangesHosts(t *testing.T) {
 			w.b.hostname = "a"
 			w.b.report.Name = "mine"
 		}, []string{"node mine at", "!SKEIN_NAME"}},
+		{"signed package", func(w *world) { w.release.Signer = "SHA256:abc" }, []string{"Package: v0.4.0, signed by SHA256:abc"}},
+		{"package without a verified signature", func(*world) {}, []string{"install amd64.deb", "!signed by"}},
 		{"complete cluster without a package", func(w *world) { w.enroll(w.hosts...); w.release = nil }, []string{"10.0.0.1; no changes", "10.0.0.3; no changes"}},
 		{"stopped member", func(w *world) { w.enroll(w.hosts...); w.b.service = "failed" }, []string{"10.0.0.2; enable and start"}},
 		{"upgrades", func(w *world) {

@@ -99,7 +99,8 @@ func Up(ctx context.Context, session *cmdutil.Session, destinations []string, op
 }
 
 // findRelease returns the release to install. It is nil if the user named none and there is none
-// next to the program, which is enough for hosts that have skein.
+// next to the program, which is enough for hosts that have skein. It is not enough if the user asked
+// for a signature, because nothing would be verified.
 func (r *runner) findRelease(ctx context.Context, opt release.Options, hosts []*host) (*release.Release, error) {
 	for _, h := range hosts {
 		opt.Arches = append(opt.Arches, h.arch())
@@ -108,7 +109,8 @@ func (r *runner) findRelease(ctx context.Context, opt release.Options, hosts []*
 		return nil, nil
 	}
 	rel, err := release.Resolve(ctx, opt)
-	if errors.Is(err, release.ErrNotFound) && !slices.ContainsFunc(hosts, func(h *host) bool { return h.program == "" }) {
+	required := len(opt.Keys) > 0 || slices.ContainsFunc(hosts, func(h *host) bool { return h.program == "" })
+	if errors.Is(err, release.ErrNotFound) && !required {
 		return nil, nil
 	}
 	return rel, err

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+	"golang.org/x/crypto/ssh"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 )
@@ -23,7 +24,8 @@ const (
 	Archive Kind = ".tar.gz"
 )
 
-// A File is a package or an archive on the local disk.
+// A File is a package or an archive on the local disk. The file may change after Resolve has verified
+// it, so a host that receives it must compare it with SHA256 before using it.
 type File struct {
 	Path    string
 	Kind    Kind
@@ -39,7 +41,10 @@ type File struct {
 type Release struct {
 	Version string
 	Files   []File
-	temp    string // holds the downloads
+	// Signer is the fingerprint of the key that signed the files' checksums. It is empty if no
+	// signature was verified.
+	Signer string
+	temp   string // holds the downloads
 }
 
 // Find returns the file of a kind for an architecture.
@@ -65,6 +70,8 @@ type Options struct {
 	Source string
 	// SHA256 is the expected checksum of the file. For a directory, it is that of its SHA256SUMS.
 	SHA256 string
+	// Keys, if not empty, requires every file to be listed in a SHA256SUMS that one of them signed.
+	Keys []ssh.PublicKey
 	// Arches limits the files of a directory to these architectures, if it is not empty.
 	Arches []string
 }
@@ -74,12 +81,20 @@ func Flags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "package", Usage: "`SOURCE` of skein: a .deb or .tar.gz file, a directory of them, or the URL of either (default: next to this program)"},
 		&cli.StringFlag{Name: "sha256", Usage: "expected `CHECKSUM` of the file, or of a directory's SHA256SUMS (default: from SHA256SUMS)"},
+		&cli.StringFlag{Name: "signed-by", Usage: "accept only packages whose SHA256SUMS is signed by an SSH public key in `FILE`"},
 	}
 }
 
 // OptionsFrom returns the options that the command line selects.
-func OptionsFrom(c *cli.Context) Options {
-	return Options{Source: c.String("package"), SHA256: c.String("sha256")}
+func OptionsFrom(c *cli.Context) (Options, error) {
+	opt := Options{Source: c.String("package"), SHA256: c.String("sha256")}
+	if !c.IsSet("signed-by") {
+		return opt, nil
+	}
+
+	var err error
+	opt.Keys, err = readKeys(c.String("signed-by"))
+	return opt, err
 }
 
 // ErrNotFound means that no source was given and there is no package next to the program.
@@ -88,8 +103,8 @@ var ErrNotFound error = clierr.Usage(`pass --package with a file, a directory or
 
 var checksumPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
-// Resolve finds the files of a release, downloads them if necessary, and verifies their checksums.
-// The caller must close the result.
+// Resolve finds the files of a release, downloads them if necessary, and verifies their checksums
+// and the signature, if opt has keys. The caller must close the result.
 func Resolve(ctx context.Context, opt Options) (*Release, error) {
 	opt.SHA256 = strings.ToLower(opt.SHA256)
 	if opt.SHA256 != "" && !checksumPattern.MatchString(opt.SHA256) {
@@ -156,13 +171,23 @@ func (r *Release) load(ctx context.Context, opt Options) error {
 	if err != nil {
 		return err
 	}
-	if name != "" && opt.SHA256 != "" {
-		return r.add(ctx, src, name, opt.SHA256)
+
+	var fileSum, listSum string // of the one file, and of a directory's SHA256SUMS
+	if name != "" {
+		fileSum = opt.SHA256
+	} else {
+		listSum = opt.SHA256
 	}
-	sums, err := readSums(ctx, src, opt.SHA256)
+	if fileSum != "" && len(opt.Keys) == 0 {
+		return r.add(ctx, src, name, fileSum)
+	}
+
+	sums, signer, err := readSums(ctx, src, listSum, opt.Keys)
 	if err != nil {
 		return err
 	}
+	r.Signer = signer
+
 	names := []string{name}
 	if name == "" {
 		if names, err = listNames(src, sums); err != nil {
@@ -176,7 +201,14 @@ func (r *Release) load(ctx context.Context, opt Options) error {
 	}
 	for _, name := range names {
 		if sums != nil && sums[name] == "" {
-			return clierr.Failed("pass the file with --package and its checksum with --sha256", "%s in %s does not list %s", sumsName, src, name)
+			hint := "pass the file with --package and its checksum with --sha256"
+			if signer != "" {
+				hint = "the signature covers only the release's own files, under their original names"
+			}
+			return clierr.Failed(hint, "%s in %s does not list %s", sumsName, src, name)
+		}
+		if fileSum != "" && sums[name] != fileSum {
+			return clierr.Failed("check the expected checksum", "the signed checksum of %s is %s, but --sha256 is %s", name, sums[name], fileSum)
 		}
 		if err := r.add(ctx, src, name, sums[name]); err != nil {
 			return err

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"net/http"
 	"net/url"
@@ -20,8 +19,6 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 )
-
-const sumsName = "SHA256SUMS"
 
 // A source is a directory with the files of a release.
 type source interface {
@@ -150,34 +147,12 @@ func checkRedirect(req *http.Request, via []*http.Request) error {
 	return nil
 }
 
-// readSums returns the checksums in a source's SHA256SUMS by file name. If checksum is set, that
-// file must match it. The result is nil for a local directory without the file.
-func readSums(ctx context.Context, src source, checksum string) (map[string]string, error) {
-	remote, isRemote := src.(*server)
-	if isRemote && remote.base.Scheme == "http" && checksum == "" {
-		return nil, clierr.Usage("use https://, or pass --sha256", "%s is not authenticated", src)
-	}
-	file, err := src.fetch(ctx, sumsName)
+func readFile(ctx context.Context, src source, name string) ([]byte, error) {
+	local, err := src.fetch(ctx, name)
 	if err != nil {
-		return nil, clierr.Failed("check the URL, or pass the URL of one file and its checksum with --sha256", "%s", err)
+		return nil, err
 	}
-	text, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) && checksum == "" {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, clierr.Unreadable(err)
-	}
-	if got := fmt.Sprintf("%x", sha256.Sum256(text)); checksum != "" && got != checksum {
-		return nil, mismatch(sumsName, got, checksum)
-	}
-	sums := map[string]string{}
-	for line := range strings.Lines(string(text)) {
-		if fields := strings.Fields(line); len(fields) == 2 {
-			sums[strings.TrimPrefix(strings.TrimPrefix(fields[1], "*"), "./")] = strings.ToLower(fields[0])
-		}
-	}
-	return sums, nil
+	return os.ReadFile(local)
 }
 
 func hashFile(name string) (sum string, size int64, err error) {
