@@ -203,8 +203,8 @@ func (c *Controller) put(h *history) ([]*logv1.Op, error) {
 			needed[h.ContentName(r.Number)] = true
 		}
 	}
-	if h.Undo != nil {
-		needed[h.ContentName(h.Undo.To)] = true
+	for u := h.Undo; u != nil; u = u.Replaced {
+		needed[h.ContentName(u.To)] = true
 	}
 	for _, row := range c.term.Store.List(release.KindContent, h.Namespace, release.ContentIndex(h.Name)) {
 		if !needed[row.Key.Name] {

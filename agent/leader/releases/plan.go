@@ -32,7 +32,7 @@ type UndoRequest struct {
 
 // A target is the state to which an undo returns.
 type target struct {
-	undo   release.Undo // with From, To and Revision
+	undo   release.Undo // with From, To, Revision and Replaced
 	commit release.Commit
 	data   *release.Data // may be nil
 	saved  objects
@@ -136,6 +136,7 @@ func (c *Controller) projectTarget(h *history, req UndoRequest) (*target, error)
 	if err != nil {
 		return nil, err
 	}
+	replaced := c.endStuckUndo(h)
 	if err := c.supersede(h, live); err != nil {
 		return nil, err
 	}
@@ -164,7 +165,8 @@ func (c *Controller) projectTarget(h *history, req UndoRequest) (*target, error)
 	if err != nil {
 		return nil, err
 	}
-	return &target{undo: release.Undo{From: head.Number, To: r.Number}, commit: r.Commit, data: r.Data, saved: saved, live: live}, nil
+	undo := release.Undo{From: head.Number, To: r.Number, Replaced: replaced}
+	return &target{undo: undo, commit: r.Commit, data: r.Data, saved: saved, live: live}, nil
 }
 
 func (c *Controller) rolloutOf(key state.Key) (*object.Rollout, error) {
@@ -194,9 +196,7 @@ func (c *Controller) deploymentTarget(h *history, req UndoRequest) (*target, err
 	if h.DeploymentUID != d.UID {
 		h.History = &release.History{ObjectMeta: h.ObjectMeta, DeploymentUID: d.UID}
 	}
-	if h.Undo != nil { // it is stuck
-		c.endUndo(h, h.Undo.Step())
-	}
+	replaced := c.endStuckUndo(h)
 
 	rev := rollout.LastGood()
 	if req.GetTo() != 0 {
@@ -219,7 +219,7 @@ func (c *Controller) deploymentTarget(h *history, req UndoRequest) (*target, err
 	}
 	newest := rollout.Revisions[0]
 	t := &target{
-		undo:  release.Undo{From: newest.Spec.Number, To: rev.Spec.Number, Revision: newest.Name},
+		undo:  release.Undo{From: newest.Spec.Number, To: rev.Spec.Number, Revision: newest.Name, Replaced: replaced},
 		saved: objects{desired}, live: objects{d},
 	}
 	if record := h.Newest(func(r *release.Release) bool { return r.Revision == rev.Name }); record != nil {

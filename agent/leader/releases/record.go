@@ -236,9 +236,7 @@ func snapshotWarnings(r *release.Release) (warnings []string) {
 // follows. An undo then returns to the objects that ran on the data of that moment. If something
 // other than a release has changed the project, its state becomes a release of its own.
 func (c *Controller) supersede(h *history, live objects) error {
-	if h.Undo != nil { // it is stuck
-		c.endUndo(h, h.Undo.Step())
-	}
+	c.endStuckUndo(h)
 
 	head := h.Head()
 	running := len(live.workloads()) > 0

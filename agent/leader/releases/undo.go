@@ -164,7 +164,7 @@ func (c *Controller) hasRequestedRevert(u *release.Undo) bool {
 }
 
 // awaitRevert follows the revert. If that fails, the volumes keep their data, and the current
-// release starts again.
+// release starts again, unless the undo has replaced a stuck one.
 func (c *Controller) awaitRevert(ctx context.Context, h *history) (time.Duration, error) {
 	u := h.Undo
 	if _, err := c.stopPods(ctx, h); err != nil {
@@ -223,6 +223,7 @@ func revertWait(u *release.Undo, r *storage.Revert) string {
 func (c *Controller) commitToTarget(h *history, setAside *release.Data) {
 	u := h.Undo
 	enter(u, release.UndoRestoring)
+	u.Replaced = nil
 	if !h.IsProject() {
 		h.Releases = append(h.Releases, release.Release{Number: u.From, At: c.now(), Outcome: release.Replaced, Revision: u.Revision, Data: setAside})
 		return
@@ -380,8 +381,41 @@ func (c *Controller) endUndo(h *history, problem string) {
 	}
 }
 
+// endStuckUndo ends the undo in progress, which the caller has found to be stuck. It returns that
+// undo as it was, or nil if there is none.
+func (c *Controller) endStuckUndo(h *history) *release.Undo {
+	if h.Undo == nil {
+		return nil
+	}
+	stuck := *h.Undo
+	c.endUndo(h, stuck.Step())
+	return &stuck
+}
+
+// resumeUndo reverses endStuckUndo.
+func resumeUndo(h *history, stuck *release.Undo) {
+	h.Undo = stuck
+	if head := h.Head(); head != nil && head.ID == stuck.ID {
+		head.Outcome = release.InProgress
+		head.Ended = time.Time{}
+		head.Fingerprint = "" // the undo may write more objects
+	}
+}
+
+// failUndo ends an undo. If that has replaced a stuck one, the stuck one holds the Pods again,
+// because the data is still that of its target.
 func (c *Controller) failUndo(ctx context.Context, h *history, problem string) error {
-	c.endUndo(h, kind.ClipTo(problem, maxProblem))
+	stuck := h.Undo.Replaced
+	h.Undo.Replaced = nil
+	problem = kind.ClipTo(problem, maxProblem)
+	if stuck != nil {
+		problem += "; the earlier undo to " + h.Label(stuck.To) + " continues"
+	}
+
+	c.endUndo(h, problem)
+	if stuck != nil {
+		resumeUndo(h, stuck)
+	}
 	if err := c.commit(ctx, h); err != nil {
 		return err
 	}

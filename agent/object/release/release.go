@@ -275,8 +275,8 @@ func (h *History) DefaultTarget(withData bool) *Release {
 // the way back.
 func (h *History) Trim() {
 	spared := map[int64]bool{}
-	if h.Undo != nil {
-		spared[h.Undo.To] = true
+	for u := h.Undo; u != nil; u = u.Replaced {
+		spared[u.To] = true
 	}
 	head := h.Head()
 	isGood := func(r *Release) bool { return r.Outcome == Succeeded && (r != head || !h.IsProject()) }

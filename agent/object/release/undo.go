@@ -35,6 +35,8 @@ type Undo struct {
 	Kept []string `json:"kept,omitempty"`
 	// Generation is how often the cluster had been recovered from an older Raft log.
 	Generation uint64 `json:"generation,omitempty"`
+	// Replaced is the stuck undo that continues if this one fails before it has changed anything.
+	Replaced *Undo `json:"replaced,omitempty"`
 
 	Phase   UndoPhase `json:"phase"`
 	Waiting string    `json:"waiting,omitempty"` // the reason for the current wait

@@ -576,6 +576,31 @@ func TestStuckUndoKeepsNewerCodeFromEarlierData(t *testing.T) {
 	})
 }
 
+func TestFailedReplacementOfStuckUndoKeepsPodsStopped(t *testing.T) {
+	withShop(t, func(s *shop) {
+		s.blockUndo()
+		stuck := s.project().Undo
+		s.revertErrors[s.VolumeOf("data").Name+"/"+s.snapshotNamed(stuck.SetAside).ID] = "the snapshot's data is damaged"
+		s.takeTimeline()
+
+		s.startUndo(&skeinv1.UndoReleaseRequest{Data: true, To: 2})
+		s.run(time.Minute)
+
+		s.takeTimeline().wantNone("start")
+		h := s.project()
+		if h.Undo == nil || h.Undo.ID != stuck.ID || !strings.Contains(h.LastUndo.Problem, "damaged") {
+			t.Fatalf("the undo is %+v and the last one is %+v, want the stuck one and the failed one", h.Undo, h.LastUndo)
+		}
+		s.wantReleases("1 apply succeeded", "2 apply succeeded", "3 undo in progress")
+
+		s.Delete(state.Key{Kind: object.KindResourceQuota, Namespace: "default", Name: "full"})
+		s.awaitUndo()
+
+		s.takeTimeline().wantNone("start web:v2")
+		s.wantRunning("db:v1", "web:v1")
+	})
+}
+
 func TestApplyReplacesStuckUndoAfterDown(t *testing.T) {
 	withShop(t, func(s *shop) {
 		s.blockUndo()
