@@ -54,6 +54,27 @@ func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved,
 	return set.results(), nil
 }
 
+// ReviewRestore is a dry run of Restore for an object that can only be written after a deletion. It
+// calls the webhooks and admission policies, but skips the rules that depend on other objects. If
+// recreate is true, the object's predecessor counts as deleted.
+func (s *Store) ReviewRestore(ctx context.Context, by Writer, saved *manifest.Saved, recreate bool) error {
+	c := Change{Key: saved.Key(), draft: func(_ context.Context, w *write) error {
+		if recreate {
+			w.before = nil
+			w.unsealed = nil
+			w.old = nil
+		}
+		return s.draftRestored(w, saved)
+	}}
+	w := s.prepare(ctx, newChangeSet(by, Options{DryRun: true}, c), c)
+
+	var rejected rejections
+	if !rejected.add(c.Key, w.err) {
+		return w.err
+	}
+	return rejected.err()
+}
+
 // A restoreSet is the part of a changeSet that only a restore needs.
 type restoreSet struct {
 	saved  []*manifest.Saved

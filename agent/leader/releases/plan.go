@@ -380,7 +380,13 @@ func (c *Controller) planObjects(ctx context.Context, by store.Writer, t *target
 		}
 		if !r.needsRemoval(key) {
 			trial = append(trial, saved)
-		} else if verb == "create" {
+			continue
+		}
+
+		if err := c.cfg.Objects().ReviewRestore(ctx, by, saved, verb == "create"); err != nil {
+			return err
+		}
+		if verb == "create" {
 			addChange(key, manifest.Created)
 		}
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/store/webhook"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -31,6 +32,7 @@ import (
 type shop struct {
 	*mirrorNodes
 	objects  *store.Store
+	webhooks *webhook.Admitter // nil unless the test has admission policies
 	requests int
 
 	mu       sync.Mutex
@@ -50,7 +52,10 @@ func withShop(t *testing.T, test func(*shop)) {
 		s := &shop{mirrorNodes: m, seen: map[string]bool{}, images: map[types.UID]string{}}
 		m.StopLeader()
 		m.Configure(func(c *leader.Config) {
-			s.objects = store.New(store.Config{Log: leadingLog{c.Consensus}, Sealer: leadertest.Sealer{}, Now: time.Now, UID: c.UID})
+			s.objects = store.New(store.Config{
+				Log: leadingLog{c.Consensus}, Sealer: leadertest.Sealer{}, Now: time.Now, UID: c.UID,
+				Webhooks: func() *webhook.Admitter { return s.webhooks },
+			})
 			c.Objects = func() *store.Store { return s.objects }
 		})
 		m.StartLeader()
