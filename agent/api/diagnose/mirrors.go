@@ -94,12 +94,16 @@ func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
 		return
 	}
 	if primary.GetProblem() != "" {
+		// A volume stays in use if its write-back fails, or a resize in release 0.4.0.
+		inUse := m.Serving && slices.ContainsFunc(v.pods, core.PodReady)
 		state := "is unavailable"
-		if m.Serving && slices.ContainsFunc(v.pods, core.PodReady) { // release 0.4.0 reports a failed resize here
+		if inUse {
 			state = "has a problem"
 		}
 		o.add(objectProblem(claim, "primary", fmt.Sprintf("%s %s on node %s: %s", v.subject(), state, primary.GetNode(), primary.GetProblem())))
-		return
+		if !inUse {
+			return
+		}
 	}
 	v.addSlowdown(o)
 	if text := v.shortage(); m.SmallCluster {

@@ -161,6 +161,9 @@ func (s *Supervisor) describeRunning(id string, status mirrorstate.Status) stora
 		report.Released = mount.released
 		report.Problem = cmp.Or(report.Problem, mount.problem)
 	}
+	if mount != nil && mount.epoch != 0 {
+		report.Problem = cmp.Or(report.Problem, s.writeBackProblem)
+	}
 	if conversion := s.conversions[id]; conversion != nil {
 		report.Conversion = conversion.progress
 

@@ -136,6 +136,8 @@ type Supervisor struct {
 	cuts        map[string]*cut // the volumes of one cut share an entry
 	reverts     map[string]revertOutcome
 
+	writeBackProblem string // see setWriteBackError
+
 	reads   int // the number of ReadSnapshot calls in progress
 	backups int // the number of ReadGroup calls in progress
 

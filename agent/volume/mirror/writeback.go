@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -19,7 +20,13 @@ const (
 	writeBackRetry = time.Second
 	// writeBackStable is how long the process must have run for a repeated failure to be logged again.
 	writeBackStable = time.Minute
+	// The process is reported as failing once it has exited writeBackTries times in a row, and until
+	// it has run for writeBackSettle. A single exit is normal if its last volume was just unmounted.
+	writeBackTries  = 3
+	writeBackSettle = 5 * time.Second
 )
+
+var errWriteBackExited = errors.New("it exits although a volume is mounted")
 
 // keepWriteBack runs the write-back process whenever a volume is mounted, until ctx is done. The
 // process finds the mounts by itself, exits after the last one, and outlives the agent.
@@ -37,8 +44,11 @@ func (s *Supervisor) mayHaveMounts() bool {
 // restartWriteBack calls run again and again while needed returns true, until ctx is done.
 func (s *Supervisor) restartWriteBack(ctx context.Context, needed func() bool, run func(context.Context) error) {
 	var lastErr string
+	exits := 0
 	for ctx.Err() == nil {
 		if !needed() {
+			exits = 0
+			s.setWriteBackError(nil)
 			select {
 			case <-ctx.Done():
 			case <-s.mounted.C():
@@ -47,7 +57,16 @@ func (s *Supervisor) restartWriteBack(ctx context.Context, needed func() bool, r
 		}
 
 		start := time.Now()
+		settled := time.AfterFunc(writeBackSettle, func() { s.setWriteBackError(nil) })
 		err := run(ctx)
+		if !settled.Stop() {
+			exits = 0
+		}
+		exits++
+		if exits >= writeBackTries {
+			s.setWriteBackError(cmp.Or(err, errWriteBackExited))
+		}
+
 		if err == nil || time.Since(start) >= writeBackStable {
 			lastErr = ""
 		}
@@ -56,6 +75,19 @@ func (s *Supervisor) restartWriteBack(ctx context.Context, needed func() bool, r
 			s.log.Warn("the write-back process has failed; restarting it", "err", err)
 		}
 		sleep(ctx, writeBackRetry-time.Since(start))
+	}
+}
+
+// setWriteBackError records why the write-back process does not run, or nil. The next periodic
+// report carries it.
+func (s *Supervisor) setWriteBackError(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.writeBackProblem = ""
+	if err != nil {
+		s.writeBackProblem = "the write-back process keeps failing (" + err.Error() +
+			"), so a failover can lose 30 s or more of the writes without fsync; see the agent's log"
 	}
 }
 

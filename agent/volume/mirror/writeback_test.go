@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
 func TestWriteBackProcessIsRestarted(t *testing.T) {
@@ -43,6 +45,51 @@ func TestWriteBackProcessIsRestarted(t *testing.T) {
 
 				if logged := strings.Count(log.String(), "\n"); starts != tt.starts || logged != tt.logged {
 					t.Errorf("got %d starts and %d log lines, want %d and %d", starts, logged, tt.starts, tt.logged)
+				}
+			})
+		})
+	}
+}
+
+func TestFailingWriteBackIsReported(t *testing.T) {
+	t.Parallel()
+	killed := errors.New("signal: killed")
+	for name, tt := range map[string]struct {
+		exits int // before the process keeps running
+		exit  error
+		want  string
+	}{
+		"killed once":         {exits: 1, exit: killed},
+		"keeps failing":       {exits: 100, exit: killed, want: "signal: killed"},
+		"exits without error": {exits: 100, want: errWriteBackExited.Error()},
+		"has recovered":       {exits: 10, exit: killed},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newIdleSupervisor(t)
+				s.mounts["v"] = &mount{epoch: 1}
+
+				starts := 0
+				run := func(ctx context.Context) error {
+					starts++
+					if starts <= tt.exits {
+						return tt.exit
+					}
+					<-ctx.Done()
+					return nil
+				}
+				runFor(t, 30*time.Second+time.Second/2, func(ctx context.Context) {
+					s.restartWriteBack(ctx, func() bool { return true }, run)
+				})
+
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				got := s.describeRunning("v", mirrorstate.Status{Epoch: 1}).Problem
+				if (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
+					t.Errorf("the primary reports the problem %q, want one with %q", got, tt.want)
+				}
+				if got := s.describeRunning("other", mirrorstate.Status{}).Problem; got != "" {
+					t.Errorf("a mirror reports the problem %q, want none", got)
 				}
 			})
 		})
