@@ -17,23 +17,29 @@ import (
 )
 
 // dataWarning returns the warning for a workload that was rolled back without its data, or nil.
-// Other parts of each report read the same rows, and return the errors.
+// A read error becomes a warning, because the absence of one implies that the data is unchanged.
 func (dg *Diagnoser) dataWarning(obj object.Object) *object.DataWarning {
+	warning, err := dg.readDataWarning(obj)
+	if err != nil {
+		return &object.DataWarning{Text: "the data was not rolled back; cannot check whether the failed version may have changed it: " + err.Error()}
+	}
+	return warning
+}
+
+func (dg *Diagnoser) readDataWarning(obj object.Object) (*object.DataWarning, error) {
 	d, ok := obj.(*appsv1.Deployment)
 	if !ok {
-		warning, _ := object.WorkloadWarning(dg.Cfg.Consensus.Store(), obj)
-		return warning
+		return object.WorkloadWarning(dg.Cfg.Consensus.Store(), obj)
 	}
 
 	if d.Annotations[object.AnnotationRollbackTarget] == "" {
-		return nil
+		return nil, nil
 	}
 	rollout, err := dg.rollouts.RolloutOf(d)
 	if err != nil {
-		return nil
+		return nil, err
 	}
-	warning, _ := object.RollbackWarning(dg.Cfg.Consensus.Store(), rollout)
-	return warning
+	return object.RollbackWarning(dg.Cfg.Consensus.Store(), rollout)
 }
 
 // warnAboutData adds the warning about a rollback's data to the progress of a rollout.

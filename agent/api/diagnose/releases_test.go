@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -86,6 +87,25 @@ func TestRollbackReportsData(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestRollbackWarnsIfHistoryIsUnreadable(t *testing.T) {
+	p := apitest.NewRollout(t)
+	p.RollBack(object.ReasonRolledBack)
+	op, err := object.Put(webHistory(p), object.AnyVersion)
+	if err != nil {
+		t.Fatal(err)
+	}
+	op.GetPut().Body = []byte(`{"releases": "damaged"}`)
+	if _, err := p.Consensus.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
+		t.Fatal(err)
+	}
+
+	last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 1000})
+
+	if got := last.GetError(); !strings.Contains(got, "the data was not rolled back; cannot check") {
+		t.Errorf("the rollout ended with %q, want a warning about the data", got)
 	}
 }
 
