@@ -38,3 +38,22 @@ func TestLostSnapshotsAreNotedForADay(t *testing.T) {
 		}
 	}
 }
+
+func TestRecentLossOfSnapshotIsANotice(t *testing.T) {
+	t.Parallel()
+	s := newMirrorScene()
+	s.state.Mirror.LostSnapshots = []storage.LostSnapshot{
+		{ID: "1", Name: "weekly", Node: "n3", Cause: "a write failed", At: s.now.Add(-time.Hour)},
+		{ID: "2", Name: "nightly", Node: "n2", Cause: "no room", At: s.now},
+	}
+	first := overviewOf(t, s.store(t)).Notices
+	if len(first) != 1 || !strings.Contains(first[0].Summary, "has lost 1 snapshot (nightly)") {
+		t.Fatalf("the notices are %+v, want one about the snapshot nightly", first)
+	}
+
+	s.state.Mirror.LostSnapshots = append(s.state.Mirror.LostSnapshots,
+		storage.LostSnapshot{ID: "3", Name: "undo", Node: "n2", Cause: "no room", At: s.now})
+	if second := overviewOf(t, s.store(t)).Notices; len(second) != 1 || second[0].ID == first[0].ID {
+		t.Errorf("after another loss, the notices are %+v, want one with a new ID", second)
+	}
+}

@@ -72,9 +72,7 @@ func (dg *Diagnoser) addMirrors(ctx context.Context, o *Overview) error {
 	slices.SortFunc(all, func(a, b *mirroredVolume) int { return strings.Compare(a.subject(), b.subject()) })
 	for _, v := range all {
 		dg.addRevert(o, v)
-		for _, text := range v.lostSnapshots(dg.Cfg.Now()) {
-			o.Notes = append(o.Notes, v.subject()+" "+text)
-		}
+		dg.addLostSnapshots(o, v)
 		if dg.lostData(v.PersistentVolume) == "" {
 			dg.addMirror(o, v)
 			dg.addScrubs(ctx, o, v)
@@ -298,8 +296,8 @@ func (dg *Diagnoser) explainMirror(e *printer.Explanation, obj object.Object) {
 	}
 	e.Add("copies", e.Now, "The volume is mirrored", mirrorLines(v.mirror)...)
 	v.explainRevert(e)
-	for _, text := range v.lostSnapshots(dg.Cfg.Now()) {
-		e.Add("snapshots", e.Now, "The volume "+text)
+	for _, loss := range v.lostSnapshots(dg.Cfg.Now()) {
+		e.Add("snapshots", e.Now, "The volume "+loss.text)
 	}
 	if f := v.recorded.Mirror.Failover; f != nil {
 		title := "Failed over from " + f.From + " to " + f.To
