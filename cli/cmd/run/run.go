@@ -61,6 +61,7 @@ skein run web --image skein/demo:v1 --dry-run -o yaml`,
 			"environment and volumes of the workload, but not its ports. Without --ready, a Pod " +
 			"receives traffic as soon as its process starts, even if it is not listening yet. For " +
 			"other probes, edit and apply the manifest from --dry-run -o yaml.\n\n" +
+			"Without --volume, the data in an image's VOLUME is lost when its container restarts. " +
 			"--volume mounts a PersistentVolumeClaim. If the claim does not exist, it is created with " +
 			"a size of 10Gi and can be used by one Pod at a time. The claim is kept when the " +
 			"Deployment is deleted. During an update, the old Pod stops before the new one starts. The " +
