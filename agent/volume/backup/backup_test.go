@@ -286,8 +286,8 @@ func TestArchiveAndFill(t *testing.T) {
 	w := newFixture(t)
 	var body bytes.Buffer
 	saved, err := w.backups.Archive(t.Context(), &skeinv1.BackupSource{Volume: "v1", Claim: "default/data", Manifest: []byte(`{"spec":{}}`)}, &body)
-	if err != nil || saved.GetFiles() != 3 {
-		t.Fatalf("Archive() = %v, %v; want 3 files", saved, err)
+	if err != nil || saved.GetFiles() != 2 {
+		t.Fatalf("Archive() = %v, %v; want 2 files", saved, err)
 	}
 	if _, err := w.backups.Fill(t.Context(), &skeinv1.FillVolumeStart{Volume: "v2"}, []io.Reader{bytes.NewReader(body.Bytes()[:body.Len()/2])}); !errors.Is(err, archive.ErrDamaged) {
 		t.Errorf("Fill from a truncated archive = %v, want ErrDamaged", err)

@@ -125,8 +125,8 @@ func testDamagedBase(t *testing.T, w *fixture, tt damageCase) {
 	if out := w.verify(t, second); !strings.Contains(out.GetProblem(), first) {
 		t.Errorf("Verify() of the damaged chain = %v, want a problem that names the first backup", out)
 	}
-	if out := w.verify(t, third); out.GetProblem() != "" || out.GetNotRestored() != "" || out.GetFiles() != 4 {
-		t.Errorf("Verify() of the new chain = %v, want 4 restored files and no problem", out)
+	if out := w.verify(t, third); out.GetProblem() != "" || out.GetNotRestored() != "" || out.GetFiles() != 3 {
+		t.Errorf("Verify() of the new chain = %v, want 3 restored files and no problem", out)
 	}
 }
 

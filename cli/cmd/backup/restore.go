@@ -425,7 +425,7 @@ func (r *clusterRestore) restoreGroup(ctx context.Context, g *skeinv1.RestoreGro
 		files += other.GetFilled().GetFiles()
 		size += other.GetFilled().GetBytes()
 	}
-	fmt.Fprintf(r.out, "%s restored to node %s: %d files, %s\n", formatClaims(g), textutil.Sanitize(out.GetNode()), files, bytesize.BinaryWithUnit(size))
+	fmt.Fprintf(r.out, "%s restored to node %s: %s, %s\n", formatClaims(g), textutil.Sanitize(out.GetNode()), textutil.Files(files), bytesize.BinaryWithUnit(size))
 	return nil
 }
 

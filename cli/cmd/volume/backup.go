@@ -184,7 +184,7 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	warnSaved(s, c, claim, saved)
-	fmt.Fprintf(s.Text(), "%s contains %s as of %s: %d files, %s\n", dest, textutil.Sanitize(claim), time.UnixMilli(saved.GetMomentUnixMs()).UTC().Format(time.RFC3339), saved.GetFiles(), bytesize.BinaryWithUnit(saved.GetBytes()))
+	fmt.Fprintf(s.Text(), "%s contains %s as of %s: %s, %s\n", dest, textutil.Sanitize(claim), time.UnixMilli(saved.GetMomentUnixMs()).UTC().Format(time.RFC3339), textutil.Files(saved.GetFiles()), bytesize.BinaryWithUnit(saved.GetBytes()))
 	printSavedOthers(s.Text(), dest, saved)
 	return nil
 }
@@ -192,7 +192,7 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 func printSavedOthers(w io.Writer, file string, saved *skeinv1.SavedVolume) {
 	for _, other := range saved.GetOthers() {
 		_, name, _ := strings.Cut(other.GetClaim(), "/")
-		fmt.Fprintf(w, "%s also contains %s, from the same point in time: %d files, %s\n", file, textutil.Sanitize(name), other.GetFiles(), bytesize.BinaryWithUnit(other.GetBytes()))
+		fmt.Fprintf(w, "%s also contains %s, from the same point in time: %s, %s\n", file, textutil.Sanitize(name), textutil.Files(other.GetFiles()), bytesize.BinaryWithUnit(other.GetBytes()))
 	}
 }
 

@@ -158,10 +158,7 @@ func (t *importTarget) printResult(s *cmdutil.Session, out *skeinv1.RestoreVolum
 	if out.GetMade() {
 		action = "created and imported"
 	}
-	files := fmt.Sprintf("%d files", t.files)
-	if t.files == 1 {
-		files = "1 file"
-	}
+	files := textutil.Files(int64(t.files))
 	fmt.Fprintf(s.Text(), "persistentvolumeclaim/%s %s on %s: %s, %s\n",
 		textutil.Sanitize(t.claim), action, textutil.Sanitize(out.GetNode()), files, bytesize.BinaryWithUnit(out.GetFilled().GetBytes()))
 	s.Warn(out.GetFilled().GetNotices())

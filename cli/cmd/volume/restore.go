@@ -185,8 +185,8 @@ func printRestored(s *cmdutil.Session, claim, namespace string, out *skeinv1.Res
 		if restoredClaim.GetMade() {
 			action = "created and restored"
 		}
-		fmt.Fprintf(s.Text(), "persistentvolumeclaim/%s %s with data from %s on %s: %d files, %s\n",
-			textutil.Sanitize(restoredClaim.GetClaim()), action, time.UnixMilli(filled.GetMomentUnixMs()).UTC().Format(time.RFC3339), textutil.Sanitize(out.GetNode()), filled.GetFiles(), bytesize.BinaryWithUnit(filled.GetBytes()))
+		fmt.Fprintf(s.Text(), "persistentvolumeclaim/%s %s with data from %s on %s: %s, %s\n",
+			textutil.Sanitize(restoredClaim.GetClaim()), action, time.UnixMilli(filled.GetMomentUnixMs()).UTC().Format(time.RFC3339), textutil.Sanitize(out.GetNode()), textutil.Files(filled.GetFiles()), bytesize.BinaryWithUnit(filled.GetBytes()))
 		if source := filled.GetClaim(); source != "" && source != namespace+"/"+restoredClaim.GetClaim() {
 			fmt.Fprintf(s.Text(), "the backup is of another claim, %s\n", textutil.Sanitize(source))
 		}

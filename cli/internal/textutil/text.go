@@ -31,6 +31,14 @@ func Sanitize(text string) string {
 
 func Megabytes(n int64) string { return fmt.Sprintf("%.1f MB", float64(n)/1e6) }
 
+// Files returns "1 file" or "N files".
+func Files(n int64) string {
+	if n == 1 {
+		return "1 file"
+	}
+	return fmt.Sprintf("%d files", n)
+}
+
 func EnsureNewline(document []byte) []byte {
 	if len(document) > 0 && document[len(document)-1] != '\n' {
 		return append(slices.Clone(document), '\n')

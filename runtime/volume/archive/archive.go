@@ -75,7 +75,7 @@ type About struct {
 // Result summarizes an archive that was written or read.
 type Result struct {
 	About
-	Files   int64    // number of entries, including directories
+	Files   int64    // number of entries, including all directories but the root
 	Bytes   int64    // file data in the archive, excluding holes
 	Notices []string // messages for the user about what was not preserved
 }

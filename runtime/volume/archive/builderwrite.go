@@ -148,7 +148,9 @@ func (a *blockArchive) writeHeader(h *tar.Header) error {
 
 // file writes one entry. stored is used only for a regular file.
 func (a *blockArchive) file(f *replication.File, stored *storedFile) error {
-	a.result.Files++
+	if f.Path != "" {
+		a.result.Files++
+	}
 	if f.Mode&unix.S_IFMT != unix.S_IFREG || f.Link != "" {
 		return a.writeHeader(fileHeader(f))
 	}

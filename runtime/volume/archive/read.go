@@ -236,7 +236,9 @@ func (r *reader) file(h *tar.Header, in *tarReader) error {
 			return &localError{ErrNoRoom}
 		}
 	}
-	r.result.Files++
+	if name != "." {
+		r.result.Files++
+	}
 	delete(r.sums, name)
 	switch h.Typeflag {
 	case tar.TypeReg:

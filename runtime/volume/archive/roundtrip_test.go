@@ -250,3 +250,13 @@ func TestSocketIsOmittedWithoutNotice(t *testing.T) {
 		t.Errorf("restored %v (%v), want an empty directory", entries, err)
 	}
 }
+
+func TestRootIsNotCountedAsFile(t *testing.T) {
+	body, _, written := save(t, t.TempDir(), "one", nil)
+	restored, err := Unpack(t.Context(), t.TempDir(), noLimit, bytes.NewReader(body))
+	noError(t, err)
+
+	if written.Files != 0 || restored.Files != 0 {
+		t.Errorf("an empty volume has %d files in its backup and %d after the restore, want none", written.Files, restored.Files)
+	}
+}

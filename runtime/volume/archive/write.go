@@ -226,7 +226,7 @@ func (a *writer) file(name string) error {
 			err = a.tar.WriteHeader(h)
 		}
 	}
-	if written {
+	if written && name != "." {
 		a.result.Files++
 	}
 	if name != "." {
