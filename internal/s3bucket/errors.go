@@ -15,6 +15,8 @@ var (
 	ErrStalled = errors.New("the transfer stalled")
 	// ErrLocked indicates that a retention rule or legal hold protects an object.
 	ErrLocked = errors.New("the object is locked")
+	// ErrDenied indicates that the access key lacks the permission for a request.
+	ErrDenied = errors.New("access denied")
 	// ErrChanged indicates that an object was replaced while it was being downloaded.
 	ErrChanged = errors.New("the object changed during the download")
 )
@@ -32,13 +34,15 @@ func (e *Error) Error() string { return e.Op + " " + e.URL + ": " + e.Err.Error(
 // Unwrap returns Err.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is matches fs.ErrNotExist and ErrLocked by the store's error code.
+// Is matches fs.ErrNotExist, ErrLocked and ErrDenied by the store's error code.
 func (e *Error) Is(target error) bool {
 	switch e.Code {
 	case minio.NoSuchKey, "NoSuchVersion", minio.NoSuchUpload:
 		return target == fs.ErrNotExist
 	case "ObjectLocked", "RetentionPolicyNotMet", "ObjectUnderActiveHold", "ObjectLockedByBucketPolicy":
 		return target == ErrLocked
+	case minio.AccessDenied:
+		return target == ErrDenied
 	}
 	return false
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/clusterbackup"
+	"github.com/skein-dev/skein/internal/s3bucket"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -184,9 +185,18 @@ func (s *Scheduler) backUp(ctx context.Context, b *cluster.BackupSchedule) error
 
 	if err := s.prune(ctx, b, record.ID); err != nil && ctx.Err() == nil {
 		s.Log.Warn("cannot remove expired backups", "schedule", b.Name, "err", err)
-		s.Events.Eventf(about, corev1.EventTypeWarning, "BackupPruneFailed", "cannot remove expired backups; see the log of node %s for details", s.Name)
+		s.Events.Eventf(about, corev1.EventTypeWarning, "BackupPruneFailed", "cannot remove expired backups%s", s.pruneAdvice(err))
 	}
 	return nil
+}
+
+// pruneAdvice completes the Event about a failure to prune. It omits err, which may name the bucket.
+func (s *Scheduler) pruneAdvice(err error) string {
+	if errors.Is(err, s3bucket.ErrDenied) {
+		return ", because the bucket denies access, so it will keep growing; allow the access key to delete objects, " +
+			"and protect the backups with versioning and Object Lock instead"
+	}
+	return "; see the log of node " + s.Name + " for details"
 }
 
 func gapsOf(contents *clusterbackup.Contents) cluster.BackupGaps {

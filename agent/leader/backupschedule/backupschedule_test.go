@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader"
@@ -15,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/internal/clusterbackup"
+	"github.com/skein-dev/skein/internal/s3bucket"
 )
 
 // runner is a fake Runner that takes a minute for each backup and records its calls.
@@ -25,6 +27,7 @@ type runner struct {
 
 	missing      []string // claims
 	damaged      int
+	pruneErr     error
 	checkErr     error
 	checks       []string // the time and the number of each step
 	verification clusterbackup.Verification
@@ -63,7 +66,7 @@ func (r *runner) PruneBackups(context.Context, *cluster.BackupSchedule, string) 
 	err := r.log("prune")
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return &clusterbackup.Pruned{Damaged: r.damaged}, err
+	return &clusterbackup.Pruned{Damaged: r.damaged}, errors.Join(err, r.pruneErr)
 }
 
 // expect checks the calls since the last expect, and makes later calls return the error next.
@@ -129,5 +132,30 @@ func TestSchedule(t *testing.T) {
 		w.Put(b)
 		until(75)
 		r.expect(t, "", nil)
+	})
+}
+
+func TestDeniedPruneNamesCauseAndRemedy(t *testing.T) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		denied := &s3bucket.Error{Op: "delete", URL: "s3://private/old", Code: "AccessDenied", Err: errors.New("denied")}
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) { cfg.ClusterBackups = &runner{pruneErr: denied} })
+		w.StartLeader()
+
+		w.Put(&cluster.BackupSchedule{
+			ObjectMeta: metav1.ObjectMeta{Name: "nightly", UID: "u", CreationTimestamp: metav1.Now()},
+			Spec:       cluster.BackupScheduleSpec{Schedule: "*/10 * * * *"},
+		})
+		w.Sleep(15 * time.Minute)
+
+		message := ""
+		for _, row := range w.Store.List(object.KindEvent, "", "") {
+			if event := leadertest.Decode[corev1.Event](w, row); event.Reason == "BackupPruneFailed" {
+				message = event.Message
+			}
+		}
+		if !strings.Contains(message, "allow the access key to delete objects") || strings.Contains(message, "private") {
+			t.Errorf("the Event has the message %q, want the remedy without the bucket's name", message)
+		}
 	})
 }
