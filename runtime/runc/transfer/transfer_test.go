@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -243,5 +244,31 @@ func TestTruncatedArchiveLeavesNoPartialFile(t *testing.T) {
 	}
 	if names := tree(t, dir); len(names) != 2 { // the directory and the source file
 		t.Errorf("left behind: %q", names)
+	}
+}
+
+func TestErrorNamesDestination(t *testing.T) {
+	t.Parallel()
+	var b bytes.Buffer
+	w := tar.NewWriter(&b)
+	if err := errors.Join(w.WriteHeader(&tar.Header{Name: "a", Typeflag: tar.TypeReg, Mode: 0o600}), w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	occupied := t.TempDir()
+	if err := os.MkdirAll(filepath.Join(occupied, "a", "sub"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	// The first temporary file of a copy has this name, so it cannot be created.
+	blocked := t.TempDir()
+	if err := os.Mkdir(filepath.Join(blocked, fmt.Sprintf(".skein-cp-%d-1", os.Getpid())), 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, dir := range []string{occupied, blocked} {
+		err := new(copier).unpack(bytes.NewReader(b.Bytes()), dir, false)
+		if err == nil || !strings.HasPrefix(err.Error(), "write "+dir+"/a: ") || strings.Contains(err.Error(), ".skein-cp") {
+			t.Errorf("unpack into %s returned %v, want an error about the file a", dir, err)
+		}
 	}
 }

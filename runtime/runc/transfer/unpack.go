@@ -128,7 +128,7 @@ func (u *unpacker) file(h *tar.Header, name string) error {
 	tmp := path.Join(path.Dir(name), fmt.Sprintf(".skein-cp-%d-%d", os.Getpid(), u.entries))
 	f, err := u.root.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return err
+		return u.writeError(name, err)
 	}
 	err = tarcopy.WriteFile(f, h, u.in)
 	if err == nil {
@@ -138,9 +138,19 @@ func (u *unpacker) file(h *tar.Header, name string) error {
 		err = u.root.Rename(tmp, name)
 	}
 	if err != nil {
-		return errors.Join(err, u.root.Remove(tmp))
+		return errors.Join(u.writeError(name, err), u.root.Remove(tmp))
 	}
 	return nil
+}
+
+// writeError names the destination in an error about its temporary file.
+func (u *unpacker) writeError(name string, err error) error {
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		err = pathErr.Err
+	} else if linkErr, ok := errors.AsType[*os.LinkError](err); ok {
+		err = linkErr.Err
+	}
+	return &fs.PathError{Op: "write", Path: path.Join(u.root.Name(), name), Err: err}
 }
 
 // link calls create to create a link. An existing file of that name is replaced, unless it is a
