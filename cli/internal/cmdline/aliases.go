@@ -98,6 +98,13 @@ var advice = map[string]string{
 	"skein stop": "run \"skein scale deploy/NAME --replicas 0\" to stop a Deployment, or \"skein scale SERVICE=0\" to stop " +
 		"a service of the Compose project in this directory",
 	"skein up": composeHint,
+
+	// These flags are restic's.
+	"skein backup create --keep-last":   `use "--keep-min N" to keep the newest N backups at any age`,
+	"skein backup create --keep-within": `use "--keep DURATION" to keep every backup for that long`,
+	"skein backup create --keep-weekly": `there is no weekly tier; use a duration with the daily one, such as "--keep-daily 90d"`,
+	"skein backup create --keep-yearly": `there is no yearly tier; use a duration with the monthly one, such as "--keep-monthly 1825d"`,
+
 	"skein upgrade": "to upgrade a Helm chart: \"helm template NAME CHART | skein apply -f -\"; to change an " +
 		"image: \"skein set image deploy/NAME CONTAINER=IMAGE\"",
 	"skein volume create": "use \"skein create pvc NAME\"; \"skein run NAME --image IMAGE --volume data:/PATH\" also " +

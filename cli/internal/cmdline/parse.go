@@ -267,6 +267,9 @@ func (p *parser) find(typed, name string) (cli.Flag, error) {
 	if near := textutil.Nearest(name, known); near != "" && len(name) > 1 {
 		hint = "did you mean \"--" + near + "\"?"
 	}
+	if name == "password-file" && p.local["passphrase-file"] != nil { // as in restic
+		hint = `did you mean "--passphrase-file"?`
+	}
 	if other := aliases[p.inv.Name()+" "+typed]; other != "" {
 		hint = "did you mean \"" + other + "\"?"
 	}
