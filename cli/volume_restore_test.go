@@ -15,6 +15,7 @@ func TestVolumeRestoreConfirmsOtherClaim(t *testing.T) {
 		"same claim":    {"volume restore " + heldClaim + " " + own + " --replace", "", "persistentvolumeclaim/diary restored with data from", 0},
 		"empty claim":   {"volume restore copy " + other, "", "the backup is of another claim, default/shop", 0},
 		"with --force":  {"volume restore " + heldClaim + " " + other + " --force", "", "the backup is of another claim, default/shop", 0},
+		"with --yes":    {"volume restore " + heldClaim + " " + other + " --yes", "", "the backup is of another claim, default/shop", 0},
 		"confirmed":     {"volume restore " + heldClaim + " " + other, "yes\n", "persistentvolumeclaim/diary restored with data from", 0},
 		"not confirmed": {"volume restore " + heldClaim + " " + other + " --replace", "y\n", "skein: nothing was changed", 1},
 	} {

@@ -88,11 +88,11 @@ skein volume restore copy --from data/2026-12-20T030000Z`,
 				"then. Claims that were backed up together are restored together, unless you restore under " +
 				"a different name. The old data is kept for seven days or until its disk is 90% full, and " +
 				"is listed by \"skein volume ls\". On a terminal, the command asks for confirmation before " +
-				"it replaces data with a backup of another claim, unless you pass --force.",
+				"it replaces data with a backup of another claim, unless you pass --force or --yes.",
 			Flags: append([]cli.Flag{
 				&cli.StringFlag{Name: "from", Usage: "restore backup `ID` from the bucket; use CLAIM/ID for a backup of another claim in the namespace"},
 				&cli.BoolFlag{Name: "replace", Usage: "restore a claim that is in use, and restart its Pods"},
-				&cli.BoolFlag{Name: "force", Usage: "do not ask for confirmation if the backup is of another claim"},
+				&cli.BoolFlag{Name: "force", Aliases: []string{"yes", "y"}, Usage: "do not ask for confirmation if the backup is of another claim"},
 				&cli.BoolFlag{Name: "only", Usage: "restore only this claim and omit the other claims in the backup"},
 				&cli.BoolFlag{Name: "node-is-off", Usage: "with --replace, confirm that the unreachable node where the Pods ran is powered off"},
 				&cli.StringFlag{Name: "node", Usage: "restore to the node `NAME` (default: a node where the claim's Pods can run and mount their other claims)"},
