@@ -42,6 +42,9 @@ type VolumeState struct {
 	// AwaitsMirror is true for a restored directory that must become a mirrored volume before any
 	// Pod uses it.
 	AwaitsMirror bool `json:"awaitsMirror,omitempty"`
+	// AwaitsReplica is true for the data of a deleted claim whose last replica was on a removed node,
+	// until another node takes one.
+	AwaitsReplica bool `json:"awaitsReplica,omitempty"`
 	// ConversionProblem is why the most recent conversion was canceled.
 	ConversionProblem string `json:"conversionProblem,omitempty"`
 	// Quarantined lists the data that earlier owners still have.

@@ -120,6 +120,39 @@ func TestDeletedDataStaysReplicated(t *testing.T) {
 	})
 }
 
+func TestDeletedDataGetsReplicaOnceNodeIsAvailable(t *testing.T) {
+	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
+		d.PutClaim("data", corev1.ReadWriteOnce)
+		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		time.Sleep(10 * time.Second)
+		owner := d.VolumeNode("data")
+		id := d.deleteData("data", "db")
+		replicas := func() []storage.VolumeReplica {
+			list, err := d.copiesOfVolume(d.volumeNamed(id))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return list
+		}
+		removed := replicas()[0].Node
+		spare := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(node string) bool { return node == owner || node == removed })[0]
+
+		d.EditNode(spare, func(n *corev1.Node) { n.Spec.Unschedulable = true })
+		d.Freeze(removed)
+		d.Delete(state.Key{Kind: object.KindNode, Name: removed})
+		time.Sleep(time.Minute)
+		if got := replicas(); len(got) > 0 {
+			t.Fatalf("got the replicas %+v while no node is available, want none", got)
+		}
+
+		d.EditNode(spare, func(n *corev1.Node) { n.Spec.Unschedulable = false })
+		time.Sleep(2 * time.Minute)
+		if got := replicas(); len(got) != 1 || got[0].Node != spare {
+			t.Errorf("got the replicas %+v, want one on %s", got, spare)
+		}
+	})
+}
+
 func TestVolumeRecordsClaimSettings(t *testing.T) {
 	withDisks(t, []string{"n1", "n2"}, func(d *disks) {
 		d.PutClaim("data", corev1.ReadWriteOnce)

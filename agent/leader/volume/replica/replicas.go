@@ -26,12 +26,15 @@ func (p *pass) chooseReplicas(v *volume) error {
 
 	// Deleted data does not change, so its existing replicas are enough.
 	if v.claim == nil {
+		nodesRemoved := v.state.AwaitsReplica || hadReplicas && len(v.replicas) == 0
 		p.dropDeletedMirrors(v)
-		if hadReplicas && len(v.replicas) == 0 { // their nodes were removed, or need the space
+		if (nodesRemoved || hadReplicas) && len(v.replicas) == 0 { // or their nodes need the space
 			p.replaceDeletedReplica(v)
 		}
+		v.state.AwaitsReplica = nodesRemoved && len(v.replicas) == 0
 		return nil
 	}
+	v.state.AwaitsReplica = false
 
 	if err := p.adjustReplicas(v); err != nil {
 		return err
