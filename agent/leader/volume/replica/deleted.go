@@ -46,6 +46,11 @@ func (p *pass) moveDeleted(v *volume) {
 		v.addReplica(v.move.To)
 	}
 
+	if !v.move.Drain && !v.move.Stopping && !draining {
+		p.cancelMove(g, "the claim was deleted")
+		return
+	}
+
 	action, why := p.moveState(g, draining).next(p.now)
 	switch action {
 	case actionWait:

@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -149,6 +150,33 @@ func TestDeletedDataGetsReplicaOnceNodeIsAvailable(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		if got := replicas(); len(got) != 1 || got[0].Node != spare {
 			t.Errorf("got the replicas %+v, want one on %s", got, spare)
+		}
+	})
+}
+
+func TestDeletionOfClaimCancelsMove(t *testing.T) {
+	withDisks(t, []string{"n1", "n2"}, func(d *disks) {
+		d.PutClaim("data", corev1.ReadWriteOnce)
+		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		time.Sleep(time.Minute)
+		id := d.deleteData("data", "db")
+
+		recorded, err := object.VolumeStateOf(d.Store, d.volumeNamed(id))
+		if err != nil {
+			t.Fatal(err)
+		}
+		recorded.Move = &storage.VolumeMove{To: recorded.Replicas[0].Node, Since: time.Now().UTC()} // as if requested before the deletion
+		d.Put(recorded)
+		time.Sleep(time.Minute)
+
+		message := ""
+		for _, row := range d.Store.List(object.KindEvent, "", "") {
+			if event := leadertest.Decode[corev1.Event](d.World, row); event.Reason == "VolumeStays" {
+				message = event.Message
+			}
+		}
+		if !strings.HasSuffix(message, ": the claim was deleted") {
+			t.Errorf("the Event about the move is %q, want the deletion as its cause", message)
 		}
 	})
 }
