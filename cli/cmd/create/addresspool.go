@@ -70,6 +70,9 @@ func createPool(s *cmdutil.Session, c *cli.Context) error {
 	secret.APIVersion = "v1"
 	secret.Metadata = spec.Meta{Name: "addresspool-" + name, Namespace: systemNamespace}
 	provider["secret"] = secret.Metadata.Name
+	if err := checkLeftoverSecret(s, c, name, secret.Metadata.Name); err != nil {
+		return err
+	}
 	items := []any{secret, pool}
 	if missing, err := needsSystemNamespace(s, c); err != nil {
 		return err
@@ -124,9 +127,34 @@ func providerData(s *cmdutil.Session, c *cli.Context) (map[string][]byte, error)
 	return b.data, nil
 }
 
+// checkLeftoverSecret explains the conflict with the Secret of a deleted pool. That Secret is not
+// replaced, because another pool may use it. Other errors are left to the creation.
+func checkLeftoverSecret(s *cmdutil.Session, c *cli.Context, pool, secret string) error {
+	if onlyPrints(c) {
+		return nil
+	}
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return err
+	}
+
+	poolErr := resource.Lookup(c.Context, cluster, &skeinv1.ObjectRef{Kind: "addresspool", Name: pool})
+	secretErr := resource.Lookup(c.Context, cluster, &skeinv1.ObjectRef{Kind: "secret", Namespace: systemNamespace, Name: secret})
+	if secretErr == nil && connect.CodeOf(poolErr) == connect.CodeNotFound {
+		return clierr.Failed(`unless another pool uses it, run "skein delete secret `+secret+" -n "+systemNamespace+`" and try again`,
+			"secret %q already exists, because deleting a pool keeps its Secret; nothing was changed", secret)
+	}
+	return nil
+}
+
+func onlyPrints(c *cli.Context) bool {
+	format := c.String("output")
+	return format != "" && format != "name"
+}
+
 // needsSystemNamespace reports whether the manifest must include the namespace. A printed one does.
 func needsSystemNamespace(s *cmdutil.Session, c *cli.Context) (bool, error) {
-	if format := c.String("output"); format != "" && format != "name" {
+	if onlyPrints(c) {
 		return true, nil
 	}
 	cluster, err := s.Connect(c)
