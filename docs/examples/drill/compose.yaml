@@ -6,21 +6,26 @@ services:
     image: python:3.11
     command: python3 /shop.py
     init: true
-    volumes: ["./shop.py:/shop.py:ro"]
+    environment: {RELEASE: "1"} # stands in for the tag of your own image
+    expose: [8000]
     labels:
       skein.dev/host: ${SHOP:-shop.example.com}
-      skein.dev/port: "8000"
     healthcheck:
       test: [CMD, bash, -c, "</dev/tcp/127.0.0.1/8000"]
-    deploy: {replicas: 2}
-    depends_on: [db]
+    deploy: {update_config: {order: start-first}}
+    volumes: ["./shop.py:/shop.py:ro", "uploads:/uploads"]
+    depends_on:
+      db: {condition: service_healthy}
 
   db:
     image: postgres:15
     environment:
       POSTGRES_HOST_AUTH_METHOD: trust # shop.py cannot send a password; do not copy this to a real shop
+    healthcheck:
+      test: [CMD, pg_isready, --host=127.0.0.1, --username=postgres]
     volumes: ["data:/var/lib/postgresql/data"]
 
 volumes:
   data:
-    x-skein: {mirrored: true, size: 256M, writers: one}
+  uploads:
+    x-skein: {writers: many} # with start-first, the old and the new web container use it at once
