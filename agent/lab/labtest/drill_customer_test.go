@@ -21,26 +21,37 @@ import (
 	"github.com/skein-dev/skein/internal/dnsprovider"
 )
 
-const ordersURL = "https://shop.example.com/orders"
-
-// A customer places five orders a second from the workstation. Each order resolves the shop's name
+// A customer sends orders and uploads from the workstation. Each request resolves the shop's name
 // and opens a connection, and is not retried.
 type customer struct {
-	l      *lab
-	client *http.Client
-
-	mu       sync.Mutex
-	placed   int
-	orders   []order // those that were acknowledged, in that order
-	failures []failedOrder
+	l               *lab
+	orders, uploads *customerStream
+	outages         []customerOutage
 }
 
-var errOrderStatus = errors.New("status")
+// A customerStream sends numbered items of one kind. The content of an item is its number.
+type customerStream struct {
+	l         *lab
+	kind      string // the first segment of the path
+	rate      int    // requests per second
+	transport http.RoundTripper
 
-type failedOrder struct {
-	sent time.Time
-	err  error
+	mu    sync.Mutex
+	items []customerItem // the item with the number N has the index N-1
 }
+
+type customerItem struct {
+	number     int
+	sent, done time.Time // done is zero while the request is open
+	err        error
+
+	mayBeLost bool // the next verify accepts its loss
+	lost      bool // verify has already counted it
+}
+
+func (item customerItem) acknowledged() bool { return !item.done.IsZero() && item.err == nil }
+
+var errShopStatus = errors.New("status")
 
 func (l *lab) startCustomer(ns *nameserver.Server, roots *x509.CertPool) *customer {
 	dial := func(ctx context.Context, network, target string) (net.Conn, error) {
@@ -52,109 +63,172 @@ func (l *lab) startCustomer(ns *nameserver.Server, roots *x509.CertPool) *custom
 		return workstation().Dial(ctx, network, net.JoinHostPort(addresses[0], port))
 	}
 	transport := &http.Transport{DialContext: dial, DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}
-	c := &customer{l: l, client: &http.Client{Transport: transport, Timeout: 10 * time.Second}}
-	l.Cleanup(sendAtRateFor(5, 40*time.Minute, c.placeOrder).stop)
+
+	c := &customer{
+		l:       l,
+		orders:  &customerStream{l: l, kind: "orders", rate: 5, transport: transport},
+		uploads: &customerStream{l: l, kind: "uploads", rate: 2, transport: transport},
+	}
+	for _, s := range c.streams() {
+		l.Cleanup(sendAtRateFor(s.rate, 40*time.Minute, s.send).stop)
+	}
 	return c
 }
 
-func (c *customer) placeOrder() (*http.Response, error) {
-	c.mu.Lock()
-	c.placed++
-	o := order{number: c.placed, sent: time.Now()}
-	c.mu.Unlock()
-	req, err := http.NewRequest(http.MethodPut, fmt.Sprint(ordersURL, "/", o.number), nil)
+func (c *customer) streams() []*customerStream { return []*customerStream{c.orders, c.uploads} }
+
+// awaitService waits until the shop has acknowledged some seconds' worth of new items of each kind.
+func (c *customer) awaitService(seconds int) {
+	c.l.Helper()
+	start := time.Now()
+	for _, s := range c.streams() {
+		s.awaitItems(start, seconds*s.rate)
+	}
+}
+
+// allowLoss calls allowLoss on both streams.
+func (c *customer) allowLoss(from time.Time) {
+	for _, s := range c.streams() {
+		s.allowLoss(from)
+	}
+}
+
+// put stores an item in the shop that has the given host name.
+func (s *customerStream) put(host string, number int) (*http.Response, error) {
+	content := strconv.Itoa(number)
+	req, err := http.NewRequest(http.MethodPut, "https://"+host+"/"+s.kind+"/"+content, strings.NewReader(content))
 	if err != nil {
 		return nil, err
 	}
-	resp, err := c.client.Do(req)
-	failure := errors.Unwrap(err) // without the order's URL
-	if err == nil && resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(resp.Body)
-		failure = fmt.Errorf("%w %d: %.100q", errOrderStatus, resp.StatusCode, text)
+
+	client := http.Client{Transport: s.transport, Timeout: 10 * time.Second}
+	resp, err := client.Do(req)
+	if err != nil {
+		return nil, errors.Unwrap(err) // without the URL, so that equal failures have the same text
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	o.acked = time.Now()
-	if failure == nil {
-		c.orders = append(c.orders, o)
-	} else {
-		c.failures = append(c.failures, failedOrder{o.sent, failure})
+	if resp.StatusCode == http.StatusOK {
+		return resp, nil
 	}
+
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(resp.Body)
+	return nil, fmt.Errorf("%w %d: %.100q", errShopStatus, resp.StatusCode, text)
+}
+
+func (s *customerStream) send() (*http.Response, error) {
+	s.mu.Lock()
+	number := len(s.items) + 1
+	s.items = append(s.items, customerItem{number: number, sent: time.Now()})
+	s.mu.Unlock()
+
+	resp, err := s.put(drillShop, number)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.items[number-1].done = time.Now()
+	s.items[number-1].err = err
 	return resp, err
 }
 
-// since returns the outcome of the orders that were sent after a time.
-func (c *customer) since(start time.Time) ([]order, []failedOrder) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(c.orders), func(o order) bool { return o.sent.Before(start) }),
-		slices.DeleteFunc(slices.Clone(c.failures), func(f failedOrder) bool { return f.sent.Before(start) })
+// filter returns the items that match, in the order in which they were sent.
+func (s *customerStream) filter(match func(customerItem) bool) []customerItem {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(s.items), func(item customerItem) bool { return !match(item) })
 }
 
-// awaitOrders waits until a number of orders are acknowledged that were sent from now on.
-func (c *customer) awaitOrders(want int) {
-	c.l.Helper()
-	start := time.Now()
-	c.l.await(drillTimeout, "orders to be acknowledged", func() string {
-		if orders, failures := c.since(start); len(orders) < want {
-			return fmt.Sprintf("got %d of %d%s", len(orders), want, describeFailures(failures))
+// failuresSince returns the items whose requests have failed after start.
+func (s *customerStream) failuresSince(start time.Time) []customerItem {
+	return s.filter(func(item customerItem) bool { return item.err != nil && item.done.After(start) })
+}
+
+// awaitItems waits until a number of items are acknowledged that were sent after start, and returns
+// them. It also waits for the earlier requests, so that their timeouts do not count for the next step.
+func (s *customerStream) awaitItems(start time.Time, want int) (acknowledged []customerItem) {
+	s.l.Helper()
+	s.l.await(drillTimeout, s.kind+" to be acknowledged", func() string {
+		acknowledged = s.filter(func(item customerItem) bool { return item.acknowledged() && item.sent.After(start) })
+		open := s.filter(func(item customerItem) bool { return item.done.IsZero() && item.sent.Before(start) })
+		if len(acknowledged) < want || len(open) > 0 {
+			return fmt.Sprintf("got %d of %d, and %d earlier requests are open", len(acknowledged), want, len(open))
 		}
 		return ""
 	})
+	return acknowledged
 }
 
-// describeFailures returns a line for each distinct error.
-func describeFailures(failures []failedOrder) string {
-	times := map[string][]time.Time{}
-	for _, f := range failures {
-		times[f.err.Error()] = append(times[f.err.Error()], f.sent)
+// allowLoss lets the next verify accept the loss of the items that were acknowledged from a time
+// until now.
+func (s *customerStream) allowLoss(from time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, item := range s.items {
+		if item.acknowledged() && item.done.After(from) {
+			s.items[i].mayBeLost = true
+		}
 	}
-	var lines []string
-	for text, at := range times {
-		lines = append(lines, fmt.Sprintf("\n%s to %s, %d orders: %s", at[0].Format(time.StampMilli), at[len(at)-1].Format(time.StampMilli), len(at), text))
-	}
-	slices.Sort(lines)
-	return strings.Join(lines, "")
 }
 
-// measure runs an action, and waits until orders succeed. It logs the outage, which is the longest
-// time without an acknowledgement, and returns the failed orders.
-func (c *customer) measure(what string, action func()) []failedOrder {
-	c.l.Helper()
-	start := time.Now()
-	action()
-	c.awaitOrders(25)
-	orders, failures := c.since(start)
-	last := start
-	var outage time.Duration
-	for _, o := range orders {
-		last, outage = o.acked, max(outage, o.acked.Sub(last))
-	}
-	c.l.Logf("%s %s: outage %.1f s; %d orders acknowledged, %d failed%s",
-		start.Format(time.StampMilli), what, outage.Seconds(), len(orders), len(failures), describeFailures(failures))
-	return failures
-}
-
-// verify checks that the shop has every order that it acknowledged before a time.
-func (c *customer) verify(before time.Time) {
-	c.l.Helper()
-	stored := map[string]bool{}
-	c.l.await(drillTimeout, "the list of orders", func() string {
-		text, err := getBody(c.client, ordersURL)
+// stored returns the numbers of the intact items in the shop that has the given host name.
+func (s *customerStream) stored(host string) map[int]bool {
+	s.l.Helper()
+	client := &http.Client{Transport: s.transport, Timeout: time.Minute} // after a failover, no upload is cached
+	var text string
+	s.l.await(drillTimeout, "the "+s.kind+" of "+host, func() string {
+		var err error
+		text, err = getBody(client, "https://"+host+"/"+s.kind)
 		if err != nil {
 			return err.Error()
 		}
-		for number := range strings.FieldsSeq(text) {
-			stored[number] = true
-		}
 		return ""
 	})
-	orders, _ := c.since(time.Time{})
-	orders = slices.DeleteFunc(orders, func(o order) bool { return !o.acked.Before(before) })
-	for _, o := range orders {
-		if !stored[strconv.Itoa(o.number)] {
-			c.l.Fatalf("order %d is lost; it was acknowledged at %s", o.number, o.acked.Format(time.StampMilli))
+
+	numbers := map[int]bool{}
+	for content := range strings.FieldsSeq(text) {
+		if number, err := strconv.Atoi(content); err == nil {
+			numbers[number] = true
 		}
 	}
-	c.l.Logf("the shop has all %d acknowledged orders", len(orders))
+	return numbers
+}
+
+// missing returns the items that a shop lacks, although they were acknowledged before a time.
+func (s *customerStream) missing(host string, before time.Time) []customerItem {
+	s.l.Helper()
+	stored := s.stored(host)
+	return s.filter(func(item customerItem) bool {
+		return item.acknowledged() && item.done.Before(before) && !item.lost && !stored[item.number]
+	})
+}
+
+// verify returns how many acknowledged items the shop has lost since the last call. Each loss is an
+// error, unless allowLoss has covered it.
+func (s *customerStream) verify() (lost int) {
+	s.l.Helper()
+	missing := s.missing(drillShop, time.Now())
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var unexpected []customerItem
+	for _, item := range missing {
+		s.items[item.number-1].lost = true
+		if !item.mayBeLost {
+			unexpected = append(unexpected, item)
+		}
+	}
+	for i := range s.items {
+		s.items[i].mayBeLost = false
+	}
+
+	if len(unexpected) > 0 {
+		s.l.Errorf("the shop has lost %s", s.describe(unexpected))
+	}
+	return len(missing)
+}
+
+// describe summarizes acknowledged items. There must be at least one.
+func (s *customerStream) describe(items []customerItem) string {
+	first, last := items[0], items[len(items)-1]
+	return fmt.Sprintf("%d %s, from number %d (acknowledged at %s) to number %d (%s)",
+		len(items), s.kind, first.number, first.done.Format(time.StampMilli), last.number, last.done.Format(time.StampMilli))
 }
