@@ -141,6 +141,7 @@ var chapters = []chapter{
 	{"mirror-idle", mirrorIdle},
 	{"snapshots", snapshots},
 	{"releases", releases},
+	{"shop-outage", shopOutage},
 	{"scaling", scaling},
 	{"wake", wake},
 	{"cut", cut},
