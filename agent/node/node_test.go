@@ -297,7 +297,7 @@ func TestCrashLoopBackoff(t *testing.T) {
 			if s.State.Waiting == nil || s.State.Waiting.Reason != "CrashLoopBackOff" || s.LastTerminationState.Terminated.ExitCode != 1 {
 				t.Errorf("state %+v, want CrashLoopBackOff after exit code 1", s.State)
 			}
-			wait := backoffBase << (step.restarts - 1)
+			wait := kubernetesBackoff.base << (step.restarts - 1)
 			next := s.LastTerminationState.Terminated.FinishedAt.Add(wait)
 			want := fmt.Sprintf("back-off %s, next restart at %s (exited %d times in a row)", wait, next.UTC().Format(time.RFC3339), step.restarts+1)
 			if s.State.Waiting.Message != want {

@@ -6,16 +6,36 @@ import (
 	"strconv"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// The restart backoff is the same as in Kubernetes, except that the first restart is immediate: 0s,
-// 10s, 20s, and so on up to 300s. The backoff resets after an attempt has run for ten minutes.
-const (
-	backoffBase  = 10 * time.Second
-	backoffMax   = 300 * time.Second
-	backoffReset = 10 * time.Minute
+// backoffMax is the longest restart delay. Docker stops at one minute, but here each restart is a
+// write to the store.
+const backoffMax = 300 * time.Second
+
+// A backoff determines the restart delays of a container. The first restart is immediate.
+type backoff struct {
+	base  time.Duration // delay of the second restart, which doubles with each further one
+	reset time.Duration // how long an attempt must run to end a streak of early exits
+}
+
+var (
+	kubernetesBackoff = backoff{base: 10 * time.Second, reset: 10 * time.Minute}
+	// Many programs exit while their database is away, and rely on Docker's quick restarts.
+	dockerBackoff = backoff{base: 200 * time.Millisecond, reset: 10 * time.Second}
 )
+
+// backoffOf returns the backoff of a Pod's container. If the number of restarts is limited, Docker's
+// delays would use them all up during one failover of a database.
+func backoffOf(pod *corev1.Pod, name string) backoff {
+	if containerspec.IsComposeService(pod) && !containerspec.LimitsRestarts(pod, name) {
+		return dockerBackoff
+	}
+	return kubernetesBackoff
+}
 
 // labelStreak is the container label that counts the consecutive early exits before this attempt.
 // Storing it on the container preserves the count across agent restarts.
@@ -44,7 +64,7 @@ type step struct {
 // reports whether an exited attempt is to be restarted. unhealthy is true if the newest attempt
 // failed its liveness or startup probe. ended is when the newest attempt exited, on the same clock
 // as now.
-func planContainer(shouldRestart func(container.Status) bool, attempts []container.Status, unhealthy bool, ended, now time.Time) step {
+func planContainer(b backoff, shouldRestart func(container.Status) bool, attempts []container.Status, unhealthy bool, ended, now time.Time) step {
 	if len(attempts) == 0 {
 		return step{kind: doStart}
 	}
@@ -66,26 +86,26 @@ func planContainer(shouldRestart func(container.Status) bool, attempts []contain
 	}
 	s.attempt++
 	s.streak = streak(last) + 1
-	if last.FinishedAt.Sub(last.StartedAt) >= backoffReset {
+	if last.FinishedAt.Sub(last.StartedAt) >= b.reset {
 		s.streak = 1
 	}
 	if last.LeaseLost || last.Stale || last.Interrupted {
 		s.streak = 0 // not the container's fault
 	}
 	s.kind = doStart
-	s.at = ended.Add(backoff(s.streak))
+	s.at = ended.Add(b.delay(s.streak))
 	if now.Before(s.at) {
 		s.kind = doWait
 	}
 	return s
 }
 
-// backoff returns the restart delay after n consecutive early exits.
-func backoff(n int) time.Duration {
+// delay returns the restart delay after n consecutive early exits.
+func (b backoff) delay(n int) time.Duration {
 	if n <= 1 {
 		return 0
 	}
-	d := backoffBase
+	d := b.base
 	for range n - 2 {
 		d *= 2
 		if d >= backoffMax {

@@ -62,7 +62,7 @@ func TestPlanContainer(t *testing.T) {
 			shouldRestart := func(last container.Status) bool {
 				return containerspec.Restarts(pod, containerspec.Members(pod)[0], last)
 			}
-			got := planContainer(shouldRestart, tt.attempts, tt.unhealthy, t0, t0.Add(tt.after))
+			got := planContainer(kubernetesBackoff, shouldRestart, tt.attempts, tt.unhealthy, t0, t0.Add(tt.after))
 			if diff := cmp.Diff(tt.want, got, cmp.AllowUnexported(step{})); diff != "" {
 				t.Errorf("planContainer (-want +got):\n%s", diff)
 			}
@@ -73,9 +73,9 @@ func TestPlanContainer(t *testing.T) {
 func TestBackoffGrowsAndIsBounded(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(0, 10_000).Draw(t, "n")
-		a, b := backoff(n), backoff(n+1)
+		a, b := kubernetesBackoff.delay(n), kubernetesBackoff.delay(n+1)
 		if a > b || b > backoffMax {
-			t.Fatalf("backoff(%d) = %s, backoff(%d) = %s; want a non-decreasing delay of at most backoffMax", n, a, n+1, b)
+			t.Fatalf("delay(%d) = %s, delay(%d) = %s; want a non-decreasing delay of at most backoffMax", n, a, n+1, b)
 		}
 	})
 }

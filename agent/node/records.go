@@ -212,7 +212,7 @@ func (w *podWorker) updateRecord(ctx context.Context, pod *corev1.Pod, statuses 
 	for _, s := range slices.Concat(status.InitContainerStatuses, status.ContainerStatuses) {
 		attempts := containerspec.Attempts(s.Name, statuses)
 		if wait := s.State.Waiting; wait != nil && wait.Reason == "CrashLoopBackOff" && len(attempts) > 0 {
-			r.setNextRestart(attempts)
+			r.setNextRestart(backoffOf(pod, s.Name), attempts)
 		}
 		for _, attempt := range slices.Backward(attempts[:min(2, len(attempts))]) {
 			run := r.run(attempt)
@@ -234,10 +234,10 @@ func (w *podWorker) updateRecord(ctx context.Context, pod *corev1.Pod, statuses 
 }
 
 // setNextRestart records when a container in backoff will be restarted. The caller must hold mu.
-func (r *record) setNextRestart(attempts []container.Status) {
+func (r *record) setNextRestart(b backoff, attempts []container.Status) {
 	ended := attempts[0].FinishedAt
-	s := planContainer(func(container.Status) bool { return true }, attempts, false, ended, ended)
-	next := object.Next{At: ended.Add(backoff(s.streak)).Truncate(time.Millisecond), Ends: s.streak}
+	s := planContainer(b, func(container.Status) bool { return true }, attempts, false, ended, ended)
+	next := object.Next{At: ended.Add(b.delay(s.streak)).Truncate(time.Millisecond), Ends: s.streak}
 	if name := attempts[0].ID.Name; r.data.Next[name] != next {
 		r.data.Next[name] = next
 		r.changed = true

@@ -67,13 +67,14 @@ func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspe
 	restarts := func(last container.Status) bool {
 		return containerspec.Restarts(pod, m, last) && !containerspec.StaysStopped(pod, m, last)
 	}
-	s := planContainer(restarts, attempts, unhealthy, w.lastExit(c.Name, attempts), now)
+	b := backoffOf(pod, c.Name)
+	s := planContainer(b, restarts, attempts, unhealthy, w.lastExit(c.Name, attempts), now)
 	switch s.kind {
 	case doNothing:
 		delete(w.waitingReasons, c.Name)
 		return action{}
 	case doWait:
-		w.waitingReasons[c.Name] = &waitingReason{"CrashLoopBackOff", backoffMessage(attempts[0].FinishedAt, s.streak)}
+		w.waitingReasons[c.Name] = &waitingReason{"CrashLoopBackOff", backoffMessage(b, attempts[0].FinishedAt, s.streak)}
 		return action{at: s.at}
 	case doRestart:
 		return action{run: func(ctx context.Context) outcome { return w.restart(ctx, pod, m, attempts[0]) }}
@@ -154,8 +155,8 @@ func (w *podWorker) leaseRetryTime(pod *corev1.Pod, c *corev1.Container, now tim
 // backoffMessage describes the restart backoff of a container that exited at the given time. The
 // message contains an absolute time so that it stays constant, because every status change is a
 // write to the store.
-func backoffMessage(ended time.Time, streak int) string {
-	wait := backoff(streak)
+func backoffMessage(b backoff, ended time.Time, streak int) string {
+	wait := b.delay(streak)
 	return fmt.Sprintf("back-off %s, next restart at %s (exited %d times in a row)",
 		wait, ended.Add(wait).UTC().Round(time.Second).Format(time.RFC3339), streak)
 }
@@ -248,7 +249,7 @@ func (w *podWorker) applyOutcome(ctx context.Context, pod *corev1.Pod, out outco
 	case out.waiting != nil:
 		f := w.failed[out.container]
 		f.tries++
-		f.at = time.Now().Add(max(time.Second, backoff(f.tries)))
+		f.at = time.Now().Add(max(time.Second, kubernetesBackoff.delay(f.tries)))
 		f.config = out.waiting.reason == reasonConfig
 		w.failed[out.container] = f
 		if out.permanent && f.tries == 1 {

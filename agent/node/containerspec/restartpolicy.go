@@ -15,6 +15,22 @@ import (
 // policies, because a Deployment replaces a Pod that has finished.
 const annotationRestart = "compose.skein.dev/restart."
 
+// dockerRestartPolicy returns a container's policy and its number of restarts, or 0 if it has no limit.
+func dockerRestartPolicy(pod *corev1.Pod, name string) (policy string, limit int) {
+	policy, count, _ := strings.Cut(pod.Annotations[annotationRestart+name], ":")
+	if n, err := strconv.Atoi(count); err == nil {
+		limit = n
+	}
+	return policy, limit
+}
+
+// LimitsRestarts reports whether a failing container may run out of restarts, because of its Docker
+// restart policy or because it can belong to a Job.
+func LimitsRestarts(pod *corev1.Pod, name string) bool {
+	_, limit := dockerRestartPolicy(pod, name)
+	return limit > 0 || pod.Spec.RestartPolicy != corev1.RestartPolicyAlways
+}
+
 // StaysStopped reports whether a container's Docker restart policy prevents a restart after its
 // attempt last has exited. The Pod of such a container remains in the Running phase.
 func StaysStopped(pod *corev1.Pod, m Member, last container.Status) bool {
@@ -26,12 +42,11 @@ func StaysStopped(pod *corev1.Pod, m Member, last container.Status) bool {
 	if m.Role != RoleApp || pod.Spec.RestartPolicy != corev1.RestartPolicyAlways {
 		return false
 	}
-	switch policy, count, _ := strings.Cut(pod.Annotations[annotationRestart+m.Name], ":"); policy {
+	switch policy, limit := dockerRestartPolicy(pod, m.Name); policy {
 	case "no":
 		return true
 	case "on-failure":
-		limit, err := strconv.Atoi(count)
-		return last.ExitCode == 0 || err == nil && limit > 0 && last.ID.Attempt >= limit
+		return last.ExitCode == 0 || limit > 0 && last.ID.Attempt >= limit
 	default:
 		return false
 	}

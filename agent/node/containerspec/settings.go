@@ -31,9 +31,9 @@ func applySettings(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) e
 	return nil
 }
 
-// isComposeService reports whether a Pod was converted from a Compose file. It checks two
+// IsComposeService reports whether a Pod was converted from a Compose file. It checks two
 // annotations because either may be missing: the output of "skein convert" has no image digests,
 // and a service on the host network has no networks.
-func isComposeService(pod *corev1.Pod) bool {
+func IsComposeService(pod *corev1.Pod) bool {
 	return pod.Annotations[object.AnnotationImageDigests] != "" || pod.Annotations[podspec.AnnotationNetworks] != ""
 }

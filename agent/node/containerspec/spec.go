@@ -54,7 +54,7 @@ func ContainerSpec(pod *corev1.Pod, c *corev1.Container, img image.Config, node 
 	if podspec.EphemeralContainer(&pod.Spec, c.Name) != nil {
 		applyEphemeral(&spec, pod)
 	}
-	spec.DockerEnv = isComposeService(pod)
+	spec.DockerEnv = IsComposeService(pod)
 	spec.Sysctls = sysctls(pod)
 	limits, err := podspec.Ulimits(pod.Annotations)
 	if err != nil {
