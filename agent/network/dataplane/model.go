@@ -117,6 +117,11 @@ func (m *model) apply(b state.Batch, log *slog.Logger) modelDiff {
 	}
 	n.services = slices.SortedFunc(maps.Keys(touched), state.Key.Compare)
 	n.removed = m.dropInUse(n.removed)
+	for i := range n.removed { // only now, because a node's loss may come later in the batch
+		if e := &n.removed[i]; m.nodes[e.node].lost {
+			e.dead = true
+		}
+	}
 	return n
 }
 
@@ -314,7 +319,7 @@ func (m *model) count(owner state.Key, s *discoveryv1.EndpointSlice, delta int) 
 			if m.addrs[addr] == 0 {
 				delete(m.addrs, addr)
 			}
-			out = append(out, removedEndpoint{addr: addr, dead: isTrue(e.Conditions.Terminating) || m.nodes[nodeName(e)].lost})
+			out = append(out, removedEndpoint{addr: addr, node: nodeName(e), dead: isTrue(e.Conditions.Terminating)})
 		}
 	}
 	return out

@@ -13,6 +13,7 @@ import (
 // A removedEndpoint is an address that no longer belongs to any endpoint.
 type removedEndpoint struct {
 	addr netip.Addr
+	node string
 	dead bool // its Pod is deleted or terminating, not just removed from a Service
 	lazy bool // no frontend changed, so the flush can be batched with later ones
 }

@@ -91,3 +91,23 @@ func TestConsecutivePodExitsShareFlush(t *testing.T) {
 		}
 	})
 }
+
+func lostNode(name, addr, block string) *corev1.Node {
+	n := testNode(name, addr, block)
+	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: object.ReasonNodeLost}}
+	return n
+}
+
+// A node that falls behind receives several commits as one batch, in which an EndpointSlice may
+// precede the Node.
+func TestEndpointIsFlushedIfItsNodeIsLostInTheSameBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newFixture(t)
+		w.put(testNode("n2", "192.0.2.2", "10.64.1.0/24"), web(), slice(testEndpoint{addr: "10.64.1.1", node: "n2"}))
+		w.expectEqual("endpoints", at("10.64.1.1"), w.endpointsOf(vip))
+
+		w.put(slice(), lostNode("n2", "192.0.2.2", "10.64.1.0/24"))
+		time.Sleep(2 * flushDelay)
+		w.expectEqual("flushed connections", "[{10.64.1.1 }]", w.flushed)
+	})
+}
