@@ -42,6 +42,7 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 	"github.com/skein-dev/skein/runtime/overlay"
 	"github.com/skein-dev/skein/runtime/router/process"
+	"github.com/skein-dev/skein/runtime/runc"
 )
 
 // DataPlane holds the host's implementations of the cluster network.
@@ -140,7 +141,7 @@ func (a *Agent) connect() error {
 		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Port: a.cfg.Listen.Port(), Network: networkID(a.id.ClusterID()), Ranges: a.ranges, Mode: overlay.Mode(a.cfg.PodNetwork), Key: a.tunnel,
 		Replica: a.replica, Table: plane.Table, Overlay: plane.Overlay, Names: plane.Names, Listener: plane.Listener, Listeners: plane.Listeners, Floating: plane.Floating, LeaseAddresses: a.leaseAddresses, Links: plane.Links, Listen: plane.Listen, RepairPod: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
 		PortUsers: plane.PortUsers, Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, ReadinessReports: a.readinessReports,
-		Wake: a.wake, Connect: plane.Connect,
+		Wake: a.wake, Connect: plane.Connect, AbortConnections: a.abortConnections,
 		BeforeAck: func(ctx context.Context) { a.routing.Sync(ctx) },
 		Ack:       a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, DialFrom: a.driver.Dial, SelfTest: plane.Prober != nil, Logger: a.log,
 	})
@@ -149,6 +150,15 @@ func (a *Agent) connect() error {
 		a.selfTest, err = a.newSelfTest(plane.Prober)
 	}
 	return err
+}
+
+// abortConnections closes TCP connections of a Pod, if the host has real containers.
+func (a *Agent) abortConnections(pod string, connections []network.Connection) error {
+	driver, isRunc := a.driver.(*runc.Driver)
+	if !isRunc {
+		return nil
+	}
+	return driver.AbortConnections(pod, connections)
 }
 
 // leaseAddresses requests leases on pool addresses from the leader, and reports the leases that

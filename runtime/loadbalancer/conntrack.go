@@ -59,7 +59,9 @@ func (s *Stale) matches(f flow, own map[netip.Addr]bool) bool {
 	}
 	// The client was deleted, and an Alias had translated its address. Delete the entry so that
 	// packets for the alias address reach the next Pod that uses the alias.
-	if f.seenAs != f.client && !own[f.seenAs] && slices.Contains(s.Deleted, f.client) {
+	client := f.client.Addr()
+	seenAs := f.seenAs.Addr()
+	if seenAs != client && !own[seenAs] && slices.Contains(s.Deleted, client) {
 		return true
 	}
 	if f.protocol != UDP {
@@ -79,6 +81,37 @@ func (s *Stale) matches(f flow, own map[netip.Addr]bool) bool {
 		return isFrontend && len(endpoints) > 0
 	}
 	return isFrontend && !slices.Contains(endpoints, f.replySrc.Addr())
+}
+
+// A Connection has the addresses of a TCP socket. After a translation, Remote differs from the
+// address of the peer.
+type Connection struct{ Local, Remote netip.AddrPort }
+
+// Connections returns the other end of each tracked TCP connection to or from one of the peers. It
+// scans the whole conntrack table.
+func (t *Table) Connections(peers []netip.Addr) ([]Connection, error) {
+	k, err := t.openConntrack()
+	if err != nil {
+		return nil, err
+	}
+	defer k.Close()
+
+	flows, err := k.flows()
+	if err != nil {
+		return nil, fmt.Errorf("list connections: %w", err)
+	}
+
+	var out []Connection
+	for _, f := range flows {
+		switch {
+		case f.protocol != TCP:
+		case slices.Contains(peers, f.replySrc.Addr()):
+			out = append(out, Connection{Local: f.client, Remote: f.origDst})
+		case slices.Contains(peers, f.client.Addr()):
+			out = append(out, Connection{Local: f.replySrc, Remote: f.seenAs})
+		}
+	}
+	return out, nil
 }
 
 // addresses returns the host's addresses. Node ports are served on all of them.
@@ -122,8 +155,8 @@ type flow struct {
 	origDst    netip.AddrPort // original destination
 	replySrc   netip.AddrPort // endpoint that replies
 	replyTuple []byte         // reply tuple, in the kernel's encoding
-	client     netip.Addr
-	seenAs     netip.Addr // the client's address after source NAT
+	client     netip.AddrPort
+	seenAs     netip.AddrPort // the client's address after source NAT
 }
 
 // flows returns all IPv4 conntrack entries.
@@ -142,7 +175,7 @@ func (k conntrackConn) flows() ([]flow, error) {
 			request := nestedAttr(b, nl.CTA_TUPLE_ORIG)
 			out = append(out, flow{
 				protocol: Protocol(protocol[0]), origDst: tupleAddr(request, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT), replySrc: from, replyTuple: reply,
-				client: tupleAddr(request, nl.CTA_IP_V4_SRC, nl.CTA_PROTO_SRC_PORT).Addr(), seenAs: tupleAddr(reply, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT).Addr(),
+				client: tupleAddr(request, nl.CTA_IP_V4_SRC, nl.CTA_PROTO_SRC_PORT), seenAs: tupleAddr(reply, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT),
 			})
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -90,6 +91,43 @@ func TestForgetDeletedEndpoint(t *testing.T) {
 	}{{"to another endpoint", other, nil, 0}, {"over UDP", other, deleted, 0}, {"over any protocol", deleted, deleted, 1}, {"already deleted", deleted, nil, 0}} {
 		if n, err := table.Forget(Stale{Deleted: tt.deleted, UDP: tt.udp}); n != tt.want || err != nil {
 			t.Errorf("connections %s: Forget() = %d, %v; want %d", tt.desc, n, err, tt.want)
+		}
+	}
+}
+
+func TestConnectionsHaveTheAddressesOfTheirSockets(t *testing.T) {
+	t.Parallel()
+	m := newTestNode(t)
+	db, web := m.pod("10.64.0.1"), m.pod("10.64.0.2")
+	serve(t, db, ":5432", "db")
+	addr := netip.MustParseAddr
+	dbService, webService := addr("10.96.0.6"), addr("10.96.0.7")
+	cfg := m.config(map[Frontend]Service{
+		{Addr: dbService}:  {Endpoints: ports("10.64.0.1:0")},
+		{Addr: webService}: {Endpoints: ports("10.64.0.2:0")},
+	})
+	cfg.Aliases = []Alias{{Pod: addr("10.64.0.1"), Service: webService, Addr: webService, Sources: []netip.Addr{addr("10.64.0.2")}}}
+	table := m.table()
+	m.set(table, cfg)
+
+	conn, err := inNS(t, web, func() (net.Conn, error) {
+		d := net.Dialer{LocalAddr: &net.TCPAddr{Port: 4000}, Timeout: replyTimeout}
+		return d.Dial("tcp4", "10.96.0.6:5432")
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	wantReply(t, web, "udp", "10.96.0.6:5432", "10.96.0.7 to db") // not a connection
+
+	at := netip.MustParseAddrPort
+	for peer, want := range map[string][]Connection{
+		"10.64.0.1": {{Local: at("10.64.0.2:4000"), Remote: at("10.96.0.6:5432")}},
+		"10.64.0.2": {{Local: at("10.64.0.1:5432"), Remote: at("10.96.0.7:4000")}},
+		"10.64.0.3": nil,
+	} {
+		if got, err := table.Connections([]netip.Addr{addr(peer)}); !slices.Equal(got, want) || err != nil {
+			t.Errorf("Connections(%s) = %v, %v; want %v", peer, got, err, want)
 		}
 	}
 }

@@ -34,14 +34,9 @@ const (
 // arbitrarily long, so WaitIdle assumes that a request is being handled once it was read more than
 // responseTimeout ago.
 func (p *Namespaces) WaitIdle(ctx context.Context, name string) error {
-	ns, err := netns.GetFromPath(p.Path(name, Net))
+	socket, err := p.openDiag(name)
 	if err != nil {
-		return fmt.Errorf("open network namespace of %s: %w", name, err)
-	}
-	defer func() { _ = ns.Close() }() // closes the descriptor, not the namespace
-	socket, err := nl.GetNetlinkSocketAt(ns, netns.None(), unix.NETLINK_SOCK_DIAG)
-	if err != nil {
-		return fmt.Errorf("open netlink: %w", err)
+		return err
 	}
 	defer socket.Close()
 	settled := map[uint64]bool{}
@@ -72,6 +67,21 @@ func (p *Namespaces) WaitIdle(ctx context.Context, name string) error {
 	}
 }
 
+// openDiag opens a netlink socket that inspects the sockets in a network namespace.
+func (p *Namespaces) openDiag(name string) (*nl.NetlinkSocket, error) {
+	ns, err := netns.GetFromPath(p.Path(name, Net))
+	if err != nil {
+		return nil, fmt.Errorf("open network namespace of %s: %w", name, err)
+	}
+	defer func() { _ = ns.Close() }() // closes the descriptor, not the namespace
+
+	socket, err := nl.GetNetlinkSocketAt(ns, netns.None(), unix.NETLINK_SOCK_DIAG)
+	if err != nil {
+		return nil, fmt.Errorf("open netlink: %w", err)
+	}
+	return socket, nil
+}
+
 // tcpSocket is the kernel's description of a TCP socket.
 type tcpSocket struct {
 	state   uint8
@@ -79,6 +89,9 @@ type tcpSocket struct {
 	id      uint64 // socket cookie; never reused
 	queued  uint32 // accept queue length if listening, else unread bytes
 	settled bool   // see isSettled
+
+	family uint8
+	sockID [48]byte // struct inet_diag_sockid: ports, addresses, interface and cookie
 }
 
 // hasPending reports whether WaitIdle must keep waiting for any connection. It adds the IDs of
@@ -139,7 +152,7 @@ func tcpSockets(socket *nl.NetlinkSocket, states uint32) ([]tcpSocket, error) {
 		if len(b) >= diagMessage {
 			out = append(out, tcpSocket{
 				state: b[1], port: binary.BigEndian.Uint16(b[4:]), id: binary.NativeEndian.Uint64(b[44:]), queued: binary.NativeEndian.Uint32(b[56:]),
-				settled: isSettled(b[diagMessage:]),
+				settled: isSettled(b[diagMessage:]), family: b[0], sockID: [48]byte(b[4:]),
 			})
 		}
 		return true

@@ -263,3 +263,11 @@ func (d *Driver) WaitIdle(ctx context.Context, pod string) error {
 	}
 	return d.namespaces.WaitIdle(ctx, pod)
 }
+
+// AbortConnections closes TCP connections of a Pod that has its own network.
+func (d *Driver) AbortConnections(pod string, connections []network.Connection) error {
+	if err := checkPod(pod); err != nil {
+		return err
+	}
+	return d.namespaces.Abort(pod, connections)
+}

@@ -53,6 +53,7 @@ type Table interface {
 	Watch(ctx context.Context, changed func()) error
 	Check(ctx context.Context) ([]string, error)
 	Forget(stale loadbalancer.Stale) (uint, error)
+	Connections(peers []netip.Addr) ([]loadbalancer.Connection, error)
 	Traffic(ctx context.Context) (map[loadbalancer.Frontend]loadbalancer.Traffic, error)
 	OpenByEndpoint(ctx context.Context) (map[netip.Addr]uint64, error)
 	Hold(ctx context.Context, held func(f loadbalancer.Frontend, port uint16)) error
@@ -120,6 +121,8 @@ type Config struct {
 	Sandboxes func(ctx context.Context) ([]container.Sandbox, error)
 	// DialFrom connects from inside the network of a local Pod, given by its UID.
 	DialFrom func(ctx context.Context, pod, network, address string) (net.Conn, error)
+	// AbortConnections closes TCP connections of a local Pod, given by its UID.
+	AbortConnections func(pod string, connections []network.Connection) error
 	// Listener returns the name of the host program that listens on an address and port, like
 	// network.Listener. If it is nil, the check is skipped.
 	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)

@@ -27,6 +27,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
+	"github.com/skein-dev/skein/runtime/network"
 )
 
 // A fixture holds a store and one node's data plane.
@@ -46,6 +47,7 @@ type fixture struct {
 	acked       uint64
 	brokenLinks chan loadbalancer.Pod // broken links and addresses for Config.Links to report
 	repaired    []string              // UIDs passed to RepairPod
+	aborted     []string              // arguments of AbortConnections
 }
 
 func (w *fixture) Store() *state.Store      { return w.store }
@@ -94,6 +96,12 @@ func newFixtureWithStore(t *testing.T, store *state.Store, index uint64, sandbox
 			}
 		},
 		RepairPod: func(uid string) { w.repaired = append(w.repaired, uid) },
+		AbortConnections: func(uid string, connections []network.Connection) error {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.aborted = append(w.aborted, fmt.Sprintf("%s: %v", uid, connections))
+			return nil
+		},
 		Listener: func(protocol uint8, at netip.AddrPort, _ ...netip.Addr) (string, error) {
 			if at.String() == "0.0.0.0:22" && protocol == uint8(loadbalancer.TCP) || at.Port() == 30022 {
 				return `"sshd" (process 7)`, nil

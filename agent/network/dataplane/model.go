@@ -120,6 +120,7 @@ func (m *model) apply(b state.Batch, log *slog.Logger) modelDiff {
 	for i := range n.removed { // only now, because a node's loss may come later in the batch
 		if e := &n.removed[i]; m.nodes[e.node].lost {
 			e.dead = true
+			e.lost = true
 		}
 	}
 	return n

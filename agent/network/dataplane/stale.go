@@ -2,12 +2,14 @@ package dataplane
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/runtime/loadbalancer"
+	"github.com/skein-dev/skein/runtime/network"
 )
 
 // A removedEndpoint is an address that no longer belongs to any endpoint.
@@ -15,6 +17,7 @@ type removedEndpoint struct {
 	addr netip.Addr
 	node string
 	dead bool // its Pod is deleted or terminating, not just removed from a Service
+	lost bool // its node is lost, so its Pod has not closed its connections
 	lazy bool // no frontend changed, so the flush can be batched with later ones
 }
 
@@ -84,6 +87,9 @@ func (t *DataPlane) flushConntrack(ctx context.Context) error {
 		stale := loadbalancer.Stale{Current: maps.Clone(t.retargeted)}
 		clear(t.retargeted)
 		t.mu.Unlock()
+		if err := t.abortConnections(removed); err != nil { // first, because it needs the conntrack entries
+			t.log.Warn("failed to close connections to a lost node", "err", err)
+		}
 		for _, e := range removed {
 			if e.dead {
 				stale.Deleted = append(stale.Deleted, e.addr)
@@ -95,6 +101,42 @@ func (t *DataPlane) flushConntrack(ctx context.Context) error {
 			t.log.Warn("failed to flush stale conntrack entries", "err", err)
 		}
 	}
+}
+
+// abortConnections closes the local Pods' connections with the removed endpoints of lost nodes. A
+// flush resets a connection only with its next packet. Without this, a client would wait for a
+// response indefinitely, and a database would keep the locks of a client that no longer exists.
+func (t *DataPlane) abortConnections(removed []removedEndpoint) error {
+	var lost []netip.Addr
+	for _, e := range removed {
+		if e.lost {
+			lost = append(lost, e.addr)
+		}
+	}
+	if len(lost) == 0 {
+		return nil
+	}
+
+	connections, err := t.cfg.Table.Connections(lost)
+	if err != nil {
+		return err
+	}
+	byAddr := map[netip.Addr][]network.Connection{}
+	for _, c := range connections {
+		byAddr[c.Local.Addr()] = append(byAddr[c.Local.Addr()], network.Connection(c))
+	}
+
+	t.mu.Lock()
+	pods := maps.Clone(t.localPods)
+	t.mu.Unlock()
+
+	var errs []error
+	for uid, pod := range pods {
+		if list := byAddr[pod.Addr]; len(list) > 0 {
+			errs = append(errs, t.cfg.AbortConnections(uid, list))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // A flush scans the whole conntrack table, which takes 10 ms or more, so removals are batched.

@@ -111,3 +111,37 @@ func TestEndpointIsFlushedIfItsNodeIsLostInTheSameBatch(t *testing.T) {
 		w.expectEqual("flushed connections", "[{10.64.1.1 }]", w.flushed)
 	})
 }
+
+func TestConnectionsAreAbortedOnceALostNodesPodIsDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newFixture(t)
+		if err := w.dp.Admit(t.Context(), podWithHostPorts("a"), netip.MustParseAddr("10.64.0.5")); err != nil {
+			t.Fatal(err)
+		}
+		from := func(local string) loadbalancer.Connection {
+			return loadbalancer.Connection{Local: netip.MustParseAddrPort(local), Remote: netip.MustParseAddrPort("10.96.0.7:80")}
+		}
+		w.table.SetConnections(map[netip.Addr][]loadbalancer.Connection{
+			netip.MustParseAddr("10.64.1.1"): {from("10.64.0.5:4001"), from("203.0.113.9:4001")}, // a Pod and a visitor
+			netip.MustParseAddr("10.64.2.1"): {from("10.64.0.5:4002")},
+		})
+		aborted := func() any {
+			time.Sleep(2 * flushDelay)
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			return fmt.Sprint(w.aborted)
+		}
+
+		onN2 := testEndpoint{addr: "10.64.1.1", node: "n2"}
+		w.put(web(), slice(onN2, testEndpoint{addr: "10.64.2.1", node: "n3", terminating: true}))
+		synctest.Wait()
+		w.put(slice(onN2))
+		w.expectEqual("after a Pod has terminated", "[]", aborted)
+
+		w.put(lostNode("n2", "192.0.2.2", "10.64.1.0/24"))
+		w.expectEqual("while the lost node may return with its Pod", "[]", aborted)
+
+		w.put(slice())
+		w.expectEqual("after the Pod's deletion", "[a: [{10.64.0.5:4001 10.96.0.7:80}]]", aborted)
+	})
+}

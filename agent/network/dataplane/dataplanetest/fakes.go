@@ -25,6 +25,8 @@ type Table struct {
 	targets map[loadbalancer.Frontend][]netip.Addr
 	held    func(loadbalancer.Frontend, uint16)
 	changes int // number of Apply calls
+
+	connections map[netip.Addr][]loadbalancer.Connection // by peer
 }
 
 // Set replaces the entire contents.
@@ -140,6 +142,7 @@ func (t *Table) Forget(s loadbalancer.Stale) (uint, error) {
 	defer t.mu.Unlock()
 	for _, addr := range s.Deleted {
 		t.flushes = append(t.flushes, Flush{Addr: addr})
+		delete(t.connections, addr)
 	}
 	for _, addr := range s.UDP {
 		t.flushes = append(t.flushes, Flush{addr, loadbalancer.UDP.String()})
@@ -149,6 +152,25 @@ func (t *Table) Forget(s loadbalancer.Stale) (uint, error) {
 	}
 	maps.Copy(t.targets, s.Current)
 	return 0, nil
+}
+
+// SetConnections sets the tracked connections, by peer.
+func (t *Table) SetConnections(connections map[netip.Addr][]loadbalancer.Connection) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.connections = maps.Clone(connections)
+}
+
+// Connections returns the peers' connections that were passed to SetConnections and not forgotten.
+func (t *Table) Connections(peers []netip.Addr) (out []loadbalancer.Connection, _ error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for peer, list := range t.connections {
+		if slices.Contains(peers, peer) {
+			out = append(out, list...)
+		}
+	}
+	return out, nil
 }
 
 // AddTraffic adds to a frontend's count of started connections and sets its open connections.
