@@ -379,3 +379,51 @@ func TestFollowLate(t *testing.T) {
 		t.Errorf("after the delay: index %d and %d rows, want 4 and 1", b.Index, len(b.Puts))
 	}
 }
+
+func TestLateChangesSignalOncePerRead(t *testing.T) {
+	s := checked(t)
+	w := s.watch([]Selector{{Kind: "Node", Late: true}}, true)
+	defer w.Close()
+	signals := func(index uint64) bool {
+		t.Helper()
+		if err := s.Apply(index, txn(put(Key{Kind: "Node", Name: fmt.Sprint("n", index)}, "{}"))); err != nil {
+			t.Fatal(err)
+		}
+		select {
+		case <-w.late:
+			return true
+		default:
+			return false
+		}
+	}
+
+	if !signals(1) {
+		t.Error("the first change was not signaled")
+	}
+	if signals(2) {
+		t.Error("a change was signaled while an earlier one was unread")
+	}
+	w.take()
+	if !signals(3) {
+		t.Error("the first change after a read was not signaled")
+	}
+}
+
+func TestLapIsLateForLateSelectors(t *testing.T) {
+	s := checked(t)
+	late := s.watch([]Selector{{Kind: "Service"}, {Kind: "Node", Late: true}}, true)
+	defer late.Close()
+	regular := s.watch([]Selector{{Kind: "Node"}}, true)
+	defer regular.Close()
+	if err := s.Apply(1, txn(put(pod("a"), "{}"))); err != nil {
+		t.Fatal(err)
+	}
+
+	s.Forget(2)
+	if len(late.c) != 0 || len(late.late) != 1 {
+		t.Errorf("with a Late selector: got %d regular and %d late signals, want 0 and 1", len(late.c), len(late.late))
+	}
+	if len(regular.c) != 1 {
+		t.Error("a watch without a Late selector was not signaled")
+	}
+}

@@ -1,6 +1,10 @@
 package state
 
-import "github.com/skein-dev/skein/internal/notify"
+import (
+	"slices"
+
+	"github.com/skein-dev/skein/internal/notify"
+)
 
 // Watch signals changes to the rows that match its selectors. Close it after use.
 type Watch struct {
@@ -43,15 +47,20 @@ func (w *Watch) Close() {
 
 func (w *Watch) signal() { w.c.Notify() }
 
+// mark records a change. A late change wakes the reader only if it is the first unread one. Every
+// node's stream selects all Nodes, so each change of a Node would otherwise wake them all.
 func (w *Watch) mark(at uint64, late bool) {
-	if w.pending == 0 {
+	first := w.pending == 0
+	if first {
 		w.pending = at
 	}
-	if late {
+
+	switch {
+	case !late:
+		w.c.Notify()
+	case first:
 		w.late.Notify()
-		return
 	}
-	w.c.Notify()
 }
 
 // take returns the position of the first change since the previous call, or 0.
@@ -163,10 +172,15 @@ func (ws watches) all() {
 	ws.each((*Watch).signal)
 }
 
-// lap signals the watches that subscribed to laps.
+// lap signals the watches that subscribed to laps. A lap counts as a late change for a watch that
+// has a Late selector, so that the streams of all nodes do not send at the same moment.
 func (ws watches) lap() {
 	ws.each(func(w *Watch) {
-		if w.laps {
+		switch {
+		case !w.laps:
+		case slices.ContainsFunc(w.selectors, func(s Selector) bool { return s.Late }):
+			w.late.Notify()
+		default:
 			w.signal()
 		}
 	})
