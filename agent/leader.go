@@ -47,7 +47,7 @@ func (a *Agent) throttles() []backend.Throttle {
 	for _, b := range a.leader.Throttles() {
 		out = append(out, backend.Throttle(b))
 	}
-	return out
+	return append(out, a.api.JoinThrottles()...)
 }
 
 // prober probes a node, either directly or through a helper node.

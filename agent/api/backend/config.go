@@ -217,7 +217,7 @@ type Volumes interface {
 
 // Throttle describes an action that the leader is delaying to keep a failure from cascading.
 type Throttle struct {
-	Name  string    `json:"name"`           // verdicts, moves, node, return or new-leader
+	Name  string    `json:"name"`           // verdicts, moves, node, return, new-leader or joins
 	Node  string    `json:"node,omitempty"` // the affected node
 	Since time.Time `json:"since"`
 	Until time.Time `json:"until"`

@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -167,34 +168,28 @@ func (s *Server) admit(ctx context.Context, text, name, fingerprint string, addr
 	return err
 }
 
-// joinQueueTimeout limits how long a join waits for its turn. The node retries after that.
-const joinQueueTimeout = 5 * time.Second
-
-// enrollInTurn commits one join at a time. Each join updates its token, so all but one of n
-// concurrent joins would conflict and retry, and together they would write about n²/2 entries to
-// the log.
+// enrollInTurn commits one join at a time, at the pace that the leader can sustain. Each join
+// updates its token, so all but one of n concurrent joins would conflict and retry, and together
+// they would write about n²/2 entries to the log.
 func (s *Server) enrollInTurn(ctx context.Context, token identity.Token, name, fingerprint string, addr netip.AddrPort) error {
-	select {
-	case s.joining <- struct{}{}:
-		defer func() { <-s.joining }()
-	case <-time.After(joinQueueTimeout):
-		return backend.Errorf(connect.CodeResourceExhausted, backend.ExitFailed, "try again", "the leader is busy adding other nodes")
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	if !s.Cfg.Consensus.IsLeader() {
-		return consensus.ErrNotLeader
-	}
-	var err error
-	for range maxJoinConflicts {
-		err = s.enrollWithToken(ctx, token, name, fingerprint, addr)
-		var conflict *state.ConflictError
-		if !errors.As(err, &conflict) {
-			break
+	return s.joins.admit(ctx, name, func() error {
+		if !s.Cfg.Consensus.IsLeader() {
+			return consensus.ErrNotLeader
 		}
-	}
-	return err
+		var err error
+		for range maxJoinConflicts {
+			err = s.enrollWithToken(ctx, token, name, fingerprint, addr)
+			var conflict *state.ConflictError
+			if !errors.As(err, &conflict) {
+				break
+			}
+		}
+		return err
+	})
 }
+
+// JoinThrottles returns a throttle if nodes are waiting to join, and otherwise nil.
+func (s *Server) JoinThrottles() []backend.Throttle { return s.joins.throttles() }
 
 // attest returns an error unless a node with this name and key is enrolled. Admitting a node by its
 // key alone lets it rejoin after being off for longer than its certificate's lifetime.
@@ -263,17 +258,8 @@ func (s *Server) enrollWithToken(ctx context.Context, token identity.Token, name
 // node that has none yet. The caller must have the turn to join.
 func (s *Server) podRangeFull() bool {
 	free := int(s.Cfg.Cluster.Ranges.Blocks())
-	previous := s.blocks
-	s.blocks = make(map[*state.Row]int, len(previous)+1)
-	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
-		blocks, ok := previous[row]
-		if !ok {
-			if n, err := object.Decode[corev1.Node](row); err == nil { // other readers report the error
-				blocks = max(1, len(n.Spec.PodCIDRs))
-			}
-		}
-		s.blocks[row] = blocks
-		free -= blocks
+	for _, node := range s.summaries.read(s.Cfg.Consensus.Store()) {
+		free -= node.blocks
 	}
 	return free <= 0
 }
@@ -307,7 +293,7 @@ func NewNode(name, fingerprint string, addr netip.AddrPort, uid string, now time
 		Status: corev1.NodeStatus{
 			Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: addr.Addr().String()}},
 			Conditions: []corev1.NodeCondition{{
-				Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: "Joining",
+				Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: core.ReasonJoining,
 				Message: "its agent has not reported yet", LastTransitionTime: at,
 			}},
 		},

@@ -45,15 +45,13 @@ func (p *peerHandler) Follow(ctx context.Context, req *skeinv1.FollowRequest, st
 			Late: sel.GetKind() == object.KindNode || sel.GetKind() == object.KindImage,
 		})
 	}
-	p.followers.Add(1)
-	defer p.followers.Add(-1)
 	ctx, cancel := p.UntilLeaderChange(ctx)
 	defer cancel()
 	if p.Cfg.Consensus.IsLeader() {
 		p.Cfg.Duties.StreamOpened(name)
 		defer p.Cfg.Duties.StreamClosed(name)
 	}
-	for batch, err := range p.Cfg.Consensus.Store().FollowLate(ctx, req.GetSince(), req.GetEpoch(), sels, p.batchDelay) {
+	for batch, err := range p.Cfg.Consensus.Store().FollowLate(ctx, req.GetSince(), req.GetEpoch(), sels, p.late.forStream()) {
 		if err != nil {
 			return err
 		}
@@ -62,18 +60,6 @@ func (p *peerHandler) Follow(ctx context.Context, req *skeinv1.FollowRequest, st
 		}
 	}
 	return nil
-}
-
-// Every change to an object that all nodes follow is sent to each of them, so the cost is quadratic
-// in the number of nodes. These changes are therefore batched, with a delay that grows with the
-// number of followers. Changes to a node's own Pods are sent immediately.
-const (
-	batchDelayPerFollower = time.Millisecond
-	maxBatchDelay         = time.Second
-)
-
-func (p *peerHandler) batchDelay() <-chan time.Time {
-	return time.After(min(time.Duration(p.followers.Load())*batchDelayPerFollower, maxBatchDelay))
 }
 
 // MayFollow returns an error unless sel selects a kind that all nodes need, or the node's own Pods
@@ -132,6 +118,7 @@ func (s *Server) ApplyReport(ctx context.Context, name string, req *skeinv1.Repo
 			return err
 		}
 		s.Cfg.Duties.Heard(name)
+		s.joins.reported(name)
 		s.recordEvents(name, req.GetEvents())
 		return nil
 	}
@@ -325,10 +312,9 @@ func (s *Server) setTunnelKey(node *corev1.Node, key []byte) error {
 	if node.Annotations[object.AnnotationTunnelKey] == text {
 		return nil
 	}
-	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
-		other, err := object.Decode[corev1.Node](row)
-		if err == nil && text != "" && other.Name != node.Name && other.Annotations[object.AnnotationTunnelKey] == text {
-			return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "node %s has the same key as node %s", node.Name, other.Name)
+	for row, other := range s.summaries.read(s.Cfg.Consensus.Store()) {
+		if text != "" && row.Key.Name != node.Name && other.tunnelKey == text {
+			return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "node %s has the same key as node %s", node.Name, row.Key.Name)
 		}
 	}
 	node.Annotations = maps.Clone(node.Annotations) // never nil: it holds the node's key

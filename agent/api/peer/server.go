@@ -3,7 +3,6 @@ package peer
 
 import (
 	"context"
-	"sync/atomic"
 
 	"connectrpc.com/connect/v2"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/api/kube/accounts"
 	"github.com/skein-dev/skein/agent/api/streaming"
-	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -27,16 +25,14 @@ type Server struct {
 	*streamServer
 	*imageServer
 	Accounts  *accounts.Tokens
-	followers atomic.Int64  // open Follow streams
-	joining   chan struct{} // holds one element while a join is committed
-	// blocks has the number of Pod address blocks of each Node at the last join, so that a join does
-	// not decode all Nodes.
-	blocks map[*state.Row]int
+	late      lateQueue
+	joins     *joinPacer
+	summaries nodeSummaries
 }
 
 // New returns a Server that delegates container requests to c and image requests to i.
 func New(b *backend.Server, c *streaming.Server, i *images.Server) *Server {
-	return &Server{Server: b, streamServer: c, imageServer: i, Accounts: accounts.New(b), joining: make(chan struct{}, 1)}
+	return &Server{Server: b, streamServer: c, imageServer: i, Accounts: accounts.New(b), joins: newJoinPacer()}
 }
 
 type (

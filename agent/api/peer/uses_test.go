@@ -58,7 +58,7 @@ func (l *slowLog) Commit(ctx context.Context, txn *logv1.Txn) (uint64, error) {
 }
 
 // joinAtOnce sends n concurrent joins in virtual time, and returns the errors and the number of
-// commits.
+// commits. Each admitted node reports at once.
 func joinAtOnce(t *testing.T, w *apitest.World, token string, n int, commitDelay time.Duration) ([]error, int64) {
 	t.Helper()
 	log := &slowLog{Consensus: w.Consensus, delay: commitDelay}
@@ -70,7 +70,12 @@ func joinAtOnce(t *testing.T, w *apitest.World, token string, n int, commitDelay
 		var wg sync.WaitGroup
 		for i := range n {
 			req := joinRequest(t, fmt.Sprintf("m%d", i), token)
-			wg.Go(func() { _, errs[i] = server.Enroll(t.Context(), req) })
+			wg.Go(func() {
+				_, errs[i] = server.Enroll(t.Context(), req)
+				if errs[i] == nil {
+					errs[i] = server.ApplyReport(t.Context(), req.GetName(), &skeinv1.ReportRequest{})
+				}
+			})
 		}
 		wg.Wait()
 	})

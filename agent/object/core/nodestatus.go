@@ -6,6 +6,7 @@ import (
 
 // Reasons for a Node's Ready condition, and related Pod and container reasons.
 const (
+	ReasonJoining      = "Joining"      // the node is new and has not been ready yet
 	ReasonAgentGone    = "AgentGone"    // the agent is down but the host is up
 	ReasonDisconnected = "Disconnected" // the agent is running but has no stream to the leader
 	ReasonNodeLost     = "NodeLost"     // the host is unreachable; its Pods are replaced
