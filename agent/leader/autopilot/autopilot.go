@@ -51,7 +51,7 @@ func (a *autopilot) Controller() *controller.Controller {
 		Name: "voters", Queue: a.queue, Reconcile: a.reconcile, Resync: 10 * time.Second,
 		Watches: cache.Watches{OnNode: func(old, cur *cache.Node) {
 			if old == nil || cur == nil || !old.SameHealth(cur) {
-				a.queue.Add(controller.Everything)
+				a.EnqueueForNode(a.queue, old, cur)
 			}
 		}},
 	}

@@ -61,10 +61,13 @@ func (k changeKind) String() string {
 	return [...]string{"none", "add", "promote", "demote", "remove", "transfer leadership to"}[k]
 }
 
+// maxVoters is the number of voters in a large cluster.
+const maxVoters = 5
+
 // desiredVoters returns the number of voters for a cluster of n nodes. It is always odd, and is
 // limited by the number of eligible nodes.
 func desiredVoters(n, eligible int) int {
-	want := 5
+	want := maxVoters
 	switch {
 	case n < 3:
 		want = 1
@@ -150,7 +153,8 @@ func (a membership) Plan() *voterPlan {
 
 // rankSpares orders the spares by how well they spread the voters across zones, as if each earlier
 // spare were already a voter. Ties go to members that have caught up, so that a change in load does
-// not alter the choice during a replacement.
+// not alter the choice during a replacement. It keeps only the best maxVoters, because ranking all
+// spares would take quadratic time.
 func (t *voterPlan) rankSpares(isMember map[string]bool) {
 	inZone := map[string]int{}
 	for _, v := range t.voters {
@@ -160,7 +164,7 @@ func (t *voterPlan) rankSpares(isMember map[string]bool) {
 	}
 	left := t.spares
 	t.spares = nil
-	for len(left) > 0 {
+	for len(left) > 0 && len(t.spares) < maxVoters {
 		best := 0
 		for i := range left {
 			a, b := left[i], left[best]

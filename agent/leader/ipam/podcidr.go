@@ -39,9 +39,9 @@ func New(t *controller.Term) *Allocator { return &Allocator{Term: t, queue: cont
 func (a *Allocator) Controller() *controller.Controller {
 	return &controller.Controller{
 		Name: "addresses", Queue: a.queue, Reconcile: a.reconcile, Resync: time.Minute,
-		Watches: cache.Watches{OnNode: func(_, cur *cache.Node) {
+		Watches: cache.Watches{OnNode: func(old, cur *cache.Node) {
 			if cur != nil && cur.PodCIDRs < podCIDRsFor(cur.Capacity) {
-				a.queue.Add(controller.Everything)
+				a.EnqueueForNode(a.queue, old, cur)
 			}
 		}},
 	}

@@ -96,7 +96,7 @@ func (c *Controller) Controller() *controller.Controller {
 func (c *Controller) onNode(old, cur *cache.Node) {
 	if old == nil || cur == nil || !sameForPlacement(old, cur) {
 		c.nodesChanged.Store(true)
-		c.queue.Add(controller.Everything)
+		c.term.EnqueueForNode(c.queue, old, cur)
 	}
 }
 
