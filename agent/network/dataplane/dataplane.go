@@ -218,7 +218,7 @@ func New(cfg Config) *DataPlane {
 // selectors returns the kinds that the DataPlane watches.
 func (t *DataPlane) selectors() []state.Selector {
 	return []state.Selector{
-		{Kind: object.KindNode}, {Kind: object.KindService}, {Kind: object.KindEndpointSlice}, {Kind: object.KindResolvedNetworkPolicy}, {Kind: object.KindAddressPool}, {Kind: object.KindGatewayAddress},
+		{Kind: object.KindNode, Late: true}, {Kind: object.KindService}, {Kind: object.KindEndpointSlice}, {Kind: object.KindResolvedNetworkPolicy}, {Kind: object.KindAddressPool}, {Kind: object.KindGatewayAddress},
 	}
 }
 
@@ -300,22 +300,41 @@ func (t *DataPlane) watch(ctx context.Context, listen func(context.Context, func
 	}
 }
 
+// After it has reprogrammed the routes, follow delays changes of Nodes for routePace times as long
+// as that took.
+const (
+	routePace     = 10
+	maxRoutePause = 2 * time.Second
+)
+
 // follow applies committed changes from the store.
+//
+// Reprogramming the routes takes time in proportion to the number of nodes, so the changes are
+// batched while many nodes join. A change of any other kind is applied at once, together with the
+// Nodes that precede it. An endpoint therefore never lacks the route to its node.
 func (t *DataPlane) follow(ctx context.Context, store *state.Store) error {
-	for batch, err := range state.Whole(store.Follow(ctx, 0, "", t.selectors())) {
+	var pausedUntil time.Time
+	late := func() <-chan time.Time { return time.After(time.Until(pausedUntil)) }
+	for batch, err := range state.Whole(store.FollowLate(ctx, 0, "", t.selectors(), late)) {
 		if ctx.Err() != nil {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		t.applyBatch(ctx, batch)
+
+		start := time.Now()
+		rerouted := t.applyBatch(ctx, batch)
+		if rerouted {
+			pausedUntil = time.Now().Add(min(routePace*time.Since(start), maxRoutePause))
+		}
 	}
 	return nil
 }
 
-// applyBatch applies one batch of changes to the model and the kernel.
-func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
+// applyBatch applies one batch of changes to the model and the kernel. It reports whether it
+// reprogrammed the routes between nodes after their initial setup.
+func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) (rerouted bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	diff := t.model.apply(b, t.log)
@@ -327,7 +346,7 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 	t.backends.observe(b)
 	if !t.initialized {
 		t.initialize(ctx)
-		return
+		return false
 	}
 	if diff.nodes {
 		t.setOverlay(ctx)
@@ -382,6 +401,7 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 	} else {
 		t.acks.passed(b.Index)
 	}
+	return diff.nodes
 }
 
 // initialize writes the full state for the first time. It is retried until it succeeds.
