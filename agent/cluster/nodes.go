@@ -100,11 +100,15 @@ func (c *Cluster) Knows(name string) bool {
 		return true
 	}
 	key := state.Key{Kind: object.KindNode, Name: name}
-	_, ok := c.replica.Store().Get(key)
-	if member, _ := c.Member(); !ok && member { // the cache is empty if the node was partitioned right after joining
-		_, ok = c.raft.Store().Get(key)
+	if _, ok := c.replica.Store().Get(key); ok {
+		return true
 	}
-	return ok || c.inLog(name)
+	if member, _ := c.Member(); member { // the cache is empty if the node was partitioned right after joining
+		if _, ok := c.raft.Store().Get(key); ok {
+			return true
+		}
+	}
+	return c.inLog(name)
 }
 
 // inLog reports whether the local Raft log lists the node as a member. A new node can appear in the

@@ -198,7 +198,9 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 		if err != nil {
 			return 0, fmt.Errorf("join %q: %w", a, err)
 		}
-		targets = append(targets, addr)
+		if !slices.Contains(targets, addr) { // a seed is usually a voter too
+			targets = append(targets, addr)
+		}
 	}
 	g.mu.Lock()
 	for _, addr := range targets {

@@ -9,6 +9,10 @@ import (
 const (
 	// The ring is rebuilt at least this often, because dead members age out and labels change.
 	ringRebuildInterval = 10 * time.Second
+	// A rebuild visits all members, and every join requires one. The next rebuild therefore waits for
+	// ringPace times as long as the last one took.
+	ringPace     = 10
+	maxRingPause = time.Second
 )
 
 // buffers is scratch space owned by one goroutine that drives the detector.
@@ -184,7 +188,7 @@ func (g *Gossip) probePeer(name string) {
 func (g *Gossip) runRing(ctx context.Context) {
 	defer g.timer.Stop()
 	var buf buffers
-	var ringAt, pruneAt time.Time
+	var ringAt, pruneAt, pausedUntil time.Time
 	for {
 		select {
 		case <-ctx.Done():
@@ -193,11 +197,15 @@ func (g *Gossip) runRing(ctx context.Context) {
 		case <-g.timer.C:
 		}
 		now := time.Now()
-		if g.rebuildRing(&buf, !now.Before(ringAt)) {
+		if !now.Before(pausedUntil) && g.rebuildRing(&buf, !now.Before(ringAt)) {
 			ringAt = now.Add(ringRebuildInterval)
 			pruneAt = now
+			pausedUntil = time.Now().Add(min(ringPace*time.Since(now), maxRingPause))
 		}
 		g.mu.Lock()
+		if g.dirty {
+			ringAt = pausedUntil
+		}
 		if !now.Before(pruneAt) { // a new claim expires after all others
 			var dropped bool
 			if pruneAt, dropped = g.claims.prune(now, g.ring); dropped {
