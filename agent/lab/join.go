@@ -6,7 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"sync"
+	"time"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
@@ -29,23 +29,28 @@ func (l *Lab) join(ctx context.Context, nodes []*node, token string) error {
 	return errors.Join(l.joinTogether(ctx, nodes, args), l.save())
 }
 
+// admissionTime is added to joinTimeout for each joining node, because a busy leader admits the
+// nodes one after another.
+const admissionTime = 2 * time.Second
+
 // joinTogether starts the agents of nodes with args, and waits until each responds.
 func (l *Lab) joinTogether(ctx context.Context, nodes []*node, args []string) error {
 	errs := make([]error, len(nodes))
-	var wg sync.WaitGroup
+	launches := make([]*launch, len(nodes))
 	for i, n := range nodes {
 		l.printf("joining %s", n.Name)
-		w := &launch{node: n, done: make(chan struct{})}
+		launches[i] = &launch{node: n, done: make(chan struct{})}
 		if _, running := l.shim(n); !running { // already running if an earlier "up" was interrupted
-			w, errs[i] = l.start(n, args...)
-			if errs[i] != nil {
-				continue
-			}
+			launches[i], errs[i] = l.start(n, args...)
 		}
-		wg.Go(func() { errs[i] = l.awaitAPIFor(ctx, w, joinTimeout) })
 	}
-	wg.Wait()
+
+	// Poll one agent at a time. Polling all of them would take CPU time from the leader.
+	deadline := time.Now().Add(joinTimeout + time.Duration(len(nodes))*admissionTime)
 	for i, n := range nodes {
+		if errs[i] == nil {
+			errs[i] = l.awaitAPIFor(ctx, launches[i], time.Until(deadline))
+		}
 		n.Joined = errs[i] == nil
 	}
 	return cmp.Or(errs...)
