@@ -13,6 +13,10 @@ func growth(ctx context.Context, b *bench) error {
 	return b.withLab(ctx, 3, func(l *lab) error {
 		nodes := 3
 		for _, size := range []int{3, 10, 25, 50, 75, 100} {
+			before, err := countElections()
+			if err != nil {
+				return err
+			}
 			for nodes < size { // chapter "overload-nodes" joins many nodes at once
 				nodes = min(nodes+5, size)
 				if err := l.lab("up", "--nodes", fmt.Sprint(nodes)); err != nil {
@@ -20,6 +24,9 @@ func growth(ctx context.Context, b *bench) error {
 				}
 			}
 			sleep(ctx, 20*time.Second)
+			if err := b.reportElections(fmt.Sprintf("the cluster grows to %d nodes", size), before); err != nil {
+				return err
+			}
 			total, err := l.reportIdleCost(size)
 			if err == nil {
 				err = l.reportFailover(size)

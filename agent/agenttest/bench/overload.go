@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 )
@@ -29,6 +28,9 @@ func overload(nodes, pods int) func(context.Context, *bench) error {
 				return err
 			}
 			sleep(ctx, 20*time.Second)
+			if err := b.reportElections(fmt.Sprintf("%d nodes join at once and settle", nodes), elections{}); err != nil {
+				return err
+			}
 			before, err := l.skein("get", "pods", "-o", "json")
 			if err != nil {
 				return err
@@ -68,13 +70,9 @@ func (l *lab) agentLoad(d time.Duration) (float64, error) {
 
 // leaderChanges counts how often the agents have lost or found a leader, according to their logs. A
 // starved API could not report that.
-func leaderChanges() (n int) {
-	logs, _ := filepath.Glob(filepath.Join("/run/skein/lab", labName, "n*", "agent.log")) // the pattern is valid
-	for _, path := range logs {
-		text, _ := os.ReadFile(path) // without logs, starve fails
-		n += strings.Count(string(text), `msg="leader changed"`)
-	}
-	return n
+func leaderChanges() int {
+	logs, _ := agentLogs() // without logs, starve fails
+	return strings.Count(logs, `msg="leader changed"`)
 }
 
 // starve starves all agents for starveFor, or longer until they have logged three changes of leader.

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -14,7 +15,7 @@ import (
 	"time"
 )
 
-// joinTimeout is how long the simulated agents may take to join.
+// joinTimeout is how long each thousand of the simulated agents may take to join.
 const joinTimeout = 4 * time.Minute
 
 // swarmState is a progress line printed by the swarm command.
@@ -41,6 +42,10 @@ func swarm(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
+		before, err := countElections()
+		if err != nil {
+			return err
+		}
 		ctx, stop := context.WithCancel(ctx)
 		defer stop()
 		s, err := b.startSwarm(ctx, program, parseToken(token))
@@ -50,18 +55,31 @@ func swarm(ctx context.Context, b *bench) error {
 		defer s.wait()
 		defer stop()
 		start := time.Now()
-		for s.ready() < b.machines && time.Since(start) < joinTimeout {
+		timeout := time.Duration((b.machines+999)/1000) * joinTimeout
+		for s.ready() < b.machines && time.Since(start) < timeout {
 			if !sleep(ctx, 20*time.Millisecond) {
 				return ctx.Err()
 			}
 		}
 		joined := s.ready()
-		b.report(figure{name: fmt.Sprintf("%d simulated agents join, sync and report", joined), unit: "s", goal: "20 s for 1,000", values: []float64{seconds(time.Since(start))}})
+		took := time.Since(start)
+		agents, agentsErr := l.agentTime()
+		simulated, simulatedErr := cpuTime(s.cmd.Process.Pid)
+		if err := errors.Join(agentsErr, simulatedErr); err != nil {
+			return err
+		}
+		b.report(figure{
+			name: fmt.Sprintf("%d simulated agents join, sync and report", joined), unit: "s", goal: "20 s for 1,000", values: []float64{seconds(took)},
+			baseline: fmt.Sprintf("CPU time: real agents %s s, simulated ones %s s", number(seconds(agents)), number(seconds(simulated))),
+		})
 		if joined < b.machines {
 			s.pause() // stop further joins, and measure with the agents that have joined
 		}
 		if !sleep(ctx, 30*time.Second) {
 			return ctx.Err()
+		}
+		if err := b.reportElections(fmt.Sprintf("%d simulated agents join and settle", joined), before); err != nil {
+			return err
 		}
 		return b.sampleLeader(ctx, l, joined)
 	}, "--pod-cidr", "10.0.0.0/10") // the default range fits 2,040 nodes
