@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
+	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
@@ -169,6 +170,19 @@ func TestCompressedMessagesCountInFull(t *testing.T) {
 	}
 	user.Do("POST", skeinv1connect.ClusterServiceWatchProcedure, envelope(large), "Content-Type", "application/connect+json", "Connect-Content-Encoding", "gzip").
 		Want(http.StatusOK, "resource_exhausted", "8 MiB")
+}
+
+// The size of a request is not measured for Zstandard, which is only for responses.
+func TestZstandardRequestsAreRefused(t *testing.T) {
+	w, u := newWidgetUser(t)
+	encoder, err := zstd.NewWriter(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	request := encoder.EncodeAll([]byte(`{"kind":"pods","namespace":"shop"}`), nil)
+
+	w.Kube(u.token).Do("POST", skeinv1connect.ClusterServiceGetProcedure, string(request), "Content-Type", typeJSON, "Content-Encoding", "zstd").
+		Want(http.StatusBadRequest, "with gzip")
 }
 
 func TestBusyNamespaceDoesNotStarveOthers(t *testing.T) {

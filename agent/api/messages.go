@@ -59,7 +59,7 @@ func (s *Server) mountClientServices(mux *http.ServeMux) {
 			return []connecthttp.Option{connecthttp.WithReadMaxBytes(messageLimit(spec.Procedure))}
 		}),
 		connecthttp.WithCodecs(measuringCodec{connectproto.NewBinaryCodec()}, measuringCodec{connectproto.NewJSONCodec()}),
-		connecthttp.WithCompressors(s.Compressor()), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
+		connecthttp.WithCompressors(s.Compressors()...), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
 }
 
 // An accountingMux gives each procedure a messageBody to read.

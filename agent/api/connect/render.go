@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/rpczstd"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -151,12 +152,24 @@ const CompressMinBytes = 4 << 10
 // compressor compresses responses to clients. Compressing costs more CPU than rendering, so
 // compressor uses the fastest level and shares the renderer's slots.
 type compressor struct {
-	*connectgzip.Compressor
+	connect.Compressor
 	renderer *renderer
 }
 
-func (s *Server) Compressor() connect.Compressor {
-	return compressor{connectgzip.New(connectgzip.WithLevel(gzip.BestSpeed)), s.renderer}
+// Compressors returns the encodings of responses to clients.
+func (s *Server) Compressors() []connect.Compressor {
+	return []connect.Compressor{
+		compressor{connectgzip.New(connectgzip.WithLevel(gzip.BestSpeed)), s.renderer},
+		compressor{responsesOnly{new(rpczstd.Compressor)}, s.renderer},
+	}
+}
+
+// responsesOnly refuses compressed requests. The memory of a request is accounted for before it is
+// decompressed, and that is implemented only for gzip.
+type responsesOnly struct{ connect.Compressor }
+
+func (r responsesOnly) Decompress(io.Reader) (io.ReadCloser, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "requests can be compressed with gzip, but not with "+r.Name())
 }
 
 // Compress holds a slot until the returned writer is closed. This is brief, because Connect writes

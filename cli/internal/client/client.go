@@ -17,10 +17,12 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connectgzip"
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/rpczstd"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -133,10 +135,11 @@ func newLink(target Target) (link, error) {
 }
 
 func newClient(l link, token string, interceptors ...connect.ClientInterceptor) *connect.Client {
-	return connect.NewClient(
-		connecthttp.NewTransport(&http.Client{Transport: busyTransport{l.transport}}, l.base, connecthttp.WithReadMaxBytes(0)), // list responses grow with the cluster
-		append(interceptors, bearer(token), explainOutcome(l.server), explainTransport(l.server))...,
+	transport := connecthttp.NewTransport(&http.Client{Transport: busyTransport{l.transport}}, l.base,
+		connecthttp.WithReadMaxBytes(0), // list responses grow with the cluster
+		connecthttp.WithCompressors(new(rpczstd.Compressor), connectgzip.New()), // release 0.4.0 has only gzip
 	)
+	return connect.NewClient(transport, append(interceptors, bearer(token), explainOutcome(l.server), explainTransport(l.server))...)
 }
 
 // newTransport returns the base URL and a transport. The transport uses only HTTP/2, because exec
