@@ -24,7 +24,8 @@ type build struct {
 	dst        *tree             // destination of the current file's content; nil discards it
 	set        map[string]*entry // new or changed entries
 	deleted    map[string]bool
-	extraBytes int64 // upper bound on additional disk usage, in bytes
+	extraBytes int64  // upper bound on additional disk usage, in bytes
+	buf        []byte // the last frame, decompressed
 }
 
 // content is the size and block sums of a file.

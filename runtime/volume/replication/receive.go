@@ -298,15 +298,17 @@ func (r *receiver) run(ctx context.Context, in inbox) (Replica, error) {
 
 // applyFrame applies a records frame or a changes frame.
 func (b *build) applyFrame(kind byte, body []byte) error {
-	plain, err := decompressFrame(body)
+	var err error
+	b.buf, err = decoder().DecodeAll(body, b.buf[:0])
 	if err != nil {
 		return err
 	}
+
 	switch kind {
 	case frameRecords:
-		return replay(plain, b)
+		return replay(b.buf, b)
 	case frameChanges:
-		return b.changes(plain)
+		return b.changes(b.buf)
 	}
 	return errProtocol
 }

@@ -23,6 +23,7 @@ type sender struct {
 	frames inbox
 	sum    hash.Hash
 	report Report
+	buf    []byte // the last data frame
 
 	saved  *index // the volume's index on disk
 	base   *index // the receiver's index before the transfer
@@ -129,9 +130,9 @@ func (w *sender) progress() {
 
 // content sends a data frame and adds it to the transfer's checksum.
 func (w *sender) content(ctx context.Context, kind byte, plain []byte) error {
-	f := frameCompressed(kind, plain)
-	w.sum.Write(f)
-	return w.write(ctx, f)
+	w.buf = compressInto(w.buf, kind, plain)
+	w.sum.Write(w.buf)
+	return w.write(ctx, w.buf)
 }
 
 // finish sends the changed metadata and the trailer, and waits until the replica is committed.

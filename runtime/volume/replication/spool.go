@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"bytes"
 	"io"
 	"os"
 )
@@ -18,10 +19,11 @@ type spool struct {
 
 const spoolInMemory = 64 << 20
 
+// put does not retain b.
 func (h *spool) put(b []byte) error {
 	h.size += len(b)
 	if h.size <= h.limit {
-		h.memory = append(h.memory, b)
+		h.memory = append(h.memory, bytes.Clone(b))
 		return nil
 	}
 	if h.file == nil {

@@ -166,8 +166,14 @@ var (
 	})
 )
 
-func frameCompressed(kind byte, body []byte) []byte {
-	return frame(kind, encoder().EncodeAll(body, make([]byte, 0, len(body)/2)))
+func frameCompressed(kind byte, body []byte) []byte { return compressInto(nil, kind, body) }
+
+// compressInto is like frameCompressed, but reuses the memory of buf. An agent's heap is so small that
+// new buffers would cause a garbage collection every few frames.
+func compressInto(buf []byte, kind byte, body []byte) []byte {
+	out := encoder().EncodeAll(body, append(buf[:0], kind, 0, 0, 0, 0))
+	binary.BigEndian.PutUint32(out[1:], uint32(len(out)-5))
+	return out
 }
 
 func decompressFrame(body []byte) ([]byte, error) { return decoder().DecodeAll(body, nil) }
@@ -184,7 +190,7 @@ const (
 // recordWriter is a sink that encodes records and emits them about a megabyte at a time.
 type recordWriter struct {
 	buf  []byte
-	emit func([]byte) error // takes ownership of the buffer
+	emit func([]byte) error // must not retain the buffer
 }
 
 func (p *recordWriter) file(path string, size int64, fresh bool) error {
@@ -223,7 +229,7 @@ func (p *recordWriter) flush() error {
 		return nil
 	}
 	b := p.buf
-	p.buf = make([]byte, 0, frameSize+frameSize/4)
+	p.buf = b[:0]
 	return p.emit(b)
 }
 
