@@ -237,6 +237,30 @@ func TestConversionIsRefused(t *testing.T) {
 	}
 }
 
+// A replica of restored data would only slow down its conversion, unless that cannot finish.
+func TestRestoredDataIsReplicatedOnlyIfItsConversionFails(t *testing.T) {
+	withMirrors(t, 3, func(m *mirrorNodes) {
+		m.deployDirectory()
+		targets := func() []string {
+			return m.AssignmentOf(m.VolumeNode("data")).Volumes[m.VolumeOf("data").Name].Replicas
+		}
+
+		s := m.VolumeStateOf("data")
+		s.AwaitsMirror = true
+		m.Put(s)
+		m.run(10 * time.Second)
+		if got := targets(); len(got) > 0 {
+			t.Errorf("the data is sent to %v during its conversion", got)
+		}
+
+		m.progress(storage.ConversionProgress{Problem: "not enough space", Full: true})
+		m.run(10 * time.Second)
+		if len(targets()) == 0 {
+			t.Error("the data is not replicated although its conversion has failed")
+		}
+	})
+}
+
 // A restored directory must not be used in place of the mirrored volume that the claim asks for.
 func TestRestoredDataWaitsForItsConversion(t *testing.T) {
 	withMirrors(t, 3, func(m *mirrorNodes) {

@@ -72,7 +72,7 @@ func (p *pass) moveDeleted(v *volume) {
 // shouldSend reports whether the volume's owner should update a replica.
 func (v *volume) shouldSend(replica storage.VolumeReplica) bool {
 	if v.claim != nil {
-		return true
+		return !v.becomesMirrored() // the mirror replaces the replica before any Pod can write
 	}
 
 	pending := !isComplete(replica) && !v.ownership.New
