@@ -65,7 +65,7 @@ package: build ## Build a .deb and a tar archive in bin/package for each of PACK
 	for arch in $(PACKAGE_ARCHES); do COMPRESS=$(COMPRESS) bash agent/skeind/package/build.sh '$(VERSION)' $$arch bin/package; done
 
 .PHONY: release
-release: package ## Build the packages, the CLI for all platforms and checksums in bin/release
+release: package ## Build the packages, the CLI for all platforms and checksums in bin/release; SIGNING_KEY signs them
 	@$(INSTALL) zip
 	bash agent/skeind/package/release.sh '$(VERSION)' bin/package bin/release
 
@@ -317,7 +317,7 @@ lab-hosts: test-deps test-packages hosts-image ## Install, upgrade and reboot cl
 	TAGS=lab,hosts $(LAB_TEST) '^TestHosts$(RUN)'
 
 .PHONY: lab-drill
-lab-drill: test-deps test-packages hosts-image images ## Take a shop on three hosts through power cuts, an upgrade, reboots, a full disk and a total loss
+lab-drill: test-deps test-packages hosts-image images ## Take a shop on three hosts through power cuts, a bad migration, an upgrade, a full disk and a total loss
 	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestDrill$$'
 
 CLIENTS := $(CACHE)/clients
