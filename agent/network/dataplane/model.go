@@ -118,9 +118,11 @@ func (m *model) apply(b state.Batch, log *slog.Logger) modelDiff {
 	n.services = slices.SortedFunc(maps.Keys(touched), state.Key.Compare)
 	n.removed = m.dropInUse(n.removed)
 	for i := range n.removed { // only now, because a node's loss may come later in the batch
-		if e := &n.removed[i]; m.nodes[e.node].lost {
+		e := &n.removed[i]
+		if host := m.nodes[e.node]; host.lost {
 			e.dead = true
-			e.lost = true
+			// Other addresses outlive their endpoint: the host's own, and any in a user's EndpointSlice.
+			e.lost = slices.ContainsFunc(host.blocks, func(block netip.Prefix) bool { return block.Contains(e.addr) })
 		}
 	}
 	return n

@@ -17,7 +17,7 @@ type removedEndpoint struct {
 	addr netip.Addr
 	node string
 	dead bool // its Pod is deleted or terminating, not just removed from a Service
-	lost bool // its node is lost, so its Pod has not closed its connections
+	lost bool // it is a Pod address of a lost node, so its Pod has not closed its connections
 	lazy bool // no frontend changed, so the flush can be batched with later ones
 }
 

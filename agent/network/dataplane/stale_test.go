@@ -145,3 +145,33 @@ func TestConnectionsAreAbortedOnceALostNodesPodIsDeleted(t *testing.T) {
 		w.expectEqual("after the Pod's deletion", "[a: [{10.64.0.5:4001 10.96.0.7:80}]]", aborted)
 	})
 }
+
+// The endpoint of a Pod on the host's network has the node's address, and a user's EndpointSlice can
+// pair any address with the name of any node.
+func TestConnectionsOutsideALostNodesBlocksAreNotAborted(t *testing.T) {
+	for name, addr := range map[string]string{"host": "192.0.2.2", "Pod on another node": "10.64.2.1", "external": "203.0.113.9"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newFixture(t)
+				if err := w.dp.Admit(t.Context(), podWithHostPorts("a"), netip.MustParseAddr("10.64.0.5")); err != nil {
+					t.Fatal(err)
+				}
+				peer := netip.MustParseAddr(addr)
+				w.table.SetConnections(map[netip.Addr][]loadbalancer.Connection{
+					peer: {{Local: netip.MustParseAddrPort("10.64.0.5:4001"), Remote: netip.AddrPortFrom(peer, 5432)}},
+				})
+
+				w.put(lostNode("n2", "192.0.2.2", "10.64.1.0/24"), web(), slice(testEndpoint{addr: addr, node: "n2"}))
+				synctest.Wait()
+				w.put(slice())
+				time.Sleep(2 * flushDelay)
+
+				w.mu.Lock()
+				defer w.mu.Unlock()
+				if len(w.aborted) > 0 {
+					t.Errorf("aborted %v, want no connections", w.aborted)
+				}
+			})
+		})
+	}
+}
