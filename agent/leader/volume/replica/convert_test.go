@@ -1,6 +1,7 @@
 package replica_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -257,6 +258,24 @@ func TestRestoredDataIsReplicatedOnlyIfItsConversionFails(t *testing.T) {
 		m.run(10 * time.Second)
 		if len(targets()) == 0 {
 			t.Error("the data is not replicated although its conversion has failed")
+		}
+	})
+}
+
+// A move can start before an interrupted conversion restarts, as if the claim is undeleted during a drain.
+func TestRestoredDataIsSentToTheTargetOfItsMove(t *testing.T) {
+	withMirrors(t, 3, func(m *mirrorNodes) {
+		m.deployDirectory()
+		s := m.VolumeStateOf("data")
+		target := s.Replicas[0].Node
+		s.AwaitsMirror = true
+		s.Move = &storage.VolumeMove{To: target, Since: time.Now().UTC()}
+		m.Put(s)
+		m.run(10 * time.Second)
+
+		entry := m.AssignmentOf(m.VolumeNode("data")).Volumes[m.VolumeOf("data").Name]
+		if entry.Move == nil || !slices.Contains(entry.Replicas, target) {
+			t.Errorf("the owner has the move %+v and sends the data to %v, want a move and a transfer to %s", entry.Move, entry.Replicas, target)
 		}
 	})
 }

@@ -72,7 +72,9 @@ func (p *pass) moveDeleted(v *volume) {
 // shouldSend reports whether the volume's owner should update a replica.
 func (v *volume) shouldSend(replica storage.VolumeReplica) bool {
 	if v.claim != nil {
-		return !v.becomesMirrored() // the mirror replaces the replica before any Pod can write
+		// The mirror of restored data replaces the replica before any Pod can write. A move to another
+		// node postpones the conversion, and needs the replica.
+		return !v.move.Converts() || !v.becomesMirrored()
 	}
 
 	pending := !isComplete(replica) && !v.ownership.New
