@@ -114,8 +114,8 @@ func TestIndexIsInvisibleToOtherReaders(t *testing.T) {
 	for _, m := range group.Members() {
 		r, err := group.Open(m)
 		f.must(err)
-		if result, err := archive.Check(f.Context(), r); err != nil || result.Files != 2 {
-			t.Errorf("Check() of %s = %+v, %v; want the root and one file", m.Claim, result, err)
+		if result, err := archive.Check(f.Context(), r); err != nil || result.Files != 1 {
+			t.Errorf("Check() of %s = %+v, %v; want one file", m.Claim, result, err)
 		}
 	}
 
