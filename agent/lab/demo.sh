@@ -1,26 +1,41 @@
 #!/usr/bin/env bash
-# `make demo` runs this script. It deploys an artifact server, a build server and a web server on
-# three nodes, and subjects them to crashes, power failures, updates and a drain. It also fails over
-# a mirrored volume. Each step checks its own result. The script removes the lab when it exits, and
-# exits 0 only if all checks passed.
+# `make demo` runs this script. It deploys the shop in agent/lab/shop on three nodes, cuts the power
+# of the node with the orders, and undoes a bad migration. It then updates the shop and cuts the
+# leader's power, both under load. Each step checks its own result. The script removes the lab when
+# it exits, and exits 0 only if all checks passed.
 set -euo pipefail
 export LC_ALL=C
+export PATH=$PATH:/usr/sbin:/sbin # for mkfs.ext4
 cd "$(dirname "$0")/../.."
 
-limit=30  # timeout of each wait, in seconds
-rate=200  # requests per second during steps that must not drop any
+limit=60 # timeout of each wait, in seconds
+rate=200 # requests per second in the steps under load
 port=${PORT:-7391}
-demo=$PWD/bin/payload/demo # the program in the demo images, which is also an HTTP client
-web=https://web.localhost  # on each node, this name resolves to that node's router
-config=$(mktemp -d)
-export SKEIN_CONFIG=$config/config.json # do not touch the user's contexts
+shop_port=8391 # as in compose.yaml
+bin=$PWD/bin
+export demo=$bin/payload/demo # the program in the demo images, which is also an HTTP client
+work=$(mktemp -d)
 
-skein() { bin/skein "$@"; }
-skeind() { bin/skeind "$@"; }
+# Do not touch the user's contexts. The other variables may name a real cluster or project.
+export SKEIN_CONFIG=$work/config.json
+unset SKEIN_SOCKET SKEIN_SERVER SKEIN_TOKEN SKEIN_CA SKEIN_CONTEXT SKEIN_NAMESPACE "${!COMPOSE_@}"
+
+# Work outside the checkout, or each release would be labeled with skein's own commit.
+cp -r agent/lab/shop "$work/shop"
+cd "$work/shop"
+
+skein() { "$bin/skein" "$@"; }
+skeind() { "$bin/skeind" "$@"; }
 section() { step=$1; printf '\n== %s\n' "$1"; }
 note() { printf '   %s\n' "$*"; }
 show() { printf '\n$ %s\n' "$*"; "$@"; }
 fail() { printf '\nthe demo failed: %s\n' "$1" >&2; exit 1; }
+
+# show_briefly is like show, but prints the command's output only if it fails.
+show_briefly() {
+	printf '\n$ %s\n' "$*"
+	"$@" &>"$work/output" || fail "$(<"$work/output")"
+}
 
 finish() {
 	code=$?
@@ -33,7 +48,7 @@ finish() {
 		done
 	fi
 	skeind lab down --name demo || code=1
-	rm -rf "$config"
+	rm -rf "$work"
 	exit "$((code != 0))"
 }
 step=start
@@ -41,33 +56,16 @@ client_pid=
 trap finish EXIT
 trap 'exit 130' INT TERM
 
-# --- cluster queries -----------------------------------------------------------
-
-# pods prints "name node" for each ready Pod. If $1 is given, it prints only the Pods of that app.
-pods() {
-	skein get pods ${1:+-l "app=$1"} --no-headers -o wide 2>/dev/null |
-		awk '{ split($2, r, "/") } r[1] == r[2] && $3 == "Running" { print $1, $(NF-1) }' || true
-}
-
-# ready_nodes prints the number of ready nodes.
-ready_nodes() { skein get nodes --no-headers 2>/dev/null | awk '$2 == "Ready"' | wc -l || true; }
-
-leader() { skein get nodes --no-headers | awk '$4 == "yes" { print $1 }'; } # column LEADER
-
-# other prints a ready node that is not among its arguments.
-other() { skein get nodes --no-headers | awk -v not=" $* " '$2 == "Ready" && !index(not, " " $1 " ") { print $1; exit }'; }
-
-address() { skein get svc "$1" -o json | jq -r .spec.clusterIP; }
+can_mirror() { { : </dev/fuse && : </dev/loop-control && command -v mkfs.ext4; } &>/dev/null; }
 
 # --- time ----------------------------------------------------------------------
 
 now() { echo "${EPOCHREALTIME/./}"; } # in microseconds
 
+seconds() { printf '%d.%d s' $(($1 / 1000000)) $(($1 % 1000000 / 100000)); }
+
 # elapsed prints the seconds since the time $1.
-elapsed() {
-	local us=$(($(now) - $1))
-	printf '%d.%02d s' $((us / 1000000)) $((us % 1000000 / 10000))
-}
+elapsed() { seconds $(($(now) - $1)); }
 
 # await repeats a command until it succeeds; $1 describes the condition.
 await() {
@@ -80,227 +78,209 @@ await() {
 	done
 }
 
-# --- clients ---------------------------------------------------------------------
+# --- cluster queries -----------------------------------------------------------
 
-# from runs the demo program in the network namespace of node $1.
-from() { skeind lab exec "$1" --name demo -- "$demo" "${@:2}"; }
+# nodes prints the columns NAME, STATUS, VOTER and LEADER, among others.
+nodes() { skein get nodes --no-headers 2>/dev/null; }
 
-# build_artifact sends a request from node $1 to build the source $3 under the name $2.
-build_artifact() {
-	local start answer
-	start=$(now)
-	answer=$(from "$1" post "$web/build?name=$2" "$3") || fail "build $2 failed: $answer"
-	digest=$(jq -r .digest <<<"$answer")
-	note "$(jq -r '"Build \(.name) completed on \(.by)"' <<<"$answer") in $(elapsed "$start")."
+three_voters() { (($(nodes | awk '$2 == "Ready" && $3 == "yes"' | wc -l) == 3)); }
+
+leader() { nodes | awk '$2 == "Ready" && $4 == "yes" { print $1 }'; }
+
+# leader_is_not reports whether a node other than $1 leads.
+leader_is_not() { [[ $(leader) != @(""|"$1") ]]; }
+
+# mirrored_on prints the node with the orders, but only while their mirror is in sync.
+mirrored_on() { skein volume ls 2>/dev/null | awk '$1 == "shop/orders" && /: in sync/ && /used by/ { print $2 }'; }
+
+in_sync() { [[ -n $(mirrored_on) ]]; }
+
+# web_runs_without reports whether all three web servers are ready on nodes other than $1.
+web_runs_without() {
+	skein get pods -n shop -l app=web -o json 2>/dev/null | jq -e --arg node "$1" '[.items[]
+		| select(.spec.nodeName != $node and .metadata.deletionTimestamp == null)
+		| .status.conditions[]? | select(.type == "Ready" and .status == "True")] | length == 3' >/dev/null
 }
 
-# start_load sends requests without retries: to the web server through the router, and to the
-# artifact server directly. stop_load ends the load and fails if any request failed.
-start_load() {
-	bin/skeind lab exec "$1" --name demo -- "$demo" ask --rate "$rate" "$web/" "http://$artifacts/artifacts/$digest" >"$config/results" &
+# --- clients -------------------------------------------------------------------
+
+# visit_without lets the clients use the shop's published port on a node other than $1. They run in
+# that node's network namespace.
+visit_without() {
+	entry=n1
+	[[ $1 != n1 ]] || entry=n2
+	shop=http://$(skein get node "$entry" -o json | jq -er '.status.addresses[0].address'):$shop_port
+	await "the shop responds" get /
+}
+
+# get saves the shop's response for the path $1 in $work/response.
+get() { skeind lab exec "$entry" --name demo -- "$demo" get "$shop$1" >"$work/response" 2>/dev/null; }
+
+serves_version() { get / && [[ $(jq -r .version "$work/response") == "$1" ]]; }
+
+# start_client runs a command in the background, with its output in the file $1.
+start_client() {
+	: >"$1"
+	"$bin/skeind" lab exec "$entry" --name demo -- "${@:2}" >>"$1" &
 	client_pid=$!
 }
 
+# customer places orders at the URL $1 until the file $2 exists. It repeats each order until the shop
+# acknowledges it, and then prints its number and the time.
+customer() {
+	local number=0
+	until [[ -e $2 ]]; do
+		number=$((number + 1))
+		"$demo" post "$1" "$number" >/dev/null || return 1
+		echo "$number ${EPOCHREALTIME/./}"
+		sleep 0.05
+	done
+}
+export -f customer
+
+start_customer() { start_client "$work/acknowledged" bash -c 'customer "$@"' bash "$shop/orders" "$work/stop"; }
+
+stop_customer() {
+	touch "$work/stop"
+	wait "$client_pid" || fail "the customer gave up on an order"
+	client_pid=
+}
+
+acknowledged() { wc -l <"$work/acknowledged"; }
+
+has_acknowledged() { (($(acknowledged) >= $1)); }
+
+# longest_wait prints the longest time between two acknowledged orders.
+longest_wait() {
+	seconds "$(awk 'NR > 1 && $2 - last > max { max = $2 - last } { last = $2 } END { printf "%d", max }' "$work/acknowledged")"
+}
+
+# expect_missing checks that the shop lacks exactly $1 of the acknowledged orders.
+expect_missing() {
+	local all missing
+	await "the shop lists its orders" get /orders
+	all=$(acknowledged)
+	missing=$(comm -23 <(cut -d ' ' -f 1 "$work/acknowledged" | sort) <(sort "$work/response") | wc -l)
+	note "The shop has $((all - missing)) of the $all acknowledged orders."
+	((missing == $1)) || fail "$missing acknowledged orders are missing, want $1"
+}
+
+# start_load requests the shop's front page, without retries.
+start_load() {
+	start_client "$work/results" "$demo" ask --rate "$rate" "$shop/"
+	sleep 1
+}
+
+# stop_load ends the load, and fails if more than $1 requests failed.
 stop_load() {
 	kill "$client_pid"
 	wait "$client_pid" || true # failures are in the results
 	client_pid=
-	jq -r '"   \(.requests) requests, \(.failed) failed. The slowest took \(.slowest.ms) ms."' "$config/results"
-	jq -e '.requests > 0 and .failed == 0' "$config/results" >/dev/null || fail "requests failed: $(jq -c .failures "$config/results")"
+	[[ -s $work/results ]] || fail "the load generator printed no results"
+	jq -r '"   \(.requests) requests, \(.failed) failed. The slowest took \(.slowest.ms) ms."' "$work/results"
+	jq -e --argjson allowed "$1" '.failed <= $allowed' "$work/results" >/dev/null ||
+		fail "requests failed: $(jq -c .failures "$work/results")"
 }
 
-# --- steps -------------------------------------------------------------------------
+# --- steps ---------------------------------------------------------------------
 
-# cut_power kills node $1 and waits until all Pods run on other nodes. The remaining arguments are
-# a command to run as soon as the node is down.
-cut_power() {
-	local node=$1 name where start killing count=0 all
-	shift
-	declare -A known=()
-	while read -r name where; do known[$name]=1; done < <(pods)
-	all=${#known[@]}
-	start=$(now)
-	{ skeind lab kill "$node" --name demo && "$@"; } &
-	killing=$!
-	until ((count == all)); do
-		(($(now) - start < limit * 1000000)) || fail "after $limit s only $count of $all Pods are ready"
-		count=0
-		while read -r name where; do
-			[[ $where != "$node" ]] || continue
-			count=$((count + 1))
-			[[ -n ${known[$name]:-} ]] || note "$(printf '%-28s' "$name") is ready on $where after $(elapsed "$start")"
-			known[$name]=1
-		done < <(pods)
-	done
-	wait "$killing" || fail "killing $node failed, or the command that followed it failed"
-	note "All $all Pods are ready after $(elapsed "$start")."
+# start_lab passes its arguments to "skeind lab up".
+start_lab() {
+	section "Start three nodes on this machine, each with a real agent"
+	show_briefly skeind lab up --name demo --port "$port" "$@"
+	await "three nodes vote" three_voters
 }
 
-power_returns() {
-	skeind lab heal --name demo
-	await "three nodes are ready" three_ready
-}
-three_ready() { (($(ready_nodes) == 3)); }
-
-begin() {
-	section "Start three nodes in network namespaces, each with a real agent"
-	show skeind lab up --name demo --port "$port"
-
-	section "Deploy an artifact server, a build server and a web server, each with a name and HTTPS"
-	show skein apply -f agent/lab/story --timeout "${limit}s"
-	show skein get pods -o wide
-	show skein get ingresses
-	skein router ca >"$config/ca.crt"
-	export SSL_CERT_FILE=$config/ca.crt # the clients verify the router's certificates
-	artifacts=$(address artifacts)
-	build_artifact n1 hello 'print "hello"'
-	[[ $(from n2 get "$web/artifacts/$digest" | sha256sum) == "$digest  -" ]] || fail "the artifact does not match its digest"
-	note "$web returns the artifact with sha256 ${digest:0:12}…"
+deploy_shop() {
+	section "Run a shop from a Compose file that says nothing about skein"
+	show cat compose.yaml
+	show skein apply -f compose.yaml
+	show skein ps -o wide
 }
 
-restarted() { [[ $(skein get pods -l app=build -o json | jq '[.items[].status.containerStatuses[].restartCount] | add') == 1 ]]; }
-
-build_server_crashes() {
-	section "The build server crashes and is restarted"
-	local before=$digest
-	from n1 get "https://build.localhost/exit?code=3" >/dev/null
-	build_artifact n1 hello 'print "hello"'
-	[[ $digest == "$before" ]] || fail "the same source produced a different artifact"
-	await "the Pod reports its restart" restarted
-	show skein get pods -l app=build
-}
-
-build_node_fails() {
-	section "The build server's node loses power"
+pull_the_plug() {
+	section "Pull the plug of the node with the orders, while a customer is ordering"
 	local node
-	node=$(pods build | awk '{ print $2 }')
-	[[ -n $node ]] || fail "no build server is running"
-	note "Killing $node, and requesting a build during the outage."
-	cut_power "$node" build_artifact "$(other "$node")" outage 'print "outage"'
-	power_returns
-	show skein get nodes
-}
-
-database_node_fails() {
-	section "A database's node loses power, and its mirrored volume loses nothing"
-	if ! { : <>/dev/fuse && : <>/dev/loop-control; } 2>/dev/null; then
-		note "Skipped: mirrored volumes need the kernel modules fuse and loop."
-		return
-	fi
-	local node client url acknowledged stored
-	show skein volume mirror --default # as "skein cluster up" does
-	show skein run orders --image skein/demo:v1 --port 8080 --volume orders:/data -- lines /data
-	show skein expose deploy/orders --port 80
-	await "the mirror is in sync" mirror_in_sync
+	await "the mirror is in sync" in_sync
 	show skein volume ls
-	node=$(pods orders | awk '{ print $2 }')
-	client=$(other "$node")
-	url=http://$(address orders)/lines
-	for _ in {1..20}; do acknowledged=$(from "$client" post "$url" order) || fail "an order failed: $acknowledged"; done
-	note "$acknowledged orders are acknowledged. Killing $node."
-	cut_power "$node"
-	stored=$(from "$client" post "$url" order) || fail "an order failed: $stored"
-	((stored > acknowledged)) || fail "the next order has the number $stored, so acknowledged orders were lost"
-	note "The next order has the number $stored: none was lost."
-	power_returns
-	await "the mirror is in sync" mirror_in_sync
+	node=$(mirrored_on)
+	[[ -n $node ]] || fail "the mirror did not stay in sync"
+
+	visit_without "$node"
+	start_customer
+	await "the shop acknowledges orders" has_acknowledged 30
+	note "The shop has acknowledged $(acknowledged) orders so far."
+
+	show skeind lab kill "$node" --name demo
+	note "$node has no power, and its disk has lost all unflushed writes."
+	await "the shop acknowledges orders again" has_acknowledged $(($(acknowledged) + 30))
+	stop_customer
+	note "The shop is back. The customer's longest wait between two orders was $(longest_wait)."
+	expect_missing 0
+
+	show skeind lab start "$node" --name demo
+	await "three nodes vote" three_voters
+	await "the mirror is in sync again" in_sync
 	show skein volume ls
-	skein delete deploy/orders svc/orders &>/dev/null || fail "cannot delete the database"
-}
-mirror_in_sync() { [[ $(skein volume ls 2>/dev/null) == *": in sync"* ]]; }
-
-new_version() {
-	section "Update the artifact server at $rate requests per second"
-	start_load n1
-	show skein set image deploy/artifacts artifacts=skein/demo:v2
-	stop_load
-	jq -r '.servers | "   \(.["artifacts/v1"]) responses came from v1 and \(.["artifacts/v2"]) from v2."' "$config/results"
-	jq -e '.servers["artifacts/v2"] > 0' "$config/results" >/dev/null || fail "the new version received no requests"
 }
 
-bad_version() {
-	section "Deploy a broken version, which is rolled back automatically"
-	local code=0
-	start_load n1
-	show skein set image deploy/artifacts artifacts=skein/demo:bad || code=$?
-	stop_load
-	((code == 4)) || fail "exit code $code, want 4: rolled back"
-	jq -e '.servers["artifacts/bad"] == null' "$config/results" >/dev/null || fail "the broken version received requests"
-	show skein rollout history deploy/artifacts
-}
+bad_migration() {
+	section "Release a new version with a bad migration"
+	show cat migration.yaml
+	show skein apply -f compose.yaml -f migration.yaml
+	await "the shop runs the new version" serves_version v2
+	expect_missing "$(acknowledged)"
 
-maintenance() {
-	section "Drain a node without dropping a request"
-	local node
-	node=$(pods | awk '$2 != "n1" { print $2 }' | sort | uniq -c | sort -k1,1nr -k2 | awk 'NR == 1 { print $2 }')
-	[[ -n $node ]] || fail "all Pods are on n1"
-	note "Pods on $node: $(pods | awk -v node="$node" '$2 == node' | wc -l)"
-	start_load n1
-	show skein node drain "$node"
-	stop_load
-	[[ -z $(pods | awk -v node="$node" '$2 == node') ]] || fail "Pods are still running on $node"
-	show skein node uncordon "$node"
-}
-
-autoscaling() {
-	section "Scale up with the requests, and back down"
+	section "Undo the release, with its data"
 	local start
-	show skein autoscale deploy/web --min 2 --max 6 --requests 5
-	skein patch hpa/web -p '{"spec":{"behavior":{"scaleDown":{"stabilizationWindowSeconds":5}}}}' >/dev/null # the default is 60
 	start=$(now)
-	bin/skeind lab exec n1 --name demo -- "$demo" ask --rate 25 "$web/" >"$config/results" &
-	client_pid=$!
-	await "the web server has more Pods" more_pods
-	note "Scaled up to $(pods web | wc -l) Pods in $(elapsed "$start")."
-	stop_load
-	start=$(now)
-	await "the web server has two Pods again" two_pods
-	note "Scaled down to 2 Pods in $(elapsed "$start")."
-	show skein describe hpa/web
-	skein delete hpa/web >/dev/null
+	show skein rollout undo --data --yes
+	await "the shop runs the old version" serves_version v1
+	expect_missing 0
+	note "The old version and its data were back after $(elapsed "$start")."
 }
-more_pods() { (($(pods web | wc -l) >= 4)); }
-two_pods() { (($(pods web | wc -l) == 2)); }
+
+rolling_update() {
+	section "Update the web servers at $rate requests per second"
+	visit_without ""
+	start_load
+	show skein apply -f compose.yaml -f update.yaml
+	stop_load 0
+	jq -r '.servers | "   \(.["shop/v1"]) responses came from v1 and \(.["shop/v2"]) from v2."' "$work/results"
+	jq -e '.servers | .["shop/v1"] > 0 and .["shop/v2"] > 0' "$work/results" >/dev/null || fail "one version received no requests"
+}
 
 leader_fails() {
-	section "The leader's node loses power"
-	local node
+	section "Pull the leader's plug at $rate requests per second"
+	local node start
 	node=$(leader)
 	[[ -n $node ]] || fail "there is no leader"
-	note "Killing $node."
-	cut_power "$node"
-	build_artifact "$(other "$node")" recovered 'print "recovered"'
+	visit_without "$node"
+	start_load
+
+	start=$(now)
+	show skeind lab kill "$node" --name demo
+	await "another node leads" leader_is_not "$node"
+	await "all web servers run on the other nodes" web_runs_without "$node"
+	note "$(leader) leads, and all three web servers are ready again after $(elapsed "$start")."
+	stop_load 10 # the requests that the node had already accepted
 	show skein get nodes
-	show skein get pods -o wide
 }
 
-# explains runs "skein explain $1" and checks that the output contains $2. The remaining arguments
-# are a prefix for the command.
-explains() {
-	local text
-	text=$("${@:3}" bin/skein explain "$1")
-	printf '\n$ skein explain %s\n%s\n' "$1" "$text"
-	[[ $text == *"$2"* ]] || fail "the explanation of $1 does not contain: $2"
-}
-
-what_happened() {
-	section "Ask the new leader what happened"
-	show skein describe deploy/artifacts
-	explains deploy/artifacts "was rolled back"
-	explains "pod/$(pods build | awk '{ print $1 }')" "moved here from"
-	# Run the command on a node, because another lab or program may be using port 443 on the host.
-	SKEIN_SOCKET=/run/skein/lab/demo/$(leader)/skein.sock explains "$web" "responded with 200" skeind lab exec "$(leader)" --name demo --
-}
-
-begin
-build_server_crashes
-build_node_fails
-database_node_fails
-new_version
-bad_version
-maintenance
-autoscaling
+if can_mirror; then
+	start_lab --disk 6G # sparse virtual disks, which lose unflushed writes in a power cut
+	show skein volume mirror --default
+	note '"skein cluster up" does this for a new cluster.'
+	deploy_shop
+	pull_the_plug
+	bad_migration
+else
+	start_lab
+	deploy_shop
+	section "Skipped: the power cut of the node with the orders, and the undo of a bad migration"
+	note "Both need mirrored volumes. This host lacks the kernel module fuse or loop, or the package e2fsprogs."
+fi
+rolling_update
 leader_fails
-what_happened
 
 section "Finished in $SECONDS s; removing the lab"

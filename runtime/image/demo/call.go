@@ -12,11 +12,9 @@ import (
 )
 
 const (
-	// maxBody limits the bodies that these servers forward. They are held in memory so that
-	// requests can be retried.
+	// maxBody limits the bodies of requests and responses, which are held in memory.
 	maxBody = 8 << 20
-	// attemptTimeout limits one attempt, after which the request is retried, possibly on another
-	// Pod.
+	// attemptTimeout limits one attempt at a request. The next attempt may reach another Pod.
 	attemptTimeout = 2 * time.Second
 	// retryDelay is the delay between attempts.
 	retryDelay = 100 * time.Millisecond

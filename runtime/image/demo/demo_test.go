@@ -157,6 +157,8 @@ func TestCommandExitCodes(t *testing.T) {
 		"post without text":     {[]string{"post", "http://127.0.0.1"}, 1},
 		"ask without URL":       {[]string{"ask", "--rate", "5"}, 1},
 		"ask with invalid rate": {[]string{"ask", "--rate", "0", "http://127.0.0.1"}, 1},
+		"shop without URL":      {[]string{"shop"}, 1},
+		"orders without DIR":    {[]string{"orders"}, 1},
 		"unknown command":       {[]string{"dance"}, 2},
 	}
 	for name, tt := range tests {

@@ -1,8 +1,7 @@
 // Package main is the program in the demo images. It is a small web server that reports its
 // version, Pod and node, and that can be made to use CPU, fail or exit. The same program acts as
-// the artifact server, build server and web server of the lab's example application. The image
-// contains nothing else, not even a shell, so the program also provides a few commands that are
-// useful inside a container.
+// the two services of the shop in "make demo". The image contains nothing else, not even a shell,
+// so the program also provides a few commands that are useful inside a container.
 package main
 
 import (
@@ -37,14 +36,14 @@ func main() {
 // keep the default signal handling, because a command that is blocked on a terminal would not
 // notice the cancellation.
 func handlesSignals(args []string) bool {
-	return len(args) == 0 || slices.Contains([]string{"serve", "artifacts", "build", "web", "lines", "sleep", "count", "get", "ask"}, args[0])
+	return len(args) == 0 || slices.Contains([]string{"serve", "shop", "orders", "lines", "sleep", "count", "get", "ask"}, args[0])
 }
 
 // usage lists the commands.
 const usage = `demo [serve]           Run a web server on $PORT (8080) with /, /healthz, /burn?ms=N, /fail?for=N and /exit?code=N.
-demo artifacts [DIR]   Like serve, and store files by SHA-256: GET /artifacts/, GET and PUT /artifacts/SHA256.
-demo build             Like serve, and pack request bodies into archives: POST /build?name=N.
-demo web               Like serve, and list the artifacts and proxy to the artifact and build servers.
+demo shop URL          Like serve, and forward /orders to the server at URL.
+demo orders DIR        Like serve, and store orders. POST /orders stores and syncs the number in its body,
+                       GET /orders lists the numbers, and POST /drop deletes them all.
 demo lines [DIR]       Like serve, and store numbered lines. GET /lines returns the last number, POST /lines
                        appends and syncs a line, and POST /files?n=N&kb=N writes files with random data.
 demo sleep [SECONDS]   Sleep until SIGTERM, or for SECONDS.
@@ -69,7 +68,7 @@ func run(ctx context.Context, args []string) int {
 	}
 	var err error
 	switch command {
-	case "serve", "artifacts", "build", "web", "lines":
+	case "serve", "shop", "orders", "lines":
 		err = serveAs(ctx, command, args, log.New(os.Stdout, "", log.LstdFlags|log.LUTC))
 	case "sleep":
 		err = sleep(ctx, args)

@@ -36,30 +36,24 @@ func readVersion(path string) string {
 
 // role is the behavior that a server adds to the common endpoints.
 type role struct {
-	name    string
-	routes  map[string]http.HandlerFunc // by pattern; these override the common routes
-	run     func(ctx context.Context)   // background task, runs until ctx is done; may be nil
-	healthy func() bool                 // may be nil
+	name   string
+	routes map[string]http.HandlerFunc // by pattern; these override the common routes
 }
 
 // serveAs runs the server for the given command.
 func serveAs(ctx context.Context, command string, args []string, l *log.Logger) error {
 	r := &role{name: "demo"}
+	var err error
 	switch command {
-	case "artifacts":
-		var err error
-		if r, err = newArtifacts(args, l); err != nil {
-			return err
-		}
-	case "build":
-		r = newBuilder(l)
-	case "web":
-		r = newFrontend()
+	case "shop":
+		r, err = newShop(args)
+	case "orders":
+		r, err = newOrders(args)
 	case "lines":
-		var err error
-		if r, err = newLines(args); err != nil {
-			return err
-		}
+		r, err = newLines(args)
+	}
+	if err != nil {
+		return err
 	}
 	return serve(ctx, l, r)
 }
@@ -97,12 +91,7 @@ func serve(ctx context.Context, l *log.Logger, r *role) error {
 	}
 	l.Printf("demo %s listening on %s", s.version, listener.Addr())
 	ctx, stop := context.WithCancel(ctx)
-	var background sync.WaitGroup
-	defer background.Wait()
 	defer stop()
-	if r.run != nil {
-		background.Go(func() { r.run(ctx) })
-	}
 	web := &http.Server{Handler: s.handler(), ReadHeaderTimeout: 10 * time.Second, ErrorLog: l}
 	done := make(chan error, 1)
 	go func() {
@@ -176,7 +165,7 @@ func podName() string {
 }
 
 func (s *server) healthz(w http.ResponseWriter, _ *http.Request) {
-	if s.version == badVersion || s.failing() || s.role.healthy != nil && !s.role.healthy() {
+	if s.version == badVersion || s.failing() {
 		http.Error(w, "unhealthy", http.StatusInternalServerError)
 		return
 	}
