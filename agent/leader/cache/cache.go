@@ -37,6 +37,10 @@ type Cache struct {
 	Synced chan struct{} // closed once the first batch is applied
 	// Format returns the cluster's stored format. If it is nil, the format is the newest.
 	Format func() uint32
+	// LastOutage is when Pods last became unavailable because of their node or their volume. The
+	// start of a term counts too: a new leader does not know what has just happened, and its
+	// predecessor or the whole cluster may have lost power.
+	LastOutage time.Time
 
 	Index            uint64               // last applied log index
 	Changed          chan struct{}        // closed when Index advances

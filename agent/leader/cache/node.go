@@ -41,6 +41,9 @@ func (n *Node) Lost() bool {
 	return n.Ready == corev1.ConditionUnknown && n.Reason == object.ReasonNodeLost
 }
 
+// inService reports whether the node is ready and is not shutting down.
+func (n *Node) inService() bool { return n.Place.Ready && !n.GoingDown() }
+
 // sameResources reports whether n and o are equivalent for scheduling.
 func (n *Node) sameResources(o *Node) bool {
 	a := &n.Place

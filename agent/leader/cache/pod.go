@@ -39,6 +39,8 @@ type Pod struct {
 	CreatedAt   time.Time // Created, on this agent's clock
 	Since       time.Time // last readiness change or container start, on this agent's clock
 	runs        int32     // total container restarts
+	latestRun   time.Time // earliest possible start of the latest run of a container, on this agent's clock
+	ExitedRun   time.Time // like latestRun, for the last run that this leader saw exit; zero if none
 	Probed      bool      // every container has a readiness probe
 	Deleting    bool
 	Forced      bool             // see core.ForceDeleted

@@ -19,6 +19,7 @@ func (c *Cache) apply(b state.Batch) {
 	defer c.Unlock()
 	if b.Reset {
 		c.clear()
+		c.LastOutage = time.Now()
 	}
 	slices.SortFunc(b.Puts, func(x, y *state.Row) int { return c.rank[x.Key.Kind] - c.rank[y.Key.Kind] })
 	for _, key := range b.Deletes {
@@ -102,6 +103,9 @@ func (c *Cache) put(row *state.Row) error {
 		}
 		c.releaseName(p.Key)
 		c.agePod(p)
+		if p.Evicted != "" && p.Deleting {
+			c.LastOutage = time.Now()
+		}
 		p.Neighbor = c.sharedLabels(p)
 		c.PutPod(p)
 	default:
@@ -213,6 +217,7 @@ func (c *Cache) agePod(p *Pod) {
 	if old != nil && old.Uid != p.Uid {
 		old = nil
 	}
+	p.ageRuns(old)
 	if old != nil && old.Evicted != "" {
 		p.Eviction.At = old.Eviction.At
 	} else if p.Evicted != "" {
@@ -229,6 +234,21 @@ func (c *Cache) agePod(p *Pod) {
 		p.CreatedAt = c.LocalTime(p.Created)
 	}
 	p.Since = c.LocalTime(p.Since)
+}
+
+// ageRuns sets latestRun and ExitedRun. old is the Pod's previous version, or nil.
+func (p *Pod) ageRuns(old *Pod) {
+	p.latestRun = time.Now()
+	if old == nil {
+		return
+	}
+
+	p.ExitedRun = old.ExitedRun
+	if p.Restarts > old.Restarts {
+		p.ExitedRun = old.latestRun
+	} else if p.runs == old.runs {
+		p.latestRun = old.latestRun
+	}
 }
 
 // ageNode sets n.Since. It ignores the timestamp of a node that is not ready, so that timeouts
@@ -275,6 +295,9 @@ func (c *Cache) sharedLabels(p *Pod) *scheduling.Labels {
 func (c *Cache) putNode(n *Node) {
 	old := c.Nodes[n.Place.Name]
 	c.Nodes[n.Place.Name] = n
+	if old != nil && old.inService() && !n.inService() {
+		c.LastOutage = time.Now()
+	}
 	if old == nil || !old.sameResources(n) {
 		c.updateView(n)
 	}
@@ -297,7 +320,9 @@ func (c *Cache) MarkSuspect(name string, suspect bool) {
 	c.Lock()
 	defer c.Unlock()
 	c.SetSuspect(name, suspect)
-	if !suspect {
+	if suspect {
+		c.LastOutage = time.Now() // its endpoints are removed, even if it turns out to be alive
+	} else {
 		c.updated()
 	}
 }

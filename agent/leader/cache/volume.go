@@ -3,6 +3,7 @@ package cache
 import (
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -223,6 +224,9 @@ func (c *Cache) setVolume(v *corev1.PersistentVolume) error {
 	}
 	out.Manual = storage.IsManual(v)
 	out.state = s
+	if old := c.Volumes[v.Name]; out.MovesTo != "" || old != nil && old.Node != out.Node {
+		c.LastOutage = time.Now()
+	}
 	c.Volumes[v.Name] = out
 	c.inventory.Volumes[v.Name] = v
 	c.syncShares(v.Name)

@@ -26,6 +26,7 @@ type Controller struct {
 	// Guarded by the cache lock.
 	backoffs     map[slot]workload.Backoff
 	healthySince map[string]time.Time // when each Revision was first seen healthy, by UID
+	trials       workload.Trials
 }
 
 // slot identifies the Pod of one DaemonSet on one node.
@@ -53,6 +54,7 @@ func (c *Controller) Controller() *controller.Controller {
 func (c *Controller) clear() {
 	c.backoffs = map[slot]workload.Backoff{}
 	c.healthySince = map[string]time.Time{}
+	c.trials = workload.Trials{}
 }
 
 func (c *Controller) forget(key state.Key, _ string) {

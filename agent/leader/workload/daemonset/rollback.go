@@ -18,9 +18,6 @@ import (
 const (
 	// readyTimeout is how long a Pod of a new revision may take to become available.
 	readyTimeout = 10 * time.Minute
-	// trialPeriod is how long a revision is watched for failures after it has become available on
-	// all nodes.
-	trialPeriod = 5 * time.Minute
 	// steadyPeriod is how long a Pod must stay ready before its earlier crashes are ignored.
 	steadyPeriod = 2 * time.Minute
 	// maxCrashes is the number of container restarts or Pod failures at which a new revision fails.
@@ -99,24 +96,42 @@ func (u *update) detectFailure() (*object.RevisionFailure, error) {
 
 // failingPod returns a Pod that causes the desired revision to fail, or nil. Until the revision has
 // been available on all nodes, one failing Pod fails the revision. During the trial period that
-// follows, one failing Pod is tolerated. Nodes whose previous Pod was also broken are ignored,
-// because the node may be the cause.
+// follows, one failing Pod is tolerated.
 func (u *update) failingPod() (found *cache.Pod, timedOut bool) {
 	desired := u.revisions.Desired
 	if u.set.Spec.UpdateStrategy.Type == "OnDelete" {
 		return nil, false
 	}
-	allowed := 0
-	if desired.Status.Healthy != nil {
-		if u.healthyFor() >= trialPeriod {
-			return nil, false
-		}
-		allowed = 1
+	if desired.Status.Healthy == nil {
+		return u.failingAmong(u.pods(), 0)
 	}
+	healthyFor := u.healthyFor()
+	if healthyFor >= workload.TrialPeriod {
+		return nil, false
+	}
+
+	found, recheck := u.trials.Check(u.Cache, workload.Trial{
+		Revision: string(desired.UID), HealthyAt: time.Now().Add(-healthyFor), Pods: u.pods(),
+		Owns: func(p *cache.Pod) bool { return p.Owner == u.row.UID },
+		Failing: func(pods []*cache.Pod) *cache.Pod {
+			p, _ := u.failingAmong(pods, 1) // a healthy revision has no timeout
+			return p
+		},
+	})
+	if recheck > 0 {
+		u.out.RequeueIn(recheck)
+	}
+	return found, false
+}
+
+// failingAmong returns a failing Pod of the desired revision if pods has more than allowed of them.
+// Nodes whose previous Pod was also broken are ignored, because the node may be the cause.
+func (u *update) failingAmong(pods []*cache.Pod, allowed int) (found *cache.Pod, timedOut bool) {
+	desired := u.revisions.Desired
 	bad := 0
-	for _, p := range u.Cache.ByOwner[u.row.UID].Sorted() {
+	for _, p := range pods {
 		n := u.Cache.Nodes[p.Node]
-		if p.Deleting || u.gone[p.Key] || revisionOf(p) != desired.Name || p.Number != desired.Spec.Number || n != nil && n.Ready != corev1.ConditionTrue || isDownBefore(desired.Revision, p.Node) {
+		if p.Deleting || revisionOf(p) != desired.Name || p.Number != desired.Spec.Number || n != nil && n.Ready != corev1.ConditionTrue || isDownBefore(desired.Revision, p.Node) {
 			continue
 		}
 		steady := p.Ready && time.Since(p.Since) >= steadyPeriod

@@ -37,6 +37,7 @@ type Controller struct {
 	sizes       map[string]size                 // by Deployment UID
 	pulled      map[string]*core.NextPull       // last completed pull, by Deployment UID; see preferPulled
 	adopted     map[state.Key]*adoptedSet       // ReplicaSets that Deployments control
+	trials      workload.Trials
 	config      configIndex
 }
 

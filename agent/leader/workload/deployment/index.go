@@ -17,6 +17,7 @@ func (d *Controller) clear() {
 	d.uids = map[state.Key]string{}
 	d.byParent = map[string]map[string]*revision{}
 	d.stages = map[string]stage{}
+	d.trials = workload.Trials{}
 	d.config = newConfigs()
 	d.sizes = map[string]size{}
 	d.pulled = map[string]*core.NextPull{}
@@ -93,6 +94,7 @@ func (d *Controller) setHealthyAt(r *revision) {
 func (d *Controller) removeRevision(uid string) {
 	r := d.revisions[uid]
 	delete(d.revisions, uid)
+	delete(d.trials, uid)
 	delete(d.uids, r.key)
 	if siblings := d.byParent[r.deployment]; siblings != nil {
 		delete(siblings, r.uid)

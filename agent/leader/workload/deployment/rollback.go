@@ -20,9 +20,6 @@ import (
 )
 
 const (
-	// trialPeriod is how long a revision is watched for failures after all its Pods became
-	// available.
-	trialPeriod = 5 * time.Minute
 	// steadyPeriod is how long the Pods of a failed revision must stay ready before it is trusted
 	// again.
 	steadyPeriod = 2 * time.Minute
@@ -207,6 +204,23 @@ func (w strategy) failingPod(pods []*cache.Pod, number int64, m revisionHealth, 
 	return found
 }
 
+// failingPod returns the Pod that causes the current revision to fail, or nil. m is the revision's
+// health.
+func (e *rollout) failingPod(m revisionHealth) (found *cache.Pod) {
+	failing := func(pods []*cache.Pod) *cache.Pod {
+		return e.strategy.failingPod(pods, e.current.number, m, time.Now())
+	}
+	if m.healthy == nil {
+		return failing(e.podsOnTrial())
+	}
+
+	found, e.recheck = e.trials.Check(e.Cache, workload.Trial{
+		Revision: e.current.uid, HealthyAt: e.current.healthyAt, Pods: e.podsOnTrial(), Failing: failing,
+		Owns: func(p *cache.Pod) bool { return e.byParent[e.row.UID][p.Owner] != nil },
+	})
+	return found
+}
+
 // countFailedPod counts a failed Pod of the current revision that is being removed.
 func (e *rollout) countFailedPod(p *cache.Pod) {
 	if p.Phase != corev1.PodFailed || e.current == nil || p.Owner != e.current.uid || p.Number != e.current.number || !e.isProgressing() {
@@ -225,13 +239,13 @@ func (e *rollout) detectFailure() error {
 		return nil
 	}
 	m := e.healthOf(e.current)
-	if m.healthy != nil && time.Since(e.current.healthyAt) >= trialPeriod {
+	if m.healthy != nil && time.Since(e.current.healthyAt) >= workload.TrialPeriod {
 		return nil
 	}
 	// The Pods may crash until their tool has done something else, such as a migration. As in
 	// Kubernetes, only the deadline applies to them.
 	deadlineOnly := apps.FollowsKubernetes(e.d) && !apps.RollsBack(e.d)
-	if p := e.strategy.failingPod(e.podsOnTrial(), e.current.number, m, time.Now()); p != nil && !deadlineOnly {
+	if p := e.failingPod(m); p != nil && !deadlineOnly {
 		e.failure = &rolloutFailure{pod: p}
 	} else if pull := workload.RejectedPull(e.allPods(), e.targetName()); pull != nil && m.healthy == nil && !deadlineOnly {
 		e.failure = &rolloutFailure{pull: pull}
@@ -290,7 +304,7 @@ func (e *rollout) rollbackForbidden() string {
 // rollBack runs the fallback revision in place of the failed revision. If the fallback is still in
 // its trial period, the period restarts.
 func (e *rollout) rollBack(failed, fallback *revision) error {
-	if time.Since(fallback.healthyAt) < trialPeriod {
+	if time.Since(fallback.healthyAt) < workload.TrialPeriod {
 		now := controller.Stamp(e.now)
 		e.setHealth(fallback, revisionHealth{healthy: &now})
 	}

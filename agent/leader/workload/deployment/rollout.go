@@ -53,6 +53,7 @@ type rollout struct {
 	counts  map[string]*object.RevisionStatus // by Revision UID
 	health  map[string]revisionHealth         // health changes, by Revision UID
 	failure *rolloutFailure                   // why the current revision is failing, or nil
+	recheck time.Duration                     // delay until a failure during the trial period is confirmed, or 0
 	held    string                            // why old Pods cannot be removed yet
 
 	step    step
@@ -151,6 +152,7 @@ func (e *rollout) write() error {
 	}
 	e.spareAdopted()
 	keepsQuota := e.keepQuota()
+	e.step.requeueIn(e.recheck)
 	e.out.RequeueAfter = e.step.requeueAfter
 	if limit := controller.PodsPerStep(e.largestObject(), e.copyBytes()); max(e.step.create, e.step.restore, len(e.step.remove)) > limit {
 		e.out.RequeueAfter = time.Nanosecond
