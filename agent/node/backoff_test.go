@@ -50,6 +50,24 @@ func TestComposeServiceRestartsWithDockersDelays(t *testing.T) {
 	})
 }
 
+func TestComposeServiceBacksOffAfterRepeatedLateCrashes(t *testing.T) {
+	for name, tt := range map[string]struct {
+		runs       time.Duration
+		code       int
+		wantStreak int
+	}{
+		"crashes every 15 s":        {15 * time.Second, 1, 9},
+		"crashes every ten minutes": {10 * time.Minute, 1, 1},
+		"completes every 15 s":      {15 * time.Second, 0, 1},
+	} {
+		attempts := []container.Status{exitedAttempt(7, 7, tt.runs, tt.code), exitedAttempt(8, 8, tt.runs, tt.code)}
+		got := planContainer(dockerBackoff, func(container.Status) bool { return true }, attempts, false, t0, t0)
+		if got.streak != tt.wantStreak {
+			t.Errorf("%s: streak = %d, want %d", name, got.streak, tt.wantStreak)
+		}
+	}
+}
+
 func TestLimitedRestartsKeepKubernetesDelays(t *testing.T) {
 	for name, limit := range map[string]func(*corev1.Pod){
 		"on-failure:9": func(pod *corev1.Pod) { pod.Annotations["compose.skein.dev/restart.c"] = "on-failure:9" },

@@ -16,6 +16,9 @@ import (
 // write to the store.
 const backoffMax = 300 * time.Second
 
+// stableRun is how long an attempt must run to end any streak of early exits.
+const stableRun = 10 * time.Minute
+
 // A backoff determines the restart delays of a container. The first restart is immediate.
 type backoff struct {
 	base  time.Duration // delay of the second restart, which doubles with each further one
@@ -23,7 +26,7 @@ type backoff struct {
 }
 
 var (
-	kubernetesBackoff = backoff{base: 10 * time.Second, reset: 10 * time.Minute}
+	kubernetesBackoff = backoff{base: 10 * time.Second, reset: stableRun}
 	// Many programs exit while their database is away, and rely on Docker's quick restarts.
 	dockerBackoff = backoff{base: 200 * time.Millisecond, reset: 10 * time.Second}
 )
@@ -86,7 +89,7 @@ func planContainer(b backoff, shouldRestart func(container.Status) bool, attempt
 	}
 	s.attempt++
 	s.streak = streak(last) + 1
-	if last.FinishedAt.Sub(last.StartedAt) >= b.reset {
+	if b.endsStreak(attempts) {
 		s.streak = 1
 	}
 	if last.LeaseLost || last.Stale || last.Interrupted {
@@ -98,6 +101,18 @@ func planContainer(b backoff, shouldRestart func(container.Status) bool, attempt
 		s.kind = doWait
 	}
 	return s
+}
+
+// endsStreak reports whether the newest attempt, which comes first, ran long enough to end a streak.
+// A container that fails again and again after such runs still backs off. It would otherwise be
+// ready nearly all the time, and neither status nor a notification would report it.
+func (b backoff) endsStreak(attempts []container.Status) bool {
+	ran := func(s container.Status) time.Duration { return s.FinishedAt.Sub(s.StartedAt) }
+	last := attempts[0]
+	if last.ExitCode != 0 && len(attempts) > 1 && ran(attempts[1]) >= b.reset {
+		return ran(last) >= stableRun
+	}
+	return ran(last) >= b.reset
 }
 
 // delay returns the restart delay after n consecutive early exits.
