@@ -199,8 +199,11 @@ groups:
       description: '"skein top ingress -A" shows the failing routes, and "skein explain https://{{ $labels.host }}" the cause.'
   - alert: SkeinContainerRestarts
     # The backoff is capped at 5 minutes, so a crash loop causes at least 3 restarts in 20 minutes.
+    # They must be spread out, because a failover of a database can cause as many within seconds.
     expr: >-
       increase(kube_pod_container_status_restarts_total[20m]) >= 3
+      and changes(kube_pod_container_status_restarts_total[8m]) > 0
+      and changes(kube_pod_container_status_restarts_total[20m]) > changes(kube_pod_container_status_restarts_total[12m])
       or increase(kube_pod_init_container_status_restarts_total[20m]) >= 3
     labels: {severity: warning}
     annotations:

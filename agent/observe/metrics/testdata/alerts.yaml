@@ -44,7 +44,7 @@ tests:
     exp_samples:
     - {labels: '{alertname="SkeinClusterMetricsMissing"}', value: 1}
     - {labels: '{alertname="SkeinNoLeader"}', value: 1}
-- name: a crash loop at the maximum backoff fires without a gap, and two restarts do not
+- name: a crash loop at the maximum backoff fires without a gap, and two restarts or one burst do not
   interval: 1m
   input_series:
   - {series: 'skein_raft_term{job="skein"}', values: 1+0x40}
@@ -52,6 +52,7 @@ tests:
     values: &loop 7+0x4 8+0x4 9+0x4 10+0x5 11+0x4 12+0x4 13+0x5 14+0x4
   - {series: 'kube_pod_init_container_status_restarts_total{pod="sidecar"}', values: *loop}
   - {series: 'kube_pod_container_status_restarts_total{pod="twice"}', values: 7+0x24 9+0x15}
+  - {series: 'kube_pod_container_status_restarts_total{pod="burst"}', values: 7+0x24 10 12+0x14}
   promql_expr_test:
   - expr: count_over_time(ALERTS{alertstate="firing"}[19m30s])
     eval_time: 40m
