@@ -2,7 +2,7 @@ package router
 
 import "time"
 
-// Limits on clients. docs/reference/ingress.md lists all limits.
+// Limits on clients. docs/reference/ingress.md lists those that a user can run into.
 const (
 	maxHeaderBytes = 64 << 10
 	maxStreams     = 250 // per HTTP/2 connection
