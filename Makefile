@@ -96,7 +96,7 @@ demo-deps: root
 	@$(UNPACK) e2fsprogs
 
 .PHONY: demo
-demo: demo-deps build ## Run a three-node cluster through failures and updates, then remove it
+demo: demo-deps build ## Pull a plug and undo a migration on a three-node cluster, then remove it
 	bash agent/lab/demo.sh
 
 .PHONY: demo-svg
