@@ -136,7 +136,7 @@ func newLink(target Target) (link, error) {
 
 func newClient(l link, token string, interceptors ...connect.ClientInterceptor) *connect.Client {
 	transport := connecthttp.NewTransport(&http.Client{Transport: busyTransport{l.transport}}, l.base,
-		connecthttp.WithReadMaxBytes(0), // list responses grow with the cluster
+		connecthttp.WithReadMaxBytes(0),                                         // list responses grow with the cluster
 		connecthttp.WithCompressors(new(rpczstd.Compressor), connectgzip.New()), // release 0.4.0 has only gzip
 	)
 	return connect.NewClient(transport, append(interceptors, bearer(token), explainOutcome(l.server), explainTransport(l.server))...)
