@@ -40,6 +40,7 @@ func TestHostRunsOnlyTheVerifiedPackage(t *testing.T) {
 			printf '#!/bin/sh\ntouch ../%s.ran\n' $name >$root/bin/skeind
 			tar -czf $name.tar.gz $root
 		done
+		head -c 100 /dev/zero >>swapped.tar.gz # a shorter file would already fail the upload
 		printf '#!/bin/sh\nfor command; do :; done\nexec sh -c "$command"\n' >bin/ssh
 		chmod +x bin/ssh`)
 	setup.Dir = dir
