@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
@@ -34,7 +35,7 @@ func (n fakeNetwork) CheckHostPorts(*corev1.Pod) error {
 }
 
 // runAndDelete runs a Pod with a preStop hook on a node with the given network, then deletes the
-// Pod. It stores the time of the deletion in start, and stops the agent ten seconds later.
+// Pod. It stores the time of the deletion in start, and stops the agent 20 seconds later.
 func (w *world) runAndDelete(network Network, grace int64, start *time.Time) {
 	n := w.newNode()
 	n.cfg.Network = network
@@ -44,7 +45,7 @@ func (w *world) runAndDelete(network Network, grace int64, start *time.Time) {
 	advance(time.Second)
 	*start = time.Now()
 	w.delete("a", grace)
-	advance(10 * time.Second)
+	advance(20 * time.Second)
 }
 
 func TestPodStopsAfterConnectionsDrain(t *testing.T) {
@@ -100,10 +101,14 @@ func TestPodStopsAfterConnectionsDrain(t *testing.T) {
 func TestReleaseSurvivesElection(t *testing.T) {
 	for name, tt := range map[string]struct {
 		election time.Duration
+		grace    int64
 		want     string
 	}{
-		"new leader elected": {time.Second, "released after 2s, stopped after 2s"},
-		"no leader elected":  {time.Hour, "stopped after 2.55s"},
+		"new leader elected":                      {time.Second, 30, "released after 2s, stopped after 2s"},
+		"slow election":                           {8 * time.Second, 30, "released after 9s, stopped after 9s"},
+		"no leader elected":                       {time.Hour, 30, "stopped after 11.05s"},
+		"no leader elected, short grace period":   {time.Hour, 4, "stopped after 5.05s"},
+		"no leader elected, minimal grace period": {time.Hour, 1, "stopped after 2.55s"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -126,11 +131,19 @@ func TestReleaseSurvivesElection(t *testing.T) {
 					}
 					record("released")
 					return nil
-				}}, 30, &start)
+				}}, tt.grace, &start)
 				if got := d.read(); got != tt.want {
 					t.Errorf("got  %s\nwant %s", got, tt.want)
 				}
 			})
 		})
+	}
+}
+
+// Without a leader, a Pod's lease expires. The Pod must get its stop signal well before that.
+func TestLeasedPodDoesNotWaitForSlowElection(t *testing.T) {
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{core.AnnotationExclusive: "true"}}}
+	if got := electionAllowance(pod, 30*time.Second); got != 0 {
+		t.Errorf("electionAllowance = %v, want 0", got)
 	}
 }

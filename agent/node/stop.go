@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/internal/notify"
 	"github.com/skein-dev/skein/runtime/container"
 )
@@ -87,7 +88,7 @@ func (w *podWorker) onlyFilesLeft(ctx context.Context, err error) bool {
 }
 
 // releaseTimeout bounds how long a terminating Pod waits for the leader to confirm that other nodes
-// have stopped sending it traffic.
+// have stopped sending it traffic. It does not include the Pod's electionAllowance.
 const releaseTimeout = 6 * time.Second
 
 // release waits until the Pod receives no new connections and has answered the pending ones. The
@@ -97,20 +98,21 @@ func (w *podWorker) release(ctx context.Context, pod *corev1.Pod) {
 	if w.released || w.remainingGrace(pod) == 0 || w.node.cfg.Network == nil {
 		return
 	}
-	releaseCtx, cancel := context.WithTimeout(ctx, releaseTimeout)
+	allowance := electionAllowance(pod, w.remainingGrace(pod))
+	releaseCtx, cancel := context.WithTimeout(ctx, releaseTimeout+allowance)
 	defer cancel()
+	var err error
 	var leaderlessSince time.Time // when the node lost contact with the leader
 	for releaseCtx.Err() == nil {
 		tried := time.Now()
-		err := w.node.cfg.Network.Release(releaseCtx, pod)
+		err = w.node.cfg.Network.Release(releaseCtx, pod)
 		if err == nil {
 			break
 		}
 		if leaderlessSince.IsZero() || time.Since(tried) > releaseRetry { // a slow failure means that a leader existed until now
 			leaderlessSince = time.Now()
 		}
-		if time.Since(leaderlessSince) > leaderlessTimeout {
-			w.log.Debug("cannot confirm that traffic to pod has stopped", "err", err)
+		if time.Since(leaderlessSince) > max(leaderlessTimeout, allowance) {
 			break
 		}
 		select {
@@ -118,6 +120,10 @@ func (w *podWorker) release(ctx context.Context, pod *corev1.Pod) {
 		case <-time.After(releaseRetry):
 		}
 	}
+	if err != nil && ctx.Err() == nil {
+		w.log.Warn("cannot confirm that traffic to pod has stopped", "err", err)
+	}
+
 	w.released = true
 	w.drainConnections(ctx, w.remainingGrace(pod)/4)
 }
@@ -139,9 +145,24 @@ func (w *podWorker) drainConnections(ctx context.Context, limit time.Duration) {
 
 const releaseRetry = 50 * time.Millisecond
 
-// leaderlessTimeout is how long release retries without a leader. Most elections take less time. If
-// no leader is elected, further waiting is useless, because other nodes receive no updates.
-const leaderlessTimeout = 1500 * time.Millisecond
+const (
+	// leaderlessTimeout is how long release retries without a leader for any Pod. Most elections
+	// take less time.
+	leaderlessTimeout = 1500 * time.Millisecond
+	// maxElectionAllowance covers an election of several terms, as on voters that are short of CPU
+	// or have slow disks.
+	maxElectionAllowance = 10 * time.Second
+)
+
+// electionAllowance returns how long a terminating Pod may wait for a slow election. Other nodes
+// may send it traffic until there is a new leader. A Pod that runs under a lease gets no allowance,
+// because it needs the rest of its lease to stop cleanly.
+func electionAllowance(pod *corev1.Pod, grace time.Duration) time.Duration {
+	if core.Leased(pod.Annotations) {
+		return 0
+	}
+	return min(grace, maxElectionAllowance)
+}
 
 // terminationDeadline returns the time by which a terminating Pod must have stopped. The grace
 // period starts at the first call, which is made when the first container is signaled. The deadline
