@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -144,7 +145,7 @@ func (o *outageBench) measure(host string, loops int, goal string) error {
 	all := figure{name: host + ": any node lost: next order", unit: "s", goal: goal}
 	slowest := figure{name: host + ": longest wait for a response or an error", unit: "s"}
 	defer func() { // report partial results on failure
-		for _, f := range append(next, all, slowest) {
+		for _, f := range slices.Concat(next, []figure{all, slowest}) {
 			o.b.report(f)
 		}
 	}()
