@@ -6,6 +6,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
 )
 
 const (
@@ -71,7 +72,8 @@ func (t Trial) unexcused(c *cache.Cache) []*cache.Pod {
 
 	recovered := c.LastOutage
 	for _, p := range c.Pods {
-		if t.Owns(p) || p.Finished() || p.OwnerKind == object.KindJob {
+		owner, _ := object.KindNamed(p.OwnerKind)
+		if t.Owns(p) || p.Finished() || owner.Pods.Serve == kind.No {
 			continue
 		}
 		if !p.Ready && (p.Since.After(horizon) || p.CreatedAt.After(horizon)) {
