@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -50,15 +49,11 @@ func (s *Server) kubePeerHandler(authenticate func(*http.Request) (backend.Calle
 // request may be repeated.
 func (s *Server) kubeForward(w http.ResponseWriter, r *http.Request, node string, hops int) (done bool) {
 	class := requestCall(r).kube.Class
-	ctx, cancel := context.WithCancel(r.Context())
-	defer cancel()
 	// A new leader is the earliest sign that the old one is down. Terminals are left alone, because
 	// clients do not reopen them.
-	if class != kube.Stream && node == s.Cfg.Consensus.Leader() {
-		var stop context.CancelFunc
-		ctx, stop = s.UntilLeaderChange(ctx)
-		defer stop()
-	}
+	toLeader := class != kube.Stream && node == s.Cfg.Consensus.Leader()
+	ctx, cancel := s.forwardContext(r, node, toLeader)
+	defer cancel()
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	done = true

@@ -157,6 +157,23 @@ func TestKubeAbandonsSilentLeader(t *testing.T) {
 	}
 }
 
+func TestKubeWriteOutlastsLateHeartbeat(t *testing.T) {
+	c := newKubeCluster(t)
+	c.addPeer("n2", afterLateHeartbeat(c.other, c.leader.Server.KubePeerHandler()))
+
+	c.client.Do("POST", kubeConfigMaps, `metadata: {name: a}`).Want(201)
+}
+
+func TestKubeAbandonsWriteWithoutElection(t *testing.T) {
+	c := newKubeCluster(t)
+	c.addPeer("n2", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		c.other.Consensus.SetLeader("")
+		<-r.Context().Done()
+	}))
+
+	c.client.Do("POST", kubeConfigMaps, `metadata: {name: a}`).Want(504, "may or may not have been applied")
+}
+
 func TestKubeForwardedWatchEndsCleanly(t *testing.T) {
 	c := newKubeCluster(t)
 	c.client.Do("POST", kubeConfigMaps, `metadata: {name: a}`).Want(201)

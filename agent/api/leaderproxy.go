@@ -82,10 +82,10 @@ func (s *Server) forwarded(next http.Handler) http.Handler {
 // maxRead is the maximum size of a read request in bytes.
 const maxRead = 64 << 10
 
-// forward proxies a call to another agent. A call to the leader is canceled as soon as that node
-// loses leadership, so that the client does not wait for a dead connection to time out. A canceled
-// read is then passed to retry, which routes it to the next leader. If a read gets no response and
-// this agent is not a voter, fallback serves the read from local state. fallback may be nil.
+// forward proxies a call to another agent. A call to the leader is canceled when that node loses
+// leadership, so that the client does not wait for a dead connection to time out. A canceled read
+// is then passed to retry, which routes it to the next leader. If a read gets no response and this
+// agent is not a voter, fallback serves the read from local state. fallback may be nil.
 func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, retry, fallback http.Handler) {
 	hops, _ := strconv.Atoi(r.Header.Get(backend.HeaderHops))
 	var body []byte
@@ -96,11 +96,8 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, re
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
 	}
-	ctx, cancel := context.WithCancel(r.Context())
 	toLeader := node == s.Cfg.Consensus.Leader()
-	if toLeader {
-		ctx, cancel = s.UntilLeaderChange(ctx)
-	}
+	ctx, cancel := s.forwardContext(r, node, toLeader)
 	defer cancel()
 	proxy := httputil.ReverseProxy{
 		Transport:     s.Cfg.Peers.Transport(),
@@ -162,6 +159,19 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, re
 		},
 	}
 	proxy.ServeHTTP(w, r.WithContext(ctx))
+}
+
+// forwardContext returns the context for a request that is forwarded to node. A canceled write has
+// an unknown outcome, so it is not given up while node may still be the leader.
+func (s *Server) forwardContext(r *http.Request, node string, toLeader bool) (context.Context, context.CancelFunc) {
+	switch {
+	case !toLeader:
+		return context.WithCancel(r.Context())
+	case requestCall(r).verb == write:
+		return s.UntilLeaderReplaced(r.Context(), node)
+	default:
+		return s.UntilLeaderChange(r.Context())
+	}
 }
 
 // cancelOnEndBody is a response body that cancels the request when the response ends. Otherwise the

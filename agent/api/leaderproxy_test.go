@@ -82,6 +82,26 @@ func TestReadSurvivesLeaderCrash(t *testing.T) {
 	}
 }
 
+// afterLateHeartbeat makes follower lose sight of the leader n2 for a moment, and then calls next.
+func afterLateHeartbeat(follower *apitest.World, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		follower.Consensus.SetLeader("")
+		time.Sleep(50 * time.Millisecond) // time to cancel the request by mistake
+		follower.Consensus.SetLeader("n2")
+		next.ServeHTTP(w, r)
+	})
+}
+
+func TestWriteOutlastsLateHeartbeat(t *testing.T) {
+	c := newKubeCluster(t)
+	c.addPeer("n2", afterLateHeartbeat(c.other, c.leader.Server.SocketHandler()))
+	client := c.other.Client(c.other.Server.SocketHandler(), "")
+
+	if _, err := client.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: "view"}); err != nil {
+		t.Errorf("CreateToken() = %v, want the leader's answer", err)
+	}
+}
+
 // electionSpy records whether a call has waited for a new leader.
 type electionSpy struct {
 	backend.Consensus

@@ -82,6 +82,28 @@ func (s *Server) UntilLeaderChange(ctx context.Context) (context.Context, contex
 	return ctx, cancel
 }
 
+// UntilLeaderReplaced returns a context that is canceled when another node leads, or when no leader
+// has been known for LeaderWait. Unlike [Server.UntilLeaderChange], it outlasts a few late
+// heartbeats, so it suits calls that cannot be repeated.
+func (s *Server) UntilLeaderReplaced(ctx context.Context, leader string) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		for {
+			changed := s.Cfg.Consensus.LeaderChanged()
+			if s.AwaitLeader(ctx) != leader {
+				return
+			}
+			select {
+			case <-ctx.Done():
+				return
+			case <-changed:
+			}
+		}
+	}()
+	return ctx, cancel
+}
+
 // unknownAge is the age of a response whose staleness is unknown.
 const unknownAge = -time.Millisecond
 
