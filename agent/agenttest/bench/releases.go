@@ -46,17 +46,7 @@ services:
     image: postgres:15
     command: [psql, -h, db, -c, %[1]q]
     depends_on: {db: {condition: service_healthy}}
-  db:
-    image: postgres:15
-    command:
-    - sh
-    - -ec
-    - |
-      if [ ! -d "$$PGDATA" ]; then
-        initdb --auth=trust
-        echo host all all all trust >>"$$PGDATA/pg_hba.conf"
-      fi
-      exec postgres -k /tmp -c 'listen_addresses=*' -c max_wal_size=128MB
+` + shopDatabase + ` -c max_wal_size=128MB
     ports: ["%[3]s:5432"]
     healthcheck: {test: "pg_isready -h localhost"}
     volumes: ["data:/var/lib/postgresql"]

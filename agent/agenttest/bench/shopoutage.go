@@ -42,17 +42,7 @@ services:
     volumes: ["./shop.py:/shop.py:ro", "uploads:/uploads"]
     healthcheck: {test: [CMD, bash, -c, "</dev/tcp/127.0.0.1/8000"], interval: 30s, timeout: 10s, retries: 3}
     depends_on: {db: {condition: service_healthy}}
-  db:
-    image: postgres:15
-    command:
-    - sh
-    - -ec
-    - |
-      if [ ! -d "$$PGDATA" ]; then
-        initdb --auth=trust
-        echo host all all all trust >>"$$PGDATA/pg_hba.conf"
-      fi
-      exec postgres -k /tmp -c 'listen_addresses=*'
+` + shopDatabase + `
     restart: unless-stopped
     healthcheck: {test: "pg_isready -h localhost", interval: 10s, timeout: 5s, retries: 5}
     volumes: ["data:/var/lib/postgresql"]
