@@ -37,7 +37,7 @@ skein volume failover data --remains n1   last resort: use data left on n1`,
 			"the data on that node is kept for seven days, or longer if it may be newer than any other copy.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "node-is-off", Usage: "confirm that the node is powered off; a node that is only unreachable may still be writing"},
-			&cli.BoolFlag{Name: "force", Usage: "with --node-is-off, fail over even if a Pod's volumes were last replicated at different times"},
+			&cli.BoolFlag{Name: "force", Usage: "with --node-is-off, fail over even if a mirrored volume's copy may be out of date, which can lose writes, or if a Pod's volumes were last replicated at different times"},
 			&cli.StringFlag{Name: "remains", Usage: "use the data that an earlier failover left on `NODE`, as shown by \"skein volume describe\""},
 		},
 		Action: s.Action(failoverVolume),
