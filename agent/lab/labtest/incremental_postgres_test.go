@@ -96,7 +96,8 @@ func TestIncrementalBackupsOfPostgreSQL(t *testing.T) {
 	}
 }
 
-// awaitScheduledBackup waits until the only schedule has created a backup that started after since.
+// awaitScheduledBackup waits until the only schedule has created a complete backup that started after
+// since. A backup that runs while a node is down may be incomplete.
 func (l *lab) awaitScheduledBackup(destination string, since time.Time) (newest listedBackup) {
 	l.Helper()
 	l.await(3*time.Minute, "a scheduled backup", func() string {
@@ -108,7 +109,7 @@ func (l *lab) awaitScheduledBackup(destination string, since time.Time) (newest 
 		}
 
 		newest = l.backups(destination)[0]
-		if newest.ID != list.Items[0].LastBackup || !newest.Time.After(since) {
+		if newest.ID != list.Items[0].LastBackup || newest.Incomplete || !newest.Time.After(since) {
 			return got.out + got.err
 		}
 		return ""

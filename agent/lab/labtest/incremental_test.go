@@ -186,6 +186,7 @@ type listedBackup struct {
 	ID          string
 	Time        time.Time
 	Size, Added int64
+	Incomplete  bool
 }
 
 // backups returns the intact backups in a destination, newest first.
