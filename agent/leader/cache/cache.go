@@ -46,6 +46,7 @@ type Cache struct {
 	Changed          chan struct{}        // closed when Index advances
 	Pods             Pods                 // without the stopped Pods that wait for finalizers
 	stopped          map[state.Key]string // controller UIDs of those Pods
+	omitted          map[string][]*Pod    // by node: the terminating Pods that Load has left out
 	ByNode           map[string]Pods
 	ByOwner          map[string]Pods // by controller UID
 	Unowned          Pods            // without a controller

@@ -26,12 +26,35 @@ func (c *Cache) Load(ctx context.Context, store *state.Store, live *Cache) error
 	live.Lock()
 	c.View.Disks.CopyMeasurements(live.View.Disks)
 	live.Unlock()
+
+	c.omitted = map[string][]*Pod{}
 	for key, p := range c.Pods {
-		if p.Deleting {
-			c.RemovePod(key)
+		if !p.Deleting {
+			continue
+		}
+		c.RemovePod(key)
+		if p.Holds() {
+			c.omitted[p.Node] = append(c.omitted[p.Node], p)
 		}
 	}
 	return nil
+}
+
+// SupposeTerminating calls do while the terminating Pods of a node still hold their capacity in a
+// snapshot. It does not call do if the node has no such Pods.
+func (c *Cache) SupposeTerminating(node string, do func()) {
+	pods := c.omitted[node]
+	if len(pods) == 0 {
+		return
+	}
+
+	for _, p := range pods {
+		c.View.PutPod(p.Placed())
+	}
+	do()
+	for _, p := range pods {
+		c.View.RemovePod(p.Placed().Key)
+	}
 }
 
 // IsSuspect reports whether a node is suspected to be down. The caller holds the cache's lock.

@@ -36,6 +36,8 @@ type casualty struct {
 	subject subject
 	served  bool
 	result  *skeinv1.PodFailover
+
+	volumeAlternatives []string // see replica.Fate.Alternatives
 }
 
 func newLoss(p *predictor, node string) *loss {
@@ -217,6 +219,7 @@ func (l *loss) failOverVolumes(anchored []*casualty) (out []*casualty) {
 		for _, claim := range c.pod.Lasting() {
 			if f, ok := byClaim[claim]; ok && f.Automatic {
 				delay = max(delay, f.After)
+				c.volumeAlternatives = f.Alternatives // a Pod's volumes fail over together
 			} else if ok && (c.result.GetOutcome() == "" || !f.Mirrored) { // a directory blocks the mirrors of its group
 				cause, reason, fix := whyWaits(f)
 				c.set(Waits, cause, reason, fix)
@@ -308,6 +311,7 @@ func (l *loss) place(c *casualty, request scheduling.Pod, choice scheduling.Choi
 	} else {
 		c.set(Moves, "", "", "")
 		c.result.To = choice.Node
+		c.result.Alternatives = slices.Clone(c.volumeAlternatives)
 		for _, other := range choice.Best[1:] {
 			if best := choice.Best[0]; other.Node != "" && other.Penalty == best.Penalty && other.Zone == best.Zone && other.Same == best.Same {
 				c.result.Alternatives = append(c.result.Alternatives, other.Node)

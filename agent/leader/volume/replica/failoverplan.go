@@ -29,6 +29,9 @@ type failoverPlan struct {
 
 func (plan failoverPlan) possible() bool { return plan.to != "" }
 
+// destination returns the node on which the Pods run in the end.
+func (plan failoverPlan) destination() string { return cmp.Or(plan.onward, plan.to) }
+
 // betterThan prefers consistent replicas, then a node on which the Pods can run, then one with room
 // for their writes, then the newest replicas.
 func (plan failoverPlan) betterThan(other failoverPlan) bool {

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"maps"
 	"time"
 
@@ -26,6 +25,8 @@ type Fate struct {
 	Automatic   bool
 	After       time.Duration
 	Destination string
+	// Alternatives are the nodes that may become the destination instead, depending on timing.
+	Alternatives []string
 	// Problem is why a failover is impossible or needs --force. It is empty if a user can confirm one.
 	Problem string
 
@@ -115,13 +116,34 @@ func (p *pass) fate(v *volume) Fate {
 	case automatic && plan.possible():
 		fate.Automatic = true
 		fate.After = delay
-		fate.Destination = cmp.Or(plan.onward, plan.to)
+		fate.Destination = plan.destination()
+		fate.Alternatives = p.alternatives(g, plan)
 	}
 	fate.Copy, fate.CopyAt = p.bestCopy(v, plan.to)
 	if fate.Copy == "" {
 		fate.CopyProblem = p.copyProblem(v)
 	}
 	return fate
+}
+
+// alternatives returns the other destinations that a plan can have when it is carried out. The
+// leader decides seconds after the failure, and the node with the copy can change in that time
+// without a user's action.
+func (p *pass) alternatives(g *group, plan failoverPlan) (nodes []string) {
+	// The node's condition may clear. For a slow disk that is likely, because the failure ends the
+	// primary's writes to it.
+	if plan.onward != "" && p.schedulerRefusal(g, plan.to, "", anchorDespiteConditions) == "" {
+		nodes = append(nodes, plan.to)
+	}
+
+	// Its terminating Pods may not have exited yet. The leader does not wait for them if another
+	// node can run the group's Pods.
+	p.term.Cache.SupposeTerminating(plan.to, func() {
+		if early := p.planFailover(g); early.possible() && early.destination() != plan.destination() {
+			nodes = append(nodes, early.destination())
+		}
+	})
+	return nodes
 }
 
 // copyProblem describes a copy that bestCopy has rejected. It returns "" if no other node has data.

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
@@ -100,6 +102,21 @@ func (p *pass) failoverRefusal(g *group, node string) string {
 }
 
 func anchor(shape *scheduling.Shape) { shape.Anchored = true }
+
+// anchorDespiteConditions is like anchor, but also tolerates the conditions that a node reports.
+func anchorDespiteConditions(shape *scheduling.Shape) {
+	anchor(shape)
+
+	var rules scheduling.Rules
+	if shape.Rules != nil {
+		rules = *shape.Rules
+	}
+	rules.Tolerations = slices.Clone(rules.Tolerations)
+	for _, key := range []string{corev1.TaintNodeDiskPressure, corev1.TaintNodeMemoryPressure, corev1.TaintNodePIDPressure} {
+		rules.Tolerations = append(rules.Tolerations, scheduling.Toleration{Key: key, Op: scheduling.Exists, Seconds: -1})
+	}
+	shape.Rules = scheduling.NewRules(rules)
+}
 
 // anchorWithoutRequests is like anchor, but also drops the resources that other Pods could free.
 func anchorWithoutRequests(shape *scheduling.Shape) {
