@@ -141,7 +141,10 @@ func (p *pass) schedulerRefusal(g *group, node, down string, relax func(*schedul
 		replacements []scheduling.Pod
 	)
 	for _, pod := range g.pods {
-		if pod.Finished() || pod.Deleting {
+		// An exclusive Pod on a lost node stands in for its replacement, which is created only after
+		// the lease has expired.
+		awaitsLease := pod.Exclusive && !p.term.Cache.MayRun(pod)
+		if pod.Finished() || pod.Deleting && !awaitsLease {
 			continue
 		}
 

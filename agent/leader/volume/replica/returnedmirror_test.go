@@ -131,3 +131,12 @@ func TestForecastForMirrorWithTerminatingPod(t *testing.T) {
 		})
 	}
 }
+
+// An exclusive Pod has no replacement yet when its volume fails over.
+func TestExclusivePodLeavesMirrorThatCannotRunIt(t *testing.T) {
+	withMirrors(t, 3, func(m *mirrorNodes) {
+		primary, mirror := m.afterFailover(leadertest.Exclusive)
+		m.EditNode(mirror, func(n *corev1.Node) { n.Spec.Unschedulable = true })
+		m.wantFailover(primary, func() {}, m.Self, m.Self)
+	})
+}
