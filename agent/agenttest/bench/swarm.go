@@ -15,8 +15,9 @@ import (
 	"time"
 )
 
-// joinTimeout is how long each thousand of the simulated agents may take to join.
-const joinTimeout = 4 * time.Minute
+// joinTimeout is how long the scenario waits for the next simulated agent. The leader sets the pace
+// of the joins, so their total time has no limit.
+const joinTimeout = time.Minute
 
 // swarmState is a progress line printed by the swarm command.
 type swarmState struct {
@@ -55,13 +56,17 @@ func swarm(ctx context.Context, b *bench) error {
 		defer s.wait()
 		defer stop()
 		start := time.Now()
-		timeout := time.Duration((b.machines+999)/1000) * joinTimeout
-		for s.ready() < b.machines && time.Since(start) < timeout {
+		joined := 0
+		lastJoin := start
+		for joined < b.machines && time.Since(lastJoin) < joinTimeout {
 			if !sleep(ctx, 20*time.Millisecond) {
 				return ctx.Err()
 			}
+			if ready := s.ready(); ready > joined {
+				joined = ready
+				lastJoin = time.Now()
+			}
 		}
-		joined := s.ready()
 		took := time.Since(start)
 		agents, agentsErr := l.agentTime()
 		simulated, simulatedErr := cpuTime(s.cmd.Process.Pid)
