@@ -266,7 +266,7 @@ chromium:
 
 .PHONY: browser-test
 browser-test: chromium $(AXE)/package/axe.min.js ## Test the dashboard in Chromium, and measure its first paint
-	$(TEST) -count=1 -tags browser ./agent/api/dashboard -run '^TestBrowser' -bench FirstPaint -benchtime 15x -axe $(abspath $<)
+	$(TEST) -count=1 -tags browser ./agent/api/dashboard -run '^TestBrowser' -bench FirstPaint -benchtime 15x -axe $(AXE)/package/axe.min.js
 
 .PHONY: images
 images: root ## Build the nginx, Redis, PostgreSQL, Apache, Python and Patroni images for lab tests
