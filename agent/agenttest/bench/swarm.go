@@ -56,17 +56,18 @@ func swarm(ctx context.Context, b *bench) error {
 		defer s.wait()
 		defer stop()
 		start := time.Now()
-		joined := 0
+		most := 0
 		lastJoin := start
-		for joined < b.machines && time.Since(lastJoin) < joinTimeout {
+		for most < b.machines && time.Since(lastJoin) < joinTimeout {
 			if !sleep(ctx, 20*time.Millisecond) {
 				return ctx.Err()
 			}
-			if ready := s.ready(); ready > joined {
-				joined = ready
+			if ready := s.ready(); ready > most {
+				most = ready
 				lastJoin = time.Now()
 			}
 		}
+		joined := s.ready()
 		took := time.Since(start)
 		agents, agentsErr := l.agentTime()
 		simulated, simulatedErr := cpuTime(s.cmd.Process.Pid)
