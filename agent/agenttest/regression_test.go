@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/auth/identity"
+	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -100,6 +101,37 @@ func (c *Cluster) demoted(paused *Machine) string {
 		return "the paused node is still a voter, or there is no leader"
 	}
 	return ""
+}
+
+// One voter gives up its vote just after another has failed, before the leader notices the failure.
+// The remaining voters must still have a quorum.
+func TestVoterIsReplacedDuringUnnoticedFailure(t *testing.T) {
+	t.Parallel()
+	inCluster(t, 4, func(c *Cluster) {
+		c.eventually(time.Minute, "there are three voters", c.settled)
+		c.advance(10 * time.Second) // a spare must have been up for a while
+
+		leader := c.leader()
+		followers := slices.DeleteFunc(c.up(), func(m *Machine) bool { return m == leader || !c.isVoter(m) })
+		failed, leaving := followers[0], followers[1]
+		c.PowerOff(failed)
+
+		p := c.newClient(0, leader)
+		defer p.close()
+		_, err := p.Patch(c.t.Context(), &skeinv1.PatchRequest{
+			Object:     &skeinv1.ObjectRef{Kind: object.KindNode, Name: leaving.Name},
+			MergePatch: fmt.Appendf(nil, `{"metadata": {"labels": {%q: "never"}}}`, object.LabelVoter),
+		})
+		if err != nil {
+			c.fail("label %s: %v", leaving.Name, err)
+			return
+		}
+
+		c.advance(15 * time.Second)
+		if c.leader() == nil {
+			c.fail("the cluster has no leader, although only %s is down", failed.Name)
+		}
+	})
 }
 
 // The first node is killed after it appends a second voter to its log, but before it replicates the

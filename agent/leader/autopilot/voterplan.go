@@ -122,8 +122,7 @@ func (t *voterPlan) shortageReason() string {
 	return fmt.Sprintf("the cluster needs %d voters and has %d", t.desired, len(t.voters))
 }
 
-// replace demotes a dead voter once a spare is ready to take over. Promoting the spare first would
-// raise the quorum size while a voter is missing.
+// replace replaces a dead or ineligible voter once a spare is ready to take over.
 func (t *voterPlan) replace() (memberChange, time.Duration) {
 	var unfit []candidate
 	dead := 0
@@ -150,7 +149,12 @@ func (t *voterPlan) replace() (memberChange, time.Duration) {
 	return t.swap(v, why)
 }
 
-// swap prepares the best spare and then demotes v. grow promotes the spare afterwards.
+// swap prepares the best spare and then starts to exchange it for v. shrink or grow completes the
+// exchange.
+//
+// A healthy voter keeps its vote until the spare has one, because another voter may have failed
+// without the leader having noticed yet. A dead voter is demoted first, because promoting the spare
+// would raise the quorum size while a voter is missing.
 func (t *voterPlan) swap(v candidate, why string) (memberChange, time.Duration) {
 	s := t.spares[0]
 	if left := spareMinUptime - s.since; left > 0 {
@@ -162,6 +166,8 @@ func (t *voterPlan) swap(v candidate, why string) (memberChange, time.Duration) 
 		return memberChange{addNonvoter, s.name, "it will replace voter " + v.name + " (" + why + ")"}, 0
 	case !s.caughtUp:
 		return memberChange{}, pollInterval
+	case v.alive:
+		return memberChange{promote, s.name, "it replaces voter " + v.name + " (" + why + ")"}, 0
 	}
 	return memberChange{demote, v.name, why + ", and " + s.name + " is ready"}, 0
 }

@@ -85,7 +85,8 @@ func TestVoterPlan(t *testing.T) {
 		"too many voters after node removal":         {"a+ b+ c+", "a b", "remove c"},
 		"shrink demotes dead voters first":           {"a+ b+ c+ d+ e+", "a b !c d e f", "demote c"},
 		"leader is not demoted":                      {"a+ b+", "a b", "demote b"},
-		"ineligible voter":                           {"a+ b+ c+ d", "a b ~c d", "demote c"},
+		"ineligible voter: promote replacement":      {"a+ b+ c+ d", "a b ~c d", "promote d"},
+		"ineligible voter: demote":                   {"a+ b+ c+ d+", "a b ~c d", "demote c"},
 		"ineligible leader":                          {"a+ b+ c+", "~a b c d", "transfer leadership to b"},
 		"ineligible sole voter":                      {"a+", "~a b", "add b"},
 		"successor is ready":                         {"a+ b", "~a b", "promote b"},
@@ -94,7 +95,8 @@ func TestVoterPlan(t *testing.T) {
 		"spread over zones, second":                  {"a+ d", "a/x b/x c/x d/y e/z", "add e"},
 		"vote moves to an empty zone":                {"a+ b+ c+", "a/x b/x c/y d/z", "add d"},
 		"crowded zone: add replacement":              {"a+ b+ c+", "a/x b/x c/x d/z", "add d"},
-		"crowded zone: demote":                       {"a+ b+ c+ d", "a/x b/x c/x d/z", "demote c"},
+		"crowded zone: promote replacement":          {"a+ b+ c+ d", "a/x b/x c/x d/z", "promote d"},
+		"crowded zone: demote":                       {"a+ b+ c+ d+", "a/x b/x c/x d/z", "demote c"},
 		"caught-up nonvoter is removed":              {"a+ b+ c d+", "a b c d", "remove c"},
 		"lagging nonvoter stays":                     {"a+ b+ c d+", "a b <c d", "wait"},
 		"dead nonvoter stays for a day":              {"a+ b+ c d+", "a b !c d", "wait"},
@@ -238,6 +240,9 @@ func (a membership) converge(t *rapid.T) membership {
 		}
 		if m.kind == demote && m.name == a.self {
 			t.Fatalf("the leader demotes itself")
+		}
+		if plan := a.Plan(); m.kind == demote && a.candidates[m.name].alive && len(plan.voters) == plan.desired {
+			t.Fatalf("healthy voter %s is demoted before its replacement votes: %v", m.name, a.members)
 		}
 		a.members = members
 		if !a.quorum() {
