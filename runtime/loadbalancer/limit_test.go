@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 )
 
 // All connections share one conntrack table, including those to the host itself.
@@ -32,6 +33,15 @@ func TestConntrackLimitPerPod(t *testing.T) {
 			_ = c.Close()
 			if err != nil {
 				return err
+			}
+
+			// Wait for each packet below the limit. On a slow host, a burst overflows the kernel's backlog.
+			if port >= maxTracked {
+				continue
+			}
+			_ = pc.SetReadDeadline(time.Now().Add(time.Minute))
+			if _, _, err := pc.ReadFrom(make([]byte, 1)); err != nil {
+				return fmt.Errorf("connection %d: %w", port+1, err)
 			}
 		}
 		return nil
