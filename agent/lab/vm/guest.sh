@@ -150,7 +150,7 @@ file_of() {
 limits() {
 	busybox_image $state/busybox.tar
 	check "an image is imported" skein image import $state/busybox.tar
-	pod eater 64Mi 100m 'exec tail /dev/zero' >$state/eater.yaml
+	pod eater 64Mi 500m 'exec tail /dev/zero' >$state/eater.yaml # emulation makes page faults expensive
 	pod spinner 64Mi 200m 'while :; do :; done' >$state/spinner.yaml
 	check "two Pods with limits are accepted" skein apply -f $state/eater.yaml -f $state/spinner.yaml
 	oom() { skein get pod eater -o json | grep -q '"OOMKilled"'; }
