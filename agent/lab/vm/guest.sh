@@ -29,7 +29,7 @@ soon() {
 	shift
 	until "$@" >$state/soon 2>&1; do
 		((SECONDS < end)) || { cat $state/soon; echo "timed out: $*"; return 1; }
-		sleep 0.3
+		sleep 2 # each attempt takes the only CPU from the work that it waits for
 	done
 }
 same() { [[ $1 == "$2" ]] || { echo "before: $1"; echo "after:  $2"; return 1; }; }
