@@ -200,11 +200,18 @@ func (l *Lab) clear(ctx context.Context, n *node) error {
 	return os.RemoveAll(filepath.Join(l.dataDir(n), "run"))
 }
 
+// clearCgroup kills the processes in a cgroup and removes it.
 func (l *Lab) clearCgroup(ctx context.Context, path string) error {
+	running, err := cgroupProcesses(path)
+	if err != nil {
+		return err
+	}
+	release := holdMountNamespaces(running)
+	defer release()
+
 	if err := killAll(ctx, func() ([]process, error) { return cgroupProcesses(path) }); err != nil {
 		return err
 	}
-	var err error
 	if poll(ctx, killTimeout, func() bool { err = removeCgroup(path); return err == nil }) {
 		return nil
 	}

@@ -144,3 +144,25 @@ func killAll(ctx context.Context, find func() ([]process, error)) error {
 	}
 	return errors.Join(fmt.Errorf("processes did not exit after SIGKILL: %s", strings.Join(pids, ", ")), lastErr)
 }
+
+// holdMountNamespaces keeps the mount namespaces of processes alive until release is called.
+//
+// The last process to leave a namespace unmounts its file systems, before the kernel has closed that
+// process's files. If it is the FUSE server behind one of them, as a host's mirror process is, it
+// waits forever for its own reply.
+func holdMountNamespaces(processes []process) (release func()) {
+	var held []*os.File
+	for _, p := range processes {
+		namespace, err := os.Open(fmt.Sprintf("/proc/%d/ns/mnt", p.PID))
+		if err != nil {
+			continue // it has exited
+		}
+		held = append(held, namespace)
+	}
+
+	return func() {
+		for _, namespace := range held {
+			_ = namespace.Close()
+		}
+	}
+}
