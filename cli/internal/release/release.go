@@ -81,20 +81,21 @@ func Flags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "package", Usage: "`SOURCE` of skein: a .deb or .tar.gz file, a directory of them, or the URL of either (default: next to this program)"},
 		&cli.StringFlag{Name: "sha256", Usage: "expected `CHECKSUM` of the file, or of a directory's SHA256SUMS (default: from SHA256SUMS)"},
-		&cli.StringFlag{Name: "signed-by", Usage: "accept only packages whose SHA256SUMS is signed by an SSH public key in `FILE`"},
+		&cli.StringSliceFlag{Name: "signed-by", Usage: "accept only packages whose SHA256SUMS is signed by an SSH public key in `FILE`; may be repeated"},
 	}
 }
 
 // OptionsFrom returns the options that the command line selects.
 func OptionsFrom(c *cli.Context) (Options, error) {
 	opt := Options{Source: c.String("package"), SHA256: c.String("sha256")}
-	if !c.IsSet("signed-by") {
-		return opt, nil
+	for _, name := range c.StringSlice("signed-by") {
+		keys, err := readKeys(name)
+		if err != nil {
+			return Options{}, err
+		}
+		opt.Keys = append(opt.Keys, keys...)
 	}
-
-	var err error
-	opt.Keys, err = readKeys(c.String("signed-by"))
-	return opt, err
+	return opt, nil
 }
 
 // ErrNotFound means that no source was given and there is no package next to the program.

@@ -107,6 +107,23 @@ func TestResolve(t *testing.T) {
 	}
 }
 
+func TestResolveKeepsArchiveCompressed(t *testing.T) {
+	t.Parallel()
+	const root = "skein-1.2.3-linux-arm64"
+	file := archive(root)
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Encoding", "gzip")
+		io.WriteString(w, file)
+	}))
+	defer web.Close()
+
+	r, err := Resolve(t.Context(), Options{Source: web.URL + "/" + root + ".tar.gz", SHA256: sum(file)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Close()
+}
+
 func TestVersions(t *testing.T) {
 	t.Parallel()
 	ordered := []string{"v0.3.0", "v0.4.0-dev-99-gabc", "v0.4.0-dev-100-g123-dirty", "v0.4.0-rc.1", "v0.4.0-rc.1-4-gabc", "v0.4.0-dirty", "v0.4.0-2-gabc", "v0.10.0"}

@@ -4,9 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"os"
+	"io/fs"
 	"slices"
-	"strings"
 
 	"github.com/hiddeco/sshsig"
 	"golang.org/x/crypto/ssh"
@@ -20,59 +19,31 @@ const (
 	// signatureNamespace keeps a signature that the same key made for another purpose, such as a git
 	// commit, from being accepted. release.sh signs with it, and it must never change.
 	signatureNamespace = "skein-release"
+	signatureHeader    = "-----BEGIN SSH SIGNATURE-----"
+
+	hintSign = `a release is signed with "ssh-keygen -Y sign -n ` + signatureNamespace + `"`
 )
-
-// readKeys reads a file of OpenSSH public keys, one on each line. Its errors never quote the file,
-// which may be a secret that was passed by mistake.
-func readKeys(name string) ([]ssh.PublicKey, error) {
-	if name == "" { // an unset shell variable must not turn the verification off
-		return nil, clierr.Usage("", "--signed-by requires a file")
-	}
-	data, err := os.ReadFile(name)
-	if err != nil {
-		return nil, clierr.Unreadable(err)
-	}
-
-	const hint = `pass the signer's .pub file, which has a line such as "ssh-ed25519 AAAA…", in UTF-8`
-	var keys []ssh.PublicKey
-	for i, line := range strings.Split(strings.TrimPrefix(string(data), "\ufeff"), "\n") {
-		line = strings.TrimSpace(line)
-		if line == "" || strings.HasPrefix(line, "#") {
-			continue
-		}
-		if strings.HasPrefix(line, "-----BEGIN ") && strings.HasSuffix(line, " PRIVATE KEY-----") {
-			return nil, clierr.Usage(hint, "%s contains a private key, but --signed-by requires a public key", name)
-		}
-
-		key, _, options, _, err := ssh.ParseAuthorizedKey([]byte(line))
-		if err != nil {
-			return nil, clierr.Usage(hint, "%s:%d: not an OpenSSH public key", name, i+1)
-		}
-		// Both can restrict a key, for example to a period, and nothing here would enforce that.
-		if _, certificate := key.(*ssh.Certificate); certificate || len(options) > 0 {
-			return nil, clierr.Usage(hint, "%s:%d: certificates, principals and key options are not supported", name, i+1)
-		}
-		keys = append(keys, key)
-	}
-
-	if len(keys) == 0 {
-		return nil, clierr.Usage(hint, "%s contains no public key", name)
-	}
-	return keys, nil
-}
 
 // verifySignature checks that one of keys has signed sums, the contents of a source's SHA256SUMS. It
 // returns the fingerprint of that key.
 func verifySignature(ctx context.Context, src source, sums []byte, keys []ssh.PublicKey) (string, error) {
 	armored, err := readFile(ctx, src, signatureName)
 	if err != nil {
-		return "", clierr.Failed(hintSignedFiles, "cannot verify the signature: %s", err)
+		return "", unverifiable(err)
 	}
 
 	const hintDownload = "download the release again; if the error remains, do not install it"
+	armored = decodeText(armored)
+	if !bytes.Contains(armored, []byte(signatureHeader)) {
+		return "", clierr.Failed(hintSign, "%s in %s is not an SSH signature: the line %q is missing", signatureName, src, signatureHeader)
+	}
 	signature, err := sshsig.Unarmor(armored)
 	if err != nil {
 		return "", clierr.Failed(hintDownload, "%s in %s is not an SSH signature: %s", signatureName, src, err)
+	}
+	if _, certificate := signature.PublicKey.(*ssh.Certificate); certificate {
+		return "", clierr.Failed("sign with the key instead of its certificate",
+			"%s in %s was made with a certificate, which is not supported", signatureName, src)
 	}
 
 	signer := ssh.FingerprintSHA256(signature.PublicKey)
@@ -84,8 +55,7 @@ func verifySignature(ctx context.Context, src source, sums []byte, keys []ssh.Pu
 
 	err = sshsig.Verify(bytes.NewReader(sums), signature, keys[i], signature.HashAlgorithm, signatureNamespace)
 	if errors.Is(err, sshsig.ErrNamespaceMismatch) {
-		return "", clierr.Failed(`a release is signed with "ssh-keygen -Y sign -n `+signatureNamespace+`"`,
-			"%s in %s has the namespace %q instead of %q", signatureName, src, signature.Namespace, signatureNamespace)
+		return "", clierr.Failed(hintSign, "%s in %s has the namespace %q instead of %q", signatureName, src, signature.Namespace, signatureNamespace)
 	}
 	if err != nil {
 		return "", clierr.Failed(hintDownload, "%s in %s does not match its signature: %s", sumsName, src, err)
@@ -93,4 +63,11 @@ func verifySignature(ctx context.Context, src source, sums []byte, keys []ssh.Pu
 	return signer, nil
 }
 
-const hintSignedFiles = "--signed-by requires the release's " + sumsName + " and " + signatureName + " next to the packages"
+// unverifiable returns the error for a SHA256SUMS or a signature that could not be read.
+func unverifiable(err error) error {
+	hint := ""
+	if errors.Is(err, fs.ErrNotExist) {
+		hint = "--signed-by requires the release's " + sumsName + " and " + signatureName + " next to the packages"
+	}
+	return clierr.Failed(hint, "cannot verify the signature: %s", err)
+}

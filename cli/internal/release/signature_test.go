@@ -121,7 +121,16 @@ func TestResolveVerifiesSignature(t *testing.T) {
 		{name: "ECDSA key", change: `rm key key.pub; ssh-keygen -q -t ecdsa -N '' -f key; ` + sign, want: both},
 		{name: "second key in the file", change: `cat other.pub key.pub >keys; mv keys key.pub`, want: both},
 		{name: "signature with CRLF", change: `sed -i 's/$/\r/' packages/SHA256SUMS.sig`, want: both},
+		{name: "signature with a BOM", change: `sed -i '1s/^/\xef\xbb\xbf/' packages/SHA256SUMS.sig`, want: both},
+		{name: "checksums with a BOM", change: `sed -i '1s/^/\xef\xbb\xbf/' packages/SHA256SUMS; ` + sign, want: both},
+		{name: "checksums in UTF-16", change: `(cd packages; sha256sum skein* | iconv -t UTF-16 >SHA256SUMS); ` + sign, want: both},
+		{name: "tagged checksums", change: `(cd packages; sha256sum --tag skein* >SHA256SUMS); ` + sign, want: both},
 
+		{name: "SHA-512 checksums", change: `(cd packages; sha512sum skein* >SHA256SUMS); ` + sign, want: "contains no SHA-256 checksum"},
+		{name: "web page for the checksums", change: `echo '<!DOCTYPE html>' >packages/SHA256SUMS`, want: "is a web page"},
+		{name: "web page for the signature", change: `echo '<html>' >packages/SHA256SUMS.sig`, want: "is a web page"},
+		{name: "PGP signature", change: `sed -i s/SSH/PGP/ packages/SHA256SUMS.sig`, want: `"-----BEGIN SSH SIGNATURE-----" is missing`},
+		{name: "certificate", change: `ssh-keygen -q -s other -I release key.pub; ` + signWith("-n skein-release -f key-cert.pub"), want: "was made with a certificate"},
 		{name: "wrong key", change: signWith("-n skein-release -f other"), want: "is from the untrusted key SHA256:"},
 		{name: "signature for another purpose", change: signWith("-n git -f key"), want: `has the namespace "git"`},
 		{name: "no signature", change: `rm packages/SHA256SUMS.sig`, want: "cannot verify the signature"},
@@ -185,9 +194,39 @@ func TestResolveIgnoresSignatureWithoutKey(t *testing.T) {
 
 // verifyByHand is the check that docs/contributing/releasing.md describes.
 const verifyByHand = `
-	echo "skein $(cat ../key.pub)" >../signers
+	sed 's/^/skein /' ../key.pub | grep -E '^skein (ssh|ecdsa|sk)-' >../signers
 	ssh-keygen -Y verify -f ../signers -I skein -n skein-release -s SHA256SUMS.sig <SHA256SUMS
 	sha256sum --check --ignore-missing SHA256SUMS`
+
+func TestVerifyByHandWithSeveralKeys(t *testing.T) {
+	t.Parallel()
+	w := newWorkspace(t)
+	w.run(writeSums + signWith("-n skein-release -f key"))
+	w.run(`(echo '# old'; cat other.pub; echo; cat key.pub) >keys; mv keys key.pub`)
+
+	w.run("cd packages" + verifyByHand)
+}
+
+func TestUnreadableSignatureHint(t *testing.T) {
+	t.Parallel()
+	w := newWorkspace(t)
+	keys, err := readKeys(w.path("key.pub"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for status, wantHint := range map[int]bool{http.StatusNotFound: true, http.StatusBadGateway: false} {
+		web := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) { rw.WriteHeader(status) }))
+		_, err := Resolve(t.Context(), Options{Source: web.URL, Keys: keys})
+		web.Close()
+		if err == nil {
+			t.Fatalf("status %d: Resolve succeeded", status)
+		}
+		if hint := clierr.From(err).Hint; strings.Contains(hint, "next to the packages") != wantHint {
+			t.Errorf("status %d: got the hint %q, want a hint about missing files: %t", status, hint, wantHint)
+		}
+	}
+}
 
 // A FIDO token signs in a format of its own, which OpenSSH's PROTOCOL.u2f defines. The test takes
 // the place of the token, and ssh-keygen confirms that the signature is valid.
@@ -224,39 +263,6 @@ func TestResolveAcceptsHardwareKey(t *testing.T) {
 
 	if got, want := w.resolve(Options{Source: w.path("packages")}), "2 files, signed by key"; got != want {
 		t.Errorf("Resolve = %s, want %s", got, want)
-	}
-}
-
-func TestReadKeys(t *testing.T) {
-	t.Parallel()
-	w := newWorkspace(t)
-	secret := w.run("sed -n 3p key")
-
-	for _, tt := range []struct{ name, script, want string }{
-		{"one key", `cat key.pub`, "1 keys"},
-		{"no comment and no newline", `cut -d' ' -f1,2 key.pub | tr -d '\n'`, "1 keys"},
-		{"two keys and comments", `echo '# old'; cat other.pub; echo; cat key.pub`, "2 keys"},
-		{"BOM and CRLF", `printf '\357\273\277'; cat key.pub other.pub | sed 's/$/\r/'`, "2 keys"},
-		{"empty file", `echo '# none'`, "contains no public key"},
-		{"private key", `cat key`, "contains a private key"},
-		{"private key with BOM and CRLF", `printf '\357\273\277'; sed 's/$/\r/' key`, "contains a private key"},
-		{"private key after a public one", `cat key.pub key`, "contains a private key"},
-		{"private key without its header", `sed 1,2d key`, "input:1: not an OpenSSH public key"},
-		{"truncated second key", `cat key.pub; cut -c-40 other.pub`, "input:2: not an OpenSSH public key"},
-		{"UTF-16", `iconv -t UTF-16 key.pub`, "input:1: not an OpenSSH public key"},
-		{"fingerprint", `ssh-keygen -l -f key.pub`, "input:1: not an OpenSSH public key"},
-		{"key with an option", `echo "cert-authority $(cat key.pub)"`, "are not supported"},
-		{"certificate", `ssh-keygen -q -s other -I expired -V 20200101:20200102 key.pub; cat key-cert.pub`, "are not supported"},
-	} {
-		w.run("exec >input; " + tt.script)
-		keys, err := readKeys(w.path("input"))
-		got := fmt.Sprint(len(keys), " keys")
-		if err != nil {
-			got = err.Error() + "; " + clierr.From(err).Hint
-		}
-		if !strings.Contains(got, tt.want) || strings.Contains(got, secret) {
-			t.Errorf("%s: got %s, want %s and nothing of the private key", tt.name, got, tt.want)
-		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"net/http"
 	"net/url"
@@ -113,13 +114,18 @@ func download(ctx context.Context, from *url.URL, to string) error {
 	if err != nil {
 		return err
 	}
+	if kindOf(from.Path) == Archive {
+		// Some servers label a .gz file with "Content-Encoding: gzip". Without this header, the
+		// client would decompress the archive, which changes its checksum.
+		req.Header.Set("Accept-Encoding", "identity")
+	}
 	resp, err := (&http.Client{CheckRedirect: checkRedirect}).Do(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return errors.New(resp.Status)
+		return &statusError{code: resp.StatusCode, status: resp.Status}
 	}
 	f, err := os.Create(to)
 	if err != nil {
@@ -127,6 +133,18 @@ func download(ctx context.Context, from *url.URL, to string) error {
 	}
 	_, err = io.Copy(io.MultiWriter(f, watchdog{stall}), resp.Body)
 	return errors.Join(err, f.Close())
+}
+
+// A statusError is a response other than 200 OK. It matches fs.ErrNotExist if the status is 404.
+type statusError struct {
+	code   int
+	status string
+}
+
+func (e *statusError) Error() string { return e.status }
+
+func (e *statusError) Is(target error) bool {
+	return target == fs.ErrNotExist && e.code == http.StatusNotFound
 }
 
 // A watchdog restarts its timer on every write.
@@ -147,12 +165,21 @@ func checkRedirect(req *http.Request, via []*http.Request) error {
 	return nil
 }
 
+// readFile returns the contents of a text file. It refuses a web page, which some servers send with
+// the status 200 in place of a file that is missing or requires a login.
 func readFile(ctx context.Context, src source, name string) ([]byte, error) {
 	local, err := src.fetch(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	return os.ReadFile(local)
+	text, err := os.ReadFile(local)
+	if err != nil {
+		return nil, err
+	}
+	if strings.HasPrefix(http.DetectContentType(text), "text/html") {
+		return nil, fmt.Errorf("%s in %s is a web page instead of the expected file", name, src)
+	}
+	return text, nil
 }
 
 func hashFile(name string) (sum string, size int64, err error) {

@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"regexp"
 	"strings"
 
 	"golang.org/x/crypto/ssh"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 )
@@ -30,7 +33,7 @@ func readSums(ctx context.Context, src source, checksum string, keys []ssh.Publi
 	switch {
 	case err == nil:
 	case signed:
-		return nil, "", clierr.Failed(hintSignedFiles, "cannot verify the signature: %s", err)
+		return nil, "", unverifiable(err)
 	case isRemote:
 		return nil, "", clierr.Failed("check the URL, or pass the URL of one file and its checksum with --sha256", "%s", err)
 	case errors.Is(err, fs.ErrNotExist) && checksum == "":
@@ -49,11 +52,44 @@ func readSums(ctx context.Context, src source, checksum string, keys []ssh.Publi
 		}
 	}
 
-	sums = map[string]string{}
-	for line := range strings.Lines(string(text)) {
-		if fields := strings.Fields(line); len(fields) == 2 {
-			sums[strings.TrimPrefix(strings.TrimPrefix(fields[1], "*"), "./")] = strings.ToLower(fields[0])
-		}
+	sums = parseSums(text)
+	if len(sums) == 0 && len(text) > 0 {
+		return nil, "", clierr.Failed(`write the file with "sha256sum"`, "%s in %s contains no SHA-256 checksum", sumsName, src)
 	}
 	return sums, signer, nil
+}
+
+var (
+	// plainSum matches a line from "sha256sum", in text or binary mode.
+	plainSum = regexp.MustCompile(`^([[:xdigit:]]{64})\s+\*?(\S+)$`)
+	// taggedSum matches a line from "sha256sum --tag", the "sha256" of BSD or "openssl dgst -sha256".
+	taggedSum = regexp.MustCompile(`^SHA(?:2-)?256 ?\((\S+)\) ?= ([[:xdigit:]]{64})$`)
+)
+
+// parseSums returns the checksums in text by file name, in lower case. It ignores all other lines.
+func parseSums(text []byte) map[string]string {
+	sums := map[string]string{}
+	add := func(name, checksum string) {
+		sums[strings.TrimPrefix(name, "./")] = strings.ToLower(checksum)
+	}
+
+	for line := range strings.Lines(string(decodeText(text))) {
+		line = strings.TrimSpace(line)
+		if m := plainSum.FindStringSubmatch(line); m != nil {
+			add(m[2], m[1])
+		} else if m := taggedSum.FindStringSubmatch(line); m != nil {
+			add(m[1], m[2])
+		}
+	}
+	return sums
+}
+
+// decodeText converts text that starts with a byte order mark to UTF-8 without the mark. It returns
+// other text unchanged.
+func decodeText(text []byte) []byte {
+	decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), text)
+	if err != nil {
+		return text
+	}
+	return decoded
 }
