@@ -69,6 +69,20 @@ func (p *pod) recordClaimMount(claim string, m volumeMount) {
 	}
 }
 
+// ExpectsOneWriter reports whether the manifest has the claim, and the claim is neither shared
+// between nodes nor marked with "writers: many".
+func (m *Manifest) ExpectsOneWriter(claim string) bool {
+	i := slices.IndexFunc(m.Objects, func(o Object) bool { return o.ref() == "persistentvolumeclaim/"+claim })
+	if i < 0 {
+		return false
+	}
+
+	fields := m.Objects[i].Fields
+	modes, _ := nestedObject(fields, "spec")["accessModes"].([]any)
+	shared := nestedObject(fields, "metadata", "annotations")[sharedAnnotation] == "true"
+	return !shared && !slices.Contains(modes, any("ReadWriteMany"))
+}
+
 // soleWrites returns the writable mounts of claims that lack "writers: many".
 func (p *pod) soleWrites() []volumeMount {
 	return slices.DeleteFunc(slices.Clone(p.claimWrites), p.c.allowsManyWriters)

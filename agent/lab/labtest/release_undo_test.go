@@ -3,6 +3,7 @@
 package labtest
 
 import (
+	"crypto/rand"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -31,13 +32,19 @@ volumes:
   data: {x-skein: {mirrored: true, size: 64M}}
 `
 
-func TestUndoReturnsReleaseWithData(t *testing.T) {
+// startShellLab starts three nodes that have the image shell:1.
+func startShellLab(t *testing.T) *lab {
+	t.Helper()
 	l := startLab(t, 3)
 	layer := guideLayer(t, map[string]string{"bin/sh": hostPrograms(t, "busybox")["bin/busybox"]})
 	config := v1.Config{Cmd: []string{"sh", "-c", "sleep 1d"}, Env: []string{"PATH=/bin"}, StopSignal: "SIGKILL"}
 	l.awaitCluster()
 	l.skein("image", "import", saveGuideImage(t, "shell:1", empty.Image, layer, config))
+	return l
+}
 
+func TestUndoReturnsReleaseWithData(t *testing.T) {
+	l := startShellLab(t)
 	file := filepath.Join(l.TempDir(), "compose.yaml")
 	apply := func(version int) string {
 		l.check(os.WriteFile(file, fmt.Appendf(nil, undoProject, version), 0o600))
@@ -75,4 +82,26 @@ func TestUndoReturnsReleaseWithData(t *testing.T) {
 	contains(l, "history", l.show("rollout", "history", "-p", "shop"), "undo to release 3 with its data")
 	apply(2)
 	expect("after another apply", "web-2 schema-1 order-1 schema-2")
+}
+
+func TestUndoWithDataStopsAtRestore(t *testing.T) {
+	l := startShellLab(t)
+	dir := l.TempDir()
+	file := filepath.Join(dir, "compose.yaml")
+	for version := 1; version <= 2; version++ {
+		l.check(os.WriteFile(file, fmt.Appendf(nil, undoProject, version), 0o600))
+		l.skein("apply", "-f", file, "--timeout", mirrorTimeout.String())
+	}
+	contains(l, "history", l.show("rollout", "history", "-p", "shop"), "kept for")
+
+	backups := filepath.Join(dir, "backups")
+	passphrase := filepath.Join(dir, "passphrase")
+	l.check(os.WriteFile(passphrase, []byte(rand.Text()), 0o600))
+	l.skein("backup", "create", backups, "--passphrase-file", passphrase)
+	l.show("backup", "restore", backups, "--passphrase-file", passphrase, "-n", "shop", "--replace", "--timeout", mirrorTimeout.String())
+
+	if got := l.show("rollout", "history", "-p", "shop"); strings.Contains(got, "kept for") {
+		t.Errorf("the history offers the data of a replaced volume:\n%s", got)
+	}
+	l.expectError(1, "was restored or recreated after release 1", "rollout", "undo", "-p", "shop", "--data", "--to-revision", "1", "--yes")
 }

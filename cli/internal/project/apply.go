@@ -45,10 +45,7 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 	}
 	if request.GetDryRun() {
 		copied.preview()
-		if err := manifest.Apply(s, c, cluster, m, request); err != nil || prune || c.String("output") != "" {
-			return err
-		}
-		return printObsolete(s, c, cluster, m, request)
+		return preview(s, c, cluster, m, request)
 	}
 	release, err := holdRelease(s, c, cluster)
 	if err != nil {
@@ -68,8 +65,10 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 	if err != nil {
 		return err
 	}
-	if !prune { // warn first, because an orphan may hold a port that the project needs
-		warnOrphans(s, c, orphans(project, running))
+	if !prune { // check first, because an orphan may hold a port that the project needs
+		if err := checkOrphans(s, c, project, running); err != nil {
+			return err
+		}
 	}
 	stopped := stoppedServices(project, running)
 	if len(stopped) > 0 { // check for conflicts in all fields except the replica count
@@ -116,6 +115,26 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 
 	m.WarnSurvival(c.Context, s, cluster)
 	return nil
+}
+
+// preview does a dry run of a project.
+func preview(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) error {
+	if request.GetPruneSelector() != "" {
+		return manifest.Apply(s, c, cluster, m, request)
+	}
+
+	running, err := currentWorkloads(cluster, c)
+	if err != nil {
+		return err
+	}
+	if err := checkOrphans(s, c, m.Project, running); err != nil {
+		return err
+	}
+
+	if err := manifest.Apply(s, c, cluster, m, request); err != nil || c.String("output") != "" {
+		return err
+	}
+	return printObsolete(s, c, cluster, m, request)
 }
 
 // applyChecked applies a project that has passed the dry run.
@@ -179,15 +198,6 @@ func legacyConfigMaps(s *cmdutil.Session, c *cli.Context, cluster *client.Cluste
 			"use them will restart once\n", textutil.Sanitize(strings.Join(names, ", ")))
 	}
 	return legacy, nil
-}
-
-// warnOrphans warns about services that are still running but are no longer in the file.
-func warnOrphans(s *cmdutil.Session, c *cli.Context, names []string) {
-	if len(names) > 0 {
-		hint := s.Qualify(`run "` + applyCommand(c, "--prune") + `" to delete these services and keep their volumes`)
-		fmt.Fprintf(s.Stderr, "warning: found orphan services that are no longer in the file but are still running: %s\nhint: %s\n",
-			textutil.Sanitize(strings.Join(names, ", ")), textutil.Sanitize(hint))
-	}
 }
 
 // applyCommand returns the command line that applies the same project, with extra flags.

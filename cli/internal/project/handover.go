@@ -1,8 +1,6 @@
 package project
 
 import (
-	"encoding/json"
-	"fmt"
 	"slices"
 
 	"github.com/skein-dev/skein/cli/compose"
@@ -33,15 +31,11 @@ func handovers(pods []storedPod, objects []compose.Object) (map[string]bool, err
 		if o.Service == "" {
 			continue
 		}
-		var template storedPod
-		data, err := json.Marshal(o.Template())
-		if err == nil {
-			err = json.Unmarshal(data, &template)
-		}
+		template, err := templateOf(o)
 		if err != nil {
-			return nil, fmt.Errorf("read the mounts of %s: %w", o.Service, err)
+			return nil, err
 		}
-		desired.add(o.App(), &template)
+		desired.add(o.App(), template)
 	}
 	acquired := map[string]bool{}
 	for app, volumes := range desired {

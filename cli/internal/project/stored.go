@@ -54,6 +54,19 @@ type storedPod struct {
 	}
 }
 
+// templateOf returns the Pod template of a service's workload.
+func templateOf(o compose.Object) (*storedPod, error) {
+	var template storedPod
+	data, err := json.Marshal(o.Template())
+	if err == nil {
+		err = json.Unmarshal(data, &template)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the mounts of %s: %w", o.Service, err)
+	}
+	return &template, nil
+}
+
 // storedMount is a volume mount of a storedPod.
 type storedMount struct {
 	container, target, subPath string
