@@ -165,15 +165,15 @@ func MirrorOf(store Getter, volume string) *storage.MirrorState {
 }
 
 // DataKeptUntil returns when the first of a release's snapshots expires. It returns the zero time if
-// there are none, or if one is missing. data may be nil.
-func DataKeptUntil(store Getter, data *release.Data) (until time.Time) {
+// there are none, or if one is missing or is in a volume that its claim no longer uses. data may be nil.
+func DataKeptUntil(store Getter, namespace string, data *release.Data) (until time.Time) {
 	if len(data.In(storage.ClaimFailed))+len(data.In(storage.ClaimPending)) > 0 {
 		return time.Time{}
 	}
 
 	for _, claim := range data.In(storage.ClaimSaved) {
 		mirror := MirrorOf(store, claim.Volume)
-		if mirror == nil {
+		if mirror == nil || VolumeReplaced(store, namespace, claim) {
 			return time.Time{}
 		}
 		snapshot := mirror.Snapshot(claim.Snapshot)
@@ -185,6 +185,17 @@ func DataKeptUntil(store Getter, data *release.Data) (until time.Time) {
 		}
 	}
 	return until
+}
+
+// VolumeReplaced reports whether a claim has received another volume since its snapshot was taken, as
+// it does in a restore. The snapshot stays with the earlier volume.
+func VolumeReplaced(store Getter, namespace string, saved storage.ReleaseClaim) bool {
+	row, ok := store.Get(state.Key{Kind: KindPersistentVolumeClaim, Namespace: namespace, Name: saved.Claim})
+	if !ok {
+		return false
+	}
+	claim, err := Decode[corev1.PersistentVolumeClaim](row)
+	return err == nil && claim.Spec.VolumeName != saved.Volume
 }
 
 // DataTarget returns the record of the revision to which an undo with data returns by default: the
@@ -204,7 +215,7 @@ type DataWarning struct {
 
 func newDataWarning(store Getter, cause string, h *release.History, target *release.Release) *DataWarning {
 	w := &DataWarning{Text: "the data was not rolled back, and " + cause + " may have changed it"}
-	if target == nil || DataKeptUntil(store, target.Data).IsZero() {
+	if target == nil || DataKeptUntil(store, h.Namespace, target.Data).IsZero() {
 		w.Text += "; there is no snapshot of the earlier data"
 	} else {
 		w.Command = h.Command("undo", "--data")

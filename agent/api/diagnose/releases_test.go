@@ -50,9 +50,11 @@ func TestRollbackReportsData(t *testing.T) {
 
 	for name, tt := range map[string]struct {
 		readOnly, saved bool
+		volume          string // of the claim
 		advice          string
 	}{
-		"snapshot":        {saved: true, advice: `run "skein rollout undo deploy/web --data -n default"`},
+		"snapshot":        {saved: true, volume: "pv", advice: `run "skein rollout undo deploy/web --data -n default"`},
+		"replaced volume": {saved: true, volume: "restored", advice: "restore a backup"},
 		"no snapshot":     {advice: "restore a backup"},
 		"read-only mount": {readOnly: true},
 	} {
@@ -66,6 +68,9 @@ func TestRollbackReportsData(t *testing.T) {
 			p.RollBack(object.ReasonRolledBack)
 			if tt.saved {
 				saveDataOfRevision2(p)
+				p.Put(&corev1.PersistentVolumeClaim{
+					ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "data", UID: "data"}, Spec: corev1.PersistentVolumeClaimSpec{VolumeName: tt.volume},
+				})
 			}
 
 			last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 1000})

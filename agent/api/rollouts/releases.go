@@ -64,7 +64,7 @@ func (r *handler) ListReleases(ctx context.Context, req *skeinv1.ListReleasesReq
 		for _, image := range rel.Images {
 			info.Images = append(info.Images, &skeinv1.ReleaseImage{Service: image.Service, Reference: image.Reference, Digest: image.Digest})
 		}
-		if until := object.DataKeptUntil(store, rel.Data); !until.IsZero() {
+		if until := object.DataKeptUntil(store, h.Namespace, rel.Data); !until.IsZero() {
 			info.DataUntil = until.Unix()
 		}
 		out.Releases = append(out.Releases, info)

@@ -93,7 +93,7 @@ func (c *Controller) requestUndo(ctx context.Context, h *history, req UndoReques
 	}
 
 	plan := &skeinv1.UndoPlan{From: t.undo.From, To: t.undo.To, Commit: t.commit.Message()}
-	plan.HasData = !object.DataKeptUntil(c.term.Store, t.data).IsZero()
+	plan.HasData = !object.DataKeptUntil(c.term.Store, h.Namespace, t.data).IsZero()
 	if err := c.checkClaimsExist(h, t); err != nil {
 		return nil, err
 	}
@@ -269,7 +269,10 @@ func (c *Controller) planData(ctx context.Context, h *history, t *target, plan *
 	for _, name := range slices.Sorted(maps.Keys(mounts.Claims)) {
 		entry := t.data.Claim(name)
 		if entry != nil && entry.State == storage.ClaimSaved {
-			if object.DataKeptUntil(c.term.Store, &release.Data{Claims: []storage.ReleaseClaim{*entry}}).IsZero() {
+			if object.VolumeReplaced(c.term.Store, h.Namespace, *entry) {
+				return refuse(c.otherDataHint(h, t), "persistentvolumeclaim/%s was restored or recreated after %s, and its snapshots stayed with the earlier volume", name, h.Label(t.undo.To))
+			}
+			if object.DataKeptUntil(c.term.Store, h.Namespace, &release.Data{Claims: []storage.ReleaseClaim{*entry}}).IsZero() {
 				return refuse(c.otherDataHint(h, t), "the snapshot of persistentvolumeclaim/%s with the data of %s has expired or was deleted", name, h.Label(t.undo.To))
 			}
 			t.undo.Claims = append(t.undo.Claims, *entry)
@@ -346,7 +349,7 @@ func (c *Controller) checkMayKeep(h *history, t *target, claim string) error {
 func (c *Controller) otherDataHint(h *history, t *target) string {
 	var numbers []string
 	for _, r := range h.Releases {
-		if h.IsProject() && !object.DataKeptUntil(c.term.Store, r.Data).IsZero() {
+		if h.IsProject() && !object.DataKeptUntil(c.term.Store, h.Namespace, r.Data).IsZero() {
 			numbers = append(numbers, strconv.FormatInt(r.Number, 10))
 		}
 	}
