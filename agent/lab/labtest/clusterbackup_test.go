@@ -118,5 +118,6 @@ func TestTotalLossIsRestoredWithOneCommand(t *testing.T) {
 	if got, _ := l.imageIDs("pushed"); len(got) != 1 || got[0] != imageIDs[0] {
 		t.Errorf("the pushed image is %v, want %v", got, imageIDs)
 	}
-	contains(l, "a repeated restore", l.skein("backup", "restore", backups, "--passphrase-file", passphrase), "kept the existing data in shop/data-db-0")
+	contains(l, "a repeated restore", l.show("backup", "restore", backups, "--passphrase-file", passphrase),
+		"kept the existing data in shop/data-db-0", "to return to the backup's data, add --replace")
 }

@@ -48,7 +48,7 @@ skein backup restore backups/ --passphrase-file backup.pass \
 		Description: "Requires the admin role, except with --path. Verifies the whole backup first, then restores images, " +
 			"configuration, data and finally workloads. If the restore is interrupted, run the command " +
 			"again. Without --replace, nothing is overwritten: existing objects are kept, and the " +
-			"restore fails if a claim holds different data. With --replace, the Pods that use the claims " +
+			"restore fails if a claim has data from elsewhere than this backup. With --replace, the Pods that use the claims " +
 			"are stopped until all data is replaced. If the destination has backups of several clusters, " +
 			"and the newest lacks claims of another, --from is required. The restore of an incomplete " +
 			"backup exits with code 1. Backup schedules, notification targets, DNS zones and floating " +
@@ -129,6 +129,9 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	}
 	for _, g := range plan.GetKept() {
 		fmt.Fprintf(r.out, "kept the existing data in %s\n", formatClaims(g))
+	}
+	if len(plan.GetKept()) > 0 && !r.start.GetSkipExisting() {
+		s.Warn([]string{"an earlier restore of this backup filled these claims, and they keep all changes since then; to return to the backup's data, add --replace"})
 	}
 	for _, note := range plan.GetNotes() {
 		fmt.Fprintln(s.Stderr, "note: "+textutil.Sanitize(note))
