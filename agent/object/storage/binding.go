@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
 // An Inventory holds what claims can be bound to: the existing volumes, and the classes that
@@ -98,6 +99,10 @@ func (s *Inventory) Offer(c *corev1.PersistentVolumeClaim) Offer {
 		out.Remedy = "apply that volume, or delete the claim and apply it without volumeName to get a new volume"
 		if Provisioned(c.Spec.VolumeName) {
 			out.Remedy = RestoreCommand(c.Namespace, c.Name) + ", or delete the claim and apply it without volumeName to get a new volume"
+		}
+		if id := c.Annotations[backup.AnnotationRestoredFrom]; id != "" && c.Status.Phase != corev1.ClaimLost {
+			out.WaitReason = fmt.Sprintf("has not received its data from backup %.40s yet", id)
+			out.Remedy = `wait for "skein backup restore", or run it again if it was interrupted`
 		}
 		if s.Volumes[c.Spec.VolumeName] != nil {
 			out.WaitReason = "refers to an unsuitable volume: " + mismatches[0]

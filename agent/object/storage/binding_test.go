@@ -11,6 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
 // parseObject decodes a line of YAML and applies defaults to the result.
@@ -180,5 +182,16 @@ func TestReaches(t *testing.T) {
 	}
 	if got := fmt.Sprint(Reaches(volume(t, "b", "capacity: {storage: 1Gi}"), "n1", nil)); got != "true" {
 		t.Error("a volume without affinity is not reachable")
+	}
+}
+
+func TestOfferDuringRestore(t *testing.T) {
+	t.Parallel()
+	c := claim(t, "data", "volumeName: pvc-1")
+	c.Annotations = map[string]string{backup.AnnotationRestoredFrom: "b1"}
+
+	offer := new(Inventory).Offer(c)
+	if !strings.Contains(offer.WaitReason, "backup b1") || strings.Contains(offer.Remedy, "delete") {
+		t.Errorf("got %q and %q, want the backup's ID and no advice to delete the claim", offer.WaitReason, offer.Remedy)
 	}
 }
