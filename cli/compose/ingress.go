@@ -45,10 +45,15 @@ type match struct {
 	exact      bool
 }
 
+// routeLabels returns skein's own labels, without the suffix that names a route.
+func routeLabels() []string {
+	return append([]string{hostLabel, portLabel, pathLabel, tlsLabel, reportErrorsLabel}, authLabels...)
+}
+
 // splitRouteLabel splits a key such as skein.dev/host.admin into its base label and the route's
 // name. ok is false if key is not a route label.
 func splitRouteLabel(key string) (base, name string, ok bool) {
-	for _, base := range append([]string{hostLabel, portLabel, pathLabel, tlsLabel, reportErrorsLabel}, authLabels...) {
+	for _, base := range routeLabels() {
 		if name, ok := strings.CutPrefix(key, base+"."); ok || key == base {
 			if !ok {
 				name = ""

@@ -52,8 +52,13 @@ func isMetadataKey(key string) bool {
 	if !qualified {
 		return labelName().MatchString(key)
 	}
-	return labelName().MatchString(name) && len(domain) <= 253 && labelDomain().MatchString(domain) &&
-		!strings.HasSuffix("."+domain, ".skein.dev")
+	return labelName().MatchString(name) && len(domain) <= 253 && labelDomain().MatchString(domain) && !isReservedKey(key)
+}
+
+// isReservedKey reports whether key is in skein's domain.
+func isReservedKey(key string) bool {
+	domain, _, qualified := strings.Cut(key, "/")
+	return qualified && strings.HasSuffix("."+domain, ".skein.dev")
 }
 
 // isSelectorLabel reports whether key is used in the selectors of the project's objects or of the
@@ -143,8 +148,17 @@ func (c *converter) warnLabels(s types.ServiceConfig, deployLabels types.Labels,
 		c.warn(at, "labels for %s have no effect: skein has no Docker API through which programs can read labels%s", strings.Join(sortedKeys(readers), ", "), advice)
 	}
 
-	dropped = slices.DeleteFunc(dropped, isMisspelledHostLabel)
-	if len(dropped) > 0 { // labelRoutes reports those
-		c.warn(at, "labels are ignored because Kubernetes does not allow their names: %s", strings.Join(dropped, ", "))
+	var invalid []string
+	for _, key := range dropped {
+		switch {
+		case isMisspelledHostLabel(key): // labelRoutes reports it
+		case isReservedKey(key):
+			c.warn(c.labelLine(s, key), "the label %s has no effect; skein reads only %s", key, strings.Join(routeLabels(), ", "))
+		default:
+			invalid = append(invalid, key)
+		}
+	}
+	if len(invalid) > 0 {
+		c.warn(at, "labels are ignored because Kubernetes does not allow their names: %s", strings.Join(invalid, ", "))
 	}
 }

@@ -103,8 +103,12 @@ func TestLabels(t *testing.T) {
 			"stdin:4: labels for Traefik, backup have no effect: skein has no Docker API through which programs can read labels; to route a host name to the service, add the label skein.dev/host",
 		},
 		{
-			"labels: {a b: c, skein.dev/exclusive: 'true'}", meta + "labels", "{" + builtin + "}",
-			"stdin:4: labels are ignored because Kubernetes does not allow their names: a b, skein.dev/exclusive",
+			"labels: {a b: c}", meta + "labels", "{" + builtin + "}",
+			"stdin:4: labels are ignored because Kubernetes does not allow their names: a b",
+		},
+		{
+			"labels: {skein.dev/exclusive: 'true'}", meta + "labels", "{" + builtin + "}",
+			"stdin:4: the label skein.dev/exclusive has no effect; skein reads only " + strings.Join(routeLabels(), ", "),
 		},
 	})
 }
