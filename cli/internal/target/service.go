@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/project"
 	"github.com/skein-dev/skein/cli/internal/resource"
@@ -84,6 +85,12 @@ func ConnectFor(s *cmdutil.Session, c *cli.Context, args []string) (*client.Clus
 func ConnectForClaims(s *cmdutil.Session, c *cli.Context, names ...string) (*client.Cluster, error) {
 	claims := make([]string, 0, len(names))
 	for _, name := range names {
+		if namespace, claim, qualified := strings.Cut(name, "/"); qualified { // as "volume ls" prints it
+			if resource.LookupKind(namespace).Name == "PersistentVolumeClaim" {
+				return nil, clierr.Failed(fmt.Sprintf("use %q", claim), "invalid claim name %q", name)
+			}
+			return nil, clierr.Failed(fmt.Sprintf("use %q", claim+" -n "+namespace), "invalid claim name %q", name)
+		}
 		claims = append(claims, "persistentvolumeclaim/"+name)
 	}
 	return ConnectFor(s, c, claims)
