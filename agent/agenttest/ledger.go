@@ -242,6 +242,9 @@ func (c *Cluster) writeData(ctx context.Context) {
 }
 
 func (m *Machine) writeData() {
+	m.erasing.Lock()
+	defer m.erasing.Unlock()
+
 	for _, s := range m.running() {
 		spec, _ := m.driver.Spec(s.ID)
 		if !strings.HasPrefix(spec.Sandbox.Name, stateful+"-") || m.driver.Frozen(s.ID.Pod) {

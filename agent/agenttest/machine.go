@@ -58,6 +58,10 @@ type Machine struct {
 	// configure, if set, changes the configuration of each agent.
 	configure func(*agent.Config, *process)
 
+	// erasing is held while driver or volumes is replaced, and while writeData uses them. All other
+	// readers run in the scenario's goroutine, or in an agent that starts later.
+	erasing sync.Mutex
+
 	clockOffset atomic.Int64 // wall clock offset in nanoseconds
 	disk        *consensustest.Disk
 	dir         string

@@ -39,14 +39,10 @@ func (c *Cluster) reinstall(random *rand.Rand) {
 	owned := slices.DeleteFunc(allVolumes(c.stores.latest()), func(v volumeWithState) bool { return storage.VolumeNode(v.PersistentVolume) != m.Name })
 	if len(owned) == len(c.replicatedVolumes(m)) { // otherwise data would be lost permanently
 		c.trace.add("FATE", "erase the volumes of %s; from scratch: %t", m.Name, fromScratch)
-		m.volumes = volumetest.NewStore(m.now, c.data.recordReplica)
+		m.eraseVolumes()
 		if fromScratch {
 			c.removeNode(m)
-			m.table = new(dataplanetest.Table)
-			m.driver = containertest.New(program)
-			m.disk = consensustest.NewDisk(random.Uint64())
-			m.dir = filepath.Join(filepath.Dir(m.dir), fmt.Sprintf("%s-new-%d", m.Name, len(m.past)))
-			m.driver.SetClock(m.now)
+			m.eraseSystem(random.Uint64())
 		}
 	}
 	c.Start(m)
@@ -94,4 +90,24 @@ func (c *Cluster) statusIsTruthful() string {
 		}
 	}
 	return ""
+}
+
+// eraseVolumes gives a machine that is powered off an empty disk for volumes.
+func (m *Machine) eraseVolumes() {
+	m.erasing.Lock()
+	defer m.erasing.Unlock()
+
+	m.volumes = volumetest.NewStore(m.now, m.cluster.data.recordReplica)
+}
+
+// eraseSystem gives a machine that is powered off an empty system disk.
+func (m *Machine) eraseSystem(seed uint64) {
+	m.erasing.Lock()
+	defer m.erasing.Unlock()
+
+	m.table = new(dataplanetest.Table)
+	m.driver = containertest.New(program)
+	m.disk = consensustest.NewDisk(seed)
+	m.dir = filepath.Join(filepath.Dir(m.dir), fmt.Sprintf("%s-new-%d", m.Name, len(m.past)))
+	m.driver.SetClock(m.now)
 }
