@@ -58,10 +58,18 @@ func (u *users) scaleUrgent(ctx context.Context, random *rand.Rand, number int) 
 }
 
 // nominatedPodsAreBound returns a check that a Pod with a nominated node is bound within
-// nominationTimeout.
+// nominationTimeout. Time without a leader does not count, because only a leader binds Pods.
 func nominatedPodsAreBound() check {
 	since := map[string]time.Time{} // by UID
+	var checked time.Time
 	return func(c *Cluster) {
+		if c.leader() == nil {
+			for key, first := range since {
+				since[key] = first.Add(time.Since(checked))
+			}
+		}
+		checked = time.Now()
+
 		store := c.stores.latest()
 		waiting := map[string]time.Time{}
 		if store == nil {
