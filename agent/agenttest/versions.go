@@ -148,7 +148,7 @@ func (c *Cluster) onlyGoodVersionsRun() string {
 	}
 	for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 		if isBad(&p.Spec) {
-			return fmt.Sprintf("Pod %s has a bad version", p.Name)
+			return fmt.Sprintf("Pod %s has a bad version; %s", p.Name, c.rolloutReasonIs(object.ReasonRolledBack))
 		}
 	}
 	if isBad(&d.Spec.Template.Spec) {
