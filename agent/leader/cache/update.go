@@ -32,9 +32,7 @@ func (c *Cache) apply(b state.Batch) {
 		}
 	}
 	c.Index = b.Index
-	select {
-	case <-c.Synced:
-	default:
+	if !c.hasSynced() {
 		close(c.Synced)
 	}
 	close(c.Changed)
@@ -204,11 +202,19 @@ func (c *Cache) podChanged(old, cur *Pod) {
 // treated as now. Timestamps are truncated to seconds, so LocalTime assumes the end of that second.
 // Otherwise a Pod could appear to have been ready for longer than it has.
 func (c *Cache) LocalTime(stamp time.Time) time.Time {
+	if c.hasSynced() {
+		return time.Now()
+	}
+	return time.Now().Add(-max(0, c.wall().Sub(stamp.Add(time.Second))))
+}
+
+// hasSynced reports whether the initial sync is complete.
+func (c *Cache) hasSynced() bool {
 	select {
 	case <-c.Synced:
-		return time.Now()
+		return true
 	default:
-		return time.Now().Add(-max(0, c.wall().Sub(stamp.Add(time.Second))))
+		return false
 	}
 }
 
@@ -228,12 +234,17 @@ func (c *Cache) agePod(p *Pod) {
 		p.Connections = old.Connections
 		p.Since = old.Since
 		if p.Ready == old.Ready && p.runs == old.runs {
+			p.InheritedAt = old.InheritedAt
 			return
 		}
 	} else {
 		p.CreatedAt = c.LocalTime(p.Created)
 	}
+
 	p.Since = c.LocalTime(p.Since)
+	if !c.hasSynced() {
+		p.InheritedAt = time.Now()
+	}
 }
 
 // ageRuns sets latestRun and ExitedRun. old is the Pod's previous version, or nil.

@@ -96,6 +96,12 @@ var scripts = map[string]func() []step{
 	"minute": func() []step { return crashLoop(time.Minute, true, 12) },
 	// Is ready, but exits almost immediately.
 	"exits": func() []step { return crashLoop(50*time.Millisecond, true, 12) },
+	// Is ready and exits, but its first exit is reported only after eleven seconds.
+	"unreported": func() []step {
+		steps := crashLoop(50*time.Millisecond, true, 12)
+		steps[0].duration = 11 * time.Second
+		return steps
+	},
 	// Exits every two seconds and restarts before the exit is reported.
 	"blinks": func() []step {
 		out := []step{running(2*time.Second, 0, true)}

@@ -11,10 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// trialSettleTime replaces the default settle time while a new revision is replacing a healthy
-// revision, so that a version that crashes on startup does not get past the first node.
-const trialSettleTime = 3 * time.Second
-
 // nodeState is the state of one node from the point of view of one DaemonSet.
 type nodeState struct {
 	node          string
@@ -132,15 +128,18 @@ func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	if p == nil || !p.Active() || !p.Ready {
 		return false
 	}
+
+	onTrial := w.stable != "" && revisionOf(p) == w.update
 	need := w.minReady
 	switch {
 	case p.Probed:
-	case w.stable != "" && revisionOf(p) == w.update:
-		need = max(need, trialSettleTime)
+	case onTrial:
+		need = max(need, workload.TrialSettleTime)
 	default:
 		need = max(need, core.SettleTime)
 	}
-	if left := need - now.Sub(p.Since); need > 0 && left > 0 {
+
+	if left := workload.UntilSettled(p, need, onTrial, now); left > 0 {
 		d.requeueIn(left)
 		return false
 	}

@@ -129,6 +129,7 @@ func (e *rollout) sortPods(without map[state.Key]bool) {
 	}
 	e.allowMoves()
 	e.strategy.settleTime = e.settleTime(time.Now())
+	e.strategy.unproven = e.unprovenRevision()
 	if e.strategy.exclusive {
 		e.pods.present = max(e.occupied(without), len(e.pods.current)+len(e.pods.base)+len(e.pods.old))
 	}

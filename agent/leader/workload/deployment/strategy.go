@@ -18,6 +18,7 @@ type strategy struct {
 	roundedDown   bool // unavailable is 0 only because a percentage was rounded down
 	minReady      time.Duration
 	settleTime    time.Duration // lower bound on minReady for Pods without a probe
+	unproven      string        // see [rollout.unprovenRevision]
 	recreate      bool          // create no new Pod until all old Pods have exited
 	paused        bool
 	exclusive     bool   // at most one Pod, including terminating ones

@@ -13,12 +13,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-const (
-	// trialSettleTime replaces the default settle time while a new revision is replacing a healthy
-	// revision, so that a version that exits immediately does not get past the first Pod.
-	trialSettleTime = 3 * time.Second
-)
-
 // A strategy holds the parameters from a StatefulSet's spec.
 type strategy struct {
 	start     int // the first ordinal
@@ -89,16 +83,18 @@ func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	if p == nil || !p.Active() || !p.Ready {
 		return false
 	}
+
+	onTrial := w.stable != "" && revisionOf(p) == w.update
 	need := w.minReady
 	switch {
 	case p.Probed:
-	case w.stable != "" && revisionOf(p) == w.update:
-		need = max(need, trialSettleTime)
+	case onTrial:
+		need = max(need, workload.TrialSettleTime)
 	default:
 		need = max(need, core.SettleTime)
 	}
-	left := need - now.Sub(p.Since)
-	if need > 0 && left > 0 {
+
+	if left := workload.UntilSettled(p, need, onTrial && !w.proven[w.update], now); left > 0 {
 		d.requeueIn(left)
 		return false
 	}
