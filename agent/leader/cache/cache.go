@@ -41,6 +41,7 @@ type Cache struct {
 	// start of a term counts too: a new leader does not know what has just happened, and its
 	// predecessor or the whole cluster may have lost power.
 	LastOutage time.Time
+	syncedAt   time.Time // when Synced was closed
 
 	Index            uint64               // last applied log index
 	Changed          chan struct{}        // closed when Index advances

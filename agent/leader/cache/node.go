@@ -41,6 +41,19 @@ func (n *Node) Lost() bool {
 	return n.Ready == corev1.ConditionUnknown && n.Reason == object.ReasonNodeLost
 }
 
+// ReportingSince returns since when a node has been able to report the status of its Pods to this
+// leader. It returns false if the node is unreachable or suspect. The caller holds the cache's lock.
+func (c *Cache) ReportingSince(node string) (since time.Time, ok bool) {
+	n := c.Nodes[node]
+	if n == nil || n.Ready == corev1.ConditionUnknown || c.suspect[node] {
+		return time.Time{}, false
+	}
+	if n.Since.After(c.syncedAt) {
+		return n.Since, true
+	}
+	return c.syncedAt, true
+}
+
 // inService reports whether the node is ready and is not shutting down.
 func (n *Node) inService() bool { return n.Place.Ready && !n.GoingDown() }
 

@@ -38,7 +38,6 @@ type Pod struct {
 	Ready       bool
 	CreatedAt   time.Time // Created, on this agent's clock
 	Since       time.Time // last readiness change or container start, on this agent's clock
-	InheritedAt time.Time // when the initial sync read the current readiness; zero if this leader saw it change
 	runs        int32     // total container restarts
 	latestRun   time.Time // earliest possible start of the latest run of a container, on this agent's clock
 	ExitedRun   time.Time // like latestRun, for the last run that this leader saw exit; zero if none

@@ -32,7 +32,10 @@ func (c *Cache) apply(b state.Batch) {
 		}
 	}
 	c.Index = b.Index
-	if !c.hasSynced() {
+	select {
+	case <-c.Synced:
+	default:
+		c.syncedAt = time.Now()
 		close(c.Synced)
 	}
 	close(c.Changed)
@@ -202,19 +205,11 @@ func (c *Cache) podChanged(old, cur *Pod) {
 // treated as now. Timestamps are truncated to seconds, so LocalTime assumes the end of that second.
 // Otherwise a Pod could appear to have been ready for longer than it has.
 func (c *Cache) LocalTime(stamp time.Time) time.Time {
-	if c.hasSynced() {
-		return time.Now()
-	}
-	return time.Now().Add(-max(0, c.wall().Sub(stamp.Add(time.Second))))
-}
-
-// hasSynced reports whether the initial sync is complete.
-func (c *Cache) hasSynced() bool {
 	select {
 	case <-c.Synced:
-		return true
+		return time.Now()
 	default:
-		return false
+		return time.Now().Add(-max(0, c.wall().Sub(stamp.Add(time.Second))))
 	}
 }
 
@@ -234,17 +229,12 @@ func (c *Cache) agePod(p *Pod) {
 		p.Connections = old.Connections
 		p.Since = old.Since
 		if p.Ready == old.Ready && p.runs == old.runs {
-			p.InheritedAt = old.InheritedAt
 			return
 		}
 	} else {
 		p.CreatedAt = c.LocalTime(p.Created)
 	}
-
 	p.Since = c.LocalTime(p.Since)
-	if !c.hasSynced() {
-		p.InheritedAt = time.Now()
-	}
 }
 
 // ageRuns sets latestRun and ExitedRun. old is the Pod's previous version, or nil.

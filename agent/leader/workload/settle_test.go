@@ -20,11 +20,19 @@ func podsWithImage(w *leadertest.World, image string) []*corev1.Pod {
 	})
 }
 
-// A node cannot report an exit while there is no leader, so the next leader finds a Pod that appears
-// to have been ready for a long time.
-func TestStaleReadinessDoesNotAdvanceRollout(t *testing.T) {
-	t.Parallel()
-	for kind, put := range map[string]func(w *leadertest.World, image string){
+// reserveLeader keeps Pods off the leader's node, so that the agent of any Pod can be stopped.
+func reserveLeader(w *leadertest.World) {
+	w.EditNode("n1", func(n *corev1.Node) {
+		n.Spec.Taints = []corev1.Taint{{Key: "reserved", Effect: corev1.TaintEffectNoSchedule}}
+	})
+}
+
+// settlingKinds maps names to functions that apply the workload "web" with an image.
+type settlingKinds map[string]func(w *leadertest.World, image string)
+
+// allSettlingKinds returns the kinds of workloads whose Pods must settle.
+func allSettlingKinds() settlingKinds {
+	return settlingKinds{
 		"Deployment": func(w *leadertest.World, image string) { w.Deploy("web", 1, image, leadertest.NoProbe) },
 		"Deployment with probe and minReadySeconds": func(w *leadertest.World, image string) {
 			w.Deploy("web", 1, image, func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 5 })
@@ -35,9 +43,18 @@ func TestStaleReadinessDoesNotAdvanceRollout(t *testing.T) {
 		"StatefulSet": func(w *leadertest.World, image string) {
 			w.PutStatefulSet("web", 2, image, func(s *appsv1.StatefulSet) { s.Spec.Template.Spec.Containers[0].ReadinessProbe = nil })
 		},
-	} {
+	}
+}
+
+// forEachSettling runs test for each of the given kinds of workloads. The workload "web" has
+// just been updated to a version that exits. Its first Pod, bad, is ready, and reports its exit only
+// after eleven seconds. No other Pod of web:v1 may be replaced.
+func forEachSettling(t *testing.T, kinds settlingKinds, test func(w *leadertest.World, kind string, bad *corev1.Pod)) {
+	t.Helper()
+	for kind, put := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				reserveLeader(w)
 				put(w, "web:v1")
 				w.Sleep(10 * time.Minute)
 
@@ -47,26 +64,64 @@ func TestStaleReadinessDoesNotAdvanceRollout(t *testing.T) {
 				}
 				working := podsWithImage(w, "web:v1")
 
-				w.StopLeader()
-				w.Sleep(10 * time.Second)
-				w.StartLeader()
-				w.Sleep(20 * time.Second)
+				test(w, kind, podsWithImage(w, "web:unreported")[0])
 
-				want := 0
-				if kind == "StatefulSet" {
-					want = 1 // it is not rolled back once a container has run
-				}
-				if got := len(podsWithImage(w, "web:unreported")); got != want {
-					w.T.Errorf("%d Pods run the version that exits, want %d", got, want)
-				}
+				remaining := podsWithImage(w, "web:v1")
 				for _, p := range working {
-					if !w.PodUIDs()[p.UID] {
+					if !slices.ContainsFunc(remaining, func(o *corev1.Pod) bool { return o.UID == p.UID }) {
 						w.T.Errorf("the working Pod %s was replaced", p.Name)
 					}
 				}
 			})
 		})
 	}
+}
+
+func TestPodDoesNotSettleWithoutLeader(t *testing.T) {
+	t.Parallel()
+	forEachSettling(t, allSettlingKinds(), func(w *leadertest.World, kind string, _ *corev1.Pod) {
+		w.StopLeader()
+		w.Sleep(10 * time.Second)
+		w.StartLeader()
+		w.Sleep(20 * time.Second)
+
+		want := 0
+		if kind == "StatefulSet" {
+			want = 1 // it is not rolled back once a container has run
+		}
+		if got := len(podsWithImage(w, "web:unreported")); got != want {
+			w.T.Errorf("%d Pods run the version that exits, want %d", got, want)
+		}
+	})
+}
+
+func TestPodDoesNotSettleWithoutAgent(t *testing.T) {
+	t.Parallel()
+	kinds := allSettlingKinds()
+	delete(kinds, "DaemonSet") // its rollout skips a node whose agent is down
+
+	forEachSettling(t, kinds, func(w *leadertest.World, _ string, bad *corev1.Pod) {
+		w.CrashAgent(bad.Spec.NodeName)
+		w.Sleep(10 * time.Second)
+	})
+}
+
+func TestRolloutContinuesWhenAgentReturns(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		reserveLeader(w)
+		w.Deploy("web", 1, "web:v1", leadertest.NoProbe)
+		w.Sleep(time.Minute)
+		w.Deploy("web", 1, "web:v2", leadertest.NoProbe)
+		w.Sleep(time.Second)
+
+		node := podsWithImage(w, "web:v2")[0].Spec.NodeName
+		w.CrashAgent(node)
+		w.Sleep(10 * time.Second)
+		w.Restore(node)
+		w.Sleep(5 * time.Second)
+
+		w.WantComplete("web", 1)
+	})
 }
 
 func TestLeaderChangeKeepsCanaryAvailable(t *testing.T) {

@@ -28,6 +28,7 @@ type strategy struct {
 	unavailable int // max nodes without an available Pod during an update
 	surge       int // max nodes that run both an old and a new Pod
 	minReady    time.Duration
+	reporting   workload.Reporting
 	onDelete    bool // Pods are updated only when the user deletes them
 
 	update string // name of the Revision to run
@@ -139,7 +140,7 @@ func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 		need = max(need, core.SettleTime)
 	}
 
-	if left := workload.UntilSettled(p, need, onTrial, now); left > 0 {
+	if left := w.reporting.UntilSettled(p, need, onTrial, now); left > 0 {
 		d.requeueIn(left)
 		return false
 	}

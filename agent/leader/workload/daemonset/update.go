@@ -61,6 +61,7 @@ func (u *update) write() error {
 		return err
 	}
 	u.readStrategy()
+	u.strategy.reporting = u.Cache.ReportingSince
 	u.updateFromEmpty()
 	u.step = u.strategy.Plan(u.nodes, time.Now())
 	if limit := u.PodsAtOnce(u.row); len(u.step.create) > limit || len(u.step.remove) > limit {

@@ -20,18 +20,23 @@ func (w *strategy) available(p *cache.Pod, now time.Time) (bool, time.Duration) 
 	if !p.Probed {
 		need = max(need, w.settleTime)
 	}
-	unproven := w.unproven != "" && p.Owner == w.unproven
-	if left := workload.UntilSettled(p, need, unproven, now); left > 0 {
+	if left := w.untilSettled(p, need, now); left > 0 {
 		return false, left
 	}
 	return true, 0
+}
+
+// untilSettled returns how much longer p must stay ready to have been ready for need.
+func (w *strategy) untilSettled(p *cache.Pod, need time.Duration, now time.Time) time.Duration {
+	unproven := w.unproven != "" && p.Owner == w.unproven
+	return w.reporting.UntilSettled(p, need, unproven, now)
 }
 
 // settleTime returns how long a Pod without probes must run to count as available. Only the
 // first Pods of a new revision need the longer time.
 func (e *rollout) settleTime(now time.Time) time.Duration {
 	settled := func(p *cache.Pod) bool {
-		return p.Active() && p.Ready && now.Sub(p.Since) >= workload.TrialSettleTime
+		return p.Active() && p.Ready && e.strategy.untilSettled(p, workload.TrialSettleTime, now) <= 0
 	}
 	if e.isProgressing() && e.lastHealthy() != nil && !slices.ContainsFunc(e.pods.current, settled) {
 		return workload.TrialSettleTime

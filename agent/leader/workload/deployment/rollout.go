@@ -128,8 +128,9 @@ func (e *rollout) sortPods(without map[state.Key]bool) {
 		e.strategy.keepReplicaClaims()
 	}
 	e.allowMoves()
-	e.strategy.settleTime = e.settleTime(time.Now())
+	e.strategy.reporting = e.Cache.ReportingSince
 	e.strategy.unproven = e.unprovenRevision()
+	e.strategy.settleTime = e.settleTime(time.Now())
 	if e.strategy.exclusive {
 		e.pods.present = max(e.occupied(without), len(e.pods.current)+len(e.pods.base)+len(e.pods.old))
 	}

@@ -19,7 +19,8 @@ type strategy struct {
 	minReady      time.Duration
 	settleTime    time.Duration // lower bound on minReady for Pods without a probe
 	unproven      string        // see [rollout.unprovenRevision]
-	recreate      bool          // create no new Pod until all old Pods have exited
+	reporting     workload.Reporting
+	recreate      bool // create no new Pod until all old Pods have exited
 	paused        bool
 	exclusive     bool   // at most one Pod, including terminating ones
 	canary        int    // Pods of the current revision until promotion; 0 means all

@@ -28,6 +28,8 @@ type strategy struct {
 	update string          // the Revision that matches the template
 	stable string          // last healthy Revision; the fallback while update is on trial; may be empty
 	proven map[string]bool // Revisions that have been healthy
+
+	reporting workload.Reporting
 }
 
 // step is the set of changes to make in one sync.
@@ -94,7 +96,7 @@ func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 		need = max(need, core.SettleTime)
 	}
 
-	if left := workload.UntilSettled(p, need, onTrial && !w.proven[w.update], now); left > 0 {
+	if left := w.reporting.UntilSettled(p, need, onTrial && !w.proven[w.update], now); left > 0 {
 		d.requeueIn(left)
 		return false
 	}

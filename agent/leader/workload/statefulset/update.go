@@ -147,6 +147,7 @@ func (u *update) readStrategy() {
 	if w.proven[w.update] && w.partition == 0 {
 		w.stable = ""
 	}
+	w.reporting = u.Cache.ReportingSince
 	u.strategy = w
 }
 
