@@ -104,7 +104,7 @@ func (c *Cluster) checkGracePeriod(proc *process, id container.ID, grace time.Du
 type check func(c *Cluster)
 
 // checks run after every step.
-var checks = []check{oneNodePerPod, atMostOneExclusive, initContainersRunFirst, oneLeaderPerTerm, voterChangesKeepQuorum, oneActivePodPerSlot, antiAffinityHolds}
+var checks = []check{oneNodePerPod, atMostOneExclusive, initContainersRunFirst, oneLeaderPerTerm, voterChangesKeepQuorum, oneActivePodPerSlot, antiAffinityHolds, badVersionsAreNotHealthy}
 
 func (c *Cluster) run(checks []check) {
 	for _, check := range checks {

@@ -221,7 +221,7 @@ func (c *Cluster) isVoter(m *Machine) bool {
 // violation.
 func (c *Cluster) advance(d time.Duration, more ...check) {
 	if c.statefulChecks == nil {
-		c.statefulChecks = []check{budgetRespected(guarded, guardedMinAvailable), budgetRespected(crowded, crowdedMinAvailable), scalesByLoad(), podsKeepVolumes(), writeRateBounded(), firesOnce(), withinQuota(), nominatedPodsAreBound(), notifiesOnce()}
+		c.statefulChecks = []check{budgetRespected(guarded, guardedMinAvailable), budgetRespected(crowded, crowdedMinAvailable), scalesByLoad(), podsKeepVolumes(), writeRateBounded(), firesOnce(), withinQuota(), nominatedPodsAreBound(), notifiesOnce(), tracePublished()}
 	}
 	more = append(more, c.statefulChecks...)
 	for end := time.Now().Add(d); time.Now().Before(end) && !c.violated(); {

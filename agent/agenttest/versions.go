@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
+	"github.com/skein-dev/skein/agent/object/core"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -155,4 +156,57 @@ func (c *Cluster) onlyGoodVersionsRun() string {
 		return c.rolloutReasonIs(object.ReasonRolledBack)
 	}
 	return c.rolloutReasonIs(object.ReasonComplete)
+}
+
+// publishedRevisions returns the Deployment's Revisions.
+func (c *Cluster) publishedRevisions() []*object.Revision {
+	var out []*object.Revision
+	for _, r := range decoded[object.Revision](c.stores.latest(), object.KindRevision) {
+		if r.Spec.Template.Labels["app"] == published {
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
+// badVersionsAreNotHealthy checks that a version that exits immediately is never a rollback target.
+func badVersionsAreNotHealthy(c *Cluster) {
+	for _, r := range c.publishedRevisions() {
+		if isBad(&r.Spec.Template.Spec) && r.Status.Healthy != nil {
+			c.fail("revision %d of a bad version is healthy: %s", r.Spec.Number, c.describePublished())
+		}
+	}
+}
+
+// tracePublished returns a check that adds each change of the Deployment's rollout to the trace.
+func tracePublished() check {
+	last := ""
+	return func(c *Cluster) {
+		if now := c.describePublished(); now != last {
+			last = now
+			c.trace.add("ROLLOUT", "%s", now)
+		}
+	}
+}
+
+// describePublished describes the Deployment's progress, the health of its revisions, and its Pods.
+func (c *Cluster) describePublished() string {
+	parts := []string{apps.Condition(c.publishedDeployment(), appsv1.DeploymentProgressing).Reason}
+	for _, r := range c.publishedRevisions() {
+		parts = append(parts, fmt.Sprintf("revision %d (bad: %t, healthy: %t, failed: %t)",
+			r.Spec.Number, isBad(&r.Spec.Template.Spec), r.Status.Healthy != nil, r.Status.Failure != nil))
+	}
+
+	for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
+		if p.Labels["app"] != published || p.DeletionTimestamp != nil {
+			continue
+		}
+		exits := 0
+		for i := range p.Status.ContainerStatuses {
+			exits += core.OwnExits(p, &p.Status.ContainerStatuses[i])
+		}
+		parts = append(parts, fmt.Sprintf("%s on %s (revision %s, ready: %t, exits: %d)",
+			p.Name, p.Spec.NodeName, p.Annotations[object.AnnotationRevision], isReady(p), exits))
+	}
+	return strings.Join(parts, "; ")
 }
