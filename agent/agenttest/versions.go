@@ -171,6 +171,10 @@ func (c *Cluster) publishedRevisions() []*object.Revision {
 
 // badVersionsAreNotHealthy checks that a version that exits immediately is never a rollback target.
 func badVersionsAreNotHealthy(c *Cluster) {
+	if c.stores.latest() == nil {
+		return
+	}
+
 	for _, r := range c.publishedRevisions() {
 		if isBad(&r.Spec.Template.Spec) && r.Status.Healthy != nil {
 			c.fail("revision %d of a bad version is healthy: %s", r.Spec.Number, c.describePublished())
@@ -182,6 +186,10 @@ func badVersionsAreNotHealthy(c *Cluster) {
 func tracePublished() check {
 	last := ""
 	return func(c *Cluster) {
+		if c.stores.latest() == nil {
+			return
+		}
+
 		if now := c.describePublished(); now != last {
 			last = now
 			c.trace.add("ROLLOUT", "%s", now)
