@@ -24,7 +24,8 @@ import (
 func (s *Server) authenticated(authenticate func(*http.Request) (backend.Caller, error), classify func(*http.Request) call, next http.Handler) http.Handler {
 	errorWriter := connecthttp.NewErrorWriter()
 	bounded := withBodyTimeout(next)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	var entry http.Handler
+	entry = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.WithContext(withCall(r.Context(), classify(r)))
 		reject := func(code connect.Code, text string, info *skeinv1.ErrorInfo) {
 			if requestCall(r).kube != nil {
@@ -60,8 +61,10 @@ func (s *Server) authenticated(authenticate func(*http.Request) (backend.Caller,
 			reject(s.Explain(r.Context(), err))
 			return
 		}
-		bounded.ServeHTTP(withClaim(w, r.WithContext(backend.WithCaller(r.Context(), c)), claim))
+		ctx := withEntry(backend.WithCaller(r.Context(), c), entry)
+		bounded.ServeHTTP(withClaim(w, r.WithContext(ctx), claim))
 	})
+	return entry
 }
 
 // limitKey returns the name under which a caller's calls are counted. The ID of a token is no

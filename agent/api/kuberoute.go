@@ -74,6 +74,11 @@ func (s *Server) kubeRouted(wait time.Duration) http.Handler {
 // kubeAttempt tries to serve a request once. If done is false, nothing was changed or written, and
 // node is the node that was tried. failed is the node of the previous attempt.
 func (s *Server) kubeAttempt(w http.ResponseWriter, r *http.Request, body *replayBody, failed string) (done bool, node string) {
+	if verifier := s.verifierFor(r); verifier != nil {
+		verifier.ServeHTTP(w, body.attach(r))
+		return true, s.Cfg.Name
+	}
+
 	route := requestCall(r).kube
 	anyVoter := route.Class != kube.Write && route.Class != kube.LeaderRead
 	leader := s.Cfg.Consensus.Leader()

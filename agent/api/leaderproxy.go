@@ -28,7 +28,7 @@ const maxHops = 3
 func (s *Server) routed(next http.Handler) http.Handler {
 	var routed http.Handler
 	fallback := s.replicaHandler()
-	next = s.whileTokenValid(next)
+	next = s.reverified(s.whileTokenValid(next))
 	routed = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if requestCall(r).verb == local || s.Cfg.Consensus.IsLeader() || s.servesDirect(r) {
 			next.ServeHTTP(w, r)
@@ -63,7 +63,7 @@ func (s *Server) routed(next http.Handler) http.Handler {
 // forwarded serves a call forwarded by another agent, or forwards it again if leadership has
 // changed in the meantime.
 func (s *Server) forwarded(next http.Handler) http.Handler {
-	next = s.whileTokenValid(s.withServers(next))
+	next = s.reverified(s.whileTokenValid(s.withServers(next)))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		hops, _ := strconv.Atoi(r.Header.Get(backend.HeaderHops))
 		if s.Cfg.Consensus.IsLeader() || !s.IsVoter() || s.servesDirect(r) || requestCall(r).immediate && s.Cfg.Consensus.Leader() == "" {
