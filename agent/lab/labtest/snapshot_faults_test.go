@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -68,8 +67,13 @@ func TestFullDiskDropsOldestSnapshot(t *testing.T) {
 	for _, node := range []string{primary, secondary} {
 		s.await(mirrorTimeout, node+" to have room", func() string { return condition(s.nodes()[node], corev1.NodeDiskPressure) })
 	}
-	nearlyFull := regexp.MustCompile(`(?m)^.* [89]\d% +[\d.:]+$`) // a row of status, which ends with DISK and ADDRESS
-	s.await(mirrorTimeout, "the leader to learn of the room", func() string { return nearlyFull.FindString(s.skein("status")) })
+	s.await(mirrorTimeout, "the leader to learn of the room", func() string {
+		// Without --yes, the command only asks the leader whether it can revert.
+		if got := s.try("volume", "revert", "data", "newest"); !strings.Contains(got.err, "needs confirmation") {
+			return got.out + got.err + "."
+		}
+		return ""
+	})
 	s.awaitMirrors()
 
 	setAside := s.revert("newest")
