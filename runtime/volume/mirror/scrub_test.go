@@ -101,10 +101,22 @@ func (c *cluster) expectKept(n *node, value uint64) string {
 	return ids[0]
 }
 
+// clearDamage writes zeros to the damagedOffsets of all copies. A revert can bring earlier damage
+// back, because it remains in the snapshots that a mirror took before the repair.
+func (c *cluster) clearDamage() {
+	c.t.Helper()
+	d := c.device()
+	for _, off := range damagedOffsets {
+		c.put(d, 0, off, sectorSize)
+	}
+	must(c.t, c.flush(d))
+}
+
 // damageMirror lets a scrub find differences on a mirror, whose disk may be full.
 func (c *cluster) damageMirror() {
 	c.calm()
 	n, _ := c.twoMirrors()
+	c.clearDamage()
 	c.scheduleScrub(n)
 	c.locked(func() { n.damaged = true })
 	corrupt(n, garbage)
