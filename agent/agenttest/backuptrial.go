@@ -2,6 +2,7 @@ package agenttest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -173,6 +174,11 @@ func (c *Cluster) verifyDamaged(claim, id string, deleted bool) (problem string)
 			_ = stream.Send(&skeinv1.VerifyBackupRequest{Start: start}) // CloseAndReceive returns the error
 			res, err = stream.CloseAndReceive()
 			c.trace.add("user", "verified %s: %v, %v", claim, res, err)
+			for _, notice := range res.GetNotices() {
+				if strings.HasPrefix(notice, "could not update the claim's status") { // as after a change of the leader
+					return errors.New(notice)
+				}
+			}
 			return err
 		})
 	}) || res.GetBackup().GetId() != id { // a scheduled backup was taken since
