@@ -84,6 +84,16 @@ func TestHelpExamplesParse(t *testing.T) {
 	})
 }
 
+// Only labs have the demo images. Other clusters would pull them from Docker Hub, where this
+// project does not publish them.
+func TestHelpUsesNoDemoImage(t *testing.T) {
+	for line := range strings.Lines(reference()) {
+		if strings.Contains(line, "skein/demo") {
+			t.Errorf("the help names a demo image: %s", line)
+		}
+	}
+}
+
 func reference() string {
 	app := testApp()
 	common := commonFlags(app)

@@ -18,7 +18,7 @@ func NewPatchCommand(s *cmdutil.Session) *cli.Command {
 		ArgsUsage: "-p PATCH KIND NAME… | KIND/NAME… | -f FILE",
 		UsageText: `skein patch deploy/web -p '{"spec":{"replicas":3}}'
 skein patch deploy web -p 'spec:
-    template: {spec: {containers: [{name: web, image: "skein/demo:v2"}]}}'
+    template: {spec: {containers: [{name: web, image: "nginx:1.28"}]}}'
 skein patch deploy/web --type json \
     -p '[{"op":"remove","path":"/spec/template/spec/containers/0/args"}]'
 skein patch svc web --type merge --patch-file ports.yaml

@@ -27,10 +27,10 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		Usage:     "run an image as a Deployment and wait until it is ready",
 		ArgsUsage: "NAME --image IMAGE [-- COMMAND]",
 		UsageText: `# Run three Pods labeled app=web
-skein run web --image skein/demo:v1 --replicas 3
+skein run web --image nginx:1.27 --replicas 3
 
 # Declare a port and set an environment variable
-skein run web --image skein/demo:v1 --port 8080 --env COLOR=blue
+skein run web --image nginx:1.27 --port 80 --env TZ=Europe/Paris
 
 # Run a custom command
 skein run once --image busybox -- sleep 3600
@@ -55,7 +55,7 @@ skein run --rm --from deploy/app -- env
 skein run --rm app sh -c env
 
 # Print the manifest to save and edit
-skein run web --image skein/demo:v1 --dry-run -o yaml`,
+skein run web --image nginx:1.27 --dry-run -o yaml`,
 		Description: "The Deployment and its Pods are labeled app=NAME. Arguments after -- are passed to the " +
 			"image's entrypoint, or replace it with --command. A Pod created with --from has the " +
 			"environment and volumes of the workload, but not its ports. Without --ready, a Pod " +

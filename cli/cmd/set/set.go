@@ -26,8 +26,8 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 			Name:      "image",
 			Usage:     "update container images and wait for the rollout",
 			ArgsUsage: "(KIND/NAME… | KIND -l SELECTOR | KIND --all | -f FILE) CONTAINER=IMAGE…",
-			UsageText: `skein set image deploy/web web=skein/demo:v2
-skein set image deploy/web '*=skein/demo:v2'  update every container`,
+			UsageText: `skein set image deploy/web web=nginx:1.28
+skein set image deploy/web '*=nginx:1.28'  update every container`,
 			Flags: slices.Concat(cmdutil.TargetFlags(), cmdutil.AllFlags(), []cli.Flag{
 				cmdutil.ResultFormatFlag(), cmdutil.DryRunFlag(), &cli.BoolFlag{Name: "record", Usage: `record the command as the CHANGE-CAUSE in "skein rollout history"`},
 			}, cmdutil.WaitFlags()),

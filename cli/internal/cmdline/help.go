@@ -14,7 +14,7 @@ import (
 )
 
 // rootExamples are the first commands for a new user to try.
-const rootExamples = `skein run web --image skein/demo:v1 --replicas 3
+const rootExamples = `skein run web --image nginx:1.27 --replicas 3
 skein get pods -w
 skein logs deploy/web -f
 skein status`
