@@ -108,7 +108,7 @@ func (s *supervisor) checkHealth() {
 	}
 }
 
-// reset clears the state of the previous agent.
+// reset clears the state of the previous agent, and discards its pending heartbeat.
 func (h *health) reset() {
 	h.last = time.Time{}
 	h.stopRequested = time.Time{}

@@ -111,6 +111,9 @@ func (s *supervisor) start() {
 	if exists(s.dir.Hold()) {
 		return
 	}
+
+	// Reset before the fork: the new agent can send its first heartbeat before ForkExec returns.
+	s.health.reset()
 	pid, err := syscall.ForkExec(s.argv[0], s.argv, &syscall.ProcAttr{
 		Env: agentEnv(), Files: []uintptr{0, 1, 2, uintptr(s.health.fd)},
 		Sys: &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM},
@@ -122,7 +125,6 @@ func (s *supervisor) start() {
 		return
 	}
 	s.agent = pid
-	s.health.reset()
 	notify("STATUS=starting, agent pid " + strconv.Itoa(pid))
 	if err := s.recordAgent(); err != nil {
 		logLine("record agent pid: " + err.Error())
