@@ -9,13 +9,13 @@ SHELL := /bin/bash
 
 GO ?= go
 # RELEASE is the version under development. Until it is tagged, builds are numbered by commit.
-RELEASE := 0.5.0
+RELEASE := 0.6.0
 ifndef VERSION
 VERSION := $(shell git describe --tags --dirty --match 'v$(RELEASE)' --match 'v$(RELEASE)-*' 2>/dev/null || \
 	{ n=$$(git rev-list --count HEAD) && echo "v$(RELEASE)-dev-$$n-g$$(git describe --always --dirty --exclude '*')"; } 2>/dev/null || \
 	echo v$(RELEASE)-dev)
 endif
-CACHE := $(CURDIR)/.cache
+CACHE := $(shell bash .ci/cache-dir)
 
 # Builds, tests and linters use the same settings. The tests then exercise the code that is
 # shipped, and all targets, in any checkout, share Go's build cache.
@@ -74,8 +74,8 @@ generate: tools ## Regenerate the code in proto
 	PATH=$(TOOLS):$$PATH buf generate
 
 .PHONY: clean
-clean: ## Remove build outputs, tools and caches from this checkout
-	rm -rf bin $(CACHE)
+clean: ## Remove the build outputs from this checkout; the shared cache stays
+	rm -rf bin .cache
 	find $(FILES) -type f ! -name .placeholder -delete
 
 include agent/skeind/payload/payload.mk
@@ -119,8 +119,8 @@ cluster: ## Package this checkout and run "skein cluster up" with HOSTS, FLAGS a
 
 ##@ The gate (.ci/run)
 
-# go.tool.mod pins the tools. They are rebuilt when it changes.
-TOOLS := $(CACHE)/tools-$(shell cat go.tool.mod go.tool.sum | sha256sum | cut -c1-12)
+# go.tool.mod pins the tools. They are rebuilt when it or Go changes.
+TOOLS := $(CACHE)/tools-$(shell $(GO) env GOVERSION | cat - go.tool.mod go.tool.sum | sha256sum | cut -c1-12)
 
 # These packages are half of the tools' code and do little of their work. They compile a third
 # faster without optimization.
@@ -129,7 +129,6 @@ UNOPTIMIZED := buf.build github.com/bufbuild github.com/golangci/golangci-lint g
 .PHONY: tools
 tools: $(TOOLS)/done
 $(TOOLS)/done:
-	rm -rf $(CACHE)/tools-*
 	$(STEP) tools $(GO) build -modfile=go.tool.mod $(UNOPTIMIZED:%=-gcflags='%/...=-N -l -dwarf=false') \
 		-ldflags '-s -w' -o $(TOOLS)/ tool google.golang.org/protobuf/cmd/protoc-gen-go
 	touch $@
@@ -204,7 +203,7 @@ PART ?= 1/1
 
 .PHONY: nightly
 nightly: ## Run the nightly PARTS that have not passed on this commit (several hours for all)
-	@bash .ci/nightly $(PARTS)
+	@bash .ci/parts $(PARTS)
 
 # The long tests of backups run against a real S3 server.
 SEAWEEDFS := $(CACHE)/seaweedfs
@@ -308,9 +307,11 @@ hosts-image: root ## Build the Debian system for "skeind lab hosts" in .cache/ho
 	@$(UNPACK) openssh-client
 	bash agent/lab/hosts/image.sh $(CACHE)/hosts
 
+PACKAGED_RELEASES := 3c9fb031 4f02f310 a39b8f5e
+
 .PHONY: test-packages
-test-packages: build .cache/commit/3c9fb031/skeind .cache/commit/4f02f310/skeind ## Package this build, a later one, one that crashes and releases 0.3.0 and 0.4.0 in bin/test-packages
-	bash agent/lab/hosts/packages.sh bin/test-packages current next crashing 3c9fb031 4f02f310
+test-packages: build $(PACKAGED_RELEASES:%=.cache/commit/%/skeind) ## Package this build, a later one, one that crashes and the releases since 0.3.0 in bin/test-packages
+	bash agent/lab/hosts/packages.sh bin/test-packages current next crashing $(PACKAGED_RELEASES)
 
 .PHONY: lab-hosts
 lab-hosts: test-deps test-packages hosts-image ## Install, upgrade and reboot clusters on hosts with systemd and OpenSSH; RUN selects tests
