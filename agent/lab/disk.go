@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/runtime/disk/loopdev"
 )
 
 // Files of a node's virtual disk, in the node's directory. The image is a regular file on the host.
@@ -175,30 +176,7 @@ func attachLoop(path string) (*os.File, error) {
 		return nil, err
 	}
 	defer file.Close()
-	control, err := unix.Open("/dev/loop-control", unix.O_RDWR|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return nil, fmt.Errorf("open /dev/loop-control: %w", err)
-	}
-	defer func() { _ = unix.Close(control) }()
-	for range 20 { // another process may take the free device first
-		number, err := unix.IoctlRetInt(control, unix.LOOP_CTL_GET_FREE)
-		if err != nil {
-			return nil, fmt.Errorf("find a free loop device: %w", err)
-		}
-		loop, err := os.OpenFile("/dev/loop"+strconv.Itoa(number), os.O_RDWR, 0)
-		if err != nil {
-			return nil, err
-		}
-		cfg := unix.LoopConfig{Fd: uint32(file.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR}}
-		if err = unix.IoctlLoopConfigure(int(loop.Fd()), &cfg); err == nil {
-			return loop, nil
-		}
-		_ = loop.Close()
-		if !errors.Is(err, unix.EBUSY) {
-			return nil, fmt.Errorf("configure %s: %w", loop.Name(), err)
-		}
-	}
-	return nil, errors.New("no loop device is free")
+	return loopdev.Attach(file, 0)
 }
 
 // DiskState is a state that SetDisk can put a node's disk in.

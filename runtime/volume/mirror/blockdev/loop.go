@@ -5,18 +5,14 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/disk/loopdev"
 )
 
-const (
-	loopControl = "/dev/loop-control"
-	// sectorSize is the logical block size of a loop device, and the unit of a file's block count.
-	sectorSize = 512
-	// maxAttachAttempts limits the retries when another process takes a free device first.
-	maxAttachAttempts = 100
-)
+// sectorSize is the logical block size of a loop device, and the unit of a file's block count.
+const sectorSize = loopdev.SectorSize
 
 // ErrBusy means that an exported file is still attached to a loop device, or locked by a user.
 var ErrBusy = errors.New("the device is in use")
@@ -60,42 +56,8 @@ func Lock(path string) (*os.File, error) {
 
 // attachFreeLoop finds an unused loop device and attaches it to file.
 func attachFreeLoop(file *os.File) (Loop, error) {
-	control, err := unix.Open(loopControl, unix.O_RDWR|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return Loop{}, fmt.Errorf("open %s: %w", loopControl, err)
-	}
-	defer unix.Close(control)
-
-	config := unix.LoopConfig{
-		Fd:   uint32(file.Fd()),
-		Size: sectorSize,
-		Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR | unix.LO_FLAGS_DIRECT_IO},
-	}
-	for range maxAttachAttempts {
-		number, err := unix.IoctlRetInt(control, unix.LOOP_CTL_GET_FREE)
-		if err != nil {
-			return Loop{}, fmt.Errorf("find a free loop device: %w", err)
-		}
-
-		device, err := os.OpenFile("/dev/loop"+strconv.Itoa(number), os.O_RDWR, 0)
-		if errors.Is(err, unix.ENXIO) { // it is being detached
-			continue
-		}
-		if err != nil {
-			return Loop{}, err
-		}
-
-		err = unix.IoctlLoopConfigure(int(device.Fd()), &config)
-		if err == nil {
-			return Loop{File: device}, nil
-		}
-
-		device.Close()
-		if !errors.Is(err, unix.EBUSY) {
-			return Loop{}, fmt.Errorf("configure %s: %w", device.Name(), err)
-		}
-	}
-	return Loop{}, errors.New("no loop device is free")
+	device, err := loopdev.Attach(file, unix.LO_FLAGS_DIRECT_IO)
+	return Loop{File: device}, err
 }
 
 // Supported returns an error that says what this host lacks for mirrored volumes.
@@ -103,7 +65,7 @@ func Supported() error {
 	if err := checkModule("fuse", "/dev/fuse"); err != nil {
 		return err
 	}
-	if err := checkModule("loop", loopControl); err != nil {
+	if err := checkModule("loop", loopdev.Control); err != nil {
 		return err
 	}
 

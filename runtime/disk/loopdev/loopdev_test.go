@@ -1,0 +1,42 @@
+//go:build kernel
+
+package loopdev
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+func TestAttachCreatesMissingDeviceFile(t *testing.T) {
+	emptyDev := t.TempDir()
+	if err := unix.Mount("tmpfs", emptyDev, "tmpfs", 0, ""); err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Unmount(emptyDev, unix.MNT_DETACH)
+
+	file, err := os.Create(filepath.Join(t.TempDir(), "image"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	want := bytes.Repeat([]byte("contents"), SectorSize)
+	if _, err := file.Write(want); err != nil {
+		t.Fatal(err)
+	}
+
+	device, err := attach(emptyDev, file, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer device.Close()
+
+	got, err := io.ReadAll(device)
+	if err != nil || !bytes.Equal(got, want) {
+		t.Errorf("read %d bytes from %s (%v), want the file's %d bytes", len(got), device.Name(), err, len(want))
+	}
+}
