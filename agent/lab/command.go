@@ -104,6 +104,8 @@ func isBoolFlag(cmd *cli.Command, name string) bool {
 func upCommand() *cli.Command {
 	return &cli.Command{
 		Name: "up", Usage: "start a lab, or repair an existing one",
+		Description: "A new lab stores its files in " + defaultStorageDir + ", or in the directory that\n" +
+			storageVar + " names. They are mounted at " + rootDir + "/NAME.",
 		Flags: append(flags(
 			&cli.IntFlag{Name: "nodes", Usage: "`NUMBER` of nodes (default: 3, or the current number)"},
 			&cli.IntFlag{Name: "port", Usage: "API `PORT` on 127.0.0.1 (default: 7380, or the current port)"},

@@ -42,9 +42,9 @@ finish() {
 	trap - EXIT INT TERM
 	[[ -z $client_pid ]] || kill "$client_pid" 2>/dev/null || true
 	if ((code != 0)); then
-		printf '\nStep "%s" failed. The end of each agent log:\n' "$step" >&2
+		printf '\nStep "%s" failed.\n' "$step" >&2
 		for log in /run/skein/lab/demo/*/agent.log; do
-			[[ -f $log ]] && printf -- '--- %s\n' "$log" >&2 && tail -n 8 "$log" >&2
+			[[ -f $log ]] && printf -- '--- the end of %s\n' "$log" >&2 && tail -n 8 "$log" >&2
 		done
 	fi
 	skeind lab down --name demo || code=1

@@ -40,7 +40,7 @@ var diskFormats = []diskFormat{
 func (l *Lab) prepareImage(image string) (diskFormat, error) {
 	format, err := formatOf(image)
 	if errors.Is(err, fs.ErrNotExist) {
-		return l.createImage(image, cmp.Or(os.Getenv(DiskFormatVar), "ext4"))
+		return createImage(image, cmp.Or(os.Getenv(DiskFormatVar), "ext4"), l.Disk)
 	}
 	if err != nil || format.name != "ext4" { // the others recover when they are mounted
 		return format, err
@@ -74,7 +74,7 @@ func formatOf(image string) (diskFormat, error) {
 	return diskFormats[last], nil
 }
 
-func (l *Lab) createImage(image, name string) (diskFormat, error) {
+func createImage(image, name string, size int64) (diskFormat, error) {
 	i := slices.IndexFunc(diskFormats, func(format diskFormat) bool { return format.name == name })
 	if i < 0 {
 		return diskFormat{}, usageError("", "invalid %s %q: must be ext4, xfs or btrfs", DiskFormatVar, name)
@@ -85,7 +85,7 @@ func (l *Lab) createImage(image, name string) (diskFormat, error) {
 	if err != nil {
 		return format, fmt.Errorf("create disk: %w", err)
 	}
-	if err := errors.Join(file.Truncate(l.Disk), file.Close()); err != nil {
+	if err := errors.Join(file.Truncate(size), file.Close()); err != nil {
 		return format, fmt.Errorf("create disk: %w", err)
 	}
 
@@ -97,7 +97,7 @@ func (l *Lab) createImage(image, name string) (diskFormat, error) {
 
 	_ = os.Remove(image) // the next attempt must not take it for a formatted disk
 	if errors.Is(err, exec.ErrNotFound) {
-		return format, hintError("install "+format.tools, "cannot format node disks: %s not found", mkfs)
+		return format, hintError("install "+format.tools, "cannot format a disk: %s not found", mkfs)
 	}
 	return format, fmt.Errorf("create file system in %s: %w: %s", image, err, out)
 }

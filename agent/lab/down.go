@@ -24,7 +24,7 @@ func Down(ctx context.Context, name string, out io.Writer) error {
 		}
 		l.state = state{Name: name} // the state is unreadable; find resources by name
 	}
-	if l.lock == nil && !l.hasResources() {
+	if l.lock == nil && !l.hasResources() && !l.hasStorage() {
 		l.printf("lab %q not found", name)
 		return nil
 	}
@@ -77,7 +77,7 @@ func (l *Lab) destroyNodes(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := unmountBelow(l.dir); err != nil {
+	if err := unmountInside(l.dir); err != nil {
 		return err
 	}
 	if err := l.stopDisks(ctx, "*"); err != nil {
@@ -94,6 +94,9 @@ func (l *Lab) destroyNodes(ctx context.Context) error {
 
 // removeFiles deletes the lab's files. It runs last, so that an interrupted Down can be repeated.
 func (l *Lab) removeFiles(context.Context) error {
+	if err := l.removeStorage(); err != nil {
+		return err
+	}
 	if err := os.RemoveAll(l.dir); err != nil {
 		return err
 	}

@@ -45,13 +45,13 @@ type HostOptions struct {
 // UpHosts creates a lab of empty hosts, or adds hosts to it and starts those that are off. It
 // returns when every host accepts SSH connections.
 func UpHosts(ctx context.Context, o HostOptions) error {
-	l, err := create(ctx, o.Name, o.Out)
+	l, err := create(ctx, o.Name, o.Disk > 0, o.Out)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = l.Close() }()
 	if err := l.configureHosts(o); err != nil {
-		_ = os.Remove(l.dir) // succeeds only if it was created above
+		l.abandon(ctx)
 		return err
 	}
 	if err := errors.Join(l.ensureHostNetwork(), l.ensureWorkstation(ctx)); err != nil {

@@ -144,19 +144,55 @@ func (l *Lab) nameFlag() string {
 	return " --name " + l.Name
 }
 
-// create locks a lab's directory, creating it if necessary.
-func create(ctx context.Context, name string, out io.Writer) (*Lab, error) {
+// create locks a lab's directory. For a new lab, it first checks the host and creates the directory,
+// and the state is empty.
+func create(ctx context.Context, name string, virtualDisks bool, out io.Writer) (*Lab, error) {
 	l, err := newLab(name, out)
 	if err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(l.dir, 0o700); err != nil {
-		return nil, fmt.Errorf("create lab directory: %w", err)
+	if err := l.lockDir(ctx); err != nil {
+		return nil, err
 	}
-	if err := l.acquire(ctx); err != nil && (!isNotFound(err) || l.lock == nil) {
+	if !l.isEmpty() || isMount(l.dir) {
+		return l, nil
+	}
+
+	if err := l.mountStorage(virtualDisks); err != nil {
+		_ = os.Remove(l.dir) // created above and still empty
 		return nil, errors.Join(err, l.Close())
 	}
-	return l, nil // the state is empty for a new lab
+
+	// The mount hides the directory that is locked.
+	if err := l.Close(); err != nil {
+		return nil, err
+	}
+	l.lock = nil
+	return l, l.lockDir(ctx)
+}
+
+// lockDir locks the lab's directory, creating it if necessary, and loads the state if there is any.
+func (l *Lab) lockDir(ctx context.Context) error {
+	if err := os.MkdirAll(l.dir, 0o700); err != nil {
+		return fmt.Errorf("create lab directory: %w", err)
+	}
+
+	err := l.acquire(ctx)
+	isNew := isNotFound(err) && l.lock != nil
+	if err != nil && !isNew {
+		return errors.Join(err, l.Close())
+	}
+	return nil
+}
+
+// isEmpty reports whether the lab has neither nodes nor hosts yet.
+func (l *Lab) isEmpty() bool { return len(l.Nodes) == 0 && l.Hosts == nil }
+
+// abandon deletes the files of a new lab whose options were rejected.
+func (l *Lab) abandon(ctx context.Context) {
+	if l.isEmpty() {
+		_ = l.removeFiles(ctx) // the caller reports why the options were rejected
+	}
 }
 
 // acquire locks the directory and loads the state. It locks the directory itself, so that no lock

@@ -102,7 +102,7 @@ func listResources(t *testing.T, lab string) []string {
 			}
 		}
 	}
-	for _, pattern := range []string{filepath.Join(rootDir, lab+"*"), netnsPath("skein-" + lab + "-*"), os.Getenv("SKEIN_CONFIG") + "*"} {
+	for _, pattern := range []string{filepath.Join(rootDir, lab+"*"), filepath.Join(defaultStorageDir, lab), netnsPath("skein-" + lab + "-*"), os.Getenv("SKEIN_CONFIG") + "*"} {
 		found, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -46,15 +45,13 @@ func Up(ctx context.Context, o Options) error {
 	if o.Port < 0 || o.Port > 65535 {
 		return usageError("", "invalid --port %d: must be 1 to 65535", o.Port)
 	}
-	l, err := create(ctx, o.Name, o.Out)
+	l, err := create(ctx, o.Name, o.Disk > 0, o.Out)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = l.Close() }()
 	if err := l.configure(o); err != nil {
-		if len(l.Nodes) == 0 {
-			_ = os.Remove(l.dir) // created above and still empty
-		}
+		l.abandon(ctx)
 		return err
 	}
 	if err := l.ensureNetwork(); err != nil {

@@ -25,7 +25,7 @@ func checkOverlay(dataDir string) []Finding {
 	}
 	if strings.ContainsAny(dataDir, `,:\`) {
 		return []Finding{{
-			Name:    "DataDirectory",
+			Name:    DataDirectory,
 			Problem: fmt.Sprintf("overlayfs does not accept the comma, colon or backslash in the data directory %q", dataDir),
 			Fix:     "choose another path with --data-dir (SKEIN_DATA_DIR)",
 		}}
@@ -42,7 +42,7 @@ func checkOverlay(dataDir string) []Finding {
 		return nil
 	}
 	return []Finding{{
-		Name:    "DataDirectory",
+		Name:    DataDirectory,
 		Problem: fmt.Sprintf("the file system of the data directory %s cannot hold container images (%v)", dataDir, err),
 		Fix:     fixDataDir,
 	}}

@@ -57,7 +57,7 @@ func checkNetwork() []Finding {
 	switch {
 	case isAny(err, unix.EPERM):
 		return []Finding{{
-			Name:    "Privileges",
+			Name:    Privileges,
 			Problem: "the agent is not permitted to create network namespaces",
 			Fix:     "run the agent as root with all capabilities; if it runs in a container, start the container with --privileged",
 		}}

@@ -27,6 +27,13 @@ type Finding struct {
 	Fix     string
 }
 
+// Names of the findings that callers handle specially.
+const (
+	DataDirectory = "DataDirectory" // the data directory cannot hold container images
+	MemoryCgroup  = "MemoryCgroup"  // the memory cgroup is not available
+	Privileges    = "Privileges"    // the process may not create network namespaces
+)
+
 // Config describes the node to check for.
 type Config struct {
 	DataDir string // need not exist yet
@@ -139,9 +146,6 @@ func requiredCgroups() []Finding {
 	}
 	return nil
 }
-
-// MemoryCgroup is the Name of the finding that the memory cgroup is not available.
-const MemoryCgroup = "MemoryCgroup"
 
 func optionalCgroups() []Finding {
 	missing, _ := runc.MissingControllers() // Required reports a host without cgroups.

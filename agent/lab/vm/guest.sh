@@ -409,6 +409,18 @@ lab() {
 	tail -n 30 /run/skein/lab/*/*/agent.log >/dev/console 2>&1
 	check "lab: down" skeind lab down
 	check "lab: no cgroup is left" test ! -e /sys/fs/cgroup/skein-lab
+	check "lab: limits work in a container's cgroup namespace" lab_in_cgroup_namespace
+}
+
+# lab_in_cgroup_namespace runs a lab below a root cgroup that has processes, as Docker creates it.
+lab_in_cgroup_namespace() {
+	systemd-run --quiet --scope --property Delegate=yes unshare --cgroup --mount sh -ec '
+		umount -l /sys/fs/cgroup
+		mount -t cgroup2 cgroup2 /sys/fs/cgroup
+		trap "skeind lab down" EXIT
+		skeind lab up --nodes 1
+		skein run web --image skein/demo:v1 --memory 32Mi --timeout 3m
+		grep -rqx 33554432 --include memory.max /sys/fs/cgroup/skein-lab'
 }
 
 # counter prints a claim and a Pod. The Pod writes an increasing number to file a and then to file

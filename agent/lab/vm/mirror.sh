@@ -144,9 +144,6 @@ mirror_after_reboot() {
 mirror_lab() {
 	local lab=/run/skein/lab/default groups=/sys/fs/cgroup/skein-lab/default primary secondary before
 	install -m 0755 $in/bin/skeind $in/bin/skein /usr/local/bin/
-	# Writeback needs a disk, and /run is in memory.
-	mkdir -p $state/lab /run/skein/lab
-	mount --bind $state/lab /run/skein/lab
 	check "mirrors: three nodes start" skeind lab up
 	start_ledger mirrors 160Mi
 
@@ -199,5 +196,4 @@ mirror_lab() {
 	{ skein events; tail -n 60 $lab/*/agent.log; } >/dev/console 2>&1
 	check "mirrors: down" skeind lab down
 	check "mirrors: no loop device is left" soon 30 detached
-	umount /run/skein/lab
 }

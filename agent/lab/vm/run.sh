@@ -77,9 +77,8 @@ truncate -s 2G "$work/in.img"
 mke2fs -q -t ext4 -d "$in" "$work/in.img"
 rm -rf "$in"
 
-# The lab stores its data in /run, whose size is a tenth of the memory. The VM has one CPU, because
-# emulated CPUs that wait for each other stall on a busy host. Writes go to an overlay, so the
-# cached image does not change.
+# The VM has one CPU, because emulated CPUs that wait for each other stall on a busy host. Writes go
+# to an overlay, so the cached image does not change.
 qemu-img create -q -f qcow2 -F raw -b "$PWD/$cache/$key/root.img" "$work/root.qcow2"
 mkfifo "$work/results"
 SECONDS=0
