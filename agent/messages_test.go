@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -207,7 +208,7 @@ func (f *messageFlow) add(key string, from origin) {
 	}
 }
 
-func (f *messageFlow) variable(v types.Object) string { return f.p.fset.Position(v.Pos()).String() }
+func (f *messageFlow) variable(v types.Object) string { return strconv.Itoa(int(v.Pos())) }
 
 // isMessage reports whether a string with this origin is a message in any call of the function.
 func (f *messageFlow) isMessage(from origin) bool {

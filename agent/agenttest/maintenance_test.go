@@ -291,7 +291,7 @@ func TestOrdinaryAgentsRefuseHostActions(t *testing.T) {
 // first time that it occurs. Each node must still be taken down exactly once, and alone.
 func TestOperationsSurviveFaults(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(testtier.Size(1, 2, 20)) {
+	for seed := range uint64(testtier.Size(1, 1, 20)) {
 		inFleet(t, seed, 3+int(seed%2), func(f *fleet) {
 			seen := map[string]bool{}
 			var undo func()

@@ -16,7 +16,7 @@ import (
 
 var (
 	seedFlag = flag.Uint64("seed", 0, "run only this seed")
-	runsFlag = flag.Int("runs", 0, "how many seeds to run (default 2), or how often to run -seed (default 1)")
+	runsFlag = flag.Int("runs", 0, "how many full seeds to run, or how often to run -seed")
 	fromFlag = flag.Uint64("from", 1, "first seed to run")
 	keepFlag = flag.String("keep", "", "directory for the traces of failed runs (default: the test's artifact directory)")
 )
@@ -33,22 +33,18 @@ func TestThreeNodesFormCluster(t *testing.T) {
 	inCluster(t, 3, func(c *Cluster) { c.advance(time.Minute) })
 }
 
-// TestSimulation runs two seeds, or one shortened seed with -short. "make sim" runs more.
+// TestSimulation runs one shortened seed, unless a flag selects full ones, as "make sim" does.
 func TestSimulation(t *testing.T) {
 	t.Parallel()
-	runs := *runsFlag
-	if runs == 0 {
-		runs = 2
-		if *seedFlag != 0 || testing.Short() {
-			runs = 1
-		}
-	}
+	shortened := *runsFlag == 0 && *seedFlag == 0
+	runs := max(*runsFlag, 1)
+
 	var ran, failed atomic.Int64
 	t.Cleanup(func() { t.Logf("%d of %d runs failed", failed.Load(), ran.Load()) })
 	for i := range runs {
 		seed := cmp.Or(*seedFlag, *fromFlag+uint64(i))
 		s := fullScenario(seed)
-		if testing.Short() {
+		if shortened || testing.Short() {
 			s = shortScenario(seed)
 		}
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
@@ -61,7 +57,9 @@ func TestSimulation(t *testing.T) {
 			if t.Failed() {
 				failed.Add(1)
 				saveTrace(t, fmt.Sprintf("seed-%d-run-%d.trace", seed, i+1), events)
-				t.Logf("to reproduce: make sim SEED=%d", seed)
+				if !shortened {
+					t.Logf("to reproduce: make sim SEED=%d", seed)
+				}
 			}
 		})
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/testtier"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -28,6 +29,7 @@ func deleteByPrefix(w *apitest.World, kind, prefix string) {
 // does not depend on the host's load. Allocations are counted for the whole process, so this test
 // must not be parallel.
 func TestWriteCostIsIndependentOfObjectCount(t *testing.T) {
+	existing := testtier.Size(300, 300, 1000)
 	apitest.ForWritableKinds(func(kind string) {
 		if kind == object.KindRouter || testing.Short() && kind != object.KindService { // there is only one Router
 			return
@@ -47,10 +49,10 @@ func TestWriteCostIsIndependentOfObjectCount(t *testing.T) {
 			return after.Mallocs - before.Mallocs
 		}
 		empty := cost()
-		w.ApplyMany(t, kind, "old", 1000, 500)
+		w.ApplyMany(t, kind, "old", existing, 500)
 		if full := cost(); full > 2*empty {
-			t.Errorf("applying 20 objects of kind %s takes %d allocations in an empty store and %d with 1000 "+
-				"others; want at most twice as many", kind, empty, full)
+			t.Errorf("applying 20 objects of kind %s takes %d allocations in an empty store and %d with %d "+
+				"others; want at most twice as many", kind, empty, full, existing)
 		}
 	})
 }

@@ -354,6 +354,7 @@ func TestIncompleteBackupIsNoSuccess(t *testing.T) {
 
 func TestEveryFamilyHasSamples(t *testing.T) {
 	s, a := newServer(t)
+	s.cfg.PodLinks = "pod" // lo must also count as a host interface, because it may be the only one
 	a.put(allObjects()...)
 	addBackedUpVolume(s, a)
 	a.put(incompleteSchedule())

@@ -82,6 +82,7 @@ func TestThinCopySurvivesFullFileSystem(t *testing.T) {
 			must(t, d.Zero(unit, unit), d.Zero(size/4, size/8), d.Flush())
 
 			must(t, os.Remove(filler))
+			must(t, exec.Command("sync", "--file-system", root).Run()) // or btrfs frees the space only after 30 s
 			c.await(t, "room", func() bool { return !c.Status().Full })
 			must(t, <-result, d.Flush())
 			c.expect(t, 2, 0, unit)

@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/testtier"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -494,7 +495,7 @@ func TestReleaseSnapshotSurvivesLeader(t *testing.T) {
 
 func TestUndoSurvivesLeaderAtEachStep(t *testing.T) {
 	t.Parallel()
-	for n := 1; n <= 40; n += leadertest.Stride(1) {
+	for n := 1; n <= 40; n += testtier.Size(5, 3, 1) {
 		t.Run(fmt.Sprint("after ", n, " transactions"), func(t *testing.T) {
 			withShop(t, func(s *shop) {
 				s.release(1, 2)
