@@ -149,10 +149,27 @@ test-deps: root deps demo-deps ## Install or unpack the Debian packages that the
 	@$(INSTALL) age btrfs-progs busybox-static git iproute2 iptables openssl util-linux
 	@$(UNPACK) knot nftables openssh-client openssh-server procps 'promtool|prometheus' xfsprogs
 
+# The tests cannot download modules, because they run without a route to the outside.
+.PHONY: modules
+modules:
+	@$(GO) mod download
+
+OFFLINE := bash .ci/on-disk bash .ci/offline env
+
+# The packages in runtime start first, because their tests often wait, and others can run meanwhile.
 .PHONY: test
-test: test-deps payload ## Run the unit and kernel tests, then the short ones under the race detector
-	$(STEP) 'unit and kernel' env $(TEST) -p 3 -tags kernel ./...
-	$(STEP) race env $(RACE) -p 3 -short ./...
+test: test-deps payload modules ## Run the unit and kernel tests
+	$(OFFLINE) $(TEST) -p 3 -tags kernel ./runtime/... ./...
+
+# The code that shares the most state between goroutines. agenttest runs whole agents, with all
+# controllers.
+CONCURRENT_CORE := ./agent/agenttest ./consensus/... ./agent/cluster/gossip ./agent/cluster/lease ./agent/store \
+	./agent/leader/cache ./agent/leader/reconcile ./agent/node ./agent/volume/mirror ./runtime/router \
+	./runtime/volume/mirror/...
+
+.PHONY: race-core
+race-core: root deps payload modules ## Run the short tests of the concurrent core under the race detector
+	$(OFFLINE) $(RACE) -short $(CONCURRENT_CORE)
 
 SEED ?= 0
 FROM ?= 1
@@ -194,16 +211,27 @@ compose-replay: test-deps build ## Run the Compose scenarios matching RUN on a l
 compose-smoke: RUN = $(call listed,cli/compose/composetest/smoke.txt)
 compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/composetest/smoke.txt
 
-##@ Nightly
+##@ Before a release, and nightly
 
-# Each part takes at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
-NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts lab-mirror lab-snapshots lab-backups lab-hosts lab-drill clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test cli-builds deps-test arm64-test vm-test-service vm-test-database vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vm-test-crowded vagrant-validate vagrant-test
-PARTS ?= $(NIGHTLY)
+# Each part is meant to take at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
+BEFORE_RELEASE := lab-release lab-tutorial lab-hosts lab-drill vm-test-database
+NIGHTLY := $(BEFORE_RELEASE) lab-other.1of2 lab-other.2of2 lab-rollouts lab-mirror lab-snapshots lab-backups \
+	clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 \
+	package-test cli-builds deps-test arm64-test vm-test-service vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy \
+	vm-test-runtime vm-test-crowded vagrant-validate vagrant-test
 PART ?= 1/1
+
+.PHONY: release-test
+release-test: ## Test mirrors, snapshots, backups, upgrades, guides, hosts, the drill and a virtual machine
+	@bash .ci/parts $(or $(PARTS),$(BEFORE_RELEASE))
 
 .PHONY: nightly
 nightly: ## Run the nightly PARTS that have not passed on this commit (several hours for all)
-	@bash .ci/parts $(PARTS)
+	@bash .ci/parts $(or $(PARTS),$(NIGHTLY))
+
+.PHONY: nightly-parts
+nightly-parts:
+	@echo $(NIGHTLY)
 
 # The long tests of backups run against a real S3 server.
 SEAWEEDFS := $(CACHE)/seaweedfs
@@ -215,12 +243,12 @@ $(MINIO)/bin/minio:
 	$(CONDA) $(MINIO) minio-server
 
 .PHONY: test-long
-test-long: test-deps payload $(SEAWEEDFS)/bin/weed $(MINIO)/bin/minio ## Run the unit, kernel and long tests in random order
-	PATH=$$PATH:$(SEAWEEDFS)/bin:$(MINIO)/bin $(TEST) -timeout 2h -shuffle=on -tags kernel,long ./...
+test-long: test-deps payload modules $(SEAWEEDFS)/bin/weed $(MINIO)/bin/minio ## Run the unit, kernel and long tests in random order
+	PATH=$$PATH:$(SEAWEEDFS)/bin:$(MINIO)/bin $(OFFLINE) $(TEST) -timeout 2h -shuffle=on -tags kernel,long ./...
 
 .PHONY: test-race
-test-race: test-deps payload ## Run the unit and kernel tests under the race detector, in random order
-	$(RACE) -timeout 2h -shuffle=on -tags kernel ./...
+test-race: test-deps payload modules ## Run the unit and kernel tests under the race detector, in random order
+	$(OFFLINE) $(RACE) -timeout 2h -shuffle=on -tags kernel ./...
 
 # With several packages in one command, "go test" would print nothing until a package is done.
 .PHONY: sim-bugs
@@ -279,9 +307,25 @@ OAUTH2_PROXY := $(CACHE)/oauth2-proxy
 $(OAUTH2_PROXY)/bin/oauth2-proxy:
 	$(CONDA) $(OAUTH2_PROXY) oauth2-proxy
 
+.PHONY: lab-deps
+lab-deps: test-deps build images hosts-image docker-deps $(SEAWEEDFS)/bin/weed $(RELEASES:%=.cache/commit/%/skeind)
+
 .PHONY: lab-test
-lab-test: test-deps chromium build images docker-deps $(OAUTH2_PROXY)/bin/oauth2-proxy $(SEAWEEDFS)/bin/weed $(RELEASES:%=.cache/commit/%/skeind) ## Run the lab tests matching RUN against bin/, including upgrades from each release
+lab-test: lab-deps chromium $(OAUTH2_PROXY)/bin/oauth2-proxy ## Run the lab tests matching RUN against bin/, including upgrades from each release
 	PATH=$$PATH:$(SEAWEEDFS)/bin:$(OAUTH2_PROXY)/bin $(LAB_TEST) '$(or $(RUN),.)'
+
+.PHONY: lab-release
+lab-release: lab-deps ## Run the lab tests in agent/lab/labtest/release.txt
+	PATH=$$PATH:$(SEAWEEDFS)/bin $(LAB_TEST) '$(call listed,agent/lab/labtest/release.txt)'
+
+.PHONY: lab-other
+lab-other: export SKIP = $(call listed,agent/lab/labtest/release.txt)
+lab-other: lab-test ## Run the lab tests that are not in release.txt
+
+.PHONY: lab-tutorial
+lab-tutorial: test-deps build images modules ## Run the tutorial with PostgreSQL, with the small /run of a stock server
+	unshare --mount sh -ec 'mount -t tmpfs -o size=200m,noexec,nosuid,nodev,mode=755 tmpfs /run; exec "$$@"' sh \
+		$(LAB_TEST) '^TestFirstApplicationWithPostgreSQL$$'
 
 .PHONY: lab-rollouts
 lab-rollouts: test-deps build ## Check that no request fails during 30 rollouts and drains

@@ -8,10 +8,9 @@ import (
 	"testing"
 )
 
-// nightlyGuarantees lists the tests of the guarantees that the gate does not check. A guarantee
-// about data, fencing or access does not belong here.
-var nightlyGuarantees = []string{
-	"agent/agenttest:TestNoStaleEndpointsAfterLongDowntime",
+// releaseGuarantees lists the tests of the guarantees that are checked before a release, but not in
+// the gate. A guarantee about data, fencing or access does not belong here.
+var releaseGuarantees = []string{
 	"agent/lab/labtest:TestClusterSurvivesRenumbering",
 	"agent/lab/labtest:TestDeploymentSpreadsEvenly",
 	"agent/lab/labtest:TestNoResourceLeaksAfterChurn",
@@ -22,13 +21,13 @@ var nightlyGuarantees = []string{
 	"agent/lab/labtest:TestUnschedulablePodIsReported",
 }
 
-// nightlyTag matches the build constraint of a file that "make test" does not compile.
-var nightlyTag = regexp.MustCompile(`(?m)^//go:build (.* )?(long|lab|browser)\b`)
+// laterTierTag matches the build constraint of a file that "make test" does not compile.
+var laterTierTag = regexp.MustCompile(`(?m)^//go:build (.* )?(long|lab|browser)\b`)
 
 func TestGuaranteesAreCheckedInGate(t *testing.T) {
 	t.Parallel()
 	skipUnderRaceDetector(t)
-	smoke := strings.Split(readText(t, "lab/labtest/smoke.txt"), "\n")
+	smoke := listedLabTests(t, "smoke.txt")
 	gate := map[string][]string{"agent/lab/labtest": smoke} // test names by directory
 	inGate := func(reference []string) bool {
 		dir, name := reference[1], reference[2]
@@ -38,7 +37,7 @@ func TestGuaranteesAreCheckedInGate(t *testing.T) {
 		return slices.Contains(gate[dir], name)
 	}
 	exempt := func(reference []string) bool {
-		return slices.Contains(nightlyGuarantees, reference[1]+":"+reference[2])
+		return slices.Contains(releaseGuarantees, reference[1]+":"+reference[2])
 	}
 	tables := readText(t, "../docs/reference/guarantee-tests.md") + readText(t, "../docs/reference/threats.md")
 	for row := range strings.Lines(tables) {
@@ -50,12 +49,48 @@ func TestGuaranteesAreCheckedInGate(t *testing.T) {
 			t.Errorf("the gate runs no test of this guarantee:\n%s", row)
 		}
 	}
-	labTests := declaredTests(t, "agent/lab/labtest")
-	for _, name := range smoke {
-		if strings.HasPrefix(name, "Test") && !slices.Contains(labTests, name) {
-			t.Errorf("smoke.txt lists %s, which does not exist", name)
+}
+
+func TestRemainingGuaranteesAreCheckedBeforeRelease(t *testing.T) {
+	t.Parallel()
+	listed := listedLabTests(t, "release.txt")
+	for _, reference := range releaseGuarantees {
+		if !slices.Contains(listed, strings.TrimPrefix(reference, "agent/lab/labtest:")) {
+			t.Errorf("release.txt does not list %s", reference)
 		}
 	}
+}
+
+func TestLabTestsThatRunAloneExist(t *testing.T) {
+	t.Parallel()
+	if len(listedLabTests(t, "alone.txt")) == 0 {
+		t.Error("alone.txt lists no test")
+	}
+}
+
+// listedLabTests returns the lab tests that a list selects. It reports lines that select none.
+func listedLabTests(t *testing.T, list string) []string {
+	t.Helper()
+	declared := declaredTests(t, "agent/lab/labtest")
+
+	var listed []string
+	for line := range strings.SplitSeq(readText(t, "lab/labtest/"+list), "\n") {
+		if line == "" || strings.HasPrefix(line, "#") {
+			continue
+		}
+
+		pattern := regexp.MustCompile("^(" + line + ")$")
+		before := len(listed)
+		for _, name := range declared {
+			if pattern.MatchString(name) {
+				listed = append(listed, name)
+			}
+		}
+		if len(listed) == before {
+			t.Errorf("%s lists %s, which matches no test", list, line)
+		}
+	}
+	return listed
 }
 
 // gateTests returns the tests in a directory that "make test" runs.
@@ -67,7 +102,7 @@ func gateTests(t *testing.T, dir string) []string {
 	}
 	var names []string
 	for _, file := range files {
-		if text := readText(t, file); !nightlyTag.MatchString(text) {
+		if text := readText(t, file); !laterTierTag.MatchString(text) {
 			for _, m := range testDeclaration.FindAllStringSubmatch(text, -1) {
 				names = append(names, m[1])
 			}

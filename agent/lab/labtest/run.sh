@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # run.sh PATTERN [FLAG…] runs the lab tests that match PATTERN, several at a time, because a lab
 # test mostly waits. Each test has its own process, lab name and network namespace, so the tests
-# can publish the same ports. The flags are passed to each test.
+# can publish the same ports. The flags are passed to each test. The tests in alone.txt run last,
+# one at a time.
 #
 # JOBS is the number of tests that run at once. PART=K/N selects every Nth test, starting at the
 # Kth. If PASSED names a directory, the script records each test that passes there, and skips the
 # tests that are already recorded. TAGS replaces the build tag "lab". VERBOSE=1 also prints the
-# output of tests that pass.
+# output of tests that pass. SKIP is a pattern of tests to leave out.
 set -euo pipefail
 cd "$(dirname "$0")"
 pattern=$1
@@ -25,7 +26,7 @@ run() {
 	local test=$1 log=$work/$1.log
 	shift
 	[[ ! -e $passed/$test ]] || { echo "--- PASS: $test (earlier run)"; return; }
-	if SKEIN_LAB_NAME=${SKEIN_LAB_NAME:-acc}$SLOT unshare --net sh -ec 'ip link set lo up; exec "$@"' sh \
+	if SKEIN_LAB_NAME=${SKEIN_LAB_NAME:-acc}$SLOT bash ../../../.ci/offline \
 		"$work/test" -test.v -test.timeout 40m -test.run "^$test\$" "$@" >"$log" 2>&1 </dev/null; then
 		touch "$passed/$test"
 		if [[ -n ${VERBOSE:-} ]]; then flock "$work" cat "$log"; else grep '^--- ' "$log"; fi
@@ -36,8 +37,13 @@ run() {
 export -f run
 export work passed
 
-"$work/test" -test.list "$pattern" | grep '^Test' | sed -n "${part%/*}~${part#*/}p" >"$work/tests"
-xargs -P "${JOBS:-3}" --process-slot-var SLOT -I{} bash -c 'run "$@"' run {} "$@" <"$work/tests"
+# run_all JOBS FLAG… runs the tests that standard input names.
+run_all() { xargs -r -P "$1" --process-slot-var SLOT -I{} bash -c 'run "$@"' run {} "${@:2}"; }
+
+"$work/test" -test.list "$pattern" | grep '^Test' | grep -vE "${SKIP:-^$}" | sed -n "${part%/*}~${part#*/}p" >"$work/tests"
+grep '^Test' alone.txt >"$work/alone"
+run_all "${JOBS:-3}" "$@" < <(grep -vxEf "$work/alone" "$work/tests")
+run_all 1 "$@" < <(grep -xEf "$work/alone" "$work/tests")
 
 failed=0
 while read -r test; do
