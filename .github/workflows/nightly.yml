@@ -17,7 +17,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - id: list
-        run: echo "list=$(sed -n 's/^NIGHTLY := //p' Makefile | jq -cR 'split(" ")')" >>"$GITHUB_OUTPUT"
+        run: echo "list=$(make --silent nightly-parts | jq -cR 'split(" ")')" >>"$GITHUB_OUTPUT"
 
   test:
     needs: targets
@@ -32,14 +32,17 @@ jobs:
       options: --privileged --cgroupns=host --init # see gate.yml
       volumes:
         - /tmp
+        - /var/lib/skein-lab
+        - /dev:/dev
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: mkdir .cache # in the workspace, from which the logs are uploaded
       - uses: mamba-org/setup-micromamba@v2
       # The make targets install no package that brings a service. This container is disposable.
-      - if: startsWith(matrix.target, 'lab-test') || matrix.target == 'browser-test'
+      - if: startsWith(matrix.target, 'lab-other') || matrix.target == 'browser-test'
         run: apt-get update && apt-get install -y --no-install-recommends chromium npm
       - if: startsWith(matrix.target, 'vagrant')
         run: apt-get update && apt-get install -y --no-install-recommends vagrant vagrant-libvirt libvirt-daemon-system
@@ -51,7 +54,7 @@ jobs:
         with:
           name: ${{ matrix.target }}
           path: |
-            .cache/nightly
+            .cache/results
             .cache/sim
             **/testdata/fuzz
           include-hidden-files: true
