@@ -12,10 +12,25 @@ mount -t tmpfs tmpfs /run
 [[ ! -d /etc/docker ]] || mount -t tmpfs tmpfs /etc/docker
 ip link set lo up
 
+# Docker 20.10 requests every capability for a privileged container, even one that the engine lacks.
+# This runtime requests only those that the engine has, and then runs runc.
+HELD=$(setpriv --dump | sed -n 's/^Capability bounding set: //p')
+export HELD
+cat >"$work/runtime" <<'END'
+#!/bin/bash
+if [[ " $* " =~ \ --bundle\ ([^ ]+) ]]; then
+	config=${BASH_REMATCH[1]}/config.json
+	jq '($ENV.HELD | split(",") | map("CAP_" + ascii_upcase)) as $held
+		| .process.capabilities[] |= map(select(IN($held[])))' "$config" >"$config.new" && mv "$config.new" "$config"
+fi
+exec runc "$@"
+END
+chmod +x "$work/runtime"
+
 unset "${!DOCKER_@}"
 export DOCKER_HOST=unix:///run/engine.sock DOCKER_CONFIG=$work/client
 dockerd --host "$DOCKER_HOST" --data-root "$work/docker" --cgroup-parent "/$cgroup" --storage-driver overlay2 \
-	--bridge none --iptables=false &>"$work/engine.log" &
+	--bridge none --iptables=false --add-runtime "held=$work/runtime" --default-runtime held &>"$work/engine.log" &
 timeout 60 sh -c 'until docker info; do sleep 0.2; done' &>/dev/null || fail "$(<"$work/engine.log")"
 
 # The image is Debian with the built checkout and this host's jq.
@@ -23,7 +38,9 @@ mkdir -p "$work/added/skein" "$work/added/usr/lib" "$work/added/usr/bin"
 cp -r --parents bin/skein bin/skeind bin/payload/demo agent/lab/demo.sh agent/lab/shop "$work/added/skein"
 cp /usr/bin/jq "$work/added/usr/bin"
 ldd /usr/bin/jq | awk '/libjq|libonig/ { print $3 }' | xargs cp -t "$work/added/usr/lib"
-tar -c -C "$PWD/.cache/hosts" . -C "$work/added" . | docker import - checkout
+mkdir "$work/image"
+mount -t overlay -o "lowerdir=$work/added:$PWD/.cache/hosts" overlay "$work/image"
+tar -c -C "$work/image" . | docker import - checkout
 
 run() { docker run --rm --init --network none --workdir /skein "$@"; }
 
