@@ -28,6 +28,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/dnszone"
 	"github.com/skein-dev/skein/agent/object/printer"
+	releasekind "github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -42,6 +43,7 @@ const (
 	release11 release = "c7227f7"  // stored format 11
 	release12 release = "3c9fb031" // stored format 12
 	release13 release = "4f02f310" // stored format 13
+	release14 release = "a39b8f5e" // stored format 14
 )
 
 func (r release) file(name string) string { return filepath.Join("testdata/released", string(r), name) }
@@ -133,7 +135,7 @@ func printed(t testing.TB, row *state.Row) (d document) {
 
 func TestReleasedLogDecodesLosslessly(t *testing.T) {
 	t.Parallel()
-	for release, kinds := range map[release]int{release4: 11, release11: 31, release12: 48, release13: 52} {
+	for release, kinds := range map[release]int{release4: 11, release11: 31, release12: 48, release13: 52, release14: 52} {
 		t.Run(string(release), func(t *testing.T) { release.testDecode(t, kinds) })
 	}
 }
@@ -150,6 +152,9 @@ func TestReleasedLogHasInternalKinds(t *testing.T) {
 
 	kinds = append(kinds, dnszone.KindName, cluster.KindRebootWindow)
 	t.Run(string(release13), func(t *testing.T) { release13.testInternalKinds(t, kinds) })
+
+	kinds = append(kinds, releasekind.KindHistory, releasekind.KindContent, cluster.KindProjectCopy, cluster.KindOrigin)
+	t.Run(string(release14), func(t *testing.T) { release14.testInternalKinds(t, kinds) })
 }
 
 func (r release) testInternalKinds(t *testing.T, kinds []string) {
@@ -349,6 +354,7 @@ func TestUpgradeFromReleaseChangesNothing(t *testing.T) {
 		release11: added,
 		release12: slices.Concat(added, addedLater, []string{"deployment/unrestricted"}), // later releases refuse its Pods
 		release13: slices.Concat(added, addedLater, addedIn13),
+		release14: slices.Concat(added, addedLater, addedIn13, []string{"storageclass/automatic", "namespace/fenced"}),
 	} {
 		t.Run(string(release), func(t *testing.T) {
 			t.Parallel()

@@ -11,9 +11,11 @@ unset "${!AWS_@}" # a backup schedule would store the caller's credentials and c
 export SKEIN_CONFIG=$work/config.json
 lab() { "$work/bin/skeind" lab "$1" --name "$name" "${@:2}"; }
 skein() { "$work/bin/skein" --context "lab-$name" "$@"; }
+# skein_on_node runs the CLI where it can reach the bucket.
+skein_on_node() { SKEIN_CONFIG=$work/none.json SKEIN_SOCKET=/run/skein/lab/$name/n1/skein.sock lab exec n1 -- "$work/bin/skein" "$@"; }
 # since FIRST succeeds if the release is FIRST or a later one.
 since() { git -C "$root" merge-base --is-ancestor "$1" "$release"; }
-v020=c7227f7 v030=3c9fb031 v040=4f02f310
+v020=c7227f7 v030=3c9fb031 v040=4f02f310 v050=a39b8f5e
 trap '[[ ! -x $work/bin/skeind ]] || lab down; rm -rf --one-file-system "$work"' EXIT
 
 # The only change to the released build: its nodes report a fictional machine.
@@ -28,6 +30,15 @@ sed -i -e 's|unix.ByteSliceToString(uts.Release\[:\])|"6.12.0"|' \
 	-e 's|int64(fs.Blocks) \* fs.Bsize|min(&, 100 << 30)|' \
 	-e 's|osName(),|"Debian GNU/Linux 13 (trixie)",|' "$sysinfo"
 make -C "$work" build VERSION="$release"
+
+echo correct horse battery staple >"$work/passphrase"
+if since $v050; then # a backup of another cluster
+	lab up --nodes 1 --port "$port"
+	skein create namespace moved
+	skein create configmap notes -n moved --from-literal from=elsewhere
+	skein backup create "$work/backups/" -n moved --passphrase-file "$work/passphrase"
+	lab down
+fi
 
 nodes=(n1 n2)
 ! since $v040 || nodes+=(n3) # a smaller cluster gives volumes no mirror
@@ -45,14 +56,13 @@ if since $v030; then # objects that only commands create
 	skein notify add webhook http://10.213.0.1:9000/hook --after 1s
 	skein notify silence namespace/films --for 7d
 	export AWS_ENDPOINT_URL=http://10.213.0.1:9000 AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret
-	echo correct horse battery staple >"$work/passphrase"
-	skein backup create s3://backups/shop -n shop --schedule @daily --passphrase-file "$work/passphrase"
+	skein_on_node backup create s3://backups/shop -n shop --schedule @daily --passphrase-file "$work/passphrase"
 fi
 if since $v040; then
 	echo 'first entry' >"$work/images/journal"
 	tar -c -C "$work/images" journal | skein volume import journal - --size 32Mi
 	skein volume mirror journal # keeps the directory from before the conversion
-	skein backup create s3://backups/cluster --incremental --schedule @daily --passphrase-file "$work/passphrase"
+	skein_on_node backup create s3://backups/cluster --incremental --schedule @daily --passphrase-file "$work/passphrase"
 	skein image expire app --keep 10
 	echo token | skein dns add example.test --provider cloudflare --endpoint http://10.213.0.1:9000/dns --token-file - --private
 	echo token | skein create addresspool routed --addresses 203.0.113.50 --provider webhook --url http://10.213.0.1:9000/hook --token-file -
@@ -63,6 +73,18 @@ if since $v040; then
 		-H 'Content-Type: application/strategic-merge-patch+json' \
 		-d '{"spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": "200m"}}}]}}' \
 		"http://localhost/api/v1/namespaces/default/pods/$pod/resize"
+fi
+if since $v050; then
+	# A project stores the path of its file, so the file comes from standard input.
+	for version in 1 2 3; do
+		VERSION=$version skein apply -f - <"$here/compose.yaml"
+	done
+	skein rollout undo -p blog --data --yes
+	skein volume snapshot posts -n blog --name before-upgrade
+	VERSION=4 skein apply -f - -p pr-12 --data-from blog --ttl 3d <"$here/compose.yaml"
+	skein backup restore "$work/backups/" -n moved --passphrase-file "$work/passphrase"
+	skein_on_node backup create s3://backups/blog -n blog --incremental --schedule @daily --passphrase-file "$work/passphrase" \
+		--keep-daily 60d --keep-monthly 365d --keep-min 5
 fi
 skein node cordon n2
 sleep 25 # wait for status reports and volume replication
