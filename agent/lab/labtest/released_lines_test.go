@@ -154,6 +154,7 @@ func runLines(t *testing.T, release, client string) outcome {
 		"--provider hetzner --token-file -", "--provider hetzner --endpoint "+outside+"/hetzner-dns --token-file - <token.txt",
 		"nicolaka/netshoot -- ss -ltnp", "app:v2 -- ls", "--size 50Gi --mirrored", "--size 64Mi --mirrored",
 		"2026-12-20T030000Z-5f3a9c", `"$BACKUP"`, "cluster-1a2b3c4d", `"$SCHEDULE"`,
+		"nginx:1.28", "skein/demo:v2", "--port 80 --env TZ", "--port 8080 --env TZ", "--replace shop.example.com", "--replace www.example.com",
 	)
 	socket := filepath.Join(l.dir, "n1", "skein.sock")
 	script := []string{

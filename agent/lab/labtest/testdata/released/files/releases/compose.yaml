@@ -1,0 +1,9 @@
+name: shop
+services:
+  web:
+    image: app:v2
+    restart: always
+    environment: {EDITION: "${EDITION}"}
+    volumes: ["data:/data"]
+volumes:
+  data:
