@@ -166,6 +166,11 @@ func (l *Lab) mountImage(image string, size int64) error {
 // removeStorage deletes and unmounts the lab's storage, if it has any. The mount goes last, because
 // it holds the lab's lock.
 func (l *Lab) removeStorage() error {
+	// Agents record each mount above their data directory, and later agents would wait for it.
+	if err := os.RemoveAll(filepath.Join(rootDir, ".skein-mount-"+l.Name)); err != nil {
+		return err
+	}
+
 	if l.hasStorage() {
 		if err := removeStorageDir(l.storagePath()); err != nil {
 			return err

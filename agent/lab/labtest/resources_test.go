@@ -39,7 +39,9 @@ func listResources(t *testing.T) []string {
 	for _, dir := range cgroups(t) {
 		out = append(out, "cgroup "+dir)
 	}
-	for _, pattern := range []string{"/run/skein/lab/" + name, "/var/lib/skein-lab/" + name, "/run/netns/skein-" + name + "-*"} {
+	for _, pattern := range []string{
+		"/run/skein/lab/" + name, "/run/skein/lab/.*-mount-" + name, "/var/lib/skein-lab/" + name, "/run/netns/skein-" + name + "-*",
+	} {
 		found, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)
