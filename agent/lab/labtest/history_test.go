@@ -74,13 +74,16 @@ func TestLogsSurvivePowerCut(t *testing.T) {
 }
 
 func TestLogFloodIsBounded(t *testing.T) {
-	const lines, limit = 3_000_000, (2 << 30) / 500
+	const lines, limit = 1_500_000, (2 << 30) / 500
 	t.Setenv("SKEIN_LOG_DISK_PERCENT", "0.2")
 	l := startLab(t, 1, "--disk", "2G")
 	l.apply(demoJob("quiet", `"print", "still here"`))
 	l.skein("wait", "job/quiet", "--for", "condition=Complete", "--timeout", "60s")
 	l.skein("delete", "job/quiet")
-	l.apply(demoJob("flood", fmt.Sprintf(`"count", "%d", "500000"`, lines)))
+
+	// Responses are compressed. Without the random text, nearly all lines would fit into the client's
+	// HTTP/2 window of 4 MiB, and the client would not fall behind.
+	l.apply(demoJob("flood", fmt.Sprintf(`"count", "%d", "150000", "random"`, lines)))
 
 	// The client stops reading until the flood is over, so it falls behind the log's rotation.
 	follow := l.command("skein", "logs", "job/flood", "-f")
@@ -106,7 +109,8 @@ func TestLogFloodIsBounded(t *testing.T) {
 			gaps++
 			continue
 		}
-		n, _ := strconv.Atoi(strings.TrimSpace(strings.TrimPrefix(text, "line ")))
+		number, _, _ := strings.Cut(strings.TrimPrefix(text, "line "), " ")
+		n, _ := strconv.Atoi(number)
 		if next != 0 && n != next {
 			t.Fatalf("got %q, want line %d or a report of the gap", text, next)
 		}

@@ -7,6 +7,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -50,6 +51,8 @@ demo sleep [SECONDS]   Sleep until SIGTERM, or for SECONDS.
 demo exit [CODE]       Exit immediately with CODE.
 demo print WORD...     Print the words on one line.
 demo count N RATE      Print N numbered lines, at RATE lines per second.
+demo count N RATE random
+                       Like count, and end each line with random text.
 demo echo              Echo each line of input. Exit with code 5 at the end of the input.
 demo env               Print the environment.
 demo cat FILE...       Print the files.
@@ -114,7 +117,8 @@ func run(ctx context.Context, args []string) int {
 
 // count prints numbered lines at a constant rate, one write per line.
 func count(ctx context.Context, args []string) error {
-	if len(args) != 2 {
+	random := len(args) == 3 && args[2] == "random"
+	if len(args) != 2 && !random {
 		return errors.New("count requires a number of lines and a rate in lines per second")
 	}
 	n, err := strconv.Atoi(args[0])
@@ -135,7 +139,12 @@ func count(ctx context.Context, args []string) error {
 			case <-time.After(wait):
 			}
 		}
-		if _, err := os.Stdout.WriteString("line " + strconv.Itoa(i) + "\n"); err != nil {
+
+		line := "line " + strconv.Itoa(i)
+		if random {
+			line += " " + rand.Text()
+		}
+		if _, err := os.Stdout.WriteString(line + "\n"); err != nil {
 			return err
 		}
 	}
