@@ -192,7 +192,9 @@ func awaitDataDisk(c *cli.Context) error {
 // response time to decide whether the node is up. The two processes therefore get a higher CPU
 // priority than containers, and are the last to be killed when memory runs out. Both values are
 // reset to 0 for containers. Niceness applies only within a cgroup; between cgroups, their CPU
-// weights decide.
+// weights decide. The driver gives the Pods' cgroup a weight that bounds the agent's bulk work.
+// Lowering single threads instead would let them hold locks of the Go runtime while they wait for a
+// CPU, and delay heartbeats.
 const (
 	niceness = -10
 	oomScore = -999

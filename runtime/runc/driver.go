@@ -163,6 +163,7 @@ func New(cfg Config) (*Driver, error) {
 	if err := d.adopt(); err != nil {
 		return nil, err
 	}
+	d.adoptWeights()
 	return d, nil
 }
 

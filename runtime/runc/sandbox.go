@@ -58,7 +58,7 @@ func (d *Driver) prepare(s container.Sandbox) error {
 	if existing, err := d.sandbox(s.Pod); err == nil && existing == s {
 		return nil
 	}
-	if err := d.groups.setWeight(d.podCgroup(s.Pod), cpuShares(s.CPUShares)); err != nil {
+	if err := d.groups.setWeight(d.podCgroup(s.Pod), podShares(s.CPUShares)); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(d.podDir(s.Pod), 0o700); err != nil {

@@ -155,9 +155,10 @@ func (d *Driver) start(ctx context.Context, spec container.Spec) error {
 		return err
 	}
 	// runc creates the Pod's cgroup together with the Pod's first container.
-	if err := d.groups.setWeight(d.podCgroup(id.Pod), cpuShares(spec.Sandbox.CPUShares)); err != nil {
+	if err := d.groups.setWeight(d.podCgroup(id.Pod), podShares(spec.Sandbox.CPUShares)); err != nil {
 		return fmt.Errorf("set the Pod's CPU weight: %w", err)
 	}
+	d.setNodeWeight()
 	b, err := d.register(id, &spec)
 	if err != nil {
 		return err

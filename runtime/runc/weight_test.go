@@ -5,6 +5,7 @@ package runc
 import (
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -54,11 +55,22 @@ func TestCPUWeights(t *testing.T) {
 	check("Pod requesting half a core", s.podCgroup("asks"), "512", "50")
 	check("container with a request", s.cgroup(container.ID{Pod: "asks", Name: "c"}), "512", weight(s.cgroup(container.ID{Pod: "asks", Name: "c"})))
 	check("container without a request", s.cgroup(container.ID{Pod: "asks", Name: "other"}), "2", "1")
-	check("Pod without a request", s.podCgroup("idle"), "2", "1")
+	check("Pod without a request", s.podCgroup("idle"), "10", "1")
+	cores := min(runtime.NumCPU(), 4)
+	check("node", s.cfg.CgroupParent, strconv.Itoa(1024*cores), strconv.Itoa(100*cores))
+	node, _ := strconv.Atoi(weight(s.cfg.CgroupParent))
+	if outer, _ := strconv.Atoi(weight(filepath.Dir(s.cfg.CgroupParent))); outer < node {
+		t.Errorf("the cgroup above the node has weight %d, want at least %d", outer, node)
+	}
+
 	// The weights of running containers and Pods that an older agent started are corrected.
 	other := s.cgroup(container.ID{Pod: "asks", Name: "other"})
 	s.must(s.groups.setWeight(other, 1024))
+	s.must(s.groups.setWeight(s.podCgroup("idle"), 2))
+	s.must(s.groups.setWeight(s.cfg.CgroupParent, 1024))
 	s.open()
+	check("Pod after adoption", s.podCgroup("idle"), "10", "1")
+	check("node after adoption", s.cfg.CgroupParent, strconv.Itoa(1024*cores), strconv.Itoa(100*cores))
 	check("container after adoption", other, "2", "1")
 	s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "idle", Hostname: "idle", CPUShares: 1000}))
 	check("Pod requesting one core", s.podCgroup("idle"), "1024", "100")
