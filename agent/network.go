@@ -142,7 +142,7 @@ func (a *Agent) connect() error {
 		Replica: a.replica, Table: plane.Table, Overlay: plane.Overlay, Names: plane.Names, Listener: plane.Listener, Listeners: plane.Listeners, Floating: plane.Floating, LeaseAddresses: a.leaseAddresses, Links: plane.Links, Listen: plane.Listen, RepairPod: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
 		PortUsers: plane.PortUsers, Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, ReadinessReports: a.readinessReports,
 		Wake: a.wake, Connect: plane.Connect, AbortConnections: a.abortConnections,
-		BeforeAck: func(ctx context.Context) { a.routing.Sync(ctx) },
+		BeforeAck: func(ctx context.Context) error { return a.routing.Sync(ctx) },
 		Ack:       a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, DialFrom: a.driver.Dial, SelfTest: plane.Prober != nil, Logger: a.log,
 	})
 	a.routerPorts = a.newRouterPorts(plane)
@@ -485,7 +485,9 @@ func (v activity) ServiceActivity(ctx context.Context, req *skeinv1.ServiceActiv
 		if err := a.dataplane.AwaitIndex(ctx, index); err != nil {
 			return nil, fmt.Errorf("wait for Service changes: %w", err)
 		}
-		a.routing.Sync(ctx)
+		if err := a.routing.Sync(ctx); err != nil {
+			return nil, fmt.Errorf("wait for the router: %w", err)
+		}
 	}
 	if err := a.dataplane.HoldError(); err != nil {
 		return nil, err

@@ -64,28 +64,21 @@ func (c *Cluster) LeaseAddresses(ctx context.Context, claims []*skeinv1.AddressC
 	return resp.GetAddresses(), err
 }
 
-// Release waits until no node sends new connections to pod, which runs on this node.
-func (c *Cluster) Release(ctx context.Context, pod *corev1.Pod) error {
+// Release waits until no node sends new connections to pod, which runs on this node. If the leader's
+// wait times out, Release returns the nodes that may still do so.
+func (c *Cluster) Release(ctx context.Context, pod *corev1.Pod) (late []string, err error) {
 	req := &skeinv1.ReleaseRequest{Namespace: pod.Namespace, Name: pod.Name, Uid: string(pod.UID)}
 	leader := c.Leader()
-	var late []string
-	var err error
 	switch leader {
 	case "":
-		return ErrNoLeader
+		return nil, ErrNoLeader
 	case c.name:
-		late, err = c.duties.ReleasePod(ctx, leader, req)
-	default:
-		ctx, cancel := c.leaderContext(ctx, leader)
-		defer cancel()
-		var resp *skeinv1.ReleaseResponse
-		resp, err = c.Client(leader).Release(ctx, req)
-		late = resp.GetLate()
+		return c.duties.ReleasePod(ctx, leader, req)
 	}
-	if err == nil && len(late) > 0 {
-		c.log.Warn("timed out waiting for nodes to stop routing to pod", "pod", pod.Namespace+"/"+pod.Name, "late", late)
-	}
-	return err
+	ctx, cancel := c.leaderContext(ctx, leader)
+	defer cancel()
+	resp, err := c.Client(leader).Release(ctx, req)
+	return resp.GetLate(), err
 }
 
 // AckEndpoints reports to the leader the log index up to which this node has applied endpoint

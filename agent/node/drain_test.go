@@ -25,7 +25,10 @@ type fakeNetwork struct {
 func (fakeNetwork) MTU() int                                             { return 1500 }
 func (fakeNetwork) Admit(context.Context, *corev1.Pod, netip.Addr) error { return nil }
 func (fakeNetwork) Dismiss(context.Context, string) error                { return nil }
-func (n fakeNetwork) Release(context.Context, *corev1.Pod) error         { return n.release() }
+
+func (n fakeNetwork) Release(context.Context, *corev1.Pod) ([]string, error) {
+	return nil, n.release()
+}
 
 func (n fakeNetwork) CheckHostPorts(*corev1.Pod) error {
 	if n.checkPorts == nil {
@@ -35,7 +38,7 @@ func (n fakeNetwork) CheckHostPorts(*corev1.Pod) error {
 }
 
 // runAndDelete runs a Pod with a preStop hook on a node with the given network, then deletes the
-// Pod. It stores the time of the deletion in start, and stops the agent 20 seconds later.
+// Pod. It stores the time of the deletion in start, and stops the agent 40 seconds later.
 func (w *world) runAndDelete(network Network, grace int64, start *time.Time) {
 	n := w.newNode()
 	n.cfg.Network = network
@@ -45,7 +48,7 @@ func (w *world) runAndDelete(network Network, grace int64, start *time.Time) {
 	advance(time.Second)
 	*start = time.Now()
 	w.delete("a", grace)
-	advance(20 * time.Second)
+	advance(40 * time.Second)
 }
 
 func TestPodStopsAfterConnectionsDrain(t *testing.T) {
@@ -55,7 +58,9 @@ func TestPodStopsAfterConnectionsDrain(t *testing.T) {
 		want      string
 	}{
 		"drains in time":                   {300 * time.Millisecond, 30, "released after 1s, answered after 1.3s, stopped after 1.3s"},
-		"never drains":                     {time.Hour, 30, "released after 1s, stopped after 3s"},
+		"never drains":                     {time.Hour, 30, "released after 1s, stopped after 8.5s"},
+		"drains slowly":                    {5 * time.Second, 30, "released after 1s, answered after 6s, stopped after 6s"},
+		"never drains, long grace period":  {time.Hour, 300, "released after 1s, stopped after 11s"},
 		"never drains, short grace period": {time.Hour, 4, "released after 1s, stopped after 2s"},
 		"no grace period":                  {time.Hour, 0, ""},
 	}
@@ -90,6 +95,70 @@ func TestPodStopsAfterConnectionsDrain(t *testing.T) {
 				}}, tt.grace, &start)
 				if got := d.read(); got != tt.want || len(w.running("a")) > 0 {
 					t.Errorf("got  %s; %d running\nwant %s; 0 running", got, len(w.running("a")), tt.want)
+				}
+				wantWarning := tt.drainTime == time.Hour && tt.grace > 0
+				if got := w.hasEvent(reasonNotDrained); got != wantWarning {
+					t.Errorf("warning emitted = %t, want %t", got, wantWarning)
+				}
+			})
+		})
+	}
+}
+
+// slowNetwork is a Network in which n2 sends traffic to all Pods until acked is closed.
+type slowNetwork struct {
+	fakeNetwork
+	acked chan struct{}
+}
+
+func (n slowNetwork) Release(ctx context.Context, _ *corev1.Pod) ([]string, error) {
+	select {
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-n.acked:
+		return nil, nil
+	case <-time.After(5 * time.Second):
+		return []string{"n2"}, nil
+	}
+}
+
+func TestPodWaitsForSlowNode(t *testing.T) {
+	tests := map[string]struct {
+		ackAfter, shortenAfter time.Duration
+		grace                  int64
+		want                   string
+		wantWarning            bool
+	}{
+		"slow node":              {ackAfter: 22 * time.Second, grace: 30, want: "stopped after 22s"},
+		"hung node":              {ackAfter: time.Hour, grace: 300, want: "stopped after 30s", wantWarning: true},
+		"short grace period":     {ackAfter: time.Hour, grace: 2, want: "stopped after 8s", wantWarning: true},
+		"shortened grace period": {ackAfter: time.Hour, shortenAfter: 7 * time.Second, grace: 30, want: "stopped after 10s", wantWarning: true},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var start time.Time
+				d := &timeline{}
+				w := newWorld(t, func(container.Spec) containertest.Process {
+					return containertest.Process{Runs: containertest.Forever, Exec: func(context.Context, container.ExecSpec) (int, error) {
+						d.add("stopped after %v", time.Since(start))
+						return 0, nil
+					}}
+				})
+
+				const deletedAt = time.Second
+				network := slowNetwork{acked: make(chan struct{})}
+				time.AfterFunc(deletedAt+tt.ackAfter, func() { close(network.acked) })
+				if tt.shortenAfter > 0 {
+					time.AfterFunc(deletedAt+tt.shortenAfter, func() { w.delete("a", tt.grace-1) })
+				}
+				w.runAndDelete(network, tt.grace, &start)
+
+				if got := d.read(); got != tt.want {
+					t.Errorf("got  %s\nwant %s", got, tt.want)
+				}
+				if got := w.hasEvent(reasonNotDrained); got != tt.wantWarning {
+					t.Errorf("warning emitted = %t, want %t", got, tt.wantWarning)
 				}
 			})
 		})

@@ -96,6 +96,6 @@ func (w *podWorker) stopForMirrorHold(ctx context.Context, pod *corev1.Pod) erro
 	}
 
 	// With this limit, interrupt shortens neither the wait for the traffic nor the grace period.
-	limit := time.Now().Add(4*releaseTimeout + 2*terminationGrace(pod))
+	limit := time.Now().Add(4*maxReleaseTime + 2*terminationGrace(pod))
 	return w.interrupt(ctx, pod, limit, errMirrorHold.Error())
 }

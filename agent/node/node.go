@@ -76,8 +76,8 @@ type Network interface {
 	// the Pod has any containers.
 	CheckHostPorts(pod *corev1.Pod) error
 	// Release waits until no node sends new connections to a Pod that is terminating or has been
-	// reported as not ready.
-	Release(ctx context.Context, pod *corev1.Pod) error
+	// reported as not ready. After a few seconds, it returns the nodes that may still do so.
+	Release(ctx context.Context, pod *corev1.Pod) (late []string, err error)
 }
 
 // A StatusSource contributes to the status that the node reports.

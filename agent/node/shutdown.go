@@ -167,18 +167,3 @@ func (w *podWorker) interrupt(ctx context.Context, pod *corev1.Pod, limit time.T
 	}
 	return w.stopAll(ctx, pod, statuses, time.Now().Add(grace()))
 }
-
-// stopTraffic waits until no node sends new connections to the Pod, and then until the Pod has
-// answered the pending ones. Unlike release, it does not wait for a leader to be elected, because a
-// Pod that holds a lease has only seconds left without a leader.
-func (w *podWorker) stopTraffic(ctx context.Context, pod *corev1.Pod, releaseLimit, drainLimit time.Duration) {
-	if w.node.cfg.Network == nil {
-		return
-	}
-	releaseCtx, cancel := context.WithTimeout(ctx, min(releaseTimeout, releaseLimit))
-	defer cancel()
-	if err := w.node.cfg.Network.Release(releaseCtx, pod); err != nil {
-		w.log.Debug("cannot confirm that traffic to pod has stopped", "err", err)
-	}
-	w.drainConnections(ctx, drainLimit)
-}

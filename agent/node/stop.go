@@ -12,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/internal/notify"
 	"github.com/skein-dev/skein/runtime/container"
 )
@@ -85,83 +84,6 @@ func (w *podWorker) onlyFilesLeft(ctx context.Context, err error) bool {
 	}
 	list, err := w.node.cfg.Driver.List(ctx, string(w.uid))
 	return err == nil && !slices.ContainsFunc(list, func(s container.Status) bool { return s.State == container.Running })
-}
-
-// releaseTimeout bounds how long a terminating Pod waits for the leader to confirm that other nodes
-// have stopped sending it traffic. It does not include the Pod's electionAllowance.
-const releaseTimeout = 6 * time.Second
-
-// release waits until the Pod receives no new connections and has answered the pending ones. The
-// containers are signaled only after release returns, so no request is lost. release does not wait
-// if the Pod has no grace period.
-func (w *podWorker) release(ctx context.Context, pod *corev1.Pod) {
-	if w.released || w.remainingGrace(pod) == 0 || w.node.cfg.Network == nil {
-		return
-	}
-	allowance := electionAllowance(pod, w.remainingGrace(pod))
-	releaseCtx, cancel := context.WithTimeout(ctx, releaseTimeout+allowance)
-	defer cancel()
-	var err error
-	var leaderlessSince time.Time // when the node lost contact with the leader
-	for releaseCtx.Err() == nil {
-		tried := time.Now()
-		err = w.node.cfg.Network.Release(releaseCtx, pod)
-		if err == nil {
-			break
-		}
-		if leaderlessSince.IsZero() || time.Since(tried) > releaseRetry { // a slow failure means that a leader existed until now
-			leaderlessSince = time.Now()
-		}
-		if time.Since(leaderlessSince) > max(leaderlessTimeout, allowance) {
-			break
-		}
-		select {
-		case <-releaseCtx.Done():
-		case <-time.After(releaseRetry):
-		}
-	}
-	if err != nil && ctx.Err() == nil {
-		w.log.Warn("cannot confirm that traffic to pod has stopped", "err", err)
-	}
-
-	w.released = true
-	w.drainConnections(ctx, w.remainingGrace(pod)/4)
-}
-
-// drainTimeout limits how long a Pod may take to accept and answer pending connections. The wait is
-// also limited to a quarter of the Pod's remaining grace period.
-const drainTimeout = 2 * time.Second
-
-// drainConnections waits until the Pod has answered its pending connections. When a process exits,
-// the kernel resets the connections that the process has not accepted yet. On a busy host, a
-// process may be slow to accept connections.
-func (w *podWorker) drainConnections(ctx context.Context, limit time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, min(drainTimeout, limit))
-	defer cancel()
-	if err := w.node.cfg.Driver.WaitIdle(ctx, string(w.uid)); err != nil {
-		w.log.Debug("stopping pod with pending connections", "err", err)
-	}
-}
-
-const releaseRetry = 50 * time.Millisecond
-
-const (
-	// leaderlessTimeout is how long release retries without a leader for any Pod. Most elections
-	// take less time.
-	leaderlessTimeout = 1500 * time.Millisecond
-	// maxElectionAllowance covers an election of several terms, as on voters that are short of CPU
-	// or have slow disks.
-	maxElectionAllowance = 10 * time.Second
-)
-
-// electionAllowance returns how long a terminating Pod may wait for a slow election. Other nodes
-// may send it traffic until there is a new leader. A Pod that runs under a lease gets no allowance,
-// because it needs the rest of its lease to stop cleanly.
-func electionAllowance(pod *corev1.Pod, grace time.Duration) time.Duration {
-	if core.Leased(pod.Annotations) {
-		return 0
-	}
-	return min(grace, maxElectionAllowance)
 }
 
 // terminationDeadline returns the time by which a terminating Pod must have stopped. The grace

@@ -182,26 +182,38 @@ func TestIngressAnswersFromEveryNode(t *testing.T) {
 	})
 }
 
-// Half of the requests are POSTs. The router must not retry those.
 func TestNoIngressRequestsFailDuringRollouts(t *testing.T) {
-	l := startLab(t, 3)
-	s := l.startSite()
+	startLab(t, 3).startSite().rollOutUnderLoad(*ingressRounds)
+}
+
+// rollOutUnderLoad restarts the site and drains a node in each round, and expects no request to fail.
+func (s *testSite) rollOutUnderLoad(rounds int) {
 	nodes := []string{"n1", "n2", "n3"}
-	for round := range *ingressRounds {
-		get, post := s.client("n1", nodes[round%3]), s.client("n1", nodes[(round+1)%3])
-		gets := sendAtRate(100, func() (*http.Response, error) { return get.Get("https://shop.test/") })
-		posts := sendAtRate(100, func() (*http.Response, error) {
-			res, err := post.Post("http://shop.test/", "text/plain", strings.NewReader("order"))
-			if err == nil && res.StatusCode == http.StatusMethodNotAllowed { // the demo program's response to a POST
-				res.StatusCode = http.StatusOK
-			}
-			return res, err
-		})
-		l.skein("restart", "deploy/shop")
-		l.skein("node", "drain", nodes[round%3])
-		l.skein("node", "uncordon", nodes[round%3])
+	for round := range rounds {
+		gets := s.sendGets(nodes[round%3])
+		posts := s.sendPosts(nodes[(round+1)%3])
+		s.skein("restart", "deploy/shop")
+		s.skein("node", "drain", nodes[round%3])
+		s.skein("node", "uncordon", nodes[round%3])
 		s.expectNoFailures(gets, posts)
 	}
+}
+
+func (s *testSite) sendGets(node string) *traffic {
+	client := s.client("n1", node)
+	return sendAtRate(100, func() (*http.Response, error) { return client.Get("https://shop.test/") })
+}
+
+// sendPosts sends requests that the router must not retry.
+func (s *testSite) sendPosts(node string) *traffic {
+	client := s.client("n1", node)
+	return sendAtRate(100, func() (*http.Response, error) {
+		res, err := client.Post("http://shop.test/", "text/plain", strings.NewReader("order"))
+		if err == nil && res.StatusCode == http.StatusMethodNotAllowed { // the demo program's response to a POST
+			res.StatusCode = http.StatusOK
+		}
+		return res, err
+	})
 }
 
 func TestIngressRetriesAfterNodeLoss(t *testing.T) {

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -13,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// drainTimeout bounds how long a terminating Pod waits for nodes to stop routing to it. An
-// unresponsive node is declared lost in less time.
+// drainTimeout bounds one call of DrainEndpoint. The Pod's node reports the nodes that are late, and
+// calls again. Nodes of all releases wait at least 6 s for the response.
 const drainTimeout = 5 * time.Second
 
 // drainDelay allows packets in flight to reach a Pod after the last node has stopped routing to it.
@@ -71,6 +72,9 @@ func (w *Controller) DrainEndpoint(ctx context.Context, key state.Key, uid strin
 		case <-ctx.Done():
 			return late, context.Cause(ctx)
 		case <-timeout.C:
+			if !upToDate { // no node can have applied a removal that is not written yet
+				late = w.notAcked(math.MaxUint64)
+			}
 			return late, nil
 		case <-changed:
 		case <-acked:
@@ -152,5 +156,6 @@ func (w *Controller) notAcked(index uint64) []string {
 			out = append(out, name)
 		}
 	}
+	slices.Sort(out)
 	return out
 }

@@ -292,6 +292,16 @@ func TestDrainEndpointTimeout(t *testing.T) {
 	})
 }
 
+func TestDrainEndpointTimeoutBeforeSlicesAreWritten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, key, _ := withTerminatingPod(t)
+		late, err := l.DrainEndpoint(t.Context(), key, "uid-10.64.0.1")
+		if err != nil || !slices.Equal(late, []string{"n1", "n2"}) {
+			t.Errorf("got late nodes %v, error %v; want all live nodes", late, err)
+		}
+	})
+}
+
 // A localLog commits transactions directly to a store.
 type localLog struct {
 	controller.Consensus

@@ -11,16 +11,18 @@ import (
 
 // acks reports to the leader the latest log index that this node has applied.
 type acks struct {
-	before func(ctx context.Context) // called before a new index is sent; may be nil
+	before func(ctx context.Context) error // must succeed before a new index is sent; may be nil
 	send   func(ctx context.Context, index uint64) error
 	log    *slog.Logger
 	wake   notify.Signal
+
+	prepared uint64 // the index for which before last succeeded; accessed only by run
 
 	mu    sync.Mutex
 	index uint64
 }
 
-func newAcks(before func(context.Context), send func(ctx context.Context, index uint64) error, log *slog.Logger) *acks {
+func newAcks(before func(context.Context) error, send func(ctx context.Context, index uint64) error, log *slog.Logger) *acks {
 	return &acks{before: before, send: send, log: log, wake: notify.New()}
 }
 
@@ -51,7 +53,6 @@ const (
 func (a *acks) run(ctx context.Context, leaderChanged func() <-chan struct{}) error {
 	retry := time.NewTimer(time.Hour)
 	defer retry.Stop()
-	var prepared uint64 // the index for which before was last called
 	backoff := minAckBackoff
 	for {
 		changed := leaderChanged()
@@ -63,17 +64,7 @@ func (a *acks) run(ctx context.Context, leaderChanged func() <-chan struct{}) er
 			backoff = minAckBackoff
 		case <-retry.C:
 		}
-		a.mu.Lock()
-		index := a.index
-		a.mu.Unlock()
-		if a.before != nil && index != prepared {
-			a.before(ctx)
-			prepared = index
-		}
-		callCtx, cancel := context.WithTimeout(ctx, ackTimeout)
-		err := a.send(callCtx, index)
-		cancel()
-		if err != nil {
+		if err := a.acknowledge(ctx); err != nil {
 			a.log.Debug("failed to send acknowledgement to leader", "err", err)
 			retry.Reset(backoff)
 			backoff = min(2*backoff, maxAckBackoff)
@@ -82,4 +73,21 @@ func (a *acks) run(ctx context.Context, leaderChanged func() <-chan struct{}) er
 		retry.Reset(time.Hour)
 		backoff = minAckBackoff
 	}
+}
+
+func (a *acks) acknowledge(ctx context.Context) error {
+	a.mu.Lock()
+	index := a.index
+	a.mu.Unlock()
+
+	if a.before != nil && index != a.prepared {
+		if err := a.before(ctx); err != nil {
+			return err
+		}
+		a.prepared = index
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, ackTimeout)
+	defer cancel()
+	return a.send(ctx, index)
 }

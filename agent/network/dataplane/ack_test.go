@@ -31,3 +31,34 @@ func TestAckRetriesBackOff(t *testing.T) {
 		}
 	})
 }
+
+func TestNoAckUntilRouterConfirms(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var confirms atomic.Bool
+		syncRouter := func(context.Context) error {
+			if !confirms.Load() {
+				return errors.New("no response")
+			}
+			return nil
+		}
+		var acked atomic.Uint64
+		send := func(_ context.Context, index uint64) error {
+			acked.Store(index)
+			return nil
+		}
+		a := newAcks(syncRouter, send, slog.New(slog.DiscardHandler))
+		go func() { _ = a.run(t.Context(), func() <-chan struct{} { return nil }) }()
+
+		a.reached(7)
+		time.Sleep(time.Minute)
+		if got := acked.Load(); got != 0 {
+			t.Errorf("acknowledged index %d before the router confirmed it", got)
+		}
+
+		confirms.Store(true)
+		time.Sleep(2 * maxAckBackoff)
+		if got := acked.Load(); got != 7 {
+			t.Errorf("acknowledged index %d, want 7", got)
+		}
+	})
+}

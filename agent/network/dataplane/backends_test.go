@@ -154,7 +154,11 @@ func TestAckWaitsForRouter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		applied := make(chan struct{})
 		sent := make(chan uint64, 1)
-		a := newAcks(func(context.Context) { <-applied }, func(_ context.Context, index uint64) error {
+		syncRouter := func(context.Context) error {
+			<-applied
+			return nil
+		}
+		a := newAcks(syncRouter, func(_ context.Context, index uint64) error {
 			sent <- index
 			return nil
 		}, nil)

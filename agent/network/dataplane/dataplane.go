@@ -156,9 +156,9 @@ type Config struct {
 	// returns a channel that is closed when the leader changes.
 	Ack           func(ctx context.Context, index uint64) error
 	LeaderChanged func() <-chan struct{}
-	// BeforeAck returns once the HTTP router has applied the current result of Backends, or has
-	// timed out. It may be nil.
-	BeforeAck func(ctx context.Context)
+	// BeforeAck returns nil once the HTTP router has applied the current result of Backends. No
+	// acknowledgement is sent until then. It may be nil.
+	BeforeAck func(ctx context.Context) error
 	// Wake asks the leader to start the sleeping workloads of a Service.
 	Wake func(ctx context.Context, service state.Key) error
 	// Connect opens and closes a TCP connection. If it is nil, held connections are released as soon

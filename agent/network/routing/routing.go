@@ -24,6 +24,7 @@ import (
 type Process interface {
 	SetListeners([]process.Listener)
 	Apply(ctx context.Context, u *router.Update) error
+	Flush(ctx context.Context) error
 	Configuration(ctx context.Context) (*router.Update, error)
 	Stats(ctx context.Context) (routestats.Stats, error)
 	Status() process.Status
@@ -103,9 +104,8 @@ const (
 	// saved ones. The previous agent's router keeps serving in the meantime.
 	secretsTimeout = 3 * time.Second
 	retryInterval  = time.Second
-	// syncTimeout limits Sync. It is shorter than the time that the leader waits for
-	// acknowledgements.
-	syncTimeout = 3 * time.Second
+	// slowSync is how long Sync waits before it logs a warning.
+	slowSync = 3 * time.Second
 )
 
 // Run configures the router until ctx is done. The router keeps serving after it returns.
@@ -278,24 +278,30 @@ func (r *Routing) secretsIndex() uint64 {
 	return r.secretsAt.Index
 }
 
-// Sync returns once the router has applied the current backends, and therefore sends no new
-// requests to removed endpoints. It gives up after syncTimeout.
-func (r *Routing) Sync(ctx context.Context) {
+// Sync returns nil once all routers have applied the current backends, and therefore send no new
+// requests to removed endpoints. It has no timeout: the node of a terminating Pod decides how long
+// that Pod waits, and reports the nodes that were late.
+func (r *Routing) Sync(ctx context.Context) error {
+	warning := time.AfterFunc(slowSync, func() {
+		r.log.Warn("the router is slow to apply endpoint changes", "waited", slowSync)
+	})
+	defer warning.Stop()
+
 	r.mu.Lock()
 	r.requested++
 	mine := r.requested
 	r.mu.Unlock()
 	r.wake.Notify()
-	if !r.await(ctx, syncTimeout, func() bool { return r.completed >= mine }) && ctx.Err() == nil {
-		r.log.Warn("the router did not apply endpoint changes in time", "timeout", syncTimeout)
+
+	if !r.await(ctx, func() bool { return r.completed >= mine }) {
+		return context.Cause(ctx)
 	}
+	return r.cfg.Process.Flush(ctx)
 }
 
-// await waits until done returns true, checking after each pass with mu held. It returns false on
-// timeout or cancellation.
-func (r *Routing) await(ctx context.Context, timeout time.Duration, done func() bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
+// await waits until done returns true, checking after each pass with mu held. It returns false if
+// ctx is done first.
+func (r *Routing) await(ctx context.Context, done func() bool) bool {
 	for {
 		r.mu.Lock()
 		ok := done()

@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"context"
 	"errors"
 	"os"
 	"testing"
@@ -84,7 +85,9 @@ func TestSyncWaitsForRouter(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		syncTime := func() time.Duration {
 			start := time.Now()
-			w.routing.Sync(w.Context())
+			if err := w.routing.Sync(w.Context()); err != nil {
+				w.Error(err)
+			}
 			return time.Since(start)
 		}
 		w.expect("without Sites", syncTime(), "0s")
@@ -92,7 +95,9 @@ func TestSyncWaitsForRouter(t *testing.T) {
 		hold := make(chan struct{})
 		w.edit(func() { w.applyHold = hold })
 		w.setEndpoint("shop/web:80", "10.64.0.1:8080")
-		w.expect("hung router", syncTime(), syncTimeout.String())
+		ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
+		defer cancel()
+		w.expect("hung router", w.routing.Sync(ctx), context.DeadlineExceeded.Error())
 
 		w.setEndpoint("shop/web:80", "10.64.0.2:8080") // not part of the update in progress
 		second := make(chan struct{})

@@ -158,7 +158,9 @@ const indexTimeout = 5 * time.Second
 // Status returns the state of the router.
 func (r *Routing) Status(ctx context.Context, req *skeinv1.RouterStatusRequest) (*skeinv1.RouterStatusResponse, error) {
 	if index := req.GetWaitIndex(); index > 0 {
-		r.await(ctx, indexTimeout, func() bool {
+		ctx, cancel := context.WithTimeout(ctx, indexTimeout)
+		defer cancel()
+		r.await(ctx, func() bool {
 			return r.applied >= index && (r.condition == nil || r.condition.Reason != core.ReasonRouterStarting)
 		})
 	}

@@ -140,6 +140,32 @@ func TestDrainingRouterReceivesUpdates(t *testing.T) {
 	}
 }
 
+func TestFlushWaitsForDrainingRouter(t *testing.T) {
+	n := newNode(t)
+	s, stop := n.supervise(Config{})
+	old := n.serve(s, 0)
+	ws := n.openWebSocket() // keeps the old router running
+	stop()
+	s, _ = n.supervise(Config{Program: n.newBinary()})
+	n.serve(s, old.PID)
+
+	n.must(syscall.Kill(old.PID, syscall.SIGSTOP))
+	n.poll("the router to stop", func() bool {
+		return !slices.ContainsFunc(procStatus(t, old.PID), func(thread map[string]string) bool {
+			return thread["State"] != "T (stopped)"
+		})
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	if err := s.Flush(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("Flush with a stopped router = %v, want a timeout", err)
+	}
+
+	n.must(syscall.Kill(old.PID, syscall.SIGCONT))
+	n.must(s.Flush(t.Context()))
+	n.must(echo(ws))
+}
+
 func TestOldestDrainingRouterIsStopped(t *testing.T) {
 	n := newNode(t)
 	s, _ := n.supervise(Config{})

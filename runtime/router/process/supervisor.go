@@ -148,6 +148,23 @@ func (s *Supervisor) Apply(ctx context.Context, u *router.Update) error {
 	return wait(ctx)
 }
 
+// Flush returns when every router has applied all earlier changes or has exited. Unlike Apply, it
+// does not give up on a draining router, which still forwards the requests of its open connections.
+// The wait is bounded, because a router that stops responding is killed.
+func (s *Supervisor) Flush(ctx context.Context) error {
+	s.mu.Lock()
+	routers := slices.Clone(s.routers)
+	s.mu.Unlock()
+
+	ping := encode(request{Op: opPing}) // routers of all releases answer requests in order
+	for _, c := range routers {
+		if err := c.send(ping).wait(ctx); err != nil && !errors.Is(err, errExited) {
+			return err
+		}
+	}
+	return nil
+}
+
 // broadcast sends a request to all routers. The caller holds s.mu. The returned function waits for
 // all responses, and returns an error if a router that is not draining has failed. A router's exit
 // is not an error, because its replacement gets the full configuration.

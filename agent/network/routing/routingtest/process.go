@@ -67,6 +67,9 @@ func (p *Process) Apply(ctx context.Context, u *router.Update) error {
 	return nil
 }
 
+// Flush returns immediately, because no earlier router is draining.
+func (p *Process) Flush(context.Context) error { return nil }
+
 func merge[V any](old, changes map[string]*V) map[string]*V {
 	out := map[string]*V{}
 	maps.Copy(out, old)
