@@ -527,8 +527,7 @@ func (s *guideShell) run(ctx context.Context, t *testing.T, script string) (outp
 	envFile := out.Name() + ".env"
 	args := []string{"bash", "-eu", "-o", "pipefail", "-c", script + "\nenv -0 >" + envFile}
 	if s.netns != "" {
-		// A low priority keeps key derivation for backups from starving the agents.
-		args = append([]string{"nice", "nsenter", "--net=" + s.netns}, args...)
+		args = append([]string{"nsenter", "--net=" + s.netns}, args...)
 	}
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Dir = s.dir
