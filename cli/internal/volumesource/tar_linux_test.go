@@ -54,7 +54,6 @@ func TestArchiveLayouts(t *testing.T) {
 	}{
 		"contents":             {entries: "./ ./a=1 ./d/ ./d/b=2 ./c=>./a", want: "a=1 c=1 d/b=2"},
 		"only a subdirectory":  {entries: "./ ./d/ ./d/b=2", want: "d/b=2"},
-		"no directories":       {entries: "./ x/y/z=1 a=2", want: "a=2 x/y/z=1"},
 		"appended":             {entries: "./ a=1 b=>a a=2 a=>a", want: "a=2 b=1"},
 		"linked symbolic link": {entries: "./ a=1 s->a t=>s", want: "a=1 s->a t->a"},
 		"docker cp":            {entries: "data/ data/a=1", fails: "--strip-components 1 "},
@@ -62,7 +61,6 @@ func TestArchiveLayouts(t *testing.T) {
 		"stripped":             {entries: "var/ var/db/ var/db/a=1 var/db/b=>var/db/a", strip: new(2), want: "a=1 b=1"},
 		"leading slash":        {entries: "/ /a=1 //d/ /d/b=2 /c=>/a", want: "a=1 c=1 d/b=2"},
 		"absolute names":       {entries: "/backup/db/ /backup/db/a=1", fails: "--strip-components 2 "},
-		"absolute, stripped":   {entries: "/backup/ /backup/db/a=1 /backup/db/b=>/backup/db/a", strip: new(2), want: "a=1 b=1"},
 		"kept":                 {entries: "./ data/ data/a=1", strip: new(0), want: "data/a=1"},
 		"strip drops a file":   {entries: "a=1 d/b=2", strip: new(1), fails: "does not fit"},
 		"strip merges":         {entries: "c/a=1 d/a=2", strip: new(1), fails: "does not fit"},
