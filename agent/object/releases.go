@@ -23,6 +23,17 @@ func ProjectHistoryKey(namespace string) state.Key {
 	return state.Key{Kind: release.KindHistory, Namespace: namespace, Name: release.ProjectHistory}
 }
 
+// ClosureKey returns the key of the Closure of a namespace's Compose project.
+func ClosureKey(namespace string) state.Key {
+	return state.Key{Kind: release.KindClosure, Namespace: namespace, Name: release.ProjectHistory}
+}
+
+// OnTrial reports whether a namespace's Compose project has an active trial. It decodes nothing.
+func OnTrial(store Getter, namespace string) bool {
+	row, ok := store.Get(ProjectHistoryKey(namespace))
+	return ok && slices.Contains(row.Index, release.IndexTrial)
+}
+
 // DeploymentHistoryKey returns the key of a Deployment's History.
 func DeploymentHistoryKey(namespace, name string) state.Key {
 	return state.Key{Kind: release.KindHistory, Namespace: namespace, Name: release.DeploymentHistory(name)}

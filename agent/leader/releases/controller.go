@@ -51,6 +51,11 @@ type Config struct {
 	// Generation returns how often the cluster has been recovered from an older Raft log. If nil,
 	// it never has.
 	Generation func() uint64
+
+	// Trials are refused unless these are set.
+	Closures     func() Closures
+	Inspector    func() Inspector
+	TrialVolumes TrialVolumes
 }
 
 // A Controller maintains the Histories during one term.

@@ -21,6 +21,8 @@ type SubmitRequest struct {
 	*skeinv1.SubmitReleaseRequest
 	User      string
 	Submitter *release.Submitter
+	// Unattended is true for an automatic update. It replaces no other work, and starts no stopped service.
+	Unattended bool
 	// Check does a dry run of the request as its user.
 	Check func(context.Context) (*Checked, error)
 }

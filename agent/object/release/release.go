@@ -84,6 +84,7 @@ type History struct {
 	Run           *Run      `json:"run,omitempty"`      // stays until the next release
 	Undo          *Undo     `json:"undo,omitempty"`
 	LastUndo      *Undo     `json:"lastUndo,omitempty"` // the most recent one that has ended
+	Trial         *Trial    `json:"trial,omitempty"`    // stays until the next trial
 	// Reverted is the hash of the revision that an undo has restored together with its data. That
 	// revision starts without a snapshot, because the data does not belong to its predecessor.
 	Reverted string `json:"reverted,omitempty"`
@@ -96,6 +97,8 @@ type Origin string
 const (
 	ByApply Origin = "apply"
 	ByUndo  Origin = "undo"
+	// ByUpdate is an automatic update, which changes only the digests of images.
+	ByUpdate Origin = "update"
 	// Found is a state that no recorded apply has produced, as after an upgrade or a restore.
 	Found Origin = "found"
 )
@@ -140,6 +143,7 @@ type Release struct {
 	Services []Service `json:"services,omitempty"`
 	Summary  string    `json:"summary,omitempty"` // see Run.Summary
 	Problem  *Problem  `json:"problem,omitempty"`
+	Verdict  Verdict   `json:"verdict,omitempty"` // of its trial, if it had one
 
 	// These fields are set for a Deployment. At is when the revision was replaced.
 	Revision string `json:"revision,omitempty"` // name of the Revision
@@ -342,6 +346,10 @@ func (h *History) Trim(hasSnapshot func(*Release) bool) {
 		}
 	}
 
+	if h.Trial.Active() {
+		spared[h.Trial.Previous] = true
+		spared[h.Trial.Number] = true
+	}
 	if good := h.LastGood(); good != nil {
 		spared[good.Number] = true
 	}
@@ -418,7 +426,11 @@ func indexOfHistory(h *History) (index []string) {
 	if h.Pending() != nil {
 		index = append(index, IndexSnapshot)
 	}
-	if len(h.Run.Held()) > 0 {
+	if h.Trial.Active() {
+		index = append(index, IndexTrial)
+	}
+	startsStopped := h.Run.Active() && h.Run.Stopped
+	if len(h.Run.Held()) > 0 || startsStopped || h.Trial.Stage() != "" {
 		index = append(index, IndexHold)
 	}
 	return index

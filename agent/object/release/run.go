@@ -24,6 +24,9 @@ type Run struct {
 	// DataReplaced is when each claim had last been restored or reverted, if ever.
 	DataReplaced map[string]time.Time `json:"dataReplaced,omitempty"`
 
+	// Stopped is true if all services have been stopped. Each stays so until its step is written.
+	Stopped bool `json:"stopped,omitempty"`
+
 	// Steps has the shared objects first, and then each service after its dependencies.
 	Steps []Step `json:"steps"`
 	Files []File `json:"files,omitempty"`
@@ -286,4 +289,13 @@ func (r *Run) Held() (services []string) {
 		services = append(services, s.Service)
 	}
 	return services
+}
+
+// awaits reports whether a stopped service must wait for its step. r may be nil.
+func (r *Run) awaits(service string) bool {
+	if r == nil || !r.Stopped {
+		return false
+	}
+	step := r.Step(service)
+	return step == nil || !step.Written()
 }

@@ -114,7 +114,7 @@ func (h *History) DescribeUndo(now time.Time) string {
 	return fmt.Sprintf("%s did not return to %s: %s", h.Subject(), h.Label(u.To), u.Problem)
 }
 
-// HoldsService reports whether a project's undo or run keeps Pods with the given labels from running.
+// HoldsService reports whether a project's undo, run or trial keeps Pods with the given labels from running.
 func (h *History) HoldsService(labels map[string]string) bool {
 	if labels[LabelProject] != h.Namespace {
 		return false
@@ -122,5 +122,18 @@ func (h *History) HoldsService(labels map[string]string) bool {
 
 	service := labels[LabelService]
 	forData := h.Undo != nil && h.Undo.WithData() && !slices.Contains(h.Undo.Started, service)
-	return forData || slices.Contains(h.Run.Held(), service)
+	forOrder := h.Run.Active() && h.Run.awaits(service)
+	return forData || forOrder || h.trialHolds(labels) || slices.Contains(h.Run.Held(), service)
+}
+
+func (h *History) trialHolds(labels map[string]string) bool {
+	switch {
+	case h.Trial.Stage() == "":
+		return false
+	case labels[LabelComponent] == ComponentScheduled:
+		return true
+	case h.Trial.In(TrialStarting, TrialRecovering):
+		return h.Run.awaits(labels[LabelService]) // also if the run has been halted
+	}
+	return !h.Trial.In(TrialHolding)
 }

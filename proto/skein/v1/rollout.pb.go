@@ -1482,6 +1482,7 @@ type SubmitReleaseRequest struct {
 	Files         []*LocalFiles        `protobuf:"bytes,7,rep,name=files,proto3" json:"files,omitempty"`                          // that have been edited and uploaded
 	NewClaims     []string             `protobuf:"bytes,8,rep,name=new_claims,json=newClaims,proto3" json:"new_claims,omitempty"` // created for this release, so they need no snapshot
 	Commit        *GitCommit           `protobuf:"bytes,9,opt,name=commit,proto3" json:"commit,omitempty"`
+	Trial         *TrialOptions        `protobuf:"bytes,10,opt,name=trial,proto3" json:"trial,omitempty"` // if set, the release runs as a trial, provided that the project has data
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1579,6 +1580,159 @@ func (x *SubmitReleaseRequest) GetCommit() *GitCommit {
 	return nil
 }
 
+func (x *SubmitReleaseRequest) GetTrial() *TrialOptions {
+	if x != nil {
+		return x.Trial
+	}
+	return nil
+}
+
+// TrialOptions configures a trial. Zero selects the default.
+type TrialOptions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SettleMs      int64                  `protobuf:"varint,1,opt,name=settle_ms,json=settleMs,proto3" json:"settle_ms,omitempty"`       // for how long the new version must pass all checks
+	DeadlineMs    int64                  `protobuf:"varint,2,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"` // by when it must begin to pass them
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrialOptions) Reset() {
+	*x = TrialOptions{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrialOptions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrialOptions) ProtoMessage() {}
+
+func (x *TrialOptions) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrialOptions.ProtoReflect.Descriptor instead.
+func (*TrialOptions) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *TrialOptions) GetSettleMs() int64 {
+	if x != nil {
+		return x.SettleMs
+	}
+	return 0
+}
+
+func (x *TrialOptions) GetDeadlineMs() int64 {
+	if x != nil {
+		return x.DeadlineMs
+	}
+	return 0
+}
+
+// TrialProgress is the state of a trial.
+type TrialProgress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Phase         string                 `protobuf:"bytes,1,opt,name=phase,proto3" json:"phase,omitempty"`
+	Verdict       string                 `protobuf:"bytes,2,opt,name=verdict,proto3" json:"verdict,omitempty"`                    // passed, failed, aborted or inconclusive; empty while it is open
+	Undone        bool                   `protobuf:"varint,3,opt,name=undone,proto3" json:"undone,omitempty"`                     // code and data have returned to the previous release
+	Stuck         bool                   `protobuf:"varint,4,opt,name=stuck,proto3" json:"stuck,omitempty"`                       // they cannot, and the project stays closed
+	Previous      int64                  `protobuf:"varint,5,opt,name=previous,proto3" json:"previous,omitempty"`                 // number of that release
+	PausedMs      int64                  `protobuf:"varint,6,opt,name=paused_ms,json=pausedMs,proto3" json:"paused_ms,omitempty"` // for how long requests had to wait; set at the end
+	Log           []string               `protobuf:"bytes,7,rep,name=log,proto3" json:"log,omitempty"`                            // the last lines of the service that has failed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrialProgress) Reset() {
+	*x = TrialProgress{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrialProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrialProgress) ProtoMessage() {}
+
+func (x *TrialProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrialProgress.ProtoReflect.Descriptor instead.
+func (*TrialProgress) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *TrialProgress) GetPhase() string {
+	if x != nil {
+		return x.Phase
+	}
+	return ""
+}
+
+func (x *TrialProgress) GetVerdict() string {
+	if x != nil {
+		return x.Verdict
+	}
+	return ""
+}
+
+func (x *TrialProgress) GetUndone() bool {
+	if x != nil {
+		return x.Undone
+	}
+	return false
+}
+
+func (x *TrialProgress) GetStuck() bool {
+	if x != nil {
+		return x.Stuck
+	}
+	return false
+}
+
+func (x *TrialProgress) GetPrevious() int64 {
+	if x != nil {
+		return x.Previous
+	}
+	return 0
+}
+
+func (x *TrialProgress) GetPausedMs() int64 {
+	if x != nil {
+		return x.PausedMs
+	}
+	return 0
+}
+
+func (x *TrialProgress) GetLog() []string {
+	if x != nil {
+		return x.Log
+	}
+	return nil
+}
+
 // A ServiceDependency is an entry of depends_on. Services are named by their app label.
 type ServiceDependency struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1595,7 +1749,7 @@ type ServiceDependency struct {
 
 func (x *ServiceDependency) Reset() {
 	*x = ServiceDependency{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[18]
+	mi := &file_skein_v1_rollout_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1607,7 +1761,7 @@ func (x *ServiceDependency) String() string {
 func (*ServiceDependency) ProtoMessage() {}
 
 func (x *ServiceDependency) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[18]
+	mi := &file_skein_v1_rollout_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1620,7 +1774,7 @@ func (x *ServiceDependency) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceDependency.ProtoReflect.Descriptor instead.
 func (*ServiceDependency) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ServiceDependency) GetService() string {
@@ -1689,7 +1843,7 @@ type SubmitReleaseResponse struct {
 
 func (x *SubmitReleaseResponse) Reset() {
 	*x = SubmitReleaseResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[19]
+	mi := &file_skein_v1_rollout_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1701,7 +1855,7 @@ func (x *SubmitReleaseResponse) String() string {
 func (*SubmitReleaseResponse) ProtoMessage() {}
 
 func (x *SubmitReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[19]
+	mi := &file_skein_v1_rollout_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1714,7 +1868,7 @@ func (x *SubmitReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitReleaseResponse.ProtoReflect.Descriptor instead.
 func (*SubmitReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SubmitReleaseResponse) GetHeldBy() string {
@@ -1773,13 +1927,14 @@ type ReleasePlan struct {
 	SavedClaims   []string               `protobuf:"bytes,9,rep,name=saved_claims,json=savedClaims,proto3" json:"saved_claims,omitempty"`        // get a snapshot
 	UnsavedClaims []string               `protobuf:"bytes,10,rep,name=unsaved_claims,json=unsavedClaims,proto3" json:"unsaved_claims,omitempty"` // get none, which prevents an undo with data
 	ForeignData   []string               `protobuf:"bytes,11,rep,name=foreign_data,json=foreignData,proto3" json:"foreign_data,omitempty"`       // claims and host paths that an undo with data leaves as they are
+	Trial         bool                   `protobuf:"varint,12,opt,name=trial,proto3" json:"trial,omitempty"`                                     // the release runs as a trial
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReleasePlan) Reset() {
 	*x = ReleasePlan{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[20]
+	mi := &file_skein_v1_rollout_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1791,7 +1946,7 @@ func (x *ReleasePlan) String() string {
 func (*ReleasePlan) ProtoMessage() {}
 
 func (x *ReleasePlan) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[20]
+	mi := &file_skein_v1_rollout_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1804,7 +1959,7 @@ func (x *ReleasePlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasePlan.ProtoReflect.Descriptor instead.
 func (*ReleasePlan) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReleasePlan) GetImages() []*ImageChange {
@@ -1884,6 +2039,13 @@ func (x *ReleasePlan) GetForeignData() []string {
 	return nil
 }
 
+func (x *ReleasePlan) GetTrial() bool {
+	if x != nil {
+		return x.Trial
+	}
+	return false
+}
+
 type ImageChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -1895,7 +2057,7 @@ type ImageChange struct {
 
 func (x *ImageChange) Reset() {
 	*x = ImageChange{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[21]
+	mi := &file_skein_v1_rollout_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1907,7 +2069,7 @@ func (x *ImageChange) String() string {
 func (*ImageChange) ProtoMessage() {}
 
 func (x *ImageChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[21]
+	mi := &file_skein_v1_rollout_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1920,7 +2082,7 @@ func (x *ImageChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageChange.ProtoReflect.Descriptor instead.
 func (*ImageChange) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ImageChange) GetService() string {
@@ -1954,7 +2116,7 @@ type WatchReleaseRequest struct {
 
 func (x *WatchReleaseRequest) Reset() {
 	*x = WatchReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[22]
+	mi := &file_skein_v1_rollout_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1966,7 +2128,7 @@ func (x *WatchReleaseRequest) String() string {
 func (*WatchReleaseRequest) ProtoMessage() {}
 
 func (x *WatchReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[22]
+	mi := &file_skein_v1_rollout_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1979,7 +2141,7 @@ func (x *WatchReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchReleaseRequest.ProtoReflect.Descriptor instead.
 func (*WatchReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WatchReleaseRequest) GetNamespace() string {
@@ -2014,13 +2176,15 @@ type ReleaseProgress struct {
 	Returning      bool                   `protobuf:"varint,13,opt,name=returning,proto3" json:"returning,omitempty"` // a rollback is in progress
 	Done           bool                   `protobuf:"varint,14,opt,name=done,proto3" json:"done,omitempty"`
 	Failure        *ReleaseFailure        `protobuf:"bytes,15,opt,name=failure,proto3" json:"failure,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// If trial is set, done is true once the project is open again, or stuck.
+	Trial         *TrialProgress `protobuf:"bytes,16,opt,name=trial,proto3" json:"trial,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReleaseProgress) Reset() {
 	*x = ReleaseProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[23]
+	mi := &file_skein_v1_rollout_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2032,7 +2196,7 @@ func (x *ReleaseProgress) String() string {
 func (*ReleaseProgress) ProtoMessage() {}
 
 func (x *ReleaseProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[23]
+	mi := &file_skein_v1_rollout_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2045,7 +2209,7 @@ func (x *ReleaseProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseProgress.ProtoReflect.Descriptor instead.
 func (*ReleaseProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReleaseProgress) GetId() string {
@@ -2153,6 +2317,13 @@ func (x *ReleaseProgress) GetFailure() *ReleaseFailure {
 	return nil
 }
 
+func (x *ReleaseProgress) GetTrial() *TrialProgress {
+	if x != nil {
+		return x.Trial
+	}
+	return nil
+}
+
 type ReleaseService struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2168,7 +2339,7 @@ type ReleaseService struct {
 
 func (x *ReleaseService) Reset() {
 	*x = ReleaseService{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[24]
+	mi := &file_skein_v1_rollout_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2180,7 +2351,7 @@ func (x *ReleaseService) String() string {
 func (*ReleaseService) ProtoMessage() {}
 
 func (x *ReleaseService) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[24]
+	mi := &file_skein_v1_rollout_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2193,7 +2364,7 @@ func (x *ReleaseService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseService.ProtoReflect.Descriptor instead.
 func (*ReleaseService) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReleaseService) GetName() string {
@@ -2250,7 +2421,7 @@ type FileProgress struct {
 
 func (x *FileProgress) Reset() {
 	*x = FileProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[25]
+	mi := &file_skein_v1_rollout_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2262,7 +2433,7 @@ func (x *FileProgress) String() string {
 func (*FileProgress) ProtoMessage() {}
 
 func (x *FileProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[25]
+	mi := &file_skein_v1_rollout_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2275,7 +2446,7 @@ func (x *FileProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileProgress.ProtoReflect.Descriptor instead.
 func (*FileProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FileProgress) GetClaim() string {
@@ -2313,7 +2484,7 @@ type ReleaseFailure struct {
 
 func (x *ReleaseFailure) Reset() {
 	*x = ReleaseFailure{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[26]
+	mi := &file_skein_v1_rollout_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2325,7 +2496,7 @@ func (x *ReleaseFailure) String() string {
 func (*ReleaseFailure) ProtoMessage() {}
 
 func (x *ReleaseFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[26]
+	mi := &file_skein_v1_rollout_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2338,7 +2509,7 @@ func (x *ReleaseFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseFailure.ProtoReflect.Descriptor instead.
 func (*ReleaseFailure) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{26}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReleaseFailure) GetMessage() string {
@@ -2387,7 +2558,7 @@ type CancelReleaseRequest struct {
 
 func (x *CancelReleaseRequest) Reset() {
 	*x = CancelReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[27]
+	mi := &file_skein_v1_rollout_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2399,7 +2570,7 @@ func (x *CancelReleaseRequest) String() string {
 func (*CancelReleaseRequest) ProtoMessage() {}
 
 func (x *CancelReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[27]
+	mi := &file_skein_v1_rollout_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2412,7 +2583,7 @@ func (x *CancelReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CancelReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{27}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CancelReleaseRequest) GetNamespace() string {
@@ -2438,7 +2609,7 @@ type CancelReleaseResponse struct {
 
 func (x *CancelReleaseResponse) Reset() {
 	*x = CancelReleaseResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[28]
+	mi := &file_skein_v1_rollout_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2450,7 +2621,7 @@ func (x *CancelReleaseResponse) String() string {
 func (*CancelReleaseResponse) ProtoMessage() {}
 
 func (x *CancelReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[28]
+	mi := &file_skein_v1_rollout_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2463,7 +2634,7 @@ func (x *CancelReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelReleaseResponse.ProtoReflect.Descriptor instead.
 func (*CancelReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{28}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CancelReleaseResponse) GetSummary() string {
@@ -2592,7 +2763,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\tset_aside\x18\x02 \x01(\tR\bsetAside\x12&\n" +
 	"\x0fset_aside_until\x18\x03 \x01(\x03R\rsetAsideUntil\x12/\n" +
 	"\tworkloads\x18\x04 \x03(\v2\x11.skein.v1.AppliedR\tworkloads\x12\x18\n" +
-	"\awarning\x18\x05 \x01(\tR\awarning\"\xee\x02\n" +
+	"\awarning\x18\x05 \x01(\tR\awarning\"\x9c\x03\n" +
 	"\x14SubmitReleaseRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
 	"\x05apply\x18\x02 \x01(\v2\x16.skein.v1.ApplyRequestR\x05apply\x12+\n" +
@@ -2603,7 +2774,21 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x05files\x18\a \x03(\v2\x14.skein.v1.LocalFilesR\x05files\x12\x1d\n" +
 	"\n" +
 	"new_claims\x18\b \x03(\tR\tnewClaims\x12+\n" +
-	"\x06commit\x18\t \x01(\v2\x13.skein.v1.GitCommitR\x06commit\"\xd7\x01\n" +
+	"\x06commit\x18\t \x01(\v2\x13.skein.v1.GitCommitR\x06commit\x12,\n" +
+	"\x05trial\x18\n" +
+	" \x01(\v2\x16.skein.v1.TrialOptionsR\x05trial\"L\n" +
+	"\fTrialOptions\x12\x1b\n" +
+	"\tsettle_ms\x18\x01 \x01(\x03R\bsettleMs\x12\x1f\n" +
+	"\vdeadline_ms\x18\x02 \x01(\x03R\n" +
+	"deadlineMs\"\xb8\x01\n" +
+	"\rTrialProgress\x12\x14\n" +
+	"\x05phase\x18\x01 \x01(\tR\x05phase\x12\x18\n" +
+	"\averdict\x18\x02 \x01(\tR\averdict\x12\x16\n" +
+	"\x06undone\x18\x03 \x01(\bR\x06undone\x12\x14\n" +
+	"\x05stuck\x18\x04 \x01(\bR\x05stuck\x12\x1a\n" +
+	"\bprevious\x18\x05 \x01(\x03R\bprevious\x12\x1b\n" +
+	"\tpaused_ms\x18\x06 \x01(\x03R\bpausedMs\x12\x10\n" +
+	"\x03log\x18\a \x03(\tR\x03log\"\xd7\x01\n" +
 	"\x11ServiceDependency\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x0e\n" +
 	"\x02on\x18\x02 \x01(\tR\x02on\x12\x1c\n" +
@@ -2619,7 +2804,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12+\n" +
 	"\aapplied\x18\x04 \x03(\v2\x11.skein.v1.AppliedR\aapplied\x12\x1a\n" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\x12)\n" +
-	"\x04plan\x18\x06 \x01(\v2\x15.skein.v1.ReleasePlanR\x04plan\"\xf5\x02\n" +
+	"\x04plan\x18\x06 \x01(\v2\x15.skein.v1.ReleasePlanR\x04plan\"\x8b\x03\n" +
 	"\vReleasePlan\x12-\n" +
 	"\x06images\x18\x01 \x03(\v2\x15.skein.v1.ImageChangeR\x06images\x12\x1e\n" +
 	"\n" +
@@ -2635,14 +2820,15 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\fsaved_claims\x18\t \x03(\tR\vsavedClaims\x12%\n" +
 	"\x0eunsaved_claims\x18\n" +
 	" \x03(\tR\runsavedClaims\x12!\n" +
-	"\fforeign_data\x18\v \x03(\tR\vforeignData\"K\n" +
+	"\fforeign_data\x18\v \x03(\tR\vforeignData\x12\x14\n" +
+	"\x05trial\x18\f \x01(\bR\x05trial\"K\n" +
 	"\vImageChange\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\tR\x02to\"C\n" +
 	"\x13WatchReleaseRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"\xf7\x03\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\xa6\x04\n" +
 	"\x0fReleaseProgress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x03R\x06number\x12\x18\n" +
@@ -2659,7 +2845,8 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x06halted\x18\f \x01(\bR\x06halted\x12\x1c\n" +
 	"\treturning\x18\r \x01(\bR\treturning\x12\x12\n" +
 	"\x04done\x18\x0e \x01(\bR\x04done\x122\n" +
-	"\afailure\x18\x0f \x01(\v2\x18.skein.v1.ReleaseFailureR\afailure\"\xcf\x01\n" +
+	"\afailure\x18\x0f \x01(\v2\x18.skein.v1.ReleaseFailureR\afailure\x12-\n" +
+	"\x05trial\x18\x10 \x01(\v2\x17.skein.v1.TrialProgressR\x05trial\"\xcf\x01\n" +
 	"\x0eReleaseService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12/\n" +
@@ -2726,7 +2913,7 @@ func file_skein_v1_rollout_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_rollout_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_skein_v1_rollout_proto_goTypes = []any{
 	(RolloutChange)(0),             // 0: skein.v1.RolloutChange
 	(ReleaseStep)(0),               // 1: skein.v1.ReleaseStep
@@ -2749,86 +2936,90 @@ var file_skein_v1_rollout_proto_goTypes = []any{
 	(*AwaitUndoRequest)(nil),       // 18: skein.v1.AwaitUndoRequest
 	(*AwaitUndoResponse)(nil),      // 19: skein.v1.AwaitUndoResponse
 	(*SubmitReleaseRequest)(nil),   // 20: skein.v1.SubmitReleaseRequest
-	(*ServiceDependency)(nil),      // 21: skein.v1.ServiceDependency
-	(*SubmitReleaseResponse)(nil),  // 22: skein.v1.SubmitReleaseResponse
-	(*ReleasePlan)(nil),            // 23: skein.v1.ReleasePlan
-	(*ImageChange)(nil),            // 24: skein.v1.ImageChange
-	(*WatchReleaseRequest)(nil),    // 25: skein.v1.WatchReleaseRequest
-	(*ReleaseProgress)(nil),        // 26: skein.v1.ReleaseProgress
-	(*ReleaseService)(nil),         // 27: skein.v1.ReleaseService
-	(*FileProgress)(nil),           // 28: skein.v1.FileProgress
-	(*ReleaseFailure)(nil),         // 29: skein.v1.ReleaseFailure
-	(*CancelReleaseRequest)(nil),   // 30: skein.v1.CancelReleaseRequest
-	(*CancelReleaseResponse)(nil),  // 31: skein.v1.CancelReleaseResponse
-	nil,                            // 32: skein.v1.UndoPlan.MovesEntry
-	(*ObjectRef)(nil),              // 33: skein.v1.ObjectRef
-	(*Table)(nil),                  // 34: skein.v1.Table
-	(*Applied)(nil),                // 35: skein.v1.Applied
-	(*AwaitResponse)(nil),          // 36: skein.v1.AwaitResponse
-	(*ApplyRequest)(nil),           // 37: skein.v1.ApplyRequest
-	(*LocalFiles)(nil),             // 38: skein.v1.LocalFiles
-	(*ErrorInfo)(nil),              // 39: skein.v1.ErrorInfo
+	(*TrialOptions)(nil),           // 21: skein.v1.TrialOptions
+	(*TrialProgress)(nil),          // 22: skein.v1.TrialProgress
+	(*ServiceDependency)(nil),      // 23: skein.v1.ServiceDependency
+	(*SubmitReleaseResponse)(nil),  // 24: skein.v1.SubmitReleaseResponse
+	(*ReleasePlan)(nil),            // 25: skein.v1.ReleasePlan
+	(*ImageChange)(nil),            // 26: skein.v1.ImageChange
+	(*WatchReleaseRequest)(nil),    // 27: skein.v1.WatchReleaseRequest
+	(*ReleaseProgress)(nil),        // 28: skein.v1.ReleaseProgress
+	(*ReleaseService)(nil),         // 29: skein.v1.ReleaseService
+	(*FileProgress)(nil),           // 30: skein.v1.FileProgress
+	(*ReleaseFailure)(nil),         // 31: skein.v1.ReleaseFailure
+	(*CancelReleaseRequest)(nil),   // 32: skein.v1.CancelReleaseRequest
+	(*CancelReleaseResponse)(nil),  // 33: skein.v1.CancelReleaseResponse
+	nil,                            // 34: skein.v1.UndoPlan.MovesEntry
+	(*ObjectRef)(nil),              // 35: skein.v1.ObjectRef
+	(*Table)(nil),                  // 36: skein.v1.Table
+	(*Applied)(nil),                // 37: skein.v1.Applied
+	(*AwaitResponse)(nil),          // 38: skein.v1.AwaitResponse
+	(*ApplyRequest)(nil),           // 39: skein.v1.ApplyRequest
+	(*LocalFiles)(nil),             // 40: skein.v1.LocalFiles
+	(*ErrorInfo)(nil),              // 41: skein.v1.ErrorInfo
 }
 var file_skein_v1_rollout_proto_depIdxs = []int32{
-	33, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
-	33, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
-	34, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
-	33, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
+	35, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
+	35, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
+	36, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
+	35, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
 	0,  // 4: skein.v1.ChangeRolloutRequest.change:type_name -> skein.v1.RolloutChange
 	7,  // 5: skein.v1.ChangeRolloutRequest.dry_run:type_name -> skein.v1.ChangeRolloutRequest
-	35, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
+	37, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
 	1,  // 7: skein.v1.RecordReleaseRequest.step:type_name -> skein.v1.ReleaseStep
 	9,  // 8: skein.v1.RecordReleaseRequest.commit:type_name -> skein.v1.GitCommit
 	2,  // 9: skein.v1.RecordReleaseRequest.outcome:type_name -> skein.v1.ReleaseOutcome
 	14, // 10: skein.v1.ListReleasesResponse.releases:type_name -> skein.v1.ReleaseInfo
 	9,  // 11: skein.v1.ReleaseInfo.commit:type_name -> skein.v1.GitCommit
 	15, // 12: skein.v1.ReleaseInfo.images:type_name -> skein.v1.ReleaseImage
-	27, // 13: skein.v1.ReleaseInfo.services:type_name -> skein.v1.ReleaseService
+	29, // 13: skein.v1.ReleaseInfo.services:type_name -> skein.v1.ReleaseService
 	17, // 14: skein.v1.UndoReleaseRequest.confirmed:type_name -> skein.v1.UndoPlan
 	9,  // 15: skein.v1.UndoPlan.commit:type_name -> skein.v1.GitCommit
-	35, // 16: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
-	32, // 17: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
-	36, // 18: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
-	35, // 19: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
-	37, // 20: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
-	33, // 21: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
-	21, // 22: skein.v1.SubmitReleaseRequest.dependencies:type_name -> skein.v1.ServiceDependency
-	38, // 23: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
+	37, // 16: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
+	34, // 17: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
+	38, // 18: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
+	37, // 19: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
+	39, // 20: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
+	35, // 21: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
+	23, // 22: skein.v1.SubmitReleaseRequest.dependencies:type_name -> skein.v1.ServiceDependency
+	40, // 23: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
 	9,  // 24: skein.v1.SubmitReleaseRequest.commit:type_name -> skein.v1.GitCommit
-	35, // 25: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
-	23, // 26: skein.v1.SubmitReleaseResponse.plan:type_name -> skein.v1.ReleasePlan
-	24, // 27: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
-	27, // 28: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
-	35, // 29: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
-	28, // 30: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
-	29, // 31: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
-	33, // 32: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
-	39, // 33: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
-	3,  // 34: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
-	5,  // 35: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
-	7,  // 36: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
-	20, // 37: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
-	25, // 38: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
-	30, // 39: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
-	10, // 40: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
-	12, // 41: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
-	16, // 42: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
-	18, // 43: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
-	4,  // 44: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
-	6,  // 45: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
-	8,  // 46: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
-	22, // 47: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
-	26, // 48: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
-	31, // 49: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
-	11, // 50: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
-	13, // 51: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
-	17, // 52: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
-	19, // 53: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
-	44, // [44:54] is the sub-list for method output_type
-	34, // [34:44] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	21, // 25: skein.v1.SubmitReleaseRequest.trial:type_name -> skein.v1.TrialOptions
+	37, // 26: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
+	25, // 27: skein.v1.SubmitReleaseResponse.plan:type_name -> skein.v1.ReleasePlan
+	26, // 28: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
+	29, // 29: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
+	37, // 30: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
+	30, // 31: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
+	31, // 32: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
+	22, // 33: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
+	35, // 34: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
+	41, // 35: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
+	3,  // 36: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
+	5,  // 37: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
+	7,  // 38: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
+	20, // 39: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
+	27, // 40: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
+	32, // 41: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
+	10, // 42: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
+	12, // 43: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
+	16, // 44: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
+	18, // 45: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
+	4,  // 46: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
+	6,  // 47: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
+	8,  // 48: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
+	24, // 49: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
+	28, // 50: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
+	33, // 51: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
+	11, // 52: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
+	13, // 53: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
+	17, // 54: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
+	19, // 55: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
+	46, // [46:56] is the sub-list for method output_type
+	36, // [36:46] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_rollout_proto_init() }
@@ -2844,7 +3035,7 @@ func file_skein_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_rollout_proto_rawDesc), len(file_skein_v1_rollout_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   30,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,39 @@
+package release
+
+import (
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object/kind"
+)
+
+// KindClosure is the name of the kind of Closures.
+const KindClosure = "ProjectClosure"
+
+// A ClosureStage is how far a project is separated from everything else.
+type ClosureStage string
+
+// The stages of a Closure.
+const (
+	// StageHolding makes new requests and connections from outside the project wait.
+	StageHolding ClosureStage = "holding"
+	// StageClosed also blocks all other traffic into and out of the project.
+	StageClosed ClosureStage = "closed"
+)
+
+// A Closure separates the project in its namespace from everything else during a Trial. Its name is
+// ProjectHistory, and it changes in the same transaction as that History.
+type Closure struct {
+	metav1.TypeMeta   `json:",inline"`
+	metav1.ObjectMeta `json:"metadata,omitempty"`
+
+	Stage  ClosureStage `json:"stage"`
+	Claims []string     `json:"claims,omitempty"` // see Trial.Claims
+}
+
+// ClosureKind describes Closures.
+func ClosureKind() *kind.Kind {
+	k := internalKind(KindClosure, "")
+	k.Since = RunFormat
+	k.Without = kind.WithoutParts
+	return kind.New(k, kind.Parts[Closure]{})
+}

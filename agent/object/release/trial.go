@@ -1,0 +1,144 @@
+package release
+
+import (
+	"slices"
+	"time"
+)
+
+// IndexTrial is the index string of the Histories whose Trial is active.
+const IndexTrial = "trial"
+
+// Defaults of a Trial.
+const (
+	DefaultSettle   = 15 * time.Second
+	DefaultDeadline = 5 * time.Minute
+)
+
+// A TrialPhase is the stage of a Trial.
+type TrialPhase string
+
+// The phases of a Trial, in their order. One that passes ends after TrialStarting, and one that is
+// aborted before TrialStarting skips TrialUndoing.
+const (
+	TrialPreparing  TrialPhase = "preparing"  // the project still serves, and the nodes pull the images
+	TrialHolding    TrialPhase = "holding"    // new requests wait, and running ones finish
+	TrialStopping   TrialPhase = "stopping"   // the services stop, each before its dependencies
+	TrialClosing    TrialPhase = "closing"    // the nodes confirm the closure
+	TrialSaving     TrialPhase = "saving"     // the snapshot is taken
+	TrialStarting   TrialPhase = "starting"   // the new version starts and is judged
+	TrialUndoing    TrialPhase = "undoing"    // the data and the objects return
+	TrialRecovering TrialPhase = "recovering" // the earlier version starts and is judged
+)
+
+// A Verdict is the result of a Trial. Users see these values.
+type Verdict string
+
+// The verdicts. Only VerdictFailed blames the new version.
+const (
+	VerdictPassed  Verdict = "passed"
+	VerdictFailed  Verdict = "failed"
+	VerdictAborted Verdict = "aborted"
+	// VerdictInconclusive means that the earlier version fails too while the project is closed.
+	VerdictInconclusive Verdict = "inconclusive"
+)
+
+// A Trial runs a release while the project is closed, so that an undo with data loses no write that
+// a client has seen acknowledged. Any leader can bring it to an end.
+type Trial struct {
+	ID   string `json:"id"` // of the request and of the Run
+	User string `json:"user"`
+	// Number is that of the release. If the trial ends before it has changed anything, the release
+	// is removed from the History, and Number is 0.
+	Number     int64         `json:"number,omitempty"`
+	Previous   int64         `json:"previous"`
+	Unattended bool          `json:"unattended,omitempty"` // it is an automatic update
+	Settle     time.Duration `json:"settle"`
+	Deadline   time.Duration `json:"deadline"`         // for the start of a version
+	Claims     []string      `json:"claims,omitempty"` // with the data that must be able to return
+
+	// Generation is how often the cluster had been recovered from an older Raft log.
+	Generation uint64 `json:"generation,omitempty"`
+	// Term identifies the term of the leader that has paused the project.
+	Term string `json:"term,omitempty"`
+
+	Phase    TrialPhase `json:"phase"`
+	Waiting  string     `json:"waiting,omitempty"`  // the reason for the current wait
+	Baseline Inspection `json:"baseline,omitzero"`  // of the earlier version
+	Exited   []string   `json:"exited,omitempty"`   // services that had exited before the trial
+	Recovery string     `json:"recovery,omitempty"` // ID of the Undo or Run that starts the earlier version
+
+	// Verdict is final only once the trial has ended.
+	Verdict Verdict  `json:"verdict,omitempty"`
+	Problem *Problem `json:"problem,omitempty"` // the failed check, or the reason for the abort
+	Log     []string `json:"log,omitempty"`     // the last lines of the service that has failed
+	// CrashedAfter is how long that service ran before it exited, if it did.
+	CrashedAfter time.Duration `json:"crashedAfter,omitempty"`
+	Undone       bool          `json:"undone,omitempty"` // code and data have returned
+	// Stuck is why they cannot return. The project then stays closed until they can, or until a user
+	// applies or undoes a release.
+	Stuck    string   `json:"stuck,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+
+	Since  time.Time `json:"since"`
+	Paused time.Time `json:"paused,omitzero"` // when requests began to wait
+	Ended  time.Time `json:"ended,omitzero"`  // when the project opened
+}
+
+// Active reports whether the trial has yet to end. t may be nil.
+func (t *Trial) Active() bool { return t != nil && t.Ended.IsZero() }
+
+// In reports whether the trial is active and in one of the phases. t may be nil.
+func (t *Trial) In(phases ...TrialPhase) bool { return t.Active() && slices.Contains(phases, t.Phase) }
+
+// Undecided reports whether the trial may still pass. t may be nil.
+func (t *Trial) Undecided() bool { return t.Active() && t.Verdict == "" }
+
+// IsStuck reports whether the project is closed and needs a user's help. t may be nil.
+func (t *Trial) IsStuck() bool { return t.Active() && t.Stuck != "" }
+
+// Stage returns the stage of the project's Closure, or "" if the project is open. t may be nil.
+func (t *Trial) Stage() ClosureStage {
+	switch {
+	case !t.Active(), t.In(TrialPreparing):
+		return ""
+	case t.In(TrialHolding, TrialStopping), t.In(TrialRecovering) && !t.Undone:
+		return StageHolding
+	}
+	return StageClosed
+}
+
+var trialActivities = map[TrialPhase]string{
+	TrialPreparing:  "pulling the images",
+	TrialHolding:    "waiting for running requests to finish",
+	TrialStopping:   "stopping the services",
+	TrialClosing:    "closing the project",
+	TrialSaving:     "taking a snapshot of the volumes",
+	TrialStarting:   "starting the new version",
+	TrialUndoing:    "returning to the earlier code and data",
+	TrialRecovering: "starting the earlier version",
+}
+
+// Activity describes what an active trial is doing.
+func (t *Trial) Activity() string {
+	switch {
+	case t.Stuck != "":
+		return "the project stays closed, because it cannot return to the earlier data: " + t.Stuck
+	case t.Waiting != "":
+		return t.Waiting
+	}
+	return trialActivities[t.Phase]
+}
+
+// An Inspection is what the Pods of a project offer to their clients at one moment.
+type Inspection struct {
+	// Ports has the sorted TCP ports on which all running Pods of a service listen, by service.
+	Ports map[string][]int32 `json:"ports,omitempty"`
+	Pages []Page             `json:"pages,omitempty"`
+}
+
+// A Page is the response to a request for the front page of a site.
+type Page struct {
+	Address string `json:"address"` // host and path
+	Service string `json:"service"`
+	Status  int    `json:"status,omitempty"` // 0 if there was no response
+}
