@@ -163,7 +163,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	networking.ResolvedNetworkPolicyKind(), networking.ServiceEndpointsKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
 	release.HistoryKind(), release.ContentKind(), release.ClosureKind(),
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(), cluster.NotificationTargetKind(), cluster.NotificationSilenceKind(),
-	cluster.OperationKind(), cluster.RebootWindowKind(), cluster.OriginKind(), dnszone.Kind(),
+	cluster.OperationKind(), cluster.RebootWindowKind(), cluster.OriginKind(), cluster.IncidentLogKind(), dnszone.Kind(),
 	runtimeclass.Kind(), core.PodTemplateKind(), apps.ControllerRevisionKind(),
 	cluster.ProjectCopyKind(),
 })

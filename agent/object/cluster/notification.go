@@ -74,6 +74,19 @@ type Incident struct {
 	Sent      bool        `json:"sent,omitempty"` // the target has accepted the first message
 	Ended     metav1.Time `json:"ended,omitzero"`
 	Notice    bool        `json:"notice,omitempty"` // it reports an event, so it has no second message
+
+	Log     []string `json:"log,omitempty"` // of a failed service; dropped once Sent is set
+	Impacts []Impact `json:"impacts,omitempty"`
+	// PartOf is the ID of the incident whose first message has reported this one.
+	PartOf string `json:"partOf,omitempty"`
+}
+
+// An Impact is the effect of an incident on the users of one project.
+type Impact struct {
+	Project string `json:"project"` // the namespace
+	Text    string `json:"text"`    // a sentence that names the project
+	// Ongoing is set if the project had not recovered when Text was written.
+	Ongoing bool `json:"ongoing,omitempty"`
 }
 
 // A NotificationSilence keeps problems from becoming incidents for some time.

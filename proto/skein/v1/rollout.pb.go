@@ -826,6 +826,8 @@ type ListReleasesResponse struct {
 	Releases      []*ReleaseInfo         `protobuf:"bytes,1,rep,name=releases,proto3" json:"releases,omitempty"`         // newest first
 	Undo          string                 `protobuf:"bytes,2,opt,name=undo,proto3" json:"undo,omitempty"`                 // describes an undo that is in progress or has recently failed
 	AgeMs         int64                  `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"` // as in GetResponse
+	Trial         string                 `protobuf:"bytes,4,opt,name=trial,proto3" json:"trial,omitempty"`               // describes the running trial, or how the last one ended
+	Updates       []*UpdateInfo          `protobuf:"bytes,5,rep,name=updates,proto3" json:"updates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -881,6 +883,97 @@ func (x *ListReleasesResponse) GetAgeMs() int64 {
 	return 0
 }
 
+func (x *ListReleasesResponse) GetTrial() string {
+	if x != nil {
+		return x.Trial
+	}
+	return ""
+}
+
+func (x *ListReleasesResponse) GetUpdates() []*UpdateInfo {
+	if x != nil {
+		return x.Updates
+	}
+	return nil
+}
+
+// UpdateInfo describes a newer image for a tag that a project follows.
+type UpdateInfo struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
+	Digest        string                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
+	Services      []string               `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"`
+	InstallAt     int64                  `protobuf:"varint,4,opt,name=install_at,json=installAt,proto3" json:"install_at,omitempty"` // the earliest time, in Unix seconds; 0 if no installation is planned
+	Summary       string                 `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"`                       // includes when it will be installed, or why it will not
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateInfo) Reset() {
+	*x = UpdateInfo{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateInfo) ProtoMessage() {}
+
+func (x *UpdateInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateInfo.ProtoReflect.Descriptor instead.
+func (*UpdateInfo) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *UpdateInfo) GetReference() string {
+	if x != nil {
+		return x.Reference
+	}
+	return ""
+}
+
+func (x *UpdateInfo) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+func (x *UpdateInfo) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+func (x *UpdateInfo) GetInstallAt() int64 {
+	if x != nil {
+		return x.InstallAt
+	}
+	return 0
+}
+
+func (x *UpdateInfo) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
 type ReleaseInfo struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Number    int64                  `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
@@ -895,13 +988,15 @@ type ReleaseInfo struct {
 	Summary   string                 `protobuf:"bytes,10,opt,name=summary,proto3" json:"summary,omitempty"`                      // names the services that were rolled back, kept or left untouched
 	// Why its data is kept, such as "first-of-day". With "user", data_until is in the year 9999.
 	DataKeptAs    string `protobuf:"bytes,11,opt,name=data_kept_as,json=dataKeptAs,proto3" json:"data_kept_as,omitempty"`
+	Verdict       string `protobuf:"bytes,12,opt,name=verdict,proto3" json:"verdict,omitempty"` // of its trial, if it had one; see TrialProgress
+	Problem       string `protobuf:"bytes,13,opt,name=problem,proto3" json:"problem,omitempty"` // why the trial did not pass
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReleaseInfo) Reset() {
 	*x = ReleaseInfo{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[11]
+	mi := &file_skein_v1_rollout_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -913,7 +1008,7 @@ func (x *ReleaseInfo) String() string {
 func (*ReleaseInfo) ProtoMessage() {}
 
 func (x *ReleaseInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[11]
+	mi := &file_skein_v1_rollout_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -926,7 +1021,7 @@ func (x *ReleaseInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseInfo.ProtoReflect.Descriptor instead.
 func (*ReleaseInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReleaseInfo) GetNumber() int64 {
@@ -1006,6 +1101,20 @@ func (x *ReleaseInfo) GetDataKeptAs() string {
 	return ""
 }
 
+func (x *ReleaseInfo) GetVerdict() string {
+	if x != nil {
+		return x.Verdict
+	}
+	return ""
+}
+
+func (x *ReleaseInfo) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 type ReleaseImage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -1017,7 +1126,7 @@ type ReleaseImage struct {
 
 func (x *ReleaseImage) Reset() {
 	*x = ReleaseImage{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[12]
+	mi := &file_skein_v1_rollout_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1029,7 +1138,7 @@ func (x *ReleaseImage) String() string {
 func (*ReleaseImage) ProtoMessage() {}
 
 func (x *ReleaseImage) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[12]
+	mi := &file_skein_v1_rollout_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1042,7 +1151,7 @@ func (x *ReleaseImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseImage.ProtoReflect.Descriptor instead.
 func (*ReleaseImage) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReleaseImage) GetService() string {
@@ -1082,7 +1191,7 @@ type UndoReleaseRequest struct {
 
 func (x *UndoReleaseRequest) Reset() {
 	*x = UndoReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[13]
+	mi := &file_skein_v1_rollout_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1094,7 +1203,7 @@ func (x *UndoReleaseRequest) String() string {
 func (*UndoReleaseRequest) ProtoMessage() {}
 
 func (x *UndoReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[13]
+	mi := &file_skein_v1_rollout_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1107,7 +1216,7 @@ func (x *UndoReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoReleaseRequest.ProtoReflect.Descriptor instead.
 func (*UndoReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UndoReleaseRequest) GetNamespace() string {
@@ -1186,7 +1295,7 @@ type UndoPlan struct {
 
 func (x *UndoPlan) Reset() {
 	*x = UndoPlan{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[14]
+	mi := &file_skein_v1_rollout_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1198,7 +1307,7 @@ func (x *UndoPlan) String() string {
 func (*UndoPlan) ProtoMessage() {}
 
 func (x *UndoPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[14]
+	mi := &file_skein_v1_rollout_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1211,7 +1320,7 @@ func (x *UndoPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoPlan.ProtoReflect.Descriptor instead.
 func (*UndoPlan) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UndoPlan) GetFrom() int64 {
@@ -1338,7 +1447,7 @@ type AwaitUndoRequest struct {
 
 func (x *AwaitUndoRequest) Reset() {
 	*x = AwaitUndoRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[15]
+	mi := &file_skein_v1_rollout_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1459,7 @@ func (x *AwaitUndoRequest) String() string {
 func (*AwaitUndoRequest) ProtoMessage() {}
 
 func (x *AwaitUndoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[15]
+	mi := &file_skein_v1_rollout_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1472,7 @@ func (x *AwaitUndoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitUndoRequest.ProtoReflect.Descriptor instead.
 func (*AwaitUndoRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AwaitUndoRequest) GetNamespace() string {
@@ -1407,7 +1516,7 @@ type AwaitUndoResponse struct {
 
 func (x *AwaitUndoResponse) Reset() {
 	*x = AwaitUndoResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[16]
+	mi := &file_skein_v1_rollout_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1419,7 +1528,7 @@ func (x *AwaitUndoResponse) String() string {
 func (*AwaitUndoResponse) ProtoMessage() {}
 
 func (x *AwaitUndoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[16]
+	mi := &file_skein_v1_rollout_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1432,7 +1541,7 @@ func (x *AwaitUndoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitUndoResponse.ProtoReflect.Descriptor instead.
 func (*AwaitUndoResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AwaitUndoResponse) GetProgress() *AwaitResponse {
@@ -1489,7 +1598,7 @@ type SubmitReleaseRequest struct {
 
 func (x *SubmitReleaseRequest) Reset() {
 	*x = SubmitReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[17]
+	mi := &file_skein_v1_rollout_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1501,7 +1610,7 @@ func (x *SubmitReleaseRequest) String() string {
 func (*SubmitReleaseRequest) ProtoMessage() {}
 
 func (x *SubmitReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[17]
+	mi := &file_skein_v1_rollout_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1514,7 +1623,7 @@ func (x *SubmitReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitReleaseRequest.ProtoReflect.Descriptor instead.
 func (*SubmitReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SubmitReleaseRequest) GetId() string {
@@ -1598,7 +1707,7 @@ type TrialOptions struct {
 
 func (x *TrialOptions) Reset() {
 	*x = TrialOptions{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[18]
+	mi := &file_skein_v1_rollout_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1610,7 +1719,7 @@ func (x *TrialOptions) String() string {
 func (*TrialOptions) ProtoMessage() {}
 
 func (x *TrialOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[18]
+	mi := &file_skein_v1_rollout_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1623,7 +1732,7 @@ func (x *TrialOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialOptions.ProtoReflect.Descriptor instead.
 func (*TrialOptions) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TrialOptions) GetSettleMs() int64 {
@@ -1656,7 +1765,7 @@ type TrialProgress struct {
 
 func (x *TrialProgress) Reset() {
 	*x = TrialProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[19]
+	mi := &file_skein_v1_rollout_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1668,7 +1777,7 @@ func (x *TrialProgress) String() string {
 func (*TrialProgress) ProtoMessage() {}
 
 func (x *TrialProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[19]
+	mi := &file_skein_v1_rollout_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,7 +1790,7 @@ func (x *TrialProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialProgress.ProtoReflect.Descriptor instead.
 func (*TrialProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TrialProgress) GetPhase() string {
@@ -1749,7 +1858,7 @@ type ServiceDependency struct {
 
 func (x *ServiceDependency) Reset() {
 	*x = ServiceDependency{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[20]
+	mi := &file_skein_v1_rollout_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1761,7 +1870,7 @@ func (x *ServiceDependency) String() string {
 func (*ServiceDependency) ProtoMessage() {}
 
 func (x *ServiceDependency) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[20]
+	mi := &file_skein_v1_rollout_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1774,7 +1883,7 @@ func (x *ServiceDependency) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceDependency.ProtoReflect.Descriptor instead.
 func (*ServiceDependency) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ServiceDependency) GetService() string {
@@ -1843,7 +1952,7 @@ type SubmitReleaseResponse struct {
 
 func (x *SubmitReleaseResponse) Reset() {
 	*x = SubmitReleaseResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[21]
+	mi := &file_skein_v1_rollout_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1855,7 +1964,7 @@ func (x *SubmitReleaseResponse) String() string {
 func (*SubmitReleaseResponse) ProtoMessage() {}
 
 func (x *SubmitReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[21]
+	mi := &file_skein_v1_rollout_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1868,7 +1977,7 @@ func (x *SubmitReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitReleaseResponse.ProtoReflect.Descriptor instead.
 func (*SubmitReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SubmitReleaseResponse) GetHeldBy() string {
@@ -1934,7 +2043,7 @@ type ReleasePlan struct {
 
 func (x *ReleasePlan) Reset() {
 	*x = ReleasePlan{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[22]
+	mi := &file_skein_v1_rollout_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +2055,7 @@ func (x *ReleasePlan) String() string {
 func (*ReleasePlan) ProtoMessage() {}
 
 func (x *ReleasePlan) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[22]
+	mi := &file_skein_v1_rollout_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1959,7 +2068,7 @@ func (x *ReleasePlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasePlan.ProtoReflect.Descriptor instead.
 func (*ReleasePlan) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReleasePlan) GetImages() []*ImageChange {
@@ -2057,7 +2166,7 @@ type ImageChange struct {
 
 func (x *ImageChange) Reset() {
 	*x = ImageChange{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[23]
+	mi := &file_skein_v1_rollout_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2069,7 +2178,7 @@ func (x *ImageChange) String() string {
 func (*ImageChange) ProtoMessage() {}
 
 func (x *ImageChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[23]
+	mi := &file_skein_v1_rollout_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2082,7 +2191,7 @@ func (x *ImageChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageChange.ProtoReflect.Descriptor instead.
 func (*ImageChange) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ImageChange) GetService() string {
@@ -2116,7 +2225,7 @@ type WatchReleaseRequest struct {
 
 func (x *WatchReleaseRequest) Reset() {
 	*x = WatchReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[24]
+	mi := &file_skein_v1_rollout_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2237,7 @@ func (x *WatchReleaseRequest) String() string {
 func (*WatchReleaseRequest) ProtoMessage() {}
 
 func (x *WatchReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[24]
+	mi := &file_skein_v1_rollout_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2250,7 @@ func (x *WatchReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchReleaseRequest.ProtoReflect.Descriptor instead.
 func (*WatchReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WatchReleaseRequest) GetNamespace() string {
@@ -2184,7 +2293,7 @@ type ReleaseProgress struct {
 
 func (x *ReleaseProgress) Reset() {
 	*x = ReleaseProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[25]
+	mi := &file_skein_v1_rollout_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2196,7 +2305,7 @@ func (x *ReleaseProgress) String() string {
 func (*ReleaseProgress) ProtoMessage() {}
 
 func (x *ReleaseProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[25]
+	mi := &file_skein_v1_rollout_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2209,7 +2318,7 @@ func (x *ReleaseProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseProgress.ProtoReflect.Descriptor instead.
 func (*ReleaseProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReleaseProgress) GetId() string {
@@ -2339,7 +2448,7 @@ type ReleaseService struct {
 
 func (x *ReleaseService) Reset() {
 	*x = ReleaseService{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[26]
+	mi := &file_skein_v1_rollout_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2351,7 +2460,7 @@ func (x *ReleaseService) String() string {
 func (*ReleaseService) ProtoMessage() {}
 
 func (x *ReleaseService) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[26]
+	mi := &file_skein_v1_rollout_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2364,7 +2473,7 @@ func (x *ReleaseService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseService.ProtoReflect.Descriptor instead.
 func (*ReleaseService) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{26}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReleaseService) GetName() string {
@@ -2421,7 +2530,7 @@ type FileProgress struct {
 
 func (x *FileProgress) Reset() {
 	*x = FileProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[27]
+	mi := &file_skein_v1_rollout_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2433,7 +2542,7 @@ func (x *FileProgress) String() string {
 func (*FileProgress) ProtoMessage() {}
 
 func (x *FileProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[27]
+	mi := &file_skein_v1_rollout_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2446,7 +2555,7 @@ func (x *FileProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileProgress.ProtoReflect.Descriptor instead.
 func (*FileProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{27}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FileProgress) GetClaim() string {
@@ -2484,7 +2593,7 @@ type ReleaseFailure struct {
 
 func (x *ReleaseFailure) Reset() {
 	*x = ReleaseFailure{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[28]
+	mi := &file_skein_v1_rollout_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2496,7 +2605,7 @@ func (x *ReleaseFailure) String() string {
 func (*ReleaseFailure) ProtoMessage() {}
 
 func (x *ReleaseFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[28]
+	mi := &file_skein_v1_rollout_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2509,7 +2618,7 @@ func (x *ReleaseFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseFailure.ProtoReflect.Descriptor instead.
 func (*ReleaseFailure) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{28}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReleaseFailure) GetMessage() string {
@@ -2558,7 +2667,7 @@ type CancelReleaseRequest struct {
 
 func (x *CancelReleaseRequest) Reset() {
 	*x = CancelReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[29]
+	mi := &file_skein_v1_rollout_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2570,7 +2679,7 @@ func (x *CancelReleaseRequest) String() string {
 func (*CancelReleaseRequest) ProtoMessage() {}
 
 func (x *CancelReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[29]
+	mi := &file_skein_v1_rollout_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2583,7 +2692,7 @@ func (x *CancelReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CancelReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{29}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CancelReleaseRequest) GetNamespace() string {
@@ -2609,7 +2718,7 @@ type CancelReleaseResponse struct {
 
 func (x *CancelReleaseResponse) Reset() {
 	*x = CancelReleaseResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[30]
+	mi := &file_skein_v1_rollout_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2621,7 +2730,7 @@ func (x *CancelReleaseResponse) String() string {
 func (*CancelReleaseResponse) ProtoMessage() {}
 
 func (x *CancelReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[30]
+	mi := &file_skein_v1_rollout_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2634,7 +2743,7 @@ func (x *CancelReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelReleaseResponse.ProtoReflect.Descriptor instead.
 func (*CancelReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{30}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CancelReleaseResponse) GetSummary() string {
@@ -2693,11 +2802,21 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\rruns_releases\x18\b \x01(\bR\frunsReleases\x12\x1b\n" +
 	"\theld_hint\x18\t \x01(\tR\bheldHint\"3\n" +
 	"\x13ListReleasesRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"t\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xba\x01\n" +
 	"\x14ListReleasesResponse\x121\n" +
 	"\breleases\x18\x01 \x03(\v2\x15.skein.v1.ReleaseInfoR\breleases\x12\x12\n" +
 	"\x04undo\x18\x02 \x01(\tR\x04undo\x12\x15\n" +
-	"\x06age_ms\x18\x03 \x01(\x03R\x05ageMs\"\xe9\x02\n" +
+	"\x06age_ms\x18\x03 \x01(\x03R\x05ageMs\x12\x14\n" +
+	"\x05trial\x18\x04 \x01(\tR\x05trial\x12.\n" +
+	"\aupdates\x18\x05 \x03(\v2\x14.skein.v1.UpdateInfoR\aupdates\"\x97\x01\n" +
+	"\n" +
+	"UpdateInfo\x12\x1c\n" +
+	"\treference\x18\x01 \x01(\tR\treference\x12\x16\n" +
+	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x1a\n" +
+	"\bservices\x18\x03 \x03(\tR\bservices\x12\x1d\n" +
+	"\n" +
+	"install_at\x18\x04 \x01(\x03R\tinstallAt\x12\x18\n" +
+	"\asummary\x18\x05 \x01(\tR\asummary\"\x9d\x03\n" +
 	"\vReleaseInfo\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x03R\x06number\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x12\n" +
@@ -2712,7 +2831,9 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\asummary\x18\n" +
 	" \x01(\tR\asummary\x12 \n" +
 	"\fdata_kept_as\x18\v \x01(\tR\n" +
-	"dataKeptAs\"^\n" +
+	"dataKeptAs\x12\x18\n" +
+	"\averdict\x18\f \x01(\tR\averdict\x12\x18\n" +
+	"\aproblem\x18\r \x01(\tR\aproblem\"^\n" +
 	"\fReleaseImage\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
 	"\treference\x18\x02 \x01(\tR\treference\x12\x16\n" +
@@ -2913,7 +3034,7 @@ func file_skein_v1_rollout_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_rollout_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_skein_v1_rollout_proto_goTypes = []any{
 	(RolloutChange)(0),             // 0: skein.v1.RolloutChange
 	(ReleaseStep)(0),               // 1: skein.v1.ReleaseStep
@@ -2929,97 +3050,99 @@ var file_skein_v1_rollout_proto_goTypes = []any{
 	(*RecordReleaseResponse)(nil),  // 11: skein.v1.RecordReleaseResponse
 	(*ListReleasesRequest)(nil),    // 12: skein.v1.ListReleasesRequest
 	(*ListReleasesResponse)(nil),   // 13: skein.v1.ListReleasesResponse
-	(*ReleaseInfo)(nil),            // 14: skein.v1.ReleaseInfo
-	(*ReleaseImage)(nil),           // 15: skein.v1.ReleaseImage
-	(*UndoReleaseRequest)(nil),     // 16: skein.v1.UndoReleaseRequest
-	(*UndoPlan)(nil),               // 17: skein.v1.UndoPlan
-	(*AwaitUndoRequest)(nil),       // 18: skein.v1.AwaitUndoRequest
-	(*AwaitUndoResponse)(nil),      // 19: skein.v1.AwaitUndoResponse
-	(*SubmitReleaseRequest)(nil),   // 20: skein.v1.SubmitReleaseRequest
-	(*TrialOptions)(nil),           // 21: skein.v1.TrialOptions
-	(*TrialProgress)(nil),          // 22: skein.v1.TrialProgress
-	(*ServiceDependency)(nil),      // 23: skein.v1.ServiceDependency
-	(*SubmitReleaseResponse)(nil),  // 24: skein.v1.SubmitReleaseResponse
-	(*ReleasePlan)(nil),            // 25: skein.v1.ReleasePlan
-	(*ImageChange)(nil),            // 26: skein.v1.ImageChange
-	(*WatchReleaseRequest)(nil),    // 27: skein.v1.WatchReleaseRequest
-	(*ReleaseProgress)(nil),        // 28: skein.v1.ReleaseProgress
-	(*ReleaseService)(nil),         // 29: skein.v1.ReleaseService
-	(*FileProgress)(nil),           // 30: skein.v1.FileProgress
-	(*ReleaseFailure)(nil),         // 31: skein.v1.ReleaseFailure
-	(*CancelReleaseRequest)(nil),   // 32: skein.v1.CancelReleaseRequest
-	(*CancelReleaseResponse)(nil),  // 33: skein.v1.CancelReleaseResponse
-	nil,                            // 34: skein.v1.UndoPlan.MovesEntry
-	(*ObjectRef)(nil),              // 35: skein.v1.ObjectRef
-	(*Table)(nil),                  // 36: skein.v1.Table
-	(*Applied)(nil),                // 37: skein.v1.Applied
-	(*AwaitResponse)(nil),          // 38: skein.v1.AwaitResponse
-	(*ApplyRequest)(nil),           // 39: skein.v1.ApplyRequest
-	(*LocalFiles)(nil),             // 40: skein.v1.LocalFiles
-	(*ErrorInfo)(nil),              // 41: skein.v1.ErrorInfo
+	(*UpdateInfo)(nil),             // 14: skein.v1.UpdateInfo
+	(*ReleaseInfo)(nil),            // 15: skein.v1.ReleaseInfo
+	(*ReleaseImage)(nil),           // 16: skein.v1.ReleaseImage
+	(*UndoReleaseRequest)(nil),     // 17: skein.v1.UndoReleaseRequest
+	(*UndoPlan)(nil),               // 18: skein.v1.UndoPlan
+	(*AwaitUndoRequest)(nil),       // 19: skein.v1.AwaitUndoRequest
+	(*AwaitUndoResponse)(nil),      // 20: skein.v1.AwaitUndoResponse
+	(*SubmitReleaseRequest)(nil),   // 21: skein.v1.SubmitReleaseRequest
+	(*TrialOptions)(nil),           // 22: skein.v1.TrialOptions
+	(*TrialProgress)(nil),          // 23: skein.v1.TrialProgress
+	(*ServiceDependency)(nil),      // 24: skein.v1.ServiceDependency
+	(*SubmitReleaseResponse)(nil),  // 25: skein.v1.SubmitReleaseResponse
+	(*ReleasePlan)(nil),            // 26: skein.v1.ReleasePlan
+	(*ImageChange)(nil),            // 27: skein.v1.ImageChange
+	(*WatchReleaseRequest)(nil),    // 28: skein.v1.WatchReleaseRequest
+	(*ReleaseProgress)(nil),        // 29: skein.v1.ReleaseProgress
+	(*ReleaseService)(nil),         // 30: skein.v1.ReleaseService
+	(*FileProgress)(nil),           // 31: skein.v1.FileProgress
+	(*ReleaseFailure)(nil),         // 32: skein.v1.ReleaseFailure
+	(*CancelReleaseRequest)(nil),   // 33: skein.v1.CancelReleaseRequest
+	(*CancelReleaseResponse)(nil),  // 34: skein.v1.CancelReleaseResponse
+	nil,                            // 35: skein.v1.UndoPlan.MovesEntry
+	(*ObjectRef)(nil),              // 36: skein.v1.ObjectRef
+	(*Table)(nil),                  // 37: skein.v1.Table
+	(*Applied)(nil),                // 38: skein.v1.Applied
+	(*AwaitResponse)(nil),          // 39: skein.v1.AwaitResponse
+	(*ApplyRequest)(nil),           // 40: skein.v1.ApplyRequest
+	(*LocalFiles)(nil),             // 41: skein.v1.LocalFiles
+	(*ErrorInfo)(nil),              // 42: skein.v1.ErrorInfo
 }
 var file_skein_v1_rollout_proto_depIdxs = []int32{
-	35, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
-	35, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
-	36, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
-	35, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
+	36, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
+	36, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
+	37, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
+	36, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
 	0,  // 4: skein.v1.ChangeRolloutRequest.change:type_name -> skein.v1.RolloutChange
 	7,  // 5: skein.v1.ChangeRolloutRequest.dry_run:type_name -> skein.v1.ChangeRolloutRequest
-	37, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
+	38, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
 	1,  // 7: skein.v1.RecordReleaseRequest.step:type_name -> skein.v1.ReleaseStep
 	9,  // 8: skein.v1.RecordReleaseRequest.commit:type_name -> skein.v1.GitCommit
 	2,  // 9: skein.v1.RecordReleaseRequest.outcome:type_name -> skein.v1.ReleaseOutcome
-	14, // 10: skein.v1.ListReleasesResponse.releases:type_name -> skein.v1.ReleaseInfo
-	9,  // 11: skein.v1.ReleaseInfo.commit:type_name -> skein.v1.GitCommit
-	15, // 12: skein.v1.ReleaseInfo.images:type_name -> skein.v1.ReleaseImage
-	29, // 13: skein.v1.ReleaseInfo.services:type_name -> skein.v1.ReleaseService
-	17, // 14: skein.v1.UndoReleaseRequest.confirmed:type_name -> skein.v1.UndoPlan
-	9,  // 15: skein.v1.UndoPlan.commit:type_name -> skein.v1.GitCommit
-	37, // 16: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
-	34, // 17: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
-	38, // 18: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
-	37, // 19: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
-	39, // 20: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
-	35, // 21: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
-	23, // 22: skein.v1.SubmitReleaseRequest.dependencies:type_name -> skein.v1.ServiceDependency
-	40, // 23: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
-	9,  // 24: skein.v1.SubmitReleaseRequest.commit:type_name -> skein.v1.GitCommit
-	21, // 25: skein.v1.SubmitReleaseRequest.trial:type_name -> skein.v1.TrialOptions
-	37, // 26: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
-	25, // 27: skein.v1.SubmitReleaseResponse.plan:type_name -> skein.v1.ReleasePlan
-	26, // 28: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
-	29, // 29: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
-	37, // 30: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
-	30, // 31: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
-	31, // 32: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
-	22, // 33: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
-	35, // 34: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
-	41, // 35: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
-	3,  // 36: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
-	5,  // 37: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
-	7,  // 38: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
-	20, // 39: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
-	27, // 40: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
-	32, // 41: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
-	10, // 42: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
-	12, // 43: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
-	16, // 44: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
-	18, // 45: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
-	4,  // 46: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
-	6,  // 47: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
-	8,  // 48: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
-	24, // 49: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
-	28, // 50: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
-	33, // 51: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
-	11, // 52: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
-	13, // 53: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
-	17, // 54: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
-	19, // 55: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
-	46, // [46:56] is the sub-list for method output_type
-	36, // [36:46] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	15, // 10: skein.v1.ListReleasesResponse.releases:type_name -> skein.v1.ReleaseInfo
+	14, // 11: skein.v1.ListReleasesResponse.updates:type_name -> skein.v1.UpdateInfo
+	9,  // 12: skein.v1.ReleaseInfo.commit:type_name -> skein.v1.GitCommit
+	16, // 13: skein.v1.ReleaseInfo.images:type_name -> skein.v1.ReleaseImage
+	30, // 14: skein.v1.ReleaseInfo.services:type_name -> skein.v1.ReleaseService
+	18, // 15: skein.v1.UndoReleaseRequest.confirmed:type_name -> skein.v1.UndoPlan
+	9,  // 16: skein.v1.UndoPlan.commit:type_name -> skein.v1.GitCommit
+	38, // 17: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
+	35, // 18: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
+	39, // 19: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
+	38, // 20: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
+	40, // 21: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
+	36, // 22: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
+	24, // 23: skein.v1.SubmitReleaseRequest.dependencies:type_name -> skein.v1.ServiceDependency
+	41, // 24: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
+	9,  // 25: skein.v1.SubmitReleaseRequest.commit:type_name -> skein.v1.GitCommit
+	22, // 26: skein.v1.SubmitReleaseRequest.trial:type_name -> skein.v1.TrialOptions
+	38, // 27: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
+	26, // 28: skein.v1.SubmitReleaseResponse.plan:type_name -> skein.v1.ReleasePlan
+	27, // 29: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
+	30, // 30: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
+	38, // 31: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
+	31, // 32: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
+	32, // 33: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
+	23, // 34: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
+	36, // 35: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
+	42, // 36: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
+	3,  // 37: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
+	5,  // 38: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
+	7,  // 39: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
+	21, // 40: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
+	28, // 41: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
+	33, // 42: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
+	10, // 43: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
+	12, // 44: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
+	17, // 45: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
+	19, // 46: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
+	4,  // 47: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
+	6,  // 48: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
+	8,  // 49: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
+	25, // 50: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
+	29, // 51: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
+	34, // 52: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
+	11, // 53: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
+	13, // 54: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
+	18, // 55: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
+	20, // 56: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
+	47, // [47:57] is the sub-list for method output_type
+	37, // [37:47] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_rollout_proto_init() }
@@ -3035,7 +3158,7 @@ func file_skein_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_rollout_proto_rawDesc), len(file_skein_v1_rollout_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
