@@ -89,12 +89,19 @@ func UndoHolding(store Getter, workload Object) (*release.History, error) {
 	return h, nil
 }
 
-// ReleaseJudges reports whether a release has changed only the local files of a workload, and is
-// waiting for the result. An earlier revision would not fix a failure that those files cause.
+// ReleaseJudges reports whether a release decides about a workload's failure instead of its controller.
+// That is so during a trial, and while a release that has changed only the workload's local files waits
+// for the result. An earlier revision would not fix a failure that those files cause.
 func ReleaseJudges(store Getter, workload Object) (bool, error) {
 	h, err := ReadHistory(store, ProjectHistoryKey(workload.GetNamespace()))
-	if err != nil || !h.Run.Active() {
+	if err != nil {
 		return false, err
+	}
+	if h.Trial.Stage() != "" {
+		return workload.GetLabels()[release.LabelProject] == h.Namespace, nil
+	}
+	if !h.Run.Active() {
+		return false, nil
 	}
 
 	step := h.Run.Step(workload.GetLabels()[release.LabelService])

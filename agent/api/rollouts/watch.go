@@ -3,6 +3,7 @@ package rollouts
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
@@ -66,6 +67,12 @@ func (r *handler) releaseProgress(key state.Key, id string) (*skeinv1.ReleasePro
 		return nil, err
 	}
 
+	if t := h.Trial; t != nil {
+		isNewest := id == "" && t.Active()
+		if isNewest || id == t.ID {
+			return r.trialProgress(h), nil
+		}
+	}
 	if id == "" && h.Undo != nil {
 		id = h.Undo.ID
 	}
@@ -84,6 +91,39 @@ func (r *handler) releaseProgress(key state.Key, id string) (*skeinv1.ReleasePro
 		return nil, backend.Errorf(connect.CodeAborted, backend.ExitFailed, h.Command("history"), "the undo failed: %s", h.LastUndo.Problem)
 	}
 	return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, h.Command("history"), "%s was deleted or has had other releases meanwhile", h.Subject())
+}
+
+// trialProgress returns the state of the trial's release. The trial alone decides whether it has failed.
+func (r *handler) trialProgress(h *release.History) *skeinv1.ReleaseProgress {
+	t := h.Trial
+	out := &skeinv1.ReleaseProgress{Id: t.ID, Number: t.Number}
+	if h.Run != nil && h.Run.ID == t.ID {
+		out = r.runProgress(h)
+	}
+
+	out.Outcome = string(t.Outcome())
+	out.Summary = cmp.Or(t.Summary(), out.GetSummary())
+	out.Warnings = slices.Concat(out.GetWarnings(), t.Warnings)
+	out.Failure = failureOf(t.Problem)
+	out.Halted = t.Problem != nil
+	out.Done = !t.Active() || t.IsStuck()
+	out.Returning = out.GetHalted() && !out.GetDone()
+	out.Trial = &skeinv1.TrialProgress{
+		Phase: string(t.Phase), Verdict: string(t.Verdict), Undone: t.Undone, Stuck: t.IsStuck(), Previous: t.Previous, Log: t.Log,
+	}
+
+	if t.Active() {
+		out.Activity = t.Activity()
+	} else if !t.Paused.IsZero() {
+		out.Trial.PausedMs = t.Ended.Sub(t.Paused).Milliseconds()
+	}
+	if t.Undone {
+		out.Failure.Info.ExitCode = exitRolledBack
+	}
+	if t.IsStuck() {
+		out.Failure.Info.Hint = `the project stays closed; "skein apply" or "` + h.Command("undo") + `" opens it with the data as it is`
+	}
+	return out
 }
 
 func (r *handler) runProgress(h *release.History) *skeinv1.ReleaseProgress {
@@ -145,10 +185,11 @@ func recordedProgress(h *release.History, rel *release.Release) *skeinv1.Release
 	}
 
 	problem := &release.Problem{Message: h.Label(rel.Number) + " did not succeed", Hint: h.Command("history")}
-	if rel.Outcome == release.RolledBack {
-		problem.Cause = release.CauseRolledBack
-	}
+
 	out.Failure = failureOf(cmp.Or(rel.Problem, problem))
+	if rel.Outcome == release.RolledBack {
+		out.Failure.Info.ExitCode = exitRolledBack
+	}
 	return out
 }
 

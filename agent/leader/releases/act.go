@@ -109,6 +109,12 @@ func (r *runner) advance(ctx context.Context, h *history, run *release.Run, a pl
 		if err := r.start(ctx, user, run, s, seen.Services[s.Service]); err != nil {
 			return err
 		}
+		if !h.Trial.Undecided() || !plan.IsLongRunning(s) {
+			continue
+		}
+		if err := r.forgetFallbacks(ctx, KeyOf(h.Namespace, s.Workload)); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -124,6 +130,10 @@ func (r *runner) writeSteps(ctx context.Context, h *history, user Actor, run *re
 	for _, s := range steps {
 		writes = append(writes, s.Writes...)
 		deletes = append(deletes, s.Deletes...)
+	}
+
+	if len(writes)+len(deletes) == 0 {
+		return nil
 	}
 
 	src, err := r.sourceOf(ctx, h, user)

@@ -3,7 +3,8 @@
 // continue. See ../DESIGN.md.
 //
 // To follow an apply, read submit.go, draft.go, runner.go, package plan and act.go. An undo starts in
-// undorequest.go, reverts its data in undo.go, and becomes a run in undorun.go.
+// undorequest.go, reverts its data in undo.go, and becomes a run in undorun.go. A trial starts in
+// trialrequest.go, and trial.go lists its phases.
 package releases
 
 import (
@@ -60,10 +61,11 @@ type Config struct {
 
 // A Controller maintains the Histories during one term.
 type Controller struct {
-	term  *controller.Term
-	cfg   Config
-	queue *reconcile.Queue[state.Key] // Histories
-	start time.Time                   // of the term
+	term   *controller.Term
+	cfg    Config
+	queue  *reconcile.Queue[state.Key] // Histories
+	start  time.Time                   // of the term
+	termID func() string               // see release.Trial
 
 	busy   map[state.Key]bool  // Histories that wait for Pods or volumes; guarded by the cache's lock
 	timers map[state.Key]timer // used only by the queue's goroutine
@@ -74,7 +76,7 @@ type Controller struct {
 	runners  sync.WaitGroup
 
 	mu      sync.Mutex
-	running map[string]bool // the runs that have a runner
+	running map[string]bool // the runs and trials that have a runner
 	holds   map[string]hold // by namespace
 }
 
@@ -87,7 +89,8 @@ type timer struct {
 // New returns a controller for one term.
 func New(term *controller.Term, cfg Config) *Controller {
 	return &Controller{
-		term: term, cfg: cfg, queue: controller.NewQueue(), start: time.Now(), reasons: map[string]retention.Reasons{},
+		termID: sync.OnceValue(func() string { return term.UID() }),
+		term:   term, cfg: cfg, queue: controller.NewQueue(), start: time.Now(), reasons: map[string]retention.Reasons{},
 		busy: map[state.Key]bool{}, timers: map[state.Key]timer{}, holds: map[string]hold{}, running: map[string]bool{},
 	}
 }
@@ -152,6 +155,9 @@ func (c *Controller) sync(ctx context.Context, key state.Key) (time.Duration, er
 	if h.Run != nil {
 		c.ensureRunner(ctx, h)
 	}
+	if h.Trial.Active() {
+		c.ensureTrialRunner(ctx, h)
+	}
 
 	switch {
 	case !h.IsProject() && !c.hasDeployment(h):
@@ -160,7 +166,7 @@ func (c *Controller) sync(ctx context.Context, key state.Key) (time.Duration, er
 		return c.takeSnapshots(ctx, h)
 	case h.Undo != nil:
 		return c.advanceUndo(ctx, h)
-	case h.RunOf(h.Head()).Active():
+	case h.RunOf(h.Head()).Active(), h.Trial.Active():
 		return 0, nil
 	}
 
@@ -228,6 +234,12 @@ func (c *Controller) put(h *history) ([]*logv1.Op, error) {
 		h.UID = types.UID(c.term.UID())
 		h.CreationTimestamp = controller.Stamp(c.term.Now())
 	}
+	h.recordTrial()
+	closure, err := c.closureOps(h)
+	if err != nil {
+		return nil, err
+	}
+
 	retention.Apply(h.History, object.SnapshotFinder(c.term.Store))
 
 	contents, err := c.contentOps(h)
@@ -236,7 +248,7 @@ func (c *Controller) put(h *history) ([]*logv1.Op, error) {
 	}
 
 	op, err := object.Put(h.History, object.Version(h.History))
-	return append(slices.Concat(ops, contents), op), err
+	return append(slices.Concat(ops, closure, contents), op), err
 }
 
 // commit stores Histories in one transaction. The working copies are stale afterwards.

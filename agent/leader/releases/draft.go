@@ -25,6 +25,7 @@ type draft struct {
 	run       *release.Run
 	services  []release.Service
 	isRelease bool
+	trial     *release.Trial // nil for an ordinary release
 	// recordWrites changes the objects that only record the inputs of an apply.
 	recordWrites []release.Change
 }
@@ -42,7 +43,7 @@ func (c *Controller) draftApply(h *history, req checkedRequest) (_ *draft, err e
 		return nil, err
 	}
 	d.Dependencies = graph
-	d.Unordered = req.GetUnordered()
+	d.Unordered = req.GetUnordered() && req.GetTrial() == nil
 
 	if err := c.addResults(d, req); err != nil {
 		return nil, err
@@ -62,13 +63,23 @@ func (c *Controller) draftApply(h *history, req checkedRequest) (_ *draft, err e
 
 	d.run = plan.Compile(d.Input)
 	d.isRelease = plan.Changes(d.run) || d.changesDependencies(h.Head()) || hasOpenWork(h) || d.keepsObsolete(h.Run)
+	if d.isRelease && req.GetTrial() != nil {
+		d.trial, err = c.planTrial(h, req, d)
+		if err != nil {
+			return nil, err
+		}
+	}
+	if req.Unattended {
+		plan.KeepExited(d.run)
+		return d, checkUnattended(h, d)
+	}
 	return d, nil
 }
 
 // hasOpenWork reports whether an earlier command would still change the live project. A request for
 // exactly the live project must then replace it.
 func hasOpenWork(h *history) bool {
-	if h.Undo != nil {
+	if h.Undo != nil || h.Trial.Active() {
 		return true
 	}
 	if !h.Run.Active() || h.Run.Halt != nil {
@@ -209,6 +220,7 @@ func (c *Controller) describe(namespace string, d *draft) (*skeinv1.ReleasePlan,
 	}
 
 	out := plan.Describe(d.run, d.Live)
+	out.Trial = d.trial != nil
 	mounts := object.MountsOf(c.term.Store, d.Live...)
 	out.ForeignData = mounts.WritableHostPaths()
 

@@ -53,7 +53,7 @@ func (c *Controller) acquire(key state.Key, who claimant) (obstacle, error) {
 			return obstacle{}, err
 		}
 
-		running = running || h.Run.Active()
+		running = running || h.Run.Active() || h.Trial.Undecided()
 		found, err := c.obstacleIn(h, who)
 		if found.exists() || err != nil {
 			return found, err
@@ -101,6 +101,10 @@ func (c *Controller) obstacleIn(h *release.History, who claimant) (obstacle, err
 	byClient := head != nil && head.Outcome == release.InProgress && h.Undo == nil && h.RunOf(head) == nil
 
 	switch {
+	case h.Trial != nil && h.Trial.ID == who.id:
+		return obstacle{}, nil
+	case h.Trial.Active() && !h.Trial.IsStuck():
+		return obstacle{what: describeTrial(h)}, nil
 	case h.Undo != nil && !h.Undo.Stuck(), mismatched && !who.withData:
 		return obstacle{what: fmt.Sprintf("an undo of %s by %s", h.Subject(), h.Undo.User)}, nil
 	case own == head && own != nil:

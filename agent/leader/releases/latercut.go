@@ -26,7 +26,7 @@ func (c *Controller) replaceableCut(h *history, r *release.Release) (*history, *
 	}
 
 	head := project.Head()
-	if head == nil || head.Origin != release.ByApply || project.Undo != nil || project.Pending() != nil {
+	if head == nil || head.Origin != release.ByApply || project.Trial.Active() || project.Undo != nil || project.Pending() != nil {
 		return nil, nil, nil
 	}
 

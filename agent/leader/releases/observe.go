@@ -81,10 +81,15 @@ func list[T object.Object](o *observer, kind, index string) (objects []T, _ erro
 	return objects, nil
 }
 
-// observe returns the state of the project as far as it concerns a run.
-func (o *observer) observe(run *release.Run) (seen plan.Observed, err error) {
+// next begins an observation, and forgets the objects that the last one did not read.
+func (o *observer) next() {
 	o.earlier = o.decoded
 	o.decoded = map[state.Key]*decodedRow{}
+}
+
+// observe returns the state of the project as far as it concerns a run.
+func (o *observer) observe(run *release.Run) (seen plan.Observed, err error) {
+	o.next()
 	seen = plan.Observed{Now: o.now(), Services: map[string]plan.Status{}, Undeleted: map[string]bool{}}
 
 	for i := range run.Steps {

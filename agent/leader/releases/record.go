@@ -37,6 +37,12 @@ func (c *Controller) Record(ctx context.Context, user string, req *skeinv1.Recor
 	}
 
 	key := object.ProjectHistoryKey(req.GetNamespace())
+	if req.GetStep() == skeinv1.ReleaseStep_RELEASE_STEP_HOLD {
+		if err := c.yieldTrial(ctx, key, req.GetId(), user); err != nil {
+			return nil, err
+		}
+	}
+
 	blocked, err := c.acquire(key, claimant{id: req.GetId(), user: user})
 	if blocked.exists() || err != nil {
 		return &skeinv1.RecordReleaseResponse{HeldBy: blocked.what, HeldHint: blocked.hint}, err
@@ -69,6 +75,10 @@ func (c *Controller) begin(ctx context.Context, h *history, user string, req *sk
 		resp.Warnings = snapshotWarnings(h.Numbered(head.Number - 1))
 		return nil
 	}
+	if h.Trial.Active() { // this client would open the project before it has changed the services
+		return refuse("upgrade the skein command", "%s is closed after a trial", h.Subject())
+	}
+
 	blocked, err := c.uninterruptible(h.History, false)
 	if err != nil {
 		return err
@@ -131,7 +141,7 @@ func (c *Controller) end(ctx context.Context, h *history, user string, req *skei
 	completes := head != nil && head.Outcome != release.Succeeded && outcome == release.Succeeded && !req.GetChanges()
 	isFirst := head == nil && req.GetChanges()
 	concernsHead := own || completes || isFirst
-	if !began || !concernsHead || !c.hasNamespace(h.Namespace) {
+	if !began || !concernsHead || h.Trial.Active() || !c.hasNamespace(h.Namespace) {
 		return nil
 	}
 	if run := h.RunOf(head); run != nil {

@@ -21,7 +21,6 @@ import (
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // maxBatchBytes leaves room in a transaction for the managed fields.
@@ -320,51 +319,21 @@ func (r *restorer) deleteScheduledRuns(ctx context.Context) error {
 	return r.deleteAll(ctx, keys)
 }
 
-// forgetOtherRevisions makes the restored revision of each Deployment the only healthy one. The
-// others were healthy on other data, so neither a rollback nor a rolling update may start them.
+// forgetOtherRevisions makes the restored revision of each workload the owner of the reverted data.
 func (r *restorer) forgetOtherRevisions(ctx context.Context, saved plan.Objects) error {
-	endTurn, err := r.term.TakeTurn(ctx)
-	if err != nil {
-		return err
-	}
-	defer endTurn()
-
-	for _, obj := range saved {
+	for _, obj := range saved.Workloads() {
+		if err := r.forgetFallbacks(ctx, object.KeyOf(obj)); err != nil {
+			return err
+		}
 		if _, ok := obj.(*appsv1.Deployment); !ok {
 			continue
 		}
+
 		rollout, err := r.rolloutOf(object.KeyOf(obj))
 		if err != nil {
 			return err
 		}
-
-		hash := object.DesiredRevisionOf(rollout.Deployment, r.term.Store.Get, object.ContentHash(r.term.Sealer)).Hash
-		if err := r.forgetHealth(ctx, rollout, hash); err != nil {
-			return err
-		}
-		if err := r.markReverted(ctx, rollout.Deployment, hash); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (r *restorer) forgetHealth(ctx context.Context, rollout *object.Rollout, hash string) error {
-	for _, rev := range rollout.Revisions {
-		runs := rev.Hash() == hash
-		if rollout.RollbackTarget != nil {
-			runs = rev.Name == rollout.RollbackTarget.Revision
-		}
-		if runs || rev.Status.Healthy == nil {
-			continue
-		}
-
-		rev.Status.Healthy = nil
-		op, err := object.Put(rev, object.Version(rev))
-		if err != nil {
-			return err
-		}
-		if _, err := r.term.Commit(ctx, []*logv1.Op{op}); err != nil {
+		if err := r.markReverted(ctx, rollout.Deployment, r.desiredHash(rollout.Deployment)); err != nil {
 			return err
 		}
 	}

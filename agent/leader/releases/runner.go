@@ -38,23 +38,37 @@ type runner struct {
 
 // ensureRunner starts the runner of a History's run, unless it exists.
 func (c *Controller) ensureRunner(ctx context.Context, h *history) {
-	name := h.Namespace + "/" + h.Run.ID
-
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.running[name] || !c.follows(h.Run) {
+	if !c.follows(h.Run) {
 		return
 	}
-	c.running[name] = true
-
 	r := &runner{Controller: c, key: h.key(), id: h.Run.ID, observer: c.newObserver(h.Namespace)}
+	c.goOnce(runnerName(h.Namespace, r.id), func() { r.run(ctx) })
+}
+
+func runnerName(namespace, id string) string { return namespace + "/" + id }
+
+// goOnce calls run in a new goroutine, unless one with that name is running.
+func (c *Controller) goOnce(name string, run func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.running[name] {
+		return
+	}
+
+	c.running[name] = true
 	c.runners.Go(func() {
-		r.run(ctx)
+		run()
 
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		delete(c.running, name)
 	})
+}
+
+func (c *Controller) isRunning(name string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.running[name]
 }
 
 // follows reports whether the state of a run can still change.
@@ -148,6 +162,10 @@ func (r *runner) step(ctx context.Context) (turn, error) {
 		return turn{}, err
 	}
 	seen.Paused = h.Pending() != nil || r.hasSuccessor(h.Namespace, r.id)
+	if h.Trial.Active() {
+		seen.Paused = !h.Trial.In(release.TrialStarting, release.TrialRecovering)
+		plan.DeferToTrial(h.Run, seen, h.Trial.Up)
+	}
 
 	next, actions := plan.Next(h.Run, seen)
 	if reflect.DeepEqual(next, h.Run) {

@@ -75,6 +75,9 @@ func (c *Controller) Submit(ctx context.Context, req SubmitRequest) (*skeinv1.Su
 	if err == nil && resp.GetHeldBy() == "" {
 		c.markWatching(key.Namespace, req.GetId())
 	}
+	if req.Unattended {
+		c.dropHold(key.Namespace, req.GetId())
+	}
 	return resp, err
 }
 
@@ -107,6 +110,10 @@ func (c *Controller) submit(ctx context.Context, h *history, req checkedRequest)
 		return resp, nil
 	}
 
+	busy := h.Run.Active() || h.Undo != nil || h.Trial.Active()
+	if req.Unattended && busy {
+		return &skeinv1.SubmitReleaseResponse{HeldBy: "another release"}, nil
+	}
 	blocked, err := c.acquireToWrite(h, req.GetId(), req.User)
 	if blocked.exists() || err != nil {
 		return &skeinv1.SubmitReleaseResponse{HeldBy: blocked.what, HeldHint: blocked.hint}, err
@@ -150,6 +157,9 @@ func (h *history) hasRequest(id string) bool {
 	if h.Run != nil && h.Run.ID == id {
 		return true
 	}
+	if h.Trial != nil && h.Trial.ID == id {
+		return true
+	}
 	return h.Newest(func(r *release.Release) bool { return r.ID == id }) != nil
 }
 
@@ -159,12 +169,21 @@ func (c *Controller) storeRelease(ctx context.Context, h *history, req checkedRe
 		return err
 	}
 
-	plan.Inherit(d.run, h.RunOf(h.Head()), d.Seen)
+	if d.trial == nil {
+		plan.Inherit(d.run, h.RunOf(h.Head()), d.Seen)
+	}
 	if err := c.supersede(h, d.Live); err != nil {
 		return err
 	}
 
-	if previous := h.Head(); previous != nil {
+	previous := h.Head()
+	switch {
+	case d.trial != nil: // it takes the snapshot once the project is closed
+		h.Trial = d.trial
+		h.Trial.Previous = previous.Number
+		h.Trial.Number = previous.Number + 1
+		plan.FromStop(d.run, h.Trial.Exited)
+	case previous != nil:
 		mounts := object.MountsOf(c.term.Store, d.Live...)
 		isNew := func(claim string) bool { return !mounts.Claims[claim] && slices.Contains(req.GetNewClaims(), claim) }
 		previous.Data = release.PendingData(c.term.UID(), slices.DeleteFunc(c.claimsOf(d.Live), isNew))
@@ -176,6 +195,9 @@ func (c *Controller) storeRelease(ctx context.Context, h *history, req checkedRe
 	next := h.Add(c.newRelease(req.GetId(), req.User, req.GetCommit()))
 	next.Images = imagesOf(d.Desired)
 	next.Services = d.services
+	if req.Unattended {
+		next.Origin = release.ByUpdate
+	}
 
 	d.run.Number = next.Number
 	d.run.Steps[0].Writes = append(d.recordWrites, d.run.Steps[0].Writes...)
@@ -248,6 +270,7 @@ func (c *Controller) startRun(h *history, run *release.Run) (err error) {
 	run.Generation = c.generation()
 	run.DataReplaced, err = c.newObserver(h.Namespace).dataReplaced()
 	h.Run = run
+	c.joinTrial(h, run)
 	h.recordRun()
 	return err
 }
@@ -256,6 +279,11 @@ func (c *Controller) startRun(h *history, run *release.Run) (err error) {
 // run is active, but refuses to interrupt a revert. It returns the summary of a run that it has affected.
 func (c *Controller) Cancel(ctx context.Context, user, namespace, id string) (summary string, err error) {
 	err = c.update(ctx, object.ProjectHistoryKey(namespace), func(h *history) error {
+		if h.Trial.Active() {
+			summary, err = c.cancelTrial(ctx, h, user, id)
+			return err
+		}
+
 		run := h.Run
 		reverts := h.Undo != nil && !h.Undo.Stuck() && !run.Active()
 		if reverts && id == "" {

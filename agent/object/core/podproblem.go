@@ -141,15 +141,15 @@ func failedPod(p *corev1.Pod) PodProblem {
 	for i := range p.Status.ContainerStatuses {
 		if s := &p.Status.ContainerStatuses[i]; out.Message == "" && s.State.Terminated != nil && s.State.Terminated.ExitCode != 0 {
 			out.Container = s.Name
-			out.Message = "container " + s.Name + " has exited " + describeExit(s.State.Terminated)
+			out.Message = "container " + s.Name + " has exited " + DescribeExit(s.State.Terminated)
 		}
 	}
 	out.Message = cmp.Or(out.Message, p.Status.Reason, "the Pod failed")
 	return out
 }
 
-// describeExit returns a phrase that follows "exited".
-func describeExit(t *corev1.ContainerStateTerminated) string {
+// DescribeExit returns a phrase that follows "exited".
+func DescribeExit(t *corev1.ContainerStateTerminated) string {
 	if why := StopReason(t); why != "" {
 		return "because " + why
 	}
@@ -190,7 +190,7 @@ func containerProblem(p *corev1.Pod, s *corev1.ContainerStatus) PodProblem {
 	if last.Reason == "OOMKilled" {
 		reason = last.Reason
 	}
-	exit := describeExit(last)
+	exit := DescribeExit(last)
 	summary, _, _ := strings.Cut(exit, ": ") // a probe's response may differ every time
 	return PodProblem{Severity: Crashing, Reason: reason, Message: "container " + s.Name + " has exited " + summary, Container: s.Name, Exits: n, lastExit: exit}
 }

@@ -2,6 +2,7 @@ package release
 
 import (
 	"slices"
+	"strconv"
 	"time"
 )
 
@@ -67,6 +68,11 @@ type Trial struct {
 	Exited   []string   `json:"exited,omitempty"`   // services that had exited before the trial
 	Recovery string     `json:"recovery,omitempty"` // ID of the Undo or Run that starts the earlier version
 
+	// Up lists the services that have passed their checks in this phase, so that their dependents start.
+	Up []string `json:"up,omitempty"`
+	// Retried is true once the earlier version has failed, and starts again with outgoing traffic.
+	Retried bool `json:"retried,omitempty"`
+
 	// Verdict is final only once the trial has ended.
 	Verdict Verdict  `json:"verdict,omitempty"`
 	Problem *Problem `json:"problem,omitempty"` // the failed check, or the reason for the abort
@@ -101,7 +107,7 @@ func (t *Trial) Stage() ClosureStage {
 	switch {
 	case !t.Active(), t.In(TrialPreparing):
 		return ""
-	case t.In(TrialHolding, TrialStopping), t.In(TrialRecovering) && !t.Undone:
+	case t.In(TrialHolding, TrialStopping), t.In(TrialRecovering) && !t.Undone, t.Retried:
 		return StageHolding
 	}
 	return StageClosed
@@ -127,6 +133,38 @@ func (t *Trial) Activity() string {
 		return t.Waiting
 	}
 	return trialActivities[t.Phase]
+}
+
+// Outcome returns the outcome of the trial's release so far.
+func (t *Trial) Outcome() Outcome {
+	switch {
+	case t.Verdict == "":
+		return InProgress
+	case t.Verdict == VerdictPassed:
+		return Succeeded
+	case t.Undone:
+		return RolledBack
+	case t.Number == 0:
+		return Interrupted
+	}
+	return Failed
+}
+
+// Summary names the state in which a trial has left the project. It is empty if the trial has passed,
+// or still may.
+func (t *Trial) Summary() string {
+	previous := "release " + strconv.FormatInt(t.Previous, 10)
+	switch {
+	case t.Verdict == "", t.Verdict == VerdictPassed:
+		return ""
+	case t.Number == 0:
+		return "nothing was changed"
+	case t.Undone:
+		return "returned to " + previous + " with its data; no acknowledged write was lost"
+	case t.Stuck != "":
+		return "cannot return to " + previous + ": " + t.Stuck
+	}
+	return "returning to " + previous + " with its data"
 }
 
 // An Inspection is what the Pods of a project offer to their clients at one moment.

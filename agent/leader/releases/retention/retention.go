@@ -114,6 +114,9 @@ func isUndoTarget(h *release.History, r *release.Release) bool {
 			return true
 		}
 	}
+	if h.Trial.Active() && h.Trial.Previous == r.Number {
+		return true
+	}
 	return r == h.LastGood() || r.Number == h.Head().ReturnsTo
 }
 

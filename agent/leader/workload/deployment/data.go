@@ -43,6 +43,10 @@ func (e *rollout) awaitData() error {
 	if !e.startsNewRevision() {
 		return nil
 	}
+	_, closed := e.Store.Get(object.ClosureKey(e.d.Namespace))
+	if closed && e.d.Labels[release.LabelProject] == e.d.Namespace {
+		return nil // the trial has a snapshot
+	}
 
 	h, err := object.HistoryOf(e.Store, e.d)
 	if err != nil {

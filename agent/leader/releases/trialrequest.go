@@ -1,0 +1,229 @@
+package releases
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+
+	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/admissionregistration"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// maxTrialTime limits the settling time and the deadline of a trial.
+const maxTrialTime = 24 * time.Hour
+
+const withoutTrial = `to update it anyway, run "skein apply" without --trial`
+
+// planTrial returns the trial for a draft, or nil if there is no data to protect.
+func (c *Controller) planTrial(h *history, req checkedRequest, d *draft) (*release.Trial, error) {
+	claims, err := c.trialClaims(h.Namespace, d, req.GetNewClaims())
+	if err != nil || len(claims) == 0 {
+		return nil, err
+	}
+
+	if c.cfg.Closures == nil || c.cfg.Inspector == nil || c.cfg.TrialVolumes == nil {
+		return nil, refuse(withoutTrial, "this cluster does not support trials")
+	}
+	if err := c.checkClosable(h.Namespace, d, claims); err != nil {
+		return nil, err
+	}
+	if h.Trial.IsStuck() {
+		return nil, refuse(`"skein apply" without --trial opens it`, "%s is still closed after its last trial", h.Subject())
+	}
+	if reason := whyUnhealthy(d.Input); reason != "" {
+		return nil, refuse(`"skein status" shows the details; `+withoutTrial, "a trial needs a healthy project, but %s", reason)
+	}
+
+	options := req.GetTrial()
+	limits := []int64{options.GetSettleMs(), options.GetDeadlineMs()}
+	if slices.Min(limits) < 0 || slices.Max(limits) > maxTrialTime.Milliseconds() {
+		return nil, refuse("", "the settling time and the deadline of a trial must be between 0 and %s", maxTrialTime)
+	}
+	return &release.Trial{
+		ID: req.GetId(), User: req.User, Unattended: req.Unattended, Claims: claims, Exited: exitedServices(d.Seen),
+		Settle:   cmp.Or(time.Duration(options.GetSettleMs())*time.Millisecond, release.DefaultSettle),
+		Deadline: cmp.Or(time.Duration(options.GetDeadlineMs())*time.Millisecond, release.DefaultDeadline),
+		Phase:    release.TrialPreparing, Since: c.now(), Generation: c.generation(),
+	}, nil
+}
+
+// trialClaims returns the claims with data that either version can change. It refuses data that can
+// have no snapshot.
+func (c *Controller) trialClaims(namespace string, d *draft, newClaims []string) (claims []string, _ error) {
+	mounts := object.MountsOf(c.term.Store, slices.Concat(d.Live, d.Desired)...)
+	if paths := mounts.WritableHostPaths(); len(paths) > 0 {
+		return nil, refuse("mount it with :ro, or keep the data in a named volume", "a trial cannot undo writes to the host path %s", paths[0])
+	}
+
+	mounted := object.MountsOf(c.term.Store, d.Live...).Claims
+	for _, name := range mounts.WritableClaims() {
+		pv, err := c.volumeOf(namespace, name)
+		isNew := !mounted[name] && slices.Contains(newClaims, name)
+		switch {
+		case err != nil:
+			return nil, err
+		case pv == nil, isNew:
+		case !storage.IsManaged(pv):
+			return nil, refuse(withoutTrial, "a trial cannot undo writes to persistentvolumeclaim/%s, because the cluster does not manage its storage", name)
+		case !storage.OwnershipOf(pv).Mirrored:
+			return nil, refuse(fmt.Sprintf(`to convert it, run "skein volume mirror %s -n %s"`, name, namespace),
+				"a trial needs a snapshot of persistentvolumeclaim/%s, but that is a directory", name)
+		default:
+			claims = append(claims, name)
+		}
+	}
+	return claims, nil
+}
+
+// checkClosable refuses a project that cannot be separated from everything else, or brought back.
+func (c *Controller) checkClosable(namespace string, d *draft, claims []string) error {
+	for _, w := range slices.Concat(d.Live, d.Desired).Workloads() {
+		if template, _ := object.PodTemplateOf(w); template.Spec.HostNetwork {
+			return refuse(withoutTrial, "a trial cannot close service %s, because it uses the host's network", plan.ServiceOf(w))
+		}
+	}
+	for _, change := range d.Deletes {
+		if change.Kind == object.KindPersistentVolumeClaim {
+			return refuse("delete it after the trial", "a trial cannot undo the deletion of persistentvolumeclaim/%s", change.Name)
+		}
+	}
+	if reason := c.foreignUser(namespace, claims); reason != "" {
+		return refuse(withoutTrial, "a trial cannot close the project, because %s", reason)
+	}
+	return c.checkNoWebhook(namespace, d.Live)
+}
+
+// foreignUser describes a Pod outside the project that mounts one of its claims, or returns "".
+func (c *Controller) foreignUser(namespace string, claims []string) string {
+	for _, pod := range c.unfinishedPods(namespace, func(pod *cache.Pod) bool { return pod.Labels[release.LabelProject] != namespace }) {
+		for _, claim := range pod.Lasting() {
+			if pod.Node != "" && slices.Contains(claims, claim) {
+				return "pod " + pod.Key.Name + " also mounts persistentvolumeclaim/" + claim
+			}
+		}
+	}
+	return ""
+}
+
+// checkNoWebhook refuses a project without which the cluster might reject writes.
+func (c *Controller) checkNoWebhook(namespace string, live plan.Objects) error {
+	rows := slices.Concat(
+		c.term.Store.List(object.KindMutatingWebhookConfiguration, "", ""),
+		c.term.Store.List(object.KindValidatingWebhookConfiguration, "", ""),
+	)
+	for _, row := range rows {
+		obj, err := object.DecodeAny(row)
+		if err != nil {
+			return err
+		}
+
+		hooks := admissionregistration.Webhooks(obj)
+		for i := range hooks {
+			service := hooks[i].ClientConfig.Service
+			if service == nil || service.Namespace != namespace {
+				continue
+			}
+			if live.Find(release.Ref{Kind: object.KindService, Name: service.Name}) != nil {
+				return refuse(withoutTrial, "a trial cannot close the project, because it serves the admission webhook %s", hooks[i].Name)
+			}
+		}
+	}
+	return nil
+}
+
+// whyUnhealthy returns why the live project cannot be the measure for a new version, or "".
+func whyUnhealthy(in plan.Input) string {
+	workloads := in.Live.Workloads()
+	if len(workloads) == 0 {
+		return "it is not running"
+	}
+
+	for _, w := range workloads {
+		name := plan.ServiceOf(w)
+		seen := in.Seen[name]
+		d, isDeployment := w.(*appsv1.Deployment)
+		failed := slices.ContainsFunc(slices.Collect(maps.Values(seen.ExitCodes)), func(code int) bool { return code != 0 })
+		switch {
+		case object.KindOf(w).Name == object.KindJob:
+		case isDeployment && d.Spec.Paused:
+			return "the rollout of service " + name + " is paused"
+		case !seen.Available, failed:
+			return "service " + name + " is not available: " + seen.Reason
+		}
+	}
+	return ""
+}
+
+func exitedServices(seen map[string]plan.Status) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(seen)), func(name string) bool { return len(seen[name].Exited) == 0 })
+}
+
+// checkUnattended refuses an automatic update that would also repeat a change that has failed.
+func checkUnattended(h *history, d *draft) error {
+	for _, name := range slices.Sorted(maps.Keys(d.Seen)) {
+		if d.Seen[name].Health == plan.RolledBack && d.trial != nil {
+			return refuse(`apply a version that works, or run "`+h.Command("undo")+`"`, "the last change of service %s was rolled back", name)
+		}
+	}
+	return nil
+}
+
+// yieldTrial aborts a trial that no client is watching, because a user is about to apply a release.
+func (c *Controller) yieldTrial(ctx context.Context, key state.Key, id, user string) error {
+	if !object.OnTrial(c.term.Store, key.Namespace) {
+		return nil
+	}
+	return c.update(ctx, key, func(h *history) error {
+		t := h.Trial
+		if !t.Undecided() || h.hasRequest(id) {
+			return nil
+		}
+		watched := !t.Unattended && c.holdLeft(h.Namespace, t.ID) > 0
+		if watched {
+			return nil
+		}
+
+		if err := c.abortTrial(h, user+" is applying another release"); err != nil {
+			return err
+		}
+		return c.commitTrial(ctx, h)
+	})
+}
+
+// cancelTrial is Cancel for a project with an active trial.
+func (c *Controller) cancelTrial(ctx context.Context, h *history, user, id string) (summary string, _ error) {
+	t := h.Trial
+	mayEnd := t.IsStuck() && (h.Undo == nil || h.Undo.Stuck())
+	switch {
+	case id == "" && mayEnd:
+		return "", nil // the project stays closed until its services have been deleted
+	case id == "" && !t.In(release.TrialPreparing):
+		return "", refuse(`try again when it has finished; "skein status" shows its progress`, "%s is in progress", describeTrial(h.History))
+	case id != "" && id != t.ID:
+		return "", nil
+	}
+
+	if t.Undecided() {
+		if err := c.abortTrial(h, user+" has canceled the release"); err != nil {
+			return "", err
+		}
+	}
+	return t.Summary(), c.commitTrial(ctx, h)
+}
+
+func describeTrial(h *release.History) string {
+	if h.Trial.Undecided() {
+		return "the trial of " + h.Label(h.Trial.Number) + " by " + h.Trial.User
+	}
+	return "the return to " + h.Label(h.Trial.Previous) + " after a trial"
+}
