@@ -242,6 +242,9 @@ var procedures = map[string]procedure{
 	rpc.VolumeBackupServiceRunBackupProcedure: byRequest("create", claimBackups, func(p *planner, req *skeinv1.RunBackupRequest) {
 		p.claims(req.GetNamespace(), req.GetClaim())
 	}),
+	rpc.VolumeBackupServiceGetBackupProgressProcedure: byRequest("create", claimBackups, func(p *planner, req *skeinv1.GetBackupProgressRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
 	rpc.VolumeBackupServiceListBackupsProcedure: byRequest("list", claimBackups, func(p *planner, req *skeinv1.ListBackupsRequest) {
 		p.claims(req.GetNamespace(), req.GetClaim())
 	}),

@@ -127,6 +127,9 @@ func TestRolePermissions(t *testing.T) {
 	calls["GetRestoreProgress"] = roleCall{role: backend.RoleEdit, call: func(c clients) error {
 		return apitest.ErrorOf(c.GetRestoreProgress(t.Context(), &skeinv1.GetRestoreProgressRequest{Claim: missing}))
 	}}
+	calls["GetBackupProgress"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
+		return apitest.ErrorOf(c.GetBackupProgress(t.Context(), &skeinv1.GetBackupProgressRequest{Claim: missing}))
+	}}
 	calls["RunBackup"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
 		return apitest.ErrorOf(c.RunBackup(t.Context(), &skeinv1.RunBackupRequest{Claim: missing}))
 	}}

@@ -84,6 +84,7 @@ var connectCalls = map[string]call{
 	skeinv1connect.VolumeBackupServiceRunBackupProcedure:     {upload: true},
 	skeinv1connect.VolumeBackupServiceVerifyBackupProcedure:  {upload: true},
 
+	skeinv1connect.VolumeBackupServiceGetBackupProgressProcedure:  {verb: read},
 	skeinv1connect.VolumeBackupServiceGetRestoreProgressProcedure: {verb: read},
 
 	skeinv1connect.VolumeSnapshotReadServiceReadSnapshotProcedure: {verb: podAccess},

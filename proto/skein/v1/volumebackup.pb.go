@@ -863,6 +863,163 @@ func (x *GetRestoreProgressResponse) GetClaim() string {
 	return ""
 }
 
+type GetBackupProgressRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"` // as in RunBackupRequest
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetBackupProgressRequest) Reset() {
+	*x = GetBackupProgressRequest{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetBackupProgressRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetBackupProgressRequest) ProtoMessage() {}
+
+func (x *GetBackupProgressRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetBackupProgressRequest.ProtoReflect.Descriptor instead.
+func (*GetBackupProgressRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *GetBackupProgressRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *GetBackupProgressRequest) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+type GetReadProgressRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`                              // volume ID
+	ReplicaNode   string                 `protobuf:"bytes,2,opt,name=replica_node,json=replicaNode,proto3" json:"replica_node,omitempty"` // the node that receives the transfer; empty for a backup
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetReadProgressRequest) Reset() {
+	*x = GetReadProgressRequest{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetReadProgressRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetReadProgressRequest) ProtoMessage() {}
+
+func (x *GetReadProgressRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetReadProgressRequest.ProtoReflect.Descriptor instead.
+func (*GetReadProgressRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *GetReadProgressRequest) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *GetReadProgressRequest) GetReplicaNode() string {
+	if x != nil {
+		return x.ReplicaNode
+	}
+	return ""
+}
+
+// ReadProgress counts the bytes that a node has read from a volume's consistency group.
+type ReadProgress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	BytesRead     int64                  `protobuf:"varint,1,opt,name=bytes_read,json=bytesRead,proto3" json:"bytes_read,omitempty"`
+	BytesTotal    int64                  `protobuf:"varint,2,opt,name=bytes_total,json=bytesTotal,proto3" json:"bytes_total,omitempty"` // an estimate, or 0 if it is unknown
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadProgress) Reset() {
+	*x = ReadProgress{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadProgress) ProtoMessage() {}
+
+func (x *ReadProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadProgress.ProtoReflect.Descriptor instead.
+func (*ReadProgress) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ReadProgress) GetBytesRead() int64 {
+	if x != nil {
+		return x.BytesRead
+	}
+	return 0
+}
+
+func (x *ReadProgress) GetBytesTotal() int64 {
+	if x != nil {
+		return x.BytesTotal
+	}
+	return 0
+}
+
 type RunBackupRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -874,7 +1031,7 @@ type RunBackupRequest struct {
 
 func (x *RunBackupRequest) Reset() {
 	*x = RunBackupRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[11]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -886,7 +1043,7 @@ func (x *RunBackupRequest) String() string {
 func (*RunBackupRequest) ProtoMessage() {}
 
 func (x *RunBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[11]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -899,7 +1056,7 @@ func (x *RunBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupRequest.ProtoReflect.Descriptor instead.
 func (*RunBackupRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RunBackupRequest) GetNamespace() string {
@@ -934,7 +1091,7 @@ type RunBackupResponse struct {
 
 func (x *RunBackupResponse) Reset() {
 	*x = RunBackupResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -946,7 +1103,7 @@ func (x *RunBackupResponse) String() string {
 func (*RunBackupResponse) ProtoMessage() {}
 
 func (x *RunBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -959,7 +1116,7 @@ func (x *RunBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RunBackupResponse) GetBackup() *StoredBackup {
@@ -995,7 +1152,7 @@ type ListBackupsRequest struct {
 
 func (x *ListBackupsRequest) Reset() {
 	*x = ListBackupsRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1007,7 +1164,7 @@ func (x *ListBackupsRequest) String() string {
 func (*ListBackupsRequest) ProtoMessage() {}
 
 func (x *ListBackupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1020,7 +1177,7 @@ func (x *ListBackupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupsRequest.ProtoReflect.Descriptor instead.
 func (*ListBackupsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListBackupsRequest) GetNamespace() string {
@@ -1055,7 +1212,7 @@ type ListBackupsResponse struct {
 
 func (x *ListBackupsResponse) Reset() {
 	*x = ListBackupsResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1067,7 +1224,7 @@ func (x *ListBackupsResponse) String() string {
 func (*ListBackupsResponse) ProtoMessage() {}
 
 func (x *ListBackupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1080,7 +1237,7 @@ func (x *ListBackupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupsResponse.ProtoReflect.Descriptor instead.
 func (*ListBackupsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListBackupsResponse) GetBackups() []*StoredBackup {
@@ -1114,7 +1271,7 @@ type ClaimClusterBackups struct {
 
 func (x *ClaimClusterBackups) Reset() {
 	*x = ClaimClusterBackups{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1126,7 +1283,7 @@ func (x *ClaimClusterBackups) String() string {
 func (*ClaimClusterBackups) ProtoMessage() {}
 
 func (x *ClaimClusterBackups) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1139,7 +1296,7 @@ func (x *ClaimClusterBackups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimClusterBackups.ProtoReflect.Descriptor instead.
 func (*ClaimClusterBackups) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ClaimClusterBackups) GetBackups() []*ClaimClusterBackup {
@@ -1174,7 +1331,7 @@ type ClaimClusterBackup struct {
 
 func (x *ClaimClusterBackup) Reset() {
 	*x = ClaimClusterBackup{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1186,7 +1343,7 @@ func (x *ClaimClusterBackup) String() string {
 func (*ClaimClusterBackup) ProtoMessage() {}
 
 func (x *ClaimClusterBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1199,7 +1356,7 @@ func (x *ClaimClusterBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimClusterBackup.ProtoReflect.Descriptor instead.
 func (*ClaimClusterBackup) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ClaimClusterBackup) GetId() string {
@@ -1283,7 +1440,7 @@ type StoredBackup struct {
 
 func (x *StoredBackup) Reset() {
 	*x = StoredBackup{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1295,7 +1452,7 @@ func (x *StoredBackup) String() string {
 func (*StoredBackup) ProtoMessage() {}
 
 func (x *StoredBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1465,7 @@ func (x *StoredBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredBackup.ProtoReflect.Descriptor instead.
 func (*StoredBackup) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *StoredBackup) GetId() string {
@@ -1385,7 +1542,7 @@ type VerifyBackupRequest struct {
 
 func (x *VerifyBackupRequest) Reset() {
 	*x = VerifyBackupRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1397,7 +1554,7 @@ func (x *VerifyBackupRequest) String() string {
 func (*VerifyBackupRequest) ProtoMessage() {}
 
 func (x *VerifyBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1410,7 +1567,7 @@ func (x *VerifyBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyBackupRequest.ProtoReflect.Descriptor instead.
 func (*VerifyBackupRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *VerifyBackupRequest) GetStart() *VerifyBackupStart {
@@ -1448,7 +1605,7 @@ type VerifyBackupStart struct {
 
 func (x *VerifyBackupStart) Reset() {
 	*x = VerifyBackupStart{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1460,7 +1617,7 @@ func (x *VerifyBackupStart) String() string {
 func (*VerifyBackupStart) ProtoMessage() {}
 
 func (x *VerifyBackupStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1473,7 +1630,7 @@ func (x *VerifyBackupStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyBackupStart.ProtoReflect.Descriptor instead.
 func (*VerifyBackupStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *VerifyBackupStart) GetNamespace() string {
@@ -1528,7 +1685,7 @@ type VerifyStoredRequest struct {
 
 func (x *VerifyStoredRequest) Reset() {
 	*x = VerifyStoredRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1540,7 +1697,7 @@ func (x *VerifyStoredRequest) String() string {
 func (*VerifyStoredRequest) ProtoMessage() {}
 
 func (x *VerifyStoredRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1553,7 +1710,7 @@ func (x *VerifyStoredRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyStoredRequest.ProtoReflect.Descriptor instead.
 func (*VerifyStoredRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *VerifyStoredRequest) GetTarget() *BackupTarget {
@@ -1586,7 +1743,7 @@ type VerifyBackupResponse struct {
 
 func (x *VerifyBackupResponse) Reset() {
 	*x = VerifyBackupResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1598,7 +1755,7 @@ func (x *VerifyBackupResponse) String() string {
 func (*VerifyBackupResponse) ProtoMessage() {}
 
 func (x *VerifyBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1611,7 +1768,7 @@ func (x *VerifyBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyBackupResponse.ProtoReflect.Descriptor instead.
 func (*VerifyBackupResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *VerifyBackupResponse) GetBackup() *StoredBackup {
@@ -1680,7 +1837,7 @@ type ArchiveVolumeRequest struct {
 
 func (x *ArchiveVolumeRequest) Reset() {
 	*x = ArchiveVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1692,7 +1849,7 @@ func (x *ArchiveVolumeRequest) String() string {
 func (*ArchiveVolumeRequest) ProtoMessage() {}
 
 func (x *ArchiveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1705,7 +1862,7 @@ func (x *ArchiveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ArchiveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ArchiveVolumeRequest) GetSource() *BackupSource {
@@ -1735,7 +1892,7 @@ type ArchiveVolumeBlocksRequest struct {
 
 func (x *ArchiveVolumeBlocksRequest) Reset() {
 	*x = ArchiveVolumeBlocksRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +1904,7 @@ func (x *ArchiveVolumeBlocksRequest) String() string {
 func (*ArchiveVolumeBlocksRequest) ProtoMessage() {}
 
 func (x *ArchiveVolumeBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +1917,7 @@ func (x *ArchiveVolumeBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveVolumeBlocksRequest.ProtoReflect.Descriptor instead.
 func (*ArchiveVolumeBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ArchiveVolumeBlocksRequest) GetVolumes() *ArchiveVolumeRequest {
@@ -1808,7 +1965,7 @@ type ArchiveVolumeBlocksResponse struct {
 
 func (x *ArchiveVolumeBlocksResponse) Reset() {
 	*x = ArchiveVolumeBlocksResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +1977,7 @@ func (x *ArchiveVolumeBlocksResponse) String() string {
 func (*ArchiveVolumeBlocksResponse) ProtoMessage() {}
 
 func (x *ArchiveVolumeBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +1990,7 @@ func (x *ArchiveVolumeBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveVolumeBlocksResponse.ProtoReflect.Descriptor instead.
 func (*ArchiveVolumeBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ArchiveVolumeBlocksResponse) GetOffer() []byte {
@@ -1909,7 +2066,7 @@ type BackupSource struct {
 
 func (x *BackupSource) Reset() {
 	*x = BackupSource{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1921,7 +2078,7 @@ func (x *BackupSource) String() string {
 func (*BackupSource) ProtoMessage() {}
 
 func (x *BackupSource) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +2091,7 @@ func (x *BackupSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupSource.ProtoReflect.Descriptor instead.
 func (*BackupSource) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BackupSource) GetVolume() string {
@@ -2004,7 +2161,7 @@ type FillVolumeRequest struct {
 
 func (x *FillVolumeRequest) Reset() {
 	*x = FillVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[26]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2016,7 +2173,7 @@ func (x *FillVolumeRequest) String() string {
 func (*FillVolumeRequest) ProtoMessage() {}
 
 func (x *FillVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[26]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2029,7 +2186,7 @@ func (x *FillVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FillVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{26}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FillVolumeRequest) GetStart() *FillVolumeStart {
@@ -2070,7 +2227,7 @@ type FillVolumeStart struct {
 
 func (x *FillVolumeStart) Reset() {
 	*x = FillVolumeStart{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[27]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2082,7 +2239,7 @@ func (x *FillVolumeStart) String() string {
 func (*FillVolumeStart) ProtoMessage() {}
 
 func (x *FillVolumeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[27]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2095,7 +2252,7 @@ func (x *FillVolumeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeStart.ProtoReflect.Descriptor instead.
 func (*FillVolumeStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{27}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FillVolumeStart) GetVolume() string {
@@ -2156,7 +2313,7 @@ type FillVolumeResponse struct {
 
 func (x *FillVolumeResponse) Reset() {
 	*x = FillVolumeResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[28]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2168,7 +2325,7 @@ func (x *FillVolumeResponse) String() string {
 func (*FillVolumeResponse) ProtoMessage() {}
 
 func (x *FillVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[28]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2181,7 +2338,7 @@ func (x *FillVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FillVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{28}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FillVolumeResponse) GetFilled() *FilledVolume {
@@ -2210,7 +2367,7 @@ type FilledVolume struct {
 
 func (x *FilledVolume) Reset() {
 	*x = FilledVolume{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[29]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2222,7 +2379,7 @@ func (x *FilledVolume) String() string {
 func (*FilledVolume) ProtoMessage() {}
 
 func (x *FilledVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[29]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2235,7 +2392,7 @@ func (x *FilledVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FilledVolume.ProtoReflect.Descriptor instead.
 func (*FilledVolume) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{29}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FilledVolume) GetMomentUnixMs() int64 {
@@ -2328,7 +2485,7 @@ type StoreVolumeRequest struct {
 
 func (x *StoreVolumeRequest) Reset() {
 	*x = StoreVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[30]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2340,7 +2497,7 @@ func (x *StoreVolumeRequest) String() string {
 func (*StoreVolumeRequest) ProtoMessage() {}
 
 func (x *StoreVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[30]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2353,7 +2510,7 @@ func (x *StoreVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreVolumeRequest.ProtoReflect.Descriptor instead.
 func (*StoreVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{30}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StoreVolumeRequest) GetSource() *BackupSource {
@@ -2417,7 +2574,7 @@ type StoreVolumeResponse struct {
 
 func (x *StoreVolumeResponse) Reset() {
 	*x = StoreVolumeResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[31]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2429,7 +2586,7 @@ func (x *StoreVolumeResponse) String() string {
 func (*StoreVolumeResponse) ProtoMessage() {}
 
 func (x *StoreVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[31]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2442,7 +2599,7 @@ func (x *StoreVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreVolumeResponse.ProtoReflect.Descriptor instead.
 func (*StoreVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{31}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StoreVolumeResponse) GetBackup() *StoredBackup {
@@ -2494,7 +2651,7 @@ type BackupTarget struct {
 
 func (x *BackupTarget) Reset() {
 	*x = BackupTarget{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[32]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2506,7 +2663,7 @@ func (x *BackupTarget) String() string {
 func (*BackupTarget) ProtoMessage() {}
 
 func (x *BackupTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[32]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2519,7 +2676,7 @@ func (x *BackupTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupTarget.ProtoReflect.Descriptor instead.
 func (*BackupTarget) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{32}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BackupTarget) GetBucket() string {
@@ -2685,7 +2842,18 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"done_bytes\x18\x01 \x01(\x03R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x03R\n" +
 	"totalBytes\x12\x14\n" +
-	"\x05claim\x18\x03 \x01(\tR\x05claim\"Z\n" +
+	"\x05claim\x18\x03 \x01(\tR\x05claim\"N\n" +
+	"\x18GetBackupProgressRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x05claim\x18\x02 \x01(\tR\x05claim\"S\n" +
+	"\x16GetReadProgressRequest\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\tR\x06volume\x12!\n" +
+	"\freplica_node\x18\x02 \x01(\tR\vreplicaNode\"N\n" +
+	"\fReadProgress\x12\x1d\n" +
+	"\n" +
+	"bytes_read\x18\x01 \x01(\x03R\tbytesRead\x12\x1f\n" +
+	"\vbytes_total\x18\x02 \x01(\x03R\n" +
+	"bytesTotal\"Z\n" +
 	"\x10RunBackupRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -2842,22 +3010,24 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\bidentity\x18\n" +
 	" \x01(\tR\bidentity\x12\x1b\n" +
 	"\tca_bundle\x18\v \x01(\fR\bcaBundle\x12)\n" +
-	"\x10addressing_style\x18F \x01(\tR\x0faddressingStyle2\xf8\x03\n" +
+	"\x10addressing_style\x18F \x01(\tR\x0faddressingStyle2\xc9\x04\n" +
 	"\x13VolumeBackupService\x12I\n" +
 	"\n" +
 	"SaveVolume\x12\x1b.skein.v1.SaveVolumeRequest\x1a\x1c.skein.v1.SaveVolumeResponse0\x01\x12R\n" +
 	"\rRestoreVolume\x12\x1e.skein.v1.RestoreVolumeRequest\x1a\x1f.skein.v1.RestoreVolumeResponse(\x01\x12_\n" +
 	"\x12GetRestoreProgress\x12#.skein.v1.GetRestoreProgressRequest\x1a$.skein.v1.GetRestoreProgressResponse\x12D\n" +
-	"\tRunBackup\x12\x1a.skein.v1.RunBackupRequest\x1a\x1b.skein.v1.RunBackupResponse\x12J\n" +
+	"\tRunBackup\x12\x1a.skein.v1.RunBackupRequest\x1a\x1b.skein.v1.RunBackupResponse\x12O\n" +
+	"\x11GetBackupProgress\x12\".skein.v1.GetBackupProgressRequest\x1a\x16.skein.v1.ReadProgress\x12J\n" +
 	"\vListBackups\x12\x1c.skein.v1.ListBackupsRequest\x1a\x1d.skein.v1.ListBackupsResponse\x12O\n" +
-	"\fVerifyBackup\x12\x1d.skein.v1.VerifyBackupRequest\x1a\x1e.skein.v1.VerifyBackupResponse(\x012\x9b\x04\n" +
+	"\fVerifyBackup\x12\x1d.skein.v1.VerifyBackupRequest\x1a\x1e.skein.v1.VerifyBackupResponse(\x012\xe8\x04\n" +
 	"\x17VolumeBackupPeerService\x12O\n" +
 	"\rArchiveVolume\x12\x1e.skein.v1.ArchiveVolumeRequest\x1a\x1c.skein.v1.SaveVolumeResponse0\x01\x12f\n" +
 	"\x13ArchiveVolumeBlocks\x12$.skein.v1.ArchiveVolumeBlocksRequest\x1a%.skein.v1.ArchiveVolumeBlocksResponse(\x010\x01\x12I\n" +
 	"\n" +
 	"FillVolume\x12\x1b.skein.v1.FillVolumeRequest\x1a\x1c.skein.v1.FillVolumeResponse(\x01\x12a\n" +
 	"\x13GetDownloadProgress\x12$.skein.v1.GetDownloadProgressRequest\x1a$.skein.v1.GetRestoreProgressResponse\x12J\n" +
-	"\vStoreVolume\x12\x1c.skein.v1.StoreVolumeRequest\x1a\x1d.skein.v1.StoreVolumeResponse\x12M\n" +
+	"\vStoreVolume\x12\x1c.skein.v1.StoreVolumeRequest\x1a\x1d.skein.v1.StoreVolumeResponse\x12K\n" +
+	"\x0fGetReadProgress\x12 .skein.v1.GetReadProgressRequest\x1a\x16.skein.v1.ReadProgress\x12M\n" +
 	"\fVerifyStored\x12\x1d.skein.v1.VerifyStoredRequest\x1a\x1e.skein.v1.VerifyBackupResponseB\x95\x01\n" +
 	"\fcom.skein.v1B\x11VolumebackupProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
@@ -2873,7 +3043,7 @@ func file_skein_v1_volumebackup_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumebackup_proto_rawDescData
 }
 
-var file_skein_v1_volumebackup_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_skein_v1_volumebackup_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_skein_v1_volumebackup_proto_goTypes = []any{
 	(*SaveVolumeRequest)(nil),           // 0: skein.v1.SaveVolumeRequest
 	(*SaveVolumeResponse)(nil),          // 1: skein.v1.SaveVolumeResponse
@@ -2886,84 +3056,91 @@ var file_skein_v1_volumebackup_proto_goTypes = []any{
 	(*GetRestoreProgressRequest)(nil),   // 8: skein.v1.GetRestoreProgressRequest
 	(*GetDownloadProgressRequest)(nil),  // 9: skein.v1.GetDownloadProgressRequest
 	(*GetRestoreProgressResponse)(nil),  // 10: skein.v1.GetRestoreProgressResponse
-	(*RunBackupRequest)(nil),            // 11: skein.v1.RunBackupRequest
-	(*RunBackupResponse)(nil),           // 12: skein.v1.RunBackupResponse
-	(*ListBackupsRequest)(nil),          // 13: skein.v1.ListBackupsRequest
-	(*ListBackupsResponse)(nil),         // 14: skein.v1.ListBackupsResponse
-	(*ClaimClusterBackups)(nil),         // 15: skein.v1.ClaimClusterBackups
-	(*ClaimClusterBackup)(nil),          // 16: skein.v1.ClaimClusterBackup
-	(*StoredBackup)(nil),                // 17: skein.v1.StoredBackup
-	(*VerifyBackupRequest)(nil),         // 18: skein.v1.VerifyBackupRequest
-	(*VerifyBackupStart)(nil),           // 19: skein.v1.VerifyBackupStart
-	(*VerifyStoredRequest)(nil),         // 20: skein.v1.VerifyStoredRequest
-	(*VerifyBackupResponse)(nil),        // 21: skein.v1.VerifyBackupResponse
-	(*ArchiveVolumeRequest)(nil),        // 22: skein.v1.ArchiveVolumeRequest
-	(*ArchiveVolumeBlocksRequest)(nil),  // 23: skein.v1.ArchiveVolumeBlocksRequest
-	(*ArchiveVolumeBlocksResponse)(nil), // 24: skein.v1.ArchiveVolumeBlocksResponse
-	(*BackupSource)(nil),                // 25: skein.v1.BackupSource
-	(*FillVolumeRequest)(nil),           // 26: skein.v1.FillVolumeRequest
-	(*FillVolumeStart)(nil),             // 27: skein.v1.FillVolumeStart
-	(*FillVolumeResponse)(nil),          // 28: skein.v1.FillVolumeResponse
-	(*FilledVolume)(nil),                // 29: skein.v1.FilledVolume
-	(*StoreVolumeRequest)(nil),          // 30: skein.v1.StoreVolumeRequest
-	(*StoreVolumeResponse)(nil),         // 31: skein.v1.StoreVolumeResponse
-	(*BackupTarget)(nil),                // 32: skein.v1.BackupTarget
-	nil,                                 // 33: skein.v1.RunBackupResponse.OthersEntry
+	(*GetBackupProgressRequest)(nil),    // 11: skein.v1.GetBackupProgressRequest
+	(*GetReadProgressRequest)(nil),      // 12: skein.v1.GetReadProgressRequest
+	(*ReadProgress)(nil),                // 13: skein.v1.ReadProgress
+	(*RunBackupRequest)(nil),            // 14: skein.v1.RunBackupRequest
+	(*RunBackupResponse)(nil),           // 15: skein.v1.RunBackupResponse
+	(*ListBackupsRequest)(nil),          // 16: skein.v1.ListBackupsRequest
+	(*ListBackupsResponse)(nil),         // 17: skein.v1.ListBackupsResponse
+	(*ClaimClusterBackups)(nil),         // 18: skein.v1.ClaimClusterBackups
+	(*ClaimClusterBackup)(nil),          // 19: skein.v1.ClaimClusterBackup
+	(*StoredBackup)(nil),                // 20: skein.v1.StoredBackup
+	(*VerifyBackupRequest)(nil),         // 21: skein.v1.VerifyBackupRequest
+	(*VerifyBackupStart)(nil),           // 22: skein.v1.VerifyBackupStart
+	(*VerifyStoredRequest)(nil),         // 23: skein.v1.VerifyStoredRequest
+	(*VerifyBackupResponse)(nil),        // 24: skein.v1.VerifyBackupResponse
+	(*ArchiveVolumeRequest)(nil),        // 25: skein.v1.ArchiveVolumeRequest
+	(*ArchiveVolumeBlocksRequest)(nil),  // 26: skein.v1.ArchiveVolumeBlocksRequest
+	(*ArchiveVolumeBlocksResponse)(nil), // 27: skein.v1.ArchiveVolumeBlocksResponse
+	(*BackupSource)(nil),                // 28: skein.v1.BackupSource
+	(*FillVolumeRequest)(nil),           // 29: skein.v1.FillVolumeRequest
+	(*FillVolumeStart)(nil),             // 30: skein.v1.FillVolumeStart
+	(*FillVolumeResponse)(nil),          // 31: skein.v1.FillVolumeResponse
+	(*FilledVolume)(nil),                // 32: skein.v1.FilledVolume
+	(*StoreVolumeRequest)(nil),          // 33: skein.v1.StoreVolumeRequest
+	(*StoreVolumeResponse)(nil),         // 34: skein.v1.StoreVolumeResponse
+	(*BackupTarget)(nil),                // 35: skein.v1.BackupTarget
+	nil,                                 // 36: skein.v1.RunBackupResponse.OthersEntry
 }
 var file_skein_v1_volumebackup_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.SaveVolumeResponse.saved:type_name -> skein.v1.SavedVolume
 	3,  // 1: skein.v1.SavedVolume.others:type_name -> skein.v1.SavedClaim
 	5,  // 2: skein.v1.RestoreVolumeRequest.start:type_name -> skein.v1.RestoreVolumeStart
-	29, // 3: skein.v1.RestoreVolumeResponse.filled:type_name -> skein.v1.FilledVolume
+	32, // 3: skein.v1.RestoreVolumeResponse.filled:type_name -> skein.v1.FilledVolume
 	7,  // 4: skein.v1.RestoreVolumeResponse.others:type_name -> skein.v1.RestoredClaim
-	29, // 5: skein.v1.RestoredClaim.filled:type_name -> skein.v1.FilledVolume
-	17, // 6: skein.v1.RunBackupResponse.backup:type_name -> skein.v1.StoredBackup
-	33, // 7: skein.v1.RunBackupResponse.others:type_name -> skein.v1.RunBackupResponse.OthersEntry
-	17, // 8: skein.v1.ListBackupsResponse.backups:type_name -> skein.v1.StoredBackup
-	15, // 9: skein.v1.ListBackupsResponse.cluster_backups:type_name -> skein.v1.ClaimClusterBackups
-	16, // 10: skein.v1.ClaimClusterBackups.backups:type_name -> skein.v1.ClaimClusterBackup
-	19, // 11: skein.v1.VerifyBackupRequest.start:type_name -> skein.v1.VerifyBackupStart
-	32, // 12: skein.v1.VerifyStoredRequest.target:type_name -> skein.v1.BackupTarget
-	17, // 13: skein.v1.VerifyBackupResponse.backup:type_name -> skein.v1.StoredBackup
-	25, // 14: skein.v1.ArchiveVolumeRequest.source:type_name -> skein.v1.BackupSource
-	25, // 15: skein.v1.ArchiveVolumeRequest.others:type_name -> skein.v1.BackupSource
-	22, // 16: skein.v1.ArchiveVolumeBlocksRequest.volumes:type_name -> skein.v1.ArchiveVolumeRequest
+	32, // 5: skein.v1.RestoredClaim.filled:type_name -> skein.v1.FilledVolume
+	20, // 6: skein.v1.RunBackupResponse.backup:type_name -> skein.v1.StoredBackup
+	36, // 7: skein.v1.RunBackupResponse.others:type_name -> skein.v1.RunBackupResponse.OthersEntry
+	20, // 8: skein.v1.ListBackupsResponse.backups:type_name -> skein.v1.StoredBackup
+	18, // 9: skein.v1.ListBackupsResponse.cluster_backups:type_name -> skein.v1.ClaimClusterBackups
+	19, // 10: skein.v1.ClaimClusterBackups.backups:type_name -> skein.v1.ClaimClusterBackup
+	22, // 11: skein.v1.VerifyBackupRequest.start:type_name -> skein.v1.VerifyBackupStart
+	35, // 12: skein.v1.VerifyStoredRequest.target:type_name -> skein.v1.BackupTarget
+	20, // 13: skein.v1.VerifyBackupResponse.backup:type_name -> skein.v1.StoredBackup
+	28, // 14: skein.v1.ArchiveVolumeRequest.source:type_name -> skein.v1.BackupSource
+	28, // 15: skein.v1.ArchiveVolumeRequest.others:type_name -> skein.v1.BackupSource
+	25, // 16: skein.v1.ArchiveVolumeBlocksRequest.volumes:type_name -> skein.v1.ArchiveVolumeRequest
 	2,  // 17: skein.v1.ArchiveVolumeBlocksResponse.saved:type_name -> skein.v1.SavedVolume
-	27, // 18: skein.v1.FillVolumeRequest.start:type_name -> skein.v1.FillVolumeStart
-	32, // 19: skein.v1.FillVolumeStart.target:type_name -> skein.v1.BackupTarget
-	29, // 20: skein.v1.FillVolumeResponse.filled:type_name -> skein.v1.FilledVolume
-	25, // 21: skein.v1.StoreVolumeRequest.source:type_name -> skein.v1.BackupSource
-	32, // 22: skein.v1.StoreVolumeRequest.target:type_name -> skein.v1.BackupTarget
-	30, // 23: skein.v1.StoreVolumeRequest.others:type_name -> skein.v1.StoreVolumeRequest
-	17, // 24: skein.v1.StoreVolumeResponse.backup:type_name -> skein.v1.StoredBackup
-	31, // 25: skein.v1.StoreVolumeResponse.others:type_name -> skein.v1.StoreVolumeResponse
-	17, // 26: skein.v1.RunBackupResponse.OthersEntry.value:type_name -> skein.v1.StoredBackup
+	30, // 18: skein.v1.FillVolumeRequest.start:type_name -> skein.v1.FillVolumeStart
+	35, // 19: skein.v1.FillVolumeStart.target:type_name -> skein.v1.BackupTarget
+	32, // 20: skein.v1.FillVolumeResponse.filled:type_name -> skein.v1.FilledVolume
+	28, // 21: skein.v1.StoreVolumeRequest.source:type_name -> skein.v1.BackupSource
+	35, // 22: skein.v1.StoreVolumeRequest.target:type_name -> skein.v1.BackupTarget
+	33, // 23: skein.v1.StoreVolumeRequest.others:type_name -> skein.v1.StoreVolumeRequest
+	20, // 24: skein.v1.StoreVolumeResponse.backup:type_name -> skein.v1.StoredBackup
+	34, // 25: skein.v1.StoreVolumeResponse.others:type_name -> skein.v1.StoreVolumeResponse
+	20, // 26: skein.v1.RunBackupResponse.OthersEntry.value:type_name -> skein.v1.StoredBackup
 	0,  // 27: skein.v1.VolumeBackupService.SaveVolume:input_type -> skein.v1.SaveVolumeRequest
 	4,  // 28: skein.v1.VolumeBackupService.RestoreVolume:input_type -> skein.v1.RestoreVolumeRequest
 	8,  // 29: skein.v1.VolumeBackupService.GetRestoreProgress:input_type -> skein.v1.GetRestoreProgressRequest
-	11, // 30: skein.v1.VolumeBackupService.RunBackup:input_type -> skein.v1.RunBackupRequest
-	13, // 31: skein.v1.VolumeBackupService.ListBackups:input_type -> skein.v1.ListBackupsRequest
-	18, // 32: skein.v1.VolumeBackupService.VerifyBackup:input_type -> skein.v1.VerifyBackupRequest
-	22, // 33: skein.v1.VolumeBackupPeerService.ArchiveVolume:input_type -> skein.v1.ArchiveVolumeRequest
-	23, // 34: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:input_type -> skein.v1.ArchiveVolumeBlocksRequest
-	26, // 35: skein.v1.VolumeBackupPeerService.FillVolume:input_type -> skein.v1.FillVolumeRequest
-	9,  // 36: skein.v1.VolumeBackupPeerService.GetDownloadProgress:input_type -> skein.v1.GetDownloadProgressRequest
-	30, // 37: skein.v1.VolumeBackupPeerService.StoreVolume:input_type -> skein.v1.StoreVolumeRequest
-	20, // 38: skein.v1.VolumeBackupPeerService.VerifyStored:input_type -> skein.v1.VerifyStoredRequest
-	1,  // 39: skein.v1.VolumeBackupService.SaveVolume:output_type -> skein.v1.SaveVolumeResponse
-	6,  // 40: skein.v1.VolumeBackupService.RestoreVolume:output_type -> skein.v1.RestoreVolumeResponse
-	10, // 41: skein.v1.VolumeBackupService.GetRestoreProgress:output_type -> skein.v1.GetRestoreProgressResponse
-	12, // 42: skein.v1.VolumeBackupService.RunBackup:output_type -> skein.v1.RunBackupResponse
-	14, // 43: skein.v1.VolumeBackupService.ListBackups:output_type -> skein.v1.ListBackupsResponse
-	21, // 44: skein.v1.VolumeBackupService.VerifyBackup:output_type -> skein.v1.VerifyBackupResponse
-	1,  // 45: skein.v1.VolumeBackupPeerService.ArchiveVolume:output_type -> skein.v1.SaveVolumeResponse
-	24, // 46: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:output_type -> skein.v1.ArchiveVolumeBlocksResponse
-	28, // 47: skein.v1.VolumeBackupPeerService.FillVolume:output_type -> skein.v1.FillVolumeResponse
-	10, // 48: skein.v1.VolumeBackupPeerService.GetDownloadProgress:output_type -> skein.v1.GetRestoreProgressResponse
-	31, // 49: skein.v1.VolumeBackupPeerService.StoreVolume:output_type -> skein.v1.StoreVolumeResponse
-	21, // 50: skein.v1.VolumeBackupPeerService.VerifyStored:output_type -> skein.v1.VerifyBackupResponse
-	39, // [39:51] is the sub-list for method output_type
-	27, // [27:39] is the sub-list for method input_type
+	14, // 30: skein.v1.VolumeBackupService.RunBackup:input_type -> skein.v1.RunBackupRequest
+	11, // 31: skein.v1.VolumeBackupService.GetBackupProgress:input_type -> skein.v1.GetBackupProgressRequest
+	16, // 32: skein.v1.VolumeBackupService.ListBackups:input_type -> skein.v1.ListBackupsRequest
+	21, // 33: skein.v1.VolumeBackupService.VerifyBackup:input_type -> skein.v1.VerifyBackupRequest
+	25, // 34: skein.v1.VolumeBackupPeerService.ArchiveVolume:input_type -> skein.v1.ArchiveVolumeRequest
+	26, // 35: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:input_type -> skein.v1.ArchiveVolumeBlocksRequest
+	29, // 36: skein.v1.VolumeBackupPeerService.FillVolume:input_type -> skein.v1.FillVolumeRequest
+	9,  // 37: skein.v1.VolumeBackupPeerService.GetDownloadProgress:input_type -> skein.v1.GetDownloadProgressRequest
+	33, // 38: skein.v1.VolumeBackupPeerService.StoreVolume:input_type -> skein.v1.StoreVolumeRequest
+	12, // 39: skein.v1.VolumeBackupPeerService.GetReadProgress:input_type -> skein.v1.GetReadProgressRequest
+	23, // 40: skein.v1.VolumeBackupPeerService.VerifyStored:input_type -> skein.v1.VerifyStoredRequest
+	1,  // 41: skein.v1.VolumeBackupService.SaveVolume:output_type -> skein.v1.SaveVolumeResponse
+	6,  // 42: skein.v1.VolumeBackupService.RestoreVolume:output_type -> skein.v1.RestoreVolumeResponse
+	10, // 43: skein.v1.VolumeBackupService.GetRestoreProgress:output_type -> skein.v1.GetRestoreProgressResponse
+	15, // 44: skein.v1.VolumeBackupService.RunBackup:output_type -> skein.v1.RunBackupResponse
+	13, // 45: skein.v1.VolumeBackupService.GetBackupProgress:output_type -> skein.v1.ReadProgress
+	17, // 46: skein.v1.VolumeBackupService.ListBackups:output_type -> skein.v1.ListBackupsResponse
+	24, // 47: skein.v1.VolumeBackupService.VerifyBackup:output_type -> skein.v1.VerifyBackupResponse
+	1,  // 48: skein.v1.VolumeBackupPeerService.ArchiveVolume:output_type -> skein.v1.SaveVolumeResponse
+	27, // 49: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:output_type -> skein.v1.ArchiveVolumeBlocksResponse
+	31, // 50: skein.v1.VolumeBackupPeerService.FillVolume:output_type -> skein.v1.FillVolumeResponse
+	10, // 51: skein.v1.VolumeBackupPeerService.GetDownloadProgress:output_type -> skein.v1.GetRestoreProgressResponse
+	34, // 52: skein.v1.VolumeBackupPeerService.StoreVolume:output_type -> skein.v1.StoreVolumeResponse
+	13, // 53: skein.v1.VolumeBackupPeerService.GetReadProgress:output_type -> skein.v1.ReadProgress
+	24, // 54: skein.v1.VolumeBackupPeerService.VerifyStored:output_type -> skein.v1.VerifyBackupResponse
+	41, // [41:55] is the sub-list for method output_type
+	27, // [27:41] is the sub-list for method input_type
 	27, // [27:27] is the sub-list for extension type_name
 	27, // [27:27] is the sub-list for extension extendee
 	0,  // [0:27] is the sub-list for field type_name
@@ -2982,7 +3159,7 @@ func file_skein_v1_volumebackup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_volumebackup_proto_rawDesc), len(file_skein_v1_volumebackup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   34,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

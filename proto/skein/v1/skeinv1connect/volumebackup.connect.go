@@ -38,6 +38,9 @@ const (
 	// VolumeBackupServiceRunBackupProcedure is the procedure name of the VolumeBackupService's
 	// RunBackup RPC.
 	VolumeBackupServiceRunBackupProcedure = "/skein.v1.VolumeBackupService/RunBackup"
+	// VolumeBackupServiceGetBackupProgressProcedure is the procedure name of the VolumeBackupService's
+	// GetBackupProgress RPC.
+	VolumeBackupServiceGetBackupProgressProcedure = "/skein.v1.VolumeBackupService/GetBackupProgress"
 	// VolumeBackupServiceListBackupsProcedure is the procedure name of the VolumeBackupService's
 	// ListBackups RPC.
 	VolumeBackupServiceListBackupsProcedure = "/skein.v1.VolumeBackupService/ListBackups"
@@ -59,6 +62,9 @@ const (
 	// VolumeBackupPeerServiceStoreVolumeProcedure is the procedure name of the
 	// VolumeBackupPeerService's StoreVolume RPC.
 	VolumeBackupPeerServiceStoreVolumeProcedure = "/skein.v1.VolumeBackupPeerService/StoreVolume"
+	// VolumeBackupPeerServiceGetReadProgressProcedure is the procedure name of the
+	// VolumeBackupPeerService's GetReadProgress RPC.
+	VolumeBackupPeerServiceGetReadProgressProcedure = "/skein.v1.VolumeBackupPeerService/GetReadProgress"
 	// VolumeBackupPeerServiceVerifyStoredProcedure is the procedure name of the
 	// VolumeBackupPeerService's VerifyStored RPC.
 	VolumeBackupPeerServiceVerifyStoredProcedure = "/skein.v1.VolumeBackupPeerService/VerifyStored"
@@ -93,6 +99,13 @@ var (
 			Procedure:  VolumeBackupServiceRunBackupProcedure,
 		}
 	})
+	volumeBackupServiceGetBackupProgressSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_volumebackup_proto.Services().ByName("VolumeBackupService").Methods().ByName("GetBackupProgress"),
+			Procedure:  VolumeBackupServiceGetBackupProgressProcedure,
+		}
+	})
 	volumeBackupServiceListBackupsSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeUnary,
@@ -120,6 +133,8 @@ type VolumeBackupServiceClient interface {
 	GetRestoreProgress(context.Context, *v1.GetRestoreProgressRequest) (*v1.GetRestoreProgressResponse, error)
 	// RunBackup creates a backup immediately, at the destination of the claim's backup schedule.
 	RunBackup(context.Context, *v1.RunBackupRequest) (*v1.RunBackupResponse, error)
+	// GetBackupProgress returns the progress of a RunBackup call.
+	GetBackupProgress(context.Context, *v1.GetBackupProgressRequest) (*v1.ReadProgress, error)
 	// ListBackups lists the backups of a claim, even if the claim has been deleted.
 	ListBackups(context.Context, *v1.ListBackupsRequest) (*v1.ListBackupsResponse, error)
 	// VerifyBackup restores a backup into scratch space and compares its files with their checksums.
@@ -225,6 +240,8 @@ type VolumeBackupServiceHandler interface {
 	GetRestoreProgress(context.Context, *v1.GetRestoreProgressRequest) (*v1.GetRestoreProgressResponse, error)
 	// RunBackup creates a backup immediately, at the destination of the claim's backup schedule.
 	RunBackup(context.Context, *v1.RunBackupRequest) (*v1.RunBackupResponse, error)
+	// GetBackupProgress returns the progress of a RunBackup call.
+	GetBackupProgress(context.Context, *v1.GetBackupProgressRequest) (*v1.ReadProgress, error)
 	// ListBackups lists the backups of a claim, even if the claim has been deleted.
 	ListBackups(context.Context, *v1.ListBackupsRequest) (*v1.ListBackupsResponse, error)
 	// VerifyBackup restores a backup into scratch space and compares its files with their checksums.
@@ -241,6 +258,7 @@ func RegisterVolumeBackupServiceHandler(server *connect.Server, svc VolumeBackup
 		connect.Method{Spec: volumeBackupServiceRestoreVolumeSpec(), Handler: adapter.restoreVolume},
 		connect.Method{Spec: volumeBackupServiceGetRestoreProgressSpec(), Handler: adapter.getRestoreProgress},
 		connect.Method{Spec: volumeBackupServiceRunBackupSpec(), Handler: adapter.runBackup},
+		connect.Method{Spec: volumeBackupServiceGetBackupProgressSpec(), Handler: adapter.getBackupProgress},
 		connect.Method{Spec: volumeBackupServiceListBackupsSpec(), Handler: adapter.listBackups},
 		connect.Method{Spec: volumeBackupServiceVerifyBackupSpec(), Handler: adapter.verifyBackup},
 	)
@@ -311,6 +329,10 @@ func (UnimplementedVolumeBackupServiceHandler) RunBackup(context.Context, *v1.Ru
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupService.RunBackup is not implemented")
 }
 
+func (UnimplementedVolumeBackupServiceHandler) GetBackupProgress(context.Context, *v1.GetBackupProgressRequest) (*v1.ReadProgress, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupService.GetBackupProgress is not implemented")
+}
+
 func (UnimplementedVolumeBackupServiceHandler) ListBackups(context.Context, *v1.ListBackupsRequest) (*v1.ListBackupsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupService.ListBackups is not implemented")
 }
@@ -350,6 +372,14 @@ func (c *volumeBackupServiceClient) GetRestoreProgress(ctx context.Context, req 
 func (c *volumeBackupServiceClient) RunBackup(ctx context.Context, req *v1.RunBackupRequest) (*v1.RunBackupResponse, error) {
 	var res v1.RunBackupResponse
 	if err := c.client.CallUnary(ctx, volumeBackupServiceRunBackupSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeBackupServiceClient) GetBackupProgress(ctx context.Context, req *v1.GetBackupProgressRequest) (*v1.ReadProgress, error) {
+	var res v1.ReadProgress
+	if err := c.client.CallUnary(ctx, volumeBackupServiceGetBackupProgressSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -413,6 +443,18 @@ func (h volumeBackupServiceHandler) runBackup(ctx context.Context, _ connect.Spe
 	return stream.Send(res)
 }
 
+func (h volumeBackupServiceHandler) getBackupProgress(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetBackupProgressRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetBackupProgress(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
 func (h volumeBackupServiceHandler) listBackups(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
 	var req v1.ListBackupsRequest
 	if err := stream.Receive(&req); err != nil {
@@ -469,6 +511,13 @@ var (
 			Procedure:  VolumeBackupPeerServiceStoreVolumeProcedure,
 		}
 	})
+	volumeBackupPeerServiceGetReadProgressSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_volumebackup_proto.Services().ByName("VolumeBackupPeerService").Methods().ByName("GetReadProgress"),
+			Procedure:  VolumeBackupPeerServiceGetReadProgressProcedure,
+		}
+	})
 	volumeBackupPeerServiceVerifyStoredSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeUnary,
@@ -489,6 +538,8 @@ type VolumeBackupPeerServiceClient interface {
 	// GetDownloadProgress returns the progress of a FillVolume call that reads from a bucket.
 	GetDownloadProgress(context.Context, *v1.GetDownloadProgressRequest) (*v1.GetRestoreProgressResponse, error)
 	StoreVolume(context.Context, *v1.StoreVolumeRequest) (*v1.StoreVolumeResponse, error)
+	// GetReadProgress returns the progress of a StoreVolume call, or of a transfer to a replica.
+	GetReadProgress(context.Context, *v1.GetReadProgressRequest) (*v1.ReadProgress, error)
 	// VerifyStored verifies a backup in a bucket, using scratch space on the callee.
 	VerifyStored(context.Context, *v1.VerifyStoredRequest) (*v1.VerifyBackupResponse, error)
 }
@@ -599,6 +650,8 @@ type VolumeBackupPeerServiceHandler interface {
 	// GetDownloadProgress returns the progress of a FillVolume call that reads from a bucket.
 	GetDownloadProgress(context.Context, *v1.GetDownloadProgressRequest) (*v1.GetRestoreProgressResponse, error)
 	StoreVolume(context.Context, *v1.StoreVolumeRequest) (*v1.StoreVolumeResponse, error)
+	// GetReadProgress returns the progress of a StoreVolume call, or of a transfer to a replica.
+	GetReadProgress(context.Context, *v1.GetReadProgressRequest) (*v1.ReadProgress, error)
 	// VerifyStored verifies a backup in a bucket, using scratch space on the callee.
 	VerifyStored(context.Context, *v1.VerifyStoredRequest) (*v1.VerifyBackupResponse, error)
 }
@@ -613,6 +666,7 @@ func RegisterVolumeBackupPeerServiceHandler(server *connect.Server, svc VolumeBa
 		connect.Method{Spec: volumeBackupPeerServiceFillVolumeSpec(), Handler: adapter.fillVolume},
 		connect.Method{Spec: volumeBackupPeerServiceGetDownloadProgressSpec(), Handler: adapter.getDownloadProgress},
 		connect.Method{Spec: volumeBackupPeerServiceStoreVolumeSpec(), Handler: adapter.storeVolume},
+		connect.Method{Spec: volumeBackupPeerServiceGetReadProgressSpec(), Handler: adapter.getReadProgress},
 		connect.Method{Spec: volumeBackupPeerServiceVerifyStoredSpec(), Handler: adapter.verifyStored},
 	)
 }
@@ -696,6 +750,10 @@ func (UnimplementedVolumeBackupPeerServiceHandler) StoreVolume(context.Context, 
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupPeerService.StoreVolume is not implemented")
 }
 
+func (UnimplementedVolumeBackupPeerServiceHandler) GetReadProgress(context.Context, *v1.GetReadProgressRequest) (*v1.ReadProgress, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupPeerService.GetReadProgress is not implemented")
+}
+
 func (UnimplementedVolumeBackupPeerServiceHandler) VerifyStored(context.Context, *v1.VerifyStoredRequest) (*v1.VerifyBackupResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupPeerService.VerifyStored is not implemented")
 }
@@ -739,6 +797,14 @@ func (c *volumeBackupPeerServiceClient) GetDownloadProgress(ctx context.Context,
 func (c *volumeBackupPeerServiceClient) StoreVolume(ctx context.Context, req *v1.StoreVolumeRequest) (*v1.StoreVolumeResponse, error) {
 	var res v1.StoreVolumeResponse
 	if err := c.client.CallUnary(ctx, volumeBackupPeerServiceStoreVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeBackupPeerServiceClient) GetReadProgress(ctx context.Context, req *v1.GetReadProgressRequest) (*v1.ReadProgress, error) {
+	var res v1.ReadProgress
+	if err := c.client.CallUnary(ctx, volumeBackupPeerServiceGetReadProgressSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -794,6 +860,18 @@ func (h volumeBackupPeerServiceHandler) storeVolume(ctx context.Context, _ conne
 		return err
 	}
 	res, err := h.svc.StoreVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeBackupPeerServiceHandler) getReadProgress(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetReadProgressRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetReadProgress(ctx, &req)
 	if err != nil {
 		return err
 	}
