@@ -11,6 +11,7 @@ const (
 	RankOlder   Rank = -1 // from before an older release
 	RankUser    Rank = 0  // the user's own, and any that the leader has not ranked
 	RankWayBack Rank = 1  // from before the newest release, or data that a revert has set aside
+	RankTrial   Rank = 2  // the data to which a trial in progress may return
 )
 
 // A Priority says when a snapshot gives way.
