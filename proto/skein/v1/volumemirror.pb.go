@@ -363,7 +363,8 @@ type ReportMirrorsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Copies        []*MirrorCopy          `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"` // all copies on the caller's disk
 	Retired       []*RetiredCopy         `protobuf:"bytes,2,rep,name=retired,proto3" json:"retired,omitempty"`
-	Disk          *DiskSpace             `protobuf:"bytes,20,opt,name=disk,proto3" json:"disk,omitempty"` // absent if it cannot be measured, and in release 0.4.0
+	Staged        []string               `protobuf:"bytes,3,rep,name=staged,proto3" json:"staged,omitempty"` // the volumes whose image is complete, but is not a copy yet
+	Disk          *DiskSpace             `protobuf:"bytes,20,opt,name=disk,proto3" json:"disk,omitempty"`    // absent if it cannot be measured, and in release 0.4.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -408,6 +409,13 @@ func (x *ReportMirrorsRequest) GetCopies() []*MirrorCopy {
 func (x *ReportMirrorsRequest) GetRetired() []*RetiredCopy {
 	if x != nil {
 		return x.Retired
+	}
+	return nil
+}
+
+func (x *ReportMirrorsRequest) GetStaged() []string {
+	if x != nil {
+		return x.Staged
 	}
 	return nil
 }
@@ -1619,10 +1627,11 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\tformatted\x18\x06 \x01(\bR\tformatted\x12\x19\n" +
 	"\bstart_id\x18# \x01(\tR\astartId\"G\n" +
 	"\x15ProposeMirrorResponse\x12.\n" +
-	"\x06record\x18\x01 \x01(\v2\x16.skein.v1.MirrorRecordR\x06record\"\x9e\x01\n" +
+	"\x06record\x18\x01 \x01(\v2\x16.skein.v1.MirrorRecordR\x06record\"\xb6\x01\n" +
 	"\x14ReportMirrorsRequest\x12,\n" +
 	"\x06copies\x18\x01 \x03(\v2\x14.skein.v1.MirrorCopyR\x06copies\x12/\n" +
-	"\aretired\x18\x02 \x03(\v2\x15.skein.v1.RetiredCopyR\aretired\x12'\n" +
+	"\aretired\x18\x02 \x03(\v2\x15.skein.v1.RetiredCopyR\aretired\x12\x16\n" +
+	"\x06staged\x18\x03 \x03(\tR\x06staged\x12'\n" +
 	"\x04disk\x18\x14 \x01(\v2\x13.skein.v1.DiskSpaceR\x04disk\"\xce\x01\n" +
 	"\tDiskSpace\x12\x1d\n" +
 	"\n" +
