@@ -99,6 +99,14 @@ func NewReplica(cfg ReplicaConfig) *Replica {
 // row that an object does not exist.
 func (r *Replica) Store() *state.Store { return r.store }
 
+// Save returns once the current contents are on disk. Without it, they are saved within seconds.
+func (r *Replica) Save() error {
+	if r.file == nil {
+		return nil
+	}
+	return r.file.save(r.store)
+}
+
 // Synced reports whether the replica has caught up with a source at least once since NewReplica.
 func (r *Replica) Synced() bool {
 	select {

@@ -35,6 +35,7 @@ type replicaFile struct {
 	path    string
 	header  string
 	dirty   notify.Signal      // signaled when the store differs from the file
+	writing chan struct{}      // semaphore, so that an older snapshot never replaces a newer one
 	onWrite func() func(error) // ReplicaConfig.Writes; may be nil
 }
 
@@ -44,9 +45,10 @@ func newReplicaFile(path string, selectors []state.Selector) *replicaFile {
 		fmt.Fprintf(sum, "%q", []string{sel.Kind, sel.Namespace, sel.Index})
 	}
 	return &replicaFile{
-		path:   path,
-		header: fmt.Sprintf("skein replica 1 %08x\n", sum.Sum32()),
-		dirty:  notify.New(),
+		path:    path,
+		header:  fmt.Sprintf("skein replica 1 %08x\n", sum.Sum32()),
+		dirty:   notify.New(),
+		writing: make(chan struct{}, 1),
 	}
 }
 
@@ -84,7 +86,7 @@ func (f *replicaFile) load(store *state.Store) (sameSelectors bool, err error) {
 func (f *replicaFile) saveLoop(ctx context.Context, store *state.Store, log *slog.Logger) {
 	failed := false
 	write := func() {
-		err := f.observe(func() error { return f.write(store) })
+		err := f.save(store)
 		if err != nil {
 			f.changed() // retry later
 		}
@@ -113,6 +115,12 @@ func (f *replicaFile) saveLoop(ctx context.Context, store *state.Store, log *slo
 		case <-ctx.Done():
 		}
 	}
+}
+
+func (f *replicaFile) save(store *state.Store) error {
+	f.writing <- struct{}{}
+	defer func() { <-f.writing }()
+	return f.observe(func() error { return f.write(store) })
 }
 
 func (f *replicaFile) observe(write func() error) error {

@@ -100,6 +100,7 @@ type Backend struct {
 	Requests uint64    `json:"requests"`          // started requests
 	Active   int64     `json:"active"`            // includes waiting requests and upgraded connections
 	Waiting  int64     `json:"waiting"`           // requests that wait for an endpoint
+	Streams  int64     `json:"streams,omitempty"` // active requests that may never end, such as WebSockets
 	LastUsed time.Time `json:"lastUsed,omitzero"` // when a request last started or finished
 }
 

@@ -21,13 +21,23 @@ const (
 )
 
 // A Closure separates the project in its namespace from everything else during a Trial. Its name is
-// ProjectHistory, and it changes in the same transaction as that History.
+// ProjectHistory, and its Stage changes in the same transaction as that History.
 type Closure struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 
 	Stage  ClosureStage `json:"stage"`
 	Claims []string     `json:"claims,omitempty"` // see Trial.Claims
+	// Images lists the digests of both versions, which the nodes must not delete.
+	Images []string `json:"images,omitempty"`
+
+	// Members lists the sorted addresses of the project's Pods. Package leader/closure maintains it.
+	Members []string `json:"members,omitempty"`
+}
+
+// InProject reports whether an object with the given labels belongs to its namespace's project.
+func InProject(namespace string, labels map[string]string) bool {
+	return labels[LabelProject] == namespace
 }
 
 // ClosureKind describes Closures.

@@ -21,6 +21,58 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type AwaitClosureRequest_Step int32
+
+const (
+	AwaitClosureRequest_STEP_UNSPECIFIED AwaitClosureRequest_Step = 0
+	AwaitClosureRequest_STEP_ENFORCED    AwaitClosureRequest_Step = 1 // the Closure is in effect and saved on the callee's disk
+	AwaitClosureRequest_STEP_DRAINED     AwaitClosureRequest_Step = 2 // the callee's router has no running request for the project
+	AwaitClosureRequest_STEP_OPEN        AwaitClosureRequest_Step = 3 // the callee no longer blocks the project's traffic
+)
+
+// Enum value maps for AwaitClosureRequest_Step.
+var (
+	AwaitClosureRequest_Step_name = map[int32]string{
+		0: "STEP_UNSPECIFIED",
+		1: "STEP_ENFORCED",
+		2: "STEP_DRAINED",
+		3: "STEP_OPEN",
+	}
+	AwaitClosureRequest_Step_value = map[string]int32{
+		"STEP_UNSPECIFIED": 0,
+		"STEP_ENFORCED":    1,
+		"STEP_DRAINED":     2,
+		"STEP_OPEN":        3,
+	}
+)
+
+func (x AwaitClosureRequest_Step) Enum() *AwaitClosureRequest_Step {
+	p := new(AwaitClosureRequest_Step)
+	*p = x
+	return p
+}
+
+func (x AwaitClosureRequest_Step) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AwaitClosureRequest_Step) Descriptor() protoreflect.EnumDescriptor {
+	return file_skein_v1_router_proto_enumTypes[0].Descriptor()
+}
+
+func (AwaitClosureRequest_Step) Type() protoreflect.EnumType {
+	return &file_skein_v1_router_proto_enumTypes[0]
+}
+
+func (x AwaitClosureRequest_Step) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AwaitClosureRequest_Step.Descriptor instead.
+func (AwaitClosureRequest_Step) EnumDescriptor() ([]byte, []int) {
+	return file_skein_v1_router_proto_rawDescGZIP(), []int{13, 0}
+}
+
 type RouterStatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Stats bool                   `protobuf:"varint,1,opt,name=stats,proto3" json:"stats,omitempty"` // include the router's counters
@@ -744,6 +796,102 @@ func (*WakeServiceResponse) Descriptor() ([]byte, []int) {
 	return file_skein_v1_router_proto_rawDescGZIP(), []int{12}
 }
 
+type AwaitClosureRequest struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Namespace     string                   `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Step          AwaitClosureRequest_Step `protobuf:"varint,2,opt,name=step,proto3,enum=skein.v1.AwaitClosureRequest_Step" json:"step,omitempty"`
+	Version       uint64                   `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"` // of the Closure, for STEP_ENFORCED
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitClosureRequest) Reset() {
+	*x = AwaitClosureRequest{}
+	mi := &file_skein_v1_router_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitClosureRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitClosureRequest) ProtoMessage() {}
+
+func (x *AwaitClosureRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_router_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitClosureRequest.ProtoReflect.Descriptor instead.
+func (*AwaitClosureRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_router_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *AwaitClosureRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *AwaitClosureRequest) GetStep() AwaitClosureRequest_Step {
+	if x != nil {
+		return x.Step
+	}
+	return AwaitClosureRequest_STEP_UNSPECIFIED
+}
+
+func (x *AwaitClosureRequest) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+type AwaitClosureResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitClosureResponse) Reset() {
+	*x = AwaitClosureResponse{}
+	mi := &file_skein_v1_router_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitClosureResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitClosureResponse) ProtoMessage() {}
+
+func (x *AwaitClosureResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_router_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitClosureResponse.ProtoReflect.Descriptor instead.
+func (*AwaitClosureResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_router_proto_rawDescGZIP(), []int{14}
+}
+
 var File_skein_v1_router_proto protoreflect.FileDescriptor
 
 const file_skein_v1_router_proto_rawDesc = "" +
@@ -802,13 +950,24 @@ const file_skein_v1_router_proto_rawDesc = "" +
 	"\x12WakeServiceRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"\x15\n" +
-	"\x13WakeServiceResponse2\xaf\x03\n" +
+	"\x13WakeServiceResponse\"\xd7\x01\n" +
+	"\x13AwaitClosureRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x126\n" +
+	"\x04step\x18\x02 \x01(\x0e2\".skein.v1.AwaitClosureRequest.StepR\x04step\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"P\n" +
+	"\x04Step\x12\x14\n" +
+	"\x10STEP_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rSTEP_ENFORCED\x10\x01\x12\x10\n" +
+	"\fSTEP_DRAINED\x10\x02\x12\r\n" +
+	"\tSTEP_OPEN\x10\x03\"\x16\n" +
+	"\x14AwaitClosureResponse2\xfe\x03\n" +
 	"\x11RouterPeerService\x12M\n" +
 	"\fRouterStatus\x12\x1d.skein.v1.RouterStatusRequest\x1a\x1e.skein.v1.RouterStatusResponse\x12R\n" +
 	"\rRouterSecrets\x12\x1e.skein.v1.RouterSecretsRequest\x1a\x1f.skein.v1.RouterSecretsResponse0\x01\x12S\n" +
 	"\x0eRouterRequests\x12\x1f.skein.v1.RouterRequestsRequest\x1a .skein.v1.RouterRequestsResponse\x12V\n" +
 	"\x0fServiceActivity\x12 .skein.v1.ServiceActivityRequest\x1a!.skein.v1.ServiceActivityResponse\x12J\n" +
-	"\vWakeService\x12\x1c.skein.v1.WakeServiceRequest\x1a\x1d.skein.v1.WakeServiceResponseB\x8f\x01\n" +
+	"\vWakeService\x12\x1c.skein.v1.WakeServiceRequest\x1a\x1d.skein.v1.WakeServiceResponse\x12M\n" +
+	"\fAwaitClosure\x12\x1d.skein.v1.AwaitClosureRequest\x1a\x1e.skein.v1.AwaitClosureResponseB\x8f\x01\n" +
 	"\fcom.skein.v1B\vRouterProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (
@@ -823,47 +982,54 @@ func file_skein_v1_router_proto_rawDescGZIP() []byte {
 	return file_skein_v1_router_proto_rawDescData
 }
 
-var file_skein_v1_router_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_skein_v1_router_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_skein_v1_router_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_skein_v1_router_proto_goTypes = []any{
-	(*RouterStatusRequest)(nil),     // 0: skein.v1.RouterStatusRequest
-	(*RouterStatusResponse)(nil),    // 1: skein.v1.RouterStatusResponse
-	(*RouterListener)(nil),          // 2: skein.v1.RouterListener
-	(*RouterSecretsRequest)(nil),    // 3: skein.v1.RouterSecretsRequest
-	(*RouterSecretsResponse)(nil),   // 4: skein.v1.RouterSecretsResponse
-	(*RouterSecret)(nil),            // 5: skein.v1.RouterSecret
-	(*RouterRequestsRequest)(nil),   // 6: skein.v1.RouterRequestsRequest
-	(*RouterRequestsResponse)(nil),  // 7: skein.v1.RouterRequestsResponse
-	(*ServiceActivityRequest)(nil),  // 8: skein.v1.ServiceActivityRequest
-	(*ServiceActivityResponse)(nil), // 9: skein.v1.ServiceActivityResponse
-	(*ServiceActivity)(nil),         // 10: skein.v1.ServiceActivity
-	(*WakeServiceRequest)(nil),      // 11: skein.v1.WakeServiceRequest
-	(*WakeServiceResponse)(nil),     // 12: skein.v1.WakeServiceResponse
-	nil,                             // 13: skein.v1.RouterSecret.DataEntry
-	nil,                             // 14: skein.v1.RouterRequestsResponse.StartedEntry
-	nil,                             // 15: skein.v1.ServiceActivityResponse.ServicesEntry
+	(AwaitClosureRequest_Step)(0),   // 0: skein.v1.AwaitClosureRequest.Step
+	(*RouterStatusRequest)(nil),     // 1: skein.v1.RouterStatusRequest
+	(*RouterStatusResponse)(nil),    // 2: skein.v1.RouterStatusResponse
+	(*RouterListener)(nil),          // 3: skein.v1.RouterListener
+	(*RouterSecretsRequest)(nil),    // 4: skein.v1.RouterSecretsRequest
+	(*RouterSecretsResponse)(nil),   // 5: skein.v1.RouterSecretsResponse
+	(*RouterSecret)(nil),            // 6: skein.v1.RouterSecret
+	(*RouterRequestsRequest)(nil),   // 7: skein.v1.RouterRequestsRequest
+	(*RouterRequestsResponse)(nil),  // 8: skein.v1.RouterRequestsResponse
+	(*ServiceActivityRequest)(nil),  // 9: skein.v1.ServiceActivityRequest
+	(*ServiceActivityResponse)(nil), // 10: skein.v1.ServiceActivityResponse
+	(*ServiceActivity)(nil),         // 11: skein.v1.ServiceActivity
+	(*WakeServiceRequest)(nil),      // 12: skein.v1.WakeServiceRequest
+	(*WakeServiceResponse)(nil),     // 13: skein.v1.WakeServiceResponse
+	(*AwaitClosureRequest)(nil),     // 14: skein.v1.AwaitClosureRequest
+	(*AwaitClosureResponse)(nil),    // 15: skein.v1.AwaitClosureResponse
+	nil,                             // 16: skein.v1.RouterSecret.DataEntry
+	nil,                             // 17: skein.v1.RouterRequestsResponse.StartedEntry
+	nil,                             // 18: skein.v1.ServiceActivityResponse.ServicesEntry
 }
 var file_skein_v1_router_proto_depIdxs = []int32{
-	2,  // 0: skein.v1.RouterStatusResponse.listeners:type_name -> skein.v1.RouterListener
-	5,  // 1: skein.v1.RouterSecretsResponse.puts:type_name -> skein.v1.RouterSecret
-	13, // 2: skein.v1.RouterSecret.data:type_name -> skein.v1.RouterSecret.DataEntry
-	14, // 3: skein.v1.RouterRequestsResponse.started:type_name -> skein.v1.RouterRequestsResponse.StartedEntry
-	15, // 4: skein.v1.ServiceActivityResponse.services:type_name -> skein.v1.ServiceActivityResponse.ServicesEntry
-	10, // 5: skein.v1.ServiceActivityResponse.ServicesEntry.value:type_name -> skein.v1.ServiceActivity
-	0,  // 6: skein.v1.RouterPeerService.RouterStatus:input_type -> skein.v1.RouterStatusRequest
-	3,  // 7: skein.v1.RouterPeerService.RouterSecrets:input_type -> skein.v1.RouterSecretsRequest
-	6,  // 8: skein.v1.RouterPeerService.RouterRequests:input_type -> skein.v1.RouterRequestsRequest
-	8,  // 9: skein.v1.RouterPeerService.ServiceActivity:input_type -> skein.v1.ServiceActivityRequest
-	11, // 10: skein.v1.RouterPeerService.WakeService:input_type -> skein.v1.WakeServiceRequest
-	1,  // 11: skein.v1.RouterPeerService.RouterStatus:output_type -> skein.v1.RouterStatusResponse
-	4,  // 12: skein.v1.RouterPeerService.RouterSecrets:output_type -> skein.v1.RouterSecretsResponse
-	7,  // 13: skein.v1.RouterPeerService.RouterRequests:output_type -> skein.v1.RouterRequestsResponse
-	9,  // 14: skein.v1.RouterPeerService.ServiceActivity:output_type -> skein.v1.ServiceActivityResponse
-	12, // 15: skein.v1.RouterPeerService.WakeService:output_type -> skein.v1.WakeServiceResponse
-	11, // [11:16] is the sub-list for method output_type
-	6,  // [6:11] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	3,  // 0: skein.v1.RouterStatusResponse.listeners:type_name -> skein.v1.RouterListener
+	6,  // 1: skein.v1.RouterSecretsResponse.puts:type_name -> skein.v1.RouterSecret
+	16, // 2: skein.v1.RouterSecret.data:type_name -> skein.v1.RouterSecret.DataEntry
+	17, // 3: skein.v1.RouterRequestsResponse.started:type_name -> skein.v1.RouterRequestsResponse.StartedEntry
+	18, // 4: skein.v1.ServiceActivityResponse.services:type_name -> skein.v1.ServiceActivityResponse.ServicesEntry
+	0,  // 5: skein.v1.AwaitClosureRequest.step:type_name -> skein.v1.AwaitClosureRequest.Step
+	11, // 6: skein.v1.ServiceActivityResponse.ServicesEntry.value:type_name -> skein.v1.ServiceActivity
+	1,  // 7: skein.v1.RouterPeerService.RouterStatus:input_type -> skein.v1.RouterStatusRequest
+	4,  // 8: skein.v1.RouterPeerService.RouterSecrets:input_type -> skein.v1.RouterSecretsRequest
+	7,  // 9: skein.v1.RouterPeerService.RouterRequests:input_type -> skein.v1.RouterRequestsRequest
+	9,  // 10: skein.v1.RouterPeerService.ServiceActivity:input_type -> skein.v1.ServiceActivityRequest
+	12, // 11: skein.v1.RouterPeerService.WakeService:input_type -> skein.v1.WakeServiceRequest
+	14, // 12: skein.v1.RouterPeerService.AwaitClosure:input_type -> skein.v1.AwaitClosureRequest
+	2,  // 13: skein.v1.RouterPeerService.RouterStatus:output_type -> skein.v1.RouterStatusResponse
+	5,  // 14: skein.v1.RouterPeerService.RouterSecrets:output_type -> skein.v1.RouterSecretsResponse
+	8,  // 15: skein.v1.RouterPeerService.RouterRequests:output_type -> skein.v1.RouterRequestsResponse
+	10, // 16: skein.v1.RouterPeerService.ServiceActivity:output_type -> skein.v1.ServiceActivityResponse
+	13, // 17: skein.v1.RouterPeerService.WakeService:output_type -> skein.v1.WakeServiceResponse
+	15, // 18: skein.v1.RouterPeerService.AwaitClosure:output_type -> skein.v1.AwaitClosureResponse
+	13, // [13:19] is the sub-list for method output_type
+	7,  // [7:13] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_router_proto_init() }
@@ -876,13 +1042,14 @@ func file_skein_v1_router_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_router_proto_rawDesc), len(file_skein_v1_router_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   16,
+			NumEnums:      1,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_skein_v1_router_proto_goTypes,
 		DependencyIndexes: file_skein_v1_router_proto_depIdxs,
+		EnumInfos:         file_skein_v1_router_proto_enumTypes,
 		MessageInfos:      file_skein_v1_router_proto_msgTypes,
 	}.Build()
 	File_skein_v1_router_proto = out.File

@@ -39,6 +39,9 @@ const (
 	// RouterPeerServiceWakeServiceProcedure is the procedure name of the RouterPeerService's
 	// WakeService RPC.
 	RouterPeerServiceWakeServiceProcedure = "/skein.v1.RouterPeerService/WakeService"
+	// RouterPeerServiceAwaitClosureProcedure is the procedure name of the RouterPeerService's
+	// AwaitClosure RPC.
+	RouterPeerServiceAwaitClosureProcedure = "/skein.v1.RouterPeerService/AwaitClosure"
 )
 
 var (
@@ -77,6 +80,13 @@ var (
 			Procedure:  RouterPeerServiceWakeServiceProcedure,
 		}
 	})
+	routerPeerServiceAwaitClosureSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_router_proto.Services().ByName("RouterPeerService").Methods().ByName("AwaitClosure"),
+			Procedure:  RouterPeerServiceAwaitClosureProcedure,
+		}
+	})
 )
 
 // RouterPeerServiceClient is a client for the skein.v1.RouterPeerService service.
@@ -93,6 +103,8 @@ type RouterPeerServiceClient interface {
 	ServiceActivity(context.Context, *v1.ServiceActivityRequest) (*v1.ServiceActivityResponse, error)
 	// WakeService asks the leader to start the sleeping workloads of a Service.
 	WakeService(context.Context, *v1.WakeServiceRequest) (*v1.WakeServiceResponse, error)
+	// AwaitClosure returns once the callee has reached a step in closing or opening a project.
+	AwaitClosure(context.Context, *v1.AwaitClosureRequest) (*v1.AwaitClosureResponse, error)
 }
 
 // NewRouterPeerServiceClient constructs a client for the skein.v1.RouterPeerService service.
@@ -136,6 +148,8 @@ type RouterPeerServiceHandler interface {
 	ServiceActivity(context.Context, *v1.ServiceActivityRequest) (*v1.ServiceActivityResponse, error)
 	// WakeService asks the leader to start the sleeping workloads of a Service.
 	WakeService(context.Context, *v1.WakeServiceRequest) (*v1.WakeServiceResponse, error)
+	// AwaitClosure returns once the callee has reached a step in closing or opening a project.
+	AwaitClosure(context.Context, *v1.AwaitClosureRequest) (*v1.AwaitClosureResponse, error)
 }
 
 // RegisterRouterPeerServiceHandler registers svc as the skein.v1.RouterPeerService implementation
@@ -148,6 +162,7 @@ func RegisterRouterPeerServiceHandler(server *connect.Server, svc RouterPeerServ
 		connect.Method{Spec: routerPeerServiceRouterRequestsSpec(), Handler: adapter.routerRequests},
 		connect.Method{Spec: routerPeerServiceServiceActivitySpec(), Handler: adapter.serviceActivity},
 		connect.Method{Spec: routerPeerServiceWakeServiceSpec(), Handler: adapter.wakeService},
+		connect.Method{Spec: routerPeerServiceAwaitClosureSpec(), Handler: adapter.awaitClosure},
 	)
 }
 
@@ -190,6 +205,10 @@ func (UnimplementedRouterPeerServiceHandler) WakeService(context.Context, *v1.Wa
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RouterPeerService.WakeService is not implemented")
 }
 
+func (UnimplementedRouterPeerServiceHandler) AwaitClosure(context.Context, *v1.AwaitClosureRequest) (*v1.AwaitClosureResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RouterPeerService.AwaitClosure is not implemented")
+}
+
 type routerPeerServiceClient struct {
 	client *connect.Client
 }
@@ -229,6 +248,14 @@ func (c *routerPeerServiceClient) ServiceActivity(ctx context.Context, req *v1.S
 func (c *routerPeerServiceClient) WakeService(ctx context.Context, req *v1.WakeServiceRequest) (*v1.WakeServiceResponse, error) {
 	var res v1.WakeServiceResponse
 	if err := c.client.CallUnary(ctx, routerPeerServiceWakeServiceSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *routerPeerServiceClient) AwaitClosure(ctx context.Context, req *v1.AwaitClosureRequest) (*v1.AwaitClosureResponse, error) {
+	var res v1.AwaitClosureResponse
+	if err := c.client.CallUnary(ctx, routerPeerServiceAwaitClosureSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -286,6 +313,18 @@ func (h routerPeerServiceHandler) wakeService(ctx context.Context, _ connect.Spe
 		return err
 	}
 	res, err := h.svc.WakeService(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h routerPeerServiceHandler) awaitClosure(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.AwaitClosureRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AwaitClosure(ctx, &req)
 	if err != nil {
 		return err
 	}
