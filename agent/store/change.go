@@ -63,6 +63,15 @@ func (s *Store) Change(ctx context.Context, by Writer, opt Options, c Change) (R
 	return set.writes[0].result, nil
 }
 
+// ChangeAll admits several changes and commits them in one transaction.
+func (s *Store) ChangeAll(ctx context.Context, by Writer, opt Options, changes []Change) ([]Result, error) {
+	set := newChangeSet(by, opt, changes...)
+	if err := s.run(ctx, set); err != nil {
+		return nil, err
+	}
+	return set.results(), nil
+}
+
 // A changeSet holds the changes of one request, which are committed in one transaction.
 type changeSet struct {
 	Options
@@ -197,6 +206,9 @@ func (s *Store) prepare(ctx context.Context, set *changeSet, c Change) *write {
 		w.err = c.draft(ctx, w)
 	} else if c.Edit != nil {
 		w.err = edit(w)
+	}
+	if w.err == nil && w.by.Limit != nil {
+		w.err = w.by.Limit(w.Key, w.old, w.next)
 	}
 	if w.err == nil && c.Delete != nil {
 		w.err = s.admitDeletion(ctx, w)

@@ -4,6 +4,7 @@ import (
 	"k8s.io/apiserver/pkg/authentication/user"
 
 	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -15,6 +16,9 @@ type Writer struct {
 	// Can returns an error unless the writer may perform an action. If it is nil, every action is
 	// denied.
 	Can func(authz.Attributes) error
+	// Limit, if not nil, returns an error unless the writer may request a change. old is nil for a new
+	// object, and both are nil for a deletion. It does not apply to the changes that webhooks add.
+	Limit func(key state.Key, old, next object.Object) error
 	// Audit, if not nil, receives the violation of an object's Pod Security audit level. It is
 	// called each time the change is planned.
 	Audit func(key state.Key, violation string)

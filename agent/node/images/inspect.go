@@ -9,6 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/node/images/pull"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/autoupdate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/image"
 	"github.com/skein-dev/skein/runtime/image/registry"
@@ -96,6 +97,7 @@ func (i *Images) readConfig(ctx context.Context, spec object.ImageSpec, origin p
 	out := &skeinv1.ImageConfig{
 		Entrypoint: config.Entrypoint, Command: config.Cmd, User: config.User, WorkingDir: config.WorkingDir,
 		ExposedPorts: config.ExposedPorts, Volumes: config.Volumes, StopSignal: config.StopSignal,
+		DataVariables: autoupdate.DataVariables(config.Env),
 	}
 	if check != nil {
 		out.Healthcheck = &skeinv1.ImageHealthcheck{

@@ -71,12 +71,13 @@ func Conflicts(next, old object.Object, w Writer) ([]Conflict, error) {
 	return out, nil
 }
 
-// owner returns the manager, other than the manifest or an undo, that most recently wrote the field,
-// or nil.
+// owner returns the manager, other than the manifest, an undo or an automatic update, that most
+// recently wrote the field, or nil.
 func (m *managers) owner(path fieldpath.Path) *manager {
 	var out *manager
 	for _, o := range m.others {
-		if o.fields.Has(path) && !isUndo(o.Manager) && (out == nil || unix(o.Time) >= unix(out.Time)) {
+		yields := isUndo(o.Manager) || o.Manager == AutomaticUpdate
+		if o.fields.Has(path) && !yields && (out == nil || unix(o.Time) >= unix(out.Time)) {
 			out = o
 		}
 	}

@@ -8,6 +8,10 @@ const (
 	abortSuffix = " (skein rollout abort)"
 )
 
+// AutomaticUpdate is the manager of the digests that an update has set. Manifests take their digests
+// from the cluster, so it never conflicts with them.
+const AutomaticUpdate = "skein (automatic update)"
+
 // AsUndo returns the manager name for an undo by a writer whose request names another command, or
 // none, as those of the dashboard do.
 func AsUndo(name string) string {

@@ -15,6 +15,8 @@ type Run struct {
 	Number int64 `json:"number,omitempty"`
 	// Target is the release whose Content an undo restores. An apply has its own Content instead.
 	Target int64 `json:"target,omitempty"`
+	// Updates is set if the run changes only digests. It then derives its objects from the live ones.
+	Updates []DigestUpdate `json:"updates,omitempty"`
 	// Previous is the release to which a failed service returns, or 0 if none may.
 	Previous int64 `json:"previous,omitempty"`
 	// Submitter is the user whose rights the run has. If nil, it has those of the cluster.
@@ -39,6 +41,15 @@ type Run struct {
 	Ended    time.Time `json:"ended,omitzero"`
 	// Abandoned is true if the run has ended early, and must not resume.
 	Abandoned bool `json:"abandoned,omitempty"`
+}
+
+// A DigestUpdate has the new digests of one service, and the values that are derived from digests.
+type DigestUpdate struct {
+	Workload     Ref               `json:"workload"`
+	Digests      map[string]string `json:"digests"` // by reference
+	RestartWith  string            `json:"restartWith,omitempty"`
+	Replaces     string            `json:"replaces,omitempty"`     // the Job that has the earlier digests
+	ReplacedData string            `json:"replacedData,omitempty"` // of a Job
 }
 
 // A Ref names an object of the project.

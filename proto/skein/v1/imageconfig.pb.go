@@ -251,15 +251,17 @@ func (x *InspectImageResponse) GetStale() string {
 
 // ImageConfig holds the defaults that an image sets for its containers.
 type ImageConfig struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Entrypoint    []string               `protobuf:"bytes,1,rep,name=entrypoint,proto3" json:"entrypoint,omitempty"`
-	Command       []string               `protobuf:"bytes,2,rep,name=command,proto3" json:"command,omitempty"`
-	User          string                 `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
-	WorkingDir    string                 `protobuf:"bytes,4,opt,name=working_dir,json=workingDir,proto3" json:"working_dir,omitempty"`
-	ExposedPorts  []string               `protobuf:"bytes,5,rep,name=exposed_ports,json=exposedPorts,proto3" json:"exposed_ports,omitempty"` // such as "8080/tcp"
-	Volumes       []string               `protobuf:"bytes,6,rep,name=volumes,proto3" json:"volumes,omitempty"`
-	StopSignal    string                 `protobuf:"bytes,7,opt,name=stop_signal,json=stopSignal,proto3" json:"stop_signal,omitempty"`
-	Healthcheck   *ImageHealthcheck      `protobuf:"bytes,8,opt,name=healthcheck,proto3" json:"healthcheck,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Entrypoint   []string               `protobuf:"bytes,1,rep,name=entrypoint,proto3" json:"entrypoint,omitempty"`
+	Command      []string               `protobuf:"bytes,2,rep,name=command,proto3" json:"command,omitempty"`
+	User         string                 `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
+	WorkingDir   string                 `protobuf:"bytes,4,opt,name=working_dir,json=workingDir,proto3" json:"working_dir,omitempty"`
+	ExposedPorts []string               `protobuf:"bytes,5,rep,name=exposed_ports,json=exposedPorts,proto3" json:"exposed_ports,omitempty"` // such as "8080/tcp"
+	Volumes      []string               `protobuf:"bytes,6,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	StopSignal   string                 `protobuf:"bytes,7,opt,name=stop_signal,json=stopSignal,proto3" json:"stop_signal,omitempty"`
+	Healthcheck  *ImageHealthcheck      `protobuf:"bytes,8,opt,name=healthcheck,proto3" json:"healthcheck,omitempty"`
+	// The variables that determine the location or the format of a database, such as PGDATA.
+	DataVariables map[string]string `protobuf:"bytes,9,rep,name=data_variables,json=dataVariables,proto3" json:"data_variables,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -346,6 +348,13 @@ func (x *ImageConfig) GetStopSignal() string {
 func (x *ImageConfig) GetHealthcheck() *ImageHealthcheck {
 	if x != nil {
 		return x.Healthcheck
+	}
+	return nil
+}
+
+func (x *ImageConfig) GetDataVariables() map[string]string {
+	if x != nil {
+		return x.DataVariables
 	}
 	return nil
 }
@@ -456,7 +465,7 @@ const file_skein_v1_imageconfig_proto_rawDesc = "" +
 	"media_type\x18\x02 \x01(\tR\tmediaType\x12-\n" +
 	"\x06config\x18\x03 \x01(\v2\x15.skein.v1.ImageConfigR\x06config\x12\x1a\n" +
 	"\bresolved\x18\x04 \x01(\bR\bresolved\x12\x14\n" +
-	"\x05stale\x18\x05 \x01(\tR\x05stale\"\x9a\x02\n" +
+	"\x05stale\x18\x05 \x01(\tR\x05stale\"\xad\x03\n" +
 	"\vImageConfig\x12\x1e\n" +
 	"\n" +
 	"entrypoint\x18\x01 \x03(\tR\n" +
@@ -469,7 +478,11 @@ const file_skein_v1_imageconfig_proto_rawDesc = "" +
 	"\avolumes\x18\x06 \x03(\tR\avolumes\x12\x1f\n" +
 	"\vstop_signal\x18\a \x01(\tR\n" +
 	"stopSignal\x12<\n" +
-	"\vhealthcheck\x18\b \x01(\v2\x1a.skein.v1.ImageHealthcheckR\vhealthcheck\"\xd4\x01\n" +
+	"\vhealthcheck\x18\b \x01(\v2\x1a.skein.v1.ImageHealthcheckR\vhealthcheck\x12O\n" +
+	"\x0edata_variables\x18\t \x03(\v2(.skein.v1.ImageConfig.DataVariablesEntryR\rdataVariables\x1a@\n" +
+	"\x12DataVariablesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd4\x01\n" +
 	"\x10ImageHealthcheck\x12\x12\n" +
 	"\x04test\x18\x01 \x03(\tR\x04test\x12\x1f\n" +
 	"\vinterval_ns\x18\x02 \x01(\x03R\n" +
@@ -500,23 +513,25 @@ func file_skein_v1_imageconfig_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_imageconfig_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_skein_v1_imageconfig_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_skein_v1_imageconfig_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_skein_v1_imageconfig_proto_goTypes = []any{
 	(PullPolicy)(0),              // 0: skein.v1.PullPolicy
 	(*InspectImageRequest)(nil),  // 1: skein.v1.InspectImageRequest
 	(*InspectImageResponse)(nil), // 2: skein.v1.InspectImageResponse
 	(*ImageConfig)(nil),          // 3: skein.v1.ImageConfig
 	(*ImageHealthcheck)(nil),     // 4: skein.v1.ImageHealthcheck
+	nil,                          // 5: skein.v1.ImageConfig.DataVariablesEntry
 }
 var file_skein_v1_imageconfig_proto_depIdxs = []int32{
 	0, // 0: skein.v1.InspectImageRequest.pull_policy:type_name -> skein.v1.PullPolicy
 	3, // 1: skein.v1.InspectImageResponse.config:type_name -> skein.v1.ImageConfig
 	4, // 2: skein.v1.ImageConfig.healthcheck:type_name -> skein.v1.ImageHealthcheck
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	5, // 3: skein.v1.ImageConfig.data_variables:type_name -> skein.v1.ImageConfig.DataVariablesEntry
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_imageconfig_proto_init() }
@@ -530,7 +545,7 @@ func file_skein_v1_imageconfig_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_imageconfig_proto_rawDesc), len(file_skein_v1_imageconfig_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
