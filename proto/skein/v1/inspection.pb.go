@@ -326,8 +326,7 @@ type RequestPageRequest struct {
 	Host          string                 `protobuf:"bytes,5,opt,name=host,proto3" json:"host,omitempty"`
 	Uri           string                 `protobuf:"bytes,6,opt,name=uri,proto3" json:"uri,omitempty"` // path and query
 	Headers       map[string]string      `protobuf:"bytes,7,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	ServerName    string                 `protobuf:"bytes,8,opt,name=server_name,json=serverName,proto3" json:"server_name,omitempty"` // for TLS
-	TimeoutMs     int64                  `protobuf:"varint,9,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	TimeoutMs     int64                  `protobuf:"varint,8,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -409,13 +408,6 @@ func (x *RequestPageRequest) GetHeaders() map[string]string {
 		return x.Headers
 	}
 	return nil
-}
-
-func (x *RequestPageRequest) GetServerName() string {
-	if x != nil {
-		return x.ServerName
-	}
-	return ""
 }
 
 func (x *RequestPageRequest) GetTimeoutMs() int64 {
@@ -509,7 +501,7 @@ const file_skein_v1_inspection_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12(\n" +
 	"\x05value\x18\x02 \x01(\v2\x12.skein.v1.PortListR\x05value:\x028\x01\" \n" +
 	"\bPortList\x12\x14\n" +
-	"\x05ports\x18\x01 \x03(\x05R\x05ports\"\xd0\x02\n" +
+	"\x05ports\x18\x01 \x03(\x05R\x05ports\"\xaf\x02\n" +
 	"\x12RequestPageRequest\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\x05R\x04port\x12\x10\n" +
@@ -517,11 +509,9 @@ const file_skein_v1_inspection_proto_rawDesc = "" +
 	"\x05http2\x18\x04 \x01(\bR\x05http2\x12\x12\n" +
 	"\x04host\x18\x05 \x01(\tR\x04host\x12\x10\n" +
 	"\x03uri\x18\x06 \x01(\tR\x03uri\x12C\n" +
-	"\aheaders\x18\a \x03(\v2).skein.v1.RequestPageRequest.HeadersEntryR\aheaders\x12\x1f\n" +
-	"\vserver_name\x18\b \x01(\tR\n" +
-	"serverName\x12\x1d\n" +
+	"\aheaders\x18\a \x03(\v2).skein.v1.RequestPageRequest.HeadersEntryR\aheaders\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\t \x01(\x03R\ttimeoutMs\x1a:\n" +
+	"timeout_ms\x18\b \x01(\x03R\ttimeoutMs\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"c\n" +
