@@ -43,8 +43,9 @@ type Formulas struct {
 
 // A Job has the inputs of a Job's name.
 type Job struct {
-	Version Formula  `json:"version"`
-	Claims  []string `json:"claims,omitempty"` // see AnnotationReplacedData
+	Version    Formula  `json:"version"`
+	References []string `json:"references"`
+	Claims     []string `json:"claims,omitempty"` // see AnnotationReplacedData
 }
 
 // A Formula is a Hash whose values lack the digests of images.

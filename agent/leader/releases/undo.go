@@ -146,6 +146,7 @@ func (c *Controller) startRevert(ctx context.Context, h *history) (time.Duration
 	var err error
 	if !c.hasRequestedRevert(u) {
 		request := storage.UndoRevertRequest{Namespace: h.Namespace, Claims: u.Claims, Request: revertRequest(u), Discard: u.Discard}
+		request.EndsTrial = h.Trial.Active() && h.Trial.Recovery == u.ID
 		_, err = c.cfg.Volumes.RevertForUndo(ctx, request)
 	}
 	if _, refused := errors.AsType[*store.Error](err); refused {

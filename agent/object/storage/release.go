@@ -54,6 +54,7 @@ type UndoRevertRequest struct {
 	Request   string // as in Snapshot
 	Preview   bool   // change nothing
 	Discard   bool   // as in Revert
+	EndsTrial bool   // as in Revert
 }
 
 // An UndoRevertPlan describes the effects of an UndoRevertRequest.

@@ -31,6 +31,9 @@ type Revert struct {
 	Required bool `json:"required,omitempty"`
 	// Discard is true if the user has chosen not to keep the newer data. It needs stored format 15.
 	Discard bool `json:"discard,omitempty"`
+	// EndsTrial is true if the revert removes only the writes of a trial. The data then has the effects
+	// of all earlier Jobs, so it does not count as replaced.
+	EndsTrial bool `json:"endsTrial,omitempty"`
 
 	// Attempt identifies the current NodeRevert.
 	Attempt string `json:"attempt,omitempty"`

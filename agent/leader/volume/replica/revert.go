@@ -404,7 +404,7 @@ func (p *pass) endRevert(g *group, problem string) {
 			continue
 		}
 
-		if !revert.Required { // that is part of a failover
+		if !revert.Required && !revert.EndsTrial { // a required revert is part of a failover
 			v.state.DataReplaced = revert.Since
 		}
 

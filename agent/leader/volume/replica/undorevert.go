@@ -172,13 +172,14 @@ func (p *pass) startUndoRevert(u *undoRevert, req storage.UndoRevertRequest) err
 	for _, v := range u.volumes {
 		target := u.targets[v]
 		v.state.Mirror.Revert = &storage.Revert{
-			Since:   p.stamp(),
-			Request: req.Request,
-			Discard: req.Discard,
-			Volumes: volumeNames(u.volumes),
-			Phase:   storage.RevertStopping,
-			Name:    target.Name,
-			Target:  target.ID,
+			Since:     p.stamp(),
+			Request:   req.Request,
+			Discard:   req.Discard,
+			Volumes:   volumeNames(u.volumes),
+			Phase:     storage.RevertStopping,
+			Name:      target.Name,
+			Target:    target.ID,
+			EndsTrial: req.EndsTrial,
 		}
 		p.event(v, corev1.EventTypeNormal, "VolumeReverts", "returning the data to snapshot "+target.Name+" from "+formatTime(target.At))
 
