@@ -161,7 +161,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	admissionregistration.MutatingKind(), admissionregistration.ValidatingKind(), admissionpolicy.PolicyKind(), admissionpolicy.BindingKind(),
 	apiregistration.APIServiceKind(),
 	networking.ResolvedNetworkPolicyKind(), networking.ServiceEndpointsKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
-	release.HistoryKind(), release.ContentKind(), release.ClosureKind(),
+	release.HistoryKind(), release.ContentKind(), release.ClosureKind(), release.UpdatesKind(),
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(), cluster.NotificationTargetKind(), cluster.NotificationSilenceKind(),
 	cluster.OperationKind(), cluster.RebootWindowKind(), cluster.OriginKind(), cluster.IncidentLogKind(), dnszone.Kind(),
 	runtimeclass.Kind(), core.PodTemplateKind(), apps.ControllerRevisionKind(),

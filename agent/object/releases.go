@@ -28,6 +28,11 @@ func ClosureKey(namespace string) state.Key {
 	return state.Key{Kind: release.KindClosure, Namespace: namespace, Name: release.ProjectHistory}
 }
 
+// UpdatesKey returns the key of the Updates of a namespace's Compose project.
+func UpdatesKey(namespace string) state.Key {
+	return state.Key{Kind: release.KindUpdates, Namespace: namespace, Name: release.ProjectHistory}
+}
+
 // OnTrial reports whether a namespace's Compose project has an active trial. It decodes nothing.
 func OnTrial(store Getter, namespace string) bool {
 	row, ok := store.Get(ProjectHistoryKey(namespace))

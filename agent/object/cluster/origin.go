@@ -33,6 +33,8 @@ type Origin struct {
 
 	Ancestors    []Ancestor          `json:"ancestors,omitempty"` // oldest first
 	Destinations []VolumeDestination `json:"destinations,omitempty"`
+	// PausedUpdates lists the sorted namespaces whose automatic updates are paused.
+	PausedUpdates []string `json:"pausedUpdates,omitempty"`
 }
 
 // An Ancestor is a cluster whose data was restored here, directly or through other clusters.
@@ -134,4 +136,12 @@ func ParseVolumeSchedulesName(name string) (namespace string, ok bool) {
 // ResumeVolumesCommand returns the command that resumes the volume backups of a namespace.
 func ResumeVolumesCommand(namespace string) string {
 	return "skein backup resume " + VolumeSchedulesName(namespace)
+}
+
+// UpdateSchedulePrefix and a namespace form the name under which its automatic updates are resumed.
+const UpdateSchedulePrefix = "updates/"
+
+// ResumeUpdatesCommand returns the command that resumes the automatic updates of a namespace.
+func ResumeUpdatesCommand(namespace string) string {
+	return "skein backup resume " + UpdateSchedulePrefix + namespace
 }
