@@ -106,8 +106,8 @@ func (c *Controller) checkClosable(namespace string, d *draft, claims []string) 
 // foreignUser describes a Pod outside the project that mounts one of its claims, or returns "".
 func (c *Controller) foreignUser(namespace string, claims []string) string {
 	for _, pod := range c.unfinishedPods(namespace, func(pod *cache.Pod) bool { return pod.Labels[release.LabelProject] != namespace }) {
-		for _, claim := range pod.Lasting() {
-			if pod.Node != "" && slices.Contains(claims, claim) {
+		for _, claim := range claims {
+			if pod.Node != "" && slices.Contains(pod.Lasting(), namespace+"/"+claim) {
 				return "pod " + pod.Key.Name + " also mounts persistentvolumeclaim/" + claim
 			}
 		}

@@ -2,6 +2,7 @@ package releases
 
 import (
 	"context"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -144,12 +145,23 @@ func (c *Controller) closureOps(h *history) ([]*logv1.Op, error) {
 	if !exists {
 		closure.Namespace = key.Namespace
 		closure.Name = key.Name
+		closure.Images = h.trialDigests()
 		closure.UID = types.UID(c.term.UID())
 		closure.CreationTimestamp = controller.Stamp(c.term.Now())
 	}
 	closure.Stage = stage
-	op, err := object.Put(closure, object.AnyVersion) // the version of the History guards it
+	op, err := object.Put(closure, object.Version(closure))
 	return []*logv1.Op{op}, err
+}
+
+// trialDigests returns the digests of the images of both versions.
+func (h *history) trialDigests() (digests []string) {
+	for _, image := range slices.Concat(h.Numbered(h.Trial.Previous).Images, h.Head().Images) {
+		if image.Digest != "" && !slices.Contains(digests, image.Digest) {
+			digests = append(digests, image.Digest)
+		}
+	}
+	return digests
 }
 
 // commitTrial stores a History whose trial was active, and records an Event if that has ended.
