@@ -111,7 +111,7 @@ type Rejection struct {
 type Update struct {
 	ID      string        `json:"id"`             // also of its Release and its Trial
 	User    string        `json:"user,omitempty"` // empty if it is automatic
-	Changes []ImageChange `json:"changes"`
+	Changes []DigestChange `json:"changes"`
 	Started time.Time     `json:"started"`
 
 	// These fields are set once it has ended, also for a project without volumes, which has no trial.
@@ -123,8 +123,8 @@ type Update struct {
 	Summary string    `json:"summary,omitempty"` // the state in which a failure has left the project
 }
 
-// An ImageChange moves a reference from one digest to another.
-type ImageChange struct {
+// A DigestChange moves a reference from one digest to another.
+type DigestChange struct {
 	Reference string `json:"reference"`
 	From      string `json:"from"`
 	To        string `json:"to"`
