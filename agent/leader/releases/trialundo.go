@@ -3,6 +3,7 @@ package releases
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -109,6 +110,9 @@ func (r *trialRunner) undoProblem(h *history) string {
 		if mirror != nil && mirror.Revert != nil && mirror.Revert.Problem != "" {
 			return mirror.Revert.Problem
 		}
+	}
+	if !h.Undo.Stuck() && time.Since(r.phase.start) >= stopTimeout {
+		return fmt.Sprintf("the undo has not ended after %s: %s", stopTimeout, h.Undo.Step())
 	}
 	return h.Undo.Problem
 }
