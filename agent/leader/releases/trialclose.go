@@ -15,7 +15,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
-	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/depgraph"
@@ -150,8 +149,10 @@ func declaredPorts(project plan.Objects, service string) map[int32]bool {
 			}
 		case *networkingv1.Ingress:
 			for _, rule := range obj.Spec.Rules {
-				for _, route := range kind.Deref(rule.HTTP).Paths {
-					ports[kind.Deref(route.Backend.Service).Port.Number] = true
+				for _, route := range cmp.Or(rule.HTTP, &networkingv1.HTTPIngressRuleValue{}).Paths {
+					if backend := route.Backend.Service; backend != nil {
+						ports[backend.Port.Number] = true
+					}
 				}
 			}
 		}
