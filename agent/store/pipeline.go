@@ -93,6 +93,7 @@ var validations = []step{
 	{concernsCopies, unlessFinalizing((*Store).checkCopy)},
 	{withPods, unlessFinalizing((*Store).checkPodSecurity)},
 	{kinds(object.KindPod), (*Store).checkHeldClaims},
+	{kinds(object.KindPod), (*Store).checkClosure},
 	{withPods, policy((*Store).checkNamedNode)},
 	{kinds(object.KindPod), (*Store).checkResize},
 	{withPods, policy(func(s *Store, w *write) error { return s.checkRouterHostPorts(w.next, w.before, w.batch.given) })},

@@ -22,6 +22,8 @@ type Server struct {
 	Store       *store.Store
 	Webhooks    *webhook.Admitter  // nil if no webhooks are called
 	Aggregated  *aggregated.Client // nil if no aggregated APIs are served
+
+	work *workList
 }
 
 // New returns a Server.
@@ -29,7 +31,7 @@ func New(cfg Config) *Server {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	s := &Server{Cfg: cfg, Log: cfg.Logger.With("component", "api")}
+	s := &Server{Cfg: cfg, Log: cfg.Logger.With("component", "api"), work: &workList{}}
 	s.Store = s.NewStore()
 	return s
 }

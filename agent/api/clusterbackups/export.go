@@ -12,7 +12,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/internal/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -36,13 +38,25 @@ type dataExport interface {
 
 // export sends the parts of a backup. send must not retain a message's chunk. If data allows it,
 // export reports what it cannot read and continues.
-func (s *Server) export(ctx context.Context, namespace string, data dataExport, send func(*exportMessage) error) error {
+func (s *Server) export(ctx context.Context, namespace string, data dataExport, send func(*exportMessage) error) (err error) {
+	ctx, end, err := s.BeginDataWork(ctx, backend.DataWork{Name: "a backup of the cluster", Namespace: namespace, IfStuck: namespace == ""})
+	if err != nil {
+		return err
+	}
+	defer func() { err = end(err) }()
+
 	if !s.IsVoter() {
 		return refuse("try again, or connect to a voter with --server", "node %s is not a voter, so it stores only some of the cluster's objects", s.Cfg.Name)
 	}
+	trials := trialwait.In(s.Cfg.Consensus.Store(), namespace) // before the objects, which change when one ends
 	inv, err := s.takeInventory(ctx, namespace)
 	if err != nil {
 		return err
+	}
+	for _, t := range trials {
+		if t.Closed {
+			inv.withhold(t, allowsIncomplete(data))
+		}
 	}
 	exportData := s.exportAvailable
 	if !allowsIncomplete(data) {

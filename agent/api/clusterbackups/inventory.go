@@ -30,6 +30,8 @@ type inventory struct {
 
 	// problems lists the data that skein manages but cannot read. Its claims are also in claims.
 	problems []*skeinv1.ExportMissing
+	// withheld lists the data of stuck trials. Its claims are not in claims.
+	withheld []*skeinv1.ExportMissing
 }
 
 func (inv *inventory) warn(format string, args ...any) {

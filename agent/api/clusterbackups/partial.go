@@ -79,7 +79,7 @@ func (s *Server) exportAvailable(ctx context.Context, inv *inventory, data dataE
 	if err != nil {
 		return err
 	}
-	for _, m := range append(missing, images...) {
+	for _, m := range slices.Concat(inv.withheld, missing, images) {
 		if err := e.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Missing{Missing: m}}); err != nil {
 			return err
 		}

@@ -67,7 +67,13 @@ func (h *handler) RestoreCluster(ctx context.Context, stream skeinv1connect.Clus
 	return r.out, nil
 }
 
-func (r *restore) run(ctx context.Context) error {
+func (r *restore) run(ctx context.Context) (err error) {
+	ctx, end, err := r.BeginDataWork(ctx, backend.DataWork{Name: "a restore", Namespace: r.scope(), IfStuck: true})
+	if err != nil {
+		return err
+	}
+	defer func() { err = end(err) }()
+
 	r.ownBackup = r.isOwnBackup()
 	if err := r.selectScope(); err != nil {
 		return err

@@ -213,7 +213,13 @@ func (h *handler) FillProjectCopy(ctx context.Context, req *skeinv1.FillProjectC
 	return out, err
 }
 
-func (s *Server) fill(ctx context.Context, req *skeinv1.FillProjectCopyRequest) (*skeinv1.FillProjectCopyResponse, error) {
+func (s *Server) fill(ctx context.Context, req *skeinv1.FillProjectCopyRequest) (_ *skeinv1.FillProjectCopyResponse, err error) {
+	ctx, end, err := s.BeginDataWork(ctx, backend.DataWork{Name: "the copy of its data to a preview", Namespace: backend.NamespaceOrDefault(req.GetSource())})
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = end(err) }()
+
 	project := req.GetProject()
 	if err := s.lock(ctx, project); err != nil {
 		return nil, err

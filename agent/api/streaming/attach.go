@@ -34,6 +34,9 @@ func (s *Server) targetPod(ctx context.Context, ref *skeinv1.ObjectRef, containe
 	if ref == nil || ref.GetName() == "" {
 		return nil, backend.BadRequest("the first message must name a Pod")
 	}
+	if err := s.awaitOpen(ctx, ref, nil); err != nil {
+		return nil, err
+	}
 	pod, err := s.SelectPod(ref)
 	if err != nil {
 		return nil, err

@@ -27,6 +27,10 @@ func copyError(err error) error {
 
 // CopyOut streams files out of a container on the Pod's node.
 func (c *insideHandler) CopyOut(ctx context.Context, req *skeinv1.CopyOutRequest, stream skeinv1connect.InsideServiceCopyOutServerStream) error {
+	notify := func(reason string) error { return stream.Send(&skeinv1.CopyOutResponse{Notice: reason}) }
+	if err := c.awaitOpen(ctx, req.GetPod(), notify); err != nil {
+		return err
+	}
 	pod, err := c.targetPod(ctx, req.GetPod(), req.GetContainer())
 	if err != nil {
 		return err
@@ -34,7 +38,10 @@ func (c *insideHandler) CopyOut(ctx context.Context, req *skeinv1.CopyOutRequest
 	if err := c.admit(ctx, pod, "exec", &corev1.PodExecOptions{Container: req.GetContainer(), Command: []string{"skein", "cp", req.GetPath(), "-"}, Stdout: true}); err != nil {
 		return err
 	}
-	req.Pod = byUID(pod)
+	req.Pod, err = c.reach(pod)
+	if err != nil {
+		return err
+	}
 	if pod.Spec.NodeName == c.Cfg.Name {
 		return notRunning(pod, req.GetContainer(), c.copyOutLocal(ctx, req, stream.Send))
 	}
@@ -105,7 +112,10 @@ func (c *insideHandler) CopyIn(ctx context.Context, stream skeinv1connect.Inside
 	if err := c.admit(ctx, pod, "exec", &corev1.PodExecOptions{Container: start.GetContainer(), Command: []string{"skein", "cp", "-", start.GetPath()}, Stdin: true}); err != nil {
 		return nil, err
 	}
-	start.Pod = byUID(pod)
+	start.Pod, err = c.reach(pod)
+	if err != nil {
+		return nil, err
+	}
 	if pod.Spec.NodeName == c.Cfg.Name {
 		resp, err := c.copyInLocal(ctx, first, stream.Receive)
 		return resp, notRunning(pod, start.GetContainer(), err)

@@ -33,6 +33,16 @@ func (s *Server) Exec(ctx context.Context, stream skeinv1connect.ClusterServiceE
 	if start == nil || start.GetPod() == nil {
 		return backend.BadRequest("the first message must name a Pod and a command")
 	}
+	notify := func(reason string) error {
+		line := "skein: " + reason + "\n"
+		if start.GetTty() {
+			line += "\r" // the terminal is in raw mode
+		}
+		return stream.Send(&skeinv1.ExecResponse{Message: &skeinv1.ExecResponse_Stderr{Stderr: []byte(line)}})
+	}
+	if err := s.awaitOpen(ctx, start.GetPod(), notify); err != nil {
+		return err
+	}
 	pod, err := s.execPod(start)
 	if err != nil {
 		return err

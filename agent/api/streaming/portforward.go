@@ -150,6 +150,9 @@ func (s *Server) ForwardTarget(ctx context.Context, ref *skeinv1.ObjectRef, port
 		pod, err := s.targetPod(ctx, ref, "")
 		return pod, port, err
 	}
+	if err := s.awaitOpen(ctx, ref, nil); err != nil {
+		return nil, 0, err
+	}
 	pods, err := s.PodsOf(ref)
 	if err != nil {
 		return nil, 0, err

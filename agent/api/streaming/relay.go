@@ -16,7 +16,11 @@ import (
 // RelayExec runs a command in a container.
 func (s *Server) RelayExec(ctx context.Context, pod *corev1.Pod, first *skeinv1.ExecRequest, client execServer) error {
 	start := execStart(first)
-	start.Pod = byUID(pod)
+	ref, err := s.reach(pod)
+	if err != nil {
+		return err
+	}
+	start.Pod = ref
 	if pod.Spec.NodeName == s.Cfg.Name {
 		return notRunning(pod, start.GetContainer(), s.execLocal(ctx, start, client))
 	}
@@ -31,7 +35,11 @@ func (s *Server) RelayExec(ctx context.Context, pod *corev1.Pod, first *skeinv1.
 // RelayAttach attaches to a container.
 func (s *Server) RelayAttach(ctx context.Context, pod *corev1.Pod, first *skeinv1.AttachRequest, client serverStream[*skeinv1.AttachRequest, *skeinv1.ExecResponse]) error {
 	start := first.GetStart()
-	start.Pod = byUID(pod)
+	ref, err := s.reach(pod)
+	if err != nil {
+		return err
+	}
+	start.Pod = ref
 	if pod.Spec.NodeName == s.Cfg.Name {
 		return notRunning(pod, start.GetContainer(), s.attachLocal(ctx, start, client))
 	}
@@ -45,7 +53,11 @@ func (s *Server) RelayAttach(ctx context.Context, pod *corev1.Pod, first *skeinv
 
 // RelayPort relays one connection to the port that first names.
 func (s *Server) RelayPort(ctx context.Context, pod *corev1.Pod, first *skeinv1.PortForwardRequest, client serverStream[*skeinv1.PortForwardRequest, *skeinv1.PortForwardResponse]) error {
-	first.Pod = byUID(pod)
+	ref, err := s.reach(pod)
+	if err != nil {
+		return err
+	}
+	first.Pod = ref
 	if pod.Spec.NodeName == s.Cfg.Name {
 		return s.forwardLocal(ctx, first, client)
 	}

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -15,7 +16,13 @@ import (
 )
 
 // RunBackup backs up a claim, and the other claims in its consistency group, to their buckets.
-func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) (*skeinv1.RunBackupResponse, error) {
+func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) (_ *skeinv1.RunBackupResponse, err error) {
+	ctx, end, err := b.BeginDataWork(ctx, b.workOn("a backup", req.GetNamespace(), req.GetClaim()))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = end(err) }()
+
 	ns := backend.NamespaceOrDefault(req.GetNamespace())
 	store := b.Cfg.Consensus.Store()
 	_, volume, err := b.sourceVolume(ns, req.GetClaim())
@@ -100,7 +107,14 @@ func (s *Server) emit(claim *corev1.PersistentVolumeClaim, events ...backup.Even
 
 // StoreVolume makes a node back up its volumes to their buckets. The response has one entry in
 // Others for each entry in the request's Others.
-func (s *Server) StoreVolume(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
+func (s *Server) StoreVolume(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (_ *skeinv1.StoreVolumeResponse, err error) {
+	namespace, claim, _ := strings.Cut(req.GetSource().GetClaim(), "/")
+	ctx, end, err := s.BeginDataWork(ctx, s.workOn("a backup", namespace, claim))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = end(err) }()
+
 	var sources []*skeinv1.BackupSource
 	for _, part := range append([]*skeinv1.StoreVolumeRequest{req}, req.GetOthers()...) {
 		if err := object.SetBackupCluster(part.GetSource(), s.Cfg.Cluster.ID); err != nil {

@@ -19,6 +19,9 @@ func (c *volumeHandler) ConvertVolume(ctx context.Context, req *skeinv1.ConvertV
 	if err != nil {
 		return err
 	}
+	if err := c.awaitTrial(ctx, key, stream.Send); err != nil {
+		return err
+	}
 	to := storage.ToDirectory
 	if req.GetMirrored() {
 		to = storage.ToMirrored

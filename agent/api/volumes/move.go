@@ -37,6 +37,9 @@ func (c *volumeHandler) MoveVolume(ctx context.Context, req *skeinv1.MoveVolumeR
 	if err != nil {
 		return err
 	}
+	if err := c.awaitTrial(ctx, key, stream.Send); err != nil {
+		return err
+	}
 	to, err := c.Cfg.Copies.MoveVolume(ctx, key, req.GetTo())
 	if err != nil {
 		return err

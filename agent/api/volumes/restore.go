@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/agent/store"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -57,7 +58,15 @@ func (b *backupHandler) RestoreVolume(ctx context.Context, stream skeinv1connect
 // volume for each claim on one node, then binds all claims in one transaction. No claim changes
 // before that transaction. RestoreClaims must run on the leader, and the caller must have
 // authorized the request.
-func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolumeStart, archives ...io.Reader) (*skeinv1.RestoreVolumeResponse, error) {
+func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolumeStart, archives ...io.Reader) (_ *skeinv1.RestoreVolumeResponse, err error) {
+	work := s.workOn("a restore", start.GetNamespace(), start.GetClaim())
+	work.IfStuck = true
+	ctx, end, err := s.BeginDataWork(ctx, work)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = end(err) }()
+
 	restore := store.Restore{Namespace: backend.NamespaceOrDefault(start.GetNamespace()), Replace: start.GetReplace(), NodeIsOff: start.GetNodeIsOff()}
 	restore.Cluster = s.Cfg.Cluster.ID
 	restore.CurrentData = start.GetCurrentData()
@@ -66,6 +75,9 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 		return nil, err
 	}
 	for _, src := range plan.sources {
+		if t := trialwait.OfClaim(s.Cfg.Consensus.Store(), restore.Namespace, src.claim); t != nil && t.Closed && !t.Stuck {
+			return nil, backend.TrialRefusal(t) // the backup's group differs from the present one
+		}
 		restore.Volumes = append(restore.Volumes, store.RestoredVolume{Claim: src.claim, ID: "pvc-" + s.Cfg.UID()})
 	}
 	restore.Replace = restore.Replace || s.onlyLostData(restore)

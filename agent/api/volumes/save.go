@@ -38,7 +38,13 @@ func (b *backupHandler) SaveVolume(ctx context.Context, req *skeinv1.SaveVolumeR
 
 // WriteArchive writes the archive of a claim, or of its consistency group, to w. It does not write
 // to w after it has returned. The caller must have authorized the request.
-func (s *Server) WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error) {
+func (s *Server) WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeRequest, w io.Writer) (_ *skeinv1.SavedVolume, err error) {
+	ctx, end, err := s.BeginDataWork(ctx, s.workOn("a backup", req.GetNamespace(), req.GetClaim()))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = end(err) }()
+
 	src, volume, err := s.sourceVolume(backend.NamespaceOrDefault(req.GetNamespace()), req.GetClaim())
 	if err != nil {
 		return nil, err

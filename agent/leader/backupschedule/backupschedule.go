@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/clusterbackup"
 	"github.com/skein-dev/skein/internal/s3bucket"
@@ -38,6 +39,8 @@ const (
 	maxRetry   = time.Hour
 	// maxSleep limits how long a jump of the wall clock can go unnoticed.
 	maxSleep = time.Minute
+	// trialPoll is how often a backup that waits for a trial is tried.
+	trialPoll = 15 * time.Second
 	// runTimeout bounds one backup. Transfers have their own, much shorter, progress deadlines.
 	runTimeout = 24 * time.Hour
 )
@@ -113,6 +116,11 @@ func (s *Scheduler) sync(ctx context.Context, key state.Key) time.Duration {
 	}
 	if wait := max(due.Sub(s.Now()), time.Until(s.retries[b.UID].at)); wait > 0 {
 		return wait
+	}
+	if trialwait.Running(s.Store, b.Spec.Namespace) != nil {
+		// The event omits the project, because it is visible in the namespace default.
+		s.Events.Eventf(controller.AboutObject(b), corev1.EventTypeNormal, "BackupWaits", "the backup waits for the trial of a release")
+		return trialPoll
 	}
 	runCtx, cancel := s.whileScheduled(ctx, b)
 	defer cancel()

@@ -20,6 +20,7 @@ type Observation struct {
 	Nodes  map[string]Node // all members of the cluster
 	Voters int
 	Quorum string // why the set of voters is about to change
+	Trial  string // describes a trial of a release that is not stuck
 	// Volumes describes a replica or a mirror that is not in sync. For a replacement of mirror
 	// processes, it covers only mirrored volumes, and also those that are not served or are moving.
 	Volumes string

@@ -22,6 +22,7 @@ func (s *step) replace(instructed *cluster.NodeProgress) {
 		s.awaitReplacement(instructed)
 	case s.status.Phase == cluster.PhaseAborting:
 		s.end(cluster.PhaseAborted, "no further mirror process is replaced")
+	case next != nil && s.awaitsTrial():
 	case next != nil:
 		s.startReplacement(next)
 	case s.clearFor(clearTime, s.replacementBlocker(), "checking that the cluster is healthy"):

@@ -165,6 +165,9 @@ func (s *step) clearFor(d time.Duration, blocker, reason string) bool {
 
 // mayStart reports whether the operation can turn to a node, given what blocks it.
 func (s *step) mayStart(n *cluster.NodeProgress, blocker string) bool {
+	if s.awaitsTrial() {
+		return false
+	}
 	if s.o.Nodes[n.Name].Report.GetPackageManagerRunning() {
 		blocker = cmp.Or(blocker, "the package manager is running on node "+n.Name)
 	}

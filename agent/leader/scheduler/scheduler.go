@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/leader/volume/binding"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -30,7 +31,6 @@ const (
 type Scheduler struct {
 	*controller.Term
 	queue   *reconcile.Queue[state.Key]
-	tried   map[*cache.Pod]bool // Pods that did not fit while View.Generation was equal to gained
 	gained  uint64
 	retryAt time.Time // when to retry a postponed message update; zero if there is none
 
@@ -41,8 +41,9 @@ type Scheduler struct {
 
 	// These fields are guarded by the cache's lock.
 	waiting              cache.Pods
-	lastGained           uint64 // View.Generation at the last cache update
-	lastVolumeGeneration uint64 // Cache.VolumeGeneration at the last cache update
+	tried                map[*cache.Pod]bool // Pods that did not fit while View.Generation was equal to gained
+	lastGained           uint64              // View.Generation at the last cache update
+	lastVolumeGeneration uint64              // Cache.VolumeGeneration at the last cache update
 }
 
 func New(t *controller.Term) *Scheduler {
@@ -54,8 +55,11 @@ func (p *Scheduler) Controller() *controller.Controller {
 		Name: "placement", Queue: p.queue, Reconcile: p.reconcile, Resync: 10 * time.Second,
 		Watches: cache.Watches{
 			OnReset: func() { clear(p.waiting) },
-			// The watch makes a new ServiceAccount trigger OnUpdate.
-			OnRow: []cache.RowWatch{{Kind: object.KindServiceAccount, Put: func(state.Key, *state.Row) error { return nil }}},
+			// The first watch makes a new ServiceAccount trigger OnUpdate.
+			OnRow: []cache.RowWatch{
+				{Kind: object.KindServiceAccount, Put: func(state.Key, *state.Row) error { return nil }},
+				{Kind: release.KindClosure, Put: p.onClosure},
+			},
 			OnPod: func(old, cur *cache.Pod) {
 				if old != nil {
 					delete(p.waiting, old.Key)
@@ -150,6 +154,7 @@ func (p *Scheduler) choose() (waiting []*cache.Pod, choices []scheduling.Choice,
 		old := m.Pods[state.Key{Kind: object.KindPod, Namespace: cached.Key.Namespace, Name: cached.Replaces}]
 		requests[i].Replacement = old != nil && old.Node != "" && old.Evicted != ""
 		requests[i] = m.Steer(requests[i], cached.Key.Namespace, cached.Replaces)
+		requests[i] = p.holdForTrial(cached, requests[i])
 	}
 	choices = scheduling.Choose(m.View, requests)
 	for i, c := range choices {

@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -73,12 +74,18 @@ func (s *server) proxyService(w http.ResponseWriter, r *http.Request, req resour
 			return s.proxy(w, r, req, scheme, pod, target)
 		}
 	}
+	if t := trialwait.Enclosing(s.Cfg.Consensus.Store(), svc); t != nil {
+		return apierrors.NewServiceUnavailable(t.Reason())
+	}
 	return apierrors.NewServiceUnavailable(fmt.Sprintf("no endpoints available for service %q", req.Name))
 }
 
 // proxy connects to the Pod's address. Unlike port forwarding, it cannot reach a port that is bound
 // to the Pod's loopback interface.
 func (s *server) proxy(w http.ResponseWriter, r *http.Request, req resource.Request, scheme string, pod *corev1.Pod, port uint32) error {
+	if err := s.CheckOpen(pod); err != nil {
+		return apierrors.NewServiceUnavailable(s.ErrorText(r.Context(), err))
+	}
 	if pod.Status.PodIP == "" || core.PodFinished(pod) { // another Pod may have the address of a finished one
 		return badRequest("pod %s does not have an address", pod.Name)
 	}

@@ -8,9 +8,12 @@ import (
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -183,7 +186,7 @@ func (s *Scheduler) dispatch() []*job {
 			continue
 		}
 		job := s.dueJob(claim)
-		if job == nil {
+		if job == nil || s.awaitsTrial(job) {
 			continue
 		}
 
@@ -194,6 +197,21 @@ func (s *Scheduler) dispatch() []*job {
 
 	s.waiting = stillWaiting
 	return started
+}
+
+// awaitsTrial reports whether a backup stays due until a trial has ended, and records an Event if so.
+// During a stuck trial, the backup fails instead.
+func (s *Scheduler) awaitsTrial(job *job) bool {
+	if job.verify {
+		return false
+	}
+	for _, member := range job.group.Members {
+		if t := trialwait.OfClaim(s.term.Store, member.Claim.Namespace, member.Claim.Name); t != nil && !t.Stuck {
+			s.term.Events.Eventf(controller.AboutObject(member.Claim), corev1.EventTypeNormal, "BackupWaits", "the backup waits, because %s", t.Reason())
+			return true
+		}
+	}
+	return false
 }
 
 // hasRoom reports whether a node may start another job.

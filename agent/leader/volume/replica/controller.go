@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/disruption"
 	"github.com/skein-dev/skein/agent/leader/reconcile"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -94,7 +95,10 @@ func (c *Controller) Controller() *controller.Controller {
 		Queue:     c.queue,
 		Reconcile: c.reconcile,
 		Resync:    resyncInterval,
-		Watches:   cache.Watches{OnNode: c.onNode, OnPod: c.onPod, OnUpdate: c.onUpdate},
+		Watches: cache.Watches{
+			OnNode: c.onNode, OnPod: c.onPod, OnUpdate: c.onUpdate,
+			OnRow: []cache.RowWatch{{Kind: release.KindClosure, Put: c.onClosure}},
+		},
 	}
 }
 
@@ -134,6 +138,12 @@ func (c *Controller) dependsOnPodChange(old, cur *cache.Pod) bool {
 		return len(cur.Lasting()) > 0 && c.anyMirrored.Load() // mirrors need the Pod's images
 	}
 	return false
+}
+
+// onClosure updates the rank of the snapshot of a trial.
+func (c *Controller) onClosure(state.Key, *state.Row) error {
+	c.queue.Add(controller.Everything)
+	return nil
 }
 
 func (c *Controller) onUpdate() {

@@ -30,6 +30,9 @@ func (c *Controller) Convert(ctx context.Context, claim state.Key, to storage.Co
 			"a node runs an older version that does not support mirrored volumes")
 	}
 	return c.handleRequest(ctx, claim, func(p *pass, v *volume, g *group) error {
+		if t := p.trialOf(g.volumes...); t != nil { // even a stuck trial needs its snapshots
+			return refuse(t.Hint(), "%s", t.Reason())
+		}
 		return p.requestConversion(v, g, to)
 	})
 }

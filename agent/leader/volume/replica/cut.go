@@ -35,6 +35,9 @@ func (c *Controller) TakeSnapshot(
 	}
 
 	err = c.handleSnapshotRequest(ctx, claim, req.Request, func(p *pass, v *volume) error {
+		if err := p.checkNoTrial(v.group.volumes...); err != nil {
+			return err
+		}
 		var err error
 		plan, err = p.requestSnapshot(v, req)
 		return err

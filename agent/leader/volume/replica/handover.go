@@ -31,6 +31,9 @@ func (c *Controller) HandOver(ctx context.Context, claim state.Key, to string) (
 
 // handOverRefusal returns why a group cannot switch to the mirrors on a node now, or "".
 func (p *pass) handOverRefusal(g *group, to string) string {
+	if t := p.trialOf(g.volumes...); t != nil {
+		return t.Reason()
+	}
 	for _, v := range g.volumes {
 		switch {
 		case v.move != nil:

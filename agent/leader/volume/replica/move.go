@@ -19,6 +19,9 @@ import (
 // is empty. It returns the target node.
 func (c *Controller) Move(ctx context.Context, claim state.Key, to string) (string, error) {
 	err := c.handleRequest(ctx, claim, func(p *pass, v *volume, g *group) error {
+		if err := p.checkNoTrial(g.volumes...); err != nil {
+			return err
+		}
 		target, err := p.requestMove(v, g, to)
 		if err != nil {
 			return err

@@ -37,6 +37,9 @@ func (p *pass) requestRevert(v *volume, req storage.RevertRequest) (storage.Reve
 	// The data of a deleted claim stays as it is.
 	isDeleted := func(other *volume) bool { return other.claim == nil }
 	g := groupUsing(slices.DeleteFunc(p.mirroredNamed(snapshot.Volumes), isDeleted))
+	if err := p.checkNoTrial(g.volumes...); err != nil {
+		return storage.RevertPlan{}, err
+	}
 	for _, member := range g.volumes {
 		if err := p.checkRevertible(member); err != nil {
 			return storage.RevertPlan{}, err

@@ -5,6 +5,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
@@ -43,12 +44,16 @@ func (p *pass) roomPolicy(v *volume) mirrorstate.RoomPolicy {
 		return policy
 	}
 
+	trial := trialwait.Of(p.term.Store, v.claimRef().Namespace)
 	policy.Snapshots = map[string]mirrorstate.Priority{}
 	for _, snapshot := range mirror.Snapshots {
 		if snapshot.Phase == storage.SnapshotDeleted && len(snapshot.Nodes) == 0 {
 			continue
 		}
 		policy.Snapshots[snapshot.ID] = v.priorityOf(snapshot)
+		if trial.Needs(snapshot) {
+			policy.Snapshots[snapshot.ID] = mirrorstate.Priority{Rank: mirrorstate.RankTrial, SparedUntil: snapshot.At.Add(storage.KeepReleaseSnapshots)}
+		}
 	}
 	return policy
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -149,6 +150,10 @@ func (p *pass) deleteSnapshot(v *volume, name string) (claims []string, err erro
 	named := v.state.Mirror.SnapshotNamed(name)
 	if named == nil {
 		return nil, refuseUnknownSnapshot(v, name)
+	}
+
+	if t := trialwait.Of(p.term.Store, v.claimRef().Namespace); t.Needs(*named) {
+		return nil, refuse(t.Hint(), "%s, and needs snapshot %s", t.Reason(), name)
 	}
 
 	volumes := p.cutTogether(named)
