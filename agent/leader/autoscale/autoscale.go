@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/crd"
+	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -215,6 +216,10 @@ func (c *Controller) scale(ctx context.Context, evals []*evaluation, nodeErrs ma
 		}
 	}
 	for _, e := range evals {
+		if e.target.err == nil && trialwait.Includes(c.Store, e.target.object) {
+			e.scaler = Scaler{} // the load of a closed project must not count afterwards
+			continue
+		}
 		switch e.outcome, err = c.decide(e, nodeErrs); {
 		case err != nil:
 			done(e, err)

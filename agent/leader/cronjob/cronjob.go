@@ -17,6 +17,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -39,6 +41,7 @@ type Controller struct {
 	due    map[state.Key]time.Time          // next wall time at which each CronJob is due; zero for never
 	jobs   map[state.Key]map[state.Key]bool // Jobs by CronJob, and whether they have finished
 	owners map[state.Key]state.Key          // CronJob of each Job
+	opened map[state.Key]time.Time          // wall time at which the project of each CronJob last opened after a trial
 
 	start, startWall time.Time     // the same instant on the monotonic and the wall clock
 	ahead            time.Duration // how far the wall clock has gained on the monotonic clock, at most, since it last went back
@@ -53,25 +56,40 @@ func New(t *controller.Term) *Controller {
 func (c *Controller) Controller() *controller.Controller {
 	return &controller.Controller{
 		Name: "cronjobs", Queue: c.queue, Reconcile: c.reconcile, Keys: c.keys, Resync: controller.ResyncEvery,
-		Watches: cache.Watches{OnReset: c.clear, OnRow: []cache.RowWatch{{Kind: object.KindCronJob, Put: c.put}, {Kind: object.KindJob, Put: c.jobChanged}}},
+		Watches: cache.Watches{OnReset: c.clear, OnRow: []cache.RowWatch{
+			{Kind: object.KindCronJob, Put: c.put}, {Kind: object.KindJob, Put: c.jobChanged}, {Kind: release.KindClosure, Put: c.closureChanged},
+		}},
 	}
 }
 
 func (c *Controller) clear() {
 	c.due = map[state.Key]time.Time{}
 	c.jobs = map[state.Key]map[state.Key]bool{}
+	c.opened = map[state.Key]time.Time{}
 	c.owners = map[state.Key]state.Key{}
 }
 
 func (c *Controller) put(key state.Key, row *state.Row) error {
 	if row == nil {
 		delete(c.due, key)
+		delete(c.opened, key)
 		return nil
 	}
 	if _, known := c.due[key]; !known {
 		c.due[key] = time.Time{}
 	}
 	c.queue.Add(key)
+	return nil
+}
+
+// closureChanged enqueues the CronJobs of a project that opens, so that they catch up.
+func (c *Controller) closureChanged(closure state.Key, row *state.Row) error {
+	for key := range c.due {
+		if row == nil && key.Namespace == closure.Namespace {
+			c.opened[key] = c.Now()
+			c.queue.Add(key)
+		}
+	}
 	return nil
 }
 
@@ -296,8 +314,10 @@ func (c *Controller) load(key state.Key, others []*logv1.Op) (*plan, error) {
 		return nil, err
 	}
 	p := &plan{cron: cron, version: row.Version, uid: c.UID, env: c, others: others, leaderAge: time.Since(c.start)}
+	p.onHold = trialwait.Enclosing(c.Store, cron) != nil
 	c.Cache.Lock()
 	p.now = c.readClock()
+	p.opened = c.opened[key]
 	names := slices.SortedFunc(maps.Keys(c.jobs[key]), state.Key.Compare)
 	c.Cache.Unlock()
 	for _, name := range names {

@@ -43,8 +43,9 @@ type plan struct {
 	others    []*logv1.Op // other CronJobs' operations in the same transaction
 	// admit returns the Job to create, or nil if webhooks have not admitted it. It may be nil.
 	admit   func(*batchv1.Job) *batchv1.Job
-	refusal string // why webhooks refused the previous plan's Job, or ""
-	onHold  bool   // the due run is left for a later plan
+	refusal string    // why webhooks refused the previous plan's Job, or ""
+	onHold  bool      // the due run is left for a later plan
+	opened  time.Time // when its project last opened after a trial; may be zero
 
 	schedule *schedule.Schedule
 	record   batch.CronRecord

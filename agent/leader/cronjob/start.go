@@ -109,10 +109,13 @@ func (p *plan) skipHandled() {
 func (p *plan) takeDue() time.Time {
 	r := &p.record
 	why := batch.WhyNoLeader
-	if r.Suspended {
+	switch {
+	case r.Suspended:
 		why = batch.WhySuspended
-	} else if p.refusal != "" {
+	case p.refusal != "":
 		why = "its Job was not admitted"
+	case p.schedule.Next(r.Done).Before(p.opened):
+		why = "its project was in the trial of a release"
 	}
 	r.Suspended = false
 	p.skipHandled()

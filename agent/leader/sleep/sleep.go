@@ -27,6 +27,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/crd/builtin"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -68,7 +70,7 @@ func (c *Controller) Controller() *controller.Controller {
 		return nil
 	}
 	var watches cache.Watches
-	for _, name := range []string{object.KindHorizontalPodAutoscaler, object.KindDeployment, object.KindService, object.KindIngress} {
+	for _, name := range []string{object.KindHorizontalPodAutoscaler, object.KindDeployment, object.KindService, object.KindIngress, release.KindHistory} {
 		watches.OnRow = append(watches.OnRow, cache.RowWatch{Kind: name, Put: changed})
 	}
 	for _, name := range builtin.Names() { // a route can use a Service in any namespace
@@ -88,6 +90,7 @@ type target struct {
 	hpa      *autoscalingv2.HorizontalPodAutoscaler
 	services []*corev1.Service // those that select its Pods
 	wakers   []*corev1.Service // the subset whose clients can wake it
+	onTrial  bool              // it must run, or the trial of a release would not test it
 }
 
 // off reports whether a user has scaled the target to zero.
@@ -100,7 +103,7 @@ func (t *target) off() bool {
 func (t *target) settled() bool {
 	rollout := apps.RolloutState(t.Deployment)
 	return kind.Deref(t.Spec.Replicas) > 0 && t.Status.ReadyReplicas > 0 && len(t.wakers) > 0 &&
-		rollout != "Updating" && rollout != "RollingBack"
+		rollout != "Updating" && rollout != "RollingBack" && !t.onTrial
 }
 
 func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
@@ -182,6 +185,7 @@ func (c *Controller) load() (targets []*target, others []*autoscalingv2.Horizont
 		if t.Deployment, err = object.Decode[appsv1.Deployment](row); err != nil {
 			return nil, nil, err
 		}
+		t.onTrial = trialwait.Includes(c.Store, t.Deployment)
 		t.services = autoscaling.ServicesOf(t.Deployment, services[key.Namespace])
 		t.wakers = slices.DeleteFunc(slices.Clone(t.services), func(s *corev1.Service) bool {
 			return !autoscaling.CanWake(s, ingresses[key.Namespace]) && !routed()[object.KeyOf(s)]
@@ -230,7 +234,7 @@ func (c *Controller) markServices(ctx context.Context, targets []*target) error 
 	return errors.Join(slices.DeleteFunc(errs, controller.IsConflict)...)
 }
 
-// releaseDeployments wakes the sleeping Deployments that nothing else would wake.
+// releaseDeployments wakes the sleeping Deployments that nothing else would wake, or that a trial needs.
 func (c *Controller) releaseDeployments(ctx context.Context, targets []*target) error {
 	all, err := list[appsv1.Deployment](c.Store, object.KindDeployment, "", object.IndexOnDemand)
 	if err != nil {
@@ -246,6 +250,8 @@ func (c *Controller) releaseDeployments(ctx context.Context, targets []*target) 
 		case !autoscaling.Asleep(d): // its replica count was set some other way
 			delete(d.Annotations, autoscaling.AnnotationAsleep)
 			_, err = c.put(ctx, d)
+		case trialwait.Includes(c.Store, d):
+			err = c.scale(ctx, d, 1, "its project is in the trial of a release")
 		case !wakeable[object.KeyOf(d)]:
 			err = c.scale(ctx, d, 1, "the Deployment is no longer eligible to sleep")
 		default:
