@@ -210,6 +210,8 @@ func (a *Agent) assemble() error {
 		Admitter:       admitter{a},
 		AddressRoutes:  a.addressRouteConfig(),
 		Activity:       use,
+		Inspector:      a.inspector,
+		DataWork:       a.dataWorkOn,
 		Objects:        func() *store.Store { return a.api.Store },
 		Files:          a.releaseFiles,
 		Aggregated:     func() leader.AggregatedAPIs { return a.api.Aggregated },
@@ -256,6 +258,7 @@ func (a *Agent) assemble() error {
 		LogFiles: logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
 		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(), RouterStatus: a.routing, LogArchive: a.history, Listeners: a.podListeners(),
 	})
+	a.openInspection()
 	a.volumeManager = a.newVolumeManager()
 	a.raft.Lead(a.seed)
 	a.raft.Lead(a.format.Raise)

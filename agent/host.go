@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/images"
+	"github.com/skein-dev/skein/agent/node/inspect"
 	"github.com/skein-dev/skein/agent/node/sysinfo"
 	"github.com/skein-dev/skein/agent/node/usage"
 	"github.com/skein-dev/skein/agent/object"
@@ -89,7 +90,10 @@ type Host struct {
 type Network = hostnet.Network
 
 // A Driver runs containers, and monitors them until its context is done.
-type Driver = bootstrap.Driver
+type Driver interface {
+	bootstrap.Driver
+	inspect.Sandboxes
+}
 
 // VolumesDir is the subdirectory of the data directory that holds persistent volumes.
 const VolumesDir = "persistent"

@@ -15,6 +15,7 @@ import (
 	objects "github.com/skein-dev/skein/agent/api/connect"
 	"github.com/skein-dev/skein/agent/api/dnszones"
 	"github.com/skein-dev/skein/agent/api/images"
+	"github.com/skein-dev/skein/agent/api/inspection"
 	"github.com/skein-dev/skein/agent/api/kube"
 	"github.com/skein-dev/skein/agent/api/kube/podapi"
 	"github.com/skein-dev/skein/agent/api/maintenance"
@@ -46,6 +47,7 @@ type Server struct {
 	*imageServer
 	*volumeServer
 	ProjectCopies  *projectcopies.Server
+	Inspection     *inspection.Server
 	ReleaseFiles   *releasefiles.Server
 	ClusterBackups *clusterbackups.Server
 	Notifications  *notifications.Server
@@ -76,6 +78,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	s := &Server{
 		Server: b, connectServer: objects.New(b, c, i), peerServer: p, streamServer: c, imageServer: i, volumeServer: v,
 		ProjectCopies:  projectcopies.New(b, i, v),
+		Inspection:     inspection.New(b, c),
 		ReleaseFiles:   releasefiles.New(b),
 		ClusterBackups: clusterbackups.New(b, i, v), Notifications: notifications.New(b), Maintenance: maintenance.New(b), DNSZones: dnszones.New(b),
 		calls: newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels), accountStreams: newCallLimit(maxAccountStreams),
@@ -149,6 +152,7 @@ func (s *Server) NodeHandler() http.Handler {
 	s.RegisterPeerContainers(server)
 	s.RegisterPeerImages(server)
 	s.RegisterPeerVolumes(server)
+	s.Inspection.RegisterPeer(server)
 	s.Maintenance.RegisterPeer(server)
 	s.ReleaseFiles.RegisterPeer(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage),

@@ -110,6 +110,10 @@ type Config struct {
 	DNS dnsrecords.Config
 	// Objects returns the Store of this node's API. If nil, Gateways get no ports of their own.
 	Objects func() *store.Store
+	// Inspector returns the access to Pods that a trial needs. If nil, trials are refused.
+	Inspector func() releases.Inspector
+	// DataWork names a backup or similar work in progress on claims, or returns "". It may be nil.
+	DataWork func(namespace string, claims []string) string
 	// Files returns the store of local files. If nil, releases that change such files are refused.
 	Files func() releases.Files
 	// ActAs lets a release write as its submitter. See releases.Config.
@@ -206,7 +210,10 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 		autopilot.New(t, l.cfg.Voting, l.cfg.Preparer).Controller(), ipam.New(t).Controller(), (&keyring{t}).controller(), volumes.Controller(), ephemeral.New(t).Controller(),
 	)}
 	r.restores = restore.New(t, l.cfg.VolumeUsage)
-	r.releases = releases.New(t, releases.Config{Volumes: volumes, Files: l.cfg.Files, Objects: l.cfg.Objects, ActAs: l.cfg.ActAs, Generation: l.cfg.Generation})
+	r.releases = releases.New(t, releases.Config{
+		Volumes: volumes, Files: l.cfg.Files, Objects: l.cfg.Objects, ActAs: l.cfg.ActAs, Generation: l.cfg.Generation,
+		Inspector: l.cfg.Inspector, TrialVolumes: trialVolumes{volumes, t.Store, l.cfg.DataWork},
+	})
 	r.controllers = append(r.controllers, r.releases.Controller())
 	r.garbage = gc
 	r.rebalancer = l.newRebalancer(t, owners, disruptions, volumes)

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"slices"
 	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
@@ -55,6 +56,26 @@ func (l *Leader) Simulate(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([
 		}
 	}
 	return scheduling.Choose(view, pods), nil
+}
+
+// NodesFor returns the sorted ready nodes whose labels and taints suit a Pod. It returns none unless
+// this node is the leader.
+func (l *Leader) NodesFor(spec *corev1.PodSpec) (nodes []string) {
+	r := l.active()
+	if r == nil {
+		return nil
+	}
+	shape := cache.ShapeOf(spec)
+
+	r.Cache.Lock()
+	defer r.Cache.Unlock()
+	for name, node := range r.Cache.Nodes {
+		if node.Place.Ready && r.Cache.View.Accepts(name, shape) {
+			nodes = append(nodes, name)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
 }
 
 func simulatedShape(pod *corev1.Pod) *scheduling.Shape {

@@ -102,6 +102,13 @@ func (n *Node) imagesInUse(ctx context.Context) (map[string]bool, error) {
 			used[digest] = true
 		}
 	}
+	onTrial, err := n.trialImages("")
+	if err != nil {
+		return nil, err
+	}
+	for _, digest := range onTrial {
+		used[digest] = true
+	}
 	assignment, err := object.VolumeAssignmentOf(n.cfg.Replica.Store(), n.cfg.Name)
 	if err != nil {
 		return nil, err

@@ -106,7 +106,7 @@ func (w *podWorker) startPull(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		start := time.Now()
 		watch := &podPullWatcher{worker: w, pod: pod, image: c.Image}
 		digest, err := w.node.cfg.Images.Ensure(ctx, imagepull.Request{
-			Reference: c.Image, Namespace: pod.Namespace, Digest: object.PinnedImage(pod, c.Name), Policy: c.ImagePullPolicy, Keys: keys, Watch: watch,
+			Reference: c.Image, Namespace: pod.Namespace, Digest: object.PinnedImage(pod, c.Name), Policy: w.node.pullPolicy(pod, c), Keys: keys, Watch: watch,
 		})
 		watch.end(err)
 		if err == nil {

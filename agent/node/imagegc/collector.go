@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/skein-dev/skein/internal/notify"
@@ -72,6 +73,8 @@ type Collector struct {
 	log     *slog.Logger
 	trigger notify.Signal // a pull ran out of space
 	failing string        // reason of the ongoing failure, which was already reported
+
+	keptUntil sync.Map // a time.Time by digest; see Keep
 }
 
 // New returns a Collector. Call Run to start it.
@@ -126,7 +129,8 @@ func (c *Collector) collect(ctx context.Context, force bool) error {
 	if err != nil {
 		return err
 	}
-	keeps := func(digest string) bool { return c.cfg.ImageStore.Keeps(ctx, digest) }
+	c.expireKept()
+	keeps := func(digest string) bool { return c.isKept(digest) || c.cfg.ImageStore.Keeps(ctx, digest) }
 	full := false
 	round := round{forced: force}
 	defer func() { c.report(&round) }()

@@ -33,6 +33,7 @@ type Process struct {
 	Output         []container.LogLine // written at start; the Driver sets Time
 	Message        string              // termination message, used if the Spec has a MessagePath
 	Usage          container.Usage
+	Ports          []uint16 // TCP ports that Listeners reports while the process runs
 	// Dial handles connections to the container's Pod. It returns the client's end, and must serve
 	// the other end itself. If Dial is nil, the container does not listen.
 	Dial func(network, address string) (net.Conn, error)

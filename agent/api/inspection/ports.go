@@ -1,0 +1,98 @@
+package inspection
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/networking"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// In a new network namespace, the kernel chooses ports from this range.
+const (
+	firstEphemeralPort = 32768
+	lastEphemeralPort  = 60999
+)
+
+// Ports returns the ports on which all running Pods of each service listen.
+func (s *Server) Ports(ctx context.Context, namespace string) (map[string][]int32, error) {
+	pods, err := s.runningPods(namespace)
+	if err != nil {
+		return nil, err
+	}
+	open, err := s.openPorts(ctx, pods)
+	if err != nil {
+		return nil, err
+	}
+
+	common := map[string][]int32{}
+	for _, pod := range pods {
+		ports := slices.DeleteFunc(open[string(pod.UID)].GetPorts(), func(port int32) bool { return mayBeRandom(pod, port) })
+		if others, found := common[serviceOf(pod)]; found {
+			ports = slices.DeleteFunc(ports, func(port int32) bool { return !slices.Contains(others, port) })
+		}
+		common[serviceOf(pod)] = ports
+	}
+	maps.DeleteFunc(common, func(_ string, ports []int32) bool { return len(ports) == 0 })
+	return common, nil
+}
+
+// openPorts returns the ports of Pods by UID, with one call to each node.
+func (s *Server) openPorts(ctx context.Context, pods []*corev1.Pod) (map[string]*skeinv1.PortList, error) {
+	byNode := map[string][]string{}
+	for _, pod := range pods {
+		byNode[pod.Spec.NodeName] = append(byNode[pod.Spec.NodeName], string(pod.UID))
+	}
+
+	var mu sync.Mutex
+	open := map[string]*skeinv1.PortList{}
+	group, ctx := errgroup.WithContext(ctx)
+	for node, uids := range byNode {
+		group.Go(func() error {
+			response, err := s.node(node).OpenPorts(ctx, &skeinv1.OpenPortsRequest{PodUids: uids})
+			if err != nil {
+				return s.nodeError(node, err)
+			}
+
+			mu.Lock()
+			defer mu.Unlock()
+			maps.Copy(open, response.GetPods())
+			return nil
+		})
+	}
+	return open, group.Wait()
+}
+
+// mayBeRandom reports whether a port is in the kernel's range, and the Pod does not declare it.
+func mayBeRandom(pod *corev1.Pod, port int32) bool {
+	first, last := ephemeralRange(pod)
+	if port < first || port > last {
+		return false
+	}
+
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		if slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool { return p.ContainerPort == port }) {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(networking.PodPorts(pod.Annotations), func(p networking.PodPort) bool { return p.Number == port })
+}
+
+func ephemeralRange(pod *corev1.Pod) (first, last int32) {
+	for _, sysctl := range cmp.Or(pod.Spec.SecurityContext, &corev1.PodSecurityContext{}).Sysctls {
+		if sysctl.Name != "net.ipv4.ip_local_port_range" {
+			continue
+		}
+		if _, err := fmt.Sscan(sysctl.Value, &first, &last); err == nil {
+			return first, last
+		}
+	}
+	return firstEphemeralPort, lastEphemeralPort
+}

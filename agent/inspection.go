@@ -1,0 +1,20 @@
+package agent
+
+import (
+	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/node/inspect"
+)
+
+// openInspection lets the leader examine this node's Pods.
+func (a *Agent) openInspection() {
+	a.api.Inspection.NodesFor = a.leader.NodesFor
+	a.api.Inspection.Local = &inspect.Inspector{
+		Sandboxes: a.driver, Address: a.node.PodAddress, Ensure: a.images.Ensure, Unpack: a.store.Unpack, Keep: a.node.KeepImage,
+	}
+}
+
+func (a *Agent) inspector() releases.Inspector { return a.api.Inspection }
+
+func (a *Agent) dataWorkOn(namespace string, claims []string) string {
+	return a.api.DataWorkOn(namespace, claims)
+}

@@ -1,0 +1,113 @@
+package replica
+
+import (
+	"context"
+	"errors"
+
+	"github.com/skein-dev/skein/agent/object/storage/backup"
+	"github.com/skein-dev/skein/agent/object/trialwait"
+	"github.com/skein-dev/skein/agent/scheduling/ledger"
+	"github.com/skein-dev/skein/agent/store"
+)
+
+// roomForTrial is the room that a trial needs to begin. It is aborted at minRoom.
+const roomForTrial = 2 * minRoom
+
+// ReadyForTrial returns why the claims could not have a snapshot and return to it now, or "".
+func (c *Controller) ReadyForTrial(ctx context.Context, namespace string, claims []string) string {
+	release, err := c.term.TakeTurn(ctx)
+	if err != nil {
+		return err.Error()
+	}
+	defer release()
+
+	p, err := c.beginPass()
+	if err != nil {
+		return err.Error()
+	}
+	for _, name := range claims {
+		v, err := p.volumeOfClaim(claimKey(namespace, name))
+		if err == nil {
+			err = p.checkReadyForTrial(v)
+		}
+		if transient, ok := errors.AsType[transientError](err); ok {
+			err = transient.error
+		}
+		if err != nil {
+			return store.Cause(err)
+		}
+	}
+	return ""
+}
+
+func (p *pass) checkReadyForTrial(v *volume) error {
+	if v.claim.Annotations[backup.AnnotationRestoring] != "" {
+		return refuse("", "%s is being restored from a backup", v.claimName())
+	}
+	if v.ownership.New && !v.used {
+		return nil // it has no data
+	}
+	if err := p.checkSupportsSnapshots(v); err != nil {
+		return err
+	}
+	if err := p.checkRevertible(v); err != nil {
+		return err
+	}
+
+	for _, member := range v.state.Mirror.Members {
+		if !member.InSync || !p.isReady(member.Node) {
+			return refuse("", "the mirror of %s on node %s is not in sync", v.claimName(), member.Node)
+		}
+		if p.ctrl.isShortOfRoom(v, member.Node, roomForTrial) {
+			return refuse("", "node %s has too little disk space for a snapshot of %s", member.Node, v.claimName())
+		}
+	}
+	return nil
+}
+
+// FillingDisk describes a primary that is about to run out of room for one of the claims, or returns "".
+func (c *Controller) FillingDisk(namespace string, claims []string) string {
+	for _, name := range claims {
+		c.term.Cache.Lock()
+		claim := c.term.Cache.Claims[claimKey(namespace, name)]
+		c.term.Cache.Unlock()
+		if claim == nil {
+			continue
+		}
+
+		v, _ := c.findVolume(claim.Volume) // the next pass reports an error
+		if v != nil && c.isShortOfRoom(v, v.owner(), minRoom) {
+			return "node " + v.owner() + " is running out of disk space for " + v.claimName()
+		}
+	}
+	return ""
+}
+
+func (c *Controller) isShortOfRoom(v *volume, node string, room int64) bool {
+	if report, _ := c.reports.mirrorCopy(node, v.id()); report.Full || report.Exhausted {
+		return true
+	}
+
+	c.term.Cache.Lock()
+	defer c.term.Cache.Unlock()
+	balance := c.term.Cache.Balance(node)
+	return balance.Free != ledger.Unlimited && balance.ForData < room
+}
+
+// trialOf returns the trial that may undo the writes to one of the volumes, or nil.
+func (p *pass) trialOf(volumes ...*volume) *trialwait.Trial {
+	for _, v := range volumes {
+		if t := trialwait.OfClaim(p.term.Store, v.claimRef().Namespace, v.claimRef().Name); t != nil {
+			return t
+		}
+	}
+	return nil
+}
+
+// checkNoTrial refuses a user's request during a trial. It may be the way out of a stuck one.
+func (p *pass) checkNoTrial(volumes ...*volume) error {
+	if t := p.trialOf(volumes...); t != nil && !t.Stuck {
+		return refuse(t.Hint(), "%s", t.Reason())
+	}
+	return nil
+}

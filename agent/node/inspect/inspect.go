@@ -1,0 +1,103 @@
+// Package inspect prepares and examines this node's Pods for the trial of a release. It works inside
+// their network namespaces, because a closed project is not reachable from outside.
+package inspect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/internal/imagepull"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/container"
+)
+
+const (
+	// keepImages covers the preparation of a trial. The project's Closure keeps the images afterwards.
+	keepImages    = 40 * time.Minute
+	parallelPulls = 4
+)
+
+// Sandboxes gives access to the network namespaces of Pods, by UID.
+type Sandboxes interface {
+	Listeners(pod string) ([]netip.AddrPort, error)
+	Dial(ctx context.Context, pod, network, address string) (net.Conn, error)
+}
+
+// An Inspector implements InspectionPeerService, without authorization.
+type Inspector struct {
+	Sandboxes Sandboxes
+	// Address returns the address of a Pod. It is invalid if the Pod has none.
+	Address func(pod string) netip.Addr
+	Ensure  func(ctx context.Context, req imagepull.Request) (digest string, err error)
+	Unpack  func(ctx context.Context, digest string) error
+	// Keep exempts an image from garbage collection for some time.
+	Keep func(digest string, d time.Duration)
+}
+
+// PrepareImages pulls and unpacks images. The first failure ends all pulls.
+func (i *Inspector) PrepareImages(ctx context.Context, req *skeinv1.PrepareImagesRequest) (*skeinv1.PrepareImagesResponse, error) {
+	group, pullCtx := errgroup.WithContext(ctx)
+	group.SetLimit(parallelPulls)
+	for _, image := range req.GetImages() {
+		group.Go(func() error { return i.prepare(pullCtx, req.GetNamespace(), image) })
+	}
+
+	out := &skeinv1.PrepareImagesResponse{}
+	if err := group.Wait(); err != nil {
+		out.Problem = err.Error()
+	}
+	return out, ctx.Err()
+}
+
+func (i *Inspector) prepare(ctx context.Context, namespace string, image *skeinv1.NeededImage) error {
+	pinned := image.GetDigest()
+	digest, err := i.Ensure(ctx, imagepull.Request{
+		Reference: image.GetReference(), Namespace: namespace, Digest: pinned,
+		Policy: corev1.PullPolicy(image.GetPullPolicy()), Keys: image.GetKeys(),
+	})
+	if err != nil {
+		return err
+	}
+	if pinned != "" && digest != pinned { // Ensure has fallen back to the tag
+		return fmt.Errorf("the registry no longer has image %s (%.19s)", image.GetReference(), pinned)
+	}
+
+	i.Keep(digest, keepImages)
+	if err := i.Unpack(ctx, digest); err != nil {
+		return fmt.Errorf("unpack image %s: %w", image.GetReference(), err)
+	}
+	return nil
+}
+
+// OpenPorts returns the ports that are not bound to loopback. A Pod without a sandbox has none.
+func (i *Inspector) OpenPorts(_ context.Context, req *skeinv1.OpenPortsRequest) (*skeinv1.OpenPortsResponse, error) {
+	out := &skeinv1.OpenPortsResponse{Pods: map[string]*skeinv1.PortList{}}
+	for _, uid := range req.GetPodUids() {
+		listeners, err := i.Sandboxes.Listeners(uid)
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, container.ErrNotFound) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		var ports []int32
+		for _, l := range listeners {
+			if !l.Addr().IsLoopback() {
+				ports = append(ports, int32(l.Port()))
+			}
+		}
+		slices.Sort(ports)
+		out.Pods[uid] = &skeinv1.PortList{Ports: slices.Compact(ports)}
+	}
+	return out, nil
+}

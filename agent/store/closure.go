@@ -1,0 +1,28 @@
+package store
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/trialwait"
+)
+
+// checkClosure rejects a new Pod or debug container whose work the trial of a release may undo.
+// Another Pod on the project's claims waits in the scheduler instead, unless it names a node. A one-off
+// Pod of the project cannot wait, because its version may not match the data afterwards.
+func (s *Store) checkClosure(w *write) error {
+	pod := w.next.(*corev1.Pod)
+	old, exists := w.old.(*corev1.Pod)
+	canWait := pod.Spec.NodeName == "" && !trialwait.IsMember(pod)
+
+	var trial *trialwait.Trial
+	switch {
+	case exists && len(pod.Spec.EphemeralContainers) > len(old.Spec.EphemeralContainers):
+		trial = trialwait.Enclosing(s.state(), old)
+	case w.before == nil && !canWait:
+		trial = trialwait.Excluding(s.state(), pod)
+	}
+	if trial == nil {
+		return nil
+	}
+	return errorf(Refused, trial.Hint(), "%s%s", trial.Reason(), nothingChanged)
+}
