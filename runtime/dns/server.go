@@ -294,7 +294,7 @@ func (s *Server) answerLocal(src netip.Addr, out *dns.Msg, q dns.Question) {
 			b := s.zone.lookup(next.Question[0], s.cfg.Pods)
 			out.Rcode = b.rcode
 			out.Answer = append(out.Answer, b.rrs...)
-		} else if found := s.forwarder.resolve(src, next); found != nil {
+		} else if found := s.resolveUpstream(s.forwarder, src, next); found != nil {
 			out.Rcode = found.Rcode
 			out.Answer = append(out.Answer, found.Answer...)
 		} else {
@@ -307,12 +307,12 @@ func (s *Server) answerLocal(src netip.Addr, out *dns.Msg, q dns.Question) {
 }
 
 // forward answers a query from the upstreams.
-func (*Server) forward(via *forwarder, src netip.Addr, out, req *dns.Msg) {
+func (s *Server) forward(via *forwarder, src netip.Addr, out, req *dns.Msg) {
 	if !req.RecursionDesired {
 		out.Rcode = dns.RcodeRefused
 		return
 	}
-	found := via.resolve(src, req)
+	found := s.resolveUpstream(via, src, req)
 	if found == nil {
 		out.Rcode = dns.RcodeServerFailure
 		return

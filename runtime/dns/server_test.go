@@ -354,3 +354,36 @@ func BenchmarkQuestions(b *testing.B) {
 	})
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "questions/s")
 }
+
+func TestClosedClientIsNotForwarded(t *testing.T) {
+	var queries atomic.Int64
+	s := resolver(func(req *dns.Msg) *dns.Msg {
+		queries.Add(1)
+		return replyWithA(req)
+	})
+	s.Set(map[string]Entry{
+		"db":   {Name: "db.shop.svc", Addrs: addrs("10.96.0.1")},
+		"mail": {Name: "mail.shop.svc", Alias: "mail.example.com"},
+	})
+	clients := addrs("10.64.0.1", "10.64.0.2")
+	s.SetClients(map[netip.Addr]Client{clients[0]: {Namespace: "shop", Networks: []string{"default"}}})
+	expect := func(name string, want int) {
+		t.Helper()
+		for _, client := range clients {
+			if got := s.answer(client, new(dns.Msg).SetQuestion(name, dns.TypeA)).Rcode; got != want {
+				t.Errorf("%s from %s: got code %d, want %d", name, client, got, want)
+			}
+		}
+	}
+
+	s.SetClosed(clients)
+	expect("db.shop.svc.cluster.local.", dns.RcodeSuccess)
+	expect("mail.shop.svc.cluster.local.", dns.RcodeServerFailure)
+	expect("www.example.com.", dns.RcodeServerFailure)
+	if n := queries.Load(); n > 0 {
+		t.Errorf("the upstream got %d queries, want none", n)
+	}
+
+	s.SetClosed(nil)
+	expect("www.example.com.", dns.RcodeSuccess)
+}

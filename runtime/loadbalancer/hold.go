@@ -205,7 +205,7 @@ func (t *Table) holdPacket(id uint32, c connectionID) (f Frontend, ok bool) {
 	case !found || !t.inSync: // repeating the hook might queue it again
 		t.verdict(id, verdictDrop)
 		return f, false
-	case !t.frontends[f].service.Hold:
+	case !t.holds(f, c):
 		t.verdict(id, verdictRepeat)
 		return f, false
 	}
@@ -223,6 +223,15 @@ func (t *Table) holdPacket(id uint32, c connectionID) (f Frontend, ok bool) {
 	}
 	t.hold.packets[f][c] = heldPacket{id, time.Now()}
 	return f, true
+}
+
+// holds reports whether a connection to a frontend must wait.
+func (t *Table) holds(f Frontend, c connectionID) bool {
+	front := t.frontends[f]
+	if front == nil {
+		return false
+	}
+	return front.service.Hold || t.cfg.Closures.Pauses(f, c.src.Addr())
 }
 
 // frontendOf finds the frontend of a TCP connection in the same order as the chain "choose".
@@ -254,10 +263,13 @@ func (t *Table) frontendOf(c connectionID) (Frontend, bool) {
 // mu, and has just written the table.
 func (t *Table) releaseHeld() {
 	for f, packets := range t.hold.packets {
-		if fe := t.frontends[f]; fe == nil || !fe.service.Hold {
-			for _, p := range packets {
+		for c, p := range packets {
+			if !t.holds(f, c) {
 				t.verdict(p.id, verdictRepeat)
+				delete(packets, c)
 			}
+		}
+		if len(packets) == 0 {
 			delete(t.hold.packets, f)
 		}
 	}

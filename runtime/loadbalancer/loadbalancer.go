@@ -126,6 +126,7 @@ type Config struct {
 	LocalPods []Pod
 	Policy    Policy
 	Aliases   []Alias
+	Closures  Closures
 	// Router, if valid, is the local address from which the HTTP router connects to its backends.
 	// Unlike the host's other connections, the router's connections are subject to the Policy of
 	// local Pods. Pods see these connections as coming from RouterSource, and other backends see
@@ -182,4 +183,6 @@ type Change struct {
 	AgentFloating *netip.Addr
 	// Aliases must be set whenever a frontend that an Alias names is added or deleted.
 	Aliases *[]Alias
+	// Closures must be set whenever a frontend that it names changes.
+	Closures *Closures
 }

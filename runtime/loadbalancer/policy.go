@@ -11,7 +11,7 @@ import (
 
 // syncNodeSets updates the sets that are recomputed in full on each change. Recomputing them is
 // cheap, because they hold only entries that concern this node.
-func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) {
+func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) error {
 	want := map[*nftables.Set]map[string][]byte{}
 	l := t.layout
 	reset := func(sets ...*nftables.Set) {
@@ -64,6 +64,12 @@ func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) {
 		reset(l.isolatedIn, l.isolatedOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts)
 		t.policySets(want, cfg.Policy)
 	}
+	if change.Closures != nil {
+		reset(l.closed, l.members, l.paused, l.exempt)
+		if err := t.closureSets(want, cfg.Closures); err != nil {
+			return err
+		}
+	}
 	for s, elems := range want {
 		current := t.elems[s]
 		for key, val := range current {
@@ -78,6 +84,7 @@ func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) {
 		}
 		t.elems[s] = elems
 	}
+	return nil
 }
 
 // syncLocalPodSets updates the sets of local Pods. It builds keys only for Pods that differ from

@@ -16,6 +16,7 @@ func itoa(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
 // rules fills the chains. No rule uses the result of one lookup as the key of another, because nft
 // cannot print such rules.
 func (l *layout) rules(c *nftables.Conn, cfg Config) {
+	l.closureRules(c, cfg)
 	if cfg.Router.Is4() {
 		l.routerRules(c, cfg) // first, because they override the general translations
 	}
@@ -42,6 +43,7 @@ func (l *layout) dnatRules(c *nftables.Conn, cfg Config) {
 	l.rule(c, l.sticky, append([]expr.Any{saddr(regB)}, l.translateAddress(slot)...)...)
 	l.rule(c, l.pick, loadConn(reg0), inSet(l.restricted), loadConn(reg0), toBigEndian(), saddr(reg1), notIn(l.clients), drop())
 	l.rule(c, l.pick, loadConn(reg0), mapTo(l.counts), setScratch())
+	l.pauseRules(c)
 	l.rule(c, l.pick, loadScratch(reg0), verdictMap(l.dispatch))
 	l.rule(c, l.choose, daddr(reg0), l4proto(reg1), dport(reg2), mapTo(l.svc), setConn(), verdictTo(expr.VerdictGoto, l.pick))
 	l.rule(c, l.choose, daddr(reg0), mapTo(l.allPorts), setConn(), verdictTo(expr.VerdictGoto, l.pick))

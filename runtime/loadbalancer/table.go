@@ -154,6 +154,7 @@ func fullChange(cfg Config) Change {
 	return Change{
 		Put: cfg.Frontends, Nodes: &cfg.Nodes, Tunneled: &cfg.Tunneled, LocalPods: &cfg.LocalPods, Policy: &cfg.Policy,
 		Peers: &cfg.Peers, Floating: &cfg.Floating, Aliases: &cfg.Aliases, RouterSource: &cfg.RouterSource, AgentFloating: &cfg.AgentFloating,
+		Closures: &cfg.Closures,
 	}
 }
 
@@ -183,6 +184,9 @@ func (t *Table) configAfter(change Change) Config {
 	}
 	if change.RouterSource != nil {
 		cfg.RouterSource = *change.RouterSource
+	}
+	if change.Closures != nil {
+		cfg.Closures = *change.Closures
 	}
 	if change.Aliases != nil {
 		cfg.Aliases = *change.Aliases
@@ -244,7 +248,9 @@ func (t *Table) write(cfg Config, change Change) error {
 			return err
 		}
 	}
-	t.syncNodeSets(b, cfg, change)
+	if err := t.syncNodeSets(b, cfg, change); err != nil {
+		return err
+	}
 	if err := b.flush(); err != nil {
 		return fmt.Errorf("update table %s: %w", Name, err)
 	}

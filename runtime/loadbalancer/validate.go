@@ -66,6 +66,11 @@ func validate(c Change) error {
 			}
 		}
 	}
+	if c.Closures != nil {
+		if err := c.Closures.validate(); err != nil {
+			return err
+		}
+	}
 	if c.Policy != nil {
 		return validatePolicy(*c.Policy)
 	}

@@ -33,6 +33,7 @@ type backendState struct {
 	endpoints []*endpoint
 	protocol  route.Protocol
 	wakeable  bool
+	held      bool
 	outside   *Outside
 	replaced  chan struct{}
 }
@@ -49,7 +50,7 @@ func (b *backend) setState(state *backendState) {
 }
 
 func (b *backend) update(config *Backend) {
-	state := &backendState{protocol: config.Protocol, wakeable: config.Wakeable, outside: config.Outside}
+	state := &backendState{protocol: config.Protocol, wakeable: config.Wakeable, held: config.Held, outside: config.Outside}
 	down := map[netip.AddrPort]bool{}
 	listed := map[netip.AddrPort]bool{}
 	for _, addr := range config.Down {

@@ -74,6 +74,9 @@ type Backend struct {
 	// Wakeable is true if the Service's workload starts on demand. Requests then wait for an
 	// endpoint instead of failing, and the agent is notified.
 	Wakeable bool `json:"wakeable,omitempty"`
+	// Held makes new requests wait while the Service's project is in a trial. The backend must also be
+	// Wakeable and have no Endpoints, for requests that were just admitted and for older routers.
+	Held bool `json:"held,omitempty"`
 	// Outside is set if the backend is a route.OutsideHost instead of a Service.
 	Outside *Outside `json:"outside,omitempty"`
 }

@@ -46,6 +46,7 @@ type exchange struct {
 	outbound target
 	upgrade  bool
 	watchdog watchdog
+	stream   streamState
 	state    *backendState // used for the current attempt
 	endpoint *endpoint     // acquired for the current attempt
 	deadline *time.Timer   // enforces the rule's Timeouts; may be nil

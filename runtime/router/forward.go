@@ -78,6 +78,8 @@ func (x *exchange) forward() {
 
 	x.backend.begin()
 	defer x.backend.end()
+	x.detectStream(nil)
+	defer x.endStream()
 	defer func() {
 		if x.endpoint != nil {
 			x.endpoint.release()
@@ -136,6 +138,7 @@ var serverName = []string{"skein"}
 
 func (x *exchange) prepareResponse(res *http.Response) {
 	x.observe()
+	x.detectStream(res)
 	x.unsent = res.ContentLength
 	// The Ingress conformance tests require a Server header.
 	if res.Header["Server"] == nil {

@@ -166,6 +166,8 @@ func (x *exchange) admit() bool {
 		x.redirect(http.StatusFound, o.AppRoot)
 	case o.CORS != nil && isPreflight(x.in):
 		x.WriteHeader(http.StatusNoContent) // browsers send no credentials with a preflight request
+	case x.heldBackend() != nil:
+		return x.awaitRelease() && x.admit()
 	case o.BasicAuth != nil && !x.authenticate(o.BasicAuth):
 	case o.ForwardAuth != nil && !x.authorize():
 	case o.MaxBodyBytes > 0 && x.in.ContentLength > o.MaxBodyBytes:

@@ -59,7 +59,7 @@ const (
 	maxReplayBytes = 64 << 10
 )
 
-// Limits on requests that wait for a Wakeable backend.
+// Limits on requests that wait for a Wakeable or Held backend.
 const (
 	wakeTimeout          = 2 * time.Minute
 	maxWaitingPerBackend = 1000
@@ -67,6 +67,9 @@ const (
 	// listenTimeout is how long a woken Pod without a readiness probe may take to open its port.
 	listenTimeout = time.Minute
 )
+
+// streamAfter is how long a gRPC call, or a response of unknown length, takes to count as a stream.
+const streamAfter = time.Second
 
 // Limits on the copies of requests that mirrors receive.
 const (

@@ -91,7 +91,7 @@ func (s *Server) Stats() routestats.Stats {
 	}
 	for key, b := range s.backends {
 		b.mu.Lock()
-		if b.stats.Requests > 0 {
+		if b.stats.Requests > 0 || b.stats.Active > 0 {
 			stats.Backends[key] = b.stats
 		}
 		b.mu.Unlock()

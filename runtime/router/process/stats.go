@@ -61,6 +61,7 @@ func sum(all ...routestats.Stats) routestats.Stats {
 			b.Requests += t.Requests
 			b.Active += t.Active
 			b.Waiting += t.Waiting
+			b.Streams += t.Streams
 			if t.LastUsed.After(b.LastUsed) {
 				b.LastUsed = t.LastUsed
 			}
@@ -113,6 +114,7 @@ func retire(retired, last routestats.Stats, now time.Time) routestats.Stats {
 		}
 		b.Active = 0
 		b.Waiting = 0
+		b.Streams = 0
 		total.Backends[name] = b
 	}
 	return total
