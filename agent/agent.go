@@ -208,6 +208,7 @@ func (a *Agent) assemble() error {
 		ClusterBackups: scheduledBackups{a},
 		Maintenance:    maintainedCluster{a},
 		Admitter:       admitter{a},
+		AwaitClosure:   a.awaitClosureOn,
 		AddressRoutes:  a.addressRouteConfig(),
 		Activity:       use,
 		Inspector:      a.inspector,

@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/sysinfo"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -173,6 +174,7 @@ func (a *Agent) openConsensus() error {
 			{Kind: object.KindSite},
 			{Kind: object.KindTLSCertificate},
 			{Kind: object.KindGatewayAddress},
+			{Kind: release.KindClosure},
 			{Kind: object.KindPod, Index: object.NodeIndex(a.cfg.Name)},
 			{Kind: object.KindVolumeAssignment, Index: object.NodeIndex(a.cfg.Name)},
 		},

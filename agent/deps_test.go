@@ -149,6 +149,7 @@ var leaderImports = map[string][]string{
 	"autopilot":             {"cache", "controller"},
 	"volume/backup":         {"cache", "controller"},
 	"dnsrecords":            {"cache", "controller"},
+	"closure":               {"cache", "controller"},
 	"cronjob":               {"cache", "controller"},
 	"volume/ephemeral":      {"cache", "controller"},
 	"ingress":               {"cache", "controller"},

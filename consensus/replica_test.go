@@ -407,3 +407,22 @@ func TestLargeReplicaIsWrittenLessOften(t *testing.T) {
 		}
 	})
 }
+
+func TestReplicaSavesOnRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "replica")
+		s := newSource(t)
+		write(t, s, "a", "1", "n1")
+		r, _ := replicate(t, path, &fakeSource{store: s})
+		synctest.Wait()
+		write(t, s, "a", "2", "n1")
+		synctest.Wait()
+
+		if err := r.Save(); err != nil {
+			t.Fatal(err)
+		}
+		if got := body(NewReplica(ReplicaConfig{Path: path}).Store(), "a"); got != "2" {
+			t.Errorf("the file has a = %s, want 2", got)
+		}
+	})
+}

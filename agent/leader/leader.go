@@ -9,7 +9,7 @@
 //	       → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
 //	       → workload
-//	       → cronjob · releases · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam · addressroute · dnsrecords · quotastatus · policystatus · apiservices
+//	       → cronjob · closure · releases · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam · addressroute · dnsrecords · quotastatus · policystatus · apiservices
 //	       → controller → cache
 //
 // Every controller reads the cache, which follows the store, plans without side effects, and
@@ -36,6 +36,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/autoscale"
 	"github.com/skein-dev/skein/agent/leader/backupschedule"
 	"github.com/skein-dev/skein/agent/leader/certificate"
+	"github.com/skein-dev/skein/agent/leader/closure"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/cronjob"
 	"github.com/skein-dev/skein/agent/leader/disruption"
@@ -93,6 +94,8 @@ type Config struct {
 	Sampler autoscale.Sampler
 	// Activity fetches the use of Services from nodes. If nil, no Deployment sleeps.
 	Activity sleep.Sampler
+	// AwaitClosure asks a node about the closure of a project. Trials require it.
+	AwaitClosure closure.Caller
 	// VolumeUsage fetches volume usage from nodes. If nil, there are no warnings about full
 	// volumes.
 	VolumeUsage size.UsageFetcher
@@ -213,12 +216,13 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	r.releases = releases.New(t, releases.Config{
 		Volumes: volumes, Files: l.cfg.Files, Objects: l.cfg.Objects, ActAs: l.cfg.ActAs, Generation: l.cfg.Generation,
 		Inspector: l.cfg.Inspector, TrialVolumes: trialVolumes{volumes, t.Store, l.cfg.DataWork},
+		Closures: func() releases.Closures { return closure.Nodes{Term: t, Call: l.cfg.AwaitClosure} },
 	})
 	r.controllers = append(r.controllers, r.releases.Controller())
 	r.garbage = gc
 	r.rebalancer = l.newRebalancer(t, owners, disruptions, volumes)
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())
-	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller(), namespaces.New(t))
+	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller(), namespaces.New(t), closure.NewController(t))
 	if l.cfg.Objects != nil {
 		r.controllers = append(r.controllers, gatewayaddress.New(t, l.cfg.Objects()).Controller())
 	}

@@ -260,6 +260,7 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 			w.needsSlot = false // release the start slot to other Pods
 			return time.Time{}, false, err
 		}
+		w.awaitMembership(ctx, pod, addr, statuses)
 	}
 	if w.recordResizeRestarts(pod, statuses) {
 		w.report(ctx, pod, statuses) // the restart may take the whole grace period

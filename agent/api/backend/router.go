@@ -17,6 +17,7 @@ type Router interface {
 type Activity interface {
 	RouterRequests(ctx context.Context, req *skeinv1.RouterRequestsRequest) (*skeinv1.RouterRequestsResponse, error)
 	ServiceActivity(ctx context.Context, req *skeinv1.ServiceActivityRequest) (*skeinv1.ServiceActivityResponse, error)
+	AwaitClosure(ctx context.Context, req *skeinv1.AwaitClosureRequest) error
 	WakeService(ctx context.Context, req *skeinv1.WakeServiceRequest) (*skeinv1.WakeServiceResponse, error)
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -68,7 +69,7 @@ func (p *peerHandler) Follow(ctx context.Context, req *skeinv1.FollowRequest, st
 func MayFollow(node string, sel *skeinv1.Selector) error {
 	switch sel.GetKind() {
 	case object.KindNode, object.KindImage, object.KindKeyring, object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy, object.KindAddressPool,
-		object.KindRouter, object.KindSite, object.KindTLSCertificate, object.KindGatewayAddress:
+		object.KindRouter, object.KindSite, object.KindTLSCertificate, object.KindGatewayAddress, release.KindClosure:
 		return nil
 	case object.KindPod, object.KindVolumeAssignment:
 		if sel.GetIndex() == object.NodeIndex(node) {

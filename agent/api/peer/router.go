@@ -49,3 +49,17 @@ func (h *routerHandler) WakeService(ctx context.Context, req *skeinv1.WakeServic
 	}
 	return h.Cfg.Activity.WakeService(ctx, req)
 }
+
+// AwaitClosure waits for this node to close or open a project. Any node may hold clients until it is open.
+func (h *routerHandler) AwaitClosure(ctx context.Context, req *skeinv1.AwaitClosureRequest) (*skeinv1.AwaitClosureResponse, error) {
+	if req.GetStep() != skeinv1.AwaitClosureRequest_STEP_OPEN {
+		if err := h.RequireVoter(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	if err := h.Cfg.Activity.AwaitClosure(ctx, req); err != nil {
+		return nil, backend.Errorf(connect.CodeUnavailable, backend.ExitFailed, "", "%v", err)
+	}
+	return &skeinv1.AwaitClosureResponse{}, nil
+}

@@ -21,6 +21,9 @@ func (t *DataPlane) Admit(ctx context.Context, pod *corev1.Pod, addr netip.Addr)
 	if err := t.checkLimit(pod.Namespace); err != nil {
 		return err
 	}
+	if err := t.awaitClosure(ctx, pod); err != nil {
+		return err
+	}
 
 	local := newLocalPod(pod, addr)
 	return t.submit(ctx, &podChange{uid: string(pod.UID), pod: &local})
@@ -100,6 +103,9 @@ func (t *DataPlane) applyPodChanges(ctx context.Context, batch []*podChange) err
 			removed = append(removed, removedEndpoint{addr: old.Addr, dead: true, lazy: len(old.hostPorts) == 0})
 		} else {
 			t.localPods[p.uid] = *p.pod
+			if !exists {
+				t.closeIfDeleted(p.uid, *p.pod)
+			}
 			for f := range p.pod.hostPorts {
 				touched[f] = true
 			}

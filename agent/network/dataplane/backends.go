@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/notify"
 	"github.com/skein-dev/skein/internal/route"
@@ -67,7 +68,7 @@ func (t *DataPlane) BackendsVersion() uint64 {
 // observe records the changes in a batch for BackendsVersion.
 func (f *backendFeed) observe(b state.Batch) {
 	relevant := func(key state.Key) bool {
-		return key.Kind == object.KindService || key.Kind == object.KindEndpointSlice
+		return key.Kind == object.KindService || key.Kind == object.KindEndpointSlice || key.Kind == release.KindClosure
 	}
 	for _, row := range b.Puts {
 		if relevant(row.Key) {
@@ -127,6 +128,9 @@ func (t *DataPlane) Backends(add, drop []string) map[string]*router.Backend {
 				b = t.outsideBackend(key, host, w.port)
 			} else {
 				b = t.backend(t.model.services[key], w)
+				if t.holdsBackend(key, len(b.Endpoints)) {
+					b = &router.Backend{Down: b.Down, Protocol: b.Protocol, Wakeable: true, Held: true}
+				}
 			}
 			if w.last == nil || !sameBackend(w.last, b) {
 				out[name] = b
@@ -146,7 +150,7 @@ func parseBackend(name string) (service state.Key, port string) {
 
 func sameBackend(a, b *router.Backend) bool {
 	return slices.Equal(a.Endpoints, b.Endpoints) && slices.Equal(a.Down, b.Down) && a.Protocol == b.Protocol && a.Wakeable == b.Wakeable &&
-		ptr.Equal(a.Outside, b.Outside)
+		a.Held == b.Held && ptr.Equal(a.Outside, b.Outside)
 }
 
 // touchBackends schedules the backends of the given Services for recomputation. The caller holds

@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/routernet"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/notify"
 	"github.com/skein-dev/skein/runtime/container"
@@ -51,6 +52,7 @@ type Table interface {
 	Repair(ctx context.Context) (bool, error)
 	Watch(ctx context.Context, changed func()) error
 	Check(ctx context.Context) ([]string, error)
+	ClosedPods() ([]netip.Addr, error)
 	Forget(stale loadbalancer.Stale) (uint, error)
 	Connections(peers []netip.Addr) ([]loadbalancer.Connection, error)
 	Traffic(ctx context.Context) (map[loadbalancer.Frontend]loadbalancer.Traffic, error)
@@ -92,6 +94,7 @@ type Names interface {
 	Set(all map[string]dns.Entry)
 	Apply(put map[string]dns.Entry, deleted []string)
 	SetClients(all map[netip.Addr]dns.Client)
+	SetClosed(addrs []netip.Addr)
 	Run(ctx context.Context) error
 }
 
@@ -161,6 +164,8 @@ type Config struct {
 	BeforeAck func(ctx context.Context) error
 	// Wake asks the leader to start the sleeping workloads of a Service.
 	Wake func(ctx context.Context, service state.Key) error
+	// AwaitOpen calls DataPlane.AwaitOpen on another node.
+	AwaitOpen func(ctx context.Context, node, namespace string) error
 	// Connect opens and closes a TCP connection. If it is nil, held connections are released as soon
 	// as a Pod is ready.
 	Connect func(ctx context.Context, at netip.AddrPort) error
@@ -176,6 +181,7 @@ type DataPlane struct {
 	loopback       *loopback
 	retargetSignal notify.Signal // retargeted has new entries
 	mtuChanged     notify.Signal // the Pod MTU has changed
+	tableFailed    notify.Signal // tableErr was set
 	floating       *floating
 	pending        podChangeQueue
 	demandChanged  notify.Signal
@@ -187,6 +193,7 @@ type DataPlane struct {
 	model          *model
 	index          uint64 // last log index applied to the model
 	initialized    bool   // the table has been written
+	tableErr       error  // a change was not written, so the table must be written in full
 	stopping       bool   // the agent no longer accepts connections to the API
 	lastOverlayErr string // last logged overlay error
 	suspect        map[string]bool
@@ -197,8 +204,10 @@ type DataPlane struct {
 	tunnels        []netip.Addr                           // nodes reached over VXLAN, as written to the table
 	retargeted     map[loadbalancer.Frontend][]netip.Addr // new targets of changed UDP frontends
 	backends       backendFeed
-	demands        map[state.Key]*demand // by on-demand Service
-	closedUntil    time.Time             // see ClosePorts
+	demands        map[state.Key]*demand   // by on-demand Service
+	closedUntil    time.Time               // see ClosePorts
+	held           map[string]*heldProject // by namespace
+	closedPods     map[string]bool         // by UID; see mustClose
 
 	routerFrontends map[loadbalancer.Frontend]loadbalancer.Service // as written to the table
 }
@@ -210,6 +219,7 @@ func New(cfg Config) *DataPlane {
 		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, cfg.Ranges, log), acks: newAcks(cfg.BeforeAck, cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), loopback: newLoopback(cfg.Listen), retargetSignal: notify.New(), mtuChanged: notify.New(),
 		retargeted: map[loadbalancer.Frontend][]netip.Addr{}, backends: newBackendFeed(),
 		demands: map[state.Key]*demand{}, demandChanged: notify.New(), wakes: make(chan state.Key, 256),
+		held: map[string]*heldProject{}, closedPods: map[string]bool{}, tableFailed: notify.New(),
 		model: newModel(cfg.Node, cfg.Ranges), suspect: map[string]bool{}, localPods: map[string]localPod{}, ready: make(chan struct{}),
 	}
 }
@@ -217,7 +227,13 @@ func New(cfg Config) *DataPlane {
 // selectors returns the kinds that the DataPlane watches.
 func (t *DataPlane) selectors() []state.Selector {
 	return []state.Selector{
-		{Kind: object.KindNode, Late: true}, {Kind: object.KindService}, {Kind: object.KindEndpointSlice}, {Kind: object.KindResolvedNetworkPolicy}, {Kind: object.KindAddressPool}, {Kind: object.KindGatewayAddress},
+		{Kind: object.KindNode, Late: true},
+		{Kind: object.KindService},
+		{Kind: object.KindEndpointSlice},
+		{Kind: object.KindResolvedNetworkPolicy},
+		{Kind: object.KindAddressPool},
+		{Kind: object.KindGatewayAddress},
+		{Kind: release.KindClosure},
 	}
 }
 
@@ -394,6 +410,9 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) (rerouted boo
 	if diff.nodes || diff.probes {
 		t.updateTopology()
 	}
+	if t.tableErr != nil {
+		return diff.nodes // writeTable acknowledges the index
+	}
 	withdrawn := slices.ContainsFunc(diff.removed, func(d removedEndpoint) bool { return !d.dead }) // the endpoint's Pod may be terminating
 	if diff.endpoints && (t.model.terminating > 0 || withdrawn || diff.unready) {                   // a node that shuts down waits for its unready Pods
 		t.acks.reached(b.Index)
@@ -406,6 +425,34 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) (rerouted boo
 // initialize writes the full state for the first time. It is retried until it succeeds.
 func (t *DataPlane) initialize(ctx context.Context) {
 	t.setOverlay(ctx)
+	if !t.writeTable(ctx) {
+		return
+	}
+
+	t.initialized = true
+	t.updateTopology()
+	close(t.ready)
+}
+
+// writeTable writes the whole table and acknowledges the model's index. It reports whether it succeeded.
+func (t *DataPlane) writeTable(ctx context.Context) bool {
+	t.tableErr = t.adoptClosed()
+	if t.tableErr == nil {
+		t.tableErr = t.setTable(ctx)
+	}
+
+	if t.tableErr != nil {
+		if ctx.Err() == nil {
+			t.log.Error("failed to write Service table", "err", t.tableErr)
+		}
+		return false
+	}
+	t.acks.reached(t.index)
+	return true
+}
+
+// setTable computes and writes the table, the DNS records and the loopback ports.
+func (t *DataPlane) setTable(ctx context.Context) error {
 	maps.DeleteFunc(t.demands, func(key state.Key, _ *demand) bool { return t.model.services[key] == nil })
 	t.peers = t.returnPeers()
 	t.tunnels = t.tunneled()
@@ -432,17 +479,9 @@ func (t *DataPlane) initialize(ctx context.Context) {
 	t.addProbeService(cfg.Frontends)
 	t.cfg.Names.Set(names)
 	t.cfg.Names.SetClients(t.dnsClients())
-	t.loopback.update(&loadbalancer.Change{Put: cfg.Frontends}, t.cfg.Address)
-	if err := t.cfg.Table.Set(ctx, cfg); err != nil {
-		if ctx.Err() == nil {
-			t.log.Error("failed to write Service table", "err", err)
-		}
-		return
-	}
-	t.initialized = true
-	t.updateTopology()
-	close(t.ready)
-	t.acks.reached(t.index)
+	cfg.Closures = t.syncClosures()
+	t.loopback.update(&loadbalancer.Change{Put: cfg.Frontends, Closures: &cfg.Closures}, t.cfg.Address)
+	return t.cfg.Table.Set(ctx, cfg)
 }
 
 // change recomputes the given Services, adds the differences to change and applies it.
@@ -490,7 +529,7 @@ func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, ser
 	if len(put)+len(deleted) > 0 {
 		t.cfg.Names.Apply(put, deleted)
 	}
-	if len(change.Put)+len(change.Delete) == 0 && change.Nodes == nil && change.Tunneled == nil && change.LocalPods == nil && change.Policy == nil && change.Peers == nil && change.Floating == nil {
+	if len(change.Put)+len(change.Delete) == 0 && change.Nodes == nil && change.Tunneled == nil && change.LocalPods == nil && change.Policy == nil && change.Peers == nil && change.Floating == nil && !t.hasClosures() {
 		return
 	}
 	if err := t.apply(ctx, change); err != nil && ctx.Err() == nil {
@@ -501,8 +540,17 @@ func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, ser
 // apply writes a change to the table, and to the loopback proxy for ports that the table cannot
 // handle.
 func (t *DataPlane) apply(ctx context.Context, change *loadbalancer.Change) error {
+	if t.hasClosures() {
+		change.Closures = new(t.syncClosures())
+	}
 	t.loopback.update(change, t.cfg.Address)
-	return t.cfg.Table.Apply(ctx, *change)
+
+	err := t.cfg.Table.Apply(ctx, *change)
+	if err != nil && t.tableErr == nil {
+		t.tableErr = err
+		t.tableFailed.Notify()
+	}
+	return err
 }
 
 func remove(list []loadbalancer.Frontend, f loadbalancer.Frontend) []loadbalancer.Frontend {

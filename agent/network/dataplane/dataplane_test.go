@@ -59,7 +59,11 @@ func newFixture(t *testing.T, sandboxes ...container.Sandbox) *fixture {
 }
 
 func newFixtureWithStore(t *testing.T, store *state.Store, index uint64, sandboxes ...container.Sandbox) *fixture {
-	w := &fixture{T: t, store: store, index: index, table: &dataplanetest.Table{}, overlay: &dataplanetest.Fabric{}, names: &dataplanetest.Names{}, changed: make(chan struct{}), brokenLinks: make(chan loadbalancer.Pod)}
+	return newFixtureWithTable(t, store, index, &dataplanetest.Table{}, sandboxes...)
+}
+
+func newFixtureWithTable(t *testing.T, store *state.Store, index uint64, table *dataplanetest.Table, sandboxes ...container.Sandbox) *fixture {
+	w := &fixture{T: t, store: store, index: index, table: table, overlay: &dataplanetest.Fabric{}, names: &dataplanetest.Names{}, changed: make(chan struct{}), brokenLinks: make(chan loadbalancer.Pod)}
 	w.dp = New(Config{
 		Node: "n1", Address: netip.MustParseAddr("192.0.2.1"), Port: 30021, Replica: w, Table: w.table, Overlay: w.overlay, Names: w.names,
 		Sandboxes: func(context.Context) ([]container.Sandbox, error) { return sandboxes, nil },
@@ -83,6 +87,10 @@ func newFixtureWithStore(t *testing.T, store *state.Store, index uint64, sandbox
 			defer w.mu.Unlock()
 			w.acked = index
 			return nil
+		},
+		AwaitOpen: func(ctx context.Context, _, _ string) error {
+			pause(ctx, openDelay)
+			return ctx.Err()
 		},
 		LeaderChanged: func() <-chan struct{} { return nil },
 		Links: func(ctx context.Context, onBroken func(string, netip.Addr)) error {

@@ -112,7 +112,7 @@ func (t *DataPlane) connectionHeld(f loadbalancer.Frontend, port uint16) {
 }
 
 // serveDemands starts the goroutines that hold connections, wake workloads and wait for new Pods to
-// listen, as on-demand Services need them.
+// listen, as on-demand Services and held projects need them.
 func (t *DataPlane) serveDemands(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -126,12 +126,17 @@ func (t *DataPlane) serveDemands(ctx context.Context) error {
 		case <-t.demandChanged:
 		}
 		t.mu.Lock()
-		for key, d := range t.demands {
-			if !holding {
-				holding = true
-				wg.Go(func() { t.holdConnections(ctx) })
+		if !holding && len(t.demands)+len(t.held) > 0 {
+			holding = true
+			wg.Go(func() { t.holdConnections(ctx) })
+		}
+		for namespace, p := range t.held {
+			if p.phase == awaitingNodes && !p.resuming {
+				p.resuming = true
+				wg.Go(func() { t.resume(ctx, namespace, p) })
 			}
-
+		}
+		for key, d := range t.demands {
 			d.requested = d.requested || key == woken
 			if d.requested && !d.waking {
 				d.waking = true
@@ -258,12 +263,22 @@ func (t *DataPlane) refuses(ctx context.Context, at netip.AddrPort) bool {
 	return errors.Is(t.cfg.Connect(ctx, at), syscall.ECONNREFUSED)
 }
 
-// AwaitIndex waits until the changes to Services up to a log index are in effect.
+// AwaitIndex waits until the changes to Services and Closures up to a log index are in effect.
 func (t *DataPlane) AwaitIndex(ctx context.Context, index uint64) error {
+	return t.await(ctx, func() bool { return t.index >= index })
+}
+
+// await waits until the table has a model for which done returns true. It fails if the table cannot be
+// written. done is called with mu held.
+func (t *DataPlane) await(ctx context.Context, done func() bool) error {
 	for {
 		t.mu.Lock()
-		reached := t.initialized && t.index >= index
+		reached := t.initialized && done()
+		err := t.tableErr
 		t.mu.Unlock()
+		if err != nil {
+			return err
+		}
 		if reached {
 			return nil
 		}

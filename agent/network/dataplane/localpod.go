@@ -19,6 +19,7 @@ import (
 type localPod struct {
 	loadbalancer.Pod
 	attachment
+	name      string // empty for an adopted sandbox whose Pod is unknown
 	namespace string
 	labels    map[string]string
 	ports     map[string]loadbalancer.PortRange // by name
@@ -27,7 +28,7 @@ type localPod struct {
 
 func newLocalPod(pod *corev1.Pod, addr netip.Addr) localPod {
 	l := localPod{
-		Pod: loadbalancer.Pod{Addr: addr, Link: network.LinkName(string(pod.UID))}, namespace: pod.Namespace, labels: pod.Labels,
+		Pod: loadbalancer.Pod{Addr: addr, Link: network.LinkName(string(pod.UID))}, name: pod.Name, namespace: pod.Namespace, labels: pod.Labels,
 		ports: map[string]loadbalancer.PortRange{}, hostPorts: map[loadbalancer.Frontend]uint16{}, attachment: attachmentOf(pod),
 	}
 	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
@@ -55,7 +56,7 @@ func newLocalPod(pod *corev1.Pod, addr netip.Addr) localPod {
 }
 
 func (l localPod) equal(o localPod) bool {
-	return l.Pod == o.Pod && l.namespace == o.namespace && maps.Equal(l.labels, o.labels) && maps.Equal(l.ports, o.ports) && maps.Equal(l.hostPorts, o.hostPorts) &&
+	return l.Pod == o.Pod && l.name == o.name && l.namespace == o.namespace && maps.Equal(l.labels, o.labels) && maps.Equal(l.ports, o.ports) && maps.Equal(l.hostPorts, o.hostPorts) &&
 		l.attachment.equal(o.attachment)
 }
 
@@ -69,9 +70,15 @@ func (t *DataPlane) pods() []loadbalancer.Pod {
 	return out
 }
 
-// hostPorts returns the frontends that forward host ports to local Pods.
+// hostPorts returns the frontends that forward host ports to local Pods. The ports of a held project
+// remain while it has no Pods.
 func (t *DataPlane) hostPorts() map[loadbalancer.Frontend]loadbalancer.Service {
 	out := map[loadbalancer.Frontend]loadbalancer.Service{}
+	for _, p := range t.held {
+		for f := range p.hostPorts {
+			out[f] = loadbalancer.Service{PreserveSource: true}
+		}
+	}
 	for _, l := range t.localPods {
 		for f, port := range l.hostPorts {
 			if t.isAgentPort(f) {

@@ -22,6 +22,7 @@ import (
 const (
 	maxLoopbackPorts      = 512 // maximum number of proxied ports
 	loopbackRetryInterval = 5 * time.Second
+	loopbackPollInterval  = 50 * time.Millisecond
 	loopbackDialTimeout   = 2 * time.Minute // timeout for connecting to a Pod, which may be asleep
 )
 
@@ -31,7 +32,8 @@ type loopback struct {
 	wake   notify.Signal
 
 	mu      sync.Mutex
-	desired map[netip.AddrPort]netip.AddrPort // listen address to target
+	desired map[netip.AddrPort]netip.AddrPort      // listen address to target
+	paused  map[loadbalancer.Frontend][]netip.Addr // see loadbalancer.Closures
 }
 
 func newLoopback(listen func(context.Context, netip.AddrPort) (net.Listener, error)) *loopback {
@@ -44,6 +46,9 @@ func newLoopback(listen func(context.Context, netip.AddrPort) (net.Listener, err
 func (l *loopback) update(c *loadbalancer.Change, self netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if c.Closures != nil {
+		l.paused = c.Closures.Paused
+	}
 	c.Delete = slices.DeleteFunc(c.Delete, func(f loadbalancer.Frontend) bool {
 		if f.Protocol == loadbalancer.TCP {
 			delete(l.desired, loopbackAddr(f))
@@ -77,12 +82,8 @@ func (l *loopback) run(ctx context.Context) error {
 	if l.listen == nil {
 		return nil
 	}
-	type listener struct {
-		net.Listener
-		to netip.AddrPort
-	}
 	var wg sync.WaitGroup
-	active := map[netip.AddrPort]listener{}
+	active := map[netip.AddrPort]net.Listener{}
 	defer wg.Wait()
 	defer func() {
 		for _, h := range active {
@@ -96,18 +97,18 @@ func (l *loopback) run(ctx context.Context) error {
 		desired := maps.Clone(l.desired)
 		l.mu.Unlock()
 		for at, h := range active {
-			if desired[at] != h.to {
+			if _, ok := desired[at]; !ok {
 				_ = h.Close()
 				delete(active, at)
 			}
 		}
-		for at, to := range desired {
+		for at := range desired {
 			if _, ok := active[at]; ok || len(active) >= maxLoopbackPorts {
 				continue
 			}
 			if ln, err := l.listen(ctx, at); err == nil { // on error, assume the port is in use and retry later
-				active[at] = listener{ln, to}
-				wg.Go(func() { serveLoopback(ctx, ln, to) })
+				active[at] = ln
+				wg.Go(func() { l.serve(ctx, ln, at) })
 			}
 		}
 		select {
@@ -119,15 +120,36 @@ func (l *loopback) run(ctx context.Context) error {
 	}
 }
 
-// serveLoopback proxies connections until the listener is closed and all connections have ended.
-func serveLoopback(ctx context.Context, l net.Listener, to netip.AddrPort) {
+// target returns where a connection to a port goes. It waits while a loopback-only port is paused; the
+// table holds the connections to all others. The result is invalid if there is no target.
+func (l *loopback) target(ctx context.Context, at netip.AddrPort) netip.AddrPort {
+	ctx, cancel := context.WithTimeout(ctx, loopbackDialTimeout)
+	defer cancel()
+
+	for {
+		l.mu.Lock()
+		to := l.desired[at]
+		_, paused := l.paused[loadbalancer.Frontend{Addr: at.Addr(), Protocol: loadbalancer.TCP, Port: at.Port()}]
+		l.mu.Unlock()
+
+		if !paused {
+			return to
+		}
+		if !pause(ctx, loopbackPollInterval) {
+			return netip.AddrPort{}
+		}
+	}
+}
+
+// serve proxies connections until the listener is closed and all connections have ended.
+func (l *loopback) serve(ctx context.Context, ln net.Listener, at netip.AddrPort) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {
-		c, err := l.Accept()
+		c, err := ln.Accept()
 		switch {
 		case err == nil:
-			wg.Go(func() { proxyConn(ctx, c, to) })
+			wg.Go(func() { proxyConn(ctx, c, l.target(ctx, at)) })
 		case errors.Is(err, net.ErrClosed) || ctx.Err() != nil:
 			return
 		default:
@@ -138,6 +160,9 @@ func serveLoopback(ctx context.Context, l net.Listener, to netip.AddrPort) {
 
 func proxyConn(ctx context.Context, from net.Conn, addr netip.AddrPort) {
 	defer from.Close()
+	if !addr.IsValid() {
+		return
+	}
 	to, err := (&net.Dialer{Timeout: loopbackDialTimeout}).DialContext(ctx, "tcp", addr.String())
 	if err != nil {
 		if c, ok := from.(*net.TCPConn); ok {

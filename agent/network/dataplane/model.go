@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
@@ -31,6 +32,7 @@ type model struct {
 	addrs            map[netip.Addr]int               // endpoint counts by address
 	terminating      int                              // number of terminating endpoints
 	policies         map[state.Key]*object.ResolvedNetworkPolicy
+	closures         map[string]closure // by namespace
 	pools            map[string]*object.AddressPool
 	gateways         map[state.Key]*ingress.GatewayAddress
 	gatewayPorts     map[state.Key][]ingress.BoundPort // by Service
@@ -82,7 +84,8 @@ func newModel(self string, ranges networking.Ranges) *model {
 		self: self, ranges: ranges, nodes: map[string]node{}, services: map[state.Key]*service{}, deletedFrontends: map[state.Key]map[loadbalancer.Frontend]loadbalancer.Service{},
 		slices: map[state.Key]*discoveryv1.EndpointSlice{}, slicesByService: map[state.Key]map[state.Key]bool{},
 		endpointsByNode: map[string]map[state.Key]int{}, addrs: map[netip.Addr]int{}, policies: map[state.Key]*object.ResolvedNetworkPolicy{},
-		pools: map[string]*object.AddressPool{}, gateways: map[state.Key]*ingress.GatewayAddress{}, gatewayPorts: map[state.Key][]ingress.BoundPort{},
+		closures: map[string]closure{},
+		pools:    map[string]*object.AddressPool{}, gateways: map[state.Key]*ingress.GatewayAddress{}, gatewayPorts: map[state.Key][]ingress.BoundPort{},
 	}
 }
 
@@ -137,6 +140,9 @@ func (m *model) keys() []state.Key {
 	out = slices.AppendSeq(out, maps.Keys(m.services))
 	out = slices.AppendSeq(out, maps.Keys(m.slices))
 	out = slices.AppendSeq(out, maps.Keys(m.gateways))
+	for namespace := range m.closures {
+		out = append(out, object.ClosureKey(namespace))
+	}
 	for name := range m.pools {
 		out = append(out, state.Key{Kind: object.KindAddressPool, Name: name})
 	}
@@ -194,6 +200,13 @@ func (m *model) put(row *state.Row, n *modelDiff, touched map[state.Key]bool) er
 			return err
 		}
 		m.putGateway(row.Key, obj, n, touched)
+	case release.KindClosure:
+		obj, err := object.Decode[release.Closure](row)
+		if err != nil {
+			m.closures[row.Key.Namespace] = closure{closed: true}
+			return err
+		}
+		m.closures[row.Key.Namespace] = closure{closed: obj.Stage != release.StageHolding, members: parseAddrs(obj.Members)}
 	case object.KindResolvedNetworkPolicy:
 		obj, err := object.Decode[object.ResolvedNetworkPolicy](row)
 		if err != nil {
@@ -225,6 +238,8 @@ func (m *model) remove(key state.Key, n *modelDiff, touched map[state.Key]bool) 
 		m.putPool(key.Name, nil, n, touched)
 	case object.KindGatewayAddress:
 		m.putGateway(key, nil, n, touched)
+	case release.KindClosure:
+		delete(m.closures, key.Namespace)
 	case object.KindResolvedNetworkPolicy:
 		if m.policies[key] != nil {
 			delete(m.policies, key)

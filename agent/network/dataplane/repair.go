@@ -37,6 +37,9 @@ func (t *DataPlane) repairLoop(ctx context.Context, tableChanged, overlayChanged
 		case <-t.mtuChanged:
 			t.repairPods("", netip.Addr{}) // preparing a sandbox again applies the MTU
 			continue
+		case <-t.tableFailed:
+			timer.Reset(repairRetryInterval)
+			continue
 		case <-timer.C:
 		}
 		wait := repairInterval
@@ -75,9 +78,14 @@ func (t *DataPlane) repairLoop(ctx context.Context, tableChanged, overlayChanged
 
 // repairTable restores the Service table if necessary. It returns false if it must be retried.
 func (t *DataPlane) repairTable(ctx context.Context) bool {
+	if t.tableErr != nil {
+		return t.writeTable(ctx)
+	}
+
 	repaired, err := t.cfg.Table.Repair(ctx)
 	if err != nil && ctx.Err() == nil {
 		t.log.Error("failed to repair Service table", "err", err)
+		t.tableErr = err
 		return false
 	}
 	if repaired {

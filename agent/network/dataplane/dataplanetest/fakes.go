@@ -24,7 +24,8 @@ type Table struct {
 	open    map[netip.Addr]uint64
 	targets map[loadbalancer.Frontend][]netip.Addr
 	held    func(loadbalancer.Frontend, uint16)
-	changes int // number of Apply calls
+	changes int   // number of Apply calls
+	err     error // see Fail
 
 	connections map[netip.Addr][]loadbalancer.Connection // by peer
 }
@@ -33,6 +34,9 @@ type Table struct {
 func (t *Table) Set(ctx context.Context, cfg loadbalancer.Config) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.err != nil {
+		return t.err
+	}
 	t.cfg = cfg
 	t.cfg.Frontends = maps.Clone(cfg.Frontends)
 	return ctx.Err()
@@ -42,6 +46,9 @@ func (t *Table) Set(ctx context.Context, cfg loadbalancer.Config) error {
 func (t *Table) Apply(ctx context.Context, change loadbalancer.Change) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.err != nil {
+		return t.err
+	}
 	t.changes++
 	if t.cfg.Frontends == nil {
 		t.cfg.Frontends = map[loadbalancer.Frontend]loadbalancer.Service{}
@@ -74,10 +81,43 @@ func (t *Table) Apply(ctx context.Context, change loadbalancer.Change) error {
 	if change.RouterSource != nil {
 		t.cfg.RouterSource = *change.RouterSource
 	}
+	if change.Closures != nil {
+		t.cfg.Closures = *change.Closures
+	}
 	if change.Aliases != nil {
 		t.cfg.Aliases = *change.Aliases
 	}
 	return ctx.Err()
+}
+
+// Fail makes Set and Apply return err, until it is called with nil.
+func (t *Table) Fail(err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.err = err
+}
+
+// ClosedPods returns the addresses of the closed Pods.
+func (t *Table) ClosedPods() ([]netip.Addr, error) {
+	return slices.Collect(maps.Keys(t.Config().Closures.Closed)), nil
+}
+
+// Blocks reports whether a closure on this node stops the packets between two addresses.
+func (t *Table) Blocks(from, to netip.Addr) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	excludes := func(pod, peer netip.Addr) bool {
+		peers, closed := t.cfg.Closures.Closed[pod]
+		return closed && !slices.Contains(peers, peer)
+	}
+	return excludes(from, to) || excludes(to, from)
+}
+
+// Pauses reports whether a closure makes a client's new connections to a frontend wait.
+func (t *Table) Pauses(f loadbalancer.Frontend, client netip.Addr) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.cfg.Closures.Pauses(f, client)
 }
 
 // Changes returns the number of Apply calls.
@@ -308,6 +348,21 @@ type Names struct {
 	mu      sync.Mutex
 	all     map[string]dns.Entry
 	clients map[netip.Addr]dns.Client
+	closed  []netip.Addr
+}
+
+// SetClosed records the closed clients.
+func (n *Names) SetClosed(addrs []netip.Addr) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.closed = addrs
+}
+
+// Forwards reports whether a client's queries may go to the upstreams.
+func (n *Names) Forwards(client netip.Addr) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return !slices.Contains(n.closed, client)
 }
 
 // SetClients records the clients.
