@@ -15,10 +15,11 @@ import (
 // A backend is updated in place, so that a change of endpoints does not require recompiling any
 // host.
 type backend struct {
-	server *Server
-	key    string
-	state  atomic.Pointer[backendState]
-	next   atomic.Uint64 // round-robin position
+	server   *Server
+	key      string
+	state    atomic.Pointer[backendState]
+	next     atomic.Uint64 // round-robin position
+	resuming chan struct{} // semaphore; see awaitTurn
 	// known holds the current endpoints, and also removed endpoints that have requests in progress,
 	// because a later update may report those as Down. It is guarded by Server.applyMu.
 	known map[netip.AddrPort]*endpoint
@@ -39,7 +40,7 @@ type backendState struct {
 }
 
 func newBackend(s *Server, key string) *backend {
-	b := &backend{server: s, key: key, known: map[netip.AddrPort]*endpoint{}}
+	b := &backend{server: s, key: key, known: map[netip.AddrPort]*endpoint{}, resuming: make(chan struct{}, maxResuming)}
 	b.state.Store(&backendState{replaced: make(chan struct{})})
 	return b
 }

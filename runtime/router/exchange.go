@@ -38,6 +38,7 @@ type exchange struct {
 	share    *share // set together with rule
 	backend  *backend
 	counters *counters
+	endTurn  func()      // nil unless the request was held
 	verdict  http.Header // the response header of the authentication service, if the rule has one
 
 	// These fields are set by forward.
@@ -78,6 +79,9 @@ func (x *exchange) WriteHeader(code int) {
 
 // beginResponse records the final status and adds the router's headers.
 func (x *exchange) beginResponse(code int) {
+	if x.endTurn != nil {
+		x.endTurn()
+	}
 	x.status = code
 	x.latency = time.Since(x.start)
 	if x.rule == nil {

@@ -3,6 +3,7 @@ package router
 import (
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/skein-dev/skein/internal/route"
@@ -70,7 +71,22 @@ func (x *exchange) waitWhileHeld(b *backend) error {
 			panic(http.ErrAbortHandler)
 		}
 	}
+
+	x.awaitTurn(b)
 	return nil
+}
+
+// awaitTurn paces the requests that were held. All at once, they could exhaust the listen backlog or the
+// database connections of a program that has just started. A turn ends with the response, or after resumeTurn.
+func (x *exchange) awaitTurn(b *backend) {
+	select {
+	case b.resuming <- struct{}{}:
+	case <-x.in.Context().Done():
+		panic(http.ErrAbortHandler)
+	}
+
+	x.endTurn = sync.OnceFunc(func() { <-b.resuming })
+	time.AfterFunc(resumeTurn, x.endTurn)
 }
 
 func (b *backend) addActive(delta int64) {

@@ -1,6 +1,8 @@
 package router
 
 import (
+	"io"
+	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -86,7 +88,8 @@ func TestStreamsAreCounted(t *testing.T) {
 			time.Sleep(10 * time.Second)
 		}))
 		for path := range responses {
-			f.open(rawGet(path, "Connection: Upgrade", "Upgrade: websocket"))
+			c := f.open(rawGet(path, "Connection: Upgrade", "Upgrade: websocket"))
+			go func() { _, _ = io.Copy(io.Discard, c.r) }()
 		}
 		expect := func(active, streams int64) {
 			t.Helper()
@@ -102,5 +105,28 @@ func TestStreamsAreCounted(t *testing.T) {
 		expect(4, 3)
 		time.Sleep(3 * clientTimeout)
 		expect(0, 0)
+	})
+}
+
+func TestHeldRequestsResumeInTurns(t *testing.T) {
+	inVirtualTime(t, Config{}, func(t *testing.T, f *fixture) {
+		f.expose(route.Options{})
+		for latency, want := range map[time.Duration]time.Duration{time.Millisecond: 3 * time.Millisecond, 9 * time.Second: 9*time.Second + 2*resumeTurn} {
+			f.setBackend(heldBackend)
+			done := make(chan reply)
+			for range 3 * maxResuming {
+				go func() { done <- f.get("/") }()
+			}
+			synctest.Wait()
+
+			start := time.Now()
+			f.setBackend(at(f.pod(func(http.ResponseWriter, *http.Request) { time.Sleep(latency) })))
+			for range 3 * maxResuming {
+				f.want(<-done, 200)
+			}
+			if got := time.Since(start); got != want {
+				t.Errorf("requests of %v each took %v in total, want %v", latency, got, want)
+			}
+		}
 	})
 }

@@ -66,6 +66,9 @@ const (
 	maxWaiting           = 10_000
 	// listenTimeout is how long a woken Pod without a readiness probe may take to open its port.
 	listenTimeout = time.Minute
+	// maxResuming held requests continue at a time. Each delays the next for at most resumeTurn.
+	maxResuming = 16
+	resumeTurn  = 500 * time.Millisecond
 )
 
 // streamAfter is how long a gRPC call, or a response of unknown length, takes to count as a stream.
