@@ -96,6 +96,10 @@ func (v volumeReplicas) CopyNow(ctx context.Context, node, id string, send func(
 	return err
 }
 
+func (v volumeReplicas) CopyProgress(id, node string) (read, total int64) {
+	return v.agent.volumeManager.CopyProgress(id, node)
+}
+
 func (v volumeReplicas) MoveVolume(ctx context.Context, claim state.Key, to string) (string, error) {
 	return v.agent.leader.MoveVolume(ctx, claim, to)
 }

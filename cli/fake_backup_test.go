@@ -96,7 +96,15 @@ func (f *fake) heldClaimVolume() string {
 	return cmp.Or(f.restored, "pvc-3")
 }
 
-func (f *fake) RunBackup(context.Context, *skeinv1.RunBackupRequest) (*skeinv1.RunBackupResponse, error) {
+func (f *fake) GetBackupProgress(context.Context, *skeinv1.GetBackupProgressRequest) (*skeinv1.ReadProgress, error) {
+	return &skeinv1.ReadProgress{BytesRead: 1 << 30, BytesTotal: 4 << 30}, nil
+}
+
+func (f *fake) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) (*skeinv1.RunBackupResponse, error) {
+	if req.GetClaim() == "endless" {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	return &skeinv1.RunBackupResponse{Backup: &skeinv1.StoredBackup{Id: "2026-12-21T030000Z", Base: "2026-12-20T030000Z", Size: 1024}}, nil
 }
 

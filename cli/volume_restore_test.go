@@ -52,6 +52,13 @@ func TestInterruptVolumeRestore(t *testing.T) {
 	}
 }
 
+func TestVolumeBackupToBucketShowsProgress(t *testing.T) {
+	c := onTerminal(t, newFake(), "volume backup endless")
+	c.waitForText("1Gi of 4Gi")
+	c.press("\x03")
+	c.waitForExit(130)
+}
+
 func TestVolumeRestoreShowsProgress(t *testing.T) {
 	file := clitest.BackupFile(t, "default/"+heldClaim)
 	info, err := os.Stat(file)

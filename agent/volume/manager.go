@@ -104,6 +104,14 @@ func (m *Manager) Receive(
 	return m.copier.Receive(ctx, from, id, generation, images, conn)
 }
 
+// CopyProgress returns the progress of a local volume's transfer to a node; see Copier.Progress.
+func (m *Manager) CopyProgress(id, node string) (read, total int64) {
+	if m.copier == nil {
+		return 0, 0
+	}
+	return m.copier.Progress(id, node)
+}
+
 // CopyNow asks the node that owns a volume to update the volume's replicas, and passes each
 // progress update to progress.
 func (m *Manager) CopyNow(

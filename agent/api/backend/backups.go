@@ -22,6 +22,8 @@ type Backups interface {
 	Downloaded(volume string) (done, total int64)
 	// Store creates a backup in a bucket.
 	Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error)
+	// StoreProgress returns the bytes that a running Store has read and expects to read, or zeros.
+	StoreProgress(volume string) (read, total int64)
 	// Verify tests a backup in a bucket, using scratch space on this node.
 	Verify(ctx context.Context, req *skeinv1.VerifyStoredRequest) (*skeinv1.VerifyBackupResponse, error)
 	// VerifyArchives tests a sequence of archives.

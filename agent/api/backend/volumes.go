@@ -21,4 +21,7 @@ type VolumeCopies interface {
 	// CopyNow updates the replicas of a volume owned by node immediately, and reports the progress
 	// of each.
 	CopyNow(ctx context.Context, node, volume string, progress func(*skeinv1.CopyVolumeResponse) error) error
+	// CopyProgress returns the bytes that the latest transfer of a local volume to a node has read in its
+	// first pass, and their estimated total. It returns zeros during later passes.
+	CopyProgress(volume, node string) (read, total int64)
 }

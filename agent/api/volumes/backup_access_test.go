@@ -28,6 +28,9 @@ func TestOnlyVotersReadAndFillVolumes(t *testing.T) {
 		"GetDownloadProgress": func() error {
 			return apitest.ErrorOf(p.GetDownloadProgress(t.Context(), nil))
 		},
+		"GetReadProgress": func() error {
+			return apitest.ErrorOf(p.GetReadProgress(t.Context(), nil))
+		},
 		"FillVolume": func() error {
 			return apitest.ErrorOf(p.FillVolume(t.Context(), skeinv1connect.VolumeBackupPeerServiceFillVolumeServerStream{}))
 		},

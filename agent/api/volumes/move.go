@@ -47,12 +47,13 @@ func (c *volumeHandler) MoveVolume(ctx context.Context, req *skeinv1.MoveVolumeR
 	if err := stream.Send(&skeinv1.AwaitResponse{Line: "moving the data to " + to}); err != nil {
 		return err
 	}
-	return c.follow(ctx, key, "move", req.GetTimeoutMs(), stream.Send, c.describeMove(key, to))
+	return c.follow(ctx, key, "move", req.GetTimeoutMs(), stream.Send, c.describeMove(ctx, key, to))
 }
 
-func (c *volumeHandler) describeMove(claim state.Key, to string) progressFunc {
+func (c *volumeHandler) describeMove(ctx context.Context, claim state.Key, to string) progressFunc {
+	transfer := &moveTransfer{Server: c.Server}
 	return func(v *corev1.PersistentVolume, s *storage.VolumeState) (*skeinv1.AwaitResponse, error) {
-		return c.moveProgress(claim, to, v, s)
+		return c.moveProgress(claim, to, v, s, func() string { return transfer.describe(ctx, v, s.Move) })
 	}
 }
 
@@ -140,7 +141,9 @@ func (c *volumeHandler) progress(claim state.Key, operation string, describe pro
 }
 
 // moveProgress returns the progress of a claim's move.
-func (c *volumeHandler) moveProgress(claim state.Key, to string, v *corev1.PersistentVolume, recorded *storage.VolumeState) (*skeinv1.AwaitResponse, error) {
+func (c *volumeHandler) moveProgress(
+	claim state.Key, to string, v *corev1.PersistentVolume, recorded *storage.VolumeState, transfer func() string,
+) (*skeinv1.AwaitResponse, error) {
 	owner := storage.VolumeNode(v)
 	disk := ""
 	if node, ok := c.Node(owner); ok {
@@ -157,7 +160,7 @@ func (c *volumeHandler) moveProgress(claim state.Key, to string, v *corev1.Persi
 	case move != nil && move.Stopping:
 		return &skeinv1.AwaitResponse{Summary: "the Pods have stopped; sending the final changes"}, nil
 	case move != nil:
-		return &skeinv1.AwaitResponse{Summary: "copying the data while the Pods keep running", Transfer: c.moveTransfer(v, move)}, nil
+		return &skeinv1.AwaitResponse{Summary: "copying the data while the Pods keep running", Transfer: transfer()}, nil
 	case owner != to:
 		return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the data is still on " + owner, Hint: fmt.Sprintf(`for details, run "skein events -n %s"`, claim.Namespace)}, nil
 	}

@@ -53,7 +53,7 @@ func onStuckDisk(t *testing.T) (*Server, *corev1.PersistentVolume, func(corev1.N
 	}
 	storage.BindClaim(claim, v)
 	put(node, claim, v)
-	s := New(&backend.Server{Cfg: backend.Config{Consensus: staticConsensus{store: store}}})
+	s := New(&backend.Server{Cfg: backend.Config{Name: "n1", Consensus: staticConsensus{store: store}, Copies: copyingNode{}}})
 	return s, v, func(condition corev1.NodeConditionType, reason string) {
 		changed := node.DeepCopy()
 		changed.Status.Conditions = []corev1.NodeCondition{{Type: condition, Status: corev1.ConditionTrue, Reason: reason}}
@@ -109,11 +109,11 @@ func TestMoveReportsHungDisk(t *testing.T) {
 	s, _, setCondition := onStuckDisk(t)
 	c := &volumeHandler{Server: s}
 	claim := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "data"}
-	if progress, err := c.progress(claim, "move", c.describeMove(claim, "n2")); err != nil || progress.GetDone() {
+	if progress, err := c.progress(claim, "move", c.describeMove(t.Context(), claim, "n2")); err != nil || progress.GetDone() {
 		t.Fatalf("moveProgress() on a healthy disk = %v, %v; want a move in progress", progress, err)
 	}
 	setCondition(core.NodeDiskSlow, core.ReasonDiskHangs)
-	progress, err := c.progress(claim, "move", c.describeMove(claim, "n2"))
+	progress, err := c.progress(claim, "move", c.describeMove(t.Context(), claim, "n2"))
 	if err != nil || !progress.GetDone() || !strings.Contains(progress.GetError(), "the disk of node n1 is hung") ||
 		!strings.Contains(progress.GetHint(), "power off node n1") || !strings.Contains(progress.GetHint(), "\"skein volume failover data -n default --node-is-off\"") {
 		t.Errorf("moveProgress() on a hung disk = %v, %v; want an error with a hint to fail over", progress, err)

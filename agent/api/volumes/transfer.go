@@ -8,8 +8,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/bytesize"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // transferInterval is how often the progress of a move or a conversion is sampled.
@@ -35,13 +37,53 @@ func (s *Server) estimateSize(ctx context.Context, node string, ids ...string) f
 	return size.Load
 }
 
-// moveTransfer describes the resync that a move of a mirrored volume waits for, or returns "".
-func (s *Server) moveTransfer(v *corev1.PersistentVolume, move *storage.VolumeMove) string {
-	if s.Cfg.MirrorReports == nil || !storage.OwnershipOf(v).Mirrored {
+// A moveTransfer describes the copy that a move waits for while its Pods keep running.
+type moveTransfer struct {
+	*Server
+
+	size func() int64 // of a directory's group; nil until it is needed
+}
+
+// describe returns "" if the progress is unknown.
+func (t *moveTransfer) describe(ctx context.Context, v *corev1.PersistentVolume, move *storage.VolumeMove) string {
+	if storage.OwnershipOf(v).Mirrored {
+		return t.describeResync(v, move)
+	}
+
+	callCtx, cancel := context.WithTimeout(ctx, transferInterval)
+	defer cancel()
+
+	req := &skeinv1.GetReadProgressRequest{Volume: v.Spec.CSI.VolumeHandle, ReplicaNode: move.To}
+	progress, _ := t.readProgressOn(callCtx, storage.VolumeNode(v), req) // release 0.5.0 lacks the call
+	if progress.GetBytesRead() == 0 {
 		return ""
 	}
 
-	primary, _ := s.Cfg.MirrorReports(storage.VolumeNode(v), v.Spec.CSI.VolumeHandle)
+	total := progress.GetBytesTotal()
+	if total == 0 { // the first transfer to that node
+		total = t.groupSize(ctx, v)
+	}
+	return "copying: " + bytesize.Progress(progress.GetBytesRead(), total, time.Since(move.Since))
+}
+
+func (t *moveTransfer) groupSize(ctx context.Context, v *corev1.PersistentVolume) int64 {
+	if t.size == nil {
+		group, _ := object.VolumeGroup(t.Cfg.Consensus.Store(), v) // after an error, the progress lacks its total
+		var ids []string
+		for _, member := range group {
+			ids = append(ids, member.Spec.CSI.VolumeHandle)
+		}
+		t.size = t.estimateSize(ctx, storage.VolumeNode(v), ids...)
+	}
+	return t.size()
+}
+
+func (t *moveTransfer) describeResync(v *corev1.PersistentVolume, move *storage.VolumeMove) string {
+	if t.Cfg.MirrorReports == nil {
+		return ""
+	}
+
+	primary, _ := t.Cfg.MirrorReports(storage.VolumeNode(v), v.Spec.CSI.VolumeHandle)
 	for _, m := range primary.Mirrors {
 		if m.Node == move.To && m.Remaining > 0 && m.Total >= m.Remaining {
 			return "copying: " + bytesize.Progress(m.Total-m.Remaining, m.Total, time.Since(move.Since))

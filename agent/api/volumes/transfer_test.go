@@ -5,6 +5,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
@@ -22,6 +25,32 @@ func TestConversionRateIsThatOfItsLastStep(t *testing.T) {
 		move.Problem = "the disk is full"
 		if got := transfer.describe(move); got != "" {
 			t.Errorf("%q hides the problem", got)
+		}
+	})
+}
+
+// A copyingNode has read some of a volume of 1000 MiB for each of its replicas.
+type copyingNode struct {
+	backend.VolumeCopies
+	read map[string]int64
+}
+
+func (n copyingNode) CopyProgress(_, node string) (read, total int64) {
+	return n.read[node], 1000 << 20
+}
+
+func TestMoveOfDirectoryShowsItsRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		transfer := &moveTransfer{Server: New(&backend.Server{})}
+		transfer.Cfg.Name = "n1"
+		transfer.Cfg.Copies = copyingNode{read: map[string]int64{"n2": 200 << 20}}
+		volume := storage.ProvisionedVolume{Claim: &corev1.PersistentVolumeClaim{}, Node: "n1"}.Object()
+
+		for to, want := range map[string]string{"n2": "copying: 200Mi of 1000Mi, 50Mi/s, 16s left", "n3": ""} {
+			move := &storage.VolumeMove{To: to, Since: time.Now().Add(-4 * time.Second)}
+			if got := transfer.describe(t.Context(), volume, move); got != want {
+				t.Errorf("a move to %s shows %q, want %q", to, got, want)
+			}
 		}
 	})
 }

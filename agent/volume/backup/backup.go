@@ -100,6 +100,7 @@ type Backups struct {
 	cacheMu sync.Mutex // held while a cache is written
 
 	filling sync.Map // the downloads of each volume that is being restored from a bucket
+	storing sync.Map // the Meter of each volume that is being backed up to a bucket
 }
 
 // New returns a Backups.

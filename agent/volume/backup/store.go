@@ -54,6 +54,7 @@ func (b *Backups) Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*
 		return nil, fmt.Errorf("invalid backup ID %q", req.GetId())
 	}
 
+	ctx, meter := backupsource.WithMeter(ctx)
 	requests := append([]*skeinv1.StoreVolumeRequest{req}, req.GetOthers()...)
 	var members []*member
 	for _, memberReq := range requests {
@@ -67,6 +68,9 @@ func (b *Backups) Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*
 			return nil, err
 		}
 		defer release() // all members stay locked until Store returns
+
+		b.storing.Store(volume, meter)
+		defer b.storing.Delete(volume)
 
 		m, err := b.prepare(ctx, memberReq)
 		if err != nil {
@@ -88,6 +92,15 @@ func (b *Backups) Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*
 		members[0].notice("expired backups were not removed: " + err.Error())
 	}
 	return groupResponse(members), nil
+}
+
+// StoreProgress returns the bytes that a running Store has read and expects to read, or zeros.
+func (b *Backups) StoreProgress(volume string) (read, total int64) {
+	value, _ := b.storing.Load(volume)
+	if meter, running := value.(*backupsource.Meter); running {
+		return meter.Counts()
+	}
+	return 0, 0
 }
 
 // groupResponse completes the responses of all members, and nests the others in the first.

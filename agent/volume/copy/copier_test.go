@@ -142,7 +142,7 @@ func (w *fixture) Send(ctx context.Context, conns []io.ReadWriteCloser, src repl
 	took := w.took
 	w.mu.Unlock()
 	for ; took > 0; took -= time.Minute {
-		src.Progress(replication.Progress{Pass: 1})
+		src.Progress(replication.Progress{Pass: 1, Read: 3, Total: 7})
 		if !sleep(ctx, min(took, time.Minute)) {
 			return r, context.Cause(ctx)
 		}
@@ -370,6 +370,22 @@ func TestInitialTransferDoesNotBlockIncrementals(t *testing.T) {
 		w.mu.Unlock()
 		if sent, _ := w.advance(30 * time.Minute); len(sent) < 5 || strings.Contains(strings.Join(sent, " "), "v2") {
 			t.Errorf("during an hour-long initial transfer: sent %v, want at least 5 incremental transfers of v1", sent)
+		}
+	})
+}
+
+func TestProgressIsThatOfOneReplica(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.mu.Lock()
+		w.took = time.Hour
+		w.mu.Unlock()
+		w.own("v1", "n2")
+		w.advance(time.Minute)
+
+		for node, want := range map[string]int64{"n2": 3, "n3": 0} {
+			if read, _ := w.copier.Progress("v1", node); read != want {
+				t.Errorf("the transfer to %s has read %d bytes, want %d", node, read, want)
+			}
 		}
 	})
 }

@@ -128,6 +128,21 @@ func (c *Copier) jobsOf(id string) (map[string]*job, <-chan struct{}) {
 	return jobs, c.assigned
 }
 
+// Progress returns the bytes that the latest transfer of a volume's group to a node has read, and their
+// estimated total. It returns zeros after the first pass, because later ones read only the changes.
+func (c *Copier) Progress(id, node string) (read, total int64) {
+	jobs, _ := c.jobsOf(id)
+	if jobs[node] == nil {
+		return 0, 0
+	}
+
+	progress := jobs[node].currentProgress()
+	if progress.Pass > 1 {
+		return 0, 0
+	}
+	return progress.Read, progress.Total
+}
+
 func (j *job) progressMessage() *skeinv1.CopyVolumeResponse {
 	progress := j.currentProgress()
 	return &skeinv1.CopyVolumeResponse{

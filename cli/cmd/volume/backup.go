@@ -3,6 +3,7 @@ package volume
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -19,7 +20,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/encryption"
-	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/target"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/atomicfile"
@@ -141,7 +141,13 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if dest == "" {
+		stopProgress := pollProgress(c.Context, s, "saving", func(ctx context.Context) (action string, done, total int64) {
+			req := &skeinv1.GetBackupProgressRequest{Namespace: ns, Claim: claim}
+			progress, _ := cluster.GetBackupProgress(ctx, req) // release 0.5.0 lacks the call
+			return "saving", progress.GetBytesRead(), progress.GetBytesTotal()
+		})
 		out, err := cluster.RunBackup(c.Context, &skeinv1.RunBackupRequest{Namespace: ns, Claim: claim, Full: c.Bool("full")})
+		stopProgress()
 		if err != nil {
 			return err
 		}
@@ -161,7 +167,7 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 		}
 		defer func() { _ = stream.Close() }() // the stream has ended or is no longer needed
 
-		bar := output.NewBar(output.NewProgress(s.Redraw, true, s.Columns), "saving", s.Now)
+		bar := newBar(s, "saving")
 		defer bar.Clear()
 		next := func() (*skeinv1.SaveVolumeResponse, error) {
 			msg, err := stream.Receive()

@@ -155,7 +155,7 @@ func (r *restoreOp) run(ctx context.Context, start *skeinv1.RestoreVolumeStart, 
 	}
 	r.sent = ctx.Err() == nil
 
-	if start.GetFrom() != "" && r.session.ErrTTY {
+	if start.GetFrom() != "" {
 		stop := r.showDownload(ctx)
 		defer stop()
 	}

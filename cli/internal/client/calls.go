@@ -48,6 +48,8 @@ var readOnly = map[string]bool{
 	rpc.StorageServiceListVolumesProcedure:            true,
 	rpc.VolumeBackupServiceListBackupsProcedure:       true,
 
+	rpc.VolumeBackupServiceGetBackupProgressProcedure:     true,
+	rpc.VolumeBackupServiceGetRestoreProgressProcedure:    true,
 	rpc.VolumeSnapshotServiceListVolumeSnapshotsProcedure: true,
 	rpc.VolumeSnapshotServicePreviewVolumeRevertProcedure: true,
 }
