@@ -17,5 +17,10 @@ func (f fakeCopies) SetProjectCopy(ctx context.Context, req *skeinv1.SetProjectC
 	if !f.fake.hasReleases() {
 		return f.UnimplementedProjectCopyServiceHandler.SetProjectCopy(ctx, req)
 	}
-	return &skeinv1.SetProjectCopyResponse{Source: req.GetSource()}, nil
+
+	allowEgress := req.GetProject() == "pr-open"
+	if req.AllowEgress != nil {
+		allowEgress = req.GetAllowEgress()
+	}
+	return &skeinv1.SetProjectCopyResponse{Source: req.GetSource(), AllowEgress: allowEgress}, nil
 }

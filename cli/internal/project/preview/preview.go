@@ -88,6 +88,7 @@ func Plan(ctx context.Context, opt *options.Options, cluster *client.Cluster, pr
 	// The first check explains a missing source or permission better than a failed listing would.
 	err := p.check(ctx)
 	if source := p.request.GetSource(); err == nil && source != "" {
+		p.resetEgress()
 		err = p.match(ctx, project, source)
 	}
 	if err != nil {
@@ -128,12 +129,24 @@ func (p *Preview) buildRequest(project *compose.Manifest) error {
 		}
 	}
 
-	// With --data-from, the command line describes the whole isolation.
-	if p.opt.Preview.SourceSet || p.opt.Preview.AllowEgressSet {
+	if p.opt.Preview.AllowEgressSet {
 		p.request.AllowEgress = new(p.opt.Preview.AllowEgress)
 	}
 
 	return nil
+}
+
+// resetEgress isolates a preview again if --data-from lacks --allow-egress, so that production's data
+// never gets a connection that the command does not request. It needs the result of a check.
+func (p *Preview) resetEgress() {
+	if p.opt.Preview.AllowEgressSet {
+		return
+	}
+
+	p.request.AllowEgress = new(false)
+	if p.planned.GetAllowEgress() {
+		p.Warn([]string{p.request.GetProject() + " will no longer reach the outside; to keep that access, repeat --allow-egress with --data-from"})
+	}
 }
 
 func (p *Preview) check(ctx context.Context) (err error) {
