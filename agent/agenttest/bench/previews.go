@@ -215,41 +215,9 @@ func previewUnderLoad(ctx context.Context, b *bench) error {
 		if err := r.openBackedUpProject(); err != nil {
 			return err
 		}
-		return r.measurePreviewLoad()
+
+		create := func() error { return r.applyPreview(fmt.Sprintf(backedUpProject, previewShop.dbPort)) }
+		remove := func() error { return r.deleteCopy(previewShop) }
+		return r.measureSlowdown("a preview", create, remove)
 	})
-}
-
-func (r *releaseBench) measurePreviewLoad() error {
-	rate := figure{name: "pgbench during a preview: share of its rate", unit: "times", goal: "0.7", higherIsBetter: true}
-	with := figure{name: "pgbench during a preview: longest transaction", unit: "ms", goal: "200 ms more"}
-	without := figure{name: "pgbench without a preview: longest transaction", unit: "ms"}
-	defer func() { // report partial results on failure
-		for _, f := range []figure{rate, with, without} {
-			r.b.report(f)
-		}
-	}()
-
-	for range min(r.b.runs, 3) {
-		during, err := r.pgbenchBeside(func() error { return r.applyPreview(fmt.Sprintf(backedUpProject, previewShop.dbPort)) })
-		if err != nil {
-			return err
-		}
-		if err := r.deleteCopy(previewShop); err != nil {
-			return err
-		}
-
-		baseline, err := r.pgbenchBeside(func() error {
-			sleep(r.ctx, during.window)
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-
-		rate.values = append(rate.values, during.rate()/baseline.rate())
-		rate.baseline = number(baseline.rate()) + " tx/s without a preview"
-		with.values = append(with.values, millis(during.longest))
-		without.values = append(without.values, millis(baseline.longest))
-	}
-	return nil
 }
