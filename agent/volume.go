@@ -349,9 +349,12 @@ func (v volumeReplicas) ProposeMirror(ctx context.Context, node string, req *ske
 	return &skeinv1.ProposeMirrorResponse{Record: storage.MirrorRecordMessage(record)}, err
 }
 
-func (v volumeReplicas) ReportMirrors(_ context.Context, node string, req *skeinv1.ReportMirrorsRequest) (*skeinv1.ReportMirrorsResponse, error) {
+func (v volumeReplicas) ReportMirrors(ctx context.Context, node string, req *skeinv1.ReportMirrorsRequest) (*skeinv1.ReportMirrorsResponse, error) {
 	v.agent.leader.ReportDisk(node, req.GetDisk())
 
 	cleanup, err := v.agent.leader.ReportMirrors(node, storage.MirrorReportOf(req))
+	if err == nil {
+		v.agent.api.DiscardAbandoned(ctx, node, req.GetStaged())
+	}
 	return cleanup.Message(), err
 }

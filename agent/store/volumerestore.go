@@ -171,6 +171,10 @@ func (s *Store) restoreOps(r Restore, out *RestoreResult) ([]*logv1.Op, error) {
 	}
 	for i := range r.Volumes {
 		v := &r.Volumes[i]
+		if _, exists := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: v.ID}); exists {
+			return nil, errorf(Refused, "run the command again", "the new data of claim %s was discarded after a change of leader", v.Claim)
+		}
+
 		claim, version, err := s.claimFor(r.Namespace, v)
 		if err != nil {
 			return nil, err

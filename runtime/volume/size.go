@@ -55,7 +55,7 @@ func (d directories) List() (deleted map[string]bool, err error) {
 		}
 	}
 
-	staged, stagedErr := d.staged()
+	staged, stagedErr := d.Staged()
 	for _, id := range staged {
 		deleted[id] = true
 	}

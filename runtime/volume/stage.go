@@ -68,8 +68,8 @@ func (s *Store) DropStaged(id string) error {
 	return os.RemoveAll(StagedDir(s.cfg.KeepDir, id))
 }
 
-// staged returns the IDs of the volumes that have a staged image.
-func (s *Store) staged() (ids []string, err error) {
+// Staged returns the IDs of the volumes that have a staged image.
+func (s *Store) Staged() (ids []string, err error) {
 	found, err := filepath.Glob(StagedDir(s.cfg.KeepDir, "*"))
 	for _, path := range found {
 		ids = append(ids, strings.TrimPrefix(filepath.Base(path), stagedPrefix))

@@ -26,7 +26,7 @@ func (p *volumePeerHandler) ReportMirrors(ctx context.Context, req *skeinv1.Repo
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader
 	}
-	if count := len(req.GetCopies()) + len(req.GetRetired()); count > maxReportCopies {
+	if count := len(req.GetCopies()) + len(req.GetRetired()) + len(req.GetStaged()); count > maxReportCopies {
 		return nil, backend.BadRequest("the report lists too many volumes (%d)", count)
 	}
 	return p.Cfg.Copies.ReportMirrors(ctx, identity.PeerName(ctx), req)

@@ -99,6 +99,9 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	defer placement.Release()
 	restore.Node = placement.Node
 
+	unprotect := s.protectStaged(restore.Volumes)
+	defer unprotect()
+
 	filled, err := s.fillAll(ctx, &restore, plan.sources)
 	if err == nil {
 		err = s.reserveImages(ctx, &restore, placement)

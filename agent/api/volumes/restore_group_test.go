@@ -38,6 +38,8 @@ type fakeNode struct {
 	class       string // of the claims in the backup
 	// The ledger's answers before and after the files are written.
 	noRoomBefore, noRoomAfter string
+
+	filled func(volume string) // may be nil
 }
 
 func (n *fakeNode) Fill(_ context.Context, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error) {
@@ -46,6 +48,9 @@ func (n *fakeNode) Fill(_ context.Context, start *skeinv1.FillVolumeStart, archi
 		return nil, errors.Join(err, grouparchive.ErrDamaged)
 	}
 	n.content[start.GetVolume()] = string(body) + start.GetTarget().GetPrefix() + start.GetTarget().GetPassphrase()
+	if n.filled != nil {
+		n.filled(start.GetVolume())
+	}
 	return &skeinv1.FilledVolume{Size: "1Gi", Claim: "default/data", StorageClass: n.class}, nil
 }
 

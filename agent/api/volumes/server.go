@@ -21,6 +21,7 @@ type Server struct {
 	ClaimLister ClusterBackupLister
 
 	restoring sync.Map // the runningFill of each claim that is being restored
+	unbound   sync.Map // the set of volume IDs that a running restore may still bind
 }
 
 // New returns a Server.

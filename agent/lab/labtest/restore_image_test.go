@@ -59,6 +59,17 @@ func TestRestoreIntoImageIsAllOrNothing(t *testing.T) {
 	s.readyPod("files")
 	s.checkFiles("default", "newer")
 
+	// Only the leader's memory has the volumes of a running restore.
+	leader := s.awaitCluster()
+	got = s.restoreWithPause(func() { s.lab.lab("stop", leader) })
+	if got.code == 0 {
+		t.Fatal("the restore succeeded although its leader crashed")
+	}
+	s.lab.lab("start", leader)
+	s.awaitCluster()
+	s.awaitNone(".filling-*", ".staged-*")
+	s.checkFiles("default", "newer")
+
 	got = s.restoreWithPause(func() {})
 	if got.code != 0 || strings.Contains(got.err, "mirrored volume") {
 		t.Fatalf("exit code %d, want success without a warning about the mirror:\n%s", got.code, got.err)

@@ -37,6 +37,7 @@ const (
 type Stager interface {
 	Stage(id string, create func(image string) error) error
 	DropStaged(id string) error
+	Staged() ([]string, error)
 }
 
 // A clone is one call to CloneVolumes.

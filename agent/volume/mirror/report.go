@@ -77,6 +77,10 @@ func (s *Supervisor) sendReport(ctx context.Context) (active bool, err error) {
 	}
 	s.mu.Unlock()
 
+	if s.cfg.Stager != nil {
+		req.Staged, _ = s.cfg.Stager.Staged() // the next report tries again
+	}
+
 	reportCtx, cancel := context.WithTimeout(ctx, reportInterval)
 	defer cancel()
 	res, reportErr := leader.ReportMirrors(reportCtx, req)
