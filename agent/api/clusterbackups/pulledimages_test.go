@@ -50,3 +50,25 @@ func TestPlanChecksPulledImages(t *testing.T) {
 		}
 	}
 }
+
+func TestPlanSkipsPushedImagesThatANodeHas(t *testing.T) {
+	w := startShop(t)
+	saved := w.mustExport("shop")
+	held := []*skeinv1.HeldImage{{Image: &skeinv1.ImageEntry{References: []string{"db:1"}, Digest: object.ImageOf(w.Consensus.Store(), "db:1").Spec.Digest}}}
+
+	for name, tt := range map[string]struct {
+		held    []*skeinv1.HeldImage
+		replace bool
+		imports int
+	}{
+		"held":      {held: held},
+		"lost":      {imports: 1},
+		"--replace": {held: held, replace: true, imports: 1},
+	} {
+		w.Images.Held = tt.held
+		out := w.mustRestore(saved, &request{Phase: plan, Replace: tt.replace, SkipExisting: !tt.replace})
+		if len(out.GetImages()) != tt.imports {
+			t.Errorf("%s: the plan imports %v, want %d images", name, out.GetImages(), tt.imports)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
@@ -343,6 +344,8 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 	if err := r.restoreSettings(ctx); err != nil {
 		return err
 	}
+
+	held := sync.OnceValue(func() map[string]bool { return r.images.HeldDigests(ctx) })
 	for _, img := range all[*object.Image](r.objects) {
 		if img.Spec.Registry {
 			continue
@@ -353,6 +356,7 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 			return err
 		case r.lacksImage(img):
 			r.out.MissingImages = append(r.out.MissingImages, img.Spec.Reference)
+		case r.keepsImage(img) && held()[existing]:
 		case existing == "" || existing == img.Spec.Digest || r.replacesImages():
 			r.out.Images = append(r.out.Images, img.Spec.Reference)
 		case r.isCopy():
@@ -364,6 +368,16 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 	r.checkPulledImages(ctx, saved)
 	r.listWaiting(saved)
 	return r.place(saved)
+}
+
+// keepsImage reports whether an import would change nothing, provided that a node has the image's digest.
+// For a multi-platform image, that node may have only its own platform.
+func (r *restore) keepsImage(saved *object.Image) bool {
+	current := object.ImageOf(r.Cfg.Consensus.Store(), saved.Spec.Reference)
+	if current == nil || current.Spec.Registry || r.replacesImages() {
+		return false
+	}
+	return current.Spec.Digest == saved.Spec.Digest && len(saved.Spec.Manifests) == 0
 }
 
 // replacesImages is false for a copy, because it shares its images with the original.
