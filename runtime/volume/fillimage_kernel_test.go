@@ -71,3 +71,11 @@ func TestFillImage(t *testing.T) {
 		})
 	}
 }
+
+func TestEmptyImageHasSparseJournal(t *testing.T) {
+	const journalSize = 32 << 20
+	allocated, err := storeOnSmallDisk(t).FillImage(t.Context(), "pvc-1", 10<<30, func(string, int64, func() error) error { return nil })
+	if err != nil || allocated >= journalSize/2 {
+		t.Errorf("the image occupies %d bytes, %v; want far less than its journal", allocated, err)
+	}
+}

@@ -12,8 +12,9 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// CreateImage is like EditImage, but first formats the sparse file as [Loop.FormatThin] does. It is
-// meant for large amounts of data, which it keeps out of the file's page cache.
+// CreateImage is like EditImage, but first formats the file as [Loop.FormatThin] does. The file must
+// consist of one hole. CreateImage is meant for large amounts of data, which it keeps out of the file's
+// page cache.
 func CreateImage(ctx context.Context, path string, fill func(Mount) error) error {
 	loop, err := attachOrdinary(path)
 	if err != nil {
@@ -43,7 +44,7 @@ func attachOrdinary(path string) (Loop, error) {
 }
 
 func (l Loop) formatAndFill(ctx context.Context, fill func(Mount) error) error {
-	if err := l.FormatThin(ctx); err != nil {
+	if err := l.formatThin(ctx, keepJournal); err != nil {
 		return err
 	}
 	root, err := l.mountPathless(0, "noinit_itable")

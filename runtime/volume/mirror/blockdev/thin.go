@@ -34,22 +34,31 @@ const (
 //
 // The inode tables are not zeroed. The group descriptors record which inodes have been used, and
 // their checksums protect that.
-func (l Loop) FormatThin(ctx context.Context) error {
+func (l Loop) FormatThin(ctx context.Context) error { return l.formatThin(ctx, zeroJournal) }
+
+// These options of mke2fs decide whether it zeroes the journal. A stale journal could be replayed, so
+// keepJournal is only for a device that reads as zeros.
+const (
+	zeroJournal = "lazy_journal_init=0"
+	keepJournal = "lazy_journal_init=1"
+)
+
+func (l Loop) formatThin(ctx context.Context, journal string) error {
 	size, err := l.Seek(0, io.SeekEnd)
 	if err != nil {
 		return err
 	}
-	return l.format(ctx, thinLayout(size)...)
+	return l.format(ctx, thinLayout(size, journal)...)
 }
 
 // thinLayout returns the options of mke2fs for a thin device of a size.
-func thinLayout(size int64) []string {
+func thinLayout(size int64, journal string) []string {
 	thinFeatures := features
 	if size > maxFullBackups {
 		thinFeatures += ",sparse_super2" // only two backups
 	}
 
-	layout := []string{"-O", thinFeatures, "-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=0"}
+	layout := []string{"-O", thinFeatures, "-E", "nodiscard,lazy_itable_init=1," + journal}
 	if size >= minLimitedJournal {
 		layout = append(layout, "-J", "size="+thinJournalMiB)
 	}

@@ -154,7 +154,7 @@ func TestThinFileSystemGrowsAndIsRead(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			isolateMounts(t)
 			v := newVolumeWithLayout(t, t.TempDir(), tt.from, func(loop Loop) error {
-				return loop.format(t.Context(), thinLayout(tt.layout)...)
+				return loop.format(t.Context(), thinLayout(tt.layout, zeroJournal)...)
 			})
 			check(t, os.WriteFile(v.path("file"), []byte("order"), 0o600))
 			if refused := v.loop.checkGrowsMounted() != nil; refused != (tt.layout > maxFullBackups) {
