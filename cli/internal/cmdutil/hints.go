@@ -117,7 +117,8 @@ func (s *Session) WithNamespace(namespace, text string) string {
 			if word == "--" {
 				break
 			}
-			if slices.Contains(namespaceFlags, word) {
+			namesProject := word == "-p" && slices.Contains(projectCommands, name)
+			if namesProject || slices.Contains(namespaceFlags, word) {
 				return command
 			}
 		}

@@ -33,6 +33,9 @@ func TestQualifyAddsNamespace(t *testing.T) {
 		}
 	}
 	s := &Session{DefaultNamespace: "default", Cluster: &client.Cluster{Namespace: "shop"}, NamespaceSet: true}
+	if text := "skein apply -f FILE -p staging"; s.Qualify(text) != text {
+		t.Errorf("%s names two projects", s.Qualify(text))
+	}
 	if got, want := s.Qualify("skein apply -f web.yaml"), "skein -n shop apply -f web.yaml"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
