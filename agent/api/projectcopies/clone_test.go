@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/agent/object"
@@ -169,4 +170,26 @@ func TestOnlyAnExpiredPauseIsRetried(t *testing.T) {
 	w.advance(2 * time.Minute)
 	w.mustFill()
 	w.expectFilled()
+}
+
+func TestDeletingAPreviewStopsItsCopy(t *testing.T) {
+	w := newCloneWorld(t)
+	w.Backend.Cfg.CloneVolumes = func(
+		ctx context.Context, _ []*skeinv1.VolumeClone, _ func(context.Context, *skeinv1.CloneVolumesResponse) error,
+	) (*skeinv1.CloneResult, error) {
+		namespace := w.namespace("pr").DeepCopy()
+		namespace.DeletionTimestamp = new(metav1.Now())
+		w.Put(namespace)
+
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	_, err := w.client.FillProjectCopy(ctx, &skeinv1.FillProjectCopyRequest{Project: "pr", Source: "shop", Claims: copiedClaims})
+	if err == nil || !strings.Contains(err.Error(), "project pr was deleted during the copy") {
+		t.Errorf("got %v, want an error about the deletion", err)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/images"
@@ -191,16 +192,9 @@ func (h *handler) FillProjectCopy(ctx context.Context, req *skeinv1.FillProjectC
 		return nil, backend.ErrNotLeader
 	}
 
-	// The next leader discards the pending volumes, so no node may continue to write them.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	go func() {
-		select {
-		case <-changed:
-			cancel(backend.ErrNotLeader)
-		case <-ctx.Done():
-		}
-	}()
+	go func() { cancel(h.awaitAbort(ctx, req.GetProject(), changed)) }()
 
 	out, err := h.fill(ctx, req)
 	if err == nil {
@@ -209,8 +203,42 @@ func (h *handler) FillProjectCopy(ctx context.Context, req *skeinv1.FillProjectC
 	if err != nil && errors.Is(context.Cause(ctx), backend.ErrNotLeader) {
 		return nil, backend.ErrNotLeader
 	}
+	if err != nil && h.isDeleted(req.GetProject()) {
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "to create it anew, run the command again",
+			"project %s was deleted during the copy", req.GetProject())
+	}
 
 	return out, err
+}
+
+// awaitAbort returns the reason for which a fill must stop.
+func (s *Server) awaitAbort(ctx context.Context, project string, leaderChanged <-chan struct{}) error {
+	watch := s.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindNamespace})
+	defer watch.Close()
+
+	for !s.isDeleted(project) {
+		select {
+		case <-leaderChanged: // the next leader discards the pending volumes, so no node may continue to write them
+			return backend.ErrNotLeader
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-watch.C():
+		}
+	}
+	return context.Canceled
+}
+
+// isDeleted reports whether a project is a copy whose namespace is deleted, or is being deleted.
+func (s *Server) isDeleted(project string) bool {
+	rows := s.Cfg.Consensus.Store()
+	_, isCopy := rows.Get(object.ProjectCopyKey(project))
+	row, exists := rows.Get(state.Key{Kind: object.KindNamespace, Name: project})
+	if !isCopy || !exists {
+		return isCopy
+	}
+
+	namespace, err := object.Decode[corev1.Namespace](row)
+	return err == nil && namespace.DeletionTimestamp != nil
 }
 
 func (s *Server) fill(ctx context.Context, req *skeinv1.FillProjectCopyRequest) (_ *skeinv1.FillProjectCopyResponse, err error) {
