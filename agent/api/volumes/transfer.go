@@ -41,7 +41,8 @@ func (s *Server) estimateSize(ctx context.Context, node string, ids ...string) f
 type moveTransfer struct {
 	*Server
 
-	size func() int64 // of a directory's group; nil until it is needed
+	size   func() int64 // of a directory's group; nil until it is needed
+	queued time.Time    // when the transfer was last seen waiting, such as for one to another node
 }
 
 // describe returns "" if the progress is unknown.
@@ -54,8 +55,12 @@ func (t *moveTransfer) describe(ctx context.Context, v *corev1.PersistentVolume,
 	defer cancel()
 
 	req := &skeinv1.GetReadProgressRequest{Volume: v.Spec.CSI.VolumeHandle, ReplicaNode: move.To}
-	progress, _ := t.readProgressOn(callCtx, storage.VolumeNode(v), req) // release 0.5.0 lacks the call
+	progress, err := t.readProgressOn(callCtx, storage.VolumeNode(v), req)
+	if err != nil { // release 0.5.0 lacks the call
+		return ""
+	}
 	if progress.GetBytesRead() == 0 {
+		t.queued = time.Now()
 		return ""
 	}
 
@@ -63,7 +68,8 @@ func (t *moveTransfer) describe(ctx context.Context, v *corev1.PersistentVolume,
 	if total == 0 { // the first transfer to that node
 		total = t.groupSize(ctx, v)
 	}
-	return "copying: " + bytesize.Progress(progress.GetBytesRead(), total, time.Since(move.Since))
+	elapsed := min(time.Since(move.Since), time.Since(t.queued))
+	return "copying: " + bytesize.Progress(progress.GetBytesRead(), total, elapsed)
 }
 
 func (t *moveTransfer) groupSize(ctx context.Context, v *corev1.PersistentVolume) int64 {

@@ -43,14 +43,19 @@ func TestMoveOfDirectoryShowsItsRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		transfer := &moveTransfer{Server: New(&backend.Server{})}
 		transfer.Cfg.Name = "n1"
-		transfer.Cfg.Copies = copyingNode{read: map[string]int64{"n2": 200 << 20}}
+		read := map[string]int64{}
+		transfer.Cfg.Copies = copyingNode{read: read}
 		volume := storage.ProvisionedVolume{Claim: &corev1.PersistentVolumeClaim{}, Node: "n1"}.Object()
 
-		for to, want := range map[string]string{"n2": "copying: 200Mi of 1000Mi, 50Mi/s, 16s left", "n3": ""} {
-			move := &storage.VolumeMove{To: to, Since: time.Now().Add(-4 * time.Second)}
-			if got := transfer.describe(t.Context(), volume, move); got != want {
-				t.Errorf("a move to %s shows %q, want %q", to, got, want)
-			}
+		move := &storage.VolumeMove{To: "n2", Since: time.Now().Add(-time.Minute)}
+		if got := transfer.describe(t.Context(), volume, move); got != "" {
+			t.Errorf("a queued transfer shows %q", got)
+		}
+
+		time.Sleep(4 * time.Second)
+		read["n2"] = 200 << 20
+		if got, want := transfer.describe(t.Context(), volume, move), "copying: 200Mi of 1000Mi, 50Mi/s, 16s left"; got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	})
 }
