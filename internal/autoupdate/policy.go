@@ -54,7 +54,7 @@ type Rule struct {
 	Window    string        `json:"window"`    // see timewindow.Parse
 	MinAge    time.Duration `json:"minAge"`
 	Interval  time.Duration `json:"interval"`
-	// Overridden lists the fields of the image that no service uses.
+	// Overridden lists the fields of the image that the converter has not read.
 	Overridden []Field `json:"overridden,omitempty"`
 }
 

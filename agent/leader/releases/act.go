@@ -85,7 +85,7 @@ func refuseSteps(run *release.Run, problem *release.Problem) {
 
 // advance carries out the actions that need the submitter's rights.
 func (r *runner) advance(ctx context.Context, h *history, run *release.Run, a plan.Actions, seen plan.Observed) error {
-	user, err := r.actAs(ctx, run.Submitter, undoManager(h))
+	user, err := r.actorOf(ctx, h)
 	if err != nil {
 		return err
 	}

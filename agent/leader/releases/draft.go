@@ -26,13 +26,13 @@ type draft struct {
 	services  []release.Service
 	isRelease bool
 	trial     *release.Trial // nil for an ordinary release
-	// recordWrites changes the objects that only record the inputs of an apply.
-	recordWrites []release.Change
+	// These fields change the objects that only record the inputs of an apply.
+	recordWrites, recordDeletes []release.Change
 }
 
 // draftApply compares a request with the live project.
 func (c *Controller) draftApply(h *history, req checkedRequest) (_ *draft, err error) {
-	d := &draft{}
+	d := &draft{services: req.services}
 	d.Input, err = c.liveInput(h.Namespace)
 	if err != nil {
 		return nil, err
@@ -62,6 +62,7 @@ func (c *Controller) draftApply(h *history, req checkedRequest) (_ *draft, err e
 	}
 
 	d.run = plan.Compile(d.Input)
+	d.run.Updates = req.updates
 	d.isRelease = plan.Changes(d.run) || d.changesDependencies(h.Head()) || hasOpenWork(h) || d.keepsObsolete(h.Run)
 	if d.isRelease && req.GetTrial() != nil {
 		d.trial, err = c.planTrial(h, req, d)
@@ -149,7 +150,7 @@ func (c *Controller) addResults(d *draft, req checkedRequest) error {
 		d.Desired = append(d.Desired, result.Object)
 		switch {
 		case result.Action == manifest.Unchanged:
-		case isRecord(result.Object):
+		case isRecord(result.Object), isUpdateRecord(change.Ref):
 			d.recordWrites = append(d.recordWrites, change)
 		default:
 			d.Writes = append(d.Writes, change)
@@ -173,6 +174,11 @@ func (c *Controller) addRemoval(d *draft, key state.Key, prune bool) error {
 	}
 
 	change := release.Change{Ref: refOf(key), Action: store.Deleted, UID: row.UID}
+	if isUpdateRecord(change.Ref) {
+		d.recordDeletes = append(d.recordDeletes, change)
+		return nil
+	}
+
 	isOrphan := d.Desired.WorkloadOf(plan.ServiceOf(obj)) == nil
 	routes := key.Kind == object.KindService || key.Kind == object.KindIngress
 	pruned := prune || key.Kind == object.KindJob

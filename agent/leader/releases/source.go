@@ -31,9 +31,12 @@ func (r *runner) sourceOf(ctx context.Context, h *history, user Actor) (source, 
 
 	var src source
 	var err error
-	if h.Run.IsUndo() {
+	switch {
+	case h.Run.IsUndo():
 		src, err = r.savedSource(h, h.Run.Target)
-	} else {
+	case len(h.Run.Updates) > 0:
+		src, err = r.updatedSource(h)
+	default:
 		src, err = r.submittedSource(ctx, h, user)
 	}
 	if err != nil {

@@ -32,6 +32,10 @@ type Checked struct {
 	Manifests []manifest.Manifest
 	Results   []store.Result
 	Warnings  []string
+
+	// An update has these instead of Manifests.
+	updates  []release.DigestUpdate
+	services []release.Service
 }
 
 type checkedRequest struct {
@@ -136,7 +140,7 @@ func (c *Controller) submit(ctx context.Context, h *history, req checkedRequest)
 	}
 
 	// Only records can differ, such as the stored variables and the owners of fields.
-	if err := c.writeNow(ctx, req, req.Manifests); err != nil {
+	if err := c.writeNow(ctx, req, req.Manifests, d.recordDeletes...); err != nil {
 		return nil, err
 	}
 
@@ -201,6 +205,7 @@ func (c *Controller) storeRelease(ctx context.Context, h *history, req checkedRe
 
 	d.run.Number = next.Number
 	d.run.Steps[0].Writes = append(d.recordWrites, d.run.Steps[0].Writes...)
+	d.run.Steps[0].Deletes = append(d.recordDeletes, d.run.Steps[0].Deletes...)
 	return c.storeRun(ctx, h, req, d.run)
 }
 
@@ -215,13 +220,17 @@ func (c *Controller) ensureNamespace(ctx context.Context, req checkedRequest) er
 }
 
 // writeNow applies manifests that need no release.
-func (c *Controller) writeNow(ctx context.Context, req checkedRequest, list []manifest.Manifest) error {
+func (c *Controller) writeNow(ctx context.Context, req checkedRequest, list []manifest.Manifest, deletes ...release.Change) error {
 	user, err := c.actAs(ctx, req.Submitter, req.User)
 	if err != nil {
 		return err
 	}
 
-	applied, err := c.cfg.Objects().Apply(ctx, user.Writer, list, store.ApplyOptions{Force: true})
+	opt := store.ApplyOptions{Force: true}
+	for _, change := range deletes {
+		opt.Remove = append(opt.Remove, KeyOf(req.GetApply().GetNamespace(), change.Ref))
+	}
+	applied, err := c.cfg.Objects().Apply(ctx, user.Writer, list, opt)
 	if err != nil {
 		return err
 	}
