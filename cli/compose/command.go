@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/autoupdate"
 )
 
 // command sets the container's entrypoint and arguments. It merges them with the image's as Docker
@@ -21,7 +23,7 @@ func (p *pod) command(s types.ServiceConfig, container object) {
 	command := []string(s.Command)
 	image := p.c.image(s)
 	if len(command) == 0 && !blank && image != nil {
-		command = image.Command
+		command = p.c.image(s, autoupdate.Command).Command
 	}
 	switch {
 	case len(command) > 0:

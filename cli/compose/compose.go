@@ -17,6 +17,8 @@ import (
 	project "github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/autoupdate"
 )
 
 // Options specify which project to load and how.
@@ -91,6 +93,9 @@ type Manifest struct {
 	outages       []Outage // of all services, with or without a host name
 	External      []External
 	Images        []ImageRequest // one for each service
+
+	Updates []UpdateRule
+	Trial   autoupdate.Trial
 
 	PrivateConfigs []string // names of the ConfigMaps that contain private values
 

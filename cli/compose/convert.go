@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/autoupdate"
 )
 
 type object = map[string]any
@@ -30,6 +32,9 @@ type converter struct {
 	objects    map[string]bool   // other objects already added, as KIND/NAME
 	bindings   []binding         // published ports
 	routed     map[string][]int  // the ports that Ingresses use, by workload
+
+	imageFields map[string][]autoupdate.Field // that have been read, by service name
+	formulas    autoupdate.Formulas
 
 	storedFiles storedFiles
 	mountsZone  bool // a service mounts a time zone file, which this machine may lack
@@ -101,6 +106,8 @@ func (c *converter) convert() {
 	c.objects = map[string]bool{}
 	c.protections = map[string]*protection{}
 	c.soleUsers = map[string]string{}
+	c.imageFields = map[string][]autoupdate.Field{}
+	c.formulas = newFormulas()
 	if c.namespace == "" {
 		c.refuse("", "set a project name with -p", "the project has no name")
 		return
@@ -122,6 +129,7 @@ func (c *converter) convert() {
 	c.resolveContainerRefs()
 	c.checkSchedules()
 	c.planBuilds()
+	c.planUpdates()
 	c.planClaims()
 	c.recordDirectories(annotations)
 	c.out.remoteClaims = c.claims.remote
@@ -134,6 +142,7 @@ func (c *converter) convert() {
 	c.linkDependencies()
 	c.bindJobsToData()
 	c.versionFiles()
+	c.addUpdateRecords()
 	for _, name := range c.project.ServiceNames() {
 		c.out.services = append(c.out.services, objectName(name))
 	}

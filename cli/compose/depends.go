@@ -1,12 +1,10 @@
 package compose
 
 import (
-	"crypto/sha256"
-	"encoding/json"
-	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/skein-dev/skein/internal/autoupdate"
 	"github.com/skein-dev/skein/internal/depgraph"
 )
 
@@ -23,11 +21,8 @@ func (m *Manifest) Dependencies(service string) []Dependency { return m.dependen
 const (
 	// DependsOnAnnotation lists the dependencies of a workload, so that down and restart can order
 	// services without reading the Compose file. An example value is "cache,db:restart".
-	DependsOnAnnotation = "compose.skein.dev/depends-on"
-	// restartWithAnnotation holds a hash of the Pod templates of the dependencies that have
-	// "restart: true". A change to such a dependency thus also changes the Pod template of the
-	// dependent service and restarts it.
-	restartWithAnnotation = "compose.skein.dev/restart-with"
+	DependsOnAnnotation   = "compose.skein.dev/depends-on"
+	restartWithAnnotation = autoupdate.AnnotationRestartWith
 )
 
 // linkDependencies records the dependencies between the project's workloads.
@@ -59,14 +54,20 @@ func (c *converter) linkDependencies() {
 			c.out.dependencies[owner] = append(c.out.dependencies[owner], dependency)
 		}
 	}
+	c.recordRestartFormulas()
 	c.annotateDependencies()
+}
+
+// templateVersion returns the values whose change restarts the dependents of a workload.
+func (c *converter) templateVersion(workload Object, template object) []any {
+	return c.keyed(workload.Service, template, c.out.mountedData(workload))
 }
 
 func (c *converter) annotateDependencies() {
 	versions := map[string]string{} // computed first, because the loop below changes the templates
 	for _, o := range c.out.Objects {
 		if o.Service != "" {
-			versions[o.Service] = hash(c.keyed(o.Service, o.Template(), c.out.mountedData(o))...)
+			versions[o.Service] = hash(c.templateVersion(o, o.Template())...)
 		}
 	}
 	for _, o := range c.out.Objects {
@@ -97,11 +98,7 @@ func annotate(metadata object, key, value string) {
 	nestedObject(metadata, "annotations")[key] = value
 }
 
-// hash returns a short digest of values that consist of maps, slices, strings and numbers.
-func hash(values ...any) string {
-	text, _ := json.Marshal(values)
-	return fmt.Sprintf("%x", sha256.Sum256(text))[:8]
-}
+func hash(values ...any) string { return autoupdate.Hash(values...) }
 
 // Graph returns the dependencies between the project's workloads, named as in Document.Service.
 func (m *Manifest) Graph() depgraph.Graph {

@@ -15,16 +15,16 @@ import (
 const traefikKey = "traefik"
 
 // warnUnreadOptions warns about everything in x-skein that has no effect. Earlier releases accepted
-// such files, so only the options of a top-level volume are refused; see protection.read.
+// such files, so only the options of a top-level volume, of update and of trial are refused.
 func (c *converter) warnUnreadOptions() {
-	c.checkExtensions(c.project.Extensions, []string{traefikKey})
+	c.checkExtensions(c.project.Extensions, []string{traefikKey, updateKey, trialKey})
 	options, _ := c.project.Extensions[extensionKey].(map[string]any)
 	if value, set := options[traefikKey]; set && !c.usesTraefikLabels() && fmt.Sprint(value) != "false" {
 		c.warn(c.sources.at(extensionKey, traefikKey), "%s.%s has no effect; set it to true or false", extensionKey, traefikKey)
 	}
 
 	for _, s := range c.allServices() {
-		c.checkExtensions(s.Extensions, []string{scheduleKey}, "services", s.Name)
+		c.checkExtensions(s.Extensions, []string{scheduleKey, updateKey}, "services", s.Name)
 		for i, mount := range c.ownMounts(s) {
 			var read []string
 			if c.hasOwnWriters(mount) {
@@ -81,7 +81,11 @@ func whyUnread(option string, read []string) string {
 		return "has no effect here; set it in x-skein of a volume under the top-level key volumes"
 	case option == scheduleKey:
 		return "has no effect here; set it in x-skein of a service"
-	case option == traefikKey:
+	case slices.Contains(updateOptionNames, option):
+		return `has no effect here; it belongs inside update, as in "update: {mode: auto, min_age: 1d}"`
+	case slices.Contains(trialOptionNames, option):
+		return `has no effect here; it belongs inside trial at the top of the file, as in "trial: {settle: 30s}"`
+	case option == traefikKey, option == trialKey, option == updateKey:
 		return "has no effect here; set it in x-skein at the top of the file"
 	}
 	if near := textutil.Nearest(option, read); near != "" {

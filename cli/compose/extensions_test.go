@@ -10,7 +10,7 @@ import (
 func TestUnreadOptions(t *testing.T) {
 	t.Parallel()
 	m, _ := (&memoryEnv{t: t}).apply(map[string]string{"compose.yaml": `x-skein:
-  update: nightly
+  restart: nightly
   traefik: "yes"
 x-task: &task {image: task, x-skein: {schedule: "@daily"}}
 services:
@@ -29,7 +29,7 @@ networks: {default: {x-skein: {encrypted: true}}}
 		got = append(got, filepath.Base(note.At)+": "+note.Text)
 	}
 	want := []string{
-		"compose.yaml:2: x-skein.update has no effect, because it is an unknown option",
+		"compose.yaml:2: x-skein.restart has no effect, because it is an unknown option",
 		"compose.yaml:3: x-skein.traefik has no effect; set it to true or false",
 		"compose.yaml:7: x-skein.cron has no effect, because it is an unknown option",
 		"compose.yaml:8: x-skein.traefik has no effect here; set it in x-skein at the top of the file",

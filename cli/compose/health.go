@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/autoupdate"
 )
 
 // healthAnnotation is the prefix of an annotation key that ends with a container's name. The value
@@ -18,20 +20,27 @@ const healthAnnotation = "compose.skein.dev/healthcheck."
 // healthcheck returns the health check of a service, or nil. As in Docker, a field that the file
 // leaves unset takes the image's value or, failing that, the default.
 func (c *converter) healthcheck(s types.ServiceConfig) *Healthcheck {
-	var h Healthcheck
-	if image := c.image(s); image != nil && image.Healthcheck != nil {
-		h = *image.Healthcheck
-	}
-	var file types.HealthCheckConfig
-	if s.HealthCheck != nil {
-		file = *s.HealthCheck
-	}
-	if len(file.Test) > 0 {
-		h.Test = file.Test
-	}
-	if file.Disable || len(h.Test) == 0 || h.Test[0] == "NONE" {
+	file := cmp.Or(s.HealthCheck, &types.HealthCheckConfig{})
+	if file.Disable {
 		return nil
 	}
+	fromImage := func(field autoupdate.Field) Healthcheck {
+		if image := c.image(s, field); image != nil {
+			return *image.Healthcheck
+		}
+		return Healthcheck{}
+	}
+
+	test := []string(file.Test)
+	if len(test) == 0 {
+		test = fromImage(autoupdate.HealthTest).Test
+	}
+	if len(test) == 0 || test[0] == "NONE" {
+		return nil
+	}
+
+	h := fromImage(autoupdate.HealthTiming)
+	h.Test = test
 	merge := func(file *types.Duration, image, fallback time.Duration) time.Duration {
 		if file != nil && *file > 0 {
 			return time.Duration(*file)

@@ -1,25 +1,26 @@
 package compose
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/autoupdate"
 )
 
-// An Image is the digest and the configuration of a service's image.
+// An Image is the digest of a service's image, and the parts of its configuration that the converter
+// reads. An automatic update must compare each of them; see autoupdate.Rule.Differences.
 type Image struct {
 	Digest       string
-	Entrypoint   []string
 	Command      []string
-	User         string
-	WorkingDir   string
-	ExposedPorts []string // sorted, in the form "8080/tcp"
-	Volumes      []string // absolute and clean, sorted
-	StopSignal   string
+	ExposedPorts []string     // sorted, in the form "8080/tcp"
+	Volumes      []string     // absolute and clean, sorted
 	Healthcheck  *Healthcheck // nil if the image has none
 }
 
@@ -64,7 +65,50 @@ var ErrOldCluster = errors.New("the cluster cannot inspect images")
 // image returns the image of a service. It returns nil if the image is unknown because there is no
 // cluster, the cluster is too old, or this is the first pass of Convert. Callers must not refuse a
 // file just because an image is unknown.
-func (c *converter) image(s types.ServiceConfig) *Image { return c.images[s.Name] }
+//
+// The result has only the digest, the volumes and the given fields. An update may change the others.
+func (c *converter) image(s types.ServiceConfig, fields ...autoupdate.Field) *Image {
+	c.imageFields[s.Name] = append(c.imageFields[s.Name], fields...)
+	whole := c.images[s.Name]
+	if whole == nil {
+		return nil
+	}
+
+	out := &Image{Digest: whole.Digest, Volumes: whole.Volumes, Healthcheck: &Healthcheck{}}
+	check := cmp.Or(whole.Healthcheck, &Healthcheck{})
+	if slices.Contains(fields, autoupdate.Command) {
+		out.Command = whole.Command
+	}
+	if slices.Contains(fields, autoupdate.Ports) {
+		out.ExposedPorts = whole.ExposedPorts
+	}
+	if slices.Contains(fields, autoupdate.HealthTiming) {
+		*out.Healthcheck = *check
+		out.Healthcheck.Test = nil
+	}
+	if slices.Contains(fields, autoupdate.HealthTest) {
+		out.Healthcheck.Test = check.Test
+	}
+	return out
+}
+
+// unreadFields returns the fields of an image that the converter has read for none of its services.
+func (c *converter) unreadFields(services []string) []autoupdate.Field {
+	fields := []autoupdate.Field{autoupdate.Command, autoupdate.Ports, autoupdate.HealthTest, autoupdate.HealthTiming}
+	for _, service := range services {
+		fields = slices.DeleteFunc(fields, func(f autoupdate.Field) bool { return slices.Contains(c.imageFields[service], f) })
+	}
+	return fields
+}
+
+// NormalizeImage returns a reference without the default registry and repository prefix, and with a tag.
+func NormalizeImage(name string) string {
+	name = strings.TrimPrefix(strings.TrimPrefix(name, "docker.io/"), "library/")
+	if !strings.Contains(name[strings.LastIndexByte(name, '/')+1:], ":") {
+		name += ":latest"
+	}
+	return name
+}
 
 // withImages inspects the images of a project that was converted without refusals, and converts the
 // project again with the results. newConverter returns a new converter for the project.

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/autoupdate"
 )
 
 // The labels that route host names to a service. A group of labels with the same suffix, such as
@@ -234,7 +236,7 @@ func (c *converter) routePort(s types.ServiceConfig, r route) int {
 	ports := tcpPorts(declared)
 	image := c.image(s)
 	if image != nil && len(s.Expose) == 0 { // a published port is often not the one for HTTP
-		ports = tcpPorts(append(declared, image.ExposedPorts...))
+		ports = tcpPorts(append(declared, c.image(s, autoupdate.Ports).ExposedPorts...))
 	}
 	hint := "set the container's HTTP port with the label " + r.portKey
 	switch {

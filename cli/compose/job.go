@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/autoupdate"
 )
 
 // job adds the Job for a service that runs to completion, such as a migration. The Job's name ends
@@ -24,19 +26,22 @@ func (c *converter) job(group []types.ServiceConfig, app string, template object
 
 	data := append(c.out.mountedData(Object{Fields: fields}), c.claimedData(group)...)
 	slices.Sort(data)
+	digestOf := func(member types.ServiceConfig) string { return cmp.Or(c.image(member), &Image{}).Digest }
+	nestedObject(fields, "metadata")["name"] = app + "-" + hash(c.jobVersion(group, data, digestOf)...)
+	c.recordJobFormula(app, group, data)
+}
+
+// jobVersion returns the values whose hash is the version of a Job. data has the files that it mounts.
+func (c *converter) jobVersion(group []types.ServiceConfig, data []string, digestOf func(types.ServiceConfig) string) []any {
 	version := []any{data}
 	for _, member := range group {
-		digest := ""
-		if image := c.image(member); image != nil {
-			digest = image.Digest
-		}
 		var mounts []string
 		for _, v := range c.unresolved.Services[member.Name].Volumes {
 			mounts = append(mounts, v.Source+":"+v.Target)
 		}
-		version = append(version, member.Image, digest, member.Entrypoint, member.Command, member.Environment, member.User, member.WorkingDir, mounts)
+		version = append(version, member.Image, digestOf(member), member.Entrypoint, member.Command, member.Environment, member.User, member.WorkingDir, mounts)
 	}
-	nestedObject(fields, "metadata")["name"] = app + "-" + hash(c.keyed(s.Name, version...)...)
+	return c.keyed(group[0].Name, version...)
 }
 
 // IsJob reports whether the object is a Job.
@@ -103,7 +108,7 @@ func (o Object) WithSpecOf(existing Object) Object {
 // alternate between the two names.
 func (o Object) Retry() Object {
 	metadata := maps.Clone(nestedObject(o.Fields, "metadata"))
-	metadata["name"] = o.App() + "-" + hash(o.Name())
+	metadata["name"] = autoupdate.RetryName(o.App(), o.Name())
 	o.Fields = maps.Clone(o.Fields)
 	o.Fields["metadata"] = metadata
 	return o

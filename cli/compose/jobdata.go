@@ -2,13 +2,12 @@ package compose
 
 import (
 	"slices"
-	"strconv"
 	"strings"
+
+	"github.com/skein-dev/skein/internal/autoupdate"
 )
 
-// dataAnnotation is a Job annotation that lists the claims whose data had been replaced when the Job
-// was created, as CLAIM=StoredClaim.Replaced. It covers the claims of the Job and its dependencies.
-const dataAnnotation = "compose.skein.dev/replaced-data"
+const dataAnnotation = autoupdate.AnnotationReplacedData
 
 // bindJobsToData adds the replacements of its data to the version of each Job. Restored data may lack
 // the effects of a migration that has completed, so the migration must run again. A Job whose data
@@ -22,33 +21,44 @@ func (c *converter) bindJobsToData() {
 		if data := c.replacedData(o); data != "" {
 			metadata := nestedObject(o.Fields, "metadata")
 			annotate(metadata, dataAnnotation, data)
-			metadata["name"] = o.App() + "-" + hash(o.Name(), data)
+			metadata["name"] = autoupdate.NameForData(o.App(), o.Name(), data)
 		}
 	}
 }
 
 // replacedData returns the value of dataAnnotation for a Job.
 func (c *converter) replacedData(job Object) string {
-	var entries []string
+	times := map[string]int64{}
 	for _, claim := range c.claims.stored.Claims {
 		if claim.Replaced != 0 && c.out.ReachesClaim(job, claim.Name) {
-			entries = append(entries, claim.Name+"="+strconv.FormatInt(claim.Replaced, 10))
+			times[claim.Name] = claim.Replaced
 		}
 	}
-	slices.Sort(entries)
-	return strings.Join(entries, ",")
+	return autoupdate.ReplacedData(times)
 }
 
 // ReachesClaim reports whether a workload or any of its direct and indirect dependencies mounts a
 // claim.
 func (m *Manifest) ReachesClaim(workload Object, claim string) bool {
+	return slices.Contains(m.reachedClaims(workload), claim)
+}
+
+// reachedClaims returns the sorted claims for which ReachesClaim is true.
+func (m *Manifest) reachedClaims(workload Object) (claims []string) {
 	mounts := workload.Mounts()
 	for _, service := range m.Graph().Upstream(workload.Service) {
 		if dependency := m.Workload(service); dependency != nil {
 			mounts = append(mounts, dependency.Mounts()...)
 		}
 	}
-	return slices.Contains(mounts, "persistentvolumeclaim/"+claim)
+
+	for _, mount := range mounts {
+		if claim, ok := strings.CutPrefix(mount, "persistentvolumeclaim/"); ok {
+			claims = append(claims, claim)
+		}
+	}
+	slices.Sort(claims)
+	return slices.Compact(claims)
 }
 
 // SameData reports whether two Jobs are for the same data: none of it was replaced between them.

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/skein-dev/skein/internal/autoupdate"
 )
 
 // A Secret or ConfigMap with mounted files changes in place only if a single workload mounts it.
@@ -60,7 +62,7 @@ func (o Object) label(key string) string {
 
 func (o Object) holdsFiles() bool {
 	holdsData := o.Fields["kind"] == secretKind.kind || o.Fields["kind"] == configKind.kind
-	return holdsData && o.label(EnvLabel) == ""
+	return holdsData && o.label(EnvLabel) == "" && o.label(autoupdate.Label) == ""
 }
 
 // fileData returns the entries of a Secret or ConfigMap by SECTION/KEY.

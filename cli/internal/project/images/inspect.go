@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"strings"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -135,8 +134,7 @@ func pullInterval(r *skeinv1.InspectImageRequest) int64 {
 func toComposeImage(response *skeinv1.InspectImageResponse) *compose.Image {
 	config := response.GetConfig()
 	image := &compose.Image{
-		Digest: response.GetDigest(), Entrypoint: config.GetEntrypoint(), Command: config.GetCommand(), User: config.GetUser(),
-		WorkingDir: config.GetWorkingDir(), ExposedPorts: config.GetExposedPorts(), Volumes: config.GetVolumes(), StopSignal: config.GetStopSignal(),
+		Digest: response.GetDigest(), Command: config.GetCommand(), ExposedPorts: config.GetExposedPorts(), Volumes: config.GetVolumes(),
 	}
 	if h := config.GetHealthcheck(); h != nil {
 		image.Healthcheck = &compose.Healthcheck{
@@ -150,12 +148,5 @@ func toComposeImage(response *skeinv1.InspectImageResponse) *compose.Image {
 // sameImage reports whether two image references are equal after adding the default registry,
 // repository prefix and tag.
 func sameImage(a, b string) bool {
-	normalize := func(name string) string {
-		name = strings.TrimPrefix(strings.TrimPrefix(name, "docker.io/"), "library/")
-		if !strings.Contains(name[strings.LastIndexByte(name, '/')+1:], ":") {
-			name += ":latest"
-		}
-		return name
-	}
-	return normalize(a) == normalize(b)
+	return compose.NormalizeImage(a) == compose.NormalizeImage(b)
 }

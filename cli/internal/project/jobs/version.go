@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/internal/autoupdate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -60,8 +61,7 @@ func KeepExisting(ctx context.Context, opt *options.Options, cluster *client.Clu
 // The name of a Job does not cover all local files in claims, because earlier releases of the CLI
 // would not recognize it. After an edit, as after a failure, the Job takes the next free name.
 func chooseJob(ctx context.Context, want compose.Object, jobs []compose.Object, files *localfiles.JobFiles, isRenamed func(compose.Object) (bool, error)) (compose.Object, error) {
-	// The third name is needed only if a release has left both an outdated and a failed Job.
-	names := []string{want.Name(), want.Retry().Name(), want.Retry().Retry().Name()}
+	names := autoupdate.AttemptNames(want.App(), want.Name())
 	taken := map[string]bool{}
 	for _, job := range jobs {
 		taken[job.Name()] = true

@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/autoupdate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -53,6 +54,8 @@ func findObsolete(project *compose.Manifest, checked []*skeinv1.Applied, existin
 		case project.BelongsToService(kind, ref.GetName()), prune && (kind == "service" || kind == "ingress"):
 			out.Ports = append(out.Ports, ref)
 		case (kind == "configmap" || kind == "secret") && uses(ref.GetName(), true) && !uses(ref.GetName(), false):
+			out.Files = append(out.Files, ref)
+		case (kind == "configmap" || kind == "secret") && ref.GetName() == autoupdate.ObjectName:
 			out.Files = append(out.Files, ref)
 		case prune:
 			out.Pruned = append(out.Pruned, ref)

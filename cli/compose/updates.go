@@ -1,0 +1,211 @@
+package compose
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/autoupdate"
+)
+
+// An UpdateRule is a tag that the project follows.
+type UpdateRule struct {
+	autoupdate.Rule
+	At string
+}
+
+// An imageUser is a service with its own update options.
+type imageUser struct {
+	types.ServiceConfig
+	options updateOptions
+}
+
+// planUpdates turns the update options into one rule for each reference.
+func (c *converter) planUpdates() {
+	c.out.Trial = c.readTrialOptions()
+	file := c.readUpdateOptions(c.project.Extensions)
+
+	users := map[string][]imageUser{}
+	hasMode := file.mode != ""
+	for _, s := range c.allServices() {
+		own := c.readUpdateOptions(s.Extensions, "services", s.Name)
+		hasMode = hasMode || own.mode != ""
+		if own.at != "" && own.mode == "" && file.mode == "" {
+			c.warnMissingMode(own.at)
+		}
+		if _, active := c.project.Services[s.Name]; active {
+			reference := NormalizeImage(s.Image)
+			users[reference] = append(users[reference], imageUser{s, own})
+		}
+	}
+	if file.at != "" && !hasMode {
+		c.warnMissingMode(file.at)
+	}
+
+	for _, reference := range sortedKeys(users) {
+		c.addUpdateRule(users[reference], file)
+	}
+}
+
+func (c *converter) warnMissingMode(at string) {
+	c.warn(at, `%s.%s turns on no updates; add "mode: auto" or "mode: notify"`, extensionKey, updateKey)
+}
+
+// addUpdateRule adds the rule for the services that share an image, if any of them requests updates.
+func (c *converter) addUpdateRule(users []imageUser, file updateOptions) {
+	withMode := func(mode autoupdate.Mode) *imageUser {
+		if i := slices.IndexFunc(users, func(u imageUser) bool { return cmp.Or(u.options.mode, file.mode) == mode }); i >= 0 {
+			return &users[i]
+		}
+		return nil
+	}
+	first := cmp.Or(withMode(autoupdate.Auto), withMode(autoupdate.Notify))
+	if first == nil {
+		return
+	}
+
+	at := cmp.Or(first.options.at, c.sources.at("services", first.Name, "image"))
+	if reason := whyNoUpdates(users); reason != "" {
+		c.warn(at, `%s gets no updates, because %s; to accept that, set "x-skein: {update: off}" on the service`, first.Name, reason)
+		return
+	}
+
+	mode := cmp.Or(first.options.mode, file.mode)
+	if other := cmp.Or(withMode(autoupdate.Off), withMode(autoupdate.Notify)); other != nil && mode == autoupdate.Auto {
+		mode = autoupdate.Notify
+		c.warn(at, "updates of %s are only reported, because %s uses the same image without update: auto", first.Name, other.Name)
+	}
+
+	own := c.sharedUpdateOptions(users)
+	rule := autoupdate.Rule{
+		Reference: first.Image,
+		Mode:      mode,
+		Window:    cmp.Or(own.window, file.window, autoupdate.DefaultWindow),
+		MinAge:    durationOr(autoupdate.DefaultMinAge, own.minAge, file.minAge),
+		Interval:  durationOr(autoupdate.DefaultInterval, own.interval, file.interval),
+	}
+	for i := range users {
+		rule.Services = append(rule.Services, users[i].Name)
+	}
+	c.out.Updates = append(c.out.Updates, UpdateRule{Rule: rule, At: at})
+}
+
+// whyNoUpdates returns why the image of some services follows no tag in a registry, or "".
+func whyNoUpdates(users []imageUser) string {
+	for i := range users {
+		switch u := &users[i]; {
+		case u.Build != nil:
+			return "its image is built"
+		case strings.Contains(u.Image, "@"):
+			return "its image is pinned to a digest"
+		case u.PullPolicy == types.PullPolicyNever:
+			return "its image has pull_policy: never"
+		}
+	}
+	return ""
+}
+
+// sharedUpdateOptions merges the settings of services that share an image, and refuses contradictions.
+func (c *converter) sharedUpdateOptions(users []imageUser) (shared updateOptions) {
+	differ := func(a, b *time.Duration) bool { return b != nil && *a != *b }
+	for i := range users {
+		own := users[i].options
+		shared.window = cmp.Or(shared.window, own.window)
+		shared.minAge = cmp.Or(shared.minAge, own.minAge)
+		shared.interval = cmp.Or(shared.interval, own.interval)
+
+		otherWindow := own.window != "" && own.window != shared.window
+		if otherWindow || differ(shared.minAge, own.minAge) || differ(shared.interval, own.interval) {
+			c.refuse(own.at, "set each option on only one of them, or at the top of the file",
+				"the services that use %s are updated together, but their update options differ", users[i].Image)
+		}
+	}
+	return shared
+}
+
+// addUpdateRecords adds the objects from which the leader updates the project. No workload refers to
+// them, so a change restarts nothing.
+func (c *converter) addUpdateRecords() {
+	if len(c.out.Updates) == 0 {
+		return
+	}
+
+	policy := autoupdate.Policy{Trial: c.out.Trial, Services: c.declaredServices()}
+	for _, rule := range c.out.Updates {
+		rule.Overridden = c.unreadFields(rule.Services)
+		policy.Rules = append(policy.Rules, rule.Rule)
+	}
+	text, _ := json.Marshal(policy) // strings and numbers always encode
+	c.putUpdateRecord(configKind.kind, autoupdate.PolicyKey, string(text))
+	c.addFormulas()
+}
+
+func (c *converter) putUpdateRecord(kind, key, value string) {
+	labels := object{PartOf: c.namespace, autoupdate.Label: key}
+	c.put(c.out.Updates[0].At, "v1", kind, autoupdate.ObjectName, labels, object{"data": object{key: value}})
+}
+
+// declaredServices describes the workloads as a release records them.
+func (c *converter) declaredServices() map[string]autoupdate.Service {
+	services := map[string]autoupdate.Service{}
+	for _, o := range c.out.Objects {
+		if o.Service == "" {
+			continue
+		}
+
+		service := autoupdate.Service{SetsReplicas: nestedObject(o.Fields, "spec")["replicas"] != nil}
+		for _, d := range c.out.dependencies[o.Service] {
+			d.On = objectName(d.On)
+			d.Restart = false
+			service.Needs = append(service.Needs, d.Edge)
+		}
+		services[o.App()] = service
+	}
+	return services
+}
+
+// TrialObstacle returns why the project cannot run as a trial, or "". lacksSnapshots reports that of a claim.
+func (m *Manifest) TrialObstacle(lacksSnapshots func(claim string) bool) string {
+	hasData := false
+	onHostNetwork := ""
+	for _, o := range m.Objects {
+		spec := nestedObject(o.Template(), "spec")
+		if enabled, _ := spec["hostNetwork"].(bool); enabled {
+			onHostNetwork = o.Service
+		}
+
+		for _, volume := range writableVolumes(spec) {
+			claim, isClaim := nestedObject(volume, "persistentVolumeClaim")["claimName"].(string)
+			host := nestedObject(volume, "hostPath")
+			hasData = hasData || isClaim
+			if isClaim && lacksSnapshots(claim) {
+				return "persistentvolumeclaim/" + claim + " is not mirrored and has no snapshots"
+			}
+			if host != nil && host["type"] != "Socket" && host["type"] != "CharDevice" {
+				return fmt.Sprintf("%s can write to the host path %s, which has no snapshots", o.Service, host["path"])
+			}
+		}
+	}
+
+	if hasData && onHostNetwork != "" {
+		return onHostNetwork + " uses the host's network"
+	}
+	return ""
+}
+
+func writableVolumes(spec object) []object {
+	written := map[any]bool{}
+	for _, container := range objectsAt(spec, "containers", "initContainers") {
+		for _, mount := range objectsAt(container, "volumeMounts") {
+			if readOnly, _ := mount["readOnly"].(bool); !readOnly {
+				written[mount["name"]] = true
+			}
+		}
+	}
+	return slices.DeleteFunc(objectsAt(spec, "volumes"), func(volume object) bool { return !written[volume["name"]] })
+}

@@ -1,0 +1,58 @@
+package preflight
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/internal/autoupdate"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// UpdateWarnings returns why the cluster will not update a project as its file requests. It omits what
+// it cannot read, which "skein status" reports later.
+func UpdateWarnings(ctx context.Context, cluster *client.Cluster, project *compose.Manifest) (warnings []string) {
+	if len(project.Updates) == 0 {
+		return nil
+	}
+	warn := func(at, text string) { warnings = append(warnings, compose.Note{At: at, Text: text}.String()) }
+
+	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
+	if err == nil && !version.GetRunsReleases() {
+		warn(project.Updates[0].At, "x-skein.update has no effect until all nodes have been upgraded")
+		return warnings
+	}
+
+	images, _ := cluster.ListImages(ctx, &skeinv1.ListImagesRequest{Namespace: cluster.Namespace}) // see above
+	automatic := ""
+	for _, rule := range project.Updates {
+		if isPushed(images.GetImages(), rule.Reference) {
+			warn(rule.At, rule.Services[0]+" gets no updates, because its image was pushed or imported")
+		} else if rule.Mode == autoupdate.Auto {
+			automatic = cmp.Or(automatic, rule.At)
+		}
+	}
+	if automatic == "" {
+		return warnings
+	}
+
+	list, _ := cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace}) // see above
+	lacksSnapshots := func(claim string) bool {
+		return slices.ContainsFunc(list.GetVolumes(), func(v *skeinv1.VolumeInfo) bool {
+			return v.GetClaim() == claim && v.GetVolume() != "" && v.GetKeptUntil() == 0 && v.GetMirror() == nil
+		})
+	}
+	if obstacle := project.TrialObstacle(lacksSnapshots); obstacle != "" {
+		warn(automatic, "updates will be reported but not installed, because "+obstacle)
+	}
+	return warnings
+}
+
+func isPushed(images []*skeinv1.ImageEntry, reference string) bool {
+	matches := func(name string) bool { return compose.NormalizeImage(name) == compose.NormalizeImage(reference) }
+	return slices.ContainsFunc(images, func(image *skeinv1.ImageEntry) bool {
+		return image.GetPushed() && slices.ContainsFunc(image.GetReferences(), matches)
+	})
+}
