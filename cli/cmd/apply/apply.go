@@ -43,6 +43,9 @@ skein apply -f compose.yaml --node nas
 # Also update services whose tag points to a new image
 skein apply -f compose.yaml --pull
 
+# Check the new version first, and return to the old code and data if it fails
+skein apply -f compose.yaml --trial
+
 # Build the images first
 skein apply -f compose.yaml --build
 
@@ -64,7 +67,7 @@ skein apply -f manifests/ --prune -l app=shop`,
 			"output is checked only with --if-unchanged. The command also waits for Deployments that " +
 			"use a changed ConfigMap or Secret. On three or more nodes, it ends with a warning if an " +
 			"object would not survive the loss of a node.",
-		Flags: append(append(append(append(cmdutil.ManifestFlags(), projectflags.WithPreviewFlags(projectflags.Flags())...), projectflags.NodeFlag(), projectflags.PullFlag(), projectflags.BuildFlag(), projectflags.BuilderFlag(),
+		Flags: append(append(append(append(cmdutil.ManifestFlags(), projectflags.WithPreviewFlags(projectflags.Flags())...), projectflags.NodeFlag(), projectflags.PullFlag(), projectflags.TrialFlag(), projectflags.BuildFlag(), projectflags.BuilderFlag(),
 			&cli.StringSliceFlag{Name: "scale", Usage: "set the replica count for a Compose service, as `SERVICE=N`; may be repeated"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "validate and fill in defaults without changing anything"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, yaml or json; with --dry-run, print the resulting objects"},

@@ -41,7 +41,7 @@ skein diff -f web.yaml || skein apply -f web.yaml`,
 			"For Secrets, the diff shows which values change but not the values themselves. Conflicts " +
 			"that would make apply fail are shown as warnings. Like \"skein apply --dry-run\", this " +
 			"requires the edit role, because the server simulates the change.",
-		Flags:  append(append(append(cmdutil.ManifestFlags(), projectflags.Flags()...), projectflags.NodeFlag(), projectflags.PullFlag(), projectflags.EnvFromClusterFlag(), unsupportedFlag()), pruneFlags()...),
+		Flags:  append(append(append(cmdutil.ManifestFlags(), projectflags.Flags()...), projectflags.NodeFlag(), projectflags.PullFlag(), projectflags.TrialFlag(), projectflags.EnvFromClusterFlag(), unsupportedFlag()), pruneFlags()...),
 		Action: s.Action(runDiff),
 	}
 }
@@ -173,6 +173,9 @@ func applyRequest(s *cmdutil.Session, c *cli.Context, dryRun bool) (*skeinv1.App
 		}
 		return nil, nil, nil, clierr.Usage(hint, "use -f to specify files")
 	}
+	if err := project.CheckTrialSupport(c.Context, projectflags.Parse(s, c)); err != nil {
+		return nil, nil, nil, err
+	}
 	if err := preview.EnsureAccess(c.Context, projectflags.Parse(s, c), dryRun); err != nil {
 		return nil, nil, nil, err
 	}
@@ -186,6 +189,9 @@ func applyRequest(s *cmdutil.Session, c *cli.Context, dryRun bool) (*skeinv1.App
 			f.Hint = fmt.Sprintf("found %s in this directory; try: %s -f .", found, c.Command.HelpName)
 		}
 		return nil, nil, nil, f
+	}
+	if c.Bool("trial") && manifest.Project == nil {
+		return nil, nil, nil, clierr.Usage("", "--trial requires a Compose file")
 	}
 	selector, err := pruneSelector(c, manifest.Project)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/job"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
@@ -39,8 +40,14 @@ func projectStatus(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 
+	followJob := func(ctx context.Context, migration *skeinv1.Applied) error {
+		_, err := job.Follow(ctx, s, waiter, migration.GetObject(), []*skeinv1.Applied{migration})
+		return err
+	}
+
 	last, err := releasewatch.Watch(c.Context, releasewatch.Options{
-		Waiter: waiter, AddHealthTime: !c.IsSet("timeout"), OnProgress: printHeadline, ContinueHint: "to continue, apply the project again",
+		Waiter: waiter, DefaultTimeout: !c.IsSet("timeout"), OnProgress: printHeadline, PrintsActivity: true,
+		FollowJob: followJob, ContinueHint: "to continue, apply the project again",
 	})
 	if last != nil {
 		printHeadline(last)
@@ -86,6 +93,7 @@ func printProjectStatus(ctx context.Context, s *cmdutil.Session, cluster *client
 		fmt.Fprintln(s.Text(), textutil.Sanitize("  "+service.GetName()+": "+service.GetState()))
 	}
 
+	releasewatch.PrintTrialLog(s.Text(), progress)
 	s.Warn(progress.GetWarnings())
 	if failure := progress.GetFailure(); failure.GetDataWarning() != "" {
 		s.Warn([]string{failure.GetDataWarning() + "; " + failure.GetDataHint()})

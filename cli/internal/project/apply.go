@@ -37,8 +37,12 @@ func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, m
 	}
 	if request.GetDryRun() {
 		isolation.PrintPlan()
-		if err := dryRun(ctx, opt, cluster, m, request); err != nil || opt.Quiet() {
+		if err := dryRun(ctx, opt, cluster, m, request); err != nil {
 			return err
+		}
+		opt.Session.Warn(preflight.UpdateWarnings(ctx, cluster, project))
+		if opt.Quiet() {
+			return checkTrial(ctx, opt, cluster, m, request)
 		}
 		_, err := PrintPlan(ctx, opt, cluster, m, request)
 		return err
@@ -69,6 +73,9 @@ func applyHeld(ctx context.Context, opt *options.Options, cluster *client.Cluste
 		return err
 	}
 	defer held.Close(ctx)
+	if err := checkTrialHold(opt, held); err != nil {
+		return err
+	}
 
 	// The conversion has read the stored variables, the Jobs and the volumes. Another command has had
 	// time to change them during a wait or a build.
@@ -93,6 +100,9 @@ func applyHeld(ctx context.Context, opt *options.Options, cluster *client.Cluste
 		}
 	}
 
+	if err := checkTrial(ctx, opt, cluster, m, request); err != nil {
+		return err
+	}
 	checked, err := preflight.DryRun(ctx, opt, cluster, m, request, running)
 	if err != nil {
 		return err
@@ -117,6 +127,7 @@ func applyHeld(ctx context.Context, opt *options.Options, cluster *client.Cluste
 		return err
 	}
 
+	opt.Session.Warn(preflight.UpdateWarnings(ctx, cluster, m.Project)) // new claims have their volumes now
 	m.WarnSurvival(ctx, opt.Session, cluster)
 	return nil
 }

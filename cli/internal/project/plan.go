@@ -63,6 +63,7 @@ func PrintPlan(ctx context.Context, opt *options.Options, cluster *client.Cluste
 
 	request = proto.CloneOf(request)
 	request.Force = true // the caller has reported the conflicts
+	request.DryRun = true
 	request.Diff = false
 	request.Format = skeinv1.Format_FORMAT_UNSPECIFIED
 	checked, err := preflight.DryRun(ctx, opt, cluster, m, request, running)
@@ -84,5 +85,6 @@ func PrintPlan(ctx context.Context, opt *options.Options, cluster *client.Cluste
 		return false, m.Locate(err)
 	}
 	releasewatch.PrintPlan(opt.Session.Stderr, resp.GetPlan())
+	noteNoTrial(opt, resp.GetPlan())
 	return proto.Size(resp.GetPlan()) > 0, nil
 }

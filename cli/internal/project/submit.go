@@ -27,6 +27,7 @@ type release struct {
 	opt     *options.Options
 	cluster *client.Cluster
 	hold    *hold.Hold
+	onTrial bool // the cluster has accepted it as a trial
 }
 
 // submit uploads a project that has passed the dry run, hands it to the cluster and watches the release.
@@ -53,16 +54,20 @@ func (r *release) submit(ctx context.Context, m *manifest.Manifest, request *ske
 		return &hold.BusyError{Holder: resp.GetHeldBy(), Hint: resp.GetHeldHint()}
 	}
 
+	r.onTrial = resp.GetPlan().GetTrial()
 	manifest.WarnOnce(r.Session, m, resp.GetWarnings())
 	if !r.opt.Quiet() {
 		releasewatch.PrintImages(r.Stderr, resp.GetPlan())
+		noteNoTrial(r.opt, resp.GetPlan())
 	}
 
 	results := &resultPrinter{release: r, m: m, files: submission.GetFiles(), expected: resp.GetApplied(), reruns: reruns}
 	if err := r.watch(ctx, m, results, resp); err != nil {
 		return err
 	}
-	reportOutages()
+	if !r.onTrial { // its requests wait instead
+		reportOutages()
+	}
 	return nil
 }
 
@@ -79,7 +84,7 @@ func (r *release) upload(ctx context.Context, m *manifest.Manifest, request *ske
 	}
 	submission.Id = r.hold.ID
 	submission.NewClaims = newClaims
-	submission.Unordered = r.hold.Wait.Disabled
+	submission.Unordered = r.hold.Wait.Disabled && !r.opt.Trial
 	submission.Commit = convert.GitCommit(ctx, m.Project.Source)
 
 	if len(submission.GetFiles()) == 0 {
@@ -101,7 +106,7 @@ func newSubmission(ctx context.Context, opt *options.Options, cluster *client.Cl
 	}
 
 	return &skeinv1.SubmitReleaseRequest{
-		Apply: manifest.NewRequest(m, request), Files: files, Dependencies: dependenciesOf(m),
+		Apply: manifest.NewRequest(m, request), Files: files, Dependencies: dependenciesOf(m), Trial: trialOptions(opt, m.Project),
 		Remove: slices.Concat(obsolete.Ports, obsolete.Files, obsolete.Pruned, jobs.Replaced(m.Project, existingJobs), moved), Prune: opt.Prune,
 	}, nil
 }

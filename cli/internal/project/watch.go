@@ -31,7 +31,7 @@ func (r *release) watch(ctx context.Context, m *manifest.Manifest, results *resu
 	}
 
 	watch := releasewatch.Options{
-		Waiter: r.hold.Wait, ID: resp.GetId(), AddHealthTime: !r.opt.TimeoutSet, FollowJob: r.followJob, ContinueHint: continueCommand(r.opt),
+		Waiter: r.hold.Wait, ID: resp.GetId(), DefaultTimeout: !r.opt.TimeoutSet, FollowJob: r.followJob, ContinueHint: continueCommand(r.opt),
 	}
 	if resp.GetId() == r.hold.ID {
 		watch.OnProgress = results.printProgress
@@ -40,6 +40,10 @@ func (r *release) watch(ctx context.Context, m *manifest.Manifest, results *resu
 	last, err := releasewatch.Watch(ctx, watch)
 	if err != nil {
 		return r.cancelIfInterrupted(ctx, locateAll(m, err))
+	}
+
+	if last.GetTrial() != nil && !last.GetDone() {
+		return nil // with --no-wait; the other results are not true yet
 	}
 
 	results.forgetKept(last)
@@ -94,8 +98,10 @@ func (r *release) cancelIfInterrupted(ctx context.Context, err error) error {
 		return err
 	}
 
-	return clierr.Join([]error{
-		&clierr.Failure{Message: "interrupted", Code: clierr.ExitCanceled},
-		&clierr.Failure{Message: resp.GetSummary(), Hint: continueCommand(r.opt), Code: clierr.ExitCanceled},
-	})
+	outcome := &clierr.Failure{Message: resp.GetSummary(), Hint: continueCommand(r.opt), Code: clierr.ExitCanceled}
+	if r.onTrial {
+		outcome.Message = "the cluster is undoing the trial: " + resp.GetSummary()
+		outcome.Hint = `to follow it, run "skein rollout status -w -n ` + r.cluster.Namespace + `"`
+	}
+	return clierr.Join([]error{&clierr.Failure{Message: "interrupted", Code: clierr.ExitCanceled}, outcome})
 }

@@ -54,6 +54,11 @@ func PullFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "pull", Usage: "resolve the image tags of a Compose file again and update the changed services"}
 }
 
+// TrialFlag returns the --trial flag of commands that plan a release.
+func TrialFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "trial", Usage: "hold a Compose project's requests while the new version is checked, and undo it with its data if it fails"}
+}
+
 // EnvFromClusterFlag returns the --env-from-cluster flag of commands that create a project's Pods.
 func EnvFromClusterFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "env-from-cluster", Usage: "take the Compose variables and env_files that are missing here from the project's last apply"}

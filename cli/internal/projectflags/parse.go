@@ -31,6 +31,7 @@ func Parse(s *cmdutil.Session, c *cli.Context) *options.Options {
 		Builder:          c.String("builder"),
 		TimeoutSet:       c.IsSet("timeout"),
 		Prune:            c.Bool("prune"),
+		Trial:            c.Bool("trial"),
 		Pull:             c.Bool("pull"),
 		Build:            c.Bool("build"),
 		EnvFromCluster:   c.Bool("env-from-cluster"),

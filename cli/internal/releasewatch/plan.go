@@ -28,6 +28,9 @@ func PrintPlan(w io.Writer, plan *skeinv1.ReleasePlan) {
 	line("Updates", plan.GetUpdates(), " (without a restart)")
 	line("Removes", plan.GetRemoves(), "")
 	line("Data", describeData(plan), "")
+	if plan.GetTrial() {
+		line("Trial", []string{"all services stop, and requests wait until the new version has passed or has been undone"}, "")
+	}
 }
 
 func describeData(plan *skeinv1.ReleasePlan) []string {

@@ -59,6 +59,9 @@ func (w *watcher) lostContact(err error) error {
 
 // verdict returns the result of a watch that has ended.
 func (w *watcher) verdict() error {
+	if w.onTrial() {
+		return w.trialVerdict()
+	}
 	if w.last.GetFailure() != nil {
 		return w.failure()
 	}

@@ -24,11 +24,15 @@ const (
 type Options struct {
 	Waiter *wait.Waiter // if it is disabled, the watch ends once all objects are written
 	ID     string       // empty for the newest release
-	// AddHealthTime extends the timeout by the time that a dependency's health check may take.
-	AddHealthTime bool
+	// DefaultTimeout is true unless the user has set the timeout. It is then extended by the time that a
+	// dependency's health check may take, and does not apply to a trial.
+	DefaultTimeout bool
+	// PrintsActivity is true if OnProgress prints each activity.
+	PrintsActivity bool
 	// OnProgress is called for each message. It may be nil.
 	OnProgress func(*skeinv1.ReleaseProgress)
-	// FollowJob shows the output of a migration until it ends. It may be nil.
+	// FollowJob shows the output of a migration until it ends. It may be nil. Without an ID, it is called
+	// only in a trial.
 	FollowJob func(context.Context, *skeinv1.Applied) error
 	// ContinueHint says how to complete a release that has stopped.
 	ContinueHint string
@@ -40,7 +44,8 @@ type Options struct {
 
 type watcher struct {
 	Options
-	last *skeinv1.ReleaseProgress
+	last  *skeinv1.ReleaseProgress
+	start time.Time
 
 	group    sync.WaitGroup
 	followed map[string]bool
@@ -58,7 +63,7 @@ type result struct {
 // which may be nil, and an error unless the release has succeeded.
 func Watch(ctx context.Context, opt Options) (*skeinv1.ReleaseProgress, error) {
 	w := &watcher{
-		Options: opt, followed: map[string]bool{},
+		Options: opt, start: time.Now(), followed: map[string]bool{},
 		active: map[string]context.CancelFunc{}, errs: map[string]error{}, results: make(chan result),
 	}
 
@@ -154,6 +159,10 @@ func (w *watcher) handle(ctx context.Context, message *skeinv1.ReleaseProgress) 
 	if w.OnProgress != nil {
 		w.OnProgress(message)
 	}
+	if w.onTrial() {
+		w.showTrial(ctx)
+		return
+	}
 	if !first {
 		w.noteSnapshot()
 	}
@@ -168,7 +177,7 @@ func (w *watcher) handle(ctx context.Context, message *skeinv1.ReleaseProgress) 
 }
 
 func (w *watcher) noteSnapshot() {
-	if w.last.GetAwaitsSnapshot() {
+	if w.last.GetAwaitsSnapshot() && !w.onTrial() {
 		w.Waiter.Progress.Done("project "+w.Waiter.Cluster.Namespace, w.last.GetActivity())
 	}
 }
@@ -190,10 +199,11 @@ func (w *watcher) matters(service *skeinv1.ReleaseService) bool {
 // follow shows the progress of a service's workload.
 func (w *watcher) follow(ctx context.Context, service *skeinv1.ReleaseService) {
 	waiter := *w.Waiter
-	if w.AddHealthTime {
+	if w.DefaultTimeout {
 		waiter.Timeout += time.Duration(service.GetHealthTimeoutMs()) * time.Millisecond
 	}
 
+	showsOutput := w.showsOutput(service)
 	own, cancel := context.WithCancel(ctx)
 	w.followed[service.GetName()] = true
 	w.active[service.GetName()] = cancel
@@ -203,7 +213,7 @@ func (w *watcher) follow(ctx context.Context, service *skeinv1.ReleaseService) {
 		workload := &skeinv1.Applied{Object: service.GetWorkload(), Awaitable: true}
 		r := result{service: service.GetName()}
 
-		if service.GetMigration() && service.GetState() != stateUnchanged && w.FollowJob != nil {
+		if showsOutput {
 			r.err = w.FollowJob(own, workload)
 		} else {
 			r.err = waiter.All(own, []*skeinv1.Applied{workload}, false)
@@ -214,6 +224,12 @@ func (w *watcher) follow(ctx context.Context, service *skeinv1.ReleaseService) {
 		case <-own.Done():
 		}
 	})
+}
+
+// showsOutput reports whether a service is followed with FollowJob.
+func (w *watcher) showsOutput(service *skeinv1.ReleaseService) bool {
+	enabled := w.onTrial() || w.ID != ""
+	return enabled && w.FollowJob != nil && service.GetMigration() && service.GetState() != stateUnchanged
 }
 
 func (w *watcher) unfollow(service string) {
@@ -232,7 +248,8 @@ func (w *watcher) record(r result) {
 
 // finished reports whether there is nothing left to wait for.
 func (w *watcher) finished() bool {
-	if w.Waiter.Disabled && w.last.GetWritten() {
+	handedOver := w.last.GetWritten() || w.onTrial()
+	if w.Waiter.Disabled && handedOver {
 		return true
 	}
 	return len(w.active) == 0 && w.last.GetDone()
@@ -244,6 +261,8 @@ func (w *watcher) silenceLimit() time.Duration {
 	failed := w.last.GetDone() && w.last.GetFailure() != nil
 
 	switch {
+	case w.onTrial():
+		return w.trialLimit()
 	case w.last.GetReturning():
 		return w.Waiter.Timeout
 	case halted, failed:

@@ -38,6 +38,7 @@ type Options struct {
 
 	// Changes to the cluster.
 	Preview          Preview
+	Trial            bool
 	Prune            bool
 	AllowUnsupported bool
 	NoDeps           bool
@@ -93,6 +94,9 @@ func (o *Options) ApplyCommand(extra ...string) string {
 	}
 	if o.EnvFromCluster { // without it, the command would apply and store empty values
 		words = append(words, "--env-from-cluster")
+	}
+	if o.Trial {
+		words = append(words, "--trial")
 	}
 	return strings.Join(append(words, extra...), " ")
 }

@@ -1,0 +1,83 @@
+package project
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/manifest"
+	"github.com/skein-dev/skein/cli/internal/project/hold"
+	"github.com/skein-dev/skein/cli/internal/project/options"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// CheckTrialSupport refuses --trial where no project can have one. It needs no conversion, so it comes
+// before a build.
+func CheckTrialSupport(ctx context.Context, opt *options.Options) error {
+	if !opt.Trial {
+		return nil
+	}
+	if opt.Preview.SourceSet {
+		return clierr.Usage("create the preview first", "--trial cannot be used with --data-from")
+	}
+
+	cluster, err := opt.Connect()
+	if err != nil {
+		return err
+	}
+	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
+	if err != nil || version.GetRunsReleases() {
+		return err
+	}
+	return errNoTrials()
+}
+
+func errNoTrials() error {
+	return clierr.Failed("upgrade all nodes, or omit --trial", "--trial is not supported while some nodes run an older version; nothing was changed")
+}
+
+// checkTrialHold refuses a trial that the leader would not run.
+func checkTrialHold(opt *options.Options, held *hold.Hold) error {
+	if !opt.Trial {
+		return nil
+	}
+	if held.Denied {
+		return &clierr.Failure{Message: "--trial needs the edit role in the project's namespace; nothing was changed", Code: clierr.ExitForbidden}
+	}
+	if !held.ByCluster {
+		return errNoTrials()
+	}
+	return nil
+}
+
+// checkTrial returns the cluster's refusal of a trial, if any. It changes and prints nothing.
+func checkTrial(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) error {
+	if !opt.Trial {
+		return nil
+	}
+
+	stderr := opt.Session.Stderr
+	opt.Session.Stderr = io.Discard // the submission repeats the warnings
+	defer func() { opt.Session.Stderr = stderr }()
+
+	_, err := PrintPlan(ctx, opt, cluster, m, request)
+	return err
+}
+
+// trialOptions returns nil without --trial.
+func trialOptions(opt *options.Options, project *compose.Manifest) *skeinv1.TrialOptions {
+	if !opt.Trial {
+		return nil
+	}
+	return &skeinv1.TrialOptions{SettleMs: project.Trial.Settle.Milliseconds(), DeadlineMs: project.Trial.Deadline.Milliseconds()}
+}
+
+// noteNoTrial explains a plan, which may be nil, that lacks the requested trial.
+func noteNoTrial(opt *options.Options, plan *skeinv1.ReleasePlan) {
+	if opt.Trial && plan != nil && !plan.GetTrial() {
+		fmt.Fprintln(opt.Session.Stderr, "the project has no data that a trial could protect, so this release rolls out as usual")
+	}
+}
