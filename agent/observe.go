@@ -138,17 +138,28 @@ func (a *Agent) problems(ctx context.Context) ([]notify.Problem, error) {
 	if o.Leader == "" { // leadership has just ended
 		return nil, context.Canceled
 	}
-	out := make([]notify.Problem, 0, len(o.Problems)+len(o.Notices))
+
+	var out []notify.Problem
 	for _, p := range o.Problems {
-		out = append(out, notify.Problem{
-			ID: p.ID, Namespace: p.Namespace, Object: p.Object, Summary: p.Summary, Cause: p.Cause, Remedy: p.Remedy,
-			Since: p.Since, Transient: p.Transient, Final: p.Final, Sustained: p.Sustained,
-		})
+		out = append(out, notifiable(p))
+	}
+	for _, p := range o.Expected {
+		p.Transient = true
+		out = append(out, notifiable(p))
 	}
 	for _, p := range o.Notices {
-		out = append(out, notify.Problem{ID: p.ID, Namespace: p.Namespace, Object: p.Object, Summary: p.Summary, Remedy: p.Remedy, Since: p.Since, Notice: true})
+		notice := notifiable(p)
+		notice.Notice = true
+		out = append(out, notice)
 	}
 	return out, nil
+}
+
+func notifiable(p diagnose.Problem) notify.Problem {
+	return notify.Problem{
+		ID: p.ID, Namespace: p.Namespace, Object: p.Object, Summary: p.Summary, Cause: p.Cause, Remedy: p.Remedy, Advice: p.Advice, Log: p.Log,
+		Since: p.Since, Transient: p.Transient || p.Announced, Final: p.Final, Sustained: p.Sustained,
+	}
 }
 
 func (a *Agent) votersByReach() (reachable, unreachable []string) {

@@ -45,45 +45,51 @@ groups:
       summary: The cluster has no leader
       description: The cluster is read-only, and failed Pods are not replaced. Run "skein status" to see which voters are down.
   - alert: SkeinPodNotScheduled
-    expr: kube_pod_status_scheduled{condition="false"} == 1
+    expr: kube_pod_status_scheduled{condition="false"} == 1 unless on (namespace) skein_project_paused == 1
     for: 5m
     labels: {severity: warning}
     annotations:
       summary: Pod {{ $labels.namespace }}/{{ $labels.pod }} cannot be scheduled
       description: '"skein explain pod/{{ $labels.pod }} -n {{ $labels.namespace }}" shows the cause.'
   - alert: SkeinDeploymentNotAvailable
-    expr: kube_deployment_status_replicas_available < kube_deployment_spec_replicas
+    expr: kube_deployment_status_replicas_available < kube_deployment_spec_replicas unless on (namespace) skein_project_paused == 1
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: Deployment {{ $labels.namespace }}/{{ $labels.deployment }} has unavailable replicas
       description: '"skein explain deploy/{{ $labels.deployment }} -n {{ $labels.namespace }}" shows the cause.'
   - alert: SkeinStatefulSetNotAvailable
-    expr: kube_statefulset_status_replicas_available < kube_statefulset_replicas
+    expr: kube_statefulset_status_replicas_available < kube_statefulset_replicas unless on (namespace) skein_project_paused == 1
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: StatefulSet {{ $labels.namespace }}/{{ $labels.statefulset }} has unavailable replicas
       description: '"skein explain sts/{{ $labels.statefulset }} -n {{ $labels.namespace }}" shows the cause.'
   - alert: SkeinDaemonSetNotAvailable
-    expr: kube_daemonset_status_number_available < kube_daemonset_status_desired_number_scheduled
+    expr: kube_daemonset_status_number_available < kube_daemonset_status_desired_number_scheduled unless on (namespace) skein_project_paused == 1
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: DaemonSet {{ $labels.namespace }}/{{ $labels.daemonset }} has unavailable Pods
       description: '"skein explain daemonset/{{ $labels.daemonset }} -n {{ $labels.namespace }}" shows the cause.'
   - alert: SkeinJobFailed
-    expr: kube_job_failed{condition="true"} == 1
+    expr: kube_job_failed{condition="true"} == 1 unless on (namespace) skein_project_paused == 1
     labels: {severity: warning}
     annotations:
       summary: Job {{ $labels.namespace }}/{{ $labels.job_name }} has failed
       description: '"skein explain job/{{ $labels.job_name }} -n {{ $labels.namespace }}" shows the cause. Delete the Job to resolve this alert.'
   - alert: SkeinCronJobLate
-    expr: time() - kube_cronjob_next_schedule_time > 600
+    expr: time() - kube_cronjob_next_schedule_time > 600 unless on (namespace) skein_project_paused == 1
     labels: {severity: warning}
     annotations:
       summary: CronJob {{ $labels.namespace }}/{{ $labels.cronjob }} has not started a scheduled run
       description: '"skein explain cronjob/{{ $labels.cronjob }} -n {{ $labels.namespace }}" shows the cause.'
+  - alert: SkeinTrialStuck
+    expr: skein_project_trial_stuck == 1
+    labels: {severity: critical}
+    annotations:
+      summary: A trial keeps project {{ $labels.namespace }} closed
+      description: '"skein status" shows the cause and the commands that open the project.'
   - alert: SkeinQuotaFull
     expr: kube_resourcequota{type="used"} >= ignoring(type) (kube_resourcequota{type="hard"} > 0)
     for: 15m
@@ -143,7 +149,7 @@ groups:
     annotations:
       summary: HorizontalPodAutoscaler {{ $labels.namespace }}/{{ $labels.horizontalpodautoscaler }} is at its maximum number of replicas
   - alert: SkeinServiceWithoutEndpoints
-    expr: skein_service_endpoints{ready="true"} == 0 and ignoring(ready) skein_service_endpoints{ready="false"} > 0
+    expr: skein_service_endpoints{ready="true"} == 0 and ignoring(ready) skein_service_endpoints{ready="false"} > 0 unless on (namespace) skein_project_paused == 1
     for: 2m
     labels: {severity: critical}
     annotations:
@@ -188,10 +194,11 @@ groups:
       summary: Stored backups of schedule {{ $labels.schedule }} are damaged
       description: '"skein backup ls" names them. New backups store the damaged data again.'
   - alert: SkeinIngressErrors
-    # The second condition ignores a few failures on a host with little traffic.
+    # The second condition ignores a few failures on a host with little traffic, and the requests that
+    # have timed out during a trial.
     expr: >-
       sum by (host) (rate(skein_router_requests_total{code=~"5.."}[5m])) / sum by (host) (rate(skein_router_requests_total[5m])) > 0.05
-      and sum by (host) (rate(skein_router_requests_total{code=~"5.."}[5m])) > 0.02
+      and sum by (host) (rate(skein_router_requests_total{code=~"5.."}[5m]) unless on (namespace) max_over_time(skein_project_paused[5m]) == 1) > 0.02
     for: 5m
     labels: {severity: warning}
     annotations:
@@ -201,10 +208,11 @@ groups:
     # The backoff is capped at 5 minutes, so a crash loop causes at least 3 restarts in 20 minutes.
     # They must be spread out, because a failover of a database can cause as many within seconds.
     expr: >-
-      increase(kube_pod_container_status_restarts_total[20m]) >= 3
+      (increase(kube_pod_container_status_restarts_total[20m]) >= 3
       and changes(kube_pod_container_status_restarts_total[8m]) > 0
       and changes(kube_pod_container_status_restarts_total[20m]) > changes(kube_pod_container_status_restarts_total[12m])
-      or increase(kube_pod_init_container_status_restarts_total[20m]) >= 3
+      or increase(kube_pod_init_container_status_restarts_total[20m]) >= 3)
+      unless on (namespace) max_over_time(skein_project_paused[20m]) == 1
     labels: {severity: warning}
     annotations:
       summary: Container {{ $labels.container }} of Pod {{ $labels.namespace }}/{{ $labels.pod }} is restarting repeatedly

@@ -29,7 +29,19 @@ var discordHook = sync.OnceValue(func() *regexp.Regexp {
 })
 
 // slackEscaper keeps text from forming links and mentions, or from ending its code block.
-var slackEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "`", "'")
+var slackEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "`", "'", "@everyone", "@\u200beveryone", "@here", "@\u200bhere")
+
+// chatTitle returns the title in bold, or as code if a server could take a part of it for markup.
+func chatTitle(m *Message) string {
+	// Some servers expand a bare @channel outside of code.
+	title := slackEscaper.Replace(strings.ReplaceAll(m.Title(), "@", "@\u200b"))
+
+	hasLink := strings.Contains(title, "](") || strings.Contains(title, "://")
+	if hasLink || strings.ContainsAny(title, `*_~|\`) {
+		return "`" + title + "`"
+	}
+	return "*" + title + "*"
+}
 
 func (t *Target) sendHTTP(ctx context.Context, dial DialFunc, u *url.URL, config *tls.Config, m *Message) error {
 	req, err := t.request(ctx, m)
@@ -85,9 +97,7 @@ func (t *Target) request(ctx context.Context, m *Message) (*http.Request, error)
 			address = parts[1] + "/slack" + parts[2]
 			limit = maxDiscordText
 		}
-		// Some servers expand a bare @channel outside of code.
-		title := strings.ReplaceAll(slackEscaper.Replace(m.Title()), "@", "@\u200b")
-		body, err = json.Marshal(map[string]string{"text": "*" + title + "*\n```\n" + truncate(slackEscaper.Replace(m.Text()), limit) + "```"})
+		body, err = json.Marshal(map[string]string{"text": chatTitle(m) + "\n```\n" + truncate(slackEscaper.Replace(m.Text()), limit) + "```"})
 	default:
 		header.Set("Idempotency-Key", m.ID+"-"+m.Status)
 		body, err = json.Marshal(struct {

@@ -26,6 +26,7 @@ type Message struct {
 	Object    string    `json:"object,omitempty"`
 	Summary   string    `json:"summary"`
 	Effects   []string  `json:"effects,omitempty"`
+	Log []string `json:"log,omitempty"` // the last lines of a service that has failed
 	Remedy    string    `json:"remedy,omitempty"`
 	Silence   string    `json:"-"` // the command that silences the problem
 	Since     time.Time `json:"since,omitzero"`
@@ -46,7 +47,10 @@ func (m *Message) Title() string {
 	if m.Status == Resolved {
 		prefix += "Resolved: "
 	}
-	return Line(prefix+strings.Join(strings.Fields(m.headline()), " "), maxTitle)
+
+	// In a header, "=?" begins an encoded word, which may decode to any character.
+	headline := strings.ReplaceAll(m.headline(), "=?", "= ?")
+	return Line(prefix+strings.Join(strings.Fields(headline), " "), maxTitle)
 }
 
 // headline returns the first clause of the summary, which omits details and advice.
@@ -73,6 +77,10 @@ func (m *Message) Text() string {
 	}
 	if len(m.Effects) > 0 {
 		b.WriteString("\nAs a result:\n- " + strings.Join(m.Effects, "\n- ") + "\n")
+	}
+	if len(m.Log) > 0 {
+		// The prefix keeps a line from passing for a part of the message.
+		b.WriteString("\nLast log lines:\n| " + strings.Join(m.Log, "\n| ") + "\n")
 	}
 	if m.Status == Notice {
 		fmt.Fprintf(&b, "\nNotice %s, %s\n", m.ID, m.Since.UTC().Format(timeLayout))

@@ -37,7 +37,14 @@ type Problem struct {
 	// Sustained is set for a problem that appears only after it has lasted for a while. The time
 	// from Since then counts toward the delay of a notification.
 	Sustained bool `json:"-"`
+	// Announced is set if a notice reports the problem, so that it needs no notification of its own.
+	Announced bool `json:"-"`
+	// Advice and Log appear only in notifications. Advice continues the Summary.
+	Advice string `json:"-"`
+	Log []string `json:"-"`
 
+	key state.Key // of Object
+	topic string
 	causes []string // IDs of the problems that would explain this one, best first
 	// waitsForUser is set if an application stays down until the user runs Remedy. The root cause
 	// then has the same Remedy, because notifications show only that one.
@@ -62,7 +69,7 @@ func objectProblem(key state.Key, topic, summary string) Problem {
 	}
 	return Problem{
 		ID: strings.TrimPrefix(key.Namespace+"/"+name+":"+topic, "/"), Namespace: key.Namespace, Object: name, Summary: summary,
-		Remedy: "skein " + command + " " + name + backend.NamespaceFlag(key.Namespace),
+		Remedy: "skein " + command + " " + name + backend.NamespaceFlag(key.Namespace), key: key, topic: topic,
 	}
 }
 
@@ -87,6 +94,13 @@ func (o *Overview) add(problems ...Problem) { o.Problems = append(o.Problems, pr
 // hasLasting reports whether o has a problem with the given ID that is not transient.
 func (o *Overview) hasLasting(id string) bool {
 	return slices.ContainsFunc(o.Problems, func(p Problem) bool { return p.ID == id && !p.Transient })
+}
+
+// conclude relates the problems to each other, once all have been added.
+func (dg *Diagnoser) conclude(o *Overview) {
+	dg.attributeToTrials(o)
+	o.finish()
+	dg.relateToUpdates(o)
 }
 
 // finish makes the IDs unique, resolves the causes and fills in Summaries.

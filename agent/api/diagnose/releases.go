@@ -81,13 +81,26 @@ func (dg *Diagnoser) visibleHistories(ctx context.Context, namespaces []string) 
 	return rows
 }
 
-// addReleases reports the undos and the releases that have not been completed.
+// addReleases reports the updates, and the trials, undos and releases that have not been completed.
 func (dg *Diagnoser) addReleases(o *Overview, histories []*state.Row) error {
 	store := dg.Cfg.Consensus.Store()
+	o.projects = map[string]*release.History{}
 	for _, row := range histories {
 		h, err := object.Decode[release.History](row)
 		if err != nil {
 			return err
+		}
+
+		if h.IsProject() {
+			o.projects[h.Namespace] = h
+			dg.addResults(o, h)
+			if err := dg.addUpdates(o, h); err != nil {
+				return err
+			}
+		}
+		if h.Trial.Active() {
+			dg.addTrial(o, h)
+			continue
 		}
 
 		dg.addUndo(o, h)
@@ -128,7 +141,7 @@ func (dg *Diagnoser) addUnfinished(o *Overview, h *release.History) {
 	case release.Interrupted:
 		o.Warnings = append(o.Warnings, name+" was interrupted ("+head.Summary+")"+remedy)
 	case release.RolledBack: // the project needs no further command
-		if dg.Cfg.Now().Sub(head.Ended) < rollbackNoteTime {
+		if head.Origin != release.ByUpdate && dg.Cfg.Now().Sub(head.Ended) < rollbackNoteTime {
 			o.Notes = append(o.Notes, name+" failed ("+head.Summary+")")
 		}
 	default:
@@ -167,7 +180,7 @@ func (f *facts) explainRelease(e *printer.Explanation, obj object.Object) {
 	if warning := f.dataWarning(obj); warning != nil {
 		e.Add("data", e.Now, "The data was not rolled back", warning.Text+"; "+warning.Advice())
 	}
-	if h, err := object.UndoHolding(store, obj); !f.failed(err) && h != nil {
+	if h, err := object.UndoHolding(store, obj); !f.failed(err) && h != nil && !h.Trial.Active() {
 		explainHold(e, h)
 	}
 	if d, ok := obj.(*appsv1.Deployment); ok {

@@ -105,6 +105,10 @@ func (c *siteChecker) checkService(t *siteTarget, target route.Target) error {
 	if svc == nil {
 		return nil // deleted since the rule was resolved
 	}
+	if paused, err := c.checkTrial(t, svc.Namespace); paused || err != nil {
+		return err
+	}
+
 	b, err := c.sources.backendState(svc)
 	switch {
 	case err != nil:
@@ -204,6 +208,7 @@ func (p podSources) summarizeBackends(o *Overview, key state.Key, rules []route.
 		switch {
 		case err != nil:
 			return err
+		case p.isClosed(svc.Namespace): // its requests wait
 		case b.stopped != "": // the workload may have been stopped on purpose
 			o.Notes = append(o.Notes, prefix+b.stopped+" has no Pods")
 		case b.misconfig != "":

@@ -99,7 +99,7 @@ func (dg *Diagnoser) addSiteErrors(o *Overview, set *routerSet, visible func(own
 	reported := map[routeID]bool{}
 	for _, id := range ids {
 		service := routeID{owner: id.owner, backend: id.backend}
-		current, found := currentOutage(histories[id])
+		current, found := currentOutage(o.sinceOpening(id.backend.Namespace, histories[id], dg.Cfg.Now()))
 		if !found || reported[service] || !dg.reportsErrors(id) || !visible(id.owner) {
 			continue
 		}

@@ -42,7 +42,10 @@ type Overview struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Notices are the recent events among the Notes that notification targets receive once.
 	Notices []Problem `json:"-"`
+	// Expected has the problems that a planned pause explains. They neither begin nor end an incident.
+	Expected []Problem `json:"-"`
 
+	projects map[string]*release.History // by namespace
 	impaired []string // voters that are up but not voting, as in "n3: its disk is read-only"
 	electing bool     // there is no leader, but enough voters are up to elect one
 }
@@ -220,7 +223,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		}
 		o.Problems = append(dg.noLeader(o), o.Problems...)
 	}
-	o.finish()
+	dg.conclude(o)
 	return o, nil
 }
 
@@ -267,7 +270,7 @@ func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string)
 		return nil, err
 	}
 
-	o.finish()
+	dg.conclude(o)
 	return o, nil
 }
 
@@ -416,7 +419,9 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 			o.add(restoreProblems(&k, obj)...)
 			health := k.Health(obj, pods)
 			o.add(dg.healthProblems(obj, &health, pods)...)
-			o.addNotListening(obj, pods, dg.Cfg.Now())
+			if !dg.isClosed(row.Key.Namespace) {
+o.addNotListening(obj, pods, dg.Cfg.Now())
+}
 			dg.addSharedWrites(o, obj)
 			dg.addDataWarning(o, obj)
 			if health.Desired > 0 && o.Partial == "" { // one workload's surplus does not offset another's shortfall

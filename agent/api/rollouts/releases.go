@@ -59,11 +59,18 @@ func (r *handler) ListReleases(ctx context.Context, req *skeinv1.ListReleasesReq
 	}
 
 	out := &skeinv1.ListReleasesResponse{Undo: h.DescribeUndo(r.Cfg.Now()), AgeMs: age.Milliseconds()}
+	if err := r.describeUpdates(out, h); err != nil {
+		return nil, err
+	}
+
 	findSnapshot := object.SnapshotFinder(store)
 	for _, rel := range slices.Backward(h.Releases) {
 		info := &skeinv1.ReleaseInfo{
 			Number: rel.Number, At: rel.At.Unix(), User: rel.User, Commit: rel.Commit.Message(), Outcome: string(rel.Outcome), Origin: originText(&rel),
-			Services: recordedServices(&rel), Summary: rel.Summary,
+			Services: recordedServices(&rel), Summary: rel.Summary, Verdict: string(rel.Verdict),
+		}
+		if rel.Verdict != "" && rel.Problem != nil {
+			info.Problem = updatestatus.Printable(rel.Problem.Message)
 		}
 		for _, image := range rel.Images {
 			info.Images = append(info.Images, &skeinv1.ReleaseImage{Service: image.Service, Reference: image.Reference, Digest: image.Digest})
@@ -92,6 +99,8 @@ func originText(r *release.Release) string {
 	switch {
 	case r.Origin == release.Found:
 		return "found running"
+	case r.Origin == release.ByUpdate:
+		return "automatic update"
 	case r.Origin != release.ByUndo:
 		return ""
 	case r.WithData:

@@ -35,6 +35,8 @@ const (
 // A Problem is a condition that may become an incident. See diagnose.Problem for the fields.
 type Problem struct {
 	ID, Namespace, Object, Summary, Cause, Remedy string
+	Advice string
+	Log []string
 	Since                                         time.Time
 	Transient, Final, Sustained                   bool
 	// Notice is set for an event, which is reported at once and in a single message. Its ID must

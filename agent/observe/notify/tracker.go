@@ -29,6 +29,9 @@ const (
 	maxIncidents    = 100
 	maxEffects      = 8
 	maxLine         = 500
+	maxSummary = 1000
+	maxLogLines = 10
+	maxLogLine = 200
 )
 
 // A tracker turns samples of problems into the incidents of one target.
@@ -66,9 +69,13 @@ func (t *tracker) observe(s sample) {
 	}
 	open := map[string]bool{}
 	perNamespace := map[string]int{}
+	total := 0
 	for _, in := range t.incidents {
 		open[in.Problem] = open[in.Problem] || in.Ended.IsZero()
-		perNamespace[in.Namespace]++
+		if !in.Notice || !in.Sent {
+			perNamespace[in.Namespace]++
+			total++
+		}
 	}
 	effects := map[string][]string{}
 	for _, p := range s.problems {
@@ -82,7 +89,7 @@ func (t *tracker) observe(s sample) {
 			continue
 		}
 		switch {
-		case len(t.incidents) >= maxIncidents && p.Namespace != "", len(t.incidents) >= 2*maxIncidents:
+		case total >= maxIncidents && p.Namespace != "", total >= 2*maxIncidents:
 			overflow = append(overflow, Problem{ID: "cluster:overflow", Summary: "the cluster has more problems than are reported individually"})
 		case p.Namespace != "" && perNamespace[p.Namespace] >= maxPerNamespace:
 			overflow = append(overflow, Problem{
@@ -90,6 +97,7 @@ func (t *tracker) observe(s sample) {
 			})
 		default:
 			perNamespace[p.Namespace]++
+			total++
 			t.open(&p, h.since, s.wall, effects[p.ID])
 			continue
 		}
@@ -148,7 +156,13 @@ func (t *tracker) see(p *Problem, s sample) *history {
 func (t *tracker) open(p *Problem, since, now time.Time, effects []string) {
 	in := cluster.Incident{
 		ID: incidentID(p.ID, now.UnixNano()), Problem: p.ID, Namespace: p.Namespace, Object: p.Object,
-		Summary: delivery.Line(p.Summary, maxLine), Remedy: p.Remedy, Since: metav1.NewTime(since).Rfc3339Copy(), Notice: p.Notice,
+		Summary: delivery.Line(p.Summary, maxSummary), Remedy: p.Remedy, Since: metav1.NewTime(since).Rfc3339Copy(), Notice: p.Notice,
+	}
+	if p.Advice != "" {
+		in.Summary = delivery.Line(p.Summary, maxLine) + "; " + delivery.Line(p.Advice, maxLine)
+	}
+	for _, line := range p.Log[max(0, len(p.Log)-maxLogLines):] {
+		in.Log = append(in.Log, delivery.Line(line, maxLogLine))
 	}
 	for _, text := range effects[:min(len(effects), maxEffects)] {
 		in.Effects = append(in.Effects, delivery.Line(text, maxLine))
@@ -193,6 +207,10 @@ func (t *tracker) acknowledge(m *delivery.Message) {
 	default:
 		t.incidents[i].Sent = true
 		t.incidents[i].Effects = nil
+		t.incidents[i].Log = nil
+		if t.incidents[i].Notice {
+			t.incidents[i].Summary = "" // the entry only prevents a repetition
+		}
 	}
 }
 
@@ -206,7 +224,7 @@ func dueMessages(incidents []cluster.Incident, label string) (due []*delivery.Me
 	for _, in := range incidents {
 		m := &delivery.Message{
 			ID: in.ID, Status: delivery.Firing, Cluster: label, Problem: in.Problem, Namespace: in.Namespace, Object: in.Object,
-			Summary: in.Summary, Effects: in.Effects, Remedy: in.Remedy, Since: in.Since.UTC(),
+			Summary: in.Summary, Effects: in.Effects, Log: in.Log, Remedy: in.Remedy, Since: in.Since.UTC(),
 		}
 		switch {
 		case in.Sent && (in.Ended.IsZero() || in.Notice):

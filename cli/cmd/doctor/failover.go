@@ -52,7 +52,7 @@ func doctorFailover(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if format == "json" {
-		err = printJSON(s, resp)
+		err = output.PrintMessage(s.Stdout, resp)
 	} else {
 		for i, n := range resp.GetNodes() {
 			if i > 0 {
@@ -75,19 +75,6 @@ func verdict(resp *skeinv1.PredictFailoverResponse) error {
 		return nil
 	}
 	return clierr.Failed("", "the cluster would not fully recover by itself from the failure of %s", list(nodes, " or "))
-}
-
-func printJSON(s *cmdutil.Session, resp *skeinv1.PredictFailoverResponse) error {
-	text, err := protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(resp)
-	if err != nil {
-		return err
-	}
-	var b bytes.Buffer
-	if err := json.Indent(&b, text, "", "    "); err != nil { // protojson varies its spacing
-		return err
-	}
-	_, err = fmt.Fprintln(s.Stdout, b.String())
-	return err
 }
 
 // A finding is one effect of a failure.

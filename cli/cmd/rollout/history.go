@@ -58,6 +58,10 @@ func explainOldLeader(err error) error {
 
 // projectHistory lists the releases of a project, or describes one.
 func projectHistory(s *cmdutil.Session, c *cli.Context) error {
+	asJSON, err := cmdutil.WantJSON(c)
+	if err != nil {
+		return err
+	}
 	cluster, err := connectToProject(s, c)
 	if err != nil {
 		return err
@@ -67,8 +71,8 @@ func projectHistory(s *cmdutil.Session, c *cli.Context) error {
 		return explainOldLeader(err)
 	}
 	s.WarnStale(resp.GetAgeMs(), "")
-	if resp.GetUndo() != "" {
-		fmt.Fprintf(s.Stderr, "note: %s\n", textutil.Sanitize(resp.GetUndo()))
+	if !asJSON {
+		printHistoryNotes(s, resp)
 	}
 
 	releases := resp.GetReleases()
@@ -78,8 +82,14 @@ func projectHistory(s *cmdutil.Session, c *cli.Context) error {
 		if i < 0 {
 			return clierr.Failed(`run "skein rollout history" to list the releases`, "project %s has no release %d", cluster.Namespace, number)
 		}
+		if asJSON {
+			return output.PrintMessage(s.Stdout, releases[i])
+		}
 		describeRelease(s, releases[i])
 		return nil
+	}
+	if asJSON {
+		return output.PrintMessage(s.Stdout, resp)
 	}
 	if len(releases) == 0 {
 		fmt.Fprintf(s.Stderr, "project %s has no releases yet\n", textutil.Sanitize(cluster.Namespace))
@@ -99,6 +109,19 @@ func projectHistory(s *cmdutil.Session, c *cli.Context) error {
 		}}))
 	}
 	return table.Print(s.Text(), !c.Bool("no-headers"), rows)
+}
+
+func printHistoryNotes(s *cmdutil.Session, resp *skeinv1.ListReleasesResponse) {
+	notes := []string{resp.GetUndo(), resp.GetTrial()}
+	for _, update := range resp.GetUpdates() {
+		notes = append(notes, update.GetSummary())
+	}
+
+	for _, note := range notes {
+		if note != "" {
+			fmt.Fprintf(s.Stderr, "note: %s\n", textutil.Sanitize(note))
+		}
+	}
 }
 
 func shortCommit(commit *skeinv1.GitCommit) string {
@@ -171,6 +194,8 @@ func describeRelease(s *cmdutil.Session, r *skeinv1.ReleaseInfo) {
 	}
 	line("Subject", r.GetCommit().GetSubject())
 	line("Outcome", r.GetOutcome())
+	line("Trial", r.GetVerdict())
+	line("Reason", r.GetProblem())
 	line("Services", r.GetSummary())
 	if r.GetDataKeptAs() == keptByUser {
 		line("Data", "kept until you delete its snapshot")

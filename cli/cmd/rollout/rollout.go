@@ -58,6 +58,7 @@ skein rollout history deploy/web --revision 3  template and failure reason`,
 					projectFileFlag(),
 					&cli.IntFlag{Name: "revision", Usage: "show the details of release or revision `N`"},
 					&cli.BoolFlag{Name: "no-headers", Usage: "omit the column headers"},
+&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "print a project's releases and updates in `FORMAT`: json"},
 				},
 				Action: s.Action(rolloutHistory),
 			},
@@ -301,6 +302,9 @@ func rolloutHistory(s *cmdutil.Session, c *cli.Context) error {
 	}
 	if !c.Args().Present() {
 		return projectHistory(s, c)
+	}
+	if c.IsSet("output") {
+		return clierr.Usage("", "--output applies only to the history of a project")
 	}
 	cluster, ref, err := deploymentArg(s, c)
 	if err != nil {

@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"go.yaml.in/yaml/v3"
+"google.golang.org/protobuf/encoding/protojson"
+"google.golang.org/protobuf/proto"
 )
 
 func IndentJSON(raw []byte) ([]byte, error) {
@@ -16,6 +18,21 @@ func IndentJSON(raw []byte) ([]byte, error) {
 		return nil, fmt.Errorf("encode JSON: %w", err)
 	}
 	return append(data, '\n'), nil
+}
+
+// PrintMessage prints a message of the API as JSON, with all its fields.
+func PrintMessage(w io.Writer, message proto.Message) error {
+	text, err := protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(message)
+	if err != nil {
+		return err
+	}
+
+	var b bytes.Buffer
+	if err := json.Indent(&b, text, "", "    "); err != nil { // protojson varies its spacing
+		return err
+	}
+	_, err = fmt.Fprintln(w, b.String())
+	return err
 }
 
 // ToYAML converts JSON to YAML, preserving the order of keys.

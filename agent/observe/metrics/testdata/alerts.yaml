@@ -180,3 +180,30 @@ tests:
     eval_time: 16m
     exp_samples:
     - {labels: '{alertname="SkeinMirrorDegraded"}', value: 1}
+- name: a planned pause fires no alert for its project, but a stuck trial does
+  interval: 1m
+  input_series:
+  - {series: 'skein_raft_term{job="skein"}', values: 1+0x30}
+  - {series: 'skein_project_paused{namespace="shop"}', values: 1+0x15 0+0x15}
+  - {series: 'skein_project_trial_stuck{namespace="shop"}', values: 0+0x15 1+0x15}
+  - {series: 'kube_deployment_spec_replicas{namespace="shop",deployment="web"}', values: 1+0x30}
+  - {series: 'kube_deployment_status_replicas_available{namespace="shop",deployment="web"}', values: 0+0x30}
+  - {series: 'kube_job_failed{namespace="shop",job_name="migrate",condition="true"}', values: 1+0x30}
+  - {series: 'kube_job_failed{namespace="wiki",job_name="migrate",condition="true"}', values: 1+0x30}
+  - {series: 'skein_service_endpoints{namespace="shop",service="web",ready="true"}', values: 0+0x30}
+  - {series: 'skein_service_endpoints{namespace="shop",service="web",ready="false"}', values: 1+0x30}
+  - {series: 'skein_router_requests_total{namespace="shop",host="shop.test",code="503"}', values: 0+60x30}
+  - {series: 'kube_pod_container_status_restarts_total{namespace="shop",pod="web-1"}', values: 0+1x15}
+  promql_expr_test:
+  - expr: *firing
+    eval_time: 15m
+    exp_samples:
+    - {labels: '{alertname="SkeinJobFailed"}', value: 1}
+  - expr: *firing
+    eval_time: 30m
+    exp_samples:
+    - {labels: '{alertname="SkeinTrialStuck"}', value: 1}
+    - {labels: '{alertname="SkeinJobFailed"}', value: 2}
+    - {labels: '{alertname="SkeinDeploymentNotAvailable"}', value: 1}
+    - {labels: '{alertname="SkeinServiceWithoutEndpoints"}', value: 1}
+    - {labels: '{alertname="SkeinIngressErrors"}', value: 1}

@@ -1,0 +1,234 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/printer"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/observe/updatestatus"
+	"github.com/skein-dev/skein/internal/routestats"
+)
+
+// resultNoteTime is how long status mentions the result of a trial or an update, and how long it
+// suggests an undo if the project fails.
+const resultNoteTime = 24 * time.Hour
+
+func projectProblem(h *release.History, topic, summary string) Problem {
+	return Problem{ID: h.Namespace + "/" + h.Name + ":" + topic, Namespace: h.Namespace, Summary: summary, Remedy: h.Command("history")}
+}
+
+func closedID(h *release.History) string { return projectProblem(h, "closed", "").ID }
+
+// isClosed reports whether a trial has paused the project in a namespace.
+func (dg *Diagnoser) isClosed(namespace string) bool {
+	_, closed := dg.Cfg.Consensus.Store().Get(object.ClosureKey(namespace))
+	return closed
+}
+
+// addTrial reports the active trial of a project.
+func (dg *Diagnoser) addTrial(o *Overview, h *release.History) {
+	now := dg.Cfg.Now()
+	text := updatestatus.Running(h, now)
+	if !updatestatus.Overdue(h.Trial, now) {
+		o.Notes = append(o.Notes, text)
+		return
+	}
+
+	command, advice := dg.wayToOpen(h)
+	p := projectProblem(h, "closed", text+"; "+advice).withRemedy(command)
+	p.Since = h.Trial.Paused
+	p.Final = true
+	p.Log = h.Trial.Log
+	o.add(p)
+}
+
+// wayToOpen returns the commands with which a user ends a trial that does not end by itself.
+func (dg *Diagnoser) wayToOpen(h *release.History) (command, advice string) {
+	command, withData := dg.undoOfTrial(h)
+	effect := "the earlier code on the data as it is now"
+	if withData {
+		effect = "the earlier code and data"
+	}
+	return command, fmt.Sprintf(`to open the project, run "skein apply" with a version that works, or "%s" for %s`, command, effect)
+}
+
+// undoOfTrial returns the command that returns to the release before a project's trial.
+func (dg *Diagnoser) undoOfTrial(h *release.History) (command string, withData bool) {
+	number := strconv.FormatInt(h.Trial.Previous, 10)
+	previous := h.Numbered(h.Trial.Previous)
+	if previous == nil || object.DataKeptUntil(dg.Cfg.Consensus.Store(), h.Namespace, previous.Data).IsZero() {
+		return h.Command("undo", "--to-revision", number), false
+	}
+	return h.Command("undo", "--data", "--to-revision", number), true
+}
+
+// addResults adds a note for a project's last trial or update, and a notice for each recent update.
+func (dg *Diagnoser) addResults(o *Overview, h *release.History) {
+	results := updatestatus.Results(h)
+	for i, result := range results {
+		if dg.Cfg.Now().Sub(result.Ended) >= resultNoteTime {
+			continue
+		}
+		if i == len(results)-1 {
+			o.Notes = append(o.Notes, "at "+formatTime(result.Ended)+", "+result.Text)
+		}
+
+		// An abandoned trial has been reported as a problem.
+		if result.Unattended && !result.Abandoned {
+			p := projectProblem(h, "update-"+result.ID, result.Text)
+			p.Since = result.Ended
+			p.Log = result.Log
+			o.Notices = append(o.Notices, p)
+		}
+	}
+}
+
+// isOutage reports whether a problem means that a site or a service of a project does not work.
+func (dg *Diagnoser) isOutage(p *Problem) bool {
+	topic, _, _ := strings.Cut(p.topic, "/")
+	if slices.Contains([]string{"errors", "requests", "backend"}, topic) {
+		return true
+	}
+
+	row, exists := dg.Cfg.Consensus.Store().Get(p.key)
+	if !exists || !slices.Contains(row.Index, object.LabelIndex(release.LabelProject, p.Namespace)) {
+		return false
+	}
+	if topic == "health" {
+		return p.key.Kind != object.KindPersistentVolumeClaim && p.key.Kind != object.KindIngress
+	}
+	return slices.Contains([]string{"unavailable", "rollout", "listening", "selector"}, topic)
+}
+
+// followsFromTrial reports whether a problem is to be expected while a trial has paused the project.
+func (dg *Diagnoser) followsFromTrial(p *Problem, t *release.Trial) bool {
+	if p.key.Kind == object.KindPersistentVolumeClaim {
+		return p.topic == "revert" && slices.Contains(t.Claims, p.key.Name)
+	}
+	return dg.isOutage(p)
+}
+
+// attributeToTrials removes the problems that a planned pause explains. If a pause is overdue, it
+// becomes their cause instead.
+func (dg *Diagnoser) attributeToTrials(o *Overview) {
+	now := dg.Cfg.Now()
+	kept := o.Problems[:0]
+	for _, p := range o.Problems {
+		switch h := o.projects[p.Namespace]; {
+		case h == nil || h.Trial.Stage() == "" || !dg.followsFromTrial(&p, h.Trial):
+		case updatestatus.Overdue(h.Trial, now):
+			p.causes = append(slices.Clone(p.causes), closedID(h))
+		default:
+			o.Expected = append(o.Expected, p)
+			continue
+		}
+		kept = append(kept, p)
+	}
+	o.Problems = kept
+}
+
+// sinceOpening omits the requests of a route from before the end of its project's last pause.
+func (o *Overview) sinceOpening(namespace string, history routestats.History, now time.Time) routestats.History {
+	h := o.projects[namespace]
+	if h == nil || h.Trial == nil || h.Trial.Active() || h.Trial.Paused.IsZero() {
+		return history
+	}
+
+	steps := max(0, int(now.Sub(h.Trial.Ended)/routestats.HistoryStep))
+	history.Requests = history.Requests[:min(steps, len(history.Requests))]
+	history.Failures = history.Failures[:min(steps, len(history.Failures))]
+	return history
+}
+
+// relateToUpdates connects the outages that have no other cause with their project's newest release.
+// The causes must be resolved.
+func (dg *Diagnoser) relateToUpdates(o *Overview) {
+	for i := range o.Problems {
+		p := &o.Problems[i]
+		h := o.projects[p.Namespace]
+		if h == nil || h.Head() == nil || p.Cause != "" || p.Transient {
+			continue
+		}
+		if p.key.Kind == object.KindCronJob || !dg.isOutage(p) {
+			continue
+		}
+
+		// An update without a trial leaves a rolled-back Deployment or a failed Job behind.
+		head := h.Head()
+		failedUpdate := head.Origin == release.ByUpdate && head.Verdict == "" && head.Problem != nil
+		p.Announced = p.Final && failedUpdate && failedInRun(p, h)
+
+		if dg.recentlyPassed(h) {
+			p.Remedy, p.Advice = dg.undoAfterOpening(h)
+			if !slices.Contains(o.Warnings, p.Advice) {
+				o.Warnings = append(o.Warnings, p.Advice)
+			}
+		}
+	}
+}
+
+// failedInRun reports whether a problem is about a workload that the project's newest release has changed.
+func failedInRun(p *Problem, h *release.History) bool {
+	run := h.RunOf(h.Head())
+	if run == nil {
+		return false
+	}
+	return slices.ContainsFunc(run.Steps, func(s release.Step) bool { return s.Workload.Name == p.key.Name && s.NewProgram })
+}
+
+func (dg *Diagnoser) recentlyPassed(h *release.History) bool {
+	t := h.Trial
+	if t == nil || t.Verdict != release.VerdictPassed || h.Undo != nil {
+		return false
+	}
+	return h.Head().Number == t.Number && dg.Cfg.Now().Sub(t.Ended) < resultNoteTime
+}
+
+// undoAfterOpening describes the way back from a release that has passed its trial.
+func (dg *Diagnoser) undoAfterOpening(h *release.History) (command, advice string) {
+	command, withData := dg.undoOfTrial(h)
+	effect := "returns to the earlier code, but there is no snapshot of the earlier data"
+	if withData {
+		effect = "returns to the earlier code and data, and sets aside everything written to " + listNames(h.Trial.Claims) + " since then"
+	}
+	return command, fmt.Sprintf(`%s of %s passed its trial at %s and is not undone automatically; "%s" %s`,
+		h.Label(h.Trial.Number), h.Subject(), formatTime(h.Trial.Ended), command, effect)
+}
+
+// explainTrial describes the active trial of a project.
+func (dg *Diagnoser) explainTrial(e *printer.Explanation, h *release.History) {
+	text := updatestatus.Running(h, e.Now)
+	if !updatestatus.Overdue(h.Trial, e.Now) {
+		e.Add("trial", e.Now, "A trial is in progress", text)
+		return
+	}
+
+	_, advice := dg.wayToOpen(h)
+	e.Add("trial", e.Now, "A trial keeps the project closed", text, advice)
+}
+
+// checkTrial adds a check if a trial has paused the project behind a site, and reports whether it has.
+func (c *siteChecker) checkTrial(t *siteTarget, namespace string) (paused bool, err error) {
+	store := c.Cfg.Consensus.Store()
+	if !object.OnTrial(store, namespace) {
+		return false, nil
+	}
+	h, err := object.ReadHistory(store, object.ProjectHistoryKey(namespace))
+	if err != nil || h.Trial.Stage() == "" {
+		return false, err
+	}
+
+	text := updatestatus.Running(h, c.Cfg.Now())
+	if updatestatus.Overdue(h.Trial, c.Cfg.Now()) {
+		_, advice := c.wayToOpen(h)
+		t.add("service", checkProblem, "%s", text).Hint = advice
+	} else {
+		t.add("service", checkWarning, "requests wait, because %s", text)
+	}
+	return true, nil
+}
