@@ -125,7 +125,7 @@ func (a *Agent) mirrorMetrics() (out []metrics.Mirror) {
 func (a *Agent) newNotifier() *notify.Notifier {
 	return notify.New(notify.Config{
 		Name: a.cfg.Name, Consensus: a.raft, Problems: a.problems, Voters: a.votersByReach, Send: a.api.Notifications.Send,
-		QuorumFile: filepath.Join(a.cfg.DataDir, "quorum-incident.json"), Now: a.cfg.Host.Now, Logger: a.log,
+		QuorumFile: filepath.Join(a.cfg.DataDir, "quorum-incident.json"), Format: a.format.Writable, Now: a.cfg.Host.Now, Logger: a.log,
 	})
 }
 
@@ -138,6 +138,9 @@ func (a *Agent) problems(ctx context.Context) ([]notify.Problem, error) {
 	if o.Leader == "" { // leadership has just ended
 		return nil, context.Canceled
 	}
+	if err := a.api.Diagnoser.DescribeIncidents(o); err != nil {
+		return nil, err
+	}
 
 	var out []notify.Problem
 	for _, p := range o.Problems {
@@ -147,8 +150,14 @@ func (a *Agent) problems(ctx context.Context) ([]notify.Problem, error) {
 		p.Transient = true
 		out = append(out, notifiable(p))
 	}
-	for _, p := range o.Notices {
+	for _, p := range o.EarlyProblems {
+		early := notifiable(p)
+		early.Early = true
+		out = append(out, early)
+	}
+	for i, p := range slices.Concat(o.Notices, o.EarlyNotices) {
 		notice := notifiable(p)
+		notice.Early = i >= len(o.Notices)
 		notice.Notice = true
 		out = append(out, notice)
 	}
@@ -159,6 +168,7 @@ func notifiable(p diagnose.Problem) notify.Problem {
 	return notify.Problem{
 		ID: p.ID, Namespace: p.Namespace, Object: p.Object, Summary: p.Summary, Cause: p.Cause, Remedy: p.Remedy, Advice: p.Advice, Log: p.Log,
 		Since: p.Since, Transient: p.Transient || p.Announced, Final: p.Final, Sustained: p.Sustained,
+Headline: p.Headline, Group: p.Group, Outage: p.Outage, Impacts: p.Impacts,
 	}
 }
 

@@ -56,9 +56,10 @@ func (f *fake) ListReleases(ctx context.Context, req *skeinv1.ListReleasesReques
 	images := func(digit string) []*skeinv1.ReleaseImage {
 		return []*skeinv1.ReleaseImage{{Service: "db", Reference: "db:1"}, {Service: "web", Reference: "web:1", Digest: "sha256:" + strings.Repeat(digit, 64)}}
 	}
-	return &skeinv1.ListReleasesResponse{Releases: []*skeinv1.ReleaseInfo{
+	updates := []*skeinv1.UpdateInfo{{Reference: "web:1", Summary: "an update is \x1b[2Javailable"}}
+	return &skeinv1.ListReleasesResponse{Trial: "the trial failed", Updates: updates, Releases: []*skeinv1.ReleaseInfo{
 		{
-			Number: 2, At: time.Now().Unix(), User: "ci", Outcome: "rolled back", Images: images("2"),
+			Number: 2, At: time.Now().Unix(), User: "ci", Outcome: "rolled back", Images: images("2"), Verdict: "failed", Problem: "web \x1b[2Jexited",
 			Commit: &skeinv1.GitCommit{Hash: "0123456789ab", Subject: "drop \x1b[2Ja column", Dirty: true},
 		},
 		{Number: 1, At: time.Now().Unix(), Outcome: "succeeded", Origin: "found running", Images: images("1"), DataUntil: time.Now().Add(time.Hour).Unix()},

@@ -26,11 +26,19 @@ type Message struct {
 	Object    string    `json:"object,omitempty"`
 	Summary   string    `json:"summary"`
 	Effects   []string  `json:"effects,omitempty"`
+	Projects []Project `json:"projects,omitempty"`
 	Log []string `json:"log,omitempty"` // the last lines of a service that has failed
 	Remedy    string    `json:"remedy,omitempty"`
 	Silence   string    `json:"-"` // the command that silences the problem
 	Since     time.Time `json:"since,omitzero"`
 	Ended     time.Time `json:"ended,omitzero"`
+}
+
+// A Project is the effect of an incident on one project.
+type Project struct {
+	Name string `json:"name"`
+	Summary string `json:"summary"`
+	Ongoing bool `json:"ongoing,omitempty"` // the project has not recovered
 }
 
 const (
@@ -49,8 +57,47 @@ func (m *Message) Title() string {
 	}
 
 	// In a header, "=?" begins an encoded word, which may decode to any character.
-	headline := strings.ReplaceAll(m.headline(), "=?", "= ?")
+	headline := strings.ReplaceAll(m.subject(), "=?", "= ?")
 	return Line(prefix+strings.Join(strings.Fields(headline), " "), maxTitle)
+}
+
+// subject returns the headline. For a node, the state of the projects replaces its details.
+func (m *Message) subject() string {
+	aboutNode := m.Namespace == "" || m.Status == Notice
+	if len(m.Projects) == 0 || !aboutNode {
+		return m.headline()
+	}
+
+	var disrupted, recovered, states []string
+	for _, p := range m.Projects {
+		if p.Ongoing {
+			disrupted = append(disrupted, p.Name)
+		} else {
+			recovered = append(recovered, p.Name)
+		}
+	}
+	if len(disrupted) > 0 {
+		states = append(states, "disrupted: "+strings.Join(disrupted, ", "))
+	}
+	if len(recovered) > 0 {
+		states = append(states, "recovered: "+strings.Join(recovered, ", "))
+	}
+
+	text, _, _ := strings.Cut(m.headline(), ": ")
+	return text + " (" + strings.Join(states, "; ") + ")"
+}
+
+func (m *Message) projectList() string {
+	if len(m.Projects) == 0 {
+		return ""
+	}
+
+	var b strings.Builder
+	b.WriteString("\nImpact:\n")
+	for _, p := range m.Projects {
+		b.WriteString("- " + p.Summary + "\n")
+	}
+	return b.String()
 }
 
 // headline returns the first clause of the summary, which omits details and advice.
@@ -67,16 +114,17 @@ func (m *Message) Text() string {
 	case Test:
 		return m.Summary + "\n"
 	case Resolved:
-		fmt.Fprintf(&b, "This problem ended on %s, after %v:\n%s\n\nIncident %s\n",
-			m.Ended.UTC().Format(timeLayout), max(0, m.Ended.Sub(m.Since)).Round(time.Second), m.headline(), m.ID)
+		fmt.Fprintf(&b, "This problem ended on %s, after %v:\n%s\n%s\nIncident %s\n",
+			m.Ended.UTC().Format(timeLayout), max(0, m.Ended.Sub(m.Since)).Round(time.Second), m.headline(), m.projectList(), m.ID)
 		return b.String()
 	}
 	b.WriteString(m.Summary + "\n")
 	if m.Remedy != "" {
 		b.WriteString("\nRun: " + m.Remedy + "\n")
 	}
+	b.WriteString(m.projectList())
 	if len(m.Effects) > 0 {
-		b.WriteString("\nAs a result:\n- " + strings.Join(m.Effects, "\n- ") + "\n")
+		b.WriteString("\nRelated:\n- " + strings.Join(m.Effects, "\n- ") + "\n")
 	}
 	if len(m.Log) > 0 {
 		// The prefix keeps a line from passing for a part of the message.

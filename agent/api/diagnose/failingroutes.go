@@ -75,6 +75,7 @@ func (dg *Diagnoser) addFailingRoutes(ctx context.Context, o *Overview) error {
 	if err != nil {
 		return err
 	}
+	o.routers = *set
 
 	unanswered, err := dg.unansweredRoutes(set)
 	if err != nil {

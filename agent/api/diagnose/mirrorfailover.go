@@ -44,17 +44,43 @@ func (dg *Diagnoser) addMirrorFailovers(o *Overview, all []*mirroredVolume) {
 		events[id] = append(events[id], v)
 	}
 	for _, id := range ids {
-		first := events[id][0]
-		f := first.recorded.Mirror.Failover
+		f := events[id][0].recorded.Mirror.Failover
 		text, settled := describeFailover(events[id])
 		o.Notes = append(o.Notes, text)
-		if age := dg.Cfg.Now().Sub(f.At); age < noticeAge && (settled || age >= noticeDelay) {
-			p := objectProblem(backend.ClaimOf(first.PersistentVolume), "", text)
-			p.ID = id
-			p.Since = f.At
-			o.Notices = append(o.Notices, p)
+
+		switch age := dg.Cfg.Now().Sub(f.At); {
+		case age >= noticeAge:
+		case settled || age >= noticeDelay:
+			o.Notices = append(o.Notices, failoverNotice(id, text, events[id]))
+		default:
+			o.EarlyNotices = append(o.EarlyNotices, failoverNotice(id, text, events[id]))
 		}
 	}
+}
+
+// failoverNotice returns the notice for the volumes of one failover. A loss of writes has no Cause, so
+// that it neither waits for the node's message nor is overlooked in it.
+func failoverNotice(id, text string, volumes []*mirroredVolume) Problem {
+	f := volumes[0].recorded.Mirror.Failover
+	p := objectProblem(backend.ClaimOf(volumes[0].PersistentVolume), "", text)
+	p.ID = id
+	p.Since = f.At
+	if f.Forced {
+		p.Headline = lossHeadline(p.Namespace, f.From)
+		return p
+	}
+
+	p.Headline = "volumes failed over from node " + f.From
+	p.Cause = nodeDownID(f.From)
+	p.failedOverFrom = f.From
+	for _, v := range volumes {
+		p.pods = append(p.pods, v.pods...)
+	}
+	return p
+}
+
+func lossHeadline(namespace, node string) string {
+	return "project " + namespace + " lost its latest writes in a failover from node " + node
 }
 
 // describeFailover describes the failover of some volumes. settled is false while their Pods are not

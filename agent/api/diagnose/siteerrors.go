@@ -100,10 +100,11 @@ func (dg *Diagnoser) addSiteErrors(o *Overview, set *routerSet, visible func(own
 	for _, id := range ids {
 		service := routeID{owner: id.owner, backend: id.backend}
 		current, found := currentOutage(o.sinceOpening(id.backend.Namespace, histories[id], dg.Cfg.Now()))
-		if !found || reported[service] || !dg.reportsErrors(id) || !visible(id.owner) {
+		failing := current.requests >= minOutageRequests && mostlyFail(current.requests, current.failures)
+		if !failing || reported[service] || !dg.reportsErrors(id) || !visible(id.owner) {
 			continue
 		}
-		reported[service] = true
+		reported[service] = found
 
 		name := serviceName(id.backend, id.owner.Namespace)
 		text := fmt.Sprintf("%s: requests for %s%s are failing: %d of %d for service %s got a 5xx status in the last %s",
@@ -114,7 +115,11 @@ func (dg *Diagnoser) addSiteErrors(o *Overview, set *routerSet, visible func(own
 		if err := dg.attributeSiteErrors(o, &p, id); err != nil {
 			return err
 		}
-		o.add(p)
+		if found {
+			o.add(p)
+		} else {
+			o.EarlyProblems = append(o.EarlyProblems, p)
+		}
 	}
 	return nil
 }

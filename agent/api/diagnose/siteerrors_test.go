@@ -45,3 +45,17 @@ func TestCurrentOutage(t *testing.T) {
 		}
 	}
 }
+
+func TestErrorsOfPauseAreNoOutage(t *testing.T) {
+	now := time.Now()
+	steps := slices.Repeat([]uint32{10}, routestats.HistorySteps)
+	failing := routestats.History{Requests: steps, Failures: steps}
+
+	for open, want := range map[time.Duration]bool{30 * time.Second: false, 2 * time.Minute: true} {
+		trial := &release.Trial{Paused: now.Add(-time.Hour), Ended: now.Add(-open)}
+		o := &Overview{projects: map[string]*release.History{"shop": {Trial: trial}}}
+		if _, got := currentOutage(o.sinceOpening("shop", failing, now)); got != want {
+			t.Errorf("%v after the project has opened: outage = %t, want %t", open, got, want)
+		}
+	}
+}

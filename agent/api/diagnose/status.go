@@ -44,7 +44,11 @@ type Overview struct {
 	Notices []Problem `json:"-"`
 	// Expected has the problems that a planned pause explains. They neither begin nor end an incident.
 	Expected []Problem `json:"-"`
+	// EarlyProblems and EarlyNotices are too young to be reported, except with a related problem.
+	EarlyProblems []Problem `json:"-"`
+	EarlyNotices []Problem `json:"-"`
 
+	routers routerSet
 	projects map[string]*release.History // by namespace
 	impaired []string // voters that are up but not voting, as in "n3: its disk is read-only"
 	electing bool     // there is no leader, but enough voters are up to elect one

@@ -125,6 +125,7 @@ func (dg *Diagnoser) addDirectoryFailovers(o *Overview) error {
 		if dg.Cfg.Now().Sub(f.At) < noticeAge {
 			p := objectProblem(f.claims[0], fmt.Sprintf("failover:%d", f.At.UnixMilli()), text)
 			p.Since = f.At
+			p.Headline = lossHeadline(p.Namespace, f.From)
 			o.Notices = append(o.Notices, p)
 		}
 	}

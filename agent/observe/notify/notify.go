@@ -1,5 +1,5 @@
 // Package notify reports the cluster's problems to the configured targets: once when a problem has
-// lasted, and once when it ends.
+// lasted, and once when it ends. Related problems that begin together share these messages.
 //
 // The leader samples the problems and runs one sender for each target, so that a slow target delays
 // no other. A sender commits an incident before it sends the first message, and commits again after
@@ -35,13 +35,16 @@ const (
 // A Problem is a condition that may become an incident. See diagnose.Problem for the fields.
 type Problem struct {
 	ID, Namespace, Object, Summary, Cause, Remedy string
-	Advice string
+	Headline, Advice, Group string
+Impacts []cluster.Impact
 	Log []string
 	Since                                         time.Time
-	Transient, Final, Sustained                   bool
-	// Notice is set for an event, which is reported at once and in a single message. Its ID must
-	// identify the occurrence.
+	Transient, Final, Sustained, Outage                   bool
+	// Notice is set for an event, which is reported in a single message: that of its Cause if
+	// possible, and otherwise at once. Its ID must identify the occurrence.
 	Notice bool
+	// Early is set if the problem may be reported only in the message about a related one.
+	Early bool
 }
 
 // Consensus provides the replicated state and commits changes to it.
@@ -64,11 +67,13 @@ type Config struct {
 	// Send makes one attempt to deliver a message.
 	Send       func(context.Context, *cluster.NotificationTarget, *delivery.Message) error
 	QuorumFile string // records a reported loss of quorum until its resolution is sent
+	Format func() uint32 // the newest stored format that all nodes support
 	Now        func() time.Time
 	Logger     *slog.Logger
 }
 
-// A Notifier sends the notifications of one node. It starts no timer unless a target exists.
+// A Notifier sends the notifications of one node. It starts no timer unless a target exists or
+// a node has failed.
 type Notifier struct {
 	cfg Config
 	log *slog.Logger
@@ -88,10 +93,14 @@ func (n *Notifier) Lead(ctx context.Context, _ uint64) error {
 	senders := map[string]*sender{} // by UID
 	var jobs deletedJobs
 	defer jobs.close()
+	record := n.newRecorder()
+	defer record.nodes.Close()
+
 	var next <-chan time.Time
+	due := false // next has fired
 	for {
 		current := map[string]*sender{}
-		sampled := false
+		hasTarget := false
 		for _, t := range n.targets() {
 			s := senders[string(t.UID)]
 			if s == nil {
@@ -99,38 +108,48 @@ func (n *Notifier) Lead(ctx context.Context, _ uint64) error {
 			}
 			delete(senders, string(t.UID))
 			current[string(t.UID)] = s
-			sampled = sampled || t.Spec.Type != delivery.Heartbeat
+			hasTarget = hasTarget || t.Spec.Type != delivery.Heartbeat
 		}
 		for _, removed := range senders {
 			removed.stop()
 		}
 
 		senders = current
-		if !sampled {
+		switch recording := record.needsSamples(); {
+		case !hasTarget && !recording:
 			next = nil
 			jobs.close()
-		} else if next == nil {
+		case next != nil:
+		case !hasTarget && !due: // leave the CPU to the failover
+			next = time.After(sampleInterval)
+		default:
 			start := time.Now()
-			n.sample(ctx, senders, &jobs)
+			if s, ok := n.sample(ctx, senders, &jobs); ok {
+				record.observe(ctx, s, !hasTarget)
+			}
 			next = time.After(min(max(sampleInterval, sampleDuty*time.Since(start)), settleTime/2))
 		}
+
+		due = false
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-watch.C():
+		case <-record.nodes.C():
 		case <-next:
 			next = nil
+			due = true
 		}
 	}
 }
 
-func (n *Notifier) sample(ctx context.Context, senders map[string]*sender, jobs *deletedJobs) {
+func (n *Notifier) sample(ctx context.Context, senders map[string]*sender, jobs *deletedJobs) (_ sample, ok bool) {
 	problems, err := n.cfg.Problems(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
 			n.log.Warn("cannot determine the cluster's problems", "err", err)
 		}
-		return
+		return sample{}, false
 	}
 	problems = jobs.addTo(problems, n.cfg.Consensus.Store(), n.cfg.Now())
 	// With one time for all senders, an incident has the same ID at targets with the same delay.
@@ -138,6 +157,7 @@ func (n *Notifier) sample(ctx context.Context, senders map[string]*sender, jobs 
 	for _, s := range senders {
 		s.observe(current)
 	}
+	return current, true
 }
 
 // targets returns the targets that are not paused.

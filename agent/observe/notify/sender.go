@@ -15,6 +15,9 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
+// targetPrefix begins the Object of a target's problems.
+const targetPrefix = "notificationtarget/"
+
 // A sender delivers the messages of one target. Replacing a target changes its UID, and thereby
 // replaces the sender.
 type sender struct {
@@ -41,7 +44,7 @@ func (n *Notifier) startSender(ctx context.Context, t *cluster.NotificationTarge
 		running.Go(func() { s.sendHeartbeats(ctx) })
 		return s
 	}
-	s.self = "notificationtarget/" + t.Name
+	s.self = targetPrefix + t.Name
 	running.Go(func() { s.sendMessages(ctx) })
 	return s
 }

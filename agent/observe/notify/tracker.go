@@ -79,13 +79,15 @@ func (t *tracker) observe(s sample) {
 	}
 	effects := map[string][]string{}
 	for _, p := range s.problems {
-		effects[p.Cause] = append(effects[p.Cause], p.Summary)
+		if !p.Notice {
+			effects[p.Cause] = append(effects[p.Cause], p.Summary)
+		}
 	}
+
 	var overflow []Problem
-	for _, p := range s.problems {
-		h := t.see(&p, s)
-		silenced := slices.ContainsFunc(s.silences, func(x *cluster.NotificationSilence) bool { return x.Spec.Covers(p.Namespace, p.Object, s.wall) })
-		if open[p.ID] || silenced || !h.counting || h.lasted < t.after && !p.Final && !p.Notice {
+	waiting := t.seeAll(s, open)
+	for _, p := range slices.Clone(waiting) {
+		if open[p.ID] || !t.isDue(p, waiting, s.wall) {
 			continue
 		}
 		switch {
@@ -98,7 +100,12 @@ func (t *tracker) observe(s sample) {
 		default:
 			perNamespace[p.Namespace]++
 			total++
-			t.open(&p, h.since, s.wall, effects[p.ID])
+			parts := waiting.partsOf(p)
+			t.open(p, t.history[p.ID].since, s, parts, effects)
+			for _, reported := range append(parts, p) {
+				open[reported.ID] = true
+			}
+			waiting = slices.DeleteFunc(waiting, func(other *Problem) bool { return open[other.ID] })
 			continue
 		}
 		id := overflow[len(overflow)-1].ID
@@ -107,13 +114,37 @@ func (t *tracker) observe(s sample) {
 	for _, p := range overflow {
 		p.Remedy = "skein status"
 		if !open[p.ID] {
-			t.open(&p, s.wall, s.wall, effects[p.ID])
+			t.open(&p, s.wall, s, nil, effects)
 		}
 		t.see(&p, s)
 		open[p.ID] = true
 	}
+	t.followImpacts(s)
 	t.expire(s)
+	t.releaseParts()
 	t.sampled = s.now
+}
+
+// seeAll records the problems of a sample, and returns those that may be reported and are not open.
+func (t *tracker) seeAll(s sample, open map[string]bool) (waiting unreported) {
+	seen := map[string]bool{}
+	for i := range s.problems {
+		p := &s.problems[i]
+		if seen[p.ID] {
+			continue
+		}
+		seen[p.ID] = true
+
+		if p.Notice || !p.Early { // a suspicion must not prolong an incident
+			t.see(p, s)
+		}
+		root := p.Notice || p.Cause == ""
+		silenced := slices.ContainsFunc(s.silences, func(x *cluster.NotificationSilence) bool { return x.Spec.Covers(p.Namespace, p.Object, s.wall) })
+		if root && !p.Transient && !silenced && !open[p.ID] {
+			waiting = append(waiting, p)
+		}
+	}
+	return waiting
 }
 
 // see records that a problem is present.
@@ -153,16 +184,30 @@ func (t *tracker) see(p *Problem, s sample) *history {
 	return h
 }
 
-func (t *tracker) open(p *Problem, since, now time.Time, effects []string) {
+// open begins the incident of p and its parts. effectsOf has the summaries of each problem's effects.
+func (t *tracker) open(p *Problem, since time.Time, s sample, parts []*Problem, effectsOf map[string][]string) {
 	in := cluster.Incident{
-		ID: incidentID(p.ID, now.UnixNano()), Problem: p.ID, Namespace: p.Namespace, Object: p.Object,
+		ID: incidentID(p.ID, s.wall.UnixNano()), Problem: p.ID, Namespace: p.Namespace, Object: p.Object,
 		Summary: delivery.Line(p.Summary, maxSummary), Remedy: p.Remedy, Since: metav1.NewTime(since).Rfc3339Copy(), Notice: p.Notice,
 	}
 	if p.Advice != "" {
 		in.Summary = delivery.Line(p.Summary, maxLine) + "; " + delivery.Line(p.Advice, maxLine)
 	}
+	if p.Headline != "" {
+		in.Summary = p.Headline + "; " + in.Summary
+	}
+	for _, impact := range p.Impacts[:min(len(p.Impacts), maxImpacts)] {
+		impact.Text = delivery.Line(impact.Text, maxLine)
+		in.Impacts = append(in.Impacts, impact)
+	}
 	for _, line := range p.Log[max(0, len(p.Log)-maxLogLines):] {
 		in.Log = append(in.Log, delivery.Line(line, maxLogLine))
+	}
+
+	effects := effectsOf[p.ID]
+	for _, part := range parts {
+		in.Effects = append(in.Effects, part.asPartOf(p))
+		effects = slices.Concat(effects, effectsOf[part.ID])
 	}
 	for _, text := range effects[:min(len(effects), maxEffects)] {
 		in.Effects = append(in.Effects, delivery.Line(text, maxLine))
@@ -170,7 +215,14 @@ func (t *tracker) open(p *Problem, since, now time.Time, effects []string) {
 	if more := len(effects) - maxEffects; more > 0 {
 		in.Effects = append(in.Effects, fmt.Sprintf(`and %d more (see "skein status")`, more))
 	}
+
 	t.incidents = append(t.incidents, in)
+	for _, part := range parts {
+		t.addPart(&in, part)
+		if part.Early {
+			t.see(part, s)
+		}
+	}
 }
 
 // expire ends the incidents whose problems have been absent for long enough.
@@ -224,7 +276,7 @@ func dueMessages(incidents []cluster.Incident, label string) (due []*delivery.Me
 	for _, in := range incidents {
 		m := &delivery.Message{
 			ID: in.ID, Status: delivery.Firing, Cluster: label, Problem: in.Problem, Namespace: in.Namespace, Object: in.Object,
-			Summary: in.Summary, Effects: in.Effects, Log: in.Log, Remedy: in.Remedy, Since: in.Since.UTC(),
+			Summary: in.Summary, Effects: in.Effects, Log: in.Log, Projects: projectsOf(&in), Remedy: in.Remedy, Since: in.Since.UTC(),
 		}
 		switch {
 		case in.Sent && (in.Ended.IsZero() || in.Notice):

@@ -1,0 +1,170 @@
+package notify
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/internal/delivery"
+)
+
+const powerCutID = "node/n3:down"
+
+var (
+	powerCut = Problem{ID: powerCutID, Object: "node/n3", Summary: "node n3 is not ready: no heartbeats", Impacts: []cluster.Impact{
+		{Project: "blog", Text: "project blog is disrupted", Ongoing: true},
+		{Project: "shop", Text: "project shop recovered"},
+	}}
+	blogDown = Problem{ID: "blog", Namespace: "blog", Summary: "blog is down", Cause: powerCutID, Outage: true}
+)
+
+func failoverOf(project string) Problem {
+	return Problem{
+		ID: project, Namespace: project, Summary: project + "/data failed over", Headline: "volumes failed over", Cause: powerCutID, Notice: true, Since: time.Now(),
+	}
+}
+
+func (w *world) wantText(m *delivery.Message, parts ...string) {
+	w.t.Helper()
+	text := m.Title() + "\n" + m.Text()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			w.t.Errorf("the message lacks %q:\n%s", part, text)
+		}
+	}
+}
+
+func (w *world) lastIncident() *cluster.Incident {
+	w.t.Helper()
+	row, ok := w.store.Get(incidentLogKey)
+	if !ok {
+		w.t.Fatal("no incident is recorded")
+	}
+	log, err := object.Decode[cluster.IncidentLog](row)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return log.Last
+}
+
+func TestPowerCutIsOneIncident(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addTarget("ok", delivery.Webhook)
+		stop := w.start("n1", lead)
+		shop := failoverOf("shop")
+		wiki := failoverOf("wiki")
+		wiki.Early = true
+		w.pass(75*time.Second, powerCut, blogDown, shop, wiki)
+		w.wantText(w.want("firing " + powerCutID)[0], "node n3 is not ready (disrupted: blog; recovered: shop)\n", shop.Summary, wiki.Summary, blogDown.Summary)
+		recorded := w.lastIncident()
+
+		stop()
+		w.start("n2", lead)
+		wiki.Early = false
+		w.pass(time.Minute, powerCut, blogDown, shop, wiki)
+		w.pass(5*time.Minute, shop, wiki, Problem{ID: "update", Notice: true})
+		w.wantText(w.want("notice update", "resolved "+powerCutID)[1], "project blog recovered after about 2m")
+
+		last := w.lastIncident()
+		if last.ID != recorded.ID || last.Ended.IsZero() || last.Impacts[0].Ongoing || len(last.Effects) != 3 {
+			t.Errorf("the last incident is %+v, want the end of %+v", last, recorded)
+		}
+	})
+}
+
+func TestFailoversAreReportedWithoutTheirNode(t *testing.T) {
+	for name, prepare := range map[string]func(*world) []Problem{
+		"the node is back": func(w *world) []Problem {
+			w.pass(30*time.Second, powerCut, failoverOf("shop"), failoverOf("wiki"))
+			return nil
+		},
+		"the node is silenced": func(w *world) []Problem {
+			spec := cluster.NotificationSilenceSpec{Object: "node/n3", Until: metav1.NewTime(time.Now().Add(time.Hour))}
+			w.put(&cluster.NotificationSilence{ObjectMeta: metav1.ObjectMeta{Name: "s"}, Spec: spec})
+			return []Problem{powerCut}
+		},
+		"the node has been reported": func(w *world) []Problem {
+			w.pass(2*time.Minute, powerCut)
+			w.want("firing " + powerCutID)
+			return []Problem{powerCut}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				w.addTarget("ok", delivery.Webhook)
+				w.start("n1", lead)
+				others := prepare(w)
+
+				w.pass(5*time.Minute, append(others, failoverOf("shop"), failoverOf("wiki"))...)
+				w.wantText(w.want("notice shop")[0], "shop/data failed over", "wiki/data failed over")
+			})
+		})
+	}
+}
+
+func TestGroupSharesMessage(t *testing.T) {
+	inWorld(t, func(w *world) {
+		symptom := func(id string) Problem { return Problem{ID: id, Summary: id + " fails", Remedy: "fix " + id, Group: "shop"} }
+		suspected := symptom("site")
+		suspected.Early = true
+		w.addTarget("ok", delivery.Webhook)
+		w.start("n1", lead)
+
+		w.pass(5*time.Minute, suspected)
+		w.pass(30*time.Second, symptom("db"))
+		w.pass(45*time.Second, symptom("db"), symptom("web"), suspected)
+		w.pass(time.Hour, symptom("db"), symptom("web"), symptom("site"))
+		w.wantText(w.want("firing db")[0], `web fails (run "fix web")`, "site fails")
+
+		// Neither a later problem nor one that outlasts the incident is hidden.
+		w.pass(2*time.Minute, symptom("db"), symptom("web"), symptom("queue"))
+		w.want("firing queue")
+		w.pass(2*time.Minute, symptom("web"), symptom("queue"))
+		w.want("resolved db", "firing web")
+	})
+}
+
+func TestLargeGroupOmitsNoProblem(t *testing.T) {
+	inWorld(t, func(w *world) {
+		var problems []Problem
+		for i := range 5 {
+			problems = append(problems, Problem{ID: fmt.Sprint(i), Summary: strings.Repeat(fmt.Sprint(i), maxBundleText/3), Group: "backups"})
+		}
+		w.addTarget("ok", delivery.Webhook)
+		w.start("n1", lead)
+		w.pass(5*time.Minute, problems...)
+
+		messages := w.want("firing 0", "firing 3")
+		for i, p := range problems {
+			w.wantText(messages[i/3], p.Summary)
+		}
+	})
+}
+
+func TestNodeFailureIsRecordedWithoutTarget(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.format = cluster.FormatIncidentLog - 1
+		stop := w.start("n1", lead)
+		w.pass(time.Hour, webDown)
+		lost := []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown}}
+		w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3"}, Status: corev1.NodeStatus{Conditions: lost}})
+		w.pass(2*time.Minute, powerCut, webDown)
+		if _, stored := w.store.Get(incidentLogKey); stored || w.samples == 0 {
+			t.Errorf("during an upgrade: got %d samples and stored = %t, want samples but no record", w.samples, stored)
+		}
+
+		stop()
+		w.format = cluster.FormatIncidentLog
+		w.start("n2", lead)
+		w.pass(2*time.Minute, powerCut, webDown)
+		if last := w.lastIncident(); last.Problem != powerCutID || !last.Ended.IsZero() {
+			t.Errorf("the last incident is %+v, want the node's open one", last)
+		}
+	})
+}
