@@ -9,6 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api"
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/diagnose"
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/cluster/gossip"
@@ -168,7 +169,7 @@ func notifiable(p diagnose.Problem) notify.Problem {
 	return notify.Problem{
 		ID: p.ID, Namespace: p.Namespace, Object: p.Object, Summary: p.Summary, Cause: p.Cause, Remedy: p.Remedy, Advice: p.Advice, Log: p.Log,
 		Since: p.Since, Transient: p.Transient || p.Announced, Final: p.Final, Sustained: p.Sustained,
-Headline: p.Headline, Group: p.Group, Outage: p.Outage, Impacts: p.Impacts,
+		Headline: p.Headline, Group: p.Group, Outage: p.Outage, Impacts: p.Impacts,
 	}
 }
 

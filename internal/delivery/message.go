@@ -26,8 +26,8 @@ type Message struct {
 	Object    string    `json:"object,omitempty"`
 	Summary   string    `json:"summary"`
 	Effects   []string  `json:"effects,omitempty"`
-	Projects []Project `json:"projects,omitempty"`
-	Log []string `json:"log,omitempty"` // the last lines of a service that has failed
+	Projects  []Project `json:"projects,omitempty"`
+	Log       []string  `json:"log,omitempty"` // the last lines of a service that has failed
 	Remedy    string    `json:"remedy,omitempty"`
 	Silence   string    `json:"-"` // the command that silences the problem
 	Since     time.Time `json:"since,omitzero"`
@@ -36,9 +36,9 @@ type Message struct {
 
 // A Project is the effect of an incident on one project.
 type Project struct {
-	Name string `json:"name"`
+	Name    string `json:"name"`
 	Summary string `json:"summary"`
-	Ongoing bool `json:"ongoing,omitempty"` // the project has not recovered
+	Ongoing bool   `json:"ongoing,omitempty"` // the project has not recovered
 }
 
 const (

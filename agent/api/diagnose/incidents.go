@@ -9,13 +9,15 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
+	"github.com/skein-dev/skein/internal/route"
 	"github.com/skein-dev/skein/internal/routestats"
 )
 
@@ -71,8 +73,10 @@ func (dg *Diagnoser) groupOf(p *Problem) string {
 	switch {
 	case p.key.Kind == object.KindNode && p.topic != core.TopicNodeDown:
 		return p.Object
-	case p.key.Kind == cluster.KindBackupSchedule, strings.HasPrefix(p.topic, "backup"):
+	case p.key.Kind == cluster.KindBackupSchedule, p.topic == string(backup.BackedUp):
 		return "backups"
+	case strings.HasPrefix(p.topic, topicUpdateCheck):
+		return "update-checks"
 	case p.Final && p.topic == "data", p.Final && p.topic == "rollout":
 		return p.Namespace + "/release"
 	case p.key.Kind == object.KindCronJob || !dg.isOutage(p):
@@ -216,7 +220,9 @@ func (d *disruption) String() string {
 	return text
 }
 
-func listDistinct(names []string) string { return listNames(slices.Compact(slices.Sorted(slices.Values(names)))) }
+func listDistinct(names []string) string {
+	return listNames(slices.Compact(slices.Sorted(slices.Values(names))))
+}
 
 // siteTraffic is the sum of the requests for a project on the routers that respond.
 type siteTraffic struct {

@@ -30,7 +30,7 @@ func afterFailover(t *testing.T, forced bool) *diagnose.Overview {
 func TestFailoverBelongsToItsNode(t *testing.T) {
 	t.Parallel()
 	o := afterFailover(t, false)
-	node := problemWithID(o.Problems, o.Notices[0].Cause)
+	node := problemWithID(o, o.Notices[0].Cause)
 	if node.Object != "node/n3" || len(node.Impacts) != 1 || node.Impacts[0].Ongoing {
 		t.Fatalf("the cause is %+v, want node n3 with one project that has recovered", node)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
-"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -41,22 +41,22 @@ type Problem struct {
 	// Announced is set if a notice reports the problem, so that it needs no notification of its own.
 	Announced bool `json:"-"`
 	// Advice and Log appear only in notifications. Advice continues the Summary.
-	Advice string `json:"-"`
-	Log []string `json:"-"`
+	Advice string   `json:"-"`
+	Log    []string `json:"-"`
 	// Headline precedes the Summary of a notice about a failure.
 	Headline string `json:"-"`
 
 	// DescribeIncidents sets these fields.
-	Group string `json:"-"` // problems of a group that begin together share a message
-	Outage bool `json:"-"` // clients are affected
+	Group   string           `json:"-"` // problems of a group that begin together share a message
+	Outage  bool             `json:"-"` // clients are affected
 	Impacts []cluster.Impact `json:"-"`
 
 	// These fields are set for the notice of a failover that has lost no flushed write.
 	failedOverFrom string
-	pods []*corev1.Pod
+	pods           []*corev1.Pod
 
-	key state.Key // of Object
-	topic string
+	key    state.Key // of Object
+	topic  string
 	causes []string // IDs of the problems that would explain this one, best first
 	// waitsForUser is set if an application stays down until the user runs Remedy. The root cause
 	// then has the same Remedy, because notifications show only that one.

@@ -8,7 +8,6 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 
-	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/printer"
@@ -74,7 +73,7 @@ func (dg *Diagnoser) addDataWarning(o *Overview, obj object.Object) {
 // visibleHistories returns the Histories of the namespaces whose releases the caller may list.
 func (dg *Diagnoser) visibleHistories(ctx context.Context, namespaces []string) (rows []*state.Row) {
 	for _, namespace := range namespaces {
-		if dg.Allowed(ctx, authz.OnKey("list", state.Key{Kind: object.KindDeployment, Namespace: namespace})) {
+		if dg.mayListReleases(ctx, namespace) {
 			rows = append(rows, dg.Cfg.Consensus.Store().List(release.KindHistory, namespace, "")...)
 		}
 	}
@@ -82,7 +81,7 @@ func (dg *Diagnoser) visibleHistories(ctx context.Context, namespaces []string) 
 }
 
 // addReleases reports the updates, and the trials, undos and releases that have not been completed.
-func (dg *Diagnoser) addReleases(o *Overview, histories []*state.Row) error {
+func (dg *Diagnoser) addReleases(ctx context.Context, o *Overview, histories []*state.Row) error {
 	store := dg.Cfg.Consensus.Store()
 	o.projects = map[string]*release.History{}
 	for _, row := range histories {
@@ -93,10 +92,6 @@ func (dg *Diagnoser) addReleases(o *Overview, histories []*state.Row) error {
 
 		if h.IsProject() {
 			o.projects[h.Namespace] = h
-			dg.addResults(o, h)
-			if err := dg.addUpdates(o, h); err != nil {
-				return err
-			}
 		}
 		if h.Trial.Active() {
 			dg.addTrial(o, h)
@@ -122,7 +117,7 @@ func (dg *Diagnoser) addReleases(o *Overview, histories []*state.Row) error {
 				h.Label(head.Number), h.Subject(), h.Command("undo")))
 		}
 	}
-	return nil
+	return dg.addUpdates(ctx, o)
 }
 
 // addUnfinished reports the state in which a project's newest release has stopped. Its client may be gone.

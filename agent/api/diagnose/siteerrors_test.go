@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/internal/routestats"
 )
 

@@ -42,16 +42,17 @@ type Overview struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// Notices are the recent events among the Notes that notification targets receive once.
 	Notices []Problem `json:"-"`
-	// Expected has the problems that a planned pause explains. They neither begin nor end an incident.
+	// Expected has the problems that a planned pause explains, and the notices that are not due. They
+	// neither begin nor end an incident.
 	Expected []Problem `json:"-"`
 	// EarlyProblems and EarlyNotices are too young to be reported, except with a related problem.
 	EarlyProblems []Problem `json:"-"`
-	EarlyNotices []Problem `json:"-"`
+	EarlyNotices  []Problem `json:"-"`
 
-	routers routerSet
+	routers  routerSet
 	projects map[string]*release.History // by namespace
-	impaired []string // voters that are up but not voting, as in "n3: its disk is read-only"
-	electing bool     // there is no leader, but enough voters are up to elect one
+	impaired []string                    // voters that are up but not voting, as in "n3: its disk is read-only"
+	electing bool                        // there is no leader, but enough voters are up to elect one
 }
 
 // NodeOverview describes one node in an Overview.
@@ -103,7 +104,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := dg.addReleases(o, all(release.KindHistory)); err != nil {
+	if err := dg.addReleases(ctx, o, all(release.KindHistory)); err != nil {
 		return nil, err
 	}
 	if problem := cmp.Or(routernet.AddressProblem(store), routernet.ExclusionProblem(store)); problem != "" {
@@ -252,7 +253,7 @@ func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string)
 	if _, err := dg.summarize(o, dg.silentNodes(), visible); err != nil {
 		return nil, err
 	}
-	if err := dg.addReleases(o, dg.visibleHistories(ctx, namespaces)); err != nil {
+	if err := dg.addReleases(ctx, o, dg.visibleHistories(ctx, namespaces)); err != nil {
 		return nil, err
 	}
 	if err := dg.summarizeIngresses(o, visible(object.KindIngress)); err != nil {
@@ -424,8 +425,8 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 			health := k.Health(obj, pods)
 			o.add(dg.healthProblems(obj, &health, pods)...)
 			if !dg.isClosed(row.Key.Namespace) {
-o.addNotListening(obj, pods, dg.Cfg.Now())
-}
+				o.addNotListening(obj, pods, dg.Cfg.Now())
+			}
 			dg.addSharedWrites(o, obj)
 			dg.addDataWarning(o, obj)
 			if health.Desired > 0 && o.Partial == "" { // one workload's surplus does not offset another's shortfall

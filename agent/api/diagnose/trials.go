@@ -19,7 +19,7 @@ import (
 const resultNoteTime = 24 * time.Hour
 
 func projectProblem(h *release.History, topic, summary string) Problem {
-	return Problem{ID: h.Namespace + "/" + h.Name + ":" + topic, Namespace: h.Namespace, Summary: summary, Remedy: h.Command("history")}
+	return Problem{ID: h.Namespace + "/" + h.Name + ":" + topic, Namespace: h.Namespace, Summary: summary, Remedy: h.Command("history"), topic: topic}
 }
 
 func closedID(h *release.History) string { return projectProblem(h, "closed", "").ID }
@@ -68,14 +68,14 @@ func (dg *Diagnoser) undoOfTrial(h *release.History) (command string, withData b
 }
 
 // addResults adds a note for a project's last trial or update, and a notice for each recent update.
-func (dg *Diagnoser) addResults(o *Overview, h *release.History) {
-	results := updatestatus.Results(h)
+func (dg *Diagnoser) addResults(o *Overview, h *release.History, u *release.Updates) {
+	results := updatestatus.Results(h, u)
 	for i, result := range results {
 		if dg.Cfg.Now().Sub(result.Ended) >= resultNoteTime {
 			continue
 		}
 		if i == len(results)-1 {
-			o.Notes = append(o.Notes, "at "+formatTime(result.Ended)+", "+result.Text)
+			o.Notes = append(o.Notes, result.Dated())
 		}
 
 		// An abandoned trial has been reported as a problem.
@@ -158,11 +158,7 @@ func (dg *Diagnoser) relateToUpdates(o *Overview) {
 			continue
 		}
 
-		// An update without a trial leaves a rolled-back Deployment or a failed Job behind.
-		head := h.Head()
-		failedUpdate := head.Origin == release.ByUpdate && head.Verdict == "" && head.Problem != nil
-		p.Announced = p.Final && failedUpdate && failedInRun(p, h)
-
+		p.Announced = awaitsUpdateNotice(p, h)
 		if dg.recentlyPassed(h) {
 			p.Remedy, p.Advice = dg.undoAfterOpening(h)
 			if !slices.Contains(o.Warnings, p.Advice) {
@@ -172,10 +168,17 @@ func (dg *Diagnoser) relateToUpdates(o *Overview) {
 	}
 }
 
-// failedInRun reports whether a problem is about a workload that the project's newest release has changed.
-func failedInRun(p *Problem, h *release.History) bool {
-	run := h.RunOf(h.Head())
-	if run == nil {
+// awaitsUpdateNotice reports whether a problem is the failing rollout or the failed Job of an update
+// without a trial. The earlier Pods still serve, and the update's notice has the reason.
+func awaitsUpdateNotice(p *Problem, h *release.History) bool {
+	head := h.Head()
+	run := h.RunOf(head)
+	if run == nil || head.Origin != release.ByUpdate || head.Verdict != "" || head.Outcome == release.Succeeded {
+		return false
+	}
+
+	rollingOut := run.Active() && p.topic == "rollout"
+	if !rollingOut && !p.Final {
 		return false
 	}
 	return slices.ContainsFunc(run.Steps, func(s release.Step) bool { return s.Workload.Name == p.key.Name && s.NewProgram })

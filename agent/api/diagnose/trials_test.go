@@ -10,7 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
-	"github.com/skein-dev/skein/agent/api/diagnose"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
@@ -21,11 +20,14 @@ const webUnavailable = "default/deployment/web:unavailable"
 // store. An automatic update has paused the project for 20 seconds.
 func startTrial(t *testing.T) (*apitest.Rollout, *release.History) {
 	p := apitest.NewRollout(t)
-	p.Web.Labels = map[string]string{release.LabelProject: "default"}
+	p.Web.Labels = map[string]string{release.LabelProject: "default", release.LabelService: "web"}
 	p.Web.Spec.Template.Labels[release.LabelProject] = "default"
 	p.Web.Status.ReadyReplicas = 0
 	p.Web.Status.AvailableReplicas = 0
 	p.Put(p.Web)
+
+	ready := []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
+	p.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "n1"}, Status: corev1.NodeStatus{Conditions: ready}})
 	p.Put(&storage.VolumeState{ObjectMeta: metav1.ObjectMeta{Name: "pv", UID: "pv"}, Mirror: &storage.MirrorState{
 		Snapshots: []storage.Snapshot{{ID: "s1", Phase: storage.SnapshotReady, Expires: time.Now().Add(time.Hour)}},
 	}})
@@ -44,13 +46,6 @@ func startTrial(t *testing.T) (*apitest.Rollout, *release.History) {
 	}
 }
 
-func problemWithID(problems []diagnose.Problem, id string) diagnose.Problem {
-	if i := slices.IndexFunc(problems, func(p diagnose.Problem) bool { return p.ID == id }); i >= 0 {
-		return problems[i]
-	}
-	return diagnose.Problem{}
-}
-
 func wantPhrases(t *testing.T, text string, phrases ...string) {
 	t.Helper()
 	for _, phrase := range phrases {
@@ -61,7 +56,6 @@ func wantPhrases(t *testing.T, text string, phrases ...string) {
 }
 
 func TestPlannedPauseIsNoProblem(t *testing.T) {
-	t.Parallel()
 	p, h := startTrial(t)
 	h.Undo = &release.Undo{User: "skein", To: 1}
 	p.Put(h)
@@ -71,7 +65,7 @@ func TestPlannedPauseIsNoProblem(t *testing.T) {
 	if len(o.Problems) != 1 || o.Problems[0].Object != "pod/other" || len(o.Notices) > 0 {
 		t.Errorf("got the problems %q and the notices %+v, want only the Pod outside the project", o.Summaries, o.Notices)
 	}
-	if problemWithID(o.Expected, webUnavailable).ID == "" {
+	if len(o.Expected) != 1 || o.Expected[0].ID != webUnavailable {
 		t.Errorf("the expected problems %+v lack the service", o.Expected)
 	}
 
@@ -92,16 +86,18 @@ func TestClosedProjectIsProblem(t *testing.T) {
 			h.Releases[0].Data = nil
 		},
 	} {
-		p, h := startTrial(t)
-		change(h)
-		p.Put(h)
+		t.Run(remedy, func(t *testing.T) {
+			p, h := startTrial(t)
+			change(h)
+			p.Put(h)
 
-		o := overviewOf(t, p.World)
-		closed := problemWithID(o.Problems, problemWithID(o.Problems, webUnavailable).Cause)
-		if !closed.Final || closed.Remedy != remedy {
-			t.Errorf("the cause of the outage is %+v, want a final problem with the remedy %q", closed, remedy)
-		}
-		wantPhrases(t, closed.Summary, "closed", `"skein apply"`, remedy, h.Trial.Stuck)
+			o := overviewOf(t, p.World)
+			closed := problemWithID(o, problemWithID(o, webUnavailable).Cause)
+			if !closed.Final || closed.Remedy != remedy {
+				t.Errorf("the cause of the outage is %+v, want a final problem with the remedy %q", closed, remedy)
+			}
+			wantPhrases(t, closed.Summary, "closed", `"skein apply"`, remedy, h.Trial.Stuck)
+		})
 	}
 }
 
@@ -114,49 +110,73 @@ func TestUpdateHasOneNotice(t *testing.T) {
 		release.VerdictAborted:      "the update of project default was aborted" + undone,
 		release.VerdictInconclusive: "project default cannot be tried, and was not updated" + undone,
 	} {
-		p, h := startTrial(t)
-		trial := h.Trial
-		trial.Verdict = verdict
-		trial.Ended = trial.Paused.Add(18 * time.Second)
-		if verdict != release.VerdictPassed {
-			trial.Undone = true
-			trial.Problem = &release.Problem{Message: "web\x1b[2J\u202eexited"}
-			trial.Log = []string{"no such table"}
-		}
-		p.Put(h)
+		t.Run(string(verdict), func(t *testing.T) {
+			p, h := startTrial(t)
+			trial := h.Trial
+			trial.Verdict = verdict
+			trial.Ended = trial.Paused.Add(18 * time.Second)
+			if verdict != release.VerdictPassed {
+				trial.Undone = true
+				trial.Problem = &release.Problem{Message: "web\x1b[2J\u202eexited"}
+				trial.Log = []string{"no such table"}
+			}
+			p.Put(h)
 
-		o := overviewOf(t, p.World)
-		if len(o.Notices) != 1 || !slices.Equal(o.Notices[0].Log, trial.Log) {
-			t.Fatalf("%s: got the notices %+v, want one with the log", verdict, o.Notices)
-		}
-		wantPhrases(t, o.Notices[0].Summary, want, "paused for 18s")
-		wantPhrases(t, o.Text(), want)
+			o := overviewOf(t, p.World)
+			if len(o.Notices) != 1 || !slices.Equal(o.Notices[0].Log, trial.Log) {
+				t.Fatalf("%s: got the notices %+v, want one with the log", verdict, o.Notices)
+			}
+			wantPhrases(t, o.Notices[0].Summary, want, "paused for 18s")
+			wantPhrases(t, o.Text(), want)
 
-		// A user's trial replaces the record, and sends nothing itself.
-		tried := h.Head()
-		tried.Verdict = verdict
-		tried.Outcome = trial.Outcome()
-		tried.Ended = trial.Ended
-		h.Trial = &release.Trial{ID: "manual", Verdict: release.VerdictAborted, Ended: time.Now()}
-		p.Put(h)
-		if later := overviewOf(t, p.World).Notices; len(later) != 1 || later[0].ID != o.Notices[0].ID {
-			t.Errorf("%s: got the notices %+v after another trial, want the same one", verdict, later)
-		}
+			// A user's trial replaces the record, and sends nothing itself.
+			tried := h.Head()
+			tried.Verdict = verdict
+			tried.Outcome = trial.Outcome()
+			tried.Ended = trial.Ended
+			h.Trial = &release.Trial{ID: "manual", Verdict: release.VerdictAborted, Ended: time.Now()}
+			p.Put(h)
+			if later := overviewOf(t, p.World).Notices; len(later) != 1 || later[0].ID != o.Notices[0].ID {
+				t.Errorf("%s: got the notices %+v after another trial, want the same one", verdict, later)
+			}
+		})
 	}
 }
 
 func TestFailureAfterTrialNamesUndo(t *testing.T) {
-	t.Parallel()
 	p, h := startTrial(t)
 	h.Trial.Verdict = release.VerdictPassed
 	h.Trial.Ended = time.Now()
 	p.Put(h)
 
-	outage := problemWithID(overviewOf(t, p.World).Problems, webUnavailable)
+	outage := problemWithID(overviewOf(t, p.World), webUnavailable)
 	wantPhrases(t, outage.Remedy, "skein rollout undo --data --to-revision 1 -n default")
 	wantPhrases(t, outage.Advice, "sets aside everything written to data since then")
 
 	h.Trial.Ended = time.Now().Add(-48 * time.Hour)
 	p.Put(h)
-	wantPhrases(t, problemWithID(overviewOf(t, p.World).Problems, webUnavailable).Remedy, "skein explain")
+	wantPhrases(t, problemWithID(overviewOf(t, p.World), webUnavailable).Remedy, "skein explain")
+}
+
+func TestUpdateWithoutTrialAnnouncesItsFailure(t *testing.T) {
+	p, h := startTrial(t)
+	meta := metav1.ObjectMeta{Namespace: "default", Name: "migrate", UID: "migrate", Labels: p.Web.Labels}
+	p.Put(&corev1.Pod{ObjectMeta: meta, Status: corev1.PodStatus{Phase: corev1.PodFailed}})
+
+	step := release.Step{NewProgram: true}
+	step.Workload.Name = "migrate"
+	h.Trial = nil
+	h.Run = &release.Run{ID: "u1", Number: 2, Steps: []release.Step{step}, Ended: time.Now()}
+	h.Head().Outcome = release.Failed
+	h.Head().Ended = time.Now()
+	p.Put(h)
+
+	o := overviewOf(t, p.World)
+	if len(o.Notices) != 1 {
+		t.Fatalf("got the notices %+v, want one", o.Notices)
+	}
+	wantPhrases(t, o.Notices[0].Summary, "the update of project default failed")
+	if !problemWithID(o, "default/pod/migrate:unavailable").Announced || problemWithID(o, webUnavailable).Announced {
+		t.Errorf("got the problems %+v, want the notice to replace only the migration's message", o.Problems)
+	}
 }

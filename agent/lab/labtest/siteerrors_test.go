@@ -74,8 +74,8 @@ func (l *lab) awaitProblems(timeout time.Duration, ids ...string) (summaries map
 }
 
 // receiveNotifications adds a webhook target on a node's host. It returns a function that waits for
-// a message about a problem.
-func (l *lab) receiveNotifications(node string) (await func(status, problem string) delivery.Message) {
+// a message about a problem, and one that returns all messages.
+func (l *lab) receiveNotifications(node string) (await func(status, problem string) delivery.Message, all func() []delivery.Message) {
 	l.Helper()
 	var mu sync.Mutex
 	var received []delivery.Message
@@ -94,6 +94,11 @@ func (l *lab) receiveNotifications(node string) (await func(status, problem stri
 	l.Cleanup(func() { server.Close() })
 	l.skein("notify", "add", "webhook", "http://"+l.nodes()[node].Status.Addresses[0].Address+":9999/")
 
+	all = func() []delivery.Message {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Clone(received)
+	}
 	return func(status, problem string) (found delivery.Message) {
 		l.Helper()
 		l.await(2*time.Minute, "a notification that "+problem+" is "+status, func() string {
@@ -108,7 +113,7 @@ func (l *lab) receiveNotifications(node string) (await func(status, problem stri
 			return ""
 		})
 		return found
-	}
+	}, all
 }
 
 func TestFailingSiteIsReported(t *testing.T) {
@@ -120,7 +125,7 @@ func TestFailingSiteIsReported(t *testing.T) {
 	l := startLab(t, 3)
 	l.awaitCluster()
 	l.apply(erringSites, "--timeout", "2m")
-	awaitNotification := l.receiveNotifications("n2")
+	awaitNotification, _ := l.receiveNotifications("n2")
 
 	site := &testSite{lab: l, addrs: map[string]string{}}
 	var clients []*http.Client

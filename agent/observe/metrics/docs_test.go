@@ -63,6 +63,7 @@ var sections = []struct {
 	{"Mirrored volumes", "Served at `/metrics/cluster` for each claim with a [mirrored volume](storage.md#mirrored-volumes).\nThe counters restart with the primary.", &mirrorFamilies},
 	{"Volume backups", "Served at `/metrics/cluster` for claims that are\n[backed up to a bucket](backups.md#backups-to-a-bucket).", &backupFamilies},
 	{"Cluster backups", "Served at `/metrics/cluster` for each [backup schedule](backups.md#schedules).", &backupScheduleFamilies},
+	{"Trials and updates", "Served at `/metrics/cluster` for each Compose project.", &projectFamilies},
 	{"Certificates", "Served at `/metrics/cluster` for each [certificate](ingress.md#certificates) that is in " +
 		"use. The issuer is `acme`, `local`, or `secret` for a certificate that you provide. The " +
 		"default certificate has the host `*`.", &certificateFamilies},

@@ -207,7 +207,7 @@ func (s *Server) containerSources(ctx context.Context, links procfs.NetDev, out 
 func (s *Server) Cluster() http.Handler { return s.handler(s.cluster) }
 
 func (s *Server) cluster(context.Context) (prometheus.Gatherer, error) {
-	return gather(&sink{}, &objects{store: s.cfg.Consensus.Store}, backupSchedules{s.cfg.Consensus.Store()}, certificates{s.cfg.Consensus.Store(), s.cfg.Sealer}, mirrors{s.cfg.Mirrors}, &control{cfg: s.cfg}), nil
+	return gather(&sink{}, &objects{store: s.cfg.Consensus.Store}, backupSchedules{s.cfg.Consensus.Store()}, projects{s.cfg.Consensus.Store()}, certificates{s.cfg.Consensus.Store(), s.cfg.Sealer}, mirrors{s.cfg.Mirrors}, &control{cfg: s.cfg}), nil
 }
 
 // gather collects the sources into a sink and returns a registry for one scrape.

@@ -358,6 +358,7 @@ func TestEveryFamilyHasSamples(t *testing.T) {
 	a.put(allObjects()...)
 	addBackedUpVolume(s, a)
 	a.put(incompleteSchedule())
+	a.put(projectsOnTrial()...)
 	a.put(issuedCertificate("shop.example.com"))
 	pod := webPod(1)
 	pod.Spec.Containers[0].Resources.Limits = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("64Mi")}

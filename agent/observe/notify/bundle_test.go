@@ -110,7 +110,9 @@ func TestFailoversAreReportedWithoutTheirNode(t *testing.T) {
 
 func TestGroupSharesMessage(t *testing.T) {
 	inWorld(t, func(w *world) {
-		symptom := func(id string) Problem { return Problem{ID: id, Summary: id + " fails", Remedy: "fix " + id, Group: "shop"} }
+		symptom := func(id string) Problem {
+			return Problem{ID: id, Summary: id + " fails", Remedy: "fix " + id, Group: "shop"}
+		}
 		suspected := symptom("site")
 		suspected.Early = true
 		w.addTarget("ok", delivery.Webhook)

@@ -35,11 +35,11 @@ const (
 // A Problem is a condition that may become an incident. See diagnose.Problem for the fields.
 type Problem struct {
 	ID, Namespace, Object, Summary, Cause, Remedy string
-	Headline, Advice, Group string
-Impacts []cluster.Impact
-	Log []string
+	Headline, Advice, Group                       string
+	Impacts                                       []cluster.Impact
+	Log                                           []string
 	Since                                         time.Time
-	Transient, Final, Sustained, Outage                   bool
+	Transient, Final, Sustained, Outage           bool
 	// Notice is set for an event, which is reported in a single message: that of its Cause if
 	// possible, and otherwise at once. Its ID must identify the occurrence.
 	Notice bool
@@ -66,8 +66,8 @@ type Config struct {
 	Voters func() (reachable, unreachable []string)
 	// Send makes one attempt to deliver a message.
 	Send       func(context.Context, *cluster.NotificationTarget, *delivery.Message) error
-	QuorumFile string // records a reported loss of quorum until its resolution is sent
-	Format func() uint32 // the newest stored format that all nodes support
+	QuorumFile string        // records a reported loss of quorum until its resolution is sent
+	Format     func() uint32 // the newest stored format that all nodes support
 	Now        func() time.Time
 	Logger     *slog.Logger
 }

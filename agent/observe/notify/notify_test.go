@@ -27,10 +27,10 @@ import (
 
 // A world is the cluster around a Notifier. Its target "hung" never responds.
 type world struct {
-	t     *testing.T
-	store *state.Store
-	file  string
-format uint32
+	t      *testing.T
+	store  *state.Store
+	file   string
+	format uint32
 
 	mu       sync.Mutex
 	leader   string

@@ -29,9 +29,9 @@ const (
 	maxIncidents    = 100
 	maxEffects      = 8
 	maxLine         = 500
-	maxSummary = 1000
-	maxLogLines = 10
-	maxLogLine = 200
+	maxSummary      = 1000
+	maxLogLines     = 10
+	maxLogLine      = 200
 )
 
 // A tracker turns samples of problems into the incidents of one target.

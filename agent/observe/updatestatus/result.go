@@ -21,8 +21,11 @@ type Result struct {
 	Log       []string // only for those who may read the project's logs
 }
 
+// Dated returns Text with the time of the end.
+func (r *Result) Dated() string { return "at " + formatTime(r.Ended) + ", " + r.Text }
+
 // Results returns the recorded results of a project's trials and automatic updates, oldest first.
-func Results(h *release.History) (results []Result) {
+func Results(h *release.History, u *release.Updates) (results []Result) {
 	t := h.Trial
 	for i := range h.Releases {
 		r := &h.Releases[i]
@@ -35,14 +38,25 @@ func Results(h *release.History) (results []Result) {
 	if t != nil && !t.Active() {
 		results = append(results, trialResult(h))
 	}
+	if last := u.Last; last != nil && leftNoRecord(h, last) {
+		result := Result{ID: last.ID, Ended: last.Ended, Verdict: last.Verdict, Unattended: last.User == ""}
+		result.describe(h, false, last.Problem, last.Summary)
+		results = append(results, result)
+	}
 
 	slices.SortStableFunc(results, func(a, b Result) int { return a.Ended.Compare(b.Ended) })
 	return results
 }
 
+// leftNoRecord reports whether an update has neither a release nor a trial in the History.
+func leftNoRecord(h *release.History, update *release.Update) bool {
+	isLastTrial := h.Trial != nil && h.Trial.ID == update.ID
+	return update.Number == 0 && !isLastTrial
+}
+
 // Last returns the newest of the Results, or nil.
-func Last(h *release.History) *Result {
-	results := Results(h)
+func Last(h *release.History, u *release.Updates) *Result {
+	results := Results(h, u)
 	if len(results) == 0 {
 		return nil
 	}
