@@ -756,6 +756,7 @@ type RebalanceRequest struct {
 	Workloads     []*ObjectRef           `protobuf:"bytes,2,rep,name=workloads,proto3" json:"workloads,omitempty"`
 	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	MoveTimeoutMs int64                  `protobuf:"varint,4,opt,name=move_timeout_ms,json=moveTimeoutMs,proto3" json:"move_timeout_ms,omitempty"` // how long a replacement may take to become available; 0 means the default
+	WithVolumes   bool                   `protobuf:"varint,5,opt,name=with_volumes,json=withVolumes,proto3" json:"with_volumes,omitempty"`         // also restart whole services on the nodes of their mirrors
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -816,6 +817,13 @@ func (x *RebalanceRequest) GetMoveTimeoutMs() int64 {
 		return x.MoveTimeoutMs
 	}
 	return 0
+}
+
+func (x *RebalanceRequest) GetWithVolumes() bool {
+	if x != nil {
+		return x.WithVolumes
+	}
+	return false
 }
 
 // RebalanceResponse reports on the move of one Pod.
@@ -967,12 +975,13 @@ const file_skein_v1_placement_proto_rawDesc = "" +
 	"\aobjects\x18\x01 \x03(\v2\x13.skein.v1.ObjectRefR\aobjects\"C\n" +
 	"\x15CheckSurvivalResponse\x12\x18\n" +
 	"\asummary\x18\x01 \x01(\tR\asummary\x12\x10\n" +
-	"\x03fix\x18\x02 \x01(\tR\x03fix\"\xa4\x01\n" +
+	"\x03fix\x18\x02 \x01(\tR\x03fix\"\xc7\x01\n" +
 	"\x10RebalanceRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x121\n" +
 	"\tworkloads\x18\x02 \x03(\v2\x13.skein.v1.ObjectRefR\tworkloads\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12&\n" +
-	"\x0fmove_timeout_ms\x18\x04 \x01(\x03R\rmoveTimeoutMs\"\xa8\x01\n" +
+	"\x0fmove_timeout_ms\x18\x04 \x01(\x03R\rmoveTimeoutMs\x12!\n" +
+	"\fwith_volumes\x18\x05 \x01(\bR\vwithVolumes\"\xa8\x01\n" +
 	"\x11RebalanceResponse\x12/\n" +
 	"\bworkload\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\bworkload\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +
