@@ -406,6 +406,11 @@ func (i images) Inspect(ctx context.Context, desc image.Descriptor, _ image.Fetc
 	return config, nil, err
 }
 
+func (i images) Variant(ctx context.Context, desc image.Descriptor, architecture string, _ image.Fetcher) (image.Variant, error) {
+	config, err := i.Config(ctx, desc.Digest)
+	return image.Variant{Manifest: desc.Digest, Architecture: architecture, Config: config}, err
+}
+
 func (images) Mounts(context.Context, string, string) ([]container.Mount, error) {
 	return []container.Mount{{Type: "bind", Source: "/"}}, nil
 }

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/containerd/platforms"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
@@ -38,8 +39,13 @@ const (
 // configuration holds the fields of a configuration blob that the store uses.
 type configuration struct {
 	Config
-	diffs   []digest.Digest // digests of the uncompressed layers, lowest first
-	foreign bool            // the image declares a platform that this node cannot run
+	diffs    []digest.Digest // digests of the uncompressed layers, lowest first
+	platform ocispec.Platform
+}
+
+// foreignTo reports whether the image declares a platform that does not match.
+func (c *configuration) foreignTo(platform platforms.Matcher) bool {
+	return c.platform.OS != "" && c.platform.Architecture != "" && !platform.Match(c.platform)
 }
 
 // Config returns the container configuration of the image with the given digest.
@@ -68,8 +74,7 @@ func parseConfiguration(data []byte) (*configuration, error) {
 			return nil, err
 		}
 	}
-	foreign := img.OS != "" && img.Architecture != "" && !thisPlatform.Match(img.Platform)
-	c := &configuration{diffs: img.RootFS.DiffIDs, foreign: foreign, Config: Config{
+	c := &configuration{diffs: img.RootFS.DiffIDs, platform: img.Platform, Config: Config{
 		Entrypoint:   img.Config.Entrypoint,
 		Cmd:          img.Config.Cmd,
 		Env:          img.Config.Env,

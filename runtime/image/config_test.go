@@ -82,7 +82,7 @@ func FuzzDocuments(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if doc, err := parseDocument(data, l); err == nil {
 			parts := slices.Clone(doc.Layers)
-			for _, m := range doc.candidates() {
+			for _, m := range doc.candidates(thisPlatform) {
 				parts = append(parts, m.Descriptor)
 			}
 			for _, m := range parts {

@@ -3,9 +3,11 @@ package image
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"time"
 
+	"github.com/containerd/platforms"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
@@ -24,26 +26,49 @@ type Healthcheck struct {
 // which may be nil. It reads the manifests and the configuration from the store or the Fetcher, and
 // downloads no layers.
 func (s *Store) Inspect(ctx context.Context, desc Descriptor, from Fetcher) (Config, *Healthcheck, error) {
+	v, err := s.inspect(ctx, desc, thisPlatform, from)
+	return v.Config, v.Healthcheck, err
+}
+
+// A Variant is the part of an image that the nodes of one architecture run.
+type Variant struct {
+	Manifest     string // digest
+	Architecture string // as the image declares it; a node also runs some others than its own
+	Config       Config
+	Healthcheck  *Healthcheck
+}
+
+// Variant is like Inspect for the nodes of any architecture. The result is zero if the image has
+// nothing for them.
+func (s *Store) Variant(ctx context.Context, desc Descriptor, architecture string, from Fetcher) (Variant, error) {
+	v, err := s.inspect(ctx, desc, platforms.Only(ocispec.Platform{OS: "linux", Architecture: architecture}), from)
+	if errors.Is(err, errPlatform) {
+		return Variant{}, nil
+	}
+	return v, err
+}
+
+func (s *Store) inspect(ctx context.Context, desc Descriptor, platform platforms.MatchComparer, from Fetcher) (Variant, error) {
 	root, err := parseDigest(desc.Digest)
 	if err != nil {
-		return Config{}, nil, err
+		return Variant{}, err
 	}
 	ctx, release, err := s.lease(s.context(ctx))
 	if err != nil {
-		return Config{}, nil, err
+		return Variant{}, err
 	}
 	defer release()
 	read := func(ctx context.Context, d ocispec.Descriptor) ([]byte, error) { return s.fetchSmall(ctx, d, from) }
-	t, err := s.walk(ctx, ocispec.Descriptor{Digest: root, MediaType: desc.MediaType}, read)
+	t, err := s.descend(ctx, platform, candidate{Descriptor: ocispec.Descriptor{Digest: root, MediaType: desc.MediaType}}, nil, read)
 	if err != nil {
-		return Config{}, nil, err
+		return Variant{}, err
 	}
 	data, err := read(ctx, t.parts[0])
 	if err != nil {
-		return Config{}, nil, err
+		return Variant{}, err
 	}
 	check, err := parseHealthcheck(data)
-	return t.config.Config, check, err
+	return Variant{Manifest: t.manifest.Digest.String(), Architecture: t.config.platform.Architecture, Config: t.config.Config, Healthcheck: check}, err
 }
 
 // parseHealthcheck is separate from parseConfiguration because Pods ignore HEALTHCHECK: a malformed

@@ -110,23 +110,23 @@ type candidate struct {
 	platformUnknown bool // the index lists several manifests and gives no platform for this one
 }
 
-// candidates returns the manifests of an index that this node may be able to run, best first.
+// candidates returns the manifests of an index that a platform may be able to run, best first.
 // Manifests without a platform come last; their platform must be read from their configuration.
-func (d *document) candidates() []candidate {
+func (d *document) candidates(platform platforms.MatchComparer) []candidate {
 	var matching, unspecified []candidate
 	for _, m := range d.Manifests {
 		switch {
 		case m.Platform == nil:
 			unspecified = append(unspecified, candidate{m, len(d.Manifests) > 1})
-		case thisPlatform.Match(*m.Platform):
+		case platform.Match(*m.Platform):
 			matching = append(matching, candidate{m, false})
 		}
 	}
 	slices.SortStableFunc(matching, func(a, b candidate) int {
 		switch {
-		case thisPlatform.Less(*a.Platform, *b.Platform):
+		case platform.Less(*a.Platform, *b.Platform):
 			return -1
-		case thisPlatform.Less(*b.Platform, *a.Platform):
+		case platform.Less(*b.Platform, *a.Platform):
 			return 1
 		}
 		return 0

@@ -52,7 +52,7 @@ type reader func(ctx context.Context, d ocispec.Descriptor) ([]byte, error)
 
 // walk finds the image for this node's platform below root. It does not read layers.
 func (s *Store) walk(ctx context.Context, root ocispec.Descriptor, read reader) (*tree, error) {
-	t, err := s.descend(ctx, candidate{Descriptor: root}, nil, read)
+	t, err := s.descend(ctx, thisPlatform, candidate{Descriptor: root}, nil, read)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ var errPlatform = errors.New("no image for " + platforms.Format(platforms.Defaul
 // descend looks for the image below one manifest or index. It trusts the platform that the index
 // declares. The platform in an image's configuration is unreliable, so a manifest that has no
 // alternatives is always accepted.
-func (s *Store) descend(ctx context.Context, from candidate, indexes []ocispec.Descriptor, read reader) (*tree, error) {
+func (s *Store) descend(ctx context.Context, platform platforms.MatchComparer, from candidate, indexes []ocispec.Descriptor, read reader) (*tree, error) {
 	desc := from.Descriptor
 	if !images.IsIndexType(desc.MediaType) && !images.IsManifestType(desc.MediaType) {
 		desc.MediaType = ocispec.MediaTypeImageManifest // whatever its declared type, request it as a manifest
@@ -84,7 +84,7 @@ func (s *Store) descend(ctx context.Context, from candidate, indexes []ocispec.D
 	desc = ocispec.Descriptor{Digest: desc.Digest, Size: int64(len(data)), MediaType: doc.mediaType()}
 	if !doc.isIndex() {
 		t, err := s.leaf(ctx, desc, doc, indexes, read)
-		if err == nil && from.platformUnknown && t.config.foreign {
+		if err == nil && from.platformUnknown && t.config.foreignTo(platform) {
 			return nil, &InvalidError{Err: errPlatform}
 		}
 		return t, err
@@ -94,8 +94,8 @@ func (s *Store) descend(ctx context.Context, from candidate, indexes []ocispec.D
 	}
 	indexes = append(indexes, desc)
 	var firstErr error
-	for _, m := range doc.candidates() {
-		t, err := s.descend(ctx, m, indexes, read)
+	for _, m := range doc.candidates(platform) {
+		t, err := s.descend(ctx, platform, m, indexes, read)
 		if invalidErr := (*InvalidError)(nil); !errors.As(err, &invalidErr) {
 			return t, err
 		}

@@ -67,6 +67,7 @@ type Store interface {
 	Copy(ctx context.Context, ref string, desc image.Descriptor, manifests []string, from image.Fetcher) error
 	Config(ctx context.Context, digest string) (image.Config, error)
 	Inspect(ctx context.Context, desc image.Descriptor, from image.Fetcher) (image.Config, *image.Healthcheck, error)
+	Variant(ctx context.Context, desc image.Descriptor, architecture string, from image.Fetcher) (image.Variant, error)
 	Mounts(ctx context.Context, key, digest string) ([]container.Mount, error)
 	Release(ctx context.Context, key string) error
 	Unpack(ctx context.Context, digest string) error

@@ -94,6 +94,10 @@ func (i *Images) readConfig(ctx context.Context, spec object.ImageSpec, origin p
 	if err != nil {
 		return nil, err
 	}
+	return &skeinv1.InspectImageResponse{Digest: spec.Digest, MediaType: spec.MediaType, Config: configMessage(config, check)}, nil
+}
+
+func configMessage(config image.Config, check *image.Healthcheck) *skeinv1.ImageConfig {
 	out := &skeinv1.ImageConfig{
 		Entrypoint: config.Entrypoint, Command: config.Cmd, User: config.User, WorkingDir: config.WorkingDir,
 		ExposedPorts: config.ExposedPorts, Volumes: config.Volumes, StopSignal: config.StopSignal,
@@ -105,5 +109,5 @@ func (i *Images) readConfig(ctx context.Context, spec object.ImageSpec, origin p
 			StartPeriodNs: int64(check.StartPeriod), StartIntervalNs: int64(check.StartInterval), Retries: check.Retries,
 		}
 	}
-	return &skeinv1.InspectImageResponse{Digest: spec.Digest, MediaType: spec.MediaType, Config: out}, nil
+	return out
 }

@@ -65,7 +65,9 @@ func (e *Error) Unreachable() bool {
 
 // ShouldRetry reports whether a retry may succeed, and after what delay. It implements
 // image.RetryError.
-func (e *Error) ShouldRetry() (after time.Duration, ok bool) { return e.After, e.Unreachable() }
+func (e *Error) ShouldRetry() (after time.Duration, ok bool) {
+	return min(e.After, time.Hour), e.Unreachable()
+}
 
 // maxErrorBody is the number of bytes read from an error response, and maxReason the number of
 // characters reported.
@@ -154,7 +156,7 @@ func clean(s string) string {
 	return s
 }
 
-// retryAfter parses a Retry-After header, in seconds or as a date, and caps it at one hour.
+// retryAfter parses a Retry-After header, in seconds or as a date, and caps it at one day.
 func retryAfter(s string) time.Duration {
 	var after time.Duration
 	if n, err := strconv.ParseUint(s, 10, 32); err == nil {
@@ -162,7 +164,7 @@ func retryAfter(s string) time.Duration {
 	} else if at, err := http.ParseTime(s); err == nil {
 		after = max(0, time.Until(at))
 	}
-	return min(after, time.Hour)
+	return min(after, 24*time.Hour)
 }
 
 // errorRecorder holds the last error response of one call to a registry, so that the failure can be

@@ -436,7 +436,7 @@ var _ image.RetryError = (*Error)(nil)
 func TestRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tests := map[string]struct{ lo, hi time.Duration }{
-			"7": {7 * time.Second, 7 * time.Second}, "86400": {time.Hour, time.Hour}, "": {}, "soon": {}, "-1": {},
+			"7": {7 * time.Second, 7 * time.Second}, "864000": {24 * time.Hour, 24 * time.Hour}, "": {}, "soon": {}, "-1": {},
 			time.Now().Add(time.Minute).UTC().Format(http.TimeFormat):  {50 * time.Second, time.Minute},
 			time.Now().Add(-time.Minute).UTC().Format(http.TimeFormat): {},
 		}

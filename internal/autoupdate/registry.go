@@ -1,0 +1,33 @@
+package autoupdate
+
+import (
+	"time"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A Query names a tag in a registry.
+type Query struct {
+	Reference     string
+	Keys          [][]byte // the project's credentials, in the format of Docker's config.json
+	Architectures []string // of the nodes
+}
+
+// Variants describes one image for each architecture that can run it.
+type Variants map[string]Variant
+
+// A Variant is the part of an image that the nodes of one architecture run.
+type Variant struct {
+	Manifest     string // digest
+	Architecture string // as the image declares it; amd64 nodes also run 386 images, for example
+	Config       *skeinv1.ImageConfig
+}
+
+// A RetryError is a registry's refusal with a Retry-After header.
+type RetryError struct {
+	Err   error
+	After time.Duration
+}
+
+func (e *RetryError) Error() string { return e.Err.Error() }
+func (e *RetryError) Unwrap() error { return e.Err }
