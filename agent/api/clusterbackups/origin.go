@@ -20,7 +20,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// editOrigin changes the cluster's Origin. It stores none that is empty. change may be called more
+// editOrigin changes the cluster's Origin. It creates none that is empty. change may be called more
 // than once.
 func (s *Server) editOrigin(ctx context.Context, by store.Writer, dryRun bool, change func(*cluster.Origin)) error {
 	edit := func(live object.Object) (object.Object, error) {
@@ -29,7 +29,7 @@ func (s *Server) editOrigin(ctx context.Context, by store.Writer, dryRun bool, c
 			origin = &cluster.Origin{ObjectMeta: s.newMeta(cluster.OriginName)}
 		}
 		change(origin)
-		if len(origin.Ancestors)+len(origin.Destinations) == 0 {
+		if !exists && len(origin.Ancestors)+len(origin.Destinations)+len(origin.PausedUpdates) == 0 {
 			return nil, nil
 		}
 		return origin, nil
@@ -163,8 +163,14 @@ func (r *restore) pauseVolumeBackups(ctx context.Context) (paused, running []str
 	return slices.Compact(paused), nil, err
 }
 
-// pauseAndReport calls pauseVolumeBackups, and adds the result to the response.
+// pauseAndReport calls pauseUpdates and pauseVolumeBackups, and adds the results to the response.
 func (r *restore) pauseAndReport(ctx context.Context) error {
+	projects, err := r.pauseUpdates(ctx)
+	if err != nil {
+		return err
+	}
+	r.out.PausedSchedules = append(r.out.PausedSchedules, updateScheduleNames(projects)...)
+
 	paused, running, err := r.pauseVolumeBackups(ctx)
 	for _, namespace := range paused {
 		r.out.PausedSchedules = append(r.out.PausedSchedules, cluster.VolumeSchedulesName(namespace))
@@ -175,8 +181,8 @@ func (r *restore) pauseAndReport(ctx context.Context) error {
 	return err
 }
 
-// pausedVolumeSchedules returns the names under which the paused volume backups are resumed.
-func (s *Server) pausedVolumeSchedules() ([]string, error) {
+// pausedInNamespaces returns the names under which the paused volume backups and updates are resumed.
+func (s *Server) pausedInNamespaces() ([]string, error) {
 	origin, _, err := object.OriginOf(s.Cfg.Consensus.Store())
 	if err != nil {
 		return nil, err
@@ -185,7 +191,7 @@ func (s *Server) pausedVolumeSchedules() ([]string, error) {
 	for _, namespace := range origin.PausedNamespaces() {
 		names = append(names, cluster.VolumeSchedulesName(namespace))
 	}
-	return names, nil
+	return append(names, updateScheduleNames(origin.PausedUpdates)...), nil
 }
 
 func (s *Server) resumeVolumeBackups(ctx context.Context, namespace string) (*skeinv1.ResumeBackupScheduleResponse, error) {

@@ -228,7 +228,7 @@ func (s *Server) scheduleInfo(b *cluster.BackupSchedule) *skeinv1.BackupSchedule
 
 // ListBackupSchedules implements ClusterBackupService.
 func (h *handler) ListBackupSchedules(ctx context.Context, _ *skeinv1.ListBackupSchedulesRequest) (*skeinv1.ListBackupSchedulesResponse, error) {
-	paused, err := h.pausedVolumeSchedules()
+	paused, err := h.pausedInNamespaces()
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package clusterbackups
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -128,6 +129,9 @@ func (r *restore) createSetting(ctx context.Context, obj object.Object, noun, co
 func (h *handler) ResumeBackupSchedule(ctx context.Context, req *skeinv1.ResumeBackupScheduleRequest) (*skeinv1.ResumeBackupScheduleResponse, error) {
 	if namespace, ok := cluster.ParseVolumeSchedulesName(req.GetName()); ok {
 		return h.resumeVolumeBackups(ctx, namespace)
+	}
+	if namespace, ok := strings.CutPrefix(req.GetName(), cluster.UpdateSchedulePrefix); ok {
+		return h.resumeUpdates(ctx, namespace)
 	}
 
 	out := &skeinv1.ResumeBackupScheduleResponse{}

@@ -29,8 +29,13 @@ func (s *Server) RestoreObjects(ctx context.Context, clusterID string, list []ob
 	if err != nil {
 		return nil, err
 	}
+	projects, err := r.pauseUpdates(ctx)
+	if err != nil {
+		return nil, err
+	}
 
 	results, err := r.writeSnapshot(ctx, saved)
+	warnInNamespaces(results, projects, pausedUpdatesText)
 	warnInNamespaces(results, paused, object.PausedBackupsText)
 	warnInNamespaces(results, running, object.CannotPauseBackupsText)
 	return results, err

@@ -21,6 +21,7 @@ func backupResumeCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein backup resume                   resume all schedules
 skein backup resume cluster-1a2b3c4d  resume one schedule
 skein backup resume volumes/shop      resume a namespace's volume backups
+skein backup resume updates/shop      resume a project's automatic updates
 skein backup resume --all             resume everything that is paused`,
 		Description: "Requires the admin role. Resume a schedule only if the original cluster no longer " +
 			"uses its destination. The command also lists the notification targets, DNS zones and " +
@@ -100,6 +101,8 @@ func resumeSchedules(ctx context.Context, s *cmdutil.Session, cluster *client.Cl
 		switch out, err := cluster.ResumeBackupSchedule(ctx, &skeinv1.ResumeBackupScheduleRequest{Name: name}); {
 		case err != nil:
 			failures = append(failures, err)
+		case out.GetResumed() && strings.HasPrefix(name, "updates/"):
+			fmt.Fprintf(s.Text(), "schedule %s resumed\n", textutil.Sanitize(name))
 		case out.GetResumed():
 			fmt.Fprintf(s.Text(), "backup schedule %s resumed; a backup starts now\n", textutil.Sanitize(name))
 		default:
