@@ -207,6 +207,7 @@ func (a *Agent) assemble() error {
 		Name: a.cfg.Name, Consensus: a.raft, Voting: a.raft, Prober: prober{a}, Answers: prober{a}.Answers, Preparer: voter, Sampler: podUsage{a}, VolumeUsage: volumeUsageClient{a}, Backups: dueBackups{a},
 		ClusterBackups: scheduledBackups{a},
 		Maintenance:    maintainedCluster{a},
+		Registry:       a.images,
 		Admitter:       admitter{a},
 		AwaitClosure:   a.awaitClosureOn,
 		AddressRoutes:  a.addressRouteConfig(),

@@ -161,6 +161,8 @@ var leaderImports = map[string][]string{
 	"releases/plan":         {},
 	"releases/retention":    {},
 	"sleep":                 {"cache", "controller"},
+	"updates":               {"cache", "controller", "releases", "releases/judge", "releases/plan", "releases/retention", "updates/plan"},
+	"updates/plan":          {},
 	"volume/binding":        {"cache", "controller"},
 	"volume/replica":        {"cache", "controller", "disruption", "workload"},
 	"volume/restore":        {"cache", "controller"},

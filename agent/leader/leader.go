@@ -5,7 +5,7 @@
 // Each controller is a subpackage. Imports go one way, and packages on the same line do not import
 // each other:
 //
-//	leader → failover · rebalance
+//	leader → failover · rebalance · updates
 //	       → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
 //	       → workload
@@ -57,6 +57,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/scheduler"
 	"github.com/skein-dev/skein/agent/leader/service"
 	"github.com/skein-dev/skein/agent/leader/sleep"
+	"github.com/skein-dev/skein/agent/leader/updates"
 	"github.com/skein-dev/skein/agent/leader/volume/backup"
 	"github.com/skein-dev/skein/agent/leader/volume/ephemeral"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
@@ -105,6 +106,8 @@ type Config struct {
 	ClusterBackups backupschedule.Runner
 	// Maintenance gives access to the hosts. If nil, upgrades and reboots do not run.
 	Maintenance maintenance.Cluster
+	// Registry looks for newer images. If nil, automatic updates are disabled.
+	Registry updates.Registry
 	// Certificates gives access to CAs, DNS and the routers. The zero value uses only the local CA.
 	Certificates certificate.Config
 	// AddressRoutes gives access to the providers of AddressPools.
@@ -184,6 +187,7 @@ type leadership struct {
 	services    *service.Controller
 	volumes     *replica.Controller
 	releases    *releases.Controller
+	updates     *updates.Controller
 	restores    *restore.Placer
 	disruptions *disruption.Controller
 	preemption  *preemption.Controller
@@ -220,6 +224,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	})
 	r.controllers = append(r.controllers, r.releases.Controller())
 	r.garbage = gc
+	r.updates = updates.New(t, l.cfg.Registry, r.releases)
 	r.rebalancer = l.newRebalancer(t, owners, disruptions, volumes)
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())
 	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller(), namespaces.New(t), closure.NewController(t))
@@ -307,6 +312,9 @@ func (l *Leader) Run(ctx context.Context, term uint64) error {
 		if l.cfg.Maintenance != nil {
 			spread := func(ctx context.Context) error { return r.rebalancer.Run(ctx, rebalance.Request{}, nil) }
 			group.Go(func() error { return maintenance.New(r.Term, l.cfg.Maintenance, spread).Run(ctx) })
+		}
+		if l.cfg.Registry != nil {
+			group.Go(func() error { return r.updates.Run(ctx) })
 		}
 		if l.cfg.Backups != nil {
 			group.Go(func() error { return backup.New(r.Term, l.cfg.Backups).Run(ctx) })

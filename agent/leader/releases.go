@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/updates"
 	"github.com/skein-dev/skein/consensus"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -33,6 +34,15 @@ func (l *Leader) SubmitRelease(ctx context.Context, req releases.SubmitRequest) 
 		return nil, consensus.ErrNotLeader
 	}
 	return r.releases.Submit(ctx, req)
+}
+
+// InstallUpdate previews or starts the available update of a project for a user, without waiting for it.
+func (l *Leader) InstallUpdate(ctx context.Context, req updates.InstallRequest) (*skeinv1.SubmitReleaseResponse, error) {
+	r := l.active()
+	if r == nil {
+		return nil, consensus.ErrNotLeader
+	}
+	return r.updates.Install(ctx, req)
 }
 
 // CancelRelease cancels the steps of a release that have not begun.

@@ -1,0 +1,251 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/autoupdate"
+)
+
+const (
+	// companionSpan is how far apart the images of one upstream release can appear.
+	companionSpan = 24 * time.Hour
+	// reportTime is how long the result of a trial stays in place for its notification.
+	reportTime = 10 * time.Minute
+	// maintenancePoll is the delay between two plans while an update waits for other work.
+	maintenancePoll = 15 * time.Second
+	// A tag is restless once this many of its images were replaced, in at least twice the minimum age.
+	restlessImages = 3
+
+	installHint = `to install it, run "skein apply --pull --trial"`
+)
+
+// A decision is the state of a candidate and its explanation.
+type decision struct {
+	state        release.CandidateState
+	reason, hint string
+}
+
+func (d decision) applyTo(c *release.Candidate) {
+	c.State = d.state
+	c.Reason = d.reason
+	c.Hint = d.hint
+}
+
+func (p *planner) withdrawAll() {
+	for i := range p.state.Tags {
+		if c := p.state.Tags[i].Available; c != nil {
+			decision{state: release.CandidateWaiting, reason: "the update policy is invalid"}.applyTo(c)
+			c.InstallAt = time.Time{}
+		}
+	}
+}
+
+// schedule decides about each candidate.
+func (p *planner) schedule() {
+	var eligible []followed
+	for _, t := range p.tags {
+		c := t.Available
+		if c == nil {
+			continue
+		}
+		if c.FirstSeen.Sub(p.Now) > maxSkew {
+			c.FirstSeen = p.Now
+		}
+
+		c.InstallAt = time.Time{}
+		obstacle := p.obstacle(t)
+		obstacle.applyTo(c)
+		if obstacle.state == "" {
+			eligible = append(eligible, t)
+		}
+		if !t.oldEnough().After(p.Now) {
+			c.Replaced = 0
+			c.MovingSince = time.Time{}
+		}
+	}
+	if len(eligible) == 0 {
+		p.state.Refusal = nil
+		return
+	}
+
+	p.setTimes(eligible)
+	p.selectNext(eligible)
+	for _, t := range eligible {
+		p.explain(t).applyTo(t.Available)
+	}
+}
+
+// obstacle returns why no installation of a candidate can be planned, or the zero value.
+func (p *planner) obstacle(t followed) decision {
+	c := t.Available
+	rejection := rejectionOf(t.Tag)
+	differences := t.differences()
+	switch {
+	case changeOf(p.state.Current, t.Reference).To == c.Digest:
+		return decision{state: release.CandidateInstalling, reason: "it is being installed"}
+	case rejection != nil && rejection.Undone:
+		return decision{release.CandidateRejected, fmt.Sprintf("release %d had it and was undone", rejection.Number), installHint}
+	case rejection != nil:
+		return decision{release.CandidateRejected, fmt.Sprintf("it failed in release %d", rejection.Number), installHint}
+	case len(c.Lacks) > 0:
+		return t.incomplete()
+	case len(differences) > 0:
+		return incompatible(differences)
+	case t.image.Mode != autoupdate.Auto:
+		return decision{release.CandidateManual, `the update mode is "notify"`, installHint}
+	case p.state.Untriable:
+		return decision{
+			release.CandidateManual, "the project cannot be tried, because its current version also fails without outside traffic",
+			`to install it without a trial, run "skein apply --pull"`,
+		}
+	case p.Paused:
+		return decision{release.CandidateWaiting, "updates are paused after a restore", fmt.Sprintf("run %q", cluster.ResumeUpdatesCommand(p.state.Namespace))}
+	case t.image.Stopped:
+		return stopped
+	}
+	return decision{}
+}
+
+var stopped = decision{state: release.CandidateWaiting, reason: "only stopped services use it, so it cannot be tested"}
+
+func (t followed) incomplete() decision {
+	return decision{state: release.CandidateWaiting, reason: "it has no new build for " + strings.Join(t.Available.Lacks, " and ") + " yet"}
+}
+
+func incompatible(differences []string) decision {
+	return decision{release.CandidateManual, "it changes " + strings.Join(differences, ", "), "read its release notes first; " + installHint}
+}
+
+func (t followed) differences() []string {
+	return slices.DeleteFunc(slices.Clone(t.Available.Differences), func(name string) bool {
+		return slices.Contains(t.image.Overridden, autoupdate.Field(name))
+	})
+}
+
+func (t followed) oldEnough() time.Time { return t.Available.FirstSeen.Add(t.image.MinAge) }
+
+func (t followed) change() release.DigestChange {
+	return release.DigestChange{Reference: t.Reference, From: t.Running, To: t.Available.Digest, Content: t.Available.Content}
+}
+
+// setTimes sets InstallAt. An image waits for those that appeared soon after it, because they may be
+// parts of one program.
+func (p *planner) setTimes(eligible []followed) {
+	slices.SortStableFunc(eligible, func(a, b followed) int { return a.oldEnough().Compare(b.oldEnough()) })
+	for len(eligible) > 0 {
+		limit := eligible[0].oldEnough().Add(min(companionSpan, eligible[0].image.MinAge/2))
+		size := 1
+		for size < len(eligible) && !eligible[size].oldEnough().After(limit) {
+			size++
+		}
+
+		for _, t := range eligible[:size] {
+			t.Available.InstallAt = p.firstChance(t, eligible[size-1].oldEnough())
+		}
+		eligible = eligible[size:]
+	}
+}
+
+// firstChance returns when a candidate can be installed. The result does not change while the window is
+// open, so it can be in the past.
+func (p *planner) firstChance(t followed, earliest time.Time) time.Time {
+	gap := min(reportTime, t.image.Interval)
+	if trial := p.History.Trial; trial != nil && trial.Ended.Sub(p.Now) <= maxSkew {
+		earliest = latest(earliest, trial.Ended.Add(gap).Truncate(time.Second))
+	}
+
+	if last := p.state.Last; last != nil && last.Ended.Sub(p.Now) <= maxSkew {
+		earliest = latest(earliest, last.Ended.Add(gap))
+		opens, closes := t.image.Hours.Next(last.Started)
+		if last.Verdict == release.VerdictAborted && !opens.After(last.Started) {
+			earliest = latest(earliest, closes)
+		}
+	}
+
+	opens, _ := t.image.Hours.Next(latest(earliest, p.Now))
+	return latest(earliest, opens).UTC()
+}
+
+// selectNext chooses the candidates of the next update, and decides whether it starts now.
+func (p *planner) selectNext(eligible []followed) {
+	// A tag whose checks keep failing must not hold back the others forever.
+	eligible = slices.DeleteFunc(slices.Clone(eligible), func(t followed) bool { return t.Overdue(p.Now) })
+	if len(eligible) == 0 || p.busy() {
+		return
+	}
+
+	first := slices.MinFunc(eligible, func(a, b followed) int { return a.Available.InstallAt.Compare(b.Available.InstallAt) })
+	start := latest(first.Available.InstallAt, p.Now)
+	confirmed := true
+	for _, t := range eligible {
+		if t.Available.InstallAt.After(start) {
+			continue
+		}
+		p.actions.Scheduled = append(p.actions.Scheduled, t.change())
+		confirmed = confirmed && t.Error == "" && p.isCompared(t.Tag) && !p.needsConfirmation(t)
+	}
+
+	switch {
+	case start.After(p.Now):
+		p.actions.wakeAt(start)
+	case p.Maintenance != "":
+		p.actions.wakeAt(p.Now.Add(maintenancePoll))
+	default:
+		p.actions.Install = confirmed
+	}
+}
+
+// explain describes a candidate that has an InstallAt.
+func (p *planner) explain(t followed) decision {
+	c := t.Available
+	due := !c.InstallAt.After(p.Now)
+	scheduled := func(reason string) decision { return decision{state: release.CandidateScheduled, reason: reason} }
+	switch {
+	case t.Error != "":
+		return decision{state: release.CandidateWaiting, reason: "the last check of the registry failed"}
+	case p.state.Refusal != nil:
+		return decision{release.CandidateRefused, p.state.Refusal.Message, p.state.Refusal.Hint}
+	case due && p.busy():
+		return scheduled("it waits for another release of the project")
+	case due && p.Maintenance != "":
+		return scheduled("it waits for " + p.Maintenance)
+	case due:
+		return scheduled("it waits for the registry to confirm the project's new images")
+	case !t.oldEnough().After(p.Now):
+		return scheduled("it waits for the update window")
+	case c.Replaced >= restlessImages && c.FirstSeen.Sub(c.MovingSince) >= 2*t.image.MinAge:
+		return decision{release.CandidateRestless, "the tag keeps moving before an image is old enough", "lower min_age, or follow a tag that changes less often"}
+	}
+	return scheduled("it has not reached the minimum age")
+}
+
+// ForUser returns the changes that a user can install now, and the reasons against the other
+// candidates. Next must have been called with the same arguments.
+func ForUser(in *Input, state *release.Updates) (changes []release.DigestChange, omitted []release.Problem) {
+	for i := range in.Images {
+		t := followed{Tag: TagOf(state, in.Images[i].Reference), image: &in.Images[i]}
+		var against decision
+		switch {
+		case t.Available == nil:
+			continue
+		case !in.isCompared(t.Tag):
+			against.reason = "it has not been compared with the running image yet"
+		case len(t.Available.Lacks) > 0:
+			against = t.incomplete()
+		case len(t.differences()) > 0:
+			against = incompatible(t.differences())
+		case t.image.Stopped:
+			against = stopped
+		default:
+			changes = append(changes, t.change())
+			continue
+		}
+		omitted = append(omitted, release.Problem{Message: "cannot install the new image of " + t.Reference + ": " + against.reason, Hint: against.hint})
+	}
+	return changes, omitted
+}

@@ -1,0 +1,142 @@
+package updates_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skein-dev/skein/agent/leader/updates"
+	"github.com/skein-dev/skein/agent/object/release"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func (w *world) install(id string, preview bool) (*skeinv1.SubmitReleaseResponse, error) {
+	defer w.pass(time.Second)
+	return w.controller.Install(w.Ctx, updates.InstallRequest{Namespace: shop, ID: id, Preview: preview, User: "ann", Submitter: &release.Submitter{}})
+}
+
+// updateWith has the first night's update end with a result.
+func (w *world) updateWith(result release.Release) {
+	w.T.Helper()
+	w.set(func() { w.result = result })
+	w.push(app, "app2")
+	w.follow(shop, eager(app))
+	w.pass(4 * time.Hour)
+	w.wantSubmitted("Sat 03:00 app2")
+	w.set(func() { w.result = passed })
+	w.changeLeader()
+}
+
+var rolledBack = release.Release{Outcome: release.RolledBack, Problem: &release.Problem{Cause: release.CauseRolledBack, Service: "app"}}
+
+func TestBadImageDoesNotReturn(t *testing.T) {
+	for name, fail := range map[string]func(*world){
+		"failed trial":   func(w *world) { w.updateWith(undone(release.VerdictFailed)) },
+		"failed rollout": func(w *world) { w.updateWith(rolledBack) },
+		"undone by a user": func(w *world) {
+			w.updateWith(passed)
+			w.release(shop, release.Release{Origin: release.ByUndo, ReturnsTo: 1, Outcome: release.Succeeded}, map[string]string{app: digestOf("app1")})
+		},
+		"failed manual trial": func(w *world) {
+			w.follow(shop, eager(app))
+			w.push(app, "app2")
+			w.release(shop, undone(release.VerdictFailed), map[string]string{app: digestOf("app2")})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				fail(w)
+				w.pass(6 * time.Hour)
+				for range release.MaxReleases {
+					w.deploy(shop)
+				}
+				w.pushIndex(app, "app2-and-more", variant("amd64", "app2"), variant("arm64", "app3"))
+				w.pass(day)
+				w.wantCandidate(release.CandidateRejected, "release 2")
+
+				w.push(app, "app3")
+				w.pass(day)
+				w.wantSubmitted("Mon 03:00 app3")
+			})
+		})
+	}
+}
+
+func TestBlamelessFailureIsRetriedInTheNextWindow(t *testing.T) {
+	for name, fail := range map[string]func(*world){
+		"aborted trial": func(w *world) { w.updateWith(undone(release.VerdictAborted)) },
+		"failed pull": func(w *world) {
+			w.putNode("amd64", "app1")
+			w.updateWith(rolledBack)
+		},
+		"lost node": func(w *world) {
+			w.updateWith(release.Release{Outcome: release.RollingOut, Problem: rolledBack.Problem})
+			w.putNode("amd64")
+			h := w.history(shop)
+			h.Head().Outcome = release.RolledBack
+			w.Put(h)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				fail(w)
+				w.pass(day)
+				w.wantSubmitted("Sun 03:00 app2")
+			})
+		})
+	}
+}
+
+func TestUntriableProjectOnlyNotifiesUntilItChanges(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.updateWith(undone(release.VerdictInconclusive))
+		w.push(app, "app3")
+		w.pass(day + 2*time.Hour)
+		w.wantCandidate(release.CandidateManual, "cannot be tried")
+
+		w.deploy(shop)
+		w.pass(day)
+		w.wantSubmitted("Mon 03:00 app3")
+	})
+}
+
+func TestUpdateThatALeaderDidNotSubmitIsRepeated(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.push(app, "app2")
+		w.follow(shop, eager(app))
+		w.stop()
+		w.pass(3 * time.Hour)
+		s := w.state()
+		s.Current = &release.Update{ID: "lost", Started: time.Now()}
+		w.Put(s)
+
+		w.startTerm()
+		w.pass(time.Hour)
+		w.wantSubmitted("Sat 03:01 app2")
+	})
+}
+
+func TestUserInstallsAtOnce(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.updateWith(undone(release.VerdictFailed))
+		w.follow(shop, rule(app))
+		w.pass(8 * time.Hour)
+
+		writes := len(w.Transactions())
+		if resp, err := w.install("", true); resp.GetPlan() == nil || len(w.Transactions()) != writes {
+			w.T.Errorf("the preview returned %v, %v; want a plan and no write", resp, err)
+		}
+		for range 2 {
+			_, err := w.install("retry", false)
+			w.check(err)
+		}
+		w.wantSubmitted("Sat 12:00 app2")
+		if last := w.state().Last; last.User != "ann" || len(w.tag().Rejected) > 0 {
+			w.T.Errorf("the last update is %+v, and the tag %+v", last, w.tag())
+		}
+		if _, err := w.install("", false); !strings.Contains(fmt.Sprint(err), "no update is available") {
+			w.T.Errorf("another Install() = %v", err)
+		}
+	})
+}

@@ -1,0 +1,172 @@
+package updates
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/updates/plan"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/autoupdate"
+)
+
+const (
+	// maxSleep limits how long a jump of the wall clock, or a change that is not watched, goes unnoticed.
+	maxSleep     = 10 * time.Minute
+	errorBackoff = time.Minute
+	checkTimeout = 3 * time.Minute
+)
+
+// A worker runs the updates of one project.
+type worker struct {
+	*Controller
+	namespace string
+	start     time.Time
+	checked   map[string]time.Time // by reference; the stored times can be older
+	last      attempt
+}
+
+func (c *Controller) newWorker(namespace string) *worker {
+	return &worker{Controller: c, namespace: namespace, start: c.now(), checked: map[string]time.Time{}}
+}
+
+func (w *worker) run(ctx context.Context) {
+	watch := w.term.Store.Changed(append(selectors(w.namespace),
+		state.Selector{Kind: release.KindHistory, Namespace: w.namespace},
+		state.Selector{Kind: cluster.KindOrigin},
+	)...)
+	defer watch.Close()
+
+	for ctx.Err() == nil {
+		sleep, err := w.sync(ctx)
+		switch {
+		case controller.IsConflict(err):
+			sleep = time.Second
+		case err != nil && ctx.Err() == nil:
+			w.term.Log.Warn("cannot run automatic updates", "namespace", w.namespace, "err", err)
+			sleep = errorBackoff
+		}
+
+		select {
+		case <-ctx.Done():
+		case <-watch.C():
+		case <-time.After(sleep):
+		}
+	}
+}
+
+// sync takes the project's next step, and returns the delay until another is due.
+func (w *worker) sync(ctx context.Context) (time.Duration, error) {
+	if w.term.Format() < release.RunFormat {
+		return errorBackoff, nil
+	}
+	p, err := w.observe(w.namespace)
+	if err != nil {
+		return 0, err
+	}
+	if !p.enabled {
+		return maxSleep, w.remove(ctx, p)
+	}
+
+	w.recallChecks(p)
+	actions := plan.Next(&p.Input, p.state)
+	if err := w.save(ctx, p); err != nil {
+		return 0, err
+	}
+
+	sleep := maxSleep
+	if !actions.Wake.IsZero() {
+		sleep = min(sleep, actions.Wake.Sub(w.term.Now()))
+	}
+	if reference, wait := w.firstCheck(p, actions.Check); reference != "" {
+		if wait > 0 {
+			return min(sleep, wait), nil
+		}
+		return 0, w.check(ctx, p, reference)
+	}
+	if len(actions.Scheduled) == 0 {
+		return sleep, nil
+	}
+
+	wait, err := w.attempt(ctx, p, actions)
+	return min(sleep, wait), err
+}
+
+// recallChecks adds the times of the checks that were not worth a write.
+func (w *worker) recallChecks(p *project) {
+	maps.DeleteFunc(w.checked, func(reference string, _ time.Time) bool { return plan.TagOf(p.state, reference) == nil })
+	for reference, at := range w.checked {
+		t := plan.TagOf(p.state, reference)
+		t.Checked = at
+		if t.Error == "" {
+			t.Succeeded = at
+		}
+	}
+}
+
+// firstCheck returns the reference to check next, if any, and the delay until then. An earlier leader
+// may have checked it without a write, just before this term.
+func (w *worker) firstCheck(p *project, references []string) (first string, wait time.Duration) {
+	for _, reference := range references {
+		interval := p.image(reference).Interval
+		mayBeRecent := interval < timeResolution && w.start.Sub(plan.TagOf(p.state, reference).Checked) < timeResolution+interval
+		left := interval - p.Now.Sub(w.start).Abs()
+		if !mayBeRecent || left <= 0 || !w.checked[reference].IsZero() {
+			return reference, 0
+		}
+		if first == "" || left < wait {
+			first = reference
+			wait = left
+		}
+	}
+	return first, wait
+}
+
+// check asks the registry about one tag, and stores the result.
+func (w *worker) check(ctx context.Context, p *project, reference string) error {
+	t := plan.TagOf(p.state, reference)
+	result, err := w.query(ctx, p, t)
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	result.Err = err
+
+	p.Now = w.now()
+	plan.Record(&p.Input, t, result)
+	plan.Next(&p.Input, p.state)
+	if err := w.save(ctx, p); err != nil {
+		return err
+	}
+	w.checked[reference] = p.Now
+	return nil
+}
+
+func (w *worker) query(ctx context.Context, p *project, t *release.Tag) (result plan.Check, err error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+
+	q := autoupdate.Query{Reference: t.Reference, Architectures: p.Architectures}
+	q.Keys, err = w.pullKeys(w.namespace, p.users[t.Reference])
+	if err != nil {
+		return result, err
+	}
+	result.Digest, err = w.registry.Latest(ctx, q)
+	if err != nil || !plan.NeedsVariants(&p.Input, t, result.Digest) {
+		return result, err
+	}
+
+	result.Running, err = w.registry.Variants(ctx, q, t.Running)
+	if err != nil {
+		return result, fmt.Errorf("read the running image: %w", err)
+	}
+	if len(result.Running) == 0 {
+		return result, errors.New("the running image supports the architecture of no node")
+	}
+	result.Next, err = w.registry.Variants(ctx, q, result.Digest)
+	return result, err
+}

@@ -1,0 +1,155 @@
+package updates
+
+import (
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/autoscaling"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// workloadRows returns a project's services, followed by its tasks.
+func (c *Controller) workloadRows(namespace string) []*state.Row {
+	inProject := object.LabelIndex(release.LabelProject, namespace)
+	return slices.Concat(
+		c.term.Store.List(object.KindDeployment, namespace, inProject),
+		c.term.Store.List(object.KindDaemonSet, namespace, inProject),
+		c.term.Store.List(object.KindCronJob, namespace, inProject),
+		c.term.Store.List(object.KindJob, namespace, object.LabelIndex(release.LabelComponent, release.ComponentOnce)),
+	)
+}
+
+// observeWorkloads records how the project uses each of its Images. A task counts only if no service has
+// its image, because a migration stays complete when its release fails or its service is stopped.
+func (c *Controller) observeWorkloads(p *project, rows []*state.Row) error {
+	var hasServices, serves bool
+	active := map[string]bool{}
+	for _, row := range rows {
+		workload, err := object.DecodeAny(row)
+		if err != nil {
+			return err
+		}
+		template, err := c.runningTemplate(workload)
+		if err != nil {
+			return err
+		}
+
+		runs := !isStopped(workload)
+		isTask := row.Key.Kind == object.KindJob || row.Key.Kind == object.KindCronJob
+		if !isTask {
+			hasServices = true
+			serves = serves || runs
+		} else if hasServices && !serves {
+			runs = false
+		}
+
+		for written, digest := range object.DigestsByReference(template.Meta.Annotations) {
+			reference := podspec.FamiliarImage(written)
+			image := p.image(reference)
+			if image == nil {
+				continue
+			}
+			p.users[reference] = append(p.users[reference], template.Spec)
+			if isTask && len(image.Digests) > 0 {
+				continue
+			}
+			image.Digests = append(image.Digests, digest)
+			image.Pushed = image.Pushed || c.isPushed(row.Key.Namespace, reference, digest)
+			active[reference] = active[reference] || runs
+			image.Stopped = !active[reference]
+		}
+	}
+	return nil
+}
+
+func isStopped(workload object.Object) bool {
+	switch w := workload.(type) {
+	case *appsv1.Deployment:
+		return w.Spec.Replicas != nil && *w.Spec.Replicas == 0 && !autoscaling.Asleep(w)
+	case *batchv1.CronJob:
+		return w.Spec.Suspend != nil && *w.Spec.Suspend
+	}
+	return false
+}
+
+// runningTemplate returns the template of a workload's Pods. A Deployment that was rolled back still has
+// the one that failed.
+func (c *Controller) runningTemplate(workload object.Object) (template object.PodTemplate, err error) {
+	if target := kind.JSONAnnotation[object.RollbackTarget](workload, object.AnnotationRollbackTarget); target != nil {
+		if row, ok := c.term.Store.Get(state.Key{Kind: object.KindRevision, Namespace: workload.GetNamespace(), Name: target.Revision}); ok {
+			workload, err = object.DecodeAny(row)
+		}
+	}
+	if err != nil {
+		return template, err
+	}
+
+	template, _ = object.PodTemplateOf(workload)
+	return template, nil
+}
+
+// isPushed reports whether an image was uploaded to the cluster. A registry may have an unrelated image
+// with its name.
+func (c *Controller) isPushed(namespace, reference, digest string) bool {
+	name := object.ResolveImage(c.term.Store, namespace, reference, "")
+	return slices.ContainsFunc([]string{name, object.EarlierImage(name, digest)}, func(name string) bool {
+		image := object.ImageOf(c.term.Store, name)
+		return image != nil && !image.Spec.Registry
+	})
+}
+
+// pullKeys returns the credentials with which Pods pull their images. Like a node, it skips Secrets that
+// are missing or have another type.
+func (c *Controller) pullKeys(namespace string, pods []*corev1.PodSpec) (keys [][]byte, _ error) {
+	names, err := c.pullSecrets(namespace, pods)
+	if err != nil {
+		return nil, err
+	}
+
+	fields := map[corev1.SecretType]string{
+		corev1.SecretTypeDockerConfigJson: corev1.DockerConfigJsonKey, corev1.SecretTypeDockercfg: corev1.DockerConfigKey,
+	}
+	for _, name := range names {
+		row, ok := c.term.Store.Get(state.Key{Kind: object.KindSecret, Namespace: namespace, Name: name})
+		if !ok {
+			continue
+		}
+		secret, err := object.OpenSecret(row, c.term.Sealer)
+		if err != nil {
+			return nil, err
+		}
+		if field, ok := fields[secret.Type]; ok {
+			keys = append(keys, secret.Data[field])
+		}
+	}
+	return keys, nil
+}
+
+func (c *Controller) pullSecrets(namespace string, pods []*corev1.PodSpec) (names []string, _ error) {
+	for _, pod := range pods {
+		secrets := pod.ImagePullSecrets
+		row, ok := c.term.Store.Get(state.Key{Kind: object.KindServiceAccount, Namespace: namespace, Name: core.AccountOf(pod)})
+		if ok && len(secrets) == 0 {
+			account, err := object.Decode[corev1.ServiceAccount](row)
+			if err != nil {
+				return nil, err
+			}
+			secrets = account.ImagePullSecrets
+		}
+
+		for _, secret := range secrets {
+			if !slices.Contains(names, secret.Name) {
+				names = append(names, secret.Name)
+			}
+		}
+	}
+	return names, nil
+}
