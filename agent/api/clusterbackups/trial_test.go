@@ -1,0 +1,80 @@
+package clusterbackups_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/object/release"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+func stuckTrial() *release.Trial {
+	return &release.Trial{Phase: release.TrialUndoing, Stuck: "the snapshot was lost", Claims: []string{"data", "wal"}}
+}
+
+func TestBackupOmitsStuckTrial(t *testing.T) {
+	w := startShop(t)
+	w.Backend.Cfg.Backups = &flakyArchiver{}
+	w.MustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: unrelated}}\n---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: undecided, namespace: shop}}")
+	w.PutTrial("shop", stuckTrial())
+
+	b := w.mustExport("")
+	if objects := string(b.objects); !strings.Contains(objects, "unrelated") || strings.Contains(objects, "undecided") {
+		t.Errorf("want only the objects of other namespaces, got:\n%s", objects)
+	}
+	if len(b.groups) > 0 || !strings.Contains(b.warnings, "namespace shop is not in the backup") {
+		t.Errorf("got the volumes %v and the warnings %q", b.groups, b.warnings)
+	}
+
+	record, _ := partialBackup{world: w}.mustCreate()
+	if len(record.Claims) != 0 || len(record.Missing) != 2 {
+		t.Errorf("an incremental backup has %d claims and lacks %d, want it to lack both", len(record.Claims), len(record.Missing))
+	}
+}
+
+func TestStuckTrialAllowsOnlyRestores(t *testing.T) {
+	w := startShop(t)
+	ctx := t.Context()
+	before := w.mustExport("")
+	w.PutTrial("shop", stuckTrial())
+	conn := w.Dial(w.Server.SocketHandler(), "")
+	volumes := skeinv1connect.NewVolumeBackupServiceClient(conn)
+	previews := skeinv1connect.NewProjectCopyServiceClient(conn)
+
+	for name, err := range map[string]error{
+		"namespace": apitest.ErrorOf(w.export("shop")),
+		"export":    apitest.FirstError(volumes.SaveVolume(ctx, &skeinv1.SaveVolumeRequest{Namespace: "shop", Claim: "data"})),
+		"manual":    apitest.ErrorOf(volumes.RunBackup(ctx, &skeinv1.RunBackupRequest{Namespace: "shop", Claim: "data"})),
+		"scheduled": apitest.ErrorOf(w.Server.StoreVolume(ctx, "n1", &skeinv1.StoreVolumeRequest{Source: &skeinv1.BackupSource{Claim: "shop/data"}})),
+		"preview":   apitest.ErrorOf(previews.FillProjectCopy(ctx, &skeinv1.FillProjectCopyRequest{Project: "shop-1", Source: "shop"})),
+	} {
+		if !strings.Contains(fmt.Sprint(err), "project shop is closed") {
+			t.Errorf("%s: got %v, want a refusal because of the trial", name, err)
+		}
+	}
+	w.mustRestore(before, &request{Phase: skeinv1.RestorePhase_RESTORE_PHASE_PLAN, Replace: true})
+}
+
+func TestVolumeRestoreWaitsUnlessTrialIsStuck(t *testing.T) {
+	w := startShop(t)
+	running := stuckTrial()
+	running.Stuck = ""
+
+	for _, trial := range []*release.Trial{running, stuckTrial()} {
+		w.PutTrial("shop", trial)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		_, err := w.Server.RestoreClaims(ctx, &skeinv1.RestoreVolumeStart{Namespace: "shop", Claim: "data", From: "latest"})
+		cancel()
+
+		// The claim has no bucket, so a restore that begins fails at once.
+		if errors.Is(err, context.DeadlineExceeded) == trial.IsStuck() || strings.Contains(fmt.Sprint(err), "trial") {
+			t.Errorf("stuck = %t: got %v", trial.IsStuck(), err)
+		}
+	}
+}

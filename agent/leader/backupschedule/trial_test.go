@@ -1,0 +1,36 @@
+package backupschedule_test
+
+import (
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object/cluster"
+)
+
+func TestBackupWaitsForTrial(t *testing.T) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		r := &runner{}
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) { cfg.ClusterBackups = r })
+		w.StartLeader()
+
+		end := w.MarkOnTrial()
+		w.Put(&cluster.BackupSchedule{
+			ObjectMeta: metav1.ObjectMeta{Name: "nightly", UID: "u", CreationTimestamp: metav1.Now()},
+			Spec:       cluster.BackupScheduleSpec{Schedule: "@daily"},
+		})
+		w.Sleep(time.Until(time.Now().Truncate(time.Hour).Add(2 * time.Minute)))
+		r.expect(t, "", nil)
+		if w.Events("nightly")["BackupWaits"] == 0 {
+			t.Error("no Event explains the wait")
+		}
+
+		end()
+		w.Sleep(2 * time.Minute)
+		r.expect(t, "00:02 prune", nil)
+	})
+}
