@@ -20,6 +20,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api"
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/neglect"
 	"github.com/skein-dev/skein/agent/auth/audit"
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/cluster"
@@ -249,6 +250,7 @@ func (a *Agent) assemble() error {
 	}, a.pages()...)
 	a.maintenance = a.newMaintenanceHost(hostInfo.Info.BootID)
 	a.api.Maintenance.Host = a.maintenance
+	a.api.Neglect = neglect.New(a.api.Server, a.api.Maintenance)
 	a.openReleaseFiles()
 	a.cluster.SetDuties(leaderDuties{a.api, a.leader})
 	a.node = node.New(node.Config{
@@ -290,7 +292,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.writeSnapshots),
 		together(a.node.Run, a.history.Run, a.volumeManager.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
-		together(a.serveClients, a.notifier.Run, a.maintenance.Run, a.api.ReleaseFiles.Run, a.usageHistory().Run, a.watchdog),
+		together(a.serveClients, a.notifier.Run, a.maintenance.Run, a.api.ReleaseFiles.Run, a.api.TokenUse.Run, a.usageHistory().Run, a.watchdog),
 		a.dataplane.HoldAPIOnStop,
 	)
 	var removed *RemovedError

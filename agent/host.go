@@ -80,8 +80,8 @@ type Host struct {
 
 	// Reboot begins a reboot of the host. After an error, the host must stay up.
 	Reboot func(context.Context) error
-	// RebootRequired reports whether the operating system asks for a reboot.
-	RebootRequired func() bool
+	// RebootRequired reports whether the operating system asks for a reboot, and since when.
+	RebootRequired func() (due time.Duration, required bool)
 	// Installer upgrades the agent.
 	Installer Installer
 }

@@ -24,3 +24,7 @@ func (p placement) CheckSurvival(ctx context.Context, req backend.SurvivalReques
 func (p placement) Rebalance(ctx context.Context, req backend.RebalanceRequest, report func(*skeinv1.RebalanceResponse) error) error {
 	return p.Leader.Rebalance(ctx, rebalance.Request(req), report)
 }
+
+func (p placement) SurvivalByNamespace(ctx context.Context, req backend.SurvivalRequest) (map[string]*skeinv1.CheckSurvivalResponse, error) {
+	return p.Leader.SurvivalByNamespace(ctx, failover.SurvivalRequest(req))
+}

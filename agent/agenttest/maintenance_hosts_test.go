@@ -85,9 +85,9 @@ func (f *fleet) configure(cfg *agent.Config, proc *process) {
 	actions := hostActions{f, proc}
 	cfg.Host.Installer = actions
 	cfg.Host.Reboot = func(context.Context) error { return actions.begin("reboot", "") }
-	cfg.Host.RebootRequired = func() (required bool) {
+	cfg.Host.RebootRequired = func() (_ time.Duration, required bool) {
 		f.change(proc.machine, func(h *fleetHost) { required = h.rebootRequired })
-		return required
+		return 0, required
 	}
 }
 

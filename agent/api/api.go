@@ -24,6 +24,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/projectcopies"
 	"github.com/skein-dev/skein/agent/api/releasefiles"
 	"github.com/skein-dev/skein/agent/api/streaming"
+	"github.com/skein-dev/skein/agent/api/tokenuse"
 	"github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/agent/object/inflight"
 	"github.com/skein-dev/skein/internal/websession"
@@ -52,6 +53,7 @@ type Server struct {
 	ClusterBackups *clusterbackups.Server
 	Notifications  *notifications.Server
 	Maintenance    *maintenance.Server
+	TokenUse       *tokenuse.Recorder
 	DNSZones       *dnszones.Server
 
 	kube                    *kube.Server
@@ -81,7 +83,8 @@ func New(cfg backend.Config, pages ...Page) *Server {
 		Inspection:     inspection.New(b, c),
 		ReleaseFiles:   releasefiles.New(b),
 		ClusterBackups: clusterbackups.New(b, i, v), Notifications: notifications.New(b), Maintenance: maintenance.New(b), DNSZones: dnszones.New(b),
-		calls: newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels), accountStreams: newCallLimit(maxAccountStreams),
+		TokenUse: tokenuse.New(b),
+		calls:    newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels), accountStreams: newCallLimit(maxAccountStreams),
 		pages: append(pages,
 			Page{Path: peer.PathDiscovery, Leader: true, Handler: http.HandlerFunc(p.Discovery)},
 			Page{Path: peer.PathAccountKeys, Leader: true, Handler: http.HandlerFunc(p.AccountKeys)},
@@ -154,6 +157,7 @@ func (s *Server) NodeHandler() http.Handler {
 	s.RegisterPeerVolumes(server)
 	s.Inspection.RegisterPeer(server)
 	s.Maintenance.RegisterPeer(server)
+	s.TokenUse.RegisterPeer(server)
 	s.ReleaseFiles.RegisterPeer(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage),
 		connecthttp.WithCompressors()) // compressing for each of 1,000 nodes would dominate the CPU cost

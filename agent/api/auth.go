@@ -113,6 +113,8 @@ func (s *Server) tokenCaller(text string) (backend.Caller, error) {
 	if err := s.checkUserToken(stored, token); err != nil {
 		return backend.Caller{}, err
 	}
+	s.TokenUse.Used(stored)
+
 	c := backend.TokenCaller(stored)
 	c.DependsOn = []state.Selector{{Kind: object.KindToken}, {Kind: object.KindNamespace}}
 	if expires := stored.Spec.Expires; expires != nil {

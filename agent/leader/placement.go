@@ -71,19 +71,33 @@ func (l *Leader) PredictFailover(ctx context.Context, req failover.Request) (out
 // CheckSurvival summarizes which objects would not survive the loss of a node. It reports nothing
 // if the cluster is too small for anything to survive. The caller must not hold the cache's lock.
 func (l *Leader) CheckSurvival(ctx context.Context, req failover.SurvivalRequest) (out *skeinv1.CheckSurvivalResponse, err error) {
-	r := l.active()
-	if r == nil {
-		return nil, consensus.ErrNotLeader
-	}
-	if len(req.Objects) == 0 || len(r.Store.List(object.KindNode, "", "")) < storage.MinMirrorNodes {
-		return &skeinv1.CheckSurvivalResponse{}, nil
-	}
-
-	err = l.withFailoverSnapshot(ctx, func(s failover.Snapshot) error {
+	out = &skeinv1.CheckSurvivalResponse{}
+	err = l.withSurvivalSnapshot(ctx, req, func(s failover.Snapshot) error {
 		out, err = failover.CheckSurvival(ctx, s, req)
 		return err
 	})
 	return out, err
+}
+
+// SurvivalByNamespace is like CheckSurvival for each namespace. It omits those that would survive.
+func (l *Leader) SurvivalByNamespace(ctx context.Context, req failover.SurvivalRequest) (out map[string]*skeinv1.CheckSurvivalResponse, err error) {
+	err = l.withSurvivalSnapshot(ctx, req, func(s failover.Snapshot) error {
+		out, err = failover.SurvivalByNamespace(ctx, s, req)
+		return err
+	})
+	return out, err
+}
+
+// withSurvivalSnapshot is like withFailoverSnapshot, but skips use if there is nothing to report.
+func (l *Leader) withSurvivalSnapshot(ctx context.Context, req failover.SurvivalRequest, use func(failover.Snapshot) error) error {
+	r := l.active()
+	if r == nil {
+		return consensus.ErrNotLeader
+	}
+	if len(req.Objects) == 0 || len(r.Store.List(object.KindNode, "", "")) < storage.MinMirrorNodes {
+		return nil
+	}
+	return l.withFailoverSnapshot(ctx, use)
 }
 
 func (l *Leader) withFailoverSnapshot(ctx context.Context, use func(failover.Snapshot) error) error {

@@ -2,7 +2,6 @@ package install
 
 import (
 	"context"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -34,7 +33,7 @@ type RebootCheck struct {
 
 	mu         sync.Mutex
 	nextQuery  time.Duration // the uptime at which rpm may run again
-	rpmUpdated bool
+	rpmUpdates []time.Time
 }
 
 // NewRebootCheck returns a RebootCheck for the system whose files are in root.
@@ -42,14 +41,30 @@ func NewRebootCheck(system System, root string) *RebootCheck {
 	return &RebootCheck{system: system, root: root}
 }
 
-// Required reports whether the host needs a reboot. Red Hat's distributions create no marker, and
-// neither does Debian without unattended-upgrades, so it also looks for updates since the boot.
-func (c *RebootCheck) Required() bool {
-	marked := slices.ContainsFunc(rebootMarkers, func(name string) bool {
-		_, err := os.Stat(filepath.Join(c.root, name))
-		return err == nil
-	})
-	return marked || c.kernelInstalled() || c.packageUpdated()
+// Required reports whether the host needs a reboot, and for how long it has. Red Hat's distributions
+// create no marker, and neither does Debian without unattended-upgrades, so it also looks for updates
+// since the boot.
+func (c *RebootCheck) Required() (due time.Duration, required bool) {
+	times := slices.Concat(c.markers(), c.kernelUpdates(), c.packageUpdates())
+	if len(times) == 0 {
+		return 0, false
+	}
+	return max(0, time.Since(slices.MinFunc(times, time.Time.Compare))), true
+}
+
+// markers returns when the markers were created. Each further update modifies them.
+func (c *RebootCheck) markers() (times []time.Time) {
+	for _, name := range rebootMarkers {
+		var st unix.Statx_t
+		if unix.Statx(unix.AT_FDCWD, filepath.Join(c.root, name), 0, unix.STATX_MTIME|unix.STATX_BTIME, &st) != nil {
+			continue
+		}
+		times = append(times, time.Unix(st.Mtime.Sec, 0))
+		if st.Mask&unix.STATX_BTIME != 0 {
+			times = append(times, time.Unix(st.Btime.Sec, 0))
+		}
+	}
+	return times
 }
 
 // sinceBoot reports whether t is within this boot. A time in the future is from a wrong clock, and
@@ -59,23 +74,27 @@ func (c *RebootCheck) sinceBoot(t time.Time) bool {
 	return age >= 0 && age < c.system.Now().Uptime
 }
 
-func (c *RebootCheck) kernelInstalled() bool {
+func (c *RebootCheck) kernelUpdates() (times []time.Time) {
 	kernels, _ := filepath.Glob(filepath.Join(c.root, "boot/vmlinu[xz]-*")) // the pattern is valid
-	return slices.ContainsFunc(kernels, func(path string) bool {
+	for _, path := range kernels {
 		var st unix.Stat_t
 		err := unix.Stat(path, &st)
-		return err == nil && c.sinceBoot(time.Unix(st.Ctim.Unix())) // the modification time is that of the build
-	})
+		installed := time.Unix(st.Ctim.Unix()) // the modification time is that of the build
+		if err == nil && c.sinceBoot(installed) {
+			times = append(times, installed)
+		}
+	}
+	return times
 }
 
-// packageUpdated asks rpm itself. "needs-restarting" is optional, and has the same exit code for an
+// packageUpdates asks rpm itself. "needs-restarting" is optional, and has the same exit code for an
 // error as for a necessary reboot.
-func (c *RebootCheck) packageUpdated() bool {
+func (c *RebootCheck) packageUpdates() []time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	uptime := c.system.Now().Uptime
-	if c.rpmUpdated || uptime < c.nextQuery {
-		return c.rpmUpdated
+	if len(c.rpmUpdates) > 0 || uptime < c.nextQuery {
+		return c.rpmUpdates
 	}
 	c.nextQuery = uptime + rpmInterval
 
@@ -84,12 +103,15 @@ func (c *RebootCheck) packageUpdated() bool {
 	query := []string{"--query", "--all", "--nodigest", "--nosignature", "--queryformat", `%{INSTALLTIME}\n`}
 	out, err := c.system.Run(ctx, nil, "rpm", slices.Concat(query, rebootPackages)...)
 	if err != nil { // most likely, the host has no rpm
-		return false
+		return nil
 	}
 
-	c.rpmUpdated = slices.ContainsFunc(strings.Fields(out), func(text string) bool {
+	for text := range strings.FieldsSeq(out) {
 		seconds, err := strconv.ParseInt(text, 10, 64)
-		return err == nil && c.sinceBoot(time.Unix(seconds, 0))
-	})
-	return c.rpmUpdated
+		installed := time.Unix(seconds, 0)
+		if err == nil && c.sinceBoot(installed) {
+			c.rpmUpdates = append(c.rpmUpdates, installed)
+		}
+	}
+	return c.rpmUpdates
 }

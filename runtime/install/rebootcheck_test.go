@@ -41,13 +41,14 @@ func TestRebootRequired(t *testing.T) {
 		host rpmHost
 		file string // created now
 		want bool
+		due  time.Duration
 	}{
 		"no updates":                   {host: rpmHost{uptime: day}, file: "boot/grub/grubenv"},
 		"Ubuntu's marker":              {host: rpmHost{uptime: day}, file: "var/run/reboot-required", want: true},
 		"SUSE's marker":                {host: rpmHost{uptime: day}, file: "run/reboot-needed", want: true},
 		"new kernel without a marker":  {host: rpmHost{uptime: day}, file: "boot/vmlinuz-6.1.0-40-amd64", want: true},
 		"kernel from before the boot":  {host: rpmHost{uptime: time.Nanosecond}, file: "boot/vmlinuz-6.1.0-40-amd64"},
-		"RPM updated since the boot":   {host: rpmHost{uptime: day, ages: []time.Duration{30 * day, time.Hour}}, want: true},
+		"RPM updated since the boot":   {host: rpmHost{uptime: day, ages: []time.Duration{30 * day, time.Hour, 5 * time.Hour}}, want: true, due: 5 * time.Hour},
 		"RPM updated before the boot":  {host: rpmHost{uptime: day, ages: []time.Duration{30 * day, 2 * day}}},
 		"RPM installed by a bad clock": {host: rpmHost{uptime: day, ages: []time.Duration{-day}}},
 	} {
@@ -63,8 +64,9 @@ func TestRebootRequired(t *testing.T) {
 				}
 			}
 
-			if got := NewRebootCheck(tt.host.system(), root).Required(); got != tt.want {
-				t.Errorf("Required() = %t, want %t", got, tt.want)
+			due, got := NewRebootCheck(tt.host.system(), root).Required()
+			if got != tt.want || due.Round(time.Hour) != tt.due {
+				t.Errorf("Required() = %s, %t, want %s, %t", due, got, tt.due, tt.want)
 			}
 		})
 	}
@@ -77,12 +79,12 @@ func TestRebootCheckRunsRPMOncePerInterval(t *testing.T) {
 	check.Required()
 
 	host.ages = []time.Duration{time.Second}
-	if check.Required() || host.queries != 1 {
+	if _, required := check.Required(); required || host.queries != 1 {
 		t.Errorf("rpm ran %d times within the interval, want 1", host.queries)
 	}
 
 	host.uptime += rpmInterval
-	if !check.Required() {
+	if _, required := check.Required(); !required {
 		t.Error("the update was not found after the interval")
 	}
 }

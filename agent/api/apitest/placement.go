@@ -15,6 +15,7 @@ type Placement struct {
 	Nodes  []*skeinv1.NodeFailover
 	Uneven []state.Key // workloads with one Pod to move
 	Notes  []string
+	Risks  map[string]*skeinv1.CheckSurvivalResponse
 }
 
 // PredictFailover returns p.Nodes.
@@ -53,3 +54,8 @@ func (p *Placement) Rebalance(_ context.Context, req backend.RebalanceRequest, r
 
 // SpreadNotes returns p.Notes.
 func (p *Placement) SpreadNotes() []string { return p.Notes }
+
+// SurvivalByNamespace returns p.Risks.
+func (p *Placement) SurvivalByNamespace(context.Context, backend.SurvivalRequest) (map[string]*skeinv1.CheckSurvivalResponse, error) {
+	return p.Risks, nil
+}

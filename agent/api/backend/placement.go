@@ -15,6 +15,8 @@ type Placement interface {
 	PredictFailover(ctx context.Context, nodes, impaired []string) (*skeinv1.PredictFailoverResponse, error)
 	// CheckSurvival summarizes which objects would not survive the loss of a node.
 	CheckSurvival(ctx context.Context, req SurvivalRequest) (*skeinv1.CheckSurvivalResponse, error)
+	// SurvivalByNamespace is like CheckSurvival for each namespace. It omits those that would survive.
+	SurvivalByNamespace(ctx context.Context, req SurvivalRequest) (map[string]*skeinv1.CheckSurvivalResponse, error)
 	// Rebalance moves Pods until they are spread evenly, and reports each step.
 	Rebalance(ctx context.Context, req RebalanceRequest, report func(*skeinv1.RebalanceResponse) error) error
 	// SpreadNotes describes the workloads whose replicas share a node without need.

@@ -26,6 +26,9 @@ func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest)
 	if err != nil {
 		return nil, err
 	}
+	if err := c.addNeglect(ctx, o); err != nil {
+		return nil, err
+	}
 	o.AgeMillis = age.Milliseconds()
 	out := &skeinv1.TextResponse{Text: o.Text(), AgeMs: o.AgeMillis, Note: o.Partial}
 	if req.GetJson() {
@@ -34,6 +37,23 @@ func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest)
 		}
 	}
 	return out, nil
+}
+
+// addNeglect adds the notes about chores. They are not part of every overview, because notifications
+// do not need them.
+func (c *ClusterHandler) addNeglect(ctx context.Context, o *diagnose.Overview) error {
+	if c.Neglect == nil {
+		return nil
+	}
+
+	notes, err := c.Neglect.Find(ctx, o.Namespaces)
+	for _, note := range notes {
+		o.Notes = append(o.Notes, note.String())
+	}
+	if len(notes) > 0 && len(o.Namespaces) == 0 {
+		o.Notes = append(o.Notes, `to hide a note, run "skein notify silence --for 365d" with the words in its brackets`)
+	}
+	return err
 }
 
 // Doctor compares the nodes' views of the network.

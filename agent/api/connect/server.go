@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/diagnose"
 	"github.com/skein-dev/skein/agent/api/images"
+	"github.com/skein-dev/skein/agent/api/neglect"
 	"github.com/skein-dev/skein/agent/api/rollouts"
 	"github.com/skein-dev/skein/agent/api/snapshots"
 	"github.com/skein-dev/skein/agent/api/streaming"
@@ -34,6 +35,7 @@ type Server struct {
 	*rolloutServer
 	*snapshotServer
 	Diagnoser *diagnose.Diagnoser
+	Neglect   *neglect.Finder // may be nil
 	renderer  *renderer
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/store"
@@ -153,7 +154,7 @@ func tokenCells(t *object.Token, now time.Time) []string {
 	}
 	if t.Spec.Role != "" {
 		use = "people (" + t.Spec.Role + ")"
-		used = "-"
+		used = lastUse(t, now)
 	}
 	if t.Spec.Namespace != "" {
 		use = "people (" + t.Spec.Role + " in " + t.Spec.Namespace + ")"
@@ -169,6 +170,17 @@ func tokenCells(t *object.Token, now time.Time) []string {
 		}
 	}
 	return []string{t.Name, use, used, expires, t.Spec.Description, t.CreationTimestamp.UTC().Format(time.RFC3339)}
+}
+
+func lastUse(t *object.Token, now time.Time) string {
+	age := now.Sub(t.LastUsed)
+	switch {
+	case t.LastUsed.IsZero():
+		return "-"
+	case age < cluster.TokenUseInterval:
+		return "in the last hour"
+	}
+	return duration.ShortHumanDuration(age) + " ago"
 }
 
 // withoutHashes returns rows without the token hashes, which could be attacked offline.

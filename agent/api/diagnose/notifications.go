@@ -3,7 +3,9 @@ package diagnose
 import (
 	"context"
 	"fmt"
+	"strings"
 
+	"github.com/skein-dev/skein/agent/api/neglect"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
@@ -37,7 +39,8 @@ func (dg *Diagnoser) addNotificationProblems(ctx context.Context, o *Overview) e
 		if err != nil {
 			return err
 		}
-		if dg.Cfg.Now().Before(s.Spec.Until.Time) {
+		hidesNote := strings.HasPrefix(s.Spec.Object, neglect.SilenceKind+"/")
+		if !hidesNote && dg.Cfg.Now().Before(s.Spec.Until.Time) {
 			active++
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/neglect"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/store"
@@ -38,7 +40,7 @@ func (s *Server) SilenceNotifications(ctx context.Context, req *skeinv1.SilenceN
 	}
 	stored := s.Cfg.Consensus.Store()
 	now := s.Cfg.Now()
-	if _, exists := stored.Get(key); !exists && req.GetObject() != nil && req.GetSeconds() > 0 {
+	if _, exists := stored.Get(key); !exists && key.Kind != "" && req.GetSeconds() > 0 {
 		return nil, backend.NoSuchObject(backend.RefOf(key))
 	}
 	spec.Until = metav1.NewTime(now.Add(time.Duration(req.GetSeconds()) * time.Second)).Rfc3339Copy()
@@ -86,6 +88,10 @@ func (s *Server) silenceScope(ref *skeinv1.ObjectRef) (spec cluster.Notification
 	if ref == nil {
 		return spec, key, nil
 	}
+	if ref.GetKind() == neglect.SilenceKind {
+		spec, err = noteScope(ref)
+		return spec, key, err
+	}
 	for _, internal := range []string{cluster.KindBackupSchedule, cluster.KindNotificationTarget} { // have problems, but cannot be resolved
 		if strings.EqualFold(ref.GetKind(), internal) {
 			key = state.Key{Kind: internal, Name: ref.GetName()}
@@ -108,6 +114,20 @@ func (s *Server) silenceScope(ref *skeinv1.ObjectRef) (spec cluster.Notification
 		spec.Object = strings.ToLower(key.Kind) + "/" + key.Name
 	}
 	return spec, key, nil
+}
+
+// noteScope returns the notes of "skein status" that a reference selects.
+func noteScope(ref *skeinv1.ObjectRef) (spec cluster.NotificationSilenceSpec, _ error) {
+	topic := neglect.Topic(ref.GetName())
+	if !slices.Contains(neglect.Topics(), topic) {
+		return spec, backend.BadRequest("unknown note %q: must be one of %q", topic, neglect.Topics())
+	}
+
+	spec.Object = topic.Object()
+	if topic.Namespaced() {
+		spec.Namespace = ref.GetNamespace()
+	}
+	return spec, nil
 }
 
 func silenceInfo(spec *cluster.NotificationSilenceSpec) *skeinv1.NotificationSilenceInfo {

@@ -55,6 +55,33 @@ type survey struct {
 // cluster has made the copies of volumes and images that it is making now. The response is empty if
 // there are none.
 func CheckSurvival(ctx context.Context, snapshot Snapshot, req SurvivalRequest) (*skeinv1.CheckSurvivalResponse, error) {
+	s, err := newSurvey(ctx, snapshot, req)
+	if err != nil {
+		return nil, err
+	}
+	return s.summarize(), nil
+}
+
+// SurvivalByNamespace is like CheckSurvival for each namespace. It omits those without a problem.
+func SurvivalByNamespace(ctx context.Context, snapshot Snapshot, req SurvivalRequest) (map[string]*skeinv1.CheckSurvivalResponse, error) {
+	s, err := newSurvey(ctx, snapshot, req)
+	if err != nil {
+		return nil, err
+	}
+
+	risks := map[string][]risk{}
+	for _, r := range s.risks {
+		risks[r.subject.Namespace] = append(risks[r.subject.Namespace], r)
+	}
+	out := map[string]*skeinv1.CheckSurvivalResponse{}
+	for namespace := range risks {
+		s.risks = risks[namespace]
+		out[namespace] = s.summarize()
+	}
+	return out, nil
+}
+
+func newSurvey(ctx context.Context, snapshot Snapshot, req SurvivalRequest) (*survey, error) {
 	if err := snapshot.Volumes.SupposeCaughtUp(); err != nil {
 		return nil, err
 	}
@@ -73,7 +100,7 @@ func CheckSurvival(ctx context.Context, snapshot Snapshot, req SurvivalRequest) 
 		}
 		s.lose(node)
 	}
-	return s.summarize(), nil
+	return s, nil
 }
 
 // nodes returns the nodes that have Pods or data of the selected objects, except lost ones.

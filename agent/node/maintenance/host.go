@@ -52,8 +52,8 @@ type Config struct {
 	// Reboot begins a reboot. After an error, the host must stay up. If it is nil, the node refuses
 	// reboots.
 	Reboot func(context.Context) error
-	// RebootRequired reports whether the operating system asks for a reboot. It may be nil.
-	RebootRequired func() bool
+	// RebootRequired reports whether the operating system asks for a reboot, and since when. It may be nil.
+	RebootRequired func() (due time.Duration, required bool)
 	// Installer is nil if the node refuses upgrades.
 	Installer      Installer
 	ForbidUpgrades bool
@@ -151,7 +151,12 @@ func (h *Host) report(ctx context.Context) *skeinv1.HostReport {
 		Node: h.cfg.Name, Version: h.cfg.Version, Format: h.cfg.Format, Arch: h.cfg.Arch, BootId: h.cfg.BootID,
 		Busy: !h.rebooting.IsZero() && time.Since(h.rebooting) < shutdownLimit, Staging: h.staging,
 		FailedTicket: h.failedTicket, Failure: h.failure, Packages: h.packages(),
-		RebootRequired: h.cfg.RebootRequired != nil && h.cfg.RebootRequired(), UpgradeRefusal: notAService,
+		UpgradeRefusal: notAService,
+	}
+	if h.cfg.RebootRequired != nil {
+		due, required := h.cfg.RebootRequired()
+		r.RebootRequired = required
+		r.RebootDueSeconds = int64(due.Seconds())
 	}
 	if h.cfg.Reboot == nil {
 		r.RebootRefusal = notAService

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"time"
+
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -31,7 +33,16 @@ type Token struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 	Spec              TokenSpec `json:"spec"`
+	// LastUsed is when a client last presented the token, or up to TokenUseInterval earlier.
+	LastUsed time.Time `json:"lastUsed,omitzero"`
 }
+
+const (
+	// FormatTokenUse is the stored format from which Token.LastUsed is recorded.
+	FormatTokenUse = 15
+	// TokenUseInterval is its precision.
+	TokenUseInterval = time.Hour
+)
 
 // TokenSpec defines what a Token grants.
 type TokenSpec struct {

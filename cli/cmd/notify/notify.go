@@ -60,7 +60,8 @@ skein notify add heartbeat https://status.example.com/ping/KEY`,
 				Name: "silence", ArgsUsage: "[KIND/NAME]", Usage: "report no new problems for some time",
 				UsageText: `skein notify silence --for 30m                   the whole cluster
 skein notify silence node/n3 --for 8h            a node and the problems that it causes
-skein notify silence namespace/staging --for 7d  everything in a namespace`,
+skein notify silence namespace/staging --for 7d  everything in a namespace
+skein notify silence note/backup --for 365d      a note of "skein status"`,
 				Description: "Problems that remain when the silence ends are reported then.",
 				Flags:       []cli.Flag{&cli.StringFlag{Name: "for", Value: "1h", Usage: "end the silence after `DURATION`"}},
 				Action:      s.Action(silence),

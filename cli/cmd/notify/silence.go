@@ -56,6 +56,9 @@ func setSilence(s *cmdutil.Session, c *cli.Context, d time.Duration) (*skeinv1.N
 	} else if len(s.Namespaces) > 0 { // -n must not silence the whole cluster
 		req.Object = &skeinv1.ObjectRef{Kind: "namespace", Name: cluster.Namespace}
 	}
+	if kind == "note" && len(s.Namespaces) == 0 {
+		req.Object.Namespace = "" // in all namespaces
+	}
 	resp, err := cluster.SilenceNotifications(c.Context, req)
 	return resp.GetSilence(), needsUpgrade(err)
 }

@@ -56,6 +56,10 @@ func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintln(s.Stderr, "no volumes")
 		return nil
 	}
+	folded := ""
+	if s.OutTTY && !c.Bool("deleted") {
+		resp.Volumes, folded = foldDeleted(resp.GetVolumes())
+	}
 	var rows [][]string
 	for _, v := range resp.GetVolumes() {
 		rows = append(rows, []string{
@@ -74,6 +78,9 @@ func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 	addSnapshotsColumn(table, rows, resp.GetVolumes())
 	if err := table.Print(s.Text(), !c.Bool("no-headers"), rows); err != nil {
 		return err
+	}
+	if folded != "" {
+		fmt.Fprintln(s.Text(), folded)
 	}
 	explainMarks(s, resp.GetVolumes())
 	return nil

@@ -100,3 +100,28 @@ func fullID(kept []deletedVolume, prefix string) string {
 	}
 	return matches[0].Metadata.Name
 }
+
+// foldDeleted returns the volumes that have a claim, and a line about the others, if any.
+func foldDeleted(all []*skeinv1.VolumeInfo) (current []*skeinv1.VolumeInfo, line string) {
+	var bytes int64
+	for _, v := range all {
+		if v.GetKeptUntil() > 0 || v.GetRemoving() {
+			bytes += v.GetUsedBytes()
+		} else {
+			current = append(current, v)
+		}
+	}
+
+	size := ""
+	if bytes > 0 {
+		size = " (" + bytesize.BinaryWithUnit(bytes) + ")"
+	}
+	switch count := len(all) - len(current); count {
+	case 0:
+		return current, ""
+	case 1:
+		return current, "1 deleted or replaced volume" + size + " is not shown; add --deleted to list it"
+	default:
+		return current, fmt.Sprintf("%d deleted or replaced volumes%s are not shown; add --deleted to list them", count, size)
+	}
+}

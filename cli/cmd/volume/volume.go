@@ -17,7 +17,10 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 				UsageText: `skein volume ls          all namespaces, unless -n is given
 skein volume ls -o wide  the PersistentVolumes, by name
 skein volume ls -o json  the PersistentVolumes as JSON`,
-				Flags:  append(cmdutil.OutputFlags(), cmdutil.SelectorFlag(), &cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces (the default without -n)"}),
+				Flags: append(cmdutil.OutputFlags(), cmdutil.SelectorFlag(),
+					&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces (the default without -n)"},
+					&cli.BoolFlag{Name: "deleted", Usage: "list each deleted or replaced volume on a terminal too"},
+				),
 				Action: s.Action(listVolumes),
 			},
 			{
@@ -49,7 +52,7 @@ skein volume undelete data --volume pvc-…  choose among several volumes`,
 					"--volume, the most recently deleted volume is used. If a Pod still uses the claim, the " +
 					"pending deletion is canceled.",
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "volume", Usage: "`NAME` of the volume to recover, or its short form from \"skein volume ls\""},
+					&cli.StringFlag{Name: "volume", Usage: "`NAME` of the volume to recover, or its short form from \"skein volume ls --deleted\""},
 				},
 				Action: s.Action(runUndelete),
 			},

@@ -981,8 +981,9 @@ type HostReport struct {
 	Failure               string                 `protobuf:"bytes,9,opt,name=failure,proto3" json:"failure,omitempty"`
 	RebootRefusal         string                 `protobuf:"bytes,10,opt,name=reboot_refusal,json=rebootRefusal,proto3" json:"reboot_refusal,omitempty"` // why the node cannot reboot its host
 	RebootRequired        bool                   `protobuf:"varint,11,opt,name=reboot_required,json=rebootRequired,proto3" json:"reboot_required,omitempty"`
-	UpgradeRefusal        string                 `protobuf:"bytes,12,opt,name=upgrade_refusal,json=upgradeRefusal,proto3" json:"upgrade_refusal,omitempty"` // why the node cannot upgrade itself
-	PackageType           string                 `protobuf:"bytes,13,opt,name=package_type,json=packageType,proto3" json:"package_type,omitempty"`          // deb or archive
+	RebootDueSeconds      int64                  `protobuf:"varint,20,opt,name=reboot_due_seconds,json=rebootDueSeconds,proto3" json:"reboot_due_seconds,omitempty"` // for how long it has been required
+	UpgradeRefusal        string                 `protobuf:"bytes,12,opt,name=upgrade_refusal,json=upgradeRefusal,proto3" json:"upgrade_refusal,omitempty"`          // why the node cannot upgrade itself
+	PackageType           string                 `protobuf:"bytes,13,opt,name=package_type,json=packageType,proto3" json:"package_type,omitempty"`                   // deb or archive
 	PackageManagerRunning bool                   `protobuf:"varint,14,opt,name=package_manager_running,json=packageManagerRunning,proto3" json:"package_manager_running,omitempty"`
 	SpareBytes            int64                  `protobuf:"varint,15,opt,name=spare_bytes,json=spareBytes,proto3" json:"spare_bytes,omitempty"` // disk space for packages, beyond what an installation needs
 	Packages              []string               `protobuf:"bytes,16,rep,name=packages,proto3" json:"packages,omitempty"`                        // checksums of the packages that other nodes can read
@@ -1101,6 +1102,13 @@ func (x *HostReport) GetRebootRequired() bool {
 		return x.RebootRequired
 	}
 	return false
+}
+
+func (x *HostReport) GetRebootDueSeconds() int64 {
+	if x != nil {
+		return x.RebootDueSeconds
+	}
+	return 0
 }
 
 func (x *HostReport) GetUpgradeRefusal() string {
@@ -1505,7 +1513,7 @@ const file_skein_v1_maintenance_proto_rawDesc = "" +
 	"\x04pods\x182 \x03(\tR\x04pods\"3\n" +
 	"\x12InspectHostRequest\x12\x1d\n" +
 	"\n" +
-	"new_ticket\x18\x01 \x01(\bR\tnewTicket\"\xd5\x05\n" +
+	"new_ticket\x18\x01 \x01(\bR\tnewTicket\"\x83\x06\n" +
 	"\n" +
 	"HostReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
@@ -1519,7 +1527,8 @@ const file_skein_v1_maintenance_proto_rawDesc = "" +
 	"\afailure\x18\t \x01(\tR\afailure\x12%\n" +
 	"\x0ereboot_refusal\x18\n" +
 	" \x01(\tR\rrebootRefusal\x12'\n" +
-	"\x0freboot_required\x18\v \x01(\bR\x0erebootRequired\x12'\n" +
+	"\x0freboot_required\x18\v \x01(\bR\x0erebootRequired\x12,\n" +
+	"\x12reboot_due_seconds\x18\x14 \x01(\x03R\x10rebootDueSeconds\x12'\n" +
 	"\x0fupgrade_refusal\x18\f \x01(\tR\x0eupgradeRefusal\x12!\n" +
 	"\fpackage_type\x18\r \x01(\tR\vpackageType\x126\n" +
 	"\x17package_manager_running\x18\x0e \x01(\bR\x15packageManagerRunning\x12\x1f\n" +

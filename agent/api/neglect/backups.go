@@ -1,0 +1,98 @@
+package neglect
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+const (
+	// maxBackupAge is for how long a backup without a schedule counts.
+	maxBackupAge = 30 * day
+	// maxVerifyAge is how often a user should prove that they still have the key.
+	maxVerifyAge = 90 * day
+	maxNames     = 3
+)
+
+// missingBackups finds the claims that no schedule covers. A schedule that fails is a problem instead.
+func (f *Finder) missingBackups(ctx context.Context) (notes []Note, _ error) {
+	schedules, err := list[cluster.BackupSchedule](f.store(), cluster.KindBackupSchedule)
+	if err != nil {
+		return nil, err
+	}
+
+	missing := map[string][]string{} // by namespace
+	for _, row := range f.store().List(object.KindPersistentVolumeClaim, "", "") {
+		key := row.Key
+		scheduled := slices.ContainsFunc(schedules, func(s *cluster.BackupSchedule) bool {
+			return s.Spec.Namespace == "" || s.Spec.Namespace == key.Namespace
+		})
+		if scheduled || !f.matters(key.Namespace) || !f.server.Allowed(ctx, authz.OnKey("get", key)) {
+			continue
+		}
+
+		lacks, err := f.lacksBackup(key)
+		if err != nil {
+			return nil, err
+		}
+		if lacks {
+			missing[key.Namespace] = append(missing[key.Namespace], key.Name)
+		}
+	}
+
+	for _, namespace := range slices.Sorted(maps.Keys(missing)) {
+		text := fmt.Sprintf("%s has data without a recent backup (%s)", namespace, abbreviate(missing[namespace]))
+		notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: `run "skein backup create s3://BUCKET/PREFIX --schedule @daily"`})
+	}
+	return notes, nil
+}
+
+func (f *Finder) lacksBackup(claim state.Key) (bool, error) {
+	m, err := object.BackupMemberOf(f.store(), claim.Namespace, claim.Name)
+	if m == nil || !m.HasData() {
+		return false, err
+	}
+	if owner := object.BuiltinController(m.Claim); owner != nil && owner.Kind == object.KindPod {
+		return false, nil // it is deleted with its Pod
+	}
+
+	plan, _ := object.BackupPlanOf(f.store(), claim.Namespace, claim.Name) // invalid settings create no backup
+	scheduled := plan != nil && plan.Schedule != nil
+	oldest := f.server.Cfg.Now().Add(-maxBackupAge)
+	return !scheduled && m.Status.At.Before(oldest) && m.Status.ClusterAt.Before(oldest), nil
+}
+
+func abbreviate(names []string) string {
+	slices.Sort(names)
+	if more := len(names) - maxNames; more > 1 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames], ", "), more)
+	}
+	return strings.Join(names, ", ")
+}
+
+func (f *Finder) unverifiedBackups(context.Context) (notes []Note, _ error) {
+	schedules, err := list[cluster.BackupSchedule](f.store(), cluster.KindBackupSchedule)
+	for _, s := range schedules {
+		since := s.Status.Verified
+		if since.IsZero() {
+			since = s.CreationTimestamp
+		}
+		age := f.server.Cfg.Now().Sub(since.Time)
+		if s.Status.LastBackup == "" || age < maxVerifyAge {
+			continue
+		}
+
+		text := fmt.Sprintf("no backup of schedule %s has been verified with its key for %s", s.Name, duration.HumanDuration(age))
+		notes = append(notes, Note{Topic: Verify, Text: text, Remedy: `run "skein backup verify" with your copy of the key`})
+	}
+	return notes, err
+}
