@@ -14,5 +14,5 @@ import (
 func (s *Server) newDashboard() http.Handler {
 	server := connect.NewServer(s.translated, authorized(s.Server))
 	s.registerClientServices(server)
-	return dashboard.New(dashboard.Config{Backend: s.Server, RPC: connect.NewClient(connectinprocess.New(server))})
+	return dashboard.New(dashboard.Config{Backend: s.Server, RPC: connect.NewClient(connectinprocess.New(server)), Risks: s.Neglect.Risks})
 }

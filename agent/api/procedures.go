@@ -131,6 +131,9 @@ var procedures = map[string]procedure{
 	rpc.RolloutServiceWatchReleaseProcedure: byKind("list", func(p *planner, req *skeinv1.WatchReleaseRequest) {
 		p.deployments("list", req.GetNamespace(), "")
 	}).redacted(),
+	rpc.RolloutServiceInstallUpdateProcedure: byKind("patch", func(p *planner, req *skeinv1.InstallUpdateRequest) {
+		p.deployments("patch", req.GetNamespace(), "")
+	}).redacted(),
 	rpc.RolloutServiceCancelReleaseProcedure: byKind("patch", func(p *planner, req *skeinv1.CancelReleaseRequest) {
 		p.deployments("patch", req.GetNamespace(), "")
 	}),

@@ -357,6 +357,9 @@ func rolloutCalls(t *testing.T) map[string]roleCall {
 		"WatchRelease": {role: backend.RoleView, fail: true, call: func(c clients) error {
 			return apitest.FirstError(c.WatchRelease(t.Context(), &skeinv1.WatchReleaseRequest{}))
 		}},
+		"InstallUpdate": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
+			return apitest.ErrorOf(c.InstallUpdate(t.Context(), &skeinv1.InstallUpdateRequest{}))
+		}},
 		"CancelRelease": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			return apitest.ErrorOf(c.CancelRelease(t.Context(), &skeinv1.CancelReleaseRequest{}))
 		}},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/updates"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/store"
@@ -17,6 +18,7 @@ import (
 // Releases runs and undoes releases while this agent is the leader.
 type Releases interface {
 	SubmitRelease(ctx context.Context, req releases.SubmitRequest) (*skeinv1.SubmitReleaseResponse, error)
+	InstallUpdate(ctx context.Context, req updates.InstallRequest) (*skeinv1.SubmitReleaseResponse, error)
 	CancelRelease(ctx context.Context, user, namespace, id string) (summary string, _ error)
 	RecordRelease(ctx context.Context, user string, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error)
 	UndoRelease(ctx context.Context, req releases.UndoRequest) (*skeinv1.UndoPlan, error)
@@ -68,4 +70,9 @@ func (s *Server) lapse(who *release.Submitter) string {
 		return "has been revoked"
 	}
 	return ""
+}
+
+// ReadsLogs reports whether the caller may see the log lines that a trial has recorded.
+func (s *Server) ReadsLogs(ctx context.Context, namespace string) bool {
+	return s.Allowed(ctx, authz.Action("get", "", "pods/log").In(namespace, ""))
 }

@@ -28,6 +28,12 @@ type action struct {
 	URL                  string
 	Replicas             string // the current replica count, if the action requires a new one
 	Disruptive           bool
+	Planned              bool // the dialog first requests a plan
+}
+
+// ID returns the ID of the action's button.
+func (a action) ID() string {
+	return "action-" + strings.ReplaceAll(strings.ToLower(a.Label), " ", "-")
 }
 
 // applicationActions returns the actions that the caller may perform on an application.
@@ -50,7 +56,7 @@ func (s *server) applicationActions(ctx context.Context, a *application) (out []
 			Effect: "Pods are added or removed until the number matches.", Replicas: kind.Itoa(kind.Deref(*scale(a.obj))),
 		})
 	}
-	if hasRevisions(a.Kind) && a.Revision > 1 {
+	if hasRevisions(a.Kind) && a.Revision > 1 && !s.inProject(ctx, a) { // a project returns as a whole
 		out = append(out, action{
 			Label: "Undo", Title: "Undo the last rollout of " + a.Name, Command: "skein rollout undo " + a.Ref(), URL: target("undo"),
 			Effect: "The previous healthy revision is rolled out again.", Disruptive: true,
@@ -77,11 +83,12 @@ func (s *server) nodeActions(ctx context.Context, obj object.Object) (out []acti
 	return out
 }
 
-// progress is one line of the response to an action. The last line has Done, Confirm or Failure set.
+// progress is one line of the response to an action. The last line has Done, Plan, Confirm or Failure set.
 type progress struct {
-	Line    string   `json:"line,omitempty"`
-	Done    string   `json:"done,omitempty"`
-	Failure *failure `json:"failure,omitempty"`
+	Line    string     `json:"line,omitempty"`
+	Done    string     `json:"done,omitempty"`
+	Failure *failure   `json:"failure,omitempty"`
+	Plan    *planError `json:"plan,omitempty"`
 	// Confirm holds the warnings about a change that was not made. The user may request it again.
 	Confirm string `json:"confirm,omitempty"`
 }
@@ -99,6 +106,10 @@ func (s *server) serveAction(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).Flush()
 	}
 	done, err := s.perform(r.Context(), r.Form, func(line string) { send(progress{Line: line}) })
+	if preview, ok := errors.AsType[*planError](err); ok {
+		send(progress{Plan: preview})
+		return
+	}
 	if warnings := (unconfirmedError{}); errors.As(err, &warnings) {
 		send(progress{Confirm: warnings.Error()})
 		return
@@ -113,6 +124,10 @@ func (s *server) serveAction(w http.ResponseWriter, r *http.Request) {
 func (s *server) perform(ctx context.Context, form url.Values, report func(line string)) (string, error) {
 	do, name := form.Get("do"), form.Get("name")
 	switch do {
+	case "update":
+		return s.installUpdate(ctx, form)
+	case "undo-code", "undo-data":
+		return s.undoRelease(ctx, form, do == "undo-data")
 	case "drain":
 		return name + " is drained.", s.drain(ctx, name, report)
 	case "uncordon":

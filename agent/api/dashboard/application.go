@@ -23,14 +23,15 @@ import (
 type applicationDetails struct {
 	*application
 	Owner   *application // only the key is set; nil if no workload controls this one
+	Project string       // the URL of its project, if it has one
 	Tab     string
 	Tabs    []tab
 	Actions []action
 
 	// The summary tab.
-	Rollout     string
-	Revisions   []revision
-	Releases    *releaseList
+	Rollout   string
+	Revisions []revision
+
 	Explanation *explanation
 	Pods        *podTable
 	Notices     []string
@@ -79,6 +80,9 @@ func (s *server) applicationPage(ctx context.Context, v *view) (any, error) {
 	if owner, ok := controllerOf(obj); ok {
 		d.Owner = &application{Key: owner}
 	}
+	if s.inProject(ctx, d.application) {
+		d.Project = projectLink(key.Namespace)
+	}
 	d.Actions = s.applicationActions(ctx, d.application)
 	d.Tabs = s.tabs(ctx, d.application)
 	if requested := v.query.Get("tab"); slices.ContainsFunc(d.Tabs, func(t tab) bool { return t.Name == requested }) {
@@ -90,7 +94,7 @@ func (s *server) applicationPage(ctx context.Context, v *view) (any, error) {
 	if d.Tab == "summary" {
 		d.Pods = s.podTable(d.pods, report, v.query.Get("q"))
 		d.Pods.NodeLinks = s.Backend.Allowed(ctx, authz.Action("get", "", "nodes"))
-		d.Releases = s.releases(ctx, obj)
+
 		s.addSummary(ctx, v, d)
 		return d, nil
 	}

@@ -86,7 +86,12 @@ func (a *application) Version() string {
 	if len(a.Images) == 0 {
 		return ""
 	}
-	image, digest, pinned := strings.Cut(a.Images[0][strings.LastIndex(a.Images[0], "/")+1:], "@sha256:")
+	return shortImage(a.Images[0])
+}
+
+// shortImage returns the name and the tag of an image.
+func shortImage(reference string) string {
+	image, digest, pinned := strings.Cut(reference[strings.LastIndex(reference, "/")+1:], "@sha256:")
 	if pinned && !strings.Contains(image, ":") {
 		return image + "@" + digest[:min(len(digest), 8)]
 	}

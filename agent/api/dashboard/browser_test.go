@@ -121,12 +121,13 @@ func TestBrowserAccessibility(t *testing.T) {
 	if err != nil {
 		t.Fatalf(`read axe-core: %v; run "make browser-test"`, err)
 	}
-	b := newBrowser(t, withForecast(withDatabases(populated(t))).user("admin", ""))
+	b := newBrowser(t, withForecast(withDatabases(withProject(populated(t)))).user("admin", ""))
 	for _, tt := range []struct{ page, script, text string }{
 		{"resources", "", "example.test"},
 		{databasesPage, "", "ledger"},
 		{ordersPage, "", "not Ready"},
-		{"", "", "40Mi"},
+		{"", "", "20Mi"},
+		{projectPage, "", "40Mi"},
 		{vaultPage, "", "peak 730m"},
 		{webPage, `document.querySelector("#action-scale").click()`, "Equivalent command"},
 		{webPage + "&tab=logs", "", "truncated"},

@@ -25,6 +25,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object/inflight"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
@@ -36,6 +37,8 @@ type Config struct {
 	Backend *backend.Server
 	// RPC calls this agent's client API as the caller in the context.
 	RPC *connect.Client
+	// Risks describes, by namespace, the services that would stay down with their node.
+	Risks func(context.Context) (map[string]*skeinv1.CheckSurvivalResponse, error)
 }
 
 type server struct {
@@ -66,6 +69,7 @@ func New(cfg Config) http.Handler {
 
 	mux := http.NewServeMux()
 	mux.Handle("GET /{$}", s.page("overview", s.overviewPage))
+	mux.Handle("GET /project", s.page("project", s.projectPage))
 	mux.Handle("GET /app", s.page("application", s.applicationPage))
 	mux.Handle("GET /node", s.page("node", s.nodePage))
 	mux.Handle("GET /failover", s.page("failover", s.failoverPage))
@@ -158,7 +162,7 @@ type view struct {
 
 // Selected returns the namespace that the user chose, as opposed to that of the page's object.
 func (v *view) Selected() string {
-	if v.Page == "application" || v.Page == "resource" {
+	if v.Page == "project" || v.Page == "application" || v.Page == "resource" {
 		return ""
 	}
 	return v.Namespace

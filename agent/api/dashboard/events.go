@@ -24,6 +24,7 @@ type event struct {
 	Warning                 bool
 	Reason, Object, Message string
 	Namespace               string
+	Similar                 int // earlier events that are folded into this one
 }
 
 func (e event) Link() string {
@@ -40,6 +41,7 @@ type eventList struct {
 
 type eventQuery struct {
 	limit    int
+	fold     bool                     // show only the newest of the normal events with one reason
 	warnings bool                     // omit other events
 	text     string                   // text that the event must contain
 	about    func(object string) bool // nil matches all objects
@@ -86,7 +88,27 @@ func (l *eventList) filter(q eventQuery) *eventList {
 	events := slices.DeleteFunc(slices.Clone(l.Events), func(e event) bool { return !q.matches(e) })
 	slices.Reverse(events) // a table has the oldest first, and its times have no fractions
 	slices.SortStableFunc(events, func(a, b event) int { return b.At.Compare(a.At) })
+	if q.fold {
+		events = foldSimilar(events)
+	}
 	return &eventList{Events: events[:min(len(events), q.limit)], Matches: len(events), Notices: l.Notices}
+}
+
+func foldSimilar(events []event) (folded []event) {
+	first := map[string]int{} // by reason
+	for _, e := range events {
+		i, seen := first[e.Reason]
+		switch {
+		case e.Warning:
+			folded = append(folded, e)
+		case seen:
+			folded[i].Similar++
+		default:
+			first[e.Reason] = len(folded)
+			folded = append(folded, e)
+		}
+	}
+	return folded
 }
 
 type eventsDetails struct {

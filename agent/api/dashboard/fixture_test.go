@@ -20,6 +20,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/neglect"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/websession"
@@ -39,6 +40,7 @@ func newFixture(tb testing.TB) *fixture {
 	tb.Helper()
 	f := &fixture{World: apitest.Start(tb)}
 	node := fakeNode{store: f.Consensus.Store()}
+	f.Server.Neglect = neglect.New(f.Backend, node)
 	f.Server.Cfg.Pods = node
 	f.Server.Cfg.Containers = node
 	f.Server.Cfg.UsageHistory = func(*skeinv1.NodeUsageHistoryRequest) (*skeinv1.UsageHistoryResponse, error) {
@@ -67,6 +69,10 @@ func (n fakeNode) Usage(context.Context) (out []*skeinv1.ContainerUsage, _ error
 		out = append(out, &skeinv1.ContainerUsage{PodUid: row.UID, Container: "c", CpuMilli: 7, MemoryBytes: 20 << 20})
 	}
 	return out, nil
+}
+
+func (fakeNode) ListHosts(context.Context, *skeinv1.ListHostsRequest) (*skeinv1.ListHostsResponse, error) {
+	return &skeinv1.ListHostsResponse{}, nil
 }
 
 func (fakeNode) Samples(context.Context, ...string) ([]*skeinv1.ContainerSample, error) {

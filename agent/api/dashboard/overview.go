@@ -23,7 +23,9 @@ type overview struct {
 	Problems     []*problem
 	Tone         tone // of the problems; calm while Pods are merely starting
 	Nodes        []*node
-	Total        int // number of applications
+	Incident     *incident
+	Projects     []*project
+	Total        int // number of applications outside the projects
 	Filter       string
 	Matches      int
 	Applications []*application // the first applications that match Filter
@@ -52,7 +54,7 @@ func (s *server) status(ctx context.Context) (*diagnose.Overview, error) {
 
 func (s *server) overviewPage(ctx context.Context, v *view) (any, error) {
 	v.Title = "Overview"
-	o := &overview{Filter: v.query.Get("q"), Usage: s.podUsage(ctx, v), Events: s.events(ctx, v, eventQuery{limit: overviewEvents})}
+	o := &overview{Filter: v.query.Get("q"), Usage: s.podUsage(ctx, v), Events: s.events(ctx, v, eventQuery{limit: overviewEvents, fold: true})}
 	var err error
 	if o.Status, err = s.status(ctx); err != nil {
 		return nil, err
@@ -67,8 +69,19 @@ func (s *server) overviewPage(ctx context.Context, v *view) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	o.Projects, all, err = s.groupProjects(ctx, v, all, o.Status)
+	if err != nil {
+		return nil, err
+	}
+	o.Incident, err = s.lastIncident(ctx, v.Namespace)
+	if err != nil {
+		return nil, err
+	}
+
 	o.Tone = busy
-	if len(all) > 0 && all[0].Tone == bad || slices.ContainsFunc(o.Problems, func(p *problem) bool { return !p.Transient }) {
+	projectDown := len(o.Projects) > 0 && o.Projects[0].Health.Tone == bad
+	applicationDown := len(all) > 0 && all[0].Tone == bad
+	if projectDown || applicationDown || slices.ContainsFunc(o.Problems, func(p *problem) bool { return !p.Transient }) {
 		o.Tone = bad
 	}
 	for _, a := range all {

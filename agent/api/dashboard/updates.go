@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -65,7 +66,7 @@ func (s *server) serveUpdates(w http.ResponseWriter, r *http.Request, v *view, l
 	if !ok {
 		return
 	}
-	selectors := []state.Selector{{Kind: object.KindNode}, {Kind: object.KindEvent}}
+	selectors := []state.Selector{{Kind: object.KindNode}, {Kind: object.KindEvent}, {Kind: release.KindHistory}}
 	for _, kind := range applicationKinds {
 		selectors = append(selectors, state.Selector{Kind: kind})
 	}

@@ -176,3 +176,9 @@ func TestNotificationTarget(t *testing.T) {
 	w.Put(&cluster.NotificationTarget{ObjectMeta: metav1.ObjectMeta{Name: "mail"}})
 	wantNote(t, w, neglect.Notifications, "")
 }
+
+func TestFailover(t *testing.T) {
+	w := newWorld(t)
+	w.Placement.Risks = map[string]*skeinv1.CheckSurvivalResponse{"wiki": {Summary: "deployment/db would not survive", Fix: "mirror it"}}
+	wantNote(t, w, neglect.Failover, "in wiki, deployment/db would not survive; mirror it [note/failover -n wiki]")
+}

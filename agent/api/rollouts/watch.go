@@ -44,6 +44,9 @@ func (r *handler) WatchRelease(ctx context.Context, req *skeinv1.WatchReleaseReq
 		if err != nil {
 			return err
 		}
+		if progress.GetTrial() != nil && !r.ReadsLogs(ctx, key.Namespace) {
+			progress.Trial.Log = nil
+		}
 		if !proto.Equal(progress, sent) {
 			sent = proto.CloneOf(progress)
 			if err := stream.Send(progress); err != nil || progress.GetDone() {

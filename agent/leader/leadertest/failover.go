@@ -20,12 +20,23 @@ func (w *World) Predict(node string) *skeinv1.NodeFailover {
 	return resp.GetNodes()[0]
 }
 
-// CheckSurvival returns the leader's summary of the objects that would not survive a node.
+// CheckSurvival returns the leader's summary of the objects that would not survive a node. They
+// must be in one namespace.
 func (w *World) CheckSurvival(req failover.SurvivalRequest) *skeinv1.CheckSurvivalResponse {
 	w.T.Helper()
 	resp, err := w.Leader().CheckSurvival(w.Ctx, req)
 	if err != nil {
 		w.T.Fatalf("CheckSurvival(%+v): %v", req, err)
+	}
+
+	// The notes of "skein status" must agree with the warning of "skein apply".
+	byNamespace, err := w.Leader().SurvivalByNamespace(w.Ctx, req)
+	summaries := ""
+	for _, risk := range byNamespace {
+		summaries += risk.GetSummary()
+	}
+	if err != nil || summaries != resp.GetSummary() {
+		w.T.Errorf("SurvivalByNamespace(%+v) = %v, %v; want %q", req, byNamespace, err, resp.GetSummary())
 	}
 	return resp
 }

@@ -18,7 +18,7 @@ func Read(store object.Getter, namespace string) (*release.Updates, error) {
 // Available describes the candidate of a tag, with when it will be installed or why it will not.
 func Available(namespace string, tag *release.Tag) string {
 	c := tag.Available
-	text := "an update is available for project " + namespace + "; " + Printable(imageName(tag.Reference, c.Digest)) + " " + outlook(c)
+	text := "an update is available for project " + namespace + "; " + Printable(imageName(tag.Reference, c.Digest)) + " " + Outlook(c)
 	if c.Reason != "" {
 		text += ": " + Printable(c.Reason)
 	}
@@ -36,7 +36,8 @@ func InstallAt(c *release.Candidate) time.Time {
 	return c.InstallAt
 }
 
-func outlook(c *release.Candidate) string {
+// Outlook describes when a candidate will be installed, as in "is being installed".
+func Outlook(c *release.Candidate) string {
 	switch {
 	case c.State == release.CandidateInstalling:
 		return "is being installed"

@@ -26,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/autoscale"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/updates"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/store"
@@ -350,6 +351,7 @@ var withoutRow = map[string]string{
 	"TestWebhooksAdmitEphemeralContainers covers it": "Debug",
 	"TestWebhooksGuardUndo covers it":                "UndoRelease",
 	"TestWebhooksGuardRelease covers it":             "SubmitRelease",
+	"it submits a release":                           "InstallUpdate",
 	"it creates a Namespace, like the row for apply": "SetProjectCopy",
 	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages ExpireImages InspectImage PutBackupSchedule
 		DeleteBackupSchedule ResumeBackupSchedule RecordClusterBackup ResumeNotificationTarget RemoveNotificationTarget RunBackup
@@ -425,6 +427,10 @@ func (l releaseLeader) UndoRelease(ctx context.Context, req releases.UndoRequest
 
 func (l releaseLeader) SubmitRelease(ctx context.Context, req releases.SubmitRequest) (*skeinv1.SubmitReleaseResponse, error) {
 	return l.Submit(ctx, req)
+}
+
+func (releaseLeader) InstallUpdate(context.Context, updates.InstallRequest) (*skeinv1.SubmitReleaseResponse, error) {
+	return nil, errors.ErrUnsupported
 }
 
 func (l releaseLeader) CancelRelease(ctx context.Context, user, namespace, id string) (string, error) {

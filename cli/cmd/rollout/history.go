@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/releaseplan"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -125,15 +126,7 @@ func printHistoryNotes(s *cmdutil.Session, resp *skeinv1.ListReleasesResponse) {
 }
 
 func shortCommit(commit *skeinv1.GitCommit) string {
-	hash := commit.GetHash()
-	if hash == "" {
-		return none
-	}
-	hash = hash[:min(len(hash), 8)]
-	if commit.GetDirty() {
-		return hash + "-dirty"
-	}
-	return hash
+	return cmp.Or(releaseplan.ShortCommit(commit), none)
 }
 
 // keptByUser is the reason for data that does not expire.

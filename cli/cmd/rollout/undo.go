@@ -4,9 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -18,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
-	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/releaseplan"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -52,10 +49,11 @@ func undo(s *cmdutil.Session, c *cli.Context) error {
 		return explainOldLeader(err)
 	}
 	if u.request.GetData() && (!c.Bool("quiet") || !c.Bool("yes")) {
-		u.printPlan(c.Context)
+		u.printPlan(u.target(c.Context))
+		u.printPlan(u.text().Data(s.Now(), textutil.Age)...)
 	}
 	if !c.Bool("quiet") {
-		u.printReturns()
+		u.printPlan(u.text().Inputs()...)
 	}
 	s.Warn(u.plan.GetWarnings())
 
@@ -65,7 +63,7 @@ func undo(s *cmdutil.Session, c *cli.Context) error {
 		return nil
 	}
 	if u.request.GetData() {
-		if err := s.Confirm(c, "Return to this code and data?"); err != nil {
+		if err := s.Confirm(c, releaseplan.DataQuestion); err != nil {
 			return err
 		}
 	}
@@ -114,20 +112,6 @@ func newUndoOp(s *cmdutil.Session, c *cli.Context) (*undoOp, error) {
 	return u, nil
 }
 
-func (u *undoOp) subject() string {
-	if name := u.request.GetDeployment(); name != "" {
-		return "deployment/" + name
-	}
-	return "project " + u.cluster.Namespace
-}
-
-func (u *undoOp) label(number int64) string {
-	if u.request.GetDeployment() != "" {
-		return fmt.Sprint("revision ", number)
-	}
-	return fmt.Sprint("release ", number)
-}
-
 // commandFor returns the command that returns to a release and its data.
 func (u *undoOp) commandFor(number int64) string {
 	name := ""
@@ -137,73 +121,27 @@ func (u *undoOp) commandFor(number int64) string {
 	return fmt.Sprintf("skein rollout undo%s --data --to-revision %d -n %s", name, number, u.cluster.Namespace)
 }
 
-func joinRefs(kind string, names []string) string {
-	return kind + "/" + strings.Join(names, ", "+kind+"/")
-}
+func (u *undoOp) text() releaseplan.Undo { return releaseplan.Undo{Request: u.request, Plan: u.plan} }
 
 // printPlan writes to standard error, so that the plan stays next to the question.
-func (u *undoOp) printPlan(ctx context.Context) {
-	s := u.session
-	plan := u.plan
-	line := u.printPlanLine
-
-	target := u.label(plan.GetTo()) + " of " + u.subject()
-	if commit := plan.GetCommit(); commit != nil {
-		target += " (" + strings.TrimSpace(shortCommit(commit)+" "+commit.GetSubject()) + ")"
-	}
-	line("Returns to", target+", from "+u.label(plan.GetFrom())+u.targetFailure(ctx))
-	line("Reverts", joinRefs("persistentvolumeclaim", plan.GetClaims()))
-
-	age := textutil.Age(max(0, s.Now().Sub(time.Unix(plan.GetSnapshotAt(), 0))))
-	writes := fmt.Sprintf("all writes of the last %s, since %s (%s changed)", age, formatTime(plan.GetSnapshotAt()), bytesize.BinaryWithUnit(plan.GetBytes()))
-	if plan.GetDiscards() {
-		line("Discards", writes+"; this cannot be undone")
-	} else {
-		line("Sets aside", writes)
-	}
-	if names := plan.GetDiscardedSnapshots(); len(names) > 0 {
-		line("Deletes", "snapshot "+strings.Join(names, ", snapshot "))
-	}
-	if len(plan.GetKept()) > 0 {
-		line("Keeps data", strings.Join(plan.GetKept(), ", ")+" (not in a snapshot)")
-	}
-	for _, claim := range slices.Sorted(maps.Keys(plan.GetMoves())) {
-		line("Moves", "persistentvolumeclaim/"+claim+" to "+plan.GetMoves()[claim]+", which has its snapshot")
-	}
-	if len(plan.GetPods()) > 0 {
-		line("Stops", joinRefs("pod", plan.GetPods()))
+func (u *undoOp) printPlan(lines ...releaseplan.Line) {
+	for _, line := range lines {
+		fmt.Fprintf(u.session.Stderr, "%-11s %s\n", line.Title+":", textutil.Sanitize(line.Text))
 	}
 }
 
-// printReturns names the inputs that go back.
-func (u *undoOp) printReturns() {
-	if names := u.plan.GetVariables(); len(names) > 0 {
-		u.printPlanLine("Variables", strings.Join(names, ", "))
-	}
-	if paths := u.plan.GetFiles(); len(paths) > 0 {
-		u.printPlanLine("Files", strings.Join(paths, ", "))
-	}
-}
-
-func (u *undoOp) printPlanLine(name, text string) {
-	fmt.Fprintf(u.session.Stderr, "%-11s %s\n", name+":", textutil.Sanitize(text))
-}
-
-// targetFailure returns a clause for the plan if the project's target release had failed, or "".
-func (u *undoOp) targetFailure(ctx context.Context) string {
+// target describes the version to which the undo returns.
+func (u *undoOp) target(ctx context.Context) releaseplan.Line {
 	if u.request.GetDeployment() != "" {
-		return ""
+		return u.text().Target(nil)
 	}
+
 	resp, err := u.cluster.ListReleases(ctx, &skeinv1.ListReleasesRequest{Namespace: u.request.GetNamespace()})
+	line := u.text().Target(resp.GetReleases())
 	if err != nil {
-		return "; its outcome is unknown: " + clierr.From(err).Message
+		line.Text += "; its outcome is unknown: " + clierr.From(err).Message
 	}
-	for _, r := range resp.GetReleases() {
-		if r.GetNumber() == u.plan.GetTo() && (r.GetOutcome() == "failed" || r.GetOutcome() == "rolled back") {
-			return "; " + u.label(r.GetNumber()) + " had failed"
-		}
-	}
-	return ""
+	return line
 }
 
 func (u *undoOp) printChanges(c *cli.Context) {
@@ -217,7 +155,7 @@ func (u *undoOp) printChanges(c *cli.Context) {
 }
 
 func (u *undoOp) printResult(c *cli.Context) {
-	text := u.subject() + " back to " + u.label(u.plan.GetTo())
+	text := u.text().Subject() + " back to " + u.text().Label(u.plan.GetTo())
 	if u.request.GetData() {
 		text += " with its data"
 	}
@@ -226,7 +164,7 @@ func (u *undoOp) printResult(c *cli.Context) {
 
 // await follows the undo, and then its workloads.
 func (u *undoOp) await(ctx context.Context, waiter *wait.Waiter) error {
-	err := waiter.Follow(ctx, u.subject(), u.session.Now().Add(waiter.Timeout), u.open)
+	err := waiter.Follow(ctx, u.text().Subject(), u.session.Now().Add(waiter.Timeout), u.open)
 	if ctx.Err() != nil {
 		return &clierr.Failure{Message: "stopped waiting; the undo continues in the cluster", Hint: `run "skein status" to see its progress`, Code: clierr.ExitCanceled}
 	}

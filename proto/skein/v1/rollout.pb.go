@@ -2215,6 +2215,67 @@ func (x *ImageChange) GetTo() string {
 	return ""
 }
 
+type InstallUpdateRequest struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Id        string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // of the release
+	// The preview that the user has confirmed. Without it, the call changes nothing.
+	Confirmed     *ReleasePlan `protobuf:"bytes,3,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InstallUpdateRequest) Reset() {
+	*x = InstallUpdateRequest{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InstallUpdateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InstallUpdateRequest) ProtoMessage() {}
+
+func (x *InstallUpdateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InstallUpdateRequest.ProtoReflect.Descriptor instead.
+func (*InstallUpdateRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *InstallUpdateRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *InstallUpdateRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *InstallUpdateRequest) GetConfirmed() *ReleasePlan {
+	if x != nil {
+		return x.Confirmed
+	}
+	return nil
+}
+
 type WatchReleaseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -2225,7 +2286,7 @@ type WatchReleaseRequest struct {
 
 func (x *WatchReleaseRequest) Reset() {
 	*x = WatchReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[25]
+	mi := &file_skein_v1_rollout_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2237,7 +2298,7 @@ func (x *WatchReleaseRequest) String() string {
 func (*WatchReleaseRequest) ProtoMessage() {}
 
 func (x *WatchReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[25]
+	mi := &file_skein_v1_rollout_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2250,7 +2311,7 @@ func (x *WatchReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchReleaseRequest.ProtoReflect.Descriptor instead.
 func (*WatchReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *WatchReleaseRequest) GetNamespace() string {
@@ -2293,7 +2354,7 @@ type ReleaseProgress struct {
 
 func (x *ReleaseProgress) Reset() {
 	*x = ReleaseProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[26]
+	mi := &file_skein_v1_rollout_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2305,7 +2366,7 @@ func (x *ReleaseProgress) String() string {
 func (*ReleaseProgress) ProtoMessage() {}
 
 func (x *ReleaseProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[26]
+	mi := &file_skein_v1_rollout_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2318,7 +2379,7 @@ func (x *ReleaseProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseProgress.ProtoReflect.Descriptor instead.
 func (*ReleaseProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{26}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReleaseProgress) GetId() string {
@@ -2448,7 +2509,7 @@ type ReleaseService struct {
 
 func (x *ReleaseService) Reset() {
 	*x = ReleaseService{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[27]
+	mi := &file_skein_v1_rollout_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +2521,7 @@ func (x *ReleaseService) String() string {
 func (*ReleaseService) ProtoMessage() {}
 
 func (x *ReleaseService) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[27]
+	mi := &file_skein_v1_rollout_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2473,7 +2534,7 @@ func (x *ReleaseService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseService.ProtoReflect.Descriptor instead.
 func (*ReleaseService) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{27}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReleaseService) GetName() string {
@@ -2530,7 +2591,7 @@ type FileProgress struct {
 
 func (x *FileProgress) Reset() {
 	*x = FileProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[28]
+	mi := &file_skein_v1_rollout_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2542,7 +2603,7 @@ func (x *FileProgress) String() string {
 func (*FileProgress) ProtoMessage() {}
 
 func (x *FileProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[28]
+	mi := &file_skein_v1_rollout_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2555,7 +2616,7 @@ func (x *FileProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileProgress.ProtoReflect.Descriptor instead.
 func (*FileProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{28}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FileProgress) GetClaim() string {
@@ -2593,7 +2654,7 @@ type ReleaseFailure struct {
 
 func (x *ReleaseFailure) Reset() {
 	*x = ReleaseFailure{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[29]
+	mi := &file_skein_v1_rollout_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2605,7 +2666,7 @@ func (x *ReleaseFailure) String() string {
 func (*ReleaseFailure) ProtoMessage() {}
 
 func (x *ReleaseFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[29]
+	mi := &file_skein_v1_rollout_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2618,7 +2679,7 @@ func (x *ReleaseFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseFailure.ProtoReflect.Descriptor instead.
 func (*ReleaseFailure) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{29}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReleaseFailure) GetMessage() string {
@@ -2667,7 +2728,7 @@ type CancelReleaseRequest struct {
 
 func (x *CancelReleaseRequest) Reset() {
 	*x = CancelReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[30]
+	mi := &file_skein_v1_rollout_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2679,7 +2740,7 @@ func (x *CancelReleaseRequest) String() string {
 func (*CancelReleaseRequest) ProtoMessage() {}
 
 func (x *CancelReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[30]
+	mi := &file_skein_v1_rollout_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2692,7 +2753,7 @@ func (x *CancelReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CancelReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{30}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CancelReleaseRequest) GetNamespace() string {
@@ -2718,7 +2779,7 @@ type CancelReleaseResponse struct {
 
 func (x *CancelReleaseResponse) Reset() {
 	*x = CancelReleaseResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[31]
+	mi := &file_skein_v1_rollout_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2730,7 +2791,7 @@ func (x *CancelReleaseResponse) String() string {
 func (*CancelReleaseResponse) ProtoMessage() {}
 
 func (x *CancelReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[31]
+	mi := &file_skein_v1_rollout_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2743,7 +2804,7 @@ func (x *CancelReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelReleaseResponse.ProtoReflect.Descriptor instead.
 func (*CancelReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{31}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CancelReleaseResponse) GetSummary() string {
@@ -2946,7 +3007,11 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\vImageChange\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
-	"\x02to\x18\x03 \x01(\tR\x02to\"C\n" +
+	"\x02to\x18\x03 \x01(\tR\x02to\"y\n" +
+	"\x14InstallUpdateRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x123\n" +
+	"\tconfirmed\x18\x03 \x01(\v2\x15.skein.v1.ReleasePlanR\tconfirmed\"C\n" +
 	"\x13WatchReleaseRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\"\xa6\x04\n" +
@@ -3007,12 +3072,13 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x19RELEASE_OUTCOME_SUCCEEDED\x10\x01\x12\x1b\n" +
 	"\x17RELEASE_OUTCOME_APPLIED\x10\x02\x12\x1a\n" +
 	"\x16RELEASE_OUTCOME_FAILED\x10\x03\x12\x1f\n" +
-	"\x1bRELEASE_OUTCOME_INTERRUPTED\x10\x042\xa3\x06\n" +
+	"\x1bRELEASE_OUTCOME_INTERRUPTED\x10\x042\xf5\x06\n" +
 	"\x0eRolloutService\x12P\n" +
 	"\rRolloutStatus\x12\x1e.skein.v1.RolloutStatusRequest\x1a\x1f.skein.v1.RolloutStatusResponse\x12S\n" +
 	"\x0eRolloutHistory\x12\x1f.skein.v1.RolloutHistoryRequest\x1a .skein.v1.RolloutHistoryResponse\x12P\n" +
 	"\rChangeRollout\x12\x1e.skein.v1.ChangeRolloutRequest\x1a\x1f.skein.v1.ChangeRolloutResponse\x12P\n" +
-	"\rSubmitRelease\x12\x1e.skein.v1.SubmitReleaseRequest\x1a\x1f.skein.v1.SubmitReleaseResponse\x12J\n" +
+	"\rSubmitRelease\x12\x1e.skein.v1.SubmitReleaseRequest\x1a\x1f.skein.v1.SubmitReleaseResponse\x12P\n" +
+	"\rInstallUpdate\x12\x1e.skein.v1.InstallUpdateRequest\x1a\x1f.skein.v1.SubmitReleaseResponse\x12J\n" +
 	"\fWatchRelease\x12\x1d.skein.v1.WatchReleaseRequest\x1a\x19.skein.v1.ReleaseProgress0\x01\x12P\n" +
 	"\rCancelRelease\x12\x1e.skein.v1.CancelReleaseRequest\x1a\x1f.skein.v1.CancelReleaseResponse\x12P\n" +
 	"\rRecordRelease\x12\x1e.skein.v1.RecordReleaseRequest\x1a\x1f.skein.v1.RecordReleaseResponse\x12M\n" +
@@ -3034,7 +3100,7 @@ func file_skein_v1_rollout_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_rollout_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_skein_v1_rollout_proto_goTypes = []any{
 	(RolloutChange)(0),             // 0: skein.v1.RolloutChange
 	(ReleaseStep)(0),               // 1: skein.v1.ReleaseStep
@@ -3064,30 +3130,31 @@ var file_skein_v1_rollout_proto_goTypes = []any{
 	(*SubmitReleaseResponse)(nil),  // 25: skein.v1.SubmitReleaseResponse
 	(*ReleasePlan)(nil),            // 26: skein.v1.ReleasePlan
 	(*ImageChange)(nil),            // 27: skein.v1.ImageChange
-	(*WatchReleaseRequest)(nil),    // 28: skein.v1.WatchReleaseRequest
-	(*ReleaseProgress)(nil),        // 29: skein.v1.ReleaseProgress
-	(*ReleaseService)(nil),         // 30: skein.v1.ReleaseService
-	(*FileProgress)(nil),           // 31: skein.v1.FileProgress
-	(*ReleaseFailure)(nil),         // 32: skein.v1.ReleaseFailure
-	(*CancelReleaseRequest)(nil),   // 33: skein.v1.CancelReleaseRequest
-	(*CancelReleaseResponse)(nil),  // 34: skein.v1.CancelReleaseResponse
-	nil,                            // 35: skein.v1.UndoPlan.MovesEntry
-	(*ObjectRef)(nil),              // 36: skein.v1.ObjectRef
-	(*Table)(nil),                  // 37: skein.v1.Table
-	(*Applied)(nil),                // 38: skein.v1.Applied
-	(*AwaitResponse)(nil),          // 39: skein.v1.AwaitResponse
-	(*ApplyRequest)(nil),           // 40: skein.v1.ApplyRequest
-	(*LocalFiles)(nil),             // 41: skein.v1.LocalFiles
-	(*ErrorInfo)(nil),              // 42: skein.v1.ErrorInfo
+	(*InstallUpdateRequest)(nil),   // 28: skein.v1.InstallUpdateRequest
+	(*WatchReleaseRequest)(nil),    // 29: skein.v1.WatchReleaseRequest
+	(*ReleaseProgress)(nil),        // 30: skein.v1.ReleaseProgress
+	(*ReleaseService)(nil),         // 31: skein.v1.ReleaseService
+	(*FileProgress)(nil),           // 32: skein.v1.FileProgress
+	(*ReleaseFailure)(nil),         // 33: skein.v1.ReleaseFailure
+	(*CancelReleaseRequest)(nil),   // 34: skein.v1.CancelReleaseRequest
+	(*CancelReleaseResponse)(nil),  // 35: skein.v1.CancelReleaseResponse
+	nil,                            // 36: skein.v1.UndoPlan.MovesEntry
+	(*ObjectRef)(nil),              // 37: skein.v1.ObjectRef
+	(*Table)(nil),                  // 38: skein.v1.Table
+	(*Applied)(nil),                // 39: skein.v1.Applied
+	(*AwaitResponse)(nil),          // 40: skein.v1.AwaitResponse
+	(*ApplyRequest)(nil),           // 41: skein.v1.ApplyRequest
+	(*LocalFiles)(nil),             // 42: skein.v1.LocalFiles
+	(*ErrorInfo)(nil),              // 43: skein.v1.ErrorInfo
 }
 var file_skein_v1_rollout_proto_depIdxs = []int32{
-	36, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
-	36, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
-	37, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
-	36, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
+	37, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
+	37, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
+	38, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
+	37, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
 	0,  // 4: skein.v1.ChangeRolloutRequest.change:type_name -> skein.v1.RolloutChange
 	7,  // 5: skein.v1.ChangeRolloutRequest.dry_run:type_name -> skein.v1.ChangeRolloutRequest
-	38, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
+	39, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
 	1,  // 7: skein.v1.RecordReleaseRequest.step:type_name -> skein.v1.ReleaseStep
 	9,  // 8: skein.v1.RecordReleaseRequest.commit:type_name -> skein.v1.GitCommit
 	2,  // 9: skein.v1.RecordReleaseRequest.outcome:type_name -> skein.v1.ReleaseOutcome
@@ -3095,54 +3162,57 @@ var file_skein_v1_rollout_proto_depIdxs = []int32{
 	14, // 11: skein.v1.ListReleasesResponse.updates:type_name -> skein.v1.UpdateInfo
 	9,  // 12: skein.v1.ReleaseInfo.commit:type_name -> skein.v1.GitCommit
 	16, // 13: skein.v1.ReleaseInfo.images:type_name -> skein.v1.ReleaseImage
-	30, // 14: skein.v1.ReleaseInfo.services:type_name -> skein.v1.ReleaseService
+	31, // 14: skein.v1.ReleaseInfo.services:type_name -> skein.v1.ReleaseService
 	18, // 15: skein.v1.UndoReleaseRequest.confirmed:type_name -> skein.v1.UndoPlan
 	9,  // 16: skein.v1.UndoPlan.commit:type_name -> skein.v1.GitCommit
-	38, // 17: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
-	35, // 18: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
-	39, // 19: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
-	38, // 20: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
-	40, // 21: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
-	36, // 22: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
+	39, // 17: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
+	36, // 18: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
+	40, // 19: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
+	39, // 20: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
+	41, // 21: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
+	37, // 22: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
 	24, // 23: skein.v1.SubmitReleaseRequest.dependencies:type_name -> skein.v1.ServiceDependency
-	41, // 24: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
+	42, // 24: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
 	9,  // 25: skein.v1.SubmitReleaseRequest.commit:type_name -> skein.v1.GitCommit
 	22, // 26: skein.v1.SubmitReleaseRequest.trial:type_name -> skein.v1.TrialOptions
-	38, // 27: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
+	39, // 27: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
 	26, // 28: skein.v1.SubmitReleaseResponse.plan:type_name -> skein.v1.ReleasePlan
 	27, // 29: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
-	30, // 30: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
-	38, // 31: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
-	31, // 32: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
-	32, // 33: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
-	23, // 34: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
-	36, // 35: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
-	42, // 36: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
-	3,  // 37: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
-	5,  // 38: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
-	7,  // 39: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
-	21, // 40: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
-	28, // 41: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
-	33, // 42: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
-	10, // 43: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
-	12, // 44: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
-	17, // 45: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
-	19, // 46: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
-	4,  // 47: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
-	6,  // 48: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
-	8,  // 49: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
-	25, // 50: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
-	29, // 51: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
-	34, // 52: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
-	11, // 53: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
-	13, // 54: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
-	18, // 55: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
-	20, // 56: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
-	47, // [47:57] is the sub-list for method output_type
-	37, // [37:47] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	26, // 30: skein.v1.InstallUpdateRequest.confirmed:type_name -> skein.v1.ReleasePlan
+	31, // 31: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
+	39, // 32: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
+	32, // 33: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
+	33, // 34: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
+	23, // 35: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
+	37, // 36: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
+	43, // 37: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
+	3,  // 38: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
+	5,  // 39: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
+	7,  // 40: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
+	21, // 41: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
+	28, // 42: skein.v1.RolloutService.InstallUpdate:input_type -> skein.v1.InstallUpdateRequest
+	29, // 43: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
+	34, // 44: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
+	10, // 45: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
+	12, // 46: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
+	17, // 47: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
+	19, // 48: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
+	4,  // 49: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
+	6,  // 50: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
+	8,  // 51: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
+	25, // 52: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
+	25, // 53: skein.v1.RolloutService.InstallUpdate:output_type -> skein.v1.SubmitReleaseResponse
+	30, // 54: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
+	35, // 55: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
+	11, // 56: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
+	13, // 57: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
+	18, // 58: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
+	20, // 59: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
+	49, // [49:60] is the sub-list for method output_type
+	38, // [38:49] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_rollout_proto_init() }
@@ -3158,7 +3228,7 @@ func file_skein_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_rollout_proto_rawDesc), len(file_skein_v1_rollout_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   33,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -249,8 +249,14 @@ async function* jsonLines(response) {
 
 const failureText = ({ message, hint }) => (hint ? `${message}\nHint: ${hint}` : message);
 
+function showPlan({ lines, question }) {
+  $("#confirm-plan").hidden = lines.length === 0;
+  $("#confirm-plan").replaceChildren(...lines.flatMap(({ title, text }) => [element("dt", "", title), element("dd", "", text)]));
+  $("#confirm-question").textContent = question;
+}
+
 function confirmAction(button) {
-  const { action, title, effect, command, replicas, disruptive } = button.dataset;
+  const { action, title, effect, command, replicas, disruptive, planned } = button.dataset;
   const dialog = $("#confirm"), input = $("input", dialog), submit = $("#confirm-submit");
   const progress = $("#confirm-progress"), failure = $("#confirm-failure");
   const request = new AbortController();
@@ -258,7 +264,7 @@ function confirmAction(button) {
   $("#confirm-effect").textContent = effect;
   $("#confirm-replicas").hidden = input.disabled = replicas === undefined;
   input.value = replicas ?? "";
-  let confirmed = ""; // the number of replicas whose warnings the user has seen
+  let confirmed = ""; // the plan that the user has seen, or the number of replicas whose warnings they have
   input.oninput = () => {
     $("code", dialog).textContent = command + input.value;
     if (!confirmed) return;
@@ -270,6 +276,7 @@ function confirmAction(button) {
   Object.assign(submit, { textContent: button.textContent, className: disruptive === undefined ? "primary" : "primary bad", ariaDisabled: null });
   progress.hidden = failure.hidden = true;
   progress.textContent = "";
+  showPlan({ lines: [], question: "" });
   $("#confirm-cancel").onclick = () => dialog.close();
   dialog.onclose = () => request.abort();
 
@@ -281,6 +288,12 @@ function confirmAction(button) {
     try {
       for await (const step of jsonLines(await post(action, { replicas: input.value, confirmed }, request.signal))) {
         if (step.failure) throw new Error(failureText(step.failure));
+        if (step.plan) {
+          confirmed = step.plan.request;
+          showPlan(step.plan);
+          submit.ariaDisabled = null;
+          return;
+        }
         if (step.confirm) {
           confirmed = input.value;
           submit.textContent = `${button.textContent} anyway`;
@@ -305,6 +318,7 @@ function confirmAction(button) {
   dialog.showModal();
   (input.disabled ? $("#confirm-cancel") : input).focus();
   input.select();
+  if (planned !== undefined) $("form", dialog).requestSubmit(); // without a confirmed plan, this changes nothing
 }
 
 // Apply

@@ -36,6 +36,9 @@ const (
 	// RolloutServiceSubmitReleaseProcedure is the procedure name of the RolloutService's SubmitRelease
 	// RPC.
 	RolloutServiceSubmitReleaseProcedure = "/skein.v1.RolloutService/SubmitRelease"
+	// RolloutServiceInstallUpdateProcedure is the procedure name of the RolloutService's InstallUpdate
+	// RPC.
+	RolloutServiceInstallUpdateProcedure = "/skein.v1.RolloutService/InstallUpdate"
 	// RolloutServiceWatchReleaseProcedure is the procedure name of the RolloutService's WatchRelease
 	// RPC.
 	RolloutServiceWatchReleaseProcedure = "/skein.v1.RolloutService/WatchRelease"
@@ -81,6 +84,13 @@ var (
 			StreamType: connect.StreamTypeUnary,
 			Schema:     v1.File_skein_v1_rollout_proto.Services().ByName("RolloutService").Methods().ByName("SubmitRelease"),
 			Procedure:  RolloutServiceSubmitReleaseProcedure,
+		}
+	})
+	rolloutServiceInstallUpdateSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_rollout_proto.Services().ByName("RolloutService").Methods().ByName("InstallUpdate"),
+			Procedure:  RolloutServiceInstallUpdateProcedure,
 		}
 	})
 	rolloutServiceWatchReleaseSpec = sync.OnceValue(func() connect.Spec {
@@ -138,6 +148,9 @@ type RolloutServiceClient interface {
 	// SubmitRelease checks and stores the desired state of a Compose project. The leader then runs the
 	// release on its own. Repeating a request is safe.
 	SubmitRelease(context.Context, *v1.SubmitReleaseRequest) (*v1.SubmitReleaseResponse, error)
+	// InstallUpdate previews or starts the release of the newer images that a project's checks have
+	// found. Repeating a request is safe.
+	InstallUpdate(context.Context, *v1.InstallUpdateRequest) (*v1.SubmitReleaseResponse, error)
 	// WatchRelease streams the progress of a release until it has ended.
 	WatchRelease(context.Context, *v1.WatchReleaseRequest) (RolloutServiceWatchReleaseClientStream, error)
 	// CancelRelease cancels the steps of a release that have not begun.
@@ -212,6 +225,9 @@ type RolloutServiceHandler interface {
 	// SubmitRelease checks and stores the desired state of a Compose project. The leader then runs the
 	// release on its own. Repeating a request is safe.
 	SubmitRelease(context.Context, *v1.SubmitReleaseRequest) (*v1.SubmitReleaseResponse, error)
+	// InstallUpdate previews or starts the release of the newer images that a project's checks have
+	// found. Repeating a request is safe.
+	InstallUpdate(context.Context, *v1.InstallUpdateRequest) (*v1.SubmitReleaseResponse, error)
 	// WatchRelease streams the progress of a release until it has ended.
 	WatchRelease(context.Context, *v1.WatchReleaseRequest, RolloutServiceWatchReleaseServerStream) error
 	// CancelRelease cancels the steps of a release that have not begun.
@@ -237,6 +253,7 @@ func RegisterRolloutServiceHandler(server *connect.Server, svc RolloutServiceHan
 		connect.Method{Spec: rolloutServiceRolloutHistorySpec(), Handler: adapter.rolloutHistory},
 		connect.Method{Spec: rolloutServiceChangeRolloutSpec(), Handler: adapter.changeRollout},
 		connect.Method{Spec: rolloutServiceSubmitReleaseSpec(), Handler: adapter.submitRelease},
+		connect.Method{Spec: rolloutServiceInstallUpdateSpec(), Handler: adapter.installUpdate},
 		connect.Method{Spec: rolloutServiceWatchReleaseSpec(), Handler: adapter.watchRelease},
 		connect.Method{Spec: rolloutServiceCancelReleaseSpec(), Handler: adapter.cancelRelease},
 		connect.Method{Spec: rolloutServiceRecordReleaseSpec(), Handler: adapter.recordRelease},
@@ -296,6 +313,10 @@ func (UnimplementedRolloutServiceHandler) SubmitRelease(context.Context, *v1.Sub
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RolloutService.SubmitRelease is not implemented")
 }
 
+func (UnimplementedRolloutServiceHandler) InstallUpdate(context.Context, *v1.InstallUpdateRequest) (*v1.SubmitReleaseResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RolloutService.InstallUpdate is not implemented")
+}
+
 func (UnimplementedRolloutServiceHandler) WatchRelease(context.Context, *v1.WatchReleaseRequest, RolloutServiceWatchReleaseServerStream) error {
 	return connect.NewError(connect.CodeUnimplemented, "skein.v1.RolloutService.WatchRelease is not implemented")
 }
@@ -351,6 +372,14 @@ func (c *rolloutServiceClient) ChangeRollout(ctx context.Context, req *v1.Change
 func (c *rolloutServiceClient) SubmitRelease(ctx context.Context, req *v1.SubmitReleaseRequest) (*v1.SubmitReleaseResponse, error) {
 	var res v1.SubmitReleaseResponse
 	if err := c.client.CallUnary(ctx, rolloutServiceSubmitReleaseSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *rolloutServiceClient) InstallUpdate(ctx context.Context, req *v1.InstallUpdateRequest) (*v1.SubmitReleaseResponse, error) {
+	var res v1.SubmitReleaseResponse
+	if err := c.client.CallUnary(ctx, rolloutServiceInstallUpdateSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -448,6 +477,18 @@ func (h rolloutServiceHandler) submitRelease(ctx context.Context, _ connect.Spec
 		return err
 	}
 	res, err := h.svc.SubmitRelease(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h rolloutServiceHandler) installUpdate(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.InstallUpdateRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.InstallUpdate(ctx, &req)
 	if err != nil {
 		return err
 	}

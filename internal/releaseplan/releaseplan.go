@@ -1,0 +1,87 @@
+// Package releaseplan describes the plans of releases and undos, so that the CLI and the dashboard show
+// the same words. The text may contain users' input, which the caller must make safe to display.
+package releaseplan
+
+import (
+	"strings"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A Line is one effect of a plan.
+type Line struct {
+	Title string `json:"title"`
+	Text  string `json:"text"`
+}
+
+// Lines describe a plan.
+type Lines []Line
+
+func (lines *Lines) add(title string, items []string, suffix string) {
+	if len(items) > 0 {
+		*lines = append(*lines, Line{title, strings.Join(items, ", ") + suffix})
+	}
+}
+
+// Release describes the effects of a release. plan is nil if there are none.
+func Release(plan *skeinv1.ReleasePlan) (lines Lines) {
+	for _, change := range ImageChanges(plan) {
+		lines.add("Image", []string{change}, "")
+	}
+	lines.add("Writes", plan.GetLiveFiles(), " (while the services run, so they see the new files before their own update)")
+	lines.add("Writes", plan.GetStoppedFiles(), " (while the services that mount it are stopped)")
+	lines.add("Runs", plan.GetMigrations(), "")
+	lines.add("Starts", plan.GetStarts(), "")
+	lines.add("Restarts", plan.GetRestarts(), "")
+	lines.add("Updates", plan.GetUpdates(), " (without a restart)")
+	lines.add("Removes", plan.GetRemoves(), "")
+	lines.add("Data", describeData(plan), "")
+	if plan.GetTrial() {
+		lines.add("Trial", []string{"all services stop, and requests wait until the new version has passed or has been undone"}, "")
+	}
+	return lines
+}
+
+func describeData(plan *skeinv1.ReleasePlan) []string {
+	unsaved := strings.Join(plan.GetUnsavedClaims(), ", ")
+	saved := strings.Join(plan.GetSavedClaims(), ", ")
+	foreign := strings.Join(plan.GetForeignData(), ", ")
+
+	switch {
+	case unsaved != "":
+		return []string{"cannot be undone, because only mirrored volumes have snapshots (not mirrored: " + unsaved + ")"}
+	case saved != "" && foreign != "":
+		return []string{"can be undone from a snapshot of " + saved, "but not in " + foreign}
+	case saved != "":
+		return []string{"can be undone from a snapshot of " + saved}
+	case foreign != "":
+		return []string{"cannot be undone, because skein does not manage " + foreign}
+	}
+	return nil
+}
+
+// ImageChanges describes each change once, with the services that make it.
+func ImageChanges(plan *skeinv1.ReleasePlan) []string {
+	var changes []string
+	services := map[string][]string{}
+	for _, image := range plan.GetImages() {
+		change := shortImage(image.GetFrom()) + " -> " + shortImage(image.GetTo())
+		if services[change] == nil {
+			changes = append(changes, change)
+		}
+		services[change] = append(services[change], image.GetService())
+	}
+
+	for i, change := range changes {
+		changes[i] = change + " (" + strings.Join(services[change], ", ") + ")"
+	}
+	return changes
+}
+
+func shortImage(image string) string {
+	name, digest, ok := strings.Cut(image, "@sha256:")
+	if !ok {
+		return image
+	}
+	return name + "@" + digest[:min(len(digest), 12)]
+}
