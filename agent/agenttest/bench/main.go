@@ -156,6 +156,7 @@ var chapters = []chapter{
 	{"reverts", reverts},
 	{"releases", releases},
 	{"release-cut", releaseCut},
+	{"trials", trials},
 	{"preview-many", previewManyFiles},
 	{"preview-medium", previewMediumFiles},
 	{"preview-large", previewLargeFiles},

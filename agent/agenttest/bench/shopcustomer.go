@@ -35,10 +35,11 @@ type shopOrder struct {
 	err         error
 }
 
-// A shopDowntime describes the orders around a power cut.
+// A shopDowntime describes the orders around a power cut or a trial.
 type shopDowntime struct {
 	untilNext   time.Duration // from the cut until an order that was sent after it is acknowledged
 	longestWait time.Duration // of any order, even if it failed
+	failed      int
 }
 
 func newShopCustomer() *shopCustomer {
@@ -124,6 +125,7 @@ func (c *shopCustomer) downtime(cutAt time.Time, events *timeline) (got shopDown
 		}
 	}
 
+	got.failed = len(failed)
 	if len(failed) > 0 {
 		last := failed[len(failed)-1]
 		events.add(last.ended, fmt.Sprintf("customer: last of %d failures, after a wait of %.1f s: %v",

@@ -82,7 +82,7 @@ func shopOutage(ctx context.Context, b *bench) error {
 			lab: l, customer: newShopCustomer(), losses: map[string]int{},
 			lost: figure{name: "shop: acknowledged orders lost", unit: "lost", goal: "0"},
 		}
-		if err := o.openShop(); err != nil {
+		if err := o.openShop(outageProject); err != nil {
 			return err
 		}
 
@@ -94,7 +94,7 @@ func shopOutage(ctx context.Context, b *bench) error {
 	}, "--disk", "12G")
 }
 
-func (o *outageBench) openShop() error {
+func (o *outageBench) openShop(project string) error {
 	if err := o.mirrorByDefault(); err != nil {
 		return err
 	}
@@ -107,7 +107,10 @@ func (o *outageBench) openShop() error {
 			return err
 		}
 	}
+	return o.applyShop(project)
+}
 
+func (o *outageBench) applyShop(project string, flags ...string) error {
 	code, err := os.ReadFile(filepath.Join("docs", "examples", "drill", "shop.py"))
 	if err != nil {
 		return err
@@ -116,13 +119,14 @@ func (o *outageBench) openShop() error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	for name, content := range map[string][]byte{"shop.py": code, "compose.yaml": []byte(outageProject)} {
+	for name, content := range map[string][]byte{"shop.py": code, "compose.yaml": []byte(project)} {
 		if err := os.WriteFile(filepath.Join(dir, name), content, 0o600); err != nil {
 			return err
 		}
 	}
 
-	_, err = o.skein("apply", "-f", filepath.Join(dir, "compose.yaml"), "-p", outageNamespace, "--timeout", "5m")
+	args := []string{"apply", "-f", filepath.Join(dir, "compose.yaml"), "-p", outageNamespace, "--timeout", "5m"}
+	_, err = o.skein(append(args, flags...)...)
 	return err
 }
 
