@@ -41,6 +41,12 @@ type blog struct {
 // inBlog deploys version 1 to a new cluster, stores a post in its database, and calls script.
 func inBlog(t *testing.T, script func(*blog)) {
 	t.Helper()
+	inBlogWithFormat(t, 0, script)
+}
+
+// inBlogWithFormat is like inBlog, with a value for Machine.format.
+func inBlogWithFormat(t *testing.T, format uint32, script func(*blog)) {
+	t.Helper()
 	t.Parallel()
 	skipIfShort(t)
 
@@ -50,6 +56,7 @@ func inBlog(t *testing.T, script func(*blog)) {
 		defer b.shutDown(cancel)
 
 		b.connectOutward(b.machines[0])
+		b.machines[0].format = format
 		b.form(1)
 		b.owner = shopUser{name: "owner", token: b.admin, dir: filepath.Join(b.dir, "owner")}
 		b.run(b.owner, "volume", "mirror", "--default")
@@ -180,11 +187,11 @@ func (b *blog) setMigrationTime(d time.Duration) {
 }
 
 // releaseHalfway applies version 2 as CI, and returns once its migration runs.
-func (b *blog) releaseHalfway(migrationTime time.Duration) *command {
+func (b *blog) releaseHalfway(migrationTime time.Duration, flags ...string) *command {
 	b.setMigrationTime(migrationTime)
 	defer b.setMigrationTime(shopTick)
 
-	cmd := b.launchApply(b.ci, "2")
+	cmd := b.launchApply(b.ci, "2", flags...)
 	b.await("the migration runs", func() string {
 		if len(b.containers(shopMigrate)) == 0 {
 			return "it does not"

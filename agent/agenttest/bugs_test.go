@@ -186,6 +186,16 @@ var bugs = []bug{
 		"agent/leader/releases/runner.go", "	next, actions := plan.Next(",
 		"	if BUG && !h.Run.IsUndo() && r.holdLeft(h.Namespace, r.id) <= 0 {\n		seen.Interference = \"the client is lost\"\n	}\n	next, actions := plan.Next(",
 	}}},
+	{name: "releases: a trial holds requests, but does not close the project", releases: true, edits: []edit{{
+		"agent/leader/releases/trialstate.go", "	stage := h.Trial.Stage()\n",
+		"	stage := h.Trial.Stage()\n	if BUG && stage == release.StageClosed {\n		stage = release.StageHolding\n	}\n",
+	}}},
+	{name: "releases: the undo of a trial omits a volume", releases: true, edits: []edit{{
+		"agent/leader/releases/trialundo.go", "Data.In(storage.ClaimSaved)\n", "Data.In(storage.ClaimSaved)[plantedIf(BUG, 1, 0):]\n",
+	}}},
+	{name: "a stuck trial is only a note in the status", test: "TestApplyOpensStuckTrial", edits: []edit{{
+		"agent/api/diagnose/trials.go", "if !updatestatus.Overdue(h.Trial, now) {", "if !updatestatus.Overdue(h.Trial, now) || BUG {",
+	}}},
 }
 
 // TestPlantedBugsStillApply checks that every edit still matches the code.

@@ -23,6 +23,7 @@ const (
 	mirrorPoll           = 50 * time.Millisecond // while a node waits for its Pods or the leader
 	mirrorReportInterval = 2 * time.Second
 	mirrorIdleInterval   = 30 * time.Second // between the reports of a node without copies
+	mirrorDiskSize       = 100 << 30
 )
 
 // A mirrorNode replaces the mirror.Supervisor of one agent. It speaks the same protocol with the
@@ -105,7 +106,7 @@ func (m *Machine) killPod(pod string) {
 	}
 }
 
-// WaitedForRoom implements node.Mirrors. The model's disks never fill up.
+// WaitedForRoom implements node.Mirrors. The model's writes never wait.
 func (*mirrorNode) WaitedForRoom(string, time.Time) bool { return false }
 
 // Resume implements node.Mirrors. The model does not unmount volumes at a shutdown.
@@ -367,7 +368,8 @@ func (n *mirrorNode) report(ctx context.Context) {
 	n.lastReport = copies
 	n.nextReport = time.Now().Add(mirrorReportInterval)
 
-	req := &skeinv1.ReportMirrorsRequest{Disk: &skeinv1.DiskSpace{SizeBytes: 100 << 30, FreeBytes: 100 << 30}}
+	disk := &skeinv1.DiskSpace{SizeBytes: mirrorDiskSize, FreeBytes: mirrorDiskSize - n.set.diskUsed.Load()}
+	req := &skeinv1.ReportMirrorsRequest{Disk: disk}
 	for _, c := range copies {
 		req.Copies = append(req.Copies, c.Message())
 	}

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing/fstest"
 	"time"
 
@@ -22,7 +23,8 @@ import (
 // Mirroring itself is ideal: all copies in sync share one content, and a resync takes no time. Each
 // copy has its own record and its own snapshots.
 type mirrorSet struct {
-	root string // has a directory for each volume
+	root     string       // has a directory for each volume
+	diskUsed atomic.Int64 // bytes that each node reports as used
 
 	// mu guards the fields below, all volumes and copies, and all mirrorNodes. It is never held
 	// during a call to an agent or a container runtime.

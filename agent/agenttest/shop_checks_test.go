@@ -19,6 +19,9 @@ import (
 func (s *shop) checkStart(i *instance) {
 	st := s.step
 	st.started = append(st.started, i)
+	if st.trial != nil {
+		s.startOnTrial(i)
+	}
 	if s.current[i.service].has(i.version) {
 		return
 	}
@@ -85,7 +88,7 @@ func (s *shop) siteEndpoints(m *Machine) (endpoints []netip.AddrPort) {
 
 	for _, rule := range config.Hosts[host].Rules {
 		target := route.Target{Namespace: rule.Namespace, Service: rule.Service, Port: rule.Port}
-		if backend := config.Backends[target.Backend()]; backend != nil {
+		if backend := config.Backends[target.Backend()]; backend != nil && !backend.Held {
 			endpoints = append(endpoints, backend.Endpoints...)
 		}
 	}
@@ -155,6 +158,9 @@ func (s *shop) unsteady() string {
 	for _, i := range running {
 		if !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return string(p.UID) == i.spec.ID.Pod }) {
 			return i.String() + " has not stopped"
+		}
+		if !i.isExposed() {
+			return i.String() + " is still closed (rule 12)"
 		}
 	}
 	return s.siteProblem(running)

@@ -131,7 +131,7 @@ const (
 )
 
 // hitsNode reports whether the mishap may restart containers and fail over volumes.
-func (m mishap) hitsNode() bool { return m == killedLeader || m == lostLeader }
+func (m mishap) hitsNode() bool { return m == killedLeader || m == lostLeader || m == lostDatabase }
 
 // launchDisturbed starts a command, and returns after the step's mishap.
 func (s *shop) launchDisturbed(user shopUser, args ...string) *command {
@@ -162,7 +162,7 @@ func (s *shop) launchDisturbed(user shopUser, args ...string) *command {
 	case killedLeader:
 		s.Kill(leader)
 	default:
-		s.PowerOff(leader)
+		s.cutPower(leader)
 	}
 	s.pass(outage)
 	s.Start(leader)

@@ -15,7 +15,9 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent"
+	"github.com/skein-dev/skein/agent/network/dataplane/dataplanetest"
 	"github.com/skein-dev/skein/agent/network/routing/routingtest"
+	"github.com/skein-dev/skein/agent/node/containerspec"
 	imagestore "github.com/skein-dev/skein/agent/node/images"
 	"github.com/skein-dev/skein/agent/volume/backup"
 	"github.com/skein-dev/skein/agent/volume/freeze"
@@ -23,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 	"github.com/skein-dev/skein/runtime/image"
 	"github.com/skein-dev/skein/runtime/image/registry"
+	"github.com/skein-dev/skein/runtime/router"
 	routerprocess "github.com/skein-dev/skein/runtime/router/process"
 	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/replication"
@@ -31,11 +34,19 @@ import (
 // equip gives a machine the shop's programs, a registry, and volumes that hold files.
 func (s *shop) equip(m *Machine) {
 	m.driver = containertest.New(func(spec container.Spec) containertest.Process { return s.start(m, spec) })
-	router := new(routingtest.Process)
-	s.routers[m] = router
+	s.resetNetwork(m)
 
 	m.configure = func(cfg *agent.Config, proc *process) {
 		host := &cfg.Host
+		describe := host.Machine
+		boot := fmt.Sprint("boot-", s.boots[m])
+		host.Machine = func(cfg agent.Config) (containerspec.Machine, error) {
+			machine, err := describe(cfg)
+			machine.Info.BootID = boot
+			return machine, err
+		}
+
+		router := s.routers[m]
 		host.Router = func(routerprocess.Config) agent.RouterProcess { return router }
 		host.Registry = func(agent.Config) imagestore.OpenRepository { return s.registry.open }
 		host.Images = func(agent.Config) (imagestore.Store, error) { return pulledImages{registry: s.registry}, nil }
@@ -44,6 +55,27 @@ func (s *shop) equip(m *Machine) {
 			return fileArchives{&backupVolumes{scratch: s.dir}, m}
 		}
 	}
+}
+
+// resetNetwork gives a machine an empty router and no packet filter, as after a boot.
+func (s *shop) resetNetwork(m *Machine) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	m.table = new(dataplanetest.Table)
+	s.routers[m] = &routingtest.Process{BeforeApply: func(context.Context, *router.Update) error {
+		if s.deaf.Load() == m {
+			return errors.New("the router does not respond")
+		}
+		return nil
+	}}
+}
+
+// cutPower is PowerOff for a machine of the shop.
+func (s *shop) cutPower(m *Machine) {
+	s.PowerOff(m)
+	s.boots[m]++
+	s.resetNetwork(m)
 }
 
 // A tagRegistry is a registry whose tags can move. A build is named REFERENCE#SUFFIX.

@@ -22,6 +22,7 @@ type step struct {
 	migrationTime time.Duration
 	revertsData   bool
 	scales        bool
+	trial         *trialStep // nil in other steps
 
 	submissions []*submission // in the order in which they began
 	before      era           // the state at the beginning
@@ -35,6 +36,8 @@ type submission struct {
 	desired    lineup
 	target     int64 // of an undo
 	unrecorded bool  // the command is known to have recorded no release
+	isTrial    bool
+	endsTrial  bool // it is the undo with data that the cluster itself has requested
 
 	// predict sets these fields.
 	release       *skeinv1.ReleaseInfo // nil if there is none
@@ -220,6 +223,10 @@ func (s *shop) predict(list *skeinv1.ListReleasesResponse) (lineup, string) {
 // result returns what a submission's release has left running, according to the history. If it has
 // replaced an unfinished release, a rollback may return to the proven versions from before that.
 func (r *submission) result(proven lineup) lineup {
+	if r.isTrial {
+		return r.trialResult()
+	}
+
 	out := lineup{}
 	for _, part := range shopParts {
 		before := r.before[part]
@@ -313,7 +320,11 @@ func (s *shop) end() {
 	for _, release := range s.added(list) {
 		s.note("%s", describeRelease(release))
 	}
-	s.checkStep(list, observed)
+	if s.step.trial != nil {
+		s.checkTrial(observed)
+	} else {
+		s.checkStep(list, observed)
+	}
 	s.advanceModel(list, observed)
 }
 
@@ -343,7 +354,7 @@ func (s *shop) advanceModel(list *skeinv1.ListReleasesResponse, observed lineup)
 			continue
 		}
 		number := r.release.GetNumber()
-		s.eras[number] = &era{ran: r.after, shipped: r.after[shopTemplates], target: r.target, withData: s.step.revertsData}
+		s.eras[number] = &era{ran: r.after, shipped: r.after[shopTemplates], target: r.target, withData: s.step.revertsData || r.endsTrial}
 
 		if r.target != 0 || r.release.GetOutcome() != "succeeded" {
 			s.migrated = nil

@@ -3,14 +3,15 @@ package agenttest
 import (
 	"context"
 	"maps"
-	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
+	"github.com/skein-dev/skein/agent/network/dataplane/dataplanetest"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
@@ -18,12 +19,17 @@ import (
 // An instance is a container of the shop or of its preview.
 type instance struct {
 	machine *Machine
+	table   *dataplanetest.Table // of the machine, until its next power cut
 	spec    container.Spec
 	service string
 	version version // at its start
 }
 
 func (i *instance) String() string { return i.spec.Sandbox.Name + " " + i.version.String() }
+
+func isOf(service string) func(*instance) bool {
+	return func(i *instance) bool { return i.service == service }
+}
 
 func (i *instance) isRunning() bool {
 	return slices.ContainsFunc(i.machine.running(i.spec.ID.Pod), func(s container.Status) bool { return s.ID == i.spec.ID })
@@ -54,20 +60,31 @@ func (s *shop) start(m *Machine, spec container.Spec) containertest.Process {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	i.table = m.table
 	s.instances[spec.ID.Pod] = i
 	if spec.Sandbox.Namespace == shopName {
 		s.checkStart(i)
 	}
 
-	if i.service == shopMigrate {
+	switch i.service {
+	case shopMigrate:
 		return s.migrate(i)
+	case shopReport:
+		return containertest.Process{Runs: time.Second}
 	}
 	return s.serve(i)
 }
 
+// brokenLog is the output of a broken service.
+const brokenLog = "cannot load the settings"
+
 // serve models a service. A broken one never passes its health check, and may also crash.
 func (s *shop) serve(i *instance) containertest.Process {
 	broken := i.version.breaks(i.service)
+	if s.alsoBreaks != nil && s.alsoBreaks(i) {
+		broken = true
+	}
+
 	p := containertest.Process{Runs: containertest.Forever, TermTime: 50 * time.Millisecond}
 	if broken && s.crashes {
 		p.Runs = 200 * time.Millisecond
@@ -83,12 +100,14 @@ func (s *shop) serve(i *instance) containertest.Process {
 		}
 		return 0, nil
 	}
-	p.Dial = func(_, address string) (net.Conn, error) {
-		if broken || !strings.HasSuffix(address, ":"+i.version["PORT"]) {
-			return nil, syscall.ECONNREFUSED
-		}
-		local, remote := net.Pipe()
-		return local, remote.Close()
+	if broken {
+		p.Output = []container.LogLine{{Text: []byte(brokenLog)}}
+		return p
+	}
+
+	if port, err := strconv.ParseUint(i.version["PORT"], 10, 16); err == nil {
+		p.Ports = []uint16{uint16(port)}
+		p.Dial = containertest.HTTP(uint16(port), http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	}
 	return p
 }
@@ -113,7 +132,7 @@ func (s *shop) migrate(i *instance) containertest.Process {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		switch {
-		case !running && !step.mishap.hitsNode():
+		case !running && !step.mishap.hitsNode() && step.trial == nil:
 			s.fail("rule 6: the migration %s was interrupted", i)
 		case running && p.Code == 0:
 			s.addToSchema(i.version.lines()...)
@@ -162,10 +181,11 @@ func (s *shop) hasMigrated(migrations choice) bool {
 	return slices.ContainsFunc(migrations, func(v version) bool { return !slices.ContainsFunc(v.lines(), isMissing) })
 }
 
-// upload stores a customer's file and lists it in the database, if the shop can do that now.
+// upload stores a customer's file and lists it in the database, if the shop can do that now. While a
+// trial keeps customers out, the write stands for the work of the services, and is not acknowledged.
 func (s *shop) upload(running []*instance) {
 	for _, service := range []string{shopDB, shopWorker} {
-		if !slices.ContainsFunc(running, func(i *instance) bool { return i.service == service }) {
+		if !slices.ContainsFunc(running, isOf(service)) {
 			return
 		}
 	}
@@ -184,6 +204,9 @@ func (s *shop) upload(running []*instance) {
 	number := s.uploads.Add(1)
 	db.writes = db.writes.With(number)
 	files.writes = files.writes.With(number)
+	if t := s.step.trial; t != nil && s.reachable(running) {
+		t.acknowledged = t.acknowledged.With(number)
+	}
 }
 
 // runningIn returns the running containers of a namespace.

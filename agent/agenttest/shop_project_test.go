@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"text/template"
+	"time"
 )
 
 // The parts of the shop, which is the Compose project of the model test of releases.
@@ -21,6 +22,7 @@ const (
 	shopWeb     = "web"
 	shopWorker  = "worker"
 	shopMailer  = "mailer"
+	shopReport  = "report" // a scheduled task, which only scripted tests add
 	// shopTemplates is a directory that the worker mounts. It is written while the worker runs, so
 	// it has a version of its own.
 	shopTemplates = "templates"
@@ -33,6 +35,7 @@ var shopServices = []string{shopDB, shopWeb, shopWorker, shopMailer}
 var shopParts = append(slices.Clone(shopServices), shopTemplates)
 
 var shopCompose = template.Must(template.New("").Parse(`name: shop
+{{with .Settle}}x-skein: {trial: {settle: {{.}}, deadline: 30s}}{{end}}
 x-service: &service
   restart: always
   healthcheck: {test: [CMD, check], interval: 1s, retries: 3}
@@ -91,6 +94,7 @@ type checkout struct {
 	Mailer     bool // the file has this service
 	Privileged bool // the mailer requests host access
 	Files      map[string]string
+	Settle     time.Duration // of trials
 
 	// These fields are the same throughout a history.
 	Modes     map[string]string // ":ro" or "", by local path

@@ -34,8 +34,10 @@ func TestReleaseModel(t *testing.T) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			inShop(t, seed, func(s *shop) {
-				for step := 0; step < stepsPerHistory && !s.violated(); step++ {
-					s.randomStep()
+				for _, step := range []func(){s.randomStep, s.randomStep, s.randomStep, s.randomStep, s.randomTrial, s.randomStep} {
+					if !s.violated() {
+						step()
+					}
 				}
 			})
 			if t.Failed() {
@@ -45,8 +47,6 @@ func TestReleaseModel(t *testing.T) {
 	}
 }
 
-const stepsPerHistory = 4
-
 // A shop is a cluster with one Compose project, its users, and the model of that project.
 type shop struct {
 	*Cluster
@@ -55,6 +55,8 @@ type shop struct {
 	dir      string
 	registry *tagRegistry
 	routers  map[*Machine]*routingtest.Process
+	deaf     atomic.Pointer[Machine] // its router accepts no configuration
+	boots    map[*Machine]int
 	clients  map[*Machine]*apiClient
 	crashes  bool // broken services exit, instead of only failing their health checks
 
@@ -81,6 +83,8 @@ type shop struct {
 	instances map[string]*instance // by Pod UID
 	migrated  version              // the migration that must not run again, if any
 	story     []string
+	// alsoBreaks, if set, makes a starting container fail without a flaw in its version.
+	alsoBreaks func(*instance) bool
 }
 
 // inShop deploys the shop to a new cluster, and then calls history. One seed in four has three
@@ -129,6 +133,7 @@ func newShop(ctx context.Context, t *testing.T, seed uint64) *shop {
 		dir:        t.TempDir(),
 		registry:   new(tagRegistry),
 		routers:    map[*Machine]*routingtest.Process{},
+		boots:      map[*Machine]int{},
 		clients:    map[*Machine]*apiClient{},
 		lastClient: netip.MustParseAddr("10.1.0.0"),
 		eras:       map[int64]*era{},
@@ -164,6 +169,7 @@ func (s *shop) open() {
 	s.source = checkout{
 		Color:     "0",
 		Port:      8000,
+		Settle:    2 * time.Second,
 		Mailer:    s.chance(50),
 		Files:     map[string]string{"migrations/0.sql": "0", "shared.conf": "0", "conf.d/site": "0", "worker.conf": "0"},
 		Modes:     map[string]string{"migrations": pickOne(s.random, "", ":ro"), "worker.conf": pickOne(s.random, "", ":ro")},
@@ -208,9 +214,17 @@ func (s *shop) pass(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end) && !s.violated(); {
 		time.Sleep(min(shopTick, time.Until(end)))
 		synctest.Wait()
+		s.visit()
+	}
+}
 
-		running := s.runningIn(shopName)
-		s.upload(running)
+// visit uses and checks the shop once. All other goroutines must be blocked.
+func (s *shop) visit() {
+	running := s.runningIn(shopName)
+	s.upload(running)
+	if s.step.trial != nil {
+		s.watchTrial(running)
+	} else {
 		s.checkSite(running)
 	}
 }
