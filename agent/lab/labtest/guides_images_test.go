@@ -45,6 +45,7 @@ func guideImages(t *testing.T) guideImageSet {
 		"nginx:1.27":               {Cmd: []string{"demo"}, Env: []string{"PORT=80"}},
 		"nginx:1.28":               {Cmd: []string{"demo"}, Env: []string{"PORT=80"}},
 		"miniflux/miniflux:2.2.17": {Cmd: []string{"demo"}},
+		"miniflux/miniflux:latest": {Cmd: []string{"demo"}},
 		"postgres:18":              {Cmd: []string{"demo"}, Env: []string{"PORT=5432"}},
 		"busybox:1.37":             {Cmd: []string{"sh"}},
 		builtImage:                 {Cmd: []string{"demo"}},

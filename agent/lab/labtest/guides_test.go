@@ -68,6 +68,7 @@ var guideSequences = [][]string{
 	{"operate/nodes", "operate/upgrade", "operate/security", "deploy/exposing", "deploy/volumes", "deploy/images", "deploy/updates", "deploy/api-access", "deploy/configuration", "deploy/kubectl"},
 	{"operate/failures", "operate/notifications", "operate/drill", "deploy/dns", "deploy/helm", "deploy/operators", "deploy/gitops"},
 	{"deploy/mirrored-volumes"},
+	{"deploy/automatic-updates"},
 	{labGuide},
 }
 
