@@ -116,16 +116,22 @@ func (l *lab) importAppImages(release string) {
 	l.importImages(map[string]imageSpec{"app:latest": l.withFile(app, file), "app-psql:latest": l.withFile(psql, file)})
 }
 
+func (l *lab) assemble(spec imageSpec) v1.Image {
+	l.Helper()
+	img, err := mutate.ConfigFile(empty.Image, &spec.config)
+	l.check(err)
+	img, err = mutate.AppendLayers(img, spec.layers...)
+	l.check(err)
+	return img
+}
+
 func (l *lab) importImages(specs map[string]imageSpec) {
 	l.Helper()
 	images := map[refs.Reference]v1.Image{}
 	for tag, spec := range specs {
 		ref, err := refs.NewTag(tag)
 		l.check(err)
-		img, err := mutate.ConfigFile(empty.Image, &spec.config)
-		l.check(err)
-		images[ref], err = mutate.AppendLayers(img, spec.layers...)
-		l.check(err)
+		images[ref] = l.assemble(spec)
 	}
 	file := filepath.Join(l.TempDir(), "images.tar")
 	l.check(tarball.MultiRefWriteToFile(file, images))

@@ -3,8 +3,13 @@
 package labtest
 
 import (
+	"context"
 	"crypto/rand"
+	"crypto/tls"
+	"errors"
 	"fmt"
+	"net"
+	"net/http"
 	"net/http/httptest"
 	"net/netip"
 	"os"
@@ -21,14 +26,10 @@ import (
 	"github.com/skein-dev/skein/agent/lab/nameserver"
 	"github.com/skein-dev/skein/agent/lab/pebble"
 	"github.com/skein-dev/skein/agent/lab/place"
+	"github.com/skein-dev/skein/internal/dnsprovider"
 )
 
 const (
-	// drillTimeout only detects a hang. The drill reports times, and has no goals for them.
-	drillTimeout = 3 * time.Minute
-
-	drillFiles   = guideRepo + "/docs/examples/drill"
-	drillShop    = "shop.example.com"
 	drillAddress = "203.0.113.50"
 	drillBucket  = "s3://my-bucket/drill"
 	drillDiskGiB = 6
@@ -55,7 +56,7 @@ func TestDrill(t *testing.T) {
 	d := startDrill(t, servers, spares)
 	d.require("open the shop", d.install)
 
-	d.customer = d.startCustomer(d.ns, d.ca.Roots())
+	d.customer = d.startCustomer(d.transport(), 10*time.Second)
 	defer d.customer.report()
 	d.require("first orders", func() {
 		d.awaitHealthy()
@@ -119,6 +120,19 @@ func startDrill(t *testing.T, servers, spares []string) *drill {
 		t.Setenv("AWS_"+key, value)
 	}
 	return d
+}
+
+// transport connects from the workstation. Each request resolves the shop's name and opens a connection.
+func (d *drill) transport() http.RoundTripper {
+	dial := func(ctx context.Context, network, target string) (net.Conn, error) {
+		host, port, _ := net.SplitHostPort(target)
+		addresses, err := d.ns.Query(ctx, host, dnsprovider.A)
+		if len(addresses) == 0 {
+			return nil, errors.Join(errors.New(host+" has no address"), err)
+		}
+		return workstation().Dial(ctx, network, net.JoinHostPort(addresses[0], port))
+	}
+	return &http.Transport{DialContext: dial, DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: d.ca.Roots()}}
 }
 
 func (d *drill) secretFile(content string) string {

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skein-dev/skein/agent/lab/place"
 	"github.com/skein-dev/skein/internal/delivery"
 )
 
@@ -73,13 +74,12 @@ func (l *lab) awaitProblems(timeout time.Duration, ids ...string) (summaries map
 	return summaries
 }
 
-// receiveNotifications adds a webhook target on a node's host. It returns a function that waits for
-// a message about a problem, and one that returns all messages.
-func (l *lab) receiveNotifications(node string) (await func(status, problem string) delivery.Message, all func() []delivery.Message) {
+// addWebhookTarget serves a notification target at an address. It returns a function that lists its messages.
+func (l *lab) addWebhookTarget(at place.Place, address string) (messages func() []delivery.Message) {
 	l.Helper()
 	var mu sync.Mutex
 	var received []delivery.Message
-	listener, err := l.onHost(node).Listen(":9999")
+	listener, err := at.Listen(":9999")
 	l.check(err)
 	server := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		mu.Lock()
@@ -92,19 +92,25 @@ func (l *lab) receiveNotifications(node string) (await func(status, problem stri
 	})}
 	go server.Serve(listener)
 	l.Cleanup(func() { server.Close() })
-	l.skein("notify", "add", "webhook", "http://"+l.nodes()[node].Status.Addresses[0].Address+":9999/")
+	l.skein("notify", "add", "webhook", "http://"+address+":9999/")
 
-	all = func() []delivery.Message {
+	return func() []delivery.Message {
 		mu.Lock()
 		defer mu.Unlock()
 		return slices.Clone(received)
 	}
+}
+
+// receiveNotifications adds a webhook target on a node's host. It returns a function that waits for
+// a message about a problem, and one that returns all messages.
+func (l *lab) receiveNotifications(node string) (await func(status, problem string) delivery.Message, all func() []delivery.Message) {
+	l.Helper()
+	all = l.addWebhookTarget(l.onHost(node), l.nodes()[node].Status.Addresses[0].Address)
+
 	return func(status, problem string) (found delivery.Message) {
 		l.Helper()
 		l.await(2*time.Minute, "a notification that "+problem+" is "+status, func() string {
-			mu.Lock()
-			defer mu.Unlock()
-
+			received := all()
 			i := slices.IndexFunc(received, func(m delivery.Message) bool { return m.Status == status && m.Problem == problem })
 			if i < 0 {
 				return fmt.Sprintf("got %+v", received)

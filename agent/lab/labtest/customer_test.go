@@ -1,28 +1,28 @@
-//go:build lab && hosts
+//go:build lab
 
 package labtest
 
 import (
-	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/skein-dev/skein/agent/lab/nameserver"
-	"github.com/skein-dev/skein/internal/dnsprovider"
 )
 
-// A customer sends orders and uploads from the workstation. Each request resolves the shop's name
-// and opens a connection, and is not retried.
+const (
+	// drillTimeout only detects a hang. The drill reports times, and has no goals for them.
+	drillTimeout = 3 * time.Minute
+
+	drillFiles = guideRepo + "/docs/examples/drill"
+	drillShop  = "shop.example.com"
+)
+
+// A customer sends orders and uploads to the drill's shop. No request is retried.
 type customer struct {
 	l               *lab
 	orders, uploads *customerStream
@@ -35,6 +35,7 @@ type customerStream struct {
 	kind      string // the first segment of the path
 	rate      int    // requests per second
 	transport http.RoundTripper
+	timeout   time.Duration
 
 	mu    sync.Mutex
 	items []customerItem // the item with the number N has the index N-1
@@ -53,21 +54,12 @@ func (item customerItem) acknowledged() bool { return !item.done.IsZero() && ite
 
 var errShopStatus = errors.New("status")
 
-func (l *lab) startCustomer(ns *nameserver.Server, roots *x509.CertPool) *customer {
-	dial := func(ctx context.Context, network, target string) (net.Conn, error) {
-		host, port, _ := net.SplitHostPort(target)
-		addresses, err := ns.Query(ctx, host, dnsprovider.A)
-		if len(addresses) == 0 {
-			return nil, errors.Join(errors.New(host+" has no address"), err)
-		}
-		return workstation().Dial(ctx, network, net.JoinHostPort(addresses[0], port))
-	}
-	transport := &http.Transport{DialContext: dial, DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}
-
+// startCustomer starts a customer whose requests have a timeout.
+func (l *lab) startCustomer(transport http.RoundTripper, timeout time.Duration) *customer {
 	c := &customer{
 		l:       l,
-		orders:  &customerStream{l: l, kind: "orders", rate: 5, transport: transport},
-		uploads: &customerStream{l: l, kind: "uploads", rate: 2, transport: transport},
+		orders:  &customerStream{l: l, kind: "orders", rate: 5, transport: transport, timeout: timeout},
+		uploads: &customerStream{l: l, kind: "uploads", rate: 2, transport: transport, timeout: timeout},
 	}
 	for _, s := range c.streams() {
 		l.Cleanup(sendAtRateFor(s.rate, 40*time.Minute, s.send).stop)
@@ -101,7 +93,7 @@ func (s *customerStream) put(host string, number int) (*http.Response, error) {
 		return nil, err
 	}
 
-	client := http.Client{Transport: s.transport, Timeout: 10 * time.Second}
+	client := http.Client{Transport: s.transport, Timeout: s.timeout}
 	resp, err := client.Do(req)
 	if err != nil {
 		return nil, errors.Unwrap(err) // without the URL, so that equal failures have the same text

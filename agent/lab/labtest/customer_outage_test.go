@@ -1,4 +1,4 @@
-//go:build lab && hosts
+//go:build lab
 
 package labtest
 
