@@ -9,6 +9,7 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
@@ -72,7 +73,9 @@ func (c *Controller) trialClaims(namespace string, d *draft, newClaims []string)
 		switch {
 		case err != nil:
 			return nil, err
-		case pv == nil, isNew:
+		case pv == nil && namesVolume(d.Desired, name):
+			return nil, refuse(withoutTrial, "a trial cannot undo writes to persistentvolumeclaim/%s, because it adds existing storage without a snapshot", name)
+		case pv == nil, isNew && storage.IsManaged(pv):
 		case !storage.IsManaged(pv):
 			return nil, refuse(withoutTrial, "a trial cannot undo writes to persistentvolumeclaim/%s, because the cluster does not manage its storage", name)
 		case !storage.OwnershipOf(pv).Mirrored:
@@ -83,6 +86,12 @@ func (c *Controller) trialClaims(namespace string, d *draft, newClaims []string)
 		}
 	}
 	return claims, nil
+}
+
+// namesVolume reports whether a claim requests a particular volume, such as an NFS export.
+func namesVolume(project plan.Objects, name string) bool {
+	claim, ok := project.Find(release.Ref{Kind: object.KindPersistentVolumeClaim, Name: name}).(*corev1.PersistentVolumeClaim)
+	return ok && claim.Spec.VolumeName != ""
 }
 
 // checkClosable refuses a project that cannot be separated from everything else, or brought back.
