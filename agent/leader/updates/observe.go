@@ -1,7 +1,9 @@
 package updates
 
 import (
+	"cmp"
 	"fmt"
+	"runtime"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -143,13 +145,12 @@ func (c *Controller) observeNodes(p *project) error {
 	return nil
 }
 
+// architectures returns those of the nodes. A node without the label counts as one like the leader.
 func (c *Controller) architectures() (names []string) {
 	c.term.Cache.Lock()
 	defer c.term.Cache.Unlock()
 	for _, node := range c.term.Cache.Nodes {
-		if name := node.Place.Labels[corev1.LabelArchStable]; name != "" {
-			names = append(names, name)
-		}
+		names = append(names, cmp.Or(node.Place.Labels[corev1.LabelArchStable], runtime.GOARCH))
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
