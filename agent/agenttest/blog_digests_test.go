@@ -187,3 +187,34 @@ func TestTrialOutlastsItsClient(t *testing.T) {
 		b.expectVersion("2")
 	})
 }
+
+func TestUpdateWithoutVolumesFollowsARollback(t *testing.T) {
+	skipUnlessLong(t)
+	inBlog(t, func(b *blog) {
+		b.override = followingKey + `
+services:
+  db: {volumes: !override ["db:/data:ro"]}
+  worker: {volumes: !override ["./worker.conf:/worker.conf:ro"]}`
+		b.deploy("1")
+
+		b.registry.push("app:1", "1"+flawMark+shopWeb)
+		b.awaitOutput("release 3 of project blog: rolled back", "rollout", "status")
+		b.publish("2", 4)
+		b.expectNothingToApply()
+	})
+}
+
+func TestTrialIsRefusedBeforeAnUpload(t *testing.T) {
+	skipUnlessLong(t)
+	inBlog(t, func(b *blog) {
+		claims := b.manage("get", "pvc", "-o", "name")
+		b.source.Templates = true
+		b.source.Files["templates/page"] = "0"
+		b.override = `services: {agent: {image: "registry.test/app:1", network_mode: host}}`
+
+		b.expectExit(b.launchApply(b.owner, "2", "--trial", "--allow"), exitFailed, "a trial cannot close service agent")
+		if got := b.manage("get", "pvc", "-o", "name"); got != claims {
+			b.test.Errorf("the claims are %q, want %q", got, claims)
+		}
+	})
+}
