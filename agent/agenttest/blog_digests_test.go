@@ -154,6 +154,7 @@ func TestUpdateOfARestoredProject(t *testing.T) {
 		b.run(b.owner, "snapshot", "save", file)
 		b.run(b.owner, "down", "-p", blogName)
 		b.run(b.owner, "snapshot", "restore", file, "--yes")
+		b.run(b.owner, "backup", "resume", "updates/"+blogName)
 
 		b.publish("1", 3)
 		b.expectBuild("1")

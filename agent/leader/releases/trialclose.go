@@ -70,6 +70,10 @@ func (r *trialRunner) prepare(ctx context.Context, h *history) (time.Duration, e
 
 // desiredObjects returns the objects of the trial's release.
 func (r *trialRunner) desiredObjects(ctx context.Context, h *history) (desired plan.Objects, _ error) {
+	if len(h.Run.Updates) > 0 {
+		return r.updatedObjects(h)
+	}
+
 	src, err := r.submittedSource(ctx, h, clusterActor(h.Trial.User))
 	if err != nil {
 		return nil, err

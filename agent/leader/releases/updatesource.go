@@ -1,6 +1,7 @@
 package releases
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -38,6 +39,28 @@ func (c *Controller) updatedSource(h *history) (*updated, error) {
 		s.earlier, err = c.projectObjects(h.Namespace, workloadKinds)
 	}
 	return s, err
+}
+
+// updatedObjects returns the project as it will be after an update that has not begun.
+func (c *Controller) updatedObjects(h *history) (plan.Objects, error) {
+	objects, err := c.projectObjects(h.Namespace, projectKinds)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, update := range h.Run.Updates {
+		ref := release.Ref{Kind: update.Workload.Kind, Name: cmp.Or(update.Replaces, update.Workload.Name)}
+		workload := objects.Find(ref)
+		if workload == nil {
+			return nil, refuse(applyAgain, "%s no longer exists", KeyOf(h.Namespace, ref))
+		}
+
+		workload.SetName(update.Workload.Name)
+		if err := setDigests(workload, update); err != nil {
+			return nil, err
+		}
+	}
+	return objects, nil
 }
 
 func (*updated) files(string) *skeinv1.LocalFiles { return nil }
