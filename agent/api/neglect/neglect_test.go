@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -152,7 +153,7 @@ func TestReboots(t *testing.T) {
 	}
 	w := newWorld(t, due("n2", 15*day), due("n3", 13*day))
 	boot := func(name, id string) {
-		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)}}
 		node.Status.NodeInfo.BootID = id
 		w.Put(node)
 	}
@@ -173,7 +174,7 @@ func TestNotificationTarget(t *testing.T) {
   template: {metadata: {labels: {app: web}}, spec: {containers: [{name: web, image: web}]}}}}`)
 	wantNote(t, w, neglect.Notifications, "skein notify add")
 
-	w.Put(&cluster.NotificationTarget{ObjectMeta: metav1.ObjectMeta{Name: "mail"}})
+	w.Put(&cluster.NotificationTarget{ObjectMeta: metav1.ObjectMeta{Name: "mail", UID: "t"}})
 	wantNote(t, w, neglect.Notifications, "")
 }
 
