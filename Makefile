@@ -354,7 +354,7 @@ lab-backups: test-deps build images ## Back up 12 GB of changing files without a
 	VERBOSE=1 $(LAB_TEST) '^TestBackupOfPostgreSQLAfterPowerLoss$$' -backup-cuts 6
 
 .PHONY: lab-updates
-lab-updates: test-deps build images ## Update a shop from a registry while a customer orders, with bad versions and 15 power cuts
+lab-updates: test-deps build images chromium ## Update a shop from a registry while a customer orders, with bad versions and 15 power cuts
 	VERBOSE=1 $(LAB_TEST) '^TestShopUpdate'
 
 .PHONY: hosts-image
