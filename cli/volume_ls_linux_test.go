@@ -3,7 +3,7 @@ package cli
 import "testing"
 
 func TestVolumeListFoldsDeletedOnTerminal(t *testing.T) {
-	const line, row = "add --deleted to list them", "deleted, and retained"
+	const line, row = "1 deleted or replaced volume is not shown", "deleted, and retained"
 
 	folded := onTerminal(t, newFake(), "volume ls").waitForExit(0)
 	if !shows(folded, line) || shows(folded, row) || !shows(folded, "used by pod/db-1") {

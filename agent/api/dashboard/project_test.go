@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/release"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -97,8 +98,18 @@ func TestProjectSurvival(t *testing.T) {
 func TestProjectFollowsPermissions(t *testing.T) {
 	f := withProject(populated(t))
 
-	_, page := f.user("edit", "default").get(projectPage)
-	wantText(t, page, `id="action-undo"`, "default was down")
+	editor := f.user("edit", "default")
+	_, page := editor.get(projectPage)
+	wantNoText(t, page, "data-action")
+
+	h, err := object.ReadHistory(f.Consensus.Store(), object.ProjectHistoryKey("default"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	h.Trial.Stuck = "the snapshot was lost"
+	f.Put(h)
+	_, page = editor.get(projectPage)
+	wantText(t, page, `id="action-undo"`, "Closed", "default was down")
 	wantNoText(t, page, "secret was down", "node n9")
 
 	if code, _ := f.user("edit", "secret").get(projectPage); code != http.StatusForbidden {

@@ -24,6 +24,10 @@ func (s *server) projectActions(ctx context.Context, p *project, listed *skeinv1
 		return nil
 	}
 
+	if t := p.history.Trial; t.Active() && !t.IsStuck() {
+		return nil // each would be refused
+	}
+
 	target := func(do string) string { return link("action", "do", do, "ns", p.Name) }
 	if len(listed.GetUpdates()) > 0 {
 		out = append(out, action{

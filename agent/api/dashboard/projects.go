@@ -253,6 +253,8 @@ func availableUpdate(updates *release.Updates) fact {
 	for i := range updates.Tags {
 		tag := &updates.Tags[i]
 		switch {
+		case tag.Available != nil && tag.Available.State == release.CandidateRejected:
+			out = fact{"Skipped", warning, shortImage(tag.Reference) + ": " + tag.Available.Reason}
 		case tag.Available != nil:
 			return fact{"Available", busy, shortImage(tag.Reference) + " " + updatestatus.Outlook(tag.Available)}
 		case tag.Error != "":

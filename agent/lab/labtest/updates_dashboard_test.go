@@ -7,10 +7,13 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp"
+
+	"github.com/skein-dev/skein/internal/delivery"
 )
 
 // screenshot saves the page in the directory SKEIN_SCREENSHOTS, if that is set. It also checks that the
@@ -48,13 +51,39 @@ func (b tab) act(button, plan, question string) {
 	b.await(`document.querySelector("#confirm").open ? document.querySelector("#confirm").innerText : "is closed"`, "is closed")
 }
 
+// loseAndHealDatabaseNode causes an incident, and waits for both of its notifications.
+func (s *updatedShop) loseAndHealDatabaseNode() {
+	awaitMessage := func(status string) {
+		s.await(updateTimeout, "a notification that is "+status, func() string {
+			if !slices.ContainsFunc(s.notifications(), func(m delivery.Message) bool { return string(m.Status) == status }) {
+				return "none has arrived"
+			}
+			return ""
+		})
+	}
+
+	s.cutPower(strings.TrimSpace(s.skein("get", "pods", "-n", "shop", "-l", "app=db", "-o", "jsonpath={.items[0].spec.nodeName}")))
+	awaitMessage("firing")
+	s.lab.lab("heal")
+	awaitMessage("resolved")
+	s.awaitSteady()
+}
+
 func TestShopUpdateFromDashboard(t *testing.T) {
 	s := openUpdatedShop(t, updatedShopOptions{nodes: 3, update: "notify"})
 	awaitHistory := func(pattern string) { s.awaitText(pattern, "rollout", "history", "-p", "shop") }
 	s.publish(2, "crashes")
 
+	s.skein("run", "status-page", "--image", "skein/demo:v1", "--replicas", "2")
+	s.skein("backup", "create", t.TempDir(), "--no-encryption")
+	s.loseAndHealDatabaseNode()
+
 	b := newTab(t)
-	b.do(chromedp.Navigate(s.startProxy()))
+	b.do(chromedp.EmulateViewport(1280, 900), chromedp.Navigate(s.startProxy()))
+	b.awaitIn("#incident", "over after")
+	b.awaitIn("#incident", "shop")
+	b.awaitIn("#applications", "status-page")
+	b.await(`/just now|m ago/.test(document.querySelector("#projects").innerText)`, "true")
 	b.awaitIn("#projects", "Available")
 	b.awaitIn("#projects", "Yes")
 	b.screenshot("overview")
@@ -78,7 +107,7 @@ func TestShopUpdateFromDashboard(t *testing.T) {
 	viewer := newTab(t)
 	viewer.do(chromedp.Navigate(link))
 	viewer.click("#projects th a")
-	viewer.awaitIn("#answers", "Available")
+	viewer.awaitIn("#answers", "Skipped")
 	viewer.await(`document.querySelector("[data-action]")`, "null")
 	for _, do := range []string{"update", "undo-code", "undo-data"} {
 		const post = `fetch("action?ns=shop&do=DO&build=" + document.documentElement.dataset.build, {method: "POST", body: new URLSearchParams()})`
@@ -89,7 +118,7 @@ func TestShopUpdateFromDashboard(t *testing.T) {
 	t.Log("on a phone, a good update is installed and undone")
 	b.do(chromedp.EmulateViewport(375, 800))
 	s.publish(3, "good")
-	b.await(`document.querySelector("#updates").innerText.includes("failed")`, "false")
+	b.awaitIn("#answers", "Available")
 	b.act("try-update", "shop:latest", "Install this update now?")
 	awaitHistory(`(?m)^4 .*succeeded`)
 	s.awaitSteady()

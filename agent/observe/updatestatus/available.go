@@ -19,7 +19,7 @@ func Read(store object.Getter, namespace string) (*release.Updates, error) {
 func Available(namespace string, tag *release.Tag) string {
 	c := tag.Available
 	text := "an update is available for project " + namespace + "; " + Printable(imageName(tag.Reference, c.Digest)) + " " + Outlook(c)
-	if c.Reason != "" {
+	if c.Reason != "" && c.State != release.CandidateInstalling {
 		text += ": " + Printable(c.Reason)
 	}
 	if c.Hint != "" {
