@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -85,4 +86,70 @@ func TestPowerCutSendsOneMessage(t *testing.T) {
 		contains(l, "the message", firing.Text(), want)
 	}
 	contains(l, "the resolution", resolved.Text(), "project blog recovered")
+}
+
+// fragileProject takes the command of its migration. Its services crash while /data/broken exists.
+const fragileProject = `
+name: shop
+services:
+  migrate:
+    image: shell:1
+    command: [sh, -c, %q]
+    volumes: [data:/data]
+  web: &service
+    image: shell:1
+    restart: always
+    command: [sh, -c, "until test -e /data/broken; do sleep 1; done; exit 1"]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    volumes: [data:/data]
+  worker: *service
+volumes:
+  data: {x-skein: {mirrored: true, size: 64M, writers: many}}
+`
+
+// TestOnlyFailureAfterTrialNotifies checks that a long trial that is undone sends nothing, and that two
+// services that fail after the next trial send one message.
+func TestOnlyFailureAfterTrialNotifies(t *testing.T) {
+	l := startShellLab(t)
+	file := filepath.Join(l.TempDir(), "compose.yaml")
+	setMigration := func(command string) { l.check(os.WriteFile(file, fmt.Appendf(nil, fragileProject, command), 0o600)) }
+	setMigration("true")
+	l.skein("apply", "-f", file, "--timeout", mirrorTimeout.String())
+	l.awaitProblems(mirrorTimeout)
+	_, received := l.receiveNotifications("n2")
+
+	setMigration("sleep 75; exit 1")
+	l.expectError(4, "no acknowledged write was lost", "apply", "--trial", "-f", file)
+	status := l.show("status", "--check", "-n", "shop")
+	contains(l, "status", status, "the trial of project shop failed and was undone")
+	if strings.Contains(status, "not rolled back") {
+		t.Errorf("status warns about the data:\n%s", status)
+	}
+
+	l.await(time.Minute, "the release of the undo to end", func() string {
+		if text := l.skein("status"); strings.Contains(text, "is applying") {
+			return text
+		}
+		return ""
+	})
+	setMigration("echo migrated")
+	l.skein("apply", "--trial", "-f", file)
+	l.show("rollout", "history", "-p", "shop")
+	l.skein("exec", "deploy/web", "-n", "shop", "--", "sh", "-c", "echo >/data/broken")
+	l.await(3*time.Minute, "a notification", func() string {
+		if len(received()) == 0 {
+			return "got none"
+		}
+		return ""
+	})
+	time.Sleep(15 * time.Second) // for another sample
+
+	firing := received()[0]
+	t.Logf("%s\n%s", firing.Title(), firing.Text())
+	for _, want := range []string{"shop/web", "shop/worker", "Run: skein rollout undo --data", "sets aside everything written to data"} {
+		contains(l, "the message", firing.Text(), want)
+	}
+	if all := received(); len(all) != 1 {
+		t.Errorf("got the messages %+v, want one", all)
+	}
 }

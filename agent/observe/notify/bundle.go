@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -82,6 +83,29 @@ func (p *Problem) asPartOf(main *Problem) string {
 		return text
 	}
 	return text + ` (run "` + p.Remedy + `")`
+}
+
+// relatedLines lists the parts of p's message and their effects. A chat may cut off the end, so the
+// notices come last: they need no action, and the impacts mention them.
+func relatedLines(p *Problem, parts []*Problem, effectsOf map[string][]string) (lines []string) {
+	var notices []string
+	effects := effectsOf[p.ID]
+	for _, part := range parts {
+		if part.Notice {
+			notices = append(notices, part.asPartOf(p))
+		} else {
+			lines = append(lines, part.asPartOf(p))
+		}
+		effects = slices.Concat(effects, effectsOf[part.ID])
+	}
+
+	for _, text := range effects[:min(len(effects), maxEffects)] {
+		lines = append(lines, delivery.Line(text, maxLine))
+	}
+	if more := len(effects) - maxEffects; more > 0 {
+		lines = append(lines, fmt.Sprintf(`and %d more (see "skein status")`, more))
+	}
+	return append(lines, notices...)
 }
 
 // addPart records that the incident main has reported p. The entry is a notice that has been sent, so

@@ -203,18 +203,7 @@ func (t *tracker) open(p *Problem, since time.Time, s sample, parts []*Problem, 
 	for _, line := range p.Log[max(0, len(p.Log)-maxLogLines):] {
 		in.Log = append(in.Log, delivery.Line(line, maxLogLine))
 	}
-
-	effects := effectsOf[p.ID]
-	for _, part := range parts {
-		in.Effects = append(in.Effects, part.asPartOf(p))
-		effects = slices.Concat(effects, effectsOf[part.ID])
-	}
-	for _, text := range effects[:min(len(effects), maxEffects)] {
-		in.Effects = append(in.Effects, delivery.Line(text, maxLine))
-	}
-	if more := len(effects) - maxEffects; more > 0 {
-		in.Effects = append(in.Effects, fmt.Sprintf(`and %d more (see "skein status")`, more))
-	}
+	in.Effects = relatedLines(p, parts, effectsOf)
 
 	t.incidents = append(t.incidents, in)
 	for _, part := range parts {
