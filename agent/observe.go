@@ -148,8 +148,9 @@ func (a *Agent) problems(ctx context.Context) ([]notify.Problem, error) {
 		out = append(out, notifiable(p))
 	}
 	for _, p := range o.Expected {
-		p.Transient = true
-		out = append(out, notifiable(p))
+		expected := notifiable(p)
+		expected.Expected = true
+		out = append(out, expected)
 	}
 	for _, p := range o.EarlyProblems {
 		early := notifiable(p)

@@ -45,6 +45,8 @@ type Problem struct {
 	Notice bool
 	// Early is set if the problem may be reported only in the message about a related one.
 	Early bool
+	// Expected is set if the problem only keeps its incident open, if it has one.
+	Expected bool
 }
 
 // Consensus provides the replicated state and commits changes to it.

@@ -471,3 +471,21 @@ func TestNoticeIsSentOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestPlannedPauseNeitherBeginsNorEndsIncident(t *testing.T) {
+	inWorld(t, func(w *world) {
+		paused := webDown
+		paused.Expected = true
+		w.addTarget("ok", delivery.Webhook)
+		w.start("n1", lead)
+		w.pass(5*time.Minute, paused)
+
+		failed := time.Now()
+		w.pass(2*time.Minute, webDown)
+		w.pass(5*time.Minute, paused)
+		w.pass(2*time.Minute, webDown)
+		if since := w.want("firing web")[0].Since; since.Before(failed) {
+			t.Errorf("the incident began at %v, want no earlier than %v", since, failed)
+		}
+	})
+}

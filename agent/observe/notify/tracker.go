@@ -130,7 +130,8 @@ func (t *tracker) seeAll(s sample, open map[string]bool) (waiting unreported) {
 	seen := map[string]bool{}
 	for i := range s.problems {
 		p := &s.problems[i]
-		if seen[p.ID] {
+		ignored := p.Expected && !open[p.ID]
+		if ignored || seen[p.ID] {
 			continue
 		}
 		seen[p.ID] = true
