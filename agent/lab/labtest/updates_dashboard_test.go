@@ -3,6 +3,7 @@
 package labtest
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -55,7 +56,7 @@ func (b tab) act(button, plan, question string) {
 func (s *updatedShop) loseAndHealDatabaseNode() {
 	awaitMessage := func(status string) {
 		s.await(updateTimeout, "a notification that is "+status, func() string {
-			if !slices.ContainsFunc(s.notifications(), func(m delivery.Message) bool { return string(m.Status) == status }) {
+			if !slices.ContainsFunc(s.notifications(), func(m delivery.Message) bool { return m.Status == status }) {
 				return "none has arrived"
 			}
 			return ""
@@ -75,7 +76,9 @@ func TestShopUpdateFromDashboard(t *testing.T) {
 	s.publish(2, "crashes")
 
 	s.skein("run", "status-page", "--image", "skein/demo:v1", "--replicas", "2")
-	s.skein("backup", "create", t.TempDir(), "--no-encryption")
+	passphrase := filepath.Join(t.TempDir(), "backup.pass")
+	s.check(os.WriteFile(passphrase, []byte(rand.Text()), 0o600))
+	s.skein("backup", "create", t.TempDir(), "--passphrase-file", passphrase)
 	s.loseAndHealDatabaseNode()
 
 	b := newTab(t)
