@@ -55,7 +55,7 @@ func (s *Server) export(ctx context.Context, namespace string, data dataExport, 
 	}
 	for _, t := range trials {
 		if t.Closed {
-			inv.withhold(t, allowsIncomplete(data))
+			inv.withhold(t)
 		}
 	}
 	exportData := s.exportAvailable

@@ -49,14 +49,15 @@ func (inv *inventory) addHostPath(path string, user object.Object) {
 
 // requireAll returns an error if any data is unavailable.
 func (inv *inventory) requireAll(data dataExport) error {
-	if len(inv.problems) == 0 {
+	problems := slices.Concat(inv.withheld, inv.problems)
+	if len(problems) == 0 {
 		return nil
 	}
 	var reasons []string
-	for _, p := range inv.problems {
+	for _, p := range problems {
 		reasons = append(reasons, p.GetReason())
 	}
-	hint := inv.problems[0].GetHint()
+	hint := problems[0].GetHint()
 	if _, ok := data.(archiveExport); ok {
 		hint += "; a backup with --incremental saves everything else"
 	}

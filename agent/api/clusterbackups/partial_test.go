@@ -51,6 +51,7 @@ type partialBackup struct {
 	*world
 	strict  bool
 	waiting func(reason string)
+	sent    *strings.Builder // receives the chunks of all parts; may be nil
 }
 
 func (p partialBackup) create() (*clusterbackup.Record, *clusterbackup.Contents, error) {
@@ -76,6 +77,9 @@ func (p partialBackup) create() (*clusterbackup.Record, *clusterbackup.Contents,
 		stream.CloseSend()
 		for {
 			m, err := stream.Receive()
+			if p.sent != nil {
+				p.sent.Write(m.GetChunk())
+			}
 			if err == nil {
 				err = send(m)
 			}

@@ -11,12 +11,11 @@ import (
 )
 
 // withhold removes the namespace of a stuck trial from a backup, because its objects and data may still
-// be undone. If the backup can be incomplete, it lists the claims as missing, so that retention keeps the
-// last backup that has them.
-func (inv *inventory) withhold(t *trialwait.Trial, asMissing bool) {
+// be undone. It lists the claims as missing, so that retention keeps the last backup that has them.
+func (inv *inventory) withhold(t *trialwait.Trial) {
 	missing := &skeinv1.ExportMissing{Namespace: t.Project, Reason: t.Reason(), Hint: t.Hint()}
 	for _, claim := range inv.claims {
-		if asMissing && claim.Namespace == t.Project {
+		if claim.Namespace == t.Project {
 			missing.Claims = append(missing.Claims, claim.Name)
 		}
 	}

@@ -24,15 +24,16 @@ func TestBackupOmitsStuckTrial(t *testing.T) {
 	w.MustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: unrelated}}\n---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: undecided, namespace: shop}}")
 	w.PutTrial("shop", stuckTrial())
 
-	b := w.mustExport("")
-	if objects := string(b.objects); !strings.Contains(objects, "unrelated") || strings.Contains(objects, "undecided") {
-		t.Errorf("want only the objects of other namespaces, got:\n%s", objects)
-	}
-	if len(b.groups) > 0 || !strings.Contains(b.warnings, "namespace shop is not in the backup") {
-		t.Errorf("got the volumes %v and the warnings %q", b.groups, b.warnings)
+	// An archive cannot be marked as incomplete, so retention would keep it instead of a complete one.
+	if _, err := w.export(""); !strings.Contains(fmt.Sprint(err), "cannot create a complete backup: project shop is closed") {
+		t.Errorf("an archive backup returned %v, want a refusal", err)
 	}
 
-	record, _ := partialBackup{world: w}.mustCreate()
+	var sent strings.Builder
+	record, _ := partialBackup{world: w, sent: &sent}.mustCreate()
+	if objects := sent.String(); !strings.Contains(objects, "unrelated") || strings.Contains(objects, "undecided") {
+		t.Errorf("want only the objects of other namespaces, got:\n%s", objects)
+	}
 	if len(record.Claims) != 0 || len(record.Missing) != 2 {
 		t.Errorf("an incremental backup has %d claims and lacks %d, want it to lack both", len(record.Claims), len(record.Missing))
 	}
