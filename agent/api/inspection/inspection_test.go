@@ -169,14 +169,14 @@ func TestPagesReportsTheWorstReplicaAfterRedirects(t *testing.T) {
 			return &skeinv1.RequestPageResponse{}
 		}
 
-		got, err := p.Pages(t.Context(), "default")
+		got, err := p.Pages(t.Context(), "default", nil)
 		if !slices.Equal(got, []release.Page{{Address: "shop.test/", Service: "web", Status: want}}) {
 			t.Errorf("after a redirect to %s, Pages = %v, %v, want status %d", location, got, err, want)
 		}
 	}
 
 	p.runPod("web-3", "down")
-	for _, err := range []error{apitest.ErrorOf(p.Pages(t.Context(), "default")), apitest.ErrorOf(p.Ports(t.Context(), "default"))} {
+	for _, err := range []error{apitest.ErrorOf(p.Pages(t.Context(), "default", nil)), apitest.ErrorOf(p.Ports(t.Context(), "default"))} {
 		if fmt.Sprint(err) != "node down is not responding" {
 			t.Errorf("got %v, want an error that names the node", err)
 		}
@@ -202,7 +202,7 @@ func TestPagesSendsWhatTheRouterWould(t *testing.T) {
 			return &skeinv1.RequestPageResponse{Status: 200}
 		}
 
-		_, err := p.Pages(t.Context(), "default")
+		_, err := p.Pages(t.Context(), "default", nil)
 		got := fmt.Sprintf("%s:%d%s %t %t", r.GetHost(), r.GetPort(), r.GetUri(), r.GetTls(), r.GetHttp2())
 		forwarded := r.GetHeaders()["X-Forwarded-Proto"] + "://" + r.GetHeaders()["X-Forwarded-Host"]
 		if got != want || forwarded != "https://shop.test" {
@@ -274,5 +274,40 @@ func TestOnlyVotersInspect(t *testing.T) {
 		if connect.CodeOf(err) != connect.CodePermissionDenied {
 			t.Errorf("got %v, want PermissionDenied", err)
 		}
+	}
+}
+
+func TestPagesIncludesPublishedWebPorts(t *testing.T) {
+	p := newProject(t)
+	p.putSite(route.Rule{Path: "/", Type: route.Prefix})
+	publish := func(name string, port int32) {
+		p.runPod(name, "n1", func(pod *corev1.Pod) {
+			ports := []networking.PodPort{{Name: networking.PublishedPortName(name, "tcp"), Protocol: corev1.ProtocolTCP, Number: port}}
+			pod.Annotations = map[string]string{networking.AnnotationPodPorts: networking.FormatPodPorts(ports)}
+		})
+	}
+	publish("web-1", 8080)
+	publish("blog-1", 80)
+	publish("db-1", 3306)
+	publish("fpm-1", 9000)
+	p.runPod("admin-1", "n1", func(pod *corev1.Pod) {
+		pod.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 3000, HostPort: 81, Protocol: corev1.ProtocolTCP}}
+	})
+
+	statuses := map[int32]int32{80: 200, 3000: 200, 8080: 200}
+	p.serve = func(req *skeinv1.RequestPageRequest) *skeinv1.RequestPageResponse {
+		return &skeinv1.RequestPageResponse{Status: statuses[req.GetPort()]}
+	}
+	before, err := p.Pages(t.Context(), "default", nil)
+	if want := "[{shop.test/ web 200} {admin:3000/ admin 200} {blog:80/ blog 200} {fpm:9000/ fpm 0}]"; fmt.Sprint(before) != want {
+		t.Errorf("the baseline is %v (%v), want %s", before, err, want)
+	}
+
+	publish("added-1", 8883)
+	statuses[80] = 500
+	statuses[3000] = 400
+	after, err := p.Pages(t.Context(), "default", &release.Inspection{Pages: before})
+	if want := "[{shop.test/ web 200} {admin:3000/ admin 200} {blog:80/ blog 500}]"; fmt.Sprint(after) != want {
+		t.Errorf("the new version has %v (%v), want %s", after, err, want)
 	}
 }

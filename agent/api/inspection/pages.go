@@ -26,11 +26,14 @@ const (
 )
 
 // Pages requests each front page from every running replica, and returns the worst status of each.
-// It omits the pages of services that do not run.
-func (s *Server) Pages(ctx context.Context, namespace string) ([]release.Page, error) {
+// It omits the pages of services that do not run. baseline is nil for the earlier version.
+func (s *Server) Pages(ctx context.Context, namespace string, baseline *release.Inspection) ([]release.Page, error) {
 	fronts, err := s.frontPages(namespace)
 	if err != nil {
 		return nil, err
+	}
+	if baseline != nil {
+		fronts = slices.DeleteFunc(fronts, func(front frontPage) bool { return !front.canFail(baseline) })
 	}
 
 	var mu sync.Mutex
@@ -38,7 +41,7 @@ func (s *Server) Pages(ctx context.Context, namespace string) ([]release.Page, e
 	statuses := make([][]int, len(fronts))
 	group, ctx := errgroup.WithContext(ctx)
 	for i, front := range fronts {
-		pages[i] = release.Page{Address: front.url.Host + front.url.Path, Service: serviceOf(front.endpoints[0].pod)}
+		pages[i] = release.Page{Address: front.address, Service: serviceOf(front.endpoints[0].pod)}
 		for replica := range front.endpoints {
 			group.Go(func() error {
 				status, err := s.visit(ctx, front, replica)
@@ -58,8 +61,24 @@ func (s *Server) Pages(ctx context.Context, namespace string) ([]release.Page, e
 		if !slices.Contains(statuses[i], 0) {
 			pages[i].Status = slices.Max(statuses[i])
 		}
+
+		// A new version may reject the guessed host name, and still serve its own.
+		rejectsHost := pages[i].Status == http.StatusBadRequest || pages[i].Status == http.StatusMisdirectedRequest
+		if baseline != nil && fronts[i].guessed && rejectsHost {
+			pages[i].Status = http.StatusOK
+		}
 	}
 	return pages, nil
+}
+
+// canFail reports whether a page can show a new error. One without a response would only prolong the pause.
+func (p frontPage) canFail(baseline *release.Inspection) bool {
+	for _, before := range baseline.Pages {
+		if before.Address == p.address {
+			return before.Status != 0
+		}
+	}
+	return !p.guessed
 }
 
 // visit returns the status of a front page from one replica, after the redirects within the site.

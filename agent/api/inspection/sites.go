@@ -43,12 +43,18 @@ type hop struct {
 // A frontPage is the shortest path of a rule.
 type frontPage struct {
 	hop
-	site *site
+	site    *site
+	address string // see release.Page
+	guessed bool   // it is that of a published port, whose protocol and host name are unknown
 }
 
 // frontPages returns the front pages that a project's running Pods serve, shortest path first.
 func (s *Server) frontPages(namespace string) (pages []frontPage, _ error) {
-	sites, err := s.sitesOf(namespace)
+	pods, err := s.runningPods(namespace)
+	if err != nil {
+		return nil, err
+	}
+	sites, err := s.sitesOf(namespace, pods)
 	if err != nil {
 		return nil, err
 	}
@@ -59,21 +65,18 @@ func (s *Server) frontPages(namespace string) (pages []frontPage, _ error) {
 			first := site.resolve(site.frontURL(&site.spec.Rules[i]))
 			if len(first.endpoints) > 0 && !seen[*first.url] {
 				seen[*first.url] = true
-				pages = append(pages, frontPage{first, site})
+				pages = append(pages, frontPage{hop: first, site: site, address: first.url.Host + first.url.Path})
 			}
 		}
 	}
 	slices.SortStableFunc(pages, func(a, b frontPage) int { return cmp.Compare(len(a.url.Path), len(b.url.Path)) })
+	pages = append(pages, publishedPages(pods, pages)...)
 	return pages[:min(len(pages), maxPages)], nil
 }
 
 // sitesOf returns the hosts of a namespace's Ingresses, sorted by name.
-func (s *Server) sitesOf(namespace string) (sites []*site, _ error) {
+func (s *Server) sitesOf(namespace string, pods []*corev1.Pod) (sites []*site, _ error) {
 	store := s.Cfg.Consensus.Store()
-	pods, err := s.runningPods(namespace)
-	if err != nil {
-		return nil, err
-	}
 
 	var hosts []string
 	for _, row := range store.List(object.KindIngress, namespace, "") {

@@ -144,7 +144,8 @@ func (o *observer) judgeDeployment(status *plan.Status, s *release.Step, row *de
 	hasOthers := slices.ContainsFunc(pods, func(pod *corev1.Pod) bool {
 		return object.DeploymentOf(pod) == d.Name && !slices.Contains(own, pod) && o.mayRun(pod)
 	})
-	status.Available = len(own) == int(want) && d.Status.AvailableReplicas == want && !hasOthers && allUp(own)
+	status.Ready = len(own) == int(want) && !hasOthers && allUp(own)
+	status.Available = status.Ready && d.Status.AvailableReplicas == want
 	failed := progress.Reason == apps.ReasonRevFailed || progress.Reason == apps.ReasonProgressDeadline
 	mayRecover := !s.NewProgram && (len(s.Files) > 0 || s.Revive) // the revision has failed before this step
 

@@ -37,8 +37,9 @@ type phaseMemory struct {
 	retried bool // see release.Trial
 	start   time.Time
 
-	pulled bool
-	judge  *judge.Judge
+	pulled   bool
+	runPolls int // see maxRunPolls
+	judge    *judge.Judge
 }
 
 // ensureTrialRunner starts the runner of a History's active trial, unless it exists.

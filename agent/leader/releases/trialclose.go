@@ -63,6 +63,7 @@ func (r *trialRunner) prepare(ctx context.Context, h *history) (time.Duration, e
 	return 0, r.edit(ctx, func(t *release.Trial) {
 		enterPhase(t, release.TrialHolding)
 		t.Baseline = baseline
+		t.Exited = exitedServices(in.Seen) // one may have finished since the request
 		t.Term = r.termID()
 		t.Paused = r.term.Now().UTC()
 	})
@@ -108,6 +109,9 @@ func (r *trialRunner) whyBusy(ctx context.Context, h *history, in plan.Input) st
 		if object.KindOf(w).Name == object.KindJob && !plan.HasEnded(w) {
 			return "service " + plan.ServiceOf(w) + " has not finished"
 		}
+		if seen := in.Seen[plan.ServiceOf(w)]; seen.Ready && !seen.Available {
+			return "service " + plan.ServiceOf(w) + " has only just started"
+		}
 	}
 	for _, pod := range r.projectPods() {
 		isTask := pod.OwnerKind == object.KindJob || pod.Owner == ""
@@ -124,7 +128,7 @@ func (r *trialRunner) takeBaseline(ctx context.Context, h *history, live plan.Ob
 	if err != nil {
 		return baseline, err
 	}
-	baseline.Pages, err = r.pages(ctx)
+	baseline.Pages, err = r.pages(ctx, nil)
 	if err != nil || h.Trial.Unattended {
 		return baseline, err
 	}

@@ -24,7 +24,8 @@ type Inspector interface {
 	// choose, and those that are open only on loopback.
 	Ports(ctx context.Context, namespace string) (map[string][]int32, error)
 	// Pages requests the front page of each site. It returns an error only if it cannot ask a node.
-	Pages(ctx context.Context, namespace string) ([]release.Page, error)
+	// baseline is nil for the earlier version.
+	Pages(ctx context.Context, namespace string, baseline *release.Inspection) ([]release.Page, error)
 	// LastLog returns the last few lines that a service has logged, shortened and printable. It prefers
 	// a container that has failed.
 	LastLog(ctx context.Context, namespace, service string) []string

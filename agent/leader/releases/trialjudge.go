@@ -17,6 +17,8 @@ const (
 	nodeTimeout   = 3 * time.Second
 	// crashMargin is how much longer than a crashed version the earlier one is watched.
 	crashMargin = time.Second
+	// maxRunPolls limits the wait for the end of the run once the earlier version is up.
+	maxRunPolls = 10
 )
 
 // judgeNew follows the start of the new version, and records the verdict.
@@ -109,6 +111,12 @@ func (r *trialRunner) judgeEarlier(ctx context.Context, h *history) (time.Durati
 		return nextCheck(result), nil
 	}
 
+	// The run needs one more step. After the trial, it would apply its own, slower checks.
+	if result.Verdict == release.VerdictPassed && h.Run.Active() && r.phase.runPolls < maxRunPolls {
+		r.phase.runPolls++
+		return startInterval, nil
+	}
+
 	return 0, r.change(ctx, func(h *history) error {
 		r.recordRecovery(h, result)
 		return nil
@@ -166,6 +174,9 @@ func (r *trialRunner) judgeVersion(ctx context.Context, h *history, settle time.
 		return judge.Result{}, err
 	}
 	result := r.phase.judge.Observe(seen)
+	if err := r.replacePods(ctx, result.Replace); err != nil {
+		return result, err
+	}
 
 	up := slices.Clone(t.Up)
 	for _, s := range seen.Services {
@@ -181,6 +192,16 @@ func (r *trialRunner) judgeVersion(ctx context.Context, h *history, settle time.
 		t.Up = up
 		t.Waiting = waiting
 	})
+}
+
+func (r *trialRunner) replacePods(ctx context.Context, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	_, err := r.stopPods(ctx, "to start it again, now that the other services are up", func() []*cache.Pod {
+		return slices.DeleteFunc(r.projectPods(), func(pod *cache.Pod) bool { return !slices.Contains(names, pod.Key.Name) })
+	})
+	return err
 }
 
 // detailDelay is how long a start may take before the trial shows why each service is not up.
@@ -209,7 +230,7 @@ func (r *trialRunner) observeVersion(ctx context.Context, h *history) (seen judg
 	// A slow front page must not count toward the settling time, because no restart shows meanwhile.
 	seen.Elapsed = time.Since(r.phase.start)
 	if callErr == nil && judge.AllUp(seen.Services) {
-		seen.Pages, callErr = r.pages(ctx)
+		seen.Pages, callErr = r.pages(ctx, &h.Trial.Baseline)
 	}
 	if callErr != nil {
 		seen.Incomplete = "cannot examine the services: " + callErr.Error()
@@ -225,9 +246,9 @@ func (r *trialRunner) ports(ctx context.Context) (ports map[string][]int32, err 
 	return ports, err
 }
 
-func (r *trialRunner) pages(ctx context.Context) (pages []release.Page, err error) {
+func (r *trialRunner) pages(ctx context.Context, baseline *release.Inspection) (pages []release.Page, err error) {
 	err = r.call(ctx, pageTimeout, func(ctx context.Context, namespace string) (err error) {
-		pages, err = r.cfg.Inspector().Pages(ctx, namespace)
+		pages, err = r.cfg.Inspector().Pages(ctx, namespace, baseline)
 		return err
 	})
 	return pages, err

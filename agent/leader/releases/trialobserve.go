@@ -63,18 +63,21 @@ func (o *observer) examine(s *judge.Service, t *release.Trial, step *release.Ste
 	mayExit := step.IsJob() || step.New || slices.Contains(t.Exited, s.Name)
 	for _, pod := range pods {
 		addExits(s, pod)
-		if reason := whyBroken(pod, mayExit); reason != "" {
-			s.Broken = true
-			s.Waiting = clip(reason)
-		}
+		addFailure(s, pod, mayExit)
 	}
 
 	template, _ := object.PodTemplateOf(workload)
 	expected := t.Baseline.Ports[s.Name]
 	s.Checked = podspec.Probed(template.Spec) || len(expected) > 0
 	closed := slices.IndexFunc(expected, func(port int32) bool { return !slices.Contains(open, port) })
+	s.Listening = closed < 0
+	s.ProbeInterval = probeInterval(template.Spec)
+	if s.Unhealthy && workload.GetAnnotations()[object.AnnotationFailureAction] == object.FailureActionRollback {
+		s.Broken = true
+	}
+
 	switch {
-	case s.Broken:
+	case s.Waiting != "":
 	case step.IsJob() && status.Health != plan.Healthy && !s.Blocked:
 		s.Waiting = "it has not finished"
 	case !hasAllPods(workload, status, pods):
@@ -108,29 +111,40 @@ func hasAllPods(workload object.Object, status plan.Status, pods []*corev1.Pod) 
 	return isCurrent && len(running) >= want && allUp(running)
 }
 
-// whyBroken returns why a Pod will not become ready by itself, or "".
-func whyBroken(pod *corev1.Pod, mayExit bool) string {
-	if core.PodFinished(pod) {
-		return "" // its controller decides
-	}
-
+// addFailure adds the reason why a Pod may not become ready by itself, if any.
+func addFailure(s *judge.Service, pod *corev1.Pod, mayExit bool) {
 	ready := core.PodCondition(pod, corev1.PodReady)
-	if ready.Reason == reasonUnhealthy {
-		return "its health check fails: " + ready.Message
+	switch {
+	case s.Broken:
+	case core.PodFinished(pod): // its controller decides
+	case ready.Reason == reasonUnhealthy:
+		s.Unhealthy = true
+		s.Waiting = clip("its health check fails: " + ready.Message)
+	case core.ProblemOf(pod).Reason == core.ReasonStartError:
+		s.Broken = true
+		s.Waiting = clip(core.WhyNotReady(pod))
+	case ready.Reason == reasonStopped:
+		s.Stopped = append(s.Stopped, pod.Name)
+		s.Waiting = clip(core.WhyNotReady(pod))
+	case hasExited(pod) && !mayExit:
+		s.Broken = true
+		s.Waiting = "it has exited"
 	}
-	if ready.Reason == reasonStopped || core.ProblemOf(pod).Reason == core.ReasonStartError {
-		return core.WhyNotReady(pod)
+}
+
+// probeInterval returns the longest interval of a Pod's health checks.
+func probeInterval(spec *corev1.PodSpec) (interval time.Duration) {
+	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
+		if c.ReadinessProbe != nil {
+			interval = max(interval, time.Duration(c.ReadinessProbe.PeriodSeconds)*time.Second)
+		}
 	}
-	if hasExited(pod) && !mayExit {
-		return "it has exited"
-	}
-	return ""
+	return interval
 }
 
 // addExits counts the exits of a Pod's containers, except successful ones without a restart.
 func addExits(s *judge.Service, pod *corev1.Pod) {
-	for i := range pod.Status.ContainerStatuses {
-		c := &pod.Status.ContainerStatuses[i]
+	for _, c := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
 		last := cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated)
 		if last == nil {
 			continue
@@ -138,8 +152,12 @@ func addExits(s *judge.Service, pod *corev1.Pod) {
 
 		s.Exits += int(c.RestartCount)
 		completed := c.State.Terminated != nil && last.ExitCode == 0
+		if completed && c.RestartCount == 0 {
+			continue
+		}
 		if c.State.Running == nil && !completed {
 			s.Exits++
+			s.Crashed = true
 		}
 		s.LastExit = clip("container " + c.Name + " exited " + core.DescribeExit(last))
 		s.Lifetime = max(last.FinishedAt.Sub(last.StartedAt.Time), time.Second) // the times are whole seconds

@@ -85,6 +85,26 @@ func (c *Controller) trialClaims(namespace string, d *draft, newClaims []string)
 			claims = append(claims, name)
 		}
 	}
+	if len(claims) == 0 {
+		return nil, nil
+	}
+	return c.withReadOnlyClaims(namespace, claims, mounted)
+}
+
+// withReadOnlyClaims adds the other mounted claims that are mirrored. They return to the snapshot too,
+// so nothing outside the project may write to them meanwhile.
+func (c *Controller) withReadOnlyClaims(namespace string, claims []string, mounted map[string]bool) ([]string, error) {
+	for _, name := range slices.Sorted(maps.Keys(mounted)) {
+		pv, err := c.volumeOf(namespace, name)
+		if err != nil {
+			return nil, err
+		}
+
+		mirrored := pv != nil && storage.IsManaged(pv) && storage.OwnershipOf(pv).Mirrored
+		if mirrored && !slices.Contains(claims, name) {
+			claims = append(claims, name)
+		}
+	}
 	return claims, nil
 }
 
@@ -166,7 +186,7 @@ func whyUnhealthy(in plan.Input) string {
 		case object.KindOf(w).Name == object.KindJob:
 		case isDeployment && d.Spec.Paused:
 			return "the rollout of service " + name + " is paused"
-		case !seen.Available, failed:
+		case !seen.Available && !seen.Ready, failed:
 			return "service " + name + " is not available: " + seen.Reason
 		}
 	}

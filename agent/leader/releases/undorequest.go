@@ -61,6 +61,9 @@ func (c *Controller) Undo(ctx context.Context, req UndoRequest) (out *skeinv1.Un
 			out = req.GetConfirmed()
 			return nil
 		}
+		if h.Trial.Active() && h.Trial.ID == id { // acquire would take the request for the trial's own
+			return refuse("", "the request has the ID of the trial in progress")
+		}
 		blocked, err := c.acquire(key, claimant{id: id, user: req.User, withData: req.GetData()})
 		if err != nil {
 			return err

@@ -14,6 +14,9 @@ import (
 // blockedTimeout is how long a Pod may be unable to start for a reason other than its program.
 const blockedTimeout = 30 * time.Second
 
+// healthMargin is how long a program may need to become healthy once its ports are open.
+const healthMargin = 10 * time.Second
+
 // Rules are the conditions under which a version passes.
 type Rules struct {
 	Settle   time.Duration // for how long all checks must pass
@@ -34,6 +37,12 @@ type Service struct {
 	Blocked bool // a Pod cannot start
 	Broken  bool // it will not recover
 
+	Unhealthy     bool // its health check has used up its retries
+	Listening     bool // its earlier ports, if any, are open
+	ProbeInterval time.Duration
+
+	Stopped  []string // the Pods that have failed, and that their restart policy does not restart
+	Crashed  bool     // a container has exited, and does not run again yet
 	Exits    int
 	LastExit string
 	Lifetime time.Duration // of the container that has exited last
@@ -65,6 +74,8 @@ type Result struct {
 	CrashedAfter time.Duration
 	// Left is the rest of the settling time, while all checks pass.
 	Left time.Duration
+	// Replace lists the stopped Pods that get a second start.
+	Replace []string
 }
 
 // A Judge follows one start of a project.
@@ -76,10 +87,12 @@ type Judge struct {
 }
 
 type record struct {
-	exits   int
-	served  bool // it has been up while the services that it may need were up
-	strikes int  // exits while they were up
-	blocked stopwatch
+	exits    int
+	served   bool // it has been up while the services that it may need were up
+	strikes  int  // exits while they were up
+	blocked  stopwatch
+	able     stopwatch // since it has been listening while they were up
+	replaced []string  // see Result.Replace
 }
 
 // A stopwatch measures the time since its first reading.
@@ -100,15 +113,19 @@ func New(rules Rules) *Judge { return &Judge{rules: rules, services: map[string]
 
 // Observe takes the next observation into account.
 func (j *Judge) Observe(o Observation) Result {
+	var replace []string
 	for _, s := range o.Services {
-		if result := j.checkService(o, s); result.Verdict != "" {
+		result := j.checkService(o, s)
+		if result.Verdict != "" {
 			return result
 		}
+		replace = append(replace, result.Replace...)
 	}
 
 	result, waits := j.firstWait(o)
 	if waits {
 		j.passing = stopwatch{}
+		result.Replace = replace
 		return result
 	}
 
@@ -145,13 +162,16 @@ func (j *Judge) checkService(o Observation, s Service) Result {
 	}
 
 	crashes := exited && (r.served || r.strikes > 1)
+	unhealthy := r.staysUnhealthy(s, supported, o.Elapsed)
 	switch {
-	case s.Broken:
+	case s.Broken, unhealthy:
 		return failure(s, s.Waiting)
 	case crashes:
 		return failure(s, s.LastExit)
 	case s.Blocked && r.blocked.read(o.Elapsed) >= blockedTimeout:
 		return Result{Verdict: release.VerdictAborted, Service: s.Name, Reason: "service " + s.Name + " cannot start: " + s.Waiting}
+	case supported && len(s.Stopped) > 0:
+		return r.replaceOnce(s)
 	}
 
 	if supported && s.Up() && s.Checked {
@@ -160,16 +180,41 @@ func (j *Judge) checkService(o Observation, s Service) Result {
 	return Result{}
 }
 
+// staysUnhealthy reports whether a health check still fails after it has had the chance to pass. A
+// program may migrate its data, or wait for its database, for longer than the check allows.
+func (r *record) staysUnhealthy(s Service, supported bool, now time.Duration) bool {
+	if !s.Begun || !s.Listening || !supported {
+		r.able = stopwatch{}
+		return s.Unhealthy && r.served
+	}
+
+	checkedSince := r.able.read(now) >= s.ProbeInterval+healthMargin
+	return s.Unhealthy && (checkedSince || r.served)
+}
+
+// replaceOnce gives stopped Pods one more start. They may have used up their restarts while the other
+// services were starting.
+func (r *record) replaceOnce(s Service) Result {
+	if r.replaced == nil {
+		r.replaced = s.Stopped
+	}
+	if slices.ContainsFunc(s.Stopped, func(pod string) bool { return !slices.Contains(r.replaced, pod) }) {
+		return failure(s, s.Waiting)
+	}
+	return Result{Replace: s.Stopped}
+}
+
 func failure(s Service, reason string) Result {
 	return Result{Verdict: release.VerdictFailed, Service: s.Name, Reason: "service " + s.Name + " failed: " + reason, CrashedAfter: s.Lifetime}
 }
 
 // isSupported reports whether none of the services that s may need is still starting. Files often omit
-// depends_on, so those are all that do not depend on s. One that crashes too is not waited for.
+// depends_on, so those are all that do not depend on s. One that fails too is not waited for.
 func isSupported(all []Service, s Service) bool {
 	return !slices.ContainsFunc(all, func(other Service) bool {
 		mayBeNeeded := other.Name != s.Name && !slices.Contains(other.Upstream, s.Name)
-		starting := other.Begun && !other.Up() && other.Exits == 0
+		servesErrors := other.Unhealthy && other.Listening
+		starting := other.Begun && !other.Up() && !other.Crashed && !servesErrors
 		return mayBeNeeded && starting
 	})
 }

@@ -18,8 +18,15 @@ type scene struct {
 func TestJudge(t *testing.T) {
 	crash := func(s *Service, exits int) {
 		s.Exits = exits
+		s.Crashed = exits > 0
 		s.LastExit = "exit code 1"
 		s.Waiting = "it is restarting"
+	}
+	failCheck := func(s *Service, listening bool) {
+		s.Unhealthy = true
+		s.Listening = listening
+		s.ProbeInterval = 30 * time.Second
+		s.Waiting = "its health check fails"
 	}
 	statusUntil := func(status, end int) func(*scene, int) {
 		return func(s *scene, second int) {
@@ -104,6 +111,42 @@ func TestJudge(t *testing.T) {
 			change: func(s *scene, second int) { s.web.Broken = second >= 3 },
 		},
 		{
+			name: "unhealthy during a migration", verdict: release.VerdictPassed, second: 105,
+			change: func(s *scene, second int) {
+				if second < 90 {
+					failCheck(&s.web, second >= 60)
+				}
+			},
+		},
+		{
+			name: "unhealthy until the database is up", verdict: release.VerdictPassed, second: 105,
+			change: func(s *scene, second int) {
+				if second < 60 {
+					s.db.Waiting = "port 5432 is not open"
+				}
+				if second < 90 {
+					failCheck(&s.web, true)
+				}
+			},
+		},
+		{
+			name: "both unhealthy with open ports", verdict: release.VerdictFailed, second: 40, reason: "health check",
+			change: func(s *scene, _ int) {
+				failCheck(&s.db, true)
+				failCheck(&s.web, true)
+			},
+		},
+		{
+			name: "crashes until a restarted service is up", verdict: release.VerdictPassed, second: 55,
+			change: func(s *scene, second int) {
+				s.db.Exits = 1
+				if second < 40 {
+					s.db.Waiting = "port 5432 is not open"
+					crash(&s.web, second)
+				}
+			},
+		},
+		{
 			name: "no room on any node", verdict: release.VerdictAborted, second: 30,
 			change: func(s *scene, _ int) {
 				s.web.Blocked = true
@@ -138,5 +181,25 @@ func TestJudge(t *testing.T) {
 			}
 			t.Error("no verdict")
 		})
+	}
+}
+
+func TestStoppedPodStartsOnceMore(t *testing.T) {
+	j := New(Rules{Deadline: time.Minute})
+	observe := func(dbWaiting, pod string) Result {
+		return j.Observe(Observation{Services: []Service{
+			{Name: "db", Begun: true, Waiting: dbWaiting},
+			{Name: "web", Begun: true, Waiting: "it has stopped", Stopped: []string{pod}, Crashed: true, Exits: 4},
+		}})
+	}
+
+	if got := observe("it is starting", "web-1"); got.Verdict != "" || got.Replace != nil {
+		t.Errorf("while the database starts: %+v, want a wait", got)
+	}
+	if got := observe("", "web-1"); got.Verdict != "" || len(got.Replace) != 1 {
+		t.Errorf("once the database is up: %+v, want a replacement", got)
+	}
+	if got := observe("", "web-2"); got.Verdict != release.VerdictFailed {
+		t.Errorf("after the second start: %+v, want a failure", got)
 	}
 }

@@ -46,6 +46,8 @@ type Status struct {
 	Hint    string
 	// Available is true if the revision that runs has all its Pods, and no other has any.
 	Available bool
+	// Ready is like Available for a Deployment, without the delay for Pods that have no health check.
+	Ready bool
 
 	Running       bool           // any Pod may be running
 	Unschedulable bool           // a Pod fits on no node
