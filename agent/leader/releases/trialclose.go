@@ -193,7 +193,7 @@ func (r *trialRunner) stopInOrder(ctx context.Context, h *history) (time.Duratio
 	}
 	running, err := r.stopPods(ctx, "for the trial of "+h.Label(h.Trial.Number), func() []*cache.Pod {
 		pods := slices.DeleteFunc(r.projectPods(), func(pod *cache.Pod) bool { return exited[pod.Key.Name] })
-		return r.withoutNeeded(pods, graph)
+		return r.withoutNeeded(pods, graph, h.Trial.Baseline)
 	})
 	switch {
 	case err != nil:
@@ -217,19 +217,17 @@ func (r *trialRunner) exitedPods(t *release.Trial) (map[string]bool, error) {
 }
 
 // withoutNeeded removes the Pods on which a running one depends.
-func (r *trialRunner) withoutNeeded(pods []*cache.Pod, graph depgraph.Graph) []*cache.Pod {
+func (r *trialRunner) withoutNeeded(pods []*cache.Pod, graph depgraph.Graph, baseline release.Inspection) []*cache.Pod {
 	r.term.Cache.Lock()
 	defer r.term.Cache.Unlock()
 
-	needed := map[string]bool{}
+	var running []string
 	for _, pod := range pods {
-		if !r.term.Cache.MayRun(pod) {
-			continue
-		}
-		for _, service := range graph.Upstream(pod.Labels[release.LabelService]) {
-			needed[service] = true
+		if r.term.Cache.MayRun(pod) {
+			running = append(running, pod.Labels[release.LabelService])
 		}
 	}
+	needed := plan.StillNeeded(running, graph, baseline)
 	return slices.DeleteFunc(pods, func(pod *cache.Pod) bool { return needed[pod.Labels[release.LabelService]] })
 }
 

@@ -284,6 +284,8 @@ func severityOf(status int) severity {
 	switch {
 	case status == 0, status >= http.StatusInternalServerError:
 		return serverError
+	case status == http.StatusTooManyRequests: // the trial's own requests can cause it
+		return noError
 	case status >= http.StatusBadRequest:
 		return clientError
 	}

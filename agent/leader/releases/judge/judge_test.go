@@ -48,6 +48,7 @@ func TestJudge(t *testing.T) {
 		{name: "500 for good", change: statusUntil(500, 999), verdict: release.VerdictFailed, second: 15, reason: "status 500"},
 		{name: "500 at first", change: statusUntil(500, 5), verdict: release.VerdictPassed, second: 20},
 		{name: "new 404", change: statusUntil(404, 999), verdict: release.VerdictFailed, second: 15, reason: "status 404"},
+		{name: "rate limit", change: statusUntil(429, 999), verdict: release.VerdictPassed, second: 15},
 		{name: "404 as before", before: 404, change: statusUntil(404, 999), verdict: release.VerdictPassed, second: 15},
 		{name: "500 instead of 401", before: 401, change: statusUntil(500, 999), verdict: release.VerdictFailed, second: 15},
 		{name: "503 during a migration", change: statusUntil(503, 95), verdict: release.VerdictPassed, second: 110},
