@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/releases"
@@ -22,8 +21,6 @@ const (
 	retryInterval = 5 * time.Minute
 	// previewInterval separates the dry runs of a later update, which show a refusal in advance.
 	previewInterval = time.Hour
-
-	nothingChanged = "; nothing was changed"
 )
 
 // An attempt is a dry run of an update, and its submission if it is due.
@@ -200,7 +197,7 @@ func digestsOf(changes []release.DigestChange) map[string]string {
 }
 
 func refuse(hint, reason string) error {
-	return &store.Error{Reason: store.Refused, Hint: hint, Message: reason + nothingChanged}
+	return &store.Error{Reason: store.Refused, Hint: hint, Message: reason + "; nothing was changed", Why: reason}
 }
 
 // problemOf returns the Refusal for the error of a submission, which may be nil.
@@ -209,9 +206,10 @@ func problemOf(err error) *release.Problem {
 		return nil
 	}
 
-	problem := &release.Problem{Cause: release.CauseDenied, Message: plan.Clean(strings.TrimSuffix(err.Error(), nothingChanged))}
+	problem := &release.Problem{Cause: release.CauseDenied, Message: plan.Clean(err.Error())}
 	var refusal *store.Error
 	if errors.As(err, &refusal) {
+		problem.Message = plan.Clean(cmp.Or(refusal.Why, refusal.Message))
 		problem.Hint = plan.Clean(refusal.Hint)
 	}
 	return problem
