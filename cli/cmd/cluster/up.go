@@ -20,7 +20,7 @@ func upCommand(s *cmdutil.Session) *cli.Command {
 		&cli.StringFlag{Name: "service-cidr", Usage: "address `RANGE` of a new cluster's Services"},
 		&cli.BoolFlag{Name: "allow-cidr-overlap", Usage: "accept new hosts whose networks overlap the Pod or Service range"},
 		&cli.BoolFlag{Name: "skip-firewall", Usage: "change no firewall rules, because you manage them yourself"},
-		&cli.BoolFlag{Name: "no-mirror", Usage: "do not mirror a new cluster's volumes by default, and do not suggest it"},
+		&cli.BoolFlag{Name: "no-mirror", Usage: "give a new cluster plain directories as volumes, and do not suggest mirrors"},
 		&cli.StringSliceFlag{Name: "set", Usage: "add `VARIABLE=VALUE` to /etc/default/skein on new nodes; may be repeated"},
 	)
 	return &cli.Command{
@@ -32,7 +32,8 @@ skein cluster up a b c --package skein_0.4.0_amd64.deb
 skein cluster up a b c --package ./release --signed-by release.pub`,
 		Description: "The command checks every host, shows its plan and asks for confirmation. It then installs skein, " +
 			"opens the hosts' firewalls, forms the cluster, tests the network, and saves a context and a kubeconfig. " +
-			"A new cluster of three or more hosts mirrors its volumes by default. " +
+			"A new cluster mirrors its volumes by default; on one host they have one copy, and on two they are directories. " +
+			"For an existing cluster, the command waits for new mirrors, and reports what would survive the loss of a node. " +
 			"The command uses your ssh program and configuration, and sudo unless you log in as root. It is safe to run it again.",
 		Flags:  append(flags, hostFlags()...),
 		Action: s.Action(runUp),

@@ -32,13 +32,28 @@ const classTimeout = 30 * time.Second
 type mirrorPlan struct {
 	turnOn   bool
 	declined bool
-	summary  string // the decision for a new cluster
+	summary  string // the decision for a new cluster, or the effect of growing one
 	advice   string // lines on how to switch an existing cluster
 }
 
 const mirrorCost = `mirrored by default, so that applications keep their data and move
            when a node fails. Writes are slower, and Pods with volumes pause if
            two nodes are lost at once. To decline, pass --no-mirror.`
+
+const oneCopyCost = `one copy each, with snapshots, undo, trials and backups without a
+           freeze. They get mirrors when the cluster has three nodes. A busy
+           database commits more slowly than on a plain directory.
+           To decline, pass --no-mirror.`
+
+const twoNodeVolumes = `directories, each with a replica that is a few minutes old. New
+           volumes are mirrored once the cluster has three nodes, and their
+           writes are then slower. To decline, pass --no-mirror.`
+
+const secondNodeVolumes = `those with one copy get no mirror until there are three nodes.
+           New ones are directories with a replica, but without snapshots.`
+
+const growthCost = `those with one copy get a mirror, and no container restarts. Each
+           commit then also waits for the network and for a second disk.`
 
 // planMirrors decides whether to turn on the default. Only a new cluster gets it.
 func (p *plan) planMirrors(s *survey) {
@@ -68,20 +83,26 @@ func hasNoDefault(c mirrordefault.Classes) bool {
 }
 
 func (p *plan) planNewMirrors() {
-	const notMirrored = "not mirrored by default"
+	notMirrored := "not mirrored by default"
+	cost := mirrorCost
+	switch len(p.steps) {
+	case 1:
+		notMirrored = "directories without snapshots"
+		cost = oneCopyCost
+	case 2:
+		cost = twoNodeVolumes
+	}
 
 	switch {
 	case p.mirrors.declined:
 		p.mirrors.summary = notMirrored
-	case len(p.steps) < mirrorstate.MinNodes:
-		p.mirrors.summary = notMirrored + ", which needs three nodes"
 	case p.installsOldRelease():
-		p.mirrors.summary = notMirrored + ", which needs a release after 0.4.0"
+		p.mirrors.summary = notMirrored + "; mirroring needs a release after 0.4.0"
 	case slices.ContainsFunc(p.steps, (*step).cannotMirror):
-		p.mirrors.summary = notMirrored + ", because a host does not support it; see the warnings"
+		p.mirrors.summary = notMirrored + ", because a host does not support mirroring; see the warnings"
 		p.warnOfMirrorProblems(p.steps)
 	default:
-		p.mirrors.summary = mirrorCost
+		p.mirrors.summary = cost
 		p.mirrors.turnOn = true
 	}
 }
@@ -92,11 +113,17 @@ func (p *plan) planExistingMirrors(s *survey) {
 	if isDefault {
 		p.warnOfMirrorProblems(p.with(join))
 	}
+	if isDefault && p.reachesThree {
+		p.mirrors.summary = growthCost
+	}
+	if state == mirrordefault.On && p.nodes == 2 && len(p.with(join)) > 0 {
+		p.mirrors.summary = secondNodeVolumes
+	}
 	if isDefault && s.NoMirror {
 		p.warn(`--no-mirror does not change an existing cluster; run "skein volume mirror --default --off" for that`)
 	}
 
-	if state == mirrordefault.On || p.mirrors.declined || len(s.classes.Others) > 0 || p.size(s) < mirrorstate.MinNodes {
+	if state == mirrordefault.On || p.mirrors.declined || len(s.classes.Others) > 0 || p.nodes < mirrorstate.MinNodes {
 		return
 	}
 
@@ -111,7 +138,7 @@ func (p *plan) planExistingMirrors(s *survey) {
 	}
 
 	p.mirrors.advice = "note: volumes are not mirrored by default, so their Pods wait for a failed node\n" +
-		"hint: to mirror new volumes, " + command + `; "skein volume mirror --all -n NAMESPACE" converts existing ones` + "\n"
+		"hint: to mirror new volumes, " + command + `; "skein volume mirror --all -A" converts existing ones` + "\n"
 	p.warnOfMirrorProblems(p.steps)
 }
 

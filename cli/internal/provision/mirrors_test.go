@@ -52,7 +52,7 @@ func runMirrorTests(t *testing.T, wantOn bool, tests []planTest) {
 		t.Run(tt.name, func(t *testing.T) {
 			p := planMirrorTest(t, tt.setup)
 			got := strings.Join(strings.Fields(p.describe("config")+strings.Join(p.warnings, "\n")+"\n"+p.mirrors.advice), " ")
-			if p.mirrors.turnOn != wantOn || strings.Contains(got, "Volumes: mirrored by default") != wantOn {
+			if p.mirrors.turnOn != wantOn || strings.Contains(got, "To decline, pass --no-mirror") != wantOn {
 				t.Errorf("turnOn is %t, want %t:\n%s", p.mirrors.turnOn, wantOn, got)
 			}
 
@@ -68,8 +68,14 @@ func runMirrorTests(t *testing.T, wantOn bool, tests []planTest) {
 func TestPlanMirrorsNewCluster(t *testing.T) {
 	runMirrorTests(t, true, []planTest{
 		{"three hosts", func(*world) {}, []string{
-			"Writes are slower", "Pods with volumes pause if two nodes are lost at once", "--no-mirror", "!hint:",
+			"Volumes: mirrored by default", "Writes are slower", "Pods with volumes pause if two nodes are lost at once", "--no-mirror", "!hint:",
 		}},
+		{"one host", func(w *world) { w.hosts = w.hosts[:1] }, []string{"Volumes: one copy each", "than on a plain directory", "!witness"}},
+		{"one host, interrupted", func(w *world) {
+			w.hosts = w.hosts[:1]
+			w.interruptCreation()
+		}, []string{"Volumes: one copy each"}},
+		{"two hosts", func(w *world) { w.hosts = w.hosts[:2] }, []string{"Volumes: directories, each with a replica", "witness"}},
 		{"an old release is replaced", func(w *world) { w.b.format = 13 }, nil},
 		{"a host's earlier cluster declined", func(w *world) { w.b.mirrorChoice = mirrorDeclined }, nil},
 		{"interrupted", (*world).interruptCreation, []string{"existing cluster of root@a", "!hint:"}},
@@ -88,12 +94,19 @@ func TestPlanExplainsNewClusterWithoutMirrors(t *testing.T) {
 			w.NoMirror = true
 			w.b.report.MirrorProblem = "no fuse"
 		}, []string{"Volumes: not mirrored by default", "!no fuse", "!hint:"}},
-		{"two hosts", func(w *world) { w.hosts = w.hosts[:2] }, []string{"which needs three nodes", "!hint:"}},
-		{"old package", func(w *world) { w.setFormat(13) }, []string{"which needs a release after 0.4.0"}},
+		{"one host declines", func(w *world) {
+			w.hosts = w.hosts[:1]
+			w.NoMirror = true
+		}, []string{"Volumes: directories without snapshots"}},
+		{"one unsupported host", func(w *world) {
+			w.hosts = w.hosts[:1]
+			w.a.report.MirrorProblem = "no fuse"
+		}, []string{"Volumes: directories without snapshots, because", "root@a: no fuse"}},
+		{"old package", func(w *world) { w.setFormat(13) }, []string{"needs a release after 0.4.0"}},
 		{"unsupported hosts", func(w *world) {
 			w.b.report.MirrorProblem = "no fuse"
 			w.c.report.MirrorProblem = "no mke2fs"
-		}, []string{"a host does not support it", "root@b: no fuse", "root@c: no mke2fs"}},
+		}, []string{"a host does not support mirroring", "root@b: no fuse", "root@c: no mke2fs"}},
 		{"interrupted, then declined", func(w *world) {
 			w.interruptCreation()
 			w.NoMirror = true
@@ -123,6 +136,19 @@ func TestPlanKeepsDefaultOfExistingCluster(t *testing.T) {
 			w.completeCluster(mirrordefault.Absent)
 			w.hosts = w.hosts[:1]
 		}, []string{advice}},
+		{"one node", func(w *world) {
+			w.hosts = w.hosts[:1]
+			w.completeCluster(mirrordefault.Absent)
+		}, []string{"!Volumes:"}},
+		{"a second node joins", func(w *world) {
+			w.hosts = w.hosts[:2]
+			w.enroll(w.a)
+			w.classes = &mirrordefault.Classes{State: mirrordefault.On}
+		}, []string{"those with one copy get no mirror", "witness"}},
+		{"one copy gets a mirror", func(w *world) {
+			w.enroll(w.a)
+			w.classes = &mirrordefault.Classes{State: mirrordefault.On}
+		}, []string{"those with one copy get a mirror, and no container restarts", "!witness"}},
 		{"two nodes", func(w *world) {
 			w.hosts = w.hosts[:2]
 			w.completeCluster(mirrordefault.Absent)
@@ -169,7 +195,7 @@ func TestPlanRecordsMirrorChoice(t *testing.T) {
 		want  map[string]mirrorChoice // by new node
 	}{
 		"new cluster": {func(*world) {}, map[string]mirrorChoice{"a": mirrorPending, "b": "", "c": ""}},
-		"two hosts":   {func(w *world) { w.hosts = w.hosts[:2] }, map[string]mirrorChoice{"a": "", "b": ""}},
+		"two hosts":   {func(w *world) { w.hosts = w.hosts[:2] }, map[string]mirrorChoice{"a": mirrorPending, "b": ""}},
 		"declined": {
 			func(w *world) { w.NoMirror = true },
 			map[string]mirrorChoice{"a": mirrorDeclined, "b": mirrorDeclined, "c": mirrorDeclined},

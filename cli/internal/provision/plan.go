@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/mirrordefault"
 	"github.com/skein-dev/skein/cli/internal/release"
 	"github.com/skein-dev/skein/internal/hostinfo"
+	"github.com/skein-dev/skein/internal/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -51,6 +52,9 @@ type plan struct {
 	warnings []string
 	mirrors  mirrorPlan
 	release  *release.Release // nil if there is no package
+
+	nodes        int  // of the cluster, afterwards
+	reachesThree bool // an existing cluster of one or two nodes grows to three or more
 
 	skipFirewall bool
 	peers        []peer
@@ -130,6 +134,9 @@ func newPlan(s *survey) (*plan, []error) {
 	if len(errs) > 0 {
 		return nil, errs
 	}
+	p.nodes = p.size(s)
+	nodesBefore := max(len(s.nodes), len(p.with(keep)))
+	p.reachesThree = p.ca != nil && nodesBefore < mirrorstate.MinNodes && p.nodes >= mirrorstate.MinNodes
 	p.addWarnings(s)
 	p.planMirrors(s)
 	return p, nil
@@ -405,7 +412,7 @@ func (p *plan) size(s *survey) int {
 }
 
 func (p *plan) addWarnings(s *survey) {
-	size := p.size(s)
+	size := p.nodes
 	for _, st := range p.steps {
 		for _, f := range st.report.Warnings {
 			p.warn("%s: %s; %s", st.label, f.Problem, f.Fix)
@@ -419,6 +426,9 @@ func (p *plan) addWarnings(s *survey) {
 	}
 	if size < 3 && (p.ca == nil || len(s.nodes) > 0) {
 		p.warn("a cluster needs three nodes to tolerate the failure of any one; this one has %d", size)
+	}
+	if size == 2 && len(p.with(join)) > 0 {
+		p.warn(`add a third server; a small one is enough, see "Two servers and a witness" in the manual`)
 	}
 	if unlisted := size - len(p.steps); unlisted > 0 && len(p.upgrades()) > 0 {
 		p.warn("only the listed hosts are upgraded; the cluster has %d more", unlisted)

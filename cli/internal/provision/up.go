@@ -93,6 +93,13 @@ func Up(ctx context.Context, session *cmdutil.Session, destinations []string, op
 		return err
 	}
 	if err := r.execute(ctx, p, s.nodes, kube); err != nil {
+		if ctx.Err() != nil { // the interrupt also ends ssh, so err may blame the connection
+			return &clierr.Failure{
+				Message: "interrupted; the cluster is not complete",
+				Hint:    "run the same command again; it continues where it stopped",
+				Code:    clierr.ExitCanceled,
+			}
+		}
 		return clierr.Join([]error{err, clierr.Failed("fix the cause and run the same command again; it continues where it stopped", "the cluster is not complete")})
 	}
 	return nil
@@ -143,14 +150,18 @@ func (r *runner) execute(ctx context.Context, p *plan, nodes []node, kube *kubec
 	if err := r.testNetwork(ctx, p); err != nil {
 		return err
 	}
-	if p.ca != nil && len(p.with(join)) > 0 {
+	// A cluster that reaches three nodes grows to protect its Pods, so none of them is replaced.
+	if p.ca != nil && len(p.with(join)) > 0 && !p.reachesThree {
 		r.rebalance(ctx, p)
 	}
 	r.clearStatus()
 	fmt.Fprintf(r.session.Text(), "\nThe cluster is ready, and the context %s is selected.\n", textutil.Sanitize(p.context))
 	fmt.Fprint(r.session.Stderr, textutil.Sanitize(notes), p.mirrors.advice)
-	if p.ca == nil || len(p.with(join)) > 0 {
+	if p.ca == nil || p.mirrors.turnOn { // the latter also completes an interrupted creation
 		fmt.Fprint(r.session.Text(), nextSteps)
+	}
+	if p.ca != nil {
+		r.reportOutlook(ctx, p, reachable)
 	}
 	if !reachable {
 		port := p.steps[0].address.Port()
