@@ -23,6 +23,7 @@ func mirrorVolumeCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein volume mirror data
 skein volume mirror data --off       convert it back to a directory
 skein volume mirror --all -n shop    convert all claims in a namespace
+skein volume mirror --all -A         convert those of all namespaces
 skein volume mirror --default        mirror new claims that name no class
 skein volume mirror --default --off  stop doing that`,
 		Description: "The data is copied while the Pods keep running. The Pods are restarted once, for the final " +
@@ -32,6 +33,7 @@ skein volume mirror --default --off  stop doing that`,
 			"to each group.",
 		Flags: append(cmdutil.WaitFlags(),
 			&cli.BoolFlag{Name: "all", Usage: "convert all claims in the namespace that can be converted"},
+			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "with --all, convert the claims of every namespace"},
 			&cli.BoolFlag{Name: "off", Usage: "convert to a directory volume; with --default, remove the default"},
 			&cli.BoolFlag{Name: "default", Usage: "mirror the cluster's new claims by default; existing volumes do not change"},
 		),
@@ -47,6 +49,10 @@ func mirrorVolume(s *cmdutil.Session, c *cli.Context) error {
 		return clierr.Usage("omit --all to convert one claim, or omit the claim to convert the whole namespace", "--all cannot be used with a claim")
 	case byDefault && c.Args().Present():
 		return clierr.UnexpectedArg(c, c.Args().First())
+	case c.Bool("all-namespaces") && !all:
+		return clierr.Usage(`to convert every claim, run "skein volume mirror --all -A"`, "--all-namespaces requires --all")
+	case c.Bool("all-namespaces"):
+		return convertCluster(s, c)
 	case all:
 		return convertNamespace(s, c)
 	case byDefault:
@@ -73,6 +79,8 @@ type converter struct {
 	session  *cmdutil.Session
 	waiter   *wait.Waiter
 	mirrored bool // the desired kind of volume
+	// namespace is named in the output. It is empty if the command covers only one.
+	namespace string
 	// request starts a conversion, or follows the one that is running.
 	request func(ctx context.Context, claim string, timeout time.Duration) (wait.AwaitStream, error)
 }
@@ -93,7 +101,12 @@ func newConverter(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) (
 	return &converter{session: s, waiter: waiter, mirrored: mirrored, request: request}, nil
 }
 
-func claimSubject(claim string) string { return "persistentvolumeclaim/" + textutil.Sanitize(claim) }
+func (conv *converter) subject(claim string) string {
+	if conv.namespace != "" {
+		return textutil.Sanitize("persistentvolumeclaim " + conv.namespace + "/" + claim)
+	}
+	return "persistentvolumeclaim/" + textutil.Sanitize(claim)
+}
 
 // convert converts claims at the same time, which lets the leader restart their Pods only once. It
 // returns the error of each claim.
@@ -107,13 +120,13 @@ func (conv *converter) convert(ctx context.Context, claims []string) []error {
 	if conv.waiter.Disabled {
 		errs := make([]error, len(claims))
 		for i, claim := range claims {
-			errs[i] = wait.UntilAccepted(ctx, conv.session, claimSubject(claim), "converting", conv.waiter, open(claim))
+			errs[i] = wait.UntilAccepted(ctx, conv.session, conv.subject(claim), "converting", conv.waiter, open(claim))
 		}
 		return errs
 	}
 
 	errs := conv.waiter.Each(len(claims), func(i int, deadline time.Time) error {
-		return conv.waiter.Follow(ctx, claimSubject(claims[i]), deadline, open(claims[i]))
+		return conv.waiter.Follow(ctx, conv.subject(claims[i]), deadline, open(claims[i]))
 	})
 	for i, claim := range claims {
 		if errs[i] == nil {
@@ -129,7 +142,7 @@ func (conv *converter) printResult(claim string) {
 	if !conv.mirrored {
 		result = "is not mirrored"
 	}
-	fmt.Fprintln(conv.session.Text(), claimSubject(claim), result)
+	fmt.Fprintln(conv.session.Text(), conv.subject(claim), result)
 }
 
 func setMirroredDefault(s *cmdutil.Session, c *cli.Context) error {

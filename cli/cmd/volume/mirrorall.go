@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -37,8 +38,53 @@ func convertNamespace(s *cmdutil.Session, c *cli.Context) error {
 		s.NoteMissingNamespace(c, cluster.Namespace)
 		return nil
 	}
+	return conv.convertListed(c.Context, cluster, volumes)
+}
 
-	claims, err := cluster.Get(c.Context, &skeinv1.GetRequest{
+// convertCluster implements "volume mirror --all -A". It converts one namespace after another.
+func convertCluster(s *cmdutil.Session, c *cli.Context) error {
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return err
+	}
+	conv, err := newConverter(s, c, cluster)
+	if err != nil {
+		return err
+	}
+
+	cluster.Namespace = ""
+	volumes, err := claimedVolumes(c.Context, cluster)
+	if err != nil {
+		return err
+	}
+	if len(volumes) == 0 {
+		fmt.Fprintln(s.Stderr, "no volumes")
+		return nil
+	}
+	byNamespace := map[string][]*skeinv1.VolumeInfo{}
+	for _, v := range volumes {
+		byNamespace[v.GetNamespace()] = append(byNamespace[v.GetNamespace()], v)
+	}
+
+	var errs []error
+	for i, namespace := range slices.Sorted(maps.Keys(byNamespace)) {
+		if c.Err() != nil || slices.ContainsFunc(errs, affectsAllClaims) {
+			errs = append(errs, notStarted(c.Context, len(byNamespace)-i, len(byNamespace), "namespaces"))
+			break
+		}
+
+		cluster.Namespace = namespace
+		conv.namespace = namespace
+		if err := conv.convertListed(c.Context, cluster, byNamespace[namespace]); err != nil {
+			errs = append(errs, clierr.Flatten(err)...)
+		}
+	}
+	return clierr.Join(errs)
+}
+
+// convertListed converts the volumes of the client's namespace, except those of excluded claims.
+func (conv *converter) convertListed(ctx context.Context, cluster *client.Cluster, volumes []*skeinv1.VolumeInfo) error {
+	claims, err := cluster.Get(ctx, &skeinv1.GetRequest{
 		Kind: "persistentvolumeclaim", Namespace: cluster.Namespace, Format: skeinv1.Format_FORMAT_JSON,
 	})
 	if err != nil {
@@ -48,7 +94,7 @@ func convertNamespace(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return conv.convertAll(c.Context, volumes, excluded)
+	return conv.convertAll(ctx, volumes, excluded)
 }
 
 // claimedVolumesOrProject lists the volumes of the namespace's claims. If there are none, it switches
@@ -127,23 +173,28 @@ func (conv *converter) convertAll(ctx context.Context, volumes []*skeinv1.Volume
 		started += len(claims)
 		for _, err := range conv.convert(ctx, claims) {
 			if err != nil {
-				errs = append(errs, clierr.ForObject(err, len(pending) > 1))
+				errs = append(errs, clierr.ForObject(err, len(pending) > 1 || conv.namespace != ""))
 			}
 		}
 	}
 
 	if started < len(pending) {
-		code := clierr.ExitFailed
-		if ctx.Err() != nil {
-			code = clierr.ExitCanceled
-		}
-		errs = append(errs, &clierr.Failure{
-			Message: fmt.Sprintf("%d of %d conversions were not started", len(pending)-started, len(pending)),
-			Hint:    "run the same command again",
-			Code:    code,
-		})
+		errs = append(errs, notStarted(ctx, len(pending)-started, len(pending), "conversions"))
 	}
 	return clierr.Join(errs)
+}
+
+// notStarted returns the error for the work that a command has left undone.
+func notStarted(ctx context.Context, left, total int, noun string) error {
+	code := clierr.ExitFailed
+	if ctx.Err() != nil {
+		code = clierr.ExitCanceled
+	}
+	return &clierr.Failure{
+		Message: fmt.Sprintf("%d of %d %s were not started", left, total, noun),
+		Hint:    "run the same command again",
+		Code:    code,
+	}
 }
 
 func affectsAllClaims(err error) bool { return clierr.From(err).Code == clierr.ExitNoLeader }
@@ -159,7 +210,7 @@ func (conv *converter) selectVolumes(volumes []*skeinv1.VolumeInfo, excluded map
 		case mirrored == conv.mirrored && !converting && v.GetVolume() != "":
 			conv.printResult(v.GetClaim())
 		case obstacle != "":
-			fmt.Fprintf(conv.session.Stderr, "skipped %s: %s\n", claimSubject(v.GetClaim()), obstacle)
+			fmt.Fprintf(conv.session.Stderr, "skipped %s: %s\n", conv.subject(v.GetClaim()), obstacle)
 		default:
 			pending = append(pending, v)
 		}
