@@ -38,7 +38,8 @@ type Mirror struct {
 	*skeinv1.VolumeMirrorInfo
 	// Current is the number of copies that have all flushed writes and are on ready nodes.
 	Current int
-	// SmallCluster is set if the volume has no mirror because the cluster has too few nodes.
+	// SmallCluster is set if the volume gets no further mirror because the cluster has too few nodes.
+	// That is not a shortage, so Desired does not count the missing mirrors.
 	SmallCluster bool
 	// Stale lists the mirrors on ready nodes that lack writes but have an intact file system.
 	Stale []*skeinv1.MirrorCopyInfo
@@ -152,6 +153,10 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		}
 	}
 	out.Desired = int32(desiredCopies(store, v, len(record.Members)))
+	if int(out.Desired) > len(record.Members) && len(store.List(object.KindNode, "", "")) < storage.MinMirrorNodes {
+		out.SmallCluster = true
+		out.Desired = int32(len(record.Members))
+	}
 	if out.Current < int(out.Desired) {
 		out.Problem = out.shortage(store, record.Size)
 	}
@@ -203,12 +208,7 @@ func (m *Mirror) shortage(store *state.Store, size int64) string {
 			return "the copy on node " + c.Node + " is waiting for a resync"
 		}
 	}
-	nodes := store.List(object.KindNode, "", "")
-	m.SmallCluster = len(nodes) < storage.MinMirrorNodes
-	if m.SmallCluster {
-		return fmt.Sprintf("a mirror needs a cluster of at least %d nodes", storage.MinMirrorNodes)
-	}
-	for _, row := range nodes {
+	for _, row := range store.List(object.KindNode, "", "") {
 		node, err := object.Decode[corev1.Node](row)
 		member := slices.ContainsFunc(m.Copies, func(c *skeinv1.MirrorCopyInfo) bool { return c.Node == row.Key.Name })
 		if err != nil || member || node.Spec.Unschedulable || core.NodeStatus(node) != "Ready" {

@@ -109,9 +109,7 @@ func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
 		}
 	}
 	v.addSlowdown(o)
-	if text := v.shortage(); m.SmallCluster {
-		o.Notes = append(o.Notes, v.subject()+" "+text)
-	} else if text != "" {
+	if text := v.shortage(); text != "" {
 		p := objectProblem(claim, "mirror", v.subject()+" "+text)
 		p.Remedy = cmp.Or(m.ResyncRemedy(v.PersistentVolume), p.Remedy)
 		for _, c := range m.GetCopies() {
@@ -299,7 +297,11 @@ func (dg *Diagnoser) explainMirror(e *printer.Explanation, obj object.Object) {
 	if v == nil {
 		return
 	}
-	e.Add("copies", e.Now, "The volume is mirrored", mirrorLines(v.mirror)...)
+	kind := "The volume is mirrored"
+	if v.mirror.SmallCluster && len(v.mirror.GetCopies()) == 1 {
+		kind = "The volume has one copy, and gets a mirror when the cluster has three nodes"
+	}
+	e.Add("copies", e.Now, kind, mirrorLines(v.mirror)...)
 	v.explainRevert(e)
 	for _, loss := range v.lostSnapshots(dg.Cfg.Now()) {
 		e.Add("snapshots", e.Now, "The volume "+loss.text)

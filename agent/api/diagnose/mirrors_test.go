@@ -148,7 +148,6 @@ func TestMirroredVolumeStatus(t *testing.T) {
 				s.state.Mirror.Members = s.state.Mirror.Members[:1]
 				s.nodes = s.nodes[:2]
 			},
-			note: "a mirror needs a cluster of at least 3 nodes",
 		},
 		"only a stale copy": {
 			change:  func(s *mirrorScene) { s.fallBehind(); s.lost["n2"] = true },
@@ -263,7 +262,12 @@ func TestMirroredVolumeStatus(t *testing.T) {
 		if note := strings.Join(o.Notes, "\n"); !matches(problem, tt.problem) || !matches(note, tt.note) || cause != tt.cause {
 			t.Errorf("%s: got problem %q, note %q and cause %q; want %q, %q and %q", name, problem, note, cause, tt.problem, tt.note, tt.cause)
 		}
-		if text, err := w.Explain("pvc", "data"); err != nil || !strings.Contains(text, "The volume is mirrored") || strings.Contains(text, "replica") {
+
+		kind := "The volume is mirrored"
+		if len(s.nodes) < storage.MinMirrorNodes {
+			kind = "The volume has one copy"
+		}
+		if text, err := w.Explain("pvc", "data"); err != nil || !strings.Contains(text, kind) || strings.Contains(text, "replica") {
 			t.Errorf("%s: explain returned %v:\n%s", name, err, text)
 		}
 	}

@@ -86,7 +86,10 @@ func (s *Server) copyToMirrors(ctx context.Context, v *corev1.PersistentVolume, 
 	copies := mirror.GetCopies() // the primary is the first
 	if len(copies) < 2 {
 		problem := mirror.GetProblem()
-		if problem == "" {
+		switch {
+		case mirror.SmallCluster:
+			problem = fmt.Sprintf("a mirror needs a cluster of at least %d nodes", storage.MinMirrorNodes)
+		case problem == "":
 			problem = "no other node can store one right now"
 		}
 		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `"skein volume ls" shows the state of its copies`,
@@ -131,7 +134,7 @@ func (s *Server) awaitMirrors(ctx context.Context, v *corev1.PersistentVolume) (
 
 		inSync := mirror.Current > 1 && mirror.Current >= int(mirror.GetDesired()) && mirror.Current == len(copies)
 		stalled := time.Since(lastProgress) >= mirrorStallTimeout
-		if inSync && time.Since(start) >= writeBackDelay || stalled || mirror.SmallCluster {
+		if inSync && time.Since(start) >= writeBackDelay || stalled || mirror.SmallCluster && len(copies) == 1 {
 			return mirror, nil
 		}
 

@@ -11,6 +11,10 @@ import (
 // mirrorsText returns the node and state of each copy of a mirrored volume other than the primary.
 // It adds (!) if explainMarks prints a problem.
 func mirrorsText(m *skeinv1.VolumeMirrorInfo) string {
+	if hasOneCopy(m) {
+		return "one copy"
+	}
+
 	var out []string
 	for i, c := range m.GetCopies() {
 		if i > 0 {
@@ -22,6 +26,11 @@ func mirrorsText(m *skeinv1.VolumeMirrorInfo) string {
 		text += " (!)"
 	}
 	return text
+}
+
+// hasOneCopy reports whether a volume has no mirror and is not meant to have one now.
+func hasOneCopy(m *skeinv1.VolumeMirrorInfo) bool {
+	return len(m.GetCopies()) == 1 && m.GetProblem() == ""
 }
 
 // primaryRestored reports whether a volume waits because its primary's disk was restored. m may be
@@ -53,7 +62,10 @@ func printMirror(line func(name, text string), m *skeinv1.VolumeMirrorInfo) {
 		return
 	}
 	text := "yes"
-	if m.GetThin() {
+	switch {
+	case hasOneCopy(m):
+		text = "one copy"
+	case m.GetThin():
 		text += "; the copies take only the space of their data"
 	}
 	if m.GetFlushLatencyUs() > 0 {

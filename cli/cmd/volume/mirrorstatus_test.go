@@ -5,6 +5,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -69,5 +70,14 @@ func TestDeletedThinVolumeHasNoPercentage(t *testing.T) {
 	v := &skeinv1.VolumeInfo{SizeBytes: 1 << 20, Measured: true, UsedBytes: 9 << 20, KeptUntil: 60, Mirror: &skeinv1.VolumeMirrorInfo{Thin: true}}
 	if got := usedText(v); got != "9Mi" {
 		t.Errorf("usedText = %q, want 9Mi", got)
+	}
+}
+
+func TestOneCopyIsMarkedOnlyIfMirrorIsMissing(t *testing.T) {
+	for problem, want := range map[string]string{"": "one copy", "no other node has room": textutil.OrNone("") + " (!)"} {
+		m := &skeinv1.VolumeMirrorInfo{Copies: []*skeinv1.MirrorCopyInfo{{Node: "n1", State: "primary"}}, Problem: problem}
+		if got := mirrorsText(m); got != want {
+			t.Errorf("with the problem %q: got %q, want %q", problem, got, want)
+		}
 	}
 }
