@@ -36,6 +36,8 @@ type RebalanceRequest struct {
 	Workloads []state.Key // empty means all in Namespace
 	// Allowed reports whether the caller may move the Pods of a workload.
 	Allowed func(workload state.Key) bool
-	DryRun  bool
-	Timeout time.Duration // of each move; 0 means the default
+	// WithVolumes allows restarting all Pods of a workload on the node of their mirrors.
+	WithVolumes bool
+	DryRun      bool
+	Timeout     time.Duration // of each move; 0 means the default
 }

@@ -43,7 +43,8 @@ func (h *placementHandler) CheckSurvival(ctx context.Context, req *skeinv1.Check
 func (h *placementHandler) Rebalance(ctx context.Context, req *skeinv1.RebalanceRequest, stream skeinv1connect.PlacementServiceRebalanceServerStream) error {
 	request := backend.RebalanceRequest{
 		Namespace: req.GetNamespace(), DryRun: req.GetDryRun(), Timeout: time.Duration(max(req.GetMoveTimeoutMs(), 0)) * time.Millisecond,
-		Allowed: func(key state.Key) bool { return h.Allowed(ctx, authz.OnKey("patch", key)) },
+		WithVolumes: req.GetWithVolumes(),
+		Allowed:     func(key state.Key) bool { return h.Allowed(ctx, authz.OnKey("patch", key)) },
 	}
 	refs := req.GetWorkloads()
 	if len(refs) == 0 && request.Namespace != "" {

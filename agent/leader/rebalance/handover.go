@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/sync/errgroup"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
@@ -21,7 +22,7 @@ import (
 
 // A handover is the move of a Pod to the node that has the mirrors of its volumes. The Pod stops
 // before it is replaced, so a handover is planned only to spread a workload whose other Pods are
-// ready.
+// ready, or on request; see restart.go.
 
 // Volumes moves mirrored volumes.
 type Volumes interface {
@@ -32,7 +33,7 @@ type Volumes interface {
 
 // podData describes the volumes that a Pod has on its node.
 type podData struct {
-	claim   state.Key // one of the claims; zero unless the volumes can move without other Pods
+	claim   state.Key // one of the claims; zero unless the volumes can move
 	mirrors []string  // nodes on which all the volumes have a mirror that is in sync
 }
 
@@ -40,7 +41,7 @@ func (d podData) movable() bool { return d.claim != state.Key{} }
 
 // dataOf describes the volumes that a Pod has on its node.
 func (p *planner) dataOf(pod *cache.Pod) podData {
-	if pod.Ephemeral || p.sharesClaim(pod) {
+	if pod.Ephemeral {
 		return podData{}
 	}
 
@@ -65,20 +66,24 @@ func (p *planner) dataOf(pod *cache.Pod) podData {
 	return data
 }
 
-// sharesClaim reports whether another Pod uses one of the claims that tie a Pod to its node.
-func (p *planner) sharesClaim(pod *cache.Pod) bool {
-	for _, other := range p.Cache.ByNode[pod.Node] {
-		if other.Key == pod.Key || other.Finished() {
-			continue
-		}
+// usersOfVolumes returns a Pod, followed by those that share local volumes with it, directly or
+// through other Pods.
+func (p *planner) usersOfVolumes(pod *cache.Pod) []*cache.Pod {
+	neighbors := p.Cache.ByNode[pod.Node].Sorted()
+	users := []*cache.Pod{pod}
+	found := map[state.Key]bool{pod.Key: true}
 
-		for _, name := range other.Lasting() {
-			if slices.Contains(pod.Lasting(), name) && p.isLocal(name) {
-				return true
+	for i := 0; i < len(users); i++ {
+		claims := users[i].Lasting()
+		shared := func(claim string) bool { return slices.Contains(claims, claim) && p.isLocal(claim) }
+		for _, other := range neighbors {
+			if !found[other.Key] && !other.Finished() && slices.ContainsFunc(other.Lasting(), shared) {
+				found[other.Key] = true
+				users = append(users, other)
 			}
 		}
 	}
-	return false
+	return users
 }
 
 // isLocal reports whether the claim with the given NAMESPACE/NAME has a volume on one node.
@@ -139,7 +144,7 @@ func (l layout) findHandover(from string, better func(to string) bool) (*move, *
 	var pods []*cache.Pod
 	data := map[*cache.Pod]podData{}
 	for _, pod := range l.onNode[from] {
-		if l.moved[pod.Key] {
+		if l.moved[pod.Key] || len(l.usersOfVolumes(pod)) > 1 {
 			continue
 		}
 		if d := l.dataOf(pod); d.movable() {
@@ -250,13 +255,8 @@ func (p *planner) statefulSetObstacle(pod *cache.Pod) workload.Obstacle {
 // handOver carries out a handover, unless the cluster has changed so that the next plan must
 // decide. Once the Pod is stopping, the volumes move even if ctx is canceled.
 func (r *run) handOver(ctx context.Context, m move) error {
-	a := &attempt{Controller: r.Controller, move: m}
-
-	r.Cache.Lock()
-	safe := a.old() != nil && r.livePlanner().handoverObstacle(a.old()) == ""
-	a.rememberSiblings()
-	r.Cache.Unlock()
-	if !safe {
+	attempts := r.prepareHandover(m)
+	if attempts == nil {
 		return nil
 	}
 
@@ -265,13 +265,43 @@ func (r *run) handOver(ctx context.Context, m move) error {
 		return err
 	}
 	if refusal != "" {
-		return r.send(m, Failed, refusal)
+		return r.sendAll(m, Failed, refusal)
 	}
-	if err := r.send(m, Started, ""); err != nil {
+	if err := r.sendAll(m, Started, ""); err != nil {
 		return err
 	}
 
-	err = r.until(ctx, r.req.Timeout, a.handedOver)
+	var group errgroup.Group
+	for _, a := range attempts {
+		group.Go(func() error { return r.awaitHandover(ctx, a) })
+	}
+	return group.Wait()
+}
+
+// prepareHandover returns an attempt for each Pod of a handover, or nil if it is no longer safe.
+func (r *run) prepareHandover(m move) (attempts []*attempt) {
+	r.Cache.Lock()
+	defer r.Cache.Unlock()
+
+	p := r.livePlanner()
+	for _, part := range m.parts() {
+		a := &attempt{Controller: r.Controller, move: part}
+		if a.old() == nil || p.handoverObstacle(a.old()) != "" {
+			return nil
+		}
+		a.rememberSiblings()
+		attempts = append(attempts, a)
+	}
+
+	if len(p.usersOfVolumes(m.pod)) > len(attempts) {
+		return nil
+	}
+	return attempts
+}
+
+// awaitHandover waits for the replacement of one Pod, and reports the result.
+func (r *run) awaitHandover(ctx context.Context, a *attempt) error {
+	err := r.until(ctx, r.req.Timeout, a.handedOver)
 	if errors.Is(err, errTimedOut) {
 		r.Cache.Lock()
 		a.failure = "its replacement was not available after " + r.req.Timeout.String() + a.detail()
@@ -281,9 +311,9 @@ func (r *run) handOver(ctx context.Context, m move) error {
 	}
 
 	if a.failure != "" {
-		return r.send(m, Failed, a.failure)
+		return r.send(a.move, Failed, a.failure)
 	}
-	return r.send(m, Moved, "")
+	return r.send(a.move, Moved, "")
 }
 
 // handedOver reports whether the workload can spare its next Pod, or the handover has failed for the

@@ -24,7 +24,11 @@ type move struct {
 	pod      *cache.Pod
 	to       string
 	claim    state.Key // set if the Pod's volumes move with it; see [layout.findHandover]
+	sharers  []move    // of the other Pods that use those volumes; see [planner.findRestart]
 }
+
+// parts returns a move for each Pod that m replaces.
+func (m move) parts() []move { return append([]move{m}, m.sharers...) }
 
 func (m move) hasVolumes() bool { return m.claim != state.Key{} }
 
@@ -46,6 +50,8 @@ type planner struct {
 	followers []state.Key    // Pods with a required Pod affinity
 	obstacles map[string]workload.Obstacle
 	moved     map[state.Key]bool
+
+	withVolumes bool // see Request
 }
 
 func newPlanner(t *controller.Term, owners workload.Planners, budgets *disruption.Controller) *planner {
@@ -102,7 +108,9 @@ func (p *planner) plan(ctx context.Context, selects func(state.Key) bool) (moves
 			continue
 		}
 		for _, why := range whys {
-			skips[why.workload] = cmp.Or(skips[why.workload], why)
+			if _, explained := skips[why.workload]; !explained {
+				skips[why.workload] = why
+			}
 		}
 		sources = slices.DeleteFunc(sources, func(name string) bool { return name == from })
 	}
@@ -114,6 +122,10 @@ func (*planner) follows(pod *cache.Pod) bool {
 }
 
 func (p *planner) apply(m move) move {
+	for _, part := range m.sharers {
+		p.apply(part)
+	}
+
 	next := *m.pod
 	next.Node = m.to
 	p.Cache.PutPod(&next)
@@ -184,8 +196,7 @@ func always(_, _ scheduling.Score) bool { return true }
 
 // relieve returns a move from a node to one that has far fewer Pods, or else why there is none.
 func (p *planner) relieve(from string, selected map[string]bool) (*move, []skip) {
-	// A small difference is not worth a restart.
-	emptier := func(to string) bool { return p.load[from]-p.load[to] > max(1, p.load[from]/4) }
+	emptier := func(to string) bool { return p.evensOut(from, to, 1) }
 	if !slices.ContainsFunc(p.nodes, emptier) {
 		return nil, nil
 	}
@@ -197,8 +208,7 @@ func (p *planner) relieve(from string, selected map[string]bool) (*move, []skip)
 		}
 		tried[pod.Owner] = true
 		l := p.layoutOf(pod.Owner)
-		// The scheduler compares utilization in sixteenths, so a larger node keeps more Pods.
-		m, why := l.find(from, func(to string) bool { return emptier(to) && l.gain(from, to) >= 0 }, func(here, there scheduling.Score) bool { return there.Full>>8 <= here.Full>>8 })
+		m, why := l.find(from, func(to string) bool { return emptier(to) && l.gain(from, to) >= 0 }, notFuller)
 		if m != nil {
 			return m, nil
 		}
@@ -206,8 +216,28 @@ func (p *planner) relieve(from string, selected map[string]bool) (*move, []skip)
 			skips = append(skips, *why)
 		}
 	}
+
+	// These moves interrupt a service, so they come last.
+	for i, why := range skips {
+		if !p.Cache.Anchored(why.pod) {
+			continue
+		}
+		m, reason := p.findRestart(why.pod, selected)
+		if m != nil {
+			return m, nil
+		}
+		skips[i].Reason = cmp.Or(reason, why.Reason)
+	}
 	return nil, skips
 }
+
+// evensOut reports whether to move a number of Pods. A small difference is not worth a restart.
+func (p *planner) evensOut(from, to string, pods int) bool {
+	return p.load[from]-p.load[to] > max(pods, p.load[from]/4)
+}
+
+// notFuller compares utilization in sixteenths, as the scheduler does, so a larger node keeps more Pods.
+func notFuller(here, there scheduling.Score) bool { return there.Full>>8 <= here.Full>>8 }
 
 // maxTargets limits the nodes that the scheduler evaluates for one move.
 const maxTargets = 32

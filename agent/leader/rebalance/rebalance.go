@@ -47,8 +47,10 @@ type Request struct {
 	Workloads []state.Key // empty means all in Namespace
 	// Allowed reports whether the caller may move the Pods of a workload. Nil allows all.
 	Allowed func(workload state.Key) bool
-	DryRun  bool
-	Timeout time.Duration // of each move; 0 means DefaultTimeout
+	// WithVolumes allows restarting all Pods of a workload on the node of their mirrors.
+	WithVolumes bool
+	DryRun      bool
+	Timeout     time.Duration // of each move; 0 means DefaultTimeout
 }
 
 func (r *Request) selects(key state.Key) bool {
@@ -148,7 +150,9 @@ func await(ctx context.Context, c *Controller, signal <-chan struct{}) error {
 
 func (r *run) plan(ctx context.Context) (moves []move, skips map[state.Key]skip, err error) {
 	err = r.snapshot(ctx, func(t *controller.Term, owners workload.Planners, budgets *disruption.Controller) error {
-		moves, skips = newPlanner(t, owners, budgets).plan(ctx, func(key state.Key) bool { return !r.failed[key] && r.req.selects(key) })
+		p := newPlanner(t, owners, budgets)
+		p.withVolumes = r.req.WithVolumes
+		moves, skips = p.plan(ctx, func(key state.Key) bool { return !r.failed[key] && r.req.selects(key) })
 		return context.Cause(ctx)
 	})
 	return moves, skips, err
@@ -156,7 +160,7 @@ func (r *run) plan(ctx context.Context) (moves []move, skips map[state.Key]skip,
 
 func (r *run) describe(moves []move, skips map[state.Key]skip) (err error) {
 	for _, m := range moves {
-		err = errors.Join(err, r.send(m, Planned, ""))
+		err = errors.Join(err, r.sendAll(m, Planned, ""))
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(skips), state.Key.Compare) {
 		err = errors.Join(err, r.send(skips[key].move, Skipped, skips[key].Reason))
@@ -190,6 +194,16 @@ func (r *run) execute(ctx context.Context, moves []move) error {
 			group.Go(func() error { return r.move(ctx, m) })
 		}
 		if err := group.Wait(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendAll reports on each Pod that a move replaces.
+func (r *run) sendAll(m move, status, reason string) error {
+	for _, part := range m.parts() {
+		if err := r.send(part, status, reason); err != nil {
 			return err
 		}
 	}

@@ -23,9 +23,11 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein rebalance
 skein rebalance --dry-run  list the moves
 skein rebalance -n shop
-skein rebalance deploy/web`,
+skein rebalance deploy/web
+skein rebalance --with-volumes`,
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "dry-run", Usage: "list the moves without making them"},
+			&cli.BoolFlag{Name: "with-volumes", Usage: "also move whole services to the nodes of their mirrors; each is down while it restarts"},
 			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces, even with -n"},
 			&cli.StringFlag{Name: "timeout", Value: "5m", Usage: "cancel a move if its replacement is not available after `DURATION`; 0 waits forever"},
 		},
@@ -41,7 +43,7 @@ func run(s *cmdutil.Session, c *cli.Context) error {
 	if timeout == 0 {
 		timeout = cmdutil.NoTimeout
 	}
-	req := &skeinv1.RebalanceRequest{DryRun: c.Bool("dry-run"), MoveTimeoutMs: max(timeout.Milliseconds(), 1)}
+	req := &skeinv1.RebalanceRequest{DryRun: c.Bool("dry-run"), WithVolumes: c.Bool("with-volumes"), MoveTimeoutMs: max(timeout.Milliseconds(), 1)}
 	cluster, err := selectWorkloads(s, c, req)
 	if err != nil {
 		return err
