@@ -55,7 +55,10 @@ func (p *pass) adjustReplicas(v *volume) error {
 		return nil
 	}
 
-	mayAdd := !v.ownership.Mirrored || p.canMirror()
+	mayAdd := true
+	if v.ownership.Mirrored {
+		mayAdd = p.canMirror() && !p.awaitsJoin(v)
+	}
 	lead, desired := v.group.lead()
 	if lead == v {
 		if mayAdd {
