@@ -148,6 +148,7 @@ var chapters = []chapter{
 	{"backup-pgbench", backupUnderLoad},
 	{"mirror-failover", mirrorFailover},
 	{"mirror-speed", mirrorSpeed},
+	{"one-copy", oneCopySpeed},
 	{"mirror-disk", mirrorDisk},
 	{"uploads", uploads},
 	{"mirror-cost", mirrorCost},
