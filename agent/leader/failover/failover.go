@@ -46,7 +46,7 @@ const (
 )
 
 // addNode is the fix for a lack of nodes.
-const addNode = "skein cluster up HOST"
+const addNode = "skein cluster up EXISTING_HOST NEW_HOST"
 
 // A Request selects the failures to predict.
 type Request struct {
