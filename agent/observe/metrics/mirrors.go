@@ -9,7 +9,7 @@ import (
 var (
 	mirrorFamilies families
 
-	mirrorDesired  = mirrorFamilies.gauge("skein_volume_mirror_desired_copies", "Number of copies that the claim requests, including the primary.", "namespace", "persistentvolumeclaim")
+	mirrorDesired  = mirrorFamilies.gauge("skein_volume_mirror_desired_copies", "Number of copies that the claim requests, including the primary. Below three nodes, at most those that exist.", "namespace", "persistentvolumeclaim")
 	mirrorCurrent  = mirrorFamilies.gauge("skein_volume_mirror_current_copies", "Copies that have all flushed writes and are on ready nodes, including the primary.", "namespace", "persistentvolumeclaim")
 	mirrorState    = mirrorFamilies.gauge("skein_volume_mirror_copy_info", "Always 1. The state is `primary`, `in sync`, `resyncing`, `out of date`, `restored` or `failed`.", "namespace", "persistentvolumeclaim", "node", "state")
 	mirrorResync   = mirrorFamilies.gauge("skein_volume_mirror_resync_progress_ratio", "Progress of a running resync, from 0 to 1.", "namespace", "persistentvolumeclaim", "node")
