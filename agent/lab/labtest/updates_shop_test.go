@@ -240,6 +240,9 @@ func (s *updatedShop) awaitNotice(parts ...string) {
 	if strings.Contains(text, "\x1b") {
 		s.Error("the notification has an escape sequence")
 	}
+	if strings.Contains(text, "was aborted") {
+		s.Fatal("no further update follows in this window")
+	}
 }
 
 // expectNoChange checks that an action causes no release, Pod, restart or notification.
