@@ -151,7 +151,7 @@ func TestTrialRefusesProjectThatCannotBeClosedOrUndone(t *testing.T) {
 
 		b.override = `{services: {worker: {volumes: ["cache:/cache"]}}, volumes: {cache: {x-skein: {mirrored: false}}}}`
 		b.deploy("1")
-		b.expectNoTrial("skein volume mirror cache")
+		b.expectNoTrial("volume mirror cache")
 	})
 }
 
