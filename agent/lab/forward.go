@@ -34,6 +34,8 @@ const (
 	// ackTimeout is how long data sent to a node may stay unacknowledged. A node that loses power
 	// does not close its connections, so clients would otherwise hang.
 	ackTimeout = time.Second
+	// holdTimeout is how long the nodes may hold a connection to a published port, as during a trial.
+	holdTimeout = 2 * time.Minute
 )
 
 // keepalive detects dead nodes on idle connections.
@@ -215,7 +217,7 @@ func (p *proxy) handle(ctx context.Context, client net.Conn) {
 		p.log.Warn("cannot load lab", "err", err)
 		return
 	}
-	agent, n, err := p.dial(ctx, l)
+	agent, n, err := p.retryHeld(func() (net.Conn, *node, error) { return p.dial(ctx, l) })
 	if err != nil {
 		p.log.Warn("cannot connect to any node", "err", err)
 		return
@@ -238,6 +240,19 @@ func (p *proxy) handle(ctx context.Context, client net.Conn) {
 	copies.Wait()
 	cancel()
 	monitors.Wait()
+}
+
+// retryHeld repeats a dial to a published port for as long as the nodes may be holding the connection.
+func (p *proxy) retryHeld(dial func() (net.Conn, *node, error)) (net.Conn, *node, error) {
+	start := time.Now()
+	for {
+		c, n, err := dial()
+		cause, ok := errors.AsType[*net.OpError](err)
+		held := p.target != nil && ok && cause.Timeout()
+		if !held || time.Since(start) >= holdTimeout {
+			return c, n, err
+		}
+	}
 }
 
 // pipe copies from one connection to the other and propagates EOF. On an error it closes both
