@@ -64,7 +64,8 @@ func TestHoldHasLimits(t *testing.T) {
 func TestHeldAuthenticationService(t *testing.T) {
 	inVirtualTime(t, Config{}, func(_ *testing.T, f *fixture) {
 		f.protect(route.ForwardAuth{}, heldBackend)
-		known, stranger := make(chan reply), make(chan reply)
+		known := make(chan reply)
+		stranger := make(chan reply)
 		go func() { known <- f.get("/", loggedIn) }()
 		go func() { stranger <- f.get("/") }()
 		time.Sleep(2 * forwardAuthTimeout)

@@ -4,7 +4,6 @@ package tokenuse
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"time"
 
@@ -14,7 +13,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -96,19 +96,16 @@ func (r *Recorder) RecordTokenUse(ctx context.Context, req *skeinv1.RecordTokenU
 }
 
 func (r *Recorder) record(ctx context.Context, id string) error {
-	t, version, err := r.server.Token(id)
-	if errors.Is(err, backend.ErrUnknownToken) {
-		return nil
-	}
-	if err != nil || !r.isOutdated(t) {
-		return err
+	edit := func(live object.Object) (object.Object, error) {
+		t := live.(*object.Token)
+		if !r.isOutdated(t) {
+			return nil, nil
+		}
+		t.LastUsed = r.server.Cfg.Now().UTC().Truncate(time.Second)
+		return t, nil
 	}
 
-	t.LastUsed = r.server.Cfg.Now().UTC().Truncate(time.Second)
-	op, err := object.Put(t, version) // a revoked token must not return
-	if err != nil {
-		return err
-	}
-	_, err = r.server.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{op}})
+	change := store.Change{Key: state.Key{Kind: object.KindToken, Name: id}, MustExist: true, Edit: edit}
+	_, err := r.server.Store.Change(ctx, store.Cluster(""), store.Options{}, change)
 	return err
 }

@@ -109,10 +109,10 @@ type Rejection struct {
 
 // An Update is one attempt to install new images.
 type Update struct {
-	ID      string        `json:"id"`             // also of its Release and its Trial
-	User    string        `json:"user,omitempty"` // empty if it is automatic
+	ID      string         `json:"id"`             // also of its Release and its Trial
+	User    string         `json:"user,omitempty"` // empty if it is automatic
 	Changes []DigestChange `json:"changes"`
-	Started time.Time     `json:"started"`
+	Started time.Time      `json:"started"`
 
 	// These fields are set once it has ended, also for a project without volumes, which has no trial.
 	Ended   time.Time `json:"ended,omitzero"`
