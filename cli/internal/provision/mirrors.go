@@ -42,7 +42,7 @@ const mirrorCost = `mirrored by default, so that applications keep their data an
 
 const oneCopyCost = `one copy each, with snapshots, undo, trials and backups without a
            freeze. They get mirrors when the cluster has three nodes. A busy
-           database commits more slowly than on a plain directory.
+           database commits about a quarter less than on a plain directory.
            To decline, pass --no-mirror.`
 
 const twoNodeVolumes = `directories, each with a replica that is a few minutes old. New
