@@ -250,7 +250,7 @@ func (a *Agent) assemble() error {
 	}, a.pages()...)
 	a.maintenance = a.newMaintenanceHost(hostInfo.Info.BootID)
 	a.api.Maintenance.Host = a.maintenance
-	a.api.Neglect = neglect.New(a.api.Server, a.api.Maintenance)
+	a.api.Neglect = neglect.New(a.api.Server, a.api.Maintenance, a.api.Diagnoser.ImpairedVoters)
 	a.openReleaseFiles()
 	a.cluster.SetDuties(leaderDuties{a.api, a.leader})
 	a.node = node.New(node.Config{

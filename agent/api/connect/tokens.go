@@ -172,15 +172,16 @@ func tokenCells(t *object.Token, now time.Time) []string {
 	return []string{t.Name, use, used, expires, t.Spec.Description, t.CreationTimestamp.UTC().Format(time.RFC3339)}
 }
 
+// lastUse returns an age as one word, so that the later columns keep their positions for scripts.
 func lastUse(t *object.Token, now time.Time) string {
 	age := now.Sub(t.LastUsed)
 	switch {
 	case t.LastUsed.IsZero():
 		return "-"
 	case age < cluster.TokenUseInterval:
-		return "in the last hour"
+		return "<1h"
 	}
-	return duration.ShortHumanDuration(age) + " ago"
+	return duration.ShortHumanDuration(age)
 }
 
 // withoutHashes returns rows without the token hashes, which could be attacked offline.

@@ -40,7 +40,7 @@ func newFixture(tb testing.TB) *fixture {
 	tb.Helper()
 	f := &fixture{World: apitest.Start(tb)}
 	node := fakeNode{store: f.Consensus.Store()}
-	f.Server.Neglect = neglect.New(f.Backend, node)
+	f.Server.Neglect = neglect.New(f.Backend, node, func() ([]string, error) { return nil, nil })
 	f.Server.Cfg.Pods = node
 	f.Server.Cfg.Containers = node
 	f.Server.Cfg.UsageHistory = func(*skeinv1.NodeUsageHistoryRequest) (*skeinv1.UsageHistoryResponse, error) {

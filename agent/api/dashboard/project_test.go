@@ -95,6 +95,15 @@ func TestProjectSurvival(t *testing.T) {
 	}
 }
 
+func TestProjectSurvivalIsUnknownWithLostNode(t *testing.T) {
+	f := withProject(populated(t))
+	lost := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: object.ReasonNodeLost}
+	f.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
+	f.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "n3"}, Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{lost}}})
+
+	awaitContent(t, f.user("view", "").stream(projectPage), "a server is not healthy")
+}
+
 func TestProjectFollowsPermissions(t *testing.T) {
 	f := withProject(populated(t))
 

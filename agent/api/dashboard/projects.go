@@ -3,10 +3,12 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/agent/api/diagnose"
+	"github.com/skein-dev/skein/agent/api/neglect"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -203,6 +205,9 @@ func (s *server) survival(ctx context.Context, v *view, p *project, data []*obje
 		risks, err := s.Risks(ctx)
 		return &prediction{risks, err}
 	})
+	if predicted != nil && errors.Is(predicted.err, neglect.ErrDegraded) {
+		return fact{"Unknown", warning, neglect.ErrDegraded.Error()}
+	}
 	if predicted == nil || predicted.err != nil || p.Preview {
 		return fact{}
 	}

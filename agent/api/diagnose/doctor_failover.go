@@ -17,7 +17,7 @@ func (dg *Diagnoser) PredictFailover(ctx context.Context, nodes []string) (*skei
 			return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: "node", Name: name})
 		}
 	}
-	impaired, err := dg.impairedVoters()
+	impaired, err := dg.ImpairedVoters()
 	if err != nil {
 		return nil, err
 	}
@@ -29,14 +29,14 @@ func (dg *Diagnoser) CheckSurvival(ctx context.Context, req backend.SurvivalRequ
 	if !dg.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}
-	if req.Impaired, err = dg.impairedVoters(); err != nil {
+	if req.Impaired, err = dg.ImpairedVoters(); err != nil {
 		return nil, err
 	}
 	return dg.Cfg.Placement.CheckSurvival(ctx, req)
 }
 
-// impairedVoters returns the voters that cannot vote.
-func (dg *Diagnoser) impairedVoters() (impaired []string, _ error) {
+// ImpairedVoters returns the voters that cannot vote.
+func (dg *Diagnoser) ImpairedVoters() (impaired []string, _ error) {
 	members, _, err := dg.Cfg.Consensus.Members()
 	if err != nil {
 		return nil, err

@@ -66,14 +66,17 @@ type Hosts interface {
 
 // A Finder finds Notes. It is safe for concurrent use.
 type Finder struct {
-	server   *backend.Server
-	hosts    Hosts
-	survival survivalCache
-	reboots  rebootCache
+	server         *backend.Server
+	hosts          Hosts
+	impairedVoters func() ([]string, error)
+	survival       survivalCache
+	reboots        rebootCache
 }
 
-// New returns a Finder.
-func New(server *backend.Server, hosts Hosts) *Finder { return &Finder{server: server, hosts: hosts} }
+// New returns a Finder. impairedVoters returns the voters that cannot vote.
+func New(server *backend.Server, hosts Hosts, impairedVoters func() ([]string, error)) *Finder {
+	return &Finder{server: server, hosts: hosts, impairedVoters: impairedVoters}
+}
 
 // Find returns the notes that the caller in ctx may see, except silenced ones. If namespaces is not
 // empty, the caller may see only those. Find returns nothing unless this node is the leader.
@@ -123,12 +126,15 @@ func list[T any](store *state.Store, kind string) (objects []*T, _ error) {
 }
 
 // services returns the workloads that are meant to keep running, and can move between nodes.
-func (f *Finder) services() (keys []state.Key) {
-	for _, kind := range []string{object.KindDeployment, object.KindStatefulSet} {
-		for _, row := range f.store().List(kind, "", "") {
-			if f.matters(row.Key.Namespace) {
-				keys = append(keys, row.Key)
-			}
+func (f *Finder) services() []state.Key {
+	return append(f.keysOf(object.KindDeployment), f.keysOf(object.KindStatefulSet)...)
+}
+
+// keysOf returns the objects of a kind in the namespaces that matter.
+func (f *Finder) keysOf(kind string) (keys []state.Key) {
+	for _, row := range f.store().List(kind, "", "") {
+		if f.matters(row.Key.Namespace) {
+			keys = append(keys, row.Key)
 		}
 	}
 	return keys

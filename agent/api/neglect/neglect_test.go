@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/neglect"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -29,7 +30,7 @@ func (h hosts) ListHosts(context.Context, *skeinv1.ListHostsRequest) (*skeinv1.L
 func newWorld(t *testing.T, reports ...*skeinv1.HostReport) *apitest.World {
 	t.Helper()
 	w := apitest.New(t)
-	w.Server.Neglect = neglect.New(w.Backend, hosts{reports})
+	w.Server.Neglect = neglect.New(w.Backend, hosts{reports}, func() ([]string, error) { return nil, nil })
 	return w
 }
 
@@ -60,13 +61,14 @@ func silence(t *testing.T, w *apitest.World, ref *skeinv1.ObjectRef) error {
 	return err
 }
 
-func putData(w *apitest.World) {
+func putData(w *apitest.World) *corev1.PersistentVolume {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "orders", UID: "c"}}
 	volume := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 	storage.SetOwnership(volume, storage.Ownership{Generation: 1})
 	claim.Spec.VolumeName = volume.Name
 	w.Put(claim)
 	w.Put(volume)
+	return volume
 }
 
 func TestBackups(t *testing.T) {
@@ -182,4 +184,15 @@ func TestFailover(t *testing.T) {
 	w := newWorld(t)
 	w.Placement.Risks = map[string]*skeinv1.CheckSurvivalResponse{"wiki": {Summary: "deployment/db would not survive", Fix: "mirror it"}}
 	wantNote(t, w, neglect.Failover, "in wiki, deployment/db would not survive; mirror it [note/failover -n wiki]")
+}
+
+func TestOneCopyOnTwoNodes(t *testing.T) {
+	w := newWorld(t)
+	volume := &storage.VolumeState{ObjectMeta: metav1.ObjectMeta{Name: putData(w).Name, UID: "state"}, Mirror: &storage.MirrorState{}}
+	volume.Mirror.Members = []mirrorstate.Member{{Node: "n1"}}
+	w.Put(volume)
+	wantNote(t, w, neglect.Failover, "")
+
+	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
+	wantNote(t, w, neglect.Failover, "default has volumes with one copy (orders)")
 }

@@ -54,17 +54,17 @@ func TestLastUse(t *testing.T) {
 	first := create()
 	second := create()
 	use(first)
-	await(first, "in the last hour")
+	await(first, "<1h")
 	await(second, "-")
 
 	// Uses are recorded in order, so the second token's record shows that the first one's was skipped.
 	advance(50 * time.Minute)
 	use(first)
 	use(second)
-	await(second, "in the last hour")
+	await(second, "<1h")
 	advance(80 * time.Minute)
-	await(first, "2h ago")
+	await(first, "2h")
 
 	use(first)
-	await(first, "in the last hour")
+	await(first, "<1h")
 }

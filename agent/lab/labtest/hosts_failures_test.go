@@ -252,7 +252,7 @@ func TestHostsGrowAndShrink(t *testing.T) {
 	const findOrders = "cat $(find /var/lib/skein/persistent -name orders) </dev/null"
 
 	l.step("one node, then two", func() {
-		l.expectOutput(0, upArgs("h1", "--yes", "--pod-cidr", "172.24.0.0/14"), "this one has 1")
+		l.expectOutput(0, upArgs("h1", "--yes", "--no-mirror", "--pod-cidr", "172.24.0.0/14"), "this one has 1")
 		l.skein("run", "db", "--image", "skein/demo:v1", "--volume", "data:/srv,size=10Mi")
 		l.ssh("h1", `echo 42 >"$(ls -d /var/lib/skein/persistent/*/data)/orders"`)
 		l.apply(`{"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "each"}, "spec": {"selector": {"matchLabels": {"app": "each"}},
@@ -280,4 +280,20 @@ func TestHostsGrowAndShrink(t *testing.T) {
 		l.expectOutput(0, append(rm, "--force", "--volumes"), "delete the cluster")
 		l.expectOutput(0, upArgs("h1", "h2", "--yes"), "create a new cluster")
 	})
+}
+
+func TestHostsReplaceSingleServer(t *testing.T) {
+	l := startHosts(t, 2)
+	l.expectOutput(0, upArgs("h1", "--yes"), "one copy each")
+	l.skein("run", "db", "--image", "skein/demo:v1", "--volume", "data:/srv,size=10Mi")
+	home := l.local("echo 42 >orders; pwd")
+	l.skein("cp", home+"/orders", l.pods("app=db")[0].Name+":/srv/orders")
+
+	l.expectOutput(0, upArgs("h1", "h2", "--yes"), "keep one copy", "witness")
+	l.expectOutput(0, []string{"status"}, "has volumes with one copy (data)")
+	l.expectOutput(0, []string{"cluster", "rm", "h1", "--yes"})
+
+	l.skein("rollout", "status", "deploy/db")
+	l.skein("cp", l.pods("app=db")[0].Name+":/srv/orders", home+"/moved")
+	l.local("cmp orders moved")
 }

@@ -46,6 +46,7 @@ func TestOutlookSaysWhatSurvives(t *testing.T) {
 		"down with another node": {plan{nodes: 3}, func(o outlook) {
 			o.losses[1].Workloads = []*skeinv1.WorkloadFailover{{Object: o.losses[0].GetWorkloads()[0].GetObject(), Problem: true}}
 		}, []string{"shop/db, if b fails", "!survives", "!rebalance"}},
+		"lost node":  {plan{nodes: 4}, func(outlook) {}, []string{"Not everything", "1 of 4 servers"}},
 		"no quorum":  {plan{nodes: 3}, func(o outlook) { o.losses[2].Quorum.Kept = false }, []string{"Not everything", "no quorum"}},
 		"incomplete": {plan{nodes: 3}, func(o outlook) { o.volumes[0].Mirror.Problem = "no room" }, []string{"not complete: shop/data"}},
 		"two nodes": {plan{nodes: 2}, func(o outlook) {

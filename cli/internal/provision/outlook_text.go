@@ -39,7 +39,7 @@ func (o outlook) describe(p *plan) string {
 		fmt.Fprintf(&b, "\nThe mirrors of these volumes are not complete: %s\n", abbreviate(incomplete))
 		b.WriteString("To see their progress, or the cause:\n  skein volume ls\n")
 	}
-	return b.String() + o.describeSurvival()
+	return b.String() + o.describeSurvival(p.nodes)
 }
 
 func (o outlook) describeTwoNodes() string {
@@ -53,11 +53,14 @@ func (o outlook) describeTwoNodes() string {
 }
 
 // describeSurvival combines the predictions for all nodes. A workload survives only if it does in each.
-func (o outlook) describeSurvival() string {
+func (o outlook) describeSurvival(nodes int) string {
 	var problems []string
 	survives := map[string]bool{}
 	down := map[string]bool{}
 	var safe []string
+	if lost := nodes - len(o.losses); lost > 0 { // a lost node has no prediction
+		problems = append(problems, fmt.Sprintf("  %-12s  %d of %d servers\n", "already down", lost, nodes))
+	}
 
 	for _, loss := range o.losses {
 		addProblem := func(label, subject, summary string) {
