@@ -79,12 +79,18 @@ func (dg *Diagnoser) groupOf(p *Problem) string {
 		return "update-checks"
 	case p.Final && p.topic == "data", p.Final && p.topic == "rollout":
 		return p.Namespace + "/release"
-	case p.key.Kind == object.KindCronJob || !dg.isOutage(p):
+	case p.isOfSchedule() || !dg.isOutage(p):
 		return ""
 	case p.Final:
 		return p.Namespace + "/release"
 	}
 	return p.Namespace + "/outage"
+}
+
+// isOfSchedule reports whether the object of a problem is a scheduled task, which serves no visitors.
+func (p *Problem) isOfSchedule() bool {
+	kind := object.KindsByName[p.key.Kind]
+	return kind != nil && kind.Runs != nil
 }
 
 // failedNode returns the node whose failure a problem or a notice reports, or "".

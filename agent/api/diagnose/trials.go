@@ -154,7 +154,7 @@ func (dg *Diagnoser) relateToUpdates(o *Overview) {
 		if h == nil || h.Head() == nil || p.Cause != "" || p.Transient {
 			continue
 		}
-		if p.key.Kind == object.KindCronJob || !dg.isOutage(p) {
+		if p.isOfSchedule() || !dg.isOutage(p) {
 			continue
 		}
 

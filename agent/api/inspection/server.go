@@ -90,7 +90,8 @@ func (s *Server) projectPods(namespace string) ([]*corev1.Pod, error) {
 func (s *Server) runningPods(namespace string) ([]*corev1.Pod, error) {
 	pods, err := s.projectPods(namespace)
 	return slices.DeleteFunc(pods, func(pod *corev1.Pod) bool {
-		isTask := object.BuiltinController(pod).Kind == object.KindJob
+		owner := object.KindsByName[object.BuiltinController(pod).Kind]
+		isTask := owner != nil && owner.Ended != nil
 		return isTask || pod.Status.Phase != corev1.PodRunning || pod.DeletionTimestamp != nil
 	}), err
 }

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -19,12 +18,21 @@ import (
 // workloadRows returns a project's services, followed by its tasks.
 func (c *Controller) workloadRows(namespace string) []*state.Row {
 	inProject := object.LabelIndex(release.LabelProject, namespace)
-	return slices.Concat(
-		c.term.Store.List(object.KindDeployment, namespace, inProject),
-		c.term.Store.List(object.KindDaemonSet, namespace, inProject),
-		c.term.Store.List(object.KindCronJob, namespace, inProject),
-		c.term.Store.List(object.KindJob, namespace, object.LabelIndex(release.LabelComponent, release.ComponentOnce)),
-	)
+	runsOnce := object.LabelIndex(release.LabelComponent, release.ComponentOnce)
+
+	var services, scheduled, once []*state.Row
+	for _, k := range object.Kinds() {
+		switch {
+		case k.PodTemplate == nil, k.Name == object.KindPod:
+		case k.Pods.RollOut == object.Yes:
+			services = append(services, c.term.Store.List(k.Name, namespace, inProject)...)
+		case k.Runs != nil:
+			scheduled = append(scheduled, c.term.Store.List(k.Name, namespace, inProject)...)
+		case k.Ended != nil:
+			once = append(once, c.term.Store.List(k.Name, namespace, runsOnce)...)
+		}
+	}
+	return slices.Concat(services, scheduled, once)
 }
 
 // observeWorkloads records how the project uses each of its Images. A task counts only if no service has
@@ -43,7 +51,7 @@ func (c *Controller) observeWorkloads(p *project, rows []*state.Row) error {
 		}
 
 		runs := !isStopped(workload)
-		isTask := row.Key.Kind == object.KindJob || row.Key.Kind == object.KindCronJob
+		isTask := object.KindOf(workload).Pods.RollOut != object.Yes
 		if !isTask {
 			hasServices = true
 			serves = serves || runs
@@ -71,11 +79,12 @@ func (c *Controller) observeWorkloads(p *project, rows []*state.Row) error {
 }
 
 func isStopped(workload object.Object) bool {
-	switch w := workload.(type) {
-	case *appsv1.Deployment:
-		return w.Spec.Replicas != nil && *w.Spec.Replicas == 0 && !autoscaling.Asleep(w)
-	case *batchv1.CronJob:
-		return w.Spec.Suspend != nil && *w.Spec.Suspend
+	if d, ok := workload.(*appsv1.Deployment); ok {
+		return d.Spec.Replicas != nil && *d.Spec.Replicas == 0 && !autoscaling.Asleep(d)
+	}
+	if field := object.KindOf(workload).Suspend; field != nil {
+		suspended := *field(workload)
+		return suspended != nil && *suspended
 	}
 	return false
 }
