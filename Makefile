@@ -481,7 +481,8 @@ $(RESTIC)/bin/restic:
 
 .PHONY: bench
 bench: test-deps build bench-proxies docker-deps $(RESTIC)/bin/restic $(KUBERNETES)/bin/kube-apiserver $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit; CHART names an SVG file for docker-swarm
-	@$(INSTALL) umoci postgresql-client redis-tools
+	@$(INSTALL) umoci redis-tools
+	@command -v psql >/dev/null || $(INSTALL) postgresql-client
 	@$(UNPACK) containerd fio skopeo
 	$(GO) build -o bin/bench ./agent/agenttest/bench
 	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -files-mb $(FILES_MB) -snapshot-mb $(SNAPSHOT_MB) -revert-mb $(REVERT_MB) -revert-mirrors $(REVERT_MIRRORS) -crds '$(CRDS)' -chart '$(CHART)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
