@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -52,7 +53,7 @@ func TestReferencePageIsCurrent(t *testing.T) {
 
 	var b strings.Builder
 	b.WriteString(strings.ReplaceAll(referenceIntro, "~", "`"))
-	writeCommands(t, &b, "skeind", app().Commands)
+	writeCommands(t, &b, "skeind", app().Commands, nil)
 	want := b.String()
 	if *objecttest.Update {
 		if err := os.WriteFile(referencePath, []byte(want), 0o644); err != nil {
@@ -68,8 +69,9 @@ func TestReferencePageIsCurrent(t *testing.T) {
 	}
 }
 
-// writeCommands writes a section for each visible command and its subcommands.
-func writeCommands(t *testing.T, b *strings.Builder, parent string, commands []*cli.Command) {
+// writeCommands writes a section for each visible command and its subcommands. It omits the flags
+// whose rows are in inherited.
+func writeCommands(t *testing.T, b *strings.Builder, parent string, commands []*cli.Command, inherited []string) {
 	t.Helper()
 	for _, c := range commands {
 		if c.Hidden {
@@ -86,14 +88,34 @@ func writeCommands(t *testing.T, b *strings.Builder, parent string, commands []*
 		if c.UsageText != "" {
 			fmt.Fprintf(b, "\n```\n%s\n```\n", c.UsageText)
 		}
-		if flags := c.VisibleFlags(); len(flags) > 0 {
-			b.WriteString("\n| Flag | Environment variable | Default | Description |\n|---|---|---|---|\n")
-			for _, f := range flags {
-				b.WriteString(flagRow(t, f))
-			}
+
+		rows := slices.DeleteFunc(sharedRows(t, c), func(row string) bool { return slices.Contains(inherited, row) })
+		if len(rows) > 0 && len(c.Subcommands) > 0 {
+			b.WriteString("\nAll its subcommands accept:\n")
 		}
-		writeCommands(t, b, name, c.Subcommands)
+		if len(rows) > 0 {
+			b.WriteString("\n| Flag | Environment variable | Default | Description |\n|---|---|---|---|\n")
+			b.WriteString(strings.Join(rows, ""))
+		}
+		writeCommands(t, b, name, c.Subcommands, slices.Concat(inherited, rows))
 	}
+}
+
+// sharedRows returns the table rows of a command's flags, and of those that all its subcommands have.
+func sharedRows(t *testing.T, c *cli.Command) (rows []string) {
+	t.Helper()
+	for i, sub := range c.VisibleCommands() {
+		subRows := sharedRows(t, sub)
+		if i == 0 {
+			rows = slices.Clone(subRows)
+		}
+		rows = slices.DeleteFunc(rows, func(row string) bool { return !slices.Contains(subRows, row) })
+	}
+
+	for _, f := range c.VisibleFlags() {
+		rows = append(rows, flagRow(t, f))
+	}
+	return rows
 }
 
 func flagRow(t *testing.T, f cli.Flag) string {

@@ -78,21 +78,32 @@ func renderDocs(t *testing.T) string {
 	return b.String()
 }
 
+// docKinds returns a table of the kinds by API version, and one of those that manifests cannot contain.
 func docKinds() string {
-	rows := []string{"| Kind | API version | Short name | Namespaced | Allowed in manifests |", "|---|---|---|---|---|"}
+	var versions []string
+	namespaced := make(map[string][]string)
+	clusterScoped := make(map[string][]string)
+	others := []string{"| Not allowed in manifests | Alternative |", "|---|---|"}
 	for _, k := range object.Kinds() {
-		allowed := "yes"
-		short := ""
+		if !slices.Contains(versions, k.APIVersion) {
+			versions = append(versions, k.APIVersion)
+		}
+		if k.Namespaced {
+			namespaced[k.APIVersion] = append(namespaced[k.APIVersion], k.Name)
+		} else {
+			clusterScoped[k.APIVersion] = append(clusterScoped[k.APIVersion], k.Name)
+		}
 		if !k.Manifest {
-			msg, hint := object.RefusedKind(k.Name)
-			allowed = "no: " + msg + "; " + hint
+			_, hint := object.RefusedKind(k.Name)
+			others = append(others, fmt.Sprintf("| %s | %s |", k.Name, hint))
 		}
-		if k.Short != "" {
-			short = "`" + k.Short + "`"
-		}
-		rows = append(rows, fmt.Sprintf("| %s | `%s` | %s | %s | %s |", k.Name, k.APIVersion, short, yesNo(k.Namespaced), allowed))
 	}
-	return strings.Join(rows, "\n")
+
+	rows := []string{"| API version | Namespaced | Cluster-scoped |", "|---|---|---|"}
+	for _, v := range versions {
+		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s |", v, strings.Join(namespaced[v], ", "), strings.Join(clusterScoped[v], ", ")))
+	}
+	return strings.Join(rows, "\n") + "\n\n" + strings.Join(others, "\n")
 }
 
 // docUnsupportedKinds returns a table in which kinds with the same hint share a row.
@@ -164,6 +175,9 @@ func docFields(t reflect.Type, f *schema.Field) string {
 	var order []string
 	paths := make(map[string][]string)
 	for _, r := range rest {
+		if r.path == "status" && r.verdict == bySystem {
+			continue // the page states that once
+		}
 		if paths[r.verdict] == nil {
 			order = append(order, r.verdict)
 		}
@@ -330,11 +344,4 @@ func docRestricted(t reflect.Type, f *schema.Field) []docRestriction {
 		out[i] = docRestriction{strings.TrimSuffix(path+"."+r.path, "."), r.verdict}
 	}
 	return out
-}
-
-func yesNo(b bool) string {
-	if b {
-		return "yes"
-	}
-	return "no"
 }

@@ -75,14 +75,8 @@ func TestReferencePageIsCurrent(t *testing.T) {
 	var b strings.Builder
 	b.WriteString(strings.ReplaceAll(pageIntro, "~", "`"))
 	for _, s := range sections {
-		fmt.Fprintf(&b, "\n## %s\n\n%s\n\n| Metric | Labels | Description |\n|---|---|---|\n", s.title, s.text)
-		for _, f := range *s.families {
-			labels := ""
-			if len(f.labels) > 0 {
-				labels = "`" + strings.Join(f.labels, "` `") + "`"
-			}
-			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", f.name, labels, f.help)
-		}
+		fmt.Fprintf(&b, "\n## %s\n\n%s\n\n", s.title, s.text)
+		writeFamilies(&b, *s.families)
 	}
 	path := filepath.Join(docs, "reference", "metrics.md")
 	if *update {
@@ -97,6 +91,33 @@ func TestReferencePageIsCurrent(t *testing.T) {
 	if diff := cmp.Diff(b.String(), string(got)); diff != "" {
 		t.Errorf("docs/reference/metrics.md is out of date: go test ./agent/observe/metrics -run Page -update (-want +got):\n%s", diff)
 	}
+}
+
+// writeFamilies writes a table of metrics, preceded by the labels that they all have.
+func writeFamilies(b *strings.Builder, list families) {
+	shared := slices.Clone(list[0].labels)
+	for _, f := range list {
+		shared = slices.DeleteFunc(shared, func(label string) bool { return !slices.Contains(f.labels, label) })
+	}
+
+	column := "Labels"
+	if len(shared) > 0 {
+		column = "Other labels"
+		fmt.Fprintf(b, "Common labels: %s.\n\n", formatLabels(shared))
+	}
+
+	fmt.Fprintf(b, "| Metric | %s | Description |\n|---|---|---|\n", column)
+	for _, f := range list {
+		own := slices.DeleteFunc(slices.Clone(f.labels), func(label string) bool { return slices.Contains(shared, label) })
+		fmt.Fprintf(b, "| `%s` | %s | %s |\n", f.name, formatLabels(own), f.help)
+	}
+}
+
+func formatLabels(labels []string) string {
+	if len(labels) == 0 {
+		return ""
+	}
+	return "`" + strings.Join(labels, "` `") + "`"
 }
 
 // exposed returns the labels of every exported metric, by metric name.
