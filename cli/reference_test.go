@@ -113,13 +113,22 @@ func reference() string {
 		b.WriteString(row)
 	}
 	b.WriteString(strings.ReplaceAll(exitCodes, "~", "`"))
+
+	var sections []*commandSection
 	for _, group := range cmdutil.Groups {
-		fmt.Fprintf(&b, "\n## %s\n", group)
 		for _, c := range app.Commands {
 			if c.Category == group && !c.Hidden {
-				writeCommand(&b, []*cli.Command{c}, common)
+				sections = append(sections, commandSections([]*cli.Command{c}, common)...)
 			}
 		}
+	}
+	shareFlags(sections)
+
+	for i, s := range sections {
+		if i == 0 || s.group != sections[i-1].group {
+			fmt.Fprintf(&b, "\n## %s\n", s.group)
+		}
+		s.write(&b, sections[:i])
 	}
 	return b.String()
 }
@@ -136,7 +145,6 @@ Data is written to standard output. Progress, warnings and hints are written to 
 Color is used only on a terminal, and ~NO_COLOR~ disables it.
 
 Commands that make a change wait until it has taken effect, and show the progress of image pulls.
-~--timeout~ limits the wait (default 2m), and ~--no-wait~ skips it.
 
 ## Selecting a cluster
 
@@ -172,11 +180,10 @@ const exitCodes = `
 | 130 | Canceled |
 | 255 | The connection to a process in a container was lost. |
 
-~skein exec~ exits with the program's exit code, or with 126 or 127 if the program cannot be started.
-~skein diff~ exits with 1 if there are differences, and with 2 or higher on error.
+~skein diff~ and the commands that run a program have their own codes. ~skein exec~ exits with 126 or
+127 if the program cannot be started.
 
-Error messages start with ~skein: ~. If there is a suggested fix, it follows on a line that starts
-with ~hint: ~.
+Error messages start with ~skein: ~, and suggested fixes with ~hint: ~.
 `
 
 // commonFlags returns the table rows of flags that at least four commands define identically. If a
@@ -214,32 +221,122 @@ func flagRow(f cli.Flag) string {
 	return fmt.Sprintf("| `%s` | %s |\n", escape.Replace(strings.TrimSpace(left)), escape.Replace(usage))
 }
 
-func writeCommand(b *strings.Builder, path []*cli.Command, common []string) {
+// A commandSection is the part of the page that describes one command.
+type commandSection struct {
+	command     *cli.Command
+	name, group string
+
+	own, common []cli.Flag
+	shared      []cli.Flag // described in the table of sharedWith
+	sharedWith  *commandSection
+}
+
+// commandSections returns the section of a command, or those of its subcommands.
+func commandSections(path []*cli.Command, common []string) (sections []*commandSection) {
 	c := path[len(path)-1]
-	if len(c.Subcommands) > 0 {
-		for _, sub := range c.Subcommands {
-			writeCommand(b, append(path[:len(path):len(path)], sub), common)
+	for _, sub := range c.Subcommands {
+		sections = append(sections, commandSections(append(slices.Clip(path), sub), common)...)
+	}
+	if len(sections) > 0 {
+		return sections
+	}
+
+	s := &commandSection{command: c, name: cmdline.CommandName(path), group: path[0].Category}
+	s.common, s.own = splitFlags(c.Flags, common)
+	return []*commandSection{s}
+}
+
+// minSharedBytes is the length from which a link replaces repeated text.
+const minSharedBytes = 130
+
+// shareFlags moves repeated flags out of the tables. The command with the most flags keeps them.
+func shareFlags(sections []*commandSection) {
+	bySize := slices.Clone(sections)
+	slices.SortStableFunc(bySize, func(a, b *commandSection) int { return len(b.own) - len(a.own) })
+
+	for i, s := range bySize {
+		longest := minSharedBytes - 1
+		for _, other := range bySize[:i] {
+			shared, _ := splitFlags(s.own, flagRows(other.own))
+			if length := len(strings.Join(flagRows(shared), "")); length > longest {
+				longest = length
+				s.sharedWith = other
+			}
 		}
+		if s.sharedWith != nil {
+			s.shared, s.own = splitFlags(s.own, flagRows(s.sharedWith.own))
+		}
+	}
+}
+
+// splitFlags separates the flags that one of the table rows describes from the others.
+func splitFlags(flags []cli.Flag, rows []string) (described, others []cli.Flag) {
+	for _, f := range flags {
+		if slices.Contains(rows, flagRow(f)) {
+			described = append(described, f)
+		} else {
+			others = append(others, f)
+		}
+	}
+	return described, others
+}
+
+func flagRows(flags []cli.Flag) (rows []string) {
+	for _, f := range flags {
+		rows = append(rows, flagRow(f))
+	}
+	return rows
+}
+
+func flagNames(flags []cli.Flag) string {
+	var names []string
+	for _, f := range flags {
+		names = append(names, "`--"+f.Names()[0]+"`")
+	}
+	return strings.Join(names, ", ")
+}
+
+func (s *commandSection) link() string {
+	return fmt.Sprintf("[`%s`](#%s)", s.name, strings.ReplaceAll(s.name, " ", "-"))
+}
+
+// description returns the command's description, or a link to an earlier section with the same one.
+func (s *commandSection) description(earlier []*commandSection) string {
+	text := s.command.Description
+	for _, other := range earlier {
+		if len(text) >= minSharedBytes && other.command.Description == text {
+			return "See " + other.link() + "."
+		}
+	}
+	return text
+}
+
+// isShortcutFor reports whether s is a top-level name for the subcommand other.
+func (s *commandSection) isShortcutFor(other *commandSection) bool {
+	sameFlags := slices.Equal(flagRows(s.command.Flags), flagRows(other.command.Flags))
+	return s.name == "skein "+other.command.Name && s.command.Usage == other.command.Usage && sameFlags
+}
+
+func (s *commandSection) write(b *strings.Builder, earlier []*commandSection) {
+	if i := slices.IndexFunc(earlier, s.isShortcutFor); i >= 0 {
+		fmt.Fprintf(b, "\n### %s\n\nShort for %s.\n", s.name, earlier[i].link())
 		return
 	}
-	name := cmdline.CommandName(path)
-	fmt.Fprintf(b, "\n### %s\n\n`%s`: %s.", name, strings.TrimSpace(name+" "+c.ArgsUsage), c.Usage)
+
+	c := s.command
+	fmt.Fprintf(b, "\n### %s\n\n`%s`: %s.", s.name, strings.TrimSpace(s.name+" "+c.ArgsUsage), c.Usage)
 	if c.Description != "" {
-		fmt.Fprintf(b, " %s", c.Description)
+		fmt.Fprintf(b, " %s", s.description(earlier))
 	}
 	fmt.Fprintf(b, "\n\n```\n%s\n```\n", cmdline.Examples(c))
-	var own, shared []string
-	for _, f := range c.Flags {
-		if row := flagRow(f); slices.Contains(common, row) {
-			shared = append(shared, "`--"+f.Names()[0]+"`")
-		} else {
-			own = append(own, row)
-		}
+
+	if len(s.own) > 0 {
+		b.WriteString("\n| Flag | Description |\n|---|---|\n" + strings.Join(flagRows(s.own), ""))
 	}
-	if len(own) > 0 {
-		b.WriteString("\n| Flag | Description |\n|---|---|\n" + strings.Join(own, ""))
+	if len(s.shared) > 0 {
+		fmt.Fprintf(b, "\nAs in %s: %s.\n", s.sharedWith.link(), flagNames(s.shared))
 	}
-	if len(shared) > 0 {
-		fmt.Fprintf(b, "\nCommon flags: %s.\n", strings.Join(shared, ", "))
+	if len(s.common) > 0 {
+		fmt.Fprintf(b, "\nCommon flags: %s.\n", flagNames(s.common))
 	}
 }

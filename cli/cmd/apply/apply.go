@@ -28,7 +28,7 @@ skein apply -f web.yaml
 # Download a manifest on this computer and apply it
 skein apply -f https://example.com/web.yaml
 
-# Apply a directory (*.yaml, *.yml, *.json) and a file, all or nothing
+# Apply a directory (*.yaml, *.yml, *.json) and a file
 skein apply -f manifests/ -f db.yaml
 
 # Read from standard input
@@ -52,7 +52,7 @@ skein apply -f compose.yaml --build
 # Deploy from CI, with the values of .env that the cluster already has
 skein apply -f compose.yaml --env-from-cluster
 
-# Run a copy of the project shop, with its data, for three days
+# Preview a change on the data of project shop, for three days
 skein apply -f compose.yaml -p pr-12 --data-from shop --ttl 3d
 
 # Validate only ("skein diff" shows what would change)
@@ -60,13 +60,12 @@ skein apply -f web.yaml --dry-run
 
 # Also delete objects that are no longer in the manifests
 skein apply -f manifests/ --prune -l app=shop`,
-		Description: "Manifests are Kubernetes YAML or JSON. If a field is unsupported, apply reports its path " +
-			"and line and changes nothing. Unless you pass --force, apply also refuses to overwrite a " +
-			"value that was set with another command, such as \"skein scale\".\n\n" +
-			"You can edit and apply the output of \"skein get -o yaml\"; the resourceVersion in that " +
-			"output is checked only with --if-unchanged. The command also waits for Deployments that " +
-			"use a changed ConfigMap or Secret. On three or more nodes, it ends with a warning if an " +
-			"object would not survive the loss of a node.",
+		Description: "Kubernetes manifests are stored in one transaction, after their CustomResourceDefinitions. " +
+			"A Compose file is released service by service, so a failure can leave some services " +
+			"updated. If a field is unsupported, apply reports its line and changes nothing.\n\n" +
+			"You can edit and apply the output of \"skein get -o yaml\". The command also waits for " +
+			"Deployments that use a changed ConfigMap or Secret. On three or more nodes, it ends with a " +
+			"warning if an object would not survive the loss of a node.",
 		Flags: append(append(append(append(cmdutil.ManifestFlags(), projectflags.WithPreviewFlags(projectflags.Flags())...), projectflags.NodeFlag(), projectflags.PullFlag(), projectflags.TrialFlag(), projectflags.BuildFlag(), projectflags.BuilderFlag(),
 			&cli.StringSliceFlag{Name: "scale", Usage: "set the replica count for a Compose service, as `SERVICE=N`; may be repeated"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "validate and fill in defaults without changing anything"},

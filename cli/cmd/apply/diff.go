@@ -36,11 +36,10 @@ func NewDiffCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein diff -f web.yaml
 skein diff -f manifests/ --prune -l app=shop  also show deletions
 skein diff -f web.yaml || skein apply -f web.yaml`,
-		Description: "The server fills in defaults and then compares the manifests with the stored objects. The " +
-			"exit code is 0 if nothing would change, 1 if something would, and 2 or higher on errors. " +
-			"For Secrets, the diff shows which values change but not the values themselves. Conflicts " +
-			"that would make apply fail are shown as warnings. Like \"skein apply --dry-run\", this " +
-			"requires the edit role, because the server simulates the change.",
+		Description: "The comparison includes the server's defaults. The exit code is 0 if nothing would change, " +
+			"1 if something would, and 2 or higher on errors. Changed Secret values are marked but not " +
+			"shown, and conflicts appear as warnings. Requires the edit role, because the server " +
+			"simulates the change.",
 		Flags:  append(append(append(cmdutil.ManifestFlags(), projectflags.Flags()...), projectflags.NodeFlag(), projectflags.PullFlag(), projectflags.TrialFlag(), projectflags.EnvFromClusterFlag(), unsupportedFlag()), pruneFlags()...),
 		Action: s.Action(runDiff),
 	}

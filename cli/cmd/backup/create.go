@@ -37,14 +37,13 @@ skein backup create s3://bucket/skein --incremental --recipient age1…
 # Back up every day
 skein backup create s3://bucket/skein --incremental \
     --passphrase-file backup.pass --schedule @daily --keep 30d`,
-		Description: "Use --incremental, which stores only what has changed. If a volume or a pushed image " +
-			"cannot be read, an incremental backup saves everything else, is marked as incomplete, and " +
-			"the exit code is 1. Without --incremental, no backup is created in that case.\n\n" +
-			"Requires the admin role. Only -n limits the backup to a namespace; the context's " +
-			"namespace does not. For a bucket, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and " +
-			"also AWS_ENDPOINT_URL unless the bucket is on Amazon S3. With --schedule, the cluster " +
-			"stores these credentials and creates the backups itself, starting immediately. " +
-			"When you replace a schedule, the flags that you omit keep their values.",
+		Description: "If a volume or a pushed image cannot be read, the exit code is 1, and only an incremental " +
+			"backup saves the rest.\n\n" +
+			"Requires the admin role. Only -n limits the backup to a namespace; the context's namespace " +
+			"does not. For a bucket, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and also " +
+			"AWS_ENDPOINT_URL unless the bucket is on Amazon S3. With --schedule, the cluster stores " +
+			"these credentials and creates the backups itself, starting immediately. When you replace a " +
+			"schedule, the flags that you omit keep their values.",
 		Flags: []cli.Flag{
 			encryption.PassphraseFlag("to encrypt the backup with; keep a copy outside the cluster"),
 			&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the backup to the age public `KEY`; may be repeated"},

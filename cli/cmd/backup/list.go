@@ -29,12 +29,11 @@ func backupListCommand(s *cmdutil.Session) *cli.Command {
 		Name: "ls", Aliases: []string{"list"}, ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "list cluster backups, newest first",
 		UsageText: `skein backup ls backups/
 skein backup ls s3://bucket/skein -o json`,
-		Description: "Works without a cluster or the encryption key. Backups that were interrupted or have " +
-			"missing or truncated files are reported as warnings instead of being listed. Use \"skein " +
-			"backup verify\" to also check the checksums.\n\n" +
-			"The column NOTES appears if a backup is incomplete because it lacks volumes or images, or if " +
-			"volumes were read while their Pods were not frozen. With the key, \"skein backup verify\" " +
-			"names them. The column CLUSTER appears if the destination has backups of several clusters.",
+		Description: "Works without a cluster or the encryption key. Interrupted backups, and those with missing " +
+			"or truncated files, appear only as warnings. NOTES marks a backup that lacks volumes or " +
+			"images, or that read volumes without freezing their Pods. \"skein backup verify\" checks " +
+			"the checksums and, with the key, names those volumes and images. CLUSTER appears if the " +
+			"backups are from several clusters.",
 		Flags:  backupOutputFlags(),
 		Action: s.Action(listClusterBackups),
 	}

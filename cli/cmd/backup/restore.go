@@ -46,14 +46,12 @@ skein backup restore backups/ --passphrase-file backup.pass \
 # Preview the restore of an older backup
 skein backup restore backups/ --passphrase-file backup.pass \
     --from 2026-12-20T03 --dry-run`,
-		Description: "Requires the admin role, except with --path. Verifies the whole backup first, then restores images, " +
-			"configuration, data and finally workloads. If the restore is interrupted, run the command " +
-			"again. Without --replace, nothing is overwritten: existing objects are kept, and the " +
-			"restore fails if a claim has data from elsewhere than this backup. With --replace, the Pods that use the claims " +
-			"are stopped until all data is replaced. If the destination has backups of several clusters, " +
-			"and the newest lacks claims of another, --from is required. The restore of an incomplete " +
-			"backup exits with code 1. Backup schedules, notification targets, DNS zones and floating " +
-			"addresses are restored paused; see \"skein backup resume\". For a bucket, set AWS_ACCESS_KEY_ID and " +
+		Description: "Requires the admin role, except with --path. Verifies the whole backup first, then restores " +
+			"images, configuration, data and finally workloads. If the restore is interrupted, run the " +
+			"command again. Without --replace, nothing is overwritten. With it, Pods are stopped until " +
+			"their data is replaced. An incomplete backup results in exit code 1. Backup schedules, " +
+			"automatic updates, notification targets, DNS zones and floating addresses are restored " +
+			"paused; see \"skein backup resume\". For a bucket, set AWS_ACCESS_KEY_ID and " +
 			"AWS_SECRET_ACCESS_KEY, and also AWS_ENDPOINT_URL unless the bucket is on Amazon S3.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "from", Usage: "backup `ID` or a unique prefix of it (default: the newest backup)"},
@@ -62,7 +60,7 @@ skein backup restore backups/ --passphrase-file backup.pass \
 			&cli.StringFlag{Name: "into", Usage: "restore a copy of one namespace as `NAMESPACE`, without its host names, published ports and privileges"},
 			&cli.StringFlag{Name: "path", Usage: "restore nothing to a cluster, and copy `CLAIM:PATH` to this computer; PATH is relative to the volume's root"},
 			&cli.StringFlag{Name: "to", Usage: "with --path, the name of the copy, or a `LOCAL` directory to create it in"},
-			&cli.BoolFlag{Name: "replace", Usage: "overwrite existing objects, images and data; replaced data is kept for seven days. With --path, overwrite local files, which are not kept"},
+			&cli.BoolFlag{Name: "replace", Usage: "overwrite existing objects, images and data; replaced data is kept for up to seven days. With --path, overwrite local files, which are not kept"},
 			&cli.BoolFlag{Name: "skip-existing", Usage: "skip claims that already have data, and restore everything else"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "verify the backup and print the plan without changing anything"},
 			&cli.BoolFlag{Name: "no-verify", Usage: "skip the initial verification; corruption is then detected only during the restore"},

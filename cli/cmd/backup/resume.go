@@ -18,16 +18,15 @@ import (
 
 func backupResumeCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "resume", ArgsUsage: "[NAME…]", Usage: "resume the backup schedules that a restore has paused",
+		Name: "resume", ArgsUsage: "[NAME…]", Usage: "resume the backup schedules and updates that a restore has paused",
 		UsageText: `skein backup resume                   resume all schedules
 skein backup resume cluster-1a2b3c4d  resume one schedule
 skein backup resume volumes/shop      resume a namespace's volume backups
 skein backup resume updates/shop      resume a project's automatic updates
 skein backup resume --all             resume everything that is paused`,
-		Description: "Requires the admin role. Resume a schedule only if the original cluster no longer " +
-			"uses its destination. The command also lists the notification targets, DNS zones and " +
-			"address pools that a restore has paused. With --all it resumes them too, which takes the " +
-			"visitors and the floating addresses from the original cluster.",
+		Description: "Requires the admin role. Resume a schedule only if the original cluster no longer uses its " +
+			"destination. The command lists whatever else is paused. --all takes the visitors from the " +
+			"original cluster.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "all", Usage: "also resume notification targets, and take over DNS records and floating addresses"},
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation in a terminal"},

@@ -20,9 +20,9 @@ func backupSchedulesCommand(s *cmdutil.Session) *cli.Command {
 		Name: "schedules", Usage: "list backup schedules and their latest results",
 		UsageText: "skein backup schedules",
 		Description: "Requires the admin role. VERIFIED is the time since \"skein backup verify\" last decrypted " +
-			"and checked one of the schedule's backups. CHECKED is the time since the cluster last compared " +
-			"a share of the packs of an incremental schedule with their checksums, which it does every week. " +
-			"A schedule of release 0.4.0 gets that check when you create it again.",
+			"and checked one of the schedule's backups. CHECKED is the time since the weekly check of an " +
+			"incremental schedule's checksums. A schedule of release 0.4.0 gets that check when you " +
+			"create it again.",
 		Flags:  backupOutputFlags(),
 		Action: s.Action(listBackupSchedules),
 	}

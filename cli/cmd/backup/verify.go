@@ -40,13 +40,10 @@ skein backup verify data.tar.zst
 
 # Verify the newest backup created by "skein backup create"
 skein backup verify backups/ --passphrase-file pass`,
-		Description: "A node restores the backup into scratch space and checks every file against its checksum. " +
-			"Claims that were backed up together are verified together. Without the decryption key, " +
-			"only the checksums of the archives are checked and no restore is tested. The exit code is " +
-			"0 only if all backups are good.\n\n" +
-			"A directory or s3:// URL refers to cluster backups. The CLI reads those backups directly. " +
-			"If you provide the key, it also decrypts and checks every part. The exit code is 1 for an " +
-			"incomplete backup, even if the data that it has is intact.",
+		Description: "A node restores a volume backup into scratch space and checks every file, including those " +
+			"of claims that were backed up with it. A directory or s3:// URL refers to cluster backups, " +
+			"which the CLI reads and decrypts itself. Without the key, only the archives' checksums are " +
+			"checked. The exit code is 0 only if all backups are intact and complete.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "verify claims in all namespaces"},
 			&cli.StringFlag{Name: "from", Usage: "backup `ID` (default: the newest backup)"},

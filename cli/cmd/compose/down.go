@@ -32,9 +32,9 @@ func NewDownCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein down             use the Compose file in this directory
 skein down -p shop     select the project by name
 skein down -p shop -v  also delete its named volumes`,
-		Description: "Anonymous volumes are always deleted. Named volumes are deleted only with -v. As with " +
-			"Docker, the data of mounted directories is kept. The next apply reuses the remaining " +
-			"volumes. Deleted data can be recovered for up to seven days: see \"skein volume undelete\".",
+		Description: "Anonymous volumes are always deleted. As with Docker, the data of mounted directories is " +
+			"kept. The next apply reuses the remaining volumes. Deleted data can be recovered for up to " +
+			"seven days: see \"skein volume undelete\".",
 		Flags: append(append(cmdutil.ManifestFlags(), projectflags.Flags()...), append([]cli.Flag{
 			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "also delete named volumes, and the namespace if it is then empty"},
 			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Value: -1, Usage: "`SECONDS` to let services shut down; -1 uses each service's own setting"},

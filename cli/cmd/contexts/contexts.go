@@ -53,9 +53,8 @@ skein ctx use -n team-a`,
 				UsageText: `skein ctx add --server https://192.0.2.10:7373 --token skeinp1-…
 skein ctx add prod --server https://192.0.2.10:7373 --token TOKEN --ca ca.pem
 skein ctx add here --server unix:///run/skein/skein.sock`,
-				Description: "\"skein token create --role\" prints this command with its arguments filled in. A token " +
-					"normally contains the fingerprint of its cluster's CA. If yours does not, pass the CA " +
-					"certificate with --ca.",
+				Description: "\"skein token create --role\" prints this command with its arguments filled in. Pass --ca " +
+					"only if the token lacks the fingerprint of its cluster's CA.",
 				Flags:  []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "replace an existing context with the same name; its namespace stays unless you set -n"}},
 				Action: s.Action(addContext),
 			},

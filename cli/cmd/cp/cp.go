@@ -43,15 +43,15 @@ skein cp web-1:/srv - > srv.tar    write a tar archive
 # Copy a directory, or all files, from a snapshot of the claim data
 skein cp data@before-upgrade:uploads ./uploads
 skein cp data@before-upgrade:. ./all`,
-		Description: "File modes and modification times are preserved, and so are links inside a copied " +
-			"directory. Symbolic links are not followed, and the source itself cannot be a symbolic " +
-			"link. Files copied into a container are owned by the container's user. Devices, pipes and " +
-			"sockets are skipped. When you copy from a container, an absolute link into the copied " +
-			"directory becomes relative, and a link that points outside it is skipped.\n\n" +
+		Description: "Modes, modification times and links inside a directory are preserved. The source itself " +
+			"cannot be a symbolic link. Files copied into a container are owned by the container's user. " +
+			"Devices, pipes and sockets are skipped. When you copy from a container, an absolute link " +
+			"into the copied directory becomes relative, and a link that points outside it is " +
+			"skipped.\n\n" +
 			"The source can also be [NAMESPACE/]CLAIM@SNAPSHOT:PATH, where PATH is relative to the " +
 			"volume's root. \"skein volume snapshot CLAIM --list\" shows the snapshots. No Pod needs to " +
-			"run. Absolute links in a snapshot are skipped. If the snapshot is deleted during the copy, " +
-			"the command fails, and the files that it has written may be incomplete.",
+			"run. Absolute links in a snapshot are skipped. Deleting the snapshot meanwhile fails the " +
+			"copy, and may leave incomplete files.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the first container)"},
 		},

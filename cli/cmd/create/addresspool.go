@@ -26,10 +26,9 @@ skein create addresspool public --addresses 203.0.113.7 \
 skein create addresspool public --addresses 203.0.113.7 --provider program
 skein create addresspool public --addresses 203.0.113.7 \
     --provider program --translated`,
-		Description: "Without a provider, nodes claim the addresses with ARP. The token, the URL and the certificates " +
-			"are stored in the Secret addresspool-NAME in the namespace skein-system. Use --translated if the provider " +
-			"delivers the traffic to one of the server's own addresses, as DigitalOcean, AWS and Oracle Cloud do. " +
-			"Requires the admin role.",
+		Description: "Without a provider, nodes claim the addresses with ARP. The token, the URL and the " +
+			"certificates are stored in the Secret addresspool-NAME in the namespace skein-system. " +
+			"DigitalOcean, AWS and Oracle Cloud need --translated. Requires the admin role.",
 		Flags: append([]cli.Flag{
 			&cli.StringSliceFlag{Name: "addresses", Usage: "comma-separated `LIST` of addresses, ranges and CIDR blocks"},
 			&cli.StringFlag{Name: "provider", Usage: "`TYPE` of the provider that routes the addresses: hetzner, webhook or program"},

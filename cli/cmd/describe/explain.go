@@ -32,10 +32,9 @@ skein explain pvc/data             why it is unbound, or where replicas are
 skein explain node/n2              why it is not ready or gets no Pods
 skein explain deploy/web -o json   machine-readable output
 skein explain pod.spec.containers  field documentation and support`,
-		Description: "Explains the state of Pods, workloads, Services, claims, autoscalers, nodes and custom objects, with the " +
-			"newest finding first. Explanations are based on records kept by the cluster and its " +
-			"nodes, so they are still available hours later and after a leader change. If a Pod was " +
-			"lost with its node, the command explains the Pod that replaced it.\n\n" +
+		Description: "Covers Pods, workloads, Services, claims, autoscalers, nodes and custom objects, with the " +
+			"newest finding first. Findings remain available for hours, even after a leader change. If a " +
+			"Pod was lost with its node, the command explains the Pod that replaced it.\n\n" +
 			"For a URL, the command checks DNS, the router, the Ingress, the Service and the " +
 			"certificate, and sends a GET request from this computer.",
 		Flags: []cli.Flag{

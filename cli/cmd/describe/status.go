@@ -20,11 +20,9 @@ func NewStatusCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein status          nodes, leader, voters and problems
 skein status -o json  machine-readable output
 skein status --check  exit with code 1 if there are problems`,
-		Description: "If the cluster is currently limiting automatic failover, the summary shows when each " +
-			"limit started, when it ends and why it applies (\"brakes\" in JSON). If there is no leader, " +
-			"this and all other reads are served from the local state of a voter or another node. A " +
-			"warning on standard error then shows how old the data is and what is missing (\"ageMs\" and " +
-			"\"partial\" in JSON).",
+		Description: "It includes any active limit on automatic failover, with its times and reason (\"brakes\" " +
+			"in JSON). Without a leader, all reads use one node's local state, and a warning shows its " +
+			"age and what is missing (\"ageMs\" and \"partial\" in JSON).",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: json"},
 			&cli.BoolFlag{Name: "check", Usage: "exit with code 1 if there are problems"},

@@ -37,9 +37,9 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein edit deploy/web
 EDITOR='code --wait' skein edit svc web`,
 		Description: "The editor is taken from KUBE_EDITOR, VISUAL or EDITOR, and defaults to vi (notepad on " +
-			"Windows). Only the fields that you change are written, so concurrent changes to other " +
-			"fields are preserved. If the cluster rejects your edit, the editor reopens with the error " +
-			"at the top. To cancel, exit without further changes; your edit is kept in a temporary file.",
+			"Windows). Concurrent changes to other fields are preserved. If the cluster rejects your " +
+			"edit, the editor reopens with the error at the top. To cancel, exit without further " +
+			"changes; your edit is kept in a temporary file.",
 		Flags:  cmdutil.WaitFlags(),
 		Action: s.Action(editObjects),
 	}

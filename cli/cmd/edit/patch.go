@@ -25,9 +25,9 @@ skein patch svc web --type merge --patch-file ports.yaml
 
 # Preview the result
 skein patch deploy/web -p '{"spec":{"replicas":3}}' --dry-run -o yaml`,
-		Description: "A strategic merge patch merges lists by item name, as in Kubernetes. A merge patch (RFC " +
-			"7386) replaces lists. A JSON patch (RFC 6902) is a list of operations. All three can be " +
-			"written in JSON or YAML. For a custom object, the default type is a merge patch.",
+		Description: "A strategic patch merges lists by item name, a merge patch (RFC 7386) replaces lists, and a " +
+			"JSON patch (RFC 6902) lists operations. Each can be JSON or YAML. Custom objects default to " +
+			"a merge patch.",
 		Flags: append(append(cmdutil.ManifestFlags(),
 			&cli.StringFlag{Name: "patch", Aliases: []string{"p"}, Usage: "`PATCH` to apply"},
 			&cli.StringFlag{Name: "patch-file", Usage: "read the patch from `FILE`, or - for standard input"},

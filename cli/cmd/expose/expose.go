@@ -75,11 +75,10 @@ skein expose deploy/web --port 80 --dry-run -o yaml`,
 		Description: "KIND is pod, deploy, sts, ds, rs, rc or job. The Service uses the workload's selector, so " +
 			"it also selects the Pods of later revisions. --target-port defaults to the container port " +
 			"that equals --port, or to the container's only port.\n\n" +
-			"With --host, the command also creates an Ingress with the same name as the Service, or " +
-			"adds the hosts to that Ingress if it exists. An existing Service is reused, and KIND may " +
-			"also be svc. The command waits until the site is served, then prints the site's URL and " +
-			"its DNS records, which you need to create unless \"skein dns\" manages the zone. Public host names get certificates from " +
-			"Let's Encrypt. By ordering a certificate, you accept the Let's Encrypt terms of service.",
+			"--host also creates or extends the Ingress of the same name. An existing Service is reused, " +
+			"and KIND may also be svc. Once the site is served, the command prints its URL and DNS " +
+			"records; create them unless \"skein dns\" manages the zone. Public host names get " +
+			"certificates from Let's Encrypt, whose terms of service you thereby accept.",
 		Flags: append([]cli.Flag{
 			&cli.StringSliceFlag{Name: "host", Usage: "route HTTP and HTTPS requests for the DNS name `HOST`; may be repeated"},
 			&cli.StringFlag{Name: "path", Usage: "with --host, route only `PATH` and the paths below it"},

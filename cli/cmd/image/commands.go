@@ -41,10 +41,10 @@ skein image pull nginx:1.27 --node n2`,
 			UsageText: `skein image push app:v3             from the local Docker or Podman
 skein image push app:v3 -f app.tar  from a "docker save" archive
 docker save app:v3 | skein image push app:v3 -f -`,
-			Description: "Only layers that are missing from the cluster are uploaded, and the image is stored on " +
-				"two nodes. The file is the output of \"docker save\" or a tar archive with an OCI layout, " +
-				"optionally compressed with gzip. With a token that is limited to a namespace, the image belongs " +
-				"to that namespace, and other namespaces' Pods are unaffected.",
+			Description: "Only layers that are missing from the cluster are uploaded, and the image is stored on two " +
+				"nodes. The file is the output of \"docker save\" or a tar archive with an OCI layout, " +
+				"optionally compressed with gzip. With a token for one namespace, only that namespace gets " +
+				"the image.",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the image from `FILE`, or - for standard input"},
 				&cli.StringFlag{Name: "node", Usage: "store the image on `NODE` (default: any node)"},

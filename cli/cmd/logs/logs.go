@@ -31,9 +31,9 @@ skein logs deploy/web --since 12h  include deleted Pods and lost nodes
 skein logs job/sync --since 7d --grep error
 skein logs web-1 -p --tail 20      the run before the last restart
 skein logs -f                      the Compose project in this directory`,
-		Description: "Without -c, the logs of all containers in a Pod are shown. If the logs come from several " +
-			"Pods or containers, each line is prefixed with the name of its source. With --since, --since-time " +
-			"or --until, the archived logs of deleted Pods, earlier restarts and lost nodes are included.",
+		Description: "Lines from several Pods or containers are prefixed with their source. With --since, " +
+			"--since-time or --until, the archived logs of deleted Pods, earlier restarts and lost nodes " +
+			"are included.",
 		Flags: []cli.Flag{
 			cmdutil.SelectorFlag(),
 			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "show only the container `NAME`"},

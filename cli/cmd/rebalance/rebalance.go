@@ -17,9 +17,9 @@ import (
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "rebalance", Category: cmdutil.GroupNodes, ArgsUsage: "[KIND/NAME…]", Usage: "spread Pods across the nodes again",
-		Description: "Each replacement is available before the old Pod stops. If replicas with mirrored volumes share a node, they " +
-			"restart one at a time on the nodes of their mirrors. Other Pods that cannot be replaced first, or whose data would " +
-			"have to be copied, stay where they are. Without -n or names, it covers all namespaces.",
+		Description: "Each replacement is available before the old Pod stops, except that replicas with mirrored " +
+			"volumes restart one at a time on their mirrors' nodes. Other Pods that must stop first, or " +
+			"whose data would have to be copied, stay. Without -n or names, it covers all namespaces.",
 		UsageText: `skein rebalance
 skein rebalance --dry-run  list the moves
 skein rebalance -n shop

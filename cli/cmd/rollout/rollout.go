@@ -34,9 +34,9 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 				UsageText: `skein rollout status -w     follow the release of the project in this directory
 skein rollout status deploy/web
 skein rollout status deploy/web -w && echo done`,
-				Description: "With -w, the exit code is 4 if the rollout was rolled back. The exit code is 3 if the " +
-					"rollout is paused or a canary is waiting for promotion, because such a rollout does not " +
-					"finish on its own.",
+				Description: "With -w, the exit code is 4 if the rollout was rolled back. It is 3 if the rollout is " +
+					"paused or a canary awaits promotion. For crashes after a release has ended, see \"skein " +
+					"status\".",
 				Flags: []cli.Flag{
 					projectFileFlag(),
 					&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "wait for the rollout to finish, and exit with its result"},
@@ -69,13 +69,13 @@ skein rollout undo --data  also return its volumes to their earlier data
 skein rollout undo deploy/web
 skein rollout undo deploy/web --to-revision 2`,
 				Description: "By default, this rolls back to the previous good release or revision. It also restores the " +
-					"ConfigMaps and Secrets of that version, and a project's local files. To return to a release that " +
-					"was just undone, or to retry a revision that was rolled back, pass " +
-					"its number to --to-revision.\n\n" +
+					"ConfigMaps and Secrets of that version, and a project's local files. To return to a release " +
+					"that was just undone, or to retry a revision that was rolled back, pass its number to " +
+					"--to-revision.\n\n" +
 					"With --data, the Pods stop and the mirrored volumes return to the snapshots from before the " +
-					"following release. The command first shows what it will set aside and asks for confirmation. The " +
-					"newer data is kept for seven days, so you can undo the undo. The cluster completes the undo even if " +
-					"the command is interrupted.",
+					"following release. The command first shows what it will set aside and asks for " +
+					"confirmation. The newer data is kept for seven days unless its disk fills up, so you can " +
+					"undo the undo. The cluster completes the undo even if the command is interrupted.",
 				Flags: append([]cli.Flag{
 					projectFileFlag(),
 					&cli.IntFlag{Name: "to-revision", Usage: "roll back to release or revision `N` from \"skein rollout history\""},

@@ -39,10 +39,9 @@ skein router set --hsts max-age=31536000
 
 skein router set --access-log
 skein router set --access-log=false`,
-		Description: "Changes the object router/default, and requires the admin role. Settings that you omit " +
-			"stay as they are, and an empty value restores the default. Certificates for public names " +
-			"come from Let's Encrypt unless you set --acme-directory. By ordering a certificate, you " +
-			"accept the certificate authority's terms of service.",
+		Description: "Changes the object router/default, and requires the admin role. Settings that you omit stay " +
+			"as they are, and an empty value restores the default. By ordering a certificate, you accept " +
+			"the certificate authority's terms of service.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "address", Usage: "listen on `IP`, which must be in an AddressPool (default: the addresses of every node)"},
 			&cli.StringSliceFlag{Name: "trusted-proxies", Usage: "trust the X-Forwarded headers sent by clients in `CIDR,…`"},
@@ -121,9 +120,9 @@ func shareCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein router share shop.example.com api images
 skein router share shop.example.com images --remove
 skein router share shop.example.com --remove    # from all namespaces`,
-		Description: "A host belongs to the namespace that used it first, and Ingress rules for that host in " +
-			"other namespaces are ignored. Share a host only with namespaces that you trust, because " +
-			"their Services receive the host's cookies. Requires the admin role.",
+		Description: "Otherwise, only the namespace that used a host first can use it. Share a host only with " +
+			"namespaces that you trust, because their Services receive the host's cookies. Requires the " +
+			"admin role.",
 		Flags:  []cli.Flag{&cli.BoolFlag{Name: "remove", Usage: "stop sharing the host"}, cmdutil.DryRunFlag()},
 		Action: s.Action(runShare),
 	}

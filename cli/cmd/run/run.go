@@ -57,21 +57,17 @@ skein run --rm app sh -c env
 # Print the manifest to save and edit
 skein run web --image nginx:1.27 --dry-run -o yaml`,
 		Description: "The Deployment and its Pods are labeled app=NAME. Arguments after -- are passed to the " +
-			"image's entrypoint, or replace it with --command. A Pod created with --from has the " +
-			"environment and volumes of the workload, but not its ports. Without --ready, a Pod " +
-			"receives traffic as soon as its process starts, even if it is not listening yet. For " +
-			"other probes, edit and apply the manifest from --dry-run -o yaml.\n\n" +
-			"Without --volume, the data in an image's VOLUME is lost when its container restarts. " +
-			"--volume mounts a PersistentVolumeClaim. If the claim does not exist, it is created with " +
-			"a size of 10Gi and can be used by one Pod at a time. The claim is kept when the " +
-			"Deployment is deleted. During an update, the old Pod stops before the new one starts. The " +
-			"\"shared\" option lets several Pods use the claim, even one that was created for a single " +
-			"Pod. Those Pods all run on the node that has the data. The \"mirrored\" option keeps every " +
-			"flushed write on two nodes, so that the Pod survives the loss of its node. If that is the " +
-			"cluster's default, \"mirrored=false\" declines it.\n\n" +
-			"--once creates a Job, which runs to completion and is not retried if it fails. skein " +
-			"shows the Job's output and exits with the Job's exit code. --timeout only limits how long " +
-			"the Job may take to start. If the node is lost or drained, the Job restarts on another node.",
+			"image's entrypoint. A Pod created with --from has the environment and volumes of the " +
+			"workload, but not its ports. Without --ready, a Pod may receive traffic before it listens. " +
+			"For other probes, edit and apply the manifest from --dry-run -o yaml.\n\n" +
+			"Without --volume, the data in an image's VOLUME is lost when its container restarts. A new " +
+			"claim outlives the Deployment and serves one Pod at a time, so an update stops the old Pod " +
+			"first. The option \"shared\" lets several Pods on the volume's node use a new or existing " +
+			"claim. \"mirrored\" enforces the size and, with three nodes, lets the Pod survive the loss " +
+			"of its node. \"mirrored=false\" declines a cluster's default.\n\n" +
+			"With --once, skein shows the Job's output and exits with its exit code. A failure is not " +
+			"retried, and --timeout limits only the start. If the node is lost or drained, the Job " +
+			"restarts on another node.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "image", Usage: "`IMAGE` to run (required)"},
 			&cli.StringFlag{Name: "from", Usage: "run one Pod from the template of `KIND/NAME` instead of an image"},

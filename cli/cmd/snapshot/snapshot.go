@@ -35,11 +35,9 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 				Name: "save", ArgsUsage: "FILE|-", Usage: "save a consistent snapshot of all objects to a file",
 				UsageText: `skein snapshot save cluster.snap
 skein snapshot save cluster.snap --passphrase-file FILE`,
-				Description: "Requires the admin role. Without a passphrase, only this cluster can decrypt the Secrets " +
-					"in the snapshot. With a passphrase, any cluster can decrypt them. The file contains none " +
-					"of the cluster's keys or tokens, but it does contain everything in your manifests, so " +
-					"store the file securely. A snapshot has no volume data; for a backup, use \"skein backup " +
-					"create --incremental\".",
+				Description: "Requires the admin role. Without a passphrase, only this cluster can decrypt its Secrets. " +
+					"The file has no cluster keys or tokens, but is as sensitive as your manifests. A snapshot " +
+					"has no volume data; for a backup, use \"skein backup create --incremental\".",
 				Flags:  []cli.Flag{encryption.PassphraseFlag("that lets another cluster decrypt the Secrets; store it separately")},
 				Action: s.Action(saveSnapshot),
 			},

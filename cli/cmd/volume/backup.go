@@ -45,13 +45,10 @@ skein volume backup data - --recipient age1… | ssh …
 skein volume backup data`,
 			Description: "For regular backups, use \"skein backup create --incremental\", which also saves objects " +
 				"and Secrets, and always encrypts. This command saves only the data of volumes.\n\n" +
-				"Claims that are used by the same Pods are saved in one file, as of the same point in " +
-				"time. The file is a zstd-compressed tar archive that can be read without skein; decrypt " +
-				"an encrypted one with \"age -d\". The file contains all of the application's data, so store " +
-				"it securely.\n\n" +
-				"An existing file is replaced once the new backup is complete, which suits nightly jobs. " +
-				"To prevent data loss, the command refuses to replace a newer backup or a backup of " +
-				"another claim. Encrypted files cannot be checked and are always replaced.",
+				"Claims that share a Pod are saved at one instant, in one zstd-compressed tar file. Store it " +
+				"securely, or encrypt it; \"age -d\" decrypts it.\n\n" +
+				"An existing file is replaced once the new backup is complete, unless it is a newer backup " +
+				"or another claim's. Encrypted files cannot be checked and are always replaced.",
 			Flags: []cli.Flag{
 				&cli.BoolFlag{Name: "force", Usage: "replace the file even if its data is newer or from another claim"},
 				&cli.BoolFlag{Name: "only", Usage: "when writing to a file, save only this claim and omit the other claims that its Pods use"},
@@ -85,11 +82,10 @@ skein volume restore data --from 2026-12-20T030000Z
 # Restore from the bucket into another claim
 skein volume restore copy --from data/2026-12-20T030000Z`,
 			Description: "Reads the backups of \"skein volume backup\"; for a cluster backup, use \"skein backup " +
-				"restore\". The claim switches to a new volume once all data has been restored; nothing changes until " +
-				"then. Claims that were backed up together are restored together, unless you restore under " +
-				"a different name. The old data is kept for seven days or until its disk is 90% full, and " +
-				"is listed by \"skein volume ls\". On a terminal, the command asks for confirmation before " +
-				"it replaces data with a backup of another claim, unless you pass --force or --yes.",
+				"restore\". The claim changes only once all data has been restored. Claims that were backed " +
+				"up together are restored together, unless you restore under a different name. The old data " +
+				"is kept for seven days or until its disk is 90% full, and is listed by \"skein volume ls\". " +
+				"On a terminal, restoring another claim's backup over existing data needs confirmation.",
 			Flags: append([]cli.Flag{
 				&cli.StringFlag{Name: "from", Usage: "restore backup `ID` from the bucket; use CLAIM/ID for a backup of another claim in the namespace"},
 				&cli.BoolFlag{Name: "replace", Usage: "restore a claim that is in use, and restart its Pods"},

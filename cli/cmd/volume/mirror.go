@@ -26,11 +26,10 @@ skein volume mirror --all -n shop    convert all claims in a namespace
 skein volume mirror --all -A         convert those of all namespaces
 skein volume mirror --default        mirror new claims that name no class
 skein volume mirror --default --off  stop doing that`,
-		Description: "The data is copied while the Pods keep running. The Pods are restarted once, for the final " +
-			"copy. The old data stays on its node for seven days. The mirrored volume is thin: it takes only the " +
-			"space of its data on each node that has a copy, and holds as much as the directory could. With --all, " +
-			"claims that share a Pod are converted together, one such group after another, and --timeout applies " +
-			"to each group.",
+		Description: "The Pods restart once, for the final copy. The old data stays on its node for seven days. " +
+			"The mirrored volume is thin: it takes only the space of its data on each node that has a " +
+			"copy, and holds as much as the directory could. With --all, claims that share a Pod are " +
+			"converted together, one such group after another, and --timeout applies to each group.",
 		Flags: append(cmdutil.WaitFlags(),
 			&cli.BoolFlag{Name: "all", Usage: "convert all claims in the namespace that can be converted"},
 			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "with --all, convert the claims of every namespace"},

@@ -20,10 +20,9 @@ func moveVolumeCommand(s *cmdutil.Session) *cli.Command {
 		Name: "move", ArgsUsage: "CLAIM", Usage: "move a claim and its Pods to another node and wait",
 		UsageText: `skein volume move data
 skein volume move data --to n2`,
-		Description: "The data is copied while the Pods keep running. The Pods are stopped only for the final " +
-			"sync. Claims that are used by the same Pod move together.",
-		Flags:  append(cmdutil.WaitFlags(), &cli.StringFlag{Name: "to", Usage: "destination `NODE` (default: chosen automatically)"}),
-		Action: s.Action(moveVolume),
+		Description: "The Pods stop only for the final sync. Claims that are used by the same Pod move together.",
+		Flags:       append(cmdutil.WaitFlags(), &cli.StringFlag{Name: "to", Usage: "destination `NODE` (default: chosen automatically)"}),
+		Action:      s.Action(moveVolume),
 	}
 }
 
@@ -33,8 +32,8 @@ func failoverVolumeCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein volume failover data                show the age of the replica
 skein volume failover data --node-is-off  fail over
 skein volume failover data --remains n1   last resort: use data left on n1`,
-		Description: "Writes made after the replica was last updated will be lost. If the old node comes back, " +
-			"the data on that node is kept for seven days, or longer if it may be newer than any other copy.",
+		Description: "Writes since the last sync will be lost. If the old node comes back, the data on that node " +
+			"is kept for seven days, or longer if it may be newer than any other copy.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "node-is-off", Usage: "confirm that the node is powered off; a node that is only unreachable may still be writing"},
 			&cli.BoolFlag{Name: "force", Usage: "with --node-is-off, fail over even if a mirrored volume's copy may be out of date, which can lose writes, or if a Pod's volumes were last replicated at different times"},

@@ -24,8 +24,9 @@ func revertCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein volume revert data before-upgrade
 skein volume revert data before-upgrade --yes  do not ask`,
 		Description: "All the claims that the snapshot covers return to it, and their Pods restart. The command " +
-			"lists them and asks for confirmation. The current data is kept for seven days as another " +
-			"snapshot, so you can undo the revert. \"skein volume snapshot CLAIM --list\" lists the snapshots.",
+			"lists them and asks for confirmation. The current data is kept as another snapshot for " +
+			"seven days unless its disk fills up, so you can undo the revert. \"skein volume snapshot " +
+			"CLAIM --list\" lists the snapshots.",
 		Flags:  append(cmdutil.WaitFlags(), cmdutil.DiscardFlag(), &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}),
 		Action: s.Action(revertVolume),
 	}

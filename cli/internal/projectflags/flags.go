@@ -69,9 +69,9 @@ var previewFlags = []string{"data-from", "ttl", "allow-egress"}
 // WithPreviewFlags returns flags followed by those that run a project as a preview of another one.
 func WithPreviewFlags(flags []cli.Flag) []cli.Flag {
 	return append(flags,
-		&cli.StringFlag{Name: "data-from", Usage: "run the Compose file as an isolated copy of `PROJECT`, with copies of its volumes"},
-		&cli.StringFlag{Name: "ttl", Usage: "delete the copy and its data after `DURATION`, such as 3d, counted from now"},
-		&cli.BoolFlag{Name: "allow-egress", Usage: "let the copy connect to everything except the project that it was copied from"},
+		&cli.StringFlag{Name: "data-from", Usage: "run the Compose file as an isolated preview, with copies of the volumes of `PROJECT` and your local variables"},
+		&cli.StringFlag{Name: "ttl", Usage: "permanently delete the preview and its data after `DURATION`, such as 3d, counted from now"},
+		&cli.BoolFlag{Name: "allow-egress", Usage: "let the preview connect to everything except its source project"},
 	)
 }
 
