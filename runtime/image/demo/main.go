@@ -1,7 +1,7 @@
 // Package main is the program in the demo images. It is a small web server that reports its
 // version, Pod and node, and that can be made to use CPU, fail or exit. The same program acts as
-// the two services of the shop in "make demo". The image contains nothing else, not even a shell,
-// so the program also provides a few commands that are useful inside a container.
+// the shop's two services and the registry in "make demo". The image contains nothing else, not
+// even a shell, so the program also provides a few commands that are useful inside a container.
 package main
 
 import (
@@ -44,7 +44,9 @@ func handlesSignals(args []string) bool {
 const usage = `demo [serve]           Run a web server on $PORT (8080) with /, /healthz, /burn?ms=N, /fail?for=N and /exit?code=N.
 demo shop URL          Like serve, and forward /orders to the server at URL.
 demo orders DIR        Like serve, and store orders. POST /orders stores and syncs the number in its body,
-                       GET /orders lists the numbers, and POST /drop deletes them all.
+                       GET /orders lists the numbers, and POST /drop deletes them all. The version "bad"
+                       deletes them when it starts, and exits with code 1.
+demo registry ADDR DIR Serve the OCI layout in DIR as a read-only registry. DIR/tags/TAG is a tag's manifest.
 demo lines [DIR]       Like serve, and store numbered lines. GET /lines returns the last number, POST /lines
                        appends and syncs a line, and POST /files?n=N&kb=N writes files with random data.
 demo sleep [SECONDS]   Sleep until SIGTERM, or for SECONDS.
@@ -73,6 +75,8 @@ func run(ctx context.Context, args []string) int {
 	switch command {
 	case "serve", "shop", "orders", "lines":
 		err = serveAs(ctx, command, args, log.New(os.Stdout, "", log.LstdFlags|log.LUTC))
+	case "registry":
+		err = serveRegistry(args)
 	case "sleep":
 		err = sleep(ctx, args)
 	case "exit":

@@ -23,11 +23,18 @@ type orders struct {
 	mu  sync.Mutex // serializes changes
 }
 
-func newOrders(args []string) (*role, error) {
+func newOrders(args []string, version string) (*role, error) {
 	if len(args) != 1 {
 		return nil, errors.New("orders requires a directory")
 	}
 	o := &orders{dir: args[0]}
+	if version == badVersion {
+		deleted, err := o.deleteAll()
+		if err != nil {
+			return nil, err
+		}
+		return nil, fmt.Errorf("the migration failed after deleting %d orders", deleted)
+	}
 	return &role{name: "orders", routes: map[string]http.HandlerFunc{"GET /orders": o.list, "POST /orders": o.add, "POST /drop": o.drop}}, nil
 }
 
@@ -72,8 +79,17 @@ func (o *orders) add(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// drop deletes all orders, as a bad migration would.
 func (o *orders) drop(w http.ResponseWriter, _ *http.Request) {
+	deleted, err := o.deleteAll()
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	fmt.Fprintf(w, "dropped %d orders\n", deleted)
+}
+
+// deleteAll deletes all orders, as a bad migration would, and returns their count.
+func (o *orders) deleteAll() (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
@@ -81,9 +97,5 @@ func (o *orders) drop(w http.ResponseWriter, _ *http.Request) {
 	for _, number := range numbers {
 		err = errors.Join(err, os.Remove(filepath.Join(o.dir, number)))
 	}
-	if err := errors.Join(err, atomicfile.SyncDir(o.dir)); err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
-	}
-	fmt.Fprintf(w, "dropped %d orders\n", len(numbers))
+	return len(numbers), errors.Join(err, atomicfile.SyncDir(o.dir))
 }

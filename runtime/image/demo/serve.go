@@ -22,7 +22,7 @@ import (
 // images share the layer with the program, and that layer is transferred and unpacked only once.
 const versionFile = "/etc/demo/version"
 
-// badVersion is the version that never becomes ready.
+// badVersion is the version that never becomes ready, and whose migration deletes the orders.
 const badVersion = "bad"
 
 // readVersion returns the image's version, or "dev" outside an image.
@@ -48,7 +48,7 @@ func serveAs(ctx context.Context, command string, args []string, l *log.Logger) 
 	case "shop":
 		r, err = newShop(args)
 	case "orders":
-		r, err = newOrders(args)
+		r, err = newOrders(args, readVersion(versionFile))
 	case "lines":
 		r, err = newLines(args)
 	}

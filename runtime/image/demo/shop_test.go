@@ -16,7 +16,7 @@ func TestShopKeepsOrders(t *testing.T) {
 
 	startDB := func() {
 		t.Helper()
-		r, err := newOrders([]string{dir})
+		r, err := newOrders([]string{dir}, "v1")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -53,6 +53,12 @@ func TestShopKeepsOrders(t *testing.T) {
 		t.Errorf("POST /drop returned %q, want 2 dropped orders", body)
 	}
 	expectOrders("after the drop", "")
+
+	order("6", http.StatusOK)
+	if _, err := newOrders([]string{dir}, badVersion); err == nil {
+		t.Error("the bad version has started")
+	}
+	expectOrders("after the bad version", "")
 
 	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)
