@@ -96,7 +96,7 @@ demo-deps: root
 	@$(UNPACK) e2fsprogs
 
 .PHONY: demo
-demo: demo-deps build ## Pull a plug and undo a migration on a three-node cluster, then remove it
+demo: demo-deps build ## Survive a bad update on one local node, add two, and pull each plug
 	bash agent/lab/demo.sh
 
 .PHONY: demo-svg

@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
-# `make demo` runs this script. It deploys the shop in agent/lab/shop on three nodes, cuts the power
-# of the node with the orders, and undoes a bad migration. It then updates the shop and cuts the
-# leader's power, both under load. Each step checks its own result. The script removes the lab when
-# it exits, and exits 0 only if all checks passed.
+# `make demo` runs this script. It deploys the shop in agent/lab/shop on one node, and publishes a bad
+# and a good image, which skein tries unattended. It then adds two nodes and cuts the power of each
+# of the three. A customer orders during every step, and the shop must keep each acknowledged order.
+# The script removes the lab when it exits, and exits 0 only if all checks passed.
 set -euo pipefail
 export LC_ALL=C
 export PATH=$PATH:/usr/sbin:/sbin # for mkfs.ext4
 cd "$(dirname "$0")/../.."
 
 limit=60 # timeout of each wait, in seconds
-rate=200 # requests per second in the steps under load
 port=${PORT:-7391}
 shop_port=8391 # as in compose.yaml
+registry=127.0.0.1:5391 # likewise
 bin=$PWD/bin
-export demo=$bin/payload/demo # the program in the demo images, which is also an HTTP client
+export demo=$bin/payload/demo # the program in the demo images, which is also an HTTP client and a registry
 work=$(mktemp -d)
 
 # Do not touch the user's contexts. The other variables may name a real cluster or project.
@@ -40,7 +40,9 @@ show_briefly() {
 finish() {
 	code=$?
 	trap - EXIT INT TERM
-	[[ -z $client_pid ]] || kill "$client_pid" 2>/dev/null || true
+	for pid in $customer_pid $registry_pid; do
+		kill "$pid" 2>/dev/null || true
+	done
 	if ((code != 0)); then
 		printf '\nStep "%s" failed.\n' "$step" >&2
 		for log in /run/skein/lab/demo/*/agent.log; do
@@ -52,7 +54,8 @@ finish() {
 	exit "$((code != 0))"
 }
 step=start
-client_pid=
+customer_pid=
+registry_pid=
 trap finish EXIT
 trap 'exit 130' INT TERM
 
@@ -63,9 +66,6 @@ can_mirror() { { : </dev/fuse && : </dev/loop-control && command -v mkfs.ext4; }
 now() { echo "${EPOCHREALTIME/./}"; } # in microseconds
 
 seconds() { printf '%d.%d s' $(($1 / 1000000)) $(($1 % 1000000 / 100000)); }
-
-# elapsed prints the seconds since the time $1.
-elapsed() { seconds $(($(now) - $1)); }
 
 # await repeats a command until it succeeds; $1 describes the condition.
 await() {
@@ -87,19 +87,45 @@ three_voters() { (($(nodes | awk '$2 == "Ready" && $3 == "yes"' | wc -l) == 3));
 
 leader() { nodes | awk '$2 == "Ready" && $4 == "yes" { print $1 }'; }
 
-# leader_is_not reports whether a node other than $1 leads.
-leader_is_not() { [[ $(leader) != @(""|"$1") ]]; }
-
 # mirrored_on prints the node with the orders, but only while their mirror is in sync.
 mirrored_on() { skein volume ls 2>/dev/null | awk '$1 == "shop/orders" && /: in sync/ && /used by/ { print $2 }'; }
 
 in_sync() { [[ -n $(mirrored_on) ]]; }
 
-# web_runs_without reports whether all three web servers are ready on nodes other than $1.
-web_runs_without() {
-	skein get pods -n shop -l app=web -o json 2>/dev/null | jq -e --arg node "$1" '[.items[]
-		| select(.spec.nodeName != $node and .metadata.deletionTimestamp == null)
-		| .status.conditions[]? | select(.type == "Ready" and .status == "True")] | length == 3' >/dev/null
+# containers prints the name and restart count of each of the shop's containers.
+containers() { skein get pods -n shop -o 'jsonpath={.items[*].metadata.name} {.items[*].status.containerStatuses[*].restartCount}'; }
+
+# trial_reports saves skein's report of the last trial in $report, and checks that it contains $1.
+trial_reports() {
+	report=$(skein rollout history -o json 2>/dev/null | jq -r .trial)
+	[[ $report == *"$1"* ]]
+}
+
+print_report() { note "skein reports: ${report//; /$'\n     '}"; }
+
+migration_log=(skein logs deploy/db --since 5m --grep migration)
+
+migration_deleted_orders() { [[ $("${migration_log[@]}" 2>/dev/null) == *"after deleting "[1-9]* ]]; }
+
+# --- registry ------------------------------------------------------------------
+
+# publish moves the tag shop:latest to the demo image of version $1.
+publish() {
+	local digest
+	digest=$(jq -er --arg version "$1" '.manifests[]
+		| select(.annotations["org.opencontainers.image.ref.name"] == $version).digest' "$work/images/index.json")
+	ln -sf "../blobs/${digest/://}" "$work/images/tags/latest"
+}
+
+registry_responds() { "$demo" get "http://$registry/v2/shop/manifests/latest" &>/dev/null; }
+
+start_registry() {
+	mkdir -p "$work/images/tags"
+	tar -xf "$bin/payload/demo.tar.zst" -C "$work/images"
+	publish v1
+	"$demo" registry "$registry" "$work/images" &
+	registry_pid=$!
+	await "the registry responds" registry_responds
 }
 
 # --- clients -------------------------------------------------------------------
@@ -118,18 +144,11 @@ get() { skeind lab exec "$entry" --name demo -- "$demo" get "$shop$1" >"$work/re
 
 serves_version() { get / && [[ $(jq -r .version "$work/response") == "$1" ]]; }
 
-# start_client runs a command in the background, with its output in the file $1.
-start_client() {
-	: >"$1"
-	"$bin/skeind" lab exec "$entry" --name demo -- "${@:2}" >>"$1" &
-	client_pid=$!
-}
-
-# customer places orders at the URL $1 until the file $2 exists. It repeats each order until the shop
-# acknowledges it, and then prints its number and the time.
+# customer places orders at the URL $1, numbered after $2, until the file $3 exists. It repeats each
+# order until the shop acknowledges it, and then prints its number and the time.
 customer() {
-	local number=0
-	until [[ -e $2 ]]; do
+	local number=$2
+	until [[ -e $3 ]]; do
 		number=$((number + 1))
 		"$demo" post "$1" "$number" >/dev/null || return 1
 		echo "$number ${EPOCHREALTIME/./}"
@@ -138,149 +157,154 @@ customer() {
 }
 export -f customer
 
-start_customer() { start_client "$work/acknowledged" bash -c 'customer "$@"' bash "$shop/orders" "$work/stop"; }
-
-stop_customer() {
-	touch "$work/stop"
-	wait "$client_pid" || fail "the customer gave up on an order"
-	client_pid=
-}
-
 acknowledged() { wc -l <"$work/acknowledged"; }
 
 has_acknowledged() { (($(acknowledged) >= $1)); }
 
-# longest_wait prints the longest time between two acknowledged orders.
+await_orders() { await "the shop acknowledges orders" has_acknowledged $(($(acknowledged) + 10)); }
+
+start_customer() {
+	rm -f "$work/stop"
+	touch "$work/acknowledged"
+	earlier_orders=$(acknowledged)
+	"$bin/skeind" lab exec "$entry" --name demo -- \
+		bash -c 'customer "$@"' bash "$shop/orders" "$earlier_orders" "$work/stop" >>"$work/acknowledged" &
+	customer_pid=$!
+	await_orders
+}
+
+# longest_wait prints the longest time between two acknowledged orders since start_customer.
 longest_wait() {
-	seconds "$(awk 'NR > 1 && $2 - last > max { max = $2 - last } { last = $2 } END { printf "%d", max }' "$work/acknowledged")"
+	seconds "$(awk -v first=$((earlier_orders + 1)) '
+		NR > first && $2 - last > max { max = $2 - last }
+		{ last = $2 }
+		END { printf "%d", max }' "$work/acknowledged")"
 }
 
-# expect_missing checks that the shop lacks exactly $1 of the acknowledged orders.
-expect_missing() {
-	local all missing
+# check_orders stops the customer after a few more orders, and checks that the shop has every order
+# that it has ever acknowledged.
+check_orders() {
+	local missing
+	await_orders
+	touch "$work/stop"
+	wait "$customer_pid" || fail "the customer gave up on an order"
+	customer_pid=
+
 	await "the shop lists its orders" get /orders
-	all=$(acknowledged)
 	missing=$(comm -23 <(cut -d ' ' -f 1 "$work/acknowledged" | sort) <(sort "$work/response") | wc -l)
-	note "The shop has $((all - missing)) of the $all acknowledged orders."
-	((missing == $1)) || fail "$missing acknowledged orders are missing, want $1"
-}
-
-# start_load requests the shop's front page, without retries.
-start_load() {
-	start_client "$work/results" "$demo" ask --rate "$rate" "$shop/"
-	sleep 1
-}
-
-# stop_load ends the load, and fails if more than $1 requests failed.
-stop_load() {
-	kill "$client_pid"
-	wait "$client_pid" || true # failures are in the results
-	client_pid=
-	[[ -s $work/results ]] || fail "the load generator printed no results"
-	jq -r '"   \(.requests) requests, \(.failed) failed. The slowest took \(.slowest.ms) ms."' "$work/results"
-	jq -e --argjson allowed "$1" '.failed <= $allowed' "$work/results" >/dev/null ||
-		fail "requests failed: $(jq -c .failures "$work/results")"
+	((missing == 0)) || fail "$missing of $(acknowledged) acknowledged orders are missing"
+	note "The shop has all $(acknowledged) acknowledged orders. The customer's longest wait was $(longest_wait)."
 }
 
 # --- steps ---------------------------------------------------------------------
 
 # start_lab passes its arguments to "skeind lab up".
 start_lab() {
-	section "Start three nodes on this machine, each with a real agent"
-	show_briefly skeind lab up --name demo --port "$port" "$@"
-	await "three nodes vote" three_voters
+	section "Start one server: a real agent in a network namespace of this machine"
+	start_registry
+	show_briefly skeind lab up --name demo --port "$port" --nodes 1 "$@"
 }
 
 deploy_shop() {
-	section "Run a shop from a Compose file that says nothing about skein"
+	section "Run a shop from an ordinary Compose file"
 	show cat compose.yaml
-	show skein apply -f compose.yaml
-	show skein ps -o wide
+	show_briefly skein apply -f compose.yaml
+	show skein ps
+	visit_without ""
 }
 
-pull_the_plug() {
-	section "Pull the plug of the node with the orders, while a customer is ordering"
-	local node
-	await "the mirror is in sync" in_sync
-	show skein volume ls
-	node=$(mirrored_on)
-	[[ -n $node ]] || fail "the mirror did not stay in sync"
+turn_on_updates() {
+	section "Turn on automatic updates"
+	NEXT_HOURS=$(date -u +%H:%M)-$(date -u -d '2 hours' +%H:%M)
+	export NEXT_HOURS
+	show cat updates.yaml
+	show_briefly skein apply -f compose.yaml -f updates.yaml
+}
 
-	visit_without "$node"
+bad_update() {
+	section "A bad update undoes itself, while a customer is ordering"
 	start_customer
-	await "the shop acknowledges orders" has_acknowledged 30
-	note "The shop has acknowledged $(acknowledged) orders so far."
+	publish bad
+	note "The registry has a new shop:latest. Its migration deletes every order, and then crashes."
+	await "skein undoes the update" trial_reports "failed and was undone"
+	await "the log shows that the migration deleted orders" migration_deleted_orders
+	show "${migration_log[@]}"
+	print_report
+	await "the shop runs the old version" serves_version v1
+	check_orders
+}
 
-	show skeind lab kill "$node" --name demo
-	note "$node has no power, and its disk has lost all unflushed writes."
-	await "the shop acknowledges orders again" has_acknowledged $(($(acknowledged) + 30))
-	stop_customer
-	note "The shop is back. The customer's longest wait between two orders was $(longest_wait)."
-	expect_missing 0
+good_update() {
+	section "A good update installs itself"
+	start_customer
+	publish v2
+	note "The registry has a fixed shop:latest."
+	await "skein installs the update" trial_reports "was updated"
+	print_report
+	await "the shop runs the new version" serves_version v2
+	check_orders
+}
 
-	show skeind lab start "$node" --name demo
+add_servers() {
+	section "Add two servers"
+	local before
+	before=$(containers)
+	start_customer
+	show_briefly skeind lab up --name demo --nodes 3
+	await "three nodes vote" three_voters
+	if can_mirror; then
+		await "the mirror is in sync" in_sync
+		show skein volume ls
+	fi
+	[[ $(containers) == "$before" ]] || fail "a container has restarted"
+	note "No container has restarted."
+	check_orders
+}
+
+# pull_plug cuts the power of the node $1, and restores it after the shop has served without it.
+pull_plug() {
+	section "Pull the plug of $1"
+	note "$(leader) leads the cluster, and $(mirrored_on) runs the database."
+	visit_without "$1"
+	start_customer
+	show skeind lab kill "$1" --name demo
+	check_orders
+
+	show_briefly skeind lab start "$1" --name demo
 	await "three nodes vote" three_voters
 	await "the mirror is in sync again" in_sync
-	show skein volume ls
+	note "$1 is back, and the mirror is in sync."
 }
 
-bad_migration() {
-	section "Release a new version with a bad migration"
-	show cat migration.yaml
-	show skein apply -f compose.yaml -f migration.yaml
-	await "the shop runs the new version" serves_version v2
-	expect_missing "$(acknowledged)"
-
-	section "Undo the release, with its data"
-	local start
-	start=$(now)
-	show skein rollout undo --data --yes
-	await "the shop runs the old version" serves_version v1
-	expect_missing 0
-	note "The old version and its data were back after $(elapsed "$start")."
-}
-
-rolling_update() {
-	section "Update the web servers at $rate requests per second"
-	visit_without ""
-	start_load
-	show skein apply -f compose.yaml -f update.yaml
-	stop_load 0
-	jq -r '.servers | "   \(.["shop/v1"]) responses came from v1 and \(.["shop/v2"]) from v2."' "$work/results"
-	jq -e '.servers | .["shop/v1"] > 0 and .["shop/v2"] > 0' "$work/results" >/dev/null || fail "one version received no requests"
-}
-
-leader_fails() {
-	section "Pull the leader's plug at $rate requests per second"
-	local node start
-	node=$(leader)
-	[[ -n $node ]] || fail "there is no leader"
-	visit_without "$node"
-	start_load
-
-	start=$(now)
-	show skeind lab kill "$node" --name demo
-	await "another node leads" leader_is_not "$node"
-	await "all web servers run on the other nodes" web_runs_without "$node"
-	note "$(leader) leads, and all three web servers are ready again after $(elapsed "$start")."
-	stop_load 10 # the requests that the node had already accepted
-	show skein get nodes
+# pull_plug_without_mirror shows that the stateless service moves.
+pull_plug_without_mirror() {
+	section "Pull the plug of n1"
+	visit_without n1
+	show skeind lab kill n1 --name demo
+	await "the web server runs on another node" serves_version v1
+	note "The web server runs on another node."
 }
 
 if can_mirror; then
-	start_lab --disk 6G # sparse virtual disks, which lose unflushed writes in a power cut
-	show skein volume mirror --default
+	start_lab --disk 6G # sparse virtual disks
+	note "The lab's disks lose all unflushed writes in a power cut."
+	show_briefly skein volume mirror --default
 	note '"skein cluster up" does this for a new cluster.'
 	deploy_shop
-	pull_the_plug
-	bad_migration
+	turn_on_updates
+	bad_update
+	good_update
+	add_servers
+	for node in n1 n2 n3; do
+		pull_plug "$node"
+	done
 else
 	start_lab
 	deploy_shop
-	section "Skipped: the power cut of the node with the orders, and the undo of a bad migration"
+	section "Skipped: the automatic updates, and the failover of the orders"
 	note "Both need mirrored volumes. This host lacks the kernel module fuse or loop, or the package e2fsprogs."
+	add_servers
+	pull_plug_without_mirror
 fi
-rolling_update
-leader_fails
 
 section "Finished in $SECONDS s; removing the lab"

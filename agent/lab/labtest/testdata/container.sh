@@ -33,10 +33,10 @@ dockerd --host "$DOCKER_HOST" --data-root "$work/docker" --cgroup-parent "/$cgro
 	--bridge none --iptables=false --add-runtime "held=$work/runtime" --default-runtime held &>"$work/engine.log" &
 timeout 60 sh -c 'until docker info; do sleep 0.2; done' &>/dev/null || fail "$(<"$work/engine.log")"
 
-# The image is Debian with the built checkout and this host's jq.
+# The image is Debian with the built checkout and this host's jq and zstd.
 mkdir -p "$work/added/skein" "$work/added/usr/lib" "$work/added/usr/bin"
-cp -r --parents bin/skein bin/skeind bin/payload/demo agent/lab/demo.sh agent/lab/shop "$work/added/skein"
-cp /usr/bin/jq "$work/added/usr/bin"
+cp -r --parents bin/skein bin/skeind bin/payload/demo{,.tar.zst} agent/lab/demo.sh agent/lab/shop "$work/added/skein"
+cp /usr/bin/jq /usr/bin/zstd "$work/added/usr/bin"
 ldd /usr/bin/jq | awk '/libjq|libonig/ { print $3 }' | xargs cp -t "$work/added/usr/lib"
 mkdir "$work/image"
 mount -t overlay -o "lowerdir=$work/added:$PWD/.cache/hosts" overlay "$work/image"
