@@ -82,11 +82,12 @@ func TestGuides(t *testing.T) {
 	}
 }
 
-// This test needs "make images".
+// This test needs "make images". "make package-test" also runs it on systems without a checkout.
 func TestFirstApplicationWithPostgreSQL(t *testing.T) {
 	images := guideImages(t)
 	images["postgres:18"] = realPostgres(t)
 	g := newGuideLab(t, "pg", images)
+	g.nodes = 1 // the page adds two
 	g.hasPostgres = true
 	g.runPages(t, []string{tutorialGuide})
 }
@@ -267,6 +268,7 @@ func parseGuide(t *testing.T, page string) []guideStep {
 // A guideLab is the lab and the workstation that a sequence of guides shares.
 type guideLab struct {
 	name      string
+	nodes     int // at the start
 	port      int // API port on the host
 	published int // the host port that the lab guide publishes
 	dir       string
@@ -310,7 +312,7 @@ func newGuideLab(t *testing.T, id string, images guideImageSet) *guideLab {
 		t.Fatal(err)
 	}
 	g := &guideLab{
-		name: "guides-" + name + id, port: guidePort(t), published: guidePort(t), dir: t.TempDir(), images: images,
+		name: "guides-" + name + id, nodes: 3, port: guidePort(t), published: guidePort(t), dir: t.TempDir(), images: images,
 		bucket: gofakes3.New(objects, gofakes3.WithLogger(gofakes3.DiscardLog())).Server(),
 	}
 	g.down(t) // an interrupted run may have left the lab behind
@@ -386,10 +388,10 @@ func (g *guideLab) up(t *testing.T) {
 	}
 	g.workstation = fmt.Sprintf("/proc/%d/ns/net", holder.Process.Pid)
 	g.imported = map[string]bool{}
-	g.token = g.host(t, fmt.Sprintf(`skeind lab up >&2
+	g.token = g.host(t, fmt.Sprintf(`skeind lab up --nodes %d >&2
 nsenter --net="/run/netns/skein-$LAB-switch" ip link add workstation up master br0 type veth peer name eth0 netns %d
 nsenter --net=%s sh -ec 'ip addr add 10.213.0.250/24 dev eth0; ip link set eth0 up; ip link set lo up'
-sudo skein token create --role admin --quiet`, holder.Process.Pid, g.workstation))
+sudo skein token create --role admin --quiet`, g.nodes, holder.Process.Pid, g.workstation))
 	ln, err := place.Place{Path: g.workstation}.Listen("10.213.0.250:9000")
 	if err != nil {
 		t.Fatal(err)
