@@ -112,7 +112,7 @@ Recommends: ca-certificates
 Section: admin
 Priority: optional
 Description: container orchestrator for small clusters
- skein runs Kubernetes manifests and Compose files on 1 to 20 nodes. Each node
+ skein runs Kubernetes manifests and Compose files on 1 to 50 nodes. Each node
  runs one agent, skeind, and needs no etcd, container daemon or network plugin.
  This package also contains the command-line client, skein.
 END
