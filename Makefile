@@ -410,7 +410,7 @@ host-package:
 # This is the only test that compresses the packages as a release does.
 .PHONY: package-test
 package-test: PACKAGE_ARCHES = $(HOST_ARCH)
-package-test: test-deps package ## Install skein on bare systems, from the package, from the archive and with "go install"
+package-test: test-deps package images ## Install the package, the archive and a "go install" on bare systems, and run the tutorial
 	@$(INSTALL) mmdebstrap
 	bash agent/skeind/package/test.sh
 

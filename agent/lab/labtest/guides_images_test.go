@@ -35,7 +35,7 @@ const builtImage = "web:v1"
 func guideImages(t *testing.T) guideImageSet {
 	t.Helper()
 	files := hostPrograms(t, "sh", "cat", "echo", "env", "printenv", "sleep", "sync")
-	files["bin/demo"] = filepath.Join(bin, "payload", "demo")
+	files["bin/demo"] = filepath.Join(guideRepo, "bin", "payload", "demo")
 	files["bin/psql"] = "testdata/guides/image/psql"
 	files["bin/pg_isready"] = "testdata/guides/image/pg_isready"
 	layer := guideLayer(t, files)

@@ -2,7 +2,8 @@
 # "make package-test" runs this script. It installs skein on two minimal Debian systems, each in its
 # own namespaces. The first round uses install.sh, with the package on one host and the archive on
 # the other. The second round uses "go install" from a git URL. In each round, the hosts form a
-# cluster and run an application.
+# cluster and run an application. A third system then gets the package or the build, and runs the
+# tutorial.
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "$0")/../../.."
@@ -36,22 +37,30 @@ trap 'exit 130' INT TERM
 step() { printf '%4d s  %s\n' "$SECONDS" "$*"; }
 
 . /etc/os-release
-if [[ ! -f $cache/$VERSION_CODENAME.tar ]]; then
-	step "create a minimal Debian system (cached)"
-	mkdir -p "$cache"
-	sources=/etc/apt/sources.list.d/debian.sources
-	[[ -s $sources ]] || sources=/etc/apt/sources.list
-	mmdebstrap --quiet --variant=minbase --include=e2fsprogs "$VERSION_CODENAME" "$cache/new.tar" "$sources"
-	(cd "$cache" && apt-get -qq download runc)
-	mv "$cache/new.tar" "$cache/$VERSION_CODENAME.tar"
-fi
+server=$cache/$VERSION_CODENAME.tar
+workstation=$cache/$VERSION_CODENAME-workstation.tar
 
-# boot NAME starts a host with its own file system, processes, network and host name.
+# create_system FILE PACKAGES writes a minimal Debian system to FILE, unless that exists.
+create_system() {
+	[[ ! -f $1 ]] || return 0
+	step "create a minimal Debian system with $2 (cached)"
+	mkdir -p "$cache"
+	local sources=/etc/apt/sources.list.d/debian.sources
+	[[ -s $sources ]] || sources=/etc/apt/sources.list
+	mmdebstrap --quiet --variant=minbase --include="$2" "$VERSION_CODENAME" "$cache/new.tar" "$sources"
+	mv "$cache/new.tar" "$1"
+}
+create_system "$server" e2fsprogs
+create_system "$workstation" e2fsprogs,openssl,curl,iproute2 # only the test uses the last two
+compgen -G "$cache/runc_*.deb" >/dev/null || (cd "$cache" && apt-get -qq download runc)
+
+# boot NAME [SYSTEM] starts a host with its own file system, processes, network and host name. Its
+# first process is a shell, which reaps orphans.
 boot() {
 	local name=$1 root=$work/$1 shell
 	rm -rf --one-file-system "$root"
 	mkdir -p "$root/.host"
-	tar -C "$root" --numeric-owner --exclude='./dev/*' -xf "$cache/$VERSION_CODENAME.tar"
+	tar -C "$root" --numeric-owner --exclude='./dev/*' -xf "${2:-$server}"
 	unshare --mount --net --uts --ipc --pid --fork --kill-child bash -ec '
 		cd "$1"; hostname "$2"; echo "$2" >etc/hostname
 		mount --bind . .
@@ -66,7 +75,7 @@ boot() {
 		cd /
 		umount -l /.host
 		: >/run/booted
-		exec sleep infinity' boot "$root" "$name" &
+		exec bash -c "sleep infinity & wait"' boot "$root" "$name" &
 	shell=$!
 	until pids[$name]=$(pgrep -P "$shell") && on "$name" test -e /run/booted 2>/dev/null; do sleep 0.1; done
 }
@@ -124,20 +133,53 @@ smoke_test() {
 	on first skein status
 }
 
+# install_file NAME FILE installs a package or an archive on a host.
+install_file() {
+	local name=$1 file=$2
+	cp install.sh "$file" "$work/$name/root/"
+	on "$name" sh /root/install.sh --sha256 "$(sha256sum <"$file" | cut -d' ' -f1)" "/root/${file##*/}"
+	on "$name" test -s /etc/default/skein
+	on "$name" test -s /etc/needrestart/conf.d/skein.conf
+}
+
+# install_build NAME installs the output of "go install", and Debian's runc, on a host.
+install_build() {
+	local name=$1 code=0 output
+	mkdir -p "$work/$name/root/go"
+	cp -r "$work/gobin" "$work/$name/root/go/bin"
+	output=$(on "$name" skeind run --init --check 2>&1) || code=$?
+	[[ $code == 2 && $output == *"without runc"* ]] || { echo "without runc: exit code $code, $output" >&2; exit 1; }
+	cp "$cache"/runc_*.deb "$work/$name/root/runc.deb"
+	on "$name" dpkg -i /root/runc.deb >/dev/null
+}
+
+# tutorial BIN MANUAL runs the tutorial in a lab on the host "reader", with the programs and the
+# manual in those directories of the host. The checkout provides only the test, and the images that
+# replace those of Docker Hub.
+tutorial() {
+	local dir=$work/reader/test test=TestFirstApplicationWithPostgreSQL
+	step "the tutorial in $2, with the programs in $1"
+	mkdir "$dir"
+	cp -r --parents agent/lab/labtest/testdata/guides bin/payload/demo "$dir"
+	cp .cache/images/postgres.tar "$work/labtest" "$dir"
+	ln -s "$2" "$dir/docs"
+
+	on reader ip link set lo up
+	on reader env -C /test/agent/lab/labtest SKEIN_BIN="$1" SKEIN_IMAGES=/test SKEIN_LAB_NAME=package \
+		/test/labtest -test.v -test.timeout 15m -test.run "^$test\$" 2>&1 | tee "$work/tutorial.out"
+	grep -q "^--- PASS: $test " "$work/tutorial.out" # a pattern that matches no test also exits with 0
+}
+
+go test -c -vet=off -ldflags '-s -w' -tags lab,hosts -o "$work/labtest" ./agent/lab/labtest
+
 step "install the package on one host and the archive on the other"
 boot first
 boot other
 connect
 package=$(ls bin/package/skein_*_"$(dpkg --print-architecture)".deb)
 archive=$(ls bin/package/skein-*-linux-"$(dpkg --print-architecture)".tar.gz)
-declare -A files=([first]=$package [other]=$archive)
-for name in first other; do
-	file=${files[$name]}
-	cp install.sh "$file" "$work/$name/root/"
-	on "$name" sh /root/install.sh --sha256 "$(sha256sum <"$file" | cut -d' ' -f1)" "/root/${file##*/}"
-	on "$name" test -s /etc/default/skein
-	on "$name" test -s /etc/needrestart/conf.d/skein.conf
-done
+install_file first "$package"
+install_file other "$archive"
 smoke_test
 step "apt-get remove stops the containers"
 on first apt-get -qq remove -y skein >"$work/apt.log" 2>&1 || { cat "$work/apt.log"; exit 1; }
@@ -145,6 +187,11 @@ on first apt-get -qq remove -y skein >"$work/apt.log" 2>&1 || { cat "$work/apt.l
 on first test -d /var/lib/skein/identity
 on first dpkg --purge skein >/dev/null
 on first test ! -e /var/lib/skein
+halt
+
+boot reader "$workstation"
+install_file reader "$package"
+tutorial /usr/bin /usr/share/doc/skein
 halt
 
 step "go install from a git URL"
@@ -159,14 +206,13 @@ GOBIN=$work/gobin GOFLAGS=-trimpath GOPRIVATE=$module CGO_ENABLED=0 \
 boot first
 boot other
 connect
-for name in first other; do
-	mkdir -p "$work/$name/root/go"
-	cp -r "$work/gobin" "$work/$name/root/go/bin"
-	code=0
-	output=$(on "$name" skeind run --init --check 2>&1) || code=$?
-	[[ $code == 2 && $output == *"without runc"* ]] || { echo "without runc: exit code $code, $output" >&2; exit 1; }
-	cp "$cache"/runc_*.deb "$work/$name/root/runc.deb"
-	on "$name" dpkg -i /root/runc.deb >/dev/null
-done
+install_build first
+install_build other
 smoke_test
+halt
+
+boot reader "$workstation"
+install_build reader
+git -C "$work/skein.git" archive "$commit" docs | tar -x -C "$work/reader/root"
+tutorial /root/go/bin /root/docs
 step "passed"
