@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # "make package-test" runs this script. It installs skein on two minimal Debian systems, each in its
 # own namespaces. The first round uses install.sh, with the package on one host and the archive on
-# the other. The second round uses "go install" from a git URL. In each round, the hosts form a
-# cluster and run an application. A third system then gets the package or the build, and runs the
-# tutorial.
+# the other. The second round uses "go install" in a clone of a git URL. In each round, the hosts
+# form a cluster and run an application. A third system then gets the package or the build, and runs
+# the tutorial.
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "$0")/../../.."
@@ -198,11 +198,16 @@ step "go install from a git URL"
 git clone -q --bare . "$work/skein.git"
 commit=$(git rev-parse HEAD)
 module=github.com/skein-dev/skein
+git clone -q --depth 1 "file://$work/skein.git" "$work/clone"
+GOBIN=$work/gobin go install -C "$work/clone" ./agent/skeind ./cli/skein ./runtime/shim/skeeper ./runtime/image/demo
+
+# The form PACKAGE@VERSION cannot share the build cache, so it is resolved but not compiled.
 GOBIN=$work/gobin GOFLAGS=-trimpath GOPRIVATE=$module CGO_ENABLED=0 \
 	GIT_CONFIG_COUNT=2 GIT_CONFIG_KEY_0="url.file://$work/skein.git.insteadOf" GIT_CONFIG_VALUE_0="https://$module" \
 	GIT_CONFIG_KEY_1=safe.directory GIT_CONFIG_VALUE_1='*' \
-	bash -c 'cd / && go install "$@"' install $module/agent/skeind@"$commit" $module/cli/skein@"$commit" \
-	$module/runtime/shim/skeeper@"$commit" $module/runtime/image/demo@"$commit"
+	bash -c 'cd / && go install -n "$@"' install $module/agent/skeind@"$commit" $module/cli/skein@"$commit" \
+	$module/runtime/shim/skeeper@"$commit" $module/runtime/image/demo@"$commit" 2>"$work/module.log"
+
 boot first
 boot other
 connect
@@ -213,6 +218,6 @@ halt
 
 boot reader "$workstation"
 install_build reader
-git -C "$work/skein.git" archive "$commit" docs | tar -x -C "$work/reader/root"
+cp -r "$work/clone/docs" "$work/reader/root"
 tutorial /root/go/bin /root/docs
 step "passed"
