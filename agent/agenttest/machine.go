@@ -432,7 +432,7 @@ func (images) Remove(context.Context, string) error         { return nil }
 func (images) Used(context.Context, string, int) (bytes int64, over bool, err error) {
 	return 0, false, nil
 }
-func (images) Verify(context.Context) error { return nil }
+func (images) Maintain(_ context.Context, verified func()) { verified() }
 
 func (images) BeginPush(context.Context, []image.Entry) (*image.Push, error) {
 	return nil, errors.New("not supported by the fake image store")

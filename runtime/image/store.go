@@ -30,6 +30,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/containerd/log"
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/skein-dev/skein/internal/notify"
 )
 
 const (
@@ -76,6 +78,9 @@ type Store struct {
 	downloads    sync.Map              // digest to *download, for layers being downloaded
 	trees        treeCache
 
+	unpacked notify.Signal                        // wakes Maintain
+	after    func(time.Duration) <-chan time.Time // time.After, except in tests
+
 	blobStates blobStates
 	forgetting sync.Mutex // makes the check and the deletion in forgetIfLost atomic
 
@@ -97,7 +102,10 @@ func Open(opt Options) (_ *Store, err error) {
 	if opt.Stall == 0 {
 		opt.Stall = 30 * time.Second
 	}
-	s := &Store{opt: opt, log: opt.Logger, bridge: Bridge(opt.Logger), slots: make(chan struct{}, 2), backoff: initialBackoff}
+	s := &Store{
+		opt: opt, log: opt.Logger, bridge: Bridge(opt.Logger), slots: make(chan struct{}, 2), backoff: initialBackoff,
+		unpacked: notify.New(), after: time.After,
+	}
 	for _, dir := range []string{opt.Dir, s.unpackDir()} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err

@@ -110,12 +110,14 @@ func (s *Store) unpackLayer(ctx context.Context, job layerJob) (size int64, err 
 	if err != nil {
 		return 0, err
 	}
-	if err := s.snapshots.Commit(ctx, job.chain, key, snapshots.WithLabels(map[string]string{labelSum: res.Sum})); err != nil {
+	labels := map[string]string{labelSum: res.Sum, labelBoot: s.opt.BootID}
+	if err := s.snapshots.Commit(ctx, job.chain, key, snapshots.WithLabels(labels)); err != nil {
 		return 0, fmt.Errorf("commit snapshot: %w", err)
 	}
 	if s.verification != nil {
 		s.verification.markVerified(job.chain)
 	}
+	s.unpacked.Notify()
 	s.log.Debug("layer unpacked", "digest", job.layer.Digest.String(), "bytes", res.Size, "in", time.Since(start))
 	return res.Size, nil
 }

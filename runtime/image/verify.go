@@ -10,8 +10,10 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/containerd/containerd/v2/core/content"
+	"github.com/containerd/containerd/v2/core/snapshots"
 	"github.com/containerd/errdefs"
 	"github.com/opencontainers/go-digest"
 	"github.com/opencontainers/image-spec/identity"
@@ -24,7 +26,7 @@ import (
 // After a crash, each unpacked layer is therefore verified before its first use. The layer is
 // compared with the checksum that was taken when it was unpacked, and is unpacked again if the
 // checksums differ. Blobs are verified by digest. A corrupt blob is deleted and later fetched
-// again.
+// again. Blobs and settled layers (see settle.go) are verified in the background.
 
 const (
 	// labelSum is the label on an unpacked layer that holds the result of checksumDir.
@@ -33,6 +35,16 @@ const (
 	bootIDFile = "open-in"
 	// smallBlob is the maximum size of the blobs that Open verifies immediately.
 	smallBlob = 1 << 20
+	// verifyDelay is how long the disk is left to the starting Pods before the whole store is read.
+	verifyDelay = 30 * time.Second
+)
+
+// A layerScope selects the layers to verify.
+type layerScope int
+
+const (
+	unsettledLayers layerScope = iota
+	allLayers
 )
 
 // verification tracks what has been verified since the host crashed.
@@ -109,6 +121,21 @@ func ignoreMissing(err error) error {
 	return err
 }
 
+// verifyInStages verifies the layers that containers wait for, and the rest after verifyDelay.
+func (s *Store) verifyInStages(ctx context.Context) error {
+	if s.verification == nil {
+		return nil
+	}
+	if err := s.verifyImages(ctx, unsettledLayers); err != nil {
+		return err
+	}
+
+	if err := s.sleep(ctx, verifyDelay); err != nil {
+		return err
+	}
+	return s.Verify(ctx)
+}
+
 // Verify checks all unverified contents one by one. It deletes corrupt blobs and unpacks corrupt
 // layers again. It does nothing unless the host has crashed.
 func (s *Store) Verify(ctx context.Context) error {
@@ -116,21 +143,8 @@ func (s *Store) Verify(ctx context.Context) error {
 		return nil
 	}
 	ctx = s.context(ctx)
-	list, err := s.images.List(ctx)
-	if err != nil {
+	if err := s.verifyImages(ctx, allLayers); err != nil {
 		return err
-	}
-	for _, img := range list {
-		t, err := s.loadTree(ctx, img.Target.Digest.String())
-		if err == nil {
-			err = s.verifyLayers(ctx, t)
-		}
-		if err != nil {
-			if ctx.Err() != nil {
-				return ctx.Err()
-			}
-			s.log.Warn("image is corrupt and will be pulled again when needed", "image", familiar(img.Name), "err", err)
-		}
 	}
 	// The blobs come last, because containers wait only for the unpacked layers.
 	if err := s.verifyBlobs(ctx, func(int64) bool { return true }); err != nil {
@@ -145,6 +159,27 @@ func (s *Store) Verify(ctx context.Context) error {
 	s.verification.finished = true
 	s.verification.mu.Unlock()
 	return atomicfile.Write(s.bootIDPath(), []byte(s.opt.BootID))
+}
+
+// verifyImages calls verifyLayers for each image, and logs those that cannot be repaired.
+func (s *Store) verifyImages(ctx context.Context, scope layerScope) error {
+	list, err := s.images.List(ctx)
+	if err != nil {
+		return err
+	}
+	for _, img := range list {
+		t, err := s.loadTree(ctx, img.Target.Digest.String())
+		if err == nil {
+			err = s.verifyLayers(ctx, t, scope)
+		}
+		if err != nil {
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			s.log.Warn("image is corrupt and will be pulled again when needed", "image", familiar(img.Name), "err", err)
+		}
+	}
+	return nil
 }
 
 // verifyBlobs verifies the blobs for whose size matches returns true, and deletes the corrupt ones.
@@ -218,7 +253,7 @@ func (s *Store) checkDigest(ctx context.Context, want digest.Digest) error {
 
 // verifyLayers checks the unpacked layers of an image against their checksums, and repairs those
 // that differ.
-func (s *Store) verifyLayers(ctx context.Context, t *tree) error {
+func (s *Store) verifyLayers(ctx context.Context, t *tree, scope layerScope) error {
 	if s.verification == nil {
 		return nil
 	}
@@ -227,7 +262,7 @@ func (s *Store) verifyLayers(ctx context.Context, t *tree) error {
 		job := layerJob{
 			layer: t.layers()[i], diff: t.config.diffs[i], chain: chain.String(), parent: parent, limit: s.opt.Limits.UnpackedBytes,
 		}
-		if err := s.verifyLayer(ctx, job); err != nil {
+		if err := s.verifyLayer(ctx, job, scope); err != nil {
 			return fmt.Errorf("layer %d of %d: %w", i+1, len(t.config.diffs), err)
 		}
 		parent = job.chain
@@ -235,7 +270,13 @@ func (s *Store) verifyLayers(ctx context.Context, t *tree) error {
 	return nil
 }
 
-func (s *Store) verifyLayer(ctx context.Context, job layerJob) error {
+func (s *Store) verifyLayer(ctx context.Context, job layerJob, scope layerScope) error {
+	if scope == unsettledLayers { // without the lock, which a check in the background may hold
+		if info, err := s.snapshots.Stat(ctx, job.chain); err == nil && isSettled(info) {
+			return nil
+		}
+	}
+
 	unlock, err := s.locks.lock(ctx, "chain "+job.chain)
 	if err != nil {
 		return err
@@ -260,16 +301,19 @@ func (s *Store) verifyLayer(ctx context.Context, job layerJob) error {
 	if err != nil {
 		return err
 	}
+	start := time.Now()
 	got, err := checksumDir(upper)
 	switch {
 	case err == nil && got == want:
+		s.log.Debug("layer verified", "digest", job.layer.Digest.String(), "in", time.Since(start))
+		s.settleVerified(ctx, info)
 		s.verification.markVerified(job.chain)
 		return nil
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("checksum unpacked layer: %w", err) // an I/O error, not corruption
 	}
 	s.log.Warn("unpacked layer is corrupt; unpacking it again", "digest", job.layer.Digest.String())
-	if err := s.repairLayer(ctx, job, upper, lower, want); err != nil {
+	if err := s.repairLayer(ctx, job, info, upper, lower); err != nil {
 		return err
 	}
 	s.verification.markVerified(job.chain)
@@ -316,9 +360,12 @@ func (s *Store) layerDirs(ctx context.Context, chain string) (upper string, lowe
 }
 
 // repairLayer unpacks a layer into a new directory and swaps it with the corrupt directory, so that
-// the snapshots on top of the layer are preserved. The swap is safe because the layer has not been
-// mounted since the host booted.
-func (s *Store) repairLayer(ctx context.Context, job layerJob, upper string, lower []string, want string) error {
+// the snapshots on top of the layer are preserved. A layer that was settled may be mounted, so its
+// corrupt directory is kept until the layer is deleted or repaired again.
+func (s *Store) repairLayer(ctx context.Context, job layerJob, layer snapshots.Info, upper string, lower []string) error {
+	if err := s.unsettle(ctx, layer); err != nil {
+		return err
+	}
 	if err := s.verifyBlob(ctx, job.layer.Digest); err != nil {
 		return errors.Join(err, s.Collect(ctx))
 	}
@@ -331,7 +378,7 @@ func (s *Store) repairLayer(ctx context.Context, job layerJob, upper string, low
 		return err
 	}
 	res, err := s.spawn(ctx, job, fresh, lower)
-	if err == nil && res.Sum != want {
+	if err == nil && res.Sum != layer.Labels[labelSum] {
 		err = invalid("checksum differs from the first time the layer was unpacked")
 	}
 	if err == nil {
@@ -340,7 +387,10 @@ func (s *Store) repairLayer(ctx context.Context, job layerJob, upper string, low
 	if err == nil {
 		err = os.Rename(fresh, upper)
 	}
-	return errors.Join(err, os.RemoveAll(fresh), os.RemoveAll(old))
+	if _, wasSettled := layer.Labels[labelSettled]; !wasSettled {
+		err = errors.Join(err, os.RemoveAll(old))
+	}
+	return errors.Join(err, os.RemoveAll(fresh))
 }
 
 // verifyDigest is like verifyTree for the image with the given digest.
@@ -355,12 +405,12 @@ func (s *Store) verifyDigest(ctx context.Context, digest string) error {
 	return s.verifyTree(ctx, t)
 }
 
-// verifyTree verifies an image before its first use after a host crash.
+// verifyTree verifies the unsettled layers of an image before its first use after a host crash.
 func (s *Store) verifyTree(ctx context.Context, t *tree) error {
 	if s.verification == nil {
 		return nil
 	}
-	if err := s.verifyLayers(ctx, t); err != nil {
+	if err := s.verifyLayers(ctx, t, unsettledLayers); err != nil {
 		return fmt.Errorf("verify image %s: %w", t.root.Digest, err)
 	}
 	return nil

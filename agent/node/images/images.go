@@ -74,7 +74,7 @@ type Store interface {
 	Used(ctx context.Context, key string, entries int) (bytes int64, over bool, err error)
 	Snapshots(ctx context.Context) ([]string, error)
 	Collect(ctx context.Context) error
-	Verify(ctx context.Context) error
+	Maintain(ctx context.Context, verified func())
 	List(ctx context.Context) ([]image.Image, error)
 	Blobs(ctx context.Context) (digests []string, err error)
 	Import(ctx context.Context, r io.Reader) ([]image.Imported, error)
@@ -132,7 +132,10 @@ func New(cfg Config) *Images {
 func (i *Images) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return i.advertiseBlobs(ctx) })
-	group.Go(func() error { return i.verify(ctx) })
+	group.Go(func() error {
+		i.store.Maintain(ctx, i.NotifyChanged)
+		return nil
+	})
 	return group.Wait()
 }
 

@@ -65,15 +65,6 @@ func (i *Images) advertiseBlobs(ctx context.Context) error {
 	}
 }
 
-// verify checks the store in the background after a host crash.
-func (i *Images) verify(ctx context.Context) error {
-	if err := i.store.Verify(ctx); err != nil && ctx.Err() == nil {
-		i.log.Warn("cannot verify local images", "err", err)
-	}
-	i.NotifyChanged()
-	return nil
-}
-
 // Read streams a blob from another node.
 func (m peerBlobs) Read(ctx context.Context, node, digest string, offset int64) (io.ReadCloser, error) {
 	ctx, cancel := context.WithCancel(ctx)
