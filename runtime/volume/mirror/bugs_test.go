@@ -25,6 +25,7 @@ var bugs = []bug{
 	{"a mirror acknowledges a flush without a sync", "receiver.go", "func (r *receiver) handleFlush(f frame) (frame, error) {\n	r.unreported = 0\n", "func (r *receiver) handleFlush(f frame) (frame, error) {\n	r.unreported = 0\n	if BUG {\n		return flushedFrame(f.sequence()), nil\n	}\n"},
 	{"a failed sync is ignored", "image.go", "	return img.failOn(img.syncErr)\n", "	if BUG {\n		img.syncErr = nil\n	}\n	return img.failOn(img.syncErr)\n"},
 	{"a new primary does not wait for the lease", "primary.go", "if !sleep(p.ctx, leaseLeft)", "if !BUG && !sleep(p.ctx, leaseLeft)"},
+	{"a primary that has served once never waits again", "meta.go", "	return m.Served != \"\" && ", "	return BUG && m.Served != \"\" || m.Served != \"\" && "},
 	{"a move ignores the leases of earlier epochs", "grants.go", "	if !record.Formatted {", "	if BUG && record.Released || !record.Formatted {"},
 	{"each appointed primary passes for the first", "grants.go", "	if record.Epoch == 1 {", "	if BUG && record.Term == \"\" || record.Epoch == 1 {"},
 	{"the Pods need only the last mirror's lease", "steer.go", "		if peer.required() {\n", "		if peer.required() {\n			if BUG {\n				leaseUntil = Forever\n			}\n"},

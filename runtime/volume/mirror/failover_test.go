@@ -110,6 +110,43 @@ func TestFailoverWaitsOnlyForLease(t *testing.T) {
 	}
 }
 
+func TestReturningPrimaryDoesNotWaitForLease(t *testing.T) {
+	t.Parallel()
+	scenario(t, busy, func(c *cluster) {
+		c.powerOff(c.nodes[0])
+		c.awaitPod(c.nodes[1])
+
+		for range 2 {
+			c.sleep(time.Second)
+			c.powerOff(c.nodes[1])
+			c.boot(c.nodes[1])
+			if took := c.awaitPod(c.nodes[1]); took > 500*time.Millisecond {
+				c.t.Errorf("the only copy in sync took %v to return", took)
+			}
+		}
+	})
+}
+
+func TestRestartDuringFailoverWaitsForLease(t *testing.T) {
+	t.Parallel()
+	scenario(t, busy, func(c *cluster) {
+		next := c.nodes[0] // it has served an earlier term
+		c.restartOn(c.nodes[1])
+		c.isolate(c.nodes[1], true, true)
+		c.promote(next)
+		c.sleep(300 * time.Millisecond)
+		if c.record().Term == "" {
+			c.t.Fatal("the new primary has not started its epoch")
+		}
+
+		c.crash(next)
+		c.boot(next)
+		if took := c.awaitPod(next); took < 2*time.Second {
+			c.t.Errorf("the Pods started %v after the restart, before a lease could expire", took)
+		}
+	})
+}
+
 func TestMoveDoesNotWaitForLease(t *testing.T) {
 	t.Parallel()
 	scenario(t, busy, func(c *cluster) {

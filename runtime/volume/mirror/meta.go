@@ -24,6 +24,9 @@ type Meta struct {
 	Yielded int64 `json:"yielded,omitempty"`
 	// Claimed is the latest start that this copy has proposed, or was about to.
 	Claimed mirrorstate.Start `json:"claimed,omitzero"`
+	// Served is the term in which this copy has opened the device, after all its grants had expired.
+	// It is cleared with the first record of another term, so the copy has granted nothing since.
+	Served string `json:"served,omitempty"`
 	// Checkpoint increases twice whenever all members clear their bitmaps together. Members differ
 	// by at most one, unless a disk was restored from a snapshot.
 	Checkpoint uint64             `json:"checkpoint,omitempty"`
@@ -59,6 +62,11 @@ func writeMeta(d Disk, meta Meta) error {
 
 	padding := bytes.Repeat([]byte{' '}, max(0, minFileSize-len(body)))
 	return d.WriteFile(metaFile, append(body, padding...))
+}
+
+// hasServed reports whether the copy has opened the device in the term of a record.
+func (m *Meta) hasServed(record mirrorstate.Record) bool {
+	return m.Served != "" && m.Served == record.Term && m.Image == record.Primary
 }
 
 // isRolledBack reports whether the checkpoint numbers of two members prove that the disk of the

@@ -266,9 +266,12 @@ func (p *primary) claim() (epoch uint64, notBefore time.Duration) {
 			return 0, 0
 		}
 
-		p.copy.mu.Lock()
-		notBefore = max(notBefore, p.copy.grants.expiry(base))
-		p.copy.mu.Unlock()
+		// A primary that succeeds itself has already waited for every lease that it granted.
+		if !p.image.meta.Load().hasServed(base) {
+			p.copy.mu.Lock()
+			notBefore = max(notBefore, p.copy.grants.expiry(base))
+			p.copy.mu.Unlock()
+		}
 
 		isLost := func(imageID string) bool { return imageID == base.Lost }
 		inSync := slices.DeleteFunc(base.InSync(), isLost)
@@ -327,5 +330,7 @@ func (p *primary) openDevice(epoch uint64, notBefore time.Duration) bool {
 	p.changeState(func() { p.ready = true })
 	p.copy.log.Info("serving a mirrored volume", "epoch", epoch)
 	p.copy.cfg.Changed()
-	return true
+
+	err := p.image.saveMeta(func(next *Meta) { next.Served = p.term })
+	return err == nil
 }

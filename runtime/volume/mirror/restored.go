@@ -48,6 +48,9 @@ func (c *Copy) storeRecord(img *image, record mirrorstate.Record) error {
 	}
 
 	return img.saveMeta(func(next *Meta) {
+		if !next.hasServed(record) {
+			next.Served = ""
+		}
 		next.Record = record
 		next.Restored = (next.Restored || restored) && !forced && !next.Blank
 	})
