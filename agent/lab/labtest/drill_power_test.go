@@ -109,6 +109,7 @@ func (d *drill) cutDuringResync() {
 		return ""
 	})
 
+	var on time.Time
 	kill := func() { d.killUnpredicted("its mirror is being resynced", second) }
 	d.measureCut("power cut during the resync, until the return", second, kill, func() {
 		off := time.Now()
@@ -117,9 +118,12 @@ func (d *drill) cutDuringResync() {
 		}
 		d.expectDatabaseWaitsFor(second, off)
 
-		d.Logf("turning %s on, %.1f s after the power cut", second, time.Since(off).Seconds())
+		on = time.Now()
+		d.Logf("turning %s on, %.1f s after the power cut", second, on.Sub(off).Seconds())
 		d.powerOn(second)
 	})
+	resumed := d.customer.orders.outageSince(on).until
+	d.Logf("orders succeed again %.1f s after %s was turned on", resumed.Sub(on).Seconds(), second)
 
 	d.removePadding()
 	d.awaitHealthy()
