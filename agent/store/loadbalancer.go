@@ -294,6 +294,9 @@ func (s *Store) warnExposed(set *changeSet, i int) ([]string, error) {
 		}
 	} else if !networking.OnNodes(svc, len(s.state().List(object.KindAddressPool, "", "")) > 0) {
 		where = "its AddressPool address"
+		if networking.ComposePorts(svc) {
+			where += " (or on every node, if none is free)"
+		}
 	}
 	if networking.Translated(svc) {
 		where = "every node"

@@ -36,8 +36,9 @@ type holder struct {
 
 // A reply is the result of a demand.
 type reply struct {
-	addrs  []netip.Addr
-	reason string // why the demand was not fully met, or empty
+	addrs     []netip.Addr
+	reason    string // why the demand was not fully met, or empty
+	exhausted bool   // no address was free for demand.any
 }
 
 // A provided describes an address that a provider moves.
@@ -126,6 +127,7 @@ func assign(in assignment) ([]object.AddressUse, map[string]reply) {
 			r.addrs = append(r.addrs, a)
 		} else {
 			r.reason = "no free address: " + poolsText(pools, in.excluded)
+			r.exhausted = true
 		}
 		replies[d.service] = r
 	}

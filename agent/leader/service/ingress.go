@@ -80,7 +80,13 @@ func (w *Controller) writeIngress(ctx context.Context, key state.Key) (uint64, e
 		}
 		var ingress []corev1.LoadBalancerIngress
 		ingress, condition = nodeIngress(s, nodes)
-		if alloc, usesPools := w.fromPools(s); usesPools {
+		alloc, usesPools := w.fromPools(s)
+		fallsBack, err := w.fallsBackToNodes(s, &alloc)
+		if err != nil {
+			return 0, err
+		}
+
+		if usesPools && !fallsBack {
 			ingress, condition = poolIngress(s, alloc)
 			meta.RemoveStatusCondition(&status.Conditions, networking.ServiceAwaitsPorts)
 		} else if held := w.heldByRouter(s); held != "" {

@@ -188,7 +188,7 @@ func firstPair(s *corev1.Service) string {
 func (w *Controller) putService(key state.Key, s *corev1.Service) {
 	w.dropService(key)
 	w.services[key] = s
-	if networking.AwaitsPorts(s) || meta.IsStatusConditionFalse(s.Status.Conditions, networking.ServiceTranslated) {
+	if networking.AwaitsPorts(s) || isUnpublished(s) || meta.IsStatusConditionFalse(s.Status.Conditions, networking.ServiceTranslated) {
 		w.awaiting[key] = true
 	}
 	if networking.Balanced(s) || len(s.Spec.ExternalIPs)+len(s.Status.LoadBalancer.Ingress)+len(s.Status.Conditions) > 0 {
