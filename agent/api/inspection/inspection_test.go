@@ -224,6 +224,17 @@ func TestLastLogIsThatOfTheCrash(t *testing.T) {
 	}
 }
 
+func TestLastLogKeepsOneOfTheTrialsRequests(t *testing.T) {
+	const request = `"GET / HTTP/1.1" 500 "skein-trial"`
+	p := newProject(t)
+	p.runPod("web-1", "n1")
+	p.logs = map[string]string{"web-1": request + "\nno driver" + strings.Repeat("\n"+request, 50)}
+
+	if diff := cmp.Diff([]string{"no driver", request}, p.LastLog(t.Context(), "default", "web")); diff != "" {
+		t.Errorf("LastLog (-want +got):\n%s", diff)
+	}
+}
+
 func TestPull(t *testing.T) {
 	p := newProject(t)
 	nodes := strings.Fields("n1 n2 n3 n4 n5 n6 n7 n8 n9")

@@ -1,6 +1,7 @@
 package inspection
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"regexp"
@@ -18,6 +19,8 @@ import (
 const (
 	logLines     = 10
 	maxLineBytes = 200
+	// scannedLines leaves room for the lines in which a web server logs the trial's own requests.
+	scannedLines = 200
 )
 
 // A logSource is one attempt of a container.
@@ -81,10 +84,17 @@ func logSourcesOf(pod *corev1.Pod) (sources []logSource) {
 }
 
 func (s *Server) readLog(ctx context.Context, source logSource) (lines []string) {
-	request := &skeinv1.PodLogsRequest{Container: source.container, Previous: source.previous, TailLines: logLines, OneAttempt: true}
+	request := &skeinv1.PodLogsRequest{Container: source.container, Previous: source.previous, TailLines: scannedLines, OneAttempt: true}
 	continued := false
+	lastRequest := -1                                                                    // the index of the only line about the trial's requests that is kept
 	_ = s.logs.RelayLogs(ctx, source.pod, request, func(m *skeinv1.LogsResponse) error { // the caller tries the next source
 		if line := printable(m.GetLine()); line != "" && !continued {
+			if bytes.Contains(m.GetLine(), []byte(userAgent)) {
+				if lastRequest >= 0 {
+					lines = slices.Delete(lines, lastRequest, lastRequest+1)
+				}
+				lastRequest = len(lines)
+			}
 			lines = append(lines, line)
 		}
 		continued = m.GetPartial()

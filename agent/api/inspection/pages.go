@@ -19,6 +19,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
+const userAgent = "skein-trial"
+
 const (
 	// pageTimeout includes the redirects. A program may compile its code during its first request.
 	pageTimeout  = 30 * time.Second
@@ -133,7 +135,7 @@ func (h hop) request(to endpoint, cookies []*http.Cookie) *skeinv1.RequestPageRe
 	options := &h.rule.Options
 	client := cmp.Or(to.pod.Status.HostIP, "127.0.0.1")
 	headers := map[string]string{
-		"User-Agent": "skein-trial", "Accept": "text/html,*/*;q=0.8", "X-Forwarded-For": client, "X-Real-Ip": client,
+		"User-Agent": userAgent, "Accept": "text/html,*/*;q=0.8", "X-Forwarded-For": client, "X-Real-Ip": client,
 		"X-Forwarded-Host": h.url.Host, "X-Forwarded-Proto": h.url.Scheme, "X-Forwarded-Port": "80",
 	}
 	if h.url.Scheme == "https" {
