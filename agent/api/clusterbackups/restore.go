@@ -264,14 +264,14 @@ func (r *restore) classifyGroups() error {
 				r.keptData[claimKey(g.GetNamespace(), name)] = true
 			}
 		case r.req.GetSkipExisting():
-			return refuse("restore all of them with --replace; the current data is kept for seven days",
+			return refuse("restore all of them with --replace; the current data is kept for up to seven days",
 				"the claims %s can only be restored together, and %s already has data; nothing was changed", strings.Join(g.GetClaims(), ", "), withData[0])
 		default:
 			conflicts = append(conflicts, withData...)
 		}
 	}
 	if len(conflicts) > 0 {
-		return refuse("restore only what is missing with --skip-existing or -n NAMESPACE, or overwrite with --replace (the current data is kept for seven days)",
+		return refuse("restore only what is missing with --skip-existing or -n NAMESPACE, or overwrite with --replace (the current data is kept for up to seven days)",
 			"these claims already have data: %s; nothing was changed", summarize(conflicts, ", "))
 	}
 	if !r.req.GetReplace() {

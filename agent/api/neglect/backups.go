@@ -51,7 +51,7 @@ func (f *Finder) missingBackups(ctx context.Context) (notes []Note, _ error) {
 
 	for _, namespace := range slices.Sorted(maps.Keys(missing)) {
 		text := fmt.Sprintf("%s has data without a recent backup (%s)", namespace, abbreviate(missing[namespace]))
-		notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: `run "skein backup create s3://BUCKET/PREFIX --passphrase-file FILE --schedule @daily"`})
+		notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: `run "skein backup create s3://BUCKET/PREFIX --passphrase-file FILE --incremental --schedule @daily"`})
 	}
 	return notes, nil
 }

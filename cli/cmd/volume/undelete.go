@@ -178,7 +178,7 @@ func runUndelete(s *cmdutil.Session, c *cli.Context) error {
 		return clierr.Failed(hint, "no data is kept for a deleted persistentvolumeclaim %q in namespace %q", name, cluster.Namespace)
 	case index >= 0:
 		listKept(c.Context, s, cluster, name, kept)
-		return clierr.Failed("to switch to the older data and keep the current data for seven days, stop the Pods that "+
+		return clierr.Failed("to switch to the older data and keep the current data for up to seven days, stop the Pods that "+
 			"use the claim and run: "+switchCommand(last),
 			"persistentvolumeclaim %q already exists in namespace %q; nothing was changed", name, cluster.Namespace)
 	case len(kept) > 1 && c.String("volume") == "":

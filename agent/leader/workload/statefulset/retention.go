@@ -54,7 +54,7 @@ func (u *update) discard(claim *state.Row) error {
 	}
 	u.out.Ops = append(u.out.Ops, ops...)
 	u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "ClaimDeleted",
-		"deleted persistentvolumeclaim %s after scaling down; its data is kept for seven days "+
+		"deleted persistentvolumeclaim %s after scaling down; its data is kept for up to seven days "+
 			"unless the disk is nearly full; run \"skein volume undelete\" to restore it", claim.Key.Name)
 	return nil
 }
