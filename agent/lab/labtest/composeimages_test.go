@@ -13,6 +13,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
@@ -48,7 +49,13 @@ func (l *lab) check(err error) {
 // debianImage loads an image built by "make images".
 func (l *lab) debianImage(program string) imageSpec {
 	l.Helper()
-	img, err := tarball.ImageFromPath(filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), program+".tar"), nil)
+	return l.loadImage(filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), program+".tar"))
+}
+
+// loadImage reads an archive in the format of "docker save".
+func (l *lab) loadImage(path string) imageSpec {
+	l.Helper()
+	img, err := tarball.ImageFromPath(path, nil)
 	l.check(err)
 	config, err := img.ConfigFile()
 	l.check(err)
@@ -123,6 +130,14 @@ func (l *lab) assemble(spec imageSpec) v1.Image {
 	img, err = mutate.AppendLayers(img, spec.layers...)
 	l.check(err)
 	return img
+}
+
+// pushImage pushes an image to a registry that uses plain HTTP.
+func (l *lab) pushImage(tag string, spec imageSpec) {
+	l.Helper()
+	ref, err := refs.ParseReference(tag, refs.Insecure)
+	l.check(err)
+	l.check(remote.Write(ref, l.assemble(spec)))
 }
 
 func (l *lab) importImages(specs map[string]imageSpec) {

@@ -16,7 +16,7 @@ type customerOutage struct {
 	what            string
 	start           time.Time
 	orders, uploads streamOutage
-	finished        bool // the shop has recovered, and its data was verified
+	finished        bool // the site has recovered, and its data was verified
 }
 
 // A streamOutage is the part of a customerOutage that concerns one kind of item.
@@ -49,7 +49,7 @@ func (s *customerStream) outageSince(start time.Time) streamOutage {
 	return o
 }
 
-// measure runs an action, waits until the shop works, and verifies its data. It records the outage
+// measure runs an action, waits until the site works, and verifies its data. It records the outage
 // even if the step ends early.
 func (c *customer) measure(what string, action func()) customerOutage {
 	c.l.Helper()
@@ -63,7 +63,7 @@ func (c *customer) measure(what string, action func()) customerOutage {
 			observe()
 		}
 		c.outages = append(c.outages, o)
-		c.l.Logf("%s%s%s", formatOutages(o), describeFailures("orders", o.orders.failures), describeFailures("uploads", o.uploads.failures))
+		c.l.Logf("%s%s%s", c.formatOutages(o), describeFailures(c.orders.kind, o.orders.failures), describeFailures(c.uploads.kind, o.uploads.failures))
 	}()
 
 	action()
@@ -87,15 +87,15 @@ func (c *customer) measureHarmless(what string, action func()) {
 
 // report logs all outages.
 func (c *customer) report() {
-	c.l.Logf("An outage is the longest time without an acknowledgement, so it is at least %.1f s for orders and %.1f s for uploads.\n"+
-		"LOST includes the losses that a step allows.%s", 1/float64(c.orders.rate), 1/float64(c.uploads.rate), formatOutages(c.outages...))
+	c.l.Logf("An outage is the longest time without an acknowledgement, so it is at least %.1f s for %s and %.1f s for uploads.\n"+
+		"LOST includes the losses that a step allows.%s", 1/float64(c.orders.rate), c.orders.kind, 1/float64(c.uploads.rate), c.formatOutages(c.outages...))
 }
 
 // formatOutages returns a table that starts on a new line.
-func formatOutages(outages ...customerOutage) string {
+func (c *customer) formatOutages(outages ...customerOutage) string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "\nSTART\tORDERS: OUTAGE\tFAILED\tLOST\tUPLOADS: OUTAGE\tFAILED\tLOST\tSTEP")
+	fmt.Fprintf(w, "\nSTART\t%s: OUTAGE\tFAILED\tLOST\tUPLOADS: OUTAGE\tFAILED\tLOST\tSTEP (%s)\n", strings.ToUpper(c.orders.kind), c.host)
 	for _, o := range outages {
 		fmt.Fprint(w, o.start.Format(time.TimeOnly), "\t")
 		for _, s := range []streamOutage{o.orders, o.uploads} {

@@ -3,41 +3,47 @@
 package labtest
 
 import (
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 )
 
-const (
-	// drillTimeout only detects a hang. The drill reports times, and has no goals for them.
-	drillTimeout = 3 * time.Minute
+// drillTimeout only detects a hang. The drill reports times, and has no goals for them.
+const drillTimeout = 3 * time.Minute
 
-	drillFiles = guideRepo + "/docs/examples/drill"
-	drillShop  = "shop.example.com"
-)
-
-// A customer sends orders and uploads to the drill's shop. No request is retried.
+// A customer writes to one site. No request is retried.
 type customer struct {
-	l               *lab
-	orders, uploads *customerStream
-	outages         []customerOutage
+	l       *lab
+	host    string
+	orders  *customerStream // items that the site commits to its database
+	uploads *customerStream // files that the site writes without fsync
+	outages []customerOutage
 }
 
-// A customerStream sends numbered items of one kind. The content of an item is its number.
+// An itemStore is a site's API for numbered items of one kind.
+type itemStore interface {
+	// put returns nil if the site has acknowledged the item.
+	put(site website, number int) error
+	// list returns the numbers of the intact items.
+	list(site website) ([]int, error)
+}
+
+// A customerStream sends numbered items of one kind.
 type customerStream struct {
+	kind    string
+	rate    int // requests per second
+	store   itemStore
+	maxOpen int // no request is sent while so many are open; 0 is no limit
+
 	l         *lab
-	kind      string // the first segment of the path
-	rate      int    // requests per second
+	host      string
 	transport http.RoundTripper
 	timeout   time.Duration
 
 	mu    sync.Mutex
+	open  int
 	items []customerItem // the item with the number N has the index N-1
 }
 
@@ -52,24 +58,22 @@ type customerItem struct {
 
 func (item customerItem) acknowledged() bool { return !item.done.IsZero() && item.err == nil }
 
-var errShopStatus = errors.New("status")
-
-// startCustomer starts a customer whose requests have a timeout.
-func (l *lab) startCustomer(transport http.RoundTripper, timeout time.Duration) *customer {
-	c := &customer{
-		l:       l,
-		orders:  &customerStream{l: l, kind: "orders", rate: 5, transport: transport, timeout: timeout},
-		uploads: &customerStream{l: l, kind: "uploads", rate: 2, transport: transport, timeout: timeout},
-	}
+// visit starts a customer of a site. The caller sets each stream's kind, rate and store.
+func (l *lab) visit(host string, transport http.RoundTripper, timeout time.Duration, orders, uploads *customerStream) *customer {
+	c := &customer{l: l, host: host, orders: orders, uploads: uploads}
 	for _, s := range c.streams() {
-		l.Cleanup(sendAtRateFor(s.rate, 40*time.Minute, s.send).stop)
+		s.l = l
+		s.host = host
+		s.transport = transport
+		s.timeout = timeout
+		l.Cleanup(callAtRateFor(s.rate, 40*time.Minute, s.send).stop)
 	}
 	return c
 }
 
 func (c *customer) streams() []*customerStream { return []*customerStream{c.orders, c.uploads} }
 
-// awaitService waits until the shop has acknowledged some seconds' worth of new items of each kind.
+// awaitService waits until the site has acknowledged some seconds' worth of new items of each kind.
 func (c *customer) awaitService(seconds int) {
 	c.l.Helper()
 	start := time.Now()
@@ -85,41 +89,31 @@ func (c *customer) allowLoss(from time.Time) {
 	}
 }
 
-// put stores an item in the shop that has the given host name.
-func (s *customerStream) put(host string, number int) (*http.Response, error) {
-	content := strconv.Itoa(number)
-	req, err := http.NewRequest(http.MethodPut, "https://"+host+"/"+s.kind+"/"+content, strings.NewReader(content))
-	if err != nil {
-		return nil, err
-	}
-
-	client := http.Client{Transport: s.transport, Timeout: s.timeout}
-	resp, err := client.Do(req)
-	if err != nil {
-		return nil, errors.Unwrap(err) // without the URL, so that equal failures have the same text
-	}
-	if resp.StatusCode == http.StatusOK {
-		return resp, nil
-	}
-
-	defer resp.Body.Close()
-	text, _ := io.ReadAll(resp.Body)
-	return nil, fmt.Errorf("%w %d: %.100q", errShopStatus, resp.StatusCode, text)
+// put stores an item in the site that has the given host name.
+func (s *customerStream) put(host string, number int) error {
+	client := &http.Client{Transport: s.transport, Timeout: s.timeout}
+	return s.store.put(website{client, host}, number)
 }
 
-func (s *customerStream) send() (*http.Response, error) {
+func (s *customerStream) send() error {
 	s.mu.Lock()
+	if s.maxOpen > 0 && s.open >= s.maxOpen {
+		s.mu.Unlock()
+		return nil
+	}
+	s.open++
 	number := len(s.items) + 1
 	s.items = append(s.items, customerItem{number: number, sent: time.Now()})
 	s.mu.Unlock()
 
-	resp, err := s.put(drillShop, number)
+	err := s.put(s.host, number)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.open--
 	s.items[number-1].done = time.Now()
 	s.items[number-1].err = err
-	return resp, err
+	return err
 }
 
 // filter returns the items that match, in the order in which they were sent.
@@ -161,14 +155,14 @@ func (s *customerStream) allowLoss(from time.Time) {
 	}
 }
 
-// stored returns the numbers of the intact items in the shop that has the given host name.
+// stored returns the numbers of the intact items in the site that has the given host name.
 func (s *customerStream) stored(host string) map[int]bool {
 	s.l.Helper()
 	client := &http.Client{Transport: s.transport, Timeout: time.Minute} // after a failover, no upload is cached
-	var text string
+	var list []int
 	s.l.await(drillTimeout, "the "+s.kind+" of "+host, func() string {
 		var err error
-		text, err = getBody(client, "https://"+host+"/"+s.kind)
+		list, err = s.store.list(website{client, host})
 		if err != nil {
 			return err.Error()
 		}
@@ -176,15 +170,13 @@ func (s *customerStream) stored(host string) map[int]bool {
 	})
 
 	numbers := map[int]bool{}
-	for content := range strings.FieldsSeq(text) {
-		if number, err := strconv.Atoi(content); err == nil {
-			numbers[number] = true
-		}
+	for _, number := range list {
+		numbers[number] = true
 	}
 	return numbers
 }
 
-// missing returns the items that a shop lacks, although they were acknowledged before a time.
+// missing returns the items that a site lacks, although they were acknowledged before a time.
 func (s *customerStream) missing(host string, before time.Time) []customerItem {
 	s.l.Helper()
 	stored := s.stored(host)
@@ -193,11 +185,11 @@ func (s *customerStream) missing(host string, before time.Time) []customerItem {
 	})
 }
 
-// verify returns how many acknowledged items the shop has lost since the last call. Each loss is an
+// verify returns how many acknowledged items the site has lost since the last call. Each loss is an
 // error, unless allowLoss has covered it.
 func (s *customerStream) verify() (lost int) {
 	s.l.Helper()
-	missing := s.missing(drillShop, time.Now())
+	missing := s.missing(s.host, time.Now())
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -213,7 +205,9 @@ func (s *customerStream) verify() (lost int) {
 	}
 
 	if len(unexpected) > 0 {
-		s.l.Errorf("the shop has lost %s", s.describe(unexpected))
+		s.l.Errorf("%s has lost %s", s.host, s.describe(unexpected))
+	} else if len(missing) > 0 {
+		s.l.Logf("as this step allows, %s has lost %s", s.host, s.describe(missing))
 	}
 	return len(missing)
 }

@@ -78,11 +78,17 @@ func (d *drill) running() []string {
 }
 
 // nodeOf waits until a service of the shop has a ready Pod, and returns its node.
-func (d *drill) nodeOf(service string) (node string) {
+func (d *drill) nodeOf(service string) string {
+	d.Helper()
+	return d.nodeIn("shop", service)
+}
+
+// nodeIn is like nodeOf, for any project.
+func (d *drill) nodeIn(project, service string) (node string) {
 	d.Helper()
 	d.await(drillTimeout, "a ready Pod of "+service, func() string {
 		var list corev1.PodList
-		d.object(&list, "pods", "-n", "shop", "-l", "app="+service)
+		d.object(&list, "pods", "-n", project, "-l", "app="+service)
 		i := slices.IndexFunc(list.Items, func(p corev1.Pod) bool { return isReady(&p) })
 		if i < 0 {
 			return fmt.Sprintf("none of %d is ready", len(list.Items))

@@ -38,7 +38,7 @@ func (d *drill) describeHost(host string) (text string, hasUploads bool) {
 func (d *drill) measureCut(what, host string, kill, then func()) {
 	d.Helper()
 	described, hasUploads := d.describeHost(host)
-	timeline := d.startTimeline(host)
+	timeline := d.startTimeline(host, d.customer)
 	defer timeline.log()
 
 	d.customer.measure(what+" of "+described, func() {
@@ -54,14 +54,20 @@ func (d *drill) measureCut(what, host string, kill, then func()) {
 	})
 }
 
-// failOver cuts the power of a host in a healthy cluster. The shop must continue without it.
-func (d *drill) failOver(host string) {
+// predictSurvival prepares a power cut, for which skein must predict no problem.
+func (d *drill) predictSurvival(host string) *powerCut {
 	d.Helper()
 	cut := d.predictPowerCut(host)
 	if cut.prediction.GetProblems() > 0 {
 		d.Errorf("doctor failover predicts a problem:\n%s", d.try("doctor", "failover", host).out)
 	}
+	return cut
+}
 
+// failOver cuts the power of a host in a healthy cluster. The shop must continue without it.
+func (d *drill) failOver(host string) {
+	d.Helper()
+	cut := d.predictSurvival(host)
 	d.measureCut("power cut", host, cut.kill, nil)
 	d.awaitPrediction()
 	d.awaitOutput(`(?m)^`+host+` +Lost `, "status")

@@ -12,34 +12,39 @@ import (
 
 // preview runs the shop's file as a copy of the shop, and deletes the copy.
 func (d *drill) preview() {
-	const (
-		host = "preview.example.com"
-		own  = 0 // the customer's numbers start at 1
-	)
+	const host = "preview.example.com"
 	d.Setenv("SHOP", host)
 
 	d.customer.measureHarmless("preview", func() {
 		start := time.Now()
 		d.show("apply", "-f", drillFiles+"/compose.yaml", "-p", "preview", "--data-from", "shop", "--ttl", "1h", "--timeout", drillTimeout.String())
-		for _, s := range d.customer.streams() {
-			if missing := s.missing(host, start); len(missing) > 0 {
-				d.Errorf("the preview lacks %s", s.describe(missing))
-			}
-		}
-		d.Logf("the preview has served the shop's data %.1f s after the apply began", time.Since(start).Seconds())
-
-		for _, s := range d.customer.streams() {
-			resp, err := s.put(host, own)
-			d.check(err)
-			d.check(resp.Body.Close())
-			if inPreview, inShop := s.stored(host)[own], s.stored(drillShop)[own]; !inPreview || inShop {
-				d.Errorf("one of the preview's own %s: in the preview = %t, in the shop = %t; want it only in the preview", s.kind, inPreview, inShop)
-			}
-		}
-
+		d.expectPreview(d.customer, host, start)
 		d.show("delete", "namespace", "preview")
 	})
 	d.awaitHealthy()
+}
+
+// expectPreview checks that the site at a host name has the customer's items from before start, and that
+// its own items stay out of production.
+func (d *drill) expectPreview(c *customer, host string, start time.Time) {
+	d.Helper()
+	for _, s := range c.streams() {
+		if missing := s.missing(host, start); len(missing) > 0 {
+			d.Errorf("the preview lacks %s", s.describe(missing))
+		}
+	}
+	d.Logf("the preview has served production's data %.1f s after the apply began", time.Since(start).Seconds())
+
+	const own = 0 // the customer's numbers start at 1
+	for _, s := range c.streams() {
+		d.check(s.put(host, own))
+		if !s.stored(host)[own] {
+			d.Errorf("the preview lacks one of its own %s", s.kind)
+		}
+		if s.stored(c.host)[own] {
+			d.Errorf("production has one of the preview's %s", s.kind)
+		}
+	}
 }
 
 // undoBadMigration releases a version that drops a column, and returns to the earlier code and data.

@@ -33,6 +33,9 @@ const (
 	drillAddress = "203.0.113.50"
 	drillBucket  = "s3://my-bucket/drill"
 	drillDiskGiB = 6
+
+	// drillServices is the address of the services that the owner rents.
+	drillServices = "203.0.113.251"
 )
 
 // A drill is a lab of hosts with the services that an owner rents: a DNS zone, a CA and a bucket.
@@ -91,8 +94,8 @@ func startDrill(t *testing.T, servers, spares []string) *drill {
 
 	provider := place.Node(name, "switch")
 	resolver := netip.MustParseAddrPort(nameserver.Addr).Addr().String()
-	const store = "203.0.113.251"
-	for bridge, addr := range map[string]string{"br0": store, "br1": resolver} {
+
+	for bridge, addr := range map[string]string{"br0": drillServices, "br1": resolver} {
 		d.check(provider.Do(exec.Command("ip", "address", "add", addr+"/24", "dev", bridge).Run))
 	}
 	d.check(provider.Do(exec.Command("ip", "link", "set", "lo", "up").Run))
@@ -112,7 +115,7 @@ func startDrill(t *testing.T, servers, spares []string) *drill {
 	d.check(objects.CreateBucket("my-bucket"))
 	s3 := httptest.NewUnstartedServer(gofakes3.New(objects, gofakes3.WithLogger(gofakes3.DiscardLog())).Server())
 	d.check(s3.Listener.Close())
-	s3.Listener, err = provider.Listen(store + ":9000")
+	s3.Listener, err = provider.Listen(drillServices + ":9000")
 	d.check(err)
 	s3.Start()
 	t.Cleanup(func() { _ = s3.Config.Close() }) // s3.Close would wait for the requests of hosts that are off
@@ -148,17 +151,27 @@ func (d *drill) install() {
 		"python:3.11": d.debianImage("python"),
 		"postgres:15": d.databaseImage(d.debianImage("postgres"), "trust-entrypoint.sh", "/var/lib/postgresql/data"),
 	})
-	d.apply(d.ca.Router)
+	d.configureRouter("shop,preview")
 
-	d.show("create", "addresspool", "public", "--addresses", drillAddress)
-	d.show("router", "set", "--address", drillAddress)
-	d.show("dns", "add", "example.com", "--namespaces", "shop,preview", "--provider", "rfc2136", "--endpoint", d.ns.Addr,
-		"--key-name", nameserver.KeyName, "--token-file", d.secretFile(d.ns.Secret))
 	applied := d.show("apply", "-f", drillFiles+"/compose.yaml", "--timeout", "10m")
 	if strings.Contains(applied, survivalWarning) {
 		d.Error("apply warns that the shop " + survivalWarning)
 	}
 
+	d.scheduleBackups()
+}
+
+// configureRouter sets up certificates, the floating address, and DNS records for a list of namespaces.
+func (d *drill) configureRouter(namespaces string) {
+	d.apply(d.ca.Router)
+	d.show("create", "addresspool", "public", "--addresses", drillAddress)
+	d.show("router", "set", "--address", drillAddress)
+	d.show("dns", "add", "example.com", "--namespaces", namespaces, "--provider", "rfc2136", "--endpoint", d.ns.Addr,
+		"--key-name", nameserver.KeyName, "--token-file", d.secretFile(d.ns.Secret))
+}
+
+// scheduleBackups backs the cluster up every minute, and waits for the first backup.
+func (d *drill) scheduleBackups() {
 	scheduled := time.Now()
 	d.show("backup", "create", drillBucket, "--incremental", "--passphrase-file", d.passphrase, "--schedule", "* * * * *", "--keep", "1d")
 	d.awaitBackup(scheduled)

@@ -20,9 +20,10 @@ import (
 
 // A drillTimeline shows where the time goes between a power cut and the next order.
 type drillTimeline struct {
-	d     *drill
-	start time.Time
-	stop  func() // ends watchAddress
+	d         *drill
+	customers []*customer
+	start     time.Time
+	stop      func() // ends watchAddress
 
 	mu      sync.Mutex
 	entries []drillTimelineEntry
@@ -34,8 +35,8 @@ type drillTimelineEntry struct {
 }
 
 // startTimeline starts the timeline of a power cut that is about to happen. The caller must call log.
-func (d *drill) startTimeline(victim string) *drillTimeline {
-	tl := &drillTimeline{d: d, start: time.Now()}
+func (d *drill) startTimeline(victim string, customers ...*customer) *drillTimeline {
+	tl := &drillTimeline{d: d, customers: customers, start: time.Now()}
 	tl.add(tl.start, "cutting the power of %s", victim)
 
 	ctx, cancel := context.WithCancel(d.Context())
@@ -88,7 +89,9 @@ func (tl *drillTimeline) watchAddress(ctx context.Context, host string) {
 // log completes and logs the timeline. It does not fail the test, and also works without a cluster.
 func (tl *drillTimeline) log() {
 	tl.stop()
-	tl.addCustomer()
+	for _, c := range tl.customers {
+		tl.addCustomer(c)
+	}
 	tl.addEvents()
 	tl.addPods()
 
@@ -100,12 +103,12 @@ func (tl *drillTimeline) log() {
 	tl.d.Logf("timeline from %s; a line with ~ happened up to a second later:%s", tl.start.Format(time.StampMilli), b.String())
 }
 
-func (tl *drillTimeline) addCustomer() {
-	for _, s := range tl.d.customer.streams() {
+func (tl *drillTimeline) addCustomer(c *customer) {
+	for _, s := range c.streams() {
 		o := s.outageSince(tl.start)
-		tl.add(o.from, "customer: the longest wait for %s begins", s.kind)
+		tl.add(o.from, "%s: the longest wait for %s begins", c.host, s.kind)
 		if !o.ongoing {
-			tl.add(o.until, "customer: %s succeed again", s.kind)
+			tl.add(o.until, "%s: %s succeed again", c.host, s.kind)
 		}
 	}
 }
@@ -135,10 +138,10 @@ func (tl *drillTimeline) addEvents() {
 	}
 }
 
-// addPods adds the times in the status of the shop's Pods, which are rounded down to seconds.
+// addPods adds the times in the status of the Pods, which are rounded down to seconds.
 func (tl *drillTimeline) addPods() {
 	var pods corev1.PodList
-	tl.get(&pods, "pods", "-n", "shop")
+	tl.get(&pods, "pods", "-A")
 
 	for _, pod := range pods.Items {
 		for _, c := range pod.Status.ContainerStatuses {

@@ -158,6 +158,25 @@ func sendAtRate(rate int, send func() (*http.Response, error)) *traffic {
 
 // sendAtRateFor is like sendAtRate, but stops by itself after limit instead of two minutes.
 func sendAtRateFor(rate int, limit time.Duration, send func() (*http.Response, error)) *traffic {
+	return callAtRateFor(rate, limit, func() error {
+		res, err := send()
+		if err != nil {
+			return err
+		}
+		defer res.Body.Close()
+
+		if _, err := io.Copy(io.Discard, res.Body); err != nil {
+			return err
+		}
+		if res.StatusCode != http.StatusOK {
+			return fmt.Errorf("status %d", res.StatusCode)
+		}
+		return nil
+	})
+}
+
+// callAtRateFor is like sendAtRateFor, for a function that checks its own response.
+func callAtRateFor(rate int, limit time.Duration, call func() error) *traffic {
 	ctx, cancel := context.WithCancel(context.Background())
 	tr := &traffic{cancel: cancel, done: make(chan struct{}), failures: map[string]int{}}
 	go func() {
@@ -173,14 +192,7 @@ func sendAtRateFor(rate int, limit time.Duration, send func() (*http.Response, e
 			case <-tick.C:
 			}
 			calls.Go(func() {
-				res, err := send()
-				if err == nil {
-					_, err = io.Copy(io.Discard, res.Body)
-					_ = res.Body.Close()
-					if err == nil && res.StatusCode != http.StatusOK {
-						err = fmt.Errorf("status %d", res.StatusCode)
-					}
-				}
+				err := call()
 				tr.mu.Lock()
 				defer tr.mu.Unlock()
 				tr.ok++

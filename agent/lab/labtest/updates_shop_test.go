@@ -18,9 +18,6 @@ import (
 	"testing"
 	"time"
 
-	refs "github.com/google/go-containerregistry/pkg/name"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
-
 	"github.com/skein-dev/skein/agent/lab/place"
 	"github.com/skein-dev/skein/internal/delivery"
 )
@@ -112,11 +109,7 @@ func (s *updatedShop) pushFirstImages() {
 	s.publish(1, "good")
 }
 
-func (s *updatedShop) push(tag string, spec imageSpec) {
-	ref, err := refs.ParseReference(s.registry+"/"+tag, refs.Insecure)
-	s.check(err)
-	s.check(remote.Write(ref, s.assemble(spec)))
-}
+func (s *updatedShop) push(tag string, spec imageSpec) { s.pushImage(s.registry+"/"+tag, spec) }
 
 // publish moves the shop's tag to a new version. app.py defines the behaviors.
 func (s *updatedShop) publish(version int, behavior string) {
