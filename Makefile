@@ -222,7 +222,7 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 
 # Each part is meant to take at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
 BEFORE_RELEASE := lab-release lab-tutorial lab-hosts lab-drill vm-test-database
-NIGHTLY := $(BEFORE_RELEASE) lab-other.1of2 lab-other.2of2 lab-rollouts lab-mirror lab-snapshots lab-backups lab-updates \
+NIGHTLY := $(BEFORE_RELEASE) lab-other.1of2 lab-other.2of2 lab-rollouts lab-mirror lab-snapshots lab-backups lab-updates lab-year \
 	clients-test compose-test kube-test browser-test sim sim-releases sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 \
 	package-test cli-builds deps-test arm64-test vm-test-service vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy \
 	vm-test-runtime vm-test-freeze vm-test-crowded vagrant-validate vagrant-test
@@ -376,6 +376,13 @@ lab-hosts: test-deps test-packages hosts-image ## Install, upgrade and reboot cl
 .PHONY: lab-drill
 lab-drill: test-deps test-packages hosts-image images ## Take a shop on three hosts through power cuts, a bad migration, an upgrade, a full disk and a total loss
 	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestDrill$$'
+
+.PHONY: lab-year
+lab-year: test-deps build hosts-image ## Take WordPress and MediaWiki through a typo, updates, growth, power cuts, an undo and a total loss
+	@$(UNPACK) docker-registry
+	bash agent/lab/images/year.sh $(CACHE)/year-images
+	bash agent/lab/hosts/packages.sh bin/test-packages current
+	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestYear$$'
 
 CLIENTS := $(CACHE)/clients
 $(CLIENTS)/bin/traefik:

@@ -1,0 +1,145 @@
+//go:build lab && hosts
+
+package labtest
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+const wikiSettings = "wiki/LocalSettings.php"
+
+// installWiki applies the project, runs MediaWiki's installer, and mounts the settings that it has written.
+func (f *firm) installWiki() {
+	f.writeFile("wiki/.env", "DOMAIN="+wikiHost, "PORT=8081", "TZ=UTC")
+	f.applyProject("wiki")
+	f.runPHP("wiki", "maintenance/install.php", "--dbtype", "sqlite", "--dbpath", "/var/www/data", "--dbname", "wiki",
+		"--scriptpath", "", "--confpath", "/tmp", "--pass", rand.Text(), "Firm", "Owner")
+
+	f.in("wiki", "cp", "mediawiki:/tmp/LocalSettings.php", ".")
+	f.writeFile(wikiSettings, f.readFile(wikiSettings), f.readFile("wiki/additions.txt"))
+	f.edit("wiki/compose.yaml", "# - ./LocalSettings.php", "- ./LocalSettings.php")
+	f.applyProject("wiki")
+	f.expectMediaWiki("wiki", wikiHost, "1.39")
+}
+
+// runPHP runs PHP in a project's MediaWiki container, as the owner of its data.
+func (f *firm) runPHP(project string, args ...string) string {
+	f.Helper()
+	return f.skein(append([]string{"exec", "--project-name", project, "--user", "www-data", "mediawiki", "php"}, args...)...)
+}
+
+// expectMediaWiki checks the version of the running code, and that of the database.
+func (f *firm) expectMediaWiki(project, host, version string) {
+	f.Helper()
+	page, err := f.site(host).get("/")
+	f.check(err)
+	if !strings.Contains(page, `content="MediaWiki `+version+".") {
+		f.Errorf("the front page of %s is not from MediaWiki %s", host, version)
+	}
+
+	// The migrations replace a column that the old version needs.
+	column := map[string]string{"1.39": "pl_title", "1.43": "pl_target_id"}[version]
+	table := f.runPHP(project, "maintenance/sql.php", "--query", "select sql from sqlite_master where name = 'pagelinks'")
+	contains(f.lab, "the table of links", table, column)
+}
+
+// undoTypo releases settings with a syntax error, and undoes that without reverting any data.
+func (f *firm) undoTypo() {
+	const (
+		right = `$wgSitename = "Firm";`
+		wrong = `$wgSitename = "The Firm;`
+	)
+	f.measureWiki("typo in the wiki's settings, until its undo", func() {
+		f.edit(wikiSettings, right, wrong)
+		f.applyProject("wiki")
+		f.await(drillTimeout, "the typo to break the wiki", func() string {
+			if err := f.wiki.orders.put(wikiHost, -1); !errors.Is(err, errInternal) {
+				return fmt.Sprint("a post returns ", err)
+			}
+			return ""
+		})
+		f.in("wiki", "rollout", "undo")
+	})
+
+	f.edit(wikiSettings, wrong, right)
+	f.expectNoRestart(func() { f.applyProject("wiki") })
+}
+
+// previewUpgrade edits the tag, and tries the new version and its migrations on a copy of the wiki.
+func (f *firm) previewUpgrade() {
+	const host = "preview.example.com"
+	f.edit("wiki/compose.yaml", "mediawiki:1.39", "mediawiki:1.43")
+	f.writeFile("wiki/preview.env", "DOMAIN="+host, "PORT=8082")
+
+	f.measureHarmless("preview of the wiki's upgrade", func() {
+		start := time.Now()
+		f.applyProject("wiki", "-p", "preview", "--env-file", "preview.env", "--data-from", "wiki", "--ttl", "1h")
+		f.runPHP("preview", "maintenance/run.php", "update", "--quick")
+		f.expectMediaWiki("preview", host, "1.43")
+		f.expectPreview(f.wiki, host, start)
+		f.show("delete", "namespace", "preview")
+	})
+	f.expectMediaWiki("wiki", wikiHost, "1.39")
+}
+
+// undoUpgrade ships the version that previewUpgrade has tried, and then returns to the earlier code and data.
+func (f *firm) undoUpgrade() {
+	start := time.Now()
+	f.measureWiki("upgrade of the wiki, with its migrations", func() {
+		f.applyProject("wiki")
+		f.runPHP("wiki", "maintenance/run.php", "update", "--quick")
+	})
+	f.expectMediaWiki("wiki", wikiHost, "1.43")
+
+	var printed string
+	f.measureWiki("undo of the wiki's upgrade, which sets newer data aside", func() {
+		printed = f.in("wiki", "rollout", "undo", "--data", "--yes")
+		f.wiki.allowLoss(start)
+	})
+	f.expectMediaWiki("wiki", wikiHost, "1.39")
+
+	snapshot := shipSetAside.FindStringSubmatch(printed)
+	if snapshot == nil {
+		f.Fatal("the undo names no snapshot with the newer data")
+	}
+	f.expectInSnapshot("data@"+snapshot[1], f.wiki.orders, start, itemText)
+	f.expectInSnapshot("images@"+snapshot[1], f.wiki.uploads, start, itemFile)
+
+	f.edit("wiki/compose.yaml", "mediawiki:1.43", "mediawiki:1.39")
+	f.expectNoRestart(func() { f.applyProject("wiki") })
+}
+
+// expectInSnapshot checks that a snapshot has all items after start that the wiki no longer has. SQLite
+// stores short texts as they are.
+func (f *firm) expectInSnapshot(snapshot string, s *customerStream, start time.Time, content func(number int) string) {
+	f.Helper()
+	dir := filepath.Join(f.TempDir(), "snapshot")
+	f.skein("cp", "-n", "wiki", snapshot+":.", dir)
+
+	var all strings.Builder
+	f.check(filepath.WalkDir(dir, func(path string, file fs.DirEntry, err error) error {
+		if err != nil || file.IsDir() {
+			return err
+		}
+		data, err := os.ReadFile(path)
+		all.Write(data)
+		return err
+	}))
+
+	setAside := s.filter(func(item customerItem) bool { return item.lost && item.done.After(start) })
+	if len(setAside) == 0 {
+		f.Errorf("the undo has kept all newer %s", s.kind)
+	}
+	for _, item := range setAside {
+		if !strings.Contains(all.String(), content(item.number)) {
+			f.Errorf("number %d of the %s is neither in the wiki nor in %s", item.number, s.kind, snapshot)
+		}
+	}
+}
