@@ -98,9 +98,12 @@ func (a *serviceIPs) openPorts(svc *corev1.Service, self string) error {
 			}
 			return reject(hintPort(svc, p, "")+alternatives, "the router uses it")
 		}
+
+		// A Service that waits for a pool address also counts as an owner of its ports.
+		serves := slices.Contains(held, key) && len(svc.Status.LoadBalancer.Ingress) > 0
 		if owner := a.portOwner(key, self, svc); strings.HasPrefix(owner, "node ") {
 			return reject(hintPort(svc, p, ""), "the agent uses it")
-		} else if owner != "" {
+		} else if owner != "" && !serves {
 			return reject(hintPort(svc, p, " or type: NodePort, or create an AddressPool so that each Service gets its own address"), "%s uses it", owner)
 		}
 		a.pending[key] = self

@@ -194,3 +194,27 @@ func TestExposedPortWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestServiceThatAwaitsAddressDoesNotBlockOwnerOfPort(t *testing.T) {
+	const pool = "{apiVersion: skein.dev/v1, kind: AddressPool, metadata: {name: public}, spec: {addresses: [192.0.2.50]}}"
+	s := newStore()
+	apply := func(text string) {
+		t.Helper()
+		if _, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	apply(balancedWeb)
+	row, _ := s.state().Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "web"})
+	svc, err := object.Decode[corev1.Service](row)
+	if err != nil {
+		t.Fatal(err)
+	}
+	svc.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
+	put(t, s, svc, row.Version)
+
+	apply(pool)
+	apply(strings.Replace(balancedWeb, "name: web", "name: waiting", 1))
+	apply(strings.Replace(balancedWeb, "name: web", "name: web, labels: {x: z}", 1))
+}

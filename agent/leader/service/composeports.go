@@ -10,7 +10,7 @@ import (
 // usually belongs to the router, so such a Service would wait forever for one of its own.
 
 // fallsBackToNodes reports whether a Service for published ports uses the nodes' addresses, because the
-// pools are exhausted. Once its status has those addresses, it no longer requests one from a pool. If a
+// pools are exhausted. While its status has those addresses, it requests none from a pool. If a
 // port is in use on the nodes, the function adds that to the allocation's reason.
 func (w *Controller) fallsBackToNodes(s *corev1.Service, alloc *poolAllocation) (bool, error) {
 	if !alloc.exhausted || !isUnpublished(s) {
