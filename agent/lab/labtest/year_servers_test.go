@@ -110,8 +110,10 @@ func (f *firm) restoreOn(spare string) {
 	})
 
 	f.expectNoRestart(func() {
-		f.applyProject("blog")
-		f.applyProject("wiki")
+		f.measureHarmless("apply after the restore", func() {
+			f.applyProject("blog")
+			f.applyProject("wiki")
+		})
 	})
 	f.expectWordPress("6.8")
 	f.expectMediaWiki("wiki", wikiHost, "1.39")

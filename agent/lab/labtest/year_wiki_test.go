@@ -6,9 +6,9 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 )
@@ -98,6 +98,10 @@ func (f *firm) undoUpgrade() {
 	})
 	f.expectMediaWiki("wiki", wikiHost, "1.43")
 
+	upgraded := time.Now()
+	f.wiki.awaitService(2)
+	undone := time.Now()
+
 	var printed string
 	f.measureWiki("undo of the wiki's upgrade, which sets newer data aside", func() {
 		printed = f.in("wiki", "rollout", "undo", "--data", "--yes")
@@ -109,37 +113,49 @@ func (f *firm) undoUpgrade() {
 	if snapshot == nil {
 		f.Fatal("the undo names no snapshot with the newer data")
 	}
-	f.expectInSnapshot("data@"+snapshot[1], f.wiki.orders, start, itemText)
-	f.expectInSnapshot("images@"+snapshot[1], f.wiki.uploads, start, itemFile)
+	for s, saved := range map[*customerStream][]int{
+		f.wiki.orders:  f.postsInSnapshot(snapshot[1]),
+		f.wiki.uploads: f.uploadsInSnapshot(snapshot[1]),
+	} {
+		for _, item := range s.filter(func(item customerItem) bool { return item.acknowledged() && item.done.After(start) }) {
+			if item.lost && !slices.Contains(saved, item.number) {
+				f.Errorf("number %d of the %s is neither in the wiki nor in the snapshot", item.number, s.kind)
+			}
+			if !item.lost && item.sent.After(upgraded) && item.done.Before(undone) {
+				f.Errorf("the undo has kept number %d of the %s", item.number, s.kind)
+			}
+		}
+	}
 
 	f.edit("wiki/compose.yaml", "mediawiki:1.43", "mediawiki:1.39")
 	f.expectNoRestart(func() { f.applyProject("wiki") })
 }
 
-// expectInSnapshot checks that a snapshot has all items after start that the wiki no longer has. SQLite
-// stores short texts as they are.
-func (f *firm) expectInSnapshot(snapshot string, s *customerStream, start time.Time, content func(number int) string) {
+// postsInSnapshot queries the wiki's database in a snapshot. The container provides SQLite.
+func (f *firm) postsInSnapshot(snapshot string) []int {
 	f.Helper()
-	dir := filepath.Join(f.TempDir(), "snapshot")
-	f.skein("cp", "-n", "wiki", snapshot+":.", dir)
+	dir := filepath.Join(f.TempDir(), "data")
+	f.skein("cp", "-n", "wiki", "data@"+snapshot+":.", dir)
+	f.skein("cp", "-n", "wiki", dir, "deploy/mediawiki:/tmp/")
 
-	var all strings.Builder
-	f.check(filepath.WalkDir(dir, func(path string, file fs.DirEntry, err error) error {
-		if err != nil || file.IsDir() {
-			return err
-		}
+	const query = `foreach ((new PDO("sqlite:/tmp/data/wiki.sqlite"))->query("select old_text from text") as $row) echo "$row[0]\n";`
+	texts := f.skein("exec", "-n", "wiki", "deploy/mediawiki", "--", "php", "-r", query)
+	return intactItems(strings.Split(texts, "\n"), itemText)
+}
+
+// uploadsInSnapshot returns the wiki's intact uploads in a snapshot.
+func (f *firm) uploadsInSnapshot(snapshot string) []int {
+	f.Helper()
+	dir := filepath.Join(f.TempDir(), "images")
+	f.skein("cp", "-n", "wiki", "images@"+snapshot+":.", dir)
+	paths, err := filepath.Glob(dir + "/?/??/Upload*.txt")
+	f.check(err)
+
+	var texts []string
+	for _, path := range paths {
 		data, err := os.ReadFile(path)
-		all.Write(data)
-		return err
-	}))
-
-	setAside := s.filter(func(item customerItem) bool { return item.lost && item.done.After(start) })
-	if len(setAside) == 0 {
-		f.Errorf("the undo has kept all newer %s", s.kind)
+		f.check(err)
+		texts = append(texts, string(data))
 	}
-	for _, item := range setAside {
-		if !strings.Contains(all.String(), content(item.number)) {
-			f.Errorf("number %d of the %s is neither in the wiki nor in %s", item.number, s.kind, snapshot)
-		}
-	}
+	return intactItems(texts, itemFile)
 }
