@@ -24,13 +24,13 @@ func (l *lab) startCustomer(transport http.RoundTripper, timeout time.Duration) 
 // A shopStore is a directory in the shop's URLs. The content of an item is its number.
 type shopStore string
 
-func (dir shopStore) put(site website, number int) error {
+func (dir shopStore) put(site siteClient, number int) error {
 	content := strconv.Itoa(number)
 	_, err := site.do(http.MethodPut, "/"+string(dir)+"/"+content, nil, content)
 	return err
 }
 
-func (dir shopStore) list(site website) (numbers []int, err error) {
+func (dir shopStore) list(site siteClient) (numbers []int, err error) {
 	text, err := site.get("/" + string(dir))
 	for content := range strings.FieldsSeq(text) {
 		if number, err := strconv.Atoi(content); err == nil {

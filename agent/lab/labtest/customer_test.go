@@ -25,9 +25,9 @@ type customer struct {
 // An itemStore is a site's API for numbered items of one kind.
 type itemStore interface {
 	// put returns nil if the site has acknowledged the item.
-	put(site website, number int) error
+	put(site siteClient, number int) error
 	// list returns the numbers of the intact items.
-	list(site website) ([]int, error)
+	list(site siteClient) ([]int, error)
 }
 
 // A customerStream sends numbered items of one kind.
@@ -92,7 +92,7 @@ func (c *customer) allowLoss(from time.Time) {
 // put stores an item in the site that has the given host name.
 func (s *customerStream) put(host string, number int) error {
 	client := &http.Client{Transport: s.transport, Timeout: s.timeout}
-	return s.store.put(website{client, host}, number)
+	return s.store.put(siteClient{client, host}, number)
 }
 
 func (s *customerStream) send() error {
@@ -162,7 +162,7 @@ func (s *customerStream) stored(host string) map[int]bool {
 	var list []int
 	s.l.await(drillTimeout, "the "+s.kind+" of "+host, func() string {
 		var err error
-		list, err = s.store.list(website{client, host})
+		list, err = s.store.list(siteClient{client, host})
 		if err != nil {
 			return err.Error()
 		}

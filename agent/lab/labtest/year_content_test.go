@@ -30,7 +30,7 @@ func intactItems(texts []string, content func(number int) string) (numbers []int
 }
 
 // intactFiles downloads files, and returns the numbers of the intact ones.
-func intactFiles(site website, urls []string) ([]int, error) {
+func intactFiles(site siteClient, urls []string) ([]int, error) {
 	transport := site.client.Transport.(*http.Transport).Clone()
 	transport.DisableKeepAlives = false
 	defer transport.CloseIdleConnections()
@@ -52,7 +52,7 @@ func intactFiles(site website, urls []string) ([]int, error) {
 	return intactItems(texts, itemFile), nil
 }
 
-func (w website) postForm(path string, form url.Values) (string, error) {
+func (w siteClient) postForm(path string, form url.Values) (string, error) {
 	return w.do(http.MethodPost, path, http.Header{"Content-Type": {"application/x-www-form-urlencoded"}}, form.Encode())
 }
 
@@ -65,9 +65,9 @@ func decodeResponse(text string, into any) error {
 }
 
 // site returns the owner's client for a host name, once the site responds.
-func (f *firm) site(host string) website {
+func (f *firm) site(host string) siteClient {
 	f.Helper()
-	site := website{&http.Client{Transport: f.transport(), Timeout: visitorTimeout}, host}
+	site := siteClient{&http.Client{Transport: f.transport(), Timeout: visitorTimeout}, host}
 	f.await(drillTimeout, "the front page of "+host, func() string {
 		if _, err := site.get("/"); err != nil {
 			return err.Error()

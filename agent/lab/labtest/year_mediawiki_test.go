@@ -48,7 +48,7 @@ func decodeWiki(text string, err error) (wikiResponse, error) {
 }
 
 // queryWiki returns all parts of a query's result.
-func queryWiki(site website, query string) (parts []wikiResponse, err error) {
+func queryWiki(site siteClient, query string) (parts []wikiResponse, err error) {
 	position := url.Values{}
 	for {
 		resp, err := decodeWiki(site.get(wikiAPI + "action=query&" + query + "&" + position.Encode()))
@@ -69,7 +69,7 @@ func queryWiki(site website, query string) (parts []wikiResponse, err error) {
 
 type wikiPages struct{}
 
-func (wikiPages) put(site website, number int) error {
+func (wikiPages) put(site siteClient, number int) error {
 	form := url.Values{"title": {fmt.Sprint("Post ", number)}, "text": {itemText(number)}, "token": {wikiToken}}
 	resp, err := decodeWiki(site.postForm(wikiAPI+"action=edit", form))
 	if err == nil && resp.Edit.Result != "Success" {
@@ -78,7 +78,7 @@ func (wikiPages) put(site website, number int) error {
 	return err
 }
 
-func (wikiPages) list(site website) ([]int, error) {
+func (wikiPages) list(site siteClient) ([]int, error) {
 	parts, err := queryWiki(site, "generator=allpages&gaplimit=500&prop=revisions&rvprop=content&rvslots=main")
 	var texts []string
 	for _, part := range parts {
@@ -93,7 +93,7 @@ func (wikiPages) list(site website) ([]int, error) {
 
 type wikiFiles struct{}
 
-func (wikiFiles) put(site website, number int) error {
+func (wikiFiles) put(site siteClient, number int) error {
 	filename := fmt.Sprintf("Upload%d.txt", number)
 	var body strings.Builder
 	form := multipart.NewWriter(&body)
@@ -112,7 +112,7 @@ func (wikiFiles) put(site website, number int) error {
 	return err
 }
 
-func (wikiFiles) list(site website) ([]int, error) {
+func (wikiFiles) list(site siteClient) ([]int, error) {
 	parts, err := queryWiki(site, "list=allimages&ailimit=500&aiprop=url")
 	if err != nil {
 		return nil, err

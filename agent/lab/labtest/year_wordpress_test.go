@@ -17,7 +17,7 @@ type wordpressSession struct {
 	nonce   string
 }
 
-func logInToWordPress(site website, user, password string) (wordpressSession, error) {
+func logInToWordPress(site siteClient, user, password string) (wordpressSession, error) {
 	jar, err := cookiejar.New(nil)
 	if err != nil {
 		return wordpressSession{}, err
@@ -34,7 +34,7 @@ func logInToWordPress(site website, user, password string) (wordpressSession, er
 }
 
 // create adds an object to a collection.
-func (s wordpressSession) create(site website, collection string, header http.Header, body string) error {
+func (s wordpressSession) create(site siteClient, collection string, header http.Header, body string) error {
 	site.client.Jar = s.cookies
 	header.Set("X-WP-Nonce", s.nonce)
 	text, err := site.do(http.MethodPost, "/?_fields=id&rest_route=/wp/v2/"+collection, header, body)
@@ -58,7 +58,7 @@ type wordpressObject struct {
 }
 
 // listWordPress returns one field of all objects in a collection.
-func listWordPress(site website, collection, field string) (all []wordpressObject, err error) {
+func listWordPress(site siteClient, collection, field string) (all []wordpressObject, err error) {
 	const size = 100
 	for {
 		text, err := site.get(fmt.Sprintf("/?rest_route=/wp/v2/%s&_fields=%s&orderby=id&order=asc&per_page=%d&offset=%d", collection, field, size, len(all)))
@@ -79,12 +79,12 @@ func listWordPress(site website, collection, field string) (all []wordpressObjec
 
 type wordpressPosts struct{ wordpressSession }
 
-func (s wordpressPosts) put(site website, number int) error {
+func (s wordpressPosts) put(site siteClient, number int) error {
 	post := fmt.Sprintf(`{"title": "Post %d", "content": %q, "status": "publish"}`, number, itemText(number))
 	return s.create(site, "posts", http.Header{"Content-Type": {"application/json"}}, post)
 }
 
-func (wordpressPosts) list(site website) ([]int, error) {
+func (wordpressPosts) list(site siteClient) ([]int, error) {
 	posts, err := listWordPress(site, "posts", "content")
 	markup := strings.NewReplacer("<p>", "", "</p>\n", "")
 	var texts []string
@@ -96,7 +96,7 @@ func (wordpressPosts) list(site website) ([]int, error) {
 
 type wordpressMedia struct{ wordpressSession }
 
-func (s wordpressMedia) put(site website, number int) error {
+func (s wordpressMedia) put(site siteClient, number int) error {
 	header := http.Header{
 		"Content-Type":        {"text/plain"},
 		"Content-Disposition": {fmt.Sprintf("attachment; filename=upload%d.txt", number)},
@@ -104,7 +104,7 @@ func (s wordpressMedia) put(site website, number int) error {
 	return s.create(site, "media", header, itemFile(number))
 }
 
-func (wordpressMedia) list(site website) ([]int, error) {
+func (wordpressMedia) list(site siteClient) ([]int, error) {
 	media, err := listWordPress(site, "media", "source_url")
 	if err != nil {
 		return nil, err

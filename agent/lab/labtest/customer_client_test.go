@@ -16,14 +16,14 @@ var (
 	errInternal   = fmt.Errorf("%w 500", errShopStatus)
 )
 
-// A website is a client for one host name.
-type website struct {
+// A siteClient sends requests to one host name.
+type siteClient struct {
 	client *http.Client
 	host   string
 }
 
 // do sends a request, and returns the body of a successful response.
-func (w website) do(method, path string, header http.Header, body string) (string, error) {
+func (w siteClient) do(method, path string, header http.Header, body string) (string, error) {
 	req, err := http.NewRequest(method, "https://"+w.host+path, strings.NewReader(body))
 	if err != nil {
 		return "", err
@@ -51,4 +51,4 @@ func (w website) do(method, path string, header http.Header, body string) (strin
 	}
 }
 
-func (w website) get(path string) (string, error) { return w.do(http.MethodGet, path, nil, "") }
+func (w siteClient) get(path string) (string, error) { return w.do(http.MethodGet, path, nil, "") }
