@@ -40,7 +40,7 @@ func registryHandler(layout fs.FS) http.Handler {
 			w.Header().Set("Content-Type", contentType)
 			w.Header().Set("Content-Length", strconv.Itoa(len(data)))
 			w.Header().Set("Docker-Content-Digest", fmt.Sprintf("sha256:%x", sha256.Sum256(data)))
-			_, _ = w.Write(data) // the client may have disconnected
+			_, _ = w.Write(data) //nolint:gosec // G705: a local file, and not served as HTML
 		}
 	}
 
