@@ -11,9 +11,9 @@ import (
 )
 
 var (
-	errShopStatus = errors.New("status")
-	errNotFound   = fmt.Errorf("%w 404", errShopStatus)
-	errInternal   = fmt.Errorf("%w 500", errShopStatus)
+	errSiteStatus = errors.New("status")
+	errNotFound   = fmt.Errorf("%w 404", errSiteStatus)
+	errInternal   = fmt.Errorf("%w 500", errSiteStatus)
 )
 
 // A siteClient sends requests to one host name.
@@ -47,7 +47,7 @@ func (w siteClient) do(method, path string, header http.Header, body string) (st
 	case http.StatusInternalServerError:
 		return "", fmt.Errorf("%w: %.100q", errInternal, text)
 	default:
-		return "", fmt.Errorf("%w %d: %.100q", errShopStatus, resp.StatusCode, text)
+		return "", fmt.Errorf("%w %d: %.100q", errSiteStatus, resp.StatusCode, text)
 	}
 }
 

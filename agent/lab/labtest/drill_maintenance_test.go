@@ -33,7 +33,7 @@ func (d *drill) upgrade() {
 	o := d.customer.measure("upgrade", func() { d.cluster("upgrade", "--package", testPackages("next"), "--settle", "5s") })
 	// The address may move while its agent restarts, which resets the open connections.
 	failures := slices.Concat(o.orders.failures, o.uploads.failures)
-	if slices.ContainsFunc(failures, func(item customerItem) bool { return errors.Is(item.err, errShopStatus) }) {
+	if slices.ContainsFunc(failures, func(item customerItem) bool { return errors.Is(item.err, errSiteStatus) }) {
 		d.Error("the shop responded with errors during the upgrade")
 	}
 

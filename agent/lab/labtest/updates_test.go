@@ -70,7 +70,7 @@ func TestShopUpdateWithMigrationThatOutlastsHeldRequests(t *testing.T) {
 	}
 
 	timedOut := func(item customerItem) bool {
-		return errors.Is(item.err, errShopStatus) && item.done.Sub(item.sent) >= routerHoldTime
+		return errors.Is(item.err, errSiteStatus) && item.done.Sub(item.sent) >= routerHoldTime
 	}
 	if others := slices.DeleteFunc(slices.Concat(outage.orders.failures, outage.uploads.failures), timedOut); len(others) > 0 {
 		t.Errorf("requests have failed before the router's limit:\n%s", describeFailures("requests", others))
