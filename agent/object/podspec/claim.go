@@ -18,7 +18,7 @@ const HintVolumeAttributes = "volumes have no adjustable attributes"
 // templates.
 var ClaimFields = append(schema.LabelSelectorRules("selector"), []schema.Rule{
 	schema.Accept("accessModes", "storageClassName", "volumeName", "resources.requests.storage"),
-	schema.AcceptOnly("volumeMode", []string{"Filesystem"}, "volumes are directories; to use a node's block device, mount a hostPath volume of type BlockDevice"),
+	schema.AcceptOnly("volumeMode", []string{"Filesystem"}, "volumes are mounted as file systems; to use a node's block device, mount a hostPath volume of type BlockDevice"),
 	schema.Refuse("a claim can only request storage", "resources.requests.*"),
 	schema.Ignore("a claim's size is set by resources.requests.storage", "resources.limits"),
 	schema.NotYetSupported("for now, copy the data with a Pod that mounts both claims", "dataSource", "dataSourceRef"),

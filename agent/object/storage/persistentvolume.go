@@ -40,7 +40,7 @@ var volumeRules = append(schema.Within("spec", []schema.Rule{
 	),
 	schema.IgnoreUnless("persistentVolumeReclaimPolicy", []string{"Retain", "Delete"}, "use Retain or Delete; Recycle keeps the data, as Retain does"),
 	schema.ClusterSets("claimRef.uid", "claimRef.resourceVersion", "claimRef.fieldPath"),
-	schema.AcceptOnly("volumeMode", []string{"Filesystem"}, "volumes are directories; to use a node's block device, mount a hostPath volume of type BlockDevice"),
+	schema.AcceptOnly("volumeMode", []string{"Filesystem"}, "volumes are mounted as file systems; to use a node's block device, mount a hostPath volume of type BlockDevice"),
 	schema.Refuse("set only capacity.storage", "capacity.*"),
 	schema.Refuse("use matchExpressions with the key "+corev1.LabelHostname, "nodeAffinity.required.nodeSelectorTerms.matchFields"),
 	schema.Ignore("the path must be a directory; mount the disk on its node first", "local.fsType"),
