@@ -7,6 +7,7 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -118,6 +119,23 @@ func (dg *Diagnoser) addReleases(ctx context.Context, o *Overview, histories []*
 		}
 	}
 	return dg.addUpdates(ctx, o)
+}
+
+// awaitsFirstStart reports whether a release is starting a project that had no workloads, and has yet
+// to create the one behind a Service. That workload's dependencies may pull images for minutes.
+func (dg *Diagnoser) awaitsFirstStart(svc *corev1.Service) bool {
+	h, _ := getObject[release.History](dg, object.ProjectHistoryKey(svc.Namespace))
+	if h == nil || !h.Run.Active() || h.Run.Halt != nil {
+		return false
+	}
+
+	existed := func(s *release.Step) bool { return s.Service != "" && !s.New }
+	if len(h.Run.Select(existed)) > 0 {
+		return false // the site may have been up, for example if its service was renamed
+	}
+
+	step := h.Run.Step(svc.Labels[release.LabelService])
+	return step != nil && step.New && !step.Written()
 }
 
 // addUnfinished reports the state in which a project's newest release has stopped. Its client may be gone.

@@ -212,3 +212,47 @@ func TestUndoIsHiddenFromUserWhoMayNotListReleases(t *testing.T) {
 		}
 	}
 }
+
+func TestServiceThatAwaitsItsFirstStartIsNoProblem(t *testing.T) {
+	t.Parallel()
+	const ingress = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: site},
+  spec: {defaultBackend: {service: {name: site, port: {number: 80}}}}}`
+
+	for name, tt := range map[string]struct {
+		change   func(*release.Run)
+		problems int // one of the Service, and one of the Ingress
+	}{
+		"first start":      {func(*release.Run) {}, 0},
+		"running project":  {func(r *release.Run) { r.Step("web").New = false }, 2},
+		"halted release":   {func(r *release.Run) { r.Halt = &release.Problem{} }, 2},
+		"ended release":    {func(r *release.Run) { r.Ended = time.Now() }, 2},
+		"deleted workload": {func(r *release.Run) { r.Step("site").State = release.StepUpdating }, 2},
+		"unknown service":  {func(r *release.Run) { r.Step("site").Service = "other" }, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := apitest.NewRollout(t)
+			p.Put(p.Web)
+			site := map[string]string{release.LabelService: "site"}
+			p.Put(&corev1.Service{
+				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "site", UID: "site", Labels: site},
+				Spec:       corev1.ServiceSpec{Selector: site, Ports: []corev1.ServicePort{{Port: 80, Protocol: corev1.ProtocolTCP}}},
+			})
+			p.MustApply(ingress)
+
+			run := &release.Run{Steps: []release.Step{
+				{State: release.StepUpdated},
+				{Service: "web", New: true, State: release.StepUpdating},
+				{Service: "site", New: true, State: release.StepPending},
+			}}
+			tt.change(run)
+			p.Put(&release.History{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: release.ProjectHistory, UID: "history"}, Run: run})
+
+			problems := slices.DeleteFunc(overviewOf(t, p.World).Problems, func(p diagnose.Problem) bool {
+				return !strings.Contains(p.Summary, "matches its selector")
+			})
+			if len(problems) != tt.problems {
+				t.Errorf("got the problems %+v, want %d", problems, tt.problems)
+			}
+		})
+	}
+}

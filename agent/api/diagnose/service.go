@@ -210,6 +210,9 @@ func (p podSources) problem(svc *corev1.Service) (string, error) {
 	if !certain || err != nil {
 		return "", err
 	}
+	if len(problems) == 0 || p.awaitsFirstStart(svc) {
+		return "", nil
+	}
 	return strings.Join(problems, "; "), nil
 }
 

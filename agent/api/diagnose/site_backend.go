@@ -211,7 +211,7 @@ func (p podSources) summarizeBackends(o *Overview, key state.Key, rules []route.
 		case p.isClosed(svc.Namespace): // its requests wait
 		case b.stopped != "": // the workload may have been stopped on purpose
 			o.Notes = append(o.Notes, prefix+b.stopped+" has no Pods")
-		case b.misconfig != "":
+		case b.misconfig != "" && !p.awaitsFirstStart(svc):
 			o.add(objectProblem(key, "backend/"+svc.Name, prefix+b.misconfig).causedBy(objectProblem(object.KeyOf(svc), "selector", "").ID))
 		}
 	}
