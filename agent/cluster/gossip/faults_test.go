@@ -311,7 +311,7 @@ func TestRejoinAtNewAddress(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		moved := c.start(old.name, netip.MustParseAddr("10.0.7.7"), 2)
 		defer moved.stop()
-		c.eventually(40*time.Second, func() bool {
+		c.eventually(20*time.Second, func() bool {
 			for _, n := range c.nodes[:3] {
 				if at, _ := n.Addr(old.name); at != moved.addr || n.state(old.name) != StateAlive {
 					return false

@@ -125,6 +125,8 @@ type Gossip struct {
 
 	broadcasts memberlist.TransmitLimitedQueue
 
+	announcements int // exchanges that announceAddress has started; only runMaintenance uses it
+
 	// mu guards the fields below. memberlist holds its own lock during callbacks, which take mu, so
 	// memberlist must never be called with mu held.
 	mu            sync.Mutex

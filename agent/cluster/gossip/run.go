@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -287,22 +288,28 @@ func (g *Gossip) reconnect(ctx context.Context, limit int) {
 	_, _ = g.exchangeMany(ctx, at[:min(limit, len(at))], 1) // retried at the next tick
 }
 
-// announceAddress exchanges membership with a random member if another node recently reported an
-// old address for this node. It reports whether it attempted an exchange.
+// announceAddress exchanges membership with one member if another node recently reported an old
+// address for this node. It reports whether it attempted an exchange.
+//
+// The members take turns. One that is late to declare the old address dead has already rejected the
+// broadcast of the new one, and would otherwise wait for memberlist's periodic exchange.
 func (g *Gossip) announceAddress(ctx context.Context) bool {
 	g.mu.Lock()
 	conflicted := time.Now().Before(g.announceUntil)
-	var to netip.AddrPort
-	for _, m := range g.members { // map order is random
-		if m.Name != g.cfg.Name && m.dead.IsZero() {
-			to = m.Addr
-			break
-		}
-	}
 	g.mu.Unlock()
-	if !conflicted || !to.IsValid() || ctx.Err() != nil {
+	if !conflicted || ctx.Err() != nil {
 		return false
 	}
-	_ = g.exchange(to) // causes another conflict if the old address persists
+
+	others := slices.DeleteFunc(g.Members(), func(m Member) bool {
+		return m.Name == g.cfg.Name || m.State == StateDead || m.State == StateLeft
+	})
+	if len(others) == 0 {
+		return false
+	}
+
+	to := others[g.announcements%len(others)]
+	g.announcements++
+	_ = g.exchange(to.Addr) // causes another conflict if the old address persists
 	return true
 }
