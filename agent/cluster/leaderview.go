@@ -19,6 +19,7 @@ type leaderView struct {
 	// removed is set if a voter that has a leader does not list this node as a voter. The local log
 	// may disagree if this node was offline when it lost its vote.
 	removed    bool
+	following  bool          // the local Raft instance has a leader
 	anyChanged chan struct{} // closed when the leader may have changed, from any source
 }
 
@@ -46,7 +47,10 @@ func (v *leaderView) setRaftLeader(leader string) {
 	v.set(leader, nil)
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.removed = v.removed && leader == ""
+	v.following = leader != ""
+	if v.following {
+		v.removed = false
+	}
 	v.notify()
 }
 
@@ -70,7 +74,9 @@ func (v *leaderView) recordReply(self, leader string, voters map[string]netip.Ad
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if leader != "" { // a voter without a leader may be out of date too
+	// A voter without a leader may be out of date too. A node that follows a leader may be about to get
+	// its vote, and does not ask again afterward.
+	if leader != "" && !v.following {
 		wasRemoved := v.removed
 		_, isVoter := voters[self]
 		v.removed = !isVoter

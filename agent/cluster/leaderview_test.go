@@ -50,6 +50,25 @@ func TestLeaderViewDetectsRemoval(t *testing.T) {
 	}
 }
 
+// A joining node follows the leader before it gets its vote, and a reply from that time omits it.
+// The node must still take itself for a voter when the leader fails.
+func TestLeaderViewIgnoresRemovalWhileFollowing(t *testing.T) {
+	c := newLeaderView()
+	others := map[string]netip.AddrPort{"n2": netip.MustParseAddrPort("10.0.0.2:7373")}
+
+	c.setRaftLeader("n2")
+	c.recordReply("n1", "n2", others)
+	c.setRaftLeader("")
+	if c.isRemoved() {
+		t.Error("a reply from before the election marked the node as removed")
+	}
+
+	c.recordReply("n1", "n2", others)
+	if !c.isRemoved() {
+		t.Error("a reply after the loss of the leader did not mark the node as removed")
+	}
+}
+
 // A leader that leaves Raft because of a disk failure may query a voter that still names it as the
 // leader. If it accepted that reply, it would follow itself forever.
 func TestLeaderViewIgnoresSelfAsLeader(t *testing.T) {

@@ -94,7 +94,7 @@ func (c *Cluster) refreshVoters(ctx context.Context, leader string) {
 // connection to a dead leader to time out.
 func (c *Cluster) watchLeader(ctx context.Context) error {
 	last := c.Leader()
-	elected := c.raft.Leader()
+	elected := ""
 	for {
 		changed := c.raft.LeaderChanged()
 		viewChanged := c.view.leaderChanged()
