@@ -57,10 +57,7 @@ func (l *Lab) destroyNodes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := killAll(ctx, thawAndList(filepath.Join(cgroups, l.Name), namespaces...)); err != nil {
-		return err
-	}
-	if err := l.clearCgroup(ctx, filepath.Join(cgroups, l.Name)); err != nil {
+	if err := l.clearCgroup(ctx, filepath.Join(cgroups, l.Name), namespaces...); err != nil {
 		return err
 	}
 	if dirs, err := cgroupDirs(cgroups); err == nil {

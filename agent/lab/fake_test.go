@@ -44,6 +44,8 @@ func TestMain(m *testing.M) {
 		err = fakeAgent(os.Args[2:])
 	case "container":
 		err = unix.Pause() // blocks until killed
+	case "mirror":
+		err = fakeMirror(os.Args[2], os.Args[3])
 	case "lab":
 		app := &cli.App{Name: "skeind", Commands: []*cli.Command{Command()}, ExitErrHandler: func(*cli.Context, error) {}}
 		ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM)

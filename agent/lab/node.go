@@ -188,10 +188,7 @@ func (l *Lab) Kill(ctx context.Context, name string) error {
 // clear removes everything that a power loss would destroy: processes, cgroups, mounts and runtime
 // state.
 func (l *Lab) clear(ctx context.Context, n *node) error {
-	if err := killAll(ctx, thawAndList(l.cgroup(n), l.namespace(n))); err != nil {
-		return err
-	}
-	if err := l.clearCgroup(ctx, l.cgroup(n)); err != nil {
+	if err := l.clearCgroup(ctx, l.cgroup(n), l.namespace(n)); err != nil {
 		return err
 	}
 	if err := errors.Join(clearUsers(l.dataDir(n)), unmountBelow(l.nodeDir(n))); err != nil {
@@ -200,8 +197,9 @@ func (l *Lab) clear(ctx context.Context, n *node) error {
 	return os.RemoveAll(filepath.Join(l.dataDir(n), "run"))
 }
 
-// clearCgroup kills the processes in a cgroup and removes it.
-func (l *Lab) clearCgroup(ctx context.Context, path string) error {
+// clearCgroup kills the processes in the given network namespaces and then those in a cgroup, and
+// removes the cgroup. Callers must not kill a host's processes first; see holdMountNamespaces.
+func (l *Lab) clearCgroup(ctx context.Context, path string, netns ...string) error {
 	running, err := cgroupProcesses(path)
 	if err != nil {
 		return err
@@ -209,6 +207,11 @@ func (l *Lab) clearCgroup(ctx context.Context, path string) error {
 	release := holdMountNamespaces(running)
 	defer release()
 
+	if len(netns) > 0 {
+		if err := killAll(ctx, thawAndList(path, netns...)); err != nil {
+			return err
+		}
+	}
 	if err := killAll(ctx, func() ([]process, error) { return cgroupProcesses(path) }); err != nil {
 		return err
 	}
