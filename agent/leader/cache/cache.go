@@ -8,6 +8,7 @@ import (
 	"errors"
 	"iter"
 	"log/slog"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -72,7 +73,7 @@ type Cache struct {
 	View             *scheduling.View
 
 	watches []Watches
-	rank    map[string]int // order in which kinds are applied
+	rank    map[string]int // order in which kinds are applied; read without the lock after the last Subscribe
 	rows    map[string]func(state.Key, *state.Row) error
 }
 
@@ -105,6 +106,7 @@ func New(log *slog.Logger, wall func() time.Time) *Cache {
 	for i, kind := range cachedKinds {
 		c.rank[kind] = i
 	}
+	c.rank[object.KindPod] = math.MaxInt // apply owners before their Pods
 	c.clear()
 	return c
 }
@@ -164,7 +166,6 @@ func (c *Cache) Follow(ctx context.Context, store *state.Store) error {
 
 // batches returns a snapshot of the rows that the cache needs, and then their changes.
 func (c *Cache) batches(ctx context.Context, store *state.Store) iter.Seq2[state.Batch, error] {
-	c.rank[object.KindPod] = len(c.rank) // apply owners before their Pods
 	selectors := make([]state.Selector, 0, len(c.rank))
 	for kind := range c.rank {
 		selectors = append(selectors, state.Selector{Kind: kind})
