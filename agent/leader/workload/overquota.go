@@ -41,6 +41,21 @@ func OverQuota(c *cache.Cache, pods, deleting []*cache.Pod) (out []*cache.Pod) {
 	return out
 }
 
+// Replaced is a set of the names of Pods that have an active replacement. Such a Pod must not get a
+// second one, because each replacement may exceed a quota.
+type Replaced map[string]bool
+
+// Add records the Pods that p replaces, directly or through earlier replacements.
+func (r Replaced) Add(p *cache.Pod) {
+	if p.Replaces == "" || !p.Active() {
+		return
+	}
+	r[p.Replaces] = true
+	if p.Original != "" {
+		r[p.Original] = true
+	}
+}
+
 // EvictedPod returns the record for the replacement of the evicted Pod p. The cache must be locked.
 func EvictedPod(c *cache.Cache, p *cache.Pod) object.ReplacedPod {
 	out := object.ReplacedPod{Pod: p.Key.Name, Node: p.Node, Reason: string(corev1.DisruptionTarget), Why: p.Evicted}

@@ -315,6 +315,47 @@ func TestCanceledDrainLeavesNoPodOverQuota(t *testing.T) {
 	}
 }
 
+// An evicted Pod entitles one Pod to exceed the quota, even if the workload is scaled up after a
+// second drain has replaced that Pod in turn.
+func TestScaleUpDuringDrainsAddsNoPodOverQuota(t *testing.T) {
+	t.Parallel()
+	for name, create := range slowWorkloads {
+		t.Run(name, func(t *testing.T) {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				putQuota(w, "1")
+				create(w, 6) // enough for a surge of two Pods
+				w.Advance(2 * time.Minute)
+				drained, firstReplacement := drainPodAndReplacement(w)
+				w.Delete(object.KeyOf(firstReplacement))
+				w.Settle()
+
+				create(w, 8)
+				w.Settle()
+
+				if got := w.PodsByNode(); got["n1"]+got["n2"]+got["n3"] != 2 {
+					t.Errorf("Pods by node while draining %v = %v, want the original Pod and one replacement", drained, got)
+				}
+			})
+		})
+	}
+}
+
+// drainPodAndReplacement drains the node of the only scheduled Pod, and then that of its replacement.
+func drainPodAndReplacement(w *leadertest.World) (drained []string, replacement *corev1.Pod) {
+	var last *corev1.Pod
+	for range 2 {
+		for _, p := range w.Pods() {
+			if p.Spec.NodeName != "" && !slices.Contains(drained, p.Spec.NodeName) {
+				last = p
+			}
+		}
+		drained = append(drained, last.Spec.NodeName)
+		w.Drain(last.Spec.NodeName, time.Minute, false)
+		w.Settle()
+	}
+	return drained, last
+}
+
 // A second drain evicts the replacement, which is gone by the time both drains are canceled.
 func TestCanceledDrainRemovesReplacementOfReplacement(t *testing.T) {
 	t.Parallel()
@@ -324,23 +365,12 @@ func TestCanceledDrainRemovesReplacementOfReplacement(t *testing.T) {
 				putQuota(w, "1")
 				create(w, 6)
 				w.Advance(2 * time.Minute)
-				var drained []string
-				var last *corev1.Pod
-				for range 2 {
-					for _, p := range w.Pods() {
-						if p.Spec.NodeName != "" && !slices.Contains(drained, p.Spec.NodeName) {
-							last = p
-						}
-					}
-					drained = append(drained, last.Spec.NodeName)
-					w.Drain(last.Spec.NodeName, time.Minute, false)
-					w.Settle()
-				}
+				drained, firstReplacement := drainPodAndReplacement(w)
 				if got := w.PodsByNode(); got["n1"] != 1 || got["n2"] != 1 || got["n3"] != 1 {
 					t.Fatalf("Pods by node during both drains = %v, want one on each", got)
 				}
 				w.StopLeader() // so that it sees the following changes together
-				w.Delete(object.KeyOf(last))
+				w.Delete(object.KeyOf(firstReplacement))
 				w.Uncordon(drained[0])
 				w.Uncordon(drained[1])
 				w.StartLeader()

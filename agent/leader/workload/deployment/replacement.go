@@ -30,12 +30,10 @@ func (e *rollout) recordReplaced(created []*corev1.Pod) {
 // evicted or have terminated.
 func (e *rollout) replaced() (out []object.ReplacedPod) {
 	leaving := cache.Pods{}
-	hasReplacement := map[string]bool{} // Pods that already have a replacement
+	hasReplacement := workload.Replaced{}
 	for _, rev := range e.revisions {
 		for key, p := range e.Cache.ByOwner[rev.uid] {
-			if p.Replaces != "" {
-				hasReplacement[p.Replaces] = true
-			}
+			hasReplacement.Add(p)
 			if e.without[key] && (p.Active() || p.Exclusive) || p.Evicted != "" && p.Active() {
 				leaving[key] = p
 			}

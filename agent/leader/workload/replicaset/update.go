@@ -172,12 +172,7 @@ func (u *update) createPods() error {
 	if u.step.create == 0 {
 		return nil
 	}
-	var evicted []*cache.Pod
-	for _, p := range u.pods {
-		if p.Evicted != "" && p.Active() {
-			evicted = append(evicted, p)
-		}
-	}
+	evicted := u.awaitingReplacement()
 	pods := make([]*corev1.Pod, 0, u.step.create)
 	requests := make([]scheduling.Pod, 0, u.step.create)
 	var shared *scheduling.Shape // of the Pods that no webhook has seen
@@ -229,6 +224,21 @@ func (u *update) createPods() error {
 		}
 	}
 	return nil
+}
+
+// awaitingReplacement returns the evicted Pods that have no replacement yet.
+func (u *update) awaitingReplacement() (evicted []*cache.Pod) {
+	hasReplacement := workload.Replaced{}
+	for _, p := range u.pods {
+		hasReplacement.Add(p)
+	}
+
+	for _, p := range u.pods {
+		if p.Evicted != "" && p.Active() && !hasReplacement[p.Key.Name] {
+			evicted = append(evicted, p)
+		}
+	}
+	return evicted
 }
 
 // newPod returns a new, unscheduled Pod from the template.
