@@ -83,6 +83,9 @@ func (f *fake) CopyVolume(_ context.Context, req *skeinv1.CopyVolumeRequest, str
 	if req.GetClaim() == "wbe" {
 		return apiError(connect.CodeNotFound, clierr.ExitFailed, "", "persistentvolumeclaim %q not found in namespace %s", "wbe", req.GetNamespace())
 	}
+	if req.GetClaim() == "election" && f.count("copy election") == 0 {
+		return apiError(connect.CodeUnavailable, clierr.ExitNoLeader, "", "the leader, node n3, is not responding")
+	}
 	if req.GetClaim() == "automatic" {
 		return stream.Send(&skeinv1.CopyVolumeResponse{Node: "n2", Done: true, Mirror: true, TimeMs: time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC).UnixMilli()})
 	}

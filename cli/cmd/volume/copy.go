@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
@@ -38,8 +40,15 @@ func copyVolume(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	claim := c.Args().First()
-	stream, err := cluster.CopyVolume(c.Context, &skeinv1.CopyVolumeRequest{Namespace: cluster.Namespace, Claim: claim})
+
+	return cluster.Repeat(c.Context, func(ctx context.Context) error {
+		return updateReplicas(ctx, s, cluster, c.Args().First())
+	})
+}
+
+// updateReplicas makes one attempt to update the replicas of a claim, and prints the result of each.
+func updateReplicas(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, claim string) error {
+	stream, err := cluster.CopyVolume(ctx, &skeinv1.CopyVolumeRequest{Namespace: cluster.Namespace, Claim: claim})
 	if err != nil {
 		return err
 	}
