@@ -117,6 +117,7 @@ func freePort(t *testing.T) int {
 
 // logDiagnostics logs the Pods, nodes, events and agent logs. They explain most failures.
 func (l *lab) logDiagnostics() {
+	l.Log("state of the lab:") // run.sh repeats the lines before this one
 	for _, args := range [][]string{{"get", "pods", "-A", "-o", "wide"}, {"get", "nodes"}, {"events"}} {
 		got := l.try(args...)
 		l.Logf("skein %s\n%s%s", strings.Join(args, " "), got.out, got.err)

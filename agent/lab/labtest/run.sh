@@ -45,9 +45,16 @@ grep '^Test' alone.txt >"$work/alone"
 run_all "${JOBS:-3}" "$@" < <(grep -vxEf "$work/alone" "$work/tests")
 run_all 1 "$@" < <(grep -xEf "$work/alone" "$work/tests")
 
+# cause TEST prints the last messages of a failed test. The state of its lab follows them, and would
+# otherwise fill the end of the output.
+cause() { sed '/: state of the lab:$/,$d' "$work/$1.log" | tail -n 12 | cut -c 1-400; }
+
 failed=0
 while read -r test; do
-	[[ -e $passed/$test ]] || { echo "FAIL: $test"; failed=$((failed + 1)); }
+	[[ ! -e $passed/$test ]] || continue
+	echo "FAIL: $test"
+	cause "$test"
+	failed=$((failed + 1))
 done <"$work/tests"
 echo "$(($(wc -l <"$work/tests") - failed)) passed, $failed failed"
 ((failed == 0))
