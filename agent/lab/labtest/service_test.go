@@ -286,6 +286,15 @@ func TestNetworkDriftIsRepaired(t *testing.T) {
 	} {
 		l.lab("exec", "n2", "--", "sh", "-c", command)
 		l.await(5*time.Second, desc+" to be restored", func() string {
+			// A connection that starts before the repair can hang, and must not use up the deadline.
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			conn, err := l.onHost("n2").Dial(ctx, "tcp", vip+":80")
+			if err != nil {
+				return err.Error()
+			}
+			conn.Close()
+
 			for range 8 {
 				if _, err := getPodName(l.onHost("n2"), vip+":80"); err != nil {
 					return err.Error()
