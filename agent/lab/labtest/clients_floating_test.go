@@ -30,7 +30,7 @@ func TestClientsFloatingTools(t *testing.T) {
 	k.subtest("python", testPython)
 }
 
-// The test backs the table in docs/deploy/helm.md.
+// The test backs "When a node fails" in docs/deploy/helm.md.
 func TestClientsFloatingHelm(t *testing.T) {
 	k := startFloatingLab(t)
 	chart := filepath.Join(k.TempDir(), "app")
