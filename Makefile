@@ -348,9 +348,10 @@ lab-snapshots: test-deps build images ## Check 30 snapshots of PostgreSQL under 
 	VERBOSE=1 $(LAB_TEST) '^TestSnapshots(OfPostgreSQL|SurviveReplacingAllServers)$$' -snapshots 30 -snapshot-cuts 15 -snapshot-seed $(SEED)
 	VERBOSE=1 $(LAB_TEST) '^TestRoom'
 
+# A backup of a busy volume runs at a sixth of its speed, and the first test makes two.
 .PHONY: lab-backups
 lab-backups: test-deps build images ## Back up 12 GB of changing files without a freeze, and PostgreSQL through 6 power cuts
-	VERBOSE=1 $(LAB_TEST) '^TestBackupOfBusyMirroredVolume$$' -busy-mb 12000
+	VERBOSE=1 $(LAB_TEST) '^TestBackupOfBusyMirroredVolume$$' -busy-mb 12000 -test.timeout 70m
 	VERBOSE=1 $(LAB_TEST) '^TestBackupOfPostgreSQLAfterPowerLoss$$' -backup-cuts 6
 
 .PHONY: lab-updates
