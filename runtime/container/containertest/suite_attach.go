@@ -56,7 +56,8 @@ func testAttach(p *harness) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	stdinR, stdinW := io.Pipe()
 	first := &matchWriter{substr: "got two", onMatch: cancel}
-	second := &matchWriter{}
+	awaitingSecond, secondAttached := context.WithCancel(p.ctx)
+	second := &matchWriter{substr: "got one", onMatch: secondAttached}
 	stderr := &matchWriter{}
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -67,6 +68,7 @@ func testAttach(p *harness) {
 		_ = stdinR.Close()
 	})
 	wg.Go(func() {
+		defer secondAttached()
 		code, err := p.Driver.Attach(p.ctx, id, container.AttachSpec{Stdout: second, Stderr: stderr, Replay: true})
 		if err != nil || code == 0 {
 			p.t.Errorf("Attach until exit = %d, %v; want a nonzero exit code", code, err)
@@ -75,6 +77,8 @@ func testAttach(p *harness) {
 	_, _ = io.WriteString(stdinW, "one\n")
 	_, _ = io.WriteString(stdinW, "two\n")
 	<-ctx.Done()
+	<-awaitingSecond.Done() // otherwise the container could stop before that client attaches
+
 	// Detaching leaves stdin open for the next client.
 	ctx, cancel = context.WithCancel(p.ctx)
 	third := &matchWriter{substr: "got three", onMatch: cancel}
