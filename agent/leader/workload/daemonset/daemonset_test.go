@@ -9,11 +9,13 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/release"
 )
 
 func TestDaemonSetRunsOnEveryNode(t *testing.T) {
@@ -107,6 +109,38 @@ func TestDaemonSetRollsBackBadVersion(t *testing.T) {
 		w.PutDaemonSet("logs", "v3")
 		w.Advance(5 * time.Second)
 		w.WantDaemonPods("logs", "n1 v3 ready, n2 v3 ready, n3 v3 ready, n4 v3 ready")
+	})
+}
+
+// An earlier revision would not fix crashes that a release's files cause.
+func TestDaemonSetLeavesFailureToReleaseOfFiles(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		inProject := func(d *appsv1.DaemonSet) { d.Labels = leadertest.ProjectLabels(d.Name) }
+		w.PutDaemonSet("logs", "v1", inProject)
+		w.Advance(10 * time.Minute) // the cluster's start would excuse the crashes
+		w.PutDaemonSet("logs", "logs:minute", inProject) // crashes after a minute
+		w.Advance(10 * time.Second)
+
+		w.Deploy("db", 1, "db:sick") // keeps the release active
+		history := &release.History{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: release.ProjectHistory, UID: "history"},
+			Run: &release.Run{
+				Files: []release.File{{Claim: "config", State: release.FileWritten}},
+				Steps: []release.Step{
+					{Service: "logs", Workload: release.Ref{Kind: object.KindDaemonSet, Name: "logs"}, Files: []string{"config"}, State: release.StepUpdating},
+					{Service: "db", Workload: release.Ref{Kind: object.KindDeployment, Name: "db"}, Files: []string{"config"}, State: release.StepUpdating},
+				},
+			},
+		}
+		w.Put(history)
+		w.Advance(3 * time.Minute)
+		if got := w.DaemonPods("logs"); strings.Contains(got, "v1") {
+			t.Errorf("Pods during the release = %q, want no rollback", got)
+		}
+
+		w.Delete(object.KeyOf(history))
+		w.Advance(time.Minute)
+		w.WantDaemonPods("logs", "n1 v1 ready, n2 v1 ready, n3 v1 ready")
 	})
 }
 

@@ -49,6 +49,11 @@ func (u *update) chooseRevision() error {
 	if failure == nil || err != nil {
 		return err
 	}
+	judged, err := object.ReleaseJudges(u.Store, u.set)
+	if judged || err != nil {
+		return err
+	}
+
 	fallback := u.revisions.Stable()
 	if desired.Status.Failure == nil {
 		where := "in pod " + failure.Pod
