@@ -41,6 +41,7 @@ type project struct {
 
 	mu     sync.Mutex
 	pulled map[string][]string // the nodes, by description of the image
+	broken int                 // how many of the next pulls get no response
 }
 
 type fakeNode struct {
@@ -51,6 +52,11 @@ type fakeNode struct {
 func (n fakeNode) PrepareImages(_ context.Context, req *skeinv1.PrepareImagesRequest) (*skeinv1.PrepareImagesResponse, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.broken > 0 {
+		n.broken--
+		return nil, io.EOF
+	}
+
 	for _, i := range req.GetImages() {
 		key := fmt.Sprintf("%s %.8s %s %s", i.GetReference(), i.GetDigest(), i.GetPullPolicy(), i.GetKeys())
 		n.pulled[key] = append(n.pulled[key], n.name)
@@ -271,6 +277,28 @@ func TestPull(t *testing.T) {
 	nodes = nil
 	if err := pull(); !strings.Contains(fmt.Sprint(err), "could not start again") {
 		t.Errorf("got %v while all nodes are cordoned", err)
+	}
+}
+
+// After a node's reboot, the leader can still have a connection from before.
+func TestPullSurvivesBrokenConnection(t *testing.T) {
+	p := newProject(t)
+	p.NodesFor = func(*corev1.PodSpec) []string { return []string{"n2"} }
+	p.Cfg.Simulate = func([][]*corev1.Pod, []scheduling.Claim) ([]scheduling.Choice, error) {
+		return []scheduling.Choice{{Node: "n2"}}, nil
+	}
+	p.runPod("web-1", "n2")
+
+	p.broken = 1
+	err := p.Pull(t.Context(), "default", nil)
+	if err != nil || len(p.pulled) != 1 {
+		t.Errorf("after one broken connection, Pull = %v with the pulls %v, want one pull", err, p.pulled)
+	}
+
+	p.broken = 100
+	err = p.Pull(t.Context(), "default", nil)
+	if fmt.Sprint(err) != "node n2 is not responding" {
+		t.Errorf("without any response, Pull = %v, want an error that names the node", err)
 	}
 }
 

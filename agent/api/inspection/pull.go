@@ -22,6 +22,10 @@ import (
 // node can copy it from them.
 const maxSpareNodes = 4
 
+// maxPullCalls limits the calls to a node that does not respond. If the node has just rebooted, the first
+// call can use a connection from before, which takes seconds to fail.
+const maxPullCalls = 3
+
 // A pullTarget is a node with the images that it needs, or with those that it may need.
 type pullTarget struct {
 	node  string
@@ -64,7 +68,7 @@ func (s *Server) Pull(ctx context.Context, namespace string, workloads []object.
 }
 
 func (s *Server) pullOn(ctx context.Context, node string, req *skeinv1.PrepareImagesRequest) error {
-	response, err := s.node(node).PrepareImages(ctx, req)
+	response, err := s.prepareImages(ctx, node, req)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return fmt.Errorf("node %s did not finish in time", node)
@@ -74,6 +78,16 @@ func (s *Server) pullOn(ctx context.Context, node string, req *skeinv1.PrepareIm
 		return fmt.Errorf("node %s: %s", node, response.GetProblem())
 	}
 	return nil
+}
+
+// prepareImages calls a node, and repeats the call if the node does not respond.
+func (s *Server) prepareImages(ctx context.Context, node string, req *skeinv1.PrepareImagesRequest) (*skeinv1.PrepareImagesResponse, error) {
+	for calls := 1; ; calls++ {
+		response, err := s.node(node).PrepareImages(ctx, req)
+		if !s.isUnreachable(node, err) || ctx.Err() != nil || calls == maxPullCalls {
+			return response, err
+		}
+	}
 }
 
 func (s *Server) planPulls(namespace string, workloads []object.Object) (pullPlan, error) {

@@ -70,9 +70,14 @@ func (s *Server) remote(name string) Node {
 	return skeinv1connect.NewInspectionPeerServiceClient(connect.NewClient(transport))
 }
 
+// isUnreachable reports whether a call to a node has failed without a response.
+func (s *Server) isUnreachable(node string, err error) bool {
+	return err != nil && node != s.Cfg.Name && backend.IsUnreachable(err)
+}
+
 // nodeError describes a failed call to a node for the user.
 func (s *Server) nodeError(node string, err error) error {
-	if node != s.Cfg.Name && backend.IsUnreachable(err) {
+	if s.isUnreachable(node, err) {
 		return fmt.Errorf("node %s is not responding", node)
 	}
 	return fmt.Errorf("node %s: %w", node, err)
