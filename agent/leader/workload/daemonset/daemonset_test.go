@@ -118,6 +118,7 @@ func TestDaemonSetLeavesFailureToReleaseOfFiles(t *testing.T) {
 		inProject := func(d *appsv1.DaemonSet) { d.Labels = leadertest.ProjectLabels(d.Name) }
 		w.PutDaemonSet("logs", "v1", inProject)
 		w.Advance(10 * time.Minute) // the cluster's start would excuse the crashes
+
 		w.PutDaemonSet("logs", "logs:minute", inProject) // crashes after a minute
 		w.Advance(10 * time.Second)
 
