@@ -100,6 +100,8 @@ linters:
           msg: "the state machine is replayed on every voter: pass random values in the transaction"
         - pattern: ^unix\.Openat2$
           msg: "a rename elsewhere makes it fail: use disk.Openat2"
+        - pattern: ^rapid\.(Check|MakeCheck)$
+          msg: "it has no fixed seed, and races with the tests that set one: use testtier.Check"
         - pattern: ^object\.Delete$
           msg: "it ignores finalizers: use object.Remove"
         - pattern: ^backend\.Consensus\.Commit$
@@ -216,6 +218,9 @@ linters:
       - path: agent/object/remove\.go|_test\.go|agent/(leader/leadertest|api/apitest|agenttest)/
         linters: [forbidigo]
         text: it ignores finalizers
+      - path: internal/testtier/
+        linters: [forbidigo]
+        text: it has no fixed seed
       # Node joins and status reports are the cluster, not its users.
       - path: agent/api/peer/|_test\.go
         linters: [forbidigo]

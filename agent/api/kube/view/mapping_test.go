@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 // TestViewsPreserveStoredObjects adds a label to each object in each API version.
@@ -71,7 +72,7 @@ func drawPodSpec(t *rapid.T) corev1.PodSpec {
 
 func TestInvariants(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		kind := oneOf(t, object.KindDeployment, object.KindStatefulSet, object.KindDaemonSet, object.KindCronJob)
 		r := find(t, object.KindsByName[kind].APIVersion, kind)
 		draw := func() object.Object {

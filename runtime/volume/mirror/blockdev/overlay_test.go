@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 // A fakeSource reads as zeros, or fails while err is set.
@@ -43,7 +45,7 @@ func newTestOverlay(t *testing.T, source Source) *Overlay {
 func TestOverlayReadsAsWritten(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		const size = 6*blockSize + sectorSize
 		original := make([]byte, size)
 		rand.Read(original)

@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/skein-dev/skein/internal/testtier"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 
@@ -68,7 +69,7 @@ func (v *volume) checkListed() {
 // disagree.
 func TestInsertionKeepsAllSnapshots(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		writeAny := func(v *volume) {
 			for range rapid.IntRange(0, 3).Draw(t, "writes") {
 				number := rapid.IntRange(0, len(v.content)/block-1).Draw(t, "block")
