@@ -99,7 +99,7 @@ func fill(w content.Writer, r io.Reader, size int64) error {
 			return err
 		}
 	}
-	n, err := io.Copy(w, io.LimitReader(r, size))
+	n, err := io.Copy(&blobWriter{blob: w}, io.LimitReader(r, size))
 	if err == nil && n < size {
 		err = io.ErrUnexpectedEOF
 	}

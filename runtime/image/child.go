@@ -1,6 +1,7 @@
 package image
 
 import (
+	"archive/tar"
 	"context"
 	"encoding/json"
 	"errors"
@@ -205,11 +206,21 @@ func applyLayer(r io.Reader, upper string, lower []string, want digest.Digest, l
 		return 0, err
 	}
 	defer stream.Close()
+
 	sum := want.Algorithm().Digester()
-	read := &counter{r: io.TeeReader(stream, sum.Hash())}
+	writeback := &layerWriteback{root: upper}
+	read := &counter{r: io.TeeReader(stream, io.MultiWriter(sum.Hash(), writeback))}
 	check := &validator{limits: l, root: upper}
+	filter := func(h *tar.Header) (bool, error) {
+		accepted, err := check.entry(h)
+		if accepted {
+			writeback.add(h)
+		}
+		return accepted, err
+	}
+
 	wh := &whiteouts{}
-	opts := []archive.ApplyOpt{archive.WithFilter(check.entry), archive.WithConvertWhiteout(skipWhiteouts)}
+	opts := []archive.ApplyOpt{archive.WithFilter(filter), archive.WithConvertWhiteout(skipWhiteouts)}
 	if len(lower) > 0 {
 		opts = append(opts, archive.WithConvertWhiteout(wh.collect), archive.WithParents(lower))
 	}

@@ -196,9 +196,13 @@ func (s *Store) fetchOnce(ctx, leased context.Context, layer ocispec.Descriptor,
 	if st.Offset < layer.Size {
 		meter := progress.meter(layer.Digest, st.Offset)
 		meter.download = g
+		out := &blobWriter{blob: w}
 		err := s.pull(ctx, from, layer, st.Offset, meter, func(r io.Reader) error {
-			return fillRest(io.MultiWriter(w, meter), r, st.Offset, layer.Size)
+			return fillRest(io.MultiWriter(out, meter), r, st.Offset, layer.Size)
 		})
+		if out.syncFailed {
+			return false, errors.Join(err, s.abort(ctx, ref))
+		}
 		if err != nil {
 			// Keep the partial download, so that the next attempt resumes it.
 			return meter.done() > st.Offset, err
