@@ -77,3 +77,27 @@ func TestUndoWithDataAfterFailedHotfixes(t *testing.T) {
 		s.end()
 	})
 }
+
+// A file changes in place while only the site mounts it. The undo brings back the mailer, whose earlier
+// file must not reach the site's newer image.
+func TestUndoToReleaseThatSharedAFile(t *testing.T) {
+	t.Parallel()
+	skipIfShort(t)
+	inShop(t, 2, func(s *shop) {
+		if !s.source.Mailer {
+			s.fail("this history needs a seed that starts with the mailer")
+		}
+		s.source.Mailer = false
+		s.apply(s.owner, noMishap)
+
+		s.source.App = s.newTag("app", "")
+		s.source.DB = s.newTag("db", "")
+		s.editFile("shared.conf", "")
+		s.apply(s.owner, noMishap)
+
+		s.begin(&step{})
+		undo := s.expectUndo(noMishap, 1)
+		undo.cmd = s.launch(s.owner, "rollout", "undo", "-n", shopName, "--yes", "--to-revision", "1")
+		s.end()
+	})
+}

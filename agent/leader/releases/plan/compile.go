@@ -50,6 +50,9 @@ func Compile(in Input) *release.Run {
 	c.handOverVolumes()
 	c.assignFiles()
 
+	if in.Undo {
+		c.alignSharers()
+	}
 	if Changes(c.run) && !in.Undo {
 		c.retryRollbacks()
 	}

@@ -179,7 +179,7 @@ func (p *planner) actions() (a Actions) {
 	sharedReady := shared.Written() || p.isPrepared(shared)
 	for _, s := range p.In(release.StepPreparing) {
 		a.Delete = append(a.Delete, p.undeleted(s)...)
-		if sharedReady && p.isPrepared(s) {
+		if sharedReady && p.isPrepared(s) && !p.awaitsSharer(s) {
 			a.Write = append(a.Write, s.Service)
 		}
 	}
