@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skein-dev/skein/agent/object"
 	releaseobject "github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/internal/testtier"
 )
@@ -108,6 +109,28 @@ func TestTrialSurvivesPowerCutOfDatabase(t *testing.T) {
 	forEachMoment(t, threeNodes, "good,migrating", func(s *shop, at moment) {
 		s.separateLeaderFromDatabase()
 		s.cutPowerInTrial(lostDatabase, at)
+	})
+}
+
+// A trial waits for a healthy project, so it must not keep a lost Pod from being replaced meanwhile.
+func TestDatabaseFailsOverWhileTrialPrepares(t *testing.T) {
+	inTriedShop(t, threeNodes, goodVersion, func(s *shop) {
+		s.beginTrial(s.ci, lostDatabase)
+		s.mustReach(whilePreparing)
+
+		// The trial may advance before the power cut is detected, so check the hold itself too.
+		h, err := object.ReadHistory(s.stores.latest(), object.ProjectHistoryKey(shopName))
+		if err != nil {
+			s.fail("read the history: %v", err)
+			return
+		}
+		labels := map[string]string{releaseobject.LabelProject: shopName, releaseobject.LabelService: shopDB}
+		if h.HoldsService(labels) {
+			s.fail("the database may not create Pods while the trial is %s", h.Trial.Phase)
+		}
+
+		s.disturbTrial(45 * time.Second)
+		s.endTrial()
 	})
 }
 

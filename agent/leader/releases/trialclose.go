@@ -60,12 +60,15 @@ func (r *trialRunner) prepare(ctx context.Context, h *history) (time.Duration, e
 		return activeInterval, r.showWait(ctx, h.Trial, "waiting to begin: "+reason)
 	}
 
-	return 0, r.edit(ctx, func(t *release.Trial) {
+	return 0, r.change(ctx, func(h *history) error {
+		t := h.Trial
 		enterPhase(t, release.TrialHolding)
 		t.Baseline = baseline
 		t.Exited = exitedServices(in.Seen) // one may have finished since the request
 		t.Term = r.termID()
 		t.Paused = r.term.Now().UTC()
+		h.Run.Stopped = true
+		return nil
 	})
 }
 

@@ -28,8 +28,9 @@ func KeepExited(run *release.Run) {
 
 // FromStop makes a run start a project that has been stopped, except for the services that had exited
 // before. It rolls back no service.
+//
+// The caller sets Run.Stopped when it pauses the project. Until then, lost Pods must be replaced.
 func FromStop(run *release.Run, exited []string) {
-	run.Stopped = true
 	run.Previous = 0
 	for _, s := range run.Select(IsLongRunning) {
 		s.Revive = s.Revive || !slices.Contains(exited, s.Service)
