@@ -60,7 +60,7 @@ type layerWriteback struct {
 // add records the entry that is unpacked next.
 func (w *layerWriteback) add(h *tar.Header) {
 	if h.Size >= minWritebackFile {
-		w.files = append(w.files, filepath.Join(w.root, h.Name))
+		w.files = append(w.files, filepath.Join(w.root, filepath.Clean("/"+h.Name)))
 	}
 }
 
