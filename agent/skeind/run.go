@@ -148,6 +148,8 @@ func run(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("extract the shim: %w", err)
 	}
+	defer file.Close() // otherwise the garbage collector may close the file before the exec
+
 	if err := bootstrap.NewDataMounts(cfg.DataDir).Record(); err != nil { // the root file system may be read-only
 		cfg.Logger.Warn("cannot record the data disk; the agent will not wait for it at boot", "err", err)
 	}
