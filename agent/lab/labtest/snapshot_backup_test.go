@@ -154,8 +154,10 @@ func (s *snapshotBackupLab) awaitNoUndoFiles(node string) {
 
 func (s *snapshotBackupLab) counts() (data, logs int) {
 	s.Helper()
-	_, err := fmt.Sscan(s.shell("cat /data/count /logs/count"), &data, &logs)
-	s.check(err)
+	text := s.shell("cat /data/count /logs/count")
+	if _, err := fmt.Sscan(text, &data, &logs); err != nil {
+		s.Fatalf("parse the counts %q: %v", text, err)
+	}
 	return data, logs
 }
 
@@ -174,7 +176,10 @@ func (s *snapshotBackupLab) awaitCount(past int) (logs int) {
 
 func TestMirroredVolumesAreBackedUpFromSnapshot(t *testing.T) {
 	s := startSnapshotBackupLab(t)
-	s.shell("echo 0 >/data/count; echo 0 >/logs/count")
+
+	// The counts must keep their length. A snapshot between a write and its fsync can have a file's
+	// new contents with its old size.
+	s.shell("echo 1000000 | tee /data/count >/logs/count")
 
 	for _, format := range []backupFormat{s.toFile(), s.toBucket(), s.ofCluster("full"), s.ofCluster("incremental", "--incremental")} {
 		large := s.overwriteLarge(8)
