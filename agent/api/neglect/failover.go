@@ -6,7 +6,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -26,7 +25,7 @@ const (
 )
 
 type survivalCache struct {
-	mu    sync.Mutex
+	mu    lock
 	until time.Time
 	risks map[string]*skeinv1.CheckSurvivalResponse
 	err   error

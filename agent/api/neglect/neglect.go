@@ -75,7 +75,13 @@ type Finder struct {
 
 // New returns a Finder. impairedVoters returns the voters that cannot vote.
 func New(server *backend.Server, hosts Hosts, impairedVoters func() ([]string, error)) *Finder {
-	return &Finder{server: server, hosts: hosts, impairedVoters: impairedVoters}
+	return &Finder{
+		server:         server,
+		hosts:          hosts,
+		impairedVoters: impairedVoters,
+		survival:       survivalCache{mu: newLock()},
+		reboots:        rebootCache{mu: newLock()},
+	}
 }
 
 // Find returns the notes that the caller in ctx may see, except silenced ones. If namespaces is not

@@ -2,7 +2,6 @@ package neglect
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -20,7 +19,7 @@ const (
 )
 
 type rebootCache struct {
-	mu      sync.Mutex
+	mu      lock
 	at      time.Time
 	overdue map[string]string // boot IDs by node
 }
