@@ -150,7 +150,8 @@ const (
 //	   snapshots of mirrored volumes; mirrored volumes without a reservation;
 //	   thin volumes; the annotations thin, mirrored, automatic and volume-not-mirrored
 //	15 releases that the leader runs; snapshots with one cut across nodes
-const FormatNewest = 15
+//	16 the extended stop of Pods with data
+const FormatNewest = 16
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.
 var kinds = slices.Concat(workloads, []*Kind{
