@@ -13,10 +13,11 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"github.com/skein-dev/skein/internal/testregistry"
 )
 
 // uncompressedLayer keeps go-containerregistry from compressing a layer. Compression would take
@@ -133,11 +134,9 @@ func (l *lab) assemble(spec imageSpec) v1.Image {
 }
 
 // pushImage pushes an image to a registry that uses plain HTTP.
-func (l *lab) pushImage(tag string, spec imageSpec) {
+func (l *lab) pushImage(tag string, spec imageSpec, form testregistry.Form) {
 	l.Helper()
-	ref, err := refs.ParseReference(tag, refs.Insecure)
-	l.check(err)
-	l.check(remote.Write(ref, l.assemble(spec)))
+	l.check(testregistry.Push(tag, l.assemble(spec), form))
 }
 
 func (l *lab) importImages(specs map[string]imageSpec) {

@@ -12,10 +12,9 @@ import (
 	"testing"
 	"time"
 
-	refs "github.com/google/go-containerregistry/pkg/name"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
+	"github.com/skein-dev/skein/internal/testregistry"
 	"github.com/skein-dev/skein/runtime/runc"
 )
 
@@ -154,14 +153,11 @@ func upload(t *testing.T, addr, image string) string {
 	if err != nil {
 		t.Fatalf(`read the image built by "make images": %v`, err)
 	}
-	ref, err := refs.ParseReference(addr+"/"+image, refs.Insecure)
-	if err != nil {
+	ref := addr + "/" + image
+	if err := testregistry.Push(ref, img, testregistry.OCIIndex); err != nil {
 		t.Fatal(err)
 	}
-	if err := remote.Write(ref, img); err != nil {
-		t.Fatal(err)
-	}
-	return ref.String()
+	return ref
 }
 
 // Unmodified Debian programs run from a real registry as their usual users, and store their data in

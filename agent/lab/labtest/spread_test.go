@@ -5,8 +5,6 @@ package labtest
 import (
 	"encoding/json"
 	"fmt"
-	"io"
-	"log"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -19,7 +17,6 @@ import (
 	"time"
 
 	refs "github.com/google/go-containerregistry/pkg/name"
-	"github.com/google/go-containerregistry/pkg/registry"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
@@ -28,6 +25,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/internal/testregistry"
 )
 
 // testRegistry is a registry on the host's loopback interface that counts the bytes it serves.
@@ -40,7 +39,7 @@ type testRegistry struct {
 func countingRegistry(t *testing.T) *testRegistry {
 	t.Helper()
 	c := &testRegistry{}
-	handler := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	handler := testregistry.New()
 	c.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		handler.ServeHTTP(&countingWriter{w, &c.sent}, r)
 	}))
@@ -95,11 +94,8 @@ func (c *testRegistry) sleeper(t *testing.T, image string, layers, megabytes int
 	if img, err = mutate.ConfigFile(img, cfg); err != nil {
 		t.Fatal(err)
 	}
-	full, err := refs.ParseReference(c.addr+"/"+image, refs.Insecure)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := remote.Write(full, img); err != nil {
+	full := c.addr + "/" + image
+	if err := testregistry.Push(full, img, testregistry.OCIIndex); err != nil {
 		t.Fatal(err)
 	}
 	for _, l := range all {
@@ -110,7 +106,7 @@ func (c *testRegistry) sleeper(t *testing.T, image string, layers, megabytes int
 		size += n
 	}
 	c.sent.Store(0)
-	return full.String(), size
+	return full, size
 }
 
 // When five nodes start the same image at once, the registry serves it only once.
@@ -241,7 +237,7 @@ func (c *testRegistry) derived(t *testing.T, from, image string) (ref string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	base, err := remote.Image(old)
+	base, err := remote.Image(old, remote.WithPlatform(v1.Platform{OS: "linux", Architecture: runtime.GOARCH}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -249,15 +245,12 @@ func (c *testRegistry) derived(t *testing.T, from, image string) (ref string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	full, err := refs.ParseReference(c.addr+"/"+image, refs.Insecure)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := remote.Write(full, img); err != nil {
+	full := c.addr + "/" + image
+	if err := testregistry.Push(full, img, testregistry.OCIIndex); err != nil {
 		t.Fatal(err)
 	}
 	c.sent.Store(0)
-	return full.String()
+	return full
 }
 
 // If a node has a layer as part of another image, other nodes fetch the layer from that node. This

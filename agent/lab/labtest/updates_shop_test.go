@@ -20,6 +20,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/lab/place"
 	"github.com/skein-dev/skein/internal/delivery"
+	"github.com/skein-dev/skein/internal/testregistry"
 )
 
 const (
@@ -36,6 +37,7 @@ type updatedShop struct {
 	*lab
 	size     int
 	registry string
+	form     testregistry.Form
 	app      imageSpec // without its version
 	customer *customer
 	entry    atomic.Value // the name of the node to which the customer connects
@@ -50,12 +52,13 @@ type updatedShopOptions struct {
 	update    string // the mode
 	unchecked bool   // the web service has no health check
 	delay     int    // see app.py
+	form      testregistry.Form
 }
 
 // openUpdatedShop deploys version 1, and starts the customer.
 func openUpdatedShop(t *testing.T, o updatedShopOptions) *updatedShop {
 	t.Helper()
-	s := &updatedShop{lab: startLab(t, o.nodes), size: o.nodes, registry: debianRegistry(t)}
+	s := &updatedShop{lab: startLab(t, o.nodes), size: o.nodes, registry: debianRegistry(t), form: o.form}
 	t.Cleanup(s.logProjectOnFailure)
 	outside := s.client(updatedOutside)
 	s.serveMail(outside)
@@ -109,7 +112,9 @@ func (s *updatedShop) pushFirstImages() {
 	s.publish(1, "good")
 }
 
-func (s *updatedShop) push(tag string, spec imageSpec) { s.pushImage(s.registry+"/"+tag, spec) }
+func (s *updatedShop) push(tag string, spec imageSpec) {
+	s.pushImage(s.registry+"/"+tag, spec, s.form)
+}
 
 // publish moves the shop's tag to a new version. app.py defines the behaviors.
 func (s *updatedShop) publish(version int, behavior string) {

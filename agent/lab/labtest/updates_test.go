@@ -40,7 +40,10 @@ func (s *updatedShop) skipBadVersion(behavior, failedCheck string) {
 	})
 	s.expectNoMail()
 	s.expectNoChange("apply after the undo", plainApply)
-	s.expectNoChange("further checks of the tag", func() { s.customer.awaitService(15) })
+	s.expectNoChange("version 2 is published again", func() {
+		s.publish(2, behavior) // an index gets another digest
+		s.customer.awaitService(15)
+	})
 	s.expectVersion("1", "1")
 
 	s.customer.measureHarmless("version 3 is installed", func() {

@@ -8,6 +8,7 @@ import (
 	"net/url"
 
 	"github.com/skein-dev/skein/agent/lab/place"
+	"github.com/skein-dev/skein/internal/testregistry"
 )
 
 const yearRegistry = drillServices + ":5000"
@@ -33,7 +34,9 @@ func (f *firm) useRegistry(host string) {
 		echo 'server = "http://`+yearRegistry+`"' >/etc/skein/certs.d/registry.example.com/hosts.toml`)
 }
 
-func (f *firm) publish(tag string, spec imageSpec) { f.pushImage(f.registry+"/"+tag, spec) }
+func (f *firm) publish(tag string, spec imageSpec) {
+	f.pushImage(f.registry+"/"+tag, spec, testregistry.OCIIndex)
+}
 
 // packagedImage returns an image that agent/lab/images/year.sh has built.
 func (f *firm) packagedImage(program string) imageSpec {

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"log"
 	"net/http/httptest"
 	"os"
 	"os/exec"
@@ -18,13 +17,14 @@ import (
 	"testing"
 
 	"github.com/google/go-containerregistry/pkg/name"
-	ggcr "github.com/google/go-containerregistry/pkg/registry"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/skein-dev/skein/internal/testregistry"
 )
 
 // registry serves the images of the scenarios on the loopback interface.
@@ -50,7 +50,7 @@ type imageFile struct {
 
 func startRegistry(t *testing.T) *registry {
 	t.Helper()
-	r := &registry{server: httptest.NewServer(ggcr.New(ggcr.Logger(log.New(io.Discard, "", 0))))}
+	r := &registry{server: httptest.NewServer(testregistry.New())}
 	t.Cleanup(r.server.Close)
 	r.address = strings.Replace(r.server.Listener.Addr().String(), "127.0.0.1", "localhost", 1)
 	var err error

@@ -86,18 +86,18 @@ func responseError(host string, req *http.Request, res *http.Response) *Error {
 	_ = res.Body.Close()
 	res.Body = io.NopCloser(bytes.NewReader(data))
 	e := &Error{Host: host, Status: res.StatusCode, Reason: reason(data), After: retryAfter(res.Header.Get("Retry-After"))}
+	unexplained := e.Reason == "" || req.Method == http.MethodHead // a missing tag gets only "manifest unknown"
 	if e.Reason == "" {
 		e.Reason = strings.ToLower(http.StatusText(res.StatusCode))
-		if res.StatusCode == http.StatusNotFound && isContentRequest(req) {
-			e.Reason = "image or tag not found"
-		}
+	}
+	if e.Missing() && isContentRequest(req) && unexplained {
+		e.Reason = "image or tag not found"
 	}
 	if req.URL.Host != host && !strings.HasSuffix(req.URL.Host, "."+host) {
 		e.Reason += " (" + req.URL.Host + ")"
 	}
 	switch {
 	case e.Status == http.StatusUnauthorized: // an authentication challenge
-	case e.Status == http.StatusMethodNotAllowed: // some registries do not support HEAD
 	case e.Status == http.StatusRequestedRangeNotSatisfiable: // some registries do not support ranges
 	case req.Method == http.MethodPost && e.Status < http.StatusInternalServerError && e.Status != http.StatusTooManyRequests:
 		// Some token servers accept only GET, which is tried next.

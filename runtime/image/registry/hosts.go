@@ -142,7 +142,7 @@ func (c *Client) hosts(ctx context.Context, s *Source, keys []Keys) ([]*host, er
 	for _, h := range found {
 		policy.addHost(h, configured)
 		client := *h.Client
-		client.Transport = &recordingTransport{host: s.host, base: h.Client.Transport}
+		client.Transport = &recordingTransport{host: s.host, base: manifestTransport{h.Client.Transport}}
 		h.Client = &client
 		hosts = append(hosts, &host{RegistryHost: h, source: s, keys: keys})
 	}

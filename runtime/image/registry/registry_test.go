@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log"
 	"log/slog"
 	"net"
 	"net/http"
@@ -19,11 +18,11 @@ import (
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
-	ggcr "github.com/google/go-containerregistry/pkg/registry"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/random"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
+	"github.com/skein-dev/skein/internal/testregistry"
 	"github.com/skein-dev/skein/runtime/image"
 )
 
@@ -33,6 +32,7 @@ type testRegistry struct {
 	*testing.T
 	host   string // as in image references
 	img    v1.Image
+	digest string // of the index that lists img
 	before func(w http.ResponseWriter, r *http.Request) (handled bool)
 	opt    Options
 	server *httptest.Server
@@ -42,7 +42,7 @@ type testRegistry struct {
 func startRegistry(t *testing.T) *testRegistry {
 	t.Helper()
 	w := &testRegistry{T: t}
-	backend := ggcr.New(ggcr.Logger(log.New(io.Discard, "", 0)))
+	backend := testregistry.New()
 	s := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		if w.before == nil || r.Method == http.MethodPut || r.Method == http.MethodPost || !w.before(rw, r) {
 			backend.ServeHTTP(rw, r)
@@ -55,16 +55,28 @@ func startRegistry(t *testing.T) *testRegistry {
 	if w.img, err = random.Image(100_000, 2); err != nil {
 		t.Fatal(err)
 	}
-	ref, err := name.ParseReference(w.host+"/web:1", name.Insecure)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := remote.Write(ref, w.img); err != nil {
-		t.Fatal(err)
-	}
+	w.digest = w.push(testregistry.OCIIndex)
 	w.opt = Options{ConfigDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}
 	w.writeHosts(w.host, fmt.Sprintf("server = \"http://%s\"\n", w.host))
 	return w
+}
+
+// push publishes the image as web:1, and returns the tag's digest.
+func (w *testRegistry) push(form testregistry.Form) string {
+	w.Helper()
+	ref, err := name.ParseReference(w.host+"/web:1", name.Insecure)
+	if err != nil {
+		w.Fatal(err)
+	}
+	if err := testregistry.Push(ref.String(), w.img, form); err != nil {
+		w.Fatal(err)
+	}
+
+	desc, err := remote.Head(ref)
+	if err != nil {
+		w.Fatal(err)
+	}
+	return desc.Digest.String()
 }
 
 // writeHosts writes the hosts.toml of a registry.
@@ -109,6 +121,7 @@ func (w *testRegistry) layer() image.Descriptor {
 
 func TestResolveAndRead(t *testing.T) {
 	w := startRegistry(t)
+	w.push(testregistry.DockerManifest)
 	want, err := w.img.Digest()
 	if err != nil {
 		t.Fatal(err)
@@ -221,7 +234,7 @@ func TestErrorResponses(t *testing.T) {
 		denied      bool
 		unreachable bool
 	}{
-		"denied":            {respond(403, `{"errors":[{"code":"DENIED","message":"not for you"}]}`), 403, "403 forbidden", true, false},
+		"denied":            {respond(403, `{"errors":[{"code":"DENIED","message":"not for you"}]}`), 403, "403 not for you", true, false},
 		"unauthorized":      {respond(401, `{"errors":[{"code":"UNAUTHORIZED","message":"log in first"}]}`), 401, "401", true, false},
 		"unknown":           {respond(404, `{"errors":[{"code":"MANIFEST_UNKNOWN"}]}`), 404, "404", false, false},
 		"rate limited":      {respond(429, "slow down"), 429, "429", false, true},
@@ -277,22 +290,6 @@ func notHTTP(w http.ResponseWriter, _ *http.Request) bool {
 	return true
 }
 
-// If HEAD is not supported, the digest comes from fetching the manifest.
-func TestRegistryWithoutHEAD(t *testing.T) {
-	w := startRegistry(t)
-	w.before = func(rw http.ResponseWriter, r *http.Request) bool {
-		if r.Method != http.MethodHead {
-			return false
-		}
-		rw.WriteHeader(http.StatusMethodNotAllowed)
-		return true
-	}
-	want, _ := w.img.Digest()
-	if got, err := w.open(w.host + "/web:1").Resolve(t.Context()); err != nil || got.Digest != want.String() {
-		t.Errorf("got %v, %v, want %v", got, err, want)
-	}
-}
-
 func TestMirrorsAreTriedFirst(t *testing.T) {
 	w := startRegistry(t)
 	upstream := "registry.example"
@@ -304,10 +301,9 @@ func TestMirrorsAreTriedFirst(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "hosts.toml"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	want, _ := w.img.Digest()
 	got, err := w.open(upstream + "/web:1").Resolve(t.Context())
-	if err != nil || got.Digest != want.String() {
-		t.Errorf("got %v, %v, want %v from the mirror", got, err, want)
+	if err != nil || got.Digest != w.digest {
+		t.Errorf("got %v, %v, want %v from the mirror", got, err, w.digest)
 	}
 }
 
