@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/imagerule"
 	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/image"
 )
@@ -74,14 +75,17 @@ func (w *podWorker) pullNextImages(ctx context.Context, pod *corev1.Pod) (again 
 func (w *podWorker) ensureNextImages(ctx context.Context, pod *corev1.Pod, images []core.NextImage, keys [][]byte) error {
 	for _, next := range images {
 		watch := &podPullWatcher{worker: w, pod: pod, image: next.Image}
-		_, err := w.node.cfg.Images.Ensure(ctx, imagepull.Request{Reference: next.Image, Namespace: pod.Namespace, Digest: next.Digest, Policy: next.Policy, Keys: keys, Watch: watch})
+		_, err := w.node.cfg.Images.Ensure(ctx, imagepull.Request{
+			Reference: next.Image, Namespace: pod.Namespace, Digest: next.Digest, Policy: next.Policy, Keys: keys, Watch: watch,
+			Exact: imagerule.NeedsExact(pod),
+		})
 		watch.end(err)
 		var spaceErr *image.SpaceError
 		if errors.As(err, &spaceErr) || errors.Is(err, unix.ENOSPC) {
 			w.node.imageGC.Trigger()
 		}
 		if err != nil {
-			return err
+			return withUpgradeHint(err, pod, next.Image)
 		}
 	}
 	return nil

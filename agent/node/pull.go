@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/imagerule"
 	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/image"
@@ -107,7 +109,9 @@ func (w *podWorker) startPull(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		watch := &podPullWatcher{worker: w, pod: pod, image: c.Image}
 		digest, err := w.node.cfg.Images.Ensure(ctx, imagepull.Request{
 			Reference: c.Image, Namespace: pod.Namespace, Digest: object.PinnedImage(pod, c.Name), Policy: w.node.pullPolicy(pod, c), Keys: keys, Watch: watch,
+			Exact: imagerule.NeedsExact(pod),
 		})
+		err = withUpgradeHint(err, pod, c.Image)
 		watch.end(err)
 		if err == nil {
 			w.record.setPull(c.Name, time.Since(start), watch.result)
@@ -130,6 +134,19 @@ func (w *podWorker) startPull(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		w.wake()
 	})
 	return time.Time{}
+}
+
+// withUpgradeHint adds the way out to the error of a pull whose digest no longer exists.
+func withUpgradeHint(err error, pod *corev1.Pod, image string) error {
+	if !errors.Is(err, imagepull.ErrNoSubstitute) {
+		return err
+	}
+
+	action := fmt.Sprintf(`run "skein image pull %s" and restart the workload`, image)
+	if pod.Annotations[object.AnnotationImageDigests] != "" {
+		action = `run "skein apply --pull"`
+	}
+	return fmt.Errorf("%w; to use the tag's current version, back up the data, then %s", err, action)
 }
 
 // maxPullBackoff is the longest delay between two attempts to pull an image.

@@ -3,6 +3,9 @@
 package imagepull
 
 import (
+	"errors"
+	"time"
+
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/runtime/image"
@@ -16,7 +19,13 @@ type Request struct {
 	Policy    corev1.PullPolicy
 	Keys      [][]byte // registry credentials, in Docker's config format
 	Watch     Watcher  // may be nil
+	// Exact makes the request fail if the pinned or recorded digest no longer exists. Otherwise, the
+	// tag's current image takes its place.
+	Exact bool
 }
+
+// ErrNoSubstitute marks the failure of an Exact request whose digest was not found.
+var ErrNoSubstitute = errors.New("another version could damage the data")
 
 // A Watcher receives the events of a request.
 type Watcher interface {
@@ -36,7 +45,9 @@ type Error struct {
 	// full disk. A rollout keeps waiting after a temporary failure. Any other failure makes the
 	// rollout fail.
 	Temporary bool
-	Err       error
+	// RetryAfter is positive if the registry is limiting requests, or has named a time to retry.
+	RetryAfter time.Duration
+	Err        error
 }
 
 func (e *Error) Error() string { return e.Err.Error() }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/imagerule"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
@@ -26,7 +27,7 @@ const (
 type pulledImage struct {
 	tag, digest string
 	pinned      bool // the workload requests the digest; otherwise it follows the cluster's record of the tag
-	exact       bool // the container's image contains the digest, so a node cannot fall back to the tag
+	exact       bool // a node does not fall back to the tag
 	private     bool // the workload has pull secrets, which the check cannot use
 }
 
@@ -77,11 +78,11 @@ func (r *restore) checkPulledImage(ctx context.Context, img pulledImage, held bo
 	switch err := r.images.CheckRegistry(ctx, object.EarlierImage(img.tag, img.digest)); {
 	case err == nil:
 	case img.private || !backend.HasCode(err, connect.CodeNotFound):
-		r.warn("cannot check that the backup's digest of image %s still exists; if it does not, %s may run another version: %s", img.tag, users, r.ErrorText(ctx, err))
+		r.warn("cannot check that the backup's digest of image %s still exists; if it does not, %s may not start, or may run another version: %s", img.tag, users, r.ErrorText(ctx, err))
 	case img.exact:
-		r.warn("the registry no longer has image %s@%s, so %s cannot start", img.tag, img.digest, users)
+		r.warn("the registry no longer has the backup's digest of image %s (%s), so %s cannot start until you choose another version", img.tag, img.digest, users)
 	default:
-		r.warn("the registry no longer has the backup's digest of image %s (%.19s), so %s will run the tag's current version on the restored data", img.tag, img.digest, users)
+		r.warn("the registry no longer has the backup's digest of image %s (%.19s), so %s will run the tag's current version", img.tag, img.digest, users)
 	}
 }
 
@@ -102,6 +103,7 @@ func pulledImages(s *manifest.Saved, records []*object.Image) (out []pulledImage
 	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		tag, digest, exact := strings.Cut(podspec.FamiliarImage(c.Image), "@")
 		digest = cmp.Or(digest, object.PinnedImage(pod, c.Name))
+		exact = exact || imagerule.NeedsExact(workload)
 		pinned := digest != ""
 		for _, name := range []string{object.NamespaceImage(s.Key().Namespace, tag), tag} {
 			if i := slices.IndexFunc(records, func(r *object.Image) bool { return r.Spec.Reference == name }); i >= 0 {

@@ -42,6 +42,8 @@ func TestPlanChecksPulledImages(t *testing.T) {
 		"no longer has the backup's digest of image dropped:1": true,
 		"no longer has the backup's digest of image pinned:1":  true,
 		"moved:1 has another digest":                           true,
+		"cannot start":                                         true,
+		"will run the tag's current version":                   false,
 		"kept:1":                                               false,
 		"db:1":                                                 false,
 	} {

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -37,6 +39,9 @@ func (i *Images) Ensure(ctx context.Context, req imagepull.Request) (string, err
 	if !isGone(err) {
 		return digest, err
 	}
+	if req.Exact {
+		return "", noSubstitute(ref, err)
+	}
 	digest, err = i.ensure(ctx, ref, req)
 	if err == nil && digest != req.Digest {
 		req.Watch.Gone(req.Digest, digest)
@@ -44,10 +49,37 @@ func (i *Images) Ensure(ctx context.Context, req imagepull.Request) (string, err
 	return digest, err
 }
 
+// noSubstitute explains why the tag is not used after a digest was not found.
+func noSubstitute(ref string, err error) error {
+	if strings.Contains(ref, "@") {
+		return err
+	}
+	return fmt.Errorf("%w; %w", err, imagepull.ErrNoSubstitute)
+}
+
+// holds reports whether an image is complete and has a name. An inspection alone completes an image that
+// has the layers of another, but only a fetch protects it from garbage collection.
+func (i *Images) holds(ctx context.Context, ref, digest string) bool {
+	if !i.store.Has(ctx, digest) {
+		return false
+	}
+	if tagged, err := i.store.Resolve(ctx, ref); err == nil && tagged.Digest == digest {
+		return true
+	}
+	_, err := i.store.Resolve(ctx, withDigest(ref, digest))
+	return err == nil
+}
+
+// withDigest returns the name of one digest of a reference, which may already contain it.
+func withDigest(ref, digest string) string {
+	tag, _, _ := strings.Cut(ref, "@")
+	return object.EarlierImage(tag, digest)
+}
+
 // Prepare pulls and unpacks an image ahead of a container's start. If digest is empty, ref is
 // resolved as in Ensure.
 func (i *Images) Prepare(ctx context.Context, ref, digest string) error {
-	digest, err := i.Ensure(ctx, imagepull.Request{Reference: ref, Digest: digest, Policy: corev1.PullIfNotPresent})
+	digest, err := i.Ensure(ctx, imagepull.Request{Reference: ref, Digest: digest, Policy: corev1.PullIfNotPresent, Exact: true})
 	if err != nil {
 		return err
 	}
@@ -60,7 +92,7 @@ func (i *Images) ensure(ctx context.Context, ref string, req imagepull.Request) 
 	if err != nil {
 		return "", err
 	}
-	if known && (req.Policy != corev1.PullAlways || !spec.Registry) && i.store.Has(ctx, spec.Digest) {
+	if known && (req.Policy != corev1.PullAlways || !spec.Registry) && i.holds(ctx, ref, spec.Digest) {
 		i.markUsed(ctx, ref)
 		return spec.Digest, nil
 	}
@@ -92,7 +124,22 @@ func (i *Images) pullNeverError(ref string, spec object.ImageSpec) error {
 }
 
 func pullError(ref string, err error) error {
-	return &imagepull.Error{Reason: "ErrImagePull", Temporary: !isPermanent(err), Err: fmt.Errorf("pull image %s: %w", ref, err)}
+	return &imagepull.Error{Reason: "ErrImagePull", Temporary: !isPermanent(err), RetryAfter: retryAfter(err), Err: fmt.Errorf("pull image %s: %w", ref, err)}
+}
+
+// rateLimitDelay is the wait after a status 429 without Retry-After.
+const rateLimitDelay = 30 * time.Second
+
+// retryAfter returns imagepull.Error.RetryAfter.
+func retryAfter(err error) time.Duration {
+	var registryErr *registry.Error
+	if !errors.As(err, &registryErr) || !registryErr.Unreachable() {
+		return 0
+	}
+	if registryErr.After == 0 && registryErr.Status == http.StatusTooManyRequests {
+		return rateLimitDelay
+	}
+	return registryErr.After
 }
 
 // isPermanent reports whether retrying a pull is pointless: the image does not exist, access is
@@ -174,7 +221,7 @@ func (i *Images) pull(ctx context.Context, ref string, spec object.ImageSpec, kn
 			return spec, err
 		}
 	}
-	if i.store.Has(ctx, spec.Digest) {
+	if i.holds(ctx, ref, spec.Digest) {
 		return spec, nil
 	}
 	err = i.fetch(ctx, ref, spec, repo, req)
@@ -197,6 +244,9 @@ func (i *Images) resolveAndPull(ctx context.Context, ref string, spec object.Ima
 	}
 	if desc.Digest == spec.Digest {
 		return spec, goneErr
+	}
+	if req.Exact {
+		return spec, noSubstitute(ref, goneErr)
 	}
 	oldDigest := spec.Digest
 	spec = i.publish(ctx, object.ImageSpec{Reference: ref, Digest: desc.Digest, MediaType: desc.MediaType, Registry: true}, true)

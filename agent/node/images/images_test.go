@@ -25,7 +25,10 @@ type fakeStore struct {
 	names map[string]string
 }
 
-func (s *fakeStore) Resolve(_ context.Context, ref string) (image.Descriptor, error) {
+func (s *fakeStore) Resolve(ctx context.Context, ref string) (image.Descriptor, error) {
+	if _, d, pinned := strings.Cut(ref, "@"); pinned && s.Has(ctx, d) {
+		return image.Descriptor{Digest: d}, nil
+	}
 	if d := s.names[ref]; d != "" {
 		return image.Descriptor{Digest: d}, nil
 	}
@@ -111,6 +114,7 @@ func TestEnsurePinnedDigest(t *testing.T) {
 		down       bool
 		pin        string // digest pinned by the Pod's Revision
 		policy     corev1.PullPolicy
+		exact      bool
 		want       string // "" if the pull fails
 		wantEvents string
 		wantLocal  string // local digest of the tag afterwards
@@ -128,6 +132,9 @@ func TestEnsurePinnedDigest(t *testing.T) {
 		"pinned digest deleted, tag moved":          {tag: "c", has: "c", pin: "a", policy: always, want: "c", wantEvents: "a is gone, c", wantLocal: "c"},
 		"pinned digest and tag deleted":             {has: "", pin: "a", policy: ifMissing},
 		"pinned digest not present, registry down":  {local: "b", tag: "b", has: "ab", down: true, pin: "a", policy: ifMissing, wantLocal: "b"},
+		"exact, pinned digest not present":          {local: "b", tag: "b", has: "ab", pin: "a", policy: ifMissing, exact: true, want: "a", wantLocal: "b"},
+		"exact, pinned digest deleted":              {local: "b", tag: "b", has: "b", pin: "a", policy: ifMissing, exact: true, wantLocal: "b"},
+		"exact, known digest deleted":               {local: "-a", tag: "b", has: "b", policy: ifMissing, exact: true, wantLocal: "a"},
 		"known digest deleted from registry":        {local: "-a", tag: "b", has: "b", policy: ifMissing, want: "b", wantEvents: "a is gone, b", wantLocal: "b"},
 	}
 	for name, tt := range tests {
@@ -155,7 +162,7 @@ func TestEnsurePinnedDigest(t *testing.T) {
 				s.names["app:1"] = digest(tt.local)
 			}
 			w := &recordingWatcher{}
-			got, err := i.Ensure(t.Context(), imagepull.Request{Reference: "app:1", Digest: digest(tt.pin), Policy: tt.policy, Watch: w})
+			got, err := i.Ensure(t.Context(), imagepull.Request{Reference: "app:1", Digest: digest(tt.pin), Policy: tt.policy, Watch: w, Exact: tt.exact})
 			if got != digest(tt.want) || (err == nil) != (tt.want != "") {
 				t.Errorf("Ensure() = %.9s, %v; want %q", got, err, tt.want)
 			}
@@ -180,4 +187,28 @@ type storeWithout struct {
 
 func (s *storeWithout) Has(ctx context.Context, digest string) bool {
 	return digest != s.digest && s.fakeStore.Has(ctx, digest)
+}
+
+// inspectedStore is a fakeStore that has the blobs of every image, also of those without a name.
+type inspectedStore struct{ *fakeStore }
+
+func (inspectedStore) Has(context.Context, string) bool { return true }
+
+func TestEnsureNamesAnImageWhoseBlobsArePresent(t *testing.T) {
+	digest := "sha256:" + strings.Repeat("a", 64)
+	for _, ref := range []string{"app:1", "app:1@" + digest} {
+		repo := &fakeRegistry{has: map[string]bool{digest: true}}
+		store := inspectedStore{&fakeStore{names: map[string]string{}}}
+		i := &Images{
+			cfg:   Config{Replica: consensus.NewReplica(consensus.ReplicaConfig{}), Now: time.Now},
+			store: store, changed: make(chan struct{}),
+			open:       func(context.Context, string, ...registry.Keys) (Repository, error) { return repo, nil },
+			newFetcher: func(object.ImageSpec, pull.Origin) image.Fetcher { return repo },
+		}
+
+		_, err := i.Ensure(t.Context(), imagepull.Request{Reference: ref, Digest: digest, Policy: corev1.PullIfNotPresent})
+		if err != nil || store.names["app:1@"+digest] != digest {
+			t.Errorf("Ensure(%s) = %v, and the store has the names %v", ref, err, store.names)
+		}
+	}
 }

@@ -23,7 +23,7 @@ func (i *Images) ensureDigest(ctx context.Context, ref string, req imagepull.Req
 	name := ref
 	spec, known, err := i.lookup(ctx, ref)
 	if err == nil && (!known || spec.Digest != req.Digest) {
-		name = object.EarlierImage(ref, req.Digest)
+		name = withDigest(ref, req.Digest)
 		// Without a record, assume that the earlier image has the same origin (pushed or pulled) as
 		// the current one.
 		guess := object.ImageSpec{Reference: name, Digest: req.Digest, Registry: !known || spec.Registry}
@@ -35,7 +35,7 @@ func (i *Images) ensureDigest(ctx context.Context, ref string, req imagepull.Req
 	if err != nil {
 		return "", err
 	}
-	present := i.store.Has(ctx, spec.Digest)
+	present := i.holds(ctx, ref, spec.Digest)
 	switch {
 	case present && (req.Policy != corev1.PullAlways || !spec.Registry):
 		i.markUsed(ctx, name)

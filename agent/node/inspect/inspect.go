@@ -24,6 +24,8 @@ const (
 	// keepImages covers the preparation of a trial. The project's Closure keeps the images afterwards.
 	keepImages    = 40 * time.Minute
 	parallelPulls = 4
+	// maxRateLimitWait limits the total wait for a registry. The project still serves during it.
+	maxRateLimitWait = 15 * time.Minute
 )
 
 // Sandboxes gives access to the network namespaces of Pods, by UID.
@@ -59,16 +61,12 @@ func (i *Inspector) PrepareImages(ctx context.Context, req *skeinv1.PrepareImage
 }
 
 func (i *Inspector) prepare(ctx context.Context, namespace string, image *skeinv1.NeededImage) error {
-	pinned := image.GetDigest()
-	digest, err := i.Ensure(ctx, imagepull.Request{
-		Reference: image.GetReference(), Namespace: namespace, Digest: pinned,
+	digest, err := i.pull(ctx, imagepull.Request{
+		Reference: image.GetReference(), Namespace: namespace, Digest: image.GetDigest(), Exact: true,
 		Policy: corev1.PullPolicy(image.GetPullPolicy()), Keys: image.GetKeys(),
 	})
 	if err != nil {
 		return err
-	}
-	if pinned != "" && digest != pinned { // Ensure has fallen back to the tag
-		return fmt.Errorf("the registry no longer has image %s (%.19s)", image.GetReference(), pinned)
 	}
 
 	i.Keep(digest, keepImages)
@@ -76,6 +74,28 @@ func (i *Inspector) prepare(ctx context.Context, namespace string, image *skeinv
 		return fmt.Errorf("unpack image %s: %w", image.GetReference(), err)
 	}
 	return nil
+}
+
+// pull calls Ensure, and waits out a rate limit, because a failure postpones an update to the next window.
+func (i *Inspector) pull(ctx context.Context, req imagepull.Request) (string, error) {
+	deadline := time.Now().Add(maxRateLimitWait)
+	for backoff := time.Second; ; backoff *= 2 {
+		digest, err := i.Ensure(ctx, req)
+		var failure *imagepull.Error
+		if !errors.As(err, &failure) || failure.RetryAfter <= 0 {
+			return digest, err
+		}
+
+		delay := max(backoff, failure.RetryAfter)
+		if delay > time.Until(deadline) {
+			return "", err
+		}
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+			return "", err
+		}
+	}
 }
 
 // OpenPorts returns the ports that are not bound to loopback. A Pod without a sandbox has none.

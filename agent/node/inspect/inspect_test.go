@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skein-dev/skein/internal/imagepull"
@@ -95,12 +96,15 @@ func TestRequestPage(t *testing.T) {
 }
 
 func TestPrepareImages(t *testing.T) {
-	for digest, want := range map[string]string{"current": "", "deleted": "no longer has", "private": "access denied"} {
+	for digest, want := range map[string]string{"current": "", "deleted": "another version", "private": "access denied"} {
 		var kept, unpacked string
 		i := &Inspector{
 			Ensure: func(_ context.Context, req imagepull.Request) (string, error) {
 				if req.Digest == "private" {
 					return "", errors.New("access denied")
+				}
+				if req.Digest == "deleted" && req.Exact {
+					return "", imagepull.ErrNoSubstitute
 				}
 				return "current", nil
 			},
@@ -116,5 +120,28 @@ func TestPrepareImages(t *testing.T) {
 		if err != nil || !strings.Contains(got.GetProblem(), want) || prepared != (want == "") {
 			t.Errorf("%s: got %v, %v, kept %q and unpacked %q, want the problem %q", digest, got, err, kept, unpacked, want)
 		}
+	}
+}
+
+func TestPrepareImagesWaitsOutARateLimit(t *testing.T) {
+	for limit, want := range map[time.Duration]string{5 * time.Minute: "", time.Hour: "429"} {
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			i := &Inspector{
+				Ensure: func(context.Context, imagepull.Request) (string, error) {
+					if time.Since(start) < limit {
+						return "", &imagepull.Error{RetryAfter: time.Minute, Err: errors.New("429")}
+					}
+					return "current", nil
+				},
+				Keep:   func(string, time.Duration) {},
+				Unpack: func(context.Context, string) error { return nil },
+			}
+
+			got, err := i.PrepareImages(t.Context(), &skeinv1.PrepareImagesRequest{Images: []*skeinv1.NeededImage{{Reference: "web"}}})
+			if err != nil || got.GetProblem() != want {
+				t.Errorf("with a limit of %s: got %v, %v, want the problem %q", limit, got, err, want)
+			}
+		})
 	}
 }
