@@ -28,6 +28,9 @@ func labelReader(key, value string) string {
 	if isSwitch && value == "false" {
 		return "" // the label disables the program, so no warning is needed
 	}
+	if limitsUpdates(types.Labels{key: value}) {
+		return "" // skein honors it
+	}
 	for prefix, name := range labelReaders {
 		if strings.HasPrefix(key, prefix) {
 			return name

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -39,6 +40,9 @@ func (c *converter) planUpdates() {
 			c.warnMissingMode(own.at)
 		}
 		if _, active := c.project.Services[s.Name]; active {
+			if own.mode == "" {
+				own.mode = c.modeFromLabels(s, file.mode)
+			}
 			reference := NormalizeImage(s.Image)
 			users[reference] = append(users[reference], imageUser{s, own})
 		}
@@ -50,6 +54,46 @@ func (c *converter) planUpdates() {
 	for _, reference := range sortedKeys(users) {
 		c.addUpdateRule(users[reference], file)
 	}
+	c.warnUpdateCaveats()
+}
+
+// modeFromLabels returns the mode to which Watchtower's labels lower the file's for a service, or "".
+func (c *converter) modeFromLabels(s types.ServiceConfig, file autoupdate.Mode) autoupdate.Mode {
+	limit, label := autoupdate.LabelLimit(s.Labels)
+	if limit == "" || file == "" || file == autoupdate.Off || file == limit {
+		return ""
+	}
+
+	c.warn(c.sources.at("services", s.Name, "labels"),
+		`%s is not updated automatically, because it has Watchtower's label %s; to accept that, set "x-skein: {update: %s}" on the service`, s.Name, label, limit)
+	return limit
+}
+
+// warnUpdateCaveats reports the rules that may bring fewer updates than the file suggests.
+func (c *converter) warnUpdateCaveats() {
+	reported := map[string]bool{}
+	for _, rule := range c.out.Updates {
+		for _, caveat := range rule.Caveats(c.volumePaths(rule.Services)) {
+			if !reported[caveat] {
+				c.warn(rule.At, "%s", caveat)
+			}
+			reported[caveat] = true
+		}
+	}
+}
+
+// volumePaths returns the paths at which services or their images have volumes.
+func (c *converter) volumePaths(services []string) (paths []string) {
+	for _, name := range services {
+		s := c.project.Services[name]
+		for _, volume := range s.Volumes {
+			paths = append(paths, path.Clean(volume.Target))
+		}
+		if image := c.image(s); image != nil {
+			paths = append(paths, image.Volumes...)
+		}
+	}
+	return paths
 }
 
 func (c *converter) warnMissingMode(at string) {
@@ -136,6 +180,7 @@ func (c *converter) addUpdateRecords() {
 	}
 
 	policy := autoupdate.Policy{Trial: c.out.Trial, Services: c.declaredServices()}
+	policy.LabelsApplied = slices.ContainsFunc(c.allServices(), func(s types.ServiceConfig) bool { return limitsUpdates(s.Labels) })
 	for _, rule := range c.out.Updates {
 		rule.Overridden = c.unreadFields(rule.Services)
 		policy.Rules = append(policy.Rules, rule.Rule)
@@ -143,6 +188,11 @@ func (c *converter) addUpdateRecords() {
 	text, _ := json.Marshal(policy) // strings and numbers always encode
 	c.putUpdateRecord(configKind.kind, autoupdate.PolicyKey, string(text))
 	c.addFormulas()
+}
+
+func limitsUpdates(labels types.Labels) bool {
+	limit, _ := autoupdate.LabelLimit(labels)
+	return limit != ""
 }
 
 func (c *converter) putUpdateRecord(kind, key, value string) {

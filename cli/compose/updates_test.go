@@ -43,7 +43,7 @@ func policyOf(t *testing.T, m *Manifest) *autoupdate.Policy {
 func TestUpdateRules(t *testing.T) {
 	t.Parallel()
 	m, _ := (&memoryEnv{t: t}).apply(map[string]string{"Dockerfile": "FROM a", "compose.yaml": `x-skein:
-  update: {mode: auto, window: "sun 01:00-02:00"}
+  update: {mode: auto, window: "mon-fri 01:00-02:00"}
   trial: {settle: 1m}
 services:
   web: {image: app, x-skein: {update: {min_age: 0}}}
@@ -68,9 +68,9 @@ services:
 	}
 
 	want := []string{
-		"app [web worker] auto, sun 01:00-02:00, 0s, 48h0m0s",
-		"db [db] notify, sun 01:00-02:00, 72h0m0s, 6h0m0s",
-		"queue [queue queue-ui] notify, sun 01:00-02:00, 72h0m0s, 6h0m0s",
+		"app [web worker] auto, mon-fri 01:00-02:00, 0s, 48h0m0s",
+		"db [db] notify, mon-fri 01:00-02:00, 72h0m0s, 6h0m0s",
+		"queue [queue queue-ui] notify, mon-fri 01:00-02:00, 72h0m0s, 6h0m0s",
 		"compose.yaml:9: updates of queue are only reported, because queue-ui uses the same image without update: auto",
 		"compose.yaml:11: built gets no updates, because its image is built",
 		"compose.yaml:12: pinned gets no updates, because its image is pinned to a digest",
@@ -80,6 +80,45 @@ services:
 	}
 	if want := (autoupdate.Trial{Settle: time.Minute}); policy.Trial != want || m.Trial != want {
 		t.Errorf("trials have the settings %v and %v, want %v", policy.Trial, m.Trial, want)
+	}
+}
+
+func TestWatchtowerLabelsLimitUpdates(t *testing.T) {
+	t.Parallel()
+	m, _ := (&memoryEnv{t: t}).apply(map[string]string{"compose.yaml": `x-skein: {update: auto}
+services:
+  db: {image: db, labels: [com.centurylinklabs.watchtower.enable=false]}
+  local: {image: local, labels: {com.centurylinklabs.watchtower.no-pull: true}}
+  queue: {image: queue, labels: {com.centurylinklabs.watchtower.monitor-only: "True"}}
+  web: {image: web, labels: [com.centurylinklabs.watchtower.enable=false], x-skein: {update: auto}}
+`}, withBuild("1"))
+
+	policy := policyOf(t, m)
+	var got []string
+	for _, r := range policy.Rules {
+		got = append(got, r.Reference+" "+string(r.Mode))
+	}
+	if want := []string{"queue notify", "web auto"}; !slices.Equal(got, want) || !policy.LabelsApplied {
+		t.Errorf("got the policy %+v, want %q", policy, want)
+	}
+	if text := fmt.Sprint(m.Warnings); strings.Count(text, "is not updated automatically") != 3 || strings.Contains(text, "no effect") {
+		t.Errorf("got the warnings %s", text)
+	}
+}
+
+func TestApplyWarnsOfUpdatesThatNeverCome(t *testing.T) {
+	t.Parallel()
+	m, _ := (&memoryEnv{t: t}).apply(map[string]string{"compose.yaml": `x-skein: {update: {mode: auto, window: "sun 02:00-04:00", min_age: 7d}}
+services:
+  db: {image: "mariadb:11.4.2"}
+  web: {image: wordpress, volumes: ["code:/var/www/html/"]}
+volumes: {code: {}}
+`}, withBuild("1"))
+
+	for _, want := range []string{"11.4.2 is an exact version", "do not update WordPress itself", "up to 14 days"} {
+		if strings.Count(fmt.Sprint(m.Warnings), want) != 1 {
+			t.Errorf("got the warnings %v, want %q once", m.Warnings, want)
+		}
 	}
 }
 

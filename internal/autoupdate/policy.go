@@ -44,6 +44,9 @@ type Policy struct {
 	Trial Trial  `json:"trial,omitzero"`
 	// Services outlives the history of releases, which a backup does not contain. Its keys are app labels.
 	Services map[string]Service `json:"services,omitempty"`
+	// LabelsApplied is set if a service has a LabelLimit, and Rules accounts for it. The converter of 0.6.0
+	// ignores those labels.
+	LabelsApplied bool `json:"labelsApplied,omitempty"`
 }
 
 // A Rule applies to all services that use a reference. Its fields include the defaults.

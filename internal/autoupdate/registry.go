@@ -21,12 +21,13 @@ type Variant struct {
 	Manifest     string // digest
 	Architecture string // as the image declares it; amd64 nodes also run 386 images, for example
 	Config       *skeinv1.ImageConfig
+	Build        Build
 }
 
-// A RetryError is a registry's refusal with a Retry-After header.
+// A RetryError is a temporary failure of a registry.
 type RetryError struct {
 	Err   error
-	After time.Duration
+	After time.Duration // from Retry-After, or 0
 }
 
 func (e *RetryError) Error() string { return e.Err.Error() }

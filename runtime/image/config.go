@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/containerd/platforms"
 	"github.com/opencontainers/go-digest"
@@ -41,6 +42,8 @@ type configuration struct {
 	Config
 	diffs    []digest.Digest // digests of the uncompressed layers, lowest first
 	platform ocispec.Platform
+	version  string // see Variant
+	created  time.Time
 }
 
 // foreignTo reports whether the image declares a platform that does not match.
@@ -90,7 +93,17 @@ func parseConfiguration(data []byte) (*configuration, error) {
 	if dir := img.Config.WorkingDir; dir != "" {
 		c.WorkingDir = path.Clean("/" + dir)
 	}
+	if label := img.Config.Labels[ocispec.AnnotationVersion]; isVersionText(label) {
+		c.version = label
+	}
+	if img.Created != nil {
+		c.created = *img.Created
+	}
 	return c, c.check()
+}
+
+func isVersionText(s string) bool {
+	return len(s) <= 128 && strings.Trim(strings.ToLower(s), "abcdefghijklmnopqrstuvwxyz0123456789.:~_+-") == ""
 }
 
 func (c *Config) check() error {

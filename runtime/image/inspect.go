@@ -36,6 +36,8 @@ type Variant struct {
 	Architecture string // as the image declares it; a node also runs some others than its own
 	Config       Config
 	Healthcheck  *Healthcheck
+	Version      string    // from the OCI label, unless that has other characters than a version
+	Created      time.Time // zero if unknown
 }
 
 // Variant is like Inspect for the nodes of any architecture. The result is zero if the image has
@@ -68,7 +70,10 @@ func (s *Store) inspect(ctx context.Context, desc Descriptor, platform platforms
 		return Variant{}, err
 	}
 	check, err := parseHealthcheck(data)
-	return Variant{Manifest: t.manifest.Digest.String(), Architecture: t.config.platform.Architecture, Config: t.config.Config, Healthcheck: check}, err
+	return Variant{
+		Manifest: t.manifest.Digest.String(), Architecture: t.config.platform.Architecture, Config: t.config.Config, Healthcheck: check,
+		Version: t.config.version, Created: t.config.created,
+	}, err
 }
 
 // parseHealthcheck is separate from parseConfiguration because Pods ignore HEALTHCHECK: a malformed

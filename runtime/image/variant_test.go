@@ -9,6 +9,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -47,5 +48,21 @@ func TestVariant(t *testing.T) {
 		if strings.Contains(fmt.Sprint(got), "script") {
 			t.Errorf("Variant(%s) contains a label: %+v", node, got)
 		}
+	}
+}
+
+func TestVariantHasVersionAndDate(t *testing.T) {
+	t.Parallel()
+	b := newBuilder(t)
+	created := time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC)
+	describe := func(c *ocispec.Image) {
+		c.Created = &created
+		c.Config.Labels = map[string]string{ocispec.AnnotationVersion: "v1.2.3-r0"}
+	}
+	root := Descriptor{Digest: b.image("amd64", gz, describe, hello(t)).Digest.String()}
+
+	got, err := open(t, t.TempDir()).Variant(t.Context(), root, "amd64", builtBlobs{b})
+	if err != nil || got.Version != "v1.2.3-r0" || !got.Created.Equal(created) {
+		t.Errorf("Variant() = %+v, %v", got, err)
 	}
 }

@@ -40,6 +40,14 @@ func (dg *Diagnoser) addUpdates(ctx context.Context, o *Overview) error {
 		h := cmp.Or(o.projects[namespace], &release.History{ObjectMeta: u.ObjectMeta})
 		dg.addResults(o, h, u)
 		dg.addChecks(o, h, u)
+
+		if len(u.Tags) > 0 { // a preview has a policy, but follows no tags
+			caveats, err := updatestatus.Caveats(store, namespace)
+			if err != nil {
+				return err
+			}
+			o.Notes = append(o.Notes, caveats...)
+		}
 	}
 	return nil
 }

@@ -62,3 +62,12 @@ func TestFailingChecksBecomeProblem(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusNotesUpdatesThatNeverCome(t *testing.T) {
+	p, h := startTrial(t)
+	p.MustApply(`{apiVersion: v1, kind: ConfigMap, metadata: {name: compose.updates},
+  data: {policy: '{"rules": [{"reference": "web:1.2.3", "services": ["web"], "mode": "auto", "interval": 1000000000}]}'}}`)
+	p.Put(&release.Updates{ObjectMeta: h.ObjectMeta, Tags: []release.Tag{{Reference: "web:1.2.3"}}})
+
+	wantPhrases(t, overviewOf(t, p.World).Text(), "in project default, updates never bring a newer version of web")
+}

@@ -223,3 +223,62 @@ func TestChangedConfigurationOnlyNotifies(t *testing.T) {
 		w.wantSubmitted()
 	})
 }
+
+func TestTemporaryFailureDoesNotCostTheWindow(t *testing.T) {
+	for name, tt := range map[string]struct {
+		outage, after time.Duration
+		newLeader     bool
+		want          string
+	}{
+		"one failure": {outage: time.Second, want: "Sat 03:00 app2"},
+		"Retry-After": {outage: time.Second, after: 20 * time.Minute, want: "Sat 03:20 app2"},
+		"new leader":  {outage: time.Second, newLeader: true, want: "Sat 03:00 app2"},
+		"long outage": {outage: 90 * time.Minute, want: "Sat 04:35 app2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				w.push(app, "app2")
+				w.follow(shop, eager(app))
+				w.set(func() { w.failure = &autoupdate.RetryError{Err: errors.New("429"), After: tt.after} })
+				w.pass(3*time.Hour + tt.outage)
+				w.set(func() { w.failure = nil })
+				if tt.newLeader {
+					w.changeLeader()
+				}
+
+				w.pass(time.Hour)
+				w.wantSubmitted(tt.want)
+			})
+		})
+	}
+}
+
+func TestMajorVersionIsOnlyReported(t *testing.T) {
+	inWorld(t, func(w *world) {
+		for i, version := range []string{"10.11.8", "11.4.2"} {
+			build := fmt.Sprint("app", i+1)
+			v := variant("amd64", build)
+			v.Build.Env = []string{"MARIADB_VERSION=" + version}
+			w.pushIndex(app, build, v, v)
+		}
+		w.push(db, "db2")
+		reported := eager(db)
+		reported.Mode = autoupdate.Notify
+		w.follow(shop, eager(app), reported)
+
+		// Release 0.6.0 has found no difference.
+		w.stop()
+		s := w.state()
+		s.Tags[0].Available.Differences = nil
+		s.Tags[0].Compared = autoupdate.Hash(digestOf("app1"), []string{"amd64"})
+		w.Put(s)
+		w.startTerm()
+
+		w.pass(6 * time.Hour)
+		w.wantSubmitted()
+		w.wantCandidate(release.CandidateManual, "major version of mariadb from 10.11.8 to 11.4.2")
+		if hint := w.state().Tags[1].Available.Hint; !strings.Contains(hint, "also installs the new app:1") {
+			w.T.Errorf("the hint for the other image is %q", hint)
+		}
+	})
+}

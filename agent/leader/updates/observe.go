@@ -25,6 +25,8 @@ type project struct {
 	users   map[string][]*corev1.PodSpec // by reference
 	state   *release.Updates
 	version uint64 // of state's row
+
+	labelsApplied bool // see autoupdate.Policy
 }
 
 // image returns the Image of a familiar reference, or nil.
@@ -83,6 +85,7 @@ func (p *project) readPolicy() error {
 		return err
 	}
 
+	p.labelsApplied = policy.LabelsApplied
 	for _, rule := range policy.Rules {
 		if err := podspec.ValidImage(rule.Reference); err != nil {
 			return fmt.Errorf("image %.80q: %w", rule.Reference, err)

@@ -140,3 +140,16 @@ func TestUserInstallsAtOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestBadImageDoesNotReturnInAnIndexThatChangesBeforeTheNextCheck(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.follow(shop, eager(app))
+		w.push(app, "app2")
+		w.release(shop, undone(release.VerdictFailed), map[string]string{app: digestOf("app2")})
+		w.pushIndex(app, "app2-attested", variant("amd64", "app2"), variant("arm64", "app2"))
+
+		w.pass(2 * day)
+		w.wantSubmitted()
+		w.wantCandidate(release.CandidateRejected, "release 2")
+	})
+}

@@ -67,6 +67,20 @@ func TestTagThatNeverRestsIsReported(t *testing.T) {
 	})
 }
 
+func TestTagThatMovesBeforeEachWindowIsReported(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := rule(app)
+		r.Window = "sun 02:00-04:00"
+		w.follow(shop, r)
+		for i := range 4 {
+			w.push(app, fmt.Sprint("saturday", i))
+			w.pass(7 * day)
+		}
+		w.wantSubmitted()
+		w.wantCandidate(release.CandidateRestless, "keeps moving")
+	})
+}
+
 func TestImagesThatAppearTogetherAreOneRelease(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.push(app, "app2") // old enough one night before the other
@@ -85,6 +99,12 @@ func TestUpdateWaitsUntilAnObstacleIsRemoved(t *testing.T) {
 		"only stopped services": {release.CandidateWaiting, func(w *world) func() {
 			d := deployment(shop, app, digestOf("app1"))
 			d.Spec.Replicas = new(int32(0))
+			w.Put(d)
+			return func() { w.Put(deployment(shop, app, digestOf("app1"))) }
+		}},
+		"watchtower.enable=false": {release.CandidateManual, func(w *world) func() {
+			d := deployment(shop, app, digestOf("app1"))
+			d.Spec.Template.Labels = map[string]string{"com.centurylinklabs.watchtower.enable": "false"}
 			w.Put(d)
 			return func() { w.Put(deployment(shop, app, digestOf("app1"))) }
 		}},

@@ -28,11 +28,12 @@ type worker struct {
 	namespace string
 	start     time.Time
 	checked   map[string]time.Time // by reference; the stored times can be older
+	failures  map[string]int       // see plan.Input
 	last      attempt
 }
 
 func (c *Controller) newWorker(namespace string) *worker {
-	return &worker{Controller: c, namespace: namespace, start: c.now(), checked: map[string]time.Time{}}
+	return &worker{Controller: c, namespace: namespace, start: c.now(), checked: map[string]time.Time{}, failures: map[string]int{}}
 }
 
 func (w *worker) run(ctx context.Context) {
@@ -74,6 +75,7 @@ func (w *worker) sync(ctx context.Context) (time.Duration, error) {
 	}
 
 	w.recallChecks(p)
+	w.recallFailures(p)
 	actions := plan.Next(&p.Input, p.state)
 	if err := w.save(ctx, p); err != nil {
 		return 0, err
@@ -109,6 +111,20 @@ func (w *worker) recallChecks(p *project) {
 	}
 }
 
+// recallFailures adds the counts of temporary failures. An error from an earlier leader counts as one.
+func (w *worker) recallFailures(p *project) {
+	p.Failures = map[string]int{}
+	for i := range p.state.Tags {
+		t := &p.state.Tags[i]
+		count, known := w.failures[t.Reference]
+		if !known && t.Error != "" {
+			count = 1
+		}
+		p.Failures[t.Reference] = count
+	}
+	w.failures = p.Failures
+}
+
 // firstCheck returns the reference to check next, if any, and the delay until then. An earlier leader
 // may have checked it without a write, just before this term.
 func (w *worker) firstCheck(p *project, references []string) (first string, wait time.Duration) {
@@ -135,6 +151,12 @@ func (w *worker) check(ctx context.Context, p *project, reference string) error 
 		return context.Cause(ctx)
 	}
 	result.Err = err
+	var temporary *autoupdate.RetryError
+	if errors.As(err, &temporary) {
+		w.failures[reference]++
+	} else {
+		w.failures[reference] = 0
+	}
 
 	p.Now = w.now()
 	plan.Record(&p.Input, t, result)
@@ -168,5 +190,27 @@ func (w *worker) query(ctx context.Context, p *project, t *release.Tag) (result 
 		return result, errors.New("the running image supports the architecture of no node")
 	}
 	result.Next, err = w.registry.Variants(ctx, q, result.Digest)
+	if err != nil {
+		return result, err
+	}
+	result.Rejected, err = w.readRejected(ctx, q, t)
 	return result, err
+}
+
+// readRejected returns plan.Check.Rejected. It omits the images that no longer exist.
+func (w *worker) readRejected(ctx context.Context, q autoupdate.Query, t *release.Tag) (map[string]autoupdate.Variants, error) {
+	images := map[string]autoupdate.Variants{}
+	for _, rejection := range t.Rejected {
+		if rejection.Content != "" {
+			continue
+		}
+
+		variants, err := w.registry.Variants(ctx, q, rejection.Digest)
+		var temporary *autoupdate.RetryError
+		if errors.As(err, &temporary) {
+			return nil, err
+		}
+		images[rejection.Digest] = variants
+	}
+	return images, nil
 }

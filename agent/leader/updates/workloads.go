@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/autoupdate"
 )
 
 // workloadRows returns a project's services, followed by its tasks.
@@ -66,6 +67,9 @@ func (c *Controller) observeWorkloads(p *project, rows []*state.Row) error {
 				continue
 			}
 			p.users[reference] = append(p.users[reference], template.Spec)
+			if _, label := autoupdate.LabelLimit(template.Meta.Labels); label != "" && !p.labelsApplied {
+				image.OptOut = label
+			}
 			if isTask && len(image.Digests) > 0 {
 				continue
 			}

@@ -42,7 +42,10 @@ func (i *Images) Variants(ctx context.Context, q autoupdate.Query, digest string
 		case err != nil:
 			return nil, withRetryAfter(err)
 		case v.Manifest != "":
-			variants[architecture] = autoupdate.Variant{Manifest: v.Manifest, Architecture: v.Architecture, Config: configMessage(v.Config, v.Healthcheck)}
+			variants[architecture] = autoupdate.Variant{
+				Manifest: v.Manifest, Architecture: v.Architecture, Config: configMessage(v.Config, v.Healthcheck),
+				Build: autoupdate.Build{Env: v.Config.Env, Label: v.Version, Created: v.Created},
+			}
 		}
 	}
 
@@ -62,7 +65,10 @@ func (i *Images) openQuery(ctx context.Context, q autoupdate.Query) (Repository,
 
 func withRetryAfter(err error) error {
 	var registryErr *registry.Error
-	if errors.As(err, &registryErr) && registryErr.After > 0 {
+	if !errors.As(err, &registryErr) {
+		return err
+	}
+	if registryErr.Unreachable() || registryErr.After > 0 {
 		return &autoupdate.RetryError{Err: err, After: registryErr.After}
 	}
 	return err

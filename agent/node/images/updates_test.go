@@ -40,7 +40,9 @@ func TestLatest(t *testing.T) {
 					w.WriteHeader(http.StatusUnauthorized)
 					return
 				}
-				if requests.Add(1) > 1 || r.Method != http.MethodHead {
+				isFirstHead := requests.Add(1) == 1 && r.Method == http.MethodHead
+				confirmsRefusal := tt.status == http.StatusNotFound && r.Method == http.MethodGet
+				if !isFirstHead && !confirmsRefusal {
 					t.Errorf("unexpected request: %s %s", r.Method, r.URL)
 				}
 

@@ -19,6 +19,16 @@ const (
 	// maxRetryAfter limits how long a registry can suspend the checks.
 	maxRetryAfter  = 24 * time.Hour
 	maxDifferences = 12
+
+	// The delay after a temporary failure starts at firstRetry, and doubles up to the rule's interval. It
+	// stays at maxDueRetry while an update is due.
+	firstRetry   = 15 * time.Second
+	maxDueRetry  = 10 * time.Minute
+	maxDoublings = 16
+
+	// comparisonRules increases when compare holds back more images, so that stored candidates are
+	// compared again.
+	comparisonRules = 2
 )
 
 func (p *planner) planChecks() {
@@ -39,7 +49,7 @@ func (p *planner) planChecks() {
 }
 
 func (p *planner) nextCheck(t followed) time.Time {
-	due := t.Checked.Add(t.image.Interval)
+	due := t.Checked.Add(p.checkDelay(t))
 	needsComparison := t.Error == "" && !p.isCompared(t.Tag)
 	if needsComparison || p.needsConfirmation(t) || t.Checked.Sub(p.Now) > maxSkew {
 		due = p.Now
@@ -52,6 +62,20 @@ func (p *planner) nextCheck(t followed) time.Time {
 		}
 	}
 	return due
+}
+
+// checkDelay returns the time between a tag's last check and its next one.
+func (p *planner) checkDelay(t followed) time.Duration {
+	failures := p.Failures[t.Reference]
+	if t.Error == "" || failures == 0 {
+		return t.image.Interval
+	}
+
+	delay := min(firstRetry<<min(failures-1, maxDoublings), t.image.Interval)
+	if c := t.Available; c != nil && !c.InstallAt.IsZero() && !c.InstallAt.After(p.Now) {
+		return min(delay, maxDueRetry)
+	}
+	return delay
 }
 
 // needsConfirmation reports whether an image is due, but may have been withdrawn since the last check.
@@ -71,7 +95,9 @@ func registryOf(reference string) string {
 }
 
 // basis returns Tag.Compared for a comparison with a digest.
-func (in *Input) basis(running string) string { return autoupdate.Hash(running, in.Architectures) }
+func (in *Input) basis(running string) string {
+	return autoupdate.Hash(running, in.Architectures, comparisonRules)
+}
 
 func (in *Input) isCompared(t *release.Tag) bool { return t.Compared == in.basis(t.Running) }
 
@@ -84,7 +110,8 @@ func NeedsVariants(in *Input, t *release.Tag, digest string) bool {
 // A Check is a registry's response for one tag.
 type Check struct {
 	Digest        string
-	Running, Next autoupdate.Variants // see NeedsVariants
+	Running, Next autoupdate.Variants            // see NeedsVariants
+	Rejected      map[string]autoupdate.Variants // by digest, for the Rejections without Content
 	Err           error
 }
 
@@ -97,7 +124,7 @@ func Record(in *Input, t *release.Tag, check Check) {
 	}
 
 	var retry *autoupdate.RetryError
-	if errors.As(check.Err, &retry) {
+	if errors.As(check.Err, &retry) && retry.After > 0 {
 		t.NotBefore = in.Now.Add(min(retry.After, maxRetryAfter))
 	}
 	if check.Err != nil {
@@ -109,7 +136,8 @@ func Record(in *Input, t *release.Tag, check Check) {
 	case check.Digest == t.Running:
 		t.Available = nil
 	case NeedsVariants(in, t, check.Digest):
-		next := compare(check)
+		identifyRejected(t, check)
+		next := compare(t.Reference, check)
 		in.setAge(t, next)
 		t.Available = next
 	}
@@ -119,15 +147,31 @@ func Record(in *Input, t *release.Tag, check Check) {
 	t.Compared = in.basis(t.Running)
 }
 
-// compare returns the candidate that a check has found, or nil if no node would run anything new.
-func compare(check Check) *release.Candidate {
-	c := &release.Candidate{Digest: check.Digest}
+// identifyRejected completes the Rejections of images that a user has installed before any check found them.
+func identifyRejected(t *release.Tag, check Check) {
+	for i := range t.Rejected {
+		if variants := check.Rejected[t.Rejected[i].Digest]; len(variants) > 0 {
+			t.Rejected[i].Content = contentOf(variants, supported(check.Running))
+		}
+	}
+}
+
+// contentOf returns Candidate.Content for an image.
+func contentOf(image autoupdate.Variants, architectures []string) string {
 	var manifests []string
+	for _, architecture := range architectures {
+		manifests = append(manifests, image[architecture].Manifest)
+	}
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(manifests, ","))))
+}
+
+// compare returns the candidate that a check has found, or nil if no node would run anything new.
+func compare(reference string, check Check) *release.Candidate {
+	c := &release.Candidate{Digest: check.Digest}
 	changed := false
 	for _, architecture := range supported(check.Running) {
 		running := check.Running[architecture]
 		next, exists := check.Next[architecture]
-		manifests = append(manifests, next.Manifest)
 		changed = changed || next.Manifest != running.Manifest
 
 		fits := next.Architecture == architecture || next.Architecture == running.Architecture
@@ -139,6 +183,7 @@ func compare(check Check) *release.Candidate {
 		for _, name := range new(autoupdate.Rule).Differences(running.Config, next.Config) {
 			c.Differences = append(c.Differences, Clean(fmt.Sprintf("%.40s", name)))
 		}
+		c.Differences = append(c.Differences, autoupdate.VersionChanges(reference, running.Build, next.Build)...)
 	}
 	if !changed {
 		return nil
@@ -147,7 +192,7 @@ func compare(check Check) *release.Candidate {
 	slices.Sort(c.Differences)
 	c.Differences = slices.Compact(c.Differences)
 	c.Differences = c.Differences[:min(len(c.Differences), maxDifferences)]
-	c.Content = fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(manifests, ","))))
+	c.Content = contentOf(check.Next, supported(check.Running))
 	return c
 }
 

@@ -24,6 +24,7 @@ type Input struct {
 	Architectures []string        // of the nodes, sorted
 	NodesChanged  time.Time       // when a node last failed or returned
 	Pulled        map[string]bool // the digests that the nodes report
+	Failures      map[string]int  // consecutive temporary failures of checks, by reference
 	Maintenance   string          // other work that an update must wait for, as a noun phrase
 }
 
@@ -34,6 +35,7 @@ type Image struct {
 	Digests []string           // that its workloads run; they differ after a release that ended halfway
 	Stopped bool               // only stopped services use it
 	Pushed  bool               // it does not come from a registry
+	OptOut  string             // a label against updates that Rule does not account for
 }
 
 // Actions is what the controller does next.

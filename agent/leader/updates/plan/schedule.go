@@ -59,13 +59,11 @@ func (p *planner) schedule() {
 
 		c.InstallAt = time.Time{}
 		obstacle := p.obstacle(t)
-		obstacle.applyTo(c)
+		p.withSideEffects(obstacle, t).applyTo(c)
 		if obstacle.state == "" {
 			eligible = append(eligible, t)
-		}
-		if !t.oldEnough().After(p.Now) {
-			c.Replaced = 0
-			c.MovingSince = time.Time{}
+		} else if !t.oldEnough().After(p.Now) {
+			t.forgetMoves()
 		}
 	}
 	if len(eligible) == 0 {
@@ -76,8 +74,43 @@ func (p *planner) schedule() {
 	p.setTimes(eligible)
 	p.selectNext(eligible)
 	for _, t := range eligible {
+		if !t.Available.InstallAt.After(p.Now) {
+			t.forgetMoves()
+		}
 		p.explain(t).applyTo(t.Available)
 	}
+}
+
+// forgetMoves is called once the moves of a tag no longer delay its candidate.
+func (t followed) forgetMoves() {
+	t.Available.Replaced = 0
+	t.Available.MovingSince = time.Time{}
+}
+
+// isRestless reports whether a tag has moved so often that a window has passed without an update.
+func (t followed) isRestless(now time.Time) bool {
+	c := t.Available
+	if c.Replaced < restlessImages || c.FirstSeen.Sub(c.MovingSince) < 2*t.image.MinAge {
+		return false
+	}
+	_, closes := t.image.Hours.Next(c.MovingSince.Add(t.image.MinAge))
+	return closes.Before(now)
+}
+
+// withSideEffects extends a hint to pull, which moves every tag of the project, by the other images that
+// are held back for the sake of the data.
+func (p *planner) withSideEffects(d decision, t followed) decision {
+	pulls := d.state == release.CandidateManual || d.state == release.CandidateRejected
+	if !pulls {
+		return d
+	}
+
+	for _, other := range p.tags {
+		if other.Tag != t.Tag && other.Available != nil && len(other.differences()) > 0 {
+			d.hint += fmt.Sprintf("; that also installs the new %s, which changes %s", other.Reference, strings.Join(other.differences(), ", "))
+		}
+	}
+	return d
 }
 
 // obstacle returns why no installation of a candidate can be planned, or the zero value.
@@ -98,6 +131,8 @@ func (p *planner) obstacle(t followed) decision {
 		return incompatible(differences)
 	case t.image.Mode != autoupdate.Auto:
 		return decision{release.CandidateManual, `the update mode is "notify"`, installHint}
+	case t.image.OptOut != "":
+		return decision{release.CandidateManual, "its service has the label " + t.image.OptOut, installHint}
 	case p.state.Untriable:
 		return decision{
 			release.CandidateManual, "the project cannot be tried, because its current version also fails without outside traffic",
@@ -118,7 +153,11 @@ func (t followed) incomplete() decision {
 }
 
 func incompatible(differences []string) decision {
-	return decision{release.CandidateManual, "it changes " + strings.Join(differences, ", "), "read its release notes first; " + installHint}
+	hint := "read its release notes first; " + installHint
+	if slices.Contains(differences, autoupdate.Collations) {
+		hint = "follow a tag that names the current Debian release, or " + hint + ", and then REINDEX each database"
+	}
+	return decision{release.CandidateManual, "it changes " + strings.Join(differences, ", "), hint}
 }
 
 func (t followed) differences() []string {
@@ -216,10 +255,13 @@ func (p *planner) explain(t followed) decision {
 		return scheduled("it waits for " + p.Maintenance)
 	case due:
 		return scheduled("it waits for the registry to confirm the project's new images")
+	case t.isRestless(p.Now):
+		return decision{
+			release.CandidateRestless, "the tag keeps moving before an image is old enough in an update window",
+			"lower min_age, add days to the window, or follow a tag that changes less often",
+		}
 	case !t.oldEnough().After(p.Now):
 		return scheduled("it waits for the update window")
-	case c.Replaced >= restlessImages && c.FirstSeen.Sub(c.MovingSince) >= 2*t.image.MinAge:
-		return decision{release.CandidateRestless, "the tag keeps moving before an image is old enough", "lower min_age, or follow a tag that changes less often"}
 	}
 	return scheduled("it has not reached the minimum age")
 }
