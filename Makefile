@@ -146,7 +146,7 @@ RACE := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(TEST) -race
 # Since Debian 13, promtool has a package of its own, and xfsprogs has a timer.
 .PHONY: test-deps
 test-deps: root deps demo-deps ## Install or unpack the Debian packages that the tests need
-	@$(INSTALL) age btrfs-progs busybox-static git iproute2 iptables openssl util-linux
+	@$(INSTALL) age btrfs-progs busybox-static git iproute2 iptables openssl tini util-linux
 	@$(UNPACK) knot nftables openssh-client openssh-server procps 'promtool|prometheus' xfsprogs
 
 # The tests cannot download modules, because they run without a route to the outside.

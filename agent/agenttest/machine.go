@@ -335,12 +335,16 @@ func (d *driver) Start(ctx context.Context, spec container.Spec) error {
 const startTime = 25 * time.Millisecond
 
 func (d *driver) Stop(ctx context.Context, id container.ID, grace time.Duration) error {
+	return d.StopExtended(ctx, id, grace, 0)
+}
+
+func (d *driver) StopExtended(ctx context.Context, id container.ID, grace, extension time.Duration) error {
 	if err := d.proc.enter(); err != nil {
 		return err
 	}
 	d.proc.machine.cluster.checkStopAllowed(d.proc.machine, id)
 	d.proc.machine.cluster.checkGracePeriod(d.proc, id, grace)
-	return d.Driver.Stop(ctx, id, grace)
+	return d.Driver.StopExtended(ctx, id, grace, extension)
 }
 
 func (d *driver) Remove(ctx context.Context, id container.ID) error {

@@ -311,6 +311,10 @@ type Driver interface {
 	// Stop sends the stop signal, sends SIGKILL to all of the container's processes after grace,
 	// and waits for the container to exit. It does nothing if the container has already exited.
 	Stop(ctx context.Context, id ID, grace time.Duration) error
+	// StopExtended is like Stop for a container that may have data to save. If its first process does
+	// not handle the stop signal, the signal goes to the descendants that do. Once a process has
+	// handled the signal, SIGKILL is delayed by up to extension while the container keeps writing.
+	StopExtended(ctx context.Context, id ID, grace, extension time.Duration) error
 	// Resize changes the CPU and memory of a running container. It returns ErrMemoryInUse, and changes
 	// nothing, if the container would be killed for exceeding the new memory limit.
 	Resize(ctx context.Context, id ID, to Allocation) error

@@ -89,8 +89,6 @@ func readDisposition(pid int, sig syscall.Signal) disposition {
 
 // inMask reports whether a signal mask in the text of /proc/PID/status contains sig.
 func inMask(status, name string, sig syscall.Signal) bool {
-	_, rest, _ := strings.Cut(status, "\n"+name+":\t")
-	text, _, _ := strings.Cut(rest, "\n")
-	mask, err := strconv.ParseUint(text, 16, 64)
+	mask, err := strconv.ParseUint(statusField(status, name), 16, 64)
 	return err == nil && mask>>(sig-1)&1 == 1
 }

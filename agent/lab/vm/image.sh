@@ -17,7 +17,7 @@ kernel=linux-image-cloud-amd64
 if [[ $system == recent && $VERSION_CODENAME == bookworm ]]; then
 	kernel=linux-image-6.12-cloud-amd64
 fi
-packages=systemd-sysv,udev,kmod,iproute2,nftables,iptables,netbase,procps,e2fsprogs,xfsprogs,busybox-static,$kernel,initramfs-tools
+packages=systemd-sysv,udev,kmod,iproute2,nftables,iptables,netbase,procps,e2fsprogs,xfsprogs,busybox-static,tini,$kernel,initramfs-tools
 masked='getty@tty1.service serial-getty@ttyS0.service serial-getty@ttyS1.service apt-daily.timer apt-daily-upgrade.timer e2scrub_all.timer dpkg-db-backup.timer'
 if [[ $system == crowded ]]; then
 	packages+=,dbus,apparmor,apparmor-profiles,needrestart,network-manager,systemd-oomd,udisks2,multipath-tools

@@ -30,6 +30,7 @@ type Process struct {
 	IgnoresSIGTERM bool          // ignores SIGTERM
 	TermTime       time.Duration // time from SIGTERM until the process exits with TermCode
 	TermCode       int
+	TermWrites     bool                // it keeps writing during TermTime
 	Output         []container.LogLine // written at start; the Driver sets Time
 	Message        string              // termination message, used if the Spec has a MessagePath
 	Usage          container.Usage
@@ -298,6 +299,18 @@ func (d *Driver) Stop(ctx context.Context, id container.ID, grace time.Duration)
 		case <-changed:
 		}
 	}
+}
+
+// StopExtended is like Stop, but adds extension for a process with TermWrites.
+func (d *Driver) StopExtended(ctx context.Context, id container.ID, grace, extension time.Duration) error {
+	d.mu.Lock()
+	b := d.instances[id]
+	d.mu.Unlock()
+
+	if b != nil && b.proc.TermWrites && grace > 0 {
+		grace += extension
+	}
+	return d.Stop(ctx, id, grace)
 }
 
 func (d *Driver) hasExited(b *instance) bool {
