@@ -88,6 +88,8 @@ func (l *Lab) createToken(ctx context.Context, role string, watch ...*launch) (*
 		return nil, ctx.Err()
 	case done && lastErr == nil && res != nil:
 		return res, nil
+	case len(watch) > 0 && !l.responds(ctx, watch[0].node):
+		return nil, l.startError(ctx, watch[0])
 	case lastErr == nil:
 		lastErr = errors.New("no node has joined the cluster")
 	}

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/internal/atomicfile"
 	"github.com/skein-dev/skein/runtime/shim"
 )
@@ -167,8 +168,11 @@ func (l *Lab) mountImage(image string, size int64) error {
 // it holds the lab's lock.
 func (l *Lab) removeStorage() error {
 	// Agents record each mount above their data directory, and later agents would wait for it.
-	if err := os.RemoveAll(filepath.Join(rootDir, ".skein-mount-"+l.Name)); err != nil {
-		return err
+	// Those of release 0.6.0 and earlier also record /run.
+	for dir := filepath.Join(rootDir, l.Name); dir != "/"; dir = filepath.Dir(dir) {
+		if err := bootstrap.ForgetMount(dir); err != nil {
+			return err
+		}
 	}
 
 	if l.hasStorage() {

@@ -41,13 +41,17 @@ func mountMarker(dir string) string {
 	return filepath.Join(filepath.Dir(dir), ".skein-mount-"+filepath.Base(dir))
 }
 
-// path returns the data directory and its parents, except the root.
+// runDir is never a data disk, whichever file system it has. Labs keep their nodes below it, and a
+// marker for one lab's private /run would stop all others.
+const runDir = "/run"
+
+// path returns the data directory and its parents, except the root and runDir.
 func (m DataMounts) path() (dirs []string) {
 	abs, err := filepath.Abs(m.dataDir)
 	if err != nil {
 		return nil // the agent reports this when it opens the directory
 	}
-	for dir := resolveLinks(abs, maxLinks); dir != "/"; dir = filepath.Dir(dir) {
+	for dir := resolveLinks(abs, maxLinks); dir != "/" && dir != runDir; dir = filepath.Dir(dir) {
 		dirs = append(dirs, dir)
 	}
 	return dirs
@@ -90,11 +94,17 @@ func (m DataMounts) Record() error {
 func (m DataMounts) Forget() error {
 	var errs []error
 	for _, dir := range m.path() {
-		if _, err := os.Lstat(mountMarker(dir)); !errors.Is(err, fs.ErrNotExist) {
-			errs = append(errs, os.Remove(mountMarker(dir)))
-		}
+		errs = append(errs, ForgetMount(dir))
 	}
 	return errors.Join(errs...)
+}
+
+// ForgetMount deletes the marker of one mount point, if it has any.
+func ForgetMount(dir string) error {
+	if _, err := os.Lstat(mountMarker(dir)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return os.Remove(mountMarker(dir))
 }
 
 // Check returns an error if a recorded disk is not mounted.

@@ -105,3 +105,10 @@ func TestOtherDisksAreNotRequired(t *testing.T) {
 		t.Errorf("Check = %v for a data directory that is not on the disk", err)
 	}
 }
+
+func TestRunIsNoDataDisk(t *testing.T) {
+	got := strings.Join(NewDataMounts("/run/no-such-lab/n1").path(), " ")
+	if want := "/run/no-such-lab/n1 /run/no-such-lab"; got != want {
+		t.Errorf("the possible mount points are %q, want %q", got, want)
+	}
+}
