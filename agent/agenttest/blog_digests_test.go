@@ -167,7 +167,7 @@ func TestApplyReportsATrial(t *testing.T) {
 		b.override = "x-skein: {trial: {settle: 1s}}"
 		b.expectExit(b.launchApply(b.ci, "2", "--trial", "--dry-run"), 0, "Trial:")
 		b.expectExit(b.launchApply(b.ci, "2"+flawMark+shopWeb, "--trial"), exitRolledBack, "last log lines of web:\n  ", "no acknowledged write was lost")
-		b.expectExit(b.launchApply(b.ci, "2", "--trial"), 0, "project blog: stopping the services", "the trial passed; requests waited for up to")
+		b.expectExit(b.launchApply(b.ci, "2", "--trial"), 0, "project blog: stopping the services", "the trial passed; the project was paused for")
 		b.expectVersion("2")
 	})
 }

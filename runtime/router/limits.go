@@ -1,6 +1,10 @@
 package router
 
-import "time"
+import (
+	"time"
+
+	"github.com/skein-dev/skein/internal/route"
+)
 
 // Limits on clients. docs/reference/ingress.md lists those that a user can run into.
 const (
@@ -61,7 +65,7 @@ const (
 
 // Limits on requests that wait for a Wakeable or Held backend.
 const (
-	wakeTimeout          = 2 * time.Minute
+	wakeTimeout          = route.HoldTimeout
 	maxWaitingPerBackend = 1000
 	maxWaiting           = 10_000
 	// listenTimeout is how long a woken Pod without a readiness probe may take to open its port.

@@ -22,7 +22,7 @@ type trialCut struct {
 var trialCuts = []trialCut{
 	{name: "stopping", behavior: "good", status: "stopping the services", unsaved: true},
 	{name: "migrating", behavior: "good", status: "waiting for service migrate"},
-	{name: "settling", behavior: "good", status: "all checks pass"},
+	{name: "settling", behavior: "good", status: "the new version has started"},
 	{name: "undoing", behavior: "answers-500", status: "returning to the earlier code and data"},
 	{name: "recovering", behavior: "answers-500", status: `waiting for service web \(the front page`},
 }

@@ -137,7 +137,7 @@ func (r *trialRunner) reasonToAbort(h *history) *release.Problem {
 		return halt // a write was refused, or another command has interfered
 	case t.In(release.TrialPreparing):
 	case t.Term != r.termID():
-		reason = "the leader changed during the trial"
+		reason = r.describeNewTerm()
 	case r.disturbance != "":
 		reason = r.disturbance
 	case t.In(release.TrialStarting) && r.hasWayBack(h):
@@ -147,6 +147,15 @@ func (r *trialRunner) reasonToAbort(h *history) *release.Problem {
 		return nil
 	}
 	return &release.Problem{Cause: release.CauseInterrupted, Message: clip(reason)}
+}
+
+// describeNewTerm returns why another term has begun since the trial paused the project.
+func (r *trialRunner) describeNewTerm() string {
+	nodes := r.term.Store.List(object.KindNode, "", "")
+	if len(nodes) == 1 {
+		return "node " + nodes[0].Key.Name + " or its agent restarted during the trial"
+	}
+	return "the cluster lost its leader during the trial"
 }
 
 // watchNodes notices when a node that has run one of the project's Pods fails or reboots.

@@ -212,6 +212,10 @@ func shownWait(t *release.Trial, seen judge.Observation, result judge.Result) st
 	switch {
 	case result.Verdict != "":
 		return t.Waiting
+	case result.Left > 0 && t.Undecided():
+		return "the new version has started; " + result.Reason
+	case result.Left > 0:
+		return "the earlier version has started again; " + result.Reason
 	case judge.AllUp(seen.Services), seen.Elapsed >= detailDelay:
 		return clip(result.Reason)
 	case result.Service != "":

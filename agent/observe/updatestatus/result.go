@@ -1,12 +1,12 @@
 package updatestatus
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/route"
 )
 
 // A Result is how a trial or an automatic update has ended.
@@ -69,7 +69,7 @@ func trialResult(h *release.History) Result {
 
 	pause := ""
 	if d := Pause(t); d > 0 {
-		pause = fmt.Sprintf("the project was paused for %v", d.Round(time.Second))
+		pause = route.DescribePause(d.Round(time.Second))
 	}
 	clauses := []string{t.Summary(), newImages(h, h.Numbered(t.Number)), pause}
 	result.describe(h, t.Undone, t.Problem, append(clauses, t.Warnings...)...)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/route"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -78,7 +79,7 @@ func (w *watcher) describePause() string {
 	if paused == 0 {
 		return ""
 	}
-	return "; requests waited for up to " + paused.Round(100*time.Millisecond).String()
+	return "; " + route.DescribePause(paused.Round(100*time.Millisecond))
 }
 
 // PrintTrialLog prints the last log lines of the service that has failed its trial, if there are any.

@@ -131,7 +131,7 @@ func (j *Judge) Observe(o Observation) Result {
 
 	left := j.rules.Settle - j.passing.read(o.Elapsed)
 	if left > 0 {
-		return Result{Reason: "all checks pass; watching for " + j.rules.Settle.String(), Left: left}
+		return Result{Reason: "watching it for " + j.rules.Settle.String(), Left: left}
 	}
 	return Result{Verdict: release.VerdictPassed}
 }
