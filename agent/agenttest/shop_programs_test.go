@@ -86,6 +86,11 @@ func (s *shop) serve(i *instance) containertest.Process {
 	}
 
 	p := containertest.Process{Runs: containertest.Forever, TermTime: 50 * time.Millisecond}
+	if i.service == shopDB && s.nextSaveTime > 0 {
+		p.TermTime = s.nextSaveTime
+		p.TermWrites = true
+		s.nextSaveTime = 0
+	}
 	if broken && s.crashes {
 		p.Runs = 200 * time.Millisecond
 		p.Code = 1

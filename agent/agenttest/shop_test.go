@@ -85,6 +85,8 @@ type shop struct {
 	story     []string
 	// alsoBreaks, if set, makes a starting container fail without a flaw in its version.
 	alsoBreaks func(*instance) bool
+	// nextSaveTime, if set, is how long the next container of the database writes after its stop signal.
+	nextSaveTime time.Duration
 }
 
 // inShop deploys the shop to a new cluster, and then calls history. One seed in four has three

@@ -53,3 +53,12 @@ func (l *Leader) CancelRelease(ctx context.Context, user, namespace, id string) 
 	}
 	return r.releases.Cancel(ctx, user, namespace, id)
 }
+
+// RecordKills calls [releases.Controller.RecordKills].
+func (l *Leader) RecordKills(ctx context.Context, namespace string, services []string) error {
+	r := l.active()
+	if r == nil {
+		return consensus.ErrNotLeader
+	}
+	return r.releases.RecordKills(ctx, namespace, services)
+}

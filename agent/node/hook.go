@@ -81,11 +81,12 @@ const minGracePeriod = 2 * time.Second
 
 // stopContainer runs the container's preStop hook within the grace period, then sends the stop
 // signal and waits for the rest of the period.
-func (w *podWorker) stopContainer(ctx context.Context, pod *corev1.Pod, id container.ID, grace time.Duration) error {
+func (w *podWorker) stopContainer(ctx context.Context, pod *corev1.Pod, id container.ID, limit stopLimit) error {
 	w.stops.Add(1)
 	defer w.stops.Add(-1)
 
-	deadline := time.Now().Add(grace)
+	deadline := limit.deadline
+	grace := max(time.Until(deadline), 0)
 	_, hookRan := w.preStopDone.Load(id) // true if the grace period was shortened after the hook ran
 	if c := containerspec.ContainerNamed(pod, id.Name); c != nil && grace > 0 && !hookRan && c.Lifecycle != nil && c.Lifecycle.PreStop != nil {
 		t := w.target(pod, c, id)
@@ -103,6 +104,10 @@ func (w *podWorker) stopContainer(ctx context.Context, pod *corev1.Pod, id conta
 		}
 		w.preStopDone.Store(id, true)
 		grace = max(time.Until(deadline), minGracePeriod)
+	}
+
+	if limit.extended && hasData(pod, id.Name) {
+		return w.node.cfg.Driver.StopExtended(ctx, id, grace, limit.extension)
 	}
 	return w.node.cfg.Driver.Stop(ctx, id, grace)
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/core"
 )
 
 var errMirrorHold = errors.New("the node's mirror process is being replaced")
@@ -95,7 +97,7 @@ func (w *podWorker) stopForMirrorHold(ctx context.Context, pod *corev1.Pod) erro
 		return nil
 	}
 
-	// With this limit, interrupt shortens neither the wait for the traffic nor the grace period.
-	limit := time.Now().Add(4*maxReleaseTime + 2*terminationGrace(pod))
+	// With this limit, interrupt shortens neither the wait for the traffic nor the stop.
+	limit := time.Now().Add(4*maxReleaseTime + 2*terminationGrace(pod) + core.StopExtension)
 	return w.interrupt(ctx, pod, limit, errMirrorHold.Error())
 }

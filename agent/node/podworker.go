@@ -52,6 +52,7 @@ type podWorker struct {
 	pullSecretsDeadline time.Time     // when to stop waiting for pull Secrets; zero if none is missing
 	gracePeriod         time.Duration // grace period of a terminating Pod
 	stopDeadline        time.Time     // end of the grace period
+	killed              []string      // its containers with data that did not stop in time
 
 	released     bool              // the Pod receives no new connections
 	hasSandbox   bool              // the sandbox existed at the last sync
@@ -160,7 +161,7 @@ func (w *podWorker) sync(ctx context.Context) (next time.Time, done bool, err er
 		if !synced || w.node.stateIsStale(w.uid) {
 			return time.Now().Add(time.Second), false, nil
 		}
-		if err := w.clean(ctx, w.orphanDeadline); err != nil {
+		if err := w.clean(ctx, w.orphanLimit); err != nil {
 			return next, false, err
 		}
 		w.node.reports.Forget(w.uid)

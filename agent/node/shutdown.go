@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/node/shutdown"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -165,5 +166,8 @@ func (w *podWorker) interrupt(ctx context.Context, pod *corev1.Pod, limit time.T
 	if err := w.node.interruptions.add(w.uid, statuses); err != nil { // a full disk must not prevent a clean stop
 		w.log.Warn("cannot record that containers were interrupted", "err", err)
 	}
-	return w.stopAll(ctx, pod, statuses, time.Now().Add(grace()))
+
+	stop := stopWithin(grace())
+	extension := min(core.StopExtension, limit.Sub(stop.deadline))
+	return w.stopAll(ctx, pod, statuses, stop.extend(extension))
 }

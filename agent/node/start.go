@@ -201,7 +201,7 @@ func (w *podWorker) restart(ctx context.Context, pod *corev1.Pod, m containerspe
 		why = "failed its postStart hook"
 	}
 	w.event(pod, corev1.EventTypeNormal, "Killing", "container "+c.Name+" "+why+" and will be stopped")
-	return outcome{container: c.Name, err: w.stopContainer(ctx, pod, id, grace)}
+	return outcome{container: c.Name, err: w.stopContainer(ctx, pod, id, stopWithin(grace))}
 }
 
 // start starts one attempt. Failures are reported in the Pod's status.

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/internal/notify"
 	"github.com/skein-dev/skein/runtime/container"
 )
@@ -24,7 +25,7 @@ func (w *podWorker) stopFinished(ctx context.Context, pod *corev1.Pod) error {
 	statuses := w.node.statuses(w.uid)
 	if slices.ContainsFunc(statuses, func(s container.Status) bool { return s.State == container.Running }) {
 		w.event(pod, corev1.EventTypeNormal, "Killing", "stopping remaining containers: "+pod.Status.Reason)
-		if err := w.stopAll(ctx, pod, statuses, time.Now()); err != nil {
+		if err := w.stopAll(ctx, pod, statuses, stopWithin(0)); err != nil {
 			return err
 		}
 	}
@@ -67,11 +68,11 @@ func (w *podWorker) delete(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 		}
 		w.release(ctx, pod)
 	}
-	err := w.clean(ctx, func() time.Time { return w.terminationDeadline(pod) })
+	err := w.clean(ctx, func() stopLimit { return w.deletionLimit(pod) })
 	if err != nil && !w.onlyFilesLeft(ctx, err) {
 		return time.Time{}, false, err
 	}
-	w.node.reports.Gone(pod)
+	w.node.reports.Gone(pod, w.killed...)
 	return time.Time{}, false, err
 }
 
@@ -115,19 +116,19 @@ func deletionGrace(pod *corev1.Pod) time.Duration {
 	return 0
 }
 
-// orphanDeadline returns the time by which a Pod must have stopped if it is no longer in the store.
-func (w *podWorker) orphanDeadline() time.Time {
+// orphanLimit returns the limit for a Pod that is no longer in the store.
+func (w *podWorker) orphanLimit() stopLimit {
 	if w.pod == nil || w.pod.DeletionTimestamp != nil {
 		w.gracePeriod = 0
-		return time.Now()
+		return stopWithin(0)
 	}
-	return time.Now().Add(terminationGrace(w.pod))
+	return stopWithin(terminationGrace(w.pod))
 }
 
-// clean removes all of the Pod's resources from this node. It calls deadline just before it stops
+// clean removes all of the Pod's resources from this node. It calls limit just before it stops
 // the processes, because the earlier steps may be slow. It returns early with an error if the grace
 // period is shortened meanwhile.
-func (w *podWorker) clean(ctx context.Context, deadline func() time.Time) error {
+func (w *podWorker) clean(ctx context.Context, limit func() stopLimit) error {
 	w.stopProbes()
 	w.stopHooks()
 	for name, p := range w.pulls {
@@ -138,7 +139,7 @@ func (w *podWorker) clean(ctx context.Context, deadline func() time.Time) error 
 	if err != nil {
 		return err
 	}
-	if err := w.stopAll(ctx, w.pod, statuses, deadline()); err != nil {
+	if err := w.stopAll(ctx, w.pod, statuses, limit()); err != nil {
 		return err
 	}
 	var errs []error
@@ -171,15 +172,17 @@ func (w *podWorker) clean(ctx context.Context, deadline func() time.Time) error 
 }
 
 // stopAll stops the app containers concurrently, and then the sidecars.
-func (w *podWorker) stopAll(ctx context.Context, pod *corev1.Pod, list []container.Status, deadline time.Time) error {
+func (w *podWorker) stopAll(ctx context.Context, pod *corev1.Pod, list []container.Status, limit stopLimit) error {
+	defer w.recordKills(ctx, pod, list)
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	minGrace := time.Duration(0)
-	if time.Until(deadline) > 0 || w.gracePeriod > 0 {
+	if time.Until(limit.deadline) > 0 || w.gracePeriod > 0 {
 		minGrace = minGracePeriod // do not kill a sidecar because other containers were slow
 	}
 	result := make(chan error, 1)
-	go func() { result <- w.stopInOrder(ctx, pod, list, deadline, minGrace) }()
+	go func() { result <- w.stopInOrder(ctx, pod, list, limit, minGrace) }()
 	woken := false
 	defer func() {
 		if woken { // pass the wakeup on: it may have had other causes too
@@ -192,7 +195,7 @@ func (w *podWorker) stopAll(ctx context.Context, pod *corev1.Pod, list []contain
 			return err
 		case <-w.woken:
 			woken = true
-			if at, ok := w.mustStopBy(); ok && at.Before(deadline.Add(-time.Second)) {
+			if at, ok := w.mustStopBy(); ok && at.Before(limit.latest().Add(-time.Second)) {
 				cancel()
 				if err := <-result; err == nil {
 					return nil // the containers stopped just in time
@@ -203,20 +206,23 @@ func (w *podWorker) stopAll(ctx context.Context, pod *corev1.Pod, list []contain
 	}
 }
 
-// stopInOrder stops the containers by deadline. Groups after the first get at least minGrace.
-func (w *podWorker) stopInOrder(ctx context.Context, pod *corev1.Pod, list []container.Status, deadline time.Time, minGrace time.Duration) error {
+// stopInOrder stops the containers within limit. Groups after the first get at least minGrace.
+func (w *podWorker) stopInOrder(ctx context.Context, pod *corev1.Pod, list []container.Status, limit stopLimit, minGrace time.Duration) error {
 	for i, batch := range containerspec.StopOrder(pod, list) {
 		var group errgroup.Group
 		for _, s := range batch {
 			if s.State == container.Running {
-				grace := max(time.Until(deadline), 0)
+				grace := max(time.Until(limit.deadline), 0)
 				if i > 0 {
 					grace = max(grace, minGrace)
 				}
 				if containerspec.IsEphemeral(s) { // an interactive shell ignores the stop signal
 					grace = min(grace, minGracePeriod)
 				}
-				group.Go(func() error { return w.stopContainer(ctx, pod, s.ID, grace) })
+
+				own := limit
+				own.deadline = time.Now().Add(grace)
+				group.Go(func() error { return w.stopContainer(ctx, pod, s.ID, own) })
 			}
 		}
 		if err := group.Wait(); err != nil {
@@ -239,7 +245,7 @@ func (w *podWorker) mustStopBy() (time.Time, bool) {
 	if pod.DeletionTimestamp == nil {
 		return time.Time{}, false
 	}
-	return w.terminationDeadline(pod), true
+	return w.deletionLimit(pod).latest(), true
 }
 
 func (w *podWorker) remove(ctx context.Context, id container.ID) error {
@@ -261,7 +267,12 @@ func (w *podWorker) remove(ctx context.Context, id container.ID) error {
 func (w *podWorker) finish(ctx context.Context, pod *corev1.Pod, statuses []container.Status) error {
 	w.stopProbes()
 	w.stopHooks()
-	err := w.stopAll(ctx, pod, statuses, time.Now().Add(terminationGrace(pod)))
+
+	limit := stopWithin(terminationGrace(pod))
+	if w.evicted != "" {
+		limit = limit.extend(core.StopExtension)
+	}
+	err := w.stopAll(ctx, pod, statuses, limit)
 	w.report(ctx, pod, w.relist(ctx, statuses))
 	return err
 }

@@ -155,6 +155,8 @@ func (e *Duties) RecordEvent(ev *corev1.Event) {
 	e.Events = append(e.Events, ev)
 }
 
+func (e *Duties) RecordKills(context.Context, string, []string) error { return nil }
+
 // NoPeers implements backend.Peers for a node without peers.
 type NoPeers struct{}
 

@@ -56,6 +56,8 @@ type Duties interface {
 	EndpointsAcked(node string, index uint64)
 	DrainEndpoint(ctx context.Context, key state.Key, uid string) (late []string, err error)
 	RecordEvent(event *corev1.Event) // records an event about one of a node's Pods
+	// RecordKills records that some of a Compose project's services with data did not stop in time.
+	RecordKills(ctx context.Context, namespace string, services []string) error
 }
 
 // Peers provides clients for other agents.

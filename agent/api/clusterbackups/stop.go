@@ -27,7 +27,7 @@ import (
 // controller or operator creates it. The hold is stored, so it outlasts an interrupted restore.
 
 // stopSlack is how long after the end of its grace period a Pod may take to stop.
-const stopSlack = time.Minute
+const stopSlack = core.StopExtension + time.Minute
 
 func (r *restore) canHold() bool { return r.supports(backup.FormatRestoring) }
 

@@ -117,6 +117,7 @@ func TestUpdateHasOneNotice(t *testing.T) {
 			trial.Ended = trial.Paused.Add(18 * time.Second)
 			if verdict != release.VerdictPassed {
 				trial.Undone = true
+				trial.StopsChecked = true
 				trial.Problem = &release.Problem{Message: "web\x1b[2J\u202eexited"}
 				trial.Log = []string{"no such table"}
 			}

@@ -110,6 +110,8 @@ func (p *peerHandler) Report(ctx context.Context, req *skeinv1.ReportRequest) (*
 
 // ApplyReport commits a node's report. The leader calls it directly for its own node.
 func (s *Server) ApplyReport(ctx context.Context, name string, req *skeinv1.ReportRequest) error {
+	events := s.acceptedEvents(name, req.GetEvents()) // the report may remove their Pods
+
 	for range backend.ConflictRetries {
 		err := s.commitReport(ctx, name, req)
 		var conflict *state.ConflictError
@@ -121,7 +123,9 @@ func (s *Server) ApplyReport(ctx context.Context, name string, req *skeinv1.Repo
 		}
 		s.Cfg.Duties.Heard(name)
 		s.joins.reported(name)
-		s.recordEvents(name, req.GetEvents())
+		for _, event := range events {
+			s.Cfg.Duties.RecordEvent(event)
+		}
 		return nil
 	}
 	return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "", "the reported objects were repeatedly modified by other requests")
@@ -147,6 +151,9 @@ func (s *Server) commitReport(ctx context.Context, name string, req *skeinv1.Rep
 		return err
 	}
 	for _, pod := range req.GetPods() {
+		if err := s.recordKills(ctx, name, pod); err != nil {
+			return err
+		}
 		if err := add(s.podReport(name, pod)); err != nil {
 			return err
 		}

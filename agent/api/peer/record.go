@@ -19,8 +19,8 @@ const (
 	maxEventText    = 1024 // bytes per message
 )
 
-// recordEvents records a node's events about itself and its own Pods.
-func (s *Server) recordEvents(node string, events [][]byte) {
+// acceptedEvents returns a node's events about itself and its own Pods.
+func (s *Server) acceptedEvents(node string, events [][]byte) (accepted []*corev1.Event) {
 	for _, body := range events[:min(len(events), maxReportEvents)] {
 		var ev corev1.Event
 		if err := json.Unmarshal(body, &ev); err != nil {
@@ -35,8 +35,9 @@ func (s *Server) recordEvents(node string, events [][]byte) {
 		}
 		ev.Message = ev.Message[:min(len(ev.Message), maxEventText)]
 		ev.Reason = ev.Reason[:min(len(ev.Reason), 64)]
-		s.Cfg.Duties.RecordEvent(&ev)
+		accepted = append(accepted, &ev)
 	}
+	return accepted
 }
 
 // mayReportOn reports whether an object exists and belongs to node. If the object is the Node

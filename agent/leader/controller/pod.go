@@ -100,6 +100,16 @@ func (t *Term) RefuseReplacement(p *cache.Pod) (why *scheduling.Refusal) {
 // StopPod returns the operation that deletes a Pod: gracefully if it is running, immediately
 // otherwise. It returns nil if the Pod is already terminating or has changed.
 func StopPod(store *state.Store, p *cache.Pod, now time.Time) (*logv1.Op, error) {
+	return stopPod(store, p, now, p.Evicted != "")
+}
+
+// StopPodExtended is like StopPod for a stop that the Pod's workload has not requested. A Pod with data
+// gets more time to save it, as an evicted one does. See [core.PodExtendedStop].
+func StopPodExtended(store *state.Store, p *cache.Pod, now time.Time) (*logv1.Op, error) {
+	return stopPod(store, p, now, true)
+}
+
+func stopPod(store *state.Store, p *cache.Pod, now time.Time, extended bool) (*logv1.Op, error) {
 	if p.Node == "" || p.Finished() && !p.Exclusive {
 		return object.RemoveAt(store, p.Key, p.Version, now), nil
 	}
@@ -109,6 +119,11 @@ func StopPod(store *state.Store, p *cache.Pod, now time.Time) (*logv1.Op, error)
 	}
 	if full.DeletionTimestamp != nil {
 		return nil, nil
+	}
+
+	if extended && core.HasData(&full.Spec) {
+		mark := corev1.PodCondition{Type: core.PodExtendedStop, Status: corev1.ConditionTrue, LastTransitionTime: Stamp(now)}
+		full.Status.Conditions = append(full.Status.Conditions, mark)
 	}
 	return stop(full, p.Version, now)
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/internal/depgraph"
 )
 
 // Limits on the phases before the new version starts.
@@ -66,6 +65,7 @@ func (r *trialRunner) prepare(ctx context.Context, h *history) (time.Duration, e
 		t.Baseline = baseline
 		t.Exited = exitedServices(in.Seen) // one may have finished since the request
 		t.Term = r.termID()
+		t.StopsChecked = r.term.Format() >= release.KillFormat
 		t.Paused = r.term.Now().UTC()
 		h.Run.Stopped = true
 		return nil
@@ -188,7 +188,7 @@ func (r *trialRunner) stopInOrder(ctx context.Context, h *history) (time.Duratio
 	if err != nil {
 		return 0, err
 	}
-	graph := recordedGraph(h.Numbered(h.Trial.Previous), live).Acyclic()
+	order := plan.NewStopOrder(live, recordedGraph(h.Numbered(h.Trial.Previous), live), h.Trial.Baseline)
 
 	exited, err := r.exitedPods(h.Trial)
 	if err != nil {
@@ -196,7 +196,7 @@ func (r *trialRunner) stopInOrder(ctx context.Context, h *history) (time.Duratio
 	}
 	running, err := r.stopPods(ctx, "for the trial of "+h.Label(h.Trial.Number), func() []*cache.Pod {
 		pods := slices.DeleteFunc(r.projectPods(), func(pod *cache.Pod) bool { return exited[pod.Key.Name] })
-		return r.withoutNeeded(pods, graph, h.Trial.Baseline)
+		return r.withoutNeeded(pods, order)
 	})
 	switch {
 	case err != nil:
@@ -220,7 +220,7 @@ func (r *trialRunner) exitedPods(t *release.Trial) (map[string]bool, error) {
 }
 
 // withoutNeeded removes the Pods on which a running one depends.
-func (r *trialRunner) withoutNeeded(pods []*cache.Pod, graph depgraph.Graph, baseline release.Inspection) []*cache.Pod {
+func (r *trialRunner) withoutNeeded(pods []*cache.Pod, order plan.StopOrder) []*cache.Pod {
 	r.term.Cache.Lock()
 	defer r.term.Cache.Unlock()
 
@@ -230,7 +230,7 @@ func (r *trialRunner) withoutNeeded(pods []*cache.Pod, graph depgraph.Graph, bas
 			running = append(running, pod.Labels[release.LabelService])
 		}
 	}
-	needed := plan.StillNeeded(running, graph, baseline)
+	needed := order.StillNeeded(running)
 	return slices.DeleteFunc(pods, func(pod *cache.Pod) bool { return needed[pod.Labels[release.LabelService]] })
 }
 

@@ -116,7 +116,7 @@ func (c *Controller) stopPods(ctx context.Context, purpose string, pods func() [
 			continue
 		}
 
-		op, err := controller.StopPod(c.term.Store, pod, c.term.Now())
+		op, err := controller.StopPodExtended(c.term.Store, pod, c.term.Now())
 		if err != nil {
 			return "", err
 		}

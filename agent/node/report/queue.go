@@ -109,11 +109,12 @@ func (q *Queue) Pod(pod *corev1.Pod, status corev1.PodStatus) {
 	q.wake()
 }
 
-// Gone reports that a terminating Pod has been removed from the node.
-func (q *Queue) Gone(pod *corev1.Pod) {
+// Gone reports that a terminating Pod has been removed from the node. killed names its containers with
+// data that did not stop in time.
+func (q *Queue) Gone(pod *corev1.Pod, killed ...string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.pods[pod.UID] = &skeinv1.PodStatus{Namespace: pod.Namespace, Name: pod.Name, Uid: string(pod.UID), Gone: true}
+	q.pods[pod.UID] = &skeinv1.PodStatus{Namespace: pod.Namespace, Name: pod.Name, Uid: string(pod.UID), Gone: true, Killed: killed}
 	q.urgent = true
 	q.wake()
 }

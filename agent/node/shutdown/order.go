@@ -11,7 +11,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/scheduling"
 	"github.com/skein-dev/skein/internal/depgraph"
 )
@@ -49,7 +51,7 @@ func earliestStage(pod *corev1.Pod) int {
 	switch {
 	case object.OnDrain(pod) == kind.DrainLeaves, scheduling.System[pod.Spec.PriorityClassName] > 0:
 		return stageDaemon
-	case slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil }):
+	case len(podspec.Claims(&pod.Spec)) > 0, core.HasData(&pod.Spec):
 		return stageStateful
 	}
 	return stageStateless

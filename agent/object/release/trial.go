@@ -3,11 +3,15 @@ package release
 import (
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 )
 
 // IndexTrial is the index string of the Histories whose Trial is active.
 const IndexTrial = "trial"
+
+// KillFormat is the stored format from which all nodes report the containers that they kill.
+const KillFormat = 16
 
 // Defaults of a Trial.
 const (
@@ -67,6 +71,11 @@ type Trial struct {
 	Baseline Inspection `json:"baseline,omitzero"`  // of the earlier version
 	Exited   []string   `json:"exited,omitempty"`   // services that had exited before the trial
 	Recovery string     `json:"recovery,omitempty"` // ID of the Undo or Run that starts the earlier version
+
+	// Killed lists the earlier version's services with data that did not stop in time. It is known only
+	// if StopsChecked is true; see KillFormat.
+	Killed       []string `json:"killed,omitempty"`
+	StopsChecked bool     `json:"stopsChecked,omitempty"`
 
 	// Up lists the services that have passed their checks in this phase, so that their dependents start.
 	Up []string `json:"up,omitempty"`
@@ -157,14 +166,27 @@ func (t *Trial) Summary() string {
 	switch {
 	case t.Verdict == "", t.Verdict == VerdictPassed:
 		return ""
+	case t.Number == 0 && len(t.Killed) > 0:
+		return previous + " stays in place" + t.describeLoss()
 	case t.Number == 0:
 		return "nothing was changed"
 	case t.Undone:
-		return "returned to " + previous + " with its data; no acknowledged write was lost"
+		return "returned to " + previous + " with its data" + t.describeLoss()
 	case t.Stuck != "":
 		return "cannot return to " + previous + ": " + t.Stuck
 	}
 	return "returning to " + previous + " with its data"
+}
+
+// describeLoss returns a clause about the writes from before the trial, as far as they were checked.
+func (t *Trial) describeLoss() string {
+	switch {
+	case len(t.Killed) > 0:
+		return "; unsaved data may be missing, because the trial had to kill " + strings.Join(t.Killed, ", ")
+	case t.StopsChecked:
+		return "; no acknowledged write was lost from its volumes"
+	}
+	return ""
 }
 
 // An Inspection is what the Pods of a project offer to their clients at one moment.

@@ -7,7 +7,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/depgraph"
 )
 
 // portTimeout is how long a service in a trial waits for a dependency that only has to be started. An
@@ -65,30 +64,4 @@ func asJudged(status Status, up bool) Status {
 		status.Started = nil
 	}
 	return status
-}
-
-// StillNeeded returns the services that must not stop yet. At least one running service is not among them.
-//
-// Files often omit depends_on, and no router waits for the requests to a published port. While a service
-// with a front page runs, it therefore also needs the other servers, unless they depend on such a service.
-func StillNeeded(running []string, acyclic depgraph.Graph, baseline release.Inspection) map[string]bool {
-	needed := map[string]bool{}
-	for _, service := range running {
-		for _, upstream := range acyclic.Upstream(service) {
-			needed[upstream] = true
-		}
-	}
-
-	hasPage := func(service string) bool {
-		return slices.ContainsFunc(baseline.Pages, func(p release.Page) bool { return p.Service == service && p.Status != 0 })
-	}
-	if !slices.ContainsFunc(running, hasPage) {
-		return needed
-	}
-	for service := range baseline.Ports {
-		if !hasPage(service) && !slices.ContainsFunc(acyclic.Upstream(service), hasPage) {
-			needed[service] = true
-		}
-	}
-	return needed
 }

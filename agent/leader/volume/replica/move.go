@@ -265,7 +265,7 @@ func (p *pass) stopPods(g *group) error {
 		purpose = "convert its volume"
 	}
 	for _, pod := range localPods {
-		op, err := controller.StopPod(p.term.Store, pod, p.now)
+		op, err := controller.StopPodExtended(p.term.Store, pod, p.now)
 		if err != nil {
 			return err
 		}

@@ -193,7 +193,7 @@ func (p *pass) stopPodsToRevert(g *group) error {
 			continue
 		}
 
-		op, err := controller.StopPod(p.term.Store, pod, p.now)
+		op, err := controller.StopPodExtended(p.term.Store, pod, p.now)
 		if err != nil {
 			return err
 		}

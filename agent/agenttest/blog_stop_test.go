@@ -1,0 +1,62 @@
+package agenttest
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	releaseobject "github.com/skein-dev/skein/agent/object/release"
+)
+
+const lossDenied = "no acknowledged write was lost"
+
+// slowDownDatabase replaces the database with one that writes for some time after its stop signal. The
+// grace period is 10 s. Later containers stop at once.
+func (b *blog) slowDownDatabase(saveTime time.Duration) {
+	b.override = "{x-skein: {trial: {settle: 1s}}, services: {db: {stop_grace_period: 10s, environment: {SLOW: '1'}}}}"
+	b.mu.Lock()
+	b.nextSaveTime = saveTime
+	b.mu.Unlock()
+	b.deploy("1")
+}
+
+func (b *blog) tryBadVersion(parts ...string) string {
+	b.test.Helper()
+	return b.expectExit(b.launchApply(b.ci, "2"+flawMark+shopWeb, "--trial"), exitRolledBack, parts...)
+}
+
+func TestTrialWaitsForASlowSave(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		b.slowDownDatabase(65 * time.Second)
+		b.tryBadVersion(lossDenied)
+	})
+}
+
+func TestTrialNamesTheServiceThatItKills(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		b.slowDownDatabase(75 * time.Second)
+		output := b.tryBadVersion("service db did not stop in time", "the trial had to kill db")
+		if strings.Contains(output, lossDenied) {
+			t.Error("the result denies a loss")
+		}
+		b.expectText(b.manage("events"), "container db was killed")
+
+		b.tryBadVersion(lossDenied)
+	})
+}
+
+func TestPassedTrialNamesTheServiceThatItKills(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		b.slowDownDatabase(75 * time.Second)
+		b.expectExit(b.launchApply(b.ci, "2", "--trial"), 0, "service db did not stop in time")
+	})
+}
+
+// A node of 0.6.0 does not report the containers that it kills.
+func TestTrialDeniesNoLossWithAnOlderNode(t *testing.T) {
+	inBlogWithFormat(t, releaseobject.KillFormat-1, func(b *blog) {
+		if output := b.tryBadVersion("with its data"); strings.Contains(output, lossDenied) {
+			t.Error("the result denies a loss")
+		}
+	})
+}

@@ -1,0 +1,78 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/node/containerspec"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/runtime/container"
+)
+
+// A stopLimit is the time that containers have to stop.
+type stopLimit struct {
+	deadline time.Time // the end of the grace period
+
+	// extended selects [container.Driver.StopExtended] for the containers with data.
+	extended  bool
+	extension time.Duration
+}
+
+func stopWithin(grace time.Duration) stopLimit { return stopLimit{deadline: time.Now().Add(grace)} }
+
+func (l stopLimit) extend(extension time.Duration) stopLimit {
+	return stopLimit{deadline: l.deadline, extended: true, extension: max(extension, 0)}
+}
+
+// latest returns the time at which all containers are killed.
+func (l stopLimit) latest() time.Time { return l.deadline.Add(l.extension) }
+
+// deletionLimit returns the limit for a terminating Pod. Kubernetes workloads stop as in Kubernetes,
+// unless skein stops them for its own purposes. A grace period that a user has requested is exact.
+func (w *podWorker) deletionLimit(pod *corev1.Pod) stopLimit {
+	limit := stopLimit{deadline: w.terminationDeadline(pod)}
+	if deletionGrace(pod) != terminationGrace(pod) {
+		return limit
+	}
+
+	isService := release.InProject(pod.Namespace, pod.Labels) && pod.Labels[release.LabelService] != ""
+	requested := core.PodCondition(pod, core.PodExtendedStop).Status == corev1.ConditionTrue
+	if isService || requested {
+		return limit.extend(core.StopExtension)
+	}
+	return limit
+}
+
+// hasData reports whether a container can write to storage that outlives its Pod. pod may be nil.
+func hasData(pod *corev1.Pod, name string) bool {
+	c := containerspec.ContainerNamed(pod, name)
+	return c != nil && core.ContainerHasData(&pod.Spec, c)
+}
+
+// recordKills reports the containers with data that a stop has killed. before has the statuses from
+// before the stop.
+func (w *podWorker) recordKills(ctx context.Context, pod *corev1.Pod, before []container.Status) {
+	var stopped []container.ID
+	for _, s := range before {
+		if isRunning(s) && hasData(pod, s.ID.Name) {
+			stopped = append(stopped, s.ID)
+		}
+	}
+	if len(stopped) == 0 {
+		return
+	}
+
+	for _, s := range w.relist(ctx, nil) {
+		if !slices.Contains(stopped, s.ID) || s.ExitCode != core.ExitKilled {
+			continue
+		}
+		if pod.DeletionTimestamp != nil {
+			w.killed = append(w.killed, s.ID.Name)
+		}
+		w.event(pod, corev1.EventTypeWarning, "Killed", "container "+s.ID.Name+" was killed before it had stopped; any data that it had not saved is lost")
+	}
+}
