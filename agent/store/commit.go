@@ -164,7 +164,10 @@ func (s *Store) complete(set *changeSet, ops []*logv1.Op) (_ []*logv1.Op, err er
 			return nil, err
 		}
 	}
-	return s.markUsedNamespaces(s.RemoveEndpoints(ops, set.contains))
+	if ops, err = s.markUsedNamespaces(s.RemoveEndpoints(ops, set.contains)); err != nil {
+		return nil, err
+	}
+	return s.takeOverCopies(set, ops)
 }
 
 // compare reports the differences and conflicts in a diff. Otherwise it rejects a set that would

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -39,24 +40,35 @@ type CopySettings struct {
 	ByProjectToken bool
 }
 
+// isPlainApply reports whether the settings come from an apply without any of the flags for previews.
+func (c *CopySettings) isPlainApply() bool {
+	return c.Source == "" && c.TTL == 0 && c.AllowEgress == nil
+}
+
+// A CopyResult describes the side effects of SetCopy.
+type CopyResult struct {
+	CreatedNamespace bool
+	Warning          string
+}
+
 // SetCopy stores the settings of a copy, and returns its record. One transaction creates a new copy's
-// record, its isolation and, if necessary, its namespace. created reports the latter. The caller
-// authorizes the use of both projects, and SetCopy the creation of the namespace.
-func (s *Store) SetCopy(ctx context.Context, by Writer, settings CopySettings) (record *cluster.ProjectCopy, created bool, err error) {
+// record, its isolation and, if necessary, its namespace. The caller authorizes the use of both
+// projects, and SetCopy the creation of the namespace.
+func (s *Store) SetCopy(ctx context.Context, by Writer, settings CopySettings) (record *cluster.ProjectCopy, result CopyResult, err error) {
 	if s.format() < cluster.FormatProjectCopy {
-		return nil, false, errorf(Refused, `upgrade every node first; "skein get nodes -o wide" shows their versions`,
+		return nil, result, errorf(Refused, `upgrade every node first; "skein get nodes -o wide" shows their versions`,
 			"a node runs an older version that does not support copies of projects%s", nothingChanged)
 	}
 
 	if _, exists := s.state().Get(namespaceKey(settings.Project)); !exists {
 		record, err = s.createCopy(ctx, by, &settings)
 		if record != nil || err != nil {
-			return record, err == nil, err
+			return record, CopyResult{CreatedNamespace: err == nil}, err
 		}
 	}
 
 	if settings.ByProjectToken {
-		return nil, false, errorf(Conflict, "try again", "namespace %q has just been created%s", settings.Project, nothingChanged)
+		return nil, result, errorf(Conflict, "try again", "namespace %q has just been created%s", settings.Project, nothingChanged)
 	}
 
 	err = s.transact(ctx, func() ([]*logv1.Op, error) {
@@ -71,14 +83,20 @@ func (s *Store) SetCopy(ctx context.Context, by Writer, settings CopySettings) (
 		var version uint64
 		var err error
 		record, version, err = s.planCopy(&settings, row.UID)
-		if err != nil || settings.DryRun {
+		if err != nil {
 			return nil, err
+		}
+		if settings.isPlainApply() {
+			result.Warning = takeOver(by, record)
+		}
+		if settings.DryRun {
+			return nil, nil
 		}
 
 		return s.putCopy(record, version)
 	})
 
-	return record, false, err
+	return record, result, err
 }
 
 func namespaceKey(name string) state.Key { return state.Key{Kind: object.KindNamespace, Name: name} }
@@ -219,16 +237,21 @@ func (s *Store) checkCopyTarget(project string) error {
 	if err != nil {
 		return err
 	}
+	var deleted []string
 	for _, v := range volumes {
 		claim := v.Spec.ClaimRef.Name
+		if !slices.Contains(deleted, claim) {
+			deleted = append(deleted, claim)
+		}
 		if _, released := storage.KeptUntil(v); !released {
 			return errorf(Refused, otherNameHint, "project %s already has data in persistentvolumeclaim/%s%s", project, claim, nothingChanged)
 		}
 	}
-	if len(volumes) > 0 {
-		claim := volumes[0].Spec.ClaimRef.Name
-		return errorf(Refused, otherNameHint+`, or delete that data with "skein volume rm `+claim+" -n "+project+` --now"`,
-			"project %s still has the data of the deleted persistentvolumeclaim/%s%s", project, claim, nothingChanged)
+	if len(deleted) > 0 {
+		slices.Sort(deleted)
+		remove := "skein volume rm " + strings.Join(deleted, " ") + " -n " + project + " --now"
+		return errorf(Refused, otherNameHint+`, or permanently delete that data with "`+remove+`"`,
+			"project %s still has the data of the deleted persistentvolumeclaim/%s%s", project, strings.Join(deleted, ", "), nothingChanged)
 	}
 
 	// After a restore or a recovery, a claim names a volume whose data has yet to return.

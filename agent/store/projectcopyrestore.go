@@ -62,8 +62,8 @@ func (s *Store) restoreCopy(w *write, saved *manifest.Saved) error {
 	switch {
 	case wasCopy && record == nil:
 		s.isolateRestored(w, ns, source)
-	case !wasCopy && record != nil && record.Expiry != nil && w.before != nil:
-		return s.cancelExpiry(w, ns, record, version)
+	case record != nil && source != record.Source && w.before != nil:
+		return s.protectRestored(w, ns, record, version)
 	}
 
 	return nil
@@ -88,13 +88,19 @@ func (s *Store) isolateRestored(w *write, ns *corev1.Namespace, source string) {
 	w.Also = func(*Result) ([]*logv1.Op, error) { return s.putCopyRecord(record, 0) }
 }
 
-// cancelExpiry keeps the expiry of a copy from deleting an ordinary project of the same name that is
-// restored into its namespace.
-func (s *Store) cancelExpiry(w *write, ns *corev1.Namespace, record *cluster.ProjectCopy, version uint64) error {
+// protectRestored protects another project that is restored into a copy's namespace from the copy's
+// expiry, and from the tokens of its source.
+func (s *Store) protectRestored(w *write, ns *corev1.Namespace, record *cluster.ProjectCopy, version uint64) error {
+	if record.Expiry == nil && record.SourceUID == "" {
+		return nil
+	}
 	if record.Expired {
 		return copyEndedError(ns.Name)
 	}
 
+	if record.SourceUID != "" {
+		w.result.Warnings = append(w.result.Warnings, revokeSourceTokens(record))
+	}
 	record.Expiry = nil
 	annotateCopy(ns, record)
 	w.setNext(ns, manifest.Configured)

@@ -114,3 +114,48 @@ func TestProjectTokenNeedsUpgradedCluster(t *testing.T) {
 		t.Errorf("got %v, want a refusal", err)
 	}
 }
+
+func TestAnotherProjectEndsTheRightsOfTheSourcesTokens(t *testing.T) {
+	restore := func(source string) func(*world) {
+		return func(w *world) {
+			other := &world{World: apitest.Start(w.T)}
+			other.MustApply(namespace("blog"))
+			other.MustApply(namespace("shop-api"))
+			if source != "" {
+				if _, err := newClient(other.World).SetProjectCopy(w.T.Context(), &skeinv1.SetProjectCopyRequest{Project: "shop-api", Source: source}); err != nil {
+					w.T.Fatal(err)
+				}
+			}
+			if _, err := w.RestoreSnapshot(other.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil {
+				w.T.Fatal(err)
+			}
+		}
+	}
+	apply := func(text string) func(*world) { return func(w *world) { w.MustApply(text) } }
+	const deployment = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: api, namespace: shop-api}, spec: {selector: {matchLabels: {a: b}},
+  template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: nginx}]}}}}`
+
+	for name, tt := range map[string]struct {
+		change func(*world)
+		keeps  bool
+	}{
+		"a restored project":         {change: restore("")},
+		"a restored preview of blog": {change: restore("blog")},
+		"manifests":                  {change: apply(deployment + "\n---\n" + strings.Replace(deployment, "name: api", "name: worker", 1))},
+		"manifests with a Namespace": {change: apply(namespace("shop-api, labels: {a: b}") + "\n---\n" + deployment)},
+		"a setting for the preview":  {change: apply("{apiVersion: v1, kind: ConfigMap, metadata: {name: c, namespace: shop-api}}"), keeps: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			if err := w.previewer("edit", "shop")("shop-api", "shop"); err != nil {
+				t.Fatal(err)
+			}
+
+			tt.change(w)
+			read := authz.Action("get", "", "secrets").In("shop-api", "password")
+			if got := w.Backend.Store.Authorizer().Allowed(backend.RoleEdit.User("ci", "shop"), read); got != tt.keeps {
+				t.Errorf("the token can read Secrets: %t, want %t", got, tt.keeps)
+			}
+		})
+	}
+}

@@ -84,12 +84,13 @@ func (h *handler) SetProjectCopy(ctx context.Context, req *skeinv1.SetProjectCop
 	if err != nil {
 		return nil, err
 	}
-	record, created, err := h.Store.SetCopy(ctx, h.Writer(ctx), settings)
+	record, result, err := h.Store.SetCopy(ctx, h.Writer(ctx), settings)
 	if err != nil {
 		return nil, err
 	}
 
-	out := &skeinv1.SetProjectCopyResponse{Source: record.Source, CreatedNamespace: created, Unfilled: record.Unfilled, AllowEgress: record.AllowEgress}
+	out := &skeinv1.SetProjectCopyResponse{Source: record.Source, CreatedNamespace: result.CreatedNamespace, Unfilled: record.Unfilled, AllowEgress: record.AllowEgress}
+	out.Warning = result.Warning
 	out.CreateFirst = settings.ByProjectToken && settings.DryRun
 	if settings.TTL > 0 {
 		out.ExpiresInMs = new(settings.TTL.Milliseconds())

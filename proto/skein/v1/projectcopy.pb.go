@@ -7,11 +7,12 @@
 package skeinv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -184,7 +185,8 @@ type SetProjectCopyResponse struct {
 	ExpiresInMs *int64   `protobuf:"varint,4,opt,name=expires_in_ms,json=expiresInMs,proto3,oneof" json:"expires_in_ms,omitempty"` // absent if the copy does not expire
 	AllowEgress bool     `protobuf:"varint,5,opt,name=allow_egress,json=allowEgress,proto3" json:"allow_egress,omitempty"`
 	// For a dry run: the caller has no access to the project until the copy exists.
-	CreateFirst   bool `protobuf:"varint,20,opt,name=create_first,json=createFirst,proto3" json:"create_first,omitempty"`
+	CreateFirst   bool   `protobuf:"varint,20,opt,name=create_first,json=createFirst,proto3" json:"create_first,omitempty"`
+	Warning       string `protobuf:"bytes,21,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -259,6 +261,13 @@ func (x *SetProjectCopyResponse) GetCreateFirst() bool {
 		return x.CreateFirst
 	}
 	return false
+}
+
+func (x *SetProjectCopyResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 type FillProjectCopyRequest struct {
@@ -841,14 +850,15 @@ const file_skein_v1_projectcopy_proto_rawDesc = "" +
 	"\vCopiedClaim\x12\x14\n" +
 	"\x05claim\x18\x01 \x01(\tR\x05claim\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x12\n" +
-	"\x04node\x18\x03 \x01(\tR\x04node\"\xfa\x01\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\"\x94\x02\n" +
 	"\x16SetProjectCopyResponse\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12+\n" +
 	"\x11created_namespace\x18\x02 \x01(\bR\x10createdNamespace\x12\x1a\n" +
 	"\bunfilled\x18\x03 \x03(\tR\bunfilled\x12'\n" +
 	"\rexpires_in_ms\x18\x04 \x01(\x03H\x00R\vexpiresInMs\x88\x01\x01\x12!\n" +
 	"\fallow_egress\x18\x05 \x01(\bR\vallowEgress\x12!\n" +
-	"\fcreate_first\x18\x14 \x01(\bR\vcreateFirstB\x10\n" +
+	"\fcreate_first\x18\x14 \x01(\bR\vcreateFirst\x12\x18\n" +
+	"\awarning\x18\x15 \x01(\tR\awarningB\x10\n" +
 	"\x0e_expires_in_ms\"y\n" +
 	"\x16FillProjectCopyRequest\x12\x18\n" +
 	"\aproject\x18\x01 \x01(\tR\aproject\x12\x16\n" +
@@ -910,22 +920,25 @@ func file_skein_v1_projectcopy_proto_rawDescGZIP() []byte {
 	return file_skein_v1_projectcopy_proto_rawDescData
 }
 
-var file_skein_v1_projectcopy_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
-var file_skein_v1_projectcopy_proto_goTypes = []any{
-	(*SetProjectCopyRequest)(nil),   // 0: skein.v1.SetProjectCopyRequest
-	(*CopiedClaim)(nil),             // 1: skein.v1.CopiedClaim
-	(*SetProjectCopyResponse)(nil),  // 2: skein.v1.SetProjectCopyResponse
-	(*FillProjectCopyRequest)(nil),  // 3: skein.v1.FillProjectCopyRequest
-	(*FillProjectCopyResponse)(nil), // 4: skein.v1.FillProjectCopyResponse
-	(*FilledClaim)(nil),             // 5: skein.v1.FilledClaim
-	(*GetFillProgressRequest)(nil),  // 6: skein.v1.GetFillProgressRequest
-	(*GetFillProgressResponse)(nil), // 7: skein.v1.GetFillProgressResponse
-	(*CloneVolumesRequest)(nil),     // 8: skein.v1.CloneVolumesRequest
-	(*VolumeClone)(nil),             // 9: skein.v1.VolumeClone
-	(*CloneVolumesResponse)(nil),    // 10: skein.v1.CloneVolumesResponse
-	(*CloneResult)(nil),             // 11: skein.v1.CloneResult
-	(*ClonedVolume)(nil),            // 12: skein.v1.ClonedVolume
-}
+var (
+	file_skein_v1_projectcopy_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+	file_skein_v1_projectcopy_proto_goTypes  = []any{
+		(*SetProjectCopyRequest)(nil),   // 0: skein.v1.SetProjectCopyRequest
+		(*CopiedClaim)(nil),             // 1: skein.v1.CopiedClaim
+		(*SetProjectCopyResponse)(nil),  // 2: skein.v1.SetProjectCopyResponse
+		(*FillProjectCopyRequest)(nil),  // 3: skein.v1.FillProjectCopyRequest
+		(*FillProjectCopyResponse)(nil), // 4: skein.v1.FillProjectCopyResponse
+		(*FilledClaim)(nil),             // 5: skein.v1.FilledClaim
+		(*GetFillProgressRequest)(nil),  // 6: skein.v1.GetFillProgressRequest
+		(*GetFillProgressResponse)(nil), // 7: skein.v1.GetFillProgressResponse
+		(*CloneVolumesRequest)(nil),     // 8: skein.v1.CloneVolumesRequest
+		(*VolumeClone)(nil),             // 9: skein.v1.VolumeClone
+		(*CloneVolumesResponse)(nil),    // 10: skein.v1.CloneVolumesResponse
+		(*CloneResult)(nil),             // 11: skein.v1.CloneResult
+		(*ClonedVolume)(nil),            // 12: skein.v1.ClonedVolume
+	}
+)
+
 var file_skein_v1_projectcopy_proto_depIdxs = []int32{
 	1,  // 0: skein.v1.SetProjectCopyRequest.claims:type_name -> skein.v1.CopiedClaim
 	1,  // 1: skein.v1.FillProjectCopyRequest.claims:type_name -> skein.v1.CopiedClaim

@@ -118,7 +118,8 @@ func (p *Preview) buildRequest(project *compose.Manifest) error {
 		return err
 	}
 	if p.opt.Preview.TTLSet && ttl < time.Second {
-		return clierr.Usage(`to delete a copy now, run "skein delete namespace `+project.Project+`"`, "--ttl must be at least 1s")
+		// The hint does not name the project, which is production if the command lacks -p.
+		return clierr.Usage(`to delete a preview and its data now, run "skein delete namespace PREVIEW"`, "--ttl must be at least 1s")
 	}
 
 	p.request = &skeinv1.SetProjectCopyRequest{Project: project.Project, TtlMs: ttl.Milliseconds(), Images: project.OwnImages}
@@ -212,8 +213,15 @@ func (p *Preview) PrintPlan() {
 		return
 	}
 
+	p.printWarning(p.planned)
 	for _, m := range p.unfilled(p.planned) {
 		fmt.Fprintln(p.Stderr, textutil.Sanitize(fmt.Sprintf("note: persistentvolumeclaim/%s would start as a copy of %s/%s", m.claim, p.planned.GetSource(), m.from.Metadata.Name)))
+	}
+}
+
+func (p *Preview) printWarning(state *skeinv1.SetProjectCopyResponse) {
+	if warning := state.GetWarning(); warning != "" {
+		p.Warn([]string{warning})
 	}
 }
 
@@ -236,6 +244,7 @@ func (p *Preview) Start(ctx context.Context, m *manifest.Manifest, request *skei
 		m.Warned["namespace/"+p.cluster.Namespace] = true
 		p.opt.PrintResult(&skeinv1.ObjectRef{Kind: "namespace", Name: p.cluster.Namespace}, "created")
 	}
+	p.printWarning(state)
 	fmt.Fprintln(p.Stderr, "note: "+textutil.Sanitize(describe(p.cluster.Namespace, state)))
 
 	unfilled := p.unfilled(state)
