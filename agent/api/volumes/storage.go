@@ -214,6 +214,7 @@ func volumeInfo(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.Volume
 	if recorded.Move != nil && !recorded.Move.Converts() {
 		info.MovingTo = recorded.Move.To
 	}
+	info.Converting = recorded.Move.Converts() || recorded.AwaitsMirror
 	return info, nil
 }
 

@@ -203,8 +203,7 @@ func affectsAllClaims(err error) bool { return clierr.From(err).Code == clierr.E
 func (conv *converter) selectVolumes(volumes []*skeinv1.VolumeInfo, excluded map[string]string) (pending []*skeinv1.VolumeInfo) {
 	for _, v := range volumes {
 		mirrored := v.GetMirror() != nil
-		// A conversion is a move within one node. The request cancels one in the other direction.
-		converting := v.GetMovingTo() != "" && v.GetMovingTo() == v.GetNode()
+		converting := v.GetConverting() // the request cancels a conversion in the other direction
 
 		switch obstacle := cmp.Or(conversionObstacle(v), excluded[v.GetClaim()]); {
 		case mirrored == conv.mirrored && !converting && v.GetVolume() != "":

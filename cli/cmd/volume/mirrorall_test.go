@@ -107,7 +107,7 @@ func TestConvertAllSkips(t *testing.T) {
 		moving := mirrorOf("moving")
 		moving.MovingTo = "n2"
 		convertingBack := mirrorOf("undone")
-		convertingBack.MovingTo = convertingBack.GetNode()
+		convertingBack.Converting = true
 
 		run := runConvertAll(t.Context(), true, nil, deleted, mirrorOf("done"), moving, pending, nfs, directoryOf("scratch"), convertingBack)
 

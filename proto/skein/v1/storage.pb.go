@@ -7,11 +7,12 @@
 package skeinv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -162,6 +163,7 @@ type VolumeInfo struct {
 	Mirror             *VolumeMirrorInfo      `protobuf:"bytes,40,opt,name=mirror,proto3" json:"mirror,omitempty"`                                                         // absent unless the volume is mirrored; copies is then empty
 	Snapshots          []*VolumeSnapshotInfo  `protobuf:"bytes,41,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                                                   // oldest first; see ListVolumesRequest
 	DataReplacedUnixMs int64                  `protobuf:"varint,100,opt,name=data_replaced_unix_ms,json=dataReplacedUnixMs,proto3" json:"data_replaced_unix_ms,omitempty"` // when a restore, an import or a revert last replaced the data; 0 if never
+	Converting         bool                   `protobuf:"varint,110,opt,name=converting,proto3" json:"converting,omitempty"`                                               // the volume is becoming, or waits to become, the other kind of volume
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -383,6 +385,13 @@ func (x *VolumeInfo) GetDataReplacedUnixMs() int64 {
 		return x.DataReplacedUnixMs
 	}
 	return 0
+}
+
+func (x *VolumeInfo) GetConverting() bool {
+	if x != nil {
+		return x.Converting
+	}
+	return false
 }
 
 // VolumeMirrorInfo describes the copies of a mirrored volume.
@@ -1423,7 +1432,7 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\tsnapshots\x18\x1e \x01(\bR\tsnapshots\"_\n" +
 	"\x13ListVolumesResponse\x12.\n" +
 	"\avolumes\x18\x01 \x03(\v2\x14.skein.v1.VolumeInfoR\avolumes\x12\x18\n" +
-	"\anotices\x18\x02 \x03(\tR\anotices\"\x86\a\n" +
+	"\anotices\x18\x02 \x03(\tR\anotices\"\xa6\a\n" +
 	"\n" +
 	"VolumeInfo\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1c\n" +
@@ -1458,7 +1467,10 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\x06backup\x18\x1e \x01(\v2\x1a.skein.v1.VolumeBackupInfoR\x06backup\x122\n" +
 	"\x06mirror\x18( \x01(\v2\x1a.skein.v1.VolumeMirrorInfoR\x06mirror\x12:\n" +
 	"\tsnapshots\x18) \x03(\v2\x1c.skein.v1.VolumeSnapshotInfoR\tsnapshots\x121\n" +
-	"\x15data_replaced_unix_ms\x18d \x01(\x03R\x12dataReplacedUnixMs\"\xd7\x02\n" +
+	"\x15data_replaced_unix_ms\x18d \x01(\x03R\x12dataReplacedUnixMs\x12\x1e\n" +
+	"\n" +
+	"converting\x18n \x01(\bR\n" +
+	"converting\"\xd7\x02\n" +
 	"\x10VolumeMirrorInfo\x120\n" +
 	"\x06copies\x18\x01 \x03(\v2\x18.skein.v1.MirrorCopyInfoR\x06copies\x12\x18\n" +
 	"\adesired\x18\x02 \x01(\x05R\adesired\x12\x18\n" +
@@ -1567,29 +1579,32 @@ func file_skein_v1_storage_proto_rawDescGZIP() []byte {
 	return file_skein_v1_storage_proto_rawDescData
 }
 
-var file_skein_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
-var file_skein_v1_storage_proto_goTypes = []any{
-	(*ListVolumesRequest)(nil),    // 0: skein.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),   // 1: skein.v1.ListVolumesResponse
-	(*VolumeInfo)(nil),            // 2: skein.v1.VolumeInfo
-	(*VolumeMirrorInfo)(nil),      // 3: skein.v1.VolumeMirrorInfo
-	(*MirrorCopyInfo)(nil),        // 4: skein.v1.MirrorCopyInfo
-	(*VolumeBackupInfo)(nil),      // 5: skein.v1.VolumeBackupInfo
-	(*VolumeRemains)(nil),         // 6: skein.v1.VolumeRemains
-	(*VolumeCopyInfo)(nil),        // 7: skein.v1.VolumeCopyInfo
-	(*RemoveVolumesRequest)(nil),  // 8: skein.v1.RemoveVolumesRequest
-	(*RemoveVolumesResponse)(nil), // 9: skein.v1.RemoveVolumesResponse
-	(*RemoveRemainsRequest)(nil),  // 10: skein.v1.RemoveRemainsRequest
-	(*RemoveRemainsResponse)(nil), // 11: skein.v1.RemoveRemainsResponse
-	(*RemoveAsideRequest)(nil),    // 12: skein.v1.RemoveAsideRequest
-	(*RemoveAsideResponse)(nil),   // 13: skein.v1.RemoveAsideResponse
-	(*RemovedVolume)(nil),         // 14: skein.v1.RemovedVolume
-	(*VolumeUsageRequest)(nil),    // 15: skein.v1.VolumeUsageRequest
-	(*VolumeUsageResponse)(nil),   // 16: skein.v1.VolumeUsageResponse
-	(*VolumeUsage)(nil),           // 17: skein.v1.VolumeUsage
-	nil,                           // 18: skein.v1.VolumeUsageRequest.SizesEntry
-	(*VolumeSnapshotInfo)(nil),    // 19: skein.v1.VolumeSnapshotInfo
-}
+var (
+	file_skein_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+	file_skein_v1_storage_proto_goTypes  = []any{
+		(*ListVolumesRequest)(nil),    // 0: skein.v1.ListVolumesRequest
+		(*ListVolumesResponse)(nil),   // 1: skein.v1.ListVolumesResponse
+		(*VolumeInfo)(nil),            // 2: skein.v1.VolumeInfo
+		(*VolumeMirrorInfo)(nil),      // 3: skein.v1.VolumeMirrorInfo
+		(*MirrorCopyInfo)(nil),        // 4: skein.v1.MirrorCopyInfo
+		(*VolumeBackupInfo)(nil),      // 5: skein.v1.VolumeBackupInfo
+		(*VolumeRemains)(nil),         // 6: skein.v1.VolumeRemains
+		(*VolumeCopyInfo)(nil),        // 7: skein.v1.VolumeCopyInfo
+		(*RemoveVolumesRequest)(nil),  // 8: skein.v1.RemoveVolumesRequest
+		(*RemoveVolumesResponse)(nil), // 9: skein.v1.RemoveVolumesResponse
+		(*RemoveRemainsRequest)(nil),  // 10: skein.v1.RemoveRemainsRequest
+		(*RemoveRemainsResponse)(nil), // 11: skein.v1.RemoveRemainsResponse
+		(*RemoveAsideRequest)(nil),    // 12: skein.v1.RemoveAsideRequest
+		(*RemoveAsideResponse)(nil),   // 13: skein.v1.RemoveAsideResponse
+		(*RemovedVolume)(nil),         // 14: skein.v1.RemovedVolume
+		(*VolumeUsageRequest)(nil),    // 15: skein.v1.VolumeUsageRequest
+		(*VolumeUsageResponse)(nil),   // 16: skein.v1.VolumeUsageResponse
+		(*VolumeUsage)(nil),           // 17: skein.v1.VolumeUsage
+		nil,                           // 18: skein.v1.VolumeUsageRequest.SizesEntry
+		(*VolumeSnapshotInfo)(nil),    // 19: skein.v1.VolumeSnapshotInfo
+	}
+)
+
 var file_skein_v1_storage_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.ListVolumesResponse.volumes:type_name -> skein.v1.VolumeInfo
 	7,  // 1: skein.v1.VolumeInfo.copies:type_name -> skein.v1.VolumeCopyInfo
