@@ -270,7 +270,8 @@ func newDataWarning(store Getter, cause string, h *release.History, target *rele
 	if target == nil || DataKeptUntil(store, h.Namespace, target.Data).IsZero() {
 		w.Text += "; there is no snapshot of the earlier data"
 	} else {
-		w.Command = h.Command("undo", "--data")
+		// The default target changes with the next release, and a notification may be read after that.
+		w.Command = h.Command("undo", "--data", "--to-revision", strconv.FormatInt(target.Number, 10))
 	}
 	return w
 }
@@ -284,12 +285,7 @@ func projectWarning(store Getter, cause string, h *release.History) *DataWarning
 		return w
 	}
 
-	previous := h.Numbered(h.Head().Number - 1)
-	w = newDataWarning(store, cause, h, previous)
-	if w.Command != "" {
-		w.Command = h.Command("undo", "--data", "--to-revision", strconv.FormatInt(previous.Number, 10))
-	}
-	return w
+	return newDataWarning(store, cause, h, h.Numbered(h.Head().Number-1))
 }
 
 // Advice returns the way back to the earlier data.
@@ -297,7 +293,7 @@ func (w *DataWarning) Advice() string {
 	if w.Command == "" {
 		return "if the data is damaged, restore a backup"
 	}
-	return `to return to the earlier code and data, run "` + w.Command + `"`
+	return `to return to the earlier code and data, run "` + w.Command + `", which sets aside all later writes`
 }
 
 // rolloutDelay is how long after the end of a release a revision may be created that belongs to it.

@@ -114,8 +114,8 @@ func (dg *Diagnoser) addReleases(ctx context.Context, o *Overview, histories []*
 		case head.Outcome == release.InProgress:
 			o.Notes = append(o.Notes, fmt.Sprintf("%s is applying %s of %s", head.User, h.Label(head.Number), h.Subject()))
 		case head.Outcome == release.Interrupted && len(store.List(object.KindPod, h.Namespace, object.LabelIndex(release.LabelProject, h.Namespace))) > 0:
-			o.Warnings = append(o.Warnings, fmt.Sprintf(`%s of %s was interrupted, so some services may not be updated; apply it again, or run "%s"`,
-				h.Label(head.Number), h.Subject(), h.Command("undo")))
+			o.Warnings = append(o.Warnings, fmt.Sprintf(`%s of %s was interrupted, so some services may not be updated; %s`,
+				h.Label(head.Number), h.Subject(), unfinishedAdvice(h)))
 		}
 	}
 	return dg.addUpdates(ctx, o)
@@ -146,7 +146,7 @@ func (dg *Diagnoser) addUnfinished(o *Overview, h *release.History) {
 
 	head := h.Head()
 	name := h.Label(head.Number) + " of " + h.Subject()
-	remedy := `; apply it again, or run "` + h.Command("undo") + `"`
+	remedy := "; " + unfinishedAdvice(h)
 
 	switch head.Outcome {
 	case release.Failed:
@@ -159,6 +159,15 @@ func (dg *Diagnoser) addUnfinished(o *Overview, h *release.History) {
 		}
 	default:
 	}
+}
+
+// unfinishedAdvice returns the ways out of a release that has not finished.
+func unfinishedAdvice(h *release.History) string {
+	target := h.DefaultTarget(false)
+	if target == nil {
+		return "apply it again"
+	}
+	return `apply it again, or run "` + h.Command("undo", "--to-revision", fmt.Sprint(target.Number)) + `"`
 }
 
 // rollbackNoteTime is how long status mentions a release that was rolled back.

@@ -53,7 +53,7 @@ func TestRollbackReportsData(t *testing.T) {
 		volume          string // of the claim
 		advice          string
 	}{
-		"snapshot":        {saved: true, volume: "pv", advice: `run "skein rollout undo deploy/web --data -n default"`},
+		"snapshot":        {saved: true, volume: "pv", advice: `run "skein rollout undo deploy/web --data --to-revision 2 -n default"`},
 		"replaced volume": {saved: true, volume: "restored", advice: "restore a backup"},
 		"no snapshot":     {advice: "restore a backup"},
 		"read-only mount": {readOnly: true},

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strconv"
 
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
@@ -124,7 +125,8 @@ func (r *handler) trialProgress(h *release.History) *skeinv1.ReleaseProgress {
 		out.Failure.Info.ExitCode = exitRolledBack
 	}
 	if t.IsStuck() {
-		out.Failure.Info.Hint = `the project stays closed; "skein apply" or "` + h.Command("undo") + `" opens it with the data as it is`
+		undo := h.Command("undo", "--to-revision", strconv.FormatInt(t.Previous, 10))
+		out.Failure.Info.Hint = `the project stays closed; "skein apply" or "` + undo + `" opens it with the data as it is`
 	}
 	return out
 }

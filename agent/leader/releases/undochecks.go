@@ -51,9 +51,9 @@ func (c *Controller) volumeOf(namespace, name string) (*corev1.PersistentVolume,
 	return object.Decode[corev1.PersistentVolume](row)
 }
 
-// planData selects the claims to revert. Every built-in volume that the target writes to must have
-// a snapshot, or the earlier code would run on some of the newer data.
-func (c *Controller) planData(ctx context.Context, h *history, t *target, out *skeinv1.UndoPlan) error {
+// claimsToRevert selects the claims of an undo with data. Every built-in volume that the target writes
+// to must have a snapshot, or the earlier code would run on some of the newer data.
+func (c *Controller) claimsToRevert(h *history, t *target) (claims []storage.ReleaseClaim, _ error) {
 	mounts := object.MountsOf(c.term.Store, t.saved...)
 	for _, name := range slices.Sorted(maps.Keys(mounts.Claims)) {
 		entry := t.data.Claim(name)
@@ -63,21 +63,43 @@ func (c *Controller) planData(ctx context.Context, h *history, t *target, out *s
 
 		if entry != nil && entry.State == storage.ClaimSaved {
 			if object.VolumeReplaced(c.term.Store, h.Namespace, *entry) {
-				return refuse(c.otherDataHint(h, t), "persistentvolumeclaim/%s was restored or recreated after %s, and its snapshots stayed with the earlier volume", name, h.Label(t.undo.To))
+				return nil, refuse(c.otherDataHint(h, t), "persistentvolumeclaim/%s was restored or recreated after %s, and its snapshots stayed with the earlier volume", name, h.Label(t.undo.To))
 			}
-			if object.DataKeptUntil(c.term.Store, h.Namespace, &release.Data{Claims: []storage.ReleaseClaim{*entry}}).IsZero() {
-				return refuse(c.otherDataHint(h, t), "the snapshot of persistentvolumeclaim/%s with the data of %s has expired or was deleted", name, h.Label(t.undo.To))
+			if !c.hasSnapshot(h, *entry) {
+				return nil, refuse(c.otherDataHint(h, t), "the snapshot of persistentvolumeclaim/%s with the data of %s has expired or was deleted", name, h.Label(t.undo.To))
 			}
-			t.undo.Claims = append(t.undo.Claims, *entry)
-			out.Claims = append(out.Claims, name)
+			claims = append(claims, *entry)
 		} else if mounts.Claims[name] {
 			if err := c.checkMayKeep(h, t, name); err != nil {
-				return err
+				return nil, err
 			}
 		}
 	}
-	if len(t.undo.Claims) == 0 {
-		return refuse(codeOnlyHint(h, t), "%s of %s has no data in a mirrored volume", h.Label(t.undo.To), h.Subject())
+
+	// The undo of an undo returns all data that was set aside, even if its release had switched to
+	// other volumes.
+	for _, entry := range t.data.In(storage.ClaimSaved) {
+		_, mounted := mounts.Claims[entry.Claim]
+		_, exists := c.term.Store.Get(claimKey(h.Namespace, entry.Claim))
+		if t.data.SetAside && !mounted && exists && c.hasSnapshot(h, entry) {
+			claims = append(claims, entry)
+		}
+	}
+
+	if len(claims) == 0 {
+		return nil, refuse(codeOnlyHint(h, t), "%s of %s has no data in a mirrored volume", h.Label(t.undo.To), h.Subject())
+	}
+	return claims, nil
+}
+
+func (c *Controller) hasSnapshot(h *history, entry storage.ReleaseClaim) bool {
+	return !object.DataKeptUntil(c.term.Store, h.Namespace, &release.Data{Claims: []storage.ReleaseClaim{entry}}).IsZero()
+}
+
+// planData adds the effects of reverting the target's claims to out.
+func (c *Controller) planData(ctx context.Context, h *history, t *target, out *skeinv1.UndoPlan) error {
+	for _, claim := range t.undo.Claims {
+		out.Claims = append(out.Claims, claim.Claim)
 	}
 
 	all := object.MountsOf(c.term.Store, slices.Concat(t.saved, t.live)...)
@@ -148,7 +170,7 @@ func (c *Controller) checkMayKeep(h *history, t *target, claim string) error {
 func (c *Controller) otherDataHint(h *history, t *target) string {
 	var numbers []string
 	for _, r := range h.Releases {
-		if h.IsProject() && !object.DataKeptUntil(c.term.Store, h.Namespace, r.Data).IsZero() {
+		if h.IsProject() && r.Number != t.undo.To && !object.DataKeptUntil(c.term.Store, h.Namespace, r.Data).IsZero() {
 			numbers = append(numbers, strconv.FormatInt(r.Number, 10))
 		}
 	}

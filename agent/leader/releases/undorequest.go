@@ -93,11 +93,16 @@ func (c *Controller) requestUndo(ctx context.Context, h *history, req UndoReques
 	}
 
 	out := &skeinv1.UndoPlan{From: t.undo.From, To: t.undo.To, Commit: t.commit.Message()}
-	out.HasData = !object.DataKeptUntil(c.term.Store, h.Namespace, t.data).IsZero()
 	if err := c.checkClaimsExist(h, t); err != nil {
 		return nil, err
 	}
+	claims, dataErr := c.claimsToRevert(h, t)
+	out.HasData = dataErr == nil
 	if req.GetData() {
+		if dataErr != nil {
+			return nil, dataErr
+		}
+		t.undo.Claims = claims
 		t.undo.Discard = req.GetDiscard()
 		if err := c.planData(ctx, h, t, out); err != nil {
 			return nil, err

@@ -238,7 +238,7 @@ func TestAutomaticRollbackKeepsData(t *testing.T) {
 			t.Fatal(err)
 		}
 		warning, err := object.RollbackWarning(s.Store, rollout)
-		if err != nil || warning == nil || warning.Command != "skein rollout undo deploy/db --data -n default" {
+		if err != nil || warning == nil || warning.Command != "skein rollout undo deploy/db --data --to-revision 1 -n default" {
 			t.Fatalf("RollbackWarning = %+v, %v; want the command that returns the data", warning, err)
 		}
 
@@ -262,7 +262,7 @@ func TestFailedReleaseWarnsAboutMigration(t *testing.T) {
 
 		resp := bad.end(skeinv1.ReleaseOutcome_RELEASE_OUTCOME_FAILED)
 
-		if !strings.Contains(resp.GetDataWarning(), "service migrate of release 2") || !strings.Contains(resp.GetDataHint(), `"skein rollout undo --data -n default"`) {
+		if !strings.Contains(resp.GetDataWarning(), "service migrate of release 2") || !strings.Contains(resp.GetDataHint(), `"skein rollout undo --data --to-revision 1 -n default"`) {
 			t.Errorf("the answer is %v, want a warning about the migration, and the command", resp)
 		}
 		s.takeTimeline().wantNone("reverted")
