@@ -127,6 +127,15 @@ func (v *Volume) walkFiles(ctx context.Context, paths []string, visit func(entry
 	return v.readIndexed(entries, visit)
 }
 
+// Has reports whether a path exists. The volume must be indexed.
+func (v *Volume) Has(path string) (bool, error) {
+	entries, err := v.index.Find([]string{path})
+	if err != nil {
+		return false, v.explain(err)
+	}
+	return len(entries) > 0, nil
+}
+
 // notFound returns the error for a path that the index lacks.
 func (v *Volume) notFound(path string) error {
 	var parents []string

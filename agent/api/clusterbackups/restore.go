@@ -162,7 +162,8 @@ func (r *restore) selectScope() error {
 
 		r.objects = r.objects.inNamespace(ns)
 		if r.objects == nil {
-			return backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "namespaces in the backup: "+strings.Join(names, ", "),
+			hint := "if it was deleted before this backup, choose an earlier one with --from ID; namespaces in the backup: " + strings.Join(names, ", ")
+			return backend.Errorf(connect.CodeNotFound, backend.ExitFailed, hint,
 				"backup %s does not contain namespace %q; nothing was changed", r.req.GetBackupId(), ns)
 		}
 	}

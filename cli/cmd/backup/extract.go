@@ -2,6 +2,7 @@ package backup
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -103,7 +104,7 @@ func extractPath(s *cmdutil.Session, c *cli.Context, location *backupLocation) e
 	opt.request.Notice = note
 	result, err := volume.Extract(c.Context, opt.request)
 	if err != nil {
-		return b.explainExtract(opt, err)
+		return b.explainExtract(c.Context, opt, err)
 	}
 
 	if len(result.Outside) > 0 {
@@ -124,10 +125,8 @@ func (o *extractOptions) source() string {
 
 // partOf returns the part with a claim of the selected namespace. The error lists the backup's claims.
 func (b *chosenBackup) partOf(c *cli.Context, claim string) (clusterbackup.Part, error) {
-	for _, part := range b.Contents.Of(clusterbackup.Volumes) {
-		if part.Namespace == b.scope && slices.Contains(part.Claims, claim) {
-			return part, nil
-		}
+	if part, found := partWith(&b.Contents, b.scope, claim); found {
+		return part, nil
 	}
 
 	saved := "the backup has " + b.describeClaims()
@@ -178,14 +177,14 @@ func (b *chosenBackup) describeFullRead(part clusterbackup.Part) string {
 	return fmt.Sprintf("this backup %s, so all %s is downloaded (%s)", reason, part, size)
 }
 
-func (b *chosenBackup) explainExtract(opt *extractOptions, err error) error {
+func (b *chosenBackup) explainExtract(ctx context.Context, opt *extractOptions, err error) error {
 	var (
 		missing *extract.NotFoundError
 		exists  *extract.ExistsError
 	)
 	switch {
 	case errors.As(err, &missing):
-		return clierr.Failed(describeParent(missing), "backup %s has no file %s", b.Record.ID, opt.source())
+		return clierr.Failed(b.missingPathHint(ctx, opt.claim, missing), "backup %s has no file %s", b.Record.ID, opt.source())
 	case errors.As(err, &exists) && exists.Replaceable:
 		return clierr.Failed("choose another --to, or add --replace to overwrite existing files", "%v; nothing was extracted", err)
 	case errors.As(err, &exists):

@@ -29,7 +29,7 @@ func removeClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	listHint := fmt.Sprintf("run \"skein backup ls %s\" to list the IDs", location.name)
+	listHint := fmt.Sprintf("run \"%s\" to list the IDs", location.listCommand())
 	if location.id == "" {
 		return clierr.Usage(listHint, "%s does not end with a backup's ID", location.name)
 	}

@@ -32,6 +32,11 @@ type backupLocation struct {
 	recordsOnly bool
 }
 
+// listCommand returns the command that lists the backups.
+func (location *backupLocation) listCommand() string {
+	return "skein backup ls " + textutil.ShellQuote(location.name)
+}
+
 func isBucket(name string) bool { return strings.HasPrefix(name, "s3://") }
 
 // remotePath matches the remote locations of other tools, such as s3:bucket, sftp:host:/dir and
@@ -138,7 +143,7 @@ func (location *backupLocation) explain(err error) error {
 	case errors.Is(err, clusterbackup.ErrWrongKey):
 		return clierr.Failed("use the passphrase that the backup was created with, or the age secret key for one of its recipients", "%v", err)
 	case errors.As(err, &damaged), errors.Is(err, clusterbackup.ErrUnfinished):
-		return clierr.Failed(fmt.Sprintf("run \"skein backup ls %s\" to list the other backups, then choose one with --from ID", location.name), "%v", err)
+		return clierr.Failed(fmt.Sprintf("run \"%s\" to list the other backups, then choose one with --from ID", location.listCommand()), "%v", err)
 	case errors.As(err, &bucket):
 		return clierr.Failed(bucket.Remedy(), "%v", err)
 	}
@@ -208,7 +213,7 @@ func chooseBackup(s *cmdutil.Session, c *cli.Context, location *backupLocation) 
 
 // chooseListed is chooseBackup for a result of location.list, which it modifies.
 func chooseListed(s *cmdutil.Session, c *cli.Context, location *backupLocation, all []*clusterbackup.Listed) (*clusterbackup.Record, error) {
-	listHint := fmt.Sprintf("run \"skein backup ls %s\" to list the backups", location.name)
+	listHint := fmt.Sprintf("run \"%s\" to list the backups", location.listCommand())
 	if id := cmp.Or(c.String("from"), location.id); id != "" && id != "latest" {
 		all = slices.DeleteFunc(all, func(b *clusterbackup.Listed) bool { return !strings.HasPrefix(b.ID, id) })
 		switch len(all) {

@@ -40,7 +40,7 @@ func verifyClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	listHint := fmt.Sprintf("run \"skein backup ls %s\" to list the other backups", location.name)
+	listHint := fmt.Sprintf("run \"%s\" to list the other backups", location.listCommand())
 	size := bytesize.BinaryWithUnit(record.Size())
 	files := len(record.Files)
 	if record.Packs != nil {

@@ -1,0 +1,78 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/internal/clusterbackup"
+	"github.com/skein-dev/skein/internal/extract"
+)
+
+// searchTimeout limits the search of other backups for a path.
+const searchTimeout = 15 * time.Second
+
+// missingPathHint returns the hint for a path that the backup lacks. The file may have been deleted
+// before the backup, so it searches the indexes of the others.
+func (b *chosenBackup) missingPathHint(ctx context.Context, claim string, missing *extract.NotFoundError) string {
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
+	defer cancel()
+
+	others := b.othersInScope()
+	if len(others) == 0 {
+		return describeParent(missing)
+	}
+	for _, r := range others {
+		if ctx.Err() == nil && b.indexHas(ctx, r, claim, missing.Path) {
+			return fmt.Sprintf("use --from %s; that backup has it, as of %s", r.ID, r.Time.UTC().Format(time.RFC3339))
+		}
+	}
+	return fmt.Sprintf(`if it was deleted before this backup, choose an earlier one with --from ID (see "%s"); %s`,
+		b.location.listCommand(), describeParent(missing))
+}
+
+// othersInScope returns the other intact backups of the selected namespace, newest first. They are
+// from the same cluster, or from one that it was restored from.
+func (b *chosenBackup) othersInScope() (others []*clusterbackup.Record) {
+	for _, listed := range b.all {
+		if listed.Err != nil || listed.ID == b.Record.ID {
+			continue
+		}
+		r := listed.Record
+		related := r.Cluster == b.Record.Cluster || slices.Contains(b.Record.RestoredFrom, r.Cluster)
+		if related && covers(r.Namespace, b.scope) {
+			others = append(others, r)
+		}
+	}
+	return others
+}
+
+// indexHas reports whether another backup has a readable index that lists a path of a claim.
+func (b *chosenBackup) indexHas(ctx context.Context, r *clusterbackup.Record, claim, path string) bool {
+	other, err := clusterbackup.Open(ctx, b.location, r, b.keys.Parsed)
+	if err != nil {
+		return false
+	}
+	part, found := partWith(&other.Contents, b.scope, claim)
+	if !found {
+		return false
+	}
+
+	volume, err := extract.Open(ctx, other, part, claim)
+	if err != nil || !volume.Indexed() {
+		return false
+	}
+	has, err := volume.Has(path)
+	return err == nil && has
+}
+
+// partWith returns the part that has the data of a claim.
+func partWith(contents *clusterbackup.Contents, namespace, claim string) (clusterbackup.Part, bool) {
+	for _, part := range contents.Of(clusterbackup.Volumes) {
+		if part.Namespace == namespace && slices.Contains(part.Claims, claim) {
+			return part, true
+		}
+	}
+	return clusterbackup.Part{}, false
+}
