@@ -183,7 +183,11 @@ func (s *Store) run(ctx context.Context, set *changeSet) error {
 		if set.resizes() {
 			commit = s.commitResize
 		}
-		if done, err := commit(ctx, set); done || err != nil {
+		done, err := commit(ctx, set)
+		if s.awaitFreePort(ctx, set.by, err) {
+			continue
+		}
+		if done || err != nil {
 			return err
 		}
 	}

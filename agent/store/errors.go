@@ -40,6 +40,7 @@ type Error struct {
 	Causes field.ErrorList
 
 	fromWebhook bool
+	listener    string // see withListener
 }
 
 func (e *Error) Error() string { return e.Message }

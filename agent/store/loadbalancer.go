@@ -116,8 +116,8 @@ func (a *serviceIPs) openPorts(svc *corev1.Service, self string) error {
 			if strings.HasPrefix(program, "pod ") { // a Pod on the host network
 				remedy = "delete that Pod"
 			}
-			return reject(hintPort(svc, p, "")+", or "+remedy+"; to exclude a node, give it the label "+corev1.LabelNodeExcludeBalancers,
-				"%s is already listening on that port on %s", program, owner)
+			hint := hintPort(svc, p, "") + ", or " + remedy + "; to exclude a node, give it the label " + corev1.LabelNodeExcludeBalancers
+			return withListener(p, reject(hint, "%s is already listening on that port on %s", program, owner))
 		}
 		pods, err := a.podPorts()
 		if err != nil {

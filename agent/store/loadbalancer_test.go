@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -14,7 +16,28 @@ import (
 
 const balancedWeb = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, selector: {a: b}, ports: [{port: 80}]}}"
 
-func TestLoadBalancerPortConflicts(t *testing.T) {
+func TestPortOfStoppedProgramIsFree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore()
+		node := &corev1.Node{}
+		node.Name = "n1"
+		node.UID = "u"
+		node.Status.Addresses = []corev1.NodeAddress{networking.Listener{Port: 80, Protocol: corev1.ProtocolTCP, Program: "nginx"}.Address()}
+		putObject(t, s, node)
+
+		time.AfterFunc(5*time.Second, func() { // the node's next report
+			node.Status.Addresses = nil
+			putObject(t, s, node)
+		})
+		if _, err := s.Apply(t.Context(), admin, manifests(t, balancedWeb), ApplyOptions{}); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestLoadBalancerPortConflicts(t *testing.T) { synctest.Test(t, testLoadBalancerPortConflicts) }
+
+func testLoadBalancerPortConflicts(t *testing.T) {
 	s := newStore()
 	node := &corev1.Node{}
 	node.Name = "n1"
