@@ -353,7 +353,7 @@ func Unreachable(server string, err error) error {
 		u.Hint = `this context's CA does not match the cluster; add the context again with "skein ctx add --force"`
 	case local && errors.Is(err, fs.ErrPermission):
 		u.Code = clierr.ExitForbidden
-		u.Hint = `only root can use the socket: use sudo, or add a token with "skein ctx add"`
+		u.Hint = socketDeniedHint
 	case local:
 		u.Hint = "check that the agent is running: systemctl status skein; to list other clusters: skein ctx ls"
 	case none != nil && none.others > 0:

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"os"
@@ -88,16 +89,28 @@ func chooseSettings(c *cli.Context, servers []string) (*skeinv1.ClientContext, e
 		return target, nil
 	}
 	if _, err := os.Stat(DefaultSocket); err != nil {
-		if target.GetToken() != "" {
-			return nil, clierr.Failed("set SKEIN_SERVER or --server to a node's address, as https://HOST:7373",
-				"no cluster to connect to: a token is set, but no server")
-		}
-		return nil, clierr.Failed("run \"skein token create --role admin\" on a node, then run the printed command on this "+
-			"computer; or start a local cluster with \"skeind lab up\"",
-			"no cluster to connect to: no context is selected and %s does not exist", DefaultSocket)
+		return nil, explainNoSocket(err, target.GetToken() != "")
 	}
 	target.Server = "unix://" + DefaultSocket
 	return target, nil
+}
+
+const socketDeniedHint = `only root can use the socket: use sudo, or add a token with "skein ctx add"`
+
+// explainNoSocket returns the error for a default socket that cannot be examined.
+func explainNoSocket(err error, hasToken bool) *clierr.Failure {
+	const prefix = "no cluster to connect to: "
+	switch {
+	case hasToken:
+		return clierr.Failed("set SKEIN_SERVER or --server to a node's address, as https://HOST:7373", prefix+"a token is set, but no server")
+	case errors.Is(err, os.ErrPermission):
+		return &clierr.Failure{Message: "cannot use " + DefaultSocket + ": permission denied", Hint: socketDeniedHint, Code: clierr.ExitForbidden}
+	case errors.Is(err, os.ErrNotExist):
+		return clierr.Failed("run \"skein token create --role admin\" on a node, then run the printed command on this "+
+			"computer; or start a local cluster with \"skeind lab up\"",
+			prefix+"no context is selected and %s does not exist", DefaultSocket)
+	}
+	return clierr.Failed("", prefix+"no context is selected; %v", err)
 }
 
 // chooseContext returns a copy of the selected context, or an empty one if none is selected.
