@@ -127,6 +127,11 @@ set_up_service() {
 		systemctl reload skein || fail "the previous version is still running; see: journalctl -u skein"
 	else
 		echo "Edit /etc/default/skein to create or join a cluster, then run: systemctl enable --now skein"
+		if command -v dockerd >/dev/null; then
+			echo "Docker's firewall rules block Pods. For the default Pod range, allow them with:"
+			echo "  iptables -I DOCKER-USER -s 10.64.0.0/12 -j ACCEPT && iptables -I DOCKER-USER -d 10.64.0.0/12 -j ACCEPT"
+			echo "A reboot removes these rules; 'skein cluster up HOST' adds them permanently."
+		fi
 	fi
 }
 

@@ -25,6 +25,7 @@ type firewall struct {
 	savedPolicies []string // of firewalld
 	unsaved       bool     // a reload of firewalld would lose rules
 	docker        []string // the chain DOCKER-USER; empty without Docker
+	hasDockerUnit bool
 
 	// The files from which the host loads plain rules at boot, and the tables in nftFile.
 	iptablesFile, nftFile string
@@ -56,6 +57,7 @@ func parseFirewall(text string) firewall {
 		links: map[netip.Addr]string{}, uplink: one("uplink"), manager: one("manager"), nodeRules: all["noderule"],
 		zone: one("zone"), savedPolicies: all["savedpolicy"], unsaved: one("unsaved") != "", docker: all["docker"],
 		iptablesFile: one("iptablesfile"), nftFile: one("nftfile"), nftTables: all["nfttable"],
+		hasDockerUnit: one("dockerunit") != "",
 	}
 	for _, line := range all["address"] {
 		text, link, _ := strings.Cut(line, " ")

@@ -36,6 +36,7 @@ done
 
 # The files from which the host loads its rules at boot.
 enabled() { systemctl is-enabled --quiet "$1"; }
+if enabled skein-docker.service; then echo "dockerunit=true"; fi
 for pair in netfilter-persistent:/etc/iptables/rules.v4 iptables:/etc/sysconfig/iptables iptables:/etc/iptables/iptables.rules; do
 	if [ -f "${pair#*:}" ] && enabled "${pair%%:*}"; then echo "iptablesfile=${pair#*:}"; fi
 done

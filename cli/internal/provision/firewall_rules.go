@@ -164,12 +164,18 @@ func (f *firewall) dockerCommands(pods netip.Prefix) []string {
 			commands = append(commands, "iptables -I "+rule)
 		}
 	}
+
+	addedByHand := f.needsDockerRules() && len(commands) == 0 && !f.hasDockerUnit
+	if addedByHand { // a reboot would lose them
+		return []string{"systemctl start " + dockerUnitName}
+	}
 	return commands
 }
 
 const dockerUnitName = "skein-docker.service"
 
-// dockerUnit returns a systemd unit that restores dockerRules after a reboot.
+// dockerUnit returns a systemd unit that restores dockerRules after a reboot. The package's postrm
+// reads the rules from it.
 func dockerUnit(pods netip.Prefix) string {
 	var b strings.Builder
 	b.WriteString("[Unit]\nDescription=Allow skein's Pod traffic through Docker's firewall rules\nAfter=docker.service\n\n[Service]\nType=oneshot\n")

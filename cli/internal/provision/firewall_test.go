@@ -111,6 +111,9 @@ func TestPlanOpensFirewalls(t *testing.T) {
 			setFirewall(w.a, "docker=-N DOCKER-USER", ":FORWARD DROP", ":DOCKER-USER -", "-A FORWARD -j DOCKER-USER")
 			w.Ranges.Pods = netip.MustParsePrefix("172.24.0.0/14")
 		}, []string{"iptables -I DOCKER-USER -s 172.24.0.0/14 -j ACCEPT", dockerUnitName}},
+		{"Docker with rules that a reboot would lose", func(w *world) {
+			setFirewall(w.a, "docker=-A DOCKER-USER -s 10.64.0.0/12 -j ACCEPT\ndocker=-A DOCKER-USER -d 10.64.0.0/12 -j ACCEPT")
+		}, []string{"!iptables -I", "install " + dockerUnitName}},
 		{"plain rules do not prevent an upgrade", func(w *world) {
 			w.enroll(w.hosts...)
 			setFirewall(w.a, "", onlySSH...)
