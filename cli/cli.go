@@ -106,6 +106,7 @@ func Run(ctx context.Context, args []string, console Console) int {
 		s.Stderr = textwrap.Writer{W: filter, Columns: s.Columns}
 		s.Redraw = textwrap.Writer{W: s.RawStderr, Columns: s.Columns}
 	}
+	s.Stderr = s.QualifyingWriter(s.Stderr)
 	if s.OutTTY || s.ErrTTY {
 		output.EnableEscapes(console.Out, console.Err)
 	}

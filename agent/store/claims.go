@@ -64,7 +64,7 @@ func (s *Store) warnReusedData(all *changeSet, i int) ([]string, error) {
 			return nil, err
 		}
 		out := []string{fmt.Sprintf("persistentvolumeclaim/%s reuses the data of a deleted claim with the same name, %s; to "+
-			"start empty, run \"skein volume rm %s%s\" and apply again",
+			"start empty, stop its Pods, run \"skein volume rm %s%s\" and apply again",
 			key.Name, storage.LastUsedText(v, s.cfg.Now()), key.Name, namespaceFlag(key.Namespace))}
 		if inventory.Mirrors(obj) && !storage.OwnershipOf(v).Mirrored {
 			out = append(out, fmt.Sprintf(`persistentvolumeclaim/%s is not mirrored, because that data is in a directory; convert it with "skein volume mirror %[1]s%s"`,

@@ -95,6 +95,11 @@ func NamespaceFlag(ns string) string {
 	return " -n " + ns
 }
 
+// ExplicitNamespaceFlag is like NamespaceFlag, but also names the default namespace. Reports on the whole
+// cluster need it for commands that change something, because the user's context may select another
+// namespace that has an object of the same name.
+func ExplicitNamespaceFlag(ns string) string { return " -n " + ns }
+
 // Translate converts the error of a call to a Connect error for the client.
 func (s *Server) Translate(ctx context.Context, call string, err error) error {
 	if err == nil {

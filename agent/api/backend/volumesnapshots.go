@@ -77,7 +77,7 @@ func (m *Mirror) ResyncRemedy(v *corev1.PersistentVolume) string {
 	if claim == nil || m.pausedCopy() == nil {
 		return ""
 	}
-	return "skein volume snapshot " + claim.Name + " --skip-for-resync" + NamespaceFlag(claim.Namespace)
+	return "skein volume snapshot " + claim.Name + " --skip-for-resync" + ExplicitNamespaceFlag(claim.Namespace)
 }
 
 // pausedCopy returns a copy whose resync is paused, or nil.

@@ -41,7 +41,7 @@ func (r *restore) classifyMissing() error {
 }
 
 func refuseEmpty(claim *corev1.PersistentVolumeClaim) error {
-	hint := fmt.Sprintf(`stop its Pods, delete it with "skein volume rm %s%s", and restore again`, claim.Name, backend.NamespaceFlag(claim.Namespace))
+	hint := fmt.Sprintf(`stop its Pods, delete it with "skein volume rm %s%s", and restore again`, claim.Name, backend.ExplicitNamespaceFlag(claim.Namespace))
 	return refuse(hint, "the backup lacks the data of %s, and its Pods would start on an empty volume; nothing was changed", describe(claim))
 }
 

@@ -201,7 +201,7 @@ func (s *Server) addClaim(inv *inventory, claim *corev1.PersistentVolumeClaim, v
 
 // checkVolume returns why a claim's data cannot be read, or nil. volume is nil if it is missing.
 func (s *Server) checkVolume(claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) *skeinv1.ExportMissing {
-	flag := backend.NamespaceFlag(claim.Namespace)
+	flag := backend.ExplicitNamespaceFlag(claim.Namespace)
 	if volume == nil {
 		return &skeinv1.ExportMissing{
 			Reason: fmt.Sprintf("the volume of %s is missing", describe(claim)),
@@ -213,7 +213,7 @@ func (s *Server) checkVolume(claim *corev1.PersistentVolumeClaim, volume *corev1
 	if s.isLost(name) {
 		return &skeinv1.ExportMissing{
 			Reason: fmt.Sprintf("the data of %s is on node %s, which is lost", describe(claim), name),
-			Hint:   fmt.Sprintf("bring the node back, or make sure that it is powered off and run \"skein volume failover %s%s --node-is-off\"", claim.Name, flag),
+			Hint:   fmt.Sprintf("bring the node back, or make sure that it is powered off and run \"skein volume failover %s%s --node-is-off\", which loses any writes that the replica lacks", claim.Name, flag),
 		}
 	}
 	if s.VolumeState(volume).Missing() {

@@ -104,7 +104,7 @@ func (r *restore) checkMembers(s *replicatedSet, groupOf map[state.Key]*skeinv1.
 	if len(groups) == 0 {
 		return nil
 	}
-	flag := backend.NamespaceFlag(s.claims[0].Namespace)
+	flag := backend.ExplicitNamespaceFlag(s.claims[0].Namespace)
 	hint := fmt.Sprintf("delete it with \"skein delete %s%s\", wait until its claims are deleted, and restore again", s.name, flag)
 	if len(groups)+len(newer) > 1 && !r.canHold() && (s.set == nil || *s.set.Spec.Replicas > 0) {
 		if s.set != nil {
@@ -114,13 +114,14 @@ func (r *restore) checkMembers(s *replicatedSet, groupOf map[state.Key]*skeinv1.
 	}
 	for _, claim := range newer {
 		if s.set != nil {
-			hint = fmt.Sprintf("run \"skein scale %s --replicas 0%s\" and \"skein volume rm %s%[2]s\", and restore again", s.name, flag, claim.Name)
+			hint = fmt.Sprintf("run \"skein scale %s --replicas 0%s\" and \"skein volume rm %s%[2]s\", which keeps that data for at most seven days, and restore again", s.name, flag, claim.Name)
 		}
 		if s.set == nil || r.runsAfterRestore(s.set, claim) {
 			return refuse(hint, "cannot replace the data of %s, because its claim %s is not in the backup and could overwrite the restored data; nothing was changed", s.name, claim.Name)
 		}
 		r.held[object.KeyOf(claim)] = true
-		r.warn("%s is not in the backup and keeps its newer data; before you scale up %s, run \"skein volume rm %s%s\"", describe(claim), s.name, claim.Name, flag)
+		r.warn("%s is not in the backup and keeps its newer data; before you scale up %s, run \"skein volume rm %s%s\", which keeps that data for at most seven days",
+			describe(claim), s.name, claim.Name, flag)
 	}
 	return nil
 }

@@ -36,6 +36,6 @@ func (c *ClusterHandler) statefulSetClaimsWarning(ctx context.Context, key state
 	if len(names) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(`persistentvolumeclaims %s are deleted with the StatefulSet; their data %s; recover it with "skein volume undelete %s -n %s"`,
-		strings.Join(names, ", "), c.retention(ctx, "for seven days", volumes...), names[0], key.Namespace)
+	return fmt.Sprintf(`persistentvolumeclaims %s are deleted with the StatefulSet; their data %s; recover it with %s`,
+		strings.Join(names, ", "), c.retention(ctx, "for seven days", volumes...), undeleteAdvice(key.Namespace, names))
 }

@@ -98,7 +98,7 @@ func (h nodeData) checkRemovable(node *corev1.Node) error {
 	case orphanedReplica(onlyCopy, node.Name) != nil:
 		v := orphanedReplica(onlyCopy, node.Name)
 		hint = fmt.Sprintf("if node %s is powered off, fail over to this replica with \"skein volume failover %s "+
-			"-n %s --node-is-off\" and then move the volume; otherwise, pass --volumes to discard the data",
+			"-n %s --node-is-off\", which loses any writes that the replica lacks, and then move the volume; otherwise, pass --volumes to discard the data",
 			storage.VolumeNode(v), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	case !slices.ContainsFunc(onlyCopy, func(v *corev1.PersistentVolume) bool { return !claimDeleted(v) }):
 		hint = `recover what you need with "skein volume undelete", or pass --volumes to discard the data permanently`

@@ -34,9 +34,23 @@ func (c *ClusterHandler) namespaceDataWarning(ctx context.Context, namespace str
 	if c.isExpiringCopy(namespace) {
 		return fmt.Sprintf("the data of persistentvolumeclaim %s is deleted permanently, because %s is a copy with an expiry", listed, namespace)
 	}
-	return fmt.Sprintf("the data of persistentvolumeclaim %s %s; recover it and the namespace with \"skein volume "+
-		"undelete %s -n %s\", or by creating a claim with the same name",
-		listed, c.retention(ctx, "for seven days", volumes...), names[0], namespace)
+	return fmt.Sprintf("the data of persistentvolumeclaim %s %s; recover it and the namespace with %s, or by creating a claim with the same name",
+		listed, c.retention(ctx, "for seven days", volumes...), undeleteAdvice(namespace, names))
+}
+
+// undeleteAdvice returns the quoted commands that recover claims. Each command recovers only one.
+func undeleteAdvice(namespace string, claims []string) string {
+	const limit = 5
+	var commands []string
+	for _, claim := range claims[:min(len(claims), limit)] {
+		commands = append(commands, "skein volume undelete "+claim+" -n "+namespace)
+	}
+
+	advice := `"` + strings.Join(commands, " && ") + `"`
+	if len(claims) > limit {
+		advice += " and the same command for each other claim"
+	}
+	return advice
 }
 
 // isExpiringCopy reports whether a namespace is a copy whose data is not kept after its removal.
@@ -70,7 +84,7 @@ func (c *ClusterHandler) volumeDataWarning(ctx context.Context, key state.Key, g
 		until = previous
 	}
 	return fmt.Sprintf("the data of persistentvolume/%s %s; new claims will not reuse it; recover it with \"skein "+
-		"volume undelete %s -n %s --volume %s\", or remove it now with \"skein delete pv %s --force\"",
+		"volume undelete %s -n %s --volume %s\", or remove it permanently with \"skein delete pv %s --force\"",
 		v.Name, c.retention(ctx, "until "+until.UTC().Format("2006-01-02 15:04 MST"), v.Name), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace, v.Name, v.Name)
 }
 

@@ -92,8 +92,12 @@ func (dg *Diagnoser) addNodeSpace(o *Overview, node string, hasFullCopy bool, al
 		text += "; the largest users are " + strings.Join(names, ", ")
 	}
 
+	deletesData := len(commands) > 0
 	commands = append(commands, "skein image prune")
 	text += `; free up space with "` + strings.Join(commands, `" or "`) + `", enlarge the disk, or add a node`
+	if deletesData {
+		text += "; deleting a volume or a snapshot is permanent, and it may be the only copy of its data"
+	}
 	for _, v := range all {
 		primary := v.mirror.GetCopies()[0]
 		if primary.GetFull() && primary.GetNode() == node && len(users) > 0 && users[0].volume == v.Name {
@@ -114,7 +118,7 @@ func (dg *Diagnoser) deleteFilesAdvice(v *mirroredVolume) string {
 	stop := "scale its workload to zero"
 	start := "scale it up again"
 	if name, replicas := dg.scalableWorkload(v.pods); replicas > 0 {
-		flag := backend.NamespaceFlag(v.Spec.ClaimRef.Namespace)
+		flag := backend.ExplicitNamespaceFlag(v.Spec.ClaimRef.Namespace)
 		stop = fmt.Sprintf(`run "skein scale %s --replicas 0%s"`, name, flag)
 		start = fmt.Sprintf(`run "skein scale %s --replicas %d%s"`, name, replicas, flag)
 	}
@@ -205,7 +209,7 @@ func (dg *Diagnoser) usersForVolume(node, id string, bytes int64) []diskUser {
 		return []diskUser{{name: "the deleted " + name, bytes: bytes + snapshots, command: "skein delete pv " + pv.Name + " --force"}}
 	}
 
-	deleteSnapshot := "skein volume snapshot " + claim.Name + " --delete NAME" + backend.NamespaceFlag(claim.Namespace)
+	deleteSnapshot := "skein volume snapshot " + claim.Name + " --delete NAME" + backend.ExplicitNamespaceFlag(claim.Namespace)
 	return []diskUser{
 		{name: name, bytes: bytes, volume: pv.Name},
 		{name: "the snapshots of " + name, bytes: snapshots, command: deleteSnapshot},

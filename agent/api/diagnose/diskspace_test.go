@@ -111,7 +111,8 @@ func TestStatusOfFullPrimary(t *testing.T) {
 		"the disk of node n2 is full",
 		"the largest users are persistentvolumeclaim default/data (40Gi), the snapshots of persistentvolumeclaim default/data (30Gi), " +
 			"the deleted persistentvolumeclaim shop/old (20Gi);",
-		`"skein volume snapshot data --delete NAME`,
+		`"skein volume snapshot data --delete NAME -n default"`,
+		"deleting a volume or a snapshot is permanent",
 		`"skein delete pv pvc-old --force"`,
 		`"skein image prune"`,
 		"scale its workload to zero, which discards the waiting writes",
@@ -141,8 +142,8 @@ func TestStatusOfExhaustedVolume(t *testing.T) {
 
 func TestStatusExplainsHowToDeleteFiles(t *testing.T) {
 	t.Parallel()
-	const advice = `run "skein scale statefulset/db --replicas 0", which discards the waiting writes, ` +
-		`then run "skein scale statefulset/db --replicas 3" and delete files`
+	const advice = `run "skein scale statefulset/db --replicas 0 -n default", which discards the waiting writes, ` +
+		`then run "skein scale statefulset/db --replicas 3 -n default" and delete files`
 
 	for name, tt := range map[string]struct {
 		fullNode  string

@@ -65,5 +65,5 @@ func freezeWarning(claim *corev1.PersistentVolumeClaim, took time.Duration) stri
 		text = fmt.Sprintf("it could not be read within the %v for which its Pods may be frozen", storage.MaxFreeze)
 	}
 	return fmt.Sprintf(`persistentvolumeclaim %s/%s changes quickly: %s; a mirrored volume is replicated and backed up without a freeze, `+
-		`so run "skein volume mirror %[2]s%[4]s"`, claim.Namespace, claim.Name, text, backend.NamespaceFlag(claim.Namespace))
+		`so run "skein volume mirror %[2]s%[4]s"`, claim.Namespace, claim.Name, text, backend.ExplicitNamespaceFlag(claim.Namespace))
 }

@@ -39,7 +39,7 @@ func TestStatusRecommendsMirroringNearFreezeLimit(t *testing.T) {
 				got += warning
 			}
 		}
-		recommends := strings.Contains(got, `run "skein volume mirror logs"`)
+		recommends := strings.Contains(got, `run "skein volume mirror logs -n default"`)
 		if !strings.Contains(got, tt.want) || recommends != (tt.want != "") || tt.want == "" && got != "" {
 			t.Errorf("%s: got the warning %q, want %q", name, got, tt.want)
 		}

@@ -186,7 +186,7 @@ func (dg *Diagnoser) failoverObstacle(v *mirroredVolume) string {
 				automatic = false // a directory on a removed node waits for the user
 			}
 			if !automatic && slices.Contains(v.recorded.Group, other.Name) {
-				return fmt.Sprintf(`its Pods also use persistentvolumeclaim/%s, which is not mirrored; run "skein volume mirror %[1]s%s"`, claim, backend.NamespaceFlag(pod.Namespace))
+				return fmt.Sprintf(`its Pods also use persistentvolumeclaim/%s, which is not mirrored; run "skein volume mirror %[1]s%s"`, claim, backend.ExplicitNamespaceFlag(pod.Namespace))
 			}
 		}
 	}

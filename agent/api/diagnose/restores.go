@@ -17,7 +17,7 @@ func restoreProblems(k *object.Kind, obj object.Object) []Problem {
 	}
 	const repeat = `if "skein backup restore --replace" was interrupted, run it again`
 	name := k.Singular + "/" + obj.GetName()
-	flag := backend.NamespaceFlag(obj.GetNamespace())
+	flag := backend.ExplicitNamespaceFlag(obj.GetNamespace())
 	text := fmt.Sprintf("%s %s/%s is ", k.Singular, obj.GetNamespace(), obj.GetName())
 	switch {
 	case replicas > 0:

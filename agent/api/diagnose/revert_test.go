@@ -58,7 +58,7 @@ func TestRevertStatus(t *testing.T) {
 
 func TestPausedResyncStatus(t *testing.T) {
 	t.Parallel()
-	const remedy = "skein volume snapshot data --skip-for-resync"
+	const remedy = "skein volume snapshot data --skip-for-resync -n default"
 	s := newMirrorScene()
 	s.fallBehind()
 	s.reports["n2"].Mirrors = []mirrorstate.Mirror{{Node: "n3", Remaining: 60, Total: 100}} // the primary keeps trying

@@ -141,7 +141,7 @@ func (dg *Diagnoser) quarantineNotes() (out []string, err error) {
 				continue // only the newest entry on each node is accessible, and a conversion loses nothing
 			}
 			out = append(out, fmt.Sprintf("persistentvolumeclaim %s/%s failed over to a replica, and %s: save that data with \"skein "+
-				"volume backup %s FILE -n %s --remains %s\" or delete it with \"skein volume rm %s -n %s --remains %s\"",
+				"volume backup %s FILE -n %s --remains %s\" or permanently delete it with \"skein volume rm %s -n %s --remains %s\"",
 				claim.Namespace, claim.Name, entry.Text(), claim.Name, claim.Namespace, entry.Node, claim.Name, claim.Namespace, entry.Node))
 		}
 	}

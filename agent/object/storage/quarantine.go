@@ -67,7 +67,7 @@ func StuckDiskAdvice(v *corev1.PersistentVolume, s *VolumeState, disk string) st
 	claim := v.Spec.ClaimRef.Name + " -n " + v.Spec.ClaimRef.Namespace
 	node := VolumeNode(v)
 	hasReplica := slices.ContainsFunc(s.Replicas, func(c VolumeReplica) bool { return !c.At.IsZero() })
-	failover := fmt.Sprintf(`power off node %s and run "skein volume failover %s --node-is-off" to fail over to the replica`, node, claim)
+	failover := fmt.Sprintf(`power off node %s and run "skein volume failover %s --node-is-off" to fail over to the replica and lose any writes that it lacks`, node, claim)
 	switch {
 	case s.FailoverProblem == ProblemNoRoom || s.FailoverProblem == ProblemNoMatch:
 		return "the volume cannot fail over, because " + s.FailoverProblem + "; " + BlockedFailoverAdvice(v, s.FailoverProblem)

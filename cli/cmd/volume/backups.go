@@ -131,6 +131,6 @@ func restoreNotes(namespace, claim string, hasVolumeBackups bool, inCluster []*s
 	command := fmt.Sprintf("skein backup restore %s --from ID -n %s --passphrase-file FILE", source, namespace)
 	return append(notes,
 		fmt.Sprintf(`to get files from a cluster backup, run "%s --path %s:PATH --to LOCAL"`, command, claim),
-		fmt.Sprintf(`to restore all objects and volumes of the namespace from it, run "%s --replace"`, command),
+		fmt.Sprintf(`to restore all objects and volumes of the namespace from it and set aside their newer data, run "%s --replace"`, command),
 	)
 }

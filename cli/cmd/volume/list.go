@@ -285,7 +285,9 @@ func describeVolume(s *cmdutil.Session, c *cli.Context) error {
 
 // printVolume prints the details of a volume. The caller adds the claim's description.
 func printVolume(s *cmdutil.Session, v *skeinv1.VolumeInfo) {
-	line := func(name, text string) { fmt.Fprintf(s.Text(), "%-9s %s\n", name+":", text) }
+	line := func(name, text string) {
+		fmt.Fprintf(s.Text(), "%-9s %s\n", name+":", s.QualifyIn(v.GetNamespace(), text))
+	}
 	line("Data", textutil.Sanitize(resource.ClaimName(v))+", "+volumeStatus(s, v))
 	line("Volume", textutil.OrNone(v.GetVolume()))
 	line("Node", textutil.OrNone(v.GetNode())+nodeStatusSuffix(v.GetNodeStatus()))

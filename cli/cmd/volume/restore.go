@@ -173,7 +173,7 @@ func printReplaced(s *cmdutil.Session, operation, namespace, claim, volume strin
 	old.Spec.ClaimRef.Name = claim
 	old.Spec.ClaimRef.Namespace = namespace
 	fmt.Fprintf(s.Text(), "the previous data is kept %s as volume %s\n", period, textutil.Sanitize(volume))
-	fmt.Fprintf(s.Text(), "to undo the %s, once no Pod uses the claim: %s\n", operation, switchCommand(&old))
+	fmt.Fprintf(s.Text(), "to undo the %s, once no Pod uses the claim: %s\n", operation, s.QualifyHint(switchCommand(&old)))
 }
 
 func printRestored(s *cmdutil.Session, claim, namespace string, out *skeinv1.RestoreVolumeResponse) {

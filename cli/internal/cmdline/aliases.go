@@ -110,7 +110,8 @@ var advice = map[string]string{
 	"skein volume create": "use \"skein create pvc NAME\"; \"skein run NAME --image IMAGE --volume data:/PATH\" also " +
 		"creates the claims that it needs",
 	"skein volume prune": "the data of deleted claims is removed automatically after seven days or when the disk is " +
-		"full; run \"skein volume ls\" to list that data, or \"skein volume rm NAME --now\" to remove it now",
+		"full; run \"skein volume ls\" to list that data, or \"skein volume rm NAME --now\" to permanently delete " +
+		"all data of that name, including that of an existing claim",
 }
 
 const (

@@ -2,6 +2,7 @@ package cmdutil
 
 import (
 	"fmt"
+	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -49,6 +50,22 @@ var (
 // pasted command reaches the same cluster.
 func (s *Session) withClusterArgs(text string) string {
 	return s.insertClusterArgs(quotedCommands(), text)
+}
+
+// QualifyingWriter returns a writer that adds this invocation's cluster flags to the quoted commands in
+// each message.
+func (s *Session) QualifyingWriter(w io.Writer) io.Writer { return qualifyingWriter{s, w} }
+
+type qualifyingWriter struct {
+	session *Session
+	next    io.Writer
+}
+
+func (w qualifyingWriter) Write(message []byte) (int, error) {
+	if _, err := io.WriteString(w.next, w.session.withClusterArgs(string(message))); err != nil {
+		return 0, err
+	}
+	return len(message), nil
 }
 
 func (s *Session) insertClusterArgs(commands *regexp.Regexp, text string) string {

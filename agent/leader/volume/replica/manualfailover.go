@@ -195,7 +195,7 @@ func (p *pass) previewFailover(g *group, v *volume, plan failoverPlan, replica *
 
 func failoverHint(v *volume) string {
 	return fmt.Sprintf("if the node is permanently down, fail over to the replica with "+
-		`"skein volume failover %s -n %s --node-is-off"`,
+		`"skein volume failover %s -n %s --node-is-off", which loses any writes that the replica lacks`,
 		v.claimRef().Name, v.claimRef().Namespace)
 }
 
