@@ -153,3 +153,12 @@ func TestBadImageDoesNotReturnInAnIndexThatChangesBeforeTheNextCheck(t *testing.
 		w.wantCandidate(release.CandidateRejected, "release 2")
 	})
 }
+
+func TestHintToPullNamesTheImagesWithoutUpdates(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.updateWith(undone(release.VerdictFailed))
+		if hint := w.tag().Available.Hint; !strings.Contains(hint, "also pulls the images without updates (db:1)") {
+			w.T.Errorf("the hint is %q", hint)
+		}
+	})
+}

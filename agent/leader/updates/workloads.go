@@ -2,6 +2,7 @@ package updates
 
 import (
 	"slices"
+	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -64,6 +65,9 @@ func (c *Controller) observeWorkloads(p *project, rows []*state.Row) error {
 			reference := podspec.FamiliarImage(written)
 			image := p.image(reference)
 			if image == nil {
+				if !strings.Contains(reference, "@") && !c.isPushed(row.Key.Namespace, reference, digest) {
+					p.Unfollowed = append(p.Unfollowed, reference)
+				}
 				continue
 			}
 			p.users[reference] = append(p.users[reference], template.Spec)
@@ -79,6 +83,9 @@ func (c *Controller) observeWorkloads(p *project, rows []*state.Row) error {
 			image.Stopped = !active[reference]
 		}
 	}
+
+	slices.Sort(p.Unfollowed)
+	p.Unfollowed = slices.Compact(p.Unfollowed)
 	return nil
 }
 

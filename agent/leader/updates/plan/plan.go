@@ -21,6 +21,8 @@ type Input struct {
 	Invalid string // why the policy cannot be used
 	Paused  bool   // by a restore
 
+	Unfollowed []string // the project's other tags in registries, sorted
+
 	Architectures []string        // of the nodes, sorted
 	NodesChanged  time.Time       // when a node last failed or returned
 	Pulled        map[string]bool // the digests that the nodes report

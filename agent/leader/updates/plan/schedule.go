@@ -98,7 +98,7 @@ func (t followed) isRestless(now time.Time) bool {
 }
 
 // withSideEffects extends a hint to pull, which moves every tag of the project, by the other images that
-// are held back for the sake of the data.
+// are held back or have no updates.
 func (p *planner) withSideEffects(d decision, t followed) decision {
 	pulls := d.state == release.CandidateManual || d.state == release.CandidateRejected
 	if !pulls {
@@ -109,6 +109,9 @@ func (p *planner) withSideEffects(d decision, t followed) decision {
 		if other.Tag != t.Tag && other.Available != nil && len(other.differences()) > 0 {
 			d.hint += fmt.Sprintf("; that also installs the new %s, which changes %s", other.Reference, strings.Join(other.differences(), ", "))
 		}
+	}
+	if len(p.Unfollowed) > 0 {
+		d.hint += "; that also pulls the images without updates (" + Clean(strings.Join(p.Unfollowed, ", ")) + ")"
 	}
 	return d
 }
