@@ -12,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/autoupdate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -122,4 +123,9 @@ func (s *Images) Remove(_ context.Context, req *skeinv1.GiveUpImagesRequest) ([]
 		return remove && !req.GetDryRun()
 	})
 	return out, nil
+}
+
+// Variants treats every digest as a plain manifest.
+func (*Images) Variants(_ context.Context, _ autoupdate.Query, digest string) (autoupdate.Variants, error) {
+	return autoupdate.Variants{"amd64": {Manifest: digest}}, nil
 }

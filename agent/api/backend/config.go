@@ -19,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/autoupdate"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -304,6 +305,8 @@ type ImageManager interface {
 	PullLocal(ctx context.Context, ref string, progress func(*skeinv1.ImagePull) error) error
 	// Inspect resolves a reference and returns the image's configuration.
 	Inspect(ctx context.Context, ref string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error)
+	// Variants describes a digest for each architecture that can run it.
+	Variants(ctx context.Context, q autoupdate.Query, digest string) (autoupdate.Variants, error)
 	// Copy fetches a complete copy of a pushed image from the nodes in sources.
 	Copy(ctx context.Context, img object.ImageSpec, sources []string) error
 	// Remove deletes images and returns them. A dry run only returns them.

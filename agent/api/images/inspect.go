@@ -89,11 +89,11 @@ func (in *inspection) run(ctx context.Context) (*skeinv1.InspectImageResponse, e
 		return nil, err
 	}
 	if digest == "" {
-		return in.resolve(ctx, tag, policy)
+		return in.resolve(ctx, tag, policy, "")
 	}
 
 	if policy == skeinv1.PullPolicy_PULL_POLICY_ALWAYS {
-		out, err := in.resolve(ctx, tag, policy)
+		out, err := in.resolve(ctx, tag, policy, digest)
 		if err != nil || out.GetStale() == "" {
 			return out, err
 		}
@@ -109,11 +109,14 @@ func (in *inspection) run(ctx context.Context) (*skeinv1.InspectImageResponse, e
 	if !backend.HasCode(err, connect.CodeNotFound) {
 		return out, err
 	}
+	if err := in.checkReplaceable(owner, digest); err != nil {
+		return nil, err
+	}
 	// The digest no longer exists anywhere. The tag's record may be older than it.
 	if policy != skeinv1.PullPolicy_PULL_POLICY_NEVER {
 		policy = skeinv1.PullPolicy_PULL_POLICY_ALWAYS
 	}
-	return in.resolve(ctx, tag, policy)
+	return in.resolve(ctx, tag, policy, "")
 }
 
 func (in *inspection) ask(ctx context.Context, name string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error) {
@@ -165,6 +168,9 @@ func (in *inspection) keep(ctx context.Context, owner, digest string) (*skeinv1.
 	if err != nil && !pushed && in.req.GetPullPolicy() != skeinv1.PullPolicy_PULL_POLICY_NEVER {
 		out, err = in.ask(ctx, name, skeinv1.PullPolicy_PULL_POLICY_MISSING)
 	}
+	if err == nil && out.GetDigest() != digest { // the node has fallen back to the tag
+		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "", "the registry no longer has image %s (%.19s)", in.ref, digest)
+	}
 	if err != nil || owner == in.req.GetNamespace() || in.req.GetDryRun() {
 		return out, err
 	}
@@ -190,17 +196,25 @@ func (in *inspection) inherit(ctx context.Context, name string) error {
 	return in.Name(ctx, spec)
 }
 
-// resolve inspects the image that a tag points to, and records the registry's answer.
-func (in *inspection) resolve(ctx context.Context, tag string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error) {
+// resolve inspects the image that a tag points to, and records the registry's answer. It returns kept,
+// which may be empty, in place of an equivalent digest, so that nothing restarts.
+func (in *inspection) resolve(ctx context.Context, tag string, policy skeinv1.PullPolicy, kept string) (*skeinv1.InspectImageResponse, error) {
 	out, err := in.ask(ctx, tag, policy)
-	if err != nil || !out.GetResolved() || in.req.GetDryRun() {
+	if err != nil || !out.GetResolved() {
 		return out, err
+	}
+
+	spec := object.ImageSpec{Reference: tag, Digest: out.GetDigest(), MediaType: out.GetMediaType(), Registry: true}
+	if kept != "" && kept != spec.Digest && in.isEquivalent(ctx, kept, spec.Digest) {
+		out.Digest = kept
+	}
+	if in.req.GetDryRun() {
+		return out, nil
 	}
 
 	// All namespaces share the record, so changing an existing one needs a cluster-wide permission.
 	mayMove := in.source == "" && in.Allowed(ctx, authz.Action("get", authz.APIGroup, "images/config"))
 	if mayMove || object.ImageOf(in.rows, tag) == nil {
-		spec := object.ImageSpec{Reference: tag, Digest: out.GetDigest(), MediaType: out.GetMediaType(), Registry: true}
 		_, err := in.putImage(ctx, spec, func(existing object.ImageSpec) bool { return existing.Registry && existing.Digest != spec.Digest })
 		if err != nil {
 			return nil, err

@@ -1,6 +1,7 @@
 package images_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -18,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/autoupdate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -25,25 +27,29 @@ import (
 // In each script, "shop 1" applies the project shop and expects image 1. See projects.step.
 func TestDigestsBelongToTheProject(t *testing.T) {
 	for name, script := range map[string]string{
-		"pull from CI":        "publish 1; shop 1; publish 2; shop 1 ci; shop 2 ci pull; shop 2 ci; shop 2",
-		"another project":     "publish 1; shop 1; publish 2; bank 2 pull; shop 1",
-		"dry run":             "publish 1; shop 1; publish 2; shop 2 pull dry; shop 1 dry; bank 1",
-		"undo":                "publish 1; shop 1; publish 2; shop 2 pull; undo 1; shop 1",
-		"rollback":            "publish 1; shop 1; publish 2; shop 2 pull; roll-back 1; shop 1",
-		"a service stays new": "publish 1; shop 1; publish 2; shop 2 pull; worker 2; roll-back 1; shop 2",
-		"down":                "publish 1; shop 1; publish 2; shop 2 ci pull; down 2; shop 2",
-		"registry is down":    "publish 1; shop 1; publish 2; shop 2 ci pull; publish 0; shop 2; shop 2 pull",
-		"digest is lost":      "publish 1; shop 1; publish 2; shop 2 ci pull; publish 3; lose 2; shop 3",
-		"image pull":          "publish 1; shop 1; publish 2; pull 2; publish 3; bank 3 pull; shop 2; undo 1; shop 1; pull 3; shop 3",
-		"earlier image pull":  "publish 1; shop 1; pull 1; publish 2; shop 2 ci pull; shop 2",
-		"periodic pull":       "publish 1; shop 1 daily; wait 25; shop 1 daily; publish 2; bank 2 daily; shop 1 daily; wait 25; publish 3; bank 3 daily; shop 3 daily",
-		"push":                "push 1; shop 1; push 2; shop 2; roll-back 1; shop 2; undo 1; shop 1; push 2; shop 2",
-		"forgotten undo":      "push 1; shop 1; push 2; shop 2; undo 1" + strings.Repeat("; shop 1", release.MaxReleases+1),
-		"build":               "shop 1 build; bank 2 build; shop 1; shop 3 build; bank 2; push 4; bank 4",
-		"build beside CI's":   "shop 1 ci build; bank 2 build; shop 1; shop 3 build",
-		"preview":             "publish 1; shop 1; publish 2; shop 2 ci pull; publish 3; preview 2; preview 3 pull; preview 3; shop 2; bank 1",
-		"preview's build":     "shop 1 build; preview 2 build; shop 1; bank 1; preview 2",
-		"preview of CI's":     "shop 1 build; shop 2 ci build; preview 2; shop 3 ci build; preview 2",
+		"pull from CI":          "publish 1; shop 1; publish 2; shop 1 ci; shop 2 ci pull; shop 2 ci; shop 2",
+		"another project":       "publish 1; shop 1; publish 2; bank 2 pull; shop 1",
+		"dry run":               "publish 1; shop 1; publish 2; shop 2 pull dry; shop 1 dry; bank 1",
+		"undo":                  "publish 1; shop 1; publish 2; shop 2 pull; undo 1; shop 1",
+		"rollback":              "publish 1; shop 1; publish 2; shop 2 pull; roll-back 1; shop 1",
+		"a service stays new":   "publish 1; shop 1; publish 2; shop 2 pull; worker 2; roll-back 1; shop 2",
+		"down":                  "publish 1; shop 1; publish 2; shop 2 ci pull; down 2; shop 2",
+		"registry is down":      "publish 1; shop 1; publish 2; shop 2 ci pull; publish 0; shop 2; shop 2 pull",
+		"digest is lost":        "publish 1; shop 1; publish 2; shop 2 ci pull; publish 3; lose 2; shop 3",
+		"lost, with data":       "publish 1; shop 1; claim 1; publish 2; shop 2 ci pull; publish 3; lose 2; refused 2; shop 3 pull",
+		"recorded and lost":     "publish 1; shop 1; claim 1; publish 2; lose 1; refused 1; shop 2 pull",
+		"new attestation":       "publish 1; shop 1; attest 2; shop 1 pull dry; shop 1 pull; shop 1; bank 2; wait 25; shop 1 daily; shop 1 daily",
+		"earlier index is lost": "publish 1; shop 1; attest 2; lose 1; shop 2 pull",
+		"image pull":            "publish 1; shop 1; publish 2; pull 2; publish 3; bank 3 pull; shop 2; undo 1; shop 1; pull 3; shop 3",
+		"earlier image pull":    "publish 1; shop 1; pull 1; publish 2; shop 2 ci pull; shop 2",
+		"periodic pull":         "publish 1; shop 1 daily; wait 25; shop 1 daily; publish 2; bank 2 daily; shop 1 daily; wait 25; publish 3; bank 3 daily; shop 3 daily",
+		"push":                  "push 1; shop 1; push 2; shop 2; roll-back 1; shop 2; undo 1; shop 1; push 2; shop 2",
+		"forgotten undo":        "push 1; shop 1; push 2; shop 2; undo 1" + strings.Repeat("; shop 1", release.MaxReleases+1),
+		"build":                 "shop 1 build; bank 2 build; shop 1; shop 3 build; bank 2; push 4; bank 4",
+		"build beside CI's":     "shop 1 ci build; bank 2 build; shop 1; shop 3 build",
+		"preview":               "publish 1; shop 1; publish 2; shop 2 ci pull; publish 3; preview 2; preview 3 pull; preview 3; shop 2; bank 1",
+		"preview's build":       "shop 1 build; preview 2 build; shop 1; bank 1; preview 2",
+		"preview of CI's":       "shop 1 build; shop 2 ci build; preview 2; shop 3 ci build; preview 2",
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newProjects(t)
@@ -65,6 +71,7 @@ type projects struct {
 	histories map[string]*release.History
 	published int // 0 while the registry is down
 	lost      string
+	manifests map[string]string // of the indexes that differ from an earlier image only in attestations
 }
 
 func newProjects(t *testing.T) *projects {
@@ -85,12 +92,19 @@ func (p *projects) Inspect(_ context.Context, ref string, policy skeinv1.PullPol
 	case pinned:
 		return &skeinv1.InspectImageResponse{Digest: digest}, nil
 	case img == nil:
+	case img.Spec.Digest == p.lost && policy == skeinv1.PullPolicy_PULL_POLICY_NEVER:
+		return nil, connect.NewError(connect.CodeFailedPrecondition, "no node has it")
+	case img.Spec.Digest == p.lost:
 	case !img.Spec.Registry, policy != skeinv1.PullPolicy_PULL_POLICY_ALWAYS:
 		return &skeinv1.InspectImageResponse{Digest: img.Spec.Digest}, nil
 	case p.published == 0:
 		return &skeinv1.InspectImageResponse{Digest: img.Spec.Digest, Stale: "unreachable"}, nil
 	}
 	return &skeinv1.InspectImageResponse{Digest: digestOf(p.published), Resolved: true}, nil
+}
+
+func (p *projects) Variants(ctx context.Context, q autoupdate.Query, digest string) (autoupdate.Variants, error) {
+	return p.Images.Variants(ctx, q, cmp.Or(p.manifests[digest], digest))
 }
 
 func (p *projects) must(err error) {
@@ -112,6 +126,16 @@ func (p *projects) step(step string) {
 		p.advance(time.Duration(n) * time.Hour)
 	case "publish":
 		p.published = n
+	case "attest":
+		p.manifests = map[string]string{digestOf(n): digestOf(p.published)}
+		p.published = n
+	case "claim":
+		p.w.Put(&corev1.PersistentVolumeClaim{ObjectMeta: projectMeta("shop", "data")})
+	case "refused":
+		got, err := p.admin.InspectImage(p.w.T.Context(), &skeinv1.InspectImageRequest{Reference: "app", Namespace: "shop"})
+		if !strings.Contains(fmt.Sprint(err), "could damage its data") {
+			p.w.T.Fatalf("InspectImage() = %v, %v; want a refusal to replace image %d", got, err, n)
+		}
 	case "lose":
 		p.lost = digestOf(n)
 	case "push":

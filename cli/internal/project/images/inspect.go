@@ -71,7 +71,8 @@ func collectImages(opt *options.Options, lookups []*imageLookup) (map[string]*co
 			return nil, compose.ErrOldCluster
 		case code == connect.CodeNotFound, code == connect.CodeFailedPrecondition, code == connect.CodeInvalidArgument:
 			hint := "check the name and the nodes' registry credentials, or upload the image with \"skein image push " + textutil.ShellQuote(first.Reference) + "\""
-			failures = append(failures, clierr.Failed(cmp.Or(buildHint(opt, l.users), hint), "%s: %s", first.At, clierr.From(l.err).Message))
+			reported := clierr.From(l.err)
+			failures = append(failures, clierr.Failed(cmp.Or(buildHint(opt, l.users), reported.Hint, hint), "%s: %s", first.At, reported.Message))
 			continue
 		default:
 			return nil, l.err
