@@ -94,10 +94,8 @@ func (b *blog) undoBackAndForth(subject ...string) {
 
 func TestHintUndoesTheUndoOfAReleaseWithNewVolumes(t *testing.T) {
 	inBlog(t, func(b *blog) {
-		b.source.Modes["worker.conf"] = ":ro"
-		b.deploy("1")
-		b.override = `{services: {db: {volumes: ["db2:/data"]}, worker: {volumes: ["uploads2:/data"]}}, volumes: {db2: {}, uploads2: {}}}`
-		b.deploy("2")
+		b.override = `{services: {db: {volumes: ["db2:/data"]}, worker: {volumes: !reset []}}, volumes: {db2: {}}}`
+		b.expectExit(b.launchApply(b.owner, "2"), 0)
 		b.undoBackAndForth()
 	})
 }
