@@ -66,6 +66,8 @@ func New(cfg Config) *Manager {
 		Report:   m.reportCopies,
 		DiskUsed: cfg.DiskUsed,
 		Logger:   cfg.Logger,
+
+		RemoveConverted: placedVolumes{cfg.Store}.removeConverted,
 	})
 	return m
 }

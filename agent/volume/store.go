@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skein-dev/skein/agent/object/storage"
 	volumecopy "github.com/skein-dev/skein/agent/volume/copy"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	runtimevolume "github.com/skein-dev/skein/runtime/volume"
@@ -86,6 +87,26 @@ func (v placedVolumes) Asides(before time.Time) ([]*skeinv1.VolumeAside, error) 
 		remaining = append(remaining, entry)
 	}
 	return remaining, nil
+}
+
+// removeConverted deletes the directories that were quarantined when a volume became mirrored. The data
+// that a failover has left stays, because it may have writes that the volume never had.
+func (v placedVolumes) removeConverted(id string) error {
+	list, err := v.store.Replicas().ListQuarantined()
+	if err != nil {
+		return err
+	}
+
+	for _, quarantined := range list {
+		data := storage.QuarantinedData{Name: quarantined.Name}
+		if quarantined.ID != id || !data.Converted() {
+			continue
+		}
+		if err := v.store.Replicas().RemoveQuarantined(id, quarantined.Name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // inventory lists the complete replicas and the volumes of deleted claims.

@@ -31,8 +31,11 @@ func (c *Copier) clean(ctx context.Context) error {
 		if err := c.removeUnassigned(ctx, unassignedSince, time.Now()); err != nil && ctx.Err() == nil {
 			c.log.Warn("cannot remove unassigned replicas", "err", err)
 		}
+		if err := c.removeConverted(); err != nil {
+			c.log.Warn("cannot remove the former directory of a deleted volume", "err", err)
+		}
 
-		if !sleep(ctx, cleanInterval) {
+		if !c.awaitCleaning(ctx) {
 			return nil
 		}
 	}

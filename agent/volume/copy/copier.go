@@ -21,6 +21,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/notify"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
@@ -87,6 +88,8 @@ type Config struct {
 	// Report sends the state of replicas to the leader. After an error, the leader may or may not
 	// have received the report.
 	Report func(ctx context.Context, copies []*skeinv1.CopyReport) error
+	// RemoveConverted deletes the directory that was quarantined when a volume became mirrored, if any.
+	RemoveConverted func(id string) error
 	// DiskUsed returns the used fraction of the disk that stores replicas, from 0 to 1.
 	DiskUsed func() float64
 	// Rate limits one transfer, in bytes per second. If 0, DefaultRate is used.
@@ -102,6 +105,7 @@ type Copier struct {
 	cfg      Config
 	log      *slog.Logger
 	reporter *reporter
+	marked   notify.Signal // see markLeftovers
 
 	// These semaphores allow one initial transfer and one incremental transfer at a time. They are
 	// separate because an initial transfer may take hours.
@@ -114,7 +118,8 @@ type Copier struct {
 	assignment map[string]storage.NodeVolume
 	// assigned is closed and replaced when a new assignment arrives.
 	assigned chan struct{}
-	deleted  map[string]bool // volumes whose data was deleted since the agent started
+	deleted  map[string]bool // volumes whose replicas have become obsolete since the agent started
+	purged   map[string]bool // IDs that are due for RemoveConverted
 	jobs     map[jobKey]*job
 }
 
@@ -139,6 +144,8 @@ func New(cfg Config) *Copier {
 		incrementalSem: make(chan struct{}, 1),
 		assigned:       make(chan struct{}),
 		deleted:        map[string]bool{},
+		purged:         map[string]bool{},
+		marked:         notify.New(),
 		jobs:           map[jobKey]*job{},
 	}
 }
@@ -179,6 +186,7 @@ func (c *Copier) follow(ctx context.Context) error {
 			current = assignment.Volumes
 			c.assign(ctx, current, &running)
 		}
+		c.markLeftovers(assignment.Mirrors)
 
 		select {
 		case <-ctx.Done():
