@@ -2,10 +2,8 @@ package compose
 
 import (
 	"encoding/base64"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
 )
 
 // objectsAt returns the items of the lists that o has under keys.
@@ -88,16 +86,6 @@ func exposedValues(objects []Object) (out []exposedValue) {
 	return out
 }
 
-var (
-	credentialWord = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`(?i)(^|[-_.])(password|passphrase|pwd|secrets?|token|(api)?key|credentials?|dsn|salt|webhook)($|[-_.])|\.(env|pem)($|\.)`)
-	})
-	// plainSetting matches switches, small numbers, durations and paths, as in DB_PASSWORD_FILE.
-	plainSetting = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`^((?i:true|false|yes|no|on|off)|\d{1,5}[smhd]?|(/[-a-z0-9_.]+)+/[-\w.]+)?$`)
-	})
-)
-
 // SharedCredentials returns the sorted names of the project's credentials whose values another project
 // uses too, under any name. stored holds the project's existing Secrets, and other holds the other
 // project's Secrets and workloads.
@@ -112,7 +100,7 @@ func (m *Manifest) SharedCredentials(stored, other []Object) []string {
 		if !theirs[v.value] || plainSetting().MatchString(v.value) {
 			continue
 		}
-		looksSecret := isCredential(v.name, v.value) || credentialWord().MatchString(v.name)
+		looksSecret := isCredential(v.name, v.value)
 		bindMounted := slices.Contains(m.Files, v.secret) || slices.Contains(m.Files, versionSuffix().ReplaceAllString(v.secret, ""))
 		switch {
 		case v.secret == "" && looksSecret:

@@ -237,15 +237,6 @@ func encodeSecretData(data map[string]string) object {
 	return encoded
 }
 
-var (
-	credentialName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)(password|passwd|pass|secret|token|key)$`) })
-	credentialURL  = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`://[^/@]*:[^/@]+@`) })
-)
-
-func isCredential(name, value string) bool {
-	return credentialName().MatchString(name) || credentialURL().MatchString(value)
-}
-
 // minCredential is the length below which a value is likely to appear in a command by coincidence.
 const minCredential = 4
 
