@@ -259,6 +259,7 @@ func (a *Agent) assemble() error {
 		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hung, Now: a.cfg.Host.Now,
 		MakeRoom: func(urgency disk.Urgency) error { return disk.MakeRoom(a.cfg.DataDir, urgency) },
 		Records:  filepath.Join(a.cfg.DataDir, "records"),
+		HostData: filepath.Join(a.cfg.DataDir, "host-paths.json"),
 		LogFiles: logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
 		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(), RouterStatus: a.routing, LogArchive: a.history, Listeners: a.podListeners(),
 	})

@@ -181,6 +181,32 @@ func TestNamespaceTokenAppliesProjectWithOutsideDirectory(t *testing.T) {
 	}
 }
 
+func TestNamespaceTokenChangesRequiredHostPaths(t *testing.T) {
+	const key = "compose.skein.dev/required-host-paths"
+	w := apitest.New(t)
+	ci := newShopUser(w, "edit").apply
+	laptop := func(text string) error { return apitest.ErrorOf(w.Apply(text)) }
+
+	for i, step := range []struct {
+		apply func(string) error
+		path  string
+	}{{ci, "/a"}, {laptop, "/b"}, {ci, "/c"}, {ci, ""}, {ci, "/d"}, {laptop, ""}} {
+		annotations := "com.docker.compose.project.config_files: compose.yaml"
+		if step.path != "" {
+			annotations += ", " + key + ": " + step.path
+		}
+		if err := step.apply("{apiVersion: v1, kind: Namespace, metadata: {name: shop, annotations: {" + annotations + "}}}"); err != nil {
+			t.Fatalf("step %d: %v", i, err)
+		}
+
+		var ns corev1.Namespace
+		w.Kube("").Do("GET", "/api/v1/namespaces/shop", "").Want(200).Decode(&ns)
+		if got := ns.Annotations[key]; got != step.path {
+			t.Errorf("step %d: got the paths %q, want %q", i, got, step.path)
+		}
+	}
+}
+
 func TestNamespaceTokenDoesNotMoveRecordedTags(t *testing.T) {
 	w := apitest.New(t)
 	u := newShopUser(w, "edit")

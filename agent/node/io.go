@@ -180,6 +180,7 @@ func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []cont
 	if w.portWatch != nil {
 		v.listening = w.portWatch.state.Load()
 	}
+	v.hostPaths = w.hostPathCondition(pod)
 	v.resize = w.resize
 	v.nextImages = w.nextImagesCondition()
 	v.leased = w.node.leases.confirms(pod)

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
+	"github.com/skein-dev/skein/agent/node/hostdata"
 	"github.com/skein-dev/skein/agent/node/imagegc"
 	"github.com/skein-dev/skein/agent/node/podip"
 	"github.com/skein-dev/skein/agent/node/report"
@@ -122,6 +123,7 @@ type Config struct {
 	LogFiles        LogFiles                 // if nil, no log files are written
 	LogArchive      LogArchive               // if nil, logs are deleted with their containers
 	Records         string                   // directory for Pod records; if empty, they are kept in memory
+	HostData        string                   // file for the records of host paths; if empty, they are kept in memory
 	Logger          *slog.Logger
 }
 
@@ -131,6 +133,7 @@ type Node struct {
 	log               *slog.Logger
 	reports           *report.Queue
 	leases            *leases
+	hostData          *hostdata.Tracker
 	podConfig         *containerspec.PodConfig
 	configVersion     atomic.Int64 // counts ConfigMap and Secret updates
 	pulls             *pullList    // image pulls in progress
@@ -207,6 +210,7 @@ func New(cfg Config) *Node {
 	n.startQueue = newStartQueue(4*runtime.NumCPU(), n.wake) // twice the driver's limit on concurrent starts
 	n.reports = report.New(cfg.Reporter, n.startQueue.Backlog, cfg.Logger)
 	n.records = newRecords(cfg.Records, n.log)
+	n.hostData = hostdata.Open(cfg.HostData, cfg.Machine.Info.BootID, n.log)
 	n.leases = newLeases(n, n.log)
 	n.podConfig = containerspec.NewPodConfig(cfg.Volumes, n.log)
 	return n

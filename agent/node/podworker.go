@@ -44,6 +44,7 @@ type podWorker struct {
 	pod            *corev1.Pod                // as last seen
 	seen           atomic.Pointer[corev1.Pod] // the same as pod, for use by other goroutines
 	portWatch      *portWatch                 // nil unless the ports are checked
+	hostPaths      hostPathWatch
 	record         *record
 
 	allocated atomic.Pointer[corev1.PodSpec] // has the resources that the node has granted
@@ -288,6 +289,7 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 	}
 	w.syncProbes(ctx, pod, statuses)
 	w.syncPortWatch(ctx, pod, statuses)
+	next = earlier(next, w.syncHostPaths(pod))
 	next = earlier(next, w.frozenDeadline())
 	if until := w.reportNotBefore(pod, statuses); time.Now().Before(until) {
 		return earlier(next, until), false, errors.Join(errs...)

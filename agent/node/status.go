@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/internal/hostpaths"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -32,6 +33,7 @@ type view struct {
 	blockers       []string                  // init containers and sidecars that block the app containers
 	nextImages     *corev1.PodCondition      // see [podWorker.nextImagesCondition]; may be nil
 	listening      *listenState              // nil unless the ports are checked
+	hostPaths      *corev1.PodCondition      // see [podWorker.hostPathCondition]; may be nil
 	resize         resizeState
 	leased         bool // see [leases.confirms]
 	hostIP         string
@@ -259,6 +261,9 @@ func setConditions(out *corev1.PodStatus, v view) {
 	if v.listening != nil {
 		out.Conditions = append(out.Conditions, v.listeningCondition())
 	}
+	if v.hostPaths != nil {
+		out.Conditions = append(out.Conditions, *v.hostPaths)
+	}
 	for _, c := range v.resizeConditions() {
 		c.LastTransitionTime = metav1.Time{Time: now.Truncate(time.Second)}
 		out.Conditions = append(out.Conditions, c)
@@ -267,7 +272,7 @@ func setConditions(out *corev1.PodStatus, v view) {
 		out.Conditions = append(out.Conditions, corev1.PodCondition{Type: core.PodLeased, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Time{Time: now.Truncate(time.Second)}})
 	}
 	for _, c := range old.Conditions { // keep conditions set by other components, such as the scheduler
-		if c.Type != corev1.PodInitialized && c.Type != corev1.PodReady && c.Type != corev1.ContainersReady && c.Type != networking.PodListening && !core.IsNextImagesCondition(c.Type) && !core.IsResizeCondition(c.Type) {
+		if !isComputed(c.Type) {
 			out.Conditions = append(out.Conditions, c)
 		}
 	}
@@ -279,6 +284,16 @@ func setConditions(out *corev1.PodStatus, v view) {
 		}
 	}
 	slices.SortStableFunc(out.Conditions, func(a, b corev1.PodCondition) int { return conditionOrder(a.Type) - conditionOrder(b.Type) })
+}
+
+// isComputed reports whether the node computes a condition anew for each status.
+func isComputed(t corev1.PodConditionType) bool {
+	switch t {
+	case corev1.PodInitialized, corev1.PodReady, corev1.ContainersReady, networking.PodListening, hostpaths.ConditionVanished:
+		return true
+	default:
+		return core.IsNextImagesCondition(t) || core.IsResizeCondition(t)
+	}
 }
 
 func conditionOrder(t corev1.PodConditionType) int {

@@ -177,7 +177,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		if v.HostPath.Type != nil {
 			kind = volume.HostType(*v.HostPath.Type)
 		}
-		out.Source, err = volumes.Host(uid, attempt, number, v.HostPath.Path, kind, sub)
+		out.Source, err = w.mountHost(pod, spec.ID, number, v.HostPath.Path, kind, sub)
 		out.Device = (kind == volume.HostCharDevice || kind == volume.HostBlockDevice) && sub == ""
 		sub = ""
 	case v.NFS != nil:

@@ -115,6 +115,9 @@ func (s *Store) mergeChange(m *manifest.Manifest) Change {
 		if err := w.rules.merge(ctx, w); err != nil {
 			return err
 		}
+		if dropRequiredPaths(w.next, m) {
+			w.setNext(w.next, manifest.Configured)
+		}
 		grant(w)
 		return nil
 	}}

@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/hostpaths"
 )
 
 // annotationUploaded lists local directories of a Compose project. The CLI needs it only for a
@@ -19,7 +20,7 @@ const annotationUploaded = "compose.skein.dev/uploaded"
 // marksProjectOnly reports whether m requests nothing new for the existing namespace in row, except
 // perhaps to mark it as a Compose project, and the writer may deploy to that namespace but not
 // change it. Many manifests and every converted Compose file include their namespace. The marker
-// affects only the namespace's own Pods and claims.
+// and the required host paths affect only the namespace's own Pods and claims.
 func marksProjectOnly(by Writer, m *manifest.Manifest, row *state.Row) bool {
 	ns, ok := m.Object.(*corev1.Namespace)
 	if !ok || len(ns.Finalizers)+len(ns.OwnerReferences) > 0 ||
@@ -32,6 +33,7 @@ func marksProjectOnly(by Writer, m *manifest.Manifest, row *state.Row) bool {
 	}
 	annotations := maps.Clone(ns.Annotations)
 	delete(annotations, object.AnnotationProject)
+	delete(annotations, hostpaths.AnnotationRequired)
 	delete(annotations, annotationUploaded)
 	return includes(old.Labels, ns.Labels) && includes(old.Annotations, annotations)
 }
@@ -45,7 +47,7 @@ func includes(all, some map[string]string) bool {
 	return true
 }
 
-// markProject sets the marker of m on the namespace. Unlike a merge, it removes nothing that an
+// markProject sets the marker of m on the namespace. Unlike a merge, it removes no setting that an
 // administrator's manifest has set.
 func markProject(w *write, m *manifest.Manifest) error {
 	next := w.old.(*corev1.Namespace).DeepCopy()
@@ -53,13 +55,28 @@ func markProject(w *write, m *manifest.Manifest) error {
 
 	annotations := maps.Clone(m.Object.GetAnnotations())
 	delete(annotations, annotationUploaded)
-	if includes(next.Annotations, annotations) {
-		return nil
-	}
+	dropRequiredPaths(next, m)
 	for key, value := range annotations {
 		metav1.SetMetaDataAnnotation(&next.ObjectMeta, key, value)
 	}
+	if maps.Equal(next.Annotations, w.old.GetAnnotations()) {
+		return nil
+	}
+
 	w.setNext(next, manifest.Configured)
 	_, _, err := m.Update(w.before) // validates the annotation's size
 	return err
+}
+
+// dropRequiredPaths removes the required host paths from a namespace if m is from a Compose file that
+// has none, and reports whether it did. A merge would keep those that markProject has set.
+func dropRequiredPaths(ns object.Object, m *manifest.Manifest) bool {
+	desired, ok := m.Object.(*corev1.Namespace)
+	if !ok || !object.IsProject(desired) || desired.Annotations[hostpaths.AnnotationRequired] != "" {
+		return false
+	}
+
+	_, had := ns.GetAnnotations()[hostpaths.AnnotationRequired]
+	delete(ns.GetAnnotations(), hostpaths.AnnotationRequired)
+	return had
 }

@@ -132,6 +132,7 @@ func (c *converter) convert() {
 	c.planUpdates()
 	c.planClaims()
 	c.recordDirectories(annotations)
+	c.recordRequiredPaths(annotations)
 	c.out.remoteClaims = c.claims.remote
 	for _, group := range c.groups() {
 		c.workload(group)

@@ -194,7 +194,7 @@ func (p *pod) namedMount(m volumeMount) object {
 	case defined.Driver != "" && defined.Driver != "local":
 		p.c.refuse(p.c.sources.at("volumes", key, "driver"), "remove the driver key; the cluster stores the data and keeps a replica on another node", "the volume driver %s is not supported", defined.Driver)
 		return nil
-	case options["type"] == "none" && strings.Contains(options["o"], "bind"):
+	case bindsDevice(options):
 		p.exclusive = p.exclusive || !m.ReadOnly
 		return p.hostPath(options["device"], "DirectoryOrCreate", p.c.sources.at("volumes", key), mount)
 	case options["type"] == "nfs" || options["type"] == "nfs4":

@@ -88,6 +88,7 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 		if !req.GetScaled() {
 			dg.failIfPortClosed(&s, pods)
 			s.warnIfNotListening(pods)
+			s.warnAboutHostPaths(pods)
 		}
 	}
 	return s, nil

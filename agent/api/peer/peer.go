@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/hostpaths"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -245,7 +246,12 @@ func (s *Server) checkPodAddress(node string, pod *corev1.Pod, status *corev1.Po
 }
 
 func setByNode(t corev1.PodConditionType) bool {
-	return t == corev1.PodInitialized || t == corev1.ContainersReady || t == corev1.PodReady || t == core.PodLeased || t == networking.PodListening || core.IsNextImagesCondition(t) || core.IsResizeCondition(t)
+	switch t {
+	case corev1.PodInitialized, corev1.ContainersReady, corev1.PodReady, core.PodLeased, networking.PodListening, hostpaths.ConditionVanished:
+		return true
+	default:
+		return core.IsNextImagesCondition(t) || core.IsResizeCondition(t)
+	}
 }
 
 // nodeReport returns the operation that applies a report to the Node, or nil if nothing changes.

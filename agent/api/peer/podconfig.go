@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/hostpaths"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -118,6 +119,7 @@ func (t *podConfigStream) update() (changed bool, err error) {
 			}
 			policy.Allows = object.PoliciesOf(obj)
 			policy.NoProject = !object.IsProject(obj)
+			policy.RequiredHostPaths = hostpaths.Required(obj.Annotations)
 		}
 		if !proto.Equal(t.policies[ns], policy) {
 			t.policies[ns] = policy

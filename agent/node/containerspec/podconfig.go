@@ -155,6 +155,13 @@ func (s *PodConfig) save(name string, msg *skeinv1.SourcesResponse) {
 // isNonDefault reports whether p differs from the policy of an unknown namespace.
 func isNonDefault(p *skeinv1.NamespacePolicy) bool { return len(p.GetAllows()) > 0 || p.GetNoProject() }
 
+// RequiredHostPaths returns the host paths that must not be created for the Pods of a namespace.
+func (s *PodConfig) RequiredHostPaths(namespace string) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.policies[namespace].GetRequiredHostPaths()
+}
+
 // IsProject reports whether a namespace may have been created from a Compose file.
 func (s *PodConfig) IsProject(namespace string) bool {
 	s.mu.Lock()

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/internal/hostpaths"
 )
 
 const hintForce = `use --force to overwrite the current value, or update the manifest to match; run "skein diff" to see all differences`
@@ -65,10 +66,12 @@ func (m *Manifest) DescribeConflicts(conflicts []ownership.Conflict, old object.
 }
 
 // isComposeAnnotation reports whether path is that of an annotation that the Compose converter
-// generates: the location of a project's files, or a part of a Pod template that Kubernetes has no
-// field for. The user can neither omit such an annotation nor make it match, so it never conflicts.
+// generates: the location of a project's files, its required host paths, or a part of a Pod template
+// that Kubernetes has no field for. The user can neither omit such an annotation nor make it match,
+// so it never conflicts.
 func isComposeAnnotation(path string) bool {
 	return path == schema.Keyed("metadata.annotations", object.AnnotationProject) ||
+		path == schema.Keyed("metadata.annotations", hostpaths.AnnotationRequired) ||
 		strings.HasPrefix(path, `spec.template.metadata.annotations["compose.skein.dev/`)
 }
 

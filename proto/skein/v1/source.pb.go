@@ -272,12 +272,13 @@ func (x *Source) GetData() map[string][]byte {
 
 // NamespacePolicy describes the host access that a namespace allows its Pods.
 type NamespacePolicy struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Allows        []string               `protobuf:"bytes,2,rep,name=allows,proto3" json:"allows,omitempty"`                         // the namespace's annotations that are set to allow
-	NoProject     bool                   `protobuf:"varint,3,opt,name=no_project,json=noProject,proto3" json:"no_project,omitempty"` // the namespace was not created from a Compose file
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Namespace         string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Allows            []string               `protobuf:"bytes,2,rep,name=allows,proto3" json:"allows,omitempty"`                                                  // the namespace's annotations that are set to allow
+	NoProject         bool                   `protobuf:"varint,3,opt,name=no_project,json=noProject,proto3" json:"no_project,omitempty"`                          // the namespace was not created from a Compose file
+	RequiredHostPaths []string               `protobuf:"bytes,4,rep,name=required_host_paths,json=requiredHostPaths,proto3" json:"required_host_paths,omitempty"` // the node must not create them
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *NamespacePolicy) Reset() {
@@ -331,6 +332,13 @@ func (x *NamespacePolicy) GetNoProject() bool {
 	return false
 }
 
+func (x *NamespacePolicy) GetRequiredHostPaths() []string {
+	if x != nil {
+		return x.RequiredHostPaths
+	}
+	return nil
+}
+
 var File_skein_v1_source_proto protoreflect.FileDescriptor
 
 const file_skein_v1_source_proto_rawDesc = "" +
@@ -355,12 +363,13 @@ const file_skein_v1_source_proto_rawDesc = "" +
 	"\x04data\x18\x05 \x03(\v2\x1a.skein.v1.Source.DataEntryR\x04data\x1a7\n" +
 	"\tDataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"f\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x96\x01\n" +
 	"\x0fNamespacePolicy\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06allows\x18\x02 \x03(\tR\x06allows\x12\x1d\n" +
 	"\n" +
-	"no_project\x18\x03 \x01(\bR\tnoProject2Q\n" +
+	"no_project\x18\x03 \x01(\bR\tnoProject\x12.\n" +
+	"\x13required_host_paths\x18\x04 \x03(\tR\x11requiredHostPaths2Q\n" +
 	"\rSourceService\x12@\n" +
 	"\aSources\x12\x18.skein.v1.SourcesRequest\x1a\x19.skein.v1.SourcesResponse0\x01B\x8f\x01\n" +
 	"\fcom.skein.v1B\vSourceProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"

@@ -1,0 +1,184 @@
+// Package hostdata remembers which host paths have had files, and detects when such a path vanishes, as
+// it does if its disk is not mounted.
+//
+// A path has vanished if it is missing, or is another directory than before and empty. A directory whose
+// files were deleted, such as a queue, has not vanished. Neither has one that was copied to a new disk.
+package hostdata
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/hostpaths"
+)
+
+var (
+	// systemDirs hold no data.
+	systemDirs = []string{"/dev", "/proc", "/run", "/sys", "/var/run"}
+	// removableMedia is the exception among systemDirs.
+	removableMedia = "/run/media"
+)
+
+// maxUsers bounds record.Users, from which deleted Pods are not removed.
+const maxUsers = 64
+
+// A record describes a path that has had files.
+type record struct {
+	Data identity `json:"data"` // what had the files
+	// StandIn is the directory that last took its place. Services may have written to it since.
+	StandIn identity `json:"standIn,omitzero"`
+	Missing bool     `json:"missing,omitempty"`
+	Since   int64    `json:"since,omitempty"` // Unix time at which the path last vanished
+	// Users are the containers that have mounted the stand-in. They keep it when the data returns.
+	Users []string `json:"users,omitempty"`
+}
+
+// stored is the content of a Tracker's file.
+type stored struct {
+	Boot  string            `json:"boot"`
+	Paths map[string]record `json:"paths"`
+}
+
+// A Tracker holds the records of a node. It is safe for concurrent use.
+type Tracker struct {
+	file string
+	log  *slog.Logger
+
+	mu    sync.Mutex
+	state stored
+}
+
+// Open returns a Tracker that keeps its records in file, or in memory if that is empty. boot identifies
+// the host's current boot.
+func Open(file, boot string, log *slog.Logger) *Tracker {
+	var old stored
+	text, err := os.ReadFile(file)
+	if err == nil {
+		err = json.Unmarshal(text, &old)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		log.Warn("cannot read the records of host paths", "err", err)
+	}
+
+	if old.Boot != boot { // a boot empties /tmp
+		maps.DeleteFunc(old.Paths, func(path string, _ record) bool { return hostpaths.Within(path, "/tmp") })
+	}
+	t := &Tracker{file: file, log: log, state: stored{Boot: boot, Paths: map[string]record{}}}
+	maps.Copy(t.state.Paths, old.Paths)
+	return t
+}
+
+// Tracks reports whether a clean path may hold data.
+func Tracks(path string) bool {
+	isSystem := slices.ContainsFunc(systemDirs, func(dir string) bool { return hostpaths.Within(path, dir) })
+	return !isSystem || hostpaths.Within(path, removableMedia)
+}
+
+// Observe updates the record of a path. It blocks while the path's file system does not respond.
+func (t *Tracker) Observe(path string, now time.Time) {
+	if !Tracks(path) {
+		return
+	}
+	id, hasData, err := probe(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		t.log.Debug("cannot read host path", "path", path, "err", err)
+		return
+	}
+
+	t.update(path, func(r *record) {
+		switch {
+		case hasData && id != r.StandIn:
+			r.Data = id
+			r.Missing = false
+		case r.Data == identity{}, r.Data == id:
+			*r = record{}
+		default:
+			r.vanish(id, now)
+		}
+	})
+}
+
+func (r *record) vanish(standIn identity, now time.Time) {
+	if !r.Missing {
+		r.Missing = true
+		r.Since = now.Unix()
+	}
+	if standIn != (identity{}) {
+		r.StandIn = standIn
+	}
+}
+
+// Mounted records that a container has mounted a path as it was last observed.
+func (t *Tracker) Mounted(path, user string) {
+	t.update(path, func(r *record) {
+		r.Users = slices.DeleteFunc(slices.Clone(r.Users), func(other string) bool { return other == user })
+		if r.Missing {
+			r.Users = append(r.Users, user)
+			r.Users = r.Users[max(0, len(r.Users)-maxUsers):]
+		}
+	})
+}
+
+// Accept forgets the earlier files of a path that had vanished by the given Unix time.
+func (t *Tracker) Accept(path string, until int64) {
+	t.update(path, func(r *record) {
+		if r.Missing && r.Since <= until {
+			*r = record{}
+		}
+	})
+}
+
+// A Loss describes a path that has vanished.
+type Loss struct {
+	Since    int64 // Unix time
+	Returned bool  // the path has files again, but the container still mounts the stand-in
+}
+
+// Loss reports whether a path has vanished for a container. It does not access the path.
+func (t *Tracker) Loss(path, user string) (Loss, bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	r := t.state.Paths[path]
+	if !r.Missing && !slices.Contains(r.Users, user) {
+		return Loss{}, false
+	}
+	return Loss{Since: r.Since, Returned: !r.Missing}, true
+}
+
+// update changes a record and saves it. A failure to save must not keep a container from starting.
+func (t *Tracker) update(path string, change func(*record)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	r := t.state.Paths[path]
+	change(&r)
+	if reflect.DeepEqual(r, t.state.Paths[path]) {
+		return
+	}
+
+	t.state.Paths[path] = r
+	if r.Data == (identity{}) {
+		delete(t.state.Paths, path)
+	}
+	if err := t.save(); err != nil {
+		t.log.Warn("cannot save the records of host paths", "err", err)
+	}
+}
+
+func (t *Tracker) save() error {
+	text, err := json.Marshal(t.state)
+	if err != nil || t.file == "" {
+		return err
+	}
+	return atomicfile.Write(t.file, text)
+}

@@ -1,0 +1,82 @@
+package hostdata
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestLoss(t *testing.T) {
+	// Each sequence starts with an empty directory. The agent restarts after every step.
+	for steps, want := range map[string]string{
+		"unplug create start":                                 "none",
+		"write delete":                                        "none",
+		"write unplug":                                        "missing",
+		"write unplug create start write":                     "missing",
+		"write unplug plug":                                   "none",
+		"write unplug restore start":                          "none",
+		"write unplug create start write cover plug":          "returned",
+		"write unplug create start write cover plug start":    "none",
+		"write unplug create write cover plug unplug uncover": "missing",
+		"write unplug create start accept":                    "none",
+		"write unplug create accept write cover":              "missing",
+	} {
+		t.Run(steps, func(t *testing.T) {
+			base := t.TempDir()
+			dir := filepath.Join(base, "photos")
+			open := func() *Tracker { return Open(filepath.Join(base, "records"), "boot", slog.New(slog.DiscardHandler)) }
+			now := time.Unix(1000, 0)
+			var accepted int64
+			actions := map[string]func() error{
+				"create":  func() error { return os.Mkdir(dir, 0o700) },
+				"write":   func() error { return os.WriteFile(dir+"/one", nil, 0o600) },
+				"delete":  func() error { return os.Remove(dir + "/one") },
+				"unplug":  func() error { return os.Rename(dir, dir+".disk") },
+				"plug":    func() error { return os.Rename(dir+".disk", dir) },
+				"cover":   func() error { return os.Rename(dir, dir+".below") },
+				"uncover": func() error { return os.Rename(dir+".below", dir) },
+				"restore": func() error { return os.CopyFS(dir, os.DirFS(dir+".disk")) },
+			}
+
+			for step := range strings.FieldsSeq("create " + steps) {
+				now = now.Add(time.Minute)
+				switch step {
+				case "start":
+					open().Mounted(dir, "app")
+				case "accept":
+					accepted = now.Unix()
+				default:
+					if err := actions[step](); err != nil {
+						t.Fatal(err)
+					}
+				}
+				open().Observe(dir, now)
+				open().Accept(dir, accepted)
+			}
+
+			got := "none"
+			if loss, lost := open().Loss(dir, "app"); loss.Returned {
+				got = "returned"
+			} else if lost {
+				got = "missing"
+			}
+			if got != want {
+				t.Errorf("got the loss %q, want %q", got, want)
+			}
+		})
+	}
+}
+
+func TestBootForgetsOnlyTemporaryPaths(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "records")
+	log := slog.New(slog.DiscardHandler)
+	for path, want := range map[string]bool{"/tmp/transcode": false, "/mnt/photos": true} {
+		Open(file, "first", log).update(path, func(r *record) { *r = record{Data: identity{Inode: 2}, Missing: true} })
+		if _, got := Open(file, "second", log).Loss(path, "app"); got != want {
+			t.Errorf("%s: lost = %v, want %v", path, got, want)
+		}
+	}
+}

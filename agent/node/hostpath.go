@@ -1,0 +1,171 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/node/containerspec"
+	"github.com/skein-dev/skein/agent/node/hostdata"
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/internal/hostpaths"
+	"github.com/skein-dev/skein/runtime/container"
+	"github.com/skein-dev/skein/runtime/volume"
+)
+
+// hostPathPoll is how often the host paths of a Pod are read.
+const hostPathPoll = 10 * time.Second
+
+// hostPathWatch is the state of the polling of a Pod's host paths.
+type hostPathWatch struct {
+	due     time.Time
+	polling atomic.Bool
+	awaited atomic.Pointer[string] // a required path that was missing at the last start
+	created atomic.Pointer[string] // a path that was created for a Compose service
+}
+
+// A hostMount is a container's use of a host path that may hold data.
+type hostMount struct{ path, user string }
+
+func hostUser(pod *corev1.Pod, name string) string { return string(pod.UID) + "/" + name }
+
+// hostMounts omits the init containers that run to completion, which keep no mount.
+func hostMounts(pod *corev1.Pod) (mounts []hostMount) {
+	for _, member := range containerspec.Members(pod) {
+		if member.Role == containerspec.RoleInit {
+			continue
+		}
+		for _, m := range member.VolumeMounts {
+			v := containerspec.VolumeNamed(pod, m.Name)
+			if v != nil && v.HostPath != nil && hostdata.Tracks(path.Clean(v.HostPath.Path)) {
+				mounts = append(mounts, hostMount{path: path.Clean(v.HostPath.Path), user: hostUser(pod, member.Name)})
+			}
+		}
+	}
+	return mounts
+}
+
+// mountHost mounts a host path for a container, unless that would create a required path.
+func (w *podWorker) mountHost(pod *corev1.Pod, id container.ID, number int, source string, kind volume.HostType, sub string) (string, error) {
+	clean := path.Clean(source)
+	tracker := w.node.hostData
+	tracker.Observe(clean, w.node.cfg.Now())
+
+	for _, required := range w.node.podConfig.RequiredHostPaths(pod.Namespace) {
+		if hostpaths.Within(clean, required) && isMissing(required) {
+			w.hostPaths.awaited.Store(&required)
+			return "", fmt.Errorf("%s does not exist on node %s; mount its disk, or create it", required, w.node.cfg.Name)
+		}
+	}
+
+	isService := pod.Annotations[podspec.AnnotationNetworks] != ""
+	isNew := isService && isMissing(clean)
+	mounted, err := w.node.cfg.Volumes.Host(string(w.uid), rootName(id), number, source, kind, sub)
+	if err != nil {
+		return "", err
+	}
+
+	if isNew {
+		w.hostPaths.created.Store(&clean)
+	}
+	tracker.Observe(clean, w.node.cfg.Now()) // it may just have been created
+	tracker.Mounted(clean, hostUser(pod, id.Name))
+	return mounted, nil
+}
+
+func isMissing(name string) bool {
+	_, err := os.Stat(name)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// syncHostPaths starts a poll of the Pod's host paths if one is due, and returns the time of the next.
+func (w *podWorker) syncHostPaths(pod *corev1.Pod) time.Time {
+	mounts := hostMounts(pod)
+	if len(mounts) == 0 || !w.node.podConfig.Allowed(pod.Namespace).HostPaths {
+		return time.Time{}
+	}
+
+	if until, err := strconv.ParseInt(pod.Annotations[hostpaths.AnnotationAccept], 10, 64); err == nil {
+		for _, m := range mounts {
+			w.node.hostData.Accept(m.path, until)
+		}
+	}
+
+	watch := &w.hostPaths
+	if time.Now().Before(watch.due) {
+		return watch.due
+	}
+	watch.due = time.Now().Add(hostPathPoll)
+	if watch.polling.CompareAndSwap(false, true) {
+		go w.pollHostPaths(pod, mounts) // not awaited, because a network file system may hang
+	}
+	return watch.due
+}
+
+func (w *podWorker) pollHostPaths(pod *corev1.Pod, mounts []hostMount) {
+	defer w.hostPaths.polling.Store(false)
+
+	before := w.describeVanished(pod)
+	for _, m := range mounts {
+		w.node.hostData.Observe(m.path, w.node.cfg.Now())
+	}
+	if w.describeVanished(pod) != before {
+		w.wake()
+	}
+
+	if awaited := w.hostPaths.awaited.Load(); awaited != nil && !isMissing(*awaited) {
+		w.hostPaths.awaited.Store(nil)
+		w.node.podConfig.Changed.Notify() // ends the backoff
+	}
+}
+
+// describeVanished returns the message of hostpaths.ConditionVanished, or "". It names the first such path.
+func (w *podWorker) describeVanished(pod *corev1.Pod) string {
+	if !w.node.podConfig.Allowed(pod.Namespace).HostPaths {
+		return ""
+	}
+
+	for _, m := range hostMounts(pod) {
+		loss, lost := w.node.hostData.Loss(m.path, m.user)
+		if !lost {
+			continue
+		}
+
+		subject := "host path " + m.path + " on node " + w.node.cfg.Name
+		if loss.Returned {
+			return subject + " has its files again, but the Pod uses the directory that replaced it; save what it has written there, and restart it"
+		}
+
+		text := subject + " had files, and has vanished; check that its disk is mounted"
+		if w.hostPaths.awaited.Load() != nil {
+			return text
+		}
+		return fmt.Sprintf(`%s; if you deleted it on purpose, run "skein annotate pod/%s -n %s --overwrite %s=%d"`,
+			text, pod.Name, pod.Namespace, hostpaths.AnnotationAccept, loss.Since)
+	}
+	return ""
+}
+
+// hostPathCondition returns the condition hostpaths.ConditionVanished, or nil.
+func (w *podWorker) hostPathCondition(pod *corev1.Pod) *corev1.PodCondition {
+	c := &corev1.PodCondition{Type: hostpaths.ConditionVanished, Status: corev1.ConditionTrue, Message: w.describeVanished(pod)}
+	c.LastTransitionTime.Time = w.node.cfg.Now().Truncate(time.Second)
+	if c.Message != "" {
+		return c
+	}
+
+	created := w.hostPaths.created.Load()
+	if created == nil {
+		return nil
+	}
+	c.Status = corev1.ConditionFalse
+	c.Message = "host path " + *created + " did not exist on node " + w.node.cfg.Name + ", so it started empty"
+	return c
+}
