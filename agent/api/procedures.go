@@ -228,6 +228,9 @@ var procedures = map[string]procedure{
 	rpc.ReleaseFileServiceWriteFilesProcedure: byRequest("update", claimData, func(p *planner, req *skeinv1.WriteFilesRequest) {
 		p.in(req.GetNamespace(), req.GetClaim())
 	}),
+	rpc.ReleaseFileServiceCheckFilesProcedure: byRequest("get", claimData, func(p *planner, req *skeinv1.CheckFilesRequest) {
+		p.in(req.GetNamespace(), req.GetClaim())
+	}),
 	// The remaining volume calls can involve all claims of a consistency group, so a permission for
 	// named claims is not enough.
 	rpc.VolumeBackupServiceSaveVolumeProcedure: byRequest("get", claimData, func(p *planner, req *skeinv1.SaveVolumeRequest) {

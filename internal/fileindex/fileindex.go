@@ -23,6 +23,10 @@ const (
 	sumBytes = 4
 )
 
+// AnnotationImported holds the time at which an import last replaced a claim's data and its index. The
+// difference from an earlier index is no edit that could be undone.
+const AnnotationImported = "compose.skein.dev/imported-at"
+
 // EntryBytes returns the space that a file takes in the JSON form of an index.
 func EntryBytes(name string) int { return len(name) + len(`"":"",`) + 2*sumBytes }
 

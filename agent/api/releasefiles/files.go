@@ -37,21 +37,21 @@ func (s *Server) Missing(ctx context.Context, w release.FileWrite) ([]string, er
 	}
 
 	// A file that is already in the volume needs no version, and neither does a write with a conflict.
-	if pending, err := s.pendingPaths(ctx, w); err == nil {
-		return missingPaths(inv, w, pending), nil
+	if checked, err := s.check(ctx, w); err == nil {
+		return missingPaths(inv, w, checked.GetPaths()), nil
 	}
 	return missing, ctx.Err()
 }
 
-func (s *Server) pendingPaths(ctx context.Context, w release.FileWrite) ([]string, error) {
+// check returns the files that a write would change, or its conflict.
+func (s *Server) check(ctx context.Context, w release.FileWrite) (*skeinv1.EditVolumeResponse, error) {
 	t, err := s.locate(w.Namespace, w.Claim)
 	if err != nil {
 		return nil, err
 	}
 	t.ownership.New = false // a check creates no volume
 
-	resp, err := s.edit(ctx, t, w, skeinv1.EditStep_EDIT_STEP_CHECK)
-	return resp.GetPaths(), err
+	return s.edit(ctx, t, w, skeinv1.EditStep_EDIT_STEP_CHECK)
 }
 
 func missingPaths(inv *inventory, w release.FileWrite, paths []string) (missing []string) {

@@ -259,8 +259,12 @@ func TestClientsNeedEditRoleInNamespace(t *testing.T) {
 		req := &skeinv1.WriteFilesRequest{Namespace: "default", Claim: "app", From: indexOf("old"), To: indexOf("new")}
 		return apitest.ErrorOf(rpc.NewReleaseFileServiceClient(user).WriteFiles(t.Context(), req))
 	}
+	check := func(user *connect.Client) error {
+		req := &skeinv1.CheckFilesRequest{Namespace: "default", Claim: "app", From: indexOf("new"), To: indexOf("old")}
+		return apitest.ErrorOf(rpc.NewReleaseFileServiceClient(user).CheckFiles(t.Context(), req))
+	}
 
-	for _, call := range []func(*connect.Client) error{upload, write} {
+	for _, call := range []func(*connect.Client) error{upload, write, check} {
 		apitest.WantError(t, call(dialAs("view", "default")), connect.CodePermissionDenied, backend.ExitDenied)
 		apitest.WantError(t, call(dialAs("edit", "bank")), connect.CodePermissionDenied, backend.ExitDenied)
 		c.check(call(dialAs("edit", "default")))

@@ -112,3 +112,14 @@ func (h *clientHandler) WriteFiles(ctx context.Context, req *skeinv1.WriteFilesR
 	result, err := h.Write(ctx, release.FileWrite{Namespace: namespace, Claim: req.GetClaim(), From: req.GetFrom(), To: req.GetTo()})
 	return &skeinv1.WriteFilesResponse{Written: int32(result.Written), Conflict: result.Conflict}, err
 }
+
+// CheckFiles predicts the result of a write.
+func (h *clientHandler) CheckFiles(ctx context.Context, req *skeinv1.CheckFilesRequest) (*skeinv1.CheckFilesResponse, error) {
+	if !h.Cfg.Consensus.IsLeader() {
+		return nil, backend.ErrNotLeader
+	}
+
+	namespace := backend.NamespaceOrDefault(req.GetNamespace())
+	checked, err := h.check(ctx, release.FileWrite{Namespace: namespace, Claim: req.GetClaim(), From: req.GetFrom(), To: req.GetTo()})
+	return &skeinv1.CheckFilesResponse{Pending: checked.GetPaths(), Conflict: checked.GetConflict()}, err
+}

@@ -166,9 +166,8 @@ func (r *runner) tryWriteFile(ctx context.Context, run *release.Run, claim strin
 		return result, err
 	}
 
-	// An apply reports a conflict once. The claim may hold a database that has outgrown its local copy.
-	if result.Conflict != "" && backward {
-		return result, nil
+	if result.Conflict != "" {
+		return result, nil // the edit stays pending for the next apply
 	}
 	return result, r.recordFiles(ctx, clusterActor(user.Name), r.key.Namespace, to)
 }

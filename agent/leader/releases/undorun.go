@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/fileindex"
 )
 
 // runUndo hands a project's undo to the planner. Without data, the run makes all
@@ -98,12 +99,17 @@ func (c *Controller) filesToReturn(ctx context.Context, namespace string, u *rel
 			continue
 		}
 
+		file := plan.FileOf(claim)
+		imported := live.Find(plan.RefOf(claim)).GetAnnotations()[fileindex.AnnotationImported]
+		if imported != claim.GetAnnotations()[fileindex.AnnotationImported] {
+			warnings = append(warnings, file.Path+" keeps its files, because they were imported after that release")
+			continue
+		}
+
 		missing, err := c.missingFiles(ctx, namespace, filesOf(claim))
 		if err != nil {
 			return nil, nil, err
 		}
-
-		file := plan.FileOf(claim)
 		if len(missing) > 0 {
 			warnings = append(warnings, file.Path+" keeps its newer version, because the cluster does not have the earlier one; apply that from your files")
 			continue

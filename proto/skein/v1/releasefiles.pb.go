@@ -82,7 +82,7 @@ type LocalFiles struct {
 	Checksum      string                 `protobuf:"bytes,4,opt,name=checksum,proto3" json:"checksum,omitempty"`                                                                     // of the whole directory
 	Index         map[string]string      `protobuf:"bytes,5,rep,name=index,proto3" json:"index,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // short checksums by slash-separated path
 	RecordOnly    bool                   `protobuf:"varint,6,opt,name=record_only,json=recordOnly,proto3" json:"record_only,omitempty"`                                              // record the checksum and the index, but write no file
-	ConflictHint  string                 `protobuf:"bytes,7,opt,name=conflict_hint,json=conflictHint,proto3" json:"conflict_hint,omitempty"`                                         // how to overwrite the files if a service has changed them
+	ConflictHint  string                 `protobuf:"bytes,7,opt,name=conflict_hint,json=conflictHint,proto3" json:"conflict_hint,omitempty"`                                         // what to do if a service has changed one of the files
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -442,6 +442,126 @@ func (x *WriteFilesResponse) GetConflict() string {
 	return ""
 }
 
+type CheckFilesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
+	From          map[string]string      `protobuf:"bytes,3,rep,name=from,proto3" json:"from,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	To            map[string]string      `protobuf:"bytes,4,rep,name=to,proto3" json:"to,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckFilesRequest) Reset() {
+	*x = CheckFilesRequest{}
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckFilesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckFilesRequest) ProtoMessage() {}
+
+func (x *CheckFilesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckFilesRequest.ProtoReflect.Descriptor instead.
+func (*CheckFilesRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *CheckFilesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *CheckFilesRequest) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+func (x *CheckFilesRequest) GetFrom() map[string]string {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *CheckFilesRequest) GetTo() map[string]string {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+type CheckFilesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pending       []string               `protobuf:"bytes,1,rep,name=pending,proto3" json:"pending,omitempty"`   // files that are as in from, which includes being absent
+	Conflict      string                 `protobuf:"bytes,2,opt,name=conflict,proto3" json:"conflict,omitempty"` // a file that has neither version; if set, pending is empty
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckFilesResponse) Reset() {
+	*x = CheckFilesResponse{}
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckFilesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckFilesResponse) ProtoMessage() {}
+
+func (x *CheckFilesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckFilesResponse.ProtoReflect.Descriptor instead.
+func (*CheckFilesResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *CheckFilesResponse) GetPending() []string {
+	if x != nil {
+		return x.Pending
+	}
+	return nil
+}
+
+func (x *CheckFilesResponse) GetConflict() string {
+	if x != nil {
+		return x.Conflict
+	}
+	return ""
+}
+
 type ListFileVersionsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NamespaceUid  string                 `protobuf:"bytes,1,opt,name=namespace_uid,json=namespaceUid,proto3" json:"namespace_uid,omitempty"`
@@ -451,7 +571,7 @@ type ListFileVersionsRequest struct {
 
 func (x *ListFileVersionsRequest) Reset() {
 	*x = ListFileVersionsRequest{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[6]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -463,7 +583,7 @@ func (x *ListFileVersionsRequest) String() string {
 func (*ListFileVersionsRequest) ProtoMessage() {}
 
 func (x *ListFileVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[6]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -476,7 +596,7 @@ func (x *ListFileVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFileVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListFileVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListFileVersionsRequest) GetNamespaceUid() string {
@@ -495,7 +615,7 @@ type ListFileVersionsResponse struct {
 
 func (x *ListFileVersionsResponse) Reset() {
 	*x = ListFileVersionsResponse{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[7]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -507,7 +627,7 @@ func (x *ListFileVersionsResponse) String() string {
 func (*ListFileVersionsResponse) ProtoMessage() {}
 
 func (x *ListFileVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[7]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -520,7 +640,7 @@ func (x *ListFileVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFileVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListFileVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListFileVersionsResponse) GetStoredUnixMs() map[string]int64 {
@@ -541,7 +661,7 @@ type DeleteFileVersionsRequest struct {
 
 func (x *DeleteFileVersionsRequest) Reset() {
 	*x = DeleteFileVersionsRequest{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[8]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -553,7 +673,7 @@ func (x *DeleteFileVersionsRequest) String() string {
 func (*DeleteFileVersionsRequest) ProtoMessage() {}
 
 func (x *DeleteFileVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[8]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -566,7 +686,7 @@ func (x *DeleteFileVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFileVersionsRequest.ProtoReflect.Descriptor instead.
 func (*DeleteFileVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DeleteFileVersionsRequest) GetNamespaceUid() string {
@@ -598,7 +718,7 @@ type DeleteFileVersionsResponse struct {
 
 func (x *DeleteFileVersionsResponse) Reset() {
 	*x = DeleteFileVersionsResponse{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[9]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -610,7 +730,7 @@ func (x *DeleteFileVersionsResponse) String() string {
 func (*DeleteFileVersionsResponse) ProtoMessage() {}
 
 func (x *DeleteFileVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[9]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -623,7 +743,7 @@ func (x *DeleteFileVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFileVersionsResponse.ProtoReflect.Descriptor instead.
 func (*DeleteFileVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{11}
 }
 
 type ExportFileVersionsRequest struct {
@@ -636,7 +756,7 @@ type ExportFileVersionsRequest struct {
 
 func (x *ExportFileVersionsRequest) Reset() {
 	*x = ExportFileVersionsRequest{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[10]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -648,7 +768,7 @@ func (x *ExportFileVersionsRequest) String() string {
 func (*ExportFileVersionsRequest) ProtoMessage() {}
 
 func (x *ExportFileVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[10]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -661,7 +781,7 @@ func (x *ExportFileVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportFileVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ExportFileVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExportFileVersionsRequest) GetNamespaceUid() string {
@@ -687,7 +807,7 @@ type ExportFileVersionsResponse struct {
 
 func (x *ExportFileVersionsResponse) Reset() {
 	*x = ExportFileVersionsResponse{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[11]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -699,7 +819,7 @@ func (x *ExportFileVersionsResponse) String() string {
 func (*ExportFileVersionsResponse) ProtoMessage() {}
 
 func (x *ExportFileVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[11]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -712,7 +832,7 @@ func (x *ExportFileVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportFileVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ExportFileVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExportFileVersionsResponse) GetChunk() []byte {
@@ -732,7 +852,7 @@ type ImportFileVersionsRequest struct {
 
 func (x *ImportFileVersionsRequest) Reset() {
 	*x = ImportFileVersionsRequest{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[12]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -744,7 +864,7 @@ func (x *ImportFileVersionsRequest) String() string {
 func (*ImportFileVersionsRequest) ProtoMessage() {}
 
 func (x *ImportFileVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[12]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -757,7 +877,7 @@ func (x *ImportFileVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportFileVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ImportFileVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ImportFileVersionsRequest) GetNamespaceUid() string {
@@ -782,7 +902,7 @@ type ImportFileVersionsResponse struct {
 
 func (x *ImportFileVersionsResponse) Reset() {
 	*x = ImportFileVersionsResponse{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[13]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -794,7 +914,7 @@ func (x *ImportFileVersionsResponse) String() string {
 func (*ImportFileVersionsResponse) ProtoMessage() {}
 
 func (x *ImportFileVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[13]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -807,7 +927,7 @@ func (x *ImportFileVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportFileVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ImportFileVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{15}
 }
 
 type EditVolumeRequest struct {
@@ -826,7 +946,7 @@ type EditVolumeRequest struct {
 
 func (x *EditVolumeRequest) Reset() {
 	*x = EditVolumeRequest{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[14]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -838,7 +958,7 @@ func (x *EditVolumeRequest) String() string {
 func (*EditVolumeRequest) ProtoMessage() {}
 
 func (x *EditVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[14]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -851,7 +971,7 @@ func (x *EditVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditVolumeRequest.ProtoReflect.Descriptor instead.
 func (*EditVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *EditVolumeRequest) GetStep() EditStep {
@@ -924,7 +1044,7 @@ type EditedVolume struct {
 
 func (x *EditedVolume) Reset() {
 	*x = EditedVolume{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[15]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1056,7 @@ func (x *EditedVolume) String() string {
 func (*EditedVolume) ProtoMessage() {}
 
 func (x *EditedVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[15]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1069,7 @@ func (x *EditedVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditedVolume.ProtoReflect.Descriptor instead.
 func (*EditedVolume) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EditedVolume) GetId() string {
@@ -1004,7 +1124,7 @@ type EditVolumeResponse struct {
 
 func (x *EditVolumeResponse) Reset() {
 	*x = EditVolumeResponse{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[16]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1016,7 +1136,7 @@ func (x *EditVolumeResponse) String() string {
 func (*EditVolumeResponse) ProtoMessage() {}
 
 func (x *EditVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[16]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1029,7 +1149,7 @@ func (x *EditVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditVolumeResponse.ProtoReflect.Descriptor instead.
 func (*EditVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *EditVolumeResponse) GetPaths() []string {
@@ -1055,7 +1175,7 @@ type FindDeletedNamespacesRequest struct {
 
 func (x *FindDeletedNamespacesRequest) Reset() {
 	*x = FindDeletedNamespacesRequest{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[17]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1067,7 +1187,7 @@ func (x *FindDeletedNamespacesRequest) String() string {
 func (*FindDeletedNamespacesRequest) ProtoMessage() {}
 
 func (x *FindDeletedNamespacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[17]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1080,7 +1200,7 @@ func (x *FindDeletedNamespacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindDeletedNamespacesRequest.ProtoReflect.Descriptor instead.
 func (*FindDeletedNamespacesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FindDeletedNamespacesRequest) GetUids() []string {
@@ -1099,7 +1219,7 @@ type FindDeletedNamespacesResponse struct {
 
 func (x *FindDeletedNamespacesResponse) Reset() {
 	*x = FindDeletedNamespacesResponse{}
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[18]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1111,7 +1231,7 @@ func (x *FindDeletedNamespacesResponse) String() string {
 func (*FindDeletedNamespacesResponse) ProtoMessage() {}
 
 func (x *FindDeletedNamespacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_releasefiles_proto_msgTypes[18]
+	mi := &file_skein_v1_releasefiles_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1124,7 +1244,7 @@ func (x *FindDeletedNamespacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindDeletedNamespacesResponse.ProtoReflect.Descriptor instead.
 func (*FindDeletedNamespacesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_releasefiles_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FindDeletedNamespacesResponse) GetUids() []string {
@@ -1179,6 +1299,20 @@ const file_skein_v1_releasefiles_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"J\n" +
 	"\x12WriteFilesResponse\x12\x18\n" +
 	"\awritten\x18\x01 \x01(\x05R\awritten\x12\x1a\n" +
+	"\bconflict\x18\x02 \x01(\tR\bconflict\"\xa7\x02\n" +
+	"\x11CheckFilesRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x05claim\x18\x02 \x01(\tR\x05claim\x129\n" +
+	"\x04from\x18\x03 \x03(\v2%.skein.v1.CheckFilesRequest.FromEntryR\x04from\x123\n" +
+	"\x02to\x18\x04 \x03(\v2#.skein.v1.CheckFilesRequest.ToEntryR\x02to\x1a7\n" +
+	"\tFromEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a5\n" +
+	"\aToEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"J\n" +
+	"\x12CheckFilesResponse\x12\x18\n" +
+	"\apending\x18\x01 \x03(\tR\apending\x12\x1a\n" +
 	"\bconflict\x18\x02 \x01(\tR\bconflict\">\n" +
 	"\x17ListFileVersionsRequest\x12#\n" +
 	"\rnamespace_uid\x18\x01 \x01(\tR\fnamespaceUid\"\xb7\x01\n" +
@@ -1236,11 +1370,13 @@ const file_skein_v1_releasefiles_proto_rawDesc = "" +
 	"\x15EDIT_STEP_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fEDIT_STEP_CHECK\x10\x01\x12\x12\n" +
 	"\x0eEDIT_STEP_SAVE\x10\x02\x12\x13\n" +
-	"\x0fEDIT_STEP_WRITE\x10\x032\xab\x01\n" +
+	"\x0fEDIT_STEP_WRITE\x10\x032\xf4\x01\n" +
 	"\x12ReleaseFileService\x12L\n" +
 	"\vUploadFiles\x12\x1c.skein.v1.UploadFilesRequest\x1a\x1d.skein.v1.UploadFilesResponse(\x01\x12G\n" +
 	"\n" +
-	"WriteFiles\x12\x1b.skein.v1.WriteFilesRequest\x1a\x1c.skein.v1.WriteFilesResponse2\xcd\x04\n" +
+	"WriteFiles\x12\x1b.skein.v1.WriteFilesRequest\x1a\x1c.skein.v1.WriteFilesResponse\x12G\n" +
+	"\n" +
+	"CheckFiles\x12\x1b.skein.v1.CheckFilesRequest\x1a\x1c.skein.v1.CheckFilesResponse2\xcd\x04\n" +
 	"\x16ReleaseFilePeerService\x12Y\n" +
 	"\x10ListFileVersions\x12!.skein.v1.ListFileVersionsRequest\x1a\".skein.v1.ListFileVersionsResponse\x12_\n" +
 	"\x12DeleteFileVersions\x12#.skein.v1.DeleteFileVersionsRequest\x1a$.skein.v1.DeleteFileVersionsResponse\x12a\n" +
@@ -1264,7 +1400,7 @@ func file_skein_v1_releasefiles_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_releasefiles_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_skein_v1_releasefiles_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_skein_v1_releasefiles_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_skein_v1_releasefiles_proto_goTypes = []any{
 	(EditStep)(0),                         // 0: skein.v1.EditStep
 	(*LocalFiles)(nil),                    // 1: skein.v1.LocalFiles
@@ -1273,59 +1409,67 @@ var file_skein_v1_releasefiles_proto_goTypes = []any{
 	(*UploadFilesResponse)(nil),           // 4: skein.v1.UploadFilesResponse
 	(*WriteFilesRequest)(nil),             // 5: skein.v1.WriteFilesRequest
 	(*WriteFilesResponse)(nil),            // 6: skein.v1.WriteFilesResponse
-	(*ListFileVersionsRequest)(nil),       // 7: skein.v1.ListFileVersionsRequest
-	(*ListFileVersionsResponse)(nil),      // 8: skein.v1.ListFileVersionsResponse
-	(*DeleteFileVersionsRequest)(nil),     // 9: skein.v1.DeleteFileVersionsRequest
-	(*DeleteFileVersionsResponse)(nil),    // 10: skein.v1.DeleteFileVersionsResponse
-	(*ExportFileVersionsRequest)(nil),     // 11: skein.v1.ExportFileVersionsRequest
-	(*ExportFileVersionsResponse)(nil),    // 12: skein.v1.ExportFileVersionsResponse
-	(*ImportFileVersionsRequest)(nil),     // 13: skein.v1.ImportFileVersionsRequest
-	(*ImportFileVersionsResponse)(nil),    // 14: skein.v1.ImportFileVersionsResponse
-	(*EditVolumeRequest)(nil),             // 15: skein.v1.EditVolumeRequest
-	(*EditedVolume)(nil),                  // 16: skein.v1.EditedVolume
-	(*EditVolumeResponse)(nil),            // 17: skein.v1.EditVolumeResponse
-	(*FindDeletedNamespacesRequest)(nil),  // 18: skein.v1.FindDeletedNamespacesRequest
-	(*FindDeletedNamespacesResponse)(nil), // 19: skein.v1.FindDeletedNamespacesResponse
-	nil,                                   // 20: skein.v1.LocalFiles.IndexEntry
-	nil,                                   // 21: skein.v1.UploadFilesStart.IndexEntry
-	nil,                                   // 22: skein.v1.WriteFilesRequest.FromEntry
-	nil,                                   // 23: skein.v1.WriteFilesRequest.ToEntry
-	nil,                                   // 24: skein.v1.ListFileVersionsResponse.StoredUnixMsEntry
-	nil,                                   // 25: skein.v1.EditVolumeRequest.FromEntry
-	nil,                                   // 26: skein.v1.EditVolumeRequest.ToEntry
+	(*CheckFilesRequest)(nil),             // 7: skein.v1.CheckFilesRequest
+	(*CheckFilesResponse)(nil),            // 8: skein.v1.CheckFilesResponse
+	(*ListFileVersionsRequest)(nil),       // 9: skein.v1.ListFileVersionsRequest
+	(*ListFileVersionsResponse)(nil),      // 10: skein.v1.ListFileVersionsResponse
+	(*DeleteFileVersionsRequest)(nil),     // 11: skein.v1.DeleteFileVersionsRequest
+	(*DeleteFileVersionsResponse)(nil),    // 12: skein.v1.DeleteFileVersionsResponse
+	(*ExportFileVersionsRequest)(nil),     // 13: skein.v1.ExportFileVersionsRequest
+	(*ExportFileVersionsResponse)(nil),    // 14: skein.v1.ExportFileVersionsResponse
+	(*ImportFileVersionsRequest)(nil),     // 15: skein.v1.ImportFileVersionsRequest
+	(*ImportFileVersionsResponse)(nil),    // 16: skein.v1.ImportFileVersionsResponse
+	(*EditVolumeRequest)(nil),             // 17: skein.v1.EditVolumeRequest
+	(*EditedVolume)(nil),                  // 18: skein.v1.EditedVolume
+	(*EditVolumeResponse)(nil),            // 19: skein.v1.EditVolumeResponse
+	(*FindDeletedNamespacesRequest)(nil),  // 20: skein.v1.FindDeletedNamespacesRequest
+	(*FindDeletedNamespacesResponse)(nil), // 21: skein.v1.FindDeletedNamespacesResponse
+	nil,                                   // 22: skein.v1.LocalFiles.IndexEntry
+	nil,                                   // 23: skein.v1.UploadFilesStart.IndexEntry
+	nil,                                   // 24: skein.v1.WriteFilesRequest.FromEntry
+	nil,                                   // 25: skein.v1.WriteFilesRequest.ToEntry
+	nil,                                   // 26: skein.v1.CheckFilesRequest.FromEntry
+	nil,                                   // 27: skein.v1.CheckFilesRequest.ToEntry
+	nil,                                   // 28: skein.v1.ListFileVersionsResponse.StoredUnixMsEntry
+	nil,                                   // 29: skein.v1.EditVolumeRequest.FromEntry
+	nil,                                   // 30: skein.v1.EditVolumeRequest.ToEntry
 }
 var file_skein_v1_releasefiles_proto_depIdxs = []int32{
-	20, // 0: skein.v1.LocalFiles.index:type_name -> skein.v1.LocalFiles.IndexEntry
+	22, // 0: skein.v1.LocalFiles.index:type_name -> skein.v1.LocalFiles.IndexEntry
 	3,  // 1: skein.v1.UploadFilesRequest.start:type_name -> skein.v1.UploadFilesStart
-	21, // 2: skein.v1.UploadFilesStart.index:type_name -> skein.v1.UploadFilesStart.IndexEntry
-	22, // 3: skein.v1.WriteFilesRequest.from:type_name -> skein.v1.WriteFilesRequest.FromEntry
-	23, // 4: skein.v1.WriteFilesRequest.to:type_name -> skein.v1.WriteFilesRequest.ToEntry
-	24, // 5: skein.v1.ListFileVersionsResponse.stored_unix_ms:type_name -> skein.v1.ListFileVersionsResponse.StoredUnixMsEntry
-	0,  // 6: skein.v1.EditVolumeRequest.step:type_name -> skein.v1.EditStep
-	16, // 7: skein.v1.EditVolumeRequest.volume:type_name -> skein.v1.EditedVolume
-	25, // 8: skein.v1.EditVolumeRequest.from:type_name -> skein.v1.EditVolumeRequest.FromEntry
-	26, // 9: skein.v1.EditVolumeRequest.to:type_name -> skein.v1.EditVolumeRequest.ToEntry
-	2,  // 10: skein.v1.ReleaseFileService.UploadFiles:input_type -> skein.v1.UploadFilesRequest
-	5,  // 11: skein.v1.ReleaseFileService.WriteFiles:input_type -> skein.v1.WriteFilesRequest
-	7,  // 12: skein.v1.ReleaseFilePeerService.ListFileVersions:input_type -> skein.v1.ListFileVersionsRequest
-	9,  // 13: skein.v1.ReleaseFilePeerService.DeleteFileVersions:input_type -> skein.v1.DeleteFileVersionsRequest
-	11, // 14: skein.v1.ReleaseFilePeerService.ExportFileVersions:input_type -> skein.v1.ExportFileVersionsRequest
-	13, // 15: skein.v1.ReleaseFilePeerService.ImportFileVersions:input_type -> skein.v1.ImportFileVersionsRequest
-	15, // 16: skein.v1.ReleaseFilePeerService.EditVolume:input_type -> skein.v1.EditVolumeRequest
-	18, // 17: skein.v1.ReleaseFilePeerService.FindDeletedNamespaces:input_type -> skein.v1.FindDeletedNamespacesRequest
-	4,  // 18: skein.v1.ReleaseFileService.UploadFiles:output_type -> skein.v1.UploadFilesResponse
-	6,  // 19: skein.v1.ReleaseFileService.WriteFiles:output_type -> skein.v1.WriteFilesResponse
-	8,  // 20: skein.v1.ReleaseFilePeerService.ListFileVersions:output_type -> skein.v1.ListFileVersionsResponse
-	10, // 21: skein.v1.ReleaseFilePeerService.DeleteFileVersions:output_type -> skein.v1.DeleteFileVersionsResponse
-	12, // 22: skein.v1.ReleaseFilePeerService.ExportFileVersions:output_type -> skein.v1.ExportFileVersionsResponse
-	14, // 23: skein.v1.ReleaseFilePeerService.ImportFileVersions:output_type -> skein.v1.ImportFileVersionsResponse
-	17, // 24: skein.v1.ReleaseFilePeerService.EditVolume:output_type -> skein.v1.EditVolumeResponse
-	19, // 25: skein.v1.ReleaseFilePeerService.FindDeletedNamespaces:output_type -> skein.v1.FindDeletedNamespacesResponse
-	18, // [18:26] is the sub-list for method output_type
-	10, // [10:18] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	23, // 2: skein.v1.UploadFilesStart.index:type_name -> skein.v1.UploadFilesStart.IndexEntry
+	24, // 3: skein.v1.WriteFilesRequest.from:type_name -> skein.v1.WriteFilesRequest.FromEntry
+	25, // 4: skein.v1.WriteFilesRequest.to:type_name -> skein.v1.WriteFilesRequest.ToEntry
+	26, // 5: skein.v1.CheckFilesRequest.from:type_name -> skein.v1.CheckFilesRequest.FromEntry
+	27, // 6: skein.v1.CheckFilesRequest.to:type_name -> skein.v1.CheckFilesRequest.ToEntry
+	28, // 7: skein.v1.ListFileVersionsResponse.stored_unix_ms:type_name -> skein.v1.ListFileVersionsResponse.StoredUnixMsEntry
+	0,  // 8: skein.v1.EditVolumeRequest.step:type_name -> skein.v1.EditStep
+	18, // 9: skein.v1.EditVolumeRequest.volume:type_name -> skein.v1.EditedVolume
+	29, // 10: skein.v1.EditVolumeRequest.from:type_name -> skein.v1.EditVolumeRequest.FromEntry
+	30, // 11: skein.v1.EditVolumeRequest.to:type_name -> skein.v1.EditVolumeRequest.ToEntry
+	2,  // 12: skein.v1.ReleaseFileService.UploadFiles:input_type -> skein.v1.UploadFilesRequest
+	5,  // 13: skein.v1.ReleaseFileService.WriteFiles:input_type -> skein.v1.WriteFilesRequest
+	7,  // 14: skein.v1.ReleaseFileService.CheckFiles:input_type -> skein.v1.CheckFilesRequest
+	9,  // 15: skein.v1.ReleaseFilePeerService.ListFileVersions:input_type -> skein.v1.ListFileVersionsRequest
+	11, // 16: skein.v1.ReleaseFilePeerService.DeleteFileVersions:input_type -> skein.v1.DeleteFileVersionsRequest
+	13, // 17: skein.v1.ReleaseFilePeerService.ExportFileVersions:input_type -> skein.v1.ExportFileVersionsRequest
+	15, // 18: skein.v1.ReleaseFilePeerService.ImportFileVersions:input_type -> skein.v1.ImportFileVersionsRequest
+	17, // 19: skein.v1.ReleaseFilePeerService.EditVolume:input_type -> skein.v1.EditVolumeRequest
+	20, // 20: skein.v1.ReleaseFilePeerService.FindDeletedNamespaces:input_type -> skein.v1.FindDeletedNamespacesRequest
+	4,  // 21: skein.v1.ReleaseFileService.UploadFiles:output_type -> skein.v1.UploadFilesResponse
+	6,  // 22: skein.v1.ReleaseFileService.WriteFiles:output_type -> skein.v1.WriteFilesResponse
+	8,  // 23: skein.v1.ReleaseFileService.CheckFiles:output_type -> skein.v1.CheckFilesResponse
+	10, // 24: skein.v1.ReleaseFilePeerService.ListFileVersions:output_type -> skein.v1.ListFileVersionsResponse
+	12, // 25: skein.v1.ReleaseFilePeerService.DeleteFileVersions:output_type -> skein.v1.DeleteFileVersionsResponse
+	14, // 26: skein.v1.ReleaseFilePeerService.ExportFileVersions:output_type -> skein.v1.ExportFileVersionsResponse
+	16, // 27: skein.v1.ReleaseFilePeerService.ImportFileVersions:output_type -> skein.v1.ImportFileVersionsResponse
+	19, // 28: skein.v1.ReleaseFilePeerService.EditVolume:output_type -> skein.v1.EditVolumeResponse
+	21, // 29: skein.v1.ReleaseFilePeerService.FindDeletedNamespaces:output_type -> skein.v1.FindDeletedNamespacesResponse
+	21, // [21:30] is the sub-list for method output_type
+	12, // [12:21] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_releasefiles_proto_init() }
@@ -1339,7 +1483,7 @@ func file_skein_v1_releasefiles_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_releasefiles_proto_rawDesc), len(file_skein_v1_releasefiles_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   26,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

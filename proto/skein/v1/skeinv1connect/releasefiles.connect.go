@@ -32,6 +32,9 @@ const (
 	// ReleaseFileServiceWriteFilesProcedure is the procedure name of the ReleaseFileService's
 	// WriteFiles RPC.
 	ReleaseFileServiceWriteFilesProcedure = "/skein.v1.ReleaseFileService/WriteFiles"
+	// ReleaseFileServiceCheckFilesProcedure is the procedure name of the ReleaseFileService's
+	// CheckFiles RPC.
+	ReleaseFileServiceCheckFilesProcedure = "/skein.v1.ReleaseFileService/CheckFiles"
 	// ReleaseFilePeerServiceListFileVersionsProcedure is the procedure name of the
 	// ReleaseFilePeerService's ListFileVersions RPC.
 	ReleaseFilePeerServiceListFileVersionsProcedure = "/skein.v1.ReleaseFilePeerService/ListFileVersions"
@@ -67,6 +70,13 @@ var (
 			Procedure:  ReleaseFileServiceWriteFilesProcedure,
 		}
 	})
+	releaseFileServiceCheckFilesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_releasefiles_proto.Services().ByName("ReleaseFileService").Methods().ByName("CheckFiles"),
+			Procedure:  ReleaseFileServiceCheckFilesProcedure,
+		}
+	})
 )
 
 // ReleaseFileServiceClient is a client for the skein.v1.ReleaseFileService service.
@@ -76,6 +86,9 @@ type ReleaseFileServiceClient interface {
 	// WriteFiles writes uploaded files into a claim outside a release, for a one-off Pod. It deletes no
 	// file, and does not change the claim's annotations. Repeating a request is safe.
 	WriteFiles(context.Context, *v1.WriteFilesRequest) (*v1.WriteFilesResponse, error)
+	// CheckFiles compares the files that differ between two indexes with those in a claim's volume. It
+	// needs no upload, and changes nothing.
+	CheckFiles(context.Context, *v1.CheckFilesRequest) (*v1.CheckFilesResponse, error)
 }
 
 // NewReleaseFileServiceClient constructs a client for the skein.v1.ReleaseFileService service.
@@ -121,6 +134,9 @@ type ReleaseFileServiceHandler interface {
 	// WriteFiles writes uploaded files into a claim outside a release, for a one-off Pod. It deletes no
 	// file, and does not change the claim's annotations. Repeating a request is safe.
 	WriteFiles(context.Context, *v1.WriteFilesRequest) (*v1.WriteFilesResponse, error)
+	// CheckFiles compares the files that differ between two indexes with those in a claim's volume. It
+	// needs no upload, and changes nothing.
+	CheckFiles(context.Context, *v1.CheckFilesRequest) (*v1.CheckFilesResponse, error)
 }
 
 // RegisterReleaseFileServiceHandler registers svc as the skein.v1.ReleaseFileService implementation
@@ -130,6 +146,7 @@ func RegisterReleaseFileServiceHandler(server *connect.Server, svc ReleaseFileSe
 	server.Register(
 		connect.Method{Spec: releaseFileServiceUploadFilesSpec(), Handler: adapter.uploadFiles},
 		connect.Method{Spec: releaseFileServiceWriteFilesSpec(), Handler: adapter.writeFiles},
+		connect.Method{Spec: releaseFileServiceCheckFilesSpec(), Handler: adapter.checkFiles},
 	)
 }
 
@@ -159,6 +176,10 @@ func (UnimplementedReleaseFileServiceHandler) WriteFiles(context.Context, *v1.Wr
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ReleaseFileService.WriteFiles is not implemented")
 }
 
+func (UnimplementedReleaseFileServiceHandler) CheckFiles(context.Context, *v1.CheckFilesRequest) (*v1.CheckFilesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ReleaseFileService.CheckFiles is not implemented")
+}
+
 type releaseFileServiceClient struct {
 	client *connect.Client
 }
@@ -174,6 +195,14 @@ func (c *releaseFileServiceClient) UploadFiles(ctx context.Context) (ReleaseFile
 func (c *releaseFileServiceClient) WriteFiles(ctx context.Context, req *v1.WriteFilesRequest) (*v1.WriteFilesResponse, error) {
 	var res v1.WriteFilesResponse
 	if err := c.client.CallUnary(ctx, releaseFileServiceWriteFilesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *releaseFileServiceClient) CheckFiles(ctx context.Context, req *v1.CheckFilesRequest) (*v1.CheckFilesResponse, error) {
+	var res v1.CheckFilesResponse
+	if err := c.client.CallUnary(ctx, releaseFileServiceCheckFilesSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -195,6 +224,18 @@ func (h releaseFileServiceHandler) writeFiles(ctx context.Context, _ connect.Spe
 		return err
 	}
 	res, err := h.svc.WriteFiles(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h releaseFileServiceHandler) checkFiles(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CheckFilesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CheckFiles(ctx, &req)
 	if err != nil {
 		return err
 	}
