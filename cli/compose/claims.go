@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -34,6 +35,16 @@ func IsAnonymous(source string) bool { return strings.HasPrefix(source, sourceAn
 // IsLocal reports whether a value of SourceAnnotation names a local file or directory.
 func IsLocal(source string) bool {
 	return strings.HasPrefix(source, sourceDirectory) || strings.HasPrefix(source, sourceFile)
+}
+
+// LocalPath returns the path in a value of SourceAnnotation for which IsLocal is true, as it would be
+// written in the Compose file.
+func LocalPath(source string) string {
+	_, name, _ := strings.Cut(source, ":")
+	if filepath.IsLocal(name) && !strings.HasPrefix(name, "~/") && name != "." {
+		return "./" + name
+	}
+	return name
 }
 
 // GlobalName returns the explicit "name:" of a volume, given its SourceAnnotation value. Docker
@@ -96,6 +107,9 @@ type Claim struct {
 	Name, Source, At string
 	legacyName       string // name given by older releases, which did not record sources
 
+	Path    string // the local file or directory that the claim stores, if any
+	Written bool   // a service can write to Path
+
 	// App, Container and Target are set for an image's VOLUME. They identify the workload and
 	// container that mount the claim, and the mount path.
 	App, Container, Target string
@@ -127,7 +141,7 @@ func (c *converter) planClaims() {
 			continue
 		}
 		if other, ok := c.claims.names[source]; ok {
-			c.refuse("", "detach the claim that you do not need by running: "+c.annotateCommand(claim.Name, sourceNone), "the claims %s and %s both store %s", other, claim.Name, source)
+			c.refuse("", "detach the claim that you do not need by running: "+c.annotateCommand("CLAIM", sourceNone), "the claims %s and %s both store %s", other, claim.Name, source)
 		}
 		c.claims.names[source] = claim.Name
 	}

@@ -43,9 +43,21 @@ type LocalCopy struct {
 	IsFile          bool     // the claim holds only this file, under its base name
 	Nested          []Nested // paths below Path that other claims store
 	Mounted         []string // paths below Path that services mount separately
+	Recovered       bool     // the claim was undeleted or restored, and has lost its annotations
 
 	App, Image string // from the first service that mounts it
-	Target     string // mount path in that service, if it mounts all of Path read-write
+	// Target is the mount path in that service, if it mounts all of Path in the first container of a
+	// Deployment.
+	Target string
+}
+
+// LocalCopyOf returns the local files of a claim, if it has any that can be listed.
+func (m *Manifest) LocalCopyOf(claim string) (LocalCopy, bool) {
+	i := slices.IndexFunc(m.LocalCopies, func(dir LocalCopy) bool { return dir.Claim == claim })
+	if i < 0 {
+		return LocalCopy{}, false
+	}
+	return m.LocalCopies[i], true
 }
 
 // Nested is a file or directory below a LocalCopy, as a slash-separated relative path.
@@ -112,11 +124,7 @@ func (c *converter) localSource(kind, name string) string {
 
 // displayPath returns a local path as it would be written in the Compose file.
 func (c *converter) displayPath(name string) string {
-	text := c.localSource("", name)
-	if filepath.IsLocal(text) && !strings.HasPrefix(text, "~/") && text != "." {
-		return "./" + text
-	}
-	return text
+	return LocalPath(c.localSource(sourceDirectory, name))
 }
 
 // writtenWithHome reports whether the Compose file specifies the path name with a leading ~. Such a
@@ -193,7 +201,7 @@ func (c *converter) needsClaim(m volumeMount) bool {
 	info, err := os.Stat(m.Source)
 	switch {
 	case err != nil:
-		return !looksLikeFile(m.Source, m.Target) && (m.Bind == nil || bool(m.Bind.CreateHostPath))
+		return !looksLikeFile(m.Source, m.Target) && m.mayCreateSource()
 	case info.IsDir() && m.ReadOnly:
 		_, small := smallFiles(m.Source, c.nestedIn(m.Source))
 		return !small
@@ -286,6 +294,8 @@ func (p *pod) mountSecret(m volumeMount) object {
 // mountRoot mounts a local path from the claim of a root.
 func (p *pod) mountRoot(root localRoot, m volumeMount) object {
 	want := claimSpec{Claim: Claim{Source: root.source, At: m.at, legacyName: p.c.legacyDirectoryName(root.path)}, annotations: object{}}
+	want.Path = root.path
+	want.Written = p.c.hasWriter(root.path)
 	mount := m.object()
 	var options mountopts.Options
 	if root.file {
@@ -301,7 +311,8 @@ func (p *pod) mountRoot(root localRoot, m volumeMount) object {
 	if added {
 		p.addLocalCopy(root, claim, m)
 	}
-	if _, err := os.Stat(m.Source); err != nil && m.ReadOnly && p.c.claims.find(claim) == nil && !p.c.hasWriter(m.Source) {
+	staysEmpty := m.ReadOnly && p.c.claims.find(claim) == nil && !p.c.hasWriter(m.Source)
+	if staysEmpty && isAbsent(m.Source) && m.mayCreateSource() {
 		text := "directory " + m.Source + " does not exist, so an empty read-only directory is mounted"
 		if similar := suggestFile(m.Source); similar != "" {
 			text += "; " + similar
@@ -381,7 +392,13 @@ func (p *pod) addLocalCopy(root localRoot, claim string, m volumeMount) {
 	if !isFile(root.path) && !hasFiles(root.path) && len(local.Nested) == 0 || p.c.refuseIfFetched(root.path, m.at) {
 		return
 	}
-	if m.Source == root.path && !m.ReadOnly {
+	if stored := p.c.claims.find(claim); stored != nil {
+		local.Recovered = stored.Annotations[SourceAnnotation] == ""
+	}
+
+	first := p.group[0]
+	isDeployment := !isGlobal(first) && !isScheduled(first) && !p.c.runsOnce(first)
+	if m.Source == root.path && isDeployment && m.owner.Name == first.Name {
 		local.Target = m.Target
 	}
 	for _, other := range p.c.localMounts() {

@@ -28,12 +28,16 @@ services:
 
 // A link to itself stands in for missing permissions, which do not stop root.
 func TestUnreadableDirIsNotReportedAsAbsent(t *testing.T) {
-	base := t.TempDir()
-	if err := os.Symlink("pgdata", filepath.Join(base, "pgdata")); err != nil {
-		t.Fatal(err)
-	}
+	for _, target := range []string{"disk", "unmounted"} {
+		for _, mount := range []string{"../disk:/data", "../disk/pgdata:/data", "../disk:/data:ro"} {
+			base := t.TempDir()
+			if err := os.Symlink(target, filepath.Join(base, "disk")); err != nil {
+				t.Fatal(err)
+			}
 
-	if got := convertSibling(t, base, "shop", "../pgdata:/data").MissingDirs; len(got) != 1 || !got[0].Unreadable {
-		t.Errorf("got %+v, want one unreadable directory", got)
+			if got := convertSibling(t, base, "shop", mount).MissingDirs; len(got) != 1 || got[0].Err == nil {
+				t.Errorf("%s through a link to %s: got %+v, want one unreadable directory", mount, target, got)
+			}
+		}
 	}
 }

@@ -35,14 +35,15 @@ func Release(plan *skeinv1.ReleasePlan) (lines Lines) {
 	lines.add("Restarts", plan.GetRestarts(), "")
 	lines.add("Updates", plan.GetUpdates(), " (without a restart)")
 	lines.add("Removes", plan.GetRemoves(), "")
-	lines.add("Data", describeData(plan), "")
+	lines.add("Data", DescribeData(plan), "")
 	if plan.GetTrial() {
 		lines.add("Trial", []string{"all services stop, and requests wait until the new version has passed or has been undone"}, "")
 	}
 	return lines
 }
 
-func describeData(plan *skeinv1.ReleasePlan) []string {
+// DescribeData returns the clauses that state whether an undo can return the data of a release.
+func DescribeData(plan *skeinv1.ReleasePlan) []string {
 	unsaved := strings.Join(plan.GetUnsavedClaims(), ", ")
 	saved := strings.Join(plan.GetSavedClaims(), ", ")
 	foreign := strings.Join(plan.GetForeignData(), ", ")

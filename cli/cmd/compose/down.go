@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/localfiles"
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/project/lifecycle"
 	"github.com/skein-dev/skein/cli/internal/project/live"
@@ -174,26 +175,33 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 			}
 		}
 	}
-	hint := keptHint(cluster.Namespace, claims, local)
 	for i, name := range claims {
 		claims[i] = textutil.Sanitize(name) + sizes[name]
 	}
-	fmt.Fprintf(s.Stderr, "volumes kept: %s\nhint: %s\n", strings.Join(claims, ", "), textutil.Sanitize(s.QualifyHint(hint)))
+	fmt.Fprintf(s.Stderr, "volumes kept: %s\n", strings.Join(claims, ", "))
+
+	if len(claims) > len(local) {
+		printHint(s, `the next apply reuses them; to delete the named volumes and their data, run "skein down -p `+cluster.Namespace+` -v"`)
+	}
+	for _, name := range local {
+		noteStalePath(s, name, annotations[name][compose.SourceAnnotation])
+	}
 	return nil
 }
 
-// keptHint returns the commands that delete the claims that a project has kept. local lists those
-// among them that hold mounted files and directories, which -v does not delete.
-func keptHint(proj string, kept, local []string) string {
-	down := `run "skein down -p ` + proj + ` -v" to delete `
-	remove := `run "skein volume rm ` + strings.Join(local, " ") + `" to delete the volumes that hold mounted files and directories`
-	switch len(local) {
-	case 0:
-		return down + "these volumes"
-	case len(kept):
-		return remove
+// noteStalePath explains a kept claim that stores a mounted file or directory. After "docker compose
+// down", the local path would have the data. source is empty if an early release created the claim.
+func noteStalePath(s *cmdutil.Session, claim, source string) {
+	path := "the mounted directory"
+	if source != "" {
+		path = compose.LocalPath(source)
 	}
-	return down + "the named volumes; " + remove
+	fmt.Fprintf(s.Stderr, "note: %s\n", textutil.Sanitize(path+" is no longer live: anything that the services wrote there is only in volume "+claim))
+	printHint(s, `to save the current data as an archive, run "`+localfiles.SaveCommand(claim)+`"`)
+}
+
+func printHint(s *cmdutil.Session, hint string) {
+	fmt.Fprintf(s.Stderr, "hint: %s\n", textutil.Sanitize(s.QualifyHint(hint)))
 }
 
 // dropNamespace deletes the namespace of a project if it contains no other objects.

@@ -92,7 +92,7 @@ func parseLocation(text string) (location, error) {
 		p.pod = before
 	}
 	if !path.IsAbs(after) {
-		return p, clierr.Usage("skein cp "+before+":/"+after, "container path %q must be absolute", after)
+		return p, clierr.Usage(`start it with "/", as in `+before+":/"+after, "container path %q must be absolute", after)
 	}
 	return p, nil
 }

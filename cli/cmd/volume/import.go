@@ -108,6 +108,9 @@ func importVolume(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	target.printResult(s, out)
+	if err := target.supersedeLocalFiles(c.Context, s); err != nil {
+		return err
+	}
 	if out.Mirrored != nil {
 		target.mirrored = out.GetMirrored() // with an automatic class, only the server knows
 	}

@@ -11,14 +11,17 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/localfiles"
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/project/convert"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/spec"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/volumearchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -28,7 +31,8 @@ type importTarget struct {
 	cluster      *client.Cluster
 	claim, node  string
 	about        volumearchive.About
-	growHint     string // how to make the claim larger
+	local        *compose.LocalCopy // the local files of the claim's Compose project, if it has any
+	growHint     string             // how to make the claim larger
 	replace      bool
 	mirrored     bool   // the claim's new volume will be mirrored
 	emptyVolume  string // the claim's volume, if it was found to be empty
@@ -47,6 +51,7 @@ func prepareImport(s *cmdutil.Session, c *cli.Context) (*importTarget, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.Cluster = cluster // hints use its namespace, and the conversion has opened other clients
 	if inProject != nil {
 		t.claim = inProject.Name
 	}
@@ -69,6 +74,9 @@ func prepareImport(s *cmdutil.Session, c *cli.Context) (*importTarget, error) {
 		if err := inProject.Apply(c.Context, projectflags.Parse(s, c), cluster); err != nil {
 			return nil, err
 		}
+		if dir, ok := inProject.LocalFiles(); ok {
+			t.local = &dir
+		}
 	}
 	t.about = volumearchive.About{Moment: s.Now()}
 	err = t.describeClaim(c)
@@ -76,6 +84,20 @@ func prepareImport(s *cmdutil.Session, c *cli.Context) (*importTarget, error) {
 		t.growHint = "set a larger size with x-skein: {size: SIZE} on a named volume in the Compose file"
 	}
 	return t, err
+}
+
+// supersedeLocalFiles keeps the next apply from copying the project's local files over the imported ones.
+func (t *importTarget) supersedeLocalFiles(ctx context.Context, s *cmdutil.Session) error {
+	if t.local == nil {
+		return nil
+	}
+
+	path := localfiles.DisplayPath(t.local.Path)
+	if err := localfiles.RecordImport(ctx, t.cluster, *t.local); err != nil {
+		return clierr.Failed("move that directory away before the next apply", "the files were imported, but apply may still copy those in %s: %s", path, clierr.From(err).Message)
+	}
+	fmt.Fprintf(s.Stderr, "note: apply will not copy the files that are now in %s over the imported data\n", textutil.Sanitize(path))
+	return nil
 }
 
 // describeClaim sets the size of the claim, and its manifest if it does not exist. The cluster

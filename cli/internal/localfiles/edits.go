@@ -16,9 +16,8 @@ import (
 )
 
 // Edits returns an entry for each existing claim whose recorded version differs from the local one,
-// and warns about the changes that a release cannot copy. It changes nothing. applyCommand is for hints.
-func Edits(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, copies []compose.LocalCopy, applyCommand string) ([]*skeinv1.LocalFiles, error) {
-	checker := Checker{Session: s, Cluster: cluster, ApplyCommand: applyCommand}
+// and warns about the changes that a release cannot copy. It changes no volume.
+func Edits(ctx context.Context, checker Checker, copies []compose.LocalCopy) ([]*skeinv1.LocalFiles, error) {
 	var edits []*skeinv1.LocalFiles
 	for _, dir := range copies {
 		edit, _, err := checker.Compare(ctx, dir)
@@ -39,12 +38,13 @@ func Edits(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, cop
 
 // A Checker compares local files with their claims, and prints warnings.
 type Checker struct {
-	Session      *cmdutil.Session
-	Cluster      *client.Cluster
-	ApplyCommand string // for hints
+	Session *cmdutil.Session
+	Cluster *client.Cluster
+	DryRun  bool // record nothing in the claims
 }
 
 // Compare returns the edit of a claim, or nil if it needs none, and the index that it has recorded.
+// An edit that cannot be copied is not returned, so it stays pending and the next apply warns again.
 func (c Checker) Compare(ctx context.Context, dir compose.LocalCopy) (*skeinv1.LocalFiles, Index, error) {
 	local, err := Read(dir)
 	if err != nil {
@@ -58,24 +58,63 @@ func (c Checker) Compare(ctx context.Context, dir compose.LocalCopy) (*skeinv1.L
 		return nil, nil, err
 	}
 
+	if dir.Recovered && recorded.Checksum == "" {
+		recorded.Checksum = unknownChecksum
+	}
+	if blocked := findObstacle(ctx, c.Cluster, dir, recorded, local); blocked != nil {
+		c.Warn(dir, blocked.hint, "has changed, but was not copied into volume %s: %s", dir.Claim, blocked.reason)
+		return nil, nil, nil
+	}
+
 	changed, deleted := fileindex.Changes(recorded.Index, local.Index)
 	edit := &skeinv1.LocalFiles{
 		Claim: dir.Claim, Path: dir.Path, At: dir.At, Checksum: local.Checksum, Index: local.Index,
-		RecordOnly: len(changed) == 0 || recorded.predatesIndex(), ConflictHint: c.CopyHint(dir),
+		RecordOnly: len(changed) == 0 || recorded.predatesIndex(), ConflictHint: ConflictHint,
 	}
 
-	sameChecksum := recorded.Checksum == local.Checksum
 	switch {
-	case sameChecksum && recorded.predatesIndex():
-	case sameChecksum && len(changed) == 0:
-		return nil, nil, nil
-	case recorded.predatesIndex(), !local.complete && len(changed) == 0:
-		c.Warn(dir, c.CopyHint(dir), "has changed since it was copied into volume %s, but the volume was not updated", dir.Claim)
-	case len(deleted) > 0 && local.complete:
+	case recorded.predatesIndex():
+		if recorded.Checksum != local.Checksum {
+			c.Warn(dir, CopyHint(dir), "may have changed since volume %s got its files, but the volume was not updated", dir.Claim)
+		}
+		return edit, nil, nil
+	case !local.complete:
+		edit.Checksum, err = c.checkUnindexed(ctx, dir, recorded, local)
+		if err != nil {
+			return nil, nil, err
+		}
+	case len(deleted) > 0 && recorded.Checksum != local.Checksum:
 		const hint = `to delete files from the volume, use "skein exec"`
 		c.Warn(dir, hint, "is missing %s (such as %s) that volume %s still contains", FilesText(len(deleted)), deleted[0], dir.Claim)
 	}
+
+	if edit.GetChecksum() == recorded.Checksum && len(changed) == 0 {
+		return nil, nil, nil
+	}
 	return edit, recorded.Index, nil
+}
+
+// IsEdited reports whether local files have changed since their claim received them. It returns false
+// if it cannot compare them.
+func IsEdited(ctx context.Context, cluster *client.Cluster, dir compose.LocalCopy) bool {
+	recorded, _, err := readRecorded(ctx, cluster, dir.Claim)
+	if err != nil || recorded.Checksum == "" {
+		return false
+	}
+	local, err := Read(dir)
+	if err != nil {
+		return false
+	}
+	if local.Checksum != recorded.Checksum {
+		return true
+	}
+	if recorded.predatesIndex() {
+		return false
+	}
+
+	changed, _ := fileindex.Changes(recorded.Index, local.Index)
+	found, _ := compareUnindexed(ctx, cluster, dir, recorded, local) // apply reports the error
+	return len(changed) > 0 || found.differs != ""
 }
 
 // skipUnmanaged keeps a release from writing to a volume that only Pods can access, such as an NFS
@@ -93,7 +132,7 @@ func (c Checker) skipUnmanaged(ctx context.Context, dir compose.LocalCopy, edit 
 		return v.GetClaim() == dir.Claim && v.GetPhase() == "Bound" && !v.GetMine()
 	})
 	if edit.GetRecordOnly() {
-		c.Warn(dir, c.CopyHint(dir), "has changed, but was not copied into volume %s: skein does not manage its data", dir.Claim)
+		c.Warn(dir, CopyHint(dir), "has changed, but was not copied into volume %s: skein does not manage its data", dir.Claim)
 	}
 	return nil
 }
@@ -105,14 +144,4 @@ func (c Checker) Warn(dir compose.LocalCopy, hint, format string, args ...any) {
 	if hint != "" {
 		fmt.Fprintf(c.Session.Stderr, "hint: %s\n", textutil.Sanitize(c.Session.QualifyHint(hint)))
 	}
-}
-
-// CopyHint returns a hint with the commands that copy a local directory over its volume.
-func (c Checker) CopyHint(dir compose.LocalCopy) string {
-	if dir.Target == "" || dir.IsFile {
-		return fmt.Sprintf(`to replace the volume with the local files: "skein down -p %s && skein volume rm %s", then "%s"`,
-			c.Cluster.Namespace, dir.Claim, c.ApplyCommand)
-	}
-	return fmt.Sprintf(`run "skein cp %s deploy/%s:%s" to copy the directory into the volume, overwriting files with the same names`,
-		textutil.ShellQuote(DisplayPath(dir.Path)+"/."), dir.App, textutil.ShellQuote(dir.Target))
 }

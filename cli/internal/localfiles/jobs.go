@@ -60,7 +60,7 @@ func (f *JobFiles) IsCurrent(ctx context.Context, job compose.Object) (bool, err
 
 	listed, isListed := listedFiles(job)
 	for claim, subPaths := range job.ClaimPaths() {
-		local := fileHashes(claim, f.localIndex(claim), subPaths)
+		local := fileHashes(claim, f.localIndex(ctx, claim), subPaths)
 		if len(local) == 0 {
 			continue
 		}
@@ -89,7 +89,7 @@ func (f *JobFiles) Annotate(ctx context.Context, job compose.Object) (compose.Ob
 		recorded, err := f.claimIndex(ctx, claim)
 		index := Index{}
 		maps.Copy(index, recorded)
-		maps.Copy(index, f.localIndex(claim))
+		maps.Copy(index, f.localIndex(ctx, claim))
 		return index, err
 	})
 	if list == "" {
@@ -157,19 +157,25 @@ func ProjectJobs(ctx context.Context, cluster *client.Cluster) ([]compose.Object
 	return jobs, nil
 }
 
-// localIndex returns nil if a claim's local files are absent or unreadable. Edits reports the latter.
-func (f *JobFiles) localIndex(claim string) Index {
+// localIndex returns nil if a claim's local files are absent, unreadable or cannot be copied. Edits
+// reports the last two.
+func (f *JobFiles) localIndex(ctx context.Context, claim string) Index {
 	index, isCached := f.local[claim]
 	i := slices.IndexFunc(f.copies, func(dir compose.LocalCopy) bool { return dir.Claim == claim })
 	if isCached || i < 0 {
 		return index
 	}
 
-	if state, err := Read(f.copies[i]); err == nil {
+	if state, err := Read(f.copies[i]); err == nil && !f.isBlocked(ctx, f.copies[i], state) {
 		index = state.Index
 	}
 	f.local[claim] = index
 	return index
+}
+
+func (f *JobFiles) isBlocked(ctx context.Context, dir compose.LocalCopy, local State) bool {
+	recorded, exists, _ := readRecorded(ctx, f.cluster, dir.Claim) // Edits reports the error
+	return exists && findObstacle(ctx, f.cluster, dir, recorded, local) != nil
 }
 
 // claimIndex returns the files that a claim has received. If that is unknown, it assumes the local
@@ -177,7 +183,7 @@ func (f *JobFiles) localIndex(claim string) Index {
 func (f *JobFiles) claimIndex(ctx context.Context, claim string) (Index, error) {
 	recorded, exists, err := readRecorded(ctx, f.cluster, claim)
 	if !exists || recorded.predatesIndex() {
-		return f.localIndex(claim), err
+		return f.localIndex(ctx, claim), err
 	}
 	return recorded.Index, nil
 }

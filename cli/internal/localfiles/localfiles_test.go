@@ -3,10 +3,12 @@ package localfiles
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
@@ -25,19 +27,21 @@ const migration = `{"kind": "Job", "metadata": {"name": "migrate-1"}, "spec": {"
 type project struct {
 	skeinv1connect.ClusterServiceClient
 	skeinv1connect.StorageServiceClient
+	skeinv1connect.ReleaseFileServiceClient
 
 	t         *testing.T
 	cluster   *client.Cluster
 	copies    []compose.LocalCopy
 	claim     []byte
 	job       compose.Object
+	volume    string // a directory
 	unmanaged bool
 }
 
 func newProject(t *testing.T) *project {
 	t.Helper()
 	p := &project{t: t, copies: []compose.LocalCopy{{Claim: "app", Path: t.TempDir()}}}
-	p.cluster = &client.Cluster{ClusterServiceClient: p, StorageServiceClient: p}
+	p.cluster = &client.Cluster{ClusterServiceClient: p, StorageServiceClient: p, ReleaseFileServiceClient: p}
 	p.check(json.Unmarshal([]byte(migration), &p.job.Fields))
 	p.check(os.Mkdir(p.path("sql"), 0o700))
 	p.write("sql/1", "one")
@@ -54,13 +58,36 @@ func (p *project) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetR
 	return &skeinv1.GetResponse{Document: list}, err
 }
 
-// Patch replaces the object's metadata.
+// Patch replaces a Job's metadata, and merges the claim's annotations.
 func (p *project) Patch(_ context.Context, req *skeinv1.PatchRequest) (*skeinv1.PatchResponse, error) {
 	if req.GetObject().GetKind() == "job" {
 		return &skeinv1.PatchResponse{}, json.Unmarshal(req.GetMergePatch(), &p.job.Fields)
 	}
-	p.claim = req.GetMergePatch()
+
+	var claim struct {
+		Metadata struct {
+			Annotations map[string]string `json:"annotations"`
+		} `json:"metadata"`
+	}
+	json.Unmarshal(p.claim, &claim)
+	p.check(json.Unmarshal(req.GetMergePatch(), &claim))
+	p.claim, _ = json.Marshal(claim)
 	return &skeinv1.PatchResponse{}, nil
+}
+
+func (p *project) CheckFiles(_ context.Context, req *skeinv1.CheckFilesRequest) (*skeinv1.CheckFilesResponse, error) {
+	resp := &skeinv1.CheckFilesResponse{}
+	changed, _ := fileindex.Changes(req.GetFrom(), req.GetTo())
+	for _, name := range changed {
+		switch sum, _ := sumFile(filepath.Join(p.volume, name)); sum {
+		case req.GetTo()[name]:
+		case req.GetFrom()[name]:
+			resp.Pending = append(resp.Pending, name)
+		default:
+			return &skeinv1.CheckFilesResponse{Conflict: name}, nil
+		}
+	}
+	return resp, fileindex.Validate(req.GetTo())
 }
 
 func (p *project) ListVolumes(context.Context, *skeinv1.ListVolumesRequest) (*skeinv1.ListVolumesResponse, error) {
@@ -78,6 +105,12 @@ func (p *project) path(name string) string { return filepath.Join(p.copies[0].Pa
 
 func (p *project) write(name, content string) {
 	p.check(os.WriteFile(p.path(name), []byte(content), 0o600))
+	p.check(os.Chtimes(p.path(name), time.Time{}, time.Now())) // the kernel's own timestamps lag
+}
+
+// writeVolume acts as a service.
+func (p *project) writeVolume(name, content string) {
+	p.check(os.WriteFile(filepath.Join(p.volume, name), []byte(content), 0o600))
 }
 
 func (p *project) remove(name string) { p.check(os.RemoveAll(p.path(name))) }
@@ -86,11 +119,13 @@ func (p *project) record() {
 	state, err := Read(p.copies[0])
 	p.check(err)
 	p.check(Record(p.t.Context(), p.cluster, "app", state))
+	p.volume = p.t.TempDir()
+	p.check(os.CopyFS(p.volume, os.DirFS(p.path("."))))
 }
 
 func (p *project) edits() (edits []*skeinv1.LocalFiles, warnings string) {
 	var stderr strings.Builder
-	edits, err := Edits(p.t.Context(), &cmdutil.Session{Stderr: &stderr}, p.cluster, p.copies, "skein apply")
+	edits, err := Edits(p.t.Context(), Checker{Session: &cmdutil.Session{Stderr: &stderr}, Cluster: p.cluster}, p.copies)
 	p.check(err)
 	return edits, stderr.String()
 }
@@ -114,7 +149,19 @@ func TestEdits(t *testing.T) {
 		{"deleted", func(p *project) { p.remove("sql") }, "record", "is missing 1 file (such as sql/1)"},
 		{"formerly empty", func(p *project) { p.claim = []byte("{}") }, "write", ""},
 		{"too large", func(p *project) {
-			p.check(os.Truncate(p.path("index.php"), fileindex.MaxContent+1))
+			p.write("index.php", strings.Repeat("x", fileindex.MaxContent+1))
+		}, "nothing", "was not updated: index.php has changed"},
+		{"conflict", func(p *project) {
+			p.write("index.php", "mine")
+			p.writeVolume("index.php", "theirs")
+		}, "nothing", "index.php has also changed in the volume"},
+		{"deleted by a service", func(p *project) {
+			p.write("index.php", "mine")
+			p.check(os.Remove(filepath.Join(p.volume, "index.php")))
+		}, "nothing", "index.php was deleted in the volume"},
+		{"database started locally", func(p *project) { p.write("postmaster.pid", "1") }, "nothing", "PostgreSQL is running"},
+		{"unreadable during an import", func(p *project) {
+			p.check(RecordImport(t.Context(), p.cluster, compose.LocalCopy{Claim: "app", Path: p.path("absent")}))
 		}, "record", "was not updated"},
 		{"copied without an index", func(p *project) {
 			p.claim = []byte(`{"metadata": {"annotations": {"compose.skein.dev/folder": "other"}}}`)
@@ -146,6 +193,49 @@ func TestEdits(t *testing.T) {
 	}
 }
 
+func TestEditInLargeDirectoryIsReportedUntilCopied(t *testing.T) {
+	for name, enlarge := range map[string]func(*project){
+		"bytes": func(p *project) { p.write("cache", strings.Repeat("x", fileindex.MaxContent)) },
+		"files": func(p *project) {
+			for i := range 300 {
+				p.write(fmt.Sprintf("%0200d", i), "")
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newProject(t)
+			enlarge(p)
+			p.record()
+			apply := func(when, want string) {
+				t.Helper()
+				edits, got := p.edits()
+				if !strings.Contains(got, want) || (got == "") != (want == "") {
+					t.Fatalf("%s: got the warnings %q, want %q", when, got, want)
+				}
+				for _, edit := range edits {
+					p.check(Record(t.Context(), p.cluster, "app", State{Checksum: edit.GetChecksum(), Index: edit.GetIndex()}))
+				}
+				if edited := IsEdited(t.Context(), p.cluster, p.copies[0]); edited != (want != "") {
+					t.Fatalf("%s: IsEdited returned %v", when, edited)
+				}
+			}
+
+			p.writeVolume("sql/1", "newer")
+			enlarge(p)
+			apply("with new times", "")
+
+			p.write("index.php", "evil")
+			apply("after an edit of equal length", "index.php has changed")
+			apply("at the next apply", "index.php has changed")
+
+			p.writeVolume("index.php", "evil")
+			apply("after the user has copied it", "")
+			p.writeVolume("index.php", "rewritten")
+			apply("after a service has changed it", "")
+		})
+	}
+}
+
 func TestJobVersionCoversMountedFiles(t *testing.T) {
 	tests := []struct {
 		name    string
@@ -155,6 +245,11 @@ func TestJobVersionCoversMountedFiles(t *testing.T) {
 		{"unchanged", func(*project) {}, true},
 		{"added", func(p *project) { p.write("sql/2", "two") }, false},
 		{"edited", func(p *project) { p.write("sql/1", "uno") }, false},
+		{"added, but blocked by a conflict", func(p *project) {
+			p.write("sql/2", "two")
+			p.write("index.php", "mine")
+			p.writeVolume("index.php", "theirs")
+		}, true},
 		{"outside the subpath", func(p *project) { p.write("sqlite", "x") }, true},
 		{"deleted", func(p *project) { p.remove("sql/1") }, true},
 		{"checkout without the directory", func(p *project) { p.copies = nil }, true},

@@ -12,6 +12,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"connectrpc.com/connect/v2"
@@ -28,6 +29,9 @@ import (
 // the last apply.
 const IndexAnnotation = "compose.skein.dev/file-index"
 
+// readAtAnnotation is the claim annotation that holds State.readAt.
+const readAtAnnotation = "compose.skein.dev/files-read-at"
+
 // An Index maps the slash-separated paths of local files to short checksums.
 type Index map[string]string
 
@@ -37,8 +41,15 @@ type State struct {
 	// Index is nil for a claim that has never received files, or did so from an early release.
 	Index Index
 
-	complete bool // Index covers all local files
+	complete  bool // Index covers all local files
+	sizesOnly bool // Checksum does not cover the contents
+	// readAt is when the files were read. Of those outside Index, the ones that were modified later
+	// may be edits. It is zero for a claim that has never received files.
+	readAt time.Time
 }
+
+// unknownChecksum stands for the files of a claim that has data, but no record of its origin.
+const unknownChecksum = "unknown"
 
 // predatesIndex reports whether a claim has received files without recording which.
 func (s State) predatesIndex() bool { return s.Checksum != "" && s.Index == nil }
@@ -48,7 +59,8 @@ var errIndexFull = errors.New("too many files to index")
 // Read returns the state of the local files. If a full index would be too large, the index covers only
 // the subpaths that services mount separately, or else nothing.
 func Read(dir compose.LocalCopy) (State, error) {
-	sum, err := Checksum(dir)
+	readAt := time.Now()
+	sum, sizesOnly, err := checksum(dir)
 	if err != nil {
 		return State{}, err
 	}
@@ -62,9 +74,9 @@ func Read(dir compose.LocalCopy) (State, error) {
 		files := len(index)
 		index.dropInvalidNames()
 		complete := slices.Contains(parts, ".") && len(index) == files
-		return State{Checksum: sum, Index: index, complete: complete}, err
+		return State{Checksum: sum, Index: index, complete: complete, sizesOnly: sizesOnly, readAt: readAt}, err
 	}
-	return State{Checksum: sum, Index: Index{}}, nil
+	return State{Checksum: sum, Index: Index{}, sizesOnly: sizesOnly, readAt: readAt}, nil
 }
 
 func buildIndex(dir compose.LocalCopy, parts []string) (Index, error) {
@@ -83,15 +95,20 @@ func buildIndex(dir compose.LocalCopy, parts []string) (Index, error) {
 			return errIndexFull
 		}
 
-		file, err := os.Open(localName)
-		if err != nil {
-			return err
-		}
-		defer file.Close()
-		index[name], err = fileindex.Sum(file)
+		sum, err := sumFile(localName)
+		index[name] = sum
 		return err
 	})
 	return index, err
+}
+
+func sumFile(name string) (string, error) {
+	file, err := os.Open(name)
+	if err != nil {
+		return "", err
+	}
+	defer file.Close()
+	return fileindex.Sum(file)
 }
 
 // isWithin reports whether name is one of the paths, or below one.
@@ -126,7 +143,39 @@ func readRecorded(ctx context.Context, cluster *client.Cluster, name string) (st
 		index.dropInvalidNames()
 		state.Index = index
 	}
+	if state.Checksum != "" {
+		state.readAt = readAtOf(claim)
+	}
 	return state, true, nil
+}
+
+// readAtOf falls back to the creation of a claim, because releases before 0.7.0 recorded no time.
+func readAtOf(claim any) time.Time {
+	text, _ := output.Field(claim, "metadata", "annotations", readAtAnnotation).(string)
+	if at, err := time.Parse(time.RFC3339Nano, text); err == nil {
+		return at
+	}
+
+	text, _ = output.Field(claim, "metadata", "creationTimestamp").(string)
+	created, _ := time.Parse(time.RFC3339, text) // without it, every file is compared
+	return created.Add(time.Second)              // the timestamp is rounded down
+}
+
+func formatTime(at time.Time) string { return at.UTC().Format(time.RFC3339Nano) }
+
+// RecordImport records the local files in a claim that has got its data from an import, so that apply
+// does not mistake them for edits. If they cannot be read, the first apply that can only records them.
+func RecordImport(ctx context.Context, cluster *client.Cluster, dir compose.LocalCopy) error {
+	mark := map[string]string{fileindex.AnnotationImported: formatTime(time.Now())}
+	if err := annotate(ctx, cluster, claimRef(cluster, dir.Claim), mark); err != nil {
+		return err
+	}
+
+	state, err := Read(dir)
+	if err != nil {
+		state = State{Checksum: unknownChecksum, readAt: time.Now()}
+	}
+	return Record(ctx, cluster, dir.Claim, state)
 }
 
 // Record stores in a claim which files it has received outside a release.
@@ -136,6 +185,9 @@ func Record(ctx context.Context, cluster *client.Cluster, claim string, state St
 		return fmt.Errorf("encode the file index: %w", err)
 	}
 	annotations := map[string]string{compose.ChecksumAnnotation: state.Checksum, IndexAnnotation: string(index)}
+	if !state.readAt.IsZero() {
+		annotations[readAtAnnotation] = formatTime(state.readAt)
+	}
 	return annotate(ctx, cluster, claimRef(cluster, claim), annotations)
 }
 

@@ -37,7 +37,8 @@ func Sync(ctx context.Context, c Checker, dir compose.LocalCopy) error {
 		case err != nil:
 			return err
 		case resp.GetConflict() != "":
-			c.Warn(dir, c.CopyHint(dir), "has changed, but was not copied into volume %s: %s has also changed in the volume", dir.Claim, resp.GetConflict())
+			c.Warn(dir, ConflictHint, "has changed, but was not copied into volume %s: %s has also changed in the volume", dir.Claim, resp.GetConflict())
+			return nil
 		case resp.GetWritten() > 0:
 			fmt.Fprintf(c.Session.Stdout, "persistentvolumeclaim/%s updated from %s: %s\n",
 				textutil.Sanitize(dir.Claim), textutil.Sanitize(dir.Path), FilesText(int(resp.GetWritten())))

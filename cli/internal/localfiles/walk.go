@@ -48,18 +48,20 @@ func Walk(dir compose.LocalCopy, visit func(localName, name string, info fs.File
 	})
 }
 
-// Checksum returns a checksum that changes when files are added, deleted or modified. For a
+// checksum returns a checksum that changes when files are added, deleted or modified. For a
 // directory larger than fileindex.MaxContent, it covers only the names and sizes of the files.
-func Checksum(local compose.LocalCopy) (string, error) {
+func checksum(local compose.LocalCopy) (sum string, sizesOnly bool, _ error) {
 	dir := localPath(local)
 	var size int64
 	if err := eachFile(dir, func(_, _ string, info fs.FileInfo) error { size += info.Size(); return nil }); err != nil {
-		return "", err
+		return "", false, err
 	}
+	sizesOnly = size > fileindex.MaxContent
+
 	hash := sha256.New()
 	err := eachFile(dir, func(localName, rel string, info fs.FileInfo) error {
 		fmt.Fprintf(hash, "%q %d\n", rel, info.Size())
-		if size > fileindex.MaxContent {
+		if sizesOnly {
 			return nil
 		}
 		file, err := os.Open(localName)
@@ -70,7 +72,7 @@ func Checksum(local compose.LocalCopy) (string, error) {
 		_, err = io.Copy(hash, file)
 		return err
 	})
-	return hex.EncodeToString(hash.Sum(nil)[:12]), err
+	return hex.EncodeToString(hash.Sum(nil)[:12]), sizesOnly, err
 }
 
 // eachFile calls f for each regular file under dir, in lexical order.

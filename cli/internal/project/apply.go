@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
 	"github.com/skein-dev/skein/cli/internal/project/preview"
 	"github.com/skein-dev/skein/cli/internal/project/variables"
+	"github.com/skein-dev/skein/cli/internal/project/volumes"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -38,6 +39,9 @@ func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, m
 	if request.GetDryRun() {
 		isolation.PrintPlan()
 		if err := dryRun(ctx, opt, cluster, m, request); err != nil {
+			return err
+		}
+		if err := volumes.WarnAboutSources(ctx, opt, cluster, m); err != nil {
 			return err
 		}
 		opt.Session.Warn(preflight.UpdateWarnings(ctx, cluster, project))
@@ -135,6 +139,7 @@ func applyHeld(ctx context.Context, opt *options.Options, cluster *client.Cluste
 // convertAgain returns m for the project's present state, and updates request.
 func convertAgain(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) (*manifest.Manifest, error) {
 	m, err := m.Reconvert(ctx)
+	opt.Session.Cluster = cluster // hints use its namespace, and the conversion has opened other clients
 	if err != nil {
 		return nil, err
 	}

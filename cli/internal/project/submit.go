@@ -60,6 +60,7 @@ func (r *release) submit(ctx context.Context, m *manifest.Manifest, request *ske
 		releasewatch.PrintImages(r.Stderr, resp.GetPlan())
 		noteNoTrial(r.opt, resp.GetPlan())
 	}
+	releasewatch.NoteUnsavedData(r.Stderr, resp.GetPlan())
 
 	results := &resultPrinter{release: r, m: m, files: submission.GetFiles(), expected: resp.GetApplied(), reruns: reruns}
 	if err := r.watch(ctx, m, results, resp); err != nil {
@@ -93,14 +94,15 @@ func (r *release) upload(ctx context.Context, m *manifest.Manifest, request *ske
 	return submission, localfiles.Upload(ctx, r.cluster, m.Project.LocalCopies, submission.GetFiles())
 }
 
-// newSubmission describes the desired state of a project. It changes nothing.
+// newSubmission describes the desired state of a project. It changes no service and no volume.
 func newSubmission(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, obsolete preflight.Obsolete, existingJobs []compose.Object) (*skeinv1.SubmitReleaseRequest, error) {
 	moved, err := preflight.MovedConfigMaps(ctx, opt, cluster, m)
 	if err != nil {
 		return nil, err
 	}
 
-	files, err := localfiles.Edits(ctx, opt.Session, cluster, m.Project.LocalCopies, opt.ApplyCommand())
+	checker := localfiles.Checker{Session: opt.Session, Cluster: cluster, DryRun: request.GetDryRun()}
+	files, err := localfiles.Edits(ctx, checker, m.Project.LocalCopies)
 	if err != nil {
 		return nil, err
 	}

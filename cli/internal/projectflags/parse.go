@@ -35,6 +35,7 @@ func Parse(s *cmdutil.Session, c *cli.Context) *options.Options {
 		Pull:             c.Bool("pull"),
 		Build:            c.Bool("build"),
 		EnvFromCluster:   c.Bool("env-from-cluster"),
+		Allow:            c.Bool("allow"),
 		AllowUnsupported: c.Bool("allow-unsupported"),
 		NoDeps:           c.Bool("no-deps"),
 		Remove:           c.Bool("rm"),

@@ -3,6 +3,7 @@ package releasewatch
 import (
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/releaseplan"
@@ -21,4 +22,14 @@ func PrintImages(w io.Writer, plan *skeinv1.ReleasePlan) {
 	for _, change := range releaseplan.ImageChanges(plan) {
 		fmt.Fprintf(w, "image %s\n", textutil.Sanitize(change))
 	}
+}
+
+// NoteUnsavedData prints a note if a plan, which may be nil, changes an image while an undo could not
+// return all of the project's data.
+func NoteUnsavedData(w io.Writer, plan *skeinv1.ReleasePlan) {
+	hasUnsaved := len(plan.GetUnsavedClaims())+len(plan.GetForeignData()) > 0
+	if !hasUnsaved || len(plan.GetImages()) == 0 {
+		return
+	}
+	fmt.Fprintf(w, "note: a new image's changes to the data %s\n", textutil.Sanitize(strings.Join(releaseplan.DescribeData(plan), ", ")))
 }

@@ -52,7 +52,7 @@ func readDir(ctx context.Context, root string, opt *Options, add addFunc) error 
 		}
 		err := d.addFile(file, name, info, add)
 		if after, statErr := stampOf(file); err != nil && (statErr != nil || after != now) {
-			return changedError(name)
+			return ChangedError(name)
 		}
 		return err
 	})
@@ -65,7 +65,7 @@ func readDir(ctx context.Context, root string, opt *Options, add addFunc) error 
 	})
 	for name := range d.before {
 		if err == nil {
-			return changedError(name)
+			return ChangedError(name)
 		}
 	}
 	return err
@@ -73,12 +73,13 @@ func readDir(ctx context.Context, root string, opt *Options, add addFunc) error 
 
 func (d *localDir) unchanged(name string, now stamp) error {
 	if old, ok := d.before[name]; !ok || old != now {
-		return changedError(name)
+		return ChangedError(name)
 	}
 	return nil
 }
 
-func changedError(name string) error {
+// ChangedError reports that a file of a source was written while the source was being read.
+func ChangedError(name string) error {
 	return clierr.Failed(hintStop, "the source changed while it was being read, at %q", name)
 }
 
@@ -101,7 +102,7 @@ func (d *localDir) walk(ctx context.Context, visit func(file, name string, info 
 	pathErr, ok := errors.AsType[*fs.PathError](err)
 	switch {
 	case ok && errors.Is(err, fs.ErrNotExist):
-		return changedError(pathErr.Path)
+		return ChangedError(pathErr.Path)
 	case ok && errors.Is(err, fs.ErrPermission):
 		return clierr.Failed(`run skein as root, or pipe in the output of "sudo tar -c --xattrs -C DIRECTORY ."`, "cannot read %q: %v", pathErr.Path, pathErr.Err)
 	}

@@ -20,10 +20,24 @@ var lockFiles = map[string]string{
 	"mongod.lock":    "MongoDB",
 }
 
+// LockedBy returns the database whose lock a regular file is, or "".
+func LockedBy(name string, size int64) string {
+	if size == 0 {
+		return ""
+	}
+	return lockFiles[path.Base(name)]
+}
+
+// OpenSQLite is the warning about a file for which IsOpenSQLite is true.
+const OpenSQLite = "an SQLite database is open or was not closed, so make sure that its program is stopped"
+
+// IsOpenSQLite reports whether SQLite removes a regular file when it closes a database.
+func IsOpenSQLite(name string) bool { return strings.HasSuffix(name, "-shm") }
+
 // checkLock returns an error if a regular file shows that a database is running.
 func checkLock(name string, size int64, opt *Options) error {
-	database := lockFiles[path.Base(name)]
-	if database == "" || size == 0 || opt.IgnoreLocks {
+	database := LockedBy(name, size)
+	if database == "" || opt.IgnoreLocks {
 		return nil
 	}
 	return clierr.Failed("stop the database and run the command again; if it has crashed and is not running, add --ignore-locks",
@@ -79,7 +93,7 @@ func (in *inspection) add(name string, h *tar.Header) error {
 			in.outside.add(fmt.Sprintf("%q -> %q", name, h.Linkname))
 		}
 	case tar.TypeReg:
-		if strings.HasSuffix(name, "-shm") {
+		if IsOpenSQLite(name) {
 			in.journals.add(fmt.Sprintf("%q", name))
 		}
 		return checkLock(name, h.Size, in.opt)
@@ -92,7 +106,7 @@ func (in *inspection) finish() error {
 		return clierr.Failed(`check the path; "docker run -v" creates an empty volume if the name is wrong`, "the source has no files")
 	}
 	in.outside.warn(in.opt, "symbolic links that point outside the source are imported without their targets")
-	in.journals.warn(in.opt, "an SQLite database is open or was not closed, so make sure that its program is stopped")
+	in.journals.warn(in.opt, OpenSQLite)
 	in.acls.warn(in.opt, "ACLs are only imported from an archive that was created with --xattrs")
 	return nil
 }

@@ -48,7 +48,8 @@ func ChooseNode(ctx context.Context, opt *options.Options, cluster *client.Clust
 	case len(nodes) > 1:
 		notes := slices.Clone(paths)
 		extra := []string{"--node", nodes[0]}
-		if connect.CodeOf(err) == connect.CodeNotFound { // a new namespace does not allow host directories
+		allowed := output.Field(namespace, "metadata", "annotations", "skein.dev/host-path") == "allow"
+		if !allowed && !opt.Allow {
 			extra = append(extra, "--allow")
 		}
 		notes[len(notes)-1].Hint = "specify the node that has, or will have, these paths: " + opt.ApplyCommand(extra...)

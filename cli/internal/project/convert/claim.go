@@ -22,7 +22,8 @@ import (
 // A Claim stores a volume or a local directory of a Compose project.
 type Claim struct {
 	Name     string
-	Declared bool // false for an external volume, whose claim the user creates
+	Declared bool   // false for an external volume, whose claim the user creates
+	path     string // the local directory that it stores, if any
 	project  *compose.Manifest
 }
 
@@ -61,11 +62,12 @@ func FindClaim(ctx context.Context, opt *options.Options, cluster *client.Cluste
 		matches := id == name || compose.IsVolumeOf(claim.Source, project.Project, name)
 		if compose.IsLocal(claim.Source) { // "data" and "./data" may both exist
 			matches = strings.Contains(filepath.ToSlash(name), "/") && path.Clean(filepath.ToSlash(name)) == id
-			id = "./" + id
+			matches = matches || filepath.Clean(name) == claim.Path // the shell expands ~
+			id = compose.LocalPath(claim.Source)
 		}
 		if matches || claim.Name == name {
 			cluster.Namespace = project.Project
-			return &Claim{Name: claim.Name, Declared: true, project: project}, nil
+			return &Claim{Name: claim.Name, Declared: true, path: claim.Path, project: project}, nil
 		}
 		known = append(known, id)
 	}
@@ -80,14 +82,20 @@ func FindClaim(ctx context.Context, opt *options.Options, cluster *client.Cluste
 		"the Compose project %s has no volume %q", project.Project, name)
 }
 
-// Apply creates or updates the claim and its namespace as the Compose file describes them.
+// Apply creates or updates the claim as the Compose file describes it, and creates its namespace.
 func (claim *Claim) Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster) error {
 	documents, err := claim.project.Documents()
 	if err != nil {
 		return err
 	}
+
+	// An existing namespace has annotations that only apply computes, such as the node of its host paths.
+	hasNamespace := resource.Exists(ctx, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: cluster.Namespace})
 	part := manifest.FromDocuments(claim.project, slices.DeleteFunc(documents, func(d compose.Document) bool {
-		return !strings.HasPrefix(d.Object, "namespace/") && d.Object != "persistentvolumeclaim/"+claim.Name
+		if strings.HasPrefix(d.Object, "namespace/") {
+			return hasNamespace
+		}
+		return d.Object != "persistentvolumeclaim/"+claim.Name
 	}))
 	resp, err := cluster.Apply(ctx, manifest.NewRequest(part, &skeinv1.ApplyRequest{Namespace: cluster.Namespace, MoreFollows: true}))
 	if err != nil {
@@ -99,6 +107,15 @@ func (claim *Claim) Apply(ctx context.Context, opt *options.Options, cluster *cl
 		}
 	}
 	return nil
+}
+
+// LocalFiles returns the local directory that the claim stores, unless that is known to have no files.
+func (claim *Claim) LocalFiles() (compose.LocalCopy, bool) {
+	if dir, ok := claim.project.LocalCopyOf(claim.Name); ok {
+		return dir, true
+	}
+	isUnreadable := func(dir compose.MissingDir) bool { return dir.Claim == claim.Name && dir.Err != nil }
+	return compose.LocalCopy{Claim: claim.Name, Path: claim.path}, slices.ContainsFunc(claim.project.MissingDirs, isUnreadable)
 }
 
 // Node returns the node on which the claim's services must run, or "" if any node will do. list

@@ -9,7 +9,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/localfiles"
 	"github.com/skein-dev/skein/cli/internal/manifest"
-	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/resource"
@@ -21,13 +20,7 @@ import (
 // into their claims. It skips any that it cannot compare, because apply reports those errors.
 func EditedDirs(ctx context.Context, cluster *client.Cluster, dirs []compose.LocalCopy) []compose.LocalCopy {
 	return slices.DeleteFunc(slices.Clone(dirs), func(dir compose.LocalCopy) bool {
-		claim, _, err := resource.Read(ctx, cluster, &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: cluster.Namespace, Name: dir.Claim})
-		recorded, _ := output.Field(claim, "metadata", "annotations", compose.ChecksumAnnotation).(string)
-		if err != nil || recorded == "" {
-			return true
-		}
-		sum, err := localfiles.Checksum(dir)
-		return err != nil || sum == recorded
+		return !localfiles.IsEdited(ctx, cluster, dir)
 	})
 }
 

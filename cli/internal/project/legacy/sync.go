@@ -47,9 +47,11 @@ func SyncDir(ctx context.Context, setup *volumes.Setup, checker localfiles.Check
 		err = v.copyChanges(ctx, dir, changed, before, edit.GetIndex())
 	}
 	if conflict, ok := errors.AsType[*conflictError](err); ok {
-		checker.Warn(dir, checker.CopyHint(dir), "has changed, but was not copied into volume %s: %s", dir.Claim, conflict)
-	} else if err != nil { // the next apply tries again
-		checker.Warn(dir, checker.CopyHint(dir), "has changed, but could not be copied into volume %s: %s", dir.Claim, clierr.From(err).Message)
+		checker.Warn(dir, localfiles.ConflictHint, "has changed, but was not copied into volume %s: %s", dir.Claim, conflict)
+		return nil
+	}
+	if err != nil { // the next apply tries again
+		checker.Warn(dir, localfiles.CopyHint(dir), "has changed, but could not be copied into volume %s: %s", dir.Claim, clierr.From(err).Message)
 		return ctx.Err()
 	}
 	return localfiles.Record(ctx, v.Cluster, dir.Claim, localfiles.State{Checksum: edit.GetChecksum(), Index: edit.GetIndex()})

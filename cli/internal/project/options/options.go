@@ -3,6 +3,7 @@
 package options
 
 import (
+	"strconv"
 	"strings"
 
 	"github.com/skein-dev/skein/cli/compose"
@@ -40,6 +41,7 @@ type Options struct {
 	Preview          Preview
 	Trial            bool
 	Prune            bool
+	Allow            bool // host access
 	AllowUnsupported bool
 	NoDeps           bool
 	Remove           bool  // --rm
@@ -77,26 +79,52 @@ func (o *Options) PrintResult(ref *skeinv1.ObjectRef, action string) {
 	o.Session.PrintResultAs(o.Results.Format, ref, action)
 }
 
-// ApplyCommand returns the command line that applies the same project, with extra flags.
-func (o *Options) ApplyCommand(extra ...string) string {
-	words := []string{"skein apply"}
-	add := func(flag string, values ...string) {
-		for _, value := range values {
-			words = append(words, flag, textutil.ShellQuote(value))
+// A commandLine holds the quoted words of a hint's command.
+type commandLine []string
+
+// add adds a flag once for each value that is not empty.
+func (c *commandLine) add(flag string, values ...string) {
+	for _, value := range values {
+		if value != "" {
+			*c = append(*c, flag, textutil.ShellQuote(value))
 		}
 	}
+}
 
-	add("-f", o.Files...)
-	add("--profile", o.Compose.Profiles...)
-	add("--env-file", o.Compose.EnvFiles...)
-	if o.ProjectName != "" {
-		add("-p", o.ProjectName)
+func (c *commandLine) addIf(set bool, flag string) {
+	if set {
+		*c = append(*c, flag)
 	}
-	if o.EnvFromCluster { // without it, the command would apply and store empty values
-		words = append(words, "--env-from-cluster")
-	}
-	if o.Trial {
-		words = append(words, "--trial")
-	}
-	return strings.Join(append(words, extra...), " ")
+}
+
+// projectCommand returns a command with the flags that select the project.
+func (o *Options) projectCommand(command string) commandLine {
+	c := commandLine{command}
+	c.add("-f", o.Files...)
+	c.add("--profile", o.Compose.Profiles...)
+	c.add("--env-file", o.Compose.EnvFiles...)
+	c.add("-p", o.ProjectName)
+	return c
+}
+
+// ApplyCommand returns the command line that applies the same project, with extra flags.
+func (o *Options) ApplyCommand(extra ...string) string {
+	c := o.projectCommand("skein apply")
+	c.addIf(o.EnvFromCluster, "--env-from-cluster") // without it, the command would apply and store empty values
+	c.addIf(o.Trial, "--trial")
+	c.add("--scale", o.Scale...)
+	c.add("--node", o.Node)
+	c.addIf(o.Allow, "--allow")
+	c.addIf(o.AllowUnsupported, "--allow-unsupported")
+
+	// Without these, a new preview would be an ordinary project, which is not isolated.
+	c.add("--data-from", o.Preview.Source)
+	c.add("--ttl", o.Preview.TTL)
+	c.addIf(o.Preview.AllowEgressSet, "--allow-egress="+strconv.FormatBool(o.Preview.AllowEgress))
+	return strings.Join(append(c, extra...), " ")
+}
+
+// ImportCommand returns the command line that fills a claim of the project from standard input.
+func (o *Options) ImportCommand(claim string) string {
+	return strings.Join(o.projectCommand("skein volume import "+claim+" -"), " ")
 }

@@ -13,3 +13,11 @@ func TestSuggestedApplyKeepsEnvFromCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestApplyCommandKeepsPreview(t *testing.T) {
+	opt := Options{Files: []string{"."}, ProjectName: "pr-12", Preview: Preview{Source: "shop", TTL: "3d", AllowEgressSet: true}}
+	const want = "skein apply -f . -p pr-12 --data-from shop --ttl 3d --allow-egress=false --build"
+	if got := opt.ApplyCommand("--build"); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

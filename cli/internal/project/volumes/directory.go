@@ -32,7 +32,7 @@ func (v *Setup) copyDir(ctx context.Context, dir compose.LocalCopy, node string)
 	files := 0
 	out, err := v.restore(ctx, &skeinv1.RestoreVolumeStart{Claim: dir.Claim, Node: node}, func(archive *volumeArchive) error {
 		defer func() { files = archive.Files() }()
-		return archive.addTree(dir)
+		return whileUnchanged(dir, func() error { return archive.addTree(dir) })
 	})
 	if err != nil {
 		f := *clierr.From(err)
@@ -67,7 +67,7 @@ func (v *Setup) syncDir(ctx context.Context, dir compose.LocalCopy) error {
 		return err
 	}
 
-	checker := localfiles.Checker{Session: v.Session, Cluster: v.Cluster, ApplyCommand: v.Options.ApplyCommand()}
+	checker := localfiles.Checker{Session: v.Session, Cluster: v.Cluster}
 	if supported {
 		return localfiles.Sync(ctx, checker, dir)
 	}
@@ -215,20 +215,4 @@ func (a *volumeArchive) addLocal(localName, name string, info fs.FileInfo) (err 
 	}
 	defer file.Close()
 	return a.Add(name, h, file)
-}
-
-// noteMissingDirs reports the directories that start empty in a claim that has no data yet. The data
-// that the user expects there may be on another host.
-func (v *Setup) noteMissingDirs(claim string) {
-	for _, dir := range v.Manifest.Project.MissingDirs {
-		if dir.Claim != claim {
-			continue
-		}
-
-		text := fmt.Sprintf("note: %s: directory %s does not exist, so it starts empty in volume %s", dir.At, dir.Path, claim)
-		if dir.Unreadable {
-			text = fmt.Sprintf("warning: %s: directory %s cannot be read, so it starts empty in volume %s", dir.At, dir.Path, claim)
-		}
-		fmt.Fprintln(v.Stderr, textutil.Sanitize(text+`; "skein volume import" copies existing data`))
-	}
 }

@@ -97,11 +97,15 @@ func (v *Setup) prepareGroups(ctx context.Context, needed func(claim string) boo
 		if group.Conflict != nil {
 			return manifest.ValidationError([]compose.Note{*group.Conflict})
 		}
+		if err := v.checkSources(group.Claims); err != nil {
+			return err
+		}
 	}
 	for _, group := range groups {
 		if err := v.prepareGroup(ctx, &group); err != nil {
 			return err
 		}
+		v.noteStalePaths(group.Claims)
 	}
 	return nil
 }
