@@ -1,0 +1,163 @@
+//go:build lab
+
+package labtest
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// movedDatabase runs PostgreSQL on the directory $DATA.
+const movedDatabase = `
+name: shop
+services:
+  db:
+    image: postgres:15
+    environment: {PGDATA: /data, PGHOST: localhost}
+    command: [sh, -ec, 'test -f /data/PG_VERSION || initdb --no-sync; exec postgres -k /tmp']
+    healthcheck: {test: pg_isready, interval: 1s, retries: 120}
+    volumes: ["${DATA:-./pgdata}:/data"]
+`
+
+func TestLocalPostgreSQLMovesInUnharmed(t *testing.T) {
+	l := startLab(t, 1)
+	l.skein("image", "import", filepath.Join(cmpOr(os.Getenv("SKEIN_IMAGES"), "../../../.cache/images"), "postgres.tar"))
+	l.skein("volume", "mirror", "--default")
+	c := l.newCheckout(movedDatabase)
+	const count = `skein exec db -- psql -Atc "select count(*) || ' orders' from orders"`
+
+	// The project "docker" runs on ./pgdata itself, as a host path.
+	docker := l.newCheckout(movedDatabase)
+	c.sh(`install -d -m 700 -o "$(skein run id -n default --rm --image postgres:15 -- id -u)" pgdata`)
+	docker.sh("DATA=" + c.path + "/pgdata skein apply -f . -p docker --allow")
+	docker.sh(`skein exec deploy/db -n docker -- psql -c "create table orders as select generate_series(1, 500)"`)
+
+	c.sh("skein apply -f . --dry-run", "PostgreSQL is running")
+	c.exits(1, "skein apply -f .", "PostgreSQL is running")
+	c.exits(1, "skein run --rm db true", "PostgreSQL is running")
+	docker.sh("skein down -p docker")
+
+	refusal := c.exits(1, "user skein apply -f .", "./pgdata cannot be copied", "permission denied")
+	c.without("shop", "skein get pvc,pods -A")
+	c.paste(refusal, "volume import")
+	c.without("hint:", "user skein apply -f .", "./pgdata is no longer live")
+	c.sh(count, "500 orders")
+	l.awaitNoDirectoryWith("PG_VERSION")
+
+	// Neither the stale directory nor an edit in it harms the database.
+	c.sh(`skein exec db -- psql -c "insert into orders values (501)" -c checkpoint`)
+	c.without("./pgdata", "skein apply -f .")
+	c.sh("echo 'work_mem = 7MB' >>pgdata/postgresql.conf")
+	c.sh("skein apply -f .", "updated from", "1 file")
+	c.sh("echo stale >>pgdata/global/pg_control")
+	c.paste(c.sh("skein apply -f .", "global/pg_control has also changed"), " cp ")
+	c.sh("truncate -s 65M pgdata/large")
+	c.without("pgdata/.", "skein apply -f .", "too large", "only the files that you edited")
+	c.sh("skein restart db")
+	c.sh(count, "501 orders")
+
+	c.paste(c.sh("skein down", "./pgdata is no longer live"), "volume")
+	c.sh("test -s dir-pgdata.tar.zst; skein apply -f .")
+	c.sh(count, "501 orders")
+}
+
+// awaitNoDirectoryWith waits until no directory volume, replica or quarantined data on n1 has a file of that name.
+func (l *lab) awaitNoDirectoryWith(name string) {
+	l.Helper()
+	l.await(90*time.Second, "the removal of "+name, func() (found string) {
+		filepath.WalkDir(filepath.Join(l.dataDir("n1"), "persistent"), func(path string, _ os.DirEntry, _ error) error {
+			if filepath.Base(path) == name {
+				found = path
+			}
+			return nil
+		})
+		return found
+	})
+}
+
+func TestConflictIsReportedUntilResolved(t *testing.T) {
+	c := startCheckoutLab(t, 1).newCheckout(`
+name: shop
+services:
+  web: {image: "shell:1", volumes: ["./my config:/my config", ./app.ini:/app.ini, ~/app:/app]}`)
+	const apply = "HOME=$PWD-home skein apply -f ."
+	c.sh("mkdir 'my config'; echo first | tee app.ini 'my config/site.ini'")
+	c.sh(apply, "~/app does not exist", "./my config is no longer live")
+
+	for _, file := range []string{"my config/site.ini", "app.ini"} {
+		c.sh(`skein exec web -- sh -c "echo theirs >'/` + file + `'"; echo mine >'` + file + `'`)
+		read := `skein exec web -- sh -c "cat '/` + file + `'"`
+		c.sh(apply, "has also changed")
+		c.without("recorded", apply, "has also changed")
+		c.paste(c.sh(apply), " cp ")
+		c.sh(read, "theirs")
+
+		c.without("warning", "mv *.from-volume '"+file+"'; "+apply)
+		c.without("warning", "echo merged >'"+file+"'; "+apply)
+		c.sh(read, "merged")
+	}
+}
+
+func TestImportSupersedesLocalFiles(t *testing.T) {
+	c := startCheckoutLab(t, 1).newCheckout(`{name: shop, services: {web: {image: "shell:1", environment: [V], volumes: [./data:/data]}}}`)
+	const list = "skein exec web -- sh -c 'ls /data'"
+	c.sh("mkdir data server; touch data/stale server/current; skein volume import ./data server")
+	c.without("warning", "V=1 skein apply -f .")
+	c.without("stale", list, "current")
+
+	// An undo of the code keeps the files of a later import.
+	c.sh("V=2 skein apply -f .; touch data/imported; skein volume import $PWD/data data --replace")
+	c.sh("skein rollout undo -p shop", "./data keeps its files")
+	c.sh(list, "imported")
+
+	// The command that undoes an import brings no local file back.
+	c.sh("skein exec web -- sh -c 'rm /data/stale'")
+	replaced := c.sh("skein volume import ./data server --replace; skein down")
+	c.paste(replaced, "undelete")
+	c.sh("skein apply -f .")
+	c.without("stale", list, "imported")
+}
+
+func TestVanishedHostPath(t *testing.T) {
+	l := startCheckoutLab(t, 1)
+	disk := t.TempDir() + "/disk"
+	c := l.newCheckout(strings.ReplaceAll(`
+name: shop
+services:
+  strict: {image: "shell:1", volumes: [{type: bind, source: DISK/photos, target: /data, bind: {create_host_path: false}}]}
+  plain: {image: "shell:1", volumes: [DISK/music:/data, DISK-cache:/cache]}`, "DISK", disk))
+	onDisk := func(script string) { c.sh("d=" + disk + "; " + script) }
+	awaitStatus := func(word string, want bool) (status string) {
+		t.Helper()
+		l.await(time.Minute, "a change of "+word, func() string {
+			status = l.try("status").out
+			if strings.Contains(status, word) != want {
+				return status
+			}
+			return ""
+		})
+		return status
+	}
+	onDisk("mkdir -p $d/{photos,music}; touch $d/{photos,music}/one")
+	c.sh("skein apply -f . --allow", "disk-cache did not exist on node n1")
+
+	onDisk("mv $d $d.unplugged")
+	c.sh("skein restart strict --no-wait; skein restart plain; skein exec plain -- sh -c 'touch /data/new'")
+	awaitStatus("photos does not exist", true)
+	awaitStatus("music on node n1 had files", true)
+	onDisk("test ! -e $d/photos")
+
+	onDisk("mv $d $d.covered; mv $d.unplugged $d")
+	awaitStatus("music on node n1 has its files again", true)
+	awaitStatus("strict", false)
+	c.sh("skein restart plain; skein exec strict -- sh -c 'ls /data'", "one")
+	awaitStatus("music", false)
+
+	onDisk("rm -r $d/music")
+	c.sh("skein restart plain")
+	c.paste(awaitStatus("music on node n1 had files", true), "annotate")
+	awaitStatus("music", false)
+}
