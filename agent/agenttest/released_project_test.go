@@ -54,10 +54,18 @@ func similarExpiry(a, b cluster.CopyExpiry) bool {
 }
 
 // The fixture has the project "blog", with three applies, an undo and a snapshot, and a preview of it.
+// From release 0.6.0 on, it also has a project with trials.
 func TestUpgradeFromReleaseKeepsProjectRecords(t *testing.T) {
 	t.Parallel()
+	for _, r := range []release{release14, release15} {
+		t.Run(string(r), r.testProjectRecords)
+	}
+}
+
+func (r release) testProjectRecords(t *testing.T) {
+	t.Parallel()
 	root := t.TempDir()
-	release14.unpack(t, root)
+	r.unpack(t, root)
 	want := readProjectRecords(readReleased(t, filepath.Join(root, "n1")).Store)
 
 	for _, reason := range []storage.SnapshotReason{storage.SnapshotByUser, storage.SnapshotBeforeRevert, storage.SnapshotBeforeRelease} {
@@ -73,16 +81,18 @@ func TestUpgradeFromReleaseKeepsProjectRecords(t *testing.T) {
 		t.Errorf("the preview is of %q and has %v left, want blog and three days", preview.Source, left)
 	}
 
-	release14.inCluster(t, func(c *Cluster) {
+	r.inCluster(t, func(c *Cluster) {
 		time.Sleep(30 * time.Second)
 		c.checkReleasedHistory()
 
 		got := readProjectRecords(c.stores.latest())
-		for i, snapshot := range got.Snapshots { // the only change is that those of releases get a reason
+		for i, snapshot := range got.Snapshots {
 			if hasReason := snapshot.KeptAs != ""; hasReason == snapshot.KeptByUser() {
 				c.fail("snapshot %s is kept as %q", snapshot.Name, snapshot.KeptAs)
 			}
-			got.Snapshots[i].KeptAs = ""
+			if r == release14 { // it stored no such reason
+				got.Snapshots[i].KeptAs = ""
+			}
 		}
 
 		ignoreVersion := cmpopts.IgnoreFields(cluster.ProjectCopy{}, "ResourceVersion") // the leader stores the countdown

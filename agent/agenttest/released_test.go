@@ -44,6 +44,7 @@ const (
 	release12 release = "3c9fb031" // stored format 12
 	release13 release = "4f02f310" // stored format 13
 	release14 release = "a39b8f5e" // stored format 14
+	release15 release = "d427d31d" // stored format 15
 )
 
 func (r release) file(name string) string { return filepath.Join("testdata/released", string(r), name) }
@@ -135,7 +136,7 @@ func printed(t testing.TB, row *state.Row) (d document) {
 
 func TestReleasedLogDecodesLosslessly(t *testing.T) {
 	t.Parallel()
-	for release, kinds := range map[release]int{release4: 11, release11: 31, release12: 48, release13: 52, release14: 52} {
+	for release, kinds := range map[release]int{release4: 11, release11: 31, release12: 48, release13: 52, release14: 52, release15: 52} {
 		t.Run(string(release), func(t *testing.T) { release.testDecode(t, kinds) })
 	}
 }
@@ -155,6 +156,9 @@ func TestReleasedLogHasInternalKinds(t *testing.T) {
 
 	kinds = append(kinds, releasekind.KindHistory, releasekind.KindContent, cluster.KindProjectCopy, cluster.KindOrigin)
 	t.Run(string(release14), func(t *testing.T) { release14.testInternalKinds(t, kinds) })
+
+	kinds = append(kinds, releasekind.KindUpdates, cluster.KindIncidentLog)
+	t.Run(string(release15), func(t *testing.T) { release15.testInternalKinds(t, kinds) })
 }
 
 func (r release) testInternalKinds(t *testing.T, kinds []string) {
@@ -349,12 +353,14 @@ func TestUpgradeFromReleaseChangesNothing(t *testing.T) {
 		"podtemplate/worker", "controllerrevision/operator-1", "apiservice/v1.reports.example.com", "deployment/tuned",
 		"service/tuned", "ingress/admin",
 	}
+	addedIn14 := []string{"storageclass/automatic", "namespace/fenced"}
 	for release, more := range map[release][]string{
 		release4:  nil,
 		release11: added,
 		release12: slices.Concat(added, addedLater, []string{"deployment/unrestricted"}), // later releases refuse its Pods
 		release13: slices.Concat(added, addedLater, addedIn13),
-		release14: slices.Concat(added, addedLater, addedIn13, []string{"storageclass/automatic", "namespace/fenced"}),
+		release14: slices.Concat(added, addedLater, addedIn13, addedIn14),
+		release15: slices.Concat(added, addedLater, addedIn13, addedIn14),
 	} {
 		t.Run(string(release), func(t *testing.T) {
 			t.Parallel()

@@ -15,7 +15,7 @@ skein() { "$work/bin/skein" --context "lab-$name" "$@"; }
 skein_on_node() { SKEIN_CONFIG=$work/none.json SKEIN_SOCKET=/run/skein/lab/$name/n1/skein.sock lab exec n1 -- "$work/bin/skein" "$@"; }
 # since FIRST succeeds if the release is FIRST or a later one.
 since() { git -C "$root" merge-base --is-ancestor "$1" "$release"; }
-v020=c7227f7 v030=3c9fb031 v040=4f02f310 v050=a39b8f5e
+v020=c7227f7 v030=3c9fb031 v040=4f02f310 v050=a39b8f5e v060=d427d31d
 trap '[[ ! -x $work/bin/skeind ]] || lab down; rm -rf --one-file-system "$work"' EXIT
 
 # The only change to the released build: its nodes report a fictional machine.
@@ -43,6 +43,12 @@ fi
 nodes=(n1 n2)
 ! since $v040 || nodes+=(n3) # a smaller cluster gives volumes no mirror
 lab up --nodes ${#nodes[@]} --port "$port"
+if since $v060; then # an incident
+	lab kill n3
+	sleep 90 # a shorter outage is not recorded
+	lab heal
+	skein wait node/n3 --for condition=Ready
+fi
 sed '/args: /d' "$here/manifests.yaml" | skein apply -f - # start with working versions
 skein set image deploy/web web=skein/demo:v2 # roll out,
 skein rollout undo deploy/web                # undo the rollout,
@@ -85,6 +91,11 @@ if since $v050; then
 	skein backup restore "$work/backups/" -n moved --passphrase-file "$work/passphrase"
 	skein_on_node backup create s3://backups/blog -n blog --incremental --schedule @daily --passphrase-file "$work/passphrase" \
 		--keep-daily 60d --keep-monthly 365d --keep-min 5
+fi
+if since $v060; then # a trial that passes, and one that is undone
+	MIGRATION='print 1' skein apply -f - <"$here/tried.yaml"
+	MIGRATION='print 2' skein apply -f - --trial <"$here/tried.yaml"
+	MIGRATION='exit 1' skein apply -f - --trial <"$here/tried.yaml" || (($? == 4))
 fi
 skein node cordon n2
 sleep 25 # wait for status reports and volume replication
