@@ -30,6 +30,7 @@ func updateAndReturn(t *testing.T, form testregistry.Form) {
 	passphrase := filepath.Join(t.TempDir(), "passphrase")
 	s.check(os.WriteFile(passphrase, []byte(rand.Text()), 0o600))
 	backedUp := time.Now()
+	s.exec("queue", "redis-cli", "save") // a backup has only what is on the disk
 	s.show("backup", "create", backups, "--passphrase-file", passphrase)
 
 	s.skipBadVersion("crashes", "service web failed")

@@ -32,7 +32,7 @@ const (
 	updateTimeout  = 5 * time.Minute
 )
 
-// An updatedShop is the drill's shop with images from a registry.
+// An updatedShop is the drill's shop with a queue, a worker, and images from a registry.
 type updatedShop struct {
 	*lab
 	size     int
@@ -70,6 +70,10 @@ func openUpdatedShop(t *testing.T, o updatedShopOptions) *updatedShop {
 	t.Setenv("UPDATE", o.update)
 	t.Setenv("UNCHECKED", strconv.FormatBool(o.unchecked))
 	t.Setenv("DELAY", strconv.Itoa(o.delay))
+	t.Setenv("APPEND", "no")
+	if o.delay > 0 { // for power cuts
+		t.Setenv("APPEND", "yes")
+	}
 	t.Setenv("REGISTRY", s.registry)
 	t.Setenv("MAIL", updatedOutside)
 
@@ -102,6 +106,7 @@ func (s *updatedShop) logProjectOnFailure() {
 
 func (s *updatedShop) pushFirstImages() {
 	s.push("postgres:15", s.databaseImage(s.debianImage("postgres"), "trust-entrypoint.sh", "/var/lib/postgresql/data"))
+	s.push("redis:7", s.debianImage("redis"))
 
 	s.app = s.debianImage("python")
 	for name, dir := range map[string]string{"shop.py": drillFiles, "app.py": "testdata/updates"} {
@@ -177,7 +182,7 @@ func (s *updatedShop) awaitSteady() {
 	s.customer.awaitService(2)
 	if s.size > 1 {
 		s.awaitCluster()
-		s.awaitText(`(?s): in sync.*: in sync`, "volume", "ls", "-n", "shop")
+		s.awaitText(`(?s): in sync.*: in sync.*: in sync`, "volume", "ls", "-n", "shop")
 	}
 }
 

@@ -36,7 +36,7 @@ func (s *updatedShop) skipBadVersion(behavior, failedCheck string) {
 
 	s.customer.measureHarmless("version 2 is undone", func() {
 		s.publish(2, behavior)
-		s.awaitNotice("failed and was undone", failedCheck, "dropped the orders", "could not send mail")
+		s.awaitNotice("failed and was undone", failedCheck, "dropped the orders", "could not send mail", "no acknowledged write was lost")
 	})
 	s.expectNoMail()
 	s.expectNoChange("apply after the undo", plainApply)
@@ -59,7 +59,7 @@ func TestShopUpdateWithMigrationThatOutlastsHeldRequests(t *testing.T) {
 	s := openUpdatedShop(t, updatedShopOptions{nodes: 1, update: "auto"})
 	outage := s.customer.measure("slow migration", func() {
 		s.publish(2, "slow")
-		s.awaitNotice("was updated")
+		s.awaitNotice("was updated", "requests failed once they had waited for 2m0s")
 	})
 	s.expectVersion("2", "1 2")
 	s.expectNoChange("after the pause", func() { s.customer.awaitService(15) })

@@ -81,7 +81,8 @@ class Server(socketserver.ThreadingTCPServer):
     request_queue_size = 128
 
 
-if len(sys.argv) > 1:
-    query(sys.argv[1])
-else:
-    Server(("", 8000), Shop).serve_forever()
+if __name__ == "__main__":
+    if len(sys.argv) > 1:
+        query(sys.argv[1])
+    else:
+        Server(("", 8000), Shop).serve_forever()

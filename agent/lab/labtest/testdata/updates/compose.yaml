@@ -21,6 +21,21 @@ services:
     volumes: ["uploads:/uploads"]
     depends_on:
       migrate: {condition: service_completed_successfully}
+      queue: {condition: service_started}
+
+  worker:
+    <<: *app
+    command: python3 /app.py work
+    restart: unless-stopped
+
+  # The shell does not pass on the stop signal. Without APPEND, Redis saves only when it stops.
+  queue:
+    image: ${REGISTRY}/redis:7
+    entrypoint: [sh, -c]
+    command: ["redis-server --protected-mode no --save '86400 1' --appendonly ${APPEND} --appendfsync always; echo stopped"]
+    user: root
+    restart: unless-stopped
+    volumes: ["queue:/data"]
 
   migrate:
     <<: *app
@@ -38,4 +53,5 @@ services:
 
 volumes:
   data:
+  queue:
   uploads:
