@@ -158,6 +158,9 @@ func (s *shop) cutPowerInTrial(m mishap, at moment) {
 		return
 	}
 	s.expectVerdict(releaseobject.VerdictAborted)
+	if reason := s.currentTrial().Problem.Message; len(s.machines) == 1 && !strings.Contains(reason, "restarted during the trial") {
+		s.fail("the reason for the abort is %q, want a restart of the node", reason)
+	}
 }
 
 func TestCtrlCAbortsTrial(t *testing.T) {

@@ -173,7 +173,7 @@ func (w *podWorker) clean(ctx context.Context, limit func() stopLimit) error {
 
 // stopAll stops the app containers concurrently, and then the sidecars.
 func (w *podWorker) stopAll(ctx context.Context, pod *corev1.Pod, list []container.Status, limit stopLimit) error {
-	defer w.recordKills(ctx, pod, list)
+	defer w.recordKills(ctx, pod, list, limit)
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -40,11 +40,14 @@ func (w *podWorker) deletionLimit(pod *corev1.Pod) stopLimit {
 	}
 
 	isService := release.InProject(pod.Namespace, pod.Labels) && pod.Labels[release.LabelService] != ""
-	requested := core.PodCondition(pod, core.PodExtendedStop).Status == corev1.ConditionTrue
-	if isService || requested {
+	if isService || hasExtendedStop(pod) {
 		return limit.extend(core.StopExtension)
 	}
 	return limit
+}
+
+func hasExtendedStop(pod *corev1.Pod) bool {
+	return core.PodCondition(pod, core.PodExtendedStop).Status == corev1.ConditionTrue
 }
 
 // hasData reports whether a container can write to storage that outlives its Pod. pod may be nil.
@@ -55,7 +58,7 @@ func hasData(pod *corev1.Pod, name string) bool {
 
 // recordKills reports the containers with data that a stop has killed. before has the statuses from
 // before the stop.
-func (w *podWorker) recordKills(ctx context.Context, pod *corev1.Pod, before []container.Status) {
+func (w *podWorker) recordKills(ctx context.Context, pod *corev1.Pod, before []container.Status, limit stopLimit) {
 	var stopped []container.ID
 	for _, s := range before {
 		if isRunning(s) && hasData(pod, s.ID.Name) {
@@ -66,6 +69,12 @@ func (w *podWorker) recordKills(ctx context.Context, pod *corev1.Pod, before []c
 		return
 	}
 
+	reason := "Killed"
+	interrupted := limit.extended && pod.DeletionTimestamp == nil
+	if interrupted || hasExtendedStop(pod) {
+		reason = core.ReasonStopTimedOut
+	}
+
 	for _, s := range w.relist(ctx, nil) {
 		if !slices.Contains(stopped, s.ID) || s.ExitCode != core.ExitKilled {
 			continue
@@ -73,6 +82,6 @@ func (w *podWorker) recordKills(ctx context.Context, pod *corev1.Pod, before []c
 		if pod.DeletionTimestamp != nil {
 			w.killed = append(w.killed, s.ID.Name)
 		}
-		w.event(pod, corev1.EventTypeWarning, "Killed", "container "+s.ID.Name+" was killed before it had stopped; any data that it had not saved is lost")
+		w.event(pod, corev1.EventTypeWarning, reason, "container "+s.ID.Name+" was killed, so any data that it had not saved is lost")
 	}
 }

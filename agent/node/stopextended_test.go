@@ -50,14 +50,14 @@ func TestStopIsExtendedForPodsWithData(t *testing.T) {
 		edits       edits
 		grace       int64 // the Pod's own is 30
 		killedAfter time.Duration
-		reported    bool
+		event       string
 	}{
-		"service":                 {edits{withHostData, asProjectService}, 30, 90 * time.Second, true},
-		"service without data":    {edits{asProjectService}, 30, 30 * time.Second, false},
-		"service that only reads": {edits{withHostData, readOnly, asProjectService}, 30, 30 * time.Second, false},
-		"explicit grace period":   {edits{withHostData, asProjectService}, 5, 5 * time.Second, true},
-		"Kubernetes Pod":          {edits{withHostData}, 30, 30 * time.Second, true},
-		"Pod that skein moves":    {edits{withHostData, moved}, 30, 90 * time.Second, true},
+		"service":                 {edits{withHostData, asProjectService}, 30, 90 * time.Second, "Killed"},
+		"service without data":    {edits{asProjectService}, 30, 30 * time.Second, ""},
+		"service that only reads": {edits{withHostData, readOnly, asProjectService}, 30, 30 * time.Second, ""},
+		"explicit grace period":   {edits{withHostData, asProjectService}, 5, 5 * time.Second, "Killed"},
+		"Kubernetes Pod":          {edits{withHostData}, 30, 30 * time.Second, "Killed"},
+		"Pod that skein moves":    {edits{withHostData, moved}, 30, 90 * time.Second, core.ReasonStopTimedOut},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -75,8 +75,10 @@ func TestStopIsExtendedForPodsWithData(t *testing.T) {
 				if w.get("a") != nil {
 					t.Fatal("the Pod has not stopped")
 				}
-				if got := w.hasEvent("Killed"); got != tt.reported {
-					t.Errorf("the kill has an Event: %v, want %v", got, tt.reported)
+				for _, reason := range []string{"Killed", core.ReasonStopTimedOut} {
+					if got, want := w.hasEvent(reason), reason == tt.event; got != want {
+						t.Errorf("the Event %s exists: %v, want %v", reason, got, want)
+					}
 				}
 			})
 		})

@@ -107,6 +107,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addReleases(ctx, o, all(release.KindHistory)); err != nil {
 		return nil, err
 	}
+	if err := dg.addKills(ctx, o); err != nil {
+		return nil, err
+	}
 	if problem := cmp.Or(routernet.AddressProblem(store), routernet.ExclusionProblem(store)); problem != "" {
 		o.add(clusterProblem("router", "skein router status", problem))
 	}
@@ -254,6 +257,9 @@ func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string)
 		return nil, err
 	}
 	if err := dg.addReleases(ctx, o, dg.visibleHistories(ctx, namespaces)); err != nil {
+		return nil, err
+	}
+	if err := dg.addKills(ctx, o); err != nil {
 		return nil, err
 	}
 	if err := dg.summarizeIngresses(o, visible(object.KindIngress)); err != nil {

@@ -116,7 +116,11 @@ func (c *Controller) stopPods(ctx context.Context, purpose string, pods func() [
 			continue
 		}
 
-		op, err := controller.StopPodExtended(c.term.Store, pod, c.term.Now())
+		stop := controller.StopPodExtended
+		if release.InProject(pod.Key.Namespace, pod.Labels) {
+			stop = controller.StopPod // a service needs no mark, and its trial reports a kill
+		}
+		op, err := stop(c.term.Store, pod, c.term.Now())
 		if err != nil {
 			return "", err
 		}

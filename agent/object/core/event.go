@@ -20,9 +20,16 @@ func EventKind() *kind.Kind {
 		Without:    "Fields Default Immutable Spec Status PodTemplate Scale Health RestoreStatus Explain",
 		Selectable: []string{"involvedObject.kind", "involvedObject.name", "involvedObject.namespace", "involvedObject.uid", "reason", "type"},
 	}, kind.Parts[corev1.Event]{
-		Columns: eventColumns, Validate: validateEvent,
-		Index: func(e *corev1.Event) []string { return []string{kind.IndexAbout + string(e.InvolvedObject.UID)} },
+		Columns: eventColumns, Validate: validateEvent, Index: indexEvent,
 	})
+}
+
+func indexEvent(e *corev1.Event) []string {
+	index := []string{kind.IndexAbout + string(e.InvolvedObject.UID)}
+	if e.Reason == ReasonStopTimedOut {
+		index = append(index, IndexStopTimedOut)
+	}
+	return index
 }
 
 // maxEvent limits an Event that a client writes, in bytes of protobuf. Every voter holds thousands

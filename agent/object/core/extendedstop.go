@@ -12,6 +12,10 @@ const (
 	PodExtendedStop corev1.PodConditionType = "skein.dev/ExtendedStop"
 	// StopExtension is how long past its grace period such a Pod may keep writing.
 	StopExtension = time.Minute
+	// ReasonStopTimedOut is the reason of the Event about one of its containers that was still killed.
+	ReasonStopTimedOut = "StopTimedOut"
+	// IndexStopTimedOut is the index string of those Events.
+	IndexStopTimedOut = "stop-timed-out"
 	// ExitKilled is the exit code after SIGKILL, also of a shell whose command was killed.
 	ExitKilled = 137
 )
