@@ -76,7 +76,7 @@ volumes: {data: {}}`)
 
 	c.sh(`echo "services: {web: {healthcheck: {test: sleep 8, interval: 1s}}}" >compose.override.yaml`)
 	slow := c.exits(3, "skein apply -f . -p other --timeout 3s")
-	c.paste(slow, "rollout status")
+	c.paste(slow, "describe")
 }
 
 func TestHintsOfImportWork(t *testing.T) {
