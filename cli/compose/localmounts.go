@@ -48,7 +48,8 @@ type LocalCopy struct {
 	App, Image string // from the first service that mounts it
 	// Target is the mount path in that service, if it mounts all of Path in the first container of a
 	// Deployment.
-	Target string
+	Target   string
+	ReadOnly bool // that service cannot write to it
 }
 
 // LocalCopyOf returns the local files of a claim, if it has any that can be listed.
@@ -396,6 +397,7 @@ func (p *pod) addLocalCopy(root localRoot, claim string, m volumeMount) {
 		local.Recovered = stored.Annotations[SourceAnnotation] == ""
 	}
 
+	local.ReadOnly = m.ReadOnly
 	first := p.group[0]
 	isDeployment := !isGlobal(first) && !isScheduled(first) && !p.c.runsOnce(first)
 	if m.Source == root.path && isDeployment && m.owner.Name == first.Name {

@@ -17,6 +17,10 @@ const ConflictHint = "apply once with the volume's version of that file in place
 
 // CopyHint explains how to update a volume that apply cannot update.
 func CopyHint(dir compose.LocalCopy) string {
+	if dir.ReadOnly && !dir.IsFile {
+		return `if no service writes to the volume, replace its files using "skein volume import" with --replace`
+	}
+
 	to := ""
 	if dir.Target != "" {
 		to = " to deploy/" + dir.App + ":" + dir.Target
