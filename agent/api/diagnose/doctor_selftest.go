@@ -3,6 +3,8 @@ package diagnose
 import (
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/object/core"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -40,4 +42,10 @@ func unreachedHint(node, peer string, answers map[string]*skeinv1.InspectRespons
 		return "if the network drops packets with Pod addresses, upgrade both nodes or start their agents with --pod-network tunnel"
 	}
 	return "check that UDP port 4789 is open between the nodes"
+}
+
+// awaitsSelfTest reports whether a node runs the self-test, but has no verdict yet. A failure takes
+// several seconds to be confirmed.
+func awaitsSelfTest(node *corev1.Node) bool {
+	return core.PodNetworkOf(node) != "" && core.NodeCondition(node, corev1.NodeNetworkUnavailable).Status == ""
 }

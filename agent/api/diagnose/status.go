@@ -147,6 +147,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 			text := "node " + node.Name + " is connected to the leader but does not respond over UDP; check for a firewall between the nodes"
 			o.add(nodeProblem(node.Name, "gossip", text).withRemedy("skein doctor net"))
 		}
+		if n.Status == "Ready" && awaitsSelfTest(node) {
+			o.Warnings = append(o.Warnings, "node "+node.Name+` has not passed its first network self-test yet; "skein doctor net" shows whether a firewall blocks its Pods`)
+		}
 		if h.Overloaded && n.Heard {
 			o.Warnings = append(o.Warnings, "node "+node.Name+" is short of CPU, so failovers can take several seconds longer")
 		}
