@@ -117,7 +117,7 @@ func TestImportSupersedesLocalFiles(t *testing.T) {
 	c.sh("skein exec web -- sh -c 'rm /data/stale'")
 	replaced := c.sh("skein volume import ./data server --replace; skein down")
 	c.paste(replaced, "undelete")
-	c.sh("skein apply -f .")
+	c.sh("skein apply")
 	c.without("stale", list, "imported")
 }
 

@@ -62,7 +62,8 @@ skein apply -f web.yaml --dry-run
 skein apply -f manifests/ --prune -l app=shop`,
 		Description: "Kubernetes manifests are stored in one transaction, after their CustomResourceDefinitions. " +
 			"A Compose file is released service by service, so a failure can leave some services " +
-			"updated. If a field is unsupported, apply reports its line and changes nothing.\n\n" +
+			"updated. If a field is unsupported, apply reports its line and changes nothing. Without -f, " +
+			"apply and diff use the Compose file of the current directory.\n\n" +
 			"You can edit and apply the output of \"skein get -o yaml\". The command also waits for " +
 			"Deployments that use a changed ConfigMap or Secret. On three or more nodes, it ends with a " +
 			"warning if an object would not survive the loss of a node.",

@@ -166,11 +166,17 @@ func pruneSelector(c *cli.Context, project *compose.Manifest) (string, error) {
 func applyRequest(s *cmdutil.Session, c *cli.Context, dryRun bool) (*skeinv1.ApplyRequest, *manifest.Manifest, *client.Cluster, error) {
 	if c.Args().Present() {
 		name := c.Args().First()
-		hint := c.Command.HelpName + " -f " + name
+		hint := c.Command.HelpName + " -f " + textutil.ShellQuote(name)
+		if c.NumFlags() > 0 { // a complete command would drop flags such as --dry-run
+			hint = "put -f before " + textutil.ShellQuote(name)
+		}
 		if _, err := os.Stat(name); err != nil && c.IsSet("filename") && !strings.ContainsAny(name, "./") { // a service name, as in "docker compose up web"
 			hint = "omit " + textutil.ShellQuote(name) + ": this command applies to all services in a Compose file and skips unchanged ones"
 		}
 		return nil, nil, nil, clierr.Usage(hint, "use -f to specify files")
+	}
+	if err := target.DefaultToComposeFile(c); err != nil {
+		return nil, nil, nil, err
 	}
 	if err := project.CheckTrialSupport(c.Context, projectflags.Parse(s, c)); err != nil {
 		return nil, nil, nil, err
@@ -185,7 +191,7 @@ func applyRequest(s *cmdutil.Session, c *cli.Context, dryRun bool) (*skeinv1.App
 	if manifest == nil {
 		f := clierr.MissingArg(c, "a manifest")
 		if found := target.ManifestsHere(c); found != "" {
-			f.Hint = fmt.Sprintf("found %s in this directory; try: %s -f .", found, c.Command.HelpName)
+			f.Hint = fmt.Sprintf(`found %s in this directory; add "-f ." to your command`, found)
 		}
 		return nil, nil, nil, f
 	}

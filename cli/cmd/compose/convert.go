@@ -34,10 +34,8 @@ curl … | skein convert -f - -p shop`,
 			"the images. See docs/deploy/compose.md in the manual.",
 		Flags: append(append(cmdutil.ManifestFlags(), projectflags.Flags()...), projectflags.NodeFlag()),
 		Action: func(c *cli.Context) error {
-			if len(c.StringSlice("filename")) == 0 && len(manifest.ComposeOptions(c, ".").Find()) > 0 {
-				if err := c.Set("filename", "."); err != nil {
-					return err
-				}
+			if err := target.DefaultToComposeFile(c); err != nil {
+				return err
 			}
 			m, err := target.ReadManifestsWith(s, c, nil)
 			switch {

@@ -85,3 +85,11 @@ func ReadManifestsWith(s *cmdutil.Session, c *cli.Context, inspect compose.Inspe
 	m.Data = all.Bytes()
 	return m, nil
 }
+
+// DefaultToComposeFile selects the Compose file of the working directory, if there is one and -f is not set.
+func DefaultToComposeFile(c *cli.Context) error {
+	if c.IsSet("filename") || len(manifest.ComposeOptions(c, ".").Find()) == 0 {
+		return nil
+	}
+	return c.Set("filename", ".")
+}

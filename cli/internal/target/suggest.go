@@ -73,12 +73,8 @@ func workloadNames(cluster *client.Cluster, c *cli.Context, namespace string) []
 	return names
 }
 
-// ManifestsHere describes what "-f ." would find in the working directory, or returns "" if there
-// is nothing.
+// ManifestsHere describes the manifests that "-f ." would find, or returns "" if there are none.
 func ManifestsHere(c *cli.Context) string {
-	if found := manifest.ComposeOptions(c, ".").Find(); len(found) > 0 {
-		return "a " + strings.Join(found, " with a ")
-	}
 	files, err := manifest.Files(c, ".")
 	if err != nil {
 		return ""
