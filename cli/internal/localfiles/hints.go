@@ -13,7 +13,7 @@ import (
 // the stale copy of a database.
 
 // ConflictHint explains how to proceed if both the user and a service have changed a file.
-const ConflictHint = "apply once with the volume's version of that file in place of yours, and then repeat your edit"
+const ConflictHint = "save your version of that file elsewhere, apply once with the volume's version in its place, and then repeat your edit"
 
 // CopyHint explains how to update a volume that apply cannot update.
 func CopyHint(dir compose.LocalCopy) string {
@@ -25,7 +25,8 @@ func CopyHint(dir compose.LocalCopy) string {
 	if dir.Target != "" {
 		to = " to deploy/" + dir.App + ":" + dir.Target
 	}
-	return `use "skein cp" to copy only the files that you edited` + to + "; the others may be newer in the volume"
+	return `use "skein cp" to copy only the files that you edited` + to + ", and then restore their owners; " +
+		"never copy a file that the service writes, such as a database"
 }
 
 // SaveCommand returns the command that saves the data of a claim in a new file in the current directory.

@@ -150,7 +150,7 @@ func TestEdits(t *testing.T) {
 		{"formerly empty", func(p *project) { p.claim = []byte("{}") }, "write", ""},
 		{"too large", func(p *project) {
 			p.write("index.php", strings.Repeat("x", fileindex.MaxContent+1))
-		}, "nothing", "was not updated: index.php has changed"},
+		}, "nothing", "was not updated: index.php differs"},
 		{"conflict", func(p *project) {
 			p.write("index.php", "mine")
 			p.writeVolume("index.php", "theirs")
@@ -225,8 +225,8 @@ func TestEditInLargeDirectoryIsReportedUntilCopied(t *testing.T) {
 			apply("with new times", "")
 
 			p.write("index.php", "evil")
-			apply("after an edit of equal length", "index.php has changed")
-			apply("at the next apply", "index.php has changed")
+			apply("after an edit of equal length", "index.php differs")
+			apply("at the next apply", "index.php differs")
 
 			p.writeVolume("index.php", "evil")
 			apply("after the user has copied it", "")

@@ -49,7 +49,7 @@ func findObstacle(ctx context.Context, cluster *client.Cluster, dir compose.Loca
 
 	hint := ConflictHint + `; to get that version, run "` + fetchCommand(dir, name) + `"`
 	if !dir.IsFile {
-		hint = "if the directory is only a stale copy, move it away; otherwise " + hint
+		hint = `if the directory is only a stale copy, move it away; if it has the real data, see "skein volume import --help"; otherwise ` + hint
 	}
 	return &obstacle{reason: name + " has also changed in the volume", hint: hint}
 }

@@ -29,7 +29,7 @@ func (c Checker) checkUnindexed(ctx context.Context, dir compose.LocalCopy, reco
 	case err != nil:
 		c.Warn(dir, CopyHint(dir), notUpdated, dir.Claim, "the modified files cannot be compared: "+clierr.From(err).Message)
 	case found.differs != "":
-		c.Warn(dir, CopyHint(dir), notUpdated, dir.Claim, found.differs+" has changed")
+		c.Warn(dir, CopyHint(dir), notUpdated, dir.Claim, found.differs+" differs from the volume's version, which may be the newer one")
 		return recorded.Checksum, nil
 	case found.modified && !c.DryRun:
 		return local.Checksum, annotate(ctx, c.Cluster, claimRef(c.Cluster, dir.Claim), map[string]string{readAtAnnotation: formatTime(local.readAt)})

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"errors"
 	"fmt"
@@ -64,6 +65,7 @@ func readArchive(r io.Reader, opt *Options, add addFunc) error {
 			recent.add(fmt.Sprintf("%q", name))
 		}
 		top.add(name, h)
+		top.addBackupFile(name)
 		return add(name, h, content)
 	})
 	if err != nil {
@@ -208,6 +210,21 @@ func (s *stripper) name(stored string, isDir bool) (string, error) {
 type layout struct {
 	dir   string // the deepest directory that contains every entry
 	begun bool
+
+	first   string // the name of the first entry
+	hasSums bool
+}
+
+// addBackupFile notes the entries by which an archive of "skein volume backup" is recognized.
+func (l *layout) addBackupFile(name string) {
+	l.first = cmp.Or(l.first, name)
+	l.hasSums = l.hasSums || name == "SHA256SUMS"
+}
+
+func (l *layout) isBackup() bool {
+	isGroup := l.first == "group.json"
+	isVolume := l.first == "volume.json" && l.hasSums
+	return isGroup || isVolume
 }
 
 func (l *layout) add(name string, h *tar.Header) {
@@ -224,6 +241,10 @@ func (l *layout) add(name string, h *tar.Header) {
 }
 
 func (l *layout) check() error {
+	if l.isBackup() {
+		return clierr.Failed(`use "skein volume restore" instead; to import the archive as it is, add --strip-components 0`,
+			`the archive looks like a backup from "skein volume backup"`)
+	}
 	if !l.begun || l.dir == "." {
 		return nil
 	}

@@ -64,6 +64,8 @@ func TestArchiveLayouts(t *testing.T) {
 		"kept":                 {entries: "./ data/ data/a=1", strip: new(0), want: "data/a=1"},
 		"strip drops a file":   {entries: "a=1 d/b=2", strip: new(1), fails: "does not fit"},
 		"strip merges":         {entries: "c/a=1 d/a=2", strip: new(1), fails: "does not fit"},
+		"volume backup":        {entries: "volume.json=1 data/ data/a=1 SHA256SUMS=1", fails: "skein volume restore"},
+		"backup of a group":    {entries: "group.json=1 db/a=1", fails: "skein volume restore"},
 		"no files":             {entries: "./", fails: "has no files"},
 		"outside link":         {entries: "./ wal->/mnt/wal up->../x in->wal", want: "in->wal up->../x wal->/mnt/wal", warning: `"wal" -> "/mnt/wal" and 1 more`},
 		"PostgreSQL":           {entries: "./ 18/docker/postmaster.pid=7", fails: "PostgreSQL is running"},
