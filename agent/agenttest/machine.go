@@ -335,12 +335,13 @@ func (d *driver) Start(ctx context.Context, spec container.Spec) error {
 const startTime = 25 * time.Millisecond
 
 func (d *driver) Stop(ctx context.Context, id container.ID, grace time.Duration) error {
-	return d.StopExtended(ctx, id, grace, 0)
+	_, err := d.StopExtended(ctx, id, grace, 0)
+	return err
 }
 
-func (d *driver) StopExtended(ctx context.Context, id container.ID, grace, extension time.Duration) error {
+func (d *driver) StopExtended(ctx context.Context, id container.ID, grace, extension time.Duration) (killed bool, _ error) {
 	if err := d.proc.enter(); err != nil {
-		return err
+		return false, err
 	}
 	d.proc.machine.cluster.checkStopAllowed(d.proc.machine, id)
 	d.proc.machine.cluster.checkGracePeriod(d.proc, id, grace)

@@ -107,7 +107,11 @@ func (w *podWorker) stopContainer(ctx context.Context, pod *corev1.Pod, id conta
 	}
 
 	if limit.extended && hasData(pod, id.Name) {
-		return w.node.cfg.Driver.StopExtended(ctx, id, grace, limit.extension)
+		killed, err := w.node.cfg.Driver.StopExtended(ctx, id, grace, limit.extension)
+		if killed {
+			w.timedOut.Store(id, true)
+		}
+		return err
 	}
 	return w.node.cfg.Driver.Stop(ctx, id, grace)
 }

@@ -67,6 +67,7 @@ type podWorker struct {
 	portsFree    bool              // the Pod's host ports were found to be free
 
 	preStopDone   sync.Map          // IDs of attempts whose preStop hook has finished
+	timedOut      sync.Map          // IDs of attempts that an extended stop has killed
 	volumeMu      sync.Mutex        // held while volumes are set up
 	refreshErrs   map[string]string // last refresh error, by volume name
 	configVersion int64             // last Node.configVersion that was handled

@@ -76,7 +76,9 @@ func (w *podWorker) recordKills(ctx context.Context, pod *corev1.Pod, before []c
 	}
 
 	for _, s := range w.relist(ctx, nil) {
-		if !slices.Contains(stopped, s.ID) || s.ExitCode != core.ExitKilled {
+		_, timedOut := w.timedOut.LoadAndDelete(s.ID)
+		killed := timedOut || s.ExitCode == core.ExitKilled
+		if !killed || !slices.Contains(stopped, s.ID) {
 			continue
 		}
 		if pod.DeletionTimestamp != nil {

@@ -312,9 +312,10 @@ type Driver interface {
 	// and waits for the container to exit. It does nothing if the container has already exited.
 	Stop(ctx context.Context, id ID, grace time.Duration) error
 	// StopExtended is like Stop for a container that may have data to save. If its first process does
-	// not handle the stop signal, the signal goes to the descendants that do. Once a process has
-	// handled the signal, SIGKILL is delayed by up to extension while the container keeps writing.
-	StopExtended(ctx context.Context, id ID, grace, extension time.Duration) error
+	// not handle the stop signal, or exits early, the signal goes to the descendants that handle it.
+	// Once any process has, SIGKILL is delayed by up to extension while the container keeps writing.
+	// killed reports whether SIGKILL was needed, which the exit code may not show.
+	StopExtended(ctx context.Context, id ID, grace, extension time.Duration) (killed bool, err error)
 	// Resize changes the CPU and memory of a running container. It returns ErrMemoryInUse, and changes
 	// nothing, if the container would be killed for exceeding the new memory limit.
 	Resize(ctx context.Context, id ID, to Allocation) error

@@ -59,7 +59,6 @@ func (d *Driver) adopt() error {
 			if b != nil {
 				known[id.String()] = true
 				d.index(b)
-				d.resumeFirst(b)
 				d.detachRoot(id) // in case the previous agent was killed before detaching, or was an older build
 			}
 		}

@@ -38,10 +38,11 @@ func statusField(status, name string) string {
 	return value
 }
 
-func (p processState) hasOneThread() bool { return statusField(p.status, "Threads") == "1" }
-
 // handles reports whether sig would reach the process's own code.
 func (p processState) handles(sig syscall.Signal) bool {
+	if p.postpones(sig) || p.killsItsCommand() {
+		return false
+	}
 	if inMask(p.status, "SigCgt", sig) || p.call == unix.SYS_RT_SIGTIMEDWAIT {
 		return true
 	}
@@ -49,7 +50,7 @@ func (p processState) handles(sig syscall.Signal) bool {
 	// A program blocks the signals that it reads in another thread or from a signalfd. A shell
 	// blocks them only while it forks.
 	sleeps := strings.HasPrefix(statusField(p.status, "State"), "S")
-	mayBeForking := p.hasOneThread() && !sleeps
+	mayBeForking := statusField(p.status, "Threads") == "1" && !sleeps
 	return inMask(p.status, "SigBlk", sig) && !mayBeForking
 }
 
@@ -57,6 +58,13 @@ func (p processState) handles(sig syscall.Signal) bool {
 // Shells always catch SIGINT, which is the stop signal of PostgreSQL's image.
 func (p processState) postpones(sig syscall.Signal) bool {
 	return sig == syscall.SIGINT && p.call == unix.SYS_WAIT4 && !inMask(p.status, "SigCgt", syscall.SIGTERM)
+}
+
+// killsItsCommand reports whether the process is su or runuser, which send SIGKILL to their command two
+// seconds after a stop signal.
+func (p processState) killsItsCommand() bool {
+	name := statusField("\n"+p.status, "Name")
+	return name == "su" || name == "runuser"
 }
 
 // A processTree has the children of each process in a container, by PID.
@@ -73,25 +81,17 @@ func readProcessTree(pids []int) processTree {
 	return tree
 }
 
-// recipients returns the highest processes that handle sig, among p and its descendants.
+// handlersBelow returns the highest descendants of a process that handle sig.
 //
 // A process without a handler is left out. The signal could only kill it, and its script would then
 // continue as if the command had finished.
-func (t processTree) recipients(p processState, sig syscall.Signal) (found []int) {
-	children := t[p.pid]
-
-	// An init program such as tini passes the signal to its child, and exits when that one dies of it.
-	isInit := p.call == unix.SYS_RT_SIGTIMEDWAIT && p.hasOneThread() && len(children) == 1
-	receiver := p
-	if isInit {
-		receiver = children[0]
-	}
-	if receiver.handles(sig) && !receiver.postpones(sig) {
-		return []int{p.pid}
-	}
-
-	for _, child := range children {
-		found = append(found, t.recipients(child, sig)...)
+func (t processTree) handlersBelow(pid int, sig syscall.Signal) (found []int) {
+	for _, child := range t[pid] {
+		if child.handles(sig) {
+			found = append(found, child.pid)
+		} else {
+			found = append(found, t.handlersBelow(child.pid, sig)...)
+		}
 	}
 	return found
 }

@@ -3,11 +3,12 @@
 package runc
 
 import (
+	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -58,13 +59,16 @@ func TestExtendedStopLetsAProgramSave(t *testing.T) {
 		line, signal string
 		sharePIDs    bool
 	}{
-		"first-process": {line: "exec sh save"},
-		"under-a-shell": {line: "sh save; true"},
-		"nested-shells": {line: "sh -c 'sh save; true'; true"},
-		"sigint":        {line: "sh save; true", signal: "SIGINT"},
-		"under-tini":    {line: "exec tini -- sh -c 'sh save; true'"},
-		"shared-pids":   {line: "sh save; true", sharePIDs: true},
-		"in-background": {line: "(until [ -e quick.ready ]; do sleep 0.1; done; exec sh save) & sh quick; true"},
+		"first-process":   {line: "exec sh save"},
+		"under-a-shell":   {line: "sh save; true"},
+		"nested-shells":   {line: "sh -c 'sh save; true'; true"},
+		"exits-at-once":   {line: "trap exit TERM; sh save & wait"},
+		"does-not-wait":   {line: "trap 'kill $!' TERM; sh save & wait"},
+		"delays-its-trap": {line: "trap exit TERM; sh save; true"},
+		"sigint":          {line: "sh save; true", signal: "SIGINT"},
+		"under-tini":      {line: "exec tini -- sh -c 'sh save; true'"},
+		"shared-pids":     {line: "sh save; true", sharePIDs: true},
+		"in-background":   {line: "(until [ -e quick.ready ]; do sleep 0.1; done; exec sh save) & sh quick; true"},
 	} {
 		spec := s.scriptSpec(pod, tt.line)
 		spec.StopSignal = tt.signal
@@ -72,8 +76,9 @@ func TestExtendedStopLetsAProgramSave(t *testing.T) {
 		s.must(s.Start(t.Context(), spec))
 		s.awaitLine(spec.ID, "ready")
 
-		s.must(s.StopExtended(t.Context(), spec.ID, 900*time.Millisecond, time.Minute))
-		if code := s.exited(spec.ID).ExitCode; code == 137 {
+		killed, err := s.StopExtended(t.Context(), spec.ID, 900*time.Millisecond, time.Minute)
+		s.must(err)
+		if killed || s.exited(spec.ID).ExitCode == 137 {
 			t.Errorf("%s: the container was killed", pod)
 		}
 		if output := s.output(spec.ID); !slices.Contains(output, "saved") {
@@ -96,6 +101,7 @@ func TestExtendedStopKillsAProgramThatDoesNotFinish(t *testing.T) {
 		extension time.Duration
 	}{
 		"writes-forever": {"sh endless; true", 300 * time.Millisecond},
+		"left-behind":    {"trap 'exit 0' TERM; sh endless & wait", 300 * time.Millisecond},
 		"hangs":          {"sh hang; true", 24 * time.Hour},
 		"has-no-handler": {"echo ready; while :; do echo x >>dump; sleep 0.05; done", 24 * time.Hour},
 		"sleeps":         {"echo ready; sleep 1d; echo continued", 24 * time.Hour},
@@ -103,31 +109,34 @@ func TestExtendedStopKillsAProgramThatDoesNotFinish(t *testing.T) {
 		id := s.start(s.scriptSpec(pod, tt.line))
 		s.awaitLine(id, "ready")
 
-		s.must(s.StopExtended(t.Context(), id, 300*time.Millisecond, tt.extension))
-		if code := s.exited(id).ExitCode; code != 137 {
-			t.Errorf("%s: got exit code %d, want 137; output: %q", pod, code, s.output(id))
+		killed, err := s.StopExtended(t.Context(), id, 300*time.Millisecond, tt.extension)
+		s.must(err)
+		if code := s.exited(id).ExitCode; !killed {
+			t.Errorf("%s: got exit code %d without a kill; output: %q", pod, code, s.output(id))
 		}
 	}
 }
 
-func TestNextDriverResumesASuspendedProcess(t *testing.T) {
+func TestCanceledExtendedStopLeavesTheContainerStoppable(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
 
 	s := newFixture(t)
-	id := s.start(s.scriptSpec("pod", "exec sh save"))
+	id := s.start(s.scriptSpec("pod", "sh endless; true"))
 	s.awaitLine(id, "ready")
 
-	b := s.instance(id)
-	s.suspendFirst(b)
-	for !strings.HasPrefix(statusField(readProcessState(b.proc.PID).status, "State"), "T") {
-		s.must(sleep(t.Context(), time.Millisecond))
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	if _, err := s.StopExtended(ctx, id, time.Hour, time.Hour); !errors.Is(err, context.DeadlineExceeded) {
+		t.Fatalf("got %v, want DeadlineExceeded", err)
+	}
+	if state := s.status(id).State; state != container.Running {
+		t.Fatalf("the container is %s", state)
 	}
 
-	s.open()
-	s.must(s.Stop(t.Context(), id, time.Minute))
-	if code := s.exited(id).ExitCode; code != 0 {
-		t.Errorf("got exit code %d, want 0 from the signal handler", code)
+	s.must(s.Stop(t.Context(), id, 0))
+	if code := s.exited(id).ExitCode; code != 137 {
+		t.Errorf("got exit code %d, want 137", code)
 	}
 }

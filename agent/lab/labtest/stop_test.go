@@ -18,8 +18,9 @@ name: jobs
 services:
   queue:
     image: redis:7
-    entrypoint: [sh, -c]
-    command: ["redis-server --save '86400 1' --enable-debug-command yes --rdb-key-save-delay 2000; echo stopped"]
+    entrypoint: [bash, -c]
+    command: ["${WRAPPER}"]
+    environment: {REDIS: "redis-server --save '86400 1' --enable-debug-command yes --rdb-key-save-delay 2000"}
     user: root
     restart: always
     stop_grace_period: 1s
@@ -41,6 +42,7 @@ func TestRedisSavesWheneverItIsStopped(t *testing.T) {
 	l.importImages(map[string]imageSpec{"redis:7": l.debianImage("redis")})
 	file := filepath.Join(t.TempDir(), "compose.yaml")
 	l.check(os.WriteFile(file, []byte(slowQueue), 0o600))
+	t.Setenv("WRAPPER", `eval "$REDIS"; echo stopped`)
 	l.skein("apply", "-f", file)
 
 	redis := []string{"exec", "-n", "jobs", "deploy/queue", "--", "redis-cli"}
@@ -60,7 +62,10 @@ func TestRedisSavesWheneverItIsStopped(t *testing.T) {
 		})
 	}
 
-	expectSave("restart", "deploy/queue", "-n", "jobs")
+	for _, wrapper := range []string{`su root -c "$REDIS"`, `trap 'echo stopped' EXIT; eval "$REDIS"`} {
+		t.Setenv("WRAPPER", wrapper)
+		expectSave("apply", "-f", file)
+	}
 	expectSave("volume", "move", "queue", "-n", "jobs")
 	expectSave("volume", "mirror", "--all", "-n", "jobs")
 	node := l.skein("get", "pods", "-n", "jobs", "-l", "app=queue", "-o", "jsonpath={.items[*].spec.nodeName}")

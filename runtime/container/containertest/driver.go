@@ -302,7 +302,7 @@ func (d *Driver) Stop(ctx context.Context, id container.ID, grace time.Duration)
 }
 
 // StopExtended is like Stop, but adds extension for a process with TermWrites.
-func (d *Driver) StopExtended(ctx context.Context, id container.ID, grace, extension time.Duration) error {
+func (d *Driver) StopExtended(ctx context.Context, id container.ID, grace, extension time.Duration) (killed bool, _ error) {
 	d.mu.Lock()
 	b := d.instances[id]
 	d.mu.Unlock()
@@ -310,7 +310,14 @@ func (d *Driver) StopExtended(ctx context.Context, id container.ID, grace, exten
 	if b != nil && b.proc.TermWrites && grace > 0 {
 		grace += extension
 	}
-	return d.Stop(ctx, id, grace)
+	wasRunning := b != nil && !d.hasExited(b)
+	if err := d.Stop(ctx, id, grace); err != nil {
+		return false, err
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return wasRunning && b.status.ExitCode == exitKilled, nil
 }
 
 func (d *Driver) hasExited(b *instance) bool {
