@@ -33,7 +33,7 @@ type Edit struct {
 	Delete    bool // remove the files that are only in From
 }
 
-// A ConflictError names an affected file that has neither version.
+// A ConflictError names an affected file that has neither version, or that belongs to an open database.
 type ConflictError struct{ Path string }
 
 func (e *ConflictError) Error() string { return e.Path + " has also changed in the volume" }
@@ -69,7 +69,7 @@ func (e *Edit) Check(ctx context.Context) (pending []string, _ error) {
 		case err != nil && !errors.Is(err, fs.ErrNotExist):
 			return nil, fileError("read", name, err)
 		case sum == e.To[name]:
-		case sum == e.From[name]:
+		case sum == e.From[name] && !e.tree().splitsDatabase(name):
 			pending = append(pending, name)
 		default:
 			return nil, &ConflictError{name}

@@ -84,7 +84,7 @@ func (c Checker) Compare(ctx context.Context, dir compose.LocalCopy) (*skeinv1.L
 			return nil, nil, err
 		}
 	case len(deleted) > 0 && recorded.Checksum != local.Checksum:
-		const hint = `to delete files from the volume, use "skein exec"`
+		const hint = `to delete files from the volume, use "skein exec"; keep those that the service writes`
 		c.Warn(dir, hint, "is missing %s (such as %s) that volume %s still contains", FilesText(len(deleted)), deleted[0], dir.Claim)
 	}
 
