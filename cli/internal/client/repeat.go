@@ -92,7 +92,7 @@ func (r *repeater) run(ctx context.Context, quiet bool, try func(context.Context
 			uncertain = err
 		}
 		if first && !quiet {
-			r.notify("the cluster's leader has changed or is not responding; retrying for up to " + repeatTimeout.String())
+			r.notify("the cluster is not responding; retrying for up to " + repeatTimeout.String())
 		}
 
 		spent += min(time.Since(start), maxCharge) + backoff

@@ -34,6 +34,9 @@ func (v *Setup) copyDir(ctx context.Context, dir compose.LocalCopy, node string)
 		defer func() { files = archive.Files() }()
 		return whileUnchanged(dir, func() error { return archive.addTree(dir) })
 	})
+	if ctx.Err() != nil && err != nil {
+		return "", ctx.Err()
+	}
 	if err != nil {
 		f := *clierr.From(err)
 		f.Message = dir.At + ": copy " + dir.Path + ": " + f.Message
