@@ -75,6 +75,7 @@ type Manifest struct {
 	Warnings    []Note
 	LocalCopies []LocalCopy // copied into volumes before any service starts
 	MissingDirs []MissingDir
+	Unmounted   []UnmountedClaim
 	NodePaths   []Note // lines that mount a host path without selecting a node
 	Builds      []Note // images that can be built but may already exist; the hint explains how to build
 

@@ -137,6 +137,7 @@ func (c *converter) convert() {
 	for _, group := range c.groups() {
 		c.workload(group)
 	}
+	c.recordUnmounted()
 	c.ingresses()
 	c.applyLabels()
 	c.policies()

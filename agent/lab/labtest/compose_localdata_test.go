@@ -121,6 +121,17 @@ func TestImportSupersedesLocalFiles(t *testing.T) {
 	c.without("stale", list, "imported")
 }
 
+func TestHintsOfARenamedDirectoryWork(t *testing.T) {
+	c := startCheckoutLab(t, 1).newCheckout(`{name: shop, services: {web: {image: "shell:1", volumes: ["./${DIR}:/data"]}}}`)
+	c.sh("echo DIR=data >.env; mkdir data; echo stale >data/orders; skein apply")
+	c.sh("skein exec web -- sh -c 'echo current >/data/orders'")
+
+	renamed := c.sh("mv data files; echo DIR=files >.env; skein apply", "./data is no longer mounted")
+	c.paste(renamed, "annotate")
+	c.without("warning", "skein apply")
+	c.sh("skein exec web -- sh -c 'cat /data/orders'", "current")
+}
+
 func TestVanishedHostPath(t *testing.T) {
 	l := startCheckoutLab(t, 1)
 	disk := t.TempDir() + "/disk"

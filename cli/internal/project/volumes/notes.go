@@ -32,6 +32,23 @@ func (v *Setup) noteStalePaths(claims []string) {
 	}
 }
 
+// warnUnmounted reports the claims that this apply leaves behind. In Docker, their data would have moved
+// with the local path.
+func (v *Setup) warnUnmounted() {
+	for _, claim := range v.Manifest.Project.Unmounted {
+		inUse := len(v.volumes[claim.Name].GetPods()) > 0
+		if !inUse && claim.NewPath == "" {
+			continue
+		}
+
+		v.Warn([]string{claim.Path + " is no longer mounted; anything that the services wrote there is only in volume " + claim.Name})
+		if claim.NewPath != "" {
+			hint := "if you renamed it to " + claim.NewPath + `, that starts with stale data; to return to the volume, run "` + claim.Reassign + `" and apply again`
+			fmt.Fprintf(v.Stderr, "hint: %s\n", textutil.Sanitize(v.QualifyHint(hint)))
+		}
+	}
+}
+
 func (v *Setup) note(format string, args ...any) {
 	fmt.Fprintf(v.Stderr, "note: %s\n", textutil.Sanitize(fmt.Sprintf(format, args...)))
 }

@@ -70,6 +70,7 @@ func Fill(ctx context.Context, opt *options.Options, cluster *client.Cluster, m 
 func (v *Setup) PrepareAll(ctx context.Context, fallback SyncFunc) error {
 	warnSharedNames(ctx, v.Options, v.Cluster, v.Manifest.Project)
 	warnSharedDirs(ctx, v.Session, v.Cluster, v.Manifest.Project)
+	v.warnUnmounted()
 
 	v.fallback = fallback
 	return v.prepareGroups(ctx, func(string) bool { return true })
