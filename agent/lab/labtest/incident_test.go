@@ -119,7 +119,7 @@ func TestOnlyFailureAfterTrialNotifies(t *testing.T) {
 	_, received := l.receiveNotifications("n2")
 
 	setMigration("sleep 75; exit 1")
-	l.expectError(4, "no acknowledged write was lost", "apply", "--trial", "-f", file)
+	l.expectError(4, "the trial had to kill", "apply", "--trial", "-f", file) // the shells have no signal handler
 	status := l.show("status", "--check", "-n", "shop")
 	contains(l, "status", status, "the trial of project shop failed and was undone")
 	if strings.Contains(status, "not rolled back") {
