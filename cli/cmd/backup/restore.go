@@ -214,13 +214,29 @@ func schedulable(plan *skeinv1.RestoreClusterResponse, workloads []*skeinv1.Appl
 	return slices.DeleteFunc(workloads, func(a *skeinv1.Applied) bool { return blocked[resource.DisplayName(a.GetObject())] })
 }
 
+// updatesPrefix precedes the name of a project in the name of its update schedule.
+const updatesPrefix = "updates/"
+
+func splitSchedules(names []string) (backups, updates []string) {
+	for _, name := range names {
+		if strings.HasPrefix(name, updatesPrefix) {
+			updates = append(updates, name)
+		} else {
+			backups = append(backups, name)
+		}
+	}
+	return backups, updates
+}
+
 // printPaused prints the commands that resume the restored schedules, targets and zones.
 func (r *clusterRestore) printPaused(done *skeinv1.RestoreClusterResponse) {
+	backups, updates := splitSchedules(done.GetPausedSchedules())
 	for _, paused := range []struct {
 		what, command string
 		names         []string
 	}{
-		{"backup schedules", "backup resume", done.GetPausedSchedules()},
+		{"backup schedules", "backup resume", backups},
+		{"automatic updates", "backup resume", updates},
 		{"notification targets", "notify resume", done.GetPausedTargets()},
 		{"DNS zones", "dns takeover", done.GetPausedZones()},
 	} {
@@ -229,7 +245,7 @@ func (r *clusterRestore) printPaused(done *skeinv1.RestoreClusterResponse) {
 			fmt.Fprintln(r.Stderr, r.Qualify(fmt.Sprintf("note: the restored %s are paused; if this cluster replaces the original, run %q", paused.what, command)))
 		}
 	}
-	if r.backup.Record.Schedule != "" && len(done.GetPausedSchedules()) == 0 {
+	if r.backup.Record.Schedule != "" && len(backups) == 0 {
 		fmt.Fprintln(r.Stderr, r.Qualify(`note: this restore did not create a backup schedule; run "skein backup schedules" to list the existing ones`))
 	}
 }
@@ -314,7 +330,11 @@ func (r *clusterRestore) printPlan(plan *skeinv1.RestoreClusterResponse) {
 		fmt.Fprintf(r.Stdout, "%s restored to node %s (dry run)\n", formatClaims(g), textutil.Sanitize(g.GetNode()))
 	}
 	printRestoredObjects(r.Stdout, plan, " (dry run)")
-	for _, name := range plan.GetPausedSchedules() {
+	backups, updates := splitSchedules(plan.GetPausedSchedules())
+	for _, name := range updates {
+		fmt.Fprintf(r.Stdout, "automatic updates of project %s restored and paused (dry run)\n", textutil.Sanitize(strings.TrimPrefix(name, updatesPrefix)))
+	}
+	for _, name := range backups {
 		fmt.Fprintf(r.Stdout, "backup schedule %s restored and paused (dry run)\n", textutil.Sanitize(name))
 	}
 	for _, name := range plan.GetPausedZones() {

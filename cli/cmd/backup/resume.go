@@ -101,7 +101,7 @@ func resumeSchedules(ctx context.Context, s *cmdutil.Session, cluster *client.Cl
 		switch out, err := cluster.ResumeBackupSchedule(ctx, &skeinv1.ResumeBackupScheduleRequest{Name: name}); {
 		case err != nil:
 			failures = append(failures, err)
-		case out.GetResumed() && strings.HasPrefix(name, "updates/"):
+		case out.GetResumed() && strings.HasPrefix(name, updatesPrefix):
 			fmt.Fprintf(s.Text(), "schedule %s resumed\n", textutil.Sanitize(name))
 		case out.GetResumed():
 			fmt.Fprintf(s.Text(), "backup schedule %s resumed; a backup starts now\n", textutil.Sanitize(name))
