@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/imagerule"
+	"github.com/skein-dev/skein/internal/applyhint"
 	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/image"
@@ -144,7 +145,7 @@ func withUpgradeHint(err error, pod *corev1.Pod, image string) error {
 
 	action := fmt.Sprintf(`run "skein image pull %s" and restart the workload`, image)
 	if pod.Annotations[object.AnnotationImageDigests] != "" {
-		action = `run "skein apply --pull"`
+		action = applyhint.Run(pod.Namespace, "--pull")
 	}
 	return fmt.Errorf("%w; to use the tag's current version, back up the data, then %s", err, action)
 }

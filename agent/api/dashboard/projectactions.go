@@ -14,6 +14,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/internal/applyhint"
 	"github.com/skein-dev/skein/internal/releaseplan"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -31,7 +32,7 @@ func (s *server) projectActions(ctx context.Context, p *project, listed *skeinv1
 	target := func(do string) string { return link("action", "do", do, "ns", p.Name) }
 	if len(listed.GetUpdates()) > 0 {
 		out = append(out, action{
-			Label: "Try update", Title: "Update " + p.Name, Command: "skein apply --pull --trial", URL: target("update"), Planned: true,
+			Label: "Try update", Title: "Update " + p.Name, Command: applyhint.Command(p.Name, "--pull", "--trial"), URL: target("update"), Planned: true,
 			Effect: "The new images are installed now.",
 		})
 	}

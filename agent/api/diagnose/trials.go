@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/observe/updatestatus"
+	"github.com/skein-dev/skein/internal/applyhint"
 	"github.com/skein-dev/skein/internal/routestats"
 )
 
@@ -54,7 +55,7 @@ func (dg *Diagnoser) wayToOpen(h *release.History) (command, advice string) {
 	if withData {
 		effect = "the earlier code and data"
 	}
-	return command, fmt.Sprintf(`to open the project, run "skein apply" with a version that works, or "%s" for %s`, command, effect)
+	return command, fmt.Sprintf(`to open the project, %s with a version that works, or "%s" for %s`, applyhint.Run(h.Namespace), command, effect)
 }
 
 // undoOfTrial returns the command that returns to the release before a project's trial.

@@ -96,7 +96,7 @@ func TestClosedProjectIsProblem(t *testing.T) {
 			if !closed.Final || closed.Remedy != remedy {
 				t.Errorf("the cause of the outage is %+v, want a final problem with the remedy %q", closed, remedy)
 			}
-			wantPhrases(t, closed.Summary, "closed", `"skein apply"`, remedy, h.Trial.Stuck)
+			wantPhrases(t, closed.Summary, "closed", `"skein apply -p `+h.Namespace+`" in the project's directory`, remedy, h.Trial.Stuck)
 		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/observe/updatestatus"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/applyhint"
 )
 
 const topicUpdateCheck = "update-check/"
@@ -59,7 +60,8 @@ func (dg *Diagnoser) mayListReleases(ctx context.Context, namespace string) bool
 // addChecks reports what the checks of a project's tags have found.
 func (dg *Diagnoser) addChecks(o *Overview, h *release.History, u *release.Updates) {
 	if u.Error != "" {
-		o.add(projectProblem(h, "update-policy", h.Subject()+" has invalid update settings; "+updatestatus.Printable(u.Error)).withRemedy("skein apply"))
+		text := h.Subject() + " has invalid update settings; " + updatestatus.Printable(u.Error) + "; " + applyhint.Run(h.Namespace)
+		o.add(projectProblem(h, "update-policy", text).withRemedy(applyhint.Command(h.Namespace)))
 	}
 	if u.Paused {
 		resume := cluster.ResumeUpdatesCommand(h.Namespace)

@@ -25,7 +25,7 @@ func (in *inspection) checkReplaceable(owner, digest string) error {
 		return err
 	}
 
-	action := "add --pull"
+	action := "add --pull, which moves every tag of the project to its newest image"
 	if in.req.GetPullPolicy() == skeinv1.PullPolicy_PULL_POLICY_NEVER {
 		action = `upload it with "skein image push"`
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/applyhint"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -126,7 +127,8 @@ func (r *handler) trialProgress(h *release.History) *skeinv1.ReleaseProgress {
 	}
 	if t.IsStuck() {
 		undo := h.Command("undo", "--to-revision", strconv.FormatInt(t.Previous, 10))
-		out.Failure.Info.Hint = `the project stays closed; "skein apply" or "` + undo + `" opens it with the data as it is`
+		out.Failure.Info.Hint = "the project stays closed; to open it with the data as it is, " + applyhint.Run(h.Namespace) +
+			` with a version that works, or "` + undo + `"`
 	}
 	return out
 }
@@ -157,6 +159,7 @@ func (r *handler) runProgress(h *release.History) *skeinv1.ReleaseProgress {
 		return out
 	}
 	if warning := object.RunWarning(r.Cfg.Consensus.Store(), h); warning != nil {
+		warning = releases.WithoutRefusedUndo(r.Cfg.Consensus.Store(), h.Namespace, warning)
 		out.Failure.DataWarning = warning.Text
 		out.Failure.DataHint = warning.Advice()
 	}

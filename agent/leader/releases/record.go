@@ -216,6 +216,7 @@ func (c *Controller) describeEnd(h *history, live plan.Objects, resp *skeinv1.Re
 
 	warning, err := c.dataWarning(h, live)
 	if warning != nil {
+		warning = WithoutRefusedUndo(c.term.Store, h.Namespace, warning)
 		resp.DataWarning = warning.Text
 		resp.DataHint = warning.Advice()
 	}

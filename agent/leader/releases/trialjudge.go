@@ -8,6 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/releases/judge"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/applyhint"
 )
 
 const (
@@ -131,7 +132,7 @@ func (r *trialRunner) recordRecovery(h *history, result judge.Result) {
 		if t.Verdict == release.VerdictFailed {
 			t.Verdict = release.VerdictInconclusive
 			t.Problem.Message = clip("the project cannot be tried, because the earlier version also fails while it is closed: " + result.Reason)
-			t.Problem.Hint = `it may need the internet or another project to start; update it with "skein apply --pull", without --trial`
+			t.Problem.Hint = "it may need the internet or another project to start; to update it without a trial, " + applyhint.Run(h.Namespace, "--pull")
 		}
 		return
 	}

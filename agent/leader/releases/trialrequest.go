@@ -18,12 +18,15 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/applyhint"
 )
 
 // maxTrialTime limits the settling time and the deadline of a trial.
 const maxTrialTime = 24 * time.Hour
 
-const withoutTrial = `to update it anyway, run "skein apply" without --trial`
+func withoutTrial(project string) string {
+	return "to update it anyway, " + applyhint.Run(project) + ", without --trial; add --pull for the newest image of every tag"
+}
 
 // planTrial returns the trial for a draft, or nil if there is no data to protect.
 func (c *Controller) planTrial(h *history, req checkedRequest, d *draft) (*release.Trial, error) {
@@ -33,16 +36,16 @@ func (c *Controller) planTrial(h *history, req checkedRequest, d *draft) (*relea
 	}
 
 	if c.cfg.Closures == nil || c.cfg.Inspector == nil || c.cfg.TrialVolumes == nil {
-		return nil, refuse(withoutTrial, "this cluster does not support trials")
+		return nil, refuse(withoutTrial(h.Namespace), "this cluster does not support trials")
 	}
 	if err := c.checkClosable(h.Namespace, d, claims); err != nil {
 		return nil, err
 	}
 	if h.Trial.IsStuck() {
-		return nil, refuse(`"skein apply" without --trial opens it`, "%s is still closed after its last trial", h.Subject())
+		return nil, refuse("to open it, "+applyhint.Run(h.Namespace)+", without --trial", "%s is still closed after its last trial", h.Subject())
 	}
 	if reason := whyUnhealthy(d.Input); reason != "" {
-		return nil, refuse(`"skein status" shows the details; `+withoutTrial, "a trial needs a healthy project, but %s", reason)
+		return nil, refuse(`"skein status" shows the details; `+withoutTrial(h.Namespace), "a trial needs a healthy project, but %s", reason)
 	}
 
 	options := req.GetTrial()
@@ -74,10 +77,10 @@ func (c *Controller) trialClaims(namespace string, d *draft, newClaims []string)
 		case err != nil:
 			return nil, err
 		case pv == nil && namesVolume(d.Desired, name):
-			return nil, refuse(withoutTrial, "a trial cannot undo writes to persistentvolumeclaim/%s, because it adds existing storage without a snapshot", name)
+			return nil, refuse(withoutTrial(namespace), "a trial cannot undo writes to persistentvolumeclaim/%s, because it adds existing storage without a snapshot", name)
 		case pv == nil, isNew && storage.IsManaged(pv):
 		case !storage.IsManaged(pv):
-			return nil, refuse(withoutTrial, "a trial cannot undo writes to persistentvolumeclaim/%s, because the cluster does not manage its storage", name)
+			return nil, refuse(withoutTrial(namespace), "a trial cannot undo writes to persistentvolumeclaim/%s, because the cluster does not manage its storage", name)
 		case !storage.OwnershipOf(pv).Mirrored:
 			return nil, refuse(fmt.Sprintf(`to convert it, run "skein volume mirror %s -n %s"`, name, namespace),
 				"a trial needs a snapshot of persistentvolumeclaim/%s, but that is a directory", name)
@@ -118,7 +121,7 @@ func namesVolume(project plan.Objects, name string) bool {
 func (c *Controller) checkClosable(namespace string, d *draft, claims []string) error {
 	for _, w := range slices.Concat(d.Live, d.Desired).Workloads() {
 		if template, _ := object.PodTemplateOf(w); template.Spec.HostNetwork {
-			return refuse(withoutTrial, "a trial cannot close service %s, because it uses the host's network", plan.ServiceOf(w))
+			return refuse(withoutTrial(namespace), "a trial cannot close service %s, because it uses the host's network", plan.ServiceOf(w))
 		}
 	}
 	for _, change := range d.Deletes {
@@ -127,7 +130,7 @@ func (c *Controller) checkClosable(namespace string, d *draft, claims []string) 
 		}
 	}
 	if reason := c.foreignUser(namespace, claims); reason != "" {
-		return refuse(withoutTrial, "a trial cannot close the project, because %s", reason)
+		return refuse(withoutTrial(namespace), "a trial cannot close the project, because %s", reason)
 	}
 	return c.checkNoWebhook(namespace, d.Live)
 }
@@ -163,7 +166,7 @@ func (c *Controller) checkNoWebhook(namespace string, live plan.Objects) error {
 				continue
 			}
 			if live.Find(release.Ref{Kind: object.KindService, Name: service.Name}) != nil {
-				return refuse(withoutTrial, "a trial cannot close the project, because it serves the admission webhook %s", hooks[i].Name)
+				return refuse(withoutTrial(namespace), "a trial cannot close the project, because it serves the admission webhook %s", hooks[i].Name)
 			}
 		}
 	}
@@ -199,9 +202,9 @@ func exitedServices(seen map[string]plan.Status) []string {
 
 // checkUnattended refuses an automatic update that would also repeat a change that has failed.
 func checkUnattended(h *history, d *draft) error {
-	for _, name := range slices.Sorted(maps.Keys(d.Seen)) {
-		if d.Seen[name].Health == plan.RolledBack && d.trial != nil {
-			return refuse(`apply a version that works, or run "`+h.Command("undo")+`"`, "the last change of service %s was rolled back", name)
+	for _, w := range d.Live.Workloads() {
+		if d.Seen[plan.ServiceOf(w)].Health == plan.RolledBack && d.trial != nil {
+			return refuseRolledBack(h, w)
 		}
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/applyhint"
 	"github.com/skein-dev/skein/internal/autoupdate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -104,13 +105,13 @@ func updateRecords(live plan.Objects) (*autoupdate.Policy, *autoupdate.Formulas,
 	}
 	policy, err := autoupdate.ParsePolicy(config.Data[autoupdate.PolicyKey])
 	if err != nil {
-		return nil, nil, refuse(applyAgain, "%v", err)
+		return nil, nil, refuse(applyhint.Run(config.Namespace), "%v", err)
 	}
 
 	formulas := &autoupdate.Formulas{}
 	secret, ok := live.Find(release.Ref{Kind: object.KindSecret, Name: autoupdate.ObjectName}).(*corev1.Secret)
 	if ok && json.Unmarshal(secret.Data[autoupdate.FormulasKey], formulas) != nil {
-		return nil, nil, refuse(applyAgain, "secret/%s is damaged", autoupdate.ObjectName)
+		return nil, nil, refuse(applyhint.Run(config.Namespace), "secret/%s is damaged", autoupdate.ObjectName)
 	}
 	return policy, formulas, nil
 }

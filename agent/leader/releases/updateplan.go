@@ -14,10 +14,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/applyhint"
 	"github.com/skein-dev/skein/internal/autoupdate"
 )
-
-const applyAgain = `run "skein apply" with the project's Compose file`
 
 // An updatePlanner computes what the converter would produce for other digests.
 type updatePlanner struct {
@@ -71,14 +70,14 @@ func (p *updatePlanner) chooseDigests() (moves bool, _ error) {
 	for _, w := range p.in.Live.Workloads() {
 		service := plan.ServiceOf(w)
 		if p.desired[service] != nil {
-			return false, refuse(applyAgain, "service %s has more than one workload", service)
+			return false, refuse(applyhint.Run(p.h.Namespace), "service %s has more than one workload", service)
 		}
 
 		// A service that was rolled back still has the template that failed. After an update, that differs
 		// from the running one only in its digests.
 		seen := p.in.Seen[service]
 		if seen.Health == plan.RolledBack && !afterUpdate {
-			return false, refuse(`apply a version that works, or run "`+p.h.Command("undo")+`"`, "the last change of service %s was rolled back", service)
+			return false, refuseRolledBack(p.h, w)
 		}
 		p.changes[service] = seen.Health == plan.RolledBack
 
@@ -118,7 +117,7 @@ func (p *updatePlanner) checkJobsExist() error {
 	isRequested := func(reference string) bool { return p.requested[podspec.FamiliarImage(reference)] != "" }
 	for _, service := range slices.Sorted(maps.Keys(p.formulas.Jobs)) {
 		if p.desired[service] == nil && slices.ContainsFunc(p.formulas.Jobs[service].References, isRequested) {
-			return refuse(applyAgain, "service %s must run with the new image, but its Job does not exist", service)
+			return refuse(applyhint.Run(p.h.Namespace), "service %s must run with the new image, but its Job does not exist", service)
 		}
 	}
 	return nil
@@ -130,7 +129,7 @@ func (p *updatePlanner) restartWith(service string) (string, error) {
 	for _, other := range p.formulas.RestartWith[service] {
 		version, err := p.formulas.Templates[other].Hash(p.desired[other])
 		if err != nil {
-			return "", refuse(applyAgain, "%v", err)
+			return "", refuse(applyhint.Run(p.h.Namespace), "%v", err)
 		}
 		versions = append(versions, version)
 	}
@@ -142,7 +141,8 @@ func (p *updatePlanner) replaceJob(update *release.DigestUpdate, job *batchv1.Jo
 	service := plan.ServiceOf(job)
 	for _, ref := range plan.ConfigOf(job) { // a finished Job does not keep these from being deleted
 		if _, exists := p.term.Store.Get(KeyOf(job.Namespace, ref)); !exists {
-			return refuse(`run "skein apply --pull --trial" once`, "service %s cannot run again, because %s/%s no longer exists", service, strings.ToLower(ref.Kind), ref.Name)
+			return refuse(applyhint.Run(job.Namespace, "--pull", "--trial"),
+				"service %s cannot run again, because %s/%s no longer exists", service, strings.ToLower(ref.Kind), ref.Name)
 		}
 	}
 

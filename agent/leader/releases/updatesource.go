@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/internal/applyhint"
 	"github.com/skein-dev/skein/internal/autoupdate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -52,7 +53,7 @@ func (c *Controller) updatedObjects(h *history) (plan.Objects, error) {
 		ref := release.Ref{Kind: update.Workload.Kind, Name: cmp.Or(update.Replaces, update.Workload.Name)}
 		workload := objects.Find(ref)
 		if workload == nil {
-			return nil, refuse(applyAgain, "%s no longer exists", KeyOf(h.Namespace, ref))
+			return nil, refuse(applyhint.Run(h.Namespace), "%s no longer exists", KeyOf(h.Namespace, ref))
 		}
 
 		workload.SetName(update.Workload.Name)
@@ -147,7 +148,7 @@ func (s *updated) changeFor(update release.DigestUpdate) store.Change {
 func (s *updated) newJob(update release.DigestUpdate) (object.Object, error) {
 	old, ok := s.earlier.Find(release.Ref{Kind: object.KindJob, Name: update.Replaces}).(*batchv1.Job)
 	if !ok {
-		return nil, refuse(applyAgain, "job/%s no longer exists", update.Replaces)
+		return nil, refuse(applyhint.Run(s.namespace), "job/%s no longer exists", update.Replaces)
 	}
 
 	job := &batchv1.Job{TypeMeta: old.TypeMeta, Spec: *old.Spec.DeepCopy()}

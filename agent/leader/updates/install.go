@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/applyhint"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -115,7 +116,7 @@ func (c *Controller) submit(ctx context.Context, req releases.UpdateRequest) (*s
 
 	resp, err := c.releases.SubmitUpdate(ctx, req)
 	if err == nil && resp.GetHeldBy() == "" && resp.GetPlan() == nil {
-		return nil, refuse(`run "skein apply --pull"`, "the project's objects already name the new images")
+		return nil, refuse(applyhint.Run(req.Namespace, "--pull"), "the project's objects already name the new images")
 	}
 	return resp, err
 }

@@ -1,10 +1,12 @@
 package updatestatus
 
 import (
+	"math"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/delivery"
 )
 
 // Read returns the state of a project's automatic updates. It is empty if the project has none.
@@ -23,7 +25,7 @@ func Available(namespace string, tag *release.Tag) string {
 		text += ": " + Printable(c.Reason)
 	}
 	if c.Hint != "" {
-		text += "; " + Printable(c.Hint)
+		text += "; " + delivery.Line(c.Hint, math.MaxInt) // its end has the side effects of its command
 	}
 	return text
 }

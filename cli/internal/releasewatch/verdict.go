@@ -1,6 +1,7 @@
 package releasewatch
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
@@ -58,12 +59,12 @@ func (w *watcher) lostContact(err error) error {
 }
 
 // verdict returns the result of a watch that has ended.
-func (w *watcher) verdict() error {
+func (w *watcher) verdict(ctx context.Context) error {
 	if w.onTrial() {
 		return w.trialVerdict()
 	}
 	if w.last.GetFailure() != nil {
-		return w.failure()
+		return w.failure(ctx)
 	}
 
 	errs := w.workloadErrors()
@@ -80,7 +81,7 @@ func (w *watcher) verdict() error {
 }
 
 // failure returns the errors of a release that has failed. They all have the leader's exit code.
-func (w *watcher) failure() error {
+func (w *watcher) failure(ctx context.Context) error {
 	failure := w.last.GetFailure()
 	code := int(failure.GetInfo().GetExitCode())
 	errs := []error{&clierr.Failure{Message: failure.GetMessage(), Hint: failure.GetInfo().GetHint(), Code: code}}
@@ -107,12 +108,12 @@ func (w *watcher) failure() error {
 	}
 
 	if summary := w.last.GetSummary(); summary != "" {
-		errs = append(errs, &clierr.Failure{Message: summary, Hint: w.nextStep(), Code: code})
+		errs = append(errs, &clierr.Failure{Message: summary, Hint: w.nextStep(ctx), Code: code})
 	}
 	return clierr.Join(errs)
 }
 
-func (w *watcher) nextStep() string {
+func (w *watcher) nextStep(ctx context.Context) string {
 	if w.last.GetReturning() {
 		return "the rollback is still in progress; " + w.statusHint()
 	}
@@ -120,7 +121,19 @@ func (w *watcher) nextStep() string {
 		return w.ContinueHint
 	}
 	if w.last.GetOutcome() == stateFailed && w.last.GetNumber() > 1 && !w.Undo {
-		return `to return to the earlier code and keep the data, run "skein rollout undo -n ` + w.Waiter.Cluster.Namespace + `"`
+		return w.undoHint(ctx)
 	}
 	return ""
+}
+
+// undoHint names the last good release, because the default target changes with the next release.
+func (w *watcher) undoHint(ctx context.Context) string {
+	cluster := w.Waiter.Cluster
+	list, _ := cluster.ListReleases(ctx, &skeinv1.ListReleasesRequest{Namespace: cluster.Namespace}) // without it, the user chooses
+	for _, r := range list.GetReleases() {
+		if r.GetNumber() < w.last.GetNumber() && r.GetOutcome() == "succeeded" {
+			return fmt.Sprintf(`to return to the earlier code and keep the data, run "skein rollout undo --to-revision %d -n %s"`, r.GetNumber(), cluster.Namespace)
+		}
+	}
+	return `to choose a release to return to, run "skein rollout history -n ` + cluster.Namespace + `"`
 }

@@ -78,7 +78,7 @@ func Watch(ctx context.Context, opt Options) (*skeinv1.ReleaseProgress, error) {
 	if err != nil {
 		return w.last, w.lostContact(err)
 	}
-	return w.last, w.verdict()
+	return w.last, w.verdict(ctx)
 }
 
 func (w *watcher) run(ctx context.Context) error {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/applyhint"
 	"github.com/skein-dev/skein/internal/autoupdate"
 )
 
@@ -20,9 +21,11 @@ const (
 	maintenancePoll = 15 * time.Second
 	// A tag is restless once this many of its images were replaced, in at least twice the minimum age.
 	restlessImages = 3
-
-	installHint = `to install it, run "skein apply --pull --trial"`
 )
+
+func installHint(project string) string {
+	return "to install it, " + applyhint.Run(project, "--pull", "--trial")
+}
 
 // A decision is the state of a candidate and its explanation.
 type decision struct {
@@ -121,25 +124,26 @@ func (p *planner) obstacle(t followed) decision {
 	c := t.Available
 	rejection := rejectionOf(t.Tag)
 	differences := t.differences()
+	install := installHint(p.state.Namespace)
 	switch {
 	case changeOf(p.state.Current, t.Reference).To == c.Digest:
 		return decision{state: release.CandidateInstalling, reason: "it is being installed"}
 	case rejection != nil && rejection.Undone:
-		return decision{release.CandidateRejected, fmt.Sprintf("release %d had it and was undone", rejection.Number), installHint}
+		return decision{release.CandidateRejected, fmt.Sprintf("release %d had it and was undone", rejection.Number), install}
 	case rejection != nil:
-		return decision{release.CandidateRejected, fmt.Sprintf("it failed in release %d", rejection.Number), installHint}
+		return decision{release.CandidateRejected, fmt.Sprintf("it failed in release %d", rejection.Number), install}
 	case len(c.Lacks) > 0:
 		return t.incomplete()
 	case len(differences) > 0:
-		return incompatible(differences)
+		return incompatible(p.state.Namespace, differences)
 	case t.image.Mode != autoupdate.Auto:
-		return decision{release.CandidateManual, `the update mode is "notify"`, installHint}
+		return decision{release.CandidateManual, `the update mode is "notify"`, install}
 	case t.image.OptOut != "":
-		return decision{release.CandidateManual, "its service has the label " + t.image.OptOut, installHint}
+		return decision{release.CandidateManual, "its service has the label " + t.image.OptOut, install}
 	case p.state.Untriable:
 		return decision{
 			release.CandidateManual, "the project cannot be tried, because its current version also fails without outside traffic",
-			`to install it without a trial, run "skein apply --pull"`,
+			"to install it without a trial, " + applyhint.Run(p.state.Namespace, "--pull"),
 		}
 	case p.Paused:
 		return decision{release.CandidateWaiting, "updates are paused after a restore", fmt.Sprintf("run %q", cluster.ResumeUpdatesCommand(p.state.Namespace))}
@@ -155,8 +159,8 @@ func (t followed) incomplete() decision {
 	return decision{state: release.CandidateWaiting, reason: "it has no new build for " + strings.Join(t.Available.Lacks, " and ") + " yet"}
 }
 
-func incompatible(differences []string) decision {
-	hint := "read its release notes first; " + installHint
+func incompatible(project string, differences []string) decision {
+	hint := "read its release notes first; " + installHint(project)
 	if slices.Contains(differences, autoupdate.Collations) {
 		hint = "follow a tag that names the current Debian release, or " + hint + ", and then REINDEX each database"
 	}
@@ -283,7 +287,7 @@ func ForUser(in *Input, state *release.Updates) (changes []release.DigestChange,
 		case len(t.Available.Lacks) > 0:
 			against = t.incomplete()
 		case len(t.differences()) > 0:
-			against = incompatible(t.differences())
+			against = incompatible(state.Namespace, t.differences())
 		case t.image.Stopped:
 			against = stopped
 		default:
