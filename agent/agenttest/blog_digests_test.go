@@ -52,18 +52,20 @@ func (b *blog) expectNothingToApply() {
 	}
 }
 
-// awaitOutput repeats a command until its output contains text.
-func (b *blog) awaitOutput(text string, args ...string) {
+// awaitOutput repeats a command until its output contains text, and returns that output.
+func (b *blog) awaitOutput(text string, args ...string) string {
 	b.test.Helper()
 	output := ""
 	for range 30 {
 		b.pass(2 * time.Second)
 		output = b.finish(b.launch(b.owner, append(args, "-n", blogName)...)).output
 		if strings.Contains(output, text) {
-			return
+			b.test.Log(output)
+			return output
 		}
 	}
 	b.test.Fatalf("the output lacks %q:\n%s\n%s", text, output, b.manage("rollout", "history"))
+	return ""
 }
 
 // publish moves the tag of version 1, and waits until the release with a number has succeeded.

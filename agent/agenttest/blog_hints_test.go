@@ -20,25 +20,78 @@ var suggestion = regexp.MustCompile(`skein [^"\n]+`)
 // flags replace the answer to a question.
 func (b *blog) paste(output, intro string, extra ...string) (result string) {
 	b.test.Helper()
+	for line := range strings.SplitSeq(b.suggested(output, intro), " && ") {
+		result += b.expectExit(b.launchLine(line, extra...), 0) + "\n"
+	}
+	return result
+}
+
+// suggested returns the first command line that follows intro in output.
+func (b *blog) suggested(output, intro string) string {
+	b.test.Helper()
 	_, rest, _ := strings.Cut(output, intro)
 	line := suggestion.FindString(rest)
 	if line == "" {
 		b.test.Fatalf("no command follows %q", intro)
 	}
+	return line
+}
 
-	for command := range strings.SplitSeq(line, " && ") {
-		words := strings.Fields(command)
-		if words[1] != "--server" { // launch always passes that flag
-			b.test.Fatalf("%q would reach the cluster of the current context", command)
-		}
-		result += b.run(b.owner, slices.Concat(words[3:], extra)...) + "\n"
+// launchLine starts a command line as the owner.
+func (b *blog) launchLine(line string, extra ...string) *command {
+	b.test.Helper()
+	words := strings.Fields(line)
+	if words[1] != "--server" { // launch always passes that flag
+		b.test.Fatalf("%q would reach the cluster of the current context", line)
 	}
-	return result
+	return b.launch(b.owner, slices.Concat(words[3:], extra)...)
+}
+
+// pasteApply is paste in a directory with a version of the project. Parallel tests share their working
+// directory, so -f stands for it. The file names another project than the blog.
+func (b *blog) pasteApply(output, intro, version string, extra ...string) {
+	b.test.Helper()
+	b.expectText(output, "in the project's directory")
+	b.paste(output, intro, slices.Concat(b.checkOut(b.owner, version)[2:], extra)...)
+}
+
+// followHint waits until the output of a command contains intro, and pastes the hint after it.
+func (b *blog) followHint(intro string, args ...string) string {
+	b.test.Helper()
+	return b.paste(b.awaitOutput(intro, args...), intro)
+}
+
+// refused runs a command like manage. It must exit with code.
+func (b *blog) refused(code int, args ...string) string {
+	b.test.Helper()
+	return b.expectExit(b.launch(b.owner, append(args, "-n", blogName)...), code)
+}
+
+// crashWhenBroken makes broken services exit, so that they fail before their deadline.
+func (b *blog) crashWhenBroken() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.crashes = true
+}
+
+// backupCommands returns the arguments that create and restore a cluster backup.
+func (b *blog) backupCommands() (create, restore []string) {
+	dir := filepath.Join(b.dir, "backups")
+	key, err := age.GenerateX25519Identity()
+	b.check(err)
+
+	create = []string{"backup", "create", dir, "--recipient", key.Recipient().String()}
+	restore = []string{"backup", "restore", dir, "--identity-file", b.writeFile("identity", key.String()), "--replace"}
+	return create, restore
+}
+
+func (b *blog) volumeOf(claim string) string {
+	output := b.manage("get", "pvc/"+claim, "-o", "jsonpath={.spec.volumeName}")
+	return output[strings.LastIndex(output, "\n")+1:] // a warning about a lost node may precede it
 }
 
 func (b *blog) postIn(claim string) string {
-	volume := b.manage("get", "pvc/"+claim, "-o", "jsonpath={.spec.volumeName}")
-	return filepath.Join(b.mirrors.dir(volume), "post")
+	return filepath.Join(b.mirrors.dir(b.volumeOf(claim)), "post")
 }
 
 func (b *blog) store(claim, text string) {
@@ -162,6 +215,13 @@ func TestHintsOfRevert(t *testing.T) {
 
 		b.paste(output, "to delete that data")
 		b.expectStored("db", "newer")
+
+		// The same hint does not delete what a later revert sets aside.
+		b.pass(time.Second)
+		later := b.manage("volume", "revert", "db", snapshot, "--yes")
+		b.expectExit(b.launchLine(b.suggested(output, "to delete that data")), exitFailed)
+		b.paste(later, "to undo the revert", "--yes")
+		b.expectStored("db", "newer")
 	})
 }
 
@@ -214,13 +274,10 @@ func TestHintsSwitchBetweenVolumes(t *testing.T) {
 
 func TestHintUndoesRestoreOfClusterBackup(t *testing.T) {
 	inBlog(t, func(b *blog) {
-		backups := filepath.Join(b.dir, "backups")
-		key, err := age.GenerateX25519Identity()
-		b.check(err)
-		identity := b.writeFile("identity", key.String())
-		b.manage("backup", "create", backups, "--recipient", key.Recipient().String())
+		create, restore := b.backupCommands()
+		b.manage(create...)
 		b.store("db", "newer")
-		output := b.manage("backup", "restore", backups, "--identity-file", identity, "--replace")
+		output := b.manage(restore...)
 		b.expectPost()
 
 		b.paste(output, "to switch back")

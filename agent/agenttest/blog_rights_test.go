@@ -24,6 +24,7 @@ const (
 	exitFailed     = 1
 	exitPending    = 3
 	exitRolledBack = 4
+	exitUnsafe     = 5
 	exitDenied     = 6
 	exitCanceled   = 130
 )

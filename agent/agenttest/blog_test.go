@@ -47,17 +47,28 @@ func inBlog(t *testing.T, script func(*blog)) {
 // inBlogWithFormat is like inBlog, with a value for Machine.format.
 func inBlogWithFormat(t *testing.T, format uint32, script func(*blog)) {
 	t.Helper()
+	inBlogOn(t, 1, format, script)
+}
+
+// inBlogOn is like inBlogWithFormat, with the seed that selects the size of the cluster.
+func inBlogOn(t *testing.T, seed uint64, format uint32, script func(*blog)) {
+	t.Helper()
 	t.Parallel()
 	skipIfShort(t)
 
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		b := &blog{shop: newShop(ctx, t, 1), test: t}
+		b := &blog{shop: newShop(ctx, t, seed), test: t}
 		defer b.shutDown(cancel)
 
-		b.connectOutward(b.machines[0])
-		b.machines[0].format = format
-		b.form(1)
+		for _, m := range b.machines {
+			b.connectOutward(m)
+			m.format = format
+		}
+		b.form(len(b.machines))
+		if len(b.machines) > 1 {
+			b.await("the cluster is healthy", b.settled)
+		}
 		b.owner = shopUser{name: "owner", token: b.admin, dir: filepath.Join(b.dir, "owner")}
 		b.run(b.owner, "volume", "mirror", "--default")
 

@@ -369,6 +369,9 @@ func (n *mirrorNode) report(ctx context.Context) {
 	n.nextReport = time.Now().Add(mirrorReportInterval)
 
 	disk := &skeinv1.DiskSpace{SizeBytes: mirrorDiskSize, FreeBytes: mirrorDiskSize - n.set.diskUsed.Load()}
+	if sizes := n.set.imageBytes.Load(); sizes != nil {
+		disk.ImageBytes = *sizes
+	}
 	req := &skeinv1.ReportMirrorsRequest{Disk: disk}
 	for _, c := range copies {
 		req.Copies = append(req.Copies, c.Message())

@@ -23,8 +23,9 @@ import (
 // Mirroring itself is ideal: all copies in sync share one content, and a resync takes no time. Each
 // copy has its own record and its own snapshots.
 type mirrorSet struct {
-	root     string       // has a directory for each volume
-	diskUsed atomic.Int64 // bytes that each node reports as used
+	root       string                           // has a directory for each volume
+	diskUsed   atomic.Int64                     // bytes that each node reports as used
+	imageBytes atomic.Pointer[map[string]int64] // the volumes' shares of diskUsed, by ID
 
 	// mu guards the fields below, all volumes and copies, and all mirrorNodes. It is never held
 	// during a call to an agent or a container runtime.

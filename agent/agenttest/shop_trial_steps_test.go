@@ -181,7 +181,7 @@ func (s *shop) disturbTrial(outage time.Duration) {
 	case ctrlC:
 		cmd.interrupt()
 	case lostSnapshot:
-		s.dropSnapshot("db")
+		s.dropSnapshot(shopName, "db")
 	case killedLeader:
 		s.Kill(victim)
 	case lostLeader:
@@ -209,10 +209,10 @@ func (s *shop) databaseMachine() *Machine {
 }
 
 // dropSnapshot removes the newest snapshot from all copies of a volume.
-func (s *shop) dropSnapshot(claim string) {
+func (s *shop) dropSnapshot(namespace, claim string) {
 	s.mirrors.mu.Lock()
 	defer s.mirrors.mu.Unlock()
-	for _, local := range s.mirrors.ofClaim(shopName + "/" + claim).copies {
+	for _, local := range s.mirrors.ofClaim(namespace + "/" + claim).copies {
 		if n := len(local.snapshots); n > 0 {
 			local.deleteSnapshot(local.snapshots[n-1].ID)
 		}
