@@ -7,13 +7,12 @@
 package skeinv1
 
 import (
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
-
 	v1 "github.com/skein-dev/skein/proto/log/v1"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
 )
 
 const (
@@ -2704,66 +2703,63 @@ func file_skein_v1_peer_proto_rawDescGZIP() []byte {
 	return file_skein_v1_peer_proto_rawDescData
 }
 
-var (
-	file_skein_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-	file_skein_v1_peer_proto_msgTypes  = make([]protoimpl.MessageInfo, 43)
-	file_skein_v1_peer_proto_goTypes   = []any{
-		ProbeResult(0),              // 0: skein.v1.ProbeResult
-		BlobState(0),                // 1: skein.v1.BlobState
-		(*InspectRequest)(nil),      // 2: skein.v1.InspectRequest
-		(*InspectResponse)(nil),     // 3: skein.v1.InspectResponse
-		(*NetworkProblem)(nil),      // 4: skein.v1.NetworkProblem
-		(*AckRequest)(nil),          // 5: skein.v1.AckRequest
-		(*AckResponse)(nil),         // 6: skein.v1.AckResponse
-		(*ReleaseRequest)(nil),      // 7: skein.v1.ReleaseRequest
-		(*ReleaseResponse)(nil),     // 8: skein.v1.ReleaseResponse
-		(*EpochRequest)(nil),        // 9: skein.v1.EpochRequest
-		(*EpochResponse)(nil),       // 10: skein.v1.EpochResponse
-		(*SignedEpoch)(nil),         // 11: skein.v1.SignedEpoch
-		(*Epoch)(nil),               // 12: skein.v1.Epoch
-		(*JoinRequest)(nil),         // 13: skein.v1.JoinRequest
-		(*JoinResponse)(nil),        // 14: skein.v1.JoinResponse
-		(*Peer)(nil),                // 15: skein.v1.Peer
-		(*Selector)(nil),            // 16: skein.v1.Selector
-		(*FollowRequest)(nil),       // 17: skein.v1.FollowRequest
-		(*FollowResponse)(nil),      // 18: skein.v1.FollowResponse
-		(*LeaderRequest)(nil),       // 19: skein.v1.LeaderRequest
-		(*LeaderResponse)(nil),      // 20: skein.v1.LeaderResponse
-		(*PodStatus)(nil),           // 21: skein.v1.PodStatus
-		(*ReportRequest)(nil),       // 22: skein.v1.ReportRequest
-		(*ReportResponse)(nil),      // 23: skein.v1.ReportResponse
-		(*LeaseRequest)(nil),        // 24: skein.v1.LeaseRequest
-		(*AddressClaim)(nil),        // 25: skein.v1.AddressClaim
-		(*LeaseResponse)(nil),       // 26: skein.v1.LeaseResponse
-		(*SuspectRequest)(nil),      // 27: skein.v1.SuspectRequest
-		(*SuspectResponse)(nil),     // 28: skein.v1.SuspectResponse
-		(*ProbeRequest)(nil),        // 29: skein.v1.ProbeRequest
-		(*ProbeResponse)(nil),       // 30: skein.v1.ProbeResponse
-		(*RenewRequest)(nil),        // 31: skein.v1.RenewRequest
-		(*RenewResponse)(nil),       // 32: skein.v1.RenewResponse
-		(*PrepareRequest)(nil),      // 33: skein.v1.PrepareRequest
-		(*PrepareResponse)(nil),     // 34: skein.v1.PrepareResponse
-		(*PodLogsRequest)(nil),      // 35: skein.v1.PodLogsRequest
-		(*BlobRequest)(nil),         // 36: skein.v1.BlobRequest
-		(*BlobResponse)(nil),        // 37: skein.v1.BlobResponse
-		(*FindBlobRequest)(nil),     // 38: skein.v1.FindBlobRequest
-		(*FindBlobResponse)(nil),    // 39: skein.v1.FindBlobResponse
-		(*NameImageRequest)(nil),    // 40: skein.v1.NameImageRequest
-		(*NameImageResponse)(nil),   // 41: skein.v1.NameImageResponse
-		nil,                         // 42: skein.v1.InspectRequest.PodsEntry
-		nil,                         // 43: skein.v1.InspectResponse.PathsEntry
-		nil,                         // 44: skein.v1.InspectResponse.UnreachedEntry
-		(*v1.Object)(nil),           // 45: log.v1.Object
-		(*v1.Key)(nil),              // 46: log.v1.Key
-		(*ImportedImage)(nil),       // 47: skein.v1.ImportedImage
-		(*ExecRequest)(nil),         // 48: skein.v1.ExecRequest
-		(*ImportImageRequest)(nil),  // 49: skein.v1.ImportImageRequest
-		(*LogsResponse)(nil),        // 50: skein.v1.LogsResponse
-		(*ExecResponse)(nil),        // 51: skein.v1.ExecResponse
-		(*ImportImageResponse)(nil), // 52: skein.v1.ImportImageResponse
-	}
-)
-
+var file_skein_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_skein_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_skein_v1_peer_proto_goTypes = []any{
+	(ProbeResult)(0),            // 0: skein.v1.ProbeResult
+	(BlobState)(0),              // 1: skein.v1.BlobState
+	(*InspectRequest)(nil),      // 2: skein.v1.InspectRequest
+	(*InspectResponse)(nil),     // 3: skein.v1.InspectResponse
+	(*NetworkProblem)(nil),      // 4: skein.v1.NetworkProblem
+	(*AckRequest)(nil),          // 5: skein.v1.AckRequest
+	(*AckResponse)(nil),         // 6: skein.v1.AckResponse
+	(*ReleaseRequest)(nil),      // 7: skein.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),     // 8: skein.v1.ReleaseResponse
+	(*EpochRequest)(nil),        // 9: skein.v1.EpochRequest
+	(*EpochResponse)(nil),       // 10: skein.v1.EpochResponse
+	(*SignedEpoch)(nil),         // 11: skein.v1.SignedEpoch
+	(*Epoch)(nil),               // 12: skein.v1.Epoch
+	(*JoinRequest)(nil),         // 13: skein.v1.JoinRequest
+	(*JoinResponse)(nil),        // 14: skein.v1.JoinResponse
+	(*Peer)(nil),                // 15: skein.v1.Peer
+	(*Selector)(nil),            // 16: skein.v1.Selector
+	(*FollowRequest)(nil),       // 17: skein.v1.FollowRequest
+	(*FollowResponse)(nil),      // 18: skein.v1.FollowResponse
+	(*LeaderRequest)(nil),       // 19: skein.v1.LeaderRequest
+	(*LeaderResponse)(nil),      // 20: skein.v1.LeaderResponse
+	(*PodStatus)(nil),           // 21: skein.v1.PodStatus
+	(*ReportRequest)(nil),       // 22: skein.v1.ReportRequest
+	(*ReportResponse)(nil),      // 23: skein.v1.ReportResponse
+	(*LeaseRequest)(nil),        // 24: skein.v1.LeaseRequest
+	(*AddressClaim)(nil),        // 25: skein.v1.AddressClaim
+	(*LeaseResponse)(nil),       // 26: skein.v1.LeaseResponse
+	(*SuspectRequest)(nil),      // 27: skein.v1.SuspectRequest
+	(*SuspectResponse)(nil),     // 28: skein.v1.SuspectResponse
+	(*ProbeRequest)(nil),        // 29: skein.v1.ProbeRequest
+	(*ProbeResponse)(nil),       // 30: skein.v1.ProbeResponse
+	(*RenewRequest)(nil),        // 31: skein.v1.RenewRequest
+	(*RenewResponse)(nil),       // 32: skein.v1.RenewResponse
+	(*PrepareRequest)(nil),      // 33: skein.v1.PrepareRequest
+	(*PrepareResponse)(nil),     // 34: skein.v1.PrepareResponse
+	(*PodLogsRequest)(nil),      // 35: skein.v1.PodLogsRequest
+	(*BlobRequest)(nil),         // 36: skein.v1.BlobRequest
+	(*BlobResponse)(nil),        // 37: skein.v1.BlobResponse
+	(*FindBlobRequest)(nil),     // 38: skein.v1.FindBlobRequest
+	(*FindBlobResponse)(nil),    // 39: skein.v1.FindBlobResponse
+	(*NameImageRequest)(nil),    // 40: skein.v1.NameImageRequest
+	(*NameImageResponse)(nil),   // 41: skein.v1.NameImageResponse
+	nil,                         // 42: skein.v1.InspectRequest.PodsEntry
+	nil,                         // 43: skein.v1.InspectResponse.PathsEntry
+	nil,                         // 44: skein.v1.InspectResponse.UnreachedEntry
+	(*v1.Object)(nil),           // 45: log.v1.Object
+	(*v1.Key)(nil),              // 46: log.v1.Key
+	(*ImportedImage)(nil),       // 47: skein.v1.ImportedImage
+	(*ExecRequest)(nil),         // 48: skein.v1.ExecRequest
+	(*ImportImageRequest)(nil),  // 49: skein.v1.ImportImageRequest
+	(*LogsResponse)(nil),        // 50: skein.v1.LogsResponse
+	(*ExecResponse)(nil),        // 51: skein.v1.ExecResponse
+	(*ImportImageResponse)(nil), // 52: skein.v1.ImportImageResponse
+}
 var file_skein_v1_peer_proto_depIdxs = []int32{
 	42, // 0: skein.v1.InspectRequest.pods:type_name -> skein.v1.InspectRequest.PodsEntry
 	43, // 1: skein.v1.InspectResponse.paths:type_name -> skein.v1.InspectResponse.PathsEntry

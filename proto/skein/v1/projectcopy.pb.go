@@ -7,12 +7,11 @@
 package skeinv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -920,25 +919,22 @@ func file_skein_v1_projectcopy_proto_rawDescGZIP() []byte {
 	return file_skein_v1_projectcopy_proto_rawDescData
 }
 
-var (
-	file_skein_v1_projectcopy_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
-	file_skein_v1_projectcopy_proto_goTypes  = []any{
-		(*SetProjectCopyRequest)(nil),   // 0: skein.v1.SetProjectCopyRequest
-		(*CopiedClaim)(nil),             // 1: skein.v1.CopiedClaim
-		(*SetProjectCopyResponse)(nil),  // 2: skein.v1.SetProjectCopyResponse
-		(*FillProjectCopyRequest)(nil),  // 3: skein.v1.FillProjectCopyRequest
-		(*FillProjectCopyResponse)(nil), // 4: skein.v1.FillProjectCopyResponse
-		(*FilledClaim)(nil),             // 5: skein.v1.FilledClaim
-		(*GetFillProgressRequest)(nil),  // 6: skein.v1.GetFillProgressRequest
-		(*GetFillProgressResponse)(nil), // 7: skein.v1.GetFillProgressResponse
-		(*CloneVolumesRequest)(nil),     // 8: skein.v1.CloneVolumesRequest
-		(*VolumeClone)(nil),             // 9: skein.v1.VolumeClone
-		(*CloneVolumesResponse)(nil),    // 10: skein.v1.CloneVolumesResponse
-		(*CloneResult)(nil),             // 11: skein.v1.CloneResult
-		(*ClonedVolume)(nil),            // 12: skein.v1.ClonedVolume
-	}
-)
-
+var file_skein_v1_projectcopy_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_skein_v1_projectcopy_proto_goTypes = []any{
+	(*SetProjectCopyRequest)(nil),   // 0: skein.v1.SetProjectCopyRequest
+	(*CopiedClaim)(nil),             // 1: skein.v1.CopiedClaim
+	(*SetProjectCopyResponse)(nil),  // 2: skein.v1.SetProjectCopyResponse
+	(*FillProjectCopyRequest)(nil),  // 3: skein.v1.FillProjectCopyRequest
+	(*FillProjectCopyResponse)(nil), // 4: skein.v1.FillProjectCopyResponse
+	(*FilledClaim)(nil),             // 5: skein.v1.FilledClaim
+	(*GetFillProgressRequest)(nil),  // 6: skein.v1.GetFillProgressRequest
+	(*GetFillProgressResponse)(nil), // 7: skein.v1.GetFillProgressResponse
+	(*CloneVolumesRequest)(nil),     // 8: skein.v1.CloneVolumesRequest
+	(*VolumeClone)(nil),             // 9: skein.v1.VolumeClone
+	(*CloneVolumesResponse)(nil),    // 10: skein.v1.CloneVolumesResponse
+	(*CloneResult)(nil),             // 11: skein.v1.CloneResult
+	(*ClonedVolume)(nil),            // 12: skein.v1.ClonedVolume
+}
 var file_skein_v1_projectcopy_proto_depIdxs = []int32{
 	1,  // 0: skein.v1.SetProjectCopyRequest.claims:type_name -> skein.v1.CopiedClaim
 	1,  // 1: skein.v1.FillProjectCopyRequest.claims:type_name -> skein.v1.CopiedClaim

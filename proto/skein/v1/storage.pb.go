@@ -7,12 +7,11 @@
 package skeinv1
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1579,32 +1578,29 @@ func file_skein_v1_storage_proto_rawDescGZIP() []byte {
 	return file_skein_v1_storage_proto_rawDescData
 }
 
-var (
-	file_skein_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
-	file_skein_v1_storage_proto_goTypes  = []any{
-		(*ListVolumesRequest)(nil),    // 0: skein.v1.ListVolumesRequest
-		(*ListVolumesResponse)(nil),   // 1: skein.v1.ListVolumesResponse
-		(*VolumeInfo)(nil),            // 2: skein.v1.VolumeInfo
-		(*VolumeMirrorInfo)(nil),      // 3: skein.v1.VolumeMirrorInfo
-		(*MirrorCopyInfo)(nil),        // 4: skein.v1.MirrorCopyInfo
-		(*VolumeBackupInfo)(nil),      // 5: skein.v1.VolumeBackupInfo
-		(*VolumeRemains)(nil),         // 6: skein.v1.VolumeRemains
-		(*VolumeCopyInfo)(nil),        // 7: skein.v1.VolumeCopyInfo
-		(*RemoveVolumesRequest)(nil),  // 8: skein.v1.RemoveVolumesRequest
-		(*RemoveVolumesResponse)(nil), // 9: skein.v1.RemoveVolumesResponse
-		(*RemoveRemainsRequest)(nil),  // 10: skein.v1.RemoveRemainsRequest
-		(*RemoveRemainsResponse)(nil), // 11: skein.v1.RemoveRemainsResponse
-		(*RemoveAsideRequest)(nil),    // 12: skein.v1.RemoveAsideRequest
-		(*RemoveAsideResponse)(nil),   // 13: skein.v1.RemoveAsideResponse
-		(*RemovedVolume)(nil),         // 14: skein.v1.RemovedVolume
-		(*VolumeUsageRequest)(nil),    // 15: skein.v1.VolumeUsageRequest
-		(*VolumeUsageResponse)(nil),   // 16: skein.v1.VolumeUsageResponse
-		(*VolumeUsage)(nil),           // 17: skein.v1.VolumeUsage
-		nil,                           // 18: skein.v1.VolumeUsageRequest.SizesEntry
-		(*VolumeSnapshotInfo)(nil),    // 19: skein.v1.VolumeSnapshotInfo
-	}
-)
-
+var file_skein_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_skein_v1_storage_proto_goTypes = []any{
+	(*ListVolumesRequest)(nil),    // 0: skein.v1.ListVolumesRequest
+	(*ListVolumesResponse)(nil),   // 1: skein.v1.ListVolumesResponse
+	(*VolumeInfo)(nil),            // 2: skein.v1.VolumeInfo
+	(*VolumeMirrorInfo)(nil),      // 3: skein.v1.VolumeMirrorInfo
+	(*MirrorCopyInfo)(nil),        // 4: skein.v1.MirrorCopyInfo
+	(*VolumeBackupInfo)(nil),      // 5: skein.v1.VolumeBackupInfo
+	(*VolumeRemains)(nil),         // 6: skein.v1.VolumeRemains
+	(*VolumeCopyInfo)(nil),        // 7: skein.v1.VolumeCopyInfo
+	(*RemoveVolumesRequest)(nil),  // 8: skein.v1.RemoveVolumesRequest
+	(*RemoveVolumesResponse)(nil), // 9: skein.v1.RemoveVolumesResponse
+	(*RemoveRemainsRequest)(nil),  // 10: skein.v1.RemoveRemainsRequest
+	(*RemoveRemainsResponse)(nil), // 11: skein.v1.RemoveRemainsResponse
+	(*RemoveAsideRequest)(nil),    // 12: skein.v1.RemoveAsideRequest
+	(*RemoveAsideResponse)(nil),   // 13: skein.v1.RemoveAsideResponse
+	(*RemovedVolume)(nil),         // 14: skein.v1.RemovedVolume
+	(*VolumeUsageRequest)(nil),    // 15: skein.v1.VolumeUsageRequest
+	(*VolumeUsageResponse)(nil),   // 16: skein.v1.VolumeUsageResponse
+	(*VolumeUsage)(nil),           // 17: skein.v1.VolumeUsage
+	nil,                           // 18: skein.v1.VolumeUsageRequest.SizesEntry
+	(*VolumeSnapshotInfo)(nil),    // 19: skein.v1.VolumeSnapshotInfo
+}
 var file_skein_v1_storage_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.ListVolumesResponse.volumes:type_name -> skein.v1.VolumeInfo
 	7,  // 1: skein.v1.VolumeInfo.copies:type_name -> skein.v1.VolumeCopyInfo
