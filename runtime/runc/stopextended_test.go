@@ -111,7 +111,8 @@ func TestExtendedStopKillsAProgramThatDoesNotFinish(t *testing.T) {
 
 		killed, err := s.StopExtended(t.Context(), id, 300*time.Millisecond, tt.extension)
 		s.must(err)
-		if code := s.exited(id).ExitCode; !killed {
+		code := s.exited(id).ExitCode
+		if !killed {
 			t.Errorf("%s: got exit code %d without a kill; output: %q", pod, code, s.output(id))
 		}
 	}
