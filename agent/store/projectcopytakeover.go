@@ -6,6 +6,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/release"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -90,6 +91,11 @@ func (w *write) deploysApplication() bool {
 		return false
 	}
 
-	lasting := []string{object.KindDeployment, object.KindStatefulSet, object.KindDaemonSet, object.KindCronJob}
-	return slices.Contains(lasting, w.Key.Kind) && w.next.GetLabels()[release.LabelProject] != w.Key.Namespace
+	k := object.KindsByName[w.Key.Kind]
+	if k == nil {
+		return false
+	}
+	isScheduled := k.Runs != nil
+	isLasting := k.Pods.RollOut == kind.Yes || isScheduled
+	return isLasting && w.next.GetLabels()[release.LabelProject] != w.Key.Namespace
 }

@@ -40,8 +40,11 @@ func (in *inspection) hasData(namespace string) (bool, error) {
 	}
 
 	var workloads []object.Object
-	for _, kind := range []string{object.KindDeployment, object.KindDaemonSet, object.KindCronJob, object.KindJob} {
-		for _, row := range in.rows.List(kind, namespace, object.LabelIndex(release.LabelProject, namespace)) {
+	for _, kind := range object.KindsByName {
+		if kind.PodTemplate == nil || !kind.Manifest {
+			continue
+		}
+		for _, row := range in.rows.List(kind.Name, namespace, object.LabelIndex(release.LabelProject, namespace)) {
 			workload, err := object.DecodeAny(row)
 			if err != nil {
 				return false, err
