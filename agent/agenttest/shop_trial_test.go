@@ -125,7 +125,7 @@ func TestDatabaseFailsOverWhileTrialPrepares(t *testing.T) {
 			return
 		}
 		labels := map[string]string{releaseobject.LabelProject: shopName, releaseobject.LabelService: shopDB}
-		if h.HoldsService(labels) {
+		if h.KeepsStopped(labels) {
 			s.fail("the database may not create Pods while the trial is %s", h.Trial.Phase)
 		}
 

@@ -65,18 +65,18 @@ func HistoryOf(store Getter, d *appsv1.Deployment) (*release.History, error) {
 	return &release.History{ObjectMeta: h.ObjectMeta, DeploymentUID: d.UID}, nil
 }
 
-// UndoHolding returns the History whose undo or run keeps a workload from creating Pods, or nil. It
+// StoppedBy returns the History whose undo or run keeps a workload from creating Pods, or nil. It
 // decodes nothing unless one of them may do so.
-func UndoHolding(store Getter, workload Object) (*release.History, error) {
-	mayHold := func(key state.Key) bool {
+func StoppedBy(store Getter, workload Object) (*release.History, error) {
+	mayStop := func(key state.Key) bool {
 		row, ok := store.Get(key)
 		if !ok {
 			return false
 		}
-		return slices.Contains(row.Index, release.IndexUndo) || slices.Contains(row.Index, release.IndexHold)
+		return slices.Contains(row.Index, release.IndexUndo) || slices.Contains(row.Index, release.IndexStopped)
 	}
 
-	if d, ok := workload.(*appsv1.Deployment); ok && mayHold(DeploymentHistoryKey(d.Namespace, d.Name)) {
+	if d, ok := workload.(*appsv1.Deployment); ok && mayStop(DeploymentHistoryKey(d.Namespace, d.Name)) {
 		if h, err := HistoryOf(store, d); err != nil || h.Undo != nil {
 			return h, err
 		}
@@ -84,11 +84,11 @@ func UndoHolding(store Getter, workload Object) (*release.History, error) {
 
 	key := ProjectHistoryKey(workload.GetNamespace())
 	template, ok := PodTemplateOf(workload)
-	if !ok || !mayHold(key) {
+	if !ok || !mayStop(key) {
 		return nil, nil
 	}
 	h, err := ReadHistory(store, key)
-	if err != nil || !h.HoldsService(template.Meta.Labels) {
+	if err != nil || !h.KeepsStopped(template.Meta.Labels) {
 		return nil, err
 	}
 	return h, nil

@@ -203,7 +203,7 @@ func (f *facts) explainRelease(e *printer.Explanation, obj object.Object) {
 	if warning := f.dataWarning(obj); warning != nil {
 		e.Add("data", e.Now, "The data was not rolled back", warning.Text+"; "+warning.Advice())
 	}
-	if h, err := object.UndoHolding(store, obj); !f.failed(err) && h != nil && !h.Trial.Active() {
+	if h, err := object.StoppedBy(store, obj); !f.failed(err) && h != nil && !h.Trial.Active() {
 		explainHold(e, h)
 	}
 	if d, ok := obj.(*appsv1.Deployment); ok {

@@ -168,7 +168,7 @@ func (r *handler) runProgress(h *release.History) *skeinv1.ReleaseProgress {
 
 func serviceProgress(h *release.History, step *release.Step) *skeinv1.ReleaseService {
 	out := &skeinv1.ReleaseService{Name: step.Service, State: string(step.ServiceState()), Migration: step.Migration, Excused: step.Excused}
-	if step.Written() && !step.Held {
+	if step.Written() && !step.KeptStopped {
 		out.Workload = backend.RefOf(releases.KeyOf(h.Namespace, step.Workload))
 	}
 

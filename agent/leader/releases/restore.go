@@ -312,7 +312,7 @@ func (r *restorer) deleteScheduledRuns(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if object.Generated(job) && batch.FinishedCondition(job).Type == "" && r.h.HoldsService(job.Spec.Template.Labels) {
+		if object.Generated(job) && batch.FinishedCondition(job).Type == "" && r.h.KeepsStopped(job.Spec.Template.Labels) {
 			keys = append(keys, row.Key)
 		}
 	}

@@ -31,7 +31,7 @@ func (o *observer) trialServices(h *release.History, open map[string][]int32) (s
 			continue
 		}
 
-		s := judge.Service{Name: step.Service, Upstream: graph.Upstream(step.Service), Begun: step.Written() && !step.Held}
+		s := judge.Service{Name: step.Service, Upstream: graph.Upstream(step.Service), Begun: step.Written() && !step.KeptStopped}
 		if s.Begun {
 			if err := o.examine(&s, h.Trial, step, open[s.Name]); err != nil {
 				return nil, err

@@ -76,7 +76,7 @@ func (c *Controller) heldPods(h *release.History) []*cache.Pod {
 
 	return c.unfinishedPods(h.Namespace, func(pod *cache.Pod) bool {
 		if h.IsProject() {
-			return h.HoldsService(pod.Labels)
+			return h.KeepsStopped(pod.Labels)
 		}
 		return owners[pod.Owner]
 	})

@@ -204,7 +204,7 @@ func (d *Driver) Plan(key state.Key, gone map[state.Key]bool, now time.Time) (*P
 	if obj.GetDeletionTimestamp() != nil {
 		return d.planDeleted(obj, row)
 	}
-	if undo, err := object.UndoHolding(d.Store, obj); err != nil || undo != nil {
+	if undo, err := object.StoppedBy(d.Store, obj); err != nil || undo != nil {
 		return nil, err // the undo stops its Pods
 	}
 	if gone == nil {

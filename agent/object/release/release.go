@@ -34,8 +34,8 @@ const (
 	IndexUndo = "undo"
 	// IndexSnapshot is the index string of the Histories that wait for a snapshot.
 	IndexSnapshot = "snapshot"
-	// IndexHold is the index string of the Histories whose Run keeps a service stopped.
-	IndexHold = "hold"
+	// IndexStopped is the index string of the Histories whose Run keeps a service stopped.
+	IndexStopped = "hold"
 )
 
 // Labels and annotations that the Compose converter sets.
@@ -430,8 +430,8 @@ func indexOfHistory(h *History) (index []string) {
 		index = append(index, IndexTrial)
 	}
 	startsStopped := h.Run.Active() && h.Run.Stopped
-	if len(h.Run.Held()) > 0 || startsStopped || h.Trial.Stage() != "" {
-		index = append(index, IndexHold)
+	if len(h.Run.StoppedForFiles()) > 0 || startsStopped || h.Trial.Stage() != "" {
+		index = append(index, IndexStopped)
 	}
 	return index
 }

@@ -97,7 +97,7 @@ type Step struct {
 	Program string `json:"program,omitempty"`
 	// KnownRollback is the workload's record of a rollback that does not concern this run.
 	KnownRollback string `json:"knownRollback,omitempty"`
-	Held          bool   `json:"held,omitempty"`    // its Pods are stopped for a file
+	KeptStopped   bool   `json:"held,omitempty"`    // its Pods are stopped for a file
 	Excused       bool   `json:"excused,omitempty"` // its failure does not fail the release
 	Final         bool   `json:"final,omitempty"`   // its rollback has failed, and is not tried again
 	// KeepsTemplate is true if the workload's own controller has rolled it back.
@@ -290,13 +290,13 @@ func (r *Run) HaltFor(p *Problem) {
 	}
 }
 
-// Held returns the services whose Pods the run keeps stopped. r may be nil.
-func (r *Run) Held() (services []string) {
+// StoppedForFiles returns the services whose Pods the run keeps stopped. r may be nil.
+func (r *Run) StoppedForFiles() (services []string) {
 	if !r.Active() {
 		return nil
 	}
 
-	for _, s := range r.Select(func(s *Step) bool { return s.Held }) {
+	for _, s := range r.Select(func(s *Step) bool { return s.KeptStopped }) {
 		services = append(services, s.Service)
 	}
 	return services

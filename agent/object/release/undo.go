@@ -29,7 +29,7 @@ type Undo struct {
 	To    int64     `json:"to"`
 	// Revision is the name of a Deployment's Revision with the number From.
 	Revision string `json:"revision,omitempty"`
-	// Claims return to their snapshots. If there are any, the undo holds the Pods.
+	// Claims return to their snapshots. If there are any, the undo keeps the Pods stopped.
 	Claims []storage.ReleaseClaim `json:"claims,omitempty"`
 	// Kept lists the other writable claims. They keep their data.
 	Kept []string `json:"kept,omitempty"`
@@ -46,7 +46,7 @@ type Undo struct {
 	Waiting string    `json:"waiting,omitempty"` // the reason for the current wait
 	// Problem is why the objects cannot be written. In History.LastUndo, it is why the undo failed.
 	Problem string    `json:"problem,omitempty"`
-	Started []string  `json:"started,omitempty"` // services that are no longer held
+	Started []string  `json:"started,omitempty"` // services that are no longer kept stopped
 	Warning string    `json:"warning,omitempty"`
 	Ended   time.Time `json:"ended,omitzero"`
 
@@ -114,8 +114,8 @@ func (h *History) DescribeUndo(now time.Time) string {
 	return fmt.Sprintf("%s did not return to %s: %s", h.Subject(), h.Label(u.To), u.Problem)
 }
 
-// HoldsService reports whether a project's undo, run or trial keeps Pods with the given labels from running.
-func (h *History) HoldsService(labels map[string]string) bool {
+// KeepsStopped reports whether a project's undo, run or trial keeps Pods with the given labels from running.
+func (h *History) KeepsStopped(labels map[string]string) bool {
 	if labels[LabelProject] != h.Namespace {
 		return false
 	}
@@ -123,10 +123,10 @@ func (h *History) HoldsService(labels map[string]string) bool {
 	service := labels[LabelService]
 	forData := h.Undo != nil && h.Undo.WithData() && !slices.Contains(h.Undo.Started, service)
 	forOrder := h.Run.Active() && h.Run.awaits(service)
-	return forData || forOrder || h.trialHolds(labels) || slices.Contains(h.Run.Held(), service)
+	return forData || forOrder || h.trialKeepsStopped(labels) || slices.Contains(h.Run.StoppedForFiles(), service)
 }
 
-func (h *History) trialHolds(labels map[string]string) bool {
+func (h *History) trialKeepsStopped(labels map[string]string) bool {
 	switch {
 	case h.Trial.Stage() == "":
 		return false

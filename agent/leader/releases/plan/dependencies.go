@@ -81,7 +81,7 @@ func (p *planner) edgesTo(s *release.Step) (edges []depgraph.Edge) {
 // check reports whether a dependency is met, or else why it has failed. It returns neither while that
 // is open.
 func (p *planner) check(e depgraph.Edge, s *release.Step) (met bool, failure *release.Problem) {
-	if !s.Written() || s.Held {
+	if !s.Written() || s.KeptStopped {
 		return false, nil
 	}
 

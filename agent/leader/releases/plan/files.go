@@ -25,7 +25,7 @@ func (p *planner) planFiles() {
 
 	for i := range p.Steps {
 		s := &p.Steps[i]
-		s.Held = slices.ContainsFunc(s.Files, func(claim string) bool { return p.stopsFor(s, p.File(claim)) })
+		s.KeptStopped = slices.ContainsFunc(s.Files, func(claim string) bool { return p.stopsFor(s, p.File(claim)) })
 	}
 }
 

@@ -119,7 +119,7 @@ func (p *planner) judgeUpdate(s *release.Step, seen Status, late bool) {
 	timedOut := late && !hasOwnDeadline && !jobStarted
 
 	switch {
-	case s.Service == "", s.Held, s.Final:
+	case s.Service == "", s.KeptStopped, s.Final:
 	case seen.Health == RolledBack:
 		s.KeepsTemplate = s.NewProgram || s.Unproven
 		p.rollBack(s, seen)
@@ -165,7 +165,7 @@ func problem(cause release.Cause, s *release.Step, message, hint string) *releas
 }
 
 func (p *planner) actions() (a Actions) {
-	for _, s := range p.Select(func(s *release.Step) bool { return s.Held && p.seen.Services[s.Service].Running }) {
+	for _, s := range p.Select(func(s *release.Step) bool { return s.KeptStopped && p.seen.Services[s.Service].Running }) {
 		a.StopPods = append(a.StopPods, s.Service)
 	}
 

@@ -143,7 +143,7 @@ func TestFailedMigrationReturnsTheFilesOfUntouchedServices(t *testing.T) {
 
 		p.wantActions(want...)
 		p.wantOutcome(release.Failed, "not updated: web")
-		if held := p.run.Held(); len(held) > 0 {
+		if held := p.run.StoppedForFiles(); len(held) > 0 {
 			t.Errorf("%q stay stopped", held)
 		}
 	}

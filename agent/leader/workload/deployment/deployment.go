@@ -149,7 +149,7 @@ func (d *Controller) rollout(key state.Key, gone map[state.Key]bool, now time.Ti
 			return e, err
 		}
 	}
-	undo, err := object.UndoHolding(d.Store, full)
+	undo, err := object.StoppedBy(d.Store, full)
 	if err != nil {
 		return nil, err
 	}
