@@ -13,6 +13,8 @@ type Writer struct {
 	Name    string    // recorded in managedFields
 	User    user.Info // sent to webhooks
 	Account bool      // the writer is a ServiceAccount, as operators are
+	// InOperation is true for the steps of a project's own release or undo.
+	InOperation bool
 	// Can returns an error unless the writer may perform an action. If it is nil, every action is
 	// denied.
 	Can func(authz.Attributes) error

@@ -27,7 +27,9 @@ type Actor struct {
 }
 
 func clusterActor(name string) Actor {
-	return Actor{Writer: store.Cluster(name), Audit: func([]store.Result) {}}
+	writer := store.Cluster(name)
+	writer.InOperation = true
+	return Actor{Writer: writer, Audit: func([]store.Result) {}}
 }
 
 // actAs returns the Actor for a submitter. If that is nil, the cluster writes under the given name.
@@ -35,7 +37,10 @@ func (c *Controller) actAs(ctx context.Context, s *release.Submitter, name strin
 	if s == nil || c.cfg.ActAs == nil {
 		return clusterActor(name), nil
 	}
-	return c.cfg.ActAs(ctx, s)
+
+	user, err := c.cfg.ActAs(ctx, s)
+	user.InOperation = true
+	return user, err
 }
 
 // act carries out the planner's actions, except those on files, and records their results in run.

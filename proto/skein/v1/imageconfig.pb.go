@@ -180,6 +180,7 @@ type InspectImageResponse struct {
 	Config        *ImageConfig           `protobuf:"bytes,3,opt,name=config,proto3" json:"config,omitempty"`
 	Resolved      bool                   `protobuf:"varint,4,opt,name=resolved,proto3" json:"resolved,omitempty"` // the digest was just resolved by the registry
 	Stale         string                 `protobuf:"bytes,5,opt,name=stale,proto3" json:"stale,omitempty"`        // why the registry was unavailable, if the recorded digest is returned instead
+	Base          string                 `protobuf:"bytes,6,opt,name=base,proto3" json:"base,omitempty"`          // of the namespace's project; see SubmitReleaseRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -245,6 +246,13 @@ func (x *InspectImageResponse) GetResolved() bool {
 func (x *InspectImageResponse) GetStale() string {
 	if x != nil {
 		return x.Stale
+	}
+	return ""
+}
+
+func (x *InspectImageResponse) GetBase() string {
+	if x != nil {
+		return x.Base
 	}
 	return ""
 }
@@ -458,14 +466,15 @@ const file_skein_v1_imageconfig_proto_rawDesc = "" +
 	"\farchitecture\x18\x05 \x01(\tR\farchitecture\x12\x1c\n" +
 	"\tnamespace\x18\x06 \x01(\tR\tnamespace\x12\x1d\n" +
 	"\n" +
-	"preview_of\x18\a \x01(\tR\tpreviewOf\"\xae\x01\n" +
+	"preview_of\x18\a \x01(\tR\tpreviewOf\"\xc2\x01\n" +
 	"\x14InspectImageResponse\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x1d\n" +
 	"\n" +
 	"media_type\x18\x02 \x01(\tR\tmediaType\x12-\n" +
 	"\x06config\x18\x03 \x01(\v2\x15.skein.v1.ImageConfigR\x06config\x12\x1a\n" +
 	"\bresolved\x18\x04 \x01(\bR\bresolved\x12\x14\n" +
-	"\x05stale\x18\x05 \x01(\tR\x05stale\"\xad\x03\n" +
+	"\x05stale\x18\x05 \x01(\tR\x05stale\x12\x12\n" +
+	"\x04base\x18\x06 \x01(\tR\x04base\"\xad\x03\n" +
 	"\vImageConfig\x12\x1e\n" +
 	"\n" +
 	"entrypoint\x18\x01 \x03(\tR\n" +

@@ -86,7 +86,7 @@ const (
 	// Exclude other applies and undos of the project. The client repeats this every few seconds.
 	ReleaseStep_RELEASE_STEP_HOLD  ReleaseStep = 1
 	ReleaseStep_RELEASE_STEP_BEGIN ReleaseStep = 2 // record the release and take snapshots, before the first change
-	ReleaseStep_RELEASE_STEP_END   ReleaseStep = 3 // record the outcome and end the hold
+	ReleaseStep_RELEASE_STEP_END   ReleaseStep = 3 // record the outcome and end the reservation
 )
 
 // Enum value maps for ReleaseStep.
@@ -592,6 +592,7 @@ type RecordReleaseRequest struct {
 	Changes       bool                   `protobuf:"varint,4,opt,name=changes,proto3" json:"changes,omitempty"` // the apply changes the project; otherwise no release is recorded
 	Commit        *GitCommit             `protobuf:"bytes,5,opt,name=commit,proto3" json:"commit,omitempty"`
 	Outcome       ReleaseOutcome         `protobuf:"varint,6,opt,name=outcome,proto3,enum=skein.v1.ReleaseOutcome" json:"outcome,omitempty"` // for the last step; unspecified if the apply did not begin
+	Interrupt     bool                   `protobuf:"varint,7,opt,name=interrupt,proto3" json:"interrupt,omitempty"`                          // end an interruptible operation instead of waiting for its result
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -668,6 +669,13 @@ func (x *RecordReleaseRequest) GetOutcome() ReleaseOutcome {
 	return ReleaseOutcome_RELEASE_OUTCOME_UNSPECIFIED
 }
 
+func (x *RecordReleaseRequest) GetInterrupt() bool {
+	if x != nil {
+		return x.Interrupt
+	}
+	return false
+}
+
 type RecordReleaseResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Unsupported bool                   `protobuf:"varint,1,opt,name=unsupported,proto3" json:"unsupported,omitempty"`    // some nodes run an older version, so nothing is recorded
@@ -676,10 +684,13 @@ type RecordReleaseResponse struct {
 	Number      int64                  `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`              // 0 if no release is recorded yet
 	Warnings    []string               `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// A failed release may have changed data, which stays as it is.
-	DataWarning   string `protobuf:"bytes,6,opt,name=data_warning,json=dataWarning,proto3" json:"data_warning,omitempty"`
-	DataHint      string `protobuf:"bytes,7,opt,name=data_hint,json=dataHint,proto3" json:"data_hint,omitempty"`
-	RunsReleases  bool   `protobuf:"varint,8,opt,name=runs_releases,json=runsReleases,proto3" json:"runs_releases,omitempty"` // the cluster accepts SubmitRelease
-	HeldHint      string `protobuf:"bytes,9,opt,name=held_hint,json=heldHint,proto3" json:"held_hint,omitempty"`              // how to end the wait for held_by; may be empty
+	DataWarning  string `protobuf:"bytes,6,opt,name=data_warning,json=dataWarning,proto3" json:"data_warning,omitempty"`
+	DataHint     string `protobuf:"bytes,7,opt,name=data_hint,json=dataHint,proto3" json:"data_hint,omitempty"`
+	RunsReleases bool   `protobuf:"varint,8,opt,name=runs_releases,json=runsReleases,proto3" json:"runs_releases,omitempty"` // the cluster accepts SubmitRelease
+	HeldHint     string `protobuf:"bytes,9,opt,name=held_hint,json=heldHint,proto3" json:"held_hint,omitempty"`              // how to end the wait for held_by; may be empty
+	Base         string `protobuf:"bytes,10,opt,name=base,proto3" json:"base,omitempty"`                                     // the project's present one; see SubmitReleaseRequest
+	// held_by is a trial or an automatic update that no client is watching.
+	Interruptible bool `protobuf:"varint,11,opt,name=interruptible,proto3" json:"interruptible,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -775,6 +786,20 @@ func (x *RecordReleaseResponse) GetHeldHint() string {
 		return x.HeldHint
 	}
 	return ""
+}
+
+func (x *RecordReleaseResponse) GetBase() string {
+	if x != nil {
+		return x.Base
+	}
+	return ""
+}
+
+func (x *RecordReleaseResponse) GetInterruptible() bool {
+	if x != nil {
+		return x.Interruptible
+	}
+	return false
 }
 
 type ListReleasesRequest struct {
@@ -1581,17 +1606,20 @@ func (x *AwaitUndoResponse) GetWarning() string {
 
 type SubmitReleaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // that of the client's hold
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // that of the client's reservation
 	// All objects of the project. With dry_run, the call only returns the plan.
-	Apply         *ApplyRequest        `protobuf:"bytes,2,opt,name=apply,proto3" json:"apply,omitempty"`
-	Remove        []*ObjectRef         `protobuf:"bytes,3,rep,name=remove,proto3" json:"remove,omitempty"` // obsolete objects of the project
-	Prune         bool                 `protobuf:"varint,4,opt,name=prune,proto3" json:"prune,omitempty"`  // the user has asked for their removal
-	Dependencies  []*ServiceDependency `protobuf:"bytes,5,rep,name=dependencies,proto3" json:"dependencies,omitempty"`
-	Unordered     bool                 `protobuf:"varint,6,opt,name=unordered,proto3" json:"unordered,omitempty"`                 // no service waits for its dependencies
-	Files         []*LocalFiles        `protobuf:"bytes,7,rep,name=files,proto3" json:"files,omitempty"`                          // that have been edited and uploaded
-	NewClaims     []string             `protobuf:"bytes,8,rep,name=new_claims,json=newClaims,proto3" json:"new_claims,omitempty"` // created for this release, so they need no snapshot
-	Commit        *GitCommit           `protobuf:"bytes,9,opt,name=commit,proto3" json:"commit,omitempty"`
-	Trial         *TrialOptions        `protobuf:"bytes,10,opt,name=trial,proto3" json:"trial,omitempty"` // if set, the release runs as a trial, provided that the project has data
+	Apply        *ApplyRequest        `protobuf:"bytes,2,opt,name=apply,proto3" json:"apply,omitempty"`
+	Remove       []*ObjectRef         `protobuf:"bytes,3,rep,name=remove,proto3" json:"remove,omitempty"` // obsolete objects of the project
+	Prune        bool                 `protobuf:"varint,4,opt,name=prune,proto3" json:"prune,omitempty"`  // the user has asked for their removal
+	Dependencies []*ServiceDependency `protobuf:"bytes,5,rep,name=dependencies,proto3" json:"dependencies,omitempty"`
+	Unordered    bool                 `protobuf:"varint,6,opt,name=unordered,proto3" json:"unordered,omitempty"`                 // no service waits for its dependencies
+	Files        []*LocalFiles        `protobuf:"bytes,7,rep,name=files,proto3" json:"files,omitempty"`                          // that have been edited and uploaded
+	NewClaims    []string             `protobuf:"bytes,8,rep,name=new_claims,json=newClaims,proto3" json:"new_claims,omitempty"` // created for this release, so they need no snapshot
+	Commit       *GitCommit           `protobuf:"bytes,9,opt,name=commit,proto3" json:"commit,omitempty"`
+	Trial        *TrialOptions        `protobuf:"bytes,10,opt,name=trial,proto3" json:"trial,omitempty"` // if set, the release runs as a trial, provided that the project has data
+	// Identifies the accepted project from which the objects were derived. The value is opaque, and
+	// comes from InspectImage. Older clients send none.
+	Base          string `protobuf:"bytes,11,opt,name=base,proto3" json:"base,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1694,6 +1722,13 @@ func (x *SubmitReleaseRequest) GetTrial() *TrialOptions {
 		return x.Trial
 	}
 	return nil
+}
+
+func (x *SubmitReleaseRequest) GetBase() string {
+	if x != nil {
+		return x.Base
+	}
+	return ""
 }
 
 // TrialOptions configures a trial. Zero selects the default.
@@ -1942,10 +1977,14 @@ type SubmitReleaseResponse struct {
 	HeldHint string `protobuf:"bytes,2,opt,name=held_hint,json=heldHint,proto3" json:"held_hint,omitempty"`
 	// The release to watch. It is an earlier one if that is still rolling out the same objects, and
 	// empty if there is nothing to wait for.
-	Id            string       `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
-	Applied       []*Applied   `protobuf:"bytes,4,rep,name=applied,proto3" json:"applied,omitempty"` // the expected result for each object
-	Warnings      []string     `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	Plan          *ReleasePlan `protobuf:"bytes,6,opt,name=plan,proto3" json:"plan,omitempty"` // absent if nothing changes
+	Id       string       `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	Applied  []*Applied   `protobuf:"bytes,4,rep,name=applied,proto3" json:"applied,omitempty"` // the expected result for each object
+	Warnings []string     `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Plan     *ReleasePlan `protobuf:"bytes,6,opt,name=plan,proto3" json:"plan,omitempty"` // absent if nothing changes
+	// The accepted project is no longer the request's base, so nothing was stored.
+	BaseMoved bool `protobuf:"varint,7,opt,name=base_moved,json=baseMoved,proto3" json:"base_moved,omitempty"`
+	// In a dry run during a trial or an automatic update: the request has changes of its own.
+	OwnChanges    bool `protobuf:"varint,8,opt,name=own_changes,json=ownChanges,proto3" json:"own_changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2020,6 +2059,20 @@ func (x *SubmitReleaseResponse) GetPlan() *ReleasePlan {
 		return x.Plan
 	}
 	return nil
+}
+
+func (x *SubmitReleaseResponse) GetBaseMoved() bool {
+	if x != nil {
+		return x.BaseMoved
+	}
+	return false
+}
+
+func (x *SubmitReleaseResponse) GetOwnChanges() bool {
+	if x != nil {
+		return x.OwnChanges
+	}
+	return false
 }
 
 // A ReleasePlan describes the effects of a release. Services are in the order of their updates.
@@ -2844,14 +2897,15 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\tGitCommit\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\tR\x04hash\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x14\n" +
-	"\x05dirty\x18\x03 \x01(\bR\x05dirty\"\xea\x01\n" +
+	"\x05dirty\x18\x03 \x01(\bR\x05dirty\"\x88\x02\n" +
 	"\x14RecordReleaseRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12)\n" +
 	"\x04step\x18\x03 \x01(\x0e2\x15.skein.v1.ReleaseStepR\x04step\x12\x18\n" +
 	"\achanges\x18\x04 \x01(\bR\achanges\x12+\n" +
 	"\x06commit\x18\x05 \x01(\v2\x13.skein.v1.GitCommitR\x06commit\x122\n" +
-	"\aoutcome\x18\x06 \x01(\x0e2\x18.skein.v1.ReleaseOutcomeR\aoutcome\"\xa2\x02\n" +
+	"\aoutcome\x18\x06 \x01(\x0e2\x18.skein.v1.ReleaseOutcomeR\aoutcome\x12\x1c\n" +
+	"\tinterrupt\x18\a \x01(\bR\tinterrupt\"\xdc\x02\n" +
 	"\x15RecordReleaseResponse\x12 \n" +
 	"\vunsupported\x18\x01 \x01(\bR\vunsupported\x12\x17\n" +
 	"\aheld_by\x18\x02 \x01(\tR\x06heldBy\x12\x18\n" +
@@ -2861,7 +2915,10 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\fdata_warning\x18\x06 \x01(\tR\vdataWarning\x12\x1b\n" +
 	"\tdata_hint\x18\a \x01(\tR\bdataHint\x12#\n" +
 	"\rruns_releases\x18\b \x01(\bR\frunsReleases\x12\x1b\n" +
-	"\theld_hint\x18\t \x01(\tR\bheldHint\"3\n" +
+	"\theld_hint\x18\t \x01(\tR\bheldHint\x12\x12\n" +
+	"\x04base\x18\n" +
+	" \x01(\tR\x04base\x12$\n" +
+	"\rinterruptible\x18\v \x01(\bR\rinterruptible\"3\n" +
 	"\x13ListReleasesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xba\x01\n" +
 	"\x14ListReleasesResponse\x121\n" +
@@ -2945,7 +3002,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\tset_aside\x18\x02 \x01(\tR\bsetAside\x12&\n" +
 	"\x0fset_aside_until\x18\x03 \x01(\x03R\rsetAsideUntil\x12/\n" +
 	"\tworkloads\x18\x04 \x03(\v2\x11.skein.v1.AppliedR\tworkloads\x12\x18\n" +
-	"\awarning\x18\x05 \x01(\tR\awarning\"\x9c\x03\n" +
+	"\awarning\x18\x05 \x01(\tR\awarning\"\xb0\x03\n" +
 	"\x14SubmitReleaseRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
 	"\x05apply\x18\x02 \x01(\v2\x16.skein.v1.ApplyRequestR\x05apply\x12+\n" +
@@ -2958,7 +3015,8 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"new_claims\x18\b \x03(\tR\tnewClaims\x12+\n" +
 	"\x06commit\x18\t \x01(\v2\x13.skein.v1.GitCommitR\x06commit\x12,\n" +
 	"\x05trial\x18\n" +
-	" \x01(\v2\x16.skein.v1.TrialOptionsR\x05trial\"L\n" +
+	" \x01(\v2\x16.skein.v1.TrialOptionsR\x05trial\x12\x12\n" +
+	"\x04base\x18\v \x01(\tR\x04base\"L\n" +
 	"\fTrialOptions\x12\x1b\n" +
 	"\tsettle_ms\x18\x01 \x01(\x03R\bsettleMs\x12\x1f\n" +
 	"\vdeadline_ms\x18\x02 \x01(\x03R\n" +
@@ -2979,14 +3037,18 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\boptional\x18\x05 \x01(\bR\boptional\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\x06 \x01(\x03R\ttimeoutMs\x12!\n" +
-	"\ffrom_sidecar\x18\a \x01(\bR\vfromSidecar\"\xd1\x01\n" +
+	"\ffrom_sidecar\x18\a \x01(\bR\vfromSidecar\"\x91\x02\n" +
 	"\x15SubmitReleaseResponse\x12\x17\n" +
 	"\aheld_by\x18\x01 \x01(\tR\x06heldBy\x12\x1b\n" +
 	"\theld_hint\x18\x02 \x01(\tR\bheldHint\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12+\n" +
 	"\aapplied\x18\x04 \x03(\v2\x11.skein.v1.AppliedR\aapplied\x12\x1a\n" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\x12)\n" +
-	"\x04plan\x18\x06 \x01(\v2\x15.skein.v1.ReleasePlanR\x04plan\"\x8b\x03\n" +
+	"\x04plan\x18\x06 \x01(\v2\x15.skein.v1.ReleasePlanR\x04plan\x12\x1d\n" +
+	"\n" +
+	"base_moved\x18\a \x01(\bR\tbaseMoved\x12\x1f\n" +
+	"\vown_changes\x18\b \x01(\bR\n" +
+	"ownChanges\"\x8b\x03\n" +
 	"\vReleasePlan\x12-\n" +
 	"\x06images\x18\x01 \x03(\v2\x15.skein.v1.ImageChangeR\x06images\x12\x1e\n" +
 	"\n" +

@@ -155,8 +155,8 @@ type RolloutServiceClient interface {
 	WatchRelease(context.Context, *v1.WatchReleaseRequest) (RolloutServiceWatchReleaseClientStream, error)
 	// CancelRelease cancels the steps of a release that have not begun.
 	CancelRelease(context.Context, *v1.CancelReleaseRequest) (*v1.CancelReleaseResponse, error)
-	// RecordRelease holds a project for a client. It also records the releases of clients that apply the
-	// objects themselves. Repeating a request is safe.
+	// RecordRelease reserves a project for a client. It also records the releases of clients that apply
+	// the objects themselves. Repeating a request is safe.
 	RecordRelease(context.Context, *v1.RecordReleaseRequest) (*v1.RecordReleaseResponse, error)
 	// ListReleases lists the releases of a Compose project.
 	ListReleases(context.Context, *v1.ListReleasesRequest) (*v1.ListReleasesResponse, error)
@@ -232,8 +232,8 @@ type RolloutServiceHandler interface {
 	WatchRelease(context.Context, *v1.WatchReleaseRequest, RolloutServiceWatchReleaseServerStream) error
 	// CancelRelease cancels the steps of a release that have not begun.
 	CancelRelease(context.Context, *v1.CancelReleaseRequest) (*v1.CancelReleaseResponse, error)
-	// RecordRelease holds a project for a client. It also records the releases of clients that apply the
-	// objects themselves. Repeating a request is safe.
+	// RecordRelease reserves a project for a client. It also records the releases of clients that apply
+	// the objects themselves. Repeating a request is safe.
 	RecordRelease(context.Context, *v1.RecordReleaseRequest) (*v1.RecordReleaseResponse, error)
 	// ListReleases lists the releases of a Compose project.
 	ListReleases(context.Context, *v1.ListReleasesRequest) (*v1.ListReleasesResponse, error)
