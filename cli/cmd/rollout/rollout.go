@@ -111,10 +111,13 @@ skein rollout undo deploy/web --to-revision 2`,
 				Action:      changeRollout(s, skeinv1.RolloutChange_ROLLOUT_CHANGE_PROMOTE),
 			},
 			{
-				Name: "abort", ArgsUsage: "deploy/NAME", Usage: "abort an active or pending rollout, restore the last healthy revision and wait",
-				UsageText: "skein rollout abort deploy/web",
-				Flags:     cmdutil.WaitFlags(),
-				Action:    changeRollout(s, skeinv1.RolloutChange_ROLLOUT_CHANGE_ABORT),
+				Name: "abort", ArgsUsage: "[deploy/NAME]", Usage: "abort a trial or a rollout, restore the earlier version and wait",
+				UsageText: `skein rollout abort             undo the trial of the project in this directory
+skein rollout abort deploy/web  return to the last healthy revision`,
+				Description: "Without a Deployment, this returns a Compose project to the code and data from before its running " +
+					"trial. During a trial, the project's services cannot be changed or aborted one by one.",
+				Flags:  append([]cli.Flag{projectFileFlag()}, cmdutil.WaitFlags()...),
+				Action: s.Action(abort),
 			},
 		},
 	}

@@ -71,16 +71,7 @@ func explainNoRuns(err error) error {
 }
 
 func printProjectStatus(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := cluster.WatchRelease(ctx, &skeinv1.WatchReleaseRequest{Namespace: cluster.Namespace})
-	if err != nil {
-		return explainNoRuns(err)
-	}
-
-	progress, err := stream.Receive()
-	cancel()
-	_ = stream.Close() // Receive has reported any error
+	progress, err := releasewatch.Current(ctx, cluster)
 	if err != nil {
 		return explainNoRuns(err)
 	}
