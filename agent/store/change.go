@@ -158,7 +158,8 @@ const maxAttempts = 10
 //  3. The kind's rules call the mutating webhooks, the admission policies and the validating webhooks.
 //  4. commit runs the steps that depend on the writer or on other objects, and records who owns
 //     each field.
-//  5. commit checks the quotas and commits one transaction, unless the request is a dry run.
+//  5. commit checks the quotas and the projects' operations, and commits one transaction, unless the
+//     request is a dry run.
 //
 // Stages 1 to 3 hold no lock, so they can wait for a webhook. After a conflict, run starts again at
 // stage 1. The table exemptions lists the rules that some writers skip.

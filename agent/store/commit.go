@@ -71,6 +71,9 @@ func (s *Store) commit(ctx context.Context, set *changeSet) (done bool, err erro
 	if err != nil {
 		return false, err
 	}
+	if err := s.checkOperations(set); err != nil {
+		return false, err
+	}
 	index := s.state().Index()
 	stores := len(ops) > 0 && !set.DryRun && !set.trial
 	if stores {

@@ -21,6 +21,7 @@ const (
 	NoNamespace      Reason = "NamespaceNotFound" // the namespace of a new object does not exist
 	AlreadyExists    Reason = "AlreadyExists"
 	Conflict         Reason = "Conflict"           // concurrent modification
+	Busy             Reason = "Busy"               // a project's operation must end first
 	Refused          Reason = "PreconditionFailed" // not allowed in the current state
 	Forbidden        Reason = "Forbidden"
 	Exhausted        Reason = "Exhausted" // no address or port is free

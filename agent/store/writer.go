@@ -64,6 +64,7 @@ const (
 	rulePolicies                    // checks that a saved object may predate, such as LimitRanges
 	ruleActivation                  // only the store decides whether a binding, a policy or a Pod Security label is active
 	ruleCapacity                    // the limit on the size of the state
+	ruleOperations                  // no write interferes with the operation of a project
 )
 
 // exemptions lists the rules that each Source skips. The webhook reference lists them for users.
@@ -72,7 +73,7 @@ var exemptions = map[Source]rule{
 	FromRestore:    ruleWebhooks | ruleMutations | rulePolicies | ruleActivation | ruleCapacity,
 	FromActivation: ruleActivation,
 	FromShutdown:   ruleWebhooks | ruleCapacity, // the host does not wait
-	FromCluster:    ruleWebhooks | ruleCapacity,
+	FromCluster:    ruleWebhooks | ruleCapacity | ruleOperations,
 	fromPrecheck:   ruleWebhooks, // the request has already failed
 }
 

@@ -80,6 +80,7 @@ var reasonCodes = map[store.Reason]struct {
 	store.NoNamespace:      {connect.CodeNotFound, ExitUsage},
 	store.AlreadyExists:    {connect.CodeAlreadyExists, ExitFailed},
 	store.Conflict:         {connect.CodeAborted, ExitFailed},
+	store.Busy:             {connect.CodeFailedPrecondition, ExitFailed}, // clients repeat an aborted request at once
 	store.Refused:          {connect.CodeFailedPrecondition, ExitFailed},
 	store.Forbidden:        {connect.CodePermissionDenied, ExitDenied},
 	store.TooLarge:         {connect.CodeInvalidArgument, ExitUsage},

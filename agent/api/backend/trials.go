@@ -9,8 +9,8 @@ import (
 	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -21,16 +21,16 @@ const (
 )
 
 // TrialRefusal returns the error for a request that a trial prevents.
-func TrialRefusal(t *trialwait.Trial) error {
+func TrialRefusal(t *projectop.Operation) error {
 	return Errorf(connect.CodeFailedPrecondition, ExitFailed, t.Hint(), "%s", t.Reason())
 }
 
 // CheckOpen refuses access to a Pod of a closed project, because its effects may be undone.
 func (s *Server) CheckOpen(pod *corev1.Pod) error {
-	if !trialwait.IsMember(pod) {
+	if !projectop.IsMember(pod) {
 		return nil
 	}
-	if t := trialwait.Enclosing(s.Cfg.Consensus.Store(), pod); t != nil {
+	if t := projectop.Enclosing(s.Cfg.Consensus.Store(), pod); t != nil {
 		return TrialRefusal(t)
 	}
 	return nil
@@ -38,7 +38,7 @@ func (s *Server) CheckOpen(pod *corev1.Pod) error {
 
 // AwaitTrial waits until blocker returns nil, and refuses to wait for a stuck trial. It passes the
 // reason for a wait to notify, which may be nil.
-func (s *Server) AwaitTrial(ctx context.Context, blocker func() *trialwait.Trial, notify func(string) error) error {
+func (s *Server) AwaitTrial(ctx context.Context, blocker func() *projectop.Operation, notify func(string) error) error {
 	watch := s.watchTrials()
 	defer watch.Close()
 
@@ -85,8 +85,8 @@ func (w *DataWork) concerns(hasClaim func(string) bool) bool {
 }
 
 // trials returns the active trials that the work would touch.
-func (w *DataWork) trials(store *state.Store) []*trialwait.Trial {
-	return slices.DeleteFunc(trialwait.In(store, w.Namespace), func(t *trialwait.Trial) bool { return !w.concerns(t.HasClaim) })
+func (w *DataWork) trials(store *state.Store) []*projectop.Operation {
+	return slices.DeleteFunc(projectop.Trials(store, w.Namespace), func(t *projectop.Operation) bool { return !w.concerns(t.HasClaim) })
 }
 
 // workList holds the DataWork that is in progress on this node.
@@ -97,7 +97,7 @@ type workList struct {
 
 // add lists w and returns the stuck trials that it overlaps, or returns a trial that it must wait for.
 // A trial is stored before it reads the list, so one of the two always sees the other.
-func (l *workList) add(store *state.Store, w *DataWork) (stuck []string, blocker *trialwait.Trial) {
+func (l *workList) add(store *state.Store, w *DataWork) (stuck []string, blocker *projectop.Operation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -141,7 +141,7 @@ func (s *Server) BeginDataWork(ctx context.Context, w DataWork) (_ context.Conte
 	}
 
 	var stuck []string
-	err := s.AwaitTrial(ctx, func() (blocker *trialwait.Trial) {
+	err := s.AwaitTrial(ctx, func() (blocker *projectop.Operation) {
 		stuck, blocker = s.work.add(s.Cfg.Consensus.Store(), &w)
 		return blocker
 	}, nil)
@@ -150,7 +150,7 @@ func (s *Server) BeginDataWork(ctx context.Context, w DataWork) (_ context.Conte
 	}
 
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, workKey{}, true))
-	interrupted := make(chan *trialwait.Trial, 1)
+	interrupted := make(chan *projectop.Operation, 1)
 	go func() {
 		defer cancel()
 		interrupted <- s.awaitClosure(ctx, &w, stuck)
@@ -169,7 +169,7 @@ func (s *Server) BeginDataWork(ctx context.Context, w DataWork) (_ context.Conte
 
 // awaitClosure returns a trial that closes its project despite w, or nil once ctx is done. That happens
 // if another node is the leader. It ignores the projects in except.
-func (s *Server) awaitClosure(ctx context.Context, w *DataWork, except []string) *trialwait.Trial {
+func (s *Server) awaitClosure(ctx context.Context, w *DataWork, except []string) *projectop.Operation {
 	watch := s.watchTrials()
 	defer watch.Close()
 

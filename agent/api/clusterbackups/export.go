@@ -14,7 +14,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/trialwait"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/internal/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -48,7 +48,7 @@ func (s *Server) export(ctx context.Context, namespace string, data dataExport, 
 	if !s.IsVoter() {
 		return refuse("try again, or connect to a voter with --server", "node %s is not a voter, so it stores only some of the cluster's objects", s.Cfg.Name)
 	}
-	trials := trialwait.In(s.Cfg.Consensus.Store(), namespace) // before the objects, which change when one ends
+	trials := projectop.Trials(s.Cfg.Consensus.Store(), namespace) // before the objects, which change when one ends
 	inv, err := s.takeInventory(ctx, namespace)
 	if err != nil {
 		return err

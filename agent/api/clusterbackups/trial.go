@@ -6,13 +6,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/trialwait"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // withhold removes the namespace of a stuck trial from a backup, because its objects and data may still
 // be undone. It lists the claims as missing, so that retention keeps the last backup that has them.
-func (inv *inventory) withhold(t *trialwait.Trial) {
+func (inv *inventory) withhold(t *projectop.Operation) {
 	missing := &skeinv1.ExportMissing{Namespace: t.Project, Reason: t.Reason(), Hint: t.Hint()}
 	for _, claim := range inv.claims {
 		if claim.Namespace == t.Project {

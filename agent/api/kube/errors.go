@@ -144,7 +144,7 @@ func (a subject) refusal(e *store.Error) *apierrors.StatusError {
 			return a.invalid([]metav1.StatusCause{invalidField(e.Field, text)})
 		}
 		return apierrors.NewAlreadyExists(a.resource, a.name)
-	case store.Conflict:
+	case store.Conflict, store.Busy:
 		return apierrors.NewConflict(a.resource, a.name, errors.New(text))
 	case store.MethodNotAllowed:
 		return newStatus(http.StatusMethodNotAllowed, metav1.StatusReasonMethodNotAllowed, text)

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/trialwait"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/consensus"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -67,7 +67,7 @@ func (s *Server) observe(ctx context.Context, op *cluster.Operation, req *skeinv
 	if o.Voters%2 == 0 || o.Voters < 3 && eligible >= 3 {
 		o.Quorum = "the set of voters is changing"
 	}
-	if t := trialwait.Running(s.Cfg.Consensus.Store(), ""); t != nil {
+	if t := projectop.RunningTrial(s.Cfg.Consensus.Store(), ""); t != nil {
 		o.Trial = t.Reason()
 	}
 	if o.Degraded, err = s.degradedWorkloads(); err != nil || op == nil || op.Spec.Type == cluster.OperationUpgrade {
@@ -146,7 +146,7 @@ func (s *Server) degradedWorkloads() (map[string]maintenance.Readiness, error) {
 					r.Ready++
 				}
 			}
-			if r.Ready < r.Desired && trialwait.Enclosing(s.Cfg.Consensus.Store(), obj) == nil {
+			if r.Ready < r.Desired && projectop.Enclosing(s.Cfg.Consensus.Store(), obj) == nil {
 				out[fmt.Sprintf("%s %s/%s", k.Singular, row.Key.Namespace, row.Key.Name)] = r
 			}
 		}

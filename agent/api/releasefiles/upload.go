@@ -10,8 +10,10 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/volume/fileversions"
+	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/fileindex"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	rpc "github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -109,6 +111,11 @@ func (h *clientHandler) WriteFiles(ctx context.Context, req *skeinv1.WriteFilesR
 	}
 
 	namespace := backend.NamespaceOrDefault(req.GetNamespace())
+	claim := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: req.GetClaim()}
+	if err := h.Store.CheckOperation(claim); err != nil {
+		return nil, err
+	}
+
 	result, err := h.Write(ctx, release.FileWrite{Namespace: namespace, Claim: req.GetClaim(), From: req.GetFrom(), To: req.GetTo()})
 	return &skeinv1.WriteFilesResponse{Written: int32(result.Written), Conflict: result.Conflict}, err
 }

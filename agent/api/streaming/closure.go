@@ -6,7 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/trialwait"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -30,5 +30,5 @@ func (s *Server) awaitOpen(ctx context.Context, ref *skeinv1.ObjectRef, notify f
 	if err != nil {
 		return err
 	}
-	return s.AwaitTrial(ctx, func() *trialwait.Trial { return trialwait.Enclosing(s.Cfg.Consensus.Store(), meta) }, notify)
+	return s.AwaitTrial(ctx, func() *projectop.Operation { return projectop.Enclosing(s.Cfg.Consensus.Store(), meta) }, notify)
 }

@@ -115,3 +115,20 @@ func TestExecInServiceWaitsForTrial(t *testing.T) {
 		t.Errorf("got %v, %v after the trial, want the command's output", m, err)
 	}
 }
+
+func TestWritesDuringTrialGetConflict(t *testing.T) {
+	w := closedProject(t)
+	const hint = "skein rollout abort -n default"
+	w.Kube("").Do(http.MethodDelete, "/api/v1/namespaces/default/services/web", "").Want(http.StatusConflict, hint)
+
+	const status = `{"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"}, "spec": {"ports": [{"port": 80}]},
+		"status": {"conditions": [{"type": "Ready", "status": "True", "reason": "Edited", "lastTransitionTime": "2026-01-01T00:00:00Z"}]}}`
+	w.Kube("").Do(http.MethodPut, "/api/v1/namespaces/default/services/web/status", status).Want(http.StatusConflict, hint)
+
+	w.Put(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "data", UID: "data"}})
+	files := skeinv1connect.NewReleaseFileServiceClient(w.Dial(w.Server.SocketHandler(), ""))
+	_, err := files.WriteFiles(t.Context(), &skeinv1.WriteFilesRequest{Claim: "data"})
+	if !strings.Contains(fmt.Sprint(err), "is in the trial of a release") {
+		t.Errorf("a write of local files returned %v, want a refusal because of the trial", err)
+	}
+}

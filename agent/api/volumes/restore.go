@@ -16,8 +16,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/agent/store"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -75,7 +75,7 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 		return nil, err
 	}
 	for _, src := range plan.sources {
-		if t := trialwait.OfClaim(s.Cfg.Consensus.Store(), restore.Namespace, src.claim); t != nil && t.Closed && !t.Stuck {
+		if t := projectop.TrialOfClaim(s.Cfg.Consensus.Store(), restore.Namespace, src.claim); t != nil && t.Closed && !t.Stuck {
 			return nil, backend.TrialRefusal(t) // the backup's group differs from the present one
 		}
 		restore.Volumes = append(restore.Volumes, store.RestoredVolume{Claim: src.claim, ID: "pvc-" + s.Cfg.UID()})

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/object/trialwait"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -21,8 +21,8 @@ func (s *Server) workOn(name, namespace, claim string) backend.DataWork {
 
 // awaitTrial waits for the trial of a claim, unless that is stuck. The leader decides about the request.
 func (s *Server) awaitTrial(ctx context.Context, claim state.Key, send func(*skeinv1.AwaitResponse) error) error {
-	blocker := func() *trialwait.Trial {
-		if t := trialwait.OfClaim(s.Cfg.Consensus.Store(), claim.Namespace, claim.Name); t != nil && !t.Stuck {
+	blocker := func() *projectop.Operation {
+		if t := projectop.TrialOfClaim(s.Cfg.Consensus.Store(), claim.Namespace, claim.Name); t.Running() {
 			return t
 		}
 		return nil

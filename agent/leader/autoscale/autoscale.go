@@ -22,7 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/crd"
-	"github.com/skein-dev/skein/agent/object/trialwait"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -216,7 +216,7 @@ func (c *Controller) scale(ctx context.Context, evals []*evaluation, nodeErrs ma
 		}
 	}
 	for _, e := range evals {
-		if e.target.err == nil && trialwait.Includes(c.Store, e.target.object) {
+		if e.target.err == nil && projectop.OnTrial(c.Store, e.target.object) {
 			e.scaler = Scaler{} // the load of a closed project must not count afterwards
 			continue
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -314,7 +314,7 @@ func (c *Controller) load(key state.Key, others []*logv1.Op) (*plan, error) {
 		return nil, err
 	}
 	p := &plan{cron: cron, version: row.Version, uid: c.UID, env: c, others: others, leaderAge: time.Since(c.start)}
-	p.onHold = trialwait.Enclosing(c.Store, cron) != nil
+	p.onHold = projectop.Enclosing(c.Store, cron) != nil
 	c.Cache.Lock()
 	p.now = c.readClock()
 	p.opened = c.opened[key]

@@ -12,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -301,7 +301,7 @@ func (p *planner) obstacle(pod *cache.Pod) workload.Obstacle {
 
 // replacementObstacle is like obstacle, but ignores the Pod's claims.
 func (p *planner) replacementObstacle(pod *cache.Pod) workload.Obstacle {
-	if t := trialwait.Of(p.Store, pod.Key.Namespace); t != nil && pod.Labels[release.LabelProject] == t.Project {
+	if t := projectop.TrialOf(p.Store, pod.Key.Namespace); t != nil && pod.Labels[release.LabelProject] == t.Project {
 		return workload.Obstacle{Reason: t.Reason()}
 	}
 	if len(pod.Shape.Ports) > 0 {

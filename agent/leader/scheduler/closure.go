@@ -4,7 +4,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/trialwait"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -27,7 +27,7 @@ func (p *Scheduler) holdForTrial(cached *cache.Pod, request scheduling.Pod) sche
 		return request // bind does not place it either
 	}
 
-	if trial := trialwait.Excluding(p.Store, pod); trial != nil {
+	if trial := projectop.Excluding(p.Store, pod); trial != nil {
 		shape := *request.Shape
 		shape.Absent = trial.Reason()
 		shape.Awaits = true

@@ -27,8 +27,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/crd/builtin"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -185,7 +185,7 @@ func (c *Controller) load() (targets []*target, others []*autoscalingv2.Horizont
 		if t.Deployment, err = object.Decode[appsv1.Deployment](row); err != nil {
 			return nil, nil, err
 		}
-		t.onTrial = trialwait.Includes(c.Store, t.Deployment)
+		t.onTrial = projectop.OnTrial(c.Store, t.Deployment)
 		t.services = autoscaling.ServicesOf(t.Deployment, services[key.Namespace])
 		t.wakers = slices.DeleteFunc(slices.Clone(t.services), func(s *corev1.Service) bool {
 			return !autoscaling.CanWake(s, ingresses[key.Namespace]) && !routed()[object.KeyOf(s)]
@@ -250,7 +250,7 @@ func (c *Controller) releaseDeployments(ctx context.Context, targets []*target) 
 		case !autoscaling.Asleep(d): // its replica count was set some other way
 			delete(d.Annotations, autoscaling.AnnotationAsleep)
 			_, err = c.put(ctx, d)
-		case trialwait.Includes(c.Store, d):
+		case projectop.OnTrial(c.Store, d):
 			err = c.scale(ctx, d, 1, "its project is in the trial of a release")
 		case !wakeable[object.KeyOf(d)]:
 			err = c.scale(ctx, d, 1, "the Deployment is no longer eligible to sleep")

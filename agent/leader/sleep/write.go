@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/ownership"
-	"github.com/skein-dev/skein/agent/object/trialwait"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -41,7 +41,7 @@ func (c *Controller) putToSleep(ctx context.Context, targets []*target) error {
 	c.poll(ctx, targets, index)
 	var errs []error
 	for _, t := range targets {
-		if c.idle(t) && !trialwait.Includes(c.Store, t.Deployment) { // a trial may have begun during the poll
+		if c.idle(t) && !projectop.OnTrial(c.Store, t.Deployment) { // a trial may have begun during the poll
 			why := "no request or connection for " + kind.FormatDuration(autoscaling.IdleTimeout(t.hpa))
 			errs = append(errs, c.scale(ctx, t.Deployment, 0, why, checks(t.wakers)...))
 		}

@@ -22,7 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/trialwait"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -74,7 +74,7 @@ func (s *server) proxyService(w http.ResponseWriter, r *http.Request, req resour
 			return s.proxy(w, r, req, scheme, pod, target)
 		}
 	}
-	if t := trialwait.Enclosing(s.Cfg.Consensus.Store(), svc); t != nil {
+	if t := projectop.Enclosing(s.Cfg.Consensus.Store(), svc); t != nil {
 		return apierrors.NewServiceUnavailable(t.Reason())
 	}
 	return apierrors.NewServiceUnavailable(fmt.Sprintf("no endpoints available for service %q", req.Name))

@@ -12,8 +12,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -206,7 +206,7 @@ func (s *Scheduler) awaitsTrial(job *job) bool {
 		return false
 	}
 	for _, member := range job.group.Members {
-		if t := trialwait.OfClaim(s.term.Store, member.Claim.Namespace, member.Claim.Name); t != nil && !t.Stuck {
+		if t := projectop.TrialOfClaim(s.term.Store, member.Claim.Namespace, member.Claim.Name); t.Running() {
 			s.term.Events.Eventf(controller.AboutObject(member.Claim), corev1.EventTypeNormal, "BackupWaits", "the backup waits, because %s", t.Reason())
 			return true
 		}

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
@@ -44,7 +44,7 @@ func (p *pass) roomPolicy(v *volume) mirrorstate.RoomPolicy {
 		return policy
 	}
 
-	trial := trialwait.Of(p.term.Store, v.claimRef().Namespace)
+	trial := projectop.TrialOf(p.term.Store, v.claimRef().Namespace)
 	policy.Snapshots = map[string]mirrorstate.Priority{}
 	for _, snapshot := range mirror.Snapshots {
 		if snapshot.Phase == storage.SnapshotDeleted && len(snapshot.Nodes) == 0 {

@@ -9,8 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -152,7 +152,7 @@ func (p *pass) deleteSnapshot(v *volume, name string) (claims []string, err erro
 		return nil, refuseUnknownSnapshot(v, name)
 	}
 
-	if t := trialwait.Of(p.term.Store, v.claimRef().Namespace); t.Needs(*named) {
+	if t := projectop.TrialOf(p.term.Store, v.claimRef().Namespace); t.Needs(*named) {
 		return nil, refuse(t.Hint(), "%s, and needs snapshot %s", t.Reason(), name)
 	}
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
-	"github.com/skein-dev/skein/agent/object/trialwait"
 	"github.com/skein-dev/skein/agent/scheduling/ledger"
 	"github.com/skein-dev/skein/agent/store"
 )
@@ -95,9 +95,9 @@ func (c *Controller) isShortOfRoom(v *volume, node string, room int64) bool {
 }
 
 // trialOf returns the trial that may undo the writes to one of the volumes, or nil.
-func (p *pass) trialOf(volumes ...*volume) *trialwait.Trial {
+func (p *pass) trialOf(volumes ...*volume) *projectop.Operation {
 	for _, v := range volumes {
-		if t := trialwait.OfClaim(p.term.Store, v.claimRef().Namespace, v.claimRef().Name); t != nil {
+		if t := projectop.TrialOfClaim(p.term.Store, v.claimRef().Namespace, v.claimRef().Name); t != nil {
 			return t
 		}
 	}
@@ -106,7 +106,7 @@ func (p *pass) trialOf(volumes ...*volume) *trialwait.Trial {
 
 // checkNoTrial refuses a user's request during a trial. It may be the way out of a stuck one.
 func (p *pass) checkNoTrial(volumes ...*volume) error {
-	if t := p.trialOf(volumes...); t != nil && !t.Stuck {
+	if t := p.trialOf(volumes...); t.Running() {
 		return refuse(t.Hint(), "%s", t.Reason())
 	}
 	return nil

@@ -1,0 +1,58 @@
+package agenttest
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestTrialRefusesDirectWritesUntilItIsAborted(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		apply := b.tryHalfway(time.Hour)
+
+		var refusal string
+		for _, line := range []string{
+			"scale deploy/web --replicas 0",
+			"restart deploy/db",
+			"rollout pause deploy/web",
+			"label deploy/web app.kubernetes.io/part-of-",
+			"delete pods -l app=db",
+			"delete jobs --all",
+			"delete services --all",
+			"delete pvc/db",
+		} {
+			refusal = b.refused(exitFailed, strings.Fields(line)...)
+			b.expectText(refusal, "project blog is in the trial of a release", "rollout abort -n blog")
+		}
+
+		b.expectText(b.paste(refusal, "to undo it now"), "returned to release 1 with its data")
+		b.expectVersion("1")
+		b.expectPost()
+		b.manage("restart", "deploy/web")
+		b.expectExit(apply, exitRolledBack, "has canceled the release")
+	})
+}
+
+func TestAbortLeavesAnOrdinaryReleaseAlone(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		apply := b.releaseHalfway(blogMigration)
+		b.expectText(b.refused(exitFailed, "rollout", "abort"), "has no trial in progress")
+		b.expectExit(apply, 0)
+		b.expectVersion("2")
+	})
+}
+
+func TestStuckTrialAcceptsDirectWrites(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		b.loseSnapshotInTrial()
+		b.expectText(b.refused(exitFailed, "rollout", "abort"), "to open it")
+		b.manage("down")
+	})
+}
+
+func TestNamespaceCanBeDeletedDuringATrial(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		b.tryHalfway(time.Hour)
+		b.run(b.owner, "delete", "namespace", blogName)
+	})
+}
