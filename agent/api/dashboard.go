@@ -14,5 +14,7 @@ import (
 func (s *Server) newDashboard() http.Handler {
 	server := connect.NewServer(s.translated, authorized(s.Server))
 	s.registerClientServices(server)
-	return dashboard.New(dashboard.Config{Backend: s.Server, RPC: connect.NewClient(connectinprocess.New(server)), Risks: s.Neglect.Risks})
+	return dashboard.New(dashboard.Config{
+		Backend: s.Server, RPC: connect.NewClient(connectinprocess.New(server)), Risks: s.Neglect.Risks, UndoTarget: s.UndoTarget,
+	})
 }

@@ -53,7 +53,7 @@ func TestAwaitReportsRolloutOutcome(t *testing.T) {
 			},
 			want: &skeinv1.AwaitResponse{
 				ExitCode: 3, Summary: "3 of 3 ready", Error: "container web has ended twice",
-				Hint: hint + `; roll back with "skein rollout undo deploy/web"`,
+				Hint: hint + `; roll back with "skein rollout undo deploy/web --to-revision 1"`,
 			},
 			lines: []string{output, probe},
 		},

@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -37,9 +38,9 @@ func (a action) ID() string {
 }
 
 // applicationActions returns the actions that the caller may perform on an application.
-func (s *server) applicationActions(ctx context.Context, a *application) (out []action) {
+func (s *server) applicationActions(ctx context.Context, a *application) (out []action, _ error) {
 	if !s.Backend.Allowed(ctx, authz.OnKey("patch", a.Key)) {
-		return nil
+		return nil, nil
 	}
 	target := func(do string) string {
 		return link("action", "do", do, "ns", a.Namespace, "kind", a.Kind, "name", a.Name)
@@ -56,13 +57,19 @@ func (s *server) applicationActions(ctx context.Context, a *application) (out []
 			Effect: "Pods are added or removed until the number matches.", Replicas: kind.Itoa(kind.Deref(*scale(a.obj))),
 		})
 	}
-	if hasRevisions(a.Kind) && a.Revision > 1 && !s.inProject(ctx, a) { // a project returns as a whole
-		out = append(out, action{
-			Label: "Undo", Title: "Undo the last rollout of " + a.Name, Command: "skein rollout undo " + a.Ref(), URL: target("undo"),
-			Effect: "The previous healthy revision is rolled out again.", Disruptive: true,
-		})
+	if !hasRevisions(a.Kind) || s.inProject(ctx, a) { // a project returns as a whole
+		return out, nil
 	}
-	return out
+
+	earlier, err := s.UndoTarget(a.obj)
+	if err != nil || earlier == nil {
+		return out, err
+	}
+	number := strconv.FormatInt(earlier.Spec.Number, 10)
+	return append(out, action{
+		Label: "Undo", Title: "Undo the last rollout of " + a.Name, Command: "skein rollout undo " + a.Ref() + " --to-revision " + number,
+		URL: target("undo") + "&revision=" + number, Effect: "Revision " + number + " is rolled out again.", Disruptive: true,
+	}), nil
 }
 
 // nodeActions returns the actions that the caller may perform on a node.
@@ -144,10 +151,20 @@ func (s *server) perform(ctx context.Context, form url.Values, report func(line 
 	case do == "scale":
 		return s.scale(ctx, refOf(key), form)
 	case do == "undo":
-		resp, err := s.rollouts.ChangeRollout(ctx, &skeinv1.ChangeRolloutRequest{Object: refOf(key), Change: skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO})
-		return name + ": " + resp.GetMessage() + ".", err
+		return s.undoRollout(ctx, refOf(key), form)
 	}
 	return "", backend.BadRequest("a %s has no action %q", key.Kind, do)
+}
+
+// undoRollout returns a workload to the revision that the dialog has shown.
+func (s *server) undoRollout(ctx context.Context, ref *skeinv1.ObjectRef, form url.Values) (string, error) {
+	number, err := strconv.ParseInt(cmp.Or(form.Get("revision"), "0"), 10, 64)
+	if err != nil {
+		return "", backend.BadRequest("the revision must be a whole number")
+	}
+
+	resp, err := s.rollouts.ChangeRollout(ctx, &skeinv1.ChangeRolloutRequest{Object: ref, Change: skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO, ToRevision: number})
+	return ref.GetName() + ": " + resp.GetMessage() + ".", err
 }
 
 // scale sets a workload's replicas. If that causes warnings, the form must confirm the number.

@@ -83,7 +83,10 @@ func (s *server) applicationPage(ctx context.Context, v *view) (any, error) {
 	if s.inProject(ctx, d.application) {
 		d.Project = projectLink(key.Namespace)
 	}
-	d.Actions = s.applicationActions(ctx, d.application)
+	d.Actions, err = s.applicationActions(ctx, d.application)
+	if err != nil {
+		return nil, err
+	}
 	d.Tabs = s.tabs(ctx, d.application)
 	if requested := v.query.Get("tab"); slices.ContainsFunc(d.Tabs, func(t tab) bool { return t.Name == requested }) {
 		d.Tab = requested

@@ -24,6 +24,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/inflight"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -39,6 +40,8 @@ type Config struct {
 	RPC *connect.Client
 	// Risks describes, by namespace, the services that would stay down with their node.
 	Risks func(context.Context) (map[string]*skeinv1.CheckSurvivalResponse, error)
+	// UndoTarget returns the revision to which an undo would return a workload, or nil.
+	UndoTarget func(object.Object) (*object.Revision, error)
 }
 
 type server struct {

@@ -277,7 +277,7 @@ func failureHint(rollout *object.Rollout) string {
 	case apps.Progress(d).Reason == object.ReasonRolledBack:
 		return hint + `; retry with "skein restart ` + name + "\""
 	case rollout.LastGood() != nil:
-		return hint + `; roll back with "skein rollout undo ` + name + "\""
+		return fmt.Sprintf(`%s; roll back with "skein rollout undo %s --to-revision %d"`, hint, name, rollout.LastGood().Spec.Number)
 	}
 	return hint
 }

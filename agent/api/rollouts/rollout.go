@@ -197,30 +197,22 @@ func setPaused(d *appsv1.Deployment, want bool, message string) string {
 	return message
 }
 
-// undo reverts the template to an earlier revision. After an automatic rollback, the default target
-// is the revision that is already running, so the spec again matches the Pods.
+// undo reverts the template to the revision with a number, or to the default target if number is 0.
 func (r *handler) undo(rollout *object.Rollout, number int64) (string, error) {
-	current := rollout.Current()
-	rolledBack := rollout.RollbackTarget != nil && rollout.RollbackTarget.By == object.ByRollback
-	target := rollout.LastGood()
-	if active := running(rollout); !rolledBack && isComplete(rollout.Deployment, active) && !r.isDesired(rollout, active) {
-		target = active // the requested change has not started yet
-	}
-	switch {
-	case number != 0:
+	target := r.deploymentUndoTarget(rollout)
+	if number != 0 {
 		var err error
 		if target, err = revisionByNumber(rollout, number); err != nil {
 			return "", err
 		}
-	case rolledBack:
-		target = current
 	}
+
 	name := rollout.Deployment.Name
 	if target == nil {
 		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, HistoryHint(rollout),
 			"deployment %q has no earlier successful revision; nothing was changed", name)
 	}
-	if target == current && !rolledBack && r.DesiredHash(rollout.Deployment) == target.Hash() {
+	if target == rollout.Current() && !isRolledBack(rollout) && r.DesiredHash(rollout.Deployment) == target.Hash() {
 		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, HistoryHint(rollout),
 			"revision %d of deployment %q is already running; nothing was changed", target.Spec.Number, name)
 	}
@@ -237,9 +229,9 @@ func (r *handler) abort(rollout *object.Rollout) (string, error) {
 	d := rollout.Deployment
 	active := running(rollout)
 	complete := isComplete(d, active)
-	rolledBack := rollout.RollbackTarget != nil && rollout.RollbackTarget.By == object.ByRollback
+	rolledBack := isRolledBack(rollout)
 	if apps.Progress(d).Reason == object.ReasonComplete || active == nil || complete && !rolledBack && r.isDesired(rollout, active) {
-		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `to revert a finished rollout, run "skein rollout undo deploy/`+d.Name+backend.NamespaceFlag(d.Namespace)+"\"",
+		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, r.revertHint(rollout),
 			"deployment %q has no rollout in progress; nothing was changed", d.Name)
 	}
 	if complete || rolledBack {
@@ -256,7 +248,7 @@ func (r *handler) abort(rollout *object.Rollout) (string, error) {
 
 // running returns the revision that the leader creates Pods from, or nil if there is none yet.
 func running(rollout *object.Rollout) *object.Revision {
-	if target := rollout.RollbackTarget; target != nil && target.By == object.ByRollback || len(rollout.Revisions) == 0 {
+	if isRolledBack(rollout) || len(rollout.Revisions) == 0 {
 		return rollout.Current()
 	}
 	return rollout.Revisions[0]
@@ -271,8 +263,8 @@ func isComplete(d *appsv1.Deployment, rev *object.Revision) bool {
 // isDesired reports whether rev matches the Deployment's template and its current ConfigMaps and
 // Secrets. If a ConfigMap or Secret is missing, only the template is compared, because the revision
 // keeps its own copy of the missing object.
-func (r *handler) isDesired(rollout *object.Rollout, rev *object.Revision) bool {
-	desired := r.desired(rollout.Deployment)
+func (s *Server) isDesired(rollout *object.Rollout, rev *object.Revision) bool {
+	desired := s.desired(rollout.Deployment)
 	if target := rollout.RollbackTarget; target != nil && target.Wanted == desired.Hash {
 		return target.Revision == rev.Name
 	}

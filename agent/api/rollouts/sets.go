@@ -113,13 +113,11 @@ func (s *Server) undoSet(set object.Object, req *skeinv1.ChangeRolloutRequest) (
 	if err != nil {
 		return "", err
 	}
-	for i, rev := range revisions {
-		if i > 0 && (rev.Spec.Number == req.GetToRevision() || req.GetToRevision() == 0 && rev.Status.Healthy != nil) {
-			*apps.RevisedTemplate(set) = *rev.Spec.Template.DeepCopy()
-			object.SetCause(set, rev.Annotations[object.AnnotationCause])
-			set.SetGeneration(set.GetGeneration() + 1)
-			return fmt.Sprintf("back to revision %d", rev.Spec.Number), nil
-		}
+	if rev := setUndoTarget(revisions, req.GetToRevision()); rev != nil {
+		*apps.RevisedTemplate(set) = *rev.Spec.Template.DeepCopy()
+		object.SetCause(set, rev.Annotations[object.AnnotationCause])
+		set.SetGeneration(set.GetGeneration() + 1)
+		return fmt.Sprintf("back to revision %d", rev.Spec.Number), nil
 	}
 	return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `list the revisions with "skein rollout history `+kind.Short+"/"+set.GetName()+backend.NamespaceFlag(set.GetNamespace())+"\"",
 		"%s %q has no matching earlier revision; nothing was changed", kind.Singular, set.GetName())
