@@ -20,12 +20,13 @@ func restoreProblems(k *object.Kind, obj object.Object) []Problem {
 	flag := backend.ExplicitNamespaceFlag(obj.GetNamespace())
 	text := fmt.Sprintf("%s %s/%s is ", k.Singular, obj.GetNamespace(), obj.GetName())
 	switch {
-	case replicas > 0:
-		text += fmt.Sprintf(`scaled to zero until a restore has finished; %s, or abandon it with "skein scale %s --replicas %d%s"`, repeat, name, replicas, flag)
+	case replicas > 0: // the Pods cannot start while their claims are held, so the command must not wait
+		text += fmt.Sprintf(`scaled to zero until a restore has finished; %s, or abandon it with "skein scale %s --replicas %d%s --no-wait"`, repeat, name, replicas, flag)
 	case k.Name == object.KindPersistentVolumeClaim:
 		text += fmt.Sprintf(`being restored from backup %.40s, and its Pods cannot start; %s, or abandon it with "skein annotate %s %s-%s"`, id, repeat, name, backup.AnnotationRestoring, flag)
 	default:
 		return nil
 	}
+	text += ", which does not bring back any data that the restore has already replaced"
 	return []Problem{objectProblem(object.KeyOf(obj), "restore", text)}
 }

@@ -48,8 +48,14 @@ func (dg *Diagnoser) addTrial(o *Overview, h *release.History) {
 	o.add(p)
 }
 
-// wayToOpen returns the commands with which a user ends a trial that does not end by itself.
+// wayToOpen returns the commands with which a user ends a trial that does not end by itself. A trial
+// that is only late admits no other release, so an undo would run after the project has opened.
 func (dg *Diagnoser) wayToOpen(h *release.History) (command, advice string) {
+	if !h.Trial.IsStuck() {
+		command = h.Command("status", "-w")
+		return command, `the trial continues; to follow it, run "` + command + `"`
+	}
+
 	command, withData := dg.undoOfTrial(h)
 	effect := "the earlier code on the data as it is now"
 	if withData {

@@ -80,7 +80,8 @@ func TestPlannedPauseIsNoProblem(t *testing.T) {
 func TestClosedProjectIsProblem(t *testing.T) {
 	t.Parallel()
 	for remedy, change := range map[string]func(*release.History){
-		"skein rollout undo --data --to-revision 1 -n default": func(h *release.History) { h.Trial.Paused = time.Now().Add(-time.Hour) },
+		"skein rollout undo --data --to-revision 1 -n default": func(h *release.History) { h.Trial.Stuck = "the cluster was recovered meanwhile" },
+		"skein rollout status -w -n default":                   func(h *release.History) { h.Trial.Paused = time.Now().Add(-time.Hour) },
 		"skein rollout undo --to-revision 1 -n default": func(h *release.History) {
 			h.Trial.Stuck = "the snapshot was lost"
 			h.Releases[0].Data = nil
@@ -96,7 +97,10 @@ func TestClosedProjectIsProblem(t *testing.T) {
 			if !closed.Final || closed.Remedy != remedy {
 				t.Errorf("the cause of the outage is %+v, want a final problem with the remedy %q", closed, remedy)
 			}
-			wantPhrases(t, closed.Summary, "closed", `"skein apply -p `+h.Namespace+`" in the project's directory`, remedy, h.Trial.Stuck)
+			wantPhrases(t, closed.Summary, "closed", remedy, h.Trial.Stuck)
+			if h.Trial.IsStuck() {
+				wantPhrases(t, closed.Summary, `"skein apply -p `+h.Namespace+`" in the project's directory`)
+			}
 		})
 	}
 }
