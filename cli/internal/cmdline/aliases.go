@@ -87,7 +87,7 @@ var advice = map[string]string{
 	"skein compose":                   composeHint,
 	"skein drain --grace-period":      gracePeriodHint,
 	"skein node drain --grace-period": gracePeriodHint,
-	"skein compose down":              `run "skein down" to delete a Compose project`,
+	"skein compose down":              `run "skein down" to delete a Compose project; repeat any -f flags`,
 	"skein install":                   `to install a Helm chart: "helm template NAME CHART | skein apply -f -"`,
 	"skein kustomize":                 `to apply a Kustomize directory, run "kubectl kustomize DIR | skein apply -f -", or "kustomize build DIR | skein apply -f -"`,
 	"skein network":                   `all Pods share one network, and NetworkPolicies restrict access; run "skein get netpol -A" to list the policies`,

@@ -204,6 +204,7 @@ func (p *parser) unknownCommand(arg string, commands []*cli.Command) error {
 	} else if other := suggestCommand(p.inv.Name(), arg, next, findNested(p.inv.Name(), arg, commands), textutil.Nearest(arg, names)); other != "" {
 		hint = "did you mean \"" + other + "\"?"
 	}
+	hint = p.withTarget(hint)
 	if len(p.inv.Path) == 0 {
 		return clierr.Usage(hint, "unknown command %q", arg)
 	}
@@ -271,10 +272,10 @@ func (p *parser) find(typed, name string) (cli.Flag, error) {
 		hint = `did you mean "--passphrase-file"?`
 	}
 	if other := aliases[p.inv.Name()+" "+typed]; other != "" {
-		hint = "did you mean \"" + other + "\"?"
+		hint = p.withTarget("did you mean \"" + other + "\"?")
 	}
 	if text := cmp.Or(advice[p.inv.Name()+" "+typed], advice[typed]); text != "" {
-		hint = text
+		hint = p.withTarget(text)
 	}
 	command := len(p.inv.Args) > 1 && FlagsFirst(p.all) // the flag may belong to the container's command
 	if _, docker := dockerFlags[name]; (docker || command) && p.inv.Name() == "skein run" {

@@ -42,7 +42,7 @@ var unqualifiedCommands = []string{"completion", "convert", "ctx", "help", "toke
 // quotedCommands matches the start of a quoted command in a message. bareCommands matches the start
 // of an unquoted command in a hint.
 var (
-	quotedCommands = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`("|&& |\| )skein (-n|[a-z][a-z-]*)`) })
+	quotedCommands = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`("|&& |\| )skein (-[np]|[a-z][a-z-]*)`) })
 	bareCommands   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(^|: |, or |&& )skein (-n|[a-z][a-z-]*)`) })
 )
 
