@@ -176,7 +176,7 @@ func rolloutStatus(s *cmdutil.Session, c *cli.Context) error {
 	s.WarnStale(resp.GetAgeMs(), "")
 	fmt.Fprintf(s.Text(), "%s: %s\n", textutil.Sanitize(resource.FormatRef(ref)), textutil.Sanitize(resp.GetText()))
 	if object, _, err := resource.Read(c.Context, cluster, ref); err == nil && !rolledOut(object) && progressReason(object) != "NewRevisionAvailable" && !c.IsSet("watch") {
-		fmt.Fprintln(s.Stderr, "hint: "+textutil.Sanitize(s.Qualify(rolloutHint(object, resource.FormatRef(ref)))))
+		fmt.Fprintln(s.Stderr, "hint: "+textutil.Sanitize(s.QualifyHint(rolloutHint(object, resource.FormatRef(ref)))))
 	}
 	return nil
 }
@@ -260,6 +260,9 @@ func rolledOut(object map[string]any) bool {
 		want, updated, available = intField("status", "desiredNumberScheduled"), intField("status", "updatedNumberScheduled"), intField("status", "numberAvailable")
 	case output.Field(object, "spec", "replicas") != nil:
 		want = intField("spec", "replicas")
+	}
+	if intField("status", "replicas") > updated { // old Pods count as available too
+		return false
 	}
 	return updated >= want && available >= want && intField("status", "observedGeneration") >= intField("metadata", "generation") &&
 		output.Field(object, "metadata", "annotations", runsInstead) == nil

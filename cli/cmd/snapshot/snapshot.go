@@ -297,7 +297,7 @@ func printRestored(s *cmdutil.Session, response *skeinv1.RestoreSnapshotResponse
 	}
 	for _, a := range response.GetApplied() {
 		if a.GetAction() != "unchanged" {
-			fmt.Fprintf(s.Text(), "%s %s%s\n", resource.DisplayName(a.GetObject()), textutil.Sanitize(a.GetAction()), suffix)
+			fmt.Fprintf(s.Text(), "%s %s%s\n", resource.DisplayName(a.GetObject()), textutil.Sanitize(s.Qualify(a.GetAction())), suffix)
 		}
 	}
 	for _, ref := range response.GetKept() {

@@ -119,7 +119,7 @@ func (p *Preview) buildRequest(project *compose.Manifest) error {
 	}
 	if p.opt.Preview.TTLSet && ttl < time.Second {
 		// The hint does not name the project, which is production if the command lacks -p.
-		return clierr.Usage(`to delete a preview and its data now, run "skein delete namespace PREVIEW"`, "--ttl must be at least 1s")
+		return clierr.Usage(`to delete a preview now, run "skein delete namespace PREVIEW"`, "--ttl must be at least 1s")
 	}
 
 	p.request = &skeinv1.SetProjectCopyRequest{Project: project.Project, TtlMs: ttl.Milliseconds(), Images: project.OwnImages}
