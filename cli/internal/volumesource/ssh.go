@@ -130,7 +130,7 @@ func (r *remote) exitError(code int, sudo bool) error {
 	case code == exitNoDir:
 		return clierr.Failed("check the path; if only root can read it, "+hintRoot, "cannot open the directory %q on %s", r.path, r.host)
 	case code == exitNoTools:
-		return clierr.Failed(`pipe in an archive instead: ssh HOST tar -c -C DIRECTORY . | skein volume import CLAIM -`, "%s lacks the Linux versions of tar, find, stat or cksum", r.host)
+		return clierr.Failed(`pipe in an archive instead: ssh HOST tar -c -f - -C DIRECTORY . | skein volume import CLAIM -`, "%s lacks the Linux versions of tar, find, stat or cksum", r.host)
 	case code == exitUnreadable:
 		return clierr.Failed(hintRoot, "some files in %q on %s could not be read", r.path, r.host)
 	case code == exitChanged:
