@@ -140,6 +140,9 @@ func (dg *Diagnoser) quarantineNotes() (out []string, err error) {
 			if storage.QuarantinedOn(quarantined, entry.Node) != entry || entry.Converted() {
 				continue // only the newest entry on each node is accessible, and a conversion loses nothing
 			}
+			if backend.FailsOverTo(v, entry.Node, entry.Name) {
+				continue
+			}
 			out = append(out, fmt.Sprintf("persistentvolumeclaim %s/%s failed over to a replica, and %s: save that data with \"skein "+
 				"volume backup %s FILE -n %s --remains %s\" or permanently delete it with \"skein volume rm %s -n %s --remains %s\"",
 				claim.Namespace, claim.Name, entry.Text(), claim.Name, claim.Namespace, entry.Node, claim.Name, claim.Namespace, entry.Node))

@@ -18,7 +18,7 @@ func (p *storageHandler) RemoveRemains(ctx context.Context, req *skeinv1.RemoveR
 	if req.GetNode() == "" {
 		return nil, backend.BadRequest("no node specified")
 	}
-	src, _, err := p.source(backend.NamespaceOrDefault(req.GetNamespace()), req.GetClaim())
+	src, volume, err := p.sourceVolume(backend.NamespaceOrDefault(req.GetNamespace()), req.GetClaim())
 	if err != nil {
 		return nil, err
 	}
@@ -26,6 +26,11 @@ func (p *storageHandler) RemoveRemains(ctx context.Context, req *skeinv1.RemoveR
 	if err != nil {
 		return nil, err
 	}
+	if backend.FailsOverTo(volume, node, src.GetAside()) {
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "",
+			"persistentvolumeclaim %q has failed over to that data on node %s; nothing was changed", req.GetClaim(), node)
+	}
+
 	if node == p.Cfg.Name {
 		return &skeinv1.RemoveRemainsResponse{}, backupError(p.Cfg.Copies.RemoveQuarantined(ctx, src.GetVolume(), src.GetAside()))
 	}
