@@ -86,25 +86,11 @@ func mirrorsInSync(s *storage.VolumeState, now time.Time) (out []storage.VolumeR
 // ignores the data of deleted claims, and volumes that have a replica elsewhere.
 func (h nodeData) checkRemovable(node *corev1.Node) error {
 	onlyCopy := slices.Clone(h.onlyCopy)
-	hint := "copy the data elsewhere first, or discard it with --volumes"
-	switch {
-	case core.NodeStatus(node) == "Lost":
+	if core.NodeStatus(node) == "Lost" {
 		onlyCopy = slices.DeleteFunc(onlyCopy, claimDeleted)
-		hint = "start the node again if you can, or pass --volumes to discard the data permanently"
-		if i := slices.IndexFunc(onlyCopy, func(v *corev1.PersistentVolume) bool { return storage.OwnershipOf(v).Mirrored }); i >= 0 {
-			claim := onlyCopy[i].Spec.ClaimRef
-			hint += fmt.Sprintf(`; "skein volume failover %s -n %s" shows whether an older copy can be used`, claim.Name, claim.Namespace)
-		}
-	case orphanedReplica(onlyCopy, node.Name) != nil:
-		v := orphanedReplica(onlyCopy, node.Name)
-		hint = fmt.Sprintf("if node %s is powered off, fail over to this replica with \"skein volume failover %s "+
-			"-n %s --node-is-off\", which loses any writes that the replica lacks, and then move the volume; otherwise, pass --volumes to discard the data",
-			storage.VolumeNode(v), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
-	case !slices.ContainsFunc(onlyCopy, func(v *corev1.PersistentVolume) bool { return !claimDeleted(v) }):
-		hint = `recover what you need with "skein volume undelete", or pass --volumes to discard the data permanently`
 	}
 	if len(onlyCopy) > 0 {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, hint,
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, onlyCopyHint(onlyCopy, node),
 			"node %s has the only copy of the data in %s; nothing was changed", node.Name, claimNames(onlyCopy))
 	}
 	if len(h.replicated) > 0 && core.NodeStatus(node) != "Lost" {
@@ -112,6 +98,42 @@ func (h nodeData) checkRemovable(node *corev1.Node) error {
 			"node %s has newer data for %s than any replica; nothing was changed", node.Name, claimNames(h.replicated))
 	}
 	return h.snapshots.checkRemovable(node.Name)
+}
+
+// onlyCopyHint explains how to save the volumes whose only copy is on node. There must be at least one.
+func onlyCopyHint(volumes []*corev1.PersistentVolume, node *corev1.Node) string {
+	const discard = "pass --volumes to discard the data permanently"
+	if core.NodeStatus(node) == "Lost" {
+		hint := "start the node again if you can, or " + discard
+		if i := slices.IndexFunc(volumes, isMirrored); i >= 0 {
+			hint += fmt.Sprintf(`; "skein volume failover %s" shows whether an older copy can be used`, claimArgs(volumes[i]))
+		}
+		return hint
+	}
+
+	orphan := orphanedReplica(volumes, node.Name)
+	inUse := slices.DeleteFunc(slices.Clone(volumes), claimDeleted)
+	switch {
+	case orphan != nil && isMirrored(orphan): // the failover may need --force
+		return fmt.Sprintf(`if node %s is powered off, "skein volume failover %s" shows how to continue with this copy, `+
+			"which you can then move; otherwise, %s", storage.VolumeNode(orphan), claimArgs(orphan), discard)
+	case orphan != nil:
+		return fmt.Sprintf(`if node %s is powered off, fail over to this replica with "skein volume failover %s --node-is-off", `+
+			"which loses any writes that the replica lacks, and then move the volume; otherwise, %s", storage.VolumeNode(orphan), claimArgs(orphan), discard)
+	case len(inUse) == 0:
+		return fmt.Sprintf(`recover what you need, for example with "skein volume undelete %s --volume %s", or %s`,
+			claimArgs(volumes[0]), volumes[0].Name, discard)
+	case slices.ContainsFunc(inUse, storage.IsManaged):
+		return `run "skein node drain ` + node.Name + ` --move-volumes" to move the data, or ` + discard
+	}
+	return "copy the data elsewhere first, or discard it with --volumes"
+}
+
+func isMirrored(v *corev1.PersistentVolume) bool { return storage.OwnershipOf(v).Mirrored }
+
+// claimArgs returns the arguments that select a volume's claim in a command.
+func claimArgs(v *corev1.PersistentVolume) string {
+	return v.Spec.ClaimRef.Name + " -n " + v.Spec.ClaimRef.Namespace
 }
 
 // orphanedReplica returns a volume whose owner is lost and whose only replica is on node, or nil.

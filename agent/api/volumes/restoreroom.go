@@ -32,7 +32,7 @@ func (s *Server) reserveImages(ctx context.Context, restore *store.Restore, plac
 }
 
 func noRoomError(problem string) error {
-	hint := `free up disk space, choose another node with --node, or first delete the claim with "skein volume rm", ` +
+	hint := `free up disk space, choose another node with --node, or first stop the claim's Pods and delete it with "skein volume rm CLAIM", ` +
 		"which releases the space that it has reserved; back it up before that, because a full disk does not keep the data of deleted claims"
 	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint, "%s; nothing was changed", problem)
 }
