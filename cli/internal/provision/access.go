@@ -16,6 +16,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/kubeconfig"
 	"github.com/skein-dev/skein/internal/apiservers"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -47,6 +48,26 @@ func contextOf(config *skeinv1.ClientConfig, ca []byte) *skeinv1.ClientContext {
 		}
 	}
 	return found
+}
+
+// removeNodeAdvice explains how to remove a node from the cluster with the given CA certificate. The
+// current context may be that of another cluster, which has a node of the same name.
+func removeNodeAdvice(config *skeinv1.ClientConfig, ca []byte, node string) string {
+	own := contextOf(config, ca)
+	if own == nil {
+		return `log in to a voter of that cluster and run "sudo skein node rm ` + node + `"`
+	}
+	return `run "skein` + contextFlag(own.GetName()) + " node rm " + node + `"`
+}
+
+func contextFlag(name string) string { return cmdutil.ClusterArgs([]string{"--context=" + name}) }
+
+// directHintsTo makes suggested commands use a context, if they might otherwise use another one.
+func (r *runner) directHintsTo(config *skeinv1.ClientConfig, name string) {
+	isImplied := name == config.GetCurrent() || len(config.GetContexts()) == 0
+	if !isImplied || r.session.ClusterArgs != "" {
+		r.session.ClusterArgs = contextFlag(name)
+	}
 }
 
 // chooseContext returns the name of the context for a cluster. ca is nil for a new cluster. The name

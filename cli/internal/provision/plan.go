@@ -337,7 +337,7 @@ func (p *plan) complete(s *survey, st *step) []error {
 			errs = append(errs, st.problem("if this host was that node, wait until the cluster reports it as down; otherwise "+fixName,
 				"the cluster already has a node named %s, at %s", st.name, old.advertise.Addr()))
 		case !st.hasAddress(old.advertise.Addr()):
-			errs = append(errs, st.problem(`if this host replaces that node, run "skein node rm `+st.name+`" first; otherwise `+fixName,
+			errs = append(errs, st.problem("if this host replaces that node, "+removeNodeAdvice(s.contexts, p.ca, st.name)+" first; otherwise "+fixName,
 				"the cluster already has a node named %s, at %s, which is down", st.name, old.advertise.Addr()))
 		}
 		st.replaces = true

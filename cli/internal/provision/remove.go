@@ -131,9 +131,7 @@ func (m *removal) findNode(ctx context.Context) error {
 	if m.context == nil {
 		return h.problem(`run "skein cluster up `+h.label+`" to save a context`, "this computer has no context for the host's cluster")
 	}
-	if name := m.context.GetName(); name != config.GetCurrent() { // hints must reach that cluster too
-		m.session.ClusterArgs = cmdutil.ClusterArgs([]string{"--context=" + name})
-	}
+	m.directHintsTo(config, m.context.GetName())
 	if m.cluster, err = client.Dial(client.Target{ClientContext: m.context}, "skein cluster rm"); err != nil {
 		return err
 	}

@@ -82,6 +82,10 @@ func Up(ctx context.Context, session *cmdutil.Session, destinations []string, op
 		return checksFailed([]error{err})
 	}
 
+	if r.DryRun { // only a real run selects the context
+		r.directHintsTo(s.contexts, p.context)
+	}
+
 	r.clearStatus()
 	fmt.Fprint(session.Text(), textutil.Sanitize(p.describe(kube.Path)))
 	session.Warn(p.warnings)

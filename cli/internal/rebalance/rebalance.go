@@ -81,7 +81,7 @@ func (p *progress) print(m *skeinv1.RebalanceResponse) {
 		text = "not moved from " + m.GetFrom() + ": " + m.GetReason()
 	}
 	ref := m.GetWorkload()
-	fmt.Fprintln(w, textutil.Sanitize(ref.GetKind()+" "+ref.GetNamespace()+"/"+ref.GetName()+": "+text))
+	fmt.Fprintln(w, textutil.Sanitize(ref.GetKind()+" "+ref.GetNamespace()+"/"+ref.GetName()+": "+p.session.QualifyIn(ref.GetNamespace(), text)))
 }
 
 func (p *progress) summarize(req *skeinv1.RebalanceRequest) error {
