@@ -193,6 +193,10 @@ func (n *mirrorNode) syncCopy(id string, entry storage.NodeMirror) {
 		v.copies[n.cfg.Name] = &mirrorCopy{blank: true}
 		n.set.wakeAll()
 	}
+	if local != nil && local.resyncPaused && !entry.SafeResync {
+		local.resyncPaused = false
+		n.set.wakeAll()
+	}
 	n.storeRecord(id, entry.Record)
 	n.set.receiveSnapshots(v, n.cfg.Name)
 }
@@ -216,6 +220,7 @@ func (n *mirrorNode) storeRecord(id string, record mirrorstate.Record) {
 	if !record.After(local.record) {
 		return
 	}
+	local.restored = local.restored && record.Epoch == local.record.Epoch
 	local.record = record
 	local.blank = local.blank && !record.On(n.cfg.Name).InSync
 
@@ -266,7 +271,7 @@ func (n *mirrorNode) propose(ctx context.Context, id string) (needed bool) {
 func (n *mirrorNode) proposal(v *mirroredVolume) (p mirrorstate.Proposal, differs bool) {
 	local := v.copies[n.cfg.Name]
 	record := local.record
-	if record.PrimaryNode() != n.cfg.Name {
+	if record.PrimaryNode() != n.cfg.Name || local.restored {
 		return p, false
 	}
 	if local.term == "" {
@@ -277,6 +282,10 @@ func (n *mirrorNode) proposal(v *mirroredVolume) (p mirrorstate.Proposal, differ
 	for _, member := range record.Members {
 		other := v.copies[member.Node]
 		exists := other != nil && other.record.On(member.Node).Image == member.Image
+		if exists && other.resyncPaused {
+			continue
+		}
+
 		mayFollow := exists || !v.formatted
 		if mayFollow && n.set.isUp(member.Node) {
 			p.InSync = append(p.InSync, member.Image)
@@ -415,6 +424,8 @@ func (n *mirrorNode) describe() (copies []storage.MirrorCopy) {
 		report := storage.MirrorCopy{Volume: id, Image: local.record.On(n.cfg.Name).Image}
 		report.Record = local.record
 		report.Blank = local.blank
+		report.Restored = local.restored
+		report.ResyncPaused = local.resyncPaused
 		report.Snapshots.Known = true
 		for _, snapshot := range local.snapshots {
 			report.Snapshots.List = append(report.Snapshots.List, snapshot.Snapshot)

@@ -57,6 +57,10 @@ type mirrorCopy struct {
 	blank     bool
 	snapshots []*volumeSnapshot // oldest first
 	deleted   []string          // IDs of snapshots, which the copy does not accept again
+
+	// Tests set these faults.
+	restored     bool // the disk went back in time; the copy does not lead until the next epoch
+	resyncPaused bool // the disk has no room for the snapshot that precedes a resync
 }
 
 // A volumeSnapshot is shared by the copies that have it, and is never modified.

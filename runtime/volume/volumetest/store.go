@@ -23,7 +23,7 @@ type Store struct {
 	own         map[string]*volumeDir
 	trash       map[string]*volumeDir
 	replicas    map[string]*volumeDir
-	quarantined []replication.Quarantined
+	quarantined []quarantinedDir
 	mounts      map[mount]*volumeDir
 	// sealed is called with the point in time and the data of each replica that is sent.
 	sealed func(id string, at time.Time, data Data)
@@ -118,7 +118,25 @@ func (f *Store) Persistent(ctx context.Context, pod, container string, number in
 	return f.model.Persistent(ctx, pod, container, number, p, sub)
 }
 
+type quarantinedDir struct {
+	replication.Quarantined
+	dir *volumeDir
+}
+
+// adoptQuarantined makes the quarantined data that p names the volume, if the node has that data.
+func (f *Store) adoptQuarantined(p volume.Persistent) {
+	i := slices.IndexFunc(f.quarantined, func(q quarantinedDir) bool { return q.ID == p.ID && q.Name == p.Quarantined })
+	if i < 0 {
+		return
+	}
+
+	f.own[p.ID] = f.quarantined[i].dir
+	f.own[p.ID].Generation = p.Generation
+	f.quarantined = slices.Delete(f.quarantined, i, i+1)
+}
+
 func (f *Store) find(p volume.Persistent) (*volumeDir, error) {
+	f.adoptQuarantined(p)
 	if f.own[p.ID] == nil && f.trash[p.ID] != nil {
 		f.own[p.ID] = f.trash[p.ID]
 		delete(f.trash, p.ID)
@@ -143,11 +161,11 @@ func (f *Store) find(p volume.Persistent) (*volumeDir, error) {
 	return f.own[p.ID], nil
 }
 
-// Adopt promotes the local replica to the volume of the given generation.
-func (f *Store) Adopt(_ context.Context, id string, generation int64, _ string) error {
+// Adopt promotes the local replica, or the named quarantined data, to the volume of the given generation.
+func (f *Store) Adopt(_ context.Context, id string, generation int64, quarantined string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_, _ = f.find(volume.Persistent{ID: id, Generation: generation}) // there may be no local data
+	_, _ = f.find(volume.Persistent{ID: id, Generation: generation, Quarantined: quarantined}) // there may be no local data
 	return nil
 }
 
@@ -248,7 +266,8 @@ func (f *Store) yield(id string, generation int64) {
 	}
 	delete(f.own, id)
 	if newer := f.replicas[id]; own.moved.IsZero() || newer != nil && newer.Generation > own.Generation {
-		f.quarantined = append(f.quarantined, replication.Quarantined{ID: id, Name: fmt.Sprintf("owner-%d", own.Generation), Generation: own.Generation, Since: f.now()})
+		entry := replication.Quarantined{ID: id, Name: fmt.Sprintf("owner-%d", own.Generation), Generation: own.Generation, Since: f.now()}
+		f.quarantined = append(f.quarantined, quarantinedDir{entry, own})
 		return
 	}
 	own.At = own.moved
@@ -264,13 +283,18 @@ func (f *Store) Origin(string) (replication.Replica, error) { return replication
 func (f *Store) ListQuarantined() ([]replication.Quarantined, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.Clone(f.quarantined), nil
+
+	var list []replication.Quarantined
+	for _, q := range f.quarantined {
+		list = append(list, q.Quarantined)
+	}
+	return list, nil
 }
 
 // RemoveQuarantined deletes quarantined data.
 func (f *Store) RemoveQuarantined(id, name string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.quarantined = slices.DeleteFunc(f.quarantined, func(a replication.Quarantined) bool { return a.ID == id && a.Name == name })
+	f.quarantined = slices.DeleteFunc(f.quarantined, func(a quarantinedDir) bool { return a.ID == id && a.Name == name })
 	return nil
 }
