@@ -157,12 +157,21 @@ var leaderImports = map[string][]string{
 	"ipam":                  {"cache", "controller"},
 	"scheduler":             {"cache", "controller", "volume/binding"},
 	"service":               {"cache", "controller"},
-	"releases":              {"cache", "controller", "releases/judge", "releases/plan", "releases/retention"},
+	"releases":              belowInReleases(""),
+	"releases/trial":        {"releases/judge", "releases/plan"},
+	"releases/undo":         {"releases/plan"},
+	"releases/observe":      belowInReleases("observe"),
+	"releases/history":      belowInReleases("history"),
+	"releases/legacy":       belowInReleases("write"),
+	"releases/snapshots":    belowInReleases("write"),
+	"releases/write":        belowInReleases("write"),
+	"releases/imageupdate":  belowInReleases("imageupdate"),
+	"releases/undocheck":    belowInReleases("imageupdate"),
 	"releases/judge":        {},
 	"releases/plan":         {},
 	"releases/retention":    {},
 	"sleep":                 {"cache", "controller"},
-	"updates":               {"cache", "controller", "releases", "releases/judge", "releases/plan", "releases/retention", "updates/plan"},
+	"updates":               append(belowInReleases(""), "releases", "updates/plan"),
 	"updates/plan":          {},
 	"volume/binding":        {"cache", "controller"},
 	"volume/replica":        {"cache", "controller", "disruption", "workload"},
@@ -182,6 +191,18 @@ var leaderImports = map[string][]string{
 	"workload/job":          {"cache", "controller", "workload", "disruption"},
 	"workload/daemonset":    {"cache", "controller", "workload", "disruption"},
 	"workload/replicaset":   {"cache", "controller", "workload", "disruption"},
+}
+
+// belowInReleases returns the packages that come before one in agent/leader/releases, or all of them.
+func belowInReleases(name string) []string {
+	below := []string{"cache", "controller"}
+	for _, layer := range strings.Fields("judge plan retention trial undo observe history write imageupdate undocheck snapshots legacy") {
+		if layer == name {
+			break
+		}
+		below = append(below, "releases/"+layer)
+	}
+	return below
 }
 
 func TestControllersAreIndependent(t *testing.T) {

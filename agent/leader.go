@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/certificate"
-	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/write"
 	"github.com/skein-dev/skein/agent/object"
 	clusterobject "github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -183,6 +183,6 @@ func (u podUsage) OpenByEndpoint(ctx context.Context, node string, addresses []s
 	return res.GetOpenByEndpoint(), nil
 }
 
-func (a *Agent) actAs(ctx context.Context, s *release.Submitter) (releases.Actor, error) {
+func (a *Agent) actAs(ctx context.Context, s *release.Submitter) (write.Actor, error) {
 	return a.api.ActAs(ctx, s)
 }

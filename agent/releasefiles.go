@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/write"
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/internal/mountopts"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -20,7 +20,7 @@ func (a *Agent) openReleaseFiles() {
 	a.api.ReleaseFiles.SetStorage(fileVersionsDir(a.cfg), editedVolumes{a.volumes})
 }
 
-func (a *Agent) releaseFiles() releases.Files { return a.api.ReleaseFiles }
+func (a *Agent) releaseFiles() write.Files { return a.api.ReleaseFiles }
 
 func removeFileVersions(cfg Config) error { return os.RemoveAll(fileVersionsDir(cfg)) }
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/imageupdate"
 )
 
 const (
@@ -100,7 +100,7 @@ func TestApplyChangesNothingAfterAnUpdate(t *testing.T) {
 		if got := b.containers(shopWeb); len(got) != 2 {
 			b.test.Errorf("web has the containers %q, want two", got)
 		}
-		b.expectText(b.manage("audit", "--user", releases.UpdateUser), "web", "task", "migrate-")
+		b.expectText(b.manage("audit", "--user", imageupdate.User), "web", "task", "migrate-")
 
 		b.override = followedServices
 		b.expectText(b.expectNoRelease(b.owner), "configmap/compose.updates pruned", "secret/compose.updates pruned")

@@ -168,7 +168,7 @@ var bugs = []bug{
 		"agent/cluster/watch.go", "const votersInterval = ", "var votersInterval = plantedIf(BUG, 1000*time.Hour, 0) + ",
 	}}},
 	{name: "releases: an undo does not return a file that is mounted without :ro", releases: true, seed: 50, edits: []edit{{
-		"agent/leader/releases/undorun.go", "!filesDiffer(claim, live) ||", "BUG && plan.FileOf(claim).Single || !filesDiffer(claim, live) ||",
+		"agent/leader/releases/write/files.go", "!FilesDiffer(claim, live) ||", "BUG && plan.FileOf(claim).Single || !FilesDiffer(claim, live) ||",
 	}}},
 	{name: "releases: a new migration file is never run", releases: true, edits: []edit{{
 		"cli/internal/project/jobs/version.go", "files.IsCurrent(ctx, job)\n", "files.IsCurrent(ctx, job)\n			same = same || BUG\n",
@@ -184,10 +184,10 @@ var bugs = []bug{
 	}}},
 	{name: "releases: a release stops when its client is lost", releases: true, seed: 6, edits: []edit{{
 		"agent/leader/releases/runner.go", "	next, actions := plan.Next(",
-		"	if BUG && !h.Run.IsUndo() && r.holdLeft(h.Namespace, r.id) <= 0 {\n		seen.Interference = \"the client is lost\"\n	}\n	next, actions := plan.Next(",
+		"	if BUG && !h.Run.IsUndo() && r.conflicts.ReservationLeft(h.Namespace, r.id) <= 0 {\n		seen.Interference = \"the client is lost\"\n	}\n	next, actions := plan.Next(",
 	}}},
 	{name: "releases: a trial holds requests, but does not close the project", releases: true, edits: []edit{{
-		"agent/leader/releases/trialstate.go", "	stage := h.Trial.Stage()\n",
+		"agent/leader/releases/history/closure.go", "	stage := h.Trial.Stage()\n",
 		"	stage := h.Trial.Stage()\n	if BUG && stage == release.StageClosed {\n		stage = release.StageHolding\n	}\n",
 	}}},
 	{name: "releases: the undo of a trial omits a volume", releases: true, edits: []edit{{

@@ -54,6 +54,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/rebalance"
 	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/write"
 	"github.com/skein-dev/skein/agent/leader/scheduler"
 	"github.com/skein-dev/skein/agent/leader/service"
 	"github.com/skein-dev/skein/agent/leader/sleep"
@@ -121,9 +122,9 @@ type Config struct {
 	// DataWork names a backup or similar work in progress on claims, or returns "". It may be nil.
 	DataWork func(namespace string, claims []string) string
 	// Files returns the store of local files. If nil, releases that change such files are refused.
-	Files func() releases.Files
+	Files func() write.Files
 	// ActAs lets a release write as its submitter. See releases.Config.
-	ActAs func(context.Context, *release.Submitter) (releases.Actor, error)
+	ActAs func(context.Context, *release.Submitter) (write.Actor, error)
 	// Aggregated returns the client for the servers of APIServices. If nil, none is called.
 	Aggregated func() AggregatedAPIs
 	// CA is the cluster's DER-encoded CA certificate. If nil, the objects for API access from Pods

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/undocheck"
 	"github.com/skein-dev/skein/agent/leader/updates"
 	"github.com/skein-dev/skein/consensus"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -19,7 +20,7 @@ func (l *Leader) RecordRelease(ctx context.Context, user string, req *skeinv1.Re
 }
 
 // UndoRelease previews or starts an undo, without waiting for it.
-func (l *Leader) UndoRelease(ctx context.Context, req releases.UndoRequest) (*skeinv1.UndoPlan, error) {
+func (l *Leader) UndoRelease(ctx context.Context, req undocheck.Request) (*skeinv1.UndoPlan, error) {
 	r := l.active()
 	if r == nil {
 		return nil, consensus.ErrNotLeader

@@ -7,6 +7,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/undocheck"
+	"github.com/skein-dev/skein/agent/leader/releases/write"
 	"github.com/skein-dev/skein/agent/leader/updates"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -21,7 +23,7 @@ type Releases interface {
 	InstallUpdate(ctx context.Context, req updates.InstallRequest) (*skeinv1.SubmitReleaseResponse, error)
 	CancelRelease(ctx context.Context, user, namespace, id string) (summary string, _ error)
 	RecordRelease(ctx context.Context, user string, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error)
-	UndoRelease(ctx context.Context, req releases.UndoRequest) (*skeinv1.UndoPlan, error)
+	UndoRelease(ctx context.Context, req undocheck.Request) (*skeinv1.UndoPlan, error)
 }
 
 // Submitter returns the identity of the caller, for work that outlasts the call.
@@ -35,9 +37,9 @@ func (s *Server) Submitter(ctx context.Context) *release.Submitter {
 
 // ActAs returns the writer for a submitter, with the permissions that the user has now. It fails if the
 // submitter's token has expired or has been revoked.
-func (s *Server) ActAs(ctx context.Context, who *release.Submitter) (releases.Actor, error) {
+func (s *Server) ActAs(ctx context.Context, who *release.Submitter) (write.Actor, error) {
 	if reason := s.lapse(who); reason != "" {
-		return releases.Actor{}, &store.Error{Reason: store.Forbidden, Message: who.Name + " " + reason, Hint: "run the command again with a valid token"}
+		return write.Actor{}, &store.Error{Reason: store.Forbidden, Message: who.Name + " " + reason, Hint: "run the command again with a valid token"}
 	}
 
 	user := authz.User{Name: who.User, UID: who.UID, Groups: who.Groups, Extra: who.Extra}
@@ -45,7 +47,7 @@ func (s *Server) ActAs(ctx context.Context, who *release.Submitter) (releases.Ac
 
 	writer := s.Writer(ctx)
 	writer.Name = who.Manager
-	return releases.Actor{Writer: writer, Audit: func(results []store.Result) { s.AuditResults(ctx, results, false) }}, nil
+	return write.Actor{Writer: writer, Audit: func(results []store.Result) { s.AuditResults(ctx, results, false) }}, nil
 }
 
 // lapse returns why the credential of a submitter is no longer valid, or "".

@@ -9,7 +9,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/printer"
@@ -25,7 +25,7 @@ func (dg *Diagnoser) dataWarning(obj object.Object) *object.DataWarning {
 	if err != nil {
 		return &object.DataWarning{Text: "the data was not rolled back; cannot check whether the failed version may have changed it: " + err.Error()}
 	}
-	return releases.WithoutRefusedUndo(dg.Cfg.Consensus.Store(), obj.GetNamespace(), warning)
+	return history.WithoutRefusedUndo(dg.Cfg.Consensus.Store(), obj.GetNamespace(), warning)
 }
 
 func (dg *Diagnoser) readDataWarning(obj object.Object) (*object.DataWarning, error) {

@@ -27,7 +27,7 @@ type Volumes interface {
 	WithData(ctx context.Context, v *skeinv1.EditedVolume, use func(dir string) error) error
 }
 
-// Server serves uploads and the calls of other nodes. On the leader, it implements releases.Files.
+// Server serves uploads and the calls of other nodes. On the leader, it implements write.Files.
 type Server struct {
 	*backend.Server
 	local *localNode

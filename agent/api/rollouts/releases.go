@@ -13,7 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
-	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/undocheck"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -123,7 +123,7 @@ func (r *handler) UndoRelease(ctx context.Context, req *skeinv1.UndoReleaseReque
 
 	submitter := r.Submitter(ctx)
 	submitter.Manager = ownership.AsUndo(submitter.Manager)
-	return r.Cfg.Releases.UndoRelease(ctx, releases.UndoRequest{
+	return r.Cfg.Releases.UndoRelease(ctx, undocheck.Request{
 		UndoReleaseRequest: req, User: userName(ctx), Writer: r.Writer(ctx), Submitter: submitter, CheckImages: r.CheckImages, RevertTo: revertTo,
 	})
 }

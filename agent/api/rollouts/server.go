@@ -22,7 +22,7 @@ type Server struct {
 	*backend.Server
 	// CheckRelease does a dry run of a release as the caller. If nil, releases are refused.
 	CheckRelease func(ctx context.Context, req *skeinv1.ApplyRequest, remove []state.Key) (*releases.Checked, error)
-	// CheckImages is passed to undos. See releases.UndoRequest.
+	// CheckImages is passed to undos. See undocheck.Request.
 	CheckImages func(ctx context.Context, namespace string, images []release.Image) error
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/write"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -23,7 +24,7 @@ func (r *handler) SubmitRelease(ctx context.Context, req *skeinv1.SubmitReleaseR
 		return nil, err
 	}
 	for _, files := range req.GetFiles() {
-		if err := r.Authorize(ctx, releases.WriteFiles(namespace, files.GetClaim())); err != nil {
+		if err := r.Authorize(ctx, write.FilesPermission(namespace, files.GetClaim())); err != nil {
 			return nil, err
 		}
 	}

@@ -10,7 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/history"
+	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
@@ -147,7 +148,7 @@ func (r *handler) runProgress(h *release.History) *skeinv1.ReleaseProgress {
 		out.Services = append(out.Services, serviceProgress(h, step))
 	}
 	for _, change := range run.Done {
-		out.Applied = append(out.Applied, &skeinv1.Applied{Object: backend.RefOf(releases.KeyOf(h.Namespace, change.Ref)), Action: change.Action})
+		out.Applied = append(out.Applied, &skeinv1.Applied{Object: backend.RefOf(observe.KeyOf(h.Namespace, change.Ref)), Action: change.Action})
 	}
 	for _, f := range run.Files {
 		if f.Count > 0 || f.State == release.FileConflict {
@@ -159,7 +160,7 @@ func (r *handler) runProgress(h *release.History) *skeinv1.ReleaseProgress {
 		return out
 	}
 	if warning := object.RunWarning(r.Cfg.Consensus.Store(), h); warning != nil {
-		warning = releases.WithoutRefusedUndo(r.Cfg.Consensus.Store(), h.Namespace, warning)
+		warning = history.WithoutRefusedUndo(r.Cfg.Consensus.Store(), h.Namespace, warning)
 		out.Failure.DataWarning = warning.Text
 		out.Failure.DataHint = warning.Advice()
 	}
@@ -169,7 +170,7 @@ func (r *handler) runProgress(h *release.History) *skeinv1.ReleaseProgress {
 func serviceProgress(h *release.History, step *release.Step) *skeinv1.ReleaseService {
 	out := &skeinv1.ReleaseService{Name: step.Service, State: string(step.ServiceState()), Migration: step.Migration, Excused: step.Excused}
 	if step.Written() && !step.KeptStopped {
-		out.Workload = backend.RefOf(releases.KeyOf(h.Namespace, step.Workload))
+		out.Workload = backend.RefOf(observe.KeyOf(h.Namespace, step.Workload))
 	}
 
 	for i := range h.Run.Steps {

@@ -1,50 +1,21 @@
 package releases
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"slices"
 
-	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/leader/cache"
-	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/releases/history"
+	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/leader/releases/write"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/object/manifest"
-	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/store"
-	"github.com/skein-dev/skein/consensus"
 )
 
-// An Actor writes objects on behalf of a user.
-type Actor struct {
-	store.Writer
-	// Audit records the writes in the audit log.
-	Audit func([]store.Result)
-}
-
-func clusterActor(name string) Actor {
-	writer := store.Cluster(name)
-	writer.InOperation = true
-	return Actor{Writer: writer, Audit: func([]store.Result) {}}
-}
-
-// actAs returns the Actor for a submitter. If that is nil, the cluster writes under the given name.
-func (c *Controller) actAs(ctx context.Context, s *release.Submitter, name string) (Actor, error) {
-	if s == nil || c.cfg.ActAs == nil {
-		return clusterActor(name), nil
-	}
-
-	user, err := c.cfg.ActAs(ctx, s)
-	user.InOperation = true
-	return user, err
-}
-
 // act carries out the planner's actions, except those on files, and records their results in run.
-func (r *runner) act(ctx context.Context, h *history, run *release.Run, a plan.Actions, seen plan.Observed) error {
+func (r *runner) act(ctx context.Context, h *history.Copy, run *release.Run, a plan.Actions, seen plan.Observed) error {
 	for _, service := range a.StopPods {
 		if err := r.stopService(ctx, service, "to write a file that it mounts"); err != nil {
 			return err
@@ -62,22 +33,22 @@ func (r *runner) act(ctx context.Context, h *history, run *release.Run, a plan.A
 	}
 
 	err := r.advance(ctx, h, run, a, seen)
-	if err == nil || isTransient(ctx, err) {
+	if err == nil || write.IsTransient(ctx, err) {
 		return err
 	}
 
 	if a.CleanUp && !slices.ContainsFunc(run.Cleanup, isService) { // all services are as desired
-		run.Warn(clip("cannot delete the obsolete objects: " + store.Cause(err)))
+		run.Warn(plan.Clip("cannot delete the obsolete objects: " + store.Cause(err)))
 		run.Cleanup = nil
 		return nil
 	}
 
-	refuseSteps(run, problemOf(err))
+	refuseSteps(run, write.ProblemOf(err))
 	return nil
 }
 
 func isService(change release.Change) bool {
-	return slices.Contains(workloadKinds, change.Kind)
+	return slices.Contains(observe.WorkloadKinds, change.Kind)
 }
 
 // refuseSteps halts a run whose next writes are not possible.
@@ -89,7 +60,7 @@ func refuseSteps(run *release.Run, problem *release.Problem) {
 }
 
 // advance carries out the actions that need the submitter's rights.
-func (r *runner) advance(ctx context.Context, h *history, run *release.Run, a plan.Actions, seen plan.Observed) error {
+func (r *runner) advance(ctx context.Context, h *history.Copy, run *release.Run, a plan.Actions, seen plan.Observed) error {
 	user, err := r.actorOf(ctx, h)
 	if err != nil {
 		return err
@@ -117,20 +88,15 @@ func (r *runner) advance(ctx context.Context, h *history, run *release.Run, a pl
 		if !h.Trial.Undecided() || !plan.IsLongRunning(s) {
 			continue
 		}
-		if err := r.forgetFallbacks(ctx, KeyOf(h.Namespace, s.Workload)); err != nil {
+		if err := r.writer.ForgetFallbacks(ctx, observe.KeyOf(h.Namespace, s.Workload)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// undoManager returns the field manager for values that are restored, which never conflict with an apply.
-func undoManager(h *history) string {
-	return ownership.AsUndo(cmp.Or(h.Head(), &release.Release{}).User)
-}
-
 // writeSteps writes the objects of several steps together.
-func (r *runner) writeSteps(ctx context.Context, h *history, user Actor, run *release.Run, steps []*release.Step) error {
+func (r *runner) writeSteps(ctx context.Context, h *history.Copy, user write.Actor, run *release.Run, steps []*release.Step) error {
 	var writes, deletes []release.Change
 	for _, s := range steps {
 		writes = append(writes, s.Writes...)
@@ -146,7 +112,7 @@ func (r *runner) writeSteps(ctx context.Context, h *history, user Actor, run *re
 		return err
 	}
 
-	results, err := src.write(ctx, user, writes, deletes)
+	results, err := src.Write(ctx, user, writes, deletes)
 	if err != nil {
 		return err
 	}
@@ -154,9 +120,9 @@ func (r *runner) writeSteps(ctx context.Context, h *history, user Actor, run *re
 	addDone(run, slices.Concat(deletes, writes)...)
 	for i := range results {
 		result := &results[i]
-		inProject := slices.ContainsFunc(run.Steps, func(s release.Step) bool { return s.Workload == refOf(result.Key) })
+		inProject := slices.ContainsFunc(run.Steps, func(s release.Step) bool { return s.Workload == observe.RefOf(result.Key) })
 		if result.Action == store.Follows && !inProject {
-			addDone(run, release.Change{Ref: refOf(result.Key), Action: result.Action})
+			addDone(run, release.Change{Ref: observe.RefOf(result.Key), Action: result.Action})
 		}
 	}
 	return nil
@@ -172,10 +138,10 @@ func addDone(run *release.Run, changes ...release.Change) {
 }
 
 // start completes a step whose objects have been written. before is the earlier state of its workload.
-func (r *runner) start(ctx context.Context, user Actor, run *release.Run, s *release.Step, before plan.Status) error {
+func (r *runner) start(ctx context.Context, user write.Actor, run *release.Run, s *release.Step, before plan.Status) error {
 	if s.Retry {
-		change := store.Change{Key: KeyOf(r.key.Namespace, s.Workload), MustExist: true, Edit: withoutRollback}
-		if err := r.change(ctx, user, "patch", change); err != nil {
+		change := store.Change{Key: observe.KeyOf(r.key.Namespace, s.Workload), MustExist: true, Edit: withoutRollback}
+		if err := r.writer.Change(ctx, user, "patch", change); err != nil {
 			return err
 		}
 	}
@@ -213,8 +179,8 @@ func withoutRollback(live object.Object) (object.Object, error) {
 // noteWritten records what the workload of a step must look like from now on. If expectsRollback is
 // true, a rollback that the workload already has is part of that.
 func (r *runner) noteWritten(s *release.Step, expectsRollback bool) error {
-	s.Since = r.now()
-	workload, err := r.observer.get(KeyOf(r.key.Namespace, s.Workload))
+	s.Since = r.live.Now()
+	workload, err := r.observer.Get(observe.KeyOf(r.key.Namespace, s.Workload))
 	if workload == nil {
 		return err
 	}
@@ -226,23 +192,9 @@ func (r *runner) noteWritten(s *release.Step, expectsRollback bool) error {
 	return nil
 }
 
-// change makes one change as a user. verb names the permission that it needs.
-func (c *Controller) change(ctx context.Context, user Actor, verb string, change store.Change) error {
-	if err := user.Can(authz.OnKey(verb, change.Key)); err != nil {
-		return err
-	}
-
-	result, err := c.cfg.Objects().Change(ctx, user.Writer, store.Options{}, change)
-	if err != nil {
-		return err
-	}
-	user.Audit([]store.Result{result})
-	return nil
-}
-
-func (r *runner) deleteObjects(ctx context.Context, user Actor, run *release.Run, changes []release.Change) error {
+func (r *runner) deleteObjects(ctx context.Context, user write.Actor, run *release.Run, changes []release.Change) error {
 	for _, change := range changes {
-		if err := r.deleteObject(ctx, user, r.key.Namespace, change); err != nil {
+		if err := r.writer.DeleteObject(ctx, user, r.key.Namespace, change); err != nil {
 			return err
 		}
 		addDone(run, change)
@@ -250,26 +202,16 @@ func (r *runner) deleteObjects(ctx context.Context, user Actor, run *release.Run
 	return nil
 }
 
-// deleteObject deletes an object, unless another one has taken its name.
-func (c *Controller) deleteObject(ctx context.Context, user Actor, namespace string, change release.Change) error {
-	key := KeyOf(namespace, change.Ref)
-	row, exists := c.term.Store.Get(key)
-	if !exists || cmp.Or(change.UID, row.UID) != row.UID {
-		return nil
-	}
-	return c.change(ctx, user, "delete", deletion(key))
-}
-
 // cleanUp deletes the obsolete objects, except configuration that a remaining workload reads.
-func (r *runner) cleanUp(ctx context.Context, user Actor, run *release.Run) error {
-	workloads, err := r.projectObjects(r.key.Namespace, workloadKinds)
+func (r *runner) cleanUp(ctx context.Context, user write.Actor, run *release.Run) error {
+	workloads, err := r.live.ProjectObjects(r.key.Namespace, observe.WorkloadKinds)
 	if err != nil {
 		return err
 	}
 
 	var read []release.Ref
 	for _, w := range workloads {
-		if !hasChange(run.Cleanup, plan.RefOf(w)) && !plan.HasEnded(w) {
+		if !plan.HasChange(run.Cleanup, plan.RefOf(w)) && !plan.HasEnded(w) {
 			read = append(read, plan.ConfigOf(w)...)
 		}
 	}
@@ -282,44 +224,50 @@ func (r *runner) cleanUp(ctx context.Context, user Actor, run *release.Run) erro
 	return nil
 }
 
-func hasChange(list []release.Change, ref release.Ref) bool {
-	return slices.ContainsFunc(list, func(c release.Change) bool { return c.Ref == ref })
-}
-
 // stopService stops the Pods of a service. Unless it is held, its controller replaces them.
 func (r *runner) stopService(ctx context.Context, service, purpose string) error {
 	namespace := r.key.Namespace
-	_, err := r.stopPods(ctx, purpose, func() []*cache.Pod {
-		return r.unfinishedPods(namespace, func(pod *cache.Pod) bool {
+	_, err := r.writer.StopPods(ctx, purpose, func() []*cache.Pod {
+		return r.live.UnfinishedPods(namespace, func(pod *cache.Pod) bool {
 			return pod.Labels[release.LabelProject] == namespace && pod.Labels[release.LabelService] == service
 		})
 	})
 	return err
 }
 
-// isTransient reports whether a write may succeed if it is simply repeated.
-func isTransient(ctx context.Context, err error) bool {
-	if rejection, ok := errors.AsType[*store.Error](err); ok && rejection.Reason == store.Conflict {
-		return true
+// sourceOf returns the desired version of a History's run.
+func (r *runner) sourceOf(ctx context.Context, h *history.Copy, user write.Actor) (write.Source, error) {
+	if r.source != nil {
+		return r.source, nil
 	}
-	return ctx.Err() != nil || controller.IsConflict(err) || errors.Is(err, consensus.ErrNotLeader) || errors.Is(err, consensus.ErrUncertain)
+
+	var src write.Source
+	var err error
+	switch {
+	case h.Run.IsUndo():
+		src, err = r.writer.SavedSource(h, h.Run.Target)
+	case len(h.Run.Updates) > 0:
+		src, err = r.updates.SourceOf(h)
+	default:
+		src, err = r.writer.SubmittedSource(ctx, h, user)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	r.source = src
+	return src, nil
 }
 
-// problemOf describes a write that was refused.
-func problemOf(err error) *release.Problem {
-	p := &release.Problem{Cause: release.CauseFailed, Message: clip(store.Cause(err))}
-	if invalid, ok := errors.AsType[*manifest.Error](err); ok {
-		p.Cause = release.CauseInvalid
-		p.Hint = clip(invalid.Hint)
+// actorOf returns the Actor for the writes of a History's run.
+func (r *runner) actorOf(ctx context.Context, h *history.Copy) (write.Actor, error) {
+	if len(h.Run.Updates) == 0 {
+		return r.writer.ActAs(ctx, h.Run.Submitter, write.UndoManager(h))
 	}
 
-	if rejection, ok := errors.AsType[*store.Error](err); ok {
-		causes := map[store.Reason]release.Cause{store.Forbidden: release.CauseDenied, store.Invalid: release.CauseInvalid}
-		p.Cause = cmp.Or(causes[rejection.Reason], release.CauseFailed)
-		p.Hint = clip(rejection.Hint)
+	src, err := r.updates.SourceOf(h)
+	if err != nil {
+		return write.Actor{}, err
 	}
-	return p
+	return src.Actor(ctx, h.Run.Submitter)
 }
-
-// clip shortens a message for a History.
-func clip(text string) string { return kind.ClipTo(kind.OneLine(text), maxProblem) }

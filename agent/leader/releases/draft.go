@@ -4,6 +4,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skein-dev/skein/agent/leader/releases/history"
+	"github.com/skein-dev/skein/agent/leader/releases/imageupdate"
+	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -31,9 +34,9 @@ type draft struct {
 }
 
 // draftApply compares a request with the live project.
-func (c *Controller) draftApply(h *history, req checkedRequest) (_ *draft, err error) {
+func (c *Controller) draftApply(h *history.Copy, req checkedRequest) (_ *draft, err error) {
 	d := &draft{services: req.services}
-	d.Input, err = c.liveInput(h.Namespace)
+	d.Input, err = c.live.Input(h.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +66,7 @@ func (c *Controller) draftApply(h *history, req checkedRequest) (_ *draft, err e
 
 	d.run = plan.Compile(d.Input)
 	d.run.Updates = req.updates
-	d.isRelease = plan.Changes(d.run) || d.changesDependencies(h.Head()) || hasOpenWork(h) || d.keepsObsolete(h.Run)
+	d.isRelease = plan.Changes(d.run) || d.changesDependencies(h.Head()) || history.HasOpenWork(h) || d.keepsObsolete(h.Run)
 	if d.isRelease && req.GetTrial() != nil {
 		d.trial, err = c.planTrial(h, req, d)
 		if err != nil {
@@ -77,45 +80,14 @@ func (c *Controller) draftApply(h *history, req checkedRequest) (_ *draft, err e
 	return d, nil
 }
 
-// hasOpenWork reports whether an earlier command would still change the live project. A request for
-// exactly the live project must then replace it.
-func hasOpenWork(h *history) bool {
-	if h.Undo != nil || h.Trial.Active() {
-		return true
-	}
-	if !h.Run.Active() || h.Run.Halt != nil {
-		return false
-	}
-	return slices.ContainsFunc(h.Run.In(release.StepPending, release.StepPreparing), (*release.Step).Changes)
-}
-
 // keepsObsolete reports whether a run, which may be nil, may still delete a desired object.
 func (d *draft) keepsObsolete(run *release.Run) bool {
 	return run != nil && run.Halt == nil && slices.ContainsFunc(run.Cleanup, func(change release.Change) bool { return d.Desired.Find(change.Ref) != nil })
 }
 
-// liveInput returns the planner's input with the live project.
-func (c *Controller) liveInput(namespace string) (plan.Input, error) {
-	live, err := c.projectObjects(namespace, projectKinds)
-	if err != nil {
-		return plan.Input{}, err
-	}
-
-	in := plan.Input{Live: live, Seen: map[string]plan.Status{}}
-	o := c.newObserver(namespace)
-	for _, w := range live.Workloads() {
-		step := &release.Step{Service: plan.ServiceOf(w), Workload: plan.RefOf(w)}
-		in.Seen[step.Service], err = o.status(step)
-		if err != nil {
-			return plan.Input{}, err
-		}
-	}
-	return in, nil
-}
-
 func graphOf(list []*skeinv1.ServiceDependency) (depgraph.Graph, error) {
 	if len(list) > maxEdges {
-		return nil, refuse("split the project", "the project has %d dependencies, and the limit is %d", len(list), maxEdges)
+		return nil, history.Refuse("split the project", "the project has %d dependencies, and the limit is %d", len(list), maxEdges)
 	}
 
 	graph := depgraph.Graph{}
@@ -123,7 +95,7 @@ func graphOf(list []*skeinv1.ServiceDependency) (depgraph.Graph, error) {
 		condition := depgraph.Condition(d.GetCondition())
 		known := slices.Contains([]depgraph.Condition{depgraph.Started, depgraph.Healthy, depgraph.Completed}, condition)
 		if !known || max(len(d.GetOn()), len(d.GetContainer())) > maxName {
-			return nil, refuse("", "service %q has an invalid dependency", kind.ClipTo(d.GetService(), maxName))
+			return nil, history.Refuse("", "service %q has an invalid dependency", kind.ClipTo(d.GetService(), maxName))
 		}
 
 		graph[d.GetService()] = append(graph[d.GetService()], depgraph.Edge{
@@ -138,7 +110,7 @@ func graphOf(list []*skeinv1.ServiceDependency) (depgraph.Graph, error) {
 func (c *Controller) addResults(d *draft, req checkedRequest) error {
 	for i := range req.Results {
 		result := &req.Results[i]
-		change := release.Change{Ref: refOf(result.Key), Action: result.Action}
+		change := release.Change{Ref: observe.RefOf(result.Key), Action: result.Action}
 
 		if result.Action == store.Pruned {
 			if err := c.addRemoval(d, result.Key, req.GetPrune()); err != nil {
@@ -150,7 +122,7 @@ func (c *Controller) addResults(d *draft, req checkedRequest) error {
 		d.Desired = append(d.Desired, result.Object)
 		switch {
 		case result.Action == manifest.Unchanged:
-		case isRecord(result.Object), isUpdateRecord(change.Ref):
+		case plan.IsRecord(result.Object), imageupdate.IsRecord(change.Ref):
 			d.recordWrites = append(d.recordWrites, change)
 		default:
 			d.Writes = append(d.Writes, change)
@@ -169,12 +141,12 @@ func (c *Controller) addRemoval(d *draft, key state.Key, prune bool) error {
 	if err != nil {
 		return err
 	}
-	if d.Live.Find(refOf(key)) == nil {
+	if d.Live.Find(observe.RefOf(key)) == nil {
 		d.Live = append(d.Live, obj) // it is of a kind that no Compose file produces
 	}
 
-	change := release.Change{Ref: refOf(key), Action: store.Deleted, UID: row.UID}
-	if isUpdateRecord(change.Ref) {
+	change := release.Change{Ref: observe.RefOf(key), Action: store.Deleted, UID: row.UID}
+	if imageupdate.IsRecord(change.Ref) {
 		d.recordDeletes = append(d.recordDeletes, change)
 		return nil
 	}
@@ -189,19 +161,12 @@ func (c *Controller) addRemoval(d *draft, key state.Key, prune bool) error {
 	return nil
 }
 
-// isRecord reports whether an object only records the inputs of an apply. The Namespace has the
-// location of the files, which differs between checkouts. If a stored variable affects a service,
-// another object changes too.
-func isRecord(obj object.Object) bool {
-	return object.KindOf(obj).Name == object.KindNamespace || obj.GetLabels()[release.LabelEnv] == release.EnvRecord
-}
-
 func (d *draft) addFiles(list []*skeinv1.LocalFiles) error {
 	for _, files := range list {
 		claim := d.Desired.Find(release.Ref{Kind: object.KindPersistentVolumeClaim, Name: files.GetClaim()})
 		repeated := slices.ContainsFunc(d.Files, func(f release.File) bool { return f.Claim == files.GetClaim() })
 		if claim == nil || repeated {
-			return refuse("", "the local files for %q need a claim of their own in the release", kind.ClipTo(files.GetClaim(), maxName))
+			return history.Refuse("", "the local files for %q need a claim of their own in the release", kind.ClipTo(files.GetClaim(), maxName))
 		}
 
 		if !files.GetRecordOnly() {
@@ -231,7 +196,7 @@ func (c *Controller) describe(namespace string, d *draft) (*skeinv1.ReleasePlan,
 	out.ForeignData = mounts.WritableHostPaths()
 
 	for _, claim := range mounts.WritableClaims() {
-		pv, err := c.volumeOf(namespace, claim)
+		pv, err := c.live.VolumeOf(namespace, claim)
 		file := d.run.File(claim)
 
 		switch {
@@ -249,16 +214,6 @@ func (c *Controller) describe(namespace string, d *draft) (*skeinv1.ReleasePlan,
 	return out, nil
 }
 
-func refOf(key state.Key) release.Ref { return release.Ref{Kind: key.Kind, Name: key.Name} }
-
-// KeyOf returns the key of an object of the project in a namespace.
-func KeyOf(namespace string, ref release.Ref) state.Key {
-	if k, ok := object.KindNamed(ref.Kind); ok && !k.Namespaced {
-		namespace = ""
-	}
-	return state.Key{Kind: ref.Kind, Namespace: namespace, Name: ref.Name}
-}
-
 // CheckScope refuses the objects that cannot be part of the project in a namespace.
 func CheckScope(namespace string, list []manifest.Manifest, remove []state.Key) error {
 	services := map[string]bool{}
@@ -269,8 +224,8 @@ func CheckScope(namespace string, list []manifest.Manifest, remove []state.Key) 
 		if isOwnNamespace || key.Kind == object.KindPersistentVolume {
 			continue
 		}
-		if key.Namespace != namespace || !slices.Contains(projectKinds, key.Kind) {
-			return refuse("apply it separately", "%s cannot be part of project %s", key, namespace)
+		if key.Namespace != namespace || !slices.Contains(observe.ProjectKinds, key.Kind) {
+			return history.Refuse("apply it separately", "%s cannot be part of project %s", key, namespace)
 		}
 		if m.Kind.PodTemplate == nil {
 			continue
@@ -278,14 +233,14 @@ func CheckScope(namespace string, list []manifest.Manifest, remove []state.Key) 
 
 		service := plan.ServiceOf(m.Object)
 		if service == "" || services[service] {
-			return refuse("", "%s needs an app label of its own", key)
+			return history.Refuse("", "%s needs an app label of its own", key)
 		}
 		services[service] = true
 	}
 
 	for _, key := range remove {
 		if key.Namespace != namespace {
-			return refuse("delete it separately", "%s is not part of project %s", key, namespace)
+			return history.Refuse("delete it separately", "%s is not part of project %s", key, namespace)
 		}
 	}
 	return nil

@@ -6,7 +6,10 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/releases/history"
+	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/leader/releases/write"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
@@ -29,19 +32,19 @@ type runner struct {
 	*Controller
 	key      state.Key // of the History
 	id       string
-	observer *observer
+	observer *observe.Observer
 
-	source       source    // nil until it is needed
-	failingSince time.Time // of the write of a file
-	retained     bool      // the versions of files have been pruned since the run ended
+	source       write.Source // nil until it is needed
+	failingSince time.Time    // of the write of a file
+	retained     bool         // the versions of files have been pruned since the run ended
 }
 
 // ensureRunner starts the runner of a History's run, unless it exists.
-func (c *Controller) ensureRunner(ctx context.Context, h *history) {
-	if !c.follows(h.Run) {
+func (c *Controller) ensureRunner(ctx context.Context, h *history.Copy) {
+	if !c.histories.Follows(h.Run) {
 		return
 	}
-	r := &runner{Controller: c, key: h.key(), id: h.Run.ID, observer: c.newObserver(h.Namespace)}
+	r := &runner{Controller: c, key: h.Key(), id: h.Run.ID, observer: c.live.NewObserver(h.Namespace)}
 	c.goOnce(runnerName(h.Namespace, r.id), func() { r.run(ctx) })
 }
 
@@ -71,12 +74,6 @@ func (c *Controller) isRunning(name string) bool {
 	return c.running[name]
 }
 
-// follows reports whether the state of a run can still change.
-func (c *Controller) follows(run *release.Run) bool {
-	recent := !run.Abandoned && c.term.Now().Sub(run.Ended) < followTime
-	return run.Active() || recent
-}
-
 // Wait returns once all runners have stopped. The controller must have stopped.
 func (c *Controller) Wait() { c.runners.Wait() }
 
@@ -89,7 +86,7 @@ type turn struct {
 
 func (r *runner) run(ctx context.Context) {
 	var selectors []state.Selector
-	for _, kind := range append([]string{release.KindHistory, object.KindPod}, workloadKinds...) {
+	for _, kind := range append([]string{release.KindHistory, object.KindPod}, observe.WorkloadKinds...) {
 		selectors = append(selectors, state.Selector{Kind: kind, Namespace: r.key.Namespace})
 	}
 	watch := r.term.Store.Changed(selectors...)
@@ -146,7 +143,7 @@ func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 
 // step either stores the run's next state, or carries out the actions of the stored one.
 func (r *runner) step(ctx context.Context) (turn, error) {
-	unlock, err := r.projects.Lock(ctx, []string{r.key.Namespace})
+	unlock, err := r.histories.Lock(ctx, r.key.Namespace)
 	if err != nil {
 		return turn{}, err
 	}
@@ -157,11 +154,11 @@ func (r *runner) step(ctx context.Context) (turn, error) {
 		return turn{}, err
 	}
 
-	seen, err := r.observer.observe(h.Run)
+	seen, err := r.observer.Observe(h.Run)
 	if err != nil {
 		return turn{}, err
 	}
-	seen.Paused = h.Pending() != nil || r.hasSuccessor(h.Namespace, r.id)
+	seen.Paused = h.Pending() != nil || r.conflicts.HasSuccessor(h.Namespace, r.id)
 	if h.Trial.Active() {
 		seen.Paused = !h.Trial.In(release.TrialStarting, release.TrialRecovering)
 		plan.DeferToTrial(h.Run, seen, h.Trial.Up)
@@ -185,21 +182,21 @@ func (r *runner) step(ctx context.Context) (turn, error) {
 }
 
 // readCached returns the History, which the caller must not modify.
-func (r *runner) readCached() (*history, error) {
-	obj, err := r.observer.get(r.key)
+func (r *runner) readCached() (*history.Copy, error) {
+	obj, err := r.observer.Get(r.key)
 	if obj == nil {
-		return &history{History: &release.History{}}, err
+		return &history.Copy{History: &release.History{}}, err
 	}
-	return &history{History: obj.(*release.History)}, nil
+	return &history.Copy{History: obj.(*release.History)}, nil
 }
 
-func (r *runner) owns(h *history) bool {
-	return h.Run != nil && h.Run.ID == r.id && r.follows(h.Run) && r.hasNamespace(h.Namespace)
+func (r *runner) owns(h *history.Copy) bool {
+	return h.Run != nil && h.Run.ID == r.id && r.histories.Follows(h.Run) && r.live.HasNamespace(h.Namespace)
 }
 
 // store commits the state that follows the run in a History.
-func (r *runner) store(ctx context.Context, planned *history, next *release.Run) error {
-	h, err := r.read(r.key)
+func (r *runner) store(ctx context.Context, planned *history.Copy, next *release.Run) error {
+	h, err := r.histories.Read(r.key)
 	if err != nil {
 		return err
 	}
@@ -208,57 +205,5 @@ func (r *runner) store(ctx context.Context, planned *history, next *release.Run)
 	}
 
 	h.Run = next
-	return r.commitRun(ctx, h)
-}
-
-// commitRun stores the progress of a History's run, and what follows from it.
-func (c *Controller) commitRun(ctx context.Context, h *history) error {
-	h.recordRun()
-	undone := c.syncUndo(h)
-
-	if r := h.Numbered(h.Run.Number); r != nil && !h.Run.Active() {
-		live, err := c.projectObjects(h.Namespace, projectKinds)
-		if err != nil {
-			return err
-		}
-		if err := c.capture(h, r, live); err != nil {
-			return err
-		}
-	}
-
-	if err := c.commit(ctx, h); err != nil {
-		return err
-	}
-	if undone {
-		c.announceUndo(h)
-	}
-	return nil
-}
-
-// recordRun copies the state of the run to its release, which outlasts it.
-func (h *history) recordRun() {
-	r := h.Numbered(h.Run.Number)
-	if r == nil {
-		return
-	}
-
-	r.Outcome = h.Run.Outcome()
-	r.Ended = h.Run.Ended
-	r.Summary = h.Run.Summary()
-	r.Problem = h.Run.Failure()
-	for i := range r.Services {
-		r.Services[i].State = release.ServiceUnchanged
-		if step := h.Run.Step(r.Services[i].Name); step != nil {
-			r.Services[i].State = step.ServiceState()
-		}
-	}
-}
-
-// replaceRun ends the run of a History, if any, because another one follows.
-func (c *Controller) replaceRun(h *history) {
-	if h.Run.Active() {
-		plan.Abandon(h.Run, release.CauseReplaced, "a newer release has replaced it", c.now())
-		h.recordRun()
-	}
-	h.Run = nil
+	return r.histories.CommitRun(ctx, h)
 }

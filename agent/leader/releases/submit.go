@@ -7,6 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skein-dev/skein/agent/leader/releases/history"
+	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
@@ -62,12 +64,12 @@ func (c *Controller) Submit(ctx context.Context, req SubmitRequest) (*skeinv1.Su
 	if err := checkID(req.GetId()); err != nil {
 		return nil, err
 	}
-	if err := c.checkUploads(ctx, key.Namespace, req.GetFiles()); err != nil {
+	if err := c.writer.CheckUploads(ctx, key.Namespace, req.GetFiles()); err != nil {
 		return nil, err
 	}
 
 	var resp *skeinv1.SubmitReleaseResponse
-	err := c.update(ctx, key, func(h *history) error {
+	err := c.histories.Update(ctx, key, func(h *history.Copy) error {
 		checked, err := req.check(ctx) // under the lock, so that an earlier run changes no object afterwards
 		if err != nil {
 			return err
@@ -77,10 +79,10 @@ func (c *Controller) Submit(ctx context.Context, req SubmitRequest) (*skeinv1.Su
 		return err
 	})
 	if err == nil && resp.GetHeldBy() == "" {
-		c.markWatching(key.Namespace, req.GetId())
+		c.conflicts.MarkWatching(key.Namespace, req.GetId())
 	}
 	if req.Unattended {
-		c.dropHold(key.Namespace, req.GetId())
+		c.conflicts.EndReservation(key.Namespace, req.GetId())
 	}
 	return resp, err
 }
@@ -90,7 +92,7 @@ func (c *Controller) runsReleases() bool {
 }
 
 func (c *Controller) preview(ctx context.Context, key state.Key, req SubmitRequest) (*skeinv1.SubmitReleaseResponse, error) {
-	h, err := c.read(key)
+	h, err := c.histories.Read(key)
 	if err != nil {
 		return nil, err
 	}
@@ -108,9 +110,9 @@ func (c *Controller) preview(ctx context.Context, key state.Key, req SubmitReque
 	return &skeinv1.SubmitReleaseResponse{Plan: description}, err
 }
 
-func (c *Controller) submit(ctx context.Context, h *history, req checkedRequest) (*skeinv1.SubmitReleaseResponse, error) {
+func (c *Controller) submit(ctx context.Context, h *history.Copy, req checkedRequest) (*skeinv1.SubmitReleaseResponse, error) {
 	resp := &skeinv1.SubmitReleaseResponse{Id: req.GetId()}
-	if h.hasRequest(req.GetId()) {
+	if h.HasRequest(req.GetId()) {
 		return resp, nil
 	}
 
@@ -118,9 +120,9 @@ func (c *Controller) submit(ctx context.Context, h *history, req checkedRequest)
 	if req.Unattended && busy {
 		return &skeinv1.SubmitReleaseResponse{HeldBy: "another release"}, nil
 	}
-	blocked, err := c.acquireToWrite(h, req.GetId(), req.User)
-	if blocked.exists() || err != nil {
-		return &skeinv1.SubmitReleaseResponse{HeldBy: blocked.what, HeldHint: blocked.hint}, err
+	blocked, err := c.conflicts.AcquireToWrite(h, req.GetId(), req.User)
+	if blocked.Exists() || err != nil {
+		return &skeinv1.SubmitReleaseResponse{HeldBy: blocked.What, HeldHint: blocked.Hint}, err
 	}
 
 	d, err := c.draftApply(h, req)
@@ -148,7 +150,7 @@ func (c *Controller) submit(ctx context.Context, h *history, req checkedRequest)
 	case h.Run.Active() && h.Run.Halt == nil:
 		resp.Id = h.Run.ID
 	case len(d.run.Select((*release.Step).HasWork)) > 0:
-		c.replaceRun(h)
+		c.histories.ReplaceRun(h)
 		return resp, c.storeRun(ctx, h, req, d.run)
 	default:
 		resp.Id = ""
@@ -156,19 +158,8 @@ func (c *Controller) submit(ctx context.Context, h *history, req checkedRequest)
 	return resp, nil
 }
 
-// hasRequest reports whether the request with an ID has been stored.
-func (h *history) hasRequest(id string) bool {
-	if h.Run != nil && h.Run.ID == id {
-		return true
-	}
-	if h.Trial != nil && h.Trial.ID == id {
-		return true
-	}
-	return h.Newest(func(r *release.Release) bool { return r.ID == id }) != nil
-}
-
 // storeRelease adds a release to the History, and requests a snapshot of the data that it inherits.
-func (c *Controller) storeRelease(ctx context.Context, h *history, req checkedRequest, d *draft) error {
+func (c *Controller) storeRelease(ctx context.Context, h *history.Copy, req checkedRequest, d *draft) error {
 	if err := c.ensureNamespace(ctx, req); err != nil {
 		return err
 	}
@@ -176,7 +167,7 @@ func (c *Controller) storeRelease(ctx context.Context, h *history, req checkedRe
 	if d.trial == nil {
 		plan.Inherit(d.run, h.RunOf(h.Head()), d.Seen)
 	}
-	if err := c.supersede(h, d.Live); err != nil {
+	if err := c.histories.Supersede(h, d.Live); err != nil {
 		return err
 	}
 
@@ -190,14 +181,14 @@ func (c *Controller) storeRelease(ctx context.Context, h *history, req checkedRe
 	case previous != nil:
 		mounts := object.MountsOf(c.term.Store, d.Live...)
 		isNew := func(claim string) bool { return !mounts.Claims[claim] && slices.Contains(req.GetNewClaims(), claim) }
-		previous.Data = release.PendingData(c.term.UID(), slices.DeleteFunc(c.claimsOf(d.Live), isNew))
+		previous.Data = release.PendingData(c.term.UID(), slices.DeleteFunc(c.live.ClaimsOf(d.Live), isNew))
 		if len(d.Live.Workloads()) > 0 {
 			d.run.Previous = previous.Number
 		}
 	}
 
-	next := h.Add(c.newRelease(req.GetId(), req.User, req.GetCommit()))
-	next.Images = imagesOf(d.Desired)
+	next := h.Add(c.histories.NewRelease(req.GetId(), req.User, req.GetCommit()))
+	next.Images = plan.ListImages(d.Desired)
 	next.Services = d.services
 	if req.Unattended {
 		next.Origin = release.ByUpdate
@@ -211,7 +202,7 @@ func (c *Controller) storeRelease(ctx context.Context, h *history, req checkedRe
 
 // ensureNamespace creates the namespace of a new project, because the History is stored in it.
 func (c *Controller) ensureNamespace(ctx context.Context, req checkedRequest) error {
-	if c.hasNamespace(req.GetApply().GetNamespace()) {
+	if c.live.HasNamespace(req.GetApply().GetNamespace()) {
 		return nil
 	}
 
@@ -221,14 +212,14 @@ func (c *Controller) ensureNamespace(ctx context.Context, req checkedRequest) er
 
 // writeNow applies manifests that need no release.
 func (c *Controller) writeNow(ctx context.Context, req checkedRequest, list []manifest.Manifest, deletes ...release.Change) error {
-	user, err := c.actAs(ctx, req.Submitter, req.User)
+	user, err := c.writer.ActAs(ctx, req.Submitter, req.User)
 	if err != nil {
 		return err
 	}
 
 	opt := store.ApplyOptions{Force: true}
 	for _, change := range deletes {
-		opt.Remove = append(opt.Remove, KeyOf(req.GetApply().GetNamespace(), change.Ref))
+		opt.Remove = append(opt.Remove, observe.KeyOf(req.GetApply().GetNamespace(), change.Ref))
 	}
 	applied, err := c.cfg.Objects().Apply(ctx, user.Writer, list, opt)
 	if err != nil {
@@ -241,7 +232,7 @@ func (c *Controller) writeNow(ctx context.Context, req checkedRequest, list []ma
 
 // recordUnwritten records the versions of local files that need no write.
 func (c *Controller) recordUnwritten(ctx context.Context, req checkedRequest) error {
-	user, err := c.actAs(ctx, req.Submitter, req.User)
+	user, err := c.writer.ActAs(ctx, req.Submitter, req.User)
 	if err != nil {
 		return err
 	}
@@ -250,44 +241,34 @@ func (c *Controller) recordUnwritten(ctx context.Context, req checkedRequest) er
 		if !files.GetRecordOnly() {
 			continue
 		}
-		if err := c.recordFiles(ctx, user, req.GetApply().GetNamespace(), files); err != nil {
+		if err := c.writer.RecordFiles(ctx, user, req.GetApply().GetNamespace(), files); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *Controller) storeRun(ctx context.Context, h *history, req checkedRequest, run *release.Run) error {
+func (c *Controller) storeRun(ctx context.Context, h *history.Copy, req checkedRequest, run *release.Run) error {
 	data, err := proto.Marshal(req.SubmitReleaseRequest)
 	if err != nil {
 		return fmt.Errorf("encode the release: %w", err)
 	}
-	if _, err := c.putSealed(h, h.SubmissionName(), data); err != nil {
+	if _, err := c.histories.PutSealed(h, h.SubmissionName(), data); err != nil {
 		return err
 	}
 
 	run.ID = req.GetId()
 	run.Submitter = req.Submitter
-	if err := c.startRun(h, run); err != nil {
+	if err := c.histories.StartRun(h, run); err != nil {
 		return err
 	}
-	return c.commit(ctx, h)
-}
-
-// startRun makes a compiled run that of the History.
-func (c *Controller) startRun(h *history, run *release.Run) (err error) {
-	run.Generation = c.generation()
-	run.DataReplaced, err = c.newObserver(h.Namespace).dataReplaced()
-	h.Run = run
-	c.joinTrial(h, run)
-	h.recordRun()
-	return err
+	return c.histories.Commit(ctx, h)
 }
 
 // Cancel keeps the pending steps of the run with an ID from beginning. Without an ID, it ends whichever
 // run is active, but refuses to interrupt a revert. It returns the summary of a run that it has affected.
 func (c *Controller) Cancel(ctx context.Context, user, namespace, id string) (summary string, err error) {
-	err = c.update(ctx, object.ProjectHistoryKey(namespace), func(h *history) error {
+	err = c.histories.Update(ctx, object.ProjectHistoryKey(namespace), func(h *history.Copy) error {
 		if h.Trial.Active() {
 			summary, err = c.cancelTrial(ctx, h, user, id)
 			return err
@@ -296,7 +277,7 @@ func (c *Controller) Cancel(ctx context.Context, user, namespace, id string) (su
 		run := h.Run
 		reverts := h.Undo != nil && !h.Undo.Stuck() && !run.Active()
 		if reverts && id == "" {
-			return refuse(`try again when it has finished; "skein status" shows its progress`, "an undo of %s by %s is in progress", h.Subject(), h.Undo.User)
+			return history.Refuse(`try again when it has finished; "skein status" shows its progress`, "an undo of %s by %s is in progress", h.Subject(), h.Undo.User)
 		}
 		if !run.Active() {
 			return nil
@@ -304,7 +285,7 @@ func (c *Controller) Cancel(ctx context.Context, user, namespace, id string) (su
 
 		switch {
 		case id == "":
-			plan.Abandon(run, release.CauseInterrupted, user+" has taken the project down", c.now())
+			plan.Abandon(run, release.CauseInterrupted, user+" has taken the project down", c.live.Now())
 		case id == run.ID && slices.ContainsFunc(run.In(release.StepPending), (*release.Step).HasWork):
 			run.HaltFor(&release.Problem{Cause: release.CauseInterrupted, Message: user + " has canceled the release"})
 		default:
@@ -312,7 +293,7 @@ func (c *Controller) Cancel(ctx context.Context, user, namespace, id string) (su
 		}
 
 		summary = run.Summary()
-		return c.commitRun(ctx, h)
+		return c.histories.CommitRun(ctx, h)
 	})
 	return summary, err
 }

@@ -10,7 +10,11 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/judge"
+	"github.com/skein-dev/skein/agent/leader/releases/observe"
+	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/leader/releases/trial"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
@@ -23,7 +27,7 @@ type trialRunner struct {
 	*Controller
 	key      state.Key // of the History
 	id       string
-	observer *observer
+	observer *observe.Observer
 
 	boots       map[string]string // the boot IDs of the nodes that have run the project's Pods
 	disturbance string            // how one of those nodes has failed
@@ -43,8 +47,8 @@ type phaseMemory struct {
 }
 
 // ensureTrialRunner starts the runner of a History's active trial, unless it exists.
-func (c *Controller) ensureTrialRunner(ctx context.Context, h *history) {
-	r := &trialRunner{Controller: c, key: h.key(), id: h.Trial.ID, observer: c.newObserver(h.Namespace), boots: map[string]string{}}
+func (c *Controller) ensureTrialRunner(ctx context.Context, h *history.Copy) {
+	r := &trialRunner{Controller: c, key: h.Key(), id: h.Trial.ID, observer: c.live.NewObserver(h.Namespace), boots: map[string]string{}}
 	c.goOnce("trial "+runnerName(h.Namespace, r.id), func() { r.run(ctx) })
 }
 
@@ -57,7 +61,7 @@ func (r *trialRunner) run(ctx context.Context) {
 	defer watch.Close()
 
 	for ctx.Err() == nil {
-		h, err := r.read(r.key)
+		h, err := r.histories.Read(r.key)
 		if err != nil || !r.owns(h) {
 			return // the controller's next sync reports the error
 		}
@@ -77,18 +81,18 @@ func (r *trialRunner) run(ctx context.Context) {
 	}
 }
 
-func (r *trialRunner) owns(h *history) bool {
-	return h.Trial.Active() && h.Trial.ID == r.id && r.hasNamespace(h.Namespace)
+func (r *trialRunner) owns(h *history.Copy) bool {
+	return h.Trial.Active() && h.Trial.ID == r.id && r.live.HasNamespace(h.Namespace)
 }
 
 // step makes what progress it can, and returns the delay until the next step.
-func (r *trialRunner) step(ctx context.Context, h *history) (time.Duration, error) {
+func (r *trialRunner) step(ctx context.Context, h *history.Copy) (time.Duration, error) {
 	t := h.Trial
 	if r.phase.name != t.Phase || r.phase.retried != t.Retried {
 		r.phase = phaseMemory{name: t.Phase, retried: t.Retried, start: time.Now()}
 	}
 
-	r.observer.next()
+	r.observer.Next()
 	if t.Stage() != "" {
 		if err := r.watchNodes(); err != nil {
 			return 0, err
@@ -96,13 +100,13 @@ func (r *trialRunner) step(ctx context.Context, h *history) (time.Duration, erro
 	}
 	if t.Undecided() {
 		if problem := r.reasonToAbort(h); problem != nil {
-			return 0, r.change(ctx, func(h *history) error { return r.rejectTrial(h, release.VerdictAborted, problem) })
+			return 0, r.change(ctx, func(h *history.Copy) error { return r.rejectTrial(h, release.VerdictAborted, problem) })
 		}
 	}
 	if t.Verdict == release.VerdictFailed && r.disturbance != "" { // the effect can show before its cause
 		return 0, r.edit(ctx, func(t *release.Trial) {
 			t.Verdict = release.VerdictAborted
-			t.Problem.Message = clip(r.disturbance + ", and " + t.Problem.Message)
+			t.Problem.Message = plan.Clip(r.disturbance + ", and " + t.Problem.Message)
 		})
 	}
 
@@ -128,7 +132,7 @@ func (r *trialRunner) step(ctx context.Context, h *history) (time.Duration, erro
 
 // reasonToAbort returns what keeps an undecided trial from being a fair test, or nil. A failure of the
 // leader or of a node may have interrupted a migration, so the trial does not continue after one.
-func (r *trialRunner) reasonToAbort(h *history) *release.Problem {
+func (r *trialRunner) reasonToAbort(h *history.Copy) *release.Problem {
 	t := h.Trial
 	halt := h.Run.Halt
 	reason := ""
@@ -146,7 +150,7 @@ func (r *trialRunner) reasonToAbort(h *history) *release.Problem {
 	if reason == "" {
 		return nil
 	}
-	return &release.Problem{Cause: release.CauseInterrupted, Message: clip(reason)}
+	return &release.Problem{Cause: release.CauseInterrupted, Message: plan.Clip(reason)}
 }
 
 // describeNewTerm returns why another term has begun since the trial paused the project.
@@ -168,7 +172,7 @@ func (r *trialRunner) watchNodes() error {
 	}
 
 	for _, name := range names {
-		obj, err := r.observer.get(state.Key{Kind: object.KindNode, Name: name})
+		obj, err := r.observer.Get(state.Key{Kind: object.KindNode, Name: name})
 		if err != nil {
 			return err
 		}
@@ -197,44 +201,44 @@ func (r *trialRunner) isReady(name string) bool {
 // projectPods returns the project's unfinished Pods.
 func (r *trialRunner) projectPods() []*cache.Pod {
 	namespace := r.key.Namespace
-	return r.unfinishedPods(namespace, func(pod *cache.Pod) bool { return pod.Labels[release.LabelProject] == namespace })
+	return r.live.UnfinishedPods(namespace, func(pod *cache.Pod) bool { return pod.Labels[release.LabelProject] == namespace })
 }
 
 // change stores a change of the History, unless the trial has left the phase of the present step.
-func (r *trialRunner) change(ctx context.Context, change func(*history) error) error {
-	return r.update(ctx, r.key, func(h *history) error {
+func (r *trialRunner) change(ctx context.Context, change func(*history.Copy) error) error {
+	return r.histories.Update(ctx, r.key, func(h *history.Copy) error {
 		if !r.owns(h) || h.Trial.Phase != r.phase.name {
 			return nil
 		}
 		if err := change(h); err != nil {
 			return err
 		}
-		return r.commitTrial(ctx, h)
+		return r.histories.CommitTrial(ctx, h)
 	})
 }
 
 // edit is like change for the trial alone.
 func (r *trialRunner) edit(ctx context.Context, edit func(*release.Trial)) error {
-	return r.change(ctx, func(h *history) error {
+	return r.change(ctx, func(h *history.Copy) error {
 		edit(h.Trial)
 		return nil
 	})
 }
 
 func (r *trialRunner) enter(ctx context.Context, phase release.TrialPhase) error {
-	return r.edit(ctx, func(t *release.Trial) { enterPhase(t, phase) })
+	return r.edit(ctx, func(t *release.Trial) { trial.EnterPhase(t, phase) })
 }
 
 func (r *trialRunner) abort(ctx context.Context, reason string) error {
-	return r.change(ctx, func(h *history) error { return r.abortTrial(h, reason) })
+	return r.change(ctx, func(h *history.Copy) error { return r.abortTrial(h, reason) })
 }
 
 // showWait records the reason for a wait, if it is new.
 func (r *trialRunner) showWait(ctx context.Context, t *release.Trial, reason string) error {
-	if t.Waiting == clip(reason) {
+	if t.Waiting == plan.Clip(reason) {
 		return nil
 	}
-	return r.edit(ctx, func(t *release.Trial) { t.Waiting = clip(reason) })
+	return r.edit(ctx, func(t *release.Trial) { t.Waiting = plan.Clip(reason) })
 }
 
 // call runs a request to the nodes. It cancels that after a timeout, or when the phase ends.
@@ -253,7 +257,7 @@ func (r *trialRunner) call(ctx context.Context, timeout time.Duration, request f
 		case <-watch.C():
 		}
 
-		h, err := r.read(r.key)
+		h, err := r.histories.Read(r.key)
 		if err != nil || !r.owns(h) || h.Trial.Phase != r.phase.name {
 			cancel()
 		}

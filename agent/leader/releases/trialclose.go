@@ -12,7 +12,11 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/releases/history"
+	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/leader/releases/trial"
+	"github.com/skein-dev/skein/agent/leader/releases/write"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -29,7 +33,7 @@ const (
 )
 
 // prepare does everything that is possible while the project serves.
-func (r *trialRunner) prepare(ctx context.Context, h *history) (time.Duration, error) {
+func (r *trialRunner) prepare(ctx context.Context, h *history.Copy) (time.Duration, error) {
 	if !r.phase.pulled {
 		if err := r.pullImages(ctx, h); err != nil {
 			return 0, r.abort(ctx, "cannot pull the images: "+err.Error())
@@ -39,7 +43,7 @@ func (r *trialRunner) prepare(ctx context.Context, h *history) (time.Duration, e
 		return 0, nil
 	}
 
-	in, err := r.liveInput(h.Namespace)
+	in, err := r.live.Input(h.Namespace)
 	if err != nil {
 		return 0, err
 	}
@@ -59,9 +63,9 @@ func (r *trialRunner) prepare(ctx context.Context, h *history) (time.Duration, e
 		return activeInterval, r.showWait(ctx, h.Trial, "waiting to begin: "+reason)
 	}
 
-	return 0, r.change(ctx, func(h *history) error {
+	return 0, r.change(ctx, func(h *history.Copy) error {
 		t := h.Trial
-		enterPhase(t, release.TrialHolding)
+		trial.EnterPhase(t, release.TrialHolding)
 		t.Baseline = baseline
 		t.Exited = exitedServices(in.Seen) // one may have finished since the request
 		t.Term = r.termID()
@@ -73,22 +77,19 @@ func (r *trialRunner) prepare(ctx context.Context, h *history) (time.Duration, e
 }
 
 // desiredObjects returns the objects of the trial's release.
-func (r *trialRunner) desiredObjects(ctx context.Context, h *history) (desired plan.Objects, _ error) {
+func (r *trialRunner) desiredObjects(ctx context.Context, h *history.Copy) (plan.Objects, error) {
 	if len(h.Run.Updates) > 0 {
-		return r.updatedObjects(h)
+		return r.updates.Objects(h)
 	}
 
-	src, err := r.submittedSource(ctx, h, clusterActor(h.Trial.User))
+	src, err := r.writer.SubmittedSource(ctx, h, write.ClusterActor(h.Trial.User))
 	if err != nil {
 		return nil, err
 	}
-	for i := range src.manifests {
-		desired = append(desired, src.manifests[i].Object)
-	}
-	return desired, nil
+	return src.Objects(), nil
 }
 
-func (r *trialRunner) pullImages(ctx context.Context, h *history) error {
+func (r *trialRunner) pullImages(ctx context.Context, h *history.Copy) error {
 	desired, err := r.desiredObjects(ctx, h)
 	if err != nil {
 		return err
@@ -104,7 +105,7 @@ func (r *trialRunner) pullImages(ctx context.Context, h *history) error {
 }
 
 // whyBusy returns the work that must end before the project stops, or "".
-func (r *trialRunner) whyBusy(ctx context.Context, h *history, in plan.Input) string {
+func (r *trialRunner) whyBusy(ctx context.Context, h *history.Copy, in plan.Input) string {
 	for _, w := range in.Live.Workloads() {
 		if autoscaling.Asleep(w) {
 			return "service " + plan.ServiceOf(w) + " is waking up"
@@ -122,11 +123,11 @@ func (r *trialRunner) whyBusy(ctx context.Context, h *history, in plan.Input) st
 			return "pod " + pod.Key.Name + " is still running"
 		}
 	}
-	return cmp.Or(r.foreignUser(h.Namespace, h.Trial.Claims), r.cfg.TrialVolumes.ReadyForTrial(ctx, h.Namespace, h.Trial.Claims))
+	return cmp.Or(r.live.ForeignUser(h.Namespace, h.Trial.Claims), r.cfg.TrialVolumes.ReadyForTrial(ctx, h.Namespace, h.Trial.Claims))
 }
 
 // takeBaseline examines the running version. It omits the ports that the new file no longer declares.
-func (r *trialRunner) takeBaseline(ctx context.Context, h *history, live plan.Objects) (baseline release.Inspection, err error) {
+func (r *trialRunner) takeBaseline(ctx context.Context, h *history.Copy, live plan.Objects) (baseline release.Inspection, err error) {
 	baseline.Ports, err = r.ports(ctx)
 	if err != nil {
 		return baseline, err
@@ -183,18 +184,18 @@ func (r *trialRunner) holdRequests(ctx context.Context) error {
 }
 
 // stopInOrder stops each service once those that depend on it have stopped.
-func (r *trialRunner) stopInOrder(ctx context.Context, h *history) (time.Duration, error) {
-	live, err := r.projectObjects(h.Namespace, workloadKinds)
+func (r *trialRunner) stopInOrder(ctx context.Context, h *history.Copy) (time.Duration, error) {
+	live, err := r.live.ProjectObjects(h.Namespace, observe.WorkloadKinds)
 	if err != nil {
 		return 0, err
 	}
-	order := plan.NewStopOrder(live, recordedGraph(h.Numbered(h.Trial.Previous), live), h.Trial.Baseline)
+	order := plan.NewStopOrder(live, plan.RecordedGraph(h.Numbered(h.Trial.Previous), live), h.Trial.Baseline)
 
-	exited, err := r.exitedPods(h.Trial)
+	exited, err := r.observer.ExitedPods(h.Trial)
 	if err != nil {
 		return 0, err
 	}
-	running, err := r.stopPods(ctx, "for the trial of "+h.Label(h.Trial.Number), func() []*cache.Pod {
+	running, err := r.writer.StopPods(ctx, "for the trial of "+h.Label(h.Trial.Number), func() []*cache.Pod {
 		pods := slices.DeleteFunc(r.projectPods(), func(pod *cache.Pod) bool { return exited[pod.Key.Name] })
 		return r.withoutNeeded(pods, order)
 	})
@@ -207,16 +208,6 @@ func (r *trialRunner) stopInOrder(ctx context.Context, h *history) (time.Duratio
 		return 0, r.abort(ctx, fmt.Sprintf("pod %s did not stop within %s", running, stopTimeout))
 	}
 	return pollInterval, nil
-}
-
-// exitedPods returns the Pods that need no stop. Their replacements would run the service again.
-func (r *trialRunner) exitedPods(t *release.Trial) (map[string]bool, error) {
-	pods, err := list[*corev1.Pod](r.observer, object.KindPod, object.LabelIndex(release.LabelProject, r.key.Namespace))
-	exited := map[string]bool{}
-	for _, pod := range pods {
-		exited[pod.Name] = hasExited(pod) && slices.Contains(t.Exited, plan.ServiceOf(pod))
-	}
-	return exited, err
 }
 
 // withoutNeeded removes the Pods on which a running one depends.
@@ -235,21 +226,20 @@ func (r *trialRunner) withoutNeeded(pods []*cache.Pod, order plan.StopOrder) []*
 }
 
 // closeProject waits until all nodes enforce the closure, and requests the snapshot.
-func (r *trialRunner) closeProject(ctx context.Context, h *history) error {
+func (r *trialRunner) closeProject(ctx context.Context, h *history.Copy) error {
 	if err := r.call(ctx, confirmTimeout, r.cfg.Closures().Confirm); err != nil {
 		return r.abort(ctx, "cannot close the project: "+err.Error())
 	}
-	if reason := r.foreignUser(h.Namespace, h.Trial.Claims); reason != "" {
+	if reason := r.live.ForeignUser(h.Namespace, h.Trial.Claims); reason != "" {
 		return r.abort(ctx, "cannot close the project: "+reason)
 	}
 
-	cluster := &restorer{Controller: r.Controller, h: h, store: r.cfg.Objects(), by: clusterActor(trialUser)}
-	if err := cluster.deleteScheduledRuns(ctx); err != nil {
+	if err := r.writer.DeleteScheduledJobs(ctx, h, write.ClusterActor(trialUser)); err != nil {
 		return err
 	}
 
-	return r.change(ctx, func(h *history) error {
-		live, err := r.projectObjects(h.Namespace, projectKinds)
+	return r.change(ctx, func(h *history.Copy) error {
+		live, err := r.live.ProjectObjects(h.Namespace, observe.ProjectKinds)
 		if err != nil {
 			return err
 		}
@@ -258,16 +248,16 @@ func (r *trialRunner) closeProject(ctx context.Context, h *history) error {
 		claims := slices.Concat(mounted, h.Trial.Claims)
 		slices.Sort(claims)
 
-		enterPhase(h.Trial, release.TrialSaving)
+		trial.EnterPhase(h.Trial, release.TrialSaving)
 		previous := h.Numbered(h.Trial.Previous)
 		previous.Data = release.PendingData(r.term.UID(), slices.Compact(claims))
 		previous.Data.AfterStop = true
-		return r.capture(h, previous, live) // a stopped service must stay so after an undo
+		return r.histories.Capture(h, previous, live) // a stopped service must stay so after an undo
 	})
 }
 
 // awaitSnapshot lets the run begin once all data is in the snapshot.
-func (r *trialRunner) awaitSnapshot(ctx context.Context, h *history) (time.Duration, error) {
+func (r *trialRunner) awaitSnapshot(ctx context.Context, h *history.Copy) (time.Duration, error) {
 	if h.Pending() != nil {
 		return pollInterval, nil
 	}

@@ -6,7 +6,10 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/judge"
+	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/leader/releases/trial"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/internal/applyhint"
 )
@@ -23,7 +26,7 @@ const (
 )
 
 // judgeNew follows the start of the new version, and records the verdict.
-func (r *trialRunner) judgeNew(ctx context.Context, h *history) (time.Duration, error) {
+func (r *trialRunner) judgeNew(ctx context.Context, h *history.Copy) (time.Duration, error) {
 	result, err := r.judgeVersion(ctx, h, h.Trial.Settle)
 	if err != nil {
 		return 0, err
@@ -50,7 +53,7 @@ func nextCheck(result judge.Result) time.Duration {
 }
 
 // pass opens the project, once the run has also deleted the obsolete objects.
-func (r *trialRunner) pass(ctx context.Context, h *history) error {
+func (r *trialRunner) pass(ctx context.Context, h *history.Copy) error {
 	if h.Run.Active() {
 		if time.Since(r.phase.start) >= h.Trial.Deadline+2*h.Trial.Settle {
 			return r.abort(ctx, "the release is still "+h.Run.Activity())
@@ -58,7 +61,7 @@ func (r *trialRunner) pass(ctx context.Context, h *history) error {
 		return nil
 	}
 
-	return r.change(ctx, func(h *history) error {
+	return r.change(ctx, func(h *history.Copy) error {
 		if h.Run.Outcome() != release.Succeeded {
 			return nil
 		}
@@ -66,7 +69,7 @@ func (r *trialRunner) pass(ctx context.Context, h *history) error {
 			h.Trial.Warnings = append(h.Trial.Warnings, "the snapshot was lost during the trial, so an undo cannot include the data")
 		}
 		h.Trial.Verdict = release.VerdictPassed
-		r.endTrial(h)
+		trial.End(h.History, r.term.Now())
 		return nil
 	})
 }
@@ -79,17 +82,17 @@ func (r *trialRunner) fail(ctx context.Context, result judge.Result) error {
 		log = r.cfg.Inspector().LastLog(limited, r.key.Namespace, result.Service)
 	}
 
-	return r.change(ctx, func(h *history) error {
+	return r.change(ctx, func(h *history.Copy) error {
 		h.Trial.Log = log
 		h.Trial.CrashedAfter = result.CrashedAfter
-		problem := &release.Problem{Cause: release.CauseFailed, Service: result.Service, Message: clip(result.Reason)}
+		problem := &release.Problem{Cause: release.CauseFailed, Service: result.Service, Message: plan.Clip(result.Reason)}
 		return r.rejectTrial(h, result.Verdict, problem)
 	})
 }
 
 // judgeEarlier follows the start of the earlier version, and opens the project whatever the result. If
 // that version fails too, it may need the internet, so it gets a second start with outgoing traffic.
-func (r *trialRunner) judgeEarlier(ctx context.Context, h *history) (time.Duration, error) {
+func (r *trialRunner) judgeEarlier(ctx context.Context, h *history.Copy) (time.Duration, error) {
 	t := h.Trial
 	if t.Retried && r.phase.judge == nil {
 		if err := r.restartFailed(ctx, h); err != nil {
@@ -118,37 +121,37 @@ func (r *trialRunner) judgeEarlier(ctx context.Context, h *history) (time.Durati
 		return startInterval, nil
 	}
 
-	return 0, r.change(ctx, func(h *history) error {
+	return 0, r.change(ctx, func(h *history.Copy) error {
 		r.recordRecovery(h, result)
 		return nil
 	})
 }
 
-func (r *trialRunner) recordRecovery(h *history, result judge.Result) {
+func (r *trialRunner) recordRecovery(h *history.Copy, result judge.Result) {
 	t := h.Trial
 	if result.Verdict == release.VerdictFailed && !t.Retried {
 		t.Retried = true
 		t.Up = slices.DeleteFunc(t.Up, func(service string) bool { return service == result.Service })
 		if t.Verdict == release.VerdictFailed {
 			t.Verdict = release.VerdictInconclusive
-			t.Problem.Message = clip("the project cannot be tried, because the earlier version also fails while it is closed: " + result.Reason)
+			t.Problem.Message = plan.Clip("the project cannot be tried, because the earlier version also fails while it is closed: " + result.Reason)
 			t.Problem.Hint = "it may need the internet or another project to start; to update it without a trial, " + applyhint.Run(h.Namespace, "--pull")
 		}
 		return
 	}
 
 	if result.Verdict != release.VerdictPassed {
-		t.Warnings = append(t.Warnings, clip("the earlier version is not ready: "+result.Reason))
+		t.Warnings = append(t.Warnings, plan.Clip("the earlier version is not ready: "+result.Reason))
 	}
-	r.endTrial(h)
+	trial.End(h.History, r.term.Now())
 }
 
 // restartFailed replaces the Pods of the services that are not up. They may be backing off, or may never
 // restart by themselves.
-func (r *trialRunner) restartFailed(ctx context.Context, h *history) error {
+func (r *trialRunner) restartFailed(ctx context.Context, h *history.Copy) error {
 	_ = r.call(ctx, confirmTimeout, r.cfg.Closures().Confirm) // a node that lags only makes the start fail again
 
-	services, err := r.observer.trialServices(h.History, h.Trial.Baseline.Ports)
+	services, err := r.observer.TrialServices(h.History, h.Trial.Baseline.Ports)
 	if err != nil {
 		return err
 	}
@@ -157,14 +160,14 @@ func (r *trialRunner) restartFailed(ctx context.Context, h *history) error {
 		failed[s.Name] = !s.Up() || !slices.Contains(h.Trial.Up, s.Name)
 	}
 
-	_, err = r.stopPods(ctx, "to start it again with outgoing traffic", func() []*cache.Pod {
+	_, err = r.writer.StopPods(ctx, "to start it again with outgoing traffic", func() []*cache.Pod {
 		return slices.DeleteFunc(r.projectPods(), func(pod *cache.Pod) bool { return !failed[pod.Labels[release.LabelService]] })
 	})
 	return err
 }
 
 // judgeVersion observes the project once, and lets the run start the dependents of the services that are up.
-func (r *trialRunner) judgeVersion(ctx context.Context, h *history, settle time.Duration) (judge.Result, error) {
+func (r *trialRunner) judgeVersion(ctx context.Context, h *history.Copy, settle time.Duration) (judge.Result, error) {
 	t := h.Trial
 	if r.phase.judge == nil {
 		r.phase.judge = judge.New(judge.Rules{Settle: settle, Deadline: t.Deadline, ErrorTime: t.Settle, Pages: t.Baseline.Pages})
@@ -199,7 +202,7 @@ func (r *trialRunner) replacePods(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	_, err := r.stopPods(ctx, "to start it again, now that the other services are up", func() []*cache.Pod {
+	_, err := r.writer.StopPods(ctx, "to start it again, now that the other services are up", func() []*cache.Pod {
 		return slices.DeleteFunc(r.projectPods(), func(pod *cache.Pod) bool { return !slices.Contains(names, pod.Key.Name) })
 	})
 	return err
@@ -218,16 +221,16 @@ func shownWait(t *release.Trial, seen judge.Observation, result judge.Result) st
 	case result.Left > 0:
 		return "the earlier version has started again; " + result.Reason
 	case judge.AllUp(seen.Services), seen.Elapsed >= detailDelay:
-		return clip(result.Reason)
+		return plan.Clip(result.Reason)
 	case result.Service != "":
 		return "waiting for service " + result.Service
 	}
 	return t.Waiting
 }
 
-func (r *trialRunner) observeVersion(ctx context.Context, h *history) (seen judge.Observation, err error) {
+func (r *trialRunner) observeVersion(ctx context.Context, h *history.Copy) (seen judge.Observation, err error) {
 	ports, callErr := r.ports(ctx)
-	seen.Services, err = r.observer.trialServices(h.History, ports)
+	seen.Services, err = r.observer.TrialServices(h.History, ports)
 	if err != nil {
 		return seen, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -14,12 +15,12 @@ func (c *Controller) RecordKills(ctx context.Context, namespace string, services
 	key := state.Key{Kind: release.KindHistory, Namespace: namespace, Name: release.ProjectHistory}
 
 	// Check without the project's lock first, because a node's report is waiting.
-	h, err := c.read(key)
+	h, err := c.histories.Read(key)
 	if err != nil || !recordsKills(h.Trial) {
 		return err
 	}
 
-	return c.update(ctx, key, func(h *history) error {
+	return c.histories.Update(ctx, key, func(h *history.Copy) error {
 		t := h.Trial
 		if !recordsKills(t) {
 			return nil
@@ -31,7 +32,7 @@ func (c *Controller) RecordKills(ctx context.Context, namespace string, services
 				t.Warnings = append(t.Warnings, killWarning(service))
 			}
 		}
-		return c.commit(ctx, h)
+		return c.histories.Commit(ctx, h)
 	})
 }
 

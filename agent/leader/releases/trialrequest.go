@@ -11,8 +11,10 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/releases/history"
+	"github.com/skein-dev/skein/agent/leader/releases/imageupdate"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/leader/releases/trial"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/admissionregistration"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -29,35 +31,35 @@ func withoutTrial(project string) string {
 }
 
 // planTrial returns the trial for a draft, or nil if there is no data to protect.
-func (c *Controller) planTrial(h *history, req checkedRequest, d *draft) (*release.Trial, error) {
+func (c *Controller) planTrial(h *history.Copy, req checkedRequest, d *draft) (*release.Trial, error) {
 	claims, err := c.trialClaims(h.Namespace, d, req.GetNewClaims())
 	if err != nil || len(claims) == 0 {
 		return nil, err
 	}
 
 	if c.cfg.Closures == nil || c.cfg.Inspector == nil || c.cfg.TrialVolumes == nil {
-		return nil, refuse(withoutTrial(h.Namespace), "this cluster does not support trials")
+		return nil, history.Refuse(withoutTrial(h.Namespace), "this cluster does not support trials")
 	}
 	if err := c.checkClosable(h.Namespace, d, claims); err != nil {
 		return nil, err
 	}
 	if h.Trial.IsStuck() {
-		return nil, refuse("to open it, "+applyhint.Run(h.Namespace)+", without --trial", "%s is still closed after its last trial", h.Subject())
+		return nil, history.Refuse("to open it, "+applyhint.Run(h.Namespace)+", without --trial", "%s is still closed after its last trial", h.Subject())
 	}
 	if reason := whyUnhealthy(d.Input); reason != "" {
-		return nil, refuse(`"skein status" shows the details; `+withoutTrial(h.Namespace), "a trial needs a healthy project, but %s", reason)
+		return nil, history.Refuse(`"skein status" shows the details; `+withoutTrial(h.Namespace), "a trial needs a healthy project, but %s", reason)
 	}
 
 	options := req.GetTrial()
 	limits := []int64{options.GetSettleMs(), options.GetDeadlineMs()}
 	if slices.Min(limits) < 0 || slices.Max(limits) > maxTrialTime.Milliseconds() {
-		return nil, refuse("", "the settling time and the deadline of a trial must be between 0 and %s", maxTrialTime)
+		return nil, history.Refuse("", "the settling time and the deadline of a trial must be between 0 and %s", maxTrialTime)
 	}
 	return &release.Trial{
 		ID: req.GetId(), User: req.User, Unattended: req.Unattended, Claims: claims, Exited: exitedServices(d.Seen),
 		Settle:   cmp.Or(time.Duration(options.GetSettleMs())*time.Millisecond, release.DefaultSettle),
 		Deadline: cmp.Or(time.Duration(options.GetDeadlineMs())*time.Millisecond, release.DefaultDeadline),
-		Phase:    release.TrialPreparing, Since: c.now(), Generation: c.generation(),
+		Phase:    release.TrialPreparing, Since: c.live.Now(), Generation: c.live.Generation(),
 	}, nil
 }
 
@@ -66,23 +68,23 @@ func (c *Controller) planTrial(h *history, req checkedRequest, d *draft) (*relea
 func (c *Controller) trialClaims(namespace string, d *draft, newClaims []string) (claims []string, _ error) {
 	mounts := object.MountsOf(c.term.Store, slices.Concat(d.Live, d.Desired)...)
 	if paths := mounts.WritableHostPaths(); len(paths) > 0 {
-		return nil, refuse("mount it with :ro, or keep the data in a named volume", "a trial cannot undo writes to the host path %s", paths[0])
+		return nil, history.Refuse("mount it with :ro, or keep the data in a named volume", "a trial cannot undo writes to the host path %s", paths[0])
 	}
 
 	mounted := object.MountsOf(c.term.Store, d.Live...).Claims
 	for _, name := range mounts.WritableClaims() {
-		pv, err := c.volumeOf(namespace, name)
+		pv, err := c.live.VolumeOf(namespace, name)
 		isNew := !mounted[name] && slices.Contains(newClaims, name)
 		switch {
 		case err != nil:
 			return nil, err
 		case pv == nil && namesVolume(d.Desired, name):
-			return nil, refuse(withoutTrial(namespace), "a trial cannot undo writes to persistentvolumeclaim/%s, because it adds existing storage without a snapshot", name)
+			return nil, history.Refuse(withoutTrial(namespace), "a trial cannot undo writes to persistentvolumeclaim/%s, because it adds existing storage without a snapshot", name)
 		case pv == nil, isNew && storage.IsManaged(pv):
 		case !storage.IsManaged(pv):
-			return nil, refuse(withoutTrial(namespace), "a trial cannot undo writes to persistentvolumeclaim/%s, because the cluster does not manage its storage", name)
+			return nil, history.Refuse(withoutTrial(namespace), "a trial cannot undo writes to persistentvolumeclaim/%s, because the cluster does not manage its storage", name)
 		case !storage.OwnershipOf(pv).Mirrored:
-			return nil, refuse(fmt.Sprintf(`to convert it, run "skein volume mirror %s -n %s"`, name, namespace),
+			return nil, history.Refuse(fmt.Sprintf(`to convert it, run "skein volume mirror %s -n %s"`, name, namespace),
 				"a trial needs a snapshot of persistentvolumeclaim/%s, but that is a directory", name)
 		default:
 			claims = append(claims, name)
@@ -98,7 +100,7 @@ func (c *Controller) trialClaims(namespace string, d *draft, newClaims []string)
 // so nothing outside the project may write to them meanwhile.
 func (c *Controller) withReadOnlyClaims(namespace string, claims []string, mounted map[string]bool) ([]string, error) {
 	for _, name := range slices.Sorted(maps.Keys(mounted)) {
-		pv, err := c.volumeOf(namespace, name)
+		pv, err := c.live.VolumeOf(namespace, name)
 		if err != nil {
 			return nil, err
 		}
@@ -121,30 +123,18 @@ func namesVolume(project plan.Objects, name string) bool {
 func (c *Controller) checkClosable(namespace string, d *draft, claims []string) error {
 	for _, w := range slices.Concat(d.Live, d.Desired).Workloads() {
 		if template, _ := object.PodTemplateOf(w); template.Spec.HostNetwork {
-			return refuse(withoutTrial(namespace), "a trial cannot close service %s, because it uses the host's network", plan.ServiceOf(w))
+			return history.Refuse(withoutTrial(namespace), "a trial cannot close service %s, because it uses the host's network", plan.ServiceOf(w))
 		}
 	}
 	for _, change := range d.Deletes {
 		if change.Kind == object.KindPersistentVolumeClaim {
-			return refuse("delete it after the trial", "a trial cannot undo the deletion of persistentvolumeclaim/%s", change.Name)
+			return history.Refuse("delete it after the trial", "a trial cannot undo the deletion of persistentvolumeclaim/%s", change.Name)
 		}
 	}
-	if reason := c.foreignUser(namespace, claims); reason != "" {
-		return refuse(withoutTrial(namespace), "a trial cannot close the project, because %s", reason)
+	if reason := c.live.ForeignUser(namespace, claims); reason != "" {
+		return history.Refuse(withoutTrial(namespace), "a trial cannot close the project, because %s", reason)
 	}
 	return c.checkNoWebhook(namespace, d.Live)
-}
-
-// foreignUser describes a Pod outside the project that mounts one of its claims, or returns "".
-func (c *Controller) foreignUser(namespace string, claims []string) string {
-	for _, pod := range c.unfinishedPods(namespace, func(pod *cache.Pod) bool { return pod.Labels[release.LabelProject] != namespace }) {
-		for _, claim := range claims {
-			if pod.Node != "" && slices.Contains(pod.Lasting(), namespace+"/"+claim) {
-				return "pod " + pod.Key.Name + " also mounts persistentvolumeclaim/" + claim
-			}
-		}
-	}
-	return ""
 }
 
 // checkNoWebhook refuses a project without which the cluster might reject writes.
@@ -166,7 +156,7 @@ func (c *Controller) checkNoWebhook(namespace string, live plan.Objects) error {
 				continue
 			}
 			if live.Find(release.Ref{Kind: object.KindService, Name: service.Name}) != nil {
-				return refuse(withoutTrial(namespace), "a trial cannot close the project, because it serves the admission webhook %s", hooks[i].Name)
+				return history.Refuse(withoutTrial(namespace), "a trial cannot close the project, because it serves the admission webhook %s", hooks[i].Name)
 			}
 		}
 	}
@@ -201,10 +191,10 @@ func exitedServices(seen map[string]plan.Status) []string {
 }
 
 // checkUnattended refuses an automatic update that would also repeat a change that has failed.
-func checkUnattended(h *history, d *draft) error {
+func checkUnattended(h *history.Copy, d *draft) error {
 	for _, w := range d.Live.Workloads() {
 		if d.Seen[plan.ServiceOf(w)].Health == plan.RolledBack && d.trial != nil {
-			return refuseRolledBack(h, w)
+			return imageupdate.RefuseRolledBack(h, w)
 		}
 	}
 	return nil
@@ -215,12 +205,12 @@ func (c *Controller) yieldTrial(ctx context.Context, key state.Key, id, user str
 	if !object.OnTrial(c.term.Store, key.Namespace) {
 		return nil
 	}
-	return c.update(ctx, key, func(h *history) error {
+	return c.histories.Update(ctx, key, func(h *history.Copy) error {
 		t := h.Trial
-		if !t.Undecided() || h.hasRequest(id) {
+		if !t.Undecided() || h.HasRequest(id) {
 			return nil
 		}
-		watched := !t.Unattended && c.holdLeft(h.Namespace, t.ID) > 0
+		watched := !t.Unattended && c.conflicts.ReservationLeft(h.Namespace, t.ID) > 0
 		if watched {
 			return nil
 		}
@@ -228,19 +218,19 @@ func (c *Controller) yieldTrial(ctx context.Context, key state.Key, id, user str
 		if err := c.abortTrial(h, user+" is applying another release"); err != nil {
 			return err
 		}
-		return c.commitTrial(ctx, h)
+		return c.histories.CommitTrial(ctx, h)
 	})
 }
 
 // cancelTrial is Cancel for a project with an active trial.
-func (c *Controller) cancelTrial(ctx context.Context, h *history, user, id string) (summary string, _ error) {
+func (c *Controller) cancelTrial(ctx context.Context, h *history.Copy, user, id string) (summary string, _ error) {
 	t := h.Trial
 	mayEnd := t.IsStuck() && (h.Undo == nil || h.Undo.Stuck())
 	switch {
 	case id == "" && mayEnd:
 		return "", nil // the project stays closed until its services have been deleted
 	case id == "" && !t.In(release.TrialPreparing):
-		return "", refuse(`try again when it has finished; "skein status" shows its progress`, "%s is in progress", describeTrial(h.History))
+		return "", history.Refuse(`try again when it has finished; "skein status" shows its progress`, "%s is in progress", trial.Describe(h.History))
 	case id != "" && id != t.ID:
 		return "", nil
 	}
@@ -250,12 +240,5 @@ func (c *Controller) cancelTrial(ctx context.Context, h *history, user, id strin
 			return "", err
 		}
 	}
-	return t.Summary(), c.commitTrial(ctx, h)
-}
-
-func describeTrial(h *release.History) string {
-	if h.Trial.Undecided() {
-		return "the trial of " + h.Label(h.Trial.Number) + " by " + h.Trial.User
-	}
-	return "the return to " + h.Label(h.Trial.Previous) + " after a trial"
+	return t.Summary(), c.histories.CommitTrial(ctx, h)
 }

@@ -6,6 +6,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/skein-dev/skein/agent/leader/releases/history"
+	"github.com/skein-dev/skein/agent/leader/releases/observe"
+	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/leader/releases/trial"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -22,30 +26,30 @@ const (
 )
 
 // trialData returns the snapshots to which a trial returns.
-func trialData(h *history) []storage.ReleaseClaim {
+func trialData(h *history.Copy) []storage.ReleaseClaim {
 	return h.Numbered(h.Trial.Previous).Data.In(storage.ClaimSaved)
 }
 
-func (r *trialRunner) hasWayBack(h *history) bool {
+func (r *trialRunner) hasWayBack(h *history.Copy) bool {
 	return !object.DataKeptUntil(r.term.Store, h.Namespace, &release.Data{Claims: trialData(h)}).IsZero()
 }
 
 // undoTrial has the trial undone with its data, and tries again for as long as the project is closed.
 // The undo's run ends the phase.
-func (r *trialRunner) undoTrial(ctx context.Context, h *history) (time.Duration, error) {
+func (r *trialRunner) undoTrial(ctx context.Context, h *history.Copy) (time.Duration, error) {
 	t := h.Trial
 	if h.Undo != nil {
 		return activeInterval, r.showStuck(ctx, t, r.undoProblem(h))
 	}
 
-	if _, err := r.stopPods(ctx, "because the trial of "+h.Label(t.Number)+" has ended", r.projectPods); err != nil {
+	if _, err := r.writer.StopPods(ctx, "because the trial of "+h.Label(t.Number)+" has ended", r.projectPods); err != nil {
 		return 0, err
 	}
 	if r.isRunning(runnerName(h.Namespace, t.ID)) {
 		return maxPause, nil // it may still be writing a file
 	}
 
-	live, err := r.projectObjects(h.Namespace, workloadKinds)
+	live, err := r.live.ProjectObjects(h.Namespace, observe.WorkloadKinds)
 	if err != nil {
 		return 0, err
 	}
@@ -53,15 +57,15 @@ func (r *trialRunner) undoTrial(ctx context.Context, h *history) (time.Duration,
 	hasFailed := last != nil && last.ID == t.Recovery
 	switch {
 	case t.IsStuck() && len(live) == 0 && len(r.projectPods()) == 0: // the project was taken down
-		return 0, r.change(ctx, func(h *history) error {
-			r.endTrial(h)
+		return 0, r.change(ctx, func(h *history.Copy) error {
+			trial.End(h.History, r.term.Now())
 			return nil
 		})
-	case t.Generation != r.generation(): // the project may have opened since, and taken writes
+	case t.Generation != r.live.Generation(): // the project may have opened since, and taken writes
 		return undoRetryInterval, r.markStuck(ctx, t, "the cluster was recovered meanwhile; check which code and data are in use")
 	case !r.hasWayBack(h):
 		return undoRetryInterval, r.markStuck(ctx, t, "the snapshot was lost")
-	case hasFailed && r.now().Sub(last.Ended) < undoRetryInterval:
+	case hasFailed && r.live.Now().Sub(last.Ended) < undoRetryInterval:
 		return activeInterval, r.showStuck(ctx, t, last.Problem)
 	}
 
@@ -69,7 +73,7 @@ func (r *trialRunner) undoTrial(ctx context.Context, h *history) (time.Duration,
 	if err != nil {
 		return activeInterval, r.showStuck(ctx, t, store.Cause(err))
 	}
-	return 0, r.change(ctx, func(h *history) error {
+	return 0, r.change(ctx, func(h *history.Copy) error {
 		r.requestTrialUndo(h, discard)
 		return nil
 	})
@@ -77,7 +81,7 @@ func (r *trialRunner) undoTrial(ctx context.Context, h *history) (time.Duration,
 
 // planRevert checks that the volumes can return. The failed version's writes are kept if there is room
 // for them. No client has seen them, so they may be discarded otherwise.
-func (r *trialRunner) planRevert(ctx context.Context, h *history) (discard bool, err error) {
+func (r *trialRunner) planRevert(ctx context.Context, h *history.Copy) (discard bool, err error) {
 	request := storage.UndoRevertRequest{Namespace: h.Namespace, Claims: trialData(h), Preview: true}
 	_, err = r.cfg.Volumes.RevertForUndo(ctx, request)
 	if _, refused := errors.AsType[*store.Error](err); !refused {
@@ -89,7 +93,7 @@ func (r *trialRunner) planRevert(ctx context.Context, h *history) (discard bool,
 	return true, err
 }
 
-func (r *trialRunner) requestTrialUndo(h *history, discard bool) {
+func (r *trialRunner) requestTrialUndo(h *history.Copy, discard bool) {
 	if h.Undo != nil {
 		return // a user was faster
 	}
@@ -98,13 +102,13 @@ func (r *trialRunner) requestTrialUndo(h *history, discard bool) {
 	t.Recovery = r.term.UID()
 	t.Waiting = ""
 	h.Undo = &release.Undo{
-		ID: t.Recovery, User: trialUser, Since: r.now(), From: t.Number, To: t.Previous, Claims: trialData(h), Discard: discard,
+		ID: t.Recovery, User: trialUser, Since: r.live.Now(), From: t.Number, To: t.Previous, Claims: trialData(h), Discard: discard,
 		Generation: t.Generation, Phase: release.UndoStopping,
 	}
 }
 
 // undoProblem returns why the undo in progress does not advance, or "".
-func (r *trialRunner) undoProblem(h *history) string {
+func (r *trialRunner) undoProblem(h *history.Copy) string {
 	for _, claim := range h.Undo.Claims {
 		mirror := object.MirrorOf(r.term.Store, claim.Volume)
 		if mirror != nil && mirror.Revert != nil && mirror.Revert.Problem != "" {
@@ -129,8 +133,8 @@ func (r *trialRunner) showStuck(ctx context.Context, t *release.Trial, problem s
 }
 
 func (r *trialRunner) markStuck(ctx context.Context, t *release.Trial, problem string) error {
-	if t.Stuck == clip(problem) {
+	if t.Stuck == plan.Clip(problem) {
 		return nil
 	}
-	return r.edit(ctx, func(t *release.Trial) { t.Stuck = clip(problem) })
+	return r.edit(ctx, func(t *release.Trial) { t.Stuck = plan.Clip(problem) })
 }

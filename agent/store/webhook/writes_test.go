@@ -26,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/autoscale"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/undocheck"
 	"github.com/skein-dev/skein/agent/leader/updates"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podsecurity"
@@ -421,7 +422,7 @@ func (l releaseLeader) RecordRelease(ctx context.Context, user string, req *skei
 	return l.Record(ctx, user, req)
 }
 
-func (l releaseLeader) UndoRelease(ctx context.Context, req releases.UndoRequest) (*skeinv1.UndoPlan, error) {
+func (l releaseLeader) UndoRelease(ctx context.Context, req undocheck.Request) (*skeinv1.UndoPlan, error) {
 	return l.Undo(ctx, req)
 }
 

@@ -171,3 +171,14 @@ func FileOf(claim object.Object) release.File {
 	}
 	return release.File{Claim: claim.GetName(), Path: name, Single: kind == "file", State: release.FilePending}
 }
+
+func HasChange(list []release.Change, ref release.Ref) bool {
+	return slices.ContainsFunc(list, func(c release.Change) bool { return c.Ref == ref })
+}
+
+// IsRecord reports whether an object only records the inputs of an apply. The Namespace has the
+// location of the files, which differs between checkouts. If a stored variable affects a service,
+// another object changes too.
+func IsRecord(obj object.Object) bool {
+	return object.KindOf(obj).Name == object.KindNamespace || obj.GetLabels()[release.LabelEnv] == release.EnvRecord
+}

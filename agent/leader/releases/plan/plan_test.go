@@ -135,16 +135,16 @@ func TestFailedMigrationReturnsTheFilesOfUntouchedServices(t *testing.T) {
 			Live: Objects{web}, Desired: Objects{web, job("migrate", "web:1", "app")}, Files: edit("app", single),
 			Dependencies: depgraph.Graph{"web": needs("migrate", depgraph.Completed)},
 		})
-		if held := p.run.Step("web").Held; held != single {
-			t.Errorf("with single=%t, web is held during the migration: %t", single, held)
+		if stopped := p.run.Step("web").KeptStopped; stopped != single {
+			t.Errorf("with single=%t, web is stopped during the migration: %t", single, stopped)
 		}
 
 		p.observe("migrate", Status{Health: Failed})
 
 		p.wantActions(want...)
 		p.wantOutcome(release.Failed, "not updated: web")
-		if held := p.run.StoppedForFiles(); len(held) > 0 {
-			t.Errorf("%q stay stopped", held)
+		if stopped := p.run.StoppedForFiles(); len(stopped) > 0 {
+			t.Errorf("%q stay stopped", stopped)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/undocheck"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/manifest"
@@ -344,7 +344,7 @@ func (s *shop) callUndo(req *skeinv1.UndoReleaseRequest, by store.Writer) (*skei
 		delete(d.Annotations, object.AnnotationRollbackTarget)
 		return nil
 	}
-	return s.Leader().UndoRelease(s.Ctx, releases.UndoRequest{UndoReleaseRequest: req, User: by.Name, Writer: by, RevertTo: revertTo})
+	return s.Leader().UndoRelease(s.Ctx, undocheck.Request{UndoReleaseRequest: req, User: by.Name, Writer: by, RevertTo: revertTo})
 }
 
 // wantUndoRefused checks the preview of an undo.

@@ -1,0 +1,196 @@
+package history
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/releases/observe"
+	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/leader/releases/trial"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// Conflicts decides which request may change a project.
+type Conflicts struct {
+	term  *controller.Term
+	live  *observe.Cluster
+	start time.Time // of the term
+
+	mu           sync.Mutex
+	reservations map[string]reservation // by namespace
+}
+
+// NewConflicts returns the Conflicts for one term.
+func NewConflicts(term *controller.Term, live *observe.Cluster) *Conflicts {
+	return &Conflicts{term: term, live: live, start: time.Now(), reservations: map[string]reservation{}}
+}
+
+// An obstacle is what a request has to wait for. The zero value is none.
+type obstacle struct {
+	What string
+	Hint string // how to end it; may be empty
+}
+
+func (o obstacle) Exists() bool { return o.What != "" }
+
+// A Claimant is a request that needs a project or a Deployment for itself.
+type Claimant struct {
+	ID, User string
+	WithData bool // it is an undo with data
+}
+
+// Acquire takes or renews the reservation for the owner of a History, unless it returns an obstacle. Without an
+// ID, it only checks.
+func (c *Conflicts) Acquire(key state.Key, who Claimant) (obstacle, error) {
+	running := false
+	for _, row := range c.term.Store.List(release.KindHistory, key.Namespace, "") {
+		if key.Name != release.ProjectHistory && row.Key.Name != release.ProjectHistory && row.Key != key {
+			continue // Deployments do not exclude each other
+		}
+
+		h, err := object.Decode[release.History](row)
+		if err != nil {
+			return obstacle{}, err
+		}
+
+		running = running || h.Run.Active() || h.Trial.Undecided()
+		found, err := c.obstacleIn(h, who)
+		if found.Exists() || err != nil {
+			return found, err
+		}
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	current := c.reservations[key.Namespace]
+	needed := running || !current.watching
+	if current.id != who.ID && current.valid() && needed {
+		return obstacle{What: "another command by " + current.user}, nil
+	}
+
+	if who.ID != "" {
+		maps.DeleteFunc(c.reservations, func(_ string, other reservation) bool { return !other.valid() })
+		watching := current.id == who.ID && current.watching
+		c.reservations[key.Namespace] = reservation{id: who.ID, user: who.User, renewed: time.Now(), watching: watching}
+	}
+	return obstacle{}, nil
+}
+
+// AcquireToWrite is like acquire for an apply that is about to replace the project's run. That run may
+// have begun a step since the apply first got its reservation.
+func (c *Conflicts) AcquireToWrite(h *Copy, id, user string) (obstacle, error) {
+	found, err := c.Acquire(h.Key(), Claimant{ID: id, User: user})
+	if found.Exists() || err != nil {
+		return found, err
+	}
+
+	if h.Pending() != nil {
+		return obstacle{What: "a snapshot of " + h.Subject()}, nil
+	}
+	return c.Uninterruptible(h.History, false)
+}
+
+func (c *Conflicts) obstacleIn(h *release.History, who Claimant) (obstacle, error) {
+	mismatched, err := c.hasMismatchedCode(h)
+	if err != nil {
+		return obstacle{}, err
+	}
+
+	head := h.Head()
+	own := h.Newest(func(r *release.Release) bool { return who.ID != "" && r.ID == who.ID })
+	byClient := head != nil && head.Outcome == release.InProgress && h.Undo == nil && h.RunOf(head) == nil
+
+	switch {
+	case h.Trial != nil && h.Trial.ID == who.ID:
+		return obstacle{}, nil
+	case h.Trial.Active() && !h.Trial.IsStuck():
+		return obstacle{What: trial.Describe(h)}, nil
+	case h.Undo != nil && !h.Undo.Stuck(), mismatched && !who.WithData:
+		return obstacle{What: fmt.Sprintf("an undo of %s by %s", h.Subject(), h.Undo.User)}, nil
+	case own == head && own != nil:
+		return obstacle{}, nil
+	case own != nil, byClient:
+		return obstacle{What: describeRelease(h, head)}, nil
+	case !h.Run.Active(), h.RunOf(head) == nil, c.isReservedBy(h.Namespace, who.ID):
+		return obstacle{}, nil
+	case !h.Run.IsUndo() && c.ReservationLeft(h.Namespace, h.Run.ID) > 0:
+		return obstacle{What: describeRelease(h, head)}, nil
+	}
+	return c.Uninterruptible(h, who.WithData)
+}
+
+func describeRelease(h *release.History, r *release.Release) string {
+	return fmt.Sprintf("%s by %s", h.Label(r.Number), r.User)
+}
+
+// Uninterruptible returns the step of a History's run that no other release may interrupt. An undo with
+// data may stop a migration, because it discards the migration's writes.
+func (c *Conflicts) Uninterruptible(h *release.History, withData bool) (obstacle, error) {
+	run := h.RunOf(h.Head())
+	if !run.Active() {
+		return obstacle{}, nil
+	}
+
+	name := describeRelease(h, h.Head())
+	if len(run.In(release.StepReturning)) > 0 {
+		return obstacle{What: "the rollback of " + name}, nil
+	}
+	for _, f := range run.Files {
+		if f.InFlight() {
+			return obstacle{What: "the write of " + f.Path + " in " + name}, nil
+		}
+	}
+
+	for _, s := range run.In(release.StepPreparing, release.StepUpdating) {
+		if !s.Migration || withData {
+			continue
+		}
+
+		status, err := c.live.NewObserver(h.Namespace).Status(s)
+		if err != nil {
+			return obstacle{}, err
+		}
+
+		backsOff := len(status.Started) > 0 && !status.Running
+		if status.Health == plan.Progressing && !status.Blocked && !backsOff {
+			hint := fmt.Sprintf(`to stop it, run "skein delete job/%s -n %s"`, s.Workload.Name, h.Namespace)
+			return obstacle{What: "service " + s.Service + " of " + name, Hint: hint}, nil
+		}
+	}
+	return obstacle{}, nil
+}
+
+// hasMismatchedCode reports whether a stuck undo has reverted a project's data, but not its
+// workloads. Only another undo with data may replace it, because anything else would start those
+// workloads before it has changed them.
+func (c *Conflicts) hasMismatchedCode(h *release.History) (bool, error) {
+	u := h.Undo
+	if u == nil || !u.Stuck() || !u.WithData() || !h.IsProject() {
+		return false, nil
+	}
+
+	live, err := c.live.ProjectObjects(h.Namespace, observe.WorkloadKinds)
+	if err != nil || len(live) == 0 {
+		return false, err
+	}
+	target := h.Numbered(u.To)
+	return target == nil || target.Fingerprint != plan.Fingerprint(live), nil
+}
+
+// HasOpenWork reports whether an earlier command would still change the live project. A request for
+// exactly the live project must then replace it.
+func HasOpenWork(h *Copy) bool {
+	if h.Undo != nil || h.Trial.Active() {
+		return true
+	}
+	if !h.Run.Active() || h.Run.Halt != nil {
+		return false
+	}
+	return slices.ContainsFunc(h.Run.In(release.StepPending, release.StepPreparing), (*release.Step).Changes)
+}

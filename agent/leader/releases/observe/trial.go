@@ -1,0 +1,175 @@
+package observe
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/leader/releases/judge"
+	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/depgraph"
+)
+
+// TrialServices returns the state of the services that a trial's run starts, given their open ports.
+func (o *Observer) TrialServices(h *release.History, open map[string][]int32) (services []judge.Service, _ error) {
+	graph := depgraph.Graph{}
+	for i := range h.Run.Steps {
+		graph[h.Run.Steps[i].Service] = h.Run.Steps[i].Needs
+	}
+
+	for _, step := range h.Run.Select((*release.Step).HasWork) {
+		if !plan.IsLongRunning(step) && !step.IsJob() {
+			continue
+		}
+
+		s := judge.Service{Name: step.Service, Upstream: graph.Upstream(step.Service), Begun: step.Written() && !step.KeptStopped}
+		if s.Begun {
+			if err := o.examine(&s, h.Trial, step, open[s.Name]); err != nil {
+				return nil, err
+			}
+		}
+		services = append(services, s)
+	}
+	return services, nil
+}
+
+// examine adds the state of a step's Pods to s.
+func (o *Observer) examine(s *judge.Service, t *release.Trial, step *release.Step, open []int32) error {
+	status, err := o.Status(step)
+	if err != nil {
+		return err
+	}
+	workload, err := o.Get(KeyOf(o.namespace, step.Workload))
+	if workload == nil {
+		s.Waiting = "it was deleted"
+		s.Blocked = true
+		return err
+	}
+	pods, err := o.podsOf(step)
+	if err != nil {
+		return err
+	}
+
+	s.Blocked = status.Blocked
+	mayExit := step.IsJob() || step.New || slices.Contains(t.Exited, s.Name)
+	for _, pod := range pods {
+		addExits(s, pod)
+		addFailure(s, pod, mayExit)
+	}
+
+	template, _ := object.PodTemplateOf(workload)
+	expected := t.Baseline.Ports[s.Name]
+	s.Checked = podspec.Probed(template.Spec) || len(expected) > 0
+	closed := slices.IndexFunc(expected, func(port int32) bool { return !slices.Contains(open, port) })
+	s.Listening = closed < 0
+	s.ProbeInterval = probeInterval(template.Spec)
+	if s.Unhealthy && workload.GetAnnotations()[object.AnnotationFailureAction] == object.FailureActionRollback {
+		s.Broken = true
+	}
+
+	switch {
+	case s.Waiting != "":
+	case step.IsJob() && status.Health != plan.Healthy && !s.Blocked:
+		s.Waiting = "it has not finished"
+	case !hasAllPods(workload, status, pods):
+		s.Waiting = status.Reason
+	case closed >= 0 && len(pods) > 0 && !step.IsJob():
+		s.Waiting = fmt.Sprintf("port %d was open before, and is not now", expected[closed])
+	}
+	return nil
+}
+
+// podsOf returns the Pods of a step's workload that are not terminating.
+func (o *Observer) podsOf(step *release.Step) ([]*corev1.Pod, error) {
+	pods, err := list[*corev1.Pod](o, object.KindPod, object.LabelIndex(release.LabelService, step.Service))
+	return slices.DeleteFunc(pods, func(pod *corev1.Pod) bool {
+		kind, name := object.WorkloadOf(pod)
+		return pod.DeletionTimestamp != nil || step.Workload != release.Ref{Kind: kind, Name: name}
+	}), err
+}
+
+// hasAllPods reports whether a workload is ready. Unlike a Deployment's status, it includes no delay for
+// Pods without a health check, because the trial's settling time follows.
+func hasAllPods(workload object.Object, status plan.Status, pods []*corev1.Pod) bool {
+	d, ok := workload.(*appsv1.Deployment)
+	if !ok {
+		return status.Health == plan.Healthy
+	}
+
+	want := int(kind.Deref(d.Spec.Replicas))
+	running := slices.DeleteFunc(slices.Clone(pods), core.PodFinished)
+	isCurrent := want == 0 || len(status.Started) > 0
+	return isCurrent && len(running) >= want && allUp(running)
+}
+
+// addFailure adds the reason why a Pod may not become ready by itself, if any.
+func addFailure(s *judge.Service, pod *corev1.Pod, mayExit bool) {
+	ready := core.PodCondition(pod, corev1.PodReady)
+	switch {
+	case s.Broken:
+	case core.PodFinished(pod): // its controller decides
+	case ready.Reason == reasonUnhealthy:
+		s.Unhealthy = true
+		s.Waiting = plan.Clip("its health check fails: " + ready.Message)
+	case core.ProblemOf(pod).Reason == core.ReasonStartError:
+		s.Broken = true
+		s.Waiting = plan.Clip(core.WhyNotReady(pod))
+	case ready.Reason == reasonStopped:
+		s.Stopped = append(s.Stopped, pod.Name)
+		s.Waiting = plan.Clip(core.WhyNotReady(pod))
+	case hasExited(pod) && !mayExit:
+		s.Broken = true
+		s.Waiting = "it has exited"
+	}
+}
+
+// probeInterval returns the longest interval of a Pod's health checks.
+func probeInterval(spec *corev1.PodSpec) (interval time.Duration) {
+	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
+		if c.ReadinessProbe != nil {
+			interval = max(interval, time.Duration(c.ReadinessProbe.PeriodSeconds)*time.Second)
+		}
+	}
+	return interval
+}
+
+// addExits counts the exits of a Pod's containers, except successful ones without a restart.
+func addExits(s *judge.Service, pod *corev1.Pod) {
+	for _, c := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
+		last := cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated)
+		if last == nil {
+			continue
+		}
+
+		s.Exits += int(c.RestartCount)
+		completed := c.State.Terminated != nil && last.ExitCode == 0
+		if completed && c.RestartCount == 0 {
+			continue
+		}
+		if c.State.Running == nil && !completed {
+			s.Exits++
+			s.Crashed = true
+		}
+		s.LastExit = plan.Clip("container " + c.Name + " exited " + core.DescribeExit(last))
+		s.Lifetime = max(last.FinishedAt.Sub(last.StartedAt.Time), time.Second) // the times are whole seconds
+	}
+}
+
+// ExitedPods returns the Pods that need no stop. Their replacements would run the service again.
+func (o *Observer) ExitedPods(t *release.Trial) (map[string]bool, error) {
+	pods, err := list[*corev1.Pod](o, object.KindPod, object.LabelIndex(release.LabelProject, o.namespace))
+	exited := map[string]bool{}
+	for _, pod := range pods {
+		exited[pod.Name] = hasExited(pod) && slices.Contains(t.Exited, plan.ServiceOf(pod))
+	}
+	return exited, err
+}
