@@ -191,7 +191,7 @@ var bugs = []bug{
 		"	stage := h.Trial.Stage()\n	if BUG && stage == release.StageClosed {\n		stage = release.StageHolding\n	}\n",
 	}}},
 	{name: "releases: the undo of a trial omits a volume", releases: true, edits: []edit{{
-		"agent/leader/releases/trialundo.go", "Data.In(storage.ClaimSaved)\n", "Data.In(storage.ClaimSaved)[plantedIf(BUG, 1, 0):]\n",
+		"agent/leader/releases/trial/undo.go", "Data.In(storage.ClaimSaved)\n", "Data.In(storage.ClaimSaved)[plantedIf(BUG, 1, 0):]\n",
 	}}},
 	{name: "a stuck trial is only a note in the status", test: "TestApplyOpensStuckTrial", edits: []edit{{
 		"agent/api/diagnose/trials.go", "if !updatestatus.Overdue(h.Trial, now) {", "if !updatestatus.Overdue(h.Trial, now) || BUG {",

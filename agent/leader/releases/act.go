@@ -224,7 +224,7 @@ func (r *runner) cleanUp(ctx context.Context, user write.Actor, run *release.Run
 	return nil
 }
 
-// stopService stops the Pods of a service. Unless it is held, its controller replaces them.
+// stopService stops the Pods of a service. Unless it is kept stopped, its controller replaces them.
 func (r *runner) stopService(ctx context.Context, service, purpose string) error {
 	namespace := r.key.Namespace
 	_, err := r.writer.StopPods(ctx, purpose, func() []*cache.Pod {

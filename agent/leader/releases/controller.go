@@ -2,9 +2,9 @@
 // release or a new revision can change data. All progress is in a release.History, so any leader can
 // continue. See ../DESIGN.md.
 //
-// To follow an apply, read submit.go, draft.go, runner.go, package plan and act.go. An undo starts in
-// undorequest.go, reverts its data in undo.go, and becomes a run in undorun.go. A trial starts in
-// trialrequest.go, and trial.go lists its phases.
+// This package has the requests, and one loop for each History. The loop observes, calls the pure
+// planners in plan, trial and undo, and carries out their decisions. To follow an apply, read submit.go,
+// draft.go, loop.go, runner.go, package plan and act.go.
 package releases
 
 import (
@@ -29,9 +29,6 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
-
-// pollInterval is the delay between two syncs of a wait that may end without a change to the cache.
-const pollInterval = 250 * time.Millisecond
 
 // Volumes takes snapshots and reverts to them. The caller must not hold the turn.
 type Volumes interface {
@@ -75,19 +72,16 @@ type Controller struct {
 	updates   *imageupdate.Converter
 	undos     *undocheck.Checker
 
-	busy   map[state.Key]bool        // Histories that wait for Pods or volumes; guarded by the cache's lock
-	timers observe.Timers[state.Key] // used only by the queue's goroutine
-
+	busy    map[state.Key]bool // Histories that wait for a snapshot; guarded by the cache's lock
+	loops   sync.Map           // has the keys of the Histories whose loop is running
 	runners sync.WaitGroup
-	mu      sync.Mutex
-	running map[string]bool // the runs and trials that have a runner
 }
 
 // New returns a controller for one term.
 func New(term *controller.Term, cfg Config) *Controller {
 	c := &Controller{
 		term: term, cfg: cfg, queue: controller.NewQueue(), termID: sync.OnceValue(func() string { return term.UID() }),
-		busy: map[state.Key]bool{}, timers: observe.Timers[state.Key]{}, running: map[string]bool{},
+		busy: map[state.Key]bool{},
 	}
 
 	c.live = observe.New(term, cfg.Generation)
@@ -133,7 +127,7 @@ func (c *Controller) putDeployment(key state.Key, row *state.Row) error {
 
 func (c *Controller) putHistory(key state.Key, row *state.Row) error {
 	delete(c.busy, key)
-	if row != nil && (slices.Contains(row.Index, release.IndexUndo) || slices.Contains(row.Index, release.IndexSnapshot)) {
+	if row != nil && slices.Contains(row.Index, release.IndexSnapshot) {
 		c.busy[key] = true
 	}
 	c.queue.Add(key)
@@ -146,23 +140,19 @@ func (c *Controller) enqueueBusy() {
 	}
 }
 
-// sync takes the next step of a History, and returns the delay until another is due.
+// sync starts the loop of a History and manages its snapshots. It returns the delay until the next sync.
 func (c *Controller) sync(ctx context.Context, key state.Key) (time.Duration, error) {
 	h, err := c.histories.Read(key)
 	if err != nil {
 		return 0, err
 	}
 	if h.UID == "" || c.term.Cache.IsTerminating(key.Namespace) {
-		delete(c.timers, key)
 		c.snapshots.Forget(key)
 		return 0, nil
 	}
 
-	if h.Run != nil {
-		c.ensureRunner(ctx, h)
-	}
-	if h.Trial.Active() {
-		c.ensureTrialRunner(ctx, h)
+	if c.hasWork(h) {
+		c.ensureLoop(ctx, key)
 	}
 
 	switch {
@@ -170,9 +160,7 @@ func (c *Controller) sync(ctx context.Context, key state.Key) (time.Duration, er
 		return 0, c.remove(ctx, h)
 	case h.Pending() != nil:
 		return c.snapshots.Take(ctx, h)
-	case h.Undo != nil:
-		return c.advanceUndo(ctx, h)
-	case h.RunOf(h.Head()).Active(), h.Trial.Active():
+	case h.Undo != nil, h.RunOf(h.Head()).Active(), h.Trial.Active():
 		return 0, nil
 	}
 

@@ -15,8 +15,8 @@ const (
 	maxName = 63
 )
 
-// Record takes, renews or ends the hold of a client. For a client that applies the objects itself, it
-// also records the beginning and the end of the release.
+// Record takes, renews or ends the reservation of a client. For a client that applies the objects
+// itself, it also records the beginning and the end of the release.
 func (c *Controller) Record(ctx context.Context, user string, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error) {
 	if err := checkID(req.GetId()); err != nil {
 		return nil, err

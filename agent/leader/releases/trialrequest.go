@@ -215,10 +215,7 @@ func (c *Controller) yieldTrial(ctx context.Context, key state.Key, id, user str
 			return nil
 		}
 
-		if err := c.abortTrial(h, user+" is applying another release"); err != nil {
-			return err
-		}
-		return c.histories.CommitTrial(ctx, h)
+		return c.histories.AbortTrial(ctx, h, user+" is applying another release")
 	})
 }
 
@@ -236,9 +233,9 @@ func (c *Controller) cancelTrial(ctx context.Context, h *history.Copy, user, id 
 	}
 
 	if t.Undecided() {
-		if err := c.abortTrial(h, user+" has canceled the release"); err != nil {
+		if err := c.histories.AbortTrial(ctx, h, user+" has canceled the release"); err != nil {
 			return "", err
 		}
 	}
-	return t.Summary(), c.histories.CommitTrial(ctx, h)
+	return h.Trial.Summary(), nil
 }

@@ -45,6 +45,7 @@ type Copy struct {
 	contents, parts []*release.Content
 }
 
+// Key returns the key of the History.
 func (h *Copy) Key() state.Key { return object.KeyOf(h.History) }
 
 // HasRequest reports whether the request with an ID has been stored.
@@ -58,6 +59,7 @@ func (h *Copy) HasRequest(id string) bool {
 	return h.Newest(func(r *release.Release) bool { return r.ID == id }) != nil
 }
 
+// Read returns a working copy of a History. It has no UID if the History does not exist.
 func (c *Catalog) Read(key state.Key) (*Copy, error) {
 	h, err := object.ReadHistory(c.term.Store, key)
 	return &Copy{History: h}, err

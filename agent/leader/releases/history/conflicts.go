@@ -31,13 +31,14 @@ func NewConflicts(term *controller.Term, live *observe.Cluster) *Conflicts {
 	return &Conflicts{term: term, live: live, start: time.Now(), reservations: map[string]reservation{}}
 }
 
-// An obstacle is what a request has to wait for. The zero value is none.
-type obstacle struct {
+// An Obstacle is what a request has to wait for. The zero value is none.
+type Obstacle struct {
 	What string
 	Hint string // how to end it; may be empty
 }
 
-func (o obstacle) Exists() bool { return o.What != "" }
+// Exists reports whether the request must wait.
+func (o Obstacle) Exists() bool { return o.What != "" }
 
 // A Claimant is a request that needs a project or a Deployment for itself.
 type Claimant struct {
@@ -47,7 +48,7 @@ type Claimant struct {
 
 // Acquire takes or renews the reservation for the owner of a History, unless it returns an obstacle. Without an
 // ID, it only checks.
-func (c *Conflicts) Acquire(key state.Key, who Claimant) (obstacle, error) {
+func (c *Conflicts) Acquire(key state.Key, who Claimant) (Obstacle, error) {
 	running := false
 	for _, row := range c.term.Store.List(release.KindHistory, key.Namespace, "") {
 		if key.Name != release.ProjectHistory && row.Key.Name != release.ProjectHistory && row.Key != key {
@@ -56,7 +57,7 @@ func (c *Conflicts) Acquire(key state.Key, who Claimant) (obstacle, error) {
 
 		h, err := object.Decode[release.History](row)
 		if err != nil {
-			return obstacle{}, err
+			return Obstacle{}, err
 		}
 
 		running = running || h.Run.Active() || h.Trial.Undecided()
@@ -71,7 +72,7 @@ func (c *Conflicts) Acquire(key state.Key, who Claimant) (obstacle, error) {
 	current := c.reservations[key.Namespace]
 	needed := running || !current.watching
 	if current.id != who.ID && current.valid() && needed {
-		return obstacle{What: "another command by " + current.user}, nil
+		return Obstacle{What: "another command by " + current.user}, nil
 	}
 
 	if who.ID != "" {
@@ -79,27 +80,27 @@ func (c *Conflicts) Acquire(key state.Key, who Claimant) (obstacle, error) {
 		watching := current.id == who.ID && current.watching
 		c.reservations[key.Namespace] = reservation{id: who.ID, user: who.User, renewed: time.Now(), watching: watching}
 	}
-	return obstacle{}, nil
+	return Obstacle{}, nil
 }
 
-// AcquireToWrite is like acquire for an apply that is about to replace the project's run. That run may
+// AcquireToWrite is like Acquire for an apply that is about to replace the project's run. That run may
 // have begun a step since the apply first got its reservation.
-func (c *Conflicts) AcquireToWrite(h *Copy, id, user string) (obstacle, error) {
+func (c *Conflicts) AcquireToWrite(h *Copy, id, user string) (Obstacle, error) {
 	found, err := c.Acquire(h.Key(), Claimant{ID: id, User: user})
 	if found.Exists() || err != nil {
 		return found, err
 	}
 
 	if h.Pending() != nil {
-		return obstacle{What: "a snapshot of " + h.Subject()}, nil
+		return Obstacle{What: "a snapshot of " + h.Subject()}, nil
 	}
 	return c.Uninterruptible(h.History, false)
 }
 
-func (c *Conflicts) obstacleIn(h *release.History, who Claimant) (obstacle, error) {
+func (c *Conflicts) obstacleIn(h *release.History, who Claimant) (Obstacle, error) {
 	mismatched, err := c.hasMismatchedCode(h)
 	if err != nil {
-		return obstacle{}, err
+		return Obstacle{}, err
 	}
 
 	head := h.Head()
@@ -108,19 +109,19 @@ func (c *Conflicts) obstacleIn(h *release.History, who Claimant) (obstacle, erro
 
 	switch {
 	case h.Trial != nil && h.Trial.ID == who.ID:
-		return obstacle{}, nil
+		return Obstacle{}, nil
 	case h.Trial.Active() && !h.Trial.IsStuck():
-		return obstacle{What: trial.Describe(h)}, nil
+		return Obstacle{What: trial.Describe(h)}, nil
 	case h.Undo != nil && !h.Undo.Stuck(), mismatched && !who.WithData:
-		return obstacle{What: fmt.Sprintf("an undo of %s by %s", h.Subject(), h.Undo.User)}, nil
+		return Obstacle{What: fmt.Sprintf("an undo of %s by %s", h.Subject(), h.Undo.User)}, nil
 	case own == head && own != nil:
-		return obstacle{}, nil
+		return Obstacle{}, nil
 	case own != nil, byClient:
-		return obstacle{What: describeRelease(h, head)}, nil
+		return Obstacle{What: describeRelease(h, head)}, nil
 	case !h.Run.Active(), h.RunOf(head) == nil, c.isReservedBy(h.Namespace, who.ID):
-		return obstacle{}, nil
+		return Obstacle{}, nil
 	case !h.Run.IsUndo() && c.ReservationLeft(h.Namespace, h.Run.ID) > 0:
-		return obstacle{What: describeRelease(h, head)}, nil
+		return Obstacle{What: describeRelease(h, head)}, nil
 	}
 	return c.Uninterruptible(h, who.WithData)
 }
@@ -131,19 +132,19 @@ func describeRelease(h *release.History, r *release.Release) string {
 
 // Uninterruptible returns the step of a History's run that no other release may interrupt. An undo with
 // data may stop a migration, because it discards the migration's writes.
-func (c *Conflicts) Uninterruptible(h *release.History, withData bool) (obstacle, error) {
+func (c *Conflicts) Uninterruptible(h *release.History, withData bool) (Obstacle, error) {
 	run := h.RunOf(h.Head())
 	if !run.Active() {
-		return obstacle{}, nil
+		return Obstacle{}, nil
 	}
 
 	name := describeRelease(h, h.Head())
 	if len(run.In(release.StepReturning)) > 0 {
-		return obstacle{What: "the rollback of " + name}, nil
+		return Obstacle{What: "the rollback of " + name}, nil
 	}
 	for _, f := range run.Files {
 		if f.InFlight() {
-			return obstacle{What: "the write of " + f.Path + " in " + name}, nil
+			return Obstacle{What: "the write of " + f.Path + " in " + name}, nil
 		}
 	}
 
@@ -154,16 +155,16 @@ func (c *Conflicts) Uninterruptible(h *release.History, withData bool) (obstacle
 
 		status, err := c.live.NewObserver(h.Namespace).Status(s)
 		if err != nil {
-			return obstacle{}, err
+			return Obstacle{}, err
 		}
 
 		backsOff := len(status.Started) > 0 && !status.Running
 		if status.Health == plan.Progressing && !status.Blocked && !backsOff {
 			hint := fmt.Sprintf(`to stop it, run "skein delete job/%s -n %s"`, s.Workload.Name, h.Namespace)
-			return obstacle{What: "service " + s.Service + " of " + name, Hint: hint}, nil
+			return Obstacle{What: "service " + s.Service + " of " + name, Hint: hint}, nil
 		}
 	}
-	return obstacle{}, nil
+	return Obstacle{}, nil
 }
 
 // hasMismatchedCode reports whether a stuck undo has reverted a project's data, but not its

@@ -1,8 +1,6 @@
 package history
 
 import (
-	"context"
-
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
@@ -39,20 +37,4 @@ func (c *Catalog) AnnounceUndo(h *Copy) {
 		text += " with its data, and discarded the newer data"
 	}
 	c.Event(h, corev1.EventTypeNormal, "Undone", text)
-}
-
-// CommitTrial stores a History whose trial was active, and records an Event if that has ended.
-func (c *Catalog) CommitTrial(ctx context.Context, h *Copy) error {
-	if err := c.Commit(ctx, h); err != nil {
-		return err
-	}
-
-	switch t := h.Trial; {
-	case t.Active():
-	case t.Verdict == release.VerdictPassed:
-		c.Event(h, corev1.EventTypeNormal, "TrialPassed", h.Label(t.Number)+" passed its trial")
-	default:
-		c.Event(h, corev1.EventTypeWarning, "TrialEnded", t.Problem.Message+"; "+t.Summary())
-	}
-	return nil
 }

@@ -34,10 +34,12 @@ func (c *Conflicts) HasSuccessor(namespace, id string) bool {
 	return current.valid() && current.id != id && !current.watching
 }
 
+// MarkWatching records that a client has submitted its release.
 func (c *Conflicts) MarkWatching(namespace, id string) {
 	c.edit(namespace, id, func(r *reservation) { r.watching = true })
 }
 
+// EndReservation ends the reservation with an ID, if it is the current one.
 func (c *Conflicts) EndReservation(namespace, id string) {
 	c.edit(namespace, id, func(r *reservation) { r.renewed = time.Time{} })
 }

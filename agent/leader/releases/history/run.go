@@ -15,8 +15,11 @@ import (
 // default progress deadline and the trial period of a revision.
 const FollowTime = 20 * time.Minute
 
-// Follows reports whether the state of a run can still change.
+// Follows reports whether the state of a run can still change. run may be nil.
 func (c *Catalog) Follows(run *release.Run) bool {
+	if run == nil {
+		return false
+	}
 	recent := !run.Abandoned && c.term.Now().Sub(run.Ended) < FollowTime
 	return run.Active() || recent
 }

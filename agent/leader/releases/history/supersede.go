@@ -21,6 +21,7 @@ const (
 	maxSubject = 100
 )
 
+// NewRelease returns the record of an apply that begins now.
 func (c *Catalog) NewRelease(id, user string, commit *skeinv1.GitCommit) release.Release {
 	return release.Release{
 		ID: id, Origin: release.ByApply, At: c.live.Now(), Outcome: release.InProgress, User: user,

@@ -25,6 +25,7 @@ import (
 // credential and no role. Each update receives the rights for its own changes.
 const User = "skein:updates"
 
+// Submitter returns the identity of automatic updates.
 func Submitter() *release.Submitter {
 	return &release.Submitter{Name: "skein", Description: "automatic update", User: User, Groups: []string{"system:authenticated"}}
 }

@@ -32,6 +32,7 @@ type Source struct {
 	earlier   plan.Objects // includes the Jobs that are replaced
 }
 
+// SourceOf returns the Source of a History's run.
 func (c *Converter) SourceOf(h *history.Copy) (*Source, error) {
 	s := &Source{Converter: c, namespace: h.Namespace, updates: h.Run.Updates}
 

@@ -24,6 +24,7 @@ func New(term *controller.Term, recoveries func() uint64) *Cluster {
 // Now returns the time with the precision of an object's creation time.
 func (c *Cluster) Now() time.Time { return c.term.Now().UTC().Truncate(time.Second) }
 
+// Generation returns how often the cluster has been recovered from an older Raft log.
 func (c *Cluster) Generation() uint64 {
 	if c.recoveries == nil {
 		return 0
@@ -31,11 +32,13 @@ func (c *Cluster) Generation() uint64 {
 	return c.recoveries()
 }
 
+// HasNamespace reports whether a namespace exists and is not being deleted.
 func (c *Cluster) HasNamespace(name string) bool {
 	_, exists := c.term.Store.Get(state.Key{Kind: object.KindNamespace, Name: name})
 	return exists && !c.term.Cache.IsTerminating(name)
 }
 
+// HasDeployment reports whether the Deployment of a History exists.
 func (c *Cluster) HasDeployment(h *release.History) bool {
 	row, ok := c.term.Store.Get(DeploymentKey(h.Namespace, release.DeploymentOf(h.Name)))
 	return ok && row.UID == string(h.DeploymentUID)

@@ -14,12 +14,15 @@ func KeyOf(namespace string, ref release.Ref) state.Key {
 	return state.Key{Kind: ref.Kind, Namespace: namespace, Name: ref.Name}
 }
 
+// RefOf is the inverse of KeyOf.
 func RefOf(key state.Key) release.Ref { return release.Ref{Kind: key.Kind, Name: key.Name} }
 
+// ClaimKey returns the key of a claim.
 func ClaimKey(namespace, name string) state.Key {
 	return state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name}
 }
 
+// DeploymentKey returns the key of a Deployment.
 func DeploymentKey(namespace, name string) state.Key {
 	return state.Key{Kind: object.KindDeployment, Namespace: namespace, Name: name}
 }

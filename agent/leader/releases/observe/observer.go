@@ -37,6 +37,7 @@ type decodedRow struct {
 	config   []uint64
 }
 
+// NewObserver returns an Observer of the project in a namespace.
 func (c *Cluster) NewObserver(namespace string) *Observer {
 	return &Observer{Cluster: c, namespace: namespace, timers: Timers[string]{}, decoded: map[state.Key]*decodedRow{}}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 )
 
+// UnfinishedPods returns the matching Pods of a namespace that have not finished, sorted.
 func (c *Cluster) UnfinishedPods(namespace string, match func(*cache.Pod) bool) []*cache.Pod {
 	c.term.Cache.Lock()
 	defer c.term.Cache.Unlock()
@@ -44,6 +45,7 @@ func (c *Cluster) HasStoppingWriter(h *release.History) bool {
 	return false
 }
 
+// HasPodSince reports whether a Pod that was created at or after a time has a node.
 func (c *Cluster) HasPodSince(namespace string, since time.Time) bool {
 	c.term.Cache.Lock()
 	defer c.term.Cache.Unlock()
@@ -65,4 +67,9 @@ func (c *Cluster) ForeignUser(namespace string, claims []string) string {
 		}
 	}
 	return ""
+}
+
+// ProjectPods returns the unfinished Pods of a project.
+func (c *Cluster) ProjectPods(namespace string) []*cache.Pod {
+	return c.UnfinishedPods(namespace, func(pod *cache.Pod) bool { return release.InProject(namespace, pod.Labels) })
 }

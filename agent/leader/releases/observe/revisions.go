@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
+// RolloutOf returns a Deployment with its Revisions.
 func (c *Cluster) RolloutOf(key state.Key) (*object.Rollout, error) {
 	row, ok := c.term.Store.Get(key)
 	if !ok {
@@ -38,6 +39,7 @@ func (c *Cluster) RollbackHash(d *appsv1.Deployment) string {
 	return rollout.Named(target.Revision).Hash()
 }
 
+// DesiredHash returns the hash of the revision of a Deployment's template.
 func (c *Cluster) DesiredHash(d *appsv1.Deployment) string {
 	return object.DesiredRevisionOf(d, c.term.Store.Get, object.ContentHash(c.term.Sealer)).Hash
 }

@@ -3,6 +3,7 @@ package observe
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/releases/judge"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/leader/releases/trial"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -18,6 +20,38 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/internal/depgraph"
 )
+
+// Trial returns the part of an observation of a History's trial that needs no memory of earlier ones.
+func (c *Cluster) Trial(h *release.History) (trial.Observed, error) {
+	rows := c.term.Store
+	seen := trial.Observed{Now: c.term.Now(), NewID: c.term.UID(), Generation: c.Generation()}
+	seen.ReportsKills = c.term.Format() >= release.KillFormat
+	seen.HasSnapshot = !object.DataKeptUntil(rows, h.Namespace, &release.Data{Claims: trial.Data(h)}).IsZero()
+	if nodes := rows.List(object.KindNode, "", ""); len(nodes) == 1 {
+		seen.OnlyNode = nodes[0].Key.Name
+	}
+	if h.Undo != nil {
+		seen.RevertProblem = c.revertProblem(h.Undo)
+	}
+	if !h.Trial.In(release.TrialClosing) && !h.Trial.IsStuck() {
+		return seen, nil
+	}
+
+	workloads, err := c.ProjectObjects(h.Namespace, WorkloadKinds)
+	seen.TakenDown = len(workloads) == 0 && len(c.ProjectPods(h.Namespace)) == 0
+	seen.Mounted = slices.Collect(maps.Keys(object.MountsOf(rows, workloads...).Claims))
+	return seen, err
+}
+
+func (c *Cluster) revertProblem(u *release.Undo) string {
+	for _, claim := range u.Claims {
+		mirror := object.MirrorOf(c.term.Store, claim.Volume)
+		if mirror != nil && mirror.Revert != nil && mirror.Revert.Problem != "" {
+			return mirror.Revert.Problem
+		}
+	}
+	return ""
+}
 
 // TrialServices returns the state of the services that a trial's run starts, given their open ports.
 func (o *Observer) TrialServices(h *release.History, open map[string][]int32) (services []judge.Service, _ error) {

@@ -172,6 +172,7 @@ func FileOf(claim object.Object) release.File {
 	return release.File{Claim: claim.GetName(), Path: name, Single: kind == "file", State: release.FilePending}
 }
 
+// HasChange reports whether a list changes an object.
 func HasChange(list []release.Change, ref release.Ref) bool {
 	return slices.ContainsFunc(list, func(c release.Change) bool { return c.Ref == ref })
 }

@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"slices"
+
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/internal/depgraph"
@@ -44,3 +46,27 @@ const maxProblem = 1000
 
 // Clip shortens a message for a History.
 func Clip(text string) string { return kind.ClipTo(kind.OneLine(text), maxProblem) }
+
+// Clone returns a copy of a History whose progress a planner can change.
+func Clone(h *release.History) *release.History {
+	out := *h
+	out.Releases = slices.Clone(h.Releases)
+	for i := range out.Releases {
+		out.Releases[i].Services = slices.Clone(h.Releases[i].Services)
+	}
+
+	if h.Run != nil {
+		out.Run = h.Run.Clone()
+	}
+	if h.Undo != nil {
+		u := *h.Undo
+		out.Undo = &u
+	}
+	if h.Trial != nil {
+		t := *h.Trial
+		t.Up = slices.Clone(t.Up)
+		t.Warnings = slices.Clone(t.Warnings)
+		out.Trial = &t
+	}
+	return &out
+}

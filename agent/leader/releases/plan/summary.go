@@ -34,6 +34,7 @@ func Fingerprint(list Objects) string {
 	return hex.EncodeToString(sum[:8])
 }
 
+// ListImages returns the images of the workloads, sorted by service.
 func ListImages(list Objects) []release.Image {
 	var images []release.Image
 	for _, workload := range list.Workloads() {
@@ -64,6 +65,7 @@ func ShownOutcome(list Objects) release.Outcome {
 	return release.Succeeded
 }
 
+// OutcomeOf is like ShownOutcome for one object.
 func OutcomeOf(obj object.Object) release.Outcome {
 	switch obj := obj.(type) {
 	case *appsv1.Deployment:

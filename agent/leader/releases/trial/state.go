@@ -1,4 +1,3 @@
-// Package trial changes the state of a trial.
 package trial
 
 import (
@@ -8,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 )
 
-func EnterPhase(t *release.Trial, phase release.TrialPhase) {
+func enterPhase(t *release.Trial, phase release.TrialPhase) {
 	t.Phase = phase
 	t.Waiting = ""
 	t.Stuck = ""
@@ -29,7 +28,7 @@ func Join(h *release.History, run *release.Run, now time.Time) {
 		return
 	}
 	t.Undone = run.IsUndo()
-	EnterPhase(t, release.TrialRecovering)
+	enterPhase(t, release.TrialRecovering)
 }
 
 // End opens the project.
@@ -66,6 +65,7 @@ func Record(h *release.History) {
 	}
 }
 
+// Describe names the active trial for a request that must wait.
 func Describe(h *release.History) string {
 	if h.Trial.Undecided() {
 		return "the trial of " + h.Label(h.Trial.Number) + " by " + h.Trial.User

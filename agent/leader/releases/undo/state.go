@@ -1,4 +1,3 @@
-// Package undo changes the state of an undo.
 package undo
 
 import (
@@ -11,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 )
 
-func Enter(u *release.Undo, phase release.UndoPhase) {
+func enter(u *release.Undo, phase release.UndoPhase) {
 	u.Phase = phase
 	u.Waiting = ""
 	u.Problem = ""
@@ -21,7 +20,7 @@ func Enter(u *release.Undo, phase release.UndoPhase) {
 // was. setAside is the data of the release that it replaces, or nil.
 func CommitToTarget(h *release.History, setAside *release.Data, now time.Time) {
 	u := h.Undo
-	Enter(u, release.UndoRestoring)
+	enter(u, release.UndoRestoring)
 	u.Replaced = nil
 	if !h.IsProject() {
 		h.Releases = append(h.Releases, release.Release{Number: u.From, At: now, Outcome: release.Replaced, Revision: u.Revision, Data: setAside})
@@ -90,4 +89,14 @@ func FollowRun(h *release.History, now time.Time) (ended bool) {
 		End(h, "", now)
 	}
 	return h.Undo == nil
+}
+
+// resume reverses EndStuck.
+func resume(h *release.History, stuck *release.Undo) {
+	h.Undo = stuck
+	if head := h.Head(); head != nil && head.ID == stuck.ID {
+		head.Outcome = release.InProgress
+		head.Ended = time.Time{}
+		head.Fingerprint = "" // the undo may write more objects
+	}
 }

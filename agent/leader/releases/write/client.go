@@ -48,6 +48,7 @@ type Actor struct {
 	Audit func([]store.Result)
 }
 
+// ClusterActor returns the Actor for writes that need no rights of a user.
 func ClusterActor(name string) Actor {
 	writer := store.Cluster(name)
 	writer.InOperation = true

@@ -33,6 +33,7 @@ func (c *Client) Change(ctx context.Context, user Actor, verb string, change sto
 	return nil
 }
 
+// Deletion returns the change that deletes an object and, in the background, its dependents.
 func Deletion(key state.Key) store.Change {
 	return store.Change{Key: key, Delete: &store.DeleteOptions{Propagation: metav1.DeletePropagationBackground}}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // StopPods stops some Pods, and returns the name of one that may still be running, or "". Once
-// this has had the turn, no planner creates a Pod from a state without their hold.
+// this has had the turn, no planner creates a Pod from a state that does not keep them stopped.
 func (c *Client) StopPods(ctx context.Context, purpose string, pods func() []*cache.Pod) (running string, err error) {
 	endTurn, err := c.term.TakeTurn(ctx)
 	if err != nil {
@@ -61,7 +61,7 @@ func (c *Client) StopPods(ctx context.Context, purpose string, pods func() []*ca
 
 // ForgetFallbacks makes the revision that a workload is about to run its only healthy one. The others
 // were healthy on other data, so neither a rollback nor a rolling update may start them. The workload
-// must be held.
+// must be kept stopped.
 func (c *Client) ForgetFallbacks(ctx context.Context, key state.Key) error {
 	endTurn, err := c.term.TakeTurn(ctx)
 	if err != nil {

@@ -108,7 +108,7 @@ func (r *restorer) restoreAnnotations(ctx context.Context, saved plan.Objects) e
 	return r.restoreRollbacks(ctx, r.by, saved)
 }
 
-// deleteScheduledRuns deletes the held Jobs of CronJobs. They may have the newer release's template.
+// deleteScheduledRuns deletes the waiting Jobs of CronJobs. They may have the newer release's template.
 func (r *restorer) deleteScheduledRuns(ctx context.Context) error {
 	if !r.h.IsProject() {
 		return nil

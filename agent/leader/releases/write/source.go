@@ -32,6 +32,7 @@ type Submitted struct {
 	manifests []manifest.Manifest
 }
 
+// SubmittedSource returns the objects and files that were submitted for a History's run.
 func (c *Client) SubmittedSource(ctx context.Context, h *history.Copy, user Actor) (*Submitted, error) {
 	data, err := c.histories.ReadSealed(h.Namespace, h.SubmissionName())
 	if err != nil {
@@ -118,6 +119,7 @@ type Saved struct {
 	Objects   plan.Objects
 }
 
+// SavedSource returns the objects and files of a release.
 func (c *Client) SavedSource(h *history.Copy, number int64) (*Saved, error) {
 	objects, err := c.histories.ReadContent(h, number)
 	return &Saved{Client: c, namespace: h.Namespace, release: h.Numbered(number), Objects: objects}, err

@@ -1,4 +1,4 @@
-package releases
+package undo
 
 import (
 	"slices"

@@ -1,0 +1,225 @@
+package trial
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/skein-dev/skein/agent/leader/releases/judge"
+	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+type results = map[Task]Result
+
+// inPhase returns a project that tries release 2, and an observation without any trouble.
+func inPhase(phase release.TrialPhase) (*release.History, Observed) {
+	data := &release.Data{Claims: []storage.ReleaseClaim{{Claim: "db", State: storage.ClaimSaved}}}
+	h := &release.History{
+		Releases: []release.Release{{Number: 1, Data: data}, {Number: 2}},
+		Run:      &release.Run{ID: "t", Number: 2},
+		Trial: &release.Trial{
+			ID: "t", Previous: 1, Number: 2, Phase: phase, Term: "a", Claims: []string{"db"}, Settle: time.Minute, Deadline: time.Minute,
+		},
+	}
+	if h.Trial.In(release.TrialUndoing, release.TrialRecovering) {
+		h.Trial.Verdict = release.VerdictFailed
+		h.Trial.Problem = &release.Problem{Message: "web crashed"}
+	}
+	return h, Observed{Now: time.Unix(1000, 0), Term: "a", HasSnapshot: true, NewID: "new"}
+}
+
+// describe lists what a decision changes or requests.
+func describe(before, h *release.History, a Actions) string {
+	var parts []string
+	add := func(present bool, words ...any) {
+		if present {
+			parts = append(parts, fmt.Sprint(words...))
+		}
+	}
+
+	old, t := before.Trial, h.Trial
+	add(t.Verdict != old.Verdict, t.Verdict)
+	add(t.Number == 0 && len(h.Releases) == 1, "remove release")
+	add(t.Phase != old.Phase, "to ", t.Phase)
+	add(t.Retried != old.Retried, "retry")
+	add(t.Stuck != old.Stuck, "stuck")
+	add(len(t.Up) > len(old.Up), "up ", t.Up)
+	add(len(t.Warnings) > 0, "warn")
+	add(h.Pending() != nil && before.Pending() == nil, "snapshot")
+	add(h.Undo != nil && before.Undo == nil, "undo")
+	add(h.Undo != nil && h.Undo.Discard, "discard")
+	add(!t.Active(), "open")
+	add(a.Capture != 0, "capture ", a.Capture)
+	add(a.Restart, "restart")
+	add(a.Task != "", "do ", a.Task)
+	add(a.Settle != 0, "for ", a.Settle)
+	add(a.Delay != 0, "wait ", a.Repeat)
+	return strings.Join(parts, ", ")
+}
+
+func judged(verdict release.Verdict) Result {
+	return Result{Judgment: judge.Result{Verdict: verdict, Service: "web"}}
+}
+
+func TestNext(t *testing.T) {
+	type given = func(*release.History, *Observed)
+	var (
+		problem = Result{Problem: "no"}
+		passed  = judged(release.VerdictPassed)
+		failed  = judged(release.VerdictFailed)
+
+		late         = func(_ *release.History, o *Observed) { o.Elapsed = time.Hour }
+		newTerm      = func(_ *release.History, o *Observed) { o.Term = "b" }
+		nodeFailed   = func(_ *release.History, o *Observed) { o.Disturbance = "n1 failed" }
+		diskFills    = func(_ *release.History, o *Observed) { o.FillingDisk = "n1 is full" }
+		noSnapshot   = func(_ *release.History, o *Observed) { o.HasSnapshot = false }
+		recovered    = func(_ *release.History, o *Observed) { o.Generation++ }
+		takenDown    = func(_ *release.History, o *Observed) { o.TakenDown = true }
+		revertHangs  = func(_ *release.History, o *Observed) { o.RevertProblem = "n1 is down" }
+		runEnded     = func(h *release.History, o *Observed) { h.Run.Ended = o.Now }
+		writeRefused = func(h *release.History, _ *Observed) { h.Run.Halt = &release.Problem{} }
+		jobFailed    = func(h *release.History, _ *Observed) { h.Run.Halt = &release.Problem{Service: "migrate"} }
+		saving       = func(h *release.History, _ *Observed) { h.Releases[0].Data.Claims[0].State = storage.ClaimPending }
+		notSaved     = func(h *release.History, _ *Observed) { h.Releases[0].Data.Claims[0].State = storage.ClaimFailed }
+		undoing      = func(h *release.History, _ *Observed) { h.Undo = &release.Undo{} }
+		undoFailed   = func(h *release.History, o *Observed) { h.LastUndo = &release.Undo{Ended: o.Now, Problem: "no"} }
+		stuck        = func(h *release.History, _ *Observed) { h.Trial.Stuck = "no" }
+		retried      = func(h *release.History, _ *Observed) { h.Trial.Retried = true }
+		crashed      = func(h *release.History, _ *Observed) { h.Trial.CrashedAfter = 4 * time.Second }
+		aborted      = func(h *release.History, _ *Observed) { h.Trial.Verdict = release.VerdictAborted }
+	)
+	const (
+		abortOpen    = "aborted, remove release, open"
+		abortStopped = "aborted, remove release, to recovering, restart"
+		abortStarted = "aborted, to undoing, capture 2"
+	)
+	dbIsUp := Result{Seen: judge.Observation{Services: []judge.Service{{Name: "db", Begun: true}, {Name: "web"}}}}
+
+	for phase, rows := range map[release.TrialPhase][]struct {
+		results results
+		given   []given
+		want    string
+	}{
+		release.TrialPreparing: {
+			{nil, nil, "do pull"},
+			{nil, []given{newTerm}, "do pull"},
+			{nil, []given{writeRefused}, abortOpen},
+			{results{Pull: problem}, nil, abortOpen},
+			{results{Pull: {}}, nil, "do examine"},
+			{results{Pull: {}, Examine: problem}, nil, "wait [examine]"},
+			{results{Pull: {}, Examine: problem}, []given{late}, abortOpen},
+			{results{Pull: {At: time.Hour}, Examine: problem}, []given{late}, "wait [examine]"},
+			{results{Pull: {}, Examine: {}}, nil, "to holding"},
+		},
+		release.TrialHolding: {
+			{nil, nil, "do confirm"},
+			{nil, []given{newTerm}, abortOpen},
+			{results{Confirm: problem}, nil, abortOpen},
+			{results{Confirm: {}}, nil, "do drain"},
+			{results{Confirm: {}, Drain: problem}, nil, "to stopping"},
+		},
+		release.TrialStopping: {
+			{nil, nil, "do stop in order"},
+			{nil, []given{nodeFailed}, abortStopped},
+			{results{StopInOrder: {Running: "db"}}, nil, "wait [stop in order]"},
+			{results{StopInOrder: {Running: "db"}}, []given{late}, abortStopped},
+			{results{StopInOrder: {}}, nil, "to closing"},
+		},
+		release.TrialClosing: {
+			{nil, nil, "do confirm"},
+			{results{Confirm: problem}, nil, abortStopped},
+			{results{Confirm: {}}, nil, "do clear users"},
+			{results{Confirm: {}, ClearUsers: problem}, nil, abortStopped},
+			{results{Confirm: {}, ClearUsers: {}}, nil, "to saving, snapshot, capture 1"},
+		},
+		release.TrialSaving: {
+			{nil, []given{saving}, "wait []"},
+			{nil, []given{notSaved}, abortStopped},
+			{nil, []given{noSnapshot}, abortStopped},
+			{nil, nil, "to starting"},
+		},
+		release.TrialStarting: {
+			{nil, nil, "do judge, for 1m0s"},
+			{nil, []given{newTerm}, abortStarted},
+			{nil, []given{diskFills}, abortStarted},
+			{nil, []given{diskFills, noSnapshot}, "do judge, for 1m0s"},
+			{results{Judge: dbIsUp}, nil, "up [db], wait [judge]"},
+			{results{Judge: passed}, nil, "wait [judge]"},
+			{results{Judge: passed}, []given{late}, abortStarted},
+			{results{Judge: passed}, []given{runEnded}, "passed, open"},
+			{results{Judge: passed}, []given{runEnded, nodeFailed}, abortStarted},
+			{results{Judge: passed}, []given{runEnded, noSnapshot}, "passed, warn, open"},
+			{results{Judge: passed, ReadLog: {}}, []given{runEnded, jobFailed}, "failed, to undoing, capture 2"},
+			{results{Judge: failed}, nil, "do read log"},
+			{results{Judge: failed, ReadLog: {}}, nil, "failed, to undoing, capture 2"},
+		},
+		release.TrialUndoing: {
+			{nil, nil, "do stop all"},
+			{nil, []given{newTerm}, "do stop all"},
+			{nil, []given{nodeFailed}, "aborted"},
+			{results{StopAll: {}}, nil, "do plan revert"},
+			{results{StopAll: {}}, []given{noSnapshot}, "stuck, wait [stop all]"},
+			{results{StopAll: {}}, []given{recovered}, "stuck, wait [stop all]"},
+			{results{StopAll: {}}, []given{undoFailed}, "wait [stop all]"},
+			{results{StopAll: {}}, []given{stuck, takenDown}, "open"},
+			{results{StopAll: {}, PlanRevert: {}}, nil, "undo"},
+			{results{StopAll: {}, PlanRevert: {Discard: true}}, nil, "undo, discard"},
+			{results{StopAll: {}, PlanRevert: problem}, nil, "wait [stop all plan revert]"},
+			{results{StopAll: {}, PlanRevert: problem}, []given{late}, "stuck, wait [stop all plan revert]"},
+			{nil, []given{undoing}, "wait []"},
+			{nil, []given{undoing, revertHangs}, "wait []"},
+			{nil, []given{undoing, late}, "stuck, wait []"},
+		},
+		release.TrialRecovering: {
+			{nil, nil, "do judge"},
+			{nil, []given{crashed}, "do judge, for 5s"},
+			{results{Judge: {}}, nil, "wait [judge]"},
+			{results{Judge: {}}, []given{writeRefused}, "warn, open"},
+			{results{Judge: passed}, nil, "wait [judge]"},
+			{results{Judge: {Judgment: passed.Judgment, Passes: maxRunPolls + 1}}, nil, "open"},
+			{results{Judge: passed}, []given{runEnded}, "open"},
+			{results{Judge: failed}, nil, "inconclusive, retry"},
+			{results{Judge: failed}, []given{aborted}, "retry"},
+			{nil, []given{retried}, "do confirm"},
+			{results{Confirm: problem}, []given{retried}, "do restart failed"},
+			{results{Confirm: {}, RestartFailed: {}}, []given{retried, crashed}, "do judge"},
+			{results{Confirm: {}, RestartFailed: {}, Judge: failed}, []given{retried}, "warn, open"},
+		},
+	} {
+		for i, row := range rows {
+			h, seen := inPhase(phase)
+			before, _ := inPhase(phase)
+			seen.Results = row.results
+			for _, change := range row.given {
+				change(h, &seen)
+				change(before, &seen)
+			}
+
+			next, actions := Next(h, seen)
+			if got := describe(before, next, actions); got != row.want {
+				t.Errorf("%s, row %d: got %q, want %q", phase, i+1, got, row.want)
+			}
+			if diff := cmp.Diff(before, h); diff != "" {
+				t.Errorf("%s, row %d: Next has changed its argument:\n%s", phase, i+1, diff)
+			}
+		}
+	}
+}
+
+func TestJoin(t *testing.T) {
+	for id, want := range map[string]string{"t": "", "recovery": "to recovering", "a user's apply": "open"} {
+		before, seen := inPhase(release.TrialUndoing)
+		before.Trial.Recovery = "recovery"
+		h := plan.Clone(before)
+
+		Join(h, &release.Run{ID: id}, seen.Now)
+		if got := describe(before, h, Actions{}); got != want {
+			t.Errorf("run %q: got %q, want %q", id, got, want)
+		}
+	}
+}
