@@ -8,12 +8,12 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/project/adapt"
-	"github.com/skein-dev/skein/cli/internal/project/hold"
 	"github.com/skein-dev/skein/cli/internal/project/legacy"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
 	"github.com/skein-dev/skein/cli/internal/project/preview"
+	"github.com/skein-dev/skein/cli/internal/project/reservation"
 	"github.com/skein-dev/skein/cli/internal/project/variables"
 	"github.com/skein-dev/skein/cli/internal/project/volumes"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -56,10 +56,10 @@ func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, m
 	if err != nil {
 		return err
 	}
-	queue := hold.NewQueue(waiter)
+	queue := reservation.NewQueue(waiter)
 	for {
-		err := applyHeld(ctx, opt, cluster, m, request, isolation, queue)
-		busy, refused := errors.AsType[*hold.BusyError](err)
+		err := applyReserved(ctx, opt, cluster, m, request, isolation, queue)
+		busy, refused := errors.AsType[*reservation.BusyError](err)
 		if !refused {
 			return err
 		}
@@ -69,21 +69,21 @@ func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, m
 	}
 }
 
-// applyHeld waits for the project, checks it and applies it. It returns a *hold.BusyError if other work
+// applyReserved waits for the project, checks it and applies it. It returns a *reservation.BusyError if other work
 // prevents the submission.
-func applyHeld(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, isolation *preview.Preview, queue *hold.Queue) error {
-	held, err := queue.Acquire(ctx)
+func applyReserved(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, isolation *preview.Preview, queue *reservation.Queue) error {
+	reserved, err := queue.Acquire(ctx)
 	if err != nil {
 		return err
 	}
-	defer held.Close(ctx)
-	if err := checkTrialHold(opt, held); err != nil {
+	defer reserved.Close(ctx)
+	if err := checkTrialReservation(opt, reserved); err != nil {
 		return err
 	}
 
 	// The conversion has read the stored variables, the Jobs and the volumes. Another command has had
 	// time to change them during a wait or a build.
-	built := held.Held && opt.Build
+	built := reserved.Granted && opt.Build
 	if queue.Waited() || built {
 		m, err = convertAgain(ctx, opt, cluster, m, request)
 		if err != nil {
@@ -98,7 +98,7 @@ func applyHeld(ctx context.Context, opt *options.Options, cluster *client.Cluste
 	if err != nil {
 		return err
 	}
-	if !opt.Prune { // check first, because an orphan may hold a port that the project needs
+	if !opt.Prune { // check first, because an orphan may use a port that the project needs
 		if err := preflight.CheckOrphans(opt, m.Project, running); err != nil {
 			return err
 		}
@@ -121,11 +121,11 @@ func applyHeld(ctx context.Context, opt *options.Options, cluster *client.Cluste
 		return preview.ExplainInterrupt(ctx, err)
 	}
 
-	if held.ByCluster {
-		r := &release{Session: opt.Session, opt: opt, cluster: cluster, hold: held}
+	if reserved.ByCluster {
+		r := &release{Session: opt.Session, opt: opt, cluster: cluster, reservation: reserved}
 		err = r.submit(ctx, m, checked.Request, checked.Obsolete)
 	} else {
-		err = legacy.Apply(ctx, opt, cluster, held, checked)
+		err = legacy.Apply(ctx, opt, cluster, reserved, checked)
 	}
 	if err != nil {
 		return err

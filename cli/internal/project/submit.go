@@ -10,11 +10,11 @@ import (
 	"github.com/skein-dev/skein/cli/internal/localfiles"
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/project/convert"
-	"github.com/skein-dev/skein/cli/internal/project/hold"
 	"github.com/skein-dev/skein/cli/internal/project/jobs"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/outage"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
+	"github.com/skein-dev/skein/cli/internal/project/reservation"
 	"github.com/skein-dev/skein/cli/internal/project/variables"
 	"github.com/skein-dev/skein/cli/internal/project/volumes"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
@@ -24,10 +24,10 @@ import (
 // A release is an apply that the cluster runs.
 type release struct {
 	*cmdutil.Session
-	opt     *options.Options
-	cluster *client.Cluster
-	hold    *hold.Hold
-	onTrial bool // the cluster has accepted it as a trial
+	opt         *options.Options
+	cluster     *client.Cluster
+	reservation *reservation.Reservation
+	onTrial     bool // the cluster has accepted it as a trial
 }
 
 // submit uploads a project that has passed the dry run, hands it to the cluster and watches the release.
@@ -51,7 +51,7 @@ func (r *release) submit(ctx context.Context, m *manifest.Manifest, request *ske
 		return r.cancelIfInterrupted(ctx, m.Locate(err))
 	}
 	if resp.GetHeldBy() != "" {
-		return &hold.BusyError{Holder: resp.GetHeldBy(), Hint: resp.GetHeldHint()}
+		return &reservation.BusyError{Owner: resp.GetHeldBy(), Hint: resp.GetHeldHint()}
 	}
 
 	r.onTrial = resp.GetPlan().GetTrial()
@@ -83,9 +83,9 @@ func (r *release) upload(ctx context.Context, m *manifest.Manifest, request *ske
 	if err != nil {
 		return nil, err
 	}
-	submission.Id = r.hold.ID
+	submission.Id = r.reservation.ID
 	submission.NewClaims = newClaims
-	submission.Unordered = r.hold.Wait.Disabled && !r.opt.Trial
+	submission.Unordered = r.reservation.Wait.Disabled && !r.opt.Trial
 	submission.Commit = convert.GitCommit(ctx, m.Project.Source)
 
 	if len(submission.GetFiles()) == 0 {

@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/manifest"
-	"github.com/skein-dev/skein/cli/internal/project/hold"
 	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/cli/internal/project/reservation"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -39,15 +39,15 @@ func errNoTrials() error {
 	return clierr.Failed("upgrade all nodes, or omit --trial", "--trial is not supported while some nodes run an older version; nothing was changed")
 }
 
-// checkTrialHold refuses a trial that the leader would not run.
-func checkTrialHold(opt *options.Options, held *hold.Hold) error {
+// checkTrialReservation refuses a trial that the leader would not run.
+func checkTrialReservation(opt *options.Options, reserved *reservation.Reservation) error {
 	if !opt.Trial {
 		return nil
 	}
-	if held.Denied {
+	if reserved.Denied {
 		return &clierr.Failure{Message: "--trial needs the edit role in the project's namespace; nothing was changed", Code: clierr.ExitForbidden}
 	}
-	if !held.ByCluster {
+	if !reserved.ByCluster {
 		return errNoTrials()
 	}
 	return nil

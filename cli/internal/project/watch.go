@@ -8,9 +8,9 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/manifest"
-	"github.com/skein-dev/skein/cli/internal/project/hold"
 	"github.com/skein-dev/skein/cli/internal/project/jobs"
 	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/cli/internal/project/reservation"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -20,20 +20,20 @@ import (
 func (r *release) watch(ctx context.Context, m *manifest.Manifest, results *resultPrinter, resp *skeinv1.SubmitReleaseResponse) error {
 	results.printUnchanged()
 
-	if resp.GetId() != r.hold.ID {
+	if resp.GetId() != r.reservation.ID {
 		results.printRest()
 	}
 	if resp.GetId() == "" {
-		err := m.Finish(ctx, r.Session, r.opt.Results, r.hold.Wait, resp.GetApplied())
-		// An earlier release may have succeeded after all. If the call fails, the hold expires.
-		_, _ = r.hold.End(ctx, &skeinv1.RecordReleaseRequest{Outcome: r.hold.Outcome(err)})
+		err := m.Finish(ctx, r.Session, r.opt.Results, r.reservation.Wait, resp.GetApplied())
+		// An earlier release may have succeeded after all. If the call fails, the reservation expires.
+		_, _ = r.reservation.End(ctx, &skeinv1.RecordReleaseRequest{Outcome: r.reservation.Outcome(err)})
 		return err
 	}
 
 	watch := releasewatch.Options{
-		Waiter: r.hold.Wait, ID: resp.GetId(), DefaultTimeout: !r.opt.TimeoutSet, FollowJob: r.followJob, ContinueHint: continueCommand(r.opt),
+		Waiter: r.reservation.Wait, ID: resp.GetId(), DefaultTimeout: !r.opt.TimeoutSet, FollowJob: r.followJob, ContinueHint: continueCommand(r.opt),
 	}
-	if resp.GetId() == r.hold.ID {
+	if resp.GetId() == r.reservation.ID {
 		watch.OnProgress = results.printProgress
 	}
 
@@ -48,10 +48,10 @@ func (r *release) watch(ctx context.Context, m *manifest.Manifest, results *resu
 
 	results.forgetKept(last)
 	results.printRest()
-	if err := m.Finish(ctx, r.Session, r.opt.Results, r.hold.Wait, results.remaining(last)); err != nil {
+	if err := m.Finish(ctx, r.Session, r.opt.Results, r.reservation.Wait, results.remaining(last)); err != nil {
 		return err
 	}
-	if last.GetNumber() > 0 && resp.GetId() == r.hold.ID && !r.opt.Quiet() {
+	if last.GetNumber() > 0 && resp.GetId() == r.reservation.ID && !r.opt.Quiet() {
 		fmt.Fprintf(r.Stderr, "release %d of project %s recorded\n", last.GetNumber(), textutil.Sanitize(r.cluster.Namespace))
 	}
 	return nil
@@ -88,9 +88,9 @@ func (r *release) cancelIfInterrupted(ctx context.Context, err error) error {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), hold.CallTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reservation.CallTimeout)
 	defer cancel()
-	resp, cancelErr := r.cluster.CancelRelease(client.Idempotent(ctx), &skeinv1.CancelReleaseRequest{Namespace: r.cluster.Namespace, Id: r.hold.ID})
+	resp, cancelErr := r.cluster.CancelRelease(client.Idempotent(ctx), &skeinv1.CancelReleaseRequest{Namespace: r.cluster.Namespace, Id: r.reservation.ID})
 	if cancelErr != nil {
 		r.Warn([]string{"cannot cancel the release: " + cancelErr.Error()})
 	}

@@ -1,5 +1,5 @@
 // Package legacy applies a Compose project from the client. Only a cluster below stored format 15
-// needs that, or a user who may not hold the project. In all other cases the leader runs the
+// needs that, or a user who may not reserve the project. In all other cases the leader runs the
 // release.
 //
 // This package gets no new features. Delete it, with launch.Services and volumes.SyncFunc, when the
@@ -13,24 +13,24 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/manifest"
-	"github.com/skein-dev/skein/cli/internal/project/hold"
 	"github.com/skein-dev/skein/cli/internal/project/launch"
 	"github.com/skein-dev/skein/cli/internal/project/lifecycle"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/outage"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
+	"github.com/skein-dev/skein/cli/internal/project/reservation"
 	"github.com/skein-dev/skein/cli/internal/project/variables"
 	"github.com/skein-dev/skein/cli/internal/project/volumes"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Apply applies a project from the client, and records the release if the project is held.
-func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, held *hold.Hold, checked *preflight.Result) error {
+// Apply applies a project from the client, and records the release if the project is reserved.
+func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, reserved *reservation.Reservation, checked *preflight.Result) error {
 	results := variables.WithoutRecord(checked.Response.GetApplied())
 	changes := len(checked.Stopped) > 0 || changesProject(results, checked.Obsolete, opt.Prune)
 
-	r := &recorder{Hold: held, opt: opt, cluster: cluster, changes: changes}
+	r := &recorder{Reservation: reserved, opt: opt, cluster: cluster, changes: changes}
 	return r.around(ctx, checked.Manifest.Project, func(ctx context.Context) error {
 		return applyChecked(ctx, opt, cluster, checked.Manifest, checked.Request, manifest.ActionsByObject(checked.Response), checked.Obsolete)
 	})

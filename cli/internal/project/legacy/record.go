@@ -11,9 +11,9 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/project/convert"
-	"github.com/skein-dev/skein/cli/internal/project/hold"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
+	"github.com/skein-dev/skein/cli/internal/project/reservation"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -22,7 +22,7 @@ const snapshotPoll = 50 * time.Millisecond
 
 // A recorder reports the beginning and the end of a client-side apply to the leader.
 type recorder struct {
-	*hold.Hold
+	*reservation.Reservation
 	opt     *options.Options
 	cluster *client.Cluster
 	changes bool
@@ -34,7 +34,7 @@ func (r *recorder) around(ctx context.Context, project *compose.Manifest, apply 
 	if r.Denied && r.changes {
 		r.Warn([]string{"this release is not recorded and cannot be undone, because you may not list and patch all Deployments of the project"})
 	}
-	if !r.Held {
+	if !r.Granted {
 		return apply(ctx)
 	}
 
@@ -71,7 +71,7 @@ func (r *recorder) begin(ctx context.Context) error {
 		case err != nil:
 			return err
 		case resp.GetHeldBy() != "":
-			return hold.TakenOver(resp.GetHeldBy())
+			return reservation.TakenOver(resp.GetHeldBy())
 		case !resp.GetPending():
 			r.Warn(resp.GetWarnings())
 			return nil

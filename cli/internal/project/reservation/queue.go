@@ -1,4 +1,4 @@
-package hold
+package reservation
 
 import (
 	"cmp"
@@ -22,11 +22,11 @@ const (
 
 // A BusyError reports that other work on a project keeps the cluster from accepting a release.
 type BusyError struct {
-	Holder string
-	Hint   string // may be empty
+	Owner string
+	Hint  string // may be empty
 }
 
-func (e *BusyError) Error() string { return e.Holder + " is still in progress" }
+func (e *BusyError) Error() string { return e.Owner + " is still in progress" }
 
 // A Queue waits for other work on a project on behalf of one apply. All its waits share one timeout.
 type Queue struct {
@@ -42,14 +42,14 @@ func NewQueue(waiter *wait.Waiter) *Queue { return &Queue{wait: waiter} }
 // Waited reports whether the project has been busy.
 func (q *Queue) Waited() bool { return !q.since.IsZero() }
 
-// BackOff waits after a refused submission. Acquire alone would not, because the leader grants a hold
+// BackOff waits after a refused submission. Acquire alone would not, because the leader grants a reservation
 // during some work that prevents a submission, such as a snapshot.
 func (q *Queue) BackOff(ctx context.Context, busy *BusyError) error {
 	q.backoff = min(max(2*q.backoff, minBackoff), maxBackoff)
 	return q.waitFor(ctx, busy, q.backoff)
 }
 
-// waitFor announces a new holder and sleeps. It fails if the timeout has expired.
+// waitFor announces a new owner and sleeps. It fails if the timeout has expired.
 func (q *Queue) waitFor(ctx context.Context, busy *BusyError, delay time.Duration) error {
 	if !q.Waited() {
 		q.since = time.Now()
@@ -59,10 +59,10 @@ func (q *Queue) waitFor(ctx context.Context, busy *BusyError, delay time.Duratio
 		return q.timedOut(busy)
 	}
 
-	if busy.Holder != q.announced {
-		q.announced = busy.Holder
+	if busy.Owner != q.announced {
+		q.announced = busy.Owner
 		s := q.wait.Session
-		fmt.Fprintf(s.Stderr, "note: waiting for %s to finish\n", textutil.Sanitize(busy.Holder))
+		fmt.Fprintf(s.Stderr, "note: waiting for %s to finish\n", textutil.Sanitize(busy.Owner))
 		if busy.Hint != "" {
 			fmt.Fprintf(s.Stderr, "hint: %s\n", textutil.Sanitize(s.Qualify(busy.Hint)))
 		}
