@@ -158,6 +158,7 @@ var leaderImports = map[string][]string{
 	"scheduler":             {"cache", "controller", "volume/binding"},
 	"service":               {"cache", "controller"},
 	"releases":              belowInReleases(""),
+	"releases/accepted":     {},
 	"releases/trial":        {"releases/judge", "releases/plan"},
 	"releases/undo":         {"releases/plan"},
 	"releases/observe":      belowInReleases("observe"),
@@ -196,7 +197,7 @@ var leaderImports = map[string][]string{
 // belowInReleases returns the packages that come before one in agent/leader/releases, or all of them.
 func belowInReleases(name string) []string {
 	below := []string{"cache", "controller"}
-	for _, layer := range strings.Fields("judge plan retention trial undo observe history write imageupdate undocheck snapshots legacy") {
+	for _, layer := range strings.Fields("accepted judge plan retention trial undo observe history write imageupdate undocheck snapshots legacy") {
 		if layer == name {
 			break
 		}

@@ -22,6 +22,7 @@ type Image struct {
 	ExposedPorts []string     // sorted, in the form "8080/tcp"
 	Volumes      []string     // absolute and clean, sorted
 	Healthcheck  *Healthcheck // nil if the image has none
+	Base         string       // identifies the state of the project for which the cluster has chosen Digest
 }
 
 // A Healthcheck is the HEALTHCHECK of an image. A zero field means that the image does not set it.

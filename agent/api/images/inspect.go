@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/agent/leader/releases/accepted"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/consensus/state"
@@ -51,7 +52,16 @@ func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectIma
 		return nil, err
 	}
 	in.source = cmp.Or(source, req.GetPreviewOf())
-	return in.run(ctx)
+
+	h, err := object.ReadHistory(in.rows, object.ProjectHistoryKey(req.GetNamespace())) // before the digest
+	if err != nil {
+		return nil, err
+	}
+	out, err := in.run(ctx)
+	if err == nil && in.mayDeploy(ctx, req.GetNamespace()) {
+		out.Base = accepted.Base(h)
+	}
+	return out, err
 }
 
 // previewSource returns the project of which a namespace is a preview, or "".

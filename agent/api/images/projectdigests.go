@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skein-dev/skein/agent/leader/releases/accepted"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -14,9 +15,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A project's digest for a reference is not stored separately. It is read from the workloads, so it
-// follows every rollback, undo and restore. The Image of the reference records only the requests to
-// move it.
+// A project keeps the digests of its accepted state. Between releases they are read from the workloads,
+// so they follow every rollback, restore and change by hand. The Image of a reference records only the
+// requests to move it.
 
 const (
 	// annotationBuiltFor holds the namespace whose apply has built a pushed image.
@@ -75,9 +76,12 @@ func projectDigest(rows *state.Store, namespace, ref string) (string, error) {
 		return "", err
 	}
 
-	history := referenceHistory{History: h, ref: ref}
-	if len(digests) == 0 { // as after "skein down"
-		digests = history.lastRunning()
+	// A release lists no services of other profiles until it ends, but a trial's predecessor lists all.
+	recorded := accepted.Digests(h, ref)
+	inRelease := !accepted.IsLive(h) && len(recorded) > 0
+	isDown := len(digests) == 0
+	if inRelease || isDown || h.Trial.Active() {
+		digests = recorded
 	}
 	if len(digests) == 0 {
 		return "", nil
@@ -85,6 +89,7 @@ func projectDigest(rows *state.Store, namespace, ref string) (string, error) {
 
 	// The services differ after a release that has ended halfway. One of them may have upgraded its
 	// files, so none goes back.
+	history := referenceHistory{History: accepted.History(h), ref: ref}
 	current := slices.MaxFunc(digests, func(a, b string) int { return cmp.Compare(history.since(a), history.since(b)) })
 	img := object.ImageOf(rows, object.ResolveImage(rows, namespace, ref, ""))
 	return cmp.Or(history.requested(img, current), current), nil
@@ -143,51 +148,13 @@ type referenceHistory struct {
 	ref string
 }
 
-// digests returns the reference's digests in a release, which may be nil.
-func (h referenceHistory) digests(r *release.Release) (digests []string) {
-	if r == nil {
-		return nil
-	}
-	for _, image := range r.Images {
-		if image.Digest != "" && podspec.FamiliarImage(image.Reference) == h.ref {
-			digests = append(digests, image.Digest)
-		}
-	}
-	return digests
-}
-
-// lastRunning returns the reference's digests in the services that ran last. A release that has failed
-// also lists the templates that were rolled back, and the migrations that ran for them.
-func (h referenceHistory) lastRunning() []string {
-	for _, r := range slices.Backward(h.Releases) {
-		if len(r.Images) == 0 {
-			continue
-		}
-		if len(h.digests(&r)) == 0 {
-			return nil
-		}
-
-		r.Images = slices.DeleteFunc(slices.Clone(r.Images), func(image release.Image) bool {
-			service := r.Service(image.Service)
-			if service == nil || r.Outcome == release.Succeeded {
-				return false
-			}
-			return service.Once || service.State == release.ServiceRolledBack
-		})
-		if digests := h.digests(&r); len(digests) > 0 {
-			return digests
-		}
-	}
-	return nil
-}
-
 // since returns the index of the release that last introduced a digest, or the number of releases if
 // none lists it yet.
 func (h referenceHistory) since(digest string) int {
 	index := len(h.Releases)
 	had := false
 	for i := range h.Releases {
-		digests := h.digests(&h.Releases[i])
+		digests := accepted.DigestsIn(h.Releases[i].Images, h.ref)
 		if len(digests) == 0 {
 			continue
 		}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skein-dev/skein/agent/leader/releases/accepted"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/imageupdate"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
@@ -15,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/autoupdate"
 	"github.com/skein-dev/skein/internal/depgraph"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -73,11 +75,27 @@ func (c *Controller) draftApply(h *history.Copy, req checkedRequest) (_ *draft, 
 			return nil, err
 		}
 	}
+	if d.trial != nil {
+		if err := d.coverProject(h); err != nil {
+			return nil, err
+		}
+	}
+	d.isRelease = d.isRelease || d.resumesUpdates(h)
 	if req.Unattended {
 		plan.KeepExited(d.run)
 		return d, checkUnattended(h, d)
 	}
 	return d, nil
+}
+
+// resumesUpdates reports whether a draft without changes shows that a partly applied project matches one
+// Compose file again. Only a release can record that.
+func (d *draft) resumesUpdates(h *history.Copy) bool {
+	hasPolicy := d.Desired.Find(release.Ref{Kind: object.KindConfigMap, Name: autoupdate.ObjectName}) != nil
+	if !hasPolicy || h.Run.Active() || accepted.Partial(h.History) == nil {
+		return false
+	}
+	return !slices.ContainsFunc(d.services, func(s release.Service) bool { return d.Seen[s.Name].Health != plan.Healthy })
 }
 
 // keepsObsolete reports whether a run, which may be nil, may still delete a desired object.

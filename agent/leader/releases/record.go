@@ -3,9 +3,11 @@ package releases
 import (
 	"context"
 
+	"github.com/skein-dev/skein/agent/leader/releases/accepted"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -27,9 +29,7 @@ func (c *Controller) Record(ctx context.Context, user string, req *skeinv1.Recor
 
 	key := object.ProjectHistoryKey(req.GetNamespace())
 	if req.GetStep() == skeinv1.ReleaseStep_RELEASE_STEP_HOLD {
-		if err := c.yieldTrial(ctx, key, req.GetId(), user); err != nil {
-			return nil, err
-		}
+		return c.reserve(ctx, key, user, req)
 	}
 
 	blocked, err := c.conflicts.Acquire(key, history.Claimant{ID: req.GetId(), User: user})
@@ -49,6 +49,29 @@ func (c *Controller) Record(ctx context.Context, user string, req *skeinv1.Recor
 	default:
 	}
 	return resp, err
+}
+
+// reserve takes or renews the reservation of a client.
+func (c *Controller) reserve(ctx context.Context, key state.Key, user string, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error) {
+	if req.GetInterrupt() {
+		if err := c.interruptTrial(ctx, key, user); err != nil {
+			return nil, err
+		}
+	}
+
+	before, err := c.histories.Read(key)
+	if err != nil {
+		return nil, err
+	}
+	blocked, err := c.conflicts.Acquire(key, history.Claimant{ID: req.GetId(), User: user, AwaitsUpdate: !req.GetInterrupt()})
+	if err != nil {
+		return nil, err
+	}
+	c.legacy.Waiters.Saw(before.History, user, req.GetId(), blocked.Exists())
+	if blocked.Exists() {
+		return &skeinv1.RecordReleaseResponse{HeldBy: blocked.What, HeldHint: blocked.Hint, Interruptible: blocked.Interruptible}, nil
+	}
+	return &skeinv1.RecordReleaseResponse{RunsReleases: c.runsReleases(), Base: accepted.Base(before.History)}, nil
 }
 
 func checkID(id string) error {

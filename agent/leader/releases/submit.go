@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skein-dev/skein/agent/leader/releases/accepted"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
@@ -78,7 +79,7 @@ func (c *Controller) Submit(ctx context.Context, req SubmitRequest) (*skeinv1.Su
 		resp, err = c.submit(ctx, h, checked)
 		return err
 	})
-	if err == nil && resp.GetHeldBy() == "" {
+	if err == nil && resp.GetHeldBy() == "" && !resp.GetBaseMoved() {
 		c.conflicts.MarkWatching(key.Namespace, req.GetId())
 	}
 	if req.Unattended {
@@ -107,7 +108,11 @@ func (c *Controller) preview(ctx context.Context, key state.Key, req SubmitReque
 	}
 
 	description, err := c.describe(key.Namespace, d)
-	return &skeinv1.SubmitReleaseResponse{Plan: description}, err
+	if err != nil {
+		return nil, err
+	}
+	own, err := c.hasOwnChanges(h, checked, d)
+	return &skeinv1.SubmitReleaseResponse{Plan: description, OwnChanges: own}, err
 }
 
 func (c *Controller) submit(ctx context.Context, h *history.Copy, req checkedRequest) (*skeinv1.SubmitReleaseResponse, error) {
@@ -122,7 +127,11 @@ func (c *Controller) submit(ctx context.Context, h *history.Copy, req checkedReq
 	}
 	blocked, err := c.conflicts.AcquireToWrite(h, req.GetId(), req.User)
 	if blocked.Exists() || err != nil {
+		c.legacy.Waiters.ExpectRetry(h.History, req.User, req.GetId())
 		return &skeinv1.SubmitReleaseResponse{HeldBy: blocked.What, HeldHint: blocked.Hint}, err
+	}
+	if moved, err := c.checkBase(h, req); moved || err != nil {
+		return &skeinv1.SubmitReleaseResponse{BaseMoved: moved}, err
 	}
 
 	d, err := c.draftApply(h, req)
@@ -156,6 +165,23 @@ func (c *Controller) submit(ctx context.Context, h *history.Copy, req checkedReq
 		resp.Id = ""
 	}
 	return resp, nil
+}
+
+// checkBase reports whether the client must convert its files again, or returns an error if it cannot.
+func (c *Controller) checkBase(h *history.Copy, req checkedRequest) (moved bool, _ error) {
+	if h.Head() == nil {
+		return false, nil // the apply itself may have recreated a preview
+	}
+	if req.GetBase() != "" {
+		return req.GetBase() != accepted.Base(h.History), nil
+	}
+
+	var desired plan.Objects // an update has no manifests, because it is derived under the project's lock
+	for i := range req.Manifests {
+		desired = append(desired, req.Manifests[i].Object)
+	}
+	images := plan.ListImages(desired)
+	return false, c.legacy.Waiters.Check(h.History, req.User, req.GetId(), func(image release.Image) bool { return slices.Contains(images, image) })
 }
 
 // storeRelease adds a release to the History, and requests a snapshot of the data that it inherits.

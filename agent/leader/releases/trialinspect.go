@@ -72,6 +72,9 @@ func (r *trialRunner) takeBaseline(ctx context.Context, h *history.Copy, live pl
 
 	desired, err := r.desiredObjects(ctx, h)
 	for service, ports := range baseline.Ports {
+		if desired.WorkloadOf(service) == nil {
+			continue // it is of another profile, or an orphan
+		}
 		before := declaredPorts(live, service)
 		after := declaredPorts(desired, service)
 		baseline.Ports[service] = slices.DeleteFunc(ports, func(port int32) bool { return before[port] && !after[port] })

@@ -19,7 +19,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/admissionregistration"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/applyhint"
 )
 
@@ -198,25 +197,6 @@ func checkUnattended(h *history.Copy, d *draft) error {
 		}
 	}
 	return nil
-}
-
-// yieldTrial aborts a trial that no client is watching, because a user is about to apply a release.
-func (c *Controller) yieldTrial(ctx context.Context, key state.Key, id, user string) error {
-	if !object.OnTrial(c.term.Store, key.Namespace) {
-		return nil
-	}
-	return c.histories.Update(ctx, key, func(h *history.Copy) error {
-		t := h.Trial
-		if !t.Undecided() || h.HasRequest(id) {
-			return nil
-		}
-		watched := !t.Unattended && c.conflicts.ReservationLeft(h.Namespace, t.ID) > 0
-		if watched {
-			return nil
-		}
-
-		return c.histories.AbortTrial(ctx, h, user+" is applying another release")
-	})
 }
 
 // cancelTrial is Cancel for a project with an active trial.

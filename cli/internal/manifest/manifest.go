@@ -37,7 +37,9 @@ type Manifest struct {
 	Documents []compose.Document
 	Warned    map[string]bool
 	Excused   map[string]bool // failed optional dependencies, which apply does not wait for
-	// Reconvert converts the same files with the same images, for the cluster's present state.
+	// Base identifies the accepted project that has supplied the digests. It is empty if that is unknown.
+	Base string
+	// Reconvert converts the same files for the cluster's present state. It keeps the images that were built.
 	Reconvert func(context.Context) (*Manifest, error)
 
 	awaited []*skeinv1.Applied // set by Apply, for WarnSurvival

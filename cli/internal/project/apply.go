@@ -56,7 +56,7 @@ func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, m
 	if err != nil {
 		return err
 	}
-	queue := reservation.NewQueue(waiter)
+	queue := reservation.NewQueue(waiter, func(ctx context.Context) bool { return hasOwnChanges(ctx, opt, cluster, m, request) })
 	for {
 		err := applyReserved(ctx, opt, cluster, m, request, isolation, queue)
 		busy, refused := errors.AsType[*reservation.BusyError](err)
@@ -81,10 +81,11 @@ func applyReserved(ctx context.Context, opt *options.Options, cluster *client.Cl
 		return err
 	}
 
-	// The conversion has read the stored variables, the Jobs and the volumes. Another command has had
-	// time to change them during a wait or a build.
+	// The conversion has read the digests, the stored variables, the Jobs and the volumes. Another command
+	// has had time to change them during a wait or a build.
 	built := reserved.Granted && opt.Build
-	if queue.Waited() || built {
+	baseMoved := reserved.Base != "" && reserved.Base != m.Base
+	if queue.Waited() || built || baseMoved {
 		m, err = convertAgain(ctx, opt, cluster, m, request)
 		if err != nil {
 			return err

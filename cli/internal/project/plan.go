@@ -3,6 +3,8 @@ package project
 import (
 	"context"
 	"fmt"
+	"io"
+	"time"
 
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
@@ -56,26 +58,7 @@ func PrintPlan(ctx context.Context, opt *options.Options, cluster *client.Cluste
 		return false, err
 	}
 
-	running, err := live.Workloads(ctx, cluster)
-	if err != nil {
-		return false, err
-	}
-
-	request = proto.CloneOf(request)
-	request.Force = true // the caller has reported the conflicts
-	request.DryRun = true
-	request.Diff = false
-	request.Format = skeinv1.Format_FORMAT_UNSPECIFIED
-	checked, err := preflight.DryRun(ctx, opt, cluster, m, request, running)
-	if err != nil {
-		return false, err
-	}
-
-	existingJobs, err := localfiles.ProjectJobs(ctx, cluster)
-	if err != nil {
-		return false, err
-	}
-	submission, err := newSubmission(ctx, opt, cluster, checked.Manifest, checked.Request, checked.Obsolete, existingJobs)
+	submission, err := drySubmission(ctx, opt, cluster, m, request)
 	if err != nil {
 		return false, err
 	}
@@ -87,4 +70,53 @@ func PrintPlan(ctx context.Context, opt *options.Options, cluster *client.Cluste
 	releasewatch.PrintPlan(opt.Session.Stderr, resp.GetPlan())
 	noteNoTrial(opt, resp.GetPlan())
 	return proto.Size(resp.GetPlan()) > 0, nil
+}
+
+func drySubmission(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) (*skeinv1.SubmitReleaseRequest, error) {
+	running, err := live.Workloads(ctx, cluster)
+	if err != nil {
+		return nil, err
+	}
+
+	request = proto.CloneOf(request)
+	request.Force = true // the caller has reported the conflicts
+	request.DryRun = true
+	request.Diff = false
+	request.Format = skeinv1.Format_FORMAT_UNSPECIFIED
+	checked, err := preflight.DryRun(ctx, opt, cluster, m, request, running)
+	if err != nil {
+		return nil, err
+	}
+
+	existingJobs, err := localfiles.ProjectJobs(ctx, cluster)
+	if err != nil {
+		return nil, err
+	}
+	return newSubmission(ctx, opt, cluster, checked.Manifest, checked.Request, checked.Obsolete, existingJobs)
+}
+
+// compareTimeout limits hasOwnChanges, because the comparison of local files may wait for a trial.
+const compareTimeout = 20 * time.Second
+
+// hasOwnChanges reports whether an apply differs from both versions of a trial or an automatic update.
+// It reports false after an error, which the apply meets again once it has waited.
+func hasOwnChanges(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) bool {
+	defer discardWarnings(opt)()
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
+
+	submission, err := drySubmission(ctx, opt, cluster, m, request)
+	if err != nil {
+		return false
+	}
+	submission.Trial = nil // a closed project could not begin another one
+	resp, _ := cluster.SubmitRelease(client.Idempotent(ctx), submission)
+	return resp.GetOwnChanges()
+}
+
+// discardWarnings silences a dry run whose warnings the submission repeats.
+func discardWarnings(opt *options.Options) (restore func()) {
+	stderr := opt.Session.Stderr
+	opt.Session.Stderr = io.Discard
+	return func() { opt.Session.Stderr = stderr }
 }

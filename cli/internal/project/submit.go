@@ -53,6 +53,9 @@ func (r *release) submit(ctx context.Context, m *manifest.Manifest, request *ske
 	if resp.GetHeldBy() != "" {
 		return &reservation.BusyError{Owner: resp.GetHeldBy(), Hint: resp.GetHeldHint()}
 	}
+	if resp.GetBaseMoved() {
+		return &reservation.BusyError{Owner: "another release"}
+	}
 
 	r.onTrial = resp.GetPlan().GetTrial()
 	manifest.WarnOnce(r.Session, m, resp.GetWarnings())
@@ -84,6 +87,7 @@ func (r *release) upload(ctx context.Context, m *manifest.Manifest, request *ske
 		return nil, err
 	}
 	submission.Id = r.reservation.ID
+	submission.Base = r.reservation.Base
 	submission.NewClaims = newClaims
 	submission.Unordered = r.reservation.Wait.Disabled && !r.opt.Trial
 	submission.Commit = convert.GitCommit(ctx, m.Project.Source)

@@ -3,7 +3,6 @@ package project
 import (
 	"context"
 	"fmt"
-	"io"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
@@ -59,10 +58,7 @@ func checkTrial(ctx context.Context, opt *options.Options, cluster *client.Clust
 		return nil
 	}
 
-	stderr := opt.Session.Stderr
-	opt.Session.Stderr = io.Discard // the submission repeats the warnings
-	defer func() { opt.Session.Stderr = stderr }()
-
+	defer discardWarnings(opt)()
 	_, err := PrintPlan(ctx, opt, cluster, m, request)
 	return err
 }

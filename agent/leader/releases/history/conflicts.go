@@ -35,6 +35,8 @@ func NewConflicts(term *controller.Term, live *observe.Cluster) *Conflicts {
 type Obstacle struct {
 	What string
 	Hint string // how to end it; may be empty
+	// Interruptible is true for a trial or an automatic update that no client is watching.
+	Interruptible bool
 }
 
 // Exists reports whether the request must wait.
@@ -42,8 +44,9 @@ func (o Obstacle) Exists() bool { return o.What != "" }
 
 // A Claimant is a request that needs a project or a Deployment for itself.
 type Claimant struct {
-	ID, User string
-	WithData bool // it is an undo with data
+	ID, User     string
+	WithData     bool // it is an undo with data
+	AwaitsUpdate bool // it does not replace an automatic update
 }
 
 // Acquire takes or renews the reservation for the owner of a History, unless it returns an obstacle. Without an
@@ -110,6 +113,9 @@ func (c *Conflicts) obstacleIn(h *release.History, who Claimant) (Obstacle, erro
 	switch {
 	case h.Trial != nil && h.Trial.ID == who.ID:
 		return Obstacle{}, nil
+	case h.Trial.Undecided():
+		hint := `to undo the trial, run "` + h.Command("abort") + `"`
+		return Obstacle{What: trial.Describe(h), Hint: hint, Interruptible: own == nil && c.HasUnwatchedTrial(h)}, nil
 	case h.Trial.Active() && !h.Trial.IsStuck():
 		return Obstacle{What: trial.Describe(h)}, nil
 	case h.Undo != nil && !h.Undo.Stuck(), mismatched && !who.WithData:
@@ -120,10 +126,25 @@ func (c *Conflicts) obstacleIn(h *release.History, who Claimant) (Obstacle, erro
 		return Obstacle{What: describeRelease(h, head)}, nil
 	case !h.Run.Active(), h.RunOf(head) == nil, c.isReservedBy(h.Namespace, who.ID):
 		return Obstacle{}, nil
+	case who.AwaitsUpdate && RunsUpdate(h):
+		return Obstacle{What: describeRelease(h, head), Interruptible: true}, nil
 	case !h.Run.IsUndo() && c.ReservationLeft(h.Namespace, h.Run.ID) > 0:
 		return Obstacle{What: describeRelease(h, head)}, nil
 	}
 	return c.Uninterruptible(h, who.WithData)
+}
+
+// HasUnwatchedTrial reports whether a History has an undecided trial that no client is watching.
+func (c *Conflicts) HasUnwatchedTrial(h *release.History) bool {
+	if !h.Trial.Undecided() {
+		return false
+	}
+	return h.Trial.Unattended || c.ReservationLeft(h.Namespace, h.Trial.ID) <= 0
+}
+
+// RunsUpdate reports whether the newest release is an automatic update that is still running.
+func RunsUpdate(h *release.History) bool {
+	return h.RunOf(h.Head()).Active() && h.Head().Origin == release.ByUpdate
 }
 
 func describeRelease(h *release.History, r *release.Release) string {

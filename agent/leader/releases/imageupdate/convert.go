@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/releases/accepted"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
@@ -59,6 +60,9 @@ func (c *Converter) Convert(ctx context.Context, h *history.Copy, by *release.Su
 	updates, err := planner.planAll()
 	if err != nil || len(updates) == 0 {
 		return nil, err
+	}
+	if r := accepted.Partial(h.History); r != nil { // its migration could run under the earlier services
+		return nil, history.Refuse("to complete or replace it, "+applyhint.Run(h.Namespace), "%s was applied only in part", h.Label(r.Number))
 	}
 
 	out := &Result{Digests: updates, Services: recordedServices(h.Head(), policy, in.Live)}

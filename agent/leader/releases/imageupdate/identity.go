@@ -88,10 +88,11 @@ func (s *Source) permits(ref release.Ref, old, next object.Object) bool {
 // differInDigests reports whether two workloads differ at most in their digests and in the values that
 // follow from those. old may be nil.
 func differInDigests(old, next object.Object) bool {
-	return old != nil && equality.Semantic.DeepEqual(withoutDigests(old), withoutDigests(next))
+	return old != nil && equality.Semantic.DeepEqual(WithoutDigests(old), WithoutDigests(next))
 }
 
-func withoutDigests(workload object.Object) object.Object {
+// WithoutDigests returns a copy of a workload without the values that an update changes.
+func WithoutDigests(workload object.Object) object.Object {
 	out := workload.(runtime.Object).DeepCopyObject().(object.Object)
 	out.SetGeneration(0)
 	delete(out.GetAnnotations(), object.AnnotationRollbackTarget)

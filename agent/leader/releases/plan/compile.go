@@ -24,6 +24,7 @@ type Input struct {
 	Files         []release.File
 	Dependencies  depgraph.Graph
 	Seen          map[string]Status // of the live services
+	Unlisted      []string          // desired services that keep their live objects
 	Unordered     bool              // no service waits for its dependencies
 	Undo          bool
 	Stopped       bool // all Pods have been stopped
@@ -215,6 +216,9 @@ func (c *compiler) assignFiles() {
 // elsewhere, and could not succeed while a service runs an earlier version.
 func (c *compiler) retryRollbacks() {
 	for _, step := range c.run.Select(func(s *release.Step) bool { return c.Seen[s.Service].Health == RolledBack }) {
+		if slices.Contains(c.Unlisted, step.Service) {
+			continue
+		}
 		step.Retry = !step.NewProgram
 		step.NewProgram = true
 		step.Writes = withChange(step.Writes, release.Change{Ref: step.Workload, Action: manifest.Configured})

@@ -77,6 +77,7 @@ func Inverse(run *release.Run, s *release.Step, live, earlier Objects) (writes, 
 	for _, change := range slices.Concat(s.Inherited, s.Stops, s.Writes, s.Deletes) {
 		refs = append(refs, change.Ref)
 	}
+	refs = append(refs, returningJobs(run, s, live)...)
 	if workload := earlier.WorkloadOf(s.Service); workload != nil {
 		isLive := func(ref release.Ref) bool { return live.Find(ref) != nil }
 		refs = append(refs, slices.DeleteFunc(ConfigOf(workload), isLive)...) // the cleanup may have deleted it
@@ -92,4 +93,19 @@ func Inverse(run *release.Run, s *release.Step, live, earlier Objects) (writes, 
 		}
 	}
 	return writes, deletes
+}
+
+// returningJobs returns the old and the new Jobs that have completed with a service's images in an update.
+// The old ones return with their results, or the next apply of the unchanged file would run them again.
+func returningJobs(run *release.Run, s *release.Step, live Objects) (refs []release.Ref) {
+	for _, update := range run.Updates {
+		job := live.Find(update.Workload)
+		if update.Replaces == "" || job == nil || OutcomeOf(job) != release.Succeeded {
+			continue
+		}
+		if overlaps(run.Step(ServiceOf(job)).Images, s.Images) {
+			refs = append(refs, update.Workload, release.Ref{Kind: object.KindJob, Name: update.Replaces})
+		}
+	}
+	return refs
 }

@@ -23,6 +23,7 @@ func ToCluster(ctx context.Context, opt *options.Options, cluster *client.Cluste
 	if err != nil {
 		return nil, err
 	}
+	adapted.Base = m.Base
 	adapted.Reconvert = m.Reconvert
 	return adapted, nil
 }

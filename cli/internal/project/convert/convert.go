@@ -56,9 +56,10 @@ func Files(ctx context.Context, opt *options.Options, files []string, texts map[
 	if !opt.Offline {
 		input.Stored = live.StoredFunc(opt)
 	}
+	inspected := &inspection{inspect: inspect}
 	if inspect != nil { // apply and diff; other commands need only the names of the objects
 		variables.UseStore(opt, &input)
-		input.Inspect = inspectOnce(inspect)
+		input.Inspect = inspected.once
 	}
 	input.Files, input.Texts = projectFiles(composeFiles, texts)
 	m, err := convert(ctx, opt.Session, input)
@@ -69,7 +70,9 @@ func Files(ctx context.Context, opt *options.Options, files []string, texts map[
 		fmt.Fprintf(opt.Session.Stderr, "note: changed variables: %s\n", textutil.Sanitize(strings.Join(names, ", ")))
 	}
 
+	m.Base = inspected.base()
 	m.Reconvert = func(ctx context.Context) (*manifest.Manifest, error) {
+		inspected.images = nil
 		project, err := convertQuietly(ctx, input)
 		if err != nil {
 			return nil, err
@@ -79,20 +82,33 @@ func Files(ctx context.Context, opt *options.Options, files []string, texts map[
 	return m, nil
 }
 
-// inspectOnce returns an Inspector that repeats its result for as long as the references stay the
-// same, so that a second conversion builds nothing and keeps the digests.
-func inspectOnce(inspect compose.Inspector) compose.Inspector {
-	var inspected []compose.ImageRequest
-	var images map[string]*compose.Image
-	same := func(a, b compose.ImageRequest) bool { return a.Service == b.Service && a.Reference == b.Reference }
+// An inspection has the images of one conversion.
+type inspection struct {
+	inspect  compose.Inspector
+	requests []compose.ImageRequest
+	images   map[string]*compose.Image
+}
 
-	return func(ctx context.Context, requests []compose.ImageRequest) (_ map[string]*compose.Image, err error) {
-		if images == nil || !slices.EqualFunc(inspected, requests, same) {
-			inspected = requests
-			images, err = inspect(ctx, requests)
-		}
-		return images, err
+// once is an Inspector that repeats its result for as long as the references stay the same.
+func (in *inspection) once(ctx context.Context, requests []compose.ImageRequest) (_ map[string]*compose.Image, err error) {
+	same := func(a, b compose.ImageRequest) bool { return a.Service == b.Service && a.Reference == b.Reference }
+	if in.images == nil || !slices.EqualFunc(in.requests, requests, same) {
+		in.requests = requests
+		in.images, err = in.inspect(ctx, requests)
 	}
+	return in.images, err
+}
+
+// base returns the base that all images have, or "".
+func (in *inspection) base() string {
+	var bases []string
+	for _, image := range in.images {
+		bases = append(bases, image.Base)
+	}
+	if len(slices.Compact(bases)) != 1 {
+		return ""
+	}
+	return bases[0]
 }
 
 // projectFiles returns the names of a project's files and the contents of those that are not on

@@ -29,7 +29,7 @@ import (
 func buildImages(ctx context.Context, opt *options.Options, cluster *client.Cluster, requests []compose.ImageRequest, dryRun bool) error {
 	var builds []*compose.Build
 	for _, r := range requests {
-		if r.Build != nil && (opt.Build || r.Build.Always) {
+		if needsBuild(opt, r) {
 			builds = append(builds, r.Build)
 		}
 	}
@@ -63,6 +63,13 @@ func buildImages(ctx context.Context, opt *options.Options, cluster *client.Clus
 		}
 	}
 	return nil
+}
+
+func needsBuild(opt *options.Options, r compose.ImageRequest) bool {
+	if r.Build == nil {
+		return false
+	}
+	return opt.Build || r.Build.Always
 }
 
 // nodeLabels returns the labels of each node, or nil if the user may not list nodes.

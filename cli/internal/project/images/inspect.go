@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -31,20 +32,28 @@ type imageLookup struct {
 }
 
 // Inspector returns a function that resolves a project's images in the cluster. With dryRun, the
-// cluster does not record the digests.
+// cluster does not record the digests. A later call keeps the images that an earlier one has built, because
+// another apply may have pushed the same tags since.
 func Inspector(opt *options.Options, dryRun bool) compose.Inspector {
+	built := map[string]*skeinv1.InspectImageResponse{} // by normalized reference
+	isBuilt := func(r compose.ImageRequest) bool { return built[compose.NormalizeImage(r.Reference)] != nil }
+
 	return func(ctx context.Context, requests []compose.ImageRequest) (map[string]*compose.Image, error) {
 		cluster, err := opt.Connect()
 		if err != nil {
 			return nil, err
 		}
-		if err := buildImages(ctx, opt, cluster, requests, dryRun); err != nil {
+		if err := buildImages(ctx, opt, cluster, slices.DeleteFunc(slices.Clone(requests), isBuilt), dryRun); err != nil {
 			return nil, err
 		}
 		lookups := imageLookups(requests, opt.Pull)
 		var group errgroup.Group
 		group.SetLimit(maxInspections)
 		for _, l := range lookups {
+			l.response = built[compose.NormalizeImage(l.request.GetReference())]
+			if l.response != nil {
+				continue
+			}
 			l.request.DryRun = dryRun
 			l.request.PreviewOf = compose.Namespace(opt.Preview.Source)
 			group.Go(func() error {
@@ -53,6 +62,12 @@ func Inspector(opt *options.Options, dryRun bool) compose.Inspector {
 			})
 		}
 		_ = group.Wait() // each lookup keeps its own error
+
+		for _, l := range lookups {
+			if slices.ContainsFunc(l.users, func(r compose.ImageRequest) bool { return needsBuild(opt, r) }) {
+				built[compose.NormalizeImage(l.request.GetReference())] = l.response
+			}
+		}
 		return collectImages(opt, lookups)
 	}
 }
@@ -136,6 +151,7 @@ func toComposeImage(response *skeinv1.InspectImageResponse) *compose.Image {
 	config := response.GetConfig()
 	image := &compose.Image{
 		Digest: response.GetDigest(), Command: config.GetCommand(), ExposedPorts: config.GetExposedPorts(), Volumes: config.GetVolumes(),
+		Base: response.GetBase(),
 	}
 	if h := config.GetHealthcheck(); h != nil {
 		image.Healthcheck = &compose.Healthcheck{

@@ -30,14 +30,18 @@ func (e *BusyError) Error() string { return e.Owner + " is still in progress" }
 
 // A Queue waits for other work on a project on behalf of one apply. All its waits share one timeout.
 type Queue struct {
-	wait      *wait.Waiter
-	since     time.Time // start of the first wait
-	announced string
-	backoff   time.Duration // zero until a submission is refused
+	wait       *wait.Waiter
+	hasChanges func(context.Context) bool
+	since      time.Time // start of the first wait
+	announced  string
+	backoff    time.Duration // zero until a submission is refused
 }
 
-// NewQueue returns a Queue for the namespace and the timeout of waiter.
-func NewQueue(waiter *wait.Waiter) *Queue { return &Queue{wait: waiter} }
+// NewQueue returns a Queue for the namespace and the timeout of waiter. It interrupts a trial or an
+// automatic update that no client is watching, but only if hasChanges reports true.
+func NewQueue(waiter *wait.Waiter, hasChanges func(context.Context) bool) *Queue {
+	return &Queue{wait: waiter, hasChanges: hasChanges}
+}
 
 // Waited reports whether the project has been busy.
 func (q *Queue) Waited() bool { return !q.since.IsZero() }

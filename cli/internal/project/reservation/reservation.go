@@ -32,8 +32,9 @@ type Reservation struct {
 	ID      string // of the release
 
 	Granted   bool
-	ByCluster bool // the cluster runs the release
-	Denied    bool // the user may not record releases
+	ByCluster bool   // the cluster runs the release
+	Base      string // identifies the accepted project; empty on older clusters
+	Denied    bool   // the user may not record releases
 
 	ctx      context.Context // canceled with a *clierr.Failure if another command takes over
 	cancel   context.CancelCauseFunc
@@ -64,8 +65,10 @@ func (r *Reservation) Request(step skeinv1.ReleaseStep) *skeinv1.RecordReleaseRe
 }
 
 func (r *Reservation) acquire(ctx context.Context, q *Queue) error {
+	request := r.Request(skeinv1.ReleaseStep_RELEASE_STEP_HOLD)
+	compared := "" // the release with which q.hasChanges has last compared the files
 	for {
-		resp, err := r.cluster.RecordRelease(client.Idempotent(ctx), r.Request(skeinv1.ReleaseStep_RELEASE_STEP_HOLD))
+		resp, err := r.cluster.RecordRelease(client.Idempotent(ctx), request)
 		owner := resp.GetHeldBy()
 		switch {
 		case client.IsUnimplemented(err), resp.GetUnsupported():
@@ -78,7 +81,12 @@ func (r *Reservation) acquire(ctx context.Context, q *Queue) error {
 		case owner == "":
 			r.Granted = true
 			r.ByCluster = resp.GetRunsReleases()
+			r.Base = resp.GetBase()
 			return nil
+		case resp.GetInterruptible() && owner != compared:
+			compared = owner
+			request.Interrupt = q.hasChanges(ctx)
+			continue
 		}
 
 		if err := q.waitFor(ctx, &BusyError{Owner: owner, Hint: resp.GetHeldHint()}, pollInterval); err != nil {

@@ -1,0 +1,111 @@
+package agenttest
+
+import (
+	"strings"
+	"testing"
+)
+
+// publishHalfway moves the tag of version 1, and returns while the update's migration runs.
+func (b *blog) publishHalfway(build string) {
+	b.setMigrationTime(blogMigration)
+	defer b.setMigrationTime(shopTick)
+
+	b.registry.push("app:1", build)
+	b.await("the migration runs", func() string {
+		if len(b.containers(shopMigrate)) == 0 {
+			return "it does not"
+		}
+		return ""
+	})
+}
+
+func TestOnlyAnApplyWithChangesInterruptsAnUpdate(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		b.followTags()
+		b.publishHalfway("1")
+		b.expectExit(b.launchApply(b.ci, "1"), 0, "waiting for the trial")
+		b.expectText(b.manage("rollout", "status"), "release 3 of project blog: succeeded")
+		b.expectBuild("1")
+
+		b.publishHalfway("2" + flawMark + shopWeb)
+		b.source.Port++
+		b.expectExit(b.launchApply(b.ci, "1"), 0, "release 6")
+		b.expectText(b.manage("rollout", "history"), "is applying another release")
+		b.expectPost()
+	})
+}
+
+func TestApplyKeepsTheDigestsOfARunningRelease(t *testing.T) {
+	skipUnlessLong(t)
+	inBlog(t, func(b *blog) {
+		b.registry.push("app:1", "1")
+		b.setMigrationTime(blogMigration)
+		b.expectExit(b.launchApply(b.ci, "1", "--pull", "--timeout", "2s"), exitPending)
+
+		b.expectExit(b.launchApply(b.owner, "1"), 0)
+		b.expectText(strings.Join(b.containers(shopWeb), " "), "app:1#1")
+	})
+}
+
+func TestPartlyAppliedReleaseGetsNoUpdate(t *testing.T) {
+	skipUnlessLong(t)
+	inBlog(t, func(b *blog) {
+		b.override = followingKey
+		b.registry.push("app:2", "0"+flawMark+shopMigrate)
+		b.expectExit(b.launchApply(b.owner, "2"), exitFailed)
+
+		b.registry.push("app:2", "1")
+		b.awaitOutput("release 2 was applied only in part", "rollout", "history")
+		b.expectVersion("1")
+
+		b.expectExit(b.launchApply(b.owner, "2", "--pull"), 0)
+		b.registry.push("app:2", "2")
+		b.awaitOutput("release 4 of project blog: succeeded", "rollout", "status")
+	})
+}
+
+func TestTrialCoversOtherProfiles(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		b.source.Mailer = true
+		b.override = "services: {mailer: {profiles: [mail]}}\nx-skein: {trial: {settle: 1s}}"
+		b.expectExit(b.launchApply(b.owner, "1", "--profile", "mail"), 0)
+
+		b.registry.push("app:1", "1")
+		b.expectExit(b.launchApply(b.owner, "1", "--trial", "--pull"), exitFailed, "mailer share the image", "--profile")
+		b.expectExit(b.launchApply(b.owner, "2", "--trial"), exitFailed, "mailer share the image")
+
+		// The mailer does not change, but fails with the next database.
+		failures := 1
+		b.mu.Lock()
+		b.alsoBreaks = func(i *instance) bool {
+			if i.service == shopMailer {
+				failures--
+			}
+			return i.service == shopMailer && failures == 0
+		}
+		b.crashes = false
+		b.mu.Unlock()
+		b.source.DB = b.newTag("db", "")
+		b.expectExit(b.launchApply(b.owner, "1", "--trial"), exitRolledBack, "service mailer failed")
+
+		b.expectExit(b.launchApply(b.owner, "1", "--trial"), 0)
+		b.expectVersion("1")
+		b.expectPost()
+	})
+}
+
+func TestApplyRepeatsNoMigrationAfterAnUpdateWithoutVolumes(t *testing.T) {
+	skipUnlessLong(t)
+	inBlog(t, func(b *blog) {
+		b.override = followingKey + "\nservices: {db: {volumes: !reset []}, worker: {volumes: !reset []}}"
+		b.expectExit(b.launchApply(b.owner, "1"), 0)
+
+		b.publishHalfway("1" + flawMark + shopWeb)
+		migrations := b.starts(shopMigrate)
+		b.expectExit(b.launchApply(b.ci, "1"), 0, "waiting for release 3")
+		b.expectText(strings.Join(b.containers(shopWeb), " "), "app:1#0")
+		if more := b.starts(shopMigrate) - migrations; more > 0 {
+			b.test.Errorf("%d more migrations have run", more)
+		}
+	})
+}
