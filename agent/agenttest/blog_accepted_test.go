@@ -38,12 +38,13 @@ func TestOnlyAnApplyWithChangesInterruptsAnUpdate(t *testing.T) {
 func TestApplyKeepsTheDigestsOfARunningRelease(t *testing.T) {
 	skipUnlessLong(t)
 	inBlog(t, func(b *blog) {
-		b.registry.push("app:1", "1")
-		b.setMigrationTime(blogMigration)
-		b.expectExit(b.launchApply(b.ci, "1", "--pull", "--timeout", "2s"), exitPending)
+		b.deploy("2")
+		b.registry.push("app:2", "1")
+		pull := b.releaseHalfway(blogMigration, "--pull")
 
-		b.expectExit(b.launchApply(b.owner, "1"), 0)
-		b.expectText(strings.Join(b.containers(shopWeb), " "), "app:1#1")
+		b.expectExit(b.launchApply(b.owner, "2"), 0, "waiting for release 3")
+		b.expectExit(pull, 0)
+		b.expectText(strings.Join(b.containers(shopWeb), " "), "app:2#1")
 	})
 }
 
@@ -55,10 +56,10 @@ func TestPartlyAppliedReleaseGetsNoUpdate(t *testing.T) {
 		b.expectExit(b.launchApply(b.owner, "2"), exitFailed)
 
 		b.registry.push("app:2", "1")
-		b.awaitOutput("release 2 was applied only in part", "rollout", "history")
+		history := b.awaitOutput("release 2 was applied only in part", "rollout", "history")
 		b.expectVersion("1")
 
-		b.expectExit(b.launchApply(b.owner, "2", "--pull"), 0)
+		b.pasteApply(history, "to complete it", "2")
 		b.registry.push("app:2", "2")
 		b.awaitOutput("release 4 of project blog: succeeded", "rollout", "status")
 	})

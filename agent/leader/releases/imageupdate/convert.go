@@ -62,7 +62,8 @@ func (c *Converter) Convert(ctx context.Context, h *history.Copy, by *release.Su
 		return nil, err
 	}
 	if r := accepted.Partial(h.History); r != nil { // its migration could run under the earlier services
-		return nil, history.Refuse("to complete or replace it, "+applyhint.Run(h.Namespace), "%s was applied only in part", h.Label(r.Number))
+		hint := "to complete it with the newest images, " + applyhint.Run(h.Namespace, "--pull", "--trial")
+		return nil, history.Refuse(hint, "%s was applied only in part", h.Label(r.Number))
 	}
 
 	out := &Result{Digests: updates, Services: recordedServices(h.Head(), policy, in.Live)}
