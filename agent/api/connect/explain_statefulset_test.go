@@ -35,7 +35,16 @@ func TestExplainFailedStatefulSetUpdate(t *testing.T) {
 			LastTerminationState: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 1, Reason: "Error"}},
 		}}
 	})
-	wantExplanation(w, "sts", "db0", "the first updated Pod, pod/db0-0", "skein rollout undo sts/db0", "may have changed the data")
+	wantExplanation(w, "sts", "db0", "Apply a fix to continue the update.")
+
+	for i, name := range []string{"db0-one", "db0-two"} {
+		rev := &object.Revision{}
+		rev.ObjectMeta = metav1.ObjectMeta{Namespace: "default", Name: name, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(set)}}
+		rev.Spec.Number = int64(i + 1)
+		rev.Status.Healthy = &set.CreationTimestamp
+		w.Put(rev)
+	}
+	wantExplanation(w, "sts", "db0", "the first updated Pod, pod/db0-0", "skein rollout undo sts/db0 --to-revision 1", "may have changed the data")
 
 	set.Status.Conditions = []appsv1.StatefulSetCondition{{Type: apps.StatefulSetProgressing, Status: corev1.ConditionFalse, Reason: object.ReasonRolledBack, Message: "revision 2 was rolled back"}}
 	w.Put(set)

@@ -133,8 +133,7 @@ func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, facts kind.Facts
 			fmt.Sprintf(`The rollback stays in effect until the template changes. Run "skein restart %s" to retry this template.`, name))
 	}
 	if held := daemonCondition(d, DaemonSetHeld); held != "" {
-		e.Add("rollout", e.Now, "The update is stuck: "+held,
-			fmt.Sprintf(`Run "skein rollout undo %s" to return to the last healthy revision.`, name))
+		e.Add("rollout", e.Now, "The update is stuck: "+held, stuckAdvice(d, name, facts))
 	}
 	if away := daemonCondition(d, DaemonSetNodesAway); away != "" {
 		e.Add("away", e.Now, "Some nodes are excluded from the Pod counts: "+away)

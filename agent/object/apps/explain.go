@@ -167,3 +167,27 @@ func (r *Revision) CreationReason(at time.Time) string {
 	}
 	return fmt.Sprintf("revision %d of deploy/%s was rolled out", r.Spec.Number, kind.ControllerName(r))
 }
+
+// stuckAdvice returns the ways out of the stuck update of a StatefulSet or a DaemonSet. The command names
+// its revision, so that it means the same when it is run later.
+func stuckAdvice(set kind.Object, name string, facts kind.Facts) string {
+	var newest int64
+	var healthy []int64
+	for _, obj := range facts.Owned(set, "Revision") {
+		rev, ok := obj.(*Revision)
+		if !ok {
+			continue
+		}
+		newest = max(newest, rev.Spec.Number)
+		if rev.Status.Healthy != nil {
+			healthy = append(healthy, rev.Spec.Number)
+		}
+	}
+
+	healthy = slices.DeleteFunc(healthy, func(number int64) bool { return number == newest })
+	if len(healthy) == 0 {
+		return "Apply a fix to continue the update."
+	}
+	return fmt.Sprintf(`Apply a fix to continue the update, or run "skein rollout undo %s --to-revision %d" to return to the last healthy revision.`,
+		name, slices.Max(healthy))
+}

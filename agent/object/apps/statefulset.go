@@ -259,7 +259,7 @@ func explainStatefulSet(e *kind.Explanation, s *appsv1.StatefulSet, facts kind.F
 				rollbackNote = "The update will be rolled back automatically if no container of the new revision starts within ten minutes."
 			}
 			e.Add("rollout", e.Now, fmt.Sprintf("The update is stuck: the first updated Pod, pod/%s, is not ready", failed.Name),
-				fmt.Sprintf(`Apply a fix to continue the update, or run "skein rollout undo %s" to return to the last healthy revision.`, name), rollbackNote)
+				stuckAdvice(s, name, facts), rollbackNote)
 		}
 	}
 	for _, p := range pods {
