@@ -122,7 +122,8 @@ func (dg *Diagnoser) deleteFilesAdvice(v *mirroredVolume) string {
 		stop = fmt.Sprintf(`run "skein scale %s --replicas 0%s"`, name, flag)
 		start = fmt.Sprintf(`run "skein scale %s --replicas %d%s"`, name, replicas, flag)
 	}
-	return "to make room in " + v.subject() + " itself, " + stop + ", which discards the waiting writes, then " + start + " and delete files"
+	return "to make room in " + v.subject() + " itself, " + stop + ", which discards the waiting writes, then " + start +
+		" and delete files; write no new data until this problem has cleared"
 }
 
 // scalableWorkload returns the Deployment or StatefulSet that has all the Pods, as KIND/NAME.

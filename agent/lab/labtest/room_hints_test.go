@@ -4,7 +4,9 @@ package labtest
 
 import (
 	"fmt"
+	"math"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -20,6 +22,17 @@ func (l *lab) awaitHint(text string) (status string) {
 	})
 	l.Log(status)
 	return status
+}
+
+// awaitRoom waits until the status no longer asks for disk space.
+func (l *lab) awaitRoom() {
+	l.Helper()
+	l.await(mirrorTimeout, "the end of the warning", func() string {
+		if status := l.try("status").out; strings.Contains(status, "free up space") {
+			return status
+		}
+		return ""
+	})
 }
 
 // expectTable waits until the service runs, and has the file "table" with a checksum.
@@ -44,17 +57,30 @@ func TestHintsOfAFullDiskWork(t *testing.T) {
 	c.sh("skein volume snapshot data -n shop --name large")
 	sum := shop.shell("put table 150; md5sum table")
 	c.sh("skein volume snapshot data -n shop --name small")
-	l.leaveFree("n1", 180)
+	removeBallast := l.leaveFree("n1", 180)
 
 	c.paste(l.awaitHint("--delete NAME"), "--delete", "NAME", "large")
-	l.await(mirrorTimeout, "the end of the warning", func() string {
-		if status := l.try("status").out; strings.Contains(status, "% full") {
-			return status
-		}
-		return ""
-	})
+	l.awaitRoom()
 	shop.expectTable(sum)
 	c.sh("skein cp -n shop data@small:table table; md5sum table", sum)
+	c.sh("skein volume snapshot data -n shop --delete small")
+	removeBallast()
+
+	t.Log("the volume takes the space, and its writes wait")
+	c.sh("skein annotate pvc data -n shop skein.dev/when-full=wait")
+	shop.awaitAvailable(2048, math.MaxInt)
+	l.leaveFree("n1", 1000)
+	var writer sync.WaitGroup
+	writer.Go(func() { l.try("exec", "-n", "shop", "deploy/db", "--", "sh", "-ec", roomFunctions+"put log 1200") })
+
+	status := l.awaitHint("--replicas 0")
+	c.paste(status, "--replicas 0")
+	writer.Wait()
+	c.paste(status, "--replicas 1")
+	shop.shell("rm log; sync -f .")
+	l.awaitRoom()
+	shop.shell("put more 100")
+	shop.expectTable(sum)
 }
 
 // reservingClaim takes more than half of a node's disk.
