@@ -27,6 +27,7 @@ type Timers struct {
 	waiting  time.Time // when the wait began
 	clear    time.Time // since when nothing has been wrong; zero if something is
 	draining time.Time // when the drain began; zero if there is none
+	trial    time.Time // when the wait for a trial began; zero if there is none
 }
 
 // A Decision is the result of a step. The caller must commit Operation, Drain and Undrain in one
@@ -54,6 +55,9 @@ func Step(op *cluster.Operation, timers Timers, o *Observation) Decision {
 	next.Status.Nodes = slices.Clone(op.Status.Nodes)
 	if progress := progressOf(op); timers.progress != progress {
 		timers = Timers{progress: progress, waiting: o.Now}
+	}
+	if o.Trial == "" {
+		timers.trial = time.Time{}
 	}
 	s := &step{Decision: Decision{Operation: &next, Timers: timers, Commands: map[string]*skeinv1.HostCommand{}}, op: &next, status: &next.Status, o: o}
 	s.skipRemovedNodes()

@@ -1,6 +1,7 @@
 package maintenance
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -24,15 +25,25 @@ func NodeInProgress(op *cluster.Operation) string {
 	return ""
 }
 
+// maxTrialWait is how long the next node waits for trials. A trial whose node or leader then restarts is
+// undone, and blames no image.
+const maxTrialWait = 45 * time.Minute
+
 // awaitsTrial reports whether the next node must wait for a trial. That time does not count toward the
-// operation's timeout, because a trial has deadlines of its own.
+// operation's timeout.
 func (s *step) awaitsTrial() bool {
 	if s.o.Trial == "" {
+		return false
+	}
+	if s.Timers.trial.IsZero() {
+		s.Timers.trial = s.o.Now
+	}
+	if s.o.Now.Sub(s.Timers.trial) >= maxTrialWait {
 		return false
 	}
 
 	s.Timers.waiting = s.o.Now
 	s.Timers.clear = time.Time{}
-	s.wait(s.o.Trial)
+	s.wait(fmt.Sprintf("%s; waiting for up to %.0f minutes", s.o.Trial, maxTrialWait.Minutes()))
 	return true
 }

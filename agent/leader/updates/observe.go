@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -172,22 +173,47 @@ func (c *Controller) maintenance(namespace string) (string, error) {
 		return "the drain of a node", nil
 	}
 
-	const otherProject = "the update of another project"
-	for _, row := range c.term.Store.List(release.KindHistory, "", release.IndexTrial) {
-		if row.Key.Namespace != namespace {
-			return otherProject, nil
-		}
+	busy, err := c.isUpdatingOther(namespace)
+	if err != nil || !busy {
+		return "", err
 	}
+	return fmt.Sprintf("the update of another project, for up to %.0f minutes", maxTurn.Minutes()), nil
+}
+
+// maxTurn is how long the update or the trial of one project delays the updates of the others.
+const maxTurn = 15 * time.Minute
+
+// isUpdatingOther reports whether another project has begun an update or a trial within maxTurn, which
+// has not ended and is not stuck.
+func (c *Controller) isUpdatingOther(namespace string) (bool, error) {
+	began := map[string]time.Time{}
 	for _, row := range c.term.Store.List(release.KindUpdates, "", "") {
 		other, err := object.Decode[release.Updates](row)
 		if err != nil {
-			return "", err
+			return false, err
 		}
-		if other.Namespace != namespace && other.Current != nil {
-			return otherProject, nil
+		if other.Current != nil {
+			began[other.Namespace] = other.Current.Started
 		}
 	}
-	return "", nil
+	for _, row := range c.term.Store.List(release.KindHistory, "", release.IndexTrial) {
+		h, err := object.Decode[release.History](row)
+		if err != nil {
+			return false, err
+		}
+		if h.Trial.Active() && !h.Trial.IsStuck() {
+			began[h.Namespace] = h.Trial.Since
+		} else {
+			delete(began, h.Namespace)
+		}
+	}
+
+	for project, since := range began {
+		if project != namespace && c.term.Now().Sub(since).Abs() < maxTurn {
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 // isDraining reports whether a running node still has Pods that must leave it.

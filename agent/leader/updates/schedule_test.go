@@ -116,10 +116,6 @@ func TestUpdateWaitsUntilAnObstacleIsRemoved(t *testing.T) {
 			w.Put(&cluster.Operation{ObjectMeta: meta("", cluster.OperationName), Spec: cluster.OperationSpec{Type: cluster.OperationReboot}})
 			return func() { w.Delete(object.OperationKey()) }
 		}},
-		"another project": {release.CandidateScheduled, func(w *world) func() {
-			w.Put(&release.History{ObjectMeta: meta("blog", release.ProjectHistory), Trial: &release.Trial{}})
-			return func() { w.Delete(object.ProjectHistoryKey("blog")) }
-		}},
 		"needs a healthy project": {release.CandidateRefused, func(w *world) func() {
 			w.set(func() { w.refusal = &store.Error{Reason: store.Refused, Message: "a trial needs a healthy project"} })
 			return func() { w.set(func() { w.refusal = nil }) }
@@ -177,4 +173,27 @@ func TestOneProjectAtATime(t *testing.T) {
 		w.pass(5 * time.Minute)
 		w.wantSubmitted("Sat 03:00 app2")
 	})
+}
+
+func TestTrialOfAnotherProjectDelaysAnUpdateBriefly(t *testing.T) {
+	for name, stuck := range map[string]string{"running": "", "stuck": "the snapshot was lost"} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				w.push(app, "app2")
+				w.follow(shop, eager(app))
+				w.pass(3*time.Hour - time.Minute)
+				w.Put(&release.History{ObjectMeta: meta("blog", release.ProjectHistory), Trial: &release.Trial{Since: time.Now(), Stuck: stuck}})
+
+				w.pass(10 * time.Minute)
+				if stuck == "" {
+					w.wantCandidate(release.CandidateScheduled, "another project, for up to 15 minutes")
+					w.wantSubmitted()
+					w.pass(10 * time.Minute)
+				}
+				if w.tag().Running != digestOf("app2") {
+					w.T.Errorf("still not installed: %+v", w.tag().Available)
+				}
+			})
+		})
+	}
 }
