@@ -148,12 +148,17 @@ func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutR
 		return rollout.Deployment, err
 	}
 
+	key := state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}
 	by := r.Writer(ctx)
 	if change := req.GetChange(); change == skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO || change == skeinv1.RolloutChange_ROLLOUT_CHANGE_ABORT {
 		by.Name = ownership.AsUndo(by.Name)
+
+		// During a trial, edit may find nothing to undo, and its error would hide the way to end the trial.
+		if err := r.Store.CheckOperation(key); err != nil && !dry {
+			return nil, err
+		}
 	}
 
-	key := state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}
 	done, err := r.Store.Change(ctx, by, store.Options{DryRun: dry}, store.Change{Key: key, MustExist: true, Edit: edit})
 	if err != nil {
 		return nil, err
