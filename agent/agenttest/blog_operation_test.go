@@ -15,6 +15,8 @@ func TestTrialRefusesDirectWritesUntilItIsAborted(t *testing.T) {
 			"scale deploy/web --replicas 0",
 			"restart deploy/db",
 			"rollout pause deploy/web",
+			"rollout undo deploy/web",
+			"rollout abort deploy/web",
 			"label deploy/web app.kubernetes.io/part-of-",
 			"delete pods -l app=db",
 			"delete jobs --all",
@@ -54,5 +56,20 @@ func TestNamespaceCanBeDeletedDuringATrial(t *testing.T) {
 	inBlog(t, func(b *blog) {
 		b.tryHalfway(time.Hour)
 		b.run(b.owner, "delete", "namespace", blogName)
+	})
+}
+
+func TestRunWaitsForATrial(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		apply := b.tryHalfway(blogMigration)
+		run := b.launch(b.owner, "run", "-n", blogName, "--from", "deploy/web", "--", "true")
+		b.pass(2 * time.Second)
+		b.manage("rollout", "abort")
+		b.expectExit(apply, exitRolledBack)
+
+		// A one-off Pod has no label "app".
+		b.awaitOutput("app:1", "get", "pods", "-l", "!app", "-o", "jsonpath={.items[*].spec.containers[0].image}")
+		run.interrupt()
+		b.expectText(b.finish(run).output, "waiting, because project blog")
 	})
 }

@@ -34,7 +34,7 @@ func abortTrial(s *cmdutil.Session, c *cli.Context) error {
 
 	project := cluster.Namespace
 	historyHint := `"skein rollout history -n ` + project + `" lists the releases to which an undo can return`
-	current, err := releasewatch.Current(c.Context, cluster)
+	current, err := releasewatch.Current(c.Context, cluster, project)
 	if err != nil {
 		return explainNoRuns(err)
 	}

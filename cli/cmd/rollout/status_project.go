@@ -71,7 +71,7 @@ func explainNoRuns(err error) error {
 }
 
 func printProjectStatus(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster) error {
-	progress, err := releasewatch.Current(ctx, cluster)
+	progress, err := releasewatch.Current(ctx, cluster, cluster.Namespace)
 	if err != nil {
 		return explainNoRuns(err)
 	}

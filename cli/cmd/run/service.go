@@ -19,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/convert"
 	"github.com/skein-dev/skein/cli/internal/project/oneoff"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
+	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/spec"
 	"github.com/skein-dev/skein/cli/internal/target"
@@ -65,7 +66,7 @@ func runService(s *cmdutil.Session, c *cli.Context) (bool, error) {
 
 // templateToRun returns the workload that name refers to. If proj is set and name is not one of its
 // services, it returns nil. A service is read from the Compose file if there is one, and otherwise
-// from the cluster.
+// from the cluster. It is read again after a trial, which decides which version matches the data.
 func templateToRun(s *cmdutil.Session, c *cli.Context, proj, name string) (*client.Cluster, map[string]any, error) {
 	var cluster *client.Cluster
 	var ref *skeinv1.ObjectRef
@@ -87,6 +88,13 @@ func templateToRun(s *cmdutil.Session, c *cli.Context, proj, name string) (*clie
 			if err := rejectTemplateFlags(c, name); err != nil {
 				return nil, nil, err
 			}
+			waited, err := releasewatch.AwaitTrial(c.Context, s, cluster, proj)
+			if err != nil {
+				return nil, nil, err
+			}
+			if waited {
+				return templateToRun(s, c, proj, name)
+			}
 			object, err := oneoff.Prepare(c.Context, projectflags.Parse(s, c), cluster, m, name)
 			return cluster, object, err
 		}
@@ -103,6 +111,14 @@ func templateToRun(s *cmdutil.Session, c *cli.Context, proj, name string) (*clie
 		return nil, nil, err
 	}
 	object, _, err := resource.Read(c.Context, cluster, ref)
+	if err != nil || output.Field(object, "metadata", "labels", compose.PartOf) != cluster.Namespace {
+		return cluster, object, err
+	}
+
+	waited, err := releasewatch.AwaitTrial(c.Context, s, cluster, cluster.Namespace)
+	if err == nil && waited {
+		return templateToRun(s, c, proj, name)
+	}
 	return cluster, object, err
 }
 

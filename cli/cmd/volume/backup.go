@@ -17,15 +17,16 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/encryption"
+	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/target"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/atomicfile"
 	"github.com/skein-dev/skein/internal/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
-	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 // backupCommands returns the "skein volume" commands for backup and restore.
@@ -102,12 +103,12 @@ skein volume restore copy --from data/2026-12-20T030000Z`,
 }
 
 // backupClient returns a backup client and the namespace of the claim.
-func backupClient(s *cmdutil.Session, c *cli.Context) (skeinv1connect.VolumeBackupServiceClient, string, error) {
+func backupClient(s *cmdutil.Session, c *cli.Context) (*client.Cluster, string, error) {
 	cluster, err := target.ConnectForClaims(s, c, c.Args().First())
 	if err != nil {
 		return nil, "", err
 	}
-	return cluster.VolumeBackupServiceClient, cluster.Namespace, nil
+	return cluster, cluster.Namespace, nil
 }
 
 func backupVolume(s *cmdutil.Session, c *cli.Context) error {
@@ -136,6 +137,10 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if _, err := releasewatch.AwaitTrial(c.Context, s, cluster, ns); err != nil {
+		return err
+	}
+
 	if dest == "" {
 		stopProgress := pollProgress(c.Context, s, "saving", func(ctx context.Context) (action string, done, total int64) {
 			req := &skeinv1.GetBackupProgressRequest{Namespace: ns, Claim: claim}

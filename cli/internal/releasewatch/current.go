@@ -8,10 +8,10 @@ import (
 )
 
 // Current returns the state of a project's newest release. It has a trial only while that is active.
-func Current(ctx context.Context, cluster *client.Cluster) (*skeinv1.ReleaseProgress, error) {
+func Current(ctx context.Context, cluster *client.Cluster, project string) (*skeinv1.ReleaseProgress, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := cluster.WatchRelease(ctx, &skeinv1.WatchReleaseRequest{Namespace: cluster.Namespace})
+	stream, err := cluster.WatchRelease(ctx, &skeinv1.WatchReleaseRequest{Namespace: project})
 	if err != nil {
 		return nil, err
 	}

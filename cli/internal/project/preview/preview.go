@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/volumes"
+	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/bytesize"
@@ -324,6 +325,9 @@ func describe(project string, state *skeinv1.SetProjectCopyResponse) string {
 
 func (p *Preview) fill(ctx context.Context, claims []*skeinv1.CopiedClaim) error {
 	source := p.request.GetSource()
+	if _, err := releasewatch.AwaitTrial(ctx, p.Session, p.cluster, source); err != nil {
+		return err
+	}
 
 	var names []string
 	for _, c := range claims {
