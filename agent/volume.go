@@ -166,6 +166,7 @@ func (a *Agent) volumeBackups() backend.Backups {
 	store, onDisk := a.volumes.(*volume.Store)
 	if !onDisk {
 		cfg.Volumes = a.cfg.Host.BackupVolumes(pods)
+		cfg.Snapshots, _ = cfg.Volumes.(backup.SnapshotReader)
 		return backup.New(cfg)
 	}
 	if err := store.DropUnfilled(); err != nil {
@@ -173,6 +174,7 @@ func (a *Agent) volumeBackups() backend.Backups {
 	}
 	cfg.Volumes = backup.DiskVolumes(store, pods, a.log)
 	cfg.Mirrors = backupMirrors{a}
+	cfg.Snapshots = backupMirrors{a}
 	cfg.Images = store
 	backups := backup.New(cfg)
 	existing, err := volume.Kept(filepath.Join(a.cfg.DataDir, VolumesDir))
@@ -195,6 +197,13 @@ func (b backupMirrors) ReadGroup(ctx context.Context, ids []string, use func([]m
 		return mirror.ErrNoSnapshot
 	}
 	return b.agent.mirrors.ReadGroup(ctx, ids, use)
+}
+
+func (b backupMirrors) ReadSnapshots(ctx context.Context, refs []mirror.SnapshotRef, use func([]mirror.View) error) error {
+	if b.agent.mirrors == nil {
+		return backup.ErrNoMirrors
+	}
+	return b.agent.mirrors.ReadSnapshots(ctx, refs, use)
 }
 
 func (b backupMirrors) Changes(ctx context.Context, id string, from, to changes.Position) *changes.Set {

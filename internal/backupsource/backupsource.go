@@ -15,3 +15,19 @@ var ErrNoRoom = errors.New("the volume's disk is too full for a temporary copy")
 // UnfrozenWarning describes a volume backup whose files were read without a freeze.
 const UnfrozenWarning = "the files changed too quickly for a freeze and were read while their Pods were running, " +
 	"so the backup is consistent only if the before-copy hook made them safe to read"
+
+// SnapshotPrefix and an ID, as the name of the data in each BackupSource of a group, select existing
+// snapshots of mirrored volumes.
+const SnapshotPrefix = ".snapshot-"
+
+// SnapshotFormat is the stored format from which all nodes honor SnapshotPrefix. In an incremental
+// backup, an older node would read the current data instead.
+const SnapshotFormat = 16
+
+// A Group selects the data of a claim's consistency group for a cluster backup.
+type Group struct {
+	Namespace, Claim string
+	// Members, if not nil, limits the group to these claims. Its values are the IDs of the snapshots to
+	// read, or are all empty for the current data.
+	Members map[string]string
+}

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"io"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/internal/backupsource"
@@ -74,14 +72,17 @@ func (e *blockExport) image(ctx context.Context, send func(*exportMessage) error
 	})
 }
 
-func (e *blockExport) group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, claim *corev1.PersistentVolumeClaim) (saved *skeinv1.SavedVolume, err error) {
+func (e *blockExport) group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, read *groupRead) (saved *skeinv1.SavedVolume, err error) {
 	ctx, meter := backupsource.WithMeter(ctx)
 	err = e.sendPart(send, part, meter, func(sink blocks.Sink, end *skeinv1.ExportPartEnd) (err error) {
-		saved, err = e.volumes.WriteBlocks(ctx, claim.Namespace, claim.Name, e.key, sink)
-		end.Namespace = claim.Namespace
-		end.Claims = savedClaims(claim, saved)
+		saved, err = e.volumes.WriteBlocks(ctx, read.Group, e.key, sink)
+		if err != nil {
+			return err
+		}
+		end.Namespace = read.Namespace
+		end.Claims = savedClaims(read.Group, saved)
 		end.Unfrozen = saved.GetUnfrozen()
-		return err
+		return read.check(saved)
 	})
 	return saved, err
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/internal/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -33,30 +32,30 @@ func (h *handler) ExportCluster(ctx context.Context, req *skeinv1.ExportClusterR
 // A dataExport sends an image, or the volumes of a claim's consistency group, as one part.
 type dataExport interface {
 	image(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, img *imageLayout) error
-	group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, claim *corev1.PersistentVolumeClaim) (*skeinv1.SavedVolume, error)
+	group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, read *groupRead) (*skeinv1.SavedVolume, error)
 }
 
 // export sends the parts of a backup. send must not retain a message's chunk. If data allows it,
 // export reports what it cannot read and continues.
 func (s *Server) export(ctx context.Context, namespace string, data dataExport, send func(*exportMessage) error) (err error) {
-	ctx, end, err := s.BeginDataWork(ctx, backend.DataWork{Name: "a backup of the cluster", Namespace: namespace, IfStuck: namespace == ""})
-	if err != nil {
-		return err
+	if !s.supports(backupsource.SnapshotFormat) { // some nodes cannot read the snapshot of a trial
+		var end func(error) error
+		ctx, end, err = s.BeginDataWork(ctx, backend.DataWork{Name: "a backup of the cluster", Namespace: namespace, IfStuck: true})
+		if err != nil {
+			return err
+		}
+		defer func() { err = end(err) }()
 	}
-	defer func() { err = end(err) }()
 
 	if !s.IsVoter() {
 		return refuse("try again, or connect to a voter with --server", "node %s is not a voter, so it stores only some of the cluster's objects", s.Cfg.Name)
 	}
-	trials := projectop.Trials(s.Cfg.Consensus.Store(), namespace) // before the objects, which change when one ends
 	inv, err := s.takeInventory(ctx, namespace)
 	if err != nil {
 		return err
 	}
-	for _, t := range trials {
-		if t.Closed {
-			inv.withhold(t)
-		}
+	if err := inv.handleIrreversible(namespace, data); err != nil {
+		return err
 	}
 	exportData := s.exportAvailable
 	if !allowsIncomplete(data) {
@@ -100,7 +99,7 @@ func (s *Server) exportAll(ctx context.Context, inv *inventory, data dataExport,
 		if inv.saved[object.KeyOf(claim)] {
 			continue
 		}
-		if err := exportGroup(ctx, inv, data, send, claim); err != nil {
+		if err := s.exportGroup(ctx, inv, data, send, claim); err != nil {
 			return s.withContext(ctx, "back up "+describe(claim), err)
 		}
 	}
@@ -113,14 +112,24 @@ func (s *Server) exportAll(ctx context.Context, inv *inventory, data dataExport,
 }
 
 // exportGroup sends a claim's consistency group, and adds its claims to inv.saved.
-func exportGroup(ctx context.Context, inv *inventory, data dataExport, send func(*exportMessage) error, claim *corev1.PersistentVolumeClaim) error {
+func (s *Server) exportGroup(ctx context.Context, inv *inventory, data dataExport, send func(*exportMessage) error, claim *corev1.PersistentVolumeClaim) error {
+	read, err := s.planRead(ctx, inv, claim, func(reason string) error {
+		if !allowsIncomplete(data) {
+			return nil // the receiver does not know the message
+		}
+		return send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Waiting{Waiting: reason}})
+	})
+	if err != nil || read.empty {
+		return err
+	}
+
 	part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES, SizeHint: claim.Spec.Resources.Requests.Storage().Value()}
-	result, err := data.group(ctx, send, part, claim)
+	result, err := data.group(ctx, send, part, read)
 	if err != nil {
 		return err
 	}
 
-	for _, name := range savedClaims(claim, result) {
+	for _, name := range savedClaims(read.Group, result) {
 		inv.saved[claimKey(claim.Namespace, name)] = true
 	}
 	for _, notice := range result.GetNotices() {
@@ -135,10 +144,10 @@ func exportImage(ctx context.Context, data dataExport, send func(*exportMessage)
 }
 
 // savedClaims returns the names of the claims in an archive, the main one first.
-func savedClaims(main *corev1.PersistentVolumeClaim, saved *skeinv1.SavedVolume) []string {
-	names := []string{main.Name}
+func savedClaims(group backupsource.Group, saved *skeinv1.SavedVolume) []string {
+	names := []string{group.Claim}
 	for _, other := range saved.GetOthers() {
-		names = append(names, strings.TrimPrefix(other.GetClaim(), main.Namespace+"/"))
+		names = append(names, strings.TrimPrefix(other.GetClaim(), group.Namespace+"/"))
 	}
 	return names
 }
@@ -159,7 +168,7 @@ func (e archiveExport) image(ctx context.Context, send func(*exportMessage) erro
 	return sendPart(send, part, func(w io.Writer, _ *skeinv1.ExportPartEnd) error { return e.writeImage(ctx, w, img) })
 }
 
-func (e archiveExport) group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, claim *corev1.PersistentVolumeClaim) (saved *skeinv1.SavedVolume, err error) {
+func (e archiveExport) group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, read *groupRead) (saved *skeinv1.SavedVolume, err error) {
 	ctx, meter := backupsource.WithMeter(ctx)
 	sendWithProgress := func(m *exportMessage) error {
 		m.BytesRead, m.BytesTotal = meter.Counts()
@@ -167,26 +176,25 @@ func (e archiveExport) group(ctx context.Context, send func(*exportMessage) erro
 	}
 
 	err = sendPart(sendWithProgress, part, func(w io.Writer, end *skeinv1.ExportPartEnd) (err error) {
-		saved, err = e.saveGroup(ctx, w, claim)
-		end.Namespace = claim.Namespace
-		end.Claims = savedClaims(claim, saved)
+		saved, err = e.saveGroup(ctx, w, read)
+		end.Namespace = read.Namespace
+		end.Claims = savedClaims(read.Group, saved)
 		end.Unfrozen = saved.GetUnfrozen()
 		return err
 	})
 	return saved, err
 }
 
-func (s *Server) saveGroup(ctx context.Context, w io.Writer, claim *corev1.PersistentVolumeClaim) (*skeinv1.SavedVolume, error) {
+func (s *Server) saveGroup(ctx context.Context, w io.Writer, read *groupRead) (*skeinv1.SavedVolume, error) {
 	sum := sha256.New()
-	req := &skeinv1.SaveVolumeRequest{Namespace: claim.Namespace, Claim: claim.Name, Group: true}
-	result, err := s.volumes.WriteArchive(ctx, req, io.MultiWriter(w, sum))
+	result, err := s.volumes.WriteGroup(ctx, read.Group, io.MultiWriter(w, sum))
 	if err != nil {
 		return nil, err
 	}
 	if !bytes.Equal(result.GetSha256(), sum.Sum(nil)) {
 		return nil, refuse("try again", "the data was truncated or corrupted in transit")
 	}
-	return result, nil
+	return result, read.check(result)
 }
 
 // sendPart sends the data that write produces as one part. write may set fields of the message that

@@ -13,6 +13,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/projectop"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -30,7 +32,12 @@ type inventory struct {
 
 	// problems lists the data that skein manages but cannot read. Its claims are also in claims.
 	problems []*skeinv1.ExportMissing
-	// withheld lists the data of stuck trials. Its claims are not in claims.
+
+	// includedTrials has, by project, the ID of a trial whose changes are among the objects.
+	includedTrials map[string]string
+	// irreversible lists the trials whose earlier objects or data cannot be read.
+	irreversible []*projectop.Operation
+	// withheld lists the data of those trials that an incomplete backup omits. Its claims are not in claims.
 	withheld []*skeinv1.ExportMissing
 }
 
@@ -49,15 +56,14 @@ func (inv *inventory) addHostPath(path string, user object.Object) {
 
 // requireAll returns an error if any data is unavailable.
 func (inv *inventory) requireAll(data dataExport) error {
-	problems := slices.Concat(inv.withheld, inv.problems)
-	if len(problems) == 0 {
+	if len(inv.problems) == 0 {
 		return nil
 	}
 	var reasons []string
-	for _, p := range problems {
+	for _, p := range inv.problems {
 		reasons = append(reasons, p.GetReason())
 	}
-	hint := problems[0].GetHint()
+	hint := inv.problems[0].GetHint()
 	if _, ok := data.(archiveExport); ok {
 		hint += "; a backup with --incremental saves everything else"
 	}
@@ -66,7 +72,8 @@ func (inv *inventory) requireAll(data dataExport) error {
 
 // takeInventory reads the objects at one log index, and checks which data is available.
 func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventory, error) {
-	everything, err := s.currentObjects(namespace)
+	inv := &inventory{saved: map[state.Key]bool{}, includedTrials: map[string]string{}}
+	everything, err := s.currentObjects(inv, namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +84,6 @@ func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventor
 			return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNamespace, Name: namespace})
 		}
 	}
-	inv := &inventory{saved: map[state.Key]bool{}}
 	for _, obj := range scope {
 		if isRestorable(obj) {
 			inv.objects = append(inv.objects, obj)
@@ -93,8 +99,8 @@ func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventor
 }
 
 // currentObjects returns the cluster-scoped objects, and those of one namespace or of all. It omits
-// the namespaces and custom kinds that are being deleted.
-func (s *Server) currentObjects(namespace string) (objects, error) {
+// the namespaces and custom kinds that are being deleted, and the changes of trials.
+func (s *Server) currentObjects(inv *inventory, namespace string) (objects, error) {
 	var rows []*state.Row
 	s.Cfg.Consensus.Store().Read(func(v state.View) {
 		for _, kind := range object.Kinds() {
@@ -107,12 +113,23 @@ func (s *Server) currentObjects(namespace string) (objects, error) {
 			}
 		}
 		rows = append(rows, customRows(v, namespace)...)
+		for _, kind := range releaseKinds {
+			rows = append(rows, v.List(kind, namespace, "")...)
+		}
 	})
+	rows, err := s.withoutTrials(inv, rows)
+	if err != nil {
+		return nil, err
+	}
+
 	list, err := s.currentSettings()
 	if err != nil {
 		return nil, err
 	}
 	for _, row := range rows {
+		if slices.Contains(releaseKinds, row.Key.Kind) {
+			continue
+		}
 		unsealed, err := s.Store.Unsealed(row)
 		if err != nil {
 			return nil, err
@@ -125,6 +142,9 @@ func (s *Server) currentObjects(namespace string) (objects, error) {
 	}
 	return list.withoutTerminating(), nil
 }
+
+// releaseKinds have the objects from before a trial. They are read, but not saved.
+var releaseKinds = []string{release.KindHistory, release.KindContent}
 
 // isRestorable reports whether a restore uses an object. Controllers recreate the others.
 func isRestorable(obj object.Object) bool {

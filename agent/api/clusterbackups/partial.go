@@ -137,7 +137,7 @@ func (e *partialExport) tryClaims(ctx context.Context, claims []*corev1.Persiste
 		g := &failedGroup{claims: []*corev1.PersistentVolumeClaim{claim}, cause: e.checkVolume(claim, volume)}
 		unreachable := false
 		if g.cause == nil {
-			cause := exportGroup(ctx, e.inv, e.data, e.send, claim)
+			cause := e.exportGroup(ctx, e.inv, e.data, e.send, claim)
 			if cause == nil {
 				continue
 			}

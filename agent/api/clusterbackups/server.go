@@ -12,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/images"
+	"github.com/skein-dev/skein/internal/backupsource"
 	"github.com/skein-dev/skein/internal/blocks"
 	"github.com/skein-dev/skein/internal/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -20,10 +21,10 @@ import (
 
 // Volumes reads the data stored in claims, on any node.
 type Volumes interface {
-	// WriteArchive does the work of VolumeBackupService.SaveVolume, without authorization.
-	WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error)
+	// WriteGroup writes the archive of a claim's consistency group to w.
+	WriteGroup(ctx context.Context, group backupsource.Group, w io.Writer) (*skeinv1.SavedVolume, error)
 	// WriteBlocks passes the uncompressed archive of a claim's consistency group to sink.
-	WriteBlocks(ctx context.Context, namespace, claim string, key *blocks.Key, sink blocks.Sink) (*skeinv1.SavedVolume, error)
+	WriteBlocks(ctx context.Context, group backupsource.Group, key *blocks.Key, sink blocks.Sink) (*skeinv1.SavedVolume, error)
 }
 
 // Server backs up and restores the cluster.

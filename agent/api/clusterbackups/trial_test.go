@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/blocks"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -24,10 +25,8 @@ func TestBackupOmitsStuckTrial(t *testing.T) {
 	w.MustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: unrelated}}\n---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: undecided, namespace: shop}}")
 	w.PutTrial("shop", stuckTrial())
 
-	// An archive cannot be marked as incomplete, so retention would keep it instead of a complete one.
-	if _, err := w.export(""); !strings.Contains(fmt.Sprint(err), "cannot create a complete backup: project shop is closed") {
-		t.Errorf("an archive backup returned %v, want a refusal", err)
-	}
+	// An archive cannot be marked as incomplete, so it has the project as it is.
+	w.mustExport("")
 
 	var sent strings.Builder
 	record, _ := partialBackup{world: w, sent: &sent}.mustCreate()
@@ -77,5 +76,38 @@ func TestVolumeRestoreWaitsUnlessTrialIsStuck(t *testing.T) {
 		if errors.Is(err, context.DeadlineExceeded) == trial.IsStuck() || strings.Contains(fmt.Sprint(err), "trial") {
 			t.Errorf("stuck = %t: got %v", trial.IsStuck(), err)
 		}
+	}
+}
+
+// A lateArchiver reads its volumes at a given time, and calls meanwhile first.
+type lateArchiver struct {
+	archiver
+	at        time.Time
+	meanwhile func()
+}
+
+func (a *lateArchiver) ArchiveBlocks(_ context.Context, _ []*skeinv1.BackupSource, w blocks.Writer) (*skeinv1.SavedVolume, error) {
+	a.meanwhile()
+	saved := &skeinv1.SavedVolume{MomentUnixMs: a.at.UnixMilli(), Others: []*skeinv1.SavedClaim{{Claim: "shop/wal"}}}
+	return saved, blocks.Write(w, []byte("rows"))
+}
+
+func TestTrialThatOvertakesABackup(t *testing.T) {
+	for delay, wantMissing := range map[time.Duration]int{-time.Second: 0, time.Second: 2} {
+		t.Run(delay.String(), func(t *testing.T) {
+			w := startShop(t)
+			trial := &release.Trial{Phase: release.TrialStarting, Paused: time.Now(), Claims: []string{"data", "wal"}}
+			w.Backend.Cfg.Backups = &lateArchiver{at: trial.Paused.Add(delay), meanwhile: func() {
+				if work := w.Backend.DataWorkOn("shop", trial.Claims); work != "" {
+					t.Errorf("the trial would wait for %s", work)
+				}
+				w.PutTrial("shop", trial)
+			}}
+
+			record, _ := partialBackup{world: w}.mustCreate()
+			if len(record.Missing) != wantMissing {
+				t.Errorf("the backup lacks %d claims, want %d", len(record.Missing), wantMissing)
+			}
+		})
 	}
 }

@@ -28,13 +28,7 @@ import (
 // internal objects that hold keys or credentials: the CA, the gossip keys and tokens. With a
 // passphrase, the Secrets can be decrypted on any cluster. Without one, they can be decrypted only
 // on this cluster.
-func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase string) (_ *skeinv1.SnapshotHeader, err error) {
-	ctx, end, err := s.BeginDataWork(ctx, backend.DataWork{Name: "a snapshot of the cluster", IfStuck: true})
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = end(err) }()
-
+func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase string) (*skeinv1.SnapshotHeader, error) {
 	if !s.IsVoter() {
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "connect to a voter", "node %s is not a voter, so it stores only some of the cluster's objects", s.Cfg.Name)
 	}
@@ -52,6 +46,10 @@ func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase stri
 		header.Epoch = v.StoreID()
 		rows = v.List(state.AllKinds, "", "")
 	})
+	rows, err = s.backups.AcceptedRows(rows)
+	if err != nil {
+		return nil, err
+	}
 	included := rows[:0:0]
 	for _, row := range rows {
 		if object.IsBuiltin(row) {

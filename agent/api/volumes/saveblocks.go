@@ -23,19 +23,12 @@ import (
 // WriteBlocks passes the uncompressed archive of a claim's consistency group to sink. The volumes'
 // node makes no copy of them, and sends only the blocks that sink lacks. WriteBlocks does not use
 // sink after it has returned. The caller must have authorized the request.
-func (s *Server) WriteBlocks(ctx context.Context, namespace, claim string, key *blocks.Key, sink blocks.Sink) (*skeinv1.SavedVolume, error) {
-	src, volume, err := s.sourceVolume(namespace, claim)
+func (s *Server) WriteBlocks(ctx context.Context, group backupsource.Group, key *blocks.Key, sink blocks.Sink) (*skeinv1.SavedVolume, error) {
+	req, volume, err := s.groupRequest(group)
 	if err != nil {
 		return nil, err
 	}
 	node := storage.VolumeNode(volume)
-	if err := s.checkNodeAvailable(node, claim); err != nil {
-		return nil, err
-	}
-	req := &skeinv1.ArchiveVolumeRequest{Source: src}
-	if req.Others, _, err = s.otherSources(volume); err != nil {
-		return nil, err
-	}
 
 	// The receiver trusts the IDs in a frame. With a wrong one, a node could damage the backups of other
 	// nodes' volumes, so only voters may send frames.

@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/backupsource"
 	"github.com/skein-dev/skein/internal/clusterbackup"
 	"github.com/skein-dev/skein/internal/s3bucket"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -117,7 +118,8 @@ func (s *Scheduler) sync(ctx context.Context, key state.Key) time.Duration {
 	if wait := max(due.Sub(s.Now()), time.Until(s.retries[b.UID].at)); wait > 0 {
 		return wait
 	}
-	if projectop.RunningTrial(s.Store, b.Spec.Namespace) != nil {
+	readsSnapshots := s.Format() >= backupsource.SnapshotFormat
+	if !readsSnapshots && projectop.RunningTrial(s.Store, b.Spec.Namespace) != nil {
 		// The event omits the project, because it is visible in the namespace default.
 		s.Events.Eventf(controller.AboutObject(b), corev1.EventTypeNormal, "BackupWaits", "the backup waits for the trial of a release")
 		return trialPoll

@@ -43,7 +43,7 @@ type Snapshot struct {
 	// Unfrozen means that the files were read while the Pods could change them.
 	Unfrozen bool
 
-	position *changes.Position // set if the directory is in a snapshot of a device
+	position *changes.Position // set if the directory is in a new snapshot of a device
 	device   io.ReaderAt       // as in mirror.View
 	pace     func()            // as in mirror.View
 	notices  []string          // about the whole group; only its first Snapshot has them
@@ -73,6 +73,8 @@ type Config struct {
 	Volumes Volumes
 	// Mirrors is preferred to Volumes for a group that has only mirrored volumes. It may be nil.
 	Mirrors Mirrors
+	// Snapshots serves the sources that select a snapshot. It may be nil.
+	Snapshots SnapshotReader
 	// Images receives the restores that ask for a mirrored volume. It may be nil.
 	Images Images
 	// Dir stores the index of each volume's last full backup, and the caches of mirrored volumes.
@@ -177,7 +179,7 @@ func volumesOf(sources []*skeinv1.BackupSource) []replication.Member {
 
 // quarantineName returns the name of the quarantined data that src selects, or "".
 func quarantineName(src *skeinv1.BackupSource) string {
-	if src.GetAside() == backupsource.Replica {
+	if src.GetAside() == backupsource.Replica || selectsSnapshot(src) {
 		return ""
 	}
 	return src.GetAside()

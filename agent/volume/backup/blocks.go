@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/internal/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
+	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
@@ -73,7 +75,8 @@ func (b *Backups) storeMirrored(ctx context.Context, sources []*skeinv1.BackupSo
 		for i, src := range sources {
 			caches[i] = b.openCache(ctx, src.GetVolume(), writers[i].Scheme(), snapshots[i])
 			files := archive.Source{Dir: snapshots[i].Dir, Device: snapshots[i].device, Pace: snapshots[i].pace}
-			stored[i], err = archive.StoreBlocks(ctx, writers[i], files, caches[i])
+			cache := cmp.Or(caches[i], archive.NewCache(changes.Position{})) // an existing snapshot is read in full
+			stored[i], err = archive.StoreBlocks(ctx, writers[i], files, cache)
 			if err != nil {
 				return fmt.Errorf("claim %s: %w", src.GetClaim(), err)
 			}

@@ -35,6 +35,9 @@ const (
 // readMirrored calls use with a snapshot of the sources' devices, or returns mirror.ErrNoSnapshot. The
 // results of use are valid only if readMirrored returns nil.
 func (b *Backups) readMirrored(ctx context.Context, sources []*skeinv1.BackupSource, use func([]Snapshot) error) error {
+	if selectsSnapshot(sources[0]) {
+		return b.readExisting(ctx, sources, use)
+	}
 	if b.cfg.Mirrors == nil {
 		return mirror.ErrNoSnapshot
 	}
@@ -69,7 +72,7 @@ func explainFallback(cause, err error) error {
 }
 
 // openCache returns the cache for a backup of a snapshot, which continues the volume's stored cache
-// with a name. It returns nil unless the snapshot is of a device.
+// with a name. It returns nil unless the snapshot has a position.
 func (b *Backups) openCache(ctx context.Context, volume, name string, snapshot Snapshot) *archive.Cache {
 	if snapshot.position == nil {
 		return nil

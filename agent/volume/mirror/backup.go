@@ -91,7 +91,7 @@ func (s *Supervisor) ReadGroup(ctx context.Context, ids []string, use func([]Vie
 	}
 
 	b.pace = newBackupPacer(s.busyTime()).pace
-	return b.read(ctx, held, nil, use)
+	return b.read(ctx, held, use)
 }
 
 // startBackup returns nil unless all volumes support snapshots, and are mounted on this node.
@@ -200,31 +200,36 @@ func (m *mount) isBackedUp() bool {
 	return m.backups > 0
 }
 
-// read calls use while the snapshots of all volumes are mounted. A snapshot is mounted only during a
-// callback, so read recurses once per volume. views has those that the outer calls have mounted.
-func (b *backup) read(ctx context.Context, held *process.Held, views []View, use func([]View) error) error {
-	i := len(views)
-	if i == len(b.mounts) {
-		return use(views)
+// read calls use while the snapshots of all volumes are mounted.
+func (b *backup) read(ctx context.Context, held *process.Held, use func([]View) error) error {
+	var refs []SnapshotRef
+	var views []View
+	for i, m := range b.mounts {
+		refs = append(refs, SnapshotRef{Volume: m.id, ID: b.request.ID})
+		views = append(views, View{At: held.Time, Position: held.Positions[i], Pace: b.pace})
+	}
+	return b.supervisor.mountViews(ctx, refs, views, func() error { return use(views) })
+}
+
+// mountViews mounts each snapshot, completes its View, and calls use. A snapshot is mounted only during a
+// callback, so mountViews recurses once per volume.
+func (s *Supervisor) mountViews(ctx context.Context, refs []SnapshotRef, views []View, use func() error) error {
+	if len(refs) == 0 {
+		return use()
 	}
 
 	var innerErr error
-	start := process.Read{Volume: b.mounts[i].id, Snapshot: b.request.ID}
-	err := b.supervisor.read(ctx, start, func(data, device *os.File) error {
+	start := process.Read{Volume: refs[0].Volume, Snapshot: refs[0].ID}
+	err := s.read(ctx, start, func(data, device *os.File) error {
 		var st unix.Statfs_t
 		if err := unix.Fstatfs(int(data.Fd()), &st); err != nil {
 			return &fs.PathError{Op: "statfs", Path: data.Name(), Err: err}
 		}
 
-		view := View{
-			Dir:      disk.PathAt(int(data.Fd()), "."),
-			At:       held.Time,
-			Bytes:    int64(st.Blocks-st.Bfree) * st.Bsize,
-			Position: held.Positions[i],
-			Device:   device,
-			Pace:     b.pace,
-		}
-		innerErr = b.read(ctx, held, append(views, view), use)
+		views[0].Dir = disk.PathAt(int(data.Fd()), ".")
+		views[0].Bytes = int64(st.Blocks-st.Bfree) * st.Bsize
+		views[0].Device = device
+		innerErr = s.mountViews(ctx, refs[1:], views[1:], use)
 		return innerErr
 	})
 	if err != nil && !errors.Is(err, innerErr) && ctx.Err() == nil {
