@@ -13,14 +13,20 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 )
 
-// History returns h without the releases that an active trial has added.
+// History returns h without the releases that an active trial may still undo.
 func History(h *release.History) *release.History {
-	if !h.Trial.Active() {
+	if !h.Trial.Active() || keepsTriedData(h) {
 		return h
 	}
 
 	onTrial := func(r release.Release) bool { return r.Number > h.Trial.Previous }
 	return &release.History{ObjectMeta: h.ObjectMeta, Releases: slices.DeleteFunc(slices.Clone(h.Releases), onTrial)}
+}
+
+// keepsTriedData reports whether a trial is stuck without having reverted the data. An apply opens the
+// project on that data, so it must not return to the earlier images by itself.
+func keepsTriedData(h *release.History) bool {
+	return h.Trial.IsStuck() && h.Head().Number == h.Trial.Number
 }
 
 // IsLive reports whether the live objects are the accepted project.
@@ -40,7 +46,7 @@ func Base(h *release.History) string {
 	switch {
 	case head == nil:
 		return "none"
-	case advances(h), head.Outcome == release.Succeeded:
+	case advances(h), keepsTriedData(h), head.Outcome == release.Succeeded:
 		return fmt.Sprint(head.Number, "/", head.ID)
 	}
 	return fmt.Sprint(head.Number, "/", head.ID, "/", head.Outcome)
@@ -50,7 +56,7 @@ func Base(h *release.History) string {
 // release that has ended halfway.
 func Digests(h *release.History, reference string) []string {
 	h = History(h)
-	if advances(h) {
+	if advances(h) || keepsTriedData(h) {
 		return DigestsIn(h.Head().Images, reference)
 	}
 

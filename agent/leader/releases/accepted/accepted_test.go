@@ -31,6 +31,10 @@ func TestDigestsAndBase(t *testing.T) {
 	onTrial := historyOf(good, running)
 	onTrial.Run = ordinary.Run
 	onTrial.Trial = &release.Trial{Previous: 1, Number: 2}
+	stuck := historyOf(good, release.Release{Outcome: release.Failed, Services: []release.Service{{Name: "web", Once: true}}})
+	stuck.Trial = &release.Trial{Previous: 1, Number: 2, Stuck: "no"}
+	reverted := historyOf(good, bad, release.Release{Origin: release.ByUndo})
+	reverted.Trial = stuck.Trial
 
 	digestsByBase := map[string]string{}
 	for name, tt := range map[string]struct {
@@ -39,6 +43,8 @@ func TestDigestsAndBase(t *testing.T) {
 	}{
 		"before":          {historyOf(good), "1"},
 		"on trial":        {onTrial, "1"},
+		"stuck":           {stuck, "2"},
+		"stuck, reverted": {reverted, "1"},
 		"without a trial": {ordinary, "2"},
 		"succeeded":       {historyOf(good, good), "2"},
 		"rolled back":     {historyOf(good, bad), "1"},
