@@ -93,20 +93,15 @@ type shop struct {
 // nodes, and the others have one.
 func inShop(t *testing.T, seed uint64, history func(*shop)) {
 	t.Helper()
-	var running atomic.Pointer[trace]
-	done := make(chan struct{})
-	defer close(done)
 	name := fmt.Sprintf("releases-%d.trace", seed)
-	go giveUpWhenStuck(&running, done, func(events *trace) {
-		saveTrace(t, name, events)
-		panic(fmt.Sprintf("seed %d is stuck", seed))
-	})
+	dog := startWatchdog(t.Name(), tracePath(t, name), stuckAfter)
+	defer dog.stop()
 
 	var s *shop
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		s = newShop(ctx, t, seed)
-		running.Store(s.trace)
+		dog.events.Store(s.trace)
 		s.open()
 		if !s.violated() {
 			history(s)

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
@@ -88,33 +87,17 @@ func shortScenario(seed uint64) scenario {
 // saveTrace writes the trace of a failed run to a file.
 func saveTrace(t *testing.T, name string, events *trace) {
 	t.Helper()
-	dir := *keepFlag
-	if dir == "" {
-		dir = t.ArtifactDir()
-	}
-	path := filepath.Join(dir, name)
+	path := tracePath(t, name)
 	if err := events.save(path); err != nil {
 		t.Error(err)
 	}
 	t.Logf("trace: %s", path)
 }
 
-func TestGiveUpOnlyWhenStuck(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var running atomic.Pointer[trace]
-		events := newTrace()
-		done := make(chan struct{})
-		stuck := make(chan time.Time, 1)
-		running.Store(events)
-		go giveUpWhenStuck(&running, done, func(*trace) { stuck <- time.Now() })
-		start := time.Now()
-		for range 5 { // slow progress, as on a busy host
-			events.add("n1", "something happens")
-			time.Sleep(stuckAfter - time.Second)
-		}
-		if took := (<-stuck).Sub(start); took <= 5*(stuckAfter-time.Second) || took > 7*stuckAfter {
-			t.Errorf("gave up after %s, want one or two stuckAfter periods after the last progress", took)
-		}
-	})
+func tracePath(t *testing.T, name string) string {
+	t.Helper()
+	if *keepFlag != "" {
+		return filepath.Join(*keepFlag, name)
+	}
+	return filepath.Join(t.ArtifactDir(), name)
 }

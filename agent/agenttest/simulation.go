@@ -1,11 +1,9 @@
 package agenttest
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,14 +11,8 @@ import (
 	"github.com/skein-dev/skein/consensus"
 )
 
-const (
-	// checkInterval is how often the invariants are checked.
-	checkInterval = 200 * time.Millisecond
-	// stuckAfter is how long, in real time, a simulation's trace may stay at one virtual time. After
-	// that, the clock is assumed to have stopped and the simulation is aborted. The value allows for
-	// a busy host.
-	stuckAfter = 5 * time.Minute
-)
+// checkInterval is how often the invariants are checked.
+const checkInterval = 200 * time.Millisecond
 
 // A scenario describes one simulation: first the trials, then random faults.
 type scenario struct {
@@ -70,19 +62,14 @@ func simulate(t *testing.T, s scenario) ([]failure, *trace) {
 	seed := s.seed
 	var work *users
 	var c *Cluster
-	var running atomic.Pointer[trace]
-	done := make(chan struct{})
-	defer close(done)
-	go giveUpWhenStuck(&running, done, func(events *trace) {
-		path := filepath.Join(t.ArtifactDir(), "stuck.trace")
-		panic(fmt.Sprintf("seed %d is stuck; its trace is in %s (%v)", seed, path, events.save(path)))
-	})
+	dog := startWatchdog(t.Name(), filepath.Join(t.ArtifactDir(), "stuck.trace"), stuckAfter)
+	defer dog.stop()
 	synctest.Test(t, func(t *testing.T) {
 		dst := awaitDSTChange(seed)
 		random := rand.New(rand.NewPCG(seed, 0))
 		size := []int{3, 3, 3, 3, 3, 4, 5, 5, 5, 7}[random.IntN(10)]
 		c = formCluster(t, seed, size, max(3, size-random.IntN(size/2)))
-		running.Store(c.trace)
+		dog.events.Store(c.trace)
 		if len(c.failed()) == 0 {
 			c.autoFailover = seed%4 == 0
 			c.dst = dst
@@ -105,30 +92,6 @@ func simulate(t *testing.T, s scenario) ([]failure, *trace) {
 		}
 	}
 	return c.failed(), c.trace
-}
-
-// giveUpWhenStuck calls giveUp if the trace has had no event with a later time for stuckAfter. A
-// loop without a delay stops the virtual clock, but may keep adding events.
-func giveUpWhenStuck(running *atomic.Pointer[trace], done <-chan struct{}, giveUp func(*trace)) {
-	ticker := time.NewTicker(stuckAfter)
-	defer ticker.Stop()
-	for before := time.Duration(-1); ; {
-		select {
-		case <-done:
-			return
-		case <-ticker.C:
-		}
-		events := running.Load()
-		if events == nil {
-			continue
-		}
-		if now := events.elapsed(); now > before {
-			before = now
-			continue
-		}
-		giveUp(events)
-		return
-	}
 }
 
 // runScenario runs the trials and injects the faults, until a check fails.
