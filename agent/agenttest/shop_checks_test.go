@@ -19,6 +19,10 @@ import (
 func (s *shop) checkStart(i *instance) {
 	st := s.step
 	st.started = append(st.started, i)
+	if st.contest != nil {
+		s.startInContest(i)
+		return
+	}
 	if st.trial != nil {
 		s.startOnTrial(i)
 	}

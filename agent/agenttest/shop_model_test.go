@@ -23,6 +23,7 @@ type step struct {
 	revertsData   bool
 	scales        bool
 	trial         *trialStep // nil in other steps
+	contest       *contest   // nil in other steps
 
 	submissions []*submission // in the order in which they began
 	before      era           // the state at the beginning

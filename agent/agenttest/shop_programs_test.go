@@ -52,6 +52,9 @@ func (i *instance) read() version {
 	return v
 }
 
+// oneOffCommand is an argument with which any service exits after a second.
+const oneOffCommand = "count-orders"
+
 // start is the containertest.Program of the shop's images.
 func (s *shop) start(m *Machine, spec container.Spec) containertest.Process {
 	i := &instance{machine: m, spec: spec, service: spec.ID.Name}
@@ -66,10 +69,10 @@ func (s *shop) start(m *Machine, spec container.Spec) containertest.Process {
 		s.checkStart(i)
 	}
 
-	switch i.service {
-	case shopMigrate:
+	switch {
+	case i.service == shopMigrate:
 		return s.migrate(i)
-	case shopReport:
+	case i.service == shopReport, slices.Contains(spec.Args, oneOffCommand):
 		return containertest.Process{Runs: time.Second}
 	}
 	return s.serve(i)
@@ -137,7 +140,7 @@ func (s *shop) migrate(i *instance) containertest.Process {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		switch {
-		case !running && !step.mishap.hitsNode() && step.trial == nil:
+		case !running && !step.mishap.hitsNode() && step.trial == nil && step.contest == nil:
 			s.fail("rule 6: the migration %s was interrupted", i)
 		case running && p.Code == 0:
 			s.addToSchema(i.version.lines()...)
@@ -211,6 +214,9 @@ func (s *shop) upload(running []*instance) {
 	files.writes = files.writes.With(number)
 	if t := s.step.trial; t != nil && s.reachable(running) {
 		t.acknowledged = t.acknowledged.With(number)
+	}
+	if c := s.step.contest; c != nil && s.reachable(running) {
+		c.acknowledged = c.acknowledged.With(number)
 	}
 }
 

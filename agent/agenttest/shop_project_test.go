@@ -35,7 +35,8 @@ var shopServices = []string{shopDB, shopWeb, shopWorker, shopMailer}
 var shopParts = append(slices.Clone(shopServices), shopTemplates)
 
 var shopCompose = template.Must(template.New("").Parse(`name: shop
-{{with .Settle}}x-skein: {trial: {settle: {{.}}, deadline: 30s}}{{end}}
+{{with .Settle}}x-skein: {trial: {settle: {{.}}, deadline: 30s}
+{{- if $.Updates}}, update: {mode: auto, window: "daily 00:00-23:59", min_age: 0, interval: 2s}{{end}}}{{end}}
 x-service: &service
   restart: always
   healthcheck: {test: [CMD, check], interval: 1s, retries: 3}
@@ -73,6 +74,9 @@ services:
     image: registry.test/{{.App}}
     volumes: ["./shared.conf:/shared.conf:ro"]
     {{if .Privileged}}privileged: true{{end}}
+    {{- if .Profile}}
+    profiles: [mail]
+    {{- end}}
 {{- end}}
 volumes: {db: {}, uploads: {}}
 `))
@@ -93,6 +97,9 @@ type checkout struct {
 	Port       int
 	Mailer     bool // the file has this service
 	Privileged bool // the mailer requests host access
+	Profile    bool // the mailer is in the profile "mail"
+	Orphans    bool // an apply keeps the services that the file lacks
+	Updates    bool // automatic updates are on; this needs Settle
 	Files      map[string]string
 	Settle     time.Duration // of trials
 

@@ -101,3 +101,35 @@ func TestUndoToReleaseThatSharedAFile(t *testing.T) {
 		s.end()
 	})
 }
+
+func inContest(t *testing.T, c *contest) {
+	t.Helper()
+	t.Parallel()
+	skipIfShort(t)
+	inShop(t, oneNode, func(s *shop) {
+		s.mu.Lock()
+		s.crashes = false // a broken service hangs
+		s.mu.Unlock()
+		s.runContest(c)
+	})
+}
+
+// The workloads have the digest on trial, which the apply must not take for the project's.
+func TestUnchangedApplyDuringBadUpdate(t *testing.T) {
+	inContest(t, &contest{operation: autoUpdate, flaw: badVersion, at: whileJudging, rival: appliesUnchanged})
+}
+
+// The apply has chosen the older digest before it waits, and the data is migrated meanwhile.
+func TestUnchangedApplyDuringGoodTrial(t *testing.T) {
+	inContest(t, &contest{operation: watchedTrial, at: whileMigrating, rival: appliesUnchanged})
+}
+
+// A service without replicas fails no check.
+func TestStopOfHungServiceDuringTrial(t *testing.T) {
+	inContest(t, &contest{operation: watchedTrial, flaw: flawMark + shopWorker, at: whileJudging, rival: stopsService})
+}
+
+// Only the failed migration has the new tag, so an update would run it under the old services.
+func TestNewImageAfterFailedMigration(t *testing.T) {
+	inContest(t, &contest{operation: repairedTag, flaw: flawMark + shopMigrate, at: whenOver, rival: stopsService})
+}

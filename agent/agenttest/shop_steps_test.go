@@ -146,7 +146,11 @@ func (s *shop) applyArgs(user shopUser, source checkout, flags ...string) []stri
 	if err := source.writeTo(user.dir); err != nil {
 		s.fail("write the project: %v", err)
 	}
-	return append([]string{"apply", "-f", filepath.Join(user.dir, "compose.yaml"), "--prune"}, flags...)
+	args := []string{"apply", "-f", filepath.Join(user.dir, "compose.yaml")}
+	if !source.Orphans {
+		args = append(args, "--prune")
+	}
+	return append(args, flags...)
 }
 
 func (s *shop) apply(user shopUser, m mishap, flags ...string) {

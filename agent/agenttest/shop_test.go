@@ -34,7 +34,7 @@ func TestReleaseModel(t *testing.T) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			inShop(t, seed, func(s *shop) {
-				for _, step := range []func(){s.randomStep, s.randomStep, s.randomStep, s.randomStep, s.randomTrial, s.randomStep} {
+				for _, step := range s.randomHistory(seed) {
 					if !s.violated() {
 						step()
 					}
@@ -45,6 +45,17 @@ func TestReleaseModel(t *testing.T) {
 			}
 		})
 	}
+}
+
+// randomHistory returns the steps of a seed. Half of the seeds of each cluster size have contests.
+func (s *shop) randomHistory(seed uint64) []func() {
+	switch seed % 8 {
+	case 1, 4, 5, 7:
+		random := rand.New(rand.NewPCG(seed, 4)) // the number of commands does not affect it
+		next := func() { s.runContest(drawContest(random)) }
+		return []func(){next, next, next}
+	}
+	return []func(){s.randomStep, s.randomStep, s.randomStep, s.randomStep, s.randomTrial, s.randomStep}
 }
 
 // A shop is a cluster with one Compose project, its users, and the model of that project.
@@ -219,9 +230,12 @@ func (s *shop) pass(d time.Duration) {
 func (s *shop) visit() {
 	running := s.runningIn(shopName)
 	s.upload(running)
-	if s.step.trial != nil {
+	switch {
+	case s.step.contest != nil:
+		s.watchContest(running)
+	case s.step.trial != nil:
 		s.watchTrial(running)
-	} else {
+	default:
 		s.checkSite(running)
 	}
 }

@@ -107,13 +107,17 @@ func (s *shop) checkTrial(observed lineup) {
 	}
 }
 
-func (s *shop) checkTrialData() {
-	t := s.step.trial
+func (s *shop) checkAcknowledged(uploads volumetest.Data) {
 	for _, claim := range []string{"db", "uploads"} {
-		if kept := s.volume(claim).writes; !includes(kept, t.acknowledged) {
-			s.fail("rule 10: the shop has acknowledged the uploads %s, but %s has %s", t.acknowledged, claim, kept)
+		if kept := s.volume(claim).writes; !includes(kept, uploads) {
+			s.fail("rule 10: the shop has acknowledged the uploads %s, but %s has %s", uploads, claim, kept)
 		}
 	}
+}
+
+func (s *shop) checkTrialData() {
+	t := s.step.trial
+	s.checkAcknowledged(t.acknowledged)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -29,10 +29,11 @@ type trialStep struct {
 	overruled bool      // a user has requested the old code on the new data
 }
 
-// A moment is a point in a trial at which a mishap can occur.
+// A moment is a point in an operation at which a mishap can occur, or a rival can begin.
 type moment struct {
 	name    string
 	phase   releaseobject.TrialPhase
+	undo    releaseobject.UndoPhase
 	running string // a service that must have started
 }
 
@@ -144,6 +145,20 @@ const commitTime = 4 * clientLag
 
 // reach lets time pass until a moment of the trial. It returns false if the trial has no such moment.
 func (s *shop) reach(at moment) bool {
+	reached := s.stepUntil(s.step.trial.cmd.exited, func() bool { return s.hasStarted(at.running) && s.currentTrial().In(at.phase) })
+	if reached {
+		s.note("the trial is %s", at.name)
+	}
+	return reached
+}
+
+// hasStarted reports whether the step has started a service. It is true for "".
+func (s *shop) hasStarted(service string) bool {
+	return service == "" || slices.ContainsFunc(s.startedInStep(), isOf(service))
+}
+
+// stepUntil tests two conditions after each change of the history. It reports whether reached held first.
+func (s *shop) stepUntil(over, reached func() bool) bool {
 	watch := s.leader().proc.current().Consensus().Store().Changed(state.Selector{Kind: releaseobject.KindHistory})
 	defer watch.Close()
 	for _, m := range s.machines {
@@ -151,7 +166,7 @@ func (s *shop) reach(at moment) bool {
 	}
 	defer s.heal()
 
-	for end := time.Now().Add(convergeTimeout); time.Now().Before(end) && !s.step.trial.cmd.exited(); {
+	for end := time.Now().Add(convergeTimeout); time.Now().Before(end) && !over(); {
 		select {
 		case <-watch.C():
 		case <-time.After(shopTick):
@@ -159,9 +174,7 @@ func (s *shop) reach(at moment) bool {
 		synctest.Wait()
 		s.visit()
 
-		started := at.running == "" || slices.ContainsFunc(s.startedInStep(), isOf(at.running))
-		if started && s.currentTrial().In(at.phase) {
-			s.note("the trial is %s", at.name)
+		if reached() {
 			return true
 		}
 	}
