@@ -140,7 +140,6 @@ func (s *shop) prepareContest(c *contest) {
 		s.source.App = s.newTag("app", goodVersion)
 	}
 	s.begin(&step{contest: &contest{}, migrationTime: shopTick})
-	c.older = s.latestBuild()
 
 	// After an abort, the next update would wait for a day. Turning updates off resets that.
 	if s.source.Updates && c.operation.isAutomatic() && previous.hasVerdict(releaseobject.VerdictAborted) {
@@ -155,10 +154,15 @@ func (s *shop) prepareContest(c *contest) {
 	s.mustRun(s.owner, s.applyArgs(s.owner, s.source, "--force", "--profile", "mail")...)
 
 	if c.mailer.isUnlisted() {
+		if c.editsTag && c.operation.isTried() { // a trial is refused if the mailer shares the older tag
+			s.source.App = s.newTag("app", goodVersion)
+		}
 		s.source.Orphans = true
 		s.source.Mailer = c.mailer == profiledMailer
 		s.mustRun(s.owner, s.applyArgs(s.owner, s.source)...)
 	}
+
+	c.older = s.latestBuild()
 	s.awaitBuild(c, c.older)
 	if c.rival == startsService {
 		s.mustRun(s.owner, scaleArgs(c.target(), 0)...)
