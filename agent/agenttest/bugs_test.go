@@ -53,6 +53,9 @@ func plantedIf[T any](enabled bool, planted, original T) T {
 }
 `
 
+// keepFirstDigests makes an apply keep the digests from before its wait.
+var keepFirstDigests = edit{"cli/internal/project/convert/convert.go", "inspected.images = nil\n", "if !BUG {\ninspected.images = nil\n}\n"}
+
 var bugs = []bug{
 	{name: "the log is acknowledged before it is synced", edits: []edit{{
 		"agent/agenttest/cluster.go", "	c.machines[0].start(true, nil, \"\")\n",
@@ -192,6 +195,16 @@ var bugs = []bug{
 	}}},
 	{name: "releases: the undo of a trial omits a volume", releases: true, edits: []edit{{
 		"agent/leader/releases/trial/undo.go", "Data.In(storage.ClaimSaved)\n", "Data.In(storage.ClaimSaved)[plantedIf(BUG, 1, 0):]\n",
+	}}},
+	{name: "releases: an unchanged apply installs the image on trial", releases: true, seed: 60, edits: []edit{keepFirstDigests, {
+		"agent/api/images/projectdigests.go", "digests = recorded\n", "digests = plantedIf(BUG && !isDown, digests, recorded)\n",
+	}}},
+	{name: "releases: a waiting apply returns the image from before a trial", releases: true, seed: 68, edits: []edit{keepFirstDigests}},
+	{name: "releases: a hung service can be stopped during its trial", releases: true, seed: 229, edits: []edit{{
+		"agent/store/operation.go", "s.interferes(w, op) {", "s.interferes(w, op) && !BUG {",
+	}}},
+	{name: "releases: a partly applied release gets an update", releases: true, seed: 241, edits: []edit{{
+		"agent/leader/releases/imageupdate/convert.go", "accepted.Partial(h.History); r != nil", "accepted.Partial(h.History); r != nil && !BUG",
 	}}},
 	{name: "a stuck trial is only a note in the status", test: "TestApplyOpensStuckTrial", edits: []edit{{
 		"agent/api/diagnose/trials.go", "if !updatestatus.Overdue(h.Trial, now) {", "if !updatestatus.Overdue(h.Trial, now) || BUG {",
