@@ -5,6 +5,8 @@ import (
 	"testing"
 )
 
+const withoutVolumes = "\nservices: {db: {volumes: !reset []}, worker: {volumes: !reset []}}"
+
 // publishHalfway moves the tag of version 1, and returns while the update's migration runs.
 func (b *blog) publishHalfway(build string) {
 	b.setMigrationTime(blogMigration)
@@ -29,7 +31,7 @@ func TestOnlyAnApplyWithChangesInterruptsAnUpdate(t *testing.T) {
 
 		b.publishHalfway("2" + flawMark + shopWeb)
 		b.source.Port++
-		b.expectExit(b.launchApply(b.ci, "1"), 0, "release 6")
+		b.expectExit(b.launchApply(b.ci, "1"), 0, "interrupting the trial", "release 6")
 		b.expectText(b.manage("rollout", "history"), "is applying another release")
 		b.expectPost()
 	})
@@ -98,7 +100,7 @@ func TestTrialCoversOtherProfiles(t *testing.T) {
 func TestApplyRepeatsNoMigrationAfterAnUpdateWithoutVolumes(t *testing.T) {
 	skipUnlessLong(t)
 	inBlog(t, func(b *blog) {
-		b.override = followingKey + "\nservices: {db: {volumes: !reset []}, worker: {volumes: !reset []}}"
+		b.override = followingKey + withoutVolumes
 		b.expectExit(b.launchApply(b.owner, "1"), 0)
 
 		b.publishHalfway("1" + flawMark + shopWeb)
@@ -108,5 +110,38 @@ func TestApplyRepeatsNoMigrationAfterAnUpdateWithoutVolumes(t *testing.T) {
 		if more := b.starts(shopMigrate) - migrations; more > 0 {
 			b.test.Errorf("%d more migrations have run", more)
 		}
+	})
+}
+
+func TestWaitingApplyKeepsTheVerdictOfATrial(t *testing.T) {
+	skipUnlessLong(t)
+	inBlog(t, func(b *blog) {
+		b.override = "x-skein: {trial: {settle: 1s}}"
+		b.registry.push("app:2", "0"+flawMark+shopWeb)
+		b.expectExit(b.releaseHalfway(blogMigration, "--trial", "--no-wait"), 0)
+		b.expectExit(b.launchApply(b.owner, "2"), exitFailed, "has failed the trial of release 2")
+		b.expectVersion("1")
+
+		b.registry.push("app:2", "1")
+		b.expectExit(b.releaseHalfway(blogMigration, "--trial", "--no-wait", "--pull"), 0)
+		b.expectExit(b.launchApply(b.owner, "1"), exitFailed, "release 4 has replaced the image")
+		b.expectVersion("2")
+
+		b.deploy("1") // on purpose
+	})
+}
+
+func TestStoppedServiceDoesNotPassAnUpdateWithoutVolumes(t *testing.T) {
+	skipUnlessLong(t)
+	inBlog(t, func(b *blog) {
+		b.override = followingKey + withoutVolumes
+		b.expectExit(b.launchApply(b.owner, "1"), 0)
+
+		b.publishHalfway("1" + flawMark + shopWeb)
+		b.manage("scale", "deploy/web", "--replicas", "0")
+		b.awaitOutput("web was stopped before its new version was ready", "rollout", "status")
+
+		b.manage("scale", "deploy/web", "--replicas", "1")
+		b.expectText(strings.Join(b.containers(shopWeb), " "), "app:1#0")
 	})
 }

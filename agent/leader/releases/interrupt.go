@@ -30,7 +30,7 @@ func (c *Controller) interruptTrial(ctx context.Context, key state.Key, user str
 
 // hasOwnChanges reports whether a draft differs from both versions of a release in progress. It ignores
 // Jobs, whose names follow the live project. A request without own changes can only be delayed.
-func (c *Controller) hasOwnChanges(h *history.Copy, req checkedRequest, d *draft) (bool, error) {
+func (c *Controller) hasOwnChanges(ctx context.Context, h *history.Copy, req checkedRequest, d *draft) (bool, error) {
 	head := h.Head()
 	inProgress := h.Trial.Undecided() || history.RunsUpdate(h.History)
 	if !inProgress {
@@ -41,19 +41,34 @@ func (c *Controller) hasOwnChanges(h *history.Copy, req checkedRequest, d *draft
 		return false, err
 	}
 
+	// The live objects lack the changes of the steps that have not begun.
+	submitted := &write.Submitted{}
+	if h.Run.Active() && len(h.Run.Updates) == 0 {
+		submitted, err = c.writer.SubmittedSource(ctx, h, write.ClusterActor(head.User))
+		if err != nil {
+			return false, err
+		}
+	}
+	onTrial := submitted.Objects()
+	requested := req.objects()
+
 	known := append(plan.ListImages(before), head.Images...)
 	isNewImage := func(image release.Image) bool { return !slices.Contains(known, image) }
 	isNewFile := func(files *skeinv1.LocalFiles) bool {
 		claim := before.Find(release.Ref{Kind: object.KindPersistentVolumeClaim, Name: files.GetClaim()})
-		return !files.GetRecordOnly() && !maps.Equal(files.GetIndex(), write.FilesOf(claim).GetIndex())
+		isAccepted := maps.Equal(files.GetIndex(), write.FilesOf(claim).GetIndex())
+		isOnTrial := maps.Equal(files.GetIndex(), submitted.Files(files.GetClaim()).GetIndex())
+		return !files.GetRecordOnly() && !isAccepted && !isOnTrial
 	}
 	isNewDeletion := func(change release.Change) bool {
-		return change.Kind != object.KindJob && before.Find(change.Ref) != nil
+		isOnTrial := len(onTrial) > 0 && onTrial.Find(change.Ref) == nil
+		return change.Kind != object.KindJob && before.Find(change.Ref) != nil && !isOnTrial
 	}
 	isNewWrite := func(change release.Change) bool {
 		desired := d.Desired.Find(change.Ref)
 		isKnown := hasSameEffect(desired, before.Find(change.Ref)) || hasSameEffect(desired, d.Live.Find(change.Ref))
-		return change.Kind != object.KindJob && !isKnown
+		isOnTrial := hasSameEffect(requested.Find(change.Ref), onTrial.Find(change.Ref))
+		return change.Kind != object.KindJob && !isKnown && !isOnTrial
 	}
 
 	services := slices.DeleteFunc(slices.Clone(d.Desired), func(obj object.Object) bool { return plan.RefOf(obj).Kind == object.KindJob })
@@ -63,9 +78,9 @@ func (c *Controller) hasOwnChanges(h *history.Copy, req checkedRequest, d *draft
 }
 
 // hasSameEffect compares the templates of workloads apart from their digests, and other objects apart
-// from their metadata and status. other may be nil.
+// from their metadata and status. Either may be nil.
 func hasSameEffect(obj, other object.Object) bool {
-	if other == nil {
+	if obj == nil || other == nil {
 		return false
 	}
 	if object.KindOf(obj).PodTemplate != nil {

@@ -67,7 +67,7 @@ func (c *Controller) reserve(ctx context.Context, key state.Key, user string, re
 	if err != nil {
 		return nil, err
 	}
-	c.legacy.Waiters.Saw(before.History, user, req.GetId(), blocked.Exists())
+	c.conflicts.Waiters.Saw(before.History, user, req.GetId(), blocked.Exists())
 	if blocked.Exists() {
 		return &skeinv1.RecordReleaseResponse{HeldBy: blocked.What, HeldHint: blocked.Hint, Interruptible: blocked.Interruptible}, nil
 	}

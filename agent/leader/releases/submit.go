@@ -41,6 +41,14 @@ type Checked struct {
 	services []release.Service
 }
 
+// objects returns the objects as they were submitted. An update has none.
+func (c *Checked) objects() (objects plan.Objects) {
+	for i := range c.Manifests {
+		objects = append(objects, c.Manifests[i].Object)
+	}
+	return objects
+}
+
 type checkedRequest struct {
 	SubmitRequest
 	*Checked
@@ -111,7 +119,7 @@ func (c *Controller) preview(ctx context.Context, key state.Key, req SubmitReque
 	if err != nil {
 		return nil, err
 	}
-	own, err := c.hasOwnChanges(h, checked, d)
+	own, err := c.hasOwnChanges(ctx, h, checked, d)
 	return &skeinv1.SubmitReleaseResponse{Plan: description, OwnChanges: own}, err
 }
 
@@ -127,7 +135,7 @@ func (c *Controller) submit(ctx context.Context, h *history.Copy, req checkedReq
 	}
 	blocked, err := c.conflicts.AcquireToWrite(h, req.GetId(), req.User)
 	if blocked.Exists() || err != nil {
-		c.legacy.Waiters.ExpectRetry(h.History, req.User, req.GetId())
+		c.conflicts.Waiters.ExpectRetry(h.History, req.User, req.GetId())
 		return &skeinv1.SubmitReleaseResponse{HeldBy: blocked.What, HeldHint: blocked.Hint}, err
 	}
 	if moved, err := c.checkBase(h, req); moved || err != nil {
@@ -167,21 +175,27 @@ func (c *Controller) submit(ctx context.Context, h *history.Copy, req checkedReq
 	return resp, nil
 }
 
-// checkBase reports whether the client must convert its files again, or returns an error if it cannot.
+// checkBase reports whether the client must convert its files again. It returns an error if the request
+// would reverse a release for which it has waited.
 func (c *Controller) checkBase(h *history.Copy, req checkedRequest) (moved bool, _ error) {
 	if h.Head() == nil {
 		return false, nil // the apply itself may have recreated a preview
 	}
-	if req.GetBase() != "" {
-		return req.GetBase() != accepted.Base(h.History), nil
-	}
 
-	var desired plan.Objects // an update has no manifests, because it is derived under the project's lock
-	for i := range req.Manifests {
-		desired = append(desired, req.Manifests[i].Object)
+	waiters := &c.conflicts.Waiters
+	images := plan.ListImages(req.objects())
+	switch req.GetBase() {
+	case accepted.Base(h.History):
+	case "":
+		uses := func(image release.Image) bool { return slices.Contains(images, image) }
+		if err := waiters.CheckDigests(h.History, req.User, req.GetId(), uses); err != nil {
+			return false, err
+		}
+	default:
+		waiters.ExpectRetry(h.History, req.User, req.GetId())
+		return true, nil
 	}
-	images := plan.ListImages(desired)
-	return false, c.legacy.Waiters.Check(h.History, req.User, req.GetId(), func(image release.Image) bool { return slices.Contains(images, image) })
+	return false, waiters.CheckVerdicts(h.History, req.User, req.GetId(), images, req.GetTrial() != nil)
 }
 
 // storeRelease adds a release to the History, and requests a snapshot of the data that it inherits.

@@ -206,7 +206,10 @@ func (c *Controller) cancelTrial(ctx context.Context, h *history.Copy, user, id 
 	switch {
 	case id == "" && mayEnd:
 		return "", nil // the project stays closed until its services have been deleted
-	case id == "" && !t.In(release.TrialPreparing):
+	case id == "" && t.Undecided() && !t.In(release.TrialPreparing):
+		hint := `try again when it has finished, or undo it with "` + h.Command("abort") + `"`
+		return "", history.Refuse(hint, "%s is in progress", trial.Describe(h.History))
+	case id == "" && !t.Undecided():
 		return "", history.Refuse(`try again when it has finished; "skein status" shows its progress`, "%s is in progress", trial.Describe(h.History))
 	case id != "" && id != t.ID:
 		return "", nil

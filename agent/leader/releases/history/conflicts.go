@@ -18,6 +18,8 @@ import (
 
 // Conflicts decides which request may change a project.
 type Conflicts struct {
+	Waiters Waiters
+
 	term  *controller.Term
 	live  *observe.Cluster
 	start time.Time // of the term

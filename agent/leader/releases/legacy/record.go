@@ -1,5 +1,5 @@
-// Package legacy records the releases of clients that write the objects themselves, as 0.5.0 does, and
-// checks the submissions of 0.6.0, which name no base. It gets no new features.
+// Package legacy records the releases of clients that write the objects themselves, as 0.5.0 does. It
+// gets no new features.
 package legacy
 
 import (
@@ -18,8 +18,6 @@ import (
 
 // A Controller records releases that have no run.
 type Controller struct {
-	Waiters Waiters
-
 	term      *controller.Term
 	live      *observe.Cluster
 	histories *history.Catalog
@@ -54,7 +52,7 @@ func (c *Controller) Begin(ctx context.Context, h *history.Copy, user string, re
 		return nil // the first release of a new namespace is recorded at its end
 	}
 	mayUse := func(release.Image) bool { return true } // the client does not send its objects
-	if err := c.Waiters.Check(h.History, user, req.GetId(), mayUse); err != nil {
+	if err := c.conflicts.Waiters.CheckDigests(h.History, user, req.GetId(), mayUse); err != nil {
 		return err
 	}
 

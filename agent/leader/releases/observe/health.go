@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
+	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -127,6 +128,7 @@ func (o *Observer) judgeDeployment(status *plan.Status, s *release.Step, row *de
 		status.Images = plan.ImagesOf(current)
 	}
 
+	status.Stopped = kind.Deref(d.Spec.Replicas) == 0 && !autoscaling.Asleep(d)
 	progress := apps.Progress(d)
 	if d.Spec.Paused {
 		status.Health = plan.Healthy // it waits for its user

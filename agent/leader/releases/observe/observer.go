@@ -21,7 +21,8 @@ import (
 type Observer struct {
 	*Cluster
 	namespace string
-	timers    Timers[string] // by service
+	timers    Timers[string]  // by service
+	started   map[string]bool // see plan.Status.WasStarted
 
 	// The objects of the present observation and of the one before.
 	decoded, earlier map[state.Key]*decodedRow
@@ -39,7 +40,7 @@ type decodedRow struct {
 
 // NewObserver returns an Observer of the project in a namespace.
 func (c *Cluster) NewObserver(namespace string) *Observer {
-	return &Observer{Cluster: c, namespace: namespace, timers: Timers[string]{}, decoded: map[state.Key]*decodedRow{}}
+	return &Observer{Cluster: c, namespace: namespace, timers: Timers[string]{}, started: map[string]bool{}, decoded: map[state.Key]*decodedRow{}}
 }
 
 func (o *Observer) decode(row *state.Row) (*decodedRow, error) {
@@ -100,6 +101,10 @@ func (o *Observer) Observe(run *release.Run) (seen plan.Observed, err error) {
 			return seen, err
 		}
 
+		if !status.Stopped {
+			o.started[s.Service] = true
+		}
+		status.WasStarted = o.started[s.Service]
 		status.Elapsed = o.timers.Elapsed(s.Service, string(s.State))
 		seen.Services[s.Service] = status
 		for _, change := range s.Stops {

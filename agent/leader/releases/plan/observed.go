@@ -50,6 +50,8 @@ type Status struct {
 	Ready bool
 
 	Running       bool           // any Pod may be running
+	Stopped       bool           // a user has scaled it to zero
+	WasStarted    bool           // this leader has seen it without Stopped during the run
 	Unschedulable bool           // a Pod fits on no node
 	Blocked       bool           // a Pod cannot be created or started
 	Started       []string       // containers

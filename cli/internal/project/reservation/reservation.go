@@ -5,6 +5,7 @@ package reservation
 import (
 	"context"
 	"crypto/rand"
+	"fmt"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -86,6 +88,9 @@ func (r *Reservation) acquire(ctx context.Context, q *Queue) error {
 		case resp.GetInterruptible() && owner != compared:
 			compared = owner
 			request.Interrupt = q.hasChanges(ctx)
+			if request.GetInterrupt() {
+				fmt.Fprintf(r.Stderr, "note: interrupting %s, because this apply has other changes\n", textutil.Sanitize(owner))
+			}
 			continue
 		}
 

@@ -1,4 +1,4 @@
-package legacy
+package history
 
 import (
 	"testing"
@@ -31,7 +31,7 @@ func TestWaiterCannotReturnAReplacedImage(t *testing.T) {
 		{"second attempt", "old", true},
 		{"later", "old", false},
 	} {
-		err := w.Check(h, "ci", tt.id, func(image release.Image) bool { return image.Digest == tt.digest })
+		err := w.CheckDigests(h, "ci", tt.id, func(image release.Image) bool { return image.Digest == tt.digest })
 		if refused := err != nil; refused != tt.refused {
 			t.Errorf("%s with the %s digest: got %v; want it refused: %t", tt.id, tt.digest, err, tt.refused)
 		}
