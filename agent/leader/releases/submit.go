@@ -191,6 +191,9 @@ func (c *Controller) checkBase(h *history.Copy, req checkedRequest) (moved bool,
 		if err := waiters.CheckDigests(h.History, req.User, req.GetId(), uses); err != nil {
 			return false, err
 		}
+		if err := history.CheckRecentTrial(h.History, c.term.Now(), uses); err != nil {
+			return false, err
+		}
 	default:
 		waiters.ExpectRetry(h.History, req.User, req.GetId())
 		return true, nil

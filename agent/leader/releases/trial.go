@@ -56,6 +56,7 @@ func (r *trialRunner) step(ctx context.Context, h *history.Copy) (time.Duration,
 	for {
 		h, actions, err := r.decide(ctx)
 		if err != nil {
+			r.forgetHealth()
 			return 0, err
 		}
 		if actions.Task == "" {
@@ -71,6 +72,15 @@ func (r *trialRunner) step(ctx context.Context, h *history.Copy) (time.Duration,
 		}
 		result.At = time.Since(r.phase.start)
 		r.phase.results[actions.Task] = result
+	}
+}
+
+// forgetHealth drops the results that found the project healthy, because they are outdated when a step is
+// retried. A failure stays, because the judge reports a crash only once.
+func (r *trialRunner) forgetHealth() {
+	delete(r.phase.results, trial.Examine)
+	if r.phase.results[trial.Judge].Judgment.Verdict == release.VerdictPassed {
+		delete(r.phase.results, trial.Judge)
 	}
 }
 

@@ -69,7 +69,7 @@ func (r *undoRunner) advance(ctx context.Context, h *history.Copy) (time.Duratio
 		}
 
 		result, err := r.perform(ctx, h, actions.Task)
-		if isRefusal(ctx, actions.Task, err) {
+		if isRefusal(ctx, h.Undo, actions.Task, err) {
 			result.Refusal = err
 			r.refused = time.Now()
 		} else if err != nil {
@@ -112,12 +112,13 @@ func (r *undoRunner) perform(ctx context.Context, h *history.Copy, task undo.Tas
 }
 
 // isRefusal reports whether the planner must decide about the error of a task. err may be nil.
-func isRefusal(ctx context.Context, task undo.Task, err error) bool {
+func isRefusal(ctx context.Context, u *release.Undo, task undo.Task, err error) bool {
 	if task == undo.Revert { // after any other error, the revert may have begun
 		_, refused := errors.AsType[*store.Error](err)
 		return refused
 	}
-	return err != nil && task != undo.StopPods && !write.IsTransient(ctx, err)
+	cannotFail := u.Phase == release.UndoRestoring || u.Phase == release.UndoStarting
+	return err != nil && cannotFail && !write.IsTransient(ctx, err)
 }
 
 // addRun hands a project's undo to the planner. Without data, the run makes all

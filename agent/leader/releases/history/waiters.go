@@ -90,14 +90,34 @@ func (w *Waiters) CheckDigests(h *release.History, user, id string, uses func(re
 	defer w.mu.Unlock()
 
 	for _, image := range cmp.Or(w.clients[client{h.Namespace, user, id}], &waiter{}).images {
-		current := accepted.Digests(h, podspec.FamiliarImage(image.Reference))
-		replaced := len(current) > 0 && !slices.Contains(current, image.Digest)
-		if replaced && uses(image) {
+		if isReplaced(h, image) && uses(image) {
 			return Refuse("run the command again; a newer skein command does that by itself",
 				"another release has replaced the image %s while this apply was waiting", image.Reference)
 		}
 	}
 	return nil
+}
+
+// CheckRecentTrial is like CheckDigests for a client that did not have to wait, or has waited for another
+// leader. It may have chosen its digests just before a trial passed.
+func CheckRecentTrial(h *release.History, now time.Time, uses func(release.Image) bool) error {
+	t := h.Trial
+	if t == nil || t.Verdict != release.VerdictPassed || now.Sub(t.Ended) > waiterTimeout {
+		return nil
+	}
+
+	for _, image := range cmp.Or(h.Numbered(t.Previous), &release.Release{}).Images {
+		if isReplaced(h, image) && uses(image) {
+			return Refuse("run the command again in a minute", "%s has just replaced the image %s", h.Label(t.Number), image.Reference)
+		}
+	}
+	return nil
+}
+
+// isReplaced reports whether the accepted project has another digest for the reference of an image.
+func isReplaced(h *release.History, image release.Image) bool {
+	current := accepted.Digests(h, podspec.FamiliarImage(image.Reference))
+	return image.Digest != "" && len(current) > 0 && !slices.Contains(current, image.Digest)
 }
 
 // CheckVerdicts refuses a request whose images would reverse a trial for which its client has waited: by
@@ -118,7 +138,7 @@ func (w *Waiters) CheckVerdicts(h *release.History, user, id string, images []re
 			isNew := slices.Contains(tried.Images, image) && !slices.Contains(previous.Images, image)
 			isOld := usesTag(previous, image) && !usesTag(tried, image)
 			switch {
-			case slices.Contains(current.Images, image):
+			case current.ID != tried.ID && slices.Contains(current.Images, image):
 			case isOld && tried.Verdict == release.VerdictPassed:
 				return Refuse("update your files; to run that image on the present data anyway, run the command again",
 					"%s has replaced the image %s of service %s while this apply was waiting", h.Label(tried.Number), image.Reference, image.Service)

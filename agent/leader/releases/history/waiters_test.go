@@ -36,4 +36,13 @@ func TestWaiterCannotReturnAReplacedImage(t *testing.T) {
 			t.Errorf("%s with the %s digest: got %v; want it refused: %t", tt.id, tt.digest, err, tt.refused)
 		}
 	}
+
+	h.Trial.Verdict = release.VerdictPassed
+	usesOld := func(image release.Image) bool { return image.Digest == "old" }
+	for age, want := range map[time.Duration]bool{time.Second: true, time.Hour: false} {
+		err := CheckRecentTrial(h, h.Trial.Ended.Add(age), usesOld)
+		if refused := err != nil; refused != want {
+			t.Errorf("%s after the trial: got %v; want it refused: %t", age, err, want)
+		}
+	}
 }

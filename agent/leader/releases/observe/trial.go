@@ -116,6 +116,9 @@ func (o *Observer) examine(s *judge.Service, t *release.Trial, step *release.Ste
 		s.Waiting = "it has not finished"
 	case !hasAllPods(workload, status, pods):
 		s.Waiting = status.Reason
+	case len(pods) == 0 && step.Workload.Kind == object.KindDaemonSet && len(expected) > 0: // as after a node's labels change
+		s.Waiting = "no node runs it"
+		s.Blocked = true
 	case closed >= 0 && len(pods) > 0 && !step.IsJob():
 		s.Waiting = fmt.Sprintf("port %d was open before, and is not now", expected[closed])
 	}

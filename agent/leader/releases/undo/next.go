@@ -116,7 +116,7 @@ func (p *planner) wait(reason string) {
 
 // restore writes all objects of an undo with data, once its Pods are gone.
 func (p *planner) restore() {
-	stop, done := p.need(StopPods)
+	stop, done := p.insistOn(StopPods)
 	if !done {
 		return
 	}

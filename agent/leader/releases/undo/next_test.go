@@ -97,6 +97,7 @@ func TestNext(t *testing.T) {
 			{stopped, []given{stuck, retryDue}, "do write objects"},
 			{results{StopPods: {Running: "db"}}, nil, "wait"},
 			{results{StopPods: {}, WriteObjects: {Incomplete: true}}, nil, "wait"},
+			{results{StopPods: refused}, nil, "stuck"},
 			{results{StopPods: {}, WriteObjects: refused}, nil, "stuck"},
 			{results{StopPods: {}, WriteObjects: {}}, []given{stuck, retryDue}, "to starting, release 2"},
 			{results{StopPods: {}, WriteObjects: {}}, []given{deployment}, "succeed"},
