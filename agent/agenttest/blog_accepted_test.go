@@ -125,7 +125,7 @@ func TestWaitingApplyKeepsTheVerdictOfATrial(t *testing.T) {
 		b.registry.push("app:2", "1")
 		b.expectExit(b.releaseHalfway(blogMigration, "--trial", "--no-wait", "--pull"), 0)
 		b.expectExit(b.launchApply(b.owner, "1"), exitFailed, "release 4 has replaced the image")
-		b.expectVersion("2")
+		b.expectText(strings.Join(b.containers(shopWeb), " "), "app:2#1")
 
 		b.deploy("1") // on purpose
 	})
