@@ -7,6 +7,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
@@ -40,6 +41,7 @@ func TestExplainFailedStatefulSetUpdate(t *testing.T) {
 	for i, name := range []string{"db0-one", "db0-two"} {
 		rev := &object.Revision{}
 		rev.ObjectMeta = metav1.ObjectMeta{Namespace: "default", Name: name, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(set)}}
+		rev.UID = types.UID(name)
 		rev.Spec.Number = int64(i + 1)
 		rev.Status.Healthy = &set.CreationTimestamp
 		w.Put(rev)
