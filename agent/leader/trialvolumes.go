@@ -18,8 +18,12 @@ type trialVolumes struct {
 }
 
 func (v trialVolumes) ReadyForTrial(ctx context.Context, namespace string, claims []string) string {
+	all := claims
+	if h, err := object.ReadHistory(v.store, object.ProjectHistoryKey(namespace)); err == nil && h.Trial.Active() {
+		all = h.Trial.AllClaims()
+	}
 	if v.dataWork != nil {
-		if work := v.dataWork(namespace, claims); work != "" {
+		if work := v.dataWork(namespace, all); work != "" {
 			return work + " is in progress"
 		}
 	}

@@ -150,7 +150,7 @@ const (
 //	   snapshots of mirrored volumes; mirrored volumes without a reservation;
 //	   thin volumes; the annotations thin, mirrored, automatic and volume-not-mirrored
 //	15 releases that the leader runs; snapshots with one cut across nodes
-//	16 the services that a trial has killed; backups that read the snapshot of a trial
+//	16 the services that a trial has killed; backups that read the snapshot of a trial; rehearsals
 const FormatNewest = 16
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.

@@ -2,6 +2,7 @@ package object
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -73,4 +74,14 @@ func ImageOf(store *state.Store, ref string) *Image {
 		return nil
 	}
 	return img
+}
+
+// IsPushedImage reports whether an image was uploaded to the cluster. A registry may have an unrelated image
+// with its name.
+func IsPushedImage(store *state.Store, namespace, reference, digest string) bool {
+	name := ResolveImage(store, namespace, reference, "")
+	return slices.ContainsFunc([]string{name, EarlierImage(name, digest)}, func(name string) bool {
+		image := ImageOf(store, name)
+		return image != nil && !image.Spec.Registry
+	})
 }

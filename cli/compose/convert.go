@@ -136,6 +136,7 @@ func (c *converter) convert() {
 	c.out.remoteClaims = c.claims.remote
 	for _, group := range c.groups() {
 		c.workload(group)
+		c.recordExposed(group)
 	}
 	c.recordUnmounted()
 	c.ingresses()

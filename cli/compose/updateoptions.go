@@ -22,14 +22,18 @@ const (
 	optionMinAge  = "min_age"
 	optionPolling = "interval"
 
-	trialKey       = "trial"
-	optionSettle   = "settle"
-	optionDeadline = "deadline"
+	trialKey        = "trial"
+	optionSettle    = "settle"
+	optionDeadline  = "deadline"
+	optionIsolate   = "isolate"
+	optionCheck     = "check"
+	optionCheckPath = "path"
+	optionCheckText = "text"
 )
 
 var (
 	updateOptionNames = []string{optionMode, optionWindow, optionMinAge, optionPolling}
-	trialOptionNames  = []string{optionSettle, optionDeadline}
+	trialOptionNames  = []string{optionSettle, optionDeadline, optionIsolate, optionCheck}
 )
 
 const (
@@ -152,13 +156,58 @@ func (c *converter) readTrialOptions() autoupdate.Trial {
 	}
 	m.checkNames(trialOptionNames)
 
-	return autoupdate.Trial{
-		Settle:   durationOr(0, m.duration(optionSettle, time.Second, day)),
-		Deadline: durationOr(0, m.duration(optionDeadline, time.Second, day)),
+	trial := autoupdate.Trial{
+		Settle:        durationOr(0, m.duration(optionSettle, time.Second, day)),
+		Deadline:      durationOr(0, m.duration(optionDeadline, time.Second, day)),
+		Unisolated:    m.isFalse(optionIsolate),
+		AllowOverlays: true,
 	}
+	trial.CheckPath, trial.CheckText = m.pageCheck()
+	return trial
+}
+
+// isFalse reports whether an option is turned off. A variable gives it as a string.
+func (m optionMap) isFalse(option string) bool {
+	value, set := m.values[option]
+	text := fmt.Sprint(value)
+	if set && text != "true" && text != "false" {
+		m.refuse(option, "use true or false", quote(text)+" is not a boolean")
+	}
+	return text == "false"
+}
+
+// pageCheck reads x-skein.trial.check.
+func (m optionMap) pageCheck() (path, text string) {
+	const hint = `use a value such as "check: {path: /login, text: Sign in}"`
+
+	value, set := m.values[optionCheck]
+	if !set {
+		return "", ""
+	}
+	values, _ := value.(map[string]any)
+	path, hasPath := values[optionCheckPath].(string)
+	text, hasText := values[optionCheckText].(string)
+	if !hasPath || !hasText || len(values) != 2 {
+		m.refuse(optionCheck, hint, "it needs a path and a text as strings, and nothing else")
+		return "", ""
+	}
+
+	if err := autoupdate.ValidateCheck(path, text); err != nil {
+		m.refuse(optionCheck, hint, err.Error())
+	}
+	return path, text
 }
 
 // durationOr returns the first of values that is set, or else fallback.
 func durationOr(fallback time.Duration, values ...*time.Duration) time.Duration {
 	return *cmp.Or(cmp.Or(values...), &fallback)
+}
+
+// recordExposed adds the exposed ports of the services in one Pod to those that a trial checks.
+func (c *converter) recordExposed(group []types.ServiceConfig) {
+	for i := range group {
+		for _, port := range tcpPorts(group[i].Expose) {
+			c.out.Trial.Exposed = append(c.out.Trial.Exposed, fmt.Sprintf("%s:%d", objectName(group[0].Name), port))
+		}
+	}
 }

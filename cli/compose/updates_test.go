@@ -78,7 +78,7 @@ services:
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	if want := (autoupdate.Trial{Settle: time.Minute}); policy.Trial != want || m.Trial != want {
+	if want := (autoupdate.Trial{Settle: time.Minute, AllowOverlays: true}); !cmp.Equal(policy.Trial, want) || !cmp.Equal(m.Trial, want) {
 		t.Errorf("trials have the settings %v and %v, want %v", policy.Trial, m.Trial, want)
 	}
 }
@@ -137,6 +137,12 @@ func TestInvalidUpdateOptions(t *testing.T) {
 		{services + "{trial: true}", "must be a mapping"},
 		{services + "{trial: {setle: 1s}}", "did you mean settle?"},
 		{services + "{trial: {deadline: 2d}}", "between 1s and 1d"},
+		{services + "{trial: {isolate: never}}", "use true or false"},
+		{services + "{trial: {check: /login}}", "a path and a text"},
+		{services + "{trial: {check: {path: /, txt: Shop}}}", "a path and a text"},
+		{services + "{trial: {check: {path: 'http://shop.test/', text: Shop}}}", "must start with one slash"},
+		{services + "{trial: {check: {path: /a b, text: Shop}}}", "as in a URL"},
+		{services + "{trial: {check: {path: /, text: ''}}}", "the text is missing"},
 		{`services:
   a: {image: app, x-skein: {update: {mode: auto, min_age: 1d}}}
   b: {image: app, x-skein: {update: {mode: auto, min_age: 2d}}}`, "their update options differ"},

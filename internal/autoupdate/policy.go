@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/internal/depgraph"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // A project with updates has a ConfigMap with its Policy. It may also have a Secret with its Formulas,
@@ -65,6 +66,21 @@ type Rule struct {
 type Trial struct {
 	Settle   time.Duration `json:"settle,omitempty"`
 	Deadline time.Duration `json:"deadline,omitempty"`
+
+	// See skeinv1.TrialOptions for these fields.
+	AllowOverlays bool     `json:"allowOverlays,omitempty"`
+	Unisolated    bool     `json:"unisolated,omitempty"`
+	CheckPath     string   `json:"checkPath,omitempty"`
+	CheckText     string   `json:"checkText,omitempty"`
+	Exposed       []string `json:"exposed,omitempty"`
+}
+
+// Options returns the settings for a request.
+func (t Trial) Options() *skeinv1.TrialOptions {
+	return &skeinv1.TrialOptions{
+		SettleMs: t.Settle.Milliseconds(), DeadlineMs: t.Deadline.Milliseconds(),
+		AllowOverlays: t.AllowOverlays, Unisolated: t.Unisolated, CheckPath: t.CheckPath, CheckText: t.CheckText, Exposed: t.Exposed,
+	}
 }
 
 // A Service is what a release records about a workload.

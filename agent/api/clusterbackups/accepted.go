@@ -52,7 +52,7 @@ func hasStarted(t *release.Trial) bool {
 	if t.Phase == release.TrialRecovering {
 		return t.Undone // otherwise it was aborted earlier
 	}
-	return t.Phase == release.TrialStarting || t.Phase == release.TrialUndoing
+	return slices.Contains([]release.TrialPhase{release.TrialStarting, release.TrialResetting, release.TrialRepeating, release.TrialUndoing}, t.Phase)
 }
 
 // AcceptedRows returns all rows of one log index, with the objects of each project on trial as they were
@@ -64,7 +64,7 @@ func (s *Server) AcceptedRows(rows []*state.Row) ([]*state.Row, error) {
 	}
 
 	for _, h := range tried {
-		if !h.Trial.Active() || !hasStarted(h.Trial) {
+		if !h.Trial.Active() || h.Trial.Repeated() || !hasStarted(h.Trial) {
 			continue
 		}
 		accepted, err := s.beforeTrial(rows, h)

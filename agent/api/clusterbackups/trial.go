@@ -26,7 +26,10 @@ func (s *Server) withoutTrials(inv *inventory, rows rowList) (rowList, error) {
 	}
 
 	for _, h := range tried {
-		if !h.Trial.Active() {
+		if h.Trial.In(release.TrialRepeating) {
+			inv.warn("project %s is in the second run of %s, so its data may be partly migrated", h.Namespace, h.Label(h.Trial.Number))
+		}
+		if !h.Trial.Active() || h.Trial.Repeated() {
 			inv.includedTrials[h.Namespace] = h.Trial.ID
 			continue
 		}
@@ -52,6 +55,9 @@ func (s *Server) withoutTrials(inv *inventory, rows rowList) (rowList, error) {
 func (s *Server) trialSnapshots(h *release.History) (ids map[string]string, ok bool) {
 	store := s.Cfg.Consensus.Store()
 	data := trialData(h)
+	if h.Trial.Overlay != nil && len(data.In(storage.ClaimSaved)) == 0 {
+		return nil, true
+	}
 	if !s.supports(backupsource.SnapshotFormat) || object.DataKeptUntil(store, h.Namespace, data).IsZero() {
 		return nil, false
 	}
@@ -120,7 +126,7 @@ func (s *Server) planRead(ctx context.Context, inv *inventory, claim *corev1.Per
 		return saved != nil && saved.State == storage.ClaimEmpty
 	}
 
-	read.check = func(*skeinv1.SavedVolume) error { return nil }
+	read.check = func(*skeinv1.SavedVolume) error { return s.checkNotRepeated(claim) }
 	read.empty = wasEmpty(claim.Name)
 	read.Members = map[string]string{}
 	for _, other := range inv.claims {
@@ -131,6 +137,20 @@ func (s *Server) planRead(ctx context.Context, inv *inventory, claim *corev1.Per
 		}
 	}
 	return read, nil
+}
+
+// checkNotRepeated returns an error if the second run of a trial may have changed a claim without a snapshot.
+func (s *Server) checkNotRepeated(claim *corev1.PersistentVolumeClaim) error {
+	h, err := object.ReadHistory(s.Cfg.Consensus.Store(), object.ProjectHistoryKey(claim.Namespace))
+	if err != nil || !h.Trial.Repeated() {
+		return err
+	}
+
+	saved := trialData(h).Claim(claim.Name)
+	if saved != nil && saved.State == storage.ClaimNotMirrored {
+		return refuse("try again", "a trial has changed the data during the backup")
+	}
+	return nil
 }
 
 // precedes reports whether a project's volumes have the writes of a trial whose objects the backup lacks.
@@ -176,7 +196,9 @@ func (s *Server) checkBeforeTrial(before *release.History, group backupsource.Gr
 		if snapshot := s.snapshotOnPrimary(trialData(h).Claim(name)); snapshot != nil {
 			limit = snapshot.At // from the same clock as the backup's time
 		}
-		if slices.Contains(h.Trial.Claims, name) && saved.GetMomentUnixMs() > limit.UnixMilli() {
+		rewritten := h.Trial.Repeated() && h.Trial.Overlay.HasClaim(name)
+		changed := rewritten || slices.Contains(h.Trial.Claims, name)
+		if changed && saved.GetMomentUnixMs() > limit.UnixMilli() {
 			return refuse("try again", "a trial has changed the data during the backup")
 		}
 	}

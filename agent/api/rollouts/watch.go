@@ -115,7 +115,7 @@ func (r *handler) trialProgress(h *release.History) *skeinv1.ReleaseProgress {
 	out.Done = !t.Active() || t.IsStuck()
 	out.Returning = out.GetHalted() && !out.GetDone()
 	out.Trial = &skeinv1.TrialProgress{
-		Phase: string(t.Phase), Verdict: string(t.Verdict), Undone: t.Undone, Stuck: t.IsStuck(), Previous: t.Previous, Log: t.Log,
+		Phase: string(t.Phase), Verdict: string(t.Verdict), Undone: t.Undone, Stuck: t.IsStuck(), Previous: t.Previous, Log: t.Log, Remarks: t.Remarks,
 	}
 
 	if t.Active() {

@@ -109,6 +109,18 @@ func StopPodExtended(store *state.Store, p *cache.Pod, now time.Time) (*logv1.Op
 	return stopPod(store, p, now, true)
 }
 
+// DiscardPod is like StopPod for a Pod whose writes are not kept. It gets the shortest grace period.
+func DiscardPod(store *state.Store, p *cache.Pod, now time.Time) (*logv1.Op, error) {
+	if p.Node == "" || p.Finished() {
+		return StopPod(store, p, now)
+	}
+	full, err := ReadPod(store, p)
+	if err != nil || full.DeletionTimestamp != nil {
+		return nil, err
+	}
+	return stopWithin(full, p.Version, now, 1)
+}
+
 func stopPod(store *state.Store, p *cache.Pod, now time.Time, extended bool) (*logv1.Op, error) {
 	if p.Node == "" || p.Finished() && !p.Exclusive {
 		return object.RemoveAt(store, p.Key, p.Version, now), nil
@@ -145,6 +157,10 @@ func stop(full *corev1.Pod, version uint64, now time.Time) (*logv1.Op, error) {
 	if full.Spec.TerminationGracePeriodSeconds != nil {
 		grace = *full.Spec.TerminationGracePeriodSeconds
 	}
+	return stopWithin(full, version, now, grace)
+}
+
+func stopWithin(full *corev1.Pod, version uint64, now time.Time, grace int64) (*logv1.Op, error) {
 	due := Stamp(now.Add(time.Duration(grace) * time.Second))
 	if full.DeletionTimestamp == nil && full.Generation > 0 {
 		full.Generation++

@@ -261,7 +261,7 @@ func (r *runner) sourceOf(ctx context.Context, h *history.Copy, user write.Actor
 
 // actorOf returns the Actor for the writes of a History's run.
 func (r *runner) actorOf(ctx context.Context, h *history.Copy) (write.Actor, error) {
-	if len(h.Run.Updates) == 0 {
+	if len(h.Run.Updates) == 0 || h.Run.Submitter == nil {
 		return r.writer.ActAs(ctx, h.Run.Submitter, write.UndoManager(h))
 	}
 

@@ -27,17 +27,18 @@ const maxEdges = 2000
 // A draft is an apply that has been planned, but not stored.
 type draft struct {
 	plan.Input
-	run       *release.Run
-	services  []release.Service
-	isRelease bool
-	trial     *release.Trial // nil for an ordinary release
+	run        *release.Run
+	services   []release.Service
+	isRelease  bool
+	trial      *release.Trial // nil for an ordinary release
+	unisolated bool           // as requested
 	// These fields change the objects that only record the inputs of an apply.
 	recordWrites, recordDeletes []release.Change
 }
 
 // draftApply compares a request with the live project.
 func (c *Controller) draftApply(h *history.Copy, req checkedRequest) (_ *draft, err error) {
-	d := &draft{services: req.services}
+	d := &draft{services: req.services, unisolated: req.GetTrial().GetUnisolated()}
 	d.Input, err = c.live.Input(h.Namespace)
 	if err != nil {
 		return nil, err
@@ -80,7 +81,7 @@ func (c *Controller) draftApply(h *history.Copy, req checkedRequest) (_ *draft, 
 			return nil, err
 		}
 	}
-	d.isRelease = d.isRelease || d.resumesUpdates(h)
+	d.isRelease = d.isRelease || d.resumesUpdates(h, c.isUntriable(h.Namespace))
 	if req.Unattended {
 		plan.KeepExited(d.run)
 		return d, checkUnattended(h, d)
@@ -89,13 +90,24 @@ func (c *Controller) draftApply(h *history.Copy, req checkedRequest) (_ *draft, 
 }
 
 // resumesUpdates reports whether a draft without changes shows that a partly applied project matches one
-// Compose file again. Only a release can record that.
-func (d *draft) resumesUpdates(h *history.Copy) bool {
+// Compose file again, or that its user wants another trial. Only a release can record that.
+func (d *draft) resumesUpdates(h *history.Copy, untriable bool) bool {
 	hasPolicy := d.Desired.Find(release.Ref{Kind: object.KindConfigMap, Name: autoupdate.ObjectName}) != nil
-	if !hasPolicy || h.Run.Active() || accepted.Partial(h.History) == nil {
+	suspended := untriable || accepted.Partial(h.History) != nil
+	if !hasPolicy || h.Run.Active() || !suspended {
 		return false
 	}
 	return !slices.ContainsFunc(d.services, func(s release.Service) bool { return d.Seen[s.Name].Health != plan.Healthy })
+}
+
+// isUntriable returns release.Updates.Untriable. The update controller reports a row that cannot be decoded.
+func (c *Controller) isUntriable(namespace string) bool {
+	row, exists := c.term.Store.Get(object.UpdatesKey(namespace))
+	if !exists {
+		return false
+	}
+	updates, err := object.Decode[release.Updates](row)
+	return err == nil && updates.Untriable
 }
 
 // keepsObsolete reports whether a run, which may be nil, may still delete a desired object.
@@ -209,7 +221,11 @@ func (c *Controller) describe(namespace string, d *draft) (*skeinv1.ReleasePlan,
 	}
 
 	out := plan.Describe(d.run, d.Live)
-	out.Trial = d.trial != nil
+	out.Unisolated = d.unisolated
+	if d.trial != nil {
+		out.Trial = true
+		out.Rehearsed = d.trial.Overlay.Names()
+	}
 	mounts := object.MountsOf(c.term.Store, d.Live...)
 	out.ForeignData = mounts.WritableHostPaths()
 

@@ -70,7 +70,7 @@ func (r *runner) takeTurn(ctx context.Context) (turn, error) {
 	}
 	seen.Paused = h.Pending() != nil || r.conflicts.HasSuccessor(h.Namespace, r.id)
 	if h.Trial.Active() {
-		seen.Paused = !h.Trial.In(release.TrialStarting, release.TrialRecovering)
+		seen.Paused = !h.Trial.RunsVersion() || h.Trial.Resuming
 		plan.DeferToTrial(h.Run, seen, h.Trial.Up)
 	}
 

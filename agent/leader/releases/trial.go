@@ -27,7 +27,7 @@ type trialRunner struct {
 // phaseMemory is what a trialRunner forgets when the phase changes.
 type phaseMemory struct {
 	name    release.TrialPhase
-	retried bool // see release.Trial
+	resumed int // see release.Trial
 	start   time.Time
 
 	results map[trial.Task]trial.Result
@@ -43,13 +43,16 @@ func (c *Controller) newTrialRunner(h *history.Copy) *trialRunner {
 // inPhase reports whether a History still has the trial and the phase that r remembers.
 func (r *trialRunner) inPhase(h *history.Copy) bool {
 	t := h.Trial
-	return t.In(r.phase.name) && t.ID == r.id && t.Retried == r.phase.retried && r.live.HasNamespace(h.Namespace)
+	return t.In(r.phase.name) && t.ID == r.id && t.Resumed == r.phase.resumed && r.live.HasNamespace(h.Namespace)
 }
 
 // step advances the trial until it must wait or leaves its phase, and returns the delay until the next step.
 func (r *trialRunner) step(ctx context.Context, h *history.Copy) (time.Duration, error) {
+	if h.Trial.Resumed != r.phase.resumed { // the trial has dealt with the last disturbance
+		r.nodes = r.observer.WatchNodes()
+	}
 	if !r.inPhase(h) {
-		r.phase = phaseMemory{name: h.Trial.Phase, retried: h.Trial.Retried, start: time.Now(), results: map[trial.Task]trial.Result{}}
+		r.phase = phaseMemory{name: h.Trial.Phase, resumed: h.Trial.Resumed, start: time.Now(), results: map[trial.Task]trial.Result{}}
 	}
 	r.observer.Next()
 
@@ -79,6 +82,7 @@ func (r *trialRunner) step(ctx context.Context, h *history.Copy) (time.Duration,
 // retried. A failure stays, because the judge reports a crash only once.
 func (r *trialRunner) forgetHealth() {
 	delete(r.phase.results, trial.Examine)
+	delete(r.phase.results, trial.FindBlocked)
 	if r.phase.results[trial.Judge].Judgment.Verdict == release.VerdictPassed {
 		delete(r.phase.results, trial.Judge)
 	}

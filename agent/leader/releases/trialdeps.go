@@ -29,6 +29,15 @@ type Inspector interface {
 	// LastLog returns the last few lines that a service has logged, shortened and printable. It prefers
 	// a container that has failed.
 	LastLog(ctx context.Context, namespace, service string) []string
+	// Activity works for open projects too. It needs release.RehearsalFormat.
+	Activity(ctx context.Context, namespace string) (release.ProjectActivity, error)
+
+	// CheckOverlay returns why the nodes that may run the workloads cannot give them an overlay, or "". It
+	// changes no data, and ignores the locks of the project's own Pods.
+	CheckOverlay(ctx context.Context, namespace string, overlay *release.Overlay, workloads []object.Object) (refusal string, _ error)
+	// OverlayProblem returns why the overlay of the project's Closure no longer allows a fair test, or nil.
+	// Its cause is release.CauseNoRoom or release.CauseInterrupted. It must be cheap.
+	OverlayProblem(ctx context.Context, namespace string) (*release.Problem, error)
 }
 
 // TrialVolumes checks the volumes of a trial. The caller must not hold the turn.

@@ -41,7 +41,7 @@ func recordsKills(t *release.Trial) bool {
 	if !t.Active() || !t.StopsChecked {
 		return false
 	}
-	abortedEarly := t.Number == 0 && !t.Retried
+	abortedEarly := t.Number == 0
 	return t.In(release.TrialHolding, release.TrialStopping) || abortedEarly
 }
 

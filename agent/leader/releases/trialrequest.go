@@ -3,13 +3,10 @@ package releases
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
-
-	appsv1 "k8s.io/api/apps/v1"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/imageupdate"
@@ -18,12 +15,16 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/admissionregistration"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/applyhint"
+	"github.com/skein-dev/skein/internal/autoupdate"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // maxTrialTime limits the settling time and the deadline of a trial.
 const maxTrialTime = 24 * time.Hour
+
+// maxExposed limits release.Trial.Exposed, in bytes.
+const maxExposed = 32 << 10
 
 func withoutTrial(project string) string {
 	return "to update it anyway, " + applyhint.Run(project) + ", without --trial; add --pull for the newest image of every tag"
@@ -31,15 +32,22 @@ func withoutTrial(project string) string {
 
 // planTrial returns the trial for a draft, or nil if there is no data to protect.
 func (c *Controller) planTrial(h *history.Copy, req checkedRequest, d *draft) (*release.Trial, error) {
-	claims, err := c.trialClaims(h.Namespace, d, req.GetNewClaims())
-	if err != nil || len(claims) == 0 {
+	if err := c.checkTrialOptions(req.GetTrial()); err != nil {
 		return nil, err
 	}
+	data, err := c.protectionOf(h.Namespace, d.Live, d.Desired, req.GetNewClaims(), req.GetTrial())
+	if err != nil || data.isEmpty() {
+		return nil, err
+	}
+	if h.Head() == nil && len(d.Live.Workloads()) == 0 && len(data.claims) == 0 {
+		return nil, history.Refuse("omit --trial for the first release", "a trial compares a version with the running one, but %s is not running", h.Subject())
+	}
+	t := c.newTrial(req, d, data)
 
 	if c.cfg.Closures == nil || c.cfg.Inspector == nil || c.cfg.TrialVolumes == nil {
 		return nil, history.Refuse(withoutTrial(h.Namespace), "this cluster does not support trials")
 	}
-	if err := c.checkClosable(h.Namespace, d, claims); err != nil {
+	if err := c.checkClosable(h.Namespace, d, t.AllClaims()); err != nil {
 		return nil, err
 	}
 	if h.Trial.IsStuck() {
@@ -49,82 +57,78 @@ func (c *Controller) planTrial(h *history.Copy, req checkedRequest, d *draft) (*
 		return nil, history.Refuse(`"skein status" shows the details; `+withoutTrial(h.Namespace), "a trial needs a healthy project, but %s", reason)
 	}
 
-	options := req.GetTrial()
-	limits := []int64{options.GetSettleMs(), options.GetDeadlineMs()}
-	if slices.Min(limits) < 0 || slices.Max(limits) > maxTrialTime.Milliseconds() {
-		return nil, history.Refuse("", "the settling time and the deadline of a trial must be between 0 and %s", maxTrialTime)
+	return t, nil
+}
+
+func (c *Controller) newTrial(req checkedRequest, d *draft, data protection) *release.Trial {
+	if data.overlay != nil {
+		data.overlay.ID = c.term.UID()
 	}
+
+	options := req.GetTrial()
 	return &release.Trial{
-		ID: req.GetId(), User: req.User, Unattended: req.Unattended, Claims: claims, Exited: exitedServices(d.Seen),
+		ID: req.GetId(), User: req.User, Unattended: req.Unattended, Claims: data.claims, Exited: exitedServices(d.Seen),
 		Settle:   cmp.Or(time.Duration(options.GetSettleMs())*time.Millisecond, release.DefaultSettle),
 		Deadline: cmp.Or(time.Duration(options.GetDeadlineMs())*time.Millisecond, release.DefaultDeadline),
 		Phase:    release.TrialPreparing, Since: c.live.Now(), Generation: c.live.Generation(),
-	}, nil
+
+		Rehearses: c.rehearses(), Overlay: data.overlay, Unisolated: options.GetUnisolated(), OnlyPulls: c.rehearses() && d.onlyPulls() && !c.hasPushedImage(req.GetApply().GetNamespace(), d.run),
+		Check: release.PageCheck{Path: options.GetCheckPath(), Text: options.GetCheckText()}, Exposed: options.GetExposed(),
+	}
 }
 
-// trialClaims returns the claims with data that either version can change. It refuses data that can
-// have no snapshot.
-func (c *Controller) trialClaims(namespace string, d *draft, newClaims []string) (claims []string, _ error) {
-	mounts := object.MountsOf(c.term.Store, slices.Concat(d.Live, d.Desired)...)
-	if paths := mounts.WritableHostPaths(); len(paths) > 0 {
-		return nil, history.Refuse("mount it with :ro, or keep the data in a named volume", "a trial cannot undo writes to the host path %s", paths[0])
+func (c *Controller) checkTrialOptions(options *skeinv1.TrialOptions) error {
+	limits := []int64{options.GetSettleMs(), options.GetDeadlineMs()}
+	if slices.Min(limits) < 0 || slices.Max(limits) > maxTrialTime.Milliseconds() {
+		return history.Refuse("", "the settling time and the deadline of a trial must be between 0 and %s", maxTrialTime)
 	}
 
-	mounted := object.MountsOf(c.term.Store, d.Live...).Claims
-	for _, name := range mounts.WritableClaims() {
-		pv, err := c.live.VolumeOf(namespace, name)
-		isNew := !mounted[name] && slices.Contains(newClaims, name)
-		switch {
-		case err != nil:
-			return nil, err
-		case pv == nil && namesVolume(d.Desired, name):
-			return nil, history.Refuse(withoutTrial(namespace), "a trial cannot undo writes to persistentvolumeclaim/%s, because it adds existing storage without a snapshot", name)
-		case pv == nil, isNew && storage.IsManaged(pv):
-		case !storage.IsManaged(pv):
-			return nil, history.Refuse(withoutTrial(namespace), "a trial cannot undo writes to persistentvolumeclaim/%s, because the cluster does not manage its storage", name)
-		case !storage.OwnershipOf(pv).Mirrored:
-			return nil, history.Refuse(fmt.Sprintf(`to convert it, run "skein volume mirror %s -n %s"`, name, namespace),
-				"a trial needs a snapshot of persistentvolumeclaim/%s, but that is a directory", name)
-		default:
-			claims = append(claims, name)
+	if len(strings.Join(options.GetExposed(), " ")) > maxExposed {
+		return history.Refuse("list fewer ports in expose", "the list of exposed ports exceeds %d KiB", maxExposed>>10)
+	}
+
+	hasCheck := options.GetCheckPath()+options.GetCheckText() != ""
+	if hasCheck {
+		if err := autoupdate.ValidateCheck(options.GetCheckPath(), options.GetCheckText()); err != nil {
+			return history.Refuse("", "trial.check is invalid: %v", err)
 		}
 	}
-	if len(claims) == 0 {
-		return nil, nil
+
+	needsNewNodes := hasCheck || options.GetUnisolated()
+	if needsNewNodes && !c.rehearses() {
+		return history.Refuse("upgrade all nodes", "trial.check and trial.isolate are not supported while some nodes run an older version")
 	}
-	return c.withReadOnlyClaims(namespace, claims, mounted)
+	return nil
 }
 
-// withReadOnlyClaims adds the other mounted claims that are mirrored. They return to the snapshot too,
-// so nothing outside the project may write to them meanwhile.
-func (c *Controller) withReadOnlyClaims(namespace string, claims []string, mounted map[string]bool) ([]string, error) {
-	for _, name := range slices.Sorted(maps.Keys(mounted)) {
-		pv, err := c.live.VolumeOf(namespace, name)
-		if err != nil {
-			return nil, err
-		}
-
-		mirrored := pv != nil && storage.IsManaged(pv) && storage.OwnershipOf(pv).Mirrored
-		if mirrored && !slices.Contains(claims, name) {
-			claims = append(claims, name)
-		}
+// onlyPulls reports whether a draft changes nothing but the digests of tags.
+func (d *draft) onlyPulls() bool {
+	if len(d.run.Updates) > 0 {
+		return true
 	}
-	return claims, nil
+
+	isOwnWrite := func(change release.Change) bool {
+		desired := d.Desired.Find(change.Ref)
+		if change.Kind == object.KindJob { // its name follows its digests
+			return !hasSameEffect(desired, d.Live.WorkloadOf(plan.ServiceOf(desired)))
+		}
+		return !hasSameEffect(desired, d.Live.Find(change.Ref))
+	}
+	isOwnDeletion := func(change release.Change) bool { return change.Kind != object.KindJob }
+	return len(d.Files) == 0 && !slices.ContainsFunc(d.Writes, isOwnWrite) && !slices.ContainsFunc(d.Deletes, isOwnDeletion)
 }
 
-// namesVolume reports whether a claim requests a particular volume, such as an NFS export.
-func namesVolume(project plan.Objects, name string) bool {
-	claim, ok := project.Find(release.Ref{Kind: object.KindPersistentVolumeClaim, Name: name}).(*corev1.PersistentVolumeClaim)
-	return ok && claim.Spec.VolumeName != ""
+// hasPushedImage reports whether a run installs an image that the user has built or uploaded.
+func (c *Controller) hasPushedImage(namespace string, run *release.Run) bool {
+	isPushed := func(change release.ImageChange) bool {
+		reference, digest := splitImage(change.To)
+		return object.IsPushedImage(c.term.Store, namespace, reference, digest)
+	}
+	return slices.ContainsFunc(run.Steps, func(s release.Step) bool { return slices.ContainsFunc(s.Images, isPushed) })
 }
 
 // checkClosable refuses a project that cannot be separated from everything else, or brought back.
 func (c *Controller) checkClosable(namespace string, d *draft, claims []string) error {
-	for _, w := range slices.Concat(d.Live, d.Desired).Workloads() {
-		if template, _ := object.PodTemplateOf(w); template.Spec.HostNetwork {
-			return history.Refuse(withoutTrial(namespace), "a trial cannot close service %s, because it uses the host's network", plan.ServiceOf(w))
-		}
-	}
 	for _, change := range d.Deletes {
 		if change.Kind == object.KindPersistentVolumeClaim {
 			return history.Refuse("delete it after the trial", "a trial cannot undo the deletion of persistentvolumeclaim/%s", change.Name)
@@ -162,29 +166,6 @@ func (c *Controller) checkNoWebhook(namespace string, live plan.Objects) error {
 	return nil
 }
 
-// whyUnhealthy returns why the live project cannot be the measure for a new version, or "".
-func whyUnhealthy(in plan.Input) string {
-	workloads := in.Live.Workloads()
-	if len(workloads) == 0 {
-		return "it is not running"
-	}
-
-	for _, w := range workloads {
-		name := plan.ServiceOf(w)
-		seen := in.Seen[name]
-		d, isDeployment := w.(*appsv1.Deployment)
-		failed := slices.ContainsFunc(slices.Collect(maps.Values(seen.ExitCodes)), func(code int) bool { return code != 0 })
-		switch {
-		case object.KindOf(w).Name == object.KindJob:
-		case isDeployment && d.Spec.Paused:
-			return "the rollout of service " + name + " is paused"
-		case !seen.Available && !seen.Ready, failed:
-			return "service " + name + " is not available: " + seen.Reason
-		}
-	}
-	return ""
-}
-
 func exitedServices(seen map[string]plan.Status) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(seen)), func(name string) bool { return len(seen[name].Exited) == 0 })
 }
@@ -213,6 +194,11 @@ func (c *Controller) cancelTrial(ctx context.Context, h *history.Copy, user, id 
 		return "", history.Refuse(`try again when it has finished; "skein status" shows its progress`, "%s is in progress", trial.Describe(h.History))
 	case id != "" && id != t.ID:
 		return "", nil
+	case t.Repeated() && t.IsStuck():
+		return "", history.Refuse(`"skein status" shows how to open the project`, "the second run has used the real data, so the trial cannot be aborted")
+	case t.Repeated():
+		hint := `to follow it, run "` + h.Command("status", "-w") + `"`
+		return "", history.Refuse(hint, "the second run is using the real data, so the trial cannot be aborted")
 	}
 
 	if t.Undecided() {

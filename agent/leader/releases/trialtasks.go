@@ -47,12 +47,25 @@ func (r *trialRunner) perform(ctx context.Context, h *history.Copy, a trial.Acti
 		result.Problem, err = r.clearUsers(ctx, h)
 	case trial.Judge:
 		result, err = r.judgeVersion(ctx, h, a.Settle)
+		r.renewJudge(h.Trial, result.Judgment.Verdict)
 	case trial.ReadLog:
 		result.Log = r.lastLog(ctx, a.Service)
 	case trial.PlanRevert:
 		result = r.planRevert(ctx, h)
-	case trial.RestartFailed:
-		err = r.restartFailed(ctx, h)
+	case trial.CheckOverlay:
+		result = resultOf(r.checkOverlay(ctx, h))
+	case trial.WatchOverlay:
+		result = r.watchOverlay(ctx)
+	case trial.FindBlocked:
+		result = r.findBlocked(ctx)
+	case trial.EndRehearsal:
+		result.Running, err = r.endRehearsal(ctx, h)
+	case trial.Revert:
+		result, err = r.revertRehearsal(ctx, h)
+	case trial.Reset:
+		result, err = r.resetRehearsal(ctx, h)
+	case trial.ResetFailed:
+		result.Running, err = r.resetJobs(ctx, h, release.Failed)
 	default:
 		err = fmt.Errorf("unknown task %q", a.Task)
 	}
@@ -130,18 +143,22 @@ func (r *trialRunner) withoutNeeded(pods []*cache.Pod, order plan.StopOrder) []*
 }
 
 func (r *trialRunner) clearUsers(ctx context.Context, h *history.Copy) (problem string, _ error) {
-	if reason := r.live.ForeignUser(h.Namespace, h.Trial.Claims); reason != "" {
+	if reason := r.live.ForeignUser(h.Namespace, h.Trial.AllClaims()); reason != "" {
 		return reason, nil
 	}
 	return "", r.writer.DeleteScheduledJobs(ctx, h, write.ClusterActor(trial.User))
 }
 
 // planRevert checks that the volumes can return. The failed version's writes are kept if there is room
-// for them. No client has seen them, so they may be discarded otherwise.
+// for them. No client has seen them, so they may be discarded otherwise, unless the version had its network.
 func (r *trialRunner) planRevert(ctx context.Context, h *history.Copy) trial.Result {
+	if len(trial.Data(h.History)) == 0 {
+		return trial.Result{}
+	}
+
 	request := storage.UndoRevertRequest{Namespace: h.Namespace, Claims: trial.Data(h.History), Preview: true}
 	_, err := r.cfg.Volumes.RevertForUndo(ctx, request)
-	if _, refused := errors.AsType[*store.Error](err); refused {
+	if _, refused := errors.AsType[*store.Error](err); refused && !h.Trial.Unisolated {
 		request.Discard = true
 		_, err = r.cfg.Volumes.RevertForUndo(ctx, request)
 	}
@@ -150,22 +167,4 @@ func (r *trialRunner) planRevert(ctx context.Context, h *history.Copy) trial.Res
 		return trial.Result{Problem: store.Cause(err)}
 	}
 	return trial.Result{Discard: request.Discard}
-}
-
-// restartFailed replaces the Pods of the services that are not up. They may be backing off, or may never
-// restart by themselves.
-func (r *trialRunner) restartFailed(ctx context.Context, h *history.Copy) error {
-	services, err := r.observer.TrialServices(h.History, h.Trial.Baseline.Ports)
-	if err != nil {
-		return err
-	}
-	failed := map[string]bool{}
-	for _, s := range services {
-		failed[s.Name] = !s.Up() || !slices.Contains(h.Trial.Up, s.Name)
-	}
-
-	_, err = r.writer.StopPods(ctx, "to start it again with outgoing traffic", func() []*cache.Pod {
-		return slices.DeleteFunc(r.projectPods(), func(pod *cache.Pod) bool { return !failed[pod.Labels[release.LabelService]] })
-	})
-	return err
 }

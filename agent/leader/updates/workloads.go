@@ -65,7 +65,7 @@ func (c *Controller) observeWorkloads(p *project, rows []*state.Row) error {
 			reference := podspec.FamiliarImage(written)
 			image := p.image(reference)
 			if image == nil {
-				if !strings.Contains(reference, "@") && !c.isPushed(row.Key.Namespace, reference, digest) {
+				if !strings.Contains(reference, "@") && !object.IsPushedImage(c.term.Store, row.Key.Namespace, reference, digest) {
 					p.Unfollowed = append(p.Unfollowed, reference)
 				}
 				continue
@@ -78,7 +78,7 @@ func (c *Controller) observeWorkloads(p *project, rows []*state.Row) error {
 				continue
 			}
 			image.Digests = append(image.Digests, digest)
-			image.Pushed = image.Pushed || c.isPushed(row.Key.Namespace, reference, digest)
+			image.Pushed = image.Pushed || object.IsPushedImage(c.term.Store, row.Key.Namespace, reference, digest)
 			active[reference] = active[reference] || runs
 			image.Stopped = !active[reference]
 		}
@@ -114,16 +114,6 @@ func (c *Controller) runningTemplate(workload object.Object) (template object.Po
 
 	template, _ = object.PodTemplateOf(workload)
 	return template, nil
-}
-
-// isPushed reports whether an image was uploaded to the cluster. A registry may have an unrelated image
-// with its name.
-func (c *Controller) isPushed(namespace, reference, digest string) bool {
-	name := object.ResolveImage(c.term.Store, namespace, reference, "")
-	return slices.ContainsFunc([]string{name, object.EarlierImage(name, digest)}, func(name string) bool {
-		image := object.ImageOf(c.term.Store, name)
-		return image != nil && !image.Spec.Registry
-	})
 }
 
 // pullKeys returns the credentials with which Pods pull their images. Like a node, it skips Secrets that

@@ -36,7 +36,7 @@ func TrialOf(store object.Getter, namespace string) *Operation {
 	}
 	op.Abortable = h.Trial.Undecided()
 	op.Stuck = h.Trial.IsStuck()
-	op.claims = h.Trial.Claims
+	op.claims = h.Trial.AllClaims()
 	if previous := h.Numbered(h.Trial.Previous); previous != nil {
 		op.data = previous.Data
 	}

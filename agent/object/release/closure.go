@@ -18,6 +18,9 @@ const (
 	StageHolding ClosureStage = "holding"
 	// StageClosed also blocks all other traffic into and out of the project.
 	StageClosed ClosureStage = "closed"
+	// StageOutgoing is like StageClosed, but allows the look-ups and connections that the project starts.
+	// It needs RehearsalFormat.
+	StageOutgoing ClosureStage = "outgoing"
 )
 
 // A Closure separates the project in its namespace from everything else during a Trial. Its name is
@@ -27,9 +30,12 @@ type Closure struct {
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 
 	Stage  ClosureStage `json:"stage"`
-	Claims []string     `json:"claims,omitempty"` // see Trial.Claims
+	Claims []string     `json:"claims,omitempty"` // see Trial.AllClaims
 	// Images lists the digests of both versions, which the nodes must not delete.
 	Images []string `json:"images,omitempty"`
+	// Overlay is set after all Pods of the earlier version have been deleted, and before the first one of
+	// the closed run is created. It is removed only after all of those have been deleted.
+	Overlay *Overlay `json:"overlay,omitempty"`
 
 	// Members lists the sorted addresses of the project's Pods. Package leader/closure maintains it.
 	Members []string `json:"members,omitempty"`

@@ -145,6 +145,10 @@ type Release struct {
 	Problem  *Problem  `json:"problem,omitempty"`
 	Verdict  Verdict   `json:"verdict,omitempty"` // of its trial, if it had one
 
+	// These fields need RehearsalFormat.
+	Remarks  []string  `json:"remarks,omitempty"`  // see Review
+	Symptoms []Symptom `json:"symptoms,omitempty"` // maintained only for the newest release
+
 	// These fields are set for a Deployment. At is when the revision was replaced.
 	Revision string `json:"revision,omitempty"` // name of the Revision
 	Next     int64  `json:"next,omitempty"`     // number of the revision that waits for Data

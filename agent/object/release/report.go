@@ -164,8 +164,14 @@ func (r *Run) Activity() string {
 	if names := serviceNames(r.In(StepPreparing, StepUpdating)); names != "" {
 		return "updating " + names
 	}
+	if r.Review.NeedsBaseline() {
+		return "examining the running version"
+	}
 	if names := serviceNames(r.In(StepPending)); names != "" {
 		return "waiting for the dependencies of " + names
+	}
+	if r.Review.Undecided() {
+		return "checking the new version"
 	}
 	return "deleting obsolete objects"
 }

@@ -29,6 +29,9 @@ type Run struct {
 	// Stopped is true if all services have been stopped. Each stays so until its step is written.
 	Stopped bool `json:"stopped,omitempty"`
 
+	// Review is set for an update without a trial. It needs RehearsalFormat.
+	Review *Review `json:"review,omitempty"`
+
 	// Steps has the shared objects first, and then each service after its dependencies.
 	Steps []Step `json:"steps"`
 	Files []File `json:"files,omitempty"`
@@ -186,6 +189,11 @@ const (
 	CauseDenied      Cause = "denied"
 	CauseInterrupted Cause = "interrupted"
 	CauseReplaced    Cause = "replaced"
+
+	// These causes end a trial without blaming its version; see Problem.Recurs.
+	CauseNoRoom   Cause = "no room"
+	CauseTooSlow  Cause = "too slow"
+	CauseIsolated Cause = "isolated" // it needs a server outside the project
 )
 
 // A Problem is the reason why a service or a release has not succeeded.
@@ -194,6 +202,11 @@ type Problem struct {
 	Service string `json:"service,omitempty"`
 	Message string `json:"message"`
 	Hint    string `json:"hint,omitempty"`
+}
+
+// Recurs reports whether another trial would pause the project only to end in the same way. p may be nil.
+func (p *Problem) Recurs() bool {
+	return p != nil && slices.Contains([]Cause{CauseNoRoom, CauseTooSlow, CauseIsolated}, p.Cause)
 }
 
 // A Submitter is the identity of the user who has requested a Run. It contains no credential.
@@ -273,6 +286,10 @@ func (r *Run) Clone() *Run {
 	out.Files = slices.Clone(r.Files)
 	out.Done = slices.Clone(r.Done)
 	out.Warnings = slices.Clone(r.Warnings)
+	if r.Review != nil {
+		review := *r.Review
+		out.Review = &review
+	}
 	return &out
 }
 

@@ -13,6 +13,10 @@ const IndexTrial = "trial"
 // KillFormat is the stored format from which all nodes report the containers that they kill.
 const KillFormat = 16
 
+// RehearsalFormat is the stored format from which all nodes support overlays, StageOutgoing and second
+// runs, and report the activity and the pages of a project.
+const RehearsalFormat = 16
+
 // Defaults of a Trial.
 const (
 	DefaultSettle   = 15 * time.Second
@@ -22,8 +26,8 @@ const (
 // A TrialPhase is the stage of a Trial.
 type TrialPhase string
 
-// The phases of a Trial, in their order. One that passes ends after TrialStarting, and one that is
-// aborted before TrialStarting skips TrialUndoing.
+// The phases of a Trial, in their order. One that passes ends after TrialStarting, or after
+// TrialRepeating if that run was a rehearsal. One that is aborted before TrialStarting skips TrialUndoing.
 const (
 	TrialPreparing  TrialPhase = "preparing"  // the project still serves, and the nodes pull the images
 	TrialHolding    TrialPhase = "holding"    // new requests wait, and running ones finish
@@ -31,6 +35,8 @@ const (
 	TrialClosing    TrialPhase = "closing"    // the nodes confirm the closure
 	TrialSaving     TrialPhase = "saving"     // the snapshot is taken
 	TrialStarting   TrialPhase = "starting"   // the new version starts and is judged
+	TrialResetting  TrialPhase = "resetting"  // the writes of the rehearsal are discarded
+	TrialRepeating  TrialPhase = "repeating"  // the new version starts again, and can no longer be undone
 	TrialUndoing    TrialPhase = "undoing"    // the data and the objects return
 	TrialRecovering TrialPhase = "recovering" // the earlier version starts and is judged
 )
@@ -43,7 +49,8 @@ const (
 	VerdictPassed  Verdict = "passed"
 	VerdictFailed  Verdict = "failed"
 	VerdictAborted Verdict = "aborted"
-	// VerdictInconclusive means that the earlier version fails too while the project is closed.
+	// VerdictInconclusive means that the project does not work while it is closed, or that the earlier
+	// version fails too.
 	VerdictInconclusive Verdict = "inconclusive"
 )
 
@@ -59,7 +66,17 @@ type Trial struct {
 	Unattended bool          `json:"unattended,omitempty"` // it is an automatic update
 	Settle     time.Duration `json:"settle"`
 	Deadline   time.Duration `json:"deadline"`         // for the start of a version
-	Claims     []string      `json:"claims,omitempty"` // with the data that must be able to return
+	Claims     []string      `json:"claims,omitempty"` // that return to their snapshots
+
+	// Rehearses is true if the cluster had RehearsalFormat at the request. The other fields in this group
+	// need that.
+	Rehearses  bool      `json:"rehearses,omitempty"`
+	Overlay    *Overlay  `json:"overlay,omitempty"`
+	Unisolated bool      `json:"unisolated,omitempty"` // the new version runs once, with outgoing traffic
+	Check      PageCheck `json:"check,omitzero"`
+	Exposed    []string  `json:"exposed,omitempty"`   // each as SERVICE:PORT
+	Broken     bool      `json:"broken,omitempty"`    // an update has left the earlier version failing
+	OnlyPulls  bool      `json:"onlyPulls,omitempty"` // the release changes nothing but pulled images
 
 	// Generation is how often the cluster had been recovered from an older Raft log.
 	Generation uint64 `json:"generation,omitempty"`
@@ -79,20 +96,24 @@ type Trial struct {
 
 	// Up lists the services that have passed their checks in this phase, so that their dependents start.
 	Up []string `json:"up,omitempty"`
-	// Retried is true once the earlier version has failed, and starts again with outgoing traffic.
-	Retried bool `json:"retried,omitempty"`
+	// Overlaid is true while the Closure has the Overlay.
+	Overlaid bool `json:"overlaid,omitempty"`
+	// Blocked lists some of the servers that the closed run could not reach.
+	Blocked []string `json:"blocked,omitempty"`
+	// Resumed is how often the second run has begun again after the failure of a node or a leader.
+	Resumed  int  `json:"resumed,omitempty"`
+	Resuming bool `json:"resuming,omitempty"` // its Run waits until the interrupted Jobs have been reset
 
 	// Verdict is final only once the trial has ended.
 	Verdict Verdict  `json:"verdict,omitempty"`
 	Problem *Problem `json:"problem,omitempty"` // the failed check, or the reason for the abort
 	Log     []string `json:"log,omitempty"`     // the last lines of the service that has failed
-	// CrashedAfter is how long that service ran before it exited, if it did.
-	CrashedAfter time.Duration `json:"crashedAfter,omitempty"`
-	Undone       bool          `json:"undone,omitempty"` // code and data have returned
-	// Stuck is why they cannot return. The project then stays closed until they can, or until a user
-	// applies or undoes a release.
+	Undone  bool     `json:"undone,omitempty"`  // code and data have returned
+	// Stuck is why they cannot return, or why the second run fails. The project then stays closed until
+	// that changes, or until a user applies or undoes a release.
 	Stuck    string   `json:"stuck,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
+	Remarks  []string `json:"remarks,omitempty"` // about a version that has passed, such as what was not checked
 
 	Since  time.Time `json:"since"`
 	Paused time.Time `json:"paused,omitzero"` // when requests began to wait
@@ -105,8 +126,22 @@ func (t *Trial) Active() bool { return t != nil && t.Ended.IsZero() }
 // In reports whether the trial is active and in one of the phases. t may be nil.
 func (t *Trial) In(phases ...TrialPhase) bool { return t.Active() && slices.Contains(phases, t.Phase) }
 
-// Undecided reports whether the trial may still pass. t may be nil.
-func (t *Trial) Undecided() bool { return t.Active() && t.Verdict == "" }
+// Undecided reports whether the trial may still pass, and may still be aborted. t may be nil.
+func (t *Trial) Undecided() bool { return t.Active() && t.Verdict == "" && !t.Repeated() }
+
+// Repeated reports whether the trial has reached its second run, the point of no return. t may be nil.
+func (t *Trial) Repeated() bool { return t != nil && t.Phase == TrialRepeating }
+
+// RunsVersion reports whether the trial is in a phase in which services run. t may be nil.
+func (t *Trial) RunsVersion() bool { return t.In(TrialStarting, TrialRepeating, TrialRecovering) }
+
+// AllClaims returns the claims that have a snapshot or an overlay.
+func (t *Trial) AllClaims() []string {
+	if t.Overlay == nil {
+		return t.Claims
+	}
+	return slices.Concat(t.Claims, t.Overlay.Claims)
+}
 
 // IsStuck reports whether the project is closed and needs a user's help. t may be nil.
 func (t *Trial) IsStuck() bool { return t.Active() && t.Stuck != "" }
@@ -116,8 +151,12 @@ func (t *Trial) Stage() ClosureStage {
 	switch {
 	case !t.Active(), t.In(TrialPreparing):
 		return ""
-	case t.In(TrialHolding, TrialStopping), t.In(TrialRecovering) && !t.Undone, t.Retried:
+	case t.In(TrialRecovering) && t.Undone && t.Rehearses:
+		return StageOutgoing
+	case t.In(TrialHolding, TrialStopping, TrialRecovering):
 		return StageHolding
+	case t.Unisolated, t.In(TrialRepeating):
+		return StageOutgoing
 	}
 	return StageClosed
 }
@@ -129,6 +168,8 @@ var trialActivities = map[TrialPhase]string{
 	TrialClosing:    "closing the project",
 	TrialSaving:     "taking a snapshot of the volumes",
 	TrialStarting:   "starting the new version",
+	TrialResetting:  "the rehearsal has passed; discarding its writes",
+	TrialRepeating:  "starting the new version again, on the real data and with outgoing traffic",
 	TrialUndoing:    "returning to the earlier code and data",
 	TrialRecovering: "starting the earlier version",
 }
@@ -136,6 +177,8 @@ var trialActivities = map[TrialPhase]string{
 // Activity describes what an active trial is doing.
 func (t *Trial) Activity() string {
 	switch {
+	case t.Stuck != "" && t.Repeated():
+		return "the project stays closed, because its second run fails: " + t.Stuck
 	case t.Stuck != "":
 		return "the project stays closed, because it cannot return to the earlier data: " + t.Stuck
 	case t.Waiting != "":
@@ -166,6 +209,10 @@ func (t *Trial) Summary() string {
 	switch {
 	case t.Verdict == "", t.Verdict == VerdictPassed:
 		return ""
+	case t.Repeated():
+		return "the rehearsal passed, but the second run did not; it has used the real data, and was not undone"
+	case t.Undone && t.Unisolated:
+		return "returned to " + previous + " with its volumes" + t.describeLoss() + "; changes outside the project were not undone"
 	case t.Number == 0 && len(t.Killed) > 0:
 		return previous + " stays in place" + t.describeLoss()
 	case t.Number == 0:
@@ -183,22 +230,12 @@ func (t *Trial) describeLoss() string {
 	switch {
 	case len(t.Killed) > 0:
 		return "; unsaved data may be missing, because the trial had to kill " + strings.Join(t.Killed, ", ")
+	case t.Unisolated: // it may have fetched and acknowledged work
+		return ""
+	case t.StopsChecked && t.Overlay != nil:
+		return "; no acknowledged write was lost from its volumes and directories"
 	case t.StopsChecked:
 		return "; no acknowledged write was lost from its volumes"
 	}
 	return ""
-}
-
-// An Inspection is what the Pods of a project offer to their clients at one moment.
-type Inspection struct {
-	// Ports has the sorted TCP ports on which all running Pods of a service listen, by service.
-	Ports map[string][]int32 `json:"ports,omitempty"`
-	Pages []Page             `json:"pages,omitempty"`
-}
-
-// A Page is the response to a request for the front page of a site.
-type Page struct {
-	Address string `json:"address"` // host and path
-	Service string `json:"service"`
-	Status  int    `json:"status,omitempty"` // 0 if there was no response
 }

@@ -31,6 +31,8 @@ type Undo struct {
 	Revision string `json:"revision,omitempty"`
 	// Claims return to their snapshots. If there are any, the undo keeps the Pods stopped.
 	Claims []storage.ReleaseClaim `json:"claims,omitempty"`
+	// Overlaid is true if a trial has discarded an Overlay. That counts as data that returns.
+	Overlaid bool `json:"overlaid,omitempty"`
 	// Kept lists the other writable claims. They keep their data.
 	Kept []string `json:"kept,omitempty"`
 	// Discard is true if the newer data of Claims is not kept.
@@ -55,8 +57,8 @@ type Undo struct {
 	SetAsideUntil time.Time `json:"setAsideUntil,omitzero"`
 }
 
-// WithData reports whether the undo reverts volumes.
-func (u *Undo) WithData() bool { return len(u.Claims) > 0 }
+// WithData reports whether the undo returns to earlier data.
+func (u *Undo) WithData() bool { return len(u.Claims) > 0 || u.Overlaid }
 
 // Reverts reports whether the undo reverts a claim.
 func (u *Undo) Reverts(claim string) bool {
@@ -132,7 +134,7 @@ func (h *History) trialKeepsStopped(labels map[string]string) bool {
 		return false
 	case labels[LabelComponent] == ComponentScheduled:
 		return true
-	case h.Trial.In(TrialStarting, TrialRecovering):
+	case h.Trial.RunsVersion():
 		return h.Run.awaits(labels[LabelService]) // also if the run has been halted
 	}
 	return !h.Trial.In(TrialHolding)

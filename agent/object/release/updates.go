@@ -28,9 +28,11 @@ type Updates struct {
 	Current *Update `json:"current,omitempty"` // stored before it is submitted
 	Last    *Update `json:"last,omitempty"`    // the most recent one that has ended
 
+	Coverage *Coverage `json:"coverage,omitempty"` // needs RehearsalFormat
+
 	// Refusal is why the cluster would not accept the next update.
 	Refusal *Problem `json:"refusal,omitempty"`
-	// Untriable is true from an inconclusive trial until a user changes the project.
+	// Untriable is true from a trial that is inconclusive, or whose problem recurs, until the next apply.
 	Untriable bool `json:"untriable,omitempty"`
 	// Reviewed is the number of the newest release that Untriable and Tag.Rejected reflect.
 	Reviewed int64 `json:"reviewed,omitempty"`

@@ -32,11 +32,9 @@ func pauseLimit(t *release.Trial) time.Duration {
 		return stepAllowance
 	case t.In(release.TrialStarting):
 		return closed + start
-	case t.In(release.TrialUndoing):
+	case t.In(release.TrialUndoing, release.TrialResetting):
 		return closed + start + stepAllowance
-	case t.In(release.TrialRecovering) && t.Retried:
-		return closed + 3*start + stepAllowance
-	case t.In(release.TrialRecovering):
+	case t.In(release.TrialRecovering, release.TrialRepeating):
 		return closed + 2*start + stepAllowance
 	}
 	return closed
@@ -72,6 +70,9 @@ func Running(h *release.History, now time.Time) string {
 
 	paused := now.Sub(t.Paused).Round(time.Second)
 	switch {
+	case t.IsStuck() && t.Repeated():
+		return fmt.Sprintf("%s stays closed after the trial of %s; the rehearsal passed, but the second run fails on the real data: %s",
+			h.Subject(), subject, Printable(t.Stuck))
 	case t.IsStuck():
 		return fmt.Sprintf("%s stays closed after the trial of %s; it cannot return to the earlier data: %s", h.Subject(), subject, Printable(t.Stuck))
 	case Overdue(t, now):

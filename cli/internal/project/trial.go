@@ -68,7 +68,7 @@ func trialOptions(opt *options.Options, project *compose.Manifest) *skeinv1.Tria
 	if !opt.Trial {
 		return nil
 	}
-	return &skeinv1.TrialOptions{SettleMs: project.Trial.Settle.Milliseconds(), DeadlineMs: project.Trial.Deadline.Milliseconds()}
+	return project.Trial.Options()
 }
 
 // noteNoTrial explains a plan, which may be nil, that lacks the requested trial.

@@ -62,6 +62,9 @@ func (w *watcher) trialVerdict() error {
 		message := "stopped waiting; the trial continues in the cluster (" + w.last.GetActivity() + ")"
 		return &clierr.Failure{Message: message, Hint: w.statusHint(), Code: clierr.ExitNotConverged}
 	case failure == nil:
+		for _, remark := range w.last.GetTrial().GetRemarks() {
+			w.Waiter.Progress.Done(subject, textutil.Sanitize(remark))
+		}
 		w.Waiter.Progress.Done(subject, "the trial passed"+w.describePause())
 		return nil
 	}

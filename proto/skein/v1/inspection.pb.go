@@ -327,6 +327,8 @@ type RequestPageRequest struct {
 	Uri           string                 `protobuf:"bytes,6,opt,name=uri,proto3" json:"uri,omitempty"` // path and query
 	Headers       map[string]string      `protobuf:"bytes,7,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	TimeoutMs     int64                  `protobuf:"varint,8,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	Summarize     bool                   `protobuf:"varint,9,opt,name=summarize,proto3" json:"summarize,omitempty"` // return the content; older nodes ignore it
+	Text          string                 `protobuf:"bytes,10,opt,name=text,proto3" json:"text,omitempty"`           // to search for in the body
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -417,11 +419,26 @@ func (x *RequestPageRequest) GetTimeoutMs() int64 {
 	return 0
 }
 
+func (x *RequestPageRequest) GetSummarize() bool {
+	if x != nil {
+		return x.Summarize
+	}
+	return false
+}
+
+func (x *RequestPageRequest) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
 type RequestPageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Status        int32                  `protobuf:"varint,1,opt,name=status,proto3" json:"status,omitempty"` // 0 if there was no response
 	Location      string                 `protobuf:"bytes,2,opt,name=location,proto3" json:"location,omitempty"`
 	Cookies       []string               `protobuf:"bytes,3,rep,name=cookies,proto3" json:"cookies,omitempty"` // the Set-Cookie headers
+	Content       *PageSummary           `protobuf:"bytes,4,opt,name=content,proto3" json:"content,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -477,6 +494,89 @@ func (x *RequestPageResponse) GetCookies() []string {
 	return nil
 }
 
+func (x *RequestPageResponse) GetContent() *PageSummary {
+	if x != nil {
+		return x.Content
+	}
+	return nil
+}
+
+type PageSummary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MediaType     string                 `protobuf:"bytes,1,opt,name=media_type,json=mediaType,proto3" json:"media_type,omitempty"`
+	Title         string                 `protobuf:"bytes,2,opt,name=title,proto3" json:"title,omitempty"`      // printable and shortened
+	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`       // of the uncompressed body
+	Partial       bool                   `protobuf:"varint,4,opt,name=partial,proto3" json:"partial,omitempty"` // the body has not ended within the limits
+	HasText       bool                   `protobuf:"varint,5,opt,name=has_text,json=hasText,proto3" json:"has_text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PageSummary) Reset() {
+	*x = PageSummary{}
+	mi := &file_skein_v1_inspection_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PageSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PageSummary) ProtoMessage() {}
+
+func (x *PageSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_inspection_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PageSummary.ProtoReflect.Descriptor instead.
+func (*PageSummary) Descriptor() ([]byte, []int) {
+	return file_skein_v1_inspection_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *PageSummary) GetMediaType() string {
+	if x != nil {
+		return x.MediaType
+	}
+	return ""
+}
+
+func (x *PageSummary) GetTitle() string {
+	if x != nil {
+		return x.Title
+	}
+	return ""
+}
+
+func (x *PageSummary) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *PageSummary) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
+func (x *PageSummary) GetHasText() bool {
+	if x != nil {
+		return x.HasText
+	}
+	return false
+}
+
 var File_skein_v1_inspection_proto protoreflect.FileDescriptor
 
 const file_skein_v1_inspection_proto_rawDesc = "" +
@@ -501,7 +601,7 @@ const file_skein_v1_inspection_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12(\n" +
 	"\x05value\x18\x02 \x01(\v2\x12.skein.v1.PortListR\x05value:\x028\x01\" \n" +
 	"\bPortList\x12\x14\n" +
-	"\x05ports\x18\x01 \x03(\x05R\x05ports\"\xaf\x02\n" +
+	"\x05ports\x18\x01 \x03(\x05R\x05ports\"\xe1\x02\n" +
 	"\x12RequestPageRequest\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\x05R\x04port\x12\x10\n" +
@@ -511,14 +611,25 @@ const file_skein_v1_inspection_proto_rawDesc = "" +
 	"\x03uri\x18\x06 \x01(\tR\x03uri\x12C\n" +
 	"\aheaders\x18\a \x03(\v2).skein.v1.RequestPageRequest.HeadersEntryR\aheaders\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\b \x01(\x03R\ttimeoutMs\x1a:\n" +
+	"timeout_ms\x18\b \x01(\x03R\ttimeoutMs\x12\x1c\n" +
+	"\tsummarize\x18\t \x01(\bR\tsummarize\x12\x12\n" +
+	"\x04text\x18\n" +
+	" \x01(\tR\x04text\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"c\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x01\n" +
 	"\x13RequestPageResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\x05R\x06status\x12\x1a\n" +
 	"\blocation\x18\x02 \x01(\tR\blocation\x12\x18\n" +
-	"\acookies\x18\x03 \x03(\tR\acookies2\xfb\x01\n" +
+	"\acookies\x18\x03 \x03(\tR\acookies\x12/\n" +
+	"\acontent\x18\x04 \x01(\v2\x15.skein.v1.PageSummaryR\acontent\"\x8b\x01\n" +
+	"\vPageSummary\x12\x1d\n" +
+	"\n" +
+	"media_type\x18\x01 \x01(\tR\tmediaType\x12\x14\n" +
+	"\x05title\x18\x02 \x01(\tR\x05title\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x18\n" +
+	"\apartial\x18\x04 \x01(\bR\apartial\x12\x19\n" +
+	"\bhas_text\x18\x05 \x01(\bR\ahasText2\xfb\x01\n" +
 	"\x15InspectionPeerService\x12P\n" +
 	"\rPrepareImages\x12\x1e.skein.v1.PrepareImagesRequest\x1a\x1f.skein.v1.PrepareImagesResponse\x12D\n" +
 	"\tOpenPorts\x12\x1a.skein.v1.OpenPortsRequest\x1a\x1b.skein.v1.OpenPortsResponse\x12J\n" +
@@ -537,7 +648,7 @@ func file_skein_v1_inspection_proto_rawDescGZIP() []byte {
 	return file_skein_v1_inspection_proto_rawDescData
 }
 
-var file_skein_v1_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_skein_v1_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_skein_v1_inspection_proto_goTypes = []any{
 	(*PrepareImagesRequest)(nil),  // 0: skein.v1.PrepareImagesRequest
 	(*NeededImage)(nil),           // 1: skein.v1.NeededImage
@@ -547,25 +658,27 @@ var file_skein_v1_inspection_proto_goTypes = []any{
 	(*PortList)(nil),              // 5: skein.v1.PortList
 	(*RequestPageRequest)(nil),    // 6: skein.v1.RequestPageRequest
 	(*RequestPageResponse)(nil),   // 7: skein.v1.RequestPageResponse
-	nil,                           // 8: skein.v1.OpenPortsResponse.PodsEntry
-	nil,                           // 9: skein.v1.RequestPageRequest.HeadersEntry
+	(*PageSummary)(nil),           // 8: skein.v1.PageSummary
+	nil,                           // 9: skein.v1.OpenPortsResponse.PodsEntry
+	nil,                           // 10: skein.v1.RequestPageRequest.HeadersEntry
 }
 var file_skein_v1_inspection_proto_depIdxs = []int32{
-	1, // 0: skein.v1.PrepareImagesRequest.images:type_name -> skein.v1.NeededImage
-	8, // 1: skein.v1.OpenPortsResponse.pods:type_name -> skein.v1.OpenPortsResponse.PodsEntry
-	9, // 2: skein.v1.RequestPageRequest.headers:type_name -> skein.v1.RequestPageRequest.HeadersEntry
-	5, // 3: skein.v1.OpenPortsResponse.PodsEntry.value:type_name -> skein.v1.PortList
-	0, // 4: skein.v1.InspectionPeerService.PrepareImages:input_type -> skein.v1.PrepareImagesRequest
-	3, // 5: skein.v1.InspectionPeerService.OpenPorts:input_type -> skein.v1.OpenPortsRequest
-	6, // 6: skein.v1.InspectionPeerService.RequestPage:input_type -> skein.v1.RequestPageRequest
-	2, // 7: skein.v1.InspectionPeerService.PrepareImages:output_type -> skein.v1.PrepareImagesResponse
-	4, // 8: skein.v1.InspectionPeerService.OpenPorts:output_type -> skein.v1.OpenPortsResponse
-	7, // 9: skein.v1.InspectionPeerService.RequestPage:output_type -> skein.v1.RequestPageResponse
-	7, // [7:10] is the sub-list for method output_type
-	4, // [4:7] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	1,  // 0: skein.v1.PrepareImagesRequest.images:type_name -> skein.v1.NeededImage
+	9,  // 1: skein.v1.OpenPortsResponse.pods:type_name -> skein.v1.OpenPortsResponse.PodsEntry
+	10, // 2: skein.v1.RequestPageRequest.headers:type_name -> skein.v1.RequestPageRequest.HeadersEntry
+	8,  // 3: skein.v1.RequestPageResponse.content:type_name -> skein.v1.PageSummary
+	5,  // 4: skein.v1.OpenPortsResponse.PodsEntry.value:type_name -> skein.v1.PortList
+	0,  // 5: skein.v1.InspectionPeerService.PrepareImages:input_type -> skein.v1.PrepareImagesRequest
+	3,  // 6: skein.v1.InspectionPeerService.OpenPorts:input_type -> skein.v1.OpenPortsRequest
+	6,  // 7: skein.v1.InspectionPeerService.RequestPage:input_type -> skein.v1.RequestPageRequest
+	2,  // 8: skein.v1.InspectionPeerService.PrepareImages:output_type -> skein.v1.PrepareImagesResponse
+	4,  // 9: skein.v1.InspectionPeerService.OpenPorts:output_type -> skein.v1.OpenPortsResponse
+	7,  // 10: skein.v1.InspectionPeerService.RequestPage:output_type -> skein.v1.RequestPageResponse
+	8,  // [8:11] is the sub-list for method output_type
+	5,  // [5:8] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_inspection_proto_init() }
@@ -579,7 +692,7 @@ func file_skein_v1_inspection_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_inspection_proto_rawDesc), len(file_skein_v1_inspection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1619,7 +1619,8 @@ type SubmitReleaseRequest struct {
 	Trial        *TrialOptions        `protobuf:"bytes,10,opt,name=trial,proto3" json:"trial,omitempty"` // if set, the release runs as a trial, provided that the project has data
 	// Identifies the accepted project from which the objects were derived. The value is opaque, and
 	// comes from InspectImage. Older clients send none.
-	Base          string `protobuf:"bytes,11,opt,name=base,proto3" json:"base,omitempty"`
+	Base          string        `protobuf:"bytes,11,opt,name=base,proto3" json:"base,omitempty"`
+	Coverage      *TrialOptions `protobuf:"bytes,12,opt,name=coverage,proto3" json:"coverage,omitempty"` // if set, the response describes an update with these options
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1731,18 +1732,165 @@ func (x *SubmitReleaseRequest) GetBase() string {
 	return ""
 }
 
+func (x *SubmitReleaseRequest) GetCoverage() *TrialOptions {
+	if x != nil {
+		return x.Coverage
+	}
+	return nil
+}
+
+// UpdateCoverage describes what an automatic update or a trial of a project would protect and check.
+type UpdateCoverage struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Refusal         string                 `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`                                        // why there can be neither
+	Trial           bool                   `protobuf:"varint,2,opt,name=trial,proto3" json:"trial,omitempty"`                                           // otherwise it is an ordinary release, which reverts no data
+	Unisolated      bool                   `protobuf:"varint,3,opt,name=unisolated,proto3" json:"unisolated,omitempty"`                                 // as in TrialOptions
+	SavedClaims     []string               `protobuf:"bytes,4,rep,name=saved_claims,json=savedClaims,proto3" json:"saved_claims,omitempty"`             // return to their snapshots
+	DirectoryClaims []string               `protobuf:"bytes,5,rep,name=directory_claims,json=directoryClaims,proto3" json:"directory_claims,omitempty"` // have no snapshots
+	HostPaths       []string               `protobuf:"bytes,6,rep,name=host_paths,json=hostPaths,proto3" json:"host_paths,omitempty"`                   // that are writable
+	NewClaims       []string               `protobuf:"bytes,7,rep,name=new_claims,json=newClaims,proto3" json:"new_claims,omitempty"`                   // have no volume yet, so their kind is unknown
+	Sites           []string               `protobuf:"bytes,8,rep,name=sites,proto3" json:"sites,omitempty"`                                            // whose pages are requested
+	CheckPath       string                 `protobuf:"bytes,9,opt,name=check_path,json=checkPath,proto3" json:"check_path,omitempty"`                   // as in TrialOptions
+	HealthChecks    []string               `protobuf:"bytes,10,rep,name=health_checks,json=healthChecks,proto3" json:"health_checks,omitempty"`         // the services that have one
+	Scheduled       []string               `protobuf:"bytes,11,rep,name=scheduled,proto3" json:"scheduled,omitempty"`                                   // tasks, which are not checked
+	Neighbors       []string               `protobuf:"bytes,12,rep,name=neighbors,proto3" json:"neighbors,omitempty"`                                   // servers in other projects to which it has had connections
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *UpdateCoverage) Reset() {
+	*x = UpdateCoverage{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateCoverage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateCoverage) ProtoMessage() {}
+
+func (x *UpdateCoverage) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateCoverage.ProtoReflect.Descriptor instead.
+func (*UpdateCoverage) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *UpdateCoverage) GetRefusal() string {
+	if x != nil {
+		return x.Refusal
+	}
+	return ""
+}
+
+func (x *UpdateCoverage) GetTrial() bool {
+	if x != nil {
+		return x.Trial
+	}
+	return false
+}
+
+func (x *UpdateCoverage) GetUnisolated() bool {
+	if x != nil {
+		return x.Unisolated
+	}
+	return false
+}
+
+func (x *UpdateCoverage) GetSavedClaims() []string {
+	if x != nil {
+		return x.SavedClaims
+	}
+	return nil
+}
+
+func (x *UpdateCoverage) GetDirectoryClaims() []string {
+	if x != nil {
+		return x.DirectoryClaims
+	}
+	return nil
+}
+
+func (x *UpdateCoverage) GetHostPaths() []string {
+	if x != nil {
+		return x.HostPaths
+	}
+	return nil
+}
+
+func (x *UpdateCoverage) GetNewClaims() []string {
+	if x != nil {
+		return x.NewClaims
+	}
+	return nil
+}
+
+func (x *UpdateCoverage) GetSites() []string {
+	if x != nil {
+		return x.Sites
+	}
+	return nil
+}
+
+func (x *UpdateCoverage) GetCheckPath() string {
+	if x != nil {
+		return x.CheckPath
+	}
+	return ""
+}
+
+func (x *UpdateCoverage) GetHealthChecks() []string {
+	if x != nil {
+		return x.HealthChecks
+	}
+	return nil
+}
+
+func (x *UpdateCoverage) GetScheduled() []string {
+	if x != nil {
+		return x.Scheduled
+	}
+	return nil
+}
+
+func (x *UpdateCoverage) GetNeighbors() []string {
+	if x != nil {
+		return x.Neighbors
+	}
+	return nil
+}
+
 // TrialOptions configures a trial. Zero selects the default.
 type TrialOptions struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	SettleMs      int64                  `protobuf:"varint,1,opt,name=settle_ms,json=settleMs,proto3" json:"settle_ms,omitempty"`       // for how long the new version must pass all checks
-	DeadlineMs    int64                  `protobuf:"varint,2,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"` // by when it must begin to pass them
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	SettleMs   int64                  `protobuf:"varint,1,opt,name=settle_ms,json=settleMs,proto3" json:"settle_ms,omitempty"`       // for how long the new version must pass all checks
+	DeadlineMs int64                  `protobuf:"varint,2,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"` // by when it must begin to pass them
+	// The user has been informed that storage without snapshots has no way back after a rehearsal. Older
+	// clients do not set it, and such storage then prevents the trial.
+	AllowOverlays bool     `protobuf:"varint,3,opt,name=allow_overlays,json=allowOverlays,proto3" json:"allow_overlays,omitempty"`
+	Unisolated    bool     `protobuf:"varint,4,opt,name=unisolated,proto3" json:"unisolated,omitempty"` // the new version runs once, with outgoing traffic
+	CheckPath     string   `protobuf:"bytes,5,opt,name=check_path,json=checkPath,proto3" json:"check_path,omitempty"`
+	CheckText     string   `protobuf:"bytes,6,opt,name=check_text,json=checkText,proto3" json:"check_text,omitempty"` // that the page at check_path must contain
+	Exposed       []string `protobuf:"bytes,7,rep,name=exposed,proto3" json:"exposed,omitempty"`                      // the ports in "expose", each as SERVICE:PORT
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TrialOptions) Reset() {
 	*x = TrialOptions{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[19]
+	mi := &file_skein_v1_rollout_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1754,7 +1902,7 @@ func (x *TrialOptions) String() string {
 func (*TrialOptions) ProtoMessage() {}
 
 func (x *TrialOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[19]
+	mi := &file_skein_v1_rollout_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1767,7 +1915,7 @@ func (x *TrialOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialOptions.ProtoReflect.Descriptor instead.
 func (*TrialOptions) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TrialOptions) GetSettleMs() int64 {
@@ -1784,23 +1932,59 @@ func (x *TrialOptions) GetDeadlineMs() int64 {
 	return 0
 }
 
+func (x *TrialOptions) GetAllowOverlays() bool {
+	if x != nil {
+		return x.AllowOverlays
+	}
+	return false
+}
+
+func (x *TrialOptions) GetUnisolated() bool {
+	if x != nil {
+		return x.Unisolated
+	}
+	return false
+}
+
+func (x *TrialOptions) GetCheckPath() string {
+	if x != nil {
+		return x.CheckPath
+	}
+	return ""
+}
+
+func (x *TrialOptions) GetCheckText() string {
+	if x != nil {
+		return x.CheckText
+	}
+	return ""
+}
+
+func (x *TrialOptions) GetExposed() []string {
+	if x != nil {
+		return x.Exposed
+	}
+	return nil
+}
+
 // TrialProgress is the state of a trial.
 type TrialProgress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Phase         string                 `protobuf:"bytes,1,opt,name=phase,proto3" json:"phase,omitempty"`
 	Verdict       string                 `protobuf:"bytes,2,opt,name=verdict,proto3" json:"verdict,omitempty"`                    // passed, failed, aborted or inconclusive; empty while it is open
 	Undone        bool                   `protobuf:"varint,3,opt,name=undone,proto3" json:"undone,omitempty"`                     // code and data have returned to the previous release
-	Stuck         bool                   `protobuf:"varint,4,opt,name=stuck,proto3" json:"stuck,omitempty"`                       // they cannot, and the project stays closed
+	Stuck         bool                   `protobuf:"varint,4,opt,name=stuck,proto3" json:"stuck,omitempty"`                       // they cannot, or the second run fails, and the project stays closed
 	Previous      int64                  `protobuf:"varint,5,opt,name=previous,proto3" json:"previous,omitempty"`                 // number of that release
 	PausedMs      int64                  `protobuf:"varint,6,opt,name=paused_ms,json=pausedMs,proto3" json:"paused_ms,omitempty"` // for how long requests had to wait; set at the end
 	Log           []string               `protobuf:"bytes,7,rep,name=log,proto3" json:"log,omitempty"`                            // the last lines of the service that has failed
+	Remarks       []string               `protobuf:"bytes,8,rep,name=remarks,proto3" json:"remarks,omitempty"`                    // about a version that has passed, such as what was not checked
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TrialProgress) Reset() {
 	*x = TrialProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[20]
+	mi := &file_skein_v1_rollout_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1812,7 +1996,7 @@ func (x *TrialProgress) String() string {
 func (*TrialProgress) ProtoMessage() {}
 
 func (x *TrialProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[20]
+	mi := &file_skein_v1_rollout_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1825,7 +2009,7 @@ func (x *TrialProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialProgress.ProtoReflect.Descriptor instead.
 func (*TrialProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TrialProgress) GetPhase() string {
@@ -1877,6 +2061,13 @@ func (x *TrialProgress) GetLog() []string {
 	return nil
 }
 
+func (x *TrialProgress) GetRemarks() []string {
+	if x != nil {
+		return x.Remarks
+	}
+	return nil
+}
+
 // A ServiceDependency is an entry of depends_on. Services are named by their app label.
 type ServiceDependency struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1893,7 +2084,7 @@ type ServiceDependency struct {
 
 func (x *ServiceDependency) Reset() {
 	*x = ServiceDependency{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[21]
+	mi := &file_skein_v1_rollout_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1905,7 +2096,7 @@ func (x *ServiceDependency) String() string {
 func (*ServiceDependency) ProtoMessage() {}
 
 func (x *ServiceDependency) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[21]
+	mi := &file_skein_v1_rollout_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1918,7 +2109,7 @@ func (x *ServiceDependency) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceDependency.ProtoReflect.Descriptor instead.
 func (*ServiceDependency) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ServiceDependency) GetService() string {
@@ -1984,14 +2175,15 @@ type SubmitReleaseResponse struct {
 	// The accepted project is no longer the request's base, so nothing was stored.
 	BaseMoved bool `protobuf:"varint,7,opt,name=base_moved,json=baseMoved,proto3" json:"base_moved,omitempty"`
 	// In a dry run during a trial or an automatic update: the request has changes of its own.
-	OwnChanges    bool `protobuf:"varint,8,opt,name=own_changes,json=ownChanges,proto3" json:"own_changes,omitempty"`
+	OwnChanges    bool            `protobuf:"varint,8,opt,name=own_changes,json=ownChanges,proto3" json:"own_changes,omitempty"`
+	Coverage      *UpdateCoverage `protobuf:"bytes,9,opt,name=coverage,proto3" json:"coverage,omitempty"` // if requested, and if all nodes support rehearsals
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SubmitReleaseResponse) Reset() {
 	*x = SubmitReleaseResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[22]
+	mi := &file_skein_v1_rollout_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2003,7 +2195,7 @@ func (x *SubmitReleaseResponse) String() string {
 func (*SubmitReleaseResponse) ProtoMessage() {}
 
 func (x *SubmitReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[22]
+	mi := &file_skein_v1_rollout_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2016,7 +2208,7 @@ func (x *SubmitReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitReleaseResponse.ProtoReflect.Descriptor instead.
 func (*SubmitReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SubmitReleaseResponse) GetHeldBy() string {
@@ -2075,6 +2267,13 @@ func (x *SubmitReleaseResponse) GetOwnChanges() bool {
 	return false
 }
 
+func (x *SubmitReleaseResponse) GetCoverage() *UpdateCoverage {
+	if x != nil {
+		return x.Coverage
+	}
+	return nil
+}
+
 // A ReleasePlan describes the effects of a release. Services are in the order of their updates.
 type ReleasePlan struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2090,13 +2289,15 @@ type ReleasePlan struct {
 	UnsavedClaims []string               `protobuf:"bytes,10,rep,name=unsaved_claims,json=unsavedClaims,proto3" json:"unsaved_claims,omitempty"` // get none, which prevents an undo with data
 	ForeignData   []string               `protobuf:"bytes,11,rep,name=foreign_data,json=foreignData,proto3" json:"foreign_data,omitempty"`       // claims and host paths that an undo with data leaves as they are
 	Trial         bool                   `protobuf:"varint,12,opt,name=trial,proto3" json:"trial,omitempty"`                                     // the release runs as a trial
+	Rehearsed     []string               `protobuf:"bytes,13,rep,name=rehearsed,proto3" json:"rehearsed,omitempty"`                              // host paths and claims that the trial protects with an overlay
+	Unisolated    bool                   `protobuf:"varint,14,opt,name=unisolated,proto3" json:"unisolated,omitempty"`                           // as in TrialOptions; also set if that makes it an ordinary release
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReleasePlan) Reset() {
 	*x = ReleasePlan{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[23]
+	mi := &file_skein_v1_rollout_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2108,7 +2309,7 @@ func (x *ReleasePlan) String() string {
 func (*ReleasePlan) ProtoMessage() {}
 
 func (x *ReleasePlan) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[23]
+	mi := &file_skein_v1_rollout_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2121,7 +2322,7 @@ func (x *ReleasePlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasePlan.ProtoReflect.Descriptor instead.
 func (*ReleasePlan) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReleasePlan) GetImages() []*ImageChange {
@@ -2208,6 +2409,20 @@ func (x *ReleasePlan) GetTrial() bool {
 	return false
 }
 
+func (x *ReleasePlan) GetRehearsed() []string {
+	if x != nil {
+		return x.Rehearsed
+	}
+	return nil
+}
+
+func (x *ReleasePlan) GetUnisolated() bool {
+	if x != nil {
+		return x.Unisolated
+	}
+	return false
+}
+
 type ImageChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
@@ -2219,7 +2434,7 @@ type ImageChange struct {
 
 func (x *ImageChange) Reset() {
 	*x = ImageChange{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[24]
+	mi := &file_skein_v1_rollout_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2231,7 +2446,7 @@ func (x *ImageChange) String() string {
 func (*ImageChange) ProtoMessage() {}
 
 func (x *ImageChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[24]
+	mi := &file_skein_v1_rollout_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2244,7 +2459,7 @@ func (x *ImageChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageChange.ProtoReflect.Descriptor instead.
 func (*ImageChange) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ImageChange) GetService() string {
@@ -2280,7 +2495,7 @@ type InstallUpdateRequest struct {
 
 func (x *InstallUpdateRequest) Reset() {
 	*x = InstallUpdateRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[25]
+	mi := &file_skein_v1_rollout_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2292,7 +2507,7 @@ func (x *InstallUpdateRequest) String() string {
 func (*InstallUpdateRequest) ProtoMessage() {}
 
 func (x *InstallUpdateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[25]
+	mi := &file_skein_v1_rollout_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2305,7 +2520,7 @@ func (x *InstallUpdateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallUpdateRequest.ProtoReflect.Descriptor instead.
 func (*InstallUpdateRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *InstallUpdateRequest) GetNamespace() string {
@@ -2339,7 +2554,7 @@ type WatchReleaseRequest struct {
 
 func (x *WatchReleaseRequest) Reset() {
 	*x = WatchReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[26]
+	mi := &file_skein_v1_rollout_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2351,7 +2566,7 @@ func (x *WatchReleaseRequest) String() string {
 func (*WatchReleaseRequest) ProtoMessage() {}
 
 func (x *WatchReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[26]
+	mi := &file_skein_v1_rollout_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2364,7 +2579,7 @@ func (x *WatchReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchReleaseRequest.ProtoReflect.Descriptor instead.
 func (*WatchReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{26}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *WatchReleaseRequest) GetNamespace() string {
@@ -2407,7 +2622,7 @@ type ReleaseProgress struct {
 
 func (x *ReleaseProgress) Reset() {
 	*x = ReleaseProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[27]
+	mi := &file_skein_v1_rollout_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2419,7 +2634,7 @@ func (x *ReleaseProgress) String() string {
 func (*ReleaseProgress) ProtoMessage() {}
 
 func (x *ReleaseProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[27]
+	mi := &file_skein_v1_rollout_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2432,7 +2647,7 @@ func (x *ReleaseProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseProgress.ProtoReflect.Descriptor instead.
 func (*ReleaseProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{27}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReleaseProgress) GetId() string {
@@ -2562,7 +2777,7 @@ type ReleaseService struct {
 
 func (x *ReleaseService) Reset() {
 	*x = ReleaseService{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[28]
+	mi := &file_skein_v1_rollout_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2574,7 +2789,7 @@ func (x *ReleaseService) String() string {
 func (*ReleaseService) ProtoMessage() {}
 
 func (x *ReleaseService) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[28]
+	mi := &file_skein_v1_rollout_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2587,7 +2802,7 @@ func (x *ReleaseService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseService.ProtoReflect.Descriptor instead.
 func (*ReleaseService) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{28}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReleaseService) GetName() string {
@@ -2644,7 +2859,7 @@ type FileProgress struct {
 
 func (x *FileProgress) Reset() {
 	*x = FileProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[29]
+	mi := &file_skein_v1_rollout_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2656,7 +2871,7 @@ func (x *FileProgress) String() string {
 func (*FileProgress) ProtoMessage() {}
 
 func (x *FileProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[29]
+	mi := &file_skein_v1_rollout_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2669,7 +2884,7 @@ func (x *FileProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileProgress.ProtoReflect.Descriptor instead.
 func (*FileProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{29}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FileProgress) GetClaim() string {
@@ -2707,7 +2922,7 @@ type ReleaseFailure struct {
 
 func (x *ReleaseFailure) Reset() {
 	*x = ReleaseFailure{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[30]
+	mi := &file_skein_v1_rollout_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2719,7 +2934,7 @@ func (x *ReleaseFailure) String() string {
 func (*ReleaseFailure) ProtoMessage() {}
 
 func (x *ReleaseFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[30]
+	mi := &file_skein_v1_rollout_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2732,7 +2947,7 @@ func (x *ReleaseFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseFailure.ProtoReflect.Descriptor instead.
 func (*ReleaseFailure) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{30}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReleaseFailure) GetMessage() string {
@@ -2781,7 +2996,7 @@ type CancelReleaseRequest struct {
 
 func (x *CancelReleaseRequest) Reset() {
 	*x = CancelReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[31]
+	mi := &file_skein_v1_rollout_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2793,7 +3008,7 @@ func (x *CancelReleaseRequest) String() string {
 func (*CancelReleaseRequest) ProtoMessage() {}
 
 func (x *CancelReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[31]
+	mi := &file_skein_v1_rollout_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2806,7 +3021,7 @@ func (x *CancelReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CancelReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{31}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CancelReleaseRequest) GetNamespace() string {
@@ -2832,7 +3047,7 @@ type CancelReleaseResponse struct {
 
 func (x *CancelReleaseResponse) Reset() {
 	*x = CancelReleaseResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[32]
+	mi := &file_skein_v1_rollout_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2844,7 +3059,7 @@ func (x *CancelReleaseResponse) String() string {
 func (*CancelReleaseResponse) ProtoMessage() {}
 
 func (x *CancelReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[32]
+	mi := &file_skein_v1_rollout_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2857,7 +3072,7 @@ func (x *CancelReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelReleaseResponse.ProtoReflect.Descriptor instead.
 func (*CancelReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{32}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CancelReleaseResponse) GetSummary() string {
@@ -3002,7 +3217,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\tset_aside\x18\x02 \x01(\tR\bsetAside\x12&\n" +
 	"\x0fset_aside_until\x18\x03 \x01(\x03R\rsetAsideUntil\x12/\n" +
 	"\tworkloads\x18\x04 \x03(\v2\x11.skein.v1.AppliedR\tworkloads\x12\x18\n" +
-	"\awarning\x18\x05 \x01(\tR\awarning\"\xb0\x03\n" +
+	"\awarning\x18\x05 \x01(\tR\awarning\"\xe4\x03\n" +
 	"\x14SubmitReleaseRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
 	"\x05apply\x18\x02 \x01(\v2\x16.skein.v1.ApplyRequestR\x05apply\x12+\n" +
@@ -3016,11 +3231,40 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x06commit\x18\t \x01(\v2\x13.skein.v1.GitCommitR\x06commit\x12,\n" +
 	"\x05trial\x18\n" +
 	" \x01(\v2\x16.skein.v1.TrialOptionsR\x05trial\x12\x12\n" +
-	"\x04base\x18\v \x01(\tR\x04base\"L\n" +
+	"\x04base\x18\v \x01(\tR\x04base\x122\n" +
+	"\bcoverage\x18\f \x01(\v2\x16.skein.v1.TrialOptionsR\bcoverage\"\x82\x03\n" +
+	"\x0eUpdateCoverage\x12\x18\n" +
+	"\arefusal\x18\x01 \x01(\tR\arefusal\x12\x14\n" +
+	"\x05trial\x18\x02 \x01(\bR\x05trial\x12\x1e\n" +
+	"\n" +
+	"unisolated\x18\x03 \x01(\bR\n" +
+	"unisolated\x12!\n" +
+	"\fsaved_claims\x18\x04 \x03(\tR\vsavedClaims\x12)\n" +
+	"\x10directory_claims\x18\x05 \x03(\tR\x0fdirectoryClaims\x12\x1d\n" +
+	"\n" +
+	"host_paths\x18\x06 \x03(\tR\thostPaths\x12\x1d\n" +
+	"\n" +
+	"new_claims\x18\a \x03(\tR\tnewClaims\x12\x14\n" +
+	"\x05sites\x18\b \x03(\tR\x05sites\x12\x1d\n" +
+	"\n" +
+	"check_path\x18\t \x01(\tR\tcheckPath\x12#\n" +
+	"\rhealth_checks\x18\n" +
+	" \x03(\tR\fhealthChecks\x12\x1c\n" +
+	"\tscheduled\x18\v \x03(\tR\tscheduled\x12\x1c\n" +
+	"\tneighbors\x18\f \x03(\tR\tneighbors\"\xeb\x01\n" +
 	"\fTrialOptions\x12\x1b\n" +
 	"\tsettle_ms\x18\x01 \x01(\x03R\bsettleMs\x12\x1f\n" +
 	"\vdeadline_ms\x18\x02 \x01(\x03R\n" +
-	"deadlineMs\"\xb8\x01\n" +
+	"deadlineMs\x12%\n" +
+	"\x0eallow_overlays\x18\x03 \x01(\bR\rallowOverlays\x12\x1e\n" +
+	"\n" +
+	"unisolated\x18\x04 \x01(\bR\n" +
+	"unisolated\x12\x1d\n" +
+	"\n" +
+	"check_path\x18\x05 \x01(\tR\tcheckPath\x12\x1d\n" +
+	"\n" +
+	"check_text\x18\x06 \x01(\tR\tcheckText\x12\x18\n" +
+	"\aexposed\x18\a \x03(\tR\aexposed\"\xd2\x01\n" +
 	"\rTrialProgress\x12\x14\n" +
 	"\x05phase\x18\x01 \x01(\tR\x05phase\x12\x18\n" +
 	"\averdict\x18\x02 \x01(\tR\averdict\x12\x16\n" +
@@ -3028,7 +3272,8 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x05stuck\x18\x04 \x01(\bR\x05stuck\x12\x1a\n" +
 	"\bprevious\x18\x05 \x01(\x03R\bprevious\x12\x1b\n" +
 	"\tpaused_ms\x18\x06 \x01(\x03R\bpausedMs\x12\x10\n" +
-	"\x03log\x18\a \x03(\tR\x03log\"\xd7\x01\n" +
+	"\x03log\x18\a \x03(\tR\x03log\x12\x18\n" +
+	"\aremarks\x18\b \x03(\tR\aremarks\"\xd7\x01\n" +
 	"\x11ServiceDependency\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x0e\n" +
 	"\x02on\x18\x02 \x01(\tR\x02on\x12\x1c\n" +
@@ -3037,7 +3282,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\boptional\x18\x05 \x01(\bR\boptional\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\x06 \x01(\x03R\ttimeoutMs\x12!\n" +
-	"\ffrom_sidecar\x18\a \x01(\bR\vfromSidecar\"\x91\x02\n" +
+	"\ffrom_sidecar\x18\a \x01(\bR\vfromSidecar\"\xc7\x02\n" +
 	"\x15SubmitReleaseResponse\x12\x17\n" +
 	"\aheld_by\x18\x01 \x01(\tR\x06heldBy\x12\x1b\n" +
 	"\theld_hint\x18\x02 \x01(\tR\bheldHint\x12\x0e\n" +
@@ -3048,7 +3293,8 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\n" +
 	"base_moved\x18\a \x01(\bR\tbaseMoved\x12\x1f\n" +
 	"\vown_changes\x18\b \x01(\bR\n" +
-	"ownChanges\"\x8b\x03\n" +
+	"ownChanges\x124\n" +
+	"\bcoverage\x18\t \x01(\v2\x18.skein.v1.UpdateCoverageR\bcoverage\"\xc9\x03\n" +
 	"\vReleasePlan\x12-\n" +
 	"\x06images\x18\x01 \x03(\v2\x15.skein.v1.ImageChangeR\x06images\x12\x1e\n" +
 	"\n" +
@@ -3065,7 +3311,11 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x0eunsaved_claims\x18\n" +
 	" \x03(\tR\runsavedClaims\x12!\n" +
 	"\fforeign_data\x18\v \x03(\tR\vforeignData\x12\x14\n" +
-	"\x05trial\x18\f \x01(\bR\x05trial\"K\n" +
+	"\x05trial\x18\f \x01(\bR\x05trial\x12\x1c\n" +
+	"\trehearsed\x18\r \x03(\tR\trehearsed\x12\x1e\n" +
+	"\n" +
+	"unisolated\x18\x0e \x01(\bR\n" +
+	"unisolated\"K\n" +
 	"\vImageChange\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
@@ -3162,7 +3412,7 @@ func file_skein_v1_rollout_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_rollout_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_skein_v1_rollout_proto_goTypes = []any{
 	(RolloutChange)(0),             // 0: skein.v1.RolloutChange
 	(ReleaseStep)(0),               // 1: skein.v1.ReleaseStep
@@ -3186,37 +3436,38 @@ var file_skein_v1_rollout_proto_goTypes = []any{
 	(*AwaitUndoRequest)(nil),       // 19: skein.v1.AwaitUndoRequest
 	(*AwaitUndoResponse)(nil),      // 20: skein.v1.AwaitUndoResponse
 	(*SubmitReleaseRequest)(nil),   // 21: skein.v1.SubmitReleaseRequest
-	(*TrialOptions)(nil),           // 22: skein.v1.TrialOptions
-	(*TrialProgress)(nil),          // 23: skein.v1.TrialProgress
-	(*ServiceDependency)(nil),      // 24: skein.v1.ServiceDependency
-	(*SubmitReleaseResponse)(nil),  // 25: skein.v1.SubmitReleaseResponse
-	(*ReleasePlan)(nil),            // 26: skein.v1.ReleasePlan
-	(*ImageChange)(nil),            // 27: skein.v1.ImageChange
-	(*InstallUpdateRequest)(nil),   // 28: skein.v1.InstallUpdateRequest
-	(*WatchReleaseRequest)(nil),    // 29: skein.v1.WatchReleaseRequest
-	(*ReleaseProgress)(nil),        // 30: skein.v1.ReleaseProgress
-	(*ReleaseService)(nil),         // 31: skein.v1.ReleaseService
-	(*FileProgress)(nil),           // 32: skein.v1.FileProgress
-	(*ReleaseFailure)(nil),         // 33: skein.v1.ReleaseFailure
-	(*CancelReleaseRequest)(nil),   // 34: skein.v1.CancelReleaseRequest
-	(*CancelReleaseResponse)(nil),  // 35: skein.v1.CancelReleaseResponse
-	nil,                            // 36: skein.v1.UndoPlan.MovesEntry
-	(*ObjectRef)(nil),              // 37: skein.v1.ObjectRef
-	(*Table)(nil),                  // 38: skein.v1.Table
-	(*Applied)(nil),                // 39: skein.v1.Applied
-	(*AwaitResponse)(nil),          // 40: skein.v1.AwaitResponse
-	(*ApplyRequest)(nil),           // 41: skein.v1.ApplyRequest
-	(*LocalFiles)(nil),             // 42: skein.v1.LocalFiles
-	(*ErrorInfo)(nil),              // 43: skein.v1.ErrorInfo
+	(*UpdateCoverage)(nil),         // 22: skein.v1.UpdateCoverage
+	(*TrialOptions)(nil),           // 23: skein.v1.TrialOptions
+	(*TrialProgress)(nil),          // 24: skein.v1.TrialProgress
+	(*ServiceDependency)(nil),      // 25: skein.v1.ServiceDependency
+	(*SubmitReleaseResponse)(nil),  // 26: skein.v1.SubmitReleaseResponse
+	(*ReleasePlan)(nil),            // 27: skein.v1.ReleasePlan
+	(*ImageChange)(nil),            // 28: skein.v1.ImageChange
+	(*InstallUpdateRequest)(nil),   // 29: skein.v1.InstallUpdateRequest
+	(*WatchReleaseRequest)(nil),    // 30: skein.v1.WatchReleaseRequest
+	(*ReleaseProgress)(nil),        // 31: skein.v1.ReleaseProgress
+	(*ReleaseService)(nil),         // 32: skein.v1.ReleaseService
+	(*FileProgress)(nil),           // 33: skein.v1.FileProgress
+	(*ReleaseFailure)(nil),         // 34: skein.v1.ReleaseFailure
+	(*CancelReleaseRequest)(nil),   // 35: skein.v1.CancelReleaseRequest
+	(*CancelReleaseResponse)(nil),  // 36: skein.v1.CancelReleaseResponse
+	nil,                            // 37: skein.v1.UndoPlan.MovesEntry
+	(*ObjectRef)(nil),              // 38: skein.v1.ObjectRef
+	(*Table)(nil),                  // 39: skein.v1.Table
+	(*Applied)(nil),                // 40: skein.v1.Applied
+	(*AwaitResponse)(nil),          // 41: skein.v1.AwaitResponse
+	(*ApplyRequest)(nil),           // 42: skein.v1.ApplyRequest
+	(*LocalFiles)(nil),             // 43: skein.v1.LocalFiles
+	(*ErrorInfo)(nil),              // 44: skein.v1.ErrorInfo
 }
 var file_skein_v1_rollout_proto_depIdxs = []int32{
-	37, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
-	37, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
-	38, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
-	37, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
+	38, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
+	38, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
+	39, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
+	38, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
 	0,  // 4: skein.v1.ChangeRolloutRequest.change:type_name -> skein.v1.RolloutChange
 	7,  // 5: skein.v1.ChangeRolloutRequest.dry_run:type_name -> skein.v1.ChangeRolloutRequest
-	39, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
+	40, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
 	1,  // 7: skein.v1.RecordReleaseRequest.step:type_name -> skein.v1.ReleaseStep
 	9,  // 8: skein.v1.RecordReleaseRequest.commit:type_name -> skein.v1.GitCommit
 	2,  // 9: skein.v1.RecordReleaseRequest.outcome:type_name -> skein.v1.ReleaseOutcome
@@ -3224,57 +3475,59 @@ var file_skein_v1_rollout_proto_depIdxs = []int32{
 	14, // 11: skein.v1.ListReleasesResponse.updates:type_name -> skein.v1.UpdateInfo
 	9,  // 12: skein.v1.ReleaseInfo.commit:type_name -> skein.v1.GitCommit
 	16, // 13: skein.v1.ReleaseInfo.images:type_name -> skein.v1.ReleaseImage
-	31, // 14: skein.v1.ReleaseInfo.services:type_name -> skein.v1.ReleaseService
+	32, // 14: skein.v1.ReleaseInfo.services:type_name -> skein.v1.ReleaseService
 	18, // 15: skein.v1.UndoReleaseRequest.confirmed:type_name -> skein.v1.UndoPlan
 	9,  // 16: skein.v1.UndoPlan.commit:type_name -> skein.v1.GitCommit
-	39, // 17: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
-	36, // 18: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
-	40, // 19: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
-	39, // 20: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
-	41, // 21: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
-	37, // 22: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
-	24, // 23: skein.v1.SubmitReleaseRequest.dependencies:type_name -> skein.v1.ServiceDependency
-	42, // 24: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
+	40, // 17: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
+	37, // 18: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
+	41, // 19: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
+	40, // 20: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
+	42, // 21: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
+	38, // 22: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
+	25, // 23: skein.v1.SubmitReleaseRequest.dependencies:type_name -> skein.v1.ServiceDependency
+	43, // 24: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
 	9,  // 25: skein.v1.SubmitReleaseRequest.commit:type_name -> skein.v1.GitCommit
-	22, // 26: skein.v1.SubmitReleaseRequest.trial:type_name -> skein.v1.TrialOptions
-	39, // 27: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
-	26, // 28: skein.v1.SubmitReleaseResponse.plan:type_name -> skein.v1.ReleasePlan
-	27, // 29: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
-	26, // 30: skein.v1.InstallUpdateRequest.confirmed:type_name -> skein.v1.ReleasePlan
-	31, // 31: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
-	39, // 32: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
-	32, // 33: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
-	33, // 34: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
-	23, // 35: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
-	37, // 36: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
-	43, // 37: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
-	3,  // 38: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
-	5,  // 39: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
-	7,  // 40: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
-	21, // 41: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
-	28, // 42: skein.v1.RolloutService.InstallUpdate:input_type -> skein.v1.InstallUpdateRequest
-	29, // 43: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
-	34, // 44: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
-	10, // 45: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
-	12, // 46: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
-	17, // 47: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
-	19, // 48: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
-	4,  // 49: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
-	6,  // 50: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
-	8,  // 51: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
-	25, // 52: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
-	25, // 53: skein.v1.RolloutService.InstallUpdate:output_type -> skein.v1.SubmitReleaseResponse
-	30, // 54: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
-	35, // 55: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
-	11, // 56: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
-	13, // 57: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
-	18, // 58: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
-	20, // 59: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
-	49, // [49:60] is the sub-list for method output_type
-	38, // [38:49] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	23, // 26: skein.v1.SubmitReleaseRequest.trial:type_name -> skein.v1.TrialOptions
+	23, // 27: skein.v1.SubmitReleaseRequest.coverage:type_name -> skein.v1.TrialOptions
+	40, // 28: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
+	27, // 29: skein.v1.SubmitReleaseResponse.plan:type_name -> skein.v1.ReleasePlan
+	22, // 30: skein.v1.SubmitReleaseResponse.coverage:type_name -> skein.v1.UpdateCoverage
+	28, // 31: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
+	27, // 32: skein.v1.InstallUpdateRequest.confirmed:type_name -> skein.v1.ReleasePlan
+	32, // 33: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
+	40, // 34: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
+	33, // 35: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
+	34, // 36: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
+	24, // 37: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
+	38, // 38: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
+	44, // 39: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
+	3,  // 40: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
+	5,  // 41: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
+	7,  // 42: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
+	21, // 43: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
+	29, // 44: skein.v1.RolloutService.InstallUpdate:input_type -> skein.v1.InstallUpdateRequest
+	30, // 45: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
+	35, // 46: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
+	10, // 47: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
+	12, // 48: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
+	17, // 49: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
+	19, // 50: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
+	4,  // 51: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
+	6,  // 52: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
+	8,  // 53: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
+	26, // 54: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
+	26, // 55: skein.v1.RolloutService.InstallUpdate:output_type -> skein.v1.SubmitReleaseResponse
+	31, // 56: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
+	36, // 57: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
+	11, // 58: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
+	13, // 59: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
+	18, // 60: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
+	20, // 61: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
+	51, // [51:62] is the sub-list for method output_type
+	40, // [40:51] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_rollout_proto_init() }
@@ -3290,7 +3543,7 @@ func file_skein_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_rollout_proto_rawDesc), len(file_skein_v1_rollout_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   34,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

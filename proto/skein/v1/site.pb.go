@@ -84,7 +84,8 @@ type CheckSitesRequest struct {
 	Ingresses []*ObjectRef           `protobuf:"bytes,2,rep,name=ingresses,proto3" json:"ingresses,omitempty"`
 	// Also resolve the names, and report the routers' recent errors. This can take a few seconds.
 	Thorough      bool     `protobuf:"varint,3,opt,name=thorough,proto3" json:"thorough,omitempty"`
-	Hosts         []string `protobuf:"bytes,4,rep,name=hosts,proto3" json:"hosts,omitempty"` // with ingresses, report only these hosts; empty for all
+	Hosts         []string `protobuf:"bytes,4,rep,name=hosts,proto3" json:"hosts,omitempty"`  // with ingresses, report only these hosts; empty for all
+	Pages         bool     `protobuf:"varint,5,opt,name=pages,proto3" json:"pages,omitempty"` // with ingresses, also request the front pages of Compose projects
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -145,6 +146,13 @@ func (x *CheckSitesRequest) GetHosts() []string {
 		return x.Hosts
 	}
 	return nil
+}
+
+func (x *CheckSitesRequest) GetPages() bool {
+	if x != nil {
+		return x.Pages
+	}
+	return false
 }
 
 type CheckSitesResponse struct {
@@ -640,12 +648,13 @@ var File_skein_v1_site_proto protoreflect.FileDescriptor
 
 const file_skein_v1_site_proto_rawDesc = "" +
 	"\n" +
-	"\x13skein/v1/site.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\"\x8a\x01\n" +
+	"\x13skein/v1/site.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\"\xa0\x01\n" +
 	"\x11CheckSitesRequest\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x121\n" +
 	"\tingresses\x18\x02 \x03(\v2\x13.skein.v1.ObjectRefR\tingresses\x12\x1a\n" +
 	"\bthorough\x18\x03 \x01(\bR\bthorough\x12\x14\n" +
-	"\x05hosts\x18\x04 \x03(\tR\x05hosts\"\xbd\x02\n" +
+	"\x05hosts\x18\x04 \x03(\tR\x05hosts\x12\x14\n" +
+	"\x05pages\x18\x05 \x01(\bR\x05pages\"\xbd\x02\n" +
 	"\x12CheckSitesResponse\x12*\n" +
 	"\x05sites\x18\x01 \x03(\v2\x14.skein.v1.SiteReportR\x05sites\x12\x18\n" +
 	"\aomitted\x18\x02 \x01(\x05R\aomitted\x12\x1c\n" +

@@ -23,10 +23,11 @@ func History(h *release.History) *release.History {
 	return &release.History{ObjectMeta: h.ObjectMeta, Releases: slices.DeleteFunc(slices.Clone(h.Releases), onTrial)}
 }
 
-// keepsTriedData reports whether a trial is stuck without having reverted the data. An apply opens the
-// project on that data, so it must not return to the earlier images by itself.
+// keepsTriedData reports whether a trial is stuck without having reverted the data, or is in its second run.
+// An apply opens the project on that data, so it must not return to the earlier images by itself.
 func keepsTriedData(h *release.History) bool {
-	return h.Trial.IsStuck() && h.Head().Number == h.Trial.Number
+	irreversible := h.Trial.IsStuck() || h.Trial.In(release.TrialRepeating)
+	return irreversible && h.Head().Number == h.Trial.Number
 }
 
 // IsLive reports whether the live objects are the accepted project.

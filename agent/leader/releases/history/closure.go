@@ -1,6 +1,7 @@
 package history
 
 import (
+	"reflect"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -24,7 +25,7 @@ func (c *Catalog) closureOps(h *Copy) ([]*logv1.Op, error) {
 		return []*logv1.Op{object.Remove(row, c.term.Now())}, nil
 	}
 
-	closure := &release.Closure{Claims: h.Trial.Claims}
+	closure := &release.Closure{Claims: h.Trial.AllClaims()}
 	if exists {
 		stored, err := object.Decode[release.Closure](row)
 		if err != nil {
@@ -32,7 +33,12 @@ func (c *Catalog) closureOps(h *Copy) ([]*logv1.Op, error) {
 		}
 		closure = stored
 	}
-	if closure.Stage == stage {
+
+	var overlay *release.Overlay
+	if h.Trial.Active() && h.Trial.Overlaid {
+		overlay = h.Trial.Overlay
+	}
+	if closure.Stage == stage && reflect.DeepEqual(closure.Overlay, overlay) {
 		return nil, nil
 	}
 
@@ -44,6 +50,7 @@ func (c *Catalog) closureOps(h *Copy) ([]*logv1.Op, error) {
 		closure.CreationTimestamp = controller.Stamp(c.term.Now())
 	}
 	closure.Stage = stage
+	closure.Overlay = overlay
 	op, err := object.Put(closure, object.Version(closure))
 	return []*logv1.Op{op}, err
 }

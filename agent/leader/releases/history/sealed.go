@@ -184,7 +184,9 @@ func (c *Catalog) contentOps(h *Copy) (ops []*logv1.Op, _ error) {
 }
 
 func neededContents(h *Copy) map[string]bool {
-	needed := map[string]bool{h.SubmissionName(): h.Run.Active() && !h.Run.IsUndo()}
+	applies := h.Run.Active() && !h.Run.IsUndo()
+	mayRepeat := h.Trial.In(release.TrialStarting, release.TrialRepeating)
+	needed := map[string]bool{h.SubmissionName(): applies || mayRepeat}
 	for i := range h.Releases {
 		if r := &h.Releases[i]; r.ContentSize > 0 {
 			needed[h.ContentName(r.Number)] = true

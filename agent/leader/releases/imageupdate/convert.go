@@ -67,7 +67,7 @@ func (c *Converter) Convert(ctx context.Context, h *history.Copy, by *release.Su
 	}
 
 	out := &Result{Digests: updates, Services: recordedServices(h.Head(), policy, in.Live)}
-	out.Trial = &skeinv1.TrialOptions{SettleMs: policy.Trial.Settle.Milliseconds(), DeadlineMs: policy.Trial.Deadline.Milliseconds()}
+	out.Trial = policy.Trial.Options()
 
 	src := &Source{Converter: c, namespace: h.Namespace, updates: updates, earlier: in.Live}
 	out.Results, err = src.dryRun(ctx, by)

@@ -70,8 +70,9 @@ type Result struct {
 	Verdict release.Verdict // empty if there is none yet
 	Service string          // may be empty
 	Reason  string          // for the verdict or for the wait
-	// CrashedAfter is how long the service ran, if it has failed by exiting.
-	CrashedAfter time.Duration
+	Cause   release.Cause   // of a verdict against the version; empty means release.CauseFailed
+	Hint    string
+	Remarks []string // differences that do not fail the version
 	// Left is the rest of the settling time, while all checks pass.
 	Left time.Duration
 	// Replace lists the stopped Pods that get a second start.
@@ -205,7 +206,7 @@ func (r *record) replaceOnce(s Service) Result {
 }
 
 func failure(s Service, reason string) Result {
-	return Result{Verdict: release.VerdictFailed, Service: s.Name, Reason: "service " + s.Name + " failed: " + reason, CrashedAfter: s.Lifetime}
+	return Result{Verdict: release.VerdictFailed, Service: s.Name, Reason: "service " + s.Name + " failed: " + reason}
 }
 
 // isSupported reports whether none of the services that s may need is still starting. Files often omit

@@ -161,7 +161,7 @@ func (o *Observer) DataReplaced() (map[string]time.Time, error) {
 		times[claim.Name] = time.Time{}
 		if volume, ok := obj.(*storage.VolumeState); ok {
 			times[claim.Name] = volume.DataReplaced
-			if volume.Mirror != nil && volume.Mirror.Revert != nil {
+			if volume.Mirror != nil && volume.Mirror.Revert != nil && !volume.Mirror.Revert.EndsTrial {
 				times[claim.Name] = volume.Mirror.Revert.Since
 			}
 		}

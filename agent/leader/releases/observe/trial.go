@@ -27,6 +27,9 @@ func (c *Cluster) Trial(h *release.History) (trial.Observed, error) {
 	seen := trial.Observed{Now: c.term.Now(), NewID: c.term.UID(), Generation: c.Generation()}
 	seen.ReportsKills = c.term.Format() >= release.KillFormat
 	seen.HasSnapshot = !object.DataKeptUntil(rows, h.Namespace, &release.Data{Claims: trial.Data(h)}).IsZero()
+	if h.Trial.Overlay != nil && len(trial.Data(h)) == 0 {
+		seen.HasSnapshot = true
+	}
 	if nodes := rows.List(object.KindNode, "", ""); len(nodes) == 1 {
 		seen.OnlyNode = nodes[0].Key.Name
 	}
@@ -39,6 +42,10 @@ func (c *Cluster) Trial(h *release.History) (trial.Observed, error) {
 
 	workloads, err := c.ProjectObjects(h.Namespace, WorkloadKinds)
 	seen.TakenDown = len(workloads) == 0 && len(c.ProjectPods(h.Namespace)) == 0
+	seen.HasStopped = slices.ContainsFunc(workloads, func(w object.Object) bool {
+		d, ok := w.(*appsv1.Deployment)
+		return ok && kind.Deref(d.Spec.Replicas) == 0
+	})
 	seen.Mounted = slices.Collect(maps.Keys(object.MountsOf(rows, workloads...).Claims))
 	return seen, err
 }

@@ -65,3 +65,48 @@ func asJudged(status Status, up bool) Status {
 	}
 	return status
 }
+
+// Repeat makes a run that has succeeded start its services again, and write its files into the reverted
+// claims again. It writes no object, so neither a lost right nor a webhook can stop it.
+func Repeat(run *release.Run, reverted []string) {
+	run.Submitter = nil
+	for i := range run.Steps {
+		s := &run.Steps[i]
+		s.Revive = s.Service != "" && s.HasWork()
+		s.Stops = nil
+		s.Writes = nil
+		s.Deletes = nil
+		s.Retry = false
+	}
+
+	for i := range run.Files {
+		if f := &run.Files[i]; f.State == release.FileWritten && slices.Contains(reverted, f.Claim) {
+			f.State = release.FilePending
+		}
+	}
+	rewind(run)
+}
+
+// Resume makes a repeated run begin again. Services that are up and Jobs that have completed stay so.
+func Resume(run *release.Run) {
+	for _, s := range run.Select(IsLongRunning) {
+		s.NewProgram = false // its Pods exist, so those that have exited must be replaced
+	}
+	for i := range run.Files {
+		if f := &run.Files[i]; f.State == release.FileFailed || f.InFlight() {
+			f.State = release.FilePending
+		}
+	}
+	rewind(run)
+}
+
+func rewind(run *release.Run) {
+	run.Ended = time.Time{}
+	run.Halt = nil
+	run.Abandoned = false
+	for i := range run.Steps {
+		run.Steps[i].State = release.StepPending
+		run.Steps[i].Problem = nil
+		run.Steps[i].Excused = false
+	}
+}

@@ -21,6 +21,9 @@ func (p *planner) prepare() {
 	if !p.succeeds(Pull, "cannot pull the images") {
 		return
 	}
+	if p.t.Overlay != nil && !p.succeeds(CheckOverlay, "cannot rehearse the release") {
+		return
+	}
 	exam, done := p.poll(Examine)
 	if !done {
 		return
@@ -28,6 +31,8 @@ func (p *planner) prepare() {
 
 	waited := p.seen.Elapsed - p.seen.Results[Pull].At
 	switch {
+	case exam.Refusal != nil:
+		p.reject(release.VerdictAborted, exam.Refusal)
 	case exam.Problem == "":
 		p.pause(exam)
 	case waited >= quietTimeout:
@@ -67,6 +72,7 @@ func (p *planner) stop() {
 	case !done:
 	case result.Running == "":
 		enterPhase(p.t, release.TrialClosing)
+		p.t.Overlaid = p.t.Overlay != nil
 	case p.seen.Elapsed >= stopTimeout:
 		p.abort(fmt.Sprintf("pod %s did not stop within %s", result.Running, stopTimeout))
 	default:
@@ -113,5 +119,26 @@ func (p *planner) save() {
 		p.abort("the volumes have no snapshot")
 		return
 	}
+
+	p.overlayEmpty(data)
 	enterPhase(p.t, release.TrialStarting)
+}
+
+// overlayEmpty adds the volumes that have no snapshot because they are unused to the overlay. A second
+// run would otherwise find the writes of the rehearsal in them.
+func (p *planner) overlayEmpty(data *release.Data) {
+	if !p.t.Rehearses || p.t.Unisolated {
+		return
+	}
+
+	for _, claim := range data.In(storage.ClaimEmpty) {
+		if !slices.Contains(p.t.Claims, claim.Claim) {
+			continue
+		}
+
+		overlay := *cmp.Or(p.t.Overlay, &release.Overlay{ID: p.seen.NewID})
+		overlay.Claims = append(slices.Clone(overlay.Claims), claim.Claim)
+		p.t.Overlay = &overlay
+		p.t.Overlaid = true
+	}
 }

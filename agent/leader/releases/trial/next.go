@@ -51,6 +51,10 @@ func Next(h *release.History, seen Observed) (*release.History, Actions) {
 		p.save()
 	case release.TrialStarting:
 		p.judgeNew()
+	case release.TrialResetting:
+		p.reset()
+	case release.TrialRepeating:
+		p.repeat()
 	case release.TrialUndoing:
 		p.undo()
 	case release.TrialRecovering:
@@ -96,6 +100,9 @@ func (p *planner) stamp() time.Time { return p.seen.Now.UTC().Truncate(time.Seco
 
 // handleDisturbance reports whether something has kept the trial from being a fair test.
 func (p *planner) handleDisturbance() bool {
+	if p.t.Repeated() {
+		return false
+	}
 	if p.t.Verdict == release.VerdictFailed && p.seen.Disturbance != "" { // the effect can show before its cause
 		p.revise(release.VerdictAborted, p.seen.Disturbance+", and "+p.t.Problem.Message)
 		return true
@@ -110,11 +117,16 @@ func (p *planner) handleDisturbance() bool {
 		return true
 	}
 
-	reason := p.reasonToAbort()
-	if reason != "" {
+	if reason := p.reasonToAbort(); reason != "" {
 		p.abort(reason)
+		return true
 	}
-	return reason != ""
+
+	lacksRoom := p.t.In(release.TrialStarting) && p.seen.HasSnapshot && p.seen.FillingDisk != ""
+	if lacksRoom {
+		p.reject(release.VerdictAborted, &release.Problem{Cause: release.CauseNoRoom, Message: plan.Clip(p.seen.FillingDisk)})
+	}
+	return lacksRoom
 }
 
 // reasonToAbort returns "" if the trial may continue. It does not after a failure of the leader or of a
@@ -128,12 +140,8 @@ func (p *planner) reasonToAbort() string {
 		return "node " + p.seen.OnlyNode + " or its agent restarted during the trial"
 	case newTerm:
 		return "the cluster lost its leader during the trial"
-	case p.seen.Disturbance != "":
-		return p.seen.Disturbance
-	case p.t.In(release.TrialStarting) && p.seen.HasSnapshot:
-		return p.seen.FillingDisk
 	}
-	return ""
+	return p.seen.Disturbance
 }
 
 // abort rejects the trial for a reason that does not blame its version.
@@ -145,9 +153,10 @@ func (p *planner) abort(reason string) {
 func (p *planner) reject(verdict release.Verdict, problem *release.Problem) {
 	p.t.Verdict = verdict
 	p.t.Problem = problem
+	p.t.Remarks = nil
 	p.h.Run = nil
 
-	if p.t.In(release.TrialStarting) {
+	if p.t.In(release.TrialStarting, release.TrialResetting) {
 		enterPhase(p.t, release.TrialUndoing)
 		p.h.Head().Ended = p.stamp()
 		p.actions.Capture = p.t.Number
@@ -158,6 +167,7 @@ func (p *planner) reject(verdict release.Verdict, problem *release.Problem) {
 	p.h.Releases = p.h.Releases[:len(p.h.Releases)-1]
 	p.h.Head().Data = nil
 	p.t.Number = 0
+	p.t.Overlaid = false
 	if p.t.In(release.TrialPreparing, release.TrialHolding) {
 		End(p.h, p.seen.Now)
 		return

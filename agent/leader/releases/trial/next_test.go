@@ -46,8 +46,11 @@ func describe(before, h *release.History, a Actions) string {
 	add(t.Verdict != old.Verdict, t.Verdict)
 	add(t.Number == 0 && len(h.Releases) == 1, "remove release")
 	add(t.Phase != old.Phase, "to ", t.Phase)
-	add(t.Retried != old.Retried, "retry")
-	add(t.Stuck != old.Stuck, "stuck")
+	add(t.Overlaid != old.Overlaid, "overlaid ", t.Overlaid)
+	add(t.Resuming != old.Resuming, "resuming ", t.Resuming)
+	add(t.Problem.Recurs(), "recurs")
+	add(h.Run.Active() && !before.Run.Active(), "run again")
+	add(t.Stuck != old.Stuck && t.Stuck != "", "stuck")
 	add(len(t.Up) > len(old.Up), "up ", t.Up)
 	add(len(t.Warnings) > 0, "warn")
 	add(h.Pending() != nil && before.Pending() == nil, "snapshot")
@@ -63,12 +66,15 @@ func describe(before, h *release.History, a Actions) string {
 }
 
 func judged(verdict release.Verdict) Result {
-	return Result{Judgment: judge.Result{Verdict: verdict, Service: "web"}}
+	return Result{Judgment: judge.Result{Verdict: verdict, Service: "web", Reason: "web crashed"}}
 }
 
 func TestNext(t *testing.T) {
 	type given = func(*release.History, *Observed)
 	var (
+		busy    = Result{Running: "db"}
+		blocked = Result{Blocked: []string{"mail:25"}}
+		full    = Result{Obstacle: &release.Problem{Cause: release.CauseNoRoom}}
 		problem = Result{Problem: "no"}
 		passed  = judged(release.VerdictPassed)
 		failed  = judged(release.VerdictFailed)
@@ -89,13 +95,20 @@ func TestNext(t *testing.T) {
 		undoing      = func(h *release.History, _ *Observed) { h.Undo = &release.Undo{} }
 		undoFailed   = func(h *release.History, o *Observed) { h.LastUndo = &release.Undo{Ended: o.Now, Problem: "no"} }
 		stuck        = func(h *release.History, _ *Observed) { h.Trial.Stuck = "no" }
-		retried      = func(h *release.History, _ *Observed) { h.Trial.Retried = true }
-		crashed      = func(h *release.History, _ *Observed) { h.Trial.CrashedAfter = 4 * time.Second }
+		rehearses    = func(h *release.History, _ *Observed) { h.Trial.Rehearses = true }
+		unisolated   = func(h *release.History, _ *Observed) { h.Trial.Unisolated = true }
+		hostPath     = func(h *release.History, _ *Observed) { h.Trial.Overlay = &release.Overlay{HostPaths: []string{"/srv"}} }
+		overlaid     = func(h *release.History, _ *Observed) { h.Trial.Overlaid = true }
+		unused       = func(h *release.History, _ *Observed) { h.Releases[0].Data.Claims[0].State = storage.ClaimEmpty }
+		resuming     = func(h *release.History, _ *Observed) { h.Trial.Resuming = true }
+		resumedOften = func(h *release.History, _ *Observed) { h.Trial.Resumed = quietResumptions }
+		scaledDown   = func(_ *release.History, o *Observed) { o.HasStopped = true }
 		aborted      = func(h *release.History, _ *Observed) { h.Trial.Verdict = release.VerdictAborted }
 	)
 	const (
 		abortOpen    = "aborted, remove release, open"
 		abortStopped = "aborted, remove release, to recovering, restart"
+		abortFull    = "aborted, to undoing, recurs, capture 2"
 		abortStarted = "aborted, to undoing, capture 2"
 	)
 	dbIsUp := Result{Seen: judge.Observation{Services: []judge.Service{{Name: "db", Begun: true}, {Name: "web"}}}}
@@ -110,6 +123,8 @@ func TestNext(t *testing.T) {
 			{nil, []given{newTerm}, "do pull"},
 			{nil, []given{writeRefused}, abortOpen},
 			{results{Pull: problem}, nil, abortOpen},
+			{results{Pull: {}}, []given{hostPath}, "do check overlay"},
+			{results{Pull: {}, CheckOverlay: problem}, []given{hostPath}, abortOpen},
 			{results{Pull: {}}, nil, "do examine"},
 			{results{Pull: {}, Examine: problem}, nil, "wait [examine]"},
 			{results{Pull: {}, Examine: problem}, []given{late}, abortOpen},
@@ -129,6 +144,7 @@ func TestNext(t *testing.T) {
 			{results{StopInOrder: {Running: "db"}}, nil, "wait [stop in order]"},
 			{results{StopInOrder: {Running: "db"}}, []given{late}, abortStopped},
 			{results{StopInOrder: {}}, nil, "to closing"},
+			{results{StopInOrder: {}}, []given{hostPath}, "to closing, overlaid true"},
 		},
 		release.TrialClosing: {
 			{nil, nil, "do confirm"},
@@ -141,12 +157,14 @@ func TestNext(t *testing.T) {
 			{nil, []given{saving}, "wait []"},
 			{nil, []given{notSaved}, abortStopped},
 			{nil, []given{noSnapshot}, abortStopped},
+			{nil, []given{notSaved, overlaid}, "aborted, remove release, to recovering, overlaid false, restart"},
 			{nil, nil, "to starting"},
+			{nil, []given{rehearses, unused}, "to starting, overlaid true"},
 		},
 		release.TrialStarting: {
 			{nil, nil, "do judge, for 1m0s"},
 			{nil, []given{newTerm}, abortStarted},
-			{nil, []given{diskFills}, abortStarted},
+			{nil, []given{diskFills}, abortFull},
 			{nil, []given{diskFills, noSnapshot}, "do judge, for 1m0s"},
 			{results{Judge: dbIsUp}, nil, "up [db], wait [judge]"},
 			{results{Judge: passed}, nil, "wait [judge]"},
@@ -157,8 +175,51 @@ func TestNext(t *testing.T) {
 			{results{Judge: passed, ReadLog: {}}, []given{runEnded, jobFailed}, "failed, to undoing, capture 2"},
 			{results{Judge: failed}, nil, "do read log"},
 			{results{Judge: failed, ReadLog: {}}, nil, "failed, to undoing, capture 2"},
+			{results{Judge: failed}, []given{overlaid}, "do watch overlay"},
+			{results{Judge: failed, WatchOverlay: full}, []given{overlaid}, abortFull},
+			{results{Judge: passed}, []given{runEnded, rehearses}, "do find blocked"},
+			{results{Judge: passed}, []given{runEnded, rehearses, unisolated}, "passed, open"},
+			{results{Judge: passed, FindBlocked: {}}, []given{runEnded, rehearses}, "passed, open"},
+			{results{Judge: passed, FindBlocked: {}}, []given{runEnded, rehearses, hostPath}, "to resetting, run again"},
+			{results{Judge: passed, FindBlocked: {}}, []given{runEnded, rehearses, hostPath, noSnapshot}, abortStarted},
+			{results{Judge: passed, FindBlocked: blocked}, []given{runEnded, rehearses}, "to resetting, run again"},
+			{results{Judge: passed, FindBlocked: problem}, []given{runEnded, rehearses}, "to resetting, run again"},
+			{results{Judge: passed, FindBlocked: blocked}, []given{runEnded, rehearses, noSnapshot}, "passed, warn, open"},
+		},
+		release.TrialResetting: {
+			{nil, []given{overlaid}, "do end rehearsal"},
+			{nil, []given{newTerm}, abortStarted},
+			{results{EndRehearsal: busy}, []given{overlaid}, "wait [end rehearsal]"},
+			{results{EndRehearsal: busy}, []given{late}, abortStarted},
+			{results{EndRehearsal: {}}, []given{overlaid}, "overlaid false, do revert"},
+			{results{EndRehearsal: {}, Revert: problem}, nil, "wait [end rehearsal revert]"},
+			{results{EndRehearsal: {}, Revert: problem}, []given{late}, abortStarted},
+			{results{EndRehearsal: {}, Revert: {}}, nil, "do reset"},
+			{results{EndRehearsal: {}, Revert: {}, Reset: {}}, nil, "to repeating"},
+		},
+		release.TrialRepeating: {
+			{nil, nil, "do judge"},
+			{nil, []given{newTerm, nodeFailed, diskFills}, "do judge"},
+			{results{Judge: passed}, nil, "wait [judge]"},
+			{results{Judge: passed}, []given{late}, "aborted, stuck, wait [judge]"},
+			{results{Judge: passed}, []given{runEnded, newTerm}, "passed, open"},
+			{results{Judge: failed}, nil, "do read log"},
+			{results{Judge: failed, ReadLog: {}}, nil, "failed, stuck, wait [judge]"},
+			{results{Judge: {}}, []given{runEnded, jobFailed, nodeFailed}, "resuming true, run again"},
+			{results{Judge: failed}, []given{newTerm}, "resuming true"},
+			{results{Judge: failed, ReadLog: {}}, []given{newTerm, resumedOften}, "failed, resuming true, stuck, wait [judge]"},
+			{results{Judge: failed, ReadLog: {}}, []given{newTerm, recovered}, "failed, stuck, wait [judge]"},
+			{results{ResetFailed: busy}, []given{resuming}, "wait [reset failed]"},
+			{results{ResetFailed: {}}, []given{resuming}, "resuming false"},
+			{nil, []given{stuck}, "do judge, for 1m0s"},
+			{nil, []given{stuck, undoing}, "wait []"},
+			{nil, []given{stuck, takenDown}, "open"},
+			{results{Judge: passed}, []given{stuck, runEnded}, "passed, open"},
+			{results{Judge: passed}, []given{stuck, runEnded, scaledDown}, "wait [judge]"},
 		},
 		release.TrialUndoing: {
+			{results{EndRehearsal: busy}, []given{overlaid}, "wait [end rehearsal]"},
+			{results{EndRehearsal: {}}, []given{overlaid}, "overlaid false"},
 			{nil, nil, "do stop all"},
 			{nil, []given{newTerm}, "do stop all"},
 			{nil, []given{nodeFailed}, "aborted"},
@@ -177,18 +238,13 @@ func TestNext(t *testing.T) {
 		},
 		release.TrialRecovering: {
 			{nil, nil, "do judge"},
-			{nil, []given{crashed}, "do judge, for 5s"},
 			{results{Judge: {}}, nil, "wait [judge]"},
 			{results{Judge: {}}, []given{writeRefused}, "warn, open"},
 			{results{Judge: passed}, nil, "wait [judge]"},
 			{results{Judge: {Judgment: passed.Judgment, Passes: maxRunPolls + 1}}, nil, "open"},
 			{results{Judge: passed}, []given{runEnded}, "open"},
-			{results{Judge: failed}, nil, "inconclusive, retry"},
-			{results{Judge: failed}, []given{aborted}, "retry"},
-			{nil, []given{retried}, "do confirm"},
-			{results{Confirm: problem}, []given{retried}, "do restart failed"},
-			{results{Confirm: {}, RestartFailed: {}}, []given{retried, crashed}, "do judge"},
-			{results{Confirm: {}, RestartFailed: {}, Judge: failed}, []given{retried}, "warn, open"},
+			{results{Judge: failed}, nil, "inconclusive, open"},
+			{results{Judge: failed}, []given{aborted}, "warn, open"},
 		},
 	} {
 		for i, row := range rows {

@@ -12,17 +12,24 @@ type Task string
 
 // The tasks.
 const (
-	Pull          Task = "pull"          // give the nodes the new images
-	Examine       Task = "examine"       // check that the project is healthy and idle, and record its baseline
-	Confirm       Task = "confirm"       // wait until all nodes enforce the stored closure
-	Drain         Task = "drain"         // wait until the running requests have finished
-	StopInOrder   Task = "stop in order" // stop the Pods on which no running one depends
-	StopAll       Task = "stop all"
-	ClearUsers    Task = "clear users" // delete waiting scheduled Jobs, and check for other users of the claims
-	Judge         Task = "judge"       // observe the running version once
-	ReadLog       Task = "read log"
-	PlanRevert    Task = "plan revert"    // check that the volumes can return
-	RestartFailed Task = "restart failed" // replace the Pods of the services that are not up
+	Pull         Task = "pull"          // give the nodes the new images
+	CheckOverlay Task = "check overlay" // ask the nodes whether they can mount it
+	Examine      Task = "examine"       // check that the project is healthy and idle, and record its baseline
+	Confirm      Task = "confirm"       // wait until all nodes enforce the stored closure
+	Drain        Task = "drain"         // wait until the running requests have finished
+	StopInOrder  Task = "stop in order" // stop the Pods on which no running one depends
+	StopAll      Task = "stop all"
+	ClearUsers   Task = "clear users" // delete waiting scheduled Jobs, and check for other users of the claims
+	Judge        Task = "judge"       // observe the running version once
+	ReadLog      Task = "read log"
+	PlanRevert   Task = "plan revert" // check that the volumes can return
+
+	WatchOverlay Task = "watch overlay" // ask the nodes whether it is intact and has room
+	FindBlocked  Task = "find blocked"  // ask the nodes what the closed run could not reach
+	EndRehearsal Task = "end rehearsal" // stop its Pods, without time to save their data
+	Revert       Task = "revert"        // return the volumes to their snapshots, and keep no newer data
+	Reset        Task = "reset"         // make the release's Jobs and local files due again
+	ResetFailed  Task = "reset failed"  // do that for the Jobs that have failed
 )
 
 // A Result is the outcome of a Task.
@@ -33,13 +40,17 @@ type Result struct {
 	// Examine
 	Baseline release.Inspection
 	Exited   []string
+	Refusal  *release.Problem // waiting would not help
 
 	// Judge
 	Seen     judge.Observation
 	Judgment judge.Result
 	Passes   int // how often the version has passed in this phase
 
-	Running string   // StopInOrder: a Pod that may still be running
+	Obstacle *release.Problem // WatchOverlay
+	Blocked  []string         // FindBlocked; with a Problem, there may be more
+
+	Running string   // a Pod or a claim for which a stop, a revert or a reset is waiting
 	Log     []string // ReadLog
 	Discard bool     // PlanRevert: there is no room for the newer data
 }
@@ -58,9 +69,10 @@ type Observed struct {
 
 	Disturbance   string   // how a node of the project has failed
 	FillingDisk   string   // describes a disk that is about to drop the snapshot
-	HasSnapshot   bool     // the data can return
+	HasSnapshot   bool     // the volumes that need one can return
 	RevertProblem string   // why the revert in progress does not advance
 	TakenDown     bool     // the project has neither workloads nor Pods
+	HasStopped    bool     // a service is scaled to zero; needed only while the trial is stuck
 	Mounted       []string // claims; needed only in TrialClosing
 }
 

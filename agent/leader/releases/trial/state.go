@@ -36,7 +36,9 @@ func End(h *release.History, now time.Time) {
 	h.Trial.Ended = now.UTC()
 	h.Trial.Waiting = ""
 	h.Trial.Up = nil
-	h.Trial.Baseline = release.Inspection{}
+	if !h.Trial.Rehearses { // otherwise the project is compared with it for another day
+		h.Trial.Baseline = release.Inspection{}
+	}
 	if h.Run != nil {
 		plan.RecordRun(h)
 	}
@@ -67,7 +69,7 @@ func Record(h *release.History) {
 
 // Describe names the active trial for a request that must wait.
 func Describe(h *release.History) string {
-	if h.Trial.Undecided() {
+	if h.Trial.Undecided() || h.Trial.Repeated() {
 		return "the trial of " + h.Label(h.Trial.Number) + " by " + h.Trial.User
 	}
 	return "the return to " + h.Label(h.Trial.Previous) + " after a trial"

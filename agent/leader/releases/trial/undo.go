@@ -31,6 +31,10 @@ func (p *planner) undo() {
 		p.awaitUndo(p.undoProblem())
 		return
 	}
+	if p.t.Overlaid {
+		p.dropOverlay()
+		return
+	}
 	if _, done := p.poll(StopAll); !done {
 		return
 	}
@@ -53,6 +57,19 @@ func (p *planner) undo() {
 	}
 }
 
+// dropOverlay lets the nodes discard the overlay, which also frees its room for the revert. A Pod that does
+// not stop keeps its overlay, and the undo reports it.
+func (p *planner) dropOverlay() {
+	result, done := p.poll(EndRehearsal)
+	switch {
+	case !done:
+	case result.Running == "", p.seen.Elapsed >= refusedUndoTime:
+		p.t.Overlaid = false
+	default:
+		p.actions.Delay = pollInterval
+	}
+}
+
 func (p *planner) requestUndo() {
 	revert, done := p.poll(PlanRevert)
 	if !done {
@@ -67,7 +84,7 @@ func (p *planner) requestUndo() {
 	p.t.Waiting = ""
 	p.h.Undo = &release.Undo{
 		ID: p.t.Recovery, User: User, Since: p.stamp(), From: p.t.Number, To: p.t.Previous, Claims: Data(p.h), Discard: revert.Discard,
-		Generation: p.t.Generation, Phase: release.UndoStopping,
+		Overlaid: p.t.Overlay != nil, Generation: p.t.Generation, Phase: release.UndoStopping,
 	}
 }
 

@@ -1,47 +1,66 @@
 package trial
 
 import (
+	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/releases/judge"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/applyhint"
 )
 
-const (
-	// crashMargin is how much longer than a crashed version the earlier one is watched.
-	crashMargin = time.Second
-	// maxRunPolls limits the wait for the end of the run once the earlier version is up.
-	maxRunPolls = 10
-)
+// maxRunPolls limits the wait for the end of the run once the earlier version is up.
+const maxRunPolls = 10
 
-// judgeNew follows the start of the new version, and records the verdict.
+// judgeNew follows the first start of the new version, and records the verdict.
 func (p *planner) judgeNew() {
-	result, done := p.judge(p.t.Settle)
-	if !done {
+	result, done := p.judgeRun(p.t.Settle)
+	if !done || !p.overlayIsIntact() { // a full overlay may be the cause of a failure
 		return
-	}
-	if failure := p.h.Run.Failure(); failure != nil {
-		result = judge.Result{Verdict: release.VerdictFailed, Service: failure.Service, Reason: failure.Message}
 	}
 
 	switch result.Verdict {
 	case "":
 		p.actions.Delay = nextCheck(result)
 	case release.VerdictPassed:
-		p.pass()
+		p.pass(result)
 	default:
-		p.fail(result)
+		if p.readLog(result.Service) {
+			p.reject(result.Verdict, problemOf(result))
+		}
 	}
 }
 
-// pass opens the project, once the run has also deleted the obsolete objects.
-func (p *planner) pass() {
+// judgeRun is like judge, but also fails the new version if its run has failed, as in a migration.
+func (p *planner) judgeRun(settle time.Duration) (_ judge.Result, done bool) {
+	result, done := p.judge(settle)
+	failure := p.h.Run.Failure()
+	if failure != nil && result.Cause != release.CauseIsolated {
+		result = judge.Result{Verdict: release.VerdictFailed, Service: failure.Service, Reason: failure.Message}
+	}
+	return result, done
+}
+
+// overlayIsIntact reports whether the closed run is still a fair test. It aborts the trial if it is not.
+func (p *planner) overlayIsIntact() bool {
+	if !p.t.Overlaid {
+		return true
+	}
+
+	result, done := p.poll(WatchOverlay)
+	if result.Obstacle != nil {
+		p.reject(release.VerdictAborted, result.Obstacle)
+		return false
+	}
+	return done
+}
+
+// pass ends the first run, once that has also deleted the obsolete objects.
+func (p *planner) pass(result judge.Result) {
 	run := p.h.Run
-	late := p.seen.Elapsed >= p.t.Deadline+2*p.t.Settle
-	if run.Active() && late {
+	if run.Active() && p.isLate() {
 		p.abort("the release is still " + run.Activity())
 		return
 	}
@@ -50,39 +69,78 @@ func (p *planner) pass() {
 		return
 	}
 
+	rehearsed, done := p.wasRehearsal()
+	if !done {
+		return
+	}
+	p.remark(result.Remarks...)
+
+	switch {
+	case rehearsed && p.seen.HasSnapshot:
+		p.beginReset()
+	case p.t.Overlay != nil:
+		p.abort("the snapshot was lost during the rehearsal")
+	case rehearsed:
+		p.t.Warnings = append(p.t.Warnings, plan.Clip("the new version could not reach "+describeBlocked(p.t)+" during the trial, and keeps the results"))
+		p.open()
+	default:
+		p.open()
+	}
+}
+
+func (p *planner) isLate() bool { return p.seen.Elapsed >= p.t.Deadline+2*p.t.Settle }
+
+// open accepts the new version.
+func (p *planner) open() {
 	if !p.seen.HasSnapshot {
 		p.t.Warnings = append(p.t.Warnings, "the snapshot was lost during the trial, so an undo cannot include the data")
 	}
+	if unchecked := p.t.Baseline.Unchecked; len(unchecked) > 0 {
+		p.remark("not checked: " + strings.Join(unchecked, ", "))
+	}
+
 	p.t.Verdict = release.VerdictPassed
+	p.t.Problem = nil
+	p.t.Log = nil
+	p.t.Stuck = ""
 	End(p.h, p.seen.Now)
 }
 
-func (p *planner) fail(result judge.Result) {
-	if result.Service != "" {
-		read, done := p.need(ReadLog)
-		if !done {
-			p.actions.Service = result.Service
-			return
+func (p *planner) remark(remarks ...string) {
+	for _, text := range remarks {
+		if text := plan.Clip(text); !slices.Contains(p.t.Remarks, text) {
+			p.t.Remarks = append(slices.Clone(p.t.Remarks), text)
 		}
-		p.t.Log = read.Log
 	}
-
-	p.t.CrashedAfter = result.CrashedAfter
-	p.reject(result.Verdict, &release.Problem{Cause: release.CauseFailed, Service: result.Service, Message: plan.Clip(result.Reason)})
 }
 
-// judgeEarlier follows the start of the earlier version, and opens the project whatever the result. If
-// that version fails too, it may need the internet, so it gets a second start with outgoing traffic.
+// readLog records the log of a service that has failed. service may be empty.
+func (p *planner) readLog(service string) (done bool) {
+	if service == "" {
+		return true
+	}
+
+	read, done := p.need(ReadLog)
+	p.actions.Service = service
+	p.t.Log = read.Log
+	return done
+}
+
+func problemOf(result judge.Result) *release.Problem {
+	return &release.Problem{
+		Cause: cmp.Or(result.Cause, release.CauseFailed), Service: result.Service, Message: plan.Clip(result.Reason), Hint: plan.Clip(result.Hint),
+	}
+}
+
+// judgeEarlier follows the start of the earlier version, which has its outgoing traffic. It opens the
+// project whatever the result.
 func (p *planner) judgeEarlier() {
-	if p.t.Retried && !p.restartFailed() {
+	if p.t.Broken { // it would fail, and that says nothing about the new version
+		End(p.h, p.seen.Now)
 		return
 	}
 
-	var settle time.Duration
-	if p.t.CrashedAfter > 0 && !p.t.Retried {
-		settle = min(p.t.CrashedAfter+crashMargin, p.t.Settle)
-	}
-	result, done := p.judge(settle)
+	result, done := p.judge(0)
 	if !done {
 		return
 	}
@@ -99,32 +157,14 @@ func (p *planner) judgeEarlier() {
 		p.actions.Delay = startInterval
 	case result.Verdict == release.VerdictPassed:
 		End(p.h, p.seen.Now)
-	case result.Verdict == release.VerdictFailed && !p.t.Retried:
-		p.retry(result)
+	case result.Verdict == release.VerdictFailed && p.t.Verdict == release.VerdictFailed:
+		p.revise(release.VerdictInconclusive, p.t.Problem.Message+"; but the earlier version also fails: "+result.Reason)
+		p.t.Problem.Hint = `"skein status" shows the details`
+		End(p.h, p.seen.Now)
 	default:
 		p.t.Warnings = append(p.t.Warnings, plan.Clip("the earlier version is not ready: "+result.Reason))
 		End(p.h, p.seen.Now)
 	}
-}
-
-// retry begins the phase again, with outgoing traffic.
-func (p *planner) retry(result judge.Result) {
-	p.t.Retried = true
-	p.t.Up = slices.DeleteFunc(p.t.Up, func(service string) bool { return service == result.Service })
-	if p.t.Verdict != release.VerdictFailed {
-		return
-	}
-
-	p.revise(release.VerdictInconclusive, "the project cannot be tried, because the earlier version also fails while it is closed: "+result.Reason)
-	p.t.Problem.Hint = "it may need the internet or another project to start; to update it without a trial, " + applyhint.Run(p.h.Namespace, "--pull")
-}
-
-func (p *planner) restartFailed() (done bool) {
-	if _, done := p.need(Confirm); !done { // a node that lags only makes the start fail again
-		return false
-	}
-	_, done = p.need(RestartFailed)
-	return done
 }
 
 // judge has the project observed, and lets the run start the dependents of the services that are up.
@@ -157,9 +197,9 @@ const detailDelay = 20 * time.Second
 // shownWait returns the next value of Trial.Waiting. A starting Pod has many reasons in quick succession.
 func shownWait(t *release.Trial, seen judge.Observation, result judge.Result) string {
 	switch {
-	case result.Verdict != "":
+	case result.Verdict != "", t.IsStuck():
 		return t.Waiting
-	case result.Left > 0 && t.Undecided():
+	case result.Left > 0 && t.Verdict == "":
 		return "the new version has started; " + result.Reason
 	case result.Left > 0:
 		return "the earlier version has started again; " + result.Reason

@@ -19,6 +19,10 @@ func (p *planner) startRevert() {
 	if _, done := p.need(StopPods); !done {
 		return
 	}
+	if len(p.u.Claims) == 0 { // all data was under an overlay
+		CommitToTarget(p.h, nil, p.seen.Now)
+		return
+	}
 	if slices.ContainsFunc(p.u.Claims, p.wasRequested) { // as by a former leader
 		enterReverting(p.u)
 		return

@@ -3,6 +3,7 @@ package write
 import (
 	"cmp"
 	"context"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -18,6 +19,22 @@ import (
 // StopPods stops some Pods, and returns the name of one that may still be running, or "". Once
 // this has had the turn, no planner creates a Pod from a state that does not keep them stopped.
 func (c *Client) StopPods(ctx context.Context, purpose string, pods func() []*cache.Pod) (running string, err error) {
+	return c.stopPods(ctx, purpose, pods, func(store *state.Store, pod *cache.Pod, now time.Time) (*logv1.Op, error) {
+		if release.InProject(pod.Key.Namespace, pod.Labels) { // a service needs no mark, and its trial reports a kill
+			return controller.StopPod(store, pod, now)
+		}
+		return controller.StopPodExtended(store, pod, now)
+	})
+}
+
+// DiscardPods is like StopPods for Pods whose writes are not kept.
+func (c *Client) DiscardPods(ctx context.Context, purpose string, pods func() []*cache.Pod) (running string, err error) {
+	return c.stopPods(ctx, purpose, pods, controller.DiscardPod)
+}
+
+type stopFunc func(*state.Store, *cache.Pod, time.Time) (*logv1.Op, error)
+
+func (c *Client) stopPods(ctx context.Context, purpose string, pods func() []*cache.Pod, stop stopFunc) (running string, err error) {
 	endTurn, err := c.term.TakeTurn(ctx)
 	if err != nil {
 		return "", err
@@ -37,10 +54,6 @@ func (c *Client) StopPods(ctx context.Context, purpose string, pods func() []*ca
 			continue
 		}
 
-		stop := controller.StopPodExtended
-		if release.InProject(pod.Key.Namespace, pod.Labels) {
-			stop = controller.StopPod // a service needs no mark, and its trial reports a kill
-		}
 		op, err := stop(c.term.Store, pod, c.term.Now())
 		if err != nil {
 			return "", err

@@ -107,7 +107,7 @@ func (p *planner) review() {
 		p.state.Reviewed = r.Number
 
 		switch {
-		case r.Verdict == release.VerdictInconclusive:
+		case endsTrials(r):
 			p.state.Untriable = true
 		case r.Verdict == release.VerdictFailed:
 			p.rejectNew(r, h.Numbered(r.Number-1), false)
@@ -124,6 +124,11 @@ func (p *planner) review() {
 			rejection.Content = t.Available.Content
 		}
 	}
+}
+
+// endsTrials reports whether the next trial would pause the project in vain, as that of r has.
+func endsTrials(r *release.Release) bool {
+	return r.Verdict == release.VerdictInconclusive || r.Problem.Recurs()
 }
 
 // reviewUndo rejects the images that an undo has left behind, except those that a trial has undone.

@@ -141,16 +141,23 @@ func (p *planner) obstacle(t followed) decision {
 	case t.image.OptOut != "":
 		return decision{release.CandidateManual, "its service has the label " + t.image.OptOut, install}
 	case p.state.Untriable:
-		return decision{
-			release.CandidateManual, "the project cannot be tried, because its current version also fails without outside traffic",
-			"to install it without a trial, " + applyhint.Run(p.state.Namespace, "--pull"),
-		}
+		return p.untriable()
 	case p.Paused:
 		return decision{release.CandidateWaiting, "updates are paused after a restore", fmt.Sprintf("run %q", cluster.ResumeUpdatesCommand(p.state.Namespace))}
 	case t.image.Stopped:
 		return stopped
 	}
 	return decision{}
+}
+
+func (p *planner) untriable() decision {
+	reason := "the project cannot be tried until its next apply"
+	if r := p.History.Newest(endsTrials); r != nil && r.Problem != nil {
+		reason += "; " + Clean(r.Problem.Message)
+	}
+
+	hint := "once the cause is fixed, " + applyhint.Run(p.state.Namespace) + "; add --pull to install it without a trial"
+	return decision{release.CandidateManual, reason, hint}
 }
 
 var stopped = decision{state: release.CandidateWaiting, reason: "only stopped services use it, so it cannot be tested"}
