@@ -52,5 +52,5 @@ func lacksMembership(store *state.Store, pod *corev1.Pod, addr netip.Addr) bool 
 	}
 
 	closure, err := object.Decode[release.Closure](row)
-	return err == nil && closure.Stage == release.StageClosed && !slices.Contains(closure.Members, addr.String())
+	return err == nil && closure.Stage != release.StageHolding && !slices.Contains(closure.Members, addr.String())
 }

@@ -204,7 +204,6 @@ type client struct {
 type clients struct {
 	mu     sync.RWMutex
 	byAddr map[netip.Addr]*client
-	closed []netip.Addr // see SetClosed
 }
 
 func (c *clients) get(addr netip.Addr) *client {
@@ -229,26 +228,6 @@ func (s *Server) SetClients(all map[netip.Addr]Client) {
 		}
 	}
 	s.clients.byAddr = next
-}
-
-// SetClosed replaces the addresses whose queries are never forwarded. They get a server failure,
-// because a mail server would discard its queue if the recipients' domains seemed not to exist.
-func (s *Server) SetClosed(addrs []netip.Addr) {
-	s.clients.mu.Lock()
-	defer s.clients.mu.Unlock()
-	s.clients.closed = addrs
-}
-
-// resolveUpstream is like via.resolve, but returns nil for a closed client.
-func (s *Server) resolveUpstream(via *forwarder, src netip.Addr, req *dns.Msg) *dns.Msg {
-	s.clients.mu.RLock()
-	closed := slices.Contains(s.clients.closed, src)
-	s.clients.mu.RUnlock()
-
-	if closed {
-		return nil
-	}
-	return via.resolve(src, req)
 }
 
 // answerScoped answers from the client's links and networks, and reports whether it did.

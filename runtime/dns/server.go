@@ -57,6 +57,7 @@ type Server struct {
 	forwarder *forwarder
 	limiter   *rateLimiter
 	clients   clients
+	closed    closedClients
 }
 
 // New returns a Server. It does not listen until Run is called.

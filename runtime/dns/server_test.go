@@ -376,7 +376,7 @@ func TestClosedClientIsNotForwarded(t *testing.T) {
 		}
 	}
 
-	s.SetClosed(clients)
+	s.SetClosed(map[netip.Addr]ClosedClient{clients[0]: {}, clients[1]: {}})
 	expect("db.shop.svc.cluster.local.", dns.RcodeSuccess)
 	expect("mail.shop.svc.cluster.local.", dns.RcodeServerFailure)
 	expect("www.example.com.", dns.RcodeServerFailure)

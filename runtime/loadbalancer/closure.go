@@ -16,8 +16,11 @@ type Closures struct {
 	// the resolver. Unlike a Policy, it also applies to the host and to established connections.
 	// The Pod's other packets are rejected. Packets to it are dropped, so that clients retransmit.
 	Closed map[netip.Addr][]netip.Addr
+	// Outgoing lists the Pods in Closed that may also start connections to any address, and receive
+	// the replies.
+	Outgoing []netip.Addr
 	// Paused lists frontends that behave as with Service.Hold, except for the given local Pods. A
-	// closed Pod can use only the frontends that list it.
+	// fully closed Pod can use only the frontends that list it.
 	Paused map[Frontend][]netip.Addr
 }
 
@@ -27,8 +30,14 @@ func (c Closures) Pauses(f Frontend, client netip.Addr) bool {
 	return paused && !slices.Contains(exempt, client)
 }
 
+// FullyCloses reports whether a Pod is closed in both directions.
+func (c Closures) FullyCloses(pod netip.Addr) bool {
+	_, closed := c.Closed[pod]
+	return closed && !slices.Contains(c.Outgoing, pod)
+}
+
 func (c Closures) validate() error {
-	var all []netip.Addr
+	all := slices.Clone(c.Outgoing)
 	for pod, peers := range c.Closed {
 		all = append(all, pod)
 		all = append(all, peers...)
@@ -60,7 +69,9 @@ func (l *layout) closureRules(c *nftables.Conn, cfg Config) {
 	}
 
 	l.rule(c, l.closedOut, saddr(reg0), daddr(reg1), inSet(l.members), returnVerdict())
-	l.rule(c, l.closedOut, verdictTo(expr.VerdictGoto, l.refuse))
+	l.outgoingRules(c)
+	l.rule(c, l.closedOut, verdictTo(expr.VerdictGoto, l.block))
+	l.blockRules(c)
 
 	// Rejections and reports of the path MTU must reach the Pod. They deliver no data.
 	const rst, destinationUnreachable = 0x04, 3
@@ -73,10 +84,30 @@ func (l *layout) closureRules(c *nftables.Conn, cfg Config) {
 	l.rule(c, l.closedIn, drop())
 }
 
+// The directions of a packet in its tracked connection.
+const (
+	fromClient = 0
+	fromServer = 1
+)
+
+func direction() expr.Any { return &expr.Ct{Key: expr.CtKeyDIRECTION, Register: reg0} }
+
+// outgoingRules adds the rules for Closures.Outgoing. They test the direction and not the state, because
+// an established incoming connection must stay blocked.
+func (l *layout) outgoingRules(c *nftables.Conn) {
+	l.rule(c, l.closedOut, saddr(reg0), inSet(l.outgoing), direction(), equal(fromClient), returnVerdict())
+	l.rule(c, l.closedIn, daddr(reg0), inSet(l.outgoing), direction(), equal(fromServer), returnVerdict())
+
+	// A late retransmission has no direction. Rejecting it would reset a working connection.
+	state := &expr.Ct{Key: expr.CtKeySTATE, Register: reg0}
+	l.rule(c, l.closedOut, saddr(reg0), inSet(l.outgoing), state, mask(4, number(expr.CtStateBitINVALID)), notEqual(number(0)...), drop())
+}
+
 // pauseRules adds the rules for Closures.Paused, which override the slot count of a frontend. The first
-// one keeps a closed Pod from waiting for, and waking, a workload that it cannot reach.
+// one keeps a fully closed Pod from waiting for, and waking, a workload that it cannot reach.
 func (l *layout) pauseRules(c *nftables.Conn) {
-	l.rule(c, l.pick, saddr(reg0), inSet(l.closed), loadConn(reg0), saddr(reg1), notIn(l.exempt), verdictTo(expr.VerdictGoto, l.refuse))
+	l.rule(c, l.pick, saddr(reg0), inSet(l.closed), saddr(reg0), notIn(l.outgoing),
+		loadConn(reg0), saddr(reg1), notIn(l.exempt), verdictTo(expr.VerdictGoto, l.block))
 	l.rule(c, l.pick, loadConn(reg0), saddr(reg1), notIn(l.exempt), loadConn(reg0), mapTo(l.paused), setScratch())
 }
 
@@ -88,6 +119,9 @@ func (t *Table) closureSets(want map[*nftables.Set]map[string][]byte, closures C
 		for _, peer := range peers {
 			want[l.members][string(join(addrKey(pod), addrKey(peer)))] = nil
 		}
+	}
+	for _, pod := range closures.Outgoing {
+		want[l.outgoing][string(addrKey(pod))] = nil
 	}
 
 	for f, exempt := range closures.Paused {
@@ -108,12 +142,23 @@ func (t *Table) closureSets(want map[*nftables.Set]map[string][]byte, closures C
 	return nil
 }
 
-// ClosedPods reads the keys of Closures.Closed from the kernel. An earlier process may have written them.
-func (t *Table) ClosedPods() ([]netip.Addr, error) {
+// ClosedPods reads the keys of Closures.Closed, and Closures.Outgoing, from the kernel. An earlier process
+// may have written them.
+func (t *Table) ClosedPods() (closed, outgoing []netip.Addr, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	set := newLayout().closed
+	l := newLayout()
+	closed, err = t.readAddrs(l.closed)
+	if err != nil {
+		return nil, nil, err
+	}
+	outgoing, err = t.readAddrs(l.outgoing)
+	return closed, outgoing, err
+}
+
+// readAddrs returns the elements of a set of addresses. The table of an older version may lack the set.
+func (t *Table) readAddrs(set *nftables.Set) ([]netip.Addr, error) {
 	_, err := t.conn.GetSetByName(set.Table, set.Name)
 	if isNotExist(err) {
 		return nil, nil

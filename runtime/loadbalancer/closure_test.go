@@ -37,7 +37,7 @@ func TestClosedPods(t *testing.T) {
 	cfg.Policy.Ingress = map[netip.Addr]Class{project[1]: {Name: "80", Rules: []Rule{{Nets: anyone, Ports: []PortRange{{TCP, 80, 80}, {UDP, 80, 80}}}}}}
 	cfg.Policy.Egress = map[netip.Addr]Class{project[0]: {Name: "all", Rules: []Rule{{Nets: anyone}}}}
 	table := m.table()
-	if got, err := table.ClosedPods(); err != nil || len(got) > 0 {
+	if got, _, err := table.ClosedPods(); err != nil || len(got) > 0 {
 		t.Errorf("ClosedPods() without a table = %v, %v", got, err)
 	}
 	m.set(table, cfg)
@@ -45,7 +45,7 @@ func TestClosedPods(t *testing.T) {
 
 	cfg.Closures = Closures{Closed: map[netip.Addr][]netip.Addr{project[0]: project, project[1]: project}, Paused: map[Frontend][]netip.Addr{dbService: project}}
 	m.set(table, cfg)
-	if got, err := m.table().ClosedPods(); err != nil || len(got) != 2 || !slices.Contains(got, project[0]) {
+	if got, _, err := m.table().ClosedPods(); err != nil || len(got) != 2 || !slices.Contains(got, project[0]) {
 		t.Errorf("ClosedPods() = %v, %v, want %v", got, err, project)
 	}
 

@@ -90,15 +90,9 @@ type Connection struct{ Local, Remote netip.AddrPort }
 // Connections returns the other end of each tracked TCP connection to or from one of the peers. It
 // scans the whole conntrack table.
 func (t *Table) Connections(peers []netip.Addr) ([]Connection, error) {
-	k, err := t.openConntrack()
+	flows, err := t.allFlows()
 	if err != nil {
 		return nil, err
-	}
-	defer k.Close()
-
-	flows, err := k.flows()
-	if err != nil {
-		return nil, fmt.Errorf("list connections: %w", err)
 	}
 
 	var out []Connection
@@ -112,6 +106,49 @@ func (t *Table) Connections(peers []netip.Addr) ([]Connection, error) {
 		}
 	}
 	return out, nil
+}
+
+// A Flow is a tracked connection. Client and Server are the real addresses of its ends.
+type Flow struct {
+	Protocol       Protocol
+	Client, Server netip.AddrPort
+	Dialed         netip.AddrPort // the Server as the client sees it
+	SeenAs         netip.AddrPort // the Client as the server sees it
+}
+
+// Flows returns the UDP flows and the accepted TCP connections from or to one of the addresses. The kernel
+// tracks a closed connection for up to two minutes. Flows scans the whole conntrack table.
+func (t *Table) Flows(addrs []netip.Addr) ([]Flow, error) {
+	flows, err := t.allFlows()
+	if err != nil {
+		return nil, err
+	}
+
+	var out []Flow
+	for _, f := range flows {
+		accepted := f.protocol == TCP && f.assured
+		if !accepted && f.protocol != UDP {
+			continue
+		}
+		if slices.Contains(addrs, f.client.Addr()) || slices.Contains(addrs, f.replySrc.Addr()) {
+			out = append(out, Flow{Protocol: f.protocol, Client: f.client, Server: f.replySrc, Dialed: f.origDst, SeenAs: f.seenAs})
+		}
+	}
+	return out, nil
+}
+
+func (t *Table) allFlows() ([]flow, error) {
+	k, err := t.openConntrack()
+	if err != nil {
+		return nil, err
+	}
+	defer k.Close()
+
+	flows, err := k.flows()
+	if err != nil {
+		return nil, fmt.Errorf("list connections: %w", err)
+	}
+	return flows, nil
 }
 
 // addresses returns the host's addresses. Node ports are served on all of them.
@@ -157,6 +194,13 @@ type flow struct {
 	replyTuple []byte         // reply tuple, in the kernel's encoding
 	client     netip.AddrPort
 	seenAs     netip.AddrPort // the client's address after source NAT
+	assured    bool           // for TCP, the handshake has completed
+}
+
+// isAssured reports whether a conntrack status has the bit IPS_ASSURED.
+func isAssured(status []byte) bool {
+	const assured = 1 << 2
+	return len(status) == 4 && binary.BigEndian.Uint32(status)&assured != 0
 }
 
 // flows returns all IPv4 conntrack entries.
@@ -176,6 +220,7 @@ func (k conntrackConn) flows() ([]flow, error) {
 			out = append(out, flow{
 				protocol: Protocol(protocol[0]), origDst: tupleAddr(request, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT), replySrc: from, replyTuple: reply,
 				client: tupleAddr(request, nl.CTA_IP_V4_SRC, nl.CTA_PROTO_SRC_PORT), seenAs: tupleAddr(reply, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT),
+				assured: isAssured(nestedAttr(b, nl.CTA_STATUS)),
 			})
 		}
 	}

@@ -58,13 +58,14 @@ type layout struct {
 	isolatedIn, isolatedOut, classIn, classOut       *nftables.Set
 	peers, peerPorts, nets, netPorts                 *nftables.Set
 	closed, members, paused, exempt                  *nftables.Set
+	outgoing, blocked                                *nftables.Set
 	agentFloating                                    *nftables.Set
 	restricted, clients, floating, routerSource      *nftables.Set
 	macs, peerRoutes, returning, tunneled            *nftables.Set
 	refuse, silence, sticky, pick, choose            *nftables.Chain
 	pre, out, post, guard, rawOutput, input, forward *nftables.Chain
 	ingress, egress, allowIn, allowOut, replies      *nftables.Chain
-	output, closedIn, closedOut                      *nftables.Chain
+	output, closedIn, closedOut, block               *nftables.Chain
 	chains                                           map[uint32]*nftables.Chain // by slot count
 	ruleCount                                        map[*nftables.Chain]int    // number of rules in each chain
 }
@@ -136,6 +137,10 @@ func newLayout() *layout {
 	l.returning = set("returning", addr, false)
 	l.agentFloating = set("agent_floating", addr, false)
 	l.closed = set("closed", addr, false)
+	l.outgoing = set("outgoing", addr, false)
+	l.blocked = set("blocked", concat(addr, addr, proto, port), true)
+	l.blocked.Dynamic = true
+	l.blocked.Size = 2 * maxBlocked
 	l.members = set("members", concat(addr, addr), true)
 	l.paused = mapping("paused", mark, false, scratch)
 	l.exempt = set("exempt", concat(mark, addr), true)
@@ -163,6 +168,7 @@ func newLayout() *layout {
 	l.allowOut = chain("let_out")
 	l.closedIn = chain("closed_in")
 	l.closedOut = chain("closed_out")
+	l.block = chain("block")
 	l.pre = base("pre", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, -100)
 	l.out = base("out", nftables.ChainTypeNAT, nftables.ChainHookOutput, -100)
 	l.post = base("post", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, 100)
@@ -181,7 +187,7 @@ func (l *layout) sets() []*nftables.Set {
 		l.isolatedIn, l.isolatedOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts,
 		l.restricted, l.clients, l.floating, l.macs, l.peerRoutes, l.returning, l.tunneled,
 		l.allPorts, l.hosts, l.aliases, l.sources, l.routerSource, l.agentFloating,
-		l.closed, l.members, l.paused, l.exempt,
+		l.closed, l.members, l.paused, l.exempt, l.outgoing, l.blocked,
 	}
 }
 
@@ -195,7 +201,7 @@ func (l *layout) build(c *nftables.Conn, cfg Config) error {
 	}
 	for _, chain := range []*nftables.Chain{
 		l.refuse, l.silence, l.sticky, l.pick, l.choose, l.ingress, l.egress, l.allowIn, l.allowOut, l.pre, l.out, l.post, l.replies, l.guard, l.rawOutput, l.input, l.forward,
-		l.output, l.closedIn, l.closedOut,
+		l.output, l.closedIn, l.closedOut, l.block,
 	} {
 		c.AddChain(chain)
 	}

@@ -65,7 +65,7 @@ func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) error {
 		t.policySets(want, cfg.Policy)
 	}
 	if change.Closures != nil {
-		reset(l.closed, l.members, l.paused, l.exempt)
+		reset(l.closed, l.outgoing, l.members, l.paused, l.exempt)
 		if err := t.closureSets(want, cfg.Closures); err != nil {
 			return err
 		}

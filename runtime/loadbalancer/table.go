@@ -27,7 +27,8 @@ type Table struct {
 
 	probed, hasDup bool // whether dup support was probed, and the result
 
-	hold holdState
+	hold    holdState
+	blocked blockedState
 
 	writes    uint64 // number of full or partial writes
 	lastTally tally  // counters at the last call to Traffic
@@ -221,6 +222,7 @@ func (t *Table) replace(cfg Config) error {
 	}
 	cfg.canReturnReplies = t.hasDup
 	t.layout = newLayout()
+	t.blocked = blockedState{lost: true}
 	t.frontends = map[Frontend]*frontendState{}
 	t.next = 0
 	t.free = nil

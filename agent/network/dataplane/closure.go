@@ -3,7 +3,6 @@ package dataplane
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -17,22 +16,52 @@ import (
 
 // A closure is the part of a release.Closure that concerns the network.
 type closure struct {
-	closed  bool
-	members []netip.Addr
+	uid       string
+	isolation isolation
+	members   []netip.Addr
+}
+
+// An isolation is how much of a Pod's traffic is blocked. A higher value blocks more.
+type isolation int
+
+const (
+	notClosed isolation = iota
+	outgoingOnly
+	fullyClosed
+)
+
+func isolationAt(stage release.ClosureStage) isolation {
+	switch stage {
+	case release.StageHolding:
+		return notClosed
+	case release.StageOutgoing:
+		return outgoingOnly
+	default:
+		return fullyClosed
+	}
 }
 
 func (l localPod) inProject() bool { return release.InProject(l.namespace, l.labels) }
 
-// podState reports whether a local Pod still exists, and whether it is meant to keep running. The store
-// is never older than the model, so it has every deletion that preceded the end of a closure.
-func (t *DataPlane) podState(uid string, l localPod) (exists, desired bool) {
+// storedPod returns the object of a local Pod. It is nil if it no longer exists or cannot be decoded.
+func (t *DataPlane) storedPod(uid string, l localPod) (_ *corev1.Pod, exists bool) {
 	row, ok := t.cfg.Replica.Store().Get(state.Key{Kind: object.KindPod, Namespace: l.namespace, Name: l.name})
 	if !ok || row.UID != uid {
-		return false, false
+		return nil, false
 	}
 
 	pod, err := object.Decode[corev1.Pod](row)
-	return true, err == nil && pod.DeletionTimestamp == nil
+	if err != nil {
+		return nil, true
+	}
+	return pod, true
+}
+
+// podState reports whether a local Pod still exists, and whether it is meant to keep running. The store
+// is never older than the model, so it has every deletion that preceded the end of a closure.
+func (t *DataPlane) podState(uid string, l localPod) (exists, desired bool) {
+	pod, exists := t.storedPod(uid, l)
+	return exists, pod != nil && pod.DeletionTimestamp == nil
 }
 
 // localMembers returns the addresses of a project's Pods on this node. It omits deleted Pods that the
@@ -60,19 +89,24 @@ func (m *model) remoteMembers(namespace string) []netip.Addr {
 	})
 }
 
-// mustClose reports whether a local Pod must be closed. A deleted Pod never opens: its node may receive
-// the deletion of a failed version only together with the end of the trial. The caller holds mu.
-func (t *DataPlane) mustClose(uid string, l localPod) bool {
-	if t.model.closures[l.namespace].closed {
-		unknown := l.name == ""
-		return l.inProject() || unknown || t.closedPods[uid]
-	}
-	if !t.closedPods[uid] {
-		return false
+// isolationOf returns the isolation that a local Pod must have. That of a deleted Pod never falls: its node
+// may receive the deletion only together with the second run or the end of the trial. The caller holds mu.
+func (t *DataPlane) isolationOf(uid string, l localPod) isolation {
+	project := t.model.closures[l.namespace].isolation
+	current := t.closedPods[uid]
+	mayBelong := l.inProject() || l.name == ""
+	affected := project != notClosed && mayBelong
+	if !affected && current == notClosed {
+		return notClosed
 	}
 
-	_, desired := t.podState(uid, l)
-	return !desired
+	if _, desired := t.podState(uid, l); desired {
+		return project
+	}
+	if current == notClosed { // it may be from a closed run, if the table was deleted while the agent was down
+		return fullyClosed
+	}
+	return max(current, project)
 }
 
 // closeIfDeleted closes a project's new Pod if it was deleted while its sandbox was being created. Its
@@ -82,7 +116,7 @@ func (t *DataPlane) closeIfDeleted(uid string, l localPod) {
 		return
 	}
 	if _, desired := t.podState(uid, l); !desired {
-		t.closedPods[uid] = true
+		t.closedPods[uid] = fullyClosed
 	}
 }
 
@@ -91,8 +125,8 @@ func (t *DataPlane) hasClosures() bool {
 	return len(t.model.closures)+len(t.held)+len(t.closedPods) > 0
 }
 
-// syncClosures updates closedPods, the held projects and the resolver, and returns what the table must
-// enforce. The caller holds mu.
+// syncClosures updates closedPods, the held projects, the counters and the resolver, and returns what
+// the table must enforce. The caller holds mu.
 func (t *DataPlane) syncClosures() loadbalancer.Closures {
 	t.syncHeld()
 
@@ -106,33 +140,44 @@ func (t *DataPlane) syncClosures() loadbalancer.Closures {
 		members[namespace] = slices.Concat(local, t.model.remoteMembers(namespace))
 	}
 
-	closed := map[string]bool{}
+	closed := map[string]isolation{}
 	for uid, l := range t.localPods {
-		if !t.mustClose(uid, l) {
+		level := t.isolationOf(uid, l)
+		if level == notClosed {
 			continue
 		}
 
-		closed[uid] = true
+		closed[uid] = level
 		out.Closed[l.Addr] = nil
 		if peers := members[l.namespace]; slices.Contains(peers, l.Addr) {
 			out.Closed[l.Addr] = peers
 		}
+		if level == outgoingOnly {
+			out.Outgoing = append(out.Outgoing, l.Addr)
+		}
 	}
 	t.closedPods = closed
 
-	t.cfg.Names.SetClosed(slices.Collect(maps.Keys(out.Closed)))
+	t.syncBlocked(members)
 	return out
 }
 
 // adoptClosed finds the Pods that the previous agent had closed. The caller holds mu.
 func (t *DataPlane) adoptClosed() error {
-	addrs, err := t.cfg.Table.ClosedPods()
+	closed, outgoing, err := t.cfg.Table.ClosedPods()
+	if err != nil {
+		return err
+	}
+
 	for uid, l := range t.localPods {
-		if slices.Contains(addrs, l.Addr) {
-			t.closedPods[uid] = true
+		switch {
+		case slices.Contains(outgoing, l.Addr):
+			t.closedPods[uid] = max(t.closedPods[uid], outgoingOnly)
+		case slices.Contains(closed, l.Addr):
+			t.closedPods[uid] = fullyClosed
 		}
 	}
-	return err
+	return nil
 }
 
 // awaitClosure returns nil once the Closure of a Pod's project, if any, is in effect. The node receives
@@ -151,5 +196,5 @@ func (t *DataPlane) awaitClosure(ctx context.Context, pod *corev1.Pod) error {
 
 // AwaitOpen waits until this node no longer blocks the traffic of a project.
 func (t *DataPlane) AwaitOpen(ctx context.Context, namespace string) error {
-	return t.await(ctx, func() bool { return !t.model.closures[namespace].closed })
+	return t.await(ctx, func() bool { return t.model.closures[namespace].isolation == notClosed })
 }

@@ -198,3 +198,50 @@ func TestHostPortsWaitWithoutTheirPod(t *testing.T) {
 		w.expectEqual("port that the new Pod lacks", "nothing", w.endpointsOf(public))
 	})
 }
+
+func TestOnlyTheSecondRunGetsOutgoingTraffic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newFixture(t)
+		removed, terminating, second := projectPod("removed"), projectPod("terminating"), projectPod("second")
+		w.put(closureAt(release.StageClosed))
+		w.startPod(removed, "10.64.0.1")
+		w.startPod(terminating, "10.64.0.2")
+
+		terminating.DeletionTimestamp = new(metav1.Now())
+		w.remove(removed)
+		w.put(terminating, closureAt(release.StageOutgoing, "10.64.0.2"))
+		w.startPod(second, "10.64.0.3")
+		check := func(w *fixture) {
+			t.Helper()
+			synctest.Wait()
+			for addr, outgoing := range map[string]bool{"10.64.0.1": false, "10.64.0.2": false, "10.64.0.3": true} {
+				w.expectBlocked(outsider, addr, true)
+				w.expectBlocked(addr, outsider, !outgoing)
+				w.expectEqual("queries of "+addr+" are forwarded", outgoing, func() any { return w.names.Forwards(netip.MustParseAddr(addr)) })
+			}
+		}
+		check(w)
+
+		// The restarted agent's saved state has none of the objects.
+		var sandboxes []container.Sandbox
+		for addr, pod := range map[string]*corev1.Pod{"10.64.0.1": removed, "10.64.0.2": terminating, "10.64.0.3": second} {
+			sandboxes = append(sandboxes, container.Sandbox{Pod: string(pod.UID), Namespace: "default", Address: netip.MustParseAddr(addr)})
+		}
+		w = newFixtureWithTable(t, state.New(), 0, w.table, sandboxes...)
+		check(w)
+		w.put(closureAt(release.StageOutgoing))
+		check(w)
+
+		w.endPod(removed)
+		w.startPod(projectPod("same-address"), "10.64.0.1")
+		w.expectBlocked("10.64.0.1", outsider, false)
+		w.expectBlocked(outsider, "10.64.0.1", true)
+	})
+}
+
+func (w *fixture) endPod(pod *corev1.Pod) {
+	w.Helper()
+	if err := w.dp.Dismiss(w.Context(), string(pod.UID)); err != nil {
+		w.Fatal(err)
+	}
+}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/cluster/lease"
@@ -52,7 +53,9 @@ type Table interface {
 	Repair(ctx context.Context) (bool, error)
 	Watch(ctx context.Context, changed func()) error
 	Check(ctx context.Context) ([]string, error)
-	ClosedPods() ([]netip.Addr, error)
+	ClosedPods() (closed, outgoing []netip.Addr, _ error)
+	TakeBlocked() (_ []loadbalancer.Blocked, complete bool, _ error)
+	Flows(addrs []netip.Addr) ([]loadbalancer.Flow, error)
 	Forget(stale loadbalancer.Stale) (uint, error)
 	Connections(peers []netip.Addr) ([]loadbalancer.Connection, error)
 	Traffic(ctx context.Context) (map[loadbalancer.Frontend]loadbalancer.Traffic, error)
@@ -94,7 +97,8 @@ type Names interface {
 	Set(all map[string]dns.Entry)
 	Apply(put map[string]dns.Entry, deleted []string)
 	SetClients(all map[netip.Addr]dns.Client)
-	SetClosed(addrs []netip.Addr)
+	SetClosed(all map[netip.Addr]dns.ClosedClient)
+	TakeRefused() []dns.Refused
 	Run(ctx context.Context) error
 }
 
@@ -125,6 +129,10 @@ type Config struct {
 	DialFrom func(ctx context.Context, pod, network, address string) (net.Conn, error)
 	// AbortConnections closes TCP connections of a local Pod, given by its UID.
 	AbortConnections func(pod string, connections []network.Connection) error
+	// Sockets lists the TCP connections of a local Pod, given by its UID. It may be nil.
+	Sockets func(pod string) (incoming, outgoing []network.Connection, _ error)
+	// Resolv returns the resolv.conf of a Pod. It may be nil.
+	Resolv func(*corev1.Pod) string
 	// Listener returns the name of the host program that listens on an address and port, like
 	// network.Listener. If it is nil, the check is skipped.
 	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)
@@ -204,10 +212,12 @@ type DataPlane struct {
 	tunnels        []netip.Addr                           // nodes reached over VXLAN, as written to the table
 	retargeted     map[loadbalancer.Frontend][]netip.Addr // new targets of changed UDP frontends
 	backends       backendFeed
-	demands        map[state.Key]*demand   // by on-demand Service
-	closedUntil    time.Time               // see ClosePorts
-	held           map[string]*heldProject // by namespace
-	closedPods     map[string]bool         // by UID; see mustClose
+	demands        map[state.Key]*demand     // by on-demand Service
+	closedUntil    time.Time                 // see ClosePorts
+	held           map[string]*heldProject   // by namespace
+	closedPods     map[string]isolation      // by UID; see isolationOf
+	blocked        map[string]*blockedLog    // by namespace
+	counted        map[netip.Addr]countedPod // the fully closed Pods
 
 	routerFrontends map[loadbalancer.Frontend]loadbalancer.Service // as written to the table
 }
@@ -219,7 +229,7 @@ func New(cfg Config) *DataPlane {
 		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, cfg.Ranges, log), acks: newAcks(cfg.BeforeAck, cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), loopback: newLoopback(cfg.Listen), retargetSignal: notify.New(), mtuChanged: notify.New(),
 		retargeted: map[loadbalancer.Frontend][]netip.Addr{}, backends: newBackendFeed(),
 		demands: map[state.Key]*demand{}, demandChanged: notify.New(), wakes: make(chan state.Key, 256),
-		held: map[string]*heldProject{}, closedPods: map[string]bool{}, tableFailed: notify.New(),
+		held: map[string]*heldProject{}, closedPods: map[string]isolation{}, blocked: map[string]*blockedLog{}, tableFailed: notify.New(),
 		model: newModel(cfg.Node, cfg.Ranges), suspect: map[string]bool{}, localPods: map[string]localPod{}, ready: make(chan struct{}),
 	}
 }

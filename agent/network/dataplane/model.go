@@ -203,10 +203,10 @@ func (m *model) put(row *state.Row, n *modelDiff, touched map[state.Key]bool) er
 	case release.KindClosure:
 		obj, err := object.Decode[release.Closure](row)
 		if err != nil {
-			m.closures[row.Key.Namespace] = closure{closed: true}
+			m.closures[row.Key.Namespace] = closure{uid: row.UID, isolation: fullyClosed}
 			return err
 		}
-		m.closures[row.Key.Namespace] = closure{closed: obj.Stage != release.StageHolding, members: parseAddrs(obj.Members)}
+		m.closures[row.Key.Namespace] = closure{uid: row.UID, isolation: isolationAt(obj.Stage), members: parseAddrs(obj.Members)}
 	case object.KindResolvedNetworkPolicy:
 		obj, err := object.Decode[object.ResolvedNetworkPolicy](row)
 		if err != nil {

@@ -28,6 +28,9 @@ type Table struct {
 	err     error // see Fail
 
 	connections map[netip.Addr][]loadbalancer.Connection // by peer
+	flows       []loadbalancer.Flow
+	blocked     []loadbalancer.Blocked
+	lostBlocked bool
 }
 
 // Set replaces the entire contents.
@@ -95,29 +98,6 @@ func (t *Table) Fail(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.err = err
-}
-
-// ClosedPods returns the addresses of the closed Pods.
-func (t *Table) ClosedPods() ([]netip.Addr, error) {
-	return slices.Collect(maps.Keys(t.Config().Closures.Closed)), nil
-}
-
-// Blocks reports whether a closure on this node stops the packets between two addresses.
-func (t *Table) Blocks(from, to netip.Addr) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	excludes := func(pod, peer netip.Addr) bool {
-		peers, closed := t.cfg.Closures.Closed[pod]
-		return closed && !slices.Contains(peers, peer)
-	}
-	return excludes(from, to) || excludes(to, from)
-}
-
-// Pauses reports whether a closure makes a client's new connections to a frontend wait.
-func (t *Table) Pauses(f loadbalancer.Frontend, client netip.Addr) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.cfg.Closures.Pauses(f, client)
 }
 
 // Changes returns the number of Apply calls.
@@ -348,21 +328,8 @@ type Names struct {
 	mu      sync.Mutex
 	all     map[string]dns.Entry
 	clients map[netip.Addr]dns.Client
-	closed  []netip.Addr
-}
-
-// SetClosed records the closed clients.
-func (n *Names) SetClosed(addrs []netip.Addr) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.closed = addrs
-}
-
-// Forwards reports whether a client's queries may go to the upstreams.
-func (n *Names) Forwards(client netip.Addr) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return !slices.Contains(n.closed, client)
+	closed  map[netip.Addr]dns.ClosedClient
+	refused []dns.Refused
 }
 
 // SetClients records the clients.
