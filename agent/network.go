@@ -141,7 +141,7 @@ func (a *Agent) connect() error {
 		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Port: a.cfg.Listen.Port(), Network: networkID(a.id.ClusterID()), Ranges: a.ranges, Mode: overlay.Mode(a.cfg.PodNetwork), Key: a.tunnel,
 		Replica: a.replica, Table: plane.Table, Overlay: plane.Overlay, Names: plane.Names, Listener: plane.Listener, Listeners: plane.Listeners, Floating: plane.Floating, LeaseAddresses: a.leaseAddresses, Links: plane.Links, Listen: plane.Listen, RepairPod: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
 		PortUsers: plane.PortUsers, Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, ReadinessReports: a.readinessReports,
-		Wake: a.wake, AwaitOpen: a.awaitOpenOn, Connect: plane.Connect, AbortConnections: a.abortConnections,
+		Wake: a.wake, AwaitOpen: a.awaitOpenOn, Connect: plane.Connect, AbortConnections: a.abortConnections, Sockets: a.podSockets, Resolv: a.podResolv,
 		BeforeAck: func(ctx context.Context) error { return a.routing.Sync(ctx) },
 		Ack:       a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, DialFrom: a.driver.Dial, SelfTest: plane.Prober != nil, Logger: a.log,
 	})

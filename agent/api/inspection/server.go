@@ -36,25 +36,29 @@ type Logs interface {
 type Server struct {
 	*backend.Server
 
-	// These two fields must be set before the first request.
-	Local Node
+	// These fields must be set before the first request.
+	Local         Node
+	LocalActivity ActivityNode
 	// NodesFor returns the sorted ready nodes whose labels and taints suit a Pod.
 	NodesFor func(*corev1.PodSpec) []string
 
-	logs Logs
-	dial func(name string) Node
+	logs         Logs
+	dial         func(name string) Node
+	dialActivity func(name string) ActivityNode
 }
 
 // New returns a Server.
 func New(b *backend.Server, logs Logs) *Server {
 	s := &Server{Server: b, logs: logs}
 	s.dial = s.remote
+	s.dialActivity = s.remoteActivity
 	return s
 }
 
 // RegisterPeer registers the service for other nodes.
 func (s *Server) RegisterPeer(server *connect.Server) {
 	skeinv1connect.RegisterInspectionPeerServiceHandler(server, &peerHandler{Server: s})
+	skeinv1connect.RegisterProjectActivityPeerServiceHandler(server, &activityHandler{Server: s})
 }
 
 func (s *Server) node(name string) Node {
