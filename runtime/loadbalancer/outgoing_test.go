@@ -23,7 +23,8 @@ func TestOutgoingPod(t *testing.T) {
 	serve(t, outside, ":80", "outside")
 	serve(t, m.ns, "192.0.2.1:80", "host")
 
-	toWeb, toOther := Service{Endpoints: ports("10.64.0.1:80")}, Service{Endpoints: ports("10.64.0.3:80")}
+	toWeb := Service{Endpoints: ports("10.64.0.1:80")}
+	toOther := Service{Endpoints: ports("10.64.0.3:80")}
 	cfg := m.config(map[Frontend]Service{
 		vip("10.96.0.1:80", TCP): toWeb, {Protocol: TCP, Port: 8080}: toWeb,
 		vip("10.96.0.3:80", TCP): toOther, vip("10.96.0.3:80", UDP): toOther,
