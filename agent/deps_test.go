@@ -169,6 +169,7 @@ var leaderImports = map[string][]string{
 	"releases/imageupdate":  belowInReleases("imageupdate"),
 	"releases/undocheck":    belowInReleases("imageupdate"),
 	"releases/judge":        {},
+	"releases/checks":       {"releases/judge"},
 	"releases/plan":         {},
 	"releases/retention":    {},
 	"sleep":                 {"cache", "controller"},
@@ -197,7 +198,7 @@ var leaderImports = map[string][]string{
 // belowInReleases returns the packages that come before one in agent/leader/releases, or all of them.
 func belowInReleases(name string) []string {
 	below := []string{"cache", "controller"}
-	for _, layer := range strings.Fields("accepted judge plan retention trial undo observe history write imageupdate undocheck snapshots legacy") {
+	for _, layer := range strings.Fields("accepted judge checks plan retention trial undo observe history write imageupdate undocheck snapshots legacy") {
 		if layer == name {
 			break
 		}

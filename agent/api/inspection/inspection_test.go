@@ -175,14 +175,14 @@ func TestPagesReportsTheWorstReplicaAfterRedirects(t *testing.T) {
 			return &skeinv1.RequestPageResponse{}
 		}
 
-		got, err := p.Pages(t.Context(), "default", nil)
+		got, err := p.Pages(t.Context(), "default", release.PageQuery{})
 		if !slices.Equal(got, []release.Page{{Address: "shop.test/", Service: "web", Status: want}}) {
 			t.Errorf("after a redirect to %s, Pages = %v, %v, want status %d", location, got, err, want)
 		}
 	}
 
 	p.runPod("web-3", "down")
-	for _, err := range []error{apitest.ErrorOf(p.Pages(t.Context(), "default", nil)), apitest.ErrorOf(p.Ports(t.Context(), "default"))} {
+	for _, err := range []error{apitest.ErrorOf(p.Pages(t.Context(), "default", release.PageQuery{})), apitest.ErrorOf(p.Ports(t.Context(), "default"))} {
 		if fmt.Sprint(err) != "node down is not responding" {
 			t.Errorf("got %v, want an error that names the node", err)
 		}
@@ -208,7 +208,7 @@ func TestPagesSendsWhatTheRouterWould(t *testing.T) {
 			return &skeinv1.RequestPageResponse{Status: 200}
 		}
 
-		_, err := p.Pages(t.Context(), "default", nil)
+		_, err := p.Pages(t.Context(), "default", release.PageQuery{})
 		got := fmt.Sprintf("%s:%d%s %t %t", r.GetHost(), r.GetPort(), r.GetUri(), r.GetTls(), r.GetHttp2())
 		forwarded := r.GetHeaders()["X-Forwarded-Proto"] + "://" + r.GetHeaders()["X-Forwarded-Host"]
 		if got != want || forwarded != "https://shop.test" {
@@ -337,16 +337,16 @@ func TestPagesIncludesPublishedWebPorts(t *testing.T) {
 	p.serve = func(req *skeinv1.RequestPageRequest) *skeinv1.RequestPageResponse {
 		return &skeinv1.RequestPageResponse{Status: statuses[req.GetPort()]}
 	}
-	before, err := p.Pages(t.Context(), "default", nil)
-	if want := "[{shop.test/ web 200} {admin:3000/ admin 200} {blog:80/ blog 200} {fpm:9000/ fpm 0}]"; fmt.Sprint(before) != want {
+	before, err := p.Pages(t.Context(), "default", release.PageQuery{})
+	if want := "[{shop.test/ web 200} {admin:3000/ admin 200} {blog:80/ blog 200}]"; statusesOf(before) != want {
 		t.Errorf("the baseline is %v (%v), want %s", before, err, want)
 	}
 
 	publish("added-1", 8883)
 	statuses[80] = 500
 	statuses[3000] = 400
-	after, err := p.Pages(t.Context(), "default", &release.Inspection{Pages: before})
-	if want := "[{shop.test/ web 200} {admin:3000/ admin 200} {blog:80/ blog 500}]"; fmt.Sprint(after) != want {
+	after, err := p.Pages(t.Context(), "default", release.PageQuery{Baseline: &release.Inspection{Pages: before}})
+	if want := "[{shop.test/ web 200} {admin:3000/ admin 200} {blog:80/ blog 500}]"; statusesOf(after) != want {
 		t.Errorf("the new version has %v (%v), want %s", after, err, want)
 	}
 }

@@ -3,183 +3,164 @@ package inspection
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
-	"net/http/cookiejar"
 	"net/url"
 	"slices"
-	"strconv"
-	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skein-dev/skein/agent/object/release"
-	"github.com/skein-dev/skein/internal/route"
-	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-const userAgent = "skein-trial"
+// pageTimeout includes the redirects and the user's check. A program may compile its code during its
+// first request.
+const pageTimeout = 30 * time.Second
 
-const (
-	// pageTimeout includes the redirects. A program may compile its code during its first request.
-	pageTimeout  = 30 * time.Second
-	maxRedirects = 5
-)
-
-// Pages requests each front page from every running replica, and returns the worst status of each.
-// It omits the pages of services that do not run. baseline is nil for the earlier version.
-func (s *Server) Pages(ctx context.Context, namespace string, baseline *release.Inspection) ([]release.Page, error) {
-	fronts, err := s.frontPages(namespace)
+// Pages requests each front page from every running replica, and returns the worst response of each. It
+// omits the pages of services that do not run, and ports that do not speak HTTP.
+func (s *Server) Pages(ctx context.Context, namespace string, query release.PageQuery) (pages []release.Page, _ error) {
+	fronts, err := s.frontPages(namespace, query)
 	if err != nil {
 		return nil, err
 	}
-	if baseline != nil {
-		fronts = slices.DeleteFunc(fronts, func(front frontPage) bool { return !front.canFail(baseline) })
-	}
+	fronts = slices.DeleteFunc(fronts, func(front frontPage) bool { return !front.canFail(query) })
 
-	var mu sync.Mutex
-	pages := make([]release.Page, len(fronts))
-	statuses := make([][]int, len(fronts))
+	found := make([]release.Page, len(fronts))
 	group, ctx := errgroup.WithContext(ctx)
 	for i, front := range fronts {
-		pages[i] = release.Page{Address: front.address, Service: serviceOf(front.endpoints[0].pod)}
-		for replica := range front.endpoints {
-			group.Go(func() error {
-				status, err := s.visit(ctx, front, replica)
-
-				mu.Lock()
-				defer mu.Unlock()
-				statuses[i] = append(statuses[i], status)
-				return err
-			})
+		query := query
+		if slices.ContainsFunc(fronts[:i], func(other frontPage) bool { return other.site == front.site }) {
+			query.Check = release.PageCheck{} // once for each site
 		}
+		group.Go(func() (err error) {
+			found[i], err = s.page(ctx, front, query)
+			return err
+		})
 	}
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
 
-	for i := range pages {
-		if !slices.Contains(statuses[i], 0) {
-			pages[i].Status = slices.Max(statuses[i])
-		}
-
-		// A new version may reject the guessed host name, and still serve its own.
-		rejectsHost := pages[i].Status == http.StatusBadRequest || pages[i].Status == http.StatusMisdirectedRequest
-		if baseline != nil && fronts[i].guessed && rejectsHost {
-			pages[i].Status = http.StatusOK
+	for i, page := range found {
+		mayBeOtherProtocol := fronts[i].direct && query.Baseline == nil
+		if page.Status != 0 || !mayBeOtherProtocol {
+			pages = append(pages, page)
 		}
 	}
 	return pages, nil
 }
 
 // canFail reports whether a page can show a new error. One without a response would only prolong the pause.
-func (p frontPage) canFail(baseline *release.Inspection) bool {
-	for _, before := range baseline.Pages {
-		if before.Address == p.address {
-			return before.Status != 0
-		}
+func (p frontPage) canFail(query release.PageQuery) bool {
+	if query.Baseline == nil {
+		return true
 	}
-	return !p.guessed
+	if before := query.Baseline.Page(p.address); before != nil {
+		return before.Status != 0 || query.Check.Path != ""
+	}
+	return query.Detailed || !p.direct // listeningPages has already selected the ports
 }
 
-// visit returns the status of a front page from one replica, after the redirects within the site.
-func (s *Server) visit(ctx context.Context, front frontPage, replica int) (status int, _ error) {
-	deadline := time.Now().Add(pageTimeout)
-	cookies, err := cookiejar.New(nil)
+func (s *Server) page(ctx context.Context, front frontPage, query release.PageQuery) (release.Page, error) {
+	page := release.Page{Address: front.address, Service: serviceOf(front.endpoints[0].pod)}
+	if front.probeTimeout > 0 {
+		speaksHTTP, err := s.probe(ctx, &front)
+		if err != nil || !speaksHTTP {
+			return page, err
+		}
+	}
+
+	v := visit{front: front, first: front.hop, deadline: time.Now().Add(pageTimeout), detailed: query.Detailed}
+	worst, err := s.worstReply(ctx, v)
 	if err != nil {
-		return 0, err
+		return page, err
+	}
+	page.Status = worst.status
+
+	if !query.Detailed {
+		// A new version may reject the guessed host name, and still serve its own.
+		rejectsHost := page.Status == http.StatusBadRequest || page.Status == http.StatusMisdirectedRequest
+		if query.Baseline != nil && front.direct && rejectsHost {
+			page.Status = http.StatusOK
+		}
+		return page, nil
 	}
 
-	next := front.hop
-	for range maxRedirects + 1 {
-		to := next.endpoints[replica%len(next.endpoints)]
-		request := next.request(to, cookies.Cookies(next.url))
-		request.TimeoutMs = time.Until(deadline).Milliseconds()
-		response, err := s.node(to.pod.Spec.NodeName).RequestPage(ctx, request)
-		if err != nil {
-			return 0, s.nodeError(to.pod.Spec.NodeName, err)
-		}
-
-		status = int(response.GetStatus())
-		location := redirectOf(next.url, response)
-		if location == nil {
-			break
-		}
-		received := http.Response{Header: http.Header{"Set-Cookie": response.GetCookies()}}
-		cookies.SetCookies(next.url, received.Cookies())
-
-		next = front.site.resolve(*location)
-		if len(next.endpoints) == 0 {
-			break
-		}
+	page.Content = worst.content
+	if front.direct {
+		page.Port = front.endpoints[0].port
+		page.TLS = front.tls
 	}
-	return status, nil
+	page.Check, err = s.check(ctx, v, query.Check)
+	return page, err
 }
 
-// redirectOf returns the target of a redirect to the same host, or nil.
-func redirectOf(from *url.URL, response *skeinv1.RequestPageResponse) *url.URL {
-	if response.GetStatus()/100 != 3 || response.GetLocation() == "" {
-		return nil
+// probe finds out whether a port speaks HTTP, and sets front.tls. A TLS server responds to a plain
+// request with status 400, or closes the connection.
+func (s *Server) probe(ctx context.Context, front *frontPage) (speaksHTTP bool, _ error) {
+	v := visit{front: *front, deadline: time.Now().Add(front.probeTimeout)}
+	plain, err := s.send(ctx, v, front.hop, nil)
+	if err != nil {
+		return false, err
 	}
-	to, err := from.Parse(response.GetLocation())
-	if err != nil || route.HostName(to.Host) != from.Host || !slices.Contains([]string{"http", "https"}, to.Scheme) {
-		return nil
+	if plain.GetStatus() != 0 && plain.GetStatus() != http.StatusBadRequest {
+		return true, nil
 	}
-	to.Host = from.Host
-	return to
+
+	v.front.tls = true
+	v.deadline = time.Now().Add(min(time.Until(v.deadline), probeTimeout))
+	secure, err := s.send(ctx, v, front.hop, nil)
+	front.tls = secure.GetStatus() != 0
+	return front.tls || plain.GetStatus() != 0, err
 }
 
-// request returns what the router would send for a browser.
-func (h hop) request(to endpoint, cookies []*http.Cookie) *skeinv1.RequestPageRequest {
-	options := &h.rule.Options
-	client := cmp.Or(to.pod.Status.HostIP, "127.0.0.1")
-	headers := map[string]string{
-		"User-Agent": userAgent, "Accept": "text/html,*/*;q=0.8", "X-Forwarded-For": client, "X-Real-Ip": client,
-		"X-Forwarded-Host": h.url.Host, "X-Forwarded-Proto": h.url.Scheme, "X-Forwarded-Port": "80",
+// check sends the user's check to the site of v. It returns nil if the project does not serve its path there.
+func (s *Server) check(ctx context.Context, v visit, check release.PageCheck) (*release.CheckResponse, error) {
+	if check.Path == "" {
+		return nil, nil
 	}
-	if h.url.Scheme == "https" {
-		headers["X-Forwarded-Port"] = "443"
-	}
-	if options.ForwardedPrefix != "" {
-		headers["X-Forwarded-Prefix"] = options.ForwardedPrefix
+	target, err := url.ParseRequestURI(check.Path)
+	if err != nil {
+		return nil, fmt.Errorf("trial.check: %w", err)
 	}
 
-	var pairs []string
-	for _, cookie := range cookies {
-		pairs = append(pairs, cookie.String())
-	}
-	if len(pairs) > 0 {
-		headers["Cookie"] = strings.Join(pairs, "; ")
+	target.Scheme = v.front.url.Scheme
+	target.Host = v.front.url.Host
+	v.first = v.front.site.resolve(*target)
+	v.text = check.Text
+	if len(v.first.endpoints) == 0 {
+		return nil, nil
 	}
 
-	return &skeinv1.RequestPageRequest{
-		PodUid: string(to.pod.UID), Port: to.port, Host: cmp.Or(options.UpstreamHost, h.url.Host), Uri: h.backendURI(), Headers: headers,
-		Tls:   options.Protocol == route.HTTPS || options.Protocol == route.H2,
-		Http2: options.Protocol == route.H2C || options.Protocol == route.H2,
-	}
+	worst, err := s.worstReply(ctx, v)
+	return &release.CheckResponse{Status: worst.status, HasText: worst.hasText}, err
 }
 
-// backendURI returns the path and the query after the rule's rewrite.
-func (h hop) backendURI() string {
-	if h.rule.Options.Rewrite == "" {
-		return h.url.RequestURI()
+// worstReply carries out a visit for each replica.
+func (s *Server) worstReply(ctx context.Context, v visit) (reply, error) {
+	replies := make([]reply, len(v.first.endpoints))
+	group, ctx := errgroup.WithContext(ctx)
+	for i := range replies {
+		v := v
+		v.replica = i
+		group.Go(func() (err error) {
+			replies[i], err = s.follow(ctx, v)
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return reply{}, err
+	}
+	if slices.ContainsFunc(replies, func(r reply) bool { return r.status == 0 }) {
+		return reply{}, nil
 	}
 
-	var groups [10]string
-	if expr, err := route.Compile(h.rule.Path); err == nil && h.rule.Type == route.Regexp {
-		copy(groups[:], expr.FindStringSubmatch(route.Clean(h.url.Path)))
-	}
-	expand := func(template string, escape func(string) string) string {
-		var pairs []string
-		for i, group := range groups[1:] {
-			pairs = append(pairs, "$"+strconv.Itoa(i+1), escape(group))
-		}
-		return strings.NewReplacer(pairs...).Replace(template)
-	}
-
-	path, query, _ := strings.Cut(h.rule.Options.Rewrite, "?")
-	path = expand(path, func(group string) string { return (&url.URL{Path: group}).EscapedPath() })
-	query = strings.Trim(expand(query, url.QueryEscape)+"&"+h.url.RawQuery, "&")
-	return strings.TrimSuffix("/"+strings.TrimPrefix(path, "/")+"?"+query, "?")
+	// A replica that is still starting usually has the smaller page.
+	worst := slices.MaxFunc(replies, func(a, b reply) int {
+		return cmp.Or(cmp.Compare(a.status, b.status), cmp.Compare(b.content.Size, a.content.Size))
+	})
+	worst.hasText = !slices.ContainsFunc(replies, func(r reply) bool { return !r.hasText })
+	return worst, nil
 }

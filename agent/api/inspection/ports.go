@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/internal/proxylabel"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -21,12 +22,14 @@ const (
 	lastEphemeralPort  = 60999
 )
 
-// Ports returns the ports on which all running Pods of each service listen.
+// Ports returns the ports on which all running Pods of each service listen. It omits Pods on the host's
+// network, whose listeners include those of other programs.
 func (s *Server) Ports(ctx context.Context, namespace string) (map[string][]int32, error) {
 	pods, err := s.runningPods(namespace)
 	if err != nil {
 		return nil, err
 	}
+	pods = slices.DeleteFunc(pods, func(pod *corev1.Pod) bool { return pod.Spec.HostNetwork })
 	open, err := s.openPorts(ctx, pods)
 	if err != nil {
 		return nil, err
@@ -74,6 +77,9 @@ func (s *Server) openPorts(ctx context.Context, pods []*corev1.Pod) (map[string]
 func mayBeRandom(pod *corev1.Pod, port int32) bool {
 	first, last := ephemeralRange(pod)
 	if port < first || port > last {
+		return false
+	}
+	if proxylabel.Parse(pod.Labels, pod.Annotations).HasPort(port) {
 		return false
 	}
 

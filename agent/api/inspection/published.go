@@ -2,32 +2,28 @@ package inspection
 
 import (
 	"fmt"
-	"net/url"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/internal/route"
 )
 
-// isWebPort reports whether programs commonly serve HTTP on a port. No other port gets a request,
-// because a database may block the sender, and a log collector may store the request.
+// isWebPort reports whether programs commonly serve HTTP on a port.
 func isWebPort(port int32) bool {
 	inRange := port >= 8000 && port <= 9000
 	return inRange || slices.Contains([]int32{80, 2368, 3000, 3001, 4000, 5000, 5678}, port)
 }
 
-// publishedPages returns a page for each published web port that serves none of the routed pages.
+// publishedPages returns a page for each published web port that serves none of the routed pages. It
+// replaces listeningPages below release.RehearsalFormat.
 func publishedPages(pods []*corev1.Pod, routed []frontPage) (pages []frontPage) {
 	var addresses []string
 	endpoints := map[string][]endpoint{}
 	for _, pod := range pods {
 		for _, port := range publishedPorts(pod) {
 			to := endpoint{pod, port}
-			isRouted := slices.ContainsFunc(routed, func(p frontPage) bool { return slices.Contains(p.endpoints, to) })
-			if isRouted || !isWebPort(port) {
+			if to.isRouted(routed) || !isWebPort(port) {
 				continue
 			}
 
@@ -39,10 +35,7 @@ func publishedPages(pods []*corev1.Pod, routed []frontPage) (pages []frontPage) 
 	slices.Sort(addresses)
 
 	for _, address := range slices.Compact(addresses) {
-		rules := []route.Rule{{Path: "/", Type: route.Prefix}}
-		site := &site{spec: &ingress.SiteSpec{Rules: rules}, matcher: route.NewMatcher(rules), endpoints: [][]endpoint{endpoints[address]}}
-		first := site.resolve(url.URL{Scheme: "http", Host: "localhost"})
-		pages = append(pages, frontPage{hop: first, site: site, address: address, guessed: true})
+		pages = append(pages, directPage(endpoints[address], ""))
 	}
 	return pages
 }

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -14,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/route"
 )
@@ -45,11 +47,14 @@ type frontPage struct {
 	hop
 	site    *site
 	address string // see release.Page
-	guessed bool   // it is that of a published port, whose protocol and host name are unknown
+
+	direct       bool          // it is that of a port that skein's router does not serve
+	tls          bool          // on that port
+	probeTimeout time.Duration // set if the port's protocol is unknown
 }
 
 // frontPages returns the front pages that a project's running Pods serve, shortest path first.
-func (s *Server) frontPages(namespace string) (pages []frontPage, _ error) {
+func (s *Server) frontPages(namespace string, query release.PageQuery) (pages []frontPage, _ error) {
 	pods, err := s.runningPods(namespace)
 	if err != nil {
 		return nil, err
@@ -70,7 +75,11 @@ func (s *Server) frontPages(namespace string) (pages []frontPage, _ error) {
 		}
 	}
 	slices.SortStableFunc(pages, func(a, b frontPage) int { return cmp.Compare(len(a.url.Path), len(b.url.Path)) })
-	pages = append(pages, publishedPages(pods, pages)...)
+	if query.Detailed {
+		pages = append(pages, listeningPages(pods, pages, query)...)
+	} else {
+		pages = append(pages, publishedPages(pods, pages)...)
+	}
 	return pages[:min(len(pages), maxPages)], nil
 }
 

@@ -3,6 +3,7 @@ package releases
 import (
 	"context"
 
+	"github.com/skein-dev/skein/agent/leader/releases/checks"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 )
@@ -18,19 +19,13 @@ type Closures interface {
 
 // An Inspector examines the Pods of a project from their nodes, also while the project is closed.
 type Inspector interface {
+	checks.Inspector
+
 	// Pull returns once the nodes that may run the workloads have their images.
 	Pull(ctx context.Context, namespace string, workloads []object.Object) error
-	// Ports returns release.Inspection.Ports. It omits ports that a program has left to the kernel to
-	// choose, and those that are open only on loopback.
-	Ports(ctx context.Context, namespace string) (map[string][]int32, error)
-	// Pages requests the front page of each site. It returns an error only if it cannot ask a node.
-	// baseline is nil for the earlier version.
-	Pages(ctx context.Context, namespace string, baseline *release.Inspection) ([]release.Page, error)
 	// LastLog returns the last few lines that a service has logged, shortened and printable. It prefers
 	// a container that has failed.
 	LastLog(ctx context.Context, namespace, service string) []string
-	// Activity works for open projects too. It needs release.RehearsalFormat.
-	Activity(ctx context.Context, namespace string) (release.ProjectActivity, error)
 
 	// CheckOverlay returns why the nodes that may run the workloads cannot give them an overlay, or "". It
 	// changes no data, and ignores the locks of the project's own Pods.

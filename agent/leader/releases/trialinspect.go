@@ -7,10 +7,8 @@ import (
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
-
 	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/releases/checks"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/judge"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
@@ -34,7 +32,12 @@ func (r *trialRunner) examine(ctx context.Context, h *history.Copy) (trial.Resul
 	if err != nil {
 		return resultOf(fmt.Errorf("cannot examine the running version: %w", err)), nil
 	}
-	return trial.Result{Baseline: baseline, Exited: exitedServices(in.Seen)}, nil
+
+	result := trial.Result{Baseline: baseline, Exited: exitedServices(in.Seen)}
+	if !h.Trial.Broken { // or the check may be right although it fails
+		result.Refusal = checks.Refusal(&baseline)
+	}
+	return result, nil
 }
 
 // whyBusy returns the work that must end before the project stops, or "".
@@ -59,60 +62,30 @@ func (r *trialRunner) whyBusy(ctx context.Context, h *history.Copy, in plan.Inpu
 	return cmp.Or(r.live.ForeignUser(h.Namespace, h.Trial.Claims), r.cfg.TrialVolumes.ReadyForTrial(ctx, h.Namespace, h.Trial.Claims))
 }
 
-// takeBaseline examines the running version. It omits the ports that the new file no longer declares.
-func (r *trialRunner) takeBaseline(ctx context.Context, h *history.Copy, live plan.Objects) (baseline release.Inspection, err error) {
-	baseline.Ports, err = r.ports(ctx)
-	if err != nil {
-		return baseline, err
-	}
-	baseline.Pages, err = r.pages(ctx, nil)
-	if err != nil || h.Trial.Unattended {
-		return baseline, err
-	}
-
-	desired, err := r.desiredObjects(ctx, h)
-	for service, ports := range baseline.Ports {
-		if desired.WorkloadOf(service) == nil {
-			continue // it is of another profile, or an orphan
-		}
-		before := declaredPorts(live, service)
-		after := declaredPorts(desired, service)
-		baseline.Ports[service] = slices.DeleteFunc(ports, func(port int32) bool { return before[port] && !after[port] })
-	}
-	return baseline, err
+func (r *trialRunner) checksOf(t *release.Trial) checks.Project {
+	return checks.Project{Inspector: r.cfg.Inspector(), Namespace: r.key.Namespace, Detailed: t.Rehearses, Check: t.Check, Exposed: t.Exposed}
 }
 
-// declaredPorts returns the container ports that a service publishes or serves a site on.
-func declaredPorts(project plan.Objects, service string) map[int32]bool {
-	ports := map[int32]bool{}
-	for _, obj := range project {
-		if plan.ServiceOf(obj) != service {
-			continue
-		}
-
-		switch obj := obj.(type) {
-		case *corev1.Service:
-			for _, port := range obj.Spec.Ports {
-				ports[cmp.Or(port.TargetPort.IntVal, port.Port)] = true
-			}
-		case *networkingv1.Ingress:
-			for _, rule := range obj.Spec.Rules {
-				for _, route := range cmp.Or(rule.HTTP, &networkingv1.HTTPIngressRuleValue{}).Paths {
-					if backend := route.Backend.Service; backend != nil {
-						ports[backend.Port.Number] = true
-					}
-				}
-			}
+func (r *trialRunner) takeBaseline(ctx context.Context, h *history.Copy, live plan.Objects) (baseline release.Inspection, err error) {
+	var desired plan.Objects
+	if !h.Trial.Unattended {
+		desired, err = r.desiredObjects(ctx, h)
+		if err != nil {
+			return baseline, err
 		}
 	}
-	return ports
+
+	err = r.call(ctx, 2*pageTimeout, func(ctx context.Context, _ string) (err error) {
+		baseline, err = r.checksOf(h.Trial).Baseline(ctx, live, desired)
+		return err
+	})
+	return baseline, err
 }
 
 // judgeVersion shows the judge one observation of the project.
 func (r *trialRunner) judgeVersion(ctx context.Context, h *history.Copy, settle time.Duration) (trial.Result, error) {
-	t := h.Trial
 	if r.phase.judge == nil {
-		r.phase.judge = judge.New(judge.Rules{Settle: settle, Deadline: t.Deadline, ErrorTime: t.Settle, Pages: t.Baseline.Pages})
+		r.phase.judge = judge.New(judge.TrialRules(h.Namespace, h.Trial, settle))
 	}
 
 	seen, err := r.observeVersion(ctx, h)
@@ -137,37 +110,16 @@ func (r *trialRunner) replacePods(ctx context.Context, names []string) error {
 }
 
 func (r *trialRunner) observeVersion(ctx context.Context, h *history.Copy) (seen judge.Observation, err error) {
-	ports, callErr := r.ports(ctx)
-	seen.Services, err = r.observer.TrialServices(h.History, ports)
-	if err != nil {
-		return seen, err
+	t := h.Trial
+	services := func(open map[string][]int32) ([]judge.Service, error) {
+		return r.observer.RunServices(h.Run, &t.Baseline, t.Exited, open)
 	}
 
-	// A slow front page must not count toward the settling time, because no restart shows meanwhile.
-	seen.Elapsed = time.Since(r.phase.start)
-	if callErr == nil && judge.AllUp(seen.Services) {
-		seen.Pages, callErr = r.pages(ctx, &h.Trial.Baseline)
-	}
-	if callErr != nil {
-		seen.Incomplete = "cannot examine the services: " + callErr.Error()
-	}
-	return seen, nil
-}
-
-func (r *trialRunner) ports(ctx context.Context) (ports map[string][]int32, err error) {
-	err = r.call(ctx, nodeTimeout, func(ctx context.Context, namespace string) (err error) {
-		ports, err = r.cfg.Inspector().Ports(ctx, namespace)
+	err = r.call(ctx, pageTimeout, func(ctx context.Context, _ string) (err error) {
+		seen, err = r.checksOf(t).Observe(ctx, &t.Baseline, r.phase.start, services)
 		return err
 	})
-	return ports, err
-}
-
-func (r *trialRunner) pages(ctx context.Context, baseline *release.Inspection) (pages []release.Page, err error) {
-	err = r.call(ctx, pageTimeout, func(ctx context.Context, namespace string) (err error) {
-		pages, err = r.cfg.Inspector().Pages(ctx, namespace, baseline)
-		return err
-	})
-	return pages, err
+	return seen, err
 }
 
 func (r *trialRunner) lastLog(ctx context.Context, service string) []string {

@@ -162,7 +162,7 @@ func TestJudge(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			page := release.Page{Address: "shop.test/", Service: "web", Status: max(tt.before, 200)}
-			j := New(Rules{Settle: 15 * time.Second, ErrorTime: 15 * time.Second, Deadline: 100 * time.Second, Pages: []release.Page{page}})
+			j := New(Rules{Settle: 15 * time.Second, ErrorTime: 15 * time.Second, Deadline: 100 * time.Second, Baseline: release.Inspection{Pages: []release.Page{page}}})
 
 			for second := range 200 {
 				s := scene{db: Service{Name: "db", Begun: true, Checked: true}, web: Service{Name: "web", Begun: true, Checked: true}, status: 200}

@@ -2,7 +2,6 @@ package observe
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -60,21 +59,23 @@ func (c *Cluster) revertProblem(u *release.Undo) string {
 	return ""
 }
 
-// TrialServices returns the state of the services that a trial's run starts, given their open ports.
-func (o *Observer) TrialServices(h *release.History, open map[string][]int32) (services []judge.Service, _ error) {
+// RunServices returns the state of the services that a run starts, given their open ports. exited lists
+// those that had exited in the earlier version.
+func (o *Observer) RunServices(run *release.Run, baseline *release.Inspection, exited []string, open map[string][]int32) (services []judge.Service, _ error) {
 	graph := depgraph.Graph{}
-	for i := range h.Run.Steps {
-		graph[h.Run.Steps[i].Service] = h.Run.Steps[i].Needs
+	for i := range run.Steps {
+		graph[run.Steps[i].Service] = run.Steps[i].Needs
 	}
 
-	for _, step := range h.Run.Select((*release.Step).HasWork) {
+	for _, step := range run.Select((*release.Step).HasWork) {
 		if !plan.IsLongRunning(step) && !step.IsJob() {
 			continue
 		}
 
 		s := judge.Service{Name: step.Service, Upstream: graph.Upstream(step.Service), Begun: step.Written() && !step.KeptStopped}
 		if s.Begun {
-			if err := o.examine(&s, h.Trial, step, open[s.Name]); err != nil {
+			mayExit := step.IsJob() || step.New || slices.Contains(exited, s.Name)
+			if err := o.examine(&s, step, baseline, open[s.Name], mayExit); err != nil {
 				return nil, err
 			}
 		}
@@ -84,7 +85,7 @@ func (o *Observer) TrialServices(h *release.History, open map[string][]int32) (s
 }
 
 // examine adds the state of a step's Pods to s.
-func (o *Observer) examine(s *judge.Service, t *release.Trial, step *release.Step, open []int32) error {
+func (o *Observer) examine(s *judge.Service, step *release.Step, baseline *release.Inspection, open []int32, mayExit bool) error {
 	status, err := o.Status(step)
 	if err != nil {
 		return err
@@ -101,17 +102,16 @@ func (o *Observer) examine(s *judge.Service, t *release.Trial, step *release.Ste
 	}
 
 	s.Blocked = status.Blocked
-	mayExit := step.IsJob() || step.New || slices.Contains(t.Exited, s.Name)
 	for _, pod := range pods {
-		addExits(s, pod)
+		addExits(s, pod, o.Now())
 		addFailure(s, pod, mayExit)
 	}
 
 	template, _ := object.PodTemplateOf(workload)
-	expected := t.Baseline.Ports[s.Name]
+	expected := baseline.Ports[s.Name]
 	s.Checked = podspec.Probed(template.Spec) || len(expected) > 0
-	closed := slices.IndexFunc(expected, func(port int32) bool { return !slices.Contains(open, port) })
-	s.Listening = closed < 0
+	portError := judge.PortError(baseline, s.Name, open)
+	s.Listening = portError == ""
 	s.ProbeInterval = probeInterval(template.Spec)
 	if s.Unhealthy && workload.GetAnnotations()[object.AnnotationFailureAction] == object.FailureActionRollback {
 		s.Broken = true
@@ -126,8 +126,8 @@ func (o *Observer) examine(s *judge.Service, t *release.Trial, step *release.Ste
 	case len(pods) == 0 && step.Workload.Kind == object.KindDaemonSet && len(expected) > 0: // as after a node's labels change
 		s.Waiting = "no node runs it"
 		s.Blocked = true
-	case closed >= 0 && len(pods) > 0 && !step.IsJob():
-		s.Waiting = fmt.Sprintf("port %d was open before, and is not now", expected[closed])
+	case !s.Listening && len(pods) > 0 && !step.IsJob():
+		s.Waiting = portError
 	}
 	return nil
 }
@@ -187,7 +187,7 @@ func probeInterval(spec *corev1.PodSpec) (interval time.Duration) {
 }
 
 // addExits counts the exits of a Pod's containers, except successful ones without a restart.
-func addExits(s *judge.Service, pod *corev1.Pod) {
+func addExits(s *judge.Service, pod *corev1.Pod, now time.Time) {
 	for _, c := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
 		last := cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated)
 		if last == nil {
@@ -203,8 +203,18 @@ func addExits(s *judge.Service, pod *corev1.Pod) {
 			s.Exits++
 			s.Crashed = true
 		}
+
+		var uptime time.Duration
+		if running := c.State.Running; running != nil {
+			uptime = max(now.Sub(running.StartedAt.Time), 0)
+		}
+		if s.LastExit != "" && uptime > s.Uptime {
+			continue // another container has exited later
+		}
+		s.Uptime = uptime
 		s.LastExit = plan.Clip("container " + c.Name + " exited " + core.DescribeExit(last))
 		s.Lifetime = max(last.FinishedAt.Sub(last.StartedAt.Time), time.Second) // the times are whole seconds
+
 	}
 }
 

@@ -3,6 +3,7 @@ package observe
 import (
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -19,7 +20,7 @@ func TestExitOfSidecarCounts(t *testing.T) {
 	}}
 
 	var s judge.Service
-	addExits(&s, pod)
+	addExits(&s, pod, time.Now())
 	if s.Exits != 2 || !strings.Contains(s.LastExit, "vpn") {
 		t.Errorf("got %d exits and %q, want two of the container vpn", s.Exits, s.LastExit)
 	}

@@ -1,0 +1,118 @@
+package judge
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object/release"
+)
+
+// A service shows progress if it exceeds one of these rates during progressWindow. Idle servers, retry
+// loops and logs stay below them.
+const (
+	progressWindow = 15 * time.Second
+	minCPUShare    = 0.1       // of one core
+	minWriteRate   = 128 << 10 // bytes per second
+	// A health check uses the CPU in bursts, so a service that has one must be busy for this share of the time.
+	minBusyShare = 0.75
+	minMeasured  = 500 * time.Millisecond
+)
+
+// A span is the work of a service between two samples.
+type span struct {
+	end, length time.Duration
+	cpu         time.Duration
+	written     int64
+}
+
+// progress measures the work that services do while the observer sends them no request.
+type progress struct {
+	last  *Sample
+	spans map[string][]span // within progressWindow, by service
+}
+
+func (p *progress) add(o Observation) {
+	if len(o.Pages) > 0 {
+		p.last = nil
+	}
+
+	now := o.Elapsed
+	for _, sample := range o.Samples {
+		if p.last != nil {
+			p.addSpans(*p.last, sample)
+		}
+		p.last = &sample
+		now = sample.At
+	}
+
+	for service, spans := range p.spans {
+		p.spans[service] = slices.DeleteFunc(spans, func(s span) bool { return s.end <= now-progressWindow })
+	}
+}
+
+func (p *progress) addSpans(from, to Sample) {
+	for service, after := range to.Services {
+		before := from.Services[service]
+		if before.CPU == 0 && before.Written == 0 { // the sample may have missed its node
+			continue
+		}
+
+		s := span{end: to.At, length: to.At - from.At, cpu: max(after.CPU-before.CPU, 0), written: max(after.Written-before.Written, 0)}
+		p.spans[service] = append(p.spans[service], s)
+	}
+}
+
+func (p *progress) forget(service string) { delete(p.spans, service) }
+
+func (p *progress) isWorking(service Service) bool {
+	var total span
+	var busy time.Duration
+	for _, s := range p.spans[service.Name] {
+		total.length += s.length
+		total.cpu += s.cpu
+		total.written += s.written
+		if s.usesCPU() {
+			busy += s.length
+		}
+	}
+
+	switch {
+	case total.length < minMeasured:
+		return false
+	case float64(total.written) >= minWriteRate*total.length.Seconds():
+		return true
+	case service.ProbeInterval > 0:
+		return busy.Seconds() >= minBusyShare*total.length.Seconds()
+	}
+	return total.usesCPU()
+}
+
+func (s span) usesCPU() bool { return s.cpu.Seconds() >= minCPUShare*s.length.Seconds() }
+
+// progresses reports whether a service is working, or a server for which it may be waiting, as the
+// database is during a migration.
+func (j *Judge) progresses(o Observation, service string) bool {
+	mayCrashAgain := func(service string) bool {
+		r := j.services[service]
+		return r != nil && o.Elapsed < r.provenAt
+	}
+
+	if service == "" || mayCrashAgain(service) {
+		return false
+	}
+	return slices.ContainsFunc(o.withServers(service), func(s Service) bool { return !mayCrashAgain(s.Name) && j.progress.isWorking(s) })
+}
+
+func (j *Judge) tooSlow(o Observation, c failingCheck) Result {
+	reason := fmt.Sprintf("the version was still working when trial.deadline (%s) ended: %s", j.rules.Deadline, c.Reason)
+	if excuse := j.lastingBlock(o, c.Service); excuse != "" { // a retry loop without a delay looks like work
+		reason += "; " + excuse
+	}
+
+	hint := "set a longer x-skein.trial.deadline in the Compose file, and apply it again"
+	if c.Hint != "" {
+		hint += "; or " + c.Hint
+	}
+	return Result{Verdict: release.VerdictAborted, Cause: release.CauseTooSlow, Service: c.Service, Reason: reason, Hint: hint}
+}

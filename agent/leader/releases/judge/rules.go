@@ -1,0 +1,50 @@
+package judge
+
+import (
+	"time"
+
+	"github.com/skein-dev/skein/agent/object/release"
+)
+
+// Rules are the conditions under which a version passes.
+type Rules struct {
+	Project  string        // for hints
+	Settle   time.Duration // for how long all checks must pass
+	Deadline time.Duration // by when they must begin to pass
+	// ErrorTime is for how long a front page may report an error that does not announce a start.
+	ErrorTime time.Duration
+	Baseline  release.Inspection // of the earlier version
+
+	Closed   bool // the project cannot reach other servers
+	OnChange ChangePolicy
+	Reported []string // the remarks about an earlier run of this version, which cause no second wait
+	Resumed  bool     // the exits before the first observation do not count
+}
+
+// A ChangePolicy is the response to a front page that stays different.
+type ChangePolicy int
+
+// The policies.
+const (
+	ReportChange ChangePolicy = iota // the version passes with a remark
+	RejectChange                     // the version fails
+	IgnoreChange                     // it is the earlier version itself, which is watched only briefly
+)
+
+// TrialRules returns the rules for the present phase of a project's trial.
+func TrialRules(project string, t *release.Trial, settle time.Duration) Rules {
+	rules := Rules{Project: project, Settle: settle, Deadline: t.Deadline, ErrorTime: t.Settle, Baseline: t.Baseline}
+	switch t.Phase {
+	case release.TrialRecovering:
+		rules.OnChange = IgnoreChange
+	case release.TrialRepeating:
+		rules.Reported = t.Remarks
+		rules.Resumed = t.IsStuck() || t.Resumed > 0
+	default:
+		rules.Closed = !t.Unisolated
+		if rules.Closed && t.OnlyPulls && !t.Broken {
+			rules.OnChange = RejectChange
+		}
+	}
+	return rules
+}
