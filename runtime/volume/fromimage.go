@@ -49,14 +49,19 @@ func (s *Store) copyImage(ctx context.Context, from ImageDir, id, to string) err
 	if err != nil {
 		return err
 	}
+	return copyFiles(ctx, id, disk.PathAt(fd, "."), to, room)
+}
+
+// copyFiles copies up to room bytes of a directory into an empty directory of the volume id.
+func copyFiles(ctx context.Context, id, from, to string, room int64) error {
 	reader, writer := io.Pipe()
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
-		_, _, err := archive.Write(ctx, writer, "/proc/self/fd/"+strconv.Itoa(fd)+"/.", archive.About{ID: id, Volume: id}, nil)
+		_, _, err := archive.Write(ctx, writer, from, archive.About{ID: id, Volume: id}, nil)
 		_ = writer.CloseWithError(err) // passes the error to the reader
 	}()
-	_, err = archive.Unpack(ctx, to, room, reader)
+	_, err := archive.Unpack(ctx, to, room, reader)
 	_ = reader.CloseWithError(err) // unblocks the writer if it is still running
 	<-written
 	return err

@@ -36,31 +36,38 @@ var hostModes = map[HostType]uint32{
 // that mount point. It checks and mounts the same descriptor, so the path cannot be swapped in
 // between.
 func (s *Store) Host(pod, container string, number int, path string, kind HostType, sub string) (string, error) {
-	return s.host(hostDir, pod, container, number, path, kind, sub)
+	return s.host(hostDir, pod, container, number, hostSource{name: path, path: path, kind: kind}, sub)
+}
+
+// A hostSource is a host path to mount.
+type hostSource struct {
+	name string // as the user wrote it
+	path string // differs from name in an overlay
+	kind HostType
 }
 
 // host is like Host, but mounts under the directory named by mountDir. Only Pods that may mount any
 // host path may have mounts under hostDir.
-func (s *Store) host(mountDir, pod, container string, number int, path string, kind HostType, sub string) (string, error) {
-	if err := createHost(path, kind); err != nil {
+func (s *Store) host(mountDir, pod, container string, number int, source hostSource, sub string) (string, error) {
+	if err := createHost(source.path, source.kind); err != nil {
 		return "", err
 	}
-	fd, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(source.path, unix.O_PATH|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return "", &fs.PathError{Op: "open", Path: path, Err: err}
+		return "", &fs.PathError{Op: "open", Path: source.name, Err: err}
 	}
 	defer func() { _ = unix.Close(fd) }()
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return "", err
 	}
-	if want, typed := hostModes[kind]; typed && st.Mode&unix.S_IFMT != want {
-		return "", fmt.Errorf("hostPath %s is not a %s", path, kind)
+	if want, typed := hostModes[source.kind]; typed && st.Mode&unix.S_IFMT != want {
+		return "", fmt.Errorf("hostPath %s is not a %s", source.name, source.kind)
 	}
 	if sub != "" {
 		subFD, err := openSub(fd, sub)
 		if err != nil {
-			return "", fmt.Errorf("open subPath %q of hostPath %s: %w", sub, path, err)
+			return "", fmt.Errorf("open subPath %q of hostPath %s: %w", sub, source.name, err)
 		}
 		_ = unix.Close(fd)
 		fd = subFD

@@ -47,7 +47,7 @@ func (s *Store) Manual(ctx context.Context, pod, container string, number int, v
 	err := errors.Join(createHost(v.Path, v.Kind), applyFSGroup(v.Path, owner, writableBits))
 	target := ""
 	if err == nil {
-		target, err = s.host(subDir, pod, container, number, v.Path, v.Kind, sub)
+		target, err = s.host(subDir, pod, container, number, hostSource{name: v.Path, path: v.Path, kind: v.Kind}, sub)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("persistentvolume %s: directory %s does not exist on this node: create it, or mount its disk there", v.Name, v.Path)

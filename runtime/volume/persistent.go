@@ -78,6 +78,11 @@ func (s *Store) Persistent(ctx context.Context, pod, container string, number in
 	if err != nil {
 		return "", err
 	}
+	return s.mountAttached(ctx, pod, container, number, v, root, sub)
+}
+
+// mountAttached prepares and mounts the data of the volume in root. The caller holds the volume's lock.
+func (s *Store) mountAttached(ctx context.Context, pod, container string, number int, v Persistent, root, sub string) (string, error) {
 	dir := filepath.Join(root, dataDir)
 	if v.Populate && v.Seed != nil {
 		if err := s.populate(ctx, v, root); err != nil {

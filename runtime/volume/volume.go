@@ -15,12 +15,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/runtime/volume/overlayfs"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
 // Config lists a store's directories. Nothing else may use them.
 type Config struct {
-	// StateDir holds disk-backed volumes that last as long as their Pod.
+	// StateDir holds disk-backed volumes that last as long as their Pod. The directory "overlays" next
+	// to it also belongs to the store.
 	StateDir string
 	// RunDir is mounted as a tmpfs, with swap disabled if the kernel supports it. It holds file
 	// volumes, in-memory volumes and all mount points.
@@ -47,6 +49,8 @@ type Store struct {
 	markMu  sync.Mutex // serializes writeMarkers
 	locks   sync.Map   // *sync.Mutex by volume ID
 	network *slowMounts
+
+	overlays *overlayfs.Store
 
 	projectsMu sync.Mutex
 	projects   map[string]uint32 // chosen by freeProject, by volume ID
@@ -89,7 +93,11 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{cfg: cfg, quota: projects{}, ReplicaStore: replication.Open(cfg.KeepDir), network: network, projects: map[string]uint32{}}
+	overlays, err := openOverlays(cfg)
+	if err != nil {
+		return nil, err
+	}
+	s := &Store{cfg: cfg, quota: projects{}, ReplicaStore: replication.Open(cfg.KeepDir), network: network, overlays: overlays, projects: map[string]uint32{}}
 	s.ReplicaStore.Present = s.Present
 	s.ReplicaStore.Locate = s.locate
 	return s, errors.Join(s.writeMarkers(), s.unstageAll(), os.MkdirAll(filepath.Join(cfg.RunDir, keptDir), 0o700))
@@ -348,5 +356,5 @@ func (s *Store) Pods() ([]string, error) {
 	return out, nil
 }
 
-// Close unmounts RunDir. Call it only when the node has no Pods left.
-func (s *Store) Close() error { return unmount(s.cfg.RunDir) }
+// Close discards the overlays, and unmounts RunDir. Call it only when the node has no Pods left.
+func (s *Store) Close() error { return errors.Join(s.overlays.Close(), unmount(s.cfg.RunDir)) }
