@@ -53,7 +53,7 @@ func hostMounts(pod *corev1.Pod) (mounts []hostMount) {
 }
 
 // mountHost mounts a host path for a container, unless that would create a required path.
-func (w *podWorker) mountHost(pod *corev1.Pod, id container.ID, number int, source string, kind volume.HostType, sub string) (string, error) {
+func (w *podWorker) mountHost(lasting mounter, pod *corev1.Pod, id container.ID, number int, source string, kind volume.HostType, sub string) (string, error) {
 	clean := path.Clean(source)
 	tracker := w.node.hostData
 	tracker.Observe(clean, w.node.cfg.Now())
@@ -67,7 +67,7 @@ func (w *podWorker) mountHost(pod *corev1.Pod, id container.ID, number int, sour
 
 	isService := pod.Annotations[podspec.AnnotationNetworks] != ""
 	isNew := isService && isMissing(clean)
-	mounted, err := w.node.cfg.Volumes.Host(string(w.uid), rootName(id), number, source, kind, sub)
+	mounted, err := lasting.Host(string(w.uid), rootName(id), number, source, kind, sub)
 	if err != nil {
 		return "", err
 	}

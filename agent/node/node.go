@@ -19,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/hostdata"
 	"github.com/skein-dev/skein/agent/node/imagegc"
+	"github.com/skein-dev/skein/agent/node/overlays"
 	"github.com/skein-dev/skein/agent/node/podip"
 	"github.com/skein-dev/skein/agent/node/report"
 	"github.com/skein-dev/skein/agent/node/usage"
@@ -99,7 +100,7 @@ type Config struct {
 	ImageGC  imagegc.Policy
 	Reporter report.Reporter
 	Lessor   Lessor
-	Volumes  Volumes // if nil, Pods with volume mounts do not start
+	Volumes  Volumes // if nil, Pods with volume mounts do not start; rehearsals need an overlays.Store
 	Mirrors  Mirrors // nil if the node cannot have mirrored volumes
 	// VolumeSizes measures persistent volumes. If nil, they are not measured.
 	VolumeSizes usage.VolumeStore
@@ -147,6 +148,7 @@ type Node struct {
 
 	volumeMeter  *usage.VolumeMeter
 	volumeImages volumeImages
+	overlays     *overlays.Manager
 
 	records       *records
 	interruptions *interruptions // wraps the configured driver
@@ -213,6 +215,8 @@ func New(cfg Config) *Node {
 	n.hostData = hostdata.Open(cfg.HostData, cfg.Machine.Info.BootID, n.log)
 	n.leases = newLeases(n, n.log)
 	n.podConfig = containerspec.NewPodConfig(cfg.Volumes, n.log)
+	overlayStore, _ := cfg.Volumes.(overlays.Store)
+	n.overlays = overlays.New(overlayStore, cfg.Replica, n.log)
 	return n
 }
 
@@ -230,6 +234,7 @@ func (n *Node) Run(ctx context.Context) error {
 	group.Go(func() error { return n.watchPodConfig(ctx) })
 	group.Go(func() error { return n.sweepDeletedVolumes(ctx) })
 	group.Go(func() error { return n.writeLogFiles(ctx) })
+	group.Go(func() error { return n.overlays.Run(ctx) })
 	n.wg.Go(func() { n.resumeAfterCopy(ctx) })
 	return group.Wait()
 }

@@ -120,6 +120,14 @@ func (w *podWorker) mountVolumes(ctx context.Context, pod *corev1.Pod, c *corev1
 	if err != nil {
 		return err
 	}
+	overlay, err := w.overlayOf(pod)
+	if err != nil {
+		return err
+	}
+	if overlay != nil {
+		spec.Labels[labelOverlay] = overlay.ID
+	}
+
 	var mounts, devices []container.Mount
 	single := corev1.Container{} // single.VolumeMounts[i] corresponds to mounts[i]
 	for i := range c.VolumeMounts {
@@ -133,7 +141,14 @@ func (w *podWorker) mountVolumes(ctx context.Context, pod *corev1.Pod, c *corev1
 			devices = append(devices, found...)
 			continue
 		}
-		mount, err := w.mountOne(ctx, pod, m, spec, i, env, options[m.Name])
+		if overlay != nil {
+			m = withoutPropagation(*m)
+		}
+		lasting, err := w.mounterOf(ctx, pod, m, overlay)
+		if err != nil {
+			return fmt.Errorf("volume %s: %w", m.Name, err)
+		}
+		mount, err := w.mountOne(ctx, lasting, pod, m, spec, i, env, options[m.Name])
 		if err != nil {
 			return fmt.Errorf("volume %s: %w", m.Name, err)
 		}
@@ -154,7 +169,7 @@ func (w *podWorker) releaseMounts(id container.ID) {
 	}
 }
 
-func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.VolumeMount, spec *container.Spec, number int, env *containerspec.Variables, options mountopts.Options) (container.Mount, error) {
+func (w *podWorker) mountOne(ctx context.Context, lasting mounter, pod *corev1.Pod, m *corev1.VolumeMount, spec *container.Spec, number int, env *containerspec.Variables, options mountopts.Options) (container.Mount, error) {
 	out := container.Mount{Type: "bind", Target: path.Clean("/" + m.MountPath)}
 	v := containerspec.VolumeNamed(pod, m.Name)
 	if v == nil {
@@ -177,7 +192,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		if v.HostPath.Type != nil {
 			kind = volume.HostType(*v.HostPath.Type)
 		}
-		out.Source, err = w.mountHost(pod, spec.ID, number, v.HostPath.Path, kind, sub)
+		out.Source, err = w.mountHost(lasting, pod, spec.ID, number, v.HostPath.Path, kind, sub)
 		out.Device = (kind == volume.HostCharDevice || kind == volume.HostBlockDevice) && sub == ""
 		sub = ""
 	case v.NFS != nil:
@@ -212,7 +227,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 					return volume.ImageDir{Root: root, Path: m.MountPath}, err
 				}
 			}
-			out.Source, err = volumes.Persistent(ctx, uid, attempt, number, persistent, sub)
+			out.Source, err = lasting.Persistent(ctx, uid, attempt, number, persistent, sub)
 		}
 		sub = ""
 	case v.EmptyDir != nil && v.EmptyDir.Medium == corev1.StorageMediumMemory && options.Tmpfs:
