@@ -74,7 +74,8 @@ func listeningPages(pods []*corev1.Pod, routed []frontPage, query release.PageQu
 }
 
 func listeningPage(endpoints []endpoint, baseline *release.Inspection) (_ frontPage, ok bool) {
-	pod, port := endpoints[0].pod, endpoints[0].port
+	pod := endpoints[0].pod
+	port := endpoints[0].port
 	labels := proxylabel.Parse(pod.Labels, pod.Annotations)
 	page := directPage(endpoints, labels.HostOf(port))
 

@@ -315,6 +315,8 @@ func TestForgivenCrash(t *testing.T) {
 
 	for name, s := range map[string]story{
 		"once":                    {change: workerExits(1), want: passes(66, "")},
+		"finished Job":            {change: all(workerExits(1), func(m *moment) { m.worker.IsJob = true }), want: passes(45, "")},
+		"the failed Pod remains":  {change: all(workerExits(1), func(m *moment) { m.worker.Crashed = m.second >= 30 }), want: passes(66, "")},
 		"again":                   {change: workerExits(2), want: fails(60, "service worker")},
 		"older nodes":             {rules: func(r *Rules) { r.Baseline.Detailed = false }, change: workerExits(1), want: passes(45, "")},
 		"resumed long afterwards": {rules: resumed, change: exitedBefore(time.Hour), want: passes(0, "")},

@@ -189,7 +189,7 @@ func (j *Judge) settle(o Observation) Result {
 	watchesCrashes := j.rules.Baseline.Detailed && j.rules.OnChange != IgnoreChange
 	for _, s := range o.Services {
 		left := j.services[s.Name].provenAt - o.Elapsed
-		if watchesCrashes && left > 0 {
+		if watchesCrashes && !s.IsJob && left > 0 {
 			return Result{Reason: "watching service " + s.Name + " for longer than it ran before it exited", Left: left}
 		}
 	}

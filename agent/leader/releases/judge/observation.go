@@ -12,6 +12,7 @@ type Service struct {
 	Name     string
 	Upstream []string // the services on which it depends, directly or not
 	Begun    bool     // its dependencies have let it start
+	IsJob    bool     // it is up once it has finished
 	// Waiting is why it is not up. It is empty once its Pods are ready and its ports are open.
 	Waiting string
 	Checked bool // it has a health check or a port, so being up proves that it has started

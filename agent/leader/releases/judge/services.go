@@ -63,7 +63,8 @@ func (j *Judge) checkService(o Observation, s Service) Result {
 		j.passing = stopwatch{}
 		r.crashes++
 	}
-	if exited || s.Crashed {
+	restarting := s.Crashed && !s.Up() // a failed Pod may remain beside its replacement
+	if exited || restarting {
 		r.provenAt = o.Elapsed + j.watchTime(s)
 		j.progress.forget(s.Name)
 	}

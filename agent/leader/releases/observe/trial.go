@@ -101,6 +101,7 @@ func (o *Observer) examine(s *judge.Service, step *release.Step, baseline *relea
 		return err
 	}
 
+	s.IsJob = step.IsJob()
 	s.Blocked = status.Blocked
 	for _, pod := range pods {
 		addExits(s, pod, o.Now())
