@@ -34,6 +34,7 @@ import (
 // equip gives a machine the shop's programs, a registry, and volumes that hold files.
 func (s *shop) equip(m *Machine) {
 	m.driver = containertest.New(func(spec container.Spec) containertest.Process { return s.start(m, spec) })
+	s.disks[m] = newHostDisk(filepath.Join(s.dir, "hosts", m.Name))
 	s.resetNetwork(m)
 
 	m.configure = func(cfg *agent.Config, proc *process) {
@@ -50,7 +51,7 @@ func (s *shop) equip(m *Machine) {
 		host.Router = func(routerprocess.Config) agent.RouterProcess { return router }
 		host.Registry = func(agent.Config) imagestore.OpenRepository { return s.registry.open }
 		host.Images = func(agent.Config) (imagestore.Store, error) { return pulledImages{registry: s.registry}, nil }
-		host.Volumes = func(agent.Config) (agent.VolumeStore, error) { return fileVolumes{newVolumes(proc)}, nil }
+		host.Volumes = func(agent.Config) (agent.VolumeStore, error) { return fileVolumes{newVolumes(proc), s.disks[m]}, nil }
 		host.BackupVolumes = func(func() freeze.Pods) backup.Volumes {
 			return fileArchives{&backupVolumes{scratch: s.dir}, m}
 		}
@@ -75,6 +76,7 @@ func (s *shop) resetNetwork(m *Machine) {
 func (s *shop) cutPower(m *Machine) {
 	s.PowerOff(m)
 	s.boots[m]++
+	s.disks[m].reboot()
 	s.resetNetwork(m)
 }
 
@@ -162,7 +164,29 @@ func (i pulledImages) Mounts(_ context.Context, _, digest string) ([]container.M
 }
 
 // fileVolumes returns mount points from which readMount can read.
-type fileVolumes struct{ *volumes }
+type fileVolumes struct {
+	*volumes
+	disk *hostDisk
+}
+
+// Host treats every path as a directory, and creates it.
+func (v fileVolumes) Host(_, _ string, _ int, path string, _ volume.HostType, sub string) (string, error) {
+	if err := v.proc.enter(); err != nil {
+		return "", err
+	}
+	dir := filepath.Join(v.disk.root, path)
+	return filepath.Join(dir, sub), os.MkdirAll(dir, 0o700)
+}
+
+// Persistent keeps the files of a directory volume where a conversion to a mirrored volume finds them.
+func (v fileVolumes) Persistent(ctx context.Context, pod, container string, number int, p volume.Persistent, sub string) (string, error) {
+	source, err := v.volumes.Persistent(ctx, pod, container, number, p, sub)
+	if err != nil || p.Mirrored {
+		return source, err
+	}
+	dir := v.proc.machine.cluster.mirrors.dir(p.ID)
+	return filepath.Join(dir, sub), os.MkdirAll(dir, 0o700)
+}
 
 func (fileVolumes) Sub(_, _ string, _ int, dir, sub string) (string, error) {
 	if sub == "..data" { // the present version of all files
@@ -179,7 +203,7 @@ func (v fileVolumes) WithData(ctx context.Context, p volume.Persistent, use func
 
 	machine := v.proc.machine
 	if !p.Mirrored {
-		return use(machine.cluster.mirrors.dir(p.ID)) // imported, but not converted yet
+		return use(machine.cluster.mirrors.dir(p.ID))
 	}
 	dir, err := machine.cluster.mirrors.attach(ctx, machine.Name, p.ID)
 	if err != nil {

@@ -68,6 +68,7 @@ type shop struct {
 	routers  map[*Machine]*routingtest.Process
 	deaf     atomic.Pointer[Machine] // its router accepts no configuration
 	boots    map[*Machine]int
+	disks    map[*Machine]*hostDisk
 	clients  map[*Machine]*apiClient
 	crashes  bool // broken services exit, instead of only failing their health checks
 
@@ -142,6 +143,7 @@ func newShop(ctx context.Context, t *testing.T, seed uint64) *shop {
 		registry:   new(tagRegistry),
 		routers:    map[*Machine]*routingtest.Process{},
 		boots:      map[*Machine]int{},
+		disks:      map[*Machine]*hostDisk{},
 		clients:    map[*Machine]*apiClient{},
 		lastClient: netip.MustParseAddr("10.1.0.0"),
 		eras:       map[int64]*era{},
