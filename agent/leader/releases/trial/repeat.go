@@ -42,10 +42,6 @@ func describeBlocked(t *release.Trial) string {
 
 // beginReset plans the second run, which stays paused until TrialRepeating.
 func (p *planner) beginReset() {
-	if len(p.t.Blocked) > 0 {
-		p.remark("it ran twice, because the rehearsal had blocked its traffic to " + describeBlocked(p.t))
-	}
-
 	var reverted []string
 	for _, claim := range Data(p.h) {
 		reverted = append(reverted, claim.Claim)
@@ -122,7 +118,10 @@ func (p *planner) judgeAgain() {
 	case run.Active():
 		p.actions.Delay = startInterval
 	default:
-		p.remark(result.Remarks...)
+		p.t.Remarks = result.Remarks // those of the rehearsal may no longer hold
+		if len(p.t.Blocked) > 0 {
+			p.remark("it ran twice, because the rehearsal had blocked its traffic to " + describeBlocked(p.t))
+		}
 		p.open()
 	}
 }

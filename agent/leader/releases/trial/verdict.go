@@ -38,7 +38,7 @@ func (p *planner) judgeRun(settle time.Duration) (_ judge.Result, done bool) {
 	result, done := p.judge(settle)
 	failure := p.h.Run.Failure()
 	if failure != nil && result.Cause != release.CauseIsolated {
-		result = judge.Result{Verdict: release.VerdictFailed, Service: failure.Service, Reason: failure.Message}
+		result = result.Failure(failure.Service, failure.Message)
 	}
 	return result, done
 }
