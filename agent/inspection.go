@@ -9,6 +9,7 @@ import (
 func (a *Agent) openInspection() {
 	a.api.Inspection.NodesFor = a.leader.NodesFor
 	a.api.Inspection.LocalActivity = a.newActivityReporter()
+	a.api.Inspection.LocalOverlays = a.node.Overlays()
 	a.api.Inspection.Local = &inspect.Inspector{
 		Sandboxes: a.driver, Address: a.node.PodAddress, Ensure: a.images.Ensure, Unpack: a.store.Unpack, Keep: a.node.KeepImage,
 	}

@@ -39,6 +39,7 @@ type Server struct {
 	// These fields must be set before the first request.
 	Local         Node
 	LocalActivity ActivityNode
+	LocalOverlays OverlayNode
 	// NodesFor returns the sorted ready nodes whose labels and taints suit a Pod.
 	NodesFor func(*corev1.PodSpec) []string
 
@@ -59,6 +60,7 @@ func New(b *backend.Server, logs Logs) *Server {
 func (s *Server) RegisterPeer(server *connect.Server) {
 	skeinv1connect.RegisterInspectionPeerServiceHandler(server, &peerHandler{Server: s})
 	skeinv1connect.RegisterProjectActivityPeerServiceHandler(server, &activityHandler{Server: s})
+	skeinv1connect.RegisterOverlayPeerServiceHandler(server, &overlayHandler{server: s})
 }
 
 func (s *Server) node(name string) Node {
