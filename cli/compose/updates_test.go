@@ -40,6 +40,22 @@ func policyOf(t *testing.T, m *Manifest) *autoupdate.Policy {
 	return policy
 }
 
+func TestTrialOptionsReachThePolicy(t *testing.T) {
+	t.Parallel()
+	m, _ := (&memoryEnv{t: t}).apply(map[string]string{"compose.yaml": `x-skein:
+  update: auto
+  trial: {isolate: "${ISOLATE:-false}", check: {path: "/login?next=1", text: <b>Sign in</b>}}
+services:
+  my_vpn: {image: vpn, restart: always}
+  web: {image: web, restart: always, network_mode: "service:my_vpn", expose: [8080, 53/udp]}
+`}, withBuild("1"))
+
+	want := autoupdate.Trial{AllowOverlays: true, Unisolated: true, CheckPath: "/login?next=1", CheckText: "<b>Sign in</b>", Exposed: []string{"my-vpn:8080"}}
+	if diff := cmp.Diff(want, policyOf(t, m).Trial); diff != "" {
+		t.Error(diff)
+	}
+}
+
 func TestUpdateRules(t *testing.T) {
 	t.Parallel()
 	m, _ := (&memoryEnv{t: t}).apply(map[string]string{"Dockerfile": "FROM a", "compose.yaml": `x-skein:

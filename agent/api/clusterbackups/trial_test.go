@@ -111,3 +111,18 @@ func TestTrialThatOvertakesABackup(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyASecondRunChangesADirectoryDuringABackup(t *testing.T) {
+	for phase, wantMissing := range map[release.TrialPhase]int{release.TrialStarting: 0, release.TrialRepeating: 2} {
+		t.Run(string(phase), func(t *testing.T) {
+			w := startShop(t)
+			trial := &release.Trial{Phase: phase, Paused: time.Now(), Overlay: &release.Overlay{Claims: []string{"data", "wal"}}}
+			w.Backend.Cfg.Backups = &lateArchiver{at: trial.Paused.Add(time.Second), meanwhile: func() { w.PutTrial("shop", trial) }}
+
+			record, _ := partialBackup{world: w}.mustCreate()
+			if len(record.Missing) != wantMissing {
+				t.Errorf("the backup lacks %d claims, want %d", len(record.Missing), wantMissing)
+			}
+		})
+	}
+}
