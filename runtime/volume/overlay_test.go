@@ -339,6 +339,14 @@ func TestOverlayIsLostInReboot(t *testing.T) {
 	shell(t, r.data, "rmdir overlays")
 }
 
+func TestOverlaySyncsRealDirectory(t *testing.T) {
+	r := newRehearsal(t, "mkdir disk after; mkfs.ext4 -q image 16M; mount -o loop image disk; printf unsynced >disk/upload", "disk")
+	r.mount("disk")
+
+	shell(t, r.host, "cp image cut; mount -o loop cut after") // as after a power cut
+	expectFiles(t, r.host, map[string]string{"after/upload": "unsynced"})
+}
+
 func TestOverlayRunsOutOfRoom(t *testing.T) {
 	for name, tt := range map[string]struct{ before, program string }{
 		"program cleans up": {program: "! head -c 300M /dev/zero >f || exit 1; rm f || true"},

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 )
 
@@ -164,7 +165,25 @@ func (l *Layer) cover(ctx context.Context, key, lower string) (string, error) {
 	if isMountPoint(merged) {
 		return merged, nil
 	}
+	if err := syncFileSystem(lower); err != nil {
+		return "", err
+	}
 	return merged, mountOverlay(lower, l.path(scratchDir, key), merged)
+}
+
+// syncFileSystem makes the data to which a trial returns as durable as a snapshot. Most of that work falls
+// to Check, while the project still serves.
+func syncFileSystem(path string) error {
+	dir, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+
+	if err := unix.Syncfs(int(dir.Fd())); err != nil {
+		return &fs.PathError{Op: "sync", Path: path, Err: err}
+	}
+	return nil
 }
 
 func (l *Layer) discard() error {
@@ -176,13 +195,7 @@ func (l *Layer) discard() error {
 	l.problem = errDiscarded
 	l.mu.Unlock()
 
-	// The unmount would write the cached data of all files that still exist.
-	entries, _ := os.ReadDir(l.path(scratchDir))
-	for _, e := range entries {
-		_ = unmount(l.path(mergedDir, e.Name()))
-		_ = os.RemoveAll(l.path(scratchDir, e.Name()))
-	}
-
+	l.dropUnwritten()
 	if err := unmount(l.dir); err != nil {
 		return err
 	}
@@ -190,4 +203,23 @@ func (l *Layer) discard() error {
 		return err
 	}
 	return nil
+}
+
+// dropUnwritten deletes the layer's files, whose cached data the unmount would otherwise write. It makes
+// one pass, because os.RemoveAll may loop forever on a file system that has stopped.
+func (l *Layer) dropUnwritten() {
+	overlays, _ := os.ReadDir(l.path(mergedDir))
+	for _, e := range overlays {
+		_ = unmount(l.path(mergedDir, e.Name()))
+	}
+
+	if l.scratch().Failed() {
+		return
+	}
+	_ = disk.Walk(l.path(scratchDir), func(e *disk.Entry) error {
+		if e.Type() != unix.S_IFREG || e.Stat.Blocks == 0 {
+			return nil
+		}
+		return unix.Unlinkat(e.Dir, e.Name, 0)
+	})
 }
