@@ -164,6 +164,7 @@ var leaderImports = map[string][]string{
 	"releases/observe":      belowInReleases("observe"),
 	"releases/history":      belowInReleases("history"),
 	"releases/legacy":       belowInReleases("write"),
+	"releases/monitor":      belowInReleases("write"),
 	"releases/snapshots":    belowInReleases("write"),
 	"releases/write":        belowInReleases("write"),
 	"releases/imageupdate":  belowInReleases("imageupdate"),
@@ -198,7 +199,7 @@ var leaderImports = map[string][]string{
 // belowInReleases returns the packages that come before one in agent/leader/releases, or all of them.
 func belowInReleases(name string) []string {
 	below := []string{"cache", "controller"}
-	for _, layer := range strings.Fields("accepted judge checks plan retention trial undo observe history write imageupdate undocheck snapshots legacy") {
+	for _, layer := range strings.Fields("accepted judge checks plan retention trial undo observe history write imageupdate undocheck snapshots legacy monitor") {
 		if layer == name {
 			break
 		}

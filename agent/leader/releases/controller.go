@@ -19,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/imageupdate"
 	"github.com/skein-dev/skein/agent/leader/releases/legacy"
+	"github.com/skein-dev/skein/agent/leader/releases/monitor"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/releases/snapshots"
 	"github.com/skein-dev/skein/agent/leader/releases/undocheck"
@@ -72,9 +73,10 @@ type Controller struct {
 	updates   *imageupdate.Converter
 	undos     *undocheck.Checker
 
-	busy    map[state.Key]bool // Histories that wait for a snapshot; guarded by the cache's lock
-	loops   sync.Map           // has the keys of the Histories whose loop is running
-	runners sync.WaitGroup
+	busy     map[state.Key]bool // Histories that wait for a snapshot; guarded by the cache's lock
+	loops    sync.Map           // has the keys of the Histories whose loop is running
+	monitors sync.Map           // likewise
+	runners  sync.WaitGroup
 }
 
 // New returns a controller for one term.
@@ -153,6 +155,9 @@ func (c *Controller) sync(ctx context.Context, key state.Key) (time.Duration, er
 
 	if c.hasWork(h) {
 		c.ensureLoop(ctx, key)
+	}
+	if c.inspects() && monitor.IsDue(h.History, c.term.Now()) {
+		c.ensureMonitor(ctx, key)
 	}
 
 	switch {

@@ -81,6 +81,9 @@ func (c *Controller) draftApply(h *history.Copy, req checkedRequest) (_ *draft, 
 			return nil, err
 		}
 	}
+	if d.trial == nil && len(req.updates) > 0 && c.inspects() {
+		d.run.Review = newReview(req.GetTrial(), d.Input)
+	}
 	d.isRelease = d.isRelease || d.resumesUpdates(h, c.isUntriable(h.Namespace))
 	if req.Unattended {
 		plan.KeepExited(d.run)

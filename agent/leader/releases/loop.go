@@ -6,6 +6,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
+	"github.com/skein-dev/skein/agent/leader/releases/monitor"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -53,6 +54,23 @@ func (c *Controller) ensureLoop(ctx context.Context, key state.Key) {
 		l.work(ctx)
 		c.loops.Delete(key)
 		c.queue.Add(key) // new work may have found the loop still running
+	})
+}
+
+// ensureMonitor starts the monitor of a project, unless it is running. It is separate from the loop, so
+// that a slow page delays no release.
+func (c *Controller) ensureMonitor(ctx context.Context, key state.Key) {
+	if _, running := c.monitors.LoadOrStore(key, true); running {
+		return
+	}
+
+	m := &monitor.Monitor{
+		Term: c.term, Histories: c.histories, Observer: c.live.NewObserver(key.Namespace), Inspector: c.cfg.Inspector(), Namespace: key.Namespace,
+	}
+	c.runners.Go(func() {
+		m.Run(ctx)
+		c.monitors.Delete(key)
+		c.queue.Add(key)
 	})
 }
 

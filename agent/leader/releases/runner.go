@@ -24,12 +24,13 @@ type runner struct {
 	source       write.Source // nil until it is needed
 	failingSince time.Time    // of the write of a file
 	retained     bool         // the versions of files have been pruned since the run ended
+	review       reviewMemory
 }
 
 // A turn is the result of one step of a runner.
 type turn struct {
 	run     *release.Run // nil if the runner is no longer needed
-	files   []string     // see plan.Actions
+	actions plan.Actions // those on files and reviews remain, because they run without the lock
 	changed bool
 }
 
@@ -39,8 +40,12 @@ func (r *runner) step(ctx context.Context) (time.Duration, error) {
 	switch {
 	case err != nil, t.run == nil, t.changed:
 		return 0, err
-	case len(t.files) > 0:
-		return 0, r.writeFile(ctx, t.run, t.files[0])
+	case len(t.actions.Files) > 0:
+		return 0, r.writeFile(ctx, t.run, t.actions.Files[0])
+	case t.actions.Examine:
+		return r.examineEarlier(ctx, t.run.Review)
+	case t.actions.Judge:
+		return r.judgeUpdate(ctx, t.run)
 	case t.run.Active():
 		r.retained = false
 		return activeInterval, nil
@@ -74,6 +79,7 @@ func (r *runner) takeTurn(ctx context.Context) (turn, error) {
 		plan.DeferToTrial(h.Run, seen, h.Trial.Up)
 	}
 
+	seen.Findings = r.review.findings
 	next, actions := plan.Next(h.Run, seen)
 	if reflect.DeepEqual(next, h.Run) {
 		if err := r.act(ctx, h, next, actions, seen); err != nil {
@@ -81,7 +87,7 @@ func (r *runner) takeTurn(ctx context.Context) (turn, error) {
 		}
 	}
 	if reflect.DeepEqual(next, h.Run) {
-		return turn{run: next, files: actions.Files}, nil
+		return turn{run: next, actions: actions}, nil
 	}
 
 	next, err = r.checkBeginning(ctx, h, next)

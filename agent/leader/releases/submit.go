@@ -119,8 +119,12 @@ func (c *Controller) preview(ctx context.Context, key state.Key, req SubmitReque
 	if err != nil {
 		return nil, err
 	}
+	coverage, err := c.coverageOf(ctx, key.Namespace, d.resulting(), req.GetCoverage())
+	if err != nil {
+		return nil, err
+	}
 	own, err := c.hasOwnChanges(ctx, h, checked, d)
-	return &skeinv1.SubmitReleaseResponse{Plan: description, OwnChanges: own}, err
+	return &skeinv1.SubmitReleaseResponse{Plan: description, OwnChanges: own, Coverage: coverage.Message()}, err
 }
 
 func (c *Controller) submit(ctx context.Context, h *history.Copy, req checkedRequest) (*skeinv1.SubmitReleaseResponse, error) {
@@ -150,6 +154,12 @@ func (c *Controller) submit(ctx context.Context, h *history.Copy, req checkedReq
 	if err != nil {
 		return nil, err
 	}
+
+	coverage, err := c.coverageOf(ctx, h.Namespace, d.resulting(), req.GetCoverage())
+	if err != nil {
+		return nil, err
+	}
+	resp.Coverage = coverage.Message()
 
 	if err := c.recordUnwritten(ctx, req); err != nil {
 		return nil, err

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/releases/checks"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/judge"
@@ -24,7 +22,7 @@ func (r *trialRunner) examine(ctx context.Context, h *history.Copy) (trial.Resul
 	if err != nil {
 		return trial.Result{}, err
 	}
-	if reason := cmp.Or(whyUnhealthy(in), r.whyBusy(ctx, h, in)); reason != "" {
+	if reason := cmp.Or(whyUnhealthy(in, h.Trial.Broken), r.whyBusy(ctx, h, in)); reason != "" {
 		return trial.Result{Problem: reason}, nil
 	}
 
@@ -34,7 +32,9 @@ func (r *trialRunner) examine(ctx context.Context, h *history.Copy) (trial.Resul
 	}
 
 	result := trial.Result{Baseline: baseline, Exited: exitedServices(in.Seen)}
-	if !h.Trial.Broken { // or the check may be right although it fails
+	if h.Trial.Broken { // the check may be right although it fails
+		expectRepair(h.History, &result.Baseline)
+	} else {
 		result.Refusal = checks.Refusal(&baseline)
 	}
 	return result, nil
@@ -49,7 +49,8 @@ func (r *trialRunner) whyBusy(ctx context.Context, h *history.Copy, in plan.Inpu
 		if object.KindOf(w).Name == object.KindJob && !plan.HasEnded(w) {
 			return "service " + plan.ServiceOf(w) + " has not finished"
 		}
-		if seen := in.Seen[plan.ServiceOf(w)]; seen.Ready && !seen.Available {
+		seen := in.Seen[plan.ServiceOf(w)]
+		if seen.Ready && !seen.Available && !h.Trial.Broken { // a crashing service may never get further
 			return "service " + plan.ServiceOf(w) + " has only just started"
 		}
 	}
@@ -96,17 +97,7 @@ func (r *trialRunner) judgeVersion(ctx context.Context, h *history.Copy, settle 
 	if judgment.Verdict == release.VerdictPassed {
 		r.phase.passes++
 	}
-	return trial.Result{Seen: seen, Judgment: judgment, Passes: r.phase.passes}, r.replacePods(ctx, judgment.Replace)
-}
-
-func (r *trialRunner) replacePods(ctx context.Context, names []string) error {
-	if len(names) == 0 {
-		return nil
-	}
-	_, err := r.writer.StopPods(ctx, "to start it again, now that the other services are up", func() []*cache.Pod {
-		return slices.DeleteFunc(r.projectPods(), func(pod *cache.Pod) bool { return !slices.Contains(names, pod.Key.Name) })
-	})
-	return err
+	return trial.Result{Seen: seen, Judgment: judgment, Passes: r.phase.passes}, r.startAgain(ctx, h.Namespace, judgment.Replace)
 }
 
 func (r *trialRunner) observeVersion(ctx context.Context, h *history.Copy) (seen judge.Observation, err error) {

@@ -53,7 +53,8 @@ func (c *Controller) planTrial(h *history.Copy, req checkedRequest, d *draft) (*
 	if h.Trial.IsStuck() {
 		return nil, history.Refuse("to open it, "+applyhint.Run(h.Namespace)+", without --trial", "%s is still closed after its last trial", h.Subject())
 	}
-	if reason := whyUnhealthy(d.Input); reason != "" {
+	t.Broken = c.brokenByUpdate(h.History, d.Input)
+	if reason := whyUnhealthy(d.Input, t.Broken); reason != "" {
 		return nil, history.Refuse(`"skein status" shows the details; `+withoutTrial(h.Namespace), "a trial needs a healthy project, but %s", reason)
 	}
 

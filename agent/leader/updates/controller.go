@@ -27,6 +27,7 @@ type Registry interface {
 // Releases runs updates. It is implemented by releases.Controller.
 type Releases interface {
 	SubmitUpdate(ctx context.Context, req releases.UpdateRequest) (*skeinv1.SubmitReleaseResponse, error)
+	Coverage(ctx context.Context, namespace string, options *skeinv1.TrialOptions) (*release.Coverage, error)
 }
 
 // A Controller runs the automatic updates during one term.

@@ -28,6 +28,7 @@ type project struct {
 	version uint64 // of state's row
 
 	labelsApplied bool // see autoupdate.Policy
+	trial         autoupdate.Trial
 }
 
 // image returns the Image of a familiar reference, or nil.
@@ -87,6 +88,7 @@ func (p *project) readPolicy() error {
 	}
 
 	p.labelsApplied = policy.LabelsApplied
+	p.trial = policy.Trial
 	for _, rule := range policy.Rules {
 		if err := podspec.ValidImage(rule.Reference); err != nil {
 			return fmt.Errorf("image %.80q: %w", rule.Reference, err)

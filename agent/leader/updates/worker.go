@@ -30,6 +30,7 @@ type worker struct {
 	checked   map[string]time.Time // by reference; the stored times can be older
 	failures  map[string]int       // see plan.Input
 	last      attempt
+	coverage  coverageTimer
 }
 
 func (c *Controller) newWorker(namespace string) *worker {
@@ -74,6 +75,7 @@ func (w *worker) sync(ctx context.Context) (time.Duration, error) {
 		return maxSleep, w.remove(ctx, p)
 	}
 
+	sleep := w.refreshCoverage(ctx, p)
 	w.recallChecks(p)
 	w.recallFailures(p)
 	actions := plan.Next(&p.Input, p.state)
@@ -81,7 +83,6 @@ func (w *worker) sync(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 
-	sleep := maxSleep
 	if !actions.Wake.IsZero() {
 		sleep = min(sleep, actions.Wake.Sub(w.term.Now()))
 	}

@@ -59,6 +59,7 @@ type fakes struct {
 	heads     []autoupdate.Query
 	reads     int
 
+	neighbors []string
 	refusal   error
 	result    release.Release // of the next updates
 	submitted []string        // as in "Tue 03:00 app2 db2"
@@ -315,4 +316,10 @@ func (w *world) wantHeads(want int) {
 	if got := len(w.seen().heads); got != want {
 		w.T.Errorf("the registry got %d checks, want %d", got, want)
 	}
+}
+
+func (w *world) Coverage(context.Context, string, *skeinv1.TrialOptions) (*release.Coverage, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return &release.Coverage{Trial: true, Neighbors: slices.Clone(w.neighbors)}, nil
 }

@@ -253,6 +253,9 @@ func addPods(status *plan.Status, pods []*corev1.Pod) {
 	status.ExitCodes = map[string]int{}
 	for _, pod := range pods {
 		for _, c := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
+			if !core.PodReady(pod) && plan.IsCrash(cmp.Or(c.State.Terminated, c.LastTerminationState.Terminated)) {
+				status.Crashed = true
+			}
 			if c.ContainerID == "" {
 				continue
 			}

@@ -15,7 +15,7 @@ const optionalTimeout = 2 * time.Minute
 
 // beginSteps begins each pending step whose dependencies allow it.
 func (p *planner) beginSteps() {
-	if p.seen.Paused {
+	if p.seen.Paused || p.Review.NeedsBaseline() {
 		return
 	}
 

@@ -30,6 +30,7 @@ func Next(run *release.Run, seen Observed) (*release.Run, Actions) {
 	for _, s := range p.Select((*release.Step).HasWork) {
 		p.judge(s)
 	}
+	p.review()
 	p.spreadRollbacks()
 	p.beginSteps()
 	p.planFiles()
@@ -117,7 +118,8 @@ func (p *planner) judgeUpdate(s *release.Step, seen Status, late bool) {
 	hasOwnDeadline := s.NewProgram && s.Workload.Kind == object.KindDeployment && seen.Running
 	jobStarted := s.IsJob() && len(seen.Started) > 0
 	timedOut := late && !hasOwnDeadline && !jobStarted
-	stoppedUnproven := seen.Stopped && seen.WasStarted && s.In(release.StepUpdating, release.StepFailed)
+	unproven := s.In(release.StepUpdating, release.StepFailed) || p.awaitsReview()
+	stoppedUnproven := seen.Stopped && seen.WasStarted && unproven
 
 	switch {
 	case s.Service == "", s.KeptStopped, s.Final:
@@ -196,6 +198,10 @@ func (p *planner) actions() (a Actions) {
 	}
 
 	a.CleanUp = p.mayCleanUp()
+	if p.awaitsReview() {
+		a.Examine = p.Review.NeedsBaseline()
+		a.Judge = !a.Examine && p.rolledOut()
+	}
 	return a
 }
 
@@ -230,7 +236,10 @@ func (p *planner) mayCleanUp() bool {
 }
 
 // settled reports whether every step has reached a state in which it stays.
-func (p *planner) settled() bool {
+func (p *planner) settled() bool { return p.rolledOut() && !p.awaitsReview() }
+
+// rolledOut reports whether no step has anything left to do.
+func (p *planner) rolledOut() bool {
 	if p.Halt == nil && !p.Written() {
 		return false
 	}

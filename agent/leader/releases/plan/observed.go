@@ -1,7 +1,10 @@
 package plan
 
 import (
+	"slices"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/release"
 )
@@ -18,6 +21,7 @@ type Observed struct {
 	Paused bool
 	// Interference is a reason, other than a changed workload, why the plan no longer applies.
 	Interference string
+	Findings     Findings
 }
 
 // A Leftover is a Pod whose workload has been deleted.
@@ -54,6 +58,7 @@ type Status struct {
 	WasStarted    bool           // this leader has seen it without Stopped during the run
 	Unschedulable bool           // a Pod fits on no node
 	Blocked       bool           // a Pod cannot be created or started
+	Crashed       bool           // a container of a Pod that is not ready has crashed
 	Started       []string       // containers
 	ExitCodes     map[string]int // by container
 	Unhealthy     string         // the message of a health check that has failed for good
@@ -61,6 +66,11 @@ type Status struct {
 
 	// Elapsed is for how long this leader has seen the service's step in its present state.
 	Elapsed time.Duration
+}
+
+// IsCrash reports whether a container has failed by itself, rather than with its node. exit may be nil.
+func IsCrash(exit *corev1.ContainerStateTerminated) bool {
+	return exit != nil && slices.Contains([]string{"Error", "OOMKilled"}, exit.Reason)
 }
 
 // Actions are the effects that bring a project closer to a run's state. Each can be repeated.
@@ -71,4 +81,6 @@ type Actions struct {
 	Write    []string         // services whose new objects are to be written
 	Return   []string         // services whose earlier objects are to be written
 	CleanUp  bool
+	Examine  bool // take the baseline of the review
+	Judge    bool // observe the new version for the review
 }

@@ -19,6 +19,9 @@ func RecordRun(h *release.History) {
 	r.Ended = h.Run.Ended
 	r.Summary = h.Run.Summary()
 	r.Problem = h.Run.Failure()
+	if h.Run.Review != nil {
+		r.Remarks = h.Run.Review.Remarks
+	}
 	for i := range r.Services {
 		r.Services[i].State = release.ServiceUnchanged
 		if step := h.Run.Step(r.Services[i].Name); step != nil {

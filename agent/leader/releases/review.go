@@ -1,0 +1,136 @@
+package releases
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/releases/checks"
+	"github.com/skein-dev/skein/agent/leader/releases/judge"
+	"github.com/skein-dev/skein/agent/leader/releases/plan"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/release"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// baselineTimeout is how long a review tries to examine the earlier version.
+const baselineTimeout = time.Minute
+
+// reviewMemory is what a runner remembers about a release.Review. Another leader judges from the start.
+type reviewMemory struct {
+	findings plan.Findings
+	start    time.Time // of the examination, and then of the judging
+	judge    *judge.Judge
+}
+
+// inspects reports whether all nodes can examine an open project.
+func (c *Controller) inspects() bool {
+	return c.rehearses() && c.cfg.Inspector != nil
+}
+
+// newReview returns the review of an update that has no trial.
+func newReview(options *skeinv1.TrialOptions, in plan.Input) *release.Review {
+	return &release.Review{
+		Settle:   cmp.Or(time.Duration(options.GetSettleMs())*time.Millisecond, release.DefaultSettle),
+		Deadline: cmp.Or(time.Duration(options.GetDeadlineMs())*time.Millisecond, release.DefaultDeadline),
+		Check:    release.PageCheck{Path: options.GetCheckPath(), Text: options.GetCheckText()},
+		Exposed:  options.GetExposed(),
+		Exited:   exitedServices(in.Seen),
+	}
+}
+
+func (r *runner) checksOf(review *release.Review) checks.Project {
+	return checks.Project{Inspector: r.cfg.Inspector(), Namespace: r.key.Namespace, Detailed: true, Check: review.Check, Exposed: review.Exposed}
+}
+
+// examineEarlier takes the baseline of a review. It returns the delay until the next step.
+func (r *runner) examineEarlier(ctx context.Context, review *release.Review) (time.Duration, error) {
+	if r.review.start.IsZero() {
+		r.review.start = time.Now()
+	}
+	h, err := object.ReadHistory(r.term.Store, r.key)
+	if err != nil {
+		return 0, err
+	}
+	in, err := r.live.Input(h.Namespace)
+	if err != nil {
+		return 0, err
+	}
+
+	var problem *release.Problem
+	baseline, callErr := r.checksOf(review).Baseline(ctx, in.Live, nil)
+	switch {
+	case callErr == nil && r.brokenByUpdate(h, in):
+		expectRepair(h, &baseline)
+	case callErr == nil:
+		problem = checks.Refusal(&baseline)
+	case time.Since(r.review.start) < baselineTimeout:
+		return activeInterval, nil
+	default:
+		problem = &release.Problem{Message: plan.Clip("cannot examine the running version: " + callErr.Error())}
+	}
+
+	r.review.findings = plan.Findings{Baseline: &baseline}
+	if problem != nil {
+		problem.Cause = release.CauseInterrupted
+		r.review.findings = plan.Findings{Verdict: release.VerdictAborted, Problem: problem}
+	}
+	return 0, nil
+}
+
+// judgeUpdate shows the judge one observation of a version that has rolled out. It returns the delay
+// until the next step.
+func (r *runner) judgeUpdate(ctx context.Context, run *release.Run) (time.Duration, error) {
+	review := run.Review
+	if r.review.judge == nil {
+		r.review.start = time.Now()
+		r.review.judge = judge.New(judge.Rules{
+			Project: r.key.Namespace, Settle: review.Settle, Deadline: review.Deadline, ErrorTime: review.Settle, Baseline: *review.Baseline,
+			OnChange: judge.ReportChange, Resumed: true,
+		})
+	}
+
+	seen, err := r.checksOf(review).Observe(ctx, review.Baseline, r.review.start, func(open map[string][]int32) ([]judge.Service, error) {
+		services, err := r.observer.RunServices(run, review.Baseline, review.Exited, open)
+		return slices.DeleteFunc(services, func(s judge.Service) bool {
+			step := run.Step(s.Name)
+			return step.IsJob() || step.Excused // the run itself judges these
+		}), err
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	result := r.review.judge.Observe(seen)
+	if result.Verdict != "" {
+		r.review.findings = findingsOf(result)
+		return 0, nil
+	}
+	return activeInterval, r.startAgain(ctx, r.key.Namespace, result.Replace)
+}
+
+func findingsOf(result judge.Result) plan.Findings {
+	if result.Verdict == release.VerdictPassed {
+		return plan.Findings{Verdict: result.Verdict, Remarks: result.Remarks}
+	}
+
+	cause := release.CauseInterrupted
+	if result.Verdict == release.VerdictFailed {
+		cause = release.CauseFailed
+	}
+	problem := &release.Problem{Cause: cmp.Or(result.Cause, cause), Service: result.Service, Message: plan.Clip(result.Reason), Hint: result.Hint}
+	return plan.Findings{Verdict: result.Verdict, Problem: problem}
+}
+
+// startAgain replaces the Pods in judge.Result.Replace.
+func (c *Controller) startAgain(ctx context.Context, namespace string, pods []string) error {
+	if len(pods) == 0 {
+		return nil
+	}
+	_, err := c.writer.StopPods(ctx, "to start it again, now that the other services are up", func() []*cache.Pod {
+		return c.live.UnfinishedPods(namespace, func(pod *cache.Pod) bool { return slices.Contains(pods, pod.Key.Name) })
+	})
+	return err
+}

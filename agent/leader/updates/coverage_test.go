@@ -1,0 +1,36 @@
+package updates_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object/release"
+)
+
+func TestCoverageKeepsNeighborsUntilTheNextRelease(t *testing.T) {
+	inWorld(t, func(w *world) {
+		want := []string{"db:5432 in project shared"}
+		w.set(func() { w.neighbors = want })
+		w.follow(shop, eager(app))
+		w.pass(time.Hour)
+		if c := w.state().Coverage; c != nil {
+			w.T.Errorf("a cluster with an older node has stored %+v", c)
+		}
+
+		w.format = release.RehearsalFormat
+		w.changeLeader()
+		w.pass(time.Minute)
+		w.set(func() { w.neighbors = nil })
+		w.pass(time.Hour)
+		if got := w.state().Coverage.Neighbors; !slices.Equal(got, want) {
+			w.T.Errorf("the neighbors are %q, want %q", got, want)
+		}
+
+		w.push(app, "app2")
+		w.pass(day)
+		if got := w.state().Coverage.Neighbors; len(got) > 0 {
+			w.T.Errorf("the neighbors are %q after a release, want none", got)
+		}
+	})
+}
