@@ -219,7 +219,8 @@ func (c *converter) declaredServices() map[string]autoupdate.Service {
 	return services
 }
 
-// TrialObstacle returns why the project cannot run as a trial, or "". lacksSnapshots reports that of a claim.
+// TrialObstacle returns why the project cannot run as a trial in a cluster without rehearsals, or "".
+// lacksSnapshots reports that of a claim.
 func (m *Manifest) TrialObstacle(lacksSnapshots func(claim string) bool) string {
 	hasData := false
 	onHostNetwork := ""

@@ -39,7 +39,18 @@ func Release(plan *skeinv1.ReleasePlan) (lines Lines) {
 	if plan.GetTrial() {
 		lines.add("Trial", []string{"all services stop, and requests wait until the new version has passed or has been undone"}, "")
 	}
+	lines.add("Overlay", plan.GetRehearsed(), " (protected during the rehearsal; there is no way back once the second run starts)")
+	if plan.GetUnisolated() {
+		lines.add("Risk", []string{describeUnisolated(plan)}, "")
+	}
 	return lines
+}
+
+func describeUnisolated(plan *skeinv1.ReleasePlan) string {
+	if plan.GetTrial() {
+		return "a failure reverts nothing outside the project, so " + MigratedData
+	}
+	return "a failure reverts no data, so " + MigratedData
 }
 
 // DescribeData returns the clauses that state whether an undo can return the data of a release.

@@ -29,6 +29,9 @@ func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, m
 		// old Jobs.
 		request.PruneSelector = compose.Component + "=" + compose.Once + "," + compose.PartOf + "=" + project.Project
 	}
+	if err := checkTrialOptions(ctx, opt, cluster, project); err != nil {
+		return err
+	}
 	isolation, err := preview.Plan(ctx, opt, cluster, project, request)
 	if err != nil {
 		return err
@@ -45,11 +48,7 @@ func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, m
 			return err
 		}
 		opt.Session.Warn(preflight.UpdateWarnings(ctx, cluster, project))
-		if opt.Quiet() {
-			return checkTrial(ctx, opt, cluster, m, request)
-		}
-		_, err := PrintPlan(ctx, opt, cluster, m, request)
-		return err
+		return describeRelease(ctx, opt, cluster, m, request)
 	}
 
 	waiter, err := opt.NewWaiter(cluster)

@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/releaseplan"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -53,23 +54,56 @@ func printObsolete(ctx context.Context, opt *options.Options, cluster *client.Cl
 // PrintPlan prints what the cluster would do to apply a project, and reports whether that is anything.
 // The plan is empty if the cluster does not run releases, or not for this user.
 func PrintPlan(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) (changes bool, _ error) {
-	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
-	if err != nil || !version.GetRunsReleases() {
-		return false, err
-	}
-
-	submission, err := drySubmission(ctx, opt, cluster, m, request)
+	resp, err := requestPlan(ctx, opt, cluster, m, request, nil)
 	if err != nil {
 		return false, err
 	}
 
-	resp, err := cluster.SubmitRelease(client.Idempotent(ctx), submission)
-	if err != nil && connect.CodeOf(err) != connect.CodePermissionDenied {
-		return false, m.Locate(err)
-	}
 	releasewatch.PrintPlan(opt.Session.Stderr, resp.GetPlan())
 	noteNoTrial(opt, resp.GetPlan())
 	return proto.Size(resp.GetPlan()) > 0, nil
+}
+
+// describeRelease is like PrintPlan, but also describes the project's later updates.
+func describeRelease(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) error {
+	if opt.Quiet() && !usesTrials(opt, m.Project) {
+		return nil
+	}
+	resp, err := requestPlan(ctx, opt, cluster, m, request, m.Project.Trial.Options())
+	if err != nil {
+		return err
+	}
+
+	if usesTrials(opt, m.Project) {
+		opt.Session.Warn(releaseplan.CoverageWarnings(cluster.Namespace, resp.GetCoverage()))
+	}
+	if !opt.Quiet() {
+		releasewatch.PrintPlan(opt.Session.Stderr, resp.GetPlan())
+		noteNoTrial(opt, resp.GetPlan())
+		releasewatch.PrintCoverage(opt.Session.Stderr, resp.GetCoverage())
+	}
+	return nil
+}
+
+// requestPlan submits a dry run. The response is nil if the cluster does not run releases, or not for
+// this user. coverage may be nil.
+func requestPlan(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, coverage *skeinv1.TrialOptions) (*skeinv1.SubmitReleaseResponse, error) {
+	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
+	if err != nil || !version.GetRunsReleases() {
+		return nil, err
+	}
+
+	submission, err := drySubmission(ctx, opt, cluster, m, request)
+	if err != nil {
+		return nil, err
+	}
+	submission.Coverage = coverage
+
+	resp, err := cluster.SubmitRelease(client.Idempotent(ctx), submission)
+	if err != nil && connect.CodeOf(err) != connect.CodePermissionDenied {
+		return nil, m.Locate(err)
+	}
+	return resp, nil
 }
 
 func drySubmission(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) (*skeinv1.SubmitReleaseRequest, error) {

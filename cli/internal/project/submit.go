@@ -64,6 +64,8 @@ func (r *release) submit(ctx context.Context, m *manifest.Manifest, request *ske
 		noteNoTrial(r.opt, resp.GetPlan())
 	}
 	releasewatch.NoteUnsavedData(r.Stderr, resp.GetPlan())
+	r.warnAboutCoverage(resp.GetCoverage())
+	defer r.warnAboutNewClaims(ctx, resp.GetCoverage())
 
 	results := &resultPrinter{release: r, m: m, files: submission.GetFiles(), expected: resp.GetApplied(), reruns: reruns}
 	if err := r.watch(ctx, m, results, resp); err != nil {
@@ -91,6 +93,9 @@ func (r *release) upload(ctx context.Context, m *manifest.Manifest, request *ske
 	submission.NewClaims = newClaims
 	submission.Unordered = r.reservation.Wait.Disabled && !r.opt.Trial
 	submission.Commit = convert.GitCommit(ctx, m.Project.Source)
+	if usesTrials(r.opt, m.Project) {
+		submission.Coverage = m.Project.Trial.Options()
+	}
 
 	if len(submission.GetFiles()) == 0 {
 		return submission, nil

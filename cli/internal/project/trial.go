@@ -73,7 +73,11 @@ func trialOptions(opt *options.Options, project *compose.Manifest) *skeinv1.Tria
 
 // noteNoTrial explains a plan, which may be nil, that lacks the requested trial.
 func noteNoTrial(opt *options.Options, plan *skeinv1.ReleasePlan) {
-	if opt.Trial && plan != nil && !plan.GetTrial() {
-		fmt.Fprintln(opt.Session.Stderr, "the project has no data that a trial could protect, so this release rolls out as usual")
+	switch {
+	case !opt.Trial, plan == nil, plan.GetTrial():
+	case plan.GetUnisolated():
+		fmt.Fprintln(opt.Session.Stderr, `with "isolate: false", this project gets no trial and no data is reverted, so this release rolls out as usual`)
+	default:
+		fmt.Fprintln(opt.Session.Stderr, "the project has no data that a trial could protect, and data outside it is never reverted, so this release rolls out as usual")
 	}
 }

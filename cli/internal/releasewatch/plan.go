@@ -11,8 +11,18 @@ import (
 )
 
 // PrintPlan describes the effects of a release. plan is nil if there are none.
-func PrintPlan(w io.Writer, plan *skeinv1.ReleasePlan) {
-	for _, line := range releaseplan.Release(plan) {
+func PrintPlan(w io.Writer, plan *skeinv1.ReleasePlan) { printLines(w, releaseplan.Release(plan)) }
+
+// PrintCoverage describes what an update would protect and check. coverage may be nil.
+func PrintCoverage(w io.Writer, coverage *skeinv1.UpdateCoverage) {
+	if coverage != nil {
+		fmt.Fprintln(w, "An automatic update of this project:")
+		printLines(w, releaseplan.Coverage(coverage))
+	}
+}
+
+func printLines(w io.Writer, lines releaseplan.Lines) {
+	for _, line := range lines {
 		fmt.Fprintf(w, "%-9s %s\n", line.Title+":", textutil.Sanitize(line.Text))
 	}
 }
@@ -25,10 +35,10 @@ func PrintImages(w io.Writer, plan *skeinv1.ReleasePlan) {
 }
 
 // NoteUnsavedData prints a note if a plan, which may be nil, changes an image while an undo could not
-// return all of the project's data.
+// return all of the project's data. A rehearsal has a warning of its own.
 func NoteUnsavedData(w io.Writer, plan *skeinv1.ReleasePlan) {
 	hasUnsaved := len(plan.GetUnsavedClaims())+len(plan.GetForeignData()) > 0
-	if !hasUnsaved || len(plan.GetImages()) == 0 {
+	if !hasUnsaved || len(plan.GetRehearsed()) > 0 || len(plan.GetImages()) == 0 {
 		return
 	}
 	fmt.Fprintf(w, "note: a new image's changes to the data %s\n", textutil.Sanitize(strings.Join(releaseplan.DescribeData(plan), ", ")))

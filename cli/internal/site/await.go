@@ -199,7 +199,7 @@ func Announce(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) {
 	if len(refs) == 0 || w.Disabled || ctx.Err() != nil {
 		return
 	}
-	req := &skeinv1.CheckSitesRequest{Ingresses: refs[:min(len(refs), maxAnnounced)]}
+	req := &skeinv1.CheckSitesRequest{Ingresses: refs[:min(len(refs), maxAnnounced)], Pages: true}
 	resp, err := poll(ctx, w, req, func(_ *skeinv1.CheckSitesResponse, report *skeinv1.SiteReport, cause *skeinv1.SiteCheck) time.Duration {
 		if report.GetAcme() && cause.GetAbout() == "certificate" {
 			return 0
@@ -213,8 +213,8 @@ func Announce(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) {
 	var lines []string
 	for _, report := range resp.GetSites() {
 		line := "serving " + report.GetUrl()
-		cause := worst(report.GetChecks())
-		if cause.GetResult() >= pending {
+		cause := obstacleOf(report)
+		if cause != nil {
 			line = strings.TrimSuffix(state(report.GetUrl(), cause), ".")
 		}
 		if slices.Contains(lines, line) {
@@ -233,4 +233,11 @@ func Announce(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) {
 	if resp.GetOmitted() > 0 || len(refs) > maxAnnounced {
 		w.Progress.Update("ingress", w.Session.Qualify(`run "skein get ingresses" to list the other hosts`), "")
 	}
+}
+
+// obstacleOf returns the check because of which a site is not known to be serving, or nil.
+func obstacleOf(report *skeinv1.SiteReport) *skeinv1.SiteCheck {
+	return worst(slices.DeleteFunc(slices.Clone(report.GetChecks()), func(check *skeinv1.SiteCheck) bool {
+		return check.GetResult() < pending && check.GetAbout() != "page"
+	}))
 }

@@ -34,20 +34,33 @@ func UpdateWarnings(ctx context.Context, cluster *client.Cluster, project *compo
 			automatic = cmp.Or(automatic, rule.At)
 		}
 	}
-	if automatic == "" {
+	if automatic == "" || err != nil || version.GetRehearses() { // the leader then describes the coverage
 		return warnings
 	}
 
-	list, _ := cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace}) // see above
+	mirrored := MirroredClaims(ctx, cluster)
 	lacksSnapshots := func(claim string) bool {
-		return slices.ContainsFunc(list.GetVolumes(), func(v *skeinv1.VolumeInfo) bool {
-			return v.GetClaim() == claim && v.GetVolume() != "" && v.GetKeptUntil() == 0 && v.GetMirror() == nil
-		})
+		isMirrored, known := mirrored[claim]
+		return known && !isMirrored
 	}
 	if obstacle := project.TrialObstacle(lacksSnapshots); obstacle != "" {
-		warn(automatic, "updates will be reported but not installed, because "+obstacle)
+		warn(automatic, "updates will be reported but not installed, because "+obstacle+"; once all nodes have been upgraded, "+
+			"storage without snapshots gets a rehearsal instead, and has no way back once the second run starts")
 	}
 	return warnings
+}
+
+// MirroredClaims reports for each claim with a volume whether that is mirrored. The result is empty if
+// the volumes cannot be listed.
+func MirroredClaims(ctx context.Context, cluster *client.Cluster) map[string]bool {
+	list, _ := cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace}) // see above
+	mirrored := map[string]bool{}
+	for _, v := range list.GetVolumes() {
+		if v.GetVolume() != "" && v.GetKeptUntil() == 0 {
+			mirrored[v.GetClaim()] = v.GetMirror() != nil
+		}
+	}
+	return mirrored
 }
 
 func isPushed(images []*skeinv1.ImageEntry, reference string) bool {

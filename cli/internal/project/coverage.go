@@ -1,0 +1,73 @@
+package project
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/cli/internal/project/preflight"
+	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/releaseplan"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// usesTrials reports whether an apply requests a trial, now or for automatic updates.
+func usesTrials(opt *options.Options, project *compose.Manifest) bool {
+	return opt.Trial || slices.ContainsFunc(project.Updates, func(rule compose.UpdateRule) bool { return rule.Mode == autoupdate.Auto })
+}
+
+// checkTrialOptions refuses the settings of a trial that an older leader would ignore.
+func checkTrialOptions(ctx context.Context, opt *options.Options, cluster *client.Cluster, project *compose.Manifest) error {
+	var key string
+	switch {
+	case !opt.Trial && len(project.Updates) == 0:
+		return nil
+	case project.Trial.Unisolated:
+		key = "x-skein.trial.isolate"
+	case project.Trial.CheckPath != "":
+		key = "x-skein.trial.check"
+	default:
+		return nil
+	}
+
+	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
+	if err != nil || version.GetRehearses() {
+		return err
+	}
+	return clierr.Failed("upgrade all nodes, or remove the setting", "%s is not supported while some nodes run an older version; nothing was changed", key)
+}
+
+// warnAboutCoverage prints the data that a failed update would not return. coverage may be nil.
+func (r *release) warnAboutCoverage(coverage *skeinv1.UpdateCoverage) {
+	warnings := releaseplan.CoverageWarnings(r.cluster.Namespace, coverage)
+	r.Warn(warnings)
+
+	onlyCode := coverage != nil && !coverage.GetTrial()
+	explained := len(warnings) > 0 || r.opt.Trial // see noteNoTrial
+	if onlyCode && !explained && !r.opt.Quiet() {
+		fmt.Fprintln(r.Stderr, "note: the project writes to no volume, so a failed update returns only the code, and no data outside the project")
+	}
+}
+
+// warnAboutNewClaims completes warnAboutCoverage once the new claims have their volumes.
+func (r *release) warnAboutNewClaims(ctx context.Context, coverage *skeinv1.UpdateCoverage) {
+	if len(coverage.GetNewClaims()) == 0 || !coverage.GetTrial() {
+		return
+	}
+
+	mirrored := preflight.MirroredClaims(ctx, r.cluster)
+	directories := &skeinv1.UpdateCoverage{Trial: !coverage.GetUnisolated(), Unisolated: coverage.GetUnisolated()}
+	for _, claim := range coverage.GetNewClaims() {
+		switch isMirrored, known := mirrored[claim]; {
+		case !known:
+			r.Warn([]string{"persistentvolumeclaim/" + claim + " has no volume yet; unless it gets a mirrored one, an update has no way back for it"})
+		case !isMirrored:
+			directories.DirectoryClaims = append(directories.DirectoryClaims, claim)
+		}
+	}
+	r.Warn(releaseplan.CoverageWarnings(r.cluster.Namespace, directories))
+}
