@@ -91,6 +91,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 		),
 	}
 	v.ClaimLister = clusterbackups.NewClaimLister(s.ClusterBackups)
+	s.Diagnoser.Inspector = s.Inspection
 	s.kube = s.newKubeServer()
 	s.dashboard = s.lazyDashboard()
 	s.browsers = &websession.Gate{MaxAge: sessionMaxAge, MaxIdle: sessionMaxIdle}

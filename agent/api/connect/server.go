@@ -102,5 +102,6 @@ func (c *ClusterHandler) Version(context.Context, *skeinv1.VersionRequest) (*ske
 		Node: c.Cfg.Name, Leader: c.Cfg.Consensus.Leader(),
 		VolumeKinds:  c.Cfg.Format == nil || c.Cfg.Format() >= storage.FormatThin,
 		RunsReleases: c.Cfg.Format == nil || c.Cfg.Format() >= release.RunFormat,
+		Rehearses:    c.Cfg.Format == nil || c.Cfg.Format() >= release.RehearsalFormat,
 	}, nil
 }

@@ -151,3 +151,18 @@ func TestOverviewFoldsSimilarEvents(t *testing.T) {
 	}
 	wantText(t, events, "and 2 more")
 }
+
+func TestSecondRunIsNoUndo(t *testing.T) {
+	f := withProject(populated(t))
+	h, err := object.ReadHistory(f.Consensus.Store(), object.ProjectHistoryKey("default"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	h.Trial.Phase = release.TrialRepeating
+	h.Trial.Verdict = ""
+	f.Put(h)
+
+	_, page := f.user("edit", "default").get(projectPage)
+	wantText(t, page, "Updating", "on the real data")
+	wantNoText(t, page, "Undoing")
+}

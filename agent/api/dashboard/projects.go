@@ -140,6 +140,8 @@ func (p *project) health(status *diagnose.Overview, now time.Time) fact {
 	switch {
 	case updatestatus.Overdue(h.Trial, now):
 		return fact{"Closed", bad, h.Trial.Activity()}
+	case h.Trial.In(release.TrialRepeating):
+		return fact{"Updating", busy, h.Trial.Activity()}
 	case h.Trial.Undecided():
 		return fact{"On trial", busy, h.Trial.Activity()}
 	case h.Trial.Active():

@@ -65,6 +65,9 @@ type Config struct {
 // Diagnoser reports on the cluster as seen from one node. It is safe for concurrent use.
 type Diagnoser struct {
 	*backend.Server
+	// Inspector must be set before the first request. If it is nil, no page is requested.
+	Inspector PageInspector
+
 	containers Containers
 	images     Images
 	rollouts   Rollouts

@@ -64,7 +64,7 @@ func (dg *Diagnoser) DescribeIncidents(o *Overview) error {
 // interruptsService reports whether a problem affects the clients of a workload or a site.
 func interruptsService(p *Problem) bool {
 	topic, _, _ := strings.Cut(p.topic, "/")
-	return !p.Final && slices.Contains([]string{"unavailable", "listening", "errors", "requests", "backend"}, topic)
+	return !p.Final && slices.Contains([]string{"unavailable", "listening", "errors", "requests", "backend", topicSymptoms}, topic)
 }
 
 // groupOf returns the same name for the problems that probably are one incident if they begin

@@ -3,6 +3,7 @@ package diagnose
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -110,6 +111,9 @@ func (o *Overview) hasLasting(id string) bool {
 
 // conclude relates the problems to each other, once all have been added.
 func (dg *Diagnoser) conclude(o *Overview) {
+	for _, namespace := range slices.Sorted(maps.Keys(o.projects)) {
+		dg.addSymptoms(o, o.projects[namespace])
+	}
 	dg.attributeToTrials(o)
 	o.finish()
 	dg.relateToUpdates(o)

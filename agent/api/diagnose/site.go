@@ -128,6 +128,9 @@ func (dg *Diagnoser) CheckSites(ctx context.Context, req *skeinv1.CheckSitesRequ
 		c.checkRecords(t, resp)
 		resp.Sites = append(resp.Sites, t.SiteReport)
 	}
+	if req.GetPages() && dg.Inspector != nil {
+		c.checkPages(ctx, targets)
+	}
 	return resp, nil
 }
 

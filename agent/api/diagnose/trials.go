@@ -3,7 +3,6 @@ package diagnose
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -15,8 +14,7 @@ import (
 	"github.com/skein-dev/skein/internal/routestats"
 )
 
-// resultNoteTime is how long status mentions the result of a trial or an update, and how long it
-// suggests an undo if the project fails.
+// resultNoteTime is how long status mentions the result of a trial or an update.
 const resultNoteTime = 24 * time.Hour
 
 func projectProblem(h *release.History, topic, summary string) Problem {
@@ -56,22 +54,12 @@ func (dg *Diagnoser) wayToOpen(h *release.History) (command, advice string) {
 		return command, `the trial continues; to follow it, run "` + command + `"`
 	}
 
-	command, withData := dg.undoOfTrial(h)
-	effect := "the earlier code on the data as it is now"
-	if withData {
-		effect = "the earlier code and data"
+	command, effect := dg.undoTo(h, h.Trial.Previous)
+	advice = fmt.Sprintf(`to open the project, %s with a version that works, or "%s", which %s`, applyhint.Run(h.Namespace), command, effect)
+	if h.Trial.Repeated() {
+		advice = "it opens by itself if the new version recovers; " + advice
 	}
-	return command, fmt.Sprintf(`to open the project, %s with a version that works, or "%s" for %s`, applyhint.Run(h.Namespace), command, effect)
-}
-
-// undoOfTrial returns the command that returns to the release before a project's trial.
-func (dg *Diagnoser) undoOfTrial(h *release.History) (command string, withData bool) {
-	number := strconv.FormatInt(h.Trial.Previous, 10)
-	previous := h.Numbered(h.Trial.Previous)
-	if previous == nil || object.DataKeptUntil(dg.Cfg.Consensus.Store(), h.Namespace, previous.Data).IsZero() {
-		return h.Command("undo", "--to-revision", number), false
-	}
-	return h.Command("undo", "--data", "--to-revision", number), true
+	return command, advice
 }
 
 // addResults adds a note for a project's last trial or update, and a notice for each recent update.
@@ -98,7 +86,7 @@ func (dg *Diagnoser) addResults(o *Overview, h *release.History, u *release.Upda
 // isOutage reports whether a problem means that a site or a service of a project does not work.
 func (dg *Diagnoser) isOutage(p *Problem) bool {
 	topic, _, _ := strings.Cut(p.topic, "/")
-	if slices.Contains([]string{"errors", "requests", "backend"}, topic) {
+	if slices.Contains([]string{"errors", "requests", "backend", topicSymptoms}, topic) {
 		return true
 	}
 
@@ -152,29 +140,6 @@ func (o *Overview) sinceOpening(namespace string, history routestats.History, no
 	return history
 }
 
-// relateToUpdates connects the outages that have no other cause with their project's newest release.
-// The causes must be resolved.
-func (dg *Diagnoser) relateToUpdates(o *Overview) {
-	for i := range o.Problems {
-		p := &o.Problems[i]
-		h := o.projects[p.Namespace]
-		if h == nil || h.Head() == nil || p.Cause != "" || p.Transient {
-			continue
-		}
-		if p.isOfSchedule() || !dg.isOutage(p) {
-			continue
-		}
-
-		p.Announced = awaitsUpdateNotice(p, h)
-		if dg.recentlyPassed(h) {
-			p.Remedy, p.Advice = dg.undoAfterOpening(h)
-			if !slices.Contains(o.Warnings, p.Advice) {
-				o.Warnings = append(o.Warnings, p.Advice)
-			}
-		}
-	}
-}
-
 // awaitsUpdateNotice reports whether a problem is the failing rollout or the failed Job of an update
 // without a trial. The earlier Pods still serve, and the update's notice has the reason.
 func awaitsUpdateNotice(p *Problem, h *release.History) bool {
@@ -189,25 +154,6 @@ func awaitsUpdateNotice(p *Problem, h *release.History) bool {
 		return false
 	}
 	return slices.ContainsFunc(run.Steps, func(s release.Step) bool { return s.Workload.Name == p.key.Name && s.NewProgram })
-}
-
-func (dg *Diagnoser) recentlyPassed(h *release.History) bool {
-	t := h.Trial
-	if t == nil || t.Verdict != release.VerdictPassed || h.Undo != nil {
-		return false
-	}
-	return h.Head().Number == t.Number && dg.Cfg.Now().Sub(t.Ended) < resultNoteTime
-}
-
-// undoAfterOpening describes the way back from a release that has passed its trial.
-func (dg *Diagnoser) undoAfterOpening(h *release.History) (command, advice string) {
-	command, withData := dg.undoOfTrial(h)
-	effect := "returns to the earlier code, but there is no snapshot of the earlier data"
-	if withData {
-		effect = "returns to the earlier code and data, and sets aside everything written to " + listNames(h.Trial.Claims) + " since then"
-	}
-	return command, fmt.Sprintf(`%s of %s passed its trial at %s and is not undone automatically; "%s" %s`,
-		h.Label(h.Trial.Number), h.Subject(), formatTime(h.Trial.Ended), command, effect)
 }
 
 // explainTrial describes the active trial of a project.

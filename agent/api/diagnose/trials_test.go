@@ -152,6 +152,8 @@ func TestFailureAfterTrialNamesUndo(t *testing.T) {
 	p, h := startTrial(t)
 	h.Trial.Verdict = release.VerdictPassed
 	h.Trial.Ended = time.Now()
+	h.Head().Verdict = release.VerdictPassed
+	h.Head().Ended = h.Trial.Ended
 	p.Put(h)
 
 	outage := problemWithID(overviewOf(t, p.World), webUnavailable)
@@ -159,6 +161,7 @@ func TestFailureAfterTrialNamesUndo(t *testing.T) {
 	wantPhrases(t, outage.Advice, "sets aside everything written to data since then")
 
 	h.Trial.Ended = time.Now().Add(-48 * time.Hour)
+	h.Head().Ended = h.Trial.Ended
 	p.Put(h)
 	wantPhrases(t, problemWithID(overviewOf(t, p.World), webUnavailable).Remedy, "skein explain")
 }

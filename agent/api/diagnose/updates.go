@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
@@ -16,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/observe/updatestatus"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/applyhint"
+	"github.com/skein-dev/skein/internal/releaseplan"
 )
 
 const topicUpdateCheck = "update-check/"
@@ -33,6 +35,7 @@ func (dg *Diagnoser) addUpdates(ctx context.Context, o *Overview) error {
 	}
 	slices.Sort(namespaces)
 
+	coverage := map[string]*release.Coverage{}
 	for _, namespace := range slices.Compact(namespaces) {
 		u, err := updatestatus.Read(store, namespace)
 		if err != nil {
@@ -41,6 +44,9 @@ func (dg *Diagnoser) addUpdates(ctx context.Context, o *Overview) error {
 		h := cmp.Or(o.projects[namespace], &release.History{ObjectMeta: u.ObjectMeta})
 		dg.addResults(o, h, u)
 		dg.addChecks(o, h, u)
+		if u.Coverage != nil {
+			coverage[namespace] = u.Coverage
+		}
 
 		if len(u.Tags) > 0 { // a preview has a policy, but follows no tags
 			caveats, err := updatestatus.Caveats(store, namespace)
@@ -50,7 +56,27 @@ func (dg *Diagnoser) addUpdates(ctx context.Context, o *Overview) error {
 			o.Notes = append(o.Notes, caveats...)
 		}
 	}
+	o.addCoverage(coverage)
 	return nil
+}
+
+// addCoverage reports what the updates of the projects would protect and check. Similar projects share
+// one note.
+func (o *Overview) addCoverage(byProject map[string]*release.Coverage) {
+	classes := map[string][]string{}
+	for _, project := range slices.Sorted(maps.Keys(byProject)) {
+		coverage := byProject[project].Message()
+		class := releaseplan.CoverageClass(coverage)
+		classes[class] = append(classes[class], project)
+
+		if text := releaseplan.NeighborWarning(project, coverage); text != "" {
+			o.Warnings = append(o.Warnings, text)
+		}
+	}
+
+	for _, class := range slices.Sorted(maps.Keys(classes)) {
+		o.Notes = append(o.Notes, "updates of "+strings.Join(classes[class], ", ")+" "+updatestatus.Printable(class))
+	}
 }
 
 func (dg *Diagnoser) mayListReleases(ctx context.Context, namespace string) bool {
@@ -119,7 +145,7 @@ func resultExplains(u *release.Updates, c *release.Candidate) bool {
 	}
 
 	sameRefusal := u.Refusal != nil && last.Problem != nil && u.Refusal.Message == last.Problem.Message
-	return sameRefusal || last.Verdict == release.VerdictInconclusive
+	return sameRefusal || last.Problem.Recurs() || last.Verdict == release.VerdictInconclusive
 }
 
 // explainUpdates describes the trial and the updates of the project to which an object belongs.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/releaseplan"
 	"github.com/skein-dev/skein/internal/route"
 )
 
@@ -40,7 +41,7 @@ func Results(h *release.History, u *release.Updates) (results []Result) {
 	}
 	if last := u.Last; last != nil && leftNoRecord(h, last) {
 		result := Result{ID: last.ID, Ended: last.Ended, Verdict: last.Verdict, Unattended: last.User == ""}
-		result.describe(h, false, last.Problem, last.Summary)
+		result.describe(h, "", last.Problem, last.Summary)
 		results = append(results, result)
 	}
 
@@ -72,7 +73,14 @@ func trialResult(h *release.History) Result {
 		pause = route.DescribePause(d.Round(time.Second))
 	}
 	clauses := []string{t.Summary(), newImages(h, h.Numbered(t.Number)), pause}
-	result.describe(h, t.Undone, t.Problem, append(clauses, t.Warnings...)...)
+	returned := ""
+	switch {
+	case t.Undone && t.Unisolated:
+		returned = returnedVolumes
+	case t.Undone:
+		returned = returnedAll
+	}
+	result.describe(h, returned, t.Problem, slices.Concat(clauses, t.Warnings, t.Remarks)...)
 	return result
 }
 
@@ -84,23 +92,47 @@ func releaseResult(h *release.History, r *release.Release) Result {
 		result.Abandoned = r.Outcome == release.Failed
 	case r.Outcome == release.Succeeded:
 		result.Verdict = release.VerdictPassed
+	case r.Problem.Recurs():
+		result.Verdict = release.VerdictAborted
 	case r.Outcome == release.Failed, r.Outcome == release.RolledBack:
 		result.Verdict = release.VerdictFailed
 	default:
 		result.Verdict = release.VerdictAborted
 	}
 
-	result.describe(h, r.Outcome == release.RolledBack, r.Problem, r.Summary, newImages(h, r))
+	returned := "" // the summary of a trial has what has returned
+	if r.Verdict == "" && r.Outcome == release.RolledBack {
+		returned = returnedCode
+	}
+	result.describe(h, returned, r.Problem, append([]string{r.Summary, describeKeptData(r), newImages(h, r)}, r.Remarks...)...)
 	return result
 }
 
-// describe sets Text. problem may be nil, and details may be empty.
-func (r *Result) describe(h *release.History, undone bool, problem *release.Problem, details ...string) {
+// describeKeptData returns a clause for an update that has run without a trial and did not succeed, or "".
+func describeKeptData(r *release.Release) string {
+	hasRun := slices.ContainsFunc(r.Services, func(s release.Service) bool {
+		return s.State != release.ServiceUnchanged && s.State != release.ServicePending
+	})
+	if r.Verdict != "" || r.Outcome == release.Succeeded || !hasRun {
+		return ""
+	}
+	return "no data was reverted, inside or outside the project, so " + releaseplan.MigratedData
+}
+
+// These clauses continue the headline of a failure.
+const (
+	returnedAll     = " and was undone"
+	returnedVolumes = ", and its code and volumes were reverted"
+	returnedCode    = ", and only the code was rolled back"
+)
+
+// describe sets Text. problem may be nil, and returned and details may be empty.
+func (r *Result) describe(h *release.History, returned string, problem *release.Problem, details ...string) {
 	if problem != nil {
 		details = slices.Concat([]string{problem.Message}, details, []string{problem.Hint})
 	}
 
-	clauses := []string{r.headline(h, undone)}
+	clauses := []string{r.headline(h, returned)}
 	for _, text := range details {
 		if text != "" {
 			clauses = append(clauses, Printable(text))
@@ -109,7 +141,7 @@ func (r *Result) describe(h *release.History, undone bool, problem *release.Prob
 	r.Text = strings.Join(clauses, "; ")
 }
 
-func (r *Result) headline(h *release.History, undone bool) string {
+func (r *Result) headline(h *release.History, returned string) string {
 	subject := "the trial of " + h.Subject()
 	if r.Unattended {
 		subject = "the update of " + h.Subject()
@@ -124,10 +156,8 @@ func (r *Result) headline(h *release.History, undone bool) string {
 		return h.Subject() + " cannot be tried, and was not updated"
 	case r.Verdict == release.VerdictAborted:
 		return subject + " was aborted"
-	case undone:
-		return subject + " failed and was undone"
 	}
-	return subject + " failed"
+	return subject + " failed" + returned
 }
 
 // newImages names the images that a release has changed, or returns "". r may be nil.
