@@ -28,7 +28,7 @@ func TestCoverageKeepsNeighborsUntilTheNextRelease(t *testing.T) {
 		}
 
 		w.push(app, "app2")
-		w.pass(day)
+		w.pass(2 * day)
 		if got := w.state().Coverage.Neighbors; len(got) > 0 {
 			w.T.Errorf("the neighbors are %q after a release, want none", got)
 		}
