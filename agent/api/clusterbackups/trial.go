@@ -27,7 +27,7 @@ func (s *Server) withoutTrials(inv *inventory, rows rowList) (rowList, error) {
 
 	for _, h := range tried {
 		if h.Trial.In(release.TrialRepeating) {
-			inv.warn("project %s is in the second run of %s, so its data may be partly migrated", h.Namespace, h.Label(h.Trial.Number))
+			inv.warnOfSecondRun(h)
 		}
 		if !h.Trial.Active() || h.Trial.Repeated() {
 			inv.includedTrials[h.Namespace] = h.Trial.ID
@@ -49,6 +49,15 @@ func (s *Server) withoutTrials(inv *inventory, rows rowList) (rowList, error) {
 		inv.warn("project %s is in a trial, so the backup has %s with its data", h.Namespace, h.Label(h.Trial.Previous))
 	}
 	return rows, nil
+}
+
+func (inv *inventory) warnOfSecondRun(h *release.History) {
+	inv.warn("project %s is in the second run of %s, so its data may be partly migrated", h.Namespace, h.Label(h.Trial.Number))
+
+	isUnwritten := func(f release.File) bool { return f.State == release.FilePending || f.InFlight() }
+	if h.Run != nil && slices.ContainsFunc(h.Run.Files, isUnwritten) {
+		inv.warn("project %s does not have all local files of that release yet; after a restore, apply the project again", h.Namespace)
+	}
 }
 
 // trialSnapshots returns the IDs of a trial's snapshots by claim, if the volumes' nodes can read them all.
