@@ -17,7 +17,7 @@ func (b *blog) expectOpen() {
 	b.test.Helper()
 	b.pass(2 * time.Second)
 	for _, i := range b.runningIn(blogName) {
-		if !i.isExposed() {
+		if !i.isOpen() {
 			b.test.Errorf("%s is still closed", i)
 		}
 	}
@@ -76,16 +76,20 @@ func TestHintsOpenAStuckTrial(t *testing.T) {
 	}
 }
 
-func needsInternet(i *instance) bool { return i.service == shopWeb && !i.isExposed() }
+// needsInternet breaks a site that cannot connect to its server.
+func needsInternet(i *instance) bool { return i.service == shopWeb && !i.call() }
 
 func TestHintOfInconclusiveTrial(t *testing.T) {
 	skipUnlessLong(t)
 	inBlog(t, func(b *blog) {
 		b.override = shortTrial
 		b.breakAlso(needsInternet)
-		failure := b.expectExit(b.launchApply(b.owner, "2", "--trial"), exitRolledBack, "moves every tag")
+		const option = "trial: {isolate: false}"
+		b.expectExit(b.launchApply(b.owner, "2", "--trial"), exitRolledBack, `set "`+option+`" under x-skein`)
+		b.expectVersion("1")
 
-		b.pasteApply(failure, "to update it without a trial", "2")
+		b.override = "x-skein:\n  " + option
+		b.expectExit(b.launchApply(b.owner, "2", "--trial"), 0, "the trial passed")
 		b.expectVersion("2")
 		b.expectPost()
 	})
@@ -148,7 +152,7 @@ func TestHintInstallsAnUpdateThatCannotBeTried(t *testing.T) {
 		b.breakAlso(needsInternet)
 		b.registry.push("app:1", "1")
 
-		b.pasteApply(b.awaitOutput("to install it without a trial", "status"), "to install it without a trial", "1")
+		b.pasteApply(b.awaitOutput("add --pull to install it without a trial", "status"), "once the cause is fixed", "1", "--pull")
 		b.expectUpdated("1")
 	})
 }

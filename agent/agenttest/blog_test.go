@@ -89,6 +89,9 @@ func (b *blog) shutDown(cancel func()) {
 	for _, failure := range b.failed() {
 		b.test.Error(failure)
 	}
+	if b.test.Failed() {
+		saveTrace(b.test, strings.ReplaceAll(b.test.Name(), "/", "-")+".trace", b.trace)
+	}
 }
 
 func (b *blog) connectOutward(m *Machine) {

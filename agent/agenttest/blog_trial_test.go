@@ -128,8 +128,6 @@ func (b *blog) expectNoTrial(reason string) {
 
 func TestTrialRefusesProjectThatCannotBeClosedOrUndone(t *testing.T) {
 	inBlog(t, func(b *blog) {
-		b.override = `services: {worker: {volumes: ["/srv/exports:/exports"]}}`
-		b.expectNoTrial("host path /srv/exports")
 		b.override = `services: {worker: {network_mode: host}}`
 		b.expectNoTrial("the host's network")
 
@@ -147,11 +145,6 @@ func TestTrialRefusesProjectThatCannotBeClosedOrUndone(t *testing.T) {
 		b.override = ""
 		b.manage("rollout", "pause", "deploy/web")
 		b.expectNoTrial("a trial needs a healthy project")
-		b.manage("rollout", "resume", "deploy/web")
-
-		b.override = `{services: {worker: {volumes: ["cache:/cache"]}}, volumes: {cache: {x-skein: {mirrored: false}}}}`
-		b.deploy("1")
-		b.expectNoTrial("volume mirror cache")
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	releaseobject "github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/volume/mirror"
 )
 
@@ -104,4 +105,46 @@ func TestVolumeBackupWaitsForATrial(t *testing.T) {
 		b.expectText(b.manage("volume", "backup", "db", filepath.Join(b.dir, "db.tar.zst")), "waiting, because project blog")
 		b.expectExit(apply, 0)
 	})
+}
+
+func TestClusterBackupInEachPhaseOfARepeatedTrial(t *testing.T) {
+	t.Parallel()
+	for phase, want := range map[releaseobject.TrialPhase]struct{ note, version, post string }{
+		releaseobject.TrialStarting:  {"the backup has release 2", "1", "hello"},
+		releaseobject.TrialResetting: {"the backup has release 2", "1", "hello"},
+		releaseobject.TrialRepeating: {"may be partly migrated", "2", migratedOnce},
+	} {
+		t.Run(string(phase), func(t *testing.T) {
+			inBlog(t, func(b *blog) {
+				create, restore := b.backupCommands()
+				b.override = withIndex("index", "{x-skein: {mirrored: false}}")
+				b.deploy("1")
+				b.store("index", "hello")
+
+				apply := b.rehearseHalfway("2", "/index")
+				if phase == releaseobject.TrialRepeating {
+					b.migrateIn(phase, "/index")
+				}
+				if !b.stepUntil(apply.exited, func() bool { return b.trialOf(blogName).In(phase) }) {
+					t.Fatalf("the trial was never %s", phase)
+				}
+
+				b.machines[0].disk.Slow(100 * time.Millisecond) // so that the phase outlasts the backup
+				b.expectText(b.run(b.owner, create...), want.note)
+				b.heal()
+				b.expectExit(apply, 0, "the trial passed")
+
+				b.run(b.owner, "delete", "namespace", blogName)
+				output := b.manage(restore...)
+				if phase == releaseobject.TrialRepeating { // the worker's settings follow the migration
+					b.expectText(output, "after a restore, apply the project again")
+					b.deploy("2")
+				}
+				b.expectOpen()
+				b.expectVersion(want.version)
+				b.expectStored("db", want.post)
+				b.expectStored("index", want.post)
+			})
+		})
+	}
 }

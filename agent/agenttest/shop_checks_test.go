@@ -1,6 +1,7 @@
 package agenttest
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -10,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	releaseobject "github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/internal/route"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/container"
@@ -32,7 +34,8 @@ func (s *shop) checkStart(i *instance) {
 	if st.before.maxUpload == 0 {
 		st.before.maxUpload = s.uploads.Load()
 	}
-	if i.service == shopMigrate && maps.Equal(i.version, s.migrated) && !st.mishap.hitsNode() {
+	mayRunAgain := st.mishap.hitsNode() || i.run.phase == releaseobject.TrialRepeating // see checkRuns
+	if i.service == shopMigrate && maps.Equal(i.version, s.migrated) && !mayRunAgain {
 		s.fail("rule 5: the completed migration %s runs again", i)
 	}
 
@@ -43,12 +46,12 @@ func (s *shop) checkStart(i *instance) {
 		}
 		requested = true
 		dependsOnMigration := i.service == shopWeb || i.service == shopWorker
-		if r.target != 0 || !dependsOnMigration || s.hasMigrated(r.desired[shopMigrate]) {
+		if r.target != 0 || !dependsOnMigration || hasMigrated(s.schemaIn(i.database), r.desired[shopMigrate]) {
 			return
 		}
 	}
 	if requested {
-		s.fail("rule 4: %s starts before its migration has succeeded; the schema is %q", i, s.schema())
+		s.fail("rule 4: %s starts before its migration has succeeded; the schema is %q", i, s.schemaIn(i.database))
 	} else {
 		s.fail("rules 3 and 4: %s starts, which is neither the running version %s nor a requested one", i, s.current[i.service])
 	}
@@ -163,11 +166,11 @@ func (s *shop) unsteady() string {
 		if !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return string(p.UID) == i.spec.ID.Pod }) {
 			return i.String() + " has not stopped"
 		}
-		if !i.isExposed() {
+		if !i.isOpen() {
 			return i.String() + " is still closed (rule 12)"
 		}
 	}
-	return s.siteProblem(running)
+	return cmp.Or(s.leftOverlay(), s.siteProblem(running))
 }
 
 // checkReportedSuccess checks that the requested version runs as soon as a command has succeeded.
@@ -220,7 +223,7 @@ func (s *shop) checkExitCode(r *submission) {
 		s.fail("rule 5: a broken release has exit code 0:\n%s", r.cmd.output)
 	case r.release != nil && r.release.GetOutcome() != "succeeded":
 		s.fail("rule 6: the exit code is 0, but the history has %s", describeRelease(r.release))
-	case r.target == 0 && !s.hasMigrated(r.desired[shopMigrate]):
+	case r.target == 0 && !hasMigrated(s.schema(), r.desired[shopMigrate]):
 		s.fail("rule 1: the exit code is 0, but the migration %s has not run", r.desired[shopMigrate])
 	}
 }
@@ -230,7 +233,7 @@ func (s *shop) checkOutcome(r *submission, isLast bool) {
 	var allowed bool
 	switch r.release.GetOutcome() {
 	case "succeeded":
-		migrated := r.target != 0 || s.hasMigrated(r.desired[shopMigrate])
+		migrated := r.target != 0 || hasMigrated(s.schema(), r.desired[shopMigrate])
 		allowed = migrated && !r.desired.mustFail()
 	case "failed", "rolled back":
 		lostMigration := r.mishap.hitsNode() && serviceState(r.release, shopMigrate) == "failed"
@@ -281,7 +284,7 @@ func (s *shop) checkSnapshotKept(r *submission, list *skeinv1.ListReleasesRespon
 	if r.target != 0 || len(releases) < 2 || r.mishap.hitsNode() || len(s.startedInStep()) == 0 {
 		return
 	}
-	if previous := releases[1]; previous.GetDataUntil() == 0 {
+	if previous := releases[1]; previous.GetDataUntil() == 0 && s.layout.hasSnapshots() {
 		s.fail("rule 7: the data of release %d was not saved", previous.GetNumber())
 	}
 }

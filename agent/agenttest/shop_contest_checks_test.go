@@ -29,7 +29,7 @@ func (c *contest) mustReject() bool {
 func (s *shop) startInContest(i *instance) {
 	c := s.step.contest
 	if i.version["image"] == c.newer {
-		s.addToSchema(c.mark())
+		s.addToSchema(i.database, c.mark())
 	}
 	s.checkInContest(i)
 }
@@ -61,6 +61,7 @@ func (s *shop) watchContest(running []*instance) {
 	c.recordTrial(h.Trial)
 	if c.guard != "" && c.guard == guardOf(h) && c.second.exited() {
 		c.enclosed = true
+		c.abortable = c.abortable || !h.Trial.Repeated()
 	}
 	if c.mustReject() && c.hasVerdict(releaseobject.VerdictPassed) {
 		s.fail("rule 13: the broken build %s has passed its trial", c.newer)
@@ -98,7 +99,7 @@ func (s *shop) awaitBuild(c *contest, build string) {
 			if c.moves(i.service) && i.version["image"] != build {
 				return "it runs " + i.String()
 			}
-			if !i.isExposed() {
+			if !i.isOpen() {
 				return i.String() + " is closed"
 			}
 		}
@@ -110,6 +111,7 @@ func (s *shop) awaitBuild(c *contest, build string) {
 func (s *shop) checkContest(c *contest) {
 	if c.operation != dataUndo && c.rival != revertsData {
 		s.checkAcknowledged(c.acknowledged)
+		s.checkJob(c.job, false)
 	}
 	if build := c.finalBuild(); build != "" {
 		s.awaitBuild(c, build)
@@ -151,7 +153,7 @@ func (s *shop) checkContestedTrials(c *contest) {
 			s.fail("rule 13: the good build %s has the verdict %q", c.newer, t.Verdict)
 		}
 
-		aborted := c.rival == abortsTrial && c.guard == t.ID && (c.enclosed || c.second.code == 0)
+		aborted := c.rival == abortsTrial && c.guard == t.ID && (c.abortable || c.second.code == 0)
 		if aborted && t.Verdict == releaseobject.VerdictPassed {
 			s.fail("rule 16: the trial has passed after an abort:\n%s", c.second.output)
 		}
@@ -182,6 +184,7 @@ func (s *shop) checkUnchangedApply(c *contest) {
 	}
 
 	// The operation itself starts each replica at most once with each build, and the database with both.
+	// A second run starts each again.
 	running := s.runningIn(shopName)
 	for _, i := range running {
 		isOther := func(other *instance) bool {
@@ -191,6 +194,9 @@ func (s *shop) checkUnchangedApply(c *contest) {
 		allowed := len(slices.DeleteFunc(slices.Clone(running), isOther))
 		if i.service == shopDB && c.flaw != goodVersion {
 			allowed++
+		}
+		if slices.ContainsFunc(c.trials, (*releaseobject.Trial).Repeated) {
+			allowed *= 2
 		}
 		if starts > allowed {
 			s.fail("rule 15: %s was started %d times, want at most %d", i, starts, allowed)

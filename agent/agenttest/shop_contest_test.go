@@ -29,10 +29,12 @@ type contest struct {
 	first        *command // nil for an automatic update
 	second       *command // the rival's
 	acknowledged volumetest.Data
+	job          string                 // that the worker had queued
 	trials       []*releaseobject.Trial // the latest state of each
 	early        bool                   // the rival has begun before the cluster accepted the operation
 	guard        string                 // see guardOf; as of the rival's start
 	enclosed     bool                   // the rival has exited under the same guard
+	abortable    bool                   // and before the point of no return
 
 	// These fields are guarded by the shop's mu.
 	requested bool // the rival has requested one of the two builds
@@ -99,13 +101,19 @@ func (c *contest) moments() []moment {
 	return slices.DeleteFunc(moments, func(m moment) bool { return m.followsVerdict() && c.flaw == goodVersion })
 }
 
-func drawContest(random *rand.Rand) *contest {
+func drawContest(random *rand.Rand, l layout) *contest {
 	c := &contest{
 		operation: pickOne(random, plainRelease, plainRelease, watchedTrial, watchedTrial, unwatchedTrial,
 			autoUpdate, autoUpdate, autoUpdate, repairedTag, plainUndo, dataUndo, dataUndo),
 		mailer: pickOne(random, noMailer, noMailer, noMailer, listedMailer, profiledMailer, orphanedMailer),
 		rival:  drawRival(random),
 		delay:  pickOne(random, 0, time.Duration(random.IntN(800))*time.Millisecond),
+	}
+	if l.rehearses() {
+		c.operation = pickOne(random, watchedTrial, unwatchedTrial, autoUpdate)
+	}
+	if c.rival == revertsData && !l.hasSnapshots() { // it would return only a part of the data
+		c.rival = abortsTrial
 	}
 	c.editsTag = !c.operation.isAutomatic() && random.IntN(100) < 30
 
@@ -121,6 +129,10 @@ func drawContest(random *rand.Rand) *contest {
 	}
 
 	c.at = pickOne(random, c.moments()...)
+	if l.rehearses() && random.IntN(100) < 55 {
+		c.flaw = goodVersion
+		c.at = pickOne(random, repeatMoments...)
+	}
 	return c
 }
 
@@ -205,13 +217,14 @@ func (s *shop) beginOperation(c *contest) {
 		target := strconv.FormatInt(s.storedHistory().Head().Number, 10)
 		s.mustRun(s.owner, args...)
 		s.awaitBuild(c, c.newer)
-		s.addToSchema(c.mark())
+		s.addToSchema(s.volume("db").dir, c.mark())
 		c.file = s.source.clone()
 		args = []string{"rollout", "undo", "-n", shopName, "--yes", "--to-revision", target}
 	}
 
 	c.before = s.storedHistory()
 	c.acknowledged = s.volume("db").writes
+	c.job = s.queueJob()
 	s.begin(&step{contest: c})
 
 	flags := map[operation][]string{watchedTrial: {"--trial"}, unwatchedTrial: {"--trial", "--no-wait"}, dataUndo: {"--data"}}
@@ -261,7 +274,7 @@ func (s *shop) reachInContest(c *contest) {
 	s.stepUntil(over, func() bool {
 		h := s.storedHistory()
 		switch {
-		case c.at == whenOver, !s.hasStarted(c.at.running):
+		case c.at == whenOver, !s.hasContainersOf(c.at):
 			return false
 		case c.at.phase != "":
 			return h.Trial.In(c.at.phase)
@@ -276,7 +289,7 @@ func (s *shop) launchRival(c *contest) {
 	if c.at != whenRequested {
 		s.reachInContest(c)
 	}
-	s.pass(c.delay)
+	s.pass(c.at.scale(c.delay))
 
 	h := s.storedHistory()
 	c.early = c.at == whenRequested && !isBusy(h)
@@ -306,6 +319,6 @@ func (s *shop) awaitContest(c *contest) {
 		if isBusy(s.storedHistory()) {
 			return "it is still in progress"
 		}
-		return ""
+		return s.leftOverlay()
 	})
 }

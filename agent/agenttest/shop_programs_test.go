@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/skein-dev/skein/agent/network/dataplane/dataplanetest"
@@ -22,7 +23,12 @@ type instance struct {
 	table   *dataplanetest.Table // of the machine, until its next power cut
 	spec    container.Spec
 	service string
-	version version // at its start
+	version version     // at its start
+	refused atomic.Bool // its node has blocked a connection
+
+	// Only the shop's own containers have these fields.
+	run      trialRun
+	database string // see databaseOf
 }
 
 func (i *instance) String() string { return i.spec.Sandbox.Name + " " + i.version.String() }
@@ -66,7 +72,7 @@ func (s *shop) start(m *Machine, spec container.Spec) containertest.Process {
 	i.table = m.table
 	s.instances[spec.ID.Pod] = i
 	if spec.Sandbox.Namespace == shopName {
-		s.checkStart(i)
+		s.startInShop(i)
 	}
 
 	switch {
@@ -78,13 +84,30 @@ func (s *shop) start(m *Machine, spec container.Spec) containertest.Process {
 	return s.serve(i)
 }
 
+// startInShop checks a starting container, and lets it use its data. The caller holds s.mu.
+func (s *shop) startInShop(i *instance) {
+	i.run = runOf(s.storedTrial())
+	if i.service == shopDB {
+		s.database = i
+	}
+	i.database = s.databaseOf(i)
+
+	s.checkStorageAtStart(i)
+	s.checkStart(i)
+	if i.service == shopWorker && s.layout.Outgoing {
+		s.deliverJob(i)
+	}
+}
+
 // brokenLog is the output of a broken service.
 const brokenLog = "cannot load the settings"
 
 // serve models a service. A broken one never passes its health check, and may also crash.
 func (s *shop) serve(i *instance) containertest.Process {
 	broken := i.version.breaks(i.service)
+	retries := false
 	if s.alsoBreaks != nil && s.alsoBreaks(i) {
+		retries = i.refused.Load() // it waits for its server
 		broken = true
 	}
 
@@ -94,7 +117,8 @@ func (s *shop) serve(i *instance) containertest.Process {
 		p.TermWrites = true
 		s.nextSaveTime = 0
 	}
-	if broken && s.crashes {
+	fails := func() bool { return broken || s.hasLateFlaw(i) }
+	if fails() && s.crashes {
 		p.Runs = 200 * time.Millisecond
 		p.Code = 1
 	}
@@ -103,13 +127,18 @@ func (s *shop) serve(i *instance) containertest.Process {
 		if now := i.read(); !maps.Equal(now, i.version) {
 			s.fail("rule 2: the files of %s changed while it was running: %s", i, now)
 		}
-		if broken {
+		if retries {
+			i.call()
+		}
+		if fails() {
 			return 1, nil
 		}
 		return 0, nil
 	}
-	if broken {
+	if fails() {
 		p.Output = []container.LogLine{{Text: []byte(brokenLog)}}
+	}
+	if broken {
 		return p
 	}
 
@@ -120,18 +149,24 @@ func (s *shop) serve(i *instance) containertest.Process {
 	return p
 }
 
+// begunBy precedes the Pod's name in the first line that a migration adds to the schema.
+const begunBy = "begun by "
+
 // migrate models a migration. It changes the database as soon as it starts. If it succeeds, the
 // schema has each line of its version. The caller holds s.mu.
 func (s *shop) migrate(i *instance) containertest.Process {
 	p := containertest.Process{Runs: s.step.migrationTime}
-	if i.version.breaks(shopMigrate) {
+	if i.version.breaks(shopMigrate) || s.hasLateFlaw(i) {
 		p.Code = 1
 	}
 	if i.spec.Sandbox.Namespace != shopName {
 		return p
 	}
 
-	s.addToSchema("begun by " + i.spec.Sandbox.Name)
+	if _, err := os.Stat(i.database); err != nil {
+		s.fail("rule 4: the migration %s runs before the database has its storage", i)
+	}
+	s.addToSchema(i.database, begunBy+i.spec.Sandbox.Name)
 	s.migrated = nil
 	step := s.step
 	time.AfterFunc(p.Runs-time.Millisecond, func() {
@@ -143,48 +178,45 @@ func (s *shop) migrate(i *instance) containertest.Process {
 		case !running && !step.mishap.hitsNode() && step.trial == nil && step.contest == nil:
 			s.fail("rule 6: the migration %s was interrupted", i)
 		case running && p.Code == 0:
-			s.addToSchema(i.version.lines()...)
+			s.addToSchema(i.database, i.version.lines()...)
 			s.migrated = i.version
 		}
 	})
 	return p
 }
 
-// volume returns the present state of one of the shop's volumes, or the zero value.
-func (s *shop) volume(claim string) mirroredVolume {
-	s.mirrors.mu.Lock()
-	defer s.mirrors.mu.Unlock()
-	if v := s.mirrors.ofClaim(shopName + "/" + claim); v != nil {
-		return *v
+// databaseOf returns the directory that a starting container changes through the database. It is "" if
+// that may get an overlay, and the container's run has not started the database. The caller holds s.mu.
+func (s *shop) databaseOf(i *instance) string {
+	switch {
+	case s.layout.DB == inMirroredVolume, i.run == trialRun{}:
+		return s.volume("db").dir
+	case s.database.run.sharesDataWith(i.run):
+		return s.database.dataDir()
 	}
-	return mirroredVolume{}
+	return ""
 }
 
-// schema returns the lines that migrations have added to the database.
-func (s *shop) schema() []string {
-	text, err := os.ReadFile(filepath.Join(s.volume("db").dir, "schema"))
-	if err != nil {
+// schema returns the lines that migrations have added to the real database.
+func (s *shop) schema() []string { return s.schemaIn(s.volume("db").dir) }
+
+func (s *shop) schemaIn(database string) []string {
+	text := s.readText(database, "schema")
+	if text == "" {
 		return nil // no migration has run
 	}
-	return strings.Split(string(text), "\n")
+	return strings.Split(text, "\n")
 }
 
-func (s *shop) addToSchema(lines ...string) {
-	db := s.volume("db")
-	if db.dir == "" {
-		s.fail("rule 4: a migration ran before the database had a mirrored volume")
-		return
-	}
-
-	text := strings.Join(append(s.schema(), lines...), "\n")
-	if err := os.WriteFile(filepath.Join(db.dir, "schema"), []byte(text), 0o600); err != nil {
-		s.fail("migrate: %v", err)
+// addToSchema does nothing without a database, or after its overlay was discarded.
+func (s *shop) addToSchema(database string, lines ...string) {
+	if _, err := os.Stat(database); err == nil {
+		s.writeText(database, "schema", strings.Join(append(s.schemaIn(database), lines...), "\n"))
 	}
 }
 
-// hasMigrated reports whether the database has the results of one of these migrations.
-func (s *shop) hasMigrated(migrations choice) bool {
-	schema := s.schema()
+// hasMigrated reports whether a schema has the results of one of these migrations.
+func hasMigrated(schema []string, migrations choice) bool {
 	isMissing := func(line string) bool { return !slices.Contains(schema, line) }
 	return slices.ContainsFunc(migrations, func(v version) bool { return !slices.ContainsFunc(v.lines(), isMissing) })
 }
@@ -192,32 +224,53 @@ func (s *shop) hasMigrated(migrations choice) bool {
 // upload stores a customer's file and lists it in the database, if the shop can do that now. While a
 // trial keeps customers out, the write stands for the work of the services, and is not acknowledged.
 func (s *shop) upload(running []*instance) {
-	for _, service := range []string{shopDB, shopWorker} {
-		if !slices.ContainsFunc(running, isOf(service)) {
-			return
-		}
+	db := slices.IndexFunc(running, isOf(shopDB))
+	worker := slices.IndexFunc(running, isOf(shopWorker))
+	if db < 0 || worker < 0 {
+		return
 	}
 
 	s.mirrors.mu.Lock()
 	defer s.mirrors.mu.Unlock()
-	db := s.mirrors.ofClaim(shopName + "/db")
-	files := s.mirrors.ofClaim(shopName + "/uploads")
-	if !db.writable() || !files.writable() {
+	listed, list := s.openWrites(running[db], "db")
+	stored, store := s.openWrites(running[worker], "uploads")
+	if list == nil || store == nil {
 		return
 	}
-	if !slices.Equal(db.writes, files.writes) {
-		s.fail("rule 7: the database lists the uploads %s, but %s exist", db.writes, files.writes)
+	if !slices.Equal(listed, stored) {
+		s.fail("rule 7: the database lists the uploads %s, but %s exist", listed, stored)
 	}
 
 	number := s.uploads.Add(1)
-	db.writes = db.writes.With(number)
-	files.writes = files.writes.With(number)
+	list(number)
+	store(number)
 	if t := s.step.trial; t != nil && s.reachable(running) {
 		t.acknowledged = t.acknowledged.With(number)
 	}
 	if c := s.step.contest; c != nil && s.reachable(running) {
 		c.acknowledged = c.acknowledged.With(number)
 	}
+}
+
+// queueFile is in the worker's data. It has the job that is due at the worker's next start, if any.
+const queueFile = "queue"
+
+// queueJob returns a new job, or "" if the worker delivers none.
+func (s *shop) queueJob() string {
+	if !s.layout.Outgoing {
+		return ""
+	}
+	job := "job " + s.unique()
+	s.writeText(s.volume("uploads").dir, queueFile, job)
+	return job
+}
+
+// deliverJob models a worker that drops its job if it cannot reach its server. The caller holds s.mu.
+func (s *shop) deliverJob(i *instance) {
+	if i.call() {
+		s.delivered[s.readText(i.dataDir(), queueFile)]++
+	}
+	s.writeText(i.dataDir(), queueFile, "")
 }
 
 // runningIn returns the running containers of a namespace.

@@ -35,7 +35,7 @@ var shopServices = []string{shopDB, shopWeb, shopWorker, shopMailer}
 var shopParts = append(slices.Clone(shopServices), shopTemplates)
 
 var shopCompose = template.Must(template.New("").Parse(`name: shop
-{{with .Settle}}x-skein: {trial: {settle: {{.}}, deadline: 30s}
+{{with .Settle}}x-skein: {trial: {settle: {{.}}, deadline: 30s{{if $.Unisolated}}, isolate: false{{end}}}
 {{- if $.Updates}}, update: {mode: auto, window: "daily 00:00-23:59", min_age: 0, interval: 2s}{{end}}}{{end}}
 x-service: &service
   restart: always
@@ -45,7 +45,8 @@ services:
   db:
     <<: *service
     image: registry.test/{{.DB}}
-    volumes: ["db:/data"]
+    volumes: ["{{.Layout.Source "db"}}:/data"]
+    {{- if .Layout.OnHost "db"}}{{template "pinned" .}}{{end}}
   migrate:
     image: registry.test/{{.App}}
     volumes: ["./migrations:/migrations{{index .Modes "migrations"}}"]
@@ -63,8 +64,9 @@ services:
     <<: *service
     image: registry.test/{{.App}}
     environment: {COLOR: "${SHOP_COLOR}"}
+    {{- if .Layout.OnHost "uploads"}}{{template "pinned" .}}{{end}}
     volumes:
-      - uploads:/data
+      - {{.Layout.Source "uploads"}}:/data
       - ./worker.conf:/worker.conf{{index .Modes "worker.conf"}}
       {{if .Templates}}- ./templates:/templates{{end}}
     depends_on: {migrate: {condition: service_completed_successfully}}
@@ -78,7 +80,10 @@ services:
     profiles: [mail]
     {{- end}}
 {{- end}}
-volumes: {db: {}, uploads: {}}
+volumes: {db: {{.Layout.Options "db"}}, uploads: {{.Layout.Options "uploads"}}}
+{{- define "pinned"}}
+    deploy: {update_config: {failure_action: rollback}, placement: {constraints: [node.hostname == {{.Layout.Node}}]}}
+{{- end}}
 `))
 
 // shopFiles has the prefixes of the local files that belong to the version of each part.
@@ -100,10 +105,12 @@ type checkout struct {
 	Profile    bool // the mailer is in the profile "mail"
 	Orphans    bool // an apply keeps the services that the file lacks
 	Updates    bool // automatic updates are on; this needs Settle
+	Unisolated bool // trials have outgoing traffic; this needs Settle
 	Files      map[string]string
 	Settle     time.Duration // of trials
 
 	// These fields are the same throughout a history.
+	Layout    layout
 	Modes     map[string]string // ":ro" or "", by local path
 	Templates bool              // the worker mounts this directory
 }

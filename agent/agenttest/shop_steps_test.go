@@ -210,7 +210,7 @@ func (s *shop) applyTwice() {
 
 // randomUndo returns to the default release, or to any other in which all services worked.
 func (s *shop) randomUndo() {
-	withData := s.chance(55)
+	withData := s.chance(55) && s.layout.hasSnapshots()
 	args := []string{"rollout", "undo", "-n", shopName, "--yes"}
 	if withData {
 		args = append(args, "--data")

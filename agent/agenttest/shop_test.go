@@ -33,7 +33,7 @@ func TestReleaseModel(t *testing.T) {
 		seed := cmp.Or(*seedFlag, *fromFlag+uint64(i))
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
-			inShop(t, seed, func(s *shop) {
+			inShopWith(t, seed, layoutOf(seed), func(s *shop) {
 				for _, step := range s.randomHistory(seed) {
 					if !s.violated() {
 						step()
@@ -52,8 +52,11 @@ func (s *shop) randomHistory(seed uint64) []func() {
 	switch seed % 8 {
 	case 1, 4, 5, 7:
 		random := rand.New(rand.NewPCG(seed, 4)) // the number of commands does not affect it
-		next := func() { s.runContest(drawContest(random)) }
+		next := func() { s.runContest(drawContest(random, s.layout)) }
 		return []func(){next, next, next}
+	}
+	if s.layout.rehearses() {
+		return []func(){s.randomRehearsal, s.randomStepBetweenRehearsals, s.randomRehearsal, s.randomRehearsal}
 	}
 	return []func(){s.randomStep, s.randomStep, s.randomStep, s.randomStep, s.randomTrial, s.randomStep}
 }
@@ -70,6 +73,8 @@ type shop struct {
 	boots    map[*Machine]int
 	disks    map[*Machine]*hostDisk
 	clients  map[*Machine]*apiClient
+	layout   layout
+	lateFlaw atomic.Pointer[lateFlaw]
 	crashes  bool // broken services exit, instead of only failing their health checks
 
 	owner, ci  shopUser // an administrator, and an editor of the shop's namespace
@@ -79,6 +84,7 @@ type shop struct {
 	edits      int          // makes each edit unique
 	uploads    atomic.Int64 // the number of the latest upload
 	previews   int
+	watch      trialWatch
 
 	// The model, as of the end of the last step.
 	releases   []*skeinv1.ReleaseInfo // newest first
@@ -94,6 +100,8 @@ type shop struct {
 	current   lineup               // as of the end of the last step
 	instances map[string]*instance // by Pod UID
 	migrated  version              // the migration that must not run again, if any
+	database  *instance            // the latest container of that service
+	delivered map[string]int       // how often the outside server has received each job
 	story     []string
 	// alsoBreaks, if set, makes a starting container fail without a flaw in its version.
 	alsoBreaks func(*instance) bool
@@ -105,6 +113,11 @@ type shop struct {
 // nodes, and the others have one.
 func inShop(t *testing.T, seed uint64, history func(*shop)) {
 	t.Helper()
+	inShopWith(t, seed, layout{}, history)
+}
+
+func inShopWith(t *testing.T, seed uint64, l layout, history func(*shop)) {
+	t.Helper()
 	name := fmt.Sprintf("releases-%d.trace", seed)
 	dog := startWatchdog(t.Name(), tracePath(t, name), stuckAfter)
 	defer dog.stop()
@@ -113,6 +126,7 @@ func inShop(t *testing.T, seed uint64, history func(*shop)) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		s = newShop(ctx, t, seed)
+		s.layout = l
 		dog.events.Store(s.trace)
 		s.open()
 		if !s.violated() {
@@ -150,6 +164,7 @@ func newShop(ctx context.Context, t *testing.T, seed uint64) *shop {
 		replicas:   1,
 		step:       &step{},
 		current:    lineup{},
+		delivered:  map[string]int{},
 		instances:  map[string]*instance{},
 	}
 	s.crashes = s.chance(30)
@@ -174,7 +189,9 @@ func (s *shop) open() {
 	s.form(len(s.machines))
 	s.await("the cluster is healthy", s.settled)
 	s.owner = shopUser{name: "owner", token: s.admin, dir: filepath.Join(s.dir, "owner")}
-	s.mustRun(s.owner, "volume", "mirror", "--default")
+	if !s.layout.PlainFiles {
+		s.mustRun(s.owner, "volume", "mirror", "--default")
+	}
 
 	s.source = checkout{
 		Color:     "0",
@@ -184,13 +201,21 @@ func (s *shop) open() {
 		Files:     map[string]string{"migrations/0.sql": "0", "shared.conf": "0", "conf.d/site": "0", "worker.conf": "0"},
 		Modes:     map[string]string{"migrations": pickOne(s.random, "", ":ro"), "worker.conf": pickOne(s.random, "", ":ro")},
 		Templates: s.chance(40),
+		Layout:    s.layout,
+	}
+	if s.layout.rehearses() {
+		s.source.Modes["worker.conf"] = "" // so that each release writes to a volume
 	}
 	s.source.App = s.newTag("app", "")
 	s.source.DB = s.newTag("db", "")
 	s.editTemplates()
 	s.note("%d nodes; %+v", len(s.machines), s.source)
 
-	s.apply(s.owner, noMishap)
+	var flags []string
+	if s.layout.OnHost("db") || s.layout.OnHost("uploads") {
+		flags = []string{"--allow"}
+	}
+	s.apply(s.owner, noMishap, flags...)
 	s.ci = s.newUser("ci", "edit")
 }
 
@@ -231,6 +256,7 @@ func (s *shop) pass(d time.Duration) {
 // visit uses and checks the shop once. All other goroutines must be blocked.
 func (s *shop) visit() {
 	running := s.runningIn(shopName)
+	s.watchRehearsal(running)
 	s.upload(running)
 	switch {
 	case s.step.contest != nil:

@@ -13,17 +13,42 @@ import (
 // outsider is the address of a customer, or of a server that the shop calls.
 var outsider = netip.MustParseAddr("192.0.2.1")
 
-// isExposed reports whether a container's node lets it exchange packets with the outside.
-func (i *instance) isExposed() bool {
-	address := i.spec.Sandbox.Address
-	return !i.table.Blocks(outsider, address) || !i.table.Blocks(address, outsider)
+// canCall reports whether a container's node lets it connect to the outside.
+func (i *instance) canCall() bool { return !i.table.Blocks(i.spec.Sandbox.Address, outsider) }
+
+// call is like canCall, but the node sees the attempt.
+func (i *instance) call() bool {
+	connected := i.table.Dial(i.spec.Sandbox.Address, netip.AddrPortFrom(outsider, 443))
+	i.refused.Store(!connected)
+	return connected
 }
 
-// reachable reports whether the outside can see the result of a write, directly or through a router.
-func (s *shop) reachable(running []*instance) bool {
+func (i *instance) acceptsVisitors() bool { return !i.table.Blocks(outsider, i.spec.Sandbox.Address) }
+
+// isExposed reports whether a container's node lets it exchange packets with the outside.
+func (i *instance) isExposed() bool { return i.canCall() || i.acceptsVisitors() }
+
+func (i *instance) isOpen() bool { return i.canCall() && i.acceptsVisitors() }
+
+// hasVisitors reports whether customers reach the shop, directly or through a router.
+func (s *shop) hasVisitors(running []*instance) bool {
 	forwards := func(m *Machine) bool { return len(s.siteEndpoints(m)) > 0 }
 	served := slices.ContainsFunc(running, isOf(shopWeb)) && slices.ContainsFunc(s.machines, forwards)
-	return served || slices.ContainsFunc(running, (*instance).isExposed)
+	return served || slices.ContainsFunc(running, (*instance).acceptsVisitors)
+}
+
+// reachable reports whether the outside can see the result of a write.
+func (s *shop) reachable(running []*instance) bool {
+	return s.hasVisitors(running) || slices.ContainsFunc(running, s.acknowledges)
+}
+
+// acknowledges reports whether a container's writes must be kept. Without isolation, a trial promises
+// that only to visitors.
+func (s *shop) acknowledges(i *instance) bool {
+	if t := s.step.trial; t != nil && t.unisolated {
+		return i.acceptsVisitors()
+	}
+	return i.isExposed()
 }
 
 func (t *trialStep) isNew(i *instance) bool {
@@ -34,7 +59,7 @@ func (t *trialStep) isNew(i *instance) bool {
 func (s *shop) startOnTrial(i *instance) {
 	t := s.step.trial
 	if t.isNew(i) {
-		s.addToSchema(t.mark)
+		s.addToSchema(i.database, t.mark)
 	}
 	s.checkOnTrial(i)
 }
@@ -51,7 +76,7 @@ func (s *shop) watchTrial(running []*instance) {
 // checkOnTrial checks one container. The caller holds s.mu.
 func (s *shop) checkOnTrial(i *instance) {
 	t := s.step.trial
-	if t.isNew(i) && i.isExposed() {
+	if t.isNew(i) && s.acknowledges(i) {
 		t.exposed = i
 	}
 
@@ -91,8 +116,13 @@ func (r *submission) trialResult() lineup {
 // checkTrial is checkStep for a step with a trial.
 func (s *shop) checkTrial(observed lineup) {
 	t := s.step.trial
+	stored := s.storedTrial()
 	s.checkTrialData()
-	s.checkVerdict(s.storedTrial())
+	s.checkJob(t.job, t.unisolated && stored.Undone)
+	s.checkVerdict(stored)
+	if stored.Verdict == releaseobject.VerdictPassed {
+		s.checkRuns(stored)
+	}
 
 	for _, r := range s.step.submissions[1:] {
 		if !r.endsTrial {
@@ -142,25 +172,40 @@ func includes(all, part volumetest.Data) bool {
 	return true
 }
 
+// failsWhileBlocked reports whether the closed run may have a broken service with blocked connections. The
+// cluster cannot rule those out as the cause.
+func (s *shop) failsWhileBlocked() bool {
+	t := s.step.trial
+	return s.layout.Outgoing && !t.unisolated && lineup{shopWorker: t.desired[shopWorker]}.mayFail()
+}
+
 // checkVerdict checks that a good version is never blamed, and that a bad one never passes.
 func (s *shop) checkVerdict(stored *releaseobject.Trial) {
 	t := s.step.trial
+	failsLate := s.lateFlaw.Load() != nil
 	allowed := false
 	code := exitRolledBack
 	switch stored.Verdict {
 	case releaseobject.VerdictPassed:
-		allowed = !t.desired.mustFail()
+		allowed = !t.desired.mustFail() && !failsLate
 		code = 0
 	case releaseobject.VerdictFailed:
-		allowed = t.desired.mayFail()
+		allowed = t.desired.mayFail() || failsLate
 	case releaseobject.VerdictAborted:
 		followed := s.step.submissions[len(s.step.submissions)-1].cmd != t.cmd
 		harmless := t.mishap == noMishap || t.mishap == lostClient
 		allowed = followed || !harmless
 	case releaseobject.VerdictInconclusive:
-		allowed = s.alsoBreaks != nil
+		allowed = s.alsoBreaks != nil || s.failsWhileBlocked()
 	}
 
+	if stored.Repeated() && t.desired.mustFail() {
+		s.fail("rule 13: a broken version has passed its rehearsal")
+	}
+	hadLateFlaw := failsLate || t.recovers
+	if stored.Repeated() && hadLateFlaw {
+		code = exitFailed
+	}
 	if !allowed {
 		s.fail("rule 13: unexpected verdict %q: %+v", stored.Verdict, stored.Problem)
 	}

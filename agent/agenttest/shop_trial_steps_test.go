@@ -16,13 +16,18 @@ import (
 // A trialStep is the part of a step that only "apply --trial" has.
 type trialStep struct {
 	*submission
-	old       lineup
-	mark      string // the line that the new version adds to the schema
-	earlierID string // of the trial before this one
-	messages  int    // the number of notifications before this step
+	old        lineup
+	mark       string // the line that the new version adds to the schema
+	earlierID  string // of the trial before this one
+	messages   int    // the number of notifications before this step
+	unisolated bool
+	job        string // that the worker had queued
 
 	acknowledged volumetest.Data
 	undo         *submission // the cluster's own, if any
+	recovers     bool        // the cause of the second run's failure has disappeared
+	// migratedBeforeMishap is true if the second run had started the dependents of its migration by then.
+	migratedBeforeMishap bool
 
 	// These fields are guarded by the shop's mu.
 	exposed   *instance // has had the new version and a way to the outside
@@ -34,7 +39,8 @@ type moment struct {
 	name    string
 	phase   releaseobject.TrialPhase
 	undo    releaseobject.UndoPhase
-	running string // a service that must have started
+	running string // a service that must have started, in phase if that is set
+	stopped bool   // no container runs
 }
 
 var (
@@ -57,6 +63,14 @@ var (
 )
 
 func (m moment) followsVerdict() bool { return m == whileUndoing || m == whileRecovering }
+
+// scale shortens a random delay after a moment of the reset or the second run, which do not settle.
+func (m moment) scale(delay time.Duration) time.Duration {
+	if slices.Contains(repeatMoments, m) {
+		return delay / 5
+	}
+	return delay
+}
 
 // These mishaps occur only in trials.
 const (
@@ -83,18 +97,23 @@ func (s *shop) randomTrial() {
 	if m == lostSnapshot {
 		at = whileMigrating
 	}
+	s.beginRandomTrial(m, at, flags...)
+	if s.awaitTrial().IsStuck() {
+		s.applyFix()
+	}
+	s.endTrial()
+}
+
+// beginRandomTrial begins a trial, and causes its mishap at a moment or soon after.
+func (s *shop) beginRandomTrial(m mishap, at moment, flags ...string) {
 	delay := pickOne(s.random, 0, time.Duration(s.random.IntN(800))*time.Millisecond)
 	outage := pickOne(s.random, time.Second, 8*time.Second, 20*time.Second)
 
 	s.beginTrial(s.randomUser(), m, flags...)
 	if m != noMishap && s.reach(at) {
-		s.pass(delay)
+		s.pass(at.scale(delay))
 		s.disturbTrial(outage)
 	}
-	if s.awaitTrial().IsStuck() {
-		s.applyFix()
-	}
-	s.endTrial()
 }
 
 // beginTrial starts a step that tries the present checkout.
@@ -110,6 +129,8 @@ func (s *shop) beginTrial(user shopUser, m mishap, flags ...string) *command {
 		mark:         "written in trial " + s.unique(),
 		earlierID:    s.storedTrial().ID,
 		messages:     len(s.webhook.received()),
+		unisolated:   s.source.Unisolated,
+		job:          s.queueJob(),
 		acknowledged: s.step.before.minUploads,
 	}
 	t.isTrial = true
@@ -125,7 +146,16 @@ func (s *shop) beginTrial(user shopUser, m mishap, flags ...string) *command {
 // storedTrial returns the shop's latest trial, or the zero value. The API shows its phases too late
 // for timing a mishap.
 func (s *shop) storedTrial() *releaseobject.Trial {
-	h, err := object.ReadHistory(s.stores.latest(), object.ProjectHistoryKey(shopName))
+	return s.trialOf(shopName)
+}
+
+func (s *shop) trialOf(project string) *releaseobject.Trial {
+	row, exists := s.stores.latest().Get(object.ProjectHistoryKey(project))
+	if !exists {
+		return &releaseobject.Trial{}
+	}
+
+	h, err := read[releaseobject.History](row)
 	if err != nil || h.Trial == nil {
 		return &releaseobject.Trial{}
 	}
@@ -145,16 +175,26 @@ const commitTime = 4 * clientLag
 
 // reach lets time pass until a moment of the trial. It returns false if the trial has no such moment.
 func (s *shop) reach(at moment) bool {
-	reached := s.stepUntil(s.step.trial.cmd.exited, func() bool { return s.hasStarted(at.running) && s.currentTrial().In(at.phase) })
+	reached := s.stepUntil(s.step.trial.cmd.exited, func() bool { return s.hasContainersOf(at) && s.currentTrial().In(at.phase) })
 	if reached {
 		s.note("the trial is %s", at.name)
 	}
 	return reached
 }
 
-// hasStarted reports whether the step has started a service. It is true for "".
+// hasStarted reports whether the step has started a service.
 func (s *shop) hasStarted(service string) bool {
-	return service == "" || slices.ContainsFunc(s.startedInStep(), isOf(service))
+	return slices.ContainsFunc(s.startedInStep(), isOf(service))
+}
+
+// hasContainersOf reports whether the step has started or stopped the containers that a moment needs.
+func (s *shop) hasContainersOf(at moment) bool {
+	if at.stopped {
+		return len(s.runningIn(shopName)) == 0
+	}
+	return at.running == "" || slices.ContainsFunc(s.startedInStep(), func(i *instance) bool {
+		return i.service == at.running && i.run.phase == at.phase
+	})
 }
 
 // stepUntil tests two conditions after each change of the history. It reports whether reached held first.
@@ -186,6 +226,7 @@ func (s *shop) disturbTrial(outage time.Duration) {
 	s.note("%s", s.step.mishap)
 	cmd := s.step.trial.cmd
 	victim := s.leader()
+	s.step.trial.migratedBeforeMishap = s.hasContainersOf(whileJudgingAgain)
 
 	switch s.step.mishap {
 	case lostClient:
@@ -217,6 +258,12 @@ func (s *shop) disturbTrial(outage time.Duration) {
 }
 
 func (s *shop) databaseMachine() *Machine {
+	if s.layout.DB != inMirroredVolume {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.database.machine
+	}
+
 	record := object.MirrorOf(s.stores.latest(), filepath.Base(s.volume("db").dir)).Record
 	return s.machines[slices.IndexFunc(s.machines, func(m *Machine) bool { return m.Name == record.PrimaryNode() })]
 }
@@ -240,6 +287,8 @@ func (s *shop) awaitTrial() *releaseobject.Trial {
 		switch {
 		case t == nil && !s.step.trial.cmd.exited():
 			return "the trial has not begun"
+		case t.In(releaseobject.TrialRepeating) && s.lateFlaw.Load() == nil:
+			return "a good version does not finish its second run (rule 21): " + t.Activity()
 		case t.Active() && !s.reportedClosed():
 			return "its state is: " + t.Activity()
 		}
@@ -250,7 +299,7 @@ func (s *shop) awaitTrial() *releaseobject.Trial {
 		s.fail("the trial was refused:\n%s", s.finish(s.step.trial.cmd).output)
 	}
 	t := s.storedTrial()
-	if t.Active() && s.step.mishap != lostSnapshot {
+	if t.Active() && !t.Repeated() && s.step.mishap != lostSnapshot {
 		s.fail("the shop has its snapshot, but %s", t.Activity())
 	}
 	return t
@@ -279,5 +328,6 @@ func (s *shop) endTrial() *releaseobject.Trial {
 		s.mu.Unlock()
 	}
 	s.end()
+	s.lateFlaw.Store(nil)
 	return stored
 }

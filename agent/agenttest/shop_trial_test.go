@@ -29,9 +29,14 @@ const (
 // inTriedShop is inShop with a checkout that has a new image.
 func inTriedShop(t *testing.T, seed uint64, flaw string, history func(*shop)) {
 	t.Helper()
+	inTriedShopWith(t, seed, layout{}, flaw, history)
+}
+
+func inTriedShopWith(t *testing.T, seed uint64, l layout, flaw string, history func(*shop)) {
+	t.Helper()
 	t.Parallel()
 	skipIfShort(t)
-	inShop(t, seed, func(s *shop) {
+	inShopWith(t, seed, l, func(s *shop) {
 		s.source.App = s.newTag("app", flaw)
 		s.editFile("worker.conf", "")
 		history(s)
@@ -269,9 +274,9 @@ func (s *shop) breakAlso(breaks func(*instance) bool) {
 
 func TestTrialOfProgramThatNeedsInternetIsInconclusive(t *testing.T) {
 	inTriedShop(t, oneNode, goodVersion, func(s *shop) {
-		s.breakAlso(func(i *instance) bool { return i.service == shopWeb && !i.isExposed() })
+		s.breakAlso(needsInternet)
 		s.beginTrial(s.ci, noMishap)
-		s.expectVerdict(releaseobject.VerdictInconclusive, "cannot be tried")
+		s.expectVerdict(releaseobject.VerdictInconclusive, "web cannot reach 192.0.2.1:443", "isolate: false")
 	})
 }
 
