@@ -209,7 +209,7 @@ func TestOverlaySymlinksDoNotReachRealData(t *testing.T) {
 }
 
 func TestOverlaySkipsPathsWithoutData(t *testing.T) {
-	r := newRehearsal(t, "mkfifo fifo; mknod null c 1 3; mkdir proc unrelated; mount -t proc none proc", "fifo", "null", "proc", "sock")
+	r := newRehearsal(t, "mkfifo fifo; mknod null c 1 3; mkdir proc unrelated; mount -t proc none proc", "fifo", "null", "proc")
 	defer must(net.Listen("unix", r.host+"/sock"))(t).Close()
 	check(t, r.checkOverlay())
 
@@ -219,12 +219,17 @@ func TestOverlaySkipsPathsWithoutData(t *testing.T) {
 		}
 	}
 	shell(t, r.data, "test ! -e overlays")
+
+	r.overlay.HostPaths = []string{r.host + "/sock"} // it is now writable
+	wantErrorText(t, r.checkOverlay(), "cannot close the socket")
 }
 
 func TestOverlaySockets(t *testing.T) {
 	r := newRehearsal(t, "mkdir -p run/deep", "run")
 	check(t, unix.Mknod(r.host+"/run/stale", unix.S_IFSOCK|0o600, 0))
+	check(t, r.checkOverlay())
 	defer must(net.Listen("unix", r.host+"/run/deep/host"))(t).Close()
+	wantErrorText(t, r.checkOverlay(), "cannot close the socket "+r.host+"/run/deep/host")
 	t.Chdir(r.host + "/run") // the host does not know the path under which a container binds
 	defer must(net.Listen("unix", "neighbor"))(t).Close()
 
@@ -233,8 +238,12 @@ func TestOverlaySockets(t *testing.T) {
 	defer must(net.Listen("unix", server+"/stale"))(t).Close()
 
 	client := r.mount("run")
-	for _, name := range []string{"deep/host", "neighbor", "stale"} {
-		must(net.Dial("unix", client+"/"+name))(t).Close()
+	must(net.Dial("unix", client+"/stale"))(t).Close()
+	for _, path := range []string{client + "/deep/host", client + "/neighbor", r.host + "/run/stale"} {
+		if conn, err := net.Dial("unix", path); err == nil {
+			conn.Close()
+			t.Errorf("a connection to %s has passed through the overlay", path)
+		}
 	}
 }
 

@@ -63,7 +63,7 @@ func (s *Store) checkHostPath(table mountTable, path string) error {
 	if slices.ContainsFunc(parts, func(p part) bool { return p.location().contains(data[0].location()) }) {
 		return fmt.Errorf("the writable host path %s contains skein's data directory", path)
 	}
-	return nil
+	return checkSockets(parts[0])
 }
 
 // try changes each part in the layer, because some file systems fail only then.

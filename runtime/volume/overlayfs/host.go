@@ -91,7 +91,7 @@ func (v view) mount(ctx context.Context, below []part, create func(*os.Root, str
 	if err := bind(source, target, v.top.flags()); err != nil {
 		return err
 	}
-	for _, p := range slices.Concat(below, liveSockets(v.top, v.protected)) {
+	for _, p := range below {
 		// The rehearsal may have moved the mount point, or the host may have removed the mount.
 		if err := v.mountBelow(ctx, p); err != nil && !isMissing(err) {
 			return err

@@ -2,37 +2,36 @@ package overlayfs
 
 import (
 	"errors"
-	"io/fs"
+	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
-// maxSocketSearch limits the entries of a directory among which sockets are searched.
-const maxSocketSearch = 1000
+// checkSockets refuses a writable path through which a project may talk to the host's programs. A closure
+// blocks only the network, so the rehearsal could serve real visitors, or migrate a real database.
+func checkSockets(top part) error {
+	const remedy = `; set "trial: {isolate: false}" to update without a trial`
 
-// liveSockets returns the Unix sockets below a part on which a server listens. They need mounts of their
-// own, because a connection cannot pass through an overlay. It finds those of the host's programs, and
-// those that are directly in the part or in a protected directory.
-func liveSockets(top part, protected []part) (sockets []part) {
-	table, _ := os.ReadFile("/proc/net/unix") // the search is best effort
-	paths := append(boundPaths(string(table)), socketsIn(top.path)...)
-	for _, p := range protected {
-		if p.path != top.path && within(p.path, top.path) {
-			paths = append(paths, socketsIn(p.path)...)
-		}
+	if top.kind == unix.S_IFSOCK {
+		return fmt.Errorf("a trial cannot close the socket %s"+remedy, top.path)
+	}
+	if top.kind == unix.S_IFDIR && within(top.path, "/run") && !top.holdsData() {
+		return fmt.Errorf("a trial cannot close the sockets in %s"+remedy, top.path)
 	}
 
-	slices.Sort(paths)
-	for _, path := range slices.Compact(paths) {
+	table, err := os.ReadFile("/proc/net/unix") // it omits the sockets of Pods
+	if err != nil {
+		return err
+	}
+	for _, path := range boundPaths(string(table)) {
 		if within(path, top.path) && isListening(path) {
-			sockets = append(sockets, part{path: path, kind: unix.S_IFSOCK, mount: top.mount})
+			return fmt.Errorf("a trial cannot close the socket %s"+remedy, path)
 		}
 	}
-	return sockets
+	return nil
 }
 
 // boundPaths returns the absolute paths in the text of /proc/net/unix.
@@ -45,23 +44,7 @@ func boundPaths(table string) (paths []string) {
 	return paths
 }
 
-func socketsIn(path string) (paths []string) {
-	dir, err := os.OpenFile(path, unix.O_DIRECTORY|unix.O_NOATIME, 0)
-	if err != nil {
-		return nil
-	}
-	defer dir.Close()
-
-	entries, _ := dir.ReadDir(maxSocketSearch)
-	for _, e := range entries {
-		if e.Type() == fs.ModeSocket {
-			paths = append(paths, filepath.Join(path, e.Name()))
-		}
-	}
-	return paths
-}
-
-// isListening distinguishes a socket in use from a stale one, which a program must be able to replace. It
+// isListening distinguishes a socket in use from a stale one. It
 // connects a datagram socket, so that the server notices nothing.
 func isListening(path string) bool {
 	if resolved, _ := filepath.EvalSymlinks(path); resolved != path {
