@@ -150,7 +150,8 @@ const (
 //	   snapshots of mirrored volumes; mirrored volumes without a reservation;
 //	   thin volumes; the annotations thin, mirrored, automatic and volume-not-mirrored
 //	15 releases that the leader runs; snapshots with one cut across nodes
-//	16 the services that a trial has killed; backups that read the snapshot of a trial; rehearsals
+//	16 the services that a trial has killed; backups that read the snapshot of a trial; rehearsals;
+//	   the content of pages; reviews, symptoms and coverage of updates
 const FormatNewest = 16
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.

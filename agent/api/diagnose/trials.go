@@ -56,7 +56,7 @@ func (dg *Diagnoser) wayToOpen(h *release.History) (command, advice string) {
 
 	command, effect := dg.undoTo(h, h.Trial.Previous)
 	advice = fmt.Sprintf(`to open the project, %s with a version that works, or "%s", which %s`, applyhint.Run(h.Namespace), command, effect)
-	if h.Trial.Repeated() {
+	if h.Trial.Repeated() && h.Run != nil && h.Run.Failure() == nil {
 		advice = "it opens by itself if the new version recovers; " + advice
 	}
 	return command, advice

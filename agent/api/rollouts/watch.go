@@ -126,7 +126,11 @@ func (r *handler) trialProgress(h *release.History) *skeinv1.ReleaseProgress {
 	if t.Undone {
 		out.Failure.Info.ExitCode = exitRolledBack
 	}
-	if t.IsStuck() {
+	switch {
+	case t.IsStuck() && t.Repeated(): // the right undo depends on the kinds of storage
+		out.Failure.Info.Hint = "the project stays closed while this version fails; to open it with the data as it is, " + applyhint.Run(h.Namespace) +
+			` with a version that works; "skein status" shows the undo, and which data that returns`
+	case t.IsStuck():
 		undo := h.Command("undo", "--to-revision", strconv.FormatInt(t.Previous, 10))
 		out.Failure.Info.Hint = "the project stays closed; to open it with the data as it is, " + applyhint.Run(h.Namespace) +
 			` with a version that works, or "` + undo + `"`

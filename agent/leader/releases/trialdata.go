@@ -5,14 +5,17 @@ import (
 	"maps"
 	"slices"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/applyhint"
+	"github.com/skein-dev/skein/internal/mountopts"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -103,6 +106,8 @@ func (c *Controller) writableData(namespace string, live, desired plan.Objects, 
 	mounts := object.MountsOf(c.term.Store, slices.Concat(live, desired)...)
 	mounted := object.MountsOf(c.term.Store, live...).Claims
 
+	addReplicaClaims(mounts, desired)
+
 	data := writableData{hostPaths: mounts.WritableHostPaths()}
 	for _, name := range mounts.WritableClaims() {
 		pv, err := c.live.VolumeOf(namespace, name)
@@ -121,6 +126,27 @@ func (c *Controller) writableData(namespace string, live, desired plan.Objects, 
 		}
 	}
 	return data, nil
+}
+
+// addReplicaClaims adds the writable claims of further replicas, which may not exist yet.
+func addReplicaClaims(mounts object.Mounts, project plan.Objects) {
+	for _, obj := range project {
+		d, ok := obj.(*appsv1.Deployment)
+		if !ok {
+			continue
+		}
+
+		options, _ := mountopts.Parse(d.Spec.Template.Annotations[mountopts.Annotation]) // the node reports errors
+		for _, v := range d.Spec.Template.Spec.Volumes {
+			source := v.PersistentVolumeClaim
+			if source == nil || !options[v.Name].PerReplica || !mounts.Claims[source.ClaimName] {
+				continue
+			}
+			for index := range int(kind.Deref(d.Spec.Replicas)) {
+				mounts.Claims[mountopts.ReplicaClaim(source.ClaimName, index)] = true
+			}
+		}
+	}
 }
 
 // hostNetworkService returns a service that uses the host's network, or "".

@@ -104,13 +104,22 @@ func (r *trialRunner) revertRehearsal(ctx context.Context, h *history.Copy) (tri
 		case mirror.Revert != nil:
 			return trial.Result{Running: name, Problem: mirror.Revert.Problem}, nil
 		case mirror.LastRevert == nil || mirror.LastRevert.Request != request.Request:
-			_, err := r.cfg.Volumes.RevertForUndo(ctx, request)
-			return progressOf(ctx, name, err)
+			return progressOf(ctx, name, r.requestRevert(ctx, request))
 		case mirror.LastRevert.Problem != "":
 			return trial.Result{Problem: mirror.LastRevert.Problem}, nil
 		}
 	}
 	return trial.Result{}, nil
+}
+
+// requestRevert keeps the newer data if the mirror process is too old to discard it.
+func (r *trialRunner) requestRevert(ctx context.Context, request storage.UndoRevertRequest) error {
+	_, err := r.cfg.Volumes.RevertForUndo(ctx, request)
+	if _, refused := errors.AsType[*store.Error](err); refused {
+		request.Discard = false
+		_, err = r.cfg.Volumes.RevertForUndo(ctx, request)
+	}
+	return err
 }
 
 // progressOf returns the result of a task that still waits for an object, unless running is empty.

@@ -147,7 +147,7 @@ type Release struct {
 
 	// These fields need RehearsalFormat.
 	Remarks  []string  `json:"remarks,omitempty"`  // see Review
-	Symptoms []Symptom `json:"symptoms,omitempty"` // maintained only for the newest release
+	Symptoms []Symptom `json:"symptoms,omitempty"` // maintained only for the release that serves
 
 	// These fields are set for a Deployment. At is when the revision was replaced.
 	Revision string `json:"revision,omitempty"` // name of the Revision

@@ -89,3 +89,11 @@ func TestDefaultTarget(t *testing.T) {
 		}
 	}
 }
+
+func TestSecondRunWithoutRunStartsNothing(t *testing.T) {
+	h := &History{Trial: &Trial{Phase: TrialRepeating, Stuck: "the migration failed"}}
+	h.Namespace = "shop"
+	if !h.KeepsStopped(map[string]string{LabelProject: "shop", LabelService: "web"}) {
+		t.Error("web may start after a user's undo has removed the run")
+	}
+}

@@ -23,19 +23,3 @@ type Symptom struct {
 	Since   time.Time   `json:"since"`
 	Quiet   bool        `json:"quiet,omitempty"` // the service has not crashed for a while
 }
-
-// Updated returns the newest release if a trial or an automatic update has installed it, or nil.
-func (h *History) Updated() *Release {
-	head := h.Head()
-	if head == nil || head.Outcome != Succeeded || h.Undo != nil {
-		return nil
-	}
-
-	run := h.RunOf(head)
-	reviewed := run != nil && run.Review != nil
-	tried := h.Trial != nil && h.Trial.Number == head.Number && h.Trial.Verdict == VerdictPassed
-	if reviewed || tried || head.Verdict == VerdictPassed || head.Origin == ByUpdate {
-		return head
-	}
-	return nil
-}

@@ -134,7 +134,7 @@ func (h *History) trialKeepsStopped(labels map[string]string) bool {
 		return false
 	case labels[LabelComponent] == ComponentScheduled:
 		return true
-	case h.Trial.RunsVersion():
+	case h.Trial.RunsVersion() && h.Run != nil: // a user's undo removes the run of a stuck trial
 		return h.Run.awaits(labels[LabelService]) // also if the run has been halted
 	}
 	return !h.Trial.In(TrialHolding)

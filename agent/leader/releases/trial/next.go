@@ -154,6 +154,7 @@ func (p *planner) reject(verdict release.Verdict, problem *release.Problem) {
 	p.t.Verdict = verdict
 	p.t.Problem = problem
 	p.t.Remarks = nil
+	p.warnPartialFiles()
 	p.h.Run = nil
 
 	if p.t.In(release.TrialStarting, release.TrialResetting) {

@@ -103,7 +103,11 @@ func TestNext(t *testing.T) {
 		resuming     = func(h *release.History, _ *Observed) { h.Trial.Resuming = true }
 		resumedOften = func(h *release.History, _ *Observed) { h.Trial.Resumed = quietResumptions }
 		scaledDown   = func(_ *release.History, o *Observed) { o.HasStopped = true }
-		aborted      = func(h *release.History, _ *Observed) { h.Trial.Verdict = release.VerdictAborted }
+		blamed       = func(h *release.History, _ *Observed) { h.Trial.Verdict = release.VerdictFailed }
+		writingFile  = func(h *release.History, _ *Observed) {
+			h.Run.Files = []release.File{{Claim: "conf", State: release.FileWriting}}
+		}
+		aborted = func(h *release.History, _ *Observed) { h.Trial.Verdict = release.VerdictAborted }
 	)
 	const (
 		abortOpen    = "aborted, remove release, open"
@@ -165,6 +169,7 @@ func TestNext(t *testing.T) {
 			{nil, nil, "do judge, for 1m0s"},
 			{nil, []given{newTerm}, abortStarted},
 			{nil, []given{diskFills}, abortFull},
+			{nil, []given{newTerm, writingFile}, "aborted, to undoing, warn, capture 2"},
 			{nil, []given{diskFills, noSnapshot}, "do judge, for 1m0s"},
 			{results{Judge: dbIsUp}, nil, "up [db], wait [judge]"},
 			{results{Judge: passed}, nil, "wait [judge]"},
@@ -207,7 +212,10 @@ func TestNext(t *testing.T) {
 			{results{Judge: failed, ReadLog: {}}, nil, "failed, stuck, wait [judge]"},
 			{results{Judge: {}}, []given{runEnded, jobFailed, nodeFailed}, "resuming true, run again"},
 			{results{Judge: failed}, []given{newTerm}, "resuming true"},
-			{results{Judge: failed, ReadLog: {}}, []given{newTerm, resumedOften}, "failed, resuming true, stuck, wait [judge]"},
+			{results{Judge: failed, ReadLog: {}}, []given{newTerm, resumedOften}, "aborted, resuming true, stuck, wait [judge]"},
+			{results{Judge: failed}, []given{newTerm, stuck, blamed}, "wait [judge]"},
+			{results{Judge: failed}, []given{newTerm, stuck, aborted}, "resuming true"},
+			{results{Judge: failed, ReadLog: {}}, []given{stuck, aborted}, "failed, stuck, wait [judge]"},
 			{results{Judge: failed, ReadLog: {}}, []given{newTerm, recovered}, "failed, stuck, wait [judge]"},
 			{results{ResetFailed: busy}, []given{resuming}, "wait [reset failed]"},
 			{results{ResetFailed: {}}, []given{resuming}, "resuming false"},

@@ -19,6 +19,7 @@ const (
 	stuckInterval = 5 * time.Second
 	// quietResumptions is how often a second run begins again before its failure is reported.
 	quietResumptions = 2
+	maxResumptions   = 10
 )
 
 // wasRehearsal reports whether the results of a run that has passed must be discarded, because it had an
@@ -129,14 +130,16 @@ func (p *planner) judgeAgain() {
 // failAgain resumes a second run that a node or a leader may have interrupted, or else reports its failure.
 func (p *planner) failAgain(result judge.Result) {
 	interrupted := p.t.Term != p.seen.Term || p.seen.Disturbance != ""
-	recovered := p.t.Generation != p.seen.Generation // the run may have ended long ago
-	resumes := interrupted && !recovered && result.Verdict == release.VerdictFailed
-
-	quiet := resumes && p.t.Resumed < quietResumptions
-	if !quiet && !p.stayClosed(result) {
+	recovered := p.t.Generation != p.seen.Generation       // the run may have ended long ago
+	failedByItself := p.t.Verdict == release.VerdictFailed // a user may be repairing the data
+	mayResume := interrupted && !recovered && !failedByItself && p.t.Resumed < maxResumptions
+	if !mayResume || result.Verdict != release.VerdictFailed {
+		p.stayClosed(result)
 		return
 	}
-	if !resumes {
+
+	result.Verdict = release.VerdictAborted
+	if p.t.Resumed >= quietResumptions && !p.stayClosed(result) {
 		return
 	}
 
@@ -158,9 +161,10 @@ func (p *planner) resetFailed() {
 	}
 }
 
-// stayClosed records the first failure of a second run.
+// stayClosed records the first failure of a second run, and the first one that blames its version.
 func (p *planner) stayClosed(result judge.Result) (done bool) {
-	if !p.t.IsStuck() {
+	blames := result.Verdict == release.VerdictFailed && p.t.Verdict != release.VerdictFailed
+	if blames || !p.t.IsStuck() {
 		if !p.readLog(result.Service) {
 			return false
 		}

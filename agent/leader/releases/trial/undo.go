@@ -2,6 +2,8 @@ package trial
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
@@ -48,12 +50,31 @@ func (p *planner) undo() {
 		p.t.Stuck = "the cluster was recovered meanwhile; check which code and data are in use"
 		p.actions.Delay = undoRetryInterval
 	case !p.seen.HasSnapshot:
-		p.t.Stuck = "the snapshot was lost"
+		p.t.Stuck = describeLostSnapshot(p.t)
 		p.actions.Delay = undoRetryInterval
 	case hasFailed && p.stamp().Sub(last.Ended) < undoRetryInterval:
 		p.awaitUndo(last.Problem)
 	default:
 		p.requestUndo()
+	}
+}
+
+func describeLostSnapshot(t *release.Trial) string {
+	if t.Overlay == nil {
+		return "the snapshot was lost"
+	}
+	return plan.Clip(fmt.Sprintf("the snapshot was lost, so the new version's writes are in %s, but not in %s; restore a backup if they must match",
+		strings.Join(t.Claims, ", "), strings.Join(t.Overlay.Names(), ", ")))
+}
+
+// warnPartialFiles reports the interrupted writes of local files that no snapshot reverts. Their claims
+// still record the earlier version, so the undo finds nothing to return.
+func (p *planner) warnPartialFiles() {
+	for _, f := range p.h.Run.Files {
+		interrupted := f.InFlight() || f.State == release.FileFailed
+		if interrupted && !slices.Contains(p.t.Claims, f.Claim) {
+			p.t.Warnings = append(p.t.Warnings, plan.Clip("the write of "+f.Path+" was interrupted, so volume "+f.Claim+" may keep some of the new files"))
+		}
 	}
 }
 

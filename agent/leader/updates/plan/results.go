@@ -136,7 +136,8 @@ func (p *planner) reviewUndo(undo *release.Release) {
 	for i := range p.History.Releases {
 		r := &p.History.Releases[i]
 		wasOpened := r.Verdict == "" || r.Verdict == release.VerdictPassed
-		if wasOpened && r.Number > undo.ReturnsTo && r.Number < undo.Number {
+		leftToUser := wasOpened || r.Outcome == release.Failed // as after a second run
+		if leftToUser && r.Number > undo.ReturnsTo && r.Number < undo.Number {
 			p.rejectNew(r, undo, true)
 		}
 	}
