@@ -79,6 +79,13 @@ func TestTrialClosesEveryPath(t *testing.T) {
 	l.object(&service, "svc/web", "-n", "shop")
 	n1 := l.nodes()["n1"].Status.Addresses[0].Address
 	var healthy atomic.Bool
+	visit := func(path string, client *http.Client) {
+		body, err := getBody(client, "http://shop.test/")
+		if err != nil || body != "2" || !healthy.Load() {
+			t.Errorf("%s: got %q, %v (healthy: %t), want version 2 after the verdict", path, body, err, healthy.Load())
+		}
+	}
+
 	var clients sync.WaitGroup
 	for path, client := range map[string]*http.Client{
 		"router on the Pod's node": clientVia(l.onHost("n3"), web.Status.HostIP+":80"),
@@ -88,24 +95,23 @@ func TestTrialClosesEveryPath(t *testing.T) {
 		"port on loopback":         clientVia(l.onHost("n1"), "127.0.0.1:8090"),
 		"host port on loopback":    clientVia(l.onHost("n2"), "127.0.0.1:8091"),
 		"Service":                  clientVia(l.inPod(mail), service.Spec.ClusterIP+":80"),
-		"Pod address":              clientVia(l.inPod(mail), web.Status.PodIP+":80"),
 	} {
-		clients.Go(func() {
-			body, err := getBody(client, "http://shop.test/")
-			if err != nil || body != "2" || !healthy.Load() {
-				t.Errorf("%s: got %q, %v (healthy: %t), want version 2 after the verdict", path, body, err, healthy.Load())
-			}
-		})
+		clients.Go(func() { visit(path, client) })
 	}
 	defer clients.Wait()
 	time.Sleep(2 * time.Second)
 
+	// The refused connections have made this run a rehearsal. Clients also wait for the second run.
+	l.answerHealthChecks(web, healthPort)
+	web = l.awaitRunningPod("shop", "web", web.Name)
+	if _, err := getBody(clientVia(l.inPod(web), mail.Status.PodIP+":80"), "http://mail/"); err != nil {
+		t.Errorf("outgoing request in the second run: %v", err)
+	}
+	clients.Go(func() { visit("Pod address", clientVia(l.inPod(mail), web.Status.PodIP+":80")) })
+	time.Sleep(2 * time.Second)
+
 	healthy.Store(true)
-	listener, err := l.inPod(web).Listen(fmt.Sprintf("127.0.0.1:%d", healthPort))
-	l.check(err)
-	health := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), ReadHeaderTimeout: time.Minute}
-	defer func() { _ = health.Close() }()
-	go func() { _ = health.Serve(listener) }()
+	l.answerHealthChecks(web, healthPort)
 
 	if got := <-trial; got.code != 0 {
 		t.Fatalf("the trial exited with %d:\n%s%s", got.code, got.out, got.err)
@@ -114,6 +120,15 @@ func TestTrialClosesEveryPath(t *testing.T) {
 	if _, err := getBody(clientVia(l.inPod(web), mail.Status.PodIP+":80"), "http://mail/"); err != nil {
 		t.Errorf("outgoing request after the trial: %v", err)
 	}
+}
+
+func (l *lab) answerHealthChecks(pod *corev1.Pod, port int) {
+	l.Helper()
+	listener, err := l.inPod(pod).Listen(fmt.Sprintf("127.0.0.1:%d", port))
+	l.check(err)
+	health := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), ReadHeaderTimeout: time.Minute}
+	l.Cleanup(func() { _ = health.Close() })
+	go func() { _ = health.Serve(listener) }()
 }
 
 // expectClosed checks that web reaches its database and nothing else, and that nothing reaches web.
