@@ -222,7 +222,7 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 
 # Each part is meant to take at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
 BEFORE_RELEASE := lab-release lab-tutorial lab-hosts lab-drill vm-test-database
-NIGHTLY := $(BEFORE_RELEASE) lab-other.1of2 lab-other.2of2 lab-rollouts lab-mirror lab-snapshots lab-backups lab-updates lab-year \
+NIGHTLY := $(BEFORE_RELEASE) lab-other.1of2 lab-other.2of2 lab-rollouts lab-mirror lab-snapshots lab-backups lab-updates lab-rehearsals lab-year \
 	clients-test compose-test kube-test browser-test sim sim-releases sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 \
 	package-test cli-builds deps-test arm64-test vm-test-service vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy \
 	vm-test-runtime vm-test-freeze vm-test-crowded vagrant-validate vagrant-test
@@ -326,8 +326,8 @@ lab-release: lab-deps ## Run the lab tests in agent/lab/labtest/release.txt
 	PATH=$$PATH:$(SEAWEEDFS)/bin $(LAB_TEST) '$(call listed,agent/lab/labtest/release.txt)'
 
 .PHONY: lab-other
-lab-other: export SKIP = $(call listed,agent/lab/labtest/release.txt)|^TestShopUpdate
-lab-other: lab-test ## Run the lab tests that are in neither release.txt nor lab-updates
+lab-other: export SKIP = $(call listed,agent/lab/labtest/release.txt)|^TestShopUpdate|^TestRehearsal
+lab-other: lab-test ## Run the lab tests that are not in release.txt, lab-updates or lab-rehearsals
 
 .PHONY: lab-tutorial
 lab-tutorial: test-deps build images modules ## Run the tutorial with PostgreSQL, with the small /run of a stock server
@@ -384,6 +384,13 @@ lab-year: test-deps build hosts-image ## Take WordPress and MediaWiki through a 
 	bash agent/lab/images/year.sh $(CACHE)/year-images
 	bash agent/lab/hosts/packages.sh bin/test-packages current
 	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestYear$$'
+
+.PHONY: lab-rehearsals
+lab-rehearsals: test-deps build images hosts-image .cache/commit/d427d31d/skeind ## Try versions of Gitea, WordPress, MediaWiki and small programs on host directories, with 10 power cuts
+	bash agent/lab/images/year.sh $(CACHE)/year-images
+	bash agent/lab/images/gitea.sh $(CACHE)/gitea-images
+	bash agent/lab/hosts/packages.sh bin/test-packages current
+	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestRehearsal'
 
 CLIENTS := $(CACHE)/clients
 $(CLIENTS)/bin/traefik:

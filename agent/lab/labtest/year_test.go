@@ -5,6 +5,7 @@ package labtest
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -26,6 +27,7 @@ type firm struct {
 	*drill
 	dir           string // has a directory for each project
 	registry      string // the address to push to
+	applyFlags    []string
 	notifications func() []delivery.Message
 	blog, wiki    *customer
 }
@@ -33,30 +35,9 @@ type firm struct {
 // TestYear takes two programs that know nothing of skein, with ordinary Compose files, through the events
 // of a year. Visitors post and upload throughout, and each step verifies everything that was acknowledged.
 func TestYear(t *testing.T) {
-	f := &firm{drill: startDrill(t, []string{"h1"}, []string{"h2", "h3", "h4", "h5"}), dir: t.TempDir()}
-	f.check(os.CopyFS(f.dir, os.DirFS("testdata/year")))
-	f.startRegistry()
-
-	f.installServers("h1")
-	f.configureRouter("blog,wiki,preview")
-	f.notifications = f.addWebhookTarget(place.Node(name, "switch"), drillServices)
+	f := startFirm(t, "h2", "h3", "h4", "h5")
 	defer f.logNotifications()
-
-	var session wordpressSession
-	f.require("install the blog", func() { session = f.installBlog() })
-	f.require("install the wiki", f.installWiki)
-
-	f.blog = f.visit(blogHost, f.transport(), visitorTimeout,
-		&customerStream{kind: "posts", rate: 1, store: wordpressPosts{session}},
-		&customerStream{kind: "uploads", rate: 1, store: wordpressMedia{session}})
-	defer f.blog.report()
-
-	// SQLite has one writer at a time, and MediaWiki does not recover from a long queue of them. The
-	// second request continues while the first waits for a server that has lost power.
-	f.wiki = f.visit(wikiHost, f.transport(), visitorTimeout,
-		&customerStream{kind: "posts", rate: 1, store: wikiPages{}, maxOpen: 2},
-		&customerStream{kind: "uploads", rate: 1, store: wikiFiles{}, maxOpen: 2})
-	defer f.wiki.report()
+	f.openSites()
 
 	f.step("first backup", func() { f.measureHarmless("first backup", f.scheduleBackups) })
 	f.step("typo", f.undoTypo)
@@ -69,6 +50,37 @@ func TestYear(t *testing.T) {
 	f.step("preview", f.previewUpgrade)
 	f.step("upgrade and undo", f.undoUpgrade)
 	f.step("total loss", func() { f.restoreOn("h5") })
+}
+
+// startFirm installs skein on h1.
+func startFirm(t *testing.T, spares ...string) *firm {
+	f := &firm{drill: startDrill(t, []string{"h1"}, spares), dir: t.TempDir()}
+	f.check(os.CopyFS(f.dir, os.DirFS("testdata/year")))
+	f.startRegistry()
+
+	f.installServers("h1")
+	f.configureRouter("blog,wiki,preview")
+	f.notifications = f.addWebhookTarget(place.Node(name, "switch"), drillServices)
+	return f
+}
+
+// openSites installs both programs, and starts their visitors.
+func (f *firm) openSites() {
+	var session wordpressSession
+	f.require("install the blog", func() { session = f.installBlog() })
+	f.require("install the wiki", f.installWiki)
+
+	f.blog = f.visit(blogHost, f.transport(), visitorTimeout,
+		&customerStream{kind: "posts", rate: 1, store: wordpressPosts{session}},
+		&customerStream{kind: "uploads", rate: 1, store: wordpressMedia{session}})
+	f.Cleanup(f.blog.report)
+
+	// SQLite has one writer at a time, and MediaWiki does not recover from a long queue of them. The
+	// second request continues while the first waits for a server that has lost power.
+	f.wiki = f.visit(wikiHost, f.transport(), visitorTimeout,
+		&customerStream{kind: "posts", rate: 1, store: wikiPages{}, maxOpen: 2},
+		&customerStream{kind: "uploads", rate: 1, store: wikiFiles{}, maxOpen: 2})
+	f.Cleanup(f.wiki.report)
 }
 
 // step runs a subtest, after which the cluster must be healthy.
@@ -119,7 +131,7 @@ func (f *firm) in(project string, args ...string) string {
 // applyProject applies the Compose file in a project's directory.
 func (f *firm) applyProject(project string, flags ...string) string {
 	f.Helper()
-	return f.in(project, append([]string{"apply", "-f", ".", "--timeout", "10m"}, flags...)...)
+	return f.in(project, slices.Concat([]string{"apply", "-f", ".", "--timeout", "10m"}, f.applyFlags, flags)...)
 }
 
 // containers identifies the containers that are running.
