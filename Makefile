@@ -479,6 +479,7 @@ FILES_MB ?= 10000
 SNAPSHOT_MB ?= 10000
 REVERT_MB ?= 1000
 REVERT_MIRRORS ?= 1
+REHEARSAL_MB ?= 10000
 
 # The proxies that the router is compared with. Debian's packages would start servers.
 PROXIES := $(CACHE)/proxies
@@ -500,7 +501,7 @@ bench: test-deps build bench-proxies docker-deps $(RESTIC)/bin/restic $(KUBERNET
 	@command -v psql >/dev/null || $(INSTALL) postgresql-client
 	@$(UNPACK) containerd fio skopeo
 	$(GO) build -o bin/bench ./agent/agenttest/bench
-	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -files-mb $(FILES_MB) -snapshot-mb $(SNAPSHOT_MB) -revert-mb $(REVERT_MB) -revert-mirrors $(REVERT_MIRRORS) -crds '$(CRDS)' -chart '$(CHART)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
+	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -files-mb $(FILES_MB) -snapshot-mb $(SNAPSHOT_MB) -revert-mb $(REVERT_MB) -revert-mirrors $(REVERT_MIRRORS) -rehearsal-mb $(REHEARSAL_MB) -crds '$(CRDS)' -chart '$(CHART)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
 
 .PHONY: bench-packages
 bench-packages: test-deps payload ## Run the Go benchmarks of every package

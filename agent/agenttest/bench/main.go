@@ -64,6 +64,7 @@ type bench struct {
 
 	revertMB      int // size of the changes in chapter "reverts"
 	revertMirrors int // of its volume
+	rehearsalMB   int // size of the larger database in chapter "rehearsals"
 }
 
 func run(ctx context.Context) error {
@@ -76,6 +77,7 @@ func run(ctx context.Context) error {
 	snapshotMB := flag.Int("snapshot-mb", 10000, "size of the data in chapter snapshots, at least 500")
 	revertMB := flag.Int("revert-mb", 1000, "size of the changes in chapter reverts, at least 1")
 	revertMirrors := flag.Int("revert-mirrors", 1, "number of mirrors in chapter reverts, 0 or 1")
+	rehearsalMB := flag.Int("rehearsal-mb", 10000, "size of the larger database in chapter rehearsals, at least 100; the library has 20 files for each MB")
 	otherBuild := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both builds")
 	crds := flag.String("crds", "", "directory with YAML files of CustomResourceDefinitions, for chapter custom-resources")
 	chart := flag.String("chart", "", "SVG file to write with the results of chapter docker-swarm")
@@ -92,7 +94,7 @@ func run(ctx context.Context) error {
 	b := &bench{
 		runs: max(*runs, 1), port: *port, machines: *machines,
 		backupMB: max(*backupMB, 10), filesMB: max(*filesMB, 100), snapshotMB: max(*snapshotMB, 500),
-		revertMB: max(*revertMB, 1), revertMirrors: min(max(*revertMirrors, 0), 1),
+		revertMB: max(*revertMB, 1), revertMirrors: min(max(*revertMirrors, 0), 1), rehearsalMB: max(*rehearsalMB, 100),
 		crds: *crds, chart: *chart, dir: dir, out: os.Stdout,
 	}
 	b.printHeader()
@@ -158,6 +160,7 @@ var chapters = []chapter{
 	{"releases", releases},
 	{"release-cut", releaseCut},
 	{"trials", trials},
+	{"rehearsals", rehearsals},
 	{"preview-many", previewManyFiles},
 	{"preview-medium", previewMediumFiles},
 	{"preview-large", previewLargeFiles},

@@ -61,15 +61,18 @@ type trialBench struct {
 	database, shop time.Duration
 }
 
+func newTrialBench(l *lab) *trialBench {
+	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return place.Node(labName, "switch").Dial(ctx, network, releaseAddress+":80")
+	}
+	client := &http.Client{Timeout: outageTimeout, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+	return &trialBench{outageBench: &outageBench{lab: l, customer: &shopCustomer{client: client}}}
+}
+
 // trials measures the pause of a trial that passes, and of one that is undone.
 func trials(ctx context.Context, b *bench) error {
 	return b.withLab(ctx, 3, func(l *lab) error {
-		dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return place.Node(labName, "switch").Dial(ctx, network, releaseAddress+":80")
-		}
-		client := &http.Client{Timeout: outageTimeout, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
-		t := &trialBench{outageBench: &outageBench{lab: l, customer: &shopCustomer{client: client}}}
-
+		t := newTrialBench(l)
 		if err := t.openShop(fmt.Sprintf(trialProject, t.version, goodWeb)); err != nil {
 			return err
 		}
@@ -117,7 +120,11 @@ func (t *trialBench) measureTrials(name, script string, own time.Duration, goal 
 	}()
 
 	for range t.b.runs {
-		got, err := t.measureTrial(script)
+		if _, err := t.awaitInSync(2, 1); err != nil {
+			return err
+		}
+		t.version++
+		got, err := t.measureTrial(fmt.Sprintf(trialProject, t.version, script), script == goodWeb)
 		if err != nil {
 			return err
 		}
@@ -129,16 +136,13 @@ func (t *trialBench) measureTrials(name, script string, own time.Duration, goal 
 }
 
 // measureTrial prints the timeline of one trial, and checks that the shop has all acknowledged orders.
-func (t *trialBench) measureTrial(script string) (got shopDowntime, _ error) {
-	if _, err := t.awaitInSync(2, 1); err != nil {
-		return got, err
-	}
+func (t *trialBench) measureTrial(project string, good bool) (got shopDowntime, _ error) {
 	events, err := t.startTimeline(releaseNode, outageNamespace)
 	if err != nil {
 		return got, err
 	}
 
-	start, err := t.tryDuringOrders(script)
+	start, err := t.tryDuringOrders(project, good)
 	events.stop()
 	if err != nil {
 		return got, err
@@ -153,7 +157,7 @@ func (t *trialBench) measureTrial(script string) (got shopDowntime, _ error) {
 	return got, err
 }
 
-func (t *trialBench) tryDuringOrders(script string) (start time.Time, _ error) {
+func (t *trialBench) tryDuringOrders(project string, good bool) (start time.Time, _ error) {
 	stopOrders := t.customer.start(t.ctx, trialOrders)
 	defer stopOrders()
 	if err := t.awaitOrders(time.Now()); err != nil {
@@ -161,14 +165,13 @@ func (t *trialBench) tryDuringOrders(script string) (start time.Time, _ error) {
 	}
 
 	start = time.Now()
-	t.version++
-	err := t.applyShop(fmt.Sprintf(trialProject, t.version, script), "--trial")
+	err := t.applyShop(project, "--trial")
 	exit, exited := errors.AsType[*exec.ExitError](err)
 	undone := exited && exit.ExitCode() == exitUndone
 	switch {
-	case script == goodWeb && err != nil:
+	case good && err != nil:
 		return start, err
-	case script != goodWeb && !undone:
+	case !good && !undone:
 		return start, errors.Join(errors.New("the bad version was not undone"), err)
 	}
 	return start, t.awaitOrders(time.Now())
