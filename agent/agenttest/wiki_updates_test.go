@@ -26,6 +26,20 @@ func TestUpdateWithoutTrialIsJudged(t *testing.T) {
 	})
 }
 
+func TestApplyWithTrialIsJudgedWithoutData(t *testing.T) {
+	inWiki(t, func(w *wiki) {
+		w.mode = "off"
+		w.expectExit(w.launchWith("--trial"), 0)
+
+		w.push("500")
+		w.expectExit(w.launchWith("--pull", "--trial"), exitRolledBack, "status 500")
+		w.awaitBuild("first")
+
+		w.push("retitled")
+		w.expectExit(w.launchWith("--pull", "--trial"), 0, "warning: the front page", "Installation")
+	})
+}
+
 func TestNextLeaderJudgesAnUpdateWithoutTrial(t *testing.T) {
 	inWiki(t, func(w *wiki) {
 		w.expectExit(w.launchWith(), 0)

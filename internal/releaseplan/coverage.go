@@ -113,7 +113,7 @@ func CoverageWarnings(project string, c *skeinv1.UpdateCoverage) (warnings []str
 func noWayBack(project string, c *skeinv1.UpdateCoverage) (warnings []string) {
 	const risk = "an update is rehearsed first, but once its second run starts there is no way back for "
 	if paths := c.GetHostPaths(); len(paths) > 0 {
-		warnings = append(warnings, risk+strings.Join(paths, ", ")+"; keep your own backup, or stop the project, "+
+		warnings = append(warnings, risk+strings.Join(paths, ", ")+`; keep your own backup, or stop the services with "skein scale deploy --all --replicas 0 -n `+project+`", `+
 			`copy each directory with "skein volume import NAME SOURCE --mirrored -n `+project+`", and mount that volume instead`)
 	}
 	for _, claim := range c.GetDirectoryClaims() {

@@ -55,9 +55,9 @@ func (dg *Diagnoser) wayToOpen(h *release.History) (command, advice string) {
 	}
 
 	command, effect := dg.undoTo(h, h.Trial.Previous)
-	advice = fmt.Sprintf(`to open the project, %s with a version that works, or "%s", which %s`, applyhint.Run(h.Namespace), command, effect)
+	advice = fmt.Sprintf(`to open the project, %s with a version that works (add --pull for a newer image of its tag), or "%s", which %s`, applyhint.Run(h.Namespace), command, effect)
 	if h.Trial.Repeated() && h.Run != nil && h.Run.Failure() == nil {
-		advice = "it opens by itself if the new version recovers; " + advice
+		advice = "it opens by itself if the new version recovers, which may need a restart of the service; " + advice
 	}
 	return command, advice
 }
@@ -69,7 +69,7 @@ func (dg *Diagnoser) addResults(o *Overview, h *release.History, u *release.Upda
 		if dg.Cfg.Now().Sub(result.Ended) >= resultNoteTime {
 			continue
 		}
-		if i == len(results)-1 {
+		if i == len(results)-1 && !isSuperseded(h, result) {
 			o.Notes = append(o.Notes, result.Dated())
 		}
 
@@ -81,6 +81,15 @@ func (dg *Diagnoser) addResults(o *Overview, h *release.History, u *release.Upda
 			o.Notices = append(o.Notices, p)
 		}
 	}
+}
+
+// isSuperseded reports whether a user has installed another release since a result.
+func isSuperseded(h *release.History, result updatestatus.Result) bool {
+	head := h.Head()
+	if head == nil || head.ID == result.ID {
+		return false
+	}
+	return head.Origin == release.ByApply && head.Outcome == release.Succeeded && head.At.After(result.Ended)
 }
 
 // isOutage reports whether a problem means that a site or a service of a project does not work.

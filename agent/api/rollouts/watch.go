@@ -129,7 +129,7 @@ func (r *handler) trialProgress(h *release.History) *skeinv1.ReleaseProgress {
 	switch {
 	case t.IsStuck() && t.Repeated(): // the right undo depends on the kinds of storage
 		out.Failure.Info.Hint = "the project stays closed while this version fails; to open it with the data as it is, " + applyhint.Run(h.Namespace) +
-			` with a version that works; "skein status" shows the undo, and which data that returns`
+			` with a version that works, and add --pull for a newer image of its tag; "skein status" shows the undo, and which data that returns`
 	case t.IsStuck():
 		undo := h.Command("undo", "--to-revision", strconv.FormatInt(t.Previous, 10))
 		out.Failure.Info.Hint = "the project stays closed; to open it with the data as it is, " + applyhint.Run(h.Namespace) +
@@ -143,6 +143,9 @@ func (r *handler) runProgress(h *release.History) *skeinv1.ReleaseProgress {
 	out := &skeinv1.ReleaseProgress{
 		Id: run.ID, Number: run.Number, Outcome: string(run.Outcome()), Summary: run.Summary(), Warnings: run.Warnings, Failure: failureOf(run.Failure()),
 		AwaitsSnapshot: h.Pending() != nil, Written: run.Written(), Halted: run.Halt != nil, Returning: run.Returning(), Done: !run.Active(),
+	}
+	if run.Review != nil {
+		out.Warnings = slices.Concat(run.Warnings, run.Review.Remarks)
 	}
 	if run.Active() {
 		out.Activity = h.Activity()

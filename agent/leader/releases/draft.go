@@ -81,7 +81,7 @@ func (c *Controller) draftApply(h *history.Copy, req checkedRequest) (_ *draft, 
 			return nil, err
 		}
 	}
-	if d.trial == nil && len(req.updates) > 0 && c.inspects() {
+	if d.trial == nil && c.inspects() && d.needsReview(h, req) {
 		d.run.Review = newReview(req.GetTrial(), d.Input)
 	}
 	d.isRelease = d.isRelease || d.resumesUpdates(h, c.isUntriable(h.Namespace))
@@ -90,6 +90,16 @@ func (c *Controller) draftApply(h *history.Copy, req checkedRequest) (_ *draft, 
 		return d, checkUnattended(h, d)
 	}
 	return d, nil
+}
+
+// needsReview reports whether a release without a trial gets a trial's checks. Those need a running version
+// to compare with.
+func (d *draft) needsReview(h *history.Copy, req checkedRequest) bool {
+	if len(req.updates) > 0 {
+		return true
+	}
+	isRunning := len(d.Live.Workloads()) > 0 && h.Undo == nil && !h.Trial.Active()
+	return d.isRelease && req.GetTrial() != nil && isRunning
 }
 
 // resumesUpdates reports whether a draft without changes shows that a partly applied project matches one

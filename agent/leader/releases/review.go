@@ -8,6 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/releases/checks"
+	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/judge"
 	"github.com/skein-dev/skein/agent/leader/releases/plan"
 	"github.com/skein-dev/skein/agent/object"
@@ -30,7 +31,7 @@ func (c *Controller) inspects() bool {
 	return c.rehearses() && c.cfg.Inspector != nil
 }
 
-// newReview returns the review of an update that has no trial.
+// newReview returns the review of an update or an "apply --trial" that gets no trial.
 func newReview(options *skeinv1.TrialOptions, in plan.Input) *release.Review {
 	return &release.Review{
 		Settle:   cmp.Or(time.Duration(options.GetSettleMs())*time.Millisecond, release.DefaultSettle),
@@ -59,8 +60,16 @@ func (r *runner) examineEarlier(ctx context.Context, review *release.Review) (ti
 		return 0, err
 	}
 
+	var desired plan.Objects
+	if h.Run.Active() && h.Run.ID == r.id && len(h.Run.Updates) == 0 {
+		desired, err = r.desiredObjects(ctx, &history.Copy{History: h})
+		if err != nil {
+			return 0, err
+		}
+	}
+
 	var problem *release.Problem
-	baseline, callErr := r.checksOf(review).Baseline(ctx, in.Live, nil)
+	baseline, callErr := r.checksOf(review).Baseline(ctx, in.Live, desired)
 	switch {
 	case callErr == nil && r.brokenByUpdate(h, in):
 		expectRepair(h, &baseline)

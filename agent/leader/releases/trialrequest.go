@@ -51,7 +51,7 @@ func (c *Controller) planTrial(h *history.Copy, req checkedRequest, d *draft) (*
 		return nil, err
 	}
 	if h.Trial.IsStuck() {
-		return nil, history.Refuse("to open it, "+applyhint.Run(h.Namespace)+", without --trial", "%s is still closed after its last trial", h.Subject())
+		return nil, history.Refuse("to open it, "+applyhint.Run(h.Namespace)+", without --trial; add --pull for the newest image of every tag", "%s is still closed after its last trial", h.Subject())
 	}
 	t.Broken = c.brokenByUpdate(h.History, d.Input)
 	if reason := whyUnhealthy(d.Input, t.Broken); reason != "" {

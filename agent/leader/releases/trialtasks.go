@@ -47,6 +47,7 @@ func (r *trialRunner) perform(ctx context.Context, h *history.Copy, a trial.Acti
 		result.Problem, err = r.clearUsers(ctx, h)
 	case trial.Judge:
 		result, err = r.judgeVersion(ctx, h, a.Settle)
+		result.Warnings = r.observer.HostPathWarnings()
 		r.renewJudge(h.Trial, result.Judgment.Verdict)
 	case trial.ReadLog:
 		result.Log = r.lastLog(ctx, a.Service)
@@ -81,13 +82,13 @@ func resultOf(err error) trial.Result {
 
 func (r *trialRunner) projectPods() []*cache.Pod { return r.live.ProjectPods(r.key.Namespace) }
 
-// desiredObjects returns the objects of the trial's release.
-func (r *trialRunner) desiredObjects(ctx context.Context, h *history.Copy) (plan.Objects, error) {
+// desiredObjects returns the objects of a release that has not begun.
+func (c *Controller) desiredObjects(ctx context.Context, h *history.Copy) (plan.Objects, error) {
 	if len(h.Run.Updates) > 0 {
-		return r.updates.Objects(h)
+		return c.updates.Objects(h)
 	}
 
-	src, err := r.writer.SubmittedSource(ctx, h, write.ClusterActor(h.Trial.User))
+	src, err := c.writer.SubmittedSource(ctx, h, write.ClusterActor(h.Head().User))
 	if err != nil {
 		return nil, err
 	}

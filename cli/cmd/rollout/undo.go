@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -158,6 +159,9 @@ func (u *undoOp) printResult(c *cli.Context) {
 	text := u.text().Subject() + " back to " + u.text().Label(u.plan.GetTo())
 	if u.request.GetData() {
 		text += " with its data"
+		if kept := u.plan.GetKept(); len(kept) > 0 {
+			text += ", except in " + strings.Join(kept, ", ")
+		}
 	}
 	fmt.Fprintf(u.session.Text(), "%s%s\n", textutil.Sanitize(text), cmdutil.DryRunNote(c))
 }

@@ -92,7 +92,7 @@ func (r *release) cancelIfInterrupted(ctx context.Context, err error) error {
 	defer cancel()
 	resp, cancelErr := r.cluster.CancelRelease(client.Idempotent(ctx), &skeinv1.CancelReleaseRequest{Namespace: r.cluster.Namespace, Id: r.reservation.ID})
 	if cancelErr != nil {
-		r.Warn([]string{"cannot cancel the release: " + cancelErr.Error()})
+		r.Warn([]string{"cannot cancel the release: " + clierr.From(cancelErr).Message})
 	}
 	if resp.GetSummary() == "" {
 		return err

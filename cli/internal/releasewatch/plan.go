@@ -16,7 +16,7 @@ func PrintPlan(w io.Writer, plan *skeinv1.ReleasePlan) { printLines(w, releasepl
 // PrintCoverage describes what an update would protect and check. coverage may be nil.
 func PrintCoverage(w io.Writer, coverage *skeinv1.UpdateCoverage) {
 	if coverage != nil {
-		fmt.Fprintln(w, "An automatic update of this project:")
+		fmt.Fprintln(w, "An automatic update or a trial of this project:")
 		printLines(w, releaseplan.Coverage(coverage))
 	}
 }

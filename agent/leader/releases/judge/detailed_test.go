@@ -325,3 +325,21 @@ func TestForgivenCrash(t *testing.T) {
 		t.Run(name, s.run)
 	}
 }
+
+func TestServiceThatRanOnceIsAwaited(t *testing.T) {
+	runsUntil := func(second int) func(*moment) {
+		return func(m *moment) {
+			m.worker.RanOnce = true
+			m.worker.Running = m.second < second
+		}
+	}
+	breaks := func(m *moment) { m.worker.Broken = m.second >= 25 }
+
+	for name, s := range map[string]story{
+		"finishes":      {change: runsUntil(25), want: passes(40, "")},
+		"fails":         {change: all(runsUntil(25), breaks), want: fails(25, "service worker")},
+		"keeps running": {change: runsUntil(1000), want: passes(60, "still running")},
+	} {
+		t.Run(name, s.run)
+	}
+}

@@ -49,7 +49,7 @@ func differencesOf(rules *Rules, o Observation) (found []difference) {
 		found = append(found, pageDifference(rules, page))
 	}
 	for _, s := range o.Services {
-		found = append(found, portDifference(rules, s.Name, o.Ports[s.Name]))
+		found = append(found, portDifference(rules, s.Name, o.Ports[s.Name]), unfinished(s, o.Ports[s.Name]))
 	}
 	found = append(found, unprovenCheck(rules, o.Pages))
 	return slices.DeleteFunc(found, func(d difference) bool { return d.Reason == "" })
@@ -79,7 +79,8 @@ func pageDifference(rules *Rules, page release.Page) difference {
 	switch {
 	case rules.OnChange == RejectChange:
 		d.Verdict = release.VerdictFailed
-		d.Hint = "if the new page is correct, install the version without a trial: " + applyhint.Run(rules.Project, "--pull")
+		d.Hint = "if the new page is correct, install the version without a trial: " + applyhint.Run(rules.Project, "--pull") +
+			"; x-skein.trial.check replaces the comparison"
 	case rules.OnChange == IgnoreChange:
 		d.timeout = briefTime
 	case reported >= 0:
@@ -101,6 +102,18 @@ func portDifference(rules *Rules, service string, open []int32) difference {
 		d.timeout = 0
 	}
 	return d
+}
+
+// unfinished waits for a service that had exited in the earlier version, because it may be a migration on
+// which nothing depends. It may also be a worker that is meant to keep running.
+func unfinished(s Service, open []int32) difference {
+	isServer := s.Checked || len(open) > 0
+	if !s.RanOnce || !s.Running || isServer {
+		return difference{}
+	}
+
+	reason := "service " + s.Name + " had exited in the earlier version, and is still running"
+	return difference{Result: Result{Service: s.Name, Reason: reason}, subject: "exit of " + s.Name, timeout: changeTime}
 }
 
 // unprovenCheck requires one site to pass trial.check if none of them did in the earlier version. If

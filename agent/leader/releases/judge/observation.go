@@ -13,6 +13,8 @@ type Service struct {
 	Upstream []string // the services on which it depends, directly or not
 	Begun    bool     // its dependencies have let it start
 	IsJob    bool     // it is up once it has finished
+	RanOnce  bool     // it had exited in the earlier version
+	Running  bool
 	// Waiting is why it is not up. It is empty once its Pods are ready and its ports are open.
 	Waiting string
 	Checked bool // it has a health check or a port, so being up proves that it has started

@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/hostpaths"
 )
 
 // Trial returns the part of an observation of a History's trial that needs no memory of earlier ones.
@@ -74,7 +75,8 @@ func (o *Observer) RunServices(run *release.Run, baseline *release.Inspection, e
 
 		s := judge.Service{Name: step.Service, Upstream: graph.Upstream(step.Service), Begun: step.Written() && !step.KeptStopped}
 		if s.Begun {
-			mayExit := step.IsJob() || step.New || slices.Contains(exited, s.Name)
+			s.RanOnce = slices.Contains(exited, s.Name)
+			mayExit := step.IsJob() || step.New || s.RanOnce
 			if err := o.examine(&s, step, baseline, open[s.Name], mayExit); err != nil {
 				return nil, err
 			}
@@ -106,6 +108,9 @@ func (o *Observer) examine(s *judge.Service, step *release.Step, baseline *relea
 	for _, pod := range pods {
 		addExits(s, pod, o.Now())
 		addFailure(s, pod, mayExit)
+		if !core.PodFinished(pod) && !hasExited(pod) {
+			s.Running = true
+		}
 	}
 
 	template, _ := object.PodTemplateOf(workload)
@@ -227,4 +232,18 @@ func (o *Observer) ExitedPods(t *release.Trial) (map[string]bool, error) {
 		exited[pod.Name] = hasExited(pod) && slices.Contains(t.Exited, plan.ServiceOf(pod))
 	}
 	return exited, err
+}
+
+// HostPathWarnings names the host paths that the project's Pods have found missing. RunServices reports a
+// Pod that cannot be decoded.
+func (o *Observer) HostPathWarnings() (warnings []string) {
+	pods, _ := list[*corev1.Pod](o, object.KindPod, object.LabelIndex(release.LabelProject, o.namespace))
+	for _, pod := range pods {
+		condition := core.PodCondition(pod, hostpaths.ConditionVanished)
+		isRunning := pod.DeletionTimestamp == nil && !core.PodFinished(pod) && !hasExited(pod)
+		if isRunning && condition.Status == corev1.ConditionFalse {
+			warnings = append(warnings, plan.Clip(condition.Message))
+		}
+	}
+	return warnings
 }

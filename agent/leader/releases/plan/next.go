@@ -118,6 +118,7 @@ func (p *planner) judgeUpdate(s *release.Step, seen Status, late bool) {
 	hasOwnDeadline := s.NewProgram && s.Workload.Kind == object.KindDeployment && seen.Running
 	jobStarted := s.IsJob() && len(seen.Started) > 0
 	timedOut := late && !hasOwnDeadline && !jobStarted
+	isChecked := len(p.Updates) > 0 || p.Review != nil
 	unproven := s.In(release.StepUpdating, release.StepFailed) || p.awaitsReview()
 	stoppedUnproven := seen.Stopped && seen.WasStarted && unproven
 
@@ -126,7 +127,7 @@ func (p *planner) judgeUpdate(s *release.Step, seen Status, late bool) {
 	case seen.Health == RolledBack:
 		s.KeepsTemplate = s.NewProgram || s.Unproven
 		p.rollBack(s, seen)
-	case stoppedUnproven && len(p.Updates) > 0 && p.Previous != 0: // without Pods, any version is healthy
+	case stoppedUnproven && isChecked && p.Previous != 0: // without Pods, any version is healthy
 		s.State = release.StepReturning
 		s.Problem = problem(release.CauseInterrupted, s, "service "+s.Service+" was stopped before its new version was ready", "")
 		p.HaltFor(s.Problem)

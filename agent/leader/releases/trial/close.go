@@ -94,6 +94,9 @@ func (p *planner) close() {
 	slices.Sort(claims)
 
 	enterPhase(p.t, release.TrialSaving)
+	if len(p.t.Claims) == 0 {
+		p.t.Waiting = "preparing the overlay"
+	}
 	previous := p.h.Numbered(p.t.Previous)
 	previous.Data = release.PendingData(p.seen.NewID, slices.Compact(claims))
 	previous.Data.AfterStop = true

@@ -171,6 +171,7 @@ func TestNext(t *testing.T) {
 			{nil, []given{diskFills}, abortFull},
 			{nil, []given{newTerm, writingFile}, "aborted, to undoing, warn, capture 2"},
 			{nil, []given{diskFills, noSnapshot}, "do judge, for 1m0s"},
+			{results{Judge: {Warnings: []string{"/srv started empty"}}}, nil, "warn, wait [judge]"},
 			{results{Judge: dbIsUp}, nil, "up [db], wait [judge]"},
 			{results{Judge: passed}, nil, "wait [judge]"},
 			{results{Judge: passed}, []given{late}, abortStarted},

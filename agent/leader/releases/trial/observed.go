@@ -45,6 +45,7 @@ type Result struct {
 	// Judge
 	Seen     judge.Observation
 	Judgment judge.Result
+	Warnings []string
 	Passes   int // how often the version has passed in this phase
 
 	Obstacle *release.Problem // WatchOverlay

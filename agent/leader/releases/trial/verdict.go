@@ -180,6 +180,11 @@ func (p *planner) judge(settle time.Duration) (_ judge.Result, done bool) {
 			p.t.Up = append(p.t.Up, s.Name)
 		}
 	}
+	for _, warning := range result.Warnings {
+		if !slices.Contains(p.t.Warnings, warning) {
+			p.t.Warnings = append(p.t.Warnings, warning)
+		}
+	}
 	p.t.Waiting = shownWait(p.t, result.Seen, result.Judgment)
 	return result.Judgment, true
 }
