@@ -67,6 +67,11 @@ func (p *pass) failoverMirrored(v *volume) error {
 		return nil
 	}
 
+	if p.awaitsTiedPods(v) {
+		p.warnOnce(v, "FailoverImpossible", cause+", and the volume cannot fail over: its service also uses a directory on that node")
+		return nil
+	}
+
 	g := p.mirroredGroup(v)
 	if len(g.directories()) > 0 {
 		return nil // the group follows the rules for directories

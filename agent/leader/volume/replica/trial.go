@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/projectop"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/agent/scheduling/ledger"
@@ -102,6 +103,33 @@ func (p *pass) trialOf(volumes ...*volume) *projectop.Operation {
 		}
 	}
 	return nil
+}
+
+// awaitsTiedPods reports whether a trial has stopped the Pods of a volume, and a directory volume or a host
+// path ties them to its owner. If the volume failed over alone, no node could run them again.
+func (p *pass) awaitsTiedPods(v *volume) bool {
+	if v.used || p.trialOf(v) == nil {
+		return false
+	}
+	if len(v.group.directories()) > 0 {
+		return true
+	}
+
+	for _, kind := range []string{object.KindDeployment, object.KindJob, object.KindCronJob} {
+		for _, row := range p.term.Store.List(kind, v.claimRef().Namespace, "") {
+			workload, err := object.DecodeAny(row)
+			if err != nil {
+				continue // its controller reports this
+			}
+
+			mounts := object.MountsOf(p.term.Store, workload)
+			_, mounted := mounts.Claims[v.claimRef().Name]
+			if mounted && len(mounts.WritableHostPaths()) > 0 {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // checkNoTrial refuses a user's request during a trial. It may be the way out of a stuck one.
