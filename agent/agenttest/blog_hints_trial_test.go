@@ -49,6 +49,9 @@ func (b *blog) loseSnapshotInTrial() string {
 	return b.expectExit(apply, exitFailed, "stays closed")
 }
 
+// undoInStatus precedes the undo that the status suggests for a stuck trial.
+const undoInStatus = "of its tag), or"
+
 func TestHintsOpenAStuckTrial(t *testing.T) {
 	skipUnlessLong(t)
 	t.Parallel()
@@ -58,7 +61,7 @@ func TestHintsOpenAStuckTrial(t *testing.T) {
 		"apply in status": func(b *blog, _ string) {
 			b.pasteApply(b.awaitOutput("stays closed", "status"), "to open the project", "1")
 		},
-		"undo in status": func(b *blog, _ string) { b.followHint("that works, or", "status") },
+		"undo in status": func(b *blog, _ string) { b.followHint(undoInStatus, "status") },
 		"next trial": func(b *blog, _ string) {
 			b.pasteApply(b.expectExit(b.launchApply(b.owner, "1", "--trial"), exitFailed), "to open it", "1")
 		},

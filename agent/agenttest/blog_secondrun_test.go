@@ -93,15 +93,16 @@ func TestFailedFixOfASecondRunIsNotRolledBack(t *testing.T) {
 
 func TestUndoOpensAFailedSecondRun(t *testing.T) {
 	inBlog(t, func(b *blog) {
-		b.paste(b.failSecondRun(), "that works, or")
+		b.failSecondRun()
+		b.manage("rollout", "undo", "--yes")
 		b.expectOpenAfterSecondRun("1")
 	})
 }
 
 func TestUndoWithDataOpensAFailedSecondRun(t *testing.T) {
 	inBlog(t, func(b *blog) {
-		b.failSecondRun()
-		b.expectText(b.manage("rollout", "undo", "--data", "--yes"), "/srv/exports")
+		b.expectText(b.failSecondRun(), `status" shows the undo`)
+		b.expectText(b.paste(b.awaitOutput("the second run fails", "status"), undoInStatus, "--yes"), "/srv/exports")
 		b.expectOpen()
 		b.expectVersion("1")
 		b.expectPost()

@@ -228,6 +228,9 @@ var bugs = []bug{
 		"agent/leader/releases/trial/next.go", "	if p.t.Repeated() {\n",
 		"	if BUG && p.t.Repeated() && p.t.Term != p.seen.Term {\n		p.t.Phase = release.TrialStarting\n	}\n	if p.t.Repeated() {\n",
 	}}},
+	{name: "a trial lets a volume fail over without its directory", test: "TestTrialKeepsAVolumeWithTheDirectoryOfItsService", edits: []edit{{
+		"agent/leader/volume/replica/mirrorfailover.go", "p.awaitsTiedPods(v) {", "p.awaitsTiedPods(v) && !BUG {",
+	}}},
 	{name: "a stuck trial is only a note in the status", test: "TestApplyOpensStuckTrial", edits: []edit{{
 		"agent/api/diagnose/trials.go", "if !updatestatus.Overdue(h.Trial, now) {", "if !updatestatus.Overdue(h.Trial, now) || BUG {",
 	}}},

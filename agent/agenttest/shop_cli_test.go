@@ -131,7 +131,9 @@ const (
 )
 
 // hitsNode reports whether the mishap may restart containers and fail over volumes.
-func (m mishap) hitsNode() bool { return m == killedLeader || m == lostLeader || m == lostDatabase }
+func (m mishap) hitsNode() bool {
+	return slices.Contains([]mishap{killedLeader, lostLeader, lostDatabase, lostWorker}, m)
+}
 
 // launchDisturbed starts a command, and returns after the step's mishap.
 func (s *shop) launchDisturbed(user shopUser, args ...string) *command {

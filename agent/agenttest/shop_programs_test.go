@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/network/dataplane/dataplanetest"
+	releaseobject "github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
@@ -87,9 +88,7 @@ func (s *shop) start(m *Machine, spec container.Spec) containertest.Process {
 // startInShop checks a starting container, and lets it use its data. The caller holds s.mu.
 func (s *shop) startInShop(i *instance) {
 	i.run = runOf(s.storedTrial())
-	if i.service == shopDB {
-		s.database = i
-	}
+	s.latest[i.service] = i
 	i.database = s.databaseOf(i)
 
 	s.checkStorageAtStart(i)
@@ -169,8 +168,13 @@ func (s *shop) migrate(i *instance) containertest.Process {
 	s.addToSchema(i.database, begunBy+i.spec.Sandbox.Name)
 	s.migrated = nil
 	step := s.step
+	server := s.latest[shopDB]
 	time.AfterFunc(p.Runs-time.Millisecond, func() {
 		running := i.isRunning()
+		if running && i.run.phase == releaseobject.TrialRepeating && !server.isRunning() {
+			i.machine.driver.Exit(i.spec.ID, 1) // only a second run has to continue after this
+			return
+		}
 
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -191,8 +195,8 @@ func (s *shop) databaseOf(i *instance) string {
 	switch {
 	case s.layout.DB == inMirroredVolume, i.run == trialRun{}:
 		return s.volume("db").dir
-	case s.database.run.sharesDataWith(i.run):
-		return s.database.dataDir()
+	case s.latest[shopDB].run.sharesDataWith(i.run):
+		return s.latest[shopDB].dataDir()
 	}
 	return ""
 }
@@ -283,6 +287,13 @@ func (s *shop) runningIn(namespace string) (out []*instance) {
 		}
 	}
 	return out
+}
+
+// latestOf returns the latest container of one of the shop's services.
+func (s *shop) latestOf(service string) *instance {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.latest[service]
 }
 
 // instanceOf returns the latest container of a Pod, or nil.

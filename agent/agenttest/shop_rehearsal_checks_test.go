@@ -147,8 +147,8 @@ func (s *shop) checkRuns(stored *releaseobject.Trial) {
 	if s.hasStarted(shopMigrate) {
 		allowed = []int{1}
 	}
-	if s.mayHaveLostMigration() {
-		allowed = append(allowed, 2)
+	if s.hasStarted(shopMigrate) && s.mayHaveLostMigration() {
+		allowed = append(allowed, 2, 3) // its replacement may start before the database
 	}
 	if !slices.Contains(allowed, effects) {
 		s.fail("rule 20: the database has the effects of %d migrations: %q", effects, s.schema())

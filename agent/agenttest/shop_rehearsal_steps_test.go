@@ -54,7 +54,7 @@ func (s *shop) randomRehearsal() {
 	}
 
 	at := pickOne(s.random, s.drawTriedImage()...)
-	m := pickOne(s.random, noMishap, noMishap, lostClient, ctrlC, killedLeader, lostLeader, lostLeader, lostDatabase)
+	m := pickOne(s.random, noMishap, noMishap, lostClient, ctrlC, killedLeader, lostLeader, lostWorker, lostDatabase)
 	s.beginRandomTrial(m, at, flags...)
 	if s.awaitTrial().IsStuck() {
 		s.leaveFailedSecondRun()

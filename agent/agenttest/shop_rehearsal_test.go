@@ -70,6 +70,33 @@ func TestRehearsalSurvivesPowerCutOfLeader(t *testing.T) {
 	disturbEachMoment(t, threeNodes, lostLeader, whileRepeating)
 }
 
+// The worker has no Pod while the migration runs. Its settings are in a mirrored volume, which must not
+// fail over without its uploads.
+func TestTrialKeepsAVolumeWithTheDirectoryOfItsService(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []storageKind{inDirectoryVolume, inHostDirectory} {
+		t.Run(string(kind), func(t *testing.T) {
+			inTriedShopWith(t, threeNodes, layout{Uploads: kind, Node: "n1"}, goodVersion, func(s *shop) {
+				s.beginTrial(s.ci, lostWorker)
+				s.mustReach(whileMigratingAgain)
+				s.disturbTrial(20 * time.Second)
+				s.expectVerdict(releaseobject.VerdictPassed)
+			})
+		})
+	}
+}
+
+// The migration fails without its database, which is not the fault of its version.
+func TestSecondRunOutlastsALongOutageOfItsDatabase(t *testing.T) {
+	skipUnlessLong(t)
+	inTriedShopWith(t, threeNodes, layout{DB: inHostDirectory, Node: "n2"}, goodVersion, func(s *shop) {
+		s.beginTrial(s.ci, lostDatabase)
+		s.mustReach(whileMigratingAgain)
+		s.disturbTrial(75 * time.Second)
+		s.expectVerdict(releaseobject.VerdictPassed)
+	})
+}
+
 func TestCtrlCAbortsOnlyTheRehearsal(t *testing.T) {
 	disturbEachMoment(t, oneNode, ctrlC, whileReverting)
 }

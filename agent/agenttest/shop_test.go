@@ -100,7 +100,7 @@ type shop struct {
 	current   lineup               // as of the end of the last step
 	instances map[string]*instance // by Pod UID
 	migrated  version              // the migration that must not run again, if any
-	database  *instance            // the latest container of that service
+	latest    map[string]*instance // by service
 	delivered map[string]int       // how often the outside server has received each job
 	story     []string
 	// alsoBreaks, if set, makes a starting container fail without a flaw in its version.
@@ -164,6 +164,7 @@ func newShop(ctx context.Context, t *testing.T, seed uint64) *shop {
 		replicas:   1,
 		step:       &step{},
 		current:    lineup{},
+		latest:     map[string]*instance{},
 		delivered:  map[string]int{},
 		instances:  map[string]*instance{},
 	}

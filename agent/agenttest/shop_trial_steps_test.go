@@ -75,6 +75,7 @@ func (m moment) scale(delay time.Duration) time.Duration {
 // These mishaps occur only in trials.
 const (
 	lostDatabase mishap = "the database's node loses power"
+	lostWorker   mishap = "the worker's node loses power"
 	lostSnapshot mishap = "the database loses its newest snapshot"
 	fillingDisk  mishap = "the disks fill up"
 	deafRouter   mishap = "a router accepts no configuration"
@@ -243,6 +244,9 @@ func (s *shop) disturbTrial(outage time.Duration) {
 	case lostDatabase:
 		victim = s.databaseMachine()
 		s.cutPower(victim)
+	case lostWorker:
+		victim = s.latestOf(shopWorker).machine
+		s.cutPower(victim)
 	default:
 		s.fail("the test itself must cause this mishap")
 	}
@@ -259,9 +263,7 @@ func (s *shop) disturbTrial(outage time.Duration) {
 
 func (s *shop) databaseMachine() *Machine {
 	if s.layout.DB != inMirroredVolume {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return s.database.machine
+		return s.latestOf(shopDB).machine
 	}
 
 	record := object.MirrorOf(s.stores.latest(), filepath.Base(s.volume("db").dir)).Record
