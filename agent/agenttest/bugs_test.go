@@ -212,19 +212,19 @@ var bugs = []bug{
 	{name: "releases: a second run keeps the overlay", releases: true, edits: []edit{{
 		"agent/leader/releases/trial/repeat.go", "p.t.Overlaid = false\n", "p.t.Overlaid = p.t.Overlaid && BUG\n",
 	}}},
-	{name: "releases: a second run finds the rehearsal's writes in its volumes", releases: true, edits: []edit{{
+	{name: "releases: a second run finds the rehearsal's writes in its volumes", releases: true, seed: 3, edits: []edit{{
 		"agent/leader/releases/trial/repeat.go", "p.completes(Revert)", "(BUG || p.completes(Revert))",
 	}}},
-	{name: "releases: a second run skips the migration", releases: true, edits: []edit{{
+	{name: "releases: a second run skips the migration", releases: true, seed: 3, edits: []edit{{
 		"agent/leader/releases/trialrepeat.go", "s.IsJob() && s.NewProgram", "s.IsJob() && s.NewProgram && !BUG",
 	}}},
-	{name: "releases: a second run has the earlier local files", releases: true, edits: []edit{{
+	{name: "releases: a second run has the earlier local files", releases: true, seed: 3, edits: []edit{{
 		"agent/leader/releases/plan/trial.go", "slices.Contains(reverted, f.Claim)", "slices.Contains(reverted, f.Claim) && !BUG",
 	}}},
-	{name: "releases: a second run is omitted after a blocked connection", releases: true, edits: []edit{{
+	{name: "releases: a second run is omitted after a blocked connection", releases: true, seed: 3, edits: []edit{{
 		"agent/leader/releases/trial/repeat.go", "len(result.Blocked) > 0", "len(result.Blocked) > 0 && !BUG",
 	}}},
-	{name: "releases: a second run is undone by the next leader", releases: true, edits: []edit{{
+	{name: "releases: a second run is undone by the next leader", releases: true, seed: 18, edits: []edit{{
 		"agent/leader/releases/trial/next.go", "	if p.t.Repeated() {\n",
 		"	if BUG && p.t.Repeated() && p.t.Term != p.seen.Term {\n		p.t.Phase = release.TrialStarting\n	}\n	if p.t.Repeated() {\n",
 	}}},
