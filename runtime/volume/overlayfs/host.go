@@ -134,7 +134,7 @@ func (v view) open(ctx context.Context, p part, create func(*os.Root, string) er
 	if err != nil {
 		return nil, err
 	}
-	defer root.Close()
+	defer func() { _ = root.Close() }()
 
 	if err := create(root, name); err != nil {
 		return nil, err
