@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -131,10 +130,17 @@ func (l *Layer) record(problem error) {
 
 func (l *Layer) recordedProblem() error {
 	if text, err := os.ReadFile(l.path(noRoomFile)); err == nil {
-		return fmt.Errorf("%w%s", ErrNoRoom, strings.TrimPrefix(string(text), ErrNoRoom.Error()))
+		return recordedNoRoomError(text)
 	}
 	if text, err := os.ReadFile(l.path(problemFile)); err == nil {
 		return errors.New(string(text))
 	}
 	return nil
 }
+
+// A recordedNoRoomError is the message of an ErrNoRoom that an earlier Store has recorded.
+type recordedNoRoomError string
+
+func (e recordedNoRoomError) Error() string { return string(e) }
+
+func (recordedNoRoomError) Unwrap() error { return ErrNoRoom }
