@@ -5,8 +5,6 @@ package runc
 import (
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -17,18 +15,15 @@ func TestWritten(t *testing.T) {
 
 	s := newFixture(t)
 	s.serve()
-	var stat unix.Statfs_t
-	s.must(unix.Statfs(s.dir, &stat))
-	if stat.Type == unix.TMPFS_MAGIC {
-		t.Skip("the temporary directory is not on a disk")
-	}
+	disk := t.TempDir() // the container's root may be on a tmpfs, whose writes the kernel does not count
 
 	for pod, tt := range map[string]struct {
 		target string
 		counts bool
-	}{"file": {"dump", true}, "device": {"/dev/null", false}} {
+	}{"file": {"/data/dump", true}, "device": {"/dev/null", false}} {
 		// The subshell has exited when the counter is read.
 		spec := s.scriptSpec(pod, "(printf %1000000s x >"+tt.target+"); echo ready; sleep 1d & wait")
+		spec.Mounts = append(spec.Mounts, container.Mount{Type: "bind", Source: disk, Target: "/data", Options: []string{"bind", "rw"}})
 		s.must(s.Prepare(t.Context(), container.Sandbox{Pod: pod, Hostname: pod}))
 		s.must(s.Start(t.Context(), spec))
 		s.awaitLine(spec.ID, "ready")
