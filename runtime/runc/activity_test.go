@@ -3,7 +3,11 @@
 package runc
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/runtime/container"
 )
@@ -15,7 +19,12 @@ func TestWritten(t *testing.T) {
 
 	s := newFixture(t)
 	s.serve()
-	disk := t.TempDir() // the container's root may be on a tmpfs, whose writes the kernel does not count
+
+	// The fixture's directory may be on a tmpfs, whose writes the kernel does not count.
+	disk := filepath.Join(s.dir, "disk")
+	s.must(os.Mkdir(disk, 0o755))
+	s.must(unix.Mount(t.TempDir(), disk, "", unix.MS_BIND, ""))
+	t.Cleanup(func() { s.must(unix.Unmount(disk, unix.MNT_DETACH)) })
 
 	for pod, tt := range map[string]struct {
 		target string
