@@ -22,6 +22,7 @@ func TestFailingSecondRunGivesTheChoices(t *testing.T) {
 	p.Put(p.Web)
 	h.Trial.Phase = release.TrialRepeating
 	h.Trial.Stuck = "service web failed"
+	h.Run = &release.Run{ID: h.Trial.ID, Number: h.Trial.Number}
 	p.Put(h)
 
 	wantPhrases(t, problemWithID(overviewOf(t, p.World), "default/project:closed").Summary,
