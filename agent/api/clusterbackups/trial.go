@@ -156,7 +156,9 @@ func (s *Server) checkNotRepeated(claim *corev1.PersistentVolumeClaim) error {
 	}
 
 	saved := trialData(h).Claim(claim.Name)
-	if saved != nil && saved.State == storage.ClaimNotMirrored {
+	isDirectory := saved != nil && saved.State == storage.ClaimNotMirrored
+	isNewlyMounted := saved == nil && h.Trial.Overlay.HasClaim(claim.Name)
+	if isDirectory || isNewlyMounted {
 		return refuse("try again", "a trial has changed the data during the backup")
 	}
 	return nil
