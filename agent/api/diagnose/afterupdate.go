@@ -6,12 +6,9 @@ import (
 	"strconv"
 	"strings"
 
-	batchv1 "k8s.io/api/batch/v1"
-
 	"github.com/skein-dev/skein/agent/leader/releases/accepted"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/observe/updatestatus"
@@ -91,28 +88,12 @@ func (dg *Diagnoser) mayFollowFromUpdate(p *Problem, h *release.History) bool {
 	case r != h.Head(), dg.Cfg.Now().Sub(r.Ended) >= release.WatchTime:
 		return false
 	}
-	return !p.isOfSchedule() || dg.failsOnlySince(p, r)
-}
-
-// failsOnlySince reports whether a scheduled task has failed after a release, but not just before it.
-func (dg *Diagnoser) failsOnlySince(p *Problem, r *release.Release) (failed bool) {
-	task, _ := getObject[batchv1.CronJob](dg, p.key)
-	if task == nil {
-		return false
+	if !p.isOfSchedule() {
+		return true
 	}
 
-	for _, run := range batch.CronRecordOf(task).Runs { // newest first
-		switch {
-		case run.State == string(batchv1.JobComplete):
-			return failed
-		case run.State != string(batchv1.JobFailed):
-		case run.At.Before(r.At):
-			return false
-		default:
-			failed = true
-		}
-	}
-	return failed
+	task, ok := dg.Cfg.Consensus.Store().Get(p.key)
+	return ok && observe.FailsOnlySince(task, r.At)
 }
 
 // undoAfterOpening describes the way back from accepted.Updated.

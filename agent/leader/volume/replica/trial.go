@@ -6,9 +6,11 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/projectop"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/agent/scheduling/ledger"
 	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // roomForTrial is the room that a trial needs to begin. It is aborted at minRoom.
@@ -115,18 +117,20 @@ func (p *pass) awaitsTiedPods(v *volume) bool {
 		return true
 	}
 
-	for _, kind := range []string{object.KindDeployment, object.KindJob, object.KindCronJob} {
-		for _, row := range p.term.Store.List(kind, v.claimRef().Namespace, "") {
-			workload, err := object.DecodeAny(row)
-			if err != nil {
-				continue // its controller reports this
-			}
+	namespace := v.claimRef().Namespace
+	for _, row := range p.term.Store.List(state.AllKinds, namespace, object.LabelIndex(release.LabelProject, namespace)) {
+		obj, err := object.DecodeAny(row)
+		if err != nil {
+			continue // its controller reports this
+		}
+		if len(obj.GetOwnerReferences()) > 0 {
+			continue // it may belong to an earlier version
+		}
 
-			mounts := object.MountsOf(p.term.Store, workload)
-			_, mounted := mounts.Claims[v.claimRef().Name]
-			if mounted && len(mounts.WritableHostPaths()) > 0 {
-				return true
-			}
+		mounts := object.MountsOf(p.term.Store, obj)
+		_, mounted := mounts.Claims[v.claimRef().Name]
+		if mounted && len(mounts.WritableHostPaths()) > 0 {
+			return true
 		}
 	}
 	return false
