@@ -26,6 +26,7 @@ func upCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "up", ArgsUsage: "[USER@]HOST[:PORT]…", Usage: "create, extend, repair or upgrade a cluster over SSH",
 		UsageText: `skein cluster up root@a root@b root@c
+skein cluster up localhost          use this server, without SSH
 skein cluster up root@a root@d      add d to the cluster of a
 skein cluster up a b c --dry-run    only check and show the plan
 skein cluster up a b c --package skein_0.4.0_amd64.deb

@@ -127,6 +127,9 @@ func reachableServers(ctx context.Context, c *skeinv1.ClientContext, servers []s
 
 // apiAddress returns the host's API port at the address that ssh uses.
 func (st *step) apiAddress() string {
+	if st.local {
+		return st.address.String()
+	}
 	return net.JoinHostPort(st.sshName, strconv.Itoa(int(st.address.Port())))
 }
 

@@ -55,14 +55,22 @@ func (r *runner) connect(ctx context.Context, hosts []*host) ([]*host, []error) 
 	return slices.DeleteFunc(hosts, func(h *host) bool { return h.work == "" }), errs
 }
 
-func (r *runner) login(ctx context.Context, h *host) error {
+func (r *runner) openShell(ctx context.Context, h *host) (*sshshell.Shell, error) {
+	if h.local {
+		return sshshell.OpenLocal(ctx, r.ssh)
+	}
+
 	if r.ssh.Interactive { // a prompt would break a line that is redrawn
 		r.done(h, "logging in")
 	} else {
 		r.status(h, "logging in")
 	}
+	return sshshell.Open(ctx, h.dest, r.ssh)
+}
 
-	shell, err := sshshell.Open(ctx, h.dest, r.ssh)
+func (r *runner) login(ctx context.Context, h *host) error {
+	h.local = sshshell.IsLocal(ctx, h.dest, r.ssh)
+	shell, err := r.openShell(ctx, h)
 	if err != nil {
 		return err
 	}
@@ -96,8 +104,11 @@ func (r *runner) gatherFacts(ctx context.Context, h *host) error {
 	}
 	h.settings = parseSettings(settings)
 	h.skeind = h.program
-	h.sshName = sshshell.HostName(ctx, h.dest, r.ssh)
-	h.sshAddresses = lookup(ctx, h.sshName)
+	if !h.local {
+		h.sshName = sshshell.HostName(ctx, h.dest, r.ssh)
+		h.sshAddresses = lookup(ctx, h.sshName)
+	}
+
 	work := h.tmp + "/skein-" + rand.Text()
 	if err := h.shell.AtExit("rm -rf " + sshshell.Quote(work)); err != nil {
 		return err

@@ -44,6 +44,7 @@ type host struct {
 	arrivals     []hostinfo.Arrival
 
 	dest   sshshell.Destination
+	local  bool // it is this computer, which has no sshName
 	shell  *sshshell.Shell
 	work   string // the temporary directory
 	skeind string // the program that inspects the host

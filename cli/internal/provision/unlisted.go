@@ -41,13 +41,21 @@ func parseSources(text string) []netip.Addr {
 	return addrs
 }
 
+// portableLabel returns a destination that means the same host on other computers.
+func (st *step) portableLabel() string {
+	if st.local {
+		return st.address.Addr().String()
+	}
+	return st.label
+}
+
 // annotations returns the arguments of "skein annotate" that bring a step's Node up to date. old is
 // that Node before the command.
 func (p *plan) annotations(st *step, old node) []string {
 	var args []string
 	login := ""
 	if st.limitsNodePorts(p.tunnelPort()) {
-		login = st.label
+		login = st.portableLabel()
 	}
 
 	switch {

@@ -1,4 +1,5 @@
-// Package sshshell runs shell scripts on another host, through one login with the system's ssh.
+// Package sshshell runs shell scripts on another host, through one login with the system's ssh,
+// or on this one.
 //
 // Scripts and data travel on the standard input of a remote sh, so they appear in no command line,
 // and the user's login shell never parses them. The client sends nothing until the previous request
@@ -82,27 +83,15 @@ func (e *ExitError) Error() string {
 
 // Open logs in to a host. Canceling ctx later ends the connection.
 func Open(ctx context.Context, d Destination, opt Options) (*Shell, error) {
-	s := &Shell{marker: "skein-" + rand.Text(), timeout: opt.timeout()}
+	s := newShell(opt)
 	args := slices.Concat(opt.Args, []string{
 		"-T", "-o", "RemoteCommand=none", "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=10", "-o", "ServerAliveCountMax=6",
 	})
 	if !opt.Interactive {
 		args = append(args, "-o", "BatchMode=yes")
 	}
-	s.cmd = exec.CommandContext(ctx, "ssh", slices.Concat(args, d.Args(), []string{s.greeting()})...)
-	s.cmd.Stderr = &s.stderr
-	s.cmd.WaitDelay = time.Second // a master connection may keep stderr open
-	var err error
-	if s.in, err = s.cmd.StdinPipe(); err != nil {
-		return nil, err
-	}
-	out, err := s.cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	s.out = bufio.NewReader(out)
-	s.pipe = out
-	if err := s.cmd.Start(); err != nil {
+	ssh := exec.CommandContext(ctx, "ssh", slices.Concat(args, d.Args(), []string{s.greeting()})...)
+	if err := s.start(ssh); err != nil {
 		return nil, clierr.Failed("install an OpenSSH client", "run ssh: %v", err)
 	}
 
@@ -118,6 +107,30 @@ func Open(ctx context.Context, d Destination, opt Options) (*Shell, error) {
 			"cannot log in: %s", lastLines(text+s.stderr.String()))
 	}
 	return s, nil
+}
+
+func newShell(opt Options) *Shell {
+	return &Shell{marker: "skein-" + rand.Text(), timeout: opt.timeout()}
+}
+
+// start starts the process that runs the greeting.
+func (s *Shell) start(cmd *exec.Cmd) error {
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		return err
+	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	cmd.Stderr = &s.stderr
+	cmd.WaitDelay = time.Second // a master connection may keep stderr open
+
+	s.cmd = cmd
+	s.in = in
+	s.out = bufio.NewReader(out)
+	s.pipe = out
+	return cmd.Start()
 }
 
 // greeting is the command that starts a shell. It is valid in any login shell.
@@ -267,21 +280,4 @@ func (s *Shell) Close() {
 	defer time.AfterFunc(closeTimeout, s.kill).Stop()
 	s.in.Close()
 	_ = s.cmd.Wait() // every script has reported its own result
-}
-
-// HostName returns the name or address that ssh connects to for d, after applying its
-// configuration.
-func HostName(ctx context.Context, d Destination, opt Options) string {
-	ctx, cancel := context.WithTimeout(ctx, opt.timeout()) // the configuration can run programs
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "ssh", slices.Concat(opt.Args, []string{"-G"}, d.Args())...)
-	cmd.WaitDelay = time.Second
-
-	out, _ := cmd.Output() // d.Host is the fallback
-	for line := range strings.Lines(string(out)) {
-		if name, ok := strings.CutPrefix(strings.TrimSpace(line), "hostname "); ok {
-			return name
-		}
-	}
-	return d.Host
 }

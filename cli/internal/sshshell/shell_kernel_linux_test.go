@@ -146,3 +146,24 @@ func poll(ctx context.Context, name string) error {
 	}
 	return ctx.Err()
 }
+
+func TestRedirectedLocalhostIsNotLocal(t *testing.T) {
+	for _, tt := range []struct {
+		host   Destination
+		option string
+		want   bool
+	}{
+		{Destination{Host: "localhost"}, "BatchMode=yes", true},
+		{Destination{Host: "localhost", Port: "2222"}, "BatchMode=yes", false},
+		{Destination{Host: "localhost"}, "Port=2222", false},
+		{Destination{Host: "localhost"}, "User=vagrant", false},
+		{Destination{Host: "localhost"}, "ProxyJump=bastion", false},
+		{Destination{Host: "localhost"}, "HostName=192.0.2.1", false},
+		{Destination{Host: "localhost"}, "Prot=2222", false},
+	} {
+		opt := Options{Args: []string{"-F", "/dev/null", "-o", tt.option}}
+		if got := IsLocal(t.Context(), tt.host, opt); got != tt.want {
+			t.Errorf("IsLocal(%v, %s) = %v, want %v", tt.host, tt.option, got, tt.want)
+		}
+	}
+}
