@@ -223,7 +223,7 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 # Each part is meant to take at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
 BEFORE_RELEASE := lab-release lab-tutorial lab-hosts lab-drill vm-test-database
 NIGHTLY := $(BEFORE_RELEASE) lab-other.1of2 lab-other.2of2 lab-rollouts lab-mirror lab-snapshots lab-backups lab-updates lab-rehearsals lab-year \
-	clients-test compose-test kube-test browser-test sim sim-releases sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 \
+	lab-move.1of2 lab-move.2of2 clients-test compose-test kube-test browser-test sim sim-releases sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 \
 	package-test cli-builds deps-test arm64-test vm-test-service vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy \
 	vm-test-runtime vm-test-freeze vm-test-crowded vagrant-validate vagrant-test
 PART ?= 1/1
@@ -391,6 +391,21 @@ lab-rehearsals: test-deps build images hosts-image .cache/commit/d427d31d/skeind
 	bash agent/lab/images/gitea.sh $(CACHE)/gitea-images
 	bash agent/lab/hosts/packages.sh bin/test-packages current
 	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestRehearsal'
+
+TRAEFIK := $(CACHE)/traefik
+$(TRAEFIK)/bin/traefik:
+	$(CONDA) $(TRAEFIK) traefik
+
+.PHONY: docker-hosts
+docker-hosts: test-deps build images hosts-image $(COMPOSE)/bin/docker-compose $(TRAEFIK)/bin/traefik ## Build a system for lab hosts with Docker in .cache/docker-hosts, and package this build
+	bash agent/lab/hosts/docker/system.sh $(CACHE)/hosts $(CACHE)/docker-hosts $(COMPOSE)/bin/docker-compose
+	bash agent/lab/hosts/docker/images.sh $(CACHE)/images $(TRAEFIK)/bin/traefik $(CACHE)/docker-hosts/opt/registry
+	bash agent/lab/hosts/packages.sh bin/test-packages current
+
+# The skipped tests have similar names, but need no hosts.
+.PHONY: lab-move
+lab-move: docker-hosts ## Move projects from a real Docker engine and back, with an interruption in each phase; RUN selects tests
+	TAGS=lab,hosts VERBOSE=1 JOBS=$${JOBS:-2} SKIP='^TestMove(dTag|FromDockerHost)$$' $(LAB_TEST) '^TestMove$(RUN)'
 
 CLIENTS := $(CACHE)/clients
 $(CLIENTS)/bin/traefik:
