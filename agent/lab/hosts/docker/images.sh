@@ -5,7 +5,7 @@
 set -euo pipefail
 images=$(realpath "$1") traefik=$(realpath "$2") out=$(realpath -m "$3")
 cd "$(dirname "$0")"
-stamp=$(cat images.sh postgres-entrypoint app/* "$images/made" "$traefik" | cksum)
+stamp=$(cat images.sh postgres-entrypoint testdata/app/* "$images/made" "$traefik" | cksum)
 [[ $(cat "$out/.made" 2>/dev/null) != "$stamp" ]] || exit 0
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -95,7 +95,7 @@ install --strip "$traefik" "$work/debian/usr/bin/traefik"
 extract traefik /usr/bin/{traefik,true} # Traefik needs the dynamic loader, but ldd omits it
 publish traefik:latest '{"Entrypoint": ["traefik"], "ExposedPorts": {"80/tcp": {}}}' base traefik
 
-CGO_ENABLED=0 go build -ldflags '-s -w' -o "$work/app/bin/app" ./app
+CGO_ENABLED=0 go build -ldflags '-s -w' -o "$work/app/bin/app" ./testdata/app
 for name in app shop notes; do
 	volumes='{"/var/spool/app": {}}'
 	[[ $name != app ]] || volumes=null
