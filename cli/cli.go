@@ -72,6 +72,8 @@ type Console struct {
 	Out, Err *os.File
 	// Dial, if not nil, opens all connections to the cluster's API. No proxy is used then.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// DockerSocket is the default socket of Docker. If it is empty, only DOCKER_HOST leads to an engine.
+	DockerSocket string
 }
 
 // Run executes the command line args, which excludes the program name, and returns the exit code.
@@ -89,6 +91,8 @@ func Run(ctx context.Context, args []string, console Console) int {
 		ErrTTY:  term.IsTerminal(int(console.Err.Fd())),
 		Now:     time.Now,
 		Dial:    console.Dial,
+
+		DockerSocket: console.DockerSocket,
 
 		Version: clientVersion(),
 	}

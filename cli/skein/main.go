@@ -6,8 +6,10 @@ import (
 
 	"github.com/skein-dev/skein/cli"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/internal/dockerengine"
 )
 
 func main() {
-	os.Exit(cli.Run(cmdutil.SignalContext(), os.Args[1:], cli.Console{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
+	console := cli.Console{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, DockerSocket: dockerengine.DefaultSocket}
+	os.Exit(cli.Run(cmdutil.SignalContext(), os.Args[1:], console))
 }

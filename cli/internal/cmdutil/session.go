@@ -53,6 +53,9 @@ type Session struct {
 	Dial    client.DialFunc // nil selects the network of this computer
 	Version string          // version of the CLI
 	NewApp  func() *cli.App // builds a new command tree, for completion
+
+	// DockerSocket is the socket of this host's Docker engine unless DOCKER_HOST is set. Tests leave it empty.
+	DockerSocket string
 }
 
 // Text returns the writer for messages and tables on standard output. It wraps lines on a terminal
