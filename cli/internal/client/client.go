@@ -60,6 +60,7 @@ type Cluster struct {
 	skeinv1connect.VolumeSnapshotReadServiceClient
 	skeinv1connect.ProjectCopyServiceClient
 	skeinv1connect.ReleaseFileServiceClient
+	skeinv1connect.DockerProjectServiceClient
 	Server string // as configured: https://host:port or unix:///path
 	// ActiveServer returns the server in use, which differs from Server after a failover.
 	ActiveServer func() string
@@ -107,6 +108,7 @@ func Dial(target Target, command string, interceptors ...connect.ClientIntercept
 	result.VolumeSnapshotReadServiceClient = skeinv1connect.NewVolumeSnapshotReadServiceClient(client)
 	result.ProjectCopyServiceClient = skeinv1connect.NewProjectCopyServiceClient(client)
 	result.ReleaseFileServiceClient = skeinv1connect.NewReleaseFileServiceClient(client)
+	result.DockerProjectServiceClient = skeinv1connect.NewDockerProjectServiceClient(client)
 	result.NotificationServiceClient = skeinv1connect.NewNotificationServiceClient(client)
 	result.DNSServiceClient = skeinv1connect.NewDNSServiceClient(client)
 	result.ClusterBackupServiceClient = skeinv1connect.NewClusterBackupServiceClient(client)
