@@ -1,6 +1,9 @@
 package runc
 
-import "github.com/skein-dev/skein/runtime/network"
+import (
+	"github.com/skein-dev/skein/internal/containerstop"
+	"github.com/skein-dev/skein/runtime/network"
+)
 
 // Connections returns the established TCP connections of a Pod that has its own network.
 func (d *Driver) Connections(pod string) (incoming, outgoing []network.Connection, _ error) {
@@ -21,7 +24,7 @@ func (d *Driver) Written(pod string) (sum int64) {
 	pids := map[int]bool{}
 	addProcesses(pids, d.groups.file(d.podCgroup(pod), "pids", ""))
 	for pid := range pids {
-		sum += field(readProcFile(pid, "io"), "write_bytes:")
+		sum += containerstop.WrittenToDisk(pid)
 	}
 	return sum
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/containerstop"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/shim"
 )
@@ -104,18 +105,11 @@ func awaitPidfd(ctx context.Context, f *os.File) error {
 	}
 	stop := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
-	err = raw.Read(pidfdExited)
+	err = raw.Read(containerstop.Exited)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return err
-}
-
-// pidfdExited reports whether a pidfd's process has exited, reaped or not. It also returns true if
-// poll fails.
-func pidfdExited(fd uintptr) bool {
-	n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
-	return n > 0 || (err != nil && !errors.Is(err, unix.EINTR))
 }
 
 // isRunning reports whether a pidfd's process is known to be running.
@@ -125,7 +119,7 @@ func isRunning(f *os.File) bool {
 		return false
 	}
 	exited := true
-	err = raw.Control(func(fd uintptr) { exited = pidfdExited(fd) })
+	err = raw.Control(func(fd uintptr) { exited = containerstop.Exited(fd) })
 	return err == nil && !exited
 }
 

@@ -1,19 +1,15 @@
 package runc
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/skein-dev/skein/internal/containerstop"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -23,37 +19,8 @@ func (d *Driver) stopSignal(id container.ID) syscall.Signal {
 	if err := readJSON(filepath.Join(d.containerDir(id), specFile), &spec); err != nil {
 		return syscall.SIGTERM
 	}
-	return parseSignal(spec.StopSignal)
+	return containerstop.ParseSignal(spec.StopSignal)
 }
-
-// parseSignal parses "SIGQUIT", "QUIT", "quit", "3" or "RTMIN+3", as Docker does.
-func parseSignal(name string) syscall.Signal {
-	name = strings.TrimPrefix(strings.ToUpper(name), "SIG")
-	if n, err := strconv.Atoi(name); err == nil && n > 0 && n <= maxSignal {
-		return syscall.Signal(n)
-	}
-	for base, first := range map[string]int{"RTMIN": realtimeMin, "RTMAX": maxSignal} {
-		rest, ok := strings.CutPrefix(name, base)
-		if !ok {
-			continue
-		}
-		n, err := strconv.Atoi(cmp.Or(rest, "+0"))
-		n += first
-		if err == nil && n >= realtimeMin && n <= maxSignal {
-			return syscall.Signal(n)
-		}
-	}
-	if s := unix.SignalNum("SIG" + name); s != 0 {
-		return s
-	}
-	return syscall.SIGTERM
-}
-
-// The range of real-time signals that the C library leaves to applications.
-const (
-	realtimeMin = 34
-	maxSignal   = 64
-)
 
 // Stop sends the stop signal and, after grace, SIGKILL to all of the container's processes.
 func (d *Driver) Stop(ctx context.Context, id container.ID, grace time.Duration) error {
@@ -72,7 +39,7 @@ func (d *Driver) stop(ctx context.Context, b *instance, grace time.Duration) err
 		return nil
 	}
 	if grace > 0 {
-		stopResending, err := sendStopSignal(ctx, b, d.stopSignal(b.id))
+		stopResending, err := containerstop.SendSignal(ctx, b.proc.PID, d.stopSignal(b.id), b.signal)
 		if err != nil {
 			return err
 		}

@@ -3,6 +3,8 @@ package runc
 import (
 	"syscall"
 	"testing"
+
+	"github.com/skein-dev/skein/internal/containerstop"
 )
 
 func TestParseSignal(t *testing.T) {
@@ -13,8 +15,8 @@ func TestParseSignal(t *testing.T) {
 		"0": syscall.SIGTERM, "65": syscall.SIGTERM, "-9": syscall.SIGTERM, "SIGRTMIN+99": syscall.SIGTERM, "SIGRTMAX+1": syscall.SIGTERM, "NONE": syscall.SIGTERM,
 	}
 	for name, want := range tests {
-		if got := parseSignal(name); got != want {
-			t.Errorf("parseSignal(%q) = %d, want %d", name, got, want)
+		if got := containerstop.ParseSignal(name); got != want {
+			t.Errorf("ParseSignal(%q) = %d, want %d", name, got, want)
 		}
 	}
 }

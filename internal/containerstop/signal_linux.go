@@ -1,6 +1,7 @@
-package runc
+package containerstop
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"strconv"
@@ -33,13 +34,42 @@ const (
 	signalCaught
 )
 
-// sendStopSignal sends sig to a container's first process. If the process has no handler yet, the
+// ParseSignal parses "SIGQUIT", "QUIT", "quit", "3" or "RTMIN+3", as Docker does.
+func ParseSignal(name string) syscall.Signal {
+	name = strings.TrimPrefix(strings.ToUpper(name), "SIG")
+	if n, err := strconv.Atoi(name); err == nil && n > 0 && n <= maxSignal {
+		return syscall.Signal(n)
+	}
+	for base, first := range map[string]int{"RTMIN": realtimeMin, "RTMAX": maxSignal} {
+		rest, ok := strings.CutPrefix(name, base)
+		if !ok {
+			continue
+		}
+		n, err := strconv.Atoi(cmp.Or(rest, "+0"))
+		n += first
+		if err == nil && n >= realtimeMin && n <= maxSignal {
+			return syscall.Signal(n)
+		}
+	}
+	if s := unix.SignalNum("SIG" + name); s != 0 {
+		return s
+	}
+	return syscall.SIGTERM
+}
+
+// The range of real-time signals that the C library leaves to applications.
+const (
+	realtimeMin = 34
+	maxSignal   = 64
+)
+
+// SendSignal sends sig to a container's first process. If the process has no handler yet, the
 // signal is sent again when the process installs one. Resending stops when ctx is done or the
 // returned function is called.
-func sendStopSignal(ctx context.Context, b *instance, sig syscall.Signal) (stop func(), err error) {
-	read := func() disposition { return readDisposition(b.proc.PID, sig) }
+func SendSignal(ctx context.Context, pid int, sig syscall.Signal, send func(syscall.Signal) error) (stop func(), err error) {
+	read := func() disposition { return readDisposition(pid, sig) }
 	first := read()
-	if err := b.signal(sig); err != nil {
+	if err := send(sig); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -47,7 +77,7 @@ func sendStopSignal(ctx context.Context, b *instance, sig syscall.Signal) (stop 
 	go func() {
 		defer close(done)
 		// If sending fails, the process is still killed at the end of its grace period.
-		resendWhenHandled(ctx, first, read, func() { _ = b.signal(sig) })
+		resendWhenHandled(ctx, first, read, func() { _ = send(sig) })
 	}()
 	return func() { cancel(); <-done }, nil
 }
@@ -55,7 +85,13 @@ func sendStopSignal(ctx context.Context, b *instance, sig syscall.Signal) (stop 
 // resendWhenHandled calls send each time a process that may have discarded the signal becomes able
 // to receive it. last is the disposition at the time of the first signal.
 func resendWhenHandled(ctx context.Context, last disposition, read func() disposition, send func()) {
-	for last != signalCaught && sleep(ctx, signalPollInterval) == nil {
+	for last != signalCaught {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(signalPollInterval):
+		}
+
 		current := read()
 		if current == signalCaught && last != signalAwaited || current == signalAwaited && last == signalDiscarded {
 			send()

@@ -1,4 +1,4 @@
-package runc
+package containerstop
 
 import (
 	"errors"

@@ -1,17 +1,14 @@
-package runc
+package containerstop
 
 import (
 	"bufio"
 	"context"
 	"io"
-	"os"
 	"os/exec"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 func TestResendWhenHandled(t *testing.T) {
@@ -53,15 +50,8 @@ func TestStopSignalReachesLateHandler(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	fd, err := unix.PidfdOpen(cmd.Process.Pid, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := &instance{pidfd: os.NewFile(uintptr(fd), "pidfd")}
-	b.proc.PID = cmd.Process.Pid
-	defer b.close()
 	bufio.NewReader(out).ReadString('\n')
-	stop, err := sendStopSignal(t.Context(), b, syscall.SIGTERM)
+	stop, err := SendSignal(t.Context(), cmd.Process.Pid, syscall.SIGTERM, func(sig syscall.Signal) error { return cmd.Process.Signal(sig) })
 	if err != nil {
 		t.Fatal(err)
 	}

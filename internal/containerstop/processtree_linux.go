@@ -1,6 +1,7 @@
-package runc
+package containerstop
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -67,6 +68,35 @@ func (p processState) killsItsCommand() bool {
 	return name == "su" || name == "runuser"
 }
 
+// Exited reports whether a pidfd's process has exited, reaped or not. It also returns true if
+// poll fails.
+func Exited(fd uintptr) bool {
+	n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+	return n > 0 || (err != nil && !errors.Is(err, unix.EINTR))
+}
+
+// Descendants returns a process and all processes below it.
+func Descendants(pid int) []int {
+	entries, _ := os.ReadDir("/proc") // without it, no process can be examined
+	children := map[int][]int{}
+	for _, entry := range entries {
+		child, err := strconv.Atoi(entry.Name())
+		if err != nil {
+			continue
+		}
+		if parent, err := strconv.Atoi(statusField(readProcFile(child, "status"), "PPid")); err == nil {
+			children[parent] = append(children[parent], child)
+		}
+	}
+
+	all := []int{pid}
+	for i := 0; i < len(all); i++ {
+		all = append(all, children[all[i]]...)
+		delete(children, all[i]) // a reused PID could form a cycle
+	}
+	return all
+}
+
 // A processTree has the children of each process in a container, by PID.
 type processTree map[int][]processState
 
@@ -100,9 +130,21 @@ func (t processTree) handlersBelow(pid int, sig syscall.Signal) (found []int) {
 func bytesWritten(pids []int) (sum int64) {
 	for _, pid := range pids {
 		counters := readProcFile(pid, "io")
-		sum += field(counters, "wchar:") + field(counters, "write_bytes:")
+		sum += ioCounter(counters, "wchar") + ioCounter(counters, "write_bytes")
 	}
 	return sum
+}
+
+// WrittenToDisk returns the bytes that a process, and the children that it has reaped, have written to
+// files on disks.
+func WrittenToDisk(pid int) int64 { return ioCounter(readProcFile(pid, "io"), "write_bytes") }
+
+// ioCounter returns a value from the text of /proc/PID/io, or 0.
+func ioCounter(counters, name string) int64 {
+	_, rest, _ := strings.Cut(counters, "\n"+name+": ")
+	value, _, _ := strings.Cut(rest, "\n")
+	n, _ := strconv.ParseInt(value, 10, 64) // the process may have exited
+	return n
 }
 
 // waitsForDisk reports whether a thread of the process is in uninterruptible sleep, as in fsync.
