@@ -1,56 +1,56 @@
 package object
 
 import (
-	"regexp"
 	"slices"
-	"strings"
 
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/imagename"
 )
 
 // FormatNamespaceImages is the stored format that introduces the images of a namespace and expiry
 // rules. An older node would look for a namespace's image in a registry.
 const FormatNamespaceImages = 13
 
-// namespaceImagePrefix starts the reference under which the cluster stores an image that belongs to
-// one namespace. The domain is reserved for private use, so no public registry has such a name.
-const namespaceImagePrefix = "ns.skein.internal/"
-
-// A registry's port is not valid in the path of a reference, so its colon is stored as "__".
-var storedPort = regexp.MustCompile(`^([^/]+)__([0-9]+/)`)
-
 // NamespaceImage returns the reference under which a namespace's own image ref is stored. ref must
 // be in familiar form. A reference that already belongs to a namespace is returned unchanged.
-func NamespaceImage(namespace, ref string) string {
-	if strings.HasPrefix(ref, namespaceImagePrefix) {
-		return ref
-	}
-	if first, rest, ok := strings.Cut(ref, "/"); ok {
-		ref = strings.Replace(strings.ToLower(first), ":", "__", 1) + "/" + rest
-	}
-	return namespaceImagePrefix + namespace + "/" + ref
-}
+func NamespaceImage(namespace, ref string) string { return imagename.InNamespace(namespace, ref) }
 
 // SplitImage is the inverse of NamespaceImage. It returns "" and ref for an image that all
 // namespaces share.
-func SplitImage(ref string) (namespace, name string) {
-	rest, owned := strings.CutPrefix(ref, namespaceImagePrefix)
-	namespace, name, ok := strings.Cut(rest, "/")
-	if !owned || !ok {
-		return "", ref
+func SplitImage(ref string) (namespace, name string) { return imagename.Split(ref) }
+
+// ImageFromDocker returns the image with a digest that a namespace has taken over from Docker, or nil.
+// Such an image hides no tag, so only the Pods that are pinned to its digest get it.
+func ImageFromDocker(store *state.Store, namespace, digest string) *Image {
+	if digest == "" {
+		return nil
 	}
-	return namespace, storedPort.ReplaceAllString(name, "$1:$2")
+	for _, row := range store.List(KindImage, "", kind.IndexDigest+digest) {
+		img, err := Decode[Image](row)
+		if err != nil {
+			continue
+		}
+		if owner, _ := SplitImage(img.Spec.Reference); owner == namespace && imagename.IsFromDocker(img.Spec.Reference) {
+			return img
+		}
+	}
+	return nil
 }
 
 // ResolveImage returns the familiar reference of the image that a Pod of namespace gets for ref:
 // the namespace's own image of that name if it has one, and otherwise the shared one. A Pod that is
-// pinned to a digest of the shared image keeps that image.
+// pinned to a digest of the shared image keeps that image. The same applies to an ImageFromDocker.
 func ResolveImage(store *state.Store, namespace, ref, digest string) string {
 	shared := podspec.FamiliarImage(ref)
 	if namespace == "" {
 		return shared
 	}
+	if img := ImageFromDocker(store, namespace, digest); img != nil {
+		return img.Spec.Reference
+	}
+
 	hasDigest := func(ref string) bool {
 		img := ImageOf(store, ref)
 		return digest != "" && (img != nil && img.Spec.Digest == digest || ImageOf(store, EarlierImage(ref, digest)) != nil)

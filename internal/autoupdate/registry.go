@@ -19,9 +19,17 @@ type Variants map[string]Variant
 // A Variant is the part of an image that the nodes of one architecture run.
 type Variant struct {
 	Manifest     string // digest
+	ID           string // the digest of the configuration
 	Architecture string // as the image declares it; amd64 nodes also run 386 images, for example
 	Config       *skeinv1.ImageConfig
 	Build        Build
+}
+
+// SameImage reports whether two variants run the same files with the same configuration. An image that
+// has passed through Docker has another manifest than in its registry.
+func (v Variant) SameImage(other Variant) bool {
+	sameID := v.ID != "" && v.ID == other.ID
+	return sameID || v.Manifest == other.Manifest
 }
 
 // A RetryError is a temporary failure of a registry.

@@ -33,6 +33,7 @@ func (s *Store) Inspect(ctx context.Context, desc Descriptor, from Fetcher) (Con
 // A Variant is the part of an image that the nodes of one architecture run.
 type Variant struct {
 	Manifest     string // digest
+	ID           string // the digest of the configuration, which does not depend on the layers' compression
 	Architecture string // as the image declares it; a node also runs some others than its own
 	Config       Config
 	Healthcheck  *Healthcheck
@@ -71,8 +72,8 @@ func (s *Store) inspect(ctx context.Context, desc Descriptor, platform platforms
 	}
 	check, err := parseHealthcheck(data)
 	return Variant{
-		Manifest: t.manifest.Digest.String(), Architecture: t.config.platform.Architecture, Config: t.config.Config, Healthcheck: check,
-		Version: t.config.version, Created: t.config.created,
+		Manifest: t.manifest.Digest.String(), ID: t.parts[0].Digest.String(), Architecture: t.config.platform.Architecture,
+		Config: t.config.Config, Healthcheck: check, Version: t.config.version, Created: t.config.created,
 	}, err
 }
 

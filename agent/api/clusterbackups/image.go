@@ -175,13 +175,6 @@ func (s *Server) writeImage(ctx context.Context, w io.Writer, img *imageLayout) 
 	name := archiveName(img.spec.Reference)
 	root.Annotations = map[string]string{ocispec.AnnotationRefName: name, "io.containerd.image.name": name}
 	tw := tar.NewWriter(w)
-	add := func(name string, size int64, r io.Reader) error {
-		if err := tw.WriteHeader(&tar.Header{Name: name, Size: size, Mode: 0o644}); err != nil {
-			return err
-		}
-		_, err := io.CopyN(tw, r, size)
-		return err
-	}
 	for _, file := range []struct {
 		name string
 		doc  any
@@ -191,14 +184,36 @@ func (s *Server) writeImage(ctx context.Context, w io.Writer, img *imageLayout) 
 	} {
 		data, err := json.Marshal(file.doc)
 		if err == nil {
-			err = add(file.name, int64(len(data)), bytes.NewReader(data))
+			err = addBytes(tw, file.name, data)
 		}
 		if err != nil {
 			return err
 		}
 	}
+	if err := s.writeBlobs(ctx, tw, img.blobs); err != nil {
+		return err
+	}
+	return tw.Close()
+}
+
+func addFile(tw *tar.Writer, name string, size int64, r io.Reader) error {
+	if err := tw.WriteHeader(&tar.Header{Name: name, Size: size, Mode: 0o644}); err != nil {
+		return err
+	}
+	_, err := io.CopyN(tw, r, size)
+	return err
+}
+
+func addBytes(tw *tar.Writer, name string, data []byte) error {
+	return addFile(tw, name, int64(len(data)), bytes.NewReader(data))
+}
+
+func blobPath(d digest.Digest) string { return "blobs/" + d.Algorithm().String() + "/" + d.Encoded() }
+
+// writeBlobs adds each blob to an archive once, and verifies it.
+func (s *Server) writeBlobs(ctx context.Context, tw *tar.Writer, blobs []locatedBlob) error {
 	written := map[digest.Digest]bool{}
-	for _, blob := range img.blobs {
+	for _, blob := range blobs {
 		if written[blob.Digest] {
 			continue
 		}
@@ -208,7 +223,7 @@ func (s *Server) writeImage(ctx context.Context, w io.Writer, img *imageLayout) 
 			return err
 		}
 		verifier := blob.Digest.Verifier()
-		err = add("blobs/"+blob.Digest.Algorithm().String()+"/"+blob.Digest.Encoded(), blob.Size, io.TeeReader(r, verifier))
+		err = addFile(tw, blobPath(blob.Digest), blob.Size, io.TeeReader(r, verifier))
 		_ = r.Close()
 		if err != nil {
 			return fmt.Errorf("copy blob %s from node %s: %w", blob.Digest, node, err)
@@ -217,5 +232,5 @@ func (s *Server) writeImage(ctx context.Context, w io.Writer, img *imageLayout) 
 			return fmt.Errorf("blob %s on node %s is corrupt", blob.Digest, node)
 		}
 	}
-	return tw.Close()
+	return nil
 }

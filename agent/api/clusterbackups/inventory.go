@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/imagename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -307,7 +308,11 @@ func (s *Server) addImages(ctx context.Context, inv *inventory, pods []*corev1.P
 	}
 	inv.objects = slices.DeleteFunc(inv.objects, func(obj object.Object) bool {
 		img, ok := obj.(*object.Image)
-		return ok && !img.Spec.Registry && strings.Contains(img.Spec.Reference, "@") && !used.images[img.Spec.Digest]
+		if !ok || img.Spec.Registry {
+			return false
+		}
+		onlyByDigest := strings.Contains(img.Spec.Reference, "@") || imagename.IsFromDocker(img.Spec.Reference)
+		return onlyByDigest && !used.images[img.Spec.Digest]
 	})
 	for _, img := range all[*object.Image](inv.objects) {
 		if img.Spec.Registry {

@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/imagename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -328,6 +329,9 @@ func (c *imageHandler) RemoveImage(ctx context.Context, req *skeinv1.RemoveImage
 	users := used[ref]
 	if _, digest, earlier := strings.Cut(ref, "@"); earlier {
 		users = slices.Compact(slices.Sorted(slices.Values(slices.Concat(users, used[digest]))))
+	}
+	if img := object.ImageOf(c.Cfg.Consensus.Store(), ref); img != nil && imagename.IsFromDocker(ref) {
+		users = slices.Compact(slices.Sorted(slices.Values(used[img.Spec.Digest])))
 	}
 	if len(users) > 0 && !req.GetForce() {
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "first delete the objects that use the image, or remove it anyway with --force",

@@ -151,10 +151,13 @@ func (in *inspection) policy(tag string) skeinv1.PullPolicy {
 // runs it: a preview starts with the digests of its source, unless it has built its own image.
 func (in *inspection) keptDigest(ctx context.Context, tag string) (owner, digest string, err error) {
 	owner = in.req.GetNamespace()
-	if strings.Contains(in.ref, "@") || !in.mayDeploy(ctx, owner) {
+	if !in.mayDeploy(ctx, owner) {
 		return "", "", nil
 	}
 	digest, err = projectDigest(in.rows, owner, in.ref)
+	if strings.Contains(in.ref, "@") && object.ImageFromDocker(in.rows, owner, digest) == nil {
+		return "", "", nil //nolint:nilerr // the reference has the digest
+	}
 	hasOwn := digest != "" || tag != in.ref
 	if err != nil || hasOwn || !in.mayDeploy(ctx, in.source) {
 		return owner, digest, err

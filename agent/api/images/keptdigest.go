@@ -76,6 +76,9 @@ func (in *inspection) isEquivalent(ctx context.Context, kept, next string) bool 
 		return false
 	}
 
+	if object.ImageFromDocker(in.rows, in.req.GetNamespace(), kept) != nil { // the cluster stores it, and no registry does
+		return maps.EqualFunc(before, after, autoupdate.Variant.SameImage)
+	}
 	same := maps.EqualFunc(before, after, func(a, b autoupdate.Variant) bool { return a.Manifest == b.Manifest })
 	return same && in.CheckRegistry(ctx, object.EarlierImage(in.ref, kept)) == nil
 }

@@ -92,7 +92,15 @@ func projectDigest(rows *state.Store, namespace, ref string) (string, error) {
 	history := referenceHistory{History: accepted.History(h), ref: ref}
 	current := slices.MaxFunc(digests, func(a, b string) int { return cmp.Compare(history.since(a), history.since(b)) })
 	img := object.ImageOf(rows, object.ResolveImage(rows, namespace, ref, ""))
+	if moved := object.ImageFromDocker(rows, namespace, current); moved != nil && predatesMove(img, moved) {
+		return current, nil
+	}
 	return cmp.Or(history.requested(img, current), current), nil
+}
+
+// predatesMove reports whether img, which may be nil, was pushed before an image was taken from Docker.
+func predatesMove(img, fromDocker *object.Image) bool {
+	return img != nil && !img.Spec.Registry && !pushedAt(img).After(pushedAt(fromDocker))
 }
 
 // runningDigests returns the digests that the services of a project run for a reference. A task counts

@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/imagename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -49,6 +50,11 @@ func TestDigestsBelongToTheProject(t *testing.T) {
 		"build beside CI's":     "shop 1 ci build; bank 2 build; shop 1; shop 3 build",
 		"preview":               "publish 1; shop 1; publish 2; shop 2 ci pull; publish 3; preview 2; preview 3 pull; preview 3; shop 2; bank 1",
 		"preview's build":       "shop 1 build; preview 2 build; shop 1; bank 1; preview 2",
+		"from Docker":           "publish 2; bank 2; move 1; shop 1; shop 1 ci; bank 2; publish 0; shop 1; publish 3; shop 3 pull; undo 1; shop 1",
+		"from Docker, first":    "publish 2; move 1; bank 2; shop 1; preview 1",
+		"from Docker, equal":    "move 1; publish 1; attest 2; shop 1 pull; shop 1; bank 2",
+		"from Docker, pushed":   "push 2; move 1; shop 1; push 3; shop 3",
+		"from Docker, again":    "publish 2; shop 2; down 2; move 1; shop 1",
 		"preview of CI's":       "shop 1 build; shop 2 ci build; preview 2; shop 3 ci build; preview 2",
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -140,6 +146,8 @@ func (p *projects) step(step string) {
 		p.lost = digestOf(n)
 	case "push":
 		p.push(p.admin, &skeinv1.PushStart{Namespace: "default"}, n)
+	case "move":
+		p.move(n)
 	case "pull":
 		p.pull(n)
 	case "undo":
@@ -224,7 +232,7 @@ func (p *projects) push(client skeinv1connect.ImageServiceClient, start *skeinv1
 	p.must(err)
 	defer stream.Close()
 
-	start.Reference = "app:latest"
+	start.Reference = cmp.Or(start.GetReference(), "app:latest")
 	start.Entries = []*skeinv1.PushEntry{{Name: "a", Digest: digestOf(n)}}
 	p.must(stream.Send(&skeinv1.PushImageRequest{Message: &skeinv1.PushImageRequest_Start{Start: start}}))
 	_, err = stream.Receive()
@@ -234,6 +242,21 @@ func (p *projects) push(client skeinv1connect.ImageServiceClient, start *skeinv1
 	_ = stream.CloseSend() // the response carries the error
 	_, err = stream.Receive()
 	p.must(err)
+}
+
+// move takes image n from Docker, and runs it.
+func (p *projects) move(n int) {
+	name := imagename.FromDocker("shop", "app", digestOf(n))
+	p.push(p.admin, &skeinv1.PushStart{Namespace: "shop", Reference: name}, n)
+	p.record("shop", release.ByApply, n)
+
+	rows := p.w.Consensus.Store()
+	if object.ResolveImage(rows, "bank", "app", digestOf(n)) == name || object.ResolveImage(rows, "shop", "app", "") == name {
+		p.w.T.Error("a Pod that is not pinned to the image in its namespace gets it")
+	}
+	if _, err := p.admin.RemoveImage(p.w.T.Context(), &skeinv1.RemoveImageRequest{Reference: name}); !strings.Contains(fmt.Sprint(err), "is used by") {
+		p.w.T.Errorf("RemoveImage() = %v, want a refusal", err)
+	}
 }
 
 // pull runs "skein image pull", during which the node records image n.

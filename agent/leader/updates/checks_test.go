@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/imagename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -182,6 +183,29 @@ func TestOnlyTheNodesPlatformsCount(t *testing.T) {
 		w.pushIndex(app, "app2-and-more", variant("amd64", "app2"), variant("arm64", "app3")) // keeps its age
 		w.pass(2*day + 4*time.Hour)
 		w.wantSubmitted("Wed 03:00 app2-and-more")
+	})
+}
+
+func TestImageFromDockerFollowsItsTag(t *testing.T) {
+	inWorld(t, func(w *world) {
+		name := imagename.FromDocker(shop, app, digestOf("id"))
+		w.Put(&object.Image{ObjectMeta: meta("", object.ImageName(name)), Spec: object.ImageSpec{Reference: name, Digest: digestOf("app1")}})
+		exported, published := variant("amd64", "app1"), variant("amd64", "compressed")
+		exported.ID = digestOf("id")
+		published.ID = digestOf("id")
+		w.pushIndex(app, "app1", exported, autoupdate.Variant{})
+		w.pushIndex(app, "compressed", published, variant("arm64", "app1"))
+
+		w.follow(shop, eager(app))
+		w.pass(day)
+		if tag := w.tag(); tag.Skipped != "" || tag.Available != nil || tag.Latest != digestOf("compressed") {
+			w.T.Errorf("the tag is %+v, want it checked and up to date", tag)
+		}
+		w.wantSubmitted()
+
+		w.push(app, "app2")
+		w.pass(2 * day)
+		w.wantSubmitted("Mon 03:00 app2")
 	})
 }
 

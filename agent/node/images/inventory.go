@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/imagecopies"
 	"github.com/skein-dev/skein/agent/node/images/pull"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/imagename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/image"
 )
@@ -154,13 +155,19 @@ func Entry(img image.Image) *skeinv1.ImageEntry {
 }
 
 // Push is an image archive upload in progress.
-type Push struct{ *image.Push }
+type Push struct {
+	*image.Push
+	unpack func(digest string) error
+}
 
 // Finish tags the received images. If ref is not empty, only the image with that reference is
 // tagged.
 func (p Push) Finish(ref string) ([]object.ImageSpec, error) {
 	_, name := object.SplitImage(ref) // the name in the archive
 	list, err := p.FinishAs(name, ref)
+	if err == nil && imagename.IsFromDocker(ref) {
+		err = p.unpack(list[0].Digest) // Docker still serves the project now
+	}
 	return toSpecs(list), err
 }
 
@@ -176,7 +183,7 @@ func (i *Images) BeginPush(ctx context.Context, entries []*skeinv1.PushEntry) (P
 	if err != nil {
 		return Push{}, err
 	}
-	return Push{p}, nil
+	return Push{Push: p, unpack: func(digest string) error { return i.store.Unpack(ctx, digest) }}, nil
 }
 
 func toSpecs(list []image.Imported) []object.ImageSpec {

@@ -43,7 +43,7 @@ func (i *Images) Variants(ctx context.Context, q autoupdate.Query, digest string
 			return nil, withRetryAfter(err)
 		case v.Manifest != "":
 			variants[architecture] = autoupdate.Variant{
-				Manifest: v.Manifest, Architecture: v.Architecture, Config: configMessage(v.Config, v.Healthcheck),
+				Manifest: v.Manifest, ID: v.ID, Architecture: v.Architecture, Config: configMessage(v.Config, v.Healthcheck),
 				Build: autoupdate.Build{Env: v.Config.Env, Label: v.Version, Created: v.Created},
 			}
 		}

@@ -64,7 +64,8 @@ func isLengthy(r *http.Request) bool {
 	switch r.URL.Path {
 	case rpc.InsideServiceCopyOutProcedure, rpc.ClusterServiceSaveSnapshotProcedure, rpc.ClusterBackupServiceExportClusterProcedure,
 		rpc.VolumeBackupServiceSaveVolumeProcedure, rpc.VolumeBackupServiceRunBackupProcedure, rpc.VolumeServiceCopyVolumeProcedure,
-		rpc.ImageServicePullImageProcedure, rpc.VolumeSnapshotReadServiceReadSnapshotProcedure, rpc.ProjectCopyServiceFillProjectCopyProcedure:
+		rpc.ImageServicePullImageProcedure, rpc.VolumeSnapshotReadServiceReadSnapshotProcedure, rpc.ProjectCopyServiceFillProjectCopyProcedure,
+		rpc.ClusterBackupServiceExportImageProcedure:
 		return true
 	}
 	return r.ContentLength < 0 // the client streams

@@ -125,6 +125,202 @@ func (RestorePhase) EnumDescriptor() ([]byte, []int) {
 	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{1}
 }
 
+type ExportImageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // of the Pods that run the image
+	Reference     string                 `protobuf:"bytes,2,opt,name=reference,proto3" json:"reference,omitempty"`
+	Digest        string                 `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`             // to which the Pods are pinned
+	Architecture  string                 `protobuf:"bytes,4,opt,name=architecture,proto3" json:"architecture,omitempty"` // such as "amd64"
+	Tag           string                 `protobuf:"bytes,5,opt,name=tag,proto3" json:"tag,omitempty"`                   // the image's name in the archive; if empty, only the first message is sent
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportImageRequest) Reset() {
+	*x = ExportImageRequest{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportImageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportImageRequest) ProtoMessage() {}
+
+func (x *ExportImageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportImageRequest.ProtoReflect.Descriptor instead.
+func (*ExportImageRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ExportImageRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ExportImageRequest) GetReference() string {
+	if x != nil {
+		return x.Reference
+	}
+	return ""
+}
+
+func (x *ExportImageRequest) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+func (x *ExportImageRequest) GetArchitecture() string {
+	if x != nil {
+		return x.Architecture
+	}
+	return ""
+}
+
+func (x *ExportImageRequest) GetTag() string {
+	if x != nil {
+		return x.Tag
+	}
+	return ""
+}
+
+type ExportImageResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Image         *ExportedImage         `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"` // set in the first message
+	Chunk         []byte                 `protobuf:"bytes,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportImageResponse) Reset() {
+	*x = ExportImageResponse{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportImageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportImageResponse) ProtoMessage() {}
+
+func (x *ExportImageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportImageResponse.ProtoReflect.Descriptor instead.
+func (*ExportImageResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ExportImageResponse) GetImage() *ExportedImage {
+	if x != nil {
+		return x.Image
+	}
+	return nil
+}
+
+func (x *ExportImageResponse) GetChunk() []byte {
+	if x != nil {
+		return x.Chunk
+	}
+	return nil
+}
+
+type ExportedImage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`                             // the digest of the configuration
+	StoredAs      string                 `protobuf:"bytes,2,opt,name=stored_as,json=storedAs,proto3" json:"stored_as,omitempty"` // the cluster's reference for it
+	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`                        // of the layers, in bytes
+	Pushed        bool                   `protobuf:"varint,4,opt,name=pushed,proto3" json:"pushed,omitempty"`                    // the project's reference has no registry
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportedImage) Reset() {
+	*x = ExportedImage{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportedImage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportedImage) ProtoMessage() {}
+
+func (x *ExportedImage) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportedImage.ProtoReflect.Descriptor instead.
+func (*ExportedImage) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ExportedImage) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ExportedImage) GetStoredAs() string {
+	if x != nil {
+		return x.StoredAs
+	}
+	return ""
+}
+
+func (x *ExportedImage) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *ExportedImage) GetPushed() bool {
+	if x != nil {
+		return x.Pushed
+	}
+	return false
+}
+
 type ExportClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // empty means the whole cluster
@@ -134,7 +330,7 @@ type ExportClusterRequest struct {
 
 func (x *ExportClusterRequest) Reset() {
 	*x = ExportClusterRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[0]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -146,7 +342,7 @@ func (x *ExportClusterRequest) String() string {
 func (*ExportClusterRequest) ProtoMessage() {}
 
 func (x *ExportClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[0]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -159,7 +355,7 @@ func (x *ExportClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportClusterRequest.ProtoReflect.Descriptor instead.
 func (*ExportClusterRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{0}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ExportClusterRequest) GetNamespace() string {
@@ -177,7 +373,7 @@ type GetBackupSecretRequest struct {
 
 func (x *GetBackupSecretRequest) Reset() {
 	*x = GetBackupSecretRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[1]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -189,7 +385,7 @@ func (x *GetBackupSecretRequest) String() string {
 func (*GetBackupSecretRequest) ProtoMessage() {}
 
 func (x *GetBackupSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[1]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -202,7 +398,7 @@ func (x *GetBackupSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBackupSecretRequest.ProtoReflect.Descriptor instead.
 func (*GetBackupSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{1}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{4}
 }
 
 type GetBackupSecretResponse struct {
@@ -214,7 +410,7 @@ type GetBackupSecretResponse struct {
 
 func (x *GetBackupSecretResponse) Reset() {
 	*x = GetBackupSecretResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[2]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -226,7 +422,7 @@ func (x *GetBackupSecretResponse) String() string {
 func (*GetBackupSecretResponse) ProtoMessage() {}
 
 func (x *GetBackupSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[2]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -239,7 +435,7 @@ func (x *GetBackupSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetBackupSecretResponse.ProtoReflect.Descriptor instead.
 func (*GetBackupSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{2}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetBackupSecretResponse) GetSecret() []byte {
@@ -264,7 +460,7 @@ type ExportClusterBlocksRequest struct {
 
 func (x *ExportClusterBlocksRequest) Reset() {
 	*x = ExportClusterBlocksRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[3]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -276,7 +472,7 @@ func (x *ExportClusterBlocksRequest) String() string {
 func (*ExportClusterBlocksRequest) ProtoMessage() {}
 
 func (x *ExportClusterBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[3]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -289,7 +485,7 @@ func (x *ExportClusterBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportClusterBlocksRequest.ProtoReflect.Descriptor instead.
 func (*ExportClusterBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{3}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ExportClusterBlocksRequest) GetNamespace() string {
@@ -353,7 +549,7 @@ type ExportClusterResponse struct {
 
 func (x *ExportClusterResponse) Reset() {
 	*x = ExportClusterResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[4]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -365,7 +561,7 @@ func (x *ExportClusterResponse) String() string {
 func (*ExportClusterResponse) ProtoMessage() {}
 
 func (x *ExportClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[4]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -378,7 +574,7 @@ func (x *ExportClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportClusterResponse.ProtoReflect.Descriptor instead.
 func (*ExportClusterResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{4}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ExportClusterResponse) GetMessage() isExportClusterResponse_Message {
@@ -571,7 +767,7 @@ type ExportMissing struct {
 
 func (x *ExportMissing) Reset() {
 	*x = ExportMissing{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -583,7 +779,7 @@ func (x *ExportMissing) String() string {
 func (*ExportMissing) ProtoMessage() {}
 
 func (x *ExportMissing) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -596,7 +792,7 @@ func (x *ExportMissing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportMissing.ProtoReflect.Descriptor instead.
 func (*ExportMissing) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ExportMissing) GetNamespace() string {
@@ -651,7 +847,7 @@ type ExportBlocks struct {
 
 func (x *ExportBlocks) Reset() {
 	*x = ExportBlocks{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -663,7 +859,7 @@ func (x *ExportBlocks) String() string {
 func (*ExportBlocks) ProtoMessage() {}
 
 func (x *ExportBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -676,7 +872,7 @@ func (x *ExportBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportBlocks.ProtoReflect.Descriptor instead.
 func (*ExportBlocks) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ExportBlocks) GetPut() []byte {
@@ -733,7 +929,7 @@ type ExportStart struct {
 
 func (x *ExportStart) Reset() {
 	*x = ExportStart{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -745,7 +941,7 @@ func (x *ExportStart) String() string {
 func (*ExportStart) ProtoMessage() {}
 
 func (x *ExportStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -758,7 +954,7 @@ func (x *ExportStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStart.ProtoReflect.Descriptor instead.
 func (*ExportStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ExportStart) GetClusterId() string {
@@ -800,7 +996,7 @@ type ExportPart struct {
 
 func (x *ExportPart) Reset() {
 	*x = ExportPart{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -812,7 +1008,7 @@ func (x *ExportPart) String() string {
 func (*ExportPart) ProtoMessage() {}
 
 func (x *ExportPart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -825,7 +1021,7 @@ func (x *ExportPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPart.ProtoReflect.Descriptor instead.
 func (*ExportPart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExportPart) GetKind() ExportPartKind {
@@ -861,7 +1057,7 @@ type ExportPartEnd struct {
 
 func (x *ExportPartEnd) Reset() {
 	*x = ExportPartEnd{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -873,7 +1069,7 @@ func (x *ExportPartEnd) String() string {
 func (*ExportPartEnd) ProtoMessage() {}
 
 func (x *ExportPartEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -886,7 +1082,7 @@ func (x *ExportPartEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPartEnd.ProtoReflect.Descriptor instead.
 func (*ExportPartEnd) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExportPartEnd) GetSha256() []byte {
@@ -927,7 +1123,7 @@ type RestoreClusterRequest struct {
 
 func (x *RestoreClusterRequest) Reset() {
 	*x = RestoreClusterRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -939,7 +1135,7 @@ func (x *RestoreClusterRequest) String() string {
 func (*RestoreClusterRequest) ProtoMessage() {}
 
 func (x *RestoreClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -952,7 +1148,7 @@ func (x *RestoreClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterRequest.ProtoReflect.Descriptor instead.
 func (*RestoreClusterRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RestoreClusterRequest) GetStart() *RestoreClusterStart {
@@ -995,7 +1191,7 @@ type RestoreClusterStart struct {
 
 func (x *RestoreClusterStart) Reset() {
 	*x = RestoreClusterStart{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1007,7 +1203,7 @@ func (x *RestoreClusterStart) String() string {
 func (*RestoreClusterStart) ProtoMessage() {}
 
 func (x *RestoreClusterStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1020,7 +1216,7 @@ func (x *RestoreClusterStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterStart.ProtoReflect.Descriptor instead.
 func (*RestoreClusterStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RestoreClusterStart) GetPhase() RestorePhase {
@@ -1126,7 +1322,7 @@ type RestoreGroup struct {
 
 func (x *RestoreGroup) Reset() {
 	*x = RestoreGroup{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1138,7 +1334,7 @@ func (x *RestoreGroup) String() string {
 func (*RestoreGroup) ProtoMessage() {}
 
 func (x *RestoreGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1151,7 +1347,7 @@ func (x *RestoreGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreGroup.ProtoReflect.Descriptor instead.
 func (*RestoreGroup) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RestoreGroup) GetNamespace() string {
@@ -1205,7 +1401,7 @@ type RestoreClusterResponse struct {
 
 func (x *RestoreClusterResponse) Reset() {
 	*x = RestoreClusterResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1217,7 +1413,7 @@ func (x *RestoreClusterResponse) String() string {
 func (*RestoreClusterResponse) ProtoMessage() {}
 
 func (x *RestoreClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1230,7 +1426,7 @@ func (x *RestoreClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterResponse.ProtoReflect.Descriptor instead.
 func (*RestoreClusterResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RestoreClusterResponse) GetApplied() []*Applied {
@@ -1385,7 +1581,7 @@ type ClaimUser struct {
 
 func (x *ClaimUser) Reset() {
 	*x = ClaimUser{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1397,7 +1593,7 @@ func (x *ClaimUser) String() string {
 func (*ClaimUser) ProtoMessage() {}
 
 func (x *ClaimUser) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1410,7 +1606,7 @@ func (x *ClaimUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimUser.ProtoReflect.Descriptor instead.
 func (*ClaimUser) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ClaimUser) GetObject() *ObjectRef {
@@ -1445,7 +1641,7 @@ type UnschedulableWorkload struct {
 
 func (x *UnschedulableWorkload) Reset() {
 	*x = UnschedulableWorkload{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1457,7 +1653,7 @@ func (x *UnschedulableWorkload) String() string {
 func (*UnschedulableWorkload) ProtoMessage() {}
 
 func (x *UnschedulableWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1470,7 +1666,7 @@ func (x *UnschedulableWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnschedulableWorkload.ProtoReflect.Descriptor instead.
 func (*UnschedulableWorkload) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UnschedulableWorkload) GetObject() *ObjectRef {
@@ -1528,7 +1724,7 @@ type PutBackupScheduleRequest struct {
 
 func (x *PutBackupScheduleRequest) Reset() {
 	*x = PutBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1540,7 +1736,7 @@ func (x *PutBackupScheduleRequest) String() string {
 func (*PutBackupScheduleRequest) ProtoMessage() {}
 
 func (x *PutBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1553,7 +1749,7 @@ func (x *PutBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PutBackupScheduleRequest) GetDestination() string {
@@ -1691,7 +1887,7 @@ type BackupRetention struct {
 
 func (x *BackupRetention) Reset() {
 	*x = BackupRetention{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1703,7 +1899,7 @@ func (x *BackupRetention) String() string {
 func (*BackupRetention) ProtoMessage() {}
 
 func (x *BackupRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1716,7 +1912,7 @@ func (x *BackupRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRetention.ProtoReflect.Descriptor instead.
 func (*BackupRetention) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BackupRetention) GetKeepSeconds() int64 {
@@ -1765,7 +1961,7 @@ type PutBackupScheduleResponse struct {
 
 func (x *PutBackupScheduleResponse) Reset() {
 	*x = PutBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1777,7 +1973,7 @@ func (x *PutBackupScheduleResponse) String() string {
 func (*PutBackupScheduleResponse) ProtoMessage() {}
 
 func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1790,7 +1986,7 @@ func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PutBackupScheduleResponse) GetSchedule() *BackupScheduleInfo {
@@ -1822,7 +2018,7 @@ type ListBackupSchedulesRequest struct {
 
 func (x *ListBackupSchedulesRequest) Reset() {
 	*x = ListBackupSchedulesRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1834,7 +2030,7 @@ func (x *ListBackupSchedulesRequest) String() string {
 func (*ListBackupSchedulesRequest) ProtoMessage() {}
 
 func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1847,7 +2043,7 @@ func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
 }
 
 type ListBackupSchedulesResponse struct {
@@ -1863,7 +2059,7 @@ type ListBackupSchedulesResponse struct {
 
 func (x *ListBackupSchedulesResponse) Reset() {
 	*x = ListBackupSchedulesResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1875,7 +2071,7 @@ func (x *ListBackupSchedulesResponse) String() string {
 func (*ListBackupSchedulesResponse) ProtoMessage() {}
 
 func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1888,7 +2084,7 @@ func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListBackupSchedulesResponse) GetSchedules() []*BackupScheduleInfo {
@@ -1955,7 +2151,7 @@ type BackupScheduleInfo struct {
 
 func (x *BackupScheduleInfo) Reset() {
 	*x = BackupScheduleInfo{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1967,7 +2163,7 @@ func (x *BackupScheduleInfo) String() string {
 func (*BackupScheduleInfo) ProtoMessage() {}
 
 func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1980,7 +2176,7 @@ func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupScheduleInfo.ProtoReflect.Descriptor instead.
 func (*BackupScheduleInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BackupScheduleInfo) GetName() string {
@@ -2167,7 +2363,7 @@ type DeleteBackupScheduleRequest struct {
 
 func (x *DeleteBackupScheduleRequest) Reset() {
 	*x = DeleteBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2179,7 +2375,7 @@ func (x *DeleteBackupScheduleRequest) String() string {
 func (*DeleteBackupScheduleRequest) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2192,7 +2388,7 @@ func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DeleteBackupScheduleRequest) GetName() string {
@@ -2210,7 +2406,7 @@ type DeleteBackupScheduleResponse struct {
 
 func (x *DeleteBackupScheduleResponse) Reset() {
 	*x = DeleteBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2222,7 +2418,7 @@ func (x *DeleteBackupScheduleResponse) String() string {
 func (*DeleteBackupScheduleResponse) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2235,7 +2431,7 @@ func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{26}
 }
 
 type ResumeBackupScheduleRequest struct {
@@ -2247,7 +2443,7 @@ type ResumeBackupScheduleRequest struct {
 
 func (x *ResumeBackupScheduleRequest) Reset() {
 	*x = ResumeBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2259,7 +2455,7 @@ func (x *ResumeBackupScheduleRequest) String() string {
 func (*ResumeBackupScheduleRequest) ProtoMessage() {}
 
 func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2272,7 +2468,7 @@ func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*ResumeBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ResumeBackupScheduleRequest) GetName() string {
@@ -2291,7 +2487,7 @@ type ResumeBackupScheduleResponse struct {
 
 func (x *ResumeBackupScheduleResponse) Reset() {
 	*x = ResumeBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2303,7 +2499,7 @@ func (x *ResumeBackupScheduleResponse) String() string {
 func (*ResumeBackupScheduleResponse) ProtoMessage() {}
 
 func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2316,7 +2512,7 @@ func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*ResumeBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ResumeBackupScheduleResponse) GetResumed() bool {
@@ -2337,7 +2533,7 @@ type RecordClusterBackupRequest struct {
 
 func (x *RecordClusterBackupRequest) Reset() {
 	*x = RecordClusterBackupRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2349,7 +2545,7 @@ func (x *RecordClusterBackupRequest) String() string {
 func (*RecordClusterBackupRequest) ProtoMessage() {}
 
 func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2362,7 +2558,7 @@ func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClusterBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordClusterBackupRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{26}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RecordClusterBackupRequest) GetBackupId() string {
@@ -2394,7 +2590,7 @@ type RecordClusterBackupResponse struct {
 
 func (x *RecordClusterBackupResponse) Reset() {
 	*x = RecordClusterBackupResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2406,7 +2602,7 @@ func (x *RecordClusterBackupResponse) String() string {
 func (*RecordClusterBackupResponse) ProtoMessage() {}
 
 func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2419,14 +2615,28 @@ func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClusterBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordClusterBackupResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{27}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{30}
 }
 
 var File_skein_v1_clusterbackup_proto protoreflect.FileDescriptor
 
 const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\n" +
-	"\x1cskein/v1/clusterbackup.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\"4\n" +
+	"\x1cskein/v1/clusterbackup.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\"\x9e\x01\n" +
+	"\x12ExportImageRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1c\n" +
+	"\treference\x18\x02 \x01(\tR\treference\x12\x16\n" +
+	"\x06digest\x18\x03 \x01(\tR\x06digest\x12\"\n" +
+	"\farchitecture\x18\x04 \x01(\tR\farchitecture\x12\x10\n" +
+	"\x03tag\x18\x05 \x01(\tR\x03tag\"Z\n" +
+	"\x13ExportImageResponse\x12-\n" +
+	"\x05image\x18\x01 \x01(\v2\x17.skein.v1.ExportedImageR\x05image\x12\x14\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"h\n" +
+	"\rExportedImage\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
+	"\tstored_as\x18\x02 \x01(\tR\bstoredAs\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x16\n" +
+	"\x06pushed\x18\x04 \x01(\bR\x06pushed\"4\n" +
 	"\x14ExportClusterRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\x18\n" +
 	"\x16GetBackupSecretRequest\"1\n" +
@@ -2642,7 +2852,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x19RESTORE_PHASE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12RESTORE_PHASE_PLAN\x10\x01\x12\x19\n" +
 	"\x15RESTORE_PHASE_PREPARE\x10\x02\x12\x1b\n" +
-	"\x17RESTORE_PHASE_WORKLOADS\x10\x032\xef\x06\n" +
+	"\x17RESTORE_PHASE_WORKLOADS\x10\x032\xbd\a\n" +
 	"\x14ClusterBackupService\x12R\n" +
 	"\rExportCluster\x12\x1e.skein.v1.ExportClusterRequest\x1a\x1f.skein.v1.ExportClusterResponse0\x01\x12V\n" +
 	"\x0fGetBackupSecret\x12 .skein.v1.GetBackupSecretRequest\x1a!.skein.v1.GetBackupSecretResponse\x12`\n" +
@@ -2652,7 +2862,8 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x13ListBackupSchedules\x12$.skein.v1.ListBackupSchedulesRequest\x1a%.skein.v1.ListBackupSchedulesResponse\x12e\n" +
 	"\x14DeleteBackupSchedule\x12%.skein.v1.DeleteBackupScheduleRequest\x1a&.skein.v1.DeleteBackupScheduleResponse\x12e\n" +
 	"\x14ResumeBackupSchedule\x12%.skein.v1.ResumeBackupScheduleRequest\x1a&.skein.v1.ResumeBackupScheduleResponse\x12b\n" +
-	"\x13RecordClusterBackup\x12$.skein.v1.RecordClusterBackupRequest\x1a%.skein.v1.RecordClusterBackupResponseB\x96\x01\n" +
+	"\x13RecordClusterBackup\x12$.skein.v1.RecordClusterBackupRequest\x1a%.skein.v1.RecordClusterBackupResponse\x12L\n" +
+	"\vExportImage\x12\x1c.skein.v1.ExportImageRequest\x1a\x1d.skein.v1.ExportImageResponse0\x01B\x96\x01\n" +
 	"\fcom.skein.v1B\x12ClusterbackupProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (
@@ -2668,91 +2879,97 @@ func file_skein_v1_clusterbackup_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_clusterbackup_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(ExportPartKind)(0),                  // 0: skein.v1.ExportPartKind
 	(RestorePhase)(0),                    // 1: skein.v1.RestorePhase
-	(*ExportClusterRequest)(nil),         // 2: skein.v1.ExportClusterRequest
-	(*GetBackupSecretRequest)(nil),       // 3: skein.v1.GetBackupSecretRequest
-	(*GetBackupSecretResponse)(nil),      // 4: skein.v1.GetBackupSecretResponse
-	(*ExportClusterBlocksRequest)(nil),   // 5: skein.v1.ExportClusterBlocksRequest
-	(*ExportClusterResponse)(nil),        // 6: skein.v1.ExportClusterResponse
-	(*ExportMissing)(nil),                // 7: skein.v1.ExportMissing
-	(*ExportBlocks)(nil),                 // 8: skein.v1.ExportBlocks
-	(*ExportStart)(nil),                  // 9: skein.v1.ExportStart
-	(*ExportPart)(nil),                   // 10: skein.v1.ExportPart
-	(*ExportPartEnd)(nil),                // 11: skein.v1.ExportPartEnd
-	(*RestoreClusterRequest)(nil),        // 12: skein.v1.RestoreClusterRequest
-	(*RestoreClusterStart)(nil),          // 13: skein.v1.RestoreClusterStart
-	(*RestoreGroup)(nil),                 // 14: skein.v1.RestoreGroup
-	(*RestoreClusterResponse)(nil),       // 15: skein.v1.RestoreClusterResponse
-	(*ClaimUser)(nil),                    // 16: skein.v1.ClaimUser
-	(*UnschedulableWorkload)(nil),        // 17: skein.v1.UnschedulableWorkload
-	(*PutBackupScheduleRequest)(nil),     // 18: skein.v1.PutBackupScheduleRequest
-	(*BackupRetention)(nil),              // 19: skein.v1.BackupRetention
-	(*PutBackupScheduleResponse)(nil),    // 20: skein.v1.PutBackupScheduleResponse
-	(*ListBackupSchedulesRequest)(nil),   // 21: skein.v1.ListBackupSchedulesRequest
-	(*ListBackupSchedulesResponse)(nil),  // 22: skein.v1.ListBackupSchedulesResponse
-	(*BackupScheduleInfo)(nil),           // 23: skein.v1.BackupScheduleInfo
-	(*DeleteBackupScheduleRequest)(nil),  // 24: skein.v1.DeleteBackupScheduleRequest
-	(*DeleteBackupScheduleResponse)(nil), // 25: skein.v1.DeleteBackupScheduleResponse
-	(*ResumeBackupScheduleRequest)(nil),  // 26: skein.v1.ResumeBackupScheduleRequest
-	(*ResumeBackupScheduleResponse)(nil), // 27: skein.v1.ResumeBackupScheduleResponse
-	(*RecordClusterBackupRequest)(nil),   // 28: skein.v1.RecordClusterBackupRequest
-	(*RecordClusterBackupResponse)(nil),  // 29: skein.v1.RecordClusterBackupResponse
-	nil,                                  // 30: skein.v1.RestoreClusterResponse.SetAsideEntry
-	(*Applied)(nil),                      // 31: skein.v1.Applied
-	(*ObjectRef)(nil),                    // 32: skein.v1.ObjectRef
+	(*ExportImageRequest)(nil),           // 2: skein.v1.ExportImageRequest
+	(*ExportImageResponse)(nil),          // 3: skein.v1.ExportImageResponse
+	(*ExportedImage)(nil),                // 4: skein.v1.ExportedImage
+	(*ExportClusterRequest)(nil),         // 5: skein.v1.ExportClusterRequest
+	(*GetBackupSecretRequest)(nil),       // 6: skein.v1.GetBackupSecretRequest
+	(*GetBackupSecretResponse)(nil),      // 7: skein.v1.GetBackupSecretResponse
+	(*ExportClusterBlocksRequest)(nil),   // 8: skein.v1.ExportClusterBlocksRequest
+	(*ExportClusterResponse)(nil),        // 9: skein.v1.ExportClusterResponse
+	(*ExportMissing)(nil),                // 10: skein.v1.ExportMissing
+	(*ExportBlocks)(nil),                 // 11: skein.v1.ExportBlocks
+	(*ExportStart)(nil),                  // 12: skein.v1.ExportStart
+	(*ExportPart)(nil),                   // 13: skein.v1.ExportPart
+	(*ExportPartEnd)(nil),                // 14: skein.v1.ExportPartEnd
+	(*RestoreClusterRequest)(nil),        // 15: skein.v1.RestoreClusterRequest
+	(*RestoreClusterStart)(nil),          // 16: skein.v1.RestoreClusterStart
+	(*RestoreGroup)(nil),                 // 17: skein.v1.RestoreGroup
+	(*RestoreClusterResponse)(nil),       // 18: skein.v1.RestoreClusterResponse
+	(*ClaimUser)(nil),                    // 19: skein.v1.ClaimUser
+	(*UnschedulableWorkload)(nil),        // 20: skein.v1.UnschedulableWorkload
+	(*PutBackupScheduleRequest)(nil),     // 21: skein.v1.PutBackupScheduleRequest
+	(*BackupRetention)(nil),              // 22: skein.v1.BackupRetention
+	(*PutBackupScheduleResponse)(nil),    // 23: skein.v1.PutBackupScheduleResponse
+	(*ListBackupSchedulesRequest)(nil),   // 24: skein.v1.ListBackupSchedulesRequest
+	(*ListBackupSchedulesResponse)(nil),  // 25: skein.v1.ListBackupSchedulesResponse
+	(*BackupScheduleInfo)(nil),           // 26: skein.v1.BackupScheduleInfo
+	(*DeleteBackupScheduleRequest)(nil),  // 27: skein.v1.DeleteBackupScheduleRequest
+	(*DeleteBackupScheduleResponse)(nil), // 28: skein.v1.DeleteBackupScheduleResponse
+	(*ResumeBackupScheduleRequest)(nil),  // 29: skein.v1.ResumeBackupScheduleRequest
+	(*ResumeBackupScheduleResponse)(nil), // 30: skein.v1.ResumeBackupScheduleResponse
+	(*RecordClusterBackupRequest)(nil),   // 31: skein.v1.RecordClusterBackupRequest
+	(*RecordClusterBackupResponse)(nil),  // 32: skein.v1.RecordClusterBackupResponse
+	nil,                                  // 33: skein.v1.RestoreClusterResponse.SetAsideEntry
+	(*Applied)(nil),                      // 34: skein.v1.Applied
+	(*ObjectRef)(nil),                    // 35: skein.v1.ObjectRef
 }
 var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
-	9,  // 0: skein.v1.ExportClusterResponse.start:type_name -> skein.v1.ExportStart
-	10, // 1: skein.v1.ExportClusterResponse.part:type_name -> skein.v1.ExportPart
-	11, // 2: skein.v1.ExportClusterResponse.part_end:type_name -> skein.v1.ExportPartEnd
-	8,  // 3: skein.v1.ExportClusterResponse.blocks:type_name -> skein.v1.ExportBlocks
-	7,  // 4: skein.v1.ExportClusterResponse.missing:type_name -> skein.v1.ExportMissing
-	0,  // 5: skein.v1.ExportPart.kind:type_name -> skein.v1.ExportPartKind
-	13, // 6: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
-	1,  // 7: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
-	14, // 8: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
-	14, // 9: skein.v1.RestoreClusterStart.missing:type_name -> skein.v1.RestoreGroup
-	31, // 10: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
-	14, // 11: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
-	14, // 12: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
-	17, // 13: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
-	31, // 14: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
-	32, // 15: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
-	30, // 16: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
-	16, // 17: skein.v1.RestoreClusterResponse.users:type_name -> skein.v1.ClaimUser
-	32, // 18: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
-	32, // 19: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
-	19, // 20: skein.v1.PutBackupScheduleRequest.retention:type_name -> skein.v1.BackupRetention
-	23, // 21: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
-	23, // 22: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
-	19, // 23: skein.v1.BackupScheduleInfo.retention:type_name -> skein.v1.BackupRetention
-	14, // 24: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
-	2,  // 25: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
-	3,  // 26: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
-	5,  // 27: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
-	12, // 28: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
-	18, // 29: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
-	21, // 30: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
-	24, // 31: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
-	26, // 32: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
-	28, // 33: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
-	6,  // 34: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
-	4,  // 35: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
-	6,  // 36: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
-	15, // 37: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
-	20, // 38: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
-	22, // 39: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
-	25, // 40: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
-	27, // 41: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
-	29, // 42: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
-	34, // [34:43] is the sub-list for method output_type
-	25, // [25:34] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	4,  // 0: skein.v1.ExportImageResponse.image:type_name -> skein.v1.ExportedImage
+	12, // 1: skein.v1.ExportClusterResponse.start:type_name -> skein.v1.ExportStart
+	13, // 2: skein.v1.ExportClusterResponse.part:type_name -> skein.v1.ExportPart
+	14, // 3: skein.v1.ExportClusterResponse.part_end:type_name -> skein.v1.ExportPartEnd
+	11, // 4: skein.v1.ExportClusterResponse.blocks:type_name -> skein.v1.ExportBlocks
+	10, // 5: skein.v1.ExportClusterResponse.missing:type_name -> skein.v1.ExportMissing
+	0,  // 6: skein.v1.ExportPart.kind:type_name -> skein.v1.ExportPartKind
+	16, // 7: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
+	1,  // 8: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
+	17, // 9: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
+	17, // 10: skein.v1.RestoreClusterStart.missing:type_name -> skein.v1.RestoreGroup
+	34, // 11: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
+	17, // 12: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
+	17, // 13: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
+	20, // 14: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
+	34, // 15: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
+	35, // 16: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
+	33, // 17: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
+	19, // 18: skein.v1.RestoreClusterResponse.users:type_name -> skein.v1.ClaimUser
+	35, // 19: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
+	35, // 20: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
+	22, // 21: skein.v1.PutBackupScheduleRequest.retention:type_name -> skein.v1.BackupRetention
+	26, // 22: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
+	26, // 23: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
+	22, // 24: skein.v1.BackupScheduleInfo.retention:type_name -> skein.v1.BackupRetention
+	17, // 25: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
+	5,  // 26: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
+	6,  // 27: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
+	8,  // 28: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
+	15, // 29: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
+	21, // 30: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
+	24, // 31: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
+	27, // 32: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
+	29, // 33: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
+	31, // 34: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
+	2,  // 35: skein.v1.ClusterBackupService.ExportImage:input_type -> skein.v1.ExportImageRequest
+	9,  // 36: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
+	7,  // 37: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
+	9,  // 38: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
+	18, // 39: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
+	23, // 40: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
+	25, // 41: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
+	28, // 42: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
+	30, // 43: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
+	32, // 44: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
+	3,  // 45: skein.v1.ClusterBackupService.ExportImage:output_type -> skein.v1.ExportImageResponse
+	36, // [36:46] is the sub-list for method output_type
+	26, // [26:36] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_clusterbackup_proto_init() }
@@ -2761,7 +2978,7 @@ func file_skein_v1_clusterbackup_proto_init() {
 		return
 	}
 	file_skein_v1_cluster_proto_init()
-	file_skein_v1_clusterbackup_proto_msgTypes[4].OneofWrappers = []any{
+	file_skein_v1_clusterbackup_proto_msgTypes[7].OneofWrappers = []any{
 		(*ExportClusterResponse_Start)(nil),
 		(*ExportClusterResponse_Part)(nil),
 		(*ExportClusterResponse_Chunk)(nil),
@@ -2773,17 +2990,17 @@ func file_skein_v1_clusterbackup_proto_init() {
 		(*ExportClusterResponse_Missing)(nil),
 		(*ExportClusterResponse_Waiting)(nil),
 	}
-	file_skein_v1_clusterbackup_proto_msgTypes[14].OneofWrappers = []any{}
-	file_skein_v1_clusterbackup_proto_msgTypes[16].OneofWrappers = []any{}
 	file_skein_v1_clusterbackup_proto_msgTypes[17].OneofWrappers = []any{}
-	file_skein_v1_clusterbackup_proto_msgTypes[21].OneofWrappers = []any{}
+	file_skein_v1_clusterbackup_proto_msgTypes[19].OneofWrappers = []any{}
+	file_skein_v1_clusterbackup_proto_msgTypes[20].OneofWrappers = []any{}
+	file_skein_v1_clusterbackup_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_clusterbackup_proto_rawDesc), len(file_skein_v1_clusterbackup_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   29,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -172,10 +172,10 @@ func compare(reference string, check Check) *release.Candidate {
 	for _, architecture := range supported(check.Running) {
 		running := check.Running[architecture]
 		next, exists := check.Next[architecture]
-		changed = changed || next.Manifest != running.Manifest
+		changed = changed || !next.SameImage(running)
 
 		fits := next.Architecture == architecture || next.Architecture == running.Architecture
-		if !exists || !fits || next.Manifest == running.Manifest {
+		if !exists || !fits || next.SameImage(running) {
 			c.Lacks = append(c.Lacks, architecture)
 			continue
 		}

@@ -51,6 +51,9 @@ const (
 	// ClusterBackupServiceRecordClusterBackupProcedure is the procedure name of the
 	// ClusterBackupService's RecordClusterBackup RPC.
 	ClusterBackupServiceRecordClusterBackupProcedure = "/skein.v1.ClusterBackupService/RecordClusterBackup"
+	// ClusterBackupServiceExportImageProcedure is the procedure name of the ClusterBackupService's
+	// ExportImage RPC.
+	ClusterBackupServiceExportImageProcedure = "/skein.v1.ClusterBackupService/ExportImage"
 )
 
 var (
@@ -117,6 +120,13 @@ var (
 			Procedure:  ClusterBackupServiceRecordClusterBackupProcedure,
 		}
 	})
+	clusterBackupServiceExportImageSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeServer,
+			Schema:     v1.File_skein_v1_clusterbackup_proto.Services().ByName("ClusterBackupService").Methods().ByName("ExportImage"),
+			Procedure:  ClusterBackupServiceExportImageProcedure,
+		}
+	})
 )
 
 // ClusterBackupServiceClient is a client for the skein.v1.ClusterBackupService service.
@@ -139,6 +149,8 @@ type ClusterBackupServiceClient interface {
 	ResumeBackupSchedule(context.Context, *v1.ResumeBackupScheduleRequest) (*v1.ResumeBackupScheduleResponse, error)
 	// RecordClusterBackup makes a backup that the client has stored the last backup of its claims.
 	RecordClusterBackup(context.Context, *v1.RecordClusterBackupRequest) (*v1.RecordClusterBackupResponse, error)
+	// ExportImage streams one architecture of an image that a node has, as an archive for "docker load".
+	ExportImage(context.Context, *v1.ExportImageRequest) (ClusterBackupServiceExportImageClientStream, error)
 }
 
 // NewClusterBackupServiceClient constructs a client for the skein.v1.ClusterBackupService service.
@@ -235,6 +247,27 @@ func (s ClusterBackupServiceRestoreClusterClientStream) CloseAndReceive() (*v1.R
 	return &res, nil
 }
 
+// ClusterBackupServiceExportImageClientStream is the client stream for the ClusterBackupService's
+// ExportImage RPC.
+type ClusterBackupServiceExportImageClientStream struct {
+	stream connect.ClientStream
+}
+
+// Receive returns the next response message from the server.
+func (s ClusterBackupServiceExportImageClientStream) Receive() (*v1.ExportImageResponse, error) {
+	var res v1.ExportImageResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s ClusterBackupServiceExportImageClientStream) Close() error {
+	return s.stream.Close()
+}
+
 // ClusterBackupServiceHandler is an implementation of the skein.v1.ClusterBackupService service.
 type ClusterBackupServiceHandler interface {
 	// ExportCluster streams the objects, the pushed images and the volumes, one part at a time.
@@ -255,6 +288,8 @@ type ClusterBackupServiceHandler interface {
 	ResumeBackupSchedule(context.Context, *v1.ResumeBackupScheduleRequest) (*v1.ResumeBackupScheduleResponse, error)
 	// RecordClusterBackup makes a backup that the client has stored the last backup of its claims.
 	RecordClusterBackup(context.Context, *v1.RecordClusterBackupRequest) (*v1.RecordClusterBackupResponse, error)
+	// ExportImage streams one architecture of an image that a node has, as an archive for "docker load".
+	ExportImage(context.Context, *v1.ExportImageRequest, ClusterBackupServiceExportImageServerStream) error
 }
 
 // RegisterClusterBackupServiceHandler registers svc as the skein.v1.ClusterBackupService
@@ -271,6 +306,7 @@ func RegisterClusterBackupServiceHandler(server *connect.Server, svc ClusterBack
 		connect.Method{Spec: clusterBackupServiceDeleteBackupScheduleSpec(), Handler: adapter.deleteBackupSchedule},
 		connect.Method{Spec: clusterBackupServiceResumeBackupScheduleSpec(), Handler: adapter.resumeBackupSchedule},
 		connect.Method{Spec: clusterBackupServiceRecordClusterBackupSpec(), Handler: adapter.recordClusterBackup},
+		connect.Method{Spec: clusterBackupServiceExportImageSpec(), Handler: adapter.exportImage},
 	)
 }
 
@@ -330,6 +366,22 @@ func (s ClusterBackupServiceRestoreClusterServerStream) Receive() (*v1.RestoreCl
 	return &req, nil
 }
 
+// ClusterBackupServiceExportImageServerStream is the server stream for the ClusterBackupService's
+// ExportImage RPC.
+type ClusterBackupServiceExportImageServerStream struct {
+	stream connect.ServerStream
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s ClusterBackupServiceExportImageServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s ClusterBackupServiceExportImageServerStream) Send(res *v1.ExportImageResponse) error {
+	return s.stream.Send(res)
+}
+
 // UnimplementedClusterBackupServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedClusterBackupServiceHandler struct{}
 
@@ -367,6 +419,10 @@ func (UnimplementedClusterBackupServiceHandler) ResumeBackupSchedule(context.Con
 
 func (UnimplementedClusterBackupServiceHandler) RecordClusterBackup(context.Context, *v1.RecordClusterBackupRequest) (*v1.RecordClusterBackupResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.RecordClusterBackup is not implemented")
+}
+
+func (UnimplementedClusterBackupServiceHandler) ExportImage(context.Context, *v1.ExportImageRequest, ClusterBackupServiceExportImageServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.ExportImage is not implemented")
 }
 
 type clusterBackupServiceClient struct {
@@ -443,6 +499,14 @@ func (c *clusterBackupServiceClient) RecordClusterBackup(ctx context.Context, re
 		return nil, err
 	}
 	return &res, nil
+}
+
+func (c *clusterBackupServiceClient) ExportImage(ctx context.Context, req *v1.ExportImageRequest) (ClusterBackupServiceExportImageClientStream, error) {
+	stream, err := c.client.CallServerStream(ctx, clusterBackupServiceExportImageSpec(), req)
+	if err != nil {
+		return ClusterBackupServiceExportImageClientStream{}, err
+	}
+	return ClusterBackupServiceExportImageClientStream{stream: stream}, nil
 }
 
 type clusterBackupServiceHandler struct{ svc ClusterBackupServiceHandler }
@@ -537,4 +601,12 @@ func (h clusterBackupServiceHandler) recordClusterBackup(ctx context.Context, _ 
 		return err
 	}
 	return stream.Send(res)
+}
+
+func (h clusterBackupServiceHandler) exportImage(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ExportImageRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	return h.svc.ExportImage(ctx, &req, ClusterBackupServiceExportImageServerStream{stream: stream})
 }
