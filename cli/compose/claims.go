@@ -80,6 +80,8 @@ type Stored struct {
 
 	// VolumeKinds is true if the cluster accepts mirroredAnnotation and thinAnnotation.
 	VolumeKinds bool
+
+	Discovery Discovery
 }
 
 // A StoredClaim is a claim in the project's namespace.

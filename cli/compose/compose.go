@@ -40,6 +40,8 @@ type Options struct {
 
 	Env            EnvStore // if not nil, private values are kept in Secrets
 	EnvFromCluster bool     // take the variables and env files that are missing locally from Env
+
+	Discovery Discovery // its Granted and Listed count in addition to those in Stored
 }
 
 // Note is a warning or error about a line of a Compose file.
@@ -97,6 +99,9 @@ type Manifest struct {
 
 	Updates []UpdateRule
 	Trial   autoupdate.Trial
+
+	SocketUsers []SocketUser
+	ProxyLabels []string // the proxies for which services have labels, such as Traefik
 
 	PrivateConfigs []string // names of the ConfigMaps that contain private values
 
@@ -203,6 +208,7 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 			out: &Manifest{Project: objectName(loaded.Name), Source: options.source()},
 		}
 		c.claims = claimSet{connected: options.Stored != nil, stored: stored}
+		c.planDiscovery(stored.Discovery, options.Discovery)
 		c.env = env
 		c.storedFiles = files
 		c.scale(options.Scale)

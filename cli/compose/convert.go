@@ -36,6 +36,8 @@ type converter struct {
 	imageFields map[string][]autoupdate.Field // that have been read, by service name
 	formulas    autoupdate.Formulas
 
+	discovery Discovery
+
 	storedFiles storedFiles
 	mountsZone  bool // a service mounts a time zone file, which this machine may lack
 
@@ -140,6 +142,7 @@ func (c *converter) convert() {
 	}
 	c.recordUnmounted()
 	c.ingresses()
+	c.describeContainers()
 	c.applyLabels()
 	c.policies()
 	c.linkDependencies()

@@ -17,7 +17,7 @@ const traefikKey = "traefik"
 // warnUnreadOptions warns about everything in x-skein that has no effect. Earlier releases accepted
 // such files, so only the options of a top-level volume, of update and of trial are refused.
 func (c *converter) warnUnreadOptions() {
-	c.checkExtensions(c.project.Extensions, []string{traefikKey, updateKey, trialKey})
+	c.checkExtensions(c.project.Extensions, []string{traefikKey, discoveryKey, updateKey, trialKey})
 	options, _ := c.project.Extensions[extensionKey].(map[string]any)
 	if value, set := options[traefikKey]; set && !c.usesTraefikLabels() && fmt.Sprint(value) != "false" {
 		c.warn(c.sources.at(extensionKey, traefikKey), "%s.%s has no effect; set it to true or false", extensionKey, traefikKey)
@@ -85,7 +85,7 @@ func whyUnread(option string, read []string) string {
 		return `has no effect here; it belongs inside update, as in "update: {mode: auto, min_age: 1d}"`
 	case slices.Contains(trialOptionNames, option):
 		return `has no effect here; it belongs inside trial at the top of the file, as in "trial: {settle: 30s}"`
-	case option == traefikKey, option == trialKey, option == updateKey:
+	case option == traefikKey, option == discoveryKey, option == trialKey, option == updateKey:
 		return "has no effect here; set it in x-skein at the top of the file"
 	}
 	if near := textutil.Nearest(option, read); near != "" {

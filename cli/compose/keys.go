@@ -24,7 +24,7 @@ var decisions = []decision{
 	honor(svc+".env_file", "path required format"),
 	honor(svc+".extends", "file service"),
 	honor(svc, "labels").withNote("converted to Pod labels, or to annotations if Kubernetes does not allow them as labels. " +
-		"`skein.dev/host` creates an Ingress. Labels for Traefik and similar programs cause a warning"),
+		"`skein.dev/host` creates an Ingress. A proxy reads them from the [discovery socket](discovery.md)"),
 	honor(svc, "platform").withNote("selects nodes of that architecture; Linux only"),
 	honor(svc, "pull_policy"),
 	warn(svc, "pull_refresh_after", "use pull_policy: every_DURATION"),

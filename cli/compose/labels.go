@@ -75,6 +75,7 @@ func isSelectorLabel(key string) bool {
 // workload. For a Job, both sets of labels are added to the Job object, because a change to the
 // template would run the Job again.
 func (c *converter) applyLabels() {
+	unlisted := c.warnUnlisted()
 	for _, group := range c.groups() {
 		i := slices.IndexFunc(c.out.Objects, func(o Object) bool { return o.Service == group[0].Name })
 		if i < 0 {
@@ -91,7 +92,7 @@ func (c *converter) applyLabels() {
 				deployLabels = s.Deploy.Labels
 			}
 			dropped := slices.Concat(addLabels(target, s.Labels), addLabels(nestedObject(workload, "metadata"), deployLabels))
-			c.warnLabels(s, deployLabels, dropped)
+			c.warnLabels(s, deployLabels, dropped, unlisted)
 		}
 	}
 }
@@ -120,8 +121,8 @@ func addLabels(meta object, from types.Labels) (dropped []string) {
 }
 
 // warnLabels emits one warning for the labels of a service that configure other programs, and one
-// for the remaining labels that were dropped.
-func (c *converter) warnLabels(s types.ServiceConfig, deployLabels types.Labels, dropped []string) {
+// for the remaining labels that were dropped. unlisted is the result of warnUnlisted.
+func (c *converter) warnLabels(s types.ServiceConfig, deployLabels types.Labels, dropped []string, unlisted bool) {
 	at := c.sources.at("services", s.Name, "labels")
 	switch {
 	case len(s.Labels) == 0:
@@ -141,15 +142,11 @@ func (c *converter) warnLabels(s types.ServiceConfig, deployLabels types.Labels,
 	if c.usesTraefikLabels() {
 		delete(readers, "Traefik")
 	}
-	if len(readers) > 0 {
-		advice := ""
-		if readers["Traefik"] && len(traefikRouters(s)) > 0 {
-			advice = `; to serve the Host() rules in these labels with skein's router, add "x-skein: {traefik: true}" at the top of the file`
-		} else if readers["Traefik"] || readers["Caddy"] {
-			advice = "; to route a host name to the service, add the label " + hostLabel
-		}
-		c.warn(at, "labels for %s have no effect: skein has no Docker API through which programs can read labels%s", strings.Join(sortedKeys(readers), ", "), advice)
+	if unlisted {
+		delete(readers, "Traefik")
+		delete(readers, "Caddy")
 	}
+	c.warnUnreadLabels(at, s, sortedKeys(readers))
 
 	var invalid []string
 	for _, key := range dropped {
@@ -164,4 +161,28 @@ func (c *converter) warnLabels(s types.ServiceConfig, deployLabels types.Labels,
 	if len(invalid) > 0 {
 		c.warn(at, "labels are ignored because Kubernetes does not allow their names: %s", strings.Join(invalid, ", "))
 	}
+}
+
+// warnUnreadLabels warns about the programs that cannot read or use the labels that a service has for them.
+func (c *converter) warnUnreadLabels(at string, s types.ServiceConfig, programs []string) {
+	why := "no discovery socket lists this project"
+	if c.labelsAreRead() {
+		programs = labelsNeedingMore(programs)
+		why = "the read-only discovery socket is not enough for such a program"
+	}
+	if len(programs) == 0 {
+		return
+	}
+
+	forTraefik := slices.Contains(programs, "Traefik")
+	forProxy := forTraefik || slices.Contains(programs, "Caddy")
+	if forProxy && c.proxies().Unknown {
+		why += ", which only an administrator can change"
+	}
+	if forTraefik && len(traefikRouters(s)) > 0 {
+		why += `; to serve the Host() rules in these labels with skein's router, add "x-skein: {traefik: true}" at the top of the file`
+	} else if forProxy {
+		why += "; to route a host name to the service, add the label " + hostLabel
+	}
+	c.warn(at, "labels for %s have no effect: %s", strings.Join(programs, ", "), why)
 }

@@ -100,7 +100,7 @@ func TestLabels(t *testing.T) {
 		{"labels: [traefik.enable=false]", meta + "labels traefik.enable", `"false"`, ""},
 		{
 			"labels: [traefik.enable=true, 'traefik.tls.domains[0].main=a', backup.enabled=true]", meta + "labels traefik.enable", `"true"`,
-			"stdin:4: labels for Traefik, backup have no effect: skein has no Docker API through which programs can read labels; to route a host name to the service, add the label skein.dev/host",
+			"stdin:4: labels for Traefik, backup have no effect: no discovery socket lists this project; to route a host name to the service, add the label skein.dev/host",
 		},
 		{
 			"labels: {a b: c}", meta + "labels", "{" + builtin + "}",

@@ -319,8 +319,7 @@ func (p *pod) nodeMount(m volumeMount) object {
 	source := filepath.ToSlash(m.Source)
 	switch {
 	case slices.Contains(engineSockets, source):
-		p.c.warn(m.at, "%s is not mounted: nodes have no Docker engine for %s to connect to", source, m.owner.Name)
-		return nil
+		return p.engineSocketMount(m, source)
 	case source == "/etc/localtime" || source == "/etc/timezone":
 		return p.zoneMount(m)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/cli/internal/project/proxies"
 	"github.com/skein-dev/skein/cli/internal/spec"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -34,6 +35,11 @@ func StoredFunc(opt *options.Options) compose.StoredFunc {
 			return nil, err
 		}
 		stored := &compose.Stored{VolumeKinds: version.GetVolumeKinds()}
+		if stored.Discovery, err = proxies.Read(ctx, cluster, namespace); err != nil {
+			return nil, err
+		}
+		stored.Discovery.Unsupported = !version.GetRehearses() // both came with the same stored format
+		stored.Discovery.Preview = stored.Discovery.Preview || opt.Preview.Requested()
 		if stored.Scaled, err = scaledServices(ctx, cluster, namespace); err != nil {
 			return nil, err
 		}

@@ -1,0 +1,107 @@
+// Package proxies reads and writes the grants of discovery sockets, from which the user's own proxy
+// learns the labels of projects.
+package proxies
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"sync"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/internal/discovery"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Grant lets the namespace proxy mount the discovery socket, and makes that list further namespaces. It
+// removes none.
+func Grant(ctx context.Context, cluster *client.Cluster, proxy string, listed ...string) error {
+	annotations := map[string]string{discovery.AnnotationGrant: discovery.Allow}
+	for _, namespace := range listed {
+		if namespace != proxy {
+			annotations[discovery.ListPrefix+namespace] = discovery.Allow
+		}
+	}
+
+	patch, _ := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": annotations}}) // strings always encode
+	_, err := cluster.Patch(ctx, &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "namespace", Name: proxy}, MergePatch: patch})
+	return err
+}
+
+// Consequence describes the effect of Grant.
+func Consequence(proxy string, listed []string) string {
+	visible := append(slices.Clone(listed), proxy)
+	slices.Sort(visible)
+	return discovery.Consequence(proxy, slices.Compact(visible))
+}
+
+// Namespaces returns the namespaces that have a discovery socket.
+func Namespaces(ctx context.Context, cluster *client.Cluster) ([]string, error) {
+	found, err := find(ctx, cluster, "")
+	return found.Namespaces, err
+}
+
+type namespace struct {
+	Metadata struct {
+		Name        string
+		Annotations map[string]string
+	}
+}
+
+// Read returns a project's state for the converter. It does not set Unsupported.
+func Read(ctx context.Context, cluster *client.Cluster, project string) (compose.Discovery, error) {
+	state := compose.Discovery{FindProxies: sync.OnceValue(func() compose.Proxies {
+		found, err := find(ctx, cluster, project)
+		found.Unknown = err != nil // the result only selects a warning
+		return found
+	})}
+
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "namespace", Name: project, Format: skeinv1.Format_FORMAT_JSON})
+	if code := connect.CodeOf(err); code == connect.CodeNotFound || code == connect.CodePermissionDenied {
+		return state, nil
+	}
+	if err != nil {
+		return state, err
+	}
+
+	var own namespace
+	if err := json.Unmarshal(resp.GetDocument(), &own); err != nil {
+		return state, fmt.Errorf("decode namespace %s: %w", project, err)
+	}
+	state.Granted = discovery.Granted(own.Metadata.Annotations)
+	state.Listed = own.Metadata.Annotations[discovery.AnnotationListed] != ""
+	state.Preview = own.Metadata.Annotations[copyOfAnnotation] != ""
+	return state, nil
+}
+
+const copyOfAnnotation = "skein.dev/copy-of"
+
+func find(ctx context.Context, cluster *client.Cluster, project string) (found compose.Proxies, _ error) {
+	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "namespaces", Format: skeinv1.Format_FORMAT_JSON})
+	if err != nil {
+		return found, err
+	}
+	list, err := output.SplitList(resp.GetDocument())
+	if err != nil {
+		return found, err
+	}
+
+	for _, raw := range list {
+		var ns namespace
+		if err := json.Unmarshal(raw, &ns); err != nil {
+			return found, fmt.Errorf("decode namespace: %w", err)
+		}
+
+		visible := discovery.Visible(ns.Metadata.Name, ns.Metadata.Annotations)
+		if visible != nil && ns.Metadata.Annotations[copyOfAnnotation] == "" {
+			found.Namespaces = append(found.Namespaces, ns.Metadata.Name)
+			found.List = found.List || slices.Contains(visible, project)
+		}
+	}
+	return found, nil
+}
