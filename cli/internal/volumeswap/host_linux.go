@@ -1,0 +1,54 @@
+package volumeswap
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+// DiskOf returns the file system of a path, which need not exist.
+func DiskOf(path string) (Disk, error) {
+	existing := path
+	for !exists(existing) {
+		existing = filepath.Dir(existing)
+	}
+
+	var file unix.Statx_t
+	var system unix.Statfs_t
+	err := errors.Join(unix.Statx(unix.AT_FDCWD, existing, 0, unix.STATX_TYPE, &file), unix.Statfs(existing, &system))
+	if err != nil {
+		return Disk{}, &fs.PathError{Op: "stat", Path: existing, Err: err}
+	}
+	return Disk{
+		Device: unix.Mkdev(file.Dev_major, file.Dev_minor), Free: int64(system.Bavail) * system.Bsize,
+		MountPoint: existing == path && file.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0,
+	}, nil
+}
+
+// mkdirPrivate creates a directory whose files inherit no ACL.
+func mkdirPrivate(path string) error {
+	if err := os.Mkdir(path, 0o700); err != nil {
+		return err
+	}
+	err := unix.Lremovexattr(path, "system.posix_acl_default")
+	if err != nil && !errors.Is(err, unix.ENODATA) && !errors.Is(err, unix.ENOTSUP) {
+		return &fs.PathError{Op: "remove the default ACL of", Path: path, Err: err}
+	}
+	return nil
+}
+
+func syncFileSystem(path string) error {
+	dir, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+
+	if err := unix.Syncfs(int(dir.Fd())); err != nil {
+		return &fs.PathError{Op: "sync", Path: path, Err: err}
+	}
+	return nil
+}

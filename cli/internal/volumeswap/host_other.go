@@ -1,0 +1,18 @@
+//go:build !linux
+
+package volumeswap
+
+import (
+	"errors"
+	"io"
+)
+
+// DiskOf needs Linux.
+func DiskOf(string) (Disk, error) { return Disk{}, errors.ErrUnsupported }
+
+// Unpack needs Linux.
+func Unpack(io.Reader, string, func(string)) error { return errors.ErrUnsupported }
+
+func mkdirPrivate(string) error { return errors.ErrUnsupported }
+
+func syncFileSystem(string) error { return errors.ErrUnsupported }
