@@ -72,7 +72,7 @@ func runDown(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 
-	found, err := projectObjects(cluster, c, proj)
+	found, err := lifecycle.Objects(c.Context, cluster)
 	if err != nil {
 		return err
 	}
@@ -105,29 +105,6 @@ func projectClaims(cluster *client.Cluster, c *cli.Context) ([]string, error) {
 		claims = append(claims, name)
 	}
 	return claims, nil
-}
-
-// projectObjects returns the objects of a project.
-func projectObjects(cluster *client.Cluster, c *cli.Context, proj string) ([]*skeinv1.ObjectRef, error) {
-	cronJobs, err := live.ScheduledServices(c.Context, cluster, live.Selector(proj))
-	if err != nil {
-		return nil, err
-	}
-	var found []*skeinv1.ObjectRef
-	for _, o := range cronJobs {
-		found = append(found, &skeinv1.ObjectRef{Kind: "cronjobs", Namespace: proj, Name: o.Name()})
-	}
-	for _, kind := range lifecycle.Kinds {
-		resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: proj, LabelSelector: live.Selector(proj)})
-		if err != nil && !lifecycle.IsUnknownKind(kind, err) {
-			return nil, err
-		}
-		for _, row := range resp.GetTable().GetRows() {
-			_, name, _ := strings.Cut(row.GetKey(), "/")
-			found = append(found, &skeinv1.ObjectRef{Kind: kind, Namespace: proj, Name: name})
-		}
-	}
-	return found, nil
 }
 
 // downVolumes deletes the volumes that "docker compose down" would delete, and lists the others.

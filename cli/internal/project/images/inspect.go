@@ -96,7 +96,7 @@ func collectImages(opt *options.Options, lookups []*imageLookup) (map[string]*co
 			fmt.Fprintf(opt.Session.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: using the last known digest of %s: %s", first.At, first.Reference, stale)))
 		}
 		for _, user := range l.users {
-			images[user.Service] = toComposeImage(l.response)
+			images[user.Service] = FromResponse(l.response)
 		}
 	}
 	if len(failures) > 0 {
@@ -147,7 +147,8 @@ func pullInterval(r *skeinv1.InspectImageRequest) int64 {
 	}
 }
 
-func toComposeImage(response *skeinv1.InspectImageResponse) *compose.Image {
+// FromResponse converts the result of an inspection.
+func FromResponse(response *skeinv1.InspectImageResponse) *compose.Image {
 	config := response.GetConfig()
 	image := &compose.Image{
 		Digest: response.GetDigest(), Command: config.GetCommand(), ExposedPorts: config.GetExposedPorts(), Volumes: config.GetVolumes(),

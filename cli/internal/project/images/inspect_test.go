@@ -12,7 +12,7 @@ import (
 func TestUpdatesCompareWhatTheConverterReads(t *testing.T) {
 	newConfig := func() *skeinv1.ImageConfig { return &skeinv1.ImageConfig{Healthcheck: &skeinv1.ImageHealthcheck{}} }
 	converted := func(config *skeinv1.ImageConfig) any {
-		return toComposeImage(&skeinv1.InspectImageResponse{Config: config})
+		return FromResponse(&skeinv1.InspectImageResponse{Config: config})
 	}
 
 	config := newConfig()

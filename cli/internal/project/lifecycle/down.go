@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"connectrpc.com/connect/v2"
 
@@ -24,6 +25,30 @@ var Kinds = []string{"deployments", "daemonsets", "jobs", "ingresses", "services
 // does not have that kind.
 func IsUnknownKind(kind string, err error) bool {
 	return kind == "ingresses" && connect.CodeOf(err) == connect.CodeInvalidArgument
+}
+
+// Objects returns the objects of the project in the current namespace, excluding its claims.
+func Objects(ctx context.Context, cluster *client.Cluster) ([]*skeinv1.ObjectRef, error) {
+	proj := cluster.Namespace
+	cronJobs, err := live.ScheduledServices(ctx, cluster, live.Selector(proj))
+	if err != nil {
+		return nil, err
+	}
+	var found []*skeinv1.ObjectRef
+	for _, o := range cronJobs {
+		found = append(found, &skeinv1.ObjectRef{Kind: "cronjobs", Namespace: proj, Name: o.Name()})
+	}
+	for _, kind := range Kinds {
+		resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: kind, Namespace: proj, LabelSelector: live.Selector(proj)})
+		if err != nil && !IsUnknownKind(kind, err) {
+			return nil, err
+		}
+		for _, row := range resp.GetTable().GetRows() {
+			_, name, _ := strings.Cut(row.GetKey(), "/")
+			found = append(found, &skeinv1.ObjectRef{Kind: kind, Namespace: proj, Name: name})
+		}
+	}
+	return found, nil
 }
 
 // DeleteAll deletes objects at once, prints them and waits for their deletion.

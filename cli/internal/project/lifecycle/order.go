@@ -55,6 +55,9 @@ func Dependencies(ctx context.Context, cluster *client.Cluster) (*DependencyGrap
 	return g, nil
 }
 
+// Graph returns the dependencies by the workloads' app labels.
+func (g *DependencyGraph) Graph() depgraph.Graph { return g.dependsOn }
+
 // Layers groups objects into layers, so that each object is in a later layer than its dependencies.
 // Objects that are not workloads of the project are in the first layer.
 func (g *DependencyGraph) Layers(refs []*skeinv1.ObjectRef) [][]*skeinv1.ObjectRef {

@@ -1,0 +1,199 @@
+package handover
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"slices"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/dockerjournal"
+	"github.com/skein-dev/skein/cli/internal/project/lifecycle"
+	"github.com/skein-dev/skein/cli/internal/project/live"
+	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/cli/internal/upload"
+	"github.com/skein-dev/skein/cli/internal/volumeswap"
+	"github.com/skein-dev/skein/internal/depgraph"
+	"github.com/skein-dev/skein/internal/dockerproject"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Cluster is skein's side of a Move.
+type Cluster interface {
+	// Record stores the journals in one transaction, and returns once the node honors them.
+	Record(ctx context.Context, projects ...*dockerproject.Project) error
+	// StopPods returns the containers with data that were killed, as far as the nodes have reported them.
+	StopPods(ctx context.Context, namespace string) (killed []string, err error)
+	// ReadVolume writes a claim's files into an empty directory.
+	ReadVolume(ctx context.Context, namespace, claim, dir string, progress func(done, total int64)) error
+	// ReplaceVolume replaces a claim's files with those at the volume's path.
+	ReplaceVolume(ctx context.Context, namespace string, v dockerproject.Volume, progress func(done, total int64)) error
+	// Delete deletes a project's objects and its placement, but no claim.
+	Delete(ctx context.Context, namespace string) error
+}
+
+// NewCluster returns the Cluster behind a client.
+func NewCluster(opt *options.Options, cluster *client.Cluster) Cluster {
+	session := *opt.Session
+	session.Stdout = io.Discard // the lines about deleted objects
+	quiet := *opt
+	quiet.Session = &session
+	quiet.Results.Wait.Quiet = true
+	quiet.Results.Wait.Disabled = false
+	return &remote{opt: &quiet, cluster: cluster}
+}
+
+type remote struct {
+	opt     *options.Options
+	cluster *client.Cluster
+}
+
+func (r *remote) Record(ctx context.Context, projects ...*dockerproject.Project) error {
+	return dockerjournal.Put(ctx, r.cluster, projects...)
+}
+
+func (r *remote) StopPods(ctx context.Context, namespace string) (killed []string, _ error) {
+	cluster := In(r.cluster, namespace)
+	if err := lifecycle.StopRelease(ctx, cluster); err != nil {
+		return nil, err
+	}
+	order, err := lifecycle.Dependencies(ctx, cluster)
+	if err != nil {
+		return nil, err
+	}
+	// A Pod of "skein run" may lack the project's labels.
+	pods, err := live.List[live.Pod](ctx, cluster, "pods", "")
+	if err != nil {
+		return nil, err
+	}
+	pods = slices.DeleteFunc(pods, func(p live.Pod) bool { return p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed" })
+
+	for _, step := range podSteps(order.Graph(), pods) {
+		if err := lifecycle.DeleteAll(ctx, r.opt, cluster, step); err != nil {
+			return nil, err
+		}
+	}
+	return killedIn(ctx, cluster, pods), nil
+}
+
+func podSteps(graph depgraph.Graph, pods []live.Pod) (steps [][]*skeinv1.ObjectRef) {
+	withData := map[string]bool{}
+	refs := map[string][]*skeinv1.ObjectRef{}
+	for _, pod := range pods {
+		app := pod.Metadata.Labels["app"]
+		writes := slices.ContainsFunc(pod.Mounts(), func(m live.Mount) bool { return !m.ReadOnly && m.Claim+m.HostPath != "" })
+		withData[app] = withData[app] || writes
+		refs[app] = append(refs[app], pod.Ref())
+	}
+
+	for _, apps := range stopOrder(graph, withData) {
+		var step []*skeinv1.ObjectRef
+		for _, app := range apps {
+			step = append(step, refs[app]...)
+		}
+		steps = append(steps, step)
+	}
+	return steps
+}
+
+// killedIn returns the containers of deleted Pods for which a node has reported a kill.
+func killedIn(ctx context.Context, cluster *client.Cluster, pods []live.Pod) (killed []string) {
+	type event struct {
+		Reason         string
+		InvolvedObject struct{ UID, Name string }
+	}
+	events, _ := live.List[event](ctx, cluster, "events", "") // a move never claims that nothing was killed
+	for _, e := range events {
+		isStopped := func(p live.Pod) bool { return p.Metadata.UID == e.InvolvedObject.UID }
+		if slices.Contains([]string{"Killed", "StopTimedOut"}, e.Reason) && slices.ContainsFunc(pods, isStopped) {
+			killed = append(killed, "pod/"+e.InvolvedObject.Name)
+		}
+	}
+	slices.Sort(killed)
+	return slices.Compact(killed)
+}
+
+func (r *remote) ReadVolume(ctx context.Context, namespace, claim, dir string, progress func(done, total int64)) error {
+	return r.cluster.Repeat(ctx, func(ctx context.Context) error {
+		if err := volumeswap.Empty(dir); err != nil { // of an earlier attempt
+			return err
+		}
+		return r.readVolume(ctx, &skeinv1.SaveVolumeRequest{Namespace: namespace, Claim: claim}, dir, progress)
+	})
+}
+
+func (r *remote) readVolume(ctx context.Context, req *skeinv1.SaveVolumeRequest, dir string, progress func(done, total int64)) error {
+	stream, err := r.cluster.SaveVolume(ctx, req)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = stream.Close() }() // the stream has ended or is no longer needed
+
+	sum := sha256.New()
+	var saved *skeinv1.SavedVolume
+	archive := &chunkReader{next: func() ([]byte, error) {
+		if saved != nil {
+			return nil, io.EOF
+		}
+		msg, err := stream.Receive()
+		if msg.GetBytesRead() > 0 {
+			progress(msg.GetBytesRead(), msg.GetBytesTotal())
+		}
+		sum.Write(msg.GetChunk())
+		saved = msg.GetSaved()
+		return msg.GetChunk(), err
+	}}
+	warn := func(text string) { r.opt.Session.Warn([]string{"volume " + req.GetClaim() + ": " + text}) }
+	if err := archive.errOr(volumeswap.Unpack(archive, dir, warn)); err != nil {
+		return err
+	}
+
+	if !bytes.Equal(saved.GetSha256(), sum.Sum(nil)) {
+		return errors.New("the transfer is incomplete or damaged")
+	}
+	for _, notice := range saved.GetNotices() {
+		warn(notice)
+	}
+	return nil
+}
+
+func (r *remote) ReplaceVolume(ctx context.Context, namespace string, v dockerproject.Volume, progress func(done, total int64)) error {
+	start := &skeinv1.RestoreVolumeStart{
+		Namespace: namespace, Claim: v.Claim, Replace: true, Archives: 1, WaitMs: -1, NodeIsOff: new(false), CurrentData: v.Name == "",
+	}
+	return r.cluster.Repeat(ctx, func(ctx context.Context) error {
+		ctx, cancel := context.WithCancel(ctx) // makes the node discard a partial volume
+		defer cancel()
+		stream, err := r.cluster.RestoreVolume(ctx)
+		if err != nil {
+			return err
+		}
+
+		reader, writer := io.Pipe()
+		defer func() { _ = reader.Close() }() // always nil
+		go func() { _ = writer.CloseWithError(pack(ctx, r.opt.Session, v, writer, progress)) }()
+		if err := upload.SendArchives(stream.Send, start, []io.Reader{reader}); err != nil {
+			return err
+		}
+		_, err = stream.CloseAndReceive()
+		return err
+	})
+}
+
+func (r *remote) Delete(ctx context.Context, namespace string) error {
+	cluster := In(r.cluster, namespace)
+	objects, err := lifecycle.Objects(ctx, cluster)
+	if err != nil {
+		return err
+	}
+	if len(objects) > 0 { // no Pod runs, so the order does not matter
+		if err := lifecycle.DeleteAll(ctx, r.opt, cluster, objects); err != nil {
+			return err
+		}
+	}
+
+	// A later move in would otherwise mount the stale claims of converted directories.
+	return lifecycle.DeleteAll(ctx, r.opt, cluster, []*skeinv1.ObjectRef{{Kind: "projectplacements", Namespace: namespace, Name: "project"}})
+}

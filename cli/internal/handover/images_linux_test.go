@@ -1,0 +1,83 @@
+package handover
+
+import (
+	"archive/tar"
+	"bytes"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/internal/dockerengine"
+)
+
+func TestPlanImagesTakesWhatRuns(t *testing.T) {
+	t.Parallel()
+	h, engine, _ := newHost(t)
+	for _, image := range []dockerengine.Image{
+		{ID: "sha256:old", RepoDigests: []string{"redis@sha256:1"}},
+		{ID: "sha256:new", RepoTags: []string{"redis:latest"}, RepoDigests: []string{"redis@sha256:2"}},
+		{ID: "sha256:built", RepoTags: []string{"shop-web:latest"}, RepoDigests: []string{"shop-web@sha256:3"}},
+		{ID: "sha256:retagged", RepoTags: []string{"tool:1"}, RepoDigests: []string{"debian@sha256:4"}},
+		{ID: "sha256:returned", RepoTags: []string{"db:1", "db:" + pulledTag + "5"}},
+	} {
+		engine.AddImage(image, nil)
+	}
+	cache := containerOf("shop", "cache", "", true)
+	cache.Image = "sha256:old"
+	engine.Add(cache)
+	requests := []compose.ImageRequest{
+		{Service: "cache", Reference: "docker.io/library/redis"},
+		{Service: "queue", Reference: "redis:latest"},
+		{Service: "web", Reference: "shop-web", Build: &compose.Build{}},
+		{Service: "tool", Reference: "tool:1"},
+		{Service: "db", Reference: "db:1"},
+		{Service: "unpulled", Reference: "absent"},
+	}
+
+	got, err := h.PlanImages(t.Context(), listContainers(t, h), requests)
+	want := []Image{
+		{Reference: "db:1", ID: "sha256:returned", Services: []string{"db"}},
+		{Reference: "docker.io/library/redis", ID: "sha256:old", Services: []string{"cache", "queue"}},
+		{Reference: "shop-web", ID: "sha256:built", Services: []string{"web"}, Local: true},
+		{Reference: "tool:1", ID: "sha256:retagged", Services: []string{"tool"}, Local: true},
+	}
+	if diff := cmp.Diff(want, got); diff != "" || err != nil {
+		t.Errorf("PlanImages() = %v (-want +got):\n%s", err, diff)
+	}
+
+	queue := containerOf("shop", "queue", "", true)
+	queue.Image = "sha256:new"
+	engine.Add(queue)
+	if _, err := h.PlanImages(t.Context(), listContainers(t, h), requests); !strings.Contains(fmt.Sprint(err), "run different versions") {
+		t.Errorf("with two versions of a tag: %v", err)
+	}
+}
+
+func TestNameImageDropsTheIndex(t *testing.T) {
+	t.Parallel()
+	var saved, named bytes.Buffer
+	w := tar.NewWriter(&saved)
+	for name, text := range map[string]string{"index.json": "{}", "blobs/c": "config", "manifest.json": `[{"Config": "blobs/c", "RepoTags": null, "Layers": ["l"]}]`} {
+		w.WriteHeader(&tar.Header{Name: name, Size: int64(len(text))})
+		io.WriteString(w, text)
+	}
+	w.Close()
+
+	if err := nameImage(&named, &saved); err != nil {
+		t.Fatal(err)
+	}
+	got := map[string]string{}
+	r := tar.NewReader(&named)
+	for h, err := r.Next(); err == nil; h, err = r.Next() {
+		text, _ := io.ReadAll(r)
+		got[h.Name] = string(text)
+	}
+	want := map[string]string{"blobs/c": "config", "manifest.json": `[{"Config":"blobs/c","RepoTags":["image:latest"],"Layers":["l"]}]`}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("archive (-want +got):\n%s", diff)
+	}
+}

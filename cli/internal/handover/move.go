@@ -1,0 +1,185 @@
+package handover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/cli/internal/volumeswap"
+	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/dockerproject"
+)
+
+// A Move gives a group of projects to Docker. Their journals are its only state, and have one phase.
+type Move struct {
+	*Host
+	Cluster Cluster
+	Group   []*dockerproject.Project
+}
+
+// NewAttempt returns a value for Spec.Attempt. Users see it in the names of kept directories.
+func (h *Host) NewAttempt() string { return h.Session.Now().UTC().Format("20060102-150405") }
+
+func (m *Move) phase() dockerproject.Phase { return m.Group[0].Phase }
+
+// Subject names the projects in a message.
+func (m *Move) Subject() string {
+	var names []string
+	for _, p := range m.Group {
+		names = append(names, p.Namespace)
+	}
+	return strings.Join(names, ", ")
+}
+
+// enter records a phase, after edit has changed each journal. edit may be nil.
+func (m *Move) enter(ctx context.Context, phase dockerproject.Phase, edit func(*dockerproject.Project)) error {
+	for _, p := range m.Group {
+		p.Phase = phase
+		if edit != nil {
+			edit(p)
+		}
+	}
+	return m.Cluster.Record(ctx, m.Group...)
+}
+
+func (m *Move) containers() (all []dockerproject.Container) {
+	for _, p := range m.Group {
+		all = append(all, p.Containers...)
+	}
+	return all
+}
+
+func (m *Move) stopPods(ctx context.Context) error {
+	m.Printf("stopping %s in skein", m.Subject())
+	killed := make([][]string, len(m.Group))
+	var stopping errgroup.Group
+	for i, p := range m.Group {
+		stopping.Go(func() (err error) {
+			killed[i], err = m.Cluster.StopPods(ctx, p.Namespace)
+			return err
+		})
+	}
+	err := stopping.Wait()
+
+	for _, pod := range slices.Concat(killed...) {
+		m.warnKilled("a container of " + pod)
+	}
+	return err
+}
+
+// swap returns the replacement of the paths whose newest data is in a claim, or was when Docker started.
+// Each Target.Claim is NAMESPACE/NAME.
+func (m *Move) swap() *volumeswap.Swap {
+	s := &volumeswap.Swap{ID: m.Group[0].Attempt}
+	for _, p := range m.Group {
+		s.Preserve = slices.Concat(s.Preserve, p.Files, p.EnvFiles, []string{filepath.Join(p.Directory, ".env")})
+		for _, v := range p.Volumes {
+			hasNewerData := p.SkeinRan && v.Imported
+			if hasNewerData || !p.Phase.Inward() {
+				s.Targets = append(s.Targets, volumeswap.Target{Claim: p.Namespace + "/" + v.Claim, Path: v.Path, File: v.File})
+			}
+		}
+	}
+	return s
+}
+
+// writeVolumes gives Docker the data of all claims, or of none.
+func (m *Move) writeVolumes(ctx context.Context) error {
+	swap := m.swap()
+	err := swap.Stage(func(key, dir string) error {
+		m.Printf("writing volume %s for Docker", key)
+		report, erase := m.progress("writing")
+		defer erase()
+
+		namespace, claim, _ := strings.Cut(key, "/")
+		err := m.Cluster.ReadVolume(ctx, namespace, claim, dir, report)
+		switch {
+		case err == nil, ctx.Err() != nil:
+			return err
+		case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+			return fmt.Errorf("the disk of %s has no room for volume %s", filepath.Dir(filepath.Dir(dir)), key)
+		}
+		return fmt.Errorf("write volume %s: %s", key, clierr.From(err).Message)
+	})
+	if err != nil {
+		return err
+	}
+
+	kept, err := swap.Commit()
+	for _, k := range kept {
+		m.Printf("the previous data of %s is kept in %s", k.Path, k.At)
+	}
+	return err
+}
+
+func (m *Move) deleteProjects(ctx context.Context) error {
+	var deleting errgroup.Group
+	for _, p := range m.Group {
+		deleting.Go(func() error { return m.Cluster.Delete(ctx, p.Namespace) })
+	}
+	return deleting.Wait()
+}
+
+// HandBack ends a move into skein by giving the projects back to the containers that ran them, with
+// everything that skein has written. It continues from any phase of that move.
+func (h *Host) HandBack(ctx context.Context, opt *options.Options, cluster *client.Cluster, group []*dockerproject.Project, reason string) error {
+	return (&Move{Host: h, Cluster: NewCluster(opt, cluster), Group: group}).FallBack(ctx, reason)
+}
+
+// FallBack implements HandBack.
+func (m *Move) FallBack(ctx context.Context, reason string) error {
+	if err := m.beginFallback(ctx, reason); err != nil {
+		return err
+	}
+
+	if m.phase() == dockerproject.FallbackStopping {
+		if err := m.stopPods(ctx); err != nil {
+			return err
+		}
+		if err := m.writeVolumes(ctx); err != nil {
+			return err
+		}
+		if err := m.enter(ctx, dockerproject.FallbackStarting, nil); err != nil {
+			return err
+		}
+	}
+
+	// The data is Docker's now, so a container that fails must not keep the fallback from ending.
+	m.Printf("starting %s in Docker", m.Subject())
+	startErr := m.Start(ctx, m.containers())
+	if ctx.Err() != nil || errors.Is(startErr, dockerengine.ErrNotRunning) {
+		return startErr
+	}
+	if err := errors.Join(m.swap().Finish(), m.deleteProjects(ctx)); err != nil {
+		return err
+	}
+	if err := m.enter(ctx, dockerproject.Returned, nil); err != nil || startErr == nil {
+		return err
+	}
+	return clierr.Failed(`run "docker compose up -d" in the project's directory`, "Docker has %s again, but %v", m.Subject(), startErr)
+}
+
+func (m *Move) beginFallback(ctx context.Context, reason string) error {
+	next := dockerproject.FallbackStopping
+	switch m.phase() {
+	case dockerproject.FallbackStopping, dockerproject.FallbackStarting:
+		return m.Cluster.Record(ctx, m.Group...)
+	case dockerproject.InPreparing, dockerproject.InStopping, dockerproject.InImporting:
+		next = dockerproject.FallbackStarting // no Pod has run, and the node must not stop a container that still does
+	}
+
+	attempt := m.NewAttempt()
+	return m.enter(ctx, next, func(p *dockerproject.Project) {
+		p.Attempt = attempt
+		p.Reason = reason
+	})
+}

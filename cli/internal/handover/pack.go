@@ -1,0 +1,29 @@
+package handover
+
+import (
+	"context"
+	"io"
+
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/volumearchive"
+	"github.com/skein-dev/skein/cli/internal/volumesource"
+	"github.com/skein-dev/skein/internal/dockerproject"
+)
+
+// pack writes the files at a volume's path as an archive. It is complete only if pack returns nil.
+func pack(ctx context.Context, s *cmdutil.Session, v dockerproject.Volume, to io.Writer, progress func(done, total int64)) error {
+	w, err := volumearchive.NewWriter(to, volumearchive.About{Moment: s.Now()})
+	if err != nil {
+		return err
+	}
+
+	if v.File {
+		err = volumesource.CopyFile(w, v.Path)
+	} else {
+		err = volumesource.CopyDir(ctx, w, v.Path, progress)
+	}
+	if err != nil {
+		return err
+	}
+	return w.Close()
+}
