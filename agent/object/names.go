@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/discovery"
 )
 
 // DefaultNamespace is the namespace of objects that do not specify one. It always exists.
@@ -207,7 +208,7 @@ func IsClusterAnnotation(key string) bool {
 		storage.AnnotationVolumeUnused, storage.AnnotationVolumeDiscarded, storage.AnnotationNodeVolumes, storage.AnnotationVolumeGeneration, storage.AnnotationVolumeMirrored, storage.AnnotationVolumeThin, storage.AnnotationVolumeDeviceSize, storage.AnnotationVolumeNotMirrored, storage.AnnotationVolumeCopies, storage.AnnotationVolumeMove, batch.AnnotationRecord, quota.AnnotationLimits, networking.AnnotationPodAddresses,
 		apps.AnnotationOperated, apps.AnnotationKubernetesRollout, core.AnnotationNextImages, networking.AnnotationUserDefined, AnnotationSubmitted, core.AnnotationUnused, core.AnnotationFirstAccount, core.AnnotationLaterAccount, rbac.AnnotationActive, podsecurity.AnnotationActive, AnnotationBuiltin, podspec.AnnotationTokenMounted, ingress.AnnotationClaims, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand:
 		return true
-	case networking.AnnotationPodPorts, core.AnnotationCopyOf, core.AnnotationExpires:
+	case networking.AnnotationPodPorts, core.AnnotationCopyOf, core.AnnotationExpires, discovery.AnnotationListed:
 		return true
 	}
 	return IsHistoryAnnotation(key)

@@ -10,24 +10,26 @@ import (
 	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/internal/discovery"
 )
 
 // SamePolicies reports whether two versions of a namespace grant the same privileges. A nil
 // namespace grants none.
 func SamePolicies(a, b *corev1.Namespace) bool {
-	for _, key := range core.Policies {
-		if policyOf(a, key) != policyOf(b, key) {
+	first, second := namespaceAnnotations(a), namespaceAnnotations(b)
+	for _, key := range slices.Concat(core.PoliciesIn(first), core.PoliciesIn(second)) {
+		if first[key] != second[key] {
 			return false
 		}
 	}
 	return podsecurity.GrantsHostAccess(a) == podsecurity.GrantsHostAccess(b)
 }
 
-func policyOf(ns *corev1.Namespace, key string) string {
+func namespaceAnnotations(ns *corev1.Namespace) map[string]string {
 	if ns == nil {
-		return ""
+		return nil
 	}
-	return ns.Annotations[key]
+	return ns.Annotations
 }
 
 // DefaultCapabilities returns the capabilities that a container has unless it drops them. They
@@ -53,12 +55,12 @@ func allowedCapabilities(ns *corev1.Namespace) []string {
 type Privilege struct{ Policy, Value, Path string }
 
 // AllowedBy reports whether a namespace allows the privilege. Allowing privileged containers also
-// allows every capability. The Pod Security level privileged allows everything.
+// allows every capability. The Pod Security level privileged allows all host access.
 func (p Privilege) AllowedBy(ns *corev1.Namespace) bool {
 	if ns == nil {
 		return false
 	}
-	if podsecurity.GrantsHostAccess(ns) {
+	if podsecurity.GrantsHostAccess(ns) && p.Policy != discovery.AnnotationGrant {
 		return true
 	}
 	if p.Policy != AnnotationCapabilities {
@@ -75,6 +77,8 @@ func (p Privilege) Description() string {
 		return "hostPath volumes"
 	case core.AnnotationNFS:
 		return "nfs volumes"
+	case discovery.AnnotationGrant:
+		return "the discovery socket"
 	case AnnotationCapabilities:
 		return "the capability " + p.Value
 	}
@@ -136,6 +140,9 @@ func PrivilegesOf(obj Object) []Privilege {
 		if spec.Volumes[i].NFS != nil {
 			require(core.AnnotationNFS, "", schema.Indexed(path+".volumes", i)+".nfs")
 		}
+	}
+	if template.Meta.Annotations[discovery.AnnotationSocket] != "" {
+		require(discovery.AnnotationGrant, "", schema.Keyed(schema.Dotted(template.Path, "metadata.annotations"), discovery.AnnotationSocket))
 	}
 	if spec.HostPID {
 		require(AnnotationPrivileged, "", path+".hostPID")

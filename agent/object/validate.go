@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
+	"github.com/skein-dev/skein/internal/discovery"
 )
 
 const (
@@ -110,8 +111,8 @@ func validateMetadata(p *schema.Problems, obj Object) {
 		p.Hint(schema.Keyed("metadata.annotations", core.AnnotationAPIToken), "to mount no token, set automountServiceAccountToken: false",
 			"%q: must be %q, and is only valid on Pods and workloads", schema.Clip(v), core.APITokenMount)
 	}
-	for _, key := range core.Policies {
-		if _, ok := obj.GetAnnotations()[key]; ok && k.Name != KindNamespace {
+	for _, key := range core.PoliciesIn(obj.GetAnnotations()) {
+		if k.Name != KindNamespace {
 			p.Hint(schema.Keyed("metadata.annotations", key), "set it on the namespace", "is only valid on Namespaces")
 		}
 	}
@@ -167,6 +168,7 @@ var knownAnnotations = append([]string{
 	autoscaling.AnnotationIdleTimeout, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand,
 	ingress.AnnotationReportErrors, storage.AnnotationAutomatic,
 	core.AnnotationCopyOf, core.AnnotationExpires,
+	discovery.AnnotationGrant, discovery.AnnotationListed, discovery.AnnotationSocket,
 }, slices.Concat(storage.VolumeSettings, backup.Settings)...)
 
 func validateAnnotations(p *schema.Problems, set map[string]string, path string) {
@@ -211,6 +213,7 @@ func validateAnnotations(p *schema.Problems, set map[string]string, path string)
 				p.Add(keyPath, "%q: %v", schema.Clip(set[key]), err)
 			}
 		case IsHistoryAnnotation(key):
+		case path == "metadata.annotations" && core.IsPolicy(key):
 		case path != "metadata.annotations" && IsStateAnnotation(key): // see InheritedAnnotations
 		case path == "metadata.annotations" && slices.Contains(slices.Concat(storage.VolumeAnnotations, storage.ClusterAnnotations), key): // package store prevents users from changing these
 		case strings.HasPrefix(key, annotationPrefix) && !slices.Contains(knownAnnotations, key):

@@ -3,7 +3,6 @@ package store
 import (
 	"encoding/json"
 	"maps"
-	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -42,7 +41,7 @@ func newNamespaceSettings(ns *corev1.Namespace) namespaceSettings {
 	for key, value := range ns.Annotations {
 		domain, _, _ := strings.Cut(key, "/")
 		switch {
-		case slices.Contains(core.Policies, key):
+		case core.IsPolicy(key):
 			out.Policies[key] = value
 		case strings.HasSuffix("."+domain, ".skein.dev") && !object.IsClusterAnnotation(key):
 			out.Annotations[key] = value

@@ -45,6 +45,7 @@ var warners = []warner{
 	{withPods, onSpec, (*Store).warnPodSecurity},
 	{kinds(object.KindNamespace), always, (*Store).warnPodSecurityLabels},
 	{kinds(object.KindNamespace), always, (*Store).warnNotExclusive},
+	{kinds(object.KindNamespace), always, (*Store).warnDiscovery},
 	{kinds(object.KindLimitRange), onDeclare, (*Store).warnLimitRange},
 	{withPods, always, (*Store).warnReplaced},
 	{withPods, onDeclare, (*Store).warnLabelClash},

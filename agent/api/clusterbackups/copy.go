@@ -315,11 +315,9 @@ func confineNamespace(ns *corev1.Namespace) []string {
 			removed = append(removed, key)
 		}
 	}
-	for _, key := range core.Policies {
-		if _, ok := ns.Annotations[key]; ok {
-			delete(ns.Annotations, key)
-			removed = append(removed, key)
-		}
+	for _, key := range core.PoliciesIn(ns.Annotations) {
+		delete(ns.Annotations, key)
+		removed = append(removed, key)
 	}
 	if len(removed) == 0 {
 		return nil

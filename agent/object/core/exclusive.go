@@ -5,6 +5,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/internal/discovery"
 )
 
 // FormatExclusiveNamespace is the stored format that introduced [AnnotationExclusive] on a
@@ -35,6 +37,9 @@ func InheritExclusive(p *corev1.Pod) {
 }
 
 func namespaceFormat(ns *corev1.Namespace) (format uint32, cause string) {
+	if discovery.Granted(ns.Annotations) || len(discovery.Named(ns.Annotations)) > 0 {
+		return discovery.Format, "the discovery socket"
+	}
 	if Exclusive(ns.Annotations) {
 		return FormatExclusiveNamespace, "the annotation " + AnnotationExclusive
 	}

@@ -2,13 +2,16 @@ package core
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/internal/discovery"
 )
 
 // NamespaceKind describes Namespaces.
@@ -78,14 +81,34 @@ const (
 const PolicyAllow = "allow"
 
 // Policies are the annotations with which an administrator lets a namespace's Pods use features
-// that could harm their host.
-var Policies = []string{AnnotationHostPath, AnnotationNFS, AnnotationPrivileged, AnnotationCapabilities}
+// that could harm their host or reveal other projects.
+var Policies = []string{AnnotationHostPath, AnnotationNFS, AnnotationPrivileged, AnnotationCapabilities, discovery.AnnotationGrant}
+
+// PoliciesIn returns the sorted keys of the annotations that only administrators may set. They are the
+// Policies, and the namespaces that a discovery socket lists.
+func PoliciesIn(annotations map[string]string) (keys []string) {
+	for key := range annotations {
+		if IsPolicy(key) {
+			keys = append(keys, key)
+		}
+	}
+	slices.Sort(keys)
+	return keys
+}
+
+// IsPolicy reports whether PoliciesIn would return a key.
+func IsPolicy(key string) bool {
+	return slices.Contains(Policies, key) || strings.HasPrefix(key, discovery.ListPrefix)
+}
 
 func validatePolicies(p *schema.Problems, ns *corev1.Namespace) {
-	for _, key := range Policies {
-		v, ok := ns.Annotations[key]
+	for _, key := range PoliciesIn(ns.Annotations) {
+		v := ns.Annotations[key]
+		if listed, ok := strings.CutPrefix(key, discovery.ListPrefix); ok {
+			p.Each(schema.Keyed("metadata.annotations", key), listed, validation.IsDNS1123Label(listed))
+		}
+
 		switch {
-		case !ok:
 		case key == AnnotationCapabilities:
 			for _, name := range strings.Split(v, ",") {
 				podspec.ValidateCapability(p, strings.TrimSpace(name), schema.Keyed("metadata.annotations", key))
