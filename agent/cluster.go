@@ -24,6 +24,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/sysinfo"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/listing"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus"
@@ -175,6 +176,8 @@ func (a *Agent) openConsensus() error {
 			{Kind: object.KindTLSCertificate},
 			{Kind: object.KindGatewayAddress},
 			{Kind: release.KindClosure},
+			{Kind: object.KindProjectPlacement},
+			{Kind: listing.KindListing},
 			{Kind: object.KindPod, Index: object.NodeIndex(a.cfg.Name)},
 			{Kind: object.KindVolumeAssignment, Index: object.NodeIndex(a.cfg.Name)},
 		},

@@ -23,7 +23,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/extension"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/listing"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/policy"
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/object/rbac"
@@ -151,7 +153,8 @@ const (
 //	   thin volumes; the annotations thin, mirrored, automatic and volume-not-mirrored
 //	15 releases that the leader runs; snapshots with one cut across nodes
 //	16 the services that a trial has killed; backups that read the snapshot of a trial; rehearsals;
-//	   the content of pages; reviews, symptoms and coverage of updates
+//	   the content of pages; reviews, symptoms and coverage of updates;
+//	   ProjectPlacement; ProjectListing and the discovery socket
 const FormatNewest = 16
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.
@@ -167,7 +170,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(), cluster.NotificationTargetKind(), cluster.NotificationSilenceKind(),
 	cluster.OperationKind(), cluster.RebootWindowKind(), cluster.OriginKind(), cluster.IncidentLogKind(), dnszone.Kind(),
 	runtimeclass.Kind(), core.PodTemplateKind(), apps.ControllerRevisionKind(),
-	cluster.ProjectCopyKind(),
+	cluster.ProjectCopyKind(), placement.Kind(), listing.Kind(),
 })
 
 // workloads are the kinds with a PodTemplate.

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/rollouts"
 	"github.com/skein-dev/skein/agent/api/snapshots"
 	"github.com/skein-dev/skein/agent/api/streaming"
+	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -103,5 +104,7 @@ func (c *ClusterHandler) Version(context.Context, *skeinv1.VersionRequest) (*ske
 		VolumeKinds:  c.Cfg.Format == nil || c.Cfg.Format() >= storage.FormatThin,
 		RunsReleases: c.Cfg.Format == nil || c.Cfg.Format() >= release.RunFormat,
 		Rehearses:    c.Cfg.Format == nil || c.Cfg.Format() >= release.RehearsalFormat,
+
+		PlacesProjects: c.Cfg.Format == nil || c.Cfg.Format() >= placement.Format,
 	}, nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/listing"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -70,7 +71,8 @@ func (p *peerHandler) Follow(ctx context.Context, req *skeinv1.FollowRequest, st
 func MayFollow(node string, sel *skeinv1.Selector) error {
 	switch sel.GetKind() {
 	case object.KindNode, object.KindImage, object.KindKeyring, object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy, object.KindAddressPool,
-		object.KindRouter, object.KindSite, object.KindTLSCertificate, object.KindGatewayAddress, release.KindClosure:
+		object.KindRouter, object.KindSite, object.KindTLSCertificate, object.KindGatewayAddress, release.KindClosure,
+		object.KindProjectPlacement, listing.KindListing:
 		return nil
 	case object.KindPod, object.KindVolumeAssignment:
 		if sel.GetIndex() == object.NodeIndex(node) {

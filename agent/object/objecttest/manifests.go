@@ -139,6 +139,16 @@ subsets:
   ports: [{name: sql, port: 5432}, {name: admin, port: 8080}]
 `
 
+// ProjectPlacement keeps the bind mounts of a project on a node.
+const ProjectPlacement = `apiVersion: skein.dev/v1
+kind: ProjectPlacement
+metadata: {name: project}
+spec:
+  node: n1
+  directory: /srv/shop
+  paths: [{path: /srv/shop/pgdata}, {path: /srv/media, readOnly: true}]
+`
+
 // AddressPool provides addresses for Services.
 const AddressPool = `apiVersion: skein.dev/v1
 kind: AddressPool

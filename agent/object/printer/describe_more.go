@@ -21,6 +21,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/internal/bytesize"
 )
@@ -63,6 +64,8 @@ func (d *description) otherKinds(obj object.Object) error {
 		d.ingress(o)
 	case *object.AddressPool:
 		return d.addressPool(o)
+	case *placement.ProjectPlacement:
+		d.projectPlacement(o)
 	case *ingress.Router:
 		d.router(o)
 	case *policyv1.PodDisruptionBudget:

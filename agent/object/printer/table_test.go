@@ -448,6 +448,7 @@ func TestTables(t *testing.T) {
 		object.KindIngressClass:                   {writtenRow(t, objecttest.IngressClass)},
 		object.KindTLSCertificate:                 {certificateRow(t)},
 		object.KindRouter:                         {writtenRow(t, objecttest.Router)},
+		object.KindProjectPlacement:               {writtenRow(t, objecttest.ProjectPlacement)},
 		object.KindAddressPool:                    {writtenRow(t, objecttest.AddressPool)},
 		object.KindCustomResourceDefinition:       {definitionRow(t)},
 		object.KindMutatingWebhookConfiguration:   {writtenRow(t, objecttest.MutatingWebhookConfiguration)},

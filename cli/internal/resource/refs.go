@@ -51,6 +51,7 @@ var Kinds = []Kind{
 	{Name: "TLSCertificate", Names: []string{"tlscertificate", "tlscertificates", "cert"}, ClusterScoped: true},
 	{Name: "ResourceQuota", Names: []string{"resourcequota", "resourcequotas", "quota"}},
 	{Name: "AddressPool", Names: []string{"addresspool", "addresspools", "pool"}},
+	{Name: "ProjectPlacement", Names: []string{"projectplacement", "projectplacements"}},
 	{Name: "LimitRange", Names: []string{"limitrange", "limitranges", "limits"}},
 	{Name: "PodDisruptionBudget", Names: []string{"poddisruptionbudget", "poddisruptionbudgets", "pdb"}},
 	{Name: "HorizontalPodAutoscaler", Names: []string{"horizontalpodautoscaler", "horizontalpodautoscalers", "hpa"}},

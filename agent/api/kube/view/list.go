@@ -21,6 +21,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/placement"
 )
 
 // lists maps each kind to the constructor of its list type.
@@ -75,6 +76,8 @@ var lists = map[string]func() runtime.Object{
 	"AddressPool":    newObject[list[object.AddressPool, *object.AddressPool]],
 	"Router":         newObject[list[ingress.Router, *ingress.Router]],
 	"TLSCertificate": newObject[list[ingress.TLSCertificate, *ingress.TLSCertificate]],
+
+	"ProjectPlacement": newObject[list[placement.ProjectPlacement, *placement.ProjectPlacement]],
 }
 
 // A pointer is a pointer to the API type T.

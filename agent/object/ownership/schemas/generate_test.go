@@ -69,6 +69,7 @@ var sources = []source{
 	{skeinTypes + "cluster", "skein.dev/v1", "BackupSchedule Image"},
 	{skeinTypes + "ingress", "skein.dev/v1", "Router TLSCertificate"},
 	{skeinTypes + "networking", "skein.dev/v1", "AddressPool"},
+	{skeinTypes + "placement", "skein.dev/v1", "ProjectPlacement"},
 }
 
 type object = map[string]any
