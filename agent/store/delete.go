@@ -86,6 +86,11 @@ func (s *Store) planDeletion(w *write) (ops []*logv1.Op, err error) {
 	if row.Key.Kind == object.KindNamespace {
 		s.warnUnreachableContents(w)
 	}
+	if row.Key.Kind == object.KindProjectPlacement {
+		if err := s.admitPlacementDeletion(w); err != nil {
+			return nil, err
+		}
+	}
 	out.Settles = row.Key.Kind != object.KindPersistentVolume // a volume stays listed while its data is retained
 	if row.Key.Kind == object.KindPersistentVolumeClaim {
 		user, err := s.podUsingClaim(row.Key)

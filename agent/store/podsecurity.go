@@ -93,8 +93,12 @@ func (s *Store) checkPodSecurity(w *write) error {
 	if err := enforceStandard(w, ns); err != nil {
 		return err
 	}
+	placed, err := s.placementAfter(w)
+	if err != nil {
+		return err
+	}
 	var violations []violation
-	for _, p := range object.PrivilegesOf(w.next) {
+	for _, p := range object.PrivilegesBeyond(placed, w.next) {
 		if !p.AllowedBy(ns) {
 			violations = append(violations, violation{Privilege: p, key: key, namespace: ns, kubectl: w.by.KubectlHints})
 		}

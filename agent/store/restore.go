@@ -25,7 +25,7 @@ import (
 func IsPrerequisite(saved *manifest.Saved) bool {
 	return slices.Contains([]string{
 		object.KindNamespace, object.KindAddressPool, object.KindIngress, object.KindIngressClass, object.KindRouter,
-		object.KindCustomResourceDefinition, builtin.Gateways,
+		object.KindCustomResourceDefinition, builtin.Gateways, object.KindProjectPlacement,
 	}, saved.Kind.Name)
 }
 

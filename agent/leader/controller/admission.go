@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/inplace"
 )
 
 // An Admission passes the new objects of one plan through admission webhooks and Pod Security. The
@@ -48,6 +49,7 @@ func (t *Term) NewAdmission(queue *reconcile.Queue[state.Key], key state.Key, ab
 // returns pod itself if no webhook or RuntimeClass applies and the namespace accepts it. The caller has applied
 // LimitRanges and the ServiceAccount to pod, and holds the cache's lock.
 func (a *Admission) Pod(pod *corev1.Pod, workload object.Object) *corev1.Pod {
+	pod = a.placed(pod)
 	if !a.matches(pod) && a.meetsStandard(pod) {
 		if pod.Spec.RuntimeClassName == nil && pod.Spec.Overhead == nil {
 			return pod
@@ -74,6 +76,21 @@ func (a *Admission) Pod(pod *corev1.Pod, workload object.Object) *corev1.Pod {
 		a.term.ApplyAccount(out, workload)
 	}
 	return out
+}
+
+// placed returns a Pod whose bind mounts are where the project's placement has them now. The template of an
+// earlier Revision may predate a move.
+func (a *Admission) placed(pod *corev1.Pod) *corev1.Pod {
+	if pod.Annotations[inplace.Annotation] == "" {
+		return pod
+	}
+
+	p, _ := object.PlacementOf(a.term.Store, pod.Namespace) // the node refuses a wrong mount
+	out := *pod
+	if template, _ := object.PodTemplateOf(&out); p.Apply(template) {
+		return &out
+	}
+	return pod
 }
 
 // Object is like Pod for a Job or a claim. account is the ServiceAccount in kube-system that

@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/quota"
@@ -128,7 +129,11 @@ func (t *Term) review(ctx context.Context, r request) (obj object.Object, size i
 		if err := r.checkSelector(obj); err != nil {
 			return nil, 0, err
 		}
-		if err := validate(obj, r.draft, ns); err != nil {
+		placed, err := object.PlacementOf(t.Store, r.draft.GetNamespace())
+		if err != nil {
+			return nil, 0, err
+		}
+		if err := validate(obj, r.draft, ns, placed); err != nil {
 			return nil, 0, fmt.Errorf("after a webhook changed it: %w", err)
 		}
 	}
@@ -155,7 +160,7 @@ func (t *Term) namespace(name string) (*corev1.Namespace, error) {
 
 // validate rejects invalid fields that the draft did not have, and privileges that the namespace
 // does not allow.
-func validate(obj, draft object.Object, ns *corev1.Namespace) error {
+func validate(obj, draft object.Object, ns *corev1.Namespace, placed *placement.ProjectPlacement) error {
 	var before, after schema.Problems
 	draft = clone(draft)
 	object.Default(draft) // validation requires defaults
@@ -166,7 +171,7 @@ func validate(obj, draft object.Object, ns *corev1.Namespace) error {
 			return fmt.Errorf("%s: %s", p.Path, p.Msg)
 		}
 	}
-	for _, p := range object.PrivilegesOf(obj) {
+	for _, p := range object.PrivilegesBeyond(placed, obj) {
 		if !p.AllowedBy(ns) {
 			return fmt.Errorf("%s: namespace %q does not allow its Pods to use %s (see the annotation %s)", p.Path, obj.GetNamespace(), p.Description(), p.Policy)
 		}

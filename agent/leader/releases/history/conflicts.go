@@ -54,6 +54,14 @@ type Claimant struct {
 // Acquire takes or renews the reservation for the owner of a History, unless it returns an obstacle. Without an
 // ID, it only checks.
 func (c *Conflicts) Acquire(key state.Key, who Claimant) (Obstacle, error) {
+	placed, err := object.PlacementOf(c.term.Store, key.Namespace)
+	if err != nil {
+		return Obstacle{}, err
+	}
+	if placed != nil && placed.Status.Move.Active() {
+		return Obstacle{What: placed.Status.Move.Describe()}, nil
+	}
+
 	running := false
 	for _, row := range c.term.Store.List(release.KindHistory, key.Namespace, "") {
 		if key.Name != release.ProjectHistory && row.Key.Name != release.ProjectHistory && row.Key != key {

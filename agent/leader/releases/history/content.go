@@ -86,7 +86,14 @@ func ReadObjects(rows object.Getter, sealer object.Sealer, h *release.History, n
 	if err != nil {
 		return nil, fmt.Errorf("decode %s: %w", h.Label(number), err)
 	}
-	return list, nil
+
+	// The data of a bind mount may have moved since the release.
+	placed, err := object.PlacementOf(rows, h.Namespace)
+	for _, workload := range list.Workloads() {
+		template, _ := object.PodTemplateOf(workload)
+		placed.Apply(template)
+	}
+	return list, err
 }
 
 func decodeObjects(data []byte) (plan.Objects, error) {

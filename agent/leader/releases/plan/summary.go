@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/batch"
+	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/release"
 )
 
@@ -26,7 +27,7 @@ func Fingerprint(list Objects) string {
 	for _, workload := range list.Workloads() {
 		if _, isJob := workload.(*batchv1.Job); !isJob {
 			template, _ := object.PodTemplateOf(workload)
-			lines = append(lines, object.KeyOf(workload).String()+" "+object.ProgramHash(template))
+			lines = append(lines, object.KeyOf(workload).String()+" "+object.ProgramHash(placement.Neutral(template)))
 		}
 	}
 	slices.Sort(lines)
