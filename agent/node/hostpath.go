@@ -88,7 +88,7 @@ func isMissing(name string) bool {
 // syncHostPaths starts a poll of the Pod's host paths if one is due, and returns the time of the next.
 func (w *podWorker) syncHostPaths(pod *corev1.Pod) time.Time {
 	mounts := hostMounts(pod)
-	if len(mounts) == 0 || !w.node.podConfig.Allowed(pod.Namespace).HostPaths {
+	if len(mounts) == 0 || !w.mayMountHostPaths(pod) {
 		return time.Time{}
 	}
 
@@ -128,7 +128,7 @@ func (w *podWorker) pollHostPaths(pod *corev1.Pod, mounts []hostMount) {
 
 // describeVanished returns the message of hostpaths.ConditionVanished, or "". It names the first such path.
 func (w *podWorker) describeVanished(pod *corev1.Pod) string {
-	if !w.node.podConfig.Allowed(pod.Namespace).HostPaths {
+	if !w.mayMountHostPaths(pod) {
 		return ""
 	}
 

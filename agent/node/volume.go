@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/mountopts"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/container"
@@ -58,12 +59,16 @@ func (n *Node) UpdatePodConfig(msg *skeinv1.SourcesResponse) { n.podConfig.Updat
 // PodConfig returns the ConfigMaps and Secrets of this node's Pods.
 func (n *Node) PodConfig() *containerspec.PodConfig { return n.podConfig }
 
-// watchPodConfig wakes all Pods when their ConfigMaps or Secrets may have changed.
+// watchPodConfig wakes all Pods when their ConfigMaps, Secrets or host paths may have changed.
 func (n *Node) watchPodConfig(ctx context.Context) error {
+	placements := n.cfg.Replica.Store().Changed(state.Selector{Kind: object.KindProjectPlacement})
+	defer placements.Close()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-placements.C():
 		case <-n.podConfig.Changed:
 		}
 		n.configVersion.Add(1)
@@ -129,11 +134,23 @@ func (w *podWorker) mountVolumes(ctx context.Context, pod *corev1.Pod, c *corev1
 	}
 
 	var mounts, devices []container.Mount
+	anyGranted := false
 	single := corev1.Container{} // single.VolumeMounts[i] corresponds to mounts[i]
 	for i := range c.VolumeMounts {
 		m := &c.VolumeMounts[i]
 		v := containerspec.VolumeNamed(pod, m.Name)
-		if options[m.Name].Device && v != nil && v.HostPath != nil && spec.Security.Allowed.HostPaths {
+		grant, err := w.grantOf(pod, m, v)
+		if err != nil {
+			return fmt.Errorf("volume %s: %w", m.Name, err)
+		}
+		allowed := spec // with the privileges for this mount
+		if grant != nil {
+			allowed = withHostPaths(*spec)
+			m = grant.limit(*m)
+			anyGranted = true
+		}
+
+		if options[m.Name].Device && v != nil && v.HostPath != nil && allowed.Security.Allowed.HostPaths {
 			found, err := w.mountDevices(m, v.HostPath.Path, spec, len(c.VolumeMounts)+len(devices))
 			if err != nil {
 				return fmt.Errorf("volume %s: %w", m.Name, err)
@@ -148,12 +165,18 @@ func (w *podWorker) mountVolumes(ctx context.Context, pod *corev1.Pod, c *corev1
 		if err != nil {
 			return fmt.Errorf("volume %s: %w", m.Name, err)
 		}
-		mount, err := w.mountOne(ctx, lasting, pod, m, spec, i, env, options[m.Name])
+		if grant != nil {
+			lasting = grantMounter{mounter: lasting, grant: grant}
+		}
+		mount, err := w.mountOne(ctx, lasting, pod, m, allowed, i, env, options[m.Name])
 		if err != nil {
 			return fmt.Errorf("volume %s: %w", m.Name, err)
 		}
 		mounts = append(mounts, mount)
 		single.VolumeMounts = append(single.VolumeMounts, *m)
+	}
+	if anyGranted { // every host path has passed its own check
+		spec.Security.Allowed.HostPaths = true
 	}
 	spec.Mounts = slices.Concat(spec.Mounts, mounts, devices)
 	return containerspec.NestMounts(pod, &single, mounts)

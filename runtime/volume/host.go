@@ -49,12 +49,9 @@ type hostSource struct {
 // host is like Host, but mounts under the directory named by mountDir. Only Pods that may mount any
 // host path may have mounts under hostDir.
 func (s *Store) host(mountDir, pod, container string, number int, source hostSource, sub string) (string, error) {
-	if err := createHost(source.path, source.kind); err != nil {
-		return "", err
-	}
-	fd, err := unix.Open(source.path, unix.O_PATH|unix.O_CLOEXEC, 0)
+	fd, err := source.open()
 	if err != nil {
-		return "", &fs.PathError{Op: "open", Path: source.name, Err: err}
+		return "", err
 	}
 	defer func() { _ = unix.Close(fd) }()
 	var st unix.Stat_t
@@ -76,10 +73,30 @@ func (s *Store) host(mountDir, pod, container string, number int, source hostSou
 	if err != nil {
 		return "", err
 	}
-	if err := s.unmountExcluded(fd, target); err != nil {
+	err = s.unmountExcluded(fd, target)
+	if err == nil && source.kind == HostExactReadOnly {
+		err = makeReadOnly(target)
+	}
+	if err != nil {
 		return "", errors.Join(err, unmount(target))
 	}
 	return target, nil
+}
+
+// open returns a descriptor of the path, which it creates if its type allows that.
+func (h hostSource) open() (fd int, err error) {
+	if h.kind.isExact() && h.path == h.name { // an overlay has checked its own version
+		fd, err = openExact(h.path)
+	} else if err = createHost(h.path, h.kind); err != nil {
+		return -1, err
+	} else {
+		fd, err = unix.Open(h.path, unix.O_PATH|unix.O_CLOEXEC, 0)
+	}
+
+	if err != nil {
+		return -1, &fs.PathError{Op: "open", Path: h.name, Err: err}
+	}
+	return fd, nil
 }
 
 // unmountExcluded unmounts the subdirectories of MountsDir from target. target is a recursive bind

@@ -40,9 +40,9 @@ func (s *Store) OverlayHost(ctx context.Context, o Overlay, pod, container strin
 		return "", err
 	}
 
-	request := overlayfs.HostPath{Path: path, Protected: o.HostPaths}
+	request := overlayfs.HostPath{Path: path, Protected: o.HostPaths, Exact: kind.isExact()}
 	switch kind {
-	case HostAny, HostDirectoryOrCreate:
+	case HostAny, HostDirectoryOrCreate, HostExact, HostExactReadOnly:
 		request.Create = func(root *os.Root, name string) error { return root.MkdirAll(name, 0o755) }
 	case HostFileOrCreate:
 		request.Create = func(root *os.Root, name string) error { return root.WriteFile(name, nil, 0o644) }

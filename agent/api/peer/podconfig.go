@@ -132,7 +132,7 @@ func (t *podConfigStream) update() (changed bool, err error) {
 		}
 
 		delete(t.policies, ns)
-		if len(policy.GetAllows()) > 0 || policy.GetNoProject() { // the node has no more Pods in ns
+		if len(policy.GetAllows())+len(policy.GetRequiredHostPaths()) > 0 || policy.GetNoProject() { // the node has no more Pods in ns
 			emit(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: ns}})
 		}
 	}

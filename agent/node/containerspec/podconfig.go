@@ -153,7 +153,9 @@ func (s *PodConfig) save(name string, msg *skeinv1.SourcesResponse) {
 }
 
 // isNonDefault reports whether p differs from the policy of an unknown namespace.
-func isNonDefault(p *skeinv1.NamespacePolicy) bool { return len(p.GetAllows()) > 0 || p.GetNoProject() }
+func isNonDefault(p *skeinv1.NamespacePolicy) bool {
+	return len(p.GetAllows())+len(p.GetRequiredHostPaths()) > 0 || p.GetNoProject()
+}
 
 // RequiredHostPaths returns the host paths that must not be created for the Pods of a namespace.
 func (s *PodConfig) RequiredHostPaths(namespace string) []string {

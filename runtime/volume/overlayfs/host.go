@@ -2,9 +2,12 @@ package overlayfs
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
+
+	"golang.org/x/sys/unix"
 )
 
 // A HostPath is a request for a layer's version of a path on the host.
@@ -14,6 +17,8 @@ type HostPath struct {
 	Protected []string
 	// Create, if not nil, creates the path in the layer if it is missing.
 	Create func(root *os.Root, name string) error
+	// Exact refuses a symbolic link in Path, also one that only the layer has.
+	Exact bool
 }
 
 // WithHost calls use with the layer's version of a host path, or with h.Path if it needs none. That version
@@ -40,6 +45,7 @@ type view struct {
 	protected []part
 	top       part
 	dir       string
+	exact     bool
 }
 
 func (l *Layer) assemble(ctx context.Context, h HostPath) (string, error) {
@@ -58,11 +64,14 @@ func (l *Layer) assemble(ctx context.Context, h HostPath) (string, error) {
 	if !slices.ContainsFunc(parts, func(p part) bool { return p.overlaps(protected) }) {
 		return h.Path, nil
 	}
+	if h.Exact && parts[0].path != h.Path {
+		return "", fmt.Errorf("host path %s: %w", h.Path, errLink)
+	}
 
 	if err := l.prepare(ctx); err != nil {
 		return "", l.fail(err)
 	}
-	v := view{layer: l, table: table, protected: protected, top: parts[0], dir: l.path(viewName)}
+	v := view{layer: l, table: table, protected: protected, top: parts[0], dir: l.path(viewName), exact: h.Exact}
 	err = v.mount(ctx, parts[1:], h.Create)
 	if err == nil {
 		return v.dir, nil
@@ -107,7 +116,7 @@ func (v view) mountBelow(ctx context.Context, p part) error {
 	}
 	defer source.Close()
 
-	target, err := openBeneath(v.dir, relative(p.path, v.top.path))
+	target, err := v.openBeneath(v.dir, relative(p.path, v.top.path))
 	if err != nil {
 		return err
 	}
@@ -119,6 +128,9 @@ func (v view) mountBelow(ctx context.Context, p part) error {
 // open opens the version of a part that the rehearsal sees.
 func (v view) open(ctx context.Context, p part, create func(*os.Root, string) error) (*os.File, error) {
 	if !p.overlaps(v.protected) {
+		if v.exact {
+			return v.openBeneath("/", relative(p.path, "/"))
+		}
 		return openPath(p.path)
 	}
 	merged, name, err := v.layer.coverPart(ctx, v.table, p)
@@ -126,7 +138,7 @@ func (v view) open(ctx context.Context, p part, create func(*os.Root, string) er
 		return nil, err
 	}
 
-	file, err := openBeneath(merged, name)
+	file, err := v.openBeneath(merged, name)
 	if !isMissing(err) || create == nil {
 		return file, err
 	}
@@ -139,7 +151,21 @@ func (v view) open(ctx context.Context, p part, create func(*os.Root, string) er
 	if err := create(root, name); err != nil {
 		return nil, err
 	}
-	return openBeneath(merged, name)
+	return v.openBeneath(merged, name)
+}
+
+var errLink = errors.New("a part of it was replaced by a symbolic link")
+
+func (v view) openBeneath(dir, name string) (*os.File, error) {
+	if !v.exact {
+		return openBeneath(dir, name)
+	}
+
+	file, err := openResolving(dir, name, unix.RESOLVE_NO_SYMLINKS)
+	if errors.Is(err, unix.ELOOP) {
+		return nil, errLink
+	}
+	return file, err
 }
 
 // coverPart returns the overlay of a part's file system, and the part's name in it.

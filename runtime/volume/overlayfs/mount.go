@@ -83,13 +83,18 @@ func openPath(name string) (*os.File, error) { return os.OpenFile(name, unix.O_P
 // openBeneath is like openPath for a name that must not leave dir. A rehearsal may have replaced any
 // part of it with a symbolic link to the real storage.
 func openBeneath(dir, name string) (*os.File, error) {
+	return openResolving(dir, name, unix.RESOLVE_NO_MAGICLINKS)
+}
+
+// openResolving is like openBeneath with the given restrictions of openat2.
+func openResolving(dir, name string, restrictions uint64) (*os.File, error) {
 	root, err := openPath(dir)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
 
-	how := &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS}
+	how := &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | restrictions}
 	fd, err := disk.Openat2(int(root.Fd()), name, how)
 	if errors.Is(err, unix.EXDEV) {
 		return nil, errors.New("a symbolic link in it leaves the overlay")

@@ -1,0 +1,139 @@
+package node
+
+import (
+	"fmt"
+	"path"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/runtime/container"
+	"github.com/skein-dev/skein/runtime/volume"
+)
+
+// A pathGrant is the permission of a namespace's ProjectPlacement for one mount.
+type pathGrant struct {
+	project   *placement.ProjectPlacement
+	request   inplace.Path
+	untrusted []string // see volume.ResolveHost
+	// anyPath means that the namespace may mount every host path, so no link leads anywhere new.
+	anyPath bool
+}
+
+// grantOf returns the grant for a container's mount of v, or nil if it has none. It refuses a mount whose
+// data is being moved, or is somewhere else. v may be nil.
+func (w *podWorker) grantOf(pod *corev1.Pod, m *corev1.VolumeMount, v *corev1.Volume) (*pathGrant, error) {
+	if v == nil {
+		return nil, nil
+	}
+	template, _ := object.PodTemplateOf(pod)
+	store := w.node.cfg.Replica.Store()
+
+	if claim := core.ClaimOf(pod, v); claim != "" {
+		own, err := object.PlacementOf(store, pod.Namespace)
+		if own == nil {
+			return nil, err
+		}
+		mounts, _ := placement.MountsOf(template)
+		return nil, checkPlacedClaim(own, claim, mounts.Paths[v.Name])
+	}
+	if v.HostPath == nil {
+		return nil, nil
+	}
+
+	local, err := object.PlacementsOn(store, w.node.cfg.Name)
+	if err != nil {
+		return nil, err
+	}
+	grant := &pathGrant{request: placement.Request(template, v), anyPath: w.node.podConfig.Allowed(pod.Namespace).HostPaths}
+	grant.request.ReadOnly = m.ReadOnly // that of the other containers does not matter
+	for _, p := range local {
+		if err := checkPlacedPath(p, path.Clean(v.HostPath.Path)); err != nil {
+			return nil, err
+		}
+		grant.untrusted = append(grant.untrusted, p.Untrusted()...)
+		if p.Namespace == pod.Namespace && p.Spec.Allows(grant.request) {
+			grant.project = p
+		}
+	}
+
+	if grant.project == nil {
+		return nil, nil
+	}
+	return grant, nil
+}
+
+// checkPlacedClaim refuses a claim whose data returns to a host path. placed is the path that the Pod's
+// volume stands for, or "".
+func checkPlacedClaim(p *placement.ProjectPlacement, claim, placed string) error {
+	if slices.ContainsFunc(p.Status.Move.Held(), func(v inplace.Volume) bool { return v.Claim == claim }) {
+		return fmt.Errorf("waiting for %s", p.Status.Move.Describe())
+	}
+	if _, converted := p.Status.VolumeOf(placed); placed != "" && !converted {
+		return fmt.Errorf("the data of persistentvolumeclaim/%s has returned to %s; delete the Pod", claim, placed)
+	}
+	return nil
+}
+
+// checkPlacedPath refuses a path whose data a project moves or has moved into a claim.
+func checkPlacedPath(p *placement.ProjectPlacement, name string) error {
+	if _, held := inplace.Containing(p.Status.Move.Held(), name); held {
+		return fmt.Errorf("waiting for %s", p.Status.Move.Describe())
+	}
+	if v, converted := p.Status.VolumeOf(name); converted {
+		return fmt.Errorf("the data of %s is in persistentvolumeclaim/%s of project %s", name, v.Claim, p.Namespace)
+	}
+	return nil
+}
+
+// mayMountHostPaths reports whether a Pod's namespace allows any host path on this node.
+func (w *podWorker) mayMountHostPaths(pod *corev1.Pod) bool {
+	if w.node.podConfig.Allowed(pod.Namespace).HostPaths {
+		return true
+	}
+	own, _ := object.PlacementOf(w.node.cfg.Replica.Store(), pod.Namespace) // grantOf reports errors
+	return own != nil && own.Spec.Node == w.node.cfg.Name
+}
+
+func withHostPaths(spec container.Spec) *container.Spec {
+	spec.Security.Allowed.HostPaths = true
+	return &spec
+}
+
+// A grantMounter mounts a host path within the limits of its grant.
+type grantMounter struct {
+	mounter
+	grant *pathGrant
+}
+
+func (g grantMounter) Host(pod, attempt string, number int, name string, kind volume.HostType, sub string) (string, error) {
+	// A restore on another server, or a disk that is not mounted, must not give a database an empty directory.
+	if spec := g.grant.project.Spec; isMissing(name) && isMissing(spec.Directory) {
+		return "", fmt.Errorf("neither %s nor the project's directory %s exists on node %s; put the project's files there", name, spec.Directory, spec.Node)
+	}
+	if g.grant.anyPath || g.grant.request.Device {
+		return g.mounter.Host(pod, attempt, number, name, kind, sub)
+	}
+
+	resolved, err := volume.ResolveHost(name, g.grant.untrusted)
+	if err != nil {
+		return "", err
+	}
+	kind = volume.HostExact
+	if g.grant.request.ReadOnly {
+		kind = volume.HostExactReadOnly
+	}
+	return g.mounter.Host(pod, attempt, number, resolved, kind, sub)
+}
+
+// limit returns the mount without the propagation of later mounts, which could be writable.
+func (g *pathGrant) limit(m corev1.VolumeMount) *corev1.VolumeMount {
+	if m.ReadOnly && !g.anyPath {
+		m.MountPropagation = nil
+	}
+	return &m
+}
