@@ -1,0 +1,281 @@
+package pathmoves
+
+import (
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"path"
+	"slices"
+	"time"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/backupsource"
+	"github.com/skein-dev/skein/internal/inplace"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/volume"
+	"github.com/skein-dev/skein/runtime/volume/archive"
+	"github.com/skein-dev/skein/runtime/volume/hostmove"
+)
+
+const (
+	// syncTimeout is how long a node waits for its copy of a placement to show a step.
+	syncTimeout      = 10 * time.Second
+	progressInterval = 500 * time.Millisecond
+)
+
+var (
+	// systemTrees belong to the operating system, with everything below them.
+	systemTrees = []string{
+		"/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/usr", "/var/lib/docker", "/var/lib/containerd",
+	}
+	// systemDirs belong to it too, but may contain a project's data.
+	systemDirs = []string{"/", "/home", "/media", "/mnt", "/opt", "/root", "/srv", "/tmp", "/var", "/var/lib", "/var/log", "/var/tmp"}
+)
+
+// A localHost changes the files of this node.
+type localHost struct{ *Server }
+
+// failure returns the error for a step that would fail again.
+func failure(ctx context.Context, err error) error {
+	if err == nil || ctx.Err() != nil {
+		return errors.Join(ctx.Err(), err)
+	}
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "%v", err)
+}
+
+// await returns the node's copy of a placement once it is on this node and satisfies ready.
+func (h localHost) await(ctx context.Context, namespace string, ready func(*placement.ProjectPlacement) bool) (*placement.ProjectPlacement, error) {
+	watch := h.Local().Changed(state.Selector{Kind: object.KindProjectPlacement})
+	defer watch.Close()
+	timeout := time.NewTimer(syncTimeout)
+	defer timeout.Stop()
+
+	for {
+		p, err := object.PlacementOf(h.Local(), namespace)
+		if err != nil || p != nil && p.Spec.Node == h.Cfg.Name && ready(p) {
+			return p, err
+		}
+
+		select {
+		case <-watch.C():
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-timeout.C:
+			return nil, backend.Errorf(connect.CodeUnavailable, backend.ExitFailed, "", "node %s has not received the placement of project %s", h.Cfg.Name, namespace)
+		}
+	}
+}
+
+// resolve follows the links in a path as a mount does.
+func (h localHost) resolve(name string) (string, error) {
+	placements, err := object.PlacementsOn(h.Local(), h.Cfg.Name)
+	if err != nil {
+		return "", err
+	}
+
+	var untrusted []string
+	for _, p := range placements {
+		untrusted = append(untrusted, p.Untrusted()...)
+	}
+	return volume.ResolveHost(name, untrusted)
+}
+
+func (h localHost) inspect(ctx context.Context, req *skeinv1.InspectPathRequest) (*skeinv1.InspectPathResponse, error) {
+	name := req.GetPath()
+	p, err := h.await(ctx, req.GetNamespace(), func(p *placement.ProjectPlacement) bool { return req.GetBack() || p.Spec.Has(name) })
+	if err != nil {
+		return nil, err
+	}
+	resolved, err := h.resolve(name)
+	if err != nil {
+		return nil, refuse("", "%v", err)
+	}
+	if err := h.checkUnshared(name, resolved, req.GetOthers()); err != nil {
+		return nil, err
+	}
+
+	var contents hostmove.Contents
+	if req.GetBack() {
+		err = hostmove.CheckRenamable(resolved)
+	} else if err = h.checkIsData(p, name, resolved); err == nil {
+		contents, err = hostmove.Inspect(ctx, resolved)
+	}
+	if err != nil {
+		return nil, refuse("", "%v", err)
+	}
+	return &skeinv1.InspectPathResponse{File: contents.File, Bytes: contents.Bytes, RealPath: resolved}, nil
+}
+
+// checkUnshared refuses a path whose files others mount. The mount of the root directory by a monitoring
+// agent does not count.
+func (h localHost) checkUnshared(name, resolved string, others map[string]string) error {
+	for _, other := range slices.Sorted(maps.Keys(others)) {
+		theirs, err := h.resolve(other)
+		if err != nil { // it cannot be mounted at present
+			theirs = other
+		}
+
+		overlaps := inplace.Within(theirs, resolved) || inplace.Within(resolved, theirs)
+		if !overlaps || theirs == "/" {
+			continue
+		}
+		hint := "a volume belongs to one project; leave the path in place, or remove the other mount"
+		if other == name {
+			return refuse(hint, "%s also mounts %s", others[other], name)
+		}
+		return refuse(hint, "%s mounts %s, which shares files with %s", others[other], other, name)
+	}
+	return nil
+}
+
+// checkIsData returns an error for a path that the host or the project needs under its name.
+func (h localHost) checkIsData(p *placement.ProjectPlacement, name, resolved string) error {
+	directory, err := h.resolve(p.Spec.Directory)
+	if err != nil {
+		return err
+	}
+	dataDir, err := h.resolve(h.DataDir)
+	if err != nil {
+		return err
+	}
+
+	inProject := inplace.Within(resolved, directory) && !slices.Contains(systemTrees, directory) && directory != "/"
+	inSystem := slices.ContainsFunc(systemTrees, func(tree string) bool { return inplace.Within(resolved, tree) })
+	switch {
+	case inplace.Within(directory, resolved):
+		return errors.New(name + " contains the project's Compose file, so it cannot be renamed")
+	case inSystem && !inProject, slices.Contains(systemDirs, resolved), resolved == p.Spec.Home:
+		return errors.New(name + " belongs to the host, so it cannot be renamed")
+	case inplace.Within(dataDir, resolved), inplace.Within(resolved, dataDir):
+		return errors.New(name + " shares files with the agent's data directory")
+	}
+	return nil
+}
+
+// begin returns the path of a step and whether it moves back. It excludes the steps of an earlier leader
+// until unlock is called.
+func (h localHost) begin(ctx context.Context, step *skeinv1.PathStep) (_ hostmove.Move, back bool, unlock func(), err error) {
+	unlock, err = h.paths.Lock(ctx, []string{step.GetPath()})
+	if err != nil {
+		return hostmove.Move{}, false, nil, err
+	}
+
+	p, err := h.await(ctx, step.GetNamespace(), func(p *placement.ProjectPlacement) bool {
+		move := p.Status.Move
+		return move.Active() && move.ID == step.GetMove() && string(move.Phase) == step.GetPhase() && slices.Contains(move.Paths(), step.GetPath())
+	})
+	if err != nil {
+		unlock()
+		return hostmove.Move{}, false, nil, err
+	}
+
+	v, _ := inplace.Containing(p.Status.Move.Volumes, step.GetPath())
+	m := hostmove.Move{Path: inplace.OriginalOf(v.Aside), Aside: v.Aside}
+	if v.File {
+		m.FileName = path.Base(v.Path)
+	}
+	return m, p.Status.Move.Back, unlock, nil
+}
+
+func (h localHost) copyPath(ctx context.Context, req *skeinv1.CopyPathRequest, progress func(read, total int64)) (*skeinv1.FilledVolume, error) {
+	m, _, unlock, err := h.begin(ctx, req.GetStep())
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+
+	readCtx, meter := backupsource.WithMeter(ctx)
+	defer reportEvery(progressInterval, func() { progress(meter.Counts()) })()
+
+	var filled *skeinv1.FilledVolume
+	err = pipe(
+		func(w io.Writer) error { return m.Export(readCtx, w, archive.About{Moment: h.Cfg.Now()}) },
+		func(r io.Reader) (err error) {
+			filled, err = h.Cfg.Backups.Fill(ctx, req.GetFill(), []io.Reader{r})
+			return err
+		})
+	return filled, failure(ctx, err)
+}
+
+func (h localHost) stage(ctx context.Context, step *skeinv1.PathStep, archive io.Reader) error {
+	m, _, unlock, err := h.begin(ctx, step)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	return failure(ctx, m.Stage(ctx, archive))
+}
+
+func (h localHost) settle(ctx context.Context, step *skeinv1.PathStep) ([]string, error) {
+	m, back, unlock, err := h.begin(ctx, step)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+
+	var displaced string
+	switch {
+	case step.GetPhase() == string(inplace.Placing):
+		displaced, err = m.Place()
+	case back:
+		err = m.CancelStage()
+	default:
+		displaced, err = m.CancelExport()
+	}
+	if err != nil || displaced == "" {
+		return nil, failure(ctx, err)
+	}
+	return []string{"something had been created at " + m.Path + ", and was renamed to " + displaced}, nil
+}
+
+// pipe passes the output of write to read, and returns the error that has caused the other, if both fail.
+func pipe(write func(io.Writer) error, read func(io.Reader) error) error {
+	r, w := io.Pipe()
+	written := make(chan error, 1)
+	go func() {
+		err := write(w)
+		written <- err
+		w.CloseWithError(err)
+	}()
+
+	readErr := read(r)
+	if readErr == nil { // the writer may have padding left
+		_, _ = io.Copy(io.Discard, r) // write returns the same error
+	}
+	_ = r.Close() // always nil
+
+	if err := <-written; err != nil && !errors.Is(err, io.ErrClosedPipe) {
+		return err
+	}
+	return readErr
+}
+
+// reportEvery calls report periodically until stop is called.
+func reportEvery(interval time.Duration, report func()) (stop func()) {
+	done, stopped := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(stopped)
+		ticker := time.NewTicker(interval)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-ticker.C:
+				report()
+			case <-done:
+				return
+			}
+		}
+	}()
+
+	return func() {
+		close(done)
+		<-stopped
+	}
+}

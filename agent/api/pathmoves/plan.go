@@ -1,0 +1,426 @@
+package pathmoves
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/inplace"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A planner checks a request, and describes its move.
+type planner struct {
+	*Server
+	project *placement.ProjectPlacement
+	back    bool
+	// users has the workloads of all namespaces, and the Pods without a controller.
+	users []object.Object
+}
+
+func templateOf(obj object.Object) kind.PodTemplate {
+	template, _ := object.PodTemplateOf(obj)
+	return template
+}
+
+func nameOf(obj object.Object) string { return object.KindOf(obj).Singular + "/" + obj.GetName() }
+
+// plan returns the move that a request needs. It changes nothing.
+func (s *Server) plan(ctx context.Context, project *placement.ProjectPlacement, req *skeinv1.MovePathsRequest) (*inplace.Move, error) {
+	p := &planner{Server: s, project: project, back: req.GetBack()}
+	if err := p.readUsers(); err != nil {
+		return nil, err
+	}
+	selected, err := p.selectPaths(req.GetPaths())
+	if err != nil {
+		return nil, err
+	}
+
+	move := &inplace.Move{ID: req.GetId(), Back: p.back, Phase: inplace.Copying}
+	for _, name := range selected {
+		v, converted := project.Status.VolumeOf(name)
+		if converted != p.back {
+			continue // it is where it should be
+		}
+		if !converted {
+			v = inplace.Volume{Path: name}
+		}
+		if err := p.checkUsers(v); err != nil {
+			return nil, err
+		}
+		if err := p.inspect(ctx, &v, selected); err != nil {
+			return nil, err
+		}
+		if !converted {
+			v.Claim = p.claimName(v, move.Volumes)
+		}
+		move.Volumes = append(move.Volumes, v)
+	}
+
+	if len(move.Volumes) == 0 {
+		move.Phase = inplace.Finishing // it still converts or moves the other claims
+	}
+	if err := p.checkRoom(move); err != nil {
+		return nil, err
+	}
+	p.planClaims(move, selected)
+	return move, nil
+}
+
+func (p *planner) readUsers() (err error) {
+	p.users, err = object.Workloads(p.Cfg.Consensus.Store(), "")
+	if err != nil {
+		return err
+	}
+
+	pods, err := p.Pods("", "", nil)
+	for _, pod := range pods {
+		if len(pod.OwnerReferences) == 0 && !core.PodFinished(pod) {
+			p.users = append(p.users, pod)
+		}
+	}
+	return err
+}
+
+// hasEnded reports whether a workload will start no more containers.
+func hasEnded(obj object.Object) bool {
+	ended := object.KindOf(obj).Ended
+	return ended != nil && ended(obj)
+}
+
+// pathsOf returns the paths that the workloads of a project mount, wherever their data is. For a project
+// that is down, it returns those that it may mount.
+func (p *planner) pathsOf(project *placement.ProjectPlacement) (paths []string) {
+	isUp := false
+	for _, obj := range p.users {
+		if _, placed := placement.MountsOf(templateOf(obj)); placed && obj.GetNamespace() == project.Namespace {
+			isUp = true
+			paths = append(paths, placement.Paths(templateOf(obj))...)
+		}
+	}
+
+	if !isUp {
+		for _, entry := range project.Spec.Paths {
+			paths = append(paths, entry.Path)
+		}
+	}
+	return paths
+}
+
+// selectPaths returns the sorted paths that the requested ones stand for. None is below another.
+func (p *planner) selectPaths(requested []string) (selected []string, _ error) {
+	spec := &p.project.Spec
+	candidates := p.pathsOf(p.project)
+	for _, v := range p.project.Status.Volumes {
+		candidates = append(candidates, v.Path)
+	}
+	slices.Sort(candidates)
+	candidates = slices.Compact(candidates)
+
+	for _, name := range requested {
+		if v, converted := p.project.Status.VolumeOf(name); converted && v.Path != name {
+			return nil, refuse("name "+v.Path+" instead", "%s is a part of %s, which is in persistentvolumeclaim/%s", name, v.Path, v.Claim)
+		}
+
+		// A directory stands only for the project's own files, so that a wide one renames nothing else.
+		matches := slices.DeleteFunc(slices.Clone(candidates), func(other string) bool {
+			isOwn := p.back || inplace.Within(other, spec.Directory)
+			return other != name && (!isOwn || !inplace.Within(other, name))
+		})
+		if len(matches) == 0 {
+			return nil, refuse("its paths are: "+cmp.Or(strings.Join(candidates, ", "), "none"), "project %s does not mount %s", p.project.Namespace, name)
+		}
+		selected = append(selected, matches...)
+	}
+
+	slices.Sort(selected)
+	all := slices.Compact(selected)
+	return slices.DeleteFunc(slices.Clone(all), func(name string) bool {
+		return slices.ContainsFunc(all, func(other string) bool { return other != name && inplace.Within(name, other) })
+	}), nil
+}
+
+// checkUsers refuses a path whose users in the project could not follow its data.
+func (p *planner) checkUsers(v inplace.Volume) error {
+	for _, other := range p.project.Status.Volumes {
+		if other.Path != v.Path && inplace.Within(other.Path, v.Path) {
+			return refuse("first move that back with --off", "%s contains %s, which is in persistentvolumeclaim/%s", v.Path, other.Path, other.Claim)
+		}
+	}
+	if p.back && p.VolumeOf(p.project.Namespace, v.Claim) == nil {
+		return refuse(fmt.Sprintf(`recover it with "skein volume undelete %s -n %s"`, v.Claim, p.project.Namespace),
+			"persistentvolumeclaim/%s, which had the data of %s, has no volume", v.Claim, v.Path)
+	}
+
+	for _, obj := range p.users {
+		if obj.GetNamespace() != p.project.Namespace || hasEnded(obj) {
+			continue
+		}
+		if err := checkUser(obj, v); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkUser(obj object.Object, v inplace.Volume) error {
+	template := templateOf(obj)
+	mounts, _ := placement.MountsOf(template)
+	for i := range template.Spec.Volumes {
+		source := &template.Spec.Volumes[i]
+		if !uses(source, v) {
+			continue
+		}
+
+		d, isDeployment := obj.(*appsv1.Deployment)
+		runsOnce := object.KindOf(obj).Pods.Serve != kind.Yes && object.KindOf(obj).Runs == nil
+		_, isPod := obj.(*corev1.Pod)
+		switch {
+		case isPod || runsOnce:
+			return refuse("wait until it has finished, or delete it", "%s is using %s", nameOf(obj), v.Path)
+		case mounts.Paths[source.Name] == "":
+			return refuse("remove that mount first", "%s uses the data of %s, but not through a bind mount of the Compose file", nameOf(obj), v.Path)
+		case isDeployment && d.Spec.Paused:
+			return refuse(fmt.Sprintf(`run "skein rollout resume %s -n %s"`, nameOf(obj), d.Namespace), "%s is paused", nameOf(obj))
+		case isDeployment && d.Annotations[object.AnnotationRollbackTarget] != "":
+			return refuse("first apply a version that works", "%s was rolled back, and a change of its mounts would start the failed version again", nameOf(obj))
+		}
+	}
+	return nil
+}
+
+// uses reports whether a Pod's volume has a part of the data of v, in either place.
+func uses(source *corev1.Volume, v inplace.Volume) bool {
+	if claim := source.PersistentVolumeClaim; claim != nil {
+		return claim.ClaimName == v.Claim
+	}
+	return source.HostPath != nil && inplace.Within(path.Clean(source.HostPath.Path), v.Path)
+}
+
+// inspect has the node check a path, and completes v.
+func (p *planner) inspect(ctx context.Context, v *inplace.Volume, selected []string) error {
+	others, err := p.otherMounts(v.Path)
+	if err != nil {
+		return err
+	}
+	for _, name := range selected { // two links may lead to one directory
+		if name != v.Path {
+			others[name] = "project " + p.project.Namespace
+		}
+	}
+
+	found, err := p.host(p.project.Spec.Node).inspect(ctx, &skeinv1.InspectPathRequest{
+		Namespace: p.project.Namespace, Path: v.Path, Others: others, Back: p.back,
+	})
+	if err != nil {
+		return err
+	}
+
+	v.Aside = inplace.AsideName(found.GetRealPath(), p.back, p.Cfg.Now())
+	if !p.back {
+		v.File = found.GetFile()
+		v.Bytes = found.GetBytes()
+	}
+	return nil
+}
+
+// otherMounts returns the host paths that may be mounted on the project's node, with their users. It omits
+// the project's own mounts within name.
+func (p *planner) otherMounts(name string) (map[string]string, error) {
+	node := p.project.Spec.Node
+	store := p.Cfg.Consensus.Store()
+	others := map[string]string{}
+	add := func(namespace, other, user string) {
+		other = path.Clean(other)
+		if namespace != p.project.Namespace || !inplace.Within(other, name) {
+			others[other] = user
+		}
+	}
+
+	for _, obj := range p.users {
+		spec := templateOf(obj).Spec
+		if hasEnded(obj) || cmp.Or(spec.NodeName, spec.NodeSelector[corev1.LabelHostname], node) != node {
+			continue
+		}
+		for _, v := range spec.Volumes {
+			if v.HostPath != nil {
+				add(obj.GetNamespace(), v.HostPath.Path, nameOf(obj)+" in namespace "+obj.GetNamespace())
+			}
+		}
+	}
+
+	placements, err := object.PlacementsOn(store, node)
+	if err != nil {
+		return nil, err
+	}
+	for _, project := range placements {
+		for _, other := range p.pathsOf(project) {
+			if _, converted := project.Status.VolumeOf(other); !converted {
+				add(project.Namespace, other, "project "+project.Namespace)
+			}
+		}
+	}
+
+	for _, row := range store.List(object.KindPersistentVolume, "", "") {
+		pv, err := object.Decode[corev1.PersistentVolume](row)
+		switch {
+		case err != nil:
+			return nil, err
+		case cmp.Or(storage.VolumeNode(pv), node) != node:
+		case pv.Spec.HostPath != nil:
+			add("", pv.Spec.HostPath.Path, nameOf(pv))
+		case pv.Spec.Local != nil:
+			add("", pv.Spec.Local.Path, nameOf(pv))
+		}
+	}
+	return others, nil
+}
+
+// checkRoom refuses a move whose copy cannot fit, before any service stops.
+func (p *planner) checkRoom(move *inplace.Move) error {
+	if p.back || p.Cfg.DiskUsage == nil {
+		return nil
+	}
+	var needed int64
+	for _, v := range move.Volumes {
+		needed += v.Bytes
+	}
+
+	node := p.project.Spec.Node
+	if usage, reported := p.Cfg.DiskUsage(node); reported && usage.Size > 0 && usage.Free < needed {
+		return refuse("free up disk space; the old files stay until you delete them",
+			"the copy needs %s, but node %s has %s free for volumes", bytesize.BinaryWithUnit(needed), node, bytesize.BinaryWithUnit(usage.Free))
+	}
+	return nil
+}
+
+const maxClaimName = 50
+
+var notInNames = regexp.MustCompile(`[^a-z0-9]+`)
+
+// claimName returns a name that no claim has, and that no retained volume would be given back to.
+func (p *planner) claimName(v inplace.Volume, planned []inplace.Volume) string {
+	base := notInNames.ReplaceAllString(strings.ToLower(sourceOf(&p.project.Spec, v)), "-")
+	base = strings.Trim(base[:min(len(base), maxClaimName)], "-")
+
+	store := p.Cfg.Consensus.Store()
+	taken := map[string]bool{}
+	for _, other := range slices.Concat(planned, p.project.Status.Volumes) {
+		taken[other.Claim] = true
+	}
+	for _, row := range store.List(object.KindPersistentVolumeClaim, p.project.Namespace, "") {
+		taken[row.Key.Name] = true
+	}
+	for _, row := range store.List(object.KindPersistentVolume, "", "") {
+		if pv, err := object.Decode[corev1.PersistentVolume](row); err == nil && pv.Spec.ClaimRef != nil {
+			claim := backend.ClaimOf(pv)
+			taken[claim.Name] = taken[claim.Name] || claim.Namespace == p.project.Namespace
+		}
+	}
+
+	name := base
+	for i := 2; taken[name]; i++ {
+		name = base + "-" + strconv.Itoa(i)
+	}
+	return name
+}
+
+// sourceOf returns the release.AnnotationSource of a volume's claim. It is the one that an ordinary project
+// would use, so that a preview finds the data.
+func sourceOf(spec *inplace.Spec, v inplace.Volume) string {
+	prefix := "dir:"
+	if v.File {
+		prefix = "file:"
+	}
+	return prefix + strings.TrimPrefix(v.Path, strings.TrimSuffix(spec.Directory, "/")+"/")
+}
+
+// planClaims lists the claims of the services that a move frees from the node, or ties to it.
+func (p *planner) planClaims(move *inplace.Move, selected []string) {
+	after := p.project.DeepCopyObject().(*placement.ProjectPlacement)
+	recordVolumes(&after.Status, move)
+
+	claims := map[string]bool{}
+	for _, obj := range p.users {
+		template := templateOf(obj)
+		isSelected := func(name string) bool {
+			return slices.ContainsFunc(selected, func(dir string) bool { return inplace.Within(name, dir) })
+		}
+		if obj.GetNamespace() != after.Namespace || !slices.ContainsFunc(placement.Paths(template), isSelected) {
+			continue
+		}
+
+		remaining := slices.DeleteFunc(placement.Paths(template), func(name string) bool {
+			_, converted := after.Status.VolumeOf(name)
+			return converted
+		})
+		if !p.back && len(remaining) > 0 {
+			move.Notes = append(move.Notes, fmt.Sprintf("service %s cannot fail over, because it still mounts %s",
+				template.Meta.Labels[release.LabelService], strings.Join(remaining, ", ")))
+			continue
+		}
+
+		spec := *template.Spec
+		template.Spec = &spec
+		after.Apply(template)
+		for _, name := range podspec.Claims(&spec) {
+			claims[name] = true
+		}
+	}
+
+	for _, v := range after.Status.Volumes {
+		claims[v.Claim] = claims[v.Claim] || !p.back && slices.Contains(selected, v.Path)
+	}
+	for name, included := range claims {
+		if included {
+			move.Claims = append(move.Claims, name)
+		}
+	}
+	slices.Sort(move.Claims)
+}
+
+// recordVolumes changes a status to the result of a move.
+func recordVolumes(status *inplace.Status, move *inplace.Move) {
+	for _, v := range move.Volumes {
+		status.Volumes = slices.DeleteFunc(status.Volumes, func(other inplace.Volume) bool { return other.Path == v.Path })
+		switch {
+		case !move.Back:
+			status.Volumes = append(status.Volumes, v)
+		case !slices.Contains(status.Returned, v.Path):
+			status.Returned = append(status.Returned, v.Path)
+		}
+	}
+}
+
+// checkIdle refuses a move while a release, a trial or an undo changes the project. It returns the key and
+// the version of the project's History, which is 0 if there is none.
+func checkIdle(store *state.Store, namespace string) (state.Key, uint64, error) {
+	key := object.ProjectHistoryKey(namespace)
+	h, err := object.ReadHistory(store, key)
+	if err != nil {
+		return key, 0, err
+	}
+
+	if h.Run.Active() || h.Trial.Active() || h.Undo != nil {
+		return key, 0, refuse(`try again when it has ended; "skein status" shows its progress`, "a release or an undo of project %s is running", namespace)
+	}
+	return key, object.Version(h), nil
+}

@@ -1,0 +1,260 @@
+package pathmoves
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/inplace"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+const (
+	maxID = 64
+	// maxAttempts limits how often a transaction is planned again after a conflict.
+	maxAttempts    = 10
+	defaultTimeout = 5 * time.Minute
+	pollInterval   = 200 * time.Millisecond
+)
+
+type handler struct {
+	*Server
+	skeinv1connect.UnimplementedPathMoveServiceHandler
+}
+
+// MovePaths starts a move, and reports its progress until the services run again.
+func (h *handler) MovePaths(ctx context.Context, req *skeinv1.MovePathsRequest, stream skeinv1connect.PathMoveServiceMovePathsServerStream) error {
+	isInvalid := func(name string) bool { return !path.IsAbs(name) || path.Clean(name) != name }
+	if req.GetId() == "" || len(req.GetId()) > maxID || len(req.GetPaths()) == 0 || slices.ContainsFunc(req.GetPaths(), isInvalid) {
+		return backend.BadRequest("the request needs an ID and absolute paths")
+	}
+	if !h.Cfg.Consensus.IsLeader() {
+		return backend.ErrNotLeader
+	}
+
+	namespace := backend.NamespaceOrDefault(req.GetNamespace())
+	id, err := h.start(ctx, namespace, req)
+	for attempt := 1; attempt < maxAttempts && errors.As(err, new(*state.ConflictError)); attempt++ {
+		id, err = h.start(ctx, namespace, req)
+	}
+	if err != nil {
+		return err
+	}
+	return h.follow(ctx, namespace, id, time.Duration(req.GetTimeoutMs())*time.Millisecond, stream.Send)
+}
+
+// start stores the move for a request unless it has one, and returns that move's ID.
+func (s *Server) start(ctx context.Context, namespace string, req *skeinv1.MovePathsRequest) (string, error) {
+	store := s.Cfg.Consensus.Store()
+	p, err := object.PlacementOf(store, namespace)
+	if err != nil {
+		return "", err
+	}
+	if p == nil {
+		return "", refuse(`name a claim instead; "skein volume ls" lists them`, "project %s does not run in place", namespace)
+	}
+
+	switch move := p.Status.Move; {
+	case move != nil && move.ID == req.GetId():
+		return move.ID, nil
+	case move.Active() && s.continues(p, req):
+		return move.ID, nil
+	case move.Active():
+		return "", refuse("try again when it has ended", "%s is running", move.Describe())
+	}
+
+	history, version, err := checkIdle(store, namespace)
+	if err != nil {
+		return "", err
+	}
+	p.Status.Move, err = s.plan(ctx, p, req)
+	if err != nil {
+		return "", err
+	}
+	put, err := object.Put(p, object.Version(p))
+	if err != nil {
+		return "", err
+	}
+
+	_, err = s.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{put, object.Check(history, version)}})
+	return req.GetId(), err
+}
+
+// continues reports whether a request asks for nothing beyond the running move.
+func (s *Server) continues(project *placement.ProjectPlacement, req *skeinv1.MovePathsRequest) bool {
+	move := project.Status.Move
+	p := &planner{Server: s, project: project, back: req.GetBack()}
+	if move.Back != p.back || p.readUsers() != nil {
+		return false
+	}
+
+	selected, err := p.selectPaths(req.GetPaths())
+	return err == nil && !slices.ContainsFunc(selected, func(name string) bool {
+		_, converted := project.Status.VolumeOf(name)
+		return converted == p.back && !slices.Contains(move.Paths(), name)
+	})
+}
+
+// follow sends the progress of a move until it is done, or has made none for the timeout.
+func (s *Server) follow(ctx context.Context, namespace, id string, timeout time.Duration, send func(*skeinv1.AwaitResponse) error) error {
+	if timeout <= 0 {
+		timeout = defaultTimeout
+	}
+	ticker := time.NewTicker(pollInterval)
+	defer ticker.Stop()
+
+	var last activity
+	deadline := time.Now().Add(timeout)
+	for s.Cfg.Consensus.IsLeader() {
+		current, outcome, err := s.progress(namespace, id)
+		if err != nil {
+			return err
+		}
+		if outcome != nil {
+			return send(outcome)
+		}
+
+		if current != last {
+			deadline = time.Now().Add(timeout)
+			if err := sendChanges(current, last, send); err != nil {
+				return err
+			}
+			last = current
+		}
+		if time.Now().After(deadline) {
+			return send(&skeinv1.AwaitResponse{
+				Done: true, ExitCode: backend.ExitPending, Summary: last.summary, Error: "no progress for " + timeout.String() + ": " + last.summary,
+				Hint: "the cluster continues; to watch it, run the same command again",
+			})
+		}
+
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return backend.ErrNotLeader
+}
+
+func sendChanges(current, last activity, send func(*skeinv1.AwaitResponse) error) error {
+	if current.summary != last.summary {
+		if err := send(&skeinv1.AwaitResponse{Summary: current.summary}); err != nil {
+			return err
+		}
+	}
+	if current.transfer == "" {
+		return nil
+	}
+	return send(&skeinv1.AwaitResponse{Transfer: current.transfer})
+}
+
+func failed(hint, format string, args ...any) *skeinv1.AwaitResponse {
+	return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: fmt.Sprintf(format, args...), Hint: hint}
+}
+
+// progress returns what a move is doing, or else its outcome.
+func (s *Server) progress(namespace, id string) (activity, *skeinv1.AwaitResponse, error) {
+	p, err := object.PlacementOf(s.Cfg.Consensus.Store(), namespace)
+	switch {
+	case err != nil:
+		return activity{}, nil, err
+	case p == nil || p.Status.Move == nil || p.Status.Move.ID != id:
+		return activity{}, failed("run the command again", "the placement of project %s was changed by another command", namespace), nil
+	}
+
+	move := p.Status.Move
+	switch {
+	case move.Active():
+		current, known := s.activity.Load(namespace)
+		if !known {
+			return activity{summary: "preparing"}, nil, nil
+		}
+		return current.(activity), nil, nil
+	case move.Error != "":
+		return activity{}, failed("", "%s; the move was canceled, and the data is where it was", move.Error), nil
+	}
+
+	for _, claim := range move.Claims {
+		if waiting, outcome := s.claimProgress(p, claim); waiting.summary != "" || outcome != nil {
+			return waiting, outcome, nil
+		}
+	}
+	waiting, err := s.unreadyService(p)
+	if err != nil || waiting != "" {
+		return activity{summary: "waiting for " + waiting}, nil, err
+	}
+	return activity{}, &skeinv1.AwaitResponse{Done: true, Summary: "done"}, nil
+}
+
+// claimProgress returns what is left to do for one of the claims of a move that has ended.
+func (s *Server) claimProgress(p *placement.ProjectPlacement, claim string) (activity, *skeinv1.AwaitResponse) {
+	pv := s.VolumeOf(p.Namespace, claim)
+	if pv == nil {
+		return activity{}, nil
+	}
+	name := "persistentvolumeclaim/" + claim
+	recorded := s.VolumeState(pv)
+
+	switch move := recorded.Move; {
+	case move != nil && move.Problem != "":
+		return activity{summary: name + " is waiting: " + move.Problem}, nil
+	case move.Converts():
+		return activity{summary: "mirroring " + name, transfer: fmt.Sprintf("mirroring %s: %d%%", name, move.Percent)}, nil
+	case move != nil:
+		return activity{summary: "moving " + name + " to " + move.To}, nil
+	case p.Status.Move.Back:
+		return activity{}, nil
+	case !storage.OwnershipOf(pv).Mirrored:
+		hint := fmt.Sprintf(`to try again, run "skein volume mirror %s -n %s"`, claim, p.Namespace)
+		return activity{}, failed(hint, "the data is in volumes, but %s is not mirrored%s", name, strings.TrimSuffix(": "+recorded.ConversionProblem, ": "))
+	}
+
+	hasMirror := recorded.Mirror != nil && len(recorded.Mirror.InSync()) > 1
+	if !hasMirror && len(s.Cfg.Consensus.Store().List(object.KindNode, "", "")) >= storage.MinMirrorNodes {
+		return activity{summary: "waiting for a mirror of " + name + " to be in sync"}, nil
+	}
+	return activity{}, nil
+}
+
+// unreadyService names a Deployment that a move has restarted and that is not ready, or returns "".
+func (s *Server) unreadyService(p *placement.ProjectPlacement) (string, error) {
+	move := p.Status.Move
+	for _, row := range s.Cfg.Consensus.Store().List(object.KindDeployment, p.Namespace, "") {
+		d, err := object.Decode[appsv1.Deployment](row)
+		if err != nil {
+			return "", err
+		}
+
+		hasPath := slices.ContainsFunc(placement.Paths(templateOf(d)), func(name string) bool {
+			_, moved := inplace.Containing(move.Volumes, name)
+			return moved
+		})
+		hasClaim := slices.ContainsFunc(podspec.Claims(&d.Spec.Template.Spec), func(name string) bool { return slices.Contains(move.Claims, name) })
+		if !hasPath && !hasClaim {
+			continue
+		}
+
+		desired := kind.Deref(d.Spec.Replicas)
+		isCurrent := d.Status.ObservedGeneration >= d.Generation && d.Status.UpdatedReplicas >= desired
+		if !isCurrent || d.Status.ReadyReplicas < desired {
+			return nameOf(d), nil
+		}
+	}
+	return "", nil
+}

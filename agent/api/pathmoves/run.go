@@ -1,0 +1,513 @@
+package pathmoves
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/volumes"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/ownership"
+	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/consensus"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/backupsource"
+	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/inplace"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	retryInterval = 2 * time.Second
+	// stopTimeout is how long a Pod may take to stop after its grace period.
+	stopTimeout = 10 * time.Minute
+	// minClaimSize is the size of a Compose project's claims. It does not limit their volumes.
+	minClaimSize = 10 << 30
+	maxNotes     = 40
+)
+
+// errSuperseded means that a move is no longer in the phase for which a change was planned.
+var errSuperseded = errors.New("the move has changed")
+
+// Run runs the moves until ctx is done. It is a consensus.Duty.
+func (s *Server) Run(ctx context.Context, _ uint64) error {
+	rows := s.Cfg.Consensus.Store()
+	watch := rows.Changed(state.Selector{Kind: object.KindProjectPlacement})
+	defer watch.Close()
+
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	running := map[string]bool{}
+	ended := make(chan string)
+
+	for {
+		for _, row := range rows.List(object.KindProjectPlacement, "", "") {
+			namespace := row.Key.Namespace
+			if running[namespace] || s.moving(namespace) == nil {
+				continue
+			}
+
+			running[namespace] = true
+			workers.Go(func() {
+				s.drive(ctx, namespace)
+				select {
+				case ended <- namespace:
+				case <-ctx.Done():
+				}
+			})
+		}
+
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-watch.C():
+		case namespace := <-ended:
+			delete(running, namespace)
+		}
+	}
+}
+
+// moving returns the placement of a namespace if it has an active move.
+func (s *Server) moving(namespace string) *placement.ProjectPlacement {
+	p, _ := object.PlacementOf(s.Cfg.Consensus.Store(), namespace) // admission reports errors
+	if p == nil || !p.Status.Move.Active() {
+		return nil
+	}
+	return p
+}
+
+// drive takes the steps of a namespace's move until it has ended.
+func (s *Server) drive(ctx context.Context, namespace string) {
+	defer s.activity.Delete(namespace)
+
+	for p := s.moving(namespace); p != nil && ctx.Err() == nil; p = s.moving(namespace) {
+		r := &run{Server: s, project: p, move: p.Status.Move, host: s.host(p.Spec.Node)}
+		err := r.step(ctx)
+		if err == nil || errors.Is(err, errSuperseded) || ctx.Err() != nil {
+			continue
+		}
+
+		r.report("waiting: "+s.ErrorText(ctx, err), "")
+		s.Log.Debug("cannot continue the move of a host path", "namespace", namespace, "phase", r.move.Phase, "err", err)
+		select {
+		case <-ctx.Done():
+		case <-time.After(retryInterval):
+		}
+	}
+}
+
+// A run is one attempt at the present phase of a move.
+type run struct {
+	*Server
+	project *placement.ProjectPlacement
+	move    *inplace.Move
+	host    host
+	notes   []string // stored with the next phase
+}
+
+func (r *run) report(summary, transfer string) {
+	r.activity.Store(r.project.Namespace, activity{summary, transfer})
+}
+
+func (r *run) reportCopy(summary string, read, total int64) {
+	if total > 0 {
+		r.report(summary, fmt.Sprintf("%s: %s of %s", summary, bytesize.BinaryWithUnit(min(read, total)), bytesize.BinaryWithUnit(total)))
+	}
+}
+
+func (r *run) stepOf(v inplace.Volume) *skeinv1.PathStep {
+	return &skeinv1.PathStep{Namespace: r.project.Namespace, Move: r.move.ID, Phase: string(r.move.Phase), Path: v.Path}
+}
+
+func (r *run) claimKey(name string) state.Key {
+	return state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: r.project.Namespace, Name: name}
+}
+
+func (r *run) step(ctx context.Context) error {
+	switch r.move.Phase {
+	case inplace.Copying:
+		err := r.copyAll(ctx)
+		if err == nil || r.mayPass(ctx, err) {
+			return err
+		}
+		return r.advance(ctx, inplace.Canceling, func(p *placement.ProjectPlacement) ([]*logv1.Op, error) {
+			p.Status.Move.Error = kind.ClipTo(r.ErrorText(ctx, err), 1000)
+			return nil, nil
+		})
+	case inplace.Placing:
+		if err := r.settleAll(ctx); err != nil {
+			return err
+		}
+		return r.advance(ctx, inplace.Finishing, r.switchWorkloads)
+	case inplace.Canceling:
+		return r.cancel(ctx)
+	default:
+		return r.finish(ctx)
+	}
+}
+
+// mayPass reports whether the copy should be repeated after an error. A move back does not wait for a node,
+// because the services can run on their volumes meanwhile.
+func (r *run) mayPass(ctx context.Context, err error) bool {
+	if isTransient(ctx, err) {
+		return true
+	}
+	node, exists := r.Node(r.project.Spec.Node)
+	isDown := exists && core.NodeStatus(node) != "Ready"
+	return !r.move.Back && (isDown || isUnavailable(err))
+}
+
+func isTransient(ctx context.Context, err error) bool {
+	interrupted := ctx.Err() != nil || errors.Is(err, errSuperseded) || errors.As(err, new(*state.ConflictError))
+	return interrupted || errors.Is(err, consensus.ErrNotLeader) || errors.Is(err, consensus.ErrUncertain)
+}
+
+func isUnavailable(err error) bool {
+	return backend.HasCode(err, connect.CodeUnavailable) || connect.CodeOf(err) == connect.CodeCanceled
+}
+
+// advance stores the next phase. also may change the placement, and returns more operations. It may be nil.
+func (r *run) advance(ctx context.Context, next inplace.Phase, also func(*placement.ProjectPlacement) ([]*logv1.Op, error)) (err error) {
+	for range maxAttempts {
+		err = r.tryAdvance(ctx, next, also)
+		if !errors.As(err, new(*state.ConflictError)) {
+			break
+		}
+	}
+	return err
+}
+
+func (r *run) tryAdvance(ctx context.Context, next inplace.Phase, also func(*placement.ProjectPlacement) ([]*logv1.Op, error)) (err error) {
+	p := r.moving(r.project.Namespace)
+	if p == nil || p.Status.Move.ID != r.move.ID || p.Status.Move.Phase != r.move.Phase {
+		return errSuperseded
+	}
+
+	var ops []*logv1.Op
+	if also != nil {
+		ops, err = also(p)
+		if err != nil {
+			return err
+		}
+	}
+
+	move := p.Status.Move
+	move.Phase = next
+	move.Notes = append(move.Notes, r.notes...)
+	move.Notes = move.Notes[:min(len(move.Notes), maxNotes)]
+	put, err := object.Put(p, object.Version(p))
+	if err != nil {
+		return err
+	}
+	_, err = r.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: append(ops, put)})
+	return err
+}
+
+func (r *run) copyAll(ctx context.Context) error {
+	if err := r.stopPods(ctx); err != nil {
+		return err
+	}
+
+	copyOne := r.copyIn
+	if r.move.Back {
+		copyOne = r.copyBack
+	}
+	for _, v := range r.move.Volumes {
+		if err := copyOne(ctx, v); err != nil {
+			return err
+		}
+	}
+
+	if r.move.Back {
+		return r.advance(ctx, inplace.Placing, nil)
+	}
+	return r.advance(ctx, inplace.Finishing, r.switchWorkloads)
+}
+
+// stopPods deletes the Pods that use the data, and waits for them. Their replacements cannot mount it: a node
+// receives them after the placement that holds it.
+func (r *run) stopPods(ctx context.Context) error {
+	watch := r.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod, Namespace: r.project.Namespace})
+	defer watch.Close()
+
+	pods, err := r.deletePods(ctx, func(pod *corev1.Pod) bool {
+		return slices.ContainsFunc(pod.Spec.Volumes, func(source corev1.Volume) bool {
+			return slices.ContainsFunc(r.move.Volumes, func(v inplace.Volume) bool { return uses(&source, v) })
+		})
+	})
+	if err != nil {
+		return err
+	}
+
+	for _, pod := range pods {
+		r.report("stopping pod/"+pod.Name, "")
+		var grace time.Duration
+		if seconds := pod.Spec.TerminationGracePeriodSeconds; seconds != nil {
+			grace = time.Duration(*seconds) * time.Second
+		}
+
+		timeout := time.After(grace + stopTimeout)
+		for r.mayRun(pod) {
+			select {
+			case <-watch.C():
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-timeout:
+				return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "pod/%s has not stopped", pod.Name)
+			}
+		}
+	}
+	return nil
+}
+
+func (r *run) mayRun(deleted *corev1.Pod) bool {
+	row, exists := r.Cfg.Consensus.Store().Get(object.KeyOf(deleted))
+	if !exists || row.UID != string(deleted.UID) {
+		return false
+	}
+	pod, err := object.Decode[corev1.Pod](row)
+	return err != nil || !core.PodStopped(pod)
+}
+
+// deletePods deletes the unfinished Pods of the namespace that match, and returns them.
+func (r *run) deletePods(ctx context.Context, match func(*corev1.Pod) bool) ([]*corev1.Pod, error) {
+	pods, err := r.Pods(r.project.Namespace, "", nil)
+	if err != nil {
+		return nil, err
+	}
+
+	pods = slices.DeleteFunc(pods, func(pod *corev1.Pod) bool { return core.PodFinished(pod) || !match(pod) })
+	for _, pod := range pods {
+		if err := r.delete(ctx, object.KeyOf(pod)); err != nil {
+			return nil, err
+		}
+	}
+	return pods, nil
+}
+
+func (r *run) delete(ctx context.Context, key state.Key) error {
+	_, err := r.Store.Change(ctx, store.Cluster("skein volume mirror"), store.Options{}, store.Change{Key: key, Delete: &store.DeleteOptions{}})
+	return err
+}
+
+// copyIn creates the claim of a path. If an earlier attempt has done so, it copies the files again, which
+// cannot have changed.
+func (r *run) copyIn(ctx context.Context, v inplace.Volume) error {
+	summary := "copying " + v.Path
+	r.report(summary, "")
+
+	manifest, err := object.MirroredClaimManifest(newClaim(r.project.Namespace, v))
+	if err != nil {
+		return err
+	}
+	notices, err := r.volumes.FillClaim(ctx, volumes.Filling{
+		Namespace: r.project.Namespace, Claim: v.Claim, Node: r.project.Spec.Node, Manifest: manifest, Bytes: v.Bytes,
+		Fill: func(ctx context.Context, start *skeinv1.FillVolumeStart) (*skeinv1.FilledVolume, error) {
+			request := &skeinv1.CopyPathRequest{Step: r.stepOf(v), Fill: start}
+			return r.host.copyPath(ctx, request, func(read, total int64) { r.reportCopy(summary, read, total) })
+		},
+	})
+	r.notes = append(r.notes, notices...)
+	return err
+}
+
+// newClaim returns the claim for a path. Where a node enforces its size, the data may double.
+func newClaim(namespace string, v inplace.Volume) *corev1.PersistentVolumeClaim {
+	size := max(minClaimSize, (2*v.Bytes>>30+1)<<30)
+	return &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: namespace, Name: v.Claim, Labels: map[string]string{release.LabelProject: namespace, release.LabelComponent: "data"},
+		},
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
+			Resources:   corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(size, resource.BinarySI)}},
+		},
+	}
+}
+
+func (r *run) copyBack(ctx context.Context, v inplace.Volume) error {
+	summary := "copying persistentvolumeclaim/" + v.Claim + " to " + v.Path
+	r.report(summary, "")
+
+	readCtx, meter := backupsource.WithMeter(ctx)
+	defer reportEvery(progressInterval, func() {
+		read, total := meter.Counts()
+		r.reportCopy(summary, read, total)
+	})()
+
+	return pipe(
+		func(w io.Writer) error {
+			_, err := r.volumes.WriteArchive(readCtx, &skeinv1.SaveVolumeRequest{Namespace: r.project.Namespace, Claim: v.Claim}, w)
+			return err
+		},
+		func(archive io.Reader) error { return r.host.stage(ctx, r.stepOf(v), archive) })
+}
+
+func (r *run) settleAll(ctx context.Context) error {
+	for _, v := range r.move.Volumes {
+		notes, err := r.host.settle(ctx, r.stepOf(v))
+		if err != nil {
+			return err
+		}
+		r.notes = append(r.notes, notes...)
+	}
+	return nil
+}
+
+// switchWorkloads records the new places in p, and returns the operations that make the workloads use them.
+// It bypasses admission, which would keep the templates of finished Jobs as they are.
+func (r *run) switchWorkloads(p *placement.ProjectPlacement) (ops []*logv1.Op, err error) {
+	recordVolumes(&p.Status, p.Status.Move)
+	if !r.move.Back {
+		ops, err = r.annotateClaims()
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	workloads, err := object.Workloads(r.Cfg.Consensus.Store(), p.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	for _, old := range workloads {
+		next := object.KindOf(old).Shallow(old)
+		if !p.Apply(templateOf(next)) {
+			continue
+		}
+
+		next.SetGeneration(old.GetGeneration() + 1)
+		if err := ownership.Follow(next, old, ownership.Writer{Time: r.Cfg.Now()}); err != nil {
+			return nil, fmt.Errorf("update %s: %w", nameOf(old), err)
+		}
+		op, err := object.Put(next, object.Version(old))
+		if err != nil {
+			return nil, err
+		}
+		ops = append(ops, op)
+	}
+	return ops, nil
+}
+
+// annotateClaims returns the operations that give the new claims the annotations of a project's claims.
+func (r *run) annotateClaims() (ops []*logv1.Op, _ error) {
+	for _, v := range r.move.Volumes {
+		row, exists := r.Cfg.Consensus.Store().Get(r.claimKey(v.Claim))
+		if !exists {
+			return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "persistentvolumeclaim/%s was deleted", v.Claim)
+		}
+		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+		if err != nil {
+			return nil, err
+		}
+
+		metav1.SetMetaDataAnnotation(&claim.ObjectMeta, release.AnnotationSource, sourceOf(&r.project.Spec, v))
+		metav1.SetMetaDataAnnotation(&claim.ObjectMeta, storage.AnnotationDefaultSize, claim.Spec.Resources.Requests.Storage().String())
+		op, err := object.Put(claim, row.Version)
+		if err != nil {
+			return nil, err
+		}
+		ops = append(ops, op)
+	}
+	return ops, nil
+}
+
+// cancel returns to the state before the move. The nodes then start the waiting Pods.
+func (r *run) cancel(ctx context.Context) error {
+	r.report("canceling", "")
+	err := r.settleAll(ctx)
+	switch {
+	case err != nil && r.move.Back && ctx.Err() == nil: // the volumes are intact
+		r.notes = append(r.notes, "an incomplete copy may remain beside the path: "+r.ErrorText(ctx, err))
+	case err != nil:
+		return err
+	case !r.move.Back:
+		if err := r.deleteClaims(ctx); err != nil {
+			return err
+		}
+	}
+	return r.advance(ctx, inplace.Ended, nil)
+}
+
+func (r *run) deleteClaims(ctx context.Context) error {
+	for _, v := range r.move.Volumes {
+		if err := r.delete(ctx, r.claimKey(v.Claim)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finish replaces the Pods that wait for the old place, and prepares the other claims of their services.
+func (r *run) finish(ctx context.Context) error {
+	r.report("starting the services", "")
+	if _, err := r.deletePods(ctx, func(pod *corev1.Pod) bool { return !r.project.Matches(templateOf(pod)) }); err != nil {
+		return err
+	}
+	if r.move.Back {
+		if err := r.deleteClaims(ctx); err != nil {
+			return err
+		}
+	}
+
+	var requested []string
+	for _, claim := range r.move.Claims {
+		started, err := r.prepareClaim(ctx, claim)
+		if err != nil && isTransient(ctx, err) {
+			return err
+		}
+		if err != nil {
+			r.notes = append(r.notes, "persistentvolumeclaim/"+claim+": "+r.ErrorWithHint(ctx, err).Error())
+		}
+		if started {
+			requested = append(requested, claim)
+		}
+	}
+
+	return r.advance(ctx, inplace.Ended, func(p *placement.ProjectPlacement) ([]*logv1.Op, error) {
+		p.Status.Move.Claims = requested
+		return nil, nil
+	})
+}
+
+// prepareClaim starts mirroring a claim or, after a move back, moving it to the project's node. It reports
+// whether the client should wait for the result.
+func (r *run) prepareClaim(ctx context.Context, name string) (bool, error) {
+	key := r.claimKey(name)
+	pv := r.VolumeOf(key.Namespace, name)
+	row, exists := r.Cfg.Consensus.Store().Get(key)
+	if pv == nil || !exists || !storage.IsManaged(pv) {
+		return false, nil
+	}
+	claim, err := object.Meta(row)
+	if err != nil {
+		return false, err
+	}
+
+	switch node := r.project.Spec.Node; {
+	case r.move.Back && storage.VolumeNode(pv) == node:
+		return false, nil
+	case r.move.Back:
+		_, err := r.Cfg.Copies.MoveVolume(ctx, key, node)
+		return err == nil, err
+	case claim.GetAnnotations()[storage.AnnotationMirrored] == "false":
+		r.notes = append(r.notes, "persistentvolumeclaim/"+name+" is marked as not mirrored, so its services cannot fail over")
+		return false, nil
+	}
+	return true, r.Cfg.Copies.ConvertVolume(ctx, key, storage.ToMirrored)
+}

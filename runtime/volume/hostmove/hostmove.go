@@ -1,0 +1,267 @@
+// Package hostmove moves the files of a host path into a volume, and back. It deletes none of the user's
+// files, and every step can be repeated after a power cut.
+//
+// The caller resolves symbolic links, and ensures that no container can write to the parent directory.
+package hostmove
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/runtime/volume/archive"
+)
+
+// Contents summarizes a file or a directory tree.
+type Contents struct {
+	File    bool
+	Entries int64
+	Bytes   int64 // disk space
+	changed int64 // the newest ctime, in Unix nanoseconds
+}
+
+// Inspect returns the contents of a path, or why it cannot be renamed and copied.
+func Inspect(ctx context.Context, path string) (Contents, error) {
+	info, err := os.Lstat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return Contents{}, fmt.Errorf("%s does not exist", path)
+	case err != nil:
+		return Contents{}, err
+	case !info.IsDir() && !info.Mode().IsRegular():
+		return Contents{}, fmt.Errorf("%s is neither a directory nor a regular file", path)
+	}
+	if err := CheckRenamable(path); err != nil {
+		return Contents{}, err
+	}
+	return scan(ctx, path)
+}
+
+// CheckRenamable returns an error unless a path, which may be missing, can be renamed as a whole.
+func CheckRenamable(path string) error {
+	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(path))
+	if err != nil {
+		return err
+	}
+	if len(mounts) > 0 {
+		return fmt.Errorf("a file system is mounted at %s, so %s cannot be renamed", mounts[0].Mountpoint, path)
+	}
+
+	if err := unix.Access(filepath.Dir(path), unix.W_OK); err != nil {
+		return fmt.Errorf("cannot write to %s: %w", filepath.Dir(path), err)
+	}
+	return nil
+}
+
+func scan(ctx context.Context, path string) (c Contents, _ error) {
+	err := filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
+		var info fs.FileInfo
+		if err == nil {
+			info, err = entry.Info()
+		}
+		if errors.Is(err, fs.ErrNotExist) && name != path { // the services may still be running
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		st := info.Sys().(*syscall.Stat_t)
+		c.File = name == path && !entry.IsDir()
+		c.Entries++
+		c.Bytes += st.Blocks * 512
+		c.changed = max(c.changed, st.Ctim.Nano())
+		return ctx.Err()
+	})
+	return c, err
+}
+
+// A Move is the move of one path, in either direction.
+type Move struct {
+	Path string
+	// Aside is the new name, in the same directory, of the file or directory that is at Path.
+	Aside string
+	// FileName is the name in the volume if Path is a file, and otherwise empty.
+	FileName string
+}
+
+// workDir returns a directory beside the path that only root can enter.
+func (m Move) workDir() string {
+	return filepath.Join(filepath.Dir(m.Aside), "."+filepath.Base(m.Aside)+".tmp")
+}
+
+// dataDir returns the directory in workDir that corresponds to the volume's root.
+func (m Move) dataDir() string { return filepath.Join(m.workDir(), "data") }
+
+func (m Move) resetWorkDir() error {
+	if err := os.RemoveAll(m.workDir()); err != nil {
+		return err
+	}
+	if err := os.Mkdir(m.workDir(), 0o700); err != nil {
+		return err
+	}
+	return os.Mkdir(m.dataDir(), 0o755)
+}
+
+// Export renames the path, and writes its files to w as the archive of a volume. It fails if a process
+// uses them, or changes them meanwhile.
+func (m Move) Export(ctx context.Context, w io.Writer, about archive.About) (err error) {
+	if err := m.setAside(); err != nil {
+		return err
+	}
+
+	dir := m.Aside
+	if m.FileName != "" {
+		dir = m.dataDir()
+		defer func() { err = errors.Join(err, os.RemoveAll(m.workDir())) }()
+		if err := m.linkFile(); err != nil {
+			return err
+		}
+	}
+
+	before, err := scan(ctx, m.Aside)
+	if err != nil {
+		return err
+	}
+	if before.File != (m.FileName != "") {
+		return fmt.Errorf("%s was replaced", m.Path)
+	}
+	if _, _, err := archive.Write(ctx, w, dir, about, nil); err != nil {
+		return err
+	}
+
+	if err := checkUnused(m.Aside, m.Path); err != nil {
+		return err
+	}
+	after, err := scan(ctx, m.Aside)
+	if err == nil && after != before {
+		err = fmt.Errorf("a process changed %s while it was copied", m.Path)
+	}
+	return err
+}
+
+func (m Move) setAside() error {
+	if exists(m.Aside) {
+		return nil
+	}
+	if err := checkUnused(m.Path, m.Path); err != nil {
+		return err
+	}
+	return rename(m.Path, m.Aside)
+}
+
+// linkFile gives the file a directory of its own.
+func (m Move) linkFile() error {
+	if err := m.resetWorkDir(); err != nil {
+		return err
+	}
+	if err := os.Chmod(m.dataDir(), 0o755); err != nil { // whatever the umask is
+		return err
+	}
+	return os.Link(m.Aside, filepath.Join(m.dataDir(), m.FileName))
+}
+
+// CancelExport gives the original its name again. It returns the new name of what has taken its place, or "".
+func (m Move) CancelExport() (displaced string, _ error) {
+	if err := os.RemoveAll(m.workDir()); err != nil {
+		return "", err
+	}
+	if !exists(m.Aside) {
+		return "", nil
+	}
+
+	displaced, err := displace(m.Path, m.Path+".replaced-"+strconv.FormatInt(time.Now().Unix(), 10))
+	if err != nil {
+		return "", err
+	}
+	return displaced, rename(m.Aside, m.Path)
+}
+
+// Stage unpacks the archive of a volume beside the path.
+func (m Move) Stage(ctx context.Context, r io.Reader) error {
+	if err := m.resetWorkDir(); err != nil {
+		return err
+	}
+	dir, err := os.Open(m.workDir())
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+
+	var st unix.Statfs_t
+	if err := unix.Fstatfs(int(dir.Fd()), &st); err != nil {
+		return err
+	}
+	if _, err := archive.Unpack(ctx, m.dataDir(), int64(st.Bavail)*st.Bsize, r); err != nil {
+		return err
+	}
+
+	if m.FileName != "" { // a link would give the project another file of the host
+		if info, err := os.Lstat(m.staged()); err != nil || !info.Mode().IsRegular() {
+			return fmt.Errorf("the volume has no regular file %s", m.FileName)
+		}
+	}
+	return os.NewSyscallError("syncfs", unix.Syncfs(int(dir.Fd())))
+}
+
+func (m Move) staged() string { return filepath.Join(m.dataDir(), m.FileName) }
+
+// Place renames the result of Stage to the path. It returns the new name of what was there, or "".
+func (m Move) Place() (displaced string, _ error) {
+	if exists(m.staged()) {
+		if _, err := displace(m.Path, m.Aside); err != nil {
+			return "", err
+		}
+		if err := rename(m.staged(), m.Path); err != nil {
+			return "", err
+		}
+	}
+	if !exists(m.Path) {
+		return "", fmt.Errorf("the copy of %s has vanished; check that its disk is mounted", m.Path)
+	}
+
+	if exists(m.Aside) {
+		displaced = m.Aside
+	}
+	return displaced, m.CancelStage()
+}
+
+// CancelStage removes the result of Stage.
+func (m Move) CancelStage() error { return os.RemoveAll(m.workDir()) }
+
+// displace renames path if it exists, and returns its new name. It removes an empty directory, which Docker
+// creates for a missing bind mount.
+func displace(path, to string) (string, error) {
+	if !exists(path) || unix.Rmdir(path) == nil {
+		return "", nil
+	}
+	return to, rename(path, to)
+}
+
+// rename renames durably, and replaces nothing. Not every file system supports RENAME_NOREPLACE.
+func rename(from, to string) error {
+	if exists(to) {
+		return &os.LinkError{Op: "rename", Old: from, New: to, Err: fs.ErrExist}
+	}
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(filepath.Dir(to))
+}
+
+// exists reports false only if the path is certainly missing.
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}
