@@ -184,7 +184,7 @@ func (d *Driver) lockAndFinish(ctx context.Context, b *instance) error {
 // release frees the kernel resources of a Pod without running containers. It is idempotent.
 func (d *Driver) release(pod string) error {
 	return errors.Join(
-		d.thaw(pod), d.removePause(pod), unmountAll(filepath.Join(d.sharedDir(pod), "shm")), d.removeUsersDir(pod),
+		d.thaw(pod), d.removePause(pod), d.removeSocket(pod), unmountAll(filepath.Join(d.sharedDir(pod), "shm")), d.removeUsersDir(pod),
 		d.namespaces.Remove(pod), d.groups.remove(d.podCgroup(pod)),
 	)
 }

@@ -102,7 +102,11 @@ func run(command string, args []string) {
 		_, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_DGRAM, syscall.IPPROTO_ICMP)
 		fmt.Println("ping:", err)
 	case "dial":
-		c, err := net.Dial("tcp", arg)
+		network := "tcp"
+		if strings.HasPrefix(arg, "/") {
+			network = "unix"
+		}
+		c, err := net.Dial(network, arg)
 		check(err)
 		_, _ = io.Copy(os.Stdout, c)
 		fmt.Println()
