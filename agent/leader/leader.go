@@ -9,7 +9,7 @@
 //	       → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
 //	       → workload
-//	       → cronjob · closure · releases · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam · addressroute · dnsrecords · quotastatus · policystatus · apiservices
+//	       → cronjob · closure · releases · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam · addressroute · dnsrecords · quotastatus · policystatus · apiservices · listings
 //	       → controller → cache
 //
 // Every controller reads the cache, which follows the store, plans without side effects, and
@@ -45,6 +45,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/gc"
 	"github.com/skein-dev/skein/agent/leader/ingress"
 	"github.com/skein-dev/skein/agent/leader/ipam"
+	"github.com/skein-dev/skein/agent/leader/listings"
 	"github.com/skein-dev/skein/agent/leader/maintenance"
 	"github.com/skein-dev/skein/agent/leader/namespaces"
 	"github.com/skein-dev/skein/agent/leader/nodehealth"
@@ -301,6 +302,7 @@ func (l *Leader) Run(ctx context.Context, term uint64) error {
 		group.Go(func() error { return addressroute.New(r.Term, l.cfg.AddressRoutes).Run(ctx) })
 		group.Go(func() error { return quotastatus.Run(ctx, r.Term) })
 		group.Go(func() error { return policystatus.Run(ctx, r.Term) })
+		group.Go(func() error { return listings.Run(ctx, r.Term) })
 		if l.cfg.Aggregated != nil {
 			group.Go(func() error { return apiservices.Run(ctx, r.Term, l.cfg.Aggregated()) })
 		}
