@@ -33,6 +33,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/routing"
 	"github.com/skein-dev/skein/agent/network/routing/ports"
 	"github.com/skein-dev/skein/agent/node"
+	"github.com/skein-dev/skein/agent/node/dockersocket"
 	"github.com/skein-dev/skein/agent/node/images"
 	"github.com/skein-dev/skein/agent/node/maintenance"
 	"github.com/skein-dev/skein/agent/object/networking"
@@ -74,6 +75,7 @@ type Agent struct {
 	volumes       VolumeStore
 	leader        *leader.Leader
 	node          *node.Node
+	discovery     *dockersocket.Server
 	volumeManager *nodevolume.Manager
 	mirrors       *mirror.Supervisor // nil on a simulated host
 	mirrorModel   MirrorModel        // nil on a real host
@@ -253,15 +255,17 @@ func (a *Agent) assemble() error {
 	a.api.Neglect = neglect.New(a.api.Server, a.api.Maintenance, a.api.Diagnoser.ImpairedVoters)
 	a.openReleaseFiles()
 	a.cluster.SetDuties(leaderDuties{a.api, a.leader})
+	a.discovery = a.newDiscovery()
 	a.node = node.New(node.Config{
 		Name: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Replica: a.replica, Driver: a.driver, Images: nodeImages{a.images, a.load},
 		Holdings: nodeImages{a.images, a.load}, ImageGC: a.cfg.ImageGC, Reporter: reporter{a}, Lessor: a.cluster, Volumes: a.volumes, Mirrors: a.openMirrors(), VolumeSizes: a.volumes, Machine: hostInfo, Logger: a.log,
 		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hung, Now: a.cfg.Host.Now,
-		MakeRoom: func(urgency disk.Urgency) error { return disk.MakeRoom(a.cfg.DataDir, urgency) },
-		Records:  filepath.Join(a.cfg.DataDir, "records"),
-		HostData: filepath.Join(a.cfg.DataDir, "host-paths.json"),
-		LogFiles: logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
-		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(), RouterStatus: a.routing, LogArchive: a.history, Listeners: a.podListeners(),
+		MakeRoom:  func(urgency disk.Urgency) error { return disk.MakeRoom(a.cfg.DataDir, urgency) },
+		Discovery: a.discovery,
+		Records:   filepath.Join(a.cfg.DataDir, "records"),
+		HostData:  filepath.Join(a.cfg.DataDir, "host-paths.json"),
+		LogFiles:  logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
+		Resolv:    a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(), RouterStatus: a.routing, LogArchive: a.history, Listeners: a.podListeners(),
 	})
 	a.openInspection()
 	a.volumeManager = a.newVolumeManager()
@@ -292,7 +296,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.writeSnapshots),
-		together(a.node.Run, a.history.Run, a.volumeManager.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
+		together(a.node.Run, a.discovery.Run, a.history.Run, a.volumeManager.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
 		together(a.serveClients, a.notifier.Run, a.maintenance.Run, a.api.ReleaseFiles.Run, a.api.TokenUse.Run, a.usageHistory().Run, a.watchdog),
 		a.dataplane.HoldAPIOnStop,
 	)

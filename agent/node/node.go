@@ -102,6 +102,8 @@ type Config struct {
 	Lessor   Lessor
 	Volumes  Volumes // if nil, Pods with volume mounts do not start; rehearsals need an overlays.Store
 	Mirrors  Mirrors // nil if the node cannot have mirrored volumes
+	// Discovery provides discovery sockets. If it is nil, Pods that mount one do not start.
+	Discovery Discovery
 	// VolumeSizes measures persistent volumes. If nil, they are not measured.
 	VolumeSizes usage.VolumeStore
 	Machine     containerspec.Machine // the host's properties and capacity

@@ -207,6 +207,10 @@ func (w *podWorker) mountOne(ctx context.Context, lasting mounter, pod *corev1.P
 	attempt := rootName(spec.ID)
 	readOnly := m.ReadOnly
 	switch {
+	case isDiscoverySocket(pod, v):
+		readOnly = true
+		sub = ""
+		out.Source, err = w.openDiscoverySocket(ctx, pod)
 	case v.HostPath != nil:
 		if !spec.Security.Allowed.HostPaths {
 			return out, fmt.Errorf("namespace %q does not allow hostPath volumes (controlled by the namespace annotation %s)", pod.Namespace, object.AnnotationHostPath)
