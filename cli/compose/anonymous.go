@@ -45,6 +45,8 @@ func (c *converter) replacesVolume(m volumeMount, target string) bool {
 		return true
 	case !strings.HasPrefix(target, m.Target+"/") || m.Type == types.VolumeTypeTmpfs:
 		return false
+	case c.isPlaced(m): // as in Docker, whose data it may continue with
+		return false
 	case !c.isLocal(m):
 		return true
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/skein-dev/skein/internal/inplace"
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
@@ -81,6 +82,8 @@ type Stored struct {
 	// VolumeKinds is true if the cluster accepts mirroredAnnotation and thinAnnotation.
 	VolumeKinds bool
 
+	Placement *inplace.Placement // nil unless the project is in place
+
 	Discovery Discovery
 }
 
@@ -140,6 +143,9 @@ func (c *converter) planClaims() {
 	for _, claim := range c.claims.stored.Claims {
 		source := claim.Annotations[SourceAnnotation]
 		if source == "" || source == sourceNone || mountopts.Replica(claim.Annotations) > 0 {
+			continue
+		}
+		if c.placing != nil && IsLocal(source) { // the placement names the claims of its paths
 			continue
 		}
 		if other, ok := c.claims.names[source]; ok {

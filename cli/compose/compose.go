@@ -19,6 +19,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/inplace"
 )
 
 // Options specify which project to load and how.
@@ -40,6 +41,8 @@ type Options struct {
 
 	Env            EnvStore // if not nil, private values are kept in Secrets
 	EnvFromCluster bool     // take the variables and env files that are missing locally from Env
+
+	InPlace *InPlace // nil keeps a stored placement, and creates none
 
 	Discovery Discovery // its Granted and Listed count in addition to those in Stored
 }
@@ -99,6 +102,11 @@ type Manifest struct {
 
 	Updates []UpdateRule
 	Trial   autoupdate.Trial
+
+	Placement        *inplace.Placement // nil unless the project is in place
+	PlacementChanged bool               // it differs from the stored one
+	Placed           []PlacedMount
+	NewPaths         []NewPath
 
 	SocketUsers []SocketUser
 	ProxyLabels []string // the proxies for which services have labels, such as Traefik
@@ -209,6 +217,7 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 		}
 		c.claims = claimSet{connected: options.Stored != nil, stored: stored}
 		c.planDiscovery(stored.Discovery, options.Discovery)
+		c.planPlacement(options)
 		c.env = env
 		c.storedFiles = files
 		c.scale(options.Scale)
@@ -219,8 +228,15 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 	// The first pass finds the errors in the file before any registry is contacted.
 	c := newConverter()
 	c.convert()
-	if len(c.refused) == 0 && options.Stored != nil {
+	// A project in place needs none of the local files that it mounts.
+	if len(c.refused) == c.localRefusals && options.Stored != nil {
 		found, err := options.Stored(ctx, c.namespace)
+		if len(c.refused) > 0 && (err != nil || found.Placement == nil) {
+			return nil, Refusals(sorted(c.refused))
+		}
+		if err == nil {
+			err = options.findNode(ctx, found)
+		}
 		if err != nil {
 			return nil, &InspectError{err}
 		}

@@ -36,6 +36,9 @@ type converter struct {
 	imageFields map[string][]autoupdate.Field // that have been read, by service name
 	formulas    autoupdate.Formulas
 
+	placing       *placing // nil unless the project is in place
+	localRefusals int      // how many of refused concern the mounts of local files
+
 	discovery Discovery
 
 	storedFiles storedFiles
@@ -146,6 +149,7 @@ func (c *converter) convert() {
 	c.applyLabels()
 	c.policies()
 	c.linkDependencies()
+	c.placeMounts()
 	c.bindJobsToData()
 	c.versionFiles()
 	c.addUpdateRecords()
@@ -231,6 +235,7 @@ func (c *converter) workload(group []types.ServiceConfig) {
 		p.add(s)
 	}
 	spec := p.spec()
+	p.recordPlaced(spec)
 	if p.nodePaths {
 		c.out.hostPathSpecs = append(c.out.hostPathSpecs, spec)
 	}

@@ -1,8 +1,6 @@
 package compose
 
 import (
-	"path"
-	"path/filepath"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -27,9 +25,9 @@ func (c *converter) recordRequiredPaths(annotations object) {
 			options := c.project.Volumes[m.Source].DriverOpts
 			switch {
 			case m.Type == types.VolumeTypeVolume && bindsDevice(options):
-				paths = append(paths, path.Clean(options["device"]))
+				paths = append(paths, c.devicePath(m.Source))
 			case m.Type == types.VolumeTypeBind && !c.isLocal(m) && !m.mayCreateSource():
-				paths = append(paths, filepath.ToSlash(m.Source))
+				paths = append(paths, c.nodePath(m.Source, m.relative, m.inHome))
 			}
 		}
 	}

@@ -100,9 +100,9 @@ func isFile(name string) bool {
 }
 
 // isLocal reports whether a mount refers to a local path: one that is written relative to the
-// Compose file or to ~, or that is inside the project's directory.
+// Compose file or to ~, or that is inside the project's directory. A project in place has none.
 func (c *converter) isLocal(m volumeMount) bool {
-	if m.Type != types.VolumeTypeBind || slices.Contains(engineSockets, filepath.ToSlash(m.Source)) {
+	if c.placing != nil || m.Type != types.VolumeTypeBind || slices.Contains(engineSockets, filepath.ToSlash(m.Source)) {
 		return false
 	}
 	inside, err := filepath.Rel(c.project.WorkingDir, m.Source)

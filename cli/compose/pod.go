@@ -29,6 +29,8 @@ type pod struct {
 	exclusive      bool     // writes to a host path or has a volume with one writer, so they cannot either
 	nodePaths      bool     // mounts host paths without selecting a node
 
+	placed map[string]string // see inplace.Mounts
+
 	protections []*protection // of the named volumes that the project creates
 	claimWrites []volumeMount // the writable mounts of claims
 }

@@ -161,8 +161,13 @@ func isShadowed(inner object, mounts []object) bool {
 func (p *pod) mount(m volumeMount) []object {
 	var mount object
 	switch {
+	case p.c.isPlaced(m):
+		mount = p.placedBind(m)
 	case p.c.isLocal(m):
-		return p.localMount(m)
+		before := len(p.c.refused)
+		mounts := p.localMount(m)
+		p.c.localRefusals += len(p.c.refused) - before
+		return mounts
 	case m.Type == types.VolumeTypeBind:
 		mount = p.nodeMount(m)
 	case m.Type == types.VolumeTypeTmpfs:
@@ -194,6 +199,8 @@ func (p *pod) namedMount(m volumeMount) object {
 	case defined.Driver != "" && defined.Driver != "local":
 		p.c.refuse(p.c.sources.at("volumes", key, "driver"), "remove the driver key; the cluster stores the data and keeps a replica on another node", "the volume driver %s is not supported", defined.Driver)
 		return nil
+	case bindsDevice(options) && p.c.placing != nil:
+		return p.placedVolume(m)
 	case bindsDevice(options):
 		p.exclusive = p.exclusive || !m.ReadOnly
 		return p.hostPath(options["device"], "DirectoryOrCreate", p.c.sources.at("volumes", key), mount)
@@ -294,9 +301,15 @@ func (p *pod) device(s types.ServiceConfig, i int) object {
 		p.c.refuse(at, "list the device files, such as /dev/dri", "devices: %s is not a path, and CDI devices are not supported", device.Source)
 		return nil
 	}
+	if p.c.placing != nil {
+		device.Source = path.Clean(device.Source)
+	}
 	name := p.volume(objectName("device-"+device.Source), object{"hostPath": object{"path": device.Source, "type": "CharDevice"}})
 	mount := object{"name": name, "mountPath": cmp.Or(device.Target, device.Source)}
 	put(mount, "readOnly", device.Permissions != "" && !strings.Contains(device.Permissions, "w"))
+	if p.c.placing != nil {
+		p.placeDevice(s, device.Source, mount, at)
+	}
 	if device.Source != "/dev/net/tun" && device.Source != "/dev/fuse" {
 		p.c.recordNodePath(p, at, device.Source)
 		p.setOptions(name, mountopts.Options{Device: true})
@@ -356,6 +369,9 @@ func (p *pod) node() string {
 // recordNodePath records a line that mounts a node-specific path, unless the service is pinned to a
 // node or runs on all nodes.
 func (c *converter) recordNodePath(p *pod, at, source string) {
+	if c.placing != nil {
+		return // see converter.pin
+	}
 	if p.node() == "" && (p.group[0].Deploy == nil || p.group[0].Deploy.Mode != "global") {
 		p.nodePaths = true
 		c.out.NodePaths = append(c.out.NodePaths, Note{At: at, Text: source + " is a path on a single node, but the cluster has several nodes"})

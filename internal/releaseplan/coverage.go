@@ -84,7 +84,16 @@ func CoverageClass(c *skeinv1.UpdateCoverage) string {
 }
 
 // CoverageWarnings describes the data of a project that a failed update would not return. c may be nil.
-func CoverageWarnings(project string, c *skeinv1.UpdateCoverage) (warnings []string) {
+func CoverageWarnings(project string, c *skeinv1.UpdateCoverage) []string {
+	return coverageWarnings(project, c, false)
+}
+
+// InPlaceWarnings is CoverageWarnings for a project in place, whose host paths one command converts.
+func InPlaceWarnings(project string, c *skeinv1.UpdateCoverage) []string {
+	return coverageWarnings(project, c, true)
+}
+
+func coverageWarnings(project string, c *skeinv1.UpdateCoverage, inPlace bool) (warnings []string) {
 	if c.GetRefusal() != "" {
 		return []string{"updates will be reported but not installed: " + c.GetRefusal()}
 	}
@@ -101,7 +110,7 @@ func CoverageWarnings(project string, c *skeinv1.UpdateCoverage) (warnings []str
 	case c.GetUnisolated() && c.GetTrial():
 		warnings = append(warnings, `with "isolate: false", a failed update reverts the volumes but nothing outside the project, so `+MigratedData)
 	case c.GetTrial():
-		warnings = noWayBack(project, c)
+		warnings = noWayBack(project, c, inPlace)
 	}
 
 	if text := NeighborWarning(project, c); text != "" {
@@ -110,9 +119,13 @@ func CoverageWarnings(project string, c *skeinv1.UpdateCoverage) (warnings []str
 	return warnings
 }
 
-func noWayBack(project string, c *skeinv1.UpdateCoverage) (warnings []string) {
+func noWayBack(project string, c *skeinv1.UpdateCoverage, inPlace bool) (warnings []string) {
 	const risk = "an update is rehearsed first, but once its second run starts there is no way back for "
-	if paths := c.GetHostPaths(); len(paths) > 0 {
+	switch paths := c.GetHostPaths(); {
+	case len(paths) == 0:
+	case inPlace:
+		warnings = append(warnings, risk+strings.Join(paths, ", ")+`; keep your own backup, or convert each with "skein volume mirror PATH -n `+project+`"`)
+	default:
 		warnings = append(warnings, risk+strings.Join(paths, ", ")+`; keep your own backup, or stop the services with "skein scale deploy --all --replicas 0 -n `+project+`", `+
 			`copy each directory with "skein volume import NAME SOURCE --mirrored -n `+project+`", and mount that volume instead`)
 	}

@@ -40,6 +40,9 @@ skein apply -f compose.yaml
 # Use host directories, such as /srv/media, on node nas
 skein apply -f compose.yaml --node nas
 
+# On a node: leave ./data and the other bind mounts where they are
+skein apply -f compose.yaml --in-place
+
 # Also update services whose tag points to a new image
 skein apply -f compose.yaml --pull
 
@@ -67,7 +70,7 @@ skein apply -f manifests/ --prune -l app=shop`,
 			"You can edit and apply the output of \"skein get -o yaml\". The command also waits for " +
 			"Deployments that use a changed ConfigMap or Secret. On three or more nodes, it ends with a " +
 			"warning if an object would not survive the loss of a node.",
-		Flags: append(append(append(append(cmdutil.ManifestFlags(), projectflags.WithPreviewFlags(projectflags.Flags())...), projectflags.NodeFlag(), projectflags.PullFlag(), projectflags.TrialFlag(), projectflags.BuildFlag(), projectflags.BuilderFlag(),
+		Flags: append(append(append(append(cmdutil.ManifestFlags(), projectflags.WithPreviewFlags(projectflags.Flags())...), projectflags.NodeFlag(), inPlaceFlag(), projectflags.PullFlag(), projectflags.TrialFlag(), projectflags.BuildFlag(), projectflags.BuilderFlag(),
 			&cli.StringSliceFlag{Name: "scale", Usage: "set the replica count for a Compose service, as `SERVICE=N`; may be repeated"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "validate and fill in defaults without changing anything"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, yaml or json; with --dry-run, print the resulting objects"},
@@ -80,6 +83,10 @@ skein apply -f manifests/ --prune -l app=shop`,
 		), pruneFlags()...), cmdutil.WaitFlags()...),
 		Action: s.Action(runApply),
 	}
+}
+
+func inPlaceFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "in-place", Usage: "leave the bind mounts of a Compose project on the node, instead of copying them; later applies keep this"}
 }
 
 // unsupportedFlag returns --allow-unsupported, for commands that read manifests written for other

@@ -40,7 +40,7 @@ skein diff -f web.yaml || skein apply -f web.yaml`,
 			"1 if something would, and 2 or higher on errors. Changed Secret values are marked but not " +
 			"shown, and conflicts appear as warnings. Requires the edit role, because the server " +
 			"simulates the change.",
-		Flags:  append(append(append(cmdutil.ManifestFlags(), projectflags.Flags()...), projectflags.NodeFlag(), projectflags.PullFlag(), projectflags.TrialFlag(), projectflags.EnvFromClusterFlag(), unsupportedFlag()), pruneFlags()...),
+		Flags:  append(append(append(cmdutil.ManifestFlags(), projectflags.Flags()...), projectflags.NodeFlag(), inPlaceFlag(), projectflags.PullFlag(), projectflags.TrialFlag(), projectflags.EnvFromClusterFlag(), unsupportedFlag()), pruneFlags()...),
 		Action: s.Action(runDiff),
 	}
 }
@@ -197,6 +197,9 @@ func applyRequest(s *cmdutil.Session, c *cli.Context, dryRun bool) (*skeinv1.App
 	}
 	if c.Bool("trial") && manifest.Project == nil {
 		return nil, nil, nil, clierr.Usage("", "--trial requires a Compose file")
+	}
+	if c.Bool("in-place") && manifest.Project == nil {
+		return nil, nil, nil, clierr.Usage("", "--in-place requires a Compose file")
 	}
 	selector, err := pruneSelector(c, manifest.Project)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/legacy"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
 	"github.com/skein-dev/skein/cli/internal/project/preview"
 	"github.com/skein-dev/skein/cli/internal/project/reservation"
@@ -119,6 +120,9 @@ func applyReserved(ctx context.Context, opt *options.Options, cluster *client.Cl
 	m.Warned = map[string]bool{}
 	if err := isolation.Start(ctx, m, checked.Request); err != nil {
 		return preview.ExplainInterrupt(ctx, err)
+	}
+	if err := placement.StoreAndReport(ctx, opt, cluster, m); err != nil {
+		return err
 	}
 
 	if reserved.ByCluster {

@@ -41,9 +41,16 @@ func checkTrialOptions(ctx context.Context, opt *options.Options, cluster *clien
 	return clierr.Failed("upgrade all nodes, or remove the setting", "%s is not supported while some nodes run an older version; nothing was changed", key)
 }
 
+func coverageWarnings(project *compose.Manifest, coverage *skeinv1.UpdateCoverage) []string {
+	if project.Placement != nil {
+		return releaseplan.InPlaceWarnings(project.Project, coverage)
+	}
+	return releaseplan.CoverageWarnings(project.Project, coverage)
+}
+
 // warnAboutCoverage prints the data that a failed update would not return. coverage may be nil.
-func (r *release) warnAboutCoverage(coverage *skeinv1.UpdateCoverage) {
-	warnings := releaseplan.CoverageWarnings(r.cluster.Namespace, coverage)
+func (r *release) warnAboutCoverage(project *compose.Manifest, coverage *skeinv1.UpdateCoverage) {
+	warnings := coverageWarnings(project, coverage)
 	r.Warn(warnings)
 
 	onlyCode := coverage != nil && !coverage.GetTrial()

@@ -18,7 +18,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/releaseplan"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -75,7 +74,7 @@ func describeRelease(ctx context.Context, opt *options.Options, cluster *client.
 	}
 
 	if usesTrials(opt, m.Project) {
-		opt.Session.Warn(releaseplan.CoverageWarnings(cluster.Namespace, resp.GetCoverage()))
+		opt.Session.Warn(coverageWarnings(m.Project, resp.GetCoverage()))
 	}
 	if !opt.Quiet() {
 		releasewatch.PrintPlan(opt.Session.Stderr, resp.GetPlan())

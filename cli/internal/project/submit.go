@@ -64,7 +64,7 @@ func (r *release) submit(ctx context.Context, m *manifest.Manifest, request *ske
 		noteNoTrial(r.opt, resp.GetPlan())
 	}
 	releasewatch.NoteUnsavedData(r.Stderr, resp.GetPlan())
-	r.warnAboutCoverage(resp.GetCoverage())
+	r.warnAboutCoverage(m.Project, resp.GetCoverage())
 	defer r.warnAboutNewClaims(ctx, resp.GetCoverage())
 
 	results := &resultPrinter{release: r, m: m, files: submission.GetFiles(), expected: resp.GetApplied(), reruns: reruns}

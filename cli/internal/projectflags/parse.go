@@ -30,6 +30,7 @@ func Parse(s *cmdutil.Session, c *cli.Context) *options.Options {
 		Node:             c.String("node"),
 		Builder:          c.String("builder"),
 		TimeoutSet:       c.IsSet("timeout"),
+		InPlace:          c.Bool("in-place"),
 		Prune:            c.Bool("prune"),
 		Trial:            c.Bool("trial"),
 		Pull:             c.Bool("pull"),

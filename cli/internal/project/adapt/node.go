@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -21,6 +22,9 @@ import (
 // --node, in this or an earlier apply. A new project in a single-node cluster does not need the
 // flag.
 func ChooseNode(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest) (*manifest.Manifest, error) {
+	if m.Project.Placement != nil { // the converter has chosen it
+		return m, placement.Check(ctx, opt, cluster, m.Project)
+	}
 	paths := m.Project.NodePaths
 	node := opt.Node
 	if len(paths) == 0 && node == "" {

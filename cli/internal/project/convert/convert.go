@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/project/variables"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
@@ -55,6 +56,13 @@ func Files(ctx context.Context, opt *options.Options, files []string, texts map[
 	}
 	if !opt.Offline {
 		input.Stored = live.StoredFunc(opt)
+	}
+	if opt.InPlace && input.InPlace == nil {
+		var err error
+		input.InPlace, err = placement.Request(ctx, opt)
+		if err != nil {
+			return nil, err
+		}
 	}
 	inspected := &inspection{inspect: inspect}
 	if inspect != nil { // apply and diff; other commands need only the names of the objects

@@ -35,6 +35,9 @@ func StoredFunc(opt *options.Options) compose.StoredFunc {
 			return nil, err
 		}
 		stored := &compose.Stored{VolumeKinds: version.GetVolumeKinds()}
+		if stored.Placement, err = PlacementOf(ctx, cluster, version, namespace); err != nil {
+			return nil, err
+		}
 		if stored.Discovery, err = proxies.Read(ctx, cluster, namespace); err != nil {
 			return nil, err
 		}

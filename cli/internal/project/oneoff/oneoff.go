@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/legacy"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
 	"github.com/skein-dev/skein/cli/internal/project/volumes"
 	"github.com/skein-dev/skein/cli/internal/resource"
@@ -35,6 +36,9 @@ func Prepare(ctx context.Context, opt *options.Options, cluster *client.Cluster,
 	}
 	m, err := adapt.ToCluster(ctx, opt, cluster, m)
 	if err != nil {
+		return nil, err
+	}
+	if err := placement.StoreAndReport(ctx, opt, cluster, m); err != nil {
 		return nil, err
 	}
 	var missing []compose.Object

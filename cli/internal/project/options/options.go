@@ -30,6 +30,7 @@ type Options struct {
 	EnvFromCluster bool
 	Scale          []string // SERVICE=N
 	Node           string
+	InPlace        bool
 	Offline        bool // the conversion does not read the cluster
 
 	// Images.
@@ -114,6 +115,7 @@ func (o *Options) ApplyCommand(extra ...string) string {
 	c.addIf(o.Trial, "--trial")
 	c.add("--scale", o.Scale...)
 	c.add("--node", o.Node)
+	c.addIf(o.InPlace, "--in-place")
 	c.addIf(o.Allow, "--allow")
 	c.addIf(o.AllowUnsupported, "--allow-unsupported")
 

@@ -1,0 +1,353 @@
+package compose
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/inplace"
+)
+
+// A project in place keeps its bind mounts on one node. The cluster stores their places, so the conversion
+// reads none of the files, and has the same result on every computer.
+//
+// Each mount first becomes a hostPath volume. Only placeMounts, which runs after the templates have been
+// hashed, selects the node and substitutes the claims of the paths that have been moved into volumes. Such a
+// move therefore restarts no dependents. The cluster makes the same substitution, and admission checks that
+// both agree.
+
+// InPlace requests that the bind mounts of a project stay on a node.
+type InPlace struct {
+	// Node has the files. It replaces the node of a stored placement.
+	Node string
+	// FindNode returns the node for a new placement if Node is empty.
+	FindNode func(context.Context) (string, error)
+	// Directory and Home are the bases of relative paths and of ~ on the node, in a new placement. They
+	// default to the local ones.
+	Directory, Home string
+	// Replace takes the project's files as they are on this computer, which must be the node. The
+	// directories of a stored placement, and claims with copies of local files, do not count.
+	Replace bool
+}
+
+// A PlacedMount is a bind mount or a device of a project in place.
+type PlacedMount struct {
+	Service, Target string
+	Path            string // on the node
+	ReadOnly        bool
+	Claim           string // has the data instead of Path; may be empty
+	At              string
+}
+
+// placing is the state of the conversion of a project in place.
+type placing struct {
+	inplace.Placement
+	stored    *inplace.Placement // may be nil
+	literal   bool               // absolute paths are those of the node
+	declare   bool               // the manifest includes a changed placement
+	templates []placedTemplate
+}
+
+type placedTemplate struct {
+	spec   object
+	mounts inplace.Mounts
+	at     string
+}
+
+// findNode completes a request for a project that has no placement yet.
+func (o *Options) findNode(ctx context.Context, stored *Stored) (err error) {
+	if o.InPlace == nil || o.InPlace.Node != "" || o.InPlace.FindNode == nil || stored.Placement != nil {
+		return nil
+	}
+
+	request := *o.InPlace
+	request.Node, err = request.FindNode(ctx)
+	o.InPlace = &request
+	return err
+}
+
+// planPlacement sets c.placing if the project is in place, or is to be.
+func (c *converter) planPlacement(options Options) {
+	request, stored := options.InPlace, c.claims.stored.Placement
+	if request == nil && stored == nil {
+		return
+	}
+
+	p := &placing{stored: stored, declare: request != nil || options.Inspect != nil}
+	c.placing = p
+	if stored != nil {
+		p.Placement = *stored
+	}
+	if request == nil {
+		return
+	}
+
+	p.Spec.Node = cmp.Or(request.Node, p.Spec.Node)
+	p.literal = request.Replace
+	if stored == nil || request.Replace {
+		home, _ := os.UserHomeDir() // without one, the loader has refused a path with ~
+		p.Spec.Directory = path.Clean(cmp.Or(request.Directory, filepath.ToSlash(c.project.WorkingDir)))
+		p.Spec.Home = cmp.Or(request.Home, filepath.ToSlash(home))
+		if p.Spec.Home != "" {
+			p.Spec.Home = path.Clean(p.Spec.Home)
+		}
+	}
+	if stored == nil && !request.Replace {
+		c.checkNewPlacement()
+	}
+}
+
+// checkNewPlacement refuses a project whose local files are not its data.
+func (c *converter) checkNewPlacement() {
+	if c.fetched {
+		c.refuse("", "download the file into the project's directory", "--in-place cannot be used with a Compose file from a URL")
+	}
+
+	for _, claim := range c.claims.stored.Claims {
+		if source := claim.Annotations[SourceAnnotation]; IsLocal(source) {
+			c.refuse("", `omit --in-place, or write the data back with "skein down --to-docker" and then run "skein apply --from-docker"`,
+				"project %s keeps the data of %s in persistentvolumeclaim/%s, so the local files may be outdated", c.namespace, LocalPath(source), claim.Name)
+			return
+		}
+	}
+}
+
+// rebase returns the path below to that corresponds to name below from.
+func rebase(name, from, to string) string {
+	rel, err := filepath.Rel(from, name)
+	if err != nil {
+		return filepath.ToSlash(name)
+	}
+	return path.Join(to, filepath.ToSlash(rel))
+}
+
+// nodePath returns the place on the node of a mount's source. relative and inHome are as in volumeMount.
+func (c *converter) nodePath(source string, relative, inHome bool) string {
+	written := path.Clean(filepath.ToSlash(source))
+	if c.placing == nil {
+		return written
+	}
+
+	spec := &c.placing.Spec
+	home, _ := os.UserHomeDir()
+	viaHome := rebase(source, home, cmp.Or(spec.Home, filepath.ToSlash(home)))
+	switch {
+	case inHome:
+		return viaHome
+	case relative:
+		return rebase(source, c.project.WorkingDir, spec.Directory)
+	case c.placing.literal, spec.Has(written):
+		return written
+	case isWithin(source, c.project.WorkingDir): // as with ${PWD}
+		return rebase(source, c.project.WorkingDir, spec.Directory)
+	case isWithin(source, home) && spec.Has(viaHome): // as with ${HOME}
+		return viaHome
+	}
+	return written
+}
+
+// devicePath returns the place on the node of a volume whose driver_opts bind a directory.
+func (c *converter) devicePath(key string) string {
+	written := c.unresolved.Volumes[key].DriverOpts["device"]
+	inHome := strings.HasPrefix(written, "~")
+	return c.nodePath(c.project.Volumes[key].DriverOpts["device"], inHome || strings.HasPrefix(written, "."), inHome)
+}
+
+// isPlaced reports whether a mount of a project in place is of the node's files. The time zone files and
+// the socket of a container engine are not, so they tie no service to the node.
+func (c *converter) isPlaced(m volumeMount) bool {
+	source := filepath.ToSlash(m.Source)
+	isSpecial := slices.Contains(engineSockets, source) || source == "/etc/localtime" || source == "/etc/timezone"
+	return c.placing != nil && m.Type == types.VolumeTypeBind && !isSpecial
+}
+
+// placedBind converts a bind mount of a project in place.
+func (p *pod) placedBind(m volumeMount) object {
+	name := p.c.nodePath(m.Source, m.relative, m.inHome)
+	placing := p.c.placing
+	_, converted := placing.Status.VolumeOf(name)
+	isHere := name == filepath.ToSlash(m.Source)
+	isOwn := inplace.Within(name, placing.Spec.Directory)
+	_, statErr := os.Lstat(m.Source)
+
+	switch isNew := !placing.Spec.Has(name); {
+	case converted && statErr == nil:
+		p.c.warn(m.at, "%s is not used, because its data has been moved into a volume", p.c.displayPath(m.Source))
+	case converted:
+	case !isHere && isFile(m.Source):
+		p.c.warn(m.at, "%s is not uploaded: the service mounts %s on node %s", p.c.displayPath(m.Source), name, placing.Spec.Node)
+	case isNew && isHere && isOwn && isAbsent(m.Source) && looksLikeFile(m.Source, m.Target):
+		p.c.refuse(m.at, suggestFile(m.Source), "file %s does not exist", m.Source)
+		return nil
+	}
+	return p.placedMount(m, name)
+}
+
+// placedVolume converts the mount of a volume whose driver_opts bind a directory.
+func (p *pod) placedVolume(m volumeMount) object {
+	name := p.c.devicePath(m.Source)
+	if m.Volume != nil {
+		name = path.Join(name, path.Join("/", m.Volume.Subpath))
+	}
+	return p.placedMount(m, name)
+}
+
+func (p *pod) placedMount(m volumeMount, name string) object {
+	p.exclusive = p.exclusive || !m.ReadOnly && !slices.Contains(commonHostPaths, name)
+	volume := p.volume(objectName("node-"+name), object{"hostPath": object{"path": name}})
+	p.place(volume, inplace.Path{Path: name, ReadOnly: m.ReadOnly}, PlacedMount{Service: m.owner.Name, Target: m.Target, At: m.at})
+
+	mount := object{"name": volume, "mountPath": m.Target}
+	put(mount, "readOnly", m.ReadOnly)
+	return mount
+}
+
+// placeDevice records the mount of a device.
+func (p *pod) placeDevice(s types.ServiceConfig, source string, mount object, at string) {
+	if !inplace.Within(source, "/dev") {
+		p.c.refuse(at, "name the device in /dev", "devices: a project in place cannot use %s", source)
+		return
+	}
+
+	volume, _ := mount["name"].(string)
+	target, _ := mount["mountPath"].(string)
+	p.place(volume, inplace.Path{Path: source, ReadOnly: mount["readOnly"] == true, Device: true}, PlacedMount{Service: s.Name, Target: target, At: at})
+}
+
+// place records that a volume of the Pod stands for a path.
+func (p *pod) place(volume string, want inplace.Path, mount PlacedMount) {
+	if p.placed == nil {
+		p.placed = map[string]string{}
+	}
+	p.placed[volume] = want.Path
+
+	placing := p.c.placing
+	if !placing.Spec.Allows(want) {
+		placing.Spec.Add(want)
+		p.c.out.NewPaths = append(p.c.out.NewPaths, NewPath{Path: want, At: mount.At})
+	}
+
+	mount.Path = want.Path
+	mount.ReadOnly = want.ReadOnly
+	if v, converted := placing.Status.VolumeOf(want.Path); converted {
+		mount.Claim = v.Claim
+		p.c.require(mount.At, "persistentvolumeclaim", v.Claim, "persistentvolumeclaim/"+v.Claim+" should have the data of "+v.Path,
+			"skein volume undelete "+v.Claim)
+	}
+	p.c.out.Placed = append(p.c.out.Placed, mount)
+}
+
+// A NewPath is a mount that the stored placement of a project does not allow.
+type NewPath struct {
+	inplace.Path
+	At string
+}
+
+// recordPlaced annotates the Pod of a project in place. spec is its complete spec.
+func (p *pod) recordPlaced(spec object) {
+	if p.c.placing == nil {
+		return
+	}
+
+	mounts := inplace.Mounts{Paths: p.placed, OwnNode: len(p.placed) > 0 && p.selector[hostnameLabel] != nil}
+	p.annotations[inplace.Annotation] = mounts.String()
+	at := p.at(p.group[0])
+	p.c.placing.templates = append(p.c.placing.templates, placedTemplate{spec: spec, mounts: mounts, at: at})
+
+	if isGlobal(p.group[0]) && p.c.placing.pins(mounts) {
+		p.c.warn(at, "the global service runs only on the node that has its bind mounts")
+	}
+}
+
+// pins reports whether any of the paths is still on the node.
+func (p *placing) pins(mounts inplace.Mounts) bool {
+	for _, name := range mounts.Paths {
+		if _, converted := p.Status.VolumeOf(name); !converted {
+			return true
+		}
+	}
+	return false
+}
+
+// placeMounts gives the templates their node and their claims, and adds the placement to the manifest.
+func (c *converter) placeMounts() {
+	p := c.placing
+	if p == nil {
+		return
+	}
+	for _, t := range p.templates {
+		p.substituteClaims(t)
+		c.pin(t)
+	}
+
+	c.out.Placement = &p.Placement
+	c.out.PlacementChanged = p.stored == nil || !sameSpec(p.stored.Spec, p.Spec)
+	if !c.out.PlacementChanged || !p.declare {
+		return
+	}
+
+	var spec object
+	text, err := json.Marshal(p.Spec)
+	if err == nil {
+		err = json.Unmarshal(text, &spec)
+	}
+	if err != nil {
+		c.refuse("", "", "encode the placement: %v", err)
+		return
+	}
+
+	c.put(c.sources.at("services"), "skein.dev/v1", inplace.Kind, inplace.Name, nil, object{"spec": spec})
+	last := len(c.out.Objects) - 1
+	placement := c.out.Objects[last]
+	c.out.Objects = slices.Insert(c.out.Objects[:last], 1, placement) // after the Namespace
+}
+
+func sameSpec(a, b inplace.Spec) bool {
+	return a.Node == b.Node && a.Directory == b.Directory && a.Home == b.Home && slices.Equal(a.Paths, b.Paths)
+}
+
+func (p *placing) substituteClaims(t placedTemplate) {
+	for _, volume := range objectsAt(t.spec, "volumes") {
+		name, _ := volume["name"].(string)
+		v, converted := p.Status.VolumeOf(t.mounts.Paths[name])
+		if !converted {
+			continue
+		}
+
+		delete(volume, "hostPath")
+		volume["persistentVolumeClaim"] = object{"claimName": v.Claim}
+		for _, container := range objectsAt(t.spec, "containers", "initContainers") {
+			for _, mount := range objectsAt(container, "volumeMounts") {
+				if mount["name"] == name {
+					put(mount, "subPath", v.SubPath(t.mounts.Paths[name]))
+				}
+			}
+		}
+	}
+}
+
+// pin ties a template with a path in place to the placement's node.
+func (c *converter) pin(t placedTemplate) {
+	node := c.placing.Spec.Node
+	if !c.placing.pins(t.mounts) || node == "" { // the node is unknown in the first pass
+		return
+	}
+
+	selector := nestedObject(t.spec, "nodeSelector")
+	if other := selector[hostnameLabel]; t.mounts.OwnNode && other != node {
+		c.refuse(t.at, "remove the constraint, or use a named volume", "the service must run on node %s, but its bind mounts are on node %s", other, node)
+		return
+	}
+	if selector == nil {
+		selector = object{}
+		t.spec["nodeSelector"] = selector
+	}
+	selector[hostnameLabel] = node
+}
