@@ -259,7 +259,8 @@ func pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 
 // reportEvery calls report periodically until stop is called.
 func reportEvery(interval time.Duration, report func()) (stop func()) {
-	done, stopped := make(chan struct{}), make(chan struct{})
+	done := make(chan struct{})
+	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
 		ticker := time.NewTicker(interval)

@@ -316,7 +316,7 @@ func (r *run) copyIn(ctx context.Context, v inplace.Volume) error {
 	if err != nil {
 		return err
 	}
-	notices, err := r.volumes.FillClaim(ctx, volumes.Filling{
+	notices, err := r.Volumes.FillClaim(ctx, volumes.Filling{
 		Namespace: r.project.Namespace, Claim: v.Claim, Node: r.project.Spec.Node, Manifest: manifest, Bytes: v.Bytes,
 		Fill: func(ctx context.Context, start *skeinv1.FillVolumeStart) (*skeinv1.FilledVolume, error) {
 			request := &skeinv1.CopyPathRequest{Step: r.stepOf(v), Fill: start}
@@ -353,7 +353,7 @@ func (r *run) copyBack(ctx context.Context, v inplace.Volume) error {
 
 	return pipe(
 		func(w io.Writer) error {
-			_, err := r.volumes.WriteArchive(readCtx, &skeinv1.SaveVolumeRequest{Namespace: r.project.Namespace, Claim: v.Claim}, w)
+			_, err := r.Volumes.WriteArchive(readCtx, &skeinv1.SaveVolumeRequest{Namespace: r.project.Namespace, Claim: v.Claim}, w)
 			return err
 		},
 		func(archive io.Reader) error { return r.host.stage(ctx, r.stepOf(v), archive) })

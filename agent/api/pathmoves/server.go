@@ -33,8 +33,8 @@ type Server struct {
 	// must be set before the first request.
 	Local   func() *state.Store
 	DataDir string
+	Volumes Volumes
 
-	volumes  Volumes
 	paths    keylock.Set // this node's paths on which a step is running
 	activity sync.Map    // the activity of each running move, by namespace
 }
@@ -43,7 +43,7 @@ type Server struct {
 type activity struct{ summary, transfer string }
 
 // New returns a Server.
-func New(b *backend.Server, v Volumes) *Server { return &Server{Server: b, volumes: v} }
+func New(b *backend.Server, v Volumes) *Server { return &Server{Server: b, Volumes: v} }
 
 // Register registers the service for clients.
 func (s *Server) Register(server *connect.Server) {

@@ -3,6 +3,7 @@ package volume
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -19,9 +20,11 @@ import (
 
 func mirrorVolumeCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "mirror", ArgsUsage: "[CLAIM]", Usage: "convert a claim to a mirrored volume, or back, and wait",
+		Name: "mirror", ArgsUsage: "[CLAIM | PATH...]", Usage: "convert a claim or a host path to a mirrored volume, or back, and wait",
 		UsageText: `skein volume mirror data
 skein volume mirror data --off       convert it back to a directory
+skein volume mirror ./pgdata         convert a bind mount of a project in place
+skein volume mirror .                convert all of those in this directory
 skein volume mirror --all -n shop    convert all claims in a namespace
 skein volume mirror --all -A         convert those of all namespaces
 skein volume mirror --default        mirror new claims that name no class
@@ -29,7 +32,10 @@ skein volume mirror --default --off  stop doing that`,
 		Description: "The Pods restart once, for the final copy. The old data stays on its node for seven days. " +
 			"The mirrored volume is thin: it takes only the space of its data on each node that has a " +
 			"copy, and holds as much as the directory could. With --all, claims that share a Pod are " +
-			"converted together, one such group after another, and --timeout applies to each group.",
+			"converted together, one such group after another, and --timeout applies to each group.\n\n" +
+			"A PATH starts with a dot or a slash. Its services are stopped while it is copied, and it is " +
+			"then renamed. The other volumes of a service without any further host path are converted too. --off moves " +
+			"the data back to the path. --timeout limits the time without progress.",
 		Flags: append(cmdutil.WaitFlags(),
 			&cli.BoolFlag{Name: "all", Usage: "convert all claims in the namespace that can be converted"},
 			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "with --all, convert the claims of every namespace"},
@@ -56,6 +62,8 @@ func mirrorVolume(s *cmdutil.Session, c *cli.Context) error {
 		return convertNamespace(s, c)
 	case byDefault:
 		return setMirroredDefault(s, c)
+	case slices.ContainsFunc(c.Args().Slice(), isPath):
+		return mirrorPaths(s, c)
 	}
 
 	claim, err := claimArg(c)

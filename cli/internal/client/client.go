@@ -58,6 +58,7 @@ type Cluster struct {
 	skeinv1connect.DNSServiceClient
 	skeinv1connect.RouterLogServiceClient
 	skeinv1connect.VolumeSnapshotReadServiceClient
+	skeinv1connect.PathMoveServiceClient
 	skeinv1connect.ProjectCopyServiceClient
 	skeinv1connect.ReleaseFileServiceClient
 	skeinv1connect.DockerProjectServiceClient
@@ -106,6 +107,7 @@ func Dial(target Target, command string, interceptors ...connect.ClientIntercept
 	result.VolumeBackupServiceClient = skeinv1connect.NewVolumeBackupServiceClient(client)
 	result.VolumeSnapshotServiceClient = skeinv1connect.NewVolumeSnapshotServiceClient(client)
 	result.VolumeSnapshotReadServiceClient = skeinv1connect.NewVolumeSnapshotReadServiceClient(client)
+	result.PathMoveServiceClient = skeinv1connect.NewPathMoveServiceClient(client)
 	result.ProjectCopyServiceClient = skeinv1connect.NewProjectCopyServiceClient(client)
 	result.ReleaseFileServiceClient = skeinv1connect.NewReleaseFileServiceClient(client)
 	result.DockerProjectServiceClient = skeinv1connect.NewDockerProjectServiceClient(client)

@@ -1,0 +1,233 @@
+package volume
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/project/live"
+	"github.com/skein-dev/skein/cli/internal/project/placement"
+	"github.com/skein-dev/skein/cli/internal/projectflags"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/wait"
+	"github.com/skein-dev/skein/internal/inplace"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// maxMoveTime bounds the wait for a move that keeps making progress. --timeout limits a time without any.
+const maxMoveTime = 7 * 24 * time.Hour
+
+// isPath reports whether an argument is a path rather than a claim. NAMESPACE/CLAIM is a common mistake,
+// which has its own hint, so such an argument must exist.
+func isPath(arg string) bool {
+	if strings.IndexAny(arg, "./~") == 0 || strings.HasSuffix(arg, "/") {
+		return true
+	}
+	_, err := os.Lstat(arg)
+	return err == nil && strings.ContainsAny(arg, `/\`)
+}
+
+// mirrorPaths implements "volume mirror PATH".
+func mirrorPaths(s *cmdutil.Session, c *cli.Context) error {
+	args := c.Args().Slice()
+	if i := slices.IndexFunc(args, func(arg string) bool { return !isPath(arg) }); i >= 0 {
+		return clierr.Usage("write a path as "+textutil.ShellQuote("./"+args[i])+", and convert a claim with a command of its own", "%q is not a path", args[i])
+	}
+
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return err
+	}
+	waiter, err := wait.New(s, c, cluster)
+	if err != nil {
+		return err
+	}
+	waiter.MakesChange = true
+
+	projects, selected, err := placedProjects(s, c, cluster)
+	if err != nil {
+		return err
+	}
+	paths, err := assignPaths(args, projects, selected)
+	if err != nil {
+		return err
+	}
+
+	for _, project := range projects {
+		cluster.Namespace = project.Metadata.Namespace
+		if len(paths[cluster.Namespace]) == 0 {
+			continue
+		}
+		mover := &pathMover{Session: s, cluster: cluster, waiter: waiter, back: c.Bool("off")}
+		if err := mover.move(c.Context, paths[cluster.Namespace]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// placedProjects returns the projects in place among which the paths are looked up. selected is the one that
+// the command line or the working directory names, or "".
+func placedProjects(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) (_ []live.Placement, selected string, err error) {
+	version, err := cluster.Version(c.Context, &skeinv1.VersionRequest{})
+	if err != nil {
+		return nil, "", err
+	}
+	if !version.GetPlacesProjects() {
+		return nil, "", clierr.Failed(`name a claim; "skein volume ls" lists them`, "a path cannot be converted while a node has a version before 0.7.0")
+	}
+
+	if s.NamespaceSet {
+		projects, err := live.Placements(c.Context, cluster, cluster.Namespace)
+		return projects, cluster.Namespace, err
+	}
+	selected, err = projectflags.ProjectName(s, c)
+	if err != nil {
+		return nil, "", err
+	}
+	projects, err := live.Placements(c.Context, cluster, "")
+	return projects, selected, err
+}
+
+// assignPaths returns the paths on the nodes that the arguments stand for, by project.
+func assignPaths(args []string, projects []live.Placement, selected string) (map[string][]string, error) {
+	paths := map[string][]string{}
+	for _, arg := range args {
+		local, err := filepath.Abs(arg)
+		if err != nil {
+			return nil, err
+		}
+		local = filepath.ToSlash(local)
+
+		owners := projectsWith(projects, local)
+		i := slices.IndexFunc(projects, func(p live.Placement) bool { return p.Metadata.Namespace == selected })
+		switch {
+		case slices.Contains(owners, selected):
+			paths[selected] = append(paths[selected], local)
+		case i >= 0 && (len(owners) == 0 || filepath.IsLocal(arg)): // this computer may not be the node
+			paths[selected] = append(paths[selected], onNode(&projects[i].Spec, arg))
+		case len(owners) > 0:
+			for _, owner := range owners {
+				paths[owner] = append(paths[owner], local)
+			}
+		case selected != "":
+			return nil, clierr.Failed(`its local files are in volumes already; name a claim, as "skein volume ls -n `+selected+`" lists them`,
+				"project %s does not run in place", selected)
+		default:
+			return nil, clierr.Usage("run the command in the project's directory, or add -n PROJECT", "no project in place mounts %s", local)
+		}
+	}
+	return paths, nil
+}
+
+// projectsWith returns the projects that mount a path, or that have their own files below it.
+func projectsWith(projects []live.Placement, name string) (owners []string) {
+	for _, project := range projects {
+		matches := func(p inplace.Path) bool {
+			return p.Path == name || inplace.Within(p.Path, name) && inplace.Within(p.Path, project.Spec.Directory)
+		}
+		if slices.ContainsFunc(project.Spec.Paths, matches) {
+			owners = append(owners, project.Metadata.Namespace)
+		}
+	}
+	return owners
+}
+
+// onNode resolves a path as the project's Compose file would.
+func onNode(spec *inplace.Spec, arg string) string {
+	arg = filepath.ToSlash(arg)
+	if rest, ok := strings.CutPrefix(arg, "~/"); ok && spec.Home != "" {
+		return path.Join(spec.Home, rest)
+	}
+	if path.IsAbs(arg) {
+		return path.Clean(arg)
+	}
+	return path.Join(spec.Directory, arg)
+}
+
+// A pathMover moves paths of the client's namespace in one direction.
+type pathMover struct {
+	*cmdutil.Session
+	cluster *client.Cluster
+	waiter  *wait.Waiter
+	back    bool
+}
+
+func (m *pathMover) move(ctx context.Context, paths []string) error {
+	id := rand.Text()
+	open := func(ctx context.Context, _ time.Duration) (wait.AwaitStream, error) {
+		return m.cluster.MovePaths(client.Idempotent(ctx), &skeinv1.MovePathsRequest{
+			Namespace: m.cluster.Namespace, Paths: paths, Back: m.back, Id: id, TimeoutMs: m.waiter.Timeout.Milliseconds(),
+		})
+	}
+
+	subject := "project " + textutil.Sanitize(m.cluster.Namespace)
+	if m.waiter.Disabled {
+		return wait.UntilAccepted(ctx, m.Session, subject, "converting", m.waiter, open)
+	}
+	before, err := placement.Read(ctx, m.cluster, m.cluster.Namespace)
+	if err != nil {
+		return err
+	}
+
+	moveErr := m.waiter.Follow(ctx, subject, m.Now().Add(maxMoveTime), open)
+	if ctx.Err() != nil {
+		fmt.Fprintln(m.Stderr, "note: the cluster continues a move that has begun; to watch it, run the same command again")
+		return moveErr
+	}
+
+	// The data may have moved although a service or a mirror is not ready.
+	after, err := placement.Read(ctx, m.cluster, m.cluster.Namespace)
+	if err != nil || after == nil || after.Status.Move == nil {
+		return clierr.Join([]error{moveErr, err})
+	}
+	move := after.Status.Move
+	continued := before != nil && before.Status.Move.Active() && move.Back == m.back
+	if !move.Active() && (move.ID == id || continued) {
+		m.printResult(after, moveErr == nil)
+	}
+	return moveErr
+}
+
+func (m *pathMover) printResult(p *inplace.Placement, complete bool) {
+	move := p.Status.Move
+	note := func(format string, args ...any) {
+		fmt.Fprintln(m.Stderr, "note:", textutil.Sanitize(fmt.Sprintf(format, args...)))
+	}
+
+	for _, v := range move.Volumes {
+		switch {
+		case move.Error != "":
+		case move.Back:
+			fmt.Fprintln(m.Text(), textutil.Sanitize(v.Path+" is in place on "+p.Spec.Node))
+			note("persistentvolumeclaim/%s was deleted, and skein's backups of %s have ended", v.Claim, v.Path)
+		default:
+			fmt.Fprintln(m.Text(), textutil.Sanitize(v.Path+" is in persistentvolumeclaim/"+v.Claim))
+			note("%s on %s was renamed to %s, which no service uses; your own backups of that path have ended, so use \"skein backup create\"",
+				v.Path, p.Spec.Node, v.Aside)
+		}
+	}
+
+	switch {
+	case move.Back && len(move.Volumes) == 0:
+		fmt.Fprintln(m.Text(), "the data is already in place")
+	case !move.Back && complete:
+		for _, claim := range move.Claims {
+			fmt.Fprintln(m.Text(), "persistentvolumeclaim/"+textutil.Sanitize(claim), "is mirrored")
+		}
+	}
+	for _, text := range move.Notes {
+		note("%s", text)
+	}
+}
