@@ -79,8 +79,8 @@ func (s *Store) checkNoCopiedProject(namespace string) error {
 	for _, obj := range workloads {
 		if lacksPlacement(obj) {
 			return errorf(Refused,
-				`to run it in place, write its data back with "skein down --to-docker", and then run "skein apply --from-docker"`,
-				"project %s was not applied in place, and its local files may be older than its data%s", namespace, nothingChanged)
+				`omit --in-place, or first stop the project with "skein down", which keeps its volumes`,
+				"project %s is running, and was not applied in place%s", namespace, nothingChanged)
 		}
 	}
 	return nil

@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -186,6 +187,8 @@ func (c *copier) exclusion(obj object.Object) string {
 	switch obj := obj.(type) {
 	case *corev1.Namespace:
 		return ""
+	case *placement.ProjectPlacement:
+		return "its host paths belong to the original"
 	case *networkingv1.Ingress:
 		return "its host names belong to the original"
 	case *corev1.Endpoints, *discoveryv1.EndpointSlice: //nolint:staticcheck // users still create Endpoints
