@@ -178,6 +178,7 @@ func (a *Agent) openConsensus() error {
 			{Kind: release.KindClosure},
 			{Kind: object.KindProjectPlacement},
 			{Kind: listing.KindListing},
+			{Kind: object.KindDockerProject},
 			{Kind: object.KindPod, Index: object.NodeIndex(a.cfg.Name)},
 			{Kind: object.KindVolumeAssignment, Index: object.NodeIndex(a.cfg.Name)},
 		},
