@@ -104,6 +104,7 @@ type Config struct {
 	Mirrors  Mirrors // nil if the node cannot have mirrored volumes
 	// Discovery provides discovery sockets. If it is nil, Pods that mount one do not start.
 	Discovery Discovery
+	Docker    DockerGuard // may be nil
 	// VolumeSizes measures persistent volumes. If nil, they are not measured.
 	VolumeSizes usage.VolumeStore
 	Machine     containerspec.Machine // the host's properties and capacity

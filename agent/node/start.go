@@ -94,6 +94,9 @@ func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspe
 		}
 		return action{at: at}
 	}
+	if w.heldForDocker(pod, c.Name) {
+		return action{at: now.Add(dockerRetry)}
+	}
 	if f := w.failed[c.Name]; now.Before(f.at) {
 		return action{at: f.at}
 	}
@@ -336,6 +339,11 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	if !w.node.leases.mayStart(pod) {
 		return "WaitingForLease", errors.New("the Pod's lease expired before the container could start")
 	}
+	started, err := w.node.beginStart(pod, c.Name)
+	if err != nil {
+		return "", err
+	}
+	defer started()
 	unpacked := time.Now()
 	w.node.startWatches.record(pod)
 	err = w.node.cfg.Driver.Start(ctx, spec)

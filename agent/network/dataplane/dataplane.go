@@ -244,6 +244,7 @@ func (t *DataPlane) selectors() []state.Selector {
 		{Kind: object.KindAddressPool},
 		{Kind: object.KindGatewayAddress},
 		{Kind: release.KindClosure},
+		{Kind: object.KindDockerProject},
 	}
 }
 

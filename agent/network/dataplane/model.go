@@ -33,6 +33,7 @@ type model struct {
 	terminating      int                              // number of terminating endpoints
 	policies         map[state.Key]*object.ResolvedNetworkPolicy
 	closures         map[string]closure // by namespace
+	withheld         map[string]bool    // the namespaces whose Services publish no ports
 	pools            map[string]*object.AddressPool
 	gateways         map[state.Key]*ingress.GatewayAddress
 	gatewayPorts     map[state.Key][]ingress.BoundPort // by Service
@@ -84,8 +85,8 @@ func newModel(self string, ranges networking.Ranges) *model {
 		self: self, ranges: ranges, nodes: map[string]node{}, services: map[state.Key]*service{}, deletedFrontends: map[state.Key]map[loadbalancer.Frontend]loadbalancer.Service{},
 		slices: map[state.Key]*discoveryv1.EndpointSlice{}, slicesByService: map[state.Key]map[state.Key]bool{},
 		endpointsByNode: map[string]map[state.Key]int{}, addrs: map[netip.Addr]int{}, policies: map[state.Key]*object.ResolvedNetworkPolicy{},
-		closures: map[string]closure{},
-		pools:    map[string]*object.AddressPool{}, gateways: map[state.Key]*ingress.GatewayAddress{}, gatewayPorts: map[state.Key][]ingress.BoundPort{},
+		closures: map[string]closure{}, withheld: map[string]bool{},
+		pools: map[string]*object.AddressPool{}, gateways: map[state.Key]*ingress.GatewayAddress{}, gatewayPorts: map[state.Key][]ingress.BoundPort{},
 	}
 }
 
@@ -142,6 +143,9 @@ func (m *model) keys() []state.Key {
 	out = slices.AppendSeq(out, maps.Keys(m.gateways))
 	for namespace := range m.closures {
 		out = append(out, object.ClosureKey(namespace))
+	}
+	for namespace := range m.withheld {
+		out = append(out, object.DockerProjectKey(namespace))
 	}
 	for name := range m.pools {
 		out = append(out, state.Key{Kind: object.KindAddressPool, Name: name})
@@ -207,6 +211,8 @@ func (m *model) put(row *state.Row, n *modelDiff, touched map[state.Key]bool) er
 			return err
 		}
 		m.closures[row.Key.Namespace] = closure{uid: row.UID, isolation: isolationAt(obj.Stage), members: parseAddrs(obj.Members)}
+	case object.KindDockerProject:
+		return m.putDockerProject(row, touched)
 	case object.KindResolvedNetworkPolicy:
 		obj, err := object.Decode[object.ResolvedNetworkPolicy](row)
 		if err != nil {
@@ -240,6 +246,8 @@ func (m *model) remove(key state.Key, n *modelDiff, touched map[state.Key]bool) 
 		m.putGateway(key, nil, n, touched)
 	case release.KindClosure:
 		delete(m.closures, key.Namespace)
+	case object.KindDockerProject:
+		m.withhold(key.Namespace, false, touched)
 	case object.KindResolvedNetworkPolicy:
 		if m.policies[key] != nil {
 			delete(m.policies, key)

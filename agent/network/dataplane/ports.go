@@ -84,6 +84,9 @@ type nodePort struct {
 func (t *DataPlane) nodePorts() []nodePort {
 	var out []nodePort
 	for _, key := range t.model.all() {
+		if t.model.withheld[key.Namespace] {
+			continue
+		}
 		s := t.model.services[key]
 		for i := range s.Spec.Ports {
 			p := &s.Spec.Ports[i]

@@ -48,6 +48,9 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 			}
 			out[loadbalancer.Frontend{Addr: vip, Protocol: protocol, Port: port}] = internal
 		}
+		if t.model.withheld[s.Namespace] {
+			continue
+		}
 		if !headless {
 			t.addExternalFrontends(out, s, p, svc, local)
 		}
