@@ -6,13 +6,14 @@ import (
 	"errors"
 	"io"
 	"path/filepath"
-	"strings"
 
 	project "github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/sirupsen/logrus"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/skein-dev/skein/internal/composename"
 )
 
 // Namespace returns the namespace for a project name.
@@ -119,18 +120,4 @@ func loaderOptions(input *projectFiles, options Options) (*project.ProjectOption
 }
 
 // objectName converts a Compose name to a valid Kubernetes name.
-func objectName(name string) string {
-	var out strings.Builder
-	for _, r := range strings.ToLower(name) {
-		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
-			out.WriteRune(r)
-		} else if text := out.String(); text != "" && !strings.HasSuffix(text, "-") {
-			out.WriteByte('-')
-		}
-	}
-	text := out.String()
-	if len(text) > 50 { // leave room for suffixes
-		text = text[:50]
-	}
-	return strings.Trim(text, "-")
-}
+func objectName(name string) string { return composename.Object(name) }

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/dockerproject"
 	"github.com/skein-dev/skein/internal/imagename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -115,6 +116,10 @@ func TestNothingIsPolledOrStored(t *testing.T) {
 		"in a preview": func(w *world) {
 			w.Put(&corev1.Namespace{ObjectMeta: meta("", shop)})
 			w.Put(&cluster.ProjectCopy{ObjectMeta: meta("", shop), Source: "production", NamespaceUID: shop})
+			w.follow(shop, eager(app))
+		},
+		"after a return to Docker": func(w *world) {
+			w.Put(&cluster.DockerProject{ObjectMeta: meta(shop, cluster.DockerProjectName), Spec: dockerproject.Spec{Phase: dockerproject.Returned}})
 			w.follow(shop, eager(app))
 		},
 		"with a node of 0.5.0": func(w *world) {

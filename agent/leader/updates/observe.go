@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/dockerproject"
 )
 
 // A project is the input of one step, and a working copy of the stored state.
@@ -54,6 +55,12 @@ func (c *Controller) observe(namespace string) (*project, error) {
 	if err != nil || !hasPolicy || preview != nil || c.term.Cache.IsTerminating(namespace) {
 		return p, err
 	}
+	docker, err := object.DockerProjectOf(rows, namespace)
+	isReturned := docker != nil && docker.Phase == dockerproject.Returned
+	if err != nil || isReturned {
+		return p, err
+	}
+
 	p.enabled = true
 	p.policy = policy
 	if err := p.readPolicy(); err != nil {
@@ -165,6 +172,14 @@ func (c *Controller) architectures() (names []string) {
 // maintenance names the work for which a project's update must wait, or returns "". The project's
 // users can read the result, so it names no other project.
 func (c *Controller) maintenance(namespace string) (string, error) {
+	docker, err := object.DockerProjectOf(c.term.Store, namespace)
+	if err != nil {
+		return "", err
+	}
+	if docker != nil && docker.Phase != dockerproject.Moved {
+		return docker.Move(), nil
+	}
+
 	operation, _, err := object.CurrentOperation(c.term.Store)
 	switch {
 	case err != nil:

@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/internal/autoupdate"
+	"github.com/skein-dev/skein/internal/dockerproject"
 )
 
 func TestUpdateWaitsThreeDaysAndForTheNight(t *testing.T) {
@@ -111,6 +112,14 @@ func TestUpdateWaitsUntilAnObstacleIsRemoved(t *testing.T) {
 		"paused after a restore": {release.CandidateWaiting, func(w *world) func() {
 			w.Put(&cluster.Origin{ObjectMeta: meta("", cluster.OriginName), PausedUpdates: []string{shop}})
 			return func() { w.Delete(object.OriginKey()) }
+		}},
+		"to Docker": {release.CandidateScheduled, func(w *world) func() {
+			record := &cluster.DockerProject{ObjectMeta: meta(shop, cluster.DockerProjectName), Spec: dockerproject.Spec{Phase: dockerproject.OutPreparing}}
+			w.Put(record)
+			return func() {
+				record.Spec.Phase = dockerproject.Moved
+				w.Put(record)
+			}
 		}},
 		"cluster reboot": {release.CandidateScheduled, func(w *world) func() {
 			w.Put(&cluster.Operation{ObjectMeta: meta("", cluster.OperationName), Spec: cluster.OperationSpec{Type: cluster.OperationReboot}})

@@ -41,6 +41,7 @@ func (w *worker) run(ctx context.Context) {
 	watch := w.term.Store.Changed(append(selectors(w.namespace),
 		state.Selector{Kind: release.KindHistory, Namespace: w.namespace},
 		state.Selector{Kind: cluster.KindOrigin},
+		state.Selector{Kind: cluster.KindDockerProject, Namespace: w.namespace},
 	)...)
 	defer watch.Close()
 

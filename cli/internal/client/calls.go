@@ -23,6 +23,8 @@ var readOnly = map[string]bool{
 	rpc.ClusterBackupServiceGetBackupSecretProcedure:     true,
 	rpc.ClusterBackupServiceListBackupSchedulesProcedure: true,
 
+	rpc.DockerProjectServiceListDockerProjectsProcedure: true,
+
 	rpc.ExplainServiceExplainProcedure:         true,
 	rpc.ExplainServiceExplainFieldsProcedure:   true,
 	rpc.ExplainServiceListCustomKindsProcedure: true,

@@ -54,6 +54,10 @@ type Claimant struct {
 // Acquire takes or renews the reservation for the owner of a History, unless it returns an obstacle. Without an
 // ID, it only checks.
 func (c *Conflicts) Acquire(key state.Key, who Claimant) (Obstacle, error) {
+	if err := c.checkOwner(key.Namespace); err != nil {
+		return Obstacle{}, err
+	}
+
 	placed, err := object.PlacementOf(c.term.Store, key.Namespace)
 	if err != nil {
 		return Obstacle{}, err
@@ -94,6 +98,18 @@ func (c *Conflicts) Acquire(key state.Key, who Claimant) (Obstacle, error) {
 		c.reservations[key.Namespace] = reservation{id: who.ID, user: who.User, renewed: time.Now(), watching: watching}
 	}
 	return Obstacle{}, nil
+}
+
+// checkOwner refuses any change of a project that Docker owns, or that is on its way there.
+func (c *Conflicts) checkOwner(namespace string) error {
+	p, err := object.DockerProjectOf(c.term.Store, namespace)
+	if p == nil {
+		return err
+	}
+	if reason, hint := p.Refusal(); reason != "" {
+		return Refuse(hint, "%s", reason)
+	}
+	return nil
 }
 
 // AcquireToWrite is like Acquire for an apply that is about to replace the project's run. That run may
