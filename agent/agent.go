@@ -33,6 +33,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/routing"
 	"github.com/skein-dev/skein/agent/network/routing/ports"
 	"github.com/skein-dev/skein/agent/node"
+	"github.com/skein-dev/skein/agent/node/dockerguard"
 	"github.com/skein-dev/skein/agent/node/dockersocket"
 	"github.com/skein-dev/skein/agent/node/images"
 	"github.com/skein-dev/skein/agent/node/maintenance"
@@ -90,6 +91,7 @@ type Agent struct {
 	api           *api.Server
 	notifier      *notify.Notifier
 	maintenance   *maintenance.Host
+	dockerGuard   *dockerguard.Guard
 }
 
 // Run runs an agent until ctx is done. Pods keep running after it returns, unless it returns a
@@ -256,10 +258,11 @@ func (a *Agent) assemble() error {
 	a.openReleaseFiles()
 	a.cluster.SetDuties(leaderDuties{a.api, a.leader})
 	a.discovery = a.newDiscovery()
+	a.dockerGuard = a.newDockerGuard()
 	a.node = node.New(node.Config{
 		Name: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Replica: a.replica, Driver: a.driver, Images: nodeImages{a.images, a.load},
 		Holdings: nodeImages{a.images, a.load}, ImageGC: a.cfg.ImageGC, Reporter: reporter{a}, Lessor: a.cluster, Volumes: a.volumes, Mirrors: a.openMirrors(), VolumeSizes: a.volumes, Machine: hostInfo, Logger: a.log,
-		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hung, Now: a.cfg.Host.Now,
+		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hung, Docker: a.dockerGuard, Now: a.cfg.Host.Now,
 		MakeRoom:  func(urgency disk.Urgency) error { return disk.MakeRoom(a.cfg.DataDir, urgency) },
 		Discovery: a.discovery,
 		Records:   filepath.Join(a.cfg.DataDir, "records"),
@@ -296,7 +299,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.writeSnapshots),
-		together(a.node.Run, a.discovery.Run, a.history.Run, a.volumeManager.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
+		together(a.node.Run, a.dockerGuard.Run, a.discovery.Run, a.history.Run, a.volumeManager.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
 		together(a.serveClients, a.notifier.Run, a.maintenance.Run, a.api.ReleaseFiles.Run, a.api.TokenUse.Run, a.usageHistory().Run, a.watchdog),
 		a.dataplane.HoldAPIOnStop,
 	)

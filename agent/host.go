@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/hostnet"
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/node/containerspec"
+	"github.com/skein-dev/skein/agent/node/dockerguard"
 	"github.com/skein-dev/skein/agent/node/images"
 	"github.com/skein-dev/skein/agent/node/inspect"
 	"github.com/skein-dev/skein/agent/node/sysinfo"
@@ -84,6 +85,8 @@ type Host struct {
 	RebootRequired func() (due time.Duration, required bool)
 	// Installer upgrades the agent.
 	Installer Installer
+	// Docker is the engine from which projects can move in.
+	Docker dockerguard.Host
 }
 
 // A Network connects an agent to other hosts.

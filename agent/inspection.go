@@ -2,6 +2,7 @@ package agent
 
 import (
 	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/node/dockerguard"
 	"github.com/skein-dev/skein/agent/node/inspect"
 )
 
@@ -10,8 +11,9 @@ func (a *Agent) openInspection() {
 	a.api.Inspection.NodesFor = a.leader.NodesFor
 	a.api.Inspection.LocalActivity = a.newActivityReporter()
 	a.api.Inspection.LocalOverlays = a.node.Overlays()
+	sandboxes := dockerguard.Sandboxes{Guard: a.dockerGuard, Pods: a.driver, PodAddress: a.node.PodAddress}
 	a.api.Inspection.Local = &inspect.Inspector{
-		Sandboxes: a.driver, Address: a.node.PodAddress, Ensure: a.images.Ensure, Unpack: a.store.Unpack, Keep: a.node.KeepImage,
+		Sandboxes: sandboxes, Address: sandboxes.Address, Ensure: a.images.Ensure, Unpack: a.store.Unpack, Keep: a.node.KeepImage,
 	}
 }
 

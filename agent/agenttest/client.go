@@ -25,6 +25,7 @@ type apiClient struct {
 	skeinv1connect.NotificationServiceClient
 	skeinv1connect.PlacementServiceClient
 	skeinv1connect.MaintenanceServiceClient
+	skeinv1connect.DockerProjectServiceClient
 	transport *http.Transport
 }
 
@@ -78,6 +79,7 @@ func (c *Cluster) newClient(number int, m *Machine) *apiClient {
 	return &apiClient{
 		skeinv1connect.NewClusterServiceClient(client), skeinv1connect.NewRolloutServiceClient(client), skeinv1connect.NewExplainServiceClient(client),
 		skeinv1connect.NewVolumeServiceClient(client), skeinv1connect.NewVolumeBackupServiceClient(client), skeinv1connect.NewNotificationServiceClient(client),
-		skeinv1connect.NewPlacementServiceClient(client), skeinv1connect.NewMaintenanceServiceClient(client), transport,
+		skeinv1connect.NewPlacementServiceClient(client), skeinv1connect.NewMaintenanceServiceClient(client),
+		skeinv1connect.NewDockerProjectServiceClient(client), transport,
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/clusterbackups"
 	objects "github.com/skein-dev/skein/agent/api/connect"
 	"github.com/skein-dev/skein/agent/api/dnszones"
+	"github.com/skein-dev/skein/agent/api/dockerprojects"
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/api/inspection"
 	"github.com/skein-dev/skein/agent/api/kube"
@@ -55,6 +56,7 @@ type Server struct {
 	Maintenance    *maintenance.Server
 	TokenUse       *tokenuse.Recorder
 	DNSZones       *dnszones.Server
+	DockerProjects *dockerprojects.Server
 
 	kube                    *kube.Server
 	accountStreams          *callLimit
@@ -91,7 +93,9 @@ func New(cfg backend.Config, pages ...Page) *Server {
 		),
 	}
 	v.ClaimLister = clusterbackups.NewClaimLister(s.ClusterBackups)
+	s.DockerProjects = dockerprojects.New(b, s.Inspection)
 	s.Diagnoser.Inspector = s.Inspection
+	s.Diagnoser.MoveIsHeld = s.DockerProjects.IsHeld
 	s.kube = s.newKubeServer()
 	s.dashboard = s.lazyDashboard()
 	s.browsers = &websession.Gate{MaxAge: sessionMaxAge, MaxIdle: sessionMaxIdle}
@@ -135,6 +139,7 @@ func (s *Server) registerClientServices(server *connect.Server) {
 	s.Notifications.Register(server)
 	s.Maintenance.Register(server)
 	s.DNSZones.Register(server)
+	s.DockerProjects.Register(server)
 }
 
 // root handles requests that match no RPC or page.
@@ -160,6 +165,7 @@ func (s *Server) NodeHandler() http.Handler {
 	s.Maintenance.RegisterPeer(server)
 	s.TokenUse.RegisterPeer(server)
 	s.ReleaseFiles.RegisterPeer(server)
+	s.DockerProjects.RegisterPeer(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage),
 		connecthttp.WithCompressors()) // compressing for each of 1,000 nodes would dominate the CPU cost
 
@@ -183,6 +189,7 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.Handle("/"+skeinv1connect.DNSServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.MaintenanceServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.RouterLogServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	mux.Handle("/"+skeinv1connect.DockerProjectServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.HandleFunc("GET "+objects.PathAudit, s.ServeAuditLog)
 	mux.Handle(pathKubernetes+"/", s.kubePeerHandler(s.forwardedCaller))
 	mux.Handle(websession.PathDashboard, s.authenticated(s.forwardedCaller, dashboardCall, s.forwarded(s.dashboard)))

@@ -70,6 +70,8 @@ func (p procedure) redacted() procedure {
 var (
 	readStatus = cluster("get", authz.APIGroup, authz.ResourceStatus)
 	everyUser  = cluster("create", "authorization.k8s.io", "selfsubjectaccessreviews")
+	// moveProjects is the right to grant host access, because a node stops the containers that a record names.
+	moveProjects = cluster("update", authz.APIGroup, authz.ResourcePodPolicies)
 )
 
 var procedures = map[string]procedure{
@@ -369,6 +371,16 @@ var procedures = map[string]procedure{
 	rpc.MaintenanceServiceStartRebootProcedure:            cluster("create", authz.APIGroup, authz.ResourceReboots),
 	rpc.MaintenanceServiceAbortRebootProcedure:            cluster("delete", authz.APIGroup, authz.ResourceReboots),
 	rpc.MaintenanceServiceSetRebootWindowProcedure:        cluster("update", authz.APIGroup, authz.ResourceReboots),
+
+	rpc.DockerProjectServiceListDockerProjectsProcedure: byKind("list", func(p *planner, req *skeinv1.ListDockerProjectsRequest) {
+		p.add(authz.Action("list", "apps", "deployments").In(req.GetNamespace(), "")) // no namespace means all
+	}),
+	rpc.DockerProjectServiceLocateDockerEngineProcedure:  moveProjects,
+	rpc.DockerProjectServicePutDockerProjectsProcedure:   moveProjects,
+	rpc.DockerProjectServiceDeleteDockerProjectProcedure: moveProjects,
+	rpc.DockerProjectServiceHoldDockerMoveProcedure:      moveProjects,
+	rpc.DockerProjectServiceTakeDockerBaselineProcedure:  moveProjects,
+	rpc.DockerProjectServiceJudgeDockerMoveProcedure:     moveProjects,
 
 	rpc.DNSServiceAddZoneProcedure:        cluster("create", authz.APIGroup, authz.ResourceDNSZones),
 	rpc.DNSServiceListZonesProcedure:      cluster("list", authz.APIGroup, authz.ResourceDNSZones),

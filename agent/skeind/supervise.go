@@ -10,13 +10,15 @@ import (
 	"github.com/skein-dev/skein/agent"
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
+	"github.com/skein-dev/skein/agent/node/dockerguard"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/runtime/install"
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// allowHostActions lets the agent reboot its host and upgrade itself, if it is the host's systemd
-// service. Any other agent, such as that of a lab, shares its host and refuses both.
+// allowHostActions lets the agent reboot its host, upgrade itself and use Docker, if it is the host's
+// systemd service. Any other agent, such as that of a lab, shares its host and refuses all three.
 func allowHostActions(cfg *agent.Config) error {
 	system, isService := install.ServiceSystem()
 	if !isService {
@@ -26,6 +28,7 @@ func allowHostActions(cfg *agent.Config) error {
 	if err != nil {
 		return err
 	}
+	cfg.Host.Docker = dockerguard.Local(dockerengine.DefaultSocket)
 	cfg.Host.Reboot = system.Reboot
 	cfg.Host.RebootRequired = install.NewRebootCheck(system, "/").Required
 	cfg.Host.Installer = install.New(install.Config{

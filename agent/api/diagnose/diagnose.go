@@ -67,6 +67,8 @@ type Diagnoser struct {
 	*backend.Server
 	// Inspector must be set before the first request. If it is nil, no page is requested.
 	Inspector PageInspector
+	// MoveIsHeld reports whether a command is moving a project from or to Docker. It may be nil.
+	MoveIsHeld func(namespace string) bool
 
 	containers Containers
 	images     Images

@@ -210,6 +210,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addProjectCopies(o); err != nil {
 		return nil, err
 	}
+	if err := dg.addDockerProjects(o); err != nil {
+		return nil, err
+	}
 	if err := dg.addOperation(o); err != nil {
 		return nil, err
 	}
@@ -270,6 +273,9 @@ func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string)
 	}
 	dg.addUnconfirmed(o, visible(object.KindPersistentVolumeClaim))
 	if err := dg.addProjectCopies(o); err != nil {
+		return nil, err
+	}
+	if err := dg.addDockerProjects(o); err != nil {
 		return nil, err
 	}
 

@@ -20,11 +20,15 @@ const pageTimeout = 30 * time.Second
 
 // Pages requests each front page from every running replica, and returns the worst response of each. It
 // omits the pages of services that do not run, and ports that do not speak HTTP.
-func (s *Server) Pages(ctx context.Context, namespace string, query release.PageQuery) (pages []release.Page, _ error) {
+func (s *Server) Pages(ctx context.Context, namespace string, query release.PageQuery) ([]release.Page, error) {
 	fronts, err := s.frontPages(namespace, query)
 	if err != nil {
 		return nil, err
 	}
+	return s.requestPages(ctx, fronts, query)
+}
+
+func (s *Server) requestPages(ctx context.Context, fronts []frontPage, query release.PageQuery) (pages []release.Page, _ error) {
 	fronts = slices.DeleteFunc(fronts, func(front frontPage) bool { return !front.canFail(query) })
 
 	found := make([]release.Page, len(fronts))

@@ -29,6 +29,10 @@ func (s *Server) Ports(ctx context.Context, namespace string) (map[string][]int3
 	if err != nil {
 		return nil, err
 	}
+	return s.commonPorts(ctx, pods)
+}
+
+func (s *Server) commonPorts(ctx context.Context, pods []*corev1.Pod) (map[string][]int32, error) {
 	pods = slices.DeleteFunc(pods, func(pod *corev1.Pod) bool { return pod.Spec.HostNetwork })
 	open, err := s.openPorts(ctx, pods)
 	if err != nil {

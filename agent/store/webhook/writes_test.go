@@ -352,6 +352,8 @@ var withoutRow = map[string]string{
 	"TestWebhooksAdmitEphemeralContainers covers it": "Debug",
 	"TestWebhooksGuardUndo covers it":                "UndoRelease",
 	"TestWebhooksGuardRelease covers it":             "SubmitRelease",
+	"they concern only the journal of a move": `LocateDockerEngine ListDockerProjects PutDockerProjects DeleteDockerProject HoldDockerMove
+		TakeDockerBaseline JudgeDockerMove`,
 	"it submits a release":                           "InstallUpdate",
 	"it creates a Namespace, like the row for apply": "SetProjectCopy",
 	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages ExpireImages InspectImage PutBackupSchedule

@@ -1,0 +1,266 @@
+package dockerprojects
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/inspection"
+	"github.com/skein-dev/skein/agent/leader/releases"
+	"github.com/skein-dev/skein/agent/leader/releases/checks"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/composename"
+	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/proxylabel"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// logTimeout limits the wait for the log of a service that has failed.
+const logTimeout = 3 * time.Second
+
+func (s *Server) stored(namespace string) (*cluster.DockerProject, error) {
+	row, exists := s.Cfg.Consensus.Store().Get(object.DockerProjectKey(namespace))
+	if !exists {
+		return nil, notLinked(namespace)
+	}
+	return object.Decode[cluster.DockerProject](row)
+}
+
+// TakeDockerBaseline examines a project in Docker as a trial examines the earlier version, and stores
+// the result in its record.
+func (h *handler) TakeDockerBaseline(ctx context.Context, req *skeinv1.TakeDockerBaselineRequest) (*skeinv1.TakeDockerBaselineResponse, error) {
+	if err := h.requireLeader(); err != nil {
+		return nil, err
+	}
+	namespace := req.GetNamespace()
+	record, err := h.stored(namespace)
+	if err != nil {
+		return nil, err
+	}
+	if record.Spec.Phase.Owner() != dockerproject.OwnerDocker {
+		return nil, refusal("", "project %s no longer runs in Docker", namespace)
+	}
+
+	move, err := h.inspectorOf(ctx, record)
+	if err != nil {
+		return nil, err
+	}
+	var live []object.Object
+	for _, pod := range move.Containers {
+		live = append(live, pod)
+	}
+	project := checks.Project{Inspector: move, Namespace: namespace, Detailed: true, Check: release.PageCheck{Path: req.GetCheckPath(), Text: req.GetCheckText()}}
+	baseline, err := project.Baseline(ctx, live, nil)
+	if err != nil {
+		return nil, refusal("run the command again", "cannot examine project %s in Docker: %v", namespace, err)
+	}
+	if problem := checks.Refusal(&baseline); problem != nil {
+		return nil, refusal(problem.Hint, "project %s: %s", namespace, problem.Message)
+	}
+
+	err = h.edit(ctx, namespace, func(stored *cluster.DockerProject) (err error) {
+		stored.Baseline, err = json.Marshal(&baseline)
+		return err
+	})
+	out := &skeinv1.TakeDockerBaselineResponse{Pages: int32(len(baseline.Pages)), Unchecked: baseline.Unchecked}
+	for _, ports := range baseline.Ports {
+		out.Ports += int32(len(ports))
+	}
+	return out, err
+}
+
+// inspectorOf returns the inspector of a project's containers in Docker.
+func (s *Server) inspectorOf(ctx context.Context, record *cluster.DockerProject) (*inspection.Move, error) {
+	own, err := s.containersOf(ctx, record.Spec.Node, record.Namespace)
+	if err != nil {
+		return nil, err
+	}
+
+	move := &inspection.Move{Server: s.inspection, InDocker: true, ProxyPorts: map[string][]inspection.ProxyPort{}}
+	for _, c := range own {
+		move.Containers = append(move.Containers, s.podOf(record, c))
+		if ports := proxyPorts(c); len(ports) > 0 {
+			move.ProxyPorts[composename.Object(c.GetService())] = ports
+		}
+	}
+	if len(move.ProxyPorts) == 0 {
+		return move, nil
+	}
+
+	all := own
+	for _, namespace := range record.Spec.Group {
+		if namespace == record.Namespace {
+			continue
+		}
+		others, err := s.containersOf(ctx, record.Spec.Node, namespace)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, others...)
+	}
+	move.Hosts = hostsOf(all)
+	return move, nil
+}
+
+func (s *Server) containersOf(ctx context.Context, node, namespace string) ([]*skeinv1.DockerContainer, error) {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+
+	response, err := s.node(node).ListDockerContainers(ctx, &skeinv1.ListDockerContainersRequest{Namespace: namespace})
+	if err != nil {
+		return nil, s.Unreachable(node, err)
+	}
+	if response.GetProblem() != "" {
+		return nil, refusal("", "node %s cannot examine project %s in Docker: %s", node, namespace, response.GetProblem())
+	}
+	return response.GetContainers(), nil
+}
+
+// podOf returns a Pod with the properties of a container that the checks read.
+func (s *Server) podOf(record *cluster.DockerProject, c *skeinv1.DockerContainer) *corev1.Pod {
+	service := composename.Object(c.GetService())
+	spec := corev1.Container{Name: service}
+	for _, port := range slices.Sorted(maps.Keys(c.GetPublished())) {
+		spec.Ports = append(spec.Ports, corev1.ContainerPort{ContainerPort: port, Protocol: corev1.ProtocolTCP})
+	}
+	if c.GetHasHealthCheck() {
+		spec.ReadinessProbe = &corev1.Probe{}
+	}
+
+	pod := &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: record.Namespace, Name: service, UID: types.UID(c.GetUid()),
+			Labels: map[string]string{release.LabelService: service}, Annotations: c.GetLabels(),
+		},
+		Spec: corev1.PodSpec{NodeName: record.Spec.Node, HostNetwork: c.GetHostNetwork(), Containers: []corev1.Container{spec}},
+	}
+	if node, exists := s.Node(record.Spec.Node); exists && len(node.Status.Addresses) > 0 {
+		pod.Status.HostIP = node.Status.Addresses[0].Address // the client in X-Forwarded-For
+	}
+	return pod
+}
+
+// proxyPorts returns the ports on which a container may route visitors to other containers.
+func proxyPorts(c *skeinv1.DockerContainer) (ports []inspection.ProxyPort) {
+	public := map[int32]int32{}
+	if c.GetMountsSocket() { // a tunnel may reach it without a published port
+		public = map[int32]int32{80: 80, 443: 443}
+	}
+	for port, published := range c.GetPublished() {
+		if published == 80 || published == 443 {
+			public[port] = published
+		}
+	}
+
+	for _, port := range slices.Sorted(maps.Keys(public)) {
+		ports = append(ports, inspection.ProxyPort{Port: port, TLS: public[port] == 443})
+	}
+	return ports
+}
+
+// hostsOf returns the sorted host names in the labels for proxies.
+func hostsOf(containers []*skeinv1.DockerContainer) []string {
+	hosts := map[string]bool{}
+	for _, c := range containers {
+		for _, site := range proxylabel.Parse(c.GetLabels()) {
+			hosts[site.Host] = true
+		}
+	}
+	delete(hosts, "")
+	return slices.Sorted(maps.Keys(hosts))
+}
+
+// JudgeDockerMove sends each new reason for the wait, and then the verdict.
+func (h *handler) JudgeDockerMove(ctx context.Context, req *skeinv1.JudgeDockerMoveRequest, stream skeinv1connect.DockerProjectServiceJudgeDockerMoveServerStream) error {
+	if err := h.requireLeader(); err != nil {
+		return err
+	}
+	if len(req.GetNamespaces()) == 0 {
+		return backend.BadRequest("no project specified")
+	}
+
+	request := releases.MoveRequest{Inspector: &inspection.Move{Server: h.inspection}}
+	for _, namespace := range req.GetNamespaces() {
+		project, err := h.movedProject(namespace)
+		if err != nil {
+			return err
+		}
+		request.Projects = append(request.Projects, project)
+	}
+
+	var last releases.MoveResult
+	request.Progress = func(r releases.MoveResult) error {
+		if r.Namespace == last.Namespace && r.Reason == last.Reason {
+			return nil
+		}
+		last = r
+		return stream.Send(&skeinv1.JudgeDockerMoveResponse{Namespace: r.Namespace, Reason: r.Reason})
+	}
+
+	leading, cancel := h.UntilLeaderChange(ctx)
+	defer cancel()
+	result, err := h.JudgeMove(leading, request)
+	if leading.Err() != nil {
+		return backend.ErrNotLeader
+	}
+	if err != nil {
+		return err
+	}
+	return stream.Send(h.verdictOf(ctx, result))
+}
+
+func (s *Server) movedProject(namespace string) (project releases.MovedProject, _ error) {
+	record, err := s.stored(namespace)
+	if err != nil {
+		return project, err
+	}
+	if reason, hint := record.Project().Refusal(); reason != "" {
+		return project, refusal(hint, "%s", reason)
+	}
+
+	project = releases.MovedProject{Namespace: namespace, Baseline: release.Inspection{Detailed: true}}
+	if len(record.Baseline) > 0 {
+		if err := json.Unmarshal(record.Baseline, &project.Baseline); err != nil {
+			return project, fmt.Errorf("decode the baseline of project %s: %w", namespace, err)
+		}
+	}
+
+	worked := map[string]bool{}
+	running := map[string]bool{}
+	for _, c := range record.Spec.Containers {
+		service := composename.Object(c.Service)
+		worked[service] = worked[service] || !c.Unready
+		running[service] = running[service] || c.Running
+	}
+	project.Judges = func(service string) bool { return worked[service] }
+	project.Exited = slices.DeleteFunc(slices.Sorted(maps.Keys(running)), func(service string) bool { return running[service] })
+	return project, nil
+}
+
+func (s *Server) verdictOf(ctx context.Context, r releases.MoveResult) *skeinv1.JudgeDockerMoveResponse {
+	out := &skeinv1.JudgeDockerMoveResponse{
+		Done: true, Passed: r.Verdict == release.VerdictPassed, Namespace: r.Namespace, Service: r.Service, Reason: r.Reason, Remarks: r.Remarks,
+	}
+	if strings.Contains(r.Hint, "trial.check") { // the rest of the judge's hints is about updates
+		out.Hint = "if the page may differ, set x-skein.trial.check to a path and a text that it always has"
+	}
+
+	if r.Service != "" {
+		ctx, cancel := context.WithTimeout(ctx, logTimeout)
+		defer cancel()
+		out.Log = s.inspection.LastLog(ctx, r.Namespace, r.Service)
+	}
+	return out
+}
