@@ -146,8 +146,8 @@ func (u *unit) fetch(t Target, fill FillFunc) (string, error) {
 	}
 
 	name := filepath.Join(treeName, filepath.Base(t.Path))
-	if !exists(u.in(name)) {
-		return "", fmt.Errorf("volume %s has no file %s", t.Claim, filepath.Base(t.Path))
+	if info, err := os.Lstat(u.in(name)); err != nil || !info.Mode().IsRegular() { // Docker would follow a link
+		return "", fmt.Errorf("volume %s has no regular file %s", t.Claim, filepath.Base(t.Path))
 	}
 	return name, nil
 }
