@@ -30,18 +30,22 @@ func NewDownCommand(s *cmdutil.Session) *cli.Command {
 		Category:  cmdutil.GroupManage,
 		Usage:     "delete a Compose project, keeping its named volumes",
 		ArgsUsage: "[-f FILE | -p NAME]",
-		UsageText: `skein down             use the Compose file in this directory
-skein down -p shop     select the project by name
-skein down -p shop -v  also delete its named volumes`,
+		UsageText: `skein down              use the Compose file in this directory
+skein down -p shop      select the project by name
+skein down -p shop -v   also delete its named volumes
+skein down --to-docker  move it to Docker on this server`,
 		Description: "Anonymous volumes are always deleted. As with Docker, the data of mounted directories is " +
 			"kept. The next apply reuses the remaining volumes. Deleted data can be recovered for up to " +
-			"seven days: see \"skein volume undelete\".",
-		Flags: append(append(cmdutil.ManifestFlags(), projectflags.Flags()...), append([]cli.Flag{
+			"seven days: see \"skein volume undelete\".\n\n" +
+			"--to-docker runs on the server, as root, and keeps all volumes. Projects that share a network move " +
+			"together. Outside a project's directory and without -p, it moves all projects that came from Docker. " +
+			"After an interruption, the same command continues.",
+		Flags: slices.Concat(cmdutil.ManifestFlags(), projectflags.Flags(), []cli.Flag{
 			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "also delete named volumes, and the namespace if it is then empty"},
 			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Value: -1, Usage: "`SECONDS` to let services shut down; -1 uses each service's own setting"},
 			&cli.BoolFlag{Name: "remove-orphans", Usage: "no effect; services that were removed from the file are always deleted"},
 			&cli.StringFlag{Name: "rmi", Usage: "no effect (`IMAGES` is ignored); nodes delete unused images when they need space"},
-		}, cmdutil.WaitFlags()...)...),
+		}, toDockerFlags(), cmdutil.WaitFlags()),
 		Action: s.Action(runDown),
 	}
 }
@@ -49,6 +53,9 @@ skein down -p shop -v  also delete its named volumes`,
 func runDown(s *cmdutil.Session, c *cli.Context) error {
 	if c.Args().Present() {
 		return clierr.UnexpectedArg(c, c.Args().First())
+	}
+	if err := checkToDockerFlags(c); err != nil {
+		return err
 	}
 	proj, err := projectflags.ProjectName(s, c)
 	if err != nil {
@@ -60,6 +67,9 @@ func runDown(s *cmdutil.Session, c *cli.Context) error {
 	}
 	if proj == "" && s.NamespaceSet {
 		proj = cluster.Namespace
+	}
+	if c.Bool("to-docker") {
+		return moveToDocker(s, c, cluster, proj)
 	}
 	if proj == "" {
 		return clierr.Usage("specify the project with -p, or the Compose file with -f", "no Compose file found in this directory")
@@ -88,7 +98,11 @@ func runDown(s *cmdutil.Session, c *cli.Context) error {
 			return err
 		}
 	}
-	return downVolumes(s, c, cluster, claims)
+	returned, err := leaveToDocker(c, cluster)
+	if err != nil {
+		return err
+	}
+	return downVolumes(s, c, cluster, claims, returned)
 }
 
 // projectClaims returns the names of a project's claims.
@@ -108,8 +122,9 @@ func projectClaims(cluster *client.Cluster, c *cli.Context) ([]string, error) {
 }
 
 // downVolumes deletes the volumes that "docker compose down" would delete, and lists the others.
-// Deleted data can be undeleted during the usual retention period.
-func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, claims []string) error {
+// Deleted data can be undeleted during the usual retention period. returned means that Docker has the
+// newest data, also of the local paths.
+func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, claims []string, returned bool) error {
 	stored, err := live.ListObjects[live.Claim](c.Context, cluster, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", Namespace: cluster.Namespace, LabelSelector: live.Selector(cluster.Namespace)})
 	if err != nil {
 		return err
@@ -121,6 +136,10 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 	var remove, local []string
 	for _, name := range claims {
 		switch source := annotations[name][compose.SourceAnnotation]; {
+		case returned:
+			if c.Bool("volumes") {
+				remove = append(remove, name)
+			}
 		case compose.IsLocal(source), source == "" && annotations[name][compose.ChecksumAnnotation] != "":
 			local = append(local, name)
 		case compose.IsAnonymous(source), c.Bool("volumes"):
@@ -157,6 +176,10 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 	}
 	fmt.Fprintf(s.Stderr, "volumes kept: %s\n", strings.Join(claims, ", "))
 
+	if returned {
+		printHint(s, `Docker has newer data; to delete these volumes, run "skein down -p `+cluster.Namespace+` -v"`)
+		return nil
+	}
 	if len(claims) > len(local) {
 		printHint(s, `the next apply reuses them; to delete the named volumes and their data, run "skein down -p `+cluster.Namespace+` -v"`)
 	}

@@ -1,0 +1,236 @@
+// Package moveout implements "skein down --to-docker". It selects the projects, plans their move and
+// prepares Docker while skein still serves. Package handover then switches.
+package moveout
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/dockerjournal"
+	"github.com/skein-dev/skein/cli/internal/handover"
+	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/cli/internal/project/reservation"
+	"github.com/skein-dev/skein/cli/internal/releasewatch"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/dockerproject"
+)
+
+// A Request is the part of the command line that options.Options lacks.
+type Request struct {
+	// Project is the selected namespace. If it is empty, all projects that came from this host's Docker move.
+	Project string
+	DryRun  bool
+	Confirm func(question string) error
+}
+
+// A command is one run of "down --to-docker".
+type command struct {
+	*handover.Host
+	Request
+	opt     *options.Options
+	cluster *client.Cluster
+	compose composeRunner // nil if the host has no "docker compose"
+}
+
+// Run moves projects to Docker, or continues their move.
+func Run(ctx context.Context, opt *options.Options, cluster *client.Cluster, host *handover.Host, req Request) error {
+	c := &command{Host: host, Request: req, opt: opt, cluster: cluster}
+	selected, err := c.selectProjects(ctx)
+	if err != nil || len(selected) == 0 {
+		return err
+	}
+
+	if !req.DryRun {
+		release, err := dockerjournal.Hold(ctx, cluster, slices.Concat(selected...)...)
+		if err != nil {
+			return err
+		}
+		defer release()
+	}
+
+	c.compose = findCompose(ctx, host.Socket)
+	var groups []*group
+	for _, namespaces := range selected {
+		g := &group{}
+		defer g.close(ctx)
+		if err := c.planGroup(ctx, g, namespaces); err != nil {
+			return err
+		}
+		groups = append(groups, g)
+	}
+	return c.execute(ctx, groups)
+}
+
+// A group is a set of projects that share networks.
+type group struct {
+	unfinished []*dockerproject.Project // if their move has already begun
+	plans      []*plan
+	staying    []error // why others of the group cannot move
+
+	reservations []*reservation.Reservation
+}
+
+func (g *group) close(ctx context.Context) {
+	for _, r := range g.reservations {
+		r.Close(ctx)
+	}
+}
+
+func (c *command) planGroup(ctx context.Context, g *group, namespaces []string) error {
+	for _, namespace := range namespaces {
+		record, err := dockerjournal.Get(ctx, c.cluster, namespace)
+		if err != nil {
+			return err
+		}
+		if hasBegun(record) {
+			g.unfinished = append(g.unfinished, record)
+			continue
+		}
+
+		p, err := c.planProject(ctx, g, namespace, record)
+		switch {
+		case err == nil:
+			g.plans = append(g.plans, p)
+		case namespace == c.Project || ctx.Err() != nil:
+			return err
+		default:
+			f := *clierr.From(clierr.Flatten(err)[0])
+			f.Message = "project " + namespace + " stays in skein: " + f.Message
+			g.staying = append(g.staying, &f)
+		}
+	}
+	return nil
+}
+
+// hasBegun reports whether a record, which may be nil, has everything that is needed to finish a move.
+func hasBegun(record *dockerproject.Project) bool {
+	return record != nil && record.Phase.Moving() && record.Phase != dockerproject.OutPreparing
+}
+
+// planProject waits for other work on a project, and keeps it away until the group is closed.
+func (c *command) planProject(ctx context.Context, g *group, namespace string, record *dockerproject.Project) (*plan, error) {
+	cluster := handover.In(c.cluster, namespace)
+	if !c.DryRun {
+		if _, err := releasewatch.AwaitTrial(ctx, c.Session, cluster, namespace); err != nil {
+			return nil, err
+		}
+		waiter, err := c.opt.NewWaiter(cluster)
+		if err != nil {
+			return nil, err
+		}
+		reserved, err := reservation.NewQueue(waiter, func(context.Context) bool { return false }).Acquire(ctx)
+		if err != nil {
+			return nil, err
+		}
+		g.reservations = append(g.reservations, reserved)
+	}
+
+	state, err := readState(ctx, cluster, record)
+	if err != nil {
+		return nil, err
+	}
+	return c.plan(ctx, state)
+}
+
+func (c *command) execute(ctx context.Context, groups []*group) error {
+	var plans []*plan
+	var failures []error
+	for _, g := range groups {
+		plans = append(plans, g.plans...)
+		failures = append(failures, g.staying...)
+		c.printGroup(g)
+	}
+	if err := checkRoom(plans, c.Info.DockerRootDir); err != nil {
+		return err
+	}
+	if len(plans) > 0 {
+		printOutlook(c.Session.Text())
+	}
+	if c.DryRun {
+		return clierr.Join(failures)
+	}
+
+	// A move that has begun was confirmed, and has left its projects stopped.
+	for _, g := range groups {
+		if len(g.unfinished) > 0 {
+			failures = append(failures, c.continueMove(ctx, g.unfinished))
+		}
+	}
+	if len(plans) == 0 || ctx.Err() != nil {
+		return clierr.Join(failures)
+	}
+
+	if err := c.Confirm("Move " + namesOf(plans) + " to Docker?"); err != nil {
+		return clierr.Join(append(failures, err))
+	}
+	for _, g := range groups {
+		if len(g.plans) > 0 && ctx.Err() == nil {
+			failures = append(failures, c.move(ctx, g.plans))
+		}
+	}
+	return clierr.Join(failures)
+}
+
+func namesOf(plans []*plan) string {
+	var names []string
+	for _, p := range plans {
+		names = append(names, p.namespace)
+	}
+	return strings.Join(names, ", ")
+}
+
+func (c *command) move(ctx context.Context, plans []*plan) error {
+	attempt := c.NewAttempt()
+	var records []*dockerproject.Project
+	var namespaces []string
+	for _, p := range plans {
+		record, err := c.prepare(ctx, p)
+		if err != nil {
+			return notPrepared(ctx, p, err)
+		}
+		records = append(records, record)
+		namespaces = append(namespaces, p.namespace)
+	}
+
+	for _, record := range records {
+		record.Attempt = attempt
+		record.Group = namespaces
+		record.Command = records[0].MoveOutCommand()
+	}
+	return c.continueMove(ctx, records)
+}
+
+func notPrepared(ctx context.Context, p *plan, err error) error {
+	f := *clierr.From(err)
+	f.Message = "prepare Docker for project " + p.namespace + ": " + f.Message + "; skein still has the project"
+	if ctx.Err() != nil {
+		f = clierr.Failure{Message: "interrupted; skein still has project " + p.namespace, Code: clierr.ExitCanceled}
+	}
+	return &f
+}
+
+func (c *command) continueMove(ctx context.Context, records []*dockerproject.Project) (err error) {
+	if node := records[0].Node; node != c.Node {
+		return clierr.Failed(`run "`+records[0].ContinueCommand()+`" on `+node, "%s has begun on node %s", records[0].Move(), node)
+	}
+
+	move := &handover.Move{Host: c.Host, Cluster: handover.NewCluster(c.opt, c.cluster), Group: records}
+	if records[0].Phase.Inward() {
+		err = move.FallBack(ctx, `"skein down --to-docker" has ended the move`)
+	} else {
+		err = move.Out(ctx)
+	}
+	if err != nil {
+		return err
+	}
+
+	for _, record := range records {
+		fmt.Fprintln(c.Session.Text(), textutil.Sanitize("Docker runs project "+record.Name+" from "+record.Directory))
+	}
+	c.Printf(`note: skein keeps its volumes, which are now stale; to delete those of a project, run "skein down -p %s --volumes"`, records[0].Namespace)
+	return nil
+}

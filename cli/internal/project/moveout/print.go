@@ -1,0 +1,89 @@
+package moveout
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/imagename"
+)
+
+func printLine(w io.Writer, format string, args ...any) {
+	fmt.Fprintln(w, textutil.Sanitize(fmt.Sprintf(format, args...)))
+}
+
+func (c *command) printGroup(g *group) {
+	w := c.Session.Text()
+	for _, record := range g.unfinished {
+		if record.Phase.Inward() {
+			printLine(w, "The move of project %s into skein is unfinished, so Docker gets it back.", record.Namespace)
+		} else {
+			printLine(w, "The move of project %s to Docker is unfinished, and continues.", record.Namespace)
+		}
+	}
+
+	if len(g.plans) > 1 {
+		printLine(w, "The projects %s share a network, so they move together.", namesOf(g.plans))
+	}
+	for _, p := range g.plans {
+		p.print(w)
+		c.Session.Warn(p.warnings)
+	}
+	for _, err := range g.staying {
+		text := clierr.From(err).Message
+		if len(g.plans) > 0 {
+			text += "; it can then no longer reach " + namesOf(g.plans) + " by name, and a proxy loses the routes between them"
+		}
+		c.Session.Warn([]string{text})
+	}
+}
+
+func (p *plan) print(w io.Writer) {
+	printLine(w, "Project %s, in %s:", p.namespace, p.project.Directory)
+
+	var started, stopped []string
+	for _, m := range p.members {
+		if m.replicas > 0 {
+			started = append(started, m.Name)
+		} else {
+			stopped = append(stopped, m.Name)
+		}
+	}
+	if len(started) > 0 {
+		printLine(w, "  Docker starts %s", strings.Join(started, ", "))
+	}
+	if len(stopped) > 0 {
+		printLine(w, "  Docker creates %s without a start", strings.Join(stopped, ", "))
+	}
+
+	for _, e := range p.images {
+		origin := "is copied to Docker"
+		if e.InDocker != "" {
+			origin = "is already in Docker"
+		}
+		printLine(w, "  image %s (%s) %s", e.Tag, imagename.ShortID(e.Digest), origin)
+	}
+	for _, v := range p.volumes {
+		printLine(w, "  volume %s (%s) is written to %s", v.Claim, bytesize.BinaryWithUnit(v.size), v.destination())
+	}
+	for _, path := range p.inPlace {
+		printLine(w, "  %s stays in place", path)
+	}
+
+	if names := p.storedVariables(); len(names) > 0 {
+		printLine(w, "  %s gets the variables that only the cluster has: %s", p.variablesFile(), strings.Join(names, ", "))
+	}
+	for _, file := range slices.Sorted(maps.Keys(p.project.EnvFiles)) {
+		printLine(w, "  %s is written from the cluster's copy", file)
+	}
+}
+
+func printOutlook(w io.Writer) {
+	fmt.Fprintln(w, "The services are down while their volumes are written. Replaced data and images are kept. "+
+		"Updates, undo and skein's backups of new data end. If Docker fails to start a project, skein resumes it.")
+}

@@ -1,0 +1,195 @@
+package moveout
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/project/live"
+	"github.com/skein-dev/skein/cli/internal/project/placement"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/inplace"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A state is what the cluster has of a project.
+type state struct {
+	namespace string
+	record    dockerproject.Project // its Generation is 0 if there is none
+	placement *inplace.Placement    // may be nil
+	file      string                // the first Compose file of the last apply, on that machine
+
+	services   []service // none after "skein down"
+	claims     []claim
+	hasIngress bool
+}
+
+// A service is a container of a workload.
+type service struct {
+	name          string // as an object name
+	image, digest string // the digest is empty if no Pod runs
+	replicas      int
+	scheduled     bool
+	unready       bool
+	node          string // of one of its Pods
+	mounts        []live.Mount
+}
+
+func (s *state) service(name string) *service {
+	if i := slices.IndexFunc(s.services, func(s service) bool { return s.name == compose.Namespace(name) }); i >= 0 {
+		return &s.services[i]
+	}
+	return nil
+}
+
+// A claim has data that skein stores.
+type claim struct {
+	name        string
+	annotations map[string]string
+	volume      *skeinv1.VolumeInfo
+}
+
+// A pod is a Pod or a Pod template.
+type pod struct {
+	live.Pod
+	details struct {
+		Spec struct {
+			Containers, InitContainers []struct{ Name, Image string }
+		}
+		Status struct {
+			ContainerStatuses, InitContainerStatuses []struct {
+				Name  string
+				Ready bool
+			}
+		}
+	}
+}
+
+func (p *pod) UnmarshalJSON(data []byte) error {
+	return cmp.Or(json.Unmarshal(data, &p.Pod), json.Unmarshal(data, &p.details))
+}
+
+func (p *pod) isReady(container string) bool {
+	for _, status := range slices.Concat(p.details.Status.ContainerStatuses, p.details.Status.InitContainerStatuses) {
+		if status.Name == container {
+			return status.Ready || p.Status.Phase == "Succeeded"
+		}
+	}
+	return false
+}
+
+type workload struct {
+	Metadata live.Meta
+	Spec     struct {
+		Replicas    *int
+		Template    pod
+		JobTemplate struct{ Spec struct{ Template pod } }
+	}
+}
+
+func readState(ctx context.Context, cluster *client.Cluster, record *dockerproject.Project) (_ *state, err error) {
+	s := &state{namespace: cluster.Namespace, record: *cmp.Or(record, &dockerproject.Project{Namespace: cluster.Namespace})}
+	s.placement, err = placement.Read(ctx, cluster, s.namespace)
+	if err != nil {
+		return nil, err
+	}
+	namespace, _, err := resource.Read(ctx, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: s.namespace})
+	if err != nil {
+		return nil, err
+	}
+	s.file, _ = output.Field(namespace, "metadata", "annotations", compose.FileAnnotation).(string)
+
+	ingresses, err := live.List[struct{}](ctx, cluster, "ingresses", live.Selector(s.namespace))
+	if err != nil {
+		return nil, err
+	}
+	s.hasIngress = len(ingresses) > 0
+
+	if err := s.readServices(ctx, cluster); err != nil {
+		return nil, err
+	}
+	return s, s.readClaims(ctx, cluster)
+}
+
+func (s *state) readServices(ctx context.Context, cluster *client.Cluster) error {
+	pods, err := live.List[pod](ctx, cluster, "pods", live.Selector(s.namespace))
+	if err != nil {
+		return err
+	}
+
+	for _, kind := range []string{"deployments", "daemonsets", "cronjobs", "jobs"} {
+		selector := live.Selector(s.namespace)
+		if kind == "jobs" {
+			selector += "," + compose.Component + "=" + compose.Once
+		}
+		list, err := live.List[workload](ctx, cluster, kind, selector)
+		if err != nil {
+			return err
+		}
+		for i := range list {
+			s.addWorkload(kind, &list[i], pods)
+		}
+	}
+	return nil
+}
+
+// addWorkload prefers a running Pod to the template, which may be that of a failed rollout.
+func (s *state) addWorkload(kind string, w *workload, pods []pod) {
+	spec := &w.Spec.Template
+	if kind == "cronjobs" {
+		spec = &w.Spec.JobTemplate.Spec.Template
+	}
+	app := spec.Metadata.Labels["app"]
+	pods = slices.DeleteFunc(slices.Clone(pods), func(p pod) bool {
+		return p.Metadata.Labels["app"] != app || p.Metadata.DeletionTimestamp != "" || len(p.Metadata.OwnerReferences) == 0
+	})
+
+	var digests map[string]string
+	if i := slices.IndexFunc(pods, func(p pod) bool { return p.Status.Phase == "Running" }); i >= 0 {
+		spec = &pods[i]
+		digests = compose.PinnedDigests(spec.Metadata.Annotations)
+	}
+
+	for _, c := range slices.Concat(spec.details.Spec.Containers, spec.details.Spec.InitContainers) {
+		if s.service(c.Name) != nil {
+			continue
+		}
+		s.services = append(s.services, service{
+			name: c.Name, image: c.Image, digest: digests[c.Image], node: spec.Spec.NodeName,
+			replicas: *cmp.Or(w.Spec.Replicas, new(1)), scheduled: kind == "cronjobs",
+			unready: kind != "jobs" && !slices.ContainsFunc(pods, func(p pod) bool { return p.isReady(c.Name) }),
+			mounts:  slices.DeleteFunc(spec.Mounts(), func(m live.Mount) bool { return m.Container != c.Name }),
+		})
+	}
+}
+
+func (s *state) readClaims(ctx context.Context, cluster *client.Cluster) error {
+	claims, err := live.List[live.Claim](ctx, cluster, "persistentvolumeclaims", "")
+	if err != nil {
+		return err
+	}
+	list, err := cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: s.namespace})
+	if err != nil {
+		return err
+	}
+
+	volumes := live.VolumesByClaim(list.GetVolumes())
+	for _, v := range list.GetVolumes() {
+		if v.GetPhase() == "Lost" && volumes[v.GetClaim()] == nil { // the plan refuses it
+			volumes[v.GetClaim()] = v
+		}
+	}
+	for _, c := range claims {
+		v := volumes[c.Metadata.Name]
+		isStored := v.GetVolume() != "" && (v.GetMine() || v.GetMirror() != nil)
+		if isStored || v.GetPhase() == "Lost" {
+			s.claims = append(s.claims, claim{name: c.Metadata.Name, annotations: c.Metadata.Annotations, volume: v})
+		}
+	}
+	return nil
+}
