@@ -271,6 +271,8 @@ func (a *Agent) assemble() error {
 		Resolv:    a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(), RouterStatus: a.routing, LogArchive: a.history, Listeners: a.podListeners(),
 	})
 	a.openInspection()
+	a.api.PathMoves.Local = a.replica.Store
+	a.api.PathMoves.DataDir = a.cfg.DataDir
 	a.volumeManager = a.newVolumeManager()
 	a.raft.Lead(a.seed)
 	a.raft.Lead(a.format.Raise)
@@ -278,6 +280,7 @@ func (a *Agent) assemble() error {
 	a.raft.Lead(a.api.ReplicateImages)
 	a.raft.Lead(a.api.RunImageExpiry)
 	a.raft.Lead(a.api.ProjectCopies.Run)
+	a.raft.Lead(a.api.PathMoves.Run)
 	a.notifier = a.newNotifier()
 	a.raft.Lead(a.notifier.Lead)
 	return nil

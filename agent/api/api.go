@@ -21,6 +21,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/kube/podapi"
 	"github.com/skein-dev/skein/agent/api/maintenance"
 	"github.com/skein-dev/skein/agent/api/notifications"
+	"github.com/skein-dev/skein/agent/api/pathmoves"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/api/projectcopies"
 	"github.com/skein-dev/skein/agent/api/releasefiles"
@@ -57,6 +58,7 @@ type Server struct {
 	TokenUse       *tokenuse.Recorder
 	DNSZones       *dnszones.Server
 	DockerProjects *dockerprojects.Server
+	PathMoves      *pathmoves.Server
 
 	kube                    *kube.Server
 	accountStreams          *callLimit
@@ -93,6 +95,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 		),
 	}
 	v.ClaimLister = clusterbackups.NewClaimLister(s.ClusterBackups)
+	s.PathMoves = pathmoves.New(b, v)
 	s.DockerProjects = dockerprojects.New(b, s.Inspection)
 	s.Diagnoser.Inspector = s.Inspection
 	s.Diagnoser.MoveIsHeld = s.DockerProjects.IsHeld
@@ -140,6 +143,7 @@ func (s *Server) registerClientServices(server *connect.Server) {
 	s.Maintenance.Register(server)
 	s.DNSZones.Register(server)
 	s.DockerProjects.Register(server)
+	s.PathMoves.Register(server)
 }
 
 // root handles requests that match no RPC or page.
@@ -166,6 +170,7 @@ func (s *Server) NodeHandler() http.Handler {
 	s.TokenUse.RegisterPeer(server)
 	s.ReleaseFiles.RegisterPeer(server)
 	s.DockerProjects.RegisterPeer(server)
+	s.PathMoves.RegisterPeer(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage),
 		connecthttp.WithCompressors()) // compressing for each of 1,000 nodes would dominate the CPU cost
 
@@ -190,6 +195,7 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.Handle("/"+skeinv1connect.MaintenanceServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.RouterLogServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.DockerProjectServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	mux.Handle("/"+skeinv1connect.PathMoveServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.HandleFunc("GET "+objects.PathAudit, s.ServeAuditLog)
 	mux.Handle(pathKubernetes+"/", s.kubePeerHandler(s.forwardedCaller))
 	mux.Handle(websession.PathDashboard, s.authenticated(s.forwardedCaller, dashboardCall, s.forwarded(s.dashboard)))

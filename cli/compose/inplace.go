@@ -75,7 +75,8 @@ func (o *Options) findNode(ctx context.Context, stored *Stored) (err error) {
 
 // planPlacement sets c.placing if the project is in place, or is to be.
 func (c *converter) planPlacement(options Options) {
-	request, stored := options.InPlace, c.claims.stored.Placement
+	request := options.InPlace
+	stored := c.claims.stored.Placement
 	if request == nil && stored == nil {
 		return
 	}
@@ -156,8 +157,14 @@ func (c *converter) nodePath(source string, relative, inHome bool) string {
 // devicePath returns the place on the node of a volume whose driver_opts bind a directory.
 func (c *converter) devicePath(key string) string {
 	written := c.unresolved.Volumes[key].DriverOpts["device"]
-	inHome := strings.HasPrefix(written, "~")
-	return c.nodePath(c.project.Volumes[key].DriverOpts["device"], inHome || strings.HasPrefix(written, "."), inHome)
+	rest, inHome := strings.CutPrefix(written, "~")
+	switch {
+	case c.placing == nil || path.IsAbs(written):
+		return c.nodePath(c.project.Volumes[key].DriverOpts["device"], false, false)
+	case inHome:
+		return path.Join(c.placing.Spec.Home, rest)
+	}
+	return path.Join(c.placing.Spec.Directory, written)
 }
 
 // isPlaced reports whether a mount of a project in place is of the node's files. The time zone files and
