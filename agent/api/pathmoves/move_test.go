@@ -1,0 +1,173 @@
+package pathmoves_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+)
+
+func TestPathsMoveIntoVolumesAndBack(t *testing.T) {
+	w := newWorld(t)
+
+	w.check(w.move(false, "data"))
+	w.wantMounts("dir-data:", "dir-data:in", "./app.conf", "n1")
+	w.wantFile("data/order", "")
+	w.wantFile(w.stored().Status.Volumes[0].Aside+"/order", "first")
+	w.wantFile(w.disk.dir("dir-data")+"/order", "first")
+
+	w.check(w.move(false, "."))
+	w.wantMounts("dir-data:", "dir-data:in", "file-app-conf:app.conf")
+	w.wantFile(w.disk.dir("file-app-conf")+"/app.conf", "setting")
+
+	w.write(w.disk.dir("dir-data")+"/order", "second")
+	w.write("app.conf", "checked out again")
+	w.check(w.move(true, "."))
+	w.wantMounts("./data", "./data/in", "./app.conf", "n1")
+	w.wantFile("data/order", "second")
+	w.wantFile("app.conf", "setting")
+
+	replaced, _ := filepath.Glob(w.dir + "/app.conf.replaced-*")
+	if len(replaced) != 1 {
+		t.Fatalf("got the replaced files %q, want one", replaced)
+	}
+	w.wantFile(replaced[0], "checked out again")
+	if info, err := os.Stat(w.path("data")); err != nil || info.Mode().Perm() != 0o750 {
+		t.Errorf("./data has lost its mode: %v, %v", info, err)
+	}
+	if left, _ := filepath.Glob(w.dir + "/.*.tmp"); len(left) > 0 {
+		t.Errorf("left %q", left)
+	}
+}
+
+// The manifest must keep managing the mounts, or it could not remove one.
+func TestApplyRemovesAConvertedMount(t *testing.T) {
+	w := newWorld(t)
+	w.MustApply(w.deployment("shop", "web", "app.conf:ro", "data/in"))
+	w.check(w.move(false, "data/in"))
+	w.wantMounts("./app.conf", "dir-data-in:", "n1")
+
+	w.MustApply(w.deployment("shop", "web", "app.conf:ro"))
+	w.wantMounts("./app.conf", "n1")
+}
+
+func TestCopyBeginsAfterThePodsHaveStopped(t *testing.T) {
+	w := newWorld(t)
+	pod := w.runningPod()
+	w.Put(pod)
+	done := make(chan error)
+	go func() { done <- w.move(false, "data") }()
+
+	watch := w.Consensus.Store().Changed(state.Selector{Kind: object.KindPod})
+	defer watch.Close()
+	row, _ := w.Consensus.Store().Get(object.KeyOf(pod))
+	for meta, _ := object.Meta(row); meta.GetDeletionTimestamp() == nil; meta, _ = object.Meta(row) {
+		<-watch.C()
+		row, _ = w.Consensus.Store().Get(object.KeyOf(pod))
+	}
+
+	time.Sleep(50 * time.Millisecond) // for a copy that does not wait
+	w.write("data/order", "at the shutdown")
+	_, err := w.Consensus.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Remove(row, time.Now())}})
+	w.check(err, <-done)
+	w.wantFile(w.disk.dir("dir-data")+"/order", "at the shutdown")
+}
+
+func TestNextLeaderContinuesAMove(t *testing.T) {
+	w := newWorld(t)
+	copying := make(chan struct{})
+	w.disk.setOnFill(func(ctx context.Context) error {
+		close(copying)
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	first := make(chan error)
+	go func() { first <- w.move(false, "data") }()
+	<-copying
+	w.stopLeader()
+
+	w.wantFile("data/order", "")
+	w.wantError(w.move(false, "app.conf"), "is running")
+
+	w.disk.setOnFill(nil)
+	w.startLeader()
+	w.check(<-first)
+	w.wantMounts("dir-data:", "dir-data:in", "./app.conf", "n1")
+	w.wantFile(w.disk.dir("dir-data")+"/order", "first")
+}
+
+func TestFailedCopyLeavesTheDataInPlace(t *testing.T) {
+	w := newWorld(t)
+	w.disk.setOnFill(func(context.Context) error { return errors.New("no space left on device") })
+
+	w.wantError(w.move(false, "."), "no space left on device")
+	w.wantMounts("./data", "./data/in", "./app.conf", "n1")
+	w.wantFile("data/order", "first")
+	w.wantFile("app.conf", "setting")
+	if entries, _ := os.ReadDir(w.dir); len(entries) != 2 {
+		t.Errorf("the directory has %v", entries)
+	}
+}
+
+func TestMoveRefusesAWriterOnTheHost(t *testing.T) {
+	w := newWorld(t)
+	file, err := os.OpenFile(w.path("data/order"), os.O_WRONLY, 0)
+	w.check(err)
+	defer file.Close()
+
+	w.wantError(w.move(false, "data"), "open for writing")
+	w.wantFile("data/order", "first")
+}
+
+func TestMoveBackRefusesALinkInPlaceOfAFile(t *testing.T) {
+	w := newWorld(t)
+	w.check(w.move(false, "app.conf"))
+	file := w.disk.dir("file-app-conf") + "/app.conf"
+	w.check(os.Remove(file), os.Symlink(w.path("data/order"), file))
+
+	w.wantError(w.move(true, "app.conf"), "no regular file")
+	w.wantMounts("./data", "./data/in", "file-app-conf:app.conf", "n1")
+	if _, err := os.Lstat(w.path("app.conf")); err == nil {
+		t.Error("the link is on the host")
+	}
+}
+
+func TestMoveRefusals(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		path, want string
+		setup      func(*world)
+	}{
+		{"other", "does not mount", func(*world) {}},
+		{"data/in", "which shares files with", func(*world) {}},
+		{"data", "project blog also mounts", func(w *world) { w.MustApply(w.placement("blog", "data:ro")) }},
+		{"data", "project blog mounts", func(w *world) {
+			w.check(os.Symlink("shop/data/in", w.path("../alias")))
+			w.MustApply(w.placement("blog", "../alias"))
+		}},
+		{"data", "does not exist", func(w *world) { w.check(os.RemoveAll(w.path("data"))) }},
+		{"../skein", "the agent's data directory", func(w *world) {
+			w.MustApply(w.placement("shop", "../skein") + "\n---\n" + w.deployment("shop", "web", "../skein"))
+		}},
+		{".", "contains the project's Compose file", func(w *world) {
+			w.MustApply(w.placement("shop", ".") + "\n---\n" + w.deployment("shop", "web", "."))
+		}},
+		{"data", "a release or an undo", func(w *world) { w.PutTrial("shop", &release.Trial{}) }},
+	} {
+		t.Run(tt.want, func(t *testing.T) {
+			w := newWorld(t)
+			tt.setup(w)
+			w.wantError(w.move(false, tt.path), tt.want)
+			if move := w.stored().Status.Move; move != nil {
+				t.Errorf("stored the move %+v", move)
+			}
+		})
+	}
+}

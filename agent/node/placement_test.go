@@ -1,0 +1,78 @@
+package node
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/runtime/container/containertest"
+)
+
+func TestNodeMountsOnlyWhatThePlacementGrants(t *testing.T) {
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	if err := errors.Join(err, os.Mkdir(dir+"/data", 0o755), os.Symlink(t.TempDir(), dir+"/data/link")); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, tt := range []struct {
+		name, source string
+		edit         func(*placement.ProjectPlacement)
+		mounted      bool
+	}{
+		{name: "granted", source: dir + "/data", mounted: true},
+		{name: "read-only", source: dir + "/conf:ro", mounted: true},
+		{name: "write to a read-only path", source: dir + "/conf"},
+		{name: "parent", source: dir},
+		{name: "below a granted path", source: dir + "/data/other"},
+		{name: "link out of a writable path", source: dir + "/data/link"},
+		{name: "another node", source: dir + "/data", edit: func(p *placement.ProjectPlacement) { p.Spec.Node = "other" }},
+		{name: "another namespace", source: dir + "/data", edit: func(p *placement.ProjectPlacement) { p.Namespace = "other" }},
+		{name: "missing directory", source: dir + "/conf:ro", edit: func(p *placement.ProjectPlacement) { p.Spec.Directory = dir + "/gone" }},
+		{name: "converted", source: dir + "/data", edit: func(p *placement.ProjectPlacement) {
+			p.Status.Volumes = []inplace.Volume{{Path: dir + "/data", Claim: "data"}}
+		}},
+		{name: "moving in", source: dir + "/data", edit: func(p *placement.ProjectPlacement) {
+			p.Status.Move = &inplace.Move{Phase: inplace.Copying, Volumes: []inplace.Volume{{Path: dir + "/data"}}}
+		}},
+		{name: "claim", source: "data", mounted: true},
+		{name: "moving back", source: "data", edit: func(p *placement.ProjectPlacement) {
+			p.Status.Move = &inplace.Move{Phase: inplace.Copying, Back: true, Volumes: []inplace.Volume{{Path: dir + "/data", Claim: "data"}}}
+		}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := &rehearsalWorld{world: newWorld(t, containertest.RunForever)}
+				w.storage = &overlayVolumes{nodeVolumes: &w.volumes}
+				n := w.newNode(func(cfg *Config) { cfg.Volumes = w.storage })
+				defer w.runNode(n)()
+
+				p := &placement.ProjectPlacement{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: inplace.Name, UID: "p"}}
+				p.Spec = inplace.Spec{Node: n.cfg.Name, Directory: dir, Paths: []inplace.Path{
+					{Path: dir + "/conf", ReadOnly: true}, {Path: dir + "/data"}, {Path: dir + "/data/link"},
+				}}
+				if tt.edit != nil {
+					tt.edit(p)
+				}
+				w.putObject(p)
+				w.addPod("a", "default", tt.source)
+				advance(time.Second)
+
+				w.storage.mu.Lock()
+				defer w.storage.mu.Unlock()
+				mounted := slices.ContainsFunc(w.storage.mounts, func(mount string) bool { return strings.HasPrefix(mount, "a ") })
+				if mounted != tt.mounted {
+					t.Errorf("got the mounts %q, want one: %t", w.storage.mounts, tt.mounted)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,50 @@
+package volume
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/skein-dev/skein/cli/internal/project/live"
+	"github.com/skein-dev/skein/internal/inplace"
+)
+
+func TestAssignPaths(t *testing.T) {
+	here := filepath.ToSlash(t.TempDir())
+	t.Chdir(here)
+	project := func(name, dir string, paths ...string) live.Placement {
+		p := live.Placement{Metadata: live.Meta{Namespace: name}}
+		p.Spec = inplace.Spec{Directory: dir, Home: "/home/ana"}
+		for _, path := range paths {
+			p.Spec.Add(inplace.Path{Path: path})
+		}
+		return p
+	}
+	projects := []live.Placement{
+		project("shop", here+"/shop", here+"/shop/pgdata"),
+		project("proxy", here+"/proxy", here+"/proxy/logs"),
+		project("remote", "/srv/remote", "/srv/remote/data"),
+	}
+
+	for _, tt := range []struct {
+		args, selected string
+		want           map[string][]string
+		err            string
+	}{
+		{args: "./shop/pgdata ./proxy", want: map[string][]string{"shop": {here + "/shop/pgdata"}, "proxy": {here + "/proxy"}}},
+		{args: ".", want: map[string][]string{"shop": {here}, "proxy": {here}}},
+		{args: "./data ~/files", selected: "remote", want: map[string][]string{"remote": {"/srv/remote/data", "/home/ana/files"}}},
+		{args: "./data", selected: "blog", err: "project blog does not run in place"},
+		{args: "./data", err: "no project in place mounts"},
+	} {
+		got, err := assignPaths(strings.Fields(tt.args), projects, tt.selected)
+		if (err == nil) != (tt.err == "") || err != nil && !strings.Contains(err.Error(), tt.err) {
+			t.Errorf("%s: got the error %v, want %q", tt.args, err, tt.err)
+		}
+		if diff := cmp.Diff(tt.want, got); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", tt.args, diff)
+		}
+	}
+}
