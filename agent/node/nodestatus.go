@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
@@ -29,6 +30,10 @@ func (n *Node) reportNodeStatus(ctx context.Context) error {
 	if n.cfg.RouterStatus != nil {
 		router = n.cfg.RouterStatus.Changed()
 	}
+	// Admission refuses the ports of a project that moves in for as long as the status lists Docker on them.
+	moves := n.cfg.Replica.Store().Changed(state.Selector{Kind: object.KindDockerProject})
+	defer moves.Close()
+
 	for {
 		images := n.cfg.Images.Changed()
 		pressure := n.cfg.PressureChanged()
@@ -51,6 +56,7 @@ func (n *Node) reportNodeStatus(ctx context.Context) error {
 		case <-runtimeChanged:
 		case <-network:
 		case <-router:
+		case <-moves.C():
 		case <-pressure:
 			wait = statusRecheckDelay
 		case <-timer.C:
