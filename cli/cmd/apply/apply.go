@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/project"
+	"github.com/skein-dev/skein/cli/internal/project/movein"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -39,6 +40,9 @@ skein apply -f compose.yaml
 
 # Use host directories, such as /srv/media, on node nas
 skein apply -f compose.yaml --node nas
+
+# On a node: move the projects that Docker runs there, with their data
+skein apply --from-docker
 
 # On a node: leave ./data and the other bind mounts where they are
 skein apply -f compose.yaml --in-place
@@ -80,7 +84,7 @@ skein apply -f manifests/ --prune -l app=shop`,
 			projectflags.EnvFromClusterFlag(),
 			&cli.BoolFlag{Name: "create-only", Usage: `fail if an object already exists; same as "skein create -f FILE"`},
 			&cli.BoolFlag{Name: "if-unchanged", Usage: "fail if an object's resourceVersion or uid differs from the manifest"},
-		), pruneFlags()...), cmdutil.WaitFlags()...),
+		), pruneFlags()...), append(fromDockerFlags(), cmdutil.WaitFlags()...)...),
 		Action: s.Action(runApply),
 	}
 }
@@ -96,6 +100,11 @@ func unsupportedFlag() cli.Flag {
 }
 
 func runApply(s *cmdutil.Session, c *cli.Context) error {
+	if c.Bool("from-docker") {
+		return runFromDocker(s, c)
+	}
+	movein.WarnIfInDocker(c.Context, projectflags.Parse(s, c))
+
 	request, m, cluster, err := applyRequest(s, c, c.Bool("dry-run"))
 	if err != nil {
 		return err

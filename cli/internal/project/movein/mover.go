@@ -1,0 +1,412 @@
+package movein
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/dockerjournal"
+	"github.com/skein-dev/skein/cli/internal/handover"
+	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/dockerproject"
+)
+
+// steps are the effects of a move. Each can be repeated.
+type steps interface {
+	// Hold excludes other commands from the projects. It creates their namespaces.
+	Hold(ctx context.Context, g *plan.Group) (release func(), _ error)
+	// Put stores all records or none. It fails if one has changed since it was read.
+	Put(ctx context.Context, records []*dockerproject.Project) error
+	Get(ctx context.Context, namespace string) (*dockerproject.Project, error)
+	Containers(ctx context.Context, project string) ([]dockerengine.Container, error)
+
+	// Prepare gives the cluster all of a project except its workloads and data.
+	Prepare(ctx context.Context, p *plan.Project) error
+	TakeBaseline(ctx context.Context, p *plan.Project) error
+	// Stop disables the restart policies of containers, and stops them.
+	Stop(ctx context.Context, containers []dockerengine.Container) error
+	// Import replaces the data of the claims.
+	Import(ctx context.Context, g *plan.Group) error
+	// Start applies prepared projects, and waits for their services.
+	Start(ctx context.Context, projects []*plan.Project) error
+	Judge(ctx context.Context, g *plan.Group) (dockerjournal.Verdict, error)
+	HandBack(ctx context.Context, records []*dockerproject.Project, reason string) error
+}
+
+// A mover takes groups of projects through the phases of a move.
+type mover struct {
+	steps    steps
+	out, log io.Writer // for results and for progress
+
+	node, engineRoot string
+}
+
+// moveAll moves one group after the other. The failure of one does not affect the rest.
+func (m *mover) moveAll(ctx context.Context, groups []*plan.Group) error {
+	var failures []error
+	for _, g := range groups {
+		failures = append(failures, (&groupMove{mover: m, group: g}).run(ctx))
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	return clierr.Join(failures)
+}
+
+type groupMove struct {
+	*mover
+	group   *plan.Group
+	records []*dockerproject.Project // in the order of the projects
+}
+
+func (m *groupMove) phase() dockerproject.Phase { return m.records[0].Phase }
+
+func (m *groupMove) progress(format string) {
+	fmt.Fprintln(m.log, textutil.Sanitize(fmt.Sprintf(format, m.group.Names())))
+}
+
+// noVerdictError reports that the check could not run. The projects may work, so they stay in skein.
+type noVerdictError struct{ error }
+
+func (m *groupMove) run(ctx context.Context) error {
+	release, err := m.steps.Hold(ctx, m.group)
+	if err != nil {
+		return err
+	}
+	defer release()
+
+	// This write fails if another command has changed the projects since the plan.
+	m.records = m.initialRecords()
+	if err := m.steps.Put(ctx, m.records); err != nil {
+		return m.unfinished(ctx, err)
+	}
+
+	if m.group.FallsBack() {
+		return m.fallBack(ctx, errors.New(m.records[0].Reason))
+	}
+	if m.phase() == dockerproject.InPreparing {
+		if err := m.prepare(ctx); err != nil {
+			return m.abandon(ctx, err)
+		}
+	}
+
+	err = m.switchOver(ctx)
+	if noVerdict, ok := errors.AsType[noVerdictError](err); ok {
+		return m.unfinished(ctx, noVerdict.error)
+	}
+	if err != nil && ctx.Err() != nil {
+		return m.unfinished(ctx, err)
+	}
+	if err != nil {
+		return m.fallBack(ctx, err)
+	}
+
+	if err := m.enter(ctx, dockerproject.Moved); err != nil {
+		return m.unfinished(ctx, err)
+	}
+	m.printResult()
+	return nil
+}
+
+// initialRecords returns the records of an interrupted move as they are, and otherwise new ones.
+func (m *groupMove) initialRecords() (records []*dockerproject.Project) {
+	for _, p := range m.group.Projects {
+		r := &dockerproject.Project{Namespace: p.Namespace}
+		if p.Record != nil {
+			*r = *p.Record
+		}
+		records = append(records, r)
+		if m.group.Phase != "" {
+			continue
+		}
+
+		r.Spec = dockerproject.Spec{
+			Phase: dockerproject.InPreparing, Node: m.node, Name: p.Name, EngineRoot: m.engineRoot, Command: projectCommand(p.Name),
+			Directory: p.Directory, Files: p.Files, EnvFiles: p.EnvFiles, Profiles: p.Profiles, Group: m.group.Namespaces(),
+		}
+		recordContainers(r, p, p.Containers)
+	}
+	return records
+}
+
+func recordContainers(r *dockerproject.Project, p *plan.Project, containers []dockerengine.Container) {
+	r.Containers = handover.RecordContainers(r, containers)
+	for i, c := range r.Containers {
+		r.Containers[i].Unready = !c.Running || p.IsLeftStopped(c.Service)
+	}
+}
+
+func (m *groupMove) enter(ctx context.Context, phase dockerproject.Phase) error {
+	for _, r := range m.records {
+		r.Phase = phase
+	}
+	return m.steps.Put(ctx, m.records)
+}
+
+// prepare does all that is possible while Docker serves.
+func (m *groupMove) prepare(ctx context.Context) error {
+	m.progress("Preparing %s while Docker serves")
+	if err := m.prepareEach(ctx, m.group.Projects); err != nil {
+		return err
+	}
+	for _, p := range m.group.Projects {
+		if err := m.steps.TakeBaseline(ctx, p); err != nil {
+			return err
+		}
+	}
+
+	for _, p := range m.group.Projects {
+		containers, err := m.containersOf(ctx, p)
+		if err != nil {
+			return err
+		}
+		sameState := func(a, b dockerengine.Container) bool { return a.ID == b.ID && a.State.Running == b.State.Running }
+		if !slices.EqualFunc(containers, p.Containers, sameState) {
+			return clierr.Failed("run the command again", "the containers of %s have changed since the plan", p.Name)
+		}
+	}
+	return nil
+}
+
+func (m *groupMove) prepareEach(ctx context.Context, projects []*plan.Project) error {
+	for _, p := range projects {
+		if err := m.steps.Prepare(ctx, p); err != nil {
+			return prefixed(p.Name, err)
+		}
+	}
+	return nil
+}
+
+func (m *groupMove) containersOf(ctx context.Context, p *plan.Project) ([]dockerengine.Container, error) {
+	containers, err := m.steps.Containers(ctx, p.Name)
+	return slices.DeleteFunc(containers, func(c dockerengine.Container) bool { return !plan.IsFromCompose(c) }), err
+}
+
+// switchOver continues from the stored phase until the projects have passed their check.
+func (m *groupMove) switchOver(ctx context.Context) error {
+	starting := m.group.Projects
+	switch obstacle := m.group.Obstacle(); {
+	case m.phase() == dockerproject.InStarting:
+		// The user may have applied a newer version since, which the old images must not replace.
+		starting = slices.DeleteFunc(slices.Clone(starting), func(p *plan.Project) bool { return len(p.Problems) > 0 || p.IsApplied() })
+	case obstacle != "":
+		return errors.New(obstacle)
+	}
+	if m.group.Phase != "" {
+		if err := m.prepareEach(ctx, starting); err != nil {
+			return err
+		}
+	}
+
+	if m.phase() != dockerproject.InStarting {
+		if err := m.stop(ctx); err != nil {
+			return err
+		}
+		if err := m.importVolumes(ctx); err != nil {
+			return err
+		}
+	}
+
+	m.progress("Starting %s in skein")
+	if err := m.steps.Start(ctx, starting); err != nil {
+		return err
+	}
+	return m.judge(ctx)
+}
+
+// stop records the restart policies before it disables them.
+func (m *groupMove) stop(ctx context.Context) error {
+	if m.phase() == dockerproject.InImporting {
+		return nil // the node keeps the containers stopped
+	}
+
+	var all []dockerengine.Container
+	for i, p := range m.group.Projects {
+		containers, err := m.containersOf(ctx, p)
+		if err != nil {
+			return err
+		}
+		all = append(all, containers...)
+		recordContainers(m.records[i], p, p.Containers)
+	}
+	if err := m.enter(ctx, dockerproject.InStopping); err != nil {
+		return err
+	}
+
+	m.progress("Stopping %s in Docker")
+	return m.steps.Stop(ctx, all)
+}
+
+// importVolumes copies all volumes, and gives the projects to skein. It also repeats the copies of an
+// interrupted command, because Docker may have run since. It never runs once skein has had the projects.
+func (m *groupMove) importVolumes(ctx context.Context) error {
+	if err := m.enter(ctx, dockerproject.InImporting); err != nil {
+		return err
+	}
+	before, err := m.stoppedState(ctx)
+	if err != nil {
+		return err
+	}
+	if err := m.steps.Import(ctx, m.group); err != nil {
+		return err
+	}
+
+	after, err := m.stoppedState(ctx)
+	if err != nil {
+		return err
+	}
+	if !slices.Equal(before, after) {
+		return errStartedAgain
+	}
+
+	for i, p := range m.group.Projects {
+		m.records[i].Volumes = nil
+		for _, v := range p.Imports {
+			v.Imported = true
+			m.records[i].Volumes = append(m.records[i].Volumes, v.Volume)
+		}
+	}
+	return m.enter(ctx, dockerproject.InStarting)
+}
+
+var errStartedAgain = clierr.Failed(`disable the cron job or unit that runs "docker compose up"`, "Docker started a container again while its volumes were copied")
+
+// stoppedState returns values that change if a container starts. It fails if one runs.
+func (m *groupMove) stoppedState(ctx context.Context) (state []string, _ error) {
+	for _, p := range m.group.Projects {
+		containers, err := m.containersOf(ctx, p)
+		if err != nil {
+			return nil, err
+		}
+		for _, c := range containers {
+			if c.State.Running {
+				return nil, errStartedAgain
+			}
+			state = append(state, c.ID, c.State.StartedAt)
+		}
+	}
+	return state, nil
+}
+
+func (m *groupMove) judge(ctx context.Context) error {
+	m.progress("Checking %s")
+	verdict, err := m.steps.Judge(ctx, m.group)
+	if err != nil {
+		return noVerdictError{err}
+	}
+
+	for _, remark := range verdict.Remarks {
+		fmt.Fprintf(m.log, "note: %s\n", textutil.Sanitize(remark))
+	}
+	if verdict.Passed {
+		return nil
+	}
+
+	if len(verdict.Log) > 0 {
+		fmt.Fprintf(m.log, "Last output of %s:\n  %s\n", textutil.Sanitize(verdict.Service), textutil.Sanitize(strings.Join(verdict.Log, "\n  ")))
+	}
+	return clierr.Failed(verdict.Hint, "%s: %s", verdict.Namespace, verdict.Reason)
+}
+
+// abandon ends a move that has not touched Docker.
+func (m *groupMove) abandon(ctx context.Context, cause error) error {
+	const timeout = 10 * time.Second
+	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	defer cancel()
+
+	f := summarize(ctx, cause)
+	for _, r := range m.records {
+		r.Reason = f.Message
+	}
+	if err := m.enter(cleanup, dockerproject.Returned); err != nil && f.Hint == "" {
+		f.Hint = `to try again, run "` + projectCommand(m.group.Projects[0].Name) + `"`
+	}
+
+	f.Message += "; nothing was stopped, and Docker still has " + m.group.Names()
+	return f
+}
+
+// fallBack gives the projects to Docker, with all that they have written in skein.
+func (m *groupMove) fallBack(ctx context.Context, cause error) error {
+	f := summarize(ctx, cause)
+	fmt.Fprintf(m.log, "The move failed: %s\n", textutil.Sanitize(f.Message))
+	m.progress("Giving %s back to Docker")
+
+	// A write that has failed may have been committed.
+	for i, p := range m.group.Projects {
+		stored, err := m.steps.Get(ctx, p.Namespace)
+		if err != nil {
+			return m.unfinished(ctx, err)
+		}
+		if stored == nil || !stored.Phase.Inward() {
+			return clierr.Failed(`run "skein status"`, "another command has changed %s meanwhile", p.Name)
+		}
+		m.records[i] = stored
+	}
+	err := m.steps.HandBack(ctx, m.records, f.Message)
+	if err != nil && m.phase() == dockerproject.Returned {
+		return err
+	}
+	if err != nil {
+		return m.unfinished(ctx, err)
+	}
+
+	f.Message = "Docker runs " + m.group.Names() + " again, with the newest data, because the move failed: " + f.Message
+	f.Code = clierr.ExitRolledBack
+	return f
+}
+
+// unfinished returns the error for a move that the same command must continue.
+func (m *groupMove) unfinished(ctx context.Context, cause error) error {
+	f := summarize(ctx, cause)
+	f.Message += "; the move of " + m.group.Names() + " is not finished"
+	if m.phase() != dockerproject.InPreparing && m.phase() != dockerproject.Moved {
+		f.Message += ", and the services may be down"
+	}
+	f.Hint = `to continue, run "` + projectCommand(m.group.Projects[0].Name) + `"`
+	return f
+}
+
+// summarize returns err as one failure.
+func summarize(ctx context.Context, err error) *clierr.Failure {
+	if ctx.Err() != nil {
+		return &clierr.Failure{Message: "interrupted", Code: clierr.ExitCanceled}
+	}
+
+	out := &clierr.Failure{Code: clierr.ExitFailed}
+	var messages []string
+	for _, one := range clierr.Flatten(err) {
+		f := clierr.From(one)
+		messages = append(messages, strings.TrimSuffix(f.Message, "; nothing was changed"))
+		if out.Hint == "" {
+			out.Hint = f.Hint
+		}
+	}
+	out.Message = strings.Join(messages, "; ")
+	return out
+}
+
+// prefixed adds a subject to the first message of err.
+func prefixed(subject string, err error) error {
+	all := clierr.Flatten(err)
+	f := *clierr.From(all[0])
+	f.Message = subject + ": " + f.Message
+	return clierr.Join(append([]error{&f}, all[1:]...))
+}
+
+func (m *groupMove) printResult() {
+	for _, p := range m.group.Projects {
+		text := fmt.Sprintf(`%s runs in skein; "skein down --to-docker -p %s" moves it back`, p.Name, p.Namespace)
+		if command := applyCommand(p.Source); command != "" {
+			text += `; to change it, run "` + command + `"`
+		}
+		fmt.Fprintln(m.out, textutil.Sanitize(text))
+	}
+}

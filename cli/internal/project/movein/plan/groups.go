@@ -1,0 +1,214 @@
+package plan
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/proxylabel"
+)
+
+// group partitions the projects. The groups of interrupted moves come first, because they may be down.
+func group(node string, projects []*Project) []*Group {
+	together := func(a, b *Project) bool {
+		if a.Interrupted(node) || b.Interrupted(node) {
+			return a.Interrupted(node) && b.Interrupted(node) && slices.Contains(a.Record.Group, b.Namespace)
+		}
+		return slices.ContainsFunc(a.Containers, func(c dockerengine.Container) bool {
+			return slices.ContainsFunc(b.Containers, func(other dockerengine.Container) bool { return link(c, other) != "" })
+		})
+	}
+
+	var interrupted, fresh []*Group
+	for rest := slices.Clone(projects); len(rest) > 0; {
+		g := &Group{Projects: []*Project{rest[0]}}
+		rest = rest[1:]
+		for i := 0; i < len(g.Projects); i++ {
+			var others []*Project
+			for _, p := range rest {
+				if together(g.Projects[i], p) {
+					g.Projects = append(g.Projects, p)
+				} else {
+					others = append(others, p)
+				}
+			}
+			rest = others
+		}
+
+		slices.SortFunc(g.Projects, func(a, b *Project) int { return strings.Compare(a.Name, b.Name) })
+		if first := g.Projects[0]; first.Interrupted(node) {
+			g.Phase = first.Record.Phase
+			interrupted = append(interrupted, g)
+		} else {
+			fresh = append(fresh, g)
+		}
+	}
+	return append(interrupted, fresh...)
+}
+
+// link returns how two containers reach each other, or "".
+func link(a, b dockerengine.Container) string {
+	for _, network := range networksOf(a) {
+		if slices.Contains(networksOf(b), network) {
+			return "the network " + network
+		}
+	}
+
+	for _, pair := range [][2]dockerengine.Container{{a, b}, {b, a}} {
+		c, other := pair[0], pair[1]
+		if c.HostConfig.NetworkMode.IsContainer() && slices.Contains([]string{other.ID, other.Name}, c.HostConfig.NetworkMode.ConnectedContainer()) {
+			return "a network stack"
+		}
+		// A proxy on the host's network reaches all networks.
+		if c.HostConfig.NetworkMode.IsHost() && mountsSocket(c) && len(routesOf(other)) > 0 {
+			return "proxy labels"
+		}
+	}
+	return ""
+}
+
+func mountsSocket(c dockerengine.Container) bool {
+	return slices.ContainsFunc(c.Mounts, func(m dockerengine.Mount) bool { return strings.HasSuffix(m.Source, "/docker.sock") })
+}
+
+// isProxy reports whether a container may route requests to others.
+func isProxy(c dockerengine.Container) bool { return mountsSocket(c) || publishesWebPort(c) }
+
+func publishesWebPort(c dockerengine.Container) bool {
+	for _, bindings := range c.HostConfig.PortBindings {
+		for _, b := range bindings {
+			if b.HostPort == "80" || b.HostPort == "443" {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// routesOf returns the host names in a container's labels. The proxy's own configuration may supply them.
+func routesOf(c dockerengine.Container) (routes []string) {
+	for _, site := range proxylabel.Parse(c.Config.Labels) {
+		if site.Host != "" {
+			routes = append(routes, site.Host)
+		}
+	}
+	if len(routes) == 0 && c.Config.Labels["traefik.enable"] == "true" {
+		return []string{"the route to " + c.Name}
+	}
+	return routes
+}
+
+// GetsSocket reports whether the project gets the discovery socket.
+func (c *Candidate) GetsSocket() bool {
+	return c.Manifest != nil && slices.ContainsFunc(c.Manifest.SocketUsers, func(u compose.SocketUser) bool { return u.Needs == "" })
+}
+
+// grants lets each socket list the projects that share a network with it or have labels for a proxy.
+func grants(in *Input, moving []*Project) (grants []Grant) {
+	listed := map[string][]string{}
+	for _, proxy := range in.Proxies {
+		listed[proxy] = nil
+	}
+	for _, g := range group(in.Node, moving) {
+		for _, p := range g.Projects {
+			if p.GetsSocket() {
+				listed[p.Namespace] = g.Namespaces()
+			}
+		}
+	}
+
+	for _, proxy := range slices.Sorted(maps.Keys(listed)) {
+		isNew := len(listed[proxy]) > 0
+		for _, p := range moving {
+			hasLabels := p.Manifest != nil && len(p.Manifest.ProxyLabels) > 0
+			if hasLabels || p.isLinkedTo(in, proxy) {
+				listed[proxy] = append(listed[proxy], p.Namespace)
+			}
+		}
+		for _, s := range in.Sources {
+			hasRoutes := slices.ContainsFunc(s.Containers, func(c dockerengine.Container) bool { return len(routesOf(c)) > 0 })
+			if isNew && s.Moved(in.Node) && hasRoutes {
+				listed[proxy] = append(listed[proxy], s.Namespace)
+			}
+		}
+
+		others := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(listed[proxy]))), func(name string) bool { return name == proxy })
+		if isNew || len(others) > 0 {
+			grants = append(grants, Grant{Proxy: proxy, Listed: others})
+		}
+	}
+	return grants
+}
+
+// isLinkedTo reports whether the project has a link to the containers that a namespace had in Docker.
+func (p *Project) isLinkedTo(in *Input, namespace string) bool {
+	for _, s := range in.Sources {
+		for _, c := range s.Containers {
+			if s.Namespace == namespace && slices.ContainsFunc(p.Containers, func(own dockerengine.Container) bool { return link(own, c) != "" }) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// IsListed reports whether a grant includes a namespace.
+func (p *Plan) IsListed(namespace string) bool {
+	return slices.ContainsFunc(p.Grants, func(g Grant) bool { return g.Proxy == namespace || slices.Contains(g.Listed, namespace) })
+}
+
+// describeRest lists the containers that stay in Docker, and what they lose.
+func (p *Plan) describeRest(in *Input, moving []*Project) {
+	for _, c := range in.Containers {
+		moves := slices.ContainsFunc(moving, func(project *Project) bool { return hasContainer(project.Source, c) })
+		if moves || !c.State.Running {
+			continue
+		}
+
+		reason := "its project was not selected"
+		switch {
+		case !IsFromCompose(c):
+			reason = "Compose did not start it"
+			p.Staying = append(p.Staying, c.Name)
+		case slices.ContainsFunc(p.Blocked, func(project *Project) bool { return hasContainer(project.Source, c) }):
+			reason = "its project cannot move"
+		}
+		if text := describeLoss(c, reason, moving); text != "" {
+			p.Broken = append(p.Broken, text)
+		}
+	}
+}
+
+// describeLoss returns the connections and routes between a staying container and the projects, or "".
+func describeLoss(c dockerengine.Container, reason string, moving []*Project) string {
+	var links, peers, routes []string
+	for _, project := range moving {
+		for _, other := range project.Containers {
+			how := link(c, other)
+			if how == "" || !other.State.Running {
+				continue
+			}
+
+			links = append(links, how)
+			peers = append(peers, other.Name)
+			if isProxy(c) {
+				routes = append(routes, routesOf(other)...)
+			}
+			if isProxy(other) {
+				routes = append(routes, routesOf(c)...)
+			}
+		}
+	}
+	if len(peers) == 0 {
+		return ""
+	}
+
+	text := fmt.Sprintf("%s stays in Docker (%s), and is cut off from %s, with which it shares %s.", c.Name, reason, phrase(peers), listOf(links))
+	if len(routes) > 0 {
+		text += " These routes break: " + listOf(routes) + "."
+	}
+	return text
+}

@@ -1,0 +1,166 @@
+package plan
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moby/moby/api/types/container"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/dockerengine"
+)
+
+// checkContainers refuses a project unless the files describe each running container, and that is in a
+// state that skein can reach too.
+func (p *Project) checkContainers(in *Input) {
+	for _, c := range p.Containers {
+		stop := `"docker stop ` + textutil.ShellQuote(c.Name) + `"`
+		service := p.Description.Service(dockerengine.Service(c))
+
+		switch {
+		case !c.State.Running:
+			startsAsItWas := !p.Runs() && !dockerengine.IsOneOff(c) && service != nil && !service.Inactive
+			if startsAsItWas {
+				p.checkDifferences(compare(service, c, in.Images[c.Image]))
+			}
+		case dockerengine.IsOneOff(c):
+			p.refuse("wait until it has finished, or run "+stop, `%s, from "docker compose run", is running`, c.Name)
+		case service == nil || service.Inactive:
+			p.refuse("add it to the file, or run "+stop, "the service %s runs in Docker, but is not in the file", dockerengine.Service(c))
+		case c.State.Paused:
+			p.refuse(`run "docker unpause `+textutil.ShellQuote(c.Name)+`"`, "%s is paused", c.Name)
+		case c.State.Restarting:
+			p.refuse("fix it, or move it stopped: "+stop, "%s keeps restarting in Docker", c.Name)
+		case c.State.Health != nil && c.State.Health.Status == container.Unhealthy:
+			p.refuse("fix it or its health check, or move it stopped: "+stop, "%s is unhealthy, and skein sends no requests to an unhealthy service", c.Name)
+		case service.Once && !service.Scheduled:
+			p.refuse(`wait until it has finished; if it is a server, remove restart: "no"`, "%s is running, but skein would run it once and wait for its end", c.Name)
+		default:
+			p.checkDifferences(compare(service, c, in.Images[c.Image]))
+		}
+	}
+}
+
+func (p *Project) checkDifferences(c *comparison) {
+	if len(c.differences) == 0 {
+		return
+	}
+
+	hint := `undo the edit, or let Docker run it first with "docker compose up -d"`
+	if len(c.variables) > 0 {
+		hint = "if a value came from a shell, put it in .env or set it for this command, which sudo does only with -E; otherwise " + hint
+	}
+	p.refuse(hint, "the file no longer describes %s: %s", c.service.Name, strings.Join(c.differences, "; "))
+}
+
+// planServices keeps the number of running containers of each service.
+func (p *Project) planServices() {
+	for _, service := range p.Description.Services {
+		running := len(p.running(service.Name))
+		needs := p.unmetNeed(service.Name)
+
+		switch dependent := p.dependentOf(service.Name); {
+		case service.Inactive, service.Scheduled:
+		case service.Once:
+			p.note(`%s runs once more, as after "docker compose up"`, service.Name)
+		case needs != "" && slices.ContainsFunc(p.running(service.Name), publishesWebPort):
+			p.refuse("replace it with Traefik, Caddy or skein's router first", "the proxy on port 80 or 443 would not work: %s", needs)
+		case needs != "" && dependent == "" && p.isScalable(service.Name):
+			p.Scale[service.Name] = 0
+			p.note("%s; it is not started, so remove it from the file", needs)
+		case needs != "":
+			p.note("%s; it will not work", needs)
+		case !p.Runs(), running == service.Replicas:
+		case running > 0 && p.isScalable(service.Name):
+			p.Scale[service.Name] = running
+		case running > 0:
+		case dependent != "":
+			p.note("%s does not run in Docker, but skein starts it for %s", service.Name, dependent)
+		case p.isScalable(service.Name):
+			p.Scale[service.Name] = 0
+			p.note("%s does not run in Docker, and stays stopped until the next apply", service.Name)
+		default:
+			p.note("%s does not run in Docker, but skein starts it", service.Name)
+		}
+	}
+
+	if !p.Runs() {
+		p.note("the project is stopped in Docker, and skein starts it")
+	}
+}
+
+// unmetNeed returns why the discovery socket is not enough for a service, or "".
+func (p *Project) unmetNeed(service string) string {
+	for _, user := range p.Manifest.SocketUsers {
+		if user.Service == service && user.Needs != "" {
+			return user.String()
+		}
+	}
+	return ""
+}
+
+// dependentOf returns a service that starts in skein and needs the given one, directly or not.
+func (p *Project) dependentOf(name string) string {
+	for _, other := range p.Description.Services {
+		if !slices.Contains(other.DependsOn, name) {
+			continue
+		}
+		if other.Once || len(p.running(other.Name)) > 0 || p.dependentOf(other.Name) != "" { // Compose rejects cycles
+			return other.Name
+		}
+	}
+	return ""
+}
+
+// isScalable reports whether a service has a Deployment of its own.
+func (p *Project) isScalable(service string) bool {
+	return slices.ContainsFunc(p.Manifest.Objects, func(o compose.Object) bool { return o.Service == service && o.Fields["kind"] == "Deployment" })
+}
+
+// IsLeftStopped reports whether skein starts no Pod for a service.
+func (p *Project) IsLeftStopped(service string) bool {
+	replicas, scaled := p.Scale[service]
+	return scaled && replicas == 0
+}
+
+// planPorts refuses the ports that cannot open on every node.
+func (p *Project) planPorts(in *Input) {
+	for _, service := range p.Description.Services {
+		for _, port := range service.Ports {
+			number, err := strconv.Atoi(port.Published)
+			if err != nil || number == 0 {
+				continue // the converter warns
+			}
+
+			name := strings.TrimSuffix(port.Published+"/"+port.Protocol, "/tcp")
+			if !slices.Contains([]string{"", "0.0.0.0", "::", "[::]"}, port.HostIP) {
+				p.Ports = append(p.Ports, port.HostIP+":"+name)
+				continue
+			}
+			p.Ports = append(p.Ports, name)
+
+			for _, taken := range in.TakenPorts {
+				if taken.Number == number && taken.Protocol == port.Protocol && taken.Namespace != p.Namespace {
+					p.refuse("free that port, or publish another one", "skein opens port %s of %s on every node, but %s uses it", name, service.Name, taken.Owner)
+				}
+			}
+		}
+	}
+	p.Ports = slices.Compact(p.Ports)
+}
+
+// IsApplied reports whether the namespace has a workload for each service.
+func (p *Project) IsApplied() bool {
+	for _, o := range p.Manifest.Objects {
+		kind, _ := o.Fields["kind"].(string)
+		exists := func(name string) bool {
+			return name == strings.ToLower(kind)+"/"+o.App() || o.IsJob() && strings.HasPrefix(name, "job/"+o.App()+"-")
+		}
+		if o.Service != "" && !slices.ContainsFunc(p.Existing, exists) {
+			return false
+		}
+	}
+	return true
+}

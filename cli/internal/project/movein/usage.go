@@ -1,0 +1,55 @@
+package movein
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
+	"github.com/skein-dev/skein/internal/dockerengine"
+)
+
+// volumeDisk returns the disk of the agent's volumes, or the zero value if its data directory is elsewhere.
+func volumeDisk() plan.Disk {
+	dir := cmp.Or(os.Getenv("SKEIN_DATA_DIR"), "/var/lib/skein")
+	for _, path := range []string{filepath.Join(dir, "persistent"), dir} {
+		if disk, err := diskOf(path); err == nil {
+			return disk
+		}
+	}
+	return plan.Disk{}
+}
+
+// measure returns the usage of a volume that Docker stores itself. Its files may change meanwhile.
+func measure(ctx context.Context, volume dockerengine.Volume) (plan.DockerVolume, error) {
+	out := plan.DockerVolume{Volume: volume, Empty: true}
+	if volume.Driver != "local" || volume.Options["device"] != "" {
+		return out, nil
+	}
+
+	counted := map[uint64]bool{}
+	err := filepath.Walk(volume.Mountpoint, func(path string, info fs.FileInfo, err error) error {
+		if errors.Is(err, fs.ErrNotExist) && path != volume.Mountpoint {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		out.Empty = out.Empty && info.IsDir()
+		bytes, linkedInode := diskUsage(info)
+		if linkedInode == 0 || !counted[linkedInode] {
+			counted[linkedInode] = true
+			out.Bytes += bytes
+		}
+		return ctx.Err()
+	})
+	if err != nil {
+		return out, fmt.Errorf("measure Docker's volume %s: %w", volume.Name, err)
+	}
+	return out, nil
+}
