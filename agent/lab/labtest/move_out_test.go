@@ -3,6 +3,7 @@
 package labtest
 
 import (
+	"slices"
 	"strings"
 	"testing"
 )
@@ -25,6 +26,24 @@ networks:
   outer: {external: true}
 `
 
+var moveOutSteps = []string{"preparing Docker for notes", "stopping notes in skein", "writing volume notes/", "starting notes in Docker", "checking that"}
+
+// awaitMoveOutStep also accepts a later step, because the previous interruption may have come late.
+func (c *serverCommand) awaitMoveOutStep(i int) {
+	c.s.Helper()
+	c.awaitCondition(moveOutSteps[i], func() bool {
+		return slices.ContainsFunc(moveOutSteps[i:], func(text string) bool { return strings.Contains(c.output(), text) })
+	})
+}
+
+// expectExit is like run, but lets the test continue after another exit code.
+func (s *dockerServer) expectExit(wantCode int, script, text string) {
+	s.Helper()
+	if output, code := s.tryRun(script); code != wantCode || !strings.Contains(output, text) {
+		s.Errorf("exit code %d, want %d and %q", code, wantCode, text)
+	}
+}
+
 // The project is applied from a directory that is then deleted, so only the cluster has its variables.
 func TestMoveOutAProjectThatNeverRanInDocker(t *testing.T) {
 	s := startDockerServer(t, dockerServerOptions{disk: "4G"})
@@ -36,13 +55,16 @@ func TestMoveOutAProjectThatNeverRanInDocker(t *testing.T) {
 	notes := s.startVisitor("notes")
 	const moveNotes = "cd notes; " + moveOutCommand
 
-	s.run(2, "skein down -p notes --dry-run", "--dry-run requires --to-docker")
-	s.run(2, moveOutCommand, "no project came from Docker")
-	s.run(1, moveOutCommand+" -p notes", "/root/notes/compose.yaml does not exist here")
-	s.run(2, "cd notes; skein down --to-docker", "add --yes")
-	s.run(1, "cd notes; PATH=/nowhere /usr/bin/"+moveOutCommand, `no "docker compose"`)
-	s.run(6, "cd notes; setpriv --reuid 1234 --regid 1234 --clear-groups env HOME=/tmp "+moveOutCommand, "sudo "+moveOutCommand)
-	s.run(1, "cd notes; fallocate -l $(($(df -B1 --output=avail . | tail -1) - 90000000)) ../full; "+moveOutCommand+"; code=$?; rm ../full; exit $code", "but the move needs about")
+	s.expectExit(2, "skein down -p notes --dry-run", "--dry-run requires --to-docker")
+	s.expectExit(2, moveOutCommand, "no project came from Docker")
+	s.expectExit(1, moveOutCommand+" -p notes", "/root/notes/compose.yaml does not exist here")
+	s.expectExit(2, "cd notes; skein down --to-docker", "add --yes")
+	s.expectExit(1, "cd notes; env PATH=/nowhere $(command -v skein) down --to-docker --yes", `no "docker compose"`)
+	s.expectExit(6, "cd notes; setpriv --reuid 1234 --regid 1234 --clear-groups env HOME=/tmp "+moveOutCommand, "sudo "+moveOutCommand)
+	s.sh("mount -t tmpfs -o size=1m small /mnt; mkdir /mnt/data; ln -s /mnt/data notes/data")
+	s.expectExit(1, moveNotes, "the disk of /mnt/data has")
+	s.sh("rm notes/data; umount /mnt")
+
 	plan := s.run(0, "cd notes; skein down --to-docker --dry-run", "Docker's volume notes_uploads", "/srv/stacks/notes/data", "only the cluster has: APPEND")
 	if strings.Contains(plan, "warning") || s.sh("docker ps --all --quiet; docker images --quiet; ls -A notes/.env notes/data 2>/dev/null || true") != "" {
 		t.Error("the plan has a warning, or has changed something")
@@ -50,7 +72,7 @@ func TestMoveOutAProjectThatNeverRanInDocker(t *testing.T) {
 
 	// Docker accepts orders before the canary exits. Its Redis saves them only if it gets the signal.
 	s.sh("echo broken >notes/canary")
-	failed := s.run(4, moveNotes, "differ from what skein runs in deployment/canary", "notes-canary-1 has exited with code 1", "back from Docker")
+	failed := s.run(4, moveNotes, "differ from what skein runs", "notes-canary-1 has exited with code 1", "back from Docker")
 	notes.verify("a failed move")
 	s.expectInSkein("notes")
 	if strings.Contains(failed, "was killed") || s.sh("ls -A notes | grep data || true") != "" {
@@ -58,12 +80,12 @@ func TestMoveOutAProjectThatNeverRanInDocker(t *testing.T) {
 	}
 
 	s.sh("echo ok >notes/canary")
-	for _, step := range []string{"preparing Docker", "stopping notes in skein", "writing volume", "starting notes in Docker", "checking that"} {
+	for i, step := range moveOutSteps {
 		move := s.start(moveNotes)
-		move.awaitText(step)
+		move.awaitMoveOutStep(i)
 		move.interrupt()
 		if output, code := move.wait(); code != 130 || !strings.Contains(output, "interrupted") {
-			t.Fatalf("Ctrl-C at %q gave exit code %d", step, code)
+			t.Errorf("Ctrl-C at %q gave exit code %d", step, code)
 		}
 	}
 	s.awaitScript("skein status | grep 'skein down --to-docker -p notes'")
@@ -102,12 +124,12 @@ func TestMoveOutAndInAgainWithPowerCuts(t *testing.T) {
 		t.Error("a plain apply has replaced a Pod")
 	}
 
-	for _, step := range []string{"stopping notes in skein", "writing volume notes/uploads", "starting notes in Docker", "checking that"} {
+	for i, step := range moveOutSteps {
 		move := s.start(moveOutCommand)
-		move.awaitText(step)
+		move.awaitMoveOutStep(i)
 		s.powerCycle()
 		move.wait()
-		if strings.Contains(strings.Join(s.inDocker(), " "), "notes") && strings.Contains(strings.Join(s.inSkein(), " "), "notes") {
+		if slices.Contains(s.inDocker(), "notes") && slices.Contains(s.inSkein(), "notes") {
 			t.Errorf("after a power cut at %q, both sides run the project", step)
 		}
 	}

@@ -40,7 +40,8 @@ func mkdirPrivate(path string) error {
 	return nil
 }
 
-func syncFileSystem(path string) error {
+// SyncFileSystem writes everything on the file system of a directory to its disk.
+func SyncFileSystem(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
 		return err

@@ -15,4 +15,5 @@ func Unpack(io.Reader, string, func(string)) error { return errors.ErrUnsupporte
 
 func mkdirPrivate(string) error { return errors.ErrUnsupported }
 
-func syncFileSystem(string) error { return errors.ErrUnsupported }
+// SyncFileSystem needs Linux.
+func SyncFileSystem(string) error { return errors.ErrUnsupported }

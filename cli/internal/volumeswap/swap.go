@@ -123,7 +123,7 @@ func (u *unit) stage(fill FillFunc, preserve []string) error {
 		return err
 	}
 
-	if err := syncFileSystem(u.work); err != nil {
+	if err := SyncFileSystem(u.work); err != nil {
 		return err
 	}
 	if err := os.WriteFile(u.in(markerName), nil, 0o600); err != nil {

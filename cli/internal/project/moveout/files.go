@@ -188,10 +188,10 @@ func (c *command) edits(ctx context.Context, p *plan) (changed []string) {
 	}
 
 	resp, _ := cluster.Apply(ctx, &skeinv1.ApplyRequest{Manifest: m.Data, Filename: m.Name, Namespace: p.namespace, DryRun: true, Diff: true, Force: true})
-	for _, applied := range resp.GetApplied() {
+	for _, applied := range variables.WithoutRecord(resp.GetApplied()) {
 		name := resource.FormatRef(applied.GetObject())
 		kind, _, _ := strings.Cut(name, "/")
-		if applied.GetDiff() != "" && slices.Contains([]string{"deployment", "daemonset", "job", "service"}, kind) {
+		if applied.GetDiff() != "" && !slices.Contains([]string{"namespace", "persistentvolumeclaim", "projectplacement"}, kind) {
 			changed = append(changed, name)
 		}
 	}

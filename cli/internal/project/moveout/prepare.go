@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/handover"
+	"github.com/skein-dev/skein/cli/internal/volumeswap"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
 )
@@ -51,7 +52,9 @@ func (c *command) prepare(ctx context.Context, p *plan) (*dockerproject.Project,
 		}
 		record.Volumes = append(record.Volumes, v.Volume)
 	}
-	return &record, nil
+
+	// Docker does not sync its images, and would lose them in a power cut during the move.
+	return &record, volumeswap.SyncFileSystem(c.Info.DockerRootDir)
 }
 
 func numberOf(c dockerengine.Container) int {
