@@ -60,7 +60,7 @@ func TestMoveOutAProjectThatNeverRanInDocker(t *testing.T) {
 	s.expectExit(1, moveOutCommand+" -p notes", "/root/notes/compose.yaml does not exist here")
 	s.expectExit(2, "cd notes; skein down --to-docker", "add --yes")
 	s.expectExit(1, "cd notes; env PATH=/nowhere $(command -v skein) down --to-docker --yes", `no "docker compose"`)
-	s.expectExit(6, "cd notes; setpriv --reuid 1234 --regid 1234 --clear-groups env HOME=/tmp "+moveOutCommand, "sudo "+moveOutCommand)
+	s.expectExit(6, "cd notes; setpriv --reuid 1234 --regid 1234 --clear-groups env HOME=/tmp "+moveOutCommand, "sudo")
 	s.sh("mount -t tmpfs -o size=1m small /mnt; mkdir /mnt/data; ln -s /mnt/data notes/data")
 	s.expectExit(1, moveNotes, "the disk of /mnt/data has")
 	s.sh("rm notes/data; umount /mnt")

@@ -11,19 +11,22 @@ import (
 type chunkReader struct {
 	next    func() ([]byte, error)
 	pending []byte
+	ended   error                 // a stream reports its end only once
 	failure atomic.Pointer[error] // an HTTP client may still read after its call has returned
 }
 
 func (r *chunkReader) Read(b []byte) (int, error) {
 	for len(r.pending) == 0 {
+		if r.ended != nil {
+			return 0, r.ended
+		}
+
 		chunk, err := r.next()
-		if err != nil {
-			if !errors.Is(err, io.EOF) {
-				r.failure.CompareAndSwap(nil, &err)
-			}
-			return 0, err
+		if err != nil && !errors.Is(err, io.EOF) {
+			r.failure.Store(&err)
 		}
 		r.pending = chunk
+		r.ended = err
 	}
 
 	n := copy(b, r.pending)
