@@ -22,7 +22,9 @@ func (r *chunkReader) Read(b []byte) (int, error) {
 		}
 
 		chunk, err := r.next()
-		if err != nil && !errors.Is(err, io.EOF) {
+		if errors.Is(err, io.EOF) {
+			err = io.EOF // a stream wraps it, but readers compare it with ==
+		} else if err != nil {
 			r.failure.Store(&err)
 		}
 		r.pending = chunk

@@ -2,13 +2,14 @@ package handover
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"testing"
 )
 
-func TestChunkReaderDoesNotReceiveAfterTheEnd(t *testing.T) {
+func TestChunkReaderEndsWithAPlainEOF(t *testing.T) {
 	t.Parallel()
-	ends := []error{io.EOF, errors.New("the stream has already ended")}
+	ends := []error{fmt.Errorf("final message: %w", io.EOF), errors.New("the stream has already ended")}
 	r := &chunkReader{next: func() ([]byte, error) {
 		err := ends[0]
 		ends = ends[1:]
