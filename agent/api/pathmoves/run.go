@@ -119,6 +119,8 @@ type run struct {
 	move    *inplace.Move
 	host    host
 	notes   []string // stored with the next phase
+	// nodeFailed means that the node itself has reported that it cannot copy a path.
+	nodeFailed bool
 }
 
 func (r *run) report(summary, transfer string) {
@@ -168,9 +170,13 @@ func (r *run) mayPass(ctx context.Context, err error) bool {
 	if isTransient(ctx, err) {
 		return true
 	}
+	if r.move.Back || r.nodeFailed {
+		return false
+	}
+
 	node, exists := r.Node(r.project.Spec.Node)
 	isDown := exists && core.NodeStatus(node) != "Ready"
-	return !r.move.Back && (isDown || isUnavailable(err))
+	return isDown || isUnavailable(err)
 }
 
 func isTransient(ctx context.Context, err error) bool {
@@ -320,7 +326,9 @@ func (r *run) copyIn(ctx context.Context, v inplace.Volume) error {
 		Namespace: r.project.Namespace, Claim: v.Claim, Node: r.project.Spec.Node, Manifest: manifest, Bytes: v.Bytes,
 		Fill: func(ctx context.Context, start *skeinv1.FillVolumeStart) (*skeinv1.FilledVolume, error) {
 			request := &skeinv1.CopyPathRequest{Step: r.stepOf(v), Fill: start}
-			return r.host.copyPath(ctx, request, func(read, total int64) { r.reportCopy(summary, read, total) })
+			filled, err := r.host.copyPath(ctx, request, func(read, total int64) { r.reportCopy(summary, read, total) })
+			r.nodeFailed = err != nil && !isUnavailable(err)
+			return filled, err
 		},
 	})
 	r.notes = append(r.notes, notices...)

@@ -164,7 +164,7 @@ func (w *world) reportReady(ctx context.Context) {
 
 // move requests a move in shop, and returns its error.
 func (w *world) move(back bool, names ...string) error {
-	req := &skeinv1.MovePathsRequest{Namespace: "shop", Back: back, Id: w.Backend.Cfg.UID(), TimeoutMs: time.Minute.Milliseconds()}
+	req := &skeinv1.MovePathsRequest{Namespace: "shop", Back: back, Id: w.Backend.Cfg.UID(), TimeoutMs: (10 * time.Second).Milliseconds()}
 	for _, name := range names {
 		req.Paths = append(req.Paths, w.path(name))
 	}

@@ -268,7 +268,8 @@ func CheckScope(namespace string, list []manifest.Manifest, remove []state.Key) 
 		m := &list[i]
 		key := m.Key()
 		isOwnNamespace := key == state.Key{Kind: object.KindNamespace, Name: namespace}
-		if isOwnNamespace || key.Kind == object.KindPersistentVolume {
+		isOwnPlacement := key == object.PlacementKey(namespace) // a dry run needs it; the client stores it first
+		if isOwnNamespace || isOwnPlacement || key.Kind == object.KindPersistentVolume {
 			continue
 		}
 		if key.Namespace != namespace || !slices.Contains(observe.ProjectKinds, key.Kind) {
