@@ -259,12 +259,15 @@ func TestIsolation(t *testing.T) {
 	once := func(change func(*moment)) func(*moment) { return during(0, 1, change) }
 
 	for name, s := range map[string]story{
-		"waits for a database":      {change: all(notListening, dials("web", shared)), want: isIsolated(20, "service web cannot reach "+shared)},
-		"proxy":                     {change: all(status(502), dials("web", shared)), want: isIsolated(20, "trial: {isolate: false}")},
-		"slow retries":              {change: all(notListening, every(15, dials("web", shared))), want: isIsolated(30, shared)},
-		"its server is blocked":     {change: all(status(502), dials("db", shared)), want: isIsolated(20, "service db cannot reach")},
-		"500":                       {change: all(status(500), dials("web", internet)), want: isIsolated(15, internet)},
-		"exits":                     {change: all(exitsEvery(2), every(2, dials("web", internet))), want: isIsolated(4, "exit code 1")},
+		"waits for a database":  {change: all(notListening, dials("web", shared)), want: isIsolated(20, "service web cannot reach "+shared)},
+		"proxy":                 {change: all(status(502), dials("web", shared)), want: isIsolated(20, "trial: {isolate: false}")},
+		"slow retries":          {change: all(notListening, every(15, dials("web", shared))), want: isIsolated(30, shared)},
+		"its server is blocked": {change: all(status(502), dials("db", shared)), want: isIsolated(20, "service db cannot reach")},
+		"500":                   {change: all(status(500), dials("web", internet)), want: isIsolated(15, internet)},
+		"retries, and exits":    {change: all(exitsEvery(4), dials("web", internet)), want: isIsolated(8, "exit code 1")},
+		"exits without its neighbor": {
+			rules: neighborOf("web"), change: all(exitsEvery(2), every(2, dials("web", shared))), want: isIsolated(4, "exit code 1"),
+		},
 		"one look-up of a neighbor": {rules: neighborOf("web"), change: all(status(500), once(dials("web", "pg"))), want: isIsolated(15, "pg")},
 
 		"works anyway":              {change: dials("web", internet), want: passes(15, "")},
@@ -273,6 +276,7 @@ func TestIsolation(t *testing.T) {
 		"the worker's neighbor":     {rules: neighborOf("worker"), change: all(status(500), dials("worker", shared)), want: fails(15, "status 500")},
 		"one update check":          {change: all(status(500), during(14, 15, dials("web", internet))), want: fails(15, "status 500")},
 		"update check with retries": {change: all(notListening, during(0, 4, dials("web", internet))), want: fails(100, "port 80")},
+		"mail before each crash":    {change: all(exitsEvery(2), every(2, dials("web", internet))), want: fails(4, "cannot reach "+internet)},
 		"update check at each start": {
 			change: all(exitsEvery(10), during(1, 2, dials("web", internet)), during(11, 12, dials("web", internet))), want: fails(20, "exit code 1"),
 		},

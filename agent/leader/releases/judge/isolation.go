@@ -23,6 +23,9 @@ const (
 	minRepeatTime = time.Second
 )
 
+const isolateHint = `to allow outgoing traffic during a trial, set "trial: {isolate: false}" under x-skein in the Compose file, and apply it again; ` +
+	"changes outside the project are then not undone"
+
 // An attempt is that of a service to reach a server outside its closed project.
 type attempt struct{ service, server string }
 
@@ -122,16 +125,29 @@ func (j *Judge) excuses(o Observation) map[string]string {
 	return excuses
 }
 
+// wasJustRepeated reports whether a program was retrying until now. One attempt at each start does not
+// count, because a broken version makes that too, and an excuse would end the project's automatic updates.
 func (j *Judge) wasJustRepeated(s *series) bool {
 	if j.blocks.now-s.last > recentTime {
 		return false
 	}
 
 	r := cmp.Or(j.services[s.service], &record{})
-	if r.crashes > 1 || r.replaced != nil { // a program that exits at its first error has had only two starts
-		return s.samples > 1
+	retries := s.samples - r.crashes
+	return retries >= minRepeats && s.last-s.first >= minRepeatTime
+}
+
+// mentionBlock adds a possible cause to a failure that has no excuse.
+func (j *Judge) mentionBlock(failure Result) Result {
+	isRecent := func(s *series) bool { return s.samples > 1 && j.blocks.now-s.last <= recentTime }
+	blocked := j.blocks.describe([]Service{{Name: failure.Service}}, isRecent)
+	if blocked == "" {
+		return failure
 	}
-	return s.samples >= minRepeats && s.last-s.first >= minRepeatTime
+
+	failure.Reason += "; note that " + blocked
+	failure.Hint = cmp.Or(failure.Hint, isolateHint)
+	return failure
 }
 
 // hostOf returns "db" for "db:5432 in project shared". A blocked look-up has no port.
@@ -146,7 +162,6 @@ func hostOf(server string) string {
 func isolated(service, excuse, reason string) Result {
 	return Result{
 		Verdict: release.VerdictInconclusive, Cause: release.CauseIsolated, Service: service, Reason: excuse + ", and " + reason,
-		Hint: `to allow outgoing traffic during a trial, set "trial: {isolate: false}" under x-skein in the Compose file, and apply it again; ` +
-			"changes outside the project are then not undone",
+		Hint: isolateHint,
 	}
 }

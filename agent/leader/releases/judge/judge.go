@@ -78,12 +78,16 @@ func (j *Judge) Observe(o Observation) Result {
 
 	result := j.decide(o)
 	result.Excuses = j.excuses(o)
-	if result.Verdict == release.VerdictFailed && result.Excuses[result.Service] != "" {
-		excused := result.Failure(result.Service, result.Reason)
-		excused.Excuses = result.Excuses
-		return excused
+	if result.Verdict != release.VerdictFailed {
+		return result
 	}
-	return result
+	if result.Excuses[result.Service] == "" {
+		return j.mentionBlock(result)
+	}
+
+	excused := result.Failure(result.Service, result.Reason)
+	excused.Excuses = result.Excuses
+	return excused
 }
 
 func (j *Judge) decide(o Observation) Result {
