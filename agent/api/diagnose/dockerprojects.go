@@ -108,7 +108,7 @@ func (dg *Diagnoser) describeDockerStops(p *dockerproject.Project) (text string,
 		return "", last
 	}
 
-	text = fmt.Sprintf("Docker started %s of the moved project %s, and node %s stopped that, last at %s",
+	text = fmt.Sprintf("Docker started %s of the moved project %s; node %s stopped each container, last at %s",
 		p.Status.StoppedNames(), p.Namespace, p.Node, last.UTC().Format("15:04 UTC"))
 	if slices.ContainsFunc(stops, func(s dockerproject.Stop) bool { return s.Overlapped }) {
 		text += "; both sides ran for a moment, so check the project's data"
