@@ -1,0 +1,62 @@
+package dockerjournal
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/internal/dockerproject"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// A refusingService fails each call with a code.
+type refusingService struct {
+	skeinv1connect.DockerProjectServiceClient
+	code connect.Code
+}
+
+func (s refusingService) ListDockerProjects(context.Context, *skeinv1.ListDockerProjectsRequest) (*skeinv1.ListDockerProjectsResponse, error) {
+	return nil, connect.NewError(s.code, "refused")
+}
+
+func (s refusingService) PutDockerProjects(context.Context, *skeinv1.PutDockerProjectsRequest) (*skeinv1.PutDockerProjectsResponse, error) {
+	return nil, connect.NewError(s.code, "refused")
+}
+
+func refusing(code connect.Code) *client.Cluster {
+	return &client.Cluster{DockerProjectServiceClient: refusingService{code: code}}
+}
+
+func TestOlderClusterHasNoRecordsAndRefusesAMove(t *testing.T) {
+	t.Parallel()
+	cluster := refusing(connect.CodeUnimplemented)
+
+	if p, err := Get(t.Context(), cluster, "shop"); p != nil || err != nil {
+		t.Errorf("Get = %v, %v", p, err)
+	}
+	if err := Put(t.Context(), cluster, &dockerproject.Project{}); err == nil || !strings.Contains(err.Error(), "older version") {
+		t.Errorf("Put = %v", err)
+	}
+}
+
+func TestFailedReadIsNoMissingRecord(t *testing.T) {
+	t.Parallel()
+	if _, err := Get(t.Context(), refusing(connect.CodeUnavailable), "shop"); err == nil {
+		t.Error("Get has succeeded")
+	}
+}
+
+func TestConflictKeepsThePhase(t *testing.T) {
+	t.Parallel()
+	p := &dockerproject.Project{Spec: dockerproject.Spec{Phase: dockerproject.InStopping}}
+
+	err := SetPhase(t.Context(), refusing(connect.CodeAborted), dockerproject.InStarting, p)
+	if !errors.Is(err, ErrConflict) || p.Phase != dockerproject.InStopping {
+		t.Errorf("SetPhase = %v, and the phase is %s", err, p.Phase)
+	}
+}
