@@ -346,7 +346,7 @@ func TestRulesHoldForEveryWayToWrite(t *testing.T) {
 var withoutRow = map[string]string{
 	"they store nothing": `Version ReviewAccess ExplainFields ListCustomKinds Get Watch Describe Explain Await RolloutStatus RolloutHistory Top
 		UsageHistory Status Doctor PredictFailover CheckSurvival ListRouters CheckSites RouterLogs Logs ListVolumes SaveVolume VerifyBackup GetBackupProgress GetRestoreProgress ListBackups ListImages ListTokens
-		AuditLog SaveSnapshot ReadSnapshot UploadFiles CheckFiles ExportCluster ExportClusterBlocks GetBackupSecret ListBackupSchedules
+		AuditLog SaveSnapshot ReadSnapshot UploadFiles CheckFiles ExportCluster ExportClusterBlocks ExportImage GetBackupSecret ListBackupSchedules
 		ListNotifications ListZones TestNotificationTarget RemoveRemains ListHosts GetOperation GetFillProgress UploadPackage ListReleases AwaitUndo WatchRelease`,
 	"TestWebhooksGuardStreams covers them":           "Exec CopyIn CopyOut Attach PortForward",
 	"TestWebhooksAdmitEphemeralContainers covers it": "Debug",
@@ -363,7 +363,7 @@ var withoutRow = map[string]string{
 	"they concern only the data of mirrored volumes": `TakeVolumeSnapshot ListVolumeSnapshots DeleteVolumeSnapshot KeepVolumeSnapshot SkipResyncSnapshot PreviewVolumeRevert
 		RevertVolume`,
 	"they are restores, like the row for snapshots": "RestoreCluster RestoreVolume FillProjectCopy WriteFiles",
-	"the leader's controllers carry them out":       "ConvertVolume CopyVolume MoveVolume FailoverVolume Rebalance",
+	"the leader's controllers carry them out":       "ConvertVolume CopyVolume MoveVolume FailoverVolume Rebalance MovePaths",
 }
 
 func TestEveryWritingProcedureHasARow(t *testing.T) {
