@@ -145,6 +145,6 @@ func (s inPlaceServer) checkGrant() {
 	s.expect(0, asCI("skein run --rm --no-deps shell cat /site.conf"), "setting")
 
 	s.expect(0, asCI(`skein exec shell -- sh -c 'mv /work/in /work/old && ln -s /srv/media /work/in' && skein delete pod -n notes -l app=shell`))
-	s.awaitScript("skein describe pod -n notes -l app=shell | grep 'leads out of /srv/stacks/notes/work'")
-	s.sh("rm notes/work/in; skein delete pod -n notes -l app=shell; skein wait deployment/shell -n notes")
+	s.expect(0, "for i in $(seq 30); do skein get pods -n notes -o json | grep 'leads out of /srv/stacks/notes/work' && exit; sleep 1; done; false")
+	s.expect(0, "rm work/in; skein delete pod -n notes -l app=shell; skein wait deployment/shell -n notes")
 }
