@@ -146,5 +146,5 @@ func (s inPlaceServer) checkGrant() {
 
 	s.expect(0, asCI(`skein exec shell -- sh -c 'mv /work/in /work/old && ln -s /srv/media /work/in' && skein delete pod -n notes -l app=shell`))
 	s.expect(0, "for i in $(seq 30); do skein get pods -n notes -o json | grep 'leads out of /srv/stacks/notes/work' && exit; sleep 1; done; false")
-	s.expect(0, "rm work/in; skein delete pod -n notes -l app=shell; skein wait deployment/shell -n notes")
+	s.expect(0, "rm work/in; skein delete pod -n notes -l app=shell; skein rollout status deployment/shell -n notes")
 }
