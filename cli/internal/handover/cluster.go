@@ -153,7 +153,11 @@ func (r *remote) readVolume(ctx context.Context, req *skeinv1.SaveVolumeRequest,
 	if !bytes.Equal(saved.GetSha256(), sum.Sum(nil)) {
 		return errors.New("the transfer is incomplete or damaged")
 	}
-	for _, notice := range saved.GetNotices() {
+	notices := saved.GetNotices()
+	if len(saved.GetGroup()) > 1 && len(notices) > 0 {
+		notices = notices[:len(notices)-1] // it warns about the group's other claims, but no Pod writes to them now
+	}
+	for _, notice := range notices {
 		warn(notice)
 	}
 	return nil
@@ -173,7 +177,7 @@ func (r *remote) ReplaceVolume(ctx context.Context, namespace string, v dockerpr
 
 		reader, writer := io.Pipe()
 		defer func() { _ = reader.Close() }() // always nil
-		go func() { _ = writer.CloseWithError(pack(ctx, r.opt.Session, v, writer, progress)) }()
+		go func() { _ = writer.CloseWithError(pack(ctx, r.opt.Session, namespace, v, writer, progress)) }()
 		if err := upload.SendArchives(stream.Send, start, []io.Reader{reader}); err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"time"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -15,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/bytesize"
 	"github.com/skein-dev/skein/internal/dockerengine"
 )
 
@@ -78,14 +80,25 @@ func (h *Host) Printf(format string, args ...any) {
 	fmt.Fprintln(h.Session.Stderr, textutil.Sanitize(fmt.Sprintf(format, args...)))
 }
 
-// progress returns a function that draws a bar on a terminal, and one that erases it.
+// logInterval separates the lines of progress without a terminal.
+const logInterval = 5 * time.Second
+
+// progress returns a function that shows the progress of a copy, and one that erases it from a terminal.
 func (h *Host) progress(subject string) (set func(done, total int64), erase func()) {
 	s := h.Session
-	if !s.ErrTTY {
-		return func(int64, int64) {}, func() {}
+	if s.ErrTTY {
+		bar := output.NewBar(output.NewProgress(s.Redraw, true, s.Columns), subject, s.Now)
+		return bar.Set, bar.Clear
 	}
-	bar := output.NewBar(output.NewProgress(s.Redraw, true, s.Columns), subject, s.Now)
-	return bar.Set, bar.Clear
+
+	started := s.Now()
+	logged := started
+	return func(done, total int64) {
+		if now := s.Now(); now.Sub(logged) >= logInterval {
+			logged = now
+			h.Printf("  %s: %s", subject, bytesize.Progress(done, total, now.Sub(started)))
+		}
+	}, func() {}
 }
 
 // A meter reports the bytes that are written to it.
