@@ -20,6 +20,7 @@ const notesOverride = `services:
     init: true
     command: sh -c "sleep 3; grep -q ok /canary && exec sleep 86400"
     volumes: ["./canary:/canary:ro"]
+    depends_on: [web]
 volumes:
   shared: {external: true}
 networks:
@@ -71,7 +72,7 @@ func TestMoveOutAProjectThatNeverRanInDocker(t *testing.T) {
 	}
 
 	// Docker accepts orders before the canary exits. Its Redis saves them only if it gets the signal.
-	s.sh("echo broken >notes/canary")
+	s.sh("echo bad >notes/canary")
 	failed := s.run(4, moveNotes, "differ from what skein runs", "notes-canary-1 has exited with code 1", "back from Docker")
 	notes.verify("a failed move")
 	s.expectInSkein("notes")
