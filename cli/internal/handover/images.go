@@ -134,9 +134,12 @@ func (h *Host) importImage(ctx context.Context, cluster *client.Cluster, image I
 		return fmt.Errorf("save image %s: %w", image.Reference, err)
 	}
 
+	// On a single server, each push would warn about its only copy. "skein status" reports a missing one.
+	quiet := *h.Session
+	quiet.Stderr = io.Discard
 	for _, name := range names {
 		start := &skeinv1.PushStart{Reference: name, Node: h.Node, Built: true}
-		if err := upload.PushArchive(ctx, h.Session, func() (*client.Cluster, error) { return cluster, nil }, start, file, io.Discard); err != nil {
+		if err := upload.PushArchive(ctx, &quiet, func() (*client.Cluster, error) { return cluster, nil }, start, file, io.Discard); err != nil {
 			return err
 		}
 	}
