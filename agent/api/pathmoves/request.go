@@ -187,7 +187,7 @@ func (s *Server) progress(namespace, id string) (activity, *skeinv1.AwaitRespons
 		}
 		return current.(activity), nil, nil
 	case move.Error != "":
-		return activity{}, failed("", "%s; the move was canceled, and the data is where it was", move.Error), nil
+		return activity{}, failed("remove the cause, and run the same command again", "%s; the move was canceled, and the data is where it was", move.Error), nil
 	}
 
 	for _, claim := range move.Claims {

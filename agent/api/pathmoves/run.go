@@ -150,6 +150,7 @@ func (r *run) step(ctx context.Context) error {
 		}
 		return r.advance(ctx, inplace.Canceling, func(p *placement.ProjectPlacement) ([]*logv1.Op, error) {
 			p.Status.Move.Error = kind.ClipTo(r.ErrorText(ctx, err), 1000)
+			p.Status.Move.Notes = nil // they describe the result
 			return nil, nil
 		})
 	case inplace.Placing:
