@@ -15,7 +15,7 @@ import (
 )
 
 // dockerGuide needs a Docker host, so it is not in guideSequences.
-const dockerGuide = "start/move-from-docker"
+const dockerGuide = "start/move-to-another-server"
 
 // dockerHostScript runs Docker Engine and sshd. It starts when a line arrives on standard input,
 // which means that eth0 exists. Its arguments are a directory, a cgroup and the sshd program.
