@@ -93,6 +93,7 @@ type StoredClaim struct {
 	Annotations map[string]string
 	Deleted     bool   // only the data remains; the next claim with this name inherits it
 	Class       string // its storageClassName
+	Enlarged    string // its size, if that exceeds the default
 	Mirrored    bool   // it has a mirrored volume, or will get one
 	Replaced    int64  // identifies the last restore, import or revert of its data; 0 if there was none
 }
@@ -264,7 +265,8 @@ func (c *converter) addClaim(want claimSpec) (name string, added bool) {
 		return want.Name, false
 	}
 	c.out.Claims = append(c.out.Claims, want.Claim)
-	spec := localClaimSpec(cmp.Or(want.size, claimSize))
+	stored := cmp.Or(c.claims.find(want.Name), &StoredClaim{})
+	spec := localClaimSpec(cmp.Or(want.size, stored.Enlarged, claimSize)) // a claim cannot shrink
 	maps.Copy(spec, want.spec)
 	annotations := object{SourceAnnotation: want.Source, defaultSizeAnnotation: claimSize}
 	if want.size != "" {

@@ -16,7 +16,19 @@ import (
 // Claim holds the fields of a PersistentVolumeClaim that a conversion needs.
 type Claim struct {
 	Metadata Meta
-	Spec     struct{ StorageClassName string }
+	Spec     struct {
+		StorageClassName string
+		Resources        struct{ Requests struct{ Storage string } }
+	}
+}
+
+// enlarged returns the claim's size if that exceeds the default, and otherwise "".
+func (c *Claim) enlarged() string {
+	size, _ := spec.ClaimBytes(c.Spec.Resources.Requests.Storage) // 0 for an unusual form
+	if usual, _ := spec.ClaimBytes(spec.DefaultClaimSize); size <= usual {
+		return ""
+	}
+	return c.Spec.Resources.Requests.Storage
 }
 
 // StoredFunc returns a function that reads the claims of a project from the cluster.
@@ -56,6 +68,7 @@ func StoredFunc(opt *options.Options) compose.StoredFunc {
 			})
 			stored.Claims = append(stored.Claims, compose.StoredClaim{
 				Name: claim.Metadata.Name, Annotations: claim.Metadata.Annotations, Class: claim.Spec.StorageClassName, Mirrored: mirrored,
+				Enlarged: claim.enlarged(),
 			})
 		}
 		for _, v := range volumes.GetVolumes() {
