@@ -121,12 +121,27 @@ func (h *host) convertCandidate(ctx context.Context, c *plan.Candidate) error {
 
 	warnings, err := conv.dryRun(ctx)
 	for _, text := range warnings {
-		if _, access, granted := strings.Cut(text, " are now allowed to use: "); granted {
-			text = "the project is granted: " + access
+		if note := planNote(text); note != "" {
+			c.Notes = append(c.Notes, note)
 		}
-		c.Notes = append(c.Notes, text)
 	}
 	return err
+}
+
+// planNote rewords a warning of the dry run. It omits the discovery socket, which the plan lists with its grants.
+func planNote(warning string) string {
+	const socket = "the discovery socket"
+	_, list, isGrant := strings.Cut(warning, " are now allowed to use: ")
+	access := slices.DeleteFunc(strings.Split(list, ", "), func(name string) bool { return name == socket })
+
+	switch {
+	case isGrant && len(access) > 0:
+		return "the project is granted: " + strings.Join(access, ", ")
+	case isGrant, strings.Contains(warning, ": "+socket+" of "):
+		return ""
+	default:
+		return warning
+	}
 }
 
 // listNames returns the objects of some kinds in the cluster's namespace, as KIND/NAME.

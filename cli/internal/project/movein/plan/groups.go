@@ -96,7 +96,7 @@ func routesOf(c dockerengine.Container) (routes []string) {
 		}
 	}
 	if len(routes) == 0 && c.Config.Labels["traefik.enable"] == "true" {
-		return []string{"the route to " + c.Name}
+		return []string{"the site of " + c.Name}
 	}
 	return routes
 }

@@ -173,7 +173,7 @@ func TestPlan(t *testing.T) {
 		},
 		"a container that Compose did not start": {
 			change: func(s *server) { s.run("wiki", "web").Config.Labels["traefik.enable"] = "true" },
-			groups: all, texts: []string{"because Compose did not start them: wiki", "wiki stays in Docker (Compose did not start it)", "These routes break: the route to wiki."},
+			groups: all, texts: []string{"because Compose did not start them: wiki", "wiki stays in Docker (Compose did not start it)", "These routes break: the site of wiki."},
 		},
 		"docker run of an image that Compose built": {
 			change: func(s *server) {

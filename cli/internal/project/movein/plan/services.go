@@ -50,7 +50,7 @@ func (p *Project) checkDifferences(c *comparison) {
 
 	hint := `undo the edit, or let Docker run it first with "docker compose up -d"`
 	if len(c.variables) > 0 {
-		hint = "if a value came from a shell, put it in .env or set it for this command, which sudo does only with -E; otherwise " + hint
+		hint = `if a value came from a shell, put it in .env or pass it with "sudo -E"; otherwise ` + hint
 	}
 	p.refuse(hint, "the file no longer describes %s: %s", c.service.Name, strings.Join(c.differences, "; "))
 }
