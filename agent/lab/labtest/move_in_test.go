@@ -36,7 +36,7 @@ volumes: {archive: {external: true}}`)
 	shop.verify("the plans")
 	s.sh("for p in shop gallery proxy; do (cd $p; docker compose --progress quiet stop) & done; wait\n" +
 		"for p in shop gallery proxy; do (cd $p; docker compose --progress quiet start) & done; wait")
-	shop = s.restartVisitor(shop)
+	s.logDockerOutage(shop)
 	workers := s.sh("docker exec notes-worker-1 cat /own/name; docker exec notes-worker-2 cat /own/name")
 
 	s.run(0, moveInCommand, "db ", "stays in place", "discovery socket", "shop runs in skein")
@@ -52,23 +52,30 @@ volumes: {archive: {external: true}}`)
 	s.run(0, "for p in $(skein get pods -n notes -l app=worker -o name); do skein exec -n notes $p -- cat /own/name; done", strings.Fields(workers)...)
 
 	before := s.sh(describePods)
-	s.run(0, "set -e; for p in "+strings.Join(all, " ")+"; do (cd $p; skein apply); done")
+	for _, project := range all {
+		if _, code := s.tryRun("cd " + project + "; skein apply"); code != 0 {
+			t.Errorf("a plain apply of %s: exit code %d", project, code)
+		}
+	}
 	if after := s.sh(describePods); after != before {
 		t.Errorf("a plain apply has changed the Pods from\n%s\nto\n%s", before, after)
 	}
 	s.run(0, moveInCommand, "Nothing to do")
 
 	// A claim that a move has enlarged must not conflict with the file.
-	s.run(0, `skein patch -n notes pvc/uploads -p '{"spec": {"resources": {"requests": {"storage": "11Gi"}}}}' && cd notes && skein apply`)
+	const enlarge = `skein patch -n notes pvc/uploads -p '{"spec": {"resources": {"requests": {"storage": "11Gi"}}}}'`
+	if _, code := s.tryRun(enlarge + " && cd notes && skein apply"); code != 0 {
+		t.Errorf("an apply after a resize: exit code %d", code)
+	}
 
 	s.sh("./retag shop 2")
 	s.awaitScript(`skein exec -p shop web -- cat /etc/version | grep -x 2`)
 	shop.verify("an automatic update")
 }
 
-// restartVisitor logs the outage of a stop and a start in Docker, and forgets the orders from before.
+// logDockerOutage logs the outage of a stop and a start in Docker, and forgets the orders from before.
 // Docker has killed the Redis that had them.
-func (s *dockerServer) restartVisitor(v *stackVisitor) *stackVisitor {
+func (s *dockerServer) logDockerOutage(v *stackVisitor) {
 	s.Helper()
 	v.awaitOrder()
 	v.mu.Lock()
@@ -76,7 +83,6 @@ func (s *dockerServer) restartVisitor(v *stackVisitor) *stackVisitor {
 	s.Logf(`"docker compose stop" and "start" gave %s an outage of %.1f s`, v.project, v.outage.Seconds())
 	v.orders = nil
 	v.outage = 0
-	return v
 }
 
 // checkMoveInRefusals runs commands that must change nothing.
@@ -90,9 +96,9 @@ func (s *dockerServer) checkMoveInRefusals() {
 	s.run(6, "runuser -u nobody -- "+plan, "sudo")
 
 	s.run(1, "APPEND=maybe "+plan+" -p notes", "the file no longer describes cache: the command differs")
-	s.run(1, "sed -i s/Gallery/Photos/ gallery/compose.yaml; "+plan, "gallery cannot move", "variables differ: TITLE", "the route to gallery-gallery-1")
-	s.run(1, "sed -i s/Photos/Gallery/ gallery/compose.yaml; mv player/compose.yaml /tmp; "+plan+" -p player", "compose.yaml no longer exists")
-	s.run(0, plan+" -p player -f /tmp/compose.yaml && mv /tmp/compose.yaml player", "/srv/media")
+	s.run(1, "sed -i s/Gallery/Photos/ gallery/compose.yaml; "+plan, "gallery cannot move", "variables differ: TITLE", "the site of gallery-gallery-1")
+	s.run(1, "sed -i s/Photos/Gallery/ gallery/compose.yaml; mkdir moved; mv player/compose.yaml moved; "+plan+" -p player", "compose.yaml no longer exists")
+	s.run(0, plan+" -p player -f moved && mv moved/compose.yaml player", "/srv/media")
 
 	s.sh("docker run --detach --init --name backup --network web --volume shop_uploads:/v registry.test:5000/busybox sleep 999")
 	s.run(1, plan, "Compose did not start them: backup", "the volume shop_uploads is shared with the container backup")
@@ -110,7 +116,7 @@ const troubledNotes = `services:
       - -c
       - |
         trap 'sleep 1; test ! -e /flags/fill || fallocate -l $$(cat /flags/fill) /flags/ballast; exit' TERM
-        if [ -e /flags/fail ] && [ ! -e /.dockerenv ]; then sleep 4; echo no Docker here; exit 1; fi
+        if [ -e /flags/fail ] && ! grep -q /docker/containers/ /proc/self/mountinfo; then sleep 4; echo no Docker here; exit 1; fi
         sleep 9999 & wait`
 
 func TestMoveInFallsBack(t *testing.T) {
