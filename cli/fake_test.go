@@ -318,6 +318,9 @@ func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResp
 		if documents[kind] == "" && req.GetName() == "" {
 			resp.Document = []byte(`{"kind":"List","items":[]}`)
 		}
+		if kind == "namespace" && req.GetName() != "" {
+			resp.Document = []byte(`{"kind":"Namespace","metadata":{"name":"` + req.GetName() + `"}}`)
+		}
 		if kind == "persistentvolumeclaim" && req.GetNamespace() == "copied" {
 			resp.Document = []byte(documents["outdated"])
 		}
