@@ -65,6 +65,7 @@ var messageSearches = map[string]string{
 	"agent/object/core.StopReason":                             "quotes the probe instead of the exit code; a container's status has no field for it",
 	"agent/object/core.containerProblem":                       "leaves out the response of a probe",
 	"(*agent/api/diagnose.Diagnoser).explainControllerFailure": "leaves out a message that another finding already quotes",
+	"cli/internal/project/movein.causeOf":                      "leaves out the outcome of an apply that is only one step of a move",
 
 	// The user supplies the text to search for.
 	"(agent/api/dashboard.eventQuery).matches": "the filter of the Events page",

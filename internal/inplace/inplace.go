@@ -210,7 +210,7 @@ type Mounts struct {
 
 // String returns the value of Annotation.
 func (m Mounts) String() string {
-	text, _ := json.Marshal(m) //nolint:errchkjson // it has only strings
+	text, _ := json.Marshal(m) // it has only strings
 	return string(text)
 }
 

@@ -384,7 +384,7 @@ func summarize(ctx context.Context, err error) *clierr.Failure {
 	var messages []string
 	for _, one := range clierr.Flatten(err) {
 		f := clierr.From(one)
-		messages = append(messages, strings.TrimSuffix(f.Message, "; nothing was changed"))
+		messages = append(messages, causeOf(f))
 		if out.Hint == "" {
 			out.Hint = f.Hint
 		}
@@ -392,6 +392,9 @@ func summarize(ctx context.Context, err error) *clierr.Failure {
 	out.Message = strings.Join(messages, "; ")
 	return out
 }
+
+// causeOf returns the message of an inner apply without its outcome, which is not that of the move.
+func causeOf(f *clierr.Failure) string { return strings.TrimSuffix(f.Message, "; nothing was changed") }
 
 // prefixed adds a subject to the first message of err.
 func prefixed(subject string, err error) error {

@@ -99,7 +99,7 @@ func (h *host) readCandidate(ctx context.Context, s *plan.Source) (*plan.Candida
 	if err != nil {
 		for _, one := range clierr.Flatten(err) {
 			f := clierr.From(one)
-			c.Problems = append(c.Problems, plan.Problem{Text: strings.TrimSuffix(f.Message, "; nothing was changed"), Hint: f.Hint})
+			c.Problems = append(c.Problems, plan.Problem{Text: causeOf(f), Hint: f.Hint})
 		}
 	}
 	return c, nil
