@@ -40,6 +40,9 @@ type DescribedService struct {
 	Networks            []string // Docker's names
 	DependsOn           []string // including the service whose network it uses
 
+	Restart    string // Docker's name of the policy, or "" if the file sets none
+	MaxRetries int
+
 	Replicas  int
 	Once      bool // skein runs it as a Job
 	Scheduled bool
@@ -140,6 +143,7 @@ func (c *converter) describeService(s types.ServiceConfig) DescribedService {
 	out.WorkingDir = s.WorkingDir
 	out.Labels = s.Labels
 	out.DependsOn = sortedKeys(s.DependsOn)
+	out.Restart, out.MaxRetries = dockerRestartPolicy(s)
 	out.Replicas = s.GetScale()
 	out.Once = c.runsOnce(s)
 	out.Scheduled = isScheduled(s)

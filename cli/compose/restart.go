@@ -45,6 +45,23 @@ func serviceRestartPolicy(s types.ServiceConfig) restartPolicy {
 	return policy
 }
 
+// dockerRestartPolicy returns the policy that Compose gives to the containers of a service.
+func dockerRestartPolicy(s types.ServiceConfig) (name string, maxRetries int) {
+	policy := serviceRestartPolicy(s)
+	written := s.Restart
+	if s.Deploy != nil && s.Deploy.RestartPolicy != nil {
+		written = s.Deploy.RestartPolicy.Condition
+	}
+
+	switch {
+	case written == "unless-stopped":
+		return written, 0
+	case policy.condition == "on-failure":
+		return policy.condition, policy.retries
+	}
+	return policy.condition, 0
+}
+
 // checkRestart refuses an unknown restart policy.
 func (c *converter) checkRestart(s types.ServiceConfig) {
 	name, retries, hasCount := strings.Cut(s.Restart, ":")

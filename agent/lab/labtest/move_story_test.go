@@ -167,7 +167,7 @@ func (s *serverStory) growAndPullFirstPlug() {
 		s.onWorkstation("tar -C ../hosts/docker -c stacks/retag | ssh " + host + " tar -x -C /srv")
 		s.ssh(host, "/srv/stacks/retag shop 3")
 	}
-	s.Log(s.grow())
+	s.grow()
 
 	s.run(0, "skein volume mirror ./shop ./proxy")
 	s.sh("test ! -e shop/pgdata")

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerengine/enginetest"
+	"github.com/skein-dev/skein/internal/dockerproject"
 	"github.com/skein-dev/skein/internal/inplace"
 )
 
@@ -65,6 +66,28 @@ func TestPrepareAProjectThatNeverCameFromDocker(t *testing.T) {
 	w.check(err)
 	if len(again.storedVariables())+len(again.project.EnvFiles) > 0 || again.images[0].InDocker == "" {
 		t.Errorf("a second plan would repeat the preparation: %+v", again.project)
+	}
+}
+
+func TestNewContainerGetsTheRestartPolicyOfItsFile(t *testing.T) {
+	t.Parallel()
+	for setting, want := range map[string]dockerproject.RestartPolicy{
+		"restart: unless-stopped": {Name: "unless-stopped"},
+		"restart: on-failure:3":   {Name: "on-failure", MaxRetries: 3},
+		"deploy: {restart_policy: {condition: any, max_attempts: 2}}": {Name: "always"},
+	} {
+		w := newWorld(t)
+		w.edit("image: web:1", "image: web:1\n    "+setting)
+		w.guarded = true
+
+		p, err := w.plan(t.Context(), w.state)
+		w.check(err)
+		record, err := w.prepare(t.Context(), p)
+		w.check(err)
+
+		if got := record.Containers[0].Restart; got != want {
+			t.Errorf("with %s, the policy is %+v, want %+v", setting, got, want)
+		}
 	}
 }
 

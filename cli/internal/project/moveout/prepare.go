@@ -120,6 +120,11 @@ func (p *plan) recordContainers(containers []dockerengine.Container) ([]dockerpr
 		entry.Unready = m != nil && m.live != nil && m.live.unready
 		count[entry.Service]++
 
+		// The node turns off the policy of a container as soon as Compose has created it.
+		if m != nil && m.Restart != "" {
+			entry.Restart = dockerproject.RestartPolicy{Name: m.Restart, MaxRetries: m.MaxRetries}
+		}
+
 		if entry.Running && entry.Image != m.image.InDocker {
 			return nil, fmt.Errorf("container %s has another image than skein runs", entry.Name)
 		}

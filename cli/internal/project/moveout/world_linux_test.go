@@ -60,6 +60,7 @@ type world struct {
 	state        *state
 	imageVolumes []string
 	composed     []string // the arguments of Compose
+	guarded      bool     // the node turns off the restart policy of a new container
 }
 
 func newWorld(t *testing.T) *world {
@@ -133,6 +134,9 @@ func (w *world) addContainer(image string) {
 	c.State.Running = false
 	c.Image = image
 	c.Config.Image = "web:1"
+	if w.guarded {
+		c.HostConfig.RestartPolicy = dockerengine.RestartPolicy{Name: "no"}
+	}
 	c.Mounts = []dockerengine.Mount{{Type: "bind", Source: w.dir + "/uploads", Destination: "/uploads"}}
 	for target, name := range map[string]string{"/data": "shop_data", "/shared": "Shared_Files", "/spool": strings.Repeat("a", 64)} {
 		c.Mounts = append(c.Mounts, dockerengine.Mount{Type: "volume", Name: w.engine.AddVolume(dockerengine.Volume{Name: name}).Name, Destination: target})
