@@ -157,9 +157,10 @@ modules:
 OFFLINE := bash .ci/on-disk bash .ci/offline env
 
 # The packages in runtime start first, because their tests often wait, and others can run meanwhile.
+# On two slow cores, agenttest needs about as long as Go's default timeout for a package.
 .PHONY: test
 test: test-deps payload modules ## Run the unit and kernel tests
-	$(OFFLINE) $(TEST) -p 3 -tags kernel ./runtime/... ./...
+	$(OFFLINE) $(TEST) -p 3 -timeout 30m -tags kernel ./runtime/... ./...
 
 # The code that shares the most state between goroutines. agenttest runs whole agents, with all
 # controllers.
@@ -169,7 +170,7 @@ CONCURRENT_CORE := ./agent/agenttest ./consensus/... ./agent/cluster/gossip ./ag
 
 .PHONY: race-core
 race-core: root deps payload modules ## Run the short tests of the concurrent core under the race detector
-	$(OFFLINE) $(RACE) -short $(CONCURRENT_CORE)
+	$(OFFLINE) $(RACE) -short -timeout 30m $(CONCURRENT_CORE)
 
 SEED ?= 0
 FROM ?= 1
