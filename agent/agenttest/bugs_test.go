@@ -177,7 +177,7 @@ var bugs = []bug{
 		"cli/internal/project/jobs/version.go", "files.IsCurrent(ctx, job)\n", "files.IsCurrent(ctx, job)\n			same = same || BUG\n",
 	}}},
 	{name: "releases: a plain apply takes the cluster's digest of a tag", releases: true, seed: 35, edits: []edit{{
-		"agent/api/images/inspect.go", "|| !in.mayDeploy(ctx, owner) {", "|| !in.mayDeploy(ctx, owner) || BUG {",
+		"agent/api/images/inspect.go", "if !in.mayDeploy(ctx, owner) {", "if !in.mayDeploy(ctx, owner) || BUG {",
 	}}},
 	{name: "releases: old Pods get requests on the new port", releases: true, edits: []edit{{
 		"agent/leader/service/podports.go", "len(routed) == 0 {", "len(routed) == 0 || BUG {",

@@ -492,10 +492,19 @@ func TestOnlyAdministratorsUseClusterBackups(t *testing.T) {
 		_ = stream.Send(&skeinv1.ExportClusterBlocksRequest{}) // Receive returns the error
 		return apitest.ErrorOf(stream.Receive())
 	}
+	exportImage := func() error {
+		stream, err := w.client.ExportImage(t.Context(), &skeinv1.ExportImageRequest{Namespace: "shop"})
+		if err != nil {
+			return err
+		}
+		defer stream.Close()
+		return apitest.ErrorOf(stream.Receive())
+	}
 	errs := []error{
 		apitest.ErrorOf(w.export("shop")),
 		apitest.ErrorOf(w.client.GetBackupSecret(t.Context(), &skeinv1.GetBackupSecretRequest{})),
 		exportBlocks(),
+		exportImage(),
 		apitest.ErrorOf(w.restore(&backup{}, &request{Phase: plan})),
 		apitest.ErrorOf(w.client.PutBackupSchedule(t.Context(), &skeinv1.PutBackupScheduleRequest{})),
 		apitest.ErrorOf(w.client.ListBackupSchedules(t.Context(), &skeinv1.ListBackupSchedulesRequest{})),

@@ -25,13 +25,18 @@ func deleteByPrefix(w *apitest.World, kind, prefix string) {
 	}
 }
 
+// hasFixedName reports whether a cluster or a namespace can have only one object of a kind.
+func hasFixedName(kind string) bool {
+	return kind == object.KindRouter || kind == object.KindProjectPlacement
+}
+
 // The test uses the number of allocations as a measure of how many objects were read, because it
 // does not depend on the host's load. Allocations are counted for the whole process, so this test
 // must not be parallel.
 func TestWriteCostIsIndependentOfObjectCount(t *testing.T) {
 	existing := testtier.Size(300, 300, 1000)
 	apitest.ForWritableKinds(func(kind string) {
-		if kind == object.KindRouter || testing.Short() && kind != object.KindService { // there is only one Router
+		if hasFixedName(kind) || testing.Short() && kind != object.KindService {
 			return
 		}
 		if kind == object.KindCustomResourceDefinition { // each change builds a new set of all definitions
@@ -60,7 +65,7 @@ func TestWriteCostIsIndependentOfObjectCount(t *testing.T) {
 // Each iteration applies 100 objects one by one to a store that already holds many of that kind.
 func BenchmarkApplyWithExisting(b *testing.B) {
 	apitest.ForWritableKinds(func(kind string) {
-		if kind == object.KindRouter {
+		if hasFixedName(kind) {
 			return
 		}
 		for _, existing := range []int{0, 5000} {
