@@ -156,7 +156,7 @@ func (in *inspection) keptDigest(ctx context.Context, tag string) (owner, digest
 	}
 	digest, err = projectDigest(in.rows, owner, in.ref)
 	if strings.Contains(in.ref, "@") && object.ImageFromDocker(in.rows, owner, digest) == nil {
-		return "", "", nil //nolint:nilerr // the reference has the digest
+		return "", "", nil // the reference has the digest
 	}
 	hasOwn := digest != "" || tag != in.ref
 	if err != nil || hasOwn || !in.mayDeploy(ctx, in.source) {

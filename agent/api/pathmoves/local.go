@@ -14,13 +14,11 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/agent/volume/hostmove"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/backupsource"
 	"github.com/skein-dev/skein/internal/inplace"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
-	"github.com/skein-dev/skein/runtime/volume"
-	"github.com/skein-dev/skein/runtime/volume/archive"
-	"github.com/skein-dev/skein/runtime/volume/hostmove"
 )
 
 const (
@@ -83,7 +81,7 @@ func (h localHost) resolve(name string) (string, error) {
 	for _, p := range placements {
 		untrusted = append(untrusted, p.Untrusted()...)
 	}
-	return volume.ResolveHost(name, untrusted)
+	return hostmove.Resolve(name, untrusted)
 }
 
 func (h localHost) inspect(ctx context.Context, req *skeinv1.InspectPathRequest) (*skeinv1.InspectPathResponse, error) {
@@ -195,7 +193,7 @@ func (h localHost) copyPath(ctx context.Context, req *skeinv1.CopyPathRequest, p
 
 	var filled *skeinv1.FilledVolume
 	err = pipe(
-		func(w io.Writer) error { return m.Export(readCtx, w, archive.About{Moment: h.Cfg.Now()}) },
+		func(w io.Writer) error { return m.Export(readCtx, w, h.Cfg.Now()) },
 		func(r io.Reader) (err error) {
 			filled, err = h.Cfg.Backups.Fill(ctx, req.GetFill(), []io.Reader{r})
 			return err

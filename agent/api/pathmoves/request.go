@@ -91,6 +91,7 @@ func (s *Server) start(ctx context.Context, namespace string, req *skeinv1.MoveP
 		return "", err
 	}
 
+	//nolint:forbidigo // only the cluster writes the status, and the procedure has authorized the request
 	_, err = s.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{put, object.Check(history, version)}})
 	return req.GetId(), err
 }

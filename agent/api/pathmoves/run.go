@@ -222,6 +222,7 @@ func (r *run) tryAdvance(ctx context.Context, next inplace.Phase, also func(*pla
 	if err != nil {
 		return err
 	}
+	//nolint:forbidigo // the leader takes this step, as a controller would
 	_, err = r.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: append(ops, put)})
 	return err
 }

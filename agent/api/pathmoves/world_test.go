@@ -30,7 +30,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
-	"github.com/skein-dev/skein/runtime/volume/archive"
+	"github.com/skein-dev/skein/runtime/volume/archive" //nolint:depguard // the fake disk reads and writes real archives
 )
 
 // A world has the project shop in place on n1. Its directory has ./data/order and ./app.conf.

@@ -123,7 +123,7 @@ func isTrue(value string) bool {
 func (s *socket) inspectContainer(w http.ResponseWriter, v *view, ref string) {
 	e := cmp.Or(s.ownEntry(v, ref), v.find(ref))
 	if e == nil {
-		writeError(w, http.StatusNotFound, errors.New("No such container: "+ref)) //nolint:staticcheck // clients match Docker's text
+		writeError(w, http.StatusNotFound, errors.New("No such container: "+ref)) // clients match Docker's text
 		return
 	}
 	writeJSON(w, e.details())

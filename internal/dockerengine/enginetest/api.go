@@ -165,7 +165,7 @@ func (e *Engine) admit(call string) error {
 func respond(w http.ResponseWriter, response any, err error) {
 	if archive, ok := response.([]byte); ok && err == nil {
 		w.Header().Set("X-Docker-Container-Path-Stat", base64.StdEncoding.EncodeToString([]byte("{}")))
-		_, _ = w.Write(archive)
+		_, _ = w.Write(archive) //nolint:gosec // the archive of a test, which no browser reads
 		return
 	}
 

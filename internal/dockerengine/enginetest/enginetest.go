@@ -310,7 +310,7 @@ func (e *Engine) AddImage(image dockerengine.Image, archive []byte) {
 func (e *Engine) addImage(image dockerengine.Image, archive []byte) {
 	tags := image.RepoTags
 	image.RepoTags = nil
-	image.ID = cmp.Or(image.ID, "sha256:"+hash(fmt.Sprint(tags, archive)))
+	image.ID = cmp.Or(image.ID, "sha256:"+hash(fmt.Sprint(tags, string(archive))))
 
 	stored := e.findImage(image.ID)
 	if stored == nil {

@@ -1,7 +1,7 @@
 // Package hostmove moves the files of a host path into a volume, and back. It deletes none of the user's
 // files, and every step can be repeated after a power cut.
 //
-// The caller resolves symbolic links, and ensures that no container can write to the parent directory.
+// The caller resolves symbolic links with [Resolve], and ensures that no container can write to the parent directory.
 package hostmove
 
 import (
@@ -20,8 +20,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 )
+
+// Resolve follows the links in a path as a mount does. Containers can write to the untrusted directories.
+func Resolve(path string, untrusted []string) (string, error) {
+	return volume.ResolveHost(path, untrusted)
+}
 
 // Contents summarizes a file or a directory tree.
 type Contents struct {
@@ -116,7 +122,7 @@ func (m Move) resetWorkDir() error {
 
 // Export renames the path, and writes its files to w as the archive of a volume. It fails if a process
 // uses them, or changes them meanwhile.
-func (m Move) Export(ctx context.Context, w io.Writer, about archive.About) (err error) {
+func (m Move) Export(ctx context.Context, w io.Writer, now time.Time) (err error) {
 	if err := m.setAside(); err != nil {
 		return err
 	}
@@ -137,7 +143,7 @@ func (m Move) Export(ctx context.Context, w io.Writer, about archive.About) (err
 	if before.File != (m.FileName != "") {
 		return fmt.Errorf("%s was replaced", m.Path)
 	}
-	if _, _, err := archive.Write(ctx, w, dir, about, nil); err != nil {
+	if _, _, err := archive.Write(ctx, w, dir, archive.About{Moment: now}, nil); err != nil {
 		return err
 	}
 
