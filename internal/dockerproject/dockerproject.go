@@ -96,6 +96,8 @@ type Spec struct {
 	EnvFiles  []string `json:"envFiles,omitempty"`
 	Profiles  []string `json:"profiles,omitempty"`
 	Group     []string `json:"group,omitempty"` // the namespaces that move together
+	// Hosts are host names that the project's proxy serves, and that no label has. The check requests them.
+	Hosts []string `json:"hosts,omitempty"`
 
 	Containers []Container `json:"containers,omitempty"`
 	Volumes    []Volume    `json:"volumes,omitempty"`
@@ -134,6 +136,9 @@ type Volume struct {
 	File      bool   `json:"file,omitempty"` // Path is a single file
 	Anonymous bool   `json:"anonymous,omitempty"`
 	Imported  bool   `json:"imported,omitempty"` // the claim has all of Docker's data
+	// Fingerprint identifies the files at Path and the claim's volume at the time of the import. While it
+	// matches, an interrupted move does not repeat the import.
+	Fingerprint string `json:"fingerprint,omitempty"`
 }
 
 // Validate returns the first error in a Spec.
