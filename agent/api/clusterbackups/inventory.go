@@ -127,6 +127,12 @@ func (s *Server) currentObjects(inv *inventory, namespace string) (objects, erro
 	if err != nil {
 		return nil, err
 	}
+	links, err := s.currentDockerProjects()
+	if err != nil {
+		return nil, err
+	}
+	list = append(list, links...)
+
 	for _, row := range rows {
 		if slices.Contains(releaseKinds, row.Key.Kind) {
 			continue

@@ -41,10 +41,11 @@ func all[T object.Object](list objects) (out []T) {
 	return out
 }
 
-// isSetting reports whether an object is a backup schedule, a notification target or a DNS zone.
+// isSetting reports whether an object is a backup schedule, a notification target, a DNS zone or a
+// project's link with Docker.
 func isSetting(obj object.Object) bool {
-	name := object.KindOf(obj).Name
-	return name == cluster.KindBackupSchedule || name == cluster.KindNotificationTarget || name == dnszone.KindName
+	kinds := []string{cluster.KindBackupSchedule, cluster.KindNotificationTarget, dnszone.KindName, cluster.KindDockerProject}
+	return slices.Contains(kinds, object.KindOf(obj).Name)
 }
 
 // write encodes the objects as a Kubernetes List, one per line. The settings are in a field of their

@@ -114,7 +114,10 @@ func (r *restore) run(ctx context.Context) (err error) {
 		if err := r.nameImages(ctx); err != nil {
 			return err
 		}
-		return r.write(ctx, saved[:late])
+		if err := r.write(ctx, saved[:late]); err != nil {
+			return err
+		}
+		return r.restoreGuards(ctx)
 	case skeinv1.RestorePhase_RESTORE_PHASE_WORKLOADS:
 		return r.start(ctx, steps, saved)
 	}
@@ -172,6 +175,10 @@ func (r *restore) selectScope() error {
 			return err
 		}
 	}
+	if err := r.omitDockersProjects(); err != nil {
+		return err
+	}
+
 	known := map[state.Key]bool{}
 	for _, claim := range all[*corev1.PersistentVolumeClaim](r.objects) {
 		known[object.KeyOf(claim)] = true
@@ -343,6 +350,9 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 		return err
 	}
 	if err := r.restoreSettings(ctx); err != nil {
+		return err
+	}
+	if err := r.restoreGuards(ctx); err != nil {
 		return err
 	}
 

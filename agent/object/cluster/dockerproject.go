@@ -27,8 +27,8 @@ func DockerProjectKind() *kind.Kind {
 	return kind.New(k, kind.Parts[DockerProject]{})
 }
 
-// A DockerProject stores a dockerproject.Project. Every node has all of them. No backup contains one,
-// because it describes an engine that a restored cluster may not have.
+// A DockerProject stores a dockerproject.Project. Every node has all of them. A backup contains them
+// too, because it may be restored to the host of the engine.
 type DockerProject struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
