@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"slices"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -39,7 +41,7 @@ func (m *Move) Out(ctx context.Context) error {
 			return nil
 		default:
 			return &clierr.Failure{
-				Message: fmt.Sprintf("the move has failed, so skein starts %s again, with the newest data: %s", m.Subject(), m.Group[0].Reason),
+				Message: fmt.Sprintf("the move has failed, so skein starts %s again: %s", m.Subject(), m.Group[0].Reason),
 				Hint:    `after fixing the cause, run "` + m.Group[0].Command + `"`, Code: clierr.ExitRolledBack,
 			}
 		}
@@ -91,7 +93,10 @@ func (m *Move) writeOut(ctx context.Context) error {
 
 func (m *Move) startOut(ctx context.Context) error {
 	m.Printf("starting %s in Docker", m.Subject())
-	failure := m.Start(ctx, m.containers())
+	failure := m.checkWritten()
+	if failure == nil {
+		failure = m.Start(ctx, m.containers())
+	}
 	if failure == nil {
 		m.Printf("checking that the containers stay up")
 		failure = m.Check(ctx, m.containers())
@@ -105,6 +110,25 @@ func (m *Move) startOut(ctx context.Context) error {
 		}
 	}
 	return m.advance(ctx, failure, dockerproject.OutFinishing)
+}
+
+// checkWritten keeps a continued move from starting a service on an empty volume, and calling that a success.
+func (m *Move) checkWritten() error {
+	for _, p := range m.Group {
+		if i := slices.IndexFunc(p.Volumes, m.wasDeleted); i >= 0 {
+			return fmt.Errorf("the data of volume %s/%s was deleted from %s", p.Namespace, p.Volumes[i].Claim, p.Volumes[i].Path)
+		}
+	}
+	return nil
+}
+
+// wasDeleted reports whether the data that the move has written for a volume is gone. Docker deletes the swap's
+// marker with a volume, and may then create an empty one under the same name.
+func (m *Move) wasDeleted(v dockerproject.Volume) bool {
+	if _, err := os.Lstat(v.Path); errors.Is(err, fs.ErrNotExist) {
+		return true
+	}
+	return v.Name != "" && !m.swap().IsStaged(v.Path)
 }
 
 func (m *Move) stopDocker(ctx context.Context) error {
@@ -154,13 +178,23 @@ func (m *Move) takeBack(ctx context.Context, p *dockerproject.Project, i int) er
 		return nil
 	}
 
-	m.Printf("taking volume %s/%s back from Docker", p.Namespace, v.Claim)
-	report, erase := m.progress("reading")
-	defer erase()
-	if err := m.Cluster.ReplaceVolume(ctx, p.Namespace, v, report); err != nil {
-		return fmt.Errorf("the newest data is in %s, and cannot be read into volume %s: %s", v.Path, v.Claim, clierr.From(err).Message)
+	if m.wasDeleted(v) {
+		m.Session.Warn([]string{fmt.Sprintf("volume %s/%s lacks anything that Docker has written, because %s was deleted", p.Namespace, v.Claim, v.Path)})
+	} else if err := m.readBack(ctx, p.Namespace, v); err != nil {
+		return err
 	}
 
 	p.Volumes[i].Imported = true
 	return m.Cluster.Record(ctx, m.Group...)
+}
+
+func (m *Move) readBack(ctx context.Context, namespace string, v dockerproject.Volume) error {
+	m.Printf("taking volume %s/%s back from Docker", namespace, v.Claim)
+	report, erase := m.progress("reading")
+	defer erase()
+
+	if err := m.Cluster.ReplaceVolume(ctx, namespace, v, report); err != nil {
+		return fmt.Errorf("the newest data is in %s, and cannot be read into volume %s: %s", v.Path, v.Claim, clierr.From(err).Message)
+	}
+	return nil
 }

@@ -238,6 +238,11 @@ func (u *unit) sync() error {
 	return errors.Join(atomicfile.SyncDir(u.work), atomicfile.SyncDir(filepath.Dir(u.work)))
 }
 
+// IsStaged reports whether the work directory for a target's path still has its marker.
+func (s *Swap) IsStaged(path string) bool {
+	return slices.ContainsFunc(s.units(), func(u *unit) bool { return Contains(u.Path, path) && exists(u.in(markerName)) })
+}
+
 // Undo gives every path its former data back, and deletes the new data with any changes to it.
 func (s *Swap) Undo() error {
 	var errs []error
