@@ -1,7 +1,9 @@
 package compose
 
 import (
+	"os/signal"
 	"strings"
+	"syscall"
 
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
@@ -54,6 +56,7 @@ func moveToDocker(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, p
 
 	return moveout.Run(c.Context, projectflags.Parse(s, c), cluster, host, moveout.Request{
 		Project: project, DryRun: c.Bool("dry-run"), Confirm: func(question string) error { return s.Confirm(c, question) },
+		Detach: func() { signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE) },
 	})
 }
 

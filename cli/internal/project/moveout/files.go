@@ -86,7 +86,7 @@ func (c *command) describe(ctx context.Context, p *plan) error {
 		}
 		obstacle = clierr.Failed("copy the project's directory to this server, and run the command in it", "the Compose file %s does not exist here", name)
 	case c.compose == nil:
-		obstacle = clierr.Failed("install Docker Compose 2.20 or later", `this host has no "docker compose"`)
+		obstacle = clierr.Failed("install Docker Compose 2.17 or later", `this host has no "docker compose"`)
 	default:
 		return c.load(ctx, p)
 	}

@@ -3,6 +3,7 @@
 package moveout
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
 	"github.com/skein-dev/skein/cli/internal/handover"
+	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/reservation"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
@@ -25,6 +27,8 @@ type Request struct {
 	Project string
 	DryRun  bool
 	Confirm func(question string) error
+	// Detach makes the command outlive its terminal, whose connection may pass through a service that stops.
+	Detach func()
 }
 
 // A command is one run of "down --to-docker".
@@ -34,6 +38,9 @@ type command struct {
 	opt     *options.Options
 	cluster *client.Cluster
 	compose composeRunner // nil if the host has no "docker compose"
+
+	pods    []live.Pod // of all namespaces
+	planned []*plan    // of all groups, so far
 }
 
 // Run moves projects to Docker, or continues their move.
@@ -52,22 +59,29 @@ func Run(ctx context.Context, opt *options.Options, cluster *client.Cluster, hos
 		defer release()
 	}
 
-	c.compose = findCompose(ctx, host.Socket)
 	var groups []*group
 	for _, namespaces := range selected {
-		g := &group{}
-		defer g.close(ctx)
-		if err := c.planGroup(ctx, g, namespaces); err != nil {
+		g, err := c.readGroup(ctx, namespaces)
+		if err != nil {
 			return err
 		}
+		defer g.close(ctx)
 		groups = append(groups, g)
 	}
-	return c.execute(ctx, groups)
+
+	// An unfinished move has left its projects stopped, so it must not wait for the plans of others, or fail with them.
+	failures := c.continueMoves(ctx, groups)
+	hasWaiting := slices.ContainsFunc(groups, func(g *group) bool { return len(g.waiting) > 0 })
+	if hasWaiting && ctx.Err() == nil {
+		failures = append(failures, c.planAndMove(ctx, groups)...)
+	}
+	return clierr.Join(failures)
 }
 
 // A group is a set of projects that share networks.
 type group struct {
 	unfinished []*dockerproject.Project // if their move has already begun
+	waiting    []*dockerproject.Project // the others; the Generation is 0 if a project has no record
 	plans      []*plan
 	staying    []error // why others of the group cannot move
 
@@ -80,26 +94,51 @@ func (g *group) close(ctx context.Context) {
 	}
 }
 
-func (c *command) planGroup(ctx context.Context, g *group, namespaces []string) error {
+func (c *command) readGroup(ctx context.Context, namespaces []string) (*group, error) {
+	g := &group{}
 	for _, namespace := range namespaces {
 		record, err := dockerjournal.Get(ctx, c.cluster, namespace)
 		if err != nil {
-			return err
+			return nil, err
 		}
+
 		if hasBegun(record) {
 			g.unfinished = append(g.unfinished, record)
+		} else {
+			g.waiting = append(g.waiting, cmp.Or(record, &dockerproject.Project{Namespace: namespace}))
+		}
+	}
+	return g, nil
+}
+
+// continueMoves asks no question, because a move that has begun was confirmed.
+func (c *command) continueMoves(ctx context.Context, groups []*group) (failures []error) {
+	for _, g := range groups {
+		if len(g.unfinished) == 0 || ctx.Err() != nil {
 			continue
 		}
 
-		p, err := c.planProject(ctx, g, namespace, record)
+		c.printUnfinished(g)
+		if !c.DryRun {
+			c.Detach()
+			failures = append(failures, c.continueMove(ctx, g.unfinished))
+		}
+	}
+	return failures
+}
+
+func (c *command) planGroup(ctx context.Context, g *group) error {
+	for _, record := range g.waiting {
+		p, err := c.planProject(ctx, g, record)
 		switch {
 		case err == nil:
 			g.plans = append(g.plans, p)
-		case namespace == c.Project || ctx.Err() != nil:
+			c.planned = append(c.planned, p)
+		case record.Namespace == c.Project || ctx.Err() != nil:
 			return err
 		default:
 			f := *clierr.From(clierr.Flatten(err)[0])
-			f.Message = "project " + namespace + " stays in skein: " + f.Message
+			f.Message = "project " + record.Namespace + " stays in skein: " + f.Message
 			g.staying = append(g.staying, &f)
 		}
 	}
@@ -112,10 +151,10 @@ func hasBegun(record *dockerproject.Project) bool {
 }
 
 // planProject waits for other work on a project, and keeps it away until the group is closed.
-func (c *command) planProject(ctx context.Context, g *group, namespace string, record *dockerproject.Project) (*plan, error) {
-	cluster := handover.In(c.cluster, namespace)
+func (c *command) planProject(ctx context.Context, g *group, record *dockerproject.Project) (*plan, error) {
+	cluster := handover.In(c.cluster, record.Namespace)
 	if !c.DryRun {
-		if _, err := releasewatch.AwaitTrial(ctx, c.Session, cluster, namespace); err != nil {
+		if _, err := releasewatch.AwaitTrial(ctx, c.Session, cluster, record.Namespace); err != nil {
 			return nil, err
 		}
 		waiter, err := c.opt.NewWaiter(cluster)
@@ -136,43 +175,42 @@ func (c *command) planProject(ctx context.Context, g *group, namespace string, r
 	return c.plan(ctx, state)
 }
 
-func (c *command) execute(ctx context.Context, groups []*group) error {
-	var plans []*plan
-	var failures []error
+func (c *command) planAndMove(ctx context.Context, groups []*group) (failures []error) {
+	c.compose = findCompose(ctx, c.Socket)
+	if err := c.readPods(ctx); err != nil {
+		return []error{err}
+	}
 	for _, g := range groups {
-		plans = append(plans, g.plans...)
+		if err := c.planGroup(ctx, g); err != nil {
+			return []error{err}
+		}
+	}
+
+	for _, g := range groups {
 		failures = append(failures, g.staying...)
 		c.printGroup(g)
 	}
-	if err := checkRoom(plans, c.Info.DockerRootDir); err != nil {
-		return err
+	if len(c.planned) == 0 {
+		return failures
 	}
-	if len(plans) > 0 {
-		printOutlook(c.Session.Text())
+	if err := checkRoom(c.planned, c.Info.DockerRootDir); err != nil {
+		return []error{err}
 	}
+	printOutlook(c.Session.Text())
 	if c.DryRun {
-		return clierr.Join(failures)
+		return failures
 	}
 
-	// A move that has begun was confirmed, and has left its projects stopped.
-	for _, g := range groups {
-		if len(g.unfinished) > 0 {
-			failures = append(failures, c.continueMove(ctx, g.unfinished))
-		}
+	if err := c.Confirm("Move " + namesOf(c.planned) + " to Docker?"); err != nil {
+		return append(failures, err)
 	}
-	if len(plans) == 0 || ctx.Err() != nil {
-		return clierr.Join(failures)
-	}
-
-	if err := c.Confirm("Move " + namesOf(plans) + " to Docker?"); err != nil {
-		return clierr.Join(append(failures, err))
-	}
+	c.Detach()
 	for _, g := range groups {
 		if len(g.plans) > 0 && ctx.Err() == nil {
 			failures = append(failures, c.move(ctx, g.plans))
 		}
 	}
-	return clierr.Join(failures)
+	return failures
 }
 
 func namesOf(plans []*plan) string {
@@ -196,12 +234,36 @@ func (c *command) move(ctx context.Context, plans []*plan) error {
 		namespaces = append(namespaces, p.namespace)
 	}
 
+	for _, p := range plans {
+		if err := c.checkUnchanged(ctx, p); err != nil {
+			return notPrepared(ctx, p, err)
+		}
+	}
+
 	for _, record := range records {
 		record.Attempt = attempt
 		record.Group = namespaces
 		record.Command = records[0].MoveOutCommand()
 	}
 	return c.continueMove(ctx, records)
+}
+
+// checkUnchanged repeats the checks on which the data depends. The question and the moves of other groups may
+// have taken hours.
+func (c *command) checkUnchanged(ctx context.Context, p *plan) error {
+	now, err := readState(ctx, handover.In(c.cluster, p.namespace), &p.record)
+	if err != nil {
+		return err
+	}
+	if change := now.changeSince(p.state); change != "" {
+		return clierr.Failed("run the command again", "%s since the plan", change)
+	}
+
+	containers, err := c.Engine.Containers(ctx)
+	if err != nil {
+		return err
+	}
+	return p.checkContainers(containers)
 }
 
 func notPrepared(ctx context.Context, p *plan, err error) error {
@@ -231,6 +293,6 @@ func (c *command) continueMove(ctx context.Context, records []*dockerproject.Pro
 	for _, record := range records {
 		fmt.Fprintln(c.Session.Text(), textutil.Sanitize("Docker runs project "+record.Name+" from "+record.Directory))
 	}
-	c.Printf(`note: skein keeps its volumes, which are now stale; to delete those of a project, run "skein down -p %s --volumes"`, records[0].Namespace)
+	c.Printf(`note: skein keeps its volumes, which get no new data; once Docker has all that a project needs, "skein down -p %s --volumes" deletes them`, records[0].Namespace)
 	return nil
 }

@@ -74,6 +74,9 @@ func (c *command) plan(ctx context.Context, s *state) (*plan, error) {
 	if err := c.checkDocker(ctx, p); err != nil {
 		return nil, err
 	}
+	if err := c.checkNeighbors(p); err != nil {
+		return nil, err
+	}
 
 	if p.obstacle == nil && len(p.services) > 0 {
 		if changed := c.edits(ctx, p); len(changed) > 0 {
@@ -164,23 +167,34 @@ func (c *command) checkDocker(ctx context.Context, p *plan) error {
 	if err != nil {
 		return err
 	}
-	for _, container := range containers {
-		if dockerengine.Project(container) == p.project.Name {
-			err = p.checkOwnContainer(container)
-		} else {
-			err = p.checkOtherContainer(container)
-		}
-		if err != nil {
-			return err
-		}
+	if err := p.checkContainers(containers); err != nil {
+		return err
 	}
+	c.warnSharedTags(p, containers)
 
 	for i := range p.volumes {
 		if err := c.checkVolume(ctx, p, &p.volumes[i]); err != nil {
 			return err
 		}
 	}
+	p.dropSkipped()
+	return nil
+}
+
+func (p *plan) dropSkipped() {
 	p.volumes = slices.DeleteFunc(p.volumes, func(v volume) bool { return v.skipped })
+}
+
+func (p *plan) checkContainers(containers []dockerengine.Container) error {
+	for _, c := range containers {
+		check := p.checkOtherContainer
+		if dockerengine.Project(c) == p.project.Name {
+			check = p.checkOwnContainer
+		}
+		if err := check(c); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -205,11 +219,6 @@ func (p *plan) checkOwnContainer(c dockerengine.Container) error {
 }
 
 func (p *plan) checkOtherContainer(c dockerengine.Container) error {
-	for _, e := range p.images {
-		if compose.NormalizeImage(c.Config.Image) == e.Tag && c.Image != e.InDocker && c.State.Running {
-			p.warn("container %s also uses the tag %s, and gets skein's version if it is recreated", c.Name, e.Tag)
-		}
-	}
 	if !c.State.Running {
 		return nil
 	}

@@ -19,7 +19,9 @@ import (
 func (c *command) prepare(ctx context.Context, p *plan) (*dockerproject.Project, error) {
 	c.Printf("preparing Docker for %s", p.namespace)
 	if p.obstacle == nil {
-		if err := c.createContainers(ctx, p); err != nil {
+		createErr := c.createContainers(ctx, p)
+		yieldErr := c.yieldSharedTags(ctx, p) // also a failed attempt may have taken them
+		if err := cmp.Or(createErr, yieldErr); err != nil {
 			return nil, err
 		}
 	}

@@ -17,7 +17,7 @@ func printLine(w io.Writer, format string, args ...any) {
 	fmt.Fprintln(w, textutil.Sanitize(fmt.Sprintf(format, args...)))
 }
 
-func (c *command) printGroup(g *group) {
+func (c *command) printUnfinished(g *group) {
 	w := c.Session.Text()
 	for _, record := range g.unfinished {
 		if record.Phase.Inward() {
@@ -26,9 +26,12 @@ func (c *command) printGroup(g *group) {
 			printLine(w, "The move of project %s to Docker is unfinished, and continues.", record.Namespace)
 		}
 	}
+}
 
+func (c *command) printGroup(g *group) {
+	w := c.Session.Text()
 	if len(g.plans) > 1 {
-		printLine(w, "The projects %s share a network, so they move together.", namesOf(g.plans))
+		printLine(w, "The projects %s share a network or a proxy, so they move together.", namesOf(g.plans))
 	}
 	for _, p := range g.plans {
 		p.print(w)

@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/discovery"
 	"github.com/skein-dev/skein/internal/dockerproject"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -20,6 +21,7 @@ type inventory struct {
 	exists   map[string]bool
 	records  map[string]*dockerproject.Project
 	networks map[string][]string // none for a preview, whose networks are its own
+	visible  map[string][]string // the projects that the discovery socket of each one lists
 }
 
 func (c *command) selectProjects(ctx context.Context) ([][]string, error) {
@@ -44,7 +46,7 @@ func (c *command) selectProjects(ctx context.Context) ([][]string, error) {
 }
 
 func (c *command) readInventory(ctx context.Context) (*inventory, error) {
-	inv := &inventory{exists: map[string]bool{}, records: map[string]*dockerproject.Project{}, networks: map[string][]string{}}
+	inv := &inventory{exists: map[string]bool{}, records: map[string]*dockerproject.Project{}, networks: map[string][]string{}, visible: map[string][]string{}}
 	records, err := dockerjournal.List(ctx, c.cluster)
 	if err != nil {
 		return nil, err
@@ -62,6 +64,7 @@ func (c *command) readInventory(ctx context.Context) (*inventory, error) {
 	for _, n := range namespaces {
 		inv.exists[n.Metadata.Name] = inv.exists[n.Metadata.Name] || n.Metadata.Annotations[compose.FileAnnotation] != ""
 		isPreview[n.Metadata.Name] = n.Metadata.Annotations[live.CopyOfAnnotation] != ""
+		inv.visible[n.Metadata.Name] = discovery.Visible(n.Metadata.Name, n.Metadata.Annotations)
 	}
 
 	for _, kind := range []string{"deployments", "daemonsets"} {
@@ -113,15 +116,24 @@ func (inv *inventory) movingWith(record *dockerproject.Project) []string {
 	})
 }
 
-// connectedTo returns a project, and those in skein that share a network with it, directly or not.
+// areConnected reports whether two running projects share a network, or one is the other's proxy. A proxy or a
+// service on the host's network needs no shared one.
+func (inv *inventory) areConnected(a, b string) bool {
+	if _, runs := inv.networks[a]; !runs {
+		return false
+	}
+	sharesNetwork := slices.ContainsFunc(inv.networks[a], func(n string) bool { return slices.Contains(inv.networks[b], n) })
+	return sharesNetwork || slices.Contains(inv.visible[a], b) || slices.Contains(inv.visible[b], a)
+}
+
+// connectedTo returns a project, and those in skein that are connected with it, directly or not.
 func (inv *inventory) connectedTo(first string) []string {
 	members := []string{first}
 	for i := 0; i < len(members); i++ {
-		for other, networks := range inv.networks {
+		for other := range inv.networks {
 			record := inv.records[other]
 			isSkeins := record == nil || record.Phase == dockerproject.Moved || record.Phase == dockerproject.OutPreparing
-			shares := slices.ContainsFunc(networks, func(n string) bool { return slices.Contains(inv.networks[members[i]], n) })
-			if isSkeins && shares && !slices.Contains(members, other) {
+			if isSkeins && inv.areConnected(members[i], other) && !slices.Contains(members, other) {
 				members = append(members, other)
 			}
 		}

@@ -39,3 +39,23 @@ func TestSelection(t *testing.T) {
 		}
 	}
 }
+
+func TestProxyOnTheHostsNetworkMovesWithItsSites(t *testing.T) {
+	t.Parallel()
+	inv := &inventory{
+		exists:   map[string]bool{"proxy": true, "shop": true, "blog": true, "down": true, "other": true},
+		networks: map[string][]string{"proxy": nil, "shop": {"shop"}, "blog": {"blog"}, "other": {"other"}},
+		visible:  map[string][]string{"proxy": {"blog", "down", "proxy", "shop"}},
+	}
+
+	for project, want := range map[string]string{
+		"proxy": "[[blog proxy shop]] []",
+		"shop":  "[[blog proxy shop]] []",
+		"down":  "[[down]] []",
+		"other": "[[other]] []",
+	} {
+		if got := fmt.Sprint(inv.groups(project, "")); got != want {
+			t.Errorf("groups(%q) = %s, want %s", project, got, want)
+		}
+	}
+}

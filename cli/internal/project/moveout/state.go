@@ -47,6 +47,29 @@ func (s *state) service(name string) *service {
 	return nil
 }
 
+// changeSince describes a difference with which a plan for an earlier state would give Docker the wrong data or
+// image. It returns "" if there is none.
+func (s *state) changeSince(earlier *state) string {
+	if s.placement != nil && s.placement.Status.Move.Active() {
+		return "the conversion of a path has begun"
+	}
+	if !slices.EqualFunc(s.claims, earlier.claims, func(a, b claim) bool { return a.name == b.name }) {
+		return "its volumes have changed"
+	}
+
+	isSame := func(a, b service) bool {
+		hasDigests := a.digest != "" && b.digest != ""
+		if hasDigests && a.digest != b.digest {
+			return false
+		}
+		return a.name == b.name && a.image == b.image
+	}
+	if !slices.EqualFunc(s.services, earlier.services, isSame) {
+		return "its services have changed"
+	}
+	return ""
+}
+
 // A claim has data that skein stores.
 type claim struct {
 	name        string
@@ -93,7 +116,7 @@ type workload struct {
 }
 
 func readState(ctx context.Context, cluster *client.Cluster, record *dockerproject.Project) (_ *state, err error) {
-	s := &state{namespace: cluster.Namespace, record: *cmp.Or(record, &dockerproject.Project{Namespace: cluster.Namespace})}
+	s := &state{namespace: cluster.Namespace, record: *record}
 	s.placement, err = placement.Read(ctx, cluster, s.namespace)
 	if err != nil {
 		return nil, err
@@ -138,6 +161,9 @@ func (s *state) readServices(ctx context.Context, cluster *client.Cluster) error
 	return nil
 }
 
+// asleepAnnotation marks a Deployment without replicas that the next request starts.
+const asleepAnnotation = "skein.dev/asleep"
+
 // addWorkload prefers a running Pod to the template, which may be that of a failed rollout.
 func (s *state) addWorkload(kind string, w *workload, pods []pod) {
 	spec := &w.Spec.Template
@@ -155,13 +181,18 @@ func (s *state) addWorkload(kind string, w *workload, pods []pod) {
 		digests = compose.PinnedDigests(spec.Metadata.Annotations)
 	}
 
+	replicas := *cmp.Or(w.Spec.Replicas, new(1))
+	if w.Metadata.Annotations[asleepAnnotation] != "" { // Docker would never wake it
+		replicas = max(replicas, 1)
+	}
+
 	for _, c := range slices.Concat(spec.details.Spec.Containers, spec.details.Spec.InitContainers) {
 		if s.service(c.Name) != nil {
 			continue
 		}
 		s.services = append(s.services, service{
 			name: c.Name, image: c.Image, digest: digests[c.Image], node: spec.Spec.NodeName,
-			replicas: *cmp.Or(w.Spec.Replicas, new(1)), scheduled: kind == "cronjobs",
+			replicas: replicas, scheduled: kind == "cronjobs",
 			unready: kind != "jobs" && !slices.ContainsFunc(pods, func(p pod) bool { return p.isReady(c.Name) }),
 			mounts:  slices.DeleteFunc(spec.Mounts(), func(m live.Mount) bool { return m.Container != c.Name }),
 		})

@@ -1,0 +1,46 @@
+package moveout
+
+import (
+	"encoding/json"
+	"testing"
+)
+
+func TestChangeSinceThePlan(t *testing.T) {
+	t.Parallel()
+	newState := func() *state {
+		return &state{claims: []claim{{name: "data"}}, services: []service{{name: "web", image: "web:1", digest: "sha256:d1", replicas: 1}}}
+	}
+	for name, tt := range map[string]struct {
+		change func(*state)
+		want   string
+	}{
+		"scaled":            {func(s *state) { s.services[0].replicas = 2 }, ""},
+		"Pod is replaced":   {func(s *state) { s.services[0].digest = "" }, ""},
+		"updated":           {func(s *state) { s.services[0].digest = "sha256:d2" }, "its services have changed"},
+		"down":              {func(s *state) { s.services = nil }, "its services have changed"},
+		"a claim gets data": {func(s *state) { s.claims = append(s.claims, claim{name: "dumps"}) }, "its volumes have changed"},
+	} {
+		now := newState()
+		tt.change(now)
+		if got := now.changeSince(newState()); got != tt.want {
+			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		}
+	}
+}
+
+func TestSleepingServiceStartsInDocker(t *testing.T) {
+	t.Parallel()
+	for annotations, want := range map[string]int{`{}`: 0, `{"skein.dev/asleep": "true"}`: 1} {
+		var w workload
+		document := `{"metadata": {"annotations": ` + annotations + `}, "spec": {"replicas": 0, "template": {"spec": {"containers": [{"name": "web"}]}}}}`
+		if err := json.Unmarshal([]byte(document), &w); err != nil {
+			t.Fatal(err)
+		}
+
+		var s state
+		s.addWorkload("deployments", &w, nil)
+		if got := s.services[0].replicas; got != want {
+			t.Errorf("with the annotations %s, Docker starts %d replicas, want %d", annotations, got, want)
+		}
+	}
+}
