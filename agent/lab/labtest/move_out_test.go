@@ -90,6 +90,7 @@ func TestMoveOutAProjectThatNeverRanInDocker(t *testing.T) {
 		}
 	}
 	s.awaitScript("skein status | grep 'skein down --to-docker -p notes'")
+	s.expectExit(1, "skein down -p notes", "to Docker has not finished")
 	s.run(0, "skein down --to-docker -p notes", "Docker runs project notes")
 	notes.verify("the move")
 	notes.expectVersion("2")

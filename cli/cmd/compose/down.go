@@ -21,6 +21,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/discovery"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -78,6 +79,15 @@ func runDown(s *cmdutil.Session, c *cli.Context) error {
 		s.Warn([]string{`--rmi has no effect: nodes delete unused images when they need space; run "skein image prune" to delete them now`})
 	}
 	cluster.Namespace = proj
+	return downProject(s, c, cluster)
+}
+
+// downProject deletes the project in the current namespace.
+func downProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) error {
+	link, err := readDockerLink(c.Context, cluster)
+	if err != nil {
+		return err
+	}
 	if err := lifecycle.StopRelease(c.Context, cluster); err != nil {
 		return err
 	}
@@ -91,18 +101,17 @@ func runDown(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if len(found) == 0 && len(claims) == 0 {
-		fmt.Fprintf(s.Stderr, "no objects found for project %s\n", textutil.Sanitize(proj))
+		fmt.Fprintf(s.Stderr, "no objects found for project %s\n", textutil.Sanitize(cluster.Namespace))
 		hintProjectName(s, c, cluster)
 	} else if len(found) > 0 {
 		if err := lifecycle.DeleteInOrder(c.Context, projectflags.Parse(s, c), cluster, found); err != nil {
 			return err
 		}
 	}
-	returned, err := leaveToDocker(c, cluster)
-	if err != nil {
+	if err := downVolumes(s, c, cluster, claims, link); err != nil {
 		return err
 	}
-	return downVolumes(s, c, cluster, claims, returned)
+	return link.finish(c.Context, s, cluster, c.Bool("volumes"))
 }
 
 // projectClaims returns the names of a project's claims.
@@ -122,9 +131,8 @@ func projectClaims(cluster *client.Cluster, c *cli.Context) ([]string, error) {
 }
 
 // downVolumes deletes the volumes that "docker compose down" would delete, and lists the others.
-// Deleted data can be undeleted during the usual retention period. returned means that Docker has the
-// newest data, also of the local paths.
-func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, claims []string, returned bool) error {
+// Deleted data can be undeleted during the usual retention period.
+func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, claims []string, link dockerLink) error {
 	stored, err := live.ListObjects[live.Claim](c.Context, cluster, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", Namespace: cluster.Namespace, LabelSelector: live.Selector(cluster.Namespace)})
 	if err != nil {
 		return err
@@ -136,13 +144,13 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 	var remove, local []string
 	for _, name := range claims {
 		switch source := annotations[name][compose.SourceAnnotation]; {
-		case returned:
+		case link.returned(): // Docker has the newest data, also of the local paths
 			if c.Bool("volumes") {
 				remove = append(remove, name)
 			}
 		case compose.IsLocal(source), source == "" && annotations[name][compose.ChecksumAnnotation] != "":
 			local = append(local, name)
-		case compose.IsAnonymous(source), c.Bool("volumes"):
+		case compose.IsAnonymous(source) && !link.abandoned, c.Bool("volumes"):
 			remove = append(remove, name)
 		}
 	}
@@ -161,7 +169,7 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 		claims = slices.DeleteFunc(claims, func(name string) bool { return slices.Contains(remove, name) })
 	}
 	if len(claims) == 0 {
-		return dropNamespace(s, c, cluster)
+		return dropNamespace(s, c, cluster, link)
 	}
 	sizes := map[string]string{}
 	if list, err := cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace}); err == nil {
@@ -176,7 +184,7 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 	}
 	fmt.Fprintf(s.Stderr, "volumes kept: %s\n", strings.Join(claims, ", "))
 
-	if returned {
+	if link.returned() {
 		printHint(s, `Docker has newer data; to delete these volumes, run "skein down -p `+cluster.Namespace+` -v"`)
 		return nil
 	}
@@ -204,8 +212,13 @@ func printHint(s *cmdutil.Session, hint string) {
 	fmt.Fprintf(s.Stderr, "hint: %s\n", textutil.Sanitize(s.QualifyHint(hint)))
 }
 
-// dropNamespace deletes the namespace of a project if it contains no other objects.
-func dropNamespace(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) error {
+// dropNamespace deletes the namespace of a project if it contains no other objects, and no state that the
+// next apply depends on: the places of its mounts, the guard against Docker, or a proxy's grant.
+func dropNamespace(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, link dockerLink) error {
+	if link.inPlace || link.guards(c.Bool("volumes")) {
+		return nil
+	}
+
 	for _, kind := range append([]string{"statefulsets", "cronjobs", "pods", "persistentvolumeclaims"}, lifecycle.Kinds...) {
 		resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: kind, Namespace: cluster.Namespace, LabelSelector: "!skein.dev/copy"})
 		if err != nil && !lifecycle.IsUnknownKind(kind, err) {
@@ -220,6 +233,11 @@ func dropNamespace(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) 
 	if err != nil || output.Field(object, "metadata", "annotations", compose.FileAnnotation) == nil {
 		return nil //nolint:nilerr // the namespace is already deleted or is not a project's
 	}
+	isProxy := output.Field(object, "metadata", "annotations", discovery.AnnotationGrant) == discovery.Allow
+	if isProxy && !link.returned() {
+		return nil
+	}
+
 	err = lifecycle.DeleteAll(c.Context, projectflags.Parse(s, c), cluster, []*skeinv1.ObjectRef{ref})
 	if connect.CodeOf(err) == connect.CodePermissionDenied {
 		return nil // a user who is limited to the namespace leaves it in place

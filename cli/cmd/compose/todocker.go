@@ -5,18 +5,15 @@ import (
 	"strings"
 	"syscall"
 
-	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/cli/internal/dockerjournal"
 	"github.com/skein-dev/skein/cli/internal/handover"
 	"github.com/skein-dev/skein/cli/internal/project/moveout"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/dockerproject"
 )
 
 func toDockerFlags() []cli.Flag {
@@ -58,19 +55,4 @@ func moveToDocker(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, p
 		Project: project, DryRun: c.Bool("dry-run"), Confirm: func(question string) error { return s.Confirm(c, question) },
 		Detach: func() { signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE) },
 	})
-}
-
-// leaveToDocker reports whether Docker has the project's newest data. With --volumes, skein gives up its own
-// data, and so also stops keeping Docker from running the project.
-func leaveToDocker(c *cli.Context, cluster *client.Cluster) (returned bool, _ error) {
-	record, err := dockerjournal.Get(c.Context, cluster, cluster.Namespace)
-	if record != nil && c.Bool("volumes") && !record.Phase.Moving() {
-		err = dockerjournal.Forget(c.Context, cluster, cluster.Namespace)
-	}
-
-	denied := err != nil && (connect.CodeOf(err) == connect.CodePermissionDenied || clierr.From(err).Code == clierr.ExitForbidden)
-	if denied {
-		err = nil // the record then stays for an administrator
-	}
-	return record != nil && record.Phase == dockerproject.Returned, err
 }
