@@ -403,10 +403,13 @@ docker-hosts: test-deps build images hosts-image $(COMPOSE)/bin/docker-compose $
 	bash agent/lab/hosts/docker/images.sh $(CACHE)/images $(TRAEFIK)/bin/traefik $(CACHE)/docker-hosts/opt/registry
 	bash agent/lab/hosts/packages.sh bin/test-packages current
 
+# The size of the named volume in TestMoveWholeServer.
+MOVE_MB ?= 20
+
 # The skipped tests have similar names, but need no hosts.
 .PHONY: lab-move
 lab-move: docker-hosts ## Move projects from a real Docker engine and back, with an interruption in each phase; RUN selects tests
-	TAGS=lab,hosts VERBOSE=1 JOBS=$${JOBS:-2} SKIP='^TestMove(dTag|FromDockerHost)$$' $(LAB_TEST) '^TestMove$(RUN)'
+	TAGS=lab,hosts VERBOSE=1 JOBS=$${JOBS:-2} SKIP='^TestMove(dTag|FromDockerHost)$$' $(LAB_TEST) '^TestMove$(RUN)' -move-mb $(MOVE_MB)
 
 CLIENTS := $(CACHE)/clients
 $(CLIENTS)/bin/traefik:

@@ -4,12 +4,16 @@ package labtest
 
 import (
 	"context"
+	"flag"
+	"fmt"
 	"maps"
 	"net/http"
 	"sync"
 	"testing"
 	"time"
 )
+
+var moveMB = flag.Int("move-mb", 20, "size of the file in the shop's named volume in TestMoveWholeServer")
 
 // storyProjects share the network "web", or the directory /srv/media.
 var storyProjects = []string{"proxy", "gallery", "shop", "player"}
@@ -19,8 +23,12 @@ func TestMoveWholeServer(t *testing.T) {
 	s := startDockerServer(t, dockerServerOptions{projects: storyProjects, durableRedis: true})
 	story := &serverStory{dockerServer: s, shop: s.startVisitor("shop"), gallery: s.startVisitor("gallery")}
 
-	const sumFiles = `find . -maxdepth 2 -type f | sort | xargs sha256sum`
+	// A conversion keeps each original under a new name.
+	const sumFiles = `find . -maxdepth 2 -type f ! -name '*.moved-to-skein-*' | sort | xargs sha256sum`
 	files := s.sh(sumFiles)
+
+	const video = "/var/lib/docker/volumes/shop_uploads/_data/video"
+	videoSum := s.sh(fmt.Sprintf("head -c %dMB /dev/urandom | tee %s | sha256sum", *moveMB, video))
 
 	story.moveIn()
 	story.applyUnchangedFiles()
@@ -33,6 +41,9 @@ func TestMoveWholeServer(t *testing.T) {
 
 	if after := s.sh(sumFiles); after != files {
 		t.Errorf("the projects' files have changed from\n%s\nto\n%s", files, after)
+	}
+	if after := s.sh("sha256sum <" + video); after != videoSum {
+		t.Errorf("the file in the named volume has the checksum %s, want %s", after, videoSum)
 	}
 }
 
@@ -50,6 +61,9 @@ func (s *serverStory) verifyOrders(after string) time.Duration {
 
 // moveIn logs the outage beside that of a restart in Docker, and the time of a copy of Docker's volumes.
 func (s *serverStory) moveIn() {
+	s.sh("sync -f /srv")
+	s.verifyOrders("the set-up")
+
 	s.sh(`for verb in stop start; do
 			for project in shop gallery player proxy; do (cd $project && docker compose --progress quiet $verb) & done
 			wait
@@ -59,6 +73,7 @@ func (s *serverStory) moveIn() {
 	copying := s.sh(`sync -f /srv; start=$(date +%s%3N)
 		cp -a /var/lib/docker/volumes /srv/copy 2>/dev/null; sync -f /srv
 		echo $(($(date +%s%3N) - start)) ms; rm -r /srv/copy`)
+	s.verifyOrders("the copy")
 
 	s.run(0, moveInCommand)
 	move := s.verifyOrders("the move")
