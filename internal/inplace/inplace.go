@@ -94,17 +94,20 @@ type Volume struct {
 	File bool `json:"file,omitempty"`
 	// Aside is the name to which the move renames the file or directory at Path.
 	Aside string `json:"aside,omitempty"`
-	// Bytes is the size of the files when the move into the claim was requested.
+	// Bytes is the size of the files when the move was requested.
 	Bytes int64 `json:"bytes,omitempty"`
 }
 
+// MovedMark follows the name of a path that a move into a claim has renamed.
+const MovedMark = ".moved-to-skein"
+
 // AsideName returns the Aside of a move that begins now. realPath has no symbolic links.
 func AsideName(realPath string, back bool, now time.Time) string {
-	word := "moved-to-skein"
+	mark := MovedMark
 	if back {
-		word = "replaced"
+		mark = ".replaced"
 	}
-	return realPath + "." + word + now.UTC().Format("-20060102-150405")
+	return realPath + mark + now.UTC().Format("-20060102-150405")
 }
 
 // OriginalOf returns the path from which AsideName has derived a name.
@@ -125,6 +128,17 @@ func (s *Status) VolumeOf(path string) (Volume, bool) { return Containing(s.Volu
 func Containing(volumes []Volume, path string) (Volume, bool) {
 	for _, v := range volumes {
 		if Within(path, v.Path) {
+			return v, true
+		}
+	}
+	return Volume{}, false
+}
+
+// Below returns a volume whose Path is inside dir, so that a mount of dir lacks its data. The root
+// directory has none, because only monitoring agents mount it.
+func Below(volumes []Volume, dir string) (Volume, bool) {
+	for _, v := range volumes {
+		if dir != "/" && v.Path != dir && Within(v.Path, dir) {
 			return v, true
 		}
 	}
