@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skein-dev/skein/internal/inplace"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -124,7 +125,7 @@ func noWayBack(project string, c *skeinv1.UpdateCoverage, inPlace bool) (warning
 	switch paths := c.GetHostPaths(); {
 	case len(paths) == 0:
 	case inPlace:
-		warnings = append(warnings, risk+strings.Join(paths, ", ")+`; keep your own backup, or convert each with "skein volume mirror PATH -n `+project+`"`)
+		warnings = append(warnings, risk+strings.Join(paths, ", ")+"; "+inplace.BackupAdvice(project, paths))
 	default:
 		warnings = append(warnings, risk+strings.Join(paths, ", ")+`; keep your own backup, or stop the services with "skein scale deploy --all --replicas 0 -n `+project+`", `+
 			`copy each directory with "skein volume import NAME SOURCE --mirrored -n `+project+`", and mount that volume instead`)

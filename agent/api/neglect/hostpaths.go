@@ -47,7 +47,7 @@ func (f *Finder) hostData(ctx context.Context) (notes []Note, _ error) {
 		list := slices.Compact(slices.Sorted(slices.Values(paths[namespace])))
 		remedy := "keep your own backup"
 		if inPlace[namespace] {
-			remedy += `, or convert them with "skein volume mirror PATH -n ` + namespace + `"`
+			remedy = inplace.BackupAdvice(namespace, list)
 		}
 		text := fmt.Sprintf("%s has data in host directories, which skein does not back up (%s)", namespace, abbreviate(list))
 		notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: remedy})

@@ -34,3 +34,23 @@ spec:
 	apply("/var/log/pods", false)
 	wantNote(t, w, neglect.Backup, "")
 }
+
+func TestNoteForAProjectInPlaceNamesItsPath(t *testing.T) {
+	w := newWorld(t)
+	w.MustApply(`
+{apiVersion: v1, kind: Namespace, metadata: {name: shop, annotations: {skein.dev/host-path: allow}}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: db, namespace: shop}
+spec:
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}, annotations: {compose.skein.dev/placed: '{"paths": {"data": "/srv/pgdata"}}'}}
+    spec:
+      containers: [{name: db, image: db, volumeMounts: [{name: data, mountPath: /data}]}]
+      volumes: [{name: data, hostPath: {path: /srv/pgdata}}]`)
+
+	wantNote(t, w, neglect.Backup, "shop has data in host directories, which skein does not back up (/srv/pgdata); "+
+		`keep your own backup, or convert it with "skein volume mirror /srv/pgdata -n shop" [`)
+}

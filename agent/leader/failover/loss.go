@@ -222,6 +222,9 @@ func (l *loss) failOverVolumes(anchored []*casualty) (out []*casualty) {
 				c.volumeAlternatives = f.Alternatives // a Pod's volumes fail over together
 			} else if ok && (c.result.GetOutcome() == "" || !f.Mirrored) { // a directory blocks the mirrors of its group
 				cause, reason, fix := whyWaits(f)
+				if command, _ := l.mirrorCommand(c); command != "" { // it also converts the claims
+					fix = command
+				}
 				c.set(Waits, cause, reason, fix)
 			}
 		}
@@ -261,7 +264,7 @@ func (l *loss) replace(all ...*casualty) {
 	}
 	for i, choice := range scheduling.Choose(l.Cache.View, requests) {
 		if choice.Refused != nil {
-			all[i].refuse(choice.Refused)
+			l.refuse(all[i], choice.Refused)
 			l.pending = append(l.pending, all[i])
 		} else {
 			l.place(all[i], requests[i], choice)
@@ -348,10 +351,12 @@ func (l *loss) loneImage(p *cache.Pod) string {
 }
 
 // refuse records that c's replacement fits on no node.
-func (c *casualty) refuse(r *scheduling.Refusal) {
+func (l *loss) refuse(c *casualty, r *scheduling.Refusal) {
 	cause := "placement"
 	fix := c.subject.command("edit")
-	switch {
+	switch command, inPlace := l.mirrorCommand(c); {
+	case inPlace: // no other node has its files, whatever else they lack
+		fix = command
 	case r.Has(scheduling.Unclaimed):
 		cause = "volume"
 		fix = ""

@@ -178,6 +178,10 @@ func (s *survey) quorumRisk(q *skeinv1.QuorumFailover) risk {
 
 // podRisks explains why a Pod is not replaced. stuck has the volumes that do not fail over.
 func (s *survey) podRisks(l *loss, c *casualty, stuck map[string]replica.Fate) (out []risk) {
+	if command, _ := l.mirrorCommand(c); command != "" {
+		return []risk{{kind: riskPod, reason: "its bind mounts are only on " + l.node, fix: `run "` + command + `"`}}
+	}
+
 	// The fixes are not commands, because the next apply would conflict with an edit.
 	if !l.mayRunElsewhere(c) {
 		return []risk{{
