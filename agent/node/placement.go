@@ -2,8 +2,10 @@ package node
 
 import (
 	"fmt"
+	"os"
 	"path"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -52,7 +54,7 @@ func (w *podWorker) grantOf(pod *corev1.Pod, m *corev1.VolumeMount, v *corev1.Vo
 	grant := &pathGrant{request: placement.Request(template, v), anyPath: w.node.podConfig.Allowed(pod.Namespace).HostPaths}
 	grant.request.ReadOnly = m.ReadOnly // that of the other containers does not matter
 	for _, p := range local {
-		if err := checkPlacedPath(p, path.Clean(v.HostPath.Path)); err != nil {
+		if err := checkPlacedPath(p, pod.Namespace, path.Clean(v.HostPath.Path)); err != nil {
 			return nil, err
 		}
 		grant.untrusted = append(grant.untrusted, p.Untrusted()...)
@@ -64,7 +66,17 @@ func (w *podWorker) grantOf(pod *corev1.Pod, m *corev1.VolumeMount, v *corev1.Vo
 	if grant.project == nil {
 		return nil, nil
 	}
+
+	// A container could create a file for any device in the directory, and then request that as a device.
+	if !grant.anyPath && !grant.request.Device && amongDevices(&grant.project.Spec, grant.request.Path) {
+		grant.request.ReadOnly = true
+	}
 	return grant, nil
+}
+
+// amongDevices reports whether a path is within one that is granted as a device.
+func amongDevices(spec *inplace.Spec, name string) bool {
+	return slices.ContainsFunc(spec.Paths, func(p inplace.Path) bool { return p.Device && inplace.Within(name, p.Path) })
 }
 
 // checkPlacedClaim refuses a claim whose data returns to a host path. placed is the path that the Pod's
@@ -79,13 +91,20 @@ func checkPlacedClaim(p *placement.ProjectPlacement, claim, placed string) error
 	return nil
 }
 
-// checkPlacedPath refuses a path whose data a project moves or has moved into a claim.
-func checkPlacedPath(p *placement.ProjectPlacement, name string) error {
-	if _, held := inplace.Containing(p.Status.Move.Held(), name); held {
+// checkPlacedPath refuses a path whose data a project moves or has moved into a claim. namespace is that
+// of the Pod.
+func checkPlacedPath(p *placement.ProjectPlacement, namespace, name string) error {
+	_, held := inplace.Containing(p.Status.Move.Held(), name)
+	_, aboveHeld := inplace.Below(p.Status.Move.Held(), name) // a link there could redirect the move
+	if held || aboveHeld {
 		return fmt.Errorf("waiting for %s", p.Status.Move.Describe())
 	}
 	if v, converted := p.Status.VolumeOf(name); converted {
 		return fmt.Errorf("the data of %s is in persistentvolumeclaim/%s of project %s", name, v.Claim, p.Namespace)
+	}
+	if v, incomplete := inplace.Below(p.Status.Volumes, name); incomplete && namespace == p.Namespace {
+		return fmt.Errorf(`%s lacks %s, whose data is in persistentvolumeclaim/%s; move it back with "%s"`,
+			name, v.Path, v.Claim, inplace.ReturnCommand(p.Namespace, v.Path))
 	}
 	return nil
 }
@@ -111,9 +130,10 @@ type grantMounter struct {
 }
 
 func (g grantMounter) Host(pod, attempt string, number int, name string, kind volume.HostType, sub string) (string, error) {
-	// A restore on another server, or a disk that is not mounted, must not give a database an empty directory.
-	if spec := g.grant.project.Spec; isMissing(name) && isMissing(spec.Directory) {
-		return "", fmt.Errorf("neither %s nor the project's directory %s exists on node %s; put the project's files there", name, spec.Directory, spec.Node)
+	if isMissing(name) {
+		if err := g.grant.checkMayCreate(name); err != nil {
+			return "", err
+		}
 	}
 	if g.grant.anyPath || g.grant.request.Device {
 		return g.mounter.Host(pod, attempt, number, name, kind, sub)
@@ -130,8 +150,40 @@ func (g grantMounter) Host(pod, attempt string, number int, name string, kind vo
 	return g.mounter.Host(pod, attempt, number, resolved, kind, sub)
 }
 
-// limit returns the mount without the propagation of later mounts, which could be writable.
+// checkMayCreate refuses to give a service an empty directory if its data is probably somewhere else. That
+// happens after a restore on another server or from before a move, and with a disk that is not mounted.
+func (g *pathGrant) checkMayCreate(name string) error {
+	spec := &g.project.Spec
+	if isMissing(spec.Directory) {
+		return fmt.Errorf("neither %s nor the project's directory %s exists on node %s; put the project's files there", name, spec.Directory, spec.Node)
+	}
+
+	untrusted := g.untrusted
+	if g.anyPath {
+		untrusted = nil
+	}
+	missing, err := volume.ResolveHost(name, untrusted)
+	if err != nil {
+		return err
+	}
+	for isMissing(path.Dir(missing)) {
+		missing = path.Dir(missing)
+	}
+
+	siblings, _ := os.ReadDir(path.Dir(missing)) // the mount reports errors
+	for _, sibling := range slices.Backward(siblings) {
+		if strings.HasPrefix(sibling.Name(), path.Base(missing)+inplace.MovedMark) {
+			return fmt.Errorf("%s on node %s was renamed to %s for a conversion; put the current data there, or create it to start empty",
+				missing, spec.Node, sibling.Name())
+		}
+	}
+	return nil
+}
+
+// limit returns the mount with the access of the grant. A read-only one receives no later mounts, which
+// could be writable.
 func (g *pathGrant) limit(m corev1.VolumeMount) *corev1.VolumeMount {
+	m.ReadOnly = g.request.ReadOnly
 	if m.ReadOnly && !g.anyPath {
 		m.MountPropagation = nil
 	}

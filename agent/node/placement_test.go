@@ -15,11 +15,13 @@ import (
 	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/internal/inplace"
 	"github.com/skein-dev/skein/runtime/container/containertest"
+	"github.com/skein-dev/skein/runtime/volume"
 )
 
 func TestNodeMountsOnlyWhatThePlacementGrants(t *testing.T) {
 	dir, err := filepath.EvalSymlinks(t.TempDir())
-	if err := errors.Join(err, os.Mkdir(dir+"/data", 0o755), os.Symlink(t.TempDir(), dir+"/data/link")); err != nil {
+	renamed := inplace.AsideName(dir+"/db", false, time.Now())
+	if err := errors.Join(err, os.Mkdir(dir+"/data", 0o755), os.Symlink(t.TempDir(), dir+"/data/link"), os.Mkdir(renamed, 0o755)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -43,6 +45,14 @@ func TestNodeMountsOnlyWhatThePlacementGrants(t *testing.T) {
 		{name: "moving in", source: dir + "/data", edit: func(p *placement.ProjectPlacement) {
 			p.Status.Move = &inplace.Move{Phase: inplace.Copying, Volumes: []inplace.Volume{{Path: dir + "/data"}}}
 		}},
+		{name: "above a converted path", source: dir + "/data", edit: func(p *placement.ProjectPlacement) {
+			p.Status.Volumes = []inplace.Volume{{Path: dir + "/data/db", Claim: "db"}}
+		}},
+		{name: "above a moving path", source: dir + "/data", edit: func(p *placement.ProjectPlacement) {
+			p.Status.Move = &inplace.Move{Phase: inplace.Copying, Volumes: []inplace.Volume{{Path: dir + "/data/db"}}}
+		}},
+		{name: "renamed by a forgotten move", source: dir + "/db"},
+		{name: "below a renamed path", source: dir + "/db/wal"},
 		{name: "claim", source: "data", mounted: true},
 		{name: "moving back", source: "data", edit: func(p *placement.ProjectPlacement) {
 			p.Status.Move = &inplace.Move{Phase: inplace.Copying, Back: true, Volumes: []inplace.Volume{{Path: dir + "/data", Claim: "data"}}}
@@ -57,7 +67,7 @@ func TestNodeMountsOnlyWhatThePlacementGrants(t *testing.T) {
 
 				p := &placement.ProjectPlacement{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: inplace.Name, UID: "p"}}
 				p.Spec = inplace.Spec{Node: n.cfg.Name, Directory: dir, Paths: []inplace.Path{
-					{Path: dir + "/conf", ReadOnly: true}, {Path: dir + "/data"}, {Path: dir + "/data/link"},
+					{Path: dir + "/conf", ReadOnly: true}, {Path: dir + "/data"}, {Path: dir + "/data/link"}, {Path: dir + "/db"}, {Path: dir + "/db/wal"},
 				}}
 				if tt.edit != nil {
 					tt.edit(p)
@@ -75,4 +85,41 @@ func TestNodeMountsOnlyWhatThePlacementGrants(t *testing.T) {
 			})
 		})
 	}
+}
+
+// hostKinds records the type of each mounted host path.
+type hostKinds struct {
+	*overlayVolumes
+	kinds chan volume.HostType
+}
+
+func (h hostKinds) Host(_, _ string, _ int, _ string, kind volume.HostType, _ string) (string, error) {
+	h.kinds <- kind
+	return "/staged", nil
+}
+
+func TestDirectoryOfGrantedDevicesIsReadOnly(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		w := &rehearsalWorld{world: newWorld(t, containertest.RunForever)}
+		storage := hostKinds{&overlayVolumes{nodeVolumes: &w.volumes}, make(chan volume.HostType, 10)}
+		n := w.newNode(func(cfg *Config) { cfg.Volumes = storage })
+		defer w.runNode(n)()
+
+		w.putObject(&placement.ProjectPlacement{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: inplace.Name, UID: "p"},
+			Spec:       inplace.Spec{Node: n.cfg.Name, Directory: dir, Paths: []inplace.Path{{Path: dir, Device: true}}},
+		})
+		w.addPod("a", "default", dir)
+		advance(time.Second)
+
+		select {
+		case got := <-storage.kinds:
+			if got != volume.HostExactReadOnly {
+				t.Errorf("mounted the directory as %q, want %q", got, volume.HostExactReadOnly)
+			}
+		default:
+			t.Error("the directory was not mounted")
+		}
+	})
 }
