@@ -372,7 +372,8 @@ var procedures = map[string]procedure{
 	rpc.MaintenanceServiceAbortRebootProcedure:            cluster("delete", authz.APIGroup, authz.ResourceReboots),
 	rpc.MaintenanceServiceSetRebootWindowProcedure:        cluster("update", authz.APIGroup, authz.ResourceReboots),
 
-	rpc.PathMoveServiceMovePathsProcedure: moveProjects,
+	rpc.PathMoveServicePlanPathMoveProcedure: moveProjects,
+	rpc.PathMoveServiceMovePathsProcedure:    moveProjects,
 
 	rpc.DockerProjectServiceListDockerProjectsProcedure: byKind("list", func(p *planner, req *skeinv1.ListDockerProjectsRequest) {
 		p.add(authz.Action("list", "apps", "deployments").In(req.GetNamespace(), "")) // no namespace means all

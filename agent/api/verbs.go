@@ -104,7 +104,8 @@ var connectCalls = map[string]call{
 	skeinv1connect.MaintenanceServiceListHostsProcedure:     {verb: read},
 	skeinv1connect.MaintenanceServiceUploadPackageProcedure: {upload: true},
 
-	skeinv1connect.PathMoveServiceMovePathsProcedure: {verb: follow},
+	skeinv1connect.PathMoveServicePlanPathMoveProcedure: {verb: follow}, // it measures directories of any size
+	skeinv1connect.PathMoveServiceMovePathsProcedure:    {verb: follow},
 
 	skeinv1connect.DockerProjectServiceListDockerProjectsProcedure: {verb: read},
 	skeinv1connect.DockerProjectServiceHoldDockerMoveProcedure:     {verb: follow},

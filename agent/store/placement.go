@@ -109,7 +109,7 @@ func (s *Store) checkPathsAreLive(w *write) error {
 		for _, other := range others {
 			v, moved := inplace.Containing(slices.Concat(other.Status.Volumes, other.Status.Move.Held()), entry.Path)
 			if moved && other.Namespace != next.Namespace {
-				return errorf(Refused, `to share it, move it back with "skein volume mirror --off" in that project`,
+				return errorf(Refused, `to share it, move it back with "`+inplace.ReturnCommand(other.Namespace, v.Path)+`"`,
 					"the data of %s is in persistentvolumeclaim/%s of project %s%s", entry.Path, v.Claim, other.Namespace, nothingChanged)
 			}
 		}
@@ -118,16 +118,23 @@ func (s *Store) checkPathsAreLive(w *write) error {
 }
 
 // admitPlacementDeletion keeps a placement for as long as workloads depend on it. Without it, the next
-// apply would start them on copies of the local files.
+// apply would start them on copies of the local files. It is also the only record of a renamed path.
 func (s *Store) admitPlacementDeletion(w *write) error {
 	if err := w.by.can(changePodPolicy("")); err != nil {
 		return err
 	}
+	p, err := object.PlacementOf(s.state(), w.Key.Namespace)
+	if err != nil {
+		return err
+	}
+	if p != nil && p.Status.Move.Active() {
+		return errorf(Refused, "try again when it has ended", "%s is running%s", p.Status.Move.Describe(), nothingChanged)
+	}
+
 	workloads, err := object.Workloads(s.state(), w.Key.Namespace)
 	if err != nil {
 		return err
 	}
-
 	for _, obj := range workloads {
 		template, _ := object.PodTemplateOf(obj)
 		if _, placed := placement.MountsOf(template); placed {
@@ -167,6 +174,13 @@ func (s *Store) checkPlacedMounts(w *write) error {
 			return errorf(Refused, "apply the Compose file again, or mount the claim", "%s/%s mounts %s, whose data is in persistentvolumeclaim/%s%s",
 				singular(w.Key), w.Key.Name, v.HostPath.Path, stored.Claim, nothingChanged)
 		}
+
+		stored, incomplete := inplace.Below(p.Status.Volumes, v.HostPath.Path)
+		if incomplete && w.saved == nil { // a restore continues, and the node refuses the mount
+			return errorf(Refused, `first move that data back with "`+inplace.ReturnCommand(p.Namespace, stored.Path)+`"`,
+				"%s/%s mounts %s, which lacks %s, because that data is in persistentvolumeclaim/%s%s",
+				singular(w.Key), w.Key.Name, v.HostPath.Path, stored.Path, stored.Claim, nothingChanged)
+		}
 	}
 	if !p.Matches(template) {
 		return errorf(Refused, "apply the Compose file again", "the mounts or the node of %s/%s differ from the placement of project %s%s",
@@ -176,11 +190,12 @@ func (s *Store) checkPlacedMounts(w *write) error {
 }
 
 // checkPlacedClaim rejects a claim for a copy of local files, which an earlier CLI creates before the
-// workloads.
+// workloads. A claim that names its volume is being undeleted.
 func (s *Store) checkPlacedClaim(w *write) error {
-	prefix, name, _ := strings.Cut(w.next.(*corev1.PersistentVolumeClaim).Annotations[release.AnnotationSource], ":")
+	claim := w.next.(*corev1.PersistentVolumeClaim)
+	prefix, name, _ := strings.Cut(claim.Annotations[release.AnnotationSource], ":")
 	isLocal := prefix == "dir" || prefix == "file"
-	if w.before != nil || !isLocal {
+	if w.before != nil || !isLocal || claim.Spec.VolumeName != "" {
 		return nil
 	}
 

@@ -63,7 +63,8 @@ func TestOnlyClusterAdministratorsChangeAPlacement(t *testing.T) {
 		_, deleteErr := user.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{ref}})
 		move := &skeinv1.MovePathsRequest{Namespace: "shop", Paths: []string{w.path("data")}, Id: "1"}
 		moveErr := apitest.FirstError(skeinv1connect.NewPathMoveServiceClient(conn).MovePaths(t.Context(), move))
-		for verb, err := range map[string]error{"apply": applyErr, "delete": deleteErr, "move": moveErr} {
+		_, planErr := skeinv1connect.NewPathMoveServiceClient(conn).PlanPathMove(t.Context(), move)
+		for verb, err := range map[string]error{"apply": applyErr, "delete": deleteErr, "move": moveErr, "plan": planErr} {
 			if connect.CodeOf(err) != connect.CodePermissionDenied {
 				t.Errorf("%s as %s: got %v, want a denial", verb, role, err)
 			}
@@ -82,6 +83,46 @@ func TestNothingMountsAConvertedPath(t *testing.T) {
 	w.wantError(err, "whose data is in persistentvolumeclaim/dir-data")
 	_, err = w.Apply(w.placement("blog", "data/in"))
 	w.wantError(err, "of project shop")
+}
+
+// An undo to a release that mounted the parent passes the same check.
+func TestProjectCannotMountTheParentOfAConvertedPath(t *testing.T) {
+	w := newWorld(t)
+	w.MustApply(w.deployment("shop", "web", "data/in"))
+	w.check(w.move(false, "data/in"))
+
+	_, err := w.Apply(w.deployment("shop", "web", "data"))
+	w.wantError(err, "which lacks "+w.path("data/in"))
+}
+
+func TestConvertedPathsFixTheDirectory(t *testing.T) {
+	w := newWorld(t)
+	w.check(w.move(false, "data"))
+
+	_, err := w.Apply(strings.ReplaceAll(w.placement("shop", "data"), w.dir, "/srv/elsewhere"))
+	w.wantError(err, "cannot be changed while the data of")
+}
+
+func TestPlacementOutlastsAMove(t *testing.T) {
+	w := newWorld(t)
+	result := w.interruptCopy()
+	remove := func(kind, name string) error {
+		_, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: kind, Namespace: "shop", Name: name}}})
+		return err
+	}
+
+	w.check(remove("deployment", "web"))
+	w.wantError(remove("projectplacement", "project"), "is running")
+
+	w.startLeader()
+	w.check(<-result)
+}
+
+func TestClaimOfAReturnedPathCanBeUndeleted(t *testing.T) {
+	w := newWorld(t)
+	w.MustApply(`{apiVersion: v1, kind: PersistentVolumeClaim,
+  metadata: {name: dir-data, namespace: shop, annotations: {compose.skein.dev/source: "dir:data"}},
+  spec: {volumeName: pvc-dir-data, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`)
 }
 
 func TestRunningProjectGetsNoPlacement(t *testing.T) {

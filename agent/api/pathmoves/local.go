@@ -27,15 +27,6 @@ const (
 	progressInterval = 500 * time.Millisecond
 )
 
-var (
-	// systemTrees belong to the operating system, with everything below them.
-	systemTrees = []string{
-		"/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/usr", "/var/lib/docker", "/var/lib/containerd",
-	}
-	// systemDirs belong to it too, but may contain a project's data.
-	systemDirs = []string{"/", "/home", "/media", "/mnt", "/opt", "/root", "/srv", "/tmp", "/var", "/var/lib", "/var/log", "/var/tmp"}
-)
-
 // A localHost changes the files of this node.
 type localHost struct{ *Server }
 
@@ -98,12 +89,18 @@ func (h localHost) inspect(ctx context.Context, req *skeinv1.InspectPathRequest)
 		return nil, err
 	}
 
-	var contents hostmove.Contents
 	if req.GetBack() {
-		err = hostmove.CheckRenamable(resolved)
-	} else if err = h.checkIsData(p, name, resolved); err == nil {
-		contents, err = hostmove.Inspect(ctx, resolved)
+		free, err := hostmove.InspectTarget(resolved)
+		if err != nil {
+			return nil, refuse("", "%v", err)
+		}
+		return &skeinv1.InspectPathResponse{RealPath: resolved, FreeBytes: free}, nil
 	}
+
+	if err := h.checkIsData(p, name, resolved); err != nil {
+		return nil, refuse("", "%v", err)
+	}
+	contents, err := hostmove.Inspect(ctx, resolved)
 	if err != nil {
 		return nil, refuse("", "%v", err)
 	}
@@ -143,12 +140,10 @@ func (h localHost) checkIsData(p *placement.ProjectPlacement, name, resolved str
 		return err
 	}
 
-	inProject := inplace.Within(resolved, directory) && !slices.Contains(systemTrees, directory) && directory != "/"
-	inSystem := slices.ContainsFunc(systemTrees, func(tree string) bool { return inplace.Within(resolved, tree) })
 	switch {
 	case inplace.Within(directory, resolved):
 		return errors.New(name + " contains the project's Compose file, so it cannot be renamed")
-	case inSystem && !inProject, slices.Contains(systemDirs, resolved), resolved == p.Spec.Home:
+	case inplace.BelongsToHost(resolved, directory), resolved == p.Spec.Home:
 		return errors.New(name + " belongs to the host, so it cannot be renamed")
 	case inplace.Within(dataDir, resolved), inplace.Within(resolved, dataDir):
 		return errors.New(name + " shares files with the agent's data directory")

@@ -5,12 +5,15 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/dockerproject"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -82,25 +85,71 @@ func TestCopyBeginsAfterThePodsHaveStopped(t *testing.T) {
 
 func TestNextLeaderContinuesAMove(t *testing.T) {
 	w := newWorld(t)
-	copying := make(chan struct{})
-	w.disk.setOnFill(func(ctx context.Context) error {
-		close(copying)
-		<-ctx.Done()
-		return ctx.Err()
-	})
-	first := make(chan error)
-	go func() { first <- w.move(false, "data") }()
-	<-copying
-	w.stopLeader()
+	first := w.interruptCopy()
 
 	w.wantFile("data/order", "")
 	w.wantError(w.move(false, "app.conf"), "is running")
+	if plan := w.plan(false, "data"); len(plan.GetPaths()) > 0 {
+		t.Errorf("the running move has the plan %v, so the user would be asked again", plan)
+	}
 
-	w.disk.setOnFill(nil)
 	w.startLeader()
 	w.check(<-first)
 	w.wantMounts("dir-data:", "dir-data:in", "./app.conf", "n1")
 	w.wantFile(w.disk.dir("dir-data")+"/order", "first")
+}
+
+func TestPlanChangesNothing(t *testing.T) {
+	w := newWorld(t)
+	w.MustApply(w.deployment("shop", "cache"))
+
+	plan := w.plan(false, "data")
+	if paths := plan.GetPaths(); len(paths) != 1 || paths[0].GetClaim() != "dir-data" || paths[0].GetBytes() == 0 {
+		t.Errorf("got the paths %v, want ./data with its size", paths)
+	}
+	if !slices.Equal(plan.GetServices(), []string{"web"}) {
+		t.Errorf("the plan stops %q, want only web", plan.GetServices())
+	}
+	if move := w.stored().Status.Move; move != nil {
+		t.Errorf("stored the move %+v", move)
+	}
+}
+
+func TestMoveBackIsRefusedWithoutRoom(t *testing.T) {
+	w := newWorld(t)
+	w.check(w.move(false, "data"))
+	w.disk.used.Store(1 << 60)
+
+	w.wantError(w.move(true, "data"), "the copy needs")
+	if move := w.stored().Status.Move; move.Back {
+		t.Errorf("stored the move %+v", move)
+	}
+}
+
+func TestFailedMoveBackKeepsTheVolume(t *testing.T) {
+	w := newWorld(t)
+	w.check(w.move(false, "data"))
+	w.check(os.RemoveAll(w.disk.dir("dir-data")))
+
+	w.wantError(w.move(true, "data"), "the move was canceled")
+	w.wantMounts("dir-data:", "dir-data:in", "./app.conf", "n1")
+	if left, _ := filepath.Glob(w.dir + "/.*.tmp"); len(left) > 0 {
+		t.Errorf("left %q", left)
+	}
+}
+
+func TestMoveEndsWhenItsNodeIsRemoved(t *testing.T) {
+	w := newWorld(t)
+	result := w.interruptCopy()
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: "n1"})
+	_, err := w.Consensus.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Remove(row, time.Now())}})
+	w.check(err)
+
+	w.startLeader()
+	w.wantError(<-result, "node n1 was removed")
+	if move := w.stored().Status.Move; len(move.Notes) != 1 || !strings.HasSuffix(move.Notes[0], move.Volumes[0].Aside) {
+		t.Errorf("the notes %q do not name the renamed directory", move.Notes)
+	}
 }
 
 func TestFailedCopyLeavesTheDataInPlace(t *testing.T) {
@@ -160,6 +209,12 @@ func TestMoveRefusals(t *testing.T) {
 			w.MustApply(w.placement("shop", ".") + "\n---\n" + w.deployment("shop", "web", "."))
 		}},
 		{"data", "a release or an undo", func(w *world) { w.PutTrial("shop", &release.Trial{}) }},
+		{"data", "from Docker has not finished", func(w *world) { w.link(dockerproject.InStarting) }},
+		{"data", "to Docker has not finished", func(w *world) { w.link(dockerproject.OutWriting) }},
+		{"data", "belongs to Docker", func(w *world) { w.link(dockerproject.Returned) }},
+		{"app.conf", "would run on every node", func(w *world) {
+			w.MustApply(strings.Replace(w.deployment("shop", "agent", "app.conf:ro"), "kind: Deployment", "kind: DaemonSet", 1))
+		}},
 	} {
 		t.Run(tt.want, func(t *testing.T) {
 			w := newWorld(t)

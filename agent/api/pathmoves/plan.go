@@ -24,6 +24,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/bytesize"
 	"github.com/skein-dev/skein/internal/inplace"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -162,7 +163,8 @@ func (p *planner) selectPaths(requested []string) (selected []string, _ error) {
 func (p *planner) checkUsers(v inplace.Volume) error {
 	for _, other := range p.project.Status.Volumes {
 		if other.Path != v.Path && inplace.Within(other.Path, v.Path) {
-			return refuse("first move that back with --off", "%s contains %s, which is in persistentvolumeclaim/%s", v.Path, other.Path, other.Claim)
+			return refuse(`first move that back with "`+inplace.ReturnCommand(p.project.Namespace, other.Path)+`"`,
+				"%s contains %s, which is in persistentvolumeclaim/%s", v.Path, other.Path, other.Claim)
 		}
 	}
 	if p.back && p.VolumeOf(p.project.Namespace, v.Claim) == nil {
@@ -193,11 +195,14 @@ func checkUser(obj object.Object, v inplace.Volume) error {
 		d, isDeployment := obj.(*appsv1.Deployment)
 		runsOnce := object.KindOf(obj).Pods.Serve != kind.Yes && object.KindOf(obj).Runs == nil
 		_, isPod := obj.(*corev1.Pod)
+		_, isGlobal := obj.(*appsv1.DaemonSet)
 		switch {
 		case isPod || runsOnce:
 			return refuse("wait until it has finished, or delete it", "%s is using %s", nameOf(obj), v.Path)
 		case mounts.Paths[source.Name] == "":
 			return refuse("remove that mount first", "%s uses the data of %s, but not through a bind mount of the Compose file", nameOf(obj), v.Path)
+		case isGlobal && source.HostPath != nil:
+			return refuse(`first remove "mode: global" from the service`, "%s would run on every node, but a volume is on only one at a time", nameOf(obj))
 		case isDeployment && d.Spec.Paused:
 			return refuse(fmt.Sprintf(`run "skein rollout resume %s -n %s"`, nameOf(obj), d.Namespace), "%s is paused", nameOf(obj))
 		case isDeployment && d.Annotations[object.AnnotationRollbackTarget] != "":
@@ -205,6 +210,12 @@ func checkUser(obj object.Object, v inplace.Volume) error {
 		}
 	}
 	return nil
+}
+
+func usesAny(spec *corev1.PodSpec, volumes []inplace.Volume) bool {
+	return slices.ContainsFunc(spec.Volumes, func(source corev1.Volume) bool {
+		return slices.ContainsFunc(volumes, func(v inplace.Volume) bool { return uses(&source, v) })
+	})
 }
 
 // uses reports whether a Pod's volume has a part of the data of v, in either place.
@@ -235,9 +246,28 @@ func (p *planner) inspect(ctx context.Context, v *inplace.Volume, selected []str
 	}
 
 	v.Aside = inplace.AsideName(found.GetRealPath(), p.back, p.Cfg.Now())
-	if !p.back {
-		v.File = found.GetFile()
-		v.Bytes = found.GetBytes()
+	if p.back {
+		return p.measureClaim(ctx, v, found.GetFreeBytes())
+	}
+	v.File = found.GetFile()
+	v.Bytes = found.GetBytes()
+	return nil
+}
+
+// measureClaim sets the size of a volume that moves back, and refuses one that cannot fit beside its path.
+func (p *planner) measureClaim(ctx context.Context, v *inplace.Volume, free int64) (err error) {
+	pv := p.VolumeOf(p.project.Namespace, v.Claim)
+	if pv == nil {
+		return refuse("", "persistentvolumeclaim/%s was deleted", v.Claim)
+	}
+	v.Bytes, err = p.Volumes.UsedBytes(ctx, pv)
+	if err != nil {
+		return err
+	}
+
+	if free < v.Bytes {
+		return refuse("free up disk space", "the copy needs %s, but node %s has %s free for %s",
+			bytesize.BinaryWithUnit(v.Bytes), p.project.Spec.Node, bytesize.BinaryWithUnit(free), v.Path)
 	}
 	return nil
 }
@@ -410,17 +440,42 @@ func recordVolumes(status *inplace.Status, move *inplace.Move) {
 	}
 }
 
-// checkIdle refuses a move while a release, a trial or an undo changes the project. It returns the key and
-// the version of the project's History, which is 0 if there is none.
-func checkIdle(store *state.Store, namespace string) (state.Key, uint64, error) {
+// checkIdle refuses a move while a release, a trial or an undo changes the project, or while Docker may
+// start it. It returns the operations that fail a transaction if one of those has begun since.
+func checkIdle(store *state.Store, namespace string) ([]*logv1.Op, error) {
+	linkKey := object.DockerProjectKey(namespace)
+	var linkVersion uint64
+	if row, exists := store.Get(linkKey); exists {
+		linkVersion = row.Version
+	}
+	if err := checkNotInDocker(store, namespace); err != nil {
+		return nil, err
+	}
+
 	key := object.ProjectHistoryKey(namespace)
 	h, err := object.ReadHistory(store, key)
 	if err != nil {
-		return key, 0, err
+		return nil, err
+	}
+	if h.Run.Active() || h.Trial.Active() || h.Undo != nil {
+		return nil, refuse(`try again when it has ended; "skein status" shows its progress`, "a release or an undo of project %s is running", namespace)
+	}
+	return []*logv1.Op{object.Check(key, object.Version(h)), object.Check(linkKey, linkVersion)}, nil
+}
+
+// checkNotInDocker keeps the paths of a project that is in Docker, or that may still return there. Docker
+// would start it on an empty or outdated directory.
+func checkNotInDocker(store *state.Store, namespace string) error {
+	link, err := object.DockerProjectOf(store, namespace)
+	if link == nil {
+		return err
 	}
 
-	if h.Run.Active() || h.Trial.Active() || h.Undo != nil {
-		return key, 0, refuse(`try again when it has ended; "skein status" shows its progress`, "a release or an undo of project %s is running", namespace)
+	if reason, hint := link.Refusal(); reason != "" {
+		return refuse(hint, "%s", reason)
 	}
-	return key, object.Version(h), nil
+	if link.Phase.Moving() {
+		return refuse(`if it was interrupted, continue it with "`+link.ContinueCommand()+`"`, "%s has not finished", link.Move())
+	}
+	return nil
 }

@@ -37,14 +37,52 @@ type handler struct {
 	skeinv1connect.UnimplementedPathMoveServiceHandler
 }
 
+// PlanPathMove describes the move that MovePaths would start.
+func (h *handler) PlanPathMove(ctx context.Context, req *skeinv1.MovePathsRequest) (*skeinv1.PathMovePlan, error) {
+	if err := h.check(req); err != nil {
+		return nil, err
+	}
+	p, err := h.prepare(ctx, backend.NamespaceOrDefault(req.GetNamespace()), req)
+	if err != nil {
+		return nil, err
+	}
+
+	out := &skeinv1.PathMovePlan{}
+	move := p.project.Status.Move
+	if p.isStored || len(move.Volumes) == 0 {
+		return out, nil
+	}
+	for _, v := range move.Volumes {
+		out.Paths = append(out.Paths, &skeinv1.PlannedPath{Path: v.Path, Claim: v.Claim, Bytes: v.Bytes})
+	}
+	out.Notes = move.Notes
+	out.Services, err = h.stoppedServices(p.project)
+	return out, err
+}
+
+// stoppedServices returns the sorted names of the workloads that a project's move stops.
+func (s *Server) stoppedServices(p *placement.ProjectPlacement) (names []string, _ error) {
+	workloads, err := object.Workloads(s.Cfg.Consensus.Store(), p.Namespace)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, obj := range workloads {
+		if !hasEnded(obj) && usesAny(templateOf(obj).Spec, p.Status.Move.Volumes) {
+			names = append(names, obj.GetName())
+		}
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
 // MovePaths starts a move, and reports its progress until the services run again.
 func (h *handler) MovePaths(ctx context.Context, req *skeinv1.MovePathsRequest, stream skeinv1connect.PathMoveServiceMovePathsServerStream) error {
-	isInvalid := func(name string) bool { return !path.IsAbs(name) || path.Clean(name) != name }
-	if req.GetId() == "" || len(req.GetId()) > maxID || len(req.GetPaths()) == 0 || slices.ContainsFunc(req.GetPaths(), isInvalid) {
-		return backend.BadRequest("the request needs an ID and absolute paths")
+	if req.GetId() == "" || len(req.GetId()) > maxID {
+		return backend.BadRequest("the request needs an ID")
 	}
-	if !h.Cfg.Consensus.IsLeader() {
-		return backend.ErrNotLeader
+	if err := h.check(req); err != nil {
+		return err
 	}
 
 	namespace := backend.NamespaceOrDefault(req.GetNamespace())
@@ -58,42 +96,71 @@ func (h *handler) MovePaths(ctx context.Context, req *skeinv1.MovePathsRequest, 
 	return h.follow(ctx, namespace, id, time.Duration(req.GetTimeoutMs())*time.Millisecond, stream.Send)
 }
 
+func (h *handler) check(req *skeinv1.MovePathsRequest) error {
+	isInvalid := func(name string) bool { return !path.IsAbs(name) || path.Clean(name) != name }
+	if len(req.GetPaths()) == 0 || slices.ContainsFunc(req.GetPaths(), isInvalid) {
+		return backend.BadRequest("the request needs absolute paths")
+	}
+	if !h.Cfg.Consensus.IsLeader() {
+		return backend.ErrNotLeader
+	}
+	return nil
+}
+
 // start stores the move for a request unless it has one, and returns that move's ID.
 func (s *Server) start(ctx context.Context, namespace string, req *skeinv1.MovePathsRequest) (string, error) {
+	p, err := s.prepare(ctx, namespace, req)
+	if err != nil {
+		return "", err
+	}
+	id := p.project.Status.Move.ID
+	if p.isStored {
+		return id, nil
+	}
+
+	put, err := object.Put(p.project, object.Version(p.project))
+	if err != nil {
+		return "", err
+	}
+	//nolint:forbidigo // only the cluster writes the status, and the procedure has authorized the request
+	_, err = s.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: append(p.stillIdle, put)})
+	return id, err
+}
+
+// A prepared request has the placement with the request's move.
+type prepared struct {
+	project   *placement.ProjectPlacement
+	isStored  bool        // an earlier request has started the move
+	stillIdle []*logv1.Op // see checkIdle
+}
+
+// prepare finds or plans the move for a request. It changes nothing.
+func (s *Server) prepare(ctx context.Context, namespace string, req *skeinv1.MovePathsRequest) (*prepared, error) {
 	store := s.Cfg.Consensus.Store()
 	p, err := object.PlacementOf(store, namespace)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if p == nil {
-		return "", refuse(`name a claim instead; "skein volume ls" lists them`, "project %s does not run in place", namespace)
+		return nil, refuse(`name a claim instead; "skein volume ls" lists them`, "project %s does not run in place", namespace)
 	}
 
 	switch move := p.Status.Move; {
-	case move != nil && move.ID == req.GetId():
-		return move.ID, nil
-	case move.Active() && s.continues(p, req):
-		return move.ID, nil
+	case move != nil && move.ID == req.GetId(), move.Active() && s.continues(p, req):
+		return &prepared{project: p, isStored: true}, nil
 	case move.Active():
-		return "", refuse("try again when it has ended", "%s is running", move.Describe())
+		return nil, refuse("try again when it has ended", "%s is running", move.Describe())
 	}
 
-	history, version, err := checkIdle(store, namespace)
+	stillIdle, err := checkIdle(store, namespace)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	p.Status.Move, err = s.plan(ctx, p, req)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	put, err := object.Put(p, object.Version(p))
-	if err != nil {
-		return "", err
-	}
-
-	//nolint:forbidigo // only the cluster writes the status, and the procedure has authorized the request
-	_, err = s.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{put, object.Check(history, version)}})
-	return req.GetId(), err
+	return &prepared{project: p, stillIdle: stillIdle}, nil
 }
 
 // continues reports whether a request asks for nothing beyond the running move.

@@ -142,6 +142,10 @@ func (r *run) claimKey(name string) state.Key {
 }
 
 func (r *run) step(ctx context.Context) error {
+	if _, exists := r.Node(r.project.Spec.Node); !exists && len(r.move.Held()) > 0 {
+		return r.abandon(ctx)
+	}
+
 	switch r.move.Phase {
 	case inplace.Copying:
 		err := r.copyAll(ctx)
@@ -254,11 +258,7 @@ func (r *run) stopPods(ctx context.Context) error {
 	watch := r.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod, Namespace: r.project.Namespace})
 	defer watch.Close()
 
-	pods, err := r.deletePods(ctx, func(pod *corev1.Pod) bool {
-		return slices.ContainsFunc(pod.Spec.Volumes, func(source corev1.Volume) bool {
-			return slices.ContainsFunc(r.move.Volumes, func(v inplace.Volume) bool { return uses(&source, v) })
-		})
-	})
+	pods, err := r.deletePods(ctx, func(pod *corev1.Pod) bool { return usesAny(&pod.Spec, r.move.Volumes) })
 	if err != nil {
 		return err
 	}
@@ -452,6 +452,20 @@ func (r *run) cancel(ctx context.Context) error {
 		}
 	}
 	return r.advance(ctx, inplace.Ended, nil)
+}
+
+// abandon ends a move whose node has left the cluster. It would otherwise block the project forever.
+func (r *run) abandon(ctx context.Context) error {
+	node := r.project.Spec.Node
+	return r.advance(ctx, inplace.Ended, func(p *placement.ProjectPlacement) ([]*logv1.Op, error) {
+		move := p.Status.Move
+		move.Error = "node " + node + " was removed"
+		move.Notes = nil
+		for _, v := range move.Volumes {
+			move.Notes = append(move.Notes, v.Path+" on "+node+" may have been renamed to "+v.Aside)
+		}
+		return nil, nil
+	})
 }
 
 func (r *run) deleteClaims(ctx context.Context) error {

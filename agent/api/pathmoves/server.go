@@ -11,6 +11,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/volumes"
@@ -24,6 +25,7 @@ import (
 type Volumes interface {
 	FillClaim(context.Context, volumes.Filling) (notices []string, err error)
 	WriteArchive(context.Context, *skeinv1.SaveVolumeRequest, io.Writer) (*skeinv1.SavedVolume, error)
+	UsedBytes(context.Context, *corev1.PersistentVolume) (int64, error)
 }
 
 // Server serves PathMoveService and PathMovePeerService, and runs the moves while this node leads.

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,9 +24,11 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/dockerproject"
 	"github.com/skein-dev/skein/internal/inplace"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -130,6 +133,14 @@ spec:
       volumes: [%[5]s]`, name, namespace, placed.String(), strings.Join(mounts, ", "), strings.Join(sources, ", "))
 }
 
+// link records that shop has come from Docker, or is on its way.
+func (w *world) link(phase dockerproject.Phase) {
+	w.Put(&cluster.DockerProject{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: cluster.DockerProjectName, UID: "link"},
+		Spec:       dockerproject.Spec{Phase: phase, Node: "n1", Name: "shop"},
+	})
+}
+
 func (w *world) startLeader() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var duties sync.WaitGroup
@@ -162,14 +173,28 @@ func (w *world) reportReady(ctx context.Context) {
 	}
 }
 
-// move requests a move in shop, and returns its error.
-func (w *world) move(back bool, names ...string) error {
+func (w *world) request(back bool, names []string) *skeinv1.MovePathsRequest {
 	req := &skeinv1.MovePathsRequest{Namespace: "shop", Back: back, Id: w.Backend.Cfg.UID(), TimeoutMs: (10 * time.Second).Milliseconds()}
 	for _, name := range names {
 		req.Paths = append(req.Paths, w.path(name))
 	}
+	return req
+}
 
-	stream, err := skeinv1connect.NewPathMoveServiceClient(w.Dial(w.Server.SocketHandler(), "")).MovePaths(w.t.Context(), req)
+func (w *world) client() skeinv1connect.PathMoveServiceClient {
+	return skeinv1connect.NewPathMoveServiceClient(w.Dial(w.Server.SocketHandler(), ""))
+}
+
+func (w *world) plan(back bool, names ...string) *skeinv1.PathMovePlan {
+	w.t.Helper()
+	plan, err := w.client().PlanPathMove(w.t.Context(), w.request(back, names))
+	w.check(err)
+	return plan
+}
+
+// move requests a move in shop, and returns its error.
+func (w *world) move(back bool, names ...string) error {
+	stream, err := w.client().MovePaths(w.t.Context(), w.request(back, names))
 	if err != nil {
 		return err
 	}
@@ -186,6 +211,24 @@ func (w *world) move(back bool, names ...string) error {
 			return nil
 		}
 	}
+}
+
+// interruptCopy starts to convert ./data, and stops the leader during the copy. The channel receives the
+// result of the move.
+func (w *world) interruptCopy() <-chan error {
+	copying := make(chan struct{})
+	w.disk.setOnFill(func(ctx context.Context) error {
+		close(copying)
+		<-ctx.Done()
+		return ctx.Err()
+	})
+
+	result := make(chan error, 1)
+	go func() { result <- w.move(false, "data") }()
+	<-copying
+	w.stopLeader()
+	w.disk.setOnFill(nil)
+	return result
 }
 
 func (w *world) wantError(err error, text string) {
@@ -233,6 +276,7 @@ type disk struct {
 	mu     sync.Mutex
 	dirs   map[string]string // by claim
 	onFill func(context.Context) error
+	used   atomic.Int64 // by each volume
 }
 
 func (d *disk) dir(claim string) string {
@@ -282,6 +326,10 @@ func (d *disk) FillClaim(ctx context.Context, f volumes.Filling) ([]string, erro
 func (d *disk) WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error) {
 	_, _, err := archive.Write(ctx, w, d.dir(req.GetClaim()), archive.About{}, nil)
 	return &skeinv1.SavedVolume{}, err
+}
+
+func (d *disk) UsedBytes(context.Context, *corev1.PersistentVolume) (int64, error) {
+	return d.used.Load(), nil
 }
 
 func (d *disk) ConvertVolume(context.Context, state.Key, storage.Conversion) error { return nil }

@@ -4,8 +4,10 @@ import (
 	"context"
 
 	"connectrpc.com/connect/v2"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -62,4 +64,19 @@ func (s *Server) FillClaim(ctx context.Context, f Filling) (notices []string, er
 		return nil, err
 	}
 	return filled.GetNotices(), nil
+}
+
+// UsedBytes returns the size of a volume's data, or 0 if its node has not measured it.
+func (s *Server) UsedBytes(ctx context.Context, pv *corev1.PersistentVolume) (int64, error) {
+	usage, err := s.diskUsage(ctx, storage.VolumeNode(pv))
+	if err != nil {
+		return 0, err
+	}
+
+	for _, v := range usage.GetVolumes() {
+		if v.GetId() == pv.Name && !v.GetDeleted() {
+			return v.GetBytes(), nil
+		}
+	}
+	return 0, nil
 }

@@ -110,6 +110,18 @@ func immutable(next, old *ProjectPlacement, p *schema.Problems) {
 	if move := old.Status.Move; move.Active() && next.Spec.Node != old.Spec.Node {
 		p.Add("spec.node", "cannot be changed during %s", move.Describe())
 	}
+
+	// The next apply would derive another path for the mount, and find no claim for it.
+	for _, v := range old.Status.Volumes {
+		rebased := func(from, to string) bool { return from != "" && from != to && inplace.Within(v.Path, from) }
+		isOwn := inplace.Within(v.Path, old.Spec.Directory)
+		switch {
+		case rebased(old.Spec.Directory, next.Spec.Directory):
+			p.Add("spec.directory", "cannot be changed while the data of %s is in persistentvolumeclaim/%s", v.Path, v.Claim)
+		case !isOwn && rebased(old.Spec.Home, next.Spec.Home):
+			p.Add("spec.home", "cannot be changed while the data of %s is in persistentvolumeclaim/%s", v.Path, v.Claim)
+		}
+	}
 }
 
 func health(p *ProjectPlacement, _ func() []*corev1.Pod) kind.Health {

@@ -347,7 +347,8 @@ var withoutRow = map[string]string{
 	"they store nothing": `Version ReviewAccess ExplainFields ListCustomKinds Get Watch Describe Explain Await RolloutStatus RolloutHistory Top
 		UsageHistory Status Doctor PredictFailover CheckSurvival ListRouters CheckSites RouterLogs Logs ListVolumes SaveVolume VerifyBackup GetBackupProgress GetRestoreProgress ListBackups ListImages ListTokens
 		AuditLog SaveSnapshot ReadSnapshot UploadFiles CheckFiles ExportCluster ExportClusterBlocks ExportImage GetBackupSecret ListBackupSchedules
-		ListNotifications ListZones TestNotificationTarget RemoveRemains ListHosts GetOperation GetFillProgress UploadPackage ListReleases AwaitUndo WatchRelease`,
+		ListNotifications ListZones TestNotificationTarget RemoveRemains ListHosts GetOperation GetFillProgress UploadPackage ListReleases AwaitUndo WatchRelease
+		PlanPathMove`,
 	"TestWebhooksGuardStreams covers them":           "Exec CopyIn CopyOut Attach PortForward",
 	"TestWebhooksAdmitEphemeralContainers covers it": "Debug",
 	"TestWebhooksGuardUndo covers it":                "UndoRelease",

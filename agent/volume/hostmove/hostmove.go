@@ -48,14 +48,30 @@ func Inspect(ctx context.Context, path string) (Contents, error) {
 	case !info.IsDir() && !info.Mode().IsRegular():
 		return Contents{}, fmt.Errorf("%s is neither a directory nor a regular file", path)
 	}
-	if err := CheckRenamable(path); err != nil {
+	if err := checkRenamable(path); err != nil {
 		return Contents{}, err
 	}
 	return scan(ctx, path)
 }
 
-// CheckRenamable returns an error unless a path, which may be missing, can be renamed as a whole.
-func CheckRenamable(path string) error {
+// InspectTarget returns the free space for a copy beside a path, or why that could not replace the path.
+func InspectTarget(path string) (free int64, _ error) {
+	if err := checkRenamable(path); err != nil {
+		return 0, err
+	}
+	return freeBytes(filepath.Dir(path))
+}
+
+func freeBytes(dir string) (int64, error) {
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		return 0, &fs.PathError{Op: "statfs", Path: dir, Err: err}
+	}
+	return int64(st.Bavail) * st.Bsize, nil
+}
+
+// checkRenamable returns an error unless a path, which may be missing, can be renamed as a whole.
+func checkRenamable(path string) error {
 	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(path))
 	if err != nil {
 		return err
@@ -183,8 +199,12 @@ func (m Move) CancelExport() (displaced string, _ error) {
 	if err := os.RemoveAll(m.workDir()); err != nil {
 		return "", err
 	}
-	if !exists(m.Aside) {
+	switch {
+	case exists(m.Aside):
+	case exists(m.Path):
 		return "", nil
+	default: // after a power cut, the original may be on a disk that is not mounted yet
+		return "", fmt.Errorf("neither %s nor %s exists; mount their disk, or put the data back", m.Path, m.Aside)
 	}
 
 	displaced, err := displace(m.Path, m.Path+".replaced-"+strconv.FormatInt(time.Now().Unix(), 10))
@@ -205,11 +225,11 @@ func (m Move) Stage(ctx context.Context, r io.Reader) error {
 	}
 	defer dir.Close()
 
-	var st unix.Statfs_t
-	if err := unix.Fstatfs(int(dir.Fd()), &st); err != nil {
+	free, err := freeBytes(m.workDir())
+	if err != nil {
 		return err
 	}
-	if _, err := archive.Unpack(ctx, m.dataDir(), int64(st.Bavail)*st.Bsize, r); err != nil {
+	if _, err := archive.Unpack(ctx, m.dataDir(), free, r); err != nil {
 		return err
 	}
 

@@ -33,12 +33,16 @@ func checkUnused(path, name string) error {
 		}
 
 		process := "/proc/" + entry.Name()
-		root, err := os.Stat(process + "/root")
-		inContainer := err == nil && !os.SameFile(root, hostRoot)
-		switch {
-		case inContainer && place.isMountedBy(process):
-			return fmt.Errorf("another container mounts %s: %s", name, describe(process))
-		case !inContainer && writesTo(process, path):
+		paths := []string{path}
+		if root, err := os.Stat(process + "/root"); err == nil && !os.SameFile(root, hostRoot) {
+			mounts := place.mountsOf(process)
+			if place.isMounted(mounts) {
+				return fmt.Errorf("another container mounts %s: %s", name, describe(process))
+			}
+			paths = place.aliases(mounts)
+		}
+
+		if writesTo(process, paths) {
 			return fmt.Errorf("%s has a file of %s open for writing", describe(process), name)
 		}
 	}
@@ -69,24 +73,44 @@ func locate(path string) (location, error) {
 	return location{innermost.Major, innermost.Minor, filepath.Join(innermost.Root, strings.TrimPrefix(path, innermost.Mountpoint))}, nil
 }
 
-func (l location) isMountedBy(process string) bool {
+// mountsOf returns the mounts of a process that are of the location's file system.
+func (l location) mountsOf(process string) []*mountinfo.Info {
 	table, err := os.Open(process + "/mountinfo")
 	if err != nil {
-		return false
+		return nil
 	}
 	defer table.Close()
 
 	mounts, _ := mountinfo.GetMountsFromReader(table, nil)
-	return slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool {
-		return m.Major == l.major && m.Minor == l.minor && within(m.Root, l.path)
-	})
+	return slices.DeleteFunc(mounts, func(m *mountinfo.Info) bool { return m.Major != l.major || m.Minor != l.minor })
 }
 
-func writesTo(process, path string) bool {
+// isMounted reports whether one of the mounts is of the location, or of a part of it.
+func (l location) isMounted(mounts []*mountinfo.Info) bool {
+	return slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool { return within(m.Root, l.path) })
+}
+
+// aliases returns the paths under which the mounts of directories above the location show it.
+func (l location) aliases(mounts []*mountinfo.Info) (paths []string) {
+	for _, m := range mounts {
+		if within(l.path, m.Root) {
+			paths = append(paths, filepath.Join(m.Mountpoint, strings.TrimPrefix(l.path, m.Root)))
+		}
+	}
+	return paths
+}
+
+// writesTo reports whether a process has a file open for writing within one of the paths, which are those
+// of its own mount namespace.
+func writesTo(process string, paths []string) bool {
+	if len(paths) == 0 {
+		return false
+	}
+
 	descriptors, _ := os.ReadDir(process + "/fd")
 	return slices.ContainsFunc(descriptors, func(fd os.DirEntry) bool {
 		target, err := os.Readlink(process + "/fd/" + fd.Name())
-		if err != nil || !within(target, path) {
+		if err != nil || !slices.ContainsFunc(paths, func(path string) bool { return within(target, path) }) {
 			return false
 		}
 		info, err := fd.Info() // the link's mode is that of the descriptor

@@ -98,6 +98,127 @@ func (x *MovePathsRequest) GetTimeoutMs() int64 {
 	return 0
 }
 
+// A PathMovePlan is empty if there is nothing to copy, or if the move is already running.
+type PathMovePlan struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Paths         []*PlannedPath         `protobuf:"bytes,1,rep,name=paths,proto3" json:"paths,omitempty"`
+	Services      []string               `protobuf:"bytes,2,rep,name=services,proto3" json:"services,omitempty"` // that are stopped until all paths are copied
+	Notes         []string               `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`       // for the user
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PathMovePlan) Reset() {
+	*x = PathMovePlan{}
+	mi := &file_skein_v1_pathmove_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PathMovePlan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PathMovePlan) ProtoMessage() {}
+
+func (x *PathMovePlan) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_pathmove_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PathMovePlan.ProtoReflect.Descriptor instead.
+func (*PathMovePlan) Descriptor() ([]byte, []int) {
+	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *PathMovePlan) GetPaths() []*PlannedPath {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *PathMovePlan) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+func (x *PathMovePlan) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+type PlannedPath struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
+	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"` // 0 if the size of a claim's data is unknown
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlannedPath) Reset() {
+	*x = PlannedPath{}
+	mi := &file_skein_v1_pathmove_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlannedPath) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlannedPath) ProtoMessage() {}
+
+func (x *PlannedPath) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_pathmove_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlannedPath.ProtoReflect.Descriptor instead.
+func (*PlannedPath) Descriptor() ([]byte, []int) {
+	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PlannedPath) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *PlannedPath) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+func (x *PlannedPath) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 type InspectPathRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -111,7 +232,7 @@ type InspectPathRequest struct {
 
 func (x *InspectPathRequest) Reset() {
 	*x = InspectPathRequest{}
-	mi := &file_skein_v1_pathmove_proto_msgTypes[1]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -123,7 +244,7 @@ func (x *InspectPathRequest) String() string {
 func (*InspectPathRequest) ProtoMessage() {}
 
 func (x *InspectPathRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_pathmove_proto_msgTypes[1]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -136,7 +257,7 @@ func (x *InspectPathRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectPathRequest.ProtoReflect.Descriptor instead.
 func (*InspectPathRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{1}
+	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *InspectPathRequest) GetNamespace() string {
@@ -171,14 +292,15 @@ type InspectPathResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	File          bool                   `protobuf:"varint,1,opt,name=file,proto3" json:"file,omitempty"`
 	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	RealPath      string                 `protobuf:"bytes,3,opt,name=real_path,json=realPath,proto3" json:"real_path,omitempty"` // without symbolic links
+	RealPath      string                 `protobuf:"bytes,3,opt,name=real_path,json=realPath,proto3" json:"real_path,omitempty"`     // without symbolic links
+	FreeBytes     int64                  `protobuf:"varint,4,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"` // on its file system; only for a move back
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InspectPathResponse) Reset() {
 	*x = InspectPathResponse{}
-	mi := &file_skein_v1_pathmove_proto_msgTypes[2]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -190,7 +312,7 @@ func (x *InspectPathResponse) String() string {
 func (*InspectPathResponse) ProtoMessage() {}
 
 func (x *InspectPathResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_pathmove_proto_msgTypes[2]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -203,7 +325,7 @@ func (x *InspectPathResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectPathResponse.ProtoReflect.Descriptor instead.
 func (*InspectPathResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{2}
+	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *InspectPathResponse) GetFile() bool {
@@ -227,6 +349,13 @@ func (x *InspectPathResponse) GetRealPath() string {
 	return ""
 }
 
+func (x *InspectPathResponse) GetFreeBytes() int64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
 // A PathStep identifies the work on one path in one phase of a move.
 type PathStep struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -240,7 +369,7 @@ type PathStep struct {
 
 func (x *PathStep) Reset() {
 	*x = PathStep{}
-	mi := &file_skein_v1_pathmove_proto_msgTypes[3]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -252,7 +381,7 @@ func (x *PathStep) String() string {
 func (*PathStep) ProtoMessage() {}
 
 func (x *PathStep) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_pathmove_proto_msgTypes[3]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -265,7 +394,7 @@ func (x *PathStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PathStep.ProtoReflect.Descriptor instead.
 func (*PathStep) Descriptor() ([]byte, []int) {
-	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{3}
+	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PathStep) GetNamespace() string {
@@ -306,7 +435,7 @@ type CopyPathRequest struct {
 
 func (x *CopyPathRequest) Reset() {
 	*x = CopyPathRequest{}
-	mi := &file_skein_v1_pathmove_proto_msgTypes[4]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -318,7 +447,7 @@ func (x *CopyPathRequest) String() string {
 func (*CopyPathRequest) ProtoMessage() {}
 
 func (x *CopyPathRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_pathmove_proto_msgTypes[4]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -331,7 +460,7 @@ func (x *CopyPathRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyPathRequest.ProtoReflect.Descriptor instead.
 func (*CopyPathRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{4}
+	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CopyPathRequest) GetStep() *PathStep {
@@ -359,7 +488,7 @@ type CopyPathResponse struct {
 
 func (x *CopyPathResponse) Reset() {
 	*x = CopyPathResponse{}
-	mi := &file_skein_v1_pathmove_proto_msgTypes[5]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -371,7 +500,7 @@ func (x *CopyPathResponse) String() string {
 func (*CopyPathResponse) ProtoMessage() {}
 
 func (x *CopyPathResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_pathmove_proto_msgTypes[5]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -384,7 +513,7 @@ func (x *CopyPathResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyPathResponse.ProtoReflect.Descriptor instead.
 func (*CopyPathResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CopyPathResponse) GetBytesRead() int64 {
@@ -418,7 +547,7 @@ type StagePathRequest struct {
 
 func (x *StagePathRequest) Reset() {
 	*x = StagePathRequest{}
-	mi := &file_skein_v1_pathmove_proto_msgTypes[6]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -430,7 +559,7 @@ func (x *StagePathRequest) String() string {
 func (*StagePathRequest) ProtoMessage() {}
 
 func (x *StagePathRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_pathmove_proto_msgTypes[6]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -443,7 +572,7 @@ func (x *StagePathRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagePathRequest.ProtoReflect.Descriptor instead.
 func (*StagePathRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StagePathRequest) GetStep() *PathStep {
@@ -469,7 +598,7 @@ type SettlePathResponse struct {
 
 func (x *SettlePathResponse) Reset() {
 	*x = SettlePathResponse{}
-	mi := &file_skein_v1_pathmove_proto_msgTypes[7]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -481,7 +610,7 @@ func (x *SettlePathResponse) String() string {
 func (*SettlePathResponse) ProtoMessage() {}
 
 func (x *SettlePathResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_pathmove_proto_msgTypes[7]
+	mi := &file_skein_v1_pathmove_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -494,7 +623,7 @@ func (x *SettlePathResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettlePathResponse.ProtoReflect.Descriptor instead.
 func (*SettlePathResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_pathmove_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SettlePathResponse) GetNotes() []string {
@@ -515,7 +644,15 @@ const file_skein_v1_pathmove_proto_rawDesc = "" +
 	"\x04back\x18\x03 \x01(\bR\x04back\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\x05 \x01(\x03R\ttimeoutMs\"\xd7\x01\n" +
+	"timeout_ms\x18\x05 \x01(\x03R\ttimeoutMs\"m\n" +
+	"\fPathMovePlan\x12+\n" +
+	"\x05paths\x18\x01 \x03(\v2\x15.skein.v1.PlannedPathR\x05paths\x12\x1a\n" +
+	"\bservices\x18\x02 \x03(\tR\bservices\x12\x14\n" +
+	"\x05notes\x18\x03 \x03(\tR\x05notes\"M\n" +
+	"\vPlannedPath\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
+	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\xd7\x01\n" +
 	"\x12InspectPathRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12@\n" +
@@ -523,11 +660,13 @@ const file_skein_v1_pathmove_proto_rawDesc = "" +
 	"\x04back\x18\x04 \x01(\bR\x04back\x1a9\n" +
 	"\vOthersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\\\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"{\n" +
 	"\x13InspectPathResponse\x12\x12\n" +
 	"\x04file\x18\x01 \x01(\bR\x04file\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x1b\n" +
-	"\treal_path\x18\x03 \x01(\tR\brealPath\"f\n" +
+	"\treal_path\x18\x03 \x01(\tR\brealPath\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x04 \x01(\x03R\tfreeBytes\"f\n" +
 	"\bPathStep\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04move\x18\x02 \x01(\tR\x04move\x12\x14\n" +
@@ -546,8 +685,9 @@ const file_skein_v1_pathmove_proto_rawDesc = "" +
 	"\x04step\x18\x01 \x01(\v2\x12.skein.v1.PathStepR\x04step\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"*\n" +
 	"\x12SettlePathResponse\x12\x14\n" +
-	"\x05notes\x18\x01 \x03(\tR\x05notes2U\n" +
+	"\x05notes\x18\x01 \x03(\tR\x05notes2\x99\x01\n" +
 	"\x0fPathMoveService\x12B\n" +
+	"\fPlanPathMove\x12\x1a.skein.v1.MovePathsRequest\x1a\x16.skein.v1.PathMovePlan\x12B\n" +
 	"\tMovePaths\x12\x1a.skein.v1.MovePathsRequest\x1a\x17.skein.v1.AwaitResponse0\x012\xaf\x02\n" +
 	"\x13PathMovePeerService\x12J\n" +
 	"\vInspectPath\x12\x1c.skein.v1.InspectPathRequest\x1a\x1d.skein.v1.InspectPathResponse\x12C\n" +
@@ -569,42 +709,47 @@ func file_skein_v1_pathmove_proto_rawDescGZIP() []byte {
 	return file_skein_v1_pathmove_proto_rawDescData
 }
 
-var file_skein_v1_pathmove_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_skein_v1_pathmove_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_skein_v1_pathmove_proto_goTypes = []any{
 	(*MovePathsRequest)(nil),    // 0: skein.v1.MovePathsRequest
-	(*InspectPathRequest)(nil),  // 1: skein.v1.InspectPathRequest
-	(*InspectPathResponse)(nil), // 2: skein.v1.InspectPathResponse
-	(*PathStep)(nil),            // 3: skein.v1.PathStep
-	(*CopyPathRequest)(nil),     // 4: skein.v1.CopyPathRequest
-	(*CopyPathResponse)(nil),    // 5: skein.v1.CopyPathResponse
-	(*StagePathRequest)(nil),    // 6: skein.v1.StagePathRequest
-	(*SettlePathResponse)(nil),  // 7: skein.v1.SettlePathResponse
-	nil,                         // 8: skein.v1.InspectPathRequest.OthersEntry
-	(*FillVolumeStart)(nil),     // 9: skein.v1.FillVolumeStart
-	(*FilledVolume)(nil),        // 10: skein.v1.FilledVolume
-	(*AwaitResponse)(nil),       // 11: skein.v1.AwaitResponse
+	(*PathMovePlan)(nil),        // 1: skein.v1.PathMovePlan
+	(*PlannedPath)(nil),         // 2: skein.v1.PlannedPath
+	(*InspectPathRequest)(nil),  // 3: skein.v1.InspectPathRequest
+	(*InspectPathResponse)(nil), // 4: skein.v1.InspectPathResponse
+	(*PathStep)(nil),            // 5: skein.v1.PathStep
+	(*CopyPathRequest)(nil),     // 6: skein.v1.CopyPathRequest
+	(*CopyPathResponse)(nil),    // 7: skein.v1.CopyPathResponse
+	(*StagePathRequest)(nil),    // 8: skein.v1.StagePathRequest
+	(*SettlePathResponse)(nil),  // 9: skein.v1.SettlePathResponse
+	nil,                         // 10: skein.v1.InspectPathRequest.OthersEntry
+	(*FillVolumeStart)(nil),     // 11: skein.v1.FillVolumeStart
+	(*FilledVolume)(nil),        // 12: skein.v1.FilledVolume
+	(*AwaitResponse)(nil),       // 13: skein.v1.AwaitResponse
 }
 var file_skein_v1_pathmove_proto_depIdxs = []int32{
-	8,  // 0: skein.v1.InspectPathRequest.others:type_name -> skein.v1.InspectPathRequest.OthersEntry
-	3,  // 1: skein.v1.CopyPathRequest.step:type_name -> skein.v1.PathStep
-	9,  // 2: skein.v1.CopyPathRequest.fill:type_name -> skein.v1.FillVolumeStart
-	10, // 3: skein.v1.CopyPathResponse.filled:type_name -> skein.v1.FilledVolume
-	3,  // 4: skein.v1.StagePathRequest.step:type_name -> skein.v1.PathStep
-	0,  // 5: skein.v1.PathMoveService.MovePaths:input_type -> skein.v1.MovePathsRequest
-	1,  // 6: skein.v1.PathMovePeerService.InspectPath:input_type -> skein.v1.InspectPathRequest
-	4,  // 7: skein.v1.PathMovePeerService.CopyPath:input_type -> skein.v1.CopyPathRequest
-	6,  // 8: skein.v1.PathMovePeerService.StagePath:input_type -> skein.v1.StagePathRequest
-	3,  // 9: skein.v1.PathMovePeerService.SettlePath:input_type -> skein.v1.PathStep
-	11, // 10: skein.v1.PathMoveService.MovePaths:output_type -> skein.v1.AwaitResponse
-	2,  // 11: skein.v1.PathMovePeerService.InspectPath:output_type -> skein.v1.InspectPathResponse
-	5,  // 12: skein.v1.PathMovePeerService.CopyPath:output_type -> skein.v1.CopyPathResponse
-	7,  // 13: skein.v1.PathMovePeerService.StagePath:output_type -> skein.v1.SettlePathResponse
-	7,  // 14: skein.v1.PathMovePeerService.SettlePath:output_type -> skein.v1.SettlePathResponse
-	10, // [10:15] is the sub-list for method output_type
-	5,  // [5:10] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	2,  // 0: skein.v1.PathMovePlan.paths:type_name -> skein.v1.PlannedPath
+	10, // 1: skein.v1.InspectPathRequest.others:type_name -> skein.v1.InspectPathRequest.OthersEntry
+	5,  // 2: skein.v1.CopyPathRequest.step:type_name -> skein.v1.PathStep
+	11, // 3: skein.v1.CopyPathRequest.fill:type_name -> skein.v1.FillVolumeStart
+	12, // 4: skein.v1.CopyPathResponse.filled:type_name -> skein.v1.FilledVolume
+	5,  // 5: skein.v1.StagePathRequest.step:type_name -> skein.v1.PathStep
+	0,  // 6: skein.v1.PathMoveService.PlanPathMove:input_type -> skein.v1.MovePathsRequest
+	0,  // 7: skein.v1.PathMoveService.MovePaths:input_type -> skein.v1.MovePathsRequest
+	3,  // 8: skein.v1.PathMovePeerService.InspectPath:input_type -> skein.v1.InspectPathRequest
+	6,  // 9: skein.v1.PathMovePeerService.CopyPath:input_type -> skein.v1.CopyPathRequest
+	8,  // 10: skein.v1.PathMovePeerService.StagePath:input_type -> skein.v1.StagePathRequest
+	5,  // 11: skein.v1.PathMovePeerService.SettlePath:input_type -> skein.v1.PathStep
+	1,  // 12: skein.v1.PathMoveService.PlanPathMove:output_type -> skein.v1.PathMovePlan
+	13, // 13: skein.v1.PathMoveService.MovePaths:output_type -> skein.v1.AwaitResponse
+	4,  // 14: skein.v1.PathMovePeerService.InspectPath:output_type -> skein.v1.InspectPathResponse
+	7,  // 15: skein.v1.PathMovePeerService.CopyPath:output_type -> skein.v1.CopyPathResponse
+	9,  // 16: skein.v1.PathMovePeerService.StagePath:output_type -> skein.v1.SettlePathResponse
+	9,  // 17: skein.v1.PathMovePeerService.SettlePath:output_type -> skein.v1.SettlePathResponse
+	12, // [12:18] is the sub-list for method output_type
+	6,  // [6:12] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_pathmove_proto_init() }
@@ -620,7 +765,7 @@ func file_skein_v1_pathmove_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_pathmove_proto_rawDesc), len(file_skein_v1_pathmove_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -26,6 +26,9 @@ const (
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
+	// PathMoveServicePlanPathMoveProcedure is the procedure name of the PathMoveService's PlanPathMove
+	// RPC.
+	PathMoveServicePlanPathMoveProcedure = "/skein.v1.PathMoveService/PlanPathMove"
 	// PathMoveServiceMovePathsProcedure is the procedure name of the PathMoveService's MovePaths RPC.
 	PathMoveServiceMovePathsProcedure = "/skein.v1.PathMoveService/MovePaths"
 	// PathMovePeerServiceInspectPathProcedure is the procedure name of the PathMovePeerService's
@@ -43,6 +46,13 @@ const (
 )
 
 var (
+	pathMoveServicePlanPathMoveSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_pathmove_proto.Services().ByName("PathMoveService").Methods().ByName("PlanPathMove"),
+			Procedure:  PathMoveServicePlanPathMoveProcedure,
+		}
+	})
 	pathMoveServiceMovePathsSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeServer,
@@ -54,6 +64,8 @@ var (
 
 // PathMoveServiceClient is a client for the skein.v1.PathMoveService service.
 type PathMoveServiceClient interface {
+	// PlanPathMove describes what MovePaths would do, or returns its refusal. It changes nothing.
+	PlanPathMove(context.Context, *v1.MovePathsRequest) (*v1.PathMovePlan, error)
 	// MovePaths starts a move, or follows the one that is running. The leader completes it on its own.
 	// Repeating a request is safe.
 	MovePaths(context.Context, *v1.MovePathsRequest) (PathMoveServiceMovePathsClientStream, error)
@@ -88,6 +100,8 @@ func (s PathMoveServiceMovePathsClientStream) Close() error {
 
 // PathMoveServiceHandler is an implementation of the skein.v1.PathMoveService service.
 type PathMoveServiceHandler interface {
+	// PlanPathMove describes what MovePaths would do, or returns its refusal. It changes nothing.
+	PlanPathMove(context.Context, *v1.MovePathsRequest) (*v1.PathMovePlan, error)
 	// MovePaths starts a move, or follows the one that is running. The leader completes it on its own.
 	// Repeating a request is safe.
 	MovePaths(context.Context, *v1.MovePathsRequest, PathMoveServiceMovePathsServerStream) error
@@ -98,6 +112,7 @@ type PathMoveServiceHandler interface {
 func RegisterPathMoveServiceHandler(server *connect.Server, svc PathMoveServiceHandler) {
 	adapter := pathMoveServiceHandler{svc: svc}
 	server.Register(
+		connect.Method{Spec: pathMoveServicePlanPathMoveSpec(), Handler: adapter.planPathMove},
 		connect.Method{Spec: pathMoveServiceMovePathsSpec(), Handler: adapter.movePaths},
 	)
 }
@@ -121,12 +136,24 @@ func (s PathMoveServiceMovePathsServerStream) Send(res *v1.AwaitResponse) error 
 // UnimplementedPathMoveServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedPathMoveServiceHandler struct{}
 
+func (UnimplementedPathMoveServiceHandler) PlanPathMove(context.Context, *v1.MovePathsRequest) (*v1.PathMovePlan, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.PathMoveService.PlanPathMove is not implemented")
+}
+
 func (UnimplementedPathMoveServiceHandler) MovePaths(context.Context, *v1.MovePathsRequest, PathMoveServiceMovePathsServerStream) error {
 	return connect.NewError(connect.CodeUnimplemented, "skein.v1.PathMoveService.MovePaths is not implemented")
 }
 
 type pathMoveServiceClient struct {
 	client *connect.Client
+}
+
+func (c *pathMoveServiceClient) PlanPathMove(ctx context.Context, req *v1.MovePathsRequest) (*v1.PathMovePlan, error) {
+	var res v1.PathMovePlan
+	if err := c.client.CallUnary(ctx, pathMoveServicePlanPathMoveSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
 }
 
 func (c *pathMoveServiceClient) MovePaths(ctx context.Context, req *v1.MovePathsRequest) (PathMoveServiceMovePathsClientStream, error) {
@@ -138,6 +165,18 @@ func (c *pathMoveServiceClient) MovePaths(ctx context.Context, req *v1.MovePaths
 }
 
 type pathMoveServiceHandler struct{ svc PathMoveServiceHandler }
+
+func (h pathMoveServiceHandler) planPathMove(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.MovePathsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PlanPathMove(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
 
 func (h pathMoveServiceHandler) movePaths(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
 	var req v1.MovePathsRequest
