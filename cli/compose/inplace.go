@@ -91,6 +91,9 @@ func (c *converter) planPlacement(options Options) {
 	}
 
 	p.Spec.Node = cmp.Or(request.Node, p.Spec.Node)
+	if stored != nil && stored.Spec.Node != p.Spec.Node && !request.Replace {
+		c.warn("", "the services will use the files on node %s; those on node %s are not copied", p.Spec.Node, stored.Spec.Node)
+	}
 	p.literal = request.Replace
 	if stored == nil || request.Replace {
 		home, _ := os.UserHomeDir() // without one, the loader has refused a path with ~

@@ -3,6 +3,7 @@ package compose
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -181,6 +182,19 @@ func TestLaterMountsAreNewPaths(t *testing.T) {
 	}
 	if !stored.Spec.Paths[0].ReadOnly {
 		t.Error("the stored placement was modified")
+	}
+}
+
+func TestAnotherNodeGetsAWarning(t *testing.T) {
+	t.Parallel()
+	stored := &inplace.Placement{Spec: inplace.Spec{Node: "n1", Directory: "/srv/shop"}}
+
+	m, err := convertPlaced(t, `services: {web: {image: web, volumes: ["./data:/data"]}}`, &InPlace{Node: "n2"}, Stored{Placement: stored})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := fmt.Sprint(m.Warnings); !strings.Contains(got, "those on node n1 are not copied") {
+		t.Errorf("got the warnings %s", got)
 	}
 }
 

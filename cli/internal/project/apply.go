@@ -121,9 +121,11 @@ func applyReserved(ctx context.Context, opt *options.Options, cluster *client.Cl
 	if err := isolation.Start(ctx, m, checked.Request); err != nil {
 		return preview.ExplainInterrupt(ctx, err)
 	}
-	if err := placement.StoreAndReport(ctx, opt, cluster, m); err != nil {
+	stored, err := placement.StoreAndReport(ctx, opt, cluster, m)
+	if err != nil {
 		return err
 	}
+	printStored(opt, m, stored)
 
 	if reserved.ByCluster {
 		r := &release{Session: opt.Session, opt: opt, cluster: cluster, reservation: reserved}

@@ -8,6 +8,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/localfiles"
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/project/jobs"
+	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -21,6 +22,15 @@ type resultPrinter struct {
 	expected []*skeinv1.Applied
 	reruns   map[string]string // see jobs.RerunReasons
 	seen     int               // changes of the release so far
+}
+
+// printStored prints the results of objects that were written before the release, which then finds them
+// unchanged.
+func printStored(opt *options.Options, m *manifest.Manifest, stored []*skeinv1.Applied) {
+	for _, applied := range stored {
+		m.Warned[resource.FormatRef(applied.GetObject())] = true
+		opt.PrintResult(applied.GetObject(), applied.GetAction())
+	}
 }
 
 // printUnchanged prints the objects that the release does not touch, and the namespace, which exists by now.

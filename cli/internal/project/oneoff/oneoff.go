@@ -38,7 +38,7 @@ func Prepare(ctx context.Context, opt *options.Options, cluster *client.Cluster,
 	if err != nil {
 		return nil, err
 	}
-	if err := placement.StoreAndReport(ctx, opt, cluster, m); err != nil {
+	if _, err := placement.StoreAndReport(ctx, opt, cluster, m); err != nil {
 		return nil, err
 	}
 	var missing []compose.Object

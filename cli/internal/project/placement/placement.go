@@ -160,33 +160,41 @@ func describe(p inplace.Path) string {
 
 // Store stores the placement of a converted project, if it has changed, and creates its namespace.
 func Store(ctx context.Context, cluster *client.Cluster, m *manifest.Manifest) error {
+	_, err := store(ctx, cluster, m)
+	return err
+}
+
+func store(ctx context.Context, cluster *client.Cluster, m *manifest.Manifest) ([]*skeinv1.Applied, error) {
 	if !m.Project.PlacementChanged {
-		return nil
+		return nil, nil
 	}
 	documents, err := m.Project.Documents()
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	part := manifest.FromDocuments(m.Project, slices.DeleteFunc(documents, func(d compose.Document) bool {
 		return !strings.HasPrefix(d.Object, "namespace/") && !strings.HasPrefix(d.Object, "projectplacement/")
 	}))
 	request := manifest.NewRequest(part, &skeinv1.ApplyRequest{Namespace: m.Project.Project, MoreFollows: true, Force: true})
-	if _, err := cluster.Apply(client.Idempotent(ctx), request); err != nil {
-		return part.Locate(err)
+	resp, err := cluster.Apply(client.Idempotent(ctx), request)
+	if err != nil {
+		return nil, part.Locate(err)
 	}
-	return nil
+	return slices.DeleteFunc(resp.GetApplied(), func(a *skeinv1.Applied) bool { return a.GetAction() == "unchanged" }), nil
 }
 
-// StoreAndReport is like Store, and prints the paths that the project may now mount.
-func StoreAndReport(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest) error {
-	if err := Store(ctx, cluster, m); err != nil {
-		return err
+// StoreAndReport is like Store, and prints the paths that the project may now mount. It returns the objects
+// that it has changed.
+func StoreAndReport(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest) ([]*skeinv1.Applied, error) {
+	changed, err := store(ctx, cluster, m)
+	if err != nil {
+		return nil, err
 	}
 
 	for _, added := range m.Project.NewPaths {
 		text := fmt.Sprintf("%s: project %s may now mount %s on node %s", added.At, m.Project.Project, describe(added.Path), m.Project.Placement.Spec.Node)
 		fmt.Fprintln(opt.Session.Stderr, "note:", textutil.Sanitize(text))
 	}
-	return nil
+	return changed, nil
 }
