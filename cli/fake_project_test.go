@@ -37,6 +37,8 @@ func (f *fake) projectObjects(kind string) string {
 		return `{"kind":"List","items":[
 			{"metadata":{"name":"web"},"spec":{"volumes":[{"secret":{"secretName":"web-conf"}},{"secret":{"secretName":"both"}}]}},
 			{"metadata":{"name":"old"},"spec":{"volumes":[{"secret":{"secretName":"old-conf"}},{"secret":{"secretName":"both"}}]}}]}`
+	case mode == "placed" && kind == "projectplacement":
+		return fakePlacements
 	case mode == "stopped" && kind == "deployment":
 		object = map[string]any{"metadata": map[string]any{"name": "web"}, "spec": map[string]any{"replicas": 0}}
 	case mode == "replaced" && kind == "pod":

@@ -193,6 +193,7 @@ func serve(f *fake, listeners ...net.Listener) func() {
 	skeinv1connect.RegisterExplainServiceHandler(server, f)
 	skeinv1connect.RegisterPlacementServiceHandler(server, &fakePlacement{fake: f})
 	skeinv1connect.RegisterMaintenanceServiceHandler(server, &fakeMaintenance{fake: f})
+	skeinv1connect.RegisterPathMoveServiceHandler(server, fakePathMoves{})
 	skeinv1connect.RegisterStorageServiceHandler(server, f)
 	skeinv1connect.RegisterVolumeServiceHandler(server, f)
 	skeinv1connect.RegisterVolumeBackupServiceHandler(server, f)

@@ -33,16 +33,17 @@ skein volume mirror --default --off  stop doing that`,
 			"The mirrored volume is thin: it takes only the space of its data on each node that has a " +
 			"copy, and holds as much as the directory could. With --all, claims that share a Pod are " +
 			"converted together, one such group after another, and --timeout applies to each group.\n\n" +
-			"A PATH starts with a dot or a slash. Its services are stopped while it is copied, and it is " +
-			"then renamed. The other volumes of a service without any further host path are converted too. --off moves " +
+			"A PATH starts with a dot or a slash. It is renamed, and its services stay stopped for the whole copy, so the " +
+			"command shows the size and asks first. The other volumes of a service without any further host path are converted too. --off moves " +
 			"the data back to the path. --timeout limits the time without progress.",
 		Flags: append(cmdutil.WaitFlags(),
 			&cli.BoolFlag{Name: "all", Usage: "convert all claims in the namespace that can be converted"},
 			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "with --all, convert the claims of every namespace"},
 			&cli.BoolFlag{Name: "off", Usage: "convert to a directory volume; with --default, remove the default"},
 			&cli.BoolFlag{Name: "default", Usage: "mirror the cluster's new claims by default; existing volumes do not change"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "with a PATH, do not ask for confirmation"},
 		),
-		Action: s.Action(mirrorVolume),
+		Action: suggestingPath(s, s.Action(mirrorVolume)),
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -19,8 +20,11 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/target"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
+	"github.com/skein-dev/skein/internal/bytesize"
 	"github.com/skein-dev/skein/internal/inplace"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -36,6 +40,48 @@ func isPath(arg string) bool {
 	}
 	_, err := os.Lstat(arg)
 	return err == nil && strings.ContainsAny(arg, `/\`)
+}
+
+// suggestingPath is like suggestingClaim for a command that also takes paths. Their errors keep their hints.
+func suggestingPath(s *cmdutil.Session, action cli.ActionFunc) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		err := action(c)
+		name := c.Args().First()
+		if err == nil || s.Cluster == nil || name == "" || slices.ContainsFunc(c.Args().Slice(), isPath) {
+			return err
+		}
+
+		failure := *clierr.From(err)
+		if failure.Code != clierr.ExitFailed || !isPathInstead(s, c, name) {
+			return target.SuggestClaim(s, c, s.Cluster, err, name)
+		}
+		command := "skein volume mirror " + textutil.ShellQuote("./"+name)
+		if c.Bool("off") {
+			command += " --off"
+		}
+		failure.Hint = `for the bind mount, run "` + command + `"`
+		return &failure
+	}
+}
+
+// isPathInstead reports whether no claim has a name, but a project in place mounts ./name.
+func isPathInstead(s *cmdutil.Session, c *cli.Context, name string) bool {
+	claim := &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: s.Cluster.Namespace, Name: name}
+	if !resource.IsMissing(c.Context, s.Cluster, claim) {
+		return false
+	}
+	projects, selected, err := placedProjects(s, c, s.Cluster)
+	if err != nil {
+		return false
+	}
+
+	paths, _ := assignPaths([]string{"./" + name}, projects, selected) // nil after an error
+	for _, assigned := range paths {
+		if len(projectsWith(projects, assigned[0])) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // mirrorPaths implements "volume mirror PATH".
@@ -64,17 +110,84 @@ func mirrorPaths(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 
-	for _, project := range projects {
-		cluster.Namespace = project.Metadata.Namespace
-		if len(paths[cluster.Namespace]) == 0 {
-			continue
+	var movers []*pathMover
+	for _, namespace := range slices.Sorted(maps.Keys(paths)) {
+		m := &pathMover{Session: s, cluster: cluster, waiter: waiter, namespace: namespace, paths: paths[namespace], back: c.Bool("off")}
+		m.plan, err = cluster.PlanPathMove(c.Context, m.request(""))
+		if err != nil {
+			return err
 		}
-		mover := &pathMover{Session: s, cluster: cluster, waiter: waiter, back: c.Bool("off")}
-		if err := mover.move(c.Context, paths[cluster.Namespace]); err != nil {
+		movers = append(movers, m)
+	}
+	if err := confirmMoves(s, c, movers); err != nil {
+		return err
+	}
+
+	for _, m := range movers {
+		cluster.Namespace = m.namespace // hints name it
+		if err := m.move(c.Context); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// confirmMoves prints the plans, and asks once if any of them stops a service or renames a path.
+func confirmMoves(s *cmdutil.Session, c *cli.Context, movers []*pathMover) error {
+	var text string
+	for _, m := range movers {
+		text += describePlan(m.namespace, m.plan, m.back)
+	}
+	if text == "" {
+		return nil
+	}
+
+	fmt.Fprint(s.Stderr, textutil.Sanitize(text))
+	return s.Confirm(c, "Continue?")
+}
+
+// describePlan returns the lines that describe the move of one project, or "" if it copies nothing.
+func describePlan(namespace string, plan *skeinv1.PathMovePlan, back bool) string {
+	if len(plan.GetPaths()) == 0 {
+		return ""
+	}
+
+	var text strings.Builder
+	fmt.Fprintf(&text, "Project %s:\n", namespace)
+	var total int64
+	measured := true
+	for _, p := range plan.GetPaths() {
+		from := p.GetPath()
+		to := "persistentvolumeclaim/" + p.GetClaim()
+		size := bytesize.BinaryWithUnit(p.GetBytes())
+		if back {
+			from, to = to, from
+		}
+		if back && p.GetBytes() == 0 {
+			size = "size unknown"
+			measured = false
+		}
+		total += p.GetBytes()
+		fmt.Fprintf(&text, "  Copy %s (%s) to %s.\n", from, size, to)
+	}
+
+	amount := "the whole copy"
+	if measured {
+		amount += " of " + bytesize.BinaryWithUnit(total)
+	}
+	if services := plan.GetServices(); len(services) > 0 {
+		fmt.Fprintf(&text, "  These services stay stopped for %s: %s.\n", amount, strings.Join(services, ", "))
+	}
+
+	if back {
+		text.WriteString("  Each claim is then deleted, so skein's backups and failover of its data end.\n")
+	} else {
+		text.WriteString("  Each path is renamed, so your own backups of it end.\n")
+	}
+	for _, note := range plan.GetNotes() {
+		fmt.Fprintf(&text, "  Note: %s.\n", note)
+	}
+	return text.String()
 }
 
 // placedProjects returns the projects in place among which the paths are looked up. selected is the one that
@@ -156,27 +269,33 @@ func onNode(spec *inplace.Spec, arg string) string {
 	return path.Join(spec.Directory, arg)
 }
 
-// A pathMover moves paths of the client's namespace in one direction.
+// A pathMover moves paths of one project in one direction.
 type pathMover struct {
 	*cmdutil.Session
 	cluster *client.Cluster
 	waiter  *wait.Waiter
-	back    bool
+
+	namespace string
+	paths     []string
+	back      bool
+	plan      *skeinv1.PathMovePlan // that the user has seen
 }
 
-func (m *pathMover) move(ctx context.Context, paths []string) error {
+func (m *pathMover) request(id string) *skeinv1.MovePathsRequest {
+	return &skeinv1.MovePathsRequest{Namespace: m.namespace, Paths: m.paths, Back: m.back, Id: id, TimeoutMs: m.waiter.Timeout.Milliseconds()}
+}
+
+func (m *pathMover) move(ctx context.Context) error {
 	id := rand.Text()
 	open := func(ctx context.Context, _ time.Duration) (wait.AwaitStream, error) {
-		return m.cluster.MovePaths(client.Idempotent(ctx), &skeinv1.MovePathsRequest{
-			Namespace: m.cluster.Namespace, Paths: paths, Back: m.back, Id: id, TimeoutMs: m.waiter.Timeout.Milliseconds(),
-		})
+		return m.cluster.MovePaths(client.Idempotent(ctx), m.request(id))
 	}
 
-	subject := "project " + textutil.Sanitize(m.cluster.Namespace)
+	subject := "project " + textutil.Sanitize(m.namespace)
 	if m.waiter.Disabled {
 		return wait.UntilAccepted(ctx, m.Session, subject, "converting", m.waiter, open)
 	}
-	before, err := placement.Read(ctx, m.cluster, m.cluster.Namespace)
+	before, err := placement.Read(ctx, m.cluster, m.namespace)
 	if err != nil {
 		return err
 	}
@@ -188,7 +307,7 @@ func (m *pathMover) move(ctx context.Context, paths []string) error {
 	}
 
 	// The data may have moved although a service or a mirror is not ready.
-	after, err := placement.Read(ctx, m.cluster, m.cluster.Namespace)
+	after, err := placement.Read(ctx, m.cluster, m.namespace)
 	if err != nil || after == nil || after.Status.Move == nil {
 		return clierr.Join([]error{moveErr, err})
 	}
@@ -228,6 +347,8 @@ func (m *pathMover) printResult(p *inplace.Placement, complete bool) {
 		}
 	}
 	for _, text := range move.Notes {
-		note("%s", text)
+		if !slices.Contains(m.plan.GetNotes(), text) {
+			note("%s", text)
+		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/internal/inplace"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestAssignPaths(t *testing.T) {
@@ -46,5 +47,34 @@ func TestAssignPaths(t *testing.T) {
 		if diff := cmp.Diff(tt.want, got); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", tt.args, diff)
 		}
+	}
+}
+
+func TestPlanStatesTheOutageAndTheSize(t *testing.T) {
+	plan := &skeinv1.PathMovePlan{Services: []string{"db", "web"}, Paths: []*skeinv1.PlannedPath{
+		{Path: "/srv/shop/pgdata", Claim: "dir-pgdata", Bytes: 3 << 30}, {Path: "/srv/shop/empty", Claim: "dir-empty"},
+	}}
+
+	for back, want := range map[bool]string{
+		false: `Project shop:
+  Copy /srv/shop/pgdata (3Gi) to persistentvolumeclaim/dir-pgdata.
+  Copy /srv/shop/empty (0B) to persistentvolumeclaim/dir-empty.
+  These services stay stopped for the whole copy of 3Gi: db, web.
+  Each path is renamed, so your own backups of it end.
+`,
+		true: `Project shop:
+  Copy persistentvolumeclaim/dir-pgdata (3Gi) to /srv/shop/pgdata.
+  Copy persistentvolumeclaim/dir-empty (size unknown) to /srv/shop/empty.
+  These services stay stopped for the whole copy: db, web.
+  Each claim is then deleted, so skein's backups and failover of its data end.
+`,
+	} {
+		if diff := cmp.Diff(want, describePlan("shop", plan, back)); diff != "" {
+			t.Errorf("back is %t (-want +got):\n%s", back, diff)
+		}
+	}
+
+	if got := describePlan("shop", &skeinv1.PathMovePlan{}, false); got != "" {
+		t.Errorf("an empty plan is described as %q", got)
 	}
 }

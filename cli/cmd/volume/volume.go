@@ -61,7 +61,7 @@ skein volume undelete data --volume pvc-…  choose among several volumes`,
 		}, backupCommands(s)...),
 	}
 
-	for _, name := range []string{"backup", "backups", "copy", "failover", "mirror", "move", "revert", "snapshot"} {
+	for _, name := range []string{"backup", "backups", "copy", "failover", "move", "revert", "snapshot"} {
 		sub := command.Command(name)
 		sub.Action = suggestingClaim(s, sub.Action)
 	}

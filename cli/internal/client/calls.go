@@ -38,6 +38,7 @@ var readOnly = map[string]bool{
 	rpc.MaintenanceServiceListHostsProcedure:          true,
 	rpc.MaintenanceServiceGetOperationProcedure:       true,
 	rpc.NotificationServiceListNotificationsProcedure: true,
+	rpc.PathMoveServicePlanPathMoveProcedure:          true,
 	rpc.PlacementServiceCheckSurvivalProcedure:        true,
 	rpc.PlacementServicePredictFailoverProcedure:      true,
 	rpc.ProjectCopyServiceGetFillProgressProcedure:    true,
