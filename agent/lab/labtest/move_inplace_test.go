@@ -3,6 +3,7 @@
 package labtest
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -78,38 +79,47 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	s.sh("mkdir -p /tmp/ci/notes; cat >notes/compose.yaml <<'END'" + inPlaceProject + "END\n" +
 		"cp notes/compose.yaml /tmp/ci/notes; echo setting >notes/site.conf")
 
-	s.run(0, "cd notes; skein apply --in-place", "may now mount /srv/stacks/notes/pgdata for writing on node h1")
+	s.run(0, "cd notes; skein apply --in-place", "may now mount /srv/stacks/notes/pgdata for writing on node h1",
+		"namespace/notes created", "projectplacement/project created")
 	notes := s.startVisitor("notes")
 	s.expect(0, "skein token create --role edit -n notes --quiet >/tmp/ci/token; test -s pgdata/PG_VERSION && test -s work/runs")
 	s.expect(0, "skein status", "notes has data in host directories")
 	s.expectNoChange()
 
 	s.checkGrant()
+	s.checkReleasedCLI()
 
 	s.expect(4, "VERSION=bad skein apply --trial")
 	notes.verify("a bad trial")
-	s.expect(0, "VERSION=2 skein apply --trial", "skein volume mirror PATH")
+	s.expect(0, "VERSION=2 skein apply --trial", "skein volume mirror /srv/stacks/notes/data -n notes")
 	notes.verify("a good trial")
 	s.sh("echo VERSION=2 | tee notes/.env >/tmp/ci/notes/.env")
 	runs := s.sh("cat notes/work/runs")
 
 	// A container of Docker keeps its directory.
 	s.sh("docker run --detach --name reader --volume /srv/stacks/notes/data:/data:ro registry.test:5000/busybox sleep 1000")
-	s.expect(1, "skein volume mirror ./data", "another container mounts /srv/stacks/notes/data")
+	s.expect(1, "skein volume mirror ./data --yes", "another container mounts /srv/stacks/notes/data")
 	s.sh("docker rm --force reader")
+	s.sh("docker run --detach --name writer --volume /srv/stacks:/stacks registry.test:5000/busybox sh -c 'exec sleep 1000 >/stacks/notes/data/.log'")
+	s.expect(1, "skein volume mirror ./data --yes", "has a file of /srv/stacks/notes/data open for writing")
+	s.sh("docker rm --force writer; rm notes/data/.log")
 	notes.verify("a refused move")
 
 	// The client and the server both fail during the copy.
 	s.sh("head -c 200M /dev/urandom >notes/data/.ballast; sync -f /srv")
-	mirror := s.start("skein volume mirror ./notes")
+	mirror := s.start("skein volume mirror ./notes --yes")
+	mirror.awaitText("stay stopped for the whole copy of ")
 	mirror.awaitText("copying /srv/stacks/notes/data")
 	s.powerCycle()
 	s.sh("mkdir -p /tmp/ci/notes; cp notes/compose.yaml notes/.env /tmp/ci/notes; skein token create --role edit -n notes --quiet >/tmp/ci/token")
-	s.expect(0, "skein volume mirror .", "persistentvolumeclaim/uploads is mirrored")
+	s.expect(0, "skein volume mirror . --yes", "persistentvolumeclaim/uploads is mirrored")
 	notes.verify("the move into volumes")
 	s.expect(0, "ls; test ! -e pgdata && test ! -e site.conf && test -s pgdata.moved-to-skein-*/PG_VERSION")
 	s.expect(0, "skein exec shell -- cat /site.conf", "setting")
 	s.expectNoChange()
+	s.sh("echo stale >notes/site.conf") // 0.6.0 would refuse the missing file by itself
+	s.checkReleasedCLI()
+	s.sh("rm notes/site.conf")
 
 	s.expect(0, "skein rollout undo --yes; test ! -e pgdata")
 	notes.verify("an undo")
@@ -118,7 +128,7 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	}
 	s.expect(0, "skein apply")
 
-	s.expect(0, "skein volume mirror --off .", "/srv/stacks/notes/pgdata is in place on h1")
+	s.expect(0, "skein volume mirror --off . --yes", "/srv/stacks/notes/pgdata is in place on h1")
 	notes.verify("the move back")
 	s.expect(0, "stat -c %u pgdata/PG_VERSION; rm -r *.moved-to-skein-* data/.ballast", "999")
 	if got := s.sh("cat notes/work/runs"); got != runs {
@@ -126,14 +136,32 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	}
 	s.expectNoChange()
 
+	s.expect(0, "skein volume undelete file-site-conf -n notes && skein volume rm file-site-conf -n notes")
+
 	s.grow()
-	s.expect(0, "skein volume mirror .", "your own backups of that path have ended")
+	s.awaitVoters(3)
+	s.expect(0, "skein doctor failover || true", "skein volume mirror /srv/stacks/notes/pgdata -n notes")
+	s.expect(0, "skein volume mirror . --yes", "your own backups of that path have ended")
 	notes.verify("the second move into volumes")
 	s.expect(0, "skein volume ls; skein status")
 
 	s.cutPower("h1")
 	notes.switchTo("h2")
 	notes.verify("the loss of the first server")
+}
+
+// checkReleasedCLI applies the project with 0.6.0, which would copy the bind mounts into volumes. It must
+// fail, and change nothing.
+func (s inPlaceServer) checkReleasedCLI() {
+	s.Helper()
+	s.onWorkstation("scp " + filepath.Join(releasedBin(s.T, release060), "skein") + " h1:/tmp/skein-0.6.0")
+	const listObjects = "skein get pods,persistentvolumeclaims -n notes -o name"
+	before := s.sh(listObjects)
+
+	s.expect(0, "! /tmp/skein-0.6.0 apply -f compose.yaml", "runs in place on node h1")
+	if after := s.sh(listObjects); after != before {
+		s.Errorf("the apply of 0.6.0 has replaced\n%s\nwith\n%s", before, after)
+	}
 }
 
 // checkGrant tries to reach other files of the host with the namespace's token.
