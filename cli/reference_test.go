@@ -156,6 +156,9 @@ The CLI uses the first of these that is set:
 4. The current context, which ~skein ctx use~ sets
 5. The local agent, at ~/run/skein/skein.sock~
 
+The local socket ignores ~--token~, because root is always a cluster administrator there. To use a
+token on a node, also set ~--server~.
+
 Contexts are stored in ~$SKEIN_CONFIG~, which defaults to ~$HOME/.config/skein/config.json~. For
 tokens and roles, see [Access](../operate/access.md). ~skein diff~ and ~--dry-run~ require the same
 role as the change itself.
