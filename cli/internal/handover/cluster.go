@@ -153,14 +153,24 @@ func (r *remote) readVolume(ctx context.Context, req *skeinv1.SaveVolumeRequest,
 	if !bytes.Equal(saved.GetSha256(), sum.Sum(nil)) {
 		return errors.New("the transfer is incomplete or damaged")
 	}
-	notices := saved.GetNotices()
-	if len(saved.GetGroup()) > 1 && len(notices) > 0 {
-		notices = notices[:len(notices)-1] // it warns about the group's other claims, but no Pod writes to them now
-	}
-	for _, notice := range notices {
+	for _, notice := range relevantNotices(saved) {
 		warn(notice)
 	}
 	return nil
+}
+
+// relevantNotices omits the warning that the other claims of the group were not saved at the same time.
+// No Pod writes to them during a move. The server appends it before that of an unfrozen read.
+func relevantNotices(saved *skeinv1.SavedVolume) []string {
+	notices := slices.Clone(saved.GetNotices())
+	i := len(notices) - 1
+	if saved.GetUnfrozen() {
+		i--
+	}
+	if len(saved.GetGroup()) < 2 || i < 0 {
+		return notices
+	}
+	return slices.Delete(notices, i, i+1)
 }
 
 func (r *remote) ReplaceVolume(ctx context.Context, namespace string, v dockerproject.Volume, progress func(done, total int64)) error {

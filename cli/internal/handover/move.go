@@ -11,11 +11,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
-	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/volumeswap"
-	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
 )
 
@@ -127,59 +124,4 @@ func (m *Move) deleteProjects(ctx context.Context) error {
 		deleting.Go(func() error { return m.Cluster.Delete(ctx, p.Namespace) })
 	}
 	return deleting.Wait()
-}
-
-// HandBack ends a move into skein by giving the projects back to the containers that ran them, with
-// everything that skein has written. It continues from any phase of that move.
-func (h *Host) HandBack(ctx context.Context, opt *options.Options, cluster *client.Cluster, group []*dockerproject.Project, reason string) error {
-	return (&Move{Host: h, Cluster: NewCluster(opt, cluster), Group: group}).FallBack(ctx, reason)
-}
-
-// FallBack implements HandBack.
-func (m *Move) FallBack(ctx context.Context, reason string) error {
-	if err := m.beginFallback(ctx, reason); err != nil {
-		return err
-	}
-
-	if m.phase() == dockerproject.FallbackStopping {
-		if err := m.stopPods(ctx); err != nil {
-			return err
-		}
-		if err := m.writeVolumes(ctx); err != nil {
-			return err
-		}
-		if err := m.enter(ctx, dockerproject.FallbackStarting, nil); err != nil {
-			return err
-		}
-	}
-
-	// The data is Docker's now, so a container that fails must not keep the fallback from ending.
-	m.Printf("starting %s in Docker", m.Subject())
-	startErr := m.Start(ctx, m.containers())
-	if ctx.Err() != nil || errors.Is(startErr, dockerengine.ErrNotRunning) {
-		return startErr
-	}
-	if err := errors.Join(m.swap().Finish(), m.deleteProjects(ctx)); err != nil {
-		return err
-	}
-	if err := m.enter(ctx, dockerproject.Returned, nil); err != nil || startErr == nil {
-		return err
-	}
-	return clierr.Failed(`run "docker compose up -d" in the project's directory`, "Docker has %s again, but %v", m.Subject(), startErr)
-}
-
-func (m *Move) beginFallback(ctx context.Context, reason string) error {
-	next := dockerproject.FallbackStopping
-	switch m.phase() {
-	case dockerproject.FallbackStopping, dockerproject.FallbackStarting:
-		return m.Cluster.Record(ctx, m.Group...)
-	case dockerproject.InPreparing, dockerproject.InStopping, dockerproject.InImporting:
-		next = dockerproject.FallbackStarting // no Pod has run, and the node must not stop a container that still does
-	}
-
-	attempt := m.NewAttempt()
-	return m.enter(ctx, next, func(p *dockerproject.Project) {
-		p.Attempt = attempt
-		p.Reason = reason
-	})
 }

@@ -104,24 +104,6 @@ func TestPodsThatDoNotStopResumeTheProject(t *testing.T) {
 	interruptEachStep(t, dockerproject.OutPreparing, failAt("stop pods", errors.New("node n2 is down")), moveOut, expectResumed("node n2 is down"))
 }
 
-func TestFallbackContinuesAfterEachStep(t *testing.T) {
-	fallBack := func(ctx context.Context, m *Move) error { return m.FallBack(ctx, "a check has failed") }
-	interruptEachStep(t, dockerproject.InStarting, nil, fallBack, expectSuccess)
-}
-
-func TestFallbackBeforeSkeinRanWritesNothing(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, dockerproject.InImporting)
-	w.podsRun = false
-	m := w.move()
-	m.Group[0].SkeinRan = false
-
-	w.check(m.FallBack(t.Context(), "the disk is full"))
-	if got := w.read(w.paths["db"]); got != "old\ndocker\n" || w.stored().Reason != "the disk is full" {
-		t.Errorf("Docker's volume has %q, and the reason is %q", got, w.stored().Reason)
-	}
-}
-
 func TestCrashInDockerFailsTheMoveUnlessSkeinHadIt(t *testing.T) {
 	t.Parallel()
 	for _, unready := range []bool{false, true} {

@@ -207,7 +207,12 @@ func (w *world) expectInDocker() {
 // expectInSkein checks that only skein runs the project, with every write, and that Docker's paths are as before.
 func (w *world) expectInSkein() {
 	w.t.Helper()
-	if phase := w.stored().Phase; phase != dockerproject.Moved || !w.podsRun || w.deleted {
+	w.expectOwnedBySkein(dockerproject.Moved)
+}
+
+func (w *world) expectOwnedBySkein(want dockerproject.Phase) {
+	w.t.Helper()
+	if phase := w.stored().Phase; phase != want || !w.podsRun || w.deleted {
 		w.t.Errorf("phase %s, Pods run: %v, deleted: %v", phase, w.podsRun, w.deleted)
 	}
 	for service, path := range w.paths {

@@ -1,0 +1,148 @@
+package handover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/dockerproject"
+)
+
+// A FallbackError reports a fallback that has ended without restoring the state from before the move. Its
+// message names the side that has the projects. After any other error, the fallback is unfinished.
+type FallbackError struct{ *clierr.Failure }
+
+func (e FallbackError) Unwrap() error { return e.Failure }
+
+func fallbackError(hint, format string, args ...any) error {
+	return FallbackError{clierr.Failed(hint, format, args...)}
+}
+
+// HandBack ends a move into skein by giving the projects back to the containers that ran them, with
+// everything that skein has written. It continues from any phase of that move.
+func (h *Host) HandBack(ctx context.Context, opt *options.Options, cluster *client.Cluster, group []*dockerproject.Project, reason string) error {
+	return (&Move{Host: h, Cluster: NewCluster(opt, cluster), Group: group}).FallBack(ctx, reason)
+}
+
+// FallBack implements HandBack. If Docker cannot take the projects with their newest data, skein keeps
+// them, because a project that has failed a check may still be of more use than a stopped one.
+func (m *Move) FallBack(ctx context.Context, reason string) error {
+	if m.phase() == dockerproject.InStarting || m.phase() == dockerproject.FallbackStopping {
+		missing, err := m.findMissing(ctx)
+		if err != nil {
+			return err
+		}
+		if missing != "" {
+			// Only a move out can create containers, and it starts from this phase.
+			return m.keepInSkein(ctx, dockerproject.Moved, "to create the containers and move back", missing)
+		}
+	}
+
+	if err := m.beginFallback(ctx, reason); err != nil {
+		return err
+	}
+	if m.phase() == dockerproject.FallbackStopping {
+		if err := m.returnVolumes(ctx); err != nil {
+			return err
+		}
+	}
+	return m.restartDocker(ctx)
+}
+
+// findMissing describes a container or an anonymous volume that Docker has lost since the move began, as
+// after "docker compose down". It returns "" if there is none.
+func (m *Move) findMissing(ctx context.Context) (string, error) {
+	for _, p := range m.Group {
+		mounted := map[string]bool{}
+		for _, entry := range p.Containers {
+			c, err := m.find(ctx, entry)
+			if err != nil && !dockerengine.IsNotFound(err) {
+				return "", err
+			}
+			if err != nil && entry.Running {
+				return "the container " + entry.Name + " no longer exists", nil
+			}
+			for _, mount := range c.Mounts {
+				mounted[mount.Name] = true
+			}
+		}
+
+		for _, v := range p.Volumes {
+			if v.Anonymous && v.Imported && !mounted[v.Name] {
+				return "no container of " + v.Service + " has its anonymous volume " + v.Target + " any more", nil
+			}
+		}
+	}
+	return "", nil
+}
+
+func (m *Move) beginFallback(ctx context.Context, reason string) error {
+	next := dockerproject.FallbackStopping
+	switch m.phase() {
+	case dockerproject.FallbackStopping, dockerproject.FallbackStarting:
+		return m.Cluster.Record(ctx, m.Group...)
+	case dockerproject.InPreparing, dockerproject.InStopping, dockerproject.InImporting:
+		next = dockerproject.FallbackStarting // no Pod has run, and the node must not stop a container that still does
+	}
+
+	attempt := m.NewAttempt()
+	return m.enter(ctx, next, func(p *dockerproject.Project) {
+		p.Attempt = attempt
+		p.Reason = reason
+	})
+}
+
+// returnVolumes stops the Pods, and gives Docker their data and the projects.
+func (m *Move) returnVolumes(ctx context.Context) error {
+	err := m.stopPods(ctx)
+	if err == nil {
+		err = m.writeVolumes(ctx)
+	}
+
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil:
+		return m.keepInSkein(ctx, dockerproject.InStarting, "after fixing the cause", clierr.From(err).Message)
+	}
+	return m.enter(ctx, dockerproject.FallbackStarting, nil)
+}
+
+// keepInSkein ends a fallback before Docker has started, and lets the Pods run again.
+func (m *Move) keepInSkein(ctx context.Context, phase dockerproject.Phase, hintLead, obstacle string) error {
+	// Staged data would be outdated once a Pod runs, and the journal may need its space.
+	err := m.swap().Undo()
+	if err == nil {
+		err = m.enter(ctx, phase, nil)
+	}
+	if err != nil {
+		return fmt.Errorf("%s, and skein cannot resume: %s", obstacle, clierr.From(err).Message)
+	}
+
+	return fallbackError(hintLead+`, run "`+m.Group[0].MoveOutCommand()+`"`,
+		"Docker cannot take %s back, because %s; skein keeps the services and the newest data, although the move has failed", m.Subject(), obstacle)
+}
+
+// restartDocker ends the fallback even if a container fails, because the data is Docker's now.
+func (m *Move) restartDocker(ctx context.Context) error {
+	m.Printf("starting %s in Docker", m.Subject())
+	startErr := m.Start(ctx, m.containers())
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if errors.Is(startErr, dockerengine.ErrNotRunning) {
+		return startErr
+	}
+
+	if err := errors.Join(m.swap().Finish(), m.deleteProjects(ctx)); err != nil {
+		return err
+	}
+	if err := m.enter(ctx, dockerproject.Returned, nil); err != nil || startErr == nil {
+		return err
+	}
+	return fallbackError(`run "docker compose up -d" in the project's directory`, "Docker has %s again, but %v", m.Subject(), startErr)
+}

@@ -1,0 +1,73 @@
+package handover
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/skein-dev/skein/internal/dockerproject"
+)
+
+func fallBack(ctx context.Context, m *Move) error { return m.FallBack(ctx, "a check has failed") }
+
+func TestFallbackContinuesAfterEachStep(t *testing.T) {
+	interruptEachStep(t, dockerproject.InStarting, nil, fallBack, expectSuccess)
+}
+
+func TestFallbackBeforeSkeinRanWritesNothing(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, dockerproject.InImporting)
+	w.podsRun = false
+	m := w.move()
+	m.Group[0].SkeinRan = false
+
+	w.check(m.FallBack(t.Context(), "the disk is full"))
+	if got := w.read(w.paths["db"]); got != "old\ndocker\n" || w.stored().Reason != "the disk is full" {
+		t.Errorf("Docker's volume has %q, and the reason is %q", got, w.stored().Reason)
+	}
+}
+
+func expectKept(t *testing.T, err error, reason string) {
+	t.Helper()
+	kept, ok := errors.AsType[FallbackError](err)
+	if !ok || !strings.Contains(kept.Message, reason) || !strings.Contains(kept.Hint, "skein down --to-docker -p shop") {
+		t.Errorf("the result is %v, want a project that stays in skein because of %q", err, reason)
+	}
+}
+
+func TestFullDiskDuringAFallbackResumesSkein(t *testing.T) {
+	interruptEachStep(t, dockerproject.InStarting, failAt("after read web", syscall.ENOSPC), fallBack, func(w *world, err error) {
+		expectKept(w.t, err, "has no room for volume shop/web")
+		w.expectOwnedBySkein(dockerproject.InStarting)
+
+		// The next attempt must not use the data that this one has staged.
+		w.claims["db"] += "later\n"
+		w.accepted["db"] += "later\n"
+		w.setFailure(nil)
+		expectSuccess(w, fallBack(w.t.Context(), w.move()))
+	})
+}
+
+func TestFallbackDoesNotStopSkeinForARemovedContainer(t *testing.T) {
+	t.Parallel()
+	for _, phase := range []dockerproject.Phase{dockerproject.InStarting, dockerproject.FallbackStopping} {
+		w := newWorld(t, phase)
+		m := w.move()
+		m.Group[0].Containers = append(m.Group[0].Containers, dockerproject.Container{ID: "gone", Name: "shop-cache-1", Running: true})
+
+		expectKept(t, fallBack(t.Context(), m), "the container shop-cache-1 no longer exists")
+		w.expectInSkein()
+	}
+}
+
+func TestFallbackDoesNotWriteToAnUnmountedAnonymousVolume(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, dockerproject.InStarting)
+	m := w.move()
+	m.Group[0].Volumes[0] = dockerproject.Volume{Claim: "db", Name: "old", Path: w.paths["db"], Service: "db", Target: "/data", Anonymous: true, Imported: true}
+
+	expectKept(t, fallBack(t.Context(), m), "no container of db has its anonymous volume /data")
+	w.expectInSkein()
+}
