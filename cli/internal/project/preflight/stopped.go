@@ -23,6 +23,9 @@ func stoppedServices(project *compose.Manifest, existing []live.Workload) map[st
 		if object.Fields["kind"] == "Deployment" {
 			desired[name] = output.Field(object.Fields, "spec", "replicas")
 		}
+		if desired[name] == nil && needsDocker(project, object.Service) {
+			delete(desired, name)
+		}
 	}
 	stopped := map[string]any{}
 	for _, current := range existing {
@@ -36,6 +39,13 @@ func stoppedServices(project *compose.Manifest, existing []live.Workload) map[st
 		stopped[current.Name] = want
 	}
 	return stopped
+}
+
+// needsDocker reports whether a service of a project in place cannot work without a Docker engine, like
+// Watchtower. A move from Docker leaves it stopped, and starting it could fail each apply of the file.
+func needsDocker(project *compose.Manifest, service string) bool {
+	lacksEngine := func(user compose.SocketUser) bool { return user.Service == service && user.Needs != "" }
+	return project.Placement != nil && slices.ContainsFunc(project.SocketUsers, lacksEngine)
 }
 
 // withReplicas returns a project's manifest with the replica counts of some Deployments overridden.
