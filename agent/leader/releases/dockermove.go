@@ -60,7 +60,7 @@ func (c *Controller) JudgeMove(ctx context.Context, req MoveRequest) (MoveResult
 	for _, p := range req.Projects {
 		rules := judge.Rules{
 			Project: p.Namespace, Settle: moveSettle, Deadline: release.DefaultDeadline, ErrorTime: moveErrorTime, Baseline: p.Baseline,
-			OnChange: judge.RejectChange, Resumed: true,
+			OnChange: judge.RejectChange, Resumed: true, Moved: true,
 		}
 		group = append(group, &movedRun{MovedProject: p, judge: judge.New(rules), observer: c.live.NewObserver(p.Namespace)})
 	}

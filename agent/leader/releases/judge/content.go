@@ -56,8 +56,7 @@ func Compares(baseline *release.Inspection, page release.Page) bool {
 	if baseline.Check.Path != "" || page.Content == (release.PageContent{}) || isAuxiliary(baseline, page) {
 		return false
 	}
-	needsLogin := page.Status == http.StatusUnauthorized || page.Status == http.StatusForbidden
-	return needsLogin || isSuccess(page.Status)
+	return needsLogin(page.Status) || isSuccess(page.Status)
 }
 
 func isSuccess(status int) bool { return status > 0 && status < http.StatusBadRequest }

@@ -203,6 +203,21 @@ func TestDifferences(t *testing.T) {
 	}
 }
 
+func TestLoginAfterAMove(t *testing.T) {
+	protected := func(r *Rules) { r.Baseline.Pages[0].Status = 401 }
+	moved := all(protected, func(r *Rules) { r.Moved = true })
+
+	for name, s := range map[string]story{
+		"unchanged":       {rules: moved, change: status(401), want: passes(15, "")},
+		"lost route":      {rules: moved, change: status(404), want: fails(15, "status 404 instead of 401")},
+		"lost login":      {rules: moved, change: status(200), want: fails(15, "status 200 instead of 401")},
+		"late route":      {rules: moved, change: all(status(401), during(0, 5, status(404))), want: passes(20, "")},
+		"another version": {rules: protected, change: status(404), want: passes(15, "")},
+	} {
+		t.Run(name, s.run)
+	}
+}
+
 func TestUsersCheck(t *testing.T) {
 	unproven := func(r *Rules) { r.Baseline.Check = release.PageCheck{Path: "/health", Text: "ok"} }
 	proven := all(unproven, func(r *Rules) { r.Baseline.Pages[0].Check = &release.CheckResponse{Status: 200, HasText: true} })

@@ -27,6 +27,9 @@ func PageError(baseline *release.Inspection, page release.Page) string {
 func (j *Judge) pageErrors(o Observation) (failing []failingCheck) {
 	for _, page := range o.Pages {
 		reason, status := statusError(&j.rules.Baseline, page)
+		if reason == "" && j.rules.Moved {
+			reason, status = loginError(&j.rules.Baseline, page)
+		}
 		if reason == "" {
 			continue
 		}
@@ -56,6 +59,25 @@ func statusError(baseline *release.Inspection, page release.Page) (reason string
 		return DescribeCheck(baseline.Check, page), page.Check.Status
 	}
 	return "", 0
+}
+
+// loginError finds a site behind a login that its proxy has lost, or serves without the login. Neither
+// status is more severe than that of the login.
+func loginError(baseline *release.Inspection, page release.Page) (reason string, status int) {
+	before := baseline.Page(page.Address)
+	if before == nil || !needsLogin(before.Status) {
+		return "", 0
+	}
+
+	isOpen := before.Status == http.StatusUnauthorized && page.Status == http.StatusOK
+	if !isOpen && page.Status != http.StatusNotFound {
+		return "", 0
+	}
+	return fmt.Sprintf("the front page %s %s instead of %d", page.Address, describeStatus(page.Status), before.Status), page.Status
+}
+
+func needsLogin(status int) bool {
+	return status == http.StatusUnauthorized || status == http.StatusForbidden
 }
 
 // isAuxiliary reports whether a page of the baseline has no known client and is not for browsers, like

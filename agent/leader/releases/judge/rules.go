@@ -19,6 +19,8 @@ type Rules struct {
 	OnChange ChangePolicy
 	Reported []string // the remarks about an earlier run of this version, which cause no second wait
 	Resumed  bool     // the exits before the first observation do not count
+	// Moved means that the same version has moved from Docker, so that a site's login must not change.
+	Moved bool
 }
 
 // A ChangePolicy is the response to a front page that stays different.
