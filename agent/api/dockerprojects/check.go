@@ -110,7 +110,13 @@ func (s *Server) inspectorOf(ctx context.Context, record *cluster.DockerProject)
 		}
 		all = append(all, others...)
 	}
+
 	move.Hosts = hostsOf(all)
+	for _, host := range record.Spec.Hosts { // last, because the number of pages is limited
+		if !slices.Contains(move.Hosts, host) {
+			move.Hosts = append(move.Hosts, host)
+		}
+	}
 	return move, nil
 }
 

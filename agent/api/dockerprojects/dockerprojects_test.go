@@ -370,6 +370,7 @@ func TestBaselineCoversTheSitesBehindTheProxy(t *testing.T) {
 	w.ports = map[string][]int32{"traefik": {8000}, "web": {8080}, "db": {5432}}
 	shop, proxy := record("shop", dockerproject.InPreparing), record("proxy", dockerproject.InPreparing)
 	proxy.Group = []string{"proxy", "shop"}
+	proxy.Hosts = []string{"default.test", "shop.test"}
 	w.check(w.put(shop, proxy))
 
 	var got []string
@@ -384,7 +385,7 @@ func TestBaselineCoversTheSitesBehindTheProxy(t *testing.T) {
 			got = append(got, fmt.Sprintf("%s %d %q", page.Address, page.Status, page.Content.Title))
 		}
 	}
-	want := []string{`traefik:8000/ 404 ""`, `shop.test/ on traefik:8000 200 "Shop"`, `shop.test/ on web-app:8080 200 "Shop"`}
+	want := []string{`traefik:8000/ 404 ""`, `shop.test/ on traefik:8000 200 "Shop"`, `default.test/ on traefik:8000 404 ""`, `shop.test/ on web-app:8080 200 "Shop"`}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
