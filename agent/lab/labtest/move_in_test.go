@@ -20,7 +20,9 @@ func TestMoveInWithOneCommand(t *testing.T) {
 	all := []string{"gallery", "notes", "player", "proxy", "shop"}
 	s := startDockerServer(t, dockerServerOptions{projects: []string{"proxy", "gallery", "shop", "player", "notes"}})
 	s.sh("docker volume create archive; echo old >/var/lib/docker/volumes/archive/_data/file; chown 7:8 /var/lib/docker/volumes/archive/_data/file")
+	s.sh("docker pull --quiet registry.test:5000/busybox; docker tag registry.test:5000/busybox watchtower")
 	s.addToNotes(`services:
+  updater: {image: watchtower, init: true, command: "sleep 9999", volumes: ["/var/run/docker.sock:/var/run/docker.sock"]}
   web: {volumes: ["archive:/archive"]}
   migrate: {image: "registry.test:5000/busybox", restart: "no", command: "sh -c 'echo ran >>/uploads/migrations'", volumes: ["uploads:/uploads"]}
   worker: {image: "registry.test:5000/busybox", scale: 2, init: true, command: "sh -c 'test -e /own/name || hostname >/own/name; sleep 9999'", volumes: ["/own"]}
@@ -39,7 +41,8 @@ volumes: {archive: {external: true}}`)
 	s.logDockerOutage(shop)
 	workers := s.sh("docker exec notes-worker-1 cat /own/name; docker exec notes-worker-2 cat /own/name")
 
-	s.run(0, moveInCommand, "db ", "stays in place", "discovery socket", "shop runs in skein")
+	s.run(0, moveInCommand, "db ", "stays in place", "discovery socket", "shop runs in skein",
+		"it is not started, also by later applies", "there is no way back for")
 	s.expectInSkein(all...)
 	shop.verify("the move")
 	notes.verify("the move")

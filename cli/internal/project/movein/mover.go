@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -32,13 +33,17 @@ type steps interface {
 	TakeBaseline(ctx context.Context, p *plan.Project) error
 	// Stop disables the restart policies of containers, and stops them.
 	Stop(ctx context.Context, containers []dockerengine.Container) error
-	// Import replaces the data of the claims.
-	Import(ctx context.Context, g *plan.Group) error
+	// Import replaces the data of the claims. It passes to checkpoint each copy that is worth keeping after
+	// an interruption, and skips those whose fingerprints still match.
+	Import(ctx context.Context, g *plan.Group, checkpoint checkpointFunc) error
 	// Start applies prepared projects, and waits for their services.
 	Start(ctx context.Context, projects []*plan.Project) error
 	Judge(ctx context.Context, g *plan.Group) (dockerjournal.Verdict, error)
 	HandBack(ctx context.Context, records []*dockerproject.Project, reason string) error
 }
+
+// A checkpointFunc stores a finished copy in the record of a project. It is safe for concurrent use.
+type checkpointFunc func(p *plan.Project, v dockerproject.Volume) error
 
 // A mover takes groups of projects through the phases of a move.
 type mover struct {
@@ -115,7 +120,7 @@ func (m *groupMove) run(ctx context.Context) error {
 	return nil
 }
 
-// initialRecords returns the records of an interrupted move as they are, and otherwise new ones.
+// initialRecords returns the records of an interrupted move, and otherwise new ones.
 func (m *groupMove) initialRecords() (records []*dockerproject.Project) {
 	for _, p := range m.group.Projects {
 		r := &dockerproject.Project{Namespace: p.Namespace}
@@ -123,21 +128,24 @@ func (m *groupMove) initialRecords() (records []*dockerproject.Project) {
 			*r = *p.Record
 		}
 		records = append(records, r)
-		if m.group.Phase != "" {
-			continue
+		if m.group.Phase == "" {
+			r.Spec = dockerproject.Spec{
+				Phase: dockerproject.InPreparing, Node: m.node, Name: p.Name, EngineRoot: m.engineRoot, Command: projectCommand(p.Name),
+				Directory: p.Directory, Group: m.group.Namespaces(), Hosts: p.Hosts,
+			}
+			recordContainers(r, p)
 		}
 
-		r.Spec = dockerproject.Spec{
-			Phase: dockerproject.InPreparing, Node: m.node, Name: p.Name, EngineRoot: m.engineRoot, Command: projectCommand(p.Name),
-			Directory: p.Directory, Files: p.Files, EnvFiles: p.EnvFiles, Profiles: p.Profiles, Group: m.group.Namespaces(),
-		}
-		recordContainers(r, p, p.Containers)
+		// The flags of a command that continues a move can replace these.
+		r.Files = p.Files
+		r.EnvFiles = p.EnvFiles
+		r.Profiles = p.Profiles
 	}
 	return records
 }
 
-func recordContainers(r *dockerproject.Project, p *plan.Project, containers []dockerengine.Container) {
-	r.Containers = handover.RecordContainers(r, containers)
+func recordContainers(r *dockerproject.Project, p *plan.Project) {
+	r.Containers = handover.RecordContainers(r, p.Containers)
 	for i, c := range r.Containers {
 		r.Containers[i].Unready = !c.Running || p.IsLeftStopped(c.Service)
 	}
@@ -169,10 +177,14 @@ func (m *groupMove) prepare(ctx context.Context) error {
 		}
 		sameState := func(a, b dockerengine.Container) bool { return a.ID == b.ID && a.State.Running == b.State.Running }
 		if !slices.EqualFunc(containers, p.Containers, sameState) {
-			return clierr.Failed("run the command again", "the containers of %s have changed since the plan", p.Name)
+			return containersChanged(p)
 		}
 	}
 	return nil
+}
+
+func containersChanged(p *plan.Project) error {
+	return clierr.Failed("run the command again", "the containers of %s have changed since the plan", p.Name)
 }
 
 func (m *groupMove) prepareEach(ctx context.Context, projects []*plan.Project) error {
@@ -191,13 +203,9 @@ func (m *groupMove) containersOf(ctx context.Context, p *plan.Project) ([]docker
 
 // switchOver continues from the stored phase until the projects have passed their check.
 func (m *groupMove) switchOver(ctx context.Context) error {
-	starting := m.group.Projects
-	switch obstacle := m.group.Obstacle(); {
-	case m.phase() == dockerproject.InStarting:
-		// The user may have applied a newer version since, which the old images must not replace.
-		starting = slices.DeleteFunc(slices.Clone(starting), func(p *plan.Project) bool { return len(p.Problems) > 0 || p.IsApplied() })
-	case obstacle != "":
-		return errors.New(obstacle)
+	starting, err := m.projectsToStart()
+	if err != nil {
+		return err
 	}
 	if m.group.Phase != "" {
 		if err := m.prepareEach(ctx, starting); err != nil {
@@ -221,6 +229,22 @@ func (m *groupMove) switchOver(ctx context.Context) error {
 	return m.judge(ctx)
 }
 
+// projectsToStart fails if a project that does not run in skein yet has a problem.
+func (m *groupMove) projectsToStart() (starting []*plan.Project, _ error) {
+	for _, p := range m.group.Projects {
+		hasStarted := m.phase() == dockerproject.InStarting && p.HasWorkloads()
+		switch {
+		case len(p.Problems) > 0 && !hasStarted:
+			return nil, errors.New(p.Name + ": " + p.Problems[0].Text)
+		case len(p.Problems) > 0: // the check decides
+		case hasStarted && p.IsApplied(): // perhaps in a newer version, which the old images must not replace
+		default:
+			starting = append(starting, p)
+		}
+	}
+	return starting, nil
+}
+
 // stop records the restart policies before it disables them.
 func (m *groupMove) stop(ctx context.Context) error {
 	if m.phase() == dockerproject.InImporting {
@@ -234,7 +258,7 @@ func (m *groupMove) stop(ctx context.Context) error {
 			return err
 		}
 		all = append(all, containers...)
-		recordContainers(m.records[i], p, p.Containers)
+		recordContainers(m.records[i], p)
 	}
 	if err := m.enter(ctx, dockerproject.InStopping); err != nil {
 		return err
@@ -244,8 +268,7 @@ func (m *groupMove) stop(ctx context.Context) error {
 	return m.steps.Stop(ctx, all)
 }
 
-// importVolumes copies all volumes, and gives the projects to skein. It also repeats the copies of an
-// interrupted command, because Docker may have run since. It never runs once skein has had the projects.
+// importVolumes copies the volumes, and gives the projects to skein. It never runs once skein has had them.
 func (m *groupMove) importVolumes(ctx context.Context) error {
 	if err := m.enter(ctx, dockerproject.InImporting); err != nil {
 		return err
@@ -254,7 +277,7 @@ func (m *groupMove) importVolumes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := m.steps.Import(ctx, m.group); err != nil {
+	if err := m.steps.Import(ctx, m.group, m.checkpoint(ctx)); err != nil {
 		return err
 	}
 
@@ -270,15 +293,32 @@ func (m *groupMove) importVolumes(ctx context.Context) error {
 		m.records[i].Volumes = nil
 		for _, v := range p.Imports {
 			v.Imported = true
+			v.Fingerprint = ""
 			m.records[i].Volumes = append(m.records[i].Volumes, v.Volume)
 		}
 	}
 	return m.enter(ctx, dockerproject.InStarting)
 }
 
+// checkpoint uses the move's context. If the failure of another copy canceled a write, that could still
+// be committed later, and conflict with the fallback.
+func (m *groupMove) checkpoint(ctx context.Context) checkpointFunc {
+	var mu sync.Mutex
+	return func(p *plan.Project, v dockerproject.Volume) error {
+		mu.Lock()
+		defer mu.Unlock()
+
+		r := m.records[slices.Index(m.group.Projects, p)]
+		others := slices.DeleteFunc(slices.Clone(r.Volumes), func(old dockerproject.Volume) bool { return old.Claim == v.Claim })
+		r.Volumes = append(others, v)
+		return m.steps.Put(ctx, m.records)
+	}
+}
+
 var errStartedAgain = clierr.Failed(`disable the cron job or unit that runs "docker compose up"`, "Docker started a container again while its volumes were copied")
 
-// stoppedState returns values that change if a container starts. It fails if one runs.
+// stoppedState returns values that change if a container starts. It fails if one runs, or if
+// Compose has replaced one, because the plan then has the wrong anonymous volumes.
 func (m *groupMove) stoppedState(ctx context.Context) (state []string, _ error) {
 	for _, p := range m.group.Projects {
 		containers, err := m.containersOf(ctx, p)
@@ -289,7 +329,10 @@ func (m *groupMove) stoppedState(ctx context.Context) (state []string, _ error) 
 			if c.State.Running {
 				return nil, errStartedAgain
 			}
-			state = append(state, c.ID, c.State.StartedAt)
+			state = append(state, c.State.StartedAt)
+		}
+		if !slices.EqualFunc(containers, p.Containers, func(a, b dockerengine.Container) bool { return a.ID == b.ID }) {
+			return nil, containersChanged(p)
 		}
 	}
 	return state, nil
@@ -351,14 +394,18 @@ func (m *groupMove) fallBack(ctx context.Context, cause error) error {
 		m.records[i] = stored
 	}
 	err := m.steps.HandBack(ctx, m.records, f.Message)
-	if err != nil && m.phase() == dockerproject.Returned {
-		return err
+	if ended, ok := errors.AsType[handover.FallbackError](err); ok {
+		return ended.Failure
 	}
 	if err != nil {
 		return m.unfinished(ctx, err)
 	}
 
-	f.Message = "Docker runs " + m.group.Names() + " again, with the newest data, because the move failed: " + f.Message
+	verb := "has"
+	if slices.ContainsFunc(m.group.Projects, (*plan.Project).Runs) {
+		verb = "runs"
+	}
+	f.Message = fmt.Sprintf("Docker %s %s again, with the newest data, because the move failed: %s", verb, m.group.Names(), f.Message)
 	f.Code = clierr.ExitRolledBack
 	return f
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
+	"github.com/skein-dev/skein/cli/internal/handover"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
@@ -41,6 +42,8 @@ type fakeServer struct {
 	intercept func(call string, done bool) error
 	broken    bool           // the check fails
 	problems  []plan.Problem // of the shop's files
+
+	dockerIsFull bool // a fallback leaves the projects in skein
 }
 
 var fakeNames = []string{"proxy", "shop"}
@@ -189,13 +192,16 @@ func (s *fakeServer) Stop(ctx context.Context, containers []dockerengine.Contain
 	return nil
 }
 
-func (s *fakeServer) Import(ctx context.Context, g *plan.Group) error {
-	for _, name := range g.Namespaces() {
-		p := s.projects[name]
+func (s *fakeServer) Import(ctx context.Context, g *plan.Group, checkpoint checkpointFunc) error {
+	for _, project := range g.Projects {
+		p := s.projects[project.Name]
 		err := s.step(ctx, "import", func() error {
 			p.inCluster = slices.Clone(p.inDocker)
 			return nil
 		})
+		if err == nil && project.Name == "proxy" { // only its volume is large
+			err = checkpoint(project, dockerproject.Volume{Claim: "data", Fingerprint: "copied"})
+		}
 		if err != nil {
 			return err
 		}
@@ -236,6 +242,9 @@ func (s *fakeServer) HandBack(ctx context.Context, records []*dockerproject.Proj
 		return s.Put(ctx, records)
 	}
 
+	if s.dockerIsFull {
+		return handover.FallbackError{Failure: clierr.Failed("free some space", "skein keeps the services")}
+	}
 	if records[0].Phase != dockerproject.FallbackStarting {
 		if err := enter(dockerproject.FallbackStopping); err != nil {
 			return err
@@ -359,7 +368,7 @@ func TestMoveStopsDockerOnlyAfterThePreparation(t *testing.T) {
 
 	s.expect(dockerproject.Moved)
 	got := strings.Join(slices.Compact(slices.DeleteFunc(s.calls, func(call string) bool { return call == "list" })), ", ")
-	const want = "hold, put InPreparing, prepare, baseline, put InStopping, stop, put InImporting, import, put InStarting, start, judge, put Moved"
+	const want = "hold, put InPreparing, prepare, baseline, put InStopping, stop, put InImporting, import, put InImporting, import, put InStarting, start, judge, put Moved"
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
@@ -505,4 +514,84 @@ func TestOutdatedPlanChangesNothing(t *testing.T) {
 		expectFailure(t, s.move(t.Context(), g), clierr.ExitFailed, "another command")
 		s.expect(dockerproject.Moved)
 	})
+}
+
+func TestFinishedCopyIsRecordedUntilSkeinStarts(t *testing.T) {
+	t.Parallel()
+	s := newFakeServer(t)
+	_ = s.runUntil(func(call string, _ bool) bool { return call == "put InStarting" })
+	if got := s.projects["proxy"].record.Volumes; len(got) != 1 || got[0].Fingerprint != "copied" {
+		t.Errorf("after the copy, the record has %+v", got)
+	}
+
+	g := s.survey()
+	g.Projects[0].Imports[0].Fingerprint = "copied"
+	if err := s.move(t.Context(), g); err != nil {
+		t.Fatal(err)
+	}
+	if got := s.projects["proxy"].record.Volumes; len(got) != 1 || got[0].Fingerprint != "" {
+		t.Errorf("after the move, the record has %+v", got)
+	}
+}
+
+func TestContainerThatIsReplacedAfterThePreparationEndsTheMove(t *testing.T) {
+	t.Parallel()
+	s := newFakeServer(t)
+	_ = s.runUntil(func(call string, _ bool) bool { return call == "stop" })
+	g := s.survey()
+	s.projects["shop"].id = "new" // while the command waits for its answer
+
+	expectFailure(t, s.move(t.Context(), g), clierr.ExitRolledBack, "the containers of shop have changed since the plan")
+	s.expect(dockerproject.Returned)
+}
+
+func TestProjectThatCannotStartFallsBackWithoutACheck(t *testing.T) {
+	t.Parallel()
+	s := newFakeServer(t)
+	_ = s.runUntil(func(call string, _ bool) bool { return call == "start" })
+	s.problems = []plan.Problem{{Text: "the Compose file no longer exists"}}
+
+	expectFailure(t, s.run(), clierr.ExitRolledBack, "shop: the Compose file no longer exists")
+	if slices.Contains(s.calls, "judge") {
+		t.Errorf("the outage includes a check that cannot pass: %v", s.calls)
+	}
+}
+
+func TestMoveInAfterAMoveBackTakesDockersNewerData(t *testing.T) {
+	t.Parallel()
+	whole := newFakeServer(t)
+	_ = whole.run()
+
+	for n := range 2 * len(whole.calls) {
+		s := newFakeServer(t)
+		s.broken = true
+		_ = s.run() // leaves stale claims, and records in which skein has run
+		s.broken = false
+		s.visit()
+
+		// A fallback before the new copy is complete must not write the stale claims over Docker's data.
+		_ = s.runUntil(nth(n))
+		s.problems = []plan.Problem{{Text: "the file was edited"}}
+		if g := s.survey(); g != nil && g.Phase != "" {
+			_ = s.move(t.Context(), g)
+		}
+
+		s.problems = nil
+		if err := s.run(); err != nil {
+			t.Fatal(err)
+		}
+		s.expect(dockerproject.Moved)
+	}
+}
+
+func TestFallbackThatKeepsTheProjectsIsNotReportedAsDone(t *testing.T) {
+	t.Parallel()
+	s := newFakeServer(t)
+	s.broken = true
+	s.dockerIsFull = true
+	expectFailure(t, s.run(), clierr.ExitFailed, "skein keeps the services\nfree some space")
+
+	s.dockerIsFull = false
+	expectFailure(t, s.run(), clierr.ExitRolledBack, "Docker runs proxy and shop again")
+	s.expect(dockerproject.Returned)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -21,7 +20,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/project/proxies"
 	"github.com/skein-dev/skein/cli/internal/resource"
-	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -155,7 +153,7 @@ func (s *clusterSteps) Start(ctx context.Context, projects []*plan.Project) erro
 	for _, p := range projects {
 		log := &lineWriter{mu: &printing, to: s.Session.Stderr, prefix: "  " + p.Name + ": ", done: ctx.Done()}
 		go func() {
-			err := s.prepared[p.Namespace].apply(context.WithoutCancel(ctx), log)
+			err := s.prepared[p.Namespace].apply(context.WithoutCancel(ctx), log, p.Notes)
 			if err != nil {
 				err = prefixed(p.Name, err)
 			}
@@ -176,8 +174,9 @@ func (s *clusterSteps) Start(ctx context.Context, projects []*plan.Project) erro
 	return clierr.Join(failures)
 }
 
-// apply submits the release, and waits for it. log gets its progress.
-func (p *preparedProject) apply(ctx context.Context, log io.Writer) error {
+// apply submits the release, and waits for it. log gets its progress, and the warnings that are not among
+// the notes of the plan.
+func (p *preparedProject) apply(ctx context.Context, log io.Writer, notes []string) error {
 	// The version of a Job includes the time at which its volumes were imported.
 	if slices.ContainsFunc(p.manifest.Project.Objects, compose.Object.IsJob) {
 		if err := p.convert(ctx, p.inspect); err != nil {
@@ -186,30 +185,8 @@ func (p *preparedProject) apply(ctx context.Context, log io.Writer) error {
 	}
 
 	p.opt.Session.Redraw = log
+	p.opt.Session.Stderr = newWarningFilter(p.opt.Session, log, notes)
 	return project.Apply(ctx, p.opt, p.cluster, p.manifest, p.request())
-}
-
-// A lineWriter adds a prefix to whole lines, until done is closed.
-type lineWriter struct {
-	mu     *sync.Mutex // shared by the writers to one destination
-	to     io.Writer
-	prefix string
-	done   <-chan struct{}
-}
-
-func (w *lineWriter) Write(b []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	select {
-	case <-w.done:
-		return len(b), nil
-	default:
-	}
-
-	for line := range strings.Lines(string(b)) {
-		fmt.Fprint(w.to, textutil.Sanitize(w.prefix+line))
-	}
-	return len(b), nil
 }
 
 func (s *clusterSteps) Judge(ctx context.Context, g *plan.Group) (dockerjournal.Verdict, error) {

@@ -3,7 +3,9 @@ package movein
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -14,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/images"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
+	"github.com/skein-dev/skein/cli/internal/project/movein/traefik"
 	"github.com/skein-dev/skein/cli/internal/project/proxies"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/dockerengine"
@@ -31,7 +34,10 @@ func (h *host) survey(ctx context.Context) (*plan.Input, error) {
 		return nil, err
 	}
 
-	in := &plan.Input{Node: h.Node, Containers: containers, Images: map[string]dockerengine.Image{}, Volumes: map[string]plan.DockerVolume{}}
+	in := &plan.Input{
+		Node: h.Node, Records: records, Containers: containers, VolumeRoot: filepath.Join(h.Info.DockerRootDir, "volumes"),
+		Images: map[string]dockerengine.Image{}, Volumes: map[string]plan.DockerVolume{}, DefaultRules: map[string]string{},
+	}
 	in.Sources = plan.Sources(h.Node, containers, records)
 	selected, err := selectSources(h.opt, h.Node, in.Sources)
 	if err != nil {
@@ -49,6 +55,9 @@ func (h *host) survey(ctx context.Context) (*plan.Input, error) {
 			return nil, err
 		}
 		in.Candidates = append(in.Candidates, c)
+		for _, container := range c.Containers {
+			in.DefaultRules[container.ID] = traefik.DefaultRule(container)
+		}
 		if err := h.readStorage(ctx, in, c); err != nil {
 			return nil, err
 		}
@@ -204,6 +213,7 @@ func (h *host) readStorage(ctx context.Context, in *plan.Input, c *plan.Candidat
 // readCluster adds the disk, the proxies and the ports of the cluster to in.
 func (h *host) readCluster(ctx context.Context, in *plan.Input) (err error) {
 	in.Disk = volumeDisk()
+	in.HasIPv6 = hasIPv6()
 	in.Proxies, err = proxies.Namespaces(ctx, h.cluster)
 	if err != nil {
 		return err
@@ -217,6 +227,24 @@ func (h *host) readCluster(ctx context.Context, in *plan.Input) (err error) {
 		in.TakenPorts = append(in.TakenPorts, ports...)
 	}
 	return nil
+}
+
+// hasIPv6 reports whether the host has an IPv6 address that is not local to a link or to Docker's bridges.
+func hasIPv6() bool {
+	interfaces, _ := net.Interfaces() // the result only selects a warning
+	for _, i := range interfaces {
+		if i.Name == "docker0" || strings.HasPrefix(i.Name, "br-") {
+			continue
+		}
+		addresses, _ := i.Addrs()
+		for _, address := range addresses {
+			prefix, err := netip.ParsePrefix(address.String())
+			if err == nil && prefix.Addr().Is6() && prefix.Addr().IsGlobalUnicast() {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // servicePorts returns the ports of the Services that are published on the nodes' own addresses.

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
+	"github.com/skein-dev/skein/cli/internal/volumeswap"
 	"github.com/skein-dev/skein/internal/dockerengine"
 )
 
@@ -31,9 +32,19 @@ func measure(ctx context.Context, volume dockerengine.Volume) (plan.DockerVolume
 		return out, nil
 	}
 
+	// The directory may be a link to a larger disk. A fallback must then replace its target.
+	var err error
+	out.Mountpoint, err = filepath.EvalSymlinks(volume.Mountpoint)
+	if err == nil {
+		out.Disk, err = volumeswap.DiskOf(out.Mountpoint)
+	}
+	if err != nil {
+		return out, fmt.Errorf("locate Docker's volume %s: %w", volume.Name, err)
+	}
+
 	counted := map[uint64]bool{}
-	err := filepath.Walk(volume.Mountpoint, func(path string, info fs.FileInfo, err error) error {
-		if errors.Is(err, fs.ErrNotExist) && path != volume.Mountpoint {
+	err = filepath.Walk(out.Mountpoint, func(path string, info fs.FileInfo, err error) error {
+		if errors.Is(err, fs.ErrNotExist) && path != out.Mountpoint {
 			return nil
 		}
 		if err != nil {

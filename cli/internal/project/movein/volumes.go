@@ -18,9 +18,11 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/spec"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/upload"
 	"github.com/skein-dev/skein/cli/internal/volumearchive"
 	"github.com/skein-dev/skein/cli/internal/volumesource"
@@ -104,7 +106,7 @@ func extraClaim(project *compose.Manifest, v plan.Import) map[string]any {
 // maxImports limits how many volumes are copied at once.
 const maxImports = 4
 
-func (s *clusterSteps) Import(ctx context.Context, g *plan.Group) error {
+func (s *clusterSteps) Import(ctx context.Context, g *plan.Group, checkpoint checkpointFunc) error {
 	var count int
 	var total int64
 	for _, p := range g.Projects {
@@ -126,8 +128,7 @@ func (s *clusterSteps) Import(ctx context.Context, g *plan.Group) error {
 	for _, p := range g.Projects {
 		for _, v := range p.Imports {
 			copying.Go(func() error {
-				err := s.cluster.Repeat(ctx, func(ctx context.Context) error { return s.importVolume(ctx, p.Namespace, v, progress) })
-				if err != nil {
+				if err := s.importUnlessCurrent(ctx, p, v, progress, checkpoint); err != nil {
 					return prefixed("copy the volume "+v.Target+" of "+p.Name+"/"+v.Service, err)
 				}
 				return nil
@@ -135,6 +136,53 @@ func (s *clusterSteps) Import(ctx context.Context, g *plan.Group) error {
 		}
 	}
 	return copying.Wait()
+}
+
+// minCheckpoint is the size below which a volume is copied again after an interruption, because its
+// fingerprint and its record would prolong each move for little gain.
+const minCheckpoint = 64 << 20
+
+// importUnlessCurrent copies a volume, unless an interrupted command has done so and neither side has changed.
+func (s *clusterSteps) importUnlessCurrent(ctx context.Context, p *plan.Project, v plan.Import, progress *copyProgress, checkpoint checkpointFunc) error {
+	attempt := func(ctx context.Context) error { return s.importVolume(ctx, p.Namespace, v, progress) }
+	if v.Bytes < minCheckpoint {
+		return s.cluster.Repeat(ctx, attempt)
+	}
+
+	// A change after this makes the fingerprint differ from every later one.
+	files, err := volumesource.Fingerprint(ctx, v.Path)
+	if err != nil {
+		return clierr.Failed("", "%s", clierr.From(err).Message) // its hints are for "volume import"
+	}
+	current, err := s.fingerprint(ctx, p.Namespace, v.Claim, files)
+	if err != nil {
+		return err
+	}
+	if current != "" && current == v.Fingerprint {
+		progress.skip(v)
+		return nil
+	}
+
+	if err := s.cluster.Repeat(ctx, attempt); err != nil {
+		return err
+	}
+	v.Fingerprint, err = s.fingerprint(ctx, p.Namespace, v.Claim, files)
+	if err != nil {
+		return err
+	}
+	return checkpoint(p, v.Volume)
+}
+
+// fingerprint combines that of Docker's files with the claim's volume, which a restore replaces, and its
+// node, which a failover changes. It returns "" if the claim has no volume.
+func (s *clusterSteps) fingerprint(ctx context.Context, namespace, claim, files string) (string, error) {
+	list, err := s.cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: namespace})
+	volume := live.VolumesByClaim(list.GetVolumes())[claim]
+	isBound := volume.GetVolume() != "" && volume.GetKeptUntil() == 0
+	if err != nil || !isBound {
+		return "", err
+	}
+	return files + " " + volume.GetVolume() + " " + volume.GetNode(), nil
 }
 
 // importVolume makes one attempt. The claim changes only once all data is durable.
@@ -195,6 +243,15 @@ type copyProgress struct {
 func newCopyProgress(s *cmdutil.Session, total int64) *copyProgress {
 	bar := output.NewBar(output.NewProgress(s.Redraw, true, s.Columns), "copying", s.Now)
 	return &copyProgress{session: s, bar: bar, total: total, started: s.Now(), logged: s.Now(), done: map[string]int64{}}
+}
+
+// skip counts a volume that needs no copy.
+func (p *copyProgress) skip(v plan.Import) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.done[v.Name] = v.Bytes
+	p.bar.Clear()
+	fmt.Fprintln(p.session.Stderr, textutil.Sanitize("  "+v.Target+" of "+v.Service+" was copied before the interruption, and is unchanged"))
 }
 
 func (p *copyProgress) set(volume string, done int64) {

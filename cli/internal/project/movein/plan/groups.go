@@ -106,7 +106,18 @@ func (c *Candidate) GetsSocket() bool {
 	return c.Manifest != nil && slices.ContainsFunc(c.Manifest.SocketUsers, func(u compose.SocketUser) bool { return u.Needs == "" })
 }
 
-// grants lets each socket list the projects that share a network with it or have labels for a proxy.
+// mayRoute reports whether a namespace with the socket may have a proxy, as opposed to a monitor. One that
+// has no containers in Docker got its grant from an administrator, who has meant it for a proxy.
+func mayRoute(in *Input, namespace string) bool {
+	i := slices.IndexFunc(in.Sources, func(s *Source) bool { return s.Namespace == namespace })
+	return i < 0 || slices.ContainsFunc(in.Sources[i].Containers, func(c dockerengine.Container) bool {
+		isNamed := func(program string) bool { return strings.Contains(c.Config.Image, program) }
+		return publishesWebPort(c) || slices.ContainsFunc([]string{"traefik", "caddy", "socket-proxy"}, isNamed)
+	})
+}
+
+// grants lets each socket list the projects that share a network with it, and that of a proxy also those
+// with labels for one.
 func grants(in *Input, moving []*Project) (grants []Grant) {
 	listed := map[string][]string{}
 	for _, proxy := range in.Proxies {
@@ -122,15 +133,17 @@ func grants(in *Input, moving []*Project) (grants []Grant) {
 
 	for _, proxy := range slices.Sorted(maps.Keys(listed)) {
 		isNew := len(listed[proxy]) > 0
+		routes := mayRoute(in, proxy)
 		for _, p := range moving {
 			hasLabels := p.Manifest != nil && len(p.Manifest.ProxyLabels) > 0
-			if hasLabels || p.isLinkedTo(in, proxy) {
+			isRouted := routes && hasLabels
+			if isRouted || p.isLinkedTo(in, proxy) {
 				listed[proxy] = append(listed[proxy], p.Namespace)
 			}
 		}
 		for _, s := range in.Sources {
 			hasRoutes := slices.ContainsFunc(s.Containers, func(c dockerengine.Container) bool { return len(routesOf(c)) > 0 })
-			if isNew && s.Moved(in.Node) && hasRoutes {
+			if isNew && routes && s.Moved(in.Node) && hasRoutes {
 				listed[proxy] = append(listed[proxy], s.Namespace)
 			}
 		}

@@ -15,7 +15,6 @@ import (
 	"github.com/skein-dev/skein/internal/bytesize"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
-	"github.com/skein-dev/skein/internal/headroom"
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
@@ -41,7 +40,7 @@ func (p *Project) planMounts(in *Input) {
 		}
 	}
 	for _, v := range p.Imports {
-		p.checkSharing(in, v.Name)
+		p.checkSharing(in, v)
 	}
 }
 
@@ -70,6 +69,8 @@ func (p *Project) planDeclared(in *Input, service string, m compose.DescribedMou
 		p.addMount(service, source, "stays at %s", strings.TrimPrefix(m.Path, ":"))
 	case !exists && m.ExternalClaim != "":
 		p.refuse("", "the external volume %s does not exist in Docker", m.Volume)
+	case !exists && p.hasClaim(p.claimOf(m.Source)):
+		p.addMount(service, source, "keeps its claim in skein; Docker does not have it")
 	case !exists:
 		p.addMount(service, source, "starts empty; Docker does not have it")
 	case volume.Driver != "local" || attaches: // its directory has the files only while a container runs
@@ -97,6 +98,8 @@ func (p *Project) bindOutcome(service string, m compose.DescribedMount) string {
 		return "is stored in the cluster"
 	case !strings.HasSuffix(m.Path, ".sock"):
 		return "stays in place"
+	case p.IsLeftStopped(service) && p.unmetNeed(service) != "":
+		return "is not used"
 	case p.GetsSocket() && slices.ContainsFunc(p.Manifest.SocketUsers, func(u compose.SocketUser) bool { return u.Service == service }):
 		return "becomes the read-only discovery socket"
 	default:
@@ -161,9 +164,20 @@ func (p *Project) addImport(source string, volume DockerVolume, v Import) {
 	v.Name = volume.Name
 	v.Path = volume.Mountpoint
 	v.Bytes = volume.Bytes
+	if p.resumesIn(dockerproject.InStarting) {
+		p.addStartedImport(source, v)
+		return
+	}
+
 	p.addMount(v.Service, source, "is copied into a volume (%s)", bytesize.Decimal(v.Bytes))
 	if p.imports(v.Name) {
 		return
+	}
+	if volume.Disk.MountPoint {
+		p.refuse("mount that disk outside Docker's directory, and bind-mount it", "the %s is the mount point %s, which a fallback could not replace", source, v.Path)
+	}
+	if p.resumesIn(dockerproject.InImporting) { // in any other phase, a Pod may have written to the claim
+		v.Fingerprint = p.recorded(v.Claim).Fingerprint
 	}
 
 	const gibibyte, nearlyFullPercent = 1 << 30, 80
@@ -175,6 +189,36 @@ func (p *Project) addImport(source string, volume DockerVolume, v Import) {
 		p.refuse("set a larger size in its x-skein", "the %s has %s, but the file limits it to %s", source, bytesize.Decimal(v.Bytes), bytesize.Decimal(size))
 	}
 	p.Imports = append(p.Imports, v)
+}
+
+// addStartedImport plans a volume of a project that skein has had, and that therefore gets no further copy.
+func (p *Project) addStartedImport(source string, v Import) {
+	if !p.recorded(v.Claim).Imported || !p.hasClaim(v.Claim) {
+		p.refuse("", "skein lacks the data of the %s, and cannot copy it after the start", source)
+		return
+	}
+
+	p.addMount(v.Service, source, "has been copied into a volume")
+	if !p.imports(v.Name) {
+		p.Imports = append(p.Imports, v)
+	}
+}
+
+// resumesIn reports whether the project's record is that of a move that was interrupted in a phase.
+func (p *Project) resumesIn(phase dockerproject.Phase) bool {
+	return p.Record != nil && p.Record.Phase == phase
+}
+
+// recorded returns the record's entry for a claim, or the zero value.
+func (p *Project) recorded(claim string) dockerproject.Volume {
+	if i := slices.IndexFunc(p.Record.Volumes, func(v dockerproject.Volume) bool { return v.Claim == claim }); i >= 0 {
+		return p.Record.Volumes[i]
+	}
+	return dockerproject.Volume{}
+}
+
+func (p *Project) hasClaim(name string) bool {
+	return slices.Contains(p.Existing, "persistentvolumeclaim/"+name)
 }
 
 // DefaultSizeAnnotation marks a claim whose size the user has not chosen, unless its value is "none".
@@ -216,73 +260,6 @@ func (p *Project) noteInactive(in *Input, service *compose.DescribedService) {
 	for _, m := range service.Mounts {
 		if volume, exists := in.Volumes[m.Volume]; exists && m.Kind == compose.MountVolume && !volume.Empty && !p.imports(m.Volume) {
 			p.note("the volume %s stays in Docker, because %s is inactive; to move it too, add --profile %s", m.Volume, service.Name, service.Profiles[0])
-		}
-	}
-}
-
-// checkSharing refuses to copy a volume that something else uses, because the two copies would diverge.
-func (p *Project) checkSharing(in *Input, volume string) {
-	for _, c := range in.Containers {
-		mounts := slices.ContainsFunc(c.Mounts, func(m dockerengine.Mount) bool { return m.Name == volume })
-		if !mounts || hasContainer(p.Source, c) {
-			continue
-		}
-
-		selected := slices.ContainsFunc(in.Candidates, func(other *Candidate) bool { return hasContainer(other.Source, c) })
-		if c.State.Running || selected {
-			p.refuse("put the data in a host directory, which projects can share, or put both services in one project",
-				"the volume %s is shared with %s, but a volume in skein belongs to one project", volume, describeContainer(c))
-		} else {
-			p.note("%s is stopped, and will see stale data in the volume %s", describeContainer(c), volume)
-		}
-	}
-}
-
-func hasContainer(s *Source, c dockerengine.Container) bool {
-	return slices.ContainsFunc(s.Containers, func(own dockerengine.Container) bool { return own.ID == c.ID })
-}
-
-func describeContainer(c dockerengine.Container) string {
-	if !IsFromCompose(c) {
-		return "the container " + c.Name
-	}
-	return dockerengine.Service(c) + " of project " + dockerengine.Project(c)
-}
-
-// checkRoom refuses the projects that do not fit on the disk. An image is stored packed and unpacked,
-// and a fallback copies each volume again.
-func checkRoom(in *Input, projects []*Project) {
-	if in.Disk.Size == 0 {
-		return
-	}
-
-	free := in.Disk.Free - headroom.ForReservations(in.Disk.Size)
-	counted := map[string]bool{}
-	for _, p := range projects {
-		if len(p.Problems) > 0 || p.Interrupted(in.Node) {
-			continue
-		}
-
-		var needed int64
-		for _, v := range p.Imports {
-			needed += 2 * v.Bytes
-		}
-		images := map[string]bool{}
-		for _, c := range p.Containers {
-			if !counted[c.Image] && !images[c.Image] {
-				images[c.Image] = true
-				needed += in.Images[c.Image].Size * 3 / 2
-			}
-		}
-
-		if needed > free {
-			p.refuse(`free some space; "docker system df" shows what Docker could delete`, "its images and volumes need %s on %s, but only %s is free before the disk is 90%% full",
-				bytesize.Decimal(needed), in.Node, bytesize.Decimal(max(free, 0)))
-			continue
-		}
-		free -= needed
-		for id := range images {
-			counted[id] = true
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/volumeswap"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
 )
@@ -16,12 +17,17 @@ type Input struct {
 	Node       string
 	Candidates []*Candidate // the selected projects
 	Sources    []*Source    // all projects
+	Records    []*dockerproject.Project
 	Containers []dockerengine.Container
 	Images     map[string]dockerengine.Image // by ID
 	Volumes    map[string]DockerVolume       // by name; at least those of the candidates that exist
 
+	VolumeRoot   string            // the directory of Docker's volumes
+	DefaultRules map[string]string // of the containers of Traefik, by ID
+
 	Disk       Disk
 	TakenPorts []TakenPort
+	HasIPv6    bool     // other machines can reach the host over IPv6
 	Proxies    []string // the namespaces that already have the discovery socket
 }
 
@@ -40,6 +46,7 @@ type DockerVolume struct {
 	dockerengine.Volume
 	Bytes int64
 	Empty bool
+	Disk  volumeswap.Disk // to which a fallback writes
 }
 
 // Disk describes the file system that stores skein's volumes. Size is 0 if it is unknown.
@@ -63,6 +70,7 @@ type Plan struct {
 	Blocked []*Project // they stay in Docker
 	Grants  []Grant
 	Broken  []string // the connections and routes that the move breaks
+	Stale   []string // the mounts through which containers will read stale volumes
 	Staying []string // the other containers that run
 }
 
@@ -80,6 +88,7 @@ type Project struct {
 	Imports []Import
 	Scale   map[string]int // the services whose replicas differ from the file
 	Ports   []string
+	Hosts   []string // see dockerproject.Spec
 }
 
 // A Mount describes what happens to a mount.
@@ -111,6 +120,7 @@ func New(in *Input) *Plan {
 		projects = append(projects, planProject(in, c))
 	}
 	checkRoom(in, projects)
+	checkFallbackRoom(in, projects)
 
 	p := &Plan{Node: in.Node}
 	var moving []*Project
@@ -125,6 +135,13 @@ func New(in *Input) *Plan {
 	p.Groups = group(in.Node, moving)
 	p.Grants = grants(in, moving)
 	p.describeRest(in, moving)
+	p.describeIPv6(in, moving)
+	p.describeStaleMounts(in, moving)
+	for _, g := range p.Groups {
+		for _, project := range g.Projects {
+			project.planHosts(in, g)
+		}
+	}
 	return p
 }
 
@@ -135,6 +152,9 @@ func planProject(in *Input, candidate *Candidate) *Project {
 	p := &Project{Candidate: &own, Scale: map[string]int{}}
 
 	p.checkName(in)
+	if p.Namespace != p.Name {
+		p.note("its name in skein is %s", p.Namespace)
+	}
 	if p.Description == nil {
 		return p
 	}

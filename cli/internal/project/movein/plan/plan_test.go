@@ -1,11 +1,13 @@
 package plan
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 
@@ -204,6 +206,63 @@ func TestPlan(t *testing.T) {
 			},
 			groups: "proxy", texts: []string{"shop_uploads is shared with web of project blog", "shop_uploads is shared with web of project shop"},
 		},
+		"a shared volume of a service without a container": {
+			change: func(s *server) {
+				s.files["blog"] += "  sync: {image: 'app:1', volumes: ['shop_uploads:/u']}\nvolumes: {shop_uploads: {external: true}}\n"
+				s.container("shop-web-1").Mounts = nil
+				s.container("shop-web-1").State.Running = false
+			},
+			groups: "proxy", texts: []string{"shop_uploads is shared with project blog", "copy /var/lib/docker/volumes/shop_uploads/_data to a new host directory"},
+		},
+		"a volume that has moved with another project": {
+			change: func(s *server) {
+				s.record("wiki", dockerproject.Moved).Volumes = []dockerproject.Volume{{Name: "shop_uploads"}}
+			},
+			groups: withoutShop, texts: []string{"shop_uploads is stale, because it has moved to skein with project wiki", "skein down --to-docker -p wiki"},
+		},
+		"a volume that has returned with another project": {
+			change: func(s *server) {
+				s.record("wiki", dockerproject.Returned).Volumes = []dockerproject.Volume{{Name: "shop_uploads"}}
+			},
+			groups: all,
+		},
+		"a volume that is mounted by its path": {
+			change: func(s *server) {
+				s.run("ftp").Mounts = []dockerengine.Mount{{Type: "bind", Source: "/var/lib/docker/volumes/shop_uploads/_data/new"}}
+			},
+			groups: withoutShop, texts: []string{"shop_uploads is shared with the container ftp"},
+		},
+		"a backup of all volumes": {
+			change: func(s *server) {
+				s.run("borg").Mounts = []dockerengine.Mount{{Type: "bind", Source: "/var/lib/docker/volumes"}}
+			},
+			groups: all, texts: []string{"warning: the container borg mounts /var/lib/docker/volumes, where the volumes of moved projects are stale"},
+		},
+		"a volume that is a mount point": {
+			change: func(s *server) {
+				v := s.Volumes["shop_uploads"]
+				v.Disk.MountPoint = true
+				s.Volumes["shop_uploads"] = v
+			},
+			groups: withoutShop, texts: []string{"which a fallback could not replace"},
+		},
+		"a full disk of Docker": {
+			change: func(s *server) {
+				v := s.Volumes["shop_uploads"]
+				v.Disk.Device = 2
+				v.Disk.Free = 1 << 20
+				s.Volumes["shop_uploads"] = v
+			},
+			groups: withoutShop, texts: []string{"a fallback needs 3"},
+		},
+		"a volume that only skein has": {
+			change: func(s *server) {
+				s.record("shop", dockerproject.Returned)
+				s.existing["shop"] = []string{"persistentvolumeclaim/uploads"}
+				delete(s.Volumes, "shop_uploads")
+			},
+			groups: all, texts: []string{"volume shop_uploads keeps its claim in skein"},
+		},
 		"a volume that a backup container reads": {
 			change: func(s *server) { s.mountVolume(s.run("backup"), "shop_uploads", "/v", 1) },
 			groups: withoutShop, texts: []string{"shop_uploads is shared with the container backup"},
@@ -297,7 +356,7 @@ func TestPlan(t *testing.T) {
 				socket := s.container("proxy-traefik-1").Mounts
 				s.start("shop", "updater", "containrrr/watchtower", "shop_default").Mounts = socket
 			},
-			groups: all, texts: []string{"updater (Watchtower) needs", "it is not started"}, scale: map[string]int{"updater": 0},
+			groups: all, texts: []string{"updater (Watchtower) needs", "it is not started, also by later applies", "docker.sock is not used"}, scale: map[string]int{"updater": 0},
 		},
 		"a proxy that needs more than the socket": {
 			change: func(s *server) {
@@ -383,6 +442,9 @@ func TestPlan(t *testing.T) {
 					t.Error(diff)
 				}
 			}
+			if strings.Count(p.String(), "(Watchtower) needs") > 1 {
+				t.Errorf("the plan repeats a note:\n%s", p)
+			}
 			if asks := strings.Contains(p.Question(), "breaks"); asks != strings.Contains(p.String(), "is cut off") {
 				t.Errorf("question %q for the plan\n%s", p.Question(), p)
 			}
@@ -432,5 +494,78 @@ func TestLaterProjectIsListedByTheProxyThatHasMoved(t *testing.T) {
 	}
 	if len(p.Broken) > 0 {
 		t.Errorf("broken: %v", p.Broken)
+	}
+}
+
+func TestSocketOfAMonitorListsNoUnconnectedProject(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	s.files["uptime_kuma"] = "services: {kuma: {image: kuma, volumes: ['/var/run/docker.sock:/var/run/docker.sock:ro']}}"
+	socket := s.container("proxy-traefik-1").Mounts
+	s.start("uptime_kuma", "kuma", "kuma", "uptime_kuma_default").Mounts = socket
+
+	p := s.plan(t)
+	want := []Grant{{Proxy: "proxy", Listed: []string{"shop"}}, {Proxy: "uptime-kuma"}}
+	if diff := cmp.Diff(want, p.Grants, cmpopts.EquateEmpty()); diff != "" {
+		t.Error(diff)
+	}
+	expectText(t, p, "its name in skein is uptime-kuma")
+}
+
+func TestProxyGetsTheHostsOfItsDefaultRule(t *testing.T) {
+	t.Parallel()
+	newPlan := func(rule string) *Plan {
+		s := newServer(t)
+		s.edit("shop", ", traefik.http.routers.shop.rule: \"Host(`shop.example.com`)\"", "")
+		delete(s.container("shop-web-1").Config.Labels, "traefik.http.routers.shop.rule")
+		s.DefaultRules = map[string]string{"id-proxy-traefik-1": rule}
+		return s.plan(t)
+	}
+
+	p := newPlan("Host(`{{ .Name }}.example.com`)")
+	if diff := cmp.Diff([]string{"web-shop.example.com"}, projectOf(t, p, "proxy").Hosts); diff != "" {
+		t.Error(diff)
+	}
+	expectText(t, newPlan("Host(`{{ unknown .Name }}`)"), "does not cover the sites of Traefik's default rule")
+}
+
+func TestOnlyAnInterruptedCopyTrustsAFingerprint(t *testing.T) {
+	t.Parallel()
+	for phase, want := range map[dockerproject.Phase]string{dockerproject.InImporting: "copied", dockerproject.InStopping: "", dockerproject.Returned: ""} {
+		s := newServer(t)
+		s.record("shop", phase, "shop").Volumes = []dockerproject.Volume{{Claim: "uploads", Fingerprint: "copied"}}
+
+		if got := projectOf(t, s.plan(t), "shop").Imports[1].Fingerprint; got != want {
+			t.Errorf("in phase %s, the fingerprint is %q, want %q", phase, got, want)
+		}
+	}
+}
+
+func TestServiceDoesNotStartOnAVolumeThatWasNotCopied(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	r := s.record("shop", dockerproject.InStarting, "shop")
+	r.Volumes = []dockerproject.Volume{{Claim: "uploads", Imported: true}}
+	s.existing["shop"] = []string{"persistentvolumeclaim/uploads"}
+	s.stopForMove(r)
+
+	expectText(t, s.plan(t), "volume shop_uploads has been copied", "skein lacks the data of the anonymous volume /data")
+}
+
+func TestPlanWarnsAboutPortsOnIPv6(t *testing.T) {
+	t.Parallel()
+	for _, hasIPv6 := range []bool{false, true} {
+		s := newServer(t)
+		s.HasIPv6 = hasIPv6
+		ipv4 := network.PortBinding{HostIP: netip.IPv4Unspecified(), HostPort: "8081"}
+		ipv6 := network.PortBinding{HostIP: netip.IPv6Unspecified(), HostPort: "80"}
+		s.container("blog-web-1").NetworkSettings.Ports = network.PortMap{network.MustParsePort("8080/tcp"): {ipv4}}
+		s.container("proxy-traefik-1").NetworkSettings.Ports = network.PortMap{network.MustParsePort("80/tcp"): {ipv6}}
+
+		p := s.plan(t)
+		warns := strings.Contains(p.String(), "IPv6 addresses: 80.")
+		if asks := strings.Contains(p.Question(), "breaks"); warns != hasIPv6 || asks != hasIPv6 {
+			t.Errorf("with IPv6: %v, question %q for the plan\n%s", hasIPv6, p.Question(), p)
+		}
 	}
 }

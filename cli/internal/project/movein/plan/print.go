@@ -3,6 +3,7 @@ package plan
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -108,10 +109,11 @@ func (p *Plan) printConsequences(out io.Writer) {
 	}
 	fmt.Fprintf(out, "\n%s\n\n", unwrap(guardText))
 
-	for _, text := range p.Broken {
+	warnings := slices.Concat(p.Stale, p.Broken)
+	for _, text := range warnings {
 		fmt.Fprintf(out, "warning: %s\n", text)
 	}
-	if len(p.Broken) > 0 {
+	if len(warnings) > 0 {
 		fmt.Fprintln(out)
 	}
 }

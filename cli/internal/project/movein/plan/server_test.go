@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/volumeswap"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
 )
@@ -71,7 +72,7 @@ type server struct {
 
 func newServer(t *testing.T) *server {
 	s := &server{
-		Input: Input{Node: "n1", Images: map[string]dockerengine.Image{}, Volumes: map[string]DockerVolume{}, Disk: Disk{Size: 100 << 30, Free: 60 << 30}},
+		Input: Input{Node: "n1", VolumeRoot: "/var/lib/docker/volumes", Images: map[string]dockerengine.Image{}, Volumes: map[string]DockerVolume{}, Disk: Disk{Size: 100 << 30, Free: 60 << 30}},
 		root:  t.TempDir(), files: map[string]string{"shop": shopFile, "proxy": proxyFile, "blog": blogFile}, existing: map[string][]string{},
 	}
 
@@ -130,7 +131,7 @@ func (s *server) run(name string, networks ...string) *dockerengine.Container {
 func (s *server) mountVolume(c *dockerengine.Container, name, target string, bytes int64) {
 	path := "/var/lib/docker/volumes/" + name + "/_data"
 	c.Mounts = append(c.Mounts, dockerengine.Mount{Type: mount.TypeVolume, Name: name, Source: path, Destination: target, RW: true})
-	s.Volumes[name] = DockerVolume{Volume: dockerengine.Volume{Name: name, Driver: "local", Mountpoint: path}, Bytes: bytes, Empty: bytes == 0}
+	s.Volumes[name] = DockerVolume{Volume: dockerengine.Volume{Name: name, Driver: "local", Mountpoint: path}, Bytes: bytes, Empty: bytes == 0, Disk: volumeswap.Disk{Free: 60 << 30}}
 }
 
 func (s *server) container(name string) *dockerengine.Container {
@@ -183,6 +184,7 @@ func (s *server) plan(t *testing.T) *Plan {
 		}
 	}
 
+	s.Records = s.records
 	s.Sources = Sources(s.Node, s.Containers, s.records)
 	for _, source := range s.Sources {
 		if source.Moved(s.Node) || s.selected != nil && !slices.Contains(s.selected, source.Name) {
@@ -207,7 +209,11 @@ func (s *server) plan(t *testing.T) *Plan {
 		options.Stored = func(context.Context, string) (*compose.Stored, error) { return &compose.Stored{VolumeKinds: true}, nil }
 		m, err := compose.Convert(t.Context(), options)
 		check(err)
-		s.Candidates = append(s.Candidates, &Candidate{Source: source, Description: d, Manifest: m, Existing: s.existing[source.Name]})
+		c := &Candidate{Source: source, Description: d, Manifest: m, Existing: s.existing[source.Name]}
+		for _, note := range m.Warnings {
+			c.Notes = append(c.Notes, note.String())
+		}
+		s.Candidates = append(s.Candidates, c)
 	}
 	return New(&s.Input)
 }

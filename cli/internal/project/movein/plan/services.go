@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/dockerengine"
 )
@@ -60,16 +62,22 @@ func (p *Project) planServices() {
 	for _, service := range p.Description.Services {
 		running := len(p.running(service.Name))
 		needs := p.unmetNeed(service.Name)
+		if needs != "" { // the notes below replace the converter's warning
+			p.Notes = slices.DeleteFunc(p.Notes, func(text string) bool { return strings.HasSuffix(text, ": "+needs) })
+		}
 
 		switch dependent := p.dependentOf(service.Name); {
-		case service.Inactive, service.Scheduled:
+		case service.Inactive:
+		case needs != "" && (service.Scheduled || service.Once):
+			p.note("%s; it will not work", needs)
+		case service.Scheduled:
 		case service.Once:
 			p.note(`%s runs once more, as after "docker compose up"`, service.Name)
 		case needs != "" && slices.ContainsFunc(p.running(service.Name), publishesWebPort):
 			p.refuse("replace it with Traefik, Caddy or skein's router first", "the proxy on port 80 or 443 would not work: %s", needs)
 		case needs != "" && dependent == "" && p.isScalable(service.Name):
 			p.Scale[service.Name] = 0
-			p.note("%s; it is not started, so remove it from the file", needs)
+			p.noteUnsupported(service.Name, needs)
 		case needs != "":
 			p.note("%s; it will not work", needs)
 		case !p.Runs(), running == service.Replicas:
@@ -89,6 +97,18 @@ func (p *Project) planServices() {
 	if !p.Runs() {
 		p.note("the project is stopped in Docker, and skein starts it")
 	}
+}
+
+// noteUnsupported predicts what later applies do with a service that is left stopped for an unmet need.
+func (p *Project) noteUnsupported(service, needs string) {
+	setsReplicas := slices.ContainsFunc(p.Manifest.Objects, func(o compose.Object) bool {
+		return o.Service == service && output.Field(o.Fields, "spec", "replicas") != nil
+	})
+	if setsReplicas {
+		p.note("%s; it is not started, but the next apply starts the replicas that the file sets, so remove it", needs)
+		return
+	}
+	p.note("%s; it is not started, also by later applies, so you can remove it from the file", needs)
 }
 
 // unmetNeed returns why the discovery socket is not enough for a service, or "".
@@ -151,6 +171,25 @@ func (p *Project) planPorts(in *Input) {
 	p.Ports = slices.Compact(p.Ports)
 }
 
+// describeIPv6 names the ports that Docker publishes on the host's IPv6 addresses, which skein does not.
+func (p *Plan) describeIPv6(in *Input, moving []*Project) {
+	var ports []string
+	for _, project := range moving {
+		for _, c := range project.Containers {
+			for _, b := range slices.Concat(slices.Collect(maps.Values(c.NetworkSettings.Ports))...) {
+				if b.HostIP.Is6() && !b.HostIP.IsLoopback() {
+					ports = append(ports, b.HostPort)
+				}
+			}
+		}
+	}
+
+	if in.HasIPv6 && len(ports) > 0 {
+		p.Broken = append(p.Broken, "skein publishes ports only over IPv4, so these no longer answer on this server's IPv6 addresses: "+listOf(ports)+
+			". Remove the AAAA records that lead to them first.")
+	}
+}
+
 // IsApplied reports whether the namespace has a workload for each service.
 func (p *Project) IsApplied() bool {
 	for _, o := range p.Manifest.Objects {
@@ -163,4 +202,9 @@ func (p *Project) IsApplied() bool {
 		}
 	}
 	return true
+}
+
+// HasWorkloads reports whether the namespace has anything but claims.
+func (p *Project) HasWorkloads() bool {
+	return slices.ContainsFunc(p.Existing, func(name string) bool { return !strings.HasPrefix(name, "persistentvolumeclaim/") })
 }
