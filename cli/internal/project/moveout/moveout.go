@@ -293,6 +293,6 @@ func (c *command) continueMove(ctx context.Context, records []*dockerproject.Pro
 	for _, record := range records {
 		fmt.Fprintln(c.Session.Text(), textutil.Sanitize("Docker runs project "+record.Name+" from "+record.Directory))
 	}
-	c.Printf(`note: skein keeps its volumes, which get no new data; once Docker has all that a project needs, "skein down -p %s --volumes" deletes them`, records[0].Namespace)
+	c.printKeptVolumes(ctx, records)
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/internal/dockerengine/enginetest"
 	"github.com/skein-dev/skein/internal/dockerproject"
 	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/mountopts"
 )
 
 func TestPrepareAProjectThatNeverCameFromDocker(t *testing.T) {
@@ -173,6 +174,43 @@ func TestPlanResults(t *testing.T) {
 				t.Errorf("want %q, and not %q, in:\n%s", tt.want, tt.reject, &result)
 			}
 		})
+	}
+}
+
+func TestEachReplicaGetsItsAnonymousVolume(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		indexes []int
+		sampled string // the claim of the Pod whose mounts were read
+		want    map[string]int
+	}{
+		"first Pod":       {[]int{0, 1}, "spool", map[string]int{"spool": 0, "spool.1": 1}},
+		"second Pod":      {[]int{1, 0}, "spool.1", map[string]int{"spool": 0, "spool.1": 1}},
+		"Pod is replaced": {[]int{1}, "spool.1", map[string]int{"spool": 0, "spool.1": 1}},
+		"gap":             {[]int{2, 0}, "spool.2", map[string]int{"spool": 0, "spool.2": 1}},
+	} {
+		w := newWorld(t)
+		for _, index := range []string{"1", "2"} {
+			w.addClaim("spool."+index, "anonymous:web:/spool", "")
+			w.state.claims[len(w.state.claims)-1].annotations[mountopts.AnnotationReplica] = index
+		}
+		web := &w.state.services[0]
+		web.replicas = 2
+		web.indexes = tt.indexes
+		web.mounts[3].Claim = tt.sampled
+
+		p, err := w.plan(t.Context(), w.state)
+		w.check(err)
+
+		got := map[string]int{}
+		for _, v := range p.volumes {
+			if v.Anonymous {
+				got[v.Claim] = v.replica
+			}
+		}
+		if diff := cmp.Diff(tt.want, got); diff != "" {
+			t.Errorf("%s: containers by claim (-want +got):\n%s", name, diff)
+		}
 	}
 }
 

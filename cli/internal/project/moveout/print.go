@@ -1,6 +1,7 @@
 package moveout
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -8,8 +9,10 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/handover"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/dockerproject"
 	"github.com/skein-dev/skein/internal/imagename"
 )
 
@@ -83,6 +86,27 @@ func (p *plan) print(w io.Writer) {
 	}
 	for _, file := range slices.Sorted(maps.Keys(p.project.EnvFiles)) {
 		printLine(w, "  %s is written from the cluster's copy", file)
+	}
+}
+
+// printKeptVolumes suggests a deletion only for a project whose volumes Docker has all received.
+func (c *command) printKeptVolumes(ctx context.Context, records []*dockerproject.Project) {
+	stale := ""
+	for _, record := range records {
+		s := &state{namespace: record.Namespace, record: *record}
+		if err := s.readClaims(ctx, handover.In(c.cluster, s.namespace)); err != nil {
+			continue // the move has succeeded
+		}
+
+		if names := s.unwrittenClaims(); len(names) > 0 {
+			c.Printf("note: only skein has these volumes of project %s: %s", s.namespace, strings.Join(names, ", "))
+		} else if len(s.claims) > 0 && stale == "" {
+			stale = s.namespace
+		}
+	}
+
+	if stale != "" {
+		c.Printf(`note: skein keeps the volumes that it has written, which are now stale; to delete those of a project, run "skein down -p %s --volumes"`, stale)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/internal/dockerproject"
 	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/mountopts"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -36,8 +37,24 @@ type service struct {
 	replicas      int
 	scheduled     bool
 	unready       bool
-	node          string // of one of its Pods
-	mounts        []live.Mount
+	node          string       // of one of its Pods
+	mounts        []live.Mount // of that Pod, so the claim of an anonymous volume may be that of any replica
+	indexes       []int        // the replica indexes of its Pods
+}
+
+// containerOf returns the position of the container that takes the place of the replica with an index, or -1. The
+// indexes can have gaps, and a missing Pod would get the lowest free one.
+func containerOf(index int, indexes []int, replicas int) int {
+	count := max(replicas, 1)
+	indexes = slices.Compact(slices.Sorted(slices.Values(indexes)))
+	for free := 0; len(indexes) < count; free++ {
+		if !slices.Contains(indexes, free) {
+			indexes = append(indexes, free)
+		}
+	}
+
+	slices.Sort(indexes)
+	return slices.Index(indexes[:count], index)
 }
 
 func (s *state) service(name string) *service {
@@ -68,6 +85,16 @@ func (s *state) changeSince(earlier *state) string {
 		return "its services have changed"
 	}
 	return ""
+}
+
+// unwrittenClaims returns the claims that the record has no place for.
+func (s *state) unwrittenClaims() (names []string) {
+	for _, c := range s.claims {
+		if !slices.ContainsFunc(s.record.Volumes, func(v dockerproject.Volume) bool { return v.Claim == c.name }) {
+			names = append(names, c.name)
+		}
+	}
+	return names
 }
 
 // A claim has data that skein stores.
@@ -181,6 +208,13 @@ func (s *state) addWorkload(kind string, w *workload, pods []pod) {
 		digests = compose.PinnedDigests(spec.Metadata.Annotations)
 	}
 
+	var indexes []int
+	for _, p := range pods {
+		if p.Status.Phase != "Succeeded" && p.Status.Phase != "Failed" {
+			indexes = append(indexes, mountopts.Replica(p.Metadata.Annotations))
+		}
+	}
+
 	replicas := *cmp.Or(w.Spec.Replicas, new(1))
 	if w.Metadata.Annotations[asleepAnnotation] != "" { // Docker would never wake it
 		replicas = max(replicas, 1)
@@ -192,7 +226,7 @@ func (s *state) addWorkload(kind string, w *workload, pods []pod) {
 		}
 		s.services = append(s.services, service{
 			name: c.Name, image: c.Image, digest: digests[c.Image], node: spec.Spec.NodeName,
-			replicas: replicas, scheduled: kind == "cronjobs",
+			replicas: replicas, indexes: indexes, scheduled: kind == "cronjobs",
 			unready: kind != "jobs" && !slices.ContainsFunc(pods, func(p pod) bool { return p.isReady(c.Name) }),
 			mounts:  slices.DeleteFunc(spec.Mounts(), func(m live.Mount) bool { return m.Container != c.Name }),
 		})

@@ -2,7 +2,10 @@ package moveout
 
 import (
 	"encoding/json"
+	"slices"
 	"testing"
+
+	"github.com/skein-dev/skein/internal/dockerproject"
 )
 
 func TestChangeSinceThePlan(t *testing.T) {
@@ -25,6 +28,16 @@ func TestChangeSinceThePlan(t *testing.T) {
 		if got := now.changeSince(newState()); got != tt.want {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
+	}
+}
+
+func TestUnwrittenClaims(t *testing.T) {
+	t.Parallel()
+	s := &state{claims: []claim{{name: "data"}, {name: "old"}}}
+	s.record.Volumes = []dockerproject.Volume{{Claim: "data"}}
+
+	if got := s.unwrittenClaims(); !slices.Equal(got, []string{"old"}) {
+		t.Errorf("got %q", got)
 	}
 }
 

@@ -24,7 +24,7 @@ import (
 type volume struct {
 	dockerproject.Volume
 	written string // a host path before its links were resolved
-	replica int    // of an anonymous volume, from 0
+	replica int    // the position of an anonymous volume's container, from 0
 	size    int64
 	unused  bool // no service in skein mounts it
 	skipped bool
@@ -114,9 +114,8 @@ func (p *plan) locateClaim(c claim) (v volume, known bool) {
 	case compose.IsAnonymous(source):
 		v.Anonymous = true
 		v.Service, v.Target = compose.AnonymousMount(source)
-		v.replica = mountopts.Replica(c.annotations)
-		m := p.member(v.Service)
-		return v, m != nil && v.replica < max(m.replicas, 1) && (v.replica > 0 || !v.unused)
+		v.replica = p.containerFor(v.Service, c)
+		return v, v.replica >= 0
 	default:
 		v.Name = cmp.Or(compose.DockerVolume(source, p.project.Name), p.externalVolume(c.name))
 	}
@@ -135,6 +134,26 @@ func (p *plan) locateClaim(c claim) (v volume, known bool) {
 			return (v.holds(m) && isInside) || (isAbove && !v.unused)
 		})
 	})
+}
+
+// containerFor returns the position of the container that gets an anonymous volume among those of its service,
+// or -1 if no replica uses it.
+func (p *plan) containerFor(service string, c claim) int {
+	m := p.member(service)
+	if m == nil {
+		return -1
+	}
+	index := mountopts.Replica(c.annotations)
+	if m.live == nil {
+		return containerOf(index, nil, m.replicas)
+	}
+
+	first := strings.TrimSuffix(c.name, mountopts.ReplicaClaim("", index))
+	isOfAnyReplica := func(mount live.Mount) bool { return mount.Claim == first || strings.HasPrefix(mount.Claim, first+".") }
+	if !slices.ContainsFunc(m.live.mounts, isOfAnyReplica) {
+		return -1
+	}
+	return containerOf(index, m.live.indexes, m.replicas)
 }
 
 // setPath follows links, so that the data lands on the disk that the user has chosen. A file replaces its link.
