@@ -3,6 +3,7 @@ package diagnose
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -14,11 +15,23 @@ import (
 // addDockerProjects reports the moves and the guard's actions among the namespaces that o covers.
 func (dg *Diagnoser) addDockerProjects(o *Overview) error {
 	projects, err := object.DockerProjects(dg.Cfg.Consensus.Store())
+	var returned []string
 	for _, p := range projects {
-		if len(o.Namespaces) == 0 || slices.Contains(o.Namespaces, p.Namespace) {
-			dg.addDockerMove(o, p)
-			dg.addDockerStops(o, p)
+		if len(o.Namespaces) > 0 && !slices.Contains(o.Namespaces, p.Namespace) {
+			continue
 		}
+		if p.Phase == dockerproject.Returned {
+			returned = append(returned, p.Namespace)
+			continue
+		}
+		dg.addDockerMove(o, p)
+		dg.addDockerStops(o, p)
+	}
+
+	if len(returned) > 0 {
+		slices.Sort(returned)
+		o.Notes = append(o.Notes, "Docker has "+strings.Join(returned, ", ")+
+			`; volumes that remain in skein get no new data, and "skein down -p PROJECT --volumes" deletes them`)
 	}
 	return err
 }

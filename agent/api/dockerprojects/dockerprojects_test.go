@@ -320,6 +320,19 @@ func TestStatusReportsAnInterruptedMove(t *testing.T) {
 	w.check(hold(t.Context(), "second"))
 }
 
+func TestReturnedProjectsShareOneNote(t *testing.T) {
+	w := newWorld(t)
+	w.MustApply(`{apiVersion: v1, kind: Namespace, metadata: {name: notes}}`)
+	w.check(w.put(record("shop", dockerproject.Returned), record("notes", dockerproject.Returned)))
+
+	o, err := w.Server.Diagnoser.Overview(t.Context())
+	w.check(err)
+
+	if got := fmt.Sprint(o.Notes); strings.Count(got, "Docker") != 1 || !strings.Contains(got, "Docker has notes, shop; volumes that remain") {
+		t.Errorf("the notes are %s", got)
+	}
+}
+
 func TestStopsCauseOneNoticeAndAWarning(t *testing.T) {
 	w := newWorld(t)
 	advance := w.StopClock()

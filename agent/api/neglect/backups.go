@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/dockerproject"
 )
 
 const (
@@ -59,6 +60,11 @@ func (f *Finder) missingBackups(ctx context.Context) (notes []Note, _ error) {
 func (f *Finder) lacksBackup(claim state.Key) (bool, error) {
 	m, err := object.BackupMemberOf(f.store(), claim.Namespace, claim.Name)
 	if m == nil || !m.HasData() {
+		return false, err
+	}
+	docker, err := object.DockerProjectOf(f.store(), claim.Namespace)
+	isStale := docker != nil && docker.Phase == dockerproject.Returned
+	if isStale || err != nil {
 		return false, err
 	}
 	if owner := object.BuiltinController(m.Claim); owner != nil && owner.Kind == object.KindPod {

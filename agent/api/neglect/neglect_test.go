@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/neglect"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/dockerproject"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -97,6 +98,20 @@ func TestBackups(t *testing.T) {
 	schedule.Status.Verified = metav1.NewTime(w.Backend.Cfg.Now())
 	w.Put(schedule)
 	wantNote(t, w, neglect.Verify, "")
+}
+
+func TestStaleVolumesOfDockersProjectNeedNoBackup(t *testing.T) {
+	w := newWorld(t)
+	putData(w)
+	record := &cluster.DockerProject{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: cluster.DockerProjectName, UID: "record"}}
+
+	record.Spec.Phase = dockerproject.Moved
+	w.Put(record)
+	wantNote(t, w, neglect.Backup, "orders")
+
+	record.Spec.Phase = dockerproject.Returned
+	w.Put(record)
+	wantNote(t, w, neglect.Backup, "")
 }
 
 func TestSilences(t *testing.T) {
