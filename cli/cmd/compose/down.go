@@ -215,7 +215,8 @@ func printHint(s *cmdutil.Session, hint string) {
 // dropNamespace deletes the namespace of a project if it contains no other objects, and no state that the
 // next apply depends on: the places of its mounts, the guard against Docker, or a proxy's grant.
 func dropNamespace(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, link dockerLink) error {
-	if link.inPlace || link.guards(c.Bool("volumes")) {
+	isPermanent := cluster.Namespace == "default"
+	if isPermanent || link.inPlace || link.guards(c.Bool("volumes")) {
 		return nil
 	}
 

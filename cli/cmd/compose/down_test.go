@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"flag"
@@ -12,7 +13,6 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
-	"github.com/google/go-cmp/cmp"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/compose"
@@ -31,6 +31,7 @@ type shop struct {
 	skeinv1connect.RolloutServiceClient
 	skeinv1connect.StorageServiceClient
 
+	namespace   string              // if not shop
 	phase       dockerproject.Phase // empty without a record
 	inPlace     bool
 	isProxy     bool
@@ -106,7 +107,7 @@ func (s *shop) RemoveVolumes(context.Context, *skeinv1.RemoveVolumesRequest) (*s
 }
 
 func (s *shop) cluster() *client.Cluster {
-	return &client.Cluster{Namespace: "shop", ClusterServiceClient: s, DockerProjectServiceClient: s, RolloutServiceClient: s, StorageServiceClient: s}
+	return &client.Cluster{Namespace: cmp.Or(s.namespace, "shop"), ClusterServiceClient: s, DockerProjectServiceClient: s, RolloutServiceClient: s, StorageServiceClient: s}
 }
 
 func TestDownKeepsWhatAMovedProjectNeeds(t *testing.T) {
@@ -118,6 +119,7 @@ func TestDownKeepsWhatAMovedProjectNeeds(t *testing.T) {
 		err     string
 	}{
 		"ordinary project":       {shop: shop{hasClaim: true}, deleted: []string{"volumes", "namespaces"}},
+		"named default":          {shop: shop{namespace: "default"}, volumes: true},
 		"in place":               {shop: shop{inPlace: true}},
 		"proxy":                  {shop: shop{isProxy: true}},
 		"moved":                  {shop: shop{phase: dockerproject.Moved}},
@@ -152,7 +154,7 @@ func TestDownKeepsWhatAMovedProjectNeeds(t *testing.T) {
 				t.Errorf("the error is %v, want %q", err, tt.err)
 			}
 			if !slices.Equal(tt.deleted, tt.shop.deleted) {
-				t.Errorf("deleted (-want +got):\n%s", cmp.Diff(tt.deleted, tt.shop.deleted))
+				t.Errorf("deleted %q, want %q", tt.shop.deleted, tt.deleted)
 			}
 		})
 	}
