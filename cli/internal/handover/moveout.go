@@ -41,7 +41,7 @@ func (m *Move) Out(ctx context.Context) error {
 			return nil
 		default:
 			return &clierr.Failure{
-				Message: fmt.Sprintf("the move has failed, so skein starts %s again: %s", m.Subject(), m.Group[0].Reason),
+				Message: fmt.Sprintf("the move has failed, so skein takes %s back: %s", m.Subject(), m.Group[0].Reason),
 				Hint:    `after fixing the cause, run "` + m.Group[0].Command + `"`, Code: clierr.ExitRolledBack,
 			}
 		}

@@ -3,6 +3,7 @@ package moveout
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -131,6 +132,14 @@ func TestPlanResults(t *testing.T) {
 		"node is down":    {change: func(w *world) { w.state.claims[1].volume.NodeStatus = "Lost" }, want: "volume data cannot be read"},
 		"full disk":       {change: func(w *world) { w.state.claims[0].volume.UsedBytes = 1 << 60 }, want: "free, but the move needs about"},
 		"unused claim":    {change: func(w *world) { w.addClaim("old", "dir:old", "") }, want: "volume old is not written"},
+		"deleted claim": {
+			change: func(w *world) {
+				w.state.record.Volumes = []dockerproject.Volume{{Claim: "data", Name: "shop_data"}, {Claim: "old", Name: "shop_old"}}
+				w.state.services = nil
+				w.state.claims = slices.Delete(w.state.claims, 1, 2)
+			},
+			want: "skein volume undelete data -n shop", reject: "volume old",
+		},
 		"claim names a parent": {
 			change: func(w *world) { w.state.claims[0].annotations[compose.SourceAnnotation] = "dir:.." }, want: "no place for volume uploads",
 		},

@@ -74,6 +74,8 @@ func (p *plan) planVolumes(node string) error {
 		}
 	}
 
+	p.warnDeletedClaims()
+
 	for i := range p.members {
 		if err := p.checkMounts(&p.members[i], node); err != nil {
 			return err
@@ -82,6 +84,45 @@ func (p *plan) planVolumes(node string) error {
 	slices.Sort(p.inPlace)
 	p.inPlace = slices.Compact(p.inPlace)
 	return p.checkPaths()
+}
+
+// warnDeletedClaims names the data that skein has taken from this host, and no longer has. Docker would mount
+// whatever it has kept from before.
+func (p *plan) warnDeletedClaims() {
+	taken := slices.Clone(p.record.Volumes)
+	if p.placement != nil {
+		for _, converted := range p.placement.Status.Volumes {
+			taken = append(taken, dockerproject.Volume{Claim: converted.Claim, Path: converted.Path})
+		}
+	}
+
+	warned := map[string]bool{}
+	for _, entry := range taken {
+		exists := slices.ContainsFunc(p.claims, func(c claim) bool { return c.name == entry.Claim })
+		if exists || warned[entry.Claim] || !p.dockerMounts(entry) {
+			continue
+		}
+		warned[entry.Claim] = true
+		p.warn(`volume %s was deleted in skein, so Docker starts with older data or none; to recover it first, run "skein volume undelete %s -n %s"`,
+			entry.Claim, entry.Claim, p.namespace)
+	}
+}
+
+// dockerMounts reports whether a member would use the place of a claim that no longer exists.
+func (p *plan) dockerMounts(entry dockerproject.Volume) bool {
+	if entry.Anonymous {
+		m := p.member(entry.Service)
+		return m != nil && m.live == nil // a running service has a claim for each volume that it still uses
+	}
+
+	v := volume{Volume: entry, written: entry.Path}
+	isInPlace := func(mount live.Mount) bool { return mount.HostPath == entry.Path }
+	return slices.ContainsFunc(p.members, func(m member) bool {
+		if m.live != nil && slices.ContainsFunc(m.live.mounts, isInPlace) {
+			return false
+		}
+		return slices.ContainsFunc(m.Mounts, v.holds)
+	})
 }
 
 func (p *plan) isMounted(claim string) bool {
