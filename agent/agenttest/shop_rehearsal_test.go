@@ -6,6 +6,7 @@ import (
 	"time"
 
 	releaseobject "github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/internal/delivery"
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
@@ -94,6 +95,26 @@ func TestSecondRunOutlastsALongOutageOfItsDatabase(t *testing.T) {
 		s.mustReach(whileMigratingAgain)
 		s.disturbTrial(75 * time.Second)
 		s.expectVerdict(releaseobject.VerdictPassed)
+	})
+}
+
+func TestFailedSecondRunsInARowAreOneOpenIncident(t *testing.T) {
+	inTriedShopWith(t, oneNode, mixedLayout, goodVersion, func(s *shop) {
+		s.useLateFlaw(shopWeb)
+		s.beginTrial(s.ci, noMishap)
+		s.awaitTrial()
+		s.applyFix()
+		s.endTrial()
+
+		s.useLateFlaw(shopWorker)
+		s.beginTrial(s.ci, noMishap)
+		s.awaitTrial()
+		s.pass(75 * time.Second) // longer than the wait for a resolution
+
+		messages := slices.DeleteFunc(s.webhook.received(), func(m notification) bool { return !isAboutClosure(m) })
+		if len(messages) != 1 || messages[0].Status != delivery.Firing {
+			s.fail("got the notifications %+v, want one that is not resolved", messages)
+		}
 	})
 }
 
