@@ -12,6 +12,8 @@ import (
 	"github.com/skein-dev/skein/internal/inplace"
 )
 
+const ownBackup = "keep your own backup"
+
 // systemPaths describe a node, rather than hold an application's data. Many manifests mount them writable.
 var systemPaths = []string{
 	"/dev", "/etc/localtime", "/etc/timezone", "/lib/modules", "/proc", "/run", "/sys", "/tmp", "/usr/share/zoneinfo", "/var/log", "/var/run",
@@ -29,28 +31,55 @@ func (f *Finder) hostData(ctx context.Context) (notes []Note, _ error) {
 	}
 
 	paths := map[string][]string{} // by namespace
-	inPlace := map[string]bool{}
 	for _, obj := range workloads {
 		namespace := obj.GetNamespace()
 		written := slices.DeleteFunc(object.MountsOf(nil, obj).WritableHostPaths(), func(path string) bool { return !holdsData(path) })
-		if len(written) == 0 || !f.matters(namespace) || !f.server.Allowed(ctx, authz.OnKey("get", object.KeyOf(obj))) {
-			continue
+		if len(written) > 0 && f.matters(namespace) && f.server.Allowed(ctx, authz.OnKey("get", object.KeyOf(obj))) {
+			paths[namespace] = append(paths[namespace], written...)
 		}
-
-		paths[namespace] = append(paths[namespace], written...)
-		template, _ := object.PodTemplateOf(obj)
-		_, placed := placement.MountsOf(template)
-		inPlace[namespace] = inPlace[namespace] || placed
+	}
+	placements, err := list[placement.ProjectPlacement](f.store(), object.KindProjectPlacement)
+	if err != nil {
+		return nil, err
 	}
 
+	all := &summary{text: "have data in host directories, which skein does not back up", remedy: ownBackup}
 	for _, namespace := range slices.Sorted(maps.Keys(paths)) {
-		list := slices.Compact(slices.Sorted(slices.Values(paths[namespace])))
-		remedy := "keep your own backup"
-		if inPlace[namespace] {
-			remedy = inplace.BackupAdvice(namespace, list)
+		written := slices.Compact(slices.Sorted(slices.Values(paths[namespace])))
+		note := Note{Topic: Backup, Namespace: namespace, Remedy: ownBackup, summary: all}
+		note.Text = fmt.Sprintf("%s has data in host directories, which skein does not back up (%s)", namespace, abbreviate(written))
+
+		if i := slices.IndexFunc(written, func(path string) bool { return isConvertible(placements, namespace, path) }); i >= 0 {
+			note.Remedy = inplace.BackupAdvice(namespace, slices.Concat(written[i:], written[:i]))
+			all.remedy = ownBackup + `, or convert each, as in "` + inplace.MirrorCommand(namespace, written[i]) + `"`
 		}
-		text := fmt.Sprintf("%s has data in host directories, which skein does not back up (%s)", namespace, abbreviate(list))
-		notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: remedy})
+		notes = append(notes, note)
 	}
 	return notes, nil
+}
+
+// isConvertible reports whether a path is that of a project in place, and the placements give no reason why
+// "volume mirror" would refuse it.
+func isConvertible(placements []*placement.ProjectPlacement, namespace, path string) bool {
+	i := slices.IndexFunc(placements, func(p *placement.ProjectPlacement) bool { return p.Namespace == namespace })
+	if i < 0 {
+		return false
+	}
+	own := &placements[i].Spec
+	if !own.Has(path) || inplace.Within(own.Directory, path) || inplace.BelongsToHost(path, own.Directory) {
+		return false
+	}
+
+	for _, p := range placements {
+		shares := func(other inplace.Path) bool {
+			if inplace.Within(other.Path, path) {
+				return p.Namespace != namespace
+			}
+			return other.Path != "/" && inplace.Within(path, other.Path)
+		}
+		if p.Spec.Node == own.Node && slices.ContainsFunc(p.Spec.Paths, shares) {
+			return false
+		}
+	}
+	return true
 }

@@ -35,22 +35,45 @@ spec:
 	wantNote(t, w, neglect.Backup, "")
 }
 
-func TestNoteForAProjectInPlaceNamesItsPath(t *testing.T) {
-	w := newWorld(t)
-	w.MustApply(`
-{apiVersion: v1, kind: Namespace, metadata: {name: shop, annotations: {skein.dev/host-path: allow}}}
+// inPlace returns a project that writes to one path.
+func inPlace(namespace, path string) string {
+	return fmt.Sprintf(`
+{apiVersion: v1, kind: Namespace, metadata: {name: %[1]s}}
+---
+{apiVersion: skein.dev/v1, kind: ProjectPlacement, metadata: {name: project, namespace: %[1]s}, spec: {node: n1, directory: /srv/%[1]s, paths: [{path: %[2]s}]}}
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: db, namespace: shop}
+metadata: {name: db, namespace: %[1]s}
 spec:
   selector: {matchLabels: {app: db}}
   template:
-    metadata: {labels: {app: db}, annotations: {compose.skein.dev/placed: '{"paths": {"data": "/srv/pgdata"}}'}}
+    metadata: {labels: {app: db}}
     spec:
+      nodeSelector: {kubernetes.io/hostname: n1}
       containers: [{name: db, image: db, volumeMounts: [{name: data, mountPath: /data}]}]
-      volumes: [{name: data, hostPath: {path: /srv/pgdata}}]`)
+      volumes: [{name: data, hostPath: {path: %[2]s}}]`, namespace, path)
+}
 
-	wantNote(t, w, neglect.Backup, "shop has data in host directories, which skein does not back up (/srv/pgdata); "+
-		`keep your own backup, or convert it with "skein volume mirror /srv/pgdata -n shop" [`)
+func TestNoteNamesOnlyAPathThatCanBeConverted(t *testing.T) {
+	w := newWorld(t)
+
+	w.MustApply(inPlace("shop", "/srv/media"))
+	wantNote(t, w, neglect.Backup, `(/srv/media); keep your own backup, or convert it with "skein volume mirror /srv/media -n shop" [`)
+
+	w.MustApply(inPlace("blog", "/srv/media"))
+	wantNote(t, w, neglect.Backup, "(/srv/media); keep your own backup [note/backup -n shop]")
+
+	w.MustApply(inPlace("wiki", "/srv/wiki"))
+	wantNote(t, w, neglect.Backup, "(/srv/wiki); keep your own backup [note/backup -n wiki]")
+}
+
+func TestManyProjectsShareOneNote(t *testing.T) {
+	w := newWorld(t)
+	for _, name := range []string{"a", "b", "c", "d"} {
+		w.MustApply(inPlace(name, "/srv/"+name+"/data"))
+	}
+
+	wantNote(t, w, neglect.Backup, "a, b, c and d have data in host directories, which skein does not back up; "+
+		`keep your own backup, or convert each, as in "skein volume mirror /srv/d/data -n d" [note/backup]`)
 }

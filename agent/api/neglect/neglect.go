@@ -48,6 +48,8 @@ type Note struct {
 	Namespace string // empty unless the topic is namespaced
 	Text      string
 	Remedy    string
+
+	summary *summary // shared by the same notes for all namespaces; may be nil
 }
 
 // String returns the line that "skein status" prints.
@@ -105,11 +107,12 @@ func (f *Finder) Find(ctx context.Context, namespaces []string) (notes []Note, _
 
 	silences, err := list[cluster.NotificationSilence](f.store(), cluster.KindNotificationSilence)
 	now := f.server.Cfg.Now()
-	return slices.DeleteFunc(notes, func(n Note) bool {
+	notes = slices.DeleteFunc(notes, func(n Note) bool {
 		return slices.ContainsFunc(silences, func(s *cluster.NotificationSilence) bool {
 			return s.Spec.Object == n.Topic.Object() && s.Spec.Covers(n.Namespace, s.Spec.Object, now)
 		})
-	}), err
+	})
+	return summarize(notes), err
 }
 
 func (f *Finder) store() *state.Store { return f.server.Cfg.Consensus.Store() }
