@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/consensus/state"
@@ -97,6 +100,26 @@ func TestNextLeaderContinuesAMove(t *testing.T) {
 	w.check(<-first)
 	w.wantMounts("dir-data:", "dir-data:in", "./app.conf", "n1")
 	w.wantFile(w.disk.dir("dir-data")+"/order", "first")
+}
+
+func TestOnlyTheNewClaimStandsForAPath(t *testing.T) {
+	w := newWorld(t)
+	w.Put(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
+		Namespace: "shop", Name: "dir-data", UID: "earlier", Annotations: map[string]string{release.AnnotationSource: "dir:data"},
+	}})
+
+	w.check(w.move(false, "data"))
+	for claim, want := range map[string]string{"dir-data": "", "dir-data-2": "dir:data"} {
+		row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "shop", Name: claim})
+		meta, err := object.Meta(row)
+		w.check(err)
+		if got := meta.GetAnnotations()[release.AnnotationSource]; got != want {
+			t.Errorf("the source of %s is %q, want %q", claim, got, want)
+		}
+	}
+	if notes := strings.Join(w.stored().Status.Move.Notes, "\n"); !strings.Contains(notes, `"skein volume rm dir-data -n shop"`) {
+		t.Errorf("no note about the earlier claim in %q", notes)
+	}
 }
 
 func TestPlanChangesNothing(t *testing.T) {
@@ -195,7 +218,7 @@ func TestMoveRefusals(t *testing.T) {
 		setup      func(*world)
 	}{
 		{"other", "does not mount", func(*world) {}},
-		{"data/in", "which shares files with", func(*world) {}},
+		{"data/in", "which includes", func(*world) {}},
 		{"data", "project blog also mounts", func(w *world) { w.MustApply(w.placement("blog", "data:ro")) }},
 		{"data", "project blog mounts", func(w *world) {
 			w.check(os.Symlink("shop/data/in", w.path("../alias")))

@@ -167,6 +167,9 @@ func (p *planner) checkUsers(v inplace.Volume) error {
 				"%s contains %s, which is in persistentvolumeclaim/%s", v.Path, other.Path, other.Claim)
 		}
 	}
+	if err := p.checkOutermost(v.Path); err != nil {
+		return err
+	}
 	if p.back && p.VolumeOf(p.project.Namespace, v.Claim) == nil {
 		return refuse(fmt.Sprintf(`recover it with "skein volume undelete %s -n %s"`, v.Claim, p.project.Namespace),
 			"persistentvolumeclaim/%s, which had the data of %s, has no volume", v.Claim, v.Path)
@@ -178,6 +181,24 @@ func (p *planner) checkUsers(v inplace.Volume) error {
 		}
 		if err := checkUser(obj, v); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// checkOutermost refuses a path below another mount of the project, if that could be converted instead.
+// The node refuses those below any other mount.
+func (p *planner) checkOutermost(name string) error {
+	if p.back {
+		return nil
+	}
+
+	spec := &p.project.Spec
+	for _, outer := range slices.Sorted(slices.Values(p.pathsOf(p.project))) {
+		isData := !inplace.BelongsToHost(outer, spec.Directory) && !inplace.Within(spec.Directory, outer)
+		if isData && outer != name && inplace.Within(name, outer) {
+			return refuse(`convert that with "`+inplace.MirrorCommand(p.project.Namespace, outer)+`"`,
+				"project %s also mounts %s, which includes %s", p.project.Namespace, outer, name)
 		}
 	}
 	return nil

@@ -385,7 +385,7 @@ func (r *run) settleAll(ctx context.Context) error {
 func (r *run) switchWorkloads(p *placement.ProjectPlacement) (ops []*logv1.Op, err error) {
 	recordVolumes(&p.Status, p.Status.Move)
 	if !r.move.Back {
-		ops, err = r.annotateClaims()
+		ops, err = r.annotateClaims(p.Status.Move)
 		if err != nil {
 			return nil, err
 		}
@@ -415,8 +415,8 @@ func (r *run) switchWorkloads(p *placement.ProjectPlacement) (ops []*logv1.Op, e
 }
 
 // annotateClaims returns the operations that give the new claims the annotations of a project's claims.
-func (r *run) annotateClaims() (ops []*logv1.Op, _ error) {
-	for _, v := range r.move.Volumes {
+func (r *run) annotateClaims(move *inplace.Move) (ops []*logv1.Op, _ error) {
+	for _, v := range move.Volumes {
 		row, exists := r.Cfg.Consensus.Store().Get(r.claimKey(v.Claim))
 		if !exists {
 			return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "persistentvolumeclaim/%s was deleted", v.Claim)
@@ -426,13 +426,42 @@ func (r *run) annotateClaims() (ops []*logv1.Op, _ error) {
 			return nil, err
 		}
 
-		metav1.SetMetaDataAnnotation(&claim.ObjectMeta, release.AnnotationSource, sourceOf(&r.project.Spec, v))
+		source := sourceOf(&r.project.Spec, v)
+		metav1.SetMetaDataAnnotation(&claim.ObjectMeta, release.AnnotationSource, source)
 		metav1.SetMetaDataAnnotation(&claim.ObjectMeta, storage.AnnotationDefaultSize, claim.Spec.Resources.Requests.Storage().String())
 		op, err := object.Put(claim, row.Version)
 		if err != nil {
 			return nil, err
 		}
+		outdated, err := r.retireClaims(move, v, source)
+		if err != nil {
+			return nil, err
+		}
+		ops = append(append(ops, op), outdated...)
+	}
+	return ops, nil
+}
+
+// retireClaims returns the operations that take a path's source from its earlier claims, such as one that a
+// move to Docker has left. A preview finds data by its source, and could get the outdated one.
+func (r *run) retireClaims(move *inplace.Move, v inplace.Volume, source string) (ops []*logv1.Op, _ error) {
+	for _, row := range r.Cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, r.project.Namespace, "") {
+		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+		if err != nil {
+			return nil, err
+		}
+		if claim.Name == v.Claim || claim.Annotations[release.AnnotationSource] != source {
+			continue
+		}
+
+		delete(claim.Annotations, release.AnnotationSource)
+		op, err := object.Put(claim, row.Version)
+		if err != nil {
+			return nil, err
+		}
 		ops = append(ops, op)
+		move.Notes = append(move.Notes, fmt.Sprintf(`persistentvolumeclaim/%s has older data of %s; to delete it, run "skein volume rm %s -n %s"`,
+			claim.Name, v.Path, claim.Name, claim.Namespace))
 	}
 	return ops, nil
 }
