@@ -195,6 +195,7 @@ func (p *pod) placedBind(m volumeMount) object {
 		p.c.warn(m.at, "%s is not uploaded: the service mounts %s on node %s", p.c.displayPath(m.Source), name, placing.Spec.Node)
 	case isNew && isHere && isOwn && isAbsent(m.Source) && looksLikeFile(m.Source, m.Target):
 		p.c.refuse(m.at, suggestFile(m.Source), "file %s does not exist", m.Source)
+		p.c.localRefusals++ // the first pass does not know which files have been converted
 		return nil
 	}
 	return p.placedMount(m, name)

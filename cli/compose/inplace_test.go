@@ -167,6 +167,24 @@ func TestConvertedPathsBecomeClaims(t *testing.T) {
 	}
 }
 
+func TestRepeatedInPlaceNeedsNoConvertedFile(t *testing.T) {
+	t.Parallel()
+	dir := filepath.ToSlash(writeProject(t, map[string]string{"compose.yaml": `services: {web: {image: web, volumes: ["./app.conf:/app.conf:ro"]}}`}))
+	stored := &inplace.Placement{Spec: inplace.Spec{Node: "n1", Directory: dir, Paths: []inplace.Path{{Path: dir + "/app.conf", ReadOnly: true}}}}
+	stored.Status.Volumes = []inplace.Volume{{Path: dir + "/app.conf", Claim: "file-app-conf", File: true}}
+
+	m, err := Convert(t.Context(), Options{
+		Files: []string{dir + "/compose.yaml"}, Root: t.TempDir(), InPlace: &InPlace{},
+		Stored: func(context.Context, string) (*Stored, error) { return &Stored{Placement: stored}, nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(m.Placed) != 1 || m.Placed[0].Claim != "file-app-conf" {
+		t.Errorf("got the mounts %+v, want one of the claim", m.Placed)
+	}
+}
+
 func TestLaterMountsAreNewPaths(t *testing.T) {
 	t.Parallel()
 	stored := &inplace.Placement{Spec: inplace.Spec{Node: "n1", Directory: "/srv/shop", Paths: []inplace.Path{{Path: "/srv/shop/conf", ReadOnly: true}}}}
