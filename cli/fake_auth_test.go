@@ -13,7 +13,7 @@ func (f *fake) ReviewAccess(_ context.Context, req *skeinv1.ReviewAccessRequest)
 	if req.GetVerb() != "" {
 		resp.Needs = "edit"
 		resp.Allowed = true
-		if resource.LookupKind(req.GetKind()).ClusterScoped {
+		if resource.LookupKind(req.GetKind()).ClusterScoped || f.currentMode() == "placed-user" {
 			resp.Needs = "admin"
 			resp.Allowed = false
 		}

@@ -490,7 +490,7 @@ func (f *fake) Status(_ context.Context, req *skeinv1.StatusRequest) (*skeinv1.T
 func (f *fake) Version(context.Context, *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
 	return &skeinv1.VersionResponse{
 		Version: "v0.1.0", GoVersion: "go1.26", RuncVersion: "1.5.2", Node: "n1", Leader: "n2", VolumeKinds: f.currentMode() != "old",
-		RunsReleases: f.runsReleases(), PlacesProjects: f.currentMode() == "placed",
+		RunsReleases: f.runsReleases(), PlacesProjects: strings.HasPrefix(f.currentMode(), "placed"),
 	}, nil
 }
 

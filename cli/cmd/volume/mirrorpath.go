@@ -101,6 +101,9 @@ func mirrorPaths(s *cmdutil.Session, c *cli.Context) error {
 	}
 	waiter.MakesChange = true
 
+	if err := checkMayMove(c.Context, cluster); err != nil {
+		return err
+	}
 	projects, selected, err := placedProjects(s, c, cluster)
 	if err != nil {
 		return err
@@ -130,6 +133,22 @@ func mirrorPaths(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 	return nil
+}
+
+func checkMayMove(ctx context.Context, cluster *client.Cluster) error {
+	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
+	if err != nil {
+		return err
+	}
+	if !version.GetPlacesProjects() {
+		return clierr.Failed(`name a claim; "skein volume ls" lists them`, "a path cannot be converted while a node has a version before 0.7.0")
+	}
+
+	allowed, err := placement.MayWrite(ctx, cluster)
+	if err != nil || allowed {
+		return err
+	}
+	return &clierr.Failure{Message: "only a cluster administrator can move the files on a node", Code: clierr.ExitForbidden}
 }
 
 // confirmMoves prints the plans, and asks once if any of them stops a service or renames a path.
@@ -193,14 +212,6 @@ func describePlan(namespace string, plan *skeinv1.PathMovePlan, back bool) strin
 // placedProjects returns the projects in place among which the paths are looked up. selected is the one that
 // the command line or the working directory names, or "".
 func placedProjects(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) (_ []live.Placement, selected string, err error) {
-	version, err := cluster.Version(c.Context, &skeinv1.VersionRequest{})
-	if err != nil {
-		return nil, "", err
-	}
-	if !version.GetPlacesProjects() {
-		return nil, "", clierr.Failed(`name a claim; "skein volume ls" lists them`, "a path cannot be converted while a node has a version before 0.7.0")
-	}
-
 	if s.NamespaceSet {
 		projects, err := live.Placements(c.Context, cluster, cluster.Namespace)
 		return projects, cluster.Namespace, err
@@ -235,7 +246,7 @@ func assignPaths(args []string, projects []live.Placement, selected string) (map
 				paths[owner] = append(paths[owner], local)
 			}
 		case selected != "":
-			return nil, clierr.Failed(`its local files are in volumes already; name a claim, as "skein volume ls -n `+selected+`" lists them`,
+			return nil, clierr.Failed(`to convert one of its claims, name that instead; "skein volume ls -n `+selected+`" lists them`,
 				"project %s does not run in place", selected)
 		default:
 			return nil, clierr.Usage("run the command in the project's directory, or add -n PROJECT", "no project in place mounts %s", local)

@@ -39,7 +39,7 @@ func CheckSupport(ctx context.Context, cluster *client.Cluster) error {
 			"a project cannot run in place while a node has a version before 0.7.0")
 	}
 
-	allowed, err := mayWrite(ctx, cluster)
+	allowed, err := MayWrite(ctx, cluster)
 	if err != nil || allowed {
 		return err
 	}
@@ -50,7 +50,8 @@ func CheckSupport(ctx context.Context, cluster *client.Cluster) error {
 	}
 }
 
-func mayWrite(ctx context.Context, cluster *client.Cluster) (bool, error) {
+// MayWrite reports whether the user may change placements, as only a cluster administrator can.
+func MayWrite(ctx context.Context, cluster *client.Cluster) (bool, error) {
 	resp, err := cluster.ReviewAccess(ctx, &skeinv1.ReviewAccessRequest{Verb: "create", Kind: "projectplacements"})
 	return resp.GetAllowed(), err
 }
@@ -127,7 +128,7 @@ func Check(ctx context.Context, opt *options.Options, cluster *client.Cluster, p
 		return nil
 	}
 
-	allowed, err := mayWrite(ctx, cluster)
+	allowed, err := MayWrite(ctx, cluster)
 	if err != nil {
 		return err
 	}
