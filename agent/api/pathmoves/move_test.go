@@ -15,6 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/dockerproject"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -232,6 +233,9 @@ func TestMoveRefusals(t *testing.T) {
 			w.MustApply(w.placement("shop", ".") + "\n---\n" + w.deployment("shop", "web", "."))
 		}},
 		{"data", "a release or an undo", func(w *world) { w.PutTrial("shop", &release.Trial{}) }},
+		{"data", "before its disk is 90% full", func(w *world) {
+			w.Backend.Cfg.DiskUsage = func(string) (storage.DiskUsage, bool) { return storage.DiskUsage{Size: 100 << 30, Free: 8 << 30}, true }
+		}},
 		{"data", "from Docker has not finished", func(w *world) { w.link(dockerproject.InStarting) }},
 		{"data", "to Docker has not finished", func(w *world) { w.link(dockerproject.OutWriting) }},
 		{"data", "belongs to Docker", func(w *world) { w.link(dockerproject.Returned) }},

@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/headroom"
 	"github.com/skein-dev/skein/internal/inplace"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -345,7 +346,8 @@ func (p *planner) otherMounts(name string) (map[string]string, error) {
 	return others, nil
 }
 
-// checkRoom refuses a move whose copy cannot fit, before any service stops.
+// checkRoom refuses a move whose copy cannot fit, before any service stops. A copy in the node's headroom
+// would remain a directory.
 func (p *planner) checkRoom(move *inplace.Move) error {
 	if p.back || p.Cfg.DiskUsage == nil {
 		return nil
@@ -356,9 +358,16 @@ func (p *planner) checkRoom(move *inplace.Move) error {
 	}
 
 	node := p.project.Spec.Node
-	if usage, reported := p.Cfg.DiskUsage(node); reported && usage.Size > 0 && usage.Free < needed {
+	usage, reported := p.Cfg.DiskUsage(node)
+	if !reported || usage.Size == 0 {
+		return nil
+	}
+
+	free := max(0, usage.Free-headroom.ForReservations(usage.Size))
+	if free < needed {
 		return refuse("free up disk space; the old files stay until you delete them",
-			"the copy needs %s, but node %s has %s free for volumes", bytesize.BinaryWithUnit(needed), node, bytesize.BinaryWithUnit(usage.Free))
+			"the copy needs %s, but node %s has %s free before its disk is %d%% full",
+			bytesize.BinaryWithUnit(needed), node, bytesize.BinaryWithUnit(free), 100-headroom.ForReservations(100))
 	}
 	return nil
 }
