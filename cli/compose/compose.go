@@ -76,6 +76,7 @@ func (r Refusals) Error() string {
 // Manifest is the result of converting a project.
 type Manifest struct {
 	Project     string // the namespace
+	Name        string // as Docker Compose spells it
 	Objects     []Object
 	Warnings    []Note
 	LocalCopies []LocalCopy // copied into volumes before any service starts
@@ -213,7 +214,7 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 			// Without arguments, WithServicesDisabled returns a deep copy.
 			project: loaded.WithServicesDisabled(), unresolved: unresolved.WithServicesDisabled(),
 			root: options.Root, fetched: input.fetched, sources: sources, namespace: objectName(loaded.Name),
-			out: &Manifest{Project: objectName(loaded.Name), Source: options.source()},
+			out: &Manifest{Project: objectName(loaded.Name), Name: loaded.Name, Source: options.source()},
 		}
 		c.claims = claimSet{connected: options.Stored != nil, stored: stored}
 		c.planDiscovery(stored.Discovery, options.Discovery)

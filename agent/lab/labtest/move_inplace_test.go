@@ -79,7 +79,11 @@ func TestMoveInPlaceAndMirror(t *testing.T) {
 	s.sh("mkdir -p /tmp/ci/notes; cat >notes/compose.yaml <<'END'" + inPlaceProject + "END\n" +
 		"cp notes/compose.yaml /tmp/ci/notes; echo setting >notes/site.conf")
 
-	s.run(0, "cd notes; skein apply --in-place", "may now mount /srv/stacks/notes/pgdata for writing on node h1",
+	s.sh("docker run --detach --name first --volume /srv/stacks/notes/work:/work registry.test:5000/busybox sleep 1000")
+	s.run(1, "cd notes; skein apply --in-place", "container first can also write to /srv/stacks/notes/work")
+	s.sh("docker rm --force first; rmdir notes/work")
+
+	s.run(0, "cd notes; skein apply --in-place", "now stops project notes if Docker starts it", "may now mount /srv/stacks/notes/pgdata for writing on node h1",
 		"namespace/notes created", "projectplacement/project created")
 	notes := s.startVisitor("notes")
 	s.expect(0, "skein token create --role edit -n notes --quiet >/tmp/ci/token; test -s pgdata/PG_VERSION && test -s work/runs")

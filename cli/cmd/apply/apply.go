@@ -7,11 +7,13 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/project"
+	"github.com/skein-dev/skein/cli/internal/project/inplaceguard"
 	"github.com/skein-dev/skein/cli/internal/project/movein"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -133,7 +135,7 @@ func runApply(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 	if m.Project != nil {
-		err = project.Apply(c.Context, projectflags.Parse(s, c), cluster, m, request)
+		err = applyProject(s, c, cluster, m, request)
 	} else {
 		err = manifest.Apply(s, c, cluster, m, request)
 	}
@@ -144,4 +146,15 @@ func runApply(s *cmdutil.Session, c *cli.Context) error {
 		return &f
 	}
 	return err
+}
+
+func applyProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) error {
+	guard, err := inplaceguard.Check(c.Context, s, cluster, m.Project)
+	if err != nil {
+		return err
+	}
+	if !request.GetDryRun() {
+		defer inplaceguard.Store(c.Context, s, cluster, guard)
+	}
+	return project.Apply(c.Context, projectflags.Parse(s, c), cluster, m, request)
 }
