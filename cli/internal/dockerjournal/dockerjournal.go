@@ -44,6 +44,12 @@ func Locate(ctx context.Context, cluster *client.Cluster, info dockerengine.Info
 
 	request := &skeinv1.LocateDockerEngineRequest{BootId: strings.TrimSpace(string(bootID)), EngineId: info.ID}
 	response, err := cluster.LocateDockerEngine(client.Idempotent(ctx), request)
+	if connect.CodeOf(err) == connect.CodePermissionDenied {
+		return "", &clierr.Failure{
+			Message: "only a cluster administrator can move a project from or to Docker",
+			Hint:    "ask an administrator to run this command on the server", Code: clierr.ExitForbidden,
+		}
+	}
 	return response.GetNode(), explain(err)
 }
 
