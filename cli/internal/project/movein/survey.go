@@ -62,6 +62,9 @@ func (h *host) survey(ctx context.Context) (*plan.Input, error) {
 			return nil, err
 		}
 	}
+	if err := h.readHostPaths(ctx, in); err != nil {
+		return nil, err
+	}
 	return in, h.readCluster(ctx, in)
 }
 

@@ -56,6 +56,7 @@ func measure(ctx context.Context, volume dockerengine.Volume) (plan.DockerVolume
 		if linkedInode == 0 || !counted[linkedInode] {
 			counted[linkedInode] = true
 			out.Bytes += bytes
+			out.Length += info.Size()
 		}
 		return ctx.Err()
 	})

@@ -112,7 +112,7 @@ func (s *clusterSteps) Import(ctx context.Context, g *plan.Group, checkpoint che
 	for _, p := range g.Projects {
 		for _, v := range p.Imports {
 			count++
-			total += v.Bytes
+			total += v.Work()
 		}
 	}
 	if count == 0 {
@@ -145,7 +145,7 @@ const minCheckpoint = 64 << 20
 // importUnlessCurrent copies a volume, unless an interrupted command has done so and neither side has changed.
 func (s *clusterSteps) importUnlessCurrent(ctx context.Context, p *plan.Project, v plan.Import, progress *copyProgress, checkpoint checkpointFunc) error {
 	attempt := func(ctx context.Context) error { return s.importVolume(ctx, p.Namespace, v, progress) }
-	if v.Bytes < minCheckpoint {
+	if v.Work() < minCheckpoint {
 		return s.cluster.Repeat(ctx, attempt)
 	}
 
@@ -249,7 +249,7 @@ func newCopyProgress(s *cmdutil.Session, total int64) *copyProgress {
 func (p *copyProgress) skip(v plan.Import) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.done[v.Name] = v.Bytes
+	p.done[v.Name] = v.Work()
 	p.bar.Clear()
 	fmt.Fprintln(p.session.Stderr, textutil.Sanitize("  "+v.Target+" of "+v.Service+" was copied before the interruption, and is unchanged"))
 }

@@ -97,11 +97,12 @@ func TestVolumeThatIsALinkIsMeasuredAtItsTarget(t *testing.T) {
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	check(t, err)
 	writeFile(t, dir+"/disk/orders", "1")
+	check(t, os.Truncate(dir+"/disk/orders", 1<<30))
 	check(t, os.Symlink(dir+"/disk", dir+"/_data"))
 
 	v, err := measure(t.Context(), dockerengine.Volume{Driver: "local", Mountpoint: dir + "/_data"})
 	check(t, err)
-	if v.Mountpoint != dir+"/disk" || v.Empty || v.Disk.Free == 0 {
+	if v.Mountpoint != dir+"/disk" || v.Empty || v.Length < 1<<30 || v.Disk.Free == 0 {
 		t.Errorf("got %+v", v)
 	}
 }

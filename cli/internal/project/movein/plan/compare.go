@@ -24,6 +24,7 @@ type comparison struct {
 
 	differences []string
 	variables   []string // the names of those that differ
+	connected   []string // the networks that only the container has
 }
 
 func compare(service *compose.DescribedService, c dockerengine.Container, image dockerengine.Image) *comparison {
@@ -229,6 +230,7 @@ func (c *comparison) compareNetworks() {
 	if want, got := listOf(slices.DeleteFunc(slices.Clone(c.service.Networks), isBuiltinNetwork)), listOf(networksOf(c.container)); want != got {
 		c.differs("the networks are %s in the file, but %s in Docker", want, got)
 	}
+	c.connected = slices.DeleteFunc(networksOf(c.container), func(name string) bool { return slices.Contains(c.service.Networks, name) })
 }
 
 // isBuiltinNetwork reports whether a network is one on which Docker resolves no names.

@@ -164,6 +164,7 @@ func (p *Project) addImport(source string, volume DockerVolume, v Import) {
 	v.Name = volume.Name
 	v.Path = volume.Mountpoint
 	v.Bytes = volume.Bytes
+	v.Length = volume.Length
 	if p.resumesIn(dockerproject.InStarting) {
 		p.addStartedImport(source, v)
 		return
@@ -181,6 +182,10 @@ func (p *Project) addImport(source string, volume DockerVolume, v Import) {
 	}
 
 	const gibibyte, nearlyFullPercent = 1 << 30, 80
+	if v.Length-v.Bytes >= gibibyte {
+		p.note("the %s has sparse files, so the services are down as long as for a copy of %s", source, bytesize.Decimal(v.Length))
+	}
+
 	size, isDefault := p.claimSize(cmp.Or(v.ReplicaOf, v.Claim))
 	switch {
 	case isDefault && v.Bytes > size/100*nearlyFullPercent:

@@ -25,6 +25,9 @@ type Input struct {
 	VolumeRoot   string            // the directory of Docker's volumes
 	DefaultRules map[string]string // of the containers of Traefik, by ID
 
+	HostPaths map[string]HostPath // at least the directories and bind mounts of the candidates, and Writable
+	Writable  []string            // the paths to which the candidates and the node's projects in place can write
+
 	Disk       Disk
 	TakenPorts []TakenPort
 	HasIPv6    bool     // other machines can reach the host over IPv6
@@ -44,9 +47,10 @@ type Candidate struct {
 // A DockerVolume is a volume and its usage.
 type DockerVolume struct {
 	dockerengine.Volume
-	Bytes int64
-	Empty bool
-	Disk  volumeswap.Disk // to which a fallback writes
+	Bytes  int64 // on the disk
+	Length int64 // of its files, including their holes
+	Empty  bool
+	Disk   volumeswap.Disk // to which a fallback writes
 }
 
 // Disk describes the file system that stores skein's volumes. Size is 0 if it is unknown.
@@ -97,7 +101,8 @@ type Mount struct{ Service, Source, Outcome string }
 // An Import is a volume of Docker that is copied into a claim.
 type Import struct {
 	dockerproject.Volume
-	Bytes int64
+	Bytes  int64
+	Length int64 // see DockerVolume
 	// Size, if positive, is the size that the claim needs instead of its default.
 	Size int64
 	// External is set if the file expects the claim to exist.
@@ -106,6 +111,9 @@ type Import struct {
 	ReplicaOf string
 	Replica   int
 }
+
+// Work returns the bytes that the copy reads.
+func (v Import) Work() int64 { return max(v.Bytes, v.Length) }
 
 // A Grant lets the discovery socket of a namespace list others.
 type Grant struct {
@@ -159,10 +167,12 @@ func planProject(in *Input, candidate *Candidate) *Project {
 		return p
 	}
 	p.checkContainers(in)
+	p.checkMissingPaths(in)
 	if p.Manifest == nil {
 		return p
 	}
 
+	p.checkLinks(in)
 	p.planServices()
 	p.planPorts(in)
 	p.planMounts(in)
@@ -189,6 +199,10 @@ func (p *Project) checkName(in *Input) {
 		if other.Namespace == p.Namespace && other.Name != p.Name && other.Runs() && !p.Interrupted(in.Node) {
 			p.refuse(rename, "Docker's project %s would also get the namespace %s", other.Name, p.Namespace)
 		}
+	}
+
+	if p.Namespace == "default" {
+		p.refuse(rename, "it would get the namespace default, on which commands outside a project act")
 	}
 
 	switch r := p.Record; {

@@ -114,7 +114,8 @@ func TestFileMustDescribeWhatRuns(t *testing.T) {
 			func(s *server) {
 				s.container("shop-db-1").NetworkSettings.Networks["backup"] = &network.EndpointSettings{}
 			},
-			"the networks are shop_default in the file, but backup, shop_default in Docker",
+			"the networks are shop_default in the file, but backup, shop_default in Docker " +
+				`hint: add the external network backup to the service in the file, or run "docker network disconnect backup shop-db-1"`,
 		},
 		"removed service": {func(s *server) { s.edit("shop", "  cache:\n    image: redis\n", "") }, "the service cache runs in Docker, but is not in the file"},
 	} {
@@ -245,6 +246,43 @@ func TestPlan(t *testing.T) {
 				s.Volumes["shop_uploads"] = v
 			},
 			groups: withoutShop, texts: []string{"which a fallback could not replace"},
+		},
+		"a sparse file": {
+			change: func(s *server) {
+				v := s.Volumes["shop_uploads"]
+				v.Length = 20e9
+				s.Volumes["shop_uploads"] = v
+			},
+			groups: all, texts: []string{"shop_uploads has sparse files, so the services are down as long as for a copy of 20"},
+		},
+		"a renamed directory": {
+			change: func(s *server) { s.HostPaths = map[string]HostPath{s.root + "/shop/pgdata": {Missing: true}} },
+			groups: withoutShop, texts: []string{"/shop/pgdata, which no longer exists", "rename that back"},
+		},
+		"a link that leads out of a writable directory": {
+			change: func(s *server) {
+				s.Writable = []string{"/srv"}
+				s.HostPaths = map[string]HostPath{"/srv": {Real: "/srv"}, "/srv/media": {Real: "/mnt/m", Links: []Link{{Path: "/srv/media", Target: "/mnt/m"}}}}
+			},
+			groups: "proxy+shop", texts: []string{"the symbolic link /srv/media leads out of /srv", "mount /mnt/m instead"},
+		},
+		"a writable directory that is itself a link": {
+			change: func(s *server) {
+				s.Writable = []string{"/srv/media"}
+				s.HostPaths = map[string]HostPath{"/srv/media": {Real: "/mnt/m", Links: []Link{{Path: "/srv/media", Target: "/mnt/m"}}}}
+			},
+			groups: all,
+		},
+		"a project named default": {
+			change: func(s *server) {
+				s.files["default"] = "services: {web: {image: 'app:1'}}"
+				s.start("default", "web", "app:1", "default_default")
+			},
+			groups: all, texts: []string{"default cannot move", "would get the namespace default"},
+		},
+		"a project between the two sides": {
+			change: func(s *server) { s.record("shop", dockerproject.OutWriting) },
+			groups: withoutShop, texts: []string{"shop cannot move: it is moving from skein to Docker"},
 		},
 		"a full disk of Docker": {
 			change: func(s *server) {
@@ -567,5 +605,17 @@ func TestPlanWarnsAboutPortsOnIPv6(t *testing.T) {
 		if asks := strings.Contains(p.Question(), "breaks"); warns != hasIPv6 || asks != hasIPv6 {
 			t.Errorf("with IPv6: %v, question %q for the plan\n%s", hasIPv6, p.Question(), p)
 		}
+	}
+}
+
+func TestProxyThatHasReturnedToDockerGetsNoGrant(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	s.record("proxy", dockerproject.Returned)
+	s.Proxies = []string{"proxy"}
+	s.selected = []string{"shop"}
+
+	if grants := s.plan(t).Grants; len(grants) > 0 {
+		t.Errorf("grants: %v", grants)
 	}
 }

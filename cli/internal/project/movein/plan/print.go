@@ -29,7 +29,11 @@ func (p *Plan) String() string {
 		}
 	}
 	for _, project := range p.Blocked {
-		fmt.Fprintf(&out, "%s cannot move, and stays in Docker:\n", project.Name)
+		outcome := ", and stays in Docker"
+		if project.Record != nil && project.Record.Phase.Owner() != dockerproject.OwnerDocker {
+			outcome = ""
+		}
+		fmt.Fprintf(&out, "%s cannot move%s:\n", project.Name, outcome)
 		project.printProblems(&out)
 		fmt.Fprintln(&out)
 	}

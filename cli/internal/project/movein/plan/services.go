@@ -51,6 +51,10 @@ func (p *Project) checkDifferences(c *comparison) {
 	}
 
 	hint := `undo the edit, or let Docker run it first with "docker compose up -d"`
+	if len(c.connected) > 0 { // Compose does not notice "docker network connect"
+		disconnect := "docker network disconnect " + textutil.ShellQuote(c.connected[0]) + " " + textutil.ShellQuote(c.container.Name)
+		hint = "add the external network " + c.connected[0] + ` to the service in the file, or run "` + disconnect + `"`
+	}
 	if len(c.variables) > 0 {
 		hint = `if a value came from a shell, put it in .env or pass it with "sudo -E"; otherwise ` + hint
 	}
