@@ -3,11 +3,13 @@ package apply
 import (
 	"os/signal"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdline"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/project/movein"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
@@ -32,6 +34,9 @@ func runFromDocker(s *cmdutil.Session, c *cli.Context) error {
 	if s.NamespaceSet && c.String("project-name") == "" {
 		return clierr.Usage("select a project with -p NAME; it keeps its name", "-n cannot be used with --from-docker")
 	}
+	if repeatsProjectName(s) {
+		return clierr.Usage("to select several projects, repeat -f with their directories", "-p can be used only once")
+	}
 	for _, flag := range c.Command.Flags {
 		name := flag.Names()[0]
 		isGlobal := slices.ContainsFunc(cmdutil.GlobalFlags(), func(global cli.Flag) bool { return global.Names()[0] == name })
@@ -52,4 +57,12 @@ func runFromDocker(s *cmdutil.Session, c *cli.Context) error {
 		return nil
 	}
 	return movein.Run(c.Context, movein.Options{Options: projectflags.Parse(s, c), DryRun: c.Bool("dry-run"), Confirm: confirm})
+}
+
+// repeatsProjectName parses the command line again, because the flag keeps only its last value. Ignoring
+// the others could move a project away from its proxy.
+func repeatsProjectName(s *cmdutil.Session) bool {
+	invocation, _ := cmdline.Parse(s.App, s.Args) // it has succeeded before
+	names := slices.DeleteFunc(invocation.Argv(), func(word string) bool { return !strings.HasPrefix(word, "--project-name=") })
+	return len(names) > 1
 }
