@@ -13,8 +13,10 @@ import (
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/dockerjournal"
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/internal/discovery"
+	"github.com/skein-dev/skein/internal/dockerproject"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -103,5 +105,14 @@ func find(ctx context.Context, cluster *client.Cluster, project string) (found c
 			found.List = found.List || slices.Contains(visible, project)
 		}
 	}
+	found.Namespaces = withoutReturned(ctx, cluster, found.Namespaces)
 	return found, nil
+}
+
+// withoutReturned omits the projects that have returned to Docker, whose grants remain without an effect.
+func withoutReturned(ctx context.Context, cluster *client.Cluster, namespaces []string) []string {
+	return slices.DeleteFunc(namespaces, func(namespace string) bool {
+		record, _ := dockerjournal.Get(ctx, cluster, namespace) // an error keeps the namespace
+		return record != nil && record.Phase == dockerproject.Returned
+	})
 }
