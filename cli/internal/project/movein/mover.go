@@ -458,5 +458,8 @@ func (m *groupMove) printResult() {
 			text += `; to change it, run "` + command + `"`
 		}
 		fmt.Fprintln(m.out, textutil.Sanitize(text))
+		if len(p.Problems) > 0 {
+			fmt.Fprintf(m.log, "note: %s runs as it was started before the interruption; later changes of its files are not applied\n", textutil.Sanitize(p.Name))
+		}
 	}
 }

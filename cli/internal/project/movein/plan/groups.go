@@ -8,7 +8,6 @@ import (
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerproject"
 	"github.com/skein-dev/skein/internal/proxylabel"
 )
 
@@ -122,10 +121,7 @@ func mayRoute(in *Input, namespace string) bool {
 func grants(in *Input, moving []*Project) (grants []Grant) {
 	listed := map[string][]string{}
 	for _, proxy := range in.Proxies {
-		hasReturned := func(r *dockerproject.Project) bool { return r.Namespace == proxy && r.Phase == dockerproject.Returned }
-		if !slices.ContainsFunc(in.Records, hasReturned) {
-			listed[proxy] = nil
-		}
+		listed[proxy] = nil
 	}
 	for _, g := range group(in.Node, moving) {
 		for _, p := range g.Projects {

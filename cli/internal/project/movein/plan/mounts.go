@@ -200,7 +200,6 @@ func (p *Project) addImport(source string, volume DockerVolume, v Import) {
 func (p *Project) addStartedImport(source string, v Import) {
 	if !p.recorded(v.Claim).Imported || !p.hasClaim(v.Claim) {
 		p.refuse("", "skein lacks the data of the %s, and cannot copy it after the start", source)
-		return
 	}
 
 	p.addMount(v.Service, source, "has been copied into a volume")

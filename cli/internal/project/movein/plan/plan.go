@@ -30,8 +30,10 @@ type Input struct {
 
 	Disk       Disk
 	TakenPorts []TakenPort
-	HasIPv6    bool     // other machines can reach the host over IPv6
-	Proxies    []string // the namespaces that already have the discovery socket
+	HasIPv6    bool // other machines can reach the host over IPv6
+	// RestrictsPorts means that the chain DOCKER-USER has rules that may drop packets.
+	RestrictsPorts bool
+	Proxies        []string // the namespaces that already have the discovery socket
 }
 
 // A Candidate is a selected project with its files.
@@ -74,6 +76,7 @@ type Plan struct {
 	Blocked []*Project // they stay in Docker
 	Grants  []Grant
 	Broken  []string // the connections and routes that the move breaks
+	Exposed []string // the published ports that may lose the protection of DOCKER-USER
 	Stale   []string // the mounts through which containers will read stale volumes
 	Staying []string // the other containers that run
 }
@@ -144,6 +147,7 @@ func New(in *Input) *Plan {
 	p.Grants = grants(in, moving)
 	p.describeRest(in, moving)
 	p.describeIPv6(in, moving)
+	p.describeExposure(in, moving)
 	p.describeStaleMounts(in, moving)
 	for _, g := range p.Groups {
 		for _, project := range g.Projects {

@@ -587,7 +587,11 @@ func TestServiceDoesNotStartOnAVolumeThatWasNotCopied(t *testing.T) {
 	s.existing["shop"] = []string{"persistentvolumeclaim/uploads"}
 	s.stopForMove(r)
 
-	expectText(t, s.plan(t), "volume shop_uploads has been copied", "skein lacks the data of the anonymous volume /data")
+	p := s.plan(t)
+	expectText(t, p, "skein lacks the data of the anonymous volume /data")
+	if shop := projectOf(t, p, "shop"); len(shop.Problems) != 1 {
+		t.Errorf("the copied volume is a problem too: %v", shop.Problems)
+	}
 }
 
 func TestPlanWarnsAboutPortsOnIPv6(t *testing.T) {
@@ -608,14 +612,29 @@ func TestPlanWarnsAboutPortsOnIPv6(t *testing.T) {
 	}
 }
 
-func TestProxyThatHasReturnedToDockerGetsNoGrant(t *testing.T) {
+func TestPlanWarnsAboutPortsThatDockersFirewallMayProtect(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
-	s.record("proxy", dockerproject.Returned)
-	s.Proxies = []string{"proxy"}
-	s.selected = []string{"shop"}
+	s.RestrictsPorts = true
+	s.edit("blog", "8081:8080", "127.0.0.1:8081:8080")
+	s.container("blog-web-1").HostConfig.PortBindings[network.MustParsePort("8080/tcp")][0].HostIP = netip.MustParseAddr("127.0.0.1")
 
-	if grants := s.plan(t).Grants; len(grants) > 0 {
-		t.Errorf("grants: %v", grants)
+	p := s.plan(t)
+	expectText(t, p, "published ports: 127.0.0.1:8081", "DOCKER-USER has rules", "may be able to reach: 80.")
+	if !strings.Contains(p.Question(), "despite the warnings") {
+		t.Errorf("question: %s", p.Question())
+	}
+}
+
+func TestInterruptedMoveHasNoHintThatNeedsDocker(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	s.stopForMove(s.record("blog", dockerproject.InStarting, "blog"))
+	s.edit("blog", "8081", "8082")
+
+	p := s.plan(t)
+	expectText(t, p, "the file no longer describes web")
+	if text := p.String(); strings.Contains(text, "hint:") || strings.Contains(text, "published ports: 8082") {
+		t.Errorf("the plan is\n%s", text)
 	}
 }

@@ -20,6 +20,9 @@ const guardText = `Afterwards, skein stops any container of these projects that 
 container can write to the same directories, which can destroy a database. It is not stopped while skein's agent is down,
 or under another project name. So remove cron jobs and units that run "docker compose up".`
 
+const exposureText = `the firewall chain DOCKER-USER has rules that do not protect skein's ports, so any client may be able to reach: %s.
+First publish a private port on 127.0.0.1, or restrict it in a firewall outside this server.`
+
 // String returns the plan as text.
 func (p *Plan) String() string {
 	var out strings.Builder
@@ -54,6 +57,15 @@ func (p *Project) print(out io.Writer, g *Group) {
 		return
 	}
 
+	// The file is not applied then, and the hints need a Docker that may run the project.
+	if len(p.Problems) > 0 {
+		for _, problem := range p.Problems {
+			fmt.Fprintf(out, "  %s\n", p.shorten(problem.Text))
+		}
+		fmt.Fprintln(out)
+		return
+	}
+
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, m := range p.Mounts {
 		fmt.Fprintf(table, "  %s\t%s\t%s\n", m.Service, p.relative(m.Source), m.Outcome)
@@ -66,7 +78,6 @@ func (p *Project) print(out io.Writer, g *Group) {
 	for _, note := range p.Notes {
 		fmt.Fprintf(out, "  note: %s\n", p.shorten(note))
 	}
-	p.printProblems(out)
 	fmt.Fprintln(out)
 }
 
@@ -108,12 +119,16 @@ func (p *Plan) printConsequences(out io.Writer) {
 	fmt.Fprintln(out, unwrap(switchText))
 
 	fmt.Fprintf(out, "\nGranted:\n  each project may mount its paths above on %s, and no others\n", p.Node)
+	fmt.Fprintln(out, "  a published port without an address opens on every node, and bypasses the nodes' firewalls")
 	for _, g := range p.Grants {
 		fmt.Fprintf(out, "  %s\n", proxies.Consequence(g.Proxy, g.Listed))
 	}
 	fmt.Fprintf(out, "\n%s\n\n", unwrap(guardText))
 
 	warnings := slices.Concat(p.Stale, p.Broken)
+	if len(p.Exposed) > 0 {
+		warnings = append(warnings, fmt.Sprintf(unwrap(exposureText), listOf(p.Exposed)))
+	}
 	for _, text := range warnings {
 		fmt.Fprintf(out, "warning: %s\n", text)
 	}
@@ -133,6 +148,8 @@ func (p *Plan) Question() string {
 
 	names := textutil.Sanitize(all.Names())
 	switch {
+	case len(p.Exposed) > 0:
+		return "Move " + names + " to skein, despite the warnings above?"
 	case len(p.Broken) > 0:
 		return "Move " + names + " to skein, although that breaks the connections above?"
 	case len(p.Groups) == 1 && p.Groups[0].Phase != "":

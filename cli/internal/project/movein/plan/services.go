@@ -175,6 +175,18 @@ func (p *Project) planPorts(in *Input) {
 	p.Ports = slices.Compact(p.Ports)
 }
 
+// describeExposure finds the ports that other machines can reach, if Docker's rules may restrict that.
+func (p *Plan) describeExposure(in *Input, moving []*Project) {
+	for _, project := range moving {
+		for _, port := range project.Ports {
+			isLocal := strings.HasPrefix(port, "127.") || strings.Contains(port, "::1")
+			if in.RestrictsPorts && !isLocal {
+				p.Exposed = append(p.Exposed, port)
+			}
+		}
+	}
+}
+
 // describeIPv6 names the ports that Docker publishes on the host's IPv6 addresses, which skein does not.
 func (p *Plan) describeIPv6(in *Input, moving []*Project) {
 	var ports []string
