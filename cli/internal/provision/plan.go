@@ -358,7 +358,11 @@ func (p *plan) checkTunnel(st *step) []error {
 
 	var errs []error
 	for _, f := range st.report.WireGuardProblems {
-		errs = append(errs, st.problem(f.Fix, "cannot encrypt Pod traffic with WireGuard: %s", f.Problem))
+		fix := f.Fix
+		if len(p.with(create)) > 0 {
+			fix += "; or add --encrypt-pods=false, which leaves Pod traffic between servers unencrypted"
+		}
+		errs = append(errs, st.problem(fix, "cannot encrypt Pod traffic with WireGuard: %s", f.Problem))
 	}
 	return errs
 }

@@ -297,6 +297,11 @@ func TestPlanRefuses(t *testing.T) {
 		{"no WireGuard on a public network", func(w *world) {
 			w.drop = dropPrivate
 			w.b.report.WireGuardProblems = []hostinfo.Finding{{Problem: "no module", Fix: "load it"}}
+		}, []string{"root@b: cannot encrypt Pod traffic with WireGuard: no module (load it; or add --encrypt-pods=false, "}},
+		{"no WireGuard for an encrypted cluster", func(w *world) {
+			w.enroll(w.a)
+			w.a.report.EncryptPods = true
+			w.b.report.WireGuardProblems = []hostinfo.Finding{{Problem: "no module", Fix: "load it"}}
 		}, []string{"root@b: cannot encrypt Pod traffic with WireGuard: no module (load it)"}},
 		{"no voter is listed", func(w *world) {
 			w.enroll(w.a)
