@@ -408,7 +408,7 @@ MOVE_MB ?= 20
 
 # The skipped tests have similar names, but need no hosts.
 .PHONY: lab-move
-lab-move: docker-hosts ## Move projects from a real Docker engine and back, with an interruption in each phase; RUN selects tests
+lab-move: docker-hosts .cache/commit/d427d31d/skeind ## Move projects from a real Docker engine and back, with an interruption in each phase; RUN selects tests
 	TAGS=lab,hosts VERBOSE=1 JOBS=$${JOBS:-2} SKIP='^TestMove(dTag|FromDockerHost)$$' $(LAB_TEST) '^TestMove$(RUN)' -move-mb $(MOVE_MB)
 
 CLIENTS := $(CACHE)/clients

@@ -184,7 +184,7 @@ func (s *serverStory) growAndPullFirstPlug() {
 	}
 	s.grow()
 
-	s.run(0, "skein volume mirror ./shop ./proxy")
+	s.run(0, "skein volume mirror ./shop ./proxy --yes")
 	s.sh("test ! -e shop/pgdata")
 	s.verifyOrders("the conversions")
 	s.awaitScript("! skein volume ls -A | grep -E 'syncing|one copy'")
