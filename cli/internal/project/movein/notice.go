@@ -64,7 +64,7 @@ func WarnIfInDocker(ctx context.Context, opt *options.Options) {
 	}
 
 	name := textutil.Sanitize(sources[i].Name)
-	fmt.Fprintf(opt.Session.Stderr, "warning: Docker on this server has the project %s; this command starts a second copy, without the data of Docker's volumes\n", name)
+	fmt.Fprintf(opt.Session.Stderr, "warning: Docker on this server has the project %s; an ordinary apply starts a second copy, without the data of Docker's volumes\n", name)
 	fmt.Fprintf(opt.Session.Stderr, "hint: to move it with its data instead, run \"%s\"\n", projectCommand(name))
 }
 
