@@ -217,7 +217,7 @@ func checkUser(obj object.Object, v inplace.Volume) error {
 		d, isDeployment := obj.(*appsv1.Deployment)
 		runsOnce := object.KindOf(obj).Pods.Serve != kind.Yes && object.KindOf(obj).Runs == nil
 		_, isPod := obj.(*corev1.Pod)
-		_, isGlobal := obj.(*appsv1.DaemonSet)
+		isGlobal := object.KindOf(obj).OnDrain == kind.DrainLeaves
 		switch {
 		case isPod || runsOnce:
 			return refuse("wait until it has finished, or delete it", "%s is using %s", nameOf(obj), v.Path)
