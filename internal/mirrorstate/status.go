@@ -36,6 +36,10 @@ type Status struct {
 	// then wait, and a mirror cannot follow. The copy continues by itself when there is room.
 	Full bool `json:"full,omitempty"`
 
+	Damage Damage `json:"damage,omitzero"`
+	// Scrubbed is when all of the copy's data was last read and verified.
+	Scrubbed time.Time `json:"scrubbed,omitzero"`
+
 	// The remaining fields are set only by the primary.
 
 	// Epoch is the epoch in which the primary serves I/O, or 0 while it does not.
@@ -79,7 +83,30 @@ type Differences struct {
 	// Files has the paths of the files that use these blocks. The primary's agent adds them.
 	Files []string `json:"files,omitempty"`
 	// Unrepaired is the number of bytes that still differ, because the mirror cannot keep its
-	// version of them. Problem has the cause.
+	// version of them, or that version may be the correct one. Problem has the cause.
 	Unrepaired int64  `json:"unrepaired,omitempty"`
 	Problem    string `json:"problem,omitempty"`
+}
+
+// SumSize is the number of bytes that one stored checksum covers. It is a block of the file system.
+const SumSize = 4 << 10
+
+// MaxDamageOffsets limits each list of offsets in a Damage.
+const MaxDamageOffsets = 256
+
+// Damage describes the blocks of a copy that did not match their stored checksums. Each has SumSize
+// bytes. The copy keeps this across restarts. The slices are replaced, never modified.
+type Damage struct {
+	// Blocks is the number of blocks that are known to be damaged now. A block stops counting when it
+	// is repaired, overwritten or trimmed. Offsets has the first of them, in order.
+	Blocks  int64   `json:"blocks,omitempty"`
+	Offsets []int64 `json:"offsets,omitempty"`
+	// Files has the paths of the files that use these blocks. The primary's agent adds them.
+	Files []string `json:"files,omitempty"`
+
+	// Repaired is the number of blocks that were ever restored from another copy. RepairedOffsets
+	// has the latest of them, oldest first.
+	Repaired        int64     `json:"repaired,omitempty"`
+	RepairedOffsets []int64   `json:"repairedOffsets,omitempty"`
+	RepairedAt      time.Time `json:"repairedAt,omitzero"`
 }
