@@ -154,7 +154,7 @@ const (
 //	15 releases that the leader runs; snapshots with one cut across nodes
 //	16 the services that a trial has killed; backups that read the snapshot of a trial; rehearsals;
 //	   the content of pages; reviews, symptoms and coverage of updates;
-//	   ProjectPlacement; ProjectListing and the discovery socket; DockerProject
+//	   ProjectPlacement; ProjectListing and the discovery socket; DockerProject; Recovery and held projects
 const FormatNewest = 16
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.
@@ -170,7 +170,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(), cluster.NotificationTargetKind(), cluster.NotificationSilenceKind(),
 	cluster.OperationKind(), cluster.RebootWindowKind(), cluster.OriginKind(), cluster.IncidentLogKind(), dnszone.Kind(),
 	runtimeclass.Kind(), core.PodTemplateKind(), apps.ControllerRevisionKind(),
-	cluster.ProjectCopyKind(), cluster.DockerProjectKind(), placement.Kind(), listing.Kind(),
+	cluster.ProjectCopyKind(), cluster.DockerProjectKind(), cluster.RecoveryKind(), placement.Kind(), listing.Kind(),
 })
 
 // workloads are the kinds with a PodTemplate.

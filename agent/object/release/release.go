@@ -34,7 +34,7 @@ const (
 	IndexUndo = "undo"
 	// IndexSnapshot is the index string of the Histories that wait for a snapshot.
 	IndexSnapshot = "snapshot"
-	// IndexStopped is the index string of the Histories whose Run keeps a service stopped.
+	// IndexStopped is the index string of the Histories whose Run, Trial or Hold keeps a service stopped.
 	IndexStopped = "hold"
 )
 
@@ -85,6 +85,7 @@ type History struct {
 	Undo          *Undo     `json:"undo,omitempty"`
 	LastUndo      *Undo     `json:"lastUndo,omitempty"` // the most recent one that has ended
 	Trial         *Trial    `json:"trial,omitempty"`    // stays until the next trial
+	Hold          *Hold     `json:"hold,omitempty"`
 	// Reverted is the hash of the revision that an undo has restored together with its data. That
 	// revision starts without a snapshot, because the data does not belong to its predecessor.
 	Reverted string `json:"reverted,omitempty"`
@@ -433,8 +434,11 @@ func indexOfHistory(h *History) (index []string) {
 	if h.Trial.Active() {
 		index = append(index, IndexTrial)
 	}
+	if h.Hold != nil {
+		index = append(index, IndexHeld)
+	}
 	startsStopped := h.Run.Active() && h.Run.Stopped
-	if len(h.Run.StoppedForFiles()) > 0 || startsStopped || h.Trial.Stage() != "" {
+	if len(h.Run.StoppedForFiles()) > 0 || startsStopped || h.Trial.Stage() != "" || h.Hold != nil {
 		index = append(index, IndexStopped)
 	}
 	return index

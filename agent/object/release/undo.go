@@ -116,13 +116,16 @@ func (h *History) DescribeUndo(now time.Time) string {
 	return fmt.Sprintf("%s did not return to %s: %s", h.Subject(), h.Label(u.To), u.Problem)
 }
 
-// KeepsStopped reports whether a project's undo, run or trial keeps Pods with the given labels from running.
+// KeepsStopped reports whether a project's undo, run, trial or hold keeps Pods with the given labels from running.
 func (h *History) KeepsStopped(labels map[string]string) bool {
 	if labels[LabelProject] != h.Namespace {
 		return false
 	}
 
 	service := labels[LabelService]
+	if h.Hold.Keeps(service) {
+		return true
+	}
 	forData := h.Undo != nil && h.Undo.WithData() && !slices.Contains(h.Undo.Started, service)
 	forOrder := h.Run.Active() && h.Run.awaits(service)
 	return forData || forOrder || h.trialKeepsStopped(labels) || slices.Contains(h.Run.StoppedForFiles(), service)
