@@ -30,7 +30,7 @@ const (
 
 // IsHistoryAnnotation reports whether key is an annotation in which the cluster records history.
 func IsHistoryAnnotation(key string) bool {
-	return key == AnnotationPlaced || key == AnnotationReplacedPod || key == AnnotationWasLost || key == AnnotationRebooted || key == apps.AnnotationReapplied || key == AnnotationImages || key == autoscaling.AnnotationScaled || key == batch.AnnotationCronRecord
+	return key == AnnotationPlaced || key == AnnotationReplacedPod || key == AnnotationWasLost || key == AnnotationRebooted || key == kind.AnnotationLogRepair || key == apps.AnnotationReapplied || key == AnnotationImages || key == autoscaling.AnnotationScaled || key == batch.AnnotationCronRecord
 }
 
 const (

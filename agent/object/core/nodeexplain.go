@@ -55,6 +55,9 @@ func explainNode(e *kind.Explanation, n *corev1.Node, facts kind.Facts) {
 	if at, err := time.Parse(time.RFC3339, n.Annotations[kind.AnnotationRebooted]); err == nil {
 		e.Add("rebooted", at, "The node's Pods restarted: the host rebooted", e.When(at))
 	}
+	if repair := kind.JSONAnnotation[kind.LogRepair](n, kind.AnnotationLogRepair); repair != nil {
+		e.Add("log-repair", repair.At, "The node replaced damaged files of its Raft log", e.When(repair.At)+": "+repair.String())
+	}
 	if n.Spec.Unschedulable {
 		e.Add("cordoned", e.Now, "The node accepts no new Pods: it is cordoned", fmt.Sprintf(`Run "skein node uncordon %s" to allow new Pods.`, n.Name))
 	}

@@ -13,6 +13,7 @@ const (
 	AnnotationReplacedPod = "skein.dev/instead-of" // Pod: the Pod that it replaces; see [ReplacedPod]
 	AnnotationWasLost     = "skein.dev/was-lost"   // Node: its most recent loss; see [NodeLoss]
 	AnnotationRebooted    = "skein.dev/rebooted"   // Node: when the leader learned of its host's last reboot
+	AnnotationLogRepair   = "skein.dev/log-repair" // Node: the last repair of its Raft log; see [LogRepair]
 )
 
 // Placement records how the leader evaluated the nodes when it scheduled a Pod.
@@ -54,6 +55,23 @@ type NodeLoss struct {
 	Why    string    `json:"why"`
 	From   time.Time `json:"from"`
 	To     time.Time `json:"to"`
+}
+
+// LogRepair describes how a node replaced damaged files of its Raft log.
+type LogRepair struct {
+	At     time.Time `json:"at"` // when the leader learned of it
+	Damage string    `json:"damage"`
+	Kept   string    `json:"kept"`            // directory on the node that has the damaged files
+	Local  bool      `json:"local,omitempty"` // the node's other files had all entries
+}
+
+// String describes the repair, without the name of the node.
+func (r LogRepair) String() string {
+	action := "was discarded, because the cluster has a quorum without it"
+	if r.Local {
+		action = "was repaired from the node's intact files"
+	}
+	return fmt.Sprintf("the Raft log was damaged (%s) and %s; check the disk, and see %s for what was kept", r.Damage, action, r.Kept)
 }
 
 // Replaces returns the Pod that pod replaces, or nil if unknown.

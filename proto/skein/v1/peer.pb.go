@@ -1210,6 +1210,7 @@ type LeaderResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Leader        string                 `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"` // empty if there is no leader
 	Voters        []*Peer                `protobuf:"bytes,2,rep,name=voters,proto3" json:"voters,omitempty"`
+	LogDamage     string                 `protobuf:"bytes,3,opt,name=log_damage,json=logDamage,proto3" json:"log_damage,omitempty"` // why the callee cannot use its Raft log; empty if it can
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1256,6 +1257,13 @@ func (x *LeaderResponse) GetVoters() []*Peer {
 		return x.Voters
 	}
 	return nil
+}
+
+func (x *LeaderResponse) GetLogDamage() string {
+	if x != nil {
+		return x.LogDamage
+	}
+	return ""
 }
 
 type PodStatus struct {
@@ -2035,6 +2043,190 @@ func (*PrepareResponse) Descriptor() ([]byte, []int) {
 	return file_skein_v1_peer_proto_rawDescGZIP(), []int{32}
 }
 
+type LeaveRaftRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Damage        string                 `protobuf:"bytes,1,opt,name=damage,proto3" json:"damage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaveRaftRequest) Reset() {
+	*x = LeaveRaftRequest{}
+	mi := &file_skein_v1_peer_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaveRaftRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaveRaftRequest) ProtoMessage() {}
+
+func (x *LeaveRaftRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_peer_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaveRaftRequest.ProtoReflect.Descriptor instead.
+func (*LeaveRaftRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *LeaveRaftRequest) GetDamage() string {
+	if x != nil {
+		return x.Damage
+	}
+	return ""
+}
+
+type LeaveRaftResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // the caller must not vote until its new log has reached this index
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaveRaftResponse) Reset() {
+	*x = LeaveRaftResponse{}
+	mi := &file_skein_v1_peer_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaveRaftResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaveRaftResponse) ProtoMessage() {}
+
+func (x *LeaveRaftResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_peer_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaveRaftResponse.ProtoReflect.Descriptor instead.
+func (*LeaveRaftResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *LeaveRaftResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type ReportLogRepairRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Damage        string                 `protobuf:"bytes,1,opt,name=damage,proto3" json:"damage,omitempty"`
+	Kept          string                 `protobuf:"bytes,2,opt,name=kept,proto3" json:"kept,omitempty"`    // directory on the caller that has the damaged files
+	Local         bool                   `protobuf:"varint,3,opt,name=local,proto3" json:"local,omitempty"` // the caller's other files had all entries, so it stayed a member
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportLogRepairRequest) Reset() {
+	*x = ReportLogRepairRequest{}
+	mi := &file_skein_v1_peer_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportLogRepairRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportLogRepairRequest) ProtoMessage() {}
+
+func (x *ReportLogRepairRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_peer_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportLogRepairRequest.ProtoReflect.Descriptor instead.
+func (*ReportLogRepairRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *ReportLogRepairRequest) GetDamage() string {
+	if x != nil {
+		return x.Damage
+	}
+	return ""
+}
+
+func (x *ReportLogRepairRequest) GetKept() string {
+	if x != nil {
+		return x.Kept
+	}
+	return ""
+}
+
+func (x *ReportLogRepairRequest) GetLocal() bool {
+	if x != nil {
+		return x.Local
+	}
+	return false
+}
+
+type ReportLogRepairResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportLogRepairResponse) Reset() {
+	*x = ReportLogRepairResponse{}
+	mi := &file_skein_v1_peer_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportLogRepairResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportLogRepairResponse) ProtoMessage() {}
+
+func (x *ReportLogRepairResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_peer_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportLogRepairResponse.ProtoReflect.Descriptor instead.
+func (*ReportLogRepairResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{36}
+}
+
 type PodLogsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -2053,7 +2245,7 @@ type PodLogsRequest struct {
 
 func (x *PodLogsRequest) Reset() {
 	*x = PodLogsRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[33]
+	mi := &file_skein_v1_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2065,7 +2257,7 @@ func (x *PodLogsRequest) String() string {
 func (*PodLogsRequest) ProtoMessage() {}
 
 func (x *PodLogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[33]
+	mi := &file_skein_v1_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2078,7 +2270,7 @@ func (x *PodLogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodLogsRequest.ProtoReflect.Descriptor instead.
 func (*PodLogsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{33}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PodLogsRequest) GetNamespace() string {
@@ -2161,7 +2353,7 @@ type BlobRequest struct {
 
 func (x *BlobRequest) Reset() {
 	*x = BlobRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[34]
+	mi := &file_skein_v1_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2173,7 +2365,7 @@ func (x *BlobRequest) String() string {
 func (*BlobRequest) ProtoMessage() {}
 
 func (x *BlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[34]
+	mi := &file_skein_v1_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2186,7 +2378,7 @@ func (x *BlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobRequest.ProtoReflect.Descriptor instead.
 func (*BlobRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{34}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *BlobRequest) GetDigest() string {
@@ -2213,7 +2405,7 @@ type BlobResponse struct {
 
 func (x *BlobResponse) Reset() {
 	*x = BlobResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[35]
+	mi := &file_skein_v1_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2225,7 +2417,7 @@ func (x *BlobResponse) String() string {
 func (*BlobResponse) ProtoMessage() {}
 
 func (x *BlobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[35]
+	mi := &file_skein_v1_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2238,7 +2430,7 @@ func (x *BlobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobResponse.ProtoReflect.Descriptor instead.
 func (*BlobResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{35}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *BlobResponse) GetChunk() []byte {
@@ -2266,7 +2458,7 @@ type FindBlobRequest struct {
 
 func (x *FindBlobRequest) Reset() {
 	*x = FindBlobRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[36]
+	mi := &file_skein_v1_peer_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2278,7 +2470,7 @@ func (x *FindBlobRequest) String() string {
 func (*FindBlobRequest) ProtoMessage() {}
 
 func (x *FindBlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[36]
+	mi := &file_skein_v1_peer_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2291,7 +2483,7 @@ func (x *FindBlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlobRequest.ProtoReflect.Descriptor instead.
 func (*FindBlobRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{36}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *FindBlobRequest) GetDigest() string {
@@ -2326,7 +2518,7 @@ type FindBlobResponse struct {
 
 func (x *FindBlobResponse) Reset() {
 	*x = FindBlobResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[37]
+	mi := &file_skein_v1_peer_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2338,7 +2530,7 @@ func (x *FindBlobResponse) String() string {
 func (*FindBlobResponse) ProtoMessage() {}
 
 func (x *FindBlobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[37]
+	mi := &file_skein_v1_peer_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2351,7 +2543,7 @@ func (x *FindBlobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlobResponse.ProtoReflect.Descriptor instead.
 func (*FindBlobResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{37}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FindBlobResponse) GetFetch() bool {
@@ -2385,7 +2577,7 @@ type NameImageRequest struct {
 
 func (x *NameImageRequest) Reset() {
 	*x = NameImageRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[38]
+	mi := &file_skein_v1_peer_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2589,7 @@ func (x *NameImageRequest) String() string {
 func (*NameImageRequest) ProtoMessage() {}
 
 func (x *NameImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[38]
+	mi := &file_skein_v1_peer_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2410,7 +2602,7 @@ func (x *NameImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameImageRequest.ProtoReflect.Descriptor instead.
 func (*NameImageRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{38}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *NameImageRequest) GetImage() *ImportedImage {
@@ -2436,7 +2628,7 @@ type NameImageResponse struct {
 
 func (x *NameImageResponse) Reset() {
 	*x = NameImageResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[39]
+	mi := &file_skein_v1_peer_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2448,7 +2640,7 @@ func (x *NameImageResponse) String() string {
 func (*NameImageResponse) ProtoMessage() {}
 
 func (x *NameImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[39]
+	mi := &file_skein_v1_peer_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2461,7 +2653,7 @@ func (x *NameImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameImageResponse.ProtoReflect.Descriptor instead.
 func (*NameImageResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{39}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NameImageResponse) GetImage() *ImportedImage {
@@ -2563,10 +2755,12 @@ const file_skein_v1_peer_proto_rawDesc = "" +
 	"\x04puts\x18\x04 \x03(\v2\x0e.log.v1.ObjectR\x04puts\x12%\n" +
 	"\adeletes\x18\x05 \x03(\v2\v.log.v1.KeyR\adeletes\x12\x14\n" +
 	"\x05epoch\x18\x06 \x01(\tR\x05epoch\"\x0f\n" +
-	"\rLeaderRequest\"P\n" +
+	"\rLeaderRequest\"o\n" +
 	"\x0eLeaderResponse\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\tR\x06leader\x12&\n" +
-	"\x06voters\x18\x02 \x03(\v2\x0e.skein.v1.PeerR\x06voters\"\x93\x01\n" +
+	"\x06voters\x18\x02 \x03(\v2\x0e.skein.v1.PeerR\x06voters\x12\x1d\n" +
+	"\n" +
+	"log_damage\x18\x03 \x01(\tR\tlogDamage\"\x93\x01\n" +
 	"\tPodStatus\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
@@ -2621,7 +2815,16 @@ const file_skein_v1_peer_proto_rawDesc = "" +
 	"\x0ePrepareRequest\x12\x1f\n" +
 	"\vsealing_key\x18\x01 \x01(\fR\n" +
 	"sealingKey\"\x11\n" +
-	"\x0fPrepareResponse\"\x99\x02\n" +
+	"\x0fPrepareResponse\"*\n" +
+	"\x10LeaveRaftRequest\x12\x16\n" +
+	"\x06damage\x18\x01 \x01(\tR\x06damage\")\n" +
+	"\x11LeaveRaftResponse\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"Z\n" +
+	"\x16ReportLogRepairRequest\x12\x16\n" +
+	"\x06damage\x18\x01 \x01(\tR\x06damage\x12\x12\n" +
+	"\x04kept\x18\x02 \x01(\tR\x04kept\x12\x14\n" +
+	"\x05local\x18\x03 \x01(\bR\x05local\"\x19\n" +
+	"\x17ReportLogRepairResponse\"\x99\x02\n" +
 	"\x0ePodLogsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x10\n" +
@@ -2665,7 +2868,8 @@ const file_skein_v1_peer_proto_rawDesc = "" +
 	"\x11BLOB_STATE_WANTED\x10\x01\x12\x17\n" +
 	"\x13BLOB_STATE_FETCHING\x10\x02\x12\x13\n" +
 	"\x0fBLOB_STATE_HELD\x10\x03\x12\x17\n" +
-	"\x13BLOB_STATE_GIVEN_UP\x10\x042\xed\b\n" +
+	"\x13BLOB_STATE_GIVEN_UP\x10\x042\x8b\n" +
+	"\n" +
 	"\vPeerService\x12=\n" +
 	"\x06Follow\x12\x17.skein.v1.FollowRequest\x1a\x18.skein.v1.FollowResponse0\x01\x12;\n" +
 	"\x06Leader\x12\x17.skein.v1.LeaderRequest\x1a\x18.skein.v1.LeaderResponse\x12;\n" +
@@ -2678,7 +2882,9 @@ const file_skein_v1_peer_proto_rawDesc = "" +
 	"\x05Probe\x12\x16.skein.v1.ProbeRequest\x1a\x17.skein.v1.ProbeResponse\x127\n" +
 	"\x06Enroll\x12\x15.skein.v1.JoinRequest\x1a\x16.skein.v1.JoinResponse\x128\n" +
 	"\x05Renew\x12\x16.skein.v1.RenewRequest\x1a\x17.skein.v1.RenewResponse\x12>\n" +
-	"\aPrepare\x12\x18.skein.v1.PrepareRequest\x1a\x19.skein.v1.PrepareResponse\x12=\n" +
+	"\aPrepare\x12\x18.skein.v1.PrepareRequest\x1a\x19.skein.v1.PrepareResponse\x12D\n" +
+	"\tLeaveRaft\x12\x1a.skein.v1.LeaveRaftRequest\x1a\x1b.skein.v1.LeaveRaftResponse\x12V\n" +
+	"\x0fReportLogRepair\x12 .skein.v1.ReportLogRepairRequest\x1a!.skein.v1.ReportLogRepairResponse\x12=\n" +
 	"\aPodLogs\x12\x18.skein.v1.PodLogsRequest\x1a\x16.skein.v1.LogsResponse0\x01\x12<\n" +
 	"\aPodExec\x12\x15.skein.v1.ExecRequest\x1a\x16.skein.v1.ExecResponse(\x010\x01\x127\n" +
 	"\x04Blob\x12\x15.skein.v1.BlobRequest\x1a\x16.skein.v1.BlobResponse0\x01\x12K\n" +
@@ -2704,79 +2910,83 @@ func file_skein_v1_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skein_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_skein_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_skein_v1_peer_proto_goTypes = []any{
-	(ProbeResult)(0),            // 0: skein.v1.ProbeResult
-	(BlobState)(0),              // 1: skein.v1.BlobState
-	(*InspectRequest)(nil),      // 2: skein.v1.InspectRequest
-	(*InspectResponse)(nil),     // 3: skein.v1.InspectResponse
-	(*NetworkProblem)(nil),      // 4: skein.v1.NetworkProblem
-	(*AckRequest)(nil),          // 5: skein.v1.AckRequest
-	(*AckResponse)(nil),         // 6: skein.v1.AckResponse
-	(*ReleaseRequest)(nil),      // 7: skein.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),     // 8: skein.v1.ReleaseResponse
-	(*EpochRequest)(nil),        // 9: skein.v1.EpochRequest
-	(*EpochResponse)(nil),       // 10: skein.v1.EpochResponse
-	(*SignedEpoch)(nil),         // 11: skein.v1.SignedEpoch
-	(*Epoch)(nil),               // 12: skein.v1.Epoch
-	(*JoinRequest)(nil),         // 13: skein.v1.JoinRequest
-	(*JoinResponse)(nil),        // 14: skein.v1.JoinResponse
-	(*Peer)(nil),                // 15: skein.v1.Peer
-	(*Selector)(nil),            // 16: skein.v1.Selector
-	(*FollowRequest)(nil),       // 17: skein.v1.FollowRequest
-	(*FollowResponse)(nil),      // 18: skein.v1.FollowResponse
-	(*LeaderRequest)(nil),       // 19: skein.v1.LeaderRequest
-	(*LeaderResponse)(nil),      // 20: skein.v1.LeaderResponse
-	(*PodStatus)(nil),           // 21: skein.v1.PodStatus
-	(*ReportRequest)(nil),       // 22: skein.v1.ReportRequest
-	(*ReportResponse)(nil),      // 23: skein.v1.ReportResponse
-	(*LeaseRequest)(nil),        // 24: skein.v1.LeaseRequest
-	(*AddressClaim)(nil),        // 25: skein.v1.AddressClaim
-	(*LeaseResponse)(nil),       // 26: skein.v1.LeaseResponse
-	(*SuspectRequest)(nil),      // 27: skein.v1.SuspectRequest
-	(*SuspectResponse)(nil),     // 28: skein.v1.SuspectResponse
-	(*ProbeRequest)(nil),        // 29: skein.v1.ProbeRequest
-	(*ProbeResponse)(nil),       // 30: skein.v1.ProbeResponse
-	(*RenewRequest)(nil),        // 31: skein.v1.RenewRequest
-	(*RenewResponse)(nil),       // 32: skein.v1.RenewResponse
-	(*PrepareRequest)(nil),      // 33: skein.v1.PrepareRequest
-	(*PrepareResponse)(nil),     // 34: skein.v1.PrepareResponse
-	(*PodLogsRequest)(nil),      // 35: skein.v1.PodLogsRequest
-	(*BlobRequest)(nil),         // 36: skein.v1.BlobRequest
-	(*BlobResponse)(nil),        // 37: skein.v1.BlobResponse
-	(*FindBlobRequest)(nil),     // 38: skein.v1.FindBlobRequest
-	(*FindBlobResponse)(nil),    // 39: skein.v1.FindBlobResponse
-	(*NameImageRequest)(nil),    // 40: skein.v1.NameImageRequest
-	(*NameImageResponse)(nil),   // 41: skein.v1.NameImageResponse
-	nil,                         // 42: skein.v1.InspectRequest.PodsEntry
-	nil,                         // 43: skein.v1.InspectResponse.PathsEntry
-	nil,                         // 44: skein.v1.InspectResponse.UnreachedEntry
-	(*v1.Object)(nil),           // 45: log.v1.Object
-	(*v1.Key)(nil),              // 46: log.v1.Key
-	(*ImportedImage)(nil),       // 47: skein.v1.ImportedImage
-	(*ExecRequest)(nil),         // 48: skein.v1.ExecRequest
-	(*ImportImageRequest)(nil),  // 49: skein.v1.ImportImageRequest
-	(*LogsResponse)(nil),        // 50: skein.v1.LogsResponse
-	(*ExecResponse)(nil),        // 51: skein.v1.ExecResponse
-	(*ImportImageResponse)(nil), // 52: skein.v1.ImportImageResponse
+	(ProbeResult)(0),                // 0: skein.v1.ProbeResult
+	(BlobState)(0),                  // 1: skein.v1.BlobState
+	(*InspectRequest)(nil),          // 2: skein.v1.InspectRequest
+	(*InspectResponse)(nil),         // 3: skein.v1.InspectResponse
+	(*NetworkProblem)(nil),          // 4: skein.v1.NetworkProblem
+	(*AckRequest)(nil),              // 5: skein.v1.AckRequest
+	(*AckResponse)(nil),             // 6: skein.v1.AckResponse
+	(*ReleaseRequest)(nil),          // 7: skein.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),         // 8: skein.v1.ReleaseResponse
+	(*EpochRequest)(nil),            // 9: skein.v1.EpochRequest
+	(*EpochResponse)(nil),           // 10: skein.v1.EpochResponse
+	(*SignedEpoch)(nil),             // 11: skein.v1.SignedEpoch
+	(*Epoch)(nil),                   // 12: skein.v1.Epoch
+	(*JoinRequest)(nil),             // 13: skein.v1.JoinRequest
+	(*JoinResponse)(nil),            // 14: skein.v1.JoinResponse
+	(*Peer)(nil),                    // 15: skein.v1.Peer
+	(*Selector)(nil),                // 16: skein.v1.Selector
+	(*FollowRequest)(nil),           // 17: skein.v1.FollowRequest
+	(*FollowResponse)(nil),          // 18: skein.v1.FollowResponse
+	(*LeaderRequest)(nil),           // 19: skein.v1.LeaderRequest
+	(*LeaderResponse)(nil),          // 20: skein.v1.LeaderResponse
+	(*PodStatus)(nil),               // 21: skein.v1.PodStatus
+	(*ReportRequest)(nil),           // 22: skein.v1.ReportRequest
+	(*ReportResponse)(nil),          // 23: skein.v1.ReportResponse
+	(*LeaseRequest)(nil),            // 24: skein.v1.LeaseRequest
+	(*AddressClaim)(nil),            // 25: skein.v1.AddressClaim
+	(*LeaseResponse)(nil),           // 26: skein.v1.LeaseResponse
+	(*SuspectRequest)(nil),          // 27: skein.v1.SuspectRequest
+	(*SuspectResponse)(nil),         // 28: skein.v1.SuspectResponse
+	(*ProbeRequest)(nil),            // 29: skein.v1.ProbeRequest
+	(*ProbeResponse)(nil),           // 30: skein.v1.ProbeResponse
+	(*RenewRequest)(nil),            // 31: skein.v1.RenewRequest
+	(*RenewResponse)(nil),           // 32: skein.v1.RenewResponse
+	(*PrepareRequest)(nil),          // 33: skein.v1.PrepareRequest
+	(*PrepareResponse)(nil),         // 34: skein.v1.PrepareResponse
+	(*LeaveRaftRequest)(nil),        // 35: skein.v1.LeaveRaftRequest
+	(*LeaveRaftResponse)(nil),       // 36: skein.v1.LeaveRaftResponse
+	(*ReportLogRepairRequest)(nil),  // 37: skein.v1.ReportLogRepairRequest
+	(*ReportLogRepairResponse)(nil), // 38: skein.v1.ReportLogRepairResponse
+	(*PodLogsRequest)(nil),          // 39: skein.v1.PodLogsRequest
+	(*BlobRequest)(nil),             // 40: skein.v1.BlobRequest
+	(*BlobResponse)(nil),            // 41: skein.v1.BlobResponse
+	(*FindBlobRequest)(nil),         // 42: skein.v1.FindBlobRequest
+	(*FindBlobResponse)(nil),        // 43: skein.v1.FindBlobResponse
+	(*NameImageRequest)(nil),        // 44: skein.v1.NameImageRequest
+	(*NameImageResponse)(nil),       // 45: skein.v1.NameImageResponse
+	nil,                             // 46: skein.v1.InspectRequest.PodsEntry
+	nil,                             // 47: skein.v1.InspectResponse.PathsEntry
+	nil,                             // 48: skein.v1.InspectResponse.UnreachedEntry
+	(*v1.Object)(nil),               // 49: log.v1.Object
+	(*v1.Key)(nil),                  // 50: log.v1.Key
+	(*ImportedImage)(nil),           // 51: skein.v1.ImportedImage
+	(*ExecRequest)(nil),             // 52: skein.v1.ExecRequest
+	(*ImportImageRequest)(nil),      // 53: skein.v1.ImportImageRequest
+	(*LogsResponse)(nil),            // 54: skein.v1.LogsResponse
+	(*ExecResponse)(nil),            // 55: skein.v1.ExecResponse
+	(*ImportImageResponse)(nil),     // 56: skein.v1.ImportImageResponse
 }
 var file_skein_v1_peer_proto_depIdxs = []int32{
-	42, // 0: skein.v1.InspectRequest.pods:type_name -> skein.v1.InspectRequest.PodsEntry
-	43, // 1: skein.v1.InspectResponse.paths:type_name -> skein.v1.InspectResponse.PathsEntry
-	44, // 2: skein.v1.InspectResponse.unreached:type_name -> skein.v1.InspectResponse.UnreachedEntry
+	46, // 0: skein.v1.InspectRequest.pods:type_name -> skein.v1.InspectRequest.PodsEntry
+	47, // 1: skein.v1.InspectResponse.paths:type_name -> skein.v1.InspectResponse.PathsEntry
+	48, // 2: skein.v1.InspectResponse.unreached:type_name -> skein.v1.InspectResponse.UnreachedEntry
 	4,  // 3: skein.v1.InspectResponse.problems:type_name -> skein.v1.NetworkProblem
 	11, // 4: skein.v1.EpochResponse.epoch:type_name -> skein.v1.SignedEpoch
 	15, // 5: skein.v1.JoinResponse.peers:type_name -> skein.v1.Peer
 	16, // 6: skein.v1.FollowRequest.selectors:type_name -> skein.v1.Selector
-	45, // 7: skein.v1.FollowResponse.puts:type_name -> log.v1.Object
-	46, // 8: skein.v1.FollowResponse.deletes:type_name -> log.v1.Key
+	49, // 7: skein.v1.FollowResponse.puts:type_name -> log.v1.Object
+	50, // 8: skein.v1.FollowResponse.deletes:type_name -> log.v1.Key
 	15, // 9: skein.v1.LeaderResponse.voters:type_name -> skein.v1.Peer
 	21, // 10: skein.v1.ReportRequest.pods:type_name -> skein.v1.PodStatus
 	25, // 11: skein.v1.LeaseRequest.addresses:type_name -> skein.v1.AddressClaim
 	0,  // 12: skein.v1.ProbeResponse.result:type_name -> skein.v1.ProbeResult
 	1,  // 13: skein.v1.FindBlobRequest.state:type_name -> skein.v1.BlobState
-	47, // 14: skein.v1.NameImageRequest.image:type_name -> skein.v1.ImportedImage
-	47, // 15: skein.v1.NameImageResponse.image:type_name -> skein.v1.ImportedImage
+	51, // 14: skein.v1.NameImageRequest.image:type_name -> skein.v1.ImportedImage
+	51, // 15: skein.v1.NameImageResponse.image:type_name -> skein.v1.ImportedImage
 	17, // 16: skein.v1.PeerService.Follow:input_type -> skein.v1.FollowRequest
 	19, // 17: skein.v1.PeerService.Leader:input_type -> skein.v1.LeaderRequest
 	22, // 18: skein.v1.PeerService.Report:input_type -> skein.v1.ReportRequest
@@ -2789,36 +2999,40 @@ var file_skein_v1_peer_proto_depIdxs = []int32{
 	13, // 25: skein.v1.PeerService.Enroll:input_type -> skein.v1.JoinRequest
 	31, // 26: skein.v1.PeerService.Renew:input_type -> skein.v1.RenewRequest
 	33, // 27: skein.v1.PeerService.Prepare:input_type -> skein.v1.PrepareRequest
-	35, // 28: skein.v1.PeerService.PodLogs:input_type -> skein.v1.PodLogsRequest
-	48, // 29: skein.v1.PeerService.PodExec:input_type -> skein.v1.ExecRequest
-	36, // 30: skein.v1.PeerService.Blob:input_type -> skein.v1.BlobRequest
-	49, // 31: skein.v1.PeerService.PeerImport:input_type -> skein.v1.ImportImageRequest
-	38, // 32: skein.v1.PeerService.FindBlob:input_type -> skein.v1.FindBlobRequest
-	40, // 33: skein.v1.PeerService.NameImage:input_type -> skein.v1.NameImageRequest
-	13, // 34: skein.v1.JoinService.Join:input_type -> skein.v1.JoinRequest
-	9,  // 35: skein.v1.JoinService.Epoch:input_type -> skein.v1.EpochRequest
-	18, // 36: skein.v1.PeerService.Follow:output_type -> skein.v1.FollowResponse
-	20, // 37: skein.v1.PeerService.Leader:output_type -> skein.v1.LeaderResponse
-	23, // 38: skein.v1.PeerService.Report:output_type -> skein.v1.ReportResponse
-	26, // 39: skein.v1.PeerService.Lease:output_type -> skein.v1.LeaseResponse
-	6,  // 40: skein.v1.PeerService.Ack:output_type -> skein.v1.AckResponse
-	8,  // 41: skein.v1.PeerService.Release:output_type -> skein.v1.ReleaseResponse
-	3,  // 42: skein.v1.PeerService.Inspect:output_type -> skein.v1.InspectResponse
-	28, // 43: skein.v1.PeerService.Suspect:output_type -> skein.v1.SuspectResponse
-	30, // 44: skein.v1.PeerService.Probe:output_type -> skein.v1.ProbeResponse
-	14, // 45: skein.v1.PeerService.Enroll:output_type -> skein.v1.JoinResponse
-	32, // 46: skein.v1.PeerService.Renew:output_type -> skein.v1.RenewResponse
-	34, // 47: skein.v1.PeerService.Prepare:output_type -> skein.v1.PrepareResponse
-	50, // 48: skein.v1.PeerService.PodLogs:output_type -> skein.v1.LogsResponse
-	51, // 49: skein.v1.PeerService.PodExec:output_type -> skein.v1.ExecResponse
-	37, // 50: skein.v1.PeerService.Blob:output_type -> skein.v1.BlobResponse
-	52, // 51: skein.v1.PeerService.PeerImport:output_type -> skein.v1.ImportImageResponse
-	39, // 52: skein.v1.PeerService.FindBlob:output_type -> skein.v1.FindBlobResponse
-	41, // 53: skein.v1.PeerService.NameImage:output_type -> skein.v1.NameImageResponse
-	14, // 54: skein.v1.JoinService.Join:output_type -> skein.v1.JoinResponse
-	10, // 55: skein.v1.JoinService.Epoch:output_type -> skein.v1.EpochResponse
-	36, // [36:56] is the sub-list for method output_type
-	16, // [16:36] is the sub-list for method input_type
+	35, // 28: skein.v1.PeerService.LeaveRaft:input_type -> skein.v1.LeaveRaftRequest
+	37, // 29: skein.v1.PeerService.ReportLogRepair:input_type -> skein.v1.ReportLogRepairRequest
+	39, // 30: skein.v1.PeerService.PodLogs:input_type -> skein.v1.PodLogsRequest
+	52, // 31: skein.v1.PeerService.PodExec:input_type -> skein.v1.ExecRequest
+	40, // 32: skein.v1.PeerService.Blob:input_type -> skein.v1.BlobRequest
+	53, // 33: skein.v1.PeerService.PeerImport:input_type -> skein.v1.ImportImageRequest
+	42, // 34: skein.v1.PeerService.FindBlob:input_type -> skein.v1.FindBlobRequest
+	44, // 35: skein.v1.PeerService.NameImage:input_type -> skein.v1.NameImageRequest
+	13, // 36: skein.v1.JoinService.Join:input_type -> skein.v1.JoinRequest
+	9,  // 37: skein.v1.JoinService.Epoch:input_type -> skein.v1.EpochRequest
+	18, // 38: skein.v1.PeerService.Follow:output_type -> skein.v1.FollowResponse
+	20, // 39: skein.v1.PeerService.Leader:output_type -> skein.v1.LeaderResponse
+	23, // 40: skein.v1.PeerService.Report:output_type -> skein.v1.ReportResponse
+	26, // 41: skein.v1.PeerService.Lease:output_type -> skein.v1.LeaseResponse
+	6,  // 42: skein.v1.PeerService.Ack:output_type -> skein.v1.AckResponse
+	8,  // 43: skein.v1.PeerService.Release:output_type -> skein.v1.ReleaseResponse
+	3,  // 44: skein.v1.PeerService.Inspect:output_type -> skein.v1.InspectResponse
+	28, // 45: skein.v1.PeerService.Suspect:output_type -> skein.v1.SuspectResponse
+	30, // 46: skein.v1.PeerService.Probe:output_type -> skein.v1.ProbeResponse
+	14, // 47: skein.v1.PeerService.Enroll:output_type -> skein.v1.JoinResponse
+	32, // 48: skein.v1.PeerService.Renew:output_type -> skein.v1.RenewResponse
+	34, // 49: skein.v1.PeerService.Prepare:output_type -> skein.v1.PrepareResponse
+	36, // 50: skein.v1.PeerService.LeaveRaft:output_type -> skein.v1.LeaveRaftResponse
+	38, // 51: skein.v1.PeerService.ReportLogRepair:output_type -> skein.v1.ReportLogRepairResponse
+	54, // 52: skein.v1.PeerService.PodLogs:output_type -> skein.v1.LogsResponse
+	55, // 53: skein.v1.PeerService.PodExec:output_type -> skein.v1.ExecResponse
+	41, // 54: skein.v1.PeerService.Blob:output_type -> skein.v1.BlobResponse
+	56, // 55: skein.v1.PeerService.PeerImport:output_type -> skein.v1.ImportImageResponse
+	43, // 56: skein.v1.PeerService.FindBlob:output_type -> skein.v1.FindBlobResponse
+	45, // 57: skein.v1.PeerService.NameImage:output_type -> skein.v1.NameImageResponse
+	14, // 58: skein.v1.JoinService.Join:output_type -> skein.v1.JoinResponse
+	10, // 59: skein.v1.JoinService.Epoch:output_type -> skein.v1.EpochResponse
+	38, // [38:60] is the sub-list for method output_type
+	16, // [16:38] is the sub-list for method input_type
 	16, // [16:16] is the sub-list for extension type_name
 	16, // [16:16] is the sub-list for extension extendee
 	0,  // [0:16] is the sub-list for field type_name
@@ -2836,7 +3050,7 @@ func file_skein_v1_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_peer_proto_rawDesc), len(file_skein_v1_peer_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   43,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -50,6 +50,11 @@ const (
 	PeerServiceRenewProcedure = "/skein.v1.PeerService/Renew"
 	// PeerServicePrepareProcedure is the procedure name of the PeerService's Prepare RPC.
 	PeerServicePrepareProcedure = "/skein.v1.PeerService/Prepare"
+	// PeerServiceLeaveRaftProcedure is the procedure name of the PeerService's LeaveRaft RPC.
+	PeerServiceLeaveRaftProcedure = "/skein.v1.PeerService/LeaveRaft"
+	// PeerServiceReportLogRepairProcedure is the procedure name of the PeerService's ReportLogRepair
+	// RPC.
+	PeerServiceReportLogRepairProcedure = "/skein.v1.PeerService/ReportLogRepair"
 	// PeerServicePodLogsProcedure is the procedure name of the PeerService's PodLogs RPC.
 	PeerServicePodLogsProcedure = "/skein.v1.PeerService/PodLogs"
 	// PeerServicePodExecProcedure is the procedure name of the PeerService's PodExec RPC.
@@ -153,6 +158,20 @@ var (
 			Procedure:  PeerServicePrepareProcedure,
 		}
 	})
+	peerServiceLeaveRaftSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_peer_proto.Services().ByName("PeerService").Methods().ByName("LeaveRaft"),
+			Procedure:  PeerServiceLeaveRaftProcedure,
+		}
+	})
+	peerServiceReportLogRepairSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_peer_proto.Services().ByName("PeerService").Methods().ByName("ReportLogRepair"),
+			Procedure:  PeerServiceReportLogRepairProcedure,
+		}
+	})
 	peerServicePodLogsSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeServer,
@@ -228,6 +247,11 @@ type PeerServiceClient interface {
 	Renew(context.Context, *v1.RenewRequest) (*v1.RenewResponse, error)
 	// Prepare gives a node the key that it needs before it can become a voter.
 	Prepare(context.Context, *v1.PrepareRequest) (*v1.PrepareResponse, error)
+	// LeaveRaft asks the leader to remove the caller from Raft, because its log is damaged. It
+	// returns once a committed configuration lacks the caller, which may then discard the log.
+	LeaveRaft(context.Context, *v1.LeaveRaftRequest) (*v1.LeaveRaftResponse, error)
+	// ReportLogRepair reports to the leader that the caller has replaced a damaged Raft log.
+	ReportLogRepair(context.Context, *v1.ReportLogRepairRequest) (*v1.ReportLogRepairResponse, error)
 	// PodLogs and PodExec implement Logs and Exec for Pods on the callee.
 	PodLogs(context.Context, *v1.PodLogsRequest) (PeerServicePodLogsClientStream, error)
 	PodExec(context.Context) (PeerServicePodExecClientStream, error)
@@ -403,6 +427,11 @@ type PeerServiceHandler interface {
 	Renew(context.Context, *v1.RenewRequest) (*v1.RenewResponse, error)
 	// Prepare gives a node the key that it needs before it can become a voter.
 	Prepare(context.Context, *v1.PrepareRequest) (*v1.PrepareResponse, error)
+	// LeaveRaft asks the leader to remove the caller from Raft, because its log is damaged. It
+	// returns once a committed configuration lacks the caller, which may then discard the log.
+	LeaveRaft(context.Context, *v1.LeaveRaftRequest) (*v1.LeaveRaftResponse, error)
+	// ReportLogRepair reports to the leader that the caller has replaced a damaged Raft log.
+	ReportLogRepair(context.Context, *v1.ReportLogRepairRequest) (*v1.ReportLogRepairResponse, error)
 	// PodLogs and PodExec implement Logs and Exec for Pods on the callee.
 	PodLogs(context.Context, *v1.PodLogsRequest, PeerServicePodLogsServerStream) error
 	PodExec(context.Context, PeerServicePodExecServerStream) error
@@ -432,6 +461,8 @@ func RegisterPeerServiceHandler(server *connect.Server, svc PeerServiceHandler) 
 		connect.Method{Spec: peerServiceEnrollSpec(), Handler: adapter.enroll},
 		connect.Method{Spec: peerServiceRenewSpec(), Handler: adapter.renew},
 		connect.Method{Spec: peerServicePrepareSpec(), Handler: adapter.prepare},
+		connect.Method{Spec: peerServiceLeaveRaftSpec(), Handler: adapter.leaveRaft},
+		connect.Method{Spec: peerServiceReportLogRepairSpec(), Handler: adapter.reportLogRepair},
 		connect.Method{Spec: peerServicePodLogsSpec(), Handler: adapter.podLogs},
 		connect.Method{Spec: peerServicePodExecSpec(), Handler: adapter.podExec},
 		connect.Method{Spec: peerServiceBlobSpec(), Handler: adapter.blob},
@@ -575,6 +606,14 @@ func (UnimplementedPeerServiceHandler) Prepare(context.Context, *v1.PrepareReque
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.PeerService.Prepare is not implemented")
 }
 
+func (UnimplementedPeerServiceHandler) LeaveRaft(context.Context, *v1.LeaveRaftRequest) (*v1.LeaveRaftResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.PeerService.LeaveRaft is not implemented")
+}
+
+func (UnimplementedPeerServiceHandler) ReportLogRepair(context.Context, *v1.ReportLogRepairRequest) (*v1.ReportLogRepairResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.PeerService.ReportLogRepair is not implemented")
+}
+
 func (UnimplementedPeerServiceHandler) PodLogs(context.Context, *v1.PodLogsRequest, PeerServicePodLogsServerStream) error {
 	return connect.NewError(connect.CodeUnimplemented, "skein.v1.PeerService.PodLogs is not implemented")
 }
@@ -694,6 +733,22 @@ func (c *peerServiceClient) Renew(ctx context.Context, req *v1.RenewRequest) (*v
 func (c *peerServiceClient) Prepare(ctx context.Context, req *v1.PrepareRequest) (*v1.PrepareResponse, error) {
 	var res v1.PrepareResponse
 	if err := c.client.CallUnary(ctx, peerServicePrepareSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *peerServiceClient) LeaveRaft(ctx context.Context, req *v1.LeaveRaftRequest) (*v1.LeaveRaftResponse, error) {
+	var res v1.LeaveRaftResponse
+	if err := c.client.CallUnary(ctx, peerServiceLeaveRaftSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *peerServiceClient) ReportLogRepair(ctx context.Context, req *v1.ReportLogRepairRequest) (*v1.ReportLogRepairResponse, error) {
+	var res v1.ReportLogRepairResponse
+	if err := c.client.CallUnary(ctx, peerServiceReportLogRepairSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -883,6 +938,30 @@ func (h peerServiceHandler) prepare(ctx context.Context, _ connect.Spec, stream 
 		return err
 	}
 	res, err := h.svc.Prepare(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h peerServiceHandler) leaveRaft(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.LeaveRaftRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.LeaveRaft(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h peerServiceHandler) reportLogRepair(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReportLogRepairRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ReportLogRepair(ctx, &req)
 	if err != nil {
 		return err
 	}
