@@ -25,9 +25,9 @@ type image struct {
 	sharing
 
 	disk Disk
-	file File        // ImageFile; only its size is accessed directly
-	data *undo.Store // the content of file, with its snapshots
-	bits File        // bitmapFile
+	file File         // ImageFile; only its size is accessed directly
+	data *undo.Store  // the content of file, with its snapshots
+	bits *bitmapStore // bitmapFile
 	// fail reports an I/O error. The image is then closed, because a sync cannot be repeated.
 	fail func(error)
 
@@ -68,7 +68,7 @@ func (c *Copy) openImage(fail func(error)) (*image, error) {
 		sharing:   sharing{pool: c.cfg.Pool, policy: c.policy},
 		disk:      disk,
 		file:      file,
-		bits:      bits,
+		bits:      &bitmapStore{File: bits},
 		fail:      fail,
 		writing:   newLock(),
 		space:     space{units: unitSet{}, filled: notify.New()},
@@ -77,6 +77,9 @@ func (c *Copy) openImage(fail func(error)) (*image, error) {
 		reverting: newLock(),
 		mergeDue:  notify.New(),
 	}
+
+	storedMeta(disk).Repair(c.log)
+	undo.StoredCatalog(disk).Repair(c.log)
 	if err := img.load(); err != nil {
 		img.close()
 		return nil, err
@@ -109,7 +112,6 @@ func (img *image) load() error {
 	}
 	img.meta.Store(&meta)
 	img.yielded.Store(meta.Yielded)
-	img.dirty = newBitmap(meta.Size)
 
 	dataLost := img.file.Size() < meta.Size
 	if dataLost {
@@ -121,16 +123,16 @@ func (img *image) load() error {
 		})
 	}
 
-	bitmapLost := img.bits.Size() < int64(len(img.dirty))
-	if bitmapLost {
-		return img.saveBitmap(fullBitmap(meta.Size))
+	dirty, consistent, err := img.bits.load(meta.Size)
+	if err != nil {
+		return err
+	}
+	if !consistent {
+		return img.saveBitmap(dirty)
 	}
 
-	if len(img.dirty) == 0 {
-		return nil
-	}
-	_, err = img.bits.ReadAt(img.dirty, 0)
-	return err
+	img.dirty = dirty
+	return nil
 }
 
 func (img *image) close() {
@@ -173,10 +175,7 @@ func (img *image) saveMeta(modify func(next *Meta)) error {
 // saveBitmap replaces the bitmap durably.
 func (img *image) saveBitmap(dirty bitmap) error {
 	img.dirty = dirty
-
-	padded := make([]byte, max(len(dirty), minFileSize))
-	copy(padded, dirty)
-	if _, err := img.bits.WriteAt(padded, 0); err != nil {
+	if err := img.bits.replace(dirty); err != nil {
 		return img.failOn(err)
 	}
 

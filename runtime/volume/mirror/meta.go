@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/skein-dev/skein/internal/dupfile"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
@@ -39,10 +40,14 @@ type Meta struct {
 	Loan Loan `json:"loan,omitzero"`
 }
 
-// ReadMeta reads the Meta of a copy. It returns the zero value if the file is missing or damaged.
+func storedMeta(d Disk) dupfile.File { return dupfile.File{Dir: d, Name: metaFile, Valid: json.Valid} }
+
+// ReadMeta reads the Meta of a copy. It returns the zero value if both the file and its duplicate are
+// missing or damaged.
 func ReadMeta(d Disk) (Meta, error) {
-	body, err := d.ReadFile(metaFile)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	body, err := storedMeta(d).Read()
+	isLost := errors.Is(err, fs.ErrNotExist) || errors.Is(err, dupfile.ErrDamaged)
+	if err != nil && !isLost {
 		return Meta{}, err
 	}
 
@@ -60,8 +65,8 @@ func writeMeta(d Disk, meta Meta) error {
 		return err
 	}
 
-	padding := bytes.Repeat([]byte{' '}, max(0, minFileSize-len(body)))
-	return d.WriteFile(metaFile, append(body, padding...))
+	padding := bytes.Repeat([]byte{' '}, max(0, minFileSize-dupfile.ChecksumSize-len(body)))
+	return storedMeta(d).Write(append(body, padding...))
 }
 
 // hasServed reports whether the copy has opened the device in the term of a record.

@@ -110,7 +110,7 @@ func (img *image) extend(size int64) error {
 
 func (img *image) extendSparse(oldSize, size int64) error {
 	// The copy would fail if it found the disk full while it saves the bitmap.
-	if err := img.bits.Allocate(0, int64(bitmapLen(size))); err != nil {
+	if err := img.bits.Allocate(0, int64(partSize(bitmapLen(size)))); err != nil {
 		return err
 	}
 

@@ -182,7 +182,7 @@ func TestDamagedCopyIsRebuilt(t *testing.T) {
 		"deleted image":    func(d *mirrortest.Disk) { d.Remove(mirror.ImageFile) },
 		"truncated image":  func(d *mirrortest.Disk) { d.Truncate(mirror.ImageFile, 2*mib) },
 		"deleted bitmap":   func(d *mirrortest.Disk) { d.Remove("dirty") },
-		"deleted metadata": func(d *mirrortest.Disk) { d.Remove("copy.json") },
+		"deleted metadata": func(d *mirrortest.Disk) { d.Remove("copy.json", "copy.json.dup") },
 		"reinstalled node": (*mirrortest.Disk).Wipe,
 	} {
 		for i, role := range []string{"primary", "mirror"} {

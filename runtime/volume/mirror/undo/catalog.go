@@ -7,10 +7,17 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+
+	"github.com/skein-dev/skein/internal/dupfile"
 )
 
 // CatalogFile lists the snapshots. It exists once the image has had one.
 const CatalogFile = "snapshots.json"
+
+// StoredCatalog returns CatalogFile with its duplicate.
+func StoredCatalog(dir dupfile.Dir) dupfile.File {
+	return dupfile.File{Dir: dir, Name: CatalogFile, Valid: json.Valid}
+}
 
 // A catalog is the content of CatalogFile.
 type catalog struct {
@@ -38,13 +45,14 @@ func (s *Store) saveCatalog(snapshots []*snapshot) error {
 	if err != nil {
 		return err
 	}
-	return s.cfg.Disk.WriteFile(CatalogFile, body)
+	return StoredCatalog(s.cfg.Disk).Write(body)
 }
 
-// readCatalog returns an empty catalog if the file is missing or damaged.
+// readCatalog returns an empty catalog if both the file and its duplicate are missing or damaged.
 func readCatalog(disk Disk) (catalog, error) {
-	body, err := disk.ReadFile(CatalogFile)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	body, err := StoredCatalog(disk).Read()
+	isLost := errors.Is(err, fs.ErrNotExist) || errors.Is(err, dupfile.ErrDamaged)
+	if err != nil && !isLost {
 		return catalog{}, err
 	}
 
