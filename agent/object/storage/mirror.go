@@ -14,6 +14,8 @@ const (
 	// FormatUnreserved is the first stored format with MirrorState.Unreserved. An older build would
 	// never reserve the space again.
 	FormatUnreserved = 14
+	// FormatAdopted is the first stored format with MirrorState.Inherited.
+	FormatAdopted = 16
 	// ClassMirrored is the built-in class of mirrored volumes. A StorageClass with this name takes
 	// precedence.
 	ClassMirrored = "mirrored"
@@ -69,6 +71,9 @@ type MirrorState struct {
 	// ForcedEpoch is the epoch that the most recent forced failover started. A copy that was in sync
 	// in an earlier epoch may have writes that the volume has lost.
 	ForcedEpoch uint64 `json:"forcedEpoch,omitempty"`
+	// Inherited is how far the record's Generation is ahead of the cluster's, because the volume was
+	// adopted with copies that another cluster has written.
+	Inherited uint64 `json:"inherited,omitempty"`
 
 	Snapshots []Snapshot `json:"snapshots,omitempty"` // oldest first
 	// SnapshotFailure describes the most recent snapshot that could not be taken.

@@ -584,7 +584,7 @@ var File_skein_v1_volume_proto protoreflect.FileDescriptor
 
 const file_skein_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x15skein/v1/volume.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x1bskein/v1/volumemirror.proto\x1a\x19skein/v1/volumemove.proto\"G\n" +
+	"\x15skein/v1/volume.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x1bskein/v1/volumemirror.proto\x1a\x19skein/v1/volumemove.proto\x1a\x19skein/v1/volumename.proto\"G\n" +
 	"\x11CopyVolumeRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\"\xcb\x02\n" +
@@ -646,7 +646,7 @@ const file_skein_v1_volume_proto_rawDesc = "" +
 	"\n" +
 	"MoveVolume\x12\x1b.skein.v1.MoveVolumeRequest\x1a\x17.skein.v1.AwaitResponse0\x01\x12J\n" +
 	"\rConvertVolume\x12\x1e.skein.v1.ConvertVolumeRequest\x1a\x17.skein.v1.AwaitResponse0\x01\x12S\n" +
-	"\x0eFailoverVolume\x12\x1f.skein.v1.FailoverVolumeRequest\x1a .skein.v1.FailoverVolumeResponse2\xa1\x04\n" +
+	"\x0eFailoverVolume\x12\x1f.skein.v1.FailoverVolumeRequest\x1a .skein.v1.FailoverVolumeResponse2\xfc\x05\n" +
 	"\x11VolumePeerService\x12E\n" +
 	"\bTakeCopy\x12\x19.skein.v1.TakeCopyRequest\x1a\x1a.skein.v1.TakeCopyResponse(\x010\x01\x12M\n" +
 	"\fReportCopies\x12\x1d.skein.v1.ReportCopiesRequest\x1a\x1e.skein.v1.ReportCopiesResponse\x12C\n" +
@@ -654,7 +654,11 @@ const file_skein_v1_volume_proto_rawDesc = "" +
 	"\fPlaceVolumes\x12\x1d.skein.v1.PlaceVolumesRequest\x1a\x1e.skein.v1.PlaceVolumesResponse\x12P\n" +
 	"\rProposeMirror\x12\x1e.skein.v1.ProposeMirrorRequest\x1a\x1f.skein.v1.ProposeMirrorResponse\x12P\n" +
 	"\rReportMirrors\x12\x1e.skein.v1.ReportMirrorsRequest\x1a\x1f.skein.v1.ReportMirrorsResponse\x12>\n" +
-	"\aJoinCut\x12\x18.skein.v1.JoinCutRequest\x1a\x19.skein.v1.JoinCutResponseB\x8f\x01\n" +
+	"\aJoinCut\x12\x18.skein.v1.JoinCutRequest\x1a\x19.skein.v1.JoinCutResponse\x12J\n" +
+	"\vReportNames\x12\x1c.skein.v1.ReportNamesRequest\x1a\x1d.skein.v1.ReportNamesResponse\x12G\n" +
+	"\n" +
+	"RecordRuns\x12\x1b.skein.v1.RecordRunsRequest\x1a\x1c.skein.v1.RecordRunsResponse\x12D\n" +
+	"\tStoreRuns\x12\x1a.skein.v1.StoreRunsRequest\x1a\x1b.skein.v1.StoreRunsResponseB\x8f\x01\n" +
 	"\fcom.skein.v1B\vVolumeProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (
@@ -687,12 +691,18 @@ var file_skein_v1_volume_proto_goTypes = []any{
 	(*ProposeMirrorRequest)(nil),   // 13: skein.v1.ProposeMirrorRequest
 	(*ReportMirrorsRequest)(nil),   // 14: skein.v1.ReportMirrorsRequest
 	(*JoinCutRequest)(nil),         // 15: skein.v1.JoinCutRequest
-	(*AwaitResponse)(nil),          // 16: skein.v1.AwaitResponse
-	(*FailoverVolumeResponse)(nil), // 17: skein.v1.FailoverVolumeResponse
-	(*PlaceVolumesResponse)(nil),   // 18: skein.v1.PlaceVolumesResponse
-	(*ProposeMirrorResponse)(nil),  // 19: skein.v1.ProposeMirrorResponse
-	(*ReportMirrorsResponse)(nil),  // 20: skein.v1.ReportMirrorsResponse
-	(*JoinCutResponse)(nil),        // 21: skein.v1.JoinCutResponse
+	(*ReportNamesRequest)(nil),     // 16: skein.v1.ReportNamesRequest
+	(*RecordRunsRequest)(nil),      // 17: skein.v1.RecordRunsRequest
+	(*StoreRunsRequest)(nil),       // 18: skein.v1.StoreRunsRequest
+	(*AwaitResponse)(nil),          // 19: skein.v1.AwaitResponse
+	(*FailoverVolumeResponse)(nil), // 20: skein.v1.FailoverVolumeResponse
+	(*PlaceVolumesResponse)(nil),   // 21: skein.v1.PlaceVolumesResponse
+	(*ProposeMirrorResponse)(nil),  // 22: skein.v1.ProposeMirrorResponse
+	(*ReportMirrorsResponse)(nil),  // 23: skein.v1.ReportMirrorsResponse
+	(*JoinCutResponse)(nil),        // 24: skein.v1.JoinCutResponse
+	(*ReportNamesResponse)(nil),    // 25: skein.v1.ReportNamesResponse
+	(*RecordRunsResponse)(nil),     // 26: skein.v1.RecordRunsResponse
+	(*StoreRunsResponse)(nil),      // 27: skein.v1.StoreRunsResponse
 }
 var file_skein_v1_volume_proto_depIdxs = []int32{
 	8,  // 0: skein.v1.TakeCopyRequest.images:type_name -> skein.v1.TakeCopyRequest.ImagesEntry
@@ -708,19 +718,25 @@ var file_skein_v1_volume_proto_depIdxs = []int32{
 	13, // 10: skein.v1.VolumePeerService.ProposeMirror:input_type -> skein.v1.ProposeMirrorRequest
 	14, // 11: skein.v1.VolumePeerService.ReportMirrors:input_type -> skein.v1.ReportMirrorsRequest
 	15, // 12: skein.v1.VolumePeerService.JoinCut:input_type -> skein.v1.JoinCutRequest
-	1,  // 13: skein.v1.VolumeService.CopyVolume:output_type -> skein.v1.CopyVolumeResponse
-	16, // 14: skein.v1.VolumeService.MoveVolume:output_type -> skein.v1.AwaitResponse
-	16, // 15: skein.v1.VolumeService.ConvertVolume:output_type -> skein.v1.AwaitResponse
-	17, // 16: skein.v1.VolumeService.FailoverVolume:output_type -> skein.v1.FailoverVolumeResponse
-	3,  // 17: skein.v1.VolumePeerService.TakeCopy:output_type -> skein.v1.TakeCopyResponse
-	5,  // 18: skein.v1.VolumePeerService.ReportCopies:output_type -> skein.v1.ReportCopiesResponse
-	1,  // 19: skein.v1.VolumePeerService.CopyNow:output_type -> skein.v1.CopyVolumeResponse
-	18, // 20: skein.v1.VolumePeerService.PlaceVolumes:output_type -> skein.v1.PlaceVolumesResponse
-	19, // 21: skein.v1.VolumePeerService.ProposeMirror:output_type -> skein.v1.ProposeMirrorResponse
-	20, // 22: skein.v1.VolumePeerService.ReportMirrors:output_type -> skein.v1.ReportMirrorsResponse
-	21, // 23: skein.v1.VolumePeerService.JoinCut:output_type -> skein.v1.JoinCutResponse
-	13, // [13:24] is the sub-list for method output_type
-	2,  // [2:13] is the sub-list for method input_type
+	16, // 13: skein.v1.VolumePeerService.ReportNames:input_type -> skein.v1.ReportNamesRequest
+	17, // 14: skein.v1.VolumePeerService.RecordRuns:input_type -> skein.v1.RecordRunsRequest
+	18, // 15: skein.v1.VolumePeerService.StoreRuns:input_type -> skein.v1.StoreRunsRequest
+	1,  // 16: skein.v1.VolumeService.CopyVolume:output_type -> skein.v1.CopyVolumeResponse
+	19, // 17: skein.v1.VolumeService.MoveVolume:output_type -> skein.v1.AwaitResponse
+	19, // 18: skein.v1.VolumeService.ConvertVolume:output_type -> skein.v1.AwaitResponse
+	20, // 19: skein.v1.VolumeService.FailoverVolume:output_type -> skein.v1.FailoverVolumeResponse
+	3,  // 20: skein.v1.VolumePeerService.TakeCopy:output_type -> skein.v1.TakeCopyResponse
+	5,  // 21: skein.v1.VolumePeerService.ReportCopies:output_type -> skein.v1.ReportCopiesResponse
+	1,  // 22: skein.v1.VolumePeerService.CopyNow:output_type -> skein.v1.CopyVolumeResponse
+	21, // 23: skein.v1.VolumePeerService.PlaceVolumes:output_type -> skein.v1.PlaceVolumesResponse
+	22, // 24: skein.v1.VolumePeerService.ProposeMirror:output_type -> skein.v1.ProposeMirrorResponse
+	23, // 25: skein.v1.VolumePeerService.ReportMirrors:output_type -> skein.v1.ReportMirrorsResponse
+	24, // 26: skein.v1.VolumePeerService.JoinCut:output_type -> skein.v1.JoinCutResponse
+	25, // 27: skein.v1.VolumePeerService.ReportNames:output_type -> skein.v1.ReportNamesResponse
+	26, // 28: skein.v1.VolumePeerService.RecordRuns:output_type -> skein.v1.RecordRunsResponse
+	27, // 29: skein.v1.VolumePeerService.StoreRuns:output_type -> skein.v1.StoreRunsResponse
+	16, // [16:30] is the sub-list for method output_type
+	2,  // [2:16] is the sub-list for method input_type
 	2,  // [2:2] is the sub-list for extension type_name
 	2,  // [2:2] is the sub-list for extension extendee
 	0,  // [0:2] is the sub-list for field type_name
@@ -734,6 +750,7 @@ func file_skein_v1_volume_proto_init() {
 	file_skein_v1_cluster_proto_init()
 	file_skein_v1_volumemirror_proto_init()
 	file_skein_v1_volumemove_proto_init()
+	file_skein_v1_volumename_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -54,6 +54,15 @@ const (
 	VolumePeerServiceReportMirrorsProcedure = "/skein.v1.VolumePeerService/ReportMirrors"
 	// VolumePeerServiceJoinCutProcedure is the procedure name of the VolumePeerService's JoinCut RPC.
 	VolumePeerServiceJoinCutProcedure = "/skein.v1.VolumePeerService/JoinCut"
+	// VolumePeerServiceReportNamesProcedure is the procedure name of the VolumePeerService's
+	// ReportNames RPC.
+	VolumePeerServiceReportNamesProcedure = "/skein.v1.VolumePeerService/ReportNames"
+	// VolumePeerServiceRecordRunsProcedure is the procedure name of the VolumePeerService's RecordRuns
+	// RPC.
+	VolumePeerServiceRecordRunsProcedure = "/skein.v1.VolumePeerService/RecordRuns"
+	// VolumePeerServiceStoreRunsProcedure is the procedure name of the VolumePeerService's StoreRuns
+	// RPC.
+	VolumePeerServiceStoreRunsProcedure = "/skein.v1.VolumePeerService/StoreRuns"
 )
 
 var (
@@ -385,6 +394,27 @@ var (
 			Procedure:  VolumePeerServiceJoinCutProcedure,
 		}
 	})
+	volumePeerServiceReportNamesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_volume_proto.Services().ByName("VolumePeerService").Methods().ByName("ReportNames"),
+			Procedure:  VolumePeerServiceReportNamesProcedure,
+		}
+	})
+	volumePeerServiceRecordRunsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_volume_proto.Services().ByName("VolumePeerService").Methods().ByName("RecordRuns"),
+			Procedure:  VolumePeerServiceRecordRunsProcedure,
+		}
+	})
+	volumePeerServiceStoreRunsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_volume_proto.Services().ByName("VolumePeerService").Methods().ByName("StoreRuns"),
+			Procedure:  VolumePeerServiceStoreRunsProcedure,
+		}
+	})
 )
 
 // VolumePeerServiceClient is a client for the skein.v1.VolumePeerService service.
@@ -407,6 +437,14 @@ type VolumePeerServiceClient interface {
 	// JoinCut reports to the leader that the caller has reached a stage of a snapshot that several
 	// nodes take together. It returns when all of them have.
 	JoinCut(context.Context, *v1.JoinCutRequest) (*v1.JoinCutResponse, error)
+	// ReportNames reports the caller's unassigned data and its records of projects to the leader, and
+	// returns the names of the caller's volumes.
+	ReportNames(context.Context, *v1.ReportNamesRequest) (*v1.ReportNamesResponse, error)
+	// RecordRuns reports to the leader that the caller starts other images of a project. It returns
+	// when the reachable nodes with copies of the project's volumes have stored that.
+	RecordRuns(context.Context, *v1.RecordRunsRequest) (*v1.RecordRunsResponse, error)
+	// StoreRuns stores a project's images on the callee. Only voters may call it.
+	StoreRuns(context.Context, *v1.StoreRunsRequest) (*v1.StoreRunsResponse, error)
 }
 
 // NewVolumePeerServiceClient constructs a client for the skein.v1.VolumePeerService service.
@@ -493,6 +531,14 @@ type VolumePeerServiceHandler interface {
 	// JoinCut reports to the leader that the caller has reached a stage of a snapshot that several
 	// nodes take together. It returns when all of them have.
 	JoinCut(context.Context, *v1.JoinCutRequest) (*v1.JoinCutResponse, error)
+	// ReportNames reports the caller's unassigned data and its records of projects to the leader, and
+	// returns the names of the caller's volumes.
+	ReportNames(context.Context, *v1.ReportNamesRequest) (*v1.ReportNamesResponse, error)
+	// RecordRuns reports to the leader that the caller starts other images of a project. It returns
+	// when the reachable nodes with copies of the project's volumes have stored that.
+	RecordRuns(context.Context, *v1.RecordRunsRequest) (*v1.RecordRunsResponse, error)
+	// StoreRuns stores a project's images on the callee. Only voters may call it.
+	StoreRuns(context.Context, *v1.StoreRunsRequest) (*v1.StoreRunsResponse, error)
 }
 
 // RegisterVolumePeerServiceHandler registers svc as the skein.v1.VolumePeerService implementation
@@ -507,6 +553,9 @@ func RegisterVolumePeerServiceHandler(server *connect.Server, svc VolumePeerServ
 		connect.Method{Spec: volumePeerServiceProposeMirrorSpec(), Handler: adapter.proposeMirror},
 		connect.Method{Spec: volumePeerServiceReportMirrorsSpec(), Handler: adapter.reportMirrors},
 		connect.Method{Spec: volumePeerServiceJoinCutSpec(), Handler: adapter.joinCut},
+		connect.Method{Spec: volumePeerServiceReportNamesSpec(), Handler: adapter.reportNames},
+		connect.Method{Spec: volumePeerServiceRecordRunsSpec(), Handler: adapter.recordRuns},
+		connect.Method{Spec: volumePeerServiceStoreRunsSpec(), Handler: adapter.storeRuns},
 	)
 }
 
@@ -582,6 +631,18 @@ func (UnimplementedVolumePeerServiceHandler) JoinCut(context.Context, *v1.JoinCu
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumePeerService.JoinCut is not implemented")
 }
 
+func (UnimplementedVolumePeerServiceHandler) ReportNames(context.Context, *v1.ReportNamesRequest) (*v1.ReportNamesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumePeerService.ReportNames is not implemented")
+}
+
+func (UnimplementedVolumePeerServiceHandler) RecordRuns(context.Context, *v1.RecordRunsRequest) (*v1.RecordRunsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumePeerService.RecordRuns is not implemented")
+}
+
+func (UnimplementedVolumePeerServiceHandler) StoreRuns(context.Context, *v1.StoreRunsRequest) (*v1.StoreRunsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumePeerService.StoreRuns is not implemented")
+}
+
 type volumePeerServiceClient struct {
 	client *connect.Client
 }
@@ -637,6 +698,30 @@ func (c *volumePeerServiceClient) ReportMirrors(ctx context.Context, req *v1.Rep
 func (c *volumePeerServiceClient) JoinCut(ctx context.Context, req *v1.JoinCutRequest) (*v1.JoinCutResponse, error) {
 	var res v1.JoinCutResponse
 	if err := c.client.CallUnary(ctx, volumePeerServiceJoinCutSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumePeerServiceClient) ReportNames(ctx context.Context, req *v1.ReportNamesRequest) (*v1.ReportNamesResponse, error) {
+	var res v1.ReportNamesResponse
+	if err := c.client.CallUnary(ctx, volumePeerServiceReportNamesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumePeerServiceClient) RecordRuns(ctx context.Context, req *v1.RecordRunsRequest) (*v1.RecordRunsResponse, error) {
+	var res v1.RecordRunsResponse
+	if err := c.client.CallUnary(ctx, volumePeerServiceRecordRunsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumePeerServiceClient) StoreRuns(ctx context.Context, req *v1.StoreRunsRequest) (*v1.StoreRunsResponse, error) {
+	var res v1.StoreRunsResponse
+	if err := c.client.CallUnary(ctx, volumePeerServiceStoreRunsSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -710,6 +795,42 @@ func (h volumePeerServiceHandler) joinCut(ctx context.Context, _ connect.Spec, s
 		return err
 	}
 	res, err := h.svc.JoinCut(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumePeerServiceHandler) reportNames(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReportNamesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ReportNames(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumePeerServiceHandler) recordRuns(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RecordRunsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RecordRuns(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumePeerServiceHandler) storeRuns(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.StoreRunsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.StoreRuns(ctx, &req)
 	if err != nil {
 		return err
 	}
