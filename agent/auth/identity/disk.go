@@ -9,15 +9,18 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"syscall"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/dupfile"
 )
 
 // Files in the identity directory. identity.json is written last and marks the identity as
-// complete. If it is missing, all files except the key are ignored.
+// complete. If it is missing, all files except the key are ignored. Each file has a duplicate,
+// because a single server cannot obtain any of them again.
 const (
 	keyFile     = "node.key"
 	certFile    = "node.crt"
@@ -39,6 +42,9 @@ type stateDoc struct {
 
 // ErrExists is returned if a directory already holds an identity.
 var ErrExists = errors.New("an identity already exists")
+
+// ErrDamaged is returned for an identity that lacks a part, or whose parts do not match.
+var ErrDamaged = errors.New("the identity is damaged")
 
 // PermissionError reports a secret that is accessible to other users.
 type PermissionError struct {
@@ -67,11 +73,14 @@ func EnsureKey(dir string, rand io.Reader) (ed25519.PrivateKey, error) {
 	if err := ensureDir(dir); err != nil {
 		return nil, err
 	}
-	key, err := loadKey(dir)
-	if !errors.Is(err, fs.ErrNotExist) {
-		return key, err
+
+	// "skein cluster up" discards the key of a failed join by deleting only this file.
+	if _, err := os.Lstat(filepath.Join(dir, keyFile)); !errors.Is(err, fs.ErrNotExist) {
+		return loadKey(dir)
 	}
-	if _, key, err = ed25519.GenerateKey(rand); err != nil {
+
+	_, key, err := ed25519.GenerateKey(rand)
+	if err != nil {
 		return nil, fmt.Errorf("generate node key: %w", err)
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
@@ -121,7 +130,7 @@ func Create(dir string, m Material) (*Identity, error) {
 	if err := ensureDir(dir); err != nil {
 		return nil, err
 	}
-	if _, err := os.Lstat(filepath.Join(dir, stateFile)); err == nil {
+	if _, err := stored(dir, stateFile).Read(); !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s: %w", dir, ErrExists)
 	}
 	id.dir = dir
@@ -147,12 +156,19 @@ func Create(dir string, m Material) (*Identity, error) {
 }
 
 // Load reads the identity in dir. It returns fs.ErrNotExist if there is none, a *PermissionError if
-// other users can access it, and a *FormatError if a newer build wrote it.
+// other users can access it, a *FormatError if a newer build wrote it, and ErrDamaged if it cannot be
+// repaired.
 func Load(dir string) (*Identity, error) {
 	if err := checkPrivate(dir, fs.ModeDir); err != nil {
 		return nil, fmt.Errorf("load identity: %w", err)
 	}
 	id, err := load(dir)
+	if errors.Is(err, dupfile.ErrDamaged) {
+		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	if errors.Is(err, ErrDamaged) {
+		return nil, err
+	}
 	if err != nil {
 		return nil, fmt.Errorf("load identity: %w", err)
 	}
@@ -160,13 +176,13 @@ func Load(dir string) (*Identity, error) {
 }
 
 func load(dir string) (*Identity, error) {
-	text, err := readPrivate(dir, stateFile)
+	text, err := stored(dir, stateFile).Read()
 	if err != nil {
 		return nil, err
 	}
 	var doc stateDoc
 	if err := json.Unmarshal(text, &doc); err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, stateFile), err)
+		return nil, fmt.Errorf("%w: %s: %w", ErrDamaged, filepath.Join(dir, stateFile), err)
 	}
 	if doc.Version > formatVersion {
 		return nil, &FormatError{Path: filepath.Join(dir, stateFile), Version: doc.Version}
@@ -187,10 +203,21 @@ func load(dir string) (*Identity, error) {
 	}
 	id, err := New(m)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", dir, err)
+		return nil, fmt.Errorf("%w: %s: %w", ErrDamaged, dir, err)
 	}
 	id.dir = dir
 	return id, removeTempFiles(dir)
+}
+
+// Repair rewrites the damaged files of a persistent identity, and adds missing duplicates. Only the
+// agent may call it.
+func (id *Identity) Repair(log *slog.Logger) {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+
+	for _, name := range []string{keyFile, certFile, caFile, sealingFile, stateFile} {
+		stored(id.dir, name).Repair(log)
+	}
 }
 
 // removeTempFiles deletes the files left by interrupted writes.
@@ -215,7 +242,7 @@ func removeTempFiles(dir string) error {
 // corrupt, and callers must not mistake it for an absent identity and overwrite it.
 func incomplete(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
-		return errors.New(err.Error() + ": the identity is incomplete")
+		return fmt.Errorf("%w: %s", ErrDamaged, err.Error())
 	}
 	return err
 }
@@ -227,7 +254,7 @@ func loadKey(dir string) (ed25519.PrivateKey, error) {
 	}
 	key, err := x509.ParsePKCS8PrivateKey(der)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, keyFile), err)
+		return nil, fmt.Errorf("%w: %s: %w", ErrDamaged, filepath.Join(dir, keyFile), err)
 	}
 	private, ok := key.(ed25519.PrivateKey)
 	if !ok {
@@ -262,11 +289,27 @@ func (id *Identity) saveState() error {
 	if err != nil {
 		return fmt.Errorf("marshal identity: %w", err)
 	}
-	return writeAtomic(id.dir, stateFile, append(text, '\n'))
+	return writeFile(id.dir, stateFile, append(text, '\n'))
 }
 
-func readPrivate(dir, name string) ([]byte, error) {
-	path := filepath.Join(dir, name)
+// stored returns a file of the identity in dir.
+func stored(dir, name string) dupfile.File {
+	valid := isPEM
+	if name == stateFile {
+		valid = json.Valid
+	}
+	return dupfile.File{Dir: privatePaths{}, Name: filepath.Join(dir, name), Valid: valid}
+}
+
+func isPEM(text []byte) bool {
+	block, _ := pem.Decode(text)
+	return block != nil
+}
+
+// privatePaths reads only files that no other user can access.
+type privatePaths struct{ dupfile.Paths }
+
+func (privatePaths) ReadFile(path string) ([]byte, error) {
 	if err := checkPrivate(path, 0); err != nil {
 		return nil, err
 	}
@@ -274,24 +317,24 @@ func readPrivate(dir, name string) ([]byte, error) {
 }
 
 func readPEM(dir, name, kind string) ([]byte, error) {
-	text, err := readPrivate(dir, name)
+	text, err := stored(dir, name).Read()
 	if err != nil {
 		return nil, err
 	}
 	block, _ := pem.Decode(text)
 	if block == nil || block.Type != kind {
-		return nil, fmt.Errorf("%s contains no %s", filepath.Join(dir, name), kind)
+		return nil, fmt.Errorf("%w: %s contains no %s", ErrDamaged, filepath.Join(dir, name), kind)
 	}
 	return block.Bytes, nil
 }
 
 func writePEM(dir, name, kind string, der []byte) error {
-	return writeAtomic(dir, name, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+	return writeFile(dir, name, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-// writeAtomic replaces a file atomically, even across a power failure.
-func writeAtomic(dir, name string, data []byte) error {
-	if err := atomicfile.Write(filepath.Join(dir, name), data); err != nil {
+// writeFile replaces a file atomically, even across a power failure.
+func writeFile(dir, name string, data []byte) error {
+	if err := stored(dir, name).Write(data); err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
 	return nil

@@ -1,9 +1,11 @@
 package identity
 
 import (
+	"bytes"
 	"crypto/rand"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -13,6 +15,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"github.com/skein-dev/skein/internal/dupfile"
 )
 
 func TestCreateLoadRoundTrip(t *testing.T) {
@@ -76,6 +80,14 @@ func TestEnsureKeyKeepsTheKey(t *testing.T) {
 func TestLoadRefuses(t *testing.T) {
 	isPermission := func(err error) bool { var e *PermissionError; return errors.As(err, &e) }
 	isCorrupt := func(err error) bool { return err != nil && !errors.Is(err, fs.ErrNotExist) }
+	isDamaged := func(err error) bool { return isCorrupt(err) && errors.Is(err, ErrDamaged) }
+	truncate := func(size int64) func(string) error { return func(path string) error { return os.Truncate(path, size) } }
+	both := func(name string, damage func(path string) error) func(string) error {
+		return func(dir string) error {
+			path := filepath.Join(dir, name)
+			return errors.Join(damage(path), damage(path+dupfile.Suffix))
+		}
+	}
 	for name, tt := range map[string]struct {
 		corrupt func(dir string) error
 		want    func(error) bool
@@ -86,10 +98,10 @@ func TestLoadRefuses(t *testing.T) {
 		"key is a symlink": {func(d string) error {
 			return errors.Join(os.Rename(filepath.Join(d, keyFile), filepath.Join(d, "x")), os.Symlink("x", filepath.Join(d, keyFile)))
 		}, isCorrupt},
-		"missing key":          {func(d string) error { return os.Remove(filepath.Join(d, keyFile)) }, isCorrupt},
-		"missing certificate":  {func(d string) error { return os.Remove(filepath.Join(d, certFile)) }, isCorrupt},
-		"truncated state file": {func(d string) error { return os.Truncate(filepath.Join(d, stateFile), 20) }, isCorrupt},
-		"empty key":            {func(d string) error { return os.Truncate(filepath.Join(d, keyFile), 0) }, isCorrupt},
+		"missing key":          {both(keyFile, os.Remove), isDamaged},
+		"missing certificate":  {both(certFile, os.Remove), isDamaged},
+		"truncated state file": {both(stateFile, truncate(20)), isDamaged},
+		"empty key":            {both(keyFile, truncate(0)), isDamaged},
 		"newer format": {func(d string) error {
 			return os.WriteFile(filepath.Join(d, stateFile), []byte(`{"version": 2}`), 0o600)
 		}, func(err error) bool { var e *FormatError; return errors.As(err, &e) && e.Version == 2 }},
@@ -107,6 +119,38 @@ func TestLoadRefuses(t *testing.T) {
 				t.Errorf("Load() = %v, want the error that this case expects", err)
 			}
 		})
+	}
+}
+
+func TestDamagedFileIsRepaired(t *testing.T) {
+	m := newCluster(t, "c1").material("n1")
+	m.SealingKey = bytes.Repeat([]byte{7}, SealingKeySize)
+
+	for _, name := range []string{keyFile, certFile, caFile, sealingFile, stateFile} {
+		dir := filepath.Join(t.TempDir(), "identity")
+		if _, err := Create(dir, m); err != nil {
+			t.Fatal(err)
+		}
+		path := filepath.Join(dir, name)
+		want, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		flipped := bytes.Clone(want)
+		flipped[40] ^= 1
+		if err := os.WriteFile(path, flipped, 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		id, err := Load(dir)
+		if err != nil || !bytes.Equal(id.SealingKey(), m.SealingKey) {
+			t.Fatalf("with a flipped bit in %s, Load returned another identity, or %v", name, err)
+		}
+		id.Repair(slog.New(slog.DiscardHandler))
+		if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s was not repaired (%v)", name, err)
+		}
 	}
 }
 

@@ -1,7 +1,6 @@
 package identity
 
 import (
-	"bytes"
 	"context"
 	"crypto"
 	"crypto/ecdsa"
@@ -10,7 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
+	"log/slog"
 	"path/filepath"
 	"strconv"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skein-dev/skein/internal/dupfile"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -111,24 +111,43 @@ func (id *Identity) CheckGeneration(signed *skeinv1.SignedEpoch) (Generation, er
 	return e, err
 }
 
+// storedGeneration returns the file of a generation. Its signature serves as its checksum.
+func (id *Identity) storedGeneration(path string) dupfile.File {
+	f := dupfile.At(path, func(data []byte) bool {
+		_, err := id.decodeGeneration(data)
+		return err == nil
+	})
+	f.Bare = true
+	return f
+}
+
+func (id *Identity) decodeGeneration(data []byte) (Generation, error) {
+	var signed skeinv1.SignedEpoch
+	if err := proto.Unmarshal(data, &signed); err != nil {
+		return Generation{}, err
+	}
+	return id.CheckGeneration(&signed)
+}
+
 // LoadGeneration reads a file written by SaveGeneration. A missing file means the first generation.
 func (id *Identity) LoadGeneration(path string) (Generation, error) {
-	data, err := os.ReadFile(path)
+	data, err := id.storedGeneration(path).Read()
 	if errors.Is(err, fs.ErrNotExist) {
 		return Generation{}, nil
 	}
 	if err != nil {
 		return Generation{}, fmt.Errorf("read cluster generation: %w", err)
 	}
-	var signed skeinv1.SignedEpoch
-	if err := proto.Unmarshal(data, &signed); err != nil {
-		return Generation{}, fmt.Errorf("%s: %w", path, err)
-	}
-	e, err := id.CheckGeneration(&signed)
+	e, err := id.decodeGeneration(data)
 	if err != nil {
 		return e, fmt.Errorf("%s: %w", path, err)
 	}
 	return e, nil
+}
+
+// RepairGeneration is like Repair for a file written by SaveGeneration.
+func (id *Identity) RepairGeneration(path string, log *slog.Logger) {
+	id.storedGeneration(path).Repair(log)
 }
 
 // SaveGeneration writes a generation to a file atomically. It writes nothing for the first
@@ -137,7 +156,12 @@ func SaveGeneration(path string, e Generation) error {
 	if e.Number == 0 {
 		return nil
 	}
-	return writeAtomic(filepath.Dir(path), filepath.Base(path), bytes.Clone(e.signed))
+
+	f := dupfile.File{Dir: dupfile.Paths{}, Name: path, Bare: true}
+	if err := f.Write(e.signed); err != nil {
+		return fmt.Errorf("write %s: %w", filepath.Base(path), err)
+	}
+	return nil
 }
 
 // SetGeneration restricts this node to peers of the given generation. Call it before opening the

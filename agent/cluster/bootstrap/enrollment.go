@@ -63,8 +63,12 @@ func (e *Enrollment) Check() error {
 	case err == nil:
 		_, err := e.checkMember(id.Settings())
 		return err
+	case errors.Is(err, identity.ErrDamaged):
+		return lostIdentityError(err.Error())
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
+	case hasRun(e.DataDir):
+		return lostIdentityError(fmt.Sprintf("%s belongs to a cluster, but the identity in %s is missing", e.DataDir, IdentityDir(e.DataDir)))
 	case !e.Init && len(e.Join) == 0:
 		return &UsageError{
 			Text: "this host is not in a cluster yet; create one or join one",
@@ -91,6 +95,7 @@ func (e *Enrollment) Identity(ctx context.Context) (*identity.Identity, error) {
 	id, err := identity.Load(IdentityDir(e.DataDir))
 	switch {
 	case err == nil:
+		repair(e.DataDir, id, e.Logger)
 		return id, nil
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("read this node's identity: %w", err)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -15,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/dupfile"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -56,17 +55,29 @@ func formatTooNewError(source string, current, supported uint32) error {
 	}
 }
 
+func storedFormat(dir string) dupfile.File {
+	return dupfile.At(filepath.Join(dir, formatFile), func(text []byte) bool {
+		_, err := parseFormat(dir, strings.TrimSpace(string(text)))
+		return err == nil
+	})
+}
+
 // dataFormat returns the format of a data directory.
 func dataFormat(dir string) (uint32, error) {
-	path := filepath.Join(dir, formatFile)
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
+	file := storedFormat(dir)
+	text, err := file.Read()
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
 		return firstFormat, nil
-	}
-	if err != nil {
+	case errors.Is(err, dupfile.ErrDamaged):
+		return 0, &UsageError{
+			Text: "invalid format: " + err.Error(),
+			Hint: fmt.Sprintf(`run "rm -f %s %[1]s%s" and start the agent, which reads the format from the cluster`, file.Name, dupfile.Suffix),
+		}
+	case err != nil:
 		return 0, fmt.Errorf("read the format of the data directory: %w", err)
 	}
-	return parseFormat(path, strings.TrimSpace(string(text)))
+	return parseFormat(file.Name, strings.TrimSpace(string(text)))
 }
 
 func parseFormat(source, text string) (uint32, error) {
@@ -140,8 +151,7 @@ func (f *Format) Persist() error {
 	if current, err := dataFormat(f.DataDir); err != nil || format <= current {
 		return err
 	}
-	path := filepath.Join(f.DataDir, formatFile)
-	err = f.Write(func() error { return atomicfile.Write(path, []byte(strconv.FormatUint(uint64(format), 10)+"\n")) })
+	err = f.Write(func() error { return storedFormat(f.DataDir).Write(fmt.Appendln(nil, format)) })
 	if err != nil {
 		return fmt.Errorf("save the format of the data directory: %w", err)
 	}
