@@ -143,6 +143,7 @@ func (h *Host) setDefaults(log *slog.Logger) {
 		h.Volumes = func(cfg Config) (VolumeStore, error) {
 			return volume.Open(volume.Config{
 				StateDir: volumeDirs(cfg)[0], RunDir: volumeDirs(cfg)[1], KeepDir: filepath.Join(cfg.DataDir, VolumesDir), MountsDir: cfg.RunDir,
+				Logger: log,
 			})
 		}
 	}

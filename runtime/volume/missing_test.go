@@ -73,3 +73,28 @@ func TestUnmountedDiskIsDetected(t *testing.T) {
 		t.Errorf("Owned on a new disk = %v, want none", owned)
 	}
 }
+
+func TestDamagedMarkerIsRepaired(t *testing.T) {
+	s, _ := open(t)
+	must(s.Persistent(t.Context(), "p1", "c.0", 0, Persistent{ID: "v1", New: true}, ""))(t)
+	must(s.Owned())(t)
+	inner, outer := markerPaths(s.cfg.KeepDir)
+	want := string(must(os.ReadFile(inner[0]))(t))
+
+	for _, path := range append(inner, outer...) {
+		for how, damage := range map[string]func() error{
+			"changed": func() error { return os.WriteFile(path, []byte("-"+want[1:]), 0o600) },
+			"deleted": func() error { return os.Remove(path) },
+		} {
+			if err := damage(); err != nil {
+				t.Fatal(err)
+			}
+			if owned, err := s.Owned(); err != nil || owned["v1"] != 1 {
+				t.Errorf("with %s %s, Owned = %v, %v; want v1", path, how, owned, err)
+			}
+			if got := string(must(os.ReadFile(path))(t)); got != want {
+				t.Errorf("%s was %s, and now holds %q, want %q", path, how, got, want)
+			}
+		}
+	}
+}

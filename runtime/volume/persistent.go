@@ -25,7 +25,7 @@ const (
 	creatingPrefix = ".new-" // name prefix of a volume that is being created
 )
 
-// LayoutFiles is the number of entries in a volume's directory that are not the user's: the data
+// LayoutFiles is the number of entries in a mirrored volume's root that are not the user's: the data
 // directory and the identity file.
 const LayoutFiles = 2
 
@@ -93,6 +93,7 @@ func (s *Store) mountAttached(ctx context.Context, pod, container string, number
 		return "", err
 	}
 	if !v.Mirrored {
+		s.repairIdentity(root) // applyGroup may have rewritten it
 		if err := s.recordUse(pod, container, v.ID); err != nil {
 			return "", err
 		}
@@ -222,9 +223,12 @@ func (d directories) Create(_ context.Context, v Persistent, fill func(dir strin
 }
 
 func (d directories) Attach(ctx context.Context, v Persistent) (string, error) {
+	d.repairIdentity(d.persistent(v.ID))
 	if err := d.find(ctx, v); err != nil {
 		return "", err
 	}
+	d.repairIdentity(d.persistent(v.ID)) // a promotion has written it
+
 	// A quota problem must not keep the Pod from starting. Limit reports the problem, and the next
 	// mount tries again.
 	_ = d.assignProject(v.ID)

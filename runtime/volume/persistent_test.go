@@ -41,7 +41,17 @@ func TestPersistentVolumeOutlivesPods(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, "keep/v1/data/sub")); err != nil || !strings.Contains(target, "p2") {
 		t.Errorf("subPath was mounted at %s (stat error: %v); want a mount for p2 and a new directory in the volume", target, err)
 	}
-	if err := os.Remove(filepath.Join(dir, "keep/v1", identityFile)); err != nil {
+
+	path := filepath.Join(dir, "keep/v1", identityFile)
+	if err := os.Remove(path); err != nil {
+		t.Fatal(err)
+	}
+	s = must(Open(s.cfg))(t)
+	if owned := must(s.Owned())(t); owned["v1"] != 1 {
+		t.Errorf("Owned after the loss of %s = %v, want v1", identityFile, owned)
+	}
+
+	if err := errors.Join(os.Remove(path), os.Remove(path+".dup")); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Persistent(t.Context(), "p2", "c.0", 2, Persistent{ID: "v1", New: true}, ""); err == nil || errors.Is(err, ErrNoData) {

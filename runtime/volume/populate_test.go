@@ -86,7 +86,7 @@ func TestInterruptedPopulateIsCompleted(t *testing.T) {
 			}
 
 			expectFiles(t, must(s.Persistent(t.Context(), "pod", "c.0", 0, v, ""))(t), tt.want)
-			if entries := must(os.ReadDir(s.persistent(v.ID)))(t); len(entries) != LayoutFiles {
+			if entries := must(os.ReadDir(s.persistent(v.ID)))(t); len(entries) != LayoutFiles+1 { // and the identity's duplicate
 				t.Errorf("the volume's directory has leftovers: %v", entries)
 			}
 		})

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -33,6 +34,8 @@ type Config struct {
 	// Otherwise a Pod that mounts the whole host would keep the mounts of other Pods in use, and
 	// those Pods could not be removed.
 	MountsDir string
+	// Logger reports repairs. It may be nil.
+	Logger *slog.Logger
 }
 
 // Store manages the volumes on this node. All of its state is on disk or in the kernel, so a new
@@ -70,6 +73,9 @@ const (
 // Open creates the store's directories and mounts if they do not exist. No container may be
 // starting, because Open removes staging mounts.
 func Open(cfg Config) (*Store, error) {
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
 	if cfg.KeepDir != "" {
 		if err := os.MkdirAll(cfg.KeepDir, 0o700); err != nil {
 			return nil, err
@@ -100,6 +106,7 @@ func Open(cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, quota: projects{}, ReplicaStore: replication.Open(cfg.KeepDir), network: network, overlays: overlays, projects: map[string]uint32{}}
 	s.ReplicaStore.Present = s.Present
 	s.ReplicaStore.Locate = s.locate
+	s.repairIdentities()
 	return s, errors.Join(s.writeMarkers(), s.unstageAll(), os.MkdirAll(filepath.Join(cfg.RunDir, keptDir), 0o700))
 }
 

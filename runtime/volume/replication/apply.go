@@ -90,7 +90,7 @@ func (s *Store) finishWithBase(ctx context.Context, id string, base *index) (Rep
 // is unknown which file is from which. The next transfer reuses the files.
 func (s *Store) restart(last Replica) (Replica, error) {
 	next := Replica{ID: last.ID, Generation: last.Generation}
-	return next, errors.Join(writeJSON(s.replicaPath(last.ID, replicaFile), next), ignoreMissing(os.Remove(s.replicaPath(last.ID, indexFile))))
+	return next, errors.Join(writeState(s.replicaPath(last.ID, replicaFile), next), ignoreMissing(os.Remove(s.replicaPath(last.ID, indexFile))))
 }
 
 // eachFrame calls use with the kind and body of each frame in a redo file, including the final one.

@@ -75,11 +75,11 @@ func (s *Store) Demote(ctx context.Context, id string, at time.Time) error {
 		return s.quarantine(id, fmt.Sprintf("owner-%d", ident.Generation)) // the existing replica is newer than this data
 	}
 	var last Replica // the volume's state when it was last a replica
-	if err := readJSON(s.volumePath(id, replicaFile), &last); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := readState(s.volumePath(id, replicaFile), &last); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	c := Replica{ID: id, Generation: ident.Generation, Number: last.Number + 1, At: at, Group: ident.Group, Bytes: last.Bytes, Files: last.Files}
-	if err := writeJSON(s.volumePath(id, replicaFile), c); err != nil {
+	if err := writeState(s.volumePath(id, replicaFile), c); err != nil {
 		return err
 	}
 	if err := removeTree(s.replicaPath(id)); err != nil { // a replica from an even older owner

@@ -79,7 +79,7 @@ func (s *Store) Origin(id string) (Replica, error) {
 		return Replica{}, err
 	}
 	var c Replica
-	if err := readJSON(s.volumePath(id, replicaFile), &c); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := readState(s.volumePath(id, replicaFile), &c); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Replica{}, err
 	}
 	return c, nil

@@ -229,7 +229,7 @@ func (s *Store) record(c *Replica, x *index) error {
 		return err
 	}
 	s.step("write the state")
-	return writeJSON(s.replicaPath(c.ID, replicaFile), c)
+	return writeState(s.replicaPath(c.ID, replicaFile), *c)
 }
 
 // receiver is one incoming transfer. If there is a complete replica, the update is staged in a
@@ -324,7 +324,7 @@ func (r *receiver) recordUnchanged(ctx context.Context, c Replica) (Replica, err
 	c.Bytes = r.last.Bytes
 	c.Files = r.last.Files
 	c.Warning = r.last.Warning
-	return c, writeJSON(r.store.replicaPath(r.id, replicaFile), c)
+	return c, writeState(r.store.replicaPath(r.id, replicaFile), c)
 }
 
 // begin sets up the build on first use.
@@ -349,7 +349,7 @@ func (r *receiver) begin(ctx context.Context) error {
 	}
 	// Write the state first, so that an empty directory is not mistaken for a complete replica. The
 	// time in the state also lets a concurrent transfer detect that this transfer has started.
-	if err := writeJSON(r.store.replicaPath(r.id, replicaFile), Replica{ID: r.id, Generation: r.last.Generation, At: time.Now()}); err != nil {
+	if err := writeState(r.store.replicaPath(r.id, replicaFile), Replica{ID: r.id, Generation: r.last.Generation, At: time.Now()}); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(r.store.replicaPath(r.id, dataDir), 0o700); err != nil {

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/dupfile"
 )
 
 // Names within a store. A volume is the directory dir/ID, as laid out by runtime/volume.
@@ -190,7 +191,7 @@ func (s *Store) Replica(id string) (Replica, error) {
 func (s *Store) state(id string) (Replica, error) {
 	var c Replica
 	path := s.replicaPath(id, replicaFile)
-	if err := readJSON(path, &c); errors.Is(err, fs.ErrNotExist) {
+	if err := readState(path, &c); errors.Is(err, fs.ErrNotExist) {
 		return c, fmt.Errorf("replica of volume %s: %w", id, ErrNoReplica)
 	} else if err != nil {
 		return c, err
@@ -302,6 +303,26 @@ func readIdentity(dir, id string) (identity, error) {
 		return ident, fmt.Errorf("%s contains volume %q", dir, ident.ID)
 	}
 	return ident, nil
+}
+
+// readState reads a replicaFile, or its duplicate. The next sync rewrites both.
+func readState(path string, c *Replica) error {
+	body, err := dupfile.At(path, json.Valid).Read()
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(body, c); err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	return nil
+}
+
+func writeState(path string, c Replica) error {
+	body, err := json.Marshal(c)
+	if err != nil {
+		return err
+	}
+	return dupfile.At(path, json.Valid).Write(body)
 }
 
 func readJSON(path string, v any) error {
