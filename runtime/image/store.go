@@ -120,50 +120,95 @@ func Open(opt Options) (_ *Store, err error) {
 	if err := overlayutils.Supported(opt.Dir); err != nil {
 		return nil, fmt.Errorf("overlayfs is not supported on %s: %w", opt.Dir, err)
 	}
-	s.bolt, err = bolt.Open(filepath.Join(opt.Dir, "meta.db"), 0o600, &bolt.Options{Timeout: lockTimeout, NoStatistics: true})
+	s.blobs, err = local.NewStore(s.contentDir())
 	if err != nil {
-		return nil, fmt.Errorf("open image metadata in %s (is another agent using it?): %w", opt.Dir, err)
+		return nil, fmt.Errorf("open content store: %w", err)
 	}
+
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, s.Close())
 		}
 	}()
-	blobs, err := local.NewStore(s.contentDir())
-	if err != nil {
-		return nil, fmt.Errorf("open content store: %w", err)
+	if err := s.openOrRebuild(); err != nil {
+		return nil, err
 	}
-	s.backend, err = overlay.NewSnapshotter(filepath.Join(opt.Dir, "snapshots"), overlay.AsynchronousRemove)
-	if err != nil {
-		return nil, fmt.Errorf("open snapshotter: %w", err)
-	}
-	s.blobs = blobs
-	s.db = metadata.NewDB(s.bolt, blobs, map[string]snapshots.Snapshotter{snapshotter: s.backend})
+
 	ctx, cancel := context.WithTimeout(s.context(context.Background()), time.Minute)
 	defer cancel()
-	if err := s.db.Init(ctx); err != nil {
-		return nil, fmt.Errorf("initialize image metadata: %w", err)
-	}
-	s.content = s.db.ContentStore()
-	s.snapshots = s.db.Snapshotter(snapshotter)
-	s.images = metadata.NewImageStore(s.db)
-	s.leases = metadata.NewLeaseManager(s.db)
 	if err := s.recover(ctx); err != nil {
 		return nil, fmt.Errorf("clean up unfinished work: %w", err)
 	}
 	if err := s.markOpen(ctx); err != nil {
 		return nil, fmt.Errorf("check for unclean shutdown: %w", err)
 	}
+	if err := s.removeExpiredAsides(); err != nil {
+		s.log.Warn("cannot remove damaged image metadata", "err", err)
+	}
 	return s, nil
+}
+
+// openOrRebuild opens the databases, and rebuilds them if they are damaged.
+func (s *Store) openOrRebuild() error {
+	ctx := s.context(context.Background())
+	damage := s.checkFiles()
+	if damage == nil {
+		damage = s.openDatabases(ctx)
+	}
+	if !errors.Is(damage, errDamaged) {
+		return damage
+	}
+
+	if err := s.closeDatabases(); err != nil {
+		return err
+	}
+	if err := s.rebuild(ctx, damage); err != nil {
+		return fmt.Errorf("rebuild the image store after %w: %w", damage, err)
+	}
+	return nil
+}
+
+func (s *Store) openDatabases(ctx context.Context) error {
+	db, err := bolt.Open(s.metaPath(), 0o600, &bolt.Options{Timeout: lockTimeout, NoStatistics: true})
+	if err != nil {
+		return fmt.Errorf("open image metadata in %s (is another agent using it?): %w", s.opt.Dir, err)
+	}
+	s.bolt = db
+
+	s.backend, err = overlay.NewSnapshotter(s.snapshotDir(), overlay.AsynchronousRemove)
+	if err != nil {
+		return fmt.Errorf("open snapshotter: %w", err)
+	}
+	s.db = metadata.NewDB(s.bolt, s.blobs, map[string]snapshots.Snapshotter{snapshotter: s.backend})
+	if err := s.db.Init(ctx); err != nil {
+		return fmt.Errorf("initialize image metadata: %w", asDamage(s.metaPath(), err))
+	}
+
+	s.content = s.db.ContentStore()
+	s.snapshots = s.db.Snapshotter(snapshotter)
+	s.images = metadata.NewImageStore(s.db)
+	s.leases = metadata.NewLeaseManager(s.db)
+	return s.checkRecords(ctx)
 }
 
 // Close closes the store. No other call may be in progress or follow it.
 func (s *Store) Close() error {
-	errs := []error{s.markClosed()}
+	var err error
+	if s.bolt != nil { // otherwise another process may have the store open
+		err = s.markClosed()
+	}
+	return errors.Join(err, s.closeDatabases())
+}
+
+func (s *Store) closeDatabases() error {
+	var errs []error
 	if s.backend != nil {
 		errs = append(errs, s.backend.Close())
 	}
-	return errors.Join(append(errs, s.bolt.Close())...)
+	if s.bolt != nil {
+		errs = append(errs, s.bolt.Close())
+	}
+	return errors.Join(errs...)
 }
 
 func (s *Store) contentDir() string { return filepath.Join(s.opt.Dir, "content") }

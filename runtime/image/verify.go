@@ -78,13 +78,12 @@ func (d *verification) markVerified(name string) {
 // boot, all of its contents are treated as unverified. Manifests and configurations are verified
 // immediately, because every operation on an image depends on them.
 func (s *Store) markOpen(ctx context.Context) error {
-	if s.opt.BootID == "" {
-		text, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-		if err != nil {
-			return err
-		}
-		s.opt.BootID = strings.TrimSpace(string(text))
+	boot, err := s.bootID()
+	if err != nil {
+		return err
 	}
+	s.opt.BootID = boot
+
 	last, err := os.ReadFile(s.bootIDPath())
 	switch {
 	case errors.Is(err, fs.ErrNotExist), err == nil && string(last) == s.opt.BootID:
@@ -102,6 +101,14 @@ func (s *Store) markOpen(ctx context.Context) error {
 		s.log.Warn("initial image verification failed; the remaining images will be verified later", "err", err)
 	}
 	return nil
+}
+
+func (s *Store) bootID() (string, error) {
+	if s.opt.BootID != "" {
+		return s.opt.BootID, nil
+	}
+	text, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	return strings.TrimSpace(string(text)), err
 }
 
 // markClosed records a clean shutdown, unless verification is still incomplete.
