@@ -69,6 +69,9 @@ type BackupScheduleSpec struct {
 	CheckPacks bool `json:"checkPacks,omitempty"`
 	// CheckPercent is the share of the packs that each check reads, if the user has chosen one.
 	CheckPercent *int `json:"checkPercent,omitempty"`
+	// PassphraseFile is a path on the computer that created the schedule. It only completes the commands
+	// that restore a damaged file, and may be empty.
+	PassphraseFile string `json:"passphraseFile,omitempty"`
 }
 
 // BackupRetention keeps some backups for longer than BackupScheduleSpec.Keep.

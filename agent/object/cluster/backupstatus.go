@@ -18,6 +18,8 @@ type BackupGaps struct {
 
 	Unfrozen  []string `json:"unfrozen,omitempty"`  // claims that were read while Pods could change them
 	HostPaths []string `json:"hostPaths,omitempty"` // descriptions of host directories that Pods write to
+	// DamagedData has the claims with data that was already damaged on their volumes.
+	DamagedData []string `json:"damagedData,omitempty"`
 }
 
 // Incomplete reports whether data that skein manages could not be saved.
@@ -46,6 +48,9 @@ func (g *BackupGaps) Notes() (notes []string) {
 	}
 	if len(g.Unfrozen) > 0 {
 		notes = append(notes, "the last backup read "+abbreviate(g.Unfrozen)+" without a freeze, so the files may not be from one instant")
+	}
+	if len(g.DamagedData) > 0 {
+		notes = append(notes, "the last backup has damaged data of "+abbreviate(g.DamagedData)+"; retention keeps the last backups from before the damage")
 	}
 	return notes
 }

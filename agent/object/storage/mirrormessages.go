@@ -21,6 +21,7 @@ type MirrorCopy struct {
 	Conversion ConversionProgress
 	Growth     MirrorGrowth
 	Slowdown   MirrorSlowdown
+	Results    CheckResults
 	// Cut and Revert are the primary's latest outcomes in its current epoch. A revert that has
 	// failed is also reported in later epochs.
 	Cut    Outcome
@@ -64,6 +65,7 @@ func (c MirrorCopy) Message() *skeinv1.MirrorCopy {
 	out.Transferring = c.Transferring
 	out.TransferProblem = c.TransferProblem
 	out.Full = c.Full
+	out.Checks = c.Results.message()
 	out.Cut = c.Cut.message()
 	out.Revert = c.Revert.message()
 	for _, m := range c.Mirrors {
@@ -103,6 +105,7 @@ func MirrorCopyOf(c *skeinv1.MirrorCopy) MirrorCopy {
 	out.Transferring = c.GetTransferring()
 	out.TransferProblem = c.GetTransferProblem()
 	out.Full = c.GetFull()
+	out.Results = checkResultsOf(c.GetChecks())
 	out.Cut = outcomeOf(c.GetCut())
 	out.Revert = outcomeOf(c.GetRevert())
 	for _, m := range c.GetMirrors() {

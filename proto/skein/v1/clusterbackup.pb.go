@@ -1051,6 +1051,7 @@ type ExportPartEnd struct {
 	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // namespace of the claims
 	Claims        []string               `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"`       // claims in a volume archive, the main one first
 	Unfrozen      bool                   `protobuf:"varint,4,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"`  // the files were read while their Pods could change them
+	Damaged       []*DamagedClaim        `protobuf:"bytes,5,rep,name=damaged,proto3" json:"damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1111,6 +1112,13 @@ func (x *ExportPartEnd) GetUnfrozen() bool {
 		return x.Unfrozen
 	}
 	return false
+}
+
+func (x *ExportPartEnd) GetDamaged() []*DamagedClaim {
+	if x != nil {
+		return x.Damaged
+	}
+	return nil
 }
 
 type RestoreClusterRequest struct {
@@ -1717,9 +1725,10 @@ type PutBackupScheduleRequest struct {
 	// keeps its period. Clients up to 0.5.0 omit the field, and send 30 days by default.
 	KeepChosen *bool `protobuf:"varint,80,opt,name=keep_chosen,json=keepChosen,proto3,oneof" json:"keep_chosen,omitempty"`
 	// The share of the packs that the weekly check reads; 0 disables it. If absent, the setting is kept.
-	CheckPercent  *int32 `protobuf:"varint,81,opt,name=check_percent,json=checkPercent,proto3,oneof" json:"check_percent,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	CheckPercent   *int32 `protobuf:"varint,81,opt,name=check_percent,json=checkPercent,proto3,oneof" json:"check_percent,omitempty"`
+	PassphraseFile string `protobuf:"bytes,90,opt,name=passphrase_file,json=passphraseFile,proto3" json:"passphrase_file,omitempty"` // as in RecordClusterBackupRequest
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PutBackupScheduleRequest) Reset() {
@@ -1869,6 +1878,13 @@ func (x *PutBackupScheduleRequest) GetCheckPercent() int32 {
 		return *x.CheckPercent
 	}
 	return 0
+}
+
+func (x *PutBackupScheduleRequest) GetPassphraseFile() string {
+	if x != nil {
+		return x.PassphraseFile
+	}
+	return ""
 }
 
 // BackupRetention selects the backups that a schedule keeps. A backup is kept if any field keeps it.
@@ -2523,12 +2539,16 @@ func (x *ResumeBackupScheduleResponse) GetResumed() bool {
 }
 
 type RecordClusterBackupRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	BackupId      string                 `protobuf:"bytes,1,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
-	AgeMs         int64                  `protobuf:"varint,2,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"` // time since the backup started
-	Groups        []*RestoreGroup        `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`             // the volume archives of the backup
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	BackupId string                 `protobuf:"bytes,1,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
+	AgeMs    int64                  `protobuf:"varint,2,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"` // time since the backup started
+	Groups   []*RestoreGroup        `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`             // the volume archives of the backup
+	// These fields complete the commands that restore a damaged file. Paths are on the client.
+	Destination    string   `protobuf:"bytes,4,opt,name=destination,proto3" json:"destination,omitempty"`                             // an absolute path, or s3://BUCKET/PREFIX
+	PassphraseFile string   `protobuf:"bytes,5,opt,name=passphrase_file,json=passphraseFile,proto3" json:"passphrase_file,omitempty"` // an absolute path; empty if unknown
+	DamagedClaims  []string `protobuf:"bytes,6,rep,name=damaged_claims,json=damagedClaims,proto3" json:"damaged_claims,omitempty"`    // NAMESPACE/NAME of the claims with damaged data in the backup
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RecordClusterBackupRequest) Reset() {
@@ -2582,6 +2602,27 @@ func (x *RecordClusterBackupRequest) GetGroups() []*RestoreGroup {
 	return nil
 }
 
+func (x *RecordClusterBackupRequest) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+func (x *RecordClusterBackupRequest) GetPassphraseFile() string {
+	if x != nil {
+		return x.PassphraseFile
+	}
+	return ""
+}
+
+func (x *RecordClusterBackupRequest) GetDamagedClaims() []string {
+	if x != nil {
+		return x.DamagedClaims
+	}
+	return nil
+}
+
 type RecordClusterBackupResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2622,7 +2663,7 @@ var File_skein_v1_clusterbackup_proto protoreflect.FileDescriptor
 
 const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\n" +
-	"\x1cskein/v1/clusterbackup.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\"\x9e\x01\n" +
+	"\x1cskein/v1/clusterbackup.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x15skein/v1/damage.proto\"\x9e\x01\n" +
 	"\x12ExportImageRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1c\n" +
 	"\treference\x18\x02 \x01(\tR\treference\x12\x16\n" +
@@ -2691,12 +2732,13 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"ExportPart\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.skein.v1.ExportPartKindR\x04kind\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\tR\x05image\x12\x1b\n" +
-	"\tsize_hint\x18\x03 \x01(\x03R\bsizeHint\"y\n" +
+	"\tsize_hint\x18\x03 \x01(\x03R\bsizeHint\"\xab\x01\n" +
 	"\rExportPartEnd\x12\x16\n" +
 	"\x06sha256\x18\x01 \x01(\fR\x06sha256\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06claims\x18\x03 \x03(\tR\x06claims\x12\x1a\n" +
-	"\bunfrozen\x18\x04 \x01(\bR\bunfrozen\"b\n" +
+	"\bunfrozen\x18\x04 \x01(\bR\bunfrozen\x120\n" +
+	"\adamaged\x18\x05 \x03(\v2\x16.skein.v1.DamagedClaimR\adamaged\"b\n" +
 	"\x15RestoreClusterRequest\x123\n" +
 	"\x05start\x18\x01 \x01(\v2\x1d.skein.v1.RestoreClusterStartR\x05start\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\xdd\x03\n" +
@@ -2752,7 +2794,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x15UnschedulableWorkload\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
-	"\x04hint\x18\x03 \x01(\tR\x04hint\"\x8f\x05\n" +
+	"\x04hint\x18\x03 \x01(\tR\x04hint\"\xb8\x05\n" +
 	"\x18PutBackupScheduleRequest\x12 \n" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1a\n" +
@@ -2774,7 +2816,8 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\tretention\x18( \x01(\v2\x19.skein.v1.BackupRetentionR\tretention\x12$\n" +
 	"\vkeep_chosen\x18P \x01(\bH\x00R\n" +
 	"keepChosen\x88\x01\x01\x12(\n" +
-	"\rcheck_percent\x18Q \x01(\x05H\x01R\fcheckPercent\x88\x01\x01B\x0e\n" +
+	"\rcheck_percent\x18Q \x01(\x05H\x01R\fcheckPercent\x88\x01\x01\x12'\n" +
+	"\x0fpassphrase_file\x18Z \x01(\tR\x0epassphraseFileB\x0e\n" +
 	"\f_keep_chosenB\x10\n" +
 	"\x0e_check_percent\"\xa1\x02\n" +
 	"\x0fBackupRetention\x12!\n" +
@@ -2837,11 +2880,14 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x1bResumeBackupScheduleRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"8\n" +
 	"\x1cResumeBackupScheduleResponse\x12\x18\n" +
-	"\aresumed\x18\x01 \x01(\bR\aresumed\"\x80\x01\n" +
+	"\aresumed\x18\x01 \x01(\bR\aresumed\"\xf2\x01\n" +
 	"\x1aRecordClusterBackupRequest\x12\x1b\n" +
 	"\tbackup_id\x18\x01 \x01(\tR\bbackupId\x12\x15\n" +
 	"\x06age_ms\x18\x02 \x01(\x03R\x05ageMs\x12.\n" +
-	"\x06groups\x18\x03 \x03(\v2\x16.skein.v1.RestoreGroupR\x06groups\"\x1d\n" +
+	"\x06groups\x18\x03 \x03(\v2\x16.skein.v1.RestoreGroupR\x06groups\x12 \n" +
+	"\vdestination\x18\x04 \x01(\tR\vdestination\x12'\n" +
+	"\x0fpassphrase_file\x18\x05 \x01(\tR\x0epassphraseFile\x12%\n" +
+	"\x0edamaged_claims\x18\x06 \x03(\tR\rdamagedClaims\"\x1d\n" +
 	"\x1bRecordClusterBackupResponse*\x8a\x01\n" +
 	"\x0eExportPartKind\x12 \n" +
 	"\x1cEXPORT_PART_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
@@ -2915,8 +2961,9 @@ var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(*RecordClusterBackupRequest)(nil),   // 31: skein.v1.RecordClusterBackupRequest
 	(*RecordClusterBackupResponse)(nil),  // 32: skein.v1.RecordClusterBackupResponse
 	nil,                                  // 33: skein.v1.RestoreClusterResponse.SetAsideEntry
-	(*Applied)(nil),                      // 34: skein.v1.Applied
-	(*ObjectRef)(nil),                    // 35: skein.v1.ObjectRef
+	(*DamagedClaim)(nil),                 // 34: skein.v1.DamagedClaim
+	(*Applied)(nil),                      // 35: skein.v1.Applied
+	(*ObjectRef)(nil),                    // 36: skein.v1.ObjectRef
 }
 var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	4,  // 0: skein.v1.ExportImageResponse.image:type_name -> skein.v1.ExportedImage
@@ -2926,50 +2973,51 @@ var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	11, // 4: skein.v1.ExportClusterResponse.blocks:type_name -> skein.v1.ExportBlocks
 	10, // 5: skein.v1.ExportClusterResponse.missing:type_name -> skein.v1.ExportMissing
 	0,  // 6: skein.v1.ExportPart.kind:type_name -> skein.v1.ExportPartKind
-	16, // 7: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
-	1,  // 8: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
-	17, // 9: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
-	17, // 10: skein.v1.RestoreClusterStart.missing:type_name -> skein.v1.RestoreGroup
-	34, // 11: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
-	17, // 12: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
-	17, // 13: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
-	20, // 14: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
-	34, // 15: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
-	35, // 16: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
-	33, // 17: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
-	19, // 18: skein.v1.RestoreClusterResponse.users:type_name -> skein.v1.ClaimUser
-	35, // 19: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
-	35, // 20: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
-	22, // 21: skein.v1.PutBackupScheduleRequest.retention:type_name -> skein.v1.BackupRetention
-	26, // 22: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
-	26, // 23: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
-	22, // 24: skein.v1.BackupScheduleInfo.retention:type_name -> skein.v1.BackupRetention
-	17, // 25: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
-	5,  // 26: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
-	6,  // 27: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
-	8,  // 28: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
-	15, // 29: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
-	21, // 30: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
-	24, // 31: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
-	27, // 32: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
-	29, // 33: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
-	31, // 34: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
-	2,  // 35: skein.v1.ClusterBackupService.ExportImage:input_type -> skein.v1.ExportImageRequest
-	9,  // 36: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
-	7,  // 37: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
-	9,  // 38: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
-	18, // 39: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
-	23, // 40: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
-	25, // 41: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
-	28, // 42: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
-	30, // 43: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
-	32, // 44: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
-	3,  // 45: skein.v1.ClusterBackupService.ExportImage:output_type -> skein.v1.ExportImageResponse
-	36, // [36:46] is the sub-list for method output_type
-	26, // [26:36] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	34, // 7: skein.v1.ExportPartEnd.damaged:type_name -> skein.v1.DamagedClaim
+	16, // 8: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
+	1,  // 9: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
+	17, // 10: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
+	17, // 11: skein.v1.RestoreClusterStart.missing:type_name -> skein.v1.RestoreGroup
+	35, // 12: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
+	17, // 13: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
+	17, // 14: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
+	20, // 15: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
+	35, // 16: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
+	36, // 17: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
+	33, // 18: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
+	19, // 19: skein.v1.RestoreClusterResponse.users:type_name -> skein.v1.ClaimUser
+	36, // 20: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
+	36, // 21: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
+	22, // 22: skein.v1.PutBackupScheduleRequest.retention:type_name -> skein.v1.BackupRetention
+	26, // 23: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
+	26, // 24: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
+	22, // 25: skein.v1.BackupScheduleInfo.retention:type_name -> skein.v1.BackupRetention
+	17, // 26: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
+	5,  // 27: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
+	6,  // 28: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
+	8,  // 29: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
+	15, // 30: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
+	21, // 31: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
+	24, // 32: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
+	27, // 33: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
+	29, // 34: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
+	31, // 35: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
+	2,  // 36: skein.v1.ClusterBackupService.ExportImage:input_type -> skein.v1.ExportImageRequest
+	9,  // 37: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
+	7,  // 38: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
+	9,  // 39: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
+	18, // 40: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
+	23, // 41: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
+	25, // 42: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
+	28, // 43: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
+	30, // 44: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
+	32, // 45: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
+	3,  // 46: skein.v1.ClusterBackupService.ExportImage:output_type -> skein.v1.ExportImageResponse
+	37, // [37:47] is the sub-list for method output_type
+	27, // [27:37] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_clusterbackup_proto_init() }
@@ -2978,6 +3026,7 @@ func file_skein_v1_clusterbackup_proto_init() {
 		return
 	}
 	file_skein_v1_cluster_proto_init()
+	file_skein_v1_damage_proto_init()
 	file_skein_v1_clusterbackup_proto_msgTypes[7].OneofWrappers = []any{
 		(*ExportClusterResponse_Start)(nil),
 		(*ExportClusterResponse_Part)(nil),

@@ -406,6 +406,7 @@ type VolumeMirrorInfo struct {
 	RevertProblem  string                 `protobuf:"bytes,32,opt,name=revert_problem,json=revertProblem,proto3" json:"revert_problem,omitempty"`      // why that revert makes no progress
 	Thin           bool                   `protobuf:"varint,40,opt,name=thin,proto3" json:"thin,omitempty"`                                            // the copies occupy only the space of their data
 	DeviceBytes    int64                  `protobuf:"varint,41,opt,name=device_bytes,json=deviceBytes,proto3" json:"device_bytes,omitempty"`           // the size that limits the volume, if that is larger than the requested size
+	Damage         []*DamageAdvice        `protobuf:"bytes,50,rep,name=damage,proto3" json:"damage,omitempty"`                                         // set only for the claims that the request names
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -510,6 +511,66 @@ func (x *VolumeMirrorInfo) GetDeviceBytes() int64 {
 	return 0
 }
 
+func (x *VolumeMirrorInfo) GetDamage() []*DamageAdvice {
+	if x != nil {
+		return x.Damage
+	}
+	return nil
+}
+
+// DamageAdvice describes data that does not match its checksums, and has no intact copy.
+type DamageAdvice struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	Command       string                 `protobuf:"bytes,2,opt,name=command,proto3" json:"command,omitempty"` // restores the data; may be empty
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DamageAdvice) Reset() {
+	*x = DamageAdvice{}
+	mi := &file_skein_v1_storage_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DamageAdvice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DamageAdvice) ProtoMessage() {}
+
+func (x *DamageAdvice) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_storage_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DamageAdvice.ProtoReflect.Descriptor instead.
+func (*DamageAdvice) Descriptor() ([]byte, []int) {
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *DamageAdvice) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *DamageAdvice) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
 type MirrorCopyInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -518,16 +579,18 @@ type MirrorCopyInfo struct {
 	ResyncPercent int32                  `protobuf:"varint,4,opt,name=resync_percent,json=resyncPercent,proto3" json:"resync_percent,omitempty"`
 	StaleSince    int64                  `protobuf:"varint,5,opt,name=stale_since,json=staleSince,proto3" json:"stale_since,omitempty"` // Unix time after which the copy lacks writes; 0 if it is in sync or never was
 	Problem       string                 `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
-	RepairedBytes int64                  `protobuf:"varint,7,opt,name=repaired_bytes,json=repairedBytes,proto3" json:"repaired_bytes,omitempty"` // differences that scrubs have repaired since the primary started
+	RepairedBytes int64                  `protobuf:"varint,7,opt,name=repaired_bytes,json=repairedBytes,proto3" json:"repaired_bytes,omitempty"` // damaged blocks, and other differences from the primary, that were repaired
 	ResyncPaused  bool                   `protobuf:"varint,30,opt,name=resync_paused,json=resyncPaused,proto3" json:"resync_paused,omitempty"`   // the disk has no room for the snapshot that protects the copy
 	Full          bool                   `protobuf:"varint,40,opt,name=full,proto3" json:"full,omitempty"`                                       // the copy is thin, and its disk has no room for a write
+	DamagedBytes  int64                  `protobuf:"varint,50,opt,name=damaged_bytes,json=damagedBytes,proto3" json:"damaged_bytes,omitempty"`   // blocks that do not match their checksums, and are not repaired
+	LastScrub     int64                  `protobuf:"varint,51,opt,name=last_scrub,json=lastScrub,proto3" json:"last_scrub,omitempty"`            // when the last scrub finished, in Unix seconds; 0 if none has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MirrorCopyInfo) Reset() {
 	*x = MirrorCopyInfo{}
-	mi := &file_skein_v1_storage_proto_msgTypes[4]
+	mi := &file_skein_v1_storage_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -539,7 +602,7 @@ func (x *MirrorCopyInfo) String() string {
 func (*MirrorCopyInfo) ProtoMessage() {}
 
 func (x *MirrorCopyInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[4]
+	mi := &file_skein_v1_storage_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -552,7 +615,7 @@ func (x *MirrorCopyInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorCopyInfo.ProtoReflect.Descriptor instead.
 func (*MirrorCopyInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{4}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *MirrorCopyInfo) GetNode() string {
@@ -618,6 +681,20 @@ func (x *MirrorCopyInfo) GetFull() bool {
 	return false
 }
 
+func (x *MirrorCopyInfo) GetDamagedBytes() int64 {
+	if x != nil {
+		return x.DamagedBytes
+	}
+	return 0
+}
+
+func (x *MirrorCopyInfo) GetLastScrub() int64 {
+	if x != nil {
+		return x.LastScrub
+	}
+	return 0
+}
+
 // VolumeBackupInfo describes the last backup of a volume.
 type VolumeBackupInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -634,7 +711,7 @@ type VolumeBackupInfo struct {
 
 func (x *VolumeBackupInfo) Reset() {
 	*x = VolumeBackupInfo{}
-	mi := &file_skein_v1_storage_proto_msgTypes[5]
+	mi := &file_skein_v1_storage_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -646,7 +723,7 @@ func (x *VolumeBackupInfo) String() string {
 func (*VolumeBackupInfo) ProtoMessage() {}
 
 func (x *VolumeBackupInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[5]
+	mi := &file_skein_v1_storage_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -659,7 +736,7 @@ func (x *VolumeBackupInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeBackupInfo.ProtoReflect.Descriptor instead.
 func (*VolumeBackupInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *VolumeBackupInfo) GetId() string {
@@ -725,7 +802,7 @@ type VolumeRemains struct {
 
 func (x *VolumeRemains) Reset() {
 	*x = VolumeRemains{}
-	mi := &file_skein_v1_storage_proto_msgTypes[6]
+	mi := &file_skein_v1_storage_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -737,7 +814,7 @@ func (x *VolumeRemains) String() string {
 func (*VolumeRemains) ProtoMessage() {}
 
 func (x *VolumeRemains) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[6]
+	mi := &file_skein_v1_storage_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -750,7 +827,7 @@ func (x *VolumeRemains) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeRemains.ProtoReflect.Descriptor instead.
 func (*VolumeRemains) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *VolumeRemains) GetNode() string {
@@ -794,7 +871,7 @@ type VolumeCopyInfo struct {
 
 func (x *VolumeCopyInfo) Reset() {
 	*x = VolumeCopyInfo{}
-	mi := &file_skein_v1_storage_proto_msgTypes[7]
+	mi := &file_skein_v1_storage_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -806,7 +883,7 @@ func (x *VolumeCopyInfo) String() string {
 func (*VolumeCopyInfo) ProtoMessage() {}
 
 func (x *VolumeCopyInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[7]
+	mi := &file_skein_v1_storage_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -819,7 +896,7 @@ func (x *VolumeCopyInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeCopyInfo.ProtoReflect.Descriptor instead.
 func (*VolumeCopyInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *VolumeCopyInfo) GetNode() string {
@@ -868,7 +945,7 @@ type RemoveVolumesRequest struct {
 
 func (x *RemoveVolumesRequest) Reset() {
 	*x = RemoveVolumesRequest{}
-	mi := &file_skein_v1_storage_proto_msgTypes[8]
+	mi := &file_skein_v1_storage_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -880,7 +957,7 @@ func (x *RemoveVolumesRequest) String() string {
 func (*RemoveVolumesRequest) ProtoMessage() {}
 
 func (x *RemoveVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[8]
+	mi := &file_skein_v1_storage_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -893,7 +970,7 @@ func (x *RemoveVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveVolumesRequest.ProtoReflect.Descriptor instead.
 func (*RemoveVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RemoveVolumesRequest) GetNamespace() string {
@@ -927,7 +1004,7 @@ type RemoveVolumesResponse struct {
 
 func (x *RemoveVolumesResponse) Reset() {
 	*x = RemoveVolumesResponse{}
-	mi := &file_skein_v1_storage_proto_msgTypes[9]
+	mi := &file_skein_v1_storage_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -939,7 +1016,7 @@ func (x *RemoveVolumesResponse) String() string {
 func (*RemoveVolumesResponse) ProtoMessage() {}
 
 func (x *RemoveVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[9]
+	mi := &file_skein_v1_storage_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -952,7 +1029,7 @@ func (x *RemoveVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveVolumesResponse.ProtoReflect.Descriptor instead.
 func (*RemoveVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RemoveVolumesResponse) GetRemoved() []*RemovedVolume {
@@ -980,7 +1057,7 @@ type RemoveRemainsRequest struct {
 
 func (x *RemoveRemainsRequest) Reset() {
 	*x = RemoveRemainsRequest{}
-	mi := &file_skein_v1_storage_proto_msgTypes[10]
+	mi := &file_skein_v1_storage_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -992,7 +1069,7 @@ func (x *RemoveRemainsRequest) String() string {
 func (*RemoveRemainsRequest) ProtoMessage() {}
 
 func (x *RemoveRemainsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[10]
+	mi := &file_skein_v1_storage_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1005,7 +1082,7 @@ func (x *RemoveRemainsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemainsRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemainsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RemoveRemainsRequest) GetNamespace() string {
@@ -1037,7 +1114,7 @@ type RemoveRemainsResponse struct {
 
 func (x *RemoveRemainsResponse) Reset() {
 	*x = RemoveRemainsResponse{}
-	mi := &file_skein_v1_storage_proto_msgTypes[11]
+	mi := &file_skein_v1_storage_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1049,7 +1126,7 @@ func (x *RemoveRemainsResponse) String() string {
 func (*RemoveRemainsResponse) ProtoMessage() {}
 
 func (x *RemoveRemainsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[11]
+	mi := &file_skein_v1_storage_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1062,7 +1139,7 @@ func (x *RemoveRemainsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemainsResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemainsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{12}
 }
 
 type RemoveAsideRequest struct {
@@ -1075,7 +1152,7 @@ type RemoveAsideRequest struct {
 
 func (x *RemoveAsideRequest) Reset() {
 	*x = RemoveAsideRequest{}
-	mi := &file_skein_v1_storage_proto_msgTypes[12]
+	mi := &file_skein_v1_storage_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1087,7 +1164,7 @@ func (x *RemoveAsideRequest) String() string {
 func (*RemoveAsideRequest) ProtoMessage() {}
 
 func (x *RemoveAsideRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[12]
+	mi := &file_skein_v1_storage_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1100,7 +1177,7 @@ func (x *RemoveAsideRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAsideRequest.ProtoReflect.Descriptor instead.
 func (*RemoveAsideRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RemoveAsideRequest) GetVolume() string {
@@ -1125,7 +1202,7 @@ type RemoveAsideResponse struct {
 
 func (x *RemoveAsideResponse) Reset() {
 	*x = RemoveAsideResponse{}
-	mi := &file_skein_v1_storage_proto_msgTypes[13]
+	mi := &file_skein_v1_storage_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1137,7 +1214,7 @@ func (x *RemoveAsideResponse) String() string {
 func (*RemoveAsideResponse) ProtoMessage() {}
 
 func (x *RemoveAsideResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[13]
+	mi := &file_skein_v1_storage_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1150,7 +1227,7 @@ func (x *RemoveAsideResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAsideResponse.ProtoReflect.Descriptor instead.
 func (*RemoveAsideResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{14}
 }
 
 type RemovedVolume struct {
@@ -1165,7 +1242,7 @@ type RemovedVolume struct {
 
 func (x *RemovedVolume) Reset() {
 	*x = RemovedVolume{}
-	mi := &file_skein_v1_storage_proto_msgTypes[14]
+	mi := &file_skein_v1_storage_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1177,7 +1254,7 @@ func (x *RemovedVolume) String() string {
 func (*RemovedVolume) ProtoMessage() {}
 
 func (x *RemovedVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[14]
+	mi := &file_skein_v1_storage_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1190,7 +1267,7 @@ func (x *RemovedVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedVolume.ProtoReflect.Descriptor instead.
 func (*RemovedVolume) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RemovedVolume) GetClaim() string {
@@ -1233,7 +1310,7 @@ type VolumeUsageRequest struct {
 
 func (x *VolumeUsageRequest) Reset() {
 	*x = VolumeUsageRequest{}
-	mi := &file_skein_v1_storage_proto_msgTypes[15]
+	mi := &file_skein_v1_storage_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1245,7 +1322,7 @@ func (x *VolumeUsageRequest) String() string {
 func (*VolumeUsageRequest) ProtoMessage() {}
 
 func (x *VolumeUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[15]
+	mi := &file_skein_v1_storage_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1258,7 +1335,7 @@ func (x *VolumeUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsageRequest.ProtoReflect.Descriptor instead.
 func (*VolumeUsageRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *VolumeUsageRequest) GetSizes() map[string]int64 {
@@ -1279,7 +1356,7 @@ type VolumeUsageResponse struct {
 
 func (x *VolumeUsageResponse) Reset() {
 	*x = VolumeUsageResponse{}
-	mi := &file_skein_v1_storage_proto_msgTypes[16]
+	mi := &file_skein_v1_storage_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1291,7 +1368,7 @@ func (x *VolumeUsageResponse) String() string {
 func (*VolumeUsageResponse) ProtoMessage() {}
 
 func (x *VolumeUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[16]
+	mi := &file_skein_v1_storage_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1304,7 +1381,7 @@ func (x *VolumeUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsageResponse.ProtoReflect.Descriptor instead.
 func (*VolumeUsageResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *VolumeUsageResponse) GetVolumes() []*VolumeUsage {
@@ -1343,7 +1420,7 @@ type VolumeUsage struct {
 
 func (x *VolumeUsage) Reset() {
 	*x = VolumeUsage{}
-	mi := &file_skein_v1_storage_proto_msgTypes[17]
+	mi := &file_skein_v1_storage_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1355,7 +1432,7 @@ func (x *VolumeUsage) String() string {
 func (*VolumeUsage) ProtoMessage() {}
 
 func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[17]
+	mi := &file_skein_v1_storage_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1368,7 +1445,7 @@ func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsage.ProtoReflect.Descriptor instead.
 func (*VolumeUsage) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *VolumeUsage) GetId() string {
@@ -1469,7 +1546,7 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\x15data_replaced_unix_ms\x18d \x01(\x03R\x12dataReplacedUnixMs\x12\x1e\n" +
 	"\n" +
 	"converting\x18n \x01(\bR\n" +
-	"converting\"\xd7\x02\n" +
+	"converting\"\x87\x03\n" +
 	"\x10VolumeMirrorInfo\x120\n" +
 	"\x06copies\x18\x01 \x03(\v2\x18.skein.v1.MirrorCopyInfoR\x06copies\x12\x18\n" +
 	"\adesired\x18\x02 \x01(\x05R\adesired\x12\x18\n" +
@@ -1480,7 +1557,11 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\x06revert\x18\x1f \x01(\tR\x06revert\x12%\n" +
 	"\x0erevert_problem\x18  \x01(\tR\rrevertProblem\x12\x12\n" +
 	"\x04thin\x18( \x01(\bR\x04thin\x12!\n" +
-	"\fdevice_bytes\x18) \x01(\x03R\vdeviceBytes\"\x9d\x02\n" +
+	"\fdevice_bytes\x18) \x01(\x03R\vdeviceBytes\x12.\n" +
+	"\x06damage\x182 \x03(\v2\x16.skein.v1.DamageAdviceR\x06damage\"<\n" +
+	"\fDamageAdvice\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x12\x18\n" +
+	"\acommand\x18\x02 \x01(\tR\acommand\"\xe1\x02\n" +
 	"\x0eMirrorCopyInfo\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1f\n" +
 	"\vnode_status\x18\x02 \x01(\tR\n" +
@@ -1492,7 +1573,10 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\aproblem\x18\x06 \x01(\tR\aproblem\x12%\n" +
 	"\x0erepaired_bytes\x18\a \x01(\x03R\rrepairedBytes\x12#\n" +
 	"\rresync_paused\x18\x1e \x01(\bR\fresyncPaused\x12\x12\n" +
-	"\x04full\x18( \x01(\bR\x04full\"\xd1\x01\n" +
+	"\x04full\x18( \x01(\bR\x04full\x12#\n" +
+	"\rdamaged_bytes\x182 \x01(\x03R\fdamagedBytes\x12\x1d\n" +
+	"\n" +
+	"last_scrub\x183 \x01(\x03R\tlastScrub\"\xd1\x01\n" +
 	"\x10VolumeBackupInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x14\n" +
@@ -1578,55 +1662,57 @@ func file_skein_v1_storage_proto_rawDescGZIP() []byte {
 	return file_skein_v1_storage_proto_rawDescData
 }
 
-var file_skein_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_skein_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_skein_v1_storage_proto_goTypes = []any{
 	(*ListVolumesRequest)(nil),    // 0: skein.v1.ListVolumesRequest
 	(*ListVolumesResponse)(nil),   // 1: skein.v1.ListVolumesResponse
 	(*VolumeInfo)(nil),            // 2: skein.v1.VolumeInfo
 	(*VolumeMirrorInfo)(nil),      // 3: skein.v1.VolumeMirrorInfo
-	(*MirrorCopyInfo)(nil),        // 4: skein.v1.MirrorCopyInfo
-	(*VolumeBackupInfo)(nil),      // 5: skein.v1.VolumeBackupInfo
-	(*VolumeRemains)(nil),         // 6: skein.v1.VolumeRemains
-	(*VolumeCopyInfo)(nil),        // 7: skein.v1.VolumeCopyInfo
-	(*RemoveVolumesRequest)(nil),  // 8: skein.v1.RemoveVolumesRequest
-	(*RemoveVolumesResponse)(nil), // 9: skein.v1.RemoveVolumesResponse
-	(*RemoveRemainsRequest)(nil),  // 10: skein.v1.RemoveRemainsRequest
-	(*RemoveRemainsResponse)(nil), // 11: skein.v1.RemoveRemainsResponse
-	(*RemoveAsideRequest)(nil),    // 12: skein.v1.RemoveAsideRequest
-	(*RemoveAsideResponse)(nil),   // 13: skein.v1.RemoveAsideResponse
-	(*RemovedVolume)(nil),         // 14: skein.v1.RemovedVolume
-	(*VolumeUsageRequest)(nil),    // 15: skein.v1.VolumeUsageRequest
-	(*VolumeUsageResponse)(nil),   // 16: skein.v1.VolumeUsageResponse
-	(*VolumeUsage)(nil),           // 17: skein.v1.VolumeUsage
-	nil,                           // 18: skein.v1.VolumeUsageRequest.SizesEntry
-	(*VolumeSnapshotInfo)(nil),    // 19: skein.v1.VolumeSnapshotInfo
+	(*DamageAdvice)(nil),          // 4: skein.v1.DamageAdvice
+	(*MirrorCopyInfo)(nil),        // 5: skein.v1.MirrorCopyInfo
+	(*VolumeBackupInfo)(nil),      // 6: skein.v1.VolumeBackupInfo
+	(*VolumeRemains)(nil),         // 7: skein.v1.VolumeRemains
+	(*VolumeCopyInfo)(nil),        // 8: skein.v1.VolumeCopyInfo
+	(*RemoveVolumesRequest)(nil),  // 9: skein.v1.RemoveVolumesRequest
+	(*RemoveVolumesResponse)(nil), // 10: skein.v1.RemoveVolumesResponse
+	(*RemoveRemainsRequest)(nil),  // 11: skein.v1.RemoveRemainsRequest
+	(*RemoveRemainsResponse)(nil), // 12: skein.v1.RemoveRemainsResponse
+	(*RemoveAsideRequest)(nil),    // 13: skein.v1.RemoveAsideRequest
+	(*RemoveAsideResponse)(nil),   // 14: skein.v1.RemoveAsideResponse
+	(*RemovedVolume)(nil),         // 15: skein.v1.RemovedVolume
+	(*VolumeUsageRequest)(nil),    // 16: skein.v1.VolumeUsageRequest
+	(*VolumeUsageResponse)(nil),   // 17: skein.v1.VolumeUsageResponse
+	(*VolumeUsage)(nil),           // 18: skein.v1.VolumeUsage
+	nil,                           // 19: skein.v1.VolumeUsageRequest.SizesEntry
+	(*VolumeSnapshotInfo)(nil),    // 20: skein.v1.VolumeSnapshotInfo
 }
 var file_skein_v1_storage_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.ListVolumesResponse.volumes:type_name -> skein.v1.VolumeInfo
-	7,  // 1: skein.v1.VolumeInfo.copies:type_name -> skein.v1.VolumeCopyInfo
-	6,  // 2: skein.v1.VolumeInfo.remains:type_name -> skein.v1.VolumeRemains
-	5,  // 3: skein.v1.VolumeInfo.backup:type_name -> skein.v1.VolumeBackupInfo
+	8,  // 1: skein.v1.VolumeInfo.copies:type_name -> skein.v1.VolumeCopyInfo
+	7,  // 2: skein.v1.VolumeInfo.remains:type_name -> skein.v1.VolumeRemains
+	6,  // 3: skein.v1.VolumeInfo.backup:type_name -> skein.v1.VolumeBackupInfo
 	3,  // 4: skein.v1.VolumeInfo.mirror:type_name -> skein.v1.VolumeMirrorInfo
-	19, // 5: skein.v1.VolumeInfo.snapshots:type_name -> skein.v1.VolumeSnapshotInfo
-	4,  // 6: skein.v1.VolumeMirrorInfo.copies:type_name -> skein.v1.MirrorCopyInfo
-	14, // 7: skein.v1.RemoveVolumesResponse.removed:type_name -> skein.v1.RemovedVolume
-	18, // 8: skein.v1.VolumeUsageRequest.sizes:type_name -> skein.v1.VolumeUsageRequest.SizesEntry
-	17, // 9: skein.v1.VolumeUsageResponse.volumes:type_name -> skein.v1.VolumeUsage
-	0,  // 10: skein.v1.StorageService.ListVolumes:input_type -> skein.v1.ListVolumesRequest
-	8,  // 11: skein.v1.StorageService.RemoveVolumes:input_type -> skein.v1.RemoveVolumesRequest
-	10, // 12: skein.v1.StorageService.RemoveRemains:input_type -> skein.v1.RemoveRemainsRequest
-	15, // 13: skein.v1.StoragePeerService.VolumeUsage:input_type -> skein.v1.VolumeUsageRequest
-	12, // 14: skein.v1.StoragePeerService.RemoveAside:input_type -> skein.v1.RemoveAsideRequest
-	1,  // 15: skein.v1.StorageService.ListVolumes:output_type -> skein.v1.ListVolumesResponse
-	9,  // 16: skein.v1.StorageService.RemoveVolumes:output_type -> skein.v1.RemoveVolumesResponse
-	11, // 17: skein.v1.StorageService.RemoveRemains:output_type -> skein.v1.RemoveRemainsResponse
-	16, // 18: skein.v1.StoragePeerService.VolumeUsage:output_type -> skein.v1.VolumeUsageResponse
-	13, // 19: skein.v1.StoragePeerService.RemoveAside:output_type -> skein.v1.RemoveAsideResponse
-	15, // [15:20] is the sub-list for method output_type
-	10, // [10:15] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	20, // 5: skein.v1.VolumeInfo.snapshots:type_name -> skein.v1.VolumeSnapshotInfo
+	5,  // 6: skein.v1.VolumeMirrorInfo.copies:type_name -> skein.v1.MirrorCopyInfo
+	4,  // 7: skein.v1.VolumeMirrorInfo.damage:type_name -> skein.v1.DamageAdvice
+	15, // 8: skein.v1.RemoveVolumesResponse.removed:type_name -> skein.v1.RemovedVolume
+	19, // 9: skein.v1.VolumeUsageRequest.sizes:type_name -> skein.v1.VolumeUsageRequest.SizesEntry
+	18, // 10: skein.v1.VolumeUsageResponse.volumes:type_name -> skein.v1.VolumeUsage
+	0,  // 11: skein.v1.StorageService.ListVolumes:input_type -> skein.v1.ListVolumesRequest
+	9,  // 12: skein.v1.StorageService.RemoveVolumes:input_type -> skein.v1.RemoveVolumesRequest
+	11, // 13: skein.v1.StorageService.RemoveRemains:input_type -> skein.v1.RemoveRemainsRequest
+	16, // 14: skein.v1.StoragePeerService.VolumeUsage:input_type -> skein.v1.VolumeUsageRequest
+	13, // 15: skein.v1.StoragePeerService.RemoveAside:input_type -> skein.v1.RemoveAsideRequest
+	1,  // 16: skein.v1.StorageService.ListVolumes:output_type -> skein.v1.ListVolumesResponse
+	10, // 17: skein.v1.StorageService.RemoveVolumes:output_type -> skein.v1.RemoveVolumesResponse
+	12, // 18: skein.v1.StorageService.RemoveRemains:output_type -> skein.v1.RemoveRemainsResponse
+	17, // 19: skein.v1.StoragePeerService.VolumeUsage:output_type -> skein.v1.VolumeUsageResponse
+	14, // 20: skein.v1.StoragePeerService.RemoveAside:output_type -> skein.v1.RemoveAsideResponse
+	16, // [16:21] is the sub-list for method output_type
+	11, // [11:16] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_storage_proto_init() }
@@ -1641,7 +1727,7 @@ func file_skein_v1_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_storage_proto_rawDesc), len(file_skein_v1_storage_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -169,8 +169,9 @@ type SavedVolume struct {
 	Notices      []string               `protobuf:"bytes,5,rep,name=notices,proto3" json:"notices,omitempty"` // message for the user about skipped files
 	Others       []*SavedClaim          `protobuf:"bytes,6,rep,name=others,proto3" json:"others,omitempty"`   // the other claims in a group archive; files and bytes exclude them
 	// The names of all claims of the group, whether saved or not. Older agents leave it empty.
-	Group         []string `protobuf:"bytes,7,rep,name=group,proto3" json:"group,omitempty"`
-	Unfrozen      bool     `protobuf:"varint,40,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"` // the files were read while their Pods could change them
+	Group         []string        `protobuf:"bytes,7,rep,name=group,proto3" json:"group,omitempty"`
+	Unfrozen      bool            `protobuf:"varint,40,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"` // the files were read while their Pods could change them
+	Damaged       []*DamagedClaim `protobuf:"bytes,50,rep,name=damaged,proto3" json:"damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -259,6 +260,13 @@ func (x *SavedVolume) GetUnfrozen() bool {
 		return x.Unfrozen
 	}
 	return false
+}
+
+func (x *SavedVolume) GetDamaged() []*DamagedClaim {
+	if x != nil {
+		return x.Damaged
+	}
+	return nil
 }
 
 type SavedClaim struct {
@@ -1317,14 +1325,15 @@ func (x *ClaimClusterBackups) GetNotices() []string {
 type ClaimClusterBackup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	TimeUnixMs    int64                  `protobuf:"varint,2,opt,name=time_unix_ms,json=timeUnixMs,proto3" json:"time_unix_ms,omitempty"` // when the backup started
-	Destination   string                 `protobuf:"bytes,3,opt,name=destination,proto3" json:"destination,omitempty"`                    // set only for a caller who may list backup schedules
-	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`                            // why the backup cannot be restored; empty if no problem is known
-	Missing       bool                   `protobuf:"varint,5,opt,name=missing,proto3" json:"missing,omitempty"`                           // the claim could not be saved, so the backup lacks its data
-	Unfrozen      bool                   `protobuf:"varint,6,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"`                         // the claim's files were read while its Pods could change them
-	Uncertain     bool                   `protobuf:"varint,7,opt,name=uncertain,proto3" json:"uncertain,omitempty"`                       // the record of release 0.4.0 or earlier does not list the claims
-	Unlisted      bool                   `protobuf:"varint,8,opt,name=unlisted,proto3" json:"unlisted,omitempty"`                         // the claim's volume records this backup, but no schedule's destination listed it
-	Inherited     bool                   `protobuf:"varint,9,opt,name=inherited,proto3" json:"inherited,omitempty"`                       // written by a cluster that this one was restored from
+	TimeUnixMs    int64                  `protobuf:"varint,2,opt,name=time_unix_ms,json=timeUnixMs,proto3" json:"time_unix_ms,omitempty"`   // when the backup started
+	Destination   string                 `protobuf:"bytes,3,opt,name=destination,proto3" json:"destination,omitempty"`                      // set only for a caller who may list backup schedules
+	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`                              // why the backup cannot be restored; empty if no problem is known
+	Missing       bool                   `protobuf:"varint,5,opt,name=missing,proto3" json:"missing,omitempty"`                             // the claim could not be saved, so the backup lacks its data
+	Unfrozen      bool                   `protobuf:"varint,6,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"`                           // the claim's files were read while its Pods could change them
+	Uncertain     bool                   `protobuf:"varint,7,opt,name=uncertain,proto3" json:"uncertain,omitempty"`                         // the record of release 0.4.0 or earlier does not list the claims
+	Unlisted      bool                   `protobuf:"varint,8,opt,name=unlisted,proto3" json:"unlisted,omitempty"`                           // the claim's volume records this backup, but no schedule's destination listed it
+	Inherited     bool                   `protobuf:"varint,9,opt,name=inherited,proto3" json:"inherited,omitempty"`                         // written by a cluster that this one was restored from
+	DamagedData   bool                   `protobuf:"varint,10,opt,name=damaged_data,json=damagedData,proto3" json:"damaged_data,omitempty"` // as in StoredBackup
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1422,6 +1431,13 @@ func (x *ClaimClusterBackup) GetInherited() bool {
 	return false
 }
 
+func (x *ClaimClusterBackup) GetDamagedData() bool {
+	if x != nil {
+		return x.DamagedData
+	}
+	return false
+}
+
 // StoredBackup is a backup in a bucket.
 type StoredBackup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1430,10 +1446,11 @@ type StoredBackup struct {
 	MomentUnixMs  int64                  `protobuf:"varint,3,opt,name=moment_unix_ms,json=momentUnixMs,proto3" json:"moment_unix_ms,omitempty"`
 	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"` // archive size in bytes
 	Volume        string                 `protobuf:"bytes,5,opt,name=volume,proto3" json:"volume,omitempty"`
-	Group         []string               `protobuf:"bytes,6,rep,name=group,proto3" json:"group,omitempty"`          // the other claims of the namespace that have a backup with this ID from the same freeze
-	Problem       string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`      // why the backup cannot be restored; empty if no problem is known
-	Unchecked     bool                   `protobuf:"varint,8,opt,name=unchecked,proto3" json:"unchecked,omitempty"` // ListBackups could not verify that the archives are unchanged
-	Unfrozen      bool                   `protobuf:"varint,40,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"`  // as in SavedVolume
+	Group         []string               `protobuf:"bytes,6,rep,name=group,proto3" json:"group,omitempty"`                                  // the other claims of the namespace that have a backup with this ID from the same freeze
+	Problem       string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                              // why the backup cannot be restored; empty if no problem is known
+	Unchecked     bool                   `protobuf:"varint,8,opt,name=unchecked,proto3" json:"unchecked,omitempty"`                         // ListBackups could not verify that the archives are unchanged
+	Unfrozen      bool                   `protobuf:"varint,40,opt,name=unfrozen,proto3" json:"unfrozen,omitempty"`                          // as in SavedVolume
+	DamagedData   bool                   `protobuf:"varint,50,opt,name=damaged_data,json=damagedData,proto3" json:"damaged_data,omitempty"` // some of the data was already damaged on the volume
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1527,6 +1544,13 @@ func (x *StoredBackup) GetUnchecked() bool {
 func (x *StoredBackup) GetUnfrozen() bool {
 	if x != nil {
 		return x.Unfrozen
+	}
+	return false
+}
+
+func (x *StoredBackup) GetDamagedData() bool {
+	if x != nil {
+		return x.DamagedData
 	}
 	return false
 }
@@ -2767,7 +2791,7 @@ var File_skein_v1_volumebackup_proto protoreflect.FileDescriptor
 
 const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\n" +
-	"\x1bskein/v1/volumebackup.proto\x12\bskein.v1\"w\n" +
+	"\x1bskein/v1/volumebackup.proto\x12\bskein.v1\x1a\x15skein/v1/damage.proto\"w\n" +
 	"\x11SaveVolumeRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x18\n" +
@@ -2779,7 +2803,7 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\n" +
 	"bytes_read\x18\x03 \x01(\x03R\tbytesRead\x12\x1f\n" +
 	"\vbytes_total\x18\x04 \x01(\x03R\n" +
-	"bytesTotal\"\xf1\x01\n" +
+	"bytesTotal\"\xa3\x02\n" +
 	"\vSavedVolume\x12$\n" +
 	"\x0emoment_unix_ms\x18\x01 \x01(\x03R\fmomentUnixMs\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x03R\x05files\x12\x14\n" +
@@ -2788,7 +2812,8 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\anotices\x18\x05 \x03(\tR\anotices\x12,\n" +
 	"\x06others\x18\x06 \x03(\v2\x14.skein.v1.SavedClaimR\x06others\x12\x14\n" +
 	"\x05group\x18\a \x03(\tR\x05group\x12\x1a\n" +
-	"\bunfrozen\x18( \x01(\bR\bunfrozen\"N\n" +
+	"\bunfrozen\x18( \x01(\bR\bunfrozen\x120\n" +
+	"\adamaged\x182 \x03(\v2\x16.skein.v1.DamagedClaimR\adamaged\"N\n" +
 	"\n" +
 	"SavedClaim\x12\x14\n" +
 	"\x05claim\x18\x01 \x01(\tR\x05claim\x12\x14\n" +
@@ -2875,7 +2900,7 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x0fcluster_backups\x18F \x01(\v2\x1d.skein.v1.ClaimClusterBackupsR\x0eclusterBackups\"g\n" +
 	"\x13ClaimClusterBackups\x126\n" +
 	"\abackups\x18\x01 \x03(\v2\x1c.skein.v1.ClaimClusterBackupR\abackups\x12\x18\n" +
-	"\anotices\x18\x02 \x03(\tR\anotices\"\x90\x02\n" +
+	"\anotices\x18\x02 \x03(\tR\anotices\"\xb3\x02\n" +
 	"\x12ClaimClusterBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\ftime_unix_ms\x18\x02 \x01(\x03R\n" +
@@ -2886,7 +2911,9 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\bunfrozen\x18\x06 \x01(\bR\bunfrozen\x12\x1c\n" +
 	"\tuncertain\x18\a \x01(\bR\tuncertain\x12\x1a\n" +
 	"\bunlisted\x18\b \x01(\bR\bunlisted\x12\x1c\n" +
-	"\tinherited\x18\t \x01(\bR\tinherited\"\xee\x01\n" +
+	"\tinherited\x18\t \x01(\bR\tinherited\x12!\n" +
+	"\fdamaged_data\x18\n" +
+	" \x01(\bR\vdamagedData\"\x91\x02\n" +
 	"\fStoredBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12$\n" +
@@ -2896,7 +2923,8 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x05group\x18\x06 \x03(\tR\x05group\x12\x18\n" +
 	"\aproblem\x18\a \x01(\tR\aproblem\x12\x1c\n" +
 	"\tunchecked\x18\b \x01(\bR\tunchecked\x12\x1a\n" +
-	"\bunfrozen\x18( \x01(\bR\bunfrozen\"r\n" +
+	"\bunfrozen\x18( \x01(\bR\bunfrozen\x12!\n" +
+	"\fdamaged_data\x182 \x01(\bR\vdamagedData\"r\n" +
 	"\x13VerifyBackupRequest\x121\n" +
 	"\x05start\x18\x01 \x01(\v2\x1b.skein.v1.VerifyBackupStartR\x05start\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\x12\x12\n" +
@@ -3082,68 +3110,70 @@ var file_skein_v1_volumebackup_proto_goTypes = []any{
 	(*StoreVolumeResponse)(nil),         // 34: skein.v1.StoreVolumeResponse
 	(*BackupTarget)(nil),                // 35: skein.v1.BackupTarget
 	nil,                                 // 36: skein.v1.RunBackupResponse.OthersEntry
+	(*DamagedClaim)(nil),                // 37: skein.v1.DamagedClaim
 }
 var file_skein_v1_volumebackup_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.SaveVolumeResponse.saved:type_name -> skein.v1.SavedVolume
 	3,  // 1: skein.v1.SavedVolume.others:type_name -> skein.v1.SavedClaim
-	5,  // 2: skein.v1.RestoreVolumeRequest.start:type_name -> skein.v1.RestoreVolumeStart
-	32, // 3: skein.v1.RestoreVolumeResponse.filled:type_name -> skein.v1.FilledVolume
-	7,  // 4: skein.v1.RestoreVolumeResponse.others:type_name -> skein.v1.RestoredClaim
-	32, // 5: skein.v1.RestoredClaim.filled:type_name -> skein.v1.FilledVolume
-	20, // 6: skein.v1.RunBackupResponse.backup:type_name -> skein.v1.StoredBackup
-	36, // 7: skein.v1.RunBackupResponse.others:type_name -> skein.v1.RunBackupResponse.OthersEntry
-	20, // 8: skein.v1.ListBackupsResponse.backups:type_name -> skein.v1.StoredBackup
-	18, // 9: skein.v1.ListBackupsResponse.cluster_backups:type_name -> skein.v1.ClaimClusterBackups
-	19, // 10: skein.v1.ClaimClusterBackups.backups:type_name -> skein.v1.ClaimClusterBackup
-	22, // 11: skein.v1.VerifyBackupRequest.start:type_name -> skein.v1.VerifyBackupStart
-	35, // 12: skein.v1.VerifyStoredRequest.target:type_name -> skein.v1.BackupTarget
-	20, // 13: skein.v1.VerifyBackupResponse.backup:type_name -> skein.v1.StoredBackup
-	28, // 14: skein.v1.ArchiveVolumeRequest.source:type_name -> skein.v1.BackupSource
-	28, // 15: skein.v1.ArchiveVolumeRequest.others:type_name -> skein.v1.BackupSource
-	25, // 16: skein.v1.ArchiveVolumeBlocksRequest.volumes:type_name -> skein.v1.ArchiveVolumeRequest
-	2,  // 17: skein.v1.ArchiveVolumeBlocksResponse.saved:type_name -> skein.v1.SavedVolume
-	30, // 18: skein.v1.FillVolumeRequest.start:type_name -> skein.v1.FillVolumeStart
-	35, // 19: skein.v1.FillVolumeStart.target:type_name -> skein.v1.BackupTarget
-	32, // 20: skein.v1.FillVolumeResponse.filled:type_name -> skein.v1.FilledVolume
-	28, // 21: skein.v1.StoreVolumeRequest.source:type_name -> skein.v1.BackupSource
-	35, // 22: skein.v1.StoreVolumeRequest.target:type_name -> skein.v1.BackupTarget
-	33, // 23: skein.v1.StoreVolumeRequest.others:type_name -> skein.v1.StoreVolumeRequest
-	20, // 24: skein.v1.StoreVolumeResponse.backup:type_name -> skein.v1.StoredBackup
-	34, // 25: skein.v1.StoreVolumeResponse.others:type_name -> skein.v1.StoreVolumeResponse
-	20, // 26: skein.v1.RunBackupResponse.OthersEntry.value:type_name -> skein.v1.StoredBackup
-	0,  // 27: skein.v1.VolumeBackupService.SaveVolume:input_type -> skein.v1.SaveVolumeRequest
-	4,  // 28: skein.v1.VolumeBackupService.RestoreVolume:input_type -> skein.v1.RestoreVolumeRequest
-	8,  // 29: skein.v1.VolumeBackupService.GetRestoreProgress:input_type -> skein.v1.GetRestoreProgressRequest
-	14, // 30: skein.v1.VolumeBackupService.RunBackup:input_type -> skein.v1.RunBackupRequest
-	11, // 31: skein.v1.VolumeBackupService.GetBackupProgress:input_type -> skein.v1.GetBackupProgressRequest
-	16, // 32: skein.v1.VolumeBackupService.ListBackups:input_type -> skein.v1.ListBackupsRequest
-	21, // 33: skein.v1.VolumeBackupService.VerifyBackup:input_type -> skein.v1.VerifyBackupRequest
-	25, // 34: skein.v1.VolumeBackupPeerService.ArchiveVolume:input_type -> skein.v1.ArchiveVolumeRequest
-	26, // 35: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:input_type -> skein.v1.ArchiveVolumeBlocksRequest
-	29, // 36: skein.v1.VolumeBackupPeerService.FillVolume:input_type -> skein.v1.FillVolumeRequest
-	9,  // 37: skein.v1.VolumeBackupPeerService.GetDownloadProgress:input_type -> skein.v1.GetDownloadProgressRequest
-	33, // 38: skein.v1.VolumeBackupPeerService.StoreVolume:input_type -> skein.v1.StoreVolumeRequest
-	12, // 39: skein.v1.VolumeBackupPeerService.GetReadProgress:input_type -> skein.v1.GetReadProgressRequest
-	23, // 40: skein.v1.VolumeBackupPeerService.VerifyStored:input_type -> skein.v1.VerifyStoredRequest
-	1,  // 41: skein.v1.VolumeBackupService.SaveVolume:output_type -> skein.v1.SaveVolumeResponse
-	6,  // 42: skein.v1.VolumeBackupService.RestoreVolume:output_type -> skein.v1.RestoreVolumeResponse
-	10, // 43: skein.v1.VolumeBackupService.GetRestoreProgress:output_type -> skein.v1.GetRestoreProgressResponse
-	15, // 44: skein.v1.VolumeBackupService.RunBackup:output_type -> skein.v1.RunBackupResponse
-	13, // 45: skein.v1.VolumeBackupService.GetBackupProgress:output_type -> skein.v1.ReadProgress
-	17, // 46: skein.v1.VolumeBackupService.ListBackups:output_type -> skein.v1.ListBackupsResponse
-	24, // 47: skein.v1.VolumeBackupService.VerifyBackup:output_type -> skein.v1.VerifyBackupResponse
-	1,  // 48: skein.v1.VolumeBackupPeerService.ArchiveVolume:output_type -> skein.v1.SaveVolumeResponse
-	27, // 49: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:output_type -> skein.v1.ArchiveVolumeBlocksResponse
-	31, // 50: skein.v1.VolumeBackupPeerService.FillVolume:output_type -> skein.v1.FillVolumeResponse
-	10, // 51: skein.v1.VolumeBackupPeerService.GetDownloadProgress:output_type -> skein.v1.GetRestoreProgressResponse
-	34, // 52: skein.v1.VolumeBackupPeerService.StoreVolume:output_type -> skein.v1.StoreVolumeResponse
-	13, // 53: skein.v1.VolumeBackupPeerService.GetReadProgress:output_type -> skein.v1.ReadProgress
-	24, // 54: skein.v1.VolumeBackupPeerService.VerifyStored:output_type -> skein.v1.VerifyBackupResponse
-	41, // [41:55] is the sub-list for method output_type
-	27, // [27:41] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	37, // 2: skein.v1.SavedVolume.damaged:type_name -> skein.v1.DamagedClaim
+	5,  // 3: skein.v1.RestoreVolumeRequest.start:type_name -> skein.v1.RestoreVolumeStart
+	32, // 4: skein.v1.RestoreVolumeResponse.filled:type_name -> skein.v1.FilledVolume
+	7,  // 5: skein.v1.RestoreVolumeResponse.others:type_name -> skein.v1.RestoredClaim
+	32, // 6: skein.v1.RestoredClaim.filled:type_name -> skein.v1.FilledVolume
+	20, // 7: skein.v1.RunBackupResponse.backup:type_name -> skein.v1.StoredBackup
+	36, // 8: skein.v1.RunBackupResponse.others:type_name -> skein.v1.RunBackupResponse.OthersEntry
+	20, // 9: skein.v1.ListBackupsResponse.backups:type_name -> skein.v1.StoredBackup
+	18, // 10: skein.v1.ListBackupsResponse.cluster_backups:type_name -> skein.v1.ClaimClusterBackups
+	19, // 11: skein.v1.ClaimClusterBackups.backups:type_name -> skein.v1.ClaimClusterBackup
+	22, // 12: skein.v1.VerifyBackupRequest.start:type_name -> skein.v1.VerifyBackupStart
+	35, // 13: skein.v1.VerifyStoredRequest.target:type_name -> skein.v1.BackupTarget
+	20, // 14: skein.v1.VerifyBackupResponse.backup:type_name -> skein.v1.StoredBackup
+	28, // 15: skein.v1.ArchiveVolumeRequest.source:type_name -> skein.v1.BackupSource
+	28, // 16: skein.v1.ArchiveVolumeRequest.others:type_name -> skein.v1.BackupSource
+	25, // 17: skein.v1.ArchiveVolumeBlocksRequest.volumes:type_name -> skein.v1.ArchiveVolumeRequest
+	2,  // 18: skein.v1.ArchiveVolumeBlocksResponse.saved:type_name -> skein.v1.SavedVolume
+	30, // 19: skein.v1.FillVolumeRequest.start:type_name -> skein.v1.FillVolumeStart
+	35, // 20: skein.v1.FillVolumeStart.target:type_name -> skein.v1.BackupTarget
+	32, // 21: skein.v1.FillVolumeResponse.filled:type_name -> skein.v1.FilledVolume
+	28, // 22: skein.v1.StoreVolumeRequest.source:type_name -> skein.v1.BackupSource
+	35, // 23: skein.v1.StoreVolumeRequest.target:type_name -> skein.v1.BackupTarget
+	33, // 24: skein.v1.StoreVolumeRequest.others:type_name -> skein.v1.StoreVolumeRequest
+	20, // 25: skein.v1.StoreVolumeResponse.backup:type_name -> skein.v1.StoredBackup
+	34, // 26: skein.v1.StoreVolumeResponse.others:type_name -> skein.v1.StoreVolumeResponse
+	20, // 27: skein.v1.RunBackupResponse.OthersEntry.value:type_name -> skein.v1.StoredBackup
+	0,  // 28: skein.v1.VolumeBackupService.SaveVolume:input_type -> skein.v1.SaveVolumeRequest
+	4,  // 29: skein.v1.VolumeBackupService.RestoreVolume:input_type -> skein.v1.RestoreVolumeRequest
+	8,  // 30: skein.v1.VolumeBackupService.GetRestoreProgress:input_type -> skein.v1.GetRestoreProgressRequest
+	14, // 31: skein.v1.VolumeBackupService.RunBackup:input_type -> skein.v1.RunBackupRequest
+	11, // 32: skein.v1.VolumeBackupService.GetBackupProgress:input_type -> skein.v1.GetBackupProgressRequest
+	16, // 33: skein.v1.VolumeBackupService.ListBackups:input_type -> skein.v1.ListBackupsRequest
+	21, // 34: skein.v1.VolumeBackupService.VerifyBackup:input_type -> skein.v1.VerifyBackupRequest
+	25, // 35: skein.v1.VolumeBackupPeerService.ArchiveVolume:input_type -> skein.v1.ArchiveVolumeRequest
+	26, // 36: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:input_type -> skein.v1.ArchiveVolumeBlocksRequest
+	29, // 37: skein.v1.VolumeBackupPeerService.FillVolume:input_type -> skein.v1.FillVolumeRequest
+	9,  // 38: skein.v1.VolumeBackupPeerService.GetDownloadProgress:input_type -> skein.v1.GetDownloadProgressRequest
+	33, // 39: skein.v1.VolumeBackupPeerService.StoreVolume:input_type -> skein.v1.StoreVolumeRequest
+	12, // 40: skein.v1.VolumeBackupPeerService.GetReadProgress:input_type -> skein.v1.GetReadProgressRequest
+	23, // 41: skein.v1.VolumeBackupPeerService.VerifyStored:input_type -> skein.v1.VerifyStoredRequest
+	1,  // 42: skein.v1.VolumeBackupService.SaveVolume:output_type -> skein.v1.SaveVolumeResponse
+	6,  // 43: skein.v1.VolumeBackupService.RestoreVolume:output_type -> skein.v1.RestoreVolumeResponse
+	10, // 44: skein.v1.VolumeBackupService.GetRestoreProgress:output_type -> skein.v1.GetRestoreProgressResponse
+	15, // 45: skein.v1.VolumeBackupService.RunBackup:output_type -> skein.v1.RunBackupResponse
+	13, // 46: skein.v1.VolumeBackupService.GetBackupProgress:output_type -> skein.v1.ReadProgress
+	17, // 47: skein.v1.VolumeBackupService.ListBackups:output_type -> skein.v1.ListBackupsResponse
+	24, // 48: skein.v1.VolumeBackupService.VerifyBackup:output_type -> skein.v1.VerifyBackupResponse
+	1,  // 49: skein.v1.VolumeBackupPeerService.ArchiveVolume:output_type -> skein.v1.SaveVolumeResponse
+	27, // 50: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:output_type -> skein.v1.ArchiveVolumeBlocksResponse
+	31, // 51: skein.v1.VolumeBackupPeerService.FillVolume:output_type -> skein.v1.FillVolumeResponse
+	10, // 52: skein.v1.VolumeBackupPeerService.GetDownloadProgress:output_type -> skein.v1.GetRestoreProgressResponse
+	34, // 53: skein.v1.VolumeBackupPeerService.StoreVolume:output_type -> skein.v1.StoreVolumeResponse
+	13, // 54: skein.v1.VolumeBackupPeerService.GetReadProgress:output_type -> skein.v1.ReadProgress
+	24, // 55: skein.v1.VolumeBackupPeerService.VerifyStored:output_type -> skein.v1.VerifyBackupResponse
+	42, // [42:56] is the sub-list for method output_type
+	28, // [28:42] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_volumebackup_proto_init() }
@@ -3151,6 +3181,7 @@ func file_skein_v1_volumebackup_proto_init() {
 	if File_skein_v1_volumebackup_proto != nil {
 		return
 	}
+	file_skein_v1_damage_proto_init()
 	file_skein_v1_volumebackup_proto_msgTypes[5].OneofWrappers = []any{}
 	file_skein_v1_volumebackup_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}

@@ -679,6 +679,7 @@ type MirrorCopy struct {
 	OldProcess   string                 `protobuf:"bytes,50,opt,name=old_process,json=oldProcess,proto3" json:"old_process,omitempty"` // the version of the mirror process, if it is not the agent's
 	Restored     bool                   `protobuf:"varint,35,opt,name=restored,proto3" json:"restored,omitempty"`
 	Full         bool                   `protobuf:"varint,19,opt,name=full,proto3" json:"full,omitempty"`
+	Checks       *MirrorChecks          `protobuf:"bytes,70,opt,name=checks,proto3" json:"checks,omitempty"`
 	// The remaining fields are set only by the primary.
 	Epoch       uint64            `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Mirrors     []*MirrorProgress `protobuf:"bytes,9,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
@@ -813,6 +814,13 @@ func (x *MirrorCopy) GetFull() bool {
 	return false
 }
 
+func (x *MirrorCopy) GetChecks() *MirrorChecks {
+	if x != nil {
+		return x.Checks
+	}
+	return nil
+}
+
 func (x *MirrorCopy) GetEpoch() uint64 {
 	if x != nil {
 		return x.Epoch
@@ -904,6 +912,83 @@ func (x *MirrorCopy) GetTransferProblem() string {
 	return ""
 }
 
+// MirrorChecks describes what the stored checksums of one copy have revealed.
+type MirrorChecks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LastScrubNs   int64                  `protobuf:"varint,1,opt,name=last_scrub_ns,json=lastScrubNs,proto3" json:"last_scrub_ns,omitempty"`  // in Unix nanoseconds; 0 if no scrub has finished
+	DamagedBytes  int64                  `protobuf:"varint,2,opt,name=damaged_bytes,json=damagedBytes,proto3" json:"damaged_bytes,omitempty"` // not repaired
+	Affected      *DamageReport          `protobuf:"bytes,3,opt,name=affected,proto3" json:"affected,omitempty"`                              // set only by the primary
+	RepairedBytes int64                  `protobuf:"varint,4,opt,name=repaired_bytes,json=repairedBytes,proto3" json:"repaired_bytes,omitempty"`
+	LastRepairNs  int64                  `protobuf:"varint,5,opt,name=last_repair_ns,json=lastRepairNs,proto3" json:"last_repair_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorChecks) Reset() {
+	*x = MirrorChecks{}
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorChecks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorChecks) ProtoMessage() {}
+
+func (x *MirrorChecks) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorChecks.ProtoReflect.Descriptor instead.
+func (*MirrorChecks) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *MirrorChecks) GetLastScrubNs() int64 {
+	if x != nil {
+		return x.LastScrubNs
+	}
+	return 0
+}
+
+func (x *MirrorChecks) GetDamagedBytes() int64 {
+	if x != nil {
+		return x.DamagedBytes
+	}
+	return 0
+}
+
+func (x *MirrorChecks) GetAffected() *DamageReport {
+	if x != nil {
+		return x.Affected
+	}
+	return nil
+}
+
+func (x *MirrorChecks) GetRepairedBytes() int64 {
+	if x != nil {
+		return x.RepairedBytes
+	}
+	return 0
+}
+
+func (x *MirrorChecks) GetLastRepairNs() int64 {
+	if x != nil {
+		return x.LastRepairNs
+	}
+	return 0
+}
+
 // MirrorSnapshots describes the snapshots of one copy.
 type MirrorSnapshots struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -916,7 +1001,7 @@ type MirrorSnapshots struct {
 
 func (x *MirrorSnapshots) Reset() {
 	*x = MirrorSnapshots{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[10]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -928,7 +1013,7 @@ func (x *MirrorSnapshots) String() string {
 func (*MirrorSnapshots) ProtoMessage() {}
 
 func (x *MirrorSnapshots) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[10]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -941,7 +1026,7 @@ func (x *MirrorSnapshots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSnapshots.ProtoReflect.Descriptor instead.
 func (*MirrorSnapshots) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *MirrorSnapshots) GetList() []*MirrorSnapshot {
@@ -979,7 +1064,7 @@ type MirrorSnapshot struct {
 
 func (x *MirrorSnapshot) Reset() {
 	*x = MirrorSnapshot{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[11]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -991,7 +1076,7 @@ func (x *MirrorSnapshot) String() string {
 func (*MirrorSnapshot) ProtoMessage() {}
 
 func (x *MirrorSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[11]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1004,7 +1089,7 @@ func (x *MirrorSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSnapshot.ProtoReflect.Descriptor instead.
 func (*MirrorSnapshot) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *MirrorSnapshot) GetId() string {
@@ -1061,7 +1146,7 @@ type MirrorOutcome struct {
 
 func (x *MirrorOutcome) Reset() {
 	*x = MirrorOutcome{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[12]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1073,7 +1158,7 @@ func (x *MirrorOutcome) String() string {
 func (*MirrorOutcome) ProtoMessage() {}
 
 func (x *MirrorOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[12]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1086,7 +1171,7 @@ func (x *MirrorOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorOutcome.ProtoReflect.Descriptor instead.
 func (*MirrorOutcome) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MirrorOutcome) GetId() string {
@@ -1120,7 +1205,7 @@ type JoinCutRequest struct {
 
 func (x *JoinCutRequest) Reset() {
 	*x = JoinCutRequest{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[13]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1132,7 +1217,7 @@ func (x *JoinCutRequest) String() string {
 func (*JoinCutRequest) ProtoMessage() {}
 
 func (x *JoinCutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[13]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1145,7 +1230,7 @@ func (x *JoinCutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinCutRequest.ProtoReflect.Descriptor instead.
 func (*JoinCutRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *JoinCutRequest) GetId() string {
@@ -1170,7 +1255,7 @@ type JoinCutResponse struct {
 
 func (x *JoinCutResponse) Reset() {
 	*x = JoinCutResponse{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[14]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1182,7 +1267,7 @@ func (x *JoinCutResponse) String() string {
 func (*JoinCutResponse) ProtoMessage() {}
 
 func (x *JoinCutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[14]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1195,7 +1280,7 @@ func (x *JoinCutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinCutResponse.ProtoReflect.Descriptor instead.
 func (*JoinCutResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{15}
 }
 
 // MirrorGrowth is a primary's report on the size of its file system.
@@ -1210,7 +1295,7 @@ type MirrorGrowth struct {
 
 func (x *MirrorGrowth) Reset() {
 	*x = MirrorGrowth{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[15]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1222,7 +1307,7 @@ func (x *MirrorGrowth) String() string {
 func (*MirrorGrowth) ProtoMessage() {}
 
 func (x *MirrorGrowth) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[15]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1235,7 +1320,7 @@ func (x *MirrorGrowth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorGrowth.ProtoReflect.Descriptor instead.
 func (*MirrorGrowth) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *MirrorGrowth) GetFileSystemSize() int64 {
@@ -1272,7 +1357,7 @@ type MirrorSlowdown struct {
 
 func (x *MirrorSlowdown) Reset() {
 	*x = MirrorSlowdown{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[16]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1284,7 +1369,7 @@ func (x *MirrorSlowdown) String() string {
 func (*MirrorSlowdown) ProtoMessage() {}
 
 func (x *MirrorSlowdown) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[16]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1297,7 +1382,7 @@ func (x *MirrorSlowdown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorSlowdown.ProtoReflect.Descriptor instead.
 func (*MirrorSlowdown) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MirrorSlowdown) GetNode() string {
@@ -1345,7 +1430,7 @@ type MirrorProgress struct {
 
 func (x *MirrorProgress) Reset() {
 	*x = MirrorProgress{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[17]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1357,7 +1442,7 @@ func (x *MirrorProgress) String() string {
 func (*MirrorProgress) ProtoMessage() {}
 
 func (x *MirrorProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[17]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1370,7 +1455,7 @@ func (x *MirrorProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorProgress.ProtoReflect.Descriptor instead.
 func (*MirrorProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MirrorProgress) GetNode() string {
@@ -1451,7 +1536,7 @@ type ConversionProgress struct {
 
 func (x *ConversionProgress) Reset() {
 	*x = ConversionProgress{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[18]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1548,7 @@ func (x *ConversionProgress) String() string {
 func (*ConversionProgress) ProtoMessage() {}
 
 func (x *ConversionProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[18]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1561,7 @@ func (x *ConversionProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConversionProgress.ProtoReflect.Descriptor instead.
 func (*ConversionProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ConversionProgress) GetSinceNs() int64 {
@@ -1533,7 +1618,7 @@ type ConvertVolumeRequest struct {
 
 func (x *ConvertVolumeRequest) Reset() {
 	*x = ConvertVolumeRequest{}
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[19]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1545,7 +1630,7 @@ func (x *ConvertVolumeRequest) String() string {
 func (*ConvertVolumeRequest) ProtoMessage() {}
 
 func (x *ConvertVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemirror_proto_msgTypes[19]
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1558,7 +1643,7 @@ func (x *ConvertVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ConvertVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ConvertVolumeRequest) GetNamespace() string {
@@ -1593,7 +1678,7 @@ var File_skein_v1_volumemirror_proto protoreflect.FileDescriptor
 
 const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\n" +
-	"\x1bskein/v1/volumemirror.proto\x12\bskein.v1\"\xb6\x02\n" +
+	"\x1bskein/v1/volumemirror.proto\x12\bskein.v1\x1a\x15skein/v1/damage.proto\"\xb6\x02\n" +
 	"\fMirrorRecord\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1653,7 +1738,7 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\vRetiredCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x17\n" +
-	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\"\x9a\a\n" +
+	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\"\xca\a\n" +
 	"\n" +
 	"MirrorCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x14\n" +
@@ -1668,7 +1753,8 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\vold_process\x182 \x01(\tR\n" +
 	"oldProcess\x12\x1a\n" +
 	"\brestored\x18# \x01(\bR\brestored\x12\x12\n" +
-	"\x04full\x18\x13 \x01(\bR\x04full\x12\x14\n" +
+	"\x04full\x18\x13 \x01(\bR\x04full\x12.\n" +
+	"\x06checks\x18F \x01(\v2\x16.skein.v1.MirrorChecksR\x06checks\x12\x14\n" +
 	"\x05epoch\x18\b \x01(\x04R\x05epoch\x122\n" +
 	"\amirrors\x18\t \x03(\v2\x18.skein.v1.MirrorProgressR\amirrors\x12\x18\n" +
 	"\aflushes\x18\n" +
@@ -1684,7 +1770,13 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\x03cut\x18\x11 \x01(\v2\x17.skein.v1.MirrorOutcomeR\x03cut\x12/\n" +
 	"\x06revert\x18\x12 \x01(\v2\x17.skein.v1.MirrorOutcomeR\x06revert\x12\"\n" +
 	"\ftransferring\x18< \x01(\bR\ftransferring\x12)\n" +
-	"\x10transfer_problem\x18= \x01(\tR\x0ftransferProblem\"\x8a\x01\n" +
+	"\x10transfer_problem\x18= \x01(\tR\x0ftransferProblem\"\xd8\x01\n" +
+	"\fMirrorChecks\x12\"\n" +
+	"\rlast_scrub_ns\x18\x01 \x01(\x03R\vlastScrubNs\x12#\n" +
+	"\rdamaged_bytes\x18\x02 \x01(\x03R\fdamagedBytes\x122\n" +
+	"\baffected\x18\x03 \x01(\v2\x16.skein.v1.DamageReportR\baffected\x12%\n" +
+	"\x0erepaired_bytes\x18\x04 \x01(\x03R\rrepairedBytes\x12$\n" +
+	"\x0elast_repair_ns\x18\x05 \x01(\x03R\flastRepairNs\"\x8a\x01\n" +
 	"\x0fMirrorSnapshots\x12,\n" +
 	"\x04list\x18\x01 \x03(\v2\x18.skein.v1.MirrorSnapshotR\x04list\x12+\n" +
 	"\x04lost\x18\x02 \x03(\v2\x17.skein.v1.MirrorOutcomeR\x04lost\x12\x1c\n" +
@@ -1753,7 +1845,7 @@ func file_skein_v1_volumemirror_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumemirror_proto_rawDescData
 }
 
-var file_skein_v1_volumemirror_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_skein_v1_volumemirror_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_skein_v1_volumemirror_proto_goTypes = []any{
 	(*MirrorRecord)(nil),          // 0: skein.v1.MirrorRecord
 	(*MirrorMember)(nil),          // 1: skein.v1.MirrorMember
@@ -1765,17 +1857,19 @@ var file_skein_v1_volumemirror_proto_goTypes = []any{
 	(*SnapshotRef)(nil),           // 7: skein.v1.SnapshotRef
 	(*RetiredCopy)(nil),           // 8: skein.v1.RetiredCopy
 	(*MirrorCopy)(nil),            // 9: skein.v1.MirrorCopy
-	(*MirrorSnapshots)(nil),       // 10: skein.v1.MirrorSnapshots
-	(*MirrorSnapshot)(nil),        // 11: skein.v1.MirrorSnapshot
-	(*MirrorOutcome)(nil),         // 12: skein.v1.MirrorOutcome
-	(*JoinCutRequest)(nil),        // 13: skein.v1.JoinCutRequest
-	(*JoinCutResponse)(nil),       // 14: skein.v1.JoinCutResponse
-	(*MirrorGrowth)(nil),          // 15: skein.v1.MirrorGrowth
-	(*MirrorSlowdown)(nil),        // 16: skein.v1.MirrorSlowdown
-	(*MirrorProgress)(nil),        // 17: skein.v1.MirrorProgress
-	(*ConversionProgress)(nil),    // 18: skein.v1.ConversionProgress
-	(*ConvertVolumeRequest)(nil),  // 19: skein.v1.ConvertVolumeRequest
-	nil,                           // 20: skein.v1.DiskSpace.ImageBytesEntry
+	(*MirrorChecks)(nil),          // 10: skein.v1.MirrorChecks
+	(*MirrorSnapshots)(nil),       // 11: skein.v1.MirrorSnapshots
+	(*MirrorSnapshot)(nil),        // 12: skein.v1.MirrorSnapshot
+	(*MirrorOutcome)(nil),         // 13: skein.v1.MirrorOutcome
+	(*JoinCutRequest)(nil),        // 14: skein.v1.JoinCutRequest
+	(*JoinCutResponse)(nil),       // 15: skein.v1.JoinCutResponse
+	(*MirrorGrowth)(nil),          // 16: skein.v1.MirrorGrowth
+	(*MirrorSlowdown)(nil),        // 17: skein.v1.MirrorSlowdown
+	(*MirrorProgress)(nil),        // 18: skein.v1.MirrorProgress
+	(*ConversionProgress)(nil),    // 19: skein.v1.ConversionProgress
+	(*ConvertVolumeRequest)(nil),  // 20: skein.v1.ConvertVolumeRequest
+	nil,                           // 21: skein.v1.DiskSpace.ImageBytesEntry
+	(*DamageReport)(nil),          // 22: skein.v1.DamageReport
 }
 var file_skein_v1_volumemirror_proto_depIdxs = []int32{
 	1,  // 0: skein.v1.MirrorRecord.members:type_name -> skein.v1.MirrorMember
@@ -1783,23 +1877,25 @@ var file_skein_v1_volumemirror_proto_depIdxs = []int32{
 	9,  // 2: skein.v1.ReportMirrorsRequest.copies:type_name -> skein.v1.MirrorCopy
 	8,  // 3: skein.v1.ReportMirrorsRequest.retired:type_name -> skein.v1.RetiredCopy
 	5,  // 4: skein.v1.ReportMirrorsRequest.disk:type_name -> skein.v1.DiskSpace
-	20, // 5: skein.v1.DiskSpace.image_bytes:type_name -> skein.v1.DiskSpace.ImageBytesEntry
+	21, // 5: skein.v1.DiskSpace.image_bytes:type_name -> skein.v1.DiskSpace.ImageBytesEntry
 	7,  // 6: skein.v1.ReportMirrorsResponse.delete_snapshots:type_name -> skein.v1.SnapshotRef
 	0,  // 7: skein.v1.MirrorCopy.record:type_name -> skein.v1.MirrorRecord
-	10, // 8: skein.v1.MirrorCopy.snapshots:type_name -> skein.v1.MirrorSnapshots
-	17, // 9: skein.v1.MirrorCopy.mirrors:type_name -> skein.v1.MirrorProgress
-	18, // 10: skein.v1.MirrorCopy.conversion:type_name -> skein.v1.ConversionProgress
-	15, // 11: skein.v1.MirrorCopy.growth:type_name -> skein.v1.MirrorGrowth
-	16, // 12: skein.v1.MirrorCopy.slowdown:type_name -> skein.v1.MirrorSlowdown
-	12, // 13: skein.v1.MirrorCopy.cut:type_name -> skein.v1.MirrorOutcome
-	12, // 14: skein.v1.MirrorCopy.revert:type_name -> skein.v1.MirrorOutcome
-	11, // 15: skein.v1.MirrorSnapshots.list:type_name -> skein.v1.MirrorSnapshot
-	12, // 16: skein.v1.MirrorSnapshots.lost:type_name -> skein.v1.MirrorOutcome
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	11, // 8: skein.v1.MirrorCopy.snapshots:type_name -> skein.v1.MirrorSnapshots
+	10, // 9: skein.v1.MirrorCopy.checks:type_name -> skein.v1.MirrorChecks
+	18, // 10: skein.v1.MirrorCopy.mirrors:type_name -> skein.v1.MirrorProgress
+	19, // 11: skein.v1.MirrorCopy.conversion:type_name -> skein.v1.ConversionProgress
+	16, // 12: skein.v1.MirrorCopy.growth:type_name -> skein.v1.MirrorGrowth
+	17, // 13: skein.v1.MirrorCopy.slowdown:type_name -> skein.v1.MirrorSlowdown
+	13, // 14: skein.v1.MirrorCopy.cut:type_name -> skein.v1.MirrorOutcome
+	13, // 15: skein.v1.MirrorCopy.revert:type_name -> skein.v1.MirrorOutcome
+	22, // 16: skein.v1.MirrorChecks.affected:type_name -> skein.v1.DamageReport
+	12, // 17: skein.v1.MirrorSnapshots.list:type_name -> skein.v1.MirrorSnapshot
+	13, // 18: skein.v1.MirrorSnapshots.lost:type_name -> skein.v1.MirrorOutcome
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_volumemirror_proto_init() }
@@ -1807,13 +1903,14 @@ func file_skein_v1_volumemirror_proto_init() {
 	if File_skein_v1_volumemirror_proto != nil {
 		return
 	}
+	file_skein_v1_damage_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_volumemirror_proto_rawDesc), len(file_skein_v1_volumemirror_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -49,10 +49,31 @@ type Status struct {
 	RestoreTested bool      `json:"restoreTested,omitempty"`
 	// VerifyProblem is why the scheduled verification could not run.
 	VerifyProblem string `json:"verifyProblem,omitempty"`
-	// ClusterID and ClusterAt describe the last cluster backup that contains the volume. All other
-	// fields describe the backups in the claim's own bucket.
-	ClusterID string    `json:"clusterID,omitempty"`
-	ClusterAt time.Time `json:"clusterAt,omitzero"`
+	// DamagedData is true if the last backup has data that was already damaged on the volume. IntactID
+	// is then the last backup without such data, if there is one.
+	DamagedData bool   `json:"damagedData,omitempty"`
+	IntactID    string `json:"intactID,omitempty"`
+	// ClusterID and ClusterAt describe the last cluster backup that contains the volume, and
+	// ClusterLocation the last one without damaged data. All other fields describe the backups in the
+	// claim's own bucket.
+	ClusterID       string    `json:"clusterID,omitempty"`
+	ClusterAt       time.Time `json:"clusterAt,omitzero"`
+	ClusterLocation Location  `json:"clusterLocation,omitzero"`
+}
+
+// A Location has the arguments with which a cluster backup was created, for the commands that restore
+// from it. Its paths are on the computer that ran that command. Only administrators may see it.
+type Location struct {
+	Destination    string `json:"destination,omitempty"`
+	PassphraseFile string `json:"passphraseFile,omitempty"` // empty if unknown
+}
+
+// LastIntact returns the ID of the last backup in the claim's bucket without damaged data, or "".
+func (s *Status) LastIntact() string {
+	if s.DamagedData {
+		return s.IntactID
+	}
+	return s.ID
 }
 
 // A State is the most serious problem of a Status.
@@ -134,6 +155,13 @@ func stamp(t time.Time) time.Time { return t.UTC().Truncate(time.Second) }
 func (s *Status) Stored(out *skeinv1.StoreVolumeResponse) (events []Event) {
 	const maxWarnings = 3
 	b := out.GetBackup()
+	intact := s.LastIntact()
+	s.DamagedData = b.GetDamagedData()
+	s.IntactID = ""
+	if s.DamagedData {
+		s.IntactID = intact
+	}
+
 	s.ID = b.GetId()
 	s.At = stamp(time.UnixMilli(b.GetMomentUnixMs()))
 	s.Bytes = b.GetSize()
