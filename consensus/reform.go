@@ -75,11 +75,17 @@ func ReadCopy(stores *Stores) (c *Copy, err error) {
 	if c.Term, err = stores.Stable.GetUint64(stableTerm); err != nil {
 		return nil, fmt.Errorf("read the term: %w", err)
 	}
-	for _, s := range c.config.Servers {
-		c.Members = append(c.Members, Member{Name: string(s.ID), Voter: s.Suffrage == raft.Voter})
-	}
-	slices.SortFunc(c.Members, func(a, b Member) int { return strings.Compare(a.Name, b.Name) })
+	c.Members = membersOf(c.config)
 	return c, nil
+}
+
+// membersOf returns the members of a configuration, sorted by name.
+func membersOf(config raft.Configuration) (members []Member) {
+	for _, s := range config.Servers {
+		members = append(members, Member{Name: string(s.ID), Voter: s.Suffrage == raft.Voter})
+	}
+	slices.SortFunc(members, func(a, b Member) int { return strings.Compare(a.Name, b.Name) })
+	return members
 }
 
 func (c *Copy) readSnapshot(store raft.SnapshotStore, stateMachine *fsm) error {
