@@ -43,6 +43,7 @@ import (
 	"github.com/skein-dev/skein/agent/store"
 	nodevolume "github.com/skein-dev/skein/agent/volume"
 	"github.com/skein-dev/skein/agent/volume/mirror"
+	"github.com/skein-dev/skein/agent/volume/names"
 	"github.com/skein-dev/skein/consensus"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/disk"
@@ -78,6 +79,7 @@ type Agent struct {
 	node          *node.Node
 	discovery     *dockersocket.Server
 	volumeManager *nodevolume.Manager
+	names         *names.Keeper
 	mirrors       *mirror.Supervisor // nil on a simulated host
 	mirrorModel   MirrorModel        // nil on a real host
 	dataplane     *dataplane.DataPlane
@@ -224,6 +226,7 @@ func (a *Agent) assemble() error {
 		Aggregated:     func() leader.AggregatedAPIs { return a.api.Aggregated },
 		ActAs:          a.actAs,
 		CA:             a.id.CA(),
+		ClusterID:      a.id.ClusterID(),
 		Certificates:   a.certificateConfig(),
 		DNS:            a.dnsConfig(),
 		Observers:      func() func(string) []string { return a.gossip.Ring().Observers },
@@ -235,6 +238,7 @@ func (a *Agent) assemble() error {
 		Versions: versions(a.cfg), Simulate: a.leader.Simulate, Evict: a.leader.Evict, Resize: a.leader.Resize, Router: a.routing, LookupIP: a.cfg.Host.LookupIP, DialOutward: a.cfg.Host.DialOutward, NodeDown: a.nodeDown, RouterLogs: a.routerLogs, Activity: use,
 		UsageHistory:  a.usageHistory().Read,
 		MirrorReports: a.leader.MirrorCopy,
+		Names:         volumeNames{a},
 		Buckets:       a.cfg.Host.Buckets,
 		DiskUsage:     a.leader.DiskUsage,
 		Snapshotter:   a.leader,
@@ -259,10 +263,11 @@ func (a *Agent) assemble() error {
 	a.cluster.SetDuties(leaderDuties{a.api, a.leader})
 	a.discovery = a.newDiscovery()
 	a.dockerGuard = a.newDockerGuard()
+	a.names = a.newNameKeeper()
 	a.node = node.New(node.Config{
 		Name: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Replica: a.replica, Driver: a.driver, Images: nodeImages{a.images, a.load},
 		Holdings: nodeImages{a.images, a.load}, ImageGC: a.cfg.ImageGC, Reporter: reporter{a}, Lessor: a.cluster, Volumes: a.volumes, Mirrors: a.openMirrors(), VolumeSizes: a.volumes, Machine: hostInfo, Logger: a.log,
-		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hung, Docker: a.dockerGuard, Now: a.cfg.Host.Now,
+		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hung, Docker: a.dockerGuard, RecordImage: a.recordImage, Now: a.cfg.Host.Now,
 		MakeRoom:  func(urgency disk.Urgency) error { return disk.MakeRoom(a.cfg.DataDir, urgency) },
 		Discovery: a.discovery,
 		Records:   filepath.Join(a.cfg.DataDir, "records"),
@@ -302,7 +307,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.writeSnapshots),
-		together(a.node.Run, a.dockerGuard.Run, a.discovery.Run, a.history.Run, a.volumeManager.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
+		together(a.node.Run, a.dockerGuard.Run, a.discovery.Run, a.history.Run, a.volumeManager.Run, a.names.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
 		together(a.serveClients, a.notifier.Run, a.maintenance.Run, a.api.ReleaseFiles.Run, a.api.TokenUse.Run, a.usageHistory().Run, a.watchdog),
 		a.dataplane.HoldAPIOnStop,
 	)

@@ -179,6 +179,7 @@ var leaderImports = map[string][]string{
 	"updates/plan":          {},
 	"volume/binding":        {"cache", "controller"},
 	"volume/replica":        {"cache", "controller", "disruption", "workload"},
+	"volume/names":          nil,
 	"volume/restore":        {"cache", "controller"},
 	"volume/size":           {"cache", "controller"},
 	"workload":              {"cache", "controller"},

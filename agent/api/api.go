@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 
+	"github.com/skein-dev/skein/agent/api/adoption"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/clusterbackups"
 	objects "github.com/skein-dev/skein/agent/api/connect"
@@ -136,6 +137,7 @@ func (s *Server) registerClientServices(server *connect.Server) {
 	s.RegisterContainers(server)
 	s.RegisterImages(server)
 	s.RegisterVolumes(server)
+	adoption.Register(server, s.Server)
 	s.ProjectCopies.Register(server)
 	s.ReleaseFiles.Register(server)
 	s.ClusterBackups.Register(server)
@@ -196,6 +198,7 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.Handle("/"+skeinv1connect.RouterLogServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.DockerProjectServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.PathMoveServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	mux.Handle("/"+skeinv1connect.UnknownVolumeServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.HandleFunc("GET "+objects.PathAudit, s.ServeAuditLog)
 	mux.Handle(pathKubernetes+"/", s.kubePeerHandler(s.forwardedCaller))
 	mux.Handle(websession.PathDashboard, s.authenticated(s.forwardedCaller, dashboardCall, s.forwarded(s.dashboard)))

@@ -221,6 +221,12 @@ var procedures = map[string]procedure{
 	rpc.StorageServiceRemoveRemainsProcedure: byRequest("delete", claimData, func(p *planner, req *skeinv1.RemoveRemainsRequest) {
 		p.in(req.GetNamespace(), req.GetClaim())
 	}),
+	rpc.UnknownVolumeServiceListUnknownVolumesProcedure: readStatus,
+	// The data may belong to any namespace, so this takes the right to give any volume to a claim.
+	rpc.UnknownVolumeServiceAdoptVolumeProcedure: byRequest("create", "persistentvolumes", func(p *planner, req *skeinv1.AdoptVolumeRequest) {
+		p.add(p.action)
+		p.add(authz.Action("update", "", claimData).In(backend.NamespaceOrDefault(req.GetNamespace()), req.GetClaim()))
+	}),
 	rpc.VolumeSnapshotReadServiceReadSnapshotProcedure: byRequest("get", claimData, func(p *planner, req *skeinv1.ReadSnapshotRequest) {
 		p.in(req.GetNamespace(), req.GetClaim())
 	}),

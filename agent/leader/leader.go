@@ -62,6 +62,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/updates"
 	"github.com/skein-dev/skein/agent/leader/volume/backup"
 	"github.com/skein-dev/skein/agent/leader/volume/ephemeral"
+	"github.com/skein-dev/skein/agent/leader/volume/names"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/leader/volume/restore"
 	"github.com/skein-dev/skein/agent/leader/volume/size"
@@ -84,6 +85,7 @@ import (
 // Config configures a Leader.
 type Config struct {
 	Name      string // this node's name
+	ClusterID string
 	Consensus controller.Consensus
 	Voting    autopilot.Voting
 	Prober    nodehealth.Prober
@@ -188,6 +190,7 @@ type leadership struct {
 	health      *nodehealth.Monitor
 	services    *service.Controller
 	volumes     *replica.Controller
+	names       *names.Registry
 	releases    *releases.Controller
 	updates     *updates.Controller
 	restores    *restore.Placer
@@ -218,6 +221,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 		cronjob.New(t).Controller(), scheduler.New(t).Controller(), health.Controller(), gc.Controller(), t.Events.Controller(),
 		autopilot.New(t, l.cfg.Voting, l.cfg.Preparer).Controller(), ipam.New(t).Controller(), (&keyring{t}).controller(), volumes.Controller(), ephemeral.New(t).Controller(),
 	)}
+	r.names = names.New(t.Store, l.origin)
 	r.restores = restore.New(t, l.cfg.VolumeUsage)
 	r.releases = releases.New(t, releases.Config{
 		Volumes: volumes, Files: l.cfg.Files, Objects: l.cfg.Objects, ActAs: l.cfg.ActAs, Generation: l.cfg.Generation,

@@ -105,6 +105,8 @@ type Config struct {
 	// Discovery provides discovery sockets. If it is nil, Pods that mount one do not start.
 	Discovery Discovery
 	Docker    DockerGuard // may be nil
+	// RecordImage is called before a container starts, which an error prevents. It may be nil.
+	RecordImage func(context.Context, ImageUse) error
 	// VolumeSizes measures persistent volumes. If nil, they are not measured.
 	VolumeSizes usage.VolumeStore
 	Machine     containerspec.Machine // the host's properties and capacity

@@ -333,6 +333,9 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	if spec.RootFS, err = w.node.cfg.Images.Mounts(ctx, rootKey(pod, spec.ID, digest), digest); err != nil {
 		return "CreateContainerError", fmt.Errorf("unpack image %s: %w", c.Image, err)
 	}
+	if err := w.node.recordImage(ctx, pod, &spec); err != nil {
+		return "CreateContainerError", err
+	}
 	if w.unwanted() { // unpacking may have taken a long time
 		return "", errUnwanted
 	}

@@ -16,6 +16,8 @@ import (
 	known "github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
+	"github.com/skein-dev/skein/agent/volume/names"
+	"github.com/skein-dev/skein/internal/volumename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 	"github.com/skein-dev/skein/runtime/volume"
@@ -44,6 +46,9 @@ func checkVolumes(ctx context.Context, dataDir, socket string) error {
 	replicas := map[string]bool{}
 	for _, c := range copies {
 		replicas[c.ID] = c.Number > 0
+		if c.Number > 0 && isFromAnotherHistory(dataDir, c.ID) && !slices.Contains(own, c.ID) {
+			own = append(own, c.ID) // its owner may not exist
+		}
 	}
 	if len(own) == 0 && len(replicas) == 0 {
 		return nil
@@ -59,6 +64,17 @@ func checkVolumes(ctx context.Context, dataDir, socket string) error {
 		}
 	}
 	return nil
+}
+
+// isFromAnotherHistory reports whether a replica was named by another cluster, or before a recovery.
+func isFromAnotherHistory(dataDir, replica string) bool {
+	name, err := volumename.Read(names.ReplicaDir(filepath.Join(dataDir, agent.VolumesDir), replica))
+	if err != nil {
+		return false
+	}
+
+	id, err := identity.Load(bootstrap.IdentityDir(dataDir))
+	return err != nil || name.Origin != volumename.Origin{Cluster: id.ClusterID(), Recoveries: id.Generation().Number}
 }
 
 // maxStateAge is the maximum age at which the stored state of a stopped agent is still trusted. The

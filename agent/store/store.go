@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/store/webhook"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // Log provides the replicated state and commits changes to it.
@@ -37,6 +38,8 @@ type Config struct {
 	UID    func() string
 	// Generation returns how often the cluster was recovered. nil means never.
 	Generation func() uint64
+	// UnknownVolumes lists the volumes on the nodes' disks that have no PersistentVolume. It may be nil.
+	UnknownVolumes func() []*skeinv1.UnknownVolume
 	// Webhooks returns the caller of admission and conversion webhooks. It is nil in a Store that
 	// serves no users.
 	Webhooks func() *webhook.Admitter

@@ -32,6 +32,8 @@ type Config struct {
 	// ReportDisk sends the leader a list of the volumes on this node's disk. It returns the
 	// generations of the volumes that other nodes own.
 	ReportDisk func(ctx context.Context, req *skeinv1.PlaceVolumesRequest) (map[string]int64, error)
+	// Keeps reports whether unassigned data of a volume must stay. It may be nil.
+	Keeps func(id string) bool
 	// Prepare pulls an image to this node.
 	Prepare func(ctx context.Context, reference, digest string) error
 	// DiskUsed returns the fraction of the disk that is in use, from 0 to 1.
@@ -65,9 +67,10 @@ func New(cfg Config) *Manager {
 		Prepare:  cfg.Prepare,
 		Report:   m.reportCopies,
 		DiskUsed: cfg.DiskUsed,
+		Keeps:    cfg.Keeps,
 		Logger:   cfg.Logger,
 
-		RemoveConverted: placedVolumes{cfg.Store}.removeConverted,
+		RemoveConverted: placedVolumes{store: cfg.Store}.removeConverted,
 	})
 	return m
 }
@@ -81,7 +84,7 @@ func (m *Manager) Run(ctx context.Context) error {
 
 	reconciler := reconcile.New(reconcile.Config{
 		Name:      m.cfg.Name,
-		Volumes:   placedVolumes{store: m.cfg.Store},
+		Volumes:   placedVolumes{store: m.cfg.Store, keeps: m.cfg.Keeps},
 		Store:     m.cfg.Replica.Store(),
 		Synced:    m.cfg.Replica.SyncedC(),
 		Report:    m.reportDisk,

@@ -44,6 +44,7 @@ func DiskStore(s *runtimevolume.Store) Store { return diskVolumes{Store: s} }
 // placedVolumes adapts a Store to package reconcile.
 type placedVolumes struct {
 	store Store
+	keeps func(id string) bool // see Config.Keeps
 }
 
 func (v placedVolumes) Owned() (map[string]int64, error) {
@@ -68,7 +69,8 @@ func (v placedVolumes) Asides(before time.Time) ([]*skeinv1.VolumeAside, error) 
 
 	var remaining []*skeinv1.VolumeAside
 	for _, quarantined := range list {
-		if quarantined.Since.Before(before) {
+		kept := v.keeps != nil && v.keeps(quarantined.ID)
+		if quarantined.Since.Before(before) && !kept {
 			if err := v.store.Replicas().RemoveQuarantined(quarantined.ID, quarantined.Name); err != nil {
 				return nil, err
 			}

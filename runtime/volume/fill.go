@@ -35,11 +35,18 @@ func (s *Store) Fill(id string, fill func(dir string, room int64) error) error {
 	if err := os.RemoveAll(part); err != nil {
 		return err
 	}
+	s.filled.Store(id, struct{}{})
 	err := s.fill(part, id, fill)
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(part))
 	}
 	return atomicfile.SyncDir(s.cfg.KeepDir)
+}
+
+// Filled reports whether Fill has been called for a volume.
+func (s *Store) Filled(id string) bool {
+	_, filled := s.filled.Load(id)
+	return filled
 }
 
 func (s *Store) fill(part, id string, fill func(string, int64) error) error {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/internal/atomicfile"
 	"github.com/skein-dev/skein/internal/dupfile"
+	"github.com/skein-dev/skein/internal/volumename"
 )
 
 // The persistent volume directory may be a separate disk. If that disk is not mounted, the
@@ -107,7 +108,8 @@ func (s *Store) writeMarkers() error {
 
 func (s *Store) createMarkers() error {
 	list, err := os.ReadDir(s.cfg.KeepDir)
-	if err != nil || len(list) == 0 {
+	isVolume := func(e fs.DirEntry) bool { return e.Name() != volumename.ProjectsDir }
+	if err != nil || !slices.ContainsFunc(list, isVolume) {
 		return err
 	}
 

@@ -51,6 +51,7 @@ type Store struct {
 	quota   quota
 	markMu  sync.Mutex // serializes writeMarkers
 	locks   sync.Map   // *sync.Mutex by volume ID
+	filled  sync.Map   // the set of IDs for Filled
 	network *slowMounts
 
 	overlays *overlayfs.Store

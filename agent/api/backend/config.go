@@ -205,6 +205,7 @@ type Config struct {
 	Pressure func() map[string]string
 	// MirrorReports has reports only while this node leads. It may be nil.
 	MirrorReports MirrorReports
+	Names         VolumeNames // may be nil
 	// DiskUsage returns a node's latest report on its disk, while this node leads. It may be nil.
 	DiskUsage func(node string) (usage storage.DiskUsage, reported bool)
 	Cluster   Cluster

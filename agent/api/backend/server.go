@@ -41,6 +41,7 @@ func (s *Server) NewStore() *store.Store {
 	return store.New(store.Config{
 		Log: s.Cfg.Consensus, Sealer: s.Cfg.Sealer, Format: s.Cfg.Format, Now: s.Cfg.Now, UID: s.Cfg.UID, Ranges: s.Cfg.Cluster.Ranges,
 		Webhooks: func() *webhook.Admitter { return s.Webhooks }, Resize: s.Cfg.Resize, Generation: s.Cfg.Cluster.Generation,
+		UnknownVolumes: s.UnknownVolumes,
 	})
 }
 

@@ -219,6 +219,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addOldMirrorProcesses(o); err != nil {
 		return nil, err
 	}
+	o.Warnings = append(o.Warnings, unknownVolumeWarnings(dg.UnknownVolumes())...)
 	remains, err := dg.quarantineNotes()
 	if err != nil {
 		return nil, err

@@ -348,11 +348,12 @@ var withoutRow = map[string]string{
 		UsageHistory Status Doctor PredictFailover CheckSurvival ListRouters CheckSites RouterLogs Logs ListVolumes SaveVolume VerifyBackup GetBackupProgress GetRestoreProgress ListBackups ListImages ListTokens
 		AuditLog SaveSnapshot ReadSnapshot UploadFiles CheckFiles ExportCluster ExportClusterBlocks ExportImage GetBackupSecret ListBackupSchedules
 		ListNotifications ListZones TestNotificationTarget RemoveRemains ListHosts GetOperation GetFillProgress UploadPackage ListReleases AwaitUndo WatchRelease
-		PlanPathMove`,
-	"TestWebhooksGuardStreams covers them":           "Exec CopyIn CopyOut Attach PortForward",
-	"TestWebhooksAdmitEphemeralContainers covers it": "Debug",
-	"TestWebhooksGuardUndo covers it":                "UndoRelease",
-	"TestWebhooksGuardRelease covers it":             "SubmitRelease",
+		PlanPathMove ListUnknownVolumes`,
+	"it is for administrators, and returns a claim that was admitted before": "AdoptVolume",
+	"TestWebhooksGuardStreams covers them":                                   "Exec CopyIn CopyOut Attach PortForward",
+	"TestWebhooksAdmitEphemeralContainers covers it":                         "Debug",
+	"TestWebhooksGuardUndo covers it":                                        "UndoRelease",
+	"TestWebhooksGuardRelease covers it":                                     "SubmitRelease",
 	"they concern only the journal of a move": `LocateDockerEngine ListDockerProjects PutDockerProjects DeleteDockerProject HoldDockerMove
 		TakeDockerBaseline JudgeDockerMove`,
 	"it submits a release":                           "InstallUpdate",

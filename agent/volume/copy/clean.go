@@ -91,6 +91,10 @@ func (c *Copier) removeUnassigned(ctx context.Context, unassignedSince map[strin
 			continue
 		}
 
+		if !deleted[id] && c.cfg.Keeps != nil && c.cfg.Keeps(id) {
+			continue
+		}
+
 		unassigned[id] = true
 		if unassignedSince[id].IsZero() {
 			unassignedSince[id] = now

@@ -90,6 +90,9 @@ type Config struct {
 	Report func(ctx context.Context, copies []*skeinv1.CopyReport) error
 	// RemoveConverted deletes the directory that was quarantined when a volume became mirrored, if any.
 	RemoveConverted func(id string) error
+	// Keeps reports whether an unassigned replica must stay, because the cluster does not know its volume.
+	// It may be nil.
+	Keeps func(id string) bool
 	// DiskUsed returns the used fraction of the disk that stores replicas, from 0 to 1.
 	DiskUsed func() float64
 	// Rate limits one transfer, in bytes per second. If 0, DefaultRate is used.

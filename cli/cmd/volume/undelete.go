@@ -161,6 +161,11 @@ func runUndelete(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	kept := keptVolumes(volumes, cluster.Namespace, name)
+	request := undeletion{namespace: cluster.Namespace, claim: name, volume: c.String("volume")}
+	if handled, err := adoptUnknown(c.Context, s, cluster, request, kept); handled {
+		return err
+	}
+
 	last := lastDeleted(volumes, cluster.Namespace, name, fullID(kept, c.String("volume")))
 	switch {
 	case last == nil && len(kept) > 0 && c.String("volume") != "":

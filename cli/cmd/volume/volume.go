@@ -50,7 +50,9 @@ skein volume undelete data --volume pvc-…  choose among several volumes`,
 				Description: "The data of a deleted claim is kept for seven days or until its disk is 90% full. A " +
 					"deleted namespace is recreated with its settings, but without its Secrets. Without " +
 					"--volume, the most recently deleted volume is used. If a Pod still uses the claim, the " +
-					"pending deletion is canceled.",
+					"pending deletion is canceled.\n\n" +
+					"It also adopts a volume that \"skein status\" reports on a node's disk as unknown to the cluster. " +
+					"That needs an administrator. If the claim has another volume, that one is kept like a deleted one.",
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "volume", Usage: "`NAME` of the volume to recover, or its short form from \"skein volume ls --deleted\""},
 				},

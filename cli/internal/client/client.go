@@ -59,6 +59,7 @@ type Cluster struct {
 	skeinv1connect.RouterLogServiceClient
 	skeinv1connect.VolumeSnapshotReadServiceClient
 	skeinv1connect.PathMoveServiceClient
+	skeinv1connect.UnknownVolumeServiceClient
 	skeinv1connect.ProjectCopyServiceClient
 	skeinv1connect.ReleaseFileServiceClient
 	skeinv1connect.DockerProjectServiceClient
@@ -107,6 +108,7 @@ func Dial(target Target, command string, interceptors ...connect.ClientIntercept
 	result.VolumeBackupServiceClient = skeinv1connect.NewVolumeBackupServiceClient(client)
 	result.VolumeSnapshotServiceClient = skeinv1connect.NewVolumeSnapshotServiceClient(client)
 	result.VolumeSnapshotReadServiceClient = skeinv1connect.NewVolumeSnapshotReadServiceClient(client)
+	result.UnknownVolumeServiceClient = skeinv1connect.NewUnknownVolumeServiceClient(client)
 	result.PathMoveServiceClient = skeinv1connect.NewPathMoveServiceClient(client)
 	result.ProjectCopyServiceClient = skeinv1connect.NewProjectCopyServiceClient(client)
 	result.ReleaseFileServiceClient = skeinv1connect.NewReleaseFileServiceClient(client)

@@ -109,7 +109,8 @@ func checkHint(request any) string {
 		command = "skein get nodes"
 	case *skeinv1.RemoveImageRequest, *skeinv1.PruneImagesRequest, *skeinv1.ExpireImagesRequest:
 		command = "skein image ls"
-	case *skeinv1.RemoveVolumesRequest, *skeinv1.RemoveRemainsRequest, *skeinv1.FailoverVolumeRequest, *skeinv1.RunBackupRequest:
+	case *skeinv1.RemoveVolumesRequest, *skeinv1.RemoveRemainsRequest, *skeinv1.FailoverVolumeRequest, *skeinv1.RunBackupRequest,
+		*skeinv1.AdoptVolumeRequest:
 		command = "skein volume ls"
 	case *skeinv1.DeleteVolumeSnapshotRequest:
 		command = "skein volume snapshot " + textutil.ShellQuote(r.GetClaim()) + " --list"

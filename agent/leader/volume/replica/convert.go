@@ -285,9 +285,13 @@ func (p *pass) createMirror(v *volume) (problem string) {
 
 	// A node ignores records that are older than its copy's.
 	record := p.newRecord(v, p.mirrorNodes(v))
+	record.Generation = max(record.Generation, former.Generation)
 	record.Revision = former.Revision + 1
 	record.Epoch = former.Epoch + 1
 	v.state.Mirror = p.newMirrorState(record)
+	if p.term.Format() >= storage.FormatAdopted {
+		v.state.Mirror.Inherited = record.Generation - p.ctrl.generation()
+	}
 
 	for _, member := range record.Members {
 		if n := p.nodes[member.Node]; n != nil {

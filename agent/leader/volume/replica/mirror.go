@@ -168,7 +168,7 @@ func (p *pass) setPrimary(v *volume, record mirrorstate.Record) {
 
 // confirmed reports whether a mirrored volume has a record that no recovery can have undone.
 func (c *Controller) confirmed(v *volume) bool {
-	return v.state.Mirror != nil && v.state.Mirror.Generation >= c.generation()
+	return v.state.Mirror != nil && v.state.Mirror.Generation >= c.generation()+v.state.Mirror.Inherited
 }
 
 // confirmMirror adopts the newest record that the nodes have stored, after the cluster was
@@ -210,7 +210,7 @@ func (p *pass) confirmMirror(v *volume) error {
 func (p *pass) adoptRecord(v *volume, record mirrorstate.Record) {
 	p.dropStaleOperations(v, record.PrimaryNode())
 
-	generation := max(record.Generation, p.ctrl.generation())
+	generation := max(record.Generation, p.ctrl.generation()+v.state.Mirror.Inherited)
 	v.state.Mirror.Set(record.Confirm(generation), p.now)
 	if record.Formatted {
 		v.ownership.New = false

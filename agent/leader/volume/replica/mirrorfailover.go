@@ -168,7 +168,7 @@ func (p *pass) promoteMirror(v *volume, to, cause string) {
 		mirror.Failover.Forced = true
 		mirror.Failover.LostAfter, _ = p.staleSince(v, to)
 		record = mirror.Force(image, p.term.UID)
-		record.Generation = max(record.Generation, p.ctrl.generation())
+		record.Generation = max(record.Generation, p.ctrl.generation()+mirror.Inherited)
 		mirror.ForcedEpoch = record.Epoch
 		p.forgetSnapshotsElsewhere(v, to)
 	}

@@ -1,0 +1,276 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/volumename"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// An Adoption binds a claim to a volume that is on a node's disk, but has no PersistentVolume.
+type Adoption struct {
+	Namespace, Claim string
+	// Running has the digests that last started in the namespace, by reference.
+	Running map[string]string
+
+	ID, Node  string
+	Name      volumename.Name // the zero value if the volume has none; it is untrusted input
+	Ownership storage.Ownership
+	Mirror    *storage.MirrorState // nil for a directory
+}
+
+// An AdoptionResult reports the effects of an Adoption.
+type AdoptionResult struct {
+	Replaced string            // the claim's previous volume, which is retained like that of a deleted claim
+	Pinned   map[string]string // the digests for which the project is held until its next apply
+}
+
+// adoptedSize is the size of a claim for a volume without a name, like that of a Compose volume.
+const adoptedSize = 10 << 30
+
+// AdoptVolume carries out an adoption in one transaction. It creates the claim if necessary.
+func (s *Store) AdoptVolume(ctx context.Context, a Adoption) (out AdoptionResult, err error) {
+	err = s.transact(ctx, func() ([]*logv1.Op, error) {
+		out = AdoptionResult{}
+		return s.adoptionOps(a, &out)
+	})
+	return out, err
+}
+
+func (s *Store) adoptionOps(a Adoption, out *AdoptionResult) ([]*logv1.Op, error) {
+	if err := s.checkAdoption(a); err != nil {
+		return nil, err
+	}
+	claim, claimVersion, err := s.adoptingClaim(a)
+	if err != nil {
+		return nil, err
+	}
+	if s.hasVolume(claim) {
+		out.Replaced = claim.Spec.VolumeName
+	}
+
+	pv, err := s.adoptedVolume(a, claim)
+	if err != nil {
+		return nil, err
+	}
+	storage.BindClaim(claim, pv)
+
+	volumeState, err := object.VolumeStateOf(s.state(), pv)
+	if err != nil {
+		return nil, err
+	}
+	volumeState.Mirror = a.Mirror
+	if out.Replaced != "" { // a migration that ran on that volume has not run on this one
+		volumeState.DataReplaced = s.cfg.Now().UTC()
+	}
+
+	ops, err := object.PutVolumeState(s.state(), s.format(), pv, volumeState)
+	if err != nil {
+		return nil, err
+	}
+	putClaim, err := object.Put(claim, claimVersion)
+	if err != nil {
+		return nil, err
+	}
+	ops = append(ops, putClaim)
+
+	if !s.needsPins(a) {
+		return ops, nil
+	}
+	out.Pinned = a.Name.Ran.Digests()
+	hold, err := object.HoldProject(s.state(), a.Namespace, out.Pinned, "its data was adopted from a disk", s.cfg.Now())
+	return append(ops, hold...), err
+}
+
+func (s *Store) checkAdoption(a Adoption) error {
+	if s.format() < storage.FormatAdopted {
+		return errorf(Refused, `run "skein status" to see which nodes must be upgraded`, "some nodes run a release that cannot adopt volumes; nothing was changed")
+	}
+	if _, exists := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: a.ID}); exists {
+		return errorf(Refused, "", "the cluster already has volume %s; nothing was changed", a.ID)
+	}
+	if err := s.checkNamespace(a.Namespace, nil); err != nil {
+		return err
+	}
+	if err := s.checkReplaceable(a.Namespace, a.Claim); err != nil {
+		return err
+	}
+
+	for _, row := range s.state().List(object.KindPod, a.Namespace, "") {
+		pod, err := object.Decode[corev1.Pod](row)
+		if err != nil {
+			return err
+		}
+		if pod.Spec.NodeName == "" || core.PodFinished(pod) || !slices.Contains(core.Claims(pod), a.Claim) {
+			continue
+		}
+
+		stop := `scale its workload to 0 replicas with "skein scale"`
+		if pod.Labels[release.LabelProject] == a.Namespace {
+			stop = `stop the project with "skein down -p ` + a.Namespace + `"`
+		}
+		return errorf(Refused, stop+", and run this command again; the claim's present data is then kept for seven days",
+			"persistentvolumeclaim %q has another volume, which pod/%s uses; nothing was changed", a.Claim, pod.Name)
+	}
+	return nil
+}
+
+// adoptingClaim returns the claim to bind and its version, which is 0 for a new claim.
+func (s *Store) adoptingClaim(a Adoption) (*corev1.PersistentVolumeClaim, uint64, error) {
+	if row, exists := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: a.Namespace, Name: a.Claim}); exists {
+		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+		if err != nil {
+			return nil, 0, err
+		}
+
+		// An apply may have created the claim, and not yet have recorded its local files.
+		for key, value := range a.Name.Annotations {
+			if claim.Annotations[key] == "" && claim.Annotations[release.AnnotationSource] == a.Name.Source {
+				metav1.SetMetaDataAnnotation(&claim.ObjectMeta, key, value)
+			}
+		}
+		return claim, row.Version, nil
+	}
+
+	claim := claimFromName(a)
+	claim.UID = types.UID(s.cfg.UID())
+	claim.Generation = 1
+	claim.CreationTimestamp = metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy()
+
+	var problems schema.Problems
+	object.Default(claim)
+	object.Validate(claim, &problems)
+	if len(problems.List) > 0 {
+		return nil, 0, errorf(Invalid, "create the claim first, and run the command again",
+			"cannot create a valid persistentvolumeclaim %.300q for volume %s; nothing was changed", a.Claim, a.ID)
+	}
+	return claim, 0, nil
+}
+
+// claimFromName returns the claim that the name of an adopted volume describes.
+func claimFromName(a Adoption) *corev1.PersistentVolumeClaim {
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: a.Namespace, Name: a.Claim, Annotations: maps.Clone(a.Name.Annotations)}}
+	if a.Name.Source != "" {
+		metav1.SetMetaDataAnnotation(&claim.ObjectMeta, release.AnnotationSource, a.Name.Source)
+		claim.Labels = map[string]string{release.LabelProject: a.Namespace, release.LabelComponent: "data"}
+	}
+	if a.Name.StorageClass != "" {
+		claim.Spec.StorageClassName = &a.Name.StorageClass
+	}
+
+	for _, mode := range a.Name.AccessModes {
+		claim.Spec.AccessModes = append(claim.Spec.AccessModes, corev1.PersistentVolumeAccessMode(mode))
+	}
+	if len(claim.Spec.AccessModes) == 0 {
+		claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
+	}
+
+	size, err := resource.ParseQuantity(a.Name.Size)
+	if err != nil {
+		size = *resource.NewQuantity(adoptedSize, resource.BinarySI)
+		if a.Mirror != nil && a.Mirror.Size < adoptedSize {
+			size = *resource.NewQuantity(a.Mirror.Size, resource.BinarySI)
+		}
+	}
+	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: size}
+	return claim
+}
+
+// adoptedVolume returns the PersistentVolume of an adoption.
+func (s *Store) adoptedVolume(a Adoption, claim *corev1.PersistentVolumeClaim) (*corev1.PersistentVolume, error) {
+	inventory, err := s.storageInventory(nil)
+	if err != nil {
+		return nil, err
+	}
+
+	pv := s.restoredVolume(claim, a.ID, a.Node)
+	if class := inventory.Classes[inventory.ClassOf(claim)]; class != nil && class.ReclaimPolicy != nil {
+		pv.Spec.PersistentVolumeReclaimPolicy = *class.ReclaimPolicy
+	}
+
+	// A block device cannot shrink.
+	ownership := a.Ownership
+	exceedsClaim := a.Mirror != nil && a.Mirror.Size > storage.MirrorSizeFor(pv.Spec.Capacity.Storage().Value())
+	switch {
+	case exceedsClaim && ownership.Thin:
+		ownership.DeviceSize = a.Mirror.Size
+	case exceedsClaim:
+		pv.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(a.Mirror.Size, resource.BinarySI)}
+	}
+	storage.SetOwnership(pv, ownership)
+	return pv, nil
+}
+
+// needsPins reports whether a project could start on the adopted data with other images than last ran on
+// it. A project that runs the same images is left running.
+func (s *Store) needsPins(a Adoption) bool {
+	digests := a.Name.Ran.Digests()
+	for reference, digest := range digests {
+		if running := a.Running[reference]; running != "" && running != digest {
+			return true
+		}
+	}
+
+	pods := s.state().List(object.KindPod, a.Namespace, object.LabelIndex(release.LabelProject, a.Namespace))
+	return len(digests) > 0 && len(pods) == 0
+}
+
+// warnUnknownVolumes warns if a node has earlier data of a claim, which the claim does not get.
+func (s *Store) warnUnknownVolumes(all *changeSet, i int) ([]string, error) {
+	if s.cfg.UnknownVolumes == nil {
+		return nil, nil
+	}
+
+	obj := all.out.Objects[i]
+	var warnings []string
+	for _, v := range s.cfg.UnknownVolumes() {
+		claim := claimForUnknown(obj, v)
+		if claim == "" || v.GetDeleted() || v.GetProblem() != "" {
+			continue
+		}
+		warnings = append(warnings, fmt.Sprintf("persistentvolumeclaim/%s does not get its earlier data, which is on node %s but unknown to the cluster; "+
+			`to use that data, stop the claim's Pods and run "skein volume undelete %[1]s -n %[3]s --volume %[4]s"`,
+			claim, v.GetNode(), v.GetNamespace(), v.GetVolume()))
+	}
+	return warnings, nil
+}
+
+// claimForUnknown returns the claim of obj that stands for the same data as an unknown volume, or "".
+func claimForUnknown(obj object.Object, v *skeinv1.UnknownVolume) string {
+	if obj.GetNamespace() != v.GetNamespace() {
+		return ""
+	}
+
+	switch obj := obj.(type) {
+	case *corev1.PersistentVolumeClaim:
+		// Older releases gave a claim another name for the same source.
+		sameSource := v.GetSource() != "" && obj.Annotations[release.AnnotationSource] == v.GetSource()
+		isAnonymous := strings.HasPrefix(v.GetSource(), "anonymous:") // all replicas of a service have that source
+		if obj.Name == v.GetClaim() || sameSource && !isAnonymous {
+			return obj.Name
+		}
+	case *appsv1.StatefulSet:
+		if _, owned := apps.OrdinalOfClaim(obj, v.GetClaim()); owned {
+			return v.GetClaim()
+		}
+	}
+	return ""
+}
