@@ -179,7 +179,7 @@ func (l *lab) deleteSnapshots(claim string) error {
 
 	return l.until("wait for the undo files to be deleted", time.Minute, func() (bool, error) {
 		time.Sleep(50 * time.Millisecond)
-		files, err := filepath.Glob(filepath.Join("/run/skein/lab", labName, "n*", "data", "persistent", ".mirrors", "*", "undo.*"))
+		files, err := filepath.Glob(filepath.Join("/run/skein/lab", labName, "n*", "data", "persistent", ".mirrors", "*", "undo.[0-9a-f]*"))
 		return len(files) == 0, err
 	})
 }

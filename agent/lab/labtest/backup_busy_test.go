@@ -97,7 +97,7 @@ func (l *lab) awaitWrite(format string, after int) (number int) {
 func (v mirrored) undoFiles(nodes ...string) (files []string) {
 	v.Helper()
 	for _, node := range nodes {
-		found, err := filepath.Glob(filepath.Join(v.copyDir(node), undo.FilePrefix+"*"))
+		found, err := filepath.Glob(filepath.Join(v.copyDir(node), undo.FilePrefix+"[0-9a-f]*"))
 		v.check(err)
 		files = append(files, found...)
 	}

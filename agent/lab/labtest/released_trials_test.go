@@ -182,7 +182,7 @@ func (p *triedProject) damageSnapshots() {
 	p.Helper()
 	id := p.skein("get", "pvc", "data", "-n", p.namespace, "-o", "jsonpath={.spec.volumeName}")
 	volume := mirrored{lab: p.lab, id: strings.TrimSpace(id)}
-	files, err := filepath.Glob(filepath.Join(volume.copyDir("n1"), undo.FilePrefix+"*"))
+	files, err := filepath.Glob(filepath.Join(volume.copyDir("n1"), undo.FilePrefix+"[0-9a-f]*"))
 	if len(files) == 0 {
 		p.Fatalf("found no snapshot: %v", err)
 	}

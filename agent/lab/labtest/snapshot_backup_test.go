@@ -140,7 +140,7 @@ func (s *snapshotBackupLab) startHeld(format backupFormat) <-chan result {
 
 func (s *snapshotBackupLab) undoFiles(node string) (files []string) {
 	for _, claim := range s.claims {
-		found, err := filepath.Glob(filepath.Join(s.mirrored(claim).copyDir(node), undo.FilePrefix+"*"))
+		found, err := filepath.Glob(filepath.Join(s.mirrored(claim).copyDir(node), undo.FilePrefix+"[0-9a-f]*"))
 		s.check(err)
 		files = append(files, found...)
 	}

@@ -151,7 +151,7 @@ func TestSnapshotsOfDeletedOrConvertedClaim(t *testing.T) {
 
 // undoBytes returns the size of the undo files that a node has for the volume.
 func (v mirrored) undoBytes(node string) (total int64) {
-	paths, _ := filepath.Glob(filepath.Join(v.copyDir(node), "undo.*"))
+	paths, _ := filepath.Glob(filepath.Join(v.copyDir(node), "undo.[0-9a-f]*"))
 	for _, path := range paths {
 		if info, err := os.Stat(path); err == nil {
 			total += info.Size()

@@ -107,7 +107,7 @@ func (s *twoVolumeShop) cutPowerDuringTransfer(choose func(sender, receiver stri
 
 // largestUndoFile returns a size in bytes.
 func (v mirrored) largestUndoFile(node string) (size int64) {
-	paths, err := filepath.Glob(filepath.Join(v.copyDir(node), undo.FilePrefix+"*"))
+	paths, err := filepath.Glob(filepath.Join(v.copyDir(node), undo.FilePrefix+"[0-9a-f]*"))
 	v.check(err)
 	for _, path := range paths {
 		if info, err := os.Stat(path); err == nil {

@@ -9,10 +9,12 @@ import (
 // interval costs more syncs of the bitmap. A longer one leaves more to compare after a crash.
 const checkpointInterval = 15 * time.Second
 
-// takeCheckpoints clears the bitmaps periodically, until the role ends.
+// takeCheckpoints clears the bitmaps periodically, and starts the repairs and the scrubs that are due,
+// until the role ends.
 func (p *primary) takeCheckpoints() {
 	ticker := time.NewTicker(checkpointInterval)
 	defer ticker.Stop()
+	started := time.Now()
 
 	for {
 		select {
@@ -24,6 +26,10 @@ func (p *primary) takeCheckpoints() {
 			p.image.writing.Unlock()
 		case <-ticker.C:
 			p.probeMirrors()
+			p.retryRepairs()
+			if time.Since(started) >= minScrubDelay {
+				p.startLocalScrub()
+			}
 		}
 
 		p.checkpoint()

@@ -1,12 +1,13 @@
 package mirror
 
 import (
-	"errors"
+	"slices"
 	"sync"
 
 	"github.com/zeebo/xxh3"
 
 	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/runtime/volume/mirror/sums"
 )
 
 const (
@@ -17,6 +18,8 @@ const (
 
 	blocksPerRegion = regionSize / blockSize
 	blocksPerChunk  = chunkSize / blockSize
+	// sumsPerBlock is the number of stored sums for one block of a comparison.
+	sumsPerBlock = blockSize / sums.BlockSize
 )
 
 // These checksums have a special meaning. The checksums of all other blocks are odd.
@@ -33,8 +36,27 @@ var (
 // regionSums holds the checksum of each block of a region.
 type regionSums [blocksPerRegion]uint64
 
+// A survey describes one copy's content of a region. It is the data of an opSums.
+type survey struct {
+	Blocks regionSums
+	// Found has the sums of the content, and Stored those that it should have. Both are all Unknown for
+	// a mirror process without stored sums.
+	Found, Stored sums.Page
+}
+
+// damage returns the blocks of the survey that contradict their stored sums.
+func (v *survey) damage(region int) []sums.Block {
+	return findDamage(regionStart(region), v.Stored[:], v.Found[:])
+}
+
 // blockStart rounds an offset down to the start of its block.
 func blockStart(off int64) int64 { return off / blockSize * blockSize }
+
+// blockIndex returns the position of an offset's block in its region.
+func blockIndex(off int64) int { return int(off % regionSize / blockSize) }
+
+// sumIndex is like blockIndex for the block of a stored sum.
+func sumIndex(off int64) int { return int(off % regionSize / sums.BlockSize) }
 
 func checksum(block []byte) uint64 {
 	if isZero(block) {
@@ -43,32 +65,53 @@ func checksum(block []byte) uint64 {
 	return xxh3.Hash(block) | 1
 }
 
-// sums returns the checksums of a region's blocks, within a volume of the given size. If it returns
-// an error, the sums of the blocks that could not be read are sumUnreadable.
-func (img *image) sums(region int, size int64) (*regionSums, error) {
-	sums := new(regionSums) // blocks that are skipped keep sumOfZeros
+// survey reads and verifies a region, within a volume of the given size. The copy has reported any
+// damage in the result. Unless fromDisk is true, the data may come from the page cache.
+func (img *image) survey(region int, size int64, fromDisk bool) (*survey, error) {
+	start := regionStart(region)
+	end := min(start+regionSize, size)
+	if fromDisk {
+		img.file.DropCache(start, regionSize)
+	}
+
+	v := new(survey)
+	if err := img.hashRegion(v, start, end); err != nil {
+		return nil, err
+	}
+	v.Stored = *img.sums.Page(region)
+
+	listed := img.damage.Load().In(start, sumStart(end))
+	blocks, err := img.lockAndConfirm(offsetsOf(slices.Concat(v.damage(region), listed)))
+	for _, b := range blocks {
+		v.Stored[sumIndex(b.Offset)] = b.Want
+		v.Found[sumIndex(b.Offset)] = b.Found
+	}
+	return v, err
+}
+
+// hashRegion sets Blocks and Found. It does not read holes.
+func (img *image) hashRegion(v *survey, start, end int64) error {
 	buf := chunkPool.Get().(*[chunkSize]byte)
 	defer chunkPool.Put(buf)
 
-	start := regionStart(region)
-	end := min(start+regionSize, size)
-	nextData := func(off int64) int64 { return blockStart(img.data.NextData(off)) }
+	for i := range (end - start) / sums.BlockSize {
+		v.Found[i] = sums.Zeros
+	}
 
-	var readErrs error
+	nextData := func(off int64) int64 { return blockStart(img.data.NextData(off)) }
 	for off := nextData(start); off < end; off = nextData(off + chunkSize) {
 		chunk := buf[:min(chunkSize, end-off)]
-		_, err := img.data.ReadAt(chunk, off)
-		readErrs = errors.Join(readErrs, err)
+		if err := img.readBlocks(chunk, off, v.Found[sumIndex(off):]); err != nil {
+			return err
+		}
 
 		for i := 0; i < len(chunk); i += blockSize {
-			block := chunk[i:min(i+blockSize, len(chunk))]
-			index := (int(off-start) + i) / blockSize
-			if err != nil {
-				sums[index] = sumUnreadable
-			} else {
-				sums[index] = checksum(block)
+			index := blockIndex(off + int64(i))
+			v.Blocks[index] = checksum(chunk[i:min(i+blockSize, len(chunk))])
+			if slices.Contains(v.Found[index*sumsPerBlock:][:sumsPerBlock], sums.Unreadable) {
+				v.Blocks[index] = sumUnreadable
 			}
 		}
 	}
-	return sums, readErrs
+	return nil
 }

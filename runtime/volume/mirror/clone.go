@@ -70,7 +70,7 @@ func RoomForPreviews(d Disk) (int64, error) {
 
 // Clone durably copies the snapshot of a Hold into a sparse ImageFile on an empty target, for Adopt. It
 // yields disk time and space to production, and ends when the Hold is released. After an error, the caller
-// must delete the file.
+// must delete the file. It verifies the data as a SnapshotReader does; see DamagedIn.
 func (c *Copy) Clone(hold string, target Disk) error {
 	err := c.clone(hold, target)
 	switch {
@@ -85,14 +85,11 @@ func (c *Copy) Clone(hold string, target Disk) error {
 }
 
 func (c *Copy) clone(hold string, target Disk) error {
-	img, err := c.currentImage()
+	snapshot, err := c.OpenSnapshot(hold)
 	if err != nil {
 		return err
 	}
-	snapshot, err := img.data.Reader(hold)
-	if err != nil {
-		return err
-	}
+	img := snapshot.image
 
 	file, err := target.Open(ImageFile)
 	if err != nil {
@@ -108,7 +105,7 @@ func (c *Copy) clone(hold string, target Disk) error {
 	defer img.pool.cloning.Unlock()
 
 	pacer := &clonePacer{source: img, hold: hold, target: target, file: file, resumed: time.Now()}
-	copyErr := snapshot.CopyTo(file, pacer.pace)
+	copyErr := snapshot.source.CopyTo(file, snapshot, pacer.pace)
 	syncErr := pacer.sync()
 	return cmp.Or(copyErr, syncErr)
 }

@@ -329,6 +329,7 @@ func (c oldConn) Read(p []byte) (int, error) {
 
 func hideSupport(message []byte) []byte {
 	message = hideTransfers(message)
+	message = bytes.Replace(message, []byte(`"verifies":`), []byte(`"obscured":`), 1)
 	message = bytes.Replace(message, []byte(`"packed":`), []byte(`"hidden":`), 1)
 	return bytes.Replace(message, []byte(`"snapshots":`), []byte(`"something":`), 1)
 }

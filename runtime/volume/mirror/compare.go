@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+
+	"github.com/skein-dev/skein/runtime/volume/mirror/sums"
 )
 
 // repairWindow is the number of bytes that a comparison sends before it waits for the mirror. It
@@ -13,25 +15,26 @@ const repairWindow = 512 << 10
 // A blockSet has a flag for each block of a region.
 type blockSet [blocksPerRegion]bool
 
-// compare makes a region equal on both copies.
+// compare makes a region equal on both copies, except where that would spread damage.
 func (s *stream) compare(region int) error {
-	ours, theirs, err := s.exchangeSums(region)
+	ours, theirs, err := s.examine(region, false)
 	if err != nil {
 		return err
 	}
-	return s.repairRegion(region, ours, theirs)
+	if err := s.announceDamage(region, ours, theirs); err != nil {
+		return err
+	}
+	return s.repairRegion(region, &ours.Blocks, &theirs.Blocks)
 }
 
-// exchangeSums returns the checksums of a region on the primary and on the mirror. Those of a block
-// that is being written can differ although the copies are equal; see stream.touched.
-func (s *stream) exchangeSums(region int) (ours, theirs *regionSums, err error) {
-	img := s.primary.image
+// exchangeSums returns the surveys of a region on the primary and on the mirror. The checksums of a
+// block that is being written can differ although the copies are equal; see stream.touched.
+func (s *stream) exchangeSums(region int, scrub bool) (ours, theirs *survey, err error) {
+	s.requestSums(region, scrub)
 
-	s.requestSums(region)
-
-	ours, err = img.sums(region, s.size)
+	ours, err = s.primary.image.survey(region, s.size, scrub)
 	if err != nil {
-		return nil, nil, img.failOn(fmt.Errorf("read the image: %w", err))
+		return nil, nil, err
 	}
 
 	theirs, err = s.awaitSums()
@@ -40,7 +43,15 @@ func (s *stream) exchangeSums(region int) (ours, theirs *regionSums, err error) 
 
 // requestSums asks the mirror for the checksums of a region, and starts to track the writes to it.
 // Writes that come later in the stream reach both copies, so they need no further care.
-func (s *stream) requestSums(region int) {
+func (s *stream) requestSums(region int, scrub bool) {
+	var flags uint64
+	if s.verifies {
+		flags |= sumSurvey
+	}
+	if s.verifies && scrub {
+		flags |= sumScrub
+	}
+
 	p := s.primary
 	p.image.writing.Lock()
 	defer p.image.writing.Unlock()
@@ -49,11 +60,11 @@ func (s *stream) requestSums(region int) {
 	s.touched = blockSet{}
 
 	p.mu.Lock()
-	s.enqueue(sumFrame(region))
+	s.enqueue(sumFrame(region, flags))
 	p.mu.Unlock()
 }
 
-func (s *stream) awaitSums() (*regionSums, error) {
+func (s *stream) awaitSums() (*survey, error) {
 	f, err := s.awaitReply()
 	if err != nil {
 		return nil, err
@@ -61,11 +72,15 @@ func (s *stream) awaitSums() (*regionSums, error) {
 
 	s.nextOnMirror = f.nextRegion()
 
-	sums := new(regionSums)
-	if _, err := binary.Decode(f.data, binary.BigEndian, sums); err != nil {
+	v := new(survey)
+	var target any = &v.Blocks
+	if s.verifies {
+		target = v
+	}
+	if _, err := binary.Decode(f.data, binary.BigEndian, target); err != nil {
 		return nil, fmt.Errorf("%w: checksums: %w", errProtocol, err)
 	}
-	return sums, nil
+	return v, nil
 }
 
 // touch notes a write for a scrub. The caller holds the image's writing lock.
@@ -122,7 +137,8 @@ func endOfDifference(ours, theirs *regionSums, first int) int {
 	return end
 }
 
-// repair sends the current content of a range of at most one chunk.
+// repair sends the current content of a range of at most one chunk. It never sends a damaged block as
+// an ordinary write.
 func (s *stream) repair(off, n int64) error {
 	p := s.primary
 	buf := chunkPool.Get().(*[chunkSize]byte)
@@ -131,24 +147,38 @@ func (s *stream) repair(off, n int64) error {
 	p.image.writing.Lock() // a concurrent write must not be overwritten with older data
 	defer p.image.writing.Unlock()
 
-	chg := change{off: off, n: n}
-	hasData := p.image.data.NextData(off) < off+n
-	if hasData {
-		data := buf[:n]
-		if err := p.image.read(data, off); err != nil {
-			return err
-		}
-		if !isZero(data) { // a thin mirror would allocate space for zeros
-			chg.data = data
-		}
+	data := buf[:n]
+	damaged, err := p.image.readVerified(data, off)
+	if err != nil {
+		return err
 	}
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	for _, b := range damaged {
+		before := b.Offset - off
+		s.sendData(off, data[:before])
+		s.sendDamaged(b, data[before:][:sums.BlockSize])
+		off = b.Offset + sums.BlockSize
+		data = data[before+sums.BlockSize:]
+	}
+	s.sendData(off, data)
+	return context.Cause(s.ctx)
+}
+
+// sendData sends a part of a comparison. The caller holds the image's writing lock and primary.mu.
+func (s *stream) sendData(off int64, data []byte) {
+	if len(data) == 0 {
+		return
+	}
+
+	chg := change{off: off, n: int64(len(data))}
+	if !isZero(data) { // a thin mirror would allocate space for zeros
+		chg.data = data
+	}
 	s.send(chg.frame())
 	s.peer.status.Sent += int64(len(chg.data))
-	return context.Cause(s.ctx)
 }
 
 // drain waits until the mirror has applied all frames so far.

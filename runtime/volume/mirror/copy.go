@@ -136,6 +136,8 @@ func (c *Copy) Status() mirrorstate.Status {
 		status.Partial = meta.Partial
 		status.Restored = meta.Restored
 		status.Snapshots = c.describeSnapshots()
+		status.Damage = c.image.describeDamage()
+		status.Scrubbed = meta.Scrubbed
 	}
 	if c.primary != nil {
 		c.primary.describe(&status)
@@ -187,6 +189,8 @@ func (c *Copy) changeState(apply func()) {
 // runUntilFailure opens the image and follows the records until an I/O error occurs or ctx is done.
 // It never returns nil.
 func (c *Copy) runUntilFailure(ctx context.Context) error {
+	stopped := ctx
+
 	// An I/O error on the image cancels ctx, and with it the role.
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -195,7 +199,7 @@ func (c *Copy) runUntilFailure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer c.closeImage(img)
+	defer func() { c.closeImage(img, stopped.Err() != nil) }()
 
 	c.cfg.Pool.add(img)
 	defer c.cfg.Pool.remove(img)
@@ -229,9 +233,11 @@ func (c *Copy) runUntilFailure(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-func (c *Copy) closeImage(img *image) {
+// closeImage ends the role and closes the image. If orderly is true, it first stores the latest sums.
+func (c *Copy) closeImage(img *image, orderly bool) {
 	c.stopRole()
 	c.changeState(func() { c.image = nil })
+	img.closeSums(orderly)
 	img.close()
 }
 

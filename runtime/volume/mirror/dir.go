@@ -126,7 +126,7 @@ func (d Dir) Open(name string) (File, error) {
 	f.size.Store(info.Size())
 	f.dropCache() // after a failed sync, the cache can hold data that the disk lacks
 
-	if strings.HasPrefix(name, undo.FilePrefix) {
+	if strings.HasPrefix(name, undo.FilePrefix) && name != SumsFile {
 		return newLimitedFile(f), nil
 	}
 	return f, nil
@@ -341,10 +341,12 @@ func (f *osFile) countAccess(n int) {
 	}
 }
 
-func (f *osFile) dropCache() {
+func (f *osFile) dropCache() { f.DropCache(0, 0) } // a length of 0 extends to the end
+
+func (f *osFile) DropCache(off, n int64) {
 	// This is only advice, so an error does not matter.
 	_ = f.control("fadvise", func(fd int) error {
-		return unix.Fadvise(fd, 0, 0, unix.FADV_DONTNEED)
+		return unix.Fadvise(fd, off, n, unix.FADV_DONTNEED)
 	})
 }
 

@@ -46,6 +46,8 @@ type File interface {
 	Allocate(off, n int64) error
 	// Punch fills a range with zeros and frees its space, if possible. It works on a full disk.
 	Punch(off, n int64) error
+	// DropCache makes the next read of a range use the disk, except for the writes that are not synced.
+	DropCache(off, n int64)
 	// NextHole returns the first offset from off on at which a write may need space.
 	NextHole(off int64) int64
 	// NextData returns the first offset from off on that may hold anything but zeros. The result is

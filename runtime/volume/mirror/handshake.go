@@ -58,6 +58,8 @@ type welcome struct {
 
 	// Transfers is true if the mirror supports opList and Hello.Transfer.
 	Transfers bool `json:"transfers,omitempty"`
+	// Verifies is true if the mirror has stored sums, and supports the frames for them.
+	Verifies bool `json:"verifies,omitempty"`
 }
 
 // ReadHello reads the first message of a connection that another node has opened.

@@ -17,6 +17,8 @@ type backups struct {
 	// held has the IDs of the snapshots that backups and transfers are reading. Any other snapshot
 	// with mirrorstate.BackupPrefix is deleted.
 	held sync.Map
+	// damage has a *snapshotDamage for the ID of each Hold.
+	damage sync.Map
 	// written is nil until the first backup. It is set while image.writing is held.
 	written atomic.Pointer[changes.Log]
 }
@@ -85,6 +87,7 @@ func (h *Hold) take(devices []*Device) error {
 			return undo.ErrExists
 		}
 		h.images = append(h.images, img)
+		img.backups.damage.Store(h.id, &snapshotDamage{known: img.damage.Load()})
 
 		img.backups.written.CompareAndSwap(nil, changes.NewLog())
 		h.Positions = append(h.Positions, img.backups.written.Load().Mark())
@@ -100,6 +103,7 @@ func (h *Hold) take(devices []*Device) error {
 func (h *Hold) Release() {
 	for _, img := range h.images {
 		img.backups.held.Delete(h.id)
+		img.backups.damage.Delete(h.id)
 		img.mergeDue.Notify()
 	}
 }

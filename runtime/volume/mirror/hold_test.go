@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -28,8 +27,7 @@ func (c *cluster) hold(id string) *mirror.Hold {
 func (c *cluster) awaitUndoFiles(n *node, want int) {
 	c.t.Helper()
 	c.await(time.Minute, fmt.Sprintf("%d undo files", want), func() bool {
-		isOther := func(name string) bool { return !strings.HasPrefix(name, undo.FilePrefix) }
-		return len(slices.DeleteFunc(n.disk.Names(), isOther)) == want
+		return len(undoFiles(n)) == want
 	})
 }
 

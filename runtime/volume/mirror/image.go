@@ -23,6 +23,7 @@ const (
 // data is durable. To keep this true, a region's bit is durable before the region changes.
 type image struct {
 	sharing
+	integrity
 
 	disk Disk
 	file File         // ImageFile; only its size is accessed directly
@@ -66,6 +67,7 @@ func (c *Copy) openImage(fail func(error)) (*image, error) {
 
 	img := &image{
 		sharing:   sharing{pool: c.cfg.Pool, policy: c.policy},
+		integrity: integrity{log: c.log, changed: c.cfg.Changed},
 		disk:      disk,
 		file:      file,
 		bits:      &bitmapStore{File: bits},
@@ -98,6 +100,11 @@ func (c *Copy) openImage(fail func(error)) (*image, error) {
 		Failed: fail,
 	})
 	if err != nil {
+		img.close()
+		return nil, err
+	}
+
+	if err := img.loadSums(); err != nil {
 		img.close()
 		return nil, err
 	}
@@ -136,6 +143,9 @@ func (img *image) load() error {
 }
 
 func (img *image) close() {
+	if img.sums != nil {
+		img.closeSums(false)
+	}
 	if img.data != nil {
 		img.data.Close()
 	}
@@ -201,6 +211,9 @@ func (img *image) reset(id string) error {
 	if err := img.saveBitmap(fullBitmap(img.size())); err != nil {
 		return err
 	}
+	if err := img.voidSums(); err != nil {
+		return err
+	}
 
 	return img.saveMeta(func(next *Meta) {
 		next.Image = id
@@ -253,7 +266,11 @@ func (img *image) write(chg change) error {
 	img.recordChange(chg)
 	img.keepMargin(chg)
 
-	var err error
+	partial, err := img.sumPartialBlocks(chg)
+	if err != nil {
+		return err
+	}
+
 	if chg.data == nil {
 		img.space.units.remove(chg.off, chg.off+chg.n)
 		err = img.data.Zero(chg.off, chg.n)
@@ -263,22 +280,29 @@ func (img *image) write(chg change) error {
 	if errors.Is(err, undo.ErrNoRoom) {
 		return err
 	}
-	return img.failOn(err)
+	if err != nil {
+		img.sums.Forget(chg.off, chg.off+chg.n)
+		return img.failOn(err)
+	}
+	return img.recordSums(chg, partial)
 }
 
 // markAhead is how many further regions become dirty when a sequential write enters a clean one.
 // This saves a sync of the bitmap for each of them.
 const markAhead = 7
 
-// markDirty durably sets the bits of the regions that a change touches. The caller holds writing.
+// markDirty durably sets the bits of the regions that a change touches, and unseals their sums with
+// the same sync. The caller holds writing.
 func (img *image) markDirty(chg change) error {
 	// Zeroing a hole changes nothing. A trim of a large device would otherwise sync for each request.
-	if chg.data == nil && img.isThin() && img.data.NextData(chg.off) >= chg.off+chg.n {
+	end := chg.off + chg.n
+	zeroesHole := chg.data == nil && img.isThin() && img.data.NextData(chg.off) >= end
+	if zeroesHole && !img.sums.ExpectsData(chg.off, end) {
 		return nil
 	}
 
 	first, last := span(chg.off, chg.n)
-	for first <= last && img.dirty.has(first) {
+	for first <= last && img.dirty.has(first) && !img.sums.IsSealed(first) {
 		first++
 	}
 	if first > last {
@@ -293,6 +317,9 @@ func (img *image) markDirty(chg change) error {
 
 	for region := first; region <= last; region++ {
 		img.dirty.set(region)
+	}
+	if err := img.sums.Unseal(first, last); err != nil {
+		return img.failOn(err)
 	}
 	return img.saveBitmapBytes(byteOf(first), byteOf(last)+1)
 }

@@ -33,6 +33,10 @@ type Meta struct {
 	Checkpoint uint64             `json:"checkpoint,omitempty"`
 	Scrubbed   time.Time          `json:"scrubbed,omitzero"`
 	Record     mirrorstate.Record `json:"record"`
+	// ScrubbedTo is the region at which an interrupted scrub without a mirror continues.
+	ScrubbedTo int `json:"scrubbedTo,omitempty"`
+	// Summed is true if the copy has stored sums. An older process drops the field, which voids them.
+	Summed bool `json:"summed,omitempty"`
 	// Reverting marks an image that may hold a mixture of two states. It has the IDs of their
 	// snapshots, with the target first.
 	Reverting []string `json:"reverting,omitempty"`

@@ -34,6 +34,8 @@ type primary struct {
 	idle   notify.Signal // requests a checkpoint that includes the newest writes
 
 	transferring lock // held while snapshots are exchanged with a mirror
+	repairing    lock // held while retryRepairs works
+	scrubbing    lock // held during a scrub without a mirror
 
 	// These fields are guarded by image.writing.
 	recent    bitmap // regions that were written since the last checkpoint started
@@ -80,6 +82,8 @@ func startPrimary(ctx context.Context, c *Copy, img *image, record mirrorstate.R
 		written: 1, // the first flush waits for the mirrors although nothing has been written
 
 		transferring: newLock(),
+		repairing:    newLock(),
+		scrubbing:    newLock(),
 	}
 	p.ctx, p.cancel = context.WithCancelCause(ctx)
 	p.progress = sync.NewCond(&p.mu)

@@ -97,6 +97,18 @@ func (r *receiver) handle(f frame) (frame, error) {
 		return r.handleList()
 	case opKeep:
 		return r.handleKeep(), nil
+	case opFetch:
+		return r.handleFetch(f)
+	case opRepair:
+		err := r.handleRepair(f)
+		return frame{}, err
+	case opAdopt:
+		err := r.handleAdopt(f)
+		return frame{}, err
+	case opDamaged:
+		return r.handleDamaged(f)
+	case opSuspects:
+		return frame{op: opSuspected, data: r.image.regionsToCheck(r.size).pack()}, nil
 	default:
 		return frame{}, fmt.Errorf("%w: a frame of type %d", errProtocol, f.op)
 	}
@@ -191,8 +203,19 @@ func (r *receiver) handleSum(f frame) (frame, error) {
 		return frame{}, fmt.Errorf("%w: region %d is outside the volume", errProtocol, region)
 	}
 
-	sums, _ := r.image.sums(int(region), r.size) // the primary rewrites unreadable blocks
-	data, err := binary.Append(nil, binary.BigEndian, sums)
+	v, err := r.image.survey(int(region), r.size, f.has(sumScrub))
+	if err != nil {
+		return frame{}, err
+	}
+	if f.has(sumScrub) {
+		r.image.noteScrubbed(int(region))
+	}
+
+	var answer any = &v.Blocks
+	if f.has(sumSurvey) {
+		answer = v
+	}
+	data, err := binary.Append(nil, binary.BigEndian, answer)
 
 	reply := frame{op: opSums, data: data}
 	if r.image.isThin() {

@@ -44,6 +44,8 @@ func (s *stream) resync(hello Hello, answer welcome) error {
 	s.snapshots = answer.Snapshots
 	s.packed = answer.Packed
 	s.transfers = answer.Transfers
+	s.verifies = answer.Verifies
+	s.blank = answer.Blank
 
 	// Each write either is in the bitmap or goes to the stream, because none happens in between.
 	p.image.writing.Lock()
@@ -167,25 +169,6 @@ func (s *stream) settle(stage uint64, todo bitmap) {
 	})
 }
 
-// scrubPeriodically compares all data at every scrubInterval, until the stream ends.
-func (s *stream) scrubPeriodically(sinceLast time.Duration) error {
-	if sinceLast < 0 || sinceLast > maxScrubAge { // the mirror was blank, or its clock was wrong
-		sinceLast = 0
-	}
-
-	delay := max(minScrubDelay, scrubInterval-sinceLast)
-	for {
-		if !sleep(s.ctx, delay) {
-			return context.Cause(s.ctx)
-		}
-
-		if err := s.scrub(); err != nil {
-			return err
-		}
-		delay = scrubInterval
-	}
-}
-
 // compareInTurn calls compare, but yields to other work unless flushes are waiting for it.
 // workRatio is the ratio of working time to idle time.
 func (s *stream) compareInTurn(compare func(region int) error, region, workRatio int) error {
@@ -198,14 +181,14 @@ func (s *stream) compareInTurn(compare func(region int) error, region, workRatio
 		return compare(region)
 	}
 
-	return s.inTurn(func() error { return compare(region) }, workRatio)
+	return p.inTurn(s.ctx, func() error { return compare(region) }, workRatio)
 }
 
 // inTurn calls work when no other resync, scrub or transfer of the node is running, and then idles.
-func (s *stream) inTurn(work func() error, workRatio int) error {
-	turn := lock(s.primary.copy.cfg.Limiter)
-	if !turn.LockContext(s.ctx) {
-		return context.Cause(s.ctx)
+func (p *primary) inTurn(ctx context.Context, work func() error, workRatio int) error {
+	turn := lock(p.copy.cfg.Limiter)
+	if !turn.LockContext(ctx) {
+		return context.Cause(ctx)
 	}
 
 	start := time.Now()
@@ -213,12 +196,12 @@ func (s *stream) inTurn(work func() error, workRatio int) error {
 	worked := time.Since(start)
 
 	// Keep the turn while idle, so that the ratio holds for the whole node.
-	sleep(s.ctx, worked/time.Duration(workRatio))
+	sleep(ctx, worked/time.Duration(workRatio))
 	turn.Unlock()
 
-	img := s.primary.image
+	img := p.image
 	if img.policy().Preview && img.pool.production.isBusy() {
-		sleep(s.ctx, worked*previewIdleRatio)
+		sleep(ctx, worked*previewIdleRatio)
 	}
 	return err
 }

@@ -65,6 +65,13 @@ func (b *revertBatch) restore(plan *undo.Revert) error {
 			continue
 		}
 
+		if damaged := b.device.primary.image.findSavedDamage(old[:n], current[:n], off); len(damaged) > 0 {
+			if err := b.device.restoreAround(old[:n], off, damaged); err != nil {
+				return err
+			}
+			continue
+		}
+
 		if len(b.data) == chunkSize { // a large revert should not leave a series of buffers behind
 			b.data = slices.Grow(b.data, batchBlocks*undo.BlockSize-chunkSize)
 		}

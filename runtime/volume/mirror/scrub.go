@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/runtime/volume/mirror/sums"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 
@@ -25,43 +26,86 @@ const (
 	maxScrubSnapshotAge = 24 * time.Hour
 )
 
+// disputed is the Differences.Problem of the blocks that maskDisputed finds.
+const disputed = "only the mirror has a checksum for these blocks, and the primary's data does not match it"
+
 // A scrubber is the state of one scrub.
 type scrubber struct {
 	*stream
 
-	todo    bitmap  // the regions that are not known to be equal
-	offsets []int64 // of the first blocks that differed
+	complete bool    // it covers all regions
+	todo     bitmap  // the regions that are not known to be equal
+	offsets  []int64 // of the first blocks that differed
 
 	// These fields describe the current pass over todo.
 	unrepaired int64
 	refusal    string
 }
 
-// scrub compares all regions, and repairs and reports those that differ. It returns when none is
-// left, or the stream has ended.
-func (s *stream) scrub() error {
-	sc := &scrubber{stream: s}
+// scrubPeriodically compares the regions that lack sums or have damage, and then all data at every
+// scrubInterval, until the stream ends.
+func (s *stream) scrubPeriodically(sinceLast time.Duration) error {
+	if sinceLast < 0 || sinceLast > maxScrubAge { // the mirror was blank, or its clock was wrong
+		sinceLast = 0
+	}
+	due := time.Now().Add(scrubInterval - sinceLast)
 
-	var started time.Time
+	if !sleep(s.ctx, minScrubDelay) {
+		return context.Cause(s.ctx)
+	}
+	todo, err := s.regionsToCheck()
+	if err != nil {
+		return err
+	}
+
+	sc := &scrubber{stream: s, todo: todo}
 	for {
 		// A region that cannot be repaired must not stop the scrubs of the others.
-		if time.Since(started) >= scrubInterval {
-			started = time.Now()
+		if !time.Now().Before(due) {
+			due = time.Now().Add(scrubInterval)
+			sc.complete = true
 			sc.todo = fullBitmap(s.size).truncated(s.size)
 		}
 
-		if err := sc.runPass(); err != nil {
-			return err
-		}
-		if sc.todo.count() == 0 {
-			s.settle(stageScrubbed, nil)
-			return nil
+		if sc.todo.count() > 0 {
+			if err := sc.runPass(); err != nil {
+				return err
+			}
 		}
 
-		if !sleep(s.ctx, scrubRetry) {
+		delay := scrubRetry
+		if sc.todo.count() == 0 {
+			if sc.complete {
+				due = time.Now().Add(scrubInterval)
+			}
+			if err := sc.finish(); err != nil {
+				return err
+			}
+			sc = &scrubber{stream: s}
+			delay = time.Until(due)
+		}
+		if !sleep(s.ctx, delay) {
 			return context.Cause(s.ctx)
 		}
 	}
+}
+
+// finish records a complete scrub on both copies.
+func (sc *scrubber) finish() error {
+	if !sc.complete {
+		return nil
+	}
+
+	sc.settle(stageScrubbed, nil)
+	return sc.primary.markScrubbed()
+}
+
+// scrubInTurn paces scrubRegion. A pass for missing sums follows an upgrade, and so yields more.
+func (sc *scrubber) scrubInTurn(region int) error {
+	if sc.complete {
+		return sc.compareInTurn(sc.scrubRegion, region, scrubWorkRatio)
+	}
+	return sc.primary.inBackground(sc.ctx, func() error { return sc.scrubRegion(region) })
 }
 
 // runPass scrubs each region in todo once, and reports what remains unrepaired.
@@ -71,7 +115,7 @@ func (sc *scrubber) runPass() error {
 	sc.unrepaired = 0
 	sc.refusal = ""
 	for region := range sc.todo.all() {
-		if err := sc.compareInTurn(sc.scrubRegion, region, scrubWorkRatio); err != nil {
+		if err := sc.scrubInTurn(region); err != nil {
 			return err
 		}
 	}
@@ -89,21 +133,64 @@ func (sc *scrubber) runPass() error {
 }
 
 // scrubRegion makes a region equal and removes it from todo, unless the mirror cannot keep the data
-// that this would overwrite.
+// that this would overwrite, or that data may be the correct one.
 func (sc *scrubber) scrubRegion(region int) error {
 	p := sc.primary
 
-	ours, theirs, err := sc.exchangeSums(region)
+	ours, theirs, err := sc.examine(region, true)
 	if err != nil {
 		return err
 	}
-	sc.ignoreTouched(ours, theirs)
+	sc.ignoreTouched(&ours.Blocks, &theirs.Blocks)
 	sc.skipHolesAfter(region)
+	if sc.verifies {
+		p.image.noteScrubbed(region)
+	}
+
+	// The primary reports its damage itself, and the mirror keeps its own version.
+	for _, b := range ours.damage(region) {
+		theirs.Blocks[blockIndex(b.Offset)] = ours.Blocks[blockIndex(b.Offset)]
+	}
+	if err := sc.announceDamage(region, ours, theirs); err != nil {
+		return err
+	}
+
+	contested := maskDisputed(region, ours, theirs)
+	if len(contested) > 0 {
+		sc.reportOffsets(contested)
+		sc.unrepaired += int64(len(contested)) * blockSize
+		sc.refusal = disputed
+	}
+
+	settled, err := sc.overwriteDifferences(region, &ours.Blocks, &theirs.Blocks)
+	if settled && len(contested) == 0 {
+		sc.todo.unset(region)
+	}
+	return err
+}
+
+// maskDisputed makes the checksums equal for the blocks in which the primary has no stored sum, and
+// contradicts the mirror's. The primary is probably damaged, but nothing proves that the mirror is
+// current, so neither copy changes. It returns the offsets of these blocks.
+func maskDisputed(region int, ours, theirs *survey) (offsets []int64) {
+	for i, want := range theirs.Stored {
+		block := i / sumsPerBlock
+		contradicts := ours.Stored[i] == sums.Unknown && want.IsContent() && ours.Found[i] != want
+		if contradicts && ours.Blocks[block] != theirs.Blocks[block] {
+			theirs.Blocks[block] = ours.Blocks[block]
+			offsets = append(offsets, regionStart(region)+int64(block)*blockSize)
+		}
+	}
+	return offsets
+}
+
+// overwriteDifferences sends the blocks of a region that differ. It returns false if the mirror refuses.
+func (sc *scrubber) overwriteDifferences(region int, ours, theirs *regionSums) (settled bool, err error) {
+	p := sc.primary
 
 	offsets, readable := differingBlocks(region, ours, theirs)
 	if len(offsets) == 0 {
-		sc.todo.unset(region)
-		return nil
+		return true, nil
 	}
 	sc.reportOffsets(offsets)
 	differed := int64(len(offsets)) * blockSize
@@ -111,25 +198,24 @@ func (sc *scrubber) scrubRegion(region int) error {
 	if readable {
 		refusal, err := sc.requestKeep()
 		if err != nil {
-			return err
+			return false, err
 		}
 		if refusal != "" {
 			sc.unrepaired += differed
 			sc.refusal = refusal
-			return nil
+			return false, nil
 		}
 	}
 
 	if err := sc.repairRegion(region, ours, theirs); err != nil {
-		return err
+		return false, err
 	}
-	sc.todo.unset(region)
 
 	p.copy.log.Warn("a scrub has repaired data on a mirror",
 		"node", sc.peer.node, "offset", offsets[0], "bytes", differed)
 	p.changeState(func() { sc.peer.status.Repaired += differed })
 	p.copy.cfg.Changed()
-	return nil
+	return true, nil
 }
 
 // skipHolesAfter removes the regions from todo that follow the one just compared and have no data on

@@ -62,6 +62,17 @@ func (c *cluster) scheduleScrub(n *node) {
 	c.awaitHealthy()
 }
 
+// loseSums restarts nodes without their stored sums, and before the leader notices.
+func (c *cluster) loseSums(nodes ...*node) {
+	for _, n := range nodes {
+		c.crash(n)
+		n.disk.Remove(mirror.SumsFile)
+		c.boot(n)
+		c.sleep(time.Second)
+		c.awaitHealthy()
+	}
+}
+
 func (c *cluster) awaitScrub(n *node, limit time.Duration) {
 	c.t.Helper()
 	c.await(limit, "the scrub", func() bool { return time.Since(metaOf(n).Scrubbed) < time.Minute })
@@ -146,11 +157,13 @@ func (c *cluster) damageMirror() {
 	c.locked(func() { n.damaged = false })
 }
 
-func TestScrubKeepsWhatDamagedPrimaryOverwrites(t *testing.T) {
+func TestScrubWithoutSumsKeepsWhatDamagedPrimaryOverwrites(t *testing.T) {
 	t.Parallel()
 	scenario(t, options{keepOverwritten: true}, func(c *cluster) {
 		primary, sound := c.nodes[0], c.nodes[1]
 		c.populate(1, 2, 2*mib)
+		c.awaitClean()
+		c.loseSums(primary, sound)
 		c.scheduleScrub(sound)
 		corrupt(primary, garbage)
 

@@ -155,6 +155,7 @@ func (sec *secondary) sendWelcome(conn net.Conn) error {
 		Snapshots:  true,
 		Packed:     true,
 		Transfers:  true,
+		Verifies:   true,
 	}
 	return writeMessage(conn, opWelcome, answer)
 }

@@ -70,15 +70,6 @@ func (c *Copy) describeSnapshots() mirrorstate.Snapshots {
 	return snapshots
 }
 
-// OpenSnapshot returns a reader for a snapshot of this copy, which may be the primary or a mirror.
-func (c *Copy) OpenSnapshot(id string) (*undo.Reader, error) {
-	img, err := c.currentImage()
-	if err != nil {
-		return nil, err
-	}
-	return img.data.Reader(id)
-}
-
 // DeleteSnapshot deletes a snapshot from this copy only.
 func (c *Copy) DeleteSnapshot(id string) error {
 	img, err := c.currentImage()
@@ -241,6 +232,12 @@ func (d undoDisk) Open(name string) (undo.File, error) {
 		limited.pool = d.pool
 	}
 	return file, err
+}
+
+// List hides SumsFile, which package undo would delete.
+func (d undoDisk) List() ([]string, error) {
+	names, err := d.Disk.List()
+	return slices.DeleteFunc(names, func(name string) bool { return name == SumsFile }), err
 }
 
 func (d undoDisk) Free() (int64, error) {

@@ -31,15 +31,19 @@ type stream struct {
 	saves     bool // like snapshots, for opSave
 	packed    bool // like snapshots, for opSettlePacked
 	transfers bool // like snapshots, for opList and transfers
+	verifies  bool // like snapshots, for stored sums
+	blank     bool // the mirror was Blank when it connected
 	// nextOnMirror is the nextRegion of the latest opSums. Only comparisons use it.
 	nextOnMirror uint64
 
 	ctx     context.Context // done when the stream has ended
 	cancel  context.CancelCauseFunc
-	replies chan frame // answers to opSum, opPing and opKeep, of which at most one is outstanding
+	replies chan frame // answers to opSum, opPing, opKeep and opSuspects; at most one is outstanding
 
 	inventories   chan []byte   // like replies, for opList
 	primaryGained notify.Signal // the primary has received a snapshot
+	fetched       chan []byte   // like replies, for opFetch
+	fetching      lock          // held while an opFetch is outstanding
 
 	// These fields are guarded by primary.mu.
 	queue     sendQueue
@@ -49,6 +53,7 @@ type stream struct {
 	requested uint64        // sequence number of the latest opFlush
 	pending   int           // requests without a reply
 	heard     time.Duration // when the mirror last made progress on them
+	askedAt   time.Time     // when retryRepairs last used the stream
 
 	// These fields are guarded by the writing lock of the primary's image.
 	region  int      // the region that is being compared, or was compared last
@@ -70,6 +75,8 @@ func (peer *peer) newStream(
 
 		inventories:   make(chan []byte, 1),
 		primaryGained: notify.New(),
+		fetched:       make(chan []byte, 1),
+		fetching:      newLock(),
 	}
 	context.AfterFunc(ctx, func() { s.fail(nil) })
 	return s
@@ -276,7 +283,7 @@ func (s *stream) handleReply(f frame) error {
 		if !peer.inSync { // the mirror may now be able to join
 			p.wake.Notify()
 		}
-	case opSums, opPong, opKept:
+	case opSums, opPong, opKept, opSuspected:
 		s.pending--
 		f.data = bytes.Clone(f.data) // the reader reuses its buffer
 		s.replies <- f
@@ -284,6 +291,9 @@ func (s *stream) handleReply(f frame) error {
 	case opListed:
 		s.pending--
 		s.inventories <- bytes.Clone(f.data)
+	case opFetched:
+		s.pending--
+		s.fetched <- bytes.Clone(f.data)
 	}
 	return nil
 }
@@ -295,16 +305,18 @@ func (s *stream) expects(f frame) bool {
 		return true
 	case opFlushed:
 		return s.pending > 0 && f.sequence() <= s.requested
-	case opSums, opPong, opKept:
+	case opSums, opPong, opKept, opSuspected:
 		return s.pending > 0 && len(s.replies) == 0
 	case opListed:
 		return s.pending > 0 && len(s.inventories) == 0
+	case opFetched:
+		return s.pending > 0 && len(s.fetched) == 0
 	default:
 		return false
 	}
 }
 
-// awaitReply waits for the answer to the outstanding opSum, opPing or opKeep.
+// awaitReply waits for the answer to the outstanding opSum, opPing, opKeep or opSuspects.
 func (s *stream) awaitReply() (frame, error) {
 	select {
 	case f := <-s.replies:

@@ -81,7 +81,7 @@ func TestThinWritesAllocateRarely(t *testing.T) {
 			c.t.Errorf("overwrites have changed the counts from %+v to %+v", first, second)
 		}
 
-		must(c.t, c.flush(c.device()))
+		c.sleep(time.Minute) // the data and its sums become durable
 		c.crash(n)
 		c.boot(n)
 		c.awaitHealthy()
@@ -177,7 +177,7 @@ func TestFullMirrorLeavesAndReturns(t *testing.T) {
 		n := c.nodes[1]
 		c.populate(1, 1, mib)
 		c.takeSnapshot("a")
-		c.sleep(10 * time.Second)
+		c.sleep(time.Minute) // the sums are stored
 		n.disk.SetFree(-100 * mib)
 
 		start := time.Now()

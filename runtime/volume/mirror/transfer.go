@@ -243,7 +243,7 @@ func (s *stream) copySnapshot(t transfer, sender, receiver transferEnd) error {
 	}
 
 	for !listed {
-		if err := s.inTurn(advance, resyncWorkRatio); err != nil {
+		if err := s.primary.inTurn(s.ctx, advance, resyncWorkRatio); err != nil {
 			return err
 		}
 	}

@@ -21,7 +21,7 @@ func (c *cluster) writeAndCut(value uint64, id string) {
 }
 
 func undoFiles(n *node) []string {
-	return slices.DeleteFunc(n.disk.Names(), func(name string) bool { return !strings.HasPrefix(name, undo.FilePrefix) })
+	return slices.DeleteFunc(n.disk.Names(), func(name string) bool { return !strings.HasPrefix(name, undo.FilePrefix) || name == mirror.SumsFile })
 }
 
 // largeUndoFile returns an undo file with at least one batch of data, or "".

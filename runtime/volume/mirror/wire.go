@@ -24,7 +24,7 @@ const (
 	opWrite                // a: offset; data
 	opZero                 // a: offset; b: length
 	opFlush                // a: sequence number
-	opSum                  // a: region
+	opSum                  // a: region; b: flags
 	opPing                 // on a lease connection, this requests a lease
 	opSettle               // a: checkpoint; b: stage; data: the regions that stay dirty
 
@@ -44,22 +44,44 @@ const (
 // offset of each block.
 const opSave op = 32
 
+// These are sent only to a mirror whose welcome has Verifies. Their blocks are those of package sums.
+const (
+	opFetch    op = iota + 33 // data: the offset of each block
+	opRepair                  // data: the offset and the content of each block
+	opAdopt                   // a: region; data: the sums of the blocks in which both copies agree
+	opDamaged                 // a: offset; b: the sum that the block should have; data: the primary's content
+	opSuspects                // requests the regions that lack sums or have damage
+)
+
+// The flags of opSum, which are set only if the welcome has Verifies.
+const (
+	sumSurvey = 1 << iota // requests a whole survey
+	sumScrub              // the data must come from the disk
+)
+
 // From a mirror to the primary.
 const (
 	opWelcome    op = iota + 64 // data: a welcome
 	opFlushed                   // a: sequence number
-	opSums                      // data: the checksum of each block; a: see nextRegion
+	opSums                      // data: a survey, or only its Blocks; a: see nextRegion
 	opPong                      // everything before the ping has been applied
 	opProgress                  // sent during a long run of writes
 	opKept                      // data: why the scrub must not overwrite the blocks; empty if it may
 	opListed                    // data: an inventory
 	opStepDone                  // data: the result
 	opStepFailed                // data: the cause
+	opFetched                   // data: the content of each block
+	opSuspected                 // data: a packed bitmap
 )
 
 // isRequest reports whether a mirror answers each such frame of a stream.
 func (o op) isRequest() bool {
-	return o == opFlush || o == opSum || o == opPing || o == opKeep || o == opList
+	switch o {
+	case opFlush, opSum, opPing, opKeep, opList, opFetch, opSuspects:
+		return true
+	default:
+		return false
+	}
 }
 
 // The stages of opSettle.
@@ -93,7 +115,7 @@ func flushFrame(sequence uint64) frame { return frame{op: opFlush, a: sequence} 
 
 func flushedFrame(sequence uint64) frame { return frame{op: opFlushed, a: sequence} }
 
-func sumFrame(region int) frame { return frame{op: opSum, a: uint64(region)} }
+func sumFrame(region int, flags uint64) frame { return frame{op: opSum, a: uint64(region), b: flags} }
 
 func settleFrame(checkpoint, stage uint64, keep bitmap) frame {
 	return frame{op: opSettle, a: checkpoint, b: stage, data: keep}
@@ -109,8 +131,11 @@ func (f frame) step() step { return step(f.a) }
 // sequence returns the sequence number of an opFlush or opFlushed.
 func (f frame) sequence() uint64 { return f.a }
 
-// region returns the region of an opSum.
+// region returns the region of an opSum or opAdopt.
 func (f frame) region() uint64 { return f.a }
+
+// has reports whether an opSum has a flag.
+func (f frame) has(flag uint64) bool { return f.b&flag != 0 }
 
 // nextRegion returns the first region after that of an opSums in which the mirror may have data, or 0
 // if that is unknown.

@@ -49,7 +49,8 @@ type Counts struct {
 	Measurements int // calls of Free
 	Seeks        int // calls of NextData and NextHole
 	Syncs        int
-	// UnallocatedWrites is the number of writes to a sparse file that needed space.
+	BytesRead    int64
+	// UnallocatedWrites is the number of writes to a sparse image that needed space.
 	UnallocatedWrites int
 }
 
@@ -165,6 +166,7 @@ func (d *Disk) PowerOff() {
 			}
 
 			d.lose(ino)
+			ino.stale = nil
 			ino.dropAllocations()
 			ino.size = ino.durableSize
 		}
@@ -234,6 +236,33 @@ func (d *Disk) Corrupt(name string, p []byte, off int64) {
 	d.change(func() {
 		d.files[name].write(p, off, int64(len(p)))
 		d.files[name].sync()
+	})
+}
+
+// Rot is like Corrupt for one sector with data, but reads return the old content until the cache is
+// dropped.
+func (d *Disk) Rot(name string, p []byte, off int64) {
+	d.change(func() {
+		ino := d.files[name]
+		old := ino.sector(off / SectorSize)
+		ino.write(p, off, int64(len(p)))
+		ino.sync()
+
+		if ino.stale == nil {
+			ino.stale = map[int64]sector{}
+		}
+		ino.stale[off/SectorSize] = old
+	})
+}
+
+// Break makes the reads of a sector fail with EIO until it is written.
+func (d *Disk) Break(name string, off int64) {
+	d.change(func() {
+		ino := d.files[name]
+		if ino.unreadable == nil {
+			ino.unreadable = map[int64]bool{}
+		}
+		ino.unreadable[off/SectorSize] = true
 	})
 }
 

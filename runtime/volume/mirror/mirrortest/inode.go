@@ -24,6 +24,9 @@ type inode struct {
 	pending map[int64]sector // written since the last sync; these hide the durable sectors
 	size    int64
 
+	stale      map[int64]sector // what the cache still has of the sectors that have rotted
+	unreadable map[int64]bool   // until they are written
+
 	sparse bool           // only the sectors in backed take space
 	backed map[int64]bool // the sectors that were written or allocated, and not zeroed since
 }
@@ -82,6 +85,9 @@ func (ino *inode) sector(index int64) sector {
 	if s, ok := ino.pending[index]; ok {
 		return s
 	}
+	if s, ok := ino.stale[index]; ok {
+		return s
+	}
 	return ino.durable[index]
 }
 
@@ -124,6 +130,8 @@ func (ino *inode) write(p []byte, off, length int64) {
 		skip := off % SectorSize
 		count := min(SectorSize-skip, end-off)
 		old := ino.sector(index)
+		delete(ino.stale, index)
+		delete(ino.unreadable, index)
 
 		var next sector
 		keepsOldData := old != nil && count < SectorSize

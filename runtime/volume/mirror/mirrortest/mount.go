@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
+	"path"
 	"syscall"
 	"time"
 
@@ -118,14 +120,21 @@ func (m mount) Open(name string) (mirror.File, error) {
 	err := m.do(syncCost, func(d *Disk) error {
 		if d.files[name] == nil {
 			d.files[name] = newInode()
+			d.files[name].sparse = hasHoles(name)
 		}
 
 		f.inode = d.files[name]
 		f.size = f.inode.size
 		f.inode.sync()
+		f.inode.stale = nil
 		return nil
 	})
 	return f, err
+}
+
+// hasHoles reports whether a file is written at scattered offsets without being allocated.
+func hasHoles(name string) bool {
+	return path.Base(name) == mirror.SumsFile || path.Base(name) == "dirty"
 }
 
 // A file is an open file. Its fields are guarded by the disk's mutex.
@@ -157,9 +166,14 @@ func (f *file) modify(c cost, op func(d *Disk) error) error {
 
 func (f *file) ReadAt(p []byte, off int64) (int, error) {
 	n := 0
-	err := f.mount.do(accessCost, func(*Disk) error {
+	err := f.mount.do(accessCost, func(d *Disk) error {
+		d.counts.BytesRead += int64(len(p))
 		for n < len(p) && off < f.inode.size {
 			index := off / SectorSize
+			if f.inode.unreadable[index] {
+				return syscall.EIO
+			}
+
 			data := content(f.inode.sector(index))[off%SectorSize:]
 			length := min(int64(len(data)), f.inode.size-off)
 			n += copy(p[n:], data[:length])
@@ -177,7 +191,7 @@ func (f *file) ReadAt(p []byte, off int64) (int, error) {
 func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	err := f.modify(accessCost, func(d *Disk) error {
 		missing := f.inode.missing(off, int64(len(p)))
-		if f.inode.sparse && missing > 0 {
+		if f.inode.sparse && missing > 0 && !hasHoles(f.name) {
 			d.counts.UnallocatedWrites++
 		}
 
@@ -274,6 +288,14 @@ func (f *file) Size() int64 {
 	defer f.mount.disk.mu.Unlock()
 
 	return f.size
+}
+
+func (f *file) DropCache(off, n int64) {
+	f.mount.disk.change(func() {
+		maps.DeleteFunc(f.inode.stale, func(index int64, _ sector) bool {
+			return off <= index*SectorSize && index*SectorSize < off+n
+		})
+	})
 }
 
 // nearbySectors is how many sectors NextData tries before it searches all sectors of the file.

@@ -11,8 +11,8 @@ const copyChunk = 1 << 20
 
 // CopyTo writes the snapshot to a device that holds only zeros. It skips the snapshot's holes, so
 // its time depends on the data and not on the size. It calls pace before each chunk, and stops if that
-// fails.
-func (r *Reader) CopyTo(dst io.WriterAt, pace func() error) error {
+// fails. It reads through src, which is r or a wrapper of it.
+func (r *Reader) CopyTo(dst io.WriterAt, src io.ReaderAt, pace func() error) error {
 	offsets, err := r.chunksWithData()
 	if err != nil {
 		return err
@@ -25,7 +25,7 @@ func (r *Reader) CopyTo(dst io.WriterAt, pace func() error) error {
 		}
 
 		chunk := buf[:min(copyChunk, r.info.Size-off)]
-		if _, err := r.ReadAt(chunk, off); err != nil {
+		if _, err := src.ReadAt(chunk, off); err != nil {
 			return err
 		}
 		if err := writeData(dst, chunk, off); err != nil {

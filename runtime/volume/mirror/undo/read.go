@@ -50,7 +50,7 @@ func (r *Reader) ReadAt(p []byte, off int64) (int, error) {
 
 	// As in readBlock, the image comes first. It is read in one piece, because few blocks are saved.
 	_, imageErr := r.store.cfg.Image.ReadAt(p[:desired], off)
-	saved, err := r.findSaved(off, int64(desired))
+	saved, err := r.Saved(off, int64(desired))
 	if err != nil {
 		return 0, err
 	}
@@ -79,8 +79,8 @@ func (r *Reader) ReadAt(p []byte, off int64) (int, error) {
 	return n, nil
 }
 
-// findSaved returns the blocks of a range that the snapshot does not read from the image.
-func (r *Reader) findSaved(off, n int64) (map[int64]bool, error) {
+// Saved returns the numbers of the blocks of a range that the snapshot does not read from the image.
+func (r *Reader) Saved(off, n int64) (map[int64]bool, error) {
 	s := r.store
 	s.lock()
 	defer s.unlock()

@@ -183,7 +183,7 @@ func (v *volume) checkCopy(id string) {
 	v.must(err)
 
 	copied := make(buffer, len(want))
-	v.must(reader.CopyTo(copied, func() error { return nil }))
+	v.must(reader.CopyTo(copied, reader, func() error { return nil }))
 	if !bytes.Equal(copied, want) {
 		v.t.Fatalf("the copy of snapshot %s differs", id)
 	}
