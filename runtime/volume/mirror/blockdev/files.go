@@ -74,13 +74,19 @@ func lookUp(ctx context.Context, device, command string, keys []string) ([]strin
 
 // runDebugfs returns the start of the output of a command that only reads the device.
 func runDebugfs(ctx context.Context, device, command string) (string, error) {
+	// The bitmaps (-c) and the checksums (-n) of a mounted file system are not consistent.
+	return execDebugfs(ctx, "", "-c", "-n", "-R", command, device)
+}
+
+// execDebugfs runs debugfs with an input, and returns the start of its output.
+func execDebugfs(ctx context.Context, input string, args ...string) (string, error) {
 	tool, err := findTool("debugfs")
 	if err != nil {
 		return "", err
 	}
 
-	// The bitmaps (-c) and the checksums (-n) of a mounted file system are not consistent.
-	cmd := exec.CommandContext(ctx, tool, "-c", "-n", "-R", command, device)
+	cmd := exec.CommandContext(ctx, tool, args...)
+	cmd.Stdin = strings.NewReader(input)
 	cmd.Env = []string{"LC_ALL=C"}
 	output := &headWriter{}
 	cmd.Stdout = output
