@@ -38,6 +38,7 @@ type fingerprint [16]byte
 type cachedFile struct {
 	sum    sum
 	sparse bool        // sum is a sparseChecksum
+	read   bool        // this backup has read the file; not stored
 	ids    []blocks.ID // as in storedFile; nil unless the archive consists of blocks
 }
 

@@ -403,6 +403,7 @@ func (s *storer) storePiece(p piece, data []byte) error {
 // the archive contiguous in the store.
 func (s *storer) beginFile(l *listedFile, f *replication.File) error {
 	s.current = l
+	l.content.read = true
 	l.content.ids = make([]blocks.ID, f.Blocks())
 	if !l.isPlain() {
 		s.digest = newBlockDigest()

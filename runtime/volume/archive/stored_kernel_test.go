@@ -194,6 +194,35 @@ func TestStoreBlocksReadsOnlyWhatItMust(t *testing.T) {
 	}
 }
 
+func TestDamagedFileIsReadAgain(t *testing.T) {
+	t.Parallel()
+	file := &memoryFile{stored: map[blocks.ID][]byte{}}
+	var base *Index
+	for name, backUp := range map[string]func(dir string, cache *Cache){
+		"blocks": func(dir string, cache *Cache) { storeAndRestore(t, file, Source{Dir: dir}, cache) },
+		"archive": func(dir string, cache *Cache) {
+			_, index, err := WriteCached(t.Context(), new(bytes.Buffer), dir, About{ID: "id"}, base, cache)
+			noError(t, err)
+			if base == nil {
+				base = index
+			}
+		},
+	} {
+		// The first backup has read the damage of a. That of b is found later, and is in no backup.
+		d := newTestDevice(t)
+		for i, reused := range []map[string]bool{{"a": false}, {"a": false, "b": true}, {"b": true}} {
+			d.snapshot(func(dir string, cache *Cache) {
+				backUp(dir, cache)
+				for path, want := range reused {
+					if got, err := cache.ForgetIfRead(dir, path); got != want || err != nil {
+						t.Errorf("%s, backup %d: ForgetIfRead(%s) = %t, %v; want %t", name, i, path, got, err, want)
+					}
+				}
+			})
+		}
+	}
+}
+
 func TestIncrementalArchiveUsesCachedChecksums(t *testing.T) {
 	t.Parallel()
 	d := newTestDevice(t)

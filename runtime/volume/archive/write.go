@@ -209,12 +209,13 @@ func (a *writer) file(name string) error {
 	switch h.Typeflag {
 	case tar.TypeReg:
 		layout := a.plan.layouts[key]
-		if same && layout.hasSum(prev.data, e.sparse) {
+		unchanged := same && layout.hasSum(prev.data, e.sparse)
+		if unchanged {
 			e.data = prev.data
 		} else if written, err = a.regular(fd, name, h, &e, same, prev.data); err != nil {
 			return err
 		}
-		a.cache.add(layout, &cachedFile{sum: e.data, sparse: e.sparse})
+		a.cache.add(layout, &cachedFile{sum: e.data, sparse: e.sparse, read: !unchanged})
 		if st.Nlink > 1 {
 			a.links[key] = firstLink{name, e.data, written}
 		}
