@@ -33,6 +33,8 @@ func (f *fake) SaveVolume(_ context.Context, req *skeinv1.SaveVolumeRequest, str
 		return stream.Send(&skeinv1.SaveVolumeResponse{Saved: &skeinv1.SavedVolume{
 			Sha256: sum[:], MomentUnixMs: 1e12, Group: []string{"grouped", "wal"}, Others: []*skeinv1.SavedClaim{{Claim: "default/wal", Files: 2, Bytes: 1024}},
 		}})
+	case "damaged":
+		return stream.Send(&skeinv1.SaveVolumeResponse{Saved: &skeinv1.SavedVolume{Sha256: sum[:], Damaged: damagedPayroll("default/damaged")}})
 	case "flipped":
 		sum[0]++
 	}

@@ -28,6 +28,7 @@ func (f fakeClusterBackups) RecordClusterBackup(_ context.Context, req *skeinv1.
 //
 //	node-lost      shop/uploads and an image are missing
 //	unfrozen       the claims are read without a freeze
+//	damaged-data   shop/ledger has a damaged file
 //	other-cluster  the cluster is c2, which was restored from c1
 func (f fakeClusterBackups) ExportClusterBlocks(_ context.Context, stream skeinv1connect.ClusterBackupServiceExportClusterBlocksServerStream) error {
 	first, err := stream.Receive()
@@ -57,6 +58,9 @@ func (f fakeClusterBackups) ExportClusterBlocks(_ context.Context, stream skeinv
 
 	key := (*blocks.Key)(first.GetBlockKey())
 	messages = append(messages, emptyVolumePart(key, "ledger", mode == "unfrozen")...)
+	if mode == "damaged-data" {
+		messages[len(messages)-1].GetPartEnd().Damaged = damagedPayroll("shop/ledger")
+	}
 	if mode == "node-lost" {
 		messages = append(messages, []*skeinv1.ExportClusterResponse{
 			{Message: &skeinv1.ExportClusterResponse_Waiting{Waiting: "waiting for the failover of shop/uploads"}},
@@ -75,6 +79,10 @@ func (f fakeClusterBackups) ExportClusterBlocks(_ context.Context, stream skeinv
 		}
 	}
 	return nil
+}
+
+func damagedPayroll(claim string) []*skeinv1.DamagedClaim {
+	return []*skeinv1.DamagedClaim{{Claim: claim, Report: &skeinv1.DamageReport{Files: []*skeinv1.DamagedFile{{Path: "payroll"}}}}}
 }
 
 // emptyVolumePart returns the messages for a claim whose archive has no files.

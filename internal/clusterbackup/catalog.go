@@ -84,6 +84,7 @@ type summary struct {
 	Invalid bool `json:"invalid,omitempty"`
 
 	MissingImageHashes []string `json:"missingImageHashes,omitempty"`
+	DamagedData        []string `json:"damagedData,omitempty"`
 }
 
 // An Owner identifies the backups of one schedule.
@@ -255,6 +256,7 @@ func summarize(ctx context.Context, store Store, b *Listed) (*summary, []packUse
 	s := &summary{
 		ID: b.ID, Stamp: b.stamp(), Owner: r.owner(), Time: r.Time, Namespace: r.Namespace, Claims: r.Claims, Missing: r.Missing,
 		MissingImageHashes: r.MissingImageHashes, Incomplete: r.Incomplete(), Damaged: b.checkSizes() != nil || err != nil, Invalid: err != nil,
+		DamagedData: r.DamagedData,
 	}
 	if r.Packs != nil {
 		s.Set = r.Packs.Set

@@ -237,6 +237,7 @@ func (w *writer) endPart(end *skeinv1.ExportPartEnd) error {
 	w.part.Namespace = end.GetNamespace()
 	w.part.Claims = end.GetClaims()
 	w.part.Unfrozen = end.GetUnfrozen()
+	w.part.Damaged = damagedClaimsOf(end)
 	w.part.SHA256 = hex.EncodeToString(sum)
 	w.record.Files = append(w.record.Files, f)
 	w.contents.Parts = append(w.contents.Parts, w.part)

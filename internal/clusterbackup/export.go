@@ -58,6 +58,7 @@ func (r *blockReceiver) receive(m *skeinv1.ExportClusterResponse) error {
 		r.description.Namespace = end.GetNamespace()
 		r.description.Claims = end.GetClaims()
 		r.description.Unfrozen = end.GetUnfrozen()
+		r.description.Damaged = damagedClaimsOf(end)
 		if !bytes.Equal(end.GetSha256(), r.part.refs.Sum(nil)) {
 			return fmt.Errorf("%s was damaged in transit", r.description)
 		}

@@ -136,7 +136,7 @@ func (c *catalog) expired(l *listing, newest *Listed, damaged map[string]bool, k
 func newCandidate(b *Listed, s *summary, damaged bool) *candidate {
 	return &candidate{
 		id: b.ID, started: s.Time, stored: b.modified, claims: s.Claims, missing: s.Missing, missingImages: s.MissingImageHashes,
-		incomplete: s.Incomplete, damaged: damaged,
+		incomplete: s.Incomplete, damaged: damaged, damagedData: s.DamagedData,
 	}
 }
 

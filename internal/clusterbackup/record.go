@@ -110,6 +110,9 @@ type Record struct {
 	Missing []string `json:"missing,omitempty"`
 	// Unfrozen has those among Claims whose files were read while their Pods could change them.
 	Unfrozen []string `json:"unfrozen,omitempty"`
+	// DamagedData identifies what was already damaged on the volumes, so that retention can keep the last
+	// intact copy of each file. See DamagedClaim.
+	DamagedData []string `json:"damagedData,omitempty"`
 
 	// RestoredFrom has the IDs of the clusters from whose backups Cluster had been restored.
 	RestoredFrom []string `json:"restoredFrom,omitempty"`
@@ -263,6 +266,8 @@ type Part struct {
 	Image     string   `json:"image,omitempty"`
 	SHA256    string   `json:"sha256"`             // checksum of the decrypted file
 	Unfrozen  bool     `json:"unfrozen,omitempty"` // see Record
+
+	Damaged []DamagedClaim `json:"damaged,omitempty"`
 
 	// These fields are set if the file is a list of ranges of packs.
 	Blocks string `json:"blocks,omitempty"` // SHA-256 of the encoded blocks.Refs

@@ -27,6 +27,7 @@ type candidate struct {
 	missing []string
 
 	missingImages []string // see Record.MissingImageHashes
+	damagedData   []string // see Record.DamagedData
 
 	incomplete bool // claims or images are missing
 	damaged    bool
@@ -44,13 +45,18 @@ func (b *candidate) has(claim string) bool {
 	return slices.Contains(b.claims, claim)
 }
 
-// An item is a claim or a pushed image. One of the fields is set.
-type item struct{ claim, image string }
+// An item is a claim, a pushed image, or the intact version of an entry in Record.DamagedData. One of the
+// fields is set.
+type item struct{ claim, image, intact string }
 
-// hasItem is like has, but also accepts an image. A backup names only the images that it lacks.
+// hasItem is like has, for any item. A backup names only the images that it lacks, and the files that are
+// damaged.
 func (b *candidate) hasItem(it item) bool {
 	if it.image != "" {
 		return !slices.Contains(b.missingImages, it.image)
+	}
+	if it.intact != "" {
+		return b.has(claimOfDamage(it.intact)) && !slices.Contains(b.damagedData, it.intact)
 	}
 	return b.has(it.claim)
 }
@@ -204,6 +210,13 @@ func lastCopies(order []*candidate, kept map[*candidate]bool) (out []*candidate)
 			}
 			for _, image := range b.missingImages {
 				needed[item{image: image}] = true
+			}
+		}
+
+		// A last copy counts too, because a damaged file may have been renamed since.
+		if kept[b] || isCopy {
+			for _, entry := range b.damagedData {
+				needed[item{intact: entry}] = true
 			}
 		}
 	}

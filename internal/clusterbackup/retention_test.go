@@ -84,6 +84,9 @@ func TestRetentionRules(t *testing.T) {
 			b.incomplete = true
 		})
 	}
+	for name, files := range map[string][]string{"bad-x": {"a/x"}, "bad-y": {"a/y"}, "bad-xy": {"a/x", "a/y"}} {
+		variant(name, func(b *candidate) { b.damagedData = files })
+	}
 	variant("future", func(b *candidate) { b.started = b.started.AddDate(70, 0, 0) })
 
 	for name, tt := range map[string]struct {
@@ -103,6 +106,12 @@ func TestRetentionRules(t *testing.T) {
 		"the copy outlives the claim":              {Retention{Keep: time.Hour}, "ok -a -a deleted-a", "[0 2 3]"},
 		"the copy of a deleted claim expires":      {Retention{Keep: time.Hour}, "ok -a -a deleted-a deleted-a", "[3 4]"},
 		"an unread backup may be missing a claim":  {Retention{}, "ok ok -b unread ok", "[1 2 3 4]"},
+		"the last intact copy of a file is kept":   {Retention{}, "ok ok bad-x bad-x bad-x", "[1 4]"},
+		"each file has its own intact copy":        {Retention{}, "ok bad-x bad-x bad-xy bad-xy", "[0 2 4]"},
+		"a damaged file may have been renamed":     {Retention{}, "ok bad-x bad-x bad-y bad-y", "[0 2 4]"},
+		"the intact copy has the claim":            {Retention{}, "ok ok -a bad-x", "[1 3]"},
+		"the intact copy outlives the damage":      {Retention{Keep: time.Hour}, "ok bad-x bad-x ok", "[0 2 3]"},
+		"the intact copy expires":                  {Retention{Keep: time.Hour}, "ok bad-x ok ok", "[2 3]"},
 		"a backup from the future does not remain": {Retention{Min: 2, Monthly: 2 * time.Hour}, "future ok ok ok ok", "[3 4]"},
 	} {
 		var history []*candidate

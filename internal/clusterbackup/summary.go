@@ -101,6 +101,7 @@ func (r *Record) summarize(c *Contents) {
 	r.Claims = r.HashClaims(saved)
 	r.Missing = r.HashClaims(missing)
 	r.Unfrozen = r.HashClaims(unfrozen)
+	r.DamagedData = r.hashDamagedData(c.DamagedClaims())
 	r.MissingImages = len(c.MissingImages)
 	r.MissingImageHashes = r.hashImages(c.MissingImages)
 	r.RestoredFrom = c.RestoredFrom
@@ -120,7 +121,7 @@ func (c *Contents) matchesSummary(r *Record) bool {
 	}
 	return slices.Equal(r.Claims, want.Claims) && slices.Equal(r.Missing, want.Missing) && slices.Equal(r.Unfrozen, want.Unfrozen) &&
 		r.MissingImages == want.MissingImages && slices.Equal(r.MissingImageHashes, want.MissingImageHashes) &&
-		slices.Equal(r.RestoredFrom, want.RestoredFrom) && c.checkClaimNames() == nil
+		slices.Equal(r.DamagedData, want.DamagedData) && slices.Equal(r.RestoredFrom, want.RestoredFrom) && c.checkClaimNames() == nil
 }
 
 // checkSummary validates the fields that describe the contents. Its errors complete a sentence that
@@ -144,6 +145,12 @@ func (r *Record) checkSummary() error {
 	for _, claim := range r.Unfrozen {
 		if !saved[claim] {
 			return fmt.Errorf("lists claim %.40q as not frozen, but not as saved", claim)
+		}
+	}
+
+	for _, entry := range r.DamagedData {
+		if !damagedDataPattern.MatchString(entry) || !saved[claimOfDamage(entry)] {
+			return fmt.Errorf("has the invalid entry %.60q for damaged data", entry)
 		}
 	}
 

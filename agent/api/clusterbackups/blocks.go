@@ -82,6 +82,7 @@ func (e *blockExport) group(ctx context.Context, send func(*exportMessage) error
 		end.Namespace = read.Namespace
 		end.Claims = savedClaims(read.Group, saved)
 		end.Unfrozen = saved.GetUnfrozen()
+		end.Damaged = saved.GetDamaged()
 		return read.check(saved)
 	})
 	return saved, err

@@ -235,6 +235,7 @@ func (q *claimQuery) describe(listed *clusterbackup.Listed, b *cluster.BackupSch
 	info := &skeinv1.ClaimClusterBackup{
 		Id: r.ID, TimeUnixMs: r.Time.UnixMilli(), Inherited: r.Cluster != q.cluster,
 		Missing: slices.Contains(r.Missing, claim), Unfrozen: slices.Contains(r.Unfrozen, claim),
+		DamagedData: r.HasDamagedData(q.namespace + "/" + q.name),
 	}
 	isVolumes := func(f clusterbackup.File) bool { return strings.HasPrefix(f.Name, string(clusterbackup.Volumes)+"-") }
 	switch {

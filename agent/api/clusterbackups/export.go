@@ -180,6 +180,7 @@ func (e archiveExport) group(ctx context.Context, send func(*exportMessage) erro
 		end.Namespace = read.Namespace
 		end.Claims = savedClaims(read.Group, saved)
 		end.Unfrozen = saved.GetUnfrozen()
+		end.Damaged = saved.GetDamaged()
 		return err
 	})
 	return saved, err

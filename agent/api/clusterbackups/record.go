@@ -3,10 +3,13 @@ package clusterbackups
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/internal/clusterbackup"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -18,15 +21,48 @@ func (h *handler) RecordClusterBackup(ctx context.Context, req *skeinv1.RecordCl
 		return nil, backend.BadRequest("the request must have the ID and the age of a backup")
 	}
 	started := h.Cfg.Now().Add(-time.Duration(req.GetAgeMs()) * time.Millisecond)
-	if err := h.recordBackup(ctx, req.GetBackupId(), started, req.GetGroups()); err != nil {
+	stored := storedBackup{
+		id: req.GetBackupId(), started: started, damagedClaims: req.GetDamagedClaims(),
+		location: backup.Location{Destination: usablePath(req.GetDestination()), PassphraseFile: usablePath(req.GetPassphraseFile())},
+	}
+	if err := h.recordBackup(ctx, stored, req.GetGroups()); err != nil {
 		return nil, err
 	}
 	return &skeinv1.RecordClusterBackupResponse{}, nil
 }
 
+// maxPathLength limits the paths of a backup.Location, which each volume stores.
+const maxPathLength = 512
+
+// usablePath returns a client's path if it can be stored and printed, and otherwise "".
+func usablePath(path string) string {
+	if len(path) > maxPathLength || strings.ContainsFunc(path, unicode.IsControl) {
+		return ""
+	}
+	return path
+}
+
+// A storedBackup is a cluster backup that is recorded on its volumes.
+type storedBackup struct {
+	id            string
+	started       time.Time
+	location      backup.Location // may be zero
+	damagedClaims []string        // NAMESPACE/NAME
+}
+
+// hasBetterLocation reports whether a claim's damaged files are more likely to be intact in the backup's
+// location than in the one that its status has.
+func (b *storedBackup) hasBetterLocation(m *object.BackupMember, status *backup.Status) bool {
+	if b.location.Destination == "" {
+		return false
+	}
+	damaged := slices.Contains(b.damagedClaims, m.Claim.Namespace+"/"+m.Claim.Name)
+	return !damaged || status.ClusterLocation.Destination == ""
+}
+
 // recordBackup makes a stored backup the last cluster backup of its volumes. It skips the claims that
 // got another volume after the backup started.
-func (s *Server) recordBackup(ctx context.Context, id string, started time.Time, groups []*skeinv1.RestoreGroup) error {
+func (s *Server) recordBackup(ctx context.Context, b storedBackup, groups []*skeinv1.RestoreGroup) error {
 	var members []*object.BackupMember
 	for _, g := range groups {
 		for _, name := range slices.Compact(slices.Sorted(slices.Values(g.GetClaims()))) {
@@ -34,12 +70,12 @@ func (s *Server) recordBackup(ctx context.Context, id string, started time.Time,
 			if err != nil {
 				return err
 			}
-			if m != nil && !m.Volume.CreationTimestamp.After(started) {
+			if m != nil && !m.Volume.CreationTimestamp.After(b.started) {
 				members = append(members, m)
 			}
 		}
 	}
-	return s.setLastBackup(ctx, id, started, members)
+	return s.setLastBackup(ctx, b, members)
 }
 
 // recordOrigin makes the backup the last one of the claims that got its data. The claims of a copy
@@ -62,16 +98,23 @@ func (r *restore) recordOrigin(ctx context.Context) error {
 			}
 		}
 	}
-	return r.setLastBackup(ctx, id, started, members)
+	return r.setLastBackup(ctx, storedBackup{id: id, started: started}, members)
 }
 
-func (s *Server) setLastBackup(ctx context.Context, id string, started time.Time, members []*object.BackupMember) error {
-	at := started.UTC().Truncate(time.Second)
+func (s *Server) setLastBackup(ctx context.Context, b storedBackup, members []*object.BackupMember) error {
+	if !s.supports(storage.FormatBackupLocation) {
+		b.location = backup.Location{}
+	}
+
+	at := b.started.UTC().Truncate(time.Second)
 	for batch := range slices.Chunk(members, batchObjects) {
-		_, err := s.Store.RecordBackup(ctx, batch, func(_ int, status *backup.Status) []backup.Event {
+		_, err := s.Store.RecordBackup(ctx, batch, func(i int, status *backup.Status) []backup.Event {
 			if !status.ClusterAt.After(at) || status.ClusterAt.After(s.Cfg.Now()) { // a slower backup may finish later
-				status.ClusterID = id
+				status.ClusterID = b.id
 				status.ClusterAt = at
+			}
+			if b.hasBetterLocation(batch[i], status) {
+				status.ClusterLocation = b.location
 			}
 			return nil
 		})

@@ -18,6 +18,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/schedule"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/blocks"
@@ -168,6 +170,9 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 		Incremental: len(keys.Fingerprint) > 0,
 	}
 	spec.CheckPacks = spec.Incremental && s.supports(cluster.FormatBackupRetention)
+	if s.supports(storage.FormatBackupLocation) {
+		spec.PassphraseFile = usablePath(req.GetPassphraseFile())
+	}
 	bucket, err := s.openBucket(&spec, keys)
 	if err != nil {
 		return nil, backend.BadRequest("%v", err)
@@ -338,7 +343,11 @@ func (s *Server) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (*
 	}
 	record, contents, err := s.writeBackup(ctx, b, bucket, keys)
 	if err == nil {
-		if err := s.recordBackup(ctx, record.ID, record.Time, contents.Groups()); err != nil {
+		stored := storedBackup{
+			id: record.ID, started: record.Time, damagedClaims: contents.DamagedClaimNames(),
+			location: backup.Location{Destination: b.Spec.Destination, PassphraseFile: b.Spec.PassphraseFile},
+		}
+		if err := s.recordBackup(ctx, stored, contents.Groups()); err != nil {
 			s.Log.Warn("cannot record a cluster backup on its volumes", "backup", record.ID, "err", err)
 		}
 		return record, contents, nil

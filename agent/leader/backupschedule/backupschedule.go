@@ -211,7 +211,7 @@ func (s *Scheduler) pruneAdvice(err error) string {
 
 func gapsOf(contents *clusterbackup.Contents) cluster.BackupGaps {
 	_, missing, unfrozen := contents.ClaimNames()
-	gaps := cluster.BackupGaps{MissingClaims: missing, Unfrozen: unfrozen, HostPaths: contents.HostPaths}
+	gaps := cluster.BackupGaps{MissingClaims: missing, Unfrozen: unfrozen, HostPaths: contents.HostPaths, DamagedData: contents.DamagedClaimNames()}
 	if len(contents.Missing) > 0 {
 		gaps.Reason = contents.Missing[0].Reason
 	}

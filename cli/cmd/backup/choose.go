@@ -52,13 +52,19 @@ func openChosenBackup(s *cmdutil.Session, c *cli.Context, location *backupLocati
 	if b.Backup, err = clusterbackup.Open(c.Context, location, record, keys.Parsed); err != nil {
 		return nil, location.explain(err)
 	}
-	if id := cmp.Or(c.String("from"), location.id); id != "" && id != "latest" {
+	if namesBackup(c, location) {
 		return b, nil
 	}
 	if err := b.checkAgainst(c.Context, others); err != nil {
 		return nil, location.explain(err)
 	}
 	return b, nil
+}
+
+// namesBackup reports whether the user has chosen a backup by its ID.
+func namesBackup(c *cli.Context, location *backupLocation) bool {
+	id := cmp.Or(c.String("from"), location.id)
+	return id != "" && id != "latest"
 }
 
 // covers reports whether a backup of a scope includes a namespace. An empty scope is the whole

@@ -38,7 +38,7 @@ skein backup create s3://bucket/skein --incremental --recipient age1…
 skein backup create s3://bucket/skein --incremental \
     --passphrase-file backup.pass --schedule @daily --keep 30d`,
 		Description: "If a volume or a pushed image cannot be read, the exit code is 1, and only an incremental " +
-			"backup saves the rest.\n\n" +
+			"backup saves the rest. It is also 1 if the backup has saved a file that is damaged on its volume.\n\n" +
 			"Requires the admin role. Only -n limits the backup to a namespace; the context's namespace " +
 			"does not. For a bucket, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and also " +
 			"AWS_ENDPOINT_URL unless the bucket is on Amazon S3. With --schedule, the cluster stores " +
@@ -149,7 +149,7 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		return location.explain(needsUpgrade(err))
 	}
 	s.Warn(contents.Warnings)
-	recordBackup(c.Context, s, cluster, record, contents)
+	recordBackup(s, c, cluster, location, record, contents)
 	if c.Bool("quiet") {
 		fmt.Fprintln(s.Stdout, record.ID)
 	} else {

@@ -83,6 +83,11 @@ func extractPath(s *cmdutil.Session, c *cli.Context, location *backupLocation) e
 	if err != nil {
 		return err
 	}
+	if !namesBackup(c, location) {
+		if err := b.skipDamagedFile(c.Context, s, opt); err != nil {
+			return err
+		}
+	}
 	part, err := b.partOf(c, opt.claim)
 	if err != nil {
 		return err
@@ -116,7 +121,7 @@ func extractPath(s *cmdutil.Session, c *cli.Context, location *backupLocation) e
 		return clierr.Failed("extract the path on Linux, or extract each skipped file with its own --path and --to",
 			"%s could not be created on this computer", pluralize(result.Failed, "file"))
 	}
-	return nil
+	return b.checkExtracted(opt)
 }
 
 func (o *extractOptions) source() string {

@@ -48,14 +48,15 @@ func (b *chosenBackup) othersInScope() (others []*clusterbackup.Record) {
 	return others
 }
 
-// indexHas reports whether another backup has a readable index that lists a path of a claim.
+// indexHas reports whether another backup has a readable index that lists a path of a claim, and
+// no damaged file there.
 func (b *chosenBackup) indexHas(ctx context.Context, r *clusterbackup.Record, claim, path string) bool {
 	other, err := clusterbackup.Open(ctx, b.location, r, b.keys.Parsed)
 	if err != nil {
 		return false
 	}
 	part, found := partWith(&other.Contents, b.scope, claim)
-	if !found {
+	if !found || isDamagedIn(&other.Contents, b.scope+"/"+claim, path) {
 		return false
 	}
 

@@ -31,7 +31,7 @@ func backupListCommand(s *cmdutil.Session) *cli.Command {
 skein backup ls s3://bucket/skein -o json`,
 		Description: "Works without a cluster or the encryption key. Interrupted backups, and those with missing " +
 			"or truncated files, appear only as warnings. NOTES marks a backup that lacks volumes or " +
-			"images, or that read volumes without freezing their Pods. \"skein backup verify\" checks " +
+			"images, has damaged data, or read volumes without freezing their Pods. \"skein backup verify\" checks " +
 			"the checksums and, with the key, names those volumes and images. CLUSTER appears if the " +
 			"backups are from several clusters.",
 		Flags:  backupOutputFlags(),
@@ -52,6 +52,7 @@ type listedBackup struct {
 	MissingVolumes  int      `json:"missingVolumes,omitempty"`
 	MissingImages   int      `json:"missingImages,omitempty"`
 	UnfrozenVolumes int      `json:"unfrozenVolumes,omitempty"`
+	DamagedVolumes  int      `json:"volumesWithDamagedData,omitempty"`
 	RestoredFrom    []string `json:"restoredFrom,omitempty"`
 }
 
@@ -59,7 +60,7 @@ func newListedBackup(r *clusterbackup.Record) listedBackup {
 	item := listedBackup{
 		ID: r.ID, Time: r.Time, Namespace: r.Namespace, Schedule: r.Schedule, Cluster: r.Cluster, Size: r.Size(),
 		Incomplete: r.Incomplete(), MissingVolumes: len(r.Missing), MissingImages: r.MissingImages,
-		UnfrozenVolumes: len(r.Unfrozen), RestoredFrom: r.RestoredFrom,
+		UnfrozenVolumes: len(r.Unfrozen), DamagedVolumes: r.CountDamagedClaims(), RestoredFrom: r.RestoredFrom,
 	}
 	if r.Packs != nil {
 		item.Added = r.Added()
@@ -146,6 +147,9 @@ func notesCell(r *clusterbackup.Record) string {
 	}
 	if len(r.Unfrozen) > 0 {
 		notes = append(notes, "not frozen: "+pluralize(len(r.Unfrozen), "volume"))
+	}
+	if n := r.CountDamagedClaims(); n > 0 {
+		notes = append(notes, "damaged data: "+pluralize(n, "volume"))
 	}
 	return strings.Join(notes, "; ")
 }

@@ -57,10 +57,17 @@ func missingHint(contents *clusterbackup.Contents) string {
 	return ""
 }
 
-// reportMarks warns about the claims that were not frozen. If the backup is incomplete, it prints
+// reportMarks returns the errors of reportGaps and reportDamagedData.
+func reportMarks(ctx context.Context, s *cmdutil.Session, location *backupLocation, r *clusterbackup.Record, contents *clusterbackup.Contents, hint string) error {
+	gapsErr := reportGaps(ctx, s, location, r, contents, hint)
+	damageErr := reportDamagedData(ctx, s, location, r, contents)
+	return clierr.Join([]error{gapsErr, damageErr})
+}
+
+// reportGaps warns about the claims that were not frozen. If the backup is incomplete, it prints
 // what is missing and where other backups have it, and returns an error with hint. contents is nil
 // if the backup was not decrypted.
-func reportMarks(ctx context.Context, s *cmdutil.Session, location *backupLocation, r *clusterbackup.Record, contents *clusterbackup.Contents, hint string) error {
+func reportGaps(ctx context.Context, s *cmdutil.Session, location *backupLocation, r *clusterbackup.Record, contents *clusterbackup.Contents, hint string) error {
 	var missing, unfrozen []string
 	if contents != nil {
 		_, missing, unfrozen = contents.ClaimNames()

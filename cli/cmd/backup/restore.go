@@ -49,7 +49,7 @@ skein backup restore backups/ --passphrase-file backup.pass \
 		Description: "Requires the admin role, except with --path. Verifies the whole backup first, then restores " +
 			"images, configuration, data and finally workloads. If the restore is interrupted, run the " +
 			"command again. Without --replace, nothing is overwritten. With it, Pods are stopped until " +
-			"their data is replaced. An incomplete backup results in exit code 1. Backup schedules, " +
+			"their data is replaced. An incomplete backup, or one with damaged files, results in exit code 1. Backup schedules, " +
 			"automatic updates, notification targets, DNS zones and floating addresses are restored " +
 			"paused; see \"skein backup resume\". For a bucket, set AWS_ACCESS_KEY_ID and " +
 			"AWS_SECRET_ACCESS_KEY, and also AWS_ENDPOINT_URL unless the bucket is on Amazon S3.",
@@ -120,6 +120,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	s.Warn(slices.Concat(r.backup.Contents.Warnings, plan.GetWarnings()))
 	r.warnUnfrozen(parts)
 	gaps := r.gapErrors(c, plan)
+	damaged := r.backup.damageErrors(parts)
 	var unschedulable []error
 	for _, u := range plan.GetUnschedulable() {
 		s.Warn([]string{u.GetReason()})
@@ -138,11 +139,11 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if c.Bool("dry-run") {
 		r.announceSetAside(replaced, " (dry run)")
 		r.printPlan(plan)
-		return clierr.Join(gaps)
+		return clierr.Join(slices.Concat(gaps, damaged))
 	}
 
-	for _, gap := range gaps {
-		s.Warn([]string{gap.Error()})
+	for _, err := range slices.Concat(gaps, damaged) {
+		s.Warn([]string{err.Error()})
 	}
 	r.announceSetAside(replaced, "")
 	done, err := r.apply(c.Context, plan)
@@ -156,7 +157,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	r.printUndo(replaced, done) // before the wait, which the user may interrupt
 	notReady := waitByNamespace(c.Context, r.wait, schedulable(plan, done.GetApplied()))
 	r.printResult(done, len(gaps) > 0)
-	return clierr.Join(slices.Concat(unschedulable, []error{notReady}, gaps))
+	return clierr.Join(slices.Concat(unschedulable, []error{notReady}, gaps, damaged))
 }
 
 // verify checks the parts before anything is changed.

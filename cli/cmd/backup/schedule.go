@@ -89,6 +89,7 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 		Endpoint: bucket.Endpoint, Region: bucket.Region, AccessKey: bucket.AccessKey, SecretKey: bucket.SecretKey, SessionToken: bucket.SessionToken,
 		CaBundle: bucket.CABundle, AddressingStyle: bucket.AddressingStyle,
 		Recipient: key.Recipient, EncryptedKey: key.Encrypted, KeyFingerprint: fingerprint, KeepChosen: new(c.IsSet("keep")),
+		PassphraseFile: passphrasePath(c),
 	}
 	if err := setCheckPercent(c, existing, req); err != nil {
 		return err

@@ -49,7 +49,8 @@ skein volume backup data`,
 				"Claims that share a Pod are saved at one instant, in one zstd-compressed tar file. Store it " +
 				"securely, or encrypt it; \"age -d\" decrypts it.\n\n" +
 				"An existing file is replaced once the new backup is complete, unless it is a newer backup " +
-				"or another claim's. Encrypted files cannot be checked and are always replaced.",
+				"or another claim's. Encrypted files cannot be checked and are always replaced. A backup with " +
+				"damaged files replaces no file: it is written to FILE.damaged, and the exit code is 1.",
 			Flags: []cli.Flag{
 				&cli.BoolFlag{Name: "force", Usage: "replace the file even if its data is newer or from another claim"},
 				&cli.BoolFlag{Name: "only", Usage: "when writing to a file, save only this claim and omit the other claims that its Pods use"},
@@ -158,7 +159,7 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 			other := out.GetOthers()[name]
 			fmt.Fprintf(s.Stderr, "also backed up %s, from the same point in time: %s, %s\n", textutil.Sanitize(name), backupKind(other), bytesize.BinaryWithUnit(other.GetSize()))
 		}
-		return nil
+		return storedDamageError(ns, claim, out)
 	}
 	guard := &overwriteGuard{}
 	receive := func(w io.Writer) (*skeinv1.SavedVolume, error) {
@@ -181,11 +182,12 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 	}
 	if dest == "-" {
 		saved, err := receive(s.RawStdout)
-		if err == nil {
-			warnSaved(s, c, claim, saved)
-			printSavedOthers(s.Stderr, "the backup", saved)
+		if err != nil {
+			return err
 		}
-		return err
+		warnSaved(s, c, claim, saved)
+		printSavedOthers(s.Stderr, "the backup", saved)
+		return savedDamageError(saved)
 	}
 	if info, err := os.Stat(dest); strings.HasSuffix(dest, "/") || err == nil && info.IsDir() {
 		dest = filepath.Join(dest, claim+"-"+s.Now().UTC().Format("2006-01-02T150405Z")+".tar.zst")
@@ -198,13 +200,18 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 		guard.only = c.Bool("only")
 	}
 	saved, err := saveToFile(dest, receive)
+	if errors.Is(err, errSetAside) {
+		s.Warn([]string{dest + " was not replaced, because the new backup has damaged data"})
+		dest += damagedSuffix
+		err = nil
+	}
 	if err != nil {
 		return err
 	}
 	warnSaved(s, c, claim, saved)
 	fmt.Fprintf(s.Text(), "%s contains %s as of %s: %s, %s\n", dest, textutil.Sanitize(claim), time.UnixMilli(saved.GetMomentUnixMs()).UTC().Format(time.RFC3339), textutil.Files(saved.GetFiles()), bytesize.BinaryWithUnit(saved.GetBytes()))
 	printSavedOthers(s.Text(), dest, saved)
-	return nil
+	return savedDamageError(saved)
 }
 
 func printSavedOthers(w io.Writer, file string, saved *skeinv1.SavedVolume) {
@@ -277,7 +284,7 @@ func receiveVolume(w io.Writer, receive func() (*skeinv1.SaveVolumeResponse, err
 }
 
 // saveToFile writes a backup to the file name atomically. It reads the new file back and verifies
-// it before replacing any existing file.
+// it before replacing any existing file. It may return errSetAside.
 func saveToFile(name string, receive func(io.Writer) (*skeinv1.SavedVolume, error)) (saved *skeinv1.SavedVolume, err error) {
 	var dataErr error // an error in the data, as opposed to a file error
 	err = atomicfile.ReplaceShared(name, func(file *os.File) error {
@@ -293,9 +300,13 @@ func saveToFile(name string, receive func(io.Writer) (*skeinv1.SavedVolume, erro
 		}
 		if !bytes.Equal(written.Sum(nil), read.Sum(nil)) {
 			dataErr = clierr.Failed("", "%s: the data read back differs from the data written", name)
+			return dataErr
 		}
-		return dataErr
+		return setAsideIfDamaged(file, name, saved)
 	})
+	if errors.Is(err, errSetAside) {
+		return saved, errSetAside
+	}
 	if err != nil && dataErr == nil {
 		if pathErr := (*fs.PathError)(nil); errors.As(err, &pathErr) {
 			err = &fs.PathError{Op: pathErr.Op, Path: name, Err: pathErr.Err} // hide the name of the temporary file
@@ -316,6 +327,8 @@ func backupStatus(b *skeinv1.StoredBackup) string {
 	switch {
 	case b.GetProblem() != "":
 		return "damaged: " + textutil.Sanitize(b.GetProblem())
+	case b.GetDamagedData():
+		return damagedDataStatus
 	case b.GetUnfrozen() && b.GetUnchecked():
 		return "unchecked, not frozen"
 	case b.GetUnfrozen():

@@ -89,6 +89,8 @@ func clusterBackupStatus(b *skeinv1.ClaimClusterBackup) string {
 	switch {
 	case b.GetProblem() != "":
 		return "damaged: " + textutil.Sanitize(b.GetProblem())
+	case b.GetDamagedData():
+		return damagedDataStatus
 	case b.GetUnlisted():
 		return "unchecked: not found in a schedule's destination"
 	case b.GetUncertain():

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -80,9 +81,30 @@ func printMirror(line func(name, text string), m *skeinv1.VolumeMirrorInfo) {
 		if c.GetProblem() != "" && !c.GetFull() {
 			text += "; " + textutil.Sanitize(c.GetProblem())
 		}
-		line("Copy", text)
+		line("Copy", text+describeChecks(c))
+	}
+	for _, advice := range m.GetDamage() {
+		text := advice.GetText()
+		if advice.GetCommand() != "" {
+			text += `, run "` + advice.GetCommand() + `"`
+		}
+		line("Damage", textutil.Sanitize(text))
 	}
 	if m.GetProblem() != "" {
 		line("Problem", "too few current copies: "+textutil.Sanitize(m.GetProblem()))
 	}
+}
+
+// describeChecks continues the description of a copy with what its checksums have revealed.
+func describeChecks(c *skeinv1.MirrorCopyInfo) (text string) {
+	if c.GetDamagedBytes() > 0 {
+		text += "; " + bytesize.BinaryWithUnit(c.GetDamagedBytes()) + " damaged"
+	}
+	if c.GetRepairedBytes() > 0 {
+		text += "; " + bytesize.BinaryWithUnit(c.GetRepairedBytes()) + " repaired"
+	}
+	if c.GetLastScrub() > 0 {
+		text += "; verified " + formatDate(c.GetLastScrub())
+	}
+	return text
 }
