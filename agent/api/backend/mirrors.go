@@ -52,6 +52,18 @@ type Mirror struct {
 	// Differences has what scrubs have found, by the mirror's node. Its file names are only for
 	// callers that may read the volume.
 	Differences map[string]mirrorstate.Differences
+	// Overwritten is the size of those differences that the primary's data has replaced.
+	Overwritten map[string]int64
+	// Results has what each copy's checksums have revealed, by node. Its file names are restricted too.
+	Results map[string]storage.CheckResults
+}
+
+// PrimaryResults returns the Results of the primary.
+func (m *Mirror) PrimaryResults() storage.CheckResults {
+	if len(m.GetCopies()) == 0 {
+		return storage.CheckResults{}
+	}
+	return m.Results[m.GetCopies()[0].GetNode()]
 }
 
 // MirrorOf describes a volume, or returns nil if it is not mirrored.
@@ -65,7 +77,12 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 	if !storage.OwnershipOf(v).Mirrored || !storage.IsManaged(v) {
 		return nil
 	}
-	out := &Mirror{VolumeMirrorInfo: &skeinv1.VolumeMirrorInfo{}, Differences: map[string]mirrorstate.Differences{}}
+	out := &Mirror{
+		VolumeMirrorInfo: &skeinv1.VolumeMirrorInfo{},
+		Differences:      map[string]mirrorstate.Differences{},
+		Overwritten:      map[string]int64{},
+		Results:          map[string]storage.CheckResults{},
+	}
 	out.Thin = storage.OwnershipOf(v).Thin
 	if size := storage.OwnershipOf(v).DeviceSize; size > v.Spec.Capacity.Storage().Value() {
 		out.DeviceBytes = size
@@ -113,7 +130,13 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		c.Problem = report.Problem
 		c.ResyncPaused = report.ResyncPaused && !report.Full // a resync without a snapshot would stop too
 		c.Full = report.Full
-		c.RepairedBytes = link.Repaired
+		c.RepairedBytes = link.Repaired + report.Results.RepairedBytes
+		c.DamagedBytes = report.Results.DamagedBytes
+		if !report.Results.LastScrub.IsZero() {
+			c.LastScrub = report.Results.LastScrub.Unix()
+		}
+		out.Results[m.Node] = report.Results
+		out.Overwritten[m.Node] = link.Repaired
 		out.Differences[m.Node] = link.Differences
 		if since, stale := record.StaleSince[m.Node]; stale && !report.Restored {
 			c.StaleSince = since.Unix()

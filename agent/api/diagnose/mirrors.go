@@ -81,6 +81,7 @@ func (dg *Diagnoser) addMirrors(ctx context.Context, o *Overview) error {
 			dg.addMirror(o, v)
 			dg.addLoneSnapshots(o, v)
 			dg.addScrubs(ctx, o, v)
+			dg.addDamage(ctx, o, v)
 		}
 	}
 	dg.addDiskSpace(o, all, deleted)

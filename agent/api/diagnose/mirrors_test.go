@@ -240,7 +240,7 @@ func TestMirroredVolumeStatus(t *testing.T) {
 			change: func(s *mirrorScene) {
 				s.reports["n2"].Mirrors = []mirrorstate.Mirror{{Node: "n3", Differences: mirrorstate.Differences{Unrepaired: 4096, Problem: "no room"}}}
 			},
-			problem: "node n3 cannot keep its version: no room",
+			problem: "the scrub does not overwrite them: no room",
 		},
 		"scrub": {
 			change: func(s *mirrorScene) { s.reports["n2"].Mirrors = []mirrorstate.Mirror{{Node: "n3", Repaired: 4096}} },

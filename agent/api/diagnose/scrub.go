@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/internal/bytesize"
 )
 
-// addScrubs reports the differences that scrubs have found between the copies of a volume. File
+// addScrubs reports the differences between the copies of a volume that no checksum has decided. File
 // names appear only in notes, because notification targets receive the problems.
 func (dg *Diagnoser) addScrubs(ctx context.Context, o *Overview, v *mirroredVolume) {
 	claim := backend.ClaimOf(v.PersistentVolume)
@@ -21,16 +21,15 @@ func (dg *Diagnoser) addScrubs(ctx context.Context, o *Overview, v *mirroredVolu
 		node := c.GetNode()
 		found := v.mirror.Differences[node]
 
-		if c.GetRepairedBytes() > 0 {
+		if overwritten := v.mirror.Overwritten[node]; overwritten > 0 {
 			o.Notes = append(o.Notes, fmt.Sprintf(
-				"%s: a scrub found %s on node %s that differed from the primary, and overwrote them; check the disks of both nodes",
-				v.subject(), bytesize.BinaryWithUnit(c.GetRepairedBytes()), node))
+				"%s: a scrub found %s on node %s that differed from the primary and had no checksums, and overwrote them; check the disks of both nodes",
+				v.subject(), bytesize.BinaryWithUnit(overwritten), node))
 		}
 
 		if found.Unrepaired > 0 {
 			o.add(objectProblem(claim, "scrub:"+node, fmt.Sprintf(
-				"%s has %s on node %s that differ from the primary, and the scrub does not overwrite them while node %[3]s cannot keep its version: %s; "+
-					"free space or delete snapshots there, and check the disks of both nodes",
+				"%s has %s on node %s that differ from the primary, and the scrub does not overwrite them: %s; check the disks of both nodes, and their free space",
 				v.subject(), bytesize.BinaryWithUnit(found.Unrepaired), node, found.Problem)))
 		}
 

@@ -240,6 +240,7 @@ func (s *Server) readLocalSnapshot(ctx context.Context, req *skeinv1.ReadLocalSn
 		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed,
 			"the path is relative to the volume's root, not to the container's", "in the snapshot, %s", validText(err.Error()))
 	case err != nil:
+		_ = out.Flush() // a damaged file is found at the end, and must not cost the user the other files
 		return nil, readRefusal("", "cannot read the snapshot on node %s: %s", s.Cfg.Name, validText(err.Error()))
 	}
 

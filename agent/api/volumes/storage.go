@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/volumedamage"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -104,8 +105,24 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 			return nil, err
 		}
 	}
+	if len(req.GetClaims()) > 0 {
+		p.addDamage(ctx, out.GetVolumes())
+	}
 	out.Notices = append(p.addUsage(ctx, out.GetVolumes()), conversionNotices(store, out.GetVolumes())...)
 	return out, nil
+}
+
+// addDamage adds the advice on the volumes that have damaged blocks.
+func (s *Server) addDamage(ctx context.Context, volumes []*skeinv1.VolumeInfo) {
+	for _, info := range volumes {
+		v := s.VolumeOf(info.GetNamespace(), info.GetClaim())
+		if v == nil || v.Name != info.GetVolume() || info.GetMirror() == nil {
+			continue
+		}
+		if m := s.MirrorOf(v); m != nil {
+			info.Mirror.Damage = volumedamage.Advise(ctx, s.Server, v, m)
+		}
+	}
 }
 
 // resizeText explains why a claim has less than its requested size.

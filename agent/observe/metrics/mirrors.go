@@ -13,7 +13,9 @@ var (
 	mirrorCurrent  = mirrorFamilies.gauge("skein_volume_mirror_current_copies", "Copies that have all flushed writes and are on ready nodes, including the primary.", "namespace", "persistentvolumeclaim")
 	mirrorState    = mirrorFamilies.gauge("skein_volume_mirror_copy_info", "Always 1. The state is `primary`, `in sync`, `resyncing`, `out of date`, `restored` or `failed`.", "namespace", "persistentvolumeclaim", "node", "state")
 	mirrorResync   = mirrorFamilies.gauge("skein_volume_mirror_resync_progress_ratio", "Progress of a running resync, from 0 to 1.", "namespace", "persistentvolumeclaim", "node")
-	mirrorRepaired = mirrorFamilies.counter("skein_volume_mirror_repaired_bytes_total", "Bytes of the copy that scrubs found to differ from the primary.", "namespace", "persistentvolumeclaim", "node")
+	mirrorRepaired = mirrorFamilies.counter("skein_volume_mirror_repaired_bytes_total", "Bytes of the copy that were damaged or differed from the primary, and were repaired.", "namespace", "persistentvolumeclaim", "node")
+	mirrorDamaged  = mirrorFamilies.gauge("skein_volume_mirror_damaged_bytes", "Bytes of the copy that do not match their checksums and are not repaired, including unused ones.", "namespace", "persistentvolumeclaim", "node")
+	mirrorScrubbed = mirrorFamilies.gauge("skein_volume_mirror_last_scrub_timestamp_seconds", "When all of the copy's data was last verified.", "namespace", "persistentvolumeclaim", "node")
 	mirrorFlushes  = mirrorFamilies.counter("skein_volume_mirror_flushes_total", "Completed flushes.", "namespace", "persistentvolumeclaim")
 	mirrorFlushing = mirrorFamilies.counter("skein_volume_mirror_flush_seconds_total", "Total duration of the completed flushes. Divide its rate by that of the flushes to get the mean latency.", "namespace", "persistentvolumeclaim")
 )
@@ -44,6 +46,10 @@ func (s mirrors) collect(out *sink) {
 		for _, c := range m.Info.GetCopies() {
 			out.emit(mirrorState, 1, m.Namespace, m.Claim, c.GetNode(), c.GetState())
 			out.emit(mirrorRepaired, float64(c.GetRepairedBytes()), m.Namespace, m.Claim, c.GetNode())
+			out.emit(mirrorDamaged, float64(c.GetDamagedBytes()), m.Namespace, m.Claim, c.GetNode())
+			if c.GetLastScrub() > 0 {
+				out.emit(mirrorScrubbed, float64(c.GetLastScrub()), m.Namespace, m.Claim, c.GetNode())
+			}
 			if c.GetState() == "resyncing" {
 				out.emit(mirrorResync, float64(c.GetResyncPercent())/100, m.Namespace, m.Claim, c.GetNode())
 			}

@@ -136,6 +136,7 @@ func (c *Controller) ReportMirrors(node string, disk storage.MirrorReport) stora
 	c.reports.orphans[node] = orphans
 	c.reports.mu.Unlock()
 
+	c.announceDamage(node, oldReports, reports)
 	if !maps.EqualFunc(oldReports, reports, sameForPlanning) || !maps.EqualFunc(oldRetired, retired, slices.Equal) {
 		c.queue.Add(controller.Everything)
 	}
