@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/damage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/runc"
 	"github.com/skein-dev/skein/runtime/volume"
@@ -208,6 +209,13 @@ func (b backupMirrors) ReadSnapshots(ctx context.Context, refs []mirror.Snapshot
 
 func (b backupMirrors) Changes(ctx context.Context, id string, from, to changes.Position) *changes.Set {
 	return b.agent.mirrors.Changes(ctx, id, from, to)
+}
+
+func (b backupMirrors) KnownDamage(id string) damage.Report {
+	if b.agent.mirrors == nil {
+		return damage.Report{}
+	}
+	return b.agent.mirrors.KnownDamage(id)
 }
 
 // dueBackups runs the backups and verifications that the leader schedules.

@@ -7,12 +7,13 @@
 //	PREFIX/NAMESPACE/CLAIM/VOLUME/2026-12-20T030000Z-full.tar.zst
 //	PREFIX/NAMESPACE/CLAIM/VOLUME/2026-12-21T030000Z-changes-of-2026-12-20T030000Z.tar.zst
 //
-// An encrypted backup has the additional extension .age. Up to three small files have the same name
+// An encrypted backup has the additional extension .age. Up to four small files have the same name
 // plus a suffix:
 //
-//	.json     the record: the snapshot time, the size, the key and the other claims of the group
-//	.sha256   the checksum, for "sha256sum -c"; it is written last and commits the backup
-//	.damaged  why the archive failed a check
+//	.json          the record: the snapshot time, the size, the key and the other claims of the group
+//	.sha256        the checksum, for "sha256sum -c"; it is written last and commits the backup
+//	.damaged       why the archive failed a check
+//	.damaged-data  the hashed names of the files that were already damaged on the volume
 //
 // The bucket alone is sufficient to list, verify and restore its backups.
 package backup
@@ -28,6 +29,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/internal/backupsource"
+	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/internal/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
@@ -43,10 +45,11 @@ type Snapshot struct {
 	// Unfrozen means that the files were read while the Pods could change them.
 	Unfrozen bool
 
-	position *changes.Position // set if the directory is in a new snapshot of a device
-	device   io.ReaderAt       // as in mirror.View
-	pace     func()            // as in mirror.View
-	notices  []string          // about the whole group; only its first Snapshot has them
+	position *changes.Position                            // set if the directory is in a new snapshot of a device
+	device   io.ReaderAt                                  // as in mirror.View
+	pace     func()                                       // as in mirror.View
+	damage   func(context.Context) (damage.Report, error) // as in mirror.View; may be nil
+	notices  []string                                     // about the whole group; only its first Snapshot has them
 }
 
 // Volumes provides access to this node's persistent volumes.
@@ -164,6 +167,9 @@ func (b *Backups) snapshot(
 
 	copyErr := b.cfg.Volumes.Snapshot(ctx, volumes, func(ctx context.Context, snapshots []Snapshot) error {
 		snapshots[0].notices = fallbackNotices(err)
+		for i, volume := range volumes {
+			snapshots[i].damage = func(context.Context) (damage.Report, error) { return b.knownDamage(volume.ID), nil }
+		}
 		return use(ctx, snapshots)
 	})
 	return explainFallback(err, copyErr)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/internal/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
@@ -45,6 +46,7 @@ func (b *Backups) ArchiveBlocks(
 			return fmt.Errorf("claim %s: %w", member.Claim, err)
 		}
 
+		addDamage(saved, member.Claim, group.damaged[i])
 		addResult(saved, member, isMain, result)
 		return nil
 	}
@@ -58,6 +60,8 @@ func (b *Backups) ArchiveBlocks(
 type storedGroup struct {
 	Snapshot // without a directory
 
+	damaged []damage.Report // of each member
+
 	// write appends the archive of the member with index i.
 	write func(i int, w blocks.Writer, about archive.About) (*archive.Result, error)
 }
@@ -65,7 +69,7 @@ type storedGroup struct {
 // storeMirrored stores the blocks of the files that have changed since the previous backup, from a
 // snapshot. It may return mirror.ErrNoSnapshot.
 func (b *Backups) storeMirrored(ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer) (*storedGroup, error) {
-	group := &storedGroup{}
+	group := &storedGroup{damaged: make([]damage.Report, len(sources))}
 	stored := make([]*archive.Stored, len(sources))
 	caches := make([]*archive.Cache, len(sources))
 	writers := memberWriters(w, len(sources))
@@ -77,6 +81,11 @@ func (b *Backups) storeMirrored(ctx context.Context, sources []*skeinv1.BackupSo
 			files := archive.Source{Dir: snapshots[i].Dir, Device: snapshots[i].device, Pace: snapshots[i].pace}
 			cache := cmp.Or(caches[i], archive.NewCache(changes.Position{})) // an existing snapshot is read in full
 			stored[i], err = archive.StoreBlocks(ctx, writers[i], files, cache)
+			if err != nil {
+				return fmt.Errorf("claim %s: %w", src.GetClaim(), err)
+			}
+
+			group.damaged[i], caches[i], err = snapshots[i].savedDamage(ctx, caches[i])
 			if err != nil {
 				return fmt.Errorf("claim %s: %w", src.GetClaim(), err)
 			}
@@ -114,11 +123,16 @@ func (b *Backups) storeLive(ctx context.Context, sources []*skeinv1.BackupSource
 		return nil, explainFallback(cause, err)
 	}
 
+	var damaged []damage.Report
+	for _, src := range sources {
+		damaged = append(damaged, b.knownDamage(src.GetVolume()))
+	}
+
 	write := func(i int, w blocks.Writer, about archive.About) (*archive.Result, error) {
 		return builders[i].Write(w, about, capture.Files(i))
 	}
 	snapshot := Snapshot{At: at, Unfrozen: capture.Unfrozen(), notices: fallbackNotices(cause)}
-	return &storedGroup{Snapshot: snapshot, write: write}, nil
+	return &storedGroup{Snapshot: snapshot, damaged: damaged, write: write}, nil
 }
 
 // memberWriters returns the Writers for the members of a group, the main one first.

@@ -36,7 +36,7 @@ func (b *Backups) readExisting(ctx context.Context, sources []*skeinv1.BackupSou
 	return b.cfg.Snapshots.ReadSnapshots(ctx, refs, func(views []mirror.View) error {
 		var snapshots []Snapshot
 		for _, view := range views {
-			snapshots = append(snapshots, Snapshot{Dir: view.Dir, At: view.At, Bytes: view.Bytes, device: view.Device, pace: view.Pace})
+			snapshots = append(snapshots, Snapshot{Dir: view.Dir, At: view.At, Bytes: view.Bytes, device: view.Device, pace: view.Pace, damage: view.Damage})
 		}
 		return use(snapshots)
 	})

@@ -102,6 +102,12 @@ func (b *Backups) writeFile(
 			return fmt.Errorf("claim %s: %w", member.Claim, err)
 		}
 
+		report, _, err := snapshots[i].savedDamage(ctx, nil)
+		if err != nil {
+			return err
+		}
+
+		addDamage(saved, member.Claim, report)
 		addResult(saved, member, isMain, result)
 		return nil
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/damage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
@@ -22,6 +23,7 @@ import (
 type Mirrors interface {
 	ReadGroup(ctx context.Context, ids []string, use func([]mirror.View) error) error
 	Changes(ctx context.Context, volume string, a, b changes.Position) *changes.Set
+	KnownDamage(volume string) damage.Report
 }
 
 // A volume has one cache for its backups to a bucket, and one for each destination of incremental
@@ -47,6 +49,7 @@ func (b *Backups) readMirrored(ctx context.Context, sources []*skeinv1.BackupSou
 		for _, view := range views {
 			snapshots = append(snapshots, Snapshot{
 				Dir: view.Dir, At: view.At, Bytes: view.Bytes, position: &view.Position, device: view.Device, pace: view.Pace,
+				damage: view.Damage,
 			})
 		}
 		return use(snapshots)

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/internal/backupsource"
 	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/damage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
@@ -29,6 +30,7 @@ type fakeMirrors struct {
 	holdErr     error
 	readErr     error // is discovered after the read
 	compared    int
+	damaged     map[string]damage.Report // by volume
 }
 
 func (w *fixture) useMirrors() *fakeMirrors {
@@ -47,10 +49,13 @@ func (m *fakeMirrors) ReadGroup(_ context.Context, ids []string, use func([]mirr
 
 	var views []mirror.View
 	for _, id := range ids {
-		views = append(views, mirror.View{Dir: filepath.Join(m.volumes.dir, id), At: m.volumes.at, Position: m.log.Mark()})
+		findDamage := func(context.Context) (damage.Report, error) { return m.damaged[id], nil }
+		views = append(views, mirror.View{Dir: filepath.Join(m.volumes.dir, id), At: m.volumes.at, Position: m.log.Mark(), Damage: findDamage})
 	}
 	return errors.Join(use(views), m.readErr)
 }
+
+func (m *fakeMirrors) KnownDamage(id string) damage.Report { return m.damaged[id] }
 
 // Changes does not know the changes, because the directories are on no device of their own.
 func (m *fakeMirrors) Changes(context.Context, string, changes.Position, changes.Position) *changes.Set {

@@ -32,10 +32,12 @@ const (
 	sumSuffix     = ".sha256"
 	recordSuffix  = ".json"
 	damageSuffix  = ".damaged"
+
+	damagedDataSuffix = ".damaged-data"
 )
 
 // suffixes lists the suffixes in the order in which the objects are removed.
-var suffixes = []string{sumSuffix, archiveSuffix, recordSuffix, damageSuffix}
+var suffixes = []string{sumSuffix, archiveSuffix, recordSuffix, damageSuffix, damagedDataSuffix}
 
 func (n fileName) String() string {
 	text := n.id + fullPart

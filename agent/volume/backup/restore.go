@@ -19,6 +19,7 @@ type Images interface {
 func (b *Backups) Fill(
 	ctx context.Context, start *skeinv1.FillVolumeStart, archives []io.Reader,
 ) (*skeinv1.FilledVolume, error) {
+	var notices []string
 	if start.GetTarget() != nil {
 		dir, err := b.open(start.GetTarget())
 		if err != nil {
@@ -33,6 +34,10 @@ func (b *Backups) Fill(
 		b.filling.Store(start.GetVolume(), downloads)
 		defer b.filling.Delete(start.GetVolume())
 		archives = downloads.readers()
+
+		if backup := downloads[len(downloads)-1].backup; backup.has(damagedDataSuffix) {
+			notices = append(notices, "backup "+backup.id+" has data that was already damaged on the volume")
+		}
 	}
 
 	var result *archive.Result
@@ -69,7 +74,7 @@ func (b *Backups) Fill(
 		Size:         result.Size,
 		StorageClass: result.Class,
 		Manifest:     result.Manifest,
-		Notices:      result.Notices,
+		Notices:      append(notices, result.Notices...),
 		Unfrozen:     result.Unfrozen,
 		ImageBytes:   imageBytes,
 	}, nil

@@ -30,6 +30,10 @@ func prune(ctx context.Context, members []*member, keep time.Duration) error {
 			return err
 		}
 
+		if err := m.dir.loadDamagedData(ctx, list); err != nil {
+			return err
+		}
+
 		lists = append(lists, list)
 		for _, backup := range list {
 			dirOf[backup] = m.dir
@@ -143,7 +147,8 @@ func expiredInGroup(lists [][]*storedBackup, keep time.Duration) []*storedBackup
 // expired returns the backups of one claim that are older than keep, even if other backups need
 // them as a base. Ages use the S3 server's timestamps and are relative to the newest backup, so a
 // clock jump removes nothing. The newest minBackups and the last backup of each volume never
-// expire. An uncommitted backup expires once its volume has a newer committed backup.
+// expire, nor does the last intact copy of a file that is damaged in a kept backup. An uncommitted
+// backup expires once its volume has a newer committed backup.
 func expired(list []*storedBackup, keep time.Duration) []*storedBackup {
 	var newest time.Time
 	var usable []*storedBackup
@@ -174,9 +179,11 @@ func expired(list []*storedBackup, keep time.Duration) []*storedBackup {
 		return backup != last && !slices.Contains(minimum, backup) && newest.Sub(backup.modified) > keep
 	}
 
+	intact := lastIntact(usable, func(backup *storedBackup) bool { return !isExpired(backup) })
+
 	var result []*storedBackup
 	for _, backup := range list {
-		if isExpired(backup) {
+		if isExpired(backup) && !intact[backup] {
 			result = append(result, backup)
 		}
 	}

@@ -25,6 +25,8 @@ type storedBackup struct {
 	// object that was written after the listing.
 	files  map[string]time.Time
 	record *record // nil if the record is not loaded, or if an older build wrote the backup
+
+	damagedItems []string // hashes; set only by loadDamagedData
 }
 
 // String returns the file name of the archive.
@@ -51,6 +53,7 @@ func (s *storedBackup) proto() *skeinv1.StoredBackup {
 		MomentUnixMs: timeOf(s.id).UnixMilli(),
 		Size:         s.size,
 		Volume:       s.volume,
+		DamagedData:  s.has(damagedDataSuffix),
 	}
 	if s.record != nil {
 		info.MomentUnixMs = s.record.Moment.UnixMilli()

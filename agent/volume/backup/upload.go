@@ -13,6 +13,7 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 )
 
@@ -36,6 +37,16 @@ func (b *Backups) upload(ctx context.Context, m *member, id string, snapshot Sna
 	}
 
 	backup.files[archiveSuffix] = time.Time{}
+
+	var report damage.Report
+	report, m.cache, err = snapshot.savedDamage(ctx, m.cache)
+	if err != nil {
+		return err
+	}
+	if err := m.markDamagedData(ctx, report); err != nil {
+		return err
+	}
+
 	backup.size = size
 	backup.record = &record{
 		Moment:    snapshot.At.UTC(),

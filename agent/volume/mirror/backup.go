@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -15,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/agent/volume/mirror/process"
+	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
@@ -51,6 +51,9 @@ type View struct {
 	// Pace delays its caller while the node's volumes are busy. The Views of a group share it, and it
 	// must not be called concurrently.
 	Pace func()
+	// Damage returns what uses the blocks that have been read so far, do not match their checksums, and
+	// could not be repaired. A read returns such blocks as the disk has them.
+	Damage func(context.Context) (damage.Report, error)
 }
 
 // A backup is the snapshot of one call to ReadGroup or CloneVolumes.
@@ -220,7 +223,8 @@ func (s *Supervisor) mountViews(ctx context.Context, refs []SnapshotRef, views [
 
 	var innerErr error
 	start := process.Read{Volume: refs[0].Volume, Snapshot: refs[0].ID}
-	err := s.read(ctx, start, func(data, device *os.File) error {
+	err := s.read(ctx, start, func(e export) error {
+		data := e.data
 		var st unix.Statfs_t
 		if err := unix.Fstatfs(int(data.Fd()), &st); err != nil {
 			return &fs.PathError{Op: "statfs", Path: data.Name(), Err: err}
@@ -228,10 +232,14 @@ func (s *Supervisor) mountViews(ctx context.Context, refs []SnapshotRef, views [
 
 		views[0].Dir = disk.PathAt(int(data.Fd()), ".")
 		views[0].Bytes = int64(st.Blocks-st.Bfree) * st.Bsize
-		views[0].Device = device
+		views[0].Device = e.device
+		views[0].Damage = e.damage
 		innerErr = s.mountViews(ctx, refs[1:], views[1:], use)
 		return innerErr
 	})
+	if _, explained := errors.AsType[damageError](err); explained {
+		return err
+	}
 	if err != nil && !errors.Is(err, innerErr) && ctx.Err() == nil {
 		return snapshotError{err: fmt.Errorf("read the snapshot for the backup: %w", err)}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/agent/volume/mirror/process"
+	"github.com/skein-dev/skein/internal/damage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/mirror"
@@ -47,6 +48,7 @@ type clone struct {
 	report      func(context.Context, *skeinv1.CloneVolumesResponse) error
 	sizes       map[string]int64 // the estimated bytes to copy, by source
 	done, total int64            // done counts only complete volumes
+	notices     []string         // about damaged data
 }
 
 // CloneVolumes takes a snapshot of volumes at the same instant as other nodes, and copies its blocks into
@@ -97,6 +99,7 @@ func (s *Supervisor) CloneVolumes(
 		}
 		result.Volumes = append(result.Volumes, cloned)
 	}
+	result.Notices = append(result.Notices, c.notices...)
 	return result, nil
 }
 
@@ -163,35 +166,55 @@ func (c *clone) hold(ctx context.Context) error {
 // stage creates the image of one new volume.
 func (c *clone) stage(ctx context.Context, v *skeinv1.VolumeClone) (cloned *skeinv1.ClonedVolume, err error) {
 	err = c.supervisor.cfg.Stager.Stage(v.GetVolume(), func(image string) error {
-		if err := c.copyBlocks(ctx, v.GetSource(), filepath.Dir(image)); err != nil {
+		damaged, err := c.copyBlocks(ctx, v.GetSource(), filepath.Dir(image))
+		if err != nil {
 			return err
 		}
 
 		cloned, err = detachFromSource(ctx, image, v.GetVolume())
-		return err
+		if err != nil {
+			return explainByDamage(err, damaged)
+		}
+		c.noteDamage(v.GetSource(), c.supervisor.locateOrWarn(ctx, image, damaged))
+		return nil
 	})
 
 	c.done += c.sizes[v.GetSource()]
 	return cloned, err
 }
 
-// copyBlocks has the mirror process write an image in dir, and reports the progress.
-func (c *clone) copyBlocks(ctx context.Context, source, dir string) error {
+// noteDamage adds a notice if the copy of a source has damaged data. It is the only sign of that, because
+// the new volume computes its own checksums.
+func (c *clone) noteDamage(source string, report damage.Report) {
+	if !report.AffectsData() {
+		return
+	}
+
+	c.supervisor.mu.Lock()
+	claim := c.supervisor.assigned[source].Claim
+	c.supervisor.mu.Unlock()
+	c.notices = append(c.notices, "the source "+claim+" was copied with "+report.Detail())
+}
+
+// copyBlocks has the mirror process write an image in dir, and reports the progress. damaged is described
+// at process.Event.
+func (c *clone) copyBlocks(ctx context.Context, source, dir string) (damaged []int64, err error) {
+	var answer process.Event // valid once copied has received
 	copied := make(chan error, 1)
 	go func() { // ends with the connection at the latest
 		request := &process.Clone{Snapshot: process.SnapshotRef{Volume: source, ID: c.request.ID}, Dir: dir}
-		_, err := c.client.ask(context.WithoutCancel(ctx), process.Request{Clone: request})
+		var err error
+		answer, err = c.client.ask(context.WithoutCancel(ctx), process.Request{Clone: request})
 		copied <- err
 	}()
 
 	ticker := time.NewTicker(cloneReportInterval)
 	defer ticker.Stop()
 
-	var err error
 	for err == nil {
 		select {
 		case err := <-copied:
-			return err
+			return answer.Damaged, err
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		case <-ticker.C:
@@ -206,7 +229,7 @@ func (c *clone) copyBlocks(ctx context.Context, source, dir string) error {
 	case <-copied: //nolint:errcheck // it is only a consequence of err
 	case <-time.After(cloneStopTimeout):
 	}
-	return err
+	return nil, err
 }
 
 // detachFromSource replays the journal of a copied image, gives it the identity of a new volume, and

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/agent/volume/mirror/process"
+	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 	"github.com/skein-dev/skein/runtime/runc/transfer"
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
@@ -44,12 +45,24 @@ var (
 )
 
 // PackSnapshot writes a tar archive of a path in a snapshot, as [transfer.PackBeneath] does. After
-// an error, the archive must not be used, even if it looks complete.
+// an error, the archive must not be used, even if it looks complete. A damaged file is such an error.
 func (s *Supervisor) PackSnapshot(ctx context.Context, volume, snapshot, path string, w io.Writer) (notices []string, err error) {
-	err = s.ReadSnapshot(ctx, volume, snapshot, func(data *os.File) error {
+	err = s.readAdmitted(ctx, volume, snapshot, func(e export) error {
 		var err error
-		notices, err = transfer.PackBeneath(contextWriter{ctx, w}, data, path)
-		return err
+		notices, err = transfer.PackBeneath(contextWriter{ctx, w}, e.data, path)
+		if err != nil {
+			return err
+		}
+
+		report, err := e.damage(ctx)
+		if err != nil {
+			return err
+		}
+		report = report.Within(path)
+		if len(report.Files) > 0 || report.Unnamed {
+			return fmt.Errorf("it has %s", report.Detail())
+		}
+		return nil
 	})
 	return notices, err
 }
@@ -74,6 +87,11 @@ func (c contextWriter) Write(p []byte) (int, error) {
 // it. read must close all files that it opens, and should return when ctx is done. Its results are
 // valid only if ReadSnapshot returns nil, because the file system may hide a failure of its device.
 func (s *Supervisor) ReadSnapshot(ctx context.Context, volume, snapshot string, read func(data *os.File) error) error {
+	return s.readAdmitted(ctx, volume, snapshot, func(e export) error { return read(e.data) })
+}
+
+// readAdmitted implements ReadSnapshot.
+func (s *Supervisor) readAdmitted(ctx context.Context, volume, snapshot string, read func(export) error) error {
 	start, err := newRead(volume, snapshot)
 	if err != nil {
 		return err
@@ -83,19 +101,29 @@ func (s *Supervisor) ReadSnapshot(ctx context.Context, volume, snapshot string, 
 	}
 	defer s.finishRead()
 
-	return s.read(ctx, start, func(data, _ *os.File) error { return read(data) })
+	return s.read(ctx, start, read)
 }
 
-// read implements ReadSnapshot, without the limit on the number of reads.
-func (s *Supervisor) read(ctx context.Context, start process.Read, read func(data, device *os.File) error) error {
-	client, err := s.startRead(ctx, &start)
+// An activeRead is an export of the mirror process.
+type activeRead struct {
+	client   *client // the export ends with this connection
+	name     string
+	verified bool // see process.Event
+}
+
+// read is like readAdmitted, without the limit on the number of reads.
+func (s *Supervisor) read(ctx context.Context, start process.Read, read func(export) error) error {
+	r, err := s.startRead(ctx, &start)
 	if err != nil {
 		return err
 	}
 
-	readErr := readDevice(process.ReadPath(s.cfg.RunDir, start.Name), read)
-	endErr := endRead(ctx, client, start.Name)
-	return cmp.Or(endErr, readErr) // a failure of the device is the cause of any other
+	readErr := readDevice(process.ReadPath(s.cfg.RunDir, r.name), func(data, device *os.File) error {
+		findDamage := func(ctx context.Context) (damage.Report, error) { return s.damageOfRead(ctx, r, device) }
+		return read(export{data: data, device: device, damage: findDamage})
+	})
+	damaged, endErr := endRead(ctx, r.client, r.name)
+	return cmp.Or(endErr, explainByDamage(readErr, damaged)) // a failure of the device is the cause of any other
 }
 
 // newRead returns the request that starts a read, without its name.
@@ -139,18 +167,17 @@ func (s *Supervisor) finishRead() {
 	s.wake.Notify()
 }
 
-// startRead makes the mirror process export a snapshot, and returns the connection to which the
-// export belongs. On a node with only retired copies, the process must start first, and the previous
-// one may be about to exit. startRead sets start.Name.
-func (s *Supervisor) startRead(ctx context.Context, start *process.Read) (*client, error) {
+// startRead makes the mirror process export a snapshot. On a node with only retired copies, the process
+// must start first, and the previous one may be about to exit. startRead sets start.Name.
+func (s *Supervisor) startRead(ctx context.Context, start *process.Read) (*activeRead, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, readRequestTimeout, errReadTimeout)
 	defer cancel()
 
 	for {
 		start.Name = rand.Text()
-		client, err := s.tryStartRead(ctx, start)
+		r, err := s.tryStartRead(ctx, start)
 		if !errors.Is(err, errNoProcess) {
-			return client, err
+			return r, err
 		}
 
 		if !sleep(ctx, processPoll) {
@@ -159,7 +186,7 @@ func (s *Supervisor) startRead(ctx context.Context, start *process.Read) (*clien
 	}
 }
 
-func (s *Supervisor) tryStartRead(ctx context.Context, start *process.Read) (*client, error) {
+func (s *Supervisor) tryStartRead(ctx context.Context, start *process.Read) (*activeRead, error) {
 	s.mu.Lock()
 	client := s.client
 	s.mu.Unlock()
@@ -167,27 +194,27 @@ func (s *Supervisor) tryStartRead(ctx context.Context, start *process.Read) (*cl
 		return nil, errNoProcess
 	}
 
-	_, err := client.ask(ctx, process.Request{Read: start})
+	answer, err := client.ask(ctx, process.Request{Read: start})
 	if err != nil {
 		// Both steps are needed only if the export has succeeded after all.
-		_ = endRead(ctx, client, start.Name)
+		_, _ = endRead(ctx, client, start.Name)
 		_ = blockdev.Unmount(process.ReadPath(s.cfg.RunDir, start.Name))
 		return nil, err
 	}
-	return client, nil
+	return &activeRead{client: client, name: start.Name, verified: answer.Verified}, nil
 }
 
 // endRead ends an export, and returns an error if its content may have been wrong. It sends the
-// request even if ctx is done.
-func endRead(ctx context.Context, client *client, name string) error {
+// request even if ctx is done. damaged is described at process.Event.
+func endRead(ctx context.Context, client *client, name string) (damaged []int64, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, readRequestTimeout, errReadTimeout)
 	defer cancel()
 
-	_, err := client.ask(ctx, process.Request{Read: &process.Read{Name: name, End: true}})
+	answer, err := client.ask(ctx, process.Request{Read: &process.Read{Name: name, End: true}})
 	if errors.Is(err, errNoProcess) {
-		return errors.New("the connection to the node's mirror process ended during the read")
+		return nil, errors.New("the connection to the node's mirror process ended during the read")
 	}
-	return err
+	return answer.Damaged, err
 }
 
 // readDevice mounts an exported snapshot, and calls read with its data directory and the export.

@@ -149,6 +149,7 @@ func (s *Supervisor) describeRunning(id string, status mirrorstate.Status) stora
 	report.OldProcess = s.oldProcess
 	report.Slowdown = s.samples[id].slowdown()
 	report.Mirrors = s.withDifferingFiles(id, status.Mirrors)
+	report.Results = s.checkResults(id, status)
 	mount := s.mounts[id]
 	if mount != nil && status.Epoch != 0 && mount.epoch == status.Epoch {
 		report.Growth = mount.growth

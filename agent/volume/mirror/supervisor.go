@@ -105,6 +105,7 @@ type Supervisor struct {
 	filled notify.Signal // wakes watchFull
 
 	mounted notify.Signal // wakes keepWriteBack
+	damaged notify.Signal // wakes locateDamage
 
 	// starting is held while copies are prepared or discarded, so that a copy is not discarded while
 	// its volume is being assigned again. It is acquired before mu.
@@ -134,6 +135,7 @@ type Supervisor struct {
 	samples map[string]samples // of the primaries among copies
 	// differing has the results of nameDifferingFiles. It is replaced, never modified.
 	differing map[mirrorKey]differingFiles
+	located   map[string]location // of the primaries with damaged blocks
 
 	diskTight   bool                  // as of the last report; see tightPercent
 	onDisk      map[string]bool       // as of the last scan
@@ -173,6 +175,8 @@ func New(cfg Config) *Supervisor {
 		differ:      notify.New(),
 		filled:      notify.New(),
 		mounted:     notify.New(),
+		damaged:     notify.New(),
+		located:     map[string]location{},
 		changed:     make(chan struct{}),
 		mounts:      map[string]*mount{},
 		conversions: map[string]*conversion{},
@@ -205,6 +209,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		loops.Go(func() { s.syncLoop(ctx) })
 		loops.Go(func() { s.watchFull(ctx) })
 		go s.nameDifferingFiles(ctx) // not awaited: it may be blocked on a volume
+		go s.locateDamage(ctx)       // likewise
 	}
 
 	loops.Wait()
@@ -409,6 +414,7 @@ func (s *Supervisor) setCopies(copies map[string]mirrorstate.Status) {
 	s.noteWaits()
 	s.copies = copies
 	s.samples = recordSamples(s.samples, copies, time.Now())
+	s.noteDamage()
 	if same {
 		return
 	}
@@ -453,6 +459,8 @@ func sameState(a, b mirrorstate.Status) bool {
 		a.ResyncPaused == b.ResyncPaused &&
 		a.Transferring == b.Transferring &&
 		a.Full == b.Full &&
+		a.Damage.Blocks == b.Damage.Blocks &&
+		a.Damage.Repaired == b.Damage.Repaired &&
 		a.Snapshots.SameState(b.Snapshots) &&
 		slices.EqualFunc(a.Mirrors, b.Mirrors, sameMirrorState)
 }

@@ -112,14 +112,16 @@ func (s *server) hold(req Hold) (*mirror.Hold, error) {
 	return pause.Hold(req.ID)
 }
 
-func (s *server) clone(req Clone) error {
+func (s *server) clone(req Clone) (damaged []int64, err error) {
 	s.mu.Lock()
 	running := s.copies[req.Snapshot.Volume]
 	s.mu.Unlock()
 	if running == nil {
-		return mirror.ErrCloneStopped
+		return nil, mirror.ErrCloneStopped
 	}
-	return running.copy.Clone(req.Snapshot.ID, mirror.Dir(req.Dir))
+
+	err = running.copy.Clone(req.Snapshot.ID, mirror.Dir(req.Dir))
+	return running.copy.DamagedIn(req.Snapshot.ID), err
 }
 
 // devices returns the devices of a snapshot. The caller holds s.mu.

@@ -162,6 +162,12 @@ type Event struct {
 	Changes  *changes.Set                  `json:"changes,omitempty"` // answers Compare
 	Proposal *Proposal                     `json:"proposal,omitempty"`
 	Copies   map[string]mirrorstate.Status `json:"copies,omitzero"` // by volume ID
+	// Verified answers the start of a Read whose blocks are compared with their checksums. The process of
+	// release 0.6.0 has none.
+	Verified bool `json:"verified,omitempty"`
+	// Damaged has the offsets of the blocks that a Read or a Clone has returned although they do not match
+	// their checksums. It answers a Clone, and each request of a Read except the start.
+	Damaged []int64 `json:"damaged,omitempty"`
 	// Version accompanies Copies. The process of release 0.4.0 sends none.
 	Version string `json:"version,omitempty"`
 	// CanPause accompanies Copies if the process supports JointCut and Clone. That of release 0.5.0

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
@@ -24,6 +25,9 @@ func ReadPath(dir, name string) string { return filepath.Join(dir, "read-"+name+
 type Read struct {
 	Name string `json:"name"` // is never reused
 	End  bool   `json:"end,omitempty"`
+	// ListDamaged asks for Event.Damaged, and lets the read continue. It is valid only if the answer to the
+	// start had Event.Verified.
+	ListDamaged bool `json:"listDamaged,omitempty"`
 
 	// A start has either Volume and Snapshot, or Retired.
 	Volume   string `json:"volume,omitempty"`
@@ -73,22 +77,28 @@ func (c *readCount) closeIfIdle() bool {
 type readSet struct {
 	server *server
 	agent  *agentConn
-	// ends has a channel for each read by name, with room for the ID of the request that ends it.
-	ends map[string]chan uint64
+	reads  map[string]*runningRead // by name
+}
+
+type runningRead struct {
+	end    chan uint64                    // has room for the ID of the request that ends the read
+	export atomic.Pointer[snapshotExport] // nil until the start has succeeded
 }
 
 func newReadSet(s *server, agent *agentConn) *readSet {
-	return &readSet{server: s, agent: agent, ends: map[string]chan uint64{}}
+	return &readSet{server: s, agent: agent, reads: map[string]*runningRead{}}
 }
 
 // handle starts or ends a read. It does not wait for the disk: the read's goroutine answers.
 func (r *readSet) handle(id uint64, read Read) {
-	end, started := r.ends[read.Name]
+	running, started := r.reads[read.Name]
 	switch {
 	case read.End && started:
-		delete(r.ends, read.Name)
-		end <- id
-	case read.End:
+		delete(r.reads, read.Name)
+		running.end <- id
+	case read.ListDamaged && started:
+		go r.send(Event{ID: id, Damaged: running.export.Load().damaged()}, nil)
+	case read.End, read.ListDamaged:
 		r.answer(id, errors.New("the read has not been started"))
 	case started:
 		r.answer(id, errors.New("the read has already been started"))
@@ -102,20 +112,21 @@ func (r *readSet) start(id uint64, read Read) {
 		return // the connection is about to end, and the agent then asks the next process
 	}
 
-	end := make(chan uint64, 1)
-	r.ends[read.Name] = end
-	go r.run(id, read, end)
+	running := &runningRead{end: make(chan uint64, 1)}
+	r.reads[read.Name] = running
+	go r.run(id, read, running)
 }
 
 // endAll ends all reads after the connection has ended.
 func (r *readSet) endAll() {
-	for _, end := range r.ends {
-		close(end)
+	for _, running := range r.reads {
+		close(running.end)
 	}
 }
 
-func (r *readSet) answer(id uint64, err error) {
-	event := Event{ID: id}
+func (r *readSet) answer(id uint64, err error) { r.send(Event{ID: id}, err) }
+
+func (r *readSet) send(event Event, err error) {
 	if err != nil {
 		event.Error = err.Error()
 	}
@@ -123,29 +134,32 @@ func (r *readSet) answer(id uint64, err error) {
 }
 
 // run carries out one read, and answers both of its requests.
-func (r *readSet) run(startID uint64, read Read, end <-chan uint64) {
+func (r *readSet) run(startID uint64, read Read, running *runningRead) {
 	defer r.server.changed.Notify() // the process may now exit
 	defer r.server.reads.done()
 
 	export, err := r.server.exportSnapshot(read)
-	r.answer(startID, err)
+	running.export.Store(export)
+	r.send(Event{ID: startID, Verified: export != nil && export.snapshot != nil}, err)
 
-	endID, connected := <-end
+	endID, connected := <-running.end
+	damaged := export.damaged()
 	if export != nil {
 		err = export.check()
 		export.close()
 	}
 	if connected {
-		r.answer(endID, err)
+		r.send(Event{ID: endID, Damaged: damaged}, err)
 	}
 }
 
 // A snapshotExport holds the resources of a read. Those that have not been acquired are zero.
 type snapshotExport struct {
-	server  *server
-	retired *mirror.RetiredImage
-	overlay *blockdev.Overlay
-	path    string
+	server   *server
+	snapshot *mirror.SnapshotReader
+	retired  *mirror.RetiredImage
+	overlay  *blockdev.Overlay
+	path     string
 }
 
 func (s *server) exportSnapshot(read Read) (*snapshotExport, error) {
@@ -190,8 +204,16 @@ func (e *snapshotExport) openSource(read Read) (source blockdev.Source, dir stri
 		return nil, "", errNoCopy
 	}
 
-	source, err = running.copy.OpenSnapshot(read.Snapshot)
-	return source, filepath.Join(s.images, read.Volume), err
+	e.snapshot, err = running.copy.OpenSnapshot(read.Snapshot)
+	return e.snapshot, filepath.Join(s.images, read.Volume), err
+}
+
+// damaged returns the value for Event.Damaged. e may be nil.
+func (e *snapshotExport) damaged() []int64 {
+	if e == nil || e.snapshot == nil {
+		return nil
+	}
+	return e.snapshot.Damaged()
 }
 
 // check returns an error if the agent may have read anything but the snapshot's content.

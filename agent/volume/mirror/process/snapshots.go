@@ -55,7 +55,7 @@ func (s *server) handleSlow(req Request) Event {
 	case req.Limit != nil:
 		err = s.limit(*req.Limit)
 	case req.Clone != nil:
-		err = s.clone(*req.Clone)
+		answer.Damaged, err = s.clone(*req.Clone)
 	case req.Compare != nil:
 		answer.Changes = s.compare(*req.Compare)
 	}
