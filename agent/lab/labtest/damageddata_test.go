@@ -1,0 +1,208 @@
+//go:build lab
+
+package labtest
+
+import (
+	"bytes"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	ledgerProject = `
+name: shop
+services:
+  web:
+    image: shell:1
+    command: [sleep, 1d]
+    stop_grace_period: 1s
+    volumes: [data:/data]
+volumes:
+  data: {x-skein: {size: 64M, mirrored: true}}`
+
+	// The ledger's name needs quotes, and its owner is not the container's user.
+	writeLedger = `skein exec web -- sh -c 'cd /data; mkdir books; echo balance=1000 >"books/the ledger"; echo total=1000 >sums
+		chown 33:44 books/*; sync books/* books sums .'`
+	readLedger = `skein exec web -- sh -c 'cat /data/books/*; ls -ln /data/books'`
+	// An incremental backup reads only the files that have changed.
+	touchFiles = `skein exec web -- sh -c 'touch /data/books/* /data/sums'`
+
+	ledgerBucket  = "s3://bucket/all"
+	ledgerProblem = "has 1 damaged file on node"
+)
+
+// A ledgerLab runs ledgerProject, and has a bucket.
+type ledgerLab struct {
+	checkout
+
+	volume             mirrored
+	nodesURL, localURL string // of the bucket
+}
+
+func startLedgerLab(t *testing.T, nodes int) *ledgerLab {
+	bucket, localURL := newMemoryBucket(t)
+	l := startCheckoutLab(t, nodes)
+	if nodes > 1 {
+		l.awaitCluster()
+	}
+
+	c := l.newCheckout(ledgerProject)
+	c.sh("skein apply; echo a long enough passphrase >pass; " + writeLedger)
+	id := l.skein("get", "pvc", "data", "-n", "shop", "-o", "jsonpath={.spec.volumeName}")
+	useBucket(t, localURL)
+	return &ledgerLab{checkout: c, volume: mirrored{l, "data", strings.TrimSpace(id)}, nodesURL: c.serveToNodes(bucket), localURL: localURL}
+}
+
+// damage changes the first byte of a text in a node's image, as a bad disk does.
+func (l *ledgerLab) damage(node, text string) {
+	l.Helper()
+	image, err := os.OpenFile(l.volume.image(node), os.O_RDWR, 0)
+	l.check(err)
+	defer image.Close()
+
+	chunk := make([]byte, 1<<20)
+	for off := int64(0); ; off += int64(len(chunk)) {
+		off, err = image.Seek(off, unix.SEEK_DATA)
+		l.check(err)
+		n, _ := image.ReadAt(chunk, off) // the last chunk may be short
+		if i := bytes.Index(chunk[:n], []byte(text)); i >= 0 {
+			_, err = image.WriteAt([]byte("X"), off+int64(i))
+			l.check(err)
+			l.check(image.Sync())
+			return
+		}
+	}
+}
+
+// backUp makes a schedule that keeps only its newest backup create one now, and returns its ID.
+func (l *ledgerLab) backUp() string {
+	l.Helper()
+	time.Sleep(time.Second) // the unit of an ID
+	start := time.Now().Truncate(time.Second).Add(-time.Nanosecond)
+
+	useBucket(l.T, l.nodesURL)
+	l.sh("skein backup create " + ledgerBucket + " --incremental --passphrase-file pass --schedule @yearly --keep 1s --keep-min 1")
+	useBucket(l.T, l.localURL)
+	return l.awaitScheduledBackup(ledgerBucket, start).ID
+}
+
+// awaitBackups waits until retention has left exactly some backups, newest first.
+func (l *ledgerLab) awaitBackups(want ...string) {
+	l.Helper()
+	l.await(mirrorTimeout, "the backups "+strings.Join(want, " "), func() string {
+		var got []string
+		for _, b := range l.backups(ledgerBucket) {
+			got = append(got, b.ID)
+		}
+		if !slices.Equal(got, want) {
+			return "got " + strings.Join(got, " ")
+		}
+		return ""
+	})
+}
+
+func (l *ledgerLab) awaitNoDamageProblem() {
+	l.Helper()
+	l.await(mirrorTimeout, "the problem to end", func() string {
+		status := l.try("status", "-o", "json").out
+		if status == "" || strings.Contains(status, `data:damage"`) {
+			return status + "."
+		}
+		return ""
+	})
+}
+
+// restoreLedger pastes the commands that status suggests.
+func (l *ledgerLab) restoreLedger() {
+	l.Helper()
+	status := l.awaitPrinted("replace the file", "status")
+	contains(l.lab, "the status", status, ledgerProblem, `the file "books/the ledger" is damaged`)
+	l.paste(status, "--path")
+
+	if got := strings.Join(strings.Fields(l.sh(readLedger, "balance=1000")), " "); !strings.Contains(got, " 33 44 ") {
+		l.Errorf("the restored file has another owner: %s", got)
+	}
+	l.awaitNoDamageProblem()
+}
+
+func TestDamagedFileOfSingleCopyIsRestored(t *testing.T) {
+	l := startLedgerLab(t, 1)
+	l.sh("skein volume backup data data.tar.zst -n shop; cp data.tar.zst intact.tar.zst")
+	l.backUp()
+
+	// A backup reuses the file while it is unchanged.
+	l.damage("n1", "balance=1000")
+	intact := l.backUp()
+	l.awaitBackups(intact)
+	l.without("damaged", "skein backup ls "+ledgerBucket)
+
+	// The second backup must not reuse the damage unnoticed.
+	l.sh(touchFiles)
+	l.backUp()
+	latest := l.backUp()
+	l.awaitBackups(latest, intact)
+	l.sh("skein backup ls "+ledgerBucket, "damaged data: 1 volume")
+	l.exits(1, "skein backup verify "+ledgerBucket+" --passphrase-file pass", `"books/the ledger"`, intact)
+	l.sh("skein backup restore "+ledgerBucket+" --passphrase-file pass -n shop --path data:sums --to sums; cat sums", latest, "total=1000")
+
+	l.exits(1, "skein backup create full --passphrase-file pass", `1 damaged file: "books/the ledger"`)
+	l.exits(1, "skein volume backup data data.tar.zst -n shop", "was not replaced", `"books/the ledger"`)
+	l.sh("cmp data.tar.zst intact.tar.zst; test -s data.tar.zst.damaged")
+	l.sh("skein apply -p shop-preview --data-from shop", `1 damaged file: "books/the ledger"`)
+	l.sh("skein volume snapshot data -n shop --name probe")
+	l.exits(1, "skein cp shop/data@probe:. probe", `"books/the ledger"`)
+	l.sh("cat probe/sums", "total=1000")
+	l.awaitPrinted("DataDamaged", "events", "-n", "shop")
+	l.sh("skein volume describe data -n shop", "4 KiB damaged", "skein backup restore")
+
+	l.restoreLedger()
+	l.awaitBackups(l.backUp())
+
+	// The problem also ends with the file.
+	l.damage("n1", "total=1000")
+	l.exits(1, "skein backup create full --passphrase-file pass", `1 damaged file: "sums"`)
+	l.awaitPrinted(ledgerProblem, "status")
+	l.sh("skein exec web -- rm /data/sums")
+	l.awaitNoDamageProblem()
+	l.sh("skein backup create full --passphrase-file pass")
+}
+
+func TestDamagedFileOfMirroredVolumeIsRepaired(t *testing.T) {
+	l := startLedgerLab(t, 3)
+	primary, secondary := l.volume.awaitInSync()
+
+	l.damage(primary, "balance=1000")
+	intact := l.backUp()
+	l.sh("skein backup restore "+ledgerBucket+" --passphrase-file pass -n shop --path 'data:books/the ledger' --to saved; cat saved", "balance=1000")
+	l.awaitPrinted("on node "+primary+" were repaired", "status")
+	l.awaitPrinted("BlocksRepaired", "events", "-n", "shop")
+	l.awaitNoDamageProblem()
+
+	// The next leader knows the last intact backup only from the bucket.
+	l.damage(primary, "balance=1000")
+	l.damage(secondary, "balance=1000")
+	l.sh(touchFiles)
+	l.awaitBackups(l.backUp(), intact)
+
+	first := l.awaitCluster()
+	l.lab("kill", first)
+	l.await(mirrorTimeout, "another leader to report the damage", func() string {
+		if got := l.try("status").out; !strings.Contains(got, ledgerProblem) {
+			return got + "."
+		}
+		return ""
+	})
+	l.awaitNode(recoveryTimeout, first, "Unknown NodeLost")
+	l.lab("heal")
+	l.awaitCluster()
+	l.volume.awaitInSync()
+	l.awaitBackups(l.backUp(), intact)
+
+	l.restoreLedger()
+	l.awaitBackups(l.backUp())
+}
