@@ -71,6 +71,9 @@ type Progress struct {
 	LastIndex   uint64 // last index in the member's log
 	Behind      uint64 // number of entries by which it lags the leader
 	LastContact time.Time
+	// OldMembers is set if the member's log lacks the latest configuration. The member may refuse to
+	// vote until then.
+	OldMembers bool
 }
 
 // Progress returns a member's replication state. It returns false if this node is not the leader or
@@ -81,7 +84,7 @@ func (n *Node) Progress(name string) (Progress, bool) {
 	if r == nil || !ok || !n.IsLeader() {
 		return Progress{}, false
 	}
-	progress := Progress{LastIndex: p.lastIndex, LastContact: p.lastContact}
+	progress := Progress{LastIndex: p.lastIndex, LastContact: p.lastContact, OldMembers: p.lastIndex < n.logs.latest().index}
 	if own := r.LastIndex(); own > p.lastIndex {
 		progress.Behind = own - p.lastIndex
 	}

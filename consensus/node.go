@@ -174,7 +174,9 @@ func Open(cfg Config) (*Node, error) {
 	return n, nil
 }
 
-func (n *Node) stable() stable { return stable{n.cfg.Stable, n.writes} }
+func (n *Node) stable() stable {
+	return stable{voteFence{n.cfg.Stable, n.cfg.Log, n.cfg.Snapshots}, n.writes}
+}
 
 // Store returns this node's copy of the committed state. It is updated only while the node is a
 // member.

@@ -16,7 +16,7 @@ import (
 
 // powerNode runs a single-node cluster on the stores in dir until use returns.
 func powerNode(dir string, use func(context.Context, *Node) error) error {
-	stores, err := openStores(filepath.Join(dir, "raft"), powerSegment, nil)
+	stores, err := openStores(filepath.Join(dir, "raft"), powerSegment, Evidence{Name: "n1"}, nil)
 	if err != nil {
 		return err
 	}

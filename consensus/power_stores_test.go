@@ -127,7 +127,7 @@ func powerSteps() []powerStep {
 }
 
 func storesWork(dir string, acks io.Writer) {
-	stores, err := openStores(filepath.Join(dir, "raft"), powerSegment, nil)
+	stores, err := openStores(filepath.Join(dir, "raft"), powerSegment, Evidence{}, nil)
 	if err != nil {
 		panic(err)
 	}
@@ -171,7 +171,7 @@ func TestMissingSyncIsDetected(t *testing.T) {
 
 // checkStores opens the recovered stores and compares them with the acknowledged steps.
 func checkStores(dir string, acks []string) error {
-	stores, err := openStores(filepath.Join(dir, "raft"), powerSegment, nil)
+	stores, err := openStores(filepath.Join(dir, "raft"), powerSegment, Evidence{}, nil)
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,11 @@ const (
 var powerWorkloads = map[string]func(dir string){
 	"stores": func(dir string) { storesWork(dir, ackWriter()) },
 	"node":   func(dir string) { nodeWork(dir, ackWriter()) },
+	"cuts": func(dir string) {
+		if err := cutsWork(dir, ackWriter()); err != nil {
+			panic(err)
+		}
+	},
 }
 
 // ackWriter returns the writer on which a workload acknowledges completed steps.

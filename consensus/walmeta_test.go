@@ -96,6 +96,9 @@ func halfRotated(t *testing.T, dir string) uint64 {
 		t.Fatal(err)
 	}
 	last := fillSegment(t, s)
+	if err := os.Remove(filepath.Join(dir, "watermark")); err != nil { // it proves that the last write was complete
+		t.Fatal(err)
+	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
