@@ -71,6 +71,7 @@ type Agent struct {
 	stores        *consensus.Stores
 	raft          *consensus.Node
 	replica       *consensus.Replica
+	stateCopier   *consensus.StateCopier
 	gossip        *gossip.Gossip
 	driver        Driver
 	store         images.Store
@@ -187,7 +188,7 @@ func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 		return a, err
 	}
 	a.ports.Mux.Listener(identity.ProtoClient) // clients that connect early wait instead of being rejected
-	for _, open := range []func() error{a.openConsensus, a.openGossip, a.prepareRuntime, a.connect, a.openRouting} {
+	for _, open := range []func() error{a.openConsensus, a.openStateCopy, a.openGossip, a.prepareRuntime, a.connect, a.openRouting} {
 		if err := open(); err != nil {
 			return a, err
 		}
@@ -305,7 +306,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	err := runLayers(ctx,
 		together(a.ports.Mux.Run, a.disk.Run, a.volumesDisk.Run),
 		together(a.raft.Run, a.serveNodes),
-		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
+		together(a.replica.Run, a.stateCopier.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.writeSnapshots),
 		together(a.node.Run, a.dockerGuard.Run, a.discovery.Run, a.history.Run, a.volumeManager.Run, a.names.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
 		together(a.serveClients, a.notifier.Run, a.maintenance.Run, a.api.ReleaseFiles.Run, a.api.TokenUse.Run, a.usageHistory().Run, a.watchdog),

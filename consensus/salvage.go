@@ -43,6 +43,7 @@ type base struct {
 	term    uint64
 	written time.Time
 	members []Member
+	isCopy  bool
 	restore func(*state.Store) error
 }
 
@@ -107,21 +108,27 @@ func (s *Salvage) readCopyHeader(path string, generation uint64) []base {
 	}
 
 	if header.Index > s.Newest {
-		s.Damage = append(s.Damage, fmt.Sprintf("the Raft log ends at entry %d, but %s has entry %d", s.Newest, path, header.Index))
+		finding := fmt.Sprint("the Raft log ends at entry ", s.Newest)
+		if s.Newest == 0 {
+			finding = "the Raft log has no readable entry"
+		}
+		s.Damage = append(s.Damage, fmt.Sprintf("%s, but the second copy of the state has entry %d", finding, header.Index))
 		s.Newest = header.Index
 	}
 	restore := func(store *state.Store) error {
 		_, err := readStateCopy(path, store)
 		return err
 	}
-	return []base{{path: path, index: header.Index, term: header.Term, written: header.Written, members: header.Members, restore: restore}}
+	return []base{{path: path, index: header.Index, term: header.Term, written: header.Written, members: header.Members, isCopy: true, restore: restore}}
 }
 
 // replay applies the entries that follow a base without a gap.
 func (s *Salvage) replay(store *state.Store, b base, log *logscan.Log, survey *logSurvey) error {
 	c := &Copy{
-		Store: store, LastIndex: b.index, LastTerm: b.term, Term: max(b.term, survey.term), Snapshot: b.index,
-		Written: b.written, Members: b.members,
+		Store: store, LastIndex: b.index, LastTerm: b.term, Term: max(b.term, survey.term), Written: b.written, Members: b.members,
+	}
+	if !b.isCopy {
+		c.Snapshot = b.index
 	}
 	if survey.membersIndex > b.index || c.Members == nil {
 		c.Members = survey.members

@@ -9,7 +9,7 @@
 //	       → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
 //	       → workload
-//	       → cronjob · closure · releases · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam · addressroute · dnsrecords · quotastatus · policystatus · apiservices · listings
+//	       → cronjob · closure · releases · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam · addressroute · dnsrecords · quotastatus · policystatus · apiservices · listings · holds
 //	       → controller → cache
 //
 // Every controller reads the cache, which follows the store, plans without side effects, and
@@ -43,6 +43,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/dnsrecords"
 	"github.com/skein-dev/skein/agent/leader/gatewayaddress"
 	"github.com/skein-dev/skein/agent/leader/gc"
+	"github.com/skein-dev/skein/agent/leader/holds"
 	"github.com/skein-dev/skein/agent/leader/ingress"
 	"github.com/skein-dev/skein/agent/leader/ipam"
 	"github.com/skein-dev/skein/agent/leader/listings"
@@ -307,6 +308,7 @@ func (l *Leader) Run(ctx context.Context, term uint64) error {
 		group.Go(func() error { return quotastatus.Run(ctx, r.Term) })
 		group.Go(func() error { return policystatus.Run(ctx, r.Term) })
 		group.Go(func() error { return listings.Run(ctx, r.Term) })
+		group.Go(func() error { return holds.Run(ctx, r.Term, r.names) })
 		if l.cfg.Aggregated != nil {
 			group.Go(func() error { return apiservices.Run(ctx, r.Term, l.cfg.Aggregated()) })
 		}

@@ -94,6 +94,9 @@ func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspe
 		}
 		return action{at: at}
 	}
+	if w.heldAfterRecovery(pod, c.Name, len(statuses) > 0) {
+		return action{}
+	}
 	if w.heldForDocker(pod, c.Name) {
 		return action{at: now.Add(dockerRetry)}
 	}

@@ -12,7 +12,7 @@ import (
 func recoverCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "recover",
-		Usage: "recover a cluster that has permanently lost its quorum; run this on a surviving voter",
+		Usage: "recover a cluster that has permanently lost its quorum or whose Raft log is damaged; run this on a surviving voter",
 		UsageText: `# Show this node's state and what may be lost.
 skeind recover
 # Make this node the only voter.
@@ -22,7 +22,7 @@ skeind recover --peer-dir /mnt/disk2/var/lib/skein`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "`DIR` where the agent stores its state", EnvVars: []string{"SKEIN_DATA_DIR"}},
 			&cli.StringSliceFlag{Name: "peer-dir", Usage: "compare with another voter's state in `DIR`; can be repeated"},
-			&cli.BoolFlag{Name: "yes", Usage: "confirm that changes stored only on the lost voters will be discarded"},
+			&cli.BoolFlag{Name: "yes", Usage: "confirm that changes stored only on the lost voters or in damaged files will be discarded"},
 			&cli.BoolFlag{Name: "force", Usage: "continue even if a --peer-dir has newer state"},
 		},
 		Action: func(c *cli.Context) error {

@@ -115,6 +115,7 @@ func (dg *Diagnoser) conclude(o *Overview) {
 		dg.addSymptoms(o, o.projects[namespace])
 	}
 	dg.attributeToTrials(o)
+	dg.attributeToHolds(o)
 	o.finish()
 	dg.relateToUpdates(o)
 }

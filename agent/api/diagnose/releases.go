@@ -95,6 +95,9 @@ func (dg *Diagnoser) addReleases(ctx context.Context, o *Overview, histories []*
 		if h.IsProject() {
 			o.projects[h.Namespace] = h
 		}
+		if err := dg.addHeld(o, h); err != nil {
+			return err
+		}
 		if h.Trial.Active() {
 			dg.addTrial(o, h)
 			continue
@@ -107,7 +110,7 @@ func (dg *Diagnoser) addReleases(ctx context.Context, o *Overview, histories []*
 
 		head := h.Head()
 		switch {
-		case head == nil || h.Undo != nil:
+		case head == nil, h.Undo != nil, h.Hold != nil && !h.Run.Active():
 		case h.RunOf(head).Active() && h.Run.Halt == nil:
 			o.Notes = append(o.Notes, fmt.Sprintf("%s is applying %s of %s: %s", head.User, h.Label(head.Number), h.Subject(), h.Activity()))
 		case head.Problem != nil && head.Summary != "":
@@ -203,9 +206,10 @@ func (f *facts) explainRelease(e *printer.Explanation, obj object.Object) {
 	if warning := f.dataWarning(obj); warning != nil {
 		e.Add("data", e.Now, "The data was not rolled back", warning.Text+"; "+warning.Advice())
 	}
-	if h, err := object.StoppedBy(store, obj); !f.failed(err) && h != nil && !h.Trial.Active() {
+	if h, err := object.StoppedBy(store, obj); !f.failed(err) && h != nil && !h.Trial.Active() && h.Hold == nil {
 		explainHold(e, h)
 	}
+	f.explainHeld(e, obj)
 	if d, ok := obj.(*appsv1.Deployment); ok {
 		if h, err := object.HistoryOf(store, d); !f.failed(err) {
 			explainSnapshot(e, d, h)

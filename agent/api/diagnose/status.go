@@ -213,6 +213,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addDockerProjects(o); err != nil {
 		return nil, err
 	}
+	if err := dg.addRecovery(o); err != nil {
+		return nil, err
+	}
 	if err := dg.addOperation(o); err != nil {
 		return nil, err
 	}

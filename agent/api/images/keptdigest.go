@@ -33,8 +33,12 @@ func (in *inspection) checkReplaceable(owner, digest string) error {
 		"project %s uses image %s (%.19s), which is on no reachable node and cannot be pulled; another version could damage its data", owner, in.ref, digest)
 }
 
-// hasData reports whether a project has a claim, or writes to a host path.
+// hasData reports whether a project has a claim, or writes to a host path. A held project may have data
+// that the cluster does not know.
 func (in *inspection) hasData(namespace string) (bool, error) {
+	if len(in.rows.List(release.KindHistory, namespace, release.IndexHeld)) > 0 {
+		return true, nil
+	}
 	if len(in.rows.List(object.KindPersistentVolumeClaim, namespace, "")) > 0 {
 		return true, nil
 	}

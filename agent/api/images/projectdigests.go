@@ -71,6 +71,11 @@ func projectDigest(rows *state.Store, namespace, ref string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if lastRan := h.Hold.Digest(ref); lastRan != "" {
+		img := object.ImageOf(rows, object.ResolveImage(rows, namespace, ref, ""))
+		return cmp.Or(requestedSince(img, namespace, h.Hold.Since), lastRan), nil
+	}
+
 	digests, err := runningDigests(rows, namespace, ref)
 	if err != nil {
 		return "", err
@@ -96,6 +101,27 @@ func projectDigest(rows *state.Store, namespace, ref string) (string, error) {
 		return current, nil
 	}
 	return cmp.Or(history.requested(img, current), current), nil
+}
+
+// requestedSince returns the digest of a push or a pull for a project after a time, or "". img may be nil.
+func requestedSince(img *object.Image, namespace string, since time.Time) string {
+	switch {
+	case img == nil, builtForOther(img, namespace):
+	case img.Spec.Registry && lastPull(img, namespace).At.After(since):
+		return lastPull(img, namespace).Digest
+	case !img.Spec.Registry && pushedAt(img).After(since):
+		return img.Spec.Digest
+	}
+	return ""
+}
+
+// lastPull returns the last pull that concerns a project.
+func lastPull(img *object.Image, namespace string) pull {
+	pulls := pullsOf(img)
+	if own := pulls[namespace]; own.At.After(pulls[allProjects].At) {
+		return own
+	}
+	return pulls[allProjects]
 }
 
 // predatesMove reports whether img, which may be nil, was pushed before an image was taken from Docker.
@@ -190,11 +216,7 @@ func (h referenceHistory) requested(img *object.Image, current string) string {
 		return img.Spec.Digest
 	}
 
-	pulls := pullsOf(img)
-	last := pulls[allProjects]
-	if own := pulls[h.Namespace]; own.At.After(last.At) {
-		last = own
-	}
+	last := lastPull(img, h.Namespace)
 	if h.overrides(last.At, min(h.since(current), len(h.Releases)-1)) {
 		return ""
 	}

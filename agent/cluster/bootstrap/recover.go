@@ -43,12 +43,15 @@ type voterLog struct {
 	name, dir string
 	gen       identity.Generation
 	copy      *consensus.Copy
+	salvage   *consensus.Salvage // nil if the log is intact
 }
 
 // Recover prints a summary of this node's Raft log and of the logs in r.PeerDirs, and reports which
 // changes may be lost. If r.Yes is set, it then makes this node the only voter of a new generation.
 // The agent is stopped in the meantime, but its containers keep running. Existing data is not
 // modified until the final rename.
+//
+// If the log is damaged, Recover uses the newest state that it can verify. See package recovery.
 func Recover(ctx context.Context, r Recovery) (err error) {
 	id, err := identity.Load(filepath.Join(r.DataDir, "identity"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -65,40 +68,65 @@ func Recover(ctx context.Context, r Recovery) (err error) {
 	if err := FinishReform(r.DataDir, id); err != nil {
 		return err
 	}
-	own, stores, err := r.open(id, r.DataDir)
+	own, err := r.read(id, r.DataDir)
 	if err != nil {
 		return err
 	}
-	err = r.check(ctx, id, own)
-	if cerr := stores.Close(); err != nil || cerr != nil || !r.Yes {
-		return errors.Join(err, cerr)
+	if err := r.check(ctx, id, own); err != nil {
+		return err
+	}
+	if own.salvage != nil {
+		if err := r.prepare(id, own); err != nil {
+			return err
+		}
+	}
+
+	if !r.Yes {
+		fmt.Fprintf(r.Out, "\nNothing was changed. To make %s the only voter of a new generation, run this command again with --yes.\n", own.name)
+		return nil
 	}
 	return r.reform(id, own)
 }
 
-// open reads the Raft log in dataDir.
-func (r Recovery) open(id *identity.Identity, dataDir string) (*voterLog, *consensus.Stores, error) {
+// read returns the Raft log in dataDir, or what is left of it.
+func (r Recovery) read(id *identity.Identity, dataDir string) (*voterLog, error) {
+	s, gen, err := salvage(id, dataDir)
+	if err != nil {
+		return nil, err
+	}
+	f := &voterLog{name: id.Name(), dir: dataDir, gen: gen}
+	if len(s.Damage) > 0 {
+		return damagedLog(f, s, nil)
+	}
+
+	intact, err := r.readIntact(id, dataDir)
+	_, isUsage := errors.AsType[*UsageError](err)
+	if err == nil || isUsage && s.Copy == nil {
+		return intact, err
+	}
+	return damagedLog(f, s, err)
+}
+
+// readIntact reads the Raft log in dataDir as the agent does.
+func (r Recovery) readIntact(id *identity.Identity, dataDir string) (*voterLog, error) {
 	dir := filepath.Join(dataDir, RaftDir)
 	if _, err := os.Stat(filepath.Join(dir, "log")); err != nil {
-		return nil, nil, &UsageError{Text: dataDir + " has no Raft log", Hint: "run this command on a voter (only voters have a Raft log), or restore a snapshot into a new cluster"}
+		return nil, &UsageError{Text: dataDir + " has no Raft log", Hint: "run this command on a voter (only voters have a Raft log), or restore a snapshot into a new cluster"}
 	}
 	f := &voterLog{name: id.Name(), dir: dataDir}
 	var err error
 	if f.gen, err = id.LoadGeneration(filepath.Join(dir, GenerationFile)); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	stores, err := consensus.OpenStores(dir, r.Logger)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	f.copy, err = consensus.ReadCopy(stores)
 	if errors.Is(err, consensus.ErrNoCluster) {
 		err = &UsageError{Text: dataDir + " has an empty Raft log: this node was never a voter", Hint: "run this command on a voter, or restore a snapshot into a new cluster"}
 	}
-	if err != nil {
-		return nil, nil, errors.Join(err, stores.Close())
-	}
-	return f, stores, nil
+	return f, errors.Join(err, stores.Close())
 }
 
 // check prints the report, and returns an error if recovering here would lose more data than
@@ -117,12 +145,9 @@ func (r Recovery) check(ctx context.Context, id *identity.Identity, own *voterLo
 		if peer.ClusterID() != id.ClusterID() {
 			return &UsageError{Text: fmt.Sprintf("--peer-dir %s belongs to a different cluster", dir)}
 		}
-		f, stores, err := r.open(peer, dir)
+		f, err := r.read(peer, dir)
 		if err != nil {
 			return fmt.Errorf("--peer-dir %s: %w", dir, err)
-		}
-		if err := stores.Close(); err != nil {
-			return err
 		}
 		copies = append(copies, f)
 	}
@@ -148,11 +173,11 @@ func (r Recovery) check(ctx context.Context, id *identity.Identity, own *voterLo
 			voters++
 		}
 	}
+	if own.salvage != nil {
+		return r.checkAlone(alive, voters)
+	}
 	if (1+alive)*2 > voters && voters > 1 && !r.Force {
 		return &UsageError{Text: "a majority of the voters is reachable, so the cluster can recover by itself", Hint: `run "skein status" to see why the cluster has not recovered; use --force to recover it anyway`}
-	}
-	if !r.Yes {
-		fmt.Fprintf(r.Out, "\nNothing was changed. To make %s the only voter of a new generation, run this command again with --yes.\n", own.name)
 	}
 	return nil
 }
@@ -197,12 +222,18 @@ func (r Recovery) printReport(copies []*voterLog) {
 		}
 		fmt.Fprintf(r.Out, "%s (%s)\n  last entry   %d of term %d, written %s\n  snapshot     up to %d\n  epoch        %d\n  voters       %s\n  objects      %s\n",
 			f.name, f.dir, f.copy.LastIndex, f.copy.LastTerm, written, f.copy.Snapshot, f.gen.Number, strings.Join(voters, ", "), objectCounts(f.copy.Store))
+		if f.salvage != nil {
+			printSalvage(r.Out, f)
+		}
 	}
 	var unseen []string
 	for _, m := range own.copy.Members {
 		if m.Voter && !slices.ContainsFunc(copies, func(f *voterLog) bool { return f.name == m.Name }) {
 			unseen = append(unseen, m.Name)
 		}
+	}
+	if own.salvage != nil && len(unseen) == 0 {
+		return // see printLoss
 	}
 	fmt.Fprintf(r.Out, "\nChanges after entry %d may be lost", own.copy.LastIndex)
 	if len(unseen) > 0 {
@@ -258,7 +289,13 @@ func (r Recovery) reform(id *identity.Identity, own *voterLog) error {
 		return err
 	}
 	// If the remaining steps are interrupted, the next start completes them.
-	if err := archiveLog(r.DataDir, own.gen); err != nil {
+	previous := filepath.Join(r.DataDir, archiveDir(own.gen))
+	if own.salvage == nil {
+		err = archiveLog(r.DataDir, own.gen)
+	} else {
+		previous, err = keepDamagedLog(r.DataDir, own.gen, now)
+	}
+	if err != nil {
 		return err
 	}
 	if err := os.Rename(fresh, raft); err != nil {
@@ -267,8 +304,11 @@ func (r Recovery) reform(id *identity.Identity, own *voterLog) error {
 	if err := errors.Join(consensus.SyncDirs(r.DataDir), identity.SaveGeneration(filepath.Join(r.DataDir, GenerationFile), gen), id.SetGossipKeys([][]byte{keys})); err != nil {
 		return err
 	}
-	fmt.Fprintf(r.Out, "\n%s is now the only voter of generation %d, which starts at entry %d. The previous Raft log is in %s.\n",
-		own.name, gen.Number, index, filepath.Join(r.DataDir, archiveDir(own.gen)))
+	fmt.Fprintf(r.Out, "\n%s is now the only voter of generation %d, which starts at entry %d.", own.name, gen.Number, index)
+	if previous != "" {
+		fmt.Fprintf(r.Out, " The previous Raft log is in %s.", previous)
+	}
+	fmt.Fprintln(r.Out)
 	printLost(r.Out, lost)
 	printWaitingVolumes(r.Out, own.copy.Store, lost)
 	return nil

@@ -170,6 +170,10 @@ func voterDir(t *testing.T) string {
 			}
 		},
 	}
+	copier, err := consensus.NewStateCopier(raft, filepath.Join(e.DataDir, StateCopyFile), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
 	seeded := make(chan error, 1)
 	raft.Lead(func(ctx context.Context, _ uint64) error {
 		_, err := seed.write(ctx)
@@ -185,6 +189,9 @@ func voterDir(t *testing.T) string {
 	case <-time.After(20 * time.Second):
 		err = errors.New("no leader was elected")
 	}
+	stopped, stop := context.WithCancel(ctx)
+	stop()
+	err = errors.Join(err, copier.Run(stopped)) // it writes the copy once
 	cancel()
 	if err = errors.Join(err, <-done, stores.Close()); err != nil {
 		t.Fatal(err)

@@ -85,6 +85,9 @@ func (r *runner) advance(ctx context.Context, h *history.Copy, run *release.Run,
 		if err := r.start(ctx, user, run, s, seen.Services[s.Service]); err != nil {
 			return err
 		}
+		if err := r.takeOverData(ctx, h, user, s); err != nil {
+			return err
+		}
 		if !h.Trial.Undecided() || !plan.IsLongRunning(s) {
 			continue
 		}

@@ -67,10 +67,12 @@ func (c *Controller) draftApply(h *history.Copy, req checkedRequest) (_ *draft, 
 		}
 	}
 
+	d.Held = h.Hold != nil
+	d.Stopped = h.Hold.Is(release.HoldStopped)
 	d.run = plan.Compile(d.Input)
 	d.run.Updates = req.updates
 	d.isRelease = plan.Changes(d.run) || d.changesDependencies(h.Head()) || history.HasOpenWork(h) || d.keepsObsolete(h.Run)
-	if d.isRelease && req.GetTrial() != nil {
+	if d.isRelease && req.GetTrial() != nil && !d.Held {
 		d.trial, err = c.planTrial(h, req, d)
 		if err != nil {
 			return nil, err
@@ -98,7 +100,7 @@ func (d *draft) needsReview(h *history.Copy, req checkedRequest) bool {
 	if len(req.updates) > 0 {
 		return true
 	}
-	isRunning := len(d.Live.Workloads()) > 0 && h.Undo == nil && !h.Trial.Active()
+	isRunning := len(d.Live.Workloads()) > 0 && h.Undo == nil && !h.Trial.Active() && !d.Held
 	return d.isRelease && req.GetTrial() != nil && isRunning
 }
 
@@ -252,6 +254,7 @@ func (c *Controller) describe(namespace string, d *draft) (*skeinv1.ReleasePlan,
 		case pv == nil:
 		case !storage.IsManaged(pv):
 			out.ForeignData = append(out.ForeignData, claim)
+		case storage.OwnershipOf(pv).Mirrored && d.Held: // no snapshot is taken
 		case storage.OwnershipOf(pv).Mirrored:
 			out.SavedClaims = append(out.SavedClaims, claim)
 		case file == nil || !file.Single:

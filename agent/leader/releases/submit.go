@@ -188,7 +188,7 @@ func (c *Controller) submit(ctx context.Context, h *history.Copy, req checkedReq
 // checkBase reports whether the client must convert its files again. It returns an error if the request
 // would reverse a release for which it has waited.
 func (c *Controller) checkBase(h *history.Copy, req checkedRequest) (moved bool, _ error) {
-	if h.Head() == nil {
+	if h.Head() == nil && h.Hold == nil {
 		return false, nil // the apply itself may have recreated a preview
 	}
 
@@ -217,7 +217,7 @@ func (c *Controller) storeRelease(ctx context.Context, h *history.Copy, req chec
 		return err
 	}
 
-	if d.trial == nil {
+	if d.trial == nil && !d.Held {
 		plan.Inherit(d.run, h.RunOf(h.Head()), d.Seen)
 	}
 	if err := c.histories.Supersede(h, d.Live); err != nil {
@@ -231,7 +231,7 @@ func (c *Controller) storeRelease(ctx context.Context, h *history.Copy, req chec
 		h.Trial.Previous = previous.Number
 		h.Trial.Number = previous.Number + 1
 		plan.FromStop(d.run, h.Trial.Exited)
-	case previous != nil:
+	case previous != nil && !d.Held:
 		mounts := object.MountsOf(c.term.Store, d.Live...)
 		isNew := func(claim string) bool { return !mounts.Claims[claim] && slices.Contains(req.GetNewClaims(), claim) }
 		previous.Data = release.PendingData(c.term.UID(), slices.DeleteFunc(c.live.ClaimsOf(d.Live), isNew))
@@ -241,6 +241,10 @@ func (c *Controller) storeRelease(ctx context.Context, h *history.Copy, req chec
 	}
 
 	next := h.Add(c.histories.NewRelease(req.GetId(), req.User, req.GetCommit()))
+	if d.Held { // the nodes' records have the numbers of the lost releases
+		h.Hold.Release = max(h.Hold.Release, next.Number-1)
+		next.Number = h.Hold.Release + 1
+	}
 	next.Images = plan.ListImages(d.Desired)
 	next.Services = d.services
 	if req.Unattended {

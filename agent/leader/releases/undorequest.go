@@ -57,6 +57,14 @@ func (c *Controller) Undo(ctx context.Context, req undocheck.Request) (out *skei
 }
 
 func (c *Controller) requestUndo(ctx context.Context, h *history.Copy, req undocheck.Request) (*skeinv1.UndoPlan, error) {
+	project, err := c.histories.Read(object.ProjectHistoryKey(h.Namespace))
+	if err != nil {
+		return nil, err
+	}
+	if err := refuseHeld(project.History); err != nil {
+		return nil, err
+	}
+
 	intent, out, err := c.undos.Check(ctx, h, req)
 	if err != nil {
 		return nil, err

@@ -60,6 +60,8 @@ func (c *Controller) checkUpdate(ctx context.Context, req SubmitRequest, digests
 		return nil, err
 	case !req.GetApply().GetDryRun() && h.HasRequest(req.GetId()):
 		return &Checked{}, nil
+	case h.Hold != nil:
+		return nil, refuseHeld(h.History)
 	case h.Run.Active(), h.Undo != nil, h.Trial.Active(): // the live objects may be of two versions
 		return nil, errBusy
 	}

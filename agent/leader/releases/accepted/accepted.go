@@ -7,6 +7,7 @@ package accepted
 
 import (
 	"fmt"
+	"hash/crc32"
 	"slices"
 
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -42,6 +43,14 @@ func advances(h *release.History) bool {
 
 // Base identifies the accepted project. It changes whenever the result of Digests may.
 func Base(h *release.History) string {
+	if h.Hold == nil {
+		return releaseBase(h)
+	}
+	held := fmt.Append(nil, h.Hold.Digests) // sorted by key
+	return fmt.Sprintf("%s/held-%08x", releaseBase(h), crc32.ChecksumIEEE(held))
+}
+
+func releaseBase(h *release.History) string {
 	h = History(h)
 	head := h.Head()
 	switch {
@@ -56,6 +65,10 @@ func Base(h *release.History) string {
 // Digests returns the digests of a familiar reference in the accepted project. They differ after a
 // release that has ended halfway.
 func Digests(h *release.History, reference string) []string {
+	if digest := h.Hold.Digest(reference); digest != "" {
+		return []string{digest}
+	}
+
 	h = History(h)
 	if advances(h) || keepsTriedData(h) {
 		return DigestsIn(h.Head().Images, reference)

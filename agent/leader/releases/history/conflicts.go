@@ -139,6 +139,8 @@ func (c *Conflicts) obstacleIn(h *release.History, who Claimant) (Obstacle, erro
 	switch {
 	case h.Trial != nil && h.Trial.ID == who.ID:
 		return Obstacle{}, nil
+	case h.Hold.Is(release.HoldChecking):
+		return Obstacle{What: "the check of what last ran in " + h.Subject()}, nil
 	case h.Trial.Undecided():
 		hint := `to undo the trial, run "` + h.Command("abort") + `"`
 		return Obstacle{What: trial.Describe(h), Hint: hint, Interruptible: own == nil && c.HasUnwatchedTrial(h)}, nil
@@ -231,10 +233,11 @@ func (c *Conflicts) hasMismatchedCode(h *release.History) (bool, error) {
 	return target == nil || target.Fingerprint != plan.Fingerprint(live), nil
 }
 
-// HasOpenWork reports whether an earlier command would still change the live project. A request for
+// HasOpenWork reports whether an earlier command would still change the live project, or a hold keeps
+// it from running. A request for
 // exactly the live project must then replace it.
 func HasOpenWork(h *Copy) bool {
-	if h.Undo != nil || h.Trial.Active() {
+	if h.Undo != nil || h.Trial.Active() || h.Hold != nil {
 		return true
 	}
 	if !h.Run.Active() || h.Run.Halt != nil {

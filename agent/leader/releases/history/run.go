@@ -37,6 +37,7 @@ func (c *Catalog) StartRun(h *Copy, run *release.Run) (err error) {
 // CommitRun stores the progress of a History's run, and what follows from it.
 func (c *Catalog) CommitRun(ctx context.Context, h *Copy) error {
 	plan.RecordRun(h.History)
+	freeWritten(h.History)
 	undone := undo.FollowRun(h.History, c.live.Now())
 
 	if r := h.Numbered(h.Run.Number); r != nil && !h.Run.Active() {

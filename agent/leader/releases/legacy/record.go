@@ -40,6 +40,9 @@ func (c *Controller) Begin(ctx context.Context, h *history.Copy, user string, re
 	if h.Trial.Active() { // this client would open the project before it has changed the services
 		return history.Refuse("upgrade the skein command", "%s is closed after a trial", h.Subject())
 	}
+	if h.Hold != nil { // only a run ends a hold
+		return history.Refuse("upgrade the skein command", "%s is held after a recovery", h.Subject())
+	}
 
 	blocked, err := c.conflicts.Uninterruptible(h.History, false)
 	if err != nil {

@@ -28,6 +28,7 @@ type Input struct {
 	Unordered     bool              // no service waits for its dependencies
 	Undo          bool
 	Stopped       bool // all Pods have been stopped
+	Held          bool // the live objects may be older than the data
 }
 
 type compiler struct {
@@ -54,7 +55,8 @@ func Compile(in Input) *release.Run {
 	if in.Undo {
 		c.alignSharers()
 	}
-	if Changes(c.run) && !in.Undo {
+	appliesChanges := Changes(c.run) && !in.Undo
+	if appliesChanges || in.Held {
 		c.retryRollbacks()
 	}
 	return c.run

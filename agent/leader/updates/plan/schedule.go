@@ -128,6 +128,8 @@ func (p *planner) obstacle(t followed) decision {
 	switch {
 	case changeOf(p.state.Current, t.Reference).To == c.Digest:
 		return decision{state: release.CandidateInstalling, reason: "it is being installed"}
+	case p.History.Hold != nil:
+		return decision{release.CandidateWaiting, "the project is held, because it may be older than its data", release.ApplyAdvice(p.state.Namespace)}
 	case rejection != nil && rejection.Undone:
 		return decision{release.CandidateRejected, fmt.Sprintf("release %d had it and was undone", rejection.Number), install}
 	case rejection != nil:

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 )
@@ -231,6 +232,10 @@ func (p *pass) adoptSnapshot(v *volume, node, id string, at time.Time, reason st
 		snapshot.Expires = snapshot.At.Add(storage.KeepDeleted) // the node removes it then
 	}
 
+	if reason == storage.SnapshotFound && p.predatesRecovery(at) {
+		snapshot.Expires = time.Time{}
+	}
+
 	if reason == storage.SnapshotFound {
 		p.joinOtherVolumes(&snapshot)
 	}
@@ -238,6 +243,13 @@ func (p *pass) adoptSnapshot(v *volume, node, id string, at time.Time, reason st
 	mirror.Snapshots = append(mirror.Snapshots, snapshot)
 	slices.SortStableFunc(mirror.Snapshots, func(a, b storage.Snapshot) int { return a.At.Compare(b.At) })
 	p.announceAdoption(v, node, snapshot)
+}
+
+// predatesRecovery reports whether a time is before the last recovery from damaged Raft files. A user may have
+// kept a snapshot from then, or it may have the only copy of the data from before a revert.
+func (p *pass) predatesRecovery(at time.Time) bool {
+	last, _ := object.LastRecovery(p.term.Store) // status reports the error
+	return last != nil && at.Before(last.At.Add(time.Second))
 }
 
 // joinOtherVolumes restores the link between a found snapshot and its parts in other volumes.
@@ -274,10 +286,15 @@ func (p *pass) announceAdoption(v *volume, node string, snapshot storage.Snapsho
 		content = "node " + node + " has a snapshot that the cluster had no record of; it"
 	}
 
+	until := formatTime(snapshot.Expires)
+	if snapshot.KeptByUser() {
+		until = "a user deletes it"
+	}
+
 	claim := v.claimRef()
 	p.event(v, eventType, "SnapshotKept", fmt.Sprintf(
 		`%s is kept as snapshot %s until %s; read it with "skein cp -n %s %s@%s:. DIRECTORY"`,
-		content, snapshot.Name, formatTime(snapshot.Expires), claim.Namespace, claim.Name, snapshot.Name))
+		content, snapshot.Name, until, claim.Namespace, claim.Name, snapshot.Name))
 }
 
 // timeName returns the default name of a snapshot.

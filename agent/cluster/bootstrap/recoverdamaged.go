@@ -1,0 +1,162 @@
+package bootstrap
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/agent/auth/identity"
+	"github.com/skein-dev/skein/agent/cluster/recovery"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/volumename"
+)
+
+// StateCopyFile is the file in the data directory that holds a voter's second copy of the cluster state.
+const StateCopyFile = "state-copy"
+
+// Other entries of the data directory that a recovery reads.
+const (
+	localStateFile = "replica"
+	volumesDir     = "persistent"
+)
+
+// salvage reads the files of the voter in dataDir without changing them. It returns the generation to which
+// the result belongs.
+func salvage(id *identity.Identity, dataDir string) (*consensus.Salvage, identity.Generation, error) {
+	gen, fenceErr := id.LoadGeneration(filepath.Join(dataDir, GenerationFile))
+	logGen, logErr := id.LoadGeneration(filepath.Join(dataDir, RaftDir, GenerationFile))
+	if fenceErr != nil && logErr != nil {
+		return nil, gen, errors.Join(fenceErr, logErr)
+	}
+	if logErr == nil && logGen.Newer(gen) {
+		gen = logGen
+	}
+
+	s, err := consensus.ReadSalvage(filepath.Join(dataDir, RaftDir), filepath.Join(dataDir, StateCopyFile), gen.Number)
+	if err != nil {
+		return nil, gen, err
+	}
+
+	// A re-formed store is named after its generation, which identifies a log that has lost its own record.
+	if s.Copy != nil && s.Copy.Store.StoreID() != gen.Lineage && logErr == nil {
+		gen = logGen
+	}
+	return s, gen, nil
+}
+
+// damagedLog returns what is left of a voter's log. cause is the error with which its stores fail, or nil.
+func damagedLog(f *voterLog, s *consensus.Salvage, cause error) (*voterLog, error) {
+	if cause != nil {
+		s.Damage = append(s.Damage, cause.Error())
+	}
+
+	if s.Copy == nil || !hasInitialObjects(s.Copy.Store) {
+		return nil, &UsageError{
+			Text: fmt.Sprintf("the Raft log in %s is damaged (%s), and neither a snapshot nor the second copy of the state is readable", f.dir, s.Damage[0]),
+			Hint: `run this command on another voter, or create a new cluster and restore a backup; do not delete the data directory, which has the volumes`,
+		}
+	}
+
+	if len(s.Copy.Members) == 0 { // only voters have these files
+		s.Copy.Members = []consensus.Member{{Name: f.name, Voter: true}}
+	}
+	f.copy = s.Copy
+	f.salvage = s
+	return f, nil
+}
+
+func hasInitialObjects(store *state.Store) bool {
+	_, exists := store.Get(state.Key{Kind: object.KindAuthority, Name: object.AuthorityName})
+	return exists
+}
+
+// checkAlone refuses to recover from a damaged log while other voters run. Their logs may be intact.
+func (r Recovery) checkAlone(alive, voters int) error {
+	switch {
+	case alive == 0 || r.Force:
+		return nil
+	case alive*2 > voters:
+		return &UsageError{
+			Text: "a majority of the voters is reachable, so the cluster can replace this node's Raft log by itself",
+			Hint: `run "skein status" to see why it has not; use --force to recover from the damaged log anyway`,
+		}
+	}
+	return &UsageError{
+		Text: "another voter is reachable, and its Raft log may be intact",
+		Hint: "run this command there with --force, and compare the reports; use --force here if this node has the newest state",
+	}
+}
+
+// prepare makes the salvaged state of this node safe to run, and prints what was lost.
+func (r Recovery) prepare(id *identity.Identity, own *voterLog) error {
+	if err := CheckFormat(r.DataDir, object.FormatNewest); err != nil {
+		return err
+	}
+
+	store := own.copy.Store
+	local := consensus.NewReplica(consensus.ReplicaConfig{Path: filepath.Join(r.DataDir, localStateFile)}).Store()
+	if local.StoreID() != store.StoreID() {
+		local = state.New()
+	}
+	format, err := newestFormat(store, local)
+	if err != nil {
+		return err
+	}
+
+	runs := map[string]volumename.Runs{}
+	records, err := volumename.ReadProjects(filepath.Join(r.DataDir, volumesDir))
+	if err != nil {
+		fmt.Fprintf(r.Out, "\nSome records of what last ran cannot be read: %v\n", err)
+	}
+	for _, record := range records {
+		if record.Cluster == id.ClusterID() {
+			runs[record.Project] = record.Ran
+		}
+	}
+
+	newest := max(own.salvage.Newest, local.Index())
+	report, err := recovery.Prepare(recovery.Input{
+		Store: store, StateAt: own.copy.Written, Format: format, Node: own.name, Now: time.Now(), Local: local, Runs: runs,
+	})
+	if err != nil {
+		return err
+	}
+	printLoss(r.Out, own, newest)
+	printPrepared(r.Out, report)
+
+	// No version of a lost write is used again.
+	own.copy.LastIndex = max(newest, store.Index())
+	return nil
+}
+
+func newestFormat(stores ...*state.Store) (uint32, error) {
+	var formats []uint32
+	for _, store := range stores {
+		format, _, err := clusterFormat(store)
+		if err != nil {
+			return 0, err
+		}
+		formats = append(formats, format)
+	}
+	return slices.Max(formats), nil
+}
+
+// keepDamagedLog moves damaged stores out of the way, and returns their new path. It returns "" if there are
+// none. Unlike the archive of a generation, the directory is never replaced.
+func keepDamagedLog(dataDir string, gen identity.Generation, now time.Time) (string, error) {
+	kept := filepath.Join(dataDir, fmt.Sprintf("%s.damaged-%d-%s", RaftDir, gen.Number, now.UTC().Format("20060102-150405")))
+	err := os.Rename(filepath.Join(dataDir, RaftDir), kept)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	if err != nil {
+		return "", fmt.Errorf("move the damaged Raft log aside: %w", err)
+	}
+	return kept, consensus.SyncDirs(dataDir)
+}
