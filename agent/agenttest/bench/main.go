@@ -58,6 +58,7 @@ type bench struct {
 	snapshotMB int    // size of the data on the volume of chapter "snapshots"
 	dir        string // temporary directory for contexts and helper binaries
 	bin        string // directory of the skein and skeind to measure
+	otherBuild string // like bin, for the build to compare with; may be empty
 	crds       string // directory of CustomResourceDefinitions
 	chart      string // file for the chart of chapter "docker-swarm"
 	out        *os.File
@@ -95,7 +96,7 @@ func run(ctx context.Context) error {
 		runs: max(*runs, 1), port: *port, machines: *machines,
 		backupMB: max(*backupMB, 10), filesMB: max(*filesMB, 100), snapshotMB: max(*snapshotMB, 500),
 		revertMB: max(*revertMB, 1), revertMirrors: min(max(*revertMirrors, 0), 1), rehearsalMB: max(*rehearsalMB, 100),
-		crds: *crds, chart: *chart, dir: dir, out: os.Stdout,
+		otherBuild: *otherBuild, crds: *crds, chart: *chart, dir: dir, out: os.Stdout,
 	}
 	b.printHeader()
 	builds := []string{ownBuild}
@@ -151,6 +152,7 @@ var chapters = []chapter{
 	{"mirror-failover", mirrorFailover},
 	{"mirror-speed", mirrorSpeed},
 	{"one-copy", oneCopySpeed},
+	{"checksums", checksums},
 	{"mirror-disk", mirrorDisk},
 	{"uploads", uploads},
 	{"mirror-cost", mirrorCost},
