@@ -144,6 +144,13 @@ func (img *image) adoptContent(region int) error {
 
 // inBackground is like inTurn for a scrub, but idles longer while Pods use the disk.
 func (p *primary) inBackground(ctx context.Context, work func() error) error {
+	// Keep the lock while idle, so that the ratio holds for the whole disk.
+	pool := p.image.pool
+	if !pool.scrubbing.LockContext(ctx) {
+		return context.Cause(ctx)
+	}
+	defer pool.scrubbing.Unlock()
+
 	var worked time.Duration
 	timed := func() error {
 		start := time.Now()
@@ -154,7 +161,7 @@ func (p *primary) inBackground(ctx context.Context, work func() error) error {
 		return err
 	}
 
-	if p.image.pool.production.isBusy() {
+	if pool.production.isBusy() {
 		sleep(ctx, worked*previewIdleRatio)
 	}
 	return context.Cause(ctx)

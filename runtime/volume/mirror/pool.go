@@ -24,6 +24,8 @@ type Pool struct {
 	dropping lock
 	// cloning is held while a clone works or idles. It is acquired before the lock of any undo.Store.
 	cloning lock
+	// scrubbing is held while a scrub in the background works or idles. It is acquired before the Limiter.
+	scrubbing lock
 
 	production diskActivity
 
@@ -34,7 +36,7 @@ type Pool struct {
 
 // NewPool returns a Pool without copies; see Config.Pool.
 func NewPool() *Pool {
-	return &Pool{dropping: newLock(), cloning: newLock(), production: diskActivity{since: time.Now()}}
+	return &Pool{dropping: newLock(), cloning: newLock(), scrubbing: newLock(), production: diskActivity{since: time.Now()}}
 }
 
 func (p *Pool) add(img *image) {
