@@ -81,6 +81,18 @@ var bugs = []bug{
 	{"a thin primary fails a write without room", "thin.go", "if !errors.Is(err, errFull) {", "if BUG || !errors.Is(err, errFull) {"},
 	{"a thin mirror skips a write without room", "receiver.go", "	if err := r.image.allocate(chg); err != nil {\n", "	if err := r.image.allocate(chg); err != nil {\n		if BUG {\n			return nil\n		}\n"},
 	{"a thin copy stays Full", "thin.go", "if !img.hasMinRoom() {", "if BUG || !img.hasMinRoom() {"},
+
+	{"a write leaves its region sealed on the disk", "sums/seals.go", "range slices.Compact(indexes) {\n", "range slices.Compact(indexes) {\n		if BUG {\n			break\n		}\n"},
+	{"a page is sealed without a sync", "sums/flush.go", "	if file == nil {", "	if BUG || file == nil {"},
+	{"a damaged page is trusted", "sums/sums.go", "	if check != xxh3", "	if !BUG && check != xxh3"},
+	{"damaged seals are trusted", "sums/seals.go", "		if binary.LittleEndian.Uint32(", "		if BUG || binary.LittleEndian.Uint32("},
+	{"zeroing keeps the old sums", "integrity.go", "	case start >= end:", "	case start >= end, BUG && chg.data == nil:"},
+	{"a partial write keeps the old sum", "integrity.go", "		if want == sums.Unknown {", "		if BUG || want == sums.Unknown {"},
+	{"a rewritten block stays in the report", "integrity.go", "	if len(affected) == 0 {", "	if BUG || len(affected) == 0 {"},
+	{"the report is not stored", "verify.go", "	if err == nil {\n		err = img.disk.WriteFile(", "	if !BUG && err == nil {\n		err = img.disk.WriteFile("},
+	{"a scrub reads the cache", "checksum.go", "	if fromDisk {", "	if !BUG && fromDisk {"},
+	{"a primary is not repaired", "repair.go", "if peer.inSync && peer.stream != nil &&", "if !BUG && peer.inSync && peer.stream != nil &&"},
+	{"a mirror is not repaired", "repair.go", "		if len(f.data) == 0 {", "		if BUG || len(f.data) == 0 {"},
 }
 
 // roomBugs need several volumes or much data, so room_test.go and clone_test.go must find them.
@@ -102,6 +114,30 @@ var roomBugs = []bug{
 	{"a clone misses new holes", "undo/copy.go", "range changed {", "range changed {\n		if BUG {\n			break\n		}"},
 }
 
+// sumBugs need damage at one step of a sequence, so damage_test.go must find them.
+var sumBugs = []bug{
+	{"a dirty region is not unsealed", "image.go", "&& !img.sums.IsSealed(first) {", "&& (BUG || !img.sums.IsSealed(first)) {"},
+	{"sums are sealed before their data is durable", "sums/flush.go", "	if t.cfg.SyncImage() != nil {", "	if !BUG && t.cfg.SyncImage() != nil {"},
+	{"an orderly stop loses the latest sums", "sums/flush.go", "	if seal {", "	if !BUG && seal {"},
+	{"a trim of a hole never unseals", "image.go", "&& !img.sums.ExpectsData(chg.off, end) {", "&& (BUG || !img.sums.ExpectsData(chg.off, end)) {"},
+	{"an older process leaves the sums", "undo/catalog.go", "&& !used[name] {", "&& !used[name] && !BUG {"},
+	{"the mark of an older process is ignored", "integrity.go", "intact := meta.Summed &&", "intact := (BUG || meta.Summed) &&"},
+	{"a partial write blesses damage", "integrity.go", "		if found == want {", "		if BUG || found == want {"},
+	{"saved blocks are checked against live sums", "snapshotreader.go", "		if saved[at/undo.BlockSize] {", "		if !BUG && saved[at/undo.BlockSize] {"},
+	{"a hold forgets known damage", "snapshotreader.go", "		if sums.Of(content) == b.Found {", "		if !BUG && sums.Of(content) == b.Found {"},
+	{"a stale mirror repairs the primary", "repair.go", "	return streams\n", "	for _, peer := range p.peers {\n		if BUG && peer.stream != nil && peer.stream.verifies {\n			streams = append(streams, peer.stream)\n		}\n	}\n	return streams\n"},
+	{"a repair keeps nothing", "repair.go", "	file, err := img.disk.Open(replacedFile)\n", "	if BUG {\n		return nil\n	}\n	file, err := img.disk.Open(replacedFile)\n"},
+	{"backups skip a repaired block", "repair.go", "	img.recordChange(chg) //", "	if !BUG {\n		img.recordChange(chg)\n	} //"},
+	{"a resync sends damage as a write", "compare.go", "	for _, b := range damaged {\n", "	for _, b := range damaged {\n		if BUG {\n			break\n		}\n"},
+	{"an old mirror receives damage", "examine.go", "	case s.blank && !s.synced:", "	case BUG, s.blank && !s.synced:"},
+	{"a mirror replaces its good block", "examine.go", "	case found == want, stored == want:", "	case !BUG && found == want, !BUG && stored == want:"},
+	{"differing blocks get sums", "examine.go", "		if !equal || ", "		if !BUG && !equal || "},
+	{"a degraded volume adopts its content", "localscrub.go", "	if err != nil || !adopt {", "	if err != nil || !BUG && !adopt {"},
+	{"a single copy is not scrubbed", "localscrub.go", "	due := since >= scrubInterval ||", "	due := !BUG && since >= scrubInterval ||"},
+	{"a primary without sums overwrites a verified block", "scrub.go", "		if contradicts && ", "		if !BUG && contradicts && "},
+	{"a revert writes saved damage", "revertdamage.go", "		if !b.IsDamaged() || ", "		if BUG || !b.IsDamaged() || "},
+}
+
 const bugVariable = "SKEIN_PLANTED_BUG"
 
 // plantAll returns the changed and added files by name.
@@ -111,8 +147,9 @@ func plantAll(t *testing.T) map[string]string {
 	files := map[string]string{
 		"planted.go":      fmt.Sprintf(declaration, "mirror", bugVariable),
 		"undo/planted.go": fmt.Sprintf(declaration, "undo", bugVariable),
+		"sums/planted.go": fmt.Sprintf(declaration, "sums", bugVariable),
 	}
-	for _, b := range slices.Concat(bugs, roomBugs) {
+	for _, b := range slices.Concat(bugs, roomBugs, sumBugs) {
 		if files[b.file] == "" {
 			data, err := os.ReadFile(b.file)
 			must(t, err)
@@ -163,16 +200,20 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	if out, err := simulate(t, "", 1); err != nil {
 		t.Fatalf("seed 1 fails with no bug enabled: %v\n%s", err, out)
 	}
-	for _, b := range roomBugs {
-		t.Run("room/"+b.name, func(t *testing.T) {
-			t.Parallel()
-			cmd := exec.CommandContext(t.Context(), program, "-test.run=^Test(Room|Clone)", "-test.timeout=1m")
-			cmd.Env = append(cmd.Environ(), bugVariable+"="+b.name)
-			if out, err := cmd.CombinedOutput(); !strings.Contains(string(out), "--- FAIL: Test") {
-				t.Errorf("no test has found the bug: %v\n%s", err, out)
-			}
-		})
+	findInScenarios := func(group, tests string, bugs []bug) {
+		for _, b := range bugs {
+			t.Run(group+"/"+b.name, func(t *testing.T) {
+				t.Parallel()
+				cmd := exec.CommandContext(t.Context(), program, "-test.run="+tests, "-test.failfast", "-test.timeout=1m")
+				cmd.Env = append(cmd.Environ(), bugVariable+"="+b.name)
+				if out, err := cmd.CombinedOutput(); !strings.Contains(string(out), "--- FAIL: Test") {
+					t.Errorf("no test has found the bug: %v\n%s", err, out)
+				}
+			})
+		}
 	}
+	findInScenarios("room", "^Test(Room|Clone)", roomBugs)
+	findInScenarios("sums", "^TestSums", sumBugs)
 	for _, b := range bugs {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()

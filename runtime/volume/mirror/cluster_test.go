@@ -44,7 +44,14 @@ type cluster struct {
 	keepOverwritten bool
 	thin            bool
 	failOverFull    bool
+	verify          bool
 
+	// Only the test's goroutine uses these fields.
+	probes    int
+	holdCount int
+	latent    *latentDamage
+
+	unverified    atomic.Bool // verifyOften pauses
 	keepSnapshots atomic.Bool // the audits delete none
 	revertPlanned atomic.Bool // as in RoomPolicy.Reverting
 
@@ -53,6 +60,7 @@ type cluster struct {
 	leader leader
 	model  model
 	pace   time.Duration // between the operations of each writer; 0 stops them
+	harmed []int64       // the offsets that the test has damaged on any copy
 }
 
 // The mutable fields of a node are guarded by the cluster's mutex.
@@ -85,6 +93,7 @@ type node struct {
 type process struct {
 	copy *mirror.Copy
 	stop context.CancelFunc
+	done chan struct{} // closed when the copy has stopped
 }
 
 type options struct {
@@ -98,6 +107,9 @@ type options struct {
 	keepOverwritten bool
 	thin            bool
 	failOverFull    bool // the leader replaces a primary that is Full
+	// verify makes each node verify its copy often, and any false alarm a failure. The writers then leave
+	// the first region to the probes.
+	verify bool
 }
 
 // run runs a test in virtual time. The nodes have just been started.
@@ -109,6 +121,7 @@ func run(t *testing.T, o options, test func(c *cluster)) {
 		c.snapshots = o.snapshots
 		c.keepOverwritten = o.keepOverwritten
 		c.thin = o.thin
+		c.verify = o.verify
 		c.failOverFull = o.failOverFull
 		c.model.init()
 		c.network.SetSpeed(500*time.Microsecond, 0)
@@ -245,7 +258,7 @@ func (c *cluster) boot(n *node) {
 	}
 	c.tracef("boot %s", n.name)
 	ctx, stop := context.WithCancel(c.ctx)
-	p := &process{stop: stop}
+	p := &process{stop: stop, done: make(chan struct{})}
 	changed := notify.New()
 	log := slog.New(slog.DiscardHandler)
 	if *eventsFlag {
@@ -296,12 +309,21 @@ func (c *cluster) boot(n *node) {
 			p.copy.Serve(conn, from, h)
 		}
 	})
-	c.tasks.Go(func() { p.copy.Run(ctx) })
+	c.tasks.Go(func() {
+		p.copy.Run(ctx)
+		close(p.done)
+	})
+	if c.verify {
+		c.tasks.Go(func() { c.verifyOften(ctx, p) })
+	}
 	if c.snapshots {
 		c.tasks.Go(func() { c.audit(ctx, n, p) })
 	}
 	c.tasks.Go(func() {
 		for attached := uint64(0); ctx.Err() == nil; {
+			if c.verify {
+				c.checkAlarms(n, p.copy.Status())
+			}
 			if d := p.copy.Device(); d != nil && d.Epoch() != attached {
 				attached = d.Epoch()
 				c.tasks.Go(func() { c.attach(ctx, n, p, d) })
@@ -358,6 +380,23 @@ func (c *cluster) stop(n *node, disk func(), network func(string)) {
 func (c *cluster) powerOff(n *node) {
 	c.tracef("power off %s", n.name)
 	c.stop(n, n.disk.PowerOff, c.network.PowerOff)
+}
+
+// shutDown is like powerOff, but gives the process a few seconds to stop.
+func (c *cluster) shutDown(n *node) {
+	c.tracef("shut down %s", n.name)
+	var p *process
+	c.locked(func() { p = n.process })
+
+	c.stop(n, func() {
+		if p != nil {
+			select {
+			case <-p.done:
+			case <-time.After(5 * time.Second):
+			}
+		}
+		n.disk.PowerOff()
+	}, c.network.Crash)
 }
 
 func (c *cluster) crash(n *node) {
@@ -453,6 +492,13 @@ func (c *cluster) finish() {
 	c.locked(func() { c.pace = 0 })
 	c.sleep(2 * maxProposalDelay)
 	c.awaitHealthy()
+	c.settleLatentDamage()
+	if c.verify {
+		for _, n := range c.members() {
+			must(c.t, c.copyOn(n).VerifyAll())
+			c.checkAlarms(n, c.status(n))
+		}
+	}
 	c.locked(func() { c.checkCopies(c.model.all()) })
 	c.checkAllocations()
 	if c.snapshots {

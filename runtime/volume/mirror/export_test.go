@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -8,6 +9,8 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/runtime/volume/mirror/sums"
+	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
 )
 
 // Age moves the last scrub of a copy that is not running into the past.
@@ -57,6 +60,13 @@ func Requests(size uint64) [][]byte {
 		encode(frame{op: opZero, a: size - 1, b: 1<<64 - 1}),
 		encode(frame{op: opZero, a: size, b: 1}),
 		encode(frame{op: opSum, a: 1 << 62}),
+		encode(frame{op: opSum, b: sumSurvey | sumScrub}, frame{op: opSuspects}, frame{op: opFetch, data: make([]byte, 8)},
+			frame{op: opAdopt, data: bytes.Repeat([]byte{2}, 4*sums.BlocksPerRegion)},
+			frame{op: opDamaged, b: 8, data: make([]byte, sums.BlockSize)},
+			frame{op: opRepair, data: make([]byte, 8+sums.BlockSize)}),
+		encode(frame{op: opFetch, data: []byte{0xff, 0, 0, 0, 0, 0, 0, 0}}),
+		encode(frame{op: opAdopt, a: 1 << 62}),
+		encode(frame{op: opDamaged, a: size, b: 8}),
 		encode(frame{op: opSave, data: make([]byte, 16)}, frame{op: opSave, data: []byte{1}}),
 		encode(frame{op: opSave, data: []byte{0xff, 0, 0, 0, 0, 0, 0, 0}}),
 		encode(frame{op: opKeep, a: 1 << 62, data: []byte("data")}),
@@ -76,13 +86,15 @@ func Requests(size uint64) [][]byte {
 func Replies() [][]byte {
 	greeting := func(body string) frame { return frame{op: opWelcome, data: []byte(body)} }
 	ok := greeting(`{"dirty":"AQ==","allocated":"AQ=="}`)
-	sums := frame{op: opSums, data: make([]byte, 8*blocksPerRegion)}
+	blocks := frame{op: opSums, data: make([]byte, 8*blocksPerRegion)}
+	damaged := frame{op: opSums, data: append(bytes.Repeat([]byte{2}, 6<<10), bytes.Repeat([]byte{4}, 4<<10)...)}
 	return [][]byte{
-		encode(ok, sums, frame{op: opProgress}, frame{op: opFlushed, a: 1}),
+		encode(ok, blocks, frame{op: opProgress}, frame{op: opFlushed, a: 1}),
 		encode(ok, frame{op: opSums, data: []byte{1}}),
 		encode(ok, frame{op: opKept, data: []byte("no")}),
 		encode(ok, frame{op: opFlushed, a: 1 << 60}, frame{op: opPong}),
-		encode(greeting(`{"dirty":"////","allocated":"////","sinceScrub":-1}`), sums, sums, sums, sums, sums, sums),
+		encode(greeting(`{"dirty":"////","allocated":"////","sinceScrub":-1}`), blocks, blocks, blocks, blocks, blocks, blocks),
+		encode(greeting(`{"dirty":"AQ==","allocated":"AQ==","verifies":true}`), damaged, frame{op: opFetched}),
 		encode(greeting(`{"dirty":""}`)),
 		encode(greeting(`{"refusal":"no"}`)),
 	}
@@ -113,4 +125,64 @@ func TwoCuts(size uint64) []byte {
 		stream = frame{op: opCut, data: fmt.Appendf(nil, `{"id":%q,"size":%d}`, id, size)}.append(stream)
 	}
 	return stream
+}
+
+// VerifyAll verifies each region that has sums, as a scrub would but without a repair.
+func (c *Copy) VerifyAll() error {
+	img, err := c.currentImage()
+	if err != nil {
+		return err
+	}
+
+	for _, region := range img.sums.Regions() {
+		if _, err := img.survey(region, img.size(), false); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ForgetSums makes the sums of the region at an offset unknown.
+func (c *Copy) ForgetSums(off int64) error {
+	img, err := c.currentImage()
+	if err != nil {
+		return err
+	}
+
+	img.writing.Lock()
+	defer img.writing.Unlock()
+
+	img.sums.Forget(off, off+1)
+	return img.markDirty(change{off: off, n: 1, data: []byte{0}})
+}
+
+// unfilteredDisk is the undoDisk of releases 0.5.0 and 0.6.0.
+type unfilteredDisk struct{ undoDisk }
+
+func (d unfilteredDisk) List() ([]string, error) { return d.Disk.List() }
+
+// OpenAsOlderRelease does what releases 0.5.0 and 0.6.0 do whenever they open a copy.
+func OpenAsOlderRelease(t *testing.T, d Disk) {
+	t.Helper()
+	file, err := d.Open(ImageFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+
+	store, err := undo.Open(undo.Config{Disk: unfilteredDisk{undoDisk{Disk: d}}, Image: file, Lost: func(string, error) {}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	store.Close()
+}
+
+// StoreWithoutSums stores the Meta as an older release does, on a copy that is not running.
+func StoreWithoutSums(t *testing.T, d Disk) {
+	t.Helper()
+	meta, _ := ReadMeta(d)
+	meta.Summed = false
+	if err := writeMeta(d, meta); err != nil {
+		t.Fatal(err)
+	}
 }

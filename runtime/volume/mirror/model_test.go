@@ -248,6 +248,9 @@ func (w writer) run(ctx context.Context, id int) {
 		if w.intN(8) == 0 {
 			region = w.intN(regions)
 		}
+		if w.verify {
+			region = max(region, 1)
+		}
 		off := int64(region+1)*4*mib - int64(1+id+writers*w.intN(4))*sectorSize
 		var err error
 		switch n := w.intN(20); {

@@ -125,13 +125,17 @@ func (c *cluster) clearDamage() {
 	must(c.t, c.flush(d))
 }
 
-// damageMirror lets a scrub find differences on a mirror, whose disk may be full.
+// damageMirror lets a scrub find differences on a mirror that has no sums for them, and whose disk
+// may be full.
 func (c *cluster) damageMirror() {
 	c.calm()
 	n, _ := c.twoMirrors()
 	c.clearDamage()
 	c.scheduleScrub(n)
 	c.locked(func() { n.damaged = true })
+	for _, off := range damagedOffsets {
+		must(c.t, c.copyOn(n).ForgetSums(off))
+	}
 	corrupt(n, garbage)
 
 	// A thin mirror on a full disk would leave the set before its scrub.
@@ -157,7 +161,7 @@ func (c *cluster) damageMirror() {
 	c.locked(func() { n.damaged = false })
 }
 
-func TestScrubWithoutSumsKeepsWhatDamagedPrimaryOverwrites(t *testing.T) {
+func TestScrubKeepsWhatDamagedPrimaryOverwrites(t *testing.T) {
 	t.Parallel()
 	scenario(t, options{keepOverwritten: true}, func(c *cluster) {
 		primary, sound := c.nodes[0], c.nodes[1]

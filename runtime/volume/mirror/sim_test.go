@@ -17,13 +17,14 @@ import (
 var (
 	seedFlag  = flag.Uint64("seed", 0, "run only this seed of the simulation")
 	seedsFlag = flag.Uint64("seeds", 0, "run this many seeds of the simulation")
+	skipFlag  = flag.Uint64("skip", 0, "leave out this many of the first seeds")
 )
 
 // TestSimulation injects random faults while the model checks every read, flush and lease. A seed
 // fixes the random numbers but not the order of goroutines, so a failure may need -count to recur.
 func TestSimulation(t *testing.T) {
 	t.Parallel()
-	first := uint64(1)
+	first := 1 + *skipFlag
 	last := testtier.Size[uint64](3, 16, 1000)
 	if *seedFlag != 0 {
 		first = *seedFlag
@@ -51,6 +52,7 @@ func TestSimulation(t *testing.T) {
 				keepOverwritten: seed%3 > 0,
 				thin:            seed%5 < 2,
 				failOverFull:    seed%7 < 4,
+				verify:          true,
 			}
 			run(t, o, func(c *cluster) {
 				if seed%4 > 0 { // otherwise faults also hit the first start
@@ -143,6 +145,13 @@ func (c *cluster) injectFault() {
 		{"older process", 2, func() { c.runOlderProcess(n) }},
 		{"older leader", 1, c.dropStarts},
 		{"silent damage", 1, c.damageMirror},
+		{"damaged block", 3, c.damageBlock},
+		{"latent damage", 6, c.leaveDamage},
+		{"damaged sums", 4, func() { c.damageSums(n) }},
+		{"idle writers", 4, func() { c.pauseWriters(n) }},
+		{"unaligned write", 3, c.withDevice(c.writeUnaligned)},
+		{"orderly restart", 5, func() { c.shutDown(n); c.boot(n) }},
+		{"older release", 1, c.runOlderRelease},
 		{"revert", 3, c.requestRevert},
 		{"interrupted revert", 5, c.interruptRevert},
 		{"interrupted transfer", 4, c.interruptTransfer},
@@ -264,6 +273,7 @@ func (c *cluster) calm() {
 		before = c.record().Revision
 		c.sleep(maxProposalDelay + 2*time.Second)
 	}
+	c.settleLatentDamage()
 }
 
 // twoMirrors ends all faults and returns two members other than the primary. They are the same if

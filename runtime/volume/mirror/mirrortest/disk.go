@@ -266,6 +266,15 @@ func (d *Disk) Break(name string, off int64) {
 	})
 }
 
+// IsBroken reports whether a sector is still unreadable after Break.
+func (d *Disk) IsBroken(name string, off int64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	ino := d.files[name]
+	return ino != nil && ino.unreadable[off/SectorSize]
+}
+
 // Names returns the names of all files in order.
 func (d *Disk) Names() []string {
 	d.mu.Lock()
