@@ -3,6 +3,7 @@ package releasefiles
 import (
 	"context"
 	"errors"
+	"io"
 	"maps"
 	"slices"
 
@@ -41,6 +42,42 @@ func (s *Server) Missing(ctx context.Context, w release.FileWrite) ([]string, er
 		return missingPaths(inv, w, checked.GetPaths()), nil
 	}
 	return missing, ctx.Err()
+}
+
+// Verify reads the stored versions that a write needs, which makes their nodes delete the damaged ones.
+func (s *Server) Verify(ctx context.Context, w release.FileWrite) error {
+	changed, _ := fileindex.Changes(w.From, w.To)
+	ids := versionIDs(w.Claim, w.To, changed)
+	if len(ids) == 0 {
+		return nil
+	}
+
+	namespace, err := s.namespaceUID(w.Namespace)
+	if err != nil {
+		return err
+	}
+	inv, err := s.takeInventory(ctx, namespace, "")
+	if err != nil {
+		return err
+	}
+
+	for _, name := range inv.nodes {
+		stored := slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
+			_, ok := inv.stored[name][id]
+			return !ok
+		})
+		if len(stored) == 0 || s.node(name).exportTo(ctx, namespace, stored, io.Discard) == nil {
+			continue
+		}
+
+		// An export ends at the first damaged version.
+		for _, id := range stored {
+			if err := s.node(name).exportTo(ctx, namespace, []string{id}, io.Discard); err != nil && ctx.Err() == nil {
+				s.Log.Warn("cannot read a version of a local file", "node", name, "namespace", w.Namespace, "claim", w.Claim, "err", err)
+			}
+		}
+	}
+	return ctx.Err()
 }
 
 // check returns the files that a write would change, or its conflict.

@@ -166,6 +166,26 @@ func TestUndoSurvivesLostHolder(t *testing.T) {
 	c.write("new", "old")
 }
 
+func TestVerifyDeletesDamagedVersions(t *testing.T) {
+	c := newCluster(t)
+	c.upload("new")
+	damage := func(node string) {
+		found, _ := filepath.Glob(c.dirs[node] + "/*/*")
+		stored, err := os.ReadFile(found[0])
+		c.check(err)
+		c.check(os.WriteFile(found[0], bytes.Replace(stored, []byte("new"), []byte("nev"), 1), 0o600))
+	}
+
+	damage("n3")
+	c.check(c.files.Verify(t.Context(), change("old", "new")))
+	c.wantStored(1, 0, 0)
+	c.wantMissing(change("old", "new"))
+
+	damage("n1")
+	c.check(c.files.Verify(t.Context(), change("old", "new")))
+	c.wantMissing(change("old", "new"), "conf")
+}
+
 func TestRetain(t *testing.T) {
 	c := newCluster(t)
 	advance := c.StopClock()

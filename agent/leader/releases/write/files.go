@@ -22,6 +22,8 @@ import (
 type Files interface {
 	// Missing returns the paths for which a write needs a version that no reachable node has.
 	Missing(ctx context.Context, w release.FileWrite) ([]string, error)
+	// Verify reads the stored versions that a write needs, and deletes the damaged ones.
+	Verify(ctx context.Context, w release.FileWrite) error
 	// Write saves the versions that it replaces, and then changes the files in place. It needs no
 	// running Pod, and completes an earlier call that was interrupted. The files are durable when it
 	// returns.
@@ -76,6 +78,23 @@ func (c *Client) missingFiles(ctx context.Context, namespace string, to *skeinv1
 	return c.cfg.Files().Missing(ctx, w)
 }
 
+// verifyFiles makes missingFiles account for damaged versions. A write that found the damage could
+// neither continue nor return.
+func (c *Client) verifyFiles(ctx context.Context, namespace string, to *skeinv1.LocalFiles) error {
+	if c.cfg.Files == nil || c.term.Format() < release.RunFormat {
+		return nil
+	}
+
+	w, err := c.FileWrite(namespace, to, false)
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, FileCallTimeout)
+	defer cancel()
+	return c.cfg.Files().Verify(ctx, w)
+}
+
 // CheckUploads refuses a release unless the cluster has all of its local files.
 func (c *Client) CheckUploads(ctx context.Context, namespace string, list []*skeinv1.LocalFiles) error {
 	for _, files := range list {
@@ -125,6 +144,9 @@ func (c *Client) FilesToReturn(ctx context.Context, namespace string, u *release
 			continue
 		}
 
+		if err := c.verifyFiles(ctx, namespace, FilesOf(claim)); err != nil {
+			return nil, nil, err
+		}
 		missing, err := c.missingFiles(ctx, namespace, FilesOf(claim))
 		if err != nil {
 			return nil, nil, err
