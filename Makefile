@@ -223,7 +223,7 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 
 # Each part is meant to take at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
 BEFORE_RELEASE := lab-release lab-tutorial lab-hosts lab-drill vm-test-database
-NIGHTLY := $(BEFORE_RELEASE) lab-other.1of2 lab-other.2of2 lab-rollouts lab-mirror lab-snapshots lab-backups lab-updates lab-rehearsals lab-year \
+NIGHTLY := $(BEFORE_RELEASE) lab-other.1of2 lab-other.2of2 lab-rollouts lab-mirror lab-snapshots lab-backups lab-damage lab-updates lab-rehearsals lab-year \
 	lab-move.1of2 lab-move.2of2 clients-test compose-test kube-test browser-test sim sim-releases sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 \
 	package-test cli-builds deps-test arm64-test vm-test-service vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy \
 	vm-test-runtime vm-test-freeze vm-test-crowded vagrant-validate vagrant-test
@@ -327,8 +327,8 @@ lab-release: lab-deps ## Run the lab tests in agent/lab/labtest/release.txt
 	PATH=$$PATH:$(SEAWEEDFS)/bin $(LAB_TEST) '$(call listed,agent/lab/labtest/release.txt)'
 
 .PHONY: lab-other
-lab-other: export SKIP = $(call listed,agent/lab/labtest/release.txt)|^TestShopUpdate|^TestRehearsal
-lab-other: lab-test ## Run the lab tests that are not in release.txt, lab-updates or lab-rehearsals
+lab-other: export SKIP = $(call listed,agent/lab/labtest/release.txt)|^TestShopUpdate|^TestRehearsal|^TestFileDamage
+lab-other: lab-test ## Run the lab tests that are not in release.txt, lab-damage, lab-updates or lab-rehearsals
 
 .PHONY: lab-tutorial
 lab-tutorial: test-deps build images modules ## Run the tutorial with PostgreSQL, with the small /run of a stock server
@@ -354,6 +354,10 @@ lab-snapshots: test-deps build images ## Check 30 snapshots of PostgreSQL under 
 lab-backups: test-deps build images ## Back up 12 GB of changing files without a freeze, and PostgreSQL through 6 power cuts
 	VERBOSE=1 $(LAB_TEST) '^TestBackupOfBusyMirroredVolume$$' -busy-mb 12000 -test.timeout 70m
 	VERBOSE=1 $(LAB_TEST) '^TestBackupOfPostgreSQLAfterPowerLoss$$' -backup-cuts 6
+
+.PHONY: lab-damage
+lab-damage: test-deps build ## Zero, flip, truncate and delete each kind of file in the data directory, on one node and on three; RUN selects kinds
+	VERBOSE=1 $(LAB_TEST) '^TestFileDamage' -damage-kinds '$(RUN)'
 
 .PHONY: lab-updates
 lab-updates: test-deps build images chromium ## Update a shop from a registry while a customer orders, with bad versions and 15 power cuts
