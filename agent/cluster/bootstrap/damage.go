@@ -31,6 +31,6 @@ func hasRun(dataDir string) bool {
 func lostIdentityError(problem string) error {
 	return &UsageError{
 		Text: problem + "; nothing was changed",
-		Hint: `restore the identity directory from a backup of this host, or follow "Rebuild a node" in the manual, which keeps its volumes`,
+		Hint: `restore the identity directory from a backup of this host, or see "Rebuild a node" in docs/operate/damaged-files.md in the manual`,
 	}
 }
