@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -31,6 +32,7 @@ const (
 	// minInterval limits the syncs while many volumes change. It is also the first backoff.
 	minInterval   = 500 * time.Millisecond
 	reportTimeout = 10 * time.Second
+	maxWrites     = 16
 )
 
 // Leader is the leader's side of the names.
@@ -375,30 +377,43 @@ func (k *Keeper) applyResponse(ctx context.Context, res *skeinv1.ReportNamesResp
 // writeNames updates the outdated files of a project's volumes, or of all if project is empty. The
 // caller holds writing.
 func (k *Keeper) writeNames(project string) error {
-	var errs []error
-	for _, dir := range k.directories {
+	outdated := slices.DeleteFunc(slices.Clone(k.directories), func(dir directory) bool {
 		name, hasName := k.names[dir.id]
 		selected := project == "" || name.Project == project
-		if !hasName || !selected || k.named[dir.path] {
-			continue
-		}
+		return !hasName || !selected || k.named[dir.path]
+	})
 
-		stored, _ := volumename.Read(dir.path) // a damaged file is replaced
-		if name.Deleted {                      // the leader no longer has the claim, and later images do not run on this data
-			name.Source = stored.Source
-			name.Annotations = stored.Annotations
-			name.Ran = stored.Ran
-		} else {
-			name.Ran = stored.Ran.Merge(k.runsOf(name.Project))
-		}
-
-		err := volumename.Write(dir.path, name)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // the directory may have been renamed
-			errs = append(errs, err)
-		}
-		k.named[dir.path] = err == nil
+	// Concurrent syncs share the commits of the file system's journal.
+	var writes errgroup.Group
+	writes.SetLimit(maxWrites)
+	errs := make([]error, len(outdated))
+	for i, dir := range outdated {
+		writes.Go(func() error {
+			errs[i] = k.writeName(dir.path, k.names[dir.id])
+			return nil
+		})
 	}
-	return errors.Join(errs...)
+	_ = writes.Wait() // errs has the results
+
+	for i, dir := range outdated {
+		k.named[dir.path] = errs[i] == nil
+	}
+	wasRenamed := func(err error) bool { return errors.Is(err, fs.ErrNotExist) }
+	return errors.Join(slices.DeleteFunc(errs, wasRenamed)...)
+}
+
+// writeName adds the images that have run to a name from the leader, and stores it.
+func (k *Keeper) writeName(dir string, name volumename.Name) error {
+	stored, _ := volumename.Read(dir) // a damaged file is replaced
+	name.Ran = stored.Ran
+
+	if name.Deleted { // the leader no longer has the claim, and later images do not run on this data
+		name.Source = stored.Source
+		name.Annotations = stored.Annotations
+	} else {
+		name.Ran = name.Ran.Merge(k.runsOf(name.Project))
+	}
+	return volumename.Write(dir, name)
 }
 
 // lock acquires writing.

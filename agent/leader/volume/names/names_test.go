@@ -43,6 +43,9 @@ func newFixture(t *testing.T) *fixture {
 
 func (f *fixture) put(obj object.Object) {
 	f.Helper()
+	if obj.GetUID() == "" {
+		obj.SetUID("uid")
+	}
 	op, err := object.Put(obj, object.AnyVersion)
 	if err != nil {
 		f.Fatal(err)
@@ -166,7 +169,7 @@ func TestAdoptionChoosesNewestCopy(t *testing.T) {
 	partial := image("a", 9, "b", "b")
 	partial.Problem = "it was in the middle of a resync"
 	converted := image("a", 1, "a", "a")
-	converted.Name = &skeinv1.VolumeName{Claim: "ledger", Mirrored: true, Generation: 2}
+	converted.Name = &skeinv1.VolumeName{Project: "shop", Claim: "ledger", Mirrored: true, Generation: 2}
 
 	for name, tt := range map[string]struct {
 		copies    []*data // on n1, n2 and n3

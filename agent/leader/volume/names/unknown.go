@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/util/validation"
+
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -46,11 +48,13 @@ func newUnknownVolume(id string, copies []nodeCopy) unknownVolume {
 		if record := c.record(); record.After(v.record) {
 			v.record = record
 		}
-		if c.GetName() == nil {
+
+		// Suggested commands contain the name.
+		name := namemsg.NameOf(c.GetName())
+		if len(validation.IsDNS1123Label(name.Project))+len(validation.IsDNS1123Subdomain(name.Claim)) > 0 {
 			continue
 		}
 
-		name := namemsg.NameOf(c.GetName())
 		ran = ran.Merge(name.Ran)
 		learnedOfDeletion := name.Generation == v.name.Generation && name.Deleted
 		if name.Generation > v.name.Generation || learnedOfDeletion {
