@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+
 	"github.com/skein-dev/skein/internal/volumename"
 )
 
@@ -51,9 +54,21 @@ func (l *lab) replaceCluster(disks map[string]string, edit func(dirOf func(node 
 	l.lab("down")
 	l.lab("up", "--nodes", strconv.Itoa(len(nodes)), "--port", strconv.Itoa(l.port))
 	(&snapshotLab{lab: l}).importShell(l.T)
+	l.killUnpredicted("their disks are replaced", nodes...)
 	for node, former := range disks {
 		copyDir(dirOf(former), filepath.Join(l.dataDir(node), "persistent"))
 	}
+	for _, node := range nodes {
+		l.lab("start", node)
+	}
+}
+
+// importNewerShell moves the tag shell:1 to an image that has VERSION=newer.
+func (l *lab) importNewerShell() {
+	l.Helper()
+	layer := guideLayer(l.T, map[string]string{"bin/sh": hostPrograms(l.T, "busybox")["bin/busybox"]})
+	config := v1.Config{Cmd: []string{"sh", "-c", "sleep 1d"}, Env: []string{"PATH=/bin", "VERSION=newer"}, StopSignal: "SIGKILL"}
+	l.skein("image", "import", saveGuideImage(l.T, "shell:1", empty.Image, layer, config))
 }
 
 // awaitStatus waits until the output of "skein status" has all the words, and returns it.
@@ -110,16 +125,19 @@ func TestNewClusterAdoptsVolumesOfOneServer(t *testing.T) {
 	// Only an administrator adopts. The namespace does not exist yet.
 	c.sh("skein volume undelete dir-seed -n shop", "namespace/shop created", "adopted volume", "shell:1@sha256:")
 	editor := l.token("--role", "edit")
-	c.exits(exitDenied, "skein volume undelete ledger -n shop --token "+editor.Token, "persistentvolumes")
+	c.exits(exitDenied, "skein volume undelete ledger -n shop --token "+editor.Token, "admin role")
 
 	// An apply before the other adoptions starts on empty volumes.
 	warning := c.sh("skein apply -f .", "persistentvolumeclaim/ledger does not get its earlier data")
 	c.sh("skein exec db -- sh -c 'echo interim >/ledger/f; sync'")
+	l.importNewerShell()
+	c.sh("skein apply -f . --pull; skein exec db -- sh -c 'echo $VERSION'", "newer")
 	c.paste(c.exits(1, "skein volume undelete ledger -n shop", "nothing was changed"), "down")
 	adopted := c.paste(warning, "undelete ledger")
 	c.sh("skein volume undelete plain -n shop --volume " + plain)
 	c.without("populated", "skein apply -f .")
 	c.without("unwanted", read, "second\nplain\nedited\n")
+	c.without("newer", "skein exec db -- sh -c 'echo $VERSION'")
 	l.awaitNames("plain", 2)
 
 	// The interim data was kept, and so was the volume that had been deleted.
@@ -158,17 +176,16 @@ volumes:
 	// The nodes swap their disks, and the owner's directory is lost.
 	other := slices.DeleteFunc(slices.Clone(threeNodes), func(node string) bool { return node == primary || node == stale })[0]
 	l.replaceCluster(map[string]string{stale: primary, primary: stale, other: other}, func(dirOf func(string) string) {
-		l.check(os.RemoveAll(filepath.Join(dirOf(primary), plain)))
-		l.check(os.RemoveAll(filepath.Join(dirOf(stale), plain)))
-		l.check(os.RemoveAll(filepath.Join(dirOf(other), plain)))
+		for _, node := range threeNodes {
+			l.check(os.RemoveAll(filepath.Join(dirOf(node), plain)))
+		}
 	})
 	l.awaitStatus("node "+stale+" has volume default/ledger", "has volume default/plain")
-	time.Sleep(31 * time.Second) // the disks were added while the nodes ran, so each reports its own at another time
 
 	c.without("warning", "skein volume undelete ledger", "on "+stale)
 	c.sh("skein volume undelete plain", "only a replica was found")
 	c.sh("skein apply -f .")
-	c.sh("skein exec db -- cat /ledger/f; skein exec files -- cat /plain/f", "newest\nreplicated")
+	c.sh("skein exec db -- sh -c 'cat /ledger/f'; skein exec files -- sh -c 'cat /plain/f'", "newest\nreplicated")
 
 	// The stale copy is kept for a while, and the volume survives the loss of its primary again.
 	primary, _ = ledger.awaitInSync()
@@ -180,7 +197,7 @@ volumes:
 	})
 	l.killUnpredicted("only the data matters", primary)
 	l.await(mirrorTimeout, "the mirror to take over", func() string {
-		if got := l.try("exec", "deploy/db", "--", "cat", "/ledger/f"); got.out != "newest\n" {
+		if got := l.try("exec", "deploy/db", "--", "sh", "-c", "cat /ledger/f"); got.out != "newest\n" {
 			return got.out + got.err + "."
 		}
 		return ""

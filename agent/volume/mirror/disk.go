@@ -27,6 +27,9 @@ func supersedes(record, stored mirrorstate.Record, node string) bool {
 	return oldImage != "" && record.After(stored) && record.On(node).Image != oldImage
 }
 
+// keeps reports whether unassigned copies of a volume must stay.
+func (s *Supervisor) keeps(id string) bool { return s.cfg.Keeps != nil && s.cfg.Keeps(id) }
+
 // copyDir returns the directory of this node's copy of a volume.
 func (s *Supervisor) copyDir(id string) string {
 	return filepath.Join(s.cfg.Images, id)
@@ -63,7 +66,11 @@ func (s *Supervisor) retireIfSuperseded(id string, entry storage.NodeMirror) err
 	if err != nil {
 		return err
 	}
-	if meta.Blank || !supersedes(entry.Record, meta.Record, s.cfg.Name) {
+
+	// The stored record may know this node by another name, if the volume was adopted.
+	formerName := meta.Record.Member(meta.Image).Node
+	replaced := entry.Record.On(s.cfg.Name).Image != meta.Image
+	if meta.Blank || formerName == "" || !replaced || !entry.Record.After(meta.Record) {
 		return nil
 	}
 	return s.discard(id, meta, storage.Diverged(meta.Record, entry.Record, entry.ForcedEpoch))
@@ -113,7 +120,7 @@ func (s *Supervisor) scanRetired(entries []os.DirEntry) ([]storage.RetiredCopy, 
 			continue // a copy of unknown age is kept
 		}
 
-		if s.cfg.Now().Sub(retired.At) <= storage.KeepDeleted {
+		if s.cfg.Now().Sub(retired.At) <= storage.KeepDeleted || s.keeps(retired.Volume) {
 			kept = append(kept, retired)
 		} else if err := os.RemoveAll(s.retiredDir(retired.Volume, retired.ID)); err != nil {
 			errs = append(errs, err)

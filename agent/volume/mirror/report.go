@@ -105,7 +105,7 @@ func (s *Supervisor) discardUnneeded(id string, idle map[string]mirror.Meta, div
 	s.mu.Unlock()
 
 	meta, isIdle := idle[id]
-	if assigned || !isIdle {
+	if assigned || !isIdle || s.keeps(id) {
 		return nil
 	}
 	return s.discard(id, meta, diverged)

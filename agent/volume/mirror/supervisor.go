@@ -71,6 +71,9 @@ type Config struct {
 	// CanReserve reports whether that disk's file system can set space aside for later writes, and
 	// returns its type. It may be nil.
 	CanReserve func() (ok bool, fsType string)
+	// Keeps reports whether unassigned copies of a volume must stay, because the cluster does not know
+	// the volume. It may be nil.
+	Keeps func(id string) bool
 	// Warn records a warning Event about this node.
 	Warn func(reason, message string)
 
