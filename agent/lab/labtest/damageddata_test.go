@@ -4,13 +4,17 @@ package labtest
 
 import (
 	"bytes"
+	"encoding/json"
+	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/skein-dev/skein/internal/dupfile"
+	"github.com/skein-dev/skein/runtime/volume/mirror"
 )
 
 const (
@@ -19,7 +23,7 @@ name: shop
 services:
   web:
     image: shell:1
-    command: [sleep, 1d]
+    command: [sh, -c, 'ln -sf sh /bin/chown; sleep 3600']
     stop_grace_period: 1s
     volumes: [data:/data]
 volumes:
@@ -58,25 +62,35 @@ func startLedgerLab(t *testing.T, nodes int) *ledgerLab {
 	return &ledgerLab{checkout: c, volume: mirrored{l, "data", strings.TrimSpace(id)}, nodesURL: c.serveToNodes(bucket), localURL: localURL}
 }
 
-// damage changes the first byte of a text in a node's image, as a bad disk does.
+// damage changes the first byte of a text wherever a node's image has it, as a bad disk does.
 func (l *ledgerLab) damage(node, text string) {
 	l.Helper()
-	image, err := os.OpenFile(l.volume.image(node), os.O_RDWR, 0)
+	content, err := os.ReadFile(l.volume.image(node))
+	l.check(err)
+	if !bytes.Contains(content, []byte(text)) {
+		l.Fatalf("the image on %s lacks %q", node, text)
+	}
+
+	image, err := os.OpenFile(l.volume.image(node), os.O_WRONLY|os.O_SYNC, 0)
 	l.check(err)
 	defer image.Close()
-
-	chunk := make([]byte, 1<<20)
-	for off := int64(0); ; off += int64(len(chunk)) {
-		off, err = image.Seek(off, unix.SEEK_DATA)
+	for _, found := range regexp.MustCompile(regexp.QuoteMeta(text)).FindAllIndex(content, -1) {
+		_, err = image.WriteAt([]byte("X"), int64(found[0]))
 		l.check(err)
-		n, _ := image.ReadAt(chunk, off) // the last chunk may be short
-		if i := bytes.Index(chunk[:n], []byte(text)); i >= 0 {
-			_, err = image.WriteAt([]byte("X"), off+int64(i))
-			l.check(err)
-			l.check(image.Sync())
-			return
-		}
 	}
+}
+
+// makeScrubDue backdates the last scrub of a node that is off.
+func (l *ledgerLab) makeScrubDue(node string) {
+	l.Helper()
+	dir := mirror.Dir(l.volume.copyDir(node))
+	meta, err := mirror.ReadMeta(dir)
+	l.check(err)
+
+	meta.Scrubbed = meta.Scrubbed.AddDate(0, 0, -8)
+	body, err := json.Marshal(meta)
+	l.check(err)
+	l.check(dupfile.File{Dir: dir, Name: "copy.json"}.Write(body))
 }
 
 // backUp makes a schedule that keeps only its newest backup create one now, and returns its ID.
@@ -190,7 +204,7 @@ func TestDamagedFileOfMirroredVolumeIsRepaired(t *testing.T) {
 	l.awaitBackups(l.backUp(), intact)
 
 	first := l.awaitCluster()
-	l.lab("kill", first)
+	l.lab.lab("kill", first)
 	l.await(mirrorTimeout, "another leader to report the damage", func() string {
 		if got := l.try("status").out; !strings.Contains(got, ledgerProblem) {
 			return got + "."
@@ -198,11 +212,46 @@ func TestDamagedFileOfMirroredVolumeIsRepaired(t *testing.T) {
 		return ""
 	})
 	l.awaitNode(recoveryTimeout, first, "Unknown NodeLost")
-	l.lab("heal")
+	l.lab.lab("heal")
 	l.awaitCluster()
 	l.volume.awaitInSync()
 	l.awaitBackups(l.backUp(), intact)
 
 	l.restoreLedger()
 	l.awaitBackups(l.backUp())
+}
+
+func TestScrubFindsDamagedFileOfSingleCopy(t *testing.T) {
+	l := startLedgerLab(t, 1)
+	l.apply(fmt.Sprintf(bucketSecret, l.nodesURL), "-n", "shop")
+	l.sh("skein annotate pvc data -n shop skein.dev/backup-to=s3://bucket/volumes; skein volume backup data -n shop")
+
+	time.Sleep(time.Minute) // until the checksums are durable
+	l.lab.lab("kill", "n1")
+	l.damage("n1", "balance=1000")
+	l.makeScrubDue("n1")
+	l.lab.lab("heal")
+	l.await(3*time.Minute, "the scrub", func() string {
+		time.Sleep(time.Second)
+		if got := l.try("status").out; !strings.Contains(got, ledgerProblem) {
+			return got + "."
+		}
+		return ""
+	})
+
+	l.exits(1, "skein volume backup data -n shop", "the backup was created, but data has damaged data")
+	l.sh("skein volume backups data -n shop", "has damaged data")
+	l.paste(l.sh("skein volume describe data -n shop", `the file "books/the ledger" is damaged`), "--replace")
+	l.awaitPrinted("balance=1000", "exec", "-n", "shop", "deploy/web", "--", "sh", "-c", "cat /data/books/*")
+	l.awaitNoDamageProblem()
+}
+
+func TestDamagedDirectoryStopsNoOtherBackup(t *testing.T) {
+	l := startLedgerLab(t, 1)
+	l.sh("skein apply -p staging; skein backup create packs --incremental --passphrase-file pass")
+
+	l.damage("n1", "the ledger")
+	l.exits(1, "skein backup create packs --incremental --passphrase-file pass", "saved data of staging/data", "damaged")
+	status := l.awaitPrinted("has damaged file system metadata on node n1", "status")
+	l.paste(status, "volume backups")
 }
