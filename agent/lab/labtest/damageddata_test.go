@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -172,7 +173,7 @@ func TestDamagedFileOfSingleCopyIsRestored(t *testing.T) {
 	l.exits(1, "skein cp shop/data@probe:. probe", `"books/the ledger"`)
 	l.sh("cat probe/sums", "total=1000")
 	l.awaitPrinted("DataDamaged", "events", "-n", "shop")
-	l.sh("skein volume describe data -n shop", "4 KiB damaged", "skein backup restore")
+	l.sh("skein volume describe data -n shop", "4Ki damaged", "skein backup restore")
 
 	l.restoreLedger()
 	l.awaitBackups(l.backUp())
@@ -181,7 +182,7 @@ func TestDamagedFileOfSingleCopyIsRestored(t *testing.T) {
 	l.damage("n1", "total=1000")
 	l.exits(1, "skein backup create full --passphrase-file pass", `1 damaged file: "sums"`)
 	l.awaitPrinted(ledgerProblem, "status")
-	l.sh("skein exec web -- rm /data/sums")
+	l.sh("skein exec web -- sh -c 'rm /data/sums'")
 	l.awaitNoDamageProblem()
 	l.sh("skein backup create full --passphrase-file pass")
 }
@@ -249,9 +250,24 @@ func TestScrubFindsDamagedFileOfSingleCopy(t *testing.T) {
 func TestDamagedDirectoryStopsNoOtherBackup(t *testing.T) {
 	l := startLedgerLab(t, 1)
 	l.sh("skein apply -p staging; skein backup create packs --incremental --passphrase-file pass")
+	intact := l.backups(filepath.Join(l.path, "packs"))[0].ID
 
+	// The name is in its directory and in the journal. The agent erases the journal, but cannot repair
+	// the directory.
 	l.damage("n1", "the ledger")
-	l.exits(1, "skein backup create packs --incremental --passphrase-file pass", "saved data of staging/data", "damaged")
-	status := l.awaitPrinted("has damaged file system metadata on node n1", "status")
-	l.paste(status, "volume backups")
+	const backUp = "skein backup create packs --incremental --passphrase-file pass"
+	l.exits(1, backUp, "saved data of staging/data", "has damaged blocks")
+	l.awaitPrinted("DataDamaged", "events", "-n", "shop")
+	l.await(mirrorTimeout, "the journal to be erased", func() string {
+		if image, _ := os.ReadFile(l.volume.image("n1")); bytes.Count(image, []byte("Xhe ledger")) > 1 {
+			return "it still has the damage"
+		}
+		return ""
+	})
+
+	l.exits(1, backUp, "saved data of staging/data", "has damaged blocks")
+	l.paste(l.awaitPrinted("has damaged file system metadata on node n1", "status"), "volume backups")
+	l.sh("skein backup restore packs --passphrase-file pass -n shop --replace --from " + intact)
+	l.sh(readLedger, "balance=1000")
+	l.awaitNoDamageProblem()
 }

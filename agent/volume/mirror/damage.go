@@ -42,6 +42,7 @@ type location struct {
 
 	notBefore time.Time // the earliest time for the next search
 	retryAt   time.Time // zero unless the search has failed
+	erased    bool      // the journal was erased, and the offsets have not changed since
 }
 
 // isDue reports whether a primary needs another search.
@@ -119,7 +120,7 @@ func (s *Supervisor) updateLocation(ctx context.Context, id string) {
 
 	start := time.Now()
 	found := status.Damage
-	report, err := locate(ctx, process.DevicePath(s.cfg.RunDir, id, status.Epoch), found.Offsets)
+	report, inJournal, err := locate(ctx, process.DevicePath(s.cfg.RunDir, id, status.Epoch), found.Offsets)
 	report.Unnamed = report.Unnamed || found.Blocks > int64(len(found.Offsets))
 
 	next := location{report: report, blocks: found.Blocks, offsets: found.Offsets, epoch: status.Epoch, written: status.Written}
@@ -130,6 +131,15 @@ func (s *Supervisor) updateLocation(ctx context.Context, id string) {
 
 	s.mu.Lock()
 	previous := s.located[id]
+	s.mu.Unlock()
+
+	// Erasing is a write, and so causes another search.
+	next.erased = previous.erased && slices.Equal(previous.offsets, found.Offsets)
+	if inJournal && !next.erased {
+		next.erased = s.eraseJournal(id, status.Epoch)
+	}
+
+	s.mu.Lock()
 	s.located[id] = next
 	s.mu.Unlock()
 
@@ -140,21 +150,40 @@ func (s *Supervisor) updateLocation(ctx context.Context, id string) {
 	}
 }
 
+// eraseJournal ends the damage of a mounted volume's journal. The kernel has its content in memory.
+func (s *Supervisor) eraseJournal(id string, epoch uint64) (erased bool) {
+	s.mu.Lock()
+	m := s.mounts[id]
+	s.mu.Unlock()
+	if m == nil {
+		return false
+	}
+
+	m.busy.Lock()
+	defer m.busy.Unlock()
+	if err := m.dir(epoch).EraseJournal(); err != nil {
+		s.log.Debug("cannot erase a damaged journal", "volume", id, "err", err)
+		return false
+	}
+	s.log.Info("erased a damaged journal", "volume", id)
+	return true
+}
+
 // locate finds the users of the damaged blocks at some offsets of a device. After an error, the Report
 // says that they are unknown.
-func locate(ctx context.Context, device string, offsets []int64) (damage.Report, error) {
+func locate(ctx context.Context, device string, offsets []int64) (report damage.Report, inJournal bool, err error) {
 	if len(offsets) == 0 {
-		return damage.Report{}, nil
+		return damage.Report{}, false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
 	defer cancel()
 
 	owners, err := blockdev.OwnersOf(ctx, device, offsets, damage.MaxFiles)
 	if err != nil {
-		return damage.Report{Unnamed: true}, err
+		return damage.Report{Unnamed: true}, false, err
 	}
 
-	report := damage.Report{Metadata: owners.Metadata, Unnamed: owners.Partial, Unused: owners.Unused}
+	report = damage.Report{Metadata: owners.Metadata || owners.Journal, Unnamed: owners.Partial, Unused: owners.Unused}
 	for _, f := range owners.Files {
 		path, visible := strings.CutPrefix(f.Path, podDirectory)
 		switch {
@@ -166,7 +195,7 @@ func locate(ctx context.Context, device string, offsets []int64) (damage.Report,
 			report.Files = append(report.Files, damage.File{Path: damage.CleanPath(path), UID: f.UID, GID: f.GID})
 		}
 	}
-	return report, nil
+	return report, owners.Journal, nil
 }
 
 // maxDamagedPath limits the size of a Report. A longer path could not be passed to a command either.
@@ -235,7 +264,7 @@ func (s *Supervisor) damageOfRead(ctx context.Context, r *activeRead, device *os
 
 // locateOrWarn is like locate, but logs the error.
 func (s *Supervisor) locateOrWarn(ctx context.Context, device string, offsets []int64) damage.Report {
-	report, err := locate(ctx, device, offsets)
+	report, _, err := locate(ctx, device, offsets)
 	if err != nil && ctx.Err() == nil {
 		s.log.Warn("cannot name the files with damaged blocks in a snapshot", "blocks", len(offsets), "err", err)
 	}
@@ -255,7 +284,7 @@ func (e damageError) Error() string {
 func (e damageError) Unwrap() error { return e.err }
 
 func (damageError) Remedy() string {
-	return `run "skein status" to see what is damaged, and how to restore it`
+	return `run "skein status" to see how to restore the data; if it reports no damage, skein has replaced the blocks, so try again`
 }
 
 // explainByDamage returns a damageError if damaged blocks can be the cause of err, which may be nil.

@@ -30,7 +30,9 @@ type Owners struct {
 	Files []OwnerFile // sorted by path; a file has an entry for each of its names
 	// Metadata is true for the blocks of directories, of symbolic links and of the file system itself.
 	Metadata bool
-	// Unused is true for free blocks, and for those of deleted files and of the journal.
+	// Journal is true for the blocks of the journal. A snapshot needs it, as does a mount after a crash.
+	Journal bool
+	// Unused is true for free blocks, and for those of deleted files.
 	Unused bool
 	// Partial is true if Files may be incomplete.
 	Partial bool
@@ -138,8 +140,8 @@ var inodePattern = regexp.MustCompile(`(?s)^Inode: \d+ +Type: (\w+).*?\nUser: +(
 
 // addInode classifies an inode, and adds it to s.files if it is a regular file.
 func (s *ownerSearch) addInode(inode string) error {
-	if inode == journalInode { // it is read only after a crash, and then only where it was just written
-		s.Unused = true
+	if inode == journalInode {
+		s.Journal = true
 		return nil
 	}
 	if len(s.files) == s.maxFiles {

@@ -48,7 +48,7 @@ func TestOwnersOf(t *testing.T) {
 		"superblock":       {[]int64{0}, Owners{Metadata: true}},
 		"descriptors":      {[]int64{blockSize}, Owners{Metadata: true}},
 		"directory":        {[]int64{firstBlock(t, image, "/data")}, Owners{Metadata: true}},
-		"journal":          {[]int64{firstBlock(t, image, "<8>")}, Owners{Unused: true}},
+		"journal":          {[]int64{firstBlock(t, image, "<8>")}, Owners{Journal: true}},
 		"many free blocks": {manyFree, Owners{Unused: true}},
 		"mixed":            {[]int64{0, at["data/b"], free}, Owners{Files: []OwnerFile{file("/data/b")}, Metadata: true, Unused: true}},
 	} {
