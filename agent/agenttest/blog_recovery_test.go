@@ -117,7 +117,6 @@ func TestFailedApplyOfHeldProjectIsNotRolledBack(t *testing.T) {
 		// The migration never ends, so the services that depend on it are not written.
 		b.setMigrationTime(time.Hour)
 		b.finish(b.launchApply(b.owner, "1", "--timeout", "20s"))
-		b.manage("rollout", "abort")
 		b.manage("delete", "jobs", "--all")
 		b.awaitOutput("starts no Pods of", "status")
 		b.pass(15 * time.Minute)

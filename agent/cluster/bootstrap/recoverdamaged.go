@@ -52,7 +52,9 @@ func salvage(id *identity.Identity, dataDir string) (*consensus.Salvage, identit
 
 // damagedLog returns what is left of a voter's log. cause is the error with which its stores fail, or nil.
 func damagedLog(f *voterLog, s *consensus.Salvage, cause error) (*voterLog, error) {
-	if cause != nil {
+	if damage, ok := errors.AsType[*consensus.DamageError](cause); ok {
+		s.Damage = damage.Findings
+	} else if cause != nil {
 		s.Damage = append(s.Damage, cause.Error())
 	}
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/consensus/consensustest/power"
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func removeAll(t *testing.T, dir string, names ...string) {
@@ -98,8 +99,8 @@ func TestRecoverWithoutAnyStateChangesNothing(t *testing.T) {
 
 func TestRecoverFromDamagedFilesSurvivesPowerCut(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("too slow under the race detector")
+	if isLong := testtier.Size(false, false, true); !isLong {
+		t.Skip("needs the build tag long")
 	}
 	damaged := voterDir(t)
 	overwrite(t, damaged, "raft/log/*.wal")

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -94,7 +95,7 @@ func (p *preparation) holdProject(namespace string) error {
 	if h.Hold == nil {
 		return nil
 	}
-	return p.holdPods(project.Pods, wasClosed)
+	return p.holdPods(project.Pods, h.Hold, wasClosed)
 }
 
 func (p *preparation) newHold(project *ProjectState) *release.Hold {
@@ -177,7 +178,7 @@ func (p *preparation) forgetUpdate(namespace string) error {
 
 // holdPods keeps the nodes from starting Pods that they have deleted since. The Pods of a closed project must
 // end together with its Closure, and a node with an older build would ignore the annotation.
-func (p *preparation) holdPods(pods []*corev1.Pod, wasClosed bool) error {
+func (p *preparation) holdPods(pods []*corev1.Pod, hold *release.Hold, wasClosed bool) error {
 	for _, pod := range pods {
 		ignoresHold := p.Format < release.HoldFormat && pod.Spec.NodeName != p.Node
 		if wasClosed || ignoresHold {
@@ -188,11 +189,21 @@ func (p *preparation) holdPods(pods []*corev1.Pod, wasClosed bool) error {
 		}
 
 		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, release.AnnotationHeld, "true")
+		if hold.Is(release.HoldStopped) && pod.Spec.NodeName != "" { // its node may still have its containers
+			p.terminate(pod)
+		}
 		if err := p.put(pod); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// terminate marks a Pod for a graceful deletion.
+func (p *preparation) terminate(pod *corev1.Pod) {
+	grace := cmp.Or(pod.Spec.TerminationGracePeriodSeconds, new(int64(corev1.DefaultTerminationGracePeriodSeconds)))
+	pod.DeletionGracePeriodSeconds = grace
+	pod.DeletionTimestamp = new(metav1.NewTime(p.stamp().Add(time.Duration(*grace) * time.Second)))
 }
 
 // listUnchecked finds the workloads with data of which the nodes keep no record.

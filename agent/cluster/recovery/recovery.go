@@ -30,7 +30,7 @@ type Input struct {
 	Node    string // that recovers
 	Now     time.Time
 
-	// Local is the node's local state, which may be newer than Store. It may be empty.
+	// Local is the node's local state, which is used if it is newer than Store.
 	Local *state.Store
 	// Runs has the node's records of what last ran, by project.
 	Runs map[string]volumename.Runs
@@ -62,6 +62,10 @@ type preparation struct {
 
 // Prepare changes in.Store, which must not be in use.
 func Prepare(in Input) (*Report, error) {
+	if in.Local.StoreID() != in.Store.StoreID() || in.Local.Index() <= in.Store.Index() {
+		in.Local = state.New()
+	}
+
 	p := &preparation{Input: in, suspects: map[string]string{}}
 	steps := []func() error{
 		p.adoptLocalRows, p.listNodes, p.prepareVolumes, p.clearAssignments, p.keepPreviews, p.endPathMoves,
@@ -111,10 +115,6 @@ func (p *preparation) suspect(namespace, reason string) {
 // that it has moved away from.
 func (p *preparation) adoptLocalRows() error {
 	index := p.Store.Index()
-	if p.Local.StoreID() != p.Store.StoreID() || p.Local.Index() <= index {
-		return nil
-	}
-
 	kinds := []string{object.KindKeyring, object.KindNode, object.KindImage, object.KindProjectPlacement, object.KindDockerProject}
 	var ops []*logv1.Op
 	for _, kind := range kinds {

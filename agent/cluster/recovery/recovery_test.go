@@ -312,6 +312,31 @@ func TestPrepareAdoptsNewerNodesAndPlaces(t *testing.T) {
 	}
 }
 
+func TestPrepareFollowsLostConversion(t *testing.T) {
+	const id = "pvc-uid-data"
+	for _, toMirrored := range []bool{true, false} {
+		w := newWorld(t)
+		w.putVolume(func(pv *corev1.PersistentVolume, _ *storage.VolumeState) {
+			storage.SetOwnership(pv, storage.Ownership{Generation: 1, Mirrored: !toMirrored})
+		})
+
+		assigned := &storage.VolumeAssignment{ObjectMeta: meta("", "n1"), Mirrors: map[string]storage.NodeMirror{id: {}}}
+		if !toMirrored { // the former copy is still assigned
+			assigned.Volumes = map[string]storage.NodeVolume{id: {Generation: 2}}
+		}
+		local := newWorld(t)
+		for local.store.Index() <= w.store.Index() {
+			local.put(assigned)
+		}
+		w.prepare(func(in *Input) { in.Local = local.store })
+
+		got := storage.OwnershipOf(read[corev1.PersistentVolume](w, object.KindPersistentVolume, "", id))
+		if want := (storage.Ownership{Generation: 2, Mirrored: toMirrored}); got != want {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
+}
+
 func TestSecondRecoveryKeepsProjectStopped(t *testing.T) {
 	w := newWorld(t)
 	w.prepare(func(in *Input) { in.Runs = map[string]volumename.Runs{"shop": run("db", newDigest, 2, later)} })
@@ -319,5 +344,8 @@ func TestSecondRecoveryKeepsProjectStopped(t *testing.T) {
 
 	if hold := w.history().Hold; !hold.Is(release.HoldStopped) || hold.Digest("db:1") != newDigest || hold.Release != 2 {
 		t.Errorf("Hold = %+v, want that of the first recovery", hold)
+	}
+	if pod := read[corev1.Pod](w, object.KindPod, "shop", "db-1"); pod.DeletionTimestamp == nil {
+		t.Error("the node may restart the Pod's containers")
 	}
 }

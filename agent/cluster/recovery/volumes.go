@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -24,6 +25,11 @@ const interrupted = "the cluster was recovered meanwhile"
 // prepareVolumes ends the operations and the expiries of all volumes. Their mirror records stay, because
 // the leader replaces those of an earlier generation with the newest that a node has stored.
 func (p *preparation) prepareVolumes() error {
+	assigned, err := object.VolumeAssignmentOf(p.Local, p.Node)
+	if err != nil {
+		return err
+	}
+
 	for _, row := range p.Store.List(object.KindPersistentVolume, "", "") {
 		pv, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
@@ -40,6 +46,7 @@ func (p *preparation) prepareVolumes() error {
 
 		p.retainDeleted(pv)
 		p.endMove(pv, volume)
+		p.followConversion(pv, volume, assigned)
 		if volume.Mirror != nil {
 			p.endRevert(pv, volume)
 			p.keepSnapshots(pv, volume.Mirror)
@@ -108,6 +115,32 @@ func (p *preparation) endMove(pv *corev1.PersistentVolume, volume *storage.Volum
 	volume.Move = nil
 	volume.AwaitsMirror = false
 	p.report.Ended = append(p.report.Ended, operation)
+}
+
+// followConversion gives a volume the kind that it has in this node's newer assignment. The data of the other
+// kind is outdated.
+func (p *preparation) followConversion(pv *corev1.PersistentVolume, volume *storage.VolumeState, assigned *storage.VolumeAssignment) {
+	directory, isDirectory := assigned.Volumes[pv.Spec.CSI.VolumeHandle]
+	_, isMirrored := assigned.Mirrors[pv.Spec.CSI.VolumeHandle]
+
+	ownership := storage.OwnershipOf(pv)
+	switch {
+	case isDirectory && ownership.Mirrored:
+		ownership.Generation = directory.Generation
+		storage.SetVolumeNode(pv, cmp.Or(directory.Owner, p.Node))
+	case isMirrored && !isDirectory && !ownership.Mirrored:
+		ownership.Generation++
+	default:
+		return
+	}
+
+	ownership.Mirrored = !ownership.Mirrored
+	ownership.New = false
+	ownership.Quarantined = ""
+	storage.SetOwnership(pv, ownership)
+	volume.Mirror = nil // the nodes report the record
+	volume.Replicas = nil
+	volume.ConversionProblem = ""
 }
 
 // endRevert ends a revert. If a primary reports that it is in the middle of one, the leader still

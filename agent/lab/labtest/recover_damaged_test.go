@@ -89,6 +89,19 @@ func (l *lab) markRewindPoint(node string) (p rewindPoint) {
 	return p
 }
 
+// awaitLocalState waits until a node has saved its local state with all changes so far.
+func (l *lab) awaitLocalState(node string) {
+	l.Helper()
+	start := time.Now()
+	l.skein("label", "node", node, "--overwrite", "saved="+start.Format("150405"))
+	l.await(time.Minute, "the local state to be saved", func() string {
+		if info, err := os.Stat(filepath.Join(l.dataDir(node), "replica")); err != nil || !info.ModTime().After(start) {
+			return "it is older."
+		}
+		return ""
+	})
+}
+
 // loseChangesAfter zeroes one block of a stopped node's log, and makes its second copy as old as that block.
 func (l *lab) loseChangesAfter(node string, p rewindPoint) {
 	l.Helper()
@@ -144,6 +157,12 @@ func TestRecoverFromDamagedLogOnOneServer(t *testing.T) {
 	notes.expectStarts("v1", "v2")
 	late.expectStarts("v2")
 
+	// It also loses the conversion of a volume, and the first write after that.
+	wiki.sh("skein volume mirror plain -n wiki")
+	wiki.expectStarts("v1")
+	wiki.sh("skein exec app -- sh -c 'echo v1-converted >>/data/starts; sync'")
+	l.awaitLocalState("n1")
+
 	l.killUnpredicted("the only server loses power", "n1")
 	l.loseChangesAfter("n1", point)
 	l.startDamaged("n1")
@@ -157,7 +176,7 @@ func TestRecoverFromDamagedLogOnOneServer(t *testing.T) {
 
 	status := l.awaitStatus("project shop is stopped", "project notes is stopped", "project late is not running", "revoked tokens may be valid again")
 	t.Logf("$ skein status\n%s", status)
-	wiki.expectStarts("v1")
+	wiki.expectStarts("v1", "v1-converted", "v1")
 	l.await(time.Minute, "only the wiki to run", func() string {
 		if got := l.try("status").out; len(processes(t, "n1")) != 1 || strings.Contains(got, "project wiki") {
 			return got + "."

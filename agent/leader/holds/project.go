@@ -146,10 +146,12 @@ func (c *checker) podOps(project *recovery.ProjectState, before *release.Hold) (
 		}
 		isMarked := pod.Annotations[release.AnnotationHeld] != ""
 		isHeld := hold.Keeps(pod.Labels[release.LabelService])
+		isOneOff := !isMarked && len(pod.OwnerReferences) == 0 // a user has started it during the hold
 
 		var op *logv1.Op
 		var err error
 		switch {
+		case isOneOff:
 		case isHeld && hold.Is(release.HoldStopped):
 			op, err = c.stop(pod)
 		case isHeld, !isMarked:
