@@ -21,7 +21,7 @@ type Report struct {
 	Metadata bool   `json:"metadata,omitempty"` // directories, or the file system's own blocks
 	// Unnamed is true if Files may be incomplete, because there are too many or the search has failed.
 	Unnamed bool `json:"unnamed,omitempty"`
-	Unused  bool `json:"unused,omitempty"` // free blocks, or those of the journal
+	Unused  bool `json:"unused,omitempty"` // free blocks
 }
 
 // A File is a regular file with a damaged block.

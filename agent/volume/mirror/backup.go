@@ -52,7 +52,7 @@ type View struct {
 	// must not be called concurrently.
 	Pace func()
 	// Damage returns what uses the blocks that have been read so far, do not match their checksums, and
-	// could not be repaired. A read returns such blocks as the disk has them.
+	// could not be repaired. A read returns such blocks as the disk has them, or as zeros.
 	Damage func(context.Context) (damage.Report, error)
 }
 

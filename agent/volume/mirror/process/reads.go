@@ -156,7 +156,7 @@ func (r *readSet) run(startID uint64, read Read, running *runningRead) {
 // A snapshotExport holds the resources of a read. Those that have not been acquired are zero.
 type snapshotExport struct {
 	server   *server
-	snapshot *mirror.SnapshotReader
+	snapshot verifiedSource // nil for a retired copy
 	retired  *mirror.RetiredImage
 	overlay  *blockdev.Overlay
 	path     string
@@ -204,8 +204,12 @@ func (e *snapshotExport) openSource(read Read) (source blockdev.Source, dir stri
 		return nil, "", errNoCopy
 	}
 
-	e.snapshot, err = running.copy.OpenSnapshot(read.Snapshot)
-	return e.snapshot, filepath.Join(s.images, read.Volume), err
+	snapshot, err := running.copy.OpenSnapshot(read.Snapshot)
+	if err != nil {
+		return nil, "", err
+	}
+	e.snapshot = skipBadSectors(snapshot)
+	return e.snapshot, filepath.Join(s.images, read.Volume), nil
 }
 
 // damaged returns the value for Event.Damaged. e may be nil.
