@@ -186,6 +186,7 @@ func TestLossIsReportedAsDamage(t *testing.T) {
 		"zeroed meta page without a watermark": both(noWatermark, rewriteAll(metaFile, func(b []byte) []byte { return zeroBlock(b, 0) })),
 		"all snapshots damaged":                both(noWatermark, rewriteAll("snapshots/*/state.bin", func(b []byte) []byte { return flipBit(b, 9) })),
 		"all snapshots deleted":                both(noWatermark, remove("snapshots")),
+		"abandoned earlier":                    func(t *testing.T, dir string) { check(t, AbandonStores(dir)) },
 		"deleted log":                          remove("log"),
 		"deleted directory":                    remove("."),
 	} {

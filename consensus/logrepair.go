@@ -62,7 +62,7 @@ func DiscardStores(dir string, damage *DamageError, index uint64, log *slog.Logg
 	if err := writeLog(dir, segmentSize, stable, log, func(*wal.WAL) error { return nil }); err != nil {
 		return "", err
 	}
-	kept, err := replaceLog(dir, Repair{Damage: damage.Summary()}, []string{logcheck.SnapshotsName})
+	kept, err := replaceLog(dir, Repair{Damage: damage.Summary()}, []string{logcheck.SnapshotsName, logcheck.AbandonedName})
 	if err != nil {
 		return "", err
 	}
@@ -72,6 +72,19 @@ func DiscardStores(dir string, damage *DamageError, index uint64, log *slog.Logg
 		err = fmt.Errorf("verify the new files: %w", &DamageError{Findings: report.Findings})
 	}
 	return kept, err
+}
+
+// AbandonStores marks the damaged stores in dir, so that they never count as intact again. Call it
+// before a change that the log should have recorded.
+func AbandonStores(dir string) error {
+	err := os.MkdirAll(dir, 0o700)
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, logcheck.AbandonedName), nil, 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("mark the Raft log as abandoned: %w", err)
+	}
+	return SyncDirs(filepath.Dir(dir), dir)
 }
 
 // writeLog creates completeLog in dir.

@@ -133,7 +133,8 @@ func (c *StateCopier) wouldLose(stored, current CopyHeader) bool {
 
 	// A log that has lost its end may have grown past the copy since. Only another voter could have
 	// returned the lost entries.
-	hadOtherVoter := slices.ContainsFunc(stored.Members, func(m Member) bool { return m.Voter && m.Name != c.node.cfg.Name })
+	members := slices.Concat(stored.Members, current.Members)
+	hadOtherVoter := slices.ContainsFunc(members, func(m Member) bool { return m.Voter && m.Name != c.node.cfg.Name })
 	return !c.wrote && !hadOtherVoter && stored.Index > c.storedAtStart
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"syscall"
 
@@ -21,6 +22,8 @@ const (
 	LogName       = "log"
 	SnapshotsName = "snapshots"
 	WatermarkName = "watermark"
+	// AbandonedName exists if the node has acted without the log, after it found damage.
+	AbandonedName = "abandoned"
 )
 
 // Evidence is what a node's other files prove about its stores. The zero value proves nothing.
@@ -79,6 +82,13 @@ func Check(dir string, evidence Evidence) (*Report, error) {
 		c.lost("%v", err)
 	} else if err != nil {
 		return nil, fmt.Errorf("check the Raft log: %w", err)
+	}
+
+	if _, err := os.Lstat(filepath.Join(dir, AbandonedName)); err == nil {
+		c.Repairable = false
+		if len(c.Findings) == 0 {
+			c.lost("it was damaged at an earlier start, and lacks the changes of volumes since then")
+		}
 	}
 	return &c.Report, nil
 }
