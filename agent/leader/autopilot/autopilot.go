@@ -98,6 +98,7 @@ func (a *autopilot) membership(members []consensus.Member, now time.Time) member
 		if p, ok := a.Voting.Progress(name); ok {
 			s.caughtUp = p.Behind <= maxPromotionLag && now.Sub(p.LastContact) < deadVoterTimeout
 			s.inContact = now.Sub(p.LastContact) < contactTimeout
+			s.oldMembers = p.OldMembers
 		}
 		out.candidates[name] = s
 	}

@@ -30,6 +30,9 @@ type candidate struct {
 	// inContact is set if Raft has heard from the node recently. alive comes from gossip, which may
 	// be slower to notice that a node is back.
 	inContact bool
+	// oldMembers is set if its log lacks the latest membership. A node that has replaced a damaged
+	// log refuses to vote until then.
+	oldMembers bool
 }
 
 // A membership is the input to the voter plan.
@@ -87,7 +90,11 @@ func (a membership) next() (memberChange, time.Duration) {
 	for _, step := range []func(*voterPlan) (memberChange, time.Duration){
 		(*voterPlan).removeUnknown, (*voterPlan).stepDown, (*voterPlan).shrink, (*voterPlan).grow, (*voterPlan).replace, (*voterPlan).spread, (*voterPlan).removeNonvoters,
 	} {
-		if m, delay := step(v); m.kind != noChange || delay > 0 {
+		m, delay := step(v)
+		if m.kind == promote && a.candidates[m.name].oldMembers {
+			return memberChange{}, pollInterval
+		}
+		if m.kind != noChange || delay > 0 {
 			return m, delay
 		}
 	}

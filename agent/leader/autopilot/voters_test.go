@@ -18,7 +18,7 @@ import (
 
 // parse builds a membership. members looks like "a+ b+ c", where + marks a voter. nodes looks like
 // "a b/zone !c ~d", with these prefixes: ! long dead, ? just died, ~ ineligible, < lagging, * just
-// came up, ^ long dead according to gossip but in contact with Raft.
+// came up, ^ long dead according to gossip but in contact with Raft, % lacks the latest membership.
 func parse(self, members, nodes string) membership {
 	a := membership{self: self, candidates: map[string]candidate{}}
 	for _, word := range strings.Fields(members) {
@@ -27,7 +27,7 @@ func parse(self, members, nodes string) membership {
 	}
 	for _, word := range strings.Fields(nodes) {
 		s := candidate{alive: true, caughtUp: true, since: time.Hour}
-		for ; strings.ContainsAny(word[:1], "!?~<*^"); word = word[1:] {
+		for ; strings.ContainsAny(word[:1], "!?~<*^%"); word = word[1:] {
 			switch word[0] {
 			case '!':
 				s.alive = false
@@ -43,6 +43,8 @@ func parse(self, members, nodes string) membership {
 				s.ineligible = true
 			case '<':
 				s.caughtUp = false
+			case '%':
+				s.oldMembers = true
 			case '*':
 				s.since = time.Second
 			}
@@ -66,6 +68,7 @@ func TestVoterPlan(t *testing.T) {
 		"no promotion while one spare lags":    {"a+ b c", "a b <c", "wait"},
 		"two ready spares: promote the first":  {"a+ b c", "a b c", "promote b"},
 		"two ready spares: promote the second": {"a+ b+ c", "a b c", "promote c"},
+		"no promotion with an old membership":  {"a+ b+ c", "a b %c", "wait"},
 		"three of six":                         {"a+ b+ c+", "a b c d e f", "none"},
 		"five of seven":                        {"a+ b+ c+", "a b c d e f g", "add d"},
 		"dead node is not a spare":             {"a+", "a b !c", "none"},
