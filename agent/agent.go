@@ -69,6 +69,7 @@ type Agent struct {
 
 	ports         *hostnet.Ports
 	stores        *consensus.Stores
+	raftLog       raftLog
 	raft          *consensus.Node
 	replica       *consensus.Replica
 	stateCopier   *consensus.StateCopier
@@ -247,6 +248,8 @@ func (a *Agent) assemble() error {
 		Placement:     placement{a.leader},
 		Audit:         audit.New(filepath.Join(a.cfg.DataDir, "audit"), audit.DefaultFileSize),
 		History:       a.history,
+		LogDamage:     a.raftLog.damageText(),
+		Expel:         a.raft.Expel,
 		PackSnapshot:  a.packSnapshot,
 		CloneVolumes:  a.cloneVolumes,
 		Cluster: backend.Cluster{
@@ -307,7 +310,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.ports.Mux.Run, a.disk.Run, a.volumesDisk.Run),
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.stateCopier.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
-		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.writeSnapshots),
+		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.maintainLog, a.writeSnapshots),
 		together(a.node.Run, a.dockerGuard.Run, a.discovery.Run, a.history.Run, a.volumeManager.Run, a.names.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
 		together(a.serveClients, a.notifier.Run, a.maintenance.Run, a.api.ReleaseFiles.Run, a.api.TokenUse.Run, a.usageHistory().Run, a.watchdog),
 		a.dataplane.HoldAPIOnStop,

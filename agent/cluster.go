@@ -138,12 +138,14 @@ func (a *Agent) watchGeneration(ctx context.Context) error {
 
 // openConsensus opens the Raft stores, the Raft node and the local state.
 func (a *Agent) openConsensus() error {
-	var err error
-	if a.stores, err = a.cfg.Host.Stores(filepath.Join(a.cfg.DataDir, bootstrap.RaftDir), a.log); err != nil {
-		return fmt.Errorf("open Raft log: %w", err)
+	err := a.openStores()
+	if err != nil {
+		return err
 	}
+	intact := a.raftLog.damage == nil
 	transport := consensus.NewTransport(consensus.TransportConfig{
 		Name: a.cfg.Name, Listener: a.ports.Mux.Listener(identity.ProtoRaft), Logger: a.log,
+		Allow: func(net.Conn) bool { return intact },
 		Dial: func(ctx context.Context, name string) (net.Conn, error) {
 			return a.cluster.Dial(ctx, identity.ProtoRaft, name)
 		},
@@ -151,7 +153,7 @@ func (a *Agent) openConsensus() error {
 	timeout := consensus.ElectionTimeout()
 	a.raft, err = consensus.Open(consensus.Config{
 		Name: a.cfg.Name, Log: a.stores.Log, Stable: a.stores.Stable, Snapshots: a.stores.Snapshots,
-		Transport: transport, Logger: a.log, Bootstrap: bootstrap.Unseeded(a.cfg.DataDir),
+		Transport: transport, Logger: a.log, Bootstrap: intact && bootstrap.Unseeded(a.cfg.DataDir),
 		HeartbeatTimeout: timeout, ElectionTimeout: timeout, LeaderLeaseTimeout: timeout,
 		CommitTimeout: commitTimeout, Writes: a.disk.Write,
 	})
@@ -162,7 +164,7 @@ func (a *Agent) openConsensus() error {
 	a.disk.TouchEvery(a.touchInterval)
 	a.volumesDisk.TouchEvery(a.touchInterval)
 	a.replica = consensus.NewReplica(consensus.ReplicaConfig{
-		Path: filepath.Join(a.cfg.DataDir, replicaFile), Source: a.cluster.Source, Logger: a.log, Writes: a.disk.Write,
+		Path: filepath.Join(a.cfg.DataDir, bootstrap.ReplicaFile), Source: a.cluster.Source, Logger: a.log, Writes: a.disk.Write,
 		Selectors: []state.Selector{
 			{Kind: object.KindNode},
 			{Kind: object.KindImage},
@@ -223,7 +225,10 @@ func (a *Agent) openGossip() error {
 	if err != nil {
 		return fmt.Errorf("open gossip: %w", err)
 	}
-	a.cluster.Connect(cluster.Parts{Raft: a.raft, Replica: a.replica, Gossip: a.gossip, Recheck: a.ports.Mux.Recheck})
+	a.cluster.Connect(cluster.Parts{
+		Raft: a.raft, Replica: a.replica, Gossip: a.gossip, Recheck: a.ports.Mux.Recheck,
+		LogDamaged: a.raftLog.damage != nil, Alone: a.raftLog.fallback.Alone,
+	})
 	a.peers = peers{a.cluster, a.gossip}
 	return nil
 }
@@ -384,19 +389,19 @@ func (a *Agent) writeSnapshots(ctx context.Context) error {
 	}).Run(ctx)
 }
 
-// replicaFile is the file in the data directory that holds the node's copy of the cluster state.
-const replicaFile = "replica"
-
 // StoredReplica returns the copy of the cluster state that an agent last wrote to its data
 // directory. The store is empty if there is no readable copy. The agent may be running.
 func StoredReplica(dataDir string) *state.Store {
-	return consensus.NewReplica(consensus.ReplicaConfig{Path: filepath.Join(dataDir, replicaFile)}).Store()
+	return consensus.NewReplica(consensus.ReplicaConfig{Path: filepath.Join(dataDir, bootstrap.ReplicaFile)}).Store()
 }
 
 // electingItself reports whether this node is the only voter and does not lead a complete cluster
 // yet. That depends on no other node, so "systemctl start" can wait for it, and the next command
 // finds a leader even on a slow host.
 func (a *Agent) electingItself() bool {
+	if a.raftLog.damage != nil {
+		return false
+	}
 	if !a.raft.Running() || bootstrap.Unseeded(a.cfg.DataDir) {
 		return true
 	}

@@ -39,7 +39,7 @@ import (
 type Host struct {
 	Network Network
 	// Stores opens the Raft stores in dir.
-	Stores func(dir string, log *slog.Logger) (*consensus.Stores, error)
+	Stores func(dir string, evidence consensus.Evidence, log *slog.Logger) (*consensus.Stores, error)
 	// Driver opens the container runtime.
 	Driver func(Config) (Driver, error)
 	// Images opens the image store.
@@ -127,7 +127,7 @@ func (h *Host) setDefaults(log *slog.Logger) {
 		h.Network = hostnet.Kernel{}
 	}
 	if h.Stores == nil {
-		h.Stores = consensus.OpenStores
+		h.Stores = consensus.OpenStoresWith
 	}
 	if h.Driver == nil {
 		h.Driver = func(cfg Config) (Driver, error) { return openRunc(cfg, log) }

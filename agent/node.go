@@ -46,7 +46,8 @@ func (a *Agent) prepareRuntime() error {
 
 // followPodConfig delivers referenced ConfigMaps and Secrets to this node's Pods.
 func (a *Agent) followPodConfig(ctx context.Context) error {
-	return a.cluster.FollowPodConfig(ctx, a.node.UpdatePodConfig)
+	follow := func(ctx context.Context) error { return a.cluster.FollowPodConfig(ctx, a.node.UpdatePodConfig) }
+	return together(follow, a.fillPodConfig)(ctx)
 }
 
 // nodeImages adapts images.Images to the interface that the node package expects.

@@ -244,13 +244,15 @@ func (a *Agent) clusterMirrorConfig() mirror.Config {
 	cfg.Version = a.cfg.Version
 	cfg.Warn = func(reason, message string) { a.node.Event(corev1.EventTypeWarning, reason, message) }
 	cfg.Store = a.replica.Store()
-	cfg.Synced = a.replica.SyncedC()
+	cfg.Synced = a.mirrorsMayStart()
 	cfg.Identity = a.id.Delegation
 	cfg.Pods = mirrorPods{a}
 	cfg.Hooks = func() freeze.Pods { return a.node }
 	cfg.Leader = func() (string, mirror.Leader) {
-		switch leader := a.cluster.Leader(); leader {
-		case "", a.cfg.Name:
+		switch leader := a.cluster.Leader(); {
+		case leader == "" && a.raftLog.fallback.Mirrors:
+			return a.cfg.Name, mirror.LoneLeader{Node: a.cfg.Name, Images: cfg.Images, BeforeChange: a.abandonLog}
+		case leader == "" || leader == a.cfg.Name:
 			return leader, localMirrorLeader{a}
 		default:
 			return leader, a.cluster.Volumes(leader)

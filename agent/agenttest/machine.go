@@ -179,10 +179,12 @@ func (m *Machine) now() time.Time {
 func (m *Machine) agentHost(proc *process) agent.Host {
 	disk := m.disk
 	scratch := filepath.Dir(m.dir)
-	stores := func(string, *slog.Logger) (*consensus.Stores, error) { return openStores(disk, proc) }
+	stores := func(string, consensus.Evidence, *slog.Logger) (*consensus.Stores, error) {
+		return openStores(disk, proc)
+	}
 	mirrors := func(cfg mirror.Config) agent.MirrorModel { return newMirrorNode(cfg, proc) }
 	if m.realStores {
-		stores = consensus.OpenStores
+		stores = consensus.OpenStoresWith
 		mirrors = nil // the model does not have the copies that the other build wrote
 	}
 	return agent.Host{

@@ -54,7 +54,7 @@ func (s *Server) routed(next http.Handler) http.Handler {
 				fallback.ServeHTTP(w, r)
 				return
 			}
-			s.unavailable(w, r, "no voter is reachable")
+			s.noVoter(w, r)
 		}
 	})
 	return routed
@@ -63,6 +63,9 @@ func (s *Server) routed(next http.Handler) http.Handler {
 // forwarded serves a call forwarded by another agent, or forwards it again if leadership has
 // changed in the meantime.
 func (s *Server) forwarded(next http.Handler) http.Handler {
+	if s.Cfg.LogDamage != "" {
+		return http.HandlerFunc(s.withoutLog)
+	}
 	next = s.reverified(s.whileTokenValid(s.withServers(next)))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		hops, _ := strconv.Atoi(r.Header.Get(backend.HeaderHops))
@@ -187,6 +190,17 @@ func (a *cancelOnEndBody) Read(b []byte) (int, error) {
 		a.cancel()
 	}
 	return n, err
+}
+
+// noVoter responds to a call that no voter can serve.
+func (s *Server) noVoter(w http.ResponseWriter, r *http.Request) {
+	text, hint, damaged := s.LogDamageError()
+	if !damaged {
+		s.unavailable(w, r, "no voter is reachable")
+		return
+	}
+	w.Header().Set(apiservers.HeaderNoLeader, "true")
+	writeUnavailable(w, r, text, hint)
 }
 
 // unavailable responds to a call that had no effect and may be repeated.

@@ -64,6 +64,9 @@ func (s *Server) replicaHandler() http.Handler {
 	objects.New(&local, streaming.New(&local), images.New(&local)).RegisterObjects(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxRead))
 	mux.HandleFunc(websession.PathDashboard, s.noDashboard)
+	if s.Cfg.LogDamage != "" {
+		mux.HandleFunc("/", s.noVoter)
+	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(apiservers.HeaderNoLeader, "true")
 		mux.ServeHTTP(w, r)

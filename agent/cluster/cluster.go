@@ -35,6 +35,11 @@ type Parts struct {
 	Gossip  Gossip
 	// Recheck verifies the peers of all open connections again.
 	Recheck func()
+
+	// LogDamaged is set if Raft runs without this node's log.
+	LogDamaged bool
+	// Alone is set if, in addition, the cluster has no other node. This node then grants its own leases.
+	Alone bool
 }
 
 // Gossip provides the liveness and addresses of nodes.
@@ -61,6 +66,7 @@ type Duties interface {
 	Lease(ctx context.Context, node string, pods []string) (granted []string, err error)
 	LeaseAddresses(ctx context.Context, node string, claims []*skeinv1.AddressClaim) (granted []string, err error)
 	EndpointsAcked(node string, index uint64)
+	RecordLogRepair(ctx context.Context, node string, req *skeinv1.ReportLogRepairRequest) error
 }
 
 // Cluster is this node's view of the cluster.
@@ -81,6 +87,8 @@ type Cluster struct {
 	gossip  Gossip
 	duties  Duties
 	recheck func()
+
+	logDamaged, alone bool // see Parts
 
 	*peers
 }
@@ -108,6 +116,8 @@ func (c *Cluster) Connect(p Parts) {
 	c.replica = p.Replica
 	c.gossip = p.Gossip
 	c.recheck = p.Recheck
+	c.logDamaged = p.LogDamaged
+	c.alone = p.Alone
 }
 
 // SetDuties sets the services that this node provides as leader. It must be called before Run.

@@ -38,6 +38,9 @@ func (c *Cluster) Lease(ctx context.Context, pods []string) ([]string, error) {
 	leader := c.Leader()
 	switch leader {
 	case "":
+		if c.alone {
+			return pods, nil
+		}
 		return nil, ErrNoLeader
 	case c.name:
 		return c.duties.Lease(ctx, leader, pods)
@@ -54,6 +57,9 @@ func (c *Cluster) LeaseAddresses(ctx context.Context, claims []*skeinv1.AddressC
 	leader := c.Leader()
 	switch leader {
 	case "":
+		if c.alone {
+			return requestedAddresses(claims), nil
+		}
 		return nil, ErrNoLeader
 	case c.name:
 		return c.duties.LeaseAddresses(ctx, leader, claims)

@@ -116,7 +116,9 @@ func (c *Cluster) askVoters(ctx context.Context) (leader, last string, err error
 		if leader := c.view.recordReply(c.name, resp.GetLeader(), peerAddrs(resp.GetVoters())); leader != "" {
 			return leader, name, nil
 		}
-		last = name
+		if resp.GetLogDamage() == "" { // otherwise it has no state to follow
+			last = name
+		}
 		responses++
 	}
 	c.view.set("", nil)
@@ -135,13 +137,18 @@ func (c *Cluster) queryLeader(ctx context.Context, voter string) (*skeinv1.Leade
 }
 
 // knownVoters returns the sorted names of the other voters, both those reported to this node and
-// those in its Raft log.
+// those in its Raft log. If that log is damaged and no voter is known, any node may be one.
 func (c *Cluster) knownVoters() []string {
 	names := c.view.names()
 	members, _, _ := c.raft.Members() // empty if this node was never a Raft member
 	for _, m := range members {
 		if m.Voter {
 			names = append(names, m.Name)
+		}
+	}
+	if c.logDamaged && len(names) == 0 {
+		for _, peer := range c.Peers() {
+			names = append(names, peer.Name)
 		}
 	}
 	slices.Sort(names)

@@ -69,6 +69,9 @@ func (s *Server) LeastRole(a authz.Attributes) Role {
 // Denial returns the error for an action that the caller may not perform.
 func (s *Server) Denial(ctx context.Context, a authz.Attributes) error {
 	c := CallerFrom(ctx)
+	if text, hint, damaged := s.LogDamageError(); damaged && c.Unverified {
+		return Errorf(connect.CodeUnavailable, ExitNoLeader, hint, "cannot verify your token: %s", text)
+	}
 	if c.Unverified {
 		return Errorf(connect.CodeUnavailable, ExitNoLeader, hintNoLeader, "cannot verify your token because the cluster has no leader; nothing was changed")
 	}

@@ -156,6 +156,10 @@ type Config struct {
 	Images       Images
 	ImageManager ImageManager
 	History      History // may be nil
+	// LogDamage describes why this node runs without its Raft log. It is "" if the log is intact.
+	LogDamage string
+	// Expel removes a node with a damaged log from Raft; see [consensus.Node.Expel].
+	Expel func(ctx context.Context, node string) (index uint64, err error)
 	// PackSnapshot writes a tar archive of a path in a snapshot on this node. volume and snapshot are
 	// IDs. An error that is due to the path is a CopyError.
 	PackSnapshot func(ctx context.Context, volume, snapshot, path string, w io.Writer) (notices []string, err error)

@@ -32,6 +32,13 @@ func (s *Server) ReachableVoters() (reachable []string, total int) {
 	return reachable, len(voters)
 }
 
+// LogDamageError describes a request that failed because this node's Raft log is damaged.
+func (s *Server) LogDamageError() (text, hint string, damaged bool) {
+	text = "the Raft log of node " + s.Cfg.Name + " is damaged; nothing was changed"
+	hint = `run "sudo skein status" on that node; if no other voters can elect a leader, run "sudo skeind recover"`
+	return text, hint, s.Cfg.LogDamage != ""
+}
+
 // noLeaderText describes a request that failed because no leader accepted it.
 func (s *Server) noLeaderText() string {
 	if reachable, total := s.ReachableVoters(); 2*len(reachable) > total {

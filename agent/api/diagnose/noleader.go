@@ -8,6 +8,9 @@ import (
 
 // noLeader describes the effects of having no leader, and how to recover. It sets o.electing.
 func (dg *Diagnoser) noLeader(o *Overview) []Problem {
+	if len(o.damaged) > 0 && len(o.damaged) == len(o.Voters) {
+		return noIntactLog(o.Voters)
+	}
 	reachable, total := dg.ReachableVoters()
 	able := slices.DeleteFunc(reachable, func(voter string) bool {
 		return slices.ContainsFunc(o.impaired, func(text string) bool { return strings.HasPrefix(text, voter+": ") })

@@ -52,6 +52,7 @@ type Overview struct {
 	routers  routerSet
 	projects map[string]*release.History // by namespace
 	impaired []string                    // voters that are up but not voting, as in "n3: its disk is read-only"
+	damaged  []string                    // voters whose Raft log is damaged
 	electing bool                        // there is no leader, but enough voters are up to elect one
 }
 
@@ -131,6 +132,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 			return nil, err
 		}
 		o.add(staying...)
+		dg.addLogRepair(o, node)
 		h := health[node.Name]
 		n := NodeOverview{
 			Name: node.Name, Status: core.NodeStatus(node), Address: node.Annotations[object.AnnotationAdvertise],
@@ -235,6 +237,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if dg.Cfg.Placement != nil {
 		o.Notes = append(o.Notes, dg.Cfg.Placement.SpreadNotes()...)
 	}
+	dg.addDamagedLogs(ctx, o)
 	if o.Leader == "" {
 		if reason := silentNodesWarning(silent); reason != "" {
 			o.Problems = append([]Problem{clusterProblem("contact", "", reason).causedBy(quorumID)}, o.Problems...)

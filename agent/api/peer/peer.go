@@ -444,7 +444,7 @@ func (p *peerHandler) Prepare(ctx context.Context, req *skeinv1.PrepareRequest) 
 
 // Leader returns the leader and the voters.
 func (p *peerHandler) Leader(context.Context, *skeinv1.LeaderRequest) (*skeinv1.LeaderResponse, error) {
-	return &skeinv1.LeaderResponse{Leader: p.Cfg.Consensus.Leader(), Voters: p.peers()}, nil
+	return &skeinv1.LeaderResponse{Leader: p.Cfg.Consensus.Leader(), Voters: p.peers(), LogDamage: p.Cfg.LogDamage}, nil
 }
 
 // Inspect reports this node's view of the network to another node. It probes only Pod addresses.

@@ -118,7 +118,7 @@ func (r Recovery) readIntact(id *identity.Identity, dataDir string) (*voterLog, 
 	if f.gen, err = id.LoadGeneration(filepath.Join(dir, GenerationFile)); err != nil {
 		return nil, err
 	}
-	stores, err := consensus.OpenStores(dir, r.Logger)
+	stores, err := consensus.OpenStoresWith(dir, LogEvidence(dataDir, id, f.gen), r.Logger)
 	if err != nil {
 		return nil, err
 	}

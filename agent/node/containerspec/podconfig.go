@@ -111,6 +111,21 @@ func (s *PodConfig) Update(msg *skeinv1.SourcesResponse) {
 	}
 }
 
+// Fill adds sources and policies that may be out of date, unless the cache has any from a voter. It
+// does not keep them for the next agent. complete is set if no other sources exist.
+func (s *PodConfig) Fill(messages []*skeinv1.SourcesResponse, complete bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.synced || s.fresh != nil || len(s.sources) > 0 {
+		return
+	}
+	for _, msg := range messages {
+		s.put(msg)
+	}
+	s.synced = complete
+	s.Changed.Notify()
+}
+
 // prune drops the entries that were not received since the last reset.
 func (s *PodConfig) prune() {
 	if s.fresh == nil {
