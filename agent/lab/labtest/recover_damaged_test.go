@@ -260,6 +260,7 @@ func TestRecoverFromDamagedLogOfSurvivor(t *testing.T) {
 
 	// The records of the other nodes prove that the wiki is current.
 	l.lab("heal")
+	l.skein("node", "uncordon", "n2", "n3")
 	l.awaitStatus("No problems found")
 	wiki.expectStarts("v1")
 }
