@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -202,4 +203,24 @@ volumes:
 		}
 		return ""
 	})
+}
+
+func TestUpgradeNamesExistingVolumes(t *testing.T) {
+	current := bin
+	bin = releasedBin(t, release060)
+	t.Cleanup(func() { bin = current })
+
+	l := startCheckoutLab(t, 1)
+	l.newCheckout(adoptedShop).sh("mkdir seed; touch seed/a; skein apply -f .")
+	containers := pids(t, "n1")
+
+	bin = current
+	program := filepath.Join(current, "skeind")
+	l.reload("n1", program, l.programVersion(program))
+	for _, claim := range []string{"ledger", "plain", "dir-seed"} {
+		l.awaitNames(claim, 1)
+	}
+	if got := pids(t, "n1"); !reflect.DeepEqual(got, containers) {
+		t.Errorf("the containers have the processes %v, want %v", got, containers)
+	}
 }
