@@ -41,7 +41,7 @@ type Replicas = nodevolume.Replicas
 func (a *Agent) newVolumeManager() *nodevolume.Manager {
 	cfg := nodevolume.Config{
 		Name: a.cfg.Name, Replica: a.replica, Pods: a.node, Peer: a.cluster.Volumes, ReportCopies: a.reportReplicas, ReportDisk: a.reportDisk,
-		Prepare: a.images.Prepare, DiskUsed: func() float64 { return fraction(a.load.Load().Disk) }, Now: a.cfg.Host.Now, Logger: a.log,
+		Keeps: a.names.Keeps, Prepare: a.images.Prepare, DiskUsed: func() float64 { return fraction(a.load.Load().Disk) }, Now: a.cfg.Host.Now, Logger: a.log,
 	}
 	switch volumes := a.volumes.(type) {
 	case *volume.Store:
@@ -275,6 +275,7 @@ func (a *Agent) openMirrors() node.Mirrors {
 	}
 	cfg := a.clusterMirrorConfig()
 	cfg.DiskPresent = store.Present
+	cfg.Keeps = a.names.Keeps
 	cfg.DiskSpace = store.Disk
 	cfg.FreeSpace = func() {
 		if onSameDisk(a.cfg.DataDir, cfg.Images) {
