@@ -130,6 +130,10 @@ func (s *stream) announceDamage(region int, ours, theirs *survey) error {
 		if err := s.announceBlock(b.Offset); err != nil {
 			return err
 		}
+		// The mirror syncs for each block, and flushes must not queue behind many of them.
+		if err := s.drain(); err != nil {
+			return err
+		}
 	}
 	return nil
 }
