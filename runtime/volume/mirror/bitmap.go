@@ -5,11 +5,13 @@ import (
 	"encoding/binary"
 	"iter"
 	"math/bits"
+
+	"github.com/skein-dev/skein/runtime/volume/mirror/sums"
 )
 
 // regionSize is the number of bytes that one bit of a bitmap covers. It is part of the stored format
 // and of the protocol.
-const regionSize = 4 << 20
+const regionSize = sums.RegionSize
 
 // regionsPerByte is the number of regions that one byte of a bitmap covers.
 const regionsPerByte = 8

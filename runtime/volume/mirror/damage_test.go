@@ -348,7 +348,7 @@ func TestSumsAreAdoptedOnlyWhereCopiesAgree(t *testing.T) {
 			c.t.Error("a degraded volume has adopted its content")
 		}
 
-		c.harm("garbage", different, primary)
+		c.harm("a bit", different, primary)
 		other.disk.SetFree(mib) // the scrub leaves the difference
 		c.boot(other)
 		c.awaitUnrepaired(other)

@@ -9,6 +9,9 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 	"github.com/skein-dev/skein/runtime/volume/mirror/mirrortest"
@@ -122,6 +125,36 @@ func TestDeletedImageFailsSync(t *testing.T) {
 			t.Error("the sync succeeded")
 		}
 	})
+}
+
+func TestDirDropsCachedRange(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	var st unix.Statfs_t
+	must(t, unix.Statfs(dir, &st))
+	if st.Type != unix.EXT4_SUPER_MAGIC && st.Type != unix.XFS_SUPER_MAGIC {
+		t.Skip("needs ext4 or XFS")
+	}
+
+	f, err := mirror.Dir(dir).Open(mirror.ImageFile)
+	must(t, err)
+	defer f.Close()
+	_, err = f.WriteAt(fill(1, 8*mib), 0)
+	must(t, err, f.Sync())
+
+	file, err := os.Open(filepath.Join(dir, mirror.ImageFile))
+	must(t, err)
+	defer file.Close()
+	mapped, err := unix.Mmap(int(file.Fd()), 4*mib, sectorSize, unix.PROT_READ, unix.MAP_SHARED)
+	must(t, err)
+	defer unix.Munmap(mapped)
+
+	f.DropCache(4*mib, 4*mib)
+	var resident byte
+	_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&mapped[0])), sectorSize, uintptr(unsafe.Pointer(&resident)))
+	if errno != 0 || resident&1 != 0 {
+		t.Errorf("the range is still cached (%v)", errno)
+	}
 }
 
 func TestDirReservesSpace(t *testing.T) {

@@ -8,11 +8,13 @@ import (
 	"io"
 
 	"github.com/zeebo/xxh3"
+
+	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
 // These sizes are part of the stored format and of the mirror protocol.
 const (
-	BlockSize       = 4 << 10
+	BlockSize       = mirrorstate.SumSize
 	RegionSize      = 4 << 20
 	BlocksPerRegion = RegionSize / BlockSize
 )
