@@ -215,6 +215,19 @@ func TestInstallAndRevert(t *testing.T) {
 	})
 }
 
+func TestDamagedJobBlocksNoUpgrade(t *testing.T) {
+	forEachType(t, func(t *testing.T, typ string) {
+		h := newFakeHost(t, typ)
+		h.request("v2")
+		h.supervise(t.Context())
+
+		h.write(h.installer().active().join("job.json"), "\x00")
+		if status := h.installer().Status(t.Context()); status.Busy || status.Previous != "v1" {
+			t.Errorf("got %+v", status)
+		}
+	})
+}
+
 func TestBadBuildIsRolledBack(t *testing.T) {
 	forEachType(t, func(t *testing.T, typ string) {
 		failures := map[string]string{"crashes": "exited", "crashes-later": "exited", "shimless": "exited", "hangs": "did not start", "isolated": "no leader"}

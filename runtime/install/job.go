@@ -3,11 +3,10 @@ package install
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"path/filepath"
 	"time"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/dupfile"
 )
 
 // The states of a job. Only the supervisor changes a job that is busy.
@@ -69,8 +68,11 @@ func (d jobDir) join(name string) string { return filepath.Join(string(d), name)
 
 func (d jobDir) program() string { return d.join("skeind") }
 
+// file has a duplicate, because an unreadable job counts as busy, and so blocks all later upgrades.
+func (d jobDir) file() dupfile.File { return dupfile.At(d.join("job.json"), json.Valid) }
+
 func (d jobDir) read() (*job, error) {
-	text, err := os.ReadFile(d.join("job.json"))
+	text, err := d.file().Read()
 	if err != nil {
 		return nil, err
 	}
@@ -86,5 +88,5 @@ func (d jobDir) write(j *job) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(d.join("job.json"), text)
+	return d.file().Write(text)
 }
