@@ -27,6 +27,12 @@ func hasRun(dataDir string) bool {
 	return false
 }
 
+// hasVoted reports whether a node is known to have been a voter, and so to have stored the sealing key.
+func hasVoted(dataDir string) bool {
+	_, err := os.Lstat(filepath.Join(dataDir, StateCopyFile))
+	return err == nil
+}
+
 // lostIdentityError returns the error for an identity that cannot be repaired. A restart would not help.
 func lostIdentityError(problem string) error {
 	return &UsageError{

@@ -60,6 +60,8 @@ func (e *Enrollment) Check() error {
 	}
 	id, err := identity.Load(IdentityDir(e.DataDir))
 	switch {
+	case err == nil && len(id.SealingKey()) == 0 && hasVoted(e.DataDir):
+		return lostIdentityError("the key that decrypts Secrets is missing from " + IdentityDir(e.DataDir))
 	case err == nil:
 		_, err := e.checkMember(id.Settings())
 		return err
