@@ -148,10 +148,16 @@ var containerKinds = []fileKind{
 	{name: "shim state", pattern: `keeper/(agent\.(pid|ready|state)|keeper\.pid|features|reload|lock)`, result: harmless},
 }
 
-// unsweptKinds exist only during an operation or after other damage.
+// unsweptKinds exist only during an operation, or after an event that the shop has not had.
 var unsweptKinds = []fileKind{
 	{name: "temporary file", pattern: `(.+/)?\.[^/]+\.new|\.probe|\.touch`},
 	{name: "partial download", pattern: `images/content/ingest/.+`},
+	{name: "upgrade", pattern: `maintenance/.+`},
+	{name: "overlay of a trial", pattern: `overlays/.+`},
+	{name: "index of a volume backup", pattern: `backups/[^/]+\.index`},
+	{name: "data of a deleted or moved volume", pattern: `persistent/(\.(deleted-|staged-|aside/)|\.mirrors/\.retired-).+`},
+	{name: "note about the host", pattern: `router-ports|vxlan-fallback|quorum-incident\.json|logfiles/.+`},
+	{name: "marker of a new or removed node", pattern: `authority\.sealed|removed`},
 	{name: "exit status", pattern: `keeper/exits/.+`},
 	{name: "lease", pattern: `keeper/leases/.+`},
 	{name: "damaged image metadata", pattern: `images/damaged\..+`},

@@ -105,18 +105,22 @@ func startSweptShop(t *testing.T, nodes int) *sweptShop {
 	s.apply(fmt.Sprintf(sweptStore, s.path))
 	s.sh("skein exec store -- sh -c 'echo stored | tee /files/stock /files/unread; sync'")
 
-	s.sh("skein volume mirror --default; skein apply -q; echo -n second-page >site/index.html; skein apply -q")
-	s.writeOrders(earlierOrders)
-	s.sh("skein volume snapshot db -n shop --name kept")
-	s.writeOrders(currentOrders)
+	s.sh("skein volume mirror --default; skein apply -q")
 	s.db = s.mirroredIn("shop", "db").id
 
 	if nodes > 1 {
 		l.lab("up", "--nodes", fmt.Sprint(nodes))
 		s.awaitCluster()
-		s.awaitSnapshotsOnBothCopies(s.mirroredIn("shop", "db"), "shop", "kept")
+		s.await(mirrorTimeout, "the mirrors", s.checkCopies)
 		s.await(mirrorTimeout, "a replica", func() string { return s.try("volume", "copy", "files").failure() })
 	}
+
+	s.sh("echo -n second-page >site/index.html; skein apply -q")
+	s.writeOrders(earlierOrders)
+	s.sh("skein volume snapshot db -n shop --name kept")
+	s.writeOrders(currentOrders)
+	s.await(mirrorTimeout, "the snapshot", s.checkSnapshot)
+
 	s.sh("skein volume backup db db.backup -n shop")
 	s.sh("skein backup create backups --incremental --passphrase-file passphrase")
 	lastWrite := time.Now()
