@@ -35,7 +35,7 @@ func (s *Server) ReachableVoters() (reachable []string, total int) {
 // LogDamageError describes a request that failed because this node's Raft log is damaged.
 func (s *Server) LogDamageError() (text, hint string, damaged bool) {
 	text = "the Raft log of node " + s.Cfg.Name + " is damaged; nothing was changed"
-	hint = `run "sudo skein status" on that node; if no other voters can elect a leader, run "sudo skeind recover"`
+	hint = `if no other voters can elect a leader, run "sudo skeind recover" on that node; it first shows what would be lost`
 	return text, hint, s.Cfg.LogDamage != ""
 }
 

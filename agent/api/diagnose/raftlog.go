@@ -38,8 +38,9 @@ func (dg *Diagnoser) addLogRepair(o *Overview, node *corev1.Node) {
 	}
 }
 
-// addDamagedLogs reports the nodes that stay out of Raft because their log is damaged.
-func (dg *Diagnoser) addDamagedLogs(ctx context.Context, o *Overview) {
+// findDamagedLogs returns a problem for each node that stays out of Raft because its log is damaged.
+// It marks the voters among them in o.
+func (dg *Diagnoser) findDamagedLogs(ctx context.Context, o *Overview) []Problem {
 	ctx, cancel := context.WithTimeout(ctx, logQueryTimeout)
 	defer cancel()
 
@@ -47,7 +48,7 @@ func (dg *Diagnoser) addDamagedLogs(ctx context.Context, o *Overview) {
 	if dg.Cfg.LogDamage != "" && len(o.Voters) == 0 {
 		o.Voters = []string{dg.Cfg.Name}
 	}
-	dg.addDamagedLog(o, dg.Cfg.Name, dg.Cfg.LogDamage)
+	problems := o.damagedLog(dg.Cfg.Name, dg.Cfg.LogDamage)
 
 	suspects := o.Voters
 	if o.Leader != "" {
@@ -58,9 +59,10 @@ func (dg *Diagnoser) addDamagedLogs(ctx context.Context, o *Overview) {
 			continue
 		}
 		if resp, err := dg.Cfg.Peers.Client(node.Name).Leader(ctx, &skeinv1.LeaderRequest{}); err == nil {
-			dg.addDamagedLog(o, node.Name, kind.OneLine(resp.GetLogDamage()))
+			problems = append(problems, o.damagedLog(node.Name, kind.OneLine(resp.GetLogDamage()))...)
 		}
 	}
+	return problems
 }
 
 func (dg *Diagnoser) unresponsiveMembers() (names []string) {
@@ -73,9 +75,9 @@ func (dg *Diagnoser) unresponsiveMembers() (names []string) {
 	return names
 }
 
-func (dg *Diagnoser) addDamagedLog(o *Overview, node, damage string) {
+func (o *Overview) damagedLog(node, damage string) []Problem {
 	if damage == "" {
-		return
+		return nil
 	}
 	text := fmt.Sprintf("the Raft log of node %s is damaged: %s", node, damage)
 	switch {
@@ -84,13 +86,13 @@ func (dg *Diagnoser) addDamagedLog(o *Overview, node, damage string) {
 	case !slices.Equal(o.Voters, []string{node}):
 		text += "; the node does not vote, and replaces the log once the other voters have a leader"
 	}
-	o.Problems = slices.Insert(o.Problems, 0, nodeProblem(node, topicRaftLog, text).withRemedy(""))
 
 	if slices.Contains(o.Voters, node) {
 		o.damaged = append(o.damaged, node)
 		o.impaired = slices.DeleteFunc(o.impaired, func(text string) bool { return strings.HasPrefix(text, node+": ") })
 		o.impaired = append(o.impaired, node+": its Raft log is damaged")
 	}
+	return []Problem{nodeProblem(node, topicRaftLog, text).withRemedy("")}
 }
 
 // noIntactLog describes a cluster in which the logs of all voters are damaged.

@@ -237,13 +237,14 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if dg.Cfg.Placement != nil {
 		o.Notes = append(o.Notes, dg.Cfg.Placement.SpreadNotes()...)
 	}
-	dg.addDamagedLogs(ctx, o)
+	damagedLogs := dg.findDamagedLogs(ctx, o)
 	if o.Leader == "" {
 		if reason := silentNodesWarning(silent); reason != "" {
 			o.Problems = append([]Problem{clusterProblem("contact", "", reason).causedBy(quorumID)}, o.Problems...)
 		}
 		o.Problems = append(dg.noLeader(o), o.Problems...)
 	}
+	o.Problems = append(damagedLogs, o.Problems...)
 	dg.conclude(o)
 	return o, nil
 }
