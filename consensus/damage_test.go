@@ -342,6 +342,20 @@ func TestDamagedWatermarkIsReplaced(t *testing.T) {
 	expectDamage(t, dir, ownEvidence)
 }
 
+// Regression test: the deleted entries of the segment before it were taken for those of a missing one.
+func TestDeletedEntriesDoNotReplaceMissingSegment(t *testing.T) {
+	t.Parallel()
+	dir := filledStores(t)
+	s, err := openStores(dir, powerSegment, ownEvidence, nil)
+	check(t, err)
+	check(t, errors.Join(s.Log.DeleteRange(35, filledLast), powerAppend(35, 37, 3).do(s)))
+	check(t, errors.Join(s.Log.DeleteRange(37, 37), powerAppend(37, 38, 3).do(s), s.Close()))
+
+	path, _ := locate(t, dir, powerEntry(35, 3).Data)
+	check(t, os.Remove(path))
+	expectDamage(t, dir, ownEvidence)
+}
+
 // After a rollback, a released build leaves the watermark as it is.
 func TestShorterLogOfNewerTermIsAccepted(t *testing.T) {
 	t.Parallel()

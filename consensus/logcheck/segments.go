@@ -15,20 +15,25 @@ func (c *checker) checkSegments(all *logscan.Log) {
 	isListed := func(s *logscan.Segment) bool {
 		return slices.ContainsFunc(c.state.Segments, func(info types.SegmentInfo) bool { return segment.FileName(info) == s.Name })
 	}
-	c.Log = all.Only(isListed)
-
+	var listed []logscan.Segment
 	for _, info := range c.state.Segments {
 		name := segment.FileName(info)
 		var s *logscan.Segment
-		if i := slices.IndexFunc(c.Log.Segments, func(s logscan.Segment) bool { return s.Name == name }); i >= 0 {
-			s = &c.Log.Segments[i]
+		if i := slices.IndexFunc(all.Segments, func(s logscan.Segment) bool { return s.Name == name }); i >= 0 {
+			s = &all.Segments[i]
+			listed = append(listed, *s)
+		} else {
+			// A missing segment still hides the deleted entries at the end of the one before it.
+			listed = append(listed, logscan.Segment{Name: name, ID: info.ID, BaseIndex: info.BaseIndex})
 		}
+
 		if info.SealTime.IsZero() {
 			c.checkTail(info, s)
 		} else {
 			c.checkSealed(info, s)
 		}
 	}
+	c.Log = all.With(listed)
 
 	// The library lists a segment before it creates the file, and deletes the files that are not listed.
 	for _, s := range all.Segments {

@@ -76,16 +76,8 @@ func Scan(dir string) (*Log, error) {
 	return l, nil
 }
 
-// Only returns the log that consists of the segments for which keep returns true.
-func (l *Log) Only(keep func(*Segment) bool) *Log {
-	subset := &Log{dir: l.dir}
-	for i := range l.Segments {
-		if keep(&l.Segments[i]) {
-			subset.Segments = append(subset.Segments, l.Segments[i])
-		}
-	}
-	return subset
-}
+// With returns the log that consists of other segments of the same directory.
+func (l *Log) With(segments []Segment) *Log { return &Log{Segments: segments, dir: l.dir} }
 
 // limit returns the first index that a later segment has taken over from the i-th. The library
 // deletes the end of the log by starting a new segment there.
