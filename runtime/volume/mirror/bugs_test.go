@@ -135,6 +135,7 @@ var sumBugs = []bug{
 	{"a degraded volume adopts its content", "localscrub.go", "	if err != nil || !adopt {", "	if err != nil || !BUG && !adopt {"},
 	{"a single copy is not scrubbed", "localscrub.go", "	due := since >= scrubInterval ||", "	due := !BUG && since >= scrubInterval ||"},
 	{"a primary without sums overwrites a verified block", "scrub.go", "		if contradicts && ", "		if !BUG && contradicts && "},
+	{"damage starts no scrub", "localscrub.go", "	if img.closed || ", "	if BUG || img.closed || "},
 	{"a revert writes saved damage", "revertdamage.go", "		if !b.IsDamaged() || ", "		if BUG || !b.IsDamaged() || "},
 }
 

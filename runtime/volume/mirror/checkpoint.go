@@ -27,6 +27,7 @@ func (p *primary) takeCheckpoints() {
 		case <-ticker.C:
 			p.probeMirrors()
 			p.retryRepairs()
+			p.wakeScrubs()
 			if time.Since(started) >= minScrubDelay {
 				p.startLocalScrub()
 			}

@@ -488,6 +488,9 @@ func (c *cluster) flush(d *mirror.Device) error {
 func (c *cluster) finish() {
 	c.t.Helper()
 	c.heal()
+	for _, n := range c.nodes {
+		n.disk.CancelFailSync()
+	}
 	c.awaitHealthy()
 	c.locked(func() { c.pace = 0 })
 	c.sleep(2 * maxProposalDelay)

@@ -242,6 +242,55 @@ func TestSumsAreScrubbedOnSingleCopy(t *testing.T) {
 	})
 }
 
+func TestSumsAreScrubbedAfterBackupFindsDamage(t *testing.T) {
+	t.Parallel()
+	for _, single := range []bool{true, false} {
+		scenario(t, options{}, func(c *cluster) {
+			n := c.nodes[0]
+			if single {
+				c.remove(c.nodes[1])
+			}
+			read, unread := c.newProbe(), c.newProbe()
+			c.sleep(2 * time.Minute)
+			c.harm("garbage", read, n)
+			c.harm("rot", unread, n)
+
+			c.readHold(read)
+			c.awaitScrub(n, 20*time.Second)
+			if single {
+				c.expectReported(unread, n)
+			} else {
+				c.expectRepaired(unread, n)
+			}
+
+			scrubbed := metaOf(n).Scrubbed
+			c.readHold(read)
+			c.sleep(time.Minute)
+			if !metaOf(n).Scrubbed.Equal(scrubbed) {
+				c.t.Error("known damage has started another scrub")
+			}
+		})
+	}
+}
+
+func TestSumsAreStoredAfterTheirFileIsDeleted(t *testing.T) {
+	t.Parallel()
+	scenario(t, options{}, func(c *cluster) {
+		n := c.nodes[0]
+		c.remove(c.nodes[1])
+		c.newProbe()
+		c.sleep(sealTime)
+		n.disk.Remove(mirror.SumsFile)
+
+		p := c.newProbe()
+		c.shutDown(n)
+		c.reboot(n, func() {})
+		if !c.detects(n, p) {
+			c.t.Error("a write after the deletion has no sum")
+		}
+	})
+}
+
 func TestSumsScrubResumesAfterPowerCut(t *testing.T) {
 	t.Parallel()
 	scenario(t, options{}, func(c *cluster) {

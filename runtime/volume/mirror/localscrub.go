@@ -27,8 +27,10 @@ func (p *primary) startLocalScrub() {
 		return
 	}
 
-	since := time.Since(p.image.meta.Load().Scrubbed)
-	due := since >= scrubInterval || since < -scrubInterval // the clock was wrong
+	meta := p.image.meta.Load()
+	since := time.Since(meta.Scrubbed)
+	clockWasWrong := since < -scrubInterval
+	due := since >= scrubInterval || meta.ScrubDue || clockWasWrong
 
 	p.image.writing.Lock()
 	lacksSums := p.image.unsummed != nil
@@ -83,7 +85,19 @@ func (p *primary) markScrubbed() error {
 	return p.image.saveMeta(func(next *Meta) {
 		next.Scrubbed = time.Now()
 		next.ScrubbedTo = 0
+		next.ScrubDue = false
 	})
+}
+
+// requestScrub makes a scrub due, because a disk that has damaged one block may have damaged others.
+func (img *image) requestScrub() error {
+	img.writing.Lock()
+	defer img.writing.Unlock()
+
+	if img.closed || img.meta.Load().ScrubDue {
+		return nil
+	}
+	return img.saveMeta(func(next *Meta) { next.ScrubDue = true })
 }
 
 // scrubLocally verifies some regions, and calls done after each. It stops once a mirror can be compared.

@@ -35,6 +35,8 @@ type Meta struct {
 	Record     mirrorstate.Record `json:"record"`
 	// ScrubbedTo is the region at which an interrupted scrub without a mirror continues.
 	ScrubbedTo int `json:"scrubbedTo,omitempty"`
+	// ScrubDue is true if a read has found new damage on the primary since its last scrub.
+	ScrubDue bool `json:"scrubDue,omitempty"`
 	// Summed is true if the copy has stored sums. An older process drops the field, which voids them.
 	Summed bool `json:"summed,omitempty"`
 	// Reverting marks an image that may hold a mixture of two states. It has the IDs of their

@@ -61,7 +61,8 @@ func (s *stream) scrubPeriodically(sinceLast time.Duration) error {
 	sc := &scrubber{stream: s, todo: todo}
 	for {
 		// A region that cannot be repaired must not stop the scrubs of the others.
-		if !time.Now().Before(due) {
+		requested := s.primary.image.meta.Load().ScrubDue && !sc.complete
+		if requested || !time.Now().Before(due) {
 			due = time.Now().Add(scrubInterval)
 			sc.complete = true
 			sc.todo = fullBitmap(s.size).truncated(s.size)
@@ -84,8 +85,39 @@ func (s *stream) scrubPeriodically(sinceLast time.Duration) error {
 			sc = &scrubber{stream: s}
 			delay = time.Until(due)
 		}
-		if !sleep(s.ctx, delay) {
+		if !sc.wait(delay) {
 			return context.Cause(s.ctx)
+		}
+	}
+}
+
+// wait is like sleep, but also ends when a scrub is requested, unless one is running.
+func (sc *scrubber) wait(delay time.Duration) bool {
+	if sc.complete {
+		return sleep(sc.ctx, delay)
+	}
+
+	select {
+	case <-sc.ctx.Done():
+		return false
+	case <-sc.scrubDue.C():
+	case <-time.After(delay):
+	}
+	return true
+}
+
+// wakeScrubs passes Meta.ScrubDue to the streams.
+func (p *primary) wakeScrubs() {
+	if !p.image.meta.Load().ScrubDue {
+		return
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for _, peer := range p.peers {
+		if peer.stream != nil {
+			peer.stream.scrubDue.Notify()
 		}
 	}
 }

@@ -145,6 +145,7 @@ func (r *SnapshotReader) read(p []byte, off int64) error {
 
 // repair has the image report those of some blocks that are damaged, and repair them if it can.
 func (r *SnapshotReader) repair(offsets []int64, found func(off int64, content []byte)) error {
+	known := r.image.damage.Load()
 	blocks, err := r.image.lockAndConfirm(offsets)
 	if err != nil {
 		return err
@@ -156,7 +157,15 @@ func (r *SnapshotReader) repair(offsets []int64, found func(off int64, content [
 	if p == nil || p.image != r.image {
 		return nil
 	}
-	return p.repair(onlyDamaged(blocks), found)
+
+	damaged := onlyDamaged(blocks)
+	isNew := func(b sums.Block) bool { return !known.Lists(b.Offset) }
+	if slices.ContainsFunc(damaged, isNew) {
+		if err := r.image.requestScrub(); err != nil {
+			return err
+		}
+	}
+	return p.repair(damaged, found)
 }
 
 // verify checks the blocks that have just been read from an offset on, and corrects them if it can.

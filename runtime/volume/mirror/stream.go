@@ -42,6 +42,7 @@ type stream struct {
 
 	inventories   chan []byte   // like replies, for opList
 	primaryGained notify.Signal // the primary has received a snapshot
+	scrubDue      notify.Signal // see Meta.ScrubDue
 	fetched       chan []byte   // like replies, for opFetch
 	fetching      lock          // held while an opFetch is outstanding
 
@@ -75,6 +76,7 @@ func (peer *peer) newStream(
 
 		inventories:   make(chan []byte, 1),
 		primaryGained: notify.New(),
+		scrubDue:      notify.New(),
 		fetched:       make(chan []byte, 1),
 		fetching:      newLock(),
 	}

@@ -148,6 +148,9 @@ func (d *Disk) spare() int64 { return min(d.free(), math.MaxInt64-d.headroom) + 
 // returns an error.
 func (d *Disk) FailSync() { d.change(func() { d.failSync = true }) }
 
+// CancelFailSync undoes a FailSync that has had no effect yet.
+func (d *Disk) CancelFailSync() { d.change(func() { d.failSync = false }) }
+
 // Crash makes all results of Mount fail from now on. Unsynced writes stay in the cache.
 func (d *Disk) Crash() { d.change(func() { d.process++ }) }
 

@@ -111,7 +111,11 @@ func (t *Table) flush(quiet time.Duration) {
 		return
 	}
 
-	if t.store(jobs) != nil {
+	err := t.store(jobs)
+	if err != nil {
+		err = t.store(jobs) // opens the file again, in case it was deleted or truncated
+	}
+	if err != nil {
 		if large {
 			t.shed()
 		}

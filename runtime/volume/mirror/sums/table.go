@@ -203,6 +203,11 @@ func (t *Table) Adopt(region int, found *Page) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
+	// The image has not changed, so this must not postpone the seal of an earlier write.
+	if state := t.open[region]; state != nil {
+		changed := state.changed
+		defer func() { state.changed = changed }()
+	}
 	t.set(int64(region)*RegionSize, BlocksPerRegion, func(i int) Sum { return missing[i] })
 }
 
