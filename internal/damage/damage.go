@@ -29,6 +29,8 @@ type File struct {
 	Path string `json:"path"` // relative to the volume's root; see CleanPath
 	UID  uint32 `json:"uid,omitempty"`
 	GID  uint32 `json:"gid,omitempty"`
+	// Changed is when the file or its attributes last changed, in Unix seconds. Programs cannot set it.
+	Changed int64 `json:"changed,omitempty"`
 }
 
 // CleanPath returns the form of a path in a File, which must be valid UTF-8 to be encoded.
@@ -114,7 +116,7 @@ func (r Report) Message() *skeinv1.DamageReport {
 
 	out := &skeinv1.DamageReport{Metadata: r.Metadata, Unnamed: r.Unnamed, Unused: r.Unused}
 	for _, f := range r.Files {
-		out.Files = append(out.Files, &skeinv1.DamagedFile{Path: f.Path, Uid: f.UID, Gid: f.GID})
+		out.Files = append(out.Files, &skeinv1.DamagedFile{Path: f.Path, Uid: f.UID, Gid: f.GID, Changed: f.Changed})
 	}
 	return out
 }
@@ -123,7 +125,7 @@ func (r Report) Message() *skeinv1.DamageReport {
 func ReportOf(m *skeinv1.DamageReport) Report {
 	out := Report{Metadata: m.GetMetadata(), Unnamed: m.GetUnnamed(), Unused: m.GetUnused()}
 	for _, f := range m.GetFiles() {
-		out.Files = append(out.Files, File{Path: f.GetPath(), UID: f.GetUid(), GID: f.GetGid()})
+		out.Files = append(out.Files, File{Path: f.GetPath(), UID: f.GetUid(), GID: f.GetGid(), Changed: f.GetChanged()})
 	}
 	return out
 }

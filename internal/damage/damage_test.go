@@ -40,7 +40,7 @@ func TestDetail(t *testing.T) {
 
 func TestMessageKeepsAllFields(t *testing.T) {
 	t.Parallel()
-	for _, r := range []Report{{}, {Files: []File{{Path: "a", UID: 33, GID: 44}}, Metadata: true, Unnamed: true, Unused: true}} {
+	for _, r := range []Report{{}, {Files: []File{{Path: "a", UID: 33, GID: 44, Changed: 55}}, Metadata: true, Unnamed: true, Unused: true}} {
 		if diff := cmp.Diff(r, ReportOf(r.Message())); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
 		}

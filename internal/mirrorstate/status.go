@@ -91,9 +91,6 @@ type Differences struct {
 // SumSize is the number of bytes that one stored checksum covers. It is a block of the file system.
 const SumSize = 4 << 10
 
-// MaxDamageOffsets limits each list of offsets in a Damage.
-const MaxDamageOffsets = 256
-
 // Damage describes the blocks of a copy that did not match their stored checksums. Each has SumSize
 // bytes. The copy keeps this across restarts. The slices are replaced, never modified.
 type Damage struct {
@@ -101,8 +98,6 @@ type Damage struct {
 	// is repaired, overwritten or trimmed. Offsets has the first of them, in order.
 	Blocks  int64   `json:"blocks,omitempty"`
 	Offsets []int64 `json:"offsets,omitempty"`
-	// Files has the paths of the files that use these blocks. The primary's agent adds them.
-	Files []string `json:"files,omitempty"`
 
 	// Repaired is the number of blocks that were ever restored from another copy. RepairedOffsets
 	// has the latest of them, oldest first.

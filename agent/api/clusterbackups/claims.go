@@ -129,6 +129,8 @@ type claimQuery struct {
 	cluster         string   // the ID of this cluster
 	ancestors       []string // those of the clusters that the namespace was restored from
 	last            string   // the ID of the backup that the claim's volume records; may be empty
+	lastDamaged     bool     // that backup has damaged data of the claim
+	lastIntact      string   // the ID of the last recorded backup that has none; may be empty
 	admin           bool     // the caller may see destinations, and errors that could name them
 }
 
@@ -168,14 +170,24 @@ func (l *ClaimLister) ListForClaim(ctx context.Context, namespace, name string) 
 		}
 	}
 
-	isLast := func(b *skeinv1.ClaimClusterBackup) bool { return b.GetId() == q.last }
-	if started, err := clusterbackup.TimeOf(q.last); err == nil && !slices.ContainsFunc(out.GetBackups(), isLast) {
-		out.Backups = append(out.Backups, &skeinv1.ClaimClusterBackup{Id: q.last, TimeUnixMs: started.UnixMilli(), Unlisted: true})
+	addUnlisted(out, q.last, q.lastDamaged)
+	if q.lastDamaged {
+		addUnlisted(out, q.lastIntact, false)
 	}
 	slices.SortStableFunc(out.Backups, func(a, b *skeinv1.ClaimClusterBackup) int {
 		return cmp.Compare(b.GetTimeUnixMs(), a.GetTimeUnixMs())
 	})
 	return out, nil
+}
+
+// addUnlisted adds a backup that the claim's volume records, unless the ID is empty or is already listed.
+func addUnlisted(out *skeinv1.ClaimClusterBackups, id string, damagedData bool) {
+	hasID := func(b *skeinv1.ClaimClusterBackup) bool { return b.GetId() == id }
+	started, err := clusterbackup.TimeOf(id)
+	if err != nil || slices.ContainsFunc(out.GetBackups(), hasID) {
+		return
+	}
+	out.Backups = append(out.Backups, &skeinv1.ClaimClusterBackup{Id: id, TimeUnixMs: started.UnixMilli(), Unlisted: true, DamagedData: damagedData})
 }
 
 func (l *ClaimLister) newQuery(ctx context.Context, namespace, name string) (*claimQuery, error) {
@@ -195,6 +207,8 @@ func (l *ClaimLister) newQuery(ctx context.Context, namespace, name string) (*cl
 	}
 	if member != nil {
 		q.last = member.Status.ClusterID
+		q.lastDamaged = member.Status.ClusterDamagedData
+		q.lastIntact = member.Status.ClusterLocation.ID
 	}
 	return q, nil
 }

@@ -50,14 +50,23 @@ type storedBackup struct {
 	damagedClaims []string        // NAMESPACE/NAME
 }
 
-// hasBetterLocation reports whether a claim's damaged files are more likely to be intact in the backup's
-// location than in the one that its status has.
-func (b *storedBackup) hasBetterLocation(m *object.BackupMember, status *backup.Status) bool {
-	if b.location.Destination == "" {
-		return false
-	}
+// recordIn makes the backup the last one of a claim. The status keeps the location of an earlier backup if
+// this one has damaged data of the claim.
+func (b *storedBackup) recordIn(status *backup.Status, m *object.BackupMember, at time.Time) {
 	damaged := slices.Contains(b.damagedClaims, m.Claim.Namespace+"/"+m.Claim.Name)
-	return !damaged || status.ClusterLocation.Destination == ""
+	status.ClusterID = b.id
+	status.ClusterAt = at
+	status.ClusterDamagedData = damaged
+
+	switch {
+	case b.location.Destination == "":
+	case !damaged:
+		status.ClusterLocation = b.location
+		status.ClusterLocation.ID = b.id
+		status.ClusterLocation.Started = at
+	case status.ClusterLocation.Destination == "":
+		status.ClusterLocation = b.location
+	}
 }
 
 // recordBackup makes a stored backup the last cluster backup of its volumes. It skips the claims that
@@ -110,11 +119,7 @@ func (s *Server) setLastBackup(ctx context.Context, b storedBackup, members []*o
 	for batch := range slices.Chunk(members, batchObjects) {
 		_, err := s.Store.RecordBackup(ctx, batch, func(i int, status *backup.Status) []backup.Event {
 			if !status.ClusterAt.After(at) || status.ClusterAt.After(s.Cfg.Now()) { // a slower backup may finish later
-				status.ClusterID = b.id
-				status.ClusterAt = at
-			}
-			if b.hasBetterLocation(batch[i], status) {
-				status.ClusterLocation = b.location
+				b.recordIn(status, batch[i], at)
 			}
 			return nil
 		})

@@ -22,16 +22,17 @@ const (
 // addDamage reports the blocks of a volume that did not match their checksums. File names appear only
 // in notes, because notification targets receive the problems.
 func (dg *Diagnoser) addDamage(ctx context.Context, o *Overview, v *mirroredVolume) {
-	for i, c := range v.mirror.GetCopies() {
+	results := v.mirror.PrimaryResults()
+	for _, c := range v.mirror.GetCopies() {
 		dg.addRepair(o, v, c.GetNode())
 
-		if isMirror := i > 0; isMirror && c.GetDamagedBytes() > 0 {
+		// A mirror also receives the primary's damage, however good its own disk is.
+		if c.GetDamagedBytes() > results.DamagedBytes {
 			o.Notes = append(o.Notes, fmt.Sprintf("%s: the mirror on node %s has %s of damaged blocks that are not repaired; check that node's disk",
 				v.subject(), c.GetNode(), bytesize.BinaryWithUnit(c.GetDamagedBytes())))
 		}
 	}
 
-	results := v.mirror.PrimaryResults()
 	if results.DamagedBytes == 0 {
 		return
 	}
@@ -47,13 +48,17 @@ func (dg *Diagnoser) addDamage(ctx context.Context, o *Overview, v *mirroredVolu
 		o.add(p.withRemedy(describe))
 		return
 	case !results.Affected.AffectsData():
-		o.Notes = append(o.Notes, fmt.Sprintf("%s has %s of damaged blocks on node %s; they are unused, so no data is affected, but check that node's disk",
+		o.Notes = append(o.Notes, fmt.Sprintf("%s has %s of damaged blocks on node %s; they are unused, and stay listed until they are overwritten",
 			v.subject(), size, node))
 		return
 	}
 
-	text := fmt.Sprintf("%s has %s on node %s, which no other copy could repair; check that node's disk (see %q)",
-		v.subject(), results.Affected.Summary(), node, describe)
+	disks := "that node's disk"
+	if len(v.mirror.GetCopies()) > 1 {
+		disks = "the disks of its nodes" // the damage may have come from an earlier primary
+	}
+	text := fmt.Sprintf("%s has %s on node %s, which no other copy could repair; check %s (see %q)",
+		v.subject(), results.Affected.Summary(), node, disks, describe)
 	o.add(objectProblem(claim, "damage", text).withRemedy(describe))
 
 	advice := volumedamage.Advise(ctx, dg.Server, v.PersistentVolume, v.mirror)

@@ -27,7 +27,7 @@ func TestDamageInStatus(t *testing.T) {
 		"file":          {"n2", damaged(damage.Report{Files: []damage.File{{Path: "payroll"}}}), "has 1 damaged file on node n2", `"payroll"`, ""},
 		"metadata":      {"n2", damaged(damage.Report{Metadata: true}), "file system metadata", "file system metadata", ""},
 		"being located": {"n2", damaged(damage.Report{}), "are being examined", "", ""},
-		"unused":        {"n2", damaged(damage.Report{Unused: true}), "", "no data is affected", ""},
+		"unused":        {"n2", damaged(damage.Report{Unused: true}), "", "they are unused", ""},
 		"mirror":        {"n3", damaged(damage.Report{}), "", "the mirror on node n3 has", ""},
 		"repair":        {"n3", repaired(time.Minute), "", "on node n3 were repaired", "on node n3 were repaired"},
 		"older repair":  {"n2", repaired(time.Hour), "", "on node n2 were repaired", ""},
@@ -50,6 +50,17 @@ func TestDamageInStatus(t *testing.T) {
 		check("problems", o.Summaries, tt.problem)
 		check("notes", o.Notes, tt.note)
 		check("notices", notices, tt.notice)
+	}
+}
+
+func TestMirrorIsNotBlamedForDamageOfThePrimary(t *testing.T) {
+	t.Parallel()
+	s := newMirrorScene()
+	s.reports["n2"].Results = storage.CheckResults{DamagedBytes: 4096, Affected: damage.Report{Unused: true}}
+	s.reports["n3"].Results = storage.CheckResults{DamagedBytes: 4096}
+
+	if notes := strings.Join(overviewOf(t, s.store(t)).Notes, "\n"); strings.Contains(notes, "the mirror on node n3") {
+		t.Errorf("got the notes %q", notes)
 	}
 }
 

@@ -42,9 +42,9 @@ func (s *situation) localName(f damage.File) string {
 	return fmt.Sprintf("./intact-%x", sum[:4])
 }
 
-// extractCommand returns the command that copies a file from the last backup that has it intact. If the
-// user must complete the command, placeholders continues a sentence with that instruction.
-func (s *situation) extractCommand(f damage.File) (extract, placeholders string) {
+// restoreCommand returns "skein backup restore" for the claim's namespace, with further flags. If the user
+// must complete the command, placeholders continues a sentence with that instruction.
+func (s *situation) restoreCommand(flags ...string) (restore, placeholders string) {
 	location := s.backups.ClusterLocation
 	switch {
 	case location.Destination == "":
@@ -53,14 +53,15 @@ func (s *situation) extractCommand(f damage.File) (extract, placeholders string)
 		placeholders = ", fill in the FILE with the passphrase (or use --identity-file)"
 	}
 
-	extract = command("skein", "backup", "restore", cmp.Or(location.Destination, "SOURCE"),
-		"--passphrase-file", cmp.Or(location.PassphraseFile, "FILE"),
-		"-n", s.claim.Namespace, "--path", s.claim.Name+":"+f.Path, "--to", s.localName(f))
-	return extract, placeholders
+	words := []string{
+		"skein", "backup", "restore", cmp.Or(location.Destination, "SOURCE"),
+		"--passphrase-file", cmp.Or(location.PassphraseFile, "FILE"), "-n", s.claim.Namespace,
+	}
+	return command(append(words, flags...)...), placeholders
 }
 
 // replaceCommands returns the commands that replace a file with its local version, or "" if no running
-// container can write it. The snapshot keeps whatever was written to the file since the backup.
+// container can write it. The snapshot keeps what is written to the file before they run.
 func (s *situation) replaceCommands(f damage.File) string {
 	pod, container, target := s.findWriter(f.Path)
 	if pod == "" {

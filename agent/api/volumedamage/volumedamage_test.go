@@ -4,6 +4,7 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -23,8 +24,8 @@ func newSituation() *situation {
 
 	return &situation{
 		claim:   state.Key{Namespace: "shop", Name: "data"},
-		report:  damage.Report{Files: []damage.File{{Path: "books/ledger"}}},
-		backups: backup.Status{ClusterID: "c", ClusterLocation: backup.Location{Destination: "/backups", PassphraseFile: "/pass"}},
+		report:  damage.Report{Files: []damage.File{{Path: "books/ledger", Changed: 100}}},
+		backups: backup.Status{ClusterID: "c", ClusterLocation: backup.Location{Destination: "/backups", PassphraseFile: "/pass", ID: "c", Started: time.Unix(200, 0)}},
 		pods:    []*corev1.Pod{pod},
 		mayRead: true,
 		admin:   true,
@@ -41,6 +42,12 @@ func TestAdvise(t *testing.T) {
 		"restore": {
 			change: func(*situation) {},
 			want:   "skein backup restore /backups --passphrase-file /pass -n shop --path data:books/ledger --to ./intact-", without: "chown",
+		},
+		"no advice on the claim": {change: func(*situation) {}, want: "has not changed", without: "--replace"},
+		"changed file":           {change: func(s *situation) { s.report.Files[0].Changed = 200 }, want: "-n shop --from c --replace", without: "skein cp"},
+		"only damaged backups": {
+			change: func(s *situation) { s.backups.ClusterLocation = backup.Location{Destination: "/backups"} },
+			want:   "skein volume backups data -n shop", without: "--replace",
 		},
 		"snapshot first":      {change: func(*situation) {}, want: "&& skein volume snapshot data -n shop && skein cp ./intact-"},
 		"owner":               {change: func(s *situation) { s.report.Files[0].UID = 33 }, want: "-- chown 33:0 /srv/books/ledger"},
@@ -60,9 +67,9 @@ func TestAdvise(t *testing.T) {
 		},
 		"metadata": {
 			change: func(s *situation) { s.report = damage.Report{Metadata: true} },
-			want:   "file system metadata; to see how to restore the claim from a backup: skein volume backups data -n shop",
+			want:   "newer data aside: skein backup restore /backups --passphrase-file /pass -n shop --from c --replace",
 		},
-		"unused": {change: func(s *situation) { s.report = damage.Report{Unused: true} }, want: "no data is affected", without: "skein"},
+		"unused": {change: func(s *situation) { s.report = damage.Report{Unused: true} }, want: "are unused", without: "skein"},
 	} {
 		s := newSituation()
 		tt.change(s)

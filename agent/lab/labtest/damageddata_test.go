@@ -34,8 +34,6 @@ volumes:
 	writeLedger = `skein exec web -- sh -c 'cd /data; mkdir books; echo balance=1000 >"books/the ledger"; echo total=1000 >sums
 		chown 33:44 books/*; sync books/* books sums .'`
 	readLedger = `skein exec web -- sh -c 'cat /data/books/*; ls -ln /data/books'`
-	// An incremental backup reads only the files that have changed.
-	touchFiles = `skein exec web -- sh -c 'touch /data/books/* /data/sums'`
 
 	ledgerBucket  = "s3://bucket/all"
 	ledgerProblem = "has 1 damaged file on node"
@@ -78,6 +76,16 @@ func (l *ledgerLab) damage(node, text string) {
 	for _, found := range regexp.MustCompile(regexp.QuoteMeta(text)).FindAllIndex(content, -1) {
 		_, err = image.WriteAt([]byte("X"), int64(found[0]))
 		l.check(err)
+	}
+}
+
+// forgetCache makes the next incremental backup on a node read all files, as a reboot does.
+func (l *ledgerLab) forgetCache(node string) {
+	l.Helper()
+	caches, err := filepath.Glob(filepath.Join(l.dataDir(node), "backups", l.volume.id+".cache-*"))
+	l.check(err)
+	for _, cache := range caches {
+		l.check(os.Remove(cache))
 	}
 }
 
@@ -157,7 +165,7 @@ func TestDamagedFileOfSingleCopyIsRestored(t *testing.T) {
 	l.without("damaged", "skein backup ls "+ledgerBucket)
 
 	// The second backup must not reuse the damage unnoticed.
-	l.sh(touchFiles)
+	l.forgetCache("n1")
 	l.backUp()
 	latest := l.backUp()
 	l.awaitBackups(latest, intact)
@@ -178,10 +186,13 @@ func TestDamagedFileOfSingleCopyIsRestored(t *testing.T) {
 	l.restoreLedger()
 	l.awaitBackups(l.backUp())
 
-	// The problem also ends with the file.
+	// A file that has changed since its backup is not replaced. The problem also ends with the file.
+	l.sh("skein exec web -- sh -c 'echo more >>/data/sums; sync /data/sums /data'")
 	l.damage("n1", "total=1000")
 	l.exits(1, "skein backup create full --passphrase-file pass", `1 damaged file: "sums"`)
-	l.awaitPrinted(ledgerProblem, "status")
+	l.awaitPrinted("may have changed since", "status")
+	l.without("skein cp", "skein status", ledgerProblem)
+	l.sh("skein volume backups data -n shop", "has damaged data")
 	l.sh("skein exec web -- sh -c 'rm /data/sums'")
 	l.awaitNoDamageProblem()
 	l.sh("skein backup create full --passphrase-file pass")
@@ -201,7 +212,7 @@ func TestDamagedFileOfMirroredVolumeIsRepaired(t *testing.T) {
 	// The next leader knows the last intact backup only from the bucket.
 	l.damage(primary, "balance=1000")
 	l.damage(secondary, "balance=1000")
-	l.sh(touchFiles)
+	l.forgetCache(primary)
 	l.awaitBackups(l.backUp(), intact)
 
 	first := l.awaitCluster()
@@ -266,8 +277,7 @@ func TestDamagedDirectoryStopsNoOtherBackup(t *testing.T) {
 	})
 
 	l.exits(1, backUp, "saved data of staging/data", "has damaged blocks")
-	l.paste(l.awaitPrinted("has damaged file system metadata on node n1", "status"), "volume backups")
-	l.sh("skein backup restore packs --passphrase-file pass -n shop --replace --from " + intact)
+	l.paste(l.awaitPrinted("has damaged file system metadata on node n1", "status"), "--from "+intact+" --replace")
 	l.sh(readLedger, "balance=1000")
 	l.awaitNoDamageProblem()
 }

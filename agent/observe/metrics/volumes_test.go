@@ -22,7 +22,7 @@ func addBackedUpVolume(s *Server, a *fakeConsensus) {
 		return assignment, &skeinv1.VolumeUsageResponse{FreeBytes: 20, Volumes: []*skeinv1.VolumeUsage{{Id: "v1", Bytes: 60, Files: 3}, {Id: "v2"}, {Id: "v3", Bytes: 10, LimitBytes: 90}}}, nil
 	}
 	s.cfg.Mirrors = func() []Mirror {
-		info := &skeinv1.VolumeMirrorInfo{Desired: 2, Copies: []*skeinv1.MirrorCopyInfo{{Node: "n1", State: "primary"}, {Node: "n2", State: "resyncing", ResyncPercent: 40}}}
+		info := &skeinv1.VolumeMirrorInfo{Desired: 2, Copies: []*skeinv1.MirrorCopyInfo{{Node: "n1", State: "primary", LastScrub: 1}, {Node: "n2", State: "resyncing", ResyncPercent: 40}}}
 		return []Mirror{{Namespace: "default", Claim: "mirrored", Info: info, Current: 1, Flushes: 4, FlushTime: 2 * time.Second}}
 	}
 	a.put(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "saved", UID: "c"}, Spec: corev1.PersistentVolumeClaimSpec{VolumeName: "v1"}})

@@ -143,9 +143,12 @@ func (s *Supervisor) updateLocation(ctx context.Context, id string) {
 	s.located[id] = next
 	s.mu.Unlock()
 
-	if !report.Equal(previous.report) && ctx.Err() == nil {
+	isNew := previous.blocks == 0 || !slices.Equal(report.Items(), previous.report.Items())
+	if isNew && ctx.Err() == nil {
 		s.log.Warn("a volume has blocks that do not match their checksums",
 			"volume", id, "blocks", found.Blocks, "affected", report.Items(), "err", err)
+	}
+	if !report.Equal(previous.report) {
 		s.report.Notify()
 	}
 }
@@ -192,7 +195,7 @@ func locate(ctx context.Context, device string, offsets []int64) (report damage.
 		case len(report.Files) == damage.MaxFiles, len(path) >= maxDamagedPath:
 			report.Unnamed = true
 		default:
-			report.Files = append(report.Files, damage.File{Path: damage.CleanPath(path), UID: f.UID, GID: f.GID})
+			report.Files = append(report.Files, damage.File{Path: damage.CleanPath(path), UID: f.UID, GID: f.GID, Changed: f.Changed})
 		}
 	}
 	return report, owners.Journal, nil

@@ -95,6 +95,9 @@ func printMirror(line func(name, text string), m *skeinv1.VolumeMirrorInfo) {
 	}
 }
 
+// scrubIntervalSeconds counts from the last scrub, or from the creation of the copy.
+const scrubIntervalSeconds = 7 * 24 * 60 * 60
+
 // describeChecks continues the description of a copy with what its checksums have revealed.
 func describeChecks(c *skeinv1.MirrorCopyInfo) (text string) {
 	if c.GetDamagedBytes() > 0 {
@@ -104,7 +107,7 @@ func describeChecks(c *skeinv1.MirrorCopyInfo) (text string) {
 		text += "; " + bytesize.BinaryWithUnit(c.GetRepairedBytes()) + " repaired"
 	}
 	if c.GetLastScrub() > 0 {
-		text += "; verified " + formatDate(c.GetLastScrub())
+		text += "; scrub due " + formatDate(c.GetLastScrub()+scrubIntervalSeconds)
 	}
 	return text
 }

@@ -96,6 +96,7 @@ type DamagedFile struct {
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // relative to the volume's root
 	Uid           uint32                 `protobuf:"varint,2,opt,name=uid,proto3" json:"uid,omitempty"`
 	Gid           uint32                 `protobuf:"varint,3,opt,name=gid,proto3" json:"gid,omitempty"`
+	Changed       int64                  `protobuf:"varint,4,opt,name=changed,proto3" json:"changed,omitempty"` // the inode's ctime, in Unix seconds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -147,6 +148,13 @@ func (x *DamagedFile) GetUid() uint32 {
 func (x *DamagedFile) GetGid() uint32 {
 	if x != nil {
 		return x.Gid
+	}
+	return 0
+}
+
+func (x *DamagedFile) GetChanged() int64 {
+	if x != nil {
+		return x.Changed
 	}
 	return 0
 }
@@ -213,11 +221,12 @@ const file_skein_v1_damage_proto_rawDesc = "" +
 	"\x05files\x18\x01 \x03(\v2\x15.skein.v1.DamagedFileR\x05files\x12\x1a\n" +
 	"\bmetadata\x18\x02 \x01(\bR\bmetadata\x12\x18\n" +
 	"\aunnamed\x18\x03 \x01(\bR\aunnamed\x12\x16\n" +
-	"\x06unused\x18\x04 \x01(\bR\x06unused\"E\n" +
+	"\x06unused\x18\x04 \x01(\bR\x06unused\"_\n" +
 	"\vDamagedFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
-	"\x03gid\x18\x03 \x01(\rR\x03gid\"T\n" +
+	"\x03gid\x18\x03 \x01(\rR\x03gid\x12\x18\n" +
+	"\achanged\x18\x04 \x01(\x03R\achanged\"T\n" +
 	"\fDamagedClaim\x12\x14\n" +
 	"\x05claim\x18\x01 \x01(\tR\x05claim\x12.\n" +
 	"\x06report\x18\x02 \x01(\v2\x16.skein.v1.DamageReportR\x06reportB\x8f\x01\n" +

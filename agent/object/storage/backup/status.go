@@ -59,6 +59,8 @@ type Status struct {
 	ClusterID       string    `json:"clusterID,omitempty"`
 	ClusterAt       time.Time `json:"clusterAt,omitzero"`
 	ClusterLocation Location  `json:"clusterLocation,omitzero"`
+	// ClusterDamagedData is like DamagedData, for ClusterID.
+	ClusterDamagedData bool `json:"clusterDamagedData,omitempty"`
 }
 
 // A Location has the arguments with which a cluster backup was created, for the commands that restore
@@ -66,6 +68,9 @@ type Status struct {
 type Location struct {
 	Destination    string `json:"destination,omitempty"`
 	PassphraseFile string `json:"passphraseFile,omitempty"` // empty if unknown
+	// ID and Started describe that backup. They are zero if every known backup has damaged data.
+	ID      string    `json:"id,omitempty"`
+	Started time.Time `json:"started,omitzero"`
 }
 
 // LastIntact returns the ID of the last backup in the claim's bucket without damaged data, or "".

@@ -42,6 +42,7 @@ type Owners struct {
 type OwnerFile struct {
 	Path     string // absolute
 	UID, GID uint32
+	Changed  int64 // the ctime, in Unix seconds
 }
 
 // OwnersOf finds the users of the blocks at some offsets of a device, and names at most maxFiles inodes.
@@ -136,7 +137,7 @@ func (s *ownerSearch) addUnowned(blocks []string) error {
 	return nil
 }
 
-var inodePattern = regexp.MustCompile(`(?s)^Inode: \d+ +Type: (\w+).*?\nUser: +(-?\d+) +Group: +(-?\d+).*?\nLinks: (\d+)`)
+var inodePattern = regexp.MustCompile(`(?s)^Inode: \d+ +Type: (\w+).*?\nUser: +(-?\d+) +Group: +(-?\d+).*?\nLinks: (\d+).*?\n ctime: 0x([0-9a-f]{8})`)
 
 // addInode classifies an inode, and adds it to s.files if it is a regular file.
 func (s *ownerSearch) addInode(inode string) error {
@@ -164,7 +165,8 @@ func (s *ownerSearch) addInode(inode string) error {
 	case kind != "regular":
 		s.Metadata = true
 	default:
-		s.files[inode] = OwnerFile{UID: parseID(match[2]), GID: parseID(match[3])}
+		changed, _ := strconv.ParseInt(match[5], 16, 64) // inodePattern has matched it
+		s.files[inode] = OwnerFile{UID: parseID(match[2]), GID: parseID(match[3]), Changed: changed}
 	}
 	return nil
 }

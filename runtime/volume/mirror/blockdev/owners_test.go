@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -28,8 +29,10 @@ func TestOwnersOf(t *testing.T) {
 	t.Parallel()
 	image, at := imageWithFiles(t, "data/a b\tc", "data/b", "data/c", "data/first\nsecond")
 	file := func(path string) OwnerFile {
-		return OwnerFile{Path: path, UID: uint32(os.Getuid()), GID: uint32(os.Getgid())}
+		return OwnerFile{Path: path, UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), Changed: time.Now().Unix()}
 	}
+
+	sameHour := cmp.Comparer(func(a, b int64) bool { return max(a-b, b-a) < 3600 })
 
 	const free = 15 << 20
 	var manyFree []int64
@@ -53,7 +56,7 @@ func TestOwnersOf(t *testing.T) {
 		"mixed":            {[]int64{0, at["data/b"], free}, Owners{Files: []OwnerFile{file("/data/b")}, Metadata: true, Unused: true}},
 	} {
 		got, err := OwnersOf(t.Context(), image, tt.offsets, 2)
-		if diff := cmp.Diff(tt.want, got, cmpopts.EquateEmpty()); err != nil || diff != "" {
+		if diff := cmp.Diff(tt.want, got, cmpopts.EquateEmpty(), sameHour); err != nil || diff != "" {
 			t.Errorf("%s: error %v, (-want +got):\n%s", name, err, diff)
 		}
 	}
