@@ -215,7 +215,7 @@ func (id *Identity) Repair(log *slog.Logger) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 
-	for _, name := range []string{keyFile, certFile, caFile, sealingFile, stateFile} {
+	for _, name := range []string{keyFile, certFile, caFile, sealingFile, tunnelFile, stateFile} {
 		stored(id.dir, name).Repair(log)
 	}
 }

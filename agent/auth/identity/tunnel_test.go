@@ -26,6 +26,12 @@ func TestTunnelKeyIsPersistent(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, tunnelFile), []byte("corrupt"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	if third, err := TunnelKey(dir); err != nil || !third.Equal(first) {
+		t.Errorf("the duplicate of a corrupt file gave a different key (err: %v)", err)
+	}
+	if err := os.Remove(filepath.Join(dir, tunnelFile+".dup")); err != nil {
+		t.Fatal(err)
+	}
 	if _, err := TunnelKey(dir); err == nil {
 		t.Error("TunnelKey accepted a corrupt file")
 	}
