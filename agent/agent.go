@@ -279,6 +279,7 @@ func (a *Agent) assemble() error {
 		LogFiles:  logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
 		Resolv:    a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(), RouterStatus: a.routing, LogArchive: a.history, Listeners: a.podListeners(),
 	})
+	a.announceImageRebuild()
 	a.openInspection()
 	a.api.PathMoves.Local = a.replica.Store
 	a.api.PathMoves.DataDir = a.cfg.DataDir

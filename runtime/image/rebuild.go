@@ -59,10 +59,14 @@ func (s *Store) rebuild(ctx context.Context, cause error) error {
 		return err
 	}
 
+	s.aside = aside
 	s.log.Warn("rebuilt the image store; containers start again from their images",
 		"images", recovered, "previous", aside, "err", cause)
 	return s.Collect(ctx)
 }
+
+// Rebuilt returns the directory with the previous root filesystems if Open has rebuilt the store, or "".
+func (s *Store) Rebuilt() string { return s.aside }
 
 // setAside moves the metadata and the snapshots into a new directory. Running containers keep theirs.
 func (s *Store) setAside() (dir string, err error) {

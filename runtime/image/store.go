@@ -77,6 +77,7 @@ type Store struct {
 	verification *verification         // nil unless the host crashed
 	downloads    sync.Map              // digest to *download, for layers being downloaded
 	trees        treeCache
+	aside        string // see Rebuilt
 
 	unpacked notify.Signal                        // wakes Maintain
 	after    func(time.Duration) <-chan time.Time // time.After, except in tests

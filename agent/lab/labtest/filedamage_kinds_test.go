@@ -98,7 +98,7 @@ var fileKinds = []damageBatch{
 		{name: "volume index", pattern: directoryFiles + `index`, needsPeers: true, result: replicaSynced},
 		{name: "replica index", pattern: replicaFiles + `index`, onOtherNode: true, result: replicaSynced},
 		{name: "metadata of a mirror", pattern: copyFiles + `(copy\.json|snapshots\.json|dirty)`, onOtherNode: true, result: snapshotKept},
-		{name: "snapshotter metadata", pattern: `images/snapshots/metadata\.db`, at: "/sha256:", result: harmless},
+		{name: "snapshotter metadata", pattern: `images/snapshots/metadata\.db`, at: "/sha256:", result: imagesRebuilt},
 		{name: "checksums", pattern: copyFiles + `undo\.sums`, result: noFalseAlarm},
 		{name: "Raft watermark", pattern: `raft/watermark`, result: rewritten},
 		{name: "image store marker", pattern: `images/open-in`, result: harmless},
@@ -152,6 +152,8 @@ var containerKinds = []fileKind{
 var unsweptKinds = []fileKind{
 	{name: "temporary file", pattern: `(.+/)?\.[^/]+\.new|\.probe|\.touch`},
 	{name: "partial download", pattern: `images/content/ingest/.+`},
+	{name: "key of encrypted Pod traffic", pattern: `identity/wireguard\.pem(\.dup)?`},
+	{name: "marker of an abandoned Raft log", pattern: `raft/abandoned`},
 	{name: "upgrade", pattern: `maintenance/.+`},
 	{name: "overlay of a trial", pattern: `overlays/.+`},
 	{name: "index of a volume backup", pattern: `backups/[^/]+\.index`},

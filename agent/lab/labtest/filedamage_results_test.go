@@ -84,6 +84,13 @@ var (
 		return ""
 	}}
 
+	imagesRebuilt = &damageResult{name: "rebuilt and announced", verify: func(s *sweptShop, _ []damagedFile) string {
+		if events := s.tryOn("n1", "events", "-A"); !strings.Contains(events.out, "ImageStoreRebuilt") {
+			return "there is no Event: " + events.err
+		}
+		return ""
+	}}
+
 	imageLost = &damageResult{name: "reported, and pushed again", remedy: func(s *sweptShop) {
 		s.awaitPrinted("image shell:1: No node has a complete copy of the image. Push it again.", "status")
 		s.sh("skein image import " + s.image)
