@@ -120,7 +120,10 @@ var (
 
 	volumeRestored = &damageResult{name: "reported, and restored from the backup", remedy: func(s *sweptShop) {
 		if s.way == "truncate" || s.way == "delete" {
-			s.paste(s.awaitPrinted("shop/db has no data on node n1", "status"), "volume restore db", "FILE", "db.backup")
+			status := s.awaitPrinted("shop/db has no data on node n1", "status")
+			contains(s.lab, "the status", status, `"skein volume restore db FILE -n shop"`)
+			s.exits(1, "skein volume restore db db.backup -n shop", "use --replace") // the Pod has a second claim
+			s.sh("skein volume restore db db.backup -n shop --replace")
 			return
 		}
 
