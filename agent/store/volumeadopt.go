@@ -43,6 +43,9 @@ type AdoptionResult struct {
 	Pinned   map[string]string // the digests for which the project is held until its next apply
 }
 
+// annotationAdopted is "true" on a PersistentVolume that an adoption has created.
+const annotationAdopted = "volume.skein.dev/adopted"
+
 // adoptedSize is the size of a claim for a volume without a name, like that of a Compose volume.
 const adoptedSize = 10 << 30
 
@@ -63,8 +66,16 @@ func (s *Store) adoptionOps(a Adoption, out *AdoptionResult) ([]*logv1.Op, error
 	if err != nil {
 		return nil, err
 	}
-	if s.hasVolume(claim) {
-		out.Replaced = claim.Spec.VolumeName
+	replaced, err := s.boundVolume(a.Namespace, a.Claim)
+	if err != nil {
+		return nil, err
+	}
+	if replaced != nil && a.Name.Deleted {
+		return nil, errorf(Refused, fmt.Sprintf(`to return to the older data, and keep the current data for only seven days, run "skein volume rm %s -n %s" first`, a.Claim, a.Namespace),
+			"volume %s had been deleted or replaced, and persistentvolumeclaim %q has another volume; nothing was changed", a.ID, a.Claim)
+	}
+	if replaced != nil {
+		out.Replaced = replaced.Name
 	}
 
 	pv, err := s.adoptedVolume(a, claim)
@@ -92,12 +103,56 @@ func (s *Store) adoptionOps(a Adoption, out *AdoptionResult) ([]*logv1.Op, error
 	}
 	ops = append(ops, putClaim)
 
+	if isAdopted(replaced) { // the user may have confused the two, so it must not expire
+		replaced.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+		retain, err := object.Put(replaced, object.Version(replaced))
+		if err != nil {
+			return nil, err
+		}
+		ops = append(ops, retain)
+	}
+
 	if !s.needsPins(a) {
 		return ops, nil
 	}
 	out.Pinned = a.Name.Ran.Digests()
 	hold, err := object.HoldProject(s.state(), a.Namespace, out.Pinned, "its data was adopted from a disk", s.cfg.Now())
 	return append(ops, hold...), err
+}
+
+// boundVolume returns the volume of a claim, or nil if the claim does not exist or has none.
+func (s *Store) boundVolume(namespace, name string) (*corev1.PersistentVolume, error) {
+	row, exists := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
+	if !exists {
+		return nil, nil
+	}
+	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	if err != nil || !s.hasVolume(claim) {
+		return nil, err
+	}
+
+	row, exists = s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
+	if !exists {
+		return nil, nil
+	}
+	return object.Decode[corev1.PersistentVolume](row)
+}
+
+func isAdopted(pv *corev1.PersistentVolume) bool {
+	return pv != nil && pv.Annotations[annotationAdopted] != ""
+}
+
+// IsSuperseded reports whether the claim of an unknown volume has better data: an adopted volume, or any
+// other if this one had been deleted. all lists the unknown volumes.
+func (s *Store) IsSuperseded(v *skeinv1.UnknownVolume, all []*skeinv1.UnknownVolume) bool {
+	bound, _ := s.boundVolume(v.GetNamespace(), v.GetClaim()) // the volume controllers report errors
+	if !v.GetDeleted() {
+		return isAdopted(bound)
+	}
+
+	return bound != nil || slices.ContainsFunc(all, func(other *skeinv1.UnknownVolume) bool {
+		return other.GetNamespace() == v.GetNamespace() && other.GetClaim() == v.GetClaim() && !other.GetDeleted()
+	})
 }
 
 func (s *Store) checkAdoption(a Adoption) error {
@@ -127,7 +182,7 @@ func (s *Store) checkAdoption(a Adoption) error {
 		if pod.Labels[release.LabelProject] == a.Namespace {
 			stop = `stop the project with "skein down -p ` + a.Namespace + `"`
 		}
-		return errorf(Refused, stop+", and run this command again; the claim's present data is then kept for seven days",
+		return errorf(Refused, stop+", and run this command again; the claim's present data is then set aside",
 			"persistentvolumeclaim %q has another volume, which pod/%s uses; nothing was changed", a.Claim, pod.Name)
 	}
 	return nil
@@ -216,6 +271,7 @@ func (s *Store) adoptedVolume(a Adoption, claim *corev1.PersistentVolumeClaim) (
 		pv.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(a.Mirror.Size, resource.BinarySI)}
 	}
 	storage.SetOwnership(pv, ownership)
+	metav1.SetMetaDataAnnotation(&pv.ObjectMeta, annotationAdopted, "true")
 	return pv, nil
 }
 
@@ -233,7 +289,8 @@ func (s *Store) needsPins(a Adoption) bool {
 	return len(digests) > 0 && len(pods) == 0
 }
 
-// warnUnknownVolumes warns if a node has earlier data of a claim, which the claim does not get.
+// warnUnknownVolumes warns if a node has earlier data of a claim, which the claim does not get. It
+// refuses the claim of a held project, whose other volumes would no longer match it.
 func (s *Store) warnUnknownVolumes(all *changeSet, i int) ([]string, error) {
 	if s.cfg.UnknownVolumes == nil {
 		return nil, nil
@@ -241,11 +298,23 @@ func (s *Store) warnUnknownVolumes(all *changeSet, i int) ([]string, error) {
 
 	obj := all.out.Objects[i]
 	var warnings []string
-	for _, v := range s.cfg.UnknownVolumes() {
+	unknown := s.cfg.UnknownVolumes()
+	for _, v := range unknown {
 		claim := claimForUnknown(obj, v)
-		if claim == "" || v.GetDeleted() || v.GetProblem() != "" {
+		if claim == "" || v.GetDeleted() || v.GetProblem() != "" || s.IsSuperseded(v, unknown) {
 			continue
 		}
+
+		history, err := object.ReadHistory(s.state(), object.ProjectHistoryKey(v.GetNamespace()))
+		if err != nil {
+			return nil, err
+		}
+		if history.Hold != nil && obj.GetAnnotations()[release.AnnotationSource] != "" {
+			hint := fmt.Sprintf(`run "skein volume undelete %s -n %s --volume %s"; to start without that data, move %q on node %s elsewhere`,
+				claim, v.GetNamespace(), v.GetVolume(), v.GetPath(), v.GetNode())
+			return nil, errorf(Refused, hint, "project %s would start without the data of persistentvolumeclaim %q, which has not been adopted", v.GetNamespace(), claim)
+		}
+
 		warnings = append(warnings, fmt.Sprintf("persistentvolumeclaim/%s does not get its earlier data, which is on node %s but unknown to the cluster; "+
 			`to use that data, stop the claim's Pods and run "skein volume undelete %[1]s -n %[3]s --volume %[4]s"`,
 			claim, v.GetNode(), v.GetNamespace(), v.GetVolume()))

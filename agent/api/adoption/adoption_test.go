@@ -7,6 +7,7 @@ import (
 	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -103,6 +104,58 @@ func TestAdoptionCreatesClaimAndPinsImages(t *testing.T) {
 
 	if _, err := w.adoptAs("admin"); err == nil || len(w.Backend.UnknownVolumes()) > 0 {
 		t.Error("the volume is still unknown")
+	}
+}
+
+// report adds an unknown volume of a claim in the namespace default, on another node.
+func (w *world) report(volume, claim string, deleted bool) {
+	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: volume, UID: types.UID(volume)}})
+	name := &skeinv1.VolumeName{Project: "default", Claim: claim, Deleted: deleted, Generation: 1}
+	found := &skeinv1.UnassignedData{Volume: volume, Form: "directory", Generation: 1, Name: name}
+	if _, err := w.registry.Report(volume, &skeinv1.ReportNamesRequest{HasProjects: true, Unassigned: []*skeinv1.UnassignedData{found}}); err != nil {
+		w.T.Fatal(err)
+	}
+}
+
+func TestAdoptedDataIsNotReplacedByMistake(t *testing.T) {
+	w := newWorld(t)
+	w.report("pvc-deleted", "ledger", true)
+	if overview, err := w.Server.Diagnoser.Overview(t.Context()); err != nil || strings.Contains(strings.Join(overview.Warnings, "\n"), "--volume pvc-deleted") {
+		t.Errorf("status returned %v and suggests the deleted volume: %+v", err, overview)
+	}
+	if _, err := w.adoptAs("admin"); err != nil {
+		t.Fatal(err)
+	}
+
+	client := skeinv1connect.NewUnknownVolumeServiceClient(w.Dial(w.Server.SocketHandler(), ""))
+	_, err := client.AdoptVolume(t.Context(), &skeinv1.AdoptVolumeRequest{Claim: "ledger", Volume: "pvc-deleted"})
+	if err == nil || w.claim().Spec.VolumeName != "pvc-old" {
+		t.Errorf("got %v, and the deleted volume has replaced the adopted one", err)
+	}
+
+	w.report("pvc-other", "ledger", false)
+	if _, err := client.AdoptVolume(t.Context(), &skeinv1.AdoptVolumeRequest{Claim: "ledger", Volume: "pvc-other"}); err != nil {
+		t.Fatal(err)
+	}
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: "pvc-old"})
+	if pv, err := object.Decode[corev1.PersistentVolume](row); err != nil || !storage.Retained(pv) {
+		t.Errorf("got %v, and the replaced volume would expire", err)
+	}
+}
+
+func TestPartlyAdoptedProjectDoesNotStart(t *testing.T) {
+	w := newWorld(t)
+	w.report("pvc-media", "media", false)
+	if _, err := w.adoptAs("admin"); err != nil {
+		t.Fatal(err)
+	}
+
+	_, err := w.Apply(strings.Replace(claimManifest, "name: ledger", "name: media, annotations: {compose.skein.dev/source: 'volume:media'}", 1))
+	if !strings.Contains(apitest.Hint(err), "skein volume undelete media -n default --volume pvc-media") {
+		t.Errorf("apply returned %v, want a refusal", err)
+	}
+	if _, created := w.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "media"}); created {
+		t.Error("the claim was created")
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/volumedamage"
+	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -109,6 +110,9 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 		p.addDamage(ctx, out.GetVolumes())
 	}
 	out.Notices = append(p.addUsage(ctx, out.GetVolumes()), conversionNotices(store, out.GetVolumes())...)
+	if len(req.GetClaims()) == 0 {
+		out.Notices = append(out.Notices, p.unknownNotices(ctx)...)
+	}
 	return out, nil
 }
 
@@ -123,6 +127,15 @@ func (s *Server) addDamage(ctx context.Context, volumes []*skeinv1.VolumeInfo) {
 			info.Mirror.Damage = volumedamage.Advise(ctx, s.Server, v, m)
 		}
 	}
+}
+
+// unknownNotices refers a caller who may read the cluster's status to the volumes that it does not know.
+func (p *storageHandler) unknownNotices(ctx context.Context) []string {
+	count := len(p.UnknownVolumes())
+	if count == 0 || !p.Allowed(ctx, authz.Action("get", authz.APIGroup, authz.ResourceStatus)) {
+		return nil
+	}
+	return []string{fmt.Sprintf(`volumes on the nodes' disks that the cluster does not know (%d) are not listed; "skein status" shows them`, count)}
 }
 
 // resizeText explains why a claim has less than its requested size.

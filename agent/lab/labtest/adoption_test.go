@@ -112,6 +112,7 @@ func TestNewClusterAdoptsVolumesOfOneServer(t *testing.T) {
 	c := l.newCheckout(adoptedShop)
 	const read = "skein exec db -- sh -c 'cat /ledger/* /plain/* /seed/*'"
 	c.sh("mkdir seed; echo seeded >seed/a; echo unwanted >seed/b; skein apply -f .")
+	deleted := filepath.Base(l.awaitNames("ledger", 1)[0])
 	c.sh("skein exec db -- sh -c 'echo first >/ledger/f; sync'; skein down; skein volume rm ledger -n shop; skein apply -f .")
 	c.sh("skein exec db -- sh -c 'echo second >/ledger/f; echo plain >/plain/f; echo edited >/seed/a; rm /seed/b; sync'")
 	l.awaitNames("ledger", 2)
@@ -123,18 +124,17 @@ func TestNewClusterAdoptsVolumesOfOneServer(t *testing.T) {
 	})
 	l.awaitStatus(`has volume shop/ledger ("volume:ledger")`, "the deleted volume shop/ledger", `"dir:seed"`, "without a readable name", plain)
 
-	// Only an administrator adopts. The namespace does not exist yet.
-	c.sh("skein volume undelete dir-seed -n shop", "namespace/shop created", "adopted volume", "shell:1@sha256:")
-	editor := l.token("--role", "edit")
-	c.exits(exitDenied, "skein volume undelete ledger -n shop --token "+editor.Token, "admin role")
-
-	// An apply before the other adoptions starts on empty volumes.
+	// An apply before the adoption starts on new volumes.
 	warning := c.sh("skein apply -f .", "persistentvolumeclaim/ledger does not get its earlier data")
 	c.sh("skein exec db -- sh -c 'echo interim >/ledger/f; sync'")
 	l.importNewerShell()
 	c.sh("skein apply -f . --pull; skein exec db -- sh -c 'echo $VERSION'", "newer")
+
+	editor := l.token("--role", "edit")
+	c.exits(exitDenied, "skein volume undelete ledger -n shop --token "+editor.Token, "admin role")
 	c.paste(c.exits(1, "skein volume undelete ledger -n shop", "nothing was changed"), "down")
 	adopted := c.paste(warning, "undelete ledger")
+	c.paste(c.exits(1, "skein apply -f .", "has not been adopted"), "undelete dir-seed")
 	c.sh("skein volume undelete plain -n shop --volume " + plain)
 	c.without("populated", "skein apply -f .")
 	c.without("unwanted", read, "second\nplain\nedited\n")
@@ -146,9 +146,28 @@ func TestNewClusterAdoptsVolumesOfOneServer(t *testing.T) {
 	c.paste(adopted, "volume rm")
 	c.sh("skein apply -f .; "+read, "interim")
 	c.sh("skein down")
-	c.paste(l.awaitStatus("the deleted volume shop/ledger"), "undelete ledger")
+	c.without("undelete", "skein status", "the deleted volume shop/ledger")
+	undelete := "skein volume undelete ledger -n shop --volume " + deleted
+	c.paste(c.exits(1, undelete, "had been deleted"), "volume rm")
+	c.sh(undelete)
 	c.sh("skein apply -f .; "+read, "first")
 	c.without("does not know", "skein status")
+}
+
+func TestAdoptionCreatesNamespaceAndKeepsLocalFiles(t *testing.T) {
+	l := startCheckoutLab(t, 1)
+	c := l.newCheckout(`{name: shop, services: {db: {image: "shell:1", volumes: ["./seed:/seed"]}}}`)
+	c.sh("mkdir seed; echo seeded >seed/a; echo unwanted >seed/b; skein apply -f .")
+	c.sh("skein exec db -- sh -c 'echo edited >/seed/a; rm /seed/b; sync'")
+	l.awaitNames("dir-seed", 1)
+
+	l.replaceCluster(map[string]string{"n1": "n1"}, nil)
+	l.awaitStatus("shop/dir-seed")
+	c.sh("skein volume ls -A", "does not know")
+	adopted := c.paste(c.exits(1, "cd /; skein volume undelete dir-seed"), "undelete")
+	contains(l, "undelete", adopted, "namespace/shop created", "shell:1@sha256:")
+	c.without("populated", "skein apply -f .")
+	c.without("unwanted", "skein exec db -- sh -c 'cat /seed/*'", "edited")
 }
 
 func TestAdoptionUsesNewestCopy(t *testing.T) {

@@ -71,7 +71,11 @@ func adoptUnknown(ctx context.Context, s *cmdutil.Session, cluster *client.Clust
 
 	chosen, choices := u.chooseUnknown(unknown, kept)
 	if chosen != nil {
-		return true, adopt(ctx, s, cluster, u, chosen)
+		if err := adopt(ctx, s, cluster, u, chosen); err != nil {
+			return true, err
+		}
+		noteOtherClaims(s, u, unknown)
+		return true, nil
 	}
 	if len(choices) == 0 {
 		return false, nil
@@ -90,6 +94,36 @@ func adoptUnknown(ctx context.Context, s *cmdutil.Session, cluster *client.Clust
 	}
 	return true, clierr.Failed("choose one of the volumes above",
 		"several volumes have data of persistentvolumeclaim %q in namespace %q; nothing was changed", u.claim, u.namespace)
+}
+
+// noteOtherClaims names the other claims of the namespace that have unknown data.
+func noteOtherClaims(s *cmdutil.Session, u undeletion, unknown []*skeinv1.UnknownVolume) {
+	var claims []string
+	for _, v := range unknown {
+		if v.GetNamespace() == u.namespace && v.GetClaim() != u.claim && !v.GetDeleted() {
+			claims = append(claims, v.GetClaim())
+		}
+	}
+
+	if len(claims) > 0 {
+		fmt.Fprintf(s.Stderr, "note: these claims of the namespace also have data that is not adopted: %s\n", textutil.Sanitize(strings.Join(slices.Compact(claims), ", ")))
+	}
+}
+
+// unknownHint returns a hint that leads to the unknown volumes, or "" if there are none.
+func unknownHint(ctx context.Context, cluster *client.Cluster, claim string) string {
+	unknown, _ := listUnknown(ctx, cluster) // the caller has another hint
+	for _, v := range unknown {
+		if v.GetClaim() == claim {
+			return fmt.Sprintf("to adopt the volume of that claim in namespace %s: skein volume undelete %s -n %s",
+				textutil.Sanitize(v.GetNamespace()), textutil.ShellQuote(claim), textutil.ShellQuote(v.GetNamespace()))
+		}
+	}
+
+	if len(unknown) == 0 {
+		return ""
+	}
+	return `run "skein status" to list the volumes on the nodes' disks that the cluster does not know`
 }
 
 func adopt(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, u undeletion, v *skeinv1.UnknownVolume) error {
@@ -115,7 +149,7 @@ func adopt(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, u u
 	if old := resp.GetReplaced(); old != "" {
 		former.Metadata.Name = old
 		former.Spec.ClaimRef.Namespace = u.namespace
-		fmt.Fprintf(s.Stderr, "note: the claim's previous volume is kept like that of a deleted claim; to return to it: %s\n", s.QualifyHint(switchCommand(&former)))
+		fmt.Fprintf(s.Stderr, "note: the claim's previous volume is set aside; to return to it: %s\n", s.QualifyHint(switchCommand(&former)))
 	}
 	if images := resp.GetImages(); len(images) > 0 {
 		fmt.Fprintf(s.Stderr, "note: the project stays stopped until you apply it, with the images that last ran on this data: %s\n",

@@ -174,7 +174,7 @@ func runUndelete(s *cmdutil.Session, c *cli.Context) error {
 	case last == nil && index >= 0:
 		return clierr.Failed("", "persistentvolumeclaim %q exists in namespace %q, and there is no deleted data to recover", name, cluster.Namespace)
 	case last == nil:
-		hint := `run "skein volume ls -A" to list the deleted claims that can be recovered`
+		hint := cmp.Or(unknownHint(c.Context, cluster, name), `run "skein volume ls -A" to list the deleted claims that can be recovered`)
 		for i := range volumes {
 			if other := volumes[i].Spec.ClaimRef; other.Name == name && lastDeleted(volumes, other.Namespace, name, "") != nil {
 				hint = fmt.Sprintf("to recover the claim in namespace %s: skein volume undelete %s -n %s", other.Namespace, textutil.ShellQuote(name), textutil.ShellQuote(other.Namespace))

@@ -91,7 +91,8 @@ func (v unknownVolume) warnings() (warnings []string) {
 		for _, member := range v.record.Members {
 			found := slices.ContainsFunc(v.copies, func(c nodeCopy) bool { return c.GetImage() == member.Image })
 			if member.InSync && !found {
-				warn("the copy of the former node %s was not found; if that node ran for longer than this one, later writes are missing", member.Node)
+				warn("the adopted copy was in sync when its former node %s stopped; if the volume then kept running on the former node %s, "+
+					"whose copy was not found, those writes are missing", v.record.Member(best.GetImage()).Node, member.Node)
 			}
 		}
 	}

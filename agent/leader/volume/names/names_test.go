@@ -183,7 +183,7 @@ func TestAdoptionChoosesNewestCopy(t *testing.T) {
 		},
 		"a mirror that has fallen behind": {
 			copies: []*data{image("b", 5, "a", "abc"), image("c", 6, "a", "ac")},
-			node:   "n2", ownership: storage.Ownership{Generation: 1, Mirrored: true}, warning: "former node old-a was not found",
+			node:   "n2", ownership: storage.Ownership{Generation: 1, Mirrored: true}, warning: "former node old-a, whose copy was not found",
 		},
 		"only stale and partial mirrors": {
 			copies: []*data{partial, image("c", 5, "b", "bc")},
