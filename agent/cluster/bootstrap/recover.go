@@ -90,21 +90,20 @@ func Recover(ctx context.Context, r Recovery) (err error) {
 
 // read returns the Raft log in dataDir, or what is left of it.
 func (r Recovery) read(id *identity.Identity, dataDir string) (*voterLog, error) {
+	intact, cause := r.readIntact(id, dataDir)
+	if cause == nil {
+		return intact, nil
+	}
+
 	s, gen, err := salvage(id, dataDir)
 	if err != nil {
 		return nil, err
 	}
-	f := &voterLog{name: id.Name(), dir: dataDir, gen: gen}
-	if len(s.Damage) > 0 {
-		return damagedLog(f, s, nil)
+	_, hasNoLog := errors.AsType[*UsageError](cause)
+	if hasNoLog && s.Copy == nil && len(s.Damage) == 0 {
+		return nil, cause
 	}
-
-	intact, err := r.readIntact(id, dataDir)
-	_, isUsage := errors.AsType[*UsageError](err)
-	if err == nil || isUsage && s.Copy == nil {
-		return intact, err
-	}
-	return damagedLog(f, s, err)
+	return damagedLog(&voterLog{name: id.Name(), dir: dataDir, gen: gen}, s, cause)
 }
 
 // readIntact reads the Raft log in dataDir as the agent does.

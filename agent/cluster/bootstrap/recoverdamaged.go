@@ -20,11 +20,8 @@ import (
 // StateCopyFile is the file in the data directory that holds a voter's second copy of the cluster state.
 const StateCopyFile = "state-copy"
 
-// Other entries of the data directory that a recovery reads.
-const (
-	localStateFile = "replica"
-	volumesDir     = "persistent"
-)
+// volumesDir is the subdirectory of the data directory that has the records of what last ran.
+const volumesDir = "persistent"
 
 // salvage reads the files of the voter in dataDir without changing them. It returns the generation to which
 // the result belongs.
@@ -50,18 +47,19 @@ func salvage(id *identity.Identity, dataDir string) (*consensus.Salvage, identit
 	return s, gen, nil
 }
 
-// damagedLog returns what is left of a voter's log. cause is the error with which its stores fail, or nil.
+// damagedLog returns what is left of a voter's log. cause is the error with which its stores fail.
 func damagedLog(f *voterLog, s *consensus.Salvage, cause error) (*voterLog, error) {
 	if damage, ok := errors.AsType[*consensus.DamageError](cause); ok {
 		s.Damage = damage.Findings
-	} else if cause != nil {
-		s.Damage = append(s.Damage, cause.Error())
+	}
+	if len(s.Damage) == 0 {
+		s.Damage = []string{cause.Error()}
 	}
 
 	if s.Copy == nil || !hasInitialObjects(s.Copy.Store) {
 		return nil, &UsageError{
 			Text: fmt.Sprintf("the Raft log in %s is damaged (%s), and neither a snapshot nor the second copy of the state is readable", f.dir, s.Damage[0]),
-			Hint: `run this command on another voter, or create a new cluster and restore a backup; do not delete the data directory, which has the volumes`,
+			Hint: `run this command on another voter, or let a new cluster adopt the volumes (see "skein volume undelete --help"); do not delete the data directory, which has the newest data`,
 		}
 	}
 
@@ -102,7 +100,7 @@ func (r Recovery) prepare(id *identity.Identity, own *voterLog) error {
 	}
 
 	store := own.copy.Store
-	local := consensus.NewReplica(consensus.ReplicaConfig{Path: filepath.Join(r.DataDir, localStateFile)}).Store()
+	local := consensus.NewReplica(consensus.ReplicaConfig{Path: filepath.Join(r.DataDir, ReplicaFile)}).Store()
 	if local.StoreID() != store.StoreID() {
 		local = state.New()
 	}

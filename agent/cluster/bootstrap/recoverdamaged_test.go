@@ -89,8 +89,8 @@ func TestRecoverWithoutAnyStateChangesNothing(t *testing.T) {
 	overwrite(t, dir, "raft/log/*.wal")
 	overwrite(t, dir, StateCopyFile)
 
-	if usage, ok := errors.AsType[*UsageError](runRecover(dir)); !ok || !strings.Contains(usage.Hint, "restore a backup") {
-		t.Errorf("got %v, want the advice to restore a backup", usage)
+	if usage, ok := errors.AsType[*UsageError](runRecover(dir)); !ok || !strings.Contains(usage.Hint, "adopt the volumes") {
+		t.Errorf("got %v, want the advice to adopt the volumes", usage)
 	}
 	if dirs, _ := filepath.Glob(filepath.Join(dir, "raft*")); len(dirs) != 1 {
 		t.Errorf("got the directories %v, want only the damaged one", dirs)
