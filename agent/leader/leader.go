@@ -226,7 +226,8 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	r.restores = restore.New(t, l.cfg.VolumeUsage)
 	r.releases = releases.New(t, releases.Config{
 		Volumes: volumes, Files: l.cfg.Files, Objects: l.cfg.Objects, ActAs: l.cfg.ActAs, Generation: l.cfg.Generation,
-		Inspector: l.cfg.Inspector, TrialVolumes: trialVolumes{volumes, t.Store, l.cfg.DataWork},
+		UnknownVolumes: func() []*skeinv1.UnknownVolume { return r.names.Unknown() },
+		Inspector:      l.cfg.Inspector, TrialVolumes: trialVolumes{volumes, t.Store, l.cfg.DataWork},
 		Closures: func() releases.Closures { return closure.Nodes{Term: t, Call: l.cfg.AwaitClosure} },
 	})
 	r.controllers = append(r.controllers, r.releases.Controller())

@@ -60,7 +60,7 @@ func (dg *Diagnoser) addHeld(o *Overview, h *release.History) error {
 // describeHeld returns why the services of a project are held, and the way out.
 func describeHeld(h *release.History, services []string) string {
 	hold := h.Hold
-	advice := release.ApplyAdvice(h.Namespace) + ", which keeps the images that last ran"
+	advice := release.ApplyAdvice(h.Namespace) + ", which keeps the digests that last ran for its tags"
 	switch {
 	case len(hold.Applied) > 0:
 		return h.Subject() + " starts no Pods of " + strings.Join(services, ", ") + ", which may be older than its data, and which no apply has written since; " +
@@ -70,7 +70,7 @@ func describeHeld(h *release.History, services []string) string {
 	case hold.Is(release.HoldUnproven):
 		return h.Subject() + " starts no Pods, because it may be older than its data: " + hold.Reason + "; " + release.ApplyAdvice(h.Namespace)
 	case len(services) == 0:
-		return h.Subject() + " is not running: " + hold.Reason + "; adopt any of its volumes that the cluster does not know, and then " + advice
+		return h.Subject() + " is not running: " + hold.Reason + "; adopt its unknown volumes, except deleted ones, and then " + advice
 	}
 	return h.Subject() + " is stopped, because it may be older than its data: " + hold.Reason + "; " + advice
 }

@@ -27,6 +27,8 @@ import (
 // voterQueryTimeout limits how long another voter may take to report its generation.
 const voterQueryTimeout = 3 * time.Second
 
+var errInterrupted = errors.New("the command was interrupted, and has changed nothing; run it again")
+
 // Recovery holds the options for re-forming a cluster that has permanently lost quorum, with one
 // surviving node as its only voter.
 type Recovery struct {
@@ -44,6 +46,7 @@ type voterLog struct {
 	gen       identity.Generation
 	copy      *consensus.Copy
 	salvage   *consensus.Salvage // nil if the log is intact
+	others    otherVoters        // set only for this node
 }
 
 // Recover prints a summary of this node's Raft log and of the logs in r.PeerDirs, and reports which
@@ -61,6 +64,9 @@ func Recover(ctx context.Context, r Recovery) (err error) {
 		return err
 	}
 	release, err := stopAgent(ctx, filepath.Join(r.DataDir, "keeper"), r.Out)
+	if errors.Is(err, context.Canceled) {
+		return errInterrupted
+	}
 	if err != nil {
 		return err
 	}
@@ -151,7 +157,10 @@ func (r Recovery) check(ctx context.Context, id *identity.Identity, own *voterLo
 		copies = append(copies, f)
 	}
 	r.printReport(copies)
-	alive := r.countReachable(ctx, id, own)
+	own.others = r.findReachable(ctx, id, own)
+	if ctx.Err() != nil {
+		return errInterrupted
+	}
 	if fence.Newer(own.gen) {
 		return fmt.Errorf("the cluster was re-formed by %s at %s: this Raft log belongs to an earlier generation and "+
 			"can no longer be used", fence.Node, fence.At.UTC().Format(time.RFC3339))
@@ -173,18 +182,18 @@ func (r Recovery) check(ctx context.Context, id *identity.Identity, own *voterLo
 		}
 	}
 	if own.salvage != nil {
-		return r.checkAlone(alive, voters)
+		return r.checkAlone(own.others, voters)
 	}
-	if (1+alive)*2 > voters && voters > 1 && !r.Force {
+	if (1+len(own.others.intact))*2 > voters && voters > 1 && !r.Force {
 		return &UsageError{Text: "a majority of the voters is reachable, so the cluster can recover by itself", Hint: `run "skein status" to see why the cluster has not recovered; use --force to recover it anyway`}
 	}
 	return nil
 }
 
-// countReachable queries the other voters at their last known addresses, and returns how many are
+// findReachable queries the other voters at their last known addresses, and returns those that are
 // in the same generation as own.
-func (r Recovery) countReachable(ctx context.Context, id *identity.Identity, own *voterLog) int {
-	alive := 0
+func (r Recovery) findReachable(ctx context.Context, id *identity.Identity, own *voterLog) (others otherVoters) {
+	id.SetGeneration(own.gen)
 	for _, p := range id.Peers() {
 		if !slices.ContainsFunc(own.copy.Members, func(m consensus.Member) bool { return m.Name == p.Name && m.Voter }) {
 			continue
@@ -197,12 +206,15 @@ func (r Recovery) countReachable(ctx context.Context, id *identity.Identity, own
 			fmt.Fprintf(r.Out, "%s is unreachable at %s.\n", p.Name, p.Addr)
 		case reply.Epoch.Lineage != own.gen.Lineage:
 			fmt.Fprintf(r.Out, "%s is reachable at %s, but is in generation %d.\n", p.Name, p.Addr, reply.Epoch.Number)
+		case hasDamagedLog(ctx, id, p):
+			others.damaged = append(others.damaged, p.Name)
+			fmt.Fprintf(r.Out, "%s is reachable at %s, but its Raft log is damaged.\n", p.Name, p.Addr)
 		default:
-			alive++
+			others.intact = append(others.intact, p.Name)
 			fmt.Fprintf(r.Out, "%s is reachable at %s.\n", p.Name, p.Addr)
 		}
 	}
-	return alive
+	return others
 }
 
 // printReport prints a summary of each log, and reports which changes may be lost.
@@ -371,7 +383,8 @@ func reformTxn(own *voterLog, key []byte, now time.Time) (*logv1.Txn, []string, 
 	var lost []string
 	for _, m := range own.copy.Members {
 		row, ok := store.Get(state.Key{Kind: object.KindNode, Name: m.Name})
-		if m.Name == own.name || !m.Voter || !ok {
+		rejoins := slices.Contains(own.others.damaged, m.Name) // it still runs its Pods
+		if m.Name == own.name || !m.Voter || !ok || rejoins {
 			continue
 		}
 		n, err := object.Decode[corev1.Node](row)

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skein-dev/skein/agent/auth/identity"
@@ -57,9 +58,11 @@ func damagedLog(f *voterLog, s *consensus.Salvage, cause error) (*voterLog, erro
 	}
 
 	if s.Copy == nil || !hasInitialObjects(s.Copy.Store) {
+		findings := strings.Join(slices.Concat(s.Damage[:1], s.Unusable), "; ")
 		return nil, &UsageError{
-			Text: fmt.Sprintf("the Raft log in %s is damaged (%s), and neither a snapshot nor the second copy of the state is readable", f.dir, s.Damage[0]),
-			Hint: `run this command on another voter, or let a new cluster adopt the volumes (see "skein volume undelete --help"); do not delete the data directory, which has the newest data`,
+			Text: fmt.Sprintf("no cluster state is readable in %s: %s", f.dir, findings),
+			Hint: `if there is another voter, run this command there; otherwise follow "Rebuild a node" in the manual, and let the new cluster ` +
+				"adopt the volumes; do not delete the data directory, whose volumes are newer than any backup",
 		}
 	}
 
@@ -74,23 +77,6 @@ func damagedLog(f *voterLog, s *consensus.Salvage, cause error) (*voterLog, erro
 func hasInitialObjects(store *state.Store) bool {
 	_, exists := store.Get(state.Key{Kind: object.KindAuthority, Name: object.AuthorityName})
 	return exists
-}
-
-// checkAlone refuses to recover from a damaged log while other voters run. Their logs may be intact.
-func (r Recovery) checkAlone(alive, voters int) error {
-	switch {
-	case alive == 0 || r.Force:
-		return nil
-	case alive*2 > voters:
-		return &UsageError{
-			Text: "a majority of the voters is reachable, so the cluster can replace this node's Raft log by itself",
-			Hint: `run "skein status" to see why it has not; use --force to recover from the damaged log anyway`,
-		}
-	}
-	return &UsageError{
-		Text: "another voter is reachable, and its Raft log may be intact",
-		Hint: "run this command there with --force, and compare the reports; use --force here if this node has the newest state",
-	}
 }
 
 // prepare makes the salvaged state of this node safe to run, and prints what was lost.

@@ -44,7 +44,7 @@ func printLoss(w io.Writer, own *voterLog, newest uint64) {
 
 	fmt.Fprintln(w, "The data in volumes and host directories is not changed.")
 	fmt.Fprintln(w, `Tokens that were revoked after that time are valid again, and newer ones are not: check "skein token ls".`)
-	fmt.Fprintln(w, "Later changes to Secrets and permissions, and removals of nodes, are undone too.")
+	fmt.Fprintln(w, "Later changes to Secrets and permissions, and removals of projects and nodes, are undone too.")
 }
 
 func countEntries(n uint64) string {
@@ -61,7 +61,7 @@ func printPrepared(w io.Writer, report *recovery.Report) {
 		apply := "\n    " + applyhint.Command(project.Name)
 		switch {
 		case project.Missing:
-			missing = append(missing, project.Name+apply)
+			missing = append(missing, project.Name)
 		case project.Reason != "":
 			stopped = append(stopped, project.Name+": "+project.Reason+apply)
 		default:
@@ -70,8 +70,8 @@ func printPrepared(w io.Writer, report *recovery.Report) {
 	}
 
 	printList(w, "These projects may be older than their data. Each stays stopped until you apply its newest Compose file, "+
-		"which keeps the images that last ran:", stopped)
-	printList(w, `These projects are not in the state. Adopt their volumes as "skein status" suggests, and then apply them:`, missing)
+		"which keeps the digests that last ran for its tags:", stopped)
+	printList(w, `These projects are not in the state. After the recovery, "skein status" has the commands that adopt their volumes and apply them:`, missing)
 
 	confirmation := "once the agent has checked their volumes:"
 	if len(report.Nodes) > 1 {

@@ -168,7 +168,7 @@ func TestRecoverFromDamagedLogOnOneServer(t *testing.T) {
 	l.startDamaged("n1")
 
 	contains(l, "the report", l.recoverOn("n1"), "damage ", "Later changes are lost", "Tokens that were revoked", "Nothing was changed",
-		"shop: release 2 has run", "notes: release 2 has run", "skein apply -p late", "\n  wiki\n")
+		"shop: release 2 has run", "notes: release 2 has run", "\n  late\n", "\n  wiki\n")
 	l.recoverOn("n1", "--yes")
 	if kept, _ := filepath.Glob(filepath.Join(l.dataDir("n1"), "raft.damaged-*", "log", filepath.Base(point.segment))); len(kept) != 1 {
 		t.Errorf("found the damaged segment at %v, want it kept", kept)
@@ -195,7 +195,7 @@ func TestRecoverFromDamagedLogOnOneServer(t *testing.T) {
 
 	shop.paste(status, "apply -p shop")
 	notes.paste(status, "apply -p notes")
-	late.paste(status, "undelete")
+	late.paste(late.exits(1, "skein apply", "would start without its data"), "undelete")
 	late.paste(status, "apply -p late")
 	shop.expectStarts("v1", "v2")
 	notes.expectStarts("v1", "v2")
@@ -263,4 +263,33 @@ func TestRecoverFromDamagedLogOfSurvivor(t *testing.T) {
 	l.skein("node", "uncordon", "n2", "n3")
 	l.awaitStatus("No problems found")
 	wiki.expectStarts("v1")
+}
+
+func TestRecoverFromDamagedLogsOfMajority(t *testing.T) {
+	l := startLab(t, 3)
+	l.awaitVoters(3)
+	l.skein("create", "namespace", "kept")
+	l.killUnpredicted("all servers lose power", "n1", "n2", "n3")
+	for _, node := range []string{"n1", "n2"} {
+		l.check(os.RemoveAll(filepath.Join(l.dataDir(node), "raft")))
+		l.startDamaged(node)
+	}
+	l.do(l.command("skeind", "lab", "start", "--name", name, "n3"))
+
+	l.await(time.Minute, "the damaged voter to name the intact one", func() string {
+		got := l.inNode("n1", "recover", "--data-dir", l.dataDir("n1"))
+		if !strings.Contains(got.err, `"skeind recover" on n3`) {
+			return got.out + got.err + "."
+		}
+		return ""
+	})
+	l.startDamaged("n1")
+
+	report := l.recoverOn("n3", "--yes")
+	contains(l, "the report", report, "its Raft log is damaged", "n3 is now the only voter")
+	if strings.Contains(report, "as lost") {
+		t.Error("the recovery has marked running nodes as lost")
+	}
+	l.awaitStatus("tolerates the loss of 1 node")
+	l.skein("get", "namespace", "kept")
 }

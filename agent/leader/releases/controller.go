@@ -29,6 +29,7 @@ import (
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // Volumes takes snapshots and reverts to them. The caller must not hold the turn.
@@ -50,6 +51,8 @@ type Config struct {
 	// Generation returns how often the cluster has been recovered from an older Raft log. If nil,
 	// it never has.
 	Generation func() uint64
+	// UnknownVolumes lists the volumes on the nodes that the cluster does not know. It may be nil.
+	UnknownVolumes func() []*skeinv1.UnknownVolume
 
 	// Trials are refused unless these are set.
 	Closures     func() Closures

@@ -70,6 +70,9 @@ func (c *Controller) draftApply(h *history.Copy, req checkedRequest) (_ *draft, 
 	d.Held = h.Hold != nil
 	d.Stopped = h.Hold.Is(release.HoldStopped)
 	d.run = plan.Compile(d.Input)
+	if err := d.checkHeldImages(h.History); err != nil {
+		return nil, err
+	}
 	d.run.Updates = req.updates
 	d.isRelease = plan.Changes(d.run) || d.changesDependencies(h.Head()) || history.HasOpenWork(h) || d.keepsObsolete(h.Run)
 	if d.isRelease && req.GetTrial() != nil && !d.Held {

@@ -63,6 +63,9 @@ func (c *Controller) reserve(ctx context.Context, key state.Key, user string, re
 	if err != nil {
 		return nil, err
 	}
+	if err := c.checkAdopted(before.History); err != nil {
+		return nil, err
+	}
 	blocked, err := c.conflicts.Acquire(key, history.Claimant{ID: req.GetId(), User: user, AwaitsUpdate: !req.GetInterrupt()})
 	if err != nil {
 		return nil, err
