@@ -67,6 +67,15 @@ func (b *blog) startsOfBuild(build string) (count int) {
 	return count
 }
 
+func (b *blog) awaitMigration() {
+	b.await("the migration runs", func() string {
+		if len(b.containers(shopMigrate)) == 0 {
+			return "it does not"
+		}
+		return ""
+	})
+}
+
 func (b *blog) expectStopped() {
 	b.test.Helper()
 	b.awaitOutput("project blog is stopped", "status")
@@ -114,10 +123,12 @@ func TestFailedApplyOfHeldProjectIsNotRolledBack(t *testing.T) {
 		b.recoverFrom(stateCopy, "1", 2)
 		b.expectStopped()
 
-		// The migration never ends, so the services that depend on it are not written.
+		// The migration is deleted before it ends, so the services that depend on it are not written.
 		b.setMigrationTime(time.Hour)
-		b.finish(b.launchApply(b.owner, "1", "--timeout", "20s"))
+		apply := b.launchApply(b.owner, "1")
+		b.awaitMigration()
 		b.manage("delete", "jobs", "--all")
+		b.finish(apply)
 		b.awaitOutput("starts no Pods of", "status")
 		b.pass(15 * time.Minute)
 		if got := b.startsOfBuild("0"); got != oldStarts {
@@ -137,12 +148,7 @@ func TestRecoveryResumesNoTrial(t *testing.T) {
 		b.registry.push("app:1", "1")
 		b.setMigrationTime(time.Minute)
 		apply := b.launchApply(b.owner, "1", "--pull", "--trial")
-		b.await("the migration runs", func() string {
-			if len(b.containers(shopMigrate)) == 0 {
-				return "it does not"
-			}
-			return ""
-		})
+		b.awaitMigration()
 		stateCopy := b.saveStateCopy()
 		b.setMigrationTime(shopTick)
 		b.expectExit(apply, 0)

@@ -69,7 +69,7 @@ func Prepare(in Input) (*Report, error) {
 	p := &preparation{Input: in, suspects: map[string]string{}}
 	steps := []func() error{
 		p.adoptLocalRows, p.listNodes, p.prepareVolumes, p.clearAssignments, p.keepPreviews, p.endPathMoves,
-		p.holdProjects, p.listUnchecked, p.record,
+		p.preparePods, p.holdProjects, p.listUnchecked, p.record,
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -67,6 +68,7 @@ func newWorld(t *testing.T) world {
 	pod.Namespace = "shop"
 	pod.Name = "db-1"
 	pod.UID = "pod"
+	w.check(core.SetPodVolumes(pod, core.PodVolumes{"data": {ID: "pvc-uid-data", New: true}}))
 	w.put(pod)
 
 	w.put(&corev1.PersistentVolumeClaim{ObjectMeta: meta("shop", "data")})
@@ -334,6 +336,21 @@ func TestPrepareFollowsLostConversion(t *testing.T) {
 		if want := (storage.Ownership{Generation: 2, Mirrored: toMirrored}); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
+		if toMirrored && read[corev1.Pod](w, object.KindPod, "shop", "db-1") != nil {
+			t.Error("the Pod that mounts the directory remains")
+		}
+	}
+}
+
+func TestRecoveredPodCreatesNoEmptyVolume(t *testing.T) {
+	w := newWorld(t)
+	w.putVolume(func(pv *corev1.PersistentVolume, _ *storage.VolumeState) {
+		storage.SetOwnership(pv, storage.Ownership{Generation: 1})
+	})
+	w.prepare()
+
+	if volume, err := core.PodVolumeOf(read[corev1.Pod](w, object.KindPod, "shop", "db-1"), "data"); volume.New || err != nil {
+		t.Errorf("got %+v, %v, want a volume that its node does not create", volume, err)
 	}
 }
 
