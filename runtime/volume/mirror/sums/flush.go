@@ -44,6 +44,8 @@ func (t *Table) flushInBackground() {
 		return
 	}
 
+	// An adoption during the first flush keeps its region from being sealed. The second usually has no work.
+	t.flush(quietTime)
 	t.flush(quietTime)
 
 	t.mu.Lock()

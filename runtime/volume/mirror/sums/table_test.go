@@ -151,19 +151,22 @@ func TestSumsAreRightOrUnknown(t *testing.T) {
 
 func TestAdoptionDoesNotPostponeSeal(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		v := newVolume(t, 0)
-		v.write(0, sums.BlockSize, 1)
-		time.Sleep(30 * time.Second)
-		v.table.Adopt(0, &sums.Page{1: sums.Zeros})
-		time.Sleep(22 * time.Second)
+	const duringFlush = 45*time.Second + 50*time.Millisecond
+	for _, delay := range []time.Duration{20 * time.Second, duringFlush} {
+		synctest.Test(t, func(t *testing.T) {
+			v := newVolume(t, 0)
+			v.write(0, sums.BlockSize, 1)
+			time.Sleep(delay)
+			v.table.Adopt(0, &sums.Page{1: sums.Zeros})
+			time.Sleep(52*time.Second - delay)
 
-		v.cutPower()
-		defer v.table.Close(false)
-		if !v.check(0) || !v.check(sums.BlockSize) {
-			t.Error("the sums are not durable 52 s after the write")
-		}
-	})
+			v.cutPower()
+			defer v.table.Close(false)
+			if !v.check(0) || !v.check(sums.BlockSize) {
+				t.Errorf("after an adoption at %v, the sums are not durable at 52 s", delay)
+			}
+		})
+	}
 }
 
 // The sums of scattered writes fill the memory long before their regions are quiet.
