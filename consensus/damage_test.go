@@ -396,20 +396,33 @@ func TestDiscardedStoresDoNotVoteUntilCaughtUp(t *testing.T) {
 		cfg.LeaderLeaseTimeout = 10 * time.Millisecond
 	}
 	node := newNetwork().boot(t, "n1", dir, quick)
-	for deadline := time.Now().Add(time.Minute); node.Term() < 5; time.Sleep(5 * time.Millisecond) {
-		if node.IsLeader() || time.Now().After(deadline) {
-			t.Fatalf("got leader %q in term %d, want only lost elections", node.Leader(), node.Term())
-		}
+	time.Sleep(300 * time.Millisecond) // many election timeouts
+	if _, _, err := node.Members(); node.Term() != 1 || !errors.Is(err, ErrNoCluster) {
+		t.Fatalf("got term %d and error %v from Members, want no election and no members", node.Term(), err)
+	}
+	if err := node.stable().SetUint64(voteTermKey, 1); !errors.Is(err, errCatchingUp) {
+		t.Fatalf("storing a vote returned %v, want a refusal", err)
 	}
 	node.stop()
 
-	s, err = OpenStores(dir, nil)
+	// Once it has received the entry at that index from a leader, it must be able to succeed that leader.
+	network := newNetwork()
+	leader := network.boot(t, "n2", t.TempDir(), withBootstrap)
+	awaitLeader(t, leader)
+	index, err := leader.Expel(t.Context(), "n1")
 	check(t, err)
-	for index := uint64(2); index <= expelledAt; index++ {
-		check(t, s.Log.StoreLog(&raft.Log{Index: index, Term: 1, Type: raft.LogNoop}))
+	_, err = DiscardStores(dir, &DamageError{Findings: []string{"test"}}, index, discardLogger)
+	check(t, err)
+
+	node = network.boot(t, "n1", dir)
+	check(t, leader.AddVoter(t.Context(), "n1", 0))
+	if err := leader.Remove(t.Context(), "n2", 0); err != nil && !errors.Is(err, ErrUncertain) {
+		t.Fatal(err)
 	}
-	check(t, s.Close())
-	awaitLeader(t, newNetwork().boot(t, "n1", dir, quick))
+	awaitLeader(t, node)
+	if members, _, err := node.Members(); err != nil || len(members) != 1 {
+		t.Errorf("got members %v, %v; want only n1", members, err)
+	}
 }
 
 func TestInterruptedReplacementIsFinished(t *testing.T) {

@@ -96,12 +96,18 @@ func (p *electionBackoff) next(now time.Time) time.Duration {
 // setTimeouts sets this node's heartbeat interval if it is the leader, and otherwise its heartbeat
 // and election timeouts.
 func (n *Node) setTimeouts(r *raft.Raft, leading bool, backoff *electionBackoff) {
+	n.reloading.Lock()
+	defer n.reloading.Unlock()
 	c := r.ReloadableConfig()
 	c.HeartbeatTimeout = time.Duration(backoff.heartbeatFactor()) * n.cfg.HeartbeatTimeout
 	c.ElectionTimeout = time.Duration(backoff.factor) * n.cfg.ElectionTimeout
 	if leading {
 		c.HeartbeatTimeout = max(min(time.Duration(heartbeatSlowdown*float64(n.cfg.HeartbeatTimeout)), maxLeaderTimeout), n.cfg.LeaderLeaseTimeout)
 		c.ElectionTimeout = max(c.ElectionTimeout, c.HeartbeatTimeout)
+	}
+	if n.fenced.Load() {
+		c.HeartbeatTimeout = fencedTimeout
+		c.ElectionTimeout = fencedTimeout
 	}
 	if err := r.ReloadConfig(c); err != nil {
 		n.log.Error("failed to update Raft timeouts", "err", err)

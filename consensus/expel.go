@@ -35,6 +35,15 @@ func (n *Node) Expel(ctx context.Context, name string) (uint64, error) {
 
 var errCatchingUp = errors.New("this node replaced a damaged log, and does not vote until it has caught up")
 
+// fencedTimeout keeps a fenced node from starting an election. It could not win one, but its higher
+// term would depose the leader.
+const fencedTimeout = 10 * 365 * 24 * time.Hour
+
+// lostLeaderWhileFenced reports whether raft still names a leader only because of fencedTimeout.
+func (n *Node) lostLeaderWhileFenced(r *raft.Raft) bool {
+	return n.fenced.Load() && time.Since(r.LastContact()) > 2*n.cfg.HeartbeatTimeout
+}
+
 // voteFence keeps a node from voting, even for itself, until its log has the entry that expelled
 // it. The configurations before that entry count on entries and votes that the node has lost. One of
 // them may even make it the only voter.

@@ -66,6 +66,11 @@ func (n *Node) followLeadership(ctx context.Context, r *raft.Raft, notifications
 	backoff := newElectionBackoff(r.CurrentTerm())
 	decay := time.NewTimer(time.Hour)
 	defer decay.Stop()
+	fencePoll := time.NewTicker(n.cfg.HeartbeatTimeout)
+	defer fencePoll.Stop()
+	if !n.fenced.Load() {
+		fencePoll.Stop()
+	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -74,6 +79,12 @@ func (n *Node) followLeadership(ctx context.Context, r *raft.Raft, notifications
 		case <-decay.C:
 			backoff.decay(time.Now())
 			n.setTimeouts(r, leading, backoff)
+		case <-fencePoll.C:
+			if n.fence().check() == nil {
+				fencePoll.Stop()
+				n.fenced.Store(false)
+				n.setTimeouts(r, leading, backoff)
+			}
 		case won := <-notifications:
 			n.endLeadership()
 			leading = won
@@ -278,7 +289,7 @@ func (n *Node) updateLeader(r *raft.Raft) {
 	n.leader.mu.Lock()
 	defer n.leader.mu.Unlock()
 	name := ""
-	if r != nil && !n.gate.closed() {
+	if r != nil && !n.gate.closed() && !n.lostLeaderWhileFenced(r) {
 		_, id := r.LeaderWithID()
 		name = string(id)
 		if name != "" {

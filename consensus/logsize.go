@@ -169,9 +169,12 @@ func (n *Node) limitLogSize(ctx context.Context, r *raft.Raft) {
 			continue
 		}
 		over, trailing := n.logs.size.surplus(first, last)
+		n.reloading.Lock()
 		rc := r.ReloadableConfig()
 		rc.TrailingLogs = min(n.cfg.TrailingLogs, max(trailing, 1))
-		if r.ReloadConfig(rc) != nil || !over {
+		err := r.ReloadConfig(rc)
+		n.reloading.Unlock()
+		if err != nil || !over {
 			continue
 		}
 		if err := r.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && ctx.Err() == nil {

@@ -25,10 +25,11 @@ type Member struct {
 }
 
 // Members returns the members known to this node, sorted by name, and the index of their
-// configuration entry, for use as prevIndex. The latest change may not be committed yet.
+// configuration entry, for use as prevIndex. The latest change may not be committed yet. A node
+// that has replaced its log knows no members until that log has caught up.
 func (n *Node) Members() ([]Member, uint64, error) {
 	latest := n.logs.latest()
-	if latest.index == 0 {
+	if latest.index == 0 || n.fenced.Load() {
 		return nil, 0, ErrNoCluster
 	}
 	members := make([]Member, len(latest.servers))

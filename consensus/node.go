@@ -135,6 +135,8 @@ type Node struct {
 	leader          leaderCell
 	firstLeaderTerm atomic.Uint64    // term in which a leader was first seen; 0 until then
 	leaderships     chan *leadership // holds only the latest leadership
+	fenced          atomic.Bool      // the log has replaced a damaged one, and has not caught up; see voteFence
+	reloading       sync.Mutex       // held while raft's configuration is changed
 
 	calls           sync.WaitGroup // outstanding calls into raft
 	callsMu         sync.Mutex
@@ -166,6 +168,7 @@ func Open(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	n.fenced.Store(errors.Is(n.fence().check(), errCatchingUp))
 	if cfg.Bootstrap {
 		if err := n.bootstrap(); err != nil {
 			return nil, err
@@ -174,9 +177,9 @@ func Open(cfg Config) (*Node, error) {
 	return n, nil
 }
 
-func (n *Node) stable() stable {
-	return stable{voteFence{n.cfg.Stable, n.cfg.Log, n.cfg.Snapshots}, n.writes}
-}
+func (n *Node) fence() voteFence { return voteFence{n.cfg.Stable, n.cfg.Log, n.cfg.Snapshots} }
+
+func (n *Node) stable() stable { return stable{n.fence(), n.writes} }
 
 // Store returns this node's copy of the committed state. It is updated only while the node is a
 // member.
@@ -192,6 +195,10 @@ func (n *Node) Run(ctx context.Context) error {
 	notifications := make(chan bool)
 	rc := n.cfg.raft()
 	rc.NotifyCh = notifications
+	if n.fenced.Load() {
+		rc.HeartbeatTimeout = fencedTimeout
+		rc.ElectionTimeout = fencedTimeout
+	}
 	cache, err := raft.NewLogCache(cachedEntries, n.logs)
 	if err != nil {
 		return errors.Join(fmt.Errorf("create log cache: %w", err), n.gate.Close())

@@ -8,8 +8,8 @@ import (
 
 // noLeader describes the effects of having no leader, and how to recover. It sets o.electing.
 func (dg *Diagnoser) noLeader(o *Overview) []Problem {
-	if len(o.damaged) > 0 && len(o.damaged) == len(o.Voters) {
-		return noIntactLog(o.Voters)
+	if len(o.damaged) > 0 && 2*len(o.damaged) >= len(o.Voters) {
+		return tooFewIntactLogs(o.Voters, o.damaged)
 	}
 	reachable, total := dg.ReachableVoters()
 	able := slices.DeleteFunc(reachable, func(voter string) bool {

@@ -44,9 +44,10 @@ func (dg *Diagnoser) findDamagedLogs(ctx context.Context, o *Overview) []Problem
 	ctx, cancel := context.WithTimeout(ctx, logQueryTimeout)
 	defer cancel()
 
-	// The damaged log had the members. A node that knows of no other voter was the only one.
-	if dg.Cfg.LogDamage != "" && len(o.Voters) == 0 {
-		o.Voters = []string{dg.Cfg.Name}
+	// The damaged log had the members. A node saves only the other voters, whose number is even if it
+	// is a voter itself.
+	if dg.Cfg.LogDamage != "" && len(o.Voters)%2 == 0 && !slices.Contains(o.Voters, dg.Cfg.Name) {
+		o.Voters = slices.Sorted(slices.Values(append(o.Voters, dg.Cfg.Name)))
 	}
 	problems := o.damagedLog(dg.Cfg.Name, dg.Cfg.LogDamage)
 
@@ -54,12 +55,13 @@ func (dg *Diagnoser) findDamagedLogs(ctx context.Context, o *Overview) []Problem
 	if o.Leader != "" {
 		suspects = dg.unresponsiveMembers()
 	}
-	for _, node := range o.Nodes {
-		if node.Name == dg.Cfg.Name || !node.Heard || !slices.Contains(suspects, node.Name) {
+	health := dg.Cfg.Peers.Health() // o.Nodes may be out of date without a leader
+	for _, node := range suspects {
+		if node == dg.Cfg.Name || health[node].State != "alive" {
 			continue
 		}
-		if resp, err := dg.Cfg.Peers.Client(node.Name).Leader(ctx, &skeinv1.LeaderRequest{}); err == nil {
-			problems = append(problems, o.damagedLog(node.Name, kind.OneLine(resp.GetLogDamage()))...)
+		if resp, err := dg.Cfg.Peers.Client(node).Leader(ctx, &skeinv1.LeaderRequest{}); err == nil {
+			problems = append(problems, o.damagedLog(node, kind.OneLine(resp.GetLogDamage()))...)
 		}
 	}
 	return problems
@@ -84,7 +86,7 @@ func (o *Overview) damagedLog(node, damage string) []Problem {
 	case o.Leader != "":
 		text += "; the node does not vote until it has replaced the log; if this persists, check its disk and its agent's log"
 	case !slices.Equal(o.Voters, []string{node}):
-		text += "; the node does not vote, and replaces the log once the other voters have a leader"
+		text += "; the node does not vote, and can replace the log only if the other voters have a leader"
 	}
 
 	if slices.Contains(o.Voters, node) {
@@ -95,16 +97,25 @@ func (o *Overview) damagedLog(node, damage string) []Problem {
 	return []Problem{nodeProblem(node, topicRaftLog, text).withRemedy("")}
 }
 
-// noIntactLog describes a cluster in which the logs of all voters are damaged.
-func noIntactLog(voters []string) []Problem {
+// tooFewIntactLogs describes a cluster in which the voters with an intact log are no majority.
+func tooFewIntactLogs(voters, damaged []string) []Problem {
 	const remedy = "sudo skeind recover"
-	where := "on " + voters[0]
-	if len(voters) > 1 {
-		where = "on each voter"
+	intact := slices.DeleteFunc(slices.Clone(voters), func(name string) bool { return slices.Contains(damaged, name) })
+
+	cause := "no voter has an intact Raft log"
+	var advice string
+	switch {
+	case len(intact) > 0:
+		cause = "too few voters have an intact Raft log to elect one"
+		advice = fmt.Sprintf("run %q on a voter that has reported no damage (%s); it shows what would be lost, and asks for --yes",
+			remedy, strings.Join(intact, ", "))
+	case len(voters) > 1:
+		advice = fmt.Sprintf("run %q on each voter to compare their states, and then add --yes only on the one with the newest", remedy)
+	default:
+		advice = fmt.Sprintf("run %q on %s; it shows what can be recovered, and asks for --yes", remedy, voters[0])
 	}
 	return []Problem{
-		{ID: quorumID, Remedy: remedy, Summary: "no leader: no voter has an intact Raft log. Pods keep running and are still probed " +
-			"and restarted, but changes are rejected"},
-		clusterProblem("recovery", remedy, fmt.Sprintf("run %q %s; it shows what can be recovered, and asks for --yes", remedy, where)).causedBy(quorumID),
+		{ID: quorumID, Remedy: remedy, Summary: "no leader: " + cause + ". Pods keep running and are still probed and restarted, but changes are rejected"},
+		clusterProblem("recovery", remedy, advice).causedBy(quorumID),
 	}
 }
