@@ -1,15 +1,12 @@
 package history
 
 import (
-	"maps"
-	"slices"
-
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/release"
 )
 
-// freeWritten ends the hold of the services that the run has written. Their workloads have the digests from
-// then on. Package holds removes the Hold once it keeps nothing.
+// freeWritten ends the hold of the services that the run has written. Package holds removes the Hold once it
+// keeps nothing.
 func freeWritten(h *release.History) {
 	// The run of a release from before the hold is still followed for a while.
 	if h.Hold == nil || h.RunOf(h.Head()) == nil || h.Head().Number <= h.Hold.Release {
@@ -22,9 +19,12 @@ func freeWritten(h *release.History) {
 		}
 	}
 
-	maps.DeleteFunc(h.Hold.Digests, func(reference, _ string) bool {
-		return slices.ContainsFunc(h.Head().Images, func(image release.Image) bool {
-			return !h.Hold.Keeps(image.Service) && podspec.FamiliarImage(image.Reference) == reference
-		})
-	})
+	// If the run fails, the held services still have their old digests, which the next apply must not keep.
+	for _, image := range h.Head().Images {
+		reference := podspec.FamiliarImage(image.Reference)
+		isWritten := !h.Hold.Keeps(image.Service) && image.Digest != ""
+		if isWritten && h.Hold.Digest(reference) != "" {
+			h.Hold.Digests[reference] = image.Digest
+		}
+	}
 }
