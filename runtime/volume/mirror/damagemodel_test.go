@@ -53,7 +53,10 @@ func (c *cluster) members() (nodes []*node) {
 }
 
 func (c *cluster) setPace(pace time.Duration) (previous time.Duration) {
-	c.locked(func() { previous, c.pace = c.pace, pace })
+	c.locked(func() {
+		previous = c.pace
+		c.pace = pace
+	})
 	return previous
 }
 

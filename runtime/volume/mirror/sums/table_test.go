@@ -58,7 +58,10 @@ func (v *volume) open() {
 		Failed:    func(error) {}, // only after a power cut
 	}, true)
 	v.must(err)
-	v.image, v.seals, v.table = image, seals, table
+
+	v.image = image
+	v.seals = seals
+	v.table = table
 }
 
 func (v *volume) cutPower() {
