@@ -224,7 +224,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addOldMirrorProcesses(o); err != nil {
 		return nil, err
 	}
-	o.Warnings = append(o.Warnings, unknownVolumeWarnings(dg.UnknownVolumes())...)
+	o.Warnings = append(o.Warnings, unknownVolumeWarnings(dg.rankedUnknownVolumes())...)
 	remains, err := dg.quarantineNotes()
 	if err != nil {
 		return nil, err

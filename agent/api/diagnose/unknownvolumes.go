@@ -15,10 +15,10 @@ type unknownVolume struct {
 	superseded bool // its claim has better data
 }
 
-// UnknownVolumes extends the backend's list. The superseded volumes come last.
-func (dg *Diagnoser) UnknownVolumes() []unknownVolume {
+// rankedUnknownVolumes returns the unknown volumes, with the superseded ones last.
+func (dg *Diagnoser) rankedUnknownVolumes() []unknownVolume {
 	var current, superseded []unknownVolume
-	volumes := dg.Server.UnknownVolumes()
+	volumes := dg.UnknownVolumes()
 	for _, v := range volumes {
 		if dg.Store.IsSuperseded(v, volumes) {
 			superseded = append(superseded, unknownVolume{UnknownVolume: v, superseded: true})
