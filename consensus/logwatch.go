@@ -104,11 +104,16 @@ func dropCache(dir string) {
 			if err != nil || entry.IsDir() {
 				return err
 			}
-			file, err := os.Open(path)
-			if err != nil {
-				return err
-			}
-			return errors.Join(unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED), file.Close())
+			return dropFileCache(path)
 		})
 	}
+}
+
+func dropFileCache(path string) error {
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	err = unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED)
+	return errors.Join(err, file.Close())
 }

@@ -97,7 +97,7 @@ func (s *Store) writeMarkers() error {
 		return s.createMarkers()
 	}
 	if err != nil {
-		return nil //nolint:nilerr // Present reports it
+		return nil // Present reports it
 	}
 
 	if err := s.storeMarkers(id); err != nil { // the volumes remain usable, also on a full disk
