@@ -175,12 +175,7 @@ func (r Recovery) check(ctx context.Context, id *identity.Identity, own *voterLo
 			}
 		}
 	}
-	voters := 0
-	for _, m := range own.copy.Members {
-		if m.Voter {
-			voters++
-		}
-	}
+	voters := len(own.voters(id))
 	if own.salvage != nil {
 		return r.checkAlone(own.others, voters)
 	}
@@ -194,8 +189,9 @@ func (r Recovery) check(ctx context.Context, id *identity.Identity, own *voterLo
 // in the same generation as own.
 func (r Recovery) findReachable(ctx context.Context, id *identity.Identity, own *voterLog) (others otherVoters) {
 	id.SetGeneration(own.gen)
+	voters := own.voters(id)
 	for _, p := range id.Peers() {
-		if !slices.ContainsFunc(own.copy.Members, func(m consensus.Member) bool { return m.Name == p.Name && m.Voter }) {
+		if !slices.Contains(voters, p.Name) {
 			continue
 		}
 		queryCtx, cancel := context.WithTimeout(ctx, voterQueryTimeout)

@@ -3,11 +3,14 @@ package bootstrap
 import (
 	"errors"
 	"log/slog"
+	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/consensus/consensustest/power"
 	"github.com/skein-dev/skein/internal/testtier"
 )
@@ -80,6 +83,37 @@ func TestRecoverFromDamagedFiles(t *testing.T) {
 				t.Errorf("got generation %d, %v, want 1", generation, err)
 			}
 		})
+	}
+}
+
+func TestRecoverQueriesVotersThatSalvagedStateLacks(t *testing.T) {
+	t.Parallel()
+	dir := voterDir(t)
+	removeAll(t, dir, "raft")
+
+	closed, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := netip.MustParseAddrPort(closed.Addr().String())
+	if err := closed.Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	id, err := identity.Load(filepath.Join(dir, "identity"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := id.SetPeers([]identity.Peer{{Name: "n2", Addr: addr}}); err != nil {
+		t.Fatal(err)
+	}
+
+	var out strings.Builder
+	if err := Recover(t.Context(), Recovery{DataDir: dir, Out: &out, Logger: slog.New(slog.DiscardHandler)}); err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(out.String(), "n2 is unreachable") {
+		t.Errorf("the recovery has not queried n2:\n%s", &out)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"crypto"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 
 	"connectrpc.com/connect/v2"
@@ -19,6 +20,27 @@ import (
 type otherVoters struct {
 	intact  []string // have not reported damage
 	damaged []string // cannot vote
+}
+
+// voters returns the names of the voters, including this node. A salvaged state may be older than a
+// promotion, so the voters that the node has recorded in its identity count too.
+func (f *voterLog) voters(id *identity.Identity) []string {
+	var names []string
+	for _, m := range f.copy.Members {
+		if m.Voter {
+			names = append(names, m.Name)
+		}
+	}
+	if f.salvage == nil {
+		return names
+	}
+
+	for _, p := range id.Peers() {
+		if !slices.Contains(names, p.Name) {
+			names = append(names, p.Name)
+		}
+	}
+	return names
 }
 
 // hasDamagedLog reports whether a node of id's generation says that it cannot use its Raft log.

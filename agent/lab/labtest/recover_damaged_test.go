@@ -4,6 +4,7 @@ package labtest
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 
+	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/consensus"
 )
 
@@ -268,6 +270,18 @@ func TestRecoverFromDamagedLogOfSurvivor(t *testing.T) {
 func TestRecoverFromDamagedLogsOfMajority(t *testing.T) {
 	l := startLab(t, 3)
 	l.awaitVoters(3)
+
+	// The second copy of the state is written less often, and may still list n1 as the only voter.
+	l.await(time.Minute, "n1 to record the other voters", func() string {
+		id, err := identity.Load(filepath.Join(l.dataDir("n1"), "identity"))
+		if err != nil {
+			return err.Error()
+		}
+		if len(id.Peers()) != 2 {
+			return fmt.Sprint("it has recorded ", id.Peers())
+		}
+		return ""
+	})
 	l.skein("create", "namespace", "kept")
 	l.killUnpredicted("all servers lose power", "n1", "n2", "n3")
 	for _, node := range []string{"n1", "n2"} {
