@@ -1,6 +1,7 @@
 package connect_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 func TestReadOnlyVoterDoesNotCount(t *testing.T) {
@@ -40,6 +42,17 @@ func (threeUp) Health() map[string]backend.Health {
 }
 
 func (threeUp) Votes(string) bool { return true }
+
+func (threeUp) Client(string) skeinv1connect.PeerServiceClient { return intactPeer{} }
+
+// intactPeer is a node that reports no damage of its Raft log.
+type intactPeer struct {
+	skeinv1connect.PeerServiceClient
+}
+
+func (intactPeer) Leader(context.Context, *skeinv1.LeaderRequest) (*skeinv1.LeaderResponse, error) {
+	return &skeinv1.LeaderResponse{}, nil
+}
 
 // threeVoters returns a cluster of three voters. answered is the time at which n3 last responded to
 // the leader. If reason is set, n3 has a DiskSlow condition with that reason.
