@@ -33,6 +33,11 @@ type File struct {
 	Changed int64 `json:"changed,omitempty"`
 }
 
+// An Error reports that an archive is complete, but has damaged files.
+type Error struct{ Report Report }
+
+func (e *Error) Error() string { return "it has " + e.Report.Detail() }
+
 // CleanPath returns the form of a path in a File, which must be valid UTF-8 to be encoded.
 func CleanPath(name string) string { return strings.ToValidUTF8(name, "\uFFFD") }
 

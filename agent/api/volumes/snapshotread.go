@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/internal/tarcopy"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -216,7 +217,7 @@ func (s *Server) readSnapshotOn(ctx context.Context, node string, req *skeinv1.R
 }
 
 // readLocalSnapshot reads a snapshot on this node, and passes the archive to send. After an error,
-// it withholds the data that it has buffered.
+// it withholds the data that it has buffered, unless the archive is complete.
 func (s *Server) readLocalSnapshot(ctx context.Context, req *skeinv1.ReadLocalSnapshotRequest, send func(chunk []byte) error) ([]string, error) {
 	var sendErr error
 	chunks := writerFunc(func(all []byte) (int, error) {
@@ -240,7 +241,9 @@ func (s *Server) readLocalSnapshot(ctx context.Context, req *skeinv1.ReadLocalSn
 		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed,
 			"the path is relative to the volume's root, not to the container's", "in the snapshot, %s", validText(err.Error()))
 	case err != nil:
-		_ = out.Flush() // a damaged file is found at the end, and must not cost the user the other files
+		if _, isDamaged := errors.AsType[*damage.Error](err); isDamaged {
+			_ = out.Flush() // the other files are usable, and the damage is the error to report
+		}
 		return nil, readRefusal("", "cannot read the snapshot on node %s: %s", s.Cfg.Name, validText(err.Error()))
 	}
 

@@ -21,6 +21,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -221,6 +222,17 @@ func TestReadSnapshotFailsAfterPartialArchive(t *testing.T) {
 		t.Errorf("got %v, want the node and the cause", err)
 	}
 	w.wantAsked("n2")
+}
+
+func TestReadSnapshotSendsArchiveWithDamagedFile(t *testing.T) {
+	damaged := &damage.Error{Report: damage.Report{Files: []damage.File{{Path: "uploads/a"}}}}
+	w := newReadWorld(t, packText("from the primary"), packError(100, damaged))
+
+	archive, _, err := w.read("data", "both", "uploads")
+	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
+	if len(archive) != 100 || !strings.Contains(err.Error(), `"uploads/a"`) {
+		t.Errorf("got %d bytes and %v, want the whole archive and the damaged file", len(archive), err)
+	}
 }
 
 func TestReadSnapshotReportsMissingPath(t *testing.T) {

@@ -45,7 +45,8 @@ var (
 )
 
 // PackSnapshot writes a tar archive of a path in a snapshot, as [transfer.PackBeneath] does. After
-// an error, the archive must not be used, even if it looks complete. A damaged file is such an error.
+// an error, the archive must not be used, even if it looks complete. After a [damage.Error], the other
+// files are usable.
 func (s *Supervisor) PackSnapshot(ctx context.Context, volume, snapshot, path string, w io.Writer) (notices []string, err error) {
 	err = s.readAdmitted(ctx, volume, snapshot, func(e export) error {
 		var err error
@@ -60,7 +61,7 @@ func (s *Supervisor) PackSnapshot(ctx context.Context, volume, snapshot, path st
 		}
 		report = report.Within(path)
 		if len(report.Files) > 0 || report.Unnamed {
-			return fmt.Errorf("it has %s", report.Detail())
+			return &damage.Error{Report: report}
 		}
 		return nil
 	})
