@@ -8,7 +8,8 @@
 //	agent.ready             the agent's PID, once it is ready
 //	agent.state             the agent's PID, start time and boot ID, for the next shim
 //	lock                    held while a shim serves this directory
-//	hold                    prevents agents from being started while it exists
+//	hold                    prevents agents from being started while it exists; empty, or its
+//	                        owner in the form of agent.state
 //	reload                  NUL-separated command that SIGHUP executes to replace the shim and
 //	                        the agent; if absent, the shim re-executes itself and keeps the agent
 //	features                the shim's PID and the features that older shims lack

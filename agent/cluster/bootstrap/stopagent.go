@@ -21,25 +21,16 @@ const (
 )
 
 // stopAgent stops the agent that runs under the shim in dir, if any, and prevents the shim from
-// restarting the agent until release is called. Containers keep running.
+// restarting the agent until release is called or this process exits. Containers keep running.
 func stopAgent(ctx context.Context, dir string, out io.Writer) (release func() error, err error) {
-	hold := shim.Dir(dir).Hold()
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return func() error { return nil }, nil // never ran under a shim
 	}
-	_, statErr := os.Stat(hold) // an existing file belongs to another program, which will remove it
-	if err := os.WriteFile(hold, nil, 0o600); err != nil {
+	release, err = holdAgent(shim.Dir(dir))
+	if err != nil {
 		return nil, fmt.Errorf("block agent restarts: %w", err)
 	}
-	release = func() error {
-		if statErr == nil {
-			return nil
-		}
-		if err := os.Remove(hold); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("unblock agent restarts: %w", err)
-		}
-		return nil
-	}
+
 	pid, running := runningAgent(shim.Dir(dir))
 	if !running {
 		return release, nil
@@ -59,6 +50,24 @@ func stopAgent(ctx context.Context, dir string, out io.Writer) (release func() e
 		}
 	}
 	return release, nil
+}
+
+// holdAgent creates the hold file. An existing one belongs to another program, which will remove it.
+func holdAgent(dir shim.Dir) (release func() error, err error) {
+	if err := dir.RemoveStaleHold(); err != nil {
+		return nil, err
+	}
+	if _, err := os.Stat(dir.Hold()); err == nil {
+		return func() error { return nil }, nil
+	}
+
+	release = func() error {
+		if err := os.Remove(dir.Hold()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("unblock agent restarts: %w", err)
+		}
+		return nil
+	}
+	return release, dir.HoldWhileRunning()
 }
 
 // runningAgent returns the PID of the agent that the shim started. It compares the process start

@@ -217,6 +217,20 @@ func TestHoldFileDelaysRestart(t *testing.T) {
 	}
 }
 
+func TestHoldOfEarlierBootIsIgnored(t *testing.T) {
+	t.Parallel()
+	s := newFixture(t, "agent")
+	if err := s.dir.Create(); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(s.dir.Hold(), []byte("1 1 another-boot\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	s.start()
+	s.expect("agent")
+}
+
 func TestTermStopsAgentThenShim(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "agent")

@@ -67,6 +67,9 @@ func (s *supervisor) run(children, signals <-chan os.Signal) error {
 			s.handleHeartbeat()
 		case <-ticker.C:
 			s.checkHealth()
+			if s.agent == 0 {
+				s.removeStaleHold() // watchHold then reports the release
+			}
 		case sig := <-signals:
 			s.handleSignal(sig)
 		}
@@ -104,10 +107,17 @@ func stopMessage(containers int) string {
 	return "stopped; containers still running: " + strconv.Itoa(containers) + "; they will be adopted at the next start"
 }
 
+func (s *supervisor) removeStaleHold() {
+	if err := s.dir.RemoveStaleHold(); err != nil {
+		logLine("remove a stale hold file: " + err.Error())
+	}
+}
+
 // start starts the agent, unless the hold file exists. The agent gets SIGTERM if this shim dies,
 // because the next shim starts a new agent.
 func (s *supervisor) start() {
 	s.restart = nil
+	s.removeStaleHold()
 	if exists(s.dir.Hold()) {
 		return
 	}
