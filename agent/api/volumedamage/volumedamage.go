@@ -110,10 +110,13 @@ func (s *situation) adviseOnClaim() *skeinv1.DamageAdvice {
 	case s.backups.ClusterID != "":
 		command := fmt.Sprintf("skein volume backups %s -n %s", s.claim.Name, s.claim.Namespace)
 		return &skeinv1.DamageAdvice{Text: text + "to list the backups of the claim", Command: command}
-	case s.hasOnlyFiles():
-		return &skeinv1.DamageAdvice{Text: text + "no backup from before the damage is known, so replace or delete what is damaged"}
 	}
-	return &skeinv1.DamageAdvice{Text: text + "no backup from before the damage is known, so copy the readable files to a new claim"}
+
+	text += `the cluster stores no backup from before the damage; if you have saved one to a file, use it with "skein volume restore"; otherwise, `
+	if s.hasOnlyFiles() {
+		return &skeinv1.DamageAdvice{Text: text + "replace or delete what is damaged"}
+	}
+	return &skeinv1.DamageAdvice{Text: text + "copy the readable files to a new claim"}
 }
 
 // backupTime returns the time in the ID of a volume backup, or zero.
