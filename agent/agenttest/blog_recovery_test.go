@@ -98,6 +98,7 @@ func TestRecoveredProjectNeverStartsItsOlderImage(t *testing.T) {
 		b.registry.push("app:1", "2")
 		b.expectStopped()
 		b.expectExit(b.launch(b.owner, "rollout", "undo", "-n", blogName, "--yes"), 1, "project blog is held", "apply -p blog")
+		b.expectExit(b.launch(b.owner, "rollout", "undo", "deploy/web", "-n", blogName), 1, "project blog is held", "apply -p blog")
 		b.expectText(b.finish(b.launch(b.owner, "explain", "deploy/web", "-n", blogName)).output, "Its project is held", buildDigest("app:1#1"))
 
 		b.override = ""

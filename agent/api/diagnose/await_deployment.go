@@ -181,7 +181,7 @@ func (dg *Diagnoser) rolloutOutcome(s *Progress, rollout *object.Rollout) {
 		s.ExitCode = backend.ExitPending
 		s.Error = message
 		s.Hint = failureHint(rollout)
-		if dg.returnedWithMore(d) {
+		if dg.returnedWithMore(d) || dg.isHeld(d.Namespace) {
 			s.Hint = `for details, run "skein explain ` + name + `"; to retry, apply the project again`
 		}
 		dg.warnAboutData(s, d)
@@ -264,6 +264,12 @@ func missingConfig(d *appsv1.Deployment) string {
 		return c.Message
 	}
 	return ""
+}
+
+// isHeld reports whether the project in a namespace is held, so that it accepts no undo.
+func (dg *Diagnoser) isHeld(namespace string) bool {
+	h, err := object.ReadHistory(dg.Cfg.Consensus.Store(), object.ProjectHistoryKey(namespace))
+	return err == nil && h.Hold != nil
 }
 
 // failureHint returns the hint for a failed revision.

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/ownership"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -152,6 +153,9 @@ func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutR
 	by := r.Writer(ctx)
 	if change := req.GetChange(); change == skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO || change == skeinv1.RolloutChange_ROLLOUT_CHANGE_ABORT {
 		by.Name = ownership.AsUndo(by.Name)
+		if err := r.checkNotHeld(key.Namespace); err != nil {
+			return nil, err
+		}
 
 		// During a trial, edit may find nothing to undo, and its error would hide the way to end the trial.
 		if err := r.Store.CheckOperation(key); err != nil && !dry {
@@ -166,6 +170,16 @@ func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutR
 	out.Applied = backend.AppliedOne(done)
 	out.Warnings = done.Warnings
 	return out, nil
+}
+
+// checkNotHeld refuses an undo in a held project, whose earlier revisions may be older than its data.
+func (r *handler) checkNotHeld(namespace string) error {
+	h, err := object.ReadHistory(r.Cfg.Consensus.Store(), object.ProjectHistoryKey(namespace))
+	if err != nil || h.Hold == nil {
+		return err
+	}
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, release.ApplyAdvice(namespace),
+		"%s is held, because it may be older than its data; nothing was changed", h.Subject())
 }
 
 // change applies the requested change to the Deployment and returns a description of it.

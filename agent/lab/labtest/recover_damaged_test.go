@@ -197,7 +197,9 @@ func TestRecoverFromDamagedLogOnOneServer(t *testing.T) {
 
 	shop.paste(status, "apply -p shop")
 	notes.paste(status, "apply -p notes")
+	late.exits(1, "skein apply --dry-run", "would start without its data")
 	late.paste(late.exits(1, "skein apply", "would start without its data"), "undelete")
+	late.exits(1, "sed s/app:1/app:0/ compose.yaml >older.yaml; skein apply -f older.yaml", "may be older than the data", "app:1 last ran")
 	late.paste(status, "apply -p late")
 	shop.expectStarts("v1", "v2")
 	notes.expectStarts("v1", "v2")

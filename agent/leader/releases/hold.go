@@ -52,17 +52,22 @@ func (c *Controller) checkAdopted(h *release.History) error {
 		"%s would start without its data: the cluster has yet to adopt %s", h.Subject(), strings.Join(claims, ", "))
 }
 
-// checkHeldImages refuses a draft that is provably older than the data of a held project, and warns about one that
-// may be.
+// checkHeldImages refuses a draft that is provably older than the data of a held project, or that nothing can be
+// compared with. It warns about any other that may be older.
 func (d *draft) checkHeldImages(h *release.History) error {
 	if h.Hold == nil {
 		return nil
 	}
 
-	older, doubted := compareWithLastRan(h.Hold, plan.ListImages(d.Live), plan.ListImages(d.Desired))
+	live := plan.ListImages(d.Live)
+	older, doubted := compareWithLastRan(h.Hold, live, plan.ListImages(d.Desired))
 	if len(older) > 0 {
 		return history.Refuse("apply the newest Compose file, or set that image in this one; an earlier version can be applied afterwards",
 			"the file is older than the data of %s: %s", h.Subject(), strings.Join(older, "; "))
+	}
+	if len(doubted) > 0 && len(live) == 0 {
+		return history.Refuse("apply the newest Compose file, or set that image in this one; another version can be applied afterwards",
+			"the file may be older than the data of %s: %s", h.Subject(), strings.Join(doubted, "; "))
 	}
 	for _, text := range doubted {
 		d.run.Warn(text)

@@ -105,6 +105,9 @@ func (c *Controller) preview(ctx context.Context, key state.Key, req SubmitReque
 	if err != nil {
 		return nil, err
 	}
+	if err := c.checkAdopted(h.History); err != nil {
+		return nil, err
+	}
 
 	checked, err := req.check(ctx)
 	if err != nil {

@@ -277,7 +277,7 @@ func (e *rollout) failureText() string {
 
 // noRollbackText explains why a failed revision is not rolled back.
 func (e *rollout) noRollbackText() string {
-	return "not rolled back because " + cmp.Or(e.rollbackForbidden(), "no earlier revision was healthy")
+	return "not rolled back because " + cmp.Or(e.rollbackForbidden(), "no earlier revision is known to be healthy")
 }
 
 // progressText returns a message with the number of available Pods and the main reason why the

@@ -259,7 +259,7 @@ func TestFailedVersionStaysWithoutRollback(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 			w.Deploy("web", 3, "web:late")
 			w.Sleep(1200 * time.Millisecond)
-			w.WantProgress("initially", object.ReasonRevFailed, "0 of 3 available; pod web-", "no earlier revision was healthy")
+			w.WantProgress("initially", object.ReasonRevFailed, "0 of 3 available; pod web-", "no earlier revision is known to be healthy")
 			w.Sleep(20 * time.Second)
 			w.WantProgress("at the end", object.ReasonComplete)
 			w.WantComplete("web", 3)
