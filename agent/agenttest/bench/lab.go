@@ -13,23 +13,28 @@ import (
 	"time"
 )
 
-// labName is the name of every lab that the benchmarks start. Only one runs at a time.
+// labName is the name of the lab in chapters that run one lab at a time.
 const labName = "bench"
 
 // A lab is a cluster on this host.
 type lab struct {
-	b   *bench
-	ctx context.Context
-	env []string
+	b    *bench
+	ctx  context.Context
+	name string
+	env  []string
 }
 
 // startLab starts a lab with the given number of nodes and extra flags. The caller must call down.
 func (b *bench) startLab(ctx context.Context, nodes int, flags ...string) (*lab, error) {
-	l := &lab{b: b, ctx: ctx, env: append(os.Environ(), "SKEIN_CONFIG="+filepath.Join(b.dir, "contexts", "config.json"))}
-	if _, err := l.skeind("lab", "down", "--name", labName); err != nil { // left over from an interrupted run
+	return b.startNamedLab(ctx, labName, nodes, flags...)
+}
+
+func (b *bench) startNamedLab(ctx context.Context, name string, nodes int, flags ...string) (*lab, error) {
+	l := &lab{b: b, ctx: ctx, name: name, env: append(os.Environ(), "SKEIN_CONFIG="+filepath.Join(b.dir, "contexts", "config.json"))}
+	if _, err := l.skeind("lab", "down", "--name", l.name); err != nil { // left over from an interrupted run
 		return nil, err
 	}
-	if _, err := l.skeind(append([]string{"lab", "up", "--name", labName, "--nodes", fmt.Sprint(nodes), "--port", fmt.Sprint(b.port)}, flags...)...); err != nil {
+	if _, err := l.skeind(append([]string{"lab", "up", "--name", l.name, "--nodes", fmt.Sprint(nodes), "--port", fmt.Sprint(b.port)}, flags...)...); err != nil {
 		l.down()
 		return nil, err
 	}
@@ -57,7 +62,7 @@ func (l *lab) applyThin(manifest string, flags ...string) error {
 
 func (l *lab) down() {
 	l.ctx = context.WithoutCancel(l.ctx)
-	if _, err := l.skeind("lab", "down", "--name", labName); err != nil {
+	if _, err := l.skeind("lab", "down", "--name", l.name); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 	}
 }
@@ -80,7 +85,7 @@ func (l *lab) command(stdin, program string, args ...string) (string, error) {
 func (l *lab) skein(args ...string) (string, error)  { return l.command("", "skein", args...) }
 func (l *lab) skeind(args ...string) (string, error) { return l.command("", "skeind", args...) }
 func (l *lab) lab(subcommand string, args ...string) error {
-	_, err := l.skeind(append([]string{"lab", subcommand, "--name", labName}, args...)...)
+	_, err := l.skeind(append([]string{"lab", subcommand, "--name", l.name}, args...)...)
 	return err
 }
 
@@ -88,8 +93,8 @@ func (l *lab) lab(subcommand string, args ...string) error {
 type pod struct{ name, node string }
 
 // ready returns the Pods that are running and ready.
-func (l *lab) ready() ([]pod, error) {
-	out, err := l.skein("get", "pods", "-o", "json")
+func (l *lab) ready(flags ...string) ([]pod, error) {
+	out, err := l.skein(append([]string{"get", "pods", "-o", "json"}, flags...)...)
 	if err != nil {
 		return nil, err
 	}

@@ -66,6 +66,9 @@ type bench struct {
 	revertMB      int // size of the changes in chapter "reverts"
 	revertMirrors int // of its volume
 	rehearsalMB   int // size of the larger database in chapter "rehearsals"
+
+	systems       string             // names of the systems in chapters "one-server-*"
+	serverMedians map[string]float64 // results of chapter "one-server-30", by build and figure
 }
 
 func run(ctx context.Context) error {
@@ -82,6 +85,7 @@ func run(ctx context.Context) error {
 	otherBuild := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both builds")
 	crds := flag.String("crds", "", "directory with YAML files of CustomResourceDefinitions, for chapter custom-resources")
 	chart := flag.String("chart", "", "SVG file to write with the results of chapter docker-swarm")
+	systems := flag.String("systems", "docker,directories,default", "systems to measure in chapters one-server-30 and one-server-100")
 	flag.Parse()
 	want, err := regexp.Compile(*only)
 	if err != nil {
@@ -97,6 +101,7 @@ func run(ctx context.Context) error {
 		backupMB: max(*backupMB, 10), filesMB: max(*filesMB, 100), snapshotMB: max(*snapshotMB, 500),
 		revertMB: max(*revertMB, 1), revertMirrors: min(max(*revertMirrors, 0), 1), rehearsalMB: max(*rehearsalMB, 100),
 		otherBuild: *otherBuild, crds: *crds, chart: *chart, dir: dir, out: os.Stdout,
+		systems: *systems, serverMedians: map[string]float64{},
 	}
 	b.printHeader()
 	builds := []string{ownBuild}
@@ -197,6 +202,8 @@ var chapters = []chapter{
 	{"busy", busy},
 	{"swarm", swarm},
 	{"docker-swarm", dockerSwarm},
+	{"one-server-30", oneServer(fewProjects)},
+	{"one-server-100", oneServer(manyProjects)},
 	{"spread", spread},
 	{"pull", pulls},
 	{"router", routers},

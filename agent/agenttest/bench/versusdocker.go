@@ -40,15 +40,22 @@ ip -n "$1-$2" link set lo up
 `
 
 // dockerInitScript is a node's PID 1. It hides the host's directories that Docker reads or writes,
-// starts the engine and reaps orphans. Its arguments are dockerPrefix, the node and its directory.
+// starts the engine and reaps orphans. Its arguments are a prefix like dockerPrefix, the node, its
+// directory, and flags for the engine. It drops its copies of the labs' mounts, which would keep their
+// devices in use.
 const dockerInitScript = `
+cgroup=/$1/$2
 hostname "$2"
 mount -t proc proc /proc
+for dir in /run/skein/lab/*; do
+	! mountpoint -q "$dir" || umount --lazy --no-mtab "$dir"
+done
 mount --bind "$3" /var/lib
+shift 3
 for dir in /run /opt /etc/docker; do
 	test ! -d $dir || mount -t tmpfs tmpfs $dir
 done
-dockerd --host unix:///var/lib/docker.sock --cgroup-parent "/$1/$2" &
+dockerd --host unix:///var/lib/docker.sock --cgroup-parent "$cgroup" "$@" &
 wait
 `
 
@@ -125,16 +132,27 @@ func (d *dockerCluster) boot(node string) error {
 	if err := runQuiet(d.ctx, "sh", "-ec", dockerLinkScript, "sh", dockerPrefix, node, dockerAddress(node)); err != nil {
 		return err
 	}
-	dir := filepath.Join(dockerDir, node)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	log, err := os.Create(filepath.Join(dir, "log"))
+	cmd, err := startEngine(dockerLab, node, filepath.Join(dockerDir, node))
 	if err != nil {
 		return err
 	}
+	d.inits[node] = cmd
+	return nil
+}
+
+// startEngine runs dockerInitScript in a node's network namespace, and returns the node's PID 1.
+func startEngine(lab, node, dir string, flags ...string) (*exec.Cmd, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	log, err := os.Create(filepath.Join(dir, "log"))
+	if err != nil {
+		return nil, err
+	}
 	defer log.Close()
-	cmd := exec.Command("sh", "-ec", dockerInitScript, "sh", dockerPrefix, node, dir)
+
+	args := append([]string{"-ec", dockerInitScript, "sh", "skein-" + lab, node, dir}, flags...)
+	cmd := exec.Command("sh", args...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
 	cmd.Stdout = log
 	cmd.Stderr = log
@@ -143,22 +161,26 @@ func (d *dockerCluster) boot(node string) error {
 		Cloneflags:   syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS,
 		Unshareflags: syscall.CLONE_NEWNS, // also makes all mounts private
 	}
-	if err := d.network(node).Do(cmd.Start); err != nil {
-		return err
+	if err := place.Node(lab, node).Do(cmd.Start); err != nil {
+		return nil, err
 	}
-	d.inits[node] = cmd
-	return nil
+	return cmd, nil
 }
 
 // docker runs the CLI against a node's engine.
 func (d *dockerCluster) docker(node string, args ...string) (string, error) {
-	cmd := exec.CommandContext(d.ctx, "docker", args...)
-	cmd.Env = []string{"DOCKER_HOST=unix://" + filepath.Join(dockerDir, node, "docker.sock"), "DOCKER_CONFIG=" + dockerDir}
+	return runDockerClient(d.ctx, filepath.Join(dockerDir, node), "docker", args...)
+}
+
+// runDockerClient runs a program against the engine that was started with dir.
+func runDockerClient(ctx context.Context, dir, program string, args ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Env = []string{"DOCKER_HOST=unix://" + filepath.Join(dir, "docker.sock"), "DOCKER_CONFIG=" + filepath.Dir(dir)}
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("docker %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(stderr.String()))
+		return "", fmt.Errorf("%s %s: %w: %s", program, strings.Join(args, " "), err, strings.TrimSpace(stderr.String()))
 	}
 	return strings.TrimSpace(string(out)), nil
 }
