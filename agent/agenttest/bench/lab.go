@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 )
@@ -30,7 +31,9 @@ func (b *bench) startLab(ctx context.Context, nodes int, flags ...string) (*lab,
 }
 
 func (b *bench) startNamedLab(ctx context.Context, name string, nodes int, flags ...string) (*lab, error) {
-	l := &lab{b: b, ctx: ctx, name: name, env: append(os.Environ(), "SKEIN_CONFIG="+filepath.Join(b.dir, "contexts", "config.json"))}
+	// A GOGC that was meant for the compiler would change the agents' memory usage.
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "GOGC=") })
+	l := &lab{b: b, ctx: ctx, name: name, env: append(env, "SKEIN_CONFIG="+filepath.Join(b.dir, "contexts", "config.json"))}
 	if _, err := l.skeind("lab", "down", "--name", l.name); err != nil { // left over from an interrupted run
 		return nil, err
 	}

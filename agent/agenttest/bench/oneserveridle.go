@@ -135,7 +135,7 @@ func programName(cmdline string) string {
 	program, args, _ := strings.Cut(cmdline, "\x00")
 	program = filepath.Base(program)
 	subcommand, _, _ := strings.Cut(args, "\x00")
-	if subcommand == "" || strings.ContainsAny(subcommand, "-/") {
+	if subcommand == "" || strings.ContainsAny(subcommand[:1], "-/") {
 		return program
 	}
 	return program + " " + subcommand
