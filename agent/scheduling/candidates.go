@@ -50,6 +50,7 @@ func (s *Shape) constraints() *constraints {
 	c.shape.newVolumeBytes = 0
 	c.shape.newImageBytes = 0
 	c.shape.newMirrorBytes = 0
+	c.shape.prefersRoom = false
 	c.shape.prefersMirrors = false
 	c.shape.Ports = nil
 	c.shape.Images = nil

@@ -40,7 +40,7 @@ func (c *chooser) rankBySize(slot int32) rank {
 	cpu := 1 - float32(s.cpu-c.shape.CPU)*s.perCPU
 	memory := 1 - float32(s.memory-c.shape.Memory)*s.perMemory
 	pods := 1 - float32(s.pods-1)*s.perPods
-	if c.shape.newVolumeBytes > 0 {
+	if c.shape.newVolumeBytes > 0 || c.shape.prefersRoom {
 		memory = max(memory, c.view.filled(slot, c.shape.Shape))
 	}
 	// The scarcest resource determines the utilization. The Pod count distinguishes nodes whose

@@ -132,11 +132,11 @@ func (v *View) canMirror() bool {
 }
 
 // shrinkClaimHint returns a command that reduces the request of a Pod's new claim. It returns ""
-// unless exactly one claim has no volume yet.
+// unless exactly one claim with a size has no volume yet.
 func (v *View) shrinkClaimHint(s *Shape, bytes int64) string {
 	var pending []string
 	for _, key := range s.Claims {
-		if c := v.claims[key]; c.Node == "" && c.Size > 0 {
+		if c := v.claims[key]; c.Node == "" && c.Size > 0 && !c.Unsized {
 			pending = append(pending, key)
 		}
 	}
@@ -150,7 +150,7 @@ func (v *View) shrinkClaimHint(s *Shape, bytes int64) string {
 // withNewVolumes returns s with the total sizes of its claims that have no volume yet.
 func (v *View) withNewVolumes(s *Shape) *Shape {
 	var total, images, mirrors, optional int64
-	prefersMirrors := false
+	var prefersRoom, prefersMirrors bool
 	for _, key := range s.Claims {
 		c := v.claims[key]
 		if c.Node != "" {
@@ -158,6 +158,7 @@ func (v *View) withNewVolumes(s *Shape) *Shape {
 		}
 
 		total += c.Size
+		prefersRoom = prefersRoom || c.Unsized
 		prefersMirrors = prefersMirrors || c.Image || c.ThinSize > 0
 		if c.ThinSize > 0 {
 			optional += max(0, c.Size-c.ThinSize)
@@ -173,7 +174,8 @@ func (v *View) withNewVolumes(s *Shape) *Shape {
 		total -= optional
 	}
 
-	if total == s.newVolumeBytes && images == s.newImageBytes && mirrors == s.newMirrorBytes && prefersMirrors == s.prefersMirrors {
+	sameBytes := total == s.newVolumeBytes && images == s.newImageBytes && mirrors == s.newMirrorBytes
+	if sameBytes && prefersRoom == s.prefersRoom && prefersMirrors == s.prefersMirrors {
 		return s
 	}
 
@@ -181,6 +183,7 @@ func (v *View) withNewVolumes(s *Shape) *Shape {
 	out.newVolumeBytes = total
 	out.newImageBytes = images
 	out.newMirrorBytes = mirrors
+	out.prefersRoom = prefersRoom
 	out.prefersMirrors = prefersMirrors
 	return &out
 }
@@ -203,7 +206,7 @@ func ChooseVolumes(v *View, claims []string) []Choice {
 	for i, key := range claims {
 		pods[i] = Pod{Key: "volume of " + key, Shape: &Shape{Claims: []string{key}}}
 		if c, ok := v.claims[key]; ok {
-			v.claims[key] = Claim{Size: c.Size, Image: c.Image, Mirror: c.Mirror, ThinSize: c.ThinSize} // only Pods must wait for the volume
+			v.claims[key] = Claim{Size: c.Size, Unsized: c.Unsized, Image: c.Image, Mirror: c.Mirror, ThinSize: c.ThinSize} // only Pods must wait for the volume
 			defer func() { v.claims[key] = c }()
 		}
 	}

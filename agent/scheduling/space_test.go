@@ -63,6 +63,30 @@ func TestNewVolumeNeedsDiskSpace(t *testing.T) {
 	place("n3", claim("a/small", 39))
 }
 
+func TestUnsizedVolumePrefersRoomButNeedsNone(t *testing.T) {
+	for _, roomiest := range []string{"n1", "n2"} {
+		v := NewView()
+		for _, name := range []string{"n1", "n2"} {
+			v.PutNode(Node{Name: name, CPU: 1000, Memory: gi, Disk: 100 * gi, Pods: 10, Ready: true})
+			v.Disks.Measure(name, ledger.Measurement{Source: ledger.Poll, Free: 15 * gi})
+		}
+		v.Disks.Measure(roomiest, ledger.Measurement{Source: ledger.Poll, Free: 80 * gi})
+		v.PutClaim("a/data", Claim{Unsized: true})
+		pods := []Pod{{Key: "p", Shape: &Shape{Claims: []string{"a/data"}}}}
+
+		if got := Choose(v, pods)[0].Node; got != roomiest {
+			t.Errorf("Choose() = %q, want %s", got, roomiest)
+		}
+
+		for _, name := range []string{"n1", "n2"} {
+			v.Disks.Put("on-"+name, ledger.Share{Node: name, Kind: ledger.Directory, Bytes: 100 * gi})
+		}
+		if refused := Choose(v, pods)[0].Refused; refused != nil {
+			t.Errorf("with all space promised to other claims: %v", refused)
+		}
+	}
+}
+
 func TestUnknownDiskSizeAcceptsVolumes(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", CPU: 1000, Memory: gi, Pods: 10, Ready: true})

@@ -74,6 +74,7 @@ type Shape struct {
 	newVolumeBytes int64 // bytes of claims without a volume yet; see [View.withNewVolumes]
 	newImageBytes  int64 // those among them with Claim.Image
 	newMirrorBytes int64 // those among them that get a mirror
+	prefersRoom    bool  // one of those claims has Claim.Unsized
 	prefersMirrors bool  // one of those claims should get a mirrored volume
 }
 

@@ -13,6 +13,7 @@ type Claim struct {
 	Waits     string // why the claim cannot be used now; empty if it can
 	Exclusive bool   // only one Pod may use it at a time
 	Size      int64  // bytes that a new volume needs on its node's disk; [View.Disks] counts existing ones
+	Unsized   bool   // a new volume reserves nothing for its files, but prefers an emptier disk
 	Image     bool   // a new volume allocates these bytes at once
 	Mirror    bool   // a new volume needs as many on another node
 	ThinSize  int64  // if not 0, a new volume is probably thin, and can start with these bytes if Size fits nowhere
@@ -83,6 +84,8 @@ func (v *View) claimDetail(f Filter, s *Shape) string {
 			out = append(out, "persistentvolumeclaim "+key+" "+c.Waits)
 		case f == Space && c.Node == "" && c.Mirror && s.newMirrorBytes > 0:
 			out = append(out, "persistentvolumeclaim "+key+" requests "+bytesize.BinaryFloor(c.Size)+" on each of two nodes")
+		case f == Space && c.Node == "" && c.Size > 0 && c.Unsized:
+			out = append(out, "persistentvolumeclaim "+key+" needs "+bytesize.BinaryFloor(c.Size)+" for its file system")
 		case f == Space && c.Node == "" && c.Size > 0:
 			out = append(out, "persistentvolumeclaim "+key+" requests "+bytesize.BinaryFloor(c.Size))
 		case f == Elsewhere && c.Reach != nil:

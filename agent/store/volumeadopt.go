@@ -244,6 +244,7 @@ func claimFromName(a Adoption) *corev1.PersistentVolumeClaim {
 		if a.Mirror != nil && a.Mirror.Size < adoptedSize {
 			size = *resource.NewQuantity(a.Mirror.Size, resource.BinarySI)
 		}
+		metav1.SetMetaDataAnnotation(&claim.ObjectMeta, storage.AnnotationDefaultSize, size.String())
 	}
 	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: size}
 	return claim

@@ -63,12 +63,12 @@ func IsVolumeOf(source, namespace, name string) bool {
 // claimSize is the size of a claim if the file specifies none.
 const claimSize = "10Gi"
 
-// smallReservation is the disk space reserved for an anonymous volume or a single file. It is small
-// because a project can have many such claims without declaring any.
+// smallReservation is the disk space that a leader before release 0.7.0 reserves for an anonymous
+// volume or a single file.
 const smallReservation = "64Mi"
 
 // defaultSizeAnnotation marks a claim that requests claimSize because the file specifies no size.
-// The scheduler reserves only part of that size. On a claim with an explicit size, the annotation
+// The scheduler reserves no space for it. On a claim with an explicit size, the annotation
 // has the value "none". That distinguishes the claim from one that an older release created with
 // the default size and no annotation.
 const defaultSizeAnnotation = "compose.skein.dev/default-size"
@@ -269,8 +269,11 @@ func (c *converter) addClaim(want claimSpec) (name string, added bool) {
 	spec := localClaimSpec(cmp.Or(want.size, stored.Enlarged, claimSize)) // a claim cannot shrink
 	maps.Copy(spec, want.spec)
 	annotations := object{SourceAnnotation: want.Source, defaultSizeAnnotation: claimSize}
-	if want.size != "" {
+	switch {
+	case want.size != "":
 		annotations[defaultSizeAnnotation] = "none"
+	case stored.Enlarged != "" && stored.Annotations[defaultSizeAnnotation] == stored.Enlarged:
+		annotations[defaultSizeAnnotation] = stored.Enlarged // a move chose that size, not the user
 	}
 	maps.Copy(annotations, want.annotations)
 	nestedObject(c.put(want.At, "v1", "PersistentVolumeClaim", want.Name, c.claimLabels(), object{"spec": spec}), "metadata")["annotations"] = annotations

@@ -41,8 +41,10 @@ type futurePod struct {
 type placementUnit struct {
 	groups []*skeinv1.RestoreGroup
 	pods   []futurePod
-	size   int64
-	node   string
+	// size is the space that the placement assumes. reserved is the part of it that the claims
+	// reserve; the rest is the default size of the others, whose data is of unknown size.
+	size, reserved int64
+	node           string
 }
 
 func (r *restore) place(saved []*manifest.Saved) error {
@@ -233,10 +235,17 @@ func (r *restore) missingNodes(p futurePod) []string {
 // units merges the groups that a Pod uses together into placement units. A unit that already has
 // data stays on the node that holds the data.
 func (r *restore) units(pods []futurePod) ([]*placementUnit, error) {
+	projects := map[string]bool{}
+	for _, ns := range all[*corev1.Namespace](r.objects) {
+		projects[ns.Name] = object.IsProject(ns)
+	}
 	sizes := map[state.Key]int64{}
+	reserved := map[state.Key]int64{}
 	for _, c := range all[*corev1.PersistentVolumeClaim](r.objects) {
 		sizes[object.KeyOf(c)] = c.Spec.Resources.Requests.Storage().Value()
+		reserved[object.KeyOf(c)] = storage.ReservedBytes(c, projects[c.Namespace])
 	}
+
 	var units []*placementUnit
 	byClaim := map[state.Key]*placementUnit{}
 	for _, g := range r.groups {
@@ -251,6 +260,7 @@ func (r *restore) units(pods []futurePod) ([]*placementUnit, error) {
 			}
 			if volume == nil {
 				u.size += sizes[key]
+				u.reserved += reserved[key]
 			} else if node, ok := r.Node(storage.VolumeNode(volume)); ok && core.NodeCondition(node, corev1.NodeReady).Status == corev1.ConditionTrue {
 				u.node = node.Name
 			}
@@ -282,6 +292,7 @@ func (u *placementUnit) absorb(other *placementUnit, byClaim map[state.Key]*plac
 	u.groups = append(u.groups, other.groups...)
 	u.pods = append(u.pods, other.pods...)
 	u.size += other.size
+	u.reserved += other.reserved
 	if u.node == "" {
 		u.node = other.node
 	}
@@ -310,6 +321,10 @@ func (r *restore) chooseNodes(units []*placementUnit) error {
 		if err != nil {
 			return err
 		}
+		if slices.ContainsFunc(choices, lacksSpace) && dropDefaultSizes(units) {
+			continue
+		}
+
 		done := true
 		for i, u := range units {
 			data := u.groups[0].GetNamespace() + "/" + u.groups[0].GetClaims()[0]
@@ -334,8 +349,21 @@ func (r *restore) chooseNodes(units []*placementUnit) error {
 	}
 }
 
+func lacksSpace(c scheduling.Choice) bool {
+	return c.Refused != nil && slices.ContainsFunc(c.Refused.Reasons, func(r scheduling.Reason) bool { return r.Filter == scheduling.Space })
+}
+
+// dropDefaultSizes reduces the units to their reservations, and reports whether that changed any.
+func dropDefaultSizes(units []*placementUnit) (changed bool) {
+	for _, u := range units {
+		changed = changed || u.size != u.reserved
+		u.size = u.reserved
+	}
+	return changed
+}
+
 func (u *placementUnit) request(level relaxation) ([]*corev1.Pod, scheduling.Claim) {
-	volume := scheduling.Claim{Node: u.node}
+	volume := scheduling.Claim{Node: u.node, Unsized: u.size == 0}
 	if level < nodeRulesOnly { // the data may be much smaller than the claims request
 		volume.Size = u.size
 	}

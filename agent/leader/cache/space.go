@@ -87,6 +87,26 @@ func (c *Cache) ThinSpace(pv *corev1.PersistentVolume, s *storage.VolumeState) i
 	return space
 }
 
+// SpaceOf returns the disk space that a claim would need on a node that does not have it yet: its
+// reservation or its data, whichever is larger. The caller holds the cache's lock.
+func (c *Cache) SpaceOf(claim *Claim) int64 {
+	if unbound := c.inventory.unbound[claim.Key]; unbound != nil {
+		return c.newVolumeView(unbound).Size
+	}
+
+	v := c.Volumes[claim.Volume]
+	pv := c.inventory.Volumes[claim.Volume]
+	switch {
+	case v == nil || !storage.IsManaged(pv):
+		return claim.Size
+	case !storage.OwnershipOf(pv).Mirrored:
+		return max(claim.Size, c.View.Disks.Used(v.Node, pv.Spec.CSI.VolumeHandle))
+	case storage.OwnershipOf(pv).Thin:
+		return c.ThinSpace(pv, v.state)
+	}
+	return storage.MirrorSize(pv)
+}
+
 // syncShares updates the ledger with the space that a volume needs.
 func (c *Cache) syncShares(name string) {
 	v := c.Volumes[name]

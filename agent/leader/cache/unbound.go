@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -89,7 +90,8 @@ func (c *Cache) unboundClaimView(claim *corev1.PersistentVolumeClaim) scheduling
 
 // newVolumeView returns the scheduler's view of a claim that gets a new volume.
 func (c *Cache) newVolumeView(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
-	directory := scheduling.Claim{Size: reservedBytes(claim, c.projects[claim.Namespace])}
+	reserved := storage.ReservedBytes(claim, c.projects[claim.Namespace])
+	directory := scheduling.Claim{Size: reserved, Unsized: reserved == 0}
 	switch {
 	case !c.inventory.Mirrors(claim):
 		return directory
@@ -97,6 +99,7 @@ func (c *Cache) newVolumeView(claim *corev1.PersistentVolumeClaim) scheduling.Cl
 		// The kind of the volume is decided once its node is chosen.
 		if c.Support().AutomaticObstacle() == "" {
 			directory.ThinSize = storage.ThinOverhead
+			directory.Size = cmp.Or(reserved, storage.ThinOverhead) // for its file system
 		}
 		return directory
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -24,7 +23,7 @@ type Claim struct {
 	Volume string // empty while unbound
 	Alone  bool   // only one Pod at a time may use it
 	Ending bool   // deleted once no Pod uses it
-	Size   int64  // disk space reserved for it, in bytes
+	Size   int64  // disk space reserved for it, in bytes; 0 if its file states no size
 	Own    bool   // created for one Pod and deleted with it
 	Held   bool   // a restore is replacing its data
 
@@ -141,23 +140,12 @@ func (c *Cache) putClaim(row *state.Row) error {
 		Key: row.Key, Volume: claim.Spec.VolumeName, Ending: claim.DeletionTimestamp != nil, Own: core.IsEphemeralClaim(claim),
 		Alone:         slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod),
 		Held:          claim.Annotations[backup.AnnotationRestoring] != "",
-		sizeInProject: reservedBytes(claim, true), sizeElsewhere: reservedBytes(claim, false),
+		sizeInProject: storage.ReservedBytes(claim, true), sizeElsewhere: storage.ReservedBytes(claim, false),
 		replicated: storage.DesiredReplicas(claim) > 0,
 	}
 	c.Claims[row.Key] = out
 	c.reserve(out)
 	return nil
-}
-
-// reservedBytes returns storage.ReservedBytes. While the claim has its default size, the claim's
-// reserve annotation can lower the result.
-func reservedBytes(claim *corev1.PersistentVolumeClaim, inProject bool) int64 {
-	size := storage.ReservedBytes(claim, inProject)
-	limit, err := resource.ParseQuantity(claim.Annotations[mountopts.AnnotationReserve])
-	if err == nil && limit.Sign() > 0 && size < claim.Spec.Resources.Requests.Storage().Value() {
-		return min(size, limit.Value())
-	}
-	return size
 }
 
 // reserve sets the disk space reserved for a claim and updates the view.

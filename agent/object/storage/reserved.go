@@ -11,12 +11,8 @@ import (
 // that prefix.
 const AnnotationDefaultSize = "compose.skein.dev/default-size"
 
-// defaultSizeReservation is the number of bytes reserved for a claim with a default size. A Compose
-// project often has several volumes, and a small node could not reserve the full size for each.
-const defaultSizeReservation = 1 << 30
-
 // ReservedBytes returns how much disk space the scheduler reserves for a claim: its requested
-// size, or less while it still requests a default size. inProject reports whether the
+// size, or 0 while it still requests a default size. inProject reports whether the
 // claim's namespace was created from a Compose file.
 func ReservedBytes(c *corev1.PersistentVolumeClaim, inProject bool) int64 {
 	size := c.Spec.Resources.Requests.Storage()
@@ -25,7 +21,7 @@ func ReservedBytes(c *corev1.PersistentVolumeClaim, inProject bool) int64 {
 		text = legacyDefaultSize
 	}
 	if defaulted, err := resource.ParseQuantity(text); err == nil && size.Cmp(defaulted) == 0 {
-		return min(size.Value(), defaultSizeReservation)
+		return 0
 	}
 	return size.Value()
 }

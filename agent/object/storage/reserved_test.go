@@ -20,12 +20,12 @@ func TestReservedBytes(t *testing.T) {
 		inProject   bool
 		size, want  string
 	}{
-		"default size":                  {nil, "10Gi", false, "10Gi", "1Gi"},
+		"default size":                  {nil, "10Gi", false, "10Gi", "0"},
 		"default size, then resized":    {labels, "10Gi", true, "50G", "50G"},
-		"default below the reservation": {nil, "1Mi", false, "1Mi", "1Mi"},
+		"enlarged by a move":            {nil, "19Gi", false, "19Gi", "0"},
 		"invalid annotation":            {nil, "large", false, "10Gi", "10Gi"},
 		"explicit size":                 {labels, "none", true, "10Gi", "10Gi"},
-		"older converter":               {labels, "", true, "10Gi", "1Gi"},
+		"older converter":               {labels, "", true, "10Gi", "0"},
 		"older converter, given size":   {labels, "", true, "50G", "50G"},
 		"same labels outside a project": {labels, "", false, "10Gi", "10Gi"},
 		"chart in a project":            {helm, "", true, "10Gi", "10Gi"},

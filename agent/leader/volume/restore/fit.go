@@ -101,23 +101,32 @@ func (c *chooser) permitted(node string) bool {
 	return true
 }
 
-// bytesNeeded returns how many more bytes a node must reserve for the restored and the related
+// bytesNeeded returns how many more bytes a node must have for the restored and the related
 // claims.
 func (c *chooser) bytesNeeded(node string) int64 {
 	var total int64
 	for _, name := range slices.Concat(c.related, c.restoredClaims()) {
-		if c.ns.claims[name].node == node {
-			continue
+		if c.ns.claims[name].node != node {
+			total += c.spaceOf(name)
 		}
-
-		size := c.ns.claims[name].size
-		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: c.req.Namespace, Name: name}
-		if existing := c.cache.Claims[key]; existing != nil {
-			size = existing.Size
-		}
-		total += size
 	}
 	return total
+}
+
+// spaceOf returns the disk space that a claim needs after the restore.
+func (c *chooser) spaceOf(name string) int64 {
+	existing := c.cache.Claims[claimKey(c.req.Namespace, name)]
+	switch {
+	case existing == nil:
+		return c.ns.claims[name].size
+	case existing.Size == 0:
+		return max(c.cache.SpaceOf(existing), c.req.Claims[name])
+	}
+	return c.cache.SpaceOf(existing)
+}
+
+func claimKey(namespace, name string) state.Key {
+	return state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name}
 }
 
 // bestNodes returns the best fit of any node, and all nodes with that fit.

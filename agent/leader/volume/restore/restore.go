@@ -107,6 +107,7 @@ func (p *Placer) evaluate(ns *namespace, req *Request) Placement {
 	defer p.term.Cache.Unlock()
 
 	p.term.UpdateDisks()
+	p.estimateUnsized(ns, req)
 	chooser := newChooser(p.term.Cache, ns, req)
 	placement := Placement{Related: chooser.related}
 	chooser.simulate(func() {

@@ -31,6 +31,19 @@ func (r *Request) imageBytes() int64 {
 	return total
 }
 
+// estimateUnsized replaces the default sizes in a request. A backup file gives only the size that its
+// claim requests, so the claim's present data is the best estimate. The caller holds the cache's lock.
+func (p *Placer) estimateUnsized(ns *namespace, req *Request) {
+	req.Claims = maps.Clone(req.Claims)
+	for name, size := range req.Claims {
+		existing := p.term.Cache.Claims[claimKey(req.Namespace, name)]
+		reservesNone := existing != nil && existing.Size == 0
+		if reservesNone && size == ns.claims[name].size {
+			req.Claims[name] = p.term.Cache.SpaceOf(existing)
+		}
+	}
+}
+
 // hold enters the request's volumes in the ledger, and returns "". If their images do not fit, it
 // enters only the directories and returns the reason. The caller holds the cache's lock.
 func (p *Placer) hold(req *Request) (noRoom string) {

@@ -77,7 +77,10 @@ func (c *conversion) adaptClaim(ctx context.Context, project *compose.Manifest, 
 	if size, _ := spec.ClaimBytes(text); size >= v.Size {
 		return nil
 	}
-	patch := fmt.Appendf(nil, `{"spec": {"resources": {"requests": {"storage": "%dGi"}}}}`, v.Size>>30)
+
+	// The file states no size, so the larger one is a default too.
+	const format = `{"metadata": {"annotations": {%q: "%[2]dGi"}}, "spec": {"resources": {"requests": {"storage": "%[2]dGi"}}}}`
+	patch := fmt.Appendf(nil, format, plan.DefaultSizeAnnotation, v.Size>>30)
 	_, err = c.cluster.Patch(client.Idempotent(ctx), &skeinv1.PatchRequest{Object: ref, MergePatch: patch})
 	return err
 }
