@@ -103,7 +103,7 @@ func (s *Store) adoptionOps(a Adoption, out *AdoptionResult) ([]*logv1.Op, error
 	}
 	ops = append(ops, putClaim)
 
-	if isAdopted(replaced) { // the user may have confused the two, so it must not expire
+	if IsAdopted(replaced) { // the user may have confused the two, so it must not expire
 		replaced.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 		retain, err := object.Put(replaced, object.Version(replaced))
 		if err != nil {
@@ -138,7 +138,8 @@ func (s *Store) boundVolume(namespace, name string) (*corev1.PersistentVolume, e
 	return object.Decode[corev1.PersistentVolume](row)
 }
 
-func isAdopted(pv *corev1.PersistentVolume) bool {
+// IsAdopted reports whether an adoption has created a volume. pv may be nil.
+func IsAdopted(pv *corev1.PersistentVolume) bool {
 	return pv != nil && pv.Annotations[annotationAdopted] != ""
 }
 
@@ -147,7 +148,7 @@ func isAdopted(pv *corev1.PersistentVolume) bool {
 func (s *Store) IsSuperseded(v *skeinv1.UnknownVolume, all []*skeinv1.UnknownVolume) bool {
 	bound, _ := s.boundVolume(v.GetNamespace(), v.GetClaim()) // the volume controllers report errors
 	if !v.GetDeleted() {
-		return isAdopted(bound)
+		return IsAdopted(bound)
 	}
 
 	return bound != nil || slices.ContainsFunc(all, func(other *skeinv1.UnknownVolume) bool {

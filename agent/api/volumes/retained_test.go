@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -33,5 +34,22 @@ func TestReplacedVolumes(t *testing.T) {
 	maps.DeleteFunc(got, func(_ string, ok bool) bool { return !ok })
 	if want := map[string]bool{"first": true, "second": true, "older": true}; !maps.Equal(got, want) {
 		t.Errorf("got replaced volumes %v, want %v", got, want)
+	}
+}
+
+func TestPrecedeAdoptions(t *testing.T) {
+	var volumes []*corev1.PersistentVolume
+	for i, name := range []string{"first", "restored", "adopted", "restored-again"} {
+		v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name, CreationTimestamp: metav1.Unix(int64(1_800_000_000+i), 0)}}
+		v.Spec.ClaimRef = &corev1.ObjectReference{UID: "claim"}
+		if name == "adopted" {
+			v.Annotations = map[string]string{"volume.skein.dev/adopted": "true"}
+		}
+		volumes = append(volumes, v)
+	}
+	slices.Reverse(volumes)
+
+	if got, want := precedeAdoptions(volumes), map[string]bool{"restored": true}; !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -188,8 +188,10 @@ func list(store *state.Store, reports backend.MirrorReports) ([]*skeinv1.VolumeI
 		volumes = append(volumes, v)
 	}
 	others := replacedVolumes(volumes)
+	adoptions := precedeAdoptions(volumes)
 	for _, info := range out {
 		info.Replaced = others[info.GetVolume()]
+		info.ReplacedByAdoption = info.GetReplaced() && adoptions[info.GetVolume()]
 	}
 	addNodeStatus(store, out)
 	return out, nil

@@ -47,7 +47,10 @@ func listKept(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, 
 // releaseText describes how and when a volume was released from its claim. v may be nil.
 func releaseText(v *skeinv1.VolumeInfo, until time.Time) string {
 	text := "deleted"
-	if v.GetReplaced() {
+	switch {
+	case v.GetReplacedByAdoption():
+		text = "replaced by an adoption"
+	case v.GetReplaced():
 		text = "replaced by a restore"
 	}
 	if until.Year() >= retainedYear { // the deletion time cannot be derived from an indefinite expiry

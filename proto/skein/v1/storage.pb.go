@@ -156,8 +156,9 @@ type VolumeInfo struct {
 	Remains            []*VolumeRemains       `protobuf:"bytes,19,rep,name=remains,proto3" json:"remains,omitempty"`                                                       // data left by previous owners
 	NodeStatus         string                 `protobuf:"bytes,20,opt,name=node_status,json=nodeStatus,proto3" json:"node_status,omitempty"`                               // Lost, NotReady or removed; empty if the node is available
 	UnusedSince        int64                  `protobuf:"varint,21,opt,name=unused_since,json=unusedSince,proto3" json:"unused_since,omitempty"`                           // Unix time since which no Pod has used it; 0 if in use or unknown
-	Replaced           bool                   `protobuf:"varint,22,opt,name=replaced,proto3" json:"replaced,omitempty"`                                                    // the claim still exists, but a restore gave it another volume
+	Replaced           bool                   `protobuf:"varint,22,opt,name=replaced,proto3" json:"replaced,omitempty"`                                                    // the claim still exists, but a restore or an adoption gave it another volume
 	Made               int64                  `protobuf:"varint,23,opt,name=made,proto3" json:"made,omitempty"`                                                            // creation time, in Unix seconds
+	ReplacedByAdoption bool                   `protobuf:"varint,24,opt,name=replaced_by_adoption,json=replacedByAdoption,proto3" json:"replaced_by_adoption,omitempty"`    // set together with replaced
 	Backup             *VolumeBackupInfo      `protobuf:"bytes,30,opt,name=backup,proto3" json:"backup,omitempty"`                                                         // absent if the volume has no backup and none has failed
 	Mirror             *VolumeMirrorInfo      `protobuf:"bytes,40,opt,name=mirror,proto3" json:"mirror,omitempty"`                                                         // absent unless the volume is mirrored; copies is then empty
 	Snapshots          []*VolumeSnapshotInfo  `protobuf:"bytes,41,rep,name=snapshots,proto3" json:"snapshots,omitempty"`                                                   // oldest first; see ListVolumesRequest
@@ -356,6 +357,13 @@ func (x *VolumeInfo) GetMade() int64 {
 		return x.Made
 	}
 	return 0
+}
+
+func (x *VolumeInfo) GetReplacedByAdoption() bool {
+	if x != nil {
+		return x.ReplacedByAdoption
+	}
+	return false
 }
 
 func (x *VolumeInfo) GetBackup() *VolumeBackupInfo {
@@ -1508,7 +1516,7 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\tsnapshots\x18\x1e \x01(\bR\tsnapshots\"_\n" +
 	"\x13ListVolumesResponse\x12.\n" +
 	"\avolumes\x18\x01 \x03(\v2\x14.skein.v1.VolumeInfoR\avolumes\x12\x18\n" +
-	"\anotices\x18\x02 \x03(\tR\anotices\"\xa6\a\n" +
+	"\anotices\x18\x02 \x03(\tR\anotices\"\xd8\a\n" +
 	"\n" +
 	"VolumeInfo\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1c\n" +
@@ -1539,7 +1547,8 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"nodeStatus\x12!\n" +
 	"\funused_since\x18\x15 \x01(\x03R\vunusedSince\x12\x1a\n" +
 	"\breplaced\x18\x16 \x01(\bR\breplaced\x12\x12\n" +
-	"\x04made\x18\x17 \x01(\x03R\x04made\x122\n" +
+	"\x04made\x18\x17 \x01(\x03R\x04made\x120\n" +
+	"\x14replaced_by_adoption\x18\x18 \x01(\bR\x12replacedByAdoption\x122\n" +
 	"\x06backup\x18\x1e \x01(\v2\x1a.skein.v1.VolumeBackupInfoR\x06backup\x122\n" +
 	"\x06mirror\x18( \x01(\v2\x1a.skein.v1.VolumeMirrorInfoR\x06mirror\x12:\n" +
 	"\tsnapshots\x18) \x03(\v2\x1c.skein.v1.VolumeSnapshotInfoR\tsnapshots\x121\n" +
