@@ -51,7 +51,7 @@ func (c *ClusterHandler) addNeglect(ctx context.Context, o *diagnose.Overview) e
 		o.Notes = append(o.Notes, note.String())
 	}
 	if len(notes) > 0 && len(o.Namespaces) == 0 {
-		o.Notes = append(o.Notes, `to hide a note, run "skein notify silence --for 365d" with the words in its brackets`)
+		o.Notes = append(o.Notes, `to hide a note, run "skein notify silence --for 365d" with the words in its brackets; omit -n for all projects`)
 	}
 	return err
 }

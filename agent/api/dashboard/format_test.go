@@ -87,7 +87,7 @@ func TestFreeIsNeitherUsedNorRequested(t *testing.T) {
 
 func TestGroupProblems(t *testing.T) {
 	t.Parallel()
-	roots := groupProblems([]diagnose.Problem{{ID: "web", Cause: "n2"}, {ID: "n2", Object: "node/n2"}, {ID: "db", Cause: "hidden"}})
+	roots, _ := groupProblems([]diagnose.Problem{{ID: "web", Cause: "n2"}, {ID: "n2", Object: "node/n2"}, {ID: "db", Cause: "hidden"}}, func(string) bool { return false })
 	if len(roots) != 2 || roots[0].Link != "node?name=n2" || len(roots[0].Effects) != 1 || roots[1].ID != "db" {
 		t.Errorf("got %+v, want n2 with one effect, and db", roots)
 	}

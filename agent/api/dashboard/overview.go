@@ -21,23 +21,19 @@ const (
 type overview struct {
 	Status       *diagnose.Overview // nil if the caller may not read it
 	Problems     []*problem
+	ProblemCount int // including the folded ones, but no effects
+	Warnings     []note
+	Notes        []note
 	Tone         tone // of the problems; calm while Pods are merely starting
 	Nodes        []*node
 	Incident     *incident
-	Projects     []*project
+	Projects     []projectRow
 	Total        int // number of applications outside the projects
 	Filter       string
 	Matches      int
 	Applications []*application // the first applications that match Filter
 	Usage        *usageReport
 	Events       *eventList
-}
-
-// A problem is a problem of "skein status" with the problems that it causes.
-type problem struct {
-	diagnose.Problem
-	Link    string
-	Effects []*problem
 }
 
 // status returns the data of "skein status", or nil if the caller may not read it.
@@ -59,8 +55,11 @@ func (s *server) overviewPage(ctx context.Context, v *view) (any, error) {
 	if o.Status, err = s.status(ctx); err != nil {
 		return nil, err
 	}
+	isNamespace := diagnose.NamespacesIn(s.store())
 	if o.Status != nil {
-		o.Problems = groupProblems(o.Status.Problems)
+		o.Problems, o.ProblemCount = groupProblems(o.Status.Problems, isNamespace)
+		o.Warnings = foldNotes(o.Status.Warnings, isNamespace)
+		o.Notes = foldNotes(o.Status.Notes, isNamespace)
 		if o.Nodes, err = s.nodes(ctx, o.Status); err != nil {
 			return nil, err
 		}
@@ -69,10 +68,11 @@ func (s *server) overviewPage(ctx context.Context, v *view) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.Projects, all, err = s.groupProjects(ctx, v, all, o.Status)
+	projects, all, err := s.groupProjects(ctx, v, all, o.Status)
 	if err != nil {
 		return nil, err
 	}
+	o.Projects = projectRows(projects, isNamespace)
 	o.Incident, err = s.lastIncident(ctx, v.Namespace)
 	if err != nil {
 		return nil, err
@@ -102,25 +102,4 @@ func (a *application) matches(filter string) bool {
 		words = append(words, u.Text)
 	}
 	return strings.Contains(strings.ToLower(strings.Join(words, " ")), strings.ToLower(filter))
-}
-
-// groupProblems returns the problems that no other problem explains, each with its effects.
-func groupProblems(all []diagnose.Problem) (roots []*problem) {
-	problems := make([]*problem, len(all))
-	causes := map[string]*problem{}
-	for i, p := range all {
-		kind, name, _ := strings.Cut(p.Object, "/")
-		problems[i] = (&problem{Problem: p, Link: objectLink(kind, p.Namespace, name)})
-		if p.Cause == "" {
-			causes[p.ID] = problems[i]
-		}
-	}
-	for _, p := range problems {
-		if cause := causes[p.Cause]; cause != nil {
-			cause.Effects = append(cause.Effects, p)
-		} else {
-			roots = append(roots, p)
-		}
-	}
-	return roots
 }

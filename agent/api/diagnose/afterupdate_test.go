@@ -56,6 +56,7 @@ func TestSimilarProjectsShareTheNoteOnCoverage(t *testing.T) {
 		if i == 7 {
 			coverage.Neighbors = []string{"db:5432 in project shared"}
 		}
+		w.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: " + name + "}}")
 		w.Put(&release.Updates{ObjectMeta: metav1.ObjectMeta{Namespace: name, Name: release.ProjectHistory, UID: types.UID(name)}, Coverage: coverage})
 	}
 
@@ -63,5 +64,5 @@ func TestSimilarProjectsShareTheNoteOnCoverage(t *testing.T) {
 	if strings.Count(text, "updates of ") != 1 || strings.Count(text, "connects to") != 1 {
 		t.Errorf("want one note and one warning:\n%s", text)
 	}
-	wantPhrases(t, text, "p29", "during a rehearsal only", "project p7 connects to db:5432 in project shared", "trial: {isolate: false}")
+	wantPhrases(t, text, "and 29 more like this, in p1, p10", "during a rehearsal only", "project p7 connects to db:5432 in project shared", "trial: {isolate: false}")
 }

@@ -116,6 +116,7 @@ func (dg *Diagnoser) conclude(o *Overview) {
 	}
 	dg.attributeToTrials(o)
 	dg.attributeToHolds(o)
+	o.isNamespace = NamespacesIn(dg.Cfg.Consensus.Store())
 	o.finish()
 	dg.relateToUpdates(o)
 }

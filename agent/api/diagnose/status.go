@@ -40,6 +40,8 @@ type Overview struct {
 	// Warnings describe risks that may be intended. They are not problems, so they neither fail
 	// "skein status --check" nor reach notification targets.
 	Warnings []string `json:"warnings,omitempty"`
+	// UnknownVolumes counts the volumes among the Warnings whose data a claim may be missing.
+	UnknownVolumes int `json:"unknownVolumes,omitempty"`
 	// Notices are the recent events among the Notes that notification targets receive once.
 	Notices []Problem `json:"-"`
 	// Expected has the problems that a planned pause explains, and the notices that are not due. They
@@ -48,6 +50,8 @@ type Overview struct {
 	// EarlyProblems and EarlyNotices are too young to be reported, except with a related problem.
 	EarlyProblems []Problem `json:"-"`
 	EarlyNotices  []Problem `json:"-"`
+
+	isNamespace func(string) bool
 
 	routers  routerSet
 	projects map[string]*release.History // by namespace
@@ -224,7 +228,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addOldMirrorProcesses(o); err != nil {
 		return nil, err
 	}
-	o.Warnings = append(o.Warnings, unknownVolumeWarnings(dg.rankedUnknownVolumes())...)
+	o.addUnknownVolumes(dg.rankedUnknownVolumes())
 	remains, err := dg.quarantineNotes()
 	if err != nil {
 		return nil, err
@@ -494,7 +498,7 @@ func (dg *Diagnoser) taintProblems(ctx context.Context, node *corev1.Node) (out 
 	return out, f.err
 }
 
-// Text formats the overview as "skein status" prints it.
+// Text formats the overview as "skein status" prints it. It folds similar lines.
 func (o *Overview) Text() string {
 	var b strings.Builder
 	if len(o.Namespaces) > 0 {
@@ -530,23 +534,6 @@ func (o *Overview) Text() string {
 	}
 	_ = w.Flush() // writing to a Builder cannot fail
 	return b.String() + o.findings()
-}
-
-// findings formats the problems, the warnings and the notes.
-func (o *Overview) findings() string {
-	var b strings.Builder
-	if len(o.Problems) == 0 {
-		b.WriteString("\nNo problems found.\n")
-	} else {
-		b.WriteString("\nProblems:\n  " + strings.Join(o.Summaries, "\n  ") + "\n")
-	}
-	if len(o.Warnings) > 0 {
-		b.WriteString("\nWarnings:\n  " + strings.Join(o.Warnings, "\n  ") + "\n")
-	}
-	if len(o.Notes) > 0 {
-		b.WriteString("\nNotes:\n  " + strings.Join(o.Notes, "\n  ") + "\n")
-	}
-	return b.String()
 }
 
 // writeThrottles prints the active throttles with their start and end times.

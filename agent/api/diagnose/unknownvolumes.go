@@ -29,6 +29,15 @@ func (dg *Diagnoser) rankedUnknownVolumes() []unknownVolume {
 	return append(current, superseded...)
 }
 
+func (o *Overview) addUnknownVolumes(volumes []unknownVolume) {
+	o.Warnings = append(o.Warnings, unknownVolumeWarnings(volumes)...)
+	for _, v := range volumes {
+		if !v.superseded {
+			o.UnknownVolumes++
+		}
+	}
+}
+
 // unknownVolumeWarnings describes the volumes. It suggests no adoption that would replace better data.
 func unknownVolumeWarnings(volumes []unknownVolume) (warnings []string) {
 	for _, v := range volumes[:min(len(volumes), maxUnknownVolumes)] {

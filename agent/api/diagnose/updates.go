@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
@@ -60,22 +59,15 @@ func (dg *Diagnoser) addUpdates(ctx context.Context, o *Overview) error {
 	return nil
 }
 
-// addCoverage reports what the updates of the projects would protect and check. Similar projects share
-// one note.
+// addCoverage reports what the updates of the projects would protect and check.
 func (o *Overview) addCoverage(byProject map[string]*release.Coverage) {
-	classes := map[string][]string{}
 	for _, project := range slices.Sorted(maps.Keys(byProject)) {
 		coverage := byProject[project].Message()
-		class := releaseplan.CoverageClass(coverage)
-		classes[class] = append(classes[class], project)
+		o.Notes = append(o.Notes, "updates of "+project+" "+updatestatus.Printable(releaseplan.CoverageClass(coverage)))
 
 		if text := releaseplan.NeighborWarning(project, coverage); text != "" {
 			o.Warnings = append(o.Warnings, text)
 		}
-	}
-
-	for _, class := range slices.Sorted(maps.Keys(classes)) {
-		o.Notes = append(o.Notes, "updates of "+strings.Join(classes[class], ", ")+" "+updatestatus.Printable(class))
 	}
 }
 

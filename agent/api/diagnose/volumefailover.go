@@ -103,10 +103,6 @@ func (dg *Diagnoser) failoverNotes() (notes []string, err error) {
 			noted = append(noted, recorded.Group...)
 		}
 	}
-	const limit = 5
-	if more := len(notes) - limit; more > 1 {
-		notes = append(notes[:limit], fmt.Sprintf("%d more claims have failover problems; for details, run \"skein explain pvc NAME\"", more))
-	}
 	return notes, err
 }
 

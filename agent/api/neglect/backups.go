@@ -51,10 +51,9 @@ func (f *Finder) missingBackups(ctx context.Context) (notes []Note, _ error) {
 	}
 
 	const remedy = `run "skein backup create s3://BUCKET/PREFIX --passphrase-file FILE --incremental --schedule @daily"`
-	all := &summary{text: "have data without a recent backup", remedy: remedy}
 	for _, namespace := range slices.Sorted(maps.Keys(missing)) {
 		text := fmt.Sprintf("%s has data without a recent backup (%s)", namespace, abbreviate(missing[namespace]))
-		notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: remedy, summary: all})
+		notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: remedy})
 	}
 	return notes, nil
 }

@@ -43,15 +43,13 @@ func (f *Finder) hostData(ctx context.Context) (notes []Note, _ error) {
 		return nil, err
 	}
 
-	all := &summary{text: "have data in host directories, which skein does not back up", remedy: ownBackup}
 	for _, namespace := range slices.Sorted(maps.Keys(paths)) {
 		written := slices.Compact(slices.Sorted(slices.Values(paths[namespace])))
-		note := Note{Topic: Backup, Namespace: namespace, Remedy: ownBackup, summary: all}
+		note := Note{Topic: Backup, Namespace: namespace, Remedy: ownBackup}
 		note.Text = fmt.Sprintf("%s has data in host directories, which skein does not back up (%s)", namespace, abbreviate(written))
 
 		if i := slices.IndexFunc(written, func(path string) bool { return isConvertible(placements, namespace, path) }); i >= 0 {
 			note.Remedy = inplace.BackupAdvice(namespace, slices.Concat(written[i:], written[:i]))
-			all.remedy = ownBackup + `, or convert each, as in "` + inplace.MirrorCommand(namespace, written[i]) + `"`
 		}
 		notes = append(notes, note)
 	}

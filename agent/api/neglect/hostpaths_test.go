@@ -67,13 +67,3 @@ func TestNoteNamesOnlyAPathThatCanBeConverted(t *testing.T) {
 	w.MustApply(inPlace("wiki", "/srv/wiki"))
 	wantNote(t, w, neglect.Backup, "(/srv/wiki); keep your own backup [note/backup -n wiki]")
 }
-
-func TestManyProjectsShareOneNote(t *testing.T) {
-	w := newWorld(t)
-	for _, name := range []string{"a", "b", "c", "d"} {
-		w.MustApply(inPlace(name, "/srv/"+name+"/data"))
-	}
-
-	wantNote(t, w, neglect.Backup, "a, b, c and d have data in host directories, which skein does not back up; "+
-		`keep your own backup, or convert each, as in "skein volume mirror /srv/d/data -n d" [note/backup]`)
-}

@@ -48,8 +48,6 @@ type Note struct {
 	Namespace string // empty unless the topic is namespaced
 	Text      string
 	Remedy    string
-
-	summary *summary // shared by the same notes for all namespaces; may be nil
 }
 
 // String returns the line that "skein status" prints.
@@ -112,7 +110,7 @@ func (f *Finder) Find(ctx context.Context, namespaces []string) (notes []Note, _
 			return s.Spec.Object == n.Topic.Object() && s.Spec.Covers(n.Namespace, s.Spec.Object, now)
 		})
 	})
-	return summarize(notes), err
+	return notes, err
 }
 
 func (f *Finder) store() *state.Store { return f.server.Cfg.Consensus.Store() }

@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/target"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/fold"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -86,21 +87,39 @@ func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 	return nil
 }
 
-// explainMarks prints the error of each replica that the table marks with (!).
+// explainMarks prints the error of each replica that the table marks with (!). On a terminal, it folds
+// similar ones.
 func explainMarks(s *cmdutil.Session, volumes []*skeinv1.VolumeInfo) {
+	var lines []string
+	namespaces := map[string]bool{}
 	for _, v := range volumes {
-		if problem := v.GetMirror().GetProblem(); problem != "" {
-			fmt.Fprintf(s.Stderr, "(!) %s has too few current copies: %s\n", textutil.Sanitize(resource.ClaimName(v)), textutil.Sanitize(problem))
-		}
-		if problem := v.GetMirror().GetRevertProblem(); problem != "" {
-			fmt.Fprintf(s.Stderr, "(!) %s: the revert makes no progress: %s\n", textutil.Sanitize(resource.ClaimName(v)), textutil.Sanitize(problem))
-		}
-		for _, c := range v.GetCopies() {
-			if c.GetProblem() != "" {
-				fmt.Fprintf(s.Stderr, "(!) %s: cannot update the replica on %s: %s\n", textutil.Sanitize(resource.ClaimName(v)), textutil.Sanitize(c.GetNode()), textutil.Sanitize(c.GetProblem()))
-			}
+		lines = append(lines, markedProblems(v)...)
+		namespaces[v.GetNamespace()] = true
+	}
+
+	folds := func(namespace string) bool { return s.OutTTY && namespaces[namespace] }
+	for _, g := range fold.Groups(fold.Messages(lines), folds) {
+		fmt.Fprintln(s.Stderr, "(!) "+textutil.Sanitize(lines[g.First]))
+		if len(g.Others) > 0 {
+			fmt.Fprintln(s.Stderr, "    and "+textutil.Sanitize(g.Summary))
 		}
 	}
+}
+
+func markedProblems(v *skeinv1.VolumeInfo) (lines []string) {
+	claim := resource.ClaimName(v)
+	if problem := v.GetMirror().GetProblem(); problem != "" {
+		lines = append(lines, claim+" has too few current copies: "+problem)
+	}
+	if problem := v.GetMirror().GetRevertProblem(); problem != "" {
+		lines = append(lines, claim+": the revert makes no progress: "+problem)
+	}
+	for _, c := range v.GetCopies() {
+		if c.GetProblem() != "" {
+			lines = append(lines, claim+": cannot update the replica on "+c.GetNode()+": "+c.GetProblem())
+		}
+	}
+	return lines
 }
 
 // sizeText returns a volume's size, and what limits it.
