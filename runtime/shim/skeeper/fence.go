@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"math"
 	"os"
 	"strings"
 	"syscall"
@@ -19,6 +20,27 @@ type fence struct {
 	boot   string
 	now    func() time.Duration
 	frozen map[string]shim.Lease // Pods that this shim may have frozen
+
+	// These fields let resync leave out syncs that would find nothing.
+	stamp      dirStamp
+	stampSince time.Duration // when stamp was first seen
+	syncedAt   time.Duration // when the last sync started
+	validUntil time.Duration // of all leases in that sync; 0 if it could not read one
+}
+
+// A dirStamp changes when a file of a directory is created, replaced or deleted, unless that happens
+// within the resolution of the file system's clock. It is zero if the directory cannot be read.
+type dirStamp struct {
+	inode   uint64
+	changed syscall.Timespec
+}
+
+func stampOf(dir string) dirStamp {
+	var st syscall.Stat_t
+	if err := syscall.Stat(dir, &st); err != nil {
+		return dirStamp{}
+	}
+	return dirStamp{inode: st.Ino, changed: st.Ctim}
 }
 
 const (
@@ -42,23 +64,44 @@ func newFence(dir shim.Dir, leases, boot string) *fence {
 func (f *fence) run() {
 	changed := make(chan struct{}, 1)
 	go watchLeases(f.leases, changed)
-	first := true
+
+	timer := time.NewTimer(f.sync(true))
 	for {
-		timer := time.NewTimer(f.sync(first))
-		first = false
 		select {
 		case <-changed:
 			if len(f.frozen) == 0 {
 				time.Sleep(coalesceDelay)
 			}
+			timer.Reset(f.sync(false))
 		case <-timer.C:
+			timer.Reset(f.resync())
 		}
-		timer.Stop()
 	}
+}
+
+// resync is like sync, but does not read the leases if none has changed or is about to expire. Those of
+// volumes without a mirror never do. It does not depend on inotify.
+func (f *fence) resync() time.Duration {
+	stamp := stampOf(f.leases)
+	now := f.now()
+	if stamp != f.stamp {
+		f.stamp = stamp
+		f.stampSince = now
+	}
+
+	// A sync shortly after a change may have missed another with the same stamp.
+	unchanged := f.syncedAt-f.stampSince >= resyncInterval
+	if unchanged && now+resyncInterval <= f.validUntil {
+		return resyncInterval
+	}
+	return f.sync(false)
 }
 
 // sync enforces all leases and returns the delay until the next sync.
 func (f *fence) sync(thawAll bool) time.Duration {
+	f.syncedAt = f.now()
+	f.validUntil = 0
+
 	entries, err := os.ReadDir(f.leases)
 	if errors.Is(err, os.ErrNotExist) {
 		return resyncInterval // no leases yet
@@ -68,6 +111,7 @@ func (f *fence) sync(thawAll bool) time.Duration {
 		return resyncInterval
 	}
 	next := resyncInterval
+	f.validUntil = math.MaxInt64
 	found := map[string]bool{}
 	for _, e := range entries {
 		pod := strings.TrimSuffix(e.Name(), shim.MirrorSuffix)
@@ -75,10 +119,15 @@ func (f *fence) sync(thawAll bool) time.Duration {
 			continue
 		}
 		l, err := f.dir.ReadLease(pod)
-		if err != nil || l.Boot != f.boot {
+		if err != nil {
+			f.validUntil = 0
+			continue
+		}
+		if l.Boot != f.boot {
 			continue
 		}
 		found[pod] = true
+		f.validUntil = min(f.validUntil, l.Freeze, l.Kill)
 
 		_, wasFrozen := f.frozen[pod]
 		next = min(next, f.enforce(pod, l, thawAll))

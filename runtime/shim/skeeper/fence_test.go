@@ -359,3 +359,64 @@ func TestLeaseRenewedDuringEnforce(t *testing.T) {
 	f.sync(false)
 	p.expectRunning("after the renewal")
 }
+
+// settle lets a fence resync until it no longer reads the leases.
+func (p *testPod) settle(f *fence) {
+	p.t.Helper()
+	for range 3 {
+		p.now += resyncInterval
+		f.resync()
+	}
+	if f.syncedAt == p.now {
+		p.t.Fatal("the fence keeps reading leases that have not changed")
+	}
+}
+
+func TestResyncEnforcesUnchangedLeaseOnTime(t *testing.T) {
+	t.Parallel()
+	const end = 10*time.Second + 300*time.Millisecond
+	p := newTestPod(t)
+	f := p.fence()
+	p.lease(end, time.Hour)
+	p.settle(f)
+
+	for p.now < end {
+		p.now += f.resync()
+	}
+	if p.now != end {
+		t.Errorf("the fence wakes at %v, want %v", p.now, end)
+	}
+	p.expectRunning("before the lease has ended")
+	f.resync()
+	p.expectStopped("the lease has ended")
+}
+
+func TestResyncFindsChangeWithoutEvent(t *testing.T) {
+	t.Parallel()
+	p := newTestPod(t)
+	f := p.fence()
+	p.lease(time.Hour, time.Hour)
+	p.settle(f)
+
+	// The fake clock has advanced, but that of the file system may not have.
+	for before := stampOf(f.leases); stampOf(f.leases) == before; {
+		p.lease(p.now, time.Hour)
+	}
+	f.resync()
+	p.expectStopped("the lease was shortened")
+}
+
+func TestResyncFindsChangeWithSameStamp(t *testing.T) {
+	t.Parallel()
+	p := newTestPod(t)
+	f := p.fence()
+	p.lease(time.Hour, time.Hour)
+	p.now = time.Minute
+	f.resync()
+
+	p.lease(p.now, time.Hour)
+	f.stamp = stampOf(f.leases)
+	p.now += resyncInterval
+	f.resync()
+	p.expectStopped("the lease was shortened just after a sync")
+}
