@@ -182,7 +182,7 @@ func (e *snapshotExport) open(read Read) error {
 	}
 
 	e.path = ReadPath(e.server.dir, read.Name)
-	return blockdev.Export(e.path, e.overlay, e.server.log)
+	return e.server.exporter.Export(e.path, e.overlay)
 }
 
 // openSource returns the content of a snapshot, and the directory of its copy.

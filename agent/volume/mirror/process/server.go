@@ -42,7 +42,8 @@ type server struct {
 	log     *slog.Logger
 	changed notify.Signal // the status must be sent to the agent
 
-	reads readCount
+	exporter *blockdev.Exporter
+	reads    readCount
 
 	// mu guards the following fields. It is acquired before the mutex of fences.
 	mu      sync.Mutex
@@ -105,6 +106,7 @@ func newServer(dir, images string, fences *fences, log *slog.Logger) *server {
 		limiter:   mirror.NewLimiter(),
 		pool:      mirror.NewPool(),
 		log:       log,
+		exporter:  blockdev.NewExporter(log),
 		changed:   notify.New(),
 		copies:    map[string]*runningCopy{},
 		arrived:   make(chan struct{}),
@@ -334,7 +336,7 @@ func (s *server) operate(op DeviceOp) error {
 		if running.exportedEpoch == op.Epoch {
 			return nil
 		}
-		if err := blockdev.Export(DevicePath(s.dir, op.Volume, op.Epoch), device, s.log); err != nil {
+		if err := s.exporter.Export(DevicePath(s.dir, op.Volume, op.Epoch), device); err != nil {
 			return err
 		}
 		running.exportedEpoch = op.Epoch

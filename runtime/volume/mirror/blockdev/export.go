@@ -5,13 +5,16 @@
 package blockdev
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
 	"os"
-	"strconv"
+	"sync"
+	"sync/atomic"
+	"unsafe"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -30,13 +33,39 @@ const (
 	// maxRequest is the size of the largest request, and maxRequests their number at a time.
 	maxRequest  = 256 << 10
 	maxRequests = 16
-	// maxBuffered limits the buffers of an export. Each idle reader and each write in progress holds
-	// one for the largest request. Writes take turns, so more of them would not be faster.
-	maxBuffered = 5 * maxRequest
+	// maxWrites limits the writes in progress on a device, each of which occupies a worker and its
+	// buffer. Writes take turns, so more of them would not be faster.
+	maxWrites = 5
 )
 
+// The layout of a worker's buffer. It holds a request, and then the reply. The data of a write, and
+// that of a read, starts at a multiple of dataAlignment, where it is copied fastest.
+const (
+	dataAlignment = 4096
+	writeHeader   = int(unsafe.Sizeof(fuse.WriteIn{}))
+	replyHeader   = int(unsafe.Sizeof(fuse.OutHeader{}))
+	requestStart  = dataAlignment - writeHeader
+	bufferSize    = maxRequest + 3*dataAlignment
+
+	opcodeOffset = unsafe.Offsetof(fuse.InHeader{}.Opcode)
+	uniqueOffset = unsafe.Offsetof(fuse.InHeader{}.Unique)
+	opcodeWrite  = 16 // FUSE_WRITE
+)
+
+// An Exporter serves devices as files. They share its workers, so an idle device has neither a thread
+// nor a buffer.
+type Exporter struct {
+	log     *slog.Logger
+	workers *workerPool
+}
+
+// NewExporter returns an Exporter. It uses no resources until the first call of Export.
+func NewExporter(log *slog.Logger) *Exporter {
+	return &Exporter{log: log, workers: newWorkerPool(spareTimeout)}
+}
+
 // Export serves a device as the file at path until that is unmounted.
-func Export(path string, d Device, log *slog.Logger) error {
+func (x *Exporter) Export(path string, d Device) error {
 	fd, err := mountFUSE(path)
 	if err != nil {
 		return err
@@ -44,23 +73,101 @@ func Export(path string, d Device, log *slog.Logger) error {
 
 	root := &file{RawFileSystem: fuse.NewDefaultRawFileSystem(), device: d}
 	options := &fuse.MountOptions{
-		MaxWrite:                maxRequest,
-		MaxBackground:           maxRequests,
-		MaxInflightRequestBytes: maxBuffered,
-		ExtraCapabilities:       fuse.CAP_ASYNC_DIO,
-		DisableXAttrs:           true,
-		DisableSplice:           true,
-		Logger:                  slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+		MaxWrite:          maxRequest,
+		MaxBackground:     maxRequests,
+		ExtraCapabilities: fuse.CAP_ASYNC_DIO,
+		DisableXAttrs:     true,
+		Logger:            slog.NewLogLogger(x.log.Handler(), slog.LevelDebug),
 	}
-	// With a mount point of this form, the library serves a descriptor that is already mounted.
-	server, err := fuse.NewServer(root, "/dev/fd/"+strconv.Itoa(fd), options)
-	if err != nil {
+	// A fuse.Server would keep several threads and their buffers in read(2) for each device.
+	e := &export{exporter: x, path: path, fd: fd, protocol: fuse.NewProtocolServer(root, options)}
+
+	if err := x.workers.add(fd, e.serveRequest); err != nil {
+		unix.Close(fd)
 		unmountErr := Unmount(path)
 		return errors.Join(fmt.Errorf("serve %s: %w", path, err), unmountErr)
 	}
-
-	go server.Serve()
 	return nil
+}
+
+// An export is the connection on which the kernel sends the requests for one device.
+type export struct {
+	exporter *Exporter
+	path     string
+	fd       int
+	protocol *fuse.ProtocolServer
+
+	requests sync.WaitGroup // those that have been read and not answered
+	writes   atomic.Int32   // among requests; none is read while there are maxWrites
+}
+
+// serveRequest reads one request and answers it. The next one can be read meanwhile.
+func (e *export) serveRequest(buf []byte) {
+	workers := e.exporter.workers
+
+	n, err := unix.Read(e.fd, buf[requestStart:])
+	interrupted := errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR) || errors.Is(err, unix.ENOENT)
+	if interrupted {
+		workers.resume(e.fd)
+		return
+	}
+	if err != nil {
+		e.close(err)
+		return
+	}
+
+	e.requests.Add(1)
+	defer e.requests.Done()
+
+	requestEnd := requestStart + n
+	request := buf[requestStart:requestEnd]
+	dataStart := (requestEnd + replyHeader + dataAlignment - 1) / dataAlignment * dataAlignment
+	reply := buf[dataStart-replyHeader:]
+
+	if binary.NativeEndian.Uint32(request[opcodeOffset:]) != opcodeWrite {
+		workers.resume(e.fd)
+		e.answer(request, reply)
+		return
+	}
+
+	if e.writes.Add(1) < maxWrites {
+		workers.resume(e.fd)
+	}
+	e.answer(request, reply)
+	if wasAtLimit := e.writes.Add(-1) == maxWrites-1; wasAtLimit {
+		workers.resume(e.fd)
+	}
+}
+
+// answer carries out a request, and uses the space in reply to send the result.
+func (e *export) answer(request, reply []byte) {
+	n, code := e.protocol.HandleRequest([][]byte{request}, [][]byte{reply})
+	if !code.Ok() {
+		// The kernel would otherwise wait forever.
+		header := fuse.OutHeader{Length: uint32(replyHeader), Status: -int32(code)}
+		header.Unique = binary.NativeEndian.Uint64(request[uniqueOffset:])
+		n, _ = binary.Encode(reply, binary.NativeEndian, header) // reply is large enough
+	}
+	if n == 0 {
+		return // the request has no reply
+	}
+
+	_, err := unix.Write(e.fd, reply[:n])
+	abandoned := errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV)
+	if err != nil && !abandoned {
+		e.exporter.log.Warn("cannot answer a request for a device", "path", e.path, "err", err)
+	}
+}
+
+// close ends the connection after a read has failed. Further I/O on the device fails.
+func (e *export) close(cause error) {
+	if unmounted := errors.Is(cause, unix.ENODEV); !unmounted {
+		e.exporter.log.Warn("cannot read the requests for a device", "path", e.path, "err", cause)
+	}
+
+	e.requests.Wait() // their replies must not go to another file with the same descriptor
+	e.exporter.workers.remove(e.fd)
+	unix.Close(e.fd)
 }
 
 // mountFUSE creates a regular file at path and mounts a FUSE file system on it. It returns the
@@ -70,7 +177,7 @@ func mountFUSE(path string) (int, error) {
 		return 0, err
 	}
 
-	fd, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return 0, fmt.Errorf("open /dev/fuse: %w", err)
 	}

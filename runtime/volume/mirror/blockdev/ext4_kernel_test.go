@@ -65,7 +65,7 @@ func exportImage(image string) error {
 			return err
 		}
 	}
-	if err := Export(image+".dev", device, slog.Default()); err != nil {
+	if err := NewExporter(slog.Default()).Export(image+".dev", device); err != nil {
 		return err
 	}
 	os.Stdout.Close()
@@ -73,7 +73,7 @@ func exportImage(image string) error {
 	return err
 }
 
-func check(t *testing.T, err error) {
+func check(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -81,7 +81,7 @@ func check(t *testing.T, err error) {
 }
 
 // isolateMounts gives the calling goroutine its own mount namespace.
-func isolateMounts(t *testing.T) {
+func isolateMounts(t testing.TB) {
 	runtime.LockOSThread() // left locked, so the mount namespace ends with the goroutine
 	check(t, unix.Unshare(unix.CLONE_NEWNS))
 	check(t, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
@@ -89,18 +89,24 @@ func isolateMounts(t *testing.T) {
 
 // A testVolume is a file system on an image that a child process exports.
 type testVolume struct {
-	t          *testing.T
+	t          testing.TB
 	image      string
 	dir        Mount
 	failDevice func() // kills the child process
 }
 
-func newVolume(t *testing.T) *testVolume {
+// newImage returns a testVolume without a file system, which is not attached.
+func newImage(t testing.TB) *testVolume {
 	isolateMounts(t)
 	top := t.TempDir()
 	v := &testVolume{t: t, image: filepath.Join(top, "image"), dir: Mount(filepath.Join(top, "mount"))}
 	check(t, os.WriteFile(v.image, nil, 0o600))
 	check(t, os.Truncate(v.image, imageSize))
+	return v
+}
+
+func newVolume(t *testing.T) *testVolume {
+	v := newImage(t)
 	loop := v.attach()
 	defer loop.Close()
 	t.Cleanup(v.detach)
