@@ -5,9 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -28,15 +26,14 @@ const (
 	bulkPause = 100 * time.Millisecond
 	// eventPause is the least time between two reads of events. The kernel merges them meanwhile.
 	eventPause = 10 * time.Millisecond
-	// tablePause is the least time between two reads of the mount table.
-	tablePause = 50 * time.Millisecond
+	// tablePause is the least time between two reads of the mount table, which take a millisecond for
+	// 500 mounts. Each container that starts or stops on the host changes it.
+	tablePause = 250 * time.Millisecond
 
 	// Syncs start early for one part in earlyShare of the time. After a quiet period, they may take
 	// earlyBurst in a row, which suffices for an upload and its thumbnails.
 	earlyShare = 30
 	earlyBurst = 150 * time.Millisecond
-
-	mountTable = "/proc/self/mountinfo"
 
 	// saveEvents are the fanotify events of a save: a file that was open for writing is closed, or a
 	// file is renamed.
@@ -87,71 +84,40 @@ func writeBack(dir string, events int, delay time.Duration, log *slog.Logger) er
 
 	set := &syncerSet{events: events, delay: delay, log: log, syncers: map[Mount]*syncer{}}
 	buf := make([]byte, 16<<10)
+	var tableRead time.Time
 	tableChanged := true
 	for {
 		if tableChanged {
-			mounts, err := Mounts(dir)
+			mounts, err := mountDevices(dir)
 			if err != nil {
 				return err
 			}
+			tableRead = time.Now()
 			set.update(mounts)
 			if len(mounts) == 0 {
 				return nil
 			}
 		}
 
+		// The kernel keeps a change of the table until that is polled again.
 		fds := []unix.PollFd{{Fd: int32(table), Events: unix.POLLPRI}, {Fd: int32(events), Events: unix.POLLIN}}
-		if _, err := unix.Poll(fds, -1); err != nil && !errors.Is(err, unix.EINTR) {
+		timeout := -1
+		if pause := tablePause - time.Since(tableRead); pause > 0 {
+			fds[0].Fd = -1
+			timeout = int(pause.Milliseconds()) + 1
+		}
+		if _, err := unix.Poll(fds, timeout); err != nil && !errors.Is(err, unix.EINTR) {
 			return os.NewSyscallError("poll", err)
 		}
+
 		tableChanged = fds[0].Revents != 0
 		if fds[1].Revents != 0 {
 			if err := set.readEvents(buf); err != nil {
 				return err
 			}
-		}
-
-		if tableChanged {
-			time.Sleep(tablePause)
-		} else {
 			time.Sleep(eventPause)
 		}
 	}
-}
-
-// mountEscaper escapes a path as the mount table does.
-var mountEscaper = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
-
-// Mounts returns the ext4 file systems that are mounted directly below dir. It does not access them.
-func Mounts(dir string) ([]Mount, error) {
-	dir, err := filepath.Abs(dir)
-	if err != nil {
-		return nil, err
-	}
-	resolved, err := filepath.EvalSymlinks(dir)
-	if err != nil {
-		return nil, err
-	}
-	table, err := os.ReadFile(mountTable)
-	if err != nil {
-		return nil, err
-	}
-
-	const mountPointField = 4
-	prefix := mountEscaper.Replace(resolved) + "/"
-	var mounts []Mount
-	for line := range strings.Lines(string(table)) {
-		head, _, isExt4 := strings.Cut(line, " - ext4 ")
-		if !isExt4 {
-			continue
-		}
-
-		mountPoint := strings.Split(head, " ")[mountPointField]
-		if name, ok := strings.CutPrefix(mountPoint, prefix); ok && !strings.Contains(name, "/") {
-			mounts = append(mounts, Mount(filepath.Join(dir, name)))
-		}
-	}
-	return mounts, nil
 }
 
 // A syncerSet has a syncer for each mount. They share a fanotify group, because a host allows only
@@ -163,18 +129,21 @@ type syncerSet struct {
 	syncers map[Mount]*syncer
 }
 
-// update starts and stops syncers to match the mount table.
-func (set *syncerSet) update(mounts []Mount) {
+// update starts and stops syncers to match the result of mountDevices.
+func (set *syncerSet) update(mounts map[Mount]uint64) {
+	// The table does not reveal that a volume was mounted again, but its mark has ended with the unmount.
+	marked := markedDevices(set.events)
 	for mount, s := range set.syncers {
-		if slices.Contains(mounts, mount) {
-			s.remounted.Notify()
-		} else {
+		device, mounted := mounts[mount]
+		if !mounted {
 			close(s.unmounted)
 			delete(set.syncers, mount)
+		} else if !marked[device] {
+			s.setChanged(time.Time{}) // at an unknown time
 		}
 	}
 
-	for _, mount := range mounts {
+	for mount := range mounts {
 		if set.syncers[mount] != nil {
 			continue
 		}
@@ -185,7 +154,6 @@ func (set *syncerSet) update(mounts []Mount) {
 			log:       set.log,
 			changed:   make(chan time.Time, 1),
 			saved:     notify.New(),
-			remounted: notify.New(),
 			unmounted: make(chan struct{}),
 		}
 		s.setChanged(time.Time{}) // at an unknown time
@@ -264,7 +232,6 @@ type syncer struct {
 	changed   chan time.Time // has the time of the oldest change that run has not received
 	saved     notify.Signal  // one of the changes is a save
 	saves     atomic.Int64   // counts the events of saves
-	remounted notify.Signal  // the mount may be a new one
 	unmounted chan struct{}
 
 	// Only run uses these fields.
@@ -292,8 +259,6 @@ func (s *syncer) run(delay time.Duration) {
 		select {
 		case <-s.unmounted:
 			return
-		case <-s.remounted.C():
-			s.watch()
 		case at := <-s.changed:
 			s.schedule(at.Add(delay), func() {
 				s.watch()

@@ -177,12 +177,12 @@ func TestWriteBackFollowsMountsAndLeavesIdleOnesAlone(t *testing.T) {
 	}
 	write("1")
 	write("2")
+	time.Sleep(2 * writeBackDelay) // the first sync of the idle volume may have overtaken the events of its file
 	before := idle.requests()
 
 	check(t, unix.Unmount(string(busy.dir), unix.MNT_DETACH))
 	check(t, busy.loop.awaitUnmounted())
 	check(t, busy.loop.MountThin(t.Context(), string(busy.dir)))
-	time.Sleep(10 * tablePause) // as a container would take to start
 	write("3")
 	write("4")
 	if after := idle.requests(); after != before {
