@@ -95,8 +95,23 @@ func (d *Device) Loan() int64 {
 // Capacity returns how much disk space the image can reach on the copy in sync that has the most room.
 // Neither growth nor trims change the result. It is 0 if the disk has never been measured.
 func (d *Device) Capacity() int64 {
+	d.primary.image.measureCapacity()
+	return d.measuredCapacity()
+}
+
+// PollCapacity is like Capacity, but may miss what other volumes have done in the last 50 ms. The idle
+// devices of a Pool then share one measurement, if they are polled together; see UntilPoll.
+func (d *Device) PollCapacity() int64 {
+	d.primary.image.pollCapacity()
+	return d.measuredCapacity()
+}
+
+// UntilPoll returns the time until the copies of the node next measure their capacity, which they do
+// every second.
+func (d *Device) UntilPoll() time.Duration { return untilTick(d.primary.copy.cfg.Now(), roomInterval) }
+
+func (d *Device) measuredCapacity() int64 {
 	p := d.primary
-	p.image.measureCapacity()
 	capacity := p.image.capacity.Load()
 	if capacity == 0 || p.image.policy().Preview { // a preview does not fail over for room
 		return capacity
@@ -116,20 +131,52 @@ func (d *Device) Capacity() int64 {
 // measureCapacity updates the image's capacity as a primary, and its offer as a mirror. The offer has
 // only the room for which the leader would fail over. Both stay as they are after an error.
 func (img *image) measureCapacity() {
-	droppable := bytesOf(img.pool.dropsFor(img))
-	allocated, err := img.disk.Allocated()
-	if err != nil {
+	img.measuring.Lock()
+	defer img.measuring.Unlock()
+
+	img.measureWith(img.pool.newSurvey(img.disk))
+}
+
+// pollCapacity is like measureCapacity, but uses a recent survey of the pool.
+func (img *image) pollCapacity() {
+	img.measuring.Lock()
+	defer img.measuring.Unlock()
+
+	if survey := img.pool.recentSurvey(img.disk); survey.time.After(img.measuredAt) {
+		img.measureWith(survey)
+	}
+}
+
+// measureWith implements measureCapacity. The caller holds measuring.
+func (img *image) measureWith(survey *diskSurvey) {
+	allocated, err := img.file.Allocated()
+	if err != nil || survey.err != nil {
 		return
 	}
-	free, err := img.ownFree()
-	if err != nil {
-		return
+
+	// The growth of the image and the free space that it has taken must be from the same time.
+	free := survey.free
+	if allocated != img.measuredSize {
+		free, err = img.disk.Free()
+		if err != nil {
+			return
+		}
 	}
+	img.measuredAt = time.Now()
+	img.measuredSize = allocated
+
 	if img.pool.isSettling() && img.capacity.Load() != 0 {
 		return
 	}
 
-	slack := headroom.Slack(img.disk.Size())
+	droppable := bytesOf(img.dropsFor(img))
+	if img.policy().Preview {
+		free = previewsShare(free, survey.size)
+	} else {
+		droppable += survey.droppableBeside(img)
+	}
+
+	slack := headroom.Slack(survey.size)
 	img.capacity.Store(max(1, allocated+free+droppable-slack))
 	img.offer.Store(max(1, allocated+free-max(slack, headroom.ForTakeover)))
 }

@@ -64,8 +64,12 @@ func (img *image) endIO(counted bool) {
 // RoomForPreviews returns the bytes of a disk that previews may still take. The result may be negative.
 func RoomForPreviews(d Disk) (int64, error) {
 	free, err := d.Free()
-	size := d.Size()
-	return free + headroom.ForWrites(size) - headroom.ForPreviews(size), err
+	return previewsShare(free, d.Size()), err
+}
+
+// previewsShare returns the part of Disk.Free that previews may use on a disk of a size.
+func previewsShare(free, size int64) int64 {
+	return free + headroom.ForWrites(size) - headroom.ForPreviews(size)
 }
 
 // Clone durably copies the snapshot of a Hold into a sparse ImageFile on an empty target, for Adopt. It

@@ -17,8 +17,6 @@ type Disk interface {
 	List() ([]string, error)
 	// Size returns the size of the whole disk, or 0 if it is unknown.
 	Size() int64
-	// Allocated returns the disk space of ImageFile.
-	Allocated() (int64, error)
 	// Free returns the number of bytes by which thin images can still grow. If it is negative, that
 	// much must be freed first. Undo files can also use headroom.Margin.
 	Free() (int64, error)
@@ -36,6 +34,8 @@ type File interface {
 	Zero(off, n int64) error
 	Sync() error
 	Size() int64
+	// Allocated returns the file's disk space.
+	Allocated() (int64, error)
 	// Reserve extends the file with zeros and allocates its space.
 	Reserve(size int64) error
 	// Release frees the space in a range that holds no data, and extends the file with zeros to

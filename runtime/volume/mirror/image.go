@@ -66,7 +66,7 @@ func (c *Copy) openImage(fail func(error)) (*image, error) {
 	}
 
 	img := &image{
-		sharing:   sharing{pool: c.cfg.Pool, policy: c.policy},
+		sharing:   sharing{pool: c.cfg.Pool, policy: c.policy, measuring: newLock()},
 		integrity: integrity{log: c.log, changed: c.cfg.Changed},
 		disk:      disk,
 		file:      file,

@@ -27,6 +27,10 @@ type Pool struct {
 	// scrubbing is held while a scrub in the background works or idles. It is acquired before the Limiter.
 	scrubbing lock
 
+	// surveying guards survey. It is acquired before the lock of any undo.Store.
+	surveying lock
+	survey    *diskSurvey // the latest result of recentSurvey, or nil
+
 	production diskActivity
 
 	mu        sync.Mutex // guards the fields below
@@ -36,7 +40,13 @@ type Pool struct {
 
 // NewPool returns a Pool without copies; see Config.Pool.
 func NewPool() *Pool {
-	return &Pool{dropping: newLock(), cloning: newLock(), scrubbing: newLock(), production: diskActivity{since: time.Now()}}
+	return &Pool{
+		dropping:   newLock(),
+		cloning:    newLock(),
+		scrubbing:  newLock(),
+		surveying:  newLock(),
+		production: diskActivity{since: time.Now()},
+	}
 }
 
 func (p *Pool) add(img *image) {

@@ -157,6 +157,14 @@ func (d Dir) Allocated() (int64, error) {
 	return int64(st.Blocks) * statBlockSize, nil
 }
 
+func (f *osFile) Allocated() (int64, error) {
+	var st unix.Statx_t
+	err := f.control("stat", func(fd int) error {
+		return unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_BLOCKS, &st) // see checkIntact
+	})
+	return int64(st.Blocks) * statBlockSize, err
+}
+
 const statBlockSize = 512
 
 func allocatedBytes(st *unix.Stat_t) int64 { return st.Blocks * statBlockSize }

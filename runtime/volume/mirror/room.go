@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/skein-dev/skein/internal/headroom"
 	"github.com/skein-dev/skein/internal/mirrorstate"
@@ -29,6 +30,12 @@ type sharing struct {
 	// These two fields are the results of measureCapacity, or 0 before the first.
 	capacity atomic.Int64
 	offer    atomic.Int64
+
+	// measuring is held during such a measurement, and guards the two fields that describe the latest.
+	// It is acquired before Pool.surveying.
+	measuring    lock
+	measuredAt   time.Time
+	measuredSize int64 // the image's disk space
 }
 
 func (c *Copy) policy() mirrorstate.RoomPolicy {
@@ -158,7 +165,7 @@ func (c *Copy) shareDisk(ctx context.Context, img *image) {
 		policy := img.policy()
 		if policy.Limited {
 			img.saveYielded()
-			img.measureCapacity()
+			img.pollCapacity()
 		}
 
 		if policy.Preview {

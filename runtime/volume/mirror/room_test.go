@@ -24,6 +24,8 @@ type host struct {
 	t    *testing.T
 	disk *mirrortest.Disk
 	pool *mirror.Pool
+
+	clockReads atomic.Int64 // calls of Config.Now
 }
 
 func onHost(t *testing.T, test func(h *host)) {
@@ -74,7 +76,10 @@ func (v *hostVolume) start() {
 		},
 		Lease:   func(uint64, time.Duration) error { return nil },
 		Changed: func() {},
-		Now:     func() time.Duration { return time.Since(started) },
+		Now: func() time.Duration {
+			v.clockReads.Add(1)
+			return time.Since(started)
+		},
 		Limiter: mirror.NewLimiter(),
 		Logger:  slog.New(slog.DiscardHandler),
 	}, v.record)

@@ -33,6 +33,7 @@ type proposal struct {
 
 // A plan is the result of one review of all mirrors.
 type plan struct {
+	hasPeers   bool          // otherwise, no timeout can change the plan
 	leaseUntil time.Duration // until when the Pods may run
 	desired    proposal
 	propose    bool // desired must be proposed, and no other proposal is in flight
@@ -61,7 +62,11 @@ func (p *primary) steer(epoch uint64) {
 			p.startProposal(next.desired)
 		}
 
-		timer.Reset(untilTick(p.copy.cfg.Now(), steerInterval))
+		if next.hasPeers || published != next.leaseUntil {
+			timer.Reset(untilTick(p.copy.cfg.Now(), steerInterval))
+		} else {
+			timer.Stop()
+		}
 		select {
 		case <-p.ctx.Done():
 			return
@@ -99,6 +104,7 @@ func (p *primary) reviewPeers() plan {
 	}
 
 	return plan{
+		hasPeers:   len(p.peers) > 0,
 		leaseUntil: leaseUntil,
 		desired:    proposal{base: p.record, inSync: inSync, formatted: p.formatted},
 		propose:    changed && !p.proposing,

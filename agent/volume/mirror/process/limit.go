@@ -8,13 +8,16 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 )
 
-// A limit is updated after idleLimitInterval, or after busyLimitInterval if it has just changed by
+// A limit is updated every second, or after busyLimitInterval if it has just changed by
 // busyLimitChange bytes.
 const (
-	idleLimitInterval = time.Second
 	busyLimitInterval = 100 * time.Millisecond
 	busyLimitChange   = 1 << 20
 )
+
+// minLimitChange is the least change for which the periodic update sets the limit again. Each line
+// of a log would otherwise change that of every volume on the disk.
+const minLimitChange = 128 << 10
 
 // A Limit makes the free space of a mounted volume follow mirror.Device.Capacity, also without an
 // agent. That lasts until the volume is unmounted, or its Options no longer say Limited.
@@ -36,6 +39,7 @@ type spaceLimiter struct {
 	reserve  blockdev.Reserve
 	request  Limit
 	capacity int64 // as of the last update
+	applied  int64 // the limit that reserve has
 }
 
 // limit returns once the file system shows its free space.
@@ -58,19 +62,20 @@ func (s *server) limit(req Limit) error {
 	defer l.mu.Unlock()
 
 	if l.device == nil {
-		go l.follow(func() bool { return running.options.Load().Room.Limited })
+		go l.follow(device.UntilPoll(), func() bool { return running.options.Load().Room.Limited })
 	} else {
 		_ = l.reserve.Close() // it has no buffer
 	}
 	l.device = device
 	l.reserve = reserve
 	l.request = req
-	return l.update()
+	l.applied = req.Size
+	return l.update(device.Capacity(), 0)
 }
 
-// update sets the limit. The caller holds mu.
-func (l *spaceLimiter) update() error {
-	l.capacity = l.device.Capacity()
+// update sets the limit, unless it would change by less than minChange. The caller holds mu.
+func (l *spaceLimiter) update(capacity, minChange int64) error {
+	l.capacity = capacity
 	if l.capacity == 0 {
 		return nil
 	}
@@ -79,12 +84,17 @@ func (l *spaceLimiter) update() error {
 	if loan := l.device.Loan(); loan > 0 {
 		limit = max(limit, l.request.UsedAtMount+loan/2)
 	}
+	if distance(limit, l.applied) < minChange {
+		return nil
+	}
+
+	l.applied = limit
 	return l.reserve.Limit(limit)
 }
 
-// follow updates the limit until it ends.
-func (l *spaceLimiter) follow(isLimited func() bool) {
-	for wait := idleLimitInterval; wait > 0; wait = l.step(isLimited()) {
+// follow updates the limit, first after a delay, until it ends.
+func (l *spaceLimiter) follow(delay time.Duration, isLimited func() bool) {
+	for wait := delay; wait > 0; wait = l.step(isLimited()) {
 		time.Sleep(wait)
 	}
 }
@@ -101,15 +111,17 @@ func (l *spaceLimiter) step(limited bool) time.Duration {
 	}
 
 	before := l.capacity
-	if !limited || l.update() != nil {
+	if !limited || l.update(l.device.PollCapacity(), minLimitChange) != nil {
 		_ = l.reserve.Lift() // it fails after an unmount
 		_ = l.reserve.Close()
 		l.device = nil
 		return 0
 	}
 
-	if max(l.capacity-before, before-l.capacity) >= busyLimitChange {
+	if distance(l.capacity, before) >= busyLimitChange {
 		return busyLimitInterval
 	}
-	return idleLimitInterval
+	return l.device.UntilPoll()
 }
+
+func distance(a, b int64) int64 { return max(a-b, b-a) }

@@ -26,8 +26,6 @@ func (d dir) WriteFile(name string, data []byte) error { return d.Disk.WriteFile
 
 func (d dir) Remove(name string) error { return d.Disk.Remove(d.prefix + name) }
 
-func (d dir) Allocated() (int64, error) { return d.disk.Allocated(d.prefix + mirror.ImageFile), nil }
-
 func (d dir) List() ([]string, error) {
 	all, err := d.Disk.List()
 

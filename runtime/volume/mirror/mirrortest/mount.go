@@ -98,8 +98,6 @@ func (m mount) Size() int64 {
 	return m.disk.size
 }
 
-func (m mount) Allocated() (int64, error) { return m.disk.Allocated(mirror.ImageFile), nil }
-
 func (m mount) Free() (int64, error) {
 	m.disk.mu.Lock()
 	defer m.disk.mu.Unlock()
@@ -342,6 +340,8 @@ func (f *file) NextHole(off int64) int64 {
 	}
 	return max(off, index*SectorSize)
 }
+
+func (f *file) Allocated() (int64, error) { return f.mount.disk.Allocated(f.name), nil }
 
 func (f *file) Close() error {
 	f.mount.disk.change(func() { f.closed = true })
