@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"runtime/debug"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -80,7 +79,7 @@ func run(version, images string, shimDir shim.Dir, cgroup string, log *slog.Logg
 	}
 
 	log.Info("mirror process started", "version", version)
-	go debug.FreeOSMemory() // release the garbage from initializing the agent's packages
+	go releaseMemory()
 	server.run(context.Background(), control, handOffs)
 	log.Info("mirror process stopped")
 	return nil

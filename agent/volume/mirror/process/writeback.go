@@ -23,6 +23,10 @@ const WriteBackCommand = "write-back"
 // writeBackLock is the file that the current write-back process has locked.
 const writeBackLock = "write-back.lock"
 
+// writeBackGCPercent is the GOGC of the write-back process. It allocates little, and nearly all of its
+// heap is from initializing the agent's packages.
+const writeBackGCPercent = 20
+
 // WriteBackMain runs the write-back process for the volumes that are mounted in a
 // directory, and returns its exit code. See [blockdev.WriteBack].
 //
@@ -66,7 +70,8 @@ func runWriteBack(dir, cgroup string, log *slog.Logger) error {
 		return fmt.Errorf("lock %s: %w", writeBackLock, err)
 	}
 
-	go debug.FreeOSMemory() // release the garbage from initializing the agent's packages
+	debug.SetGCPercent(writeBackGCPercent)
+	go releaseMemory()
 	return blockdev.WriteBack(dir, log)
 }
 
