@@ -164,6 +164,7 @@ func (s *Supervisor) serve(ctx context.Context, conn *net.UnixConn) (heard bool,
 	client := &client{conn: conn, calls: map[uint64]chan process.Event{}}
 	defer s.disconnect(client)
 
+	var copies map[string]mirrorstate.Status
 	decoder := json.NewDecoder(conn)
 	for {
 		_ = conn.SetReadDeadline(time.Now().Add(silenceTimeout)) // if this fails, so does the read
@@ -177,7 +178,11 @@ func (s *Supervisor) serve(ctx context.Context, conn *net.UnixConn) (heard bool,
 		case event.Copies != nil:
 			s.setProcessVersion(event.Version)
 			s.canPause.Store(event.CanPause)
-			s.handleStatus(client, event.Copies)
+			copies = event.Copies
+			s.handleStatus(client, copies)
+		case event.Update != nil:
+			copies = event.Update.Apply(copies)
+			s.handleStatus(client, copies)
 		case event.Proposal != nil:
 			proposals.Go(func() {
 				decision := s.propose(ctx, *event.Proposal)

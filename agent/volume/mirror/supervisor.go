@@ -323,10 +323,12 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 	desired := &process.Desired{
 		Node:    s.cfg.Name,
 		Peers:   map[string]process.Peer{},
-		Volumes: map[string]mirrorstate.Record{},
-		Options: map[string]process.Options{},
+		Volumes: make(map[string]mirrorstate.Record, len(assigned)),
+		Options: make(map[string]process.Options, len(assigned)),
 		Reading: reading,
+		Updates: true,
 	}
+	prepareHost := sync.OnceValue(s.prepareHost)
 	for _, id := range slices.Sorted(maps.Keys(assigned)) {
 		entry := assigned[id]
 		if entry.Remove || stopped {

@@ -14,8 +14,12 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/mirror"
 )
 
-// orphanAge is how old a fence must be before sweep removes its lease for lack of a cgroup.
-const orphanAge = time.Hour
+const (
+	// sweepInterval is how often sweep is called. It only frees memory and files.
+	sweepInterval = time.Minute
+	// orphanAge is how old a fence must be before sweep removes its lease for lack of a cgroup.
+	orphanAge = time.Hour
+)
 
 // fences passes the leases of volumes on to the shim, as leases of the Pods that use them.
 type fences struct {

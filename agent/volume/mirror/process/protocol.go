@@ -6,7 +6,9 @@
 package process
 
 import (
+	"maps"
 	"path/filepath"
+	"reflect"
 	"strconv"
 	"time"
 
@@ -74,6 +76,9 @@ type Desired struct {
 
 	// Reading keeps a process without volumes running while the agent is connected, for a Read.
 	Reading bool `json:"reading,omitempty"`
+	// Updates allows the process to send a StatusUpdate instead of the status of all copies, on this
+	// connection. The process of release 0.6.0 ignores it.
+	Updates bool `json:"updates,omitempty"`
 }
 
 // Options are the settings of a copy that are not part of its record. storage.NodeMirror describes
@@ -150,8 +155,8 @@ type Decision struct {
 	Error  string             `json:"error,omitempty"`
 }
 
-// An Event is a message from the process. It has the answer to a request, a proposal, or the status
-// of all copies.
+// An Event is a message from the process. It has the answer to a request, a proposal, the status of
+// all copies, or its changes.
 type Event struct {
 	ID    uint64 `json:"id,omitempty"`
 	Error string `json:"error,omitempty"`
@@ -162,6 +167,7 @@ type Event struct {
 	Changes  *changes.Set                  `json:"changes,omitempty"` // answers Compare
 	Proposal *Proposal                     `json:"proposal,omitempty"`
 	Copies   map[string]mirrorstate.Status `json:"copies,omitzero"` // by volume ID
+	Update   *StatusUpdate                 `json:"update,omitempty"`
 	// Verified answers the start of a Read whose blocks are compared with their checksums. The process of
 	// release 0.6.0 has none.
 	Verified bool `json:"verified,omitempty"`
@@ -173,6 +179,43 @@ type Event struct {
 	// CanPause accompanies Copies if the process supports JointCut and Clone. That of release 0.5.0
 	// does not.
 	CanPause bool `json:"canPause,omitempty"`
+}
+
+// A StatusUpdate has the changes since the previous Event with Copies or an Update. It may be empty.
+type StatusUpdate struct {
+	Changed map[string]mirrorstate.Status `json:"changed,omitempty"` // by volume ID; includes new copies
+	Removed []string                      `json:"removed,omitempty"`
+}
+
+// newStatusUpdate returns the update that turns one status of all copies into another.
+func newStatusUpdate(from, to map[string]mirrorstate.Status) *StatusUpdate {
+	update := &StatusUpdate{Changed: map[string]mirrorstate.Status{}}
+	for id, status := range to {
+		if old, exists := from[id]; !exists || !reflect.DeepEqual(old, status) {
+			update.Changed[id] = status
+		}
+	}
+	for id := range from {
+		if _, exists := to[id]; !exists {
+			update.Removed = append(update.Removed, id)
+		}
+	}
+	return update
+}
+
+// Apply returns the status of all copies after the update. It does not modify copies.
+func (u *StatusUpdate) Apply(copies map[string]mirrorstate.Status) map[string]mirrorstate.Status {
+	if len(u.Changed) == 0 && len(u.Removed) == 0 {
+		return copies
+	}
+
+	updated := make(map[string]mirrorstate.Status, len(copies))
+	maps.Copy(updated, copies)
+	maps.Copy(updated, u.Changed)
+	for _, id := range u.Removed {
+		delete(updated, id)
+	}
+	return updated
 }
 
 // A Proposal asks the agent to send a change to the leader.

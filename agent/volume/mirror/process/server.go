@@ -79,6 +79,23 @@ type agentConn struct {
 
 	process        shim.Process // zero if it is unknown
 	exitHeartbeats int          // see releaseStuckAgent
+
+	acceptsUpdates atomic.Bool                   // see Desired.Updates
+	sent           map[string]mirrorstate.Status // nil before the first status; only sendStatus uses it
+}
+
+// sendStatus sends the status of all copies, or only its changes. If a is nil, it returns errNoAgent.
+func (a *agentConn) sendStatus(copies map[string]mirrorstate.Status, version string) error {
+	if a == nil {
+		return errNoAgent
+	}
+
+	event := Event{Copies: copies, Version: version, CanPause: true}
+	if a.sent != nil && a.acceptsUpdates.Load() {
+		event = Event{Update: newStatusUpdate(a.sent, copies)}
+	}
+	a.sent = copies // an error ends the connection
+	return a.send(event)
 }
 
 // send writes an event. If a is nil, it returns errNoAgent.
@@ -126,14 +143,17 @@ func (s *server) run(ctx context.Context, control net.Listener, handOffs *net.Un
 
 	ticker := time.NewTicker(Heartbeat)
 	defer ticker.Stop()
+	sweeps := time.NewTicker(sweepInterval)
+	defer sweeps.Stop()
 
 	start := time.Now()
 	for {
 		select {
 		case <-s.changed.C():
 		case <-ticker.C:
-			s.fences.sweep()
 			s.releaseStuckAgent()
+		case <-sweeps.C:
+			s.fences.sweep()
 		}
 
 		s.mu.Lock()
@@ -144,7 +164,7 @@ func (s *server) run(ctx context.Context, control net.Listener, handOffs *net.Un
 		s.mu.Unlock()
 
 		// The next agent gets the status when it connects.
-		sendErr := agent.send(Event{Copies: status, Version: s.version, CanPause: true})
+		sendErr := agent.sendStatus(status, s.version)
 		awaitingRead := agentReads && sendErr == nil
 		if len(status) == 0 && !awaitingAgent && !awaitingRead && s.reads.closeIfIdle() {
 			return
@@ -155,7 +175,7 @@ func (s *server) run(ctx context.Context, control net.Listener, handOffs *net.Un
 // status returns the status of all copies by volume ID. The map is never nil, because the agent
 // recognizes a status event by it. The caller holds s.mu.
 func (s *server) status() map[string]mirrorstate.Status {
-	status := map[string]mirrorstate.Status{}
+	status := make(map[string]mirrorstate.Status, len(s.copies))
 	for id, running := range s.copies {
 		status[id] = running.copy.Status()
 	}
@@ -196,6 +216,9 @@ func (s *server) serveAgent(ctx context.Context, agent *agentConn) {
 			return
 		}
 
+		if req.Desired != nil {
+			agent.acceptsUpdates.Store(req.Desired.Updates)
+		}
 		if req.Read != nil {
 			reads.handle(req.ID, *req.Read)
 			continue
