@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -46,6 +47,7 @@ type mount struct {
 	// supervisor.mu.
 	busy          sync.Mutex
 	releasedEpoch uint64 // the epoch in which release unmounted the volume
+	onlyEpoch     uint64 // see unmountExcept
 	size          int64  // of the file system, if it has been checked in this mount
 	offlineErr    error  // why it could not be grown before this mount
 	trim          *trim  // nil once its end has been noted
@@ -64,6 +66,10 @@ type mount struct {
 	exhausted bool      // see storage.MirrorCopy
 	fullUntil time.Time // when the volume was last known to wait for room
 	idle      idleState // zero unless the last sync has left nothing to do
+
+	// These two fields are from when syncMounts last woke the mount.
+	lastEntry  storage.NodeMirror
+	lastStatus mirrorstate.Status
 }
 
 // An idleState has the time of a sync, and the counters of the device from before it.
@@ -73,10 +79,13 @@ type idleState struct {
 	flushes uint64 // a process of release 0.4.0 counts only these
 }
 
-// isIdle reports whether a periodic sync can be skipped. The caller holds supervisor.mu.
-func (m *mount) isIdle(status mirrorstate.Status) bool {
-	unchanged := m.idle.written == status.Written && m.idle.flushes == status.Flushes
-	return unchanged && time.Since(m.idle.at) < idleSyncInterval
+// isIdle reports whether a sync can be skipped. The caller holds supervisor.mu.
+func (m *mount) isIdle(entry storage.NodeMirror, status mirrorstate.Status) bool {
+	unwritten := m.idle.written == status.Written && m.idle.flushes == status.Flushes
+	if !unwritten || time.Since(m.idle.at) >= idleSyncInterval {
+		return false
+	}
+	return sameState(status, m.lastStatus) && reflect.DeepEqual(entry, m.lastEntry)
 }
 
 func (m *mount) setIdle(idle idleState) {
@@ -114,9 +123,15 @@ func (s *Supervisor) syncMounts(ctx context.Context, skipIdle bool) bool {
 	}
 
 	for id, m := range s.mounts {
-		if !skipIdle || !m.isIdle(s.copies[id]) {
-			m.wake.Notify()
+		entry := s.assigned[id]
+		status := s.copies[id]
+		if skipIdle && m.isIdle(entry, status) {
+			continue
 		}
+
+		m.lastEntry = entry
+		m.lastStatus = status
+		m.wake.Notify()
 	}
 	return len(s.mounts) > 0
 }
@@ -281,6 +296,11 @@ func (m *mount) device(epoch uint64) string {
 
 // unmountExcept removes the mounts and devices of other epochs. Their I/O already fails.
 func (m *mount) unmountExcept(epoch uint64) error {
+	// An epoch that has ended gets no new device, and the directory lists those of all volumes.
+	if epoch != 0 && epoch == m.onlyEpoch {
+		return nil
+	}
+
 	// Glob sorts the paths, so a mount comes before its device.
 	paths, err := filepath.Glob(filepath.Join(m.supervisor.cfg.RunDir, m.id+"@*"))
 	for _, path := range paths {
@@ -290,6 +310,10 @@ func (m *mount) unmountExcept(epoch uint64) error {
 
 		unmountErr := blockdev.Unmount(path)
 		err = errors.Join(err, unmountErr)
+	}
+
+	if err == nil {
+		m.onlyEpoch = epoch
 	}
 	return err
 }

@@ -118,7 +118,7 @@ func (s *Supervisor) describe(idle map[string]mirror.Meta) (copies []storage.Mir
 	defer s.mu.Unlock()
 
 	// Each of the three sources overrides the ones before it.
-	byID := map[string]storage.MirrorCopy{}
+	byID := make(map[string]storage.MirrorCopy, len(idle)+len(s.copies))
 	for id, meta := range idle {
 		status := mirrorstate.Status{Record: meta.Record, Blank: meta.Blank, Partial: meta.Partial, Restored: meta.Restored}
 		byID[id] = storage.MirrorCopy{Image: meta.Image, Status: status}
@@ -130,6 +130,7 @@ func (s *Supervisor) describe(idle map[string]mirror.Meta) (copies []storage.Mir
 		byID[id] = s.describeRunning(id, status)
 	}
 
+	copies = make([]storage.MirrorCopy, 0, len(byID))
 	for _, id := range slices.Sorted(maps.Keys(byID)) {
 		report := byID[id]
 		report.Volume = id

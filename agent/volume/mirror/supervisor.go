@@ -100,13 +100,14 @@ type Supervisor struct {
 	cfg Config
 	log *slog.Logger
 
-	wake   notify.Signal // wakes syncLoop
+	wake   notify.Signal // wakes syncLoop and all mounts
 	report notify.Signal // wakes sendReports
 	needed notify.Signal // wakes keepProcess: the mirror process may have to be started
 	pull   notify.Signal // wakes pullImages: the standby images have changed
 	differ notify.Signal // wakes nameDifferingFiles
 	filled notify.Signal // wakes watchFull
 
+	updated notify.Signal // wakes syncLoop: the state of some copies has changed
 	mounted notify.Signal // wakes keepWriteBack
 	damaged notify.Signal // wakes locateDamage
 
@@ -119,6 +120,10 @@ type Supervisor struct {
 	deleting sync.Mutex
 
 	canPause atomic.Bool // see process.Event
+
+	// These two fields belong to readAssignment. The row is not newer than the assignment.
+	assignment    *storage.VolumeAssignment
+	assignmentRow *state.Row
 
 	// mu guards the following fields, and some fields of each mount and conversion. All maps are
 	// keyed by volume ID.
@@ -177,6 +182,7 @@ func New(cfg Config) *Supervisor {
 		pull:        notify.New(),
 		differ:      notify.New(),
 		filled:      notify.New(),
+		updated:     notify.New(),
 		mounted:     notify.New(),
 		damaged:     notify.New(),
 		located:     map[string]location{},
@@ -224,37 +230,37 @@ func (s *Supervisor) syncLoop(ctx context.Context) {
 	watch := s.cfg.Store.Changed(state.Selector{Kind: object.KindVolumeAssignment})
 	defer watch.Close()
 
-	periodic := false
+	skipIdle := false
 	for {
-		active := s.sync(ctx, periodic)
+		active := s.sync(ctx, skipIdle)
 
 		var again <-chan time.Time
 		if active {
 			again = time.After(syncInterval)
 		}
+
+		skipIdle = true
 		select {
 		case <-ctx.Done():
 			return
-		case <-watch.C():
-			periodic = false
 		case <-s.wake.C():
-			periodic = false
+			skipIdle = false
+		case <-watch.C():
+		case <-s.updated.C():
 		case <-again:
-			periodic = true
 		}
 	}
 }
 
-// sync configures the mirror process and wakes the mounts, except for the idle ones if it is only
-// periodic. It reports whether the node has any mirrored volumes or reads. It does no I/O on them.
-func (s *Supervisor) sync(ctx context.Context, periodic bool) (active bool) {
-	assignment, err := object.VolumeAssignmentOf(s.cfg.Store, s.cfg.Name)
+// sync configures the mirror process and wakes the mounts, except for the idle ones if skipIdle is
+// set. It reports whether the node has any mirrored volumes or reads. It does no I/O on them.
+func (s *Supervisor) sync(ctx context.Context, skipIdle bool) (active bool) {
+	assignment, err := s.readAssignment()
 	if err != nil {
 		s.log.Warn("cannot read this node's volumes", "err", err)
 		return true
 	}
-	assigned := map[string]storage.NodeMirror{} // never nil, unlike assignment.Mirrors
-	maps.Copy(assigned, assignment.Mirrors)
+	assigned := assignment.Mirrors
 
 	s.starting.Lock()
 	desired, problems := s.plan(assigned)
@@ -282,9 +288,31 @@ func (s *Supervisor) sync(ctx context.Context, periodic bool) (active bool) {
 	s.syncConversions(ctx)
 	s.syncCuts(ctx)
 	s.forgetReverts()
-	hasMounts := s.syncMounts(ctx, periodic && !reassigned)
+	hasMounts := s.syncMounts(ctx, skipIdle)
 	reading := desired != nil && desired.Reading
 	return hasMounts || len(assigned) > 0 || reading
+}
+
+// readAssignment returns the node's assignment, which must not be modified. Its Mirrors are never nil.
+// Only syncLoop calls it.
+func (s *Supervisor) readAssignment() (*storage.VolumeAssignment, error) {
+	// Before there is such a row, the assignment is part of the Node.
+	row, exists := s.cfg.Store.Get(state.Key{Kind: object.KindVolumeAssignment, Name: s.cfg.Name})
+	if exists && row == s.assignmentRow {
+		return s.assignment, nil
+	}
+
+	assignment, err := object.VolumeAssignmentOf(s.cfg.Store, s.cfg.Name)
+	if err != nil {
+		return nil, err
+	}
+	if assignment.Mirrors == nil {
+		assignment.Mirrors = map[string]storage.NodeMirror{}
+	}
+
+	s.assignmentRow = row
+	s.assignment = assignment
+	return assignment, nil
 }
 
 // configure sends desired to the mirror process if it has changed or the connection is new. If
@@ -342,7 +370,11 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 
 		status, running := copies[id]
 		if !running {
-			if err := s.prepare(id, entry); err != nil {
+			err := prepareHost()
+			if err == nil {
+				err = s.prepare(id, entry)
+			}
+			if err != nil {
 				problems[id] = err.Error()
 				continue
 			}
@@ -366,8 +398,8 @@ func (s *Supervisor) plan(assigned map[string]storage.NodeMirror) (*process.Desi
 	return desired, problems
 }
 
-// prepare checks that a copy can be started, and makes room for it.
-func (s *Supervisor) prepare(id string, entry storage.NodeMirror) error {
+// prepareHost checks that copies can be started, and creates their directory.
+func (s *Supervisor) prepareHost() error {
 	if err := s.cfg.DiskPresent(); err != nil {
 		return err
 	}
@@ -379,6 +411,11 @@ func (s *Supervisor) prepare(id string, entry storage.NodeMirror) error {
 		return err
 	}
 	s.warnUnlessReserving()
+	return nil
+}
+
+// prepare makes room for a copy that is about to be started.
+func (s *Supervisor) prepare(id string, entry storage.NodeMirror) error {
 	if err := s.adoptStaged(id, entry.Record); err != nil {
 		return fmt.Errorf("adopt the volume's image: %w", err)
 	}
@@ -426,7 +463,7 @@ func (s *Supervisor) setCopies(copies map[string]mirrorstate.Status) {
 
 	close(s.changed)
 	s.changed = make(chan struct{})
-	s.wake.Notify()
+	s.updated.Notify()
 	s.report.Notify()
 	s.differ.Notify()
 	s.filled.Notify()

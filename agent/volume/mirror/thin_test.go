@@ -139,7 +139,7 @@ func TestIdleMountIsNotWoken(t *testing.T) {
 	now := time.Now().Add(time.Hour) // recent, however slowly the test runs
 	for name, tt := range map[string]struct {
 		idle     idleState
-		periodic bool
+		skipIdle bool
 		want     bool
 	}{
 		"idle":            {idleState{at: now, written: 5, flushes: 2}, true, false},
@@ -151,11 +151,41 @@ func TestIdleMountIsNotWoken(t *testing.T) {
 	} {
 		s := newIdleSupervisor(t)
 		m := addMount(s, mirrorstate.Status{Epoch: 7, Written: 5, Flushes: 2})
+		s.syncMounts(t.Context(), true)
+		received(m.wake.C())
 		m.setIdle(tt.idle)
 
-		s.syncMounts(t.Context(), tt.periodic)
+		s.syncMounts(t.Context(), tt.skipIdle)
 		if got := received(m.wake.C()); got != tt.want {
 			t.Errorf("%s: woken is %t, want %t", name, got, tt.want)
+		}
+	}
+}
+
+func TestIdleMountIsWokenOnlyByItsVolume(t *testing.T) {
+	t.Parallel()
+	release := storage.NodeMirror{Release: time.Now()}
+	for name, tt := range map[string]struct {
+		change func(s *Supervisor, id string)
+		want   bool
+	}{
+		"its status":           {func(s *Supervisor, id string) { s.copies[id] = mirrorstate.Status{Epoch: 8} }, true},
+		"its assignment":       {func(s *Supervisor, id string) { s.assigned[id] = release }, true},
+		"an unknown status":    {func(s *Supervisor, _ string) { s.copies = nil }, true},
+		"another's status":     {func(s *Supervisor, _ string) { s.copies["other"] = mirrorstate.Status{Blank: true} }, false},
+		"another's assignment": {func(s *Supervisor, _ string) { s.assigned["other"] = release }, false},
+	} {
+		s := newIdleSupervisor(t)
+		m := addMount(s, mirrorstate.Status{Epoch: 7})
+		s.assigned = map[string]storage.NodeMirror{}
+		s.syncMounts(t.Context(), true)
+		received(m.wake.C())
+		m.setIdle(idleState{at: time.Now().Add(time.Hour)})
+
+		tt.change(s, m.id)
+		s.syncMounts(t.Context(), true)
+		if got := received(m.wake.C()); got != tt.want {
+			t.Errorf("after a change of %s, woken is %t, want %t", name, got, tt.want)
 		}
 	}
 }
