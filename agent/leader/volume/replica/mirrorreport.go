@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -96,18 +97,32 @@ func (c *Controller) MirrorCopy(node, id string) (storage.MirrorCopy, bool) {
 
 // ReportMirrors records the copies on a node's disk. It returns what the node should remove.
 func (c *Controller) ReportMirrors(node string, disk storage.MirrorReport) storage.MirrorCleanup {
-	cleanup := storage.MirrorCleanup{Snapshots: c.unneededSnapshots(node, disk)}
-
 	c.reports.mu.Lock()
 	oldOrphans := c.reports.orphans[node]
+	oldKept := c.reports.kept[node]
 	c.reports.mu.Unlock()
 
-	reports := map[string]storage.MirrorCopy{}
-	orphans := map[string]time.Time{}
+	// Most reports repeat the previous one, and decoding each volume again would dominate an idle leader.
+	reports := make(map[string]storage.MirrorCopy, len(disk.Copies))
+	kept := make(map[string]cleanupBasis, len(disk.Copies))
+	var changed []storage.MirrorCopy
 	for _, report := range disk.Copies {
 		id := report.Volume
 		reports[id] = report
 
+		basis, complete := c.cleanupBasisOf(report)
+		if complete {
+			kept[id] = basis
+		}
+		if !complete || basis != oldKept[id] {
+			changed = append(changed, report)
+		}
+	}
+
+	cleanup := storage.MirrorCleanup{Snapshots: c.unneededSnapshots(node, disk, changed)}
+	orphans := map[string]time.Time{}
+	for _, report := range changed {
+		id := report.Volume
 		row, exists := c.term.Store.Get(volumeKey(id))
 		if !exists && c.mayExpire(report) {
 			orphans[id] = cmp.Or(oldOrphans[id], time.Now())
@@ -123,6 +138,10 @@ func (c *Controller) ReportMirrors(node string, disk storage.MirrorReport) stora
 		}
 	}
 
+	maps.DeleteFunc(kept, func(id string, _ cleanupBasis) bool {
+		return len(cleanup.Snapshots[id]) > 0 || slices.Contains(cleanup.Unneeded, id)
+	})
+
 	retired := map[string][]storage.RetiredCopy{}
 	for _, former := range disk.Retired {
 		retired[former.Volume] = append(retired[former.Volume], former)
@@ -134,6 +153,7 @@ func (c *Controller) ReportMirrors(node string, disk storage.MirrorReport) stora
 	c.reports.mirrors[node] = reports
 	c.reports.retired[node] = retired
 	c.reports.orphans[node] = orphans
+	c.reports.kept[node] = kept
 	c.reports.mu.Unlock()
 
 	c.announceDamage(node, oldReports, reports)
@@ -141,6 +161,43 @@ func (c *Controller) ReportMirrors(node string, disk storage.MirrorReport) stora
 		c.queue.Add(controller.Everything)
 	}
 	return cleanup
+}
+
+// A cleanupBasis has everything that decides whether a node should remove a copy or its snapshots.
+type cleanupBasis struct {
+	generation    uint64 // of the cluster
+	volumeVersion uint64 // of the PersistentVolume's row
+	stateVersion  uint64 // of the VolumeState's row; 0 if there is none
+
+	// These fields are from the copy.
+	recordGeneration uint64
+	recordRevision   uint64
+	snapshots        string // IDs
+}
+
+// cleanupBasisOf returns the basis of a copy. complete is false if the decision also depends on the time
+// or on other volumes. It must be called before the rows are read for that decision.
+func (c *Controller) cleanupBasisOf(report storage.MirrorCopy) (basis cleanupBasis, complete bool) {
+	row, exists := c.term.Store.Get(volumeKey(report.Volume))
+	if _, resyncing := report.Snapshots.Resync(); resyncing || !exists {
+		return cleanupBasis{}, false
+	}
+
+	var snapshots []string
+	for _, snapshot := range report.Snapshots.List {
+		snapshots = append(snapshots, snapshot.ID)
+	}
+	basis = cleanupBasis{
+		generation:       c.generation(),
+		volumeVersion:    row.Version,
+		recordGeneration: report.Record.Generation,
+		recordRevision:   report.Record.Revision,
+		snapshots:        strings.Join(snapshots, " "),
+	}
+	if stateRow, exists := c.term.Store.Get(state.Key{Kind: object.KindVolumeState, Name: report.Volume}); exists {
+		basis.stateVersion = stateRow.Version
+	}
+	return basis, true
 }
 
 // diverged reports whether a copy may have writes that a forced failover has lost.

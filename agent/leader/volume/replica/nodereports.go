@@ -33,6 +33,8 @@ type nodeReports struct {
 	retired map[string]map[string][]storage.RetiredCopy
 	// orphans records since when each of those copies has had no PersistentVolume.
 	orphans map[string]map[string]time.Time
+	// kept holds the basis on which a copy and all its snapshots were found to be needed, by volume ID.
+	kept map[string]map[string]cleanupBasis
 }
 
 // A replicaKey identifies a replica of a volume.
@@ -46,6 +48,7 @@ func newNodeReports() *nodeReports {
 		mirrors:  map[string]map[string]storage.MirrorCopy{},
 		retired:  map[string]map[string][]storage.RetiredCopy{},
 		orphans:  map[string]map[string]time.Time{},
+		kept:     map[string]map[string]cleanupBasis{},
 	}
 }
 
@@ -132,6 +135,7 @@ func (c *Controller) forgetRemovedNodes() {
 		delete(c.reports.mirrors, name)
 		delete(c.reports.retired, name)
 		delete(c.reports.orphans, name)
+		delete(c.reports.kept, name)
 	}
 }
 

@@ -349,8 +349,8 @@ func (p *pass) forgetSnapshotsElsewhere(v *volume, node string) {
 }
 
 // unneededSnapshots returns the IDs of the snapshots and retired copies in a node's report that the
-// node should delete, by volume ID.
-func (c *Controller) unneededSnapshots(node string, report storage.MirrorReport) map[string][]string {
+// node should delete, by volume ID. It considers the snapshots of only some of the report's copies.
+func (c *Controller) unneededSnapshots(node string, report storage.MirrorReport, copies []storage.MirrorCopy) map[string][]string {
 	unneeded := map[string][]string{}
 	addIfDeleted := func(v *volume, id string) {
 		if snapshot := v.state.Mirror.Snapshot(id); snapshot != nil && snapshot.Phase == storage.SnapshotDeleted {
@@ -358,7 +358,7 @@ func (c *Controller) unneededSnapshots(node string, report storage.MirrorReport)
 		}
 	}
 
-	for _, local := range report.Copies {
+	for _, local := range copies {
 		if len(local.Snapshots.List) == 0 {
 			continue
 		}
