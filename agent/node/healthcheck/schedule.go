@@ -14,18 +14,24 @@ import (
 //
 // Early probes run frequently between the initial delay and the first regular probe, so that a
 // container that is ready after 60ms does not have to wait ten seconds. Their failures do not
-// count. To limit the load on the container, the pause after an early probe is normally at least
-// ten times as long as the probe took.
+// count.
 type schedule struct {
 	period   time.Duration
 	Due      time.Time     // time of the next regular probe
 	Early    time.Time     // time of the next early probe
-	pause    time.Duration // pause after the last early probe
-	maxPause time.Duration // limits pause, if positive
+	first    time.Time     // time of the first early probe
+	spent    time.Duration // total duration of the early probes
+	maxPause time.Duration // limits the pause after an early probe, if positive
 }
 
-// minPause is the shortest time between two early probes.
-const minPause = 50 * time.Millisecond
+const (
+	// minPause is the shortest time between two early probes.
+	minPause = 50 * time.Millisecond
+
+	// earlyBudget is how long the early probes may take in total before they count as expensive.
+	// One slow probe does not show that: the first one often reads its program from the disk.
+	earlyBudget = 2 * time.Second
+)
 
 // NewSchedule returns the schedule of a container that has been running since the given time.
 func NewSchedule(probe *corev1.Probe, since, now time.Time) schedule {
@@ -34,6 +40,7 @@ func NewSchedule(probe *corev1.Probe, since, now time.Time) schedule {
 	if s.Early.Before(now) {
 		s.Early = now
 	}
+	s.first = s.Early
 	s.Due = s.Early
 	if delay < period {
 		s.Due = now.Add(period)
@@ -60,11 +67,24 @@ func (s *schedule) Record(ok bool, start, now time.Time) {
 		s.Early = s.Due
 		return
 	}
-	s.pause = max(minPause, s.pause*3/2, 10*now.Sub(start))
-	if s.maxPause > 0 {
-		s.pause = min(s.pause, s.maxPause)
+
+	took := now.Sub(start)
+	s.spent += took
+	s.Early = now.Add(s.pause(took, now))
+}
+
+// pause returns the time between a failed early probe and the next one. After a failover, clients
+// wait for that probe, so the pause normally adds at most a quarter to the container's start.
+// Expensive probes would slow that start down, and get about a tenth of the time.
+func (s *schedule) pause(took time.Duration, now time.Time) time.Duration {
+	pause := max(minPause, took, now.Sub(s.first)/4)
+	if s.spent > earlyBudget {
+		pause = max(pause, 10*took)
 	}
-	s.Early = now.Add(s.pause)
+	if s.maxPause > 0 {
+		pause = min(pause, s.maxPause)
+	}
+	return pause
 }
 
 func seconds(n int32, fallback int32) time.Duration {
