@@ -29,11 +29,16 @@ const (
 // importApp moves the tag app:1 to a version.
 func (l *lab) importApp(version string) {
 	l.Helper()
+	l.importAppAs("app:1", version)
+}
+
+func (l *lab) importAppAs(image, version string) {
+	l.Helper()
 	layer := guideLayer(l.T, map[string]string{"bin/sh": hostPrograms(l.T, "busybox")["bin/busybox"]})
 	config := v1.Config{
 		Cmd: []string{"sh", "-c", "echo v$VERSION >>/data/starts; sync; sleep 1d"}, Env: []string{"PATH=/bin", "VERSION=" + version}, StopSignal: "SIGKILL",
 	}
-	l.skein("image", "import", saveGuideImage(l.T, "app:1", empty.Image, layer, config))
+	l.skein("image", "import", saveGuideImage(l.T, image, empty.Image, layer, config))
 }
 
 // versionedProject returns a project whose application stores its data in a volume or, for "./data", in place.
@@ -197,8 +202,9 @@ func TestRecoverFromDamagedLogOnOneServer(t *testing.T) {
 
 	shop.paste(status, "apply -p shop")
 	notes.paste(status, "apply -p notes")
-	late.exits(1, "skein apply --dry-run", "would start without its data")
+	late.exits(1, "skein apply --dry-run", "would start without", "skein volume undelete plain -n late")
 	late.paste(late.exits(1, "skein apply", "would start without its data"), "undelete")
+	l.importAppAs("app:0", "0")
 	late.exits(1, "sed s/app:1/app:0/ compose.yaml >older.yaml; skein apply -f older.yaml", "may be older than the data", "app:1 last ran")
 	late.paste(status, "apply -p late")
 	shop.expectStarts("v1", "v2")
