@@ -39,7 +39,7 @@ func (e *Entry) Path() string {
 	if e.IsRoot() {
 		return "."
 	}
-	var names []string
+	names := make([]string, 0, 16) // stays on the stack
 	for ; !e.IsRoot(); e = e.parent {
 		names = append(names, e.Name)
 	}
@@ -66,28 +66,51 @@ func (e *Entry) open(flags int) (*os.File, error) {
 // accepts names that are not UTF-8 and paths longer than PATH_MAX, follows no symlink below dir,
 // and skips files that are removed or replaced during the walk.
 func Walk(dir string, visit func(*Entry) error) error {
+	w := walker{visit: visit, statRegular: true}
+	return w.run(dir)
+}
+
+// WalkWithoutStat is like Walk, but does not look up a file that its directory lists as regular. The
+// Stat of such a file may have only its type and its inode number.
+func WalkWithoutStat(dir string, visit func(*Entry) error) error {
+	w := walker{visit: visit}
+	return w.run(dir)
+}
+
+type walker struct {
+	visit       func(*Entry) error
+	statRegular bool
+	buf         []byte // for readDirents
+}
+
+func (w *walker) run(dir string) error {
 	fd, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
 	defer unix.Close(fd)
-	if err := walk(&Entry{Dir: fd, Name: "."}, 0, visit); !errors.Is(err, fs.SkipAll) {
+
+	w.buf = make([]byte, direntBufferSize)
+	if err := w.walk(&Entry{Dir: fd, Name: "."}, 0); !errors.Is(err, fs.SkipAll) {
 		return err
 	}
 	return nil
 }
 
-func walk(e *Entry, depth int, visit func(*Entry) error) error {
+// walk looks up e unless its Stat has a type, and visits it and its contents.
+func (w *walker) walk(e *Entry, depth int) error {
 	fail := func(err error) error {
 		if err == nil || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENOTDIR) {
 			return nil
 		}
 		return fmt.Errorf("%s: %w", QuotePath(e.Path()), err)
 	}
-	if err := unix.Fstatat(e.Dir, e.Name, &e.Stat, unix.AT_SYMLINK_NOFOLLOW); err != nil {
-		return fail(err)
+	if e.Type() == 0 {
+		if err := unix.Fstatat(e.Dir, e.Name, &e.Stat, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+			return fail(err)
+		}
 	}
-	if err := visit(e); err != nil || e.Type() != unix.S_IFDIR {
+	if err := w.visit(e); err != nil || e.Type() != unix.S_IFDIR {
 		return fail(err)
 	}
 	if depth == maxDepth {
@@ -98,14 +121,20 @@ func walk(e *Entry, depth int, visit func(*Entry) error) error {
 		return fail(err)
 	}
 	defer dir.Close()
-	names, err := dir.Readdirnames(-1)
+	fd := int(dir.Fd())
+	dirents, err := readDirents(fd, w.buf)
 	if err != nil {
 		return fail(err)
 	}
-	slices.Sort(names)
-	fd := int(dir.Fd())
-	for _, name := range names {
-		if err := walk(&Entry{Dir: fd, Name: name, parent: e}, depth+1, visit); err != nil {
+
+	child := &Entry{}
+	for _, d := range dirents {
+		*child = Entry{Dir: fd, Name: d.name, parent: e}
+		if d.regular && !w.statRegular {
+			child.Stat.Mode = unix.S_IFREG
+			child.Stat.Ino = d.inode
+		}
+		if err := w.walk(child, depth+1); err != nil {
 			return err
 		}
 	}
