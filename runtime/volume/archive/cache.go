@@ -6,12 +6,15 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"time"
 
 	"github.com/zeebo/xxh3"
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/runtime/volume/ext4"
 	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
+	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
 // A Cache holds what a backup has computed from the files in a snapshot of a device, so that the
@@ -26,8 +29,10 @@ type Cache struct {
 	previous map[fingerprint]*cachedFile
 	changed  *changes.Set // since the snapshot of previous
 
-	extents extentMap // a buffer
-	text    []byte    // a buffer
+	// These are buffers.
+	fiemap  extentMap
+	extents []ext4.Extent
+	text    []byte
 }
 
 // A fingerprint is a hash of where a file is stored. It also covers the inode number and the
@@ -39,14 +44,24 @@ type cachedFile struct {
 	sum    sum
 	sparse bool        // sum is a sparseChecksum
 	read   bool        // this backup has read the file; not stored
+	inode  uint64      // not stored
 	ids    []blocks.ID // as in storedFile; nil unless the archive consists of blocks
+	header cachedHeader
+}
+
+// A cachedHeader is the block with the regularHeader of a file.
+type cachedHeader struct {
+	key  [16]byte // see headerKey
+	id   blocks.ID
+	size int32 // 0 if the block is not stored
 }
 
 // A layout is the result of looking up a file in a Cache.
 type layout struct {
 	fingerprint fingerprint // zero if the file cannot be cached
 	cached      *cachedFile // nil unless the file is known to be unchanged
-	start       int64       // where the device has the whole file in one piece; 0 if it does not
+	inode       uint64
+	start       int64 // where the device has the whole file in one piece; 0 if it does not
 }
 
 // hasSum reports whether the file is known to have a checksum.
@@ -66,6 +81,7 @@ func (c *Cache) Position() changes.Position { return c.position }
 // the device in which the two snapshots may differ. If it is nil, all files are read.
 func (c *Cache) Continue(previous *Cache, changed *changes.Set) {
 	if changed != nil {
+		c.files = make(map[fingerprint]*cachedFile, len(previous.files))
 		c.previous = previous.files
 		c.changed = changed
 	}
@@ -73,48 +89,83 @@ func (c *Cache) Continue(previous *Cache, changed *changes.Set) {
 
 // find looks up an open regular file.
 func (c *Cache) find(fd int, st *unix.Stat_t) layout {
-	c.text = c.text[:0]
-	appendNumbers := func(numbers ...uint64) {
-		for _, n := range numbers {
-			c.text = binary.AppendUvarint(c.text, n)
-		}
-	}
-	appendNumbers(uint64(st.Size), st.Ino, uint64(st.Mtim.Nano()))
-
-	written := false
-	var start int64
-	reliable := c.extents.each(fd, st.Size, func(e extent) {
-		if e.flags&extentUnwritten == 0 {
-			appendNumbers(e.logical, e.physical, e.length)
-			written = written || c.changed.Overlaps(int64(e.physical), int64(e.length))
-			if e.logical == 0 && e.length >= uint64(st.Size) {
-				start = int64(e.physical)
-			}
-		}
+	c.extents = c.extents[:0]
+	reliable := c.fiemap.each(fd, st.Size, func(e extent) {
+		unwritten := e.flags&extentUnwritten != 0
+		c.extents = append(c.extents, ext4.Extent{Logical: e.logical, Physical: e.physical, Length: e.length, Unwritten: unwritten})
 	})
 	if !reliable {
 		return layout{}
 	}
+	return c.findExtents(st.Ino, st.Size, time.Unix(st.Mtim.Unix()), c.extents)
+}
+
+// findExtents looks up a regular file whose content the device has in some extents.
+func (c *Cache) findExtents(inode uint64, size int64, modified time.Time, extents []ext4.Extent) layout {
+	c.text = appendNumbers(c.text[:0], uint64(size), inode, uint64(modified.UnixNano()))
+
+	found := layout{inode: inode}
+	written := false
+	for e := range dataExtents(extents, size) {
+		c.text = appendNumbers(c.text, e.Logical, e.Physical, e.Length)
+		written = written || c.changed.Overlaps(int64(e.Physical), int64(e.Length))
+		if e.Logical == 0 && e.Length >= uint64(size) {
+			found.start = int64(e.Physical)
+		}
+	}
 
 	hash := sha256.Sum256(c.text)
-	found := layout{fingerprint: fingerprint(hash[:]), start: start}
+	found.fingerprint = fingerprint(hash[:])
 	if !written {
 		found.cached = c.previous[found.fingerprint]
 	}
 	return found
 }
 
+// headerKey returns a hash of everything that determines the regularHeader of a file.
+func (c *Cache) headerKey(f *replication.File) [16]byte {
+	c.text = appendNumbers(c.text[:0], uint64(f.Size), uint64(f.Mode), uint64(f.UID), uint64(f.GID))
+	c.text = appendNumbers(c.text, uint64(f.ModTime.Unix()), uint64(f.ModTime.Nanosecond()))
+	c.text = appendText(c.text, f.Path)
+	for _, a := range f.Attrs {
+		c.text = appendText(c.text, a.Name)
+		c.text = appendText(c.text, a.Value)
+	}
+
+	hash := sha256.Sum256(c.text)
+	return [16]byte(hash[:])
+}
+
+func appendNumbers(b []byte, numbers ...uint64) []byte {
+	for _, n := range numbers {
+		b = binary.AppendUvarint(b, n)
+	}
+	return b
+}
+
+func appendText(b []byte, text string) []byte {
+	return append(appendNumbers(b, uint64(len(text))), text...)
+}
+
 // add records the content of a file. c may be nil.
 func (c *Cache) add(l layout, content *cachedFile) {
 	if c != nil && l.fingerprint != (fingerprint{}) {
+		content.inode = l.inode
 		c.files[l.fingerprint] = content
 	}
 }
 
 // A stored Cache has cacheMagic, the position, the number of files, the files, and the XXH3-128 of all
 // that. Numbers are varints. A file has its fingerprint, its checksum, twice the number of its
-// blocks plus 1 if it is sparse, and their IDs.
-const cacheMagic = "skein backup cache 1\n"
+// blocks plus 1 if it is sparse, their IDs, and the size of its header. Unless that is 0, the header's
+// key and ID follow.
+//
+// A change to regularHeader needs a new cacheMagic, or unchanged files keep their old headers.
+const (
+	cacheMagic = "skein backup cache 2\n"
+	// The files in a cache of release 0.6.0 end after their IDs.
+	headerlessCacheMagic = "skein backup cache 1\n"
+)
 
 var errCache = errors.New("the cache of the previous backup is damaged or has another format")
 
@@ -124,10 +175,8 @@ func (c *Cache) Write(w io.Writer) error {
 	out := bufio.NewWriterSize(io.MultiWriter(w, hash), 64<<10) // Flush reports the errors of Write
 
 	b := []byte(cacheMagic)
-	b = binary.AppendUvarint(b, uint64(len(c.position.Log)))
-	b = append(b, c.position.Log...)
-	b = binary.AppendUvarint(b, uint64(c.position.Number))
-	b = binary.AppendUvarint(b, uint64(len(c.files)))
+	b = appendText(b, c.position.Log)
+	b = appendNumbers(b, uint64(c.position.Number), uint64(len(c.files)))
 	_, _ = out.Write(b)
 
 	for key, f := range c.files {
@@ -143,6 +192,13 @@ func (c *Cache) Write(w io.Writer) error {
 		for i := range f.ids {
 			_, _ = out.Write(f.ids[i][:])
 		}
+
+		b = binary.AppendUvarint(b[:0], uint64(f.header.size))
+		if f.header.size > 0 {
+			b = append(b, f.header.key[:]...)
+			b = append(b, f.header.id[:]...)
+		}
+		_, _ = out.Write(b)
 	}
 	if err := out.Flush(); err != nil {
 		return err
@@ -162,16 +218,24 @@ func ParseCache(data []byte) (*Cache, error) {
 	}
 
 	p := &cacheParser{rest: data[:end]}
-	if string(p.take(uint64(len(cacheMagic)))) != cacheMagic {
+	magic := string(p.take(uint64(len(cacheMagic))))
+	if magic != cacheMagic && magic != headerlessCacheMagic {
 		return nil, errCache
 	}
 	log := string(p.take(p.number()))
 	c := NewCache(changes.Position{Log: log, Number: uint32(p.number())})
 
-	for count := p.number(); count > 0 && !p.failed; count-- {
+	count := p.number()
+	const minFileSize = len(fingerprint{}) + len(sum{})
+	c.files = make(map[fingerprint]*cachedFile, min(count, uint64(len(p.rest)/minFileSize)))
+	for ; count > 0 && !p.failed; count-- {
 		var key fingerprint
 		copy(key[:], p.take(uint64(len(key))))
-		c.files[key] = p.file()
+		f := p.file()
+		if magic == cacheMagic {
+			f.header = p.header()
+		}
+		c.files[key] = f
 	}
 	if p.failed || len(p.rest) > 0 {
 		return nil, errCache
@@ -224,4 +288,17 @@ func (p *cacheParser) file() *cachedFile {
 		f.ids[i] = blocks.ID(p.take(idSize))
 	}
 	return f
+}
+
+func (p *cacheParser) header() (h cachedHeader) {
+	size := p.number()
+	if size > blocks.MaxSize {
+		p.failed = true
+	}
+	if size > 0 {
+		h.size = int32(size)
+		copy(h.key[:], p.take(uint64(len(h.key))))
+		copy(h.id[:], p.take(uint64(len(h.id))))
+	}
+	return h
 }

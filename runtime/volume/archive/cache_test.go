@@ -15,7 +15,7 @@ import (
 
 func sampleCache(t testing.TB) (*Cache, []byte) {
 	c := NewCache(changes.Position{Log: "log", Number: 300})
-	c.files[fingerprint{1}] = &cachedFile{sum: sum{2}, ids: []blocks.ID{{3}, {}, {4}}}
+	c.files[fingerprint{1}] = &cachedFile{sum: sum{2}, ids: []blocks.ID{{3}, {}, {4}}, header: cachedHeader{key: [16]byte{7}, id: blocks.ID{8}, size: 1536}}
 	c.files[fingerprint{5}] = &cachedFile{sum: sum{6}, sparse: true}
 
 	var stored bytes.Buffer
@@ -30,7 +30,7 @@ func TestCacheIsParsedOnlyIfIntact(t *testing.T) {
 	want, stored := sampleCache(t)
 	got, err := ParseCache(stored)
 	noError(t, err)
-	if diff := cmp.Diff(want.files, got.files, cmp.AllowUnexported(cachedFile{}), cmpopts.EquateEmpty()); diff != "" || got.position != want.position {
+	if diff := cmp.Diff(want.files, got.files, cmp.AllowUnexported(cachedFile{}, cachedHeader{}), cmpopts.EquateEmpty()); diff != "" || got.position != want.position {
 		t.Errorf("got the position %v, and the files (-want +got):\n%s", got.position, diff)
 	}
 
@@ -53,4 +53,18 @@ func FuzzParseCache(f *testing.F) {
 		check := xxh3.Hash128(body).Bytes()
 		_, _ = ParseCache(slices.Concat(body, check[:]))
 	})
+}
+
+func TestCacheOfEarlierReleaseIsParsed(t *testing.T) {
+	t.Parallel()
+	key := fingerprint{1}
+	want := &cachedFile{sum: sum{2}, ids: []blocks.ID{{3}}}
+	body := slices.Concat([]byte("skein backup cache 1\n\x03log\x07\x01"), key[:], want.sum[:], []byte{2}, want.ids[0][:])
+	check := xxh3.Hash128(body).Bytes()
+
+	got, err := ParseCache(slices.Concat(body, check[:]))
+	noError(t, err)
+	if diff := cmp.Diff(want, got.files[key], cmp.AllowUnexported(cachedFile{}, cachedHeader{})); diff != "" {
+		t.Errorf("file (-want +got):\n%s", diff)
+	}
 }

@@ -1,9 +1,12 @@
 package archive
 
 import (
+	"iter"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/volume/ext4"
 )
 
 // These constants are from linux/fs.h and linux/fiemap.h.
@@ -68,4 +71,32 @@ func (m *extentMap) each(fd int, size int64, visit func(extent)) bool {
 		}
 	}
 	return true
+}
+
+// dataExtents yields the written extents of a file, up to the end of its last block, and joins those
+// that continue each other. The result is the same whether the inode or the kernel has reported them.
+func dataExtents(extents []ext4.Extent, size int64) iter.Seq[ext4.Extent] {
+	return func(yield func(ext4.Extent) bool) {
+		end := (uint64(size) + ext4.BlockSize - 1) / ext4.BlockSize * ext4.BlockSize
+
+		var joined ext4.Extent
+		for _, e := range extents {
+			if e.Unwritten || e.Logical >= end {
+				continue
+			}
+			e.Length = min(e.Length, end-e.Logical)
+
+			if joined.Logical+joined.Length == e.Logical && joined.Physical+joined.Length == e.Physical {
+				joined.Length += e.Length
+				continue
+			}
+			if joined.Length > 0 && !yield(joined) {
+				return
+			}
+			joined = e
+		}
+		if joined.Length > 0 {
+			yield(joined)
+		}
+	}
 }

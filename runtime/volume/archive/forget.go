@@ -30,10 +30,14 @@ func (c *Cache) ForgetIfRead(dir, path string) (reused bool, err error) {
 		return false, os.NewSyscallError("fstat", err)
 	}
 
-	key := c.find(fd, &st).fingerprint
-	if content := c.files[key]; content != nil && !content.read {
-		return true, nil
+	for key, content := range c.files {
+		if content.inode != st.Ino {
+			continue
+		}
+		if !content.read {
+			return true, nil
+		}
+		delete(c.files, key)
 	}
-	delete(c.files, key)
 	return false, nil
 }

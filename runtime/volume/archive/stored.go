@@ -2,6 +2,7 @@ package archive
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -19,7 +20,6 @@ import (
 	"github.com/skein-dev/skein/internal/blocks"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/volume/replication"
-	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
 const (
@@ -36,7 +36,7 @@ const (
 type Source struct {
 	Dir string
 	// Device has the directory's file system, whose journal has been replayed. With it, neighbouring
-	// files take one read instead of one each. It may be nil.
+	// files and inodes take one read instead of one each. It may be nil.
 	Device io.ReaderAt
 	// Pace is called between small steps of the work, and may delay them. It may be nil.
 	Pace func()
@@ -60,10 +60,7 @@ type listedFile struct {
 
 	content *cachedFile // of a regular file; shared with its hard links and the Cache
 	start   int64       // as in layout
-
-	header     blocks.ID // as in storedFile
-	headerSize int32
-	unread     bool // content is yet to be computed
+	unread  bool        // content is yet to be computed
 }
 
 func (l *listedFile) set(f replication.File) {
@@ -88,11 +85,27 @@ func (l *listedFile) file() replication.File {
 
 func (l *listedFile) isPlain() bool { return l.size <= maxPlainSize }
 
+// hasContent reports whether the file is regular, and not a hard link to an earlier one.
+func (l *listedFile) hasContent() bool {
+	isLink := l.rare != nil && l.rare.Link != ""
+	return l.content != nil && !isLink
+}
+
+// lacksHeader reports whether a file whose content is stored needs storeHeader.
+func (l *listedFile) lacksHeader() bool {
+	if !l.hasContent() || l.content.header.size > 0 {
+		return false
+	}
+	hasHoles := slices.Contains(l.content.ids, blocks.ID{})
+	return !hasHoles
+}
+
 func (l *listedFile) stored() storedFile {
 	if l.content == nil {
 		return storedFile{}
 	}
-	return storedFile{ids: l.content.ids, sum: l.content.sum, plain: l.isPlain(), header: blocks.Ref{ID: l.header, Size: int(l.headerSize)}}
+	header := blocks.Ref{ID: l.content.header.id, Size: int(l.content.header.size)}
+	return storedFile{ids: l.content.ids, sum: l.content.sum, plain: l.isPlain(), header: header}
 }
 
 // Write appends the uncompressed archive to w, which must accept the blocks. It does not need the
@@ -128,7 +141,7 @@ func StoreBlocks(ctx context.Context, store blocks.Writer, src Source, cache *Ca
 		store:  store,
 		cache:  cache,
 		meter:  backupsource.MeterOf(ctx),
-		links:  map[inode]*listedFile{},
+		links:  map[uint64]*listedFile{},
 	}
 	if s.pace == nil {
 		s.pace = func() {}
@@ -136,7 +149,7 @@ func StoreBlocks(ctx context.Context, store blocks.Writer, src Source, cache *Ca
 	s.reader = &pieceReader{root: root, device: src.Device, use: s.storePiece}
 	defer s.reader.stop()
 
-	if err := walkAhead(src.Dir, s.list); err != nil {
+	if err := s.list(src.Dir, src.Device); err != nil {
 		return nil, err
 	}
 	cache.previous = nil // frees its memory
@@ -158,7 +171,7 @@ type storer struct {
 	cache *Cache
 	meter *backupsource.Meter
 
-	links   map[inode]*listedFile // the first path of each file with several
+	links   map[uint64]*listedFile // the first path of each inode with several
 	reader  *pieceReader
 	headers headerEncoder
 
@@ -166,106 +179,15 @@ type storer struct {
 	digest  blockDigest // of current, unless it is plain
 }
 
-// list adds a file without its content.
-func (s *storer) list(e *disk.Entry) error {
-	if e.Type() == unix.S_IFSOCK {
-		return nil // the process that owns a socket recreates it
-	}
-	s.pace()
-
-	f := replication.File{Mode: e.Stat.Mode, UID: e.Stat.Uid, GID: e.Stat.Gid, ModTime: time.Unix(e.Stat.Mtim.Unix())}
-	if !e.IsRoot() {
-		f.Path = e.Path()
-	}
-
-	l := &listedFile{}
-	var err error
-	if e.Type() == unix.S_IFREG {
-		err = s.listRegular(e, &f, l)
-	} else {
-		err = listSpecial(e, &f)
-	}
-	if err != nil {
-		return err
-	}
-
-	l.set(f)
-	s.files = append(s.files, l)
-	return s.ctx.Err()
-}
-
-func (s *storer) listRegular(e *disk.Entry, f *replication.File, l *listedFile) error {
-	f.Size = e.Stat.Size
-	if err := replication.CheckSize(f.Size); err != nil {
-		return err
-	}
-
-	if e.Stat.Nlink > 1 {
-		id := inode{e.Stat.Dev, e.Stat.Ino}
-		if first := s.links[id]; first != nil {
-			f.Link = first.path
-			l.content = first.content
-			return nil
-		}
-		s.links[id] = l
-	}
-
-	fd, err := openFile(e.Dir, e.Name)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-
-	found := s.cache.find(fd, &e.Stat)
-	l.start = found.start
-	l.content = found.cached
-	if l.content == nil || len(l.content.ids) != f.Blocks() {
-		l.content = &cachedFile{}
-		l.unread = true
-		s.meter.Expect(dataSize(&e.Stat))
-	}
-	s.cache.add(found, l.content)
-
-	// Few files have attributes, and this call is much cheaper than one with a path.
-	if n, err := unix.Flistxattr(fd, nil); err == nil && n == 0 {
-		return nil
-	}
-	return listAttributes(e, f)
-}
-
-func listSpecial(e *disk.Entry, f *replication.File) error {
-	switch e.Type() {
-	case unix.S_IFLNK:
-		target := make([]byte, unix.PathMax)
-		n, err := unix.Readlinkat(e.Dir, e.Name, target)
-		if err != nil {
-			return os.NewSyscallError("readlink", err)
-		}
-		f.Target = string(target[:n])
-	case unix.S_IFCHR, unix.S_IFBLK:
-		f.Device = e.Stat.Rdev
-	}
-	return listAttributes(e, f)
-}
-
-func listAttributes(e *disk.Entry, f *replication.File) error {
-	attrs, err := xattr.List(disk.PathAt(e.Dir, e.Name))
-
-	// Labels are assigned on the node where the container runs.
-	f.Attrs = slices.DeleteFunc(attrs, func(a xattr.Attr) bool { return a.Name == "security.selinux" })
-	return err
-}
-
-// confirmCached forgets the cached content of the files whose blocks are not all stored.
+// confirmCached forgets the cached contents and headers whose blocks are not all stored.
 func (s *storer) confirmCached() error {
 	var ids []blocks.ID
 	var owners []*listedFile // of each ID
 	ask := func() error {
 		stored, err := s.store.Has(ids)
 		for i, has := range stored {
-			if !has && !owners[i].unread {
-				owners[i].unread = true
-				s.meter.Expect(owners[i].size)
+			if !has {
+				s.forget(owners[i], ids[i])
 			}
 		}
 
@@ -273,22 +195,28 @@ func (s *storer) confirmCached() error {
 		owners = owners[:0]
 		return err
 	}
+	add := func(l *listedFile, id blocks.ID) error {
+		if id == (blocks.ID{}) {
+			return nil
+		}
+		ids = append(ids, id)
+		owners = append(owners, l)
+		if len(ids) < askSize {
+			return nil
+		}
+		return ask()
+	}
 
-	for _, file := range s.files {
-		if file.content == nil || file.unread || file.file().Link != "" {
+	for _, l := range s.files {
+		if !l.hasContent() || l.unread {
 			continue
 		}
 
-		for _, id := range file.content.ids {
-			if id == (blocks.ID{}) {
-				continue
-			}
-			ids = append(ids, id)
-			owners = append(owners, file)
-			if len(ids) < askSize {
-				continue
-			}
-			if err := ask(); err != nil {
+		if err := add(l, l.content.header.id); err != nil {
+			return err
+		}
+		for _, id := range l.content.ids {
+			if err := add(l, id); err != nil {
 				return err
 			}
 		}
@@ -296,13 +224,28 @@ func (s *storer) confirmCached() error {
 	return ask()
 }
 
-// storeAll sets the contents of the unread files.
+// forget handles a cached block of a file that is not stored.
+func (s *storer) forget(l *listedFile, id blocks.ID) {
+	header := &l.content.header
+	if id == header.id {
+		*header = cachedHeader{key: header.key}
+	} else if !l.unread {
+		l.unread = true
+		s.meter.Expect(l.size)
+	}
+}
+
+// storeAll stores the unread files, and the missing headers of the others.
 func (s *storer) storeAll() error {
 	for _, l := range s.files {
-		if !l.unread {
-			continue
+		var err error
+		if l.unread {
+			err = s.request(l)
+		} else if l.lacksHeader() {
+			s.pace()
+			err = cmp.Or(s.ctx.Err(), l.wrap(s.storeHeader(l)))
 		}
-		if err := s.request(l); err != nil {
+		if err != nil {
 			return err
 		}
 	}
@@ -399,8 +342,8 @@ func (s *storer) storePiece(p piece, data []byte) error {
 	return nil
 }
 
-// beginFile stores the header that a file has unless it has holes. Next to the file's data, it keeps
-// the archive contiguous in the store.
+// beginFile stores the header of a file. Next to the file's data, it keeps the archive contiguous in
+// the store.
 func (s *storer) beginFile(l *listedFile, f *replication.File) error {
 	s.current = l
 	l.content.read = true
@@ -408,13 +351,20 @@ func (s *storer) beginFile(l *listedFile, f *replication.File) error {
 	if !l.isPlain() {
 		s.digest = newBlockDigest()
 	}
+	return s.storeHeader(l)
+}
 
-	header, err := s.headers.encode(regularHeader(f, &storedFile{plain: l.isPlain()}))
-	if err != nil || len(header) > int(f.BlockSize()) {
+// storeHeader stores the header that a file has unless it has holes.
+func (s *storer) storeHeader(l *listedFile) error {
+	f := l.file()
+	data, err := s.headers.encode(regularHeader(&f, &storedFile{plain: l.isPlain()}))
+	if err != nil || len(data) > int(f.BlockSize()) {
 		return err
 	}
-	l.headerSize = int32(len(header))
-	l.header, err = s.store.Put(header)
+
+	header := &l.content.header
+	header.size = int32(len(data))
+	header.id, err = s.store.Put(data)
 	return err
 }
 
