@@ -16,9 +16,14 @@ type Index[V any] struct {
 	pages []*[indexPage]indexEntry[V]
 	count uint32
 	next  uint32 // the entry after the one that was last found
+	// hashed is the number of entries that slots has. The later ones may include duplicates.
+	hashed uint32
 
-	seed  maphash.Seed // a peer can choose IDs
-	slots []uint32     // a hash table with linear probing; 1 + the number of an entry, or 0
+	seed maphash.Seed // a peer can choose IDs
+	// slots is a hash table with linear probing. A slot is 0, or has 1 + the number of an entry in the
+	// bits of mask. Its other bits are from the ID's hash, so that a probe rarely has to load the entry.
+	slots []uint32
+	mask  uint32 // len(slots) - 1
 }
 
 type indexEntry[V any] struct {
@@ -33,6 +38,7 @@ func (x *Index[V]) Find(id ID) *V {
 	if x.count == 0 {
 		return nil
 	}
+	x.hashAdded()
 
 	// The header and the data of small files alternate, and are looked up separately.
 	for n := x.next; n < min(x.next+2, x.count); n++ {
@@ -42,59 +48,79 @@ func (x *Index[V]) Find(id ID) *V {
 		}
 	}
 
-	slot := *x.slot(id)
-	if slot == 0 {
+	slot, _ := x.slot(&id)
+	if *slot == 0 {
 		return nil
 	}
-	x.next = slot
-	return &x.entry(slot - 1).value
+	x.next = *slot & x.mask
+	return &x.entry(x.next - 1).value
 }
 
 // Add adds an ID. If the Index has it already, its value stays.
 func (x *Index[V]) Add(id ID, value V) {
-	if int(x.count) >= len(x.slots)/4*3 {
-		x.grow()
-	}
-	slot := x.slot(id)
-	if *slot != 0 {
-		return
-	}
-
-	if x.count%indexPage == 0 {
+	if int(x.count) == len(x.pages)*indexPage {
 		x.pages = append(x.pages, new([indexPage]indexEntry[V]))
 	}
 	*x.entry(x.count) = indexEntry[V]{value: value, id: id}
 	x.count++
-	*slot = x.count
 }
 
-// slot returns the slot that has id, or else the free one where it belongs.
-func (x *Index[V]) slot(id ID) *uint32 {
-	mask := uint64(len(x.slots) - 1)
-	for i := maphash.Bytes(x.seed, id[:]); ; i++ {
-		slot := &x.slots[i&mask]
-		if *slot == 0 || x.entry(*slot-1).id == id {
-			return slot
-		}
+// hashAdded adds the new entries to the hash table, and removes the duplicates among them. A backup
+// starts with the IDs of all stored blocks, for which the table is thus built only once.
+func (x *Index[V]) hashAdded() {
+	if int(x.count) > len(x.slots)/4*3 {
+		x.resetSlots()
 	}
+
+	for n := x.hashed; n < x.count; n++ {
+		e := x.entry(n)
+		slot, tag := x.slot(&e.id)
+		if *slot != 0 {
+			continue
+		}
+
+		if n != x.hashed {
+			*x.entry(x.hashed) = *e
+		}
+		x.hashed++
+		*slot = tag | x.hashed
+	}
+	x.count = x.hashed
 }
 
-func (x *Index[V]) grow() {
+// resetSlots replaces the hash table with an empty one that has room for all entries.
+func (x *Index[V]) resetSlots() {
+	size := indexPage
+	for int(x.count) > size/4*3 {
+		size *= 2
+	}
+
 	x.seed = maphash.MakeSeed()
-	x.slots = make([]uint32, max(indexPage, 2*len(x.slots)))
-	mask := uint64(len(x.slots) - 1)
-	for n := range x.count {
-		i := maphash.Bytes(x.seed, x.entry(n).id[:])
-		for x.slots[i&mask] != 0 { // the IDs are distinct, and comparing them would miss the CPU's cache
-			i++
+	x.slots = make([]uint32, size)
+	x.mask = uint32(size - 1)
+	x.hashed = 0
+}
+
+// slot returns the slot that has id, or else the free one where it belongs. tag has the slot's bits
+// outside the mask.
+func (x *Index[V]) slot(id *ID) (slot *uint32, tag uint32) {
+	hash := uint32(maphash.Bytes(x.seed, id[:]))
+	tag = hash &^ x.mask
+	for i := hash; ; i++ {
+		slot = &x.slots[i&x.mask]
+		if *slot == 0 {
+			return slot, tag
 		}
-		x.slots[i&mask] = n + 1
+		if *slot&^x.mask == tag && x.entry(*slot&x.mask-1).id == *id {
+			return slot, tag
+		}
 	}
 }
 
 // IDs returns the IDs in the order of insertion.
 func (x *Index[V]) IDs() iter.Seq[ID] {
 	return func(yield func(ID) bool) {
+		x.hashAdded()
 		for n := range x.count {
 			if !yield(x.entry(n).id) {
 				return

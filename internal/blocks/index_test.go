@@ -24,20 +24,36 @@ func TestIndexMatchesMap(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for i := range 10 * indexPage {
 		id := ID{0: byte(random.IntN(256)), 15: byte(random.IntN(32))}
-		check(id)
 		index.Add(id, i)
 		if _, exists := want[id]; !exists {
 			want[id] = i
 			order = append(order, id)
 		}
-		check(id)
-		check(ID{}) // as in an unused entry
+
+		isInBatch := i%3000 > 500 // of several calls to Add in a row
+		if !isInBatch {
+			check(id)
+			check(ID{0: id[0], 15: id[15] + 1})
+			check(ID{}) // as in an unused entry
+		}
 	}
 
+	if !slices.Equal(slices.Collect(index.IDs()), order) {
+		t.Error("the IDs are not in the order of insertion")
+	}
 	for _, id := range order {
 		check(id)
 	}
-	if !slices.Equal(slices.Collect(index.IDs()), order) {
-		t.Error("the IDs are not in the order of insertion")
+}
+
+// BenchmarkIndexAdd adds the blocks of a backup of 10 GB.
+func BenchmarkIndexAdd(b *testing.B) {
+	const count = 630_000
+	for b.Loop() {
+		var index Index[[3]uint32]
+		for i := range count {
+			index.Add(ID{byte(i), byte(i >> 8), byte(i >> 16)}, [3]uint32{})
+		}
+		index.Find(ID{})
 	}
 }
