@@ -173,7 +173,8 @@ func (r *pieceReader) readRun(buf []byte, first, last *piece) error {
 		return r.readFile(buf[first.at:first.at+first.space()], first)
 	}
 
-	_, err := r.device.ReadAt(buf[first.at:last.at+last.size], first.deviceOffset())
+	// The device verifies whole blocks, and would have to copy a part of one.
+	_, err := r.device.ReadAt(buf[first.at:last.at+last.space()], first.deviceOffset())
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}
