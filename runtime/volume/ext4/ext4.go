@@ -107,7 +107,8 @@ func isSupported(super []byte) bool {
 	hasSizes := uint64(1024)<<le.Uint32(super[superLogBlockSize:]) == BlockSize &&
 		le.Uint16(super[superInodeSize:]) == inodeSize &&
 		le.Uint16(super[superDescriptorSize:]) == descriptorSize &&
-		le.Uint32(super[superInodesPerGroup:]) > 0
+		le.Uint32(super[superInodesPerGroup:]) > 0 &&
+		le.Uint32(super[superBlockCountHigh:]) < 1<<16 // an extent has 48 bits for its block
 	return intact && hasFeatures && hasSizes
 }
 
@@ -133,7 +134,12 @@ func (fs *FileSystem) locate(number uint64) (int64, error) {
 	if table == 0 || table >= fs.blocks {
 		return 0, nil
 	}
-	return int64(table*BlockSize + index*inodeSize), nil
+
+	offset = int64(table*BlockSize + index*inodeSize)
+	if offset >= int64(fs.blocks*BlockSize) {
+		return 0, nil
+	}
+	return offset, nil
 }
 
 func join(high, low uint32) uint64 { return uint64(high)<<32 | uint64(low) }

@@ -19,7 +19,7 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 )
 
-func check(t *testing.T, errs ...error) {
+func check(t testing.TB, errs ...error) {
 	t.Helper()
 	if err := errors.Join(errs...); err != nil {
 		t.Fatal(err)

@@ -95,16 +95,21 @@ func joinHalves(high, low []byte) uint32 {
 	return uint32(le.Uint16(high))<<16 | uint32(le.Uint16(low))
 }
 
-// verify checks the checksum of an inode, which also covers its number. It overwrites the checksum.
+// verify checks the checksum of an inode, and overwrites it.
 func (fs *FileSystem) verify(number uint64, inode []byte) bool {
 	want := joinHalves(inode[inodeChecksumHigh:], inode[inodeChecksumLow:])
+	return fs.checksum(number, inode) == want
+}
+
+// checksum computes the checksum of an inode, which also covers its number. It zeroes the stored one.
+func (fs *FileSystem) checksum(number uint64, inode []byte) uint32 {
 	le.PutUint16(inode[inodeChecksumHigh:], 0)
 	le.PutUint16(inode[inodeChecksumLow:], 0)
 
 	le.PutUint32(fs.identity[:], uint32(number))
 	copy(fs.identity[4:], inode[inodeGeneration:])
 	sum := crc32.Update(fs.seed, castagnoli, fs.identity[:])
-	return ^crc32.Update(sum, castagnoli, inode) == want
+	return ^crc32.Update(sum, castagnoli, inode)
 }
 
 // hasAttributes reports whether an inode may have extended attributes other than an SELinux label.
