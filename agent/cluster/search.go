@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"math/rand/v2"
+	"net/netip"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -113,7 +114,7 @@ func (c *Cluster) askVoters(ctx context.Context) (leader, last string, err error
 			c.log.Debug("voter did not respond", "node", name, "err", err)
 			continue
 		}
-		if leader := c.view.recordReply(c.name, resp.GetLeader(), peerAddrs(resp.GetVoters())); leader != "" {
+		if leader := c.view.recordReply(c.name, resp.GetLeader(), namedVoters(name, resp)); leader != "" {
 			return leader, name, nil
 		}
 		if resp.GetLogDamage() == "" { // otherwise it has no state to follow
@@ -123,6 +124,18 @@ func (c *Cluster) askVoters(ctx context.Context) (leader, last string, err error
 	}
 	c.view.set("", nil)
 	return "", last, nil
+}
+
+// namedVoters returns the voters in a node's response, or nil if they would leave the caller without
+// a node to ask. A voter that is still reading its log names the voters of its last snapshot, which
+// may be only the caller.
+func namedVoters(from string, resp *skeinv1.LeaderResponse) map[string]netip.AddrPort {
+	voters := peerAddrs(resp.GetVoters())
+	_, namesItself := voters[from]
+	if resp.GetLeader() == "" && !namesItself {
+		return nil
+	}
+	return voters
 }
 
 // queryLeader asks one voter for the leader and the voters.

@@ -2,9 +2,13 @@ package cluster
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestSearchSlowsDownWhileVotersDisagree(t *testing.T) {
@@ -32,5 +36,26 @@ func TestSearchSlowsDownWhileVotersDisagree(t *testing.T) {
 				t.Errorf("%s: the rounds took %s, want %s", name, got, tc.want)
 			}
 		})
+	}
+}
+
+func TestResponseLeavesNodeToAsk(t *testing.T) {
+	for name, tc := range map[string]struct {
+		leader       string
+		voters, want []string
+	}{
+		"a voter that has not read its log": {voters: []string{"n1"}},
+		"a voter during an election":        {voters: []string{"n2", "n3"}, want: []string{"n2", "n3"}},
+		"a former voter with a leader":      {leader: "n3", voters: []string{"n3"}, want: []string{"n3"}},
+	} {
+		resp := &skeinv1.LeaderResponse{Leader: tc.leader}
+		for _, voter := range tc.voters {
+			resp.Voters = append(resp.Voters, &skeinv1.Peer{Name: voter, Addr: "10.0.0.1:7373"})
+		}
+
+		got := slices.Sorted(maps.Keys(namedVoters("n2", resp)))
+		if !slices.Equal(got, tc.want) {
+			t.Errorf("%s: got the voters %v, want %v", name, got, tc.want)
+		}
 	}
 }
