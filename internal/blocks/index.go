@@ -117,6 +117,18 @@ func (x *Index[V]) slot(id *ID) (slot *uint32, tag uint32) {
 	}
 }
 
+// Values returns the values in the order of insertion.
+func (x *Index[V]) Values() iter.Seq[V] {
+	return func(yield func(V) bool) {
+		x.hashAdded()
+		for n := range x.count {
+			if !yield(x.entry(n).value) {
+				return
+			}
+		}
+	}
+}
+
 // IDs returns the IDs in the order of insertion.
 func (x *Index[V]) IDs() iter.Seq[ID] {
 	return func(yield func(ID) bool) {

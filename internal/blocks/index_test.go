@@ -41,8 +41,12 @@ func TestIndexMatchesMap(t *testing.T) {
 	if !slices.Equal(slices.Collect(index.IDs()), order) {
 		t.Error("the IDs are not in the order of insertion")
 	}
-	for _, id := range order {
+	values := slices.Collect(index.Values())
+	for i, id := range order {
 		check(id)
+		if values[i] != want[id] {
+			t.Fatalf("value %d is %d, want %d", i, values[i], want[id])
+		}
 	}
 }
 

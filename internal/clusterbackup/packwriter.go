@@ -153,8 +153,7 @@ func (w *packWriter) flush(ctx context.Context) ([]packUse, error) {
 		return nil, w.err
 	}
 	used := make([]int64, len(w.packs))
-	for id := range w.known.IDs() {
-		at := w.known.Find(id)
+	for at := range w.known.Values() {
 		if at.size&appended != 0 {
 			used[at.pack] += int64(at.size &^ appended)
 		}

@@ -137,6 +137,6 @@ func (s *set) readSealed(ctx context.Context, store Store, path string) (data []
 	if err != nil {
 		return nil, false, err
 	}
-	data, invalid := s.aead.Open(nil, nil, sealed, []byte(path))
+	data, invalid := s.aead.Open(sealed[:0], nil, sealed, []byte(path))
 	return data, invalid == nil, nil
 }

@@ -87,13 +87,14 @@ func exportBlocks(cluster *client.Cluster, namespace string) clusterbackup.Block
 		defer func() { _ = stream.Close() }() // the outcome is already known
 		// If a send fails, Receive returns the cause.
 		req := &skeinv1.ExportClusterBlocksRequest{Namespace: namespace, BlockKey: key[:], AllowIncomplete: true, AllowFrames: true}
+		req.Known = make([]byte, 0, batch)
 		for id := range known {
 			req.Known = append(req.Known, id[:]...)
 			if len(req.GetKnown()) >= batch {
 				if stream.Send(req) != nil {
 					break
 				}
-				req = &skeinv1.ExportClusterBlocksRequest{}
+				req = &skeinv1.ExportClusterBlocksRequest{Known: make([]byte, 0, batch)}
 			}
 		}
 		_ = stream.Send(req)
