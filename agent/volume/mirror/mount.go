@@ -22,7 +22,10 @@ import (
 const (
 	// idleSyncInterval is how often a mount is checked while nothing is written to its device. The
 	// kernel writes to it when it finds an error.
-	idleSyncInterval = 30 * time.Second
+	idleSyncInterval = 5 * time.Minute
+	// tightSyncInterval applies instead on a disk that is nearly full. Other volumes may then use up
+	// the room of an idle one, or need the space of its deleted files.
+	tightSyncInterval = 30 * time.Second
 	// releasePoll is how often a move checks whether the volume's Pods have stopped.
 	releasePoll = 50 * time.Millisecond
 	// mountRetry is the delay before a damaged file system is mounted again.
@@ -81,8 +84,13 @@ type idleState struct {
 
 // isIdle reports whether a sync can be skipped. The caller holds supervisor.mu.
 func (m *mount) isIdle(entry storage.NodeMirror, status mirrorstate.Status) bool {
+	interval := idleSyncInterval
+	if m.supervisor.diskTight {
+		interval = tightSyncInterval
+	}
+
 	unwritten := m.idle.written == status.Written && m.idle.flushes == status.Flushes
-	if !unwritten || time.Since(m.idle.at) >= idleSyncInterval {
+	if !unwritten || time.Since(m.idle.at) >= interval {
 		return false
 	}
 	return sameState(status, m.lastStatus) && reflect.DeepEqual(entry, m.lastEntry)

@@ -162,6 +162,23 @@ func TestIdleMountIsNotWoken(t *testing.T) {
 	}
 }
 
+func TestIdleMountIsWokenSoonerOnTightDisk(t *testing.T) {
+	t.Parallel()
+	for _, tight := range []bool{false, true} {
+		s := newIdleSupervisor(t)
+		s.diskTight = tight
+		m := addMount(s, mirrorstate.Status{Epoch: 7})
+		s.syncMounts(t.Context(), true)
+		received(m.wake.C())
+		m.setIdle(idleState{at: time.Now().Add(-tightSyncInterval)})
+
+		s.syncMounts(t.Context(), true)
+		if woken := received(m.wake.C()); woken != tight {
+			t.Errorf("the disk is tight: %t, but the mount is woken: %t", tight, woken)
+		}
+	}
+}
+
 func TestIdleMountIsWokenOnlyByItsVolume(t *testing.T) {
 	t.Parallel()
 	release := storage.NodeMirror{Release: time.Now()}
