@@ -97,6 +97,11 @@ func (p *pass) yieldReleaseSnapshots(v *volume) {
 // without a reason. reasons is keyed by a snapshot's ID or request. A snapshot that has replaced a
 // deleted one takes over its name.
 func (c *Controller) RetainReleaseSnapshots(ctx context.Context, namespace string, reasons map[string]storage.KeepReason) error {
+	// A pass reads all volumes, and a new leader calls this for every namespace.
+	if c.isRetained(namespace, reasons) {
+		return nil
+	}
+
 	return c.commitPass(ctx, func(p *pass) error {
 		var kept, dropped []storage.Snapshot
 		for _, v := range p.volumes {
@@ -123,6 +128,48 @@ func (c *Controller) RetainReleaseSnapshots(ctx context.Context, namespace strin
 		}
 		return nil
 	})
+}
+
+// isRetained reports whether RetainReleaseSnapshots is known to have nothing to change.
+func (c *Controller) isRetained(namespace string, reasons map[string]storage.KeepReason) bool {
+	for _, row := range c.volumesPossiblyIn(namespace) {
+		v, err := c.readVolume(row)
+		if err != nil {
+			return false
+		}
+		if v == nil || v.state.Mirror == nil {
+			continue
+		}
+
+		for _, snapshot := range v.state.Mirror.Snapshots {
+			if snapshot.KeptAs != cmp.Or(reasons[snapshot.ID], reasons[snapshot.Request]) {
+				return false
+			}
+		}
+		for _, snapshot := range v.releaseSnapshots() {
+			if snapshot.KeptAs == "" {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// volumesPossiblyIn returns the PersistentVolumes that are not known to belong to another namespace.
+func (c *Controller) volumesPossiblyIn(namespace string) []*state.Row {
+	all := c.term.Store.List(object.KindPersistentVolume, "", "")
+
+	c.term.Cache.Lock()
+	defer c.term.Cache.Unlock()
+
+	var rows []*state.Row
+	for _, row := range all {
+		cached := c.term.Cache.Volumes[row.Key.Name]
+		if cached == nil || cached.Claim.Namespace == "" || cached.Claim.Namespace == namespace {
+			rows = append(rows, row)
+		}
+	}
+	return rows
 }
 
 // inheritName removes the suffix that unusedName gave a snapshot because of one that is now dropped.
