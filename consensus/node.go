@@ -208,6 +208,7 @@ func (n *Node) Run(ctx context.Context) error {
 		return errors.Join(fmt.Errorf("start raft: %w", err), n.gate.Close())
 	}
 	n.raft.Store(r)
+	n.campaignIfAlone(r)
 
 	// raftCtx is the context of the goroutines that raft needs until it has shut down. If the disk
 	// stalls, raft may not shut down until after Run returns.
