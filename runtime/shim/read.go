@@ -35,11 +35,10 @@ type ReadOptions struct {
 func (d Dir) ReadLog(ctx context.Context, id string, opt ReadOptions, each func(Line) error) error {
 	r := &reader{ctx: ctx, dir: d.LogDir(id), since: opt.Since}
 	defer r.close()
-	var err error
-	if r.watch, err = NewWatch(r.dir, watchMask); err != nil {
+	closed, err := r.watchUnlessClosed()
+	if err != nil {
 		return err
 	}
-	closed := exists(filepath.Join(r.dir, ClosedFile))
 	files, err := r.open()
 	if err != nil {
 		return err
@@ -85,11 +84,10 @@ type frameFunc func(stream byte, t time.Time, data []byte) error
 func (d Dir) FollowLog(ctx context.Context, id string, from LogStart, each func(stream byte, t time.Time, data []byte) error) error {
 	r := &reader{ctx: ctx, dir: d.LogDir(id)}
 	defer r.close()
-	var err error
-	if r.watch, err = NewWatch(r.dir, watchMask); err != nil {
+	closed, err := r.watchUnlessClosed()
+	if err != nil {
 		return err
 	}
-	closed := exists(filepath.Join(r.dir, ClosedFile))
 	files, err := r.open()
 	if err != nil {
 		return err
@@ -139,9 +137,24 @@ type reader struct {
 	ctx      context.Context
 	dir      string
 	since    time.Time
-	watch    *Watch
+	watch    *Watch // nil if the log was closed from the start
 	current  cursor // cursor in the newer file
 	progress progress
+}
+
+// watchUnlessClosed reports whether the log is complete, and watches it if not. Closing a watch takes
+// about 10 ms, and the agent reads the log of every container that exits.
+func (r *reader) watchUnlessClosed() (closed bool, err error) {
+	marker := filepath.Join(r.dir, ClosedFile)
+	if exists(marker) {
+		return true, nil
+	}
+
+	r.watch, err = NewWatch(r.dir, watchMask)
+	if err != nil {
+		return false, err
+	}
+	return exists(marker), nil // the log may have been closed before the watch began
 }
 
 func (r *reader) close() {

@@ -229,6 +229,25 @@ func TestReadLogEnds(t *testing.T) {
 	})
 }
 
+func TestClosedLogIsNotWatched(t *testing.T) {
+	d := Dir(t.TempDir())
+	if err := d.Create(); err != nil {
+		t.Fatal(err)
+	}
+	log := newFakeLog(t, d, "c")
+
+	for _, wantClosed := range []bool{false, true} {
+		r := &reader{dir: d.LogDir("c")}
+		closed, err := r.watchUnlessClosed()
+		watched := r.watch != nil
+		r.close()
+		if err != nil || closed != wantClosed || watched == wantClosed {
+			t.Errorf("closed = %v, watched = %v, err = %v; want closed = %v and a watch only if open", closed, watched, err, wantClosed)
+		}
+		log.end()
+	}
+}
+
 func FuzzCursor(f *testing.F) {
 	f.Add([]byte{}, 0)
 	f.Add(append(frame(1, 1, "hello\n"), frame(2, 2, "x")...), 7)

@@ -70,7 +70,8 @@ func await(ctx context.Context, path string, ready func() bool) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = w.Close() }()
+	// The kernel takes a grace period, about 10 ms, to close an inotify instance.
+	defer func() { go func() { _ = w.Close() }() }()
 	for !ready() {
 		if err := w.Wait(ctx); err != nil {
 			return err
