@@ -195,7 +195,9 @@ func (d *Driver) Run(ctx context.Context) error {
 		d.mu.Unlock()
 		for _, b := range added {
 			wg.Go(func() { d.watch(ctx, b) })
-			wg.Go(func() { d.sync(b) })
+			if !b.stale { // the records of an earlier boot were read from the disk
+				wg.Go(func() { d.sync(b) })
+			}
 		}
 		select {
 		case <-ctx.Done():

@@ -201,7 +201,12 @@ func (d *Driver) recordExit(b *instance) (known bool) {
 	e.Message = d.message(b.id)
 	e.LeaseLost = !e.OOMKilled && d.leaseLost(b.id.Pod, e)
 	path := filepath.Join(d.containerDir(b.id), exitFile)
-	writeErr := writeJSON(path, e, atomicfile.Write)
+	write := atomicfile.Write
+	if b.stale && e.Code == -1 {
+		// The container died with its host. If the record is lost, the next driver finds the same.
+		write = atomicfile.WriteUnsynced
+	}
+	writeErr := writeJSON(path, e, write)
 	b.exit = e
 	if b.pidfd != nil {
 		_ = b.pidfd.Close()
