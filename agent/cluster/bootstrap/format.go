@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -109,23 +110,47 @@ type Format struct {
 	// alive.
 	SupportedBy func(node string) (format uint32, alive bool)
 	Logger      *slog.Logger
+
+	decoded atomic.Pointer[decodedFormat] // caches the result for Writable, which most reconciles call
+}
+
+// A decodedFormat is the format that a row of the Keyring records.
+type decodedFormat struct {
+	row    *state.Row
+	format uint32
 }
 
 // Writable returns the newest format that may be written.
 func (f *Format) Writable() uint32 {
-	format, _, err := clusterFormat(f.Raft.Store())
-	if err != nil {
+	row, ok := f.Raft.Store().Get(keyringKey)
+	if !ok {
 		return firstFormat
 	}
-	return min(format, f.Newest)
+
+	last := f.decoded.Load()
+	if last == nil || last.row != row {
+		format, _, err := keyringFormat(row)
+		if err != nil {
+			return firstFormat
+		}
+		last = &decodedFormat{row: row, format: format}
+		f.decoded.Store(last)
+	}
+	return min(last.format, f.Newest)
 }
+
+var keyringKey = state.Key{Kind: object.KindKeyring, Name: object.KeyringName}
 
 // clusterFormat returns the cluster's format as recorded in s.
 func clusterFormat(s *state.Store) (format uint32, ring *object.Keyring, err error) {
-	row, ok := s.Get(state.Key{Kind: object.KindKeyring, Name: object.KeyringName})
+	row, ok := s.Get(keyringKey)
 	if !ok {
 		return firstFormat, nil, nil
 	}
+	return keyringFormat(row)
+}
+
+func keyringFormat(row *state.Row) (format uint32, ring *object.Keyring, err error) {
 	if ring, err = object.Decode[object.Keyring](row); err != nil {
 		return 0, nil, err
 	}
