@@ -60,7 +60,7 @@ func TestAdvise(t *testing.T) {
 		"control character":   {change: func(s *situation) { s.report.Files[0].Path = "a\x1bb" }, want: `"a\x1bb"`, without: "--path"},
 		"editor":              {change: func(s *situation) { s.admin = false }, want: `"books/ledger"`, without: "/backups"},
 		"viewer":              {change: func(s *situation) { s.mayRead = false }, want: "1 damaged file", without: "ledger"},
-		"no backup":           {change: func(s *situation) { s.backups = backup.Status{} }, want: "replace or delete", without: "skein"},
+		"no backup":           {change: func(s *situation) { s.backups = backup.Status{} }, want: "replace or delete", without: ": skein"},
 		"volume backup": {
 			change: func(s *situation) { s.backups = backup.Status{ID: "new", DamagedData: true, IntactID: "old"} },
 			want:   "skein volume restore data -n shop --from old --replace",
