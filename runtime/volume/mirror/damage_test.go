@@ -211,6 +211,34 @@ func TestSumsKeepResyncFromSpreadingDamage(t *testing.T) {
 	})
 }
 
+// A new mirror has stored no sums yet. Its report must still outlast a power cut.
+func TestSumsOfNewMirrorRememberZeroedBlock(t *testing.T) {
+	t.Parallel()
+	scenario(t, options{}, func(c *cluster) {
+		p := c.newProbe()
+		c.sleep(sealTime)
+		c.harm("zeros", p, c.members()...)
+
+		newcomer := c.nodes[2]
+		c.add(newcomer)
+		c.awaitHealthy()
+		c.expectReported(p, newcomer)
+
+		// The primary cannot report the damage to it again.
+		c.powerOff(c.nodes[0])
+		c.powerOff(c.nodes[1])
+		c.powerOff(newcomer)
+		c.locked(func() { c.leader.absent = true })
+		c.boot(newcomer)
+		c.sleep(time.Second)
+		c.expectReported(p, newcomer)
+
+		c.heal()
+		c.awaitHealthy()
+		c.rewrite(p)
+	})
+}
+
 func TestSumsProtectOldMirrorProcess(t *testing.T) {
 	t.Parallel()
 	scenario(t, options{}, func(c *cluster) {

@@ -149,10 +149,7 @@ func (img *image) setDamage(report *sums.Report) {
 		return
 	}
 
-	body, err := report.Encode()
-	if err == nil {
-		err = img.disk.WriteFile(damageFile, body)
-	}
+	err := img.saveDamage(report)
 	img.damageUnsaved = err != nil
 	if err != nil {
 		// The old version may list a block that has been zeroed since. The sums still reveal the damage.
@@ -162,6 +159,27 @@ func (img *image) setDamage(report *sums.Report) {
 
 	img.damage.Store(report)
 	img.changed()
+}
+
+// saveDamage stores a report. A new copy may not have a SumsFile yet, so saveDamage creates it. Without
+// that file, loadDamage would take a block that is damaged by zeros for one that an older process has trimmed.
+func (img *image) saveDamage(report *sums.Report) error {
+	body, err := report.Encode()
+	if err != nil {
+		return err
+	}
+	if err := img.disk.WriteFile(damageFile, body); err != nil {
+		return err
+	}
+	if len(report.Damaged) == 0 {
+		return nil
+	}
+
+	// On a full disk, the report is still worth keeping.
+	if file, err := img.openSums(); err == nil {
+		_ = file.Close() // nothing was written
+	}
+	return nil
 }
 
 func (img *image) describeDamage() mirrorstate.Damage {
