@@ -1403,6 +1403,8 @@ type RestoreClusterResponse struct {
 	SetAside        map[string]string `protobuf:"bytes,63,rep,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // for a plan, the volume with the replaced data, by NAMESPACE/NAME
 	Users           []*ClaimUser      `protobuf:"bytes,64,rep,name=users,proto3" json:"users,omitempty"`                                                                                                 // set in the last step if the request has replace
 	MissingImages   []string          `protobuf:"bytes,65,rep,name=missing_images,json=missingImages,proto3" json:"missing_images,omitempty"`                                                            // for a plan, those of the request that are in scope
+	CanStage        bool              `protobuf:"varint,66,opt,name=can_stage,json=canStage,proto3" json:"can_stage,omitempty"`                                                                          // for a plan, every node supports StagedRestoreService
+	ChangesClasses  bool              `protobuf:"varint,67,opt,name=changes_classes,json=changesClasses,proto3" json:"changes_classes,omitempty"`                                                        // for a plan, the restore creates or changes a StorageClass
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1575,6 +1577,20 @@ func (x *RestoreClusterResponse) GetMissingImages() []string {
 		return x.MissingImages
 	}
 	return nil
+}
+
+func (x *RestoreClusterResponse) GetCanStage() bool {
+	if x != nil {
+		return x.CanStage
+	}
+	return false
+}
+
+func (x *RestoreClusterResponse) GetChangesClasses() bool {
+	if x != nil {
+		return x.ChangesClasses
+	}
+	return false
 }
 
 // ClaimUser is a workload that uses restored claims.
@@ -2760,7 +2776,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\fRestoreGroup\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\x12\n" +
-	"\x04node\x18\x03 \x01(\tR\x04node\"\xfc\x06\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\"\xc2\a\n" +
 	"\x16RestoreClusterResponse\x12+\n" +
 	"\aapplied\x18\x01 \x03(\v2\x11.skein.v1.AppliedR\aapplied\x12\x16\n" +
 	"\x06images\x18\x02 \x03(\tR\x06images\x12.\n" +
@@ -2782,7 +2798,9 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\awaiting\x18> \x03(\v2\x13.skein.v1.ObjectRefR\awaiting\x12K\n" +
 	"\tset_aside\x18? \x03(\v2..skein.v1.RestoreClusterResponse.SetAsideEntryR\bsetAside\x12)\n" +
 	"\x05users\x18@ \x03(\v2\x13.skein.v1.ClaimUserR\x05users\x12%\n" +
-	"\x0emissing_images\x18A \x03(\tR\rmissingImages\x1a;\n" +
+	"\x0emissing_images\x18A \x03(\tR\rmissingImages\x12\x1b\n" +
+	"\tcan_stage\x18B \x01(\bR\bcanStage\x12'\n" +
+	"\x0fchanges_classes\x18C \x01(\bR\x0echangesClasses\x1a;\n" +
 	"\rSetAsideEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"~\n" +

@@ -2244,7 +2244,9 @@ type FillVolumeStart struct {
 	Paced    bool                   `protobuf:"varint,131,opt,name=paced,proto3" json:"paced,omitempty"`                       // write back continuously, so that other users of the disk are not delayed
 	// If not 0, write the files into the image of a thin mirrored volume with a device of this size.
 	// A node that cannot do so creates a directory.
-	DeviceBytes   int64 `protobuf:"varint,150,opt,name=device_bytes,json=deviceBytes,proto3" json:"device_bytes,omitempty"`
+	DeviceBytes int64 `protobuf:"varint,150,opt,name=device_bytes,json=deviceBytes,proto3" json:"device_bytes,omitempty"`
+	// The leader may delete a directory that no restore is going to bind. It always may for an image.
+	Staged        bool `protobuf:"varint,160,opt,name=staged,proto3" json:"staged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2326,6 +2328,13 @@ func (x *FillVolumeStart) GetDeviceBytes() int64 {
 		return x.DeviceBytes
 	}
 	return 0
+}
+
+func (x *FillVolumeStart) GetStaged() bool {
+	if x != nil {
+		return x.Staged
+	}
+	return false
 }
 
 type FillVolumeResponse struct {
@@ -2983,7 +2992,7 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x11FillVolumeRequest\x12/\n" +
 	"\x05start\x18\x01 \x01(\v2\x19.skein.v1.FillVolumeStartR\x05start\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\x12\x12\n" +
-	"\x04next\x18\x03 \x01(\bR\x04next\"\xe2\x01\n" +
+	"\x04next\x18\x03 \x01(\bR\x04next\"\xfb\x01\n" +
 	"\x0fFillVolumeStart\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12.\n" +
 	"\x06target\x18\x02 \x01(\v2\x16.skein.v1.BackupTargetR\x06target\x12\x12\n" +
@@ -2991,7 +3000,8 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\barchives\x18\x04 \x01(\x05R\barchives\x12\x1c\n" +
 	"\tmax_bytes\x18\x82\x01 \x01(\x03R\bmaxBytes\x12\x15\n" +
 	"\x05paced\x18\x83\x01 \x01(\bR\x05paced\x12\"\n" +
-	"\fdevice_bytes\x18\x96\x01 \x01(\x03R\vdeviceBytes\"D\n" +
+	"\fdevice_bytes\x18\x96\x01 \x01(\x03R\vdeviceBytes\x12\x17\n" +
+	"\x06staged\x18\xa0\x01 \x01(\bR\x06staged\"D\n" +
 	"\x12FillVolumeResponse\x12.\n" +
 	"\x06filled\x18\x01 \x01(\v2\x16.skein.v1.FilledVolumeR\x06filled\"\xa3\x02\n" +
 	"\fFilledVolume\x12$\n" +

@@ -456,6 +456,7 @@ type ReportNamesRequest struct {
 	HasProjects   bool                   `protobuf:"varint,2,opt,name=has_projects,json=hasProjects,proto3" json:"has_projects,omitempty"` // projects is complete; otherwise it is omitted
 	Projects      []*ProjectRuns         `protobuf:"bytes,3,rep,name=projects,proto3" json:"projects,omitempty"`
 	Version       uint64                 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"` // of the last response that the caller has received
+	Staged        []string               `protobuf:"bytes,5,rep,name=staged,proto3" json:"staged,omitempty"`    // the unassigned directories that were filled with FillVolumeStart.staged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -516,6 +517,13 @@ func (x *ReportNamesRequest) GetVersion() uint64 {
 		return x.Version
 	}
 	return 0
+}
+
+func (x *ReportNamesRequest) GetStaged() []string {
+	if x != nil {
+		return x.Staged
+	}
+	return nil
 }
 
 type ReportNamesResponse struct {
@@ -1141,14 +1149,15 @@ const file_skein_v1_volumename_proto_rawDesc = "" +
 	"\x06record\x18\t \x01(\v2\x16.skein.v1.MirrorRecordR\x06record\x12\x14\n" +
 	"\x05image\x18\n" +
 	" \x01(\tR\x05image\x12\x1a\n" +
-	"\brestored\x18\v \x01(\bR\brestored\"\xbe\x01\n" +
+	"\brestored\x18\v \x01(\bR\brestored\"\xd6\x01\n" +
 	"\x12ReportNamesRequest\x128\n" +
 	"\n" +
 	"unassigned\x18\x01 \x03(\v2\x18.skein.v1.UnassignedDataR\n" +
 	"unassigned\x12!\n" +
 	"\fhas_projects\x18\x02 \x01(\bR\vhasProjects\x121\n" +
 	"\bprojects\x18\x03 \x03(\v2\x15.skein.v1.ProjectRunsR\bprojects\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\x04R\aversion\"\xc5\x02\n" +
+	"\aversion\x18\x04 \x01(\x04R\aversion\x12\x16\n" +
+	"\x06staged\x18\x05 \x03(\tR\x06staged\"\xc5\x02\n" +
 	"\x13ReportNamesResponse\x12\x14\n" +
 	"\x05known\x18\x01 \x03(\tR\x05known\x12#\n" +
 	"\rneed_projects\x18\x02 \x01(\bR\fneedProjects\x12\x16\n" +
