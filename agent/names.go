@@ -71,11 +71,12 @@ type volumeNames struct{ agent *Agent }
 
 func (v volumeNames) Registry() *leadernames.Registry { return v.agent.leader.VolumeNames() }
 
-func (v volumeNames) ReportNames(_ context.Context, node string, req *skeinv1.ReportNamesRequest) (*skeinv1.ReportNamesResponse, error) {
+func (v volumeNames) ReportNames(ctx context.Context, node string, req *skeinv1.ReportNamesRequest) (*skeinv1.ReportNamesResponse, error) {
 	registry := v.Registry()
 	if registry == nil {
 		return nil, consensus.ErrNotLeader
 	}
+	v.agent.api.DiscardAbandoned(ctx, node, req.GetStaged())
 	return registry.Report(node, req)
 }
 

@@ -43,6 +43,15 @@ func (s *Store) Fill(id string, fill func(dir string, room int64) error) error {
 	return atomicfile.SyncDir(s.cfg.KeepDir)
 }
 
+// StagedFile exists in the directory of a volume that a restore has written, until the volume has its
+// name. The backup has the same data, so the leader may delete the volume if no restore binds it.
+const StagedFile = "staged"
+
+// MarkStaged creates the StagedFile of a volume. dir is the directory that Fill passes to its callback.
+func MarkStaged(dir string) error {
+	return os.WriteFile(filepath.Join(filepath.Dir(dir), StagedFile), nil, 0o600)
+}
+
 // Filled reports whether Fill has been called for a volume.
 func (s *Store) Filled(id string) bool {
 	_, filled := s.filled.Load(id)

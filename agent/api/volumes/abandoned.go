@@ -12,10 +12,10 @@ import (
 	"github.com/skein-dev/skein/agent/store"
 )
 
-// abandonedClaim stands for the claim of an abandoned image, which only the previous leader had in memory.
+// abandonedClaim stands for the claim of an abandoned volume, which only the previous leader had in memory.
 const abandonedClaim = "interrupted-restore"
 
-// protectStaged keeps DiscardAbandoned from deleting the images of volumes until the result is called.
+// protectStaged keeps DiscardAbandoned from deleting new volumes until the result is called.
 func (s *Server) protectStaged(volumes []store.RestoredVolume) (done func()) {
 	for _, v := range volumes {
 		s.unbound.Store(v.ID, struct{}{})
@@ -28,8 +28,8 @@ func (s *Server) protectStaged(volumes []store.RestoredVolume) (done func()) {
 	}
 }
 
-// DiscardAbandoned makes a node delete those of its staged images whose restore has ended with an earlier
-// leader. Discarding and binding both create the PersistentVolume, so only one of them can commit.
+// DiscardAbandoned makes a node delete those of its staged images and directories whose restore has
+// ended. Discarding and binding both create the PersistentVolume, so only one of them can commit.
 func (s *Server) DiscardAbandoned(ctx context.Context, node string, staged []string) {
 	abandoned := store.Restore{Namespace: ingress.SystemNamespace, Node: node}
 	for _, id := range staged {

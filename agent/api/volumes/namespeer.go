@@ -14,7 +14,7 @@ func (p *volumePeerHandler) ReportNames(ctx context.Context, req *skeinv1.Report
 	if p.NameRegistry() == nil {
 		return nil, consensus.ErrNotLeader
 	}
-	if count := len(req.GetUnassigned()) + len(req.GetProjects()); count > maxReportCopies {
+	if count := len(req.GetUnassigned()) + len(req.GetProjects()) + len(req.GetStaged()); count > maxReportCopies {
 		return nil, backend.BadRequest("the report lists too many volumes and projects (%d)", count)
 	}
 	return p.Cfg.Names.ReportNames(ctx, identity.PeerName(ctx), req)

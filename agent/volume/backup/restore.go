@@ -58,7 +58,12 @@ func (b *Backups) Fill(
 		return unpack(dir, room)
 	})
 	if errors.Is(err, volume.ErrNoImage) {
-		err = b.cfg.Volumes.Fill(start.GetVolume(), unpack)
+		err = b.cfg.Volumes.Fill(start.GetVolume(), func(dir string, room int64) error {
+			if err := unpack(dir, room); err != nil || !start.GetStaged() {
+				return err
+			}
+			return volume.MarkStaged(dir)
+		})
 	}
 	if err != nil {
 		return nil, err

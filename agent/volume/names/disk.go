@@ -127,6 +127,20 @@ func (d directory) lacks(name string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
+// isStaged reports whether a restore has written the directory, and it has never had a name.
+func (d directory) isStaged() bool {
+	_, err := os.Lstat(filepath.Join(d.path, volume.StagedFile))
+	return err == nil
+}
+
+func clearStaged(dir string) error {
+	err := os.Remove(filepath.Join(dir, volume.StagedFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
 func (d directory) describeImage(data *skeinv1.UnassignedData) (hasData bool) {
 	meta, err := mirror.ReadMeta(mirror.Dir(d.path))
 	if d.lacks(mirror.ImageFile) || meta.Blank {

@@ -178,7 +178,7 @@ func (k *Keeper) sync(ctx context.Context) (settled bool, err error) {
 	var empty []string
 	var observeErr error
 	if k.cfg.Disk != nil {
-		req.Unassigned, empty, err = k.scan(ctx)
+		empty, err = k.scan(ctx, req)
 		if err != nil {
 			return false, err
 		}
@@ -199,21 +199,21 @@ func (k *Keeper) sync(ctx context.Context) (settled bool, err error) {
 	return complete && !res.GetNeedProjects(), errors.Join(observeErr, err)
 }
 
-// scan lists the directories, and describes the unassigned ones. empty has the volumes that have such a
-// directory, but no data in any.
-func (k *Keeper) scan(ctx context.Context) (unassigned []*skeinv1.UnassignedData, empty []string, _ error) {
+// scan lists the directories, and adds the unassigned ones to req. empty has the volumes that have such
+// a directory, but no data in any.
+func (k *Keeper) scan(ctx context.Context, req *skeinv1.ReportNamesRequest) (empty []string, _ error) {
 	unlock, err := k.lock(ctx)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	defer unlock()
 
 	// The assignment is read first. Otherwise a directory that is being deleted could seem unassigned.
 	if err := errors.Join(k.readAssignment(), k.load()); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if err := k.listDirectories(); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 
 	hasData := map[string]bool{}
@@ -224,14 +224,19 @@ func (k *Keeper) scan(ctx context.Context) (unassigned []*skeinv1.UnassignedData
 
 		data := dir.describe(k.cfg.Dir)
 		hasData[dir.id] = hasData[dir.id] || data != nil
-		beingCreated := data.GetName() == nil && k.cfg.Disk.Filled(dir.id)
-		if data != nil && !beingCreated {
-			unassigned = append(unassigned, data)
+		unnamed := data.GetName() == nil
+		switch {
+		case data == nil:
+		case unnamed && dir.isStaged():
+			req.Staged = append(req.Staged, dir.id)
+		case unnamed && k.cfg.Disk.Filled(dir.id): // its PersistentVolume is about to be created
+		default:
+			req.Unassigned = append(req.Unassigned, data)
 		}
 	}
 
 	maps.DeleteFunc(hasData, func(_ string, has bool) bool { return has })
-	return unassigned, slices.Collect(maps.Keys(hasData)), nil
+	return slices.Collect(maps.Keys(hasData)), nil
 }
 
 // readAssignment decodes the assignment if it has changed. The caller holds writing.
@@ -413,7 +418,10 @@ func (k *Keeper) writeName(dir string, name volumename.Name) error {
 	} else {
 		name.Ran = name.Ran.Merge(k.runsOf(name.Project))
 	}
-	return volumename.Write(dir, name)
+	if err := volumename.Write(dir, name); err != nil {
+		return err
+	}
+	return clearStaged(dir)
 }
 
 // lock acquires writing.

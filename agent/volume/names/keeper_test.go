@@ -30,6 +30,7 @@ type fixture struct {
 	running  []Container
 	response *skeinv1.ReportNamesResponse // nil while there is no leader
 	reported []*skeinv1.UnassignedData
+	staged   []string
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -55,6 +56,7 @@ func (*fixture) Filled(id string) bool { return id == "restored" }
 
 func (f *fixture) ReportNames(_ context.Context, req *skeinv1.ReportNamesRequest) (*skeinv1.ReportNamesResponse, error) {
 	f.reported = req.GetUnassigned()
+	f.staged = req.GetStaged()
 	if f.response == nil {
 		return nil, errNoLeader
 	}
@@ -156,6 +158,25 @@ func TestReportsDataThatIsNotBeingCreated(t *testing.T) {
 		if got := f.Keeps(id); got != want {
 			t.Errorf("Keeps(%q) = %v, want %v", id, got, want)
 		}
+	}
+}
+
+func TestDirectoryIsStagedUntilItHasAName(t *testing.T) {
+	f := newFixture(t)
+	f.write(map[string]string{"v/volume.json": `{"id":"v","generation":1}`, "v/data/f": "", "v/staged": ""})
+	f.mustSync()
+	if !slices.Equal(f.staged, []string{"v"}) || len(f.reported) > 0 {
+		t.Errorf("reported %v as staged and %v as unknown, want only v as staged", f.staged, f.reported)
+	}
+
+	// Pods may have changed the data, so it must stay even if its name and its volume get lost.
+	f.name(false)
+	f.write(map[string]string{filepath.Join("v", volumename.File): "damaged"})
+	f.restart("c2")
+	f.response = nil
+	f.mustSync()
+	if len(f.staged) > 0 || len(f.reported) != 1 {
+		t.Errorf("reported %v as staged and %v as unknown, want only v as unknown", f.staged, f.reported)
 	}
 }
 
