@@ -186,6 +186,7 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.Handle("/"+skeinv1connect.PlacementServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.StorageServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.VolumeBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	mux.Handle("/"+skeinv1connect.StagedRestoreServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.VolumeServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.VolumeSnapshotServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.VolumeSnapshotReadServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))

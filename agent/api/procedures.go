@@ -62,6 +62,17 @@ func onImages[T any](verb string, request func(req *T) (verb, namespace string))
 	return out
 }
 
+// restoring declares a procedure that needs the permission to restore cluster backups, and the actions
+// that targets adds.
+func restoring[T any](targets func(p *planner, req *T)) procedure {
+	out := cluster("create", authz.APIGroup, authz.ResourceClusterBackups)
+	out.targets = func(p *planner, msg any) {
+		p.add(p.action)
+		targets(p, msg.(*T))
+	}
+	return out
+}
+
 func (p procedure) redacted() procedure {
 	p.redact = true
 	return p
@@ -247,6 +258,14 @@ var procedures = map[string]procedure{
 	rpc.VolumeBackupServiceRestoreVolumeProcedure: byRequest("update", claimData, func(p *planner, req *skeinv1.RestoreVolumeRequest) {
 		p.claims(req.GetStart().GetNamespace(), req.GetStart().GetClaim())
 	}),
+	rpc.StagedRestoreServiceRunRestoreProcedure: restoring(func(p *planner, req *skeinv1.RunRestoreRequest) {
+		for _, g := range req.GetStart().GetGroups() {
+			p.restoredClaims(g.GetNamespace())
+		}
+	}),
+	rpc.StagedRestoreServiceStageGroupProcedure: restoring(func(p *planner, req *skeinv1.StageGroupRequest) {
+		p.restoredClaims(req.GetStart().GetTarget().GetNamespace())
+	}),
 	rpc.VolumeBackupServiceGetRestoreProgressProcedure: byRequest("update", claimData, func(p *planner, req *skeinv1.GetRestoreProgressRequest) {
 		p.claims(req.GetNamespace(), req.GetClaim())
 	}),
@@ -431,6 +450,11 @@ func (p *planner) in(namespace, name string) authz.Attributes {
 	a := p.action.In(backend.NamespaceOrDefault(namespace), name)
 	p.add(a)
 	return a
+}
+
+// restoredClaims adds the replacement of the data of a namespace's claims.
+func (p *planner) restoredClaims(namespace string) {
+	p.add(authz.Action("update", "", claimData).In(backend.NamespaceOrDefault(namespace), ""))
 }
 
 // claims adds the procedure's action for all claims of a namespace.

@@ -87,6 +87,9 @@ var connectCalls = map[string]call{
 	skeinv1connect.VolumeBackupServiceGetBackupProgressProcedure:  {verb: read},
 	skeinv1connect.VolumeBackupServiceGetRestoreProgressProcedure: {verb: read},
 
+	skeinv1connect.StagedRestoreServiceRunRestoreProcedure: {upload: true},
+	skeinv1connect.StagedRestoreServiceStageGroupProcedure: {verb: podAccess, upload: true},
+
 	skeinv1connect.VolumeSnapshotReadServiceReadSnapshotProcedure: {verb: podAccess},
 
 	skeinv1connect.ProjectCopyServiceFillProjectCopyProcedure: {upload: true},

@@ -35,6 +35,12 @@ func (s *Store) RestoredDeviceSize(r Restore, v RestoredVolume) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+	saved, _ := object.KindFromBackup(v.Manifest)
+	classDecides := !s.hasVolume(claim) && saved != object.SavedAutomatic
+	if classDecides && r.ChangesClasses {
+		return 0, nil // a directory can still become any kind of volume
+	}
+
 	requested := claim.Spec.Resources.Requests.Storage().Value()
 	return storage.MirrorSizeFor(max(requested, support.DeviceSize(r.Node))), nil
 }

@@ -37,6 +37,8 @@ type Restore struct {
 	Cluster string
 	// CurrentData means that the volumes continue the claims' data instead of replacing it.
 	CurrentData bool
+	// ChangesClasses means that StorageClasses change after the volumes are written.
+	ChangesClasses bool
 }
 
 // group returns the consistency group of the restored volumes. Recording the group keeps the
@@ -145,17 +147,34 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 	return out, err
 }
 
-// BindAllRestored is like BindRestored for several restores of different claims that no Pod uses.
-func (s *Store) BindAllRestored(ctx context.Context, restores []Restore) error {
-	return s.transact(ctx, func() (all []*logv1.Op, _ error) {
-		for _, r := range restores {
-			ops, err := s.restoreOps(r, &RestoreResult{})
+// BindAllRestored is like BindRestored for several restores of different claims.
+func (s *Store) BindAllRestored(ctx context.Context, restores []Restore) (results []RestoreResult, err error) {
+	err = s.transact(ctx, func() (all []*logv1.Op, _ error) {
+		results = make([]RestoreResult, len(restores))
+		for i, r := range restores {
+			ops, err := s.restoreOps(r, &results[i])
 			if err != nil {
 				return nil, err
 			}
 			all = append(all, ops...)
 		}
-		return all, nil
+		return withoutRepeatedPods(all), nil
+	})
+	return results, err
+}
+
+// withoutRepeatedPods keeps one deletion of a Pod that uses the claims of several restores.
+func withoutRepeatedPods(ops []*logv1.Op) []*logv1.Op {
+	seen := map[types.NamespacedName]bool{}
+	return slices.DeleteFunc(ops, func(op *logv1.Op) bool {
+		if op.GetKey().GetKind() != object.KindPod {
+			return false
+		}
+
+		pod := types.NamespacedName{Namespace: op.GetKey().GetNamespace(), Name: op.GetKey().GetName()}
+		repeated := seen[pod]
+		seen[pod] = true
+		return repeated
 	})
 }
 

@@ -346,6 +346,9 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 	if err := r.write(ctx, saved); err != nil {
 		return err
 	}
+	r.out.CanStage = r.supports(formatStaging)
+	r.out.ChangesClasses = slices.ContainsFunc(r.out.GetApplied(), changesClass)
+
 	if err := r.listUsers(); err != nil {
 		return err
 	}
@@ -379,6 +382,15 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 	r.checkPulledImages(ctx, saved)
 	r.listWaiting(saved)
 	return r.place(saved)
+}
+
+// formatStaging is the first stored format whose builds serve StagedRestoreService, and keep and report
+// the directories that it writes.
+const formatStaging = 16
+
+func changesClass(a *skeinv1.Applied) bool {
+	isClass := a.GetObject().GetKind() == backend.RefOf(state.Key{Kind: object.KindStorageClass}).GetKind()
+	return isClass && a.GetAction() != manifest.Unchanged && a.GetAction() != actionKept
 }
 
 // keepsImage reports whether an import would change nothing, provided that a node has the image's digest.

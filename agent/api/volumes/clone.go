@@ -259,5 +259,6 @@ func (c *projectClone) bind(ctx context.Context, staged []*groupCopy) error {
 	for _, g := range staged {
 		restores = append(restores, g.restore)
 	}
-	return c.Store.BindAllRestored(ctx, restores)
+	_, err := c.Store.BindAllRestored(ctx, restores)
+	return err
 }

@@ -102,37 +102,56 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	unprotect := s.protectStaged(restore.Volumes)
 	defer unprotect()
 
-	filled, err := s.fillAll(ctx, &restore, plan.sources)
+	g := &groupRestore{claim: start.GetClaim(), restore: restore, placement: placement, omitted: plan.omitted(placement.Related)}
+	g.filled, err = s.fillAll(ctx, &g.restore, plan.sources)
 	if err == nil {
-		err = s.reserveImages(ctx, &restore, placement)
+		err = s.reserveImages(ctx, &g.restore, placement)
 	}
 	var done store.RestoreResult
 	startedAt := s.Cfg.Now()
 	if err == nil {
-		for i, f := range filled {
-			if v := &restore.Volumes[i]; v.Claim != start.GetClaim() {
-				v.With = &storage.GroupRestore{Claim: start.GetClaim(), At: time.UnixMilli(f.GetMomentUnixMs()).UTC(), Files: f.GetFiles(), Bytes: f.GetBytes()}
-			}
-		}
-		done, err = s.Store.BindRestored(ctx, restore)
+		g.markCompanions()
+		done, err = s.Store.BindRestored(ctx, g.restore)
 	}
 	if err != nil {
-		restore.Volumes = restore.Volumes[:len(filled)]
+		restore.Volumes = restore.Volumes[:len(g.filled)]
 		s.discard(ctx, restore)
 		return nil, err
 	}
+	return s.reportRestore(ctx, g, done, startedAt, cmp.Or(time.Duration(start.GetWaitMs())*time.Millisecond, restartWait))
+}
 
-	out := restoreResponse(start.GetClaim(), restore, filled, done)
-	notices := slices.Concat(placement.Warnings, done.Warnings)
+// A groupRestore is the restore of claims that are read from one backup and placed on one node.
+type groupRestore struct {
+	claim     string // the claim that the request names
+	restore   store.Restore
+	placement backend.RestorePlacement
+	filled    []*skeinv1.FilledVolume // in the order of restore.Volumes
+	omitted   []string                // claims of the same Pods that are not restored
+}
+
+// markCompanions records which of the filled volumes the request did not name.
+func (g *groupRestore) markCompanions() {
+	for i, f := range g.filled {
+		if v := &g.restore.Volumes[i]; v.Claim != g.claim {
+			v.With = &storage.GroupRestore{Claim: g.claim, At: time.UnixMilli(f.GetMomentUnixMs()).UTC(), Files: f.GetFiles(), Bytes: f.GetBytes()}
+		}
+	}
+}
+
+// reportRestore waits for the Pods that the binding at startedAt has restarted, and returns the response.
+func (s *Server) reportRestore(ctx context.Context, g *groupRestore, done store.RestoreResult, startedAt time.Time, timeout time.Duration) (*skeinv1.RestoreVolumeResponse, error) {
+	out := restoreResponse(g.claim, g.restore, g.filled, done)
+	notices := slices.Concat(g.placement.Warnings, done.Warnings)
 	// An import has no claim of origin, and fills one claim at a time.
-	if rest := plan.omitted(placement.Related); len(rest) > 0 && out.GetFilled().GetClaim() != "" {
+	if len(g.omitted) > 0 && out.GetFilled().GetClaim() != "" {
 		notices = append(notices, fmt.Sprintf("this restore did not include %s, which the same Pods use; data from different points in "+
-			"time may be inconsistent", strings.Join(rest, ", ")))
+			"time may be inconsistent", strings.Join(g.omitted, ", ")))
 	}
 	var replaced []string
 	for i, c := range done.Claims {
 		replaced = append(replaced, c.Old)
-		if text := s.replacedSnapshotsNotice(restore.Volumes[i].Claim, c.Old); text != "" {
+		if text := s.replacedSnapshotsNotice(g.restore.Volumes[i].Claim, c.Old); text != "" {
 			notices = append(notices, text)
 		}
 	}
@@ -140,12 +159,12 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 		out.ReplacedAtRisk = true
 		notices = append(notices, "the replaced data "+risk)
 	}
-	waiting, err := s.awaitPods(ctx, restore, done, startedAt, cmp.Or(time.Duration(start.GetWaitMs())*time.Millisecond, restartWait))
+	waiting, err := s.awaitPods(ctx, g.restore, done, startedAt, timeout)
 	if err != nil {
 		return nil, err
 	}
 	out.Filled.Notices = slices.Concat(out.Filled.Notices, notices, waiting)
-	out.Mirrored = new(s.becomesMirrored(restore.Namespace, start.GetClaim()))
+	out.Mirrored = new(s.becomesMirrored(g.restore.Namespace, g.claim))
 	return out, nil
 }
 
@@ -177,7 +196,7 @@ func (s *Server) fillAll(ctx context.Context, restore *store.Restore, sources []
 		if err != nil {
 			return filled, backupError(err)
 		}
-		start := &skeinv1.FillVolumeStart{Volume: v.ID, Target: src.target, From: src.id, Archives: int32(len(archives))}
+		start := &skeinv1.FillVolumeStart{Volume: v.ID, Target: src.target, From: src.id, Archives: int32(len(archives)), Staged: src.staged}
 		if start.DeviceBytes, err = s.deviceSizeFor(*restore, *v, archives); err != nil {
 			return filled, err
 		}
@@ -189,16 +208,21 @@ func (s *Server) fillAll(ctx context.Context, restore *store.Restore, sources []
 			return filled, err
 		}
 
-		if result.GetImageBytes() > 0 {
-			v.ImageSize = start.GetDeviceBytes()
-		}
-		v.Size = result.GetSize()
-		v.Bytes = result.GetBytes()
-		v.Class = result.GetStorageClass()
-		v.Manifest = result.GetManifest()
+		recordFill(v, result, start.GetDeviceBytes())
 		filled = append(filled, result)
 	}
 	return filled, nil
+}
+
+// recordFill sets the properties of v from the result of a fill that requested a device of a size.
+func recordFill(v *store.RestoredVolume, result *skeinv1.FilledVolume, deviceBytes int64) {
+	if result.GetImageBytes() > 0 {
+		v.ImageSize = deviceBytes
+	}
+	v.Size = result.GetSize()
+	v.Bytes = result.GetBytes()
+	v.Class = result.GetStorageClass()
+	v.Manifest = result.GetManifest()
 }
 
 // discard makes the node delete the volumes left by a failed restore.
@@ -286,12 +310,8 @@ func (s *Server) placeRestore(ctx context.Context, restore store.Restore, node s
 	}
 
 	if node != "" {
-		n, ok := s.Node(node)
-		if !ok {
-			return none, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNode, Name: node})
-		}
-		if core.NodeStatus(n) != "Ready" {
-			return none, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `run "skein node ls" to check the nodes`, "node %s is not ready", node)
+		if err := s.checkReady(node); err != nil {
+			return none, err
 		}
 	}
 
@@ -307,6 +327,18 @@ func (s *Server) placeRestore(ctx context.Context, restore store.Restore, node s
 		return none, noRoomError(placement.NoRoom)
 	}
 	return placement, nil
+}
+
+// checkReady returns an error unless a node is ready.
+func (s *Server) checkReady(node string) error {
+	n, ok := s.Node(node)
+	if !ok {
+		return backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNode, Name: node})
+	}
+	if core.NodeStatus(n) != "Ready" {
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `run "skein node ls" to check the nodes`, "node %s is not ready", node)
+	}
+	return nil
 }
 
 // fillOn makes a node create a volume from archives, or from the bucket that start names.

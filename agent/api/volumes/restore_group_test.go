@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -220,11 +221,15 @@ func TestRestoreGroupFromBucket(t *testing.T) {
 	}
 }
 
+func lostNode(name string) *corev1.Node {
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)}}
+	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: core.ReasonNodeLost}}
+	return node
+}
+
 func TestRestoreWithPodOnLostNode(t *testing.T) {
 	w := newRestoreWorld(t)
-	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}}
-	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: core.ReasonNodeLost}}
-	w.Put(node)
+	w.Put(lostNode("n2"))
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "db-0", UID: "p"}}
 	pod.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindStatefulSet, Name: "db", Controller: new(true)}}
 	pod.Spec.NodeName = "n2"

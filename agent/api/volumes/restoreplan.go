@@ -28,6 +28,8 @@ type restorePlan struct {
 type restoreSource struct {
 	claim string
 	size  int64 // space that the claim needs according to the backup
+	// staged is FillVolumeStart.staged. It must not be set for an import, which may be the only copy.
+	staged bool
 
 	archives func() ([]io.Reader, error)
 	target   *skeinv1.BackupTarget

@@ -32,6 +32,7 @@ func (s *Server) RegisterVolumes(server *connect.Server) {
 	skeinv1connect.RegisterStorageServiceHandler(server, &storageHandler{Server: s})
 	skeinv1connect.RegisterVolumeSnapshotReadServiceHandler(server, &snapshotReadHandler{Server: s})
 	skeinv1connect.RegisterVolumeBackupServiceHandler(server, &backupHandler{Server: s})
+	skeinv1connect.RegisterStagedRestoreServiceHandler(server, &stagedRestoreHandler{Server: s})
 	skeinv1connect.RegisterVolumeServiceHandler(server, &volumeHandler{Server: s})
 	skeinv1connect.RegisterVolumeSnapshotServiceHandler(server, &snapshotHandler{volumeHandler: &volumeHandler{Server: s}})
 }

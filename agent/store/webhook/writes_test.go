@@ -364,7 +364,7 @@ var withoutRow = map[string]string{
 		StartUpgrade AbortUpgrade StartReboot AbortReboot SetRebootWindow AddZone UpdateZone TestZone TakeOverZone ReplaceRecords RemoveZone`,
 	"they concern only the data of mirrored volumes": `TakeVolumeSnapshot ListVolumeSnapshots DeleteVolumeSnapshot KeepVolumeSnapshot SkipResyncSnapshot PreviewVolumeRevert
 		RevertVolume`,
-	"they are restores, like the row for snapshots": "RestoreCluster RestoreVolume FillProjectCopy WriteFiles",
+	"they are restores, like the row for snapshots": "RestoreCluster RestoreVolume RunRestore StageGroup FillProjectCopy WriteFiles",
 	"the leader's controllers carry them out":       "ConvertVolume CopyVolume MoveVolume FailoverVolume Rebalance MovePaths",
 }
 
