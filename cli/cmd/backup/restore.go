@@ -46,8 +46,9 @@ skein backup restore backups/ --passphrase-file backup.pass \
 # Preview the restore of an older backup
 skein backup restore backups/ --passphrase-file backup.pass \
     --from 2026-12-20T03 --dry-run`,
-		Description: "Requires the admin role, except with --path. Verifies the whole backup first, then restores " +
-			"images, configuration, data and finally workloads. If the restore is interrupted, run the " +
+		Description: "Requires the admin role, except with --path. Writes all data to new volumes and " +
+			"verifies it before it changes anything. Then restores images and configuration, switches the claims " +
+			"to the new volumes, and starts the workloads. If the restore is interrupted, run the " +
 			"command again. Without --replace, nothing is overwritten. With it, Pods are stopped until " +
 			"their data is replaced. An incomplete backup, or one with damaged files, results in exit code 1. Backup schedules, " +
 			"automatic updates, notification targets, DNS zones and floating addresses are restored " +
@@ -63,7 +64,7 @@ skein backup restore backups/ --passphrase-file backup.pass \
 			&cli.BoolFlag{Name: "replace", Usage: "overwrite existing objects, images and data; replaced data is kept for up to seven days. With --path, overwrite local files, which are not kept"},
 			&cli.BoolFlag{Name: "skip-existing", Usage: "skip claims that already have data, and restore everything else"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "verify the backup and print the plan without changing anything"},
-			&cli.BoolFlag{Name: "no-verify", Usage: "skip the initial verification; corruption is then detected only during the restore"},
+			&cli.BoolFlag{Name: "no-verify", Usage: "switch each volume as soon as it is read; corruption or a full disk then leaves the restore incomplete"},
 			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait until the workloads are ready, except for depends_on"},
 			&cli.StringFlag{Name: "timeout", Value: "10m", Usage: "stop waiting for the workloads after `DURATION`; 0 waits forever"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "do not print progress"},
@@ -112,8 +113,13 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 	parts := r.requiredParts(plan)
+	stages := stagesData(c, plan)
 	if !c.Bool("no-verify") {
-		if err := r.verify(c.Context, parts); err != nil {
+		unverified := parts
+		if stages {
+			unverified = r.requiredImages(plan)
+		}
+		if err := r.verify(c.Context, unverified); err != nil {
 			return location.explain(fmt.Errorf("%w; nothing was changed", err))
 		}
 	}
@@ -145,8 +151,17 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	for _, err := range slices.Concat(gaps, damaged) {
 		s.Warn([]string{err.Error()})
 	}
+	var staged *staging
+	if stages {
+		staged, err = r.stage(c.Context, plan)
+		if err != nil {
+			return r.stagingFailed(location.explain(err))
+		}
+		defer staged.close()
+	}
+
 	r.announceSetAside(replaced, "")
-	done, err := r.apply(c.Context, plan)
+	done, err := r.apply(c.Context, plan, staged)
 	if err != nil {
 		fmt.Fprintln(s.Stderr, "the restore is incomplete; run the same command again to continue")
 		if r.start.GetReplace() {
@@ -160,8 +175,20 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	return clierr.Join(slices.Concat(unschedulable, []error{notReady}, gaps, damaged))
 }
 
+// stagesData reports whether the restore verifies the data while it writes new volumes. Otherwise it
+// replaces one group at a time.
+func stagesData(c *cli.Context, plan *skeinv1.RestoreClusterResponse) bool {
+	if c.Bool("no-verify") || c.Bool("dry-run") {
+		return false
+	}
+	return plan.GetCanStage() && len(plan.GetGroups()) > 0
+}
+
 // verify checks the parts before anything is changed.
 func (r *clusterRestore) verify(ctx context.Context, parts []clusterbackup.Part) error {
+	if len(parts) == 0 {
+		return nil
+	}
 	if err := r.backup.RememberChecks(); err != nil {
 		return err
 	}
@@ -360,13 +387,18 @@ func printRestoredObjects(w io.Writer, phase *skeinv1.RestoreClusterResponse, su
 	}
 }
 
-// apply executes plan and returns the result of its last phase.
-func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreClusterResponse) (*skeinv1.RestoreClusterResponse, error) {
+// apply executes plan and returns the result of its last phase. staged may be nil.
+func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreClusterResponse, staged *staging) (*skeinv1.RestoreClusterResponse, error) {
 	for _, part := range r.requiredImages(plan) {
 		if err := r.importImage(ctx, part); err != nil {
 			return nil, err
 		}
 		fmt.Fprintf(r.out, "image %s imported\n", textutil.Sanitize(part.Image))
+	}
+	if staged != nil {
+		if err := staged.check(); err != nil {
+			return nil, err
+		}
 	}
 	if n := len(plan.GetStoppedPods()); n > 0 {
 		fmt.Fprintf(r.out, "stopping %s until all data is replaced\n", pluralize(n, "Pod"))
@@ -377,10 +409,14 @@ func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreCluster
 	}
 	printStopped(r.out, prepared, "")
 	printRestoredObjects(r.out, prepared, "")
-	for _, g := range plan.GetGroups() {
-		if err := r.restoreGroup(ctx, g); err != nil {
-			return nil, err
-		}
+
+	if staged != nil {
+		err = staged.bind()
+	} else {
+		err = r.restoreInTurn(ctx, plan.GetGroups())
+	}
+	if err != nil {
+		return nil, err
 	}
 	return r.startWorkloads(ctx, plan)
 }
@@ -477,12 +513,19 @@ func (r *clusterRestore) sendGroup(ctx context.Context, g *skeinv1.RestoreGroup)
 	return stream.CloseAndReceive()
 }
 
-func (r *clusterRestore) restoreGroup(ctx context.Context, g *skeinv1.RestoreGroup) error {
-	out, err := r.sendGroup(ctx, g)
-	if err != nil {
-		return err
+// restoreInTurn binds the claims of each group as soon as their data is written.
+func (r *clusterRestore) restoreInTurn(ctx context.Context, groups []*skeinv1.RestoreGroup) error {
+	for _, g := range groups {
+		out, err := r.sendGroup(ctx, g)
+		if err != nil {
+			return err
+		}
+		r.printRestored(g, out)
 	}
+	return nil
+}
 
+func (r *clusterRestore) printRestored(g *skeinv1.RestoreGroup, out *skeinv1.RestoreVolumeResponse) {
 	r.Warn(out.GetFilled().GetNotices())
 	files := out.GetFilled().GetFiles()
 	size := out.GetFilled().GetBytes()
@@ -492,7 +535,6 @@ func (r *clusterRestore) restoreGroup(ctx context.Context, g *skeinv1.RestoreGro
 		size += other.GetFilled().GetBytes()
 	}
 	fmt.Fprintf(r.out, "%s restored to node %s: %s, %s\n", formatClaims(g), textutil.Sanitize(out.GetNode()), textutil.Files(files), bytesize.BinaryWithUnit(size))
-	return nil
 }
 
 // streamChunks sends everything in r. It returns only read errors. If a send fails, the caller gets

@@ -63,12 +63,14 @@ type Cluster struct {
 	skeinv1connect.ProjectCopyServiceClient
 	skeinv1connect.ReleaseFileServiceClient
 	skeinv1connect.DockerProjectServiceClient
+	skeinv1connect.StagedRestoreServiceClient
 	Server string // as configured: https://host:port or unix:///path
 	// ActiveServer returns the server in use, which differs from Server after a failover.
 	ActiveServer func() string
 	Namespace    string
 	target       Target
-	repeater     *repeater // shared by copies of the Cluster; nil disables repetition
+	repeater     *repeater                      // shared by copies of the Cluster; nil disables repetition
+	redial       func(Target) (*Cluster, error) // calls Dial with the same other arguments
 }
 
 // LabHint returns troubleshooting advice for the case that a local lab does not respond. It returns
@@ -92,6 +94,7 @@ func Dial(target Target, command string, interceptors ...connect.ClientIntercept
 		return nil, err
 	}
 	result := &Cluster{Server: target.GetServer(), ActiveServer: link.server, Namespace: target.GetNamespace(), target: target}
+	result.redial = func(other Target) (*Cluster, error) { return Dial(other, command, interceptors...) }
 	result.repeater = &repeater{notify: target.Retrying}
 	link.transport = observingTransport{link.transport, result.repeater}
 	client := newClient(link, target.GetToken(), append(interceptors, result.repeater.intercept, commandHeader(command))...)
@@ -113,6 +116,7 @@ func Dial(target Target, command string, interceptors ...connect.ClientIntercept
 	result.ProjectCopyServiceClient = skeinv1connect.NewProjectCopyServiceClient(client)
 	result.ReleaseFileServiceClient = skeinv1connect.NewReleaseFileServiceClient(client)
 	result.DockerProjectServiceClient = skeinv1connect.NewDockerProjectServiceClient(client)
+	result.StagedRestoreServiceClient = skeinv1connect.NewStagedRestoreServiceClient(client)
 	result.NotificationServiceClient = skeinv1connect.NewNotificationServiceClient(client)
 	result.DNSServiceClient = skeinv1connect.NewDNSServiceClient(client)
 	result.ClusterBackupServiceClient = skeinv1connect.NewClusterBackupServiceClient(client)
