@@ -1,7 +1,6 @@
 package clusterbackup
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -15,7 +14,6 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/skein-dev/skein/internal/blocks"
-	"github.com/skein-dev/skein/internal/grouparchive"
 )
 
 const (
@@ -24,8 +22,6 @@ const (
 	// maxOpenPacks limits the packs that stay open between windows. Each costs up to 200 KiB and its
 	// table.
 	maxOpenPacks = 256
-	// compressedChunk is how much a compressor returns at once. A restore sends each read as a message.
-	compressedChunk = 256 << 10
 )
 
 // A tarReader joins the extents of a part.
@@ -318,26 +314,3 @@ func (r *tarReader) acceptRefs(f frame, offset, length int) bool {
 	}
 	return offset == 0 && length == 0
 }
-
-// A compressor turns a tar file into a volume archive.
-type compressor struct {
-	*io.PipeReader
-	closed chan error // receives the result of closing the tar file
-}
-
-func newCompressor(tar io.ReadCloser) io.ReadCloser {
-	r, w := io.Pipe()
-	c := &compressor{PipeReader: r, closed: make(chan error, 1)}
-	go func() {
-		defer close(c.closed)
-
-		out := bufio.NewWriterSize(w, compressedChunk)
-		err := grouparchive.Compress(out, tar)
-		flushErr := out.Flush()
-		w.CloseWithError(cmp.Or(err, flushErr))
-		c.closed <- tar.Close()
-	}()
-	return c
-}
-
-func (c *compressor) Close() error { return errors.Join(c.PipeReader.Close(), <-c.closed) }
