@@ -12,34 +12,69 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// measureRestores restores the newest backup of filesManifest with both programs. It first deletes the
-// Pod and its data, so that the restores need no further disk space.
+// restoreRuns is the number of restores with each program.
+const restoreRuns = 3
+
+// measureRestores restores the newest backup of filesManifest with both programs in turn. Each run first
+// deletes the Pod and its data, so that the restores need no further disk space.
 func (b *bench) measureRestores(p *backupPair, name string) error {
 	saved, err := dirSize(p.volume)
 	if err != nil {
 		return err
 	}
-	if err := p.lab.purgeFiles(); err != nil {
-		return err
+
+	var figures restoreFigures
+	defer b.reportRestores(name+"restore", &figures) // report partial results on failure
+
+	var times restoreTimes
+	for range restoreRuns {
+		if err := p.lab.purgeFiles(); err != nil {
+			return err
+		}
+		restic, err := p.restoreWithRestic(saved)
+		if err != nil {
+			return err
+		}
+		times, err = p.restoreWithSkein(saved)
+		if err != nil {
+			return err
+		}
+		figures.add(times, restic)
 	}
 
-	restic, resticSynced, err := p.restoreWithRestic(saved)
-	if err != nil {
+	// Only the last run waits for the mirror, because that can take as long as the restore.
+	if _, err := p.lab.awaitInSync(1, 1); err != nil {
 		return err
 	}
-	times, err := p.restoreWithSkein(saved)
-	if err != nil {
-		return err
-	}
-
-	b.report(figure{
-		name: name + "restore: until the Pod runs", unit: "s", values: []float64{seconds(times.running)},
-		baseline: fmt.Sprintf("restic %s s, or %s s with a sync", number(seconds(restic)), number(seconds(resticSynced))),
-	})
-	b.report(figure{name: name + "restore: time, relative to restic", unit: "times", goal: "1.5", values: []float64{seconds(times.running) / seconds(restic)}})
-	b.report(figure{name: name + "restore: until the command exits", unit: "s", values: []float64{seconds(times.exited)}})
-	b.report(figure{name: name + "restore: until the mirror is in sync", unit: "s", values: []float64{seconds(times.mirrored)}})
+	figures.mirrored = []float64{seconds(time.Since(times.start))}
 	return nil
+}
+
+// restoreFigures has one value for each run, in seconds from the start of the command.
+type restoreFigures struct {
+	running, exited, mirrored  []float64
+	resticExited, resticSynced []float64
+}
+
+func (f *restoreFigures) add(skein restoreTimes, restic resticTimes) {
+	f.running = append(f.running, seconds(skein.running))
+	f.exited = append(f.exited, seconds(skein.exited))
+	f.resticExited = append(f.resticExited, seconds(restic.exited))
+	f.resticSynced = append(f.resticSynced, seconds(restic.synced))
+}
+
+func (b *bench) reportRestores(name string, f *restoreFigures) {
+	ratio := figure{name: name + ": time, relative to restic with a sync", unit: "times", goal: "1.2"}
+	for i, running := range f.running {
+		ratio.values = append(ratio.values, running/f.resticSynced[i])
+	}
+
+	b.report(figure{name: name + ": until the Pod runs", unit: "s", values: f.running})
+	b.report(figure{name: name + ": restic with a sync", unit: "s", values: f.resticSynced})
+	b.report(figure{name: name + ": restic without a sync", unit: "s", values: f.resticExited})
+	b.report(ratio)
+	b.report(figure{name: name + ": until the command exits", unit: "s", values: f.exited})
+	b.report(figure{name: name + ": until the mirror is in sync", unit: "s", values: f.mirrored})
 }
 
 // purgeFiles deletes the Pod of filesManifest, and waits until no node has its data.
@@ -55,29 +90,34 @@ func (l *lab) purgeFiles() error {
 	return err
 }
 
-// restoreWithRestic returns the time of the command, and that until its files are durable.
-func (p *backupPair) restoreWithRestic(saved int64) (exited, synced time.Duration, err error) {
+// resticTimes are the time of the command, and that until its files are durable.
+type resticTimes struct{ exited, synced time.Duration }
+
+func (p *backupPair) restoreWithRestic(saved int64) (times resticTimes, err error) {
 	target := filepath.Join(p.dir, "restored")
 	defer func() { _ = os.RemoveAll(target) }()
 	if err := p.settle("restic"); err != nil {
-		return 0, 0, err
+		return times, err
 	}
 
 	start := time.Now()
 	if out, err := p.restic("restore", "latest", "--target", target).CombinedOutput(); err != nil {
-		return 0, 0, fmt.Errorf("restic restore: %w: %s", err, out)
+		return times, fmt.Errorf("restic restore: %w: %s", err, out)
 	}
-	exited = time.Since(start)
+	times.exited = time.Since(start)
 	if err := syncDisk(target); err != nil {
-		return 0, 0, err
+		return times, err
 	}
-	synced = time.Since(start)
+	times.synced = time.Since(start)
 
-	return exited, synced, checkRestoredSize(target, saved)
+	return times, checkRestoredSize(target, saved)
 }
 
 // restoreTimes are measured from the start of the command, which watches a running Pod for a second.
-type restoreTimes struct{ running, exited, mirrored time.Duration }
+type restoreTimes struct {
+	start           time.Time
+	running, exited time.Duration
+}
 
 // A restoreOutput records when a restore reports that the Pod of filesManifest runs.
 type restoreOutput struct {
@@ -108,16 +148,12 @@ func (p *backupPair) restoreWithSkein(saved int64) (times restoreTimes, err erro
 	cmd.Stdout = &out
 	cmd.Stderr = &out
 
-	start := time.Now()
+	times.start = time.Now()
 	if err := cmd.Run(); err != nil || out.running.IsZero() {
 		return times, errors.Join(err, fmt.Errorf("the restore has not started the Pod: %s", out.text))
 	}
-	times.running = out.running.Sub(start)
-	times.exited = time.Since(start)
-	if _, err := p.lab.awaitInSync(1, 1); err != nil {
-		return times, err
-	}
-	times.mirrored = time.Since(start)
+	times.running = out.running.Sub(times.start)
+	times.exited = time.Since(times.start)
 
 	volumes, err := filepath.Glob(filepath.Join("/run/skein/lab", labName, "n*", "data", mountedVolumes))
 	if err != nil || len(volumes) != 1 {
