@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
@@ -92,9 +93,10 @@ type messageBody struct {
 	enveloped bool // each message has a prefix; otherwise the body is one message
 
 	pending  []byte
-	err      error // follows pending
-	messages int   // whose prefix has been read
-	held     int   // the buffered bytes of the current message, unless it is the first
+	pooled   *[]byte // the buffer of pending, if it is from chunkBuffers
+	err      error   // follows pending
+	messages int     // whose prefix has been read
+	held     int     // the buffered bytes of the current message, unless it is the first
 }
 
 // hold accounts for memory of the current message. That of the first message stays until the call
@@ -109,7 +111,7 @@ func (b *messageBody) hold(bytes int) error {
 
 func (b *messageBody) Read(p []byte) (int, error) {
 	for len(b.pending) == 0 {
-		b.pending = nil
+		b.release()
 		if b.err != nil {
 			return 0, b.err
 		}
@@ -159,7 +161,8 @@ func (b *messageBody) readEnvelope() ([]byte, error) {
 	if err := b.hold(length); err != nil {
 		return nil, err
 	}
-	data := append(make([]byte, 0, len(prefix)+length), prefix[:]...)[:len(prefix)+length]
+	data := b.allocate(len(prefix) + length)
+	copy(data, prefix[:])
 	if _, err := io.ReadFull(b.ReadCloser, data[len(prefix):]); errors.Is(err, io.EOF) {
 		return nil, io.ErrUnexpectedEOF
 	} else if err != nil {
@@ -169,6 +172,31 @@ func (b *messageBody) readEnvelope() ([]byte, error) {
 		return nil, err
 	}
 	return data, nil
+}
+
+// chunkBufferSize has room for a message with a chunk of 256 KiB.
+const chunkBufferSize = 257 << 10
+
+// chunkBuffers has the buffers for the messages of uploads, which would otherwise cause a garbage
+// collection every few megabytes.
+var chunkBuffers = sync.Pool{New: func() any { return new(make([]byte, chunkBufferSize)) }}
+
+// allocate returns a buffer that is valid until release. Its capacity is less than twice size.
+func (b *messageBody) allocate(size int) []byte {
+	if size <= chunkBufferSize/2 || size > chunkBufferSize {
+		return make([]byte, size)
+	}
+
+	b.pooled = chunkBuffers.Get().(*[]byte)
+	return (*b.pooled)[:size]
+}
+
+func (b *messageBody) release() {
+	b.pending = nil
+	if b.pooled != nil {
+		chunkBuffers.Put(b.pooled)
+		b.pooled = nil
+	}
 }
 
 // admit accounts for decoding a message.
