@@ -51,6 +51,7 @@ type blockChecksum struct {
 	digest blockDigest
 	offset int64 // file offset of block
 	block  []byte
+	used   bool // data has been copied to block since the last flush
 }
 
 func (c *blockChecksum) add(offset int64, data []byte) error {
@@ -59,7 +60,14 @@ func (c *blockChecksum) add(offset int64, data []byte) error {
 			c.flush(c.block)
 			c.offset = start
 		}
-		n := copy(c.block[offset-c.offset:], data)
+
+		n := len(c.block)
+		if offset == c.offset && len(data) >= n {
+			c.addBlock(data[:n])
+		} else {
+			n = copy(c.block[offset-c.offset:], data)
+			c.used = true
+		}
 		offset += int64(n)
 		data = data[n:]
 	}
@@ -67,9 +75,16 @@ func (c *blockChecksum) add(offset int64, data []byte) error {
 }
 
 func (c *blockChecksum) flush(block []byte) {
+	if c.used {
+		c.addBlock(block)
+		clear(block)
+		c.used = false
+	}
+}
+
+func (c *blockChecksum) addBlock(block []byte) {
 	if slices.ContainsFunc(block, func(b byte) bool { return b != 0 }) {
 		c.digest.add(c.offset, xxh3.Hash128(block).Bytes())
-		clear(block)
 	}
 }
 
