@@ -67,7 +67,8 @@ func (n *Node) VolumeChanged(id string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, w := range n.workers {
-		if pod := w.seen.Load(); pod != nil && core.UsesVolume(pod, id) {
+		volumes := w.volumes.Load()
+		if volumes != nil && volumes.Any(func(v core.PodVolume) bool { return v.ID == id }) {
 			w.wake()
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/podip"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/notify"
 	"github.com/skein-dev/skein/runtime/container"
@@ -46,6 +47,8 @@ type podWorker struct {
 	portWatch      *portWatch                 // nil unless the ports are checked
 	hostPaths      hostPathWatch
 	record         *record
+
+	volumes atomic.Pointer[core.PodVolumes] // as of the last sync; nil before the first
 
 	allocated atomic.Pointer[corev1.PodSpec] // has the resources that the node has granted
 	resize    resizeState
@@ -171,6 +174,8 @@ func (w *podWorker) sync(ctx context.Context) (next time.Time, done bool, err er
 		w.node.interruptions.forget(w.uid)
 		return next, true, nil
 	}
+	volumes := core.PodVolumesOf(pod.Annotations)
+	w.volumes.Store(&volumes)
 	if w.pod == nil {
 		w.log = w.log.With("pod", pod.Namespace+"/"+pod.Name)
 	}
