@@ -69,7 +69,8 @@ func TestIncrementalBackupWithDamagedPack(t *testing.T) {
 
 func TestIncrementalBackupsAtOnceAndWithAnotherKey(t *testing.T) {
 	b := startBackupLab(t, "")
-	for range 2 { // the first pair also races to create the set of packs
+	var ids []string // oldest first, because the next change needs the files of the last one
+	for range 2 {    // the first pair also races to create the set of packs
 		b.change()
 		var results [2]result
 		var running sync.WaitGroup
@@ -81,10 +82,12 @@ func TestIncrementalBackupsAtOnceAndWithAnotherKey(t *testing.T) {
 			if got.code != 0 {
 				t.Fatalf("one of two backups failed: %s", got.failure())
 			}
-			b.saved[strings.TrimSpace(got.out)] = b.describeFiles("default")
+			id := strings.TrimSpace(got.out)
+			b.saved[id] = b.describeFiles("default")
+			ids = append(ids, id)
 		}
 	}
-	for id := range b.saved {
+	for _, id := range ids {
 		b.restore(id)
 	}
 
