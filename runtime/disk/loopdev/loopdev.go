@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
 
 	"golang.org/x/sys/unix"
 )
@@ -41,14 +40,18 @@ func attach(devDir string, file *os.File, flags uint32) (*os.File, error) {
 		Size: SectorSize,
 		Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR | flags},
 	}
-	for range maxAttempts {
-		number, err := unix.IoctlRetInt(control, unix.LOOP_CTL_GET_FREE)
+	for attempt := range maxAttempts {
+		number, err := candidates.take(control)
 		if err != nil {
 			return nil, fmt.Errorf("find a free loop device: %w", err)
 		}
+		defer candidates.release(number) // only at the end, so that the next attempt takes another
 
-		device, err := open(devDir, "loop"+strconv.Itoa(number))
+		device, err := open(devDir, deviceName(number))
 		if errors.Is(err, unix.ENXIO) || errors.Is(err, unix.EBUSY) { // being detached, or mounted meanwhile
+			continue
+		}
+		if errors.Is(err, fs.ErrNotExist) && attempt < maxAttempts-1 { // another caller is still creating it
 			continue
 		}
 		if err != nil {

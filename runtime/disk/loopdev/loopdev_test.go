@@ -7,6 +7,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
+	"sync"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -58,5 +60,42 @@ func TestAttachLeavesNoWriter(t *testing.T) {
 	}
 	if readOnly, err := unix.IoctlGetUint32(int(device.Fd()), unix.BLKROGET); err != nil || readOnly != 0 {
 		t.Errorf("BLKROGET = %d, %v; want a writable device", readOnly, err)
+	}
+}
+
+func TestConcurrentAttachesGetTheirOwnDevices(t *testing.T) {
+	dir := t.TempDir()
+	files := make([]*os.File, maxAttempts+20)
+	for i := range files {
+		file, err := os.Create(filepath.Join(dir, strconv.Itoa(i)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer file.Close()
+		if _, err := file.Write(bytes.Repeat([]byte{byte(i)}, SectorSize)); err != nil {
+			t.Fatal(err)
+		}
+		files[i] = file
+	}
+
+	devices := make([]*os.File, len(files))
+	errs := make([]error, len(files))
+	var attaching sync.WaitGroup
+	for i, file := range files {
+		attaching.Go(func() { devices[i], errs[i] = Attach(file, 0) })
+	}
+	attaching.Wait()
+
+	for i, device := range devices {
+		if errs[i] != nil {
+			t.Errorf("attach file %d: %v", i, errs[i])
+			continue
+		}
+		defer device.Close()
+
+		got, err := io.ReadAll(device)
+		if err != nil || !bytes.Equal(got, bytes.Repeat([]byte{byte(i)}, SectorSize)) {
+			t.Errorf("%s does not have the content of file %d (%v)", device.Name(), i, err)
+		}
 	}
 }
