@@ -47,8 +47,16 @@ func TestOtherLayoutsAreUnsupported(t *testing.T) {
 	}
 
 	for _, options := range [][]string{
-		{"-b", "1024"}, {"-I", "512"}, {"-O", "^64bit"}, {"-O", "^metadata_csum"}, {"-O", "metadata_csum_seed"},
-		{"-O", "meta_bg"}, {"-O", "inline_data"}, {"-O", "ea_inode"}, {"-O", "encrypt"}, {"-O", "verity"},
+		{"-b", "1024"},
+		{"-I", "512"},
+		{"-O", "^64bit"},
+		{"-O", "^metadata_csum"},
+		{"-O", "metadata_csum_seed"},
+		{"-O", "meta_bg"},
+		{"-O", "inline_data"},
+		{"-O", "ea_inode"},
+		{"-O", "encrypt"},
+		{"-O", "verity"},
 	} {
 		if _, err := Open(bytes.NewReader(imageWithFile(t, content, options...))); !errors.Is(err, ErrUnsupported) {
 			t.Errorf("%v: got %v, want ErrUnsupported", options, err)
