@@ -56,6 +56,9 @@ type Persistent struct {
 // ErrNoData is returned for a previously used volume whose data is not on this node.
 var ErrNoData = errors.New("its data is not on this node")
 
+// ErrNotReady means that a mirrored volume is not mounted yet, as after a boot.
+var ErrNotReady = errors.New("the mirrored volume is not ready")
+
 // identity is the content of identityFile.
 type identity struct {
 	ID         string `json:"id"`

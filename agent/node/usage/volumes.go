@@ -146,6 +146,9 @@ func (m *VolumeMeter) Read(ctx context.Context, sizes map[string]int64) (*skeinv
 	m.last = samples
 	m.result = out
 	m.mu.Unlock()
+
+	// The Pod of such a volume reports why it waits.
+	errs = slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, volume.ErrNotReady) })
 	if err := errors.Join(errs...); err != nil {
 		m.log.Warn("cannot measure or limit some volumes", "err", err)
 	}

@@ -3,6 +3,7 @@ package usage
 import (
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -87,5 +88,31 @@ func TestPartlyRemovedVolumeIsListed(t *testing.T) {
 	got, err := m.Read(t.Context(), nil)
 	if err != nil || len(got.GetVolumes()) != 1 || !got.GetVolumes()[0].GetDeleted() {
 		t.Errorf("Read = %v, %v; want one deleted volume", got, err)
+	}
+}
+
+// unmeasurable fails to measure any volume.
+type unmeasurable struct {
+	*fakeVolumes
+	err error
+}
+
+func (u unmeasurable) Use(string, bool) (volume.Usage, error) { return volume.Usage{}, u.err }
+
+func TestVolumeMeterDoesNotWarnDuringBoot(t *testing.T) {
+	for cause, wantWarning := range map[error]bool{volume.ErrNotReady: false, errors.New("input/output error"): true} {
+		s := unmeasurable{&fakeVolumes{}, cause}
+		if _, err := s.Persistent(t.Context(), "p", "c", 0, volume.Persistent{ID: "v", New: true}, ""); err != nil {
+			t.Fatal(err)
+		}
+
+		var log strings.Builder
+		m := NewVolumeMeter(s, slog.New(slog.NewTextHandler(&log, nil)))
+		if _, err := m.Read(t.Context(), nil); err != nil {
+			t.Fatal(err)
+		}
+		if warned := log.Len() > 0; warned != wantWarning {
+			t.Errorf("%v: got the log %q, want a warning: %t", cause, log.String(), wantWarning)
+		}
 	}
 }

@@ -41,7 +41,7 @@ func (s *Supervisor) lookUp(id string) (*mount, mirrorstate.Status, error) {
 	if serving && (mount.epoch == status.Epoch || !status.Record.Formatted) {
 		return mount, status, nil
 	}
-	return nil, status, fmt.Errorf("the mirrored volume is not ready: %s", s.notReadyReason(id))
+	return nil, status, fmt.Errorf("%w: %s", volume.ErrNotReady, s.notReadyReason(id))
 }
 
 // notReadyReason explains why lookUp fails for a volume. The caller holds s.mu.
