@@ -66,7 +66,7 @@ var guideSequences = [][]string{
 	{"start/install", tutorialGuide, "start/concepts", "start/coming-from", "deploy/compose", "deploy/ci", "deploy/examples", "operate/monitoring", "operate/dashboard"},
 	{"operate/backup", "reference/backups", "operate/access", "operate/production", "operate/logs", "deploy/https", "deploy/login", "deploy/gateway", "operate/troubleshooting", "deploy/jobs", "deploy/autoscaling", "deploy/database"},
 	{"operate/nodes", "operate/upgrade", "operate/damaged-files", "operate/security", "deploy/exposing", "deploy/volumes", "deploy/images", "deploy/updates", "deploy/api-access", "deploy/configuration", "deploy/kubectl"},
-	{"operate/failures", "operate/notifications", "operate/drill", "deploy/dns", "deploy/helm", "deploy/operators", "deploy/gitops", "start/move-from-docker"},
+	{"operate/failures", "operate/dead-server", "operate/notifications", "operate/drill", "deploy/dns", "deploy/helm", "deploy/operators", "deploy/gitops", "start/move-from-docker"},
 	{"deploy/mirrored-volumes"},
 	{"deploy/automatic-updates"},
 	{labGuide},
