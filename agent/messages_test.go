@@ -49,6 +49,7 @@ var messageSearches = map[string]string{
 	// These affect only how a message is formatted.
 	"agent/object/schema.Terse":                                "strips examples",
 	"runtime/image/registry.shorten":                           "strips the prefixes that wrap a cause",
+	"(*cli/cmd/backup.clusterRestore).stagingFailed":           "replaces a suffix that it would repeat",
 	"cli/cmd/volume.notImported":                               "replaces a suffix that it would repeat",
 	"cli/cmd/create.createTLS":                                 "strips a package name",
 	"cli/internal/clierr.ForObject":                            "strips the note about the whole request, which older nodes include",

@@ -89,7 +89,7 @@ var bugs = []bug{
 	{"zeroing keeps the old sums", "integrity.go", "	case start >= end:", "	case start >= end, BUG && chg.data == nil:"},
 	{"a partial write keeps the old sum", "integrity.go", "		if want == sums.Unknown {", "		if BUG || want == sums.Unknown {"},
 	{"a rewritten block stays in the report", "integrity.go", "	if len(affected) == 0 {", "	if BUG || len(affected) == 0 {"},
-	{"the report is not stored", "verify.go", "	if err == nil {\n		err = img.disk.WriteFile(", "	if !BUG && err == nil {\n		err = img.disk.WriteFile("},
+	{"the report is not stored", "verify.go", "	body, err := report.Encode()\n	if err != nil {", "	body, err := report.Encode()\n	if BUG || err != nil {"},
 	{"a scrub reads the cache", "checksum.go", "	if fromDisk {", "	if !BUG && fromDisk {"},
 	{"a primary is not repaired", "repair.go", "if peer.inSync && peer.stream != nil &&", "if !BUG && peer.inSync && peer.stream != nil &&"},
 	{"a mirror is not repaired", "repair.go", "		if len(f.data) == 0 {", "		if BUG || len(f.data) == 0 {"},
