@@ -168,7 +168,7 @@ func (dg *Diagnoser) addUnfinished(o *Overview, h *release.History) {
 // unfinishedAdvice returns the ways out of a release that has not finished.
 func unfinishedAdvice(h *release.History) string {
 	target := h.DefaultTarget(false)
-	if target == nil {
+	if target == nil || target.Outcome == release.Failed {
 		return "apply it again"
 	}
 	return `apply it again, or run "` + h.Command("undo", "--to-revision", fmt.Sprint(target.Number)) + `"`
