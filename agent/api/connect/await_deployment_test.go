@@ -274,3 +274,20 @@ func TestAwaitReportsPodsMissingConfig(t *testing.T) {
 		w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "must", Namespace: "default", UID: "must"}})
 	}
 }
+
+// A change of a ConfigMap creates a revision without a new generation of the Deployment. A status that
+// was read just before that still counts the old Pods as updated.
+func TestAwaitDoesNotEndWithOnlyOldPods(t *testing.T) {
+	p := apitest.NewRollout(t)
+	p.AddRevision(1, "web:1", nil)
+	oldOwner := owner(p)
+	p.AddRevision(2, "web:2", nil)
+	for _, name := range []string{"old-a", "old-b", "old-c"} {
+		putPod(p.World, name, 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = oldOwner })
+	}
+
+	last, lines := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 100})
+	if last.GetExitCode() == 0 {
+		t.Errorf("the wait succeeded after the lines %q, want a timeout", lines)
+	}
+}

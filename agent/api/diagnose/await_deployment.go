@@ -62,7 +62,9 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 		missing = "" // pausing blocks the rollout anyway
 	}
 	onlyCounts := req.GetScaled() && (missing != "" || heldReasons[apps.Progress(d).Reason])
-	ready := st.Replicas == want && st.AvailableReplicas == want && (st.UpdatedReplicas == want || onlyCounts)
+	// The status may be older than the revisions: a change of a ConfigMap does not raise the generation.
+	updated := st.UpdatedReplicas == want && !hasOldPods(rollout.Current(), pods)
+	ready := st.Replicas == want && st.AvailableReplicas == want && (updated || onlyCounts)
 	s.Done = ready && len(pods) == int(want)
 	if ready {
 		s.stopping = len(pods) - int(want)
@@ -138,6 +140,16 @@ func readyCount(rev *object.Revision, pods []*corev1.Pod, available, want int32)
 		return fmt.Sprintf("%d of %d replaced, %s", min(ready, rev.Status.AvailableReplicas), want, serving)
 	}
 	return fmt.Sprintf("%d of %d ready", min(ready, available), want)
+}
+
+// hasOldPods reports whether a Pod of another revision than rev is still serving.
+func hasOldPods(rev *object.Revision, pods []*corev1.Pod) bool {
+	if rev == nil {
+		return false
+	}
+	return slices.ContainsFunc(pods, func(p *corev1.Pod) bool {
+		return p.DeletionTimestamp == nil && core.PodReady(p) && !metav1.IsControlledBy(p, rev)
+	})
 }
 
 // readyPodsOf counts the ready Pods of a revision.
