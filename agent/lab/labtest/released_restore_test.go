@@ -44,6 +44,12 @@ func TestUpgradeFromReleaseLetsBothCLIsRestore(t *testing.T) {
 	restore(current, false)
 
 	upgrade(threeNodes[2])
+	b.await(recoveryTimeout, "the format to be raised", func() string {
+		if got := b.raisedFormats(); strings.Contains(got, " 15") {
+			return got
+		}
+		return ""
+	})
 	restore(released, false)
 	restore(current, true)
 }
