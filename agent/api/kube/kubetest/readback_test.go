@@ -67,9 +67,9 @@ func loadGrammar(t *testing.T) *grammar {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for row := range g.Differences {
-		if !strings.Contains(string(manual), "\n| "+row+" |") {
-			t.Errorf("the table of differences has no row %q", row)
+	for heading := range g.Differences {
+		if !strings.Contains(string(manual), "\n### "+heading+"\n") {
+			t.Errorf("the manual's list of differences has no heading %q", heading)
 		}
 	}
 	return g

@@ -14,7 +14,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// manualPage has the table of differences. Each declared difference names one of its rows.
+// manualPage lists the differences. Each declared difference names one of its headings.
 const manualPage = "../../../../docs/reference/kubernetes-api.md"
 
 // TestReplay sends the scenarios to skein and compares the responses with those of kube-apiserver.
@@ -40,8 +40,8 @@ func TestReplay(t *testing.T) {
 				}
 				for i, got := range startSkein(t).run(t, sc) {
 					st := sc.steps[i]
-					if st.Differs != "" && !strings.Contains(string(manual), "\n| "+st.Differs+" |") {
-						t.Errorf("step %d: the table of differences has no row %q", i+1, st.Differs)
+					if st.Differs != "" && !strings.Contains(string(manual), "\n### "+st.Differs+"\n") {
+						t.Errorf("step %d: the manual's list of differences has no heading %q", i+1, st.Differs)
 					}
 					if compare(t, i+1, st, recorded[i], got) {
 						same.Add(1)

@@ -49,7 +49,7 @@ newer:
 - '^HorizontalPodAutoscaler\..*\.tolerance$'
 - '^Lease\.spec\.(strategy|preferredHolder)$'
 
-# Values that only one of the servers adds, by their row in the manual's table of differences.
+# Values that only one of the servers adds, by their heading in the manual's list of differences.
 differences:
   DaemonSets: ['^DaemonSet\.metadata\.annotations\.deprecated\.daemonset\.']
   Protection finalizers: ['^PersistentVolume(Claim)?\.metadata\.finalizers$']
