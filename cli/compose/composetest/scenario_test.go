@@ -46,7 +46,7 @@ type step struct {
 // difference is an intentional deviation from Docker at one step.
 type difference struct {
 	observation string
-	row         string // text in a row of the table "Differences from Docker"
+	row         string // a quotation from the section "Differences from Docker"
 }
 
 // want returns the observation that skein must produce.
@@ -188,8 +188,8 @@ func (s *scenario) readRecording() error {
 	return nil
 }
 
-// documentedDifferences returns the rows of the table "Differences from Docker".
-func documentedDifferences(t *testing.T) []string {
+// documentedDifferences returns the section "Differences from Docker", as one line.
+func documentedDifferences(t *testing.T) string {
 	t.Helper()
 	page, err := os.ReadFile("../../../docs/deploy/compose.md")
 	if err != nil {
@@ -197,12 +197,12 @@ func documentedDifferences(t *testing.T) []string {
 	}
 	_, section, _ := strings.Cut(string(page), "## Differences from Docker\n")
 	section, _, _ = strings.Cut(section, "\n## ")
-	return slices.DeleteFunc(strings.Split(section, "\n"), func(line string) bool { return !strings.HasPrefix(line, "|") })
+	return strings.Join(strings.Fields(section), " ")
 }
 
 func TestScenariosAreRecordedAndDifferencesDocumented(t *testing.T) {
 	t.Parallel()
-	rows := documentedDifferences(t)
+	documented := documentedDifferences(t)
 	for _, s := range loadScenarios(t) {
 		if err := s.readRecording(); err != nil {
 			t.Errorf("%s: %v", s.path, err)
@@ -214,8 +214,8 @@ func TestScenariosAreRecordedAndDifferencesDocumented(t *testing.T) {
 			case d == nil:
 			case d.observation == step.docker:
 				t.Errorf("%s: %s: the declared difference equals Docker's observation", s.path, step.line)
-			case d.row == "" || !slices.ContainsFunc(rows, func(row string) bool { return strings.Contains(row, d.row) }):
-				t.Errorf("%s: %s: no row of \"Differences from Docker\" in docs/deploy/compose.md contains %q", s.path, step.line, d.row)
+			case d.row == "" || !strings.Contains(documented, d.row):
+				t.Errorf("%s: %s: \"Differences from Docker\" in docs/deploy/compose.md does not contain %q", s.path, step.line, d.row)
 			}
 		}
 	}
