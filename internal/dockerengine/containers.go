@@ -117,6 +117,35 @@ func (c *Client) Kill(ctx context.Context, id, signal string) error {
 	return c.wrap(err, "signal "+describe(id))
 }
 
+// execPollInterval separates the requests for the result of a command.
+const execPollInterval = 100 * time.Millisecond
+
+// Exec runs a command in a container, discards its output, and returns its exit code. The command keeps
+// running if ctx is done first.
+func (c *Client) Exec(ctx context.Context, id string, command []string) (int, error) {
+	operation := "run a command in " + describe(id)
+	created, err := c.api.ExecCreate(ctx, id, client.ExecCreateOptions{Cmd: command})
+	if err != nil {
+		return 0, c.wrap(err, operation)
+	}
+	if _, err := c.api.ExecStart(ctx, created.ID, client.ExecStartOptions{Detach: true}); err != nil {
+		return 0, c.wrap(err, operation)
+	}
+
+	for {
+		state, err := c.api.ExecInspect(ctx, created.ID, client.ExecInspectOptions{})
+		if err != nil || !state.Running {
+			return state.ExitCode, c.wrap(err, operation)
+		}
+
+		select {
+		case <-ctx.Done():
+			return 0, c.wrap(ctx.Err(), operation)
+		case <-time.After(execPollInterval):
+		}
+	}
+}
+
 // Top returns the host's IDs of a container's processes.
 func (c *Client) Top(ctx context.Context, id string) (pids []int, _ error) {
 	operation := "list the processes of " + describe(id)

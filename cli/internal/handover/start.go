@@ -118,12 +118,13 @@ func (h *Host) awaitDependencies(ctx context.Context, edges []depgraph.Edge, byS
 }
 
 func (h *Host) awaitCondition(ctx context.Context, id string, condition depgraph.Condition) error {
+	health := h.watchHealth()
 	for start := time.Now(); ; {
 		c, err := h.Engine.Container(ctx, id)
 		if err == nil {
 			err = failureOf(c)
 		}
-		healthy := condition == depgraph.Healthy && isUp(c)
+		healthy := condition == depgraph.Healthy && health.isUp(ctx, c)
 		if err != nil || healthy || !c.State.Running {
 			return err
 		}
@@ -135,18 +136,6 @@ func (h *Host) awaitCondition(ctx context.Context, id string, condition depgraph
 			return ctx.Err()
 		}
 	}
-}
-
-func healthOf(c dockerengine.Container) container.HealthStatus {
-	if c.State.Health == nil {
-		return container.NoHealthcheck
-	}
-	return c.State.Health.Status
-}
-
-func isUp(c dockerengine.Container) bool {
-	healthy := healthOf(c) == container.Healthy || healthOf(c) == container.NoHealthcheck
-	return c.State.Running && !c.State.Restarting && healthy
 }
 
 // failureOf returns why a container that was started will not come up, or nil.
@@ -164,9 +153,11 @@ func failureOf(c dockerengine.Container) error {
 
 // Check waits until the containers of Start have been up and healthy for settleTime, or have completed.
 func (h *Host) Check(ctx context.Context, recorded []dockerproject.Container) error {
-	upSince := map[string]time.Time{} // by ID and time of the start
+	health := h.watchHealth()
+	upSince := map[string]time.Time{} // by runOf
 	for start := time.Now(); ; {
 		pending := ""
+		var checked []dockerengine.Container
 		for _, entry := range recorded {
 			if !entry.Running || entry.Unready {
 				continue
@@ -179,11 +170,12 @@ func (h *Host) Check(ctx context.Context, recorded []dockerproject.Container) er
 				return err
 			}
 
-			run := c.ID + c.State.StartedAt
+			checked = append(checked, c)
+			run := runOf(c)
 			if upSince[run].IsZero() {
 				upSince[run] = time.Now()
 			}
-			settled := isUp(c) && time.Since(upSince[run]) >= settleTime
+			settled := time.Since(upSince[run]) >= settleTime && health.isUp(ctx, c)
 			if c.State.Running && !settled {
 				pending = c.Name
 			}
@@ -191,6 +183,9 @@ func (h *Host) Check(ctx context.Context, recorded []dockerproject.Container) er
 
 		switch {
 		case pending == "":
+			for _, c := range checked {
+				health.reportLateCheck(c)
+			}
 			return nil
 		case time.Since(start) > startTimeout:
 			return fmt.Errorf("container %s is not up after %s", pending, startTimeout)

@@ -83,6 +83,9 @@ func (e *Engine) routes() []route {
 		{"POST /containers/{id}/stop", named("stop"), true, e.stopContainer},
 		{"POST /containers/{id}/kill", killCall, true, e.kill},
 		{"POST /containers/{id}/unpause", named("unpause"), true, e.unpause},
+		{"POST /containers/{id}/exec", named("exec"), true, e.createExec},
+		{"POST /exec/{name}/start", named("start-exec"), false, func(request) (any, error) { return nil, nil }},
+		{"GET /exec/{name}/json", named("inspect-exec"), false, e.inspectExec},
 		{"DELETE /containers/{id}", named("remove"), true, e.removeContainer},
 		{"GET /volumes", named("volumes"), false, func(request) (any, error) { return map[string]any{"Volumes": e.volumes}, nil }},
 		{"GET /volumes/{name}", named("volume"), false, e.inspectVolume},
@@ -316,6 +319,29 @@ func (e *Engine) kill(r request) (any, error) {
 	}
 	e.signal(r.container, signalOf(r))
 	return nil, nil
+}
+
+// createExec also runs the command.
+func (e *Engine) createExec(r request) (any, error) {
+	if !r.container.State.Running {
+		return nil, notRunning(r.container)
+	}
+	var body container.ExecCreateRequest
+	if err := json.Unmarshal(r.body, &body); err != nil {
+		return nil, err
+	}
+
+	id := hash(fmt.Sprint("exec", len(e.exitCodes)))
+	e.exitCodes[id] = e.onExec(body.Cmd)
+	return container.ExecCreateResponse{ID: id}, nil
+}
+
+func (e *Engine) inspectExec(r request) (any, error) {
+	code, ok := e.exitCodes[r.PathValue("name")]
+	if !ok {
+		return nil, notFound("exec instance", r.PathValue("name"))
+	}
+	return container.ExecInspectResponse{ExitCode: &code}, nil
 }
 
 func (e *Engine) unpause(r request) (any, error) {

@@ -45,6 +45,8 @@ type Engine struct {
 	calls      []string
 	intercept  func(call string) error
 	onSignal   func(c *dockerengine.Container, signal string) bool
+	onExec     func(command []string) int
+	exitCodes  map[string]int // by the ID of an exec
 }
 
 type storedImage struct {
@@ -65,6 +67,8 @@ func NewIn(dir string) *Engine {
 	e := &Engine{
 		RootDir: dir, pipes: newPipeListener(), archives: map[string][]byte{}, changed: make(chan struct{}),
 		info: dockerengine.Info{ID: hash(dir), Name: "docker-host", DockerRootDir: dir, ServerVersion: "20.10.24", OSType: "linux"},
+
+		onExec: func([]string) int { return 127 }, exitCodes: map[string]int{},
 	}
 	e.server = &http.Server{Handler: e.handler(), ReadHeaderTimeout: time.Minute}
 	go func() { _ = e.server.Serve(e.pipes) }()
@@ -358,6 +362,14 @@ func (e *Engine) OnSignal(f func(c *dockerengine.Container, signal string) (exit
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.onSignal = f
+}
+
+// OnExec sets the exit code of commands in containers. f must not call the Engine. By default, no command
+// is found.
+func (e *Engine) OnExec(f func(command []string) (exitCode int)) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.onExec = f
 }
 
 // A pipeListener accepts connections in memory.
