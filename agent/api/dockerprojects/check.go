@@ -83,7 +83,7 @@ func (h *handler) TakeDockerBaseline(ctx context.Context, req *skeinv1.TakeDocke
 
 // inspectorOf returns the inspector of a project's containers in Docker.
 func (s *Server) inspectorOf(ctx context.Context, record *cluster.DockerProject) (*inspection.Move, error) {
-	own, err := s.containersOf(ctx, record.Spec.Node, record.Namespace)
+	own, err := s.containersOf(ctx, record)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,11 @@ func (s *Server) inspectorOf(ctx context.Context, record *cluster.DockerProject)
 		if namespace == record.Namespace {
 			continue
 		}
-		others, err := s.containersOf(ctx, record.Spec.Node, namespace)
+		neighbor, err := s.stored(namespace)
+		if err != nil {
+			return nil, err
+		}
+		others, err := s.containersOf(ctx, neighbor)
 		if err != nil {
 			return nil, err
 		}
@@ -120,10 +124,14 @@ func (s *Server) inspectorOf(ctx context.Context, record *cluster.DockerProject)
 	return move, nil
 }
 
-func (s *Server) containersOf(ctx context.Context, node, namespace string) ([]*skeinv1.DockerContainer, error) {
+// containersOf returns the containers of a project in Docker. It omits the services that the move leaves
+// stopped, because their sites would fail the check of the proxy.
+func (s *Server) containersOf(ctx context.Context, record *cluster.DockerProject) ([]*skeinv1.DockerContainer, error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 
+	node := record.Spec.Node
+	namespace := record.Namespace
 	response, err := s.node(node).ListDockerContainers(ctx, &skeinv1.ListDockerContainersRequest{Namespace: namespace})
 	if err != nil {
 		return nil, s.Unreachable(node, err)
@@ -131,7 +139,22 @@ func (s *Server) containersOf(ctx context.Context, node, namespace string) ([]*s
 	if response.GetProblem() != "" {
 		return nil, refusal("", "node %s cannot examine project %s in Docker: %s", node, namespace, response.GetProblem())
 	}
-	return response.GetContainers(), nil
+
+	judged := judgedServices(record)
+	return slices.DeleteFunc(response.GetContainers(), func(c *skeinv1.DockerContainer) bool {
+		isJudged, isRecorded := judged[composename.Object(c.GetService())]
+		return isRecorded && !isJudged
+	}), nil
+}
+
+// judgedServices reports for each recorded service whether it must work after the move.
+func judgedServices(record *cluster.DockerProject) map[string]bool {
+	judged := map[string]bool{}
+	for _, c := range record.Spec.Containers {
+		service := composename.Object(c.Service)
+		judged[service] = judged[service] || !c.Unready
+	}
+	return judged
 }
 
 // podOf returns a Pod with the properties of a container that the checks read.
@@ -243,14 +266,13 @@ func (s *Server) movedProject(namespace string) (project releases.MovedProject, 
 		}
 	}
 
-	worked := map[string]bool{}
+	judged := judgedServices(record)
 	running := map[string]bool{}
 	for _, c := range record.Spec.Containers {
 		service := composename.Object(c.Service)
-		worked[service] = worked[service] || !c.Unready
 		running[service] = running[service] || c.Running
 	}
-	project.Judges = func(service string) bool { return worked[service] }
+	project.Judges = func(service string) bool { return judged[service] }
 	project.Exited = slices.DeleteFunc(slices.Sorted(maps.Keys(running)), func(service string) bool { return running[service] })
 	return project, nil
 }

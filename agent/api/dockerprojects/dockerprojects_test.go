@@ -378,10 +378,12 @@ func TestBaselineCoversTheSitesBehindTheProxy(t *testing.T) {
 		"shop": {
 			{Uid: "web", Service: "Web_App", Labels: map[string]string{"traefik.http.routers.shop.rule": "Host(`shop.test`)"}},
 			{Uid: "db", Service: "db"},
+			{Uid: "console", Service: "console", Labels: map[string]string{"traefik.http.routers.console.rule": "Host(`console.test`)"}},
 		},
 	}
-	w.ports = map[string][]int32{"traefik": {8000}, "web": {8080}, "db": {5432}}
+	w.ports = map[string][]int32{"traefik": {8000}, "web": {8080}, "db": {5432}, "console": {9000}}
 	shop, proxy := record("shop", dockerproject.InPreparing), record("proxy", dockerproject.InPreparing)
+	shop.Containers = []dockerproject.Container{{ID: "console", Name: "console", Service: "console", Running: true, Unready: true}} // is left stopped
 	proxy.Group = []string{"proxy", "shop"}
 	proxy.Hosts = []string{"default.test", "shop.test"}
 	w.check(w.put(shop, proxy))

@@ -11,7 +11,11 @@ import (
 func (p *Project) planHosts(in *Input, g *Group) {
 	var containers []dockerengine.Container
 	for _, member := range g.Projects {
-		containers = append(containers, member.Containers...)
+		for _, c := range member.Containers {
+			if !member.IsLeftStopped(dockerengine.Service(c)) {
+				containers = append(containers, c)
+			}
+		}
 	}
 
 	for _, proxy := range p.Containers {
