@@ -96,19 +96,29 @@ var socketPrograms = []struct{ image, program, needs string }{
 }
 
 func socketUserOf(m volumeMount) SocketUser {
-	u := SocketUser{Service: m.owner.Name, At: m.at}
-	name, _, _ := strings.Cut(m.owner.Image, "@")
+	program, needs := socketProgramOf(m.owner.Image)
+	return SocketUser{Service: m.owner.Name, At: m.at, Program: program, Needs: needs}
+}
+
+// socketProgramOf returns SocketUser's Program and Needs for an image.
+func socketProgramOf(image string) (program, needs string) {
+	name, _, _ := strings.Cut(image, "@")
 	name = "/" + NormalizeImage(name)
 	name = name[:strings.LastIndexByte(name, ':')+1] // a tag can contain any word
 
 	for _, known := range socketPrograms {
 		if strings.Contains(name, known.image) {
-			u.Program = known.program
-			u.Needs = known.needs
-			break
+			return known.program, known.needs
 		}
 	}
-	return u
+	return "", ""
+}
+
+// NeedsDocker reports whether the service mounts an engine's socket, and is known to need more than the
+// discovery socket.
+func (s *DescribedService) NeedsDocker() bool {
+	_, needs := socketProgramOf(s.Image)
+	return needs != "" && slices.ContainsFunc(s.Mounts, func(m DescribedMount) bool { return slices.Contains(engineSockets, m.Path) })
 }
 
 // planDiscovery combines the cluster's state with the caller's assumptions.

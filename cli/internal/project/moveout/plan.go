@@ -89,6 +89,16 @@ func (c *command) plan(ctx context.Context, s *state) (*plan, error) {
 	return p, ctx.Err()
 }
 
+// runningBefore returns the number of containers of a service that Docker ran before the move in.
+func (p *plan) runningBefore(service string) (count int) {
+	for _, c := range p.record.Containers {
+		if c.Service == service && c.Running {
+			count++
+		}
+	}
+	return count
+}
+
 func (p *plan) planMembers() error {
 	for i := range p.project.Services {
 		described := &p.project.Services[i]
@@ -97,6 +107,8 @@ func (p *plan) planMembers() error {
 		case m.live != nil && m.live.scheduled, isDown && described.Scheduled:
 			p.warn("service %s no longer runs, because Docker has no schedules", m.Name)
 			continue
+		case m.live != nil && m.live.replicas == 0 && described.NeedsDocker(): // the move in has left it stopped
+			m.replicas = p.runningBefore(m.Name)
 		case m.live != nil:
 			m.replicas = m.live.replicas
 		case described.Inactive:

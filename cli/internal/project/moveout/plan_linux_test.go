@@ -126,6 +126,12 @@ func TestPlanResults(t *testing.T) {
 			},
 			want: "Docker starts debug, web",
 		},
+		"service that needs Docker": {
+			change: func(w *world) { w.addStoppedUpdater(true) }, want: "Docker starts updater, web",
+		},
+		"service that needs Docker, and was stopped there": {
+			change: func(w *world) { w.addStoppedUpdater(false) }, want: "Docker creates updater without a start",
+		},
 		"stopped service": {change: func(w *world) { w.state.services[0].replicas = 0 }, want: "Docker creates web without a start"},
 		"after down":      {change: func(w *world) { w.state.services = nil }, want: "image web:1 (d2) is copied to Docker"},
 		"hidden data":     {change: func(w *world) { w.imageVolumes = []string{"/data/db"} }, want: "subpath: db"},

@@ -113,6 +113,13 @@ func (w *world) addMount(m live.Mount) {
 	w.state.services[0].mounts = append(w.state.services[0].mounts, m)
 }
 
+// addStoppedUpdater adds a service that the move in has left stopped.
+func (w *world) addStoppedUpdater(ranInDocker bool) {
+	w.edit("  debug:", "  updater: {image: watchtower, volumes: ['/var/run/docker.sock:/var/run/docker.sock']}\n  debug:")
+	w.state.services = append(w.state.services, service{name: "updater", image: "watchtower", unready: true})
+	w.state.record.Containers = []dockerproject.Container{{Service: "updater", Running: ranInDocker, Unready: true}}
+}
+
 func (w *world) check(err error) {
 	w.t.Helper()
 	if err != nil {
