@@ -84,7 +84,7 @@ func openDataPlane(cfg Config, upstreams func() []string, log *slog.Logger) (Dat
 		return DataPlane{}, errors.Join(err, table.Close())
 	}
 	names := dns.New(dns.Config{
-		Domain: podspec.ClusterDomain, Addr: netip.AddrPortFrom(dataplane.Resolver, 53), Pods: cfg.PodCIDR, Services: cfg.ServiceCIDR,
+		Domain: podspec.ClusterDomain, Addr: netip.AddrPortFrom(dataplane.Resolver, dataplane.ResolverPort), Pods: cfg.PodCIDR, Services: cfg.ServiceCIDR,
 		Host: cfg.Advertise.Addr(), Upstreams: upstreams, Logger: log,
 	})
 	floatingAddrs, err := floating.Open(cfg.Advertise.Addr())

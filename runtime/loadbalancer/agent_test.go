@@ -80,6 +80,6 @@ func TestQueryIsNotRefusedWithoutAgent(t *testing.T) {
 	if netErr, ok := errors.AsType[net.Error](err); !ok || !netErr.Timeout() {
 		t.Errorf("query: %v, want a timeout", err)
 	}
-	serve(t, m.ns, "169.254.53.53:53", "resolver")
+	serve(t, m.ns, "169.254.53.53:7353", "resolver")
 	wantReply(t, pod, "udp", "169.254.53.53:53", "10.64.0.2 to resolver")
 }

@@ -26,7 +26,7 @@ func TestClosedPods(t *testing.T) {
 	serve(t, db, ":81", "db")
 	serve(t, other, ":80", "other")
 	serve(t, m.ns, "192.0.2.1:80", "host")
-	serve(t, m.ns, "169.254.53.53:53", "resolver")
+	serve(t, m.ns, "169.254.53.53:7353", "resolver")
 
 	project := []netip.Addr{netip.MustParseAddr("10.64.0.1"), netip.MustParseAddr("10.64.0.2")}
 	dbService := vip("10.96.0.2:80", TCP)

@@ -65,7 +65,7 @@ type layout struct {
 	refuse, silence, sticky, pick, choose            *nftables.Chain
 	pre, out, post, guard, rawOutput, input, forward *nftables.Chain
 	ingress, egress, allowIn, allowOut, replies      *nftables.Chain
-	output, closedIn, closedOut, block               *nftables.Chain
+	output, closedIn, closedOut, block, queries      *nftables.Chain
 	chains                                           map[uint32]*nftables.Chain // by slot count
 	ruleCount                                        map[*nftables.Chain]int    // number of rules in each chain
 }
@@ -176,6 +176,7 @@ func newLayout() *layout {
 	l.guard = base("guard", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, -300)
 	l.rawOutput = base("quiet", nftables.ChainTypeFilter, nftables.ChainHookOutput, -300)
 	l.input = base("input", nftables.ChainTypeFilter, nftables.ChainHookInput, 0)
+	l.queries = base("queries", nftables.ChainTypeFilter, nftables.ChainHookInput, 300) // after the host's firewalls
 	l.output = base("output", nftables.ChainTypeFilter, nftables.ChainHookOutput, 0)
 	l.forward = base("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, 0)
 	return l
@@ -201,7 +202,7 @@ func (l *layout) build(c *nftables.Conn, cfg Config) error {
 	}
 	for _, chain := range []*nftables.Chain{
 		l.refuse, l.silence, l.sticky, l.pick, l.choose, l.ingress, l.egress, l.allowIn, l.allowOut, l.pre, l.out, l.post, l.replies, l.guard, l.rawOutput, l.input, l.forward,
-		l.output, l.closedIn, l.closedOut, l.block,
+		l.output, l.closedIn, l.closedOut, l.block, l.queries,
 	} {
 		c.AddChain(chain)
 	}

@@ -102,6 +102,10 @@ type Config struct {
 	Services netip.Prefix
 	Resolver netip.Addr   // local DNS address, for this node and its Pods only; exempt from policies
 	Nodes    []netip.Addr // node addresses, which Pods reach without masquerading
+	// ResolverPort is the port on which the DNS server listens at Resolver. Its clients and the host's
+	// firewalls see port 53. A socket on that port would keep every other program on the host from
+	// listening on 0.0.0.0:53, as Docker does for a Pi-hole.
+	ResolverPort uint16
 	// Tunnel is the UDP port that receives Pod traffic over VXLAN, or 0 for none. TunnelID is the
 	// cluster's VXLAN network identifier. Packets with this identifier are dropped unless they come
 	// from Nodes. Other programs may use the port with other identifiers.

@@ -229,7 +229,7 @@ func vip(text string, p Protocol) Frontend {
 func (m *testNode) config(fronts map[Frontend]Service) Config {
 	cfg := Config{
 		Pods: netip.MustParsePrefix("10.64.0.0/12"), Services: netip.MustParsePrefix("10.96.0.0/16"),
-		Resolver: netip.MustParseAddr("169.254.53.53"), Tunnel: 4789, TunnelID: 0x123457, Frontends: fronts,
+		Resolver: netip.MustParseAddr("169.254.53.53"), ResolverPort: 7353, Tunnel: 4789, TunnelID: 0x123457, Frontends: fronts,
 	}
 	for addr := range m.pods {
 		cfg.LocalPods = append(cfg.LocalPods, Pod{netip.MustParseAddr(addr), linkName(addr)})

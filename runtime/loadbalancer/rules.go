@@ -112,6 +112,7 @@ func (l *layout) guardRules(c *nftables.Conn, cfg Config) {
 	}
 	if cfg.Resolver.IsValid() {
 		l.resolverRules(c, cfg.Resolver.As4())
+		l.resolverPortRules(c, cfg.Resolver.As4(), cfg.ResolverPort)
 	}
 	if cfg.Tunnel > 0 {
 		l.tunnelRules(c, cfg)
@@ -167,6 +168,40 @@ func (l *layout) resolverRules(c *nftables.Conn, resolver [4]byte) {
 	const destinationUnreachable = 3
 	l.rule(c, l.rawOutput, saddr(reg0), equal(resolver[:]...), l4proto(reg0), equal(unix.IPPROTO_ICMP),
 		&expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseTransportHeader, Len: 1}, equal(destinationUnreachable), drop())
+}
+
+// resolverPortRules rewrites port 53 at the resolver's address to the server's port, and back. It cannot
+// use NAT, because these packets bypass conntrack.
+func (l *layout) resolverPortRules(c *nftables.Conn, resolver [4]byte, port uint16) {
+	const (
+		sourcePort, destinationPort = 0, 2 // offsets in the transport header
+		udpChecksum, tcpChecksum    = 6, 16
+	)
+	has := func(offset uint32, value uint16) []expr.Any {
+		return []expr.Any{&expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 2}, equal(binaryutil.BigEndian.PutUint16(value)...)}
+	}
+	set := func(offset uint32, value uint16, checksumType expr.PayloadCsumType, checksum uint32) []expr.Any {
+		return []expr.Any{
+			&expr.Immediate{Register: reg0, Data: binaryutil.BigEndian.PutUint16(value)},
+			&expr.Payload{
+				OperationType: expr.PayloadWrite, SourceRegister: reg0, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 2,
+				CsumType: checksumType, CsumOffset: checksum,
+			},
+		}
+	}
+	query := func(p Protocol) []expr.Any {
+		return slices.Concat([]expr.Any{daddr(reg0), equal(resolver[:]...), l4proto(reg0), equal(byte(p))}, has(destinationPort, 53))
+	}
+	reply := func(p Protocol) []expr.Any {
+		return slices.Concat([]expr.Any{saddr(reg0), equal(resolver[:]...), l4proto(reg0), equal(byte(p))}, has(sourcePort, port))
+	}
+
+	// A UDP checksum of zero means that there is none, so it must not be adjusted.
+	l.rule(c, l.queries, slices.Concat(query(UDP), has(udpChecksum, 0), set(destinationPort, port, expr.CsumTypeNone, 0))...)
+	l.rule(c, l.queries, slices.Concat(query(UDP), set(destinationPort, port, expr.CsumTypeInet, udpChecksum))...)
+	l.rule(c, l.queries, slices.Concat(query(TCP), set(destinationPort, port, expr.CsumTypeInet, tcpChecksum))...)
+	l.rule(c, l.rawOutput, slices.Concat(reply(UDP), set(sourcePort, 53, expr.CsumTypeInet, udpChecksum))...)
+	l.rule(c, l.rawOutput, slices.Concat(reply(TCP), set(sourcePort, 53, expr.CsumTypeInet, tcpChecksum))...)
 }
 
 // policyRules adds the rules that check the packets of Pods that have a network policy.

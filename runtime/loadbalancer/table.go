@@ -125,7 +125,7 @@ func (t *Table) Set(ctx context.Context, cfg Config) error {
 // sameChains reports whether cfg results in the current chains.
 func (t *Table) sameChains(cfg Config) bool {
 	return t.cfg.Pods == cfg.Pods && t.cfg.Services == cfg.Services && t.cfg.Tunnel == cfg.Tunnel && t.cfg.Resolver == cfg.Resolver && t.cfg.EncryptedLink == cfg.EncryptedLink &&
-		t.cfg.TunnelID == cfg.TunnelID && t.cfg.TunnelLink == cfg.TunnelLink && t.cfg.Router == cfg.Router
+		t.cfg.TunnelID == cfg.TunnelID && t.cfg.TunnelLink == cfg.TunnelLink && t.cfg.Router == cfg.Router && t.cfg.ResolverPort == cfg.ResolverPort
 }
 
 // Apply applies a change. Its cost does not depend on the number of other frontends. If the write

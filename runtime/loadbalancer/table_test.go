@@ -305,6 +305,27 @@ func TestGoldenTables(t *testing.T) {
 	check("policy")
 }
 
+func TestResolverLeavesPort53ToTheHost(t *testing.T) {
+	t.Parallel()
+	m := newTestNode(t)
+	pod := m.pod("10.64.0.1")
+	external := m.outside()
+	run(t, m.ns, "ip addr add 169.254.53.53/32 dev lo scope host")
+	serve(t, m.ns, "169.254.53.53:7353", "resolver")
+	serve(t, m.ns, "0.0.0.0:53", "ad blocker")
+	m.set(m.table(), m.config(nil))
+
+	// The rule that skein has always printed for a firewall allows only port 53.
+	run(t, m.ns, "nft add table ip firewall")
+	run(t, m.ns, "nft add chain ip firewall input '{ type filter hook input priority 10; }'")
+	run(t, m.ns, "nft add rule ip firewall input th dport != 53 drop")
+
+	for _, network := range []string{"udp", "tcp"} {
+		wantReply(t, pod, network, "169.254.53.53:53", "10.64.0.1 to resolver")
+		wantReply(t, external, network, "192.0.2.1:53", "192.0.2.9 to ad blocker")
+	}
+}
+
 func TestResolverIsLocalOnly(t *testing.T) {
 	t.Parallel()
 	m := newTestNode(t)
@@ -312,7 +333,7 @@ func TestResolverIsLocalOnly(t *testing.T) {
 	external := m.outside()
 	run(t, m.ns, "ip addr add 169.254.53.53/32 dev lo scope host")
 	run(t, external, "ip route add 169.254.53.53 via 192.0.2.1")
-	serve(t, m.ns, "169.254.53.53:53", "resolver")
+	serve(t, m.ns, "169.254.53.53:7353", "resolver")
 	serve(t, m.ns, "169.254.53.53:22", "something else")
 	table := m.table()
 	cfg := m.config(nil)

@@ -24,6 +24,10 @@ import (
 // Resolver is the address of the DNS server for Pods. Every node serves it locally.
 var Resolver = netip.MustParseAddr("169.254.53.53")
 
+// ResolverPort is the port on which that server listens. It receives the queries to port 53; see
+// loadbalancer.Config.
+const ResolverPort = 7353
+
 // A DataPlane maintains this node's part of the cluster network.
 type DataPlane struct {
 	cfg            Config

@@ -47,7 +47,7 @@ func (t *DataPlane) setTable(ctx context.Context) error {
 	t.peers = t.returnPeers()
 	t.tunnels = t.tunneled()
 	cfg := loadbalancer.Config{
-		Pods: t.cfg.Ranges.Pods(), Services: t.cfg.Ranges.Services(), Resolver: Resolver, Tunnel: object.TunnelPort, TunnelID: t.cfg.Network, TunnelLink: overlay.VXLANLink, Tunneled: t.tunnels,
+		Pods: t.cfg.Ranges.Pods(), Services: t.cfg.Ranges.Services(), Resolver: Resolver, ResolverPort: ResolverPort, Tunnel: object.TunnelPort, TunnelID: t.cfg.Network, TunnelLink: overlay.VXLANLink, Tunneled: t.tunnels,
 		EncryptedLink: t.encryptedLink(), Nodes: t.model.addresses(), LocalPods: t.pods(), Policy: t.policy(), Peers: t.peers, Floating: t.model.floating(), Frontends: map[loadbalancer.Frontend]loadbalancer.Service{},
 		Aliases: t.aliases(), Router: routernet.LocalAddr, RouterSource: t.model.routerSource(), AgentPort: t.cfg.Port, AgentFloating: t.model.apiFloating(),
 	}

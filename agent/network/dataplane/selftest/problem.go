@@ -91,7 +91,7 @@ func (t *Tester) probeProblems(failed func(*check) bool) []Problem {
 	resolver := t.topology.Local.Resolver
 	if failed(&t.dns) {
 		out = append(out, blocked(core.ReasonDNSBlocked, host.AllowDNS(t.cfg.Ranges.Pods(), resolver),
-			"Pods cannot resolve names", "their DNS queries to "+resolver.String(), "the agent's DNS server does not answer; check its log for another program on port 53"))
+			"Pods cannot resolve names", "their DNS queries to "+resolver.String(), "the agent's DNS server does not answer; check its log for another program on its port"))
 	}
 	if !failed(&t.pod) { // peers cannot be tested while local forwarding fails
 		out = append(out, t.unreachablePeers(failed, host)...)
