@@ -266,6 +266,34 @@ func TestProgress(t *testing.T) {
 	}
 }
 
+func TestIdleServiceWithAClosedPort(t *testing.T) {
+	brief := func(r *Rules) { r.IdleTime = 30 * time.Second }
+	closed := all(notListening, func(m *moment) {
+		m.web.Running = true
+		m.db.Running = true
+	})
+	reads := func(service string) func(*moment) { return func(m *moment) { m.cpu[service] = 30 * time.Millisecond } }
+	probed := func(m *moment) { m.web.ProbeInterval = 10 * time.Second }
+	unhealthy := func(m *moment) { m.web.Unhealthy = true }
+	migrating := func(m *moment) { m.worker.Waiting = "it has not finished" }
+	atDeadline := fails(100, "after 1m40s")
+
+	for name, s := range map[string]story{
+		"hangs":                 {rules: brief, change: closed, want: fails(31, "idle for 30s, and port 80 is closed")},
+		"hint":                  {rules: brief, change: closed, want: fails(31, "trial.deadline to more than 5m")},
+		"sleeps briefly":        {rules: brief, change: during(0, 30, closed), want: passes(45, "")},
+		"works at first":        {rules: brief, change: all(closed, during(0, 20, computes("web"))), want: fails(64, "idle")},
+		"reads a slow disk":     {rules: brief, change: all(closed, reads("web")), want: atDeadline},
+		"its database does":     {rules: brief, change: all(closed, reads("db")), want: atDeadline},
+		"waits for a migration": {rules: brief, change: all(closed, during(0, 50, migrating)), want: fails(80, "idle")},
+		"has a start period":    {rules: brief, change: all(closed, probed, during(70, 200, unhealthy)), want: fails(70, "idle")},
+		"its port is open":      {rules: brief, change: all(closed, func(m *moment) { m.web.Listening = true }), want: atDeadline},
+		"no limit":              {change: closed, want: atDeadline},
+	} {
+		t.Run(name, s.run)
+	}
+}
+
 func TestIsolation(t *testing.T) {
 	const shared, internet = "pg:5432 in project shared", "api.example.com"
 	neighborOf := func(service string) func(*Rules) {

@@ -19,6 +19,10 @@ const (
 	minMeasured  = 500 * time.Millisecond
 )
 
+// maxIdleShare is the most of one core that an idle service uses. A program that waits for a slow disk
+// shows no progress, but uses more.
+const maxIdleShare = 0.02
+
 // A span is the work of a service between two samples.
 type span struct {
 	end, length time.Duration
@@ -65,10 +69,9 @@ func (p *progress) addSpans(from, to Sample) {
 
 func (p *progress) forget(service string) { delete(p.spans, service) }
 
-func (p *progress) isWorking(service Service) bool {
-	var total span
-	var busy time.Duration
-	for _, s := range p.spans[service.Name] {
+// sum returns the work of a service within progressWindow, and for how much of that it has used the CPU.
+func (p *progress) sum(service string) (total span, busy time.Duration) {
+	for _, s := range p.spans[service] {
 		total.length += s.length
 		total.cpu += s.cpu
 		total.written += s.written
@@ -76,7 +79,18 @@ func (p *progress) isWorking(service Service) bool {
 			busy += s.length
 		}
 	}
+	return total, busy
+}
 
+// isIdle reports whether the samples show that a service does next to nothing.
+func (p *progress) isIdle(service Service) bool {
+	total, _ := p.sum(service.Name)
+	quiet := total.cpu.Seconds() < maxIdleShare*total.length.Seconds()
+	return total.length >= minMeasured && quiet && !p.isWorking(service)
+}
+
+func (p *progress) isWorking(service Service) bool {
+	total, busy := p.sum(service.Name)
 	switch {
 	case total.length < minMeasured:
 		return false

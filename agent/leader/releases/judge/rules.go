@@ -13,7 +13,9 @@ type Rules struct {
 	Deadline time.Duration // by when they must begin to pass
 	// ErrorTime is for how long a front page may report an error that does not announce a start.
 	ErrorTime time.Duration
-	Baseline  release.Inspection // of the earlier version
+	// IdleTime is for how long a service whose port is closed may do nothing. If 0, it has until the Deadline.
+	IdleTime time.Duration
+	Baseline release.Inspection // of the earlier version
 
 	Closed   bool // the project cannot reach other servers
 	OnChange ChangePolicy
@@ -33,6 +35,10 @@ const (
 	IgnoreChange                     // it is the earlier version itself, which is watched only briefly
 )
 
+// trialIdleTime outlasts the usual sleep of a start script, and still leaves time to undo the version
+// while the routers hold the requests.
+const trialIdleTime = 90 * time.Second
+
 // TrialRules returns the rules for the present phase of a project's trial.
 func TrialRules(project string, t *release.Trial, settle time.Duration) Rules {
 	rules := Rules{Project: project, Settle: settle, Deadline: t.Deadline, ErrorTime: t.Settle, Baseline: t.Baseline}
@@ -46,6 +52,11 @@ func TrialRules(project string, t *release.Trial, settle time.Duration) Rules {
 		rules.Closed = !t.Unisolated
 		if rules.Closed && t.OnlyPulls && !t.Broken {
 			rules.OnChange = RejectChange
+		}
+
+		// An open project may be waiting for another server, and a longer deadline announces a slow start.
+		if rules.Closed && t.Deadline <= release.DefaultDeadline {
+			rules.IdleTime = trialIdleTime
 		}
 	}
 	return rules

@@ -2,6 +2,7 @@ package judge
 
 import (
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -15,9 +16,10 @@ func TestTrialRules(t *testing.T) {
 		trial release.Trial
 		want  Rules
 	}{
-		"pulled images":     {release.Trial{Phase: starting, OnlyPulls: true}, Rules{Closed: true, OnChange: RejectChange}},
-		"edited file":       {release.Trial{Phase: starting}, Rules{Closed: true}},
-		"fix":               {release.Trial{Phase: starting, OnlyPulls: true, Broken: true}, Rules{Closed: true}},
+		"pulled images":     {release.Trial{Phase: starting, OnlyPulls: true}, Rules{Closed: true, IdleTime: trialIdleTime, OnChange: RejectChange}},
+		"edited file":       {release.Trial{Phase: starting}, Rules{Closed: true, IdleTime: trialIdleTime}},
+		"fix":               {release.Trial{Phase: starting, OnlyPulls: true, Broken: true}, Rules{Closed: true, IdleTime: trialIdleTime}},
+		"longer deadline":   {release.Trial{Phase: starting, Deadline: time.Hour}, Rules{Closed: true, Deadline: time.Hour}},
 		"not isolated":      {release.Trial{Phase: starting, OnlyPulls: true, Unisolated: true}, Rules{}},
 		"second run":        {release.Trial{Phase: repeating, OnlyPulls: true, Remarks: remarks}, Rules{Reported: remarks}},
 		"stuck":             {release.Trial{Phase: repeating, Stuck: "it exits"}, Rules{Resumed: true}},

@@ -1,6 +1,7 @@
 package judge
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -23,6 +24,7 @@ type record struct {
 	strikes  int  // exits while they were up
 	blocked  stopwatch
 	able     stopwatch // since it has been listening while they were up
+	idle     stopwatch // since it has had a closed port and no work while they were up
 	replaced []string  // see Result.Replace
 
 	crashes  int           // observed exits, also of replaced Pods
@@ -77,6 +79,7 @@ func (j *Judge) checkService(o Observation, s Service) Result {
 
 	crashes := exited && (r.served || r.strikes > 1)
 	unhealthy := r.staysUnhealthy(s, supported, o.Elapsed)
+	hangs := j.hangs(o, s, supported)
 	stillStarting := !r.served && j.progresses(o, s.Name)
 	switch {
 	case s.Broken, unhealthy && !stillStarting:
@@ -87,12 +90,33 @@ func (j *Judge) checkService(o Observation, s Service) Result {
 		return Result{Verdict: release.VerdictAborted, Service: s.Name, Reason: "service " + s.Name + " cannot start: " + s.Waiting}
 	case supported && len(s.Stopped) > 0:
 		return r.replaceOnce(s)
+	case hangs:
+		result := failure(s, fmt.Sprintf("it has been idle for %s, and %s", j.rules.IdleTime, s.Waiting))
+		result.Hint = fmt.Sprintf("if it only waits before its start, set x-skein.trial.deadline to more than %s", release.DefaultDeadline)
+		return result
 	}
 
 	if supported && s.Up() && s.Checked {
 		r.served = true
 	}
 	return Result{}
+}
+
+// hangs reports whether a service has neither opened its ports nor done any work for Rules.IdleTime. A
+// health check that has not used up its retries keeps its time.
+func (j *Judge) hangs(o Observation, s Service, supported bool) bool {
+	r := j.services[s.Name]
+	portClosed := s.Running && !s.IsJob && !s.Listening && !s.Up()
+	awaitsCheck := s.ProbeInterval > 0 && !s.Unhealthy
+	measured := o.Incomplete == "" && !o.Activity.Partial
+	active := slices.ContainsFunc(o.withServers(s.Name), func(other Service) bool { return other.Running && !j.progress.isIdle(other) })
+	if j.rules.IdleTime == 0 || !portClosed || !supported || !measured || active {
+		r.idle = stopwatch{}
+		return false
+	}
+
+	idleFor := r.idle.read(o.Elapsed)
+	return idleFor >= j.rules.IdleTime && !awaitsCheck
 }
 
 // staysUnhealthy reports whether a health check still fails after it has had the chance to pass. A
