@@ -52,6 +52,26 @@ func TestPassedTrialNamesTheServiceThatItKills(t *testing.T) {
 	})
 }
 
+func TestCommandsNameTheContainerThatTheyKill(t *testing.T) {
+	const warning = "did not stop in time: container db was killed"
+	inBlog(t, func(b *blog) {
+		b.slowDownDatabase(75 * time.Second)
+		b.override = ""
+		b.expectExit(b.launchApply(b.owner, "1"), 0, warning)
+
+		b.slowDownDatabase(75 * time.Second)
+		b.expectText(b.manage("restart", "db"), warning)
+		if strings.Contains(b.manage("restart", "db"), warning) {
+			t.Error("a clean stop repeats the warning")
+		}
+
+		b.override = ""
+		b.deploy("1")
+		b.slowDownDatabase(75 * time.Second)
+		b.expectText(b.run(b.owner, "down", "-p", blogName), warning)
+	})
+}
+
 // A node of 0.6.0 does not report the containers that it kills.
 func TestTrialDeniesNoLossWithAnOlderNode(t *testing.T) {
 	inBlogWithFormat(t, releaseobject.KillFormat-1, func(b *blog) {

@@ -31,6 +31,9 @@ func restartInOrder(s *cmdutil.Session, c *cli.Context, targets *target.Set, bod
 		}
 		layers = graph.Layers(targets.Refs)
 		convert.WarnUnappliedEdits(c.Context, projectflags.Parse(s, c), targets.Cluster, targets.Refs)
+
+		kills := lifecycle.WatchKills(c.Context, targets.Cluster)
+		defer kills.Warn(c.Context, s)
 	}
 	var failures []error
 	for _, layer := range layers {

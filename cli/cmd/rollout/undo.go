@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/project/lifecycle"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
@@ -68,6 +69,9 @@ func undo(s *cmdutil.Session, c *cli.Context) error {
 			return err
 		}
 	}
+
+	kills := lifecycle.WatchKills(c.Context, u.cluster)
+	defer kills.Warn(c.Context, s)
 
 	u.request.Confirmed = u.plan
 	u.request.Discard = u.plan.GetDiscards() // a leader of release 0.5.0 keeps the data

@@ -70,12 +70,18 @@ func (r *remote) StopPods(ctx context.Context, namespace string) (killed []strin
 	}
 	pods = slices.DeleteFunc(pods, func(p live.Pod) bool { return p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed" })
 
+	watch := lifecycle.WatchKills(ctx, cluster)
 	for _, step := range podSteps(order.Graph(), pods) {
 		if err := lifecycle.DeleteAll(ctx, r.opt, cluster, step); err != nil {
 			return nil, err
 		}
 	}
-	return killedIn(ctx, cluster, pods), nil
+
+	for _, kill := range watch.Kills(ctx) {
+		killed = append(killed, "pod/"+kill.Pod)
+	}
+	slices.Sort(killed)
+	return slices.Compact(killed), nil
 }
 
 func podSteps(graph depgraph.Graph, pods []live.Pod) (steps [][]*skeinv1.ObjectRef) {
@@ -83,8 +89,7 @@ func podSteps(graph depgraph.Graph, pods []live.Pod) (steps [][]*skeinv1.ObjectR
 	refs := map[string][]*skeinv1.ObjectRef{}
 	for _, pod := range pods {
 		app := pod.Metadata.Labels["app"]
-		writes := slices.ContainsFunc(pod.Mounts(), func(m live.Mount) bool { return !m.ReadOnly && m.Claim+m.HostPath != "" })
-		withData[app] = withData[app] || writes
+		withData[app] = withData[app] || pod.WritesData()
 		refs[app] = append(refs[app], pod.Ref())
 	}
 
@@ -96,23 +101,6 @@ func podSteps(graph depgraph.Graph, pods []live.Pod) (steps [][]*skeinv1.ObjectR
 		steps = append(steps, step)
 	}
 	return steps
-}
-
-// killedIn returns the containers of deleted Pods for which a node has reported a kill.
-func killedIn(ctx context.Context, cluster *client.Cluster, pods []live.Pod) (killed []string) {
-	type event struct {
-		Reason         string
-		InvolvedObject struct{ UID, Name string }
-	}
-	events, _ := live.List[event](ctx, cluster, "events", "") // a move never claims that nothing was killed
-	for _, e := range events {
-		isStopped := func(p live.Pod) bool { return p.Metadata.UID == e.InvolvedObject.UID }
-		if slices.Contains([]string{"Killed", "StopTimedOut"}, e.Reason) && slices.ContainsFunc(pods, isStopped) {
-			killed = append(killed, "pod/"+e.InvolvedObject.Name)
-		}
-	}
-	slices.Sort(killed)
-	return slices.Compact(killed)
 }
 
 func (r *remote) ReadVolume(ctx context.Context, namespace, claim, dir string, progress func(done, total int64)) error {

@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/project/convert"
 	"github.com/skein-dev/skein/cli/internal/project/jobs"
+	"github.com/skein-dev/skein/cli/internal/project/lifecycle"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/outage"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
@@ -46,6 +47,7 @@ func (r *release) submit(ctx context.Context, m *manifest.Manifest, request *ske
 		return err
 	}
 
+	kills := lifecycle.WatchKills(ctx, r.cluster)
 	resp, err := r.cluster.SubmitRelease(client.Idempotent(ctx), submission)
 	if err != nil {
 		return r.cancelIfInterrupted(ctx, m.Locate(err))
@@ -58,6 +60,9 @@ func (r *release) submit(ctx context.Context, m *manifest.Manifest, request *ske
 	}
 
 	r.onTrial = resp.GetPlan().GetTrial()
+	if !r.onTrial { // its result names the services that it has killed
+		defer kills.Warn(ctx, r.Session)
+	}
 	manifest.WarnOnce(r.Session, m, resp.GetWarnings())
 	if !r.opt.Quiet() {
 		releasewatch.PrintImages(r.Stderr, resp.GetPlan())

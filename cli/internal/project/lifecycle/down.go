@@ -86,12 +86,15 @@ func DeleteInOrder(ctx context.Context, opt *options.Options, cluster *client.Cl
 	}
 	layers := graph.Layers(workloads)
 	slices.Reverse(layers)
+	kills := WatchKills(ctx, cluster)
 	var failures []error
 	for _, layer := range append(layers, others) {
 		if len(layer) > 0 && ctx.Err() == nil {
 			failures = append(failures, DeleteAll(ctx, opt, cluster, layer))
 		}
 	}
+
+	kills.Warn(ctx, opt.Session)
 	return clierr.Join(append(failures, ctx.Err()))
 }
 

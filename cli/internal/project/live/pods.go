@@ -20,8 +20,9 @@ import (
 type Pod struct {
 	Metadata Meta
 	Spec     struct {
-		NodeName                   string
-		Containers, InitContainers []struct {
+		NodeName                      string
+		TerminationGracePeriodSeconds int64
+		Containers, InitContainers    []struct {
 			Name         string
 			VolumeMounts []struct {
 				Name, MountPath, SubPath string
@@ -79,6 +80,11 @@ func (p *Pod) Mounts() []Mount {
 		}
 	}
 	return out
+}
+
+// WritesData reports whether a container can write to a claim or a host path.
+func (p *Pod) WritesData() bool {
+	return slices.ContainsFunc(p.Mounts(), func(m Mount) bool { return !m.ReadOnly && m.Claim+m.HostPath != "" })
 }
 
 // Runs reports whether a container is running, and its Pod is not terminating.
