@@ -73,3 +73,23 @@ func TestRunWaitsForATrial(t *testing.T) {
 		b.expectText(b.finish(run).output, "waiting, because project blog")
 	})
 }
+
+func TestExplicitTimeoutEndsTheWaitForAMigration(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		b.expectExit(b.releaseHalfway(time.Minute, "--timeout", "10s"), exitPending, "has not finished after 10s")
+		b.expectExit(b.follow(b.ci), 0)
+		b.expectVersion("2")
+	})
+}
+
+func TestRolloutStatusMentionsALaterDown(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		if output := b.manage("rollout", "status"); strings.Contains(output, "warning") {
+			t.Error("a healthy project gets a warning")
+		}
+
+		b.run(b.owner, "down", "-p", blogName)
+		b.expectText(b.manage("rollout", "status"), "succeeded", "project blog is down now")
+		b.expectExit(b.follow(b.owner), 0, "project blog is down now")
+	})
+}

@@ -63,6 +63,7 @@ func TestApplyDoesNotAnnounceAnErrorPage(t *testing.T) {
 			w.test.Error("the site is announced as serving")
 		}
 		w.awaitOutput("is failing after release 1", "status")
+		w.expectText(w.manage("rollout", "status"), "succeeded", "is failing now")
 		time.Sleep(time.Minute)
 		w.expectOneIncident("status 500")
 

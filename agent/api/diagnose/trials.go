@@ -54,6 +54,10 @@ func (dg *Diagnoser) wayToOpen(h *release.History) (command, advice string) {
 		return command, `the trial continues; to follow it, run "` + command + `"`
 	}
 
+	if updatestatus.UndoHangs(h, dg.Cfg.Now()) {
+		return "skein status", updatestatus.HangingUndoAdvice
+	}
+
 	command, effect := dg.undoTo(h, h.Trial.Previous)
 	advice = fmt.Sprintf(`to open the project, %s with a version that works (add --pull for a newer image of its tag), or "%s", which %s`, applyhint.Run(h.Namespace), command, effect)
 	if h.Trial.Repeated() && h.Run != nil && h.Run.Failure() == nil {

@@ -105,6 +105,21 @@ func TestClosedProjectIsProblem(t *testing.T) {
 	}
 }
 
+func TestHangingRevertSuggestsNoCommandThatWouldWait(t *testing.T) {
+	p, h := startTrial(t)
+	h.Trial.Phase = release.TrialUndoing
+	h.Trial.Stuck = "the disk of n1 fails"
+	h.Undo = &release.Undo{User: "skein", To: 1, Phase: release.UndoReverting, Since: time.Now().Add(-time.Minute)}
+	p.Put(h)
+
+	o := overviewOf(t, p.World)
+	closed := problemWithID(o, problemWithID(o, webUnavailable).Cause)
+	wantPhrases(t, closed.Summary, h.Trial.Stuck, "no apply can open the project")
+	if text := closed.Summary + closed.Remedy; strings.Contains(text, "skein apply") || strings.Contains(text, "rollout undo") {
+		t.Errorf("got %q", text)
+	}
+}
+
 func TestUpdateHasOneNotice(t *testing.T) {
 	t.Parallel()
 	const undone = "; web [2J exited; returned to release 1 with its data; no acknowledged write was lost"

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
+	"github.com/skein-dev/skein/agent/observe/updatestatus"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/applyhint"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -46,6 +47,14 @@ func (r *handler) WatchRelease(ctx context.Context, req *skeinv1.WatchReleaseReq
 		progress, err := r.releaseProgress(key, cmp.Or(req.GetId(), sent.GetId()))
 		if err != nil {
 			return err
+		}
+		isPast := req.GetId() == "" && sent == nil && progress.GetDone()
+		if isPast && progress.GetFailure() == nil {
+			changes, err := changesSinceRelease(r.Cfg.Consensus.Store(), key.Namespace)
+			if err != nil {
+				return err
+			}
+			progress.Warnings = slices.Concat(progress.GetWarnings(), changes)
 		}
 		if progress.GetTrial() != nil && !r.ReadsLogs(ctx, key.Namespace) {
 			progress.Trial.Log = nil
@@ -127,6 +136,8 @@ func (r *handler) trialProgress(h *release.History) *skeinv1.ReleaseProgress {
 		out.Failure.Info.ExitCode = exitRolledBack
 	}
 	switch {
+	case updatestatus.UndoHangs(h, r.Cfg.Now()):
+		out.Failure.Info.Hint = "the project stays closed; " + updatestatus.HangingUndoAdvice
 	case t.IsStuck() && t.Repeated(): // the right undo depends on the kinds of storage
 		out.Failure.Info.Hint = "the project stays closed while this version fails; to open it with the data as it is, " + applyhint.Run(h.Namespace) +
 			` with a version that works, and add --pull for a newer image of its tag; "skein status" shows the undo, and which data that returns`

@@ -49,6 +49,19 @@ func Overdue(t *release.Trial, now time.Time) bool {
 	return t.IsStuck() || now.Sub(t.Paused) > pauseLimit(t)
 }
 
+// HangingUndoAdvice is the advice for a project for which UndoHangs is true.
+const HangingUndoAdvice = `the undo continues by itself once its cause is fixed, and no apply can open the project before; "skein status" shows the cause`
+
+// briefUndo is the age up to which the undo of a stuck trial is taken for one of its regular retries.
+const briefUndo = 30 * time.Second
+
+// UndoHangs reports whether a trial is stuck in an undo that no command can replace, as while its volumes
+// have parts of two states.
+func UndoHangs(h *release.History, now time.Time) bool {
+	u := h.Undo
+	return h.Trial.IsStuck() && u != nil && !u.Stuck() && now.Sub(u.Since) >= briefUndo
+}
+
 // PlannedPause reports whether a trial has paused its project and is within its limits. t may be nil.
 func PlannedPause(t *release.Trial, now time.Time) bool { return t.Stage() != "" && !Overdue(t, now) }
 

@@ -3,11 +3,13 @@ package releasewatch
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/wait"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -18,6 +20,9 @@ const (
 	verdictDelay = 2 * time.Second
 	// noticeDelay is how long a snapshot may take before the wait for it is mentioned.
 	noticeDelay = 2 * time.Second
+
+	// startMargin lets the wait for a Job's start time out first, because its error has the reason.
+	startMargin = time.Second
 )
 
 // Options describes what to watch, and how.
@@ -146,9 +151,6 @@ func (w *watcher) receive(ctx context.Context, messages chan<- *skeinv1.ReleaseP
 func (w *watcher) handle(ctx context.Context, message *skeinv1.ReleaseProgress) {
 	first := w.last == nil
 	w.last = message
-	if first && message.GetDone() && w.ID == "" {
-		return // the workloads may have changed since
-	}
 
 	for _, text := range message.GetWarnings() {
 		if !slices.Contains(w.Warned, text) {
@@ -156,6 +158,10 @@ func (w *watcher) handle(ctx context.Context, message *skeinv1.ReleaseProgress) 
 			w.Waiter.Session.Warn([]string{text})
 		}
 	}
+	if first && message.GetDone() && w.ID == "" {
+		return // the workloads may have changed since
+	}
+
 	if w.OnProgress != nil {
 		w.OnProgress(message)
 	}
@@ -204,6 +210,7 @@ func (w *watcher) follow(ctx context.Context, service *skeinv1.ReleaseService) {
 	}
 
 	showsOutput := w.showsOutput(service)
+	onTrial := w.onTrial()
 	own, cancel := context.WithCancel(ctx)
 	w.followed[service.GetName()] = true
 	w.active[service.GetName()] = cancel
@@ -214,7 +221,7 @@ func (w *watcher) follow(ctx context.Context, service *skeinv1.ReleaseService) {
 		r := result{service: service.GetName()}
 
 		if showsOutput {
-			r.err = w.FollowJob(own, workload)
+			r.err = w.followJob(own, workload, onTrial)
 		} else {
 			r.err = waiter.All(own, []*skeinv1.Applied{workload}, false)
 		}
@@ -224,6 +231,24 @@ func (w *watcher) follow(ctx context.Context, service *skeinv1.ReleaseService) {
 		case <-own.Done():
 		}
 	})
+}
+
+// followJob shows the output of a migration. Only an explicit timeout ends that, and trialLimit applies
+// it to a trial.
+func (w *watcher) followJob(ctx context.Context, job *skeinv1.Applied, onTrial bool) error {
+	if onTrial || w.DefaultTimeout || w.Waiter.Timeout <= 0 {
+		return w.FollowJob(ctx, job)
+	}
+
+	limited, cancel := context.WithTimeout(ctx, w.Waiter.Timeout+startMargin)
+	defer cancel()
+	err := w.FollowJob(limited, job)
+	if err == nil || limited.Err() == nil {
+		return err
+	}
+
+	message := fmt.Sprintf("%s has not finished after %s; the release continues in the cluster", resource.FormatRef(job.GetObject()), w.Waiter.Timeout)
+	return &clierr.Failure{Message: message, Hint: w.statusHint(), Code: clierr.ExitNotConverged}
 }
 
 // showsOutput reports whether a service is followed with FollowJob.
