@@ -169,7 +169,7 @@ func (a *Agent) problems(ctx context.Context) ([]notify.Problem, error) {
 func notifiable(p diagnose.Problem) notify.Problem {
 	return notify.Problem{
 		ID: p.ID, Namespace: p.Namespace, Object: p.Object, Summary: p.Summary, Cause: p.Cause, Remedy: p.Remedy, Advice: p.Advice, Log: p.Log,
-		Since: p.Since, Transient: p.Transient || p.Announced, Final: p.Final, Sustained: p.Sustained,
+		Since: p.Since, Transient: p.Transient || p.Announced, Final: p.Final, Sustained: p.Sustained, Dated: p.Dated,
 		Headline: p.Headline, Group: p.Group, Outage: p.Outage, Impacts: p.Impacts,
 	}
 }

@@ -2,6 +2,7 @@ package agenttest
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -98,7 +99,7 @@ func TestSecondRunOutlastsALongOutageOfItsDatabase(t *testing.T) {
 	})
 }
 
-func TestFailedSecondRunsInARowAreOneOpenIncident(t *testing.T) {
+func TestFailedSecondRunsInARowHaveTheirOwnMessages(t *testing.T) {
 	inTriedShopWith(t, oneNode, mixedLayout, goodVersion, func(s *shop) {
 		s.useLateFlaw(shopWeb)
 		s.beginTrial(s.ci, noMishap)
@@ -112,8 +113,8 @@ func TestFailedSecondRunsInARowAreOneOpenIncident(t *testing.T) {
 		s.pass(75 * time.Second) // longer than the wait for a resolution
 
 		messages := slices.DeleteFunc(s.webhook.received(), func(m notification) bool { return !isAboutClosure(m) })
-		if len(messages) != 1 || messages[0].Status != delivery.Firing {
-			s.fail("got the notifications %+v, want one that is not resolved", messages)
+		if len(messages) != 3 || messages[2].Status != delivery.Firing || !strings.Contains(messages[2].Summary, shopWorker) {
+			s.fail("got the notifications %+v, want a resolution and then the failure of the worker", messages)
 		}
 	})
 }

@@ -93,23 +93,7 @@ func (s *shop) alarms() []notification {
 	})
 }
 
-// reportedClosed reports whether a notification says that the shop is closed. A shop that gets stuck
-// again within a minute continues the earlier incident, and gets no second message.
-func (s *shop) reportedClosed() bool {
-	if slices.ContainsFunc(s.alarms(), isAboutClosure) {
-		return true
-	}
-	if !s.currentTrial().IsStuck() {
-		return false
-	}
-
-	for _, m := range slices.Backward(s.webhook.received()) {
-		if isAboutClosure(m) {
-			return m.Status == delivery.Firing
-		}
-	}
-	return false
-}
+func (s *shop) reportedClosed() bool { return slices.ContainsFunc(s.alarms(), isAboutClosure) }
 
 func isAboutClosure(m notification) bool {
 	return m.Namespace == shopName && strings.HasSuffix(m.Problem, ":closed")

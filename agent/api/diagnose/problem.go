@@ -39,6 +39,8 @@ type Problem struct {
 	// Sustained is set for a problem that appears only after it has lasted for a while. The time
 	// from Since then counts toward the delay of a notification.
 	Sustained bool `json:"-"`
+	// Dated is set if Since identifies the occurrence, so that another one gets its own notification.
+	Dated bool `json:"-"`
 	// Announced is set if a notice reports the problem, so that it needs no notification of its own.
 	Announced bool `json:"-"`
 	// Advice and Log appear only in notifications. Advice continues the Summary.

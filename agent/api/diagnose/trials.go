@@ -42,6 +42,7 @@ func (dg *Diagnoser) addTrial(o *Overview, h *release.History) {
 	p := projectProblem(h, "closed", text+"; "+advice).withRemedy(command)
 	p.Since = h.Trial.Paused
 	p.Final = true
+	p.Dated = true // the message has the failure and the undo of this trial
 	p.Log = h.Trial.Log
 	o.add(p)
 }

@@ -170,3 +170,18 @@ func TestNodeFailureIsRecordedWithoutTarget(t *testing.T) {
 		}
 	})
 }
+
+func TestEachOccurrenceOfADatedProblemHasItsMessage(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addTarget("ok", delivery.Webhook)
+		w.start("n1", lead)
+		closed := Problem{ID: "closed", Summary: "web fails", Final: true, Dated: true, Since: time.Now().Add(time.Millisecond)}
+		w.pass(time.Minute, closed)
+		w.want("firing closed")
+
+		closed.Summary = "worker fails"
+		closed.Since = time.Now()
+		w.pass(5*time.Minute, closed)
+		w.wantText(w.want("resolved closed", "firing closed")[1], "worker fails")
+	})
+}

@@ -39,7 +39,7 @@ type Problem struct {
 	Impacts                                       []cluster.Impact
 	Log                                           []string
 	Since                                         time.Time
-	Transient, Final, Sustained, Outage           bool
+	Transient, Final, Sustained, Dated, Outage    bool
 	// Notice is set for an event, which is reported in a single message: that of its Cause if
 	// possible, and otherwise at once. Its ID must identify the occurrence.
 	Notice bool

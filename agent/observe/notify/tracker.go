@@ -67,6 +67,8 @@ func (t *tracker) observe(s sample) {
 			t.history[in.Problem] = &history{since: in.Since.Time, lastSeen: s.now, settle: settleTime}
 		}
 	}
+	t.endEarlierOccurrences(s)
+
 	open := map[string]bool{}
 	perNamespace := map[string]int{}
 	total := 0
@@ -125,6 +127,24 @@ func (t *tracker) observe(s sample) {
 	t.sampled = s.now
 }
 
+// endEarlierOccurrences ends the incidents whose Dated problem has begun again, however soon.
+func (t *tracker) endEarlierOccurrences(s sample) {
+	for _, p := range s.problems {
+		if !p.Dated {
+			continue
+		}
+
+		began := metav1.NewTime(p.Since).Rfc3339Copy()
+		for i := range t.incidents {
+			in := &t.incidents[i]
+			isOpen := in.Problem == p.ID && !in.Notice && in.Ended.IsZero()
+			if isOpen && began.After(in.Since.Time) {
+				in.Ended = began
+			}
+		}
+	}
+}
+
 // seeAll records the problems of a sample, and returns those that may be reported and are not open.
 func (t *tracker) seeAll(s sample, open map[string]bool) (waiting unreported) {
 	seen := map[string]bool{}
@@ -172,7 +192,8 @@ func (t *tracker) see(p *Problem, s sample) *history {
 			h.settle = max(h.settle, gap*3/2)
 		}
 	}
-	if !p.Since.IsZero() && p.Since.Before(h.since) {
+	isEarlier := !p.Since.IsZero() && p.Since.Before(h.since)
+	if isEarlier || p.Dated {
 		h.since = p.Since
 	}
 	root := p.Cause == "" && !p.Transient
