@@ -125,21 +125,26 @@ func (dg *Diagnoser) addReleases(ctx context.Context, o *Overview, histories []*
 	return dg.addUpdates(ctx, o)
 }
 
-// awaitsFirstStart reports whether a release is starting a project that had no workloads, and has yet
-// to create the one behind a Service. That workload's dependencies may pull images for minutes.
-func (dg *Diagnoser) awaitsFirstStart(svc *corev1.Service) bool {
+// runThatStarts returns the run that has yet to create the workload behind a Service, or nil. That
+// workload's dependencies may pull images or migrate for minutes.
+func (dg *Diagnoser) runThatStarts(svc *corev1.Service) *release.Run {
 	h, _ := getObject[release.History](dg, object.ProjectHistoryKey(svc.Namespace))
 	if h == nil || !h.Run.Active() || h.Run.Halt != nil {
-		return false
+		return nil
 	}
 
-	existed := func(s *release.Step) bool { return s.Service != "" && !s.New }
-	if len(h.Run.Select(existed)) > 0 {
-		return false // the site may have been up, for example if its service was renamed
+	name := svc.Labels[release.LabelService]
+	if step := h.Run.Step(name); name == "" || step == nil || !step.New || step.Written() {
+		return nil
 	}
+	return h.Run
+}
 
-	step := h.Run.Step(svc.Labels[release.LabelService])
-	return step != nil && step.New && !step.Written()
+// awaitsFirstStart reports whether a Service lacks its workload without an outage. A new service takes
+// over the ports and the routes of others only when it starts, but those may have had to stop before.
+func (dg *Diagnoser) awaitsFirstStart(svc *corev1.Service) bool {
+	run := dg.runThatStarts(svc)
+	return run != nil && len(run.Steps[0].Stops) == 0
 }
 
 // addUnfinished reports the state in which a project's newest release has stopped. Its client may be gone.

@@ -217,17 +217,20 @@ func TestServiceThatAwaitsItsFirstStartIsNoProblem(t *testing.T) {
 	t.Parallel()
 	const ingress = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: site},
   spec: {defaultBackend: {service: {name: site, port: {number: 80}}}}}`
+	const selector, pending = "matches its selector", "a release has yet to start it"
 
 	for name, tt := range map[string]struct {
 		change   func(*release.Run)
 		problems int // one of the Service, and one of the Ingress
+		reason   string
 	}{
-		"first start":      {func(*release.Run) {}, 0},
-		"running project":  {func(r *release.Run) { r.Step("web").New = false }, 2},
-		"halted release":   {func(r *release.Run) { r.Halt = &release.Problem{} }, 2},
-		"ended release":    {func(r *release.Run) { r.Ended = time.Now() }, 2},
-		"deleted workload": {func(r *release.Run) { r.Step("site").State = release.StepUpdating }, 2},
-		"unknown service":  {func(r *release.Run) { r.Step("site").Service = "other" }, 2},
+		"first start":      {func(*release.Run) {}, 0, ""},
+		"added service":    {func(r *release.Run) { r.Step("web").New = false }, 0, ""},
+		"renamed service":  {func(r *release.Run) { r.Steps[0].Stops = []release.Change{{}} }, 2, pending},
+		"halted release":   {func(r *release.Run) { r.Halt = &release.Problem{} }, 2, selector},
+		"ended release":    {func(r *release.Run) { r.Ended = time.Now() }, 2, selector},
+		"deleted workload": {func(r *release.Run) { r.Step("site").State = release.StepUpdating }, 2, selector},
+		"unknown service":  {func(r *release.Run) { r.Step("site").Service = "other" }, 2, selector},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := apitest.NewRollout(t)
@@ -248,10 +251,13 @@ func TestServiceThatAwaitsItsFirstStartIsNoProblem(t *testing.T) {
 			p.Put(&release.History{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: release.ProjectHistory, UID: "history"}, Run: run})
 
 			problems := slices.DeleteFunc(overviewOf(t, p.World).Problems, func(p diagnose.Problem) bool {
-				return !strings.Contains(p.Summary, "matches its selector")
+				return !strings.Contains(p.Summary, selector) && !strings.Contains(p.Summary, pending)
 			})
 			if len(problems) != tt.problems {
 				t.Errorf("got the problems %+v, want %d", problems, tt.problems)
+			}
+			for _, problem := range problems {
+				wantPhrases(t, problem.Summary, tt.reason)
 			}
 		})
 	}

@@ -147,6 +147,10 @@ func (p podSources) selectorProblems(svc *corev1.Service) (problems []string, ce
 		}
 		return failing, true, nil
 	}
+	if p.runThatStarts(svc) != nil {
+		return []string{`a release has yet to start it; to follow that, run "skein rollout status -w -n ` + svc.Namespace + `"`}, true, nil
+	}
+
 	text := "no Pod or workload matches its selector " + labels.FormatLabels(svc.Spec.Selector)
 	near := nearest(svc, all)
 	if near != nil {
