@@ -162,3 +162,28 @@ func TestHintToPullNamesTheImagesWithoutUpdates(t *testing.T) {
 		}
 	})
 }
+
+func TestImagesThatFailTogetherNameEachOther(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.set(func() { w.result = undone(release.VerdictFailed) })
+		w.push(app, "app2")
+		w.push(db, "db2")
+		w.follow(shop, eager(app), eager(db))
+		w.pass(4 * time.Hour)
+		w.wantCandidate(release.CandidateRejected, "together with the new db:1, and may not be the cause")
+	})
+}
+
+func TestWorkloadThatIsRestoredAfterThePolicyHasItsDigest(t *testing.T) {
+	inWorld(t, func(w *world) {
+		const cache = "cache:1"
+		w.push(cache, "cache1")
+		w.follow(shop, rule(cache))
+		w.Put(deployment(shop, cache, digestOf("cache1")))
+		w.pass(time.Second)
+
+		if tag := w.state().Tags[0]; tag.Skipped != "" {
+			w.T.Errorf("the tag is skipped, because %s", tag.Skipped)
+		}
+	})
+}

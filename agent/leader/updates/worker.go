@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/leader/updates/plan"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -31,6 +33,9 @@ type worker struct {
 	failures  map[string]int       // see plan.Input
 	last      attempt
 	coverage  coverageTimer
+
+	// awaitsWorkloads is true while no workload uses a tag of the policy, as during a restore.
+	awaitsWorkloads bool
 }
 
 func (c *Controller) newWorker(namespace string) *worker {
@@ -45,6 +50,13 @@ func (w *worker) run(ctx context.Context) {
 	)...)
 	defer watch.Close()
 
+	var kinds []state.Selector
+	for _, kind := range observe.WorkloadKinds {
+		kinds = append(kinds, state.Selector{Kind: kind, Namespace: w.namespace})
+	}
+	workloads := w.term.Store.Changed(kinds...)
+	defer workloads.Close()
+
 	for ctx.Err() == nil {
 		sleep, err := w.sync(ctx)
 		switch {
@@ -55,9 +67,15 @@ func (w *worker) run(ctx context.Context) {
 			sleep = errorBackoff
 		}
 
+		var workloadChanged <-chan struct{}
+		if w.awaitsWorkloads {
+			workloadChanged = workloads.C()
+		}
+
 		select {
 		case <-ctx.Done():
 		case <-watch.C():
+		case <-workloadChanged:
 		case <-time.After(sleep):
 		}
 	}
@@ -72,6 +90,7 @@ func (w *worker) sync(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+	w.awaitsWorkloads = slices.ContainsFunc(p.Images, func(image plan.Image) bool { return len(image.Digests) == 0 })
 	if !p.enabled {
 		return maxSleep, w.remove(ctx, p)
 	}

@@ -133,7 +133,7 @@ func (p *planner) obstacle(t followed) decision {
 	case rejection != nil && rejection.Undone:
 		return decision{release.CandidateRejected, fmt.Sprintf("release %d had it and was undone", rejection.Number), install}
 	case rejection != nil:
-		return decision{release.CandidateRejected, fmt.Sprintf("it failed in release %d", rejection.Number), install}
+		return decision{release.CandidateRejected, p.describeFailure(t, rejection.Number), install}
 	case len(c.Lacks) > 0:
 		return t.incomplete()
 	case len(differences) > 0:
@@ -150,6 +150,23 @@ func (p *planner) obstacle(t followed) decision {
 		return stopped
 	}
 	return decision{}
+}
+
+// describeFailure names the other new images of a failed release, because any of them may be the cause.
+func (p *planner) describeFailure(t followed, number int64) string {
+	var others []string
+	for _, other := range p.tags {
+		failedToo := slices.ContainsFunc(other.Rejected, func(r release.Rejection) bool { return r.Number == number })
+		if failedToo && other.Tag != t.Tag {
+			others = append(others, other.Reference)
+		}
+	}
+
+	text := fmt.Sprintf("it failed in release %d", number)
+	if len(others) > 0 {
+		text += " together with the new " + Clean(strings.Join(others, ", ")) + ", and may not be the cause"
+	}
+	return text
 }
 
 func (p *planner) untriable() decision {
