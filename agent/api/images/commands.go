@@ -165,7 +165,7 @@ func FormatImages(list []*skeinv1.ImageEntry, req *skeinv1.ListImagesRequest, no
 		}
 		for _, ref := range e.GetReferences() {
 			if name, digest, earlier := strings.Cut(ref, "@"); earlier && !req.GetWide() {
-				ref = fmt.Sprintf("%s@%.19s", name, digest)
+				ref = fmt.Sprintf("%s@%.*s", name, listedDigestLength, digest)
 			}
 			_, _ = fmt.Fprintf(w, "%s\t%.12s\t%.1fMB\t%.1fMB\t%s\t%s\t%s\n", ref, strings.TrimPrefix(e.GetDigest(), "sha256:"),
 				float64(e.GetSize())/1e6, float64(e.GetShared())/1e6, nodes, used, storedOn(e))
@@ -318,7 +318,11 @@ func (c *imageHandler) RemoveImage(ctx context.Context, req *skeinv1.RemoveImage
 	if err != nil {
 		return nil, err
 	}
-	ref, err := c.stored(in, req.GetReference())
+	name, err := c.expandDigest(ctx, in, req.GetReference())
+	if err != nil {
+		return nil, err
+	}
+	ref, err := c.stored(in, name)
 	if err != nil {
 		return nil, err
 	}
@@ -353,6 +357,33 @@ func (c *imageHandler) RemoveImage(ctx context.Context, req *skeinv1.RemoveImage
 		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list images with "skein image ls"`, "no node has image %s", ref)
 	}
 	return out, nil
+}
+
+// listedDigestLength is that of a digest in a reference that FormatImages has shortened.
+const listedDigestLength = len("sha256:") + 12
+
+// expandDigest returns the full name of an image that FormatImages lists with a shortened digest, and
+// any other name as it is.
+func (c *imageHandler) expandDigest(ctx context.Context, in scope, name string) (string, error) {
+	if _, digest, _ := strings.Cut(name, "@"); len(digest) != listedDigestLength {
+		return name, nil
+	}
+
+	held, _ := c.heldImages(ctx)
+	list, err := c.markPushed(JoinImages(held))
+	if err != nil {
+		return "", err
+	}
+
+	var matches []string
+	for _, e := range in.filter(list) {
+		matches = append(matches, slices.DeleteFunc(e.GetReferences(), func(ref string) bool { return !strings.HasPrefix(ref, name) })...)
+	}
+	if len(matches) != 1 {
+		return "", backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list the full names with "skein image ls -o wide"`,
+			"%s match %s", backend.Plural(len(matches), "image"), name)
+	}
+	return matches[0], nil
 }
 
 // joinFirst joins the first n items of list and counts the rest.

@@ -67,6 +67,20 @@ func TestEarlierImageDigestIsShortened(t *testing.T) {
 	}
 }
 
+func TestRemoveImageAcceptsTheListedDigest(t *testing.T) {
+	w := apitest.New(t)
+	digest := "sha256:" + strings.Repeat("1", 64)
+	w.Images.Held = []*skeinv1.HeldImage{held("web:1@"+digest, digest), held("web:1", "sha256:2")}
+
+	_, err := imageClient(w).RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "web:1@sha256:222222222222"})
+	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
+
+	_, err = imageClient(w).RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "web:1@sha256:111111111111"})
+	if err != nil || len(w.Images.Held) != 1 || w.Images.Held[0].GetImage().GetDigest() == digest {
+		t.Errorf("RemoveImage() = %v, and the node has %v", err, w.Images.Held)
+	}
+}
+
 func TestImagesInUseAreNotRemoved(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Pod{
