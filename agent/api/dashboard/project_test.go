@@ -79,6 +79,19 @@ func TestOverviewHasOneRowForProject(t *testing.T) {
 	wantText(t, section(page, "incident"), "node n9 was lost", "over after 10m", "secret was down")
 }
 
+func TestProjectNamesTheDataThatNoBackupHas(t *testing.T) {
+	f := withProject(populated(t))
+	web := f.statefulSet("default", "web")
+	web.Labels = map[string]string{release.LabelProject: "default", release.LabelService: "web"}
+	spec := &web.Spec.Template.Spec
+	spec.Volumes = []corev1.Volume{{Name: "media", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/media"}}}}
+	spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "media", MountPath: "/media"}}
+	f.Put(web)
+
+	_, page := f.user("view", "").get("")
+	wantText(t, section(page, "projects"), "skein does not back up /srv/media")
+}
+
 func TestProjectSurvival(t *testing.T) {
 	for want, risks := range map[string]map[string]*skeinv1.CheckSurvivalResponse{
 		"claim data is not mirrored": {"default": {Summary: "claim data is not mirrored"}},

@@ -109,6 +109,10 @@ func (s *server) describeProject(ctx context.Context, v *view, p *project, statu
 	p.Health = p.health(status, s.now())
 	p.Survives = s.survival(ctx, v, p, data)
 	p.Backup = lastBackup(data, s.now())
+	if foreign := neglect.ForeignData(s.Backend, p.Name, p.workloads()); foreign != "" {
+		p.Backup.Tone = warning
+		p.Backup.Why = "skein does not back up " + foreign
+	}
 	p.Update = availableUpdate(updates)
 	return nil
 }
@@ -173,14 +177,16 @@ func (p *project) health(status *diagnose.Overview, now time.Time) fact {
 
 func (a *application) asFact() fact { return fact{a.State, a.Tone, "service " + a.Name} }
 
-// dataOf returns the volumes to which a project has written.
-func (s *server) dataOf(p *project) (data []*object.BackupMember, _ error) {
-	var workloads []object.Object
+func (p *project) workloads() (workloads []object.Object) {
 	for _, a := range p.Services {
 		workloads = append(workloads, a.obj)
 	}
+	return workloads
+}
 
-	for _, claim := range object.MountsOf(s.store(), workloads...).WritableClaims() {
+// dataOf returns the volumes to which a project has written.
+func (s *server) dataOf(p *project) (data []*object.BackupMember, _ error) {
+	for _, claim := range object.MountsOf(s.store(), p.workloads()...).WritableClaims() {
 		m, err := object.BackupMemberOf(s.store(), p.Name, claim)
 		if err != nil {
 			return nil, err

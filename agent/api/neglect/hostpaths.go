@@ -6,9 +6,11 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/inplace"
 )
 
@@ -23,6 +25,50 @@ func holdsData(path string) bool {
 	return path != "/" && !slices.ContainsFunc(systemPaths, func(system string) bool { return inplace.Within(path, system) })
 }
 
+// hostPathsOf returns the host paths in which workloads keep data.
+func hostPathsOf(workloads ...object.Object) []string {
+	return slices.DeleteFunc(object.MountsOf(nil, workloads...).WritableHostPaths(), func(path string) bool { return !holdsData(path) })
+}
+
+// foreignClaimsOf returns the claims to which a namespace's workloads write, and whose storage skein does
+// not manage, as with NFS.
+func foreignClaimsOf(server *backend.Server, namespace string, workloads ...object.Object) []string {
+	return slices.DeleteFunc(object.MountsOf(nil, workloads...).WritableClaims(), func(claim string) bool {
+		volume := server.VolumeOf(namespace, claim)
+		return volume == nil || storage.IsManaged(volume)
+	})
+}
+
+// ForeignData names the host paths and the claims of a namespace's workloads that no backup can contain,
+// or returns "".
+func ForeignData(server *backend.Server, namespace string, workloads []object.Object) string {
+	return abbreviate(slices.Concat(hostPathsOf(workloads...), foreignClaimsOf(server, namespace, workloads...)))
+}
+
+// foreignClaims finds the claims that no backup contains, whatever its schedule.
+func (f *Finder) foreignClaims(ctx context.Context) (notes []Note, _ error) {
+	workloads, err := object.Workloads(f.store(), "")
+	if err != nil {
+		return nil, err
+	}
+
+	claims := map[string][]string{} // by namespace
+	for _, obj := range workloads {
+		namespace := obj.GetNamespace()
+		written := foreignClaimsOf(f.server, namespace, obj)
+		if len(written) > 0 && f.matters(namespace) && f.server.Allowed(ctx, authz.OnKey("get", object.KeyOf(obj))) {
+			claims[namespace] = append(claims[namespace], written...)
+		}
+	}
+
+	for _, namespace := range slices.Sorted(maps.Keys(claims)) {
+		written := slices.Compact(slices.Sorted(slices.Values(claims[namespace])))
+		text := fmt.Sprintf("%s has data on external storage, which skein does not back up (%s)", namespace, abbreviate(written))
+		notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: ownBackup})
+	}
+	return notes, nil
+}
+
 // hostData finds the host paths to which workloads write. No backup contains them, whatever its schedule.
 func (f *Finder) hostData(ctx context.Context) (notes []Note, _ error) {
 	workloads, err := object.Workloads(f.store(), "")
@@ -33,7 +79,7 @@ func (f *Finder) hostData(ctx context.Context) (notes []Note, _ error) {
 	paths := map[string][]string{} // by namespace
 	for _, obj := range workloads {
 		namespace := obj.GetNamespace()
-		written := slices.DeleteFunc(object.MountsOf(nil, obj).WritableHostPaths(), func(path string) bool { return !holdsData(path) })
+		written := hostPathsOf(obj)
 		if len(written) > 0 && f.matters(namespace) && f.server.Allowed(ctx, authz.OnKey("get", object.KeyOf(obj))) {
 			paths[namespace] = append(paths[namespace], written...)
 		}

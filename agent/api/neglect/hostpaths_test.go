@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/skein-dev/skein/agent/api/neglect"
 )
 
@@ -33,6 +36,30 @@ spec:
 
 	apply("/var/log/pods", false)
 	wantNote(t, w, neglect.Backup, "")
+}
+
+func TestNFSIsNotBackedUp(t *testing.T) {
+	w := newWorld(t)
+	w.Put(&corev1.PersistentVolume{
+		ObjectMeta: metav1.ObjectMeta{Name: "nas", UID: "nas"},
+		Spec:       corev1.PersistentVolumeSpec{PersistentVolumeSource: corev1.PersistentVolumeSource{NFS: &corev1.NFSVolumeSource{}}},
+	})
+	w.Put(&corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "media", UID: "media"}, Spec: corev1.PersistentVolumeClaimSpec{VolumeName: "nas"},
+	})
+	w.MustApply(`
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: photos}
+spec:
+  selector: {matchLabels: {app: photos}}
+  template:
+    metadata: {labels: {app: photos}}
+    spec:
+      containers: [{name: photos, image: photos, volumeMounts: [{name: media, mountPath: /media}]}]
+      volumes: [{name: media, persistentVolumeClaim: {claimName: media}}]`)
+
+	wantNote(t, w, neglect.Backup, "default has data on external storage, which skein does not back up (media); keep your own backup [")
 }
 
 // inPlace returns a project that writes to one path.

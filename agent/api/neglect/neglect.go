@@ -91,7 +91,7 @@ func (f *Finder) Find(ctx context.Context, namespaces []string) (notes []Note, _
 		return nil, nil
 	}
 
-	checks := []func(context.Context) ([]Note, error){f.missingBackups, f.hostData, f.expiringTokens}
+	checks := []func(context.Context) ([]Note, error){f.missingBackups, f.hostData, f.foreignClaims, f.expiringTokens}
 	if len(namespaces) == 0 {
 		checks = append(checks, f.missingFailover, f.unverifiedBackups, f.dueReboots, f.missingTarget)
 	}
