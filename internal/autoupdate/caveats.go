@@ -3,8 +3,10 @@ package autoupdate
 import (
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/skein-dev/skein/internal/timewindow"
@@ -41,8 +43,15 @@ func (r *Rule) Caveats(mounts []string) (caveats []string) {
 	return caveats
 }
 
+// datedRelease matches tags such as MinIO's RELEASE.2025-04-22T22-12-26Z.
+var datedRelease = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^RELEASE\.\d{4}-\d\d-\d\dT`) })
+
 // isExactVersion reports whether a tag names one release, so that it gets at most rebuilds.
 func isExactVersion(name, tag string) bool {
+	if datedRelease().MatchString(tag) {
+		return true
+	}
+
 	v := parseVersion(tag)
 	if name == "postgres" && len(v) == 2 {
 		return v[0] >= 10 // earlier releases have three numbers

@@ -14,6 +14,7 @@ func TestCaveats(t *testing.T) {
 	}{
 		{rule: Rule{Reference: "app:v1.2.3-alpine"}, want: "the tag v1.2.3-alpine is an exact version"},
 		{rule: Rule{Reference: "postgres:17.2"}, want: "exact version"},
+		{rule: Rule{Reference: "minio/minio:RELEASE.2025-04-22T22-12-26Z"}, want: "exact version"},
 		{rule: Rule{Reference: "postgres:17-alpine3.21"}},
 		{rule: Rule{Reference: "10.0.0.1:5000/mariadb:10.11"}},
 		{rule: Rule{Reference: "wordpress"}, mount: webRoot, want: "do not update WordPress itself"},
