@@ -8,7 +8,7 @@ import (
 var (
 	credentialSuffix = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)(password|passwd|pass|secret|token|key)$`) })
 	credentialWord   = sync.OnceValue(func() *regexp.Regexp {
-		const words = `pass|pwd?|secrets?|token|(api)?key|credentials?|dsn|salt|webhook`
+		const words = `pass|pwd?|secrets?|token|(api)?key|credentials?|dsn|salt|webhook|(redis|valkey)(cli)?_auth`
 		return regexp.MustCompile(`(?i)pass(word|wd|phrase)|(^|[-_.])(` + words + `)\d*($|[-_.])|\.(env|pem)($|\.)`)
 	})
 	credentialURL = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`://[^/@]*:[^/@]+@`) })

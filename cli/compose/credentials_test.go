@@ -14,6 +14,8 @@ func TestCredentialNamesInCommands(t *testing.T) {
 		"BORG_PASSPHRASE=hunter22":         true,
 		"DB_PASS_2=hunter22":               true,
 		"ADMIN_PW=hunter22":                true,
+		"REDIS_AUTH=hunter22":              true,
+		"SMTP_AUTH=login":                  false,
 		"DB_PASSWORD=1234":                 true,
 		"DB_PASSWORD_FILE=/run/secrets/db": false,
 		"TOKEN_TTL=3600":                   false,
