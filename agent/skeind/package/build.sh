@@ -83,7 +83,12 @@ go run -buildvcs=false ./cli/man | gzip -9n >"$root/usr/share/man/man1/skein.1.g
 install -D -m 0644 $here/default "$root/usr/share/doc/skein/default"
 install -D -m 0644 $here/needrestart.conf "$root/usr/share/skein/needrestart.conf"
 install -D -m 0644 $here/skein.rules "$root/usr/lib/udev/rules.d/85-skein.rules"
-cp -R docs/. "$root/usr/share/doc/skein"
+manual=$root/usr/share/doc/skein
+cp -R docs/. CHANGELOG.md SECURITY.md "$manual"
+# These two files are next to the manual here, and links to the sources become plain text.
+sed -i -E 's#\]\(docs/#](#g' "$manual"/{CHANGELOG,SECURITY}.md
+sed -i -E 's#\]\(\.\./(CHANGELOG|SECURITY)\.md#](\1.md#g; s#\[([^]]*)\]\(\.\./[^)]*\)#\1#g' "$manual"/*.md
+sed -i -E 's#\]\(\.\./\.\./(CHANGELOG|SECURITY)\.md#](../\1.md#g; s#\[([^]]*)\]\(\.\./\.\./[^)]*\)#\1#g' "$manual"/*/*.md
 cat NOTICE LICENSE >"$root/usr/share/doc/skein/copyright"
 chmod -R u=rwX,go=rX "$root"
 
