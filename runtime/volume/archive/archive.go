@@ -25,6 +25,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/skein-dev/skein/internal/sparsetar"
 )
 
 // Top-level names in an archive.
@@ -33,7 +35,7 @@ const (
 	deletedFile    = "deleted"
 	dataDir        = "data"
 	sumsFile       = "SHA256SUMS"
-	sparseSumsFile = "SPARSESUMS"
+	sparseSumsFile = sparsetar.SumsFile
 	blockSumsFile  = "BLOCKSUMS"
 )
 

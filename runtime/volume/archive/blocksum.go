@@ -11,6 +11,7 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/sparsetar"
 )
 
 // A file with a blockChecksum has this PAX comment, followed by the size of its blocks.
@@ -20,7 +21,7 @@ const blockComment = "checksum in " + blockSumsFile + ", block size "
 func commentBlockSize(comment string) int {
 	text, ok := strings.CutPrefix(comment, blockComment)
 	size, err := strconv.Atoi(text)
-	if !ok || err != nil || size < sparseBlock || size > blocks.MaxSize {
+	if !ok || err != nil || size < sparsetar.SumBlock || size > blocks.MaxSize {
 		return 0
 	}
 	return size

@@ -6,6 +6,7 @@ import (
 
 	"github.com/skein-dev/skein/internal/backupsource"
 	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/sparsetar"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
@@ -82,7 +83,7 @@ func (b *Builder) Block(index int, data []byte) (err error) {
 			return err
 		}
 	}
-	if pad := padding(int64(len(data))); pad > 0 {
+	if pad := sparsetar.Padding(int64(len(data))); pad > 0 {
 		b.buf = append(append(b.buf[:0], data...), zeros[:pad]...)
 		data = b.buf
 	}

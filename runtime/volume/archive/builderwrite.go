@@ -18,6 +18,7 @@ import (
 
 	"github.com/skein-dev/skein/internal/blocks"
 	"github.com/skein-dev/skein/internal/pathindex"
+	"github.com/skein-dev/skein/internal/sparsetar"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
@@ -156,7 +157,7 @@ func (a *blockArchive) finish(files fileSeq) error {
 	if err := a.writeMeta(sumsFile, sumLines(files, true, last)); err != nil {
 		return err
 	}
-	return blocks.Write(a.w, zeros[:2*blockSize])
+	return blocks.Write(a.w, zeros[:2*sparsetar.BlockSize])
 }
 
 // linesPerBlock is the average number of lines in a block of a list.
@@ -185,7 +186,7 @@ func (a *blockArchive) writeMeta(name string, lines iter.Seq[[]byte]) error {
 		}
 		block = block[:0]
 	}
-	return blocks.Write(a.w, append(block, zeros[:padding(int64(size))]...))
+	return blocks.Write(a.w, append(block, zeros[:sparsetar.Padding(int64(size))]...))
 }
 
 func (a *blockArchive) writeHeader(h *tar.Header) error {
@@ -204,13 +205,13 @@ func (a *blockArchive) file(f *replication.File, stored *storedFile) error {
 	if f.Mode&unix.S_IFMT != unix.S_IFREG || f.Link != "" {
 		return a.writeHeader(fileHeader(f))
 	}
-	parts := joinParts(blockParts(f, stored), maxParts)
-	a.result.Bytes += dataBytes(parts)
+	parts := sparsetar.Join(blockParts(f, stored), sparsetar.MaxParts)
+	a.result.Bytes += sparsetar.DataBytes(parts)
 	if err := a.writeFileHeader(f, stored, parts); err != nil {
 		return err
 	}
 	for _, p := range parts {
-		for offset := p.offset; offset < p.offset+p.length; offset += f.BlockSize() {
+		for offset := p.Offset; offset < p.Offset+p.Length; offset += f.BlockSize() {
 			if err := a.appendBlock(f, stored, offset); err != nil {
 				return err
 			}
@@ -219,8 +220,8 @@ func (a *blockArchive) file(f *replication.File, stored *storedFile) error {
 	return nil
 }
 
-func (a *blockArchive) writeFileHeader(f *replication.File, stored *storedFile, parts []part) error {
-	hasHoles := dataBytes(parts) != f.Size
+func (a *blockArchive) writeFileHeader(f *replication.File, stored *storedFile, parts []sparsetar.Part) error {
+	hasHoles := sparsetar.DataBytes(parts) != f.Size
 	if !hasHoles && stored.header.Size > 0 {
 		return a.w.Append(stored.header.ID, stored.header.Size)
 	}
@@ -230,7 +231,7 @@ func (a *blockArchive) writeFileHeader(f *replication.File, stored *storedFile, 
 		return a.writeHeader(h)
 	}
 	var header bytes.Buffer
-	if _, err := writeSparseHeader(&header, h, &content{parts: parts}); err != nil {
+	if _, err := sparsetar.WriteHeader(&header, h, parts, false); err != nil {
 		return err
 	}
 	return blocks.Write(a.w, header.Bytes())
@@ -239,23 +240,23 @@ func (a *blockArchive) writeFileHeader(f *replication.File, stored *storedFile, 
 func (a *blockArchive) appendBlock(f *replication.File, stored *storedFile, offset int64) error {
 	i := int(offset / f.BlockSize())
 	size := min(f.BlockSize(), f.Size-offset)
-	if !stored.hasData(i) { // a hole that joinParts has filled
+	if !stored.hasData(i) { // a hole that sparsetar.Join has filled
 		return blocks.Write(a.w, make([]byte, size))
 	}
-	return a.w.Append(stored.ids[i], int(size+padding(size)))
+	return a.w.Append(stored.ids[i], int(size+sparsetar.Padding(size)))
 }
 
 // blockParts returns the regions of a file that are not blocks of zeros.
-func blockParts(f *replication.File, stored *storedFile) (parts []part) {
+func blockParts(f *replication.File, stored *storedFile) (parts []sparsetar.Part) {
 	for i := range f.Blocks() {
 		if !stored.hasData(i) {
 			continue
 		}
 		offset := int64(i) * f.BlockSize()
-		if n := len(parts); n == 0 || parts[n-1].offset+parts[n-1].length != offset {
-			parts = append(parts, part{offset: offset})
+		if n := len(parts); n == 0 || parts[n-1].Offset+parts[n-1].Length != offset {
+			parts = append(parts, sparsetar.Part{Offset: offset})
 		}
-		parts[len(parts)-1].length += min(f.BlockSize(), f.Size-offset)
+		parts[len(parts)-1].Length += min(f.BlockSize(), f.Size-offset)
 	}
 	return parts
 }
@@ -288,7 +289,7 @@ func fileHeader(f *replication.File) *tar.Header {
 func regularHeader(f *replication.File, stored *storedFile) *tar.Header {
 	h := fileHeader(f)
 	if !stored.plain {
-		h.PAXRecords[commentRecord] = blockComment + strconv.FormatInt(f.BlockSize(), 10)
+		h.PAXRecords[sparsetar.CommentRecord] = blockComment + strconv.FormatInt(f.BlockSize(), 10)
 	}
 	return h
 }

@@ -3,10 +3,11 @@ package archive
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"hash"
 	"io"
+
+	"github.com/skein-dev/skein/internal/sparsetar"
 )
 
 // checksum computes the checksum of a file from its data, which must be added in ascending order.
@@ -17,9 +18,7 @@ type checksum interface {
 
 func newChecksum(ctx context.Context, sparse bool) checksum {
 	if sparse {
-		c := &sparseChecksum{hash: sha256.New()}
-		c.hash.Write([]byte(sparseSumsFile))
-		return c
+		return sparseChecksum{sparsetar.NewChecksum()}
 	}
 	return newPlainChecksum(ctx)
 }
@@ -56,49 +55,20 @@ func (c *plainChecksum) finish(size int64) (sum, error) {
 	return sum(c.hash.Sum(nil)), err
 }
 
-// sparseBlock is the unit of a sparseChecksum. It is part of the archive format.
-const sparseBlock = 4 << 10
+// sparseChecksum skips the holes.
+type sparseChecksum struct{ *sparsetar.Checksum }
 
-// sparseChecksum is the SHA-256 of "SPARSESUMS", the offset and content of each block that is not
-// all zeros, and the file's size. Numbers are 64-bit big-endian, and the last block is padded. The
-// sum depends only on the content, not on where a file system has put the holes.
-type sparseChecksum struct {
-	hash   hash.Hash
-	offset int64 // file offset of block
-	block  [sparseBlock]byte
-}
-
-func (c *sparseChecksum) add(offset int64, data []byte) error {
-	for len(data) > 0 {
-		if start := offset - offset%sparseBlock; start != c.offset {
-			c.flush()
-			c.offset = start
-		}
-		n := copy(c.block[offset-c.offset:], data)
-		offset += int64(n)
-		data = data[n:]
-	}
+func (c sparseChecksum) add(offset int64, data []byte) error {
+	c.Add(offset, data)
 	return nil
 }
 
-func (c *sparseChecksum) flush() {
-	if c.block != [sparseBlock]byte{} {
-		c.hash.Write(binary.BigEndian.AppendUint64(nil, uint64(c.offset)))
-		c.hash.Write(c.block[:])
-		clear(c.block[:])
-	}
-}
-
-func (c *sparseChecksum) finish(size int64) (sum, error) {
-	c.flush()
-	c.hash.Write(binary.BigEndian.AppendUint64(nil, uint64(size)))
-	return sum(c.hash.Sum(nil)), nil
-}
+func (c sparseChecksum) finish(size int64) (sum, error) { return c.Finish(size), nil }
 
 // content is the data of a regular file, without its holes.
 type content struct {
 	size     int64
-	parts    []part
+	parts    []sparsetar.Part
 	sparse   bool // use a sparseChecksum
 	sumBlock int  // if not 0, use a blockChecksum with this block size
 	// read fills b with the data at offset. It is called in ascending order.
@@ -113,7 +83,7 @@ func (c *content) copy(ctx context.Context, buf []byte, write func(b []byte, off
 		check = &blockChecksum{digest: newBlockDigest(), block: make([]byte, c.sumBlock)}
 	}
 	for _, p := range c.parts {
-		for offset, end := p.offset, p.offset+p.length; offset < end; {
+		for offset, end := p.Offset, p.Offset+p.Length; offset < end; {
 			if err := ctx.Err(); err != nil {
 				return sum{}, err
 			}

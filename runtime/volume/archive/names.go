@@ -8,6 +8,8 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+
+	"github.com/skein-dev/skein/internal/sparsetar"
 )
 
 // Names are escaped as in sha256sum: a line that starts with a backslash has its backslashes,
@@ -35,7 +37,7 @@ func deletedLine(name string) string {
 }
 
 // maxLine is more than the longest escaped path and its checksum.
-const maxLine = 3 * maxHeader
+const maxLine = 3 * sparsetar.MaxHeader
 
 // lines calls each for every line of a list, without the leading escape mark and the newline.
 func lines(r io.Reader, each func(line string, escaped bool) error) error {

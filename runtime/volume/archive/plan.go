@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/internal/sparsetar"
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
@@ -127,8 +128,8 @@ func holeBytes(e *disk.Entry) (int64, error) {
 		return 0, err
 	}
 	defer f.Close()
-	parts, err := dataParts(f, e.Stat.Size)
-	return e.Stat.Size - dataBytes(parts), err
+	parts, err := sparsetar.DataParts(f, e.Stat.Size)
+	return e.Stat.Size - sparsetar.DataBytes(parts), err
 }
 
 // findDeleted fills p.deleted. A manual restore reads the list with "xargs -d '\n'", so the list

@@ -11,6 +11,7 @@ import (
 	"maps"
 	"strings"
 
+	"github.com/skein-dev/skein/internal/sparsetar"
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
@@ -289,7 +290,7 @@ func (r *reader) regular(name string, h *tar.Header, c *content) error {
 		return err
 	}
 	if r.tree == nil {
-		r.result.Bytes += dataBytes(c.parts)
+		r.result.Bytes += sparsetar.DataBytes(c.parts)
 		return fill(nil)
 	}
 

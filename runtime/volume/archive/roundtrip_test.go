@@ -17,6 +17,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/internal/sparsetar"
 )
 
 // newTestVolume creates a directory with every type of file.
@@ -43,14 +45,18 @@ func newTestVolume(t *testing.T) string {
 		unix.Setxattr(at("a"), "trusted.skein=%x", []byte("a\x00b\n"), 0),
 		os.Chtimes(at("a/empty"), time.Unix(1, 5), time.Unix(1, 5)),
 	)
-	for name, data := range map[string][]part{"holes": {{1 << 20, 10}, {9 << 20, 5000}}, "all-hole": {}, "data-at-end": {{8 << 20, 4096}}} {
+	for name, data := range map[string][]sparsetar.Part{
+		"holes":       {{Offset: 1 << 20, Length: 10}, {Offset: 9 << 20, Length: 5000}},
+		"all-hole":    {},
+		"data-at-end": {{Offset: 8 << 20, Length: 4096}},
+	} {
 		f, err := os.Create(at(name))
 		noError(t, err, f.Truncate(12<<20))
 		if name == "data-at-end" {
 			noError(t, f.Truncate(8<<20))
 		}
 		for _, p := range data {
-			_, err := f.WriteAt(bytes.Repeat([]byte{7}, int(p.length)), p.offset)
+			_, err := f.WriteAt(bytes.Repeat([]byte{7}, int(p.Length)), p.Offset)
 			noError(t, err)
 		}
 		noError(t, f.Close())

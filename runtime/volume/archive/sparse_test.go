@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
+	"github.com/skein-dev/skein/internal/sparsetar"
 )
 
 // hugeSize is far more than a test could read or hash before it times out.
@@ -94,9 +94,9 @@ func TestPlanPrefersTheCompatibleFormat(t *testing.T) {
 func TestSparseChecksumIgnoresTheLayout(t *testing.T) {
 	t.Parallel()
 	dense, split := newChecksum(t.Context(), true), newChecksum(t.Context(), true)
-	data := make([]byte, 5*sparseBlock)
-	copy(data[2*sparseBlock-2:], "data")
-	noError(t, dense.add(0, data), split.add(2*sparseBlock-2, []byte("d")), split.add(2*sparseBlock-1, []byte("ata")))
+	data := make([]byte, 5*sparsetar.SumBlock)
+	copy(data[2*sparsetar.SumBlock-2:], "data")
+	noError(t, dense.add(0, data), split.add(2*sparsetar.SumBlock-2, []byte("d")), split.add(2*sparsetar.SumBlock-1, []byte("ata")))
 	a, _ := dense.finish(int64(len(data)))
 	b, _ := split.finish(int64(len(data)))
 	if a != b {
@@ -104,31 +104,23 @@ func TestSparseChecksumIgnoresTheLayout(t *testing.T) {
 	}
 }
 
-func TestJoinParts(t *testing.T) {
-	t.Parallel()
-	got := joinParts([]part{{0, 1}, {2, 1}, {50, 5}, {57, 1}, {90, 1}}, 3)
-	if diff := cmp.Diff([]part{{0, 3}, {50, 8}, {90, 1}}, got, cmp.AllowUnexported(part{})); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
-	}
-}
-
 func TestLargestSparseMapIsReadable(t *testing.T) {
 	t.Parallel()
 	c := &content{}
-	for i := range int64(maxParts) {
-		c.parts = append(c.parts, part{1<<62 + i<<47, 1 << 46})
+	for i := range int64(sparsetar.MaxParts) {
+		c.parts = append(c.parts, sparsetar.Part{Offset: 1<<62 + i<<47, Length: 1 << 46})
 	}
 	want := &tar.Header{Name: "data/f", Size: 1<<63 - 1, ModTime: time.Unix(-13e9, 25e7)}
 	var out bytes.Buffer
-	_, err := writeSparseHeader(&out, want, c)
+	_, err := sparsetar.WriteHeader(&out, want, c.parts, false)
 	noError(t, err)
 	in := newTarReader(&out)
 	h, err := in.Next()
 	noError(t, err)
 	parts, err := parseSparseMap(in.headers, h.Size)
 	noError(t, err)
-	if len(parts) != maxParts+1 || !h.ModTime.Equal(want.ModTime) {
-		t.Errorf("read %d parts and mtime %v, want %d and %v", len(parts), h.ModTime, maxParts+1, want.ModTime)
+	if len(parts) != sparsetar.MaxParts+1 || !h.ModTime.Equal(want.ModTime) {
+		t.Errorf("read %d parts and mtime %v, want %d and %v", len(parts), h.ModTime, sparsetar.MaxParts+1, want.ModTime)
 	}
 }
 
@@ -136,14 +128,16 @@ func FuzzSparseMap(f *testing.F) {
 	f.Add("2\n0\n10\n100\n0\n", int64(100))
 	f.Add("2\n50\n10\n0\n10\n", int64(100))
 	f.Fuzz(func(t *testing.T, text string, size int64) {
-		blocks := plainHeader("f", tar.TypeReg, 0, 0) + text + strings.Repeat("\x00", int(padding(int64(len(text)))))
+		header := make([]byte, sparsetar.BlockSize)
+		copy(header[sparsetar.MagicOffset:], sparsetar.Magic)
+		blocks := string(header) + text + strings.Repeat("\x00", int(sparsetar.Padding(int64(len(text)))))
 		parts, _ := parseSparseMap([]byte(blocks), size)
 		end := int64(0)
 		for _, p := range parts {
-			if p.offset < end || p.offset+p.length < p.offset || p.offset+p.length > size {
+			if p.Offset < end || p.Offset+p.Length < p.Offset || p.Offset+p.Length > size {
 				t.Fatalf("parseSparseMap returned overlapping or out-of-range parts %v for a file of %d bytes", parts, size)
 			}
-			end = p.offset + p.length
+			end = p.Offset + p.Length
 		}
 	})
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/skein-dev/skein/internal/backupsource"
 	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/sparsetar"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
@@ -381,7 +382,7 @@ func (s *storer) storeData(l *listedFile, f *replication.File, offset int64, dat
 		}
 
 		// Only the last block of a file needs padding.
-		id, err := s.store.Put(append(block, zeros[:padding(int64(len(block)))]...))
+		id, err := s.store.Put(append(block, zeros[:sparsetar.Padding(int64(len(block)))]...))
 		if err != nil {
 			return err
 		}

@@ -5,6 +5,8 @@ import (
 	"io"
 	"strconv"
 	"strings"
+
+	"github.com/skein-dev/skein/internal/sparsetar"
 )
 
 // tarReader is a tar.Reader that can read sparse files without expanding their holes.
@@ -28,7 +30,7 @@ func newTarReader(raw io.Reader) *tarReader {
 func (r *tarReader) record(b []byte) (int, error) {
 	n, err := r.raw.Read(b)
 	if r.inNext {
-		const keep = maxHeader + blockSize
+		const keep = sparsetar.MaxHeader + sparsetar.BlockSize
 		r.headers = append(r.headers, b[:n]...)
 		if len(r.headers) > 2*keep {
 			r.headers = append(r.headers[:0], r.headers[len(r.headers)-keep:]...)
@@ -47,10 +49,10 @@ func (r *tarReader) Next() (*tar.Header, error) {
 
 // regular calls use with the content of the current entry. use must read all of it.
 func (r *tarReader) regular(h *tar.Header, use func(*content) error) error {
-	comment := h.PAXRecords[commentRecord]
-	c := &content{size: h.Size, sparse: comment == sparseComment, sumBlock: commentBlockSize(comment)}
+	comment := h.PAXRecords[sparsetar.CommentRecord]
+	c := &content{size: h.Size, sparse: comment == sparsetar.Comment, sumBlock: commentBlockSize(comment)}
 	if h.PAXRecords["GNU.sparse.major"] != "1" || h.PAXRecords["GNU.sparse.minor"] != "0" {
-		c.parts = []part{{0, h.Size}}
+		c.parts = []sparsetar.Part{{Length: h.Size}}
 		c.read = func(b []byte, _ int64) (int, error) { return io.ReadFull(r.Reader, b) }
 		return use(c)
 	}
@@ -65,17 +67,17 @@ func (r *tarReader) regular(h *tar.Header, use func(*content) error) error {
 	// The data was read directly from the underlying stream, so continue with a new tar.Reader at
 	// the next header.
 	r.Reader = tar.NewReader(readerFunc(r.record))
-	_, err = io.CopyN(io.Discard, r.raw, padding(dataBytes(c.parts)))
+	_, err = io.CopyN(io.Discard, r.raw, sparsetar.Padding(sparsetar.DataBytes(c.parts)))
 	return err
 }
 
 // parseSparseMap parses the blocks that follow the last header block in headers.
-func parseSparseMap(headers []byte, size int64) ([]part, error) {
+func parseSparseMap(headers []byte, size int64) ([]sparsetar.Part, error) {
 	invalid := damaged("invalid sparse file map")
 	start := len(headers)
-	for ; start >= blockSize && string(headers[start-blockSize+magicOffset:][:len(magic)]) != magic; start -= blockSize {
+	for ; start >= sparsetar.BlockSize && string(headers[start-sparsetar.BlockSize+sparsetar.MagicOffset:][:len(sparsetar.Magic)]) != sparsetar.Magic; start -= sparsetar.BlockSize {
 	}
-	if start < blockSize {
+	if start < sparsetar.BlockSize {
 		return nil, invalid
 	}
 	var numbers []int64
@@ -89,14 +91,14 @@ func parseSparseMap(headers []byte, size int64) ([]part, error) {
 	if len(numbers)%2 != 1 || numbers[0] != int64(len(numbers)/2) {
 		return nil, invalid
 	}
-	var parts []part
+	var parts []sparsetar.Part
 	for i, end := 1, int64(0); i < len(numbers); i += 2 {
-		p := part{numbers[i], numbers[i+1]}
-		if p.offset < end || p.offset > size || p.length > size-p.offset {
+		p := sparsetar.Part{Offset: numbers[i], Length: numbers[i+1]}
+		if p.Offset < end || p.Offset > size || p.Length > size-p.Offset {
 			return nil, invalid
 		}
 		parts = append(parts, p)
-		end = p.offset + p.length
+		end = p.Offset + p.Length
 	}
 	return parts, nil
 }

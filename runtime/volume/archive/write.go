@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/backupsource"
+	"github.com/skein-dev/skein/internal/sparsetar"
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
@@ -304,7 +305,7 @@ func (a *writer) regular(fd int, name string, h *tar.Header, e *entry, sameMeta 
 		}
 		return n, err
 	}}
-	if c.parts, err = dataParts(f, h.Size); err != nil {
+	if c.parts, err = sparsetar.DataParts(f, h.Size); err != nil {
 		return false, err
 	}
 	if sameMeta {
@@ -312,7 +313,7 @@ func (a *writer) regular(fd int, name string, h *tar.Header, e *entry, sameMeta 
 			return false, err
 		}
 	}
-	c.parts = joinParts(c.parts, maxParts)
+	c.parts = sparsetar.Join(c.parts, sparsetar.MaxParts)
 	e.data, err = a.content(h, c)
 	return true, err
 }
@@ -321,7 +322,7 @@ func (a *writer) regular(fd int, name string, h *tar.Header, e *entry, sameMeta 
 func (a *writer) content(h *tar.Header, c *content) (sum, error) {
 	var out io.Writer = a.tar
 	var pad int64
-	if dataBytes(c.parts) == h.Size && !c.sparse {
+	if sparsetar.DataBytes(c.parts) == h.Size && !c.sparse {
 		if err := a.tar.WriteHeader(h); err != nil {
 			return sum{}, err
 		}
@@ -330,12 +331,12 @@ func (a *writer) content(h *tar.Header, c *content) (sum, error) {
 		if err := a.tar.Flush(); err != nil {
 			return sum{}, err
 		}
-		size, err := writeSparseHeader(a.zw, h, c)
+		size, err := sparsetar.WriteHeader(a.zw, h, c.parts, c.sparse)
 		if err != nil {
 			return sum{}, err
 		}
 		out = a.zw
-		pad = padding(size)
+		pad = sparsetar.Padding(size)
 	}
 	data, err := c.copy(a.ctx, a.buf, func(b []byte, _ int64) error {
 		n, err := out.Write(b)
