@@ -30,6 +30,7 @@ func TestSimilarMessages(t *testing.T) {
 		{"app1/a failed over at 2027-01-04 09:00:20 UTC within 7s", "app2/a, app2/b failed over at 2027-01-05 10:00:00 UTC within 1m2s", true},
 		{"deployment app1/web: web-bjdklkgbmx-bd6b8: 0/3 nodes fit", "deployment app2/db: db-8jm4kzfzvx-h8p48: 0/3 nodes fit", true},
 		{`in app1, claim db is not mirrored; run "skein volume mirror db"`, `in app2, claim files is not mirrored; run "skein volume mirror files"`, true},
+		{"app1/web: container web has exited twice, most recently with code 1", "app2/web: container web has exited 14 times, most recently with code 1", true},
 
 		{"app1/db: node n1 is down", "app2/db: node n2 is down", false},
 		{"app1/web exited with code 1", "app2/web exited with code 137", false},

@@ -40,6 +40,8 @@ var (
 	named = regexp.MustCompile(`\b(claim|service|skein volume \w+) [a-z0-9][\w.-]*`)
 	// names matches a list of names in parentheses.
 	names = regexp.MustCompile(`\([a-z0-9_.-]+(, [a-z0-9_.-]+)*( and \d+ more)?\)`)
+	// exits matches how often a container has exited, which only depends on when it began to.
+	exits = regexp.MustCompile(`\bhas exited (once|twice|\d+ times)\b`)
 	// blanks matches a list of details.
 	blanks = regexp.MustCompile(`_(, _)*( and \d+ more)?`)
 )
@@ -54,5 +56,6 @@ func wording(text, namespace string) string {
 	})
 	text = named.ReplaceAllString(text, "$1 "+blank)
 	text = names.ReplaceAllString(text, "("+blank+")")
+	text = exits.ReplaceAllString(text, "has exited "+blank)
 	return blanks.ReplaceAllString(text, blank)
 }
