@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
@@ -168,10 +169,38 @@ func writeFile(path string, value any) error {
 		return err
 	}
 
-	if stored, err := os.ReadFile(path); err == nil && bytes.Equal(stored, body) {
+	stored, readErr := os.ReadFile(path)
+	if readErr == nil && bytes.Equal(stored, body) {
 		return nil
 	}
-	return atomicfile.Write(path, body)
+
+	err = atomicfile.Write(path, body)
+	isFull := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+	if isFull && readErr == nil {
+		return overwrite(path, len(stored), body)
+	}
+	return err
+}
+
+// overwrite replaces a file of oldSize bytes in its own blocks, so that a full disk does not keep a service
+// from starting. If a power cut tears the write, the checksum shows it, and the agent writes the file again.
+func overwrite(path string, oldSize int, body []byte) (err error) {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+
+	// Only this part may need a new block, so the old content survives its failure.
+	kept := min(oldSize, len(body))
+	if _, err := f.WriteAt(body[kept:], int64(kept)); err != nil {
+		return errors.Join(err, f.Truncate(int64(oldSize)))
+	}
+
+	if _, err := f.WriteAt(body[:kept], 0); err != nil {
+		return err
+	}
+	return errors.Join(f.Truncate(int64(len(body))), f.Sync())
 }
 
 // A file's last field is the checksum of all bytes before it. It thus also covers the fields of later
