@@ -26,46 +26,73 @@ import (
 // timeout limits the work before and after an apply, so that an engine that hangs cannot block it.
 const timeout = 10 * time.Second
 
-// Check refuses the apply of a project in place whose directories a container of Docker writes to. It returns
-// the record that makes the node guard the project, or nil if none is needed or possible.
-func Check(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, project *compose.Manifest) (*dockerproject.Project, error) {
-	if project.Placement == nil || s.InLab() {
-		return nil, nil
-	}
-	socket, err := dockerengine.Socket(os.Getenv, s.DockerSocket)
-	hasDocker := err == nil && dockerengine.Running(socket)
-	if !hasDocker {
-		return nil, nil
-	}
+// A Guard is the result of Check. The zero value means that there is nothing to store or report.
+type Guard struct {
+	namespace string
+	record    *dockerproject.Project // makes the node guard the project
+	warning   string                 // why there is no record, and what to do
+}
 
-	engine := dockerengine.New(socket)
-	defer engine.Close()
+// Check refuses the apply of a project in place whose directories a container of Docker writes to.
+func Check(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, project *compose.Manifest) (Guard, error) {
+	if project.Placement == nil || s.InLab() {
+		return Guard{}, nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	record, containers, err := inspect(ctx, engine, cluster, project)
-	if err != nil && project.PlacementChanged {
-		s.Warn([]string{"cannot check whether Docker uses the project's directories: " + clierr.From(err).Message})
+	existing, err := dockerjournal.Get(ctx, cluster, project.Project)
+	if existing != nil {
+		return Guard{}, nil
 	}
-	if record == nil {
-		return nil, nil
+	if err != nil {
+		return unchecked(project, clierr.From(err).Message), nil
+	}
+
+	socket, err := dockerengine.Socket(os.Getenv, s.DockerSocket)
+	hasDocker := err == nil && dockerengine.Running(socket)
+	if !hasDocker {
+		return unchecked(project, "Docker is not running on this computer"), nil
+	}
+	engine := dockerengine.New(socket)
+	defer engine.Close()
+
+	record, containers, err := inspect(ctx, engine, cluster, project)
+	if err != nil {
+		return unchecked(project, clierr.From(err).Message), nil
 	}
 	return decide(project, record, containers)
 }
 
-// inspect returns no record if the project has one already, or if the engine is not that of its node.
-func inspect(ctx context.Context, engine *dockerengine.Client, cluster *client.Cluster, project *compose.Manifest) (*dockerproject.Project, []dockerengine.Container, error) {
-	existing, err := dockerjournal.Get(ctx, cluster, project.Project)
-	if existing != nil || err != nil {
-		return nil, nil, err
+// unchecked returns the result for a node whose Docker engine, if it has one, cannot be read.
+func unchecked(project *compose.Manifest, reason string) Guard {
+	advice := "if node " + project.Placement.Spec.Node + " has Docker, make sure that it does not run the project, and apply again there while Docker is running"
+	return missing(project, reason, advice)
+}
+
+// missing returns a Guard that warns, unless an earlier apply with the same paths has done so.
+func missing(project *compose.Manifest, reason, advice string) Guard {
+	if !project.PlacementChanged {
+		return Guard{}
 	}
+	return Guard{
+		namespace: project.Project,
+		warning:   "skein cannot keep Docker from starting a second copy of the project on the same files: " + reason + "; " + advice,
+	}
+}
+
+// inspect returns the record for a project, and the containers of its node's engine.
+func inspect(ctx context.Context, engine *dockerengine.Client, cluster *client.Cluster, project *compose.Manifest) (*dockerproject.Project, []dockerengine.Container, error) {
 	info, err := engine.Info(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	node, err := dockerjournal.Locate(ctx, cluster, info)
-	if err != nil || node != project.Placement.Spec.Node {
+	if err != nil {
 		return nil, nil, err
+	}
+	if node != project.Placement.Spec.Node {
+		return nil, nil, errors.New("this computer is not the project's node")
 	}
 	containers, err := engine.Containers(ctx)
 	if err != nil {
@@ -77,8 +104,8 @@ func inspect(ctx context.Context, engine *dockerengine.Client, cluster *client.C
 	}}, containers, nil
 }
 
-// decide returns the record, or nil if the guard would stop the containers of an unrelated project.
-func decide(project *compose.Manifest, record *dockerproject.Project, containers []dockerengine.Container) (*dockerproject.Project, error) {
+// decide omits the record if the guard would stop the containers of an unrelated project.
+func decide(project *compose.Manifest, record *dockerproject.Project, containers []dockerengine.Container) (Guard, error) {
 	spec := &project.Placement.Spec
 	nameIsTaken := false
 	for _, c := range containers {
@@ -93,18 +120,19 @@ func decide(project *compose.Manifest, record *dockerproject.Project, containers
 		switch {
 		case !c.State.Running:
 		case isFromHere && (name == record.Name || path != ""):
-			return nil, clierr.Failed(hintForCopy(project, name),
+			return Guard{}, clierr.Failed(hintForCopy(project, name),
 				"Docker runs project %s from the same directory, and two copies would damage its files; nothing was changed", name)
 		case path != "" && project.PlacementChanged:
-			return nil, clierr.Failed(`run "docker stop `+textutil.ShellQuote(c.Name)+`" first; if both may write there, start it again afterwards`,
+			return Guard{}, clierr.Failed(`run "docker stop `+textutil.ShellQuote(c.Name)+`" first; if both may write there, start it again afterwards`,
 				"Docker's container %s can also write to %s; nothing was changed", c.Name, path)
 		}
 	}
 
 	if nameIsTaken {
-		return nil, nil
+		reason := "Docker has a project named " + record.Name + " from another directory"
+		return missing(project, reason, `never run "docker compose up" in this one`), nil
 	}
-	return record, nil
+	return Guard{namespace: project.Project, record: record}, nil
 }
 
 func hintForCopy(project *compose.Manifest, name string) string {
@@ -138,26 +166,33 @@ func resolve(path string) string {
 	return path
 }
 
-// Store stores the result of Check, which may be nil, if the apply has placed the project. That includes an
+// Store stores or reports the result of Check, if the apply has placed the project. That includes an
 // apply that has failed or was interrupted, because its Pods may run.
-func Store(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, record *dockerproject.Project) {
-	if record == nil {
+func Store(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, guard Guard) {
+	if guard == (Guard{}) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 
-	placed, err := placement.Read(ctx, cluster, record.Namespace)
-	if placed != nil {
-		err = dockerjournal.Put(ctx, cluster, record)
+	placed, err := placement.Read(ctx, cluster, guard.namespace)
+	if placed == nil && err == nil {
+		return
+	}
+	if guard.record == nil {
+		s.Warn([]string{guard.warning})
+		return
+	}
+	if err == nil {
+		err = dockerjournal.Put(ctx, cluster, guard.record)
 	}
 
 	switch {
 	case errors.Is(err, dockerjournal.ErrConflict): // another command has stored one
 	case err != nil:
 		s.Warn([]string{"Docker may still be able to start a second copy of the project, until the next apply on this node: " + clierr.From(err).Message})
-	case placed != nil:
+	default:
 		fmt.Fprintf(s.Stderr, "note: node %s now stops project %s if Docker starts it; remove any job that runs \"docker compose up\" for it\n",
-			textutil.Sanitize(record.Node), textutil.Sanitize(record.Name))
+			textutil.Sanitize(guard.record.Node), textutil.Sanitize(guard.record.Name))
 	}
 }

@@ -42,13 +42,16 @@ func TestDecide(t *testing.T) {
 		c.State.Running = !tt.stopped
 		c.Mounts = []dockerengine.Mount{{Type: "bind", Source: tt.mount, RW: !tt.readOnly}}
 
-		record, err := decide(project, &dockerproject.Project{Spec: dockerproject.Spec{Name: "shop"}}, []dockerengine.Container{c})
+		guard, err := decide(project, &dockerproject.Project{Spec: dockerproject.Spec{Name: "shop"}}, []dockerengine.Container{c})
 
 		if (err == nil) != (tt.refusal == "") || !strings.Contains(fmt.Sprint(err), tt.refusal) {
 			t.Errorf("%s: the error is %v, want %q", name, err, tt.refusal)
 		}
-		if guarded := record != nil; guarded != tt.guarded {
+		if guarded := guard.record != nil; guarded != tt.guarded {
 			t.Errorf("%s: guarded is %v", name, guarded)
+		}
+		if isSilent := err == nil && guard.record == nil && guard.warning == ""; isSilent {
+			t.Errorf("%s: there is neither a guard nor a warning", name)
 		}
 	}
 }
