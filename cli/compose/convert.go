@@ -130,6 +130,7 @@ func (c *converter) convert() {
 		return
 	}
 	c.checkNames()
+	c.checkDriveLetters()
 	c.warnUnreadOptions()
 	c.resolveContainerRefs()
 	c.checkSchedules()
