@@ -239,7 +239,7 @@ func (c *converter) warnUnlisted() bool {
 	}
 	for _, proxy := range found.Namespaces {
 		c.warn(at, "%s until the discovery socket of %s lists this project, which lets them redirect each other's sites; "+
-			"an administrator can allow that with: %s", noEffect, proxy, discovery.ListCommand(proxy, c.namespace))
+			"if %[2]s runs the proxy for these labels, an administrator can allow that with: %[3]s", noEffect, proxy, discovery.ListCommand(proxy, c.namespace))
 	}
 	return len(found.Namespaces) > 0
 }

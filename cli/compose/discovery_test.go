@@ -68,7 +68,7 @@ func TestDiscoveryWarnings(t *testing.T) {
 		"named before":    {file: labeledFile, cluster: with(Proxies{Namespaces: []string{"proxy"}, List: true})},
 		"preview":         {file: labeledFile, cluster: preview, want: []string{"a preview is hidden"}},
 		"other programs":  {file: "name: shop\nservices:\n  web: {image: web, labels: {ofelia.job: a, homepage.name: b}}", cluster: Discovery{Listed: true}, want: []string{"labels for Ofelia have no effect"}},
-		"proxy elsewhere": {file: labeledFile, cluster: with(Proxies{Namespaces: []string{"edge"}}), want: []string{"with: skein annotate namespace edge skein.dev/discovery.shop=allow"}},
+		"proxy elsewhere": {file: labeledFile, cluster: with(Proxies{Namespaces: []string{"edge"}}), want: []string{"if edge runs the proxy for these labels, an administrator can allow that with: skein annotate namespace edge skein.dev/discovery.shop=allow"}},
 	} {
 		var got []string
 		socket := false
