@@ -60,7 +60,22 @@ func (r *clusterRestore) stagingFailed(err error) error {
 	}
 
 	failure.Message = strings.TrimSuffix(failure.Message, assurance) + assurance
+	if failure.Code == clierr.ExitNoLeader {
+		failure.Hint = withRepeat(failure.Hint)
+	}
 	return &failure
+}
+
+// withRepeat adds to the hint of a lost connection that the restore does not continue by itself.
+func withRepeat(hint string) string {
+	const repeat = "run the command again"
+	switch {
+	case strings.Contains(hint, repeat):
+		return hint
+	case hint == "" || hint == "skein status":
+		return repeat + ` once "skein status" shows a leader`
+	}
+	return hint + "; then " + repeat
 }
 
 func (s *staging) close() {
