@@ -16,11 +16,15 @@ import (
 	"github.com/skein-dev/skein/internal/dockerproject"
 )
 
-// A Move gives a group of projects to Docker. Their journals are its only state, and have one phase.
+// A Move gives a group of projects to Docker. Their journals suffice to continue it, and have one phase.
 type Move struct {
 	*Host
 	Cluster Cluster
 	Group   []*dockerproject.Project
+
+	// written has the fingerprint of each path from before Docker started. It is not in the journals, because a
+	// power cut can keep a file's new data and lose its new times.
+	written map[string]string
 }
 
 // NewAttempt returns a value for Spec.Attempt. Users see it in the names of kept directories.

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/volumesource"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
 )
@@ -88,7 +89,32 @@ func (m *Move) writeOut(ctx context.Context) error {
 			return errors.Join(failure, err)
 		}
 	}
+	if failure == nil {
+		m.fingerprintVolumes(ctx)
+	}
 	return m.advance(ctx, failure, dockerproject.OutStarting)
+}
+
+func (m *Move) fingerprintVolumes(ctx context.Context) {
+	m.written = map[string]string{}
+	for _, p := range m.Group {
+		for _, v := range p.Volumes {
+			if fingerprint, err := volumesource.Fingerprint(ctx, v.Path); err == nil {
+				m.written[v.Path] = fingerprint
+			}
+		}
+	}
+}
+
+// isUnchanged reports whether a volume is known to be as this command has written it. Its claim then needs
+// neither the time nor the room for another copy, and keeps its snapshots.
+func (m *Move) isUnchanged(ctx context.Context, v dockerproject.Volume) bool {
+	before, known := m.written[v.Path]
+	if !known {
+		return false
+	}
+	now, err := volumesource.Fingerprint(ctx, v.Path)
+	return err == nil && now == before
 }
 
 func (m *Move) startOut(ctx context.Context) error {
@@ -178,10 +204,14 @@ func (m *Move) takeBack(ctx context.Context, p *dockerproject.Project, i int) er
 		return nil
 	}
 
-	if m.wasDeleted(v) {
+	switch {
+	case m.wasDeleted(v):
 		m.Session.Warn([]string{fmt.Sprintf("volume %s/%s lacks anything that Docker has written, because %s was deleted", p.Namespace, v.Claim, v.Path)})
-	} else if err := m.readBack(ctx, p.Namespace, v); err != nil {
-		return err
+	case m.isUnchanged(ctx, v):
+	default:
+		if err := m.readBack(ctx, p.Namespace, v); err != nil {
+			return err
+		}
 	}
 
 	p.Volumes[i].Imported = true

@@ -57,3 +57,15 @@ func TestFullDiskDuringAResumeKeepsDockersWrites(t *testing.T) {
 		expectResumed("port is already allocated")(w, w.move().Out(t.Context()))
 	})
 }
+
+func TestResumeNeedsNoRoomForUnchangedVolumes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, dockerproject.OutPreparing)
+		w.setFailure(func(step string) error {
+			return map[string]error{"start shop-web-1": errors.New("port is already allocated"), "replace web": syscall.ENOSPC}[step]
+		})
+
+		expectResumed("port is already allocated")(w, w.move().Out(t.Context()))
+	})
+}
