@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/skein-dev/skein/internal/sparsetar"
 )
 
 // About is the metadata of an archive.
@@ -27,6 +29,10 @@ type About struct {
 	// Size and Manifest describe the claim to create if it does not exist.
 	Size     string          `json:"size"`
 	Manifest json.RawMessage `json:"manifest,omitempty"`
+
+	// SkipsHoles selects a format in which the holes of a SparseFile take no time. The nodes of early
+	// releases cannot read it.
+	SkipsHoles bool `json:"-"`
 }
 
 // AttributePrefix starts the PAX records that hold extended attributes.
@@ -35,6 +41,12 @@ const AttributePrefix = "SCHILY.xattr."
 const (
 	dataDir   = "data"
 	blockSize = 4 << 10
+)
+
+// The versions of the format.
+const (
+	plainFormat  = 1
+	sparseFormat = 2
 )
 
 // A Writer writes one archive. The cluster rejects the archive unless Close has succeeded.
@@ -47,6 +59,8 @@ type Writer struct {
 	files   int
 	used    int64
 
+	skipsHoles bool
+
 	// Limit, if positive, is the disk space in bytes that the files may need.
 	Limit int64
 }
@@ -54,6 +68,7 @@ type Writer struct {
 type entry struct {
 	kind    byte
 	sum     [sha256.Size]byte // of a regular file
+	sparse  bool              // sum is a sparsetar.Checksum
 	special *tar.Header       // of a symbolic link, pipe or device
 }
 
@@ -68,10 +83,16 @@ func NewWriter(to io.Writer, about About) (*Writer, error) {
 	}
 	about.Moment = about.Moment.UTC()
 	w := &Writer{packed: packed, out: tar.NewWriter(packed), moment: about.Moment, entries: map[string]entry{}, buffer: make([]byte, 64*blockSize)}
+	w.skipsHoles = about.SkipsHoles
+
+	format := plainFormat
+	if about.SkipsHoles {
+		format = sparseFormat
+	}
 	text, err := json.Marshal(struct {
 		Format int `json:"format"`
 		About
-	}{1, about})
+	}{format, about})
 	if err != nil {
 		return nil, err
 	}
@@ -124,13 +145,12 @@ func (w *Writer) Add(name string, h *tar.Header, content io.Reader) error {
 	default:
 		return fmt.Errorf("%q has the unsupported type %q", name, h.Typeflag)
 	}
-	if err := w.out.WriteHeader(out); err != nil {
-		return fmt.Errorf("add %q: %w", name, err)
-	}
 	if h.Typeflag == tar.TypeReg {
-		if err := w.copy(&e, content, h.Size); err != nil {
+		if err := w.addRegular(&e, out, content); err != nil {
 			return fmt.Errorf("copy %q: %w", name, err)
 		}
+	} else if err := w.out.WriteHeader(out); err != nil {
+		return fmt.Errorf("add %q: %w", name, err)
 	}
 
 	w.entries[name] = e
@@ -176,10 +196,30 @@ func (w *Writer) prepare(name string, isDir bool) error {
 
 var zeros [blockSize]byte
 
-// copy writes a file's data and sets its checksum. Blocks of zeros become holes in the volume, so
-// they do not count against the limit.
-func (w *Writer) copy(e *entry, content io.Reader, size int64) error {
+// addRegular writes a regular file, and sets its checksum.
+func (w *Writer) addRegular(e *entry, h *tar.Header, content io.Reader) error {
+	if file, ok := content.(SparseFile); ok && w.skipsHoles && h.Size >= minHoles {
+		parts, err := file.DataParts(h.Size)
+		if err != nil {
+			return err
+		}
+		if h.Size-sparsetar.DataBytes(parts) >= minHoles {
+			return w.addSparse(e, h, file, parts)
+		}
+	}
+
+	if err := w.out.WriteHeader(h); err != nil {
+		return err
+	}
 	hash := sha256.New()
+	err := w.copy(w.out, content, h.Size, func(chunk []byte) { hash.Write(chunk) })
+	hash.Sum(e.sum[:0])
+	return err
+}
+
+// copy writes data of a file, and passes it to sum. Blocks of zeros become holes in the volume, so
+// they do not count against the limit.
+func (w *Writer) copy(to io.Writer, content io.Reader, size int64, sum func(chunk []byte)) error {
 	for size > 0 {
 		chunk := w.buffer[:min(size, int64(len(w.buffer)))]
 		if _, err := io.ReadFull(content, chunk); errors.Is(err, io.EOF) {
@@ -195,13 +235,12 @@ func (w *Writer) copy(e *entry, content io.Reader, size int64) error {
 		if w.Limit > 0 && w.used > w.Limit {
 			return ErrTooLarge
 		}
-		if _, err := w.out.Write(chunk); err != nil {
+		if _, err := to.Write(chunk); err != nil {
 			return err
 		}
-		hash.Write(chunk)
+		sum(chunk)
 		size -= int64(len(chunk))
 	}
-	hash.Sum(e.sum[:0])
 	return nil
 }
 
@@ -218,12 +257,36 @@ func (w *Writer) sumLine(name string) string {
 
 // Close completes the archive with the checksums of its files.
 func (w *Writer) Close() error {
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(w.entries)), func(name string) bool { return w.entries[name].kind != tar.TypeReg })
+	var plain, sparse []string
+	for _, name := range slices.Sorted(maps.Keys(w.entries)) {
+		switch e := w.entries[name]; {
+		case e.sparse:
+			sparse = append(sparse, name)
+		case e.kind == tar.TypeReg:
+			plain = append(plain, name)
+		}
+	}
+
+	if len(sparse) > 0 {
+		if err := w.writeSums(sparsetar.SumsFile, sparse); err != nil {
+			return err
+		}
+	}
+	if err := w.writeSums("SHA256SUMS", plain); err != nil {
+		return err
+	}
+	if err := w.out.Close(); err != nil {
+		return err
+	}
+	return w.packed.Close()
+}
+
+func (w *Writer) writeSums(list string, names []string) error {
 	size := 0
 	for _, name := range names {
 		size += len(w.sumLine(name))
 	}
-	if err := w.beginList("SHA256SUMS", size); err != nil {
+	if err := w.beginList(list, size); err != nil {
 		return err
 	}
 	for _, name := range names {
@@ -231,8 +294,5 @@ func (w *Writer) Close() error {
 			return err
 		}
 	}
-	if err := w.out.Close(); err != nil {
-		return err
-	}
-	return w.packed.Close()
+	return nil
 }

@@ -4,11 +4,13 @@ import (
 	"archive/tar"
 	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/internal/sparsetar"
 )
 
 // A stamp changes whenever a file is written or replaced.
@@ -144,5 +146,28 @@ func (d *localDir) addFile(file, name string, info fs.FileInfo, add addFunc) (er
 	}
 	defer f.Close()
 	d.meter.Reader = f
-	return add(name, h, &d.meter)
+	return add(name, h, &meteredFile{meter: &d.meter, file: f, start: d.meter.done})
+}
+
+// A meteredFile is a volumearchive.SparseFile. Its holes count as read.
+type meteredFile struct {
+	*meter
+	file  *os.File
+	start int64 // the meter's count at the beginning of the file
+}
+
+func (f *meteredFile) Seek(offset int64, whence int) (int64, error) {
+	position, err := f.file.Seek(offset, whence)
+	f.done = f.start + position
+	f.report(f.done, f.total)
+	return position, err
+}
+
+func (f *meteredFile) DataParts(size int64) ([]sparsetar.Part, error) {
+	parts, err := sparsetar.DataParts(f.file, size)
+	if err != nil {
+		return nil, err
+	}
+	_, err = f.file.Seek(f.done-f.start, io.SeekStart)
+	return parts, err
 }

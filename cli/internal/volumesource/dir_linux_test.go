@@ -1,12 +1,17 @@
 package volumesource
 
 import (
+	"bytes"
+	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/skein-dev/skein/cli/internal/volumearchive"
 )
 
 // changes lists what a program may do to a directory with the files a and z while a is being read,
@@ -64,4 +69,49 @@ func TestParseRejectsMismatchedOptions(t *testing.T) {
 	read(t, dir, Options{Strip: new(1)}).wantError(t, "requires a tar archive")
 	read(t, "-", Options{Strip: new(-1)}).wantError(t, "negative")
 	read(t, "host:/srv", Options{}).wantError(t, "use ssh://")
+}
+
+func TestHolesAreNotRead(t *testing.T) {
+	t.Parallel()
+	const size = 8 << 40 // far more than a test could read before it times out
+	check := func(errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	dir := t.TempDir()
+	dense := strings.Repeat("x", 2<<20)
+	writeFiles(t, dir, map[string]string{"dense": dense, "disk.img": "start", "empty.img": "", "last": "1"})
+	image, err := os.OpenFile(dir+"/disk.img", os.O_WRONLY, 0)
+	check(err)
+	_, err = image.WriteAt([]byte("middle"), size/2)
+	check(err, image.Truncate(size), image.Close(), os.Link(dir+"/disk.img", dir+"/hardlink"), os.Truncate(dir+"/empty.img", size))
+
+	var packed bytes.Buffer
+	w, err := volumearchive.NewWriter(&packed, volumearchive.About{SkipsHoles: true})
+	check(err)
+	var done, total int64
+	check(CopyDir(t.Context(), w, dir, func(d, all int64) { done, total = d, all }), w.Close())
+	if done != total {
+		t.Errorf("the progress ends at %d of %d bytes", done, total)
+	}
+
+	restored := imported{archive: packed.Bytes()}.unpack(t)
+	for _, want := range []struct {
+		name, text   string
+		offset, size int64
+	}{{"hardlink", "start", 0, size}, {"disk.img", "middle", size / 2, size}, {"empty.img", "\x00", 0, size}, {"dense", dense, 0, 2 << 20}, {"last", "1", 0, 1}} {
+		f, err := os.Open(filepath.Join(restored, want.name))
+		check(err)
+		got := make([]byte, len(want.text))
+		_, readErr := f.ReadAt(got, want.offset)
+		end, seekErr := f.Seek(0, io.SeekEnd)
+		check(readErr, seekErr, f.Close())
+
+		if string(got) != want.text || end != want.size {
+			t.Errorf("%s has %d bytes, and %.20q at %d", want.name, end, got, want.offset)
+		}
+	}
 }

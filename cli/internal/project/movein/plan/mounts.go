@@ -182,10 +182,6 @@ func (p *Project) addImport(source string, volume DockerVolume, v Import) {
 	}
 
 	const gibibyte, nearlyFullPercent = 1 << 30, 80
-	if v.Length-v.Bytes >= gibibyte {
-		p.note("the %s has sparse files, so the services are down as long as for a copy of %s", source, bytesize.Decimal(v.Length))
-	}
-
 	size, isDefault := p.claimSize(cmp.Or(v.ReplicaOf, v.Claim))
 	switch {
 	case isDefault && v.Bytes > size/100*nearlyFullPercent:

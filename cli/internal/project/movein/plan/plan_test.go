@@ -247,14 +247,6 @@ func TestPlan(t *testing.T) {
 			},
 			groups: withoutShop, texts: []string{"which a fallback could not replace"},
 		},
-		"a sparse file": {
-			change: func(s *server) {
-				v := s.Volumes["shop_uploads"]
-				v.Length = 20e9
-				s.Volumes["shop_uploads"] = v
-			},
-			groups: all, texts: []string{"shop_uploads has sparse files, so the services are down as long as for a copy of 20"},
-		},
 		"a renamed directory": {
 			change: func(s *server) { s.HostPaths = map[string]HostPath{s.root + "/shop/pgdata": {Missing: true}} },
 			groups: withoutShop, texts: []string{"/shop/pgdata, which no longer exists", "rename that back"},
