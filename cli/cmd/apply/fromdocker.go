@@ -56,7 +56,9 @@ func runFromDocker(s *cmdutil.Session, c *cli.Context) error {
 		signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE)
 		return nil
 	}
-	return movein.Run(c.Context, movein.Options{Options: projectflags.Parse(s, c), DryRun: c.Bool("dry-run"), Confirm: confirm})
+	return movein.Run(c.Context, movein.Options{
+		Options: projectflags.Parse(s, c), DryRun: c.Bool("dry-run"), Unattended: c.Bool("yes") || !s.InTTY, Confirm: confirm,
+	})
 }
 
 // repeatsProjectName parses the command line again, because the flag keeps only its last value. Ignoring

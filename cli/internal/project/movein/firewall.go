@@ -2,20 +2,48 @@ package movein
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"os/exec"
 	"slices"
 	"strings"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
 )
 
-// dockerRestrictsPorts reports whether the user's rules may limit who reaches Docker's published ports.
-func dockerRestrictsPorts(ctx context.Context) bool {
-	rules, _ := exec.CommandContext(ctx, "iptables", "--wait", "5", "--list-rules", "DOCKER-USER").Output() // the plan also has a general warning
-	return hasRestriction(string(rules))
+// iptablesPrograms are tried in order. The PATH of a cron job lacks /usr/sbin.
+var iptablesPrograms = []string{"iptables", "/usr/sbin/iptables"}
+
+// readFirewall checks whether the user's rules may limit who reaches Docker's published ports.
+func readFirewall(ctx context.Context, programs []string) plan.Firewall {
+	for _, program := range programs {
+		path, err := exec.LookPath(program)
+		if err != nil {
+			continue
+		}
+
+		// Listing one chain would also fail if it does not exist.
+		rules, err := exec.CommandContext(ctx, path, "--wait", "5", "--list-rules").Output()
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok && len(exit.Stderr) > 0 {
+			message, _, _ := strings.Cut(string(exit.Stderr), "\n")
+			return plan.Firewall{Unreadable: message}
+		}
+		if err != nil {
+			return plan.Firewall{Unreadable: fmt.Sprintf("%s: %v", program, err)}
+		}
+		return plan.Firewall{Restricts: hasRestriction(string(rules))}
+	}
+	return plan.Firewall{Unreadable: "iptables is not installed"}
 }
 
-// hasRestriction reports whether a chain has a rule that drops packets, or passes them to another chain.
+// hasRestriction reports whether DOCKER-USER has a rule that drops packets, or passes them to another chain.
 func hasRestriction(rules string) bool {
 	for rule := range strings.Lines(rules) {
+		if !strings.HasPrefix(rule, "-A DOCKER-USER ") {
+			continue
+		}
+
 		words := strings.Fields(rule)
 		i := slices.IndexFunc(words, func(word string) bool { return word == "-j" || word == "-g" })
 		hasTarget := i >= 0 && i+1 < len(words)
@@ -24,4 +52,16 @@ func hasRestriction(rules string) bool {
 		}
 	}
 	return false
+}
+
+// confirm asks the plan's question. A script cannot answer for ports that may become public, because the
+// user may never see the warning.
+func (opt Options) confirm(p *plan.Plan) error {
+	if opt.Unattended && p.Firewall.Restricts && len(p.Exposed) > 0 {
+		return &clierr.Failure{
+			Message: "the move could make a private port public, as the warning above describes; nothing was changed",
+			Hint:    "if any client may reach these ports, run the command on a terminal, without --yes", Code: clierr.ExitUnsafe,
+		}
+	}
+	return opt.Confirm(p.Question())
 }

@@ -27,6 +27,8 @@ const Command = "skein apply --from-docker"
 type Options struct {
 	*options.Options
 	DryRun bool
+	// Unattended means that Confirm shows no question.
+	Unattended bool
 	// Confirm returns an error unless the user agrees.
 	Confirm func(question string) error
 }
@@ -50,7 +52,7 @@ func Run(ctx context.Context, opt Options) error {
 	if len(p.Groups) == 0 || opt.DryRun {
 		return blockedError(p, "; nothing was changed")
 	}
-	if err := opt.Confirm(p.Question()); err != nil {
+	if err := opt.confirm(p); err != nil {
 		return err
 	}
 

@@ -217,7 +217,7 @@ func (h *host) readStorage(ctx context.Context, in *plan.Input, c *plan.Candidat
 func (h *host) readCluster(ctx context.Context, in *plan.Input) (err error) {
 	in.Disk = volumeDisk()
 	in.HasIPv6 = hasIPv6()
-	in.RestrictsPorts = dockerRestrictsPorts(ctx)
+	in.Firewall = readFirewall(ctx, iptablesPrograms)
 	in.Proxies, err = proxies.Namespaces(ctx, h.cluster)
 	if err != nil {
 		return err

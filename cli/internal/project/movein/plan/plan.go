@@ -31,9 +31,14 @@ type Input struct {
 	Disk       Disk
 	TakenPorts []TakenPort
 	HasIPv6    bool // other machines can reach the host over IPv6
-	// RestrictsPorts means that the chain DOCKER-USER has rules that may drop packets.
-	RestrictsPorts bool
-	Proxies        []string // the namespaces that already have the discovery socket
+	Firewall   Firewall
+	Proxies    []string // the namespaces that already have the discovery socket
+}
+
+// A Firewall describes the chain DOCKER-USER.
+type Firewall struct {
+	Restricts  bool   // it has rules that may drop packets
+	Unreadable string // why its rules are unknown
 }
 
 // A Candidate is a selected project with its files.
@@ -79,6 +84,8 @@ type Plan struct {
 	Exposed []string // the published ports that may lose the protection of DOCKER-USER
 	Stale   []string // the mounts through which containers will read stale volumes
 	Staying []string // the other containers that run
+
+	Firewall Firewall
 }
 
 // A Group is a set of projects that move and fall back together.
@@ -147,7 +154,7 @@ func New(in *Input) *Plan {
 	p.Grants = grants(in, moving)
 	p.describeRest(in, moving)
 	p.describeIPv6(in, moving)
-	p.describeExposure(in, moving)
+	p.describeExposure(in)
 	p.describeStaleMounts(in, moving)
 	for _, g := range p.Groups {
 		for _, project := range g.Projects {

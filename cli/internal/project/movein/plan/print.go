@@ -23,6 +23,9 @@ or under another project name. So remove cron jobs and units that run "docker co
 const exposureText = `the firewall chain DOCKER-USER has rules that do not protect skein's ports, so any client may be able to reach: %s.
 First publish a private port on 127.0.0.1, or restrict it in a firewall outside this server.`
 
+const unreadableFirewallText = `cannot read the firewall chain DOCKER-USER (%s). Its rules, if there are any, do not protect
+skein's ports, so any client may be able to reach: %s.`
+
 // String returns the plan as text.
 func (p *Plan) String() string {
 	var out strings.Builder
@@ -126,8 +129,12 @@ func (p *Plan) printConsequences(out io.Writer) {
 	fmt.Fprintf(out, "\n%s\n\n", unwrap(guardText))
 
 	warnings := slices.Concat(p.Stale, p.Broken)
-	if len(p.Exposed) > 0 {
+	switch {
+	case len(p.Exposed) == 0:
+	case p.Firewall.Restricts:
 		warnings = append(warnings, fmt.Sprintf(unwrap(exposureText), listOf(p.Exposed)))
+	default:
+		warnings = append(warnings, fmt.Sprintf(unwrap(unreadableFirewallText), p.Firewall.Unreadable, listOf(p.Exposed)))
 	}
 	for _, text := range warnings {
 		fmt.Fprintf(out, "warning: %s\n", text)
