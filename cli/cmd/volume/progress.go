@@ -7,6 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/internal/bytesize"
 )
 
 // progressInterval is how often the progress of a transfer between a node and a bucket is requested.
@@ -54,6 +55,10 @@ func drawProgress(ctx context.Context, s *cmdutil.Session, current string, poll 
 			bar.Clear()
 			current = action
 			bar = newBar(s, current)
+		}
+		if done >= total {
+			bar.Describe(bytesize.BinaryWithUnit(done) + " read; storing and checking the data")
+			continue
 		}
 		bar.Set(done, total)
 	}

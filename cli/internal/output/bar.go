@@ -44,6 +44,9 @@ func (b *Bar) Set(done, total int64) {
 	b.progress.Update(b.subject, "", barText(done, total, now.Sub(b.started)))
 }
 
+// Describe shows a text instead of the bar, for a step whose progress is unknown.
+func (b *Bar) Describe(text string) { b.progress.Update(b.subject, "", text) }
+
 // Clear erases the bar.
 func (b *Bar) Clear() { b.progress.Done(b.subject, "") }
 
