@@ -12,8 +12,8 @@ import (
 )
 
 // replacedVolumes returns the retained volumes that were replaced by a restore or an adoption, as
-// opposed to released by deleting their claim. A volume was replaced if a claim with the same UID
-// has, or had, a later volume.
+// opposed to released by deleting their claim. A volume without a record of that was replaced if a
+// claim with the same UID has, or had, a later volume.
 func replacedVolumes(volumes []*corev1.PersistentVolume) map[string]bool {
 	last := map[types.UID]*corev1.PersistentVolume{} // each claim's current or final volume
 	for _, v := range volumes {
@@ -28,7 +28,11 @@ func replacedVolumes(volumes []*corev1.PersistentVolume) map[string]bool {
 	}
 	out := map[string]bool{}
 	for _, v := range volumes {
-		if _, retained := storage.KeptUntil(v); retained && !storage.Discarded(v) && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != "" {
+		switch _, retained := storage.KeptUntil(v); {
+		case !retained:
+		case storage.Replaced(v):
+			out[v.Name] = true
+		case !storage.Discarded(v) && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != "":
 			out[v.Name] = last[v.Spec.ClaimRef.UID] != v
 		}
 	}

@@ -30,9 +30,13 @@ func TestReplacedVolumes(t *testing.T) {
 		volume("has-it", "there", 9, nil),
 		volume("older", "gone", 0, storage.ReleaseVolume),
 		volume("deleted", "gone", 5, storage.ReleaseVolume),
+		volume("recorded", "removed", 0, func(v *corev1.PersistentVolume, until time.Time) {
+			storage.DiscardVolume(v, until)
+			storage.SetReplaced(v, true) // "volume rm" keeps this
+		}),
 	})
 	maps.DeleteFunc(got, func(_ string, ok bool) bool { return !ok })
-	if want := map[string]bool{"first": true, "second": true, "older": true}; !maps.Equal(got, want) {
+	if want := map[string]bool{"first": true, "second": true, "older": true, "recorded": true}; !maps.Equal(got, want) {
 		t.Errorf("got replaced volumes %v, want %v", got, want)
 	}
 }

@@ -85,6 +85,7 @@ func ReclaimVolume(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) 
 	delete(v.Annotations, AnnotationKeptUntil)
 	delete(v.Annotations, AnnotationKeptFor)
 	delete(v.Annotations, AnnotationVolumeDiscarded)
+	delete(v.Annotations, AnnotationVolumeReplaced)
 	v.Spec.ClaimRef.UID = c.UID
 	v.Status.Phase = corev1.VolumeBound
 }

@@ -173,7 +173,7 @@ var ClusterAnnotations = []string{
 	AnnotationVolumeNew, AnnotationKeptUntil, AnnotationVolumeUnused, AnnotationVolumeDiscarded, AnnotationVolumeGeneration, AnnotationVolumeCopies, AnnotationVolumeMove,
 	AnnotationVolumeLeased, AnnotationVolumePods, AnnotationVolumeQuarantined, AnnotationVolumeFrom, AnnotationVolumeClaim, backup.AnnotationStatus,
 	backup.AnnotationLast, backup.AnnotationState, AnnotationVolumeMirrored, AnnotationVolumeThin, AnnotationVolumeDeviceSize,
-	AnnotationVolumeNotMirrored,
+	AnnotationVolumeNotMirrored, AnnotationVolumeReplaced,
 }
 
 // A VolumeReplica is a copy of a volume's data on another node.

@@ -14,13 +14,30 @@ const (
 	// claim. The data is retained like that of any deleted claim, but only an undelete restores it.
 	// A new claim with the same name starts empty.
 	AnnotationVolumeDiscarded = "skein.dev/discarded"
+	// AnnotationVolumeReplaced is "true" on a PersistentVolume that was released because a restore, an
+	// import or an adoption gave its claim another volume. It affects only messages.
+	AnnotationVolumeReplaced = "skein.dev/replaced"
 )
 
 // DiscardVolume releases a volume so that a new claim with the same name does not get its data.
 func DiscardVolume(v *corev1.PersistentVolume, until time.Time) {
 	ReleaseVolume(v, until)
 	v.Annotations[AnnotationVolumeDiscarded] = "true"
+	SetReplaced(v, false)
 }
+
+// SetReplaced records why a volume was released.
+func SetReplaced(v *corev1.PersistentVolume, replaced bool) {
+	if replaced {
+		annotate(v, AnnotationVolumeReplaced, "true")
+	} else {
+		delete(v.Annotations, AnnotationVolumeReplaced)
+	}
+}
+
+// Replaced reports whether a released volume was set aside for another one. It is false for those that
+// release 0.6.0 or an earlier one has released.
+func Replaced(v *corev1.PersistentVolume) bool { return v.Annotations[AnnotationVolumeReplaced] != "" }
 
 // Discarded reports whether a volume was discarded, so that only a claim that names it can get its
 // data.

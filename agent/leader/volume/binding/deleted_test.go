@@ -89,3 +89,33 @@ func TestVolumeKeptUntilNodeConfirmsDeletion(t *testing.T) {
 		}
 	})
 }
+
+func TestDeletedVolumeIsNotMarkedAsReplaced(t *testing.T) { testReleaseOfVolume(t, false) }
+
+func TestReplacedVolumeKeepsItsMark(t *testing.T) { testReleaseOfVolume(t, true) }
+
+// testReleaseOfVolume deletes a claim, which may first get another volume.
+func testReleaseOfVolume(t *testing.T, replaced bool) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		claim := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data"))))
+		key := state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}
+
+		if replaced {
+			claim.Spec.VolumeName = "pvc-restored"
+			w.Put(claim)
+			w.Settle()
+		}
+		w.Delete(leadertest.ClaimKey("data"))
+		w.Settle()
+
+		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(key)))
+		if storage.Replaced(v) != replaced {
+			t.Errorf("Replaced() = %v, want %v", storage.Replaced(v), replaced)
+		}
+	})
+}

@@ -170,6 +170,10 @@ func (p *pass) updateRetention(pv *corev1.PersistentVolume, mounted bool) (until
 
 	// Retention starts when the volume's last Pod stops.
 	fromNow := storage.KeepUntil(pv, p.now)
+	if !released {
+		claim, exists := p.term.Store.Get(claimKeyOf(pv))
+		storage.SetReplaced(pv, exists && claim.UID == string(pv.Spec.ClaimRef.UID))
+	}
 	extend := mounted && fromNow.Sub(until) > extendRetentionStep
 	if !released || extend {
 		storage.ReleaseVolume(pv, fromNow)
