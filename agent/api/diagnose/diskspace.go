@@ -74,24 +74,23 @@ func (dg *Diagnoser) addNodeSpace(o *Overview, node string, hasFullCopy bool, al
 		return
 	}
 
-	text := fmt.Sprintf("the disk of node %s is %d%% full, and its thin volumes stop growing at %d%%", node, percent, limit)
+	text := fmt.Sprintf("the disk of node %s is %d%% full, and its thin volumes stop growing at about %d%%", node, percent, limit-headroom.Slack(100))
 	if full {
 		text = fmt.Sprintf("the disk of node %s is full: its thin volumes cannot grow, because the last %d%% are kept for the node itself",
 			node, 100-limit)
 	}
 
-	users := dg.largestUsers(node, disk)
-	var names, commands []string
+	everyUser := dg.diskUsers(node, disk)
+	users := everyUser[:min(len(everyUser), maxDiskUsers)]
+	var names []string
 	for _, user := range users {
 		names = append(names, user.name+" ("+bytesize.BinaryWithUnit(user.bytes)+")")
-		if user.command != "" {
-			commands = append(commands, user.command)
-		}
 	}
 	if len(names) > 0 {
 		text += "; the largest users are " + strings.Join(names, ", ")
 	}
 
+	commands := freeingCommands(everyUser)
 	deletesData := len(commands) > 0
 	commands = append(commands, "skein image prune")
 	text += `; free up space with "` + strings.Join(commands, `" or "`) + `", enlarge the disk, or add a node`
@@ -164,10 +163,27 @@ type diskUser struct {
 	bytes   int64
 	command string // frees the space without I/O on a volume, or is empty
 	volume  string // the PersistentVolume's name, if this is the data of an existing claim
+	preview bool
 }
 
-// largestUsers returns the largest users of a node's disk, in descending order.
-func (dg *Diagnoser) largestUsers(node string, disk storage.DiskUsage) []diskUser {
+// freeingCommands returns the commands of the largest users. While previews take space, it returns only
+// theirs, because production comes first.
+func freeingCommands(users []diskUser) (commands []string) {
+	isProduction := func(user diskUser) bool { return !user.preview }
+	if previews := slices.DeleteFunc(slices.Clone(users), isProduction); len(previews) > 0 {
+		users = previews
+	}
+
+	for _, user := range users[:min(len(users), maxDiskUsers)] {
+		if user.command != "" && !slices.Contains(commands, user.command) {
+			commands = append(commands, user.command)
+		}
+	}
+	return commands
+}
+
+// diskUsers returns the users of a node's disk, the largest first.
+func (dg *Diagnoser) diskUsers(node string, disk storage.DiskUsage) []diskUser {
 	var users []diskUser
 	other := disk.Size - disk.Free
 	for id, bytes := range disk.Volumes {
@@ -182,7 +198,7 @@ func (dg *Diagnoser) largestUsers(node string, disk storage.DiskUsage) []diskUse
 	slices.SortFunc(users, func(a, b diskUser) int {
 		return cmp.Or(cmp.Compare(b.bytes, a.bytes), strings.Compare(a.name, b.name))
 	})
-	return users[:min(len(users), maxDiskUsers)]
+	return users
 }
 
 // usersForVolume describes the data and the snapshots of a volume on a node. It returns nothing for
@@ -205,9 +221,17 @@ func (dg *Diagnoser) usersForVolume(node, id string, bytes int64) []diskUser {
 
 	claim := pv.Spec.ClaimRef
 	name := "persistentvolumeclaim " + claim.Namespace + "/" + claim.Name
-	if _, deleted := storage.KeptUntil(pv); deleted {
+	if _, released := storage.KeptUntil(pv); released {
 		// The command names the volume, because a new claim may have the old one's name.
-		return []diskUser{{name: "the deleted " + name, bytes: bytes + snapshots, command: "skein delete pv " + pv.Name + " --force"}}
+		user := diskUser{name: "the deleted " + name, bytes: bytes + snapshots, command: "skein delete pv " + pv.Name + " --force"}
+		if storage.Replaced(pv) {
+			user.name = "the replaced data of " + name
+		}
+		return []diskUser{user}
+	}
+	if _, preview := dg.Cfg.Consensus.Store().Get(object.ProjectCopyKey(claim.Namespace)); preview {
+		command := "skein down --volumes -p " + claim.Namespace
+		return []diskUser{{name: "the preview's " + name, bytes: bytes + snapshots, command: command, volume: pv.Name, preview: true}}
 	}
 
 	deleteSnapshot := "skein volume snapshot " + claim.Name + " --delete NAME" + backend.ExplicitNamespaceFlag(claim.Namespace)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/diagnose"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 )
@@ -56,7 +57,7 @@ func TestStatusWarnsBeforeDiskIsFull(t *testing.T) {
 		warning, problem string
 	}{
 		"room":            {node: "n2", used: 79},
-		"primary's disk":  {node: "n2", used: 80, warning: "the disk of node n2 is 80% full, and its thin volumes stop growing at 93%"},
+		"primary's disk":  {node: "n2", used: 80, warning: "the disk of node n2 is 80% full, and its thin volumes stop growing at about 92%"},
 		"mirror's disk":   {node: "n3", used: 85, problem: "the disk of node n3 is 85% full"},
 		"idle mirror":     {node: "n3", used: 94, problem: "the disk of node n3 is full"},
 		"no copy":         {node: "n1", used: 94},
@@ -194,5 +195,36 @@ func TestThinVolumeWithoutMirrorDoesNotNameItsDeviceSize(t *testing.T) {
 	got := problemWithID(overviewOf(t, s.store(t)), "default/persistentvolumeclaim/data:mirror")
 	if want := "no other node has room for a mirror of its data"; !strings.Contains(got.Summary, want) {
 		t.Errorf("the claim has the problem %q, want %q", got.Summary, want)
+	}
+}
+
+func TestStatusSuggestsRemovingPreviewsBeforeProductionsData(t *testing.T) {
+	t.Parallel()
+	s := newThinScene()
+	s.reports["n2"].Snapshots.List = []mirrorstate.Snapshot{{ID: "1", Bytes: 20 << 30}}
+	w := s.storeWithDisks(t, map[string]int64{"n2": 86})
+
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "old", Namespace: "shop-pr1", UID: "old"}}
+	w.Put(storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-old"}.Object())
+	w.Put(&cluster.ProjectCopy{ObjectMeta: metav1.ObjectMeta{Name: "shop-pr1", UID: "copy"}, Source: "shop"})
+
+	got := problemWithID(overviewOf(t, w), "node/n2:space").Summary
+	if !strings.Contains(got, `"skein down --volumes -p shop-pr1"`) || strings.Contains(got, "volume snapshot") {
+		t.Errorf("the node has the problem %q, want only the preview's command", got)
+	}
+}
+
+func TestStatusDoesNotCallReplacedDataDeleted(t *testing.T) {
+	t.Parallel()
+	s := newThinScene()
+	w := s.storeWithDisks(t, map[string]int64{"n3": 93})
+	v := w.Backend.VolumeOf("default", "data")
+	storage.ReleaseVolume(v, s.now.Add(time.Hour))
+	storage.SetReplaced(v, true)
+	w.Put(v)
+
+	got := problemWithID(overviewOf(t, w), "node/n3:space").Summary
+	if want := "the replaced data of persistentvolumeclaim default/data"; !strings.Contains(got, want) {
+		t.Errorf("the node has the problem %q, want %q", got, want)
 	}
 }
