@@ -114,8 +114,9 @@ func TestReplaceStopsEveryMemberUntilAllDataIsRestored(t *testing.T) {
 			t.Fatalf("held claims (-want +got):\n%s", diff)
 		}
 	}
-	if got := w.status(); !strings.Contains(got, "shop/data-pg-0 is being restored from backup b1") {
-		t.Errorf("status does not report the unfinished restore:\n%s", got)
+	const abandon = "skein annotate pvc data data-pg-0 data-pg-1 wal backup.skein.dev/restoring- -n shop"
+	if got := w.status(); strings.Count(got, "is being restored from backup b1") != 1 || !strings.Contains(got, abandon) {
+		t.Errorf("status does not report the unfinished restore once, with one command:\n%s", got)
 	}
 	if _, err := w.restore(b, &request{Phase: plan, SkipExisting: true}); err == nil {
 		t.Error("a restore without Replace accepts data that is partly replaced")

@@ -449,7 +449,7 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 				pods, err = dg.PodsOwnedBy(row.Key.Namespace, row.UID)
 				return pods
 			})
-			o.add(restoreProblems(&k, obj)...)
+			o.add(restoreProblems(&k, obj, list)...)
 			health := k.Health(obj, pods)
 			o.add(dg.healthProblems(obj, &health, pods)...)
 			if !dg.isClosed(row.Key.Namespace) {
