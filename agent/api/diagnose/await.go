@@ -226,7 +226,12 @@ func (dg *Diagnoser) progressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *s
 		if err != nil {
 			return Progress{}, err
 		}
-		return dg.deploymentProgress(d, req)
+		s, err := dg.deploymentProgress(d, req)
+		if err != nil {
+			return s, err
+		}
+		err = dg.failIfHeld(&s, d)
+		return s, err
 	case object.KindService:
 		svc, err := object.Decode[corev1.Service](row)
 		if err != nil {

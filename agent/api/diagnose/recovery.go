@@ -5,6 +5,9 @@ import (
 	"strings"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/cluster/recovery"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -104,4 +107,27 @@ func (f *facts) explainHeld(e *printer.Explanation, obj object.Object) {
 		}
 	}
 	addProblems(e, kind.Finding{About: "recovery", At: h.Hold.Since, Title: "Its project is held", Lines: lines})
+}
+
+// failIfHeld ends the wait for a Deployment whose project creates no Pods until its next apply.
+func (dg *Diagnoser) failIfHeld(s *Progress, d *appsv1.Deployment) error {
+	labels := d.Spec.Template.Labels
+	if s.Done || !release.InProject(d.Namespace, labels) {
+		return nil
+	}
+	h, err := object.ReadHistory(dg.Cfg.Consensus.Store(), object.ProjectHistoryKey(d.Namespace))
+	if err != nil {
+		return err
+	}
+
+	service := labels[release.LabelService]
+	mayEnd := h.Run.Active() || h.Hold.Is(release.HoldChecking)
+	if !h.Hold.Keeps(service) || mayEnd {
+		return nil
+	}
+	s.Done = true
+	s.ExitCode = backend.ExitPending
+	s.Error = describeHeld(h, []string{service})
+	s.Hint = ""
+	return nil
 }
