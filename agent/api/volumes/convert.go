@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -65,11 +66,24 @@ func (c *volumeHandler) conversionProgress(claim state.Key, to storage.Conversio
 	}
 	text := "the data is in a " + string(to) + " volume on " + storage.VolumeNode(v)
 	if to == storage.ToMirrored && (s.Mirror == nil || len(s.Mirror.InSync()) < 2) {
-		text += ", and has no mirror in sync yet"
+		text += missingMirrorText(claim, len(c.Cfg.Consensus.Store().List(object.KindNode, "", "")))
 	}
 	waiting, err := c.unreadyPod(claim)
 	if err != nil || waiting != "" {
 		return &skeinv1.AwaitResponse{Summary: text + "; waiting for pod " + waiting}, err
 	}
 	return &skeinv1.AwaitResponse{Done: true, Line: text, Summary: text}, nil
+}
+
+// missingMirrorText continues the description of a new mirrored volume that has one copy. On two nodes, the
+// conversion has taken the directory's replica away.
+func missingMirrorText(claim state.Key, nodes int) string {
+	switch {
+	case nodes >= storage.MinMirrorNodes:
+		return ", and has no mirror in sync yet"
+	case nodes == 1:
+		return ", and has one copy until the cluster has three nodes"
+	}
+	return fmt.Sprintf(`, and has no copy on the other node until the cluster has three; for a directory with a replica, run "skein volume mirror %s --off%s"`,
+		claim.Name, backend.ExplicitNamespaceFlag(claim.Namespace))
 }
