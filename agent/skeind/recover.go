@@ -23,7 +23,7 @@ skeind recover --peer-dir /mnt/disk2/var/lib/skein`,
 			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "`DIR` where the agent stores its state", EnvVars: []string{"SKEIN_DATA_DIR"}},
 			&cli.StringSliceFlag{Name: "peer-dir", Usage: "compare with another voter's state in `DIR`; can be repeated"},
 			&cli.BoolFlag{Name: "yes", Usage: "confirm that changes stored only on the lost voters or in damaged files will be discarded"},
-			&cli.BoolFlag{Name: "force", Usage: "continue even if a --peer-dir has newer state"},
+			&cli.BoolFlag{Name: "force", Usage: "continue even if another voter is reachable, or a --peer-dir has newer state"},
 		},
 		Action: func(c *cli.Context) error {
 			if os.Geteuid() != 0 {

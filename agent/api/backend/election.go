@@ -39,10 +39,11 @@ func (s *Server) LogDamageError() (text, hint string, damaged bool) {
 	return text, hint, s.Cfg.LogDamage != ""
 }
 
-// noLeaderText describes a request that failed because no leader accepted it.
+// noLeaderText describes a request that failed because no leader accepted it. It promises no election,
+// because a reachable voter may have a damaged log or a hung disk.
 func (s *Server) noLeaderText() string {
 	if reachable, total := s.ReachableVoters(); 2*len(reachable) > total {
-		return "no leader: the voters are electing one; nothing was changed"
+		return "no leader: a majority of the voters is reachable, but has not elected one; nothing was changed"
 	}
 	return "no leader: a majority of the voters is unreachable; nothing was changed"
 }

@@ -138,6 +138,9 @@ func TestElectionIsNotLostQuorum(t *testing.T) {
 				t.Errorf("%s: got %q", name, text)
 			}
 		}
+		if text := w.Server.ErrorText(t.Context(), backend.ErrNotLeader); strings.Contains(text, "electing") {
+			t.Errorf("%s: the error promises an election, although it has not checked that the voters can vote: %s", name, text)
+		}
 	}
 }
 

@@ -110,7 +110,7 @@ func tooFewIntactLogs(voters, damaged []string) []Problem {
 		advice = fmt.Sprintf("run %q on a voter that has reported no damage (%s); it shows what would be lost, and asks for --yes",
 			remedy, strings.Join(intact, ", "))
 	case len(voters) > 1:
-		advice = fmt.Sprintf("run %q on each voter to compare their states, and then add --yes only on the one with the newest", remedy)
+		advice = fmt.Sprintf("run %q on each voter to compare their states, and then add --yes --force only on the one with the highest last entry", remedy)
 	default:
 		advice = fmt.Sprintf("run %q on %s; it shows what can be recovered, and asks for --yes", remedy, voters[0])
 	}

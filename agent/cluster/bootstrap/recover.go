@@ -88,7 +88,11 @@ func Recover(ctx context.Context, r Recovery) (err error) {
 	}
 
 	if !r.Yes {
-		fmt.Fprintf(r.Out, "\nNothing was changed. To make %s the only voter of a new generation, run this command again with --yes.\n", own.name)
+		flags := "--yes"
+		if own.salvage != nil && len(own.others.damaged) > 0 { // see checkAlone
+			flags += " --force"
+		}
+		fmt.Fprintf(r.Out, "\nNothing was changed. To make %s the only voter of a new generation, run this command again with %s.\n", own.name, flags)
 		return nil
 	}
 	return r.reform(id, own)
@@ -316,6 +320,9 @@ func (r Recovery) reform(id *identity.Identity, own *voterLog) error {
 		fmt.Fprintf(r.Out, " The previous Raft log is in %s.", previous)
 	}
 	fmt.Fprintln(r.Out)
+	for _, name := range own.others.damaged {
+		fmt.Fprintf(r.Out, "%s rejoins with an empty Raft log. Check its disk too, because status will not report the damage again.\n", name)
+	}
 	printLost(r.Out, lost)
 	printWaitingVolumes(r.Out, own.copy.Store, lost)
 	return nil
