@@ -56,6 +56,8 @@ skeind cleanup --keep-data --yes`,
 					fmt.Fprintf(os.Stderr, "warning: %v; the containers will be killed\n", err)
 				}
 			}
+			warnAboutMovedProjects(c.String("data-dir"), os.Stderr)
+
 			place := lab.Installation{DataDir: c.String("data-dir"), Cgroup: c.String("cgroup-parent"), Socket: c.String("socket"), KeepData: c.Bool("keep-data")}
 			if err := lab.Clean(c.Context, place, os.Stdout); err != nil || place.KeepData {
 				return err

@@ -1,12 +1,15 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/skein-dev/skein/agent"
+	"github.com/skein-dev/skein/agent/volume/names"
+	"github.com/skein-dev/skein/internal/volumename"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume"
 )
@@ -36,5 +39,27 @@ func TestCleanupProtectsMirroredVolumes(t *testing.T) {
 		if got := unreplicatedData("n1", []*skeinv1.VolumeInfo{v}, []string{"pvc-1"}, map[string]bool{}); (len(got) > 0) != tt.atRisk {
 			t.Errorf("the other copy is a %s: unreplicated data = %q, want some: %t", name, got, tt.atRisk)
 		}
+	}
+}
+
+func TestCleanupProtectsReplicaOfAnotherCluster(t *testing.T) {
+	dir := t.TempDir()
+	replica := names.ReplicaDir(filepath.Join(dir, agent.VolumesDir), "pvc-1")
+	err := errors.Join(
+		os.MkdirAll(filepath.Join(replica, "data"), 0o700),
+		os.WriteFile(filepath.Join(replica, "copy.json"), []byte(`{"id":"pvc-1","generation":1,"number":1}`), 0o600),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := checkVolumes(t.Context(), dir, filepath.Join(dir, "none")); err != nil {
+		t.Errorf("checkVolumes with an ordinary replica = %v, want nil", err)
+	}
+
+	if err := volumename.Write(replica, volumename.Name{Claim: "data", Origin: volumename.Origin{Cluster: "other"}}); err != nil {
+		t.Fatal(err)
+	}
+	if err := checkVolumes(t.Context(), dir, filepath.Join(dir, "none")); err == nil || !strings.Contains(err.Error(), "pvc-1") {
+		t.Errorf("checkVolumes = %v, want an error that names pvc-1", err)
 	}
 }
