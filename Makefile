@@ -384,10 +384,8 @@ lab-drill: test-deps test-packages hosts-image images ## Take a shop on three ho
 	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestDrill$$'
 
 .PHONY: lab-year
-lab-year: test-deps build hosts-image ## Take WordPress and MediaWiki through a typo, updates, growth, power cuts, an undo and a total loss
-	@$(UNPACK) docker-registry
+lab-year: docker-hosts ## Take WordPress and MediaWiki from Docker through updates, growth, power cuts and a total loss, and back
 	bash agent/lab/images/year.sh $(CACHE)/year-images
-	bash agent/lab/hosts/packages.sh bin/test-packages current
 	TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestYear$$'
 
 .PHONY: lab-rehearsals

@@ -82,10 +82,12 @@ func TestDrill(t *testing.T) {
 	d.require("total loss", func() { d.replace(spares) })
 }
 
-func startDrill(t *testing.T, servers, spares []string) *drill {
+// startDrill starts empty hosts, passing flags to "lab hosts up", and the rented services.
+func startDrill(t *testing.T, servers, spares []string, flags ...string) *drill {
 	hosts := slices.Concat(servers, spares)
+	flags = append([]string{"--private", "--disk", fmt.Sprint(drillDiskGiB, "G")}, flags...)
 	d := &drill{
-		hostLab: startHosts(t, len(hosts), "--private", "--disk", fmt.Sprint(drillDiskGiB, "G")),
+		hostLab: startHosts(t, len(hosts), flags...),
 		servers: servers, off: map[string]bool{},
 	}
 	t.Setenv("SHOP", drillShop)

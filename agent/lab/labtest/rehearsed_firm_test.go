@@ -7,7 +7,8 @@ import "testing"
 // The projects of TestYear keep their data in host directories here, and have no setting for trials. Only
 // the images behind their tags change, so a front page that looks different would undo an upgrade.
 func TestRehearsalOfWordPressAndMediaWiki(t *testing.T) {
-	f := startFirm(t)
+	f := startFirm(t, nil)
+	f.installSkein()
 	defer f.logNotifications()
 
 	f.ssh("h1", "install -d -o www-data -g www-data /srv/blog/uploads /srv/blog/db /srv/wiki/data /srv/wiki/images")
@@ -18,7 +19,8 @@ func TestRehearsalOfWordPressAndMediaWiki(t *testing.T) {
 	f.edit("wiki/compose.yaml", "- images:", "- /srv/wiki/images:")
 	f.edit("wiki/compose.yaml", "mediawiki:1.39", "mediawiki:lts")
 	f.publish("mediawiki:lts", f.apacheImage("mediawiki-1.39"))
-	f.openSites()
+	f.openBlog()
+	f.openWiki()
 
 	f.step("automatic update of WordPress", f.receiveGoodUpdate)
 	f.step("trial of MediaWiki", func() {

@@ -12,16 +12,17 @@ import (
 // wordpressSchemas has the database version of each release of WordPress.
 var wordpressSchemas = map[string]string{"6.1": "53496", "6.8": "60421"}
 
-// installBlog applies the project, completes WordPress's installer and logs in.
-func (f *firm) installBlog() wordpressSession {
+func (f *firm) writeBlogVariables() {
 	now := time.Now().UTC()
 	f.writeFile("blog/.env",
 		"MARIADB_DATABASE=wordpress",
 		"MARIADB_USER=wordpress",
 		"MARIADB_PASSWORD="+rand.Text(),
 		"WINDOW=daily "+now.Format("15:04")+"-"+now.Add(2*time.Hour).Format("15:04"))
-	f.applyProject("blog")
+}
 
+// completeBlogInstaller completes WordPress's installer, and logs in.
+func (f *firm) completeBlogInstaller() wordpressSession {
 	site := f.site(blogHost)
 	password := rand.Text()
 	page, err := site.postForm("/wp-admin/install.php?step=2", url.Values{
@@ -46,7 +47,7 @@ func (f *firm) expectWordPress(version string) {
 		f.Errorf("the front page is not from WordPress %s", version)
 	}
 
-	schema := f.in("blog", "exec", "db", "mariadb", "wordpress", "-Ne", "select option_value from wp_options where option_name = 'db_version'")
+	schema := f.execIn("blog", "db", "root", "mariadb", "wordpress", "-Ne", "select option_value from wp_options where option_name = 'db_version'")
 	contains(f.lab, "the database's version", schema, wordpressSchemas[version])
 }
 

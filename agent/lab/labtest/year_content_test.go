@@ -68,11 +68,16 @@ func decodeResponse(text string, into any) error {
 func (f *firm) site(host string) siteClient {
 	f.Helper()
 	site := siteClient{&http.Client{Transport: f.transport(), Timeout: visitorTimeout}, host}
-	f.await(drillTimeout, "the front page of "+host, func() string {
+	f.awaitSite(site)
+	return site
+}
+
+func (f *firm) awaitSite(site siteClient) {
+	f.Helper()
+	f.await(drillTimeout, "the front page of "+site.host, func() string {
 		if _, err := site.get("/"); err != nil {
 			return err.Error()
 		}
 		return ""
 	})
-	return site
 }

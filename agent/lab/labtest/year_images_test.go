@@ -11,7 +11,8 @@ import (
 	"github.com/skein-dev/skein/internal/testregistry"
 )
 
-const yearRegistry = drillServices + ":5000"
+// yearRegistry has the port that Docker tries for an insecure registry.
+const yearRegistry = drillServices + ":80"
 
 // startRegistry starts a registry that the hosts can reach, with the first versions of the images.
 func (f *firm) startRegistry() {

@@ -32,10 +32,11 @@ func (f *firm) expectPublishedPorts() {
 	}
 }
 
+// grow adds two servers. The blog's files are still in place on the first.
 func (f *firm) grow() {
 	f.expectNoRestart(func() {
 		f.measureHarmless("growth to three servers", func() {
-			contains(f.lab, "the output", f.installServers("h1", "h2", "h3"), "Everything would survive")
+			contains(f.lab, "the output", f.installServers("h1", "h2", "h3"), "Not everything would survive", "wordpress, if h1 fails")
 		})
 	})
 }

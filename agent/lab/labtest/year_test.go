@@ -30,50 +30,71 @@ type firm struct {
 	applyFlags    []string
 	notifications func() []delivery.Message
 	blog, wiki    *customer
+	balancer      *balancer
+	dockerHost    string // the host whose Docker runs the projects, or "" while skein does
 }
 
 // TestYear takes two programs that know nothing of skein, with ordinary Compose files, through the events
-// of a year. Visitors post and upload throughout, and each step verifies everything that was acknowledged.
+// of a year, which starts and ends on Docker. Visitors post and upload throughout, and each step verifies
+// everything that was acknowledged.
 func TestYear(t *testing.T) {
-	f := startFirm(t, "h2", "h3", "h4", "h5")
+	f := startFirm(t, []string{"h2", "h3", "h4", "h5"}, "--image", "../../../.cache/docker-hosts")
 	defer f.logNotifications()
-	f.openSites()
+
+	// The visitors and the webhook would end with a subtest.
+	f.openBlogOnDocker()
+	f.blog.measureHarmless("installation of skein beside Docker", f.installSkein)
+	f.require("move in", f.moveIn)
+	f.openWiki()
 
 	f.step("first backup", func() { f.measureHarmless("first backup", f.scheduleBackups) })
 	f.step("typo", f.undoTypo)
 	f.step("broken update", f.receiveBrokenUpdate)
 	f.step("good update", f.receiveGoodUpdate)
-	f.step("growth", f.grow)
+	f.require("growth", f.grow)
+	f.step("conversion", f.mirrorBlogFiles)
 	f.step("power cut of h1", func() { f.pullPlugAndReturn("h1") })
 	f.step("power cut of h2", func() { f.pullPlugAndReturn("h2") })
 	f.step("replacement of h3", func() { f.replaceServer("h3", "h4") })
 	f.step("preview", f.previewUpgrade)
 	f.step("upgrade and undo", f.undoUpgrade)
 	f.step("total loss", func() { f.restoreOn("h5") })
+	f.require("move back", func() { f.moveBack("h5") })
 }
 
-// startFirm installs skein on h1.
-func startFirm(t *testing.T, spares ...string) *firm {
-	f := &firm{drill: startDrill(t, []string{"h1"}, spares), dir: t.TempDir()}
+// startFirm starts the empty server h1 and some spares, passing flags to "lab hosts up".
+func startFirm(t *testing.T, spares []string, flags ...string) *firm {
+	f := &firm{drill: startDrill(t, []string{"h1"}, spares, flags...), dir: t.TempDir()}
 	f.check(os.CopyFS(f.dir, os.DirFS("testdata/year")))
 	f.startRegistry()
-
-	f.installServers("h1")
-	f.configureRouter("blog,wiki,preview")
-	f.notifications = f.addWebhookTarget(place.Node(name, "switch"), drillServices)
+	f.startBalancer()
 	return f
 }
 
-// openSites installs both programs, and starts their visitors.
-func (f *firm) openSites() {
-	var session wordpressSession
-	f.require("install the blog", func() { session = f.installBlog() })
-	f.require("install the wiki", f.installWiki)
+// installSkein creates a cluster on h1.
+func (f *firm) installSkein() {
+	f.installServers("h1")
+	f.configureRouter("blog,wiki,preview")
+	f.notifications = f.addWebhookTarget(place.Node(name, "switch"), drillServices)
+}
 
+// openBlog installs the blog in skein, and starts its visitors.
+func (f *firm) openBlog() {
+	f.writeBlogVariables()
+	f.applyProject("blog")
+	f.visitBlog(f.completeBlogInstaller())
+}
+
+func (f *firm) visitBlog(session wordpressSession) {
 	f.blog = f.visit(blogHost, f.transport(), visitorTimeout,
 		&customerStream{kind: "posts", rate: 1, store: wordpressPosts{session}},
 		&customerStream{kind: "uploads", rate: 1, store: wordpressMedia{session}})
 	f.Cleanup(f.blog.report)
+}
+
+// openWiki installs the wiki in skein, and starts its visitors.
+func (f *firm) openWiki() {
+	f.installWiki()
 
 	// SQLite has one writer at a time, and MediaWiki does not recover from a long queue of them. The
 	// second request continues while the first waits for a server that has lost power.
@@ -172,6 +193,9 @@ func (f *firm) edit(path, from, to string) {
 }
 
 func (f *firm) logNotifications() {
+	if f.notifications == nil {
+		return
+	}
 	for _, m := range f.notifications() {
 		f.Logf("notification:\n%s", m.Text())
 	}

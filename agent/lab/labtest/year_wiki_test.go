@@ -32,7 +32,7 @@ func (f *firm) installWiki() {
 // runPHP runs PHP in a project's MediaWiki container, as the owner of its data.
 func (f *firm) runPHP(project string, args ...string) string {
 	f.Helper()
-	return f.skein(append([]string{"exec", "--project-name", project, "--user", "www-data", "mediawiki", "php"}, args...)...)
+	return f.execIn(project, "mediawiki", "www-data", append([]string{"php"}, args...)...)
 }
 
 // expectMediaWiki checks the version of the running code, and that of the database.
