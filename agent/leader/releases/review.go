@@ -3,6 +3,7 @@ package releases
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -70,8 +71,13 @@ func (r *runner) examineEarlier(ctx context.Context, review *release.Review) (ti
 
 	var problem *release.Problem
 	baseline, callErr := r.checksOf(review).Baseline(ctx, in.Live, desired)
+	broken := callErr == nil && r.brokenByUpdate(h, in)
+	if reason := checks.Unresponsive(&baseline); reason != "" && !broken && len(h.Run.Updates) > 0 {
+		callErr = errors.New(reason)
+	}
+
 	switch {
-	case callErr == nil && r.brokenByUpdate(h, in):
+	case broken:
 		expectRepair(h, &baseline)
 	case callErr == nil:
 		problem = checks.Refusal(&baseline)

@@ -34,8 +34,12 @@ func (r *trialRunner) examine(ctx context.Context, h *history.Copy) (trial.Resul
 	result := trial.Result{Baseline: baseline, Exited: exitedServices(in.Seen)}
 	if h.Trial.Broken { // the check may be right although it fails
 		expectRepair(h.History, &result.Baseline)
-	} else {
-		result.Refusal = checks.Refusal(&baseline)
+		return result, nil
+	}
+
+	result.Refusal = checks.Refusal(&baseline)
+	if h.Trial.Unattended { // a user may be repairing the site
+		result.Problem = checks.Unresponsive(&baseline)
 	}
 	return result, nil
 }

@@ -1,6 +1,7 @@
 package checks
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -43,7 +44,7 @@ func (p Project) Survey(ctx context.Context, live []object.Object) (found releas
 	return found, nil
 }
 
-// Baseline records how the running version works. It requests the pages twice, and keeps what is stable.
+// Baseline records how the running version works. It requests the pages again, and keeps what is stable.
 // desired has the objects of the next release, or is nil if that changes only images.
 func (p Project) Baseline(ctx context.Context, live, desired []object.Object) (release.Inspection, error) {
 	baseline, err := p.Survey(ctx, live)
@@ -55,14 +56,70 @@ func (p Project) Baseline(ctx context.Context, live, desired []object.Object) (r
 		return baseline, nil
 	}
 
-	again, err := p.pages(ctx, queryAfter(&baseline, baseline.Ports))
-	for _, second := range again {
-		if first := baseline.Page(second.Address); first != nil {
-			*first = judge.Stable(*first, second)
-		}
-	}
+	err = p.keepStable(ctx, &baseline)
 	baseline.Unchecked = unchecked(&baseline, slices.Concat(desired, live))
 	return baseline, err
+}
+
+// keepStable requests the pages of a baseline again, and keeps what both responses share. A page that
+// fails is not checked in the next version, so a third request decides if only one of the two has failed.
+func (p Project) keepStable(ctx context.Context, baseline *release.Inspection) error {
+	second, err := p.requestAgain(ctx, baseline)
+	if err != nil {
+		return err
+	}
+
+	failedOnce := func(first release.Page) bool {
+		again := second.Page(first.Address)
+		return again != nil && fails(first) != fails(*again)
+	}
+	var third release.Inspection
+	if slices.ContainsFunc(baseline.Pages, failedOnce) {
+		third, err = p.requestAgain(ctx, baseline)
+		if err != nil {
+			return err
+		}
+	}
+
+	for i, first := range baseline.Pages {
+		again := second.Page(first.Address)
+		decider := third.Page(first.Address)
+		switch {
+		case again == nil:
+		case decider == nil || !failedOnce(first):
+			baseline.Pages[i] = judge.Stable(first, *again)
+		case fails(*decider) == fails(first):
+			baseline.Pages[i] = judge.Stable(first, *decider)
+		default:
+			baseline.Pages[i] = judge.Stable(*again, *decider)
+		}
+	}
+	return nil
+}
+
+// requestAgain requests all pages of a baseline. A query would omit those that have not responded.
+func (p Project) requestAgain(ctx context.Context, baseline *release.Inspection) (again release.Inspection, err error) {
+	all := *baseline
+	all.Pages = slices.Clone(baseline.Pages)
+	for i, page := range all.Pages {
+		all.Pages[i].Status = cmp.Or(page.Status, http.StatusGatewayTimeout)
+	}
+
+	again.Pages, err = p.pages(ctx, queryAfter(&all, baseline.Ports))
+	return again, err
+}
+
+func fails(page release.Page) bool { return judge.PageError(nil, page) != "" }
+
+// Unresponsive names a site of a baseline that has not responded, or returns "". An overloaded site looks
+// like that although it works, and any next version would pass in its place.
+func Unresponsive(baseline *release.Inspection) string {
+	for _, page := range baseline.Pages {
+		if page.Status == 0 && !page.Check.Passes() {
+			return judge.PageError(nil, page)
+		}
+	}
+	return ""
 }
 
 func (p Project) unusedPorts(found *release.Inspection, live []object.Object, activity release.ProjectActivity) map[string][]int32 {

@@ -31,7 +31,12 @@ func (n fakeNodes) Ports(context.Context, string) (map[string][]int32, error) {
 	return map[string][]int32{"web": slices.Clone(n.ports)}, nil
 }
 
-func (n fakeNodes) Pages(context.Context, string, release.PageQuery) ([]release.Page, error) {
+// Pages omits a page that has not responded in the baseline, like the real inspector.
+func (n fakeNodes) Pages(_ context.Context, _ string, query release.PageQuery) ([]release.Page, error) {
+	isSilent := func(page release.Page) bool { return page.Status == 0 }
+	if query.Baseline != nil && slices.ContainsFunc(query.Baseline.Pages, isSilent) {
+		return nil, nil
+	}
 	return []release.Page{n.page()}, nil
 }
 
@@ -88,6 +93,46 @@ func TestBaseline(t *testing.T) {
 	}
 	if diff := cmp.Diff([]string{"the front page shop.test/", "ports 81, 82, 83, 84 of web"}, Checked(&got)); diff != "" {
 		t.Errorf("Checked (-want +got):\n%s", diff)
+	}
+}
+
+func TestOneFailedRequestDoesNotExemptPage(t *testing.T) {
+	for _, tt := range []struct {
+		responses    []int
+		want         int
+		unresponsive bool
+	}{
+		{[]int{200, 200}, 200, false},
+		{[]int{0, 200, 200}, 200, false},
+		{[]int{200, 0, 200}, 200, false},
+		{[]int{500, 200, 200}, 200, false},
+		{[]int{200, 503, 200}, 200, false},
+		{[]int{500, 200, 500}, 500, false},
+		{[]int{500, 500}, 500, false},
+		{[]int{200, 0, 0}, 0, true},
+		{[]int{0, 0}, 0, true},
+	} {
+		left := tt.responses
+		nodes := fakeNodes{
+			page: func() release.Page {
+				page := titled("Shop")
+				page.Status = left[0]
+				left = left[1:]
+				return page
+			},
+			activity: func() release.ServiceActivity { return release.ServiceActivity{} },
+		}
+
+		got, err := Project{Inspector: nodes, Detailed: true}.Baseline(t.Context(), nil, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if status := got.Pages[0].Status; status != tt.want || len(left) > 0 {
+			t.Errorf("%v: got status %d with %d responses left, want %d", tt.responses, status, len(left), tt.want)
+		}
+		if reason := Unresponsive(&got); (reason != "") != tt.unresponsive {
+			t.Errorf("%v: Unresponsive = %q", tt.responses, reason)
+		}
 	}
 }
 
