@@ -136,10 +136,12 @@ func freeBytes(dir string) (int64, error) {
 }
 
 func routerPortWarnings() []hostinfo.Finding {
+	const fix = `skein's own router needs that port only for its sites; a proxy in Docker must keep running until "skein apply --from-docker" moves it`
+
 	var out []hostinfo.Finding
 	for _, port := range []uint16{80, 443} {
 		for _, f := range preflight.Listen(netip.AddrPortFrom(netip.IPv4Unspecified(), port)) {
-			out = append(out, hostinfo.Finding{Problem: f.Problem, Fix: "stop that program before you publish a site"})
+			out = append(out, hostinfo.Finding{Problem: f.Problem, Fix: fix})
 		}
 	}
 	return out
