@@ -93,7 +93,11 @@ func TestHolesAreNotRead(t *testing.T) {
 	w, err := volumearchive.NewWriter(&packed, volumearchive.About{SkipsHoles: true})
 	check(err)
 	var done, total int64
-	check(CopyDir(t.Context(), w, dir, func(d, all int64) { done, total = d, all }), w.Close())
+	progress := func(copied, all int64) {
+		done = copied
+		total = all
+	}
+	check(CopyDir(t.Context(), w, dir, progress), w.Close())
 	if done != total {
 		t.Errorf("the progress ends at %d of %d bytes", done, total)
 	}
