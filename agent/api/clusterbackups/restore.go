@@ -178,6 +178,9 @@ func (r *restore) selectScope() error {
 	if err := r.omitDockersProjects(); err != nil {
 		return err
 	}
+	if err := r.warnAboutMovedPaths(); err != nil {
+		return err
+	}
 
 	known := map[state.Key]bool{}
 	for _, claim := range all[*corev1.PersistentVolumeClaim](r.objects) {

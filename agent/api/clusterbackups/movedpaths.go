@@ -1,0 +1,36 @@
+package clusterbackups
+
+import (
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/placement"
+)
+
+// warnAboutMovedPaths names the converted paths of the backup that a project now stores elsewhere. An
+// existing placement decides what the services mount, so the restored data does not reach them.
+func (r *restore) warnAboutMovedPaths() error {
+	for _, saved := range all[*placement.ProjectPlacement](r.objects) {
+		current, err := object.PlacementOf(r.Cfg.Consensus.Store(), saved.Namespace)
+		if err != nil {
+			return err
+		}
+		if current == nil {
+			continue
+		}
+
+		for _, then := range saved.Status.Volumes {
+			now, converted := current.Status.VolumeOf(then.Path)
+			if converted && now.Claim == then.Claim {
+				continue
+			}
+
+			location := "in place on node " + current.Spec.Node
+			if converted {
+				location = "in persistentvolumeclaim/" + now.Claim
+			}
+			r.warn(`%s of project %s is not restored, because it is now %s; its services keep their current files, and the backup's are `+
+				`only in persistentvolumeclaim/%s; to download them, run the restore with "-n %s --path %s:. --to DIRECTORY"`,
+				then.Path, saved.Namespace, location, then.Claim, saved.Namespace, then.Claim)
+		}
+	}
+	return nil
+}

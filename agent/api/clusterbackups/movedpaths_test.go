@@ -1,0 +1,46 @@
+package clusterbackups_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/internal/inplace"
+)
+
+// placeShop places the namespace shop on n1, with /srv/shop/data in a claim unless that is "".
+func (w *world) placeShop(claim string) {
+	const path = "/srv/shop/data"
+	p := &placement.ProjectPlacement{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: inplace.Name, UID: "placement"},
+		Spec:       inplace.Spec{Node: "n1", Directory: "/srv/shop", Paths: []inplace.Path{{Path: path}}},
+	}
+	if claim != "" {
+		p.Status.Volumes = []inplace.Volume{{Path: path, Claim: claim}}
+	}
+	w.Put(p)
+}
+
+func TestRestoreNamesThePathsThatItDoesNotReach(t *testing.T) {
+	for name, tt := range map[string]struct{ claim, want string }{
+		"unchanged":       {"data", ""},
+		"moved back":      {"", "because it is now in place on node n1"},
+		"converted again": {"data-2", "because it is now in persistentvolumeclaim/data-2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := startShop(t)
+			w.placeShop("data")
+			b := w.mustExport("")
+			w.placeShop(tt.claim)
+
+			warnings := fmt.Sprint(w.mustRestore(b, &request{Phase: plan, Namespace: "shop", Replace: true}).GetWarnings())
+			warned := strings.Contains(warnings, "/srv/shop/data of project shop is not restored")
+			if warned != (tt.want != "") || !strings.Contains(warnings, tt.want) {
+				t.Errorf("the plan warns %s, want %q", warnings, tt.want)
+			}
+		})
+	}
+}
