@@ -202,6 +202,7 @@ func describePlan(namespace string, plan *skeinv1.PathMovePlan, back bool) strin
 		text.WriteString("  Each claim is then deleted, so skein's backups and failover of its data end.\n")
 	} else {
 		text.WriteString("  Each path is renamed, so your own backups of it end.\n")
+		text.WriteString("  If a service writes to one, an undo can no longer return the data of earlier releases.\n")
 	}
 	for _, note := range plan.GetNotes() {
 		fmt.Fprintf(&text, "  Note: %s.\n", note)
@@ -313,8 +314,10 @@ func (m *pathMover) move(ctx context.Context) error {
 
 	moveErr := m.waiter.Follow(ctx, subject, m.Now().Add(maxMoveTime), open)
 	if ctx.Err() != nil {
-		fmt.Fprintln(m.Stderr, "note: the cluster continues a move that has begun; to watch it, run the same command again")
-		return moveErr
+		return &clierr.Failure{
+			Message: "stopped waiting for " + subject + "; the cluster continues a move that has begun",
+			Hint:    "to watch it, run the same command again", Code: clierr.ExitCanceled,
+		}
 	}
 
 	// The data may have moved although a service or a mirror is not ready.

@@ -61,6 +61,7 @@ func TestPlanStatesTheOutageAndTheSize(t *testing.T) {
   Copy /srv/shop/empty (0B) to persistentvolumeclaim/dir-empty.
   These services stay stopped for the whole copy of 3Gi: db, web.
   Each path is renamed, so your own backups of it end.
+  If a service writes to one, an undo can no longer return the data of earlier releases.
 `,
 		true: `Project shop:
   Copy persistentvolumeclaim/dir-pgdata (3Gi) to /srv/shop/pgdata.

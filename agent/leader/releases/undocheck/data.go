@@ -42,10 +42,10 @@ func (c *Checker) claimsToRevert(h *history.Copy, t *target) (claims []storage.R
 
 		if entry != nil && entry.State == storage.ClaimSaved {
 			if object.VolumeReplaced(c.term.Store, h.Namespace, *entry) {
-				return nil, history.Refuse(c.otherDataHint(h, t), "persistentvolumeclaim/%s was restored or recreated after %s, and its snapshots stayed with the earlier volume", name, h.Label(t.undo.To))
+				return nil, history.Refuse(c.otherDataHint(h, t, name), "persistentvolumeclaim/%s was restored or recreated after %s, and its snapshots stayed with the earlier volume", name, h.Label(t.undo.To))
 			}
 			if !c.hasSnapshot(h, *entry) {
-				return nil, history.Refuse(c.otherDataHint(h, t), "the snapshot of persistentvolumeclaim/%s with the data of %s has expired or was deleted", name, h.Label(t.undo.To))
+				return nil, history.Refuse(c.otherDataHint(h, t, name), "the snapshot of persistentvolumeclaim/%s with the data of %s has expired or was deleted", name, h.Label(t.undo.To))
 			}
 			claims = append(claims, *entry)
 		} else if mounts.Claims[name] {
@@ -140,16 +140,20 @@ func (c *Checker) checkMayKeep(h *history.Copy, t *target, claim string) error {
 		hint += fmt.Sprintf(`; for later releases, run "skein volume mirror %s -n %s"`, claim, h.Namespace)
 		return history.Refuse(hint, "persistentvolumeclaim/%s is a directory, and only mirrored volumes have snapshots", claim)
 	case entry != nil && entry.State == storage.ClaimFailed:
-		return history.Refuse(c.otherDataHint(h, t), "there is no snapshot of persistentvolumeclaim/%s with the data of %s: %s", claim, label, entry.Problem)
+		return history.Refuse(c.otherDataHint(h, t, claim), "there is no snapshot of persistentvolumeclaim/%s with the data of %s: %s", claim, label, entry.Problem)
 	}
-	return history.Refuse(c.otherDataHint(h, t), "no snapshot of persistentvolumeclaim/%s with the data of %s is kept", claim, label)
+	return history.Refuse(c.otherDataHint(h, t, claim), "no snapshot of persistentvolumeclaim/%s with the data of %s is kept", claim, label)
 }
 
-// otherDataHint returns the ways out for a target without snapshots.
-func (c *Checker) otherDataHint(h *history.Copy, t *target) string {
+// otherDataHint returns the ways out for a target that lacks a snapshot of claim.
+func (c *Checker) otherDataHint(h *history.Copy, t *target, claim string) string {
 	var numbers []string
 	for _, r := range h.Releases {
-		if h.IsProject() && r.Number != t.undo.To && !object.DataKeptUntil(c.term.Store, h.Namespace, r.Data).IsZero() {
+		if !h.IsProject() || r.Number == t.undo.To {
+			continue
+		}
+		isKept := !object.DataKeptUntil(c.term.Store, h.Namespace, r.Data).IsZero()
+		if isKept && c.allowsUndo(h, r.Data.Claim(claim)) {
 			numbers = append(numbers, strconv.FormatInt(r.Number, 10))
 		}
 	}
@@ -157,6 +161,17 @@ func (c *Checker) otherDataHint(h *history.Copy, t *target) string {
 		return "restore a backup, or " + codeOnlyHint(h, t)
 	}
 	return "use --to-revision with a release that has its data (" + strings.Join(numbers, ", ") + "), or " + codeOnlyHint(h, t)
+}
+
+// allowsUndo reports whether a release's record of a claim permits an undo with data. entry may be nil.
+func (c *Checker) allowsUndo(h *history.Copy, entry *storage.ReleaseClaim) bool {
+	if entry == nil {
+		return false
+	}
+	if entry.State != storage.ClaimSaved {
+		return entry.State == storage.ClaimEmpty || entry.State == storage.ClaimKept
+	}
+	return c.hasSnapshot(h, *entry) && !object.VolumeReplaced(c.term.Store, h.Namespace, *entry)
 }
 
 // returnsAsFile reports whether a claim holds only a local file that a release has edited, and has no

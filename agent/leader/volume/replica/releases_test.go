@@ -670,3 +670,19 @@ func TestFailedReleaseOffersDataOfItsPredecessor(t *testing.T) {
 		s.wantUndoRefused(withData(), "a release that has its data (2)")
 	})
 }
+
+func TestRefusedUndoSuggestsNoReleaseThatLacksTheSameData(t *testing.T) {
+	withShop(t, func(s *shop) {
+		s.release(1, 2, 3)
+
+		row, _ := s.Store.Get(leadertest.ClaimKey("data"))
+		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+		if err != nil {
+			t.Fatal(err)
+		}
+		claim.Spec.VolumeName = "restored"
+		s.Put(claim)
+
+		s.wantUndoRefused(withData(), "restore a backup")
+	})
+}
