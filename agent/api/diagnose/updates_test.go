@@ -20,6 +20,7 @@ func TestAvailableUpdateIsShown(t *testing.T) {
 	}{
 		"scheduled": {candidate: release.Candidate{State: release.CandidateScheduled, InstallAt: staleSince}, want: "will be installed from 2026-03-04 05:06 UTC"},
 		"manual":    {candidate: release.Candidate{State: release.CandidateManual, Reason: "PGDATA\x1b[2J"}, want: "will not be installed automatically: PGDATA [2J", notices: 1},
+		"refused":   {candidate: release.Candidate{State: release.CandidateRefused}, want: "cannot be installed now", notices: 1},
 		"rejected":  {candidate: release.Candidate{State: release.CandidateRejected}, want: "will not be installed"},
 		"untriable": {candidate: release.Candidate{State: release.CandidateManual}, last: inconclusive, want: "will not be installed"},
 		"restless":  {candidate: release.Candidate{State: release.CandidateRestless, MovingSince: staleSince}, want: "cannot be installed yet", notices: 1},

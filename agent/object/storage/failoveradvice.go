@@ -27,7 +27,7 @@ func BlockedFailoverAdvice(v *corev1.PersistentVolume, problem string) string {
 	case ProblemNoRoom:
 		return "stop other Pods, or " + AddNodeAdvice
 	case ProblemNoMatch:
-		return AddNodeAdvice
+		return "if the Pods mount a directory on that node, they must wait for it; otherwise " + AddNodeAdvice
 	}
 	return fmt.Sprintf(`run "skein volume failover %s -n %s" to see the options`, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 }

@@ -45,6 +45,8 @@ func Outlook(c *release.Candidate) string {
 		return "is being installed"
 	case c.State == release.CandidateWaiting, c.State == release.CandidateRestless:
 		return "cannot be installed yet"
+	case c.State == release.CandidateRefused:
+		return "cannot be installed now, and is tried again"
 	case !InstallAt(c).IsZero():
 		return "will be installed from " + formatTime(c.InstallAt)
 	}

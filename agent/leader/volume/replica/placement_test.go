@@ -57,7 +57,7 @@ func TestFailoverThatAntiAffinityBlocksNeedsNode(t *testing.T) {
 		d.Advance(time.Minute)
 
 		advice := storage.BlockedFailoverAdvice(d.VolumeOf(claim), d.VolumeStateOf(claim).FailoverProblem)
-		if advice != storage.AddNodeAdvice {
+		if advice != "if the Pods mount a directory on that node, they must wait for it; otherwise "+storage.AddNodeAdvice {
 			t.Errorf("the advice is %q, want it to add a node", advice)
 		}
 		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey(claim), replica.NodeIsOff)
