@@ -149,7 +149,9 @@ func (s *extendedStop) addProgram(pid int) {
 		return // it has exited
 	}
 
-	if !slices.Contains(s.Processes(), pid) { // the PID was reused
+	isZombie := Exited(uintptr(pidfd))
+	wasReused := !slices.Contains(s.Processes(), pid)
+	if isZombie || wasReused {
 		unix.Close(pidfd)
 		return
 	}
