@@ -1,6 +1,9 @@
 package clusterbackups
 
 import (
+	"cmp"
+	"fmt"
+
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/placement"
 )
@@ -33,4 +36,20 @@ func (r *restore) warnAboutMovedPaths() error {
 		}
 	}
 	return nil
+}
+
+// inPlaceHint returns the way to run a Pod whose bind mounts are in place on a node that this cluster
+// lacks, or "" for any other Pod. dataNode has its volumes, and may be "".
+func (r *restore) inPlaceHint(p futurePod, dataNode string) string {
+	for _, saved := range all[*placement.ProjectPlacement](r.objects) {
+		_, exists := r.Node(saved.Spec.Node)
+		if saved.Namespace != p.Namespace || exists || !saved.Pins(&p.Spec) {
+			continue
+		}
+
+		node := cmp.Or(dataNode, "NODE")
+		return fmt.Sprintf(`the backup lacks the files that were in place; put them back under their paths on %s, `+
+			`and run "skein apply --in-place --node %s -p %s" in %s`, node, node, saved.Namespace, saved.Spec.Directory)
+	}
+	return ""
 }

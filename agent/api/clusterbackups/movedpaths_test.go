@@ -44,3 +44,28 @@ func TestRestoreNamesThePathsThatItDoesNotReach(t *testing.T) {
 		})
 	}
 }
+
+func TestRestoreOnAnotherServerNamesTheCommandForProjectInPlace(t *testing.T) {
+	old := startShop(t)
+	old.MustApply(`apiVersion: apps/v1
+kind: Deployment
+metadata: {name: files, namespace: shop}
+spec:
+  selector: {matchLabels: {app: files}}
+  template:
+    metadata: {labels: {app: files}}
+    spec:
+      nodeSelector: {kubernetes.io/hostname: server}
+      containers: [{name: main, image: "db:1"}]
+`)
+	old.Put(&placement.ProjectPlacement{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: inplace.Name, UID: "placement"},
+		Spec:       inplace.Spec{Node: "server", Directory: "/srv/shop"},
+	})
+	b := old.mustExport("shop")
+
+	got := fmt.Sprint(start(t).mustRestore(b, &request{Phase: plan}).GetUnschedulable())
+	if !strings.Contains(got, "skein apply --in-place --node") || strings.Contains(got, "skein edit") {
+		t.Errorf("the unschedulable workloads are %s", got)
+	}
+}

@@ -1,6 +1,7 @@
 package clusterbackups
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -189,6 +190,7 @@ func (r *restore) findUnschedulable(pods []futurePod, dataNodes map[*corev1.Pod]
 			hint = fmt.Sprintf("the workload's data is on node %s; allow the workload to run there with %s, or move the "+
 				"data with \"skein volume move\"", node, edit)
 		}
+		hint = cmp.Or(r.inPlaceHint(p, dataNodes[p.Pod]), hint)
 		if !needsNode(p.workload) {
 			r.warn("%s", reason)
 			continue
