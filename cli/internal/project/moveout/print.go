@@ -99,7 +99,7 @@ func (c *command) printKeptVolumes(ctx context.Context, records []*dockerproject
 		}
 
 		if names := s.unwrittenClaims(); len(names) > 0 {
-			c.Printf("note: only skein has these volumes of project %s: %s", s.namespace, strings.Join(names, ", "))
+			c.Printf("note: the move has not written these volumes of project %s to Docker, and skein keeps them: %s", s.namespace, strings.Join(names, ", "))
 		} else if len(s.claims) > 0 && stale == "" {
 			stale = s.namespace
 		}
