@@ -48,8 +48,9 @@ func failingServices(store *state.Store, project string) (services []string, _ e
 			return nil, err
 		}
 
-		kind, _ := object.WorkloadOf(pod)
-		isService := kind == object.KindDeployment || kind == object.KindDaemonSet
+		name, _ := object.WorkloadOf(pod)
+		kind, known := object.KindsByName[name]
+		isService := known && kind.Pods.Serve == object.Yes
 		if isService && !core.PodFinished(pod) && core.ProblemOf(pod).Severity >= core.Unschedulable {
 			services = append(services, pod.Labels[release.LabelService])
 		}
