@@ -314,7 +314,6 @@ func (s *shipShop) ordersInSnapshot(snapshot string) []string {
 	s.Helper()
 	dir := s.writeProjectFiles(map[string]string{"compose.yaml": shipReader})
 	s.skein("cp", "-n", "shop", "data@"+snapshot+":.", filepath.Join(dir, "data"))
-	s.check(os.Remove(filepath.Join(dir, "data", "postmaster.pid"))) // apply would take it for a running database
 	s.show("apply", "-f", dir, "--timeout", shipTimeout)
 
 	orders := s.skein("exec", "-n", "aside", "deploy/db", "--", "psql", "-U", "postgres", "-Atc", "select n from orders")
