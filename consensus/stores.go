@@ -64,9 +64,13 @@ func openStores(dir string, segment int, evidence Evidence, log *slog.Logger) (_
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	unlock, err := lock(dir)
-	if err != nil {
-		return nil, err
+	_, err = os.Stat(dir)
+	isNew := errors.Is(err, fs.ErrNotExist)
+	unlock := func() {}
+	if !isNew {
+		if unlock, err = lock(dir); err != nil {
+			return nil, err
+		}
 	}
 	defer func() {
 		if err != nil {
@@ -84,6 +88,14 @@ func openStores(dir string, segment int, evidence Evidence, log *slog.Logger) (_
 			return nil, fmt.Errorf("create Raft directory: %w", err)
 		}
 	}
+	if isNew { // there was no directory to lock
+		unlockNew, err := lock(dir)
+		if err != nil {
+			return nil, err
+		}
+		unlock = unlockNew
+	}
+
 	mark, err := logcheck.OpenWatermark(dir)
 	if err != nil {
 		return nil, err
