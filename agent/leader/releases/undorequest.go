@@ -41,7 +41,7 @@ func (c *Controller) Undo(ctx context.Context, req undocheck.Request) (out *skei
 		if h.Trial.Active() && h.Trial.ID == id { // acquire would take the request for the trial's own
 			return history.Refuse("", "the request has the ID of the trial in progress")
 		}
-		blocked, err := c.conflicts.Acquire(key, history.Claimant{ID: id, User: req.User, WithData: req.GetData()})
+		blocked, err := c.conflicts.AcquireToCommit(h, history.Claimant{ID: id, User: req.User, WithData: req.GetData()})
 		if err != nil {
 			return err
 		}

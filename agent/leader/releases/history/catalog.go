@@ -43,6 +43,7 @@ func (c *Catalog) Lock(ctx context.Context, namespace string) (unlock func(), _ 
 type Copy struct {
 	*release.History
 	contents, parts []*release.Content
+	conditions      []*logv1.Op // on other rows, for its commit
 }
 
 // Key returns the key of the History.
@@ -91,7 +92,7 @@ func (c *Catalog) put(h *Copy) ([]*logv1.Op, error) {
 	}
 
 	op, err := object.Put(h.History, object.Version(h.History))
-	return append(slices.Concat(ops, closure, contents), op), err
+	return append(slices.Concat(h.conditions, ops, closure, contents), op), err
 }
 
 // Commit stores Histories in one transaction. The working copies are stale afterwards.

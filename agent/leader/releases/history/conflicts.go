@@ -112,10 +112,20 @@ func (c *Conflicts) checkOwner(namespace string) error {
 	return nil
 }
 
-// AcquireToWrite is like Acquire for an apply that is about to replace the project's run. That run may
-// have begun a step since the apply first got its reservation.
+// AcquireToCommit is like Acquire for a request that commits h. That commit conflicts with the move of a path
+// that begins in between. The move's own commit checks the History in turn, so only one of them succeeds.
+func (c *Conflicts) AcquireToCommit(h *Copy, who Claimant) (Obstacle, error) {
+	// Acquire reads the placement later, so it sees every move that this version has.
+	if row, exists := c.term.Store.Get(object.PlacementKey(h.Namespace)); exists {
+		h.conditions = append(h.conditions, object.Check(row.Key, row.Version))
+	}
+	return c.Acquire(h.Key(), who)
+}
+
+// AcquireToWrite is like AcquireToCommit for an apply that is about to replace the project's run. That run
+// may have begun a step since the apply first got its reservation.
 func (c *Conflicts) AcquireToWrite(h *Copy, id, user string) (Obstacle, error) {
-	found, err := c.Acquire(h.Key(), Claimant{ID: id, User: user})
+	found, err := c.AcquireToCommit(h, Claimant{ID: id, User: user})
 	if found.Exists() || err != nil {
 		return found, err
 	}
