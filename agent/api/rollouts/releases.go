@@ -76,7 +76,8 @@ func (r *handler) ListReleases(ctx context.Context, req *skeinv1.ListReleasesReq
 		for _, image := range rel.Images {
 			info.Images = append(info.Images, &skeinv1.ReleaseImage{Service: image.Service, Reference: image.Reference, Digest: image.Digest})
 		}
-		if until := object.DataKeptUntil(store, h.Namespace, rel.Data); !until.IsZero() {
+		until := object.DataKeptUntil(store, h.Namespace, rel.Data)
+		if !until.IsZero() && !r.moveEndedDataUndo(h, &rel) {
 			info.DataUntil = until.Unix()
 			info.DataKeptAs = string(keptAs(findSnapshot(rel.Data)))
 		}
