@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/updates"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/release"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -151,6 +152,24 @@ func TestBadImageDoesNotReturnInAnIndexThatChangesBeforeTheNextCheck(t *testing.
 		w.pass(2 * day)
 		w.wantSubmitted()
 		w.wantCandidate(release.CandidateRejected, "release 2")
+	})
+}
+
+func TestUndoneImageIsNotOfferedAfterANewerOne(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.updateWith(passed)
+		w.release(shop, release.Release{Origin: release.ByUndo, ReturnsTo: 1, Outcome: release.Succeeded}, map[string]string{app: digestOf("app1")})
+		w.pass(time.Minute)
+		w.Put(&cluster.Origin{ObjectMeta: meta("", cluster.OriginName), PausedUpdates: []string{shop}})
+		w.pass(time.Minute)
+		w.wantCandidate(release.CandidateRejected, "was undone")
+
+		w.push(app, "app3")
+		w.release(shop, passed, map[string]string{app: digestOf("app3")})
+		w.pass(time.Minute)
+		if c := w.tag().Available; c != nil {
+			w.T.Errorf("the candidate is %+v, want none", c)
+		}
 	})
 }
 

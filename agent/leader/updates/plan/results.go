@@ -116,6 +116,7 @@ func (p *planner) review() {
 		case r.Outcome == release.Succeeded && r.Origin != release.Found:
 			p.state.Untriable = false
 			p.accept(r)
+			p.dropSuperseded(r, h.Numbered(r.Number-1))
 		}
 	}
 
@@ -181,6 +182,17 @@ func (p *planner) accept(r *release.Release) {
 		t.Rejected = slices.DeleteFunc(t.Rejected, func(old release.Rejection) bool {
 			return old.Digest == t.Running && hasDigest(r, old.Digest)
 		})
+	}
+}
+
+// dropSuperseded forgets the candidates that were found before r pulled another image of their tag. The next
+// check would do that too, but checks can be paused or fail. base may be nil.
+func (p *planner) dropSuperseded(r, base *release.Release) {
+	for _, t := range p.tags {
+		pulled := base != nil && hasDigest(r, t.Running) && !hasDigest(base, t.Running)
+		if pulled && !p.isCompared(t.Tag) {
+			t.Available = nil
+		}
 	}
 }
 
