@@ -320,6 +320,7 @@ func TestIsolation(t *testing.T) {
 		"one update check":          {change: all(status(500), during(14, 15, dials("web", internet))), want: fails(15, "status 500")},
 		"update check with retries": {change: all(notListening, during(0, 4, dials("web", internet))), want: fails(100, "port 80")},
 		"mail before each crash":    {change: all(exitsEvery(2), every(2, dials("web", internet))), want: fails(4, "cannot reach "+internet)},
+		"hint after such a crash":   {change: all(exitsEvery(2), every(2, dials("web", internet))), want: fails(4, "may be unrelated")},
 		"update check at each start": {
 			change: all(exitsEvery(10), during(1, 2, dials("web", internet)), during(11, 12, dials("web", internet))), want: fails(20, "exit code 1"),
 		},

@@ -26,6 +26,10 @@ const (
 const isolateHint = `to allow outgoing traffic during a trial, set "trial: {isolate: false}" under x-skein in the Compose file, and apply it again; ` +
 	"changes outside the project are then not undone"
 
+// mayBeIsolatedHint must not lead a user to install a broken version with less protection.
+const mayBeIsolatedHint = "read the service's log first, because the blocked request may be unrelated, such as a check for updates; " +
+	`only if the service cannot work without that server, set "trial: {isolate: false}" under x-skein, after which a failed trial undoes less`
+
 // An attempt is that of a service to reach a server outside its closed project.
 type attempt struct{ service, server string }
 
@@ -146,7 +150,7 @@ func (j *Judge) mentionBlock(failure Result) Result {
 	}
 
 	failure.Reason += "; note that " + blocked
-	failure.Hint = cmp.Or(failure.Hint, isolateHint)
+	failure.Hint = cmp.Or(failure.Hint, mayBeIsolatedHint)
 	return failure
 }
 
