@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// The times within which a port must respond to its first request to count as a site. All ports are
+// The times within which a port must respond to one of two probes to count as a site. All ports are
 // probed at once, while the project still serves.
 const (
 	probeTimeout    = 2 * time.Second

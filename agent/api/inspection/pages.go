@@ -101,9 +101,18 @@ func (s *Server) page(ctx context.Context, front frontPage, query release.PageQu
 	return page, err
 }
 
-// probe finds out whether a port speaks HTTP, and sets front.tls. A TLS server responds to a plain
-// request with status 400, or closes the connection.
+// probe finds out whether a port speaks HTTP, and sets front.tls. It tries twice, because a site that
+// stalls once would otherwise go unchecked in the next version.
 func (s *Server) probe(ctx context.Context, front *frontPage) (speaksHTTP bool, _ error) {
+	speaksHTTP, err := s.probeOnce(ctx, front)
+	if speaksHTTP || err != nil {
+		return speaksHTTP, err
+	}
+	return s.probeOnce(ctx, front)
+}
+
+// probeOnce also tries TLS. A TLS server responds to a plain request with status 400, or closes the connection.
+func (s *Server) probeOnce(ctx context.Context, front *frontPage) (speaksHTTP bool, _ error) {
 	v := visit{front: *front, deadline: time.Now().Add(front.probeTimeout)}
 	plain, err := s.send(ctx, v, front.hop, nil)
 	if err != nil {

@@ -52,6 +52,25 @@ func TestPagesFindsThePortsThatSpeakHTTP(t *testing.T) {
 	}
 }
 
+func TestSiteThatMissesOneProbeIsFound(t *testing.T) {
+	p := newProject(t)
+	p.runPod("app-1", "n1")
+
+	stalled := true
+	p.serve = func(req *pageRequest) *pageResponse {
+		if stalled || req.GetTls() {
+			stalled = false
+			return &pageResponse{}
+		}
+		return &pageResponse{Status: 200}
+	}
+
+	pages, err := p.Pages(t.Context(), "default", release.PageQuery{Detailed: true, Open: map[string][]int32{"app": {7070}}})
+	if want := "[{app:7070/ app 200}]"; statusesOf(pages) != want {
+		t.Errorf("got %v (%v), want %s", pages, err, want)
+	}
+}
+
 func TestPagesBehindTheUsersProxy(t *testing.T) {
 	p := newProject(t)
 	p.runPod("wiki-1", "n1")
