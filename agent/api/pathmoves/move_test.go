@@ -150,6 +150,16 @@ func TestMoveBackIsRefusedWithoutRoom(t *testing.T) {
 	}
 }
 
+func TestMoveBackNamesANodeThatIsNotInTheCluster(t *testing.T) {
+	w := newWorld(t)
+	w.check(w.move(false, "data"))
+	restored := w.stored()
+	restored.Spec.Node = "old"
+	w.Put(restored)
+
+	w.wantError(w.move(true, "data"), "node old, which is not in this cluster")
+}
+
 func TestFailedMoveBackKeepsTheVolume(t *testing.T) {
 	w := newWorld(t)
 	w.check(w.move(false, "data"))

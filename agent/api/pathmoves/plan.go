@@ -250,6 +250,12 @@ func uses(source *corev1.Volume, v inplace.Volume) bool {
 
 // inspect has the node check a path, and completes v.
 func (p *planner) inspect(ctx context.Context, v *inplace.Volume, selected []string) error {
+	node := p.project.Spec.Node
+	if _, exists := p.Node(node); !exists {
+		hint := `put the project's directory on another node, and run "skein apply --in-place --node NAME -p ` + p.project.Namespace + `" in it`
+		return refuse(hint, "project %s is placed on node %s, which is not in this cluster", p.project.Namespace, node)
+	}
+
 	others, err := p.otherMounts(v.Path)
 	if err != nil {
 		return err
@@ -260,7 +266,7 @@ func (p *planner) inspect(ctx context.Context, v *inplace.Volume, selected []str
 		}
 	}
 
-	found, err := p.host(p.project.Spec.Node).inspect(ctx, &skeinv1.InspectPathRequest{
+	found, err := p.host(node).inspect(ctx, &skeinv1.InspectPathRequest{
 		Namespace: p.project.Namespace, Path: v.Path, Others: others, Back: p.back,
 	})
 	if err != nil {
