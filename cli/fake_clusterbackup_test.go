@@ -70,6 +70,9 @@ func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1conn
 	if f.fake.currentMode() == "reads-origin" {
 		answerWithOrigin(start, out)
 	}
+	if f.fake.currentMode() == "moved-path" {
+		out.MovedPaths = []*skeinv1.MovedPath{{Namespace: "shop", Path: "/srv/shop/uploads", Claim: "uploads"}}
+	}
 	if f.fake.currentMode() == "pinned" {
 		out.Unschedulable = []*skeinv1.UnschedulableWorkload{{Object: web, Reason: "deployment default/web is pinned to node old1"}}
 	}

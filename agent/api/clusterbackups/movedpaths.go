@@ -6,6 +6,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/placement"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // warnAboutMovedPaths names the converted paths of the backup that a project now stores elsewhere. An
@@ -33,6 +34,7 @@ func (r *restore) warnAboutMovedPaths() error {
 			r.warn(`%s of project %s is not restored, because it is now %s; its services keep their current files, and the backup's are `+
 				`only in persistentvolumeclaim/%s; to download them, run the restore with "-n %s --path %s:. --to DIRECTORY"`,
 				then.Path, saved.Namespace, location, then.Claim, saved.Namespace, then.Claim)
+			r.out.MovedPaths = append(r.out.MovedPaths, &skeinv1.MovedPath{Namespace: saved.Namespace, Path: then.Path, Claim: then.Claim})
 		}
 	}
 	return nil

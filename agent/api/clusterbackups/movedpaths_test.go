@@ -36,10 +36,16 @@ func TestRestoreNamesThePathsThatItDoesNotReach(t *testing.T) {
 			b := w.mustExport("")
 			w.placeShop(tt.claim)
 
-			warnings := fmt.Sprint(w.mustRestore(b, &request{Phase: plan, Namespace: "shop", Replace: true}).GetWarnings())
+			planned := w.mustRestore(b, &request{Phase: plan, Namespace: "shop", Replace: true})
+			warnings := fmt.Sprint(planned.GetWarnings())
 			warned := strings.Contains(warnings, "/srv/shop/data of project shop is not restored")
 			if warned != (tt.want != "") || !strings.Contains(warnings, tt.want) {
 				t.Errorf("the plan warns %s, want %q", warnings, tt.want)
+			}
+
+			moved := planned.GetMovedPaths()
+			if listed := len(moved) == 1 && moved[0].GetClaim() == "data"; listed != warned {
+				t.Errorf("the plan lists the moved paths %v", moved)
 			}
 		})
 	}

@@ -126,6 +126,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	s.Warn(slices.Concat(r.backup.Contents.Warnings, plan.GetWarnings()))
 	r.warnUnfrozen(parts)
 	gaps := r.gapErrors(c, plan)
+	moved := r.movedPathErrors(c, plan)
 	damaged := r.backup.damageErrors(parts)
 	var unschedulable []error
 	for _, u := range plan.GetUnschedulable() {
@@ -145,7 +146,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if c.Bool("dry-run") {
 		r.announceSetAside(replaced, " (dry run)")
 		r.printPlan(plan)
-		return clierr.Join(slices.Concat(gaps, damaged))
+		return clierr.Join(slices.Concat(gaps, moved, damaged))
 	}
 
 	for _, err := range slices.Concat(gaps, damaged) {
@@ -171,8 +172,8 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	}
 	r.printUndo(replaced, done) // before the wait, which the user may interrupt
 	notReady := waitByNamespace(c.Context, r.wait, schedulable(plan, done.GetApplied()))
-	r.printResult(done, len(gaps) > 0)
-	return clierr.Join(slices.Concat(unschedulable, []error{notReady}, gaps, damaged))
+	r.printResult(done, len(gaps)+len(moved) > 0)
+	return clierr.Join(slices.Concat(unschedulable, []error{notReady}, gaps, moved, damaged))
 }
 
 // stagesData reports whether the restore verifies the data while it writes new volumes. Otherwise it

@@ -128,7 +128,30 @@ func (r *clusterRestore) gapHint(c *cli.Context, g gap, waits bool) string {
 		return "the last copy is in backup " + g.last.ID
 	}
 
-	args := []string{r.backup.location.name, "--from", g.last.ID, "-n", g.Namespace, "--skip-existing"}
+	command := r.restoreCommand(c, "--from", g.last.ID, "-n", g.Namespace, "--skip-existing")
+	return "to restore the last copy, along with any objects of that backup that do not exist: " + command
+}
+
+// movedPathErrors returns an error for each path whose services do not get the backup's files. With
+// --skip-existing, the user has requested that.
+func (r *clusterRestore) movedPathErrors(c *cli.Context, plan *skeinv1.RestoreClusterResponse) (errs []error) {
+	if r.start.GetSkipExisting() {
+		return nil
+	}
+
+	for _, moved := range plan.GetMovedPaths() {
+		claim := moved.GetClaim()
+		command := r.restoreCommand(c, "--from", r.backup.Record.ID, "-n", moved.GetNamespace(), "--path", claim+":.", "--to", claim+".from-backup")
+		errs = append(errs, clierr.Failed("to download the backup's files: "+command,
+			"%s of project %s keeps its current files, because it was moved out of persistentvolumeclaim/%s after the backup",
+			moved.GetPath(), moved.GetNamespace(), claim))
+	}
+	return errs
+}
+
+// restoreCommand returns a command with this one's location, keys and --into, and with other flags.
+func (r *clusterRestore) restoreCommand(c *cli.Context, flags ...string) string {
+	args := append([]string{r.backup.location.name}, flags...)
 	for _, flag := range []string{"into", "passphrase-file", "identity-file"} {
 		if value := c.String(flag); value != "" {
 			args = append(args, "--"+flag, value)
@@ -138,7 +161,7 @@ func (r *clusterRestore) gapHint(c *cli.Context, g gap, waits bool) string {
 	for _, arg := range args {
 		command += " " + textutil.ShellQuote(arg)
 	}
-	return "to restore the last copy, along with any objects of that backup that do not exist: " + command
+	return command
 }
 
 // warnUnfrozen names the claims among parts whose files could change while they were read.

@@ -1405,6 +1405,7 @@ type RestoreClusterResponse struct {
 	MissingImages   []string          `protobuf:"bytes,65,rep,name=missing_images,json=missingImages,proto3" json:"missing_images,omitempty"`                                                            // for a plan, those of the request that are in scope
 	CanStage        bool              `protobuf:"varint,66,opt,name=can_stage,json=canStage,proto3" json:"can_stage,omitempty"`                                                                          // for a plan, every node supports StagedRestoreService
 	ChangesClasses  bool              `protobuf:"varint,67,opt,name=changes_classes,json=changesClasses,proto3" json:"changes_classes,omitempty"`                                                        // for a plan, the restore creates or changes a StorageClass
+	MovedPaths      []*MovedPath      `protobuf:"bytes,68,rep,name=moved_paths,json=movedPaths,proto3" json:"moved_paths,omitempty"`                                                                     // each also has a warning
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1593,6 +1594,75 @@ func (x *RestoreClusterResponse) GetChangesClasses() bool {
 	return false
 }
 
+func (x *RestoreClusterResponse) GetMovedPaths() []*MovedPath {
+	if x != nil {
+		return x.MovedPaths
+	}
+	return nil
+}
+
+// MovedPath is a converted path of a backup that its project now stores elsewhere. The restored claim
+// does not reach the project's services.
+type MovedPath struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Claim         string                 `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"` // has the path's files in the backup
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MovedPath) Reset() {
+	*x = MovedPath{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MovedPath) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MovedPath) ProtoMessage() {}
+
+func (x *MovedPath) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MovedPath.ProtoReflect.Descriptor instead.
+func (*MovedPath) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *MovedPath) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *MovedPath) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *MovedPath) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
 // ClaimUser is a workload that uses restored claims.
 type ClaimUser struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1605,7 +1675,7 @@ type ClaimUser struct {
 
 func (x *ClaimUser) Reset() {
 	*x = ClaimUser{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1687,7 @@ func (x *ClaimUser) String() string {
 func (*ClaimUser) ProtoMessage() {}
 
 func (x *ClaimUser) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1700,7 @@ func (x *ClaimUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimUser.ProtoReflect.Descriptor instead.
 func (*ClaimUser) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ClaimUser) GetObject() *ObjectRef {
@@ -1665,7 +1735,7 @@ type UnschedulableWorkload struct {
 
 func (x *UnschedulableWorkload) Reset() {
 	*x = UnschedulableWorkload{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1677,7 +1747,7 @@ func (x *UnschedulableWorkload) String() string {
 func (*UnschedulableWorkload) ProtoMessage() {}
 
 func (x *UnschedulableWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1690,7 +1760,7 @@ func (x *UnschedulableWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnschedulableWorkload.ProtoReflect.Descriptor instead.
 func (*UnschedulableWorkload) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UnschedulableWorkload) GetObject() *ObjectRef {
@@ -1749,7 +1819,7 @@ type PutBackupScheduleRequest struct {
 
 func (x *PutBackupScheduleRequest) Reset() {
 	*x = PutBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1761,7 +1831,7 @@ func (x *PutBackupScheduleRequest) String() string {
 func (*PutBackupScheduleRequest) ProtoMessage() {}
 
 func (x *PutBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1774,7 +1844,7 @@ func (x *PutBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PutBackupScheduleRequest) GetDestination() string {
@@ -1919,7 +1989,7 @@ type BackupRetention struct {
 
 func (x *BackupRetention) Reset() {
 	*x = BackupRetention{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1931,7 +2001,7 @@ func (x *BackupRetention) String() string {
 func (*BackupRetention) ProtoMessage() {}
 
 func (x *BackupRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1944,7 +2014,7 @@ func (x *BackupRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRetention.ProtoReflect.Descriptor instead.
 func (*BackupRetention) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BackupRetention) GetKeepSeconds() int64 {
@@ -1993,7 +2063,7 @@ type PutBackupScheduleResponse struct {
 
 func (x *PutBackupScheduleResponse) Reset() {
 	*x = PutBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2005,7 +2075,7 @@ func (x *PutBackupScheduleResponse) String() string {
 func (*PutBackupScheduleResponse) ProtoMessage() {}
 
 func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2018,7 +2088,7 @@ func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PutBackupScheduleResponse) GetSchedule() *BackupScheduleInfo {
@@ -2050,7 +2120,7 @@ type ListBackupSchedulesRequest struct {
 
 func (x *ListBackupSchedulesRequest) Reset() {
 	*x = ListBackupSchedulesRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2062,7 +2132,7 @@ func (x *ListBackupSchedulesRequest) String() string {
 func (*ListBackupSchedulesRequest) ProtoMessage() {}
 
 func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2075,7 +2145,7 @@ func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
 }
 
 type ListBackupSchedulesResponse struct {
@@ -2091,7 +2161,7 @@ type ListBackupSchedulesResponse struct {
 
 func (x *ListBackupSchedulesResponse) Reset() {
 	*x = ListBackupSchedulesResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2103,7 +2173,7 @@ func (x *ListBackupSchedulesResponse) String() string {
 func (*ListBackupSchedulesResponse) ProtoMessage() {}
 
 func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2116,7 +2186,7 @@ func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListBackupSchedulesResponse) GetSchedules() []*BackupScheduleInfo {
@@ -2183,7 +2253,7 @@ type BackupScheduleInfo struct {
 
 func (x *BackupScheduleInfo) Reset() {
 	*x = BackupScheduleInfo{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2195,7 +2265,7 @@ func (x *BackupScheduleInfo) String() string {
 func (*BackupScheduleInfo) ProtoMessage() {}
 
 func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2208,7 +2278,7 @@ func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupScheduleInfo.ProtoReflect.Descriptor instead.
 func (*BackupScheduleInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *BackupScheduleInfo) GetName() string {
@@ -2395,7 +2465,7 @@ type DeleteBackupScheduleRequest struct {
 
 func (x *DeleteBackupScheduleRequest) Reset() {
 	*x = DeleteBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2407,7 +2477,7 @@ func (x *DeleteBackupScheduleRequest) String() string {
 func (*DeleteBackupScheduleRequest) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[25]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2420,7 +2490,7 @@ func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DeleteBackupScheduleRequest) GetName() string {
@@ -2438,7 +2508,7 @@ type DeleteBackupScheduleResponse struct {
 
 func (x *DeleteBackupScheduleResponse) Reset() {
 	*x = DeleteBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2450,7 +2520,7 @@ func (x *DeleteBackupScheduleResponse) String() string {
 func (*DeleteBackupScheduleResponse) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[26]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2463,7 +2533,7 @@ func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{26}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{27}
 }
 
 type ResumeBackupScheduleRequest struct {
@@ -2475,7 +2545,7 @@ type ResumeBackupScheduleRequest struct {
 
 func (x *ResumeBackupScheduleRequest) Reset() {
 	*x = ResumeBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2487,7 +2557,7 @@ func (x *ResumeBackupScheduleRequest) String() string {
 func (*ResumeBackupScheduleRequest) ProtoMessage() {}
 
 func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[27]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2500,7 +2570,7 @@ func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*ResumeBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{27}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ResumeBackupScheduleRequest) GetName() string {
@@ -2519,7 +2589,7 @@ type ResumeBackupScheduleResponse struct {
 
 func (x *ResumeBackupScheduleResponse) Reset() {
 	*x = ResumeBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[28]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2531,7 +2601,7 @@ func (x *ResumeBackupScheduleResponse) String() string {
 func (*ResumeBackupScheduleResponse) ProtoMessage() {}
 
 func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[28]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2544,7 +2614,7 @@ func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*ResumeBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{28}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ResumeBackupScheduleResponse) GetResumed() bool {
@@ -2569,7 +2639,7 @@ type RecordClusterBackupRequest struct {
 
 func (x *RecordClusterBackupRequest) Reset() {
 	*x = RecordClusterBackupRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[29]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2581,7 +2651,7 @@ func (x *RecordClusterBackupRequest) String() string {
 func (*RecordClusterBackupRequest) ProtoMessage() {}
 
 func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[29]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2594,7 +2664,7 @@ func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClusterBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordClusterBackupRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{29}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RecordClusterBackupRequest) GetBackupId() string {
@@ -2647,7 +2717,7 @@ type RecordClusterBackupResponse struct {
 
 func (x *RecordClusterBackupResponse) Reset() {
 	*x = RecordClusterBackupResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[30]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2659,7 +2729,7 @@ func (x *RecordClusterBackupResponse) String() string {
 func (*RecordClusterBackupResponse) ProtoMessage() {}
 
 func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[30]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2672,7 +2742,7 @@ func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordClusterBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordClusterBackupResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{30}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{31}
 }
 
 var File_skein_v1_clusterbackup_proto protoreflect.FileDescriptor
@@ -2776,7 +2846,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\fRestoreGroup\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\x12\n" +
-	"\x04node\x18\x03 \x01(\tR\x04node\"\xc2\a\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\"\xf8\a\n" +
 	"\x16RestoreClusterResponse\x12+\n" +
 	"\aapplied\x18\x01 \x03(\v2\x11.skein.v1.AppliedR\aapplied\x12\x16\n" +
 	"\x06images\x18\x02 \x03(\tR\x06images\x12.\n" +
@@ -2800,10 +2870,16 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x05users\x18@ \x03(\v2\x13.skein.v1.ClaimUserR\x05users\x12%\n" +
 	"\x0emissing_images\x18A \x03(\tR\rmissingImages\x12\x1b\n" +
 	"\tcan_stage\x18B \x01(\bR\bcanStage\x12'\n" +
-	"\x0fchanges_classes\x18C \x01(\bR\x0echangesClasses\x1a;\n" +
+	"\x0fchanges_classes\x18C \x01(\bR\x0echangesClasses\x124\n" +
+	"\vmoved_paths\x18D \x03(\v2\x13.skein.v1.MovedPathR\n" +
+	"movedPaths\x1a;\n" +
 	"\rSetAsideEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"~\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
+	"\tMovedPath\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
+	"\x05claim\x18\x03 \x01(\tR\x05claim\"~\n" +
 	"\tClaimUser\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x16\n" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\x1f\n" +
@@ -2943,7 +3019,7 @@ func file_skein_v1_clusterbackup_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_clusterbackup_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(ExportPartKind)(0),                  // 0: skein.v1.ExportPartKind
 	(RestorePhase)(0),                    // 1: skein.v1.RestorePhase
@@ -2964,24 +3040,25 @@ var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(*RestoreClusterStart)(nil),          // 16: skein.v1.RestoreClusterStart
 	(*RestoreGroup)(nil),                 // 17: skein.v1.RestoreGroup
 	(*RestoreClusterResponse)(nil),       // 18: skein.v1.RestoreClusterResponse
-	(*ClaimUser)(nil),                    // 19: skein.v1.ClaimUser
-	(*UnschedulableWorkload)(nil),        // 20: skein.v1.UnschedulableWorkload
-	(*PutBackupScheduleRequest)(nil),     // 21: skein.v1.PutBackupScheduleRequest
-	(*BackupRetention)(nil),              // 22: skein.v1.BackupRetention
-	(*PutBackupScheduleResponse)(nil),    // 23: skein.v1.PutBackupScheduleResponse
-	(*ListBackupSchedulesRequest)(nil),   // 24: skein.v1.ListBackupSchedulesRequest
-	(*ListBackupSchedulesResponse)(nil),  // 25: skein.v1.ListBackupSchedulesResponse
-	(*BackupScheduleInfo)(nil),           // 26: skein.v1.BackupScheduleInfo
-	(*DeleteBackupScheduleRequest)(nil),  // 27: skein.v1.DeleteBackupScheduleRequest
-	(*DeleteBackupScheduleResponse)(nil), // 28: skein.v1.DeleteBackupScheduleResponse
-	(*ResumeBackupScheduleRequest)(nil),  // 29: skein.v1.ResumeBackupScheduleRequest
-	(*ResumeBackupScheduleResponse)(nil), // 30: skein.v1.ResumeBackupScheduleResponse
-	(*RecordClusterBackupRequest)(nil),   // 31: skein.v1.RecordClusterBackupRequest
-	(*RecordClusterBackupResponse)(nil),  // 32: skein.v1.RecordClusterBackupResponse
-	nil,                                  // 33: skein.v1.RestoreClusterResponse.SetAsideEntry
-	(*DamagedClaim)(nil),                 // 34: skein.v1.DamagedClaim
-	(*Applied)(nil),                      // 35: skein.v1.Applied
-	(*ObjectRef)(nil),                    // 36: skein.v1.ObjectRef
+	(*MovedPath)(nil),                    // 19: skein.v1.MovedPath
+	(*ClaimUser)(nil),                    // 20: skein.v1.ClaimUser
+	(*UnschedulableWorkload)(nil),        // 21: skein.v1.UnschedulableWorkload
+	(*PutBackupScheduleRequest)(nil),     // 22: skein.v1.PutBackupScheduleRequest
+	(*BackupRetention)(nil),              // 23: skein.v1.BackupRetention
+	(*PutBackupScheduleResponse)(nil),    // 24: skein.v1.PutBackupScheduleResponse
+	(*ListBackupSchedulesRequest)(nil),   // 25: skein.v1.ListBackupSchedulesRequest
+	(*ListBackupSchedulesResponse)(nil),  // 26: skein.v1.ListBackupSchedulesResponse
+	(*BackupScheduleInfo)(nil),           // 27: skein.v1.BackupScheduleInfo
+	(*DeleteBackupScheduleRequest)(nil),  // 28: skein.v1.DeleteBackupScheduleRequest
+	(*DeleteBackupScheduleResponse)(nil), // 29: skein.v1.DeleteBackupScheduleResponse
+	(*ResumeBackupScheduleRequest)(nil),  // 30: skein.v1.ResumeBackupScheduleRequest
+	(*ResumeBackupScheduleResponse)(nil), // 31: skein.v1.ResumeBackupScheduleResponse
+	(*RecordClusterBackupRequest)(nil),   // 32: skein.v1.RecordClusterBackupRequest
+	(*RecordClusterBackupResponse)(nil),  // 33: skein.v1.RecordClusterBackupResponse
+	nil,                                  // 34: skein.v1.RestoreClusterResponse.SetAsideEntry
+	(*DamagedClaim)(nil),                 // 35: skein.v1.DamagedClaim
+	(*Applied)(nil),                      // 36: skein.v1.Applied
+	(*ObjectRef)(nil),                    // 37: skein.v1.ObjectRef
 }
 var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	4,  // 0: skein.v1.ExportImageResponse.image:type_name -> skein.v1.ExportedImage
@@ -2991,51 +3068,52 @@ var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	11, // 4: skein.v1.ExportClusterResponse.blocks:type_name -> skein.v1.ExportBlocks
 	10, // 5: skein.v1.ExportClusterResponse.missing:type_name -> skein.v1.ExportMissing
 	0,  // 6: skein.v1.ExportPart.kind:type_name -> skein.v1.ExportPartKind
-	34, // 7: skein.v1.ExportPartEnd.damaged:type_name -> skein.v1.DamagedClaim
+	35, // 7: skein.v1.ExportPartEnd.damaged:type_name -> skein.v1.DamagedClaim
 	16, // 8: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
 	1,  // 9: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
 	17, // 10: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
 	17, // 11: skein.v1.RestoreClusterStart.missing:type_name -> skein.v1.RestoreGroup
-	35, // 12: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
+	36, // 12: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
 	17, // 13: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
 	17, // 14: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
-	20, // 15: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
-	35, // 16: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
-	36, // 17: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
-	33, // 18: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
-	19, // 19: skein.v1.RestoreClusterResponse.users:type_name -> skein.v1.ClaimUser
-	36, // 20: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
-	36, // 21: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
-	22, // 22: skein.v1.PutBackupScheduleRequest.retention:type_name -> skein.v1.BackupRetention
-	26, // 23: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
-	26, // 24: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
-	22, // 25: skein.v1.BackupScheduleInfo.retention:type_name -> skein.v1.BackupRetention
-	17, // 26: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
-	5,  // 27: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
-	6,  // 28: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
-	8,  // 29: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
-	15, // 30: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
-	21, // 31: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
-	24, // 32: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
-	27, // 33: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
-	29, // 34: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
-	31, // 35: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
-	2,  // 36: skein.v1.ClusterBackupService.ExportImage:input_type -> skein.v1.ExportImageRequest
-	9,  // 37: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
-	7,  // 38: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
-	9,  // 39: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
-	18, // 40: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
-	23, // 41: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
-	25, // 42: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
-	28, // 43: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
-	30, // 44: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
-	32, // 45: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
-	3,  // 46: skein.v1.ClusterBackupService.ExportImage:output_type -> skein.v1.ExportImageResponse
-	37, // [37:47] is the sub-list for method output_type
-	27, // [27:37] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	21, // 15: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
+	36, // 16: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
+	37, // 17: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
+	34, // 18: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
+	20, // 19: skein.v1.RestoreClusterResponse.users:type_name -> skein.v1.ClaimUser
+	19, // 20: skein.v1.RestoreClusterResponse.moved_paths:type_name -> skein.v1.MovedPath
+	37, // 21: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
+	37, // 22: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
+	23, // 23: skein.v1.PutBackupScheduleRequest.retention:type_name -> skein.v1.BackupRetention
+	27, // 24: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
+	27, // 25: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
+	23, // 26: skein.v1.BackupScheduleInfo.retention:type_name -> skein.v1.BackupRetention
+	17, // 27: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
+	5,  // 28: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
+	6,  // 29: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
+	8,  // 30: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
+	15, // 31: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
+	22, // 32: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
+	25, // 33: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
+	28, // 34: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
+	30, // 35: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
+	32, // 36: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
+	2,  // 37: skein.v1.ClusterBackupService.ExportImage:input_type -> skein.v1.ExportImageRequest
+	9,  // 38: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
+	7,  // 39: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
+	9,  // 40: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
+	18, // 41: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
+	24, // 42: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
+	26, // 43: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
+	29, // 44: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
+	31, // 45: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
+	33, // 46: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
+	3,  // 47: skein.v1.ClusterBackupService.ExportImage:output_type -> skein.v1.ExportImageResponse
+	38, // [38:48] is the sub-list for method output_type
+	28, // [28:38] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_clusterbackup_proto_init() }
@@ -3057,17 +3135,17 @@ func file_skein_v1_clusterbackup_proto_init() {
 		(*ExportClusterResponse_Missing)(nil),
 		(*ExportClusterResponse_Waiting)(nil),
 	}
-	file_skein_v1_clusterbackup_proto_msgTypes[17].OneofWrappers = []any{}
-	file_skein_v1_clusterbackup_proto_msgTypes[19].OneofWrappers = []any{}
+	file_skein_v1_clusterbackup_proto_msgTypes[18].OneofWrappers = []any{}
 	file_skein_v1_clusterbackup_proto_msgTypes[20].OneofWrappers = []any{}
-	file_skein_v1_clusterbackup_proto_msgTypes[24].OneofWrappers = []any{}
+	file_skein_v1_clusterbackup_proto_msgTypes[21].OneofWrappers = []any{}
+	file_skein_v1_clusterbackup_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_clusterbackup_proto_rawDesc), len(file_skein_v1_clusterbackup_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
