@@ -23,7 +23,7 @@ func DiskOf(path string) (Disk, error) {
 		return Disk{}, &fs.PathError{Op: "stat", Path: existing, Err: err}
 	}
 	return Disk{
-		Device: unix.Mkdev(file.Dev_major, file.Dev_minor), Free: int64(system.Bavail) * system.Bsize,
+		Device: unix.Mkdev(file.Dev_major, file.Dev_minor), Size: int64(system.Blocks) * system.Frsize, Free: int64(system.Bavail) * system.Frsize,
 		MountPoint: existing == path && file.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0,
 	}, nil
 }

@@ -318,8 +318,8 @@ func isEmptyDir(path string) bool {
 
 // A Disk is the file system on which a path is, or would be created.
 type Disk struct {
-	Device uint64
-	Free   int64 // bytes
+	Device     uint64
+	Size, Free int64 // bytes
 	// MountPoint means that the path itself is one, so that it cannot be replaced.
 	MountPoint bool
 }

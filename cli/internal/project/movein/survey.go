@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
+	"github.com/skein-dev/skein/cli/internal/handover"
 	"github.com/skein-dev/skein/cli/internal/project/images"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
@@ -215,7 +216,7 @@ func (h *host) readStorage(ctx context.Context, in *plan.Input, c *plan.Candidat
 
 // readCluster adds the disk, the proxies and the ports of the cluster to in.
 func (h *host) readCluster(ctx context.Context, in *plan.Input) (err error) {
-	in.Disk = volumeDisk()
+	in.Disk = handover.VolumeDisk()
 	in.HasIPv6 = hasIPv6()
 	in.Firewall = readFirewall(ctx, iptablesPrograms)
 	in.Proxies, err = proxies.Namespaces(ctx, h.cluster)

@@ -1,29 +1,16 @@
 package movein
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
 	"github.com/skein-dev/skein/cli/internal/volumeswap"
 	"github.com/skein-dev/skein/internal/dockerengine"
 )
-
-// volumeDisk returns the disk of the agent's volumes, or the zero value if its data directory is elsewhere.
-func volumeDisk() plan.Disk {
-	dir := cmp.Or(os.Getenv("SKEIN_DATA_DIR"), "/var/lib/skein")
-	for _, path := range []string{filepath.Join(dir, "persistent"), dir} {
-		if disk, err := diskOf(path); err == nil {
-			return disk
-		}
-	}
-	return plan.Disk{}
-}
 
 // measure returns the usage of a volume that Docker stores itself. Its files may change meanwhile.
 func measure(ctx context.Context, volume dockerengine.Volume) (plan.DockerVolume, error) {

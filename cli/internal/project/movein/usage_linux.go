@@ -3,8 +3,6 @@ package movein
 import (
 	"io/fs"
 	"syscall"
-
-	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
 )
 
 // diskUsage returns the space that a file occupies, and its inode if it has several names.
@@ -18,10 +16,4 @@ func diskUsage(info fs.FileInfo) (bytes int64, linkedInode uint64) {
 		linkedInode = stat.Ino
 	}
 	return stat.Blocks * blockSize, linkedInode
-}
-
-func diskOf(path string) (plan.Disk, error) {
-	var stat syscall.Statfs_t
-	err := syscall.Statfs(path, &stat)
-	return plan.Disk{Size: int64(stat.Blocks) * stat.Frsize, Free: int64(stat.Bavail) * stat.Frsize}, err
 }

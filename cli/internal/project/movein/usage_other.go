@@ -2,13 +2,6 @@
 
 package movein
 
-import (
-	"errors"
-	"io/fs"
-
-	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
-)
+import "io/fs"
 
 func diskUsage(info fs.FileInfo) (bytes int64, linkedInode uint64) { return info.Size(), 0 }
-
-func diskOf(string) (plan.Disk, error) { return plan.Disk{}, errors.ErrUnsupported }

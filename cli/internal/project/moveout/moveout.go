@@ -193,7 +193,7 @@ func (c *command) planAndMove(ctx context.Context, groups []*group) (failures []
 	if len(c.planned) == 0 {
 		return failures
 	}
-	if err := checkRoom(c.planned, c.Info.DockerRootDir); err != nil {
+	if err := c.checkRoom(c.planned, handover.VolumeDisk()); err != nil {
 		return []error{err}
 	}
 	printOutlook(c.Session.Text())

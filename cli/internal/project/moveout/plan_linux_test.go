@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/project/live"
+	"github.com/skein-dev/skein/cli/internal/volumeswap"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerengine/enginetest"
 	"github.com/skein-dev/skein/internal/dockerproject"
@@ -178,7 +179,7 @@ func TestPlanResults(t *testing.T) {
 			if err == nil {
 				p.print(&result)
 				fmt.Fprintln(&result, p.warnings)
-				err = checkRoom([]*plan{p}, w.engine.RootDir)
+				err = w.checkRoom([]*plan{p}, volumeswap.Disk{})
 			}
 			if err != nil {
 				fmt.Fprintf(&result, "%+v", *clierr.From(clierr.Flatten(err)[0]))

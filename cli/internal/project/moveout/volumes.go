@@ -2,7 +2,6 @@ package moveout
 
 import (
 	"cmp"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/volumeswap"
-	"github.com/skein-dev/skein/internal/bytesize"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
 	"github.com/skein-dev/skein/internal/inplace"
@@ -26,7 +24,8 @@ type volume struct {
 	written string // a host path before its links were resolved
 	replica int    // the position of an anonymous volume's container, from 0
 	size    int64
-	unused  bool // no service in skein mounts it
+	node    string // has the claim's data
+	unused  bool   // no service in skein mounts it
 	skipped bool
 }
 
@@ -134,7 +133,7 @@ func (p *plan) isMounted(claim string) bool {
 // locateClaim reports false if Docker would not mount a claim's data.
 func (p *plan) locateClaim(c claim) (v volume, known bool) {
 	source := c.annotations[compose.SourceAnnotation]
-	v = volume{Volume: dockerproject.Volume{Claim: c.name, Imported: true}, size: c.volume.GetUsedBytes()}
+	v = volume{Volume: dockerproject.Volume{Claim: c.name, Imported: true}, size: c.volume.GetUsedBytes(), node: c.volume.GetNode()}
 	v.unused = len(p.services) > 0 && !p.isMounted(c.name)
 
 	var converted []inplace.Volume
@@ -361,53 +360,4 @@ func (p *plan) checkPaths() error {
 		}
 	}
 	return nil
-}
-
-const (
-	// spareRoom is left free on each disk, in bytes, because the cluster's own state may be there.
-	spareRoom = 100 << 20
-	// imageExpansion estimates how much more than its compressed layers an image needs while it is loaded.
-	imageExpansion = 3
-)
-
-// checkRoom returns an error if a disk cannot hold the volumes and images in addition to what they replace.
-func checkRoom(plans []*plan, dockerRoot string) error {
-	type demand struct {
-		path        string
-		free, bytes int64
-	}
-	demands := map[uint64]*demand{}
-	add := func(path string, bytes int64) error {
-		disk, err := volumeswap.DiskOf(path)
-		if err != nil {
-			return err
-		}
-		if demands[disk.Device] == nil {
-			demands[disk.Device] = &demand{path: path, free: disk.Free, bytes: spareRoom}
-		}
-		demands[disk.Device].bytes += bytes
-		return nil
-	}
-
-	var errs []error
-	counted := map[string]bool{}
-	for _, p := range plans {
-		for _, v := range p.volumes {
-			errs = append(errs, add(cmp.Or(v.Path, filepath.Join(dockerRoot, "volumes")), v.size))
-		}
-		for _, e := range p.images {
-			if e.InDocker == "" && !counted[e.Digest] {
-				counted[e.Digest] = true
-				errs = append(errs, add(dockerRoot, imageExpansion*e.Size))
-			}
-		}
-	}
-
-	for _, device := range slices.Sorted(maps.Keys(demands)) {
-		if d := demands[device]; d.bytes > d.free {
-			errs = append(errs, clierr.Failed("free some space there, and run the command again", "the disk of %s has %s free, but the move needs about %s; nothing was changed",
-				d.path, bytesize.BinaryWithUnit(d.free), bytesize.BinaryWithUnit(d.bytes)))
-		}
-	}
-	return clierr.Join(errs)
 }

@@ -28,7 +28,7 @@ type Input struct {
 	HostPaths map[string]HostPath // at least the directories and bind mounts of the candidates, and Writable
 	Writable  []string            // the paths to which the candidates and the node's projects in place can write
 
-	Disk       Disk
+	Disk       volumeswap.Disk // of skein's volumes; its Size is 0 if it is unknown
 	TakenPorts []TakenPort
 	HasIPv6    bool // other machines can reach the host over IPv6
 	Firewall   Firewall
@@ -59,9 +59,6 @@ type DockerVolume struct {
 	Empty  bool
 	Disk   volumeswap.Disk // to which a fallback writes
 }
-
-// Disk describes the file system that stores skein's volumes. Size is 0 if it is unknown.
-type Disk struct{ Size, Free int64 }
 
 // A TakenPort is a port that the cluster cannot publish for a project.
 type TakenPort struct {

@@ -72,7 +72,7 @@ type server struct {
 
 func newServer(t *testing.T) *server {
 	s := &server{
-		Input: Input{Node: "n1", VolumeRoot: "/var/lib/docker/volumes", Images: map[string]dockerengine.Image{}, Volumes: map[string]DockerVolume{}, Disk: Disk{Size: 100 << 30, Free: 60 << 30}},
+		Input: Input{Node: "n1", VolumeRoot: "/var/lib/docker/volumes", Images: map[string]dockerengine.Image{}, Volumes: map[string]DockerVolume{}, Disk: volumeswap.Disk{Size: 100 << 30, Free: 60 << 30}},
 		root:  t.TempDir(), files: map[string]string{"shop": shopFile, "proxy": proxyFile, "blog": blogFile}, existing: map[string][]string{},
 	}
 
