@@ -221,6 +221,7 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 		c.planPlacement(options)
 		c.env = env
 		c.storedFiles = files
+		c.replicateDockersClients()
 		c.scale(options.Scale)
 		c.warnUnset(settings)
 		c.warnRepeatedVariables()

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/compose-spec/compose-go/v2/types"
+
 	"github.com/skein-dev/skein/internal/discovery"
 )
 
@@ -114,11 +116,31 @@ func socketProgramOf(image string) (program, needs string) {
 	return "", ""
 }
 
+// ImageNeedsDocker reports whether an image has a program that is known to need more than the discovery socket.
+func ImageNeedsDocker(image string) bool {
+	_, needs := socketProgramOf(image)
+	return needs != ""
+}
+
 // NeedsDocker reports whether the service mounts an engine's socket, and is known to need more than the
 // discovery socket.
 func (s *DescribedService) NeedsDocker() bool {
-	_, needs := socketProgramOf(s.Image)
-	return needs != "" && slices.ContainsFunc(s.Mounts, func(m DescribedMount) bool { return slices.Contains(engineSockets, m.Path) })
+	return ImageNeedsDocker(s.Image) && slices.ContainsFunc(s.Mounts, func(m DescribedMount) bool { return slices.Contains(engineSockets, m.Path) })
+}
+
+// replicateDockersClients ends the global mode of the services of a project in place that need Docker. A move
+// from Docker leaves them stopped, and a DaemonSet cannot be scaled to 0.
+func (c *converter) replicateDockersClients() {
+	if c.placing == nil {
+		return
+	}
+
+	isSocket := func(v types.ServiceVolumeConfig) bool { return slices.Contains(engineSockets, v.Source) }
+	for _, s := range c.project.Services {
+		if isGlobal(s) && ImageNeedsDocker(s.Image) && slices.ContainsFunc(s.Volumes, isSocket) {
+			s.Deploy.Mode = "replicated"
+		}
+	}
 }
 
 // planDiscovery combines the cluster's state with the caller's assumptions.

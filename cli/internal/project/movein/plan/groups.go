@@ -62,8 +62,7 @@ func link(a, b dockerengine.Container) string {
 		if c.HostConfig.NetworkMode.IsContainer() && slices.Contains([]string{other.ID, other.Name}, c.HostConfig.NetworkMode.ConnectedContainer()) {
 			return "a network stack"
 		}
-		// A proxy on the host's network reaches all networks.
-		if c.HostConfig.NetworkMode.IsHost() && mountsSocket(c) && len(routesOf(other)) > 0 {
+		if mayBeHostProxy(c) && len(routesOf(other)) > 0 {
 			return "proxy labels"
 		}
 	}
@@ -74,8 +73,24 @@ func mountsSocket(c dockerengine.Container) bool {
 	return slices.ContainsFunc(c.Mounts, func(m dockerengine.Mount) bool { return strings.HasSuffix(m.Source, "/docker.sock") })
 }
 
-// isProxy reports whether a container may route requests to others.
-func isProxy(c dockerengine.Container) bool { return mountsSocket(c) || publishesWebPort(c) }
+// mayBeHostProxy reports whether a container may be a proxy on the host's network, which reaches all networks.
+// It publishes no ports there, so any program counts that is not known to use the socket for something else.
+func mayBeHostProxy(c dockerengine.Container) bool {
+	return c.HostConfig.NetworkMode.IsHost() && mountsSocket(c) && !compose.ImageNeedsDocker(c.Config.Image)
+}
+
+// isProxy reports whether a container may route requests to others. Monitors mount the socket too.
+func isProxy(c dockerengine.Container) bool {
+	if publishesWebPort(c) || mayBeHostProxy(c) {
+		return true
+	}
+	return mountsSocket(c) && hasProxyImage(c)
+}
+
+func hasProxyImage(c dockerengine.Container) bool {
+	isNamed := func(program string) bool { return strings.Contains(c.Config.Image, program) }
+	return slices.ContainsFunc([]string{"traefik", "caddy", "socket-proxy"}, isNamed)
+}
 
 func publishesWebPort(c dockerengine.Container) bool {
 	for _, bindings := range c.HostConfig.PortBindings {
@@ -111,8 +126,7 @@ func (c *Candidate) GetsSocket() bool {
 func mayRoute(in *Input, namespace string) bool {
 	i := slices.IndexFunc(in.Sources, func(s *Source) bool { return s.Namespace == namespace })
 	return i < 0 || slices.ContainsFunc(in.Sources[i].Containers, func(c dockerengine.Container) bool {
-		isNamed := func(program string) bool { return strings.Contains(c.Config.Image, program) }
-		return publishesWebPort(c) || slices.ContainsFunc([]string{"traefik", "caddy", "socket-proxy"}, isNamed)
+		return publishesWebPort(c) || hasProxyImage(c)
 	})
 }
 

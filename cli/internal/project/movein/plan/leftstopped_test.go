@@ -22,3 +22,19 @@ func TestSiteOfAServiceThatIsLeftStoppedIsNotChecked(t *testing.T) {
 		}
 	}
 }
+
+func TestGlobalServiceThatNeedsDockerIsLeftStopped(t *testing.T) {
+	t.Parallel()
+	for image, wantStopped := range map[string]bool{"status-page": false, "portainer/agent": true} {
+		s := newServer(t)
+		s.edit("proxy", "services:", "services:\n  agent: {image: "+image+", deploy: {mode: global}, volumes: ['/var/run/docker.sock:/var/run/docker.sock:ro'], networks: [web]}")
+		socket := s.container("proxy-traefik-1").Mounts
+		s.start("proxy", "agent", image, "web").Mounts = socket
+
+		p := s.plan(t)
+		proxy := projectOf(t, p, "proxy")
+		if proxy.IsLeftStopped("agent") != wantStopped || proxy.isScalable("agent") != wantStopped {
+			t.Errorf("with the image %s, the replicas are %v\n%s", image, proxy.Scale, p)
+		}
+	}
+}
