@@ -349,6 +349,7 @@ func (m *groupMove) judge(ctx context.Context) error {
 		fmt.Fprintf(m.log, "note: %s\n", textutil.Sanitize(remark))
 	}
 	if verdict.Passed {
+		m.progress("The check of %s has passed")
 		return nil
 	}
 
