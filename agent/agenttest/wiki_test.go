@@ -3,6 +3,7 @@ package agenttest
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -18,11 +19,11 @@ import (
 // see wikiProgram. It uses the blog's namespace and commands.
 type wiki struct {
 	*blog
-	mode, trial, mounts, services string // parts of wikiFile
+	mode, deadline, trial, mounts, services string // parts of wikiFile
 }
 
 const wikiFile = `
-x-skein: {update: {mode: %s, window: "daily 00:00-23:59", min_age: 0, interval: 2s}, trial: {settle: 5s, deadline: 20s, %s}}
+x-skein: {update: {mode: %s, window: "daily 00:00-23:59", min_age: 0, interval: 2s}, trial: {settle: 5s, deadline: %s, %s}}
 volumes: {data: {}, cache: {x-skein: {mirrored: false}}}
 services:
   web:
@@ -36,6 +37,12 @@ services:
 
 // lateFailure is longer than a trial of the wiki.
 const lateFailure = 40 * time.Second
+
+// The build "overloaded" closes connections without a response from overloadStart to overloadEnd.
+const (
+	overloadStart = 10 * time.Second
+	overloadEnd   = 40 * time.Second
+)
 
 func wikiProgram(spec container.Spec) containertest.Process {
 	_, build, _ := strings.Cut(spec.RootFS[0].Source, "#")
@@ -58,8 +65,17 @@ func wikiProgram(spec container.Spec) containertest.Process {
 		return containertest.Process{Runs: time.Second, Code: 1}
 	case spec.ID.Name == "task":
 		return containertest.Process{Runs: time.Second}
-	case build == "closed":
-		return containertest.Process{Runs: containertest.Forever}
+	case build == "closed": // the judge ignores a sample without any CPU time
+		return containertest.Process{Runs: containertest.Forever, Usage: container.Usage{CPU: time.Millisecond}}
+	case build == "overloaded":
+		serve := p.Dial
+		p.Dial = func(network, address string) (net.Conn, error) {
+			if age := time.Since(started); age < overloadStart || age > overloadEnd {
+				return serve(network, address)
+			}
+			client, server := net.Pipe()
+			return client, server.Close()
+		}
 	case build == "crashing":
 		p.Runs = lateFailure
 		p.Code = 2
@@ -75,7 +91,7 @@ func inWiki(t *testing.T, script func(*wiki)) {
 
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		w := &wiki{blog: &blog{shop: newShop(ctx, t, 1), test: t}, mode: "auto"}
+		w := &wiki{blog: &blog{shop: newShop(ctx, t, 1), test: t}, mode: "auto", deadline: "20s"}
 		defer w.shutDown(cancel)
 
 		for _, m := range w.machines {
@@ -96,7 +112,7 @@ func inWiki(t *testing.T, script func(*wiki)) {
 func (w *wiki) push(build string) { w.registry.push("wiki:1", build) }
 
 func (w *wiki) launchWith(flags ...string) *command {
-	file := w.writeFile("compose.yaml", fmt.Sprintf(wikiFile, w.mode, w.trial, w.mounts, w.services))
+	file := w.writeFile("compose.yaml", fmt.Sprintf(wikiFile, w.mode, w.deadline, w.trial, w.mounts, w.services))
 	return w.launch(w.owner, append([]string{"apply", "--allow", "-p", blogName, "-f", file}, flags...)...)
 }
 

@@ -55,6 +55,40 @@ func TestNextLeaderJudgesAnUpdateWithoutTrial(t *testing.T) {
 	})
 }
 
+func TestUpdateWaitsWhileTheSiteDoesNotRespond(t *testing.T) {
+	t.Parallel()
+	for name, mounts := range map[string]string{"with a trial": `"data:/data"`, "without data": ""} {
+		t.Run(name, func(t *testing.T) {
+			inWiki(t, func(w *wiki) {
+				w.mounts = mounts
+				w.push("overloaded")
+				w.expectExit(w.launchWith(), 0)
+				time.Sleep(overloadStart)
+
+				// Without the wait, the page would count as failing before the update, and this version would pass.
+				w.push("500")
+				time.Sleep(overloadEnd - overloadStart)
+				w.expectText(w.awaitOutput("it failed in release 2", "status"), "status 500")
+				w.awaitBuild("overloaded")
+			})
+		})
+	}
+}
+
+func TestIdleVersionWithoutItsPortFailsEarly(t *testing.T) {
+	skipUnlessLong(t)
+	inWiki(t, func(w *wiki) {
+		w.mode = "off"
+		w.deadline = "5m"
+		w.mounts = `"data:/data"`
+		w.expectExit(w.launchWith(), 0)
+
+		w.push("closed")
+		w.expectExit(w.launchWith("--pull", "--trial"), exitRolledBack, "has been idle for 1m30s", "port 8000")
+		w.awaitBuild("first")
+	})
+}
+
 func TestApplyDoesNotAnnounceAnErrorPage(t *testing.T) {
 	inWiki(t, func(w *wiki) {
 		w.mode = "off"
