@@ -139,7 +139,8 @@ func (v *View) staticFiltersExceptLabels(n *node, s *Shape) filterSet {
 		failed |= 1 << Cordoned
 	}
 	// A Pod whose data is on a full disk can run nowhere else, and the user needs it to delete data.
-	unfit := n.Unfit && !(n.Full && v.anchored(n, s))
+	// Refusing any other Pod that has no alternative would turn its restart into an outage.
+	unfit := n.Unfit && !(n.Full && (v.anchored(n, s) || len(s.Claims) == 0 && v.isOnlyChoice(n, s)))
 	if (unfit || n.Slow && v.slow <= v.healthy) && !s.tolerates("node.kubernetes.io/disk-pressure", "node.kubernetes.io/memory-pressure", "node.kubernetes.io/pid-pressure") {
 		failed |= 1 << Unfit
 	}
@@ -166,6 +167,20 @@ func (v *View) staticFiltersExceptLabels(n *node, s *Shape) filterSet {
 		failed |= 1 << MemoryLimit
 	}
 	return failed
+}
+
+// isOnlyChoice reports whether the shape's node name, selector and affinity allow no node except n.
+func (v *View) isOnlyChoice(n *node, s *Shape) bool {
+	if s.Pin != "" {
+		return true
+	}
+	for i := range v.nodes {
+		other := &v.nodes[i]
+		if other.known && other.Name != n.Name && s.byLabels(&other.Node) == 0 {
+			return false
+		}
+	}
+	return true
 }
 
 // byLabels applies the filters that depend only on a node's labels and name.

@@ -65,6 +65,30 @@ func TestFullNodeRunsPodsWhoseDataItHas(t *testing.T) {
 	}
 }
 
+func TestFullNodeRunsPodsWithoutAlternative(t *testing.T) {
+	for name, tt := range map[string]struct {
+		alone bool
+		shape Shape
+		want  string
+	}{
+		"one server":        {alone: true, want: "n1"},
+		"selected by label": {shape: Shape{Selector: map[string]string{"disk": "media"}}, want: "n1"},
+		"selected by name":  {shape: Shape{Pin: "n1"}, want: "n1"},
+		"another node":      {want: "n2"},
+	} {
+		v := NewView()
+		full := Node{Name: "n1", CPU: 4000, Memory: 4 << 30, Pods: 10, Ready: true, Unfit: true, Full: true}
+		full.Labels = map[string]string{"disk": "media"}
+		v.PutNode(full)
+		if !tt.alone {
+			v.PutNode(Node{Name: "n2", CPU: 1000, Memory: 1 << 30, Pods: 10, Ready: true})
+		}
+		if c := Choose(v, []Pod{{Key: "default/web", Shape: &tt.shape}})[0]; c.Node != tt.want {
+			t.Errorf("%s: Choose() = %q (%v), want %q", name, c.Node, c.Refused, tt.want)
+		}
+	}
+}
+
 func TestClaimInUseHint(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", CPU: 1000, Memory: 1 << 30, Pods: 10, Ready: true})
