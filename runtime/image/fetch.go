@@ -124,7 +124,10 @@ func (s *Store) fetchLayers(unleased, leased context.Context, t *tree, from Fetc
 func (s *Store) fetchSmall(ctx context.Context, d ocispec.Descriptor, from Fetcher) ([]byte, error) {
 	data, err := s.readStored(ctx, d)
 	if err == nil {
-		_, err = s.writeJSON(ctx, data) // already stored; writing it again adds it to the lease
+		if exists, err := s.holdBlob(ctx, d.Digest); exists || err != nil {
+			return data, err
+		}
+		_, err = s.writeJSON(ctx, data) // collected since it was read
 		return data, err
 	}
 	if !errors.Is(err, ErrNotFound) {

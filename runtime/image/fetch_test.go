@@ -415,6 +415,18 @@ func TestOpenBlob(t *testing.T) {
 	}
 }
 
+func TestStoredImageIsInspectedWithoutFreeSpace(t *testing.T) {
+	t.Parallel()
+	from, desc := source(t, hello(t))
+	s := open(t, t.TempDir())
+	must(t, s.Fetch(t.Context(), "web:1", desc, from, nil))
+
+	s.opt.Limits.KeepFree = 1 << 60
+	if _, _, err := s.Inspect(t.Context(), desc, from); err != nil {
+		t.Errorf("Inspect() = %v, want no error", err)
+	}
+}
+
 // Another program fills the disk during a download. Fetch must report the full disk, must not
 // accept the partial image, and must resume once space is available.
 func TestFetchWithFullDisk(t *testing.T) {

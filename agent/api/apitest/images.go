@@ -25,6 +25,8 @@ type Images struct {
 	Policies  []skeinv1.PullPolicy // passed to Inspect
 	Copied    []string             // references passed to Copy
 	CopyErr   error                // returned by Copy
+
+	InspectErr error // returned by Inspect
 }
 
 func (s *Images) List(context.Context) ([]*skeinv1.HeldImage, error) { return s.Held, nil }
@@ -50,6 +52,9 @@ func (s *Images) ReadFrom(context.Context, string, string) (io.ReadCloser, error
 // Inspect looks a reference up in Registry.
 func (s *Images) Inspect(_ context.Context, ref string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error) {
 	s.Policies = append(s.Policies, policy)
+	if s.InspectErr != nil {
+		return nil, s.InspectErr
+	}
 	digest, ok := s.Registry[ref]
 	if !ok {
 		return nil, connect.NewError(connect.CodeNotFound, "no such image")

@@ -262,7 +262,11 @@ func (s *Server) inspect(ctx context.Context, req *skeinv1.InspectImageRequest, 
 	if connect.CodeOf(first) == connect.CodeNotFound {
 		code = connect.CodeNotFound
 	}
-	return nil, backend.Errorf(code, backend.ExitFailed, "", "image %s: %s", req.GetReference(), text)
+	var hint string
+	if connect.CodeOf(first) == connect.CodeResourceExhausted {
+		hint = `free some disk space; "skein status" shows which nodes are full`
+	}
+	return nil, backend.Errorf(code, backend.ExitFailed, hint, "image %s: %s", req.GetReference(), text)
 }
 
 func (s *Server) inspectOn(ctx context.Context, node string, req *skeinv1.InspectImageRequest) (*skeinv1.InspectImageResponse, error) {

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"connectrpc.com/connect/v2"
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
@@ -28,5 +29,15 @@ func TestPeriodicPullSkipsRecentlyResolvedTag(t *testing.T) {
 	}
 	if diff := cmp.Diff([]skeinv1.PullPolicy{always, always, missing, always}, w.Images.Policies); diff != "" {
 		t.Errorf("policies (-want +got):\n%s", diff)
+	}
+}
+
+func TestInspectionOnFullDiskAdvisesToFreeSpace(t *testing.T) {
+	w := apitest.New(t)
+	w.Images.InspectErr = connect.NewError(connect.CodeResourceExhausted, "not enough disk space")
+
+	_, err := imageClient(w).InspectImage(t.Context(), &skeinv1.InspectImageRequest{Reference: "web:1"})
+	if hint := apitest.Hint(err); !strings.Contains(hint, "free some disk space") {
+		t.Errorf("hint for %v = %q, want advice to free space", err, hint)
 	}
 }

@@ -22,9 +22,12 @@ import (
 // another node.
 func (i *Images) Inspect(ctx context.Context, ref string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error) {
 	out, err := i.inspect(ctx, ref, policy)
+	var spaceErr *image.SpaceError
 	switch {
 	case err == nil:
 		return out, nil
+	case errors.As(err, &spaceErr):
+		return nil, connect.NewError(connect.CodeResourceExhausted, err.Error())
 	case isGone(err), errors.Is(err, errNotInCluster):
 		return nil, connect.NewError(connect.CodeNotFound, err.Error())
 	}

@@ -203,7 +203,10 @@ func pruneImages(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 	if n == 0 {
-		fmt.Fprintln(s.Stderr, "nothing to remove: every image is either in use or not available from a registry")
+		fmt.Fprintln(s.Stderr, "nothing to remove: every image is in use, is kept for an undo, or is not available from a registry")
+		if !c.Bool("all") {
+			fmt.Fprintln(s.Stderr, `hint: "skein image prune --all --dry-run" also lists unused images that were pushed, built or moved from Docker`)
+		}
 		return nil
 	}
 	fmt.Fprintf(s.Text(), "%d %s, %s\n", n, action, textutil.Megabytes(bytes))
