@@ -176,9 +176,14 @@ const dockerUnitName = "skein-docker.service"
 
 // dockerUnit returns a systemd unit that restores dockerRules after a reboot. The package's postrm
 // reads the rules from it.
+//
+// The unit runs before Docker, which blocks forwarded packets long before it has started all its
+// containers. Docker keeps the rules that it finds in DOCKER-USER.
 func dockerUnit(pods netip.Prefix) string {
 	var b strings.Builder
-	b.WriteString("[Unit]\nDescription=Allow skein's Pod traffic through Docker's firewall rules\nAfter=docker.service\n\n[Service]\nType=oneshot\n")
+	b.WriteString("[Unit]\nDescription=Allow skein's Pod traffic through Docker's firewall rules\n")
+	b.WriteString("After=network.target firewalld.service\nBefore=docker.service\n\n[Service]\nType=oneshot\n")
+	b.WriteString("ExecStart=/bin/sh -c 'iptables -w -S DOCKER-USER >/dev/null 2>&1 || iptables -w -N DOCKER-USER'\n")
 	for _, rule := range dockerRules(pods) {
 		fmt.Fprintf(&b, "ExecStart=/bin/sh -c 'iptables -w -C %s 2>/dev/null || iptables -w -I %[1]s'\n", rule)
 	}
