@@ -40,13 +40,17 @@ func TestHintsOfRefusedTrialsWork(t *testing.T) {
 	c.sh("sed -i 's/old/new/; s/, mirrored: false//' compose.yaml")
 
 	// The hint for one project leaves the other one of its directory alone.
-	c.paste(c.exits(1, "skein apply -p staging --trial"), "volume mirror")
+	c.paste(c.sh("skein apply -p staging --trial", "no way back"), "volume mirror")
+	c.sh("skein volume snapshot data -n staging")
+	c.exits(1, "skein volume snapshot data -n shop", "volume mirror")
+
+	c.sh("sed -i 's/VERSION: new/VERSION: newer/' compose.yaml")
 	c.sh("skein rollout pause deploy/web -n staging")
 	c.paste(c.exits(1, "skein apply -p staging --trial", "healthy project"), "apply")
-	c.sh("skein get deploy/web -n staging -o yaml", "value: new")
+	c.sh("skein get deploy/web -n staging -o yaml", "value: newer")
 	c.sh("skein get deploy/web -n shop -o yaml", "value: old")
 
-	c.paste(c.exits(1, "skein apply --trial"), "volume mirror")
+	c.paste(c.sh("skein apply --trial", "no way back"), "volume mirror")
 	c.awaitOrders()
 }
 
