@@ -98,7 +98,7 @@ func (s *step) finishReboots() {
 		s.end(cluster.PhaseDone, "no node was rebooted")
 	} else if s.clearFor(clearTime, cmp.Or(s.o.NodeBlocker(""), s.o.workloadBlocker(s.op), s.o.Volumes), "checking that the cluster is healthy") {
 		s.status.Phase = cluster.PhaseRebalancing
-		s.status.Message = "spreading the Pods again"
+		s.status.Message = "spreading the Pods that have no volumes"
 	}
 }
 
