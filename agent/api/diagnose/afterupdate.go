@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/agent/leader/releases/accepted"
+	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -116,14 +117,15 @@ func (dg *Diagnoser) undoAfterOpening(h *release.History) (command, advice strin
 // undoTo returns the command that returns a project to a release with as much data as possible, and
 // its effect.
 func (dg *Diagnoser) undoTo(h *release.History, number int64) (command, effect string) {
+	store := dg.Cfg.Consensus.Store()
 	var data *release.Data
-	if target := h.Numbered(number); target != nil {
+	if target := h.Numbered(number); target != nil && !history.MoveEndedDataUndo(store, dg.Cfg.Sealer, h, target) {
 		data = target.Data
 	}
 	revision := strconv.FormatInt(number, 10)
 	kept, hasDirectory := dg.unsavedData(h.Namespace, data)
 
-	if hasDirectory || object.DataKeptUntil(dg.Cfg.Consensus.Store(), h.Namespace, data).IsZero() {
+	if hasDirectory || object.DataKeptUntil(store, h.Namespace, data).IsZero() {
 		missing := "the earlier data"
 		if len(kept) > 0 {
 			missing += " in " + updatestatus.Printable(listNames(kept))

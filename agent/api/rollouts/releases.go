@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/undocheck"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ownership"
@@ -77,7 +78,7 @@ func (r *handler) ListReleases(ctx context.Context, req *skeinv1.ListReleasesReq
 			info.Images = append(info.Images, &skeinv1.ReleaseImage{Service: image.Service, Reference: image.Reference, Digest: image.Digest})
 		}
 		until := object.DataKeptUntil(store, h.Namespace, rel.Data)
-		if !until.IsZero() && !r.moveEndedDataUndo(h, &rel) {
+		if !until.IsZero() && !history.MoveEndedDataUndo(r.Cfg.Consensus.Store(), r.Cfg.Sealer, h, &rel) {
 			info.DataUntil = until.Unix()
 			info.DataKeptAs = string(keptAs(findSnapshot(rel.Data)))
 		}

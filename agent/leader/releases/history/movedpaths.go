@@ -1,24 +1,23 @@
-package rollouts
+package history
 
 import (
 	"slices"
 
-	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/observe"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
-// moveEndedDataUndo reports whether an undo refuses to return a release's data, because a path has since
+// MoveEndedDataUndo reports whether an undo refuses to return a release's data, because a path has since
 // moved into a claim or out of one. The release's snapshots still exist in that case.
-func (r *handler) moveEndedDataUndo(h *release.History, rel *release.Release) bool {
-	rows := r.Cfg.Consensus.Store()
+func MoveEndedDataUndo(rows *state.Store, sealer object.Sealer, h *release.History, rel *release.Release) bool {
 	placed, _ := object.PlacementOf(rows, h.Namespace) // an undo reports the error
 	if placed == nil || len(placed.Status.Volumes)+len(placed.Status.Returned) == 0 {
 		return false
 	}
-	saved, err := history.ReadObjects(rows, r.Cfg.Sealer, h, rel.Number)
+	saved, err := ReadObjects(rows, sealer, h, rel.Number)
 	if err != nil {
 		return false
 	}
