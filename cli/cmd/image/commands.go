@@ -202,13 +202,14 @@ func pruneImages(s *cmdutil.Session, c *cli.Context) error {
 			fmt.Fprintf(s.Text(), "%s  %s  %s %s\n", textutil.Sanitize(node.GetNode()), textutil.Sanitize(strings.Join(img.GetReferences(), ", ")), textutil.Megabytes(img.GetSize()), action)
 		}
 	}
-	if n == 0 {
+	switch {
+	case n > 0:
+		fmt.Fprintf(s.Text(), "%d %s, %s\n", n, action, textutil.Megabytes(bytes))
+	case c.Bool("all"):
+		fmt.Fprintln(s.Stderr, "nothing to remove: every image is in use or is kept for an undo")
+	default:
 		fmt.Fprintln(s.Stderr, "nothing to remove: every image is in use, is kept for an undo, or is not available from a registry")
-		if !c.Bool("all") {
-			fmt.Fprintln(s.Stderr, `hint: "skein image prune --all --dry-run" also lists unused images that were pushed, built or moved from Docker`)
-		}
-		return nil
+		fmt.Fprintln(s.Stderr, `hint: "skein image prune --all --dry-run" also lists unused images that were pushed, built or moved from Docker`)
 	}
-	fmt.Fprintf(s.Text(), "%d %s, %s\n", n, action, textutil.Megabytes(bytes))
 	return nil
 }
