@@ -87,10 +87,7 @@ func (p *pod) bindPort(s types.ServiceConfig, port types.ServicePortConfig, at s
 	if b.addr.IsValid() {
 		entry["hostIP"] = b.addr.String()
 	}
-	switch {
-	case b.addr.IsLoopback() && b.protocol == "UDP":
-		p.c.warn(at, "UDP port %d is not reachable on %s: only TCP is forwarded from a loopback address", b.port, b.addr)
-	case b.addr.IsValid() && !b.addr.IsLoopback() && (s.Deploy == nil || len(s.Deploy.Placement.Constraints) == 0):
+	if b.addr.IsValid() && !b.addr.IsLoopback() && (s.Deploy == nil || len(s.Deploy.Placement.Constraints) == 0) {
 		p.c.warn(at, "port %d is reachable only while %s runs on the node with the address %s; add the constraint node.hostname == NAME, or remove the address", b.port, s.Name, b.addr)
 	}
 	return true

@@ -188,7 +188,8 @@ func TestHostPortsWaitWithoutTheirPod(t *testing.T) {
 		public := loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 8080}
 		w.expectEqual("connections wait", true, func() any { return w.table.Pauses(public, netip.MustParseAddr(outsider)) })
 		target := make(chan netip.AddrPort, 1)
-		go func() { target <- w.dp.loopback.target(t.Context(), netip.MustParseAddrPort("127.0.0.1:8081")) }()
+		port := onLoopback(loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 8081})
+		go func() { target <- w.dp.loopback.target(t.Context(), port) }()
 		synctest.Wait()
 
 		w.startPod(projectPod("new", private), "10.64.0.2")

@@ -124,7 +124,7 @@ type Config struct {
 	// network.Listeners.OnPorts. If it is nil, the router's ports get no special treatment.
 	PortUsers func(ports ...uint16) ([]network.Listening, error)
 	// Listen opens a TCP listener on a loopback address. If it is nil, loopback ports are not
-	// proxied.
+	// proxied, for UDP either.
 	Listen func(ctx context.Context, at netip.AddrPort) (net.Listener, error)
 	// Links reports broken links and routes to local Pods, like network.WatchLinks. If it is nil,
 	// links are not watched. RepairPod requests a repair of the network of the Pod with the given

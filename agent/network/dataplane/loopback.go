@@ -17,7 +17,7 @@ import (
 
 // The kernel does not translate traffic to 127.0.0.1. That would require routing loopback addresses
 // into and out of the host, which exposes loopback-only listeners whenever a rule is missing.
-// Instead, the agent listens on the TCP ports that lead to Pods and proxies the connections. A
+// Instead, the agent listens on the ports that lead to Pods and proxies their TCP and UDP traffic. A
 // program that already uses such a port keeps it, and one that binds it later gets EADDRINUSE.
 const (
 	maxLoopbackPorts      = 512 // maximum number of proxied ports
@@ -26,18 +26,19 @@ const (
 	loopbackDialTimeout   = 2 * time.Minute // timeout for connecting to a Pod, which may be asleep
 )
 
-// A loopback proxies connections from the host's 127.0.0.1 to Pods.
+// A loopback proxies connections and datagrams from the host's 127.0.0.1 to Pods.
 type loopback struct {
-	listen func(ctx context.Context, at netip.AddrPort) (net.Listener, error) // nil disables the proxy
-	wake   notify.Signal
+	listen    func(ctx context.Context, at netip.AddrPort) (net.Listener, error) // nil disables the proxy
+	listenUDP func(at netip.AddrPort) (*net.UDPConn, error)
+	wake      notify.Signal
 
 	mu      sync.Mutex
-	desired map[netip.AddrPort]netip.AddrPort      // listen address to target
-	paused  map[loadbalancer.Frontend][]netip.Addr // see loadbalancer.Closures
+	desired map[loadbalancer.Frontend]netip.AddrPort // loopback port to target
+	paused  map[loadbalancer.Frontend][]netip.Addr   // see loadbalancer.Closures
 }
 
 func newLoopback(listen func(context.Context, netip.AddrPort) (net.Listener, error)) *loopback {
-	return &loopback{listen: listen, wake: notify.New(), desired: map[netip.AddrPort]netip.AddrPort{}}
+	return &loopback{listen: listen, listenUDP: listenUDP, wake: notify.New(), desired: map[loadbalancer.Frontend]netip.AddrPort{}}
 }
 
 // update records the ports that c adds and deletes, and removes the loopback-only frontends from c.
@@ -50,31 +51,28 @@ func (l *loopback) update(c *loadbalancer.Change, self netip.Addr) {
 		l.paused = c.Closures.Paused
 	}
 	c.Delete = slices.DeleteFunc(c.Delete, func(f loadbalancer.Frontend) bool {
-		if f.Protocol == loadbalancer.TCP {
-			delete(l.desired, loopbackAddr(f))
-		}
+		delete(l.desired, onLoopback(f))
 		return f.Addr.IsLoopback()
 	})
 	maps.DeleteFunc(c.Put, func(f loadbalancer.Frontend, s loadbalancer.Service) bool {
 		switch {
-		case f.Protocol != loadbalancer.TCP:
+		case f.Protocol != loadbalancer.TCP && f.Protocol != loadbalancer.UDP:
 		case !f.Addr.IsValid():
-			l.desired[loopbackAddr(f)] = netip.AddrPortFrom(self, f.Port)
+			l.desired[onLoopback(f)] = netip.AddrPortFrom(self, f.Port)
 		case f.Addr.IsLoopback() && len(s.Endpoints) > 0:
-			l.desired[loopbackAddr(f)] = s.Endpoints[0]
+			l.desired[onLoopback(f)] = s.Endpoints[0]
 		}
 		return f.Addr.IsLoopback()
 	})
 	l.wake.Notify()
 }
 
-// loopbackAddr returns the address at which the proxy listens for f. f must have either a loopback
-// address or no address.
-func loopbackAddr(f loadbalancer.Frontend) netip.AddrPort {
-	if f.Addr.IsValid() {
-		return netip.AddrPortFrom(f.Addr, f.Port)
+// onLoopback returns f with the address 127.0.0.1, if it has none.
+func onLoopback(f loadbalancer.Frontend) loadbalancer.Frontend {
+	if !f.Addr.IsValid() {
+		f.Addr = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	}
-	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), f.Port)
+	return f
 }
 
 // run opens and closes listeners to match the desired set, and retries ports that are in use.
@@ -83,7 +81,7 @@ func (l *loopback) run(ctx context.Context) error {
 		return nil
 	}
 	var wg sync.WaitGroup
-	active := map[netip.AddrPort]net.Listener{}
+	active := map[loadbalancer.Frontend]io.Closer{}
 	defer wg.Wait()
 	defer func() {
 		for _, h := range active {
@@ -106,9 +104,9 @@ func (l *loopback) run(ctx context.Context) error {
 			if _, ok := active[at]; ok || len(active) >= maxLoopbackPorts {
 				continue
 			}
-			if ln, err := l.listen(ctx, at); err == nil { // on error, assume the port is in use and retry later
-				active[at] = ln
-				wg.Go(func() { l.serve(ctx, ln, at) })
+			if socket, serve, err := l.open(ctx, at); err == nil { // on error, assume the port is in use and retry later
+				active[at] = socket
+				wg.Go(serve)
 			}
 		}
 		select {
@@ -120,19 +118,43 @@ func (l *loopback) run(ctx context.Context) error {
 	}
 }
 
+// open binds a port. serve proxies its traffic until the socket is closed.
+func (l *loopback) open(ctx context.Context, at loadbalancer.Frontend) (socket io.Closer, serve func(), _ error) {
+	addr := netip.AddrPortFrom(at.Addr, at.Port)
+	if at.Protocol == loadbalancer.TCP {
+		ln, err := l.listen(ctx, addr)
+		return ln, func() { l.serve(ctx, ln, at) }, err
+	}
+
+	conn, err := l.listenUDP(addr)
+	target := func() netip.AddrPort { return l.datagramTarget(at) }
+	return conn, func() { proxyDatagrams(conn, target) }, err
+}
+
+// datagramTarget returns where a datagram to a port goes. The result is invalid while the port is paused.
+func (l *loopback) datagramTarget(at loadbalancer.Frontend) netip.AddrPort {
+	if to, paused := l.lookup(at); !paused {
+		return to
+	}
+	return netip.AddrPort{}
+}
+
+// lookup returns a port's target, and whether the port is paused.
+func (l *loopback) lookup(at loadbalancer.Frontend) (to netip.AddrPort, paused bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, paused = l.paused[at]
+	return l.desired[at], paused
+}
+
 // target returns where a connection to a port goes. It waits while a loopback-only port is paused; the
 // table holds the connections to all others. The result is invalid if there is no target.
-func (l *loopback) target(ctx context.Context, at netip.AddrPort) netip.AddrPort {
+func (l *loopback) target(ctx context.Context, at loadbalancer.Frontend) netip.AddrPort {
 	ctx, cancel := context.WithTimeout(ctx, loopbackDialTimeout)
 	defer cancel()
 
 	for {
-		l.mu.Lock()
-		to := l.desired[at]
-		_, paused := l.paused[loadbalancer.Frontend{Addr: at.Addr(), Protocol: loadbalancer.TCP, Port: at.Port()}]
-		l.mu.Unlock()
-
-		if !paused {
+		if to, paused := l.lookup(at); !paused {
 			return to
 		}
 		if !pause(ctx, loopbackPollInterval) {
@@ -142,7 +164,7 @@ func (l *loopback) target(ctx context.Context, at netip.AddrPort) netip.AddrPort
 }
 
 // serve proxies connections until the listener is closed and all connections have ended.
-func (l *loopback) serve(ctx context.Context, ln net.Listener, at netip.AddrPort) {
+func (l *loopback) serve(ctx context.Context, ln net.Listener, at loadbalancer.Frontend) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for {

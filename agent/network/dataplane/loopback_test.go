@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/netip"
@@ -70,6 +71,7 @@ func TestLoopbackProxy(t *testing.T) {
 		}
 		return new(net.ListenConfig).Listen(ctx, "tcp4", addr.String())
 	})
+	l.listenUDP = func(netip.AddrPort) (*net.UDPConn, error) { return nil, errors.ErrUnsupported }
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- l.run(ctx) }()
