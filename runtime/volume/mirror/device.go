@@ -49,6 +49,16 @@ func (d *Device) SetFormatted() {
 	d.primary.changeState(func() { d.primary.formatted = true })
 }
 
+// SetMounting sets whether the device is being mounted, and has no Pod yet. It may then take a little
+// more of a full disk, because the journal can refer to blocks that have never been written.
+func (d *Device) SetMounting(mounting bool) {
+	if mounting {
+		d.primary.image.space.mounting.Store(d.primary)
+	} else {
+		d.primary.image.space.mounting.CompareAndSwap(d.primary, nil)
+	}
+}
+
 // checkAccess returns an error unless the device's user may access a range.
 func (d *Device) checkAccess(off, n int64) error {
 	if d.primary.image.isReverting() {

@@ -78,9 +78,12 @@ func (img *image) roomToGrow() (int64, error) {
 }
 
 // overdraft returns how much of the margin the image may take when no snapshot gives way. A limited
-// file system has stopped growing by then, but needs a few blocks to commit deletions.
+// file system has stopped growing by then, but needs a few blocks to commit deletions. Any file system
+// needs some to replay its journal.
 func (img *image) overdraft() int64 {
-	if !img.policy().Limited {
+	p := img.space.mounting.Load()
+	isMounting := p != nil && p.ctx.Err() == nil
+	if !img.policy().Limited && !isMounting {
 		return 0
 	}
 	return headroom.Margin(img.disk.Size()) / 3

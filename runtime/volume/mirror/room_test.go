@@ -181,6 +181,23 @@ func TestRoomIsFreedInOneOrder(t *testing.T) {
 	})
 }
 
+func TestVolumeThatWaitsGetsRoomOnlyToMount(t *testing.T) {
+	t.Parallel()
+	onHost(t, func(h *host) {
+		v := h.volume("shop", 4, mirrorstate.RoomPolicy{})
+		h.disk.SetFree(0)
+
+		v.copy.Device().SetMounting(true)
+		if !v.grow(1) {
+			t.Fatal("a write of the mount waits")
+		}
+		v.copy.Device().SetMounting(false)
+		if v.grow(1) {
+			t.Fatal("a Pod's write has taken the margin")
+		}
+	})
+}
+
 func TestRoomOfSparedSnapshotIsNotForGrowth(t *testing.T) {
 	t.Parallel()
 	onHost(t, func(h *host) {

@@ -41,6 +41,8 @@ type space struct {
 
 	full   atomic.Bool
 	filled notify.Signal // full has become true
+
+	mounting atomic.Pointer[primary] // see Device.SetMounting
 }
 
 func (img *image) isThin() bool { return img.meta.Load().Record.Thin }

@@ -258,7 +258,7 @@ func (s *server) handle(ctx context.Context, req Request) error {
 	case req.Device != nil:
 		return s.operate(*req.Device)
 	case req.Fence != nil:
-		return s.fences.add(req.Fence.Pod, req.Fence.Groups, req.Fence.Epochs)
+		return s.fence(*req.Fence)
 	case req.Decision != nil:
 		s.deliver(*req.Decision)
 		return nil
@@ -347,6 +347,16 @@ func (s *server) device(ref DeviceRef) (*runningCopy, *mirror.Device, error) {
 	return running, device, nil
 }
 
+// fence prepares the start of a Pod's container. The caller holds s.mu.
+func (s *server) fence(fence Fence) error {
+	for volume, epoch := range fence.Epochs {
+		if _, device, err := s.device(DeviceRef{Volume: volume, Epoch: epoch}); err == nil { // add reports an epoch that has ended
+			device.SetMounting(false)
+		}
+	}
+	return s.fences.add(fence.Pod, fence.Groups, fence.Epochs)
+}
+
 // operate acts on a volume's device. The caller holds s.mu.
 func (s *server) operate(op DeviceOp) error {
 	running, device, err := s.device(DeviceRef{Volume: op.Volume, Epoch: op.Epoch})
@@ -363,6 +373,7 @@ func (s *server) operate(op DeviceOp) error {
 			return err
 		}
 		running.exportedEpoch = op.Epoch
+		device.SetMounting(true)
 	case OpFormatted:
 		device.SetFormatted()
 	case OpIdle:
