@@ -123,7 +123,7 @@ func (u *unpacker) destination(name string) (string, error) {
 }
 
 // file writes a temporary file and renames it into place, so that hard links and open descriptors
-// that refer to the old file are unaffected.
+// that refer to the old file are unaffected. A mount point cannot be replaced, and is overwritten.
 func (u *unpacker) file(h *tar.Header, name string) error {
 	tmp := path.Join(path.Dir(name), fmt.Sprintf(".skein-cp-%d-%d", os.Getpid(), u.entries))
 	f, err := u.root.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -137,10 +137,43 @@ func (u *unpacker) file(h *tar.Header, name string) error {
 	if err == nil {
 		err = u.root.Rename(tmp, name)
 	}
+	if errors.Is(err, unix.EBUSY) {
+		if err = u.overwrite(name, tmp); err == nil {
+			return u.root.Remove(tmp)
+		}
+	}
 	if err != nil {
 		return errors.Join(u.writeError(name, err), u.root.Remove(tmp))
 	}
 	return nil
+}
+
+// overwrite copies the content of source into an existing regular file, which keeps its owner and mode.
+func (u *unpacker) overwrite(name, source string) error {
+	info, err := u.root.Lstat(name)
+	if err != nil {
+		return err
+	}
+	if !info.Mode().IsRegular() {
+		return unix.EBUSY
+	}
+
+	in, err := u.root.Open(source)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	out, err := u.root.OpenFile(name, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+
+	// Truncating afterwards keeps the file's blocks, which a full disk might not return.
+	n, err := io.Copy(out, in)
+	if err == nil {
+		err = out.Truncate(n)
+	}
+	return errors.Join(err, out.Close())
 }
 
 // writeError names the destination in an error about its temporary file.
