@@ -65,6 +65,10 @@ func wikiProgram(spec container.Spec) containertest.Process {
 		return containertest.Process{Runs: time.Second, Code: 1}
 	case spec.ID.Name == "task":
 		return containertest.Process{Runs: time.Second}
+	case spec.ID.Name == "tftp" && build == "silent":
+		return containertest.Process{Runs: containertest.Forever, UDPPorts: []uint16{41234}}
+	case spec.ID.Name == "tftp":
+		return containertest.Process{Runs: containertest.Forever, UDPPorts: []uint16{69}}
 	case build == "closed": // the judge ignores a sample without any CPU time
 		return containertest.Process{Runs: containertest.Forever, Usage: container.Usage{CPU: time.Millisecond}}
 	case build == "overloaded":

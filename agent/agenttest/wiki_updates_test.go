@@ -89,6 +89,22 @@ func TestIdleVersionWithoutItsPortFailsEarly(t *testing.T) {
 	})
 }
 
+func TestTrialComparesUDPPorts(t *testing.T) {
+	inWiki(t, func(w *wiki) {
+		w.mode = "off"
+		w.deadline = "6s"
+		w.mounts = `"data:/data"`
+		w.services = `tftp: {image: "registry.test/wiki:1", restart: always, ports: ["6969:69/udp"]}`
+		w.expectExit(w.launchWith(), 0)
+
+		w.push("silent")
+		w.expectExit(w.launchWith("--pull", "--trial"), exitRolledBack, "UDP port 69 was open before")
+
+		w.push("fixed")
+		w.expectExit(w.launchWith("--pull", "--trial"), 0, "the trial passed")
+	})
+}
+
 func TestApplyDoesNotAnnounceAnErrorPage(t *testing.T) {
 	inWiki(t, func(w *wiki) {
 		w.mode = "off"

@@ -209,5 +209,10 @@ func (c *converter) recordExposed(group []types.ServiceConfig) {
 		for _, port := range tcpPorts(group[i].Expose) {
 			c.out.Trial.Exposed = append(c.out.Trial.Exposed, fmt.Sprintf("%s:%d", objectName(group[0].Name), port))
 		}
+		for _, entry := range group[i].Expose {
+			if ports := parseExposed(entry); len(ports) == 1 && ports[0].Protocol == "udp" {
+				c.out.Trial.Exposed = append(c.out.Trial.Exposed, fmt.Sprintf("%s:%d/udp", objectName(group[0].Name), ports[0].Number))
+			}
+		}
 	}
 }

@@ -50,7 +50,7 @@ services:
   web: {image: web, restart: always, network_mode: "service:my_vpn", expose: [8080, 53/udp]}
 `}, withBuild("1"))
 
-	want := autoupdate.Trial{AllowOverlays: true, Unisolated: true, CheckPath: "/login?next=1", CheckText: "<b>Sign in</b>", Exposed: []string{"my-vpn:8080"}}
+	want := autoupdate.Trial{AllowOverlays: true, Unisolated: true, CheckPath: "/login?next=1", CheckText: "<b>Sign in</b>", Exposed: []string{"my-vpn:8080", "my-vpn:53/udp"}}
 	if diff := cmp.Diff(want, policyOf(t, m).Trial); diff != "" {
 		t.Error(diff)
 	}

@@ -63,11 +63,20 @@ func findListener(family, protocol uint8, target netip.AddrPort, exclude []netip
 // forEachSocket calls fn for each socket of a family and protocol that is in one of the given
 // states.
 func forEachSocket(family, protocol uint8, states uint32, fn func(addr netip.AddrPort, inode uint32)) error {
+	return forEachSocketAt(nil, family, protocol, states, fn)
+}
+
+// forEachSocketAt is like forEachSocket for the network namespace of diag, or of the calling thread
+// if diag is nil.
+func forEachSocketAt(diag *nl.NetlinkSocket, family, protocol uint8, states uint32, fn func(addr netip.AddrPort, inode uint32)) error {
 	payload := make([]byte, diagRequestV2)
 	payload[0] = family
 	payload[1] = protocol
 	binary.NativeEndian.PutUint32(payload[4:], states)
 	req := nl.NewNetlinkRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)
+	if diag != nil {
+		req.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_SOCK_DIAG: {Socket: diag}}
+	}
 	req.AddRawData(payload)
 	return req.ExecuteIter(unix.NETLINK_SOCK_DIAG, nl.SOCK_DIAG_BY_FAMILY, func(b []byte) bool {
 		if len(b) < diagMessage {

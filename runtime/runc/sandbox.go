@@ -280,3 +280,11 @@ func (d *Driver) Listeners(pod string) ([]netip.AddrPort, error) {
 	}
 	return d.namespaces.Listeners(pod)
 }
+
+// UDPSockets returns the unconnected UDP sockets of a Pod that has its own network.
+func (d *Driver) UDPSockets(pod string) ([]netip.AddrPort, error) {
+	if err := checkPod(pod); err != nil {
+		return nil, err
+	}
+	return d.namespaces.UDPSockets(pod)
+}

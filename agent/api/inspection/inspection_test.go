@@ -35,6 +35,7 @@ type project struct {
 	*apitest.World
 	*inspection.Server
 	ports    map[string][]int32
+	udpPorts map[string][]int32 // a Pod without an entry is on an older node
 	serve    func(*skeinv1.RequestPageRequest) *skeinv1.RequestPageResponse
 	problems map[string]string // of pulls, by node
 	logs     map[string]string // by Pod, with the suffix " previous" for that attempt
@@ -68,7 +69,8 @@ func (n fakeNode) PrepareImages(_ context.Context, req *skeinv1.PrepareImagesReq
 func (n fakeNode) OpenPorts(_ context.Context, req *skeinv1.OpenPortsRequest) (*skeinv1.OpenPortsResponse, error) {
 	out := &skeinv1.OpenPortsResponse{Pods: map[string]*skeinv1.PortList{}}
 	for _, uid := range req.GetPodUids() {
-		out.Pods[uid] = &skeinv1.PortList{Ports: slices.Clone(n.ports[uid])}
+		udp, reportsUDP := n.udpPorts[uid]
+		out.Pods[uid] = &skeinv1.PortList{Ports: slices.Clone(n.ports[uid]), UdpPorts: slices.Clone(udp), ReportsUdp: reportsUDP}
 	}
 	return out, n.err()
 }
@@ -147,9 +149,13 @@ func TestPorts(t *testing.T) {
 	p.runPod("web-3", "n2", func(pod *corev1.Pod) { pod.Status.Phase = corev1.PodFailed })
 	p.runPod("rpc-1", "n2", func(pod *corev1.Pod) { pod.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 50051}} })
 	p.ports = map[string][]int32{"web-1": {80, 443}, "web-2": {80, 9090}, "rpc-1": {41234, 50051}}
+	p.udpPorts = map[string][]int32{"web-1": {443, 40001}, "web-2": {443, 40002}}
 
 	got, err := p.Ports(t.Context(), "default")
-	if diff := cmp.Diff(map[string][]int32{"web": {80}, "rpc": {50051}}, got); diff != "" {
+	want := release.OpenPorts{
+		TCP: map[string][]int32{"web": {80}, "rpc": {50051}}, UDP: map[string][]int32{"web": {443}}, UDPUnknown: map[string]bool{"rpc": true},
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("Ports: %v (-want +got):\n%s", err, diff)
 	}
 }

@@ -39,10 +39,10 @@ func (m *Move) pods(namespace string) ([]*corev1.Pod, error) {
 }
 
 // Ports is like Server.Ports.
-func (m *Move) Ports(ctx context.Context, namespace string) (map[string][]int32, error) {
+func (m *Move) Ports(ctx context.Context, namespace string) (release.OpenPorts, error) {
 	pods, err := m.pods(namespace)
 	if err != nil {
-		return nil, err
+		return release.OpenPorts{}, err
 	}
 	return m.Server.commonPorts(ctx, pods)
 }

@@ -125,7 +125,7 @@ func TestPortsOmitsThoseOfTheHost(t *testing.T) {
 	p.runPod("home-1", "n1", func(pod *corev1.Pod) { pod.Spec.HostNetwork = true })
 	p.ports = map[string][]int32{"home-1": {22, 8123}}
 
-	if got, err := p.Ports(t.Context(), "default"); len(got) > 0 || err != nil {
+	if got, err := p.Ports(t.Context(), "default"); len(got.TCP) > 0 || err != nil {
 		t.Errorf("Ports = %v, %v, want none", got, err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/internal/proxylabel"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -24,31 +25,44 @@ const (
 
 // Ports returns the ports on which all running Pods of each service listen. It omits Pods on the host's
 // network, whose listeners include those of other programs.
-func (s *Server) Ports(ctx context.Context, namespace string) (map[string][]int32, error) {
+func (s *Server) Ports(ctx context.Context, namespace string) (release.OpenPorts, error) {
 	pods, err := s.runningPods(namespace)
 	if err != nil {
-		return nil, err
+		return release.OpenPorts{}, err
 	}
 	return s.commonPorts(ctx, pods)
 }
 
-func (s *Server) commonPorts(ctx context.Context, pods []*corev1.Pod) (map[string][]int32, error) {
+func (s *Server) commonPorts(ctx context.Context, pods []*corev1.Pod) (release.OpenPorts, error) {
 	pods = slices.DeleteFunc(pods, func(pod *corev1.Pod) bool { return pod.Spec.HostNetwork })
 	open, err := s.openPorts(ctx, pods)
 	if err != nil {
-		return nil, err
+		return release.OpenPorts{}, err
 	}
 
-	common := map[string][]int32{}
+	common := release.OpenPorts{TCP: map[string][]int32{}, UDP: map[string][]int32{}, UDPUnknown: map[string]bool{}}
 	for _, pod := range pods {
-		ports := slices.DeleteFunc(open[string(pod.UID)].GetPorts(), func(port int32) bool { return mayBeRandom(pod, port) })
-		if others, found := common[serviceOf(pod)]; found {
-			ports = slices.DeleteFunc(ports, func(port int32) bool { return !slices.Contains(others, port) })
+		service := serviceOf(pod)
+		list, hasSandbox := open[string(pod.UID)]
+		intersect(common.TCP, service, slices.DeleteFunc(list.GetPorts(), func(port int32) bool { return mayBeRandom(pod, port) }))
+		intersect(common.UDP, service, list.GetUdpPorts())
+		if hasSandbox && !list.GetReportsUdp() {
+			common.UDPUnknown[service] = true
 		}
-		common[serviceOf(pod)] = ports
 	}
-	maps.DeleteFunc(common, func(_ string, ports []int32) bool { return len(ports) == 0 })
+
+	isEmpty := func(_ string, ports []int32) bool { return len(ports) == 0 }
+	maps.DeleteFunc(common.TCP, isEmpty)
+	maps.DeleteFunc(common.UDP, isEmpty)
 	return common, nil
+}
+
+// intersect limits the common ports of a service to those of one more Pod.
+func intersect(common map[string][]int32, service string, ports []int32) {
+	if others, found := common[service]; found {
+		ports = slices.DeleteFunc(ports, func(port int32) bool { return !slices.Contains(others, port) })
+	}
+	common[service] = ports
 }
 
 // openPorts returns the ports of Pods by UID, with one call to each node.

@@ -115,7 +115,7 @@ func (c *Controller) observeMoved(ctx context.Context, m *movedRun, inspector ch
 
 	m.observer.Next()
 	project := checks.Project{Inspector: inspector, Namespace: m.Namespace}
-	m.seen, err = project.Observe(ctx, &m.Baseline, start, func(open map[string][]int32) ([]judge.Service, error) {
+	m.seen, err = project.Observe(ctx, &m.Baseline, start, func(open release.OpenPorts) ([]judge.Service, error) {
 		services, err := m.observer.RunServices(m.run, &m.Baseline, m.Exited, open)
 		return slices.DeleteFunc(services, func(s judge.Service) bool { return !m.Judges(s.Name) }), err
 	})

@@ -107,7 +107,7 @@ func (r *runner) judgeUpdate(ctx context.Context, run *release.Run) (time.Durati
 		})
 	}
 
-	seen, err := r.checksOf(review).Observe(ctx, review.Baseline, r.review.start, func(open map[string][]int32) ([]judge.Service, error) {
+	seen, err := r.checksOf(review).Observe(ctx, review.Baseline, r.review.start, func(open release.OpenPorts) ([]judge.Service, error) {
 		services, err := r.observer.RunServices(run, review.Baseline, review.Exited, open)
 		return slices.DeleteFunc(services, func(s judge.Service) bool {
 			step := run.Step(s.Name)

@@ -106,7 +106,7 @@ func (r *trialRunner) judgeVersion(ctx context.Context, h *history.Copy, settle 
 
 func (r *trialRunner) observeVersion(ctx context.Context, h *history.Copy) (seen judge.Observation, err error) {
 	t := h.Trial
-	services := func(open map[string][]int32) ([]judge.Service, error) {
+	services := func(open release.OpenPorts) ([]judge.Service, error) {
 		return r.observer.RunServices(h.Run, &t.Baseline, t.Exited, open)
 	}
 

@@ -154,6 +154,14 @@ func (s Sandboxes) Listeners(uid string) ([]netip.AddrPort, error) {
 	return s.Guard.cfg.Host.Listeners(t.pid)
 }
 
+// UDPSockets implements inspect.Sandboxes. A move does not compare UDP ports.
+func (s Sandboxes) UDPSockets(uid string) ([]netip.AddrPort, error) {
+	if isDocker(uid) {
+		return nil, errors.ErrUnsupported
+	}
+	return s.Pods.UDPSockets(uid)
+}
+
 // Dial implements inspect.Sandboxes.
 func (s Sandboxes) Dial(ctx context.Context, uid, network, address string) (net.Conn, error) {
 	if !isDocker(uid) {

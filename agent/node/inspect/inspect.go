@@ -31,6 +31,8 @@ const (
 // Sandboxes gives access to the network namespaces of Pods, by UID.
 type Sandboxes interface {
 	Listeners(pod string) ([]netip.AddrPort, error)
+	// UDPSockets may return errors.ErrUnsupported.
+	UDPSockets(pod string) ([]netip.AddrPort, error)
 	Dial(ctx context.Context, pod, network, address string) (net.Conn, error)
 }
 
@@ -102,22 +104,36 @@ func (i *Inspector) pull(ctx context.Context, req imagepull.Request) (string, er
 func (i *Inspector) OpenPorts(_ context.Context, req *skeinv1.OpenPortsRequest) (*skeinv1.OpenPortsResponse, error) {
 	out := &skeinv1.OpenPortsResponse{Pods: map[string]*skeinv1.PortList{}}
 	for _, uid := range req.GetPodUids() {
-		listeners, err := i.Sandboxes.Listeners(uid)
+		ports, err := i.portsOf(uid)
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, container.ErrNotFound) {
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-
-		var ports []int32
-		for _, l := range listeners {
-			if !l.Addr().IsLoopback() {
-				ports = append(ports, int32(l.Port()))
-			}
-		}
-		slices.Sort(ports)
-		out.Pods[uid] = &skeinv1.PortList{Ports: slices.Compact(ports)}
+		out.Pods[uid] = ports
 	}
 	return out, nil
+}
+
+func (i *Inspector) portsOf(pod string) (*skeinv1.PortList, error) {
+	tcp, err := i.Sandboxes.Listeners(pod)
+	if err != nil {
+		return nil, err
+	}
+	udp, err := i.Sandboxes.UDPSockets(pod)
+	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		return nil, err
+	}
+	return &skeinv1.PortList{Ports: reachablePorts(tcp), UdpPorts: reachablePorts(udp), ReportsUdp: err == nil}, nil
+}
+
+func reachablePorts(sockets []netip.AddrPort) (ports []int32) {
+	for _, s := range sockets {
+		if !s.Addr().IsLoopback() {
+			ports = append(ports, int32(s.Port()))
+		}
+	}
+	slices.Sort(ports)
+	return slices.Compact(ports)
 }

@@ -32,6 +32,10 @@ func (sandbox) Listeners(pod string) (listeners []netip.AddrPort, _ error) {
 	return listeners, nil
 }
 
+func (sandbox) UDPSockets(string) ([]netip.AddrPort, error) {
+	return []netip.AddrPort{netip.MustParseAddrPort("[::]:69"), netip.MustParseAddrPort("127.0.0.1:53")}, nil
+}
+
 func (s sandbox) Dial(ctx context.Context, _, network, address string) (net.Conn, error) {
 	if address != "10.0.0.5:80" {
 		return nil, errors.New("connection refused")
@@ -44,6 +48,21 @@ func TestOpenPorts(t *testing.T) {
 	got, err := i.OpenPorts(t.Context(), &skeinv1.OpenPortsRequest{PodUids: []string{"deleted", "web"}})
 	if !slices.Equal(got.GetPods()["web"].GetPorts(), []int32{80, 443}) {
 		t.Errorf("OpenPorts = %v, %v, want 80 and 443", got, err)
+	}
+	if web := got.GetPods()["web"]; !web.GetReportsUdp() || !slices.Equal(web.GetUdpPorts(), []int32{69}) {
+		t.Errorf("OpenPorts = %v, want UDP port 69", got)
+	}
+}
+
+type withoutUDP struct{ sandbox }
+
+func (withoutUDP) UDPSockets(string) ([]netip.AddrPort, error) { return nil, errors.ErrUnsupported }
+
+func TestOpenPortsWithoutUDPSupport(t *testing.T) {
+	i := &Inspector{Sandboxes: withoutUDP{}}
+	got, err := i.OpenPorts(t.Context(), &skeinv1.OpenPortsRequest{PodUids: []string{"web"}})
+	if web := got.GetPods()["web"]; web.GetReportsUdp() || len(web.GetPorts()) != 2 {
+		t.Errorf("OpenPorts = %v, %v, want only the TCP ports", got, err)
 	}
 }
 

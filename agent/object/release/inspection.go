@@ -15,11 +15,21 @@ type Inspection struct {
 	Detailed bool `json:"detailed,omitempty"`
 	// Unused has those of Ports that no client is known to use.
 	Unused map[string][]int32 `json:"unused,omitempty"`
+	// UDPPorts has the sorted UDP ports that a service declares and has bound, by service.
+	UDPPorts map[string][]int32 `json:"udpPorts,omitempty"`
 	// Neighbors has ServiceActivity.Neighbors by service.
 	Neighbors map[string][]string `json:"neighbors,omitempty"`
 	Check     PageCheck           `json:"check,omitzero"`
 	// Unchecked describes the parts of the project that no check covers.
 	Unchecked []string `json:"unchecked,omitempty"`
+}
+
+// OpenPorts has the sorted ports that all running Pods of a service have open, by service.
+type OpenPorts struct {
+	TCP map[string][]int32
+	UDP map[string][]int32 // includes the sockets of clients
+	// UDPUnknown has the services with a Pod whose node does not report UDP sockets.
+	UDPUnknown map[string]bool
 }
 
 // Page returns the page with an address, or nil.

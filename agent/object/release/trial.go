@@ -74,7 +74,7 @@ type Trial struct {
 	Overlay    *Overlay  `json:"overlay,omitempty"`
 	Unisolated bool      `json:"unisolated,omitempty"` // the new version runs once, with outgoing traffic
 	Check      PageCheck `json:"check,omitzero"`
-	Exposed    []string  `json:"exposed,omitempty"`   // each as SERVICE:PORT
+	Exposed    []string  `json:"exposed,omitempty"`   // each as SERVICE:PORT or SERVICE:PORT/udp
 	Broken     bool      `json:"broken,omitempty"`    // an update has left the earlier version failing
 	OnlyPulls  bool      `json:"onlyPulls,omitempty"` // the release changes nothing but pulled images
 

@@ -275,7 +275,9 @@ func (x *OpenPortsResponse) GetPods() map[string]*PortList {
 
 type PortList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ports         []int32                `protobuf:"varint,1,rep,packed,name=ports,proto3" json:"ports,omitempty"` // sorted
+	Ports         []int32                `protobuf:"varint,1,rep,packed,name=ports,proto3" json:"ports,omitempty"`                       // TCP; sorted
+	UdpPorts      []int32                `protobuf:"varint,2,rep,packed,name=udp_ports,json=udpPorts,proto3" json:"udp_ports,omitempty"` // sorted; includes those of clients
+	ReportsUdp    bool                   `protobuf:"varint,3,opt,name=reports_udp,json=reportsUdp,proto3" json:"reports_udp,omitempty"`  // false on an older node, or if the kernel cannot list UDP sockets
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -315,6 +317,20 @@ func (x *PortList) GetPorts() []int32 {
 		return x.Ports
 	}
 	return nil
+}
+
+func (x *PortList) GetUdpPorts() []int32 {
+	if x != nil {
+		return x.UdpPorts
+	}
+	return nil
+}
+
+func (x *PortList) GetReportsUdp() bool {
+	if x != nil {
+		return x.ReportsUdp
+	}
+	return false
 }
 
 type RequestPageRequest struct {
@@ -599,9 +615,12 @@ const file_skein_v1_inspection_proto_rawDesc = "" +
 	"\x04pods\x18\x01 \x03(\v2%.skein.v1.OpenPortsResponse.PodsEntryR\x04pods\x1aK\n" +
 	"\tPodsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12(\n" +
-	"\x05value\x18\x02 \x01(\v2\x12.skein.v1.PortListR\x05value:\x028\x01\" \n" +
+	"\x05value\x18\x02 \x01(\v2\x12.skein.v1.PortListR\x05value:\x028\x01\"^\n" +
 	"\bPortList\x12\x14\n" +
-	"\x05ports\x18\x01 \x03(\x05R\x05ports\"\xe1\x02\n" +
+	"\x05ports\x18\x01 \x03(\x05R\x05ports\x12\x1b\n" +
+	"\tudp_ports\x18\x02 \x03(\x05R\budpPorts\x12\x1f\n" +
+	"\vreports_udp\x18\x03 \x01(\bR\n" +
+	"reportsUdp\"\xe1\x02\n" +
 	"\x12RequestPageRequest\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\x05R\x04port\x12\x10\n" +

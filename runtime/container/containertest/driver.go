@@ -35,6 +35,7 @@ type Process struct {
 	Message        string              // termination message, used if the Spec has a MessagePath
 	Usage          container.Usage
 	Ports          []uint16 // TCP ports that Listeners reports while the process runs
+	UDPPorts       []uint16 // like Ports, for UDPSockets
 	// Dial handles connections to the container's Pod. It returns the client's end, and must serve
 	// the other end itself. If Dial is nil, the container does not listen.
 	Dial func(network, address string) (net.Conn, error)

@@ -13,7 +13,16 @@ import (
 )
 
 // Listeners returns the Ports of a Pod's running containers.
-func (d *Driver) Listeners(pod string) (listeners []netip.AddrPort, _ error) {
+func (d *Driver) Listeners(pod string) ([]netip.AddrPort, error) {
+	return d.sockets(pod, func(p Process) []uint16 { return p.Ports })
+}
+
+// UDPSockets returns the UDPPorts of a Pod's running containers.
+func (d *Driver) UDPSockets(pod string) ([]netip.AddrPort, error) {
+	return d.sockets(pod, func(p Process) []uint16 { return p.UDPPorts })
+}
+
+func (d *Driver) sockets(pod string, portsOf func(Process) []uint16) (listeners []netip.AddrPort, _ error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -24,7 +33,7 @@ func (d *Driver) Listeners(pod string) (listeners []netip.AddrPort, _ error) {
 		if id.Pod != pod || b.status.State != container.Running {
 			continue
 		}
-		for _, port := range b.proc.Ports {
+		for _, port := range portsOf(b.proc) {
 			listeners = append(listeners, netip.AddrPortFrom(netip.IPv4Unspecified(), port))
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 )
 
-// Survey examines the running version once. live has the project's workloads, Services and Ingresses.
-func (p Project) Survey(ctx context.Context, live []object.Object) (found release.Inspection, err error) {
+// survey examines the running version once.
+func (p Project) survey(ctx context.Context, live []object.Object, open release.OpenPorts) (found release.Inspection, err error) {
 	var activity release.ProjectActivity
 	if p.Detailed {
 		found.Detailed = true
@@ -24,10 +24,7 @@ func (p Project) Survey(ctx context.Context, live []object.Object) (found releas
 		}
 	}
 
-	found.Ports, err = p.ports(ctx)
-	if err != nil {
-		return found, err
-	}
+	found.Ports = open.TCP
 	found.Pages, err = p.pages(ctx, release.PageQuery{Detailed: found.Detailed, Open: found.Ports, Check: found.Check})
 	if err != nil || !p.Detailed {
 		return found, err
@@ -40,14 +37,18 @@ func (p Project) Survey(ctx context.Context, live []object.Object) (found releas
 			found.Neighbors[service] = a.Neighbors
 		}
 	}
-	found.Unchecked = unchecked(&found, live)
 	return found, nil
 }
 
 // Baseline records how the running version works. It requests the pages again, and keeps what is stable.
-// desired has the objects of the next release, or is nil if that changes only images.
+// live has the project's workloads, Services and Ingresses. desired has the objects of the next release,
+// or is nil if that changes only images.
 func (p Project) Baseline(ctx context.Context, live, desired []object.Object) (release.Inspection, error) {
-	baseline, err := p.Survey(ctx, live)
+	open, err := p.ports(ctx)
+	if err != nil {
+		return release.Inspection{}, err
+	}
+	baseline, err := p.survey(ctx, live, open)
 	if err != nil {
 		return baseline, err
 	}
@@ -58,6 +59,7 @@ func (p Project) Baseline(ctx context.Context, live, desired []object.Object) (r
 
 	err = p.keepStable(ctx, &baseline)
 	baseline.Unchecked = unchecked(&baseline, slices.Concat(desired, live))
+	p.addUDPPorts(&baseline, open, live, desired)
 	return baseline, err
 }
 

@@ -26,9 +26,9 @@ const (
 
 // An Inspector examines the Pods of a project from their nodes, also while the project is closed.
 type Inspector interface {
-	// Ports returns release.Inspection.Ports. It omits ports that a program has left to the kernel to
-	// choose, and those that are open only on loopback.
-	Ports(ctx context.Context, namespace string) (map[string][]int32, error)
+	// Ports omits the ports that are open only on loopback, and the TCP ports that a program has left to
+	// the kernel to choose.
+	Ports(ctx context.Context, namespace string) (release.OpenPorts, error)
 	// Pages requests the front page of each site. It returns an error only if it cannot ask a node.
 	Pages(ctx context.Context, namespace string, query release.PageQuery) ([]release.Page, error)
 	// Activity works for open projects too. It needs release.RehearsalFormat.
@@ -43,18 +43,18 @@ type Project struct {
 	// These fields apply to a new baseline. Later observations follow that baseline.
 	Detailed bool // the cluster has release.RehearsalFormat
 	Check    release.PageCheck
-	Exposed  []string // SERVICE:PORT for each entry of "expose", which no object records
+	Exposed  []string // SERVICE:PORT or SERVICE:PORT/udp for each entry of "expose", which no object records
 }
 
 // A ServiceReader returns the state of a project's services, given their open ports.
-type ServiceReader = func(open map[string][]int32) ([]judge.Service, error)
+type ServiceReader = func(open release.OpenPorts) ([]judge.Service, error)
 
 // Observe examines a version that began to start at start. It returns only the errors of services; a
 // node that does not respond makes the observation incomplete.
 func (p Project) Observe(ctx context.Context, baseline *release.Inspection, start time.Time, services ServiceReader) (seen judge.Observation, err error) {
-	var callErr error
-	seen.Ports, callErr = p.ports(ctx)
-	seen.Services, err = services(seen.Ports)
+	open, callErr := p.ports(ctx)
+	seen.Ports = open.TCP
+	seen.Services, err = services(open)
 	if err != nil {
 		return seen, err
 	}
@@ -109,14 +109,14 @@ func (p Project) Pages(ctx context.Context, baseline *release.Inspection) ([]rel
 	if err != nil {
 		return nil, err
 	}
-	return p.pages(ctx, queryAfter(baseline, open))
+	return p.pages(ctx, queryAfter(baseline, open.TCP))
 }
 
 func queryAfter(baseline *release.Inspection, open map[string][]int32) release.PageQuery {
 	return release.PageQuery{Baseline: baseline, Detailed: baseline.Detailed, Open: open, Check: baseline.Check}
 }
 
-func (p Project) ports(ctx context.Context) (map[string][]int32, error) {
+func (p Project) ports(ctx context.Context) (release.OpenPorts, error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	return p.Inspector.Ports(ctx, p.Namespace)

@@ -27,8 +27,8 @@ type fakeNodes struct {
 	activity func() release.ServiceActivity
 }
 
-func (n fakeNodes) Ports(context.Context, string) (map[string][]int32, error) {
-	return map[string][]int32{"web": slices.Clone(n.ports)}, nil
+func (n fakeNodes) Ports(context.Context, string) (release.OpenPorts, error) {
+	return release.OpenPorts{TCP: map[string][]int32{"web": slices.Clone(n.ports)}}, nil
 }
 
 // Pages omits a page that has not responded in the baseline, like the real inspector.
@@ -51,7 +51,7 @@ func titled(title string) release.Page {
 	return release.Page{Address: "shop.test/", Service: "web", Status: 200, Content: release.PageContent{Path: "/", Title: title}}
 }
 
-func webIsUp(map[string][]int32) ([]judge.Service, error) {
+func webIsUp(release.OpenPorts) ([]judge.Service, error) {
 	return []judge.Service{{Name: "web", Begun: true}}, nil
 }
 

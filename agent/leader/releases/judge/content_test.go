@@ -95,3 +95,20 @@ func TestPortError(t *testing.T) {
 		}
 	}
 }
+
+func TestUDPPortError(t *testing.T) {
+	baseline := &release.Inspection{UDPPorts: map[string][]int32{"dns": {53}}}
+	for name, tt := range map[string]struct {
+		open  release.OpenPorts
+		fails bool
+	}{
+		"bound":      {release.OpenPorts{UDP: map[string][]int32{"dns": {53}}}, false},
+		"other port": {release.OpenPorts{UDP: map[string][]int32{"dns": {5353}}}, true},
+		"only TCP":   {release.OpenPorts{TCP: map[string][]int32{"dns": {53}}}, true},
+		"older node": {release.OpenPorts{UDPUnknown: map[string]bool{"dns": true}}, false},
+	} {
+		if got := UDPPortError(baseline, "dns", tt.open); (got != "") != tt.fails {
+			t.Errorf("%s: got %q", name, got)
+		}
+	}
+}

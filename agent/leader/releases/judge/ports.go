@@ -26,6 +26,20 @@ func PortError(baseline *release.Inspection, service string, open []int32) strin
 	return fmt.Sprintf("port %d was open before, and is not now", needed[0])
 }
 
+// UDPPortError describes a UDP port that a service has not bound again, or returns "".
+func UDPPortError(baseline *release.Inspection, service string, open release.OpenPorts) string {
+	if open.UDPUnknown[service] {
+		return ""
+	}
+
+	for _, port := range baseline.UDPPorts[service] {
+		if !slices.Contains(open.UDP[service], port) {
+			return fmt.Sprintf("UDP port %d was open before, and is not now", port)
+		}
+	}
+	return ""
+}
+
 func closedPorts(baseline *release.Inspection, service string, open []int32) []int32 {
 	return slices.DeleteFunc(slices.Clone(baseline.Ports[service]), func(port int32) bool { return slices.Contains(open, port) })
 }

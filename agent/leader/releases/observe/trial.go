@@ -62,7 +62,7 @@ func (c *Cluster) revertProblem(u *release.Undo) string {
 
 // RunServices returns the state of the services that a run starts, given their open ports. exited lists
 // those that had exited in the earlier version.
-func (o *Observer) RunServices(run *release.Run, baseline *release.Inspection, exited []string, open map[string][]int32) (services []judge.Service, _ error) {
+func (o *Observer) RunServices(run *release.Run, baseline *release.Inspection, exited []string, open release.OpenPorts) (services []judge.Service, _ error) {
 	graph := depgraph.Graph{}
 	for i := range run.Steps {
 		graph[run.Steps[i].Service] = run.Steps[i].Needs
@@ -77,7 +77,7 @@ func (o *Observer) RunServices(run *release.Run, baseline *release.Inspection, e
 		if s.Begun {
 			s.RanOnce = slices.Contains(exited, s.Name)
 			mayExit := step.IsJob() || step.New || s.RanOnce
-			if err := o.examine(&s, step, baseline, open[s.Name], mayExit); err != nil {
+			if err := o.examine(&s, step, baseline, open, mayExit); err != nil {
 				return nil, err
 			}
 		}
@@ -87,7 +87,7 @@ func (o *Observer) RunServices(run *release.Run, baseline *release.Inspection, e
 }
 
 // examine adds the state of a step's Pods to s.
-func (o *Observer) examine(s *judge.Service, step *release.Step, baseline *release.Inspection, open []int32, mayExit bool) error {
+func (o *Observer) examine(s *judge.Service, step *release.Step, baseline *release.Inspection, open release.OpenPorts, mayExit bool) error {
 	status, err := o.Status(step)
 	if err != nil {
 		return err
@@ -114,9 +114,9 @@ func (o *Observer) examine(s *judge.Service, step *release.Step, baseline *relea
 	}
 
 	template, _ := object.PodTemplateOf(workload)
-	expected := baseline.Ports[s.Name]
+	expected := slices.Concat(baseline.Ports[s.Name], baseline.UDPPorts[s.Name])
 	s.Checked = podspec.Probed(template.Spec) || len(expected) > 0
-	portError := judge.PortError(baseline, s.Name, open)
+	portError := cmp.Or(judge.PortError(baseline, s.Name, open.TCP[s.Name]), judge.UDPPortError(baseline, s.Name, open))
 	s.Listening = portError == ""
 	s.ProbeInterval = probeInterval(template.Spec)
 	if s.Unhealthy && workload.GetAnnotations()[object.AnnotationFailureAction] == object.FailureActionRollback {

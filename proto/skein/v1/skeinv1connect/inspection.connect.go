@@ -63,7 +63,7 @@ var (
 type InspectionPeerServiceClient interface {
 	// PrepareImages pulls and unpacks images, and keeps them for the time that a trial needs to begin.
 	PrepareImages(context.Context, *v1.PrepareImagesRequest) (*v1.PrepareImagesResponse, error)
-	// OpenPorts returns the TCP ports on which Pods accept connections from other Pods.
+	// OpenPorts returns the ports on which Pods accept traffic from other Pods.
 	OpenPorts(context.Context, *v1.OpenPortsRequest) (*v1.OpenPortsResponse, error)
 	// RequestPage sends one GET request to a Pod from inside its network namespace.
 	RequestPage(context.Context, *v1.RequestPageRequest) (*v1.RequestPageResponse, error)
@@ -79,7 +79,7 @@ func NewInspectionPeerServiceClient(client *connect.Client) InspectionPeerServic
 type InspectionPeerServiceHandler interface {
 	// PrepareImages pulls and unpacks images, and keeps them for the time that a trial needs to begin.
 	PrepareImages(context.Context, *v1.PrepareImagesRequest) (*v1.PrepareImagesResponse, error)
-	// OpenPorts returns the TCP ports on which Pods accept connections from other Pods.
+	// OpenPorts returns the ports on which Pods accept traffic from other Pods.
 	OpenPorts(context.Context, *v1.OpenPortsRequest) (*v1.OpenPortsResponse, error)
 	// RequestPage sends one GET request to a Pod from inside its network namespace.
 	RequestPage(context.Context, *v1.RequestPageRequest) (*v1.RequestPageResponse, error)
