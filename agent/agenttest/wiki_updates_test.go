@@ -77,15 +77,34 @@ func TestUpdateWaitsWhileTheSiteDoesNotRespond(t *testing.T) {
 
 func TestIdleVersionWithoutItsPortFailsEarly(t *testing.T) {
 	skipUnlessLong(t)
+	t.Parallel()
+	for name, mounts := range map[string]string{"with a trial": `"data:/data"`, "without data": ""} {
+		t.Run(name, func(t *testing.T) {
+			inWiki(t, func(w *wiki) {
+				w.mode = "off"
+				w.deadline = "5m"
+				w.mounts = mounts
+				w.expectExit(w.launchWith(), 0)
+
+				w.push("closed")
+				w.expectExit(w.launchWith("--pull", "--trial"), exitRolledBack, "has been idle for 1m30s", "port 8000")
+				w.awaitBuild("first")
+			})
+		})
+	}
+}
+
+func TestUpdateWithoutTrialReportsItsFailingCheck(t *testing.T) {
 	inWiki(t, func(w *wiki) {
+		const reason = "port 8000 was open before, and is not now"
 		w.mode = "off"
-		w.deadline = "5m"
-		w.mounts = `"data:/data"`
 		w.expectExit(w.launchWith(), 0)
 
 		w.push("closed")
-		w.expectExit(w.launchWith("--pull", "--trial"), exitRolledBack, "has been idle for 1m30s", "port 8000")
-		w.awaitBuild("first")
+		apply := w.launchWith("--pull", "--trial")
+		w.expectText(w.awaitOutput("does not pass its checks yet", "status"), reason)
+		w.expectText(w.manage("rollout", "status"), "checking the new version: service web is not up: "+reason)
+		w.expectExit(apply, exitRolledBack, "does not pass its checks yet: service web is not up: "+reason)
 	})
 }
 

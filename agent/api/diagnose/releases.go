@@ -111,6 +111,9 @@ func (dg *Diagnoser) addReleases(ctx context.Context, o *Overview, histories []*
 		head := h.Head()
 		switch {
 		case head == nil, h.Undo != nil, h.Hold != nil && !h.Run.Active():
+		case h.RunOf(head).Active() && h.Run.Failure() == nil && h.Run.Review.IsFailing():
+			o.Warnings = append(o.Warnings, fmt.Sprintf("%s of %s does not pass its checks yet: %s; it is rolled back if that lasts",
+				h.Label(head.Number), h.Subject(), h.Run.Review.Failing))
 		case h.RunOf(head).Active() && h.Run.Halt == nil:
 			o.Notes = append(o.Notes, fmt.Sprintf("%s is applying %s of %s: %s", head.User, h.Label(head.Number), h.Subject(), h.Activity()))
 		case head.Problem != nil && head.Summary != "":

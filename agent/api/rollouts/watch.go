@@ -158,6 +158,9 @@ func (r *handler) runProgress(h *release.History) *skeinv1.ReleaseProgress {
 	if run.Review != nil {
 		out.Warnings = slices.Concat(run.Warnings, run.Review.Remarks)
 	}
+	if run.Review.IsFailing() && run.Failure() == nil { // visitors already reach the new version
+		out.Warnings = append(out.Warnings, "the new version does not pass its checks yet: "+run.Review.Failing)
+	}
 	if run.Active() {
 		out.Activity = h.Activity()
 	}

@@ -20,6 +20,9 @@ import (
 // baselineTimeout is how long a review tries to examine the earlier version.
 const baselineTimeout = time.Minute
 
+// failingDelay is how long a version may take to start before its failing check is reported.
+const failingDelay = 10 * time.Second
+
 // reviewMemory is what a runner remembers about a release.Review. Another leader judges from the start.
 type reviewMemory struct {
 	findings plan.Findings
@@ -101,10 +104,7 @@ func (r *runner) judgeUpdate(ctx context.Context, run *release.Run) (time.Durati
 	review := run.Review
 	if r.review.judge == nil {
 		r.review.start = time.Now()
-		r.review.judge = judge.New(judge.Rules{
-			Project: r.key.Namespace, Settle: review.Settle, Deadline: review.Deadline, ErrorTime: review.Settle, Baseline: *review.Baseline,
-			OnChange: judge.ReportChange, Resumed: true,
-		})
+		r.review.judge = judge.New(judge.ReviewRules(r.key.Namespace, review))
 	}
 
 	seen, err := r.checksOf(review).Observe(ctx, review.Baseline, r.review.start, func(open release.OpenPorts) ([]judge.Service, error) {
@@ -122,6 +122,11 @@ func (r *runner) judgeUpdate(ctx context.Context, run *release.Run) (time.Durati
 	if result.Verdict != "" {
 		r.review.findings = findingsOf(result)
 		return 0, nil
+	}
+
+	r.review.findings.Failing = ""
+	if result.Failing && seen.Elapsed >= failingDelay {
+		r.review.findings.Failing = plan.Clip(result.Reason)
 	}
 	return activeInterval, r.startAgain(ctx, r.key.Namespace, result.Replace)
 }

@@ -170,6 +170,9 @@ func (r *Run) Activity() string {
 	if names := serviceNames(r.In(StepPending)); names != "" {
 		return "waiting for the dependencies of " + names
 	}
+	if r.Review.IsFailing() {
+		return "checking the new version: " + r.Review.Failing
+	}
 	if r.Review.Undecided() {
 		return "checking the new version"
 	}

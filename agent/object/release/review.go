@@ -12,6 +12,7 @@ type Review struct {
 	Exposed  []string      `json:"exposed,omitempty"`
 
 	Baseline *Inspection `json:"baseline,omitempty"` // of the earlier version
+	Failing  string      `json:"failing,omitempty"`  // a check that may still pass before the Deadline
 	Verdict  Verdict     `json:"verdict,omitempty"`
 	Remarks  []string    `json:"remarks,omitempty"` // as in Trial
 }
@@ -21,3 +22,6 @@ func (r *Review) Undecided() bool { return r != nil && r.Verdict == "" }
 
 // NeedsBaseline reports whether the earlier version has yet to be examined. r may be nil.
 func (r *Review) NeedsBaseline() bool { return r.Undecided() && r.Baseline == nil }
+
+// IsFailing reports whether the review is waiting for a check that does not pass. r may be nil.
+func (r *Review) IsFailing() bool { return r.Undecided() && r.Failing != "" }

@@ -18,6 +18,8 @@ type Result struct {
 	Cause   release.Cause   // of a verdict against the version; empty means release.CauseFailed
 	Hint    string
 	Remarks []string // differences that do not fail the version
+	// Failing is true if the wait is for a check that does not pass yet.
+	Failing bool
 	// Left is the rest of the settling time, while all checks pass.
 	Left time.Duration
 	// Replace lists the stopped Pods that get a second start.
@@ -171,7 +173,7 @@ func (j *Judge) await(o Observation, failing []failingCheck) Result {
 
 	switch {
 	case o.Elapsed < j.rules.Deadline:
-		return Result{Service: first.Service, Reason: first.Reason}
+		return Result{Service: first.Service, Reason: first.Reason, Failing: true}
 	case working >= 0:
 		return j.tooSlow(o, failing[working])
 	}

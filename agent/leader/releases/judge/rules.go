@@ -54,10 +54,22 @@ func TrialRules(project string, t *release.Trial, settle time.Duration) Rules {
 			rules.OnChange = RejectChange
 		}
 
-		// An open project may be waiting for another server, and a longer deadline announces a slow start.
+		// An unisolated run may be waiting for another server, and a longer deadline announces a slow start.
 		if rules.Closed && t.Deadline <= release.DefaultDeadline {
 			rules.IdleTime = trialIdleTime
 		}
+	}
+	return rules
+}
+
+// ReviewRules returns the rules for an update of a project that stays open. Its visitors reach the new
+// version, so an idle service with a closed port fails as soon as in a closed run.
+func ReviewRules(project string, r *release.Review) Rules {
+	rules := Rules{
+		Project: project, Settle: r.Settle, Deadline: r.Deadline, ErrorTime: r.Settle, Baseline: *r.Baseline, OnChange: ReportChange, Resumed: true,
+	}
+	if r.Deadline <= release.DefaultDeadline {
+		rules.IdleTime = trialIdleTime
 	}
 	return rules
 }

@@ -31,3 +31,11 @@ func TestTrialRules(t *testing.T) {
 		}
 	}
 }
+
+func TestReviewRulesLimitTheIdleTime(t *testing.T) {
+	for deadline, want := range map[time.Duration]time.Duration{release.DefaultDeadline: trialIdleTime, time.Hour: 0} {
+		if got := ReviewRules("", &release.Review{Deadline: deadline, Baseline: &release.Inspection{}}).IdleTime; got != want {
+			t.Errorf("deadline %s: IdleTime = %s, want %s", deadline, got, want)
+		}
+	}
+}

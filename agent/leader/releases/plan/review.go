@@ -9,6 +9,7 @@ import (
 // Findings are the results of Actions.Examine and Actions.Judge.
 type Findings struct {
 	Baseline *release.Inspection
+	Failing  string // see release.Review
 	Verdict  release.Verdict
 	Problem  *release.Problem // set for every verdict except release.VerdictPassed
 	Remarks  []string
@@ -27,6 +28,7 @@ func (p *planner) review() {
 	if p.Review.Baseline == nil {
 		p.Review.Baseline = found.Baseline
 	}
+	p.Review.Failing = found.Failing
 	p.Review.Verdict = found.Verdict
 	p.Review.Remarks = found.Remarks
 	if found.Problem != nil {
