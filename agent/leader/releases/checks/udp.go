@@ -58,10 +58,11 @@ func (p Project) addUDPPorts(baseline *release.Inspection, open release.OpenPort
 
 // isInPool reports whether a port is among more than maxFixedRange consecutive declared ports.
 func isInPool(declared map[int32]bool, port int32) bool {
-	first, last := port, port
+	first := port
 	for declared[first-1] {
 		first--
 	}
+	last := port
 	for declared[last+1] {
 		last++
 	}
