@@ -72,7 +72,7 @@ func sendDatagram(conn *net.UDPConn, data []byte) error {
 
 // relayReplies passes a session's replies to its client. It closes conn once that is idle or has failed.
 func relayReplies(clients *net.UDPConn, client netip.AddrPort, conn *net.UDPConn) {
-	defer conn.Close()
+	defer func() { _ = conn.Close() }() // it may be closed already
 	buf := make([]byte, maxDatagram)
 	for {
 		n, err := conn.Read(buf)
