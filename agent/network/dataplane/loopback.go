@@ -20,7 +20,7 @@ import (
 // Instead, the agent listens on the ports that lead to Pods and proxies their TCP and UDP traffic. A
 // program that already uses such a port keeps it, and one that binds it later gets EADDRINUSE.
 const (
-	maxLoopbackPorts      = 512 // maximum number of proxied ports
+	maxLoopbackPorts      = 512 // maximum number of proxied ports of each protocol
 	loopbackRetryInterval = 5 * time.Second
 	loopbackPollInterval  = 50 * time.Millisecond
 	loopbackDialTimeout   = 2 * time.Minute // timeout for connecting to a Pod, which may be asleep
@@ -82,6 +82,7 @@ func (l *loopback) run(ctx context.Context) error {
 	}
 	var wg sync.WaitGroup
 	active := map[loadbalancer.Frontend]io.Closer{}
+	count := map[loadbalancer.Protocol]int{} // of the active ports
 	defer wg.Wait()
 	defer func() {
 		for _, h := range active {
@@ -98,14 +99,16 @@ func (l *loopback) run(ctx context.Context) error {
 			if _, ok := desired[at]; !ok {
 				_ = h.Close()
 				delete(active, at)
+				count[at.Protocol]--
 			}
 		}
 		for at := range desired {
-			if _, ok := active[at]; ok || len(active) >= maxLoopbackPorts {
+			if _, ok := active[at]; ok || count[at.Protocol] >= maxLoopbackPorts {
 				continue
 			}
 			if socket, serve, err := l.open(ctx, at); err == nil { // on error, assume the port is in use and retry later
 				active[at] = socket
+				count[at.Protocol]++
 				wg.Go(serve)
 			}
 		}

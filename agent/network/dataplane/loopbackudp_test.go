@@ -78,6 +78,41 @@ func TestLoopbackProxiesUDP(t *testing.T) {
 	expectText(t, next, "again")
 }
 
+func TestUDPRangeLeavesRoomForTCPPorts(t *testing.T) {
+	t.Parallel()
+	tcpOpened := make(chan struct{}, 1)
+	l := newLoopback(func(ctx context.Context, _ netip.AddrPort) (net.Listener, error) {
+		tcpOpened <- struct{}{}
+		return new(net.ListenConfig).Listen(ctx, "tcp4", "127.0.0.1:0")
+	})
+	udpOpened := make(chan struct{}, maxLoopbackPorts)
+	l.listenUDP = func(at netip.AddrPort) (*net.UDPConn, error) {
+		udpOpened <- struct{}{}
+		return listenUDP(netip.AddrPortFrom(at.Addr(), 0))
+	}
+	publish := func(protocol loadbalancer.Protocol, port uint16) {
+		put := map[loadbalancer.Frontend]loadbalancer.Service{{Protocol: protocol, Port: port}: {}}
+		l.update(&loadbalancer.Change{Put: put}, netip.Addr{})
+	}
+
+	for i := range uint16(maxLoopbackPorts) {
+		publish(loadbalancer.UDP, 10000+i)
+	}
+	done := make(chan error, 1)
+	go func() { done <- l.run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+	for range maxLoopbackPorts {
+		<-udpOpened
+	}
+
+	publish(loadbalancer.TCP, 80)
+	select {
+	case <-tcpOpened:
+	case <-time.After(time.Minute):
+		t.Error("the TCP port was not opened")
+	}
+}
+
 func TestLoopbackDropsDatagramsWhilePaused(t *testing.T) {
 	t.Parallel()
 	socket, at := openUDP(t)
