@@ -102,7 +102,11 @@ func TestUpdateWithoutTrialReportsItsFailingCheck(t *testing.T) {
 
 		w.push("closed")
 		apply := w.launchWith("--pull", "--trial")
-		w.expectText(w.awaitOutput("does not pass its checks yet", "status"), reason)
+		status := w.awaitOutput("does not pass its checks yet", "status")
+		w.expectText(status, reason)
+		if strings.Contains(status, "No problems found") {
+			t.Errorf("status denies the outage:\n%s", status)
+		}
 		w.expectText(w.manage("rollout", "status"), "checking the new version: service web is not up: "+reason)
 		w.expectExit(apply, exitRolledBack, "does not pass its checks yet: service web is not up: "+reason)
 	})

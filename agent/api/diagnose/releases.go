@@ -112,8 +112,7 @@ func (dg *Diagnoser) addReleases(ctx context.Context, o *Overview, histories []*
 		switch {
 		case head == nil, h.Undo != nil, h.Hold != nil && !h.Run.Active():
 		case h.RunOf(head).Active() && h.Run.Failure() == nil && h.Run.Review.IsFailing():
-			o.Warnings = append(o.Warnings, fmt.Sprintf("%s of %s does not pass its checks yet: %s; it is rolled back if that lasts",
-				h.Label(head.Number), h.Subject(), h.Run.Review.Failing))
+			o.add(failingUpdate(h))
 		case h.RunOf(head).Active() && h.Run.Halt == nil:
 			o.Notes = append(o.Notes, fmt.Sprintf("%s is applying %s of %s: %s", head.User, h.Label(head.Number), h.Subject(), h.Activity()))
 		case head.Problem != nil && head.Summary != "":
@@ -126,6 +125,16 @@ func (dg *Diagnoser) addReleases(ctx context.Context, o *Overview, histories []*
 		}
 	}
 	return dg.addUpdates(ctx, o)
+}
+
+// failingUpdate describes an update whose new version receives visitors but fails a check. The problem
+// is transient, because the version either recovers or is rolled back, and the result has its own notice.
+func failingUpdate(h *release.History) Problem {
+	text := fmt.Sprintf("%s of %s does not pass its checks yet: %s; it is rolled back if that lasts",
+		h.Label(h.Head().Number), h.Subject(), h.Run.Review.Failing)
+	p := projectProblem(h, "checks", text).withRemedy(h.Command("status", "-w"))
+	p.Transient = true
+	return p
 }
 
 // runThatStarts returns the run that has yet to create the workload behind a Service, or nil. That
