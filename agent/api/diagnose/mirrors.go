@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -129,7 +130,7 @@ func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
 	}
 	if m.Current > 1 {
 		obstacle := dg.failoverObstacle(v)
-		blocked := v.subject() + " cannot fail over automatically: " + obstacle
+		blocked := v.subject() + " cannot fail over automatically: " + v.explainObstacle(obstacle)
 		switch {
 		case obstacle != "" && v.staysByDesign(obstacle):
 			o.Notes = append(o.Notes, blocked)
@@ -192,6 +193,26 @@ func (dg *Diagnoser) failoverObstacle(v *mirroredVolume) string {
 		}
 	}
 	return v.recorded.FailoverProblem
+}
+
+// explainObstacle names the path behind the node selector of a project in place. The user has not
+// written that selector.
+func (v *mirroredVolume) explainObstacle(obstacle string) string {
+	if obstacle != storage.ProblemNoMatch {
+		return obstacle
+	}
+
+	for _, pod := range v.pods {
+		template, _ := object.PodTemplateOf(pod)
+		mounts, _ := placement.MountsOf(template)
+		for _, volume := range pod.Spec.Volumes {
+			path := mounts.Paths[volume.Name]
+			if path != "" && volume.HostPath != nil {
+				return fmt.Sprintf(`its Pods also mount %s, which is only on node %s; see "skein doctor failover"`, path, storage.VolumeNode(v.PersistentVolume))
+			}
+		}
+	}
+	return obstacle
 }
 
 // hostPathWarning names a host path to which the volume's Pods can write, or returns "". Such a
@@ -327,7 +348,7 @@ func (dg *Diagnoser) explainMirror(e *printer.Explanation, obj object.Object) {
 		e.Add("mirror", e.Now, "The volume "+text)
 	}
 	if obstacle := dg.failoverObstacle(v); obstacle != "" {
-		e.Add("failover", e.Now, "The volume cannot fail over automatically: "+obstacle)
+		e.Add("failover", e.Now, "The volume cannot fail over automatically: "+v.explainObstacle(obstacle))
 	} else if text := v.hostPathWarning(); text != "" {
 		e.Add("failover", e.Now, "The volume would fail over without some files: "+text)
 	}

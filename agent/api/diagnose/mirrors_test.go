@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/diagnose"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/inplace"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
@@ -188,6 +189,17 @@ func TestMirroredVolumeStatus(t *testing.T) {
 				s.deviceSize = 1 << 30
 			},
 			note: "cannot fail over automatically: no other node matches",
+		},
+		"path in place": {
+			change: func(s *mirrorScene) {
+				mounts := inplace.Mounts{Paths: map[string]string{"data": "/srv/converted", "conf": "/srv/db.conf"}}
+				s.pod.Annotations = map[string]string{inplace.Annotation: mounts.String()}
+				s.pod.Spec.Volumes = []corev1.Volume{{Name: "conf", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/db.conf"}}}}
+				s.pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "n2"}
+				s.state.FailoverProblem = storage.ProblemNoMatch
+				s.deviceSize = 1 << 30
+			},
+			note: "cannot fail over automatically: its Pods also mount /srv/db.conf, which is only on node n2",
 		},
 		"directory": {
 			change: func(s *mirrorScene) {
