@@ -182,14 +182,15 @@ func (c *converter) isPlaced(m volumeMount) bool {
 func (p *pod) placedBind(m volumeMount) object {
 	name := p.c.nodePath(m.Source, m.relative, m.inHome)
 	placing := p.c.placing
-	_, converted := placing.Status.VolumeOf(name)
+	stored, converted := placing.Status.VolumeOf(name)
 	isHere := name == filepath.ToSlash(m.Source)
 	isOwn := inplace.Within(name, placing.Spec.Directory)
 	_, statErr := os.Lstat(m.Source)
 
 	switch isNew := !placing.Spec.Has(name); {
 	case converted && statErr == nil:
-		p.c.warn(m.at, "%s is not used, because its data has been moved into a volume", p.c.displayPath(m.Source))
+		p.c.warn(m.at, `%s is not used, because its data has been moved into a volume; change it there with "skein cp", or move it back with "%s"`,
+			p.c.displayPath(m.Source), inplace.ReturnCommand(p.c.namespace, stored.Path))
 	case converted:
 	case !isHere && isFile(m.Source):
 		p.c.warn(m.at, "%s is not uploaded: the service mounts %s on node %s", p.c.displayPath(m.Source), name, placing.Spec.Node)

@@ -162,8 +162,11 @@ func TestConvertedPathsBecomeClaims(t *testing.T) {
 	if !slices.ContainsFunc(m.External, func(e External) bool { return e.Name == "dir-pgdata" }) {
 		t.Errorf("a missing claim would go unnoticed: %v", m.External)
 	}
-	if got := formatNotes("warning", m.Warnings); !strings.Contains(got, "./db.conf is not used") {
-		t.Errorf("no warning about the local file in:\n%s", got)
+	warnings := formatNotes("warning", m.Warnings)
+	for _, want := range []string{"./db.conf is not used", `"skein cp"`, "skein volume mirror ", "/db.conf -n ", " --off"} {
+		if !strings.Contains(warnings, want) {
+			t.Errorf("the warnings lack %q:\n%s", want, warnings)
+		}
 	}
 }
 
