@@ -134,7 +134,7 @@ func (c *cluster) lead() {
 			seen = time.Now()
 		} else if reached[r.PrimaryNode()] || time.Since(seen) >= time.Second {
 			for _, m := range r.Members {
-				if m.InSync && usable(m.Node) {
+				if m.InSync && usable(m.Node) && c.mayTakeOver(c.node(m.Node)) {
 					c.promote(c.node(m.Node))
 					seen = time.Now()
 					break
@@ -144,8 +144,28 @@ func (c *cluster) lead() {
 	}
 }
 
+// mayTakeOver is the part of the real leader's rule for reverts that a copy cannot enforce. A marked
+// copy with neither snapshot of the revert refuses to lead, unless it has one from before a resync,
+// to which a forced failover can return it.
+func (c *cluster) mayTakeOver(n *node) bool {
+	pending := c.pendingRevert()
+	if !n.safeResync.Load() || pending == nil || pending.before == "" {
+		return true
+	}
+
+	snapshots := c.status(n).Snapshots
+	if snapshots.Has(pending.target.ID) || snapshots.Has(pending.before) {
+		return true
+	}
+	_, hasResyncSnapshot := snapshots.Resync()
+	return snapshots.Known && !hasResyncSnapshot
+}
+
 // promote makes a node the primary if it is in sync, whatever the old primary is doing.
 func (c *cluster) promote(n *node) {
+	if !c.mayTakeOver(n) {
+		return
+	}
 	c.commit(func(r mirrorstate.Record) mirrorstate.Record {
 		r, _ = r.Promote(r.On(n.name).Image)
 		return r
@@ -154,6 +174,9 @@ func (c *cluster) promote(n *node) {
 
 // handOver stops the Pods on the primary's node and moves the volume, if the target is in sync.
 func (c *cluster) handOver(to *node) {
+	if !c.mayTakeOver(to) {
+		return
+	}
 	c.commit(func(r mirrorstate.Record) mirrorstate.Record {
 		from := c.node(r.PrimaryNode())
 		next, ok := r.HandOver(r.On(to.name).Image)
