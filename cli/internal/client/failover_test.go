@@ -34,6 +34,7 @@ const (
 	cutOff               // knows no leader
 	uncertain            // lost its leader during a write
 	foreign              // belongs to another cluster
+	outdated             // lacks the service
 )
 
 // fakeNodes serves the made-up addresses a:1, b:1 and c:1 on loopback.

@@ -34,6 +34,9 @@ func (s *script) RoundTrip(r *http.Request) (*http.Response, error) {
 	switch state {
 	case crashing:
 		return nil, syscall.ECONNRESET
+	case outdated:
+		resp.StatusCode = http.StatusNotFound
+		resp.Header.Set("Content-Type", "text/plain")
 	case cutOff, uncertain:
 		resp.StatusCode = http.StatusServiceUnavailable
 		resp.Header.Set("Content-Type", "application/json")
@@ -94,6 +97,7 @@ func TestCallsAreRepeatedIfSafe(t *testing.T) {
 		"delete":                     {true, remove, []nodeState{uncertain}, false},
 		"idempotent delete":          {true, removeAgain, []nodeState{uncertain}, true},
 		"first read":                 {false, get, []nodeState{cutOff}, false},
+		"read of an unknown service": {true, get, []nodeState{outdated}, false},
 		"later read":                 {true, get, []nodeState{crashing, cutOff}, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
