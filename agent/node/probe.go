@@ -89,7 +89,7 @@ func (w *podWorker) startProbe(ctx context.Context, pod *corev1.Pod, c *corev1.C
 	p := &prober{id: run.ID, cancel: cancel, done: make(chan struct{})}
 	p.health = health{started: c.StartupProbe == nil, ready: c.StartupProbe == nil && c.ReadinessProbe == nil}
 	for _, s := range slices.Concat(pod.Status.ContainerStatuses, pod.Status.InitContainerStatuses) {
-		if s.Name == c.Name && s.ContainerID == "runc://"+run.ID.String() && s.State.Running != nil {
+		if describesRun(s, run) {
 			p.health.started = p.health.started || (s.Started != nil && *s.Started)
 			p.health.ready = p.health.started && (c.ReadinessProbe == nil || s.Ready)
 		}
@@ -102,6 +102,15 @@ func (w *podWorker) startProbe(ctx context.Context, pod *corev1.Pod, c *corev1.C
 		w.probe(ctx, p, target, started)
 	}()
 	return p
+}
+
+// describesRun reports whether a stored status is that of a running container. The ID alone does not
+// prove it: if a power failure loses a container's record, the next container gets the same ID.
+func describesRun(s corev1.ContainerStatus, run container.Status) bool {
+	if s.ContainerID != "runc://"+run.ID.String() || s.State.Running == nil {
+		return false
+	}
+	return s.State.Running.StartedAt.Unix() == run.StartedAt.Unix()
 }
 
 // target returns the target for the probes and hooks of a container attempt.

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -139,6 +140,57 @@ func TestReadinessFollowsTheProbe(t *testing.T) {
 			t.Error("a failing readiness probe restarted the container")
 		}
 	})
+}
+
+// A power failure can lose the record of a container, whose successor then has the same ID.
+func TestOnlyTheSameContainerKeepsItsReadiness(t *testing.T) {
+	for name, tt := range map[string]struct{ recordLost, wantReady bool }{
+		"the agent restarts":   {recordLost: false, wantReady: true},
+		"the records are lost": {recordLost: true, wantReady: false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var failing atomic.Bool
+				program := func(container.Spec) containertest.Process {
+					handler := http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) {
+						if failing.Load() {
+							rw.WriteHeader(http.StatusServiceUnavailable)
+						}
+					})
+					return containertest.Process{Runs: containertest.Forever, Dial: serve(handler)}
+				}
+				w := newWorld(t, program)
+				stop := w.run()
+				w.putObject(newPod("a", func(p *corev1.Pod) {
+					p.Spec.Containers[0].ReadinessProbe = &corev1.Probe{
+						ProbeHandler:  corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{Port: intstr.FromInt32(8080)}},
+						PeriodSeconds: 10, TimeoutSeconds: 1, FailureThreshold: 3, SuccessThreshold: 1,
+					}
+				}))
+				advance(time.Minute)
+				stop()
+				if !w.get("a").Status.ContainerStatuses[0].Ready {
+					t.Fatal("not ready although the probe succeeds")
+				}
+
+				failing.Store(true)
+				if tt.recordLost {
+					w.driver = containertest.New(program)
+					w.driver.SetClock(w.now)
+				}
+				w.setLeaderDown(true) // so that the stored status is still that of the first run
+				defer w.run()()
+				advance(time.Second)
+				w.setLeaderDown(false)
+				advance(5 * time.Second)
+
+				status := w.get("a").Status.ContainerStatuses[0]
+				if status.State.Running == nil || status.Ready != tt.wantReady {
+					t.Errorf("state %+v, ready %t; want running and ready %t", status.State, status.Ready, tt.wantReady)
+				}
+			})
+		})
+	}
 }
 
 func TestLivenessFailureRestartsContainer(t *testing.T) {
