@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -32,6 +33,8 @@ import (
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/container"
+	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
 // A release is a commit whose data directories, snapshots and manifests must keep working.
@@ -252,6 +255,8 @@ func (r release) inCluster(t *testing.T, test func(*Cluster)) {
 			}
 			m := c.addAt(1, root, netip.MustParseAddrPort(node.Annotations[object.AnnotationAdvertise]))
 			m.realStores = true
+			m.driver = containertest.New(demoProgram)
+			m.driver.SetClock(m.now)
 		}
 		for _, m := range c.machines {
 			m.start(false, nil, "")
@@ -265,6 +270,36 @@ func (r release) inCluster(t *testing.T, test func(*Cluster)) {
 			t.Error(p)
 		}
 	})
+}
+
+// demoProgram models the image in the releases' manifests, which answers their probes.
+func demoProgram(spec container.Spec) containertest.Process {
+	process := program(spec)
+	process.Dial = containertest.HTTP(8080, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	return process
+}
+
+// whyNotResumed returns "" if all nodes are ready, and all Pods are ready with containers that have
+// started since the given time. The release's store still lists its own containers as ready.
+func (c *Cluster) whyNotResumed(since time.Time) string {
+	if ready := c.readyNodes(); len(ready) != len(c.machines) {
+		return fmt.Sprintf("ready nodes: %v", ready)
+	}
+
+	for _, pod := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
+		if core.PodFinished(pod) {
+			continue
+		}
+		if !isReady(pod) {
+			return pod.Name + " is not ready"
+		}
+		for _, status := range pod.Status.ContainerStatuses {
+			if run := status.State.Running; run == nil || run.StartedAt.Unix() < since.Unix() {
+				return pod.Name + " has not started again"
+			}
+		}
+	}
+	return ""
 }
 
 // list returns all objects of the given kinds from the API, by name.
@@ -399,6 +434,7 @@ func (r release) testTakeover(t *testing.T, more []string) {
 		}
 	}
 	r.inCluster(t, func(c *Cluster) {
+		start := c.machines[0].proc.startedAt
 		checkUnchanged := func(when string) {
 			got := c.list(kinds...)
 			maps.DeleteFunc(got, func(name string, _ document) bool { // built-in classes are not stored
@@ -411,18 +447,11 @@ func (r release) testTakeover(t *testing.T, more []string) {
 				c.fail("%s (-released +now):\n%s", when, diff)
 			}
 		}
-		c.eventually(time.Minute, "all Pods are ready on all nodes", func() string {
-			if ready := c.readyNodes(); len(ready) != len(c.machines) {
-				return fmt.Sprintf("ready nodes: %v", ready)
-			}
-			for _, pod := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
-				if !isReady(pod) && !core.PodFinished(pod) {
-					return pod.Name + " is not ready"
-				}
-			}
-			return ""
-		})
+		c.eventually(time.Minute, "all Pods are ready on all nodes", func() string { return c.whyNotResumed(start) })
 		time.Sleep(5 * time.Minute)
+		if reason := c.whyNotResumed(start); reason != "" {
+			c.fail("after five minutes: %s", reason)
+		}
 		checkUnchanged("after five minutes")
 		if diff := cmp.Diff(unchanged, c.actions(manifests)); diff != "" {
 			c.fail("reapplying the manifests (-want +got):\n%s", diff)
