@@ -265,6 +265,9 @@ func (p *pass) forceMirrored(g *group, v *volume, plan failoverPlan, consent Con
 		if !member.ownership.Mirrored {
 			continue
 		}
+		if !member.needsRevert() && !member.canContinueRevert(plan.to) {
+			losses += fmt.Sprintf("node %s lacks the data of %s from before its revert; ", plan.to, member.claimName())
+		}
 		if p.ctrl.confirmed(member) && member.state.Mirror.On(plan.to).InSync && !p.restoredOn(member, plan.to) {
 			continue
 		}

@@ -8,7 +8,9 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
 // revert plays a primary that carries out a revert.
@@ -139,6 +141,46 @@ func TestMirrorWithoutWayBackDoesNotTakeOverRevert(t *testing.T) {
 		m.PowerOff(primary)
 		m.run(time.Minute)
 		m.want("data", primary, mirror)
+
+		_, err := m.Leader().FailoverVolume(m.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
+		if want := "lacks the data of default/wal from before its revert"; err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("a failover without force: got %v, want an error with %q", err, want)
+		}
+	})
+}
+
+// A mirror that returns during a revert gets in sync before it has received any snapshot.
+func TestForcedFailoverDuringRevertReturnsToBeforeResync(t *testing.T) {
+	withDatabase(t, func(m *mirrorNodes, primary, mirror string) {
+		m.snapshot("a")
+		m.holdReverts = true
+		m.startRevert("a")
+		for _, claim := range []string{"data", "wal"} {
+			revert := m.VolumeStateOf(claim).Mirror.Revert
+			local := m.copyOn(mirror, claim)
+			dropSnapshot(local, revert.Target)
+			dropSnapshot(local, revert.Fallback)
+			addSnapshot(local, mirrorstate.ResyncPrefix+claim)
+			local.Snapshots.Reverting = []string{revert.Target, revert.Fallback}
+		}
+		m.run(time.Second)
+		m.PowerOff(primary)
+		m.run(time.Minute)
+
+		claim := leadertest.ClaimKey("data")
+		_, err := m.Leader().FailoverVolume(m.Ctx, claim, replica.NodeIsOff)
+		if want := "continues with its data from before"; err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("a failover without force: got %v, want an error with %q", err, want)
+		}
+		if _, err := m.Leader().FailoverVolume(m.Ctx, claim, replica.Force); err != nil {
+			t.Fatal(err)
+		}
+		m.holdReverts = false
+		m.run(time.Minute)
+
+		m.wantReverted(mirrorstate.ResyncPrefix+"data", "data")
+		m.wantReverted(mirrorstate.ResyncPrefix+"wal", "wal")
+		m.wantPodOn(mirror)
 	})
 }
 

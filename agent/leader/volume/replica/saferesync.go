@@ -60,7 +60,8 @@ func (c *Controller) resyncIsOver(v *volume, node string, report storage.MirrorR
 }
 
 // returnToResyncSnapshots prepares the forced failover of a group to a node whose resync has not
-// finished. It returns the volumes that will be reverted to their state before the resync.
+// finished, or has ended during a revert. It returns the volumes that will be reverted to their state
+// before the resync.
 func (p *pass) returnToResyncSnapshots(g *group, node string) []*volume {
 	var volumes []*volume
 	anyBehind := false
@@ -77,7 +78,7 @@ func (p *pass) returnToResyncSnapshots(g *group, node string) []*volume {
 		}
 
 		notStarted := !protected && (!member.InSync || report.Restored)
-		if notStarted || p.isHalfWritten(v, node) {
+		if notStarted || p.isHalfWritten(v, node) || isStrandedInRevert(report) {
 			anyBehind = true
 		}
 	}
@@ -123,4 +124,11 @@ func (p *pass) isHalfWritten(v *volume, node string) bool {
 	report, _ := p.reports.member(v, member)
 	knownInSync := member.InSync && !report.Restored && p.ctrl.confirmed(v)
 	return report.Partial && !knownInSync
+}
+
+// isStrandedInRevert reports whether a copy is in the middle of a revert, but has neither of that
+// revert's snapshots. A mirror that returns during a revert gets in sync before it receives them.
+func isStrandedInRevert(report storage.MirrorCopy) bool {
+	mark := report.Snapshots.Reverting
+	return len(mark) > 0 && !slices.ContainsFunc(mark, report.Snapshots.Has)
 }
