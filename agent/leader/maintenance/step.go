@@ -83,6 +83,9 @@ func progressOf(op *cluster.Operation) string {
 		if n.State != cluster.NodePending && n.State != cluster.NodeDraining {
 			text += " " + n.Name + string(n.State)
 		}
+		if op.Status.Phase == cluster.PhaseStaging && n.Ticket != "" {
+			text += " " + n.Name
+		}
 	}
 	return text
 }

@@ -58,6 +58,7 @@ func TestOperations(t *testing.T) {
 		"new leader goes last": {upgrade, 3, func(w *world) { w.leader = w.hosts[1] }, "INSTALL n3, INSTALL n1, INSTALL n2", "Done"},
 
 		"the last node cannot stage": {upgrade, 3, func(w *world) { w.hosts[0].stageError = "no space" }, "", "Stopped: node n1: no space"},
+		"staging takes too long":     {upgrade, 3, func(w *world) { w.stageSteps = 1000 }, "", "timed out after 15m: copying and checking the package on n2"},
 		"lower stored format":        {upgrade, 3, onNode("n3", func(n *Node) { n.Report.Format = 15 }), "", "Stopped: node n3: the package is a downgrade"},
 		"other version in package":   {upgrade, 3, func(w *world) { w.op.Status.Version = "v2" }, "", "contains version v1.1.0 instead of v2"},
 		"package is lost":            {upgrade, 1, onNode("n1", func(n *Node) { n.Report.Packages = nil }), "", "no node has its package"},
@@ -146,6 +147,33 @@ func TestOperations(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestNodesStageInTurn(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 3)
+	w.stageSteps = int(DefaultTimeout.Seconds()) * 2 / 3 // the timeout applies to each node
+	w.start(upgrade)
+
+	var order []string
+	w.until(func() bool {
+		var staging []string
+		for _, h := range w.hosts {
+			if h.staging > 0 {
+				staging = append(staging, h.name)
+			}
+		}
+		if len(staging) > 1 {
+			t.Fatalf("%v stage their packages at the same time", staging)
+		}
+
+		order = slices.Compact(append(order, staging...))
+		return w.op.Status.Phase != cluster.PhaseStaging
+	})
+
+	if want := []string{"n2", "n3", "n1"}; !slices.Equal(order, want) || w.op.Status.Phase != cluster.PhaseRunning {
+		t.Errorf("staged on %v with the result %+v, want %v and a running upgrade", order, w.op.Status, want)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
@@ -12,28 +11,30 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// stage has all nodes copy and check their packages, before any node changes.
+// stage has all nodes copy and check their packages, before any node changes. The nodes take turns,
+// because the writes can stall a slow disk, and a volume can only fail over to a node that works.
 func (s *step) stage() {
-	var waiting []string
+	var next *cluster.NodeProgress
 	for i := range s.status.Nodes {
 		n := &s.status.Nodes[i]
 		if n.State != cluster.NodePending {
 			continue
 		}
-		staged, refusal := s.stageNode(n)
+
+		staged, refusal := s.checkStaged(n)
 		if refusal != "" {
-			clear(s.Commands)
 			s.fail(n, refusal)
 			return
 		}
-		if !staged {
-			waiting = append(waiting, n.Name)
+		if !staged && next == nil {
+			next = n
 		}
 	}
-	if len(waiting) > 0 {
-		s.wait("copying and checking the package on " + strings.Join(waiting, ", "))
+	if next != nil {
+		s.stageNode(next)
 		return
 	}
+
 	s.status.Phase = cluster.PhaseRunning
 	s.status.Message = ""
 	for i := range s.status.Nodes {
@@ -41,23 +42,38 @@ func (s *step) stage() {
 	}
 }
 
-// stageNode reports whether a node is ready to install its package, or why it cannot.
-func (s *step) stageNode(n *cluster.NodeProgress) (staged bool, refusal string) {
+// checkStaged reports whether a node is ready to install its package, or why it cannot.
+func (s *step) checkStaged(n *cluster.NodeProgress) (staged bool, refusal string) {
 	report := s.o.Nodes[n.Name].Report
 	build := report.GetStaged()
 	switch {
-	case report == nil, report.GetBusy(), report.GetStaging():
+	case !takesCommands(report):
 		return false, ""
 	case report.GetUpgradeRefusal() != "", s.failure(n) != "":
 		return false, cmp.Or(report.GetUpgradeRefusal(), s.failure(n))
 	case build.GetSha256() != n.Package, n.Ticket == "": // an earlier operation may have checked other settings
+		return false, ""
 	case build.GetVersion() != s.status.Version:
 		return false, fmt.Sprintf("the package contains version %s instead of %s", build.GetVersion(), s.status.Version)
 	case build.GetFormat() < report.GetFormat():
 		return false, fmt.Sprintf("the package is a downgrade from stored format %d to %d", report.GetFormat(), build.GetFormat())
-	default:
-		return true, ""
 	}
+	return true, ""
+}
+
+func takesCommands(report *skeinv1.HostReport) bool {
+	return report != nil && !report.GetBusy() && !report.GetStaging()
+}
+
+// stageNode has a node copy and check its package, and waits for that.
+func (s *step) stageNode(n *cluster.NodeProgress) {
+	s.wait("copying and checking the package on " + n.Name)
+
+	report := s.o.Nodes[n.Name].Report
+	if !s.op.Active() || !takesCommands(report) {
+		return
+	}
+
 	sources := slices.DeleteFunc(s.o.Names(), func(name string) bool {
 		return !slices.Contains(s.o.Nodes[name].Report.GetPackages(), n.Package)
 	})
@@ -68,9 +84,8 @@ func (s *step) stageNode(n *cluster.NodeProgress) (staged bool, refusal string) 
 			Ticket: n.Ticket, Action: skeinv1.HostAction_HOST_ACTION_STAGE, Sha256: n.Package, Size: s.op.Spec.Packages[i].Size, Sources: sources,
 		}
 	} else if s.o.NodeBlocker("") == "" {
-		return false, "no node has its package any more"
+		s.fail(n, "no node has its package any more")
 	}
-	return false, ""
 }
 
 func (s *step) upgradeNext() {

@@ -24,6 +24,7 @@ type host struct {
 	staged                                  *skeinv1.StagedPackage
 	action                                  *skeinv1.HostCommand // in progress
 	remaining                               int                  // steps until the action ends
+	staging                                 int                  // steps until the package is staged
 	unreachable, broken, locked, required   bool
 	stageError                              string
 	oldProcess                              string
@@ -40,6 +41,7 @@ type world struct {
 	serial      int
 	actionSteps int      // how long a host is busy
 	downSteps   int      // how long it is unreachable at the end of that time
+	stageSteps  int      // how long it takes to stage a package
 	log         []string // the actions that took a node down
 	// adjust changes each observation, and send replaces the immediate delivery of commands.
 	adjust func(*Observation)
@@ -83,7 +85,7 @@ func (w *world) observe() *Observation {
 			n.Report = &skeinv1.HostReport{
 				Version: h.version, Format: 13, BootId: fmt.Sprint(h.boots), Ticket: h.ticket, Busy: h.action != nil, FailedTicket: h.failedTicket, Failure: h.failure,
 				Packages: []string{checksum}, Staged: h.staged, PreviousVersion: h.previous, PackageManagerRunning: h.locked, RebootRequired: h.required,
-				OldMirrorProcess: h.oldProcess,
+				OldMirrorProcess: h.oldProcess, Staging: h.staging > 0,
 			}
 		}
 		o.Nodes[h.name] = n
@@ -100,6 +102,7 @@ func (w *world) deliver(h *host, c *skeinv1.HostCommand) {
 	h.ticket = ""
 	switch c.GetAction() {
 	case skeinv1.HostAction_HOST_ACTION_STAGE:
+		h.staging = w.stageSteps
 		h.failedTicket = c.GetTicket()
 		h.failure = h.stageError
 		if h.failure == "" {
@@ -124,6 +127,7 @@ func (w *world) deliver(h *host, c *skeinv1.HostCommand) {
 func (w *world) tick() {
 	w.now = w.now.Add(time.Second)
 	for _, h := range w.hosts {
+		h.staging = max(0, h.staging-1)
 		h.remaining--
 		if h.action == nil || h.remaining > 0 {
 			continue
