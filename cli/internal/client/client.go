@@ -283,8 +283,7 @@ func (s explainedStream) explain(err error) error {
 	return transportError(s.ctx, s.server(), err)
 }
 
-// transportError returns server errors and io.EOF unchanged, and wraps other errors with
-// Unreachable.
+// transportError wraps an error with Unreachable, unless it is the server's answer or io.EOF.
 func transportError(ctx context.Context, server string, err error) error {
 	var connectErr *connect.Error
 	switch {
@@ -294,6 +293,8 @@ func transportError(ctx context.Context, server string, err error) error {
 		return ctx.Err()
 	case errors.As(err, &connectErr) && connectErr.IsRemote():
 		return err
+	case IsUnimplemented(err): // an older cluster answers a service that it lacks with a plain 404
+		return connect.NewError(connect.CodeUnimplemented, "the cluster does not support this request")
 	}
 	return Unreachable(server, err)
 }

@@ -79,11 +79,6 @@ func (r *repeater) run(ctx context.Context, quiet bool, try func(context.Context
 			return err
 		}
 
-		// An older cluster answers a service that it lacks with a plain 404, which counts as unreachable.
-		if IsUnimplemented(err) {
-			return err
-		}
-
 		// A cluster that has never been reached is more likely misconfigured than electing a leader.
 		first := spent == 0
 		if first && !a.sent.Load() && !r.sawLeader.Load() || !mayRepeat(a, err) {

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/internal/apiservers"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -117,6 +118,19 @@ func TestCallsAreRepeatedIfSafe(t *testing.T) {
 				t.Errorf("%s: got %v after %d requests, want %d requests and success: %t", name, err, s.requests, want, tt.repeated)
 			}
 		})
+	}
+}
+
+func TestUnknownServiceIsNoOutage(t *testing.T) {
+	t.Parallel()
+	c := (&script{states: []nodeState{outdated}}).connect()
+
+	_, err := c.Apply(t.Context(), &skeinv1.ApplyRequest{})
+	if !IsUnimplemented(err) || IsTransient(err) {
+		t.Errorf("got %v, want an unimplemented call that is not worth a retry", err)
+	}
+	if got := clierr.From(err); got.Code != clierr.ExitFailed || !strings.Contains(got.Hint, "skein version") {
+		t.Errorf("got %+v, want exit code 1 and a hint to compare the versions", got)
 	}
 }
 
