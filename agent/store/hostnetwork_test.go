@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -13,6 +14,10 @@ import (
 // A host network Pod listens on a port like any other program, but the hint must tell the user to
 // delete the Pod.
 func TestPortConflictNamesHostNetworkPod(t *testing.T) {
+	synctest.Test(t, testPortConflictNamesHostNetworkPod)
+}
+
+func testPortConflictNamesHostNetworkPod(t *testing.T) {
 	for program, want := range map[string][2]string{
 		"sshd":           {"sshd is already listening on that port on node n1", "stop that program"},
 		"pod shop/proxy": {"pod shop/proxy is already listening on that port on node n1", "delete that Pod"},
