@@ -59,6 +59,7 @@ func TestOperations(t *testing.T) {
 
 		"the last node cannot stage": {upgrade, 3, func(w *world) { w.hosts[0].stageError = "no space" }, "", "Stopped: node n1: no space"},
 		"staging takes too long":     {upgrade, 3, func(w *world) { w.stageSteps = 1000 }, "", "timed out after 15m: copying and checking the package on n2"},
+		"node is lost while staging": {upgrade, 3, func(w *world) { w.hosts[2].unreachable = true }, "", "timed out after 15m: node n3 is not responding"},
 		"lower stored format":        {upgrade, 3, onNode("n3", func(n *Node) { n.Report.Format = 15 }), "", "Stopped: node n3: the package is a downgrade"},
 		"other version in package":   {upgrade, 3, func(w *world) { w.op.Status.Version = "v2" }, "", "contains version v1.1.0 instead of v2"},
 		"package is lost":            {upgrade, 1, onNode("n1", func(n *Node) { n.Report.Packages = nil }), "", "no node has its package"},

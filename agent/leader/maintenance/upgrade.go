@@ -67,9 +67,13 @@ func takesCommands(report *skeinv1.HostReport) bool {
 
 // stageNode has a node copy and check its package, and waits for that.
 func (s *step) stageNode(n *cluster.NodeProgress) {
-	s.wait("copying and checking the package on " + n.Name)
-
 	report := s.o.Nodes[n.Name].Report
+	if report == nil {
+		s.wait("node " + n.Name + " is not responding")
+		return
+	}
+
+	s.wait("copying and checking the package on " + n.Name)
 	if !s.op.Active() || !takesCommands(report) {
 		return
 	}
