@@ -141,7 +141,8 @@ func checkMayMove(ctx context.Context, cluster *client.Cluster) error {
 		return err
 	}
 	if !version.GetPlacesProjects() {
-		return clierr.Failed(`name a claim; "skein volume ls" lists them`, "a path cannot be converted while a node has a version before 0.7.0")
+		return clierr.Failed(`upgrade all nodes; "skein get nodes -o wide" shows their versions`,
+			"a path cannot be converted while a node has a version before 0.7.0")
 	}
 
 	allowed, err := placement.MayWrite(ctx, cluster)
