@@ -256,3 +256,24 @@ func TestRoomForProgramThatDeletes(t *testing.T) {
 		free()
 	}
 }
+
+// The release's snapshot keeps the blocks of a file that was deleted just before it, although df shows
+// them as free.
+func TestRoomOfFileDeletedBeforeRelease(t *testing.T) {
+	l := startRoomLab(t, 1)
+	p := roomProject{l, "camera"}
+	p.release(1)
+	p.shell("put old 400; rm old; sync -f .")
+	p.release(2)
+
+	// The first trim on the full disk can lower the figure; see runtime/volume/mirror/DESIGN.md.
+	l.leaveFree("n1", 25)
+	p.awaitAvailable(0, 450)
+	p.shell("put probe 1; last=; while [ \"$last\" != $(avail) ]; do last=$(avail); sleep 6; done")
+
+	// If ext4 reuses those blocks, the snapshot saves them, and the room ends early. No write may wait.
+	if got := p.tryShell("put new $(($(avail) - 20))"); got.code != 0 {
+		p.expectNoSpace(got)
+	}
+	p.shell("rm new; put small 5")
+}

@@ -65,7 +65,7 @@ func (h *deletionHistory) add(sample spaceSample) mirror.Deletions {
 		h.excessBefore = sample.untrimmable
 	}
 
-	if h.snapshotHoldsDeleted() {
+	if h.snapshotHoldsDeleted() || h.advanceCannotBeRepaid() {
 		h.heldBy = sample.newest
 	}
 	return mirror.Deletions{Untrimmed: max(sample.excess-h.fragments, 0), HeldBy: h.heldBy}
@@ -82,6 +82,21 @@ func (h *deletionHistory) snapshotHoldsDeleted() bool {
 	hasShrunk := h.usedBefore-h.last.used > slack
 	survivedTrims := h.last.untrimmable-h.excessBefore > slack
 	return hasShrunk || survivedTrims
+}
+
+// advanceCannotBeRepaid reports whether the accepted writes need half of the advance, and the newest
+// snapshot holds more than all of it in files that were deleted before that snapshot. The file system
+// offers their space too. Once writes wait for it, no trim can free it.
+func (h *deletionHistory) advanceCannotBeRepaid() bool {
+	advance := headroom.MaxAdvance(h.last.diskSize)
+	if h.last.newest.IsZero() || h.excessBefore-h.fragments <= advance {
+		return false
+	}
+
+	// Data that is still in the page cache counts as used, and so lowers the excess.
+	accepted := max(h.excessBefore-h.last.excess, 0)
+	room := h.last.diskFree - headroom.ForWrites(h.last.diskSize)
+	return accepted-room > advance/2
 }
 
 // usesAdvance reports whether the image has grown into the headroom, and a trim can repay that.

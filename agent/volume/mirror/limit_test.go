@@ -9,7 +9,7 @@ import (
 
 func TestDeletionsAfterSnapshot(t *testing.T) {
 	t.Parallel()
-	// The disk has 10,000 bytes, so the slack is 100.
+	// The disk has 10,000 bytes, so the slack is 100. The advance is 400, and starts at 700 free bytes.
 	for name, tt := range map[string]struct {
 		before, after     spaceSample
 		yields, trimsHeld bool
@@ -25,6 +25,26 @@ func TestDeletionsAfterSnapshot(t *testing.T) {
 			before: spaceSample{excess: 500},
 			after:  spaceSample{used: 8000, excess: 500, untrimmable: 500, spared: true, diskFree: 800},
 		},
+		"deleted before a spared snapshot, within the advance": {
+			before: spaceSample{excess: 300},
+			after:  spaceSample{used: 8000, excess: 300, untrimmable: 300, spared: true, diskFree: 450},
+		},
+		"deleted before a spared snapshot, beyond the advance": {
+			before:    spaceSample{excess: 500},
+			after:     spaceSample{used: 8000, excess: 350, untrimmable: 350, spared: true, diskFree: 450},
+			yields:    true,
+			trimsHeld: true,
+		},
+		"deleted before a spared snapshot, and a burst of writes": {
+			before:    spaceSample{excess: 500},
+			after:     spaceSample{used: 8000, excess: 150, spared: true, diskFree: 800},
+			yields:    true,
+			trimsHeld: true,
+		},
+		"deleted before a spared snapshot, and a burst that fits": {
+			before: spaceSample{excess: 500},
+			after:  spaceSample{used: 8000, spared: true, diskFree: 1100},
+		},
 		"deleted before the snapshot": {
 			before:    spaceSample{excess: 500},
 			after:     spaceSample{used: 8000, excess: 500, untrimmable: 500, diskFree: 800},
@@ -34,6 +54,7 @@ func TestDeletionsAfterSnapshot(t *testing.T) {
 		var history deletionHistory
 		var got mirror.Deletions
 		tt.before.used = 1000
+		tt.before.diskFree = 5000
 		for i, sample := range []spaceSample{tt.before, tt.before, tt.after} {
 			sample.diskSize = 10_000
 			if i > 0 {
