@@ -115,9 +115,12 @@ func freePort(t *testing.T) int {
 	return ln.Addr().(*net.TCPAddr).Port
 }
 
-// logDiagnostics logs the Pods, nodes, events and agent logs. They explain most failures.
+// logDiagnostics logs the agents, Pods, nodes, events and agent logs. They explain most failures.
 func (l *lab) logDiagnostics() {
 	l.Log("state of the lab:") // run.sh repeats the lines before this one
+	status := l.do(l.command("skeind", "lab", "status", "--name", name))
+	l.Logf("skeind lab status\n%s%s", status.out, status.err)
+
 	for _, args := range [][]string{{"get", "pods", "-A", "-o", "wide"}, {"get", "nodes"}, {"events"}} {
 		got := l.try(args...)
 		l.Logf("skein %s\n%s%s", strings.Join(args, " "), got.out, got.err)
