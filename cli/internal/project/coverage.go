@@ -56,7 +56,7 @@ func (r *release) warnAboutCoverage(project *compose.Manifest, coverage *skeinv1
 	onlyCode := coverage != nil && !coverage.GetTrial()
 	explained := len(warnings) > 0 || r.opt.Trial // see noteNoTrial
 	if onlyCode && !explained && !r.opt.Quiet() {
-		fmt.Fprintln(r.Stderr, "note: the project writes to no volume, so a failed update returns only the code, and no data outside the project")
+		fmt.Fprintln(r.Stderr, "note: the project writes to no volume, so a failed automatic update returns only the code, and no data outside the project")
 	}
 }
 

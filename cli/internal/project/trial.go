@@ -76,8 +76,8 @@ func noteNoTrial(opt *options.Options, plan *skeinv1.ReleasePlan) {
 	switch {
 	case !opt.Trial, plan == nil, plan.GetTrial():
 	case plan.GetUnisolated():
-		fmt.Fprintln(opt.Session.Stderr, `with "isolate: false", this project gets no trial and no data is reverted, so this release rolls out as usual`)
+		fmt.Fprintln(opt.Session.Stderr, `with "isolate: false", this project gets no trial, so visitors reach the new version before it is checked; no data is reverted`)
 	default:
-		fmt.Fprintln(opt.Session.Stderr, "the project has no data that a trial could protect, and data outside it is never reverted, so this release rolls out as usual")
+		fmt.Fprintln(opt.Session.Stderr, "the project has no data that a trial could protect, so visitors reach the new version before it is checked; data outside the project is never reverted")
 	}
 }
