@@ -204,6 +204,7 @@ func (c *Cluster) watchPeers(ctx context.Context) error {
 	timer := time.NewTimer(votersInterval)
 	defer timer.Stop()
 	names := ""
+	saveFailed := false
 	for {
 		peers := c.Peers()
 		slices.SortFunc(peers, func(x, y identity.Peer) int { return strings.Compare(x.Name, y.Name) })
@@ -213,9 +214,11 @@ func (c *Cluster) watchPeers(ctx context.Context) error {
 			c.recheck()
 		}
 		if voters := c.voters(); len(voters) > 0 { // empty while Raft is starting
-			if err := c.id.SetPeers(voters); err != nil {
-				c.log.Warn("cannot save voters", "err", err)
+			err := c.id.SetPeers(voters)
+			if err != nil && !saveFailed {
+				c.log.Warn("cannot save voters; retrying", "err", err)
 			}
+			saveFailed = err != nil
 		}
 		timer.Reset(votersInterval)
 		select { // each pass lists all nodes, so batch bursts of changes

@@ -157,7 +157,7 @@ func Create(dir string, m Material) (*Identity, error) {
 
 // Load reads the identity in dir. It returns fs.ErrNotExist if there is none, a *PermissionError if
 // other users can access it, a *FormatError if a newer build wrote it, and ErrDamaged if it cannot be
-// repaired.
+// repaired. It changes no file, so other processes may call it while the agent runs.
 func Load(dir string) (*Identity, error) {
 	if err := checkPrivate(dir, fs.ModeDir); err != nil {
 		return nil, fmt.Errorf("load identity: %w", err)
@@ -206,15 +206,18 @@ func load(dir string) (*Identity, error) {
 		return nil, fmt.Errorf("%w: %s: %w", ErrDamaged, dir, err)
 	}
 	id.dir = dir
-	return id, removeTempFiles(dir)
+	return id, nil
 }
 
-// Repair rewrites the damaged files of a persistent identity, and adds missing duplicates. Only the
-// agent may call it.
+// Repair rewrites the damaged files of a persistent identity, adds missing duplicates, and removes
+// temporary files. Only the agent may call it.
 func (id *Identity) Repair(log *slog.Logger) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 
+	if err := removeTempFiles(id.dir); err != nil {
+		log.Warn("cannot remove temporary files", "dir", id.dir, "err", err)
+	}
 	for _, name := range []string{keyFile, certFile, caFile, sealingFile, tunnelFile, stateFile} {
 		stored(id.dir, name).Repair(log)
 	}
@@ -289,7 +292,10 @@ func (id *Identity) saveState() error {
 	if err != nil {
 		return fmt.Errorf("marshal identity: %w", err)
 	}
-	return writeFile(id.dir, stateFile, append(text, '\n'))
+
+	err = writeFile(id.dir, stateFile, append(text, '\n'))
+	id.stateUnsaved = err != nil
+	return err
 }
 
 // stored returns a file of the identity in dir.

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/skein-dev/skein/internal/atomicfile"
 	"github.com/skein-dev/skein/internal/dupfile"
 )
 
@@ -154,20 +156,72 @@ func TestDamagedFileIsRepaired(t *testing.T) {
 	}
 }
 
-func TestLoadRemovesHalfWrittenFiles(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "identity")
-	if _, err := Create(dir, newCluster(t, "c1").material("n1")); err != nil {
-		t.Fatal(err)
+// Other processes load the identity while the agent is writing it.
+func TestOnlyRepairRemovesTemporaryFiles(t *testing.T) {
+	for _, name := range []string{atomicfile.TempPath(stateFile), certFile + ".new-123"} {
+		dir := filepath.Join(t.TempDir(), "identity")
+		if _, err := Create(dir, newCluster(t, "c1").material("n1")); err != nil {
+			t.Fatal(err)
+		}
+		temp := filepath.Join(dir, name)
+		if err := os.WriteFile(temp, []byte("-----BEG"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		id, err := Load(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(temp); err != nil {
+			t.Errorf("after Load: %v", err)
+		}
+
+		id.Repair(slog.New(slog.DiscardHandler))
+		if _, err := os.Stat(temp); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("after Repair, Stat(%s) = %v, want fs.ErrNotExist", name, err)
+		}
 	}
-	temp := filepath.Join(dir, certFile+".new-123")
-	if err := os.WriteFile(temp, []byte("-----BEG"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Load(dir); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(temp); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("temporary file still exists: %v", err)
+}
+
+func TestFailedSaveIsRepeated(t *testing.T) {
+	peers := []Peer{{Name: "n2", Addr: netip.MustParseAddrPort("10.0.0.2:7373")}}
+	keys := [][]byte{bytes.Repeat([]byte{7}, 32)}
+
+	for name, set := range map[string]func(*Identity) error{
+		"peers":       func(id *Identity) error { return id.SetPeers(peers) },
+		"gossip keys": func(id *Identity) error { return id.SetGossipKeys(keys) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := filepath.Join(t.TempDir(), "identity")
+			id, err := Create(dir, newCluster(t, "c1").material("n1"))
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			if err := os.Rename(dir, dir+".away"); err != nil {
+				t.Fatal(err)
+			}
+			if set(id) == nil {
+				t.Fatal("the state was saved without its directory")
+			}
+			if err := os.Rename(dir+".away", dir); err != nil {
+				t.Fatal(err)
+			}
+			if err := set(id); err != nil {
+				t.Fatal(err)
+			}
+
+			saved, err := Load(dir)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !slices.Equal(saved.Peers(), id.Peers()) {
+				t.Errorf("saved peers = %v, want %v", saved.Peers(), id.Peers())
+			}
+			if diff := cmp.Diff(id.GossipKeys(), saved.GossipKeys()); diff != "" {
+				t.Errorf("saved gossip keys (-want +got):\n%s", diff)
+			}
+		})
 	}
 }
 

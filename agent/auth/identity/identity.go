@@ -62,6 +62,8 @@ type Identity struct {
 	gossip  [][]byte
 	sealing []byte
 	peers   []Peer
+
+	stateUnsaved bool // the last write of gossip and peers failed; guarded by mu
 }
 
 // New returns an in-memory identity. Use Create for a persistent one.
@@ -176,11 +178,11 @@ func (id *Identity) GossipKeys() [][]byte {
 	return id.gossip
 }
 
-// SetGossipKeys saves keys if they have changed.
+// SetGossipKeys saves keys if they have changed, or if the last save failed.
 func (id *Identity) SetGossipKeys(keys [][]byte) error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	if slices.EqualFunc(id.gossip, keys, bytes.Equal) {
+	if slices.EqualFunc(id.gossip, keys, bytes.Equal) && !id.stateUnsaved {
 		return nil
 	}
 	id.gossip = slices.Clone(keys)
@@ -194,11 +196,11 @@ func (id *Identity) Peers() []Peer {
 	return id.peers
 }
 
-// SetPeers saves the peers' addresses if they have changed.
+// SetPeers saves the peers' addresses if they have changed, or if the last save failed.
 func (id *Identity) SetPeers(peers []Peer) error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	if slices.Equal(id.peers, peers) {
+	if slices.Equal(id.peers, peers) && !id.stateUnsaved {
 		return nil
 	}
 	id.peers = slices.Clone(peers)
