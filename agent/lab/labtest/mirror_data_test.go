@@ -244,9 +244,10 @@ func TestMirroredDrainMoveAndNodeRemoval(t *testing.T) {
 	d.removeNode(first) // it has the mirror now
 	second = d.awaitMirror(first)
 
+	leader, _ := d.leader() // cannot be removed below
 	var target string
 	for node := range d.nodes() {
-		if node != d.node && node != second {
+		if node != d.node && node != second && node != leader {
 			target = node
 		}
 	}
