@@ -30,6 +30,14 @@ func TestHostsInstallByHandBesideDocker(t *testing.T) {
 	l.ssh("h1", "skein doctor net")
 	l.expectOutput(0, upArgs("h1", "--yes"), "install skein-docker.service")
 
+	// The upgrade guide replaces the unit of an earlier release in this way.
+	l.ssh("h1", `sed -i s/Before=docker/After=docker/ /etc/systemd/system/skein-docker.service; systemctl disable skein-docker`)
+	l.expectOutput(0, upArgs("h1", "--yes"), "install skein-docker.service")
+	before := l.ssh("h1", "systemctl show --value --property Before skein-docker")
+	if !strings.Contains(before, "docker.service") {
+		l.Errorf("the replaced unit does not run before Docker: %s", before)
+	}
+
 	l.ssh("h1", "systemctl is-enabled skein-docker; dpkg --purge skein")
 	if left := l.ssh("h1", "find /etc/systemd -name 'skein*'; iptables -S DOCKER-USER"); left != rules {
 		l.Errorf("the purge has left:\n%s\nwant only:\n%s", left, rules)
