@@ -77,7 +77,7 @@ func TestHintsOfAFullDiskWork(t *testing.T) {
 	c.paste(status, "--replicas 0")
 	writer.Wait()
 	c.paste(status, "--replicas 1")
-	shop.shell("rm log; sync -f .")
+	shop.shell("rm -f log; sync -f .") // never flushed, so it may have been discarded with the writes
 	l.awaitRoom()
 	shop.shell("put more 100")
 	shop.expectTable(sum)
