@@ -179,24 +179,41 @@ func TestExclusivePodIsReplacedOnLeaseExpiry(t *testing.T) {
 // must not route to a dead node again when the suspicion expires.
 func TestServiceAvoidsDeadNodesWithoutLeader(t *testing.T) {
 	t.Parallel()
-	inCluster(t, 5, func(c *Cluster) {
-		if !c.eventually(time.Minute, "there are three voters", c.settled) {
-			return
-		}
-		c.apply(string(deployment("web", 10, 1)), webService)
-		if !c.awaitWebEndpoints(time.Minute, "the Service has ten endpoints", 10, c.machines) {
-			return
-		}
-		for _, m := range []*Machine{c.leader(), c.follower()} {
-			c.PowerOff(m)
-		}
-		c.advance(5 * time.Second)
-		c.advance(2*time.Minute, func(c *Cluster) {
-			for _, m := range c.up() {
-				if n := len(webEndpoints(m)); n != 6 {
-					c.fail("%s routes to %d Pods, want the 6 on live nodes", m.Name, n)
+	tests := []struct {
+		name   string
+		uptime time.Duration // from the start of the Service to the power loss
+		within time.Duration // from the power loss until no node routes to the dead nodes
+	}{
+		{name: "established cluster", uptime: 10 * time.Second, within: 5 * time.Second},
+		// The cluster is less than a second old, so a node may die before its first heartbeat. It
+		// is then never suspected, and only memberlist and the probes of absent nodes detect it.
+		{name: "new cluster", uptime: 0, within: 30 * time.Second},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			inCluster(t, 5, func(c *Cluster) {
+				if !c.eventually(time.Minute, "there are three voters", c.settled) {
+					return
 				}
-			}
+				c.apply(string(deployment("web", 10, 1)), webService)
+				if !c.awaitWebEndpoints(time.Minute, "the Service has ten endpoints", 10, c.machines) {
+					return
+				}
+				c.advance(tt.uptime)
+
+				for _, m := range []*Machine{c.leader(), c.follower()} {
+					c.PowerOff(m)
+				}
+				c.advance(tt.within)
+				c.advance(2*time.Minute, func(c *Cluster) {
+					for _, m := range c.up() {
+						if n := len(webEndpoints(m)); n != 6 {
+							c.fail("%s routes to %d Pods, want the 6 on live nodes", m.Name, n)
+						}
+					}
+				})
+			})
 		})
-	})
+	}
 }
