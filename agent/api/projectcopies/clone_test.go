@@ -3,6 +3,7 @@ package projectcopies_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -118,22 +119,25 @@ func TestFilesAreCopiedIfBlocksCannotBe(t *testing.T) {
 	for name, tc := range map[string]struct {
 		prepare      func(*cloneWorld)
 		wantArchives int
+		wantReason   string
 	}{
-		"old process": {func(w *cloneWorld) { w.unsupported = true }, 2},
-		"old cluster": {func(w *cloneWorld) { w.Backend.Cfg.Format = func() uint32 { return release.RunFormat - 1 } }, 2},
-		"directory":   {func(w *cloneWorld) { w.setSource("wal", storage.Ownership{Generation: 1}) }, 1},
+		"old process": {func(w *cloneWorld) { w.unsupported = true }, 2, "the node cannot copy the blocks"},
+		"old cluster": {func(w *cloneWorld) { w.Backend.Cfg.Format = func() uint32 { return release.RunFormat - 1 } }, 2, "older version"},
+		"directory":   {func(w *cloneWorld) { w.setSource("wal", storage.Ownership{Generation: 1}) }, 1, "claim wal has no mirrored volume"},
 		"smaller claim": {func(w *cloneWorld) {
 			w.setSource("uploads", storage.Ownership{Generation: 1, Mirrored: true, Thin: true, DeviceSize: 2 * gib})
-		}, 1},
+		}, 1, "smaller limit"},
 		"cordoned node": {func(w *cloneWorld) {
 			node := get[corev1.Node](w.world, key(object.KindNode, "", "n1")).DeepCopy()
 			node.Spec.Unschedulable = true
 			w.Put(node)
-		}, 2},
+		}, 2, "cordoned"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newCloneWorld(t)
 			tc.prepare(w)
+			var logged strings.Builder
+			w.Backend.Log = slog.New(slog.NewTextHandler(&logged, nil))
 
 			// Unlike FillProjectCopy, this does not wait for the conversions.
 			if _, err := volumes.New(w.Backend).CopyClaims(t.Context(), w.record(), copiedClaims, &volumes.CopyProgress{}); err != nil {
@@ -142,6 +146,9 @@ func TestFilesAreCopiedIfBlocksCannotBe(t *testing.T) {
 			w.expectFilled()
 			if w.node.cuts != tc.wantArchives {
 				t.Errorf("got %d archives, want %d", w.node.cuts, tc.wantArchives)
+			}
+			if !strings.Contains(logged.String(), tc.wantReason) {
+				t.Errorf("got the log %q, want the reason %q", &logged, tc.wantReason)
 			}
 		})
 	}

@@ -1,9 +1,11 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -113,8 +115,13 @@ func (c *projectClone) updateRecord(ctx context.Context, change func(*groupCopy,
 // add includes a group if its blocks can be copied, and its source's node suits the preview.
 func (c *projectClone) add(ctx context.Context, g *groupCopy) error {
 	node := storage.VolumeNode(g.main)
-	if ok, err := c.canClone(g, node); err != nil || !ok {
+	reason, err := c.whyNotClone(g, node)
+	if err != nil {
 		return err
+	}
+	if reason != "" {
+		c.logFileCopy(g, node, reason)
+		return nil
 	}
 	if _, err := c.Store.CheckRestore(g.restore); err != nil {
 		return err
@@ -126,6 +133,7 @@ func (c *projectClone) add(ctx context.Context, g *groupCopy) error {
 	}
 	if placement.NoRoom != "" || len(placement.Warnings) > 0 {
 		placement.Release()
+		c.logFileCopy(g, node, cmp.Or(placement.NoRoom, strings.Join(placement.Warnings, "; ")))
 		return nil
 	}
 
@@ -144,42 +152,58 @@ func (c *projectClone) add(ctx context.Context, g *groupCopy) error {
 	return nil
 }
 
-// canClone reports whether each claim of a group may get a copy of its source's image on a node.
-func (c *projectClone) canClone(g *groupCopy, node string) (bool, error) {
+// logFileCopy logs why a group gets the slower copy of its files.
+func (c *projectClone) logFileCopy(g *groupCopy, node, reason string) {
+	c.Log.Info("copying files instead of blocks for a preview", "project", c.record.Name, "claim", g.claims[0].GetClaim(), "node", node, "reason", reason)
+}
+
+// whyNotClone returns "" if each claim of a group may get a copy of its source's image on a node, and
+// otherwise the reason.
+func (c *projectClone) whyNotClone(g *groupCopy, node string) (string, error) {
 	if c.Cfg.Format != nil && c.Cfg.Format() < release.RunFormat {
-		return false, nil
+		return "a node runs an older version", nil
 	}
-	if n, exists := c.Node(node); !exists || n.Spec.Unschedulable || core.NodeStatus(n) != "Ready" {
-		return false, nil
+
+	n, exists := c.Node(node)
+	switch {
+	case !exists:
+		return "the node does not exist", nil
+	case n.Spec.Unschedulable:
+		return "the node is cordoned", nil
+	case core.NodeStatus(n) != "Ready":
+		return "the node's status is " + core.NodeStatus(n), nil
 	}
 
 	kinds, err := c.Store.RestoredKinds(g.restore)
 	if err != nil {
-		return false, err
+		return "", err
 	}
 
 	for i, claim := range g.claims {
 		source := c.VolumeOf(c.record.Source, claim.GetFrom())
 		if source == nil || !storage.OwnershipOf(source).Mirrored || storage.VolumeNode(source) != node {
-			return false, nil
+			return "claim " + claim.GetFrom() + " has no mirrored volume on the node", nil
 		}
 		if claim.GetNode() != "" && claim.GetNode() != node {
-			return false, nil
+			return "claim " + claim.GetClaim() + " must be on node " + claim.GetNode(), nil
 		}
 
 		target, err := c.claimAndVolume(c.record.Name, claim.GetClaim())
-		if err != nil || target.claim == nil {
-			return false, err
+		if err != nil {
+			return "", err
+		}
+		if target.claim == nil {
+			return "claim " + claim.GetClaim() + " does not exist", nil
 		}
 
 		// A file system cannot shrink to a smaller limit.
 		limit := storage.MirrorSizeFor(target.claim.Spec.Resources.Requests.Storage().Value())
 		withinLimit := kinds[i] == object.SavedThin && storage.MirrorSize(source) <= limit
 		if !withinLimit && kinds[i] != object.SavedAutomatic {
-			return false, nil
+			return "claim " + claim.GetClaim() + " has a smaller limit or another kind of volume than its source", nil
 		}
 	}
-	return true, nil
+	return "", nil
 }
 
 // copy has all nodes stage their images.
@@ -222,6 +246,9 @@ func (c *projectClone) copyOn(ctx context.Context, n *nodeClone, barrier *stageB
 	}
 	if n.result.GetUnsupported() {
 		barrier.leave()
+		for _, g := range n.groups {
+			c.logFileCopy(g, n.name, "the node cannot copy the blocks; see its log")
+		}
 		return nil
 	}
 	c.progress.set(n, total, total)

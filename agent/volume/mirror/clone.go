@@ -65,7 +65,7 @@ func (s *Supervisor) CloneVolumes(
 
 	b := s.startBackup(sources)
 	if b == nil {
-		return &skeinv1.CloneResult{Unsupported: true}, nil
+		return s.refuseClone(sources, "a volume is not mounted on this node, or does not support snapshots"), nil
 	}
 	defer b.finish()
 
@@ -75,8 +75,11 @@ func (s *Supervisor) CloneVolumes(
 	if err != nil {
 		return nil, err
 	}
-	if !fits || !s.canPause.Load() {
-		return &skeinv1.CloneResult{Unsupported: true}, nil
+	if !fits {
+		return s.refuseClone(sources, "the disk has no room for the images"), nil
+	}
+	if !s.canPause.Load() {
+		return s.refuseClone(sources, "the mirror process runs an older version"), nil
 	}
 	if err := c.join(ctx, stageReady, joinTimeout); err != nil {
 		return nil, err
@@ -101,6 +104,12 @@ func (s *Supervisor) CloneVolumes(
 	}
 	result.Notices = append(result.Notices, c.notices...)
 	return result, nil
+}
+
+// refuseClone logs the reason, and returns the result that makes the leader copy files instead.
+func (s *Supervisor) refuseClone(sources []string, reason string) *skeinv1.CloneResult {
+	s.log.Info("cannot copy the blocks of volumes for a preview", "volumes", sources, "reason", reason)
+	return &skeinv1.CloneResult{Unsupported: true}
 }
 
 func (s *Supervisor) dropStaged(volumes []*skeinv1.VolumeClone) error {
