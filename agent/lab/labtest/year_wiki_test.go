@@ -35,6 +35,17 @@ func (f *firm) runPHP(project string, args ...string) string {
 	return f.execIn(project, "mediawiki", "www-data", append([]string{"php"}, args...)...)
 }
 
+// migrateWiki runs MediaWiki's migrations while the wiki is read-only for its visitors. The migrations
+// rebuild SQLite's tables outside a transaction. They would drop a revision that is saved meanwhile, and
+// all later edits would then fail.
+func (f *firm) migrateWiki(project string) {
+	f.Helper()
+	const marker = "/tmp/upgrading" // see additions.txt
+	f.execIn(project, "mediawiki", "www-data", "touch", marker)
+	f.runPHP(project, "maintenance/run.php", "update", "--quick")
+	f.execIn(project, "mediawiki", "www-data", "rm", marker)
+}
+
 // expectMediaWiki checks the version of the running code, and that of the database.
 func (f *firm) expectMediaWiki(project, host, version string) {
 	f.Helper()
@@ -81,7 +92,7 @@ func (f *firm) previewUpgrade() {
 	f.measureHarmless("preview of the wiki's upgrade", func() {
 		start := time.Now()
 		f.applyProject("wiki", "-p", "preview", "--env-file", "preview.env", "--data-from", "wiki", "--ttl", "1h")
-		f.runPHP("preview", "maintenance/run.php", "update", "--quick")
+		f.migrateWiki("preview")
 		f.expectMediaWiki("preview", host, "1.43")
 		f.expectPreview(f.wiki, host, start)
 		f.show("delete", "namespace", "preview")
@@ -94,7 +105,7 @@ func (f *firm) undoUpgrade() {
 	start := time.Now()
 	f.measureWiki("upgrade of the wiki, with its migrations", func() {
 		f.applyProject("wiki")
-		f.runPHP("wiki", "maintenance/run.php", "update", "--quick")
+		f.migrateWiki("wiki")
 	})
 	f.expectMediaWiki("wiki", wikiHost, "1.43")
 
