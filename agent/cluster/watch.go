@@ -93,7 +93,9 @@ func (c *Cluster) refreshVoters(ctx context.Context, leader string) {
 // watchLeader makes all followers reconnect when the leader changes, so that none waits for a
 // connection to a dead leader to time out.
 func (c *Cluster) watchLeader(ctx context.Context) error {
-	last := c.Leader()
+	// The replica is already running, and may have chosen its source before the first election. A
+	// leader that is known by now therefore counts as a change.
+	last := ""
 	elected := ""
 	for {
 		changed := c.raft.LeaderChanged()
