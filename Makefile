@@ -9,7 +9,7 @@ SHELL := /bin/bash
 
 GO ?= go
 # RELEASE is the version under development. Until it is tagged, builds are numbered by commit.
-RELEASE := 0.7.0
+RELEASE := 0.8.0
 ifndef VERSION
 VERSION := $(shell git describe --tags --dirty --match 'v$(RELEASE)' --match 'v$(RELEASE)-*' 2>/dev/null || \
 	{ n=$$(git rev-list --count HEAD) && echo "v$(RELEASE)-dev-$$n-g$$(git describe --always --dirty --exclude '*')"; } 2>/dev/null || \
@@ -369,7 +369,7 @@ hosts-image: root ## Build the Debian system for "skeind lab hosts" in .cache/ho
 	@$(UNPACK) openssh-client
 	bash agent/lab/hosts/image.sh $(CACHE)/hosts
 
-PACKAGED_RELEASES := 3c9fb031 4f02f310 a39b8f5e d427d31d
+PACKAGED_RELEASES := 3c9fb031 4f02f310 a39b8f5e d427d31d 1640d22f
 
 .PHONY: test-packages
 test-packages: build $(PACKAGED_RELEASES:%=.cache/commit/%/skeind) ## Package this build, a later one, one that crashes and the releases since 0.3.0 in bin/test-packages

@@ -155,7 +155,8 @@ const (
 //	16 the services that a trial has killed; backups that read the snapshot of a trial; rehearsals;
 //	   the content of pages; reviews, symptoms and coverage of updates;
 //	   ProjectPlacement; ProjectListing and the discovery socket; DockerProject; Recovery and held projects
-const FormatNewest = 16
+//	17 releases that stay on a failed image; host paths that wait for their files
+const FormatNewest = 17
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.
 var kinds = slices.Concat(workloads, []*Kind{
