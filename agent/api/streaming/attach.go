@@ -30,7 +30,7 @@ type (
 )
 
 // targetPod authorizes the caller and returns the referenced Pod, which must be scheduled.
-func (s *Server) targetPod(ctx context.Context, ref *skeinv1.ObjectRef, container string) (*corev1.Pod, error) {
+func (s *Server) targetPod(ctx context.Context, ref *skeinv1.ObjectRef) (*corev1.Pod, error) {
 	if ref == nil || ref.GetName() == "" {
 		return nil, backend.BadRequest("the first message must name a Pod")
 	}
@@ -44,7 +44,15 @@ func (s *Server) targetPod(ctx context.Context, ref *skeinv1.ObjectRef, containe
 	if pod.Spec.NodeName == "" {
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `for details, run "skein describe pod/`+pod.Name+"\"", "pod %q is not scheduled on a node yet", pod.Name)
 	}
-	return pod, backend.CheckContainer(pod, container)
+	return pod, nil
+}
+
+// selectContainer returns the name of the requested container, or else that of the Pod's default one.
+func selectContainer(pod *corev1.Pod, requested string) (string, error) {
+	if requested == "" {
+		return object.MainContainers(pod.Namespace, pod.Labels, &pod.Spec)[0].Name, nil
+	}
+	return requested, backend.CheckContainer(pod, requested)
 }
 
 // admit calls the webhooks that guard a subresource of a Pod. The Kubernetes API does that itself.
@@ -63,7 +71,11 @@ func (c *insideHandler) Attach(ctx context.Context, stream skeinv1connect.Inside
 		return err
 	}
 	start := first.GetStart()
-	pod, err := c.targetPod(ctx, start.GetPod(), start.GetContainer())
+	pod, err := c.targetPod(ctx, start.GetPod())
+	if err != nil {
+		return err
+	}
+	start.Container, err = selectContainer(pod, start.GetContainer())
 	if err != nil {
 		return err
 	}

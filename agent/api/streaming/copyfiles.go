@@ -31,7 +31,11 @@ func (c *insideHandler) CopyOut(ctx context.Context, req *skeinv1.CopyOutRequest
 	if err := c.awaitOpen(ctx, req.GetPod(), notify); err != nil {
 		return err
 	}
-	pod, err := c.targetPod(ctx, req.GetPod(), req.GetContainer())
+	pod, err := c.targetPod(ctx, req.GetPod())
+	if err != nil {
+		return err
+	}
+	req.Container, err = selectContainer(pod, req.GetContainer())
 	if err != nil {
 		return err
 	}
@@ -105,7 +109,11 @@ func (c *insideHandler) CopyIn(ctx context.Context, stream skeinv1connect.Inside
 		return nil, missingFirst(err)
 	}
 	start := first.GetStart()
-	pod, err := c.targetPod(ctx, start.GetPod(), start.GetContainer())
+	pod, err := c.targetPod(ctx, start.GetPod())
+	if err != nil {
+		return nil, err
+	}
+	start.Container, err = selectContainer(pod, start.GetContainer())
 	if err != nil {
 		return nil, err
 	}

@@ -22,7 +22,11 @@ import (
 
 // Debug adds an ephemeral container to a Pod.
 func (c *insideHandler) Debug(ctx context.Context, req *skeinv1.DebugRequest) (*skeinv1.DebugResponse, error) {
-	pod, err := c.targetPod(ctx, req.GetPod(), req.GetTarget())
+	pod, err := c.targetPod(ctx, req.GetPod())
+	if err != nil {
+		return nil, err
+	}
+	req.Target, err = selectContainer(pod, req.GetTarget())
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +55,7 @@ func (c *insideHandler) Debug(ctx context.Context, req *skeinv1.DebugRequest) (*
 // debugContainer returns the container that req describes. It has the security context of its
 // target, so that it meets the namespace's policies and may inspect the target's processes.
 func debugContainer(pod *corev1.Pod, req *skeinv1.DebugRequest) (e corev1.EphemeralContainer, warnings []string) {
-	e.TargetContainerName = cmp.Or(req.GetTarget(), pod.Spec.Containers[0].Name)
+	e.TargetContainerName = req.GetTarget()
 	e.Name = cmp.Or(req.GetContainer(), "debugger-"+rand.String(5))
 	e.Image = req.GetImage()
 	e.Command = req.GetCommand()

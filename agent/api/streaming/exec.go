@@ -50,7 +50,8 @@ func (s *Server) Exec(ctx context.Context, stream skeinv1connect.ClusterServiceE
 	if pod.Spec.NodeName == "" {
 		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `for details, run "skein describe pod/`+pod.Name+"\"", "pod %q is not scheduled on a node yet", pod.Name)
 	}
-	if err := backend.CheckContainer(pod, start.GetContainer()); err != nil {
+	start.Container, err = selectContainer(pod, start.GetContainer())
+	if err != nil {
 		return err
 	}
 	options := &corev1.PodExecOptions{

@@ -147,7 +147,7 @@ func dialError(ctx context.Context, port uint32, err error) error {
 // random ready Pod on each call.
 func (s *Server) ForwardTarget(ctx context.Context, ref *skeinv1.ObjectRef, port uint32) (*corev1.Pod, uint32, error) {
 	if kind, ok := object.Lookup(ref.GetKind()); !ok || kind.Name == object.KindPod {
-		pod, err := s.targetPod(ctx, ref, "")
+		pod, err := s.targetPod(ctx, ref)
 		return pod, port, err
 	}
 	if err := s.awaitOpen(ctx, ref, nil); err != nil {

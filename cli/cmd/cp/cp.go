@@ -3,6 +3,7 @@ package cp
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/target"
 	"github.com/skein-dev/skein/cli/internal/textutil"
@@ -53,7 +55,7 @@ skein cp data@before-upgrade:. ./all`,
 			"run. Absolute links in a snapshot are skipped. Deleting the snapshot meanwhile fails the " +
 			"copy, and may leave incomplete files.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the first container)"},
+			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the Compose service's, or else the first)"},
 		},
 		Action: s.Action(runCopy),
 	}
@@ -133,17 +135,13 @@ func runCopy(s *cmdutil.Session, c *cli.Context) error {
 	if from.namespace+to.namespace == "" {
 		target.EnterProject(s, c, cluster, from.pod+to.pod) // exactly one is set
 	}
-	ref := func(p location) *skeinv1.ObjectRef {
-		ns := p.namespace
-		if ns == "" {
-			ns = cluster.Namespace
-		}
-		return resource.PodRef(c.Context, cluster, ns, p.pod)
-	}
+
+	ref, service := live.ContainerRef(c.Context, cluster, cmp.Or(from.namespace, to.namespace, cluster.Namespace), from.pod+to.pod)
+	container := cmp.Or(c.String("container"), service)
 	if from.pod != "" {
-		return target.SuggestName(s, c, cluster, copyOut(c.Context, s, cluster, &skeinv1.CopyOutRequest{Pod: ref(from), Container: c.String("container"), Path: from.path}, to.path), from.pod)
+		return target.SuggestName(s, c, cluster, copyOut(c.Context, s, cluster, &skeinv1.CopyOutRequest{Pod: ref, Container: container, Path: from.path}, to.path), from.pod)
 	}
-	start := &skeinv1.CopyInStart{Pod: ref(to), Container: c.String("container"), Path: to.path, Archive: from.path == "-" || archive.ContentsOnly(from.path)}
+	start := &skeinv1.CopyInStart{Pod: ref, Container: container, Path: to.path, Archive: from.path == "-" || archive.ContentsOnly(from.path)}
 	return target.SuggestName(s, c, cluster, copyIn(c.Context, s, cluster, start, from.path), to.pod)
 }
 

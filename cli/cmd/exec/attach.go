@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
-	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/target"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -33,7 +34,7 @@ echo hello | skein attach -i reader-1`,
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "pass standard input to the container"},
 			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "connect this terminal to the container's terminal"},
-			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the first container)"},
+			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the Compose service's, or else the first)"},
 		},
 		Action: s.Action(runAttach),
 	}
@@ -56,9 +57,10 @@ func runAttach(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintln(s.Stderr, "warning: standard input is not a terminal; continuing without a TTY")
 		tty = false
 	}
-	return target.SuggestName(s, c, cluster, Attach(c.Context, s, cluster, &skeinv1.AttachStart{
-		Pod: resource.PodRef(c.Context, cluster, cluster.Namespace, c.Args().First()), Container: c.String("container"), Stdin: c.Bool("stdin"),
-	}, tty), c.Args().First())
+
+	ref, service := live.ContainerRef(c.Context, cluster, cluster.Namespace, c.Args().First())
+	start := &skeinv1.AttachStart{Pod: ref, Container: cmp.Or(c.String("container"), service), Stdin: c.Bool("stdin")}
+	return target.SuggestName(s, c, cluster, Attach(c.Context, s, cluster, start, tty), c.Args().First())
 }
 
 // attachStream adapts an established Attach stream to execStream.

@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/patch"
+	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/spec"
 	"github.com/skein-dev/skein/cli/internal/target"
@@ -216,7 +217,7 @@ func resolvePortNames(ctx context.Context, cluster *client.Cluster, ref *skeinv1
 // has several Pods, the server picks one for each connection. resolveTarget checks that at least
 // one Pod is running, so that the command fails immediately rather than at the first connection.
 func resolveTarget(ctx context.Context, cluster *client.Cluster, arg string) (*skeinv1.ObjectRef, map[string]uint16, error) {
-	ref := resource.PodRef(ctx, cluster, cluster.Namespace, arg)
+	ref, _ := live.ContainerRef(ctx, cluster, cluster.Namespace, arg)
 	kind := ref.GetKind()
 	if resource.LookupKind(kind).Name == "Pod" {
 		return ref, nil, checkRunning(ctx, cluster, ref)

@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/target"
@@ -92,7 +93,7 @@ func top(s *cmdutil.Session, c *cli.Context, kind string) error {
 	selector := c.String("selector")
 	if kind == "pods" && name != "" {
 		target.EnterProject(s, c, cluster, name)
-		if ref := resource.PodRef(c.Context, cluster, cluster.Namespace, name); resource.LookupKind(ref.GetKind()).Name != "Pod" {
+		if ref, _ := live.ContainerRef(c.Context, cluster, cluster.Namespace, name); resource.LookupKind(ref.GetKind()).Name != "Pod" {
 			object, _, err := resource.Read(c.Context, cluster, ref)
 			if err != nil {
 				return err

@@ -145,21 +145,42 @@ func (p *ServicePod) Exited() bool {
 }
 
 // ContainerRef is like PodRef, but also finds a service that runs in another service's Pod, as with
-// network_mode: service:NAME. For such a service it also returns the container.
+// network_mode: service:NAME. If the named service shares its Pod, it also returns its container.
 func ContainerRef(ctx context.Context, cluster *client.Cluster, namespace, name string) (ref *skeinv1.ObjectRef, container string) {
 	ref = resource.PodRef(ctx, cluster, namespace, name)
-	if ref.GetKind() != "pod" || strings.Contains(name, "/") || !resource.IsMissing(ctx, cluster, ref) {
+	if strings.Contains(name, "/") {
 		return ref, ""
 	}
-	scoped := *cluster
+
 	service := compose.Namespace(name)
+	if ref.GetKind() != "pod" {
+		workload, _, _ := resource.Read(ctx, cluster, ref) // the caller's own request reports any error
+		if output.Field(workload, "metadata", "labels", compose.PartOf) == namespace && sharesPod(workload, service) {
+			return ref, service
+		}
+		return ref, ""
+	}
+	if !resource.IsMissing(ctx, cluster, ref) {
+		return ref, ""
+	}
+
+	scoped := *cluster
 	scoped.Namespace = namespace
-	list, _ := List[map[string]any](ctx, &scoped, "deployments", Selector(namespace)) // on error, the caller reports that the Pod was not found
-	for _, fields := range list {
-		containers, _ := output.Field(fields, "spec", "template", "spec", "containers").([]any)
-		if slices.ContainsFunc(containers, func(c any) bool { return output.Field(c, "name") == service }) {
-			return &skeinv1.ObjectRef{Kind: "deployment", Namespace: namespace, Name: compose.Object{Fields: fields}.Name()}, service
+	for _, kind := range []string{"deployment", "daemonset"} {
+		list, _ := List[map[string]any](ctx, &scoped, kind+"s", Selector(namespace)) // on error, the caller reports that the Pod was not found
+		for _, fields := range list {
+			if sharesPod(fields, service) {
+				return &skeinv1.ObjectRef{Kind: kind, Namespace: namespace, Name: compose.Object{Fields: fields}.Name()}, service
+			}
 		}
 	}
 	return ref, ""
+}
+
+// sharesPod reports whether a service is one of several containers of a workload.
+func sharesPod(workload map[string]any, service string) bool {
+	containers, _ := output.Field(workload, "spec", "template", "spec", "containers").([]any)
+	inits, _ := output.Field(workload, "spec", "template", "spec", "initContainers").([]any)
+	all := slices.Concat(containers, inits)
+	return len(all) > 1 && slices.ContainsFunc(all, func(c any) bool { return output.Field(c, "name") == service })
 }
