@@ -247,6 +247,8 @@ var documents = map[string]string{
 	"exclusive":      `{"kind":"PersistentVolumeClaim","metadata":{"name":"exclusive"},"spec":{"accessModes":["ReadWriteOncePod"]}}`,
 	"copied":         `{"kind":"Namespace","metadata":{"name":"copied","annotations":{"com.docker.compose.project.config_files":""}}}`,
 	"outdated":       `{"kind":"PersistentVolumeClaim","metadata":{"name":"outdated","annotations":{"compose.skein.dev/folder":"another"}}}`,
+	"vpn":            `{"kind":"Deployment","metadata":{"name":"vpn","labels":{"app.kubernetes.io/part-of":"default"}},"spec":{"template":{"spec":{"initContainers":[{"name":"vpn"}],"containers":[{"name":"torrent"}]}}}}`,
+	"proxy":          `{"kind":"Namespace","metadata":{"name":"proxy","annotations":{"com.docker.compose.project.config_files":""}}}`,
 	"queue":          `{"kind":"Deployment","metadata":{"name":"queue"},"spec":{"template":{"spec":{"hostname":"queue","containers":[{"name":"queue","image":"mq"}]}}}}`,
 	"deployment":     `{"apiVersion":"apps/v1","kind":"Deployment","metadata":{"name":"web","resourceVersion":"42"},"spec":{"replicas":3,"selector":{"matchLabels":{"app":"web"}},"template":{"spec":{"containers":[{"name":"web","image":"skein/demo:v1","ports":[{"containerPort":8080}]},{"name":"log","image":"x"}]}}}}`,
 	"cronjob":        `{"apiVersion":"batch/v1","kind":"CronJob","metadata":{"name":"backup"},"spec":{"schedule":"@daily","jobTemplate":{"spec":{"backoffLimit":0,"template":{"metadata":{"labels":{"app":"backup"}},"spec":{"restartPolicy":"Never","containers":[{"name":"backup","image":"app:v2"}]}}}}}}`,
@@ -302,7 +304,7 @@ func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResp
 		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "add -n shop to use the one in that namespace", "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
 	case kind == "job" && strings.HasSuffix(req.GetLabelSelector(), ",app=reindex"): // a service that runs to completion
 		return &skeinv1.GetResponse{Table: &skeinv1.Table{Rows: []*skeinv1.TableRow{{Key: "default/reindex-1a2b"}}}}, nil
-	case req.GetName() == "ghost", req.GetName() == "reindex", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.currentMode() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "exclusive" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod":
+	case req.GetName() == "ghost", req.GetName() == "reindex", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.currentMode() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "exclusive" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod", req.GetName() == "vpn" && kind == "pod":
 		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, `list them with "skein get `+kind+`"`, "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
 	}
 	if document := f.projectObjects(kind); document != "" && req.GetFormat() == skeinv1.Format_FORMAT_JSON {

@@ -151,11 +151,20 @@ func (c *ClusterHandler) Get(ctx context.Context, req *skeinv1.GetRequest) (*ske
 	return out, err
 }
 
-// table renders rows as a table, followed by the requested label columns.
+// table renders rows as a table, followed by the columns that the request adds.
 func (s *Server) table(ctx context.Context, sel *selection, rows []*state.Row) (*skeinv1.Table, error) {
 	table, err := s.changedTable(ctx, sel, rows)
-	if err != nil || len(sel.req.GetLabelColumns()) == 0 && !sel.req.GetShowLabels() {
-		return table, err
+	if err != nil {
+		return nil, err
+	}
+	if sel.req.GetImagesAndPorts() && sel.kind.Name == object.KindPod {
+		if err := s.addImagesAndPorts(ctx, table, rows); err != nil {
+			return nil, err
+		}
+	}
+
+	if len(sel.req.GetLabelColumns()) == 0 && !sel.req.GetShowLabels() {
+		return table, nil
 	}
 	labelsByKey := make(map[string]map[string]string, len(rows))
 	for _, row := range rows {

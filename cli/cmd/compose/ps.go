@@ -33,25 +33,25 @@ func runPs(s *cmdutil.Session, c *cli.Context) error {
 			return err
 		}
 	}
-	if names := c.Args().Slice(); len(names) > 0 {
-		if c.String("selector") != "" {
-			return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector cannot be used with service names")
-		}
-		for i, name := range names {
-			names[i] = compose.Namespace(name) // service names are normalized like project names
-		}
-		if err := c.Set("selector", "app in ("+strings.Join(names, ",")+")"); err != nil {
-			return err
-		}
+	if c.Args().Present() && c.String("selector") != "" {
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector cannot be used with service names")
 	}
 	cluster, err := s.Connect(c)
 	if err != nil {
 		return err
 	}
+	if c.Args().Present() {
+		if err := c.Set("selector", serviceSelector(c, cluster)); err != nil {
+			return err
+		}
+	}
 	if c.Bool("services") {
 		return listServices(s, c, cluster)
 	}
-	if err := listing.Run(s, c, cluster, []*skeinv1.GetRequest{listing.NewRequest(c, &skeinv1.ObjectRef{Kind: "pods", Namespace: cluster.Namespace})}); err != nil {
+
+	request := listing.NewRequest(c, &skeinv1.ObjectRef{Kind: "pods", Namespace: cluster.Namespace})
+	request.ImagesAndPorts = true
+	if err := listing.Run(s, c, cluster, []*skeinv1.GetRequest{request}); err != nil {
 		return err
 	}
 	if project != "" && resource.IsMissing(c.Context, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: project}) {
@@ -61,6 +61,19 @@ func runPs(s *cmdutil.Session, c *cli.Context) error {
 		noteScheduled(s, c, cluster)
 	}
 	return nil
+}
+
+// serviceSelector returns the selector for the Pods of the services that the arguments name.
+func serviceSelector(c *cli.Context, cluster *client.Cluster) string {
+	var apps []string
+	for _, name := range c.Args().Slice() {
+		app := compose.Namespace(name) // service names are normalized like project names
+		if ref, container := live.ContainerRef(c.Context, cluster, cluster.Namespace, app); container != "" && ref.GetKind() != "job" {
+			app = ref.GetName()
+		}
+		apps = append(apps, app)
+	}
+	return "app in (" + strings.Join(apps, ",") + ")"
 }
 
 // noteScheduled prints the scheduled services, which have no Pod before their first run. It prints
@@ -137,7 +150,7 @@ func NewPsCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "ps",
 		Category:  cmdutil.GroupInspect,
-		Usage:     "list the Pods of a Compose project",
+		Usage:     "list the Pods of a Compose project, with their images and ports",
 		ArgsUsage: "[SERVICE…] [-f FILE | -p NAME]",
 		UsageText: `skein ps                   use this directory's project, or the namespace
 skein ps web db            list only these services

@@ -557,9 +557,10 @@ type GetRequest struct {
 	ShowLabels    bool                   `protobuf:"varint,12,opt,name=show_labels,json=showLabels,proto3" json:"show_labels,omitempty"`          // add a table column with all labels
 	WithoutCopies bool                   `protobuf:"varint,13,opt,name=without_copies,json=withoutCopies,proto3" json:"without_copies,omitempty"` // omit from tables the ConfigMap and Secret copies kept for revisions
 	// For a Get of Events: include archived Events, and omit Events that were last seen longer ago.
-	SinceMs       int64 `protobuf:"varint,14,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SinceMs        int64 `protobuf:"varint,14,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	ImagesAndPorts bool  `protobuf:"varint,15,opt,name=images_and_ports,json=imagesAndPorts,proto3" json:"images_and_ports,omitempty"` // add these columns to a table of Pods
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *GetRequest) Reset() {
@@ -674,6 +675,13 @@ func (x *GetRequest) GetSinceMs() int64 {
 		return x.SinceMs
 	}
 	return 0
+}
+
+func (x *GetRequest) GetImagesAndPorts() bool {
+	if x != nil {
+		return x.ImagesAndPorts
+	}
+	return false
 }
 
 // Table is rendered by the client, because the layout depends on its terminal.
@@ -4365,7 +4373,7 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\x04diff\x18\n" +
 	" \x01(\tR\x04diff\x12\x1c\n" +
 	"\tconflicts\x18\v \x03(\tR\tconflicts\x12\x10\n" +
-	"\x03uid\x18\f \x01(\tR\x03uid\"\xa0\x03\n" +
+	"\x03uid\x18\f \x01(\tR\x03uid\"\xca\x03\n" +
 	"\n" +
 	"GetRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
@@ -4381,7 +4389,8 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\vshow_labels\x18\f \x01(\bR\n" +
 	"showLabels\x12%\n" +
 	"\x0ewithout_copies\x18\r \x01(\bR\rwithoutCopies\x12\x19\n" +
-	"\bsince_ms\x18\x0e \x01(\x03R\asinceMs\"I\n" +
+	"\bsince_ms\x18\x0e \x01(\x03R\asinceMs\x12(\n" +
+	"\x10images_and_ports\x18\x0f \x01(\bR\x0eimagesAndPorts\"I\n" +
 	"\x05Table\x12\x18\n" +
 	"\acolumns\x18\x01 \x03(\tR\acolumns\x12&\n" +
 	"\x04rows\x18\x02 \x03(\v2\x12.skein.v1.TableRowR\x04rows\"2\n" +
