@@ -16,7 +16,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -25,7 +24,7 @@ import (
 const maxLogPods = 100
 
 // Logs streams the merged output of the selected Pods. When following, it also picks up Pods that
-// start later.
+// start later, and waits for those of the selected workloads.
 func (s *Server) Logs(ctx context.Context, req *skeinv1.LogsRequest, stream skeinv1connect.ClusterServiceLogsServerStream) error {
 	listPods, err := s.logPods(req)
 	if err != nil {
@@ -80,20 +79,29 @@ func (s *Server) streamLogs(ctx context.Context, req *skeinv1.LogsRequest, listP
 	if err != nil {
 		return err
 	}
-	if err := checkLogPods(pods, req.GetContainer()); err != nil {
-		return err
+	if len(pods) > 0 || !s.awaitsPods(req) {
+		if err := checkLogPods(pods, req.GetContainer()); err != nil {
+			return err
+		}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	m := &logMerger{server: s, req: req, out: send, cancel: cancel, seen: map[types.UID]bool{}, singlePod: len(pods) == 1, order: newTimeline(req.GetFollow())}
-	m.start(ctx, pods)
+	m := &logMerger{server: s, req: req, out: send, cancel: cancel, singlePod: len(pods) == 1, order: newTimeline(req.GetFollow())}
+	f := newLogFollower(m, listPods)
+	if req.GetFollow() {
+		f.start(ctx, pods, req.GetTailLines())
+	} else {
+		m.start(ctx, pods)
+	}
+
 	merged := make(chan struct{})
 	go func() {
 		defer close(merged)
 		m.order.run(ctx, req.GetBatches(), m.send)
 	}()
 	if req.GetFollow() {
-		s.followPods(ctx, listPods, m)
+		f.run(ctx)
 	}
 	m.wg.Wait()
 	m.order.close()
@@ -101,30 +109,8 @@ func (s *Server) streamLogs(ctx context.Context, req *skeinv1.LogsRequest, listP
 	return cmp.Or(m.sendErr, m.err, m.nothingRead())
 }
 
-// followPods starts reading new Pods as they appear, for as long as any Pod is still being read.
-func (s *Server) followPods(ctx context.Context, listPods func() ([]*corev1.Pod, error), m *logMerger) {
-	watch := s.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod})
-	defer watch.Close()
-	done := make(chan struct{})
-	go func() {
-		m.wg.Wait()
-		close(done)
-	}()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-done:
-			return
-		case <-watch.C():
-			if pods, err := listPods(); err == nil {
-				m.start(ctx, pods)
-			}
-		}
-	}
-}
-
-// logPods returns a function that lists the Pods a request selects.
+// logPods returns a function that lists the Pods a request selects. If an object is missing, the
+// function returns the error together with the Pods of the others.
 func (s *Server) logPods(req *skeinv1.LogsRequest) (func() ([]*corev1.Pod, error), error) {
 	if len(req.GetObjects()) == 0 && req.GetLabelSelector() == "" {
 		return nil, backend.BadRequest("specify a Pod, deploy/NAME or -l SELECTOR")
@@ -142,16 +128,13 @@ func (s *Server) logPods(req *skeinv1.LogsRequest) (func() ([]*corev1.Pod, error
 			ref.Namespace = ns
 		}
 	}
-	return func() ([]*corev1.Pod, error) {
-		var out []*corev1.Pod
+	return func() (out []*corev1.Pod, first error) {
 		for _, ref := range req.GetObjects() {
 			pods, err := s.PodsOf(ref)
-			if err != nil {
-				return nil, err
-			}
+			first = cmp.Or(first, err)
 			out = append(out, pods...)
 		}
-		return out, nil
+		return out, first
 	}, nil
 }
 
@@ -166,7 +149,6 @@ type logMerger struct {
 	order     *timeline
 
 	mu      sync.Mutex
-	seen    map[types.UID]bool
 	sendErr error
 	err     error
 	read    int  // containers whose logs were read to the end
@@ -174,24 +156,21 @@ type logMerger struct {
 }
 
 func (m *logMerger) start(ctx context.Context, pods []*corev1.Pod) {
+	started := map[types.UID]bool{} // two objects may select the same Pod
 	for _, pod := range pods {
-		m.mu.Lock()
-		fresh := !m.seen[pod.UID] && pod.Spec.NodeName != "" && len(m.seen) < maxLogPods
-		if fresh && m.req.GetFollow() && !hasRun(pod) {
-			fresh = false // retried when its status changes
-		}
-		if fresh {
-			m.seen[pod.UID] = true
-		}
-		m.mu.Unlock()
-		if !fresh {
+		if started[pod.UID] || pod.Spec.NodeName == "" {
 			continue
 		}
+		started[pod.UID] = true
+
 		for _, container := range logContainers(m.req, pod) {
+			req := proto.CloneOf(m.req)
+			req.Container = container
 			src := m.order.source() // register before reading starts
 			m.wg.Go(func() {
 				defer m.order.end(src)
-				m.readOne(ctx, pod, container, src)
+				err := m.server.podLogs(ctx, pod, req, func(msg *skeinv1.LogsResponse) error { return m.order.put(ctx, src, msg) })
+				m.record(ctx, pod, err, container == m.req.GetContainer())
 			})
 		}
 	}
@@ -205,7 +184,7 @@ func logContainers(req *skeinv1.LogsRequest, pod *corev1.Pod) []string {
 	}
 	var names []string
 	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
-		if s.State.Running != nil || s.State.Terminated != nil || s.LastTerminationState.Terminated != nil {
+		if hasRun(&s) {
 			names = append(names, s.Name)
 		}
 	}
@@ -215,13 +194,8 @@ func logContainers(req *skeinv1.LogsRequest, pod *corev1.Pod) []string {
 	return names
 }
 
-func hasRun(pod *corev1.Pod) bool {
-	for _, s := range pod.Status.ContainerStatuses {
-		if s.State.Running != nil || s.State.Terminated != nil || s.LastTerminationState.Terminated != nil {
-			return true
-		}
-	}
-	return false
+func hasRun(s *corev1.ContainerStatus) bool {
+	return s.State.Running != nil || s.State.Terminated != nil || s.LastTerminationState.Terminated != nil
 }
 
 func (m *logMerger) send(msg *skeinv1.LogsResponse) error {
@@ -247,30 +221,31 @@ func (m *logMerger) nothingRead() error {
 	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `check the Pods with "skein get pods -o wide"`, "none of the requested logs could be read")
 }
 
-func (m *logMerger) readOne(ctx context.Context, pod *corev1.Pod, container string, src *logSource) {
-	req := proto.CloneOf(m.req)
-	req.Container = container
-	err := m.server.podLogs(ctx, pod, req, func(msg *skeinv1.LogsResponse) error { return m.order.put(ctx, src, msg) })
+// record notes how a read has ended. onlyRead is true if the Pod had no other.
+func (m *logMerger) record(ctx context.Context, pod *corev1.Pod, err error, onlyRead bool) {
 	if ctx.Err() != nil {
 		return
 	}
+
+	failsCall := m.singlePod && onlyRead
 	m.mu.Lock()
-	if err == nil {
+	switch {
+	case err == nil:
 		m.read++
-	} else {
+	case failsCall:
+		m.err = err
+	default:
 		m.failed = true
 	}
 	m.mu.Unlock()
-	if err == nil {
-		return
+
+	if err != nil && !failsCall {
+		_ = m.send(m.unreadableNotice(ctx, pod, err)) // send records its own error
 	}
-	if m.singlePod && container == m.req.GetContainer() {
-		m.mu.Lock()
-		m.err = err
-		m.mu.Unlock()
-		return
-	}
-	_ = m.send(&skeinv1.LogsResponse{Pod: pod.Name, Notice: "cannot read the logs of pod " + pod.Name + ": " + m.server.ErrorText(ctx, err)}) // send records its own error
+}
+
+func (m *logMerger) unreadableNotice(ctx context.Context, pod *corev1.Pod, err error) *skeinv1.LogsResponse {
+	return &skeinv1.LogsResponse{Pod: pod.Name, Notice: "cannot read the logs of pod " + pod.Name + ": " + m.server.ErrorText(ctx, err)}
 }
 
 // podLogs reads the logs of one Pod from its node.

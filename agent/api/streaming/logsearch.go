@@ -72,8 +72,10 @@ func (s *Server) searchLogs(ctx context.Context, req *skeinv1.LogsRequest, listP
 	if err != nil {
 		return err
 	}
+	awaitsPods := s.awaitsPods(req)
 	if err := checkLogPods(pods, req.GetContainer()); err != nil {
 		switch {
+		case len(pods) == 0 && awaitsPods:
 		case archives == nil, len(pods) > maxLogPods && req.GetFollow():
 			return err
 		case len(pods) > maxLogPods:
@@ -88,7 +90,10 @@ func (s *Server) searchLogs(ctx context.Context, req *skeinv1.LogsRequest, listP
 	if missing != nil && len(q.last) == 0 && (q.pattern == nil || len(pods) == 0) {
 		return missing
 	}
-	if !req.GetFollow() || len(pods) == 0 {
+	if !req.GetFollow() {
+		return nil
+	}
+	if len(pods) == 0 && !awaitsPods {
 		return nil
 	}
 	return q.follow(ctx, listPods)
