@@ -174,7 +174,7 @@ func (f *fake) Logs(_ context.Context, req *skeinv1.LogsRequest, stream skeinv1c
 		})
 	case len(req.GetObjects()) == 1 && resource.LookupKind(req.GetObjects()[0].GetKind()).Name == "Pod":
 		first := req.GetObjects()[0].GetName()
-		if slices.Contains([]string{"ghost", "checkout", "wbe"}, first) {
+		if slices.Contains([]string{"ghost", "checkout", "wbe", "proxy"}, first) {
 			return apiError(connect.CodeNotFound, clierr.ExitFailed, `list Pods with "skein get pods"`, "pod %q not found in namespace default", first)
 		}
 		begin := line(first, "web", 1, "one ")

@@ -9,12 +9,14 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/logstream"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
 	"github.com/skein-dev/skein/cli/internal/target"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -33,7 +35,8 @@ skein logs web-1 -p --tail 20      the run before the last restart
 skein logs -f                      the Compose project in this directory`,
 		Description: "Lines from several Pods or containers are prefixed with their source. With --since, " +
 			"--since-time or --until, the archived logs of deleted Pods, earlier restarts and lost nodes " +
-			"are included.",
+			"are included. With -f, a workload is followed through restarts and failovers until it is deleted or has finished. " +
+			"To select a Compose project, put -p before the command: \"skein -p shop logs\".",
 		Flags: []cli.Flag{
 			cmdutil.SelectorFlag(),
 			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "show only the container `NAME`"},
@@ -120,7 +123,33 @@ func runLogs(s *cmdutil.Session, c *cli.Context) error {
 	if c.IsSet("prefix") && !c.Bool("prefix") || c.Bool("no-log-prefix") {
 		merged.Label = logstream.LabelNever
 	}
-	return target.SuggestName(s, c, cluster, logstream.Follow(c.Context, s, cluster, merged, request), names...)
+	err = target.SuggestName(s, c, cluster, logstream.Follow(c.Context, s, cluster, merged, request), names...)
+	return suggestProject(c, cluster, err)
+}
+
+// suggestProject replaces the hint of a failure if the argument after -p is the name of a project.
+// That is the flag's meaning in docker compose, and in most other commands.
+func suggestProject(c *cli.Context, cluster *client.Cluster, err error) error {
+	if err == nil || !c.Bool("previous") || !c.Args().Present() {
+		return err
+	}
+	scoped := *cluster
+	scoped.Namespace = compose.Namespace(c.Args().First())
+	if !live.Exists(c.Context, &scoped) {
+		return err
+	}
+
+	words := []string{"skein", "-p", scoped.Namespace, "logs"}
+	for _, name := range c.Args().Tail() {
+		words = append(words, textutil.ShellQuote(name))
+	}
+	if c.Bool("follow") {
+		words = append(words, "-f")
+	}
+
+	failure := *clierr.From(err)
+	failure.Hint = `after "logs", -p means --previous; for the project, run "` + strings.Join(words, " ") + `"`
+	return &failure
 }
 
 // until returns how long ago the logs should end, or 0 for no limit.
