@@ -11,7 +11,8 @@ import (
 )
 
 // mirrorCommand reports whether the bind mounts of a project in place tie c's Pod to the lost node, and
-// returns the command that converts them. That is empty if the Pod would still need the node afterwards.
+// returns the command that converts them. That is empty if it would be refused, or if the Pod would still
+// need the node afterwards.
 func (l *loss) mirrorCommand(c *casualty) (command string, inPlace bool) {
 	project, _ := object.PlacementOf(l.Store, c.pod.Key.Namespace) // admission reports errors
 	row, exists := l.Store.Get(c.pod.Key)
@@ -32,12 +33,19 @@ func (l *loss) mirrorCommand(c *casualty) (command string, inPlace bool) {
 		return "", false
 	}
 
+	paths = outermost(paths)
+	neighbors, err := object.PlacementsOn(l.Store, l.node)
+	isRefused := slices.ContainsFunc(paths, func(path string) bool { return !placement.IsConvertible(neighbors, pod.Namespace, path) })
 	mounts, _ := placement.MountsOf(template)
-	needsHost := slices.ContainsFunc(paths, func(path string) bool {
-		return inplace.BelongsToHost(path, project.Spec.Directory) || inplace.Within(project.Spec.Directory, path)
-	})
-	if needsHost || mounts.OwnNode {
+	if err != nil || isRefused || mounts.OwnNode {
 		return "", true
 	}
 	return inplace.MirrorCommand(pod.Namespace, paths...), true
+}
+
+// outermost omits the paths that are below another one, with which they are converted.
+func outermost(paths []string) []string {
+	return slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
+		return slices.ContainsFunc(paths, func(other string) bool { return other != path && inplace.Within(path, other) })
+	})
 }

@@ -4,9 +4,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/leader/failover"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
@@ -24,12 +26,17 @@ func inPlaceOnN3(path string) func(*appsv1.Deployment) {
 	}
 }
 
+func placeOnN3(w *leadertest.World, project string, paths ...string) {
+	spec := inplace.Spec{Node: "n3", Directory: "/srv/shop"}
+	for _, path := range paths {
+		spec.Paths = append(spec.Paths, inplace.Path{Path: path})
+	}
+	w.Put(&placement.ProjectPlacement{ObjectMeta: metav1.ObjectMeta{Namespace: project, Name: inplace.Name, UID: types.UID(project)}, Spec: spec})
+}
+
 func TestFixForAServiceInPlaceConvertsItsPaths(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		w.Put(&placement.ProjectPlacement{
-			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: inplace.Name, UID: "placement"},
-			Spec:       inplace.Spec{Node: "n3", Directory: "/srv/shop"},
-		})
+		placeOnN3(w, "default", "/srv/shop/pg data", "/dev/dri")
 		w.Deploy("db", 1, "db:v1", inPlaceOnN3("/srv/shop/pg data"))
 		w.Deploy("video", 1, "app:v1", inPlaceOnN3("/dev/dri"))
 		w.Advance(time.Minute)
@@ -48,6 +55,26 @@ func TestFixForAServiceInPlaceConvertsItsPaths(t *testing.T) {
 
 		if got := w.CheckSurvival(failover.SurvivalRequest{Objects: deployments("db")}); got.GetFix() != `run "`+command+`"` {
 			t.Errorf("got %v, want the command %s", got, command)
+		}
+	})
+}
+
+func TestNoFixConvertsAPathThatWouldBeRefused(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		placeOnN3(w, "default", "/srv/media", "/srv/shop/data", "/srv/shop/data/uploads")
+		placeOnN3(w, "downloads", "/srv/media/new")
+		w.Deploy("player", 1, "app:v1", inPlaceOnN3("/srv/media"))
+		w.Deploy("web", 1, "app:v1", inPlaceOnN3("/srv/shop/data"))
+		w.Deploy("thumbnails", 1, "app:v1", inPlaceOnN3("/srv/shop/data/uploads"))
+		w.Advance(time.Minute)
+
+		got := map[string]string{}
+		for _, workload := range w.Predict("n3").GetWorkloads() {
+			got[workload.GetObject().GetName()] = workload.GetFix()
+		}
+		want := map[string]string{"player": "", "web": "skein volume mirror /srv/shop/data -n default", "thumbnails": ""}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("fixes (-want +got):\n%s", diff)
 		}
 	})
 }
