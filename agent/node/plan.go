@@ -61,6 +61,8 @@ type step struct {
 	streak  int
 	at      time.Time
 	remove  []container.ID // old attempts whose status and logs are no longer served
+
+	streakStart time.Time // the first exit that streak counts
 }
 
 // planContainer returns the next step for a container with the given attempts. shouldRestart
@@ -95,6 +97,13 @@ func planContainer(b backoff, shouldRestart func(container.Status) bool, attempt
 	if last.LeaseLost || last.Stale || last.Interrupted {
 		s.streak = 0 // not the container's fault
 	}
+	switch {
+	case s.streak > 1 && !streakStart(last).IsZero():
+		s.streakStart = streakStart(last)
+	case s.streak > 0:
+		s.streakStart = last.FinishedAt
+	}
+
 	s.kind = doStart
 	s.at = ended.Add(b.delay(s.streak))
 	if now.Before(s.at) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	corev1 "k8s.io/api/core/v1"
 	"pgregory.net/rapid"
 
@@ -63,7 +64,7 @@ func TestPlanContainer(t *testing.T) {
 				return containerspec.Restarts(pod, containerspec.Members(pod)[0], last)
 			}
 			got := planContainer(kubernetesBackoff, shouldRestart, tt.attempts, tt.unhealthy, t0, t0.Add(tt.after))
-			if diff := cmp.Diff(tt.want, got, cmp.AllowUnexported(step{})); diff != "" {
+			if diff := cmp.Diff(tt.want, got, cmp.AllowUnexported(step{}), cmpopts.IgnoreFields(step{}, "streakStart")); diff != "" {
 				t.Errorf("planContainer (-want +got):\n%s", diff)
 			}
 		})

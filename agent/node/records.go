@@ -236,7 +236,7 @@ func (w *podWorker) updateRecord(ctx context.Context, pod *corev1.Pod, statuses 
 // setNextRestart records when a container in backoff will be restarted. The caller must hold mu.
 func (r *record) setNextRestart(b backoff, attempts []container.Status) {
 	ended := attempts[0].FinishedAt
-	s := planContainer(b, func(container.Status) bool { return true }, attempts, false, ended, ended)
+	s := nextStep(b, attempts)
 	next := object.Next{At: ended.Add(b.delay(s.streak)).Truncate(time.Millisecond), Ends: s.streak}
 	if name := attempts[0].ID.Name; r.data.Next[name] != next {
 		r.data.Next[name] = next

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -317,7 +316,7 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	spec.StopSignal = containerspec.StopSignal(c, img)
 	spec.MessagePath = cmp.Or(c.TerminationMessagePath, corev1.TerminationMessagePathDefault)
 	spec.ID = container.ID{Pod: string(w.uid), Name: c.Name, Attempt: s.attempt}
-	spec.Labels[labelStreak] = strconv.Itoa(s.streak)
+	labelStreakOf(spec.Labels, s)
 	spec.Labels[labelImageName] = c.Image
 	spec.Labels[labelImage] = digest
 	spec.Labels[labelPodVersion] = w.node.podVersion(pod)

@@ -264,6 +264,9 @@ func setConditions(out *corev1.PodStatus, v view) {
 	if v.hostPaths != nil {
 		out.Conditions = append(out.Conditions, *v.hostPaths)
 	}
+	if since := v.crashingSince(out); !since.IsZero() {
+		out.Conditions = append(out.Conditions, corev1.PodCondition{Type: core.PodCrashing, Status: corev1.ConditionTrue, LastTransitionTime: metav1.NewTime(since)})
+	}
 	for _, c := range v.resizeConditions() {
 		c.LastTransitionTime = metav1.Time{Time: now.Truncate(time.Second)}
 		out.Conditions = append(out.Conditions, c)
@@ -289,7 +292,7 @@ func setConditions(out *corev1.PodStatus, v view) {
 // isComputed reports whether the node computes a condition anew for each status.
 func isComputed(t corev1.PodConditionType) bool {
 	switch t {
-	case corev1.PodInitialized, corev1.PodReady, corev1.ContainersReady, networking.PodListening, hostpaths.ConditionVanished:
+	case corev1.PodInitialized, corev1.PodReady, corev1.ContainersReady, core.PodCrashing, networking.PodListening, hostpaths.ConditionVanished:
 		return true
 	default:
 		return core.IsNextImagesCondition(t) || core.IsResizeCondition(t)

@@ -222,7 +222,7 @@ func (dg *Diagnoser) attribute(p *Problem, pods []*corev1.Pod) {
 		if pod.DeletionTimestamp != nil {
 			changed = pod.DeletionTimestamp.Time
 		}
-		since := cmp.Or(core.PodCondition(pod, corev1.PodReady).LastTransitionTime.Time, changed)
+		since := cmp.Or(unreadySince(pod), changed)
 		if pod.DeletionTimestamp == nil && !core.PodFinished(pod) && (p.Since.IsZero() || since.Before(p.Since)) {
 			p.Since = since
 		}
@@ -244,6 +244,15 @@ func (dg *Diagnoser) attribute(p *Problem, pods []*corev1.Pod) {
 	if failing {
 		p.causes = nil // the workload would fail on healthy nodes too
 	}
+}
+
+// unreadySince returns when a Pod last worked, or the zero time. The moments between two crashes do not count.
+func unreadySince(pod *corev1.Pod) time.Time {
+	since := core.PodCondition(pod, corev1.PodReady).LastTransitionTime.Time
+	if c := core.PodCondition(pod, core.PodCrashing); c.Status == corev1.ConditionTrue && c.LastTransitionTime.Time.Before(since) {
+		return c.LastTransitionTime.Time
+	}
+	return since
 }
 
 // nodesMissedBy returns the IDs of the node failures that can explain why a Pod is unschedulable:

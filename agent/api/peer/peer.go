@@ -249,7 +249,7 @@ func (s *Server) checkPodAddress(node string, pod *corev1.Pod, status *corev1.Po
 
 func setByNode(t corev1.PodConditionType) bool {
 	switch t {
-	case corev1.PodInitialized, corev1.ContainersReady, corev1.PodReady, core.PodLeased, networking.PodListening, hostpaths.ConditionVanished:
+	case corev1.PodInitialized, corev1.ContainersReady, corev1.PodReady, core.PodLeased, core.PodCrashing, networking.PodListening, hostpaths.ConditionVanished:
 		return true
 	default:
 		return core.IsNextImagesCondition(t) || core.IsResizeCondition(t)

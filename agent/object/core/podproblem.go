@@ -58,6 +58,10 @@ const ReasonProbeFailing = "ProbeFailing"
 // ReasonFrozen is the reason of a Pod whose processes are frozen because a lease has expired.
 const ReasonFrozen = "Frozen"
 
+// PodCrashing is true while a container is not ready after it has exited early. Its transition time is
+// the first of the consecutive exits, whereas that of PodReady changes with each restart.
+const PodCrashing corev1.PodConditionType = "skein.dev/Crashing"
+
 // maxProblem is the maximum length in bytes of a one-line Pod problem.
 const maxProblem = 400
 
