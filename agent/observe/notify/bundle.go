@@ -132,26 +132,32 @@ func (t *tracker) releaseParts() {
 
 // followImpacts records when the projects of a reported incident recover.
 func (t *tracker) followImpacts(s sample) {
+	down := s.disruptedProjects()
+	for i := range t.incidents {
+		if in := &t.incidents[i]; in.Sent { // its first message must still describe the outage
+			markRecovered(in, down, s.wall)
+		}
+	}
+}
+
+func (s sample) disruptedProjects() map[string]bool {
 	down := map[string]bool{}
 	for _, p := range s.problems {
 		if p.Outage && !p.Early {
 			down[p.Namespace] = true
 		}
 	}
+	return down
+}
 
-	for i := range t.incidents {
-		in := &t.incidents[i]
-		if !in.Sent {
-			continue // its first message must still describe the outage
-		}
-
-		in.Impacts = slices.Clone(in.Impacts) // the sender may be reading them
-		for j := range in.Impacts {
-			impact := &in.Impacts[j]
-			if impact.Ongoing && !down[impact.Project] {
-				impact.Ongoing = false
-				impact.Text = "project " + impact.Project + " recovered after about " + s.wall.Sub(in.Since.Time).Round(sampleInterval).String()
-			}
+// markRecovered ends the impacts on the projects that are not down.
+func markRecovered(in *cluster.Incident, down map[string]bool, now time.Time) {
+	in.Impacts = slices.Clone(in.Impacts) // the sender may be reading them
+	for i := range in.Impacts {
+		impact := &in.Impacts[i]
+		if impact.Ongoing && !down[impact.Project] {
+			impact.Ongoing = false
+			impact.Text = "project " + impact.Project + " recovered after about " + now.Sub(in.Since.Time).Round(sampleInterval).String()
 		}
 	}
 }

@@ -2,10 +2,12 @@ package notify
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -167,6 +169,64 @@ func TestNodeFailureIsRecordedWithoutTarget(t *testing.T) {
 		w.pass(2*time.Minute, powerCut, webDown)
 		if last := w.lastIncident(); last.Problem != powerCutID || !last.Ended.IsZero() {
 			t.Errorf("the last incident is %+v, want the node's open one", last)
+		}
+	})
+}
+
+func TestShortOutageIsRecorded(t *testing.T) {
+	node := func(ready corev1.ConditionStatus) object.Object {
+		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3"}, Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: ready}}}}
+	}
+	deployment := func(ready int32) object.Object {
+		return &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Namespace: "blog", Name: "web"}, Status: appsv1.DeploymentStatus{Replicas: 1, ReadyReplicas: ready}}
+	}
+	crash := Problem{ID: "web", Namespace: "blog", Summary: "web is down", Outage: true, Impacts: powerCut.Impacts[:1]}
+
+	for name, tt := range map[string]struct {
+		down, up object.Object
+		problems []Problem
+	}{
+		"node":    {node(corev1.ConditionUnknown), node(corev1.ConditionTrue), []Problem{powerCut, blogDown}},
+		"service": {deployment(0), deployment(1), []Problem{crash}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				w.start("n1", lead)
+				w.pass(time.Hour)
+				problems := slices.Clone(tt.problems)
+				problems[0].Since = time.Now()
+				w.put(tt.down)
+				w.pass(45*time.Second, problems...)
+				w.put(tt.up)
+				w.pass(5 * time.Minute)
+
+				last := w.lastIncident()
+				if last.Problem != problems[0].ID || last.Ended.Sub(last.Since.Time) != 50*time.Second {
+					t.Errorf("the last incident is %+v, want the outage until the next sample", last)
+				}
+				if got, want := last.Impacts[0].Text, "project blog recovered after about 50s"; got != want {
+					t.Errorf("the impact is %q, want %q", got, want)
+				}
+
+				samples := w.samples
+				w.pass(time.Hour)
+				if w.samples != samples {
+					t.Errorf("the healthy cluster was sampled %d times", w.samples-samples)
+				}
+			})
+		})
+	}
+}
+
+func TestStartIsNoIncident(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.start("n1", lead)
+		w.put(&appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Namespace: "blog", Name: "web"}, Status: appsv1.DeploymentStatus{Replicas: 1}})
+		w.pass(45*time.Second, Problem{ID: "web", Summary: "web is starting", Outage: true, Transient: true})
+		w.pass(time.Minute)
+
+		if _, stored := w.store.Get(incidentLogKey); stored {
+			t.Errorf("recorded %+v", w.lastIncident())
 		}
 	})
 }

@@ -74,8 +74,8 @@ type Config struct {
 	Logger     *slog.Logger
 }
 
-// A Notifier sends the notifications of one node. It starts no timer unless a target exists or
-// a node has failed.
+// A Notifier sends the notifications of one node. It starts no timer unless a target exists, or
+// a node or a workload is down.
 type Notifier struct {
 	cfg Config
 	log *slog.Logger
@@ -96,7 +96,7 @@ func (n *Notifier) Lead(ctx context.Context, _ uint64) error {
 	var jobs deletedJobs
 	defer jobs.close()
 	record := n.newRecorder()
-	defer record.nodes.Close()
+	defer record.watched.Close()
 
 	var next <-chan time.Time
 	due := false // next has fired
@@ -121,6 +121,7 @@ func (n *Notifier) Lead(ctx context.Context, _ uint64) error {
 		case !hasTarget && !recording:
 			next = nil
 			jobs.close()
+			record.pause()
 		case next != nil:
 		case !hasTarget && !due: // leave the CPU to the failover
 			next = time.After(sampleInterval)
@@ -137,7 +138,7 @@ func (n *Notifier) Lead(ctx context.Context, _ uint64) error {
 		case <-ctx.Done():
 			return nil
 		case <-watch.C():
-		case <-record.nodes.C():
+		case <-record.watched.C():
 		case <-next:
 			next = nil
 			due = true

@@ -88,7 +88,7 @@ func (w *world) setLeader(name string) {
 
 func (w *world) put(obj object.Object) {
 	obj.SetUID(types.UID(obj.GetName()))
-	op, err := object.Put(obj, 0)
+	op, err := object.Put(obj, object.AnyVersion)
 	if err == nil {
 		_, err = w.Commit(w.t.Context(), &logv1.Txn{Ops: []*logv1.Op{op}})
 	}

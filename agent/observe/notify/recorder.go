@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -20,20 +21,26 @@ import (
 var incidentLogKey = state.Key{Kind: cluster.KindIncidentLog, Name: cluster.IncidentLogName}
 
 // A recorder maintains the IncidentLog during one term. It acts like a target that accepts every
-// message. Without a real target it records only the failures of nodes, so that a healthy cluster is
-// not sampled.
+// message, and also records the outages that end before they would be reported. Without a real target it
+// records only outages, so that a healthy cluster is not sampled.
 type recorder struct {
 	*Notifier
 	stored  *cluster.IncidentLog
 	tracker tracker
+	short   shortOutages
 
-	nodes    *state.Mirror
-	down     map[string]bool
-	lastDown time.Time // monotonic
+	watched      *state.Mirror
+	down         map[state.Key]bool // nodes and workloads
+	lastNodeDown time.Time          // monotonic
 }
 
 func (n *Notifier) newRecorder() *recorder {
-	r := &recorder{Notifier: n, nodes: n.cfg.Consensus.Store().Mirror(state.Selector{Kind: object.KindNode}), down: map[string]bool{}}
+	var selectors []state.Selector
+	for _, kind := range []string{object.KindNode, object.KindDeployment, object.KindStatefulSet, object.KindDaemonSet} {
+		selectors = append(selectors, state.Selector{Kind: kind})
+	}
+
+	r := &recorder{Notifier: n, short: shortOutages{}, watched: n.cfg.Consensus.Store().Mirror(selectors...), down: map[state.Key]bool{}}
 	r.stored = &cluster.IncidentLog{ObjectMeta: metav1.ObjectMeta{Name: cluster.IncidentLogName, UID: "incident-log"}}
 	if logs := list[cluster.IncidentLog](n, cluster.KindIncidentLog); len(logs) > 0 {
 		r.stored = logs[0]
@@ -43,31 +50,54 @@ func (n *Notifier) newRecorder() *recorder {
 	return r
 }
 
-// needsSamples reports whether a node has recently been down, or a recorded incident has yet to end.
+// needsSamples reports whether a workload is down, a node has recently been, or an outage has yet to end.
 func (r *recorder) needsSamples() bool {
-	removed, changed := r.nodes.Update()
+	removed, changed := r.watched.Update()
 	for _, row := range removed {
-		delete(r.down, row.Key.Name)
+		delete(r.down, row.Key)
 	}
 	for _, row := range changed {
-		delete(r.down, row.Key.Name)
-		node, err := object.Decode[corev1.Node](row) // status reports the error
-		if err == nil && core.NodeCondition(node, corev1.NodeReady).Status == corev1.ConditionUnknown {
-			r.down[node.Name] = true
+		delete(r.down, row.Key)
+		if isDown(row) {
+			r.down[row.Key] = true
 		}
 	}
 
-	if len(r.down) > 0 {
-		r.lastDown = time.Now()
+	for key := range r.down {
+		if key.Kind == object.KindNode {
+			r.lastNodeDown = time.Now()
+		}
 	}
-	return time.Since(r.lastDown) < maxHold || len(r.tracker.incidents) > 0
+	return len(r.down) > 0 || time.Since(r.lastNodeDown) < maxHold || len(r.tracker.incidents) > 0 || len(r.short) > 0
 }
 
-func (r *recorder) observe(ctx context.Context, s sample, nodesOnly bool) {
+// isDown reports whether a node has failed, or a workload has Pods of which none is ready.
+func isDown(row *state.Row) bool {
+	obj, _ := object.DecodeAny(row) // status reports the error
+	switch obj := obj.(type) {
+	case *corev1.Node:
+		return core.NodeCondition(obj, corev1.NodeReady).Status == corev1.ConditionUnknown
+	case *appsv1.Deployment:
+		return obj.Status.Replicas > 0 && obj.Status.ReadyReplicas == 0
+	case *appsv1.StatefulSet:
+		return obj.Status.Replicas > 0 && obj.Status.ReadyReplicas == 0
+	case *appsv1.DaemonSet:
+		return obj.Status.DesiredNumberScheduled > 0 && obj.Status.NumberReady == 0
+	}
+	return false
+}
+
+// pause forgets the problems of the last sample, because the next one may be days later.
+func (r *recorder) pause() { r.tracker = tracker{after: gatherTime} }
+
+func (r *recorder) observe(ctx context.Context, s sample, outagesOnly bool) {
 	s.silences = nil
-	s.problems = recordable(s.problems, nodesOnly)
+	s.problems = recordable(s.problems, outagesOnly)
 	r.tracker.observe(s)
 
+	if ended := r.short.observe(s, r.tracker.incidents); ended != nil {
+		r.stored.Last = ended
+	}
 	for _, in := range r.tracker.incidents {
 		r.record(in)
 	}
@@ -82,15 +112,14 @@ func (r *recorder) observe(ctx context.Context, s sample, nodesOnly bool) {
 }
 
 // recordable omits the problems of targets, and routine notices such as that of an update.
-func recordable(problems []Problem, nodesOnly bool) (out []Problem) {
+func recordable(problems []Problem, outagesOnly bool) (out []Problem) {
 	for _, p := range problems {
 		routine := p.Notice && p.Headline == ""
 		if routine || strings.HasPrefix(p.Object, targetPrefix) {
 			continue
 		}
 
-		nodeDown := strings.HasPrefix(p.Object, "node/") && p.ID == p.Object+":"+core.TopicNodeDown
-		if nodesOnly && !nodeDown && !p.Notice {
+		if outagesOnly && !p.interrupts() && !p.Notice {
 			p.Transient = true
 		}
 		p.Log = nil // reading logs requires a permission of its own

@@ -206,10 +206,9 @@ func (t *tracker) see(p *Problem, s sample) *history {
 	return h
 }
 
-// open begins the incident of p and its parts. effectsOf has the summaries of each problem's effects.
-func (t *tracker) open(p *Problem, since time.Time, s sample, parts []*Problem, effectsOf map[string][]string) {
+func newIncident(p *Problem, since, now time.Time) cluster.Incident {
 	in := cluster.Incident{
-		ID: incidentID(p.ID, s.wall.UnixNano()), Problem: p.ID, Namespace: p.Namespace, Object: p.Object,
+		ID: incidentID(p.ID, now.UnixNano()), Problem: p.ID, Namespace: p.Namespace, Object: p.Object,
 		Summary: delivery.Line(p.Summary, maxSummary), Remedy: p.Remedy, Since: metav1.NewTime(since).Rfc3339Copy(), Notice: p.Notice,
 	}
 	if p.Advice != "" {
@@ -225,6 +224,12 @@ func (t *tracker) open(p *Problem, since time.Time, s sample, parts []*Problem, 
 	for _, line := range p.Log[max(0, len(p.Log)-maxLogLines):] {
 		in.Log = append(in.Log, delivery.Line(line, maxLogLine))
 	}
+	return in
+}
+
+// open begins the incident of p and its parts. effectsOf has the summaries of each problem's effects.
+func (t *tracker) open(p *Problem, since time.Time, s sample, parts []*Problem, effectsOf map[string][]string) {
+	in := newIncident(p, since, s.wall)
 	in.Effects = relatedLines(p, parts, effectsOf)
 
 	t.incidents = append(t.incidents, in)
