@@ -29,7 +29,8 @@ type action struct {
 	URL                  string
 	Replicas             string // the current replica count, if the action requires a new one
 	Disruptive           bool
-	Planned              bool // the dialog first requests a plan
+	// PlanBasis is set if the dialog first requests a plan. That plan is out of date once it changes.
+	PlanBasis string
 }
 
 // ID returns the ID of the action's button.
@@ -156,11 +157,20 @@ func (s *server) perform(ctx context.Context, form url.Values, report func(line 
 	return "", backend.BadRequest("a %s has no action %q", key.Kind, do)
 }
 
-// undoRollout returns a workload to the revision that the dialog has shown.
-func (s *server) undoRollout(ctx context.Context, ref *skeinv1.ObjectRef, form url.Values) (string, error) {
+// revisionOf returns the revision or release that a form names, or 0.
+func revisionOf(form url.Values) (int64, error) {
 	number, err := strconv.ParseInt(cmp.Or(form.Get("revision"), "0"), 10, 64)
 	if err != nil {
-		return "", backend.BadRequest("the revision must be a whole number")
+		return 0, backend.BadRequest("the revision must be a whole number")
+	}
+	return number, nil
+}
+
+// undoRollout returns a workload to the revision that the dialog has shown.
+func (s *server) undoRollout(ctx context.Context, ref *skeinv1.ObjectRef, form url.Values) (string, error) {
+	number, err := revisionOf(form)
+	if err != nil {
+		return "", err
 	}
 
 	resp, err := s.rollouts.ChangeRollout(ctx, &skeinv1.ChangeRolloutRequest{Object: ref, Change: skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO, ToRevision: number})

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
@@ -42,7 +43,8 @@ type applicationDetails struct {
 	// The logs and shell tabs.
 	LogsURL    string
 	Containers []string
-	Running    []string // names of the running Pods
+	Running    []string    // names of the running Pods
+	Started    []types.UID // a further Pod resumes a log that has ended
 }
 
 type tab struct{ Name, Label, Link string }
@@ -102,10 +104,11 @@ func (s *server) applicationPage(ctx context.Context, v *view) (any, error) {
 		return d, nil
 	}
 	d.LogsURL = link("logs", "ns", key.Namespace, "kind", key.Kind, "name", key.Name)
-	for _, c := range object.KindOf(obj).PodTemplate(obj).Spec.Containers {
-		d.Containers = append(d.Containers, c.Name)
-	}
+	d.Containers = d.containers
 	for _, pod := range d.pods {
+		if pod.Status.Phase != corev1.PodPending {
+			d.Started = append(d.Started, pod.UID)
+		}
 		if pod.Status.Phase == corev1.PodRunning && pod.DeletionTimestamp == nil {
 			d.Running = append(d.Running, pod.Name)
 		}
@@ -132,7 +135,7 @@ func (s *server) tabs(ctx context.Context, a *application) []tab {
 func (s *server) addSummary(ctx context.Context, v *view, d *applicationDetails) {
 	d.Explanation = s.explanation(ctx, v, d.Key)
 	d.Charts = s.charts(ctx, v, d.Key)
-	d.Volumes = s.volumes(ctx, v, d.application)
+	d.Volumes = s.applicationVolumes(ctx, v, d.application)
 	d.Events = s.events(ctx, v, eventQuery{limit: overviewEvents, about: d.concerns})
 	if !hasRevisions(d.Kind) {
 		return

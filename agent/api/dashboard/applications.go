@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -44,8 +45,9 @@ type application struct {
 
 	obj          object.Object
 	pods         []*corev1.Pod
-	hash         string // the template hash of the newest revision
-	revisionName string // of the newest revision
+	containers   []string // the default for commands first
+	hash         string   // the template hash of the current revision
+	revisionName string   // of the current revision
 }
 
 // objectLink returns the URL of an object's page, or "" if its kind has none. The kind may have any
@@ -81,7 +83,7 @@ func (a *application) HelmRelease() string {
 	return a.obj.GetAnnotations()["meta.helm.sh/release-name"]
 }
 
-// Version returns the name and tag of the first image.
+// Version returns the name and tag of the default container's image.
 func (a *application) Version() string {
 	if len(a.Images) == 0 {
 		return ""
@@ -172,7 +174,7 @@ func (s *server) describeApplications(ctx context.Context, namespace string, obj
 	if err != nil {
 		return nil, err
 	}
-	revisions, err := s.newestRevisions(namespace)
+	revisions, err := s.revisionsByOwner(namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -183,17 +185,25 @@ func (s *server) describeApplications(ctx context.Context, namespace string, obj
 		a := &application{Key: state.Key{Kind: kind.Name, Namespace: obj.GetNamespace(), Name: obj.GetName()}, Changed: obj.GetCreationTimestamp().Time, obj: obj}
 		a.pods = pods[a.Key]
 		template := kind.PodTemplate(obj)
-		for _, c := range template.Spec.Containers {
+		a.URLs = routes.to(a.Namespace, template.Meta.Labels)
+
+		spec := template.Spec
+		rev, restored := currentRevision(obj, revisions[obj.GetUID()])
+		if restored {
+			spec = &rev.Spec.Template.Spec
+		}
+		if rev != nil {
+			a.Revision = rev.Spec.Number
+			a.Changed = revisions[obj.GetUID()][0].Applied()
+			a.hash = rev.Labels[core.LabelTemplateHash]
+			a.revisionName = rev.Name
+		}
+
+		for _, c := range object.MainContainers(a.Namespace, template.Meta.Labels, spec) {
+			a.containers = append(a.containers, c.Name)
 			if !slices.Contains(a.Images, c.Image) {
 				a.Images = append(a.Images, c.Image)
 			}
-		}
-		a.URLs = routes.to(a.Namespace, template.Meta.Labels)
-		if rev := revisions[obj.GetUID()]; rev != nil {
-			a.Revision = rev.Spec.Number
-			a.Changed = rev.Applied()
-			a.hash = rev.Labels[core.LabelTemplateHash]
-			a.revisionName = rev.Name
 		}
 		a.assess(silent)
 		out[i] = a
@@ -201,17 +211,35 @@ func (s *server) describeApplications(ctx context.Context, namespace string, obj
 	return out, nil
 }
 
-// newestRevisions returns the newest Revision of each workload, by the workload's UID. As for
-// "skein rollout history", the permission to read a workload covers its revisions.
-func (s *server) newestRevisions(namespace string) (map[types.UID]*object.Revision, error) {
+// revisionsByOwner returns the Revisions of each workload, newest first. As for "skein rollout history",
+// the permission to read a workload covers its revisions.
+func (s *server) revisionsByOwner(namespace string) (map[types.UID][]*object.Revision, error) {
 	revisions, err := decodeAll[*object.Revision](s.store().List(object.KindRevision, namespace, ""))
-	out := map[types.UID]*object.Revision{}
+	slices.SortFunc(revisions, func(a, b *object.Revision) int { return cmp.Compare(b.Spec.Number, a.Spec.Number) })
+
+	out := map[types.UID][]*object.Revision{}
 	for _, rev := range revisions {
-		if owner := metav1.GetControllerOfNoCopy(rev); owner != nil && (out[owner.UID] == nil || out[owner.UID].Spec.Number < rev.Spec.Number) {
-			out[owner.UID] = rev
+		if owner := metav1.GetControllerOfNoCopy(rev); owner != nil {
+			out[owner.UID] = append(out[owner.UID], rev)
 		}
 	}
 	return out, err
+}
+
+// currentRevision returns the revision that a workload runs or rolls out, or nil. restored is true if a
+// rollback or an undo has chosen it instead of the one that matches the template.
+func currentRevision(workload object.Object, newestFirst []*object.Revision) (_ *object.Revision, restored bool) {
+	if len(newestFirst) == 0 {
+		return nil, false
+	}
+
+	target := kind.JSONAnnotation[object.RollbackTarget](workload, object.AnnotationRollbackTarget)
+	for _, rev := range newestFirst {
+		if target != nil && rev.Name == target.Revision {
+			return rev, true
+		}
+	}
+	return newestFirst[0], false
 }
 
 // assess sets the state and the Pod counts. It uses the health checks of "skein status".
@@ -295,7 +323,7 @@ func (a *application) phase() (string, tone) {
 	return "Healthy", good
 }
 
-// hasOldRevision reports whether a Pod names a revision other than the newest.
+// hasOldRevision reports whether a Pod names a revision other than the current one.
 func (a *application) hasOldRevision(pod *corev1.Pod) bool {
 	name := pod.Labels[appsv1.ControllerRevisionHashLabelKey]
 	return name != "" && a.revisionName != "" && name != a.revisionName

@@ -35,6 +35,8 @@ type applyResult struct {
 	Command  string
 	Failure  *failure
 	Applied  bool
+	// Overwrites means that the manifest changes values that another command has set.
+	Overwrites bool
 	// Digest identifies the manifest and its changes. It is empty if there is nothing to apply.
 	Digest string
 	// Outdated means that the manifest was not applied because its diff has changed.
@@ -58,6 +60,7 @@ func (s *server) serveApply(w http.ResponseWriter, r *http.Request) {
 		result.Outdated = seen != result.Digest
 		if !result.Outdated {
 			req.Diff = false
+			req.Force = result.Overwrites
 			result = s.apply(r.Context(), req)
 		}
 	}
@@ -88,10 +91,16 @@ func (s *server) apply(ctx context.Context, req *skeinv1.ApplyRequest) *applyRes
 			}
 		}
 		for _, conflict := range applied.GetConflicts() {
+			fmt.Fprintln(digest, obj.Name, "conflict") // its text has an age
 			out.Warnings = append(out.Warnings, obj.Name+": "+conflict)
+			out.Overwrites = true
 		}
 		changed = changed || obj.Action != "unchanged"
 		out.Objects = append(out.Objects, obj)
+	}
+
+	if out.Overwrites || req.GetForce() {
+		out.Command += " --force"
 	}
 	if changed && !out.Applied {
 		out.Digest = hex.EncodeToString(digest.Sum(nil))

@@ -18,8 +18,12 @@ import (
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/websession"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -96,6 +100,51 @@ func (b *browser) await(expression string) {
 func (b *browser) awaitText(text string) {
 	b.tb.Helper()
 	b.await(fmt.Sprintf("document.body.innerText.includes(%q)", text))
+}
+
+// text returns the visible text of an element.
+func (b *browser) text(selector string) string {
+	b.tb.Helper()
+	element := fmt.Sprintf("document.querySelector(%q)", selector)
+	b.await(element)
+	return eval[string](b, element+".innerText")
+}
+
+func (b *browser) wantText(selector string, want ...string) {
+	b.tb.Helper()
+	wantText(b.tb, b.text(selector), want...)
+}
+
+func (b *browser) wantNoText(selector string, unwanted ...string) {
+	b.tb.Helper()
+	wantNoText(b.tb, b.text(selector), unwanted...)
+}
+
+func (b *browser) click(selector string) {
+	b.tb.Helper()
+	element := fmt.Sprintf("document.querySelector(%q)", selector)
+	b.await(element)
+	eval[chromedp.Void](b, element+".click();0")
+}
+
+func (f *fixture) pod(namespace, name string) *corev1.Pod {
+	f.T.Helper()
+	row, ok := f.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: namespace, Name: name})
+	if !ok {
+		f.T.Fatalf("%s does not exist", name)
+	}
+	pod, err := object.Decode[corev1.Pod](row)
+	if err != nil {
+		f.T.Fatal(err)
+	}
+	return pod.DeepCopy()
+}
+
+func (f *fixture) remove(obj object.Object) {
+	f.T.Helper()
+	if _, err := f.Consensus.Commit(f.T.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Delete(object.KeyOf(obj), object.AnyVersion)}}); err != nil {
+		f.T.Fatal(err)
+	}
 }
 
 func (b *browser) open(page string) {

@@ -32,11 +32,21 @@ func (e event) Link() string {
 	return objectLink(kindName, e.Namespace, name)
 }
 
+// Scope returns the namespace of the event's object, or "" if that has none.
+func (e event) Scope() string {
+	kindName, _, _ := strings.Cut(e.Object, "/")
+	if k, known := object.Lookup(kindName); known && !k.Namespaced {
+		return ""
+	}
+	return e.Namespace
+}
+
 // An eventList holds the newest events that match a query, newest first.
 type eventList struct {
 	Events  []event
 	Matches int
 	Notices []string
+	Mixed   bool // the events may be from different namespaces
 }
 
 type eventQuery struct {
@@ -49,7 +59,7 @@ type eventQuery struct {
 
 func (q eventQuery) matches(e event) bool {
 	return (e.Warning || !q.warnings) && (q.about == nil || q.about(e.Object)) &&
-		(q.text == "" || strings.Contains(strings.ToLower(e.Reason+" "+e.Object+" "+e.Message), strings.ToLower(q.text)))
+		(q.text == "" || strings.Contains(strings.ToLower(e.Reason+" "+e.Object+" "+e.Scope()+" "+e.Message), strings.ToLower(q.text)))
 }
 
 // events returns the current events in the namespaces of v.
@@ -60,7 +70,7 @@ func (s *server) events(ctx context.Context, v *view, q eventQuery) *eventList {
 // listEvents returns the events in the given scopes. If since is not 0, it includes the archived
 // events up to that age.
 func (s *server) listEvents(ctx context.Context, scopes []string, since time.Duration) *eventList {
-	all := &eventList{}
+	all := &eventList{Mixed: len(scopes) > 1 || slices.Contains(scopes, "")}
 	for _, ns := range scopes {
 		resp, err := s.cluster.Get(ctx, &skeinv1.GetRequest{Kind: "events", Namespace: ns, AllNamespaces: ns == "", SinceMs: since.Milliseconds()})
 		if err != nil {
@@ -91,7 +101,7 @@ func (l *eventList) filter(q eventQuery) *eventList {
 	if q.fold {
 		events = foldSimilar(events)
 	}
-	return &eventList{Events: events[:min(len(events), q.limit)], Matches: len(events), Notices: l.Notices}
+	return &eventList{Events: events[:min(len(events), q.limit)], Matches: len(events), Notices: l.Notices, Mixed: l.Mixed}
 }
 
 func foldSimilar(events []event) (folded []event) {

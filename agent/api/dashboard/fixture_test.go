@@ -263,7 +263,7 @@ func awaitContent(t *testing.T, next func() (string, json.RawMessage), text stri
 	return ""
 }
 
-func wantText(t *testing.T, page string, want ...string) {
+func wantText(t testing.TB, page string, want ...string) {
 	t.Helper()
 	for _, text := range want {
 		if !strings.Contains(page, text) {
@@ -272,7 +272,7 @@ func wantText(t *testing.T, page string, want ...string) {
 	}
 }
 
-func wantNoText(t *testing.T, page string, unwanted ...string) {
+func wantNoText(t testing.TB, page string, unwanted ...string) {
 	t.Helper()
 	for _, text := range unwanted {
 		if strings.Contains(page, text) {

@@ -15,6 +15,8 @@ import (
 const (
 	// logTail is the number of past lines that a page requests from each container.
 	logTail = 1000
+	// tailSlack allows for the clock of a node, and for the lines that are written while it gets the request.
+	tailSlack = 5 * time.Second
 	// maxLogLine is the number of bytes that a page shows of one line.
 	maxLogLine = 8 << 10
 )
@@ -76,19 +78,49 @@ func (s *server) sendLogs(r *http.Request, stream eventStream) error {
 		return err
 	}
 	defer func() { _ = logs.Close() }() // Receive has returned any error
-	for joiner := (lineJoiner{}); ; {
+
+	joiner := lineJoiner{}
+	past := pastLines{until: s.now().Add(tailSlack).UnixMilli(), counts: map[logSource]int{}}
+	for {
 		resp, err := logs.Receive()
 		if errors.Is(err, io.EOF) {
 			return stream.send("lines", joiner.flush())
 		} else if err != nil {
 			return err
 		}
-		if lines := joiner.add(resp); len(lines) > 0 {
+
+		lines := joiner.add(resp)
+		if past.reachesTail(lines) {
+			if err := stream.send("cut", logTail); err != nil {
+				return err
+			}
+		}
+		if len(lines) > 0 {
 			if err := stream.send("lines", lines); err != nil {
 				return err
 			}
 		}
 	}
+}
+
+// pastLines counts the lines that each container wrote before a stream began.
+type pastLines struct {
+	until  int64 // Unix milliseconds
+	counts map[logSource]int
+}
+
+// reachesTail counts lines, and reports whether they complete the logTail lines of a container.
+func (p pastLines) reachesTail(lines []logLine) (reached bool) {
+	for _, line := range lines {
+		if line.Notice || line.Time > p.until {
+			continue
+		}
+
+		container := logSource{pod: line.Pod, container: line.Container}
+		p.counts[container]++
+		reached = reached || p.counts[container] == logTail
+	}
+	return reached
 }
 
 // A lineJoiner joins the parts of long lines and truncates them. It holds the unfinished line of

@@ -21,6 +21,7 @@ type projectDetails struct {
 	Undo     string // one that is in progress or has recently failed
 	Trial    string // one that has ended without a release
 	Releases []releaseRow
+	Volumes  *volumeList
 	Events   *eventList
 }
 
@@ -32,6 +33,7 @@ type releaseRow struct {
 	NewImages         []string // those that the release before did not have
 	Activity          string   // empty unless it is running
 	Log               []string // of the service that has failed its trial
+	Actions           []action
 }
 
 var outcomeTones = map[release.Outcome]tone{
@@ -52,9 +54,10 @@ func (s *server) projectPage(ctx context.Context, v *view) (any, error) {
 
 	v.Title = p.Name
 	d := &projectDetails{project: p, Updates: listed.GetUpdates(), Undo: listed.GetUndo()}
-	d.Actions = s.projectActions(ctx, p, listed)
 	d.Events = s.events(ctx, v, eventQuery{limit: overviewEvents, fold: true})
 	d.Releases = releaseRows(listed.GetReleases())
+	d.Volumes = s.volumes(ctx, v, p.Name, s.claimNames(ctx, p.Name))
+	s.addActions(ctx, d)
 	s.addProgress(ctx, d, listed)
 
 	usage := s.podUsage(ctx, v)

@@ -5,8 +5,10 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/base64"
+	"fmt"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -14,41 +16,96 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/internal/applyhint"
 	"github.com/skein-dev/skein/internal/releaseplan"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// projectActions returns the actions that the caller may perform on a project.
-func (s *server) projectActions(ctx context.Context, p *project, listed *skeinv1.ListReleasesResponse) (out []action) {
-	if !s.Backend.Allowed(ctx, authz.Action("patch", "apps", "deployments").In(p.Name, "")) {
-		return nil
+// addActions adds the actions that the caller may perform on a project, and on each of its releases.
+func (s *server) addActions(ctx context.Context, d *projectDetails) {
+	if !s.Backend.Allowed(ctx, authz.Action("patch", "apps", "deployments").In(d.Name, "")) {
+		return
+	}
+	if t := d.history.Trial; t.Active() && !t.IsStuck() {
+		return // each would be refused
 	}
 
-	if t := p.history.Trial; t.Active() && !t.IsStuck() {
-		return nil // each would be refused
+	if len(d.Updates) > 0 {
+		d.Actions = append(d.Actions, d.updateAction())
+	}
+	for _, withData := range []bool{false, true} {
+		if s.hasDefaultUndo(d, withData) {
+			d.Actions = append(d.Actions, d.undoAction(0, withData))
+		}
 	}
 
-	target := func(do string) string { return link("action", "do", do, "ns", p.Name) }
-	if len(listed.GetUpdates()) > 0 {
-		out = append(out, action{
-			Label: "Try update", Title: "Update " + p.Name, Command: applyhint.Command(p.Name, "--pull", "--trial"), URL: target("update"), Planned: true,
-			Effect: "The new images are installed now.",
-		})
+	for i := range d.Releases {
+		row := &d.Releases[i]
+		stored := d.history.Numbered(row.GetNumber())
+		isRunning := row.GetNumber() == d.Release && len(d.Services) > 0
+		if isRunning || stored == nil || stored.ContentSize == 0 {
+			continue
+		}
+
+		row.Actions = append(row.Actions, d.undoAction(row.GetNumber(), false))
+		if row.GetDataUntil() > 0 {
+			row.Actions = append(row.Actions, d.undoAction(row.GetNumber(), true))
+		}
 	}
-	if len(listed.GetReleases()) > 1 {
-		out = append(out, action{
-			Label: "Undo", Title: "Undo the last release of " + p.Name, Command: "skein rollout undo" + namespaceFlag(p.Name), URL: target("undo-code"),
-			Effect: "The earlier version runs again, on the data as it is now.", Planned: true, Disruptive: true,
-		})
+}
+
+// hasDefaultUndo reports whether an undo would be accepted without the number of a release.
+func (s *server) hasDefaultUndo(d *projectDetails, withData bool) bool {
+	target := d.history.DefaultTarget(withData)
+	if target == nil || len(d.Services) == 0 || d.history.RepeatsUndo(target, withData) {
+		return false
 	}
-	if slices.ContainsFunc(listed.GetReleases(), func(r *skeinv1.ReleaseInfo) bool { return r.GetDataUntil() > 0 }) {
-		out = append(out, action{
-			Label: "Undo with data", Title: "Undo the last release of " + p.Name, Command: "skein rollout undo --data" + namespaceFlag(p.Name), URL: target("undo-data"),
-			Effect: "The earlier version runs again, on the data that it left.", Planned: true, Disruptive: true,
-		})
+	if !withData {
+		return true
 	}
-	return out
+
+	hasData := slices.ContainsFunc(d.Releases, func(row releaseRow) bool { return row.GetNumber() == target.Number && row.GetDataUntil() > 0 })
+	return hasData && !object.DataIsOutdated(s.store(), d.history, target)
+}
+
+func (d *projectDetails) updateAction() action {
+	basis := fmt.Sprint(d.Release)
+	for _, update := range d.Updates {
+		basis += " " + update.GetDigest()
+	}
+	return action{
+		Label: "Try update", Title: "Update " + d.Name, Command: applyhint.Command(d.Name, "--pull", "--trial"),
+		URL: link("action", "do", "update", "ns", d.Name), Effect: "The new images are installed now.", PlanBasis: basis,
+	}
+}
+
+// undoAction returns the action that returns to a release. The number 0 selects the default.
+func (d *projectDetails) undoAction(number int64, withData bool) action {
+	a := action{
+		Label: "Undo", Title: "Undo the last release of " + d.Name, Command: "skein rollout undo",
+		Effect: "That version runs again, on the data as it is now.", PlanBasis: fmt.Sprint(d.Release), Disruptive: true,
+	}
+
+	to := ""
+	if number != 0 {
+		to = strconv.FormatInt(number, 10)
+		a.Label = "Return to " + to
+		a.Title = "Return " + d.Name + " to release " + to
+		a.Command += " --to-revision " + to
+	}
+
+	do := "undo-code"
+	if withData {
+		do = "undo-data"
+		a.Label += " with data"
+		a.Command += " --data"
+		a.Effect = "That version runs again, on the data that it left."
+	}
+
+	a.Command += namespaceFlag(d.Name)
+	a.URL = link("action", "do", do, "ns", d.Name, "revision", to)
+	return a
 }
 
 // A planError is the preview of an action that the user has yet to confirm.
@@ -102,7 +159,12 @@ func (s *server) installUpdate(ctx context.Context, form url.Values) (string, er
 }
 
 func (s *server) undoRelease(ctx context.Context, form url.Values, withData bool) (string, error) {
-	req := &skeinv1.UndoReleaseRequest{Namespace: form.Get("ns"), Id: rand.Text(), Data: withData}
+	number, err := revisionOf(form)
+	if err != nil {
+		return "", err
+	}
+
+	req := &skeinv1.UndoReleaseRequest{Namespace: form.Get("ns"), Id: rand.Text(), To: number, Data: withData}
 	if form.Get("confirmed") != "" {
 		if err := readConfirmed(form, req); err != nil {
 			return "", err

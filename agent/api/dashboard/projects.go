@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skein-dev/skein/agent/api/diagnose"
@@ -15,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/observe/updatestatus"
+	"github.com/skein-dev/skein/internal/dockerproject"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -36,6 +38,7 @@ type project struct {
 	URLs     []address
 	Version  string // of the service that visitors reach
 	Release  int64  // 0 if none is recorded
+	Reverted bool   // that release was rolled back
 	Health   fact
 	Survives fact
 	Backup   fact
@@ -75,6 +78,13 @@ func (s *server) groupProjects(ctx context.Context, v *view, all []*application,
 		byName[a.Namespace].Services = append(byName[a.Namespace].Services, a)
 	}
 
+	for _, row := range s.store().List(release.KindHistory, v.Namespace, "") {
+		name := row.Key.Namespace
+		if row.Key == object.ProjectHistoryKey(name) && byName[name] == nil && s.hasKeptVolumes(ctx, name) {
+			projects = append(projects, &project{Name: name})
+		}
+	}
+
 	for _, p := range projects {
 		if err := s.describeProject(ctx, v, p, status); err != nil {
 			return nil, nil, err
@@ -84,6 +94,14 @@ func (s *server) groupProjects(ctx context.Context, v *view, all []*application,
 		return cmp.Or(cmp.Compare(b.Health.Tone.rank(), a.Health.Tone.rank()), cmp.Compare(a.Name, b.Name))
 	})
 	return projects, others, nil
+}
+
+// hasKeptVolumes reports whether the caller may see that a project without services has left volumes. Those
+// of a project that has returned to Docker are out of date, and do not count.
+func (s *server) hasKeptVolumes(ctx context.Context, name string) bool {
+	docker, _ := object.DockerProjectOf(s.store(), name) // status reports the error
+	returned := docker != nil && docker.Phase == dockerproject.Returned
+	return !returned && s.mayList(ctx, object.KindDeployment, name) && len(s.claimNames(ctx, name)) > 0
 }
 
 // describeProject fills in a project that has its name and its services.
@@ -96,13 +114,14 @@ func (s *server) describeProject(ctx context.Context, v *view, p *project, statu
 	if err != nil {
 		return err
 	}
-	data, err := s.dataOf(p)
+	data, err := s.dataOf(ctx, p)
 	if err != nil {
 		return err
 	}
 
 	if head := p.history.Head(); head != nil {
 		p.Release = head.Number
+		p.Reverted = head.Outcome == release.RolledBack
 	}
 	_, p.Preview = s.store().Get(object.ProjectCopyKey(p.Name))
 	p.addAddresses()
@@ -111,7 +130,7 @@ func (s *server) describeProject(ctx context.Context, v *view, p *project, statu
 	p.Backup = lastBackup(data, s.now())
 	if foreign := neglect.ForeignData(s.Backend, p.Name, p.workloads()); foreign != "" {
 		p.Backup.Tone = warning
-		p.Backup.Why = "skein does not back up " + foreign
+		p.Backup.Why = strings.TrimPrefix(p.Backup.Why+"; skein does not back up "+foreign, "; ")
 	}
 	p.Update = availableUpdate(updates)
 	return nil
@@ -157,7 +176,7 @@ func (p *project) health(status *diagnose.Overview, now time.Time) fact {
 	case h.Run.Active():
 		return fact{"Updating", busy, h.Activity()}
 	case len(p.Services) == 0:
-		return fact{Text: "Removed", Tone: neutral}
+		return fact{Text: "Stopped", Tone: neutral}
 	case p.Services[0].Tone.rank() > 0:
 		return p.Services[0].asFact()
 	}
@@ -184,9 +203,14 @@ func (p *project) workloads() (workloads []object.Object) {
 	return workloads
 }
 
-// dataOf returns the volumes to which a project has written.
-func (s *server) dataOf(p *project) (data []*object.BackupMember, _ error) {
-	for _, claim := range object.MountsOf(s.store(), p.workloads()...).WritableClaims() {
+// dataOf returns the volumes to which a project has written. Without services, any of its claims may be one.
+func (s *server) dataOf(ctx context.Context, p *project) (data []*object.BackupMember, _ error) {
+	claims := object.MountsOf(s.store(), p.workloads()...).WritableClaims()
+	if len(p.Services) == 0 {
+		claims = s.claimNames(ctx, p.Name)
+	}
+
+	for _, claim := range claims {
 		m, err := object.BackupMemberOf(s.store(), p.Name, claim)
 		if err != nil {
 			return nil, err
@@ -205,6 +229,9 @@ type prediction struct {
 
 // survival reports whether a project would return by itself after the loss of any one server.
 func (s *server) survival(ctx context.Context, v *view, p *project, data []*object.BackupMember) fact {
+	if len(p.Services) == 0 {
+		return fact{}
+	}
 	if len(s.store().List(object.KindNode, "", "")) < storage.MinMirrorNodes {
 		return fact{"No", neutral, "that needs three servers"}
 	}
@@ -242,23 +269,40 @@ func (s *server) readsStatus(ctx context.Context) bool {
 // oldBackup is the age from which a backup is shown as a warning.
 const oldBackup = 8 * 24 * time.Hour
 
-// lastBackup returns the age of the volume whose last backup is the oldest.
+// lastBackup returns the age of the volume whose last backup is the oldest, and any problem of a backup.
 func lastBackup(data []*object.BackupMember, now time.Time) fact {
 	if len(data) == 0 {
 		return fact{Text: "No volumes", Tone: neutral}
 	}
 
 	var age time.Duration
+	var problem string
 	for _, m := range data {
 		if m.Status.At.IsZero() && m.Status.ClusterAt.IsZero() {
 			return fact{Text: "None", Tone: warning}
 		}
 		age = max(age, min(now.Sub(m.Status.At), now.Sub(m.Status.ClusterAt)))
+		problem = cmp.Or(problem, backupProblem(m))
 	}
-	if age >= oldBackup {
-		return fact{Text: ago(age), Tone: warning}
+	if age >= oldBackup || problem != "" {
+		return fact{ago(age), warning, problem}
 	}
 	return fact{Text: ago(age), Tone: good}
+}
+
+func backupProblem(m *object.BackupMember) string {
+	if _, problem := m.Status.State(); problem != "" {
+		return m.Claim.Name + ": " + problem
+	}
+
+	hasDamagedData := m.Status.DamagedData
+	if m.Status.ClusterAt.After(m.Status.At) {
+		hasDamagedData = m.Status.ClusterDamagedData
+	}
+	if hasDamagedData {
+		return "the backup of " + m.Claim.Name + " has damaged files"
+	}
+	return ""
 }
 
 func availableUpdate(updates *release.Updates) fact {

@@ -31,11 +31,21 @@ type customKind struct {
 // hasCustomObjects reports whether the caller may list any custom object.
 func (s *server) hasCustomObjects(ctx context.Context) bool {
 	for _, def := range s.Backend.Store.Definitions().Current().All() {
-		if len(s.rows(ctx, def.Name, "")) > 0 {
+		if s.countCustom(ctx, def.Name, "") > 0 {
 			return true
 		}
 	}
 	return false
+}
+
+// countCustom returns the number of objects that a list of a custom kind shows to the caller.
+func (s *server) countCustom(ctx context.Context, definition, namespace string) (n int) {
+	for _, row := range s.rows(ctx, definition, namespace) {
+		if !object.IsBuiltin(row) {
+			n++
+		}
+	}
+	return n
 }
 
 type resourcesDetails struct {
@@ -70,7 +80,7 @@ func (s *server) resourcesPage(ctx context.Context, v *view) (any, error) {
 		if !def.Namespaced {
 			namespace = ""
 		}
-		if n := len(s.rows(ctx, def.Name, namespace)); n > 0 {
+		if n := s.countCustom(ctx, def.Name, namespace); n > 0 {
 			d.Kinds = append(d.Kinds, customKind{Kind: def.Names.Kind, Group: def.Group, Objects: n, Link: link("resources", "kind", def.Name, "ns", v.Namespace)})
 		}
 	}

@@ -2,10 +2,14 @@ package dashboard
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -44,22 +48,38 @@ func unixTime(seconds int64) time.Time {
 	return time.Unix(seconds, 0)
 }
 
-// volumes returns the volumes of an application, or nil if it has none or they are not known yet.
-func (s *server) volumes(ctx context.Context, v *view, a *application) *volumeList {
-	var claims []string
+// applicationVolumes returns the volumes of an application, which may be stopped. It returns nil if there
+// are none, or they are not known yet.
+func (s *server) applicationVolumes(ctx context.Context, v *view, a *application) *volumeList {
+	claims := slices.Collect(maps.Keys(object.MountsOf(s.store(), a.obj).Claims))
 	for _, pod := range a.pods {
 		claims = append(claims, core.Claims(pod)...)
 	}
-	for _, vol := range object.KindOf(a.obj).PodTemplate(a.obj).Spec.Volumes { // the application may be stopped
-		if vol.PersistentVolumeClaim != nil {
-			claims = append(claims, vol.PersistentVolumeClaim.ClaimName)
+	if set, ok := a.obj.(*appsv1.StatefulSet); ok {
+		for _, claim := range s.claimNames(ctx, a.Namespace) {
+			if _, ok := apps.OrdinalOfClaim(set, claim); ok {
+				claims = append(claims, claim)
+			}
 		}
 	}
+	return s.volumes(ctx, v, a.Namespace, claims)
+}
+
+// claimNames returns the claims of a namespace, if the caller may list them.
+func (s *server) claimNames(ctx context.Context, namespace string) (names []string) {
+	for _, row := range s.rows(ctx, object.KindPersistentVolumeClaim, namespace) {
+		names = append(names, row.Key.Name)
+	}
+	return names
+}
+
+// volumes returns the volumes of some claims, or nil if there are none or they are not known yet.
+func (s *server) volumes(ctx context.Context, v *view, namespace string, claims []string) *volumeList {
 	if len(claims) == 0 {
 		return nil
 	}
 	return cached(v, "volumes", volumeMaxAge, func() *volumeList {
-		resp, err := s.storage.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: a.Namespace, Snapshots: true})
+		resp, err := s.storage.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: namespace, Snapshots: true})
 		if err != nil {
 			return &volumeList{Notices: []string{s.failure(ctx, err).Message}}
 		}

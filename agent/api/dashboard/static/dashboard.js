@@ -179,6 +179,7 @@ const updates = new Stream(() => urlWith(location.href), {
     template.innerHTML = html;
     morph($("#content"), template.content);
     if ($("#logs") && !$("#logs").started) startLogs($("#logs"));
+    for (const listener of document.querySelectorAll("#logs, #confirm")) listener.oncontent?.();
     updated();
   },
   unchanged: updated,
@@ -256,7 +257,7 @@ function showPlan({ lines, question }) {
 }
 
 function confirmAction(button) {
-  const { action, title, effect, command, replicas, disruptive, planned } = button.dataset;
+  const { action, title, effect, command, replicas, disruptive, basis } = button.dataset;
   const dialog = $("#confirm"), input = $("input", dialog), submit = $("#confirm-submit");
   const progress = $("#confirm-progress"), failure = $("#confirm-failure");
   const request = new AbortController();
@@ -280,16 +281,36 @@ function confirmAction(button) {
   $("#confirm-cancel").onclick = () => dialog.close();
   dialog.onclose = () => request.abort();
 
+  // A new plan is shown only on request, so that none replaces the one that the user is about to confirm.
+  const currentBasis = () => document.getElementById(button.id)?.dataset.basis;
+  let shownBasis;
+  function discardPlan() {
+    confirmed = "";
+    showPlan({ lines: [], question: "" });
+    submit.textContent = "Show the plan again";
+  }
+  dialog.oncontent = () => {
+    const showsPlan = dialog.open && basis && confirmed && !submit.ariaDisabled;
+    if (!showsPlan || currentBasis() === shownBasis) return;
+    discardPlan();
+    Object.assign(failure, { hidden: false, textContent: "The project has changed, so the plan was out of date." });
+  };
+
   $("form", dialog).onsubmit = async (event) => {
     event.preventDefault();
     if (submit.ariaDisabled) return;
     submit.ariaDisabled = "true";
     failure.hidden = true;
+    if (!confirmed) shownBasis = currentBasis();
     try {
       for await (const step of jsonLines(await post(action, { replicas: input.value, confirmed }, request.signal))) {
-        if (step.failure) throw new Error(failureText(step.failure));
+        if (step.failure) {
+          if (basis) discardPlan();
+          throw new Error(failureText(step.failure));
+        }
         if (step.plan) {
           confirmed = step.plan.request;
+          submit.textContent = button.textContent;
           showPlan(step.plan);
           submit.ariaDisabled = null;
           return;
@@ -318,7 +339,7 @@ function confirmAction(button) {
   dialog.showModal();
   (input.disabled ? $("#confirm-cancel") : input).focus();
   input.select();
-  if (planned !== undefined) $("form", dialog).requestSubmit(); // without a confirmed plan, this changes nothing
+  if (basis) $("form", dialog).requestSubmit(); // without a confirmed plan, this changes nothing
 }
 
 // Apply
@@ -365,6 +386,16 @@ function openShell(form) {
   $("#shell-command code").textContent = `skein exec -it ${pod} -n ${namespace}${container ? ` -c ${container}` : ""} -- sh`;
 }
 
+// If the terminal's Pod no longer runs, the shell opens in the selected one.
+document.addEventListener("reconnect", (event) => {
+  const form = $("#shell-form");
+  const running = [...form.pod?.options ?? []].map((option) => option.value);
+  if (running.includes(event.target.getAttribute("pod"))) return;
+  event.preventDefault();
+  if (running.length) openShell(form);
+  else toast("No Pod is running.");
+});
+
 document.addEventListener("submit", (event) => {
   const form = event.target;
   if (form.matches("#apply, #shell-form, #logs form")) event.preventDefault();
@@ -379,6 +410,8 @@ const timeOfDay = new Intl.DateTimeFormat([], { timeStyle: "medium", hourCycle: 
 const dayAndTime = new Intl.DateTimeFormat([], { dateStyle: "short", timeStyle: "medium", hourCycle: "h23" });
 const shellQuote = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 
+const isOutput = (line) => !line.notice;
+
 function logRow({ time = 0, pod = "", container, text, stderr, notice }, withContainer) {
   if (notice) return element("div", "notice", text);
   const row = element("div", stderr && "stderr");
@@ -392,18 +425,24 @@ function logRow({ time = 0, pod = "", container, text, stderr, notice }, withCon
 function startLogs(section) {
   section.started = true;
   const form = $("form", section), log = $("#log"), pause = $("#logs-pause");
-  let pending = [], skipped = 0, timer;
+  let pending = [], skipped = 0, tail = 0, timer, knownPods;
+  const startedPods = () => $("#started-pods")?.textContent.split(" ") ?? [];
 
   // Lines are drawn in batches and only the newest are kept, so that a flood cannot freeze the page.
   function draw() {
     timer = null;
     if (pause.ariaPressed === "true") return;
     const atEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 40;
+    if (pending.some(isOutput)) $(".none", log)?.remove();
     log.append(...pending.map((line) => logRow(line, Boolean(form.container))));
     pending = [];
     $(".skipped", log)?.remove();
     for (; log.childElementCount > maxLogLines; skipped++) log.firstChild.remove();
-    if (skipped) log.prepend(element("div", "notice skipped", `${skipped} earlier lines are not shown.`));
+    const omitted = [
+      tail && `This log begins with the last ${tail.toLocaleString("en")} lines of each container. To find earlier ones, use the filter or the command below.`,
+      skipped && `${skipped} earlier lines are not shown.`,
+    ].filter(Boolean).join(" ");
+    if (omitted) log.prepend(element("div", "notice skipped", omitted));
     if (atEnd) log.scrollTop = log.scrollHeight;
   }
 
@@ -414,23 +453,41 @@ function startLogs(section) {
   }
 
   function url() {
-    const { grep, since, container } = Object.fromEntries(new FormData(form));
+    const { since, container } = Object.fromEntries(new FormData(form));
+    const grep = form.grep.value && `(?i)${form.grep.value}`;
     $(".command code", section).textContent = [`skein logs -f ${section.dataset.ref}`,
       container && `-c ${container}`, since && `--since ${since}`, grep && `--grep ${shellQuote(grep)}`].filter(Boolean).join(" ");
     return urlWith(section.dataset.source, { grep, since, container: container ?? "" });
   }
 
+  const hasOutput = () => Boolean($("time", log)) || pending.some(isOutput);
+  const explainEmpty = debounce(500, () => {
+    if (!stream.enabled || hasOutput()) return;
+    log.prepend(element("div", "notice none", form.grep.value ? "No line matches the filter so far." : "No lines so far."));
+  });
+
   const stream = new Stream(url, {
     start() { // every stream begins with the past lines
-      [pending, skipped, pause.ariaPressed] = [[], 0, "false"];
+      [pending, skipped, tail, pause.ariaPressed] = [[], 0, 0, "false"];
+      knownPods = startedPods();
       log.replaceChildren();
+      explainEmpty();
+    },
+    cut(lines) {
+      tail = lines;
     },
     lines: add,
     end(failure) {
       stream.stop();
-      add([{ notice: true, text: failure ? failureText(failure) : "End of the log." }]);
+      $(".none", log)?.remove();
+      const ending = form.grep.value && !hasOutput() ? "No line matches the filter." : "End of the log.";
+      add([{ notice: true, text: failure ? failureText(failure) : ending }]);
+      section.oncontent();
     },
   });
+  section.oncontent = () => { // such as the next run of a CronJob
+    if (!stream.enabled && knownPods && startedPods().some((pod) => !knownPods.includes(pod))) stream.open();
+  };
   form.addEventListener("input", debounce(300, () => stream.open()));
   pause.onclick = () => {
     pause.ariaPressed = String(pause.ariaPressed !== "true");

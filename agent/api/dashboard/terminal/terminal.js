@@ -1,5 +1,5 @@
 // <skein-terminal namespace="…" pod="…" container="…"> runs a shell in a Pod while it is in the
-// document. Output only ever becomes text nodes.
+// document. Output only ever becomes text nodes. The page can cancel the event "reconnect".
 import { COLORS, MAX_SCROLLBACK, Screen } from "./terminal-screen.js";
 
 const SHELL = ["sh", "-c", "export TERM=xterm-256color; command -v bash >/dev/null && exec bash; exec sh"];
@@ -64,7 +64,9 @@ class Terminal extends HTMLElement {
     super();
     const input = this.#input, view = this.#view;
     view.append(this.#history, this.#lines);
-    this.#again.addEventListener("click", () => this.#connect());
+    this.#again.addEventListener("click", () => {
+      if (this.dispatchEvent(new Event("reconnect", { bubbles: true, cancelable: true }))) this.#connect();
+    });
     view.addEventListener("click", () => getSelection().isCollapsed && input.focus({ preventScroll: true }));
     view.addEventListener("keydown", (event) => { // typing after selecting text
       if (!event.ctrlKey && !event.metaKey && event.key.length === 1) input.focus({ preventScroll: true });

@@ -44,7 +44,7 @@ func (c *Checker) projectTarget(h *history.Copy, req Request) (*target, error) {
 		return nil, history.Refuse(historyHint(h), "%s has no earlier release", h.Subject())
 	case r == head && !isDown:
 		return nil, history.Refuse(historyHint(h), "release %d of %s is already running", r.Number, h.Subject())
-	case req.GetTo() == 0 && !isDown && repeatsUndo(head, r, req.GetData()):
+	case req.GetTo() == 0 && !isDown && h.RepeatsUndo(r, req.GetData()):
 		return nil, history.Refuse(`to go to another release, add --to-revision; "`+h.Command("history")+`" lists them`,
 			"%s has already returned to release %d", h.Subject(), head.ReturnsTo)
 	case req.GetTo() == 0 && req.GetData() && object.DataIsOutdated(c.term.Store, h.History, r):
@@ -58,16 +58,6 @@ func (c *Checker) projectTarget(h *history.Copy, req Request) (*target, error) {
 	}
 	intent := release.Undo{From: head.Number, To: r.Number, Replaced: replaced}
 	return &target{undo: intent, commit: r.Commit, data: r.Data, saved: saved, live: live}, nil
-}
-
-// repeatsUndo reports whether an undo to the default target would reverse the undo that is the newest
-// release, or would set aside the data that has been written since. A script that runs twice must do
-// neither.
-func repeatsUndo(head, target *release.Release, withData bool) bool {
-	if head.Origin != release.ByUndo || head.IsIncompleteUndo(withData) {
-		return false
-	}
-	return target.Number > head.ReturnsTo || withData
 }
 
 func (c *Checker) deploymentTarget(h *history.Copy, req Request) (*target, error) {
