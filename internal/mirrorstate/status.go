@@ -104,4 +104,8 @@ type Damage struct {
 	Repaired        int64     `json:"repaired,omitempty"`
 	RepairedOffsets []int64   `json:"repairedOffsets,omitempty"`
 	RepairedAt      time.Time `json:"repairedAt,omitzero"`
+
+	// Served means that the device may have returned a block before its repair. The epoch must end,
+	// because the kernel and the Pods may still have the damage in memory.
+	Served bool `json:"served,omitempty"`
 }

@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -28,6 +29,8 @@ const (
 	// locateRetry is how often a search that has failed is repeated while the volume is idle.
 	locateRetry = 10 * time.Minute
 )
+
+var errDamageServed = errors.New("its Pods are restarted, because they may have read a damaged block before its repair")
 
 // A location is the result of a search for the users of a primary's damaged blocks.
 type location struct {
@@ -170,6 +173,18 @@ func (s *Supervisor) eraseJournal(id string, epoch uint64) (erased bool) {
 	}
 	s.log.Info("erased a damaged journal", "volume", id)
 	return true
+}
+
+// discardServedDamage ends an epoch in which the Pods may have read a block before its repair. That
+// restarts them on a new mount. The caller holds m.busy.
+func (m *mount) discardServedDamage(ctx context.Context, status mirrorstate.Status) {
+	// Save the writes without fsync. On a full disk, that could wait forever.
+	if dir := m.dir(status.Epoch); dir.Exists() && !status.Full {
+		_ = dir.Sync() // the device ends the epoch itself rather than store the damage again
+	}
+
+	endErr := m.operate(ctx, status.Epoch, process.OpEnd)
+	m.setUnmounted(errors.Join(errDamageServed, endErr))
 }
 
 // locate finds the users of the damaged blocks at some offsets of a device. After an error, the Report

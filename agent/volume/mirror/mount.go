@@ -203,6 +203,8 @@ func (m *mount) sync(ctx context.Context) nextSync {
 		}
 	case len(status.Snapshots.Reverting) > 0:
 		m.setUnmounted(errors.New("a revert was interrupted, and the leader has not resumed it yet"))
+	case status.Damage.Served:
+		m.discardServedDamage(ctx, status)
 	case !status.Record.Formatted:
 		m.supervisor.cfg.Pods.VolumeChanged(m.id) // the first Pod creates the file system
 	default:

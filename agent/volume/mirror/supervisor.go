@@ -503,6 +503,7 @@ func sameState(a, b mirrorstate.Status) bool {
 		a.Full == b.Full &&
 		a.Damage.Blocks == b.Damage.Blocks &&
 		a.Damage.Repaired == b.Damage.Repaired &&
+		a.Damage.Served == b.Damage.Served &&
 		a.Snapshots.SameState(b.Snapshots) &&
 		slices.EqualFunc(a.Mirrors, b.Mirrors, sameMirrorState)
 }

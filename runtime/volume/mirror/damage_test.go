@@ -556,3 +556,54 @@ func TestSumsNoticeTrimOfLostData(t *testing.T) {
 		c.expectNoAlarm()
 	})
 }
+
+func TestRepairOfServedBlockRefusesItsNextWrite(t *testing.T) {
+	t.Parallel()
+	scenario(t, options{thin: true}, func(c *cluster) {
+		primary := c.nodes[0]
+		served, later := c.newProbe(), c.newProbe()
+		c.harm("a bit", served, primary)
+		c.harm("a bit", later, primary)
+
+		d := c.device()
+		cached := make([]byte, sectorSize)
+		_, err := d.ReadAt(cached, served.off)
+		must(c.t, err)
+		c.hold(firstBackup)
+		backup, err := c.copyOn(primary).OpenSnapshot(firstBackup)
+		must(c.t, err)
+
+		_, err = backup.ReadAt(make([]byte, sectorSize), served.off)
+		must(c.t, err)
+		if !c.status(primary).Damage.Served {
+			c.t.Error("the status does not report that the device has returned the damage")
+		}
+		if _, err := d.WriteAt(cached, served.off); err == nil {
+			c.t.Error("the device has stored the damage again")
+		}
+
+		_, err = backup.ReadAt(make([]byte, sectorSize), later.off)
+		must(c.t, err)
+		if damaged := backup.Damaged(); len(damaged) > 0 {
+			c.t.Errorf("the end of the epoch has left the backup with the damage %v", damaged)
+		}
+		c.awaitHealthy()
+		c.expectSound(served, c.members()...)
+	})
+}
+
+func TestRepairOfUnreadBlockKeepsTheEpoch(t *testing.T) {
+	t.Parallel()
+	scenario(t, options{thin: true}, func(c *cluster) {
+		primary := c.nodes[0]
+		p := c.newProbe()
+		c.harm("a bit", p, primary)
+
+		c.readHold(p)
+		c.expectRepaired(p, primary)
+		if c.status(primary).Damage.Served {
+			c.t.Error("the status asks for a restart")
+		}
+		c.rewrite(p)
+	})
+}

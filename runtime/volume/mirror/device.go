@@ -79,6 +79,7 @@ func (d *Device) ReadAt(p []byte, off int64) (int, error) {
 		return 0, err
 	}
 
+	d.primary.served.noteRead(off, int64(len(p)))
 	readErr := d.primary.image.read(p, off)
 	// Check the epoch after the read: once it has ended, the image may hold another primary's data.
 	epochErr := context.Cause(d.primary.ctx)

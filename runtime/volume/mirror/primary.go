@@ -37,6 +37,8 @@ type primary struct {
 	repairing    lock // held while retryRepairs works
 	scrubbing    lock // held during a scrub without a mirror
 
+	served served
+
 	// These fields are guarded by image.writing.
 	recent    bitmap // regions that were written since the last checkpoint started
 	unflushed int64  // bytes written since the last flush that maxUnflushed caused
@@ -216,6 +218,7 @@ func (p *primary) describe(status *mirrorstate.Status) {
 	if p.ready && p.ctx.Err() == nil {
 		status.Epoch = p.epoch
 		status.Size = p.size
+		status.Damage.Served = p.served.hasStale()
 	}
 	status.Flushes = p.flushes
 	status.FlushTime = p.flushTime

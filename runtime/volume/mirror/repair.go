@@ -26,8 +26,9 @@ type goodBlocks map[int64][]byte
 // keeps what it replaces, and changes nothing if it cannot.
 //
 // The write bypasses the undo files. The volume's content does not change, and the snapshots that still
-// read these blocks from the image need the repair too.
-func (img *image) repair(good goodBlocks) error {
+// read these blocks from the image need the repair too. replaced is called for each block, with writing
+// held.
+func (img *image) repair(good goodBlocks, replaced func(off int64)) error {
 	if len(good) == 0 {
 		return nil
 	}
@@ -53,6 +54,7 @@ func (img *image) repair(good goodBlocks) error {
 		if err := img.replace(b.Offset, good[b.Offset]); err != nil {
 			return err
 		}
+		replaced(b.Offset)
 	}
 	return img.finishRepair(blocks)
 }
@@ -137,7 +139,7 @@ func (p *primary) repairSources() (streams []*stream) {
 func (p *primary) repair(damaged []sums.Block, found func(off int64, content []byte)) error {
 	for batch := range slices.Chunk(damaged, repairBatch) {
 		good := p.fetchGood(batch)
-		if err := p.image.repair(good); err != nil {
+		if err := p.image.repair(good, p.served.noteRepair); err != nil {
 			return err
 		}
 
@@ -303,5 +305,5 @@ func (r *receiver) handleRepair(f frame) error {
 		}
 		good[off] = entry[offsetSize:]
 	}
-	return r.image.repair(good)
+	return r.image.repair(good, func(int64) {})
 }

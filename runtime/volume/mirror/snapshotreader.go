@@ -7,9 +7,16 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/skein-dev/skein/runtime/volume/mirror/sums"
 	"github.com/skein-dev/skein/runtime/volume/mirror/undo"
+)
+
+const (
+	// restartTime is how long a primary may take to start its next epoch after a repair.
+	restartTime = 30 * time.Second
+	restartPoll = 50 * time.Millisecond
 )
 
 // An offsetSet may be used concurrently. Its zero value is empty.
@@ -151,10 +158,8 @@ func (r *SnapshotReader) repair(offsets []int64, found func(off int64, content [
 		return err
 	}
 
-	r.copy.mu.Lock()
-	p := r.copy.primary
-	r.copy.mu.Unlock()
-	if p == nil || p.image != r.image {
+	p := r.awaitPrimary(known.RepairedAt)
+	if p == nil {
 		return nil
 	}
 
@@ -166,6 +171,26 @@ func (r *SnapshotReader) repair(offsets []int64, found func(off int64, content [
 		}
 	}
 	return p.repair(damaged, found)
+}
+
+// awaitPrimary returns the role that can repair the image, or nil. The previous repair may have ended the
+// epoch, so it waits for the next one until restartTime after that repair.
+func (r *SnapshotReader) awaitPrimary(repairedAt time.Time) *primary {
+	for {
+		r.copy.mu.Lock()
+		p := r.copy.primary
+		r.copy.mu.Unlock()
+		if p != nil && p.image != r.image {
+			return nil
+		}
+
+		meta := r.image.meta.Load()
+		isRestarting := meta.Record.Primary == meta.Image && (p == nil || !p.isReady())
+		if !isRestarting || time.Since(repairedAt).Abs() >= restartTime {
+			return p
+		}
+		time.Sleep(restartPoll)
+	}
 }
 
 // verify checks the blocks that have just been read from an offset on, and corrects them if it can.

@@ -16,6 +16,9 @@ func (p *primary) write(chg change) (flushDue bool, err error) {
 	p.image.writing.Lock()
 	defer p.image.writing.Unlock()
 
+	if p.served.overwritesStale(chg) {
+		p.cancel(errDamageServed)
+	}
 	if err := context.Cause(p.ctx); err != nil {
 		return false, err
 	}
