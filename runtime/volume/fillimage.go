@@ -47,7 +47,11 @@ func (s *Store) FillImage(ctx context.Context, id string, size int64, fill Image
 			return err
 		}
 
-		allocated, err = mirror.Dir(filepath.Dir(image)).Allocated()
+		dir := mirror.Dir(filepath.Dir(image))
+		if err := mirror.StoreSums(ctx, dir); err != nil {
+			return err
+		}
+		allocated, err = dir.Allocated()
 		return err
 	})
 	if err != nil && !started {
