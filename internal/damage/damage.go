@@ -38,6 +38,11 @@ type Error struct{ Report Report }
 
 func (e *Error) Error() string { return "it has " + e.Report.Detail() }
 
+// Hint returns the advice for a command that fails because a claim has damaged data.
+func Hint(namespace, claim string) string {
+	return `run "skein volume describe ` + claim + " -n " + namespace + `" to see how to restore the data`
+}
+
 // CleanPath returns the form of a path in a File, which must be valid UTF-8 to be encoded.
 func CleanPath(name string) string { return strings.ToValidUTF8(name, "\uFFFD") }
 

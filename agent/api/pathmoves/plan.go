@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/internal/headroom"
 	"github.com/skein-dev/skein/internal/inplace"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -288,6 +289,10 @@ func (p *planner) measureClaim(ctx context.Context, v *inplace.Volume, free int6
 	if pv == nil {
 		return refuse("", "persistentvolumeclaim/%s was deleted", v.Claim)
 	}
+	if mirror := p.MirrorOf(pv); mirror != nil && mirror.PrimaryResults().Affected.AffectsData() {
+		return refuseDamage(p.project.Namespace, *v, mirror.PrimaryResults().Affected)
+	}
+
 	v.Bytes, err = p.Volumes.UsedBytes(ctx, pv)
 	if err != nil {
 		return err
@@ -298,6 +303,12 @@ func (p *planner) measureClaim(ctx context.Context, v *inplace.Volume, free int6
 			bytesize.BinaryWithUnit(v.Bytes), p.project.Spec.Node, bytesize.BinaryWithUnit(free), v.Path)
 	}
 	return nil
+}
+
+// refuseDamage keeps damaged data in its volume. A host path has no checksums, so the damage would pass
+// for good data.
+func refuseDamage(namespace string, v inplace.Volume, report damage.Report) error {
+	return refuse(damage.Hint(namespace, v.Claim), "persistentvolumeclaim/%s has %s, which %s would hide", v.Claim, report.Summary(), v.Path)
 }
 
 // otherMounts returns the host paths that may be mounted on the project's node, with their users. It omits

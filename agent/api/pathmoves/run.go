@@ -28,6 +28,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/backupsource"
 	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/internal/inplace"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -363,7 +364,10 @@ func (r *run) copyBack(ctx context.Context, v inplace.Volume) error {
 
 	return pipe(
 		func(w io.Writer) error {
-			_, err := r.Volumes.WriteArchive(readCtx, &skeinv1.SaveVolumeRequest{Namespace: r.project.Namespace, Claim: v.Claim}, w)
+			saved, err := r.Volumes.WriteArchive(readCtx, &skeinv1.SaveVolumeRequest{Namespace: r.project.Namespace, Claim: v.Claim}, w)
+			if damaged := saved.GetDamaged(); len(damaged) > 0 {
+				return refuseDamage(r.project.Namespace, v, damage.ReportOf(damaged[0].GetReport()))
+			}
 			return err
 		},
 		func(archive io.Reader) error { return r.host.stage(ctx, r.stepOf(v), archive) })

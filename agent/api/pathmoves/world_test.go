@@ -277,6 +277,7 @@ type disk struct {
 	dirs   map[string]string // by claim
 	onFill func(context.Context) error
 	used   atomic.Int64 // by each volume
+	rotten atomic.Bool  // each volume has a damaged file
 }
 
 func (d *disk) dir(claim string) string {
@@ -325,7 +326,11 @@ func (d *disk) FillClaim(ctx context.Context, f volumes.Filling) ([]string, erro
 
 func (d *disk) WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error) {
 	_, _, err := archive.Write(ctx, w, d.dir(req.GetClaim()), archive.About{}, nil)
-	return &skeinv1.SavedVolume{}, err
+	saved := &skeinv1.SavedVolume{}
+	if d.rotten.Load() {
+		saved.Damaged = []*skeinv1.DamagedClaim{{Report: &skeinv1.DamageReport{Files: []*skeinv1.DamagedFile{{Path: "order"}}}}}
+	}
+	return saved, err
 }
 
 func (d *disk) UsedBytes(context.Context, *corev1.PersistentVolume) (int64, error) {

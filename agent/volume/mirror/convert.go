@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -10,7 +11,9 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/runtime/volume"
+	"github.com/skein-dev/skein/runtime/volume/archive"
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 )
 
@@ -42,6 +45,8 @@ type conversion struct {
 	since      time.Time // distinguishes conversions of the same volume
 	cancel     context.CancelFunc
 	done       chan struct{} // closed when run has returned
+
+	verified bool // verify has succeeded; only run uses it
 
 	progress storage.ConversionProgress // guarded by supervisor.mu
 }
@@ -162,6 +167,13 @@ func (c *conversion) attempt(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if entry.Conversion.To == storage.ToDirectory && !c.verified {
+		if err := c.verify(ctx); err != nil {
+			return err
+		}
+		c.verified = true
+	}
+
 	dir, err := c.open(ctx, entry)
 	if err != nil {
 		return err
@@ -176,6 +188,32 @@ func (c *conversion) attempt(ctx context.Context) error {
 		job.CheckRoom = func(data int64) error { return c.supervisor.checkRoom(c.id, data) }
 	}
 	return c.toMirrored(ctx, job, entry.Conversion)
+}
+
+// verify reads the volume's files as a backup does, which repairs them if another copy can. The copy
+// itself reads like a Pod, and a directory has no checksums that could reveal damage later.
+func (c *conversion) verify(ctx context.Context) error {
+	if _, _, err := c.supervisor.lookUp(c.id); err != nil {
+		return err
+	}
+
+	var found damage.Report
+	err := c.supervisor.ReadGroup(ctx, []string{c.id}, func(views []View) error {
+		_, _, err := archive.Write(ctx, io.Discard, views[0].Dir, archive.About{Moment: views[0].At}, nil)
+		if err != nil {
+			return err
+		}
+		found, err = views[0].Damage(ctx)
+		return err
+	})
+	if errors.Is(err, ErrNoSnapshot) { // the leader still refuses the damage that is known
+		c.supervisor.log.Warn("cannot verify a volume before its conversion", "volume", c.id, "err", err)
+		return nil
+	}
+	if err == nil && found.AffectsData() {
+		return errors.New("the volume has " + found.Summary())
+	}
+	return err
 }
 
 // toMirrored copies a directory into the mirrored volume, and then durably removes incompleteFile.

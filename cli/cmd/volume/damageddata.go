@@ -2,7 +2,6 @@ package volume
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"os"
 	"slices"
@@ -40,17 +39,13 @@ func setAsideIfDamaged(file *os.File, name string, saved *skeinv1.SavedVolume) e
 	return errSetAside
 }
 
-func describeHint(namespace, claim string) string {
-	return fmt.Sprintf(`run "skein volume describe %s -n %s" to see how to restore the data`, claim, namespace)
-}
-
 // savedDamageError returns an error if an archive has data that was already damaged on a volume.
 func savedDamageError(saved *skeinv1.SavedVolume) error {
 	var errs []error
 	for _, d := range saved.GetDamaged() {
 		namespace, claim, _ := strings.Cut(d.GetClaim(), "/")
 		detail := damage.ReportOf(d.GetReport()).Detail()
-		errs = append(errs, clierr.Failed(describeHint(namespace, claim), "the backup was created, but %s has %s", claim, detail))
+		errs = append(errs, clierr.Failed(damage.Hint(namespace, claim), "the backup was created, but %s has %s", claim, detail))
 	}
 	return clierr.Join(errs)
 }
@@ -63,7 +58,7 @@ func storedDamageError(namespace, claim string, out *skeinv1.RunBackupResponse) 
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(backups)) {
 		if backups[name].GetDamagedData() {
-			errs = append(errs, clierr.Failed(describeHint(namespace, name), "the backup was created, but %s has damaged data", name))
+			errs = append(errs, clierr.Failed(damage.Hint(namespace, name), "the backup was created, but %s has damaged data", name))
 		}
 	}
 	return clierr.Join(errs)

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
@@ -53,6 +54,9 @@ func (p *pass) requestConversion(v *volume, g *group, to storage.Conversion) err
 	if err := p.checkConvertible(v, g); err != nil {
 		return err
 	}
+	if problem := p.damageOf(v); problem != "" {
+		return refuse(damage.Hint(v.claim.Namespace, v.claim.Name), "%s", problem)
+	}
 	if !v.ownership.Mirrored {
 		v.setThin(p.newMirror(v))
 		if err := p.checkRoomForMirrors(v); err != nil {
@@ -87,6 +91,20 @@ func (p *pass) checkConvertible(v *volume, g *group) error {
 		return refuse("wait for the revert to finish", "%s is being reverted", v.claimName())
 	}
 	return v.checkNoSnapshots()
+}
+
+// damageOf returns why damage keeps a mirrored volume from becoming a directory, or "". A directory has
+// no checksums, so the damage would pass for good data.
+func (p *pass) damageOf(v *volume) string {
+	if !v.ownership.Mirrored || !p.ctrl.confirmed(v) {
+		return ""
+	}
+
+	report, _ := p.reports.primary(v)
+	if affected := report.Results.Affected; affected.AffectsData() {
+		return v.claimName() + " has " + affected.Summary() + ", which a directory would hide"
+	}
+	return ""
 }
 
 // checkRoomForMirrors checks that there is disk space to mirror a directory whose owner is ready.
@@ -242,7 +260,9 @@ func (p *pass) checkConversion(v *volume) (progress storage.ConversionProgress, 
 	failing := progress.Problem != ""
 	failingSince := p.trackFailure(v.id(), failing)
 
-	switch {
+	switch damaged := p.damageOf(v); {
+	case damaged != "":
+		problem = damaged
 	case report.Failed:
 		problem = "node " + owner + " cannot store the mirrored volume: " + report.Problem
 	case progress.Full && v.ownership.Mirrored, report.Full && !v.ownership.Mirrored:

@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/damage"
 )
 
 var (
@@ -299,5 +300,25 @@ func TestRestoredDataWaitsForItsConversion(t *testing.T) {
 		}
 		m.progress(copyDone)
 		m.wantKind(storage.ToMirrored)
+	})
+}
+
+func TestDamagedVolumeStaysMirrored(t *testing.T) {
+	withMirrors(t, 3, func(m *mirrorNodes) {
+		m.putMirroredClaim("data", nil)
+		m.deploy("data")
+		m.convert(storage.ToDirectory)
+
+		m.copyOn(m.VolumeNode("data"), "data").Results.Affected = damage.Report{Files: []damage.File{{Path: "ledger"}}}
+		m.progress(copyReady)
+		if m.Events("data")["ConversionFailed"] == 0 {
+			t.Errorf("the conversion was not canceled; events: %v", m.Events("data"))
+		}
+		m.wantKind(storage.ToMirrored)
+
+		err := m.Leader().ConvertVolume(m.Ctx, leadertest.ClaimKey("data"), storage.ToDirectory)
+		if err == nil || !strings.Contains(err.Error(), "has 1 damaged file") {
+			t.Errorf("the next request returned %v, want a refusal", err)
+		}
 	})
 }
