@@ -28,6 +28,7 @@ type hostPathWatch struct {
 	due     time.Time
 	polling atomic.Bool
 	awaited atomic.Pointer[string] // a required path that was missing at the last start
+	lost    atomic.Pointer[string] // a path whose files had vanished at the last start
 	created atomic.Pointer[string] // a path that was created for a Compose service
 }
 
@@ -36,23 +37,24 @@ type hostMount struct{ path, user string }
 
 func hostUser(pod *corev1.Pod, name string) string { return string(pod.UID) + "/" + name }
 
-// hostMounts omits the init containers that run to completion, which keep no mount.
 func hostMounts(pod *corev1.Pod) (mounts []hostMount) {
 	for _, member := range containerspec.Members(pod) {
-		if member.Role == containerspec.RoleInit {
-			continue
+		user := hostUser(pod, member.Name)
+		if member.Role == containerspec.RoleInit { // it runs to completion, and keeps no mount
+			user = ""
 		}
 		for _, m := range member.VolumeMounts {
 			v := containerspec.VolumeNamed(pod, m.Name)
 			if v != nil && v.HostPath != nil && hostdata.Tracks(path.Clean(v.HostPath.Path)) {
-				mounts = append(mounts, hostMount{path: path.Clean(v.HostPath.Path), user: hostUser(pod, member.Name)})
+				mounts = append(mounts, hostMount{path: path.Clean(v.HostPath.Path), user: user})
 			}
 		}
 	}
 	return mounts
 }
 
-// mountHost mounts a host path for a container, unless that would create a required path.
+// mountHost mounts a host path for a container, unless that would create a required path, or
+// replace files that have vanished.
 func (w *podWorker) mountHost(lasting mounter, pod *corev1.Pod, id container.ID, number int, source string, kind volume.HostType, sub string) (string, error) {
 	clean := path.Clean(source)
 	tracker := w.node.hostData
@@ -66,6 +68,14 @@ func (w *podWorker) mountHost(lasting mounter, pod *corev1.Pod, id container.ID,
 	}
 
 	isService := pod.Annotations[podspec.AnnotationNetworks] != ""
+	isCreatedOnDemand := kind == volume.HostDirectoryOrCreate || kind == volume.HostFileOrCreate
+	acceptsEmpty := isCreatedOnDemand && !isService // a Compose file does not choose the type
+	if tracker.HasVanished(clean) && !acceptsEmpty {
+		w.hostPaths.lost.Store(&clean)
+		return "", fmt.Errorf(`%s on node %s had files, and has vanished; mount its disk, or see "skein status" for how to start without them`,
+			clean, w.node.cfg.Name)
+	}
+
 	isNew := isService && isMissing(clean)
 	mounted, err := lasting.Host(string(w.uid), rootName(id), number, source, kind, sub)
 	if err != nil {
@@ -99,6 +109,11 @@ func (w *podWorker) syncHostPaths(pod *corev1.Pod) time.Time {
 	}
 
 	watch := &w.hostPaths
+	if lost := watch.lost.Load(); lost != nil && !w.node.hostData.HasVanished(*lost) {
+		watch.lost.Store(nil)
+		w.node.podConfig.Changed.Notify() // ends the backoff
+	}
+
 	if time.Now().Before(watch.due) {
 		return watch.due
 	}
@@ -147,7 +162,7 @@ func (w *podWorker) describeVanished(pod *corev1.Pod) string {
 		if w.hostPaths.awaited.Load() != nil {
 			return text
 		}
-		return fmt.Sprintf(`%s; if you deleted it on purpose, run "skein annotate pod/%s -n %s --overwrite %s=%d"`,
+		return fmt.Sprintf(`%s; to continue with what is there now, run "skein annotate pod/%s -n %s --overwrite %s=%d"`,
 			text, pod.Name, pod.Namespace, hostpaths.AnnotationAccept, loss.Since)
 	}
 	return ""

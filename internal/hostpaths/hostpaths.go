@@ -1,5 +1,5 @@
 // Package hostpaths defines the annotations and the condition that protect a service from starting on an
-// empty directory unnoticed when a disk of its node is not mounted.
+// empty directory when a disk of its node is not mounted.
 package hostpaths
 
 import (
@@ -16,8 +16,8 @@ const (
 	// ConditionVanished is true on a Pod that mounts a host path whose files have vanished. It is false
 	// if the node has created a new path for a Compose service, and otherwise absent.
 	ConditionVanished = "skein.dev/HostPathVanished"
-	// AnnotationAccept is a Unix time on a Pod. It ends ConditionVanished for the paths that had vanished
-	// by then.
+	// AnnotationAccept is a Unix time on a Pod. It ends ConditionVanished, and the wait of containers, for
+	// the paths that had vanished by then.
 	AnnotationAccept = "node.skein.dev/accept-host-paths"
 )
 

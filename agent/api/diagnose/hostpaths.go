@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/internal/hostpaths"
 )
 
-// addVanishedHostPath reports a Pod whose host path has lost its files. Such a Pod is usually ready.
+// addVanishedHostPath reports a Pod whose host path has lost its files. A running Pod stays ready.
 func (o *Overview) addVanishedHostPath(pod *corev1.Pod) {
 	c := core.PodCondition(pod, hostpaths.ConditionVanished)
 	if c.Status != corev1.ConditionTrue || core.PodFinished(pod) || pod.DeletionTimestamp != nil {

@@ -156,19 +156,29 @@ services:
 	c.sh("skein apply -f . --allow", "disk-cache did not exist on node n1")
 
 	onDisk("mv $d $d.unplugged")
-	c.sh("skein restart strict --no-wait; skein restart plain; skein exec plain -- sh -c 'touch /data/new'")
+	c.sh("skein restart strict plain --no-wait")
 	awaitStatus("photos does not exist", true)
 	awaitStatus("music on node n1 had files", true)
-	onDisk("test ! -e $d/photos")
+	l.await(time.Minute, "plain to wait", func() string {
+		if pods := l.try("get", "pods", "-n", "shop").out; strings.Count(pods, "CreateContainerConfigError") != 2 {
+			return pods
+		}
+		return ""
+	})
+	onDisk("test ! -e $d")
 
-	onDisk("mv $d $d.covered; mv $d.unplugged $d")
-	awaitStatus("music on node n1 has its files again", true)
-	awaitStatus("strict", false)
-	c.sh("skein restart plain; skein exec strict -- sh -c 'ls /data'", "one")
+	onDisk("mv $d.unplugged $d")
 	awaitStatus("music", false)
+	c.sh("skein rollout status deploy/strict -n shop; skein exec strict -- sh -c 'ls /data'", "one")
+	c.sh("skein rollout status deploy/plain -n shop; skein exec plain -- sh -c 'ls /data'", "one")
 
-	onDisk("rm -r $d/music")
-	c.sh("skein restart plain")
-	c.paste(awaitStatus("music on node n1 had files", true), "annotate")
+	// A directory that was only emptied is no loss.
+	onDisk("rm $d/photos/one")
+	c.sh("skein restart strict")
+
+	onDisk("rm -r $d/music; mkdir $d/music")
+	c.sh("skein restart plain --no-wait")
+	c.paste(awaitStatus("to continue with what is there now", true), "annotate")
+	c.sh("skein rollout status deploy/plain -n shop")
 	awaitStatus("music", false)
 }

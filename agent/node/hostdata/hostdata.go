@@ -1,8 +1,9 @@
 // Package hostdata remembers which host paths have had files, and detects when such a path vanishes, as
 // it does if its disk is not mounted.
 //
-// A path has vanished if it is missing, or is another directory than before and empty. A directory whose
-// files were deleted, such as a queue, has not vanished. Neither has one that was copied to a new disk.
+// A path has vanished if it is missing, or is another directory than before that is empty or lies below
+// the mount point of the former one. A directory whose files were deleted, such as a queue, has not
+// vanished. Neither has one that was copied to a new disk.
 package hostdata
 
 import (
@@ -33,7 +34,10 @@ const maxUsers = 64
 
 // A record describes a path that has had files.
 type record struct {
-	Data identity `json:"data"` // what had the files
+	Data identity `json:"data"`           // what had the files
+	Disk string   `json:"disk,omitempty"` // the mount point of Data
+	// InMemory means that Data is on a file system that a boot empties.
+	InMemory bool `json:"inMemory,omitempty"`
 	// StandIn is the directory that last took its place. Services may have written to it since.
 	StandIn identity `json:"standIn,omitzero"`
 	Missing bool     `json:"missing,omitempty"`
@@ -70,7 +74,7 @@ func Open(file, boot string, log *slog.Logger) *Tracker {
 	}
 
 	if old.Boot != boot { // a boot empties /tmp
-		maps.DeleteFunc(old.Paths, func(path string, _ record) bool { return hostpaths.Within(path, "/tmp") })
+		maps.DeleteFunc(old.Paths, func(path string, r record) bool { return r.InMemory || hostpaths.Within(path, "/tmp") })
 	}
 	t := &Tracker{file: file, log: log, state: stored{Boot: boot, Paths: map[string]record{}}}
 	maps.Copy(t.state.Paths, old.Paths)
@@ -88,23 +92,29 @@ func (t *Tracker) Observe(path string, now time.Time) {
 	if !Tracks(path) {
 		return
 	}
-	id, hasData, err := probe(path)
+	found, err := probe(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		t.log.Debug("cannot read host path", "path", path, "err", err)
 		return
 	}
 
-	t.update(path, func(r *record) {
-		switch {
-		case hasData && id != r.StandIn:
-			r.Data = id
-			r.Missing = false
-		case r.Data == identity{}, r.Data == id:
-			*r = record{}
-		default:
-			r.vanish(id, now)
-		}
-	})
+	t.update(path, func(r *record) { r.observe(found, now) })
+}
+
+func (r *record) observe(found sighting, now time.Time) {
+	isUncovered := found.id != r.Data && found.isCoveredBy(r.Disk)
+	isStandIn := isUncovered || found.id == r.StandIn
+	switch {
+	case found.hasData && !isStandIn:
+		r.Data = found.id
+		r.Disk = found.disk
+		r.InMemory = found.inMemory
+		r.Missing = false
+	case r.Data == identity{}, r.Data == found.id:
+		*r = record{}
+	default:
+		r.vanish(found.id, now)
+	}
 }
 
 func (r *record) vanish(standIn identity, now time.Time) {
@@ -135,6 +145,14 @@ func (t *Tracker) Accept(path string, until int64) {
 			*r = record{}
 		}
 	})
+}
+
+// HasVanished reports whether a path lacked its files when it was last observed.
+func (t *Tracker) HasVanished(path string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	return t.state.Paths[path].Missing
 }
 
 // A Loss describes a path that has vanished.

@@ -73,10 +73,36 @@ func TestLoss(t *testing.T) {
 func TestBootForgetsOnlyTemporaryPaths(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "records")
 	log := slog.New(slog.DiscardHandler)
-	for path, want := range map[string]bool{"/tmp/transcode": false, "/mnt/photos": true} {
-		Open(file, "first", log).update(path, func(r *record) { *r = record{Data: identity{Inode: 2}, Missing: true} })
+	for path, want := range map[string]bool{"/tmp/transcode": false, "/mnt/ram": false, "/mnt/photos": true} {
+		lost := record{Data: identity{Inode: 2}, Missing: true, InMemory: path == "/mnt/ram"}
+		Open(file, "first", log).update(path, func(r *record) { *r = lost })
 		if _, got := Open(file, "second", log).Loss(path, "app"); got != want {
 			t.Errorf("%s: lost = %v, want %v", path, got, want)
+		}
+	}
+}
+
+func TestFilesBelowAMountPointAreNotTheData(t *testing.T) {
+	onDisk := sighting{id: identity{Inode: 2}, hasData: true, resolved: "/mnt/disk/photos", disk: "/mnt/disk"}
+	for _, tt := range []struct {
+		name, resolved, disk string
+		want                 bool
+	}{
+		{"the disk is not mounted", "/mnt/disk/photos", "/", true},
+		{"a new disk is mounted there", "/mnt/disk/photos", "/mnt/disk", false},
+		{"the directory has its own disk", "/mnt/disk/photos", "/mnt/disk/photos", false},
+		{"a link leads to another place", "/srv/photos", "/", false},
+	} {
+		var r record
+		r.observe(onDisk, time.Unix(1000, 0))
+		r.observe(sighting{id: identity{Inode: 3}, hasData: true, resolved: tt.resolved, disk: tt.disk}, time.Unix(2000, 0))
+		if r.Missing != tt.want {
+			t.Errorf("%s: vanished = %t, want %t", tt.name, r.Missing, tt.want)
+		}
+
+		r.observe(onDisk, time.Unix(3000, 0))
+		if tt.want && r.Missing {
+			t.Errorf("%s: the disk's return was not noticed", tt.name)
 		}
 	}
 }
