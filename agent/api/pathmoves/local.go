@@ -169,11 +169,15 @@ func (h localHost) begin(ctx context.Context, step *skeinv1.PathStep) (_ hostmov
 	}
 
 	v, _ := inplace.Containing(p.Status.Move.Volumes, step.GetPath())
+	return moveOf(v), p.Status.Move.Back, unlock, nil
+}
+
+func moveOf(v inplace.Volume) hostmove.Move {
 	m := hostmove.Move{Path: inplace.OriginalOf(v.Aside), Aside: v.Aside}
 	if v.File {
 		m.FileName = path.Base(v.Path)
 	}
-	return m, p.Status.Move.Back, unlock, nil
+	return m
 }
 
 func (h localHost) copyPath(ctx context.Context, req *skeinv1.CopyPathRequest, progress func(read, total int64)) (*skeinv1.FilledVolume, error) {

@@ -3,6 +3,7 @@ package pathmoves_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -170,6 +171,46 @@ func TestFailedMoveBackKeepsTheVolume(t *testing.T) {
 	if left, _ := filepath.Glob(w.dir + "/.*.tmp"); len(left) > 0 {
 		t.Errorf("left %q", left)
 	}
+}
+
+func TestNodeDeletesTheCopyOfAMoveThatEndedWithoutIt(t *testing.T) {
+	w := newWorld(t)
+	w.check(w.move(false, "data"))
+	w.disk.rotten.Store(true)
+	w.wantError(w.move(true, "data"), "the move was canceled")
+
+	aside := w.stored().Status.Move.Volumes[0].Aside
+	partial := "." + filepath.Base(aside) + ".tmp"
+	w.check(os.Mkdir(w.path(partial), 0o700))
+	w.write(partial+"/order", "fir")
+
+	stopped, stop := context.WithCancel(t.Context())
+	stop()
+	w.check(w.Server.PathMoves.RemoveLeftovers(stopped))
+	w.wantFile(partial+"/order", "")
+}
+
+func TestHardLinksCountOnce(t *testing.T) {
+	w := newWorld(t)
+	w.write("data/large", strings.Repeat("x", 1<<20))
+	for i := range 10 {
+		w.check(os.Link(w.path("data/large"), w.path(fmt.Sprint("data/link", i))))
+	}
+
+	w.check(w.move(false, "data"))
+	if got := w.stored().Status.Volumes[0].Bytes; got >= 2<<20 {
+		t.Errorf("measured %d bytes for one file of 1 MiB", got)
+	}
+}
+
+func TestDamagedFileDoesNotMoveBack(t *testing.T) {
+	w := newWorld(t)
+	w.check(w.move(false, "data"))
+	w.disk.rotten.Store(true)
+
+	w.wantError(w.move(true, "data"), "has 1 damaged file")
+	w.wantMounts("dir-data:", "dir-data:in", "./app.conf", "n1")
+	w.wantFile("data/order", "")
 }
 
 func TestMoveEndsWhenItsNodeIsRemoved(t *testing.T) {

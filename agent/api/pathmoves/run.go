@@ -475,8 +475,8 @@ func (r *run) cancel(ctx context.Context) error {
 	r.report("canceling", "")
 	err := r.settleAll(ctx)
 	switch {
-	case err != nil && r.move.Back && ctx.Err() == nil: // the volumes are intact
-		r.notes = append(r.notes, "an incomplete copy may remain beside the path: "+r.ErrorText(ctx, err))
+	case err != nil && r.move.Back && ctx.Err() == nil: // the volumes are intact, and RemoveLeftovers tries again
+		r.Log.Debug("cannot delete the incomplete copy of a host path", "namespace", r.project.Namespace, "err", err)
 	case err != nil:
 		return err
 	case !r.move.Back:

@@ -87,6 +87,7 @@ func checkRenamable(path string) error {
 }
 
 func scan(ctx context.Context, path string) (c Contents, _ error) {
+	counted := map[uint64]bool{} // the inodes with several names
 	err := filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
 		var info fs.FileInfo
 		if err == nil {
@@ -102,7 +103,12 @@ func scan(ctx context.Context, path string) (c Contents, _ error) {
 		st := info.Sys().(*syscall.Stat_t)
 		c.File = name == path && !entry.IsDir()
 		c.Entries++
-		c.Bytes += st.Blocks * 512
+		if !counted[st.Ino] {
+			c.Bytes += st.Blocks * 512
+		}
+		if st.Nlink > 1 && !entry.IsDir() {
+			counted[st.Ino] = true
+		}
 		c.changed = max(c.changed, st.Ctim.Nano())
 		return ctx.Err()
 	})
