@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -22,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/internal/fileindex"
+	"github.com/skein-dev/skein/internal/sparsetar"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -96,11 +98,19 @@ func buildIndex(dir compose.LocalCopy, parts []string) (Index, error) {
 		}
 
 		sum, err := sumFile(localName)
+		if errors.Is(err, errSparse) {
+			return errIndexFull
+		}
 		index[name] = sum
 		return err
 	})
 	return index, err
 }
+
+// maxHoles limits the holes of a file that has a checksum, which takes the time of its whole length.
+const maxHoles = 1 << 30
+
+var errSparse = errors.New("it is a large sparse file")
 
 func sumFile(name string) (string, error) {
 	file, err := os.Open(name)
@@ -108,7 +118,29 @@ func sumFile(name string) (string, error) {
 		return "", err
 	}
 	defer file.Close()
+
+	if err := checkHoles(file); err != nil {
+		return "", fmt.Errorf("%s: %w", DisplayPath(name), err)
+	}
 	return fileindex.Sum(file)
+}
+
+// checkHoles returns errSparse for a file with more than maxHoles. It leaves the offset at the start.
+func checkHoles(file *os.File) error {
+	info, err := file.Stat()
+	if err != nil || info.Size() <= maxHoles {
+		return err
+	}
+	parts, err := sparsetar.DataParts(file, info.Size())
+	if err != nil {
+		return err
+	}
+	if info.Size()-sparsetar.DataBytes(parts) > maxHoles {
+		return errSparse
+	}
+
+	_, err = file.Seek(0, io.SeekStart)
+	return err
 }
 
 // isWithin reports whether name is one of the paths, or below one.

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"context"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -22,8 +23,28 @@ func CopyFile(w *volumearchive.Writer, file string) error {
 	if err != nil {
 		return err
 	}
-	d := &localDir{meter: meter{report: func(int64, int64) {}}}
-	return d.addFile(file, filepath.Base(file), info, addTo(w))
+	return NewCopier(w, func(int64, int64) {}).Add(file, filepath.Base(file), info)
+}
+
+// A Copier adds the local files that its caller selects to an archive. It keeps hard links and holes.
+type Copier struct {
+	dir localDir
+	add addFunc
+}
+
+// NewCopier returns a Copier. The total that it passes to progress is 0.
+func NewCopier(w *volumearchive.Writer, progress func(done, total int64)) *Copier {
+	dir := localDir{before: map[string]stamp{}, linked: map[inode]string{}, meter: meter{report: progress}}
+	return &Copier{dir: dir, add: addTo(w)}
+}
+
+// Add adds a local file or directory, without its entries, under a name in the volume.
+func (c *Copier) Add(file, name string, info fs.FileInfo) (err error) {
+	c.dir.before[name], err = stampOf(file)
+	if err != nil {
+		return err
+	}
+	return c.dir.addFile(file, name, info, c.add)
 }
 
 // addTo drops the attributes that belong to a host, as an import does, but reports no findings.

@@ -7,20 +7,19 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"path"
-	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/localfiles"
+	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/spec"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/upload"
 	"github.com/skein-dev/skein/cli/internal/volumearchive"
+	"github.com/skein-dev/skein/cli/internal/volumesource"
 	"github.com/skein-dev/skein/internal/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -130,7 +129,7 @@ func (v *Setup) sendVolume(ctx context.Context, start *skeinv1.RestoreVolumeStar
 	reader, writer := io.Pipe()
 	packed := make(chan error, 1)
 	go func() {
-		err := writeArchive(writer, start, v.Now(), fill)
+		err := v.writeArchive(ctx, writer, start.GetClaim(), fill)
 		packed <- err
 		_ = writer.CloseWithError(err) // always nil
 	}()
@@ -146,14 +145,29 @@ func (v *Setup) sendVolume(ctx context.Context, start *skeinv1.RestoreVolumeStar
 }
 
 // volumeArchive adds local files to the archive of a volume.
-type volumeArchive struct{ *volumearchive.Writer }
+type volumeArchive struct {
+	*volumearchive.Writer
+	local *volumesource.Copier
+}
 
-func writeArchive(w io.Writer, start *skeinv1.RestoreVolumeStart, now time.Time, fill func(*volumeArchive) error) error {
-	out, err := volumearchive.NewWriter(w, volumearchive.About{Claim: start.GetNamespace() + "/" + start.GetClaim(), Moment: now, Size: spec.DefaultClaimSize})
+func (v *Setup) writeArchive(ctx context.Context, w io.Writer, claim string, fill func(*volumeArchive) error) error {
+	skipsHoles, err := localfiles.Supported(ctx, v.Cluster)
 	if err != nil {
 		return err
 	}
-	if err := fill(&volumeArchive{out}); err != nil {
+	bar := output.NewBar(output.NewProgress(v.Redraw, true, v.Columns), "copying to "+claim, v.Now)
+	defer bar.Clear()
+	progress := func(int64, int64) {}
+	if v.ErrTTY {
+		progress = bar.Set
+	}
+
+	about := volumearchive.About{Claim: v.Cluster.Namespace + "/" + claim, Moment: v.Now(), Size: spec.DefaultClaimSize, SkipsHoles: skipsHoles}
+	out, err := volumearchive.NewWriter(w, about)
+	if err != nil {
+		return err
+	}
+	if err := fill(&volumeArchive{Writer: out, local: volumesource.NewCopier(out, progress)}); err != nil {
 		return err
 	}
 	return out.Close()
@@ -183,7 +197,10 @@ func (a *volumeArchive) addTree(dir compose.LocalCopy) error {
 		} else if err := addDir(path.Dir(name)); err != nil {
 			return err
 		}
-		return a.addLocal(localName, name, info)
+		if info.Mode()&(fs.ModeDevice|fs.ModeNamedPipe|fs.ModeIrregular) != 0 {
+			return nil // programs recreate their pipes
+		}
+		return a.local.Add(localName, name, info)
 	})
 	for _, nested := range dir.Nested {
 		if err == nil && !nested.IsFile {
@@ -193,29 +210,4 @@ func (a *volumeArchive) addTree(dir compose.LocalCopy) error {
 		}
 	}
 	return err
-}
-
-func (a *volumeArchive) addLocal(localName, name string, info fs.FileInfo) (err error) {
-	link := ""
-	switch mode := info.Mode(); {
-	case mode&fs.ModeSymlink != 0:
-		if link, err = os.Readlink(localName); err != nil {
-			return err
-		}
-	case !mode.IsRegular() && !mode.IsDir():
-		return nil // programs recreate their sockets and pipes
-	}
-	h, err := tar.FileInfoHeader(info, filepath.ToSlash(link))
-	if err != nil {
-		return err
-	}
-	if !info.Mode().IsRegular() {
-		return a.Add(name, h, nil)
-	}
-	file, err := os.Open(localName)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	return a.Add(name, h, file)
 }
