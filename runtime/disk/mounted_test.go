@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/disk/disktest"
 )
 
 func TestMountedTouchesMountPoint(t *testing.T) {
@@ -23,7 +25,7 @@ func TestMountedTouchesMountPoint(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, touchFile)); err != nil {
 		t.Errorf("the mounted disk was not touched: %v", err)
 	}
-	if err := unix.Mount("", dir, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""); err != nil {
+	if err := disktest.RemountReadOnly(dir); err != nil {
 		t.Fatal(err)
 	}
 	if err := Mounted(dir).Touch(); !errors.Is(err, unix.EROFS) {

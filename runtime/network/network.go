@@ -308,7 +308,7 @@ func (p *Namespaces) List() ([]string, error) {
 
 // Close unmounts the directory. All namespaces must have been removed.
 func (p *Namespaces) Close() error {
-	err := unix.Unmount(p.dir, 0)
+	err := unix.Unmount(p.dir, unix.MNT_DETACH) // a child process may have a descriptor until its execve(2)
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) {
 		return nil
 	}

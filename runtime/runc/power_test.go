@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/runtime/container"
+	"github.com/skein-dev/skein/runtime/disk/disktest"
 )
 
 // A started container's records survive a power failure, simulated by shutting down ext4 without
@@ -49,7 +50,7 @@ func TestRecordsSurvivePowerFailure(t *testing.T) {
 	if errno != 0 {
 		t.Fatal(errno)
 	}
-	s.must(unix.Unmount(state, 0))
+	s.must(disktest.Unmount(state))
 	mount()
 
 	s.open()

@@ -319,7 +319,7 @@ func TestOverlayDoesNotHoldMirroredVolume(t *testing.T) {
 	events := must(unix.InotifyInit1(unix.IN_NONBLOCK | unix.IN_CLOEXEC))(t)
 	defer unix.Close(events)
 	must(unix.InotifyAddWatch(events, mirror, unix.IN_UNMOUNT))(t)
-	check(t, unix.Unmount(mirror, 0))
+	check(t, disktest.Unmount(mirror))
 	if _, err := unix.Read(events, make([]byte, 4096)); err != nil {
 		t.Errorf("the mirrored file system is still in use: %v", err)
 	}

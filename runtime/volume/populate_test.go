@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/runtime/container"
+	"github.com/skein-dev/skein/runtime/disk/disktest"
 	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
@@ -55,7 +56,7 @@ func TestPopulatedFilesSurvivePowerCut(t *testing.T) {
 	const shutdown, journalOnly = 0x8004587d, 1 // EXT4_IOC_SHUTDOWN
 	root := must(os.Open(s.cfg.KeepDir))(t)
 	err := unix.IoctlSetPointerInt(int(root.Fd()), shutdown, journalOnly)
-	if err := errors.Join(err, root.Close(), s.Remove("pod"), unix.Unmount(s.cfg.KeepDir, 0)); err != nil {
+	if err := errors.Join(err, root.Close(), s.Remove("pod"), disktest.Unmount(s.cfg.KeepDir)); err != nil {
 		t.Fatal(err)
 	}
 	must(exec.Command("mount", "-o", "loop", disk, s.cfg.KeepDir).Output())(t)

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -31,4 +32,27 @@ func Mount(t testing.TB, kind string, options ...string) string {
 	}
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	return dir
+}
+
+// Unmount unmounts a file system completely, and fails if the test has left one of its files open.
+func Unmount(dir string) error {
+	return whenIdle(func() error { return unix.Unmount(dir, 0) })
+}
+
+// RemountReadOnly makes a file system read-only, and fails if the test has left a file open for writing.
+func RemountReadOnly(dir string) error {
+	return whenIdle(func() error { return unix.Mount("", dir, "", unix.MS_REMOUNT|unix.MS_RDONLY, "") })
+}
+
+// whenIdle repeats an operation while its file system is busy. A child process that any goroutine starts
+// has all descriptors of the test until its execve(2), even those that the test has closed meanwhile.
+func whenIdle(operation func() error) error {
+	deadline := time.Now().Add(10 * time.Second)
+	for {
+		err := operation()
+		if !errors.Is(err, unix.EBUSY) || time.Now().After(deadline) {
+			return err
+		}
+		time.Sleep(time.Millisecond)
+	}
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/skein-dev/skein/internal/blocks"
 	"github.com/skein-dev/skein/runtime/disk"
+	"github.com/skein-dev/skein/runtime/disk/disktest"
 	"github.com/skein-dev/skein/runtime/volume/ext4"
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 	"github.com/skein-dev/skein/runtime/volume/mirror/changes"
@@ -50,7 +51,7 @@ func newLiveVolume(t *testing.T) *liveVolume {
 	defer loop.Close()
 	noError(t, loop.Format(t.Context()))
 	noError(t, loop.Mount(t.Context(), v.mount))
-	t.Cleanup(func() { noError(t, unix.Unmount(v.mount, 0)) })
+	t.Cleanup(func() { noError(t, disktest.Unmount(v.mount)) })
 
 	noError(t, os.Mkdir(v.dir, 0o755))
 	return v
@@ -58,7 +59,7 @@ func newLiveVolume(t *testing.T) *liveVolume {
 
 // revert returns the volume to an earlier image.
 func (v *liveVolume) revert(image []byte) {
-	noError(v.t, unix.Unmount(v.mount, 0))
+	noError(v.t, disktest.Unmount(v.mount))
 	noError(v.t, os.Remove(v.image), os.WriteFile(v.image, image, 0o600))
 
 	loop, err := blockdev.Attach(v.image)

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/runtime/disk/disktest"
 	"github.com/skein-dev/skein/runtime/volume/mirror/blockdev"
 )
 
@@ -42,13 +43,13 @@ func newVolume(t *testing.T, size int64) testVolume {
 	defer loop.Close()
 	check(t, loop.FormatThin(t.Context()))
 	check(t, loop.MountThin(t.Context(), v.dir))
-	t.Cleanup(func() { check(t, unix.Unmount(v.dir, 0)) })
+	t.Cleanup(func() { check(t, disktest.Unmount(v.dir)) })
 	return v
 }
 
 // finish writes the journal back, and returns the device.
 func (v testVolume) finish() *os.File {
-	check(v.t, unix.Mount("", v.dir, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""))
+	check(v.t, disktest.RemountReadOnly(v.dir))
 	return v.device()
 }
 

@@ -12,6 +12,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/disk/disktest"
 )
 
 // mountDisk mounts a file system on a temporary directory.
@@ -93,7 +95,7 @@ func TestReplicaSurvivesPowerLoss(t *testing.T) {
 		if err := root.Close(); errno != 0 || err != nil {
 			t.Fatal(errno, err)
 		}
-		if err := unix.Unmount(dir, 0); err != nil { // fails if a file was left open
+		if err := disktest.Unmount(dir); err != nil { // fails if a file was left open
 			t.Fatal(err)
 		}
 		g.mutate(g.rand.IntN(6))

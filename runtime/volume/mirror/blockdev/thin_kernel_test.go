@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/disk/disktest"
 )
 
 const (
@@ -263,7 +265,7 @@ func TestTrimFreesDeletedData(t *testing.T) {
 		t.Errorf("the trim freed %d of %d bytes", freed, len(content))
 	}
 
-	check(t, unix.Unmount(string(v.dir), 0))
+	check(t, disktest.Unmount(string(v.dir)))
 	if err := v.dir.Trim(t.Context(), groups, allocationUnit); !errors.Is(err, errNotMounted) {
 		t.Errorf("a trim of the bare mount point returned %v", err)
 	}
