@@ -29,10 +29,13 @@ func (s *Store) placementAfter(w *write) (*placement.ProjectPlacement, error) {
 		}
 
 		next := *given
-		if stored != nil {
+		switch {
+		case stored != nil:
 			next.Status = stored.Status
-		} else if w.batch.restore != nil {
+		case w.batch.restore != nil:
 			next.Status = w.batch.restore.placementStatus(w.Key.Namespace, given.Status)
+		default:
+			next.Status.Volumes = given.Spec.InitialVolumes
 		}
 		return &next, nil
 	}
@@ -56,6 +59,9 @@ func (s *Store) admitPlacement(w *write) error {
 	}
 	if _, isPreview := s.state().Get(object.ProjectCopyKey(w.Key.Namespace)); isPreview {
 		return errorf(Refused, "omit --in-place", "project %s is a preview, which must not use the files on a node%s", w.Key.Namespace, nothingChanged)
+	}
+	if next := w.next.(*placement.ProjectPlacement); w.before == nil && w.saved == nil {
+		next.Status.Volumes = next.Spec.InitialVolumes
 	}
 	if w.by.exempt(rulePolicies) {
 		return nil
@@ -200,8 +206,11 @@ func (s *Store) checkPlacedClaim(w *write) error {
 	}
 
 	p, err := s.placementAfter(w)
-	if p == nil || slices.ContainsFunc(p.Status.Volumes, func(v inplace.Volume) bool { return v.Claim == w.Key.Name }) {
+	if p == nil {
 		return err
+	}
+	if _, converted := p.Status.VolumeIn(w.Key.Name); converted {
+		return nil
 	}
 	return errorf(Refused, hintNewerCLI, "project %s runs in place on node %s, but persistentvolumeclaim/%s would hold a copy of %s%s",
 		p.Namespace, p.Spec.Node, w.Key.Name, name, nothingChanged)

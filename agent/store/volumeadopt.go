@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -40,6 +41,7 @@ type Adoption struct {
 // An AdoptionResult reports the effects of an Adoption.
 type AdoptionResult struct {
 	Replaced string            // the claim's previous volume, which is retained like that of a deleted claim
+	Path     string            // the path of a project in place that the claim now replaces
 	Pinned   map[string]string // the digests for which the project is held until its next apply
 }
 
@@ -112,12 +114,36 @@ func (s *Store) adoptionOps(a Adoption, out *AdoptionResult) ([]*logv1.Op, error
 		ops = append(ops, retain)
 	}
 
-	if !s.needsPins(a) {
+	placed, err := s.placeAdopted(a, out)
+	if err != nil {
+		return nil, err
+	}
+	ops = append(ops, placed...)
+
+	if out.Path == "" && !s.needsPins(a) {
 		return ops, nil
 	}
 	out.Pinned = a.Name.Ran.Digests()
 	hold, err := object.HoldProject(s.state(), a.Namespace, out.Pinned, "its data was adopted from a disk", s.cfg.Now())
 	return append(ops, hold...), err
+}
+
+// placeAdopted returns the operation that makes a project in place mount the claim instead of the path that
+// its volume had replaced, if there is one.
+func (s *Store) placeAdopted(a Adoption, out *AdoptionResult) ([]*logv1.Op, error) {
+	p, err := object.PlacementOf(s.state(), a.Namespace)
+	if p == nil || a.Name.Deleted {
+		return nil, err
+	}
+	v, ok := p.Recoverable(a.Claim, a.Name.Source)
+	if !ok {
+		return nil, nil
+	}
+
+	out.Path = v.Path
+	p.Status.Volumes = append(p.Status.Volumes, v)
+	op, err := object.Put(p, object.Version(p))
+	return []*logv1.Op{op}, err
 }
 
 // boundVolume returns the volume of a claim, or nil if the claim does not exist or has none.
@@ -311,7 +337,9 @@ func (s *Store) warnUnknownVolumes(all *changeSet, i int) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		if history.Hold != nil && obj.GetAnnotations()[release.AnnotationSource] != "" {
+		_, isPlacement := obj.(*placement.ProjectPlacement)
+		ofProject := isPlacement || obj.GetAnnotations()[release.AnnotationSource] != ""
+		if history.Hold != nil && ofProject {
 			hint := fmt.Sprintf(`run "skein volume undelete %s -n %s --volume %s"; to start without that data, move %q on node %s elsewhere`,
 				claim, v.GetNamespace(), v.GetVolume(), v.GetPath(), v.GetNode())
 			return nil, errorf(Refused, hint, "project %s would start without the data of persistentvolumeclaim %q, which has not been adopted", v.GetNamespace(), claim)
@@ -337,6 +365,10 @@ func claimForUnknown(obj object.Object, v *skeinv1.UnknownVolume) string {
 		isAnonymous := strings.HasPrefix(v.GetSource(), "anonymous:") // all replicas of a service have that source
 		if obj.Name == v.GetClaim() || sameSource && !isAnonymous {
 			return obj.Name
+		}
+	case *placement.ProjectPlacement:
+		if _, ok := obj.Recoverable(v.GetClaim(), v.GetSource()); ok {
+			return v.GetClaim()
 		}
 	case *appsv1.StatefulSet:
 		if _, owned := apps.OrdinalOfClaim(obj, v.GetClaim()); owned {

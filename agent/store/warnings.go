@@ -36,7 +36,7 @@ var warners = []warner{
 	}},
 	{func(k *object.Kind) bool { return k.Scale != nil || k.Name == object.KindHorizontalPodAutoscaler }, onDeclare, (*Store).warnAutoscaler},
 	{kinds(object.KindStatefulSet, object.KindPersistentVolumeClaim), always, (*Store).warnReusedData},
-	{kinds(object.KindStatefulSet, object.KindPersistentVolumeClaim), onDeclare, (*Store).warnUnknownVolumes},
+	{kinds(object.KindStatefulSet, object.KindPersistentVolumeClaim, object.KindProjectPlacement), onDeclare, (*Store).warnUnknownVolumes},
 	{kinds(object.KindStatefulSet, object.KindPersistentVolumeClaim, object.KindPersistentVolume, object.KindStorageClass), onDeclare, (*Store).warnStorage},
 	{withPods, onDeclare, (*Store).warnImageFiles},
 	{withPods, onDeclare, (*Store).warnCreated},

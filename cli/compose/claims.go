@@ -38,6 +38,11 @@ func IsLocal(source string) bool {
 	return strings.HasPrefix(source, sourceDirectory) || strings.HasPrefix(source, sourceFile)
 }
 
+// HasLocalName reports whether a claim has one of the names that are reserved for local files and directories.
+func HasLocalName(claim string) bool {
+	return strings.HasPrefix(claim, "dir-") || strings.HasPrefix(claim, "file-")
+}
+
 // LocalPath returns the path in a value of SourceAnnotation for which IsLocal is true, as it would be
 // written in the Compose file.
 func LocalPath(source string) string {

@@ -104,22 +104,10 @@ func (c *converter) planPlacement(options Options) {
 		}
 	}
 	if stored == nil && !request.Replace {
-		c.checkNewPlacement()
-	}
-}
-
-// checkNewPlacement refuses a project whose local files are not its data.
-func (c *converter) checkNewPlacement() {
-	if c.fetched {
-		c.refuse("", "download the file into the project's directory", "--in-place cannot be used with a Compose file from a URL")
-	}
-
-	for _, claim := range c.claims.stored.Claims {
-		if source := claim.Annotations[SourceAnnotation]; IsLocal(source) {
-			c.refuse("", `omit --in-place, or write the data back with "skein down --to-docker" and then run "skein apply --from-docker"`,
-				"project %s keeps the data of %s in persistentvolumeclaim/%s, so the local files may be outdated", c.namespace, LocalPath(source), claim.Name)
-			return
+		if c.fetched {
+			c.refuse("", "download the file into the project's directory", "--in-place cannot be used with a Compose file from a URL")
 		}
+		c.recoverVolumes()
 	}
 }
 

@@ -232,7 +232,7 @@ func TestInPlaceRefusals(t *testing.T) {
 		{`volumes: [./data:/data], deploy: {placement: {constraints: [node.hostname == n2]}}`, Stored{}, "its bind mounts are on node n1"},
 		{`devices: [/srv/disk]`, Stored{}, "cannot use /srv/disk"},
 	} {
-		_, err := convertPlaced(t, "services: {web: {image: web, "+tt.keys+"}}", &InPlace{Node: "n1"}, tt.stored)
+		_, err := convertPlaced(t, "services: {web: {image: web, "+tt.keys+"}}", &InPlace{Node: "n1"}, tt.stored, "data/order")
 		if !errors.As(err, new(Refusals)) || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got %v, want a refusal with %q", tt.keys, err, tt.want)
 		}
@@ -244,5 +244,45 @@ func TestOrdinaryProjectStillNeedsItsFiles(t *testing.T) {
 	_, err := convertPlaced(t, `services: {web: {image: web, volumes: ["./app.conf:/etc/app.conf:ro"]}}`, nil, Stored{})
 	if err == nil || !strings.Contains(err.Error(), "app.conf does not exist") {
 		t.Errorf("got %v, want a refusal of the missing file", err)
+	}
+}
+
+func TestNewPlacementMountsRecoveredClaims(t *testing.T) {
+	t.Parallel()
+	const project = `services: {web: {image: web, volumes: [./db/data:/data, ./logs:/logs]}}`
+	adopted := StoredClaim{Name: "old", Annotations: map[string]string{SourceAnnotation: "dir:db/data"}}
+	undeleted := StoredClaim{Name: "dir-db-data-2"}
+	deleted := StoredClaim{Name: "dir-db-data", Deleted: true}
+
+	for _, tt := range []struct {
+		name   string
+		claims []StoredClaim
+		files  []string
+		want   string // the claim of ./db/data, or a part of the refusal
+	}{
+		{"adopted", []StoredClaim{adopted}, nil, "old"},
+		{"undeleted", []StoredClaim{deleted, undeleted}, nil, "dir-db-data-2"},
+		{"still deleted", []StoredClaim{deleted}, nil, "is in the deleted persistentvolumeclaim/dir-db-data"},
+		{"moved back", []StoredClaim{deleted}, []string{"db/data/order"}, "in place"},
+		{"in both places", []StoredClaim{undeleted}, []string{"db/data/order"}, "the local files may be outdated"},
+		{"in two claims", []StoredClaim{adopted, undeleted}, nil, "in another claim"},
+		{"unrelated", []StoredClaim{{Name: "dir-db"}}, nil, "in place"},
+	} {
+		m, err := convertPlaced(t, project, &InPlace{Node: "n1"}, Stored{Claims: tt.claims}, tt.files...)
+		got := "in place"
+		switch {
+		case err != nil:
+			got = err.Error()
+		case len(m.Placement.Spec.InitialVolumes) == 1:
+			got = m.Placed[0].Claim
+		}
+		if !strings.Contains(got, tt.want) {
+			t.Errorf("%s: got %q, want %q", tt.name, got, tt.want)
+		}
+	}
+
+	m, err := convertPlaced(t, project, nil, Stored{Claims: []StoredClaim{{Name: "dir-db-data"}}})
+	if err != nil || !slices.Contains(m.Volumes(), "dir-db-data") {
+		t.Errorf("a plain apply does not use the undeleted claim: %v", err)
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/inplace"
 )
 
 // Older releases did not record the source of a claim (see SourceAnnotation). They named the claim
@@ -64,6 +66,9 @@ func (c *converter) mayStore(claim StoredClaim, m candidate) bool {
 		return true // the claim was restored from a backup, or deleted with its data kept
 	} else if preferred != m.legacyName && c.claims.find(preferred) != nil {
 		return false
+	}
+	if IsLocal(m.source) && claim.Name == inplace.ClaimName(m.source) {
+		return true // a project in place had converted the path
 	}
 	if suffix, ok := strings.CutPrefix(claim.Name, m.legacyName); !ok || strings.ReplaceAll(suffix, "-folder", "") != "" {
 		return false

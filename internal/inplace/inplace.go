@@ -35,6 +35,9 @@ type Spec struct {
 	Home string `json:"home,omitempty"`
 	// Paths lists the host paths that the namespace's Pods may mount on Node.
 	Paths []Path `json:"paths,omitempty"`
+	// InitialVolumes becomes Status.Volumes when the placement is created, and has no effect afterwards. It
+	// lists the claims that have outlived an earlier placement.
+	InitialVolumes []Volume `json:"initialVolumes,omitempty"`
 }
 
 // A Path is a file or directory that a project may mount.
@@ -119,6 +122,15 @@ func (v Volume) SubPath(path string) string {
 		return v.Path[strings.LastIndexByte(v.Path, '/')+1:]
 	}
 	return strings.TrimPrefix(strings.TrimPrefix(path, v.Path), "/")
+}
+
+// VolumeIn returns the path whose current data is in a claim.
+func (s *Status) VolumeIn(claim string) (Volume, bool) {
+	i := slices.IndexFunc(s.Volumes, func(v Volume) bool { return v.Claim == claim })
+	if i < 0 {
+		return Volume{}, false
+	}
+	return s.Volumes[i], true
 }
 
 // VolumeOf returns the volume that has the data of a path.

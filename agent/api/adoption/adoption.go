@@ -68,6 +68,9 @@ func (h *handler) AdoptVolume(ctx context.Context, req *skeinv1.AdoptVolumeReque
 	for _, node := range silent {
 		res.Warnings = append(res.Warnings, "node "+node+" has not reported its disk, which may have a newer copy")
 	}
+	if result.Path != "" {
+		res.Warnings = append(res.Warnings, "the claim replaces "+result.Path+", whose files stay on the node; apply the project to start it on the claim")
+	}
 	for _, reference := range slices.Sorted(maps.Keys(result.Pinned)) {
 		res.Images = append(res.Images, object.EarlierImage(reference, result.Pinned[reference]))
 	}

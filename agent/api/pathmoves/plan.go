@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -389,14 +388,9 @@ func (p *planner) checkRoom(move *inplace.Move) error {
 	return nil
 }
 
-const maxClaimName = 50
-
-var notInNames = regexp.MustCompile(`[^a-z0-9]+`)
-
 // claimName returns a name that no claim has, and that no retained volume would be given back to.
 func (p *planner) claimName(v inplace.Volume, planned []inplace.Volume) string {
-	base := notInNames.ReplaceAllString(strings.ToLower(sourceOf(&p.project.Spec, v)), "-")
-	base = strings.Trim(base[:min(len(base), maxClaimName)], "-")
+	base := inplace.ClaimName(p.project.Spec.SourceOf(v))
 
 	store := p.Cfg.Consensus.Store()
 	taken := map[string]bool{}
@@ -418,16 +412,6 @@ func (p *planner) claimName(v inplace.Volume, planned []inplace.Volume) string {
 		name = base + "-" + strconv.Itoa(i)
 	}
 	return name
-}
-
-// sourceOf returns the release.AnnotationSource of a volume's claim. It is the one that an ordinary project
-// would use, so that a preview finds the data.
-func sourceOf(spec *inplace.Spec, v inplace.Volume) string {
-	prefix := "dir:"
-	if v.File {
-		prefix = "file:"
-	}
-	return prefix + strings.TrimPrefix(v.Path, strings.TrimSuffix(spec.Directory, "/")+"/")
 }
 
 // planClaims lists the claims of the services that a move frees from the node, or ties to it.

@@ -430,7 +430,7 @@ func (r *run) annotateClaims(move *inplace.Move) (ops []*logv1.Op, _ error) {
 			return nil, err
 		}
 
-		source := sourceOf(&r.project.Spec, v)
+		source := r.project.Spec.SourceOf(v)
 		metav1.SetMetaDataAnnotation(&claim.ObjectMeta, release.AnnotationSource, source)
 		metav1.SetMetaDataAnnotation(&claim.ObjectMeta, storage.AnnotationDefaultSize, claim.Spec.Resources.Requests.Storage().String())
 		op, err := object.Put(claim, row.Version)

@@ -44,6 +44,7 @@ func Kind() *kind.Kind {
 		Without: "Selectable Default PodTemplate Scale Index Explain",
 		Fields: []schema.Rule{
 			schema.Accept("spec.node", "spec.directory", "spec.home", "spec.paths.path", "spec.paths.readOnly", "spec.paths.device"),
+			schema.Accept("spec.initialVolumes.path", "spec.initialVolumes.claim", "spec.initialVolumes.file"),
 			schema.ClusterSets("status"),
 		},
 	}, kind.Parts[ProjectPlacement]{
@@ -75,6 +76,7 @@ func validate(p *schema.Problems, obj *ProjectPlacement) {
 	if obj.Spec.Home != "" {
 		validatePath(p, "spec.home", obj.Spec.Home)
 	}
+	validateInitialVolumes(p, obj.Spec.InitialVolumes)
 	if len(obj.Spec.Paths) > maxPaths {
 		p.Add("spec.paths", "must have at most %d entries", maxPaths)
 		return
@@ -91,6 +93,22 @@ func validate(p *schema.Problems, obj *ProjectPlacement) {
 
 		if entry.Device && !inplace.Within(entry.Path, "/dev") {
 			p.Add(at+".device", "requires a path in /dev, because a container can create device files elsewhere")
+		}
+	}
+}
+
+func validateInitialVolumes(p *schema.Problems, volumes []inplace.Volume) {
+	if len(volumes) > maxPaths {
+		p.Add("spec.initialVolumes", "must have at most %d entries", maxPaths)
+		return
+	}
+
+	for i, v := range volumes {
+		at := schema.Indexed("spec.initialVolumes", i)
+		validatePath(p, at+".path", v.Path)
+		p.Each(at+".claim", v.Claim, validation.IsDNS1123Subdomain(v.Claim))
+		if inplace.Overlaps(volumes[:i], v.Path) {
+			p.Add(at+".path", "%q shares files with an earlier entry", schema.Clip(v.Path))
 		}
 	}
 }
@@ -137,6 +155,7 @@ func (p *ProjectPlacement) DeepCopyObject() runtime.Object {
 	out := *p
 	p.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
 	out.Spec.Paths = slices.Clone(p.Spec.Paths)
+	out.Spec.InitialVolumes = slices.Clone(p.Spec.InitialVolumes)
 	out.Status.Volumes = slices.Clone(p.Status.Volumes)
 	out.Status.Returned = slices.Clone(p.Status.Returned)
 	if p.Status.Move != nil {

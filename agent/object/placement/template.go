@@ -177,3 +177,15 @@ func (p *ProjectPlacement) Untrusted() []string {
 	}
 	return paths
 }
+
+// Recoverable returns the volume for a claim with the given source, if that names a path that the project
+// mounts in place and has never converted under this placement.
+func (p *ProjectPlacement) Recoverable(claim, source string) (v inplace.Volume, ok bool) {
+	v, ok = p.Spec.VolumeFor(claim, source)
+	if !ok || !p.Spec.Has(v.Path) || p.Status.Move.Active() {
+		return inplace.Volume{}, false
+	}
+
+	wasConverted := inplace.Overlaps(p.Status.Volumes, v.Path) || slices.Contains(p.Status.Returned, v.Path)
+	return v, !wasConverted
+}
