@@ -12,13 +12,14 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/inplace"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // A dockerLink is the state that decides what "down" keeps of a project that came from Docker, or is in place.
 type dockerLink struct {
-	record  *dockerproject.Project // may be nil
-	inPlace bool
+	record    *dockerproject.Project // may be nil
+	placement *inplace.Placement     // nil unless the project is in place
 	// abandoned means that a move cannot finish, because its node was removed.
 	abandoned bool
 }
@@ -39,13 +40,21 @@ func readDockerLink(ctx context.Context, cluster *client.Cluster) (dockerLink, e
 		}
 	}
 
-	placed, err := placement.Read(ctx, cluster, cluster.Namespace)
-	link.inPlace = placed != nil
+	link.placement, err = placement.Read(ctx, cluster, cluster.Namespace)
 	return link, err
 }
 
 func isDenied(err error) bool {
 	return connect.CodeOf(err) == connect.CodePermissionDenied || clierr.From(err).Code == clierr.ExitForbidden
+}
+
+// converted returns the path of a project in place whose current data is in a claim.
+func (l dockerLink) converted(claim string) (path string, ok bool) {
+	if l.placement == nil {
+		return "", false
+	}
+	v, ok := l.placement.Status.VolumeIn(claim)
+	return v.Path, ok
 }
 
 // returned reports whether Docker has the project's newest data.
@@ -59,7 +68,7 @@ func (l dockerLink) guards(deletesVolumes bool) bool {
 	if l.record == nil || l.returned() || l.abandoned {
 		return false
 	}
-	return l.inPlace || !deletesVolumes
+	return l.placement != nil || !deletesVolumes
 }
 
 // finish deletes a record that is no longer needed. The volumes must have been deleted first, because only the

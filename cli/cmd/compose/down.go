@@ -143,12 +143,14 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 	}
 	var remove, local []string
 	for _, name := range claims {
+		_, converted := link.converted(name)
 		switch source := annotations[name][compose.SourceAnnotation]; {
 		case link.returned(): // Docker has the newest data, also of the local paths
 			if c.Bool("volumes") {
 				remove = append(remove, name)
 			}
-		case compose.IsLocal(source), source == "" && annotations[name][compose.ChecksumAnnotation] != "":
+		case converted, compose.IsLocal(source), source == "" && compose.HasLocalName(name),
+			source == "" && annotations[name][compose.ChecksumAnnotation] != "":
 			local = append(local, name)
 		case compose.IsAnonymous(source) && !link.abandoned, c.Bool("volumes"):
 			remove = append(remove, name)
@@ -192,17 +194,26 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 		printHint(s, `the next apply reuses them; to delete the named volumes and their data, run "skein down -p `+cluster.Namespace+` -v"`)
 	}
 	for _, name := range local {
-		noteStalePath(s, name, annotations[name][compose.SourceAnnotation])
+		noteLocalClaim(s, link, name, annotations[name][compose.SourceAnnotation])
 	}
 	return nil
 }
 
-// noteStalePath explains a kept claim that stores a mounted file or directory. After "docker compose
-// down", the local path would have the data. source is empty if an early release created the claim.
-func noteStalePath(s *cmdutil.Session, claim, source string) {
-	path := "the mounted directory"
-	if source != "" {
+// noteLocalClaim explains a kept claim that stores a mounted file or directory. After "docker compose
+// down", the local path would have the data. source is empty if the claim was undeleted, or if an early
+// release created it.
+func noteLocalClaim(s *cmdutil.Session, link dockerLink, claim, source string) {
+	path, converted := link.converted(claim)
+	switch {
+	case source != "":
 		path = compose.LocalPath(source)
+	case !converted:
+		path = "the mounted directory"
+	}
+
+	if link.placement != nil && !converted {
+		fmt.Fprintf(s.Stderr, "note: %s\n", textutil.Sanitize("volume "+claim+" has another version of "+path+", which the services do not use"))
+		return
 	}
 	fmt.Fprintf(s.Stderr, "note: %s\n", textutil.Sanitize(path+" is no longer live: anything that the services wrote there is only in volume "+claim))
 	printHint(s, `to save the current data as an archive, run "`+localfiles.SaveCommand(claim)+`"`)
@@ -216,7 +227,7 @@ func printHint(s *cmdutil.Session, hint string) {
 // next apply depends on: the places of its mounts, the guard against Docker, or a proxy's grant.
 func dropNamespace(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, link dockerLink) error {
 	isPermanent := cluster.Namespace == "default"
-	if isPermanent || link.inPlace || link.guards(c.Bool("volumes")) {
+	if isPermanent || link.placement != nil || link.guards(c.Bool("volumes")) {
 		return nil
 	}
 

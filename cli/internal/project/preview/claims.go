@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/volumes"
 	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/internal/inplace"
 	"github.com/skein-dev/skein/internal/mountopts"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -23,6 +24,19 @@ type sourceClaim struct {
 		AccessModes []string
 		Resources   map[string]any
 	}
+}
+
+// withoutOutdated removes the claims of paths that a project has in place again. placed may be nil.
+func withoutOutdated(claims []sourceClaim, placed *inplace.Placement) []sourceClaim {
+	if placed == nil {
+		return claims
+	}
+	return slices.DeleteFunc(claims, func(c sourceClaim) bool {
+		source := c.Metadata.Annotations[compose.SourceAnnotation]
+		isLocal := compose.IsLocal(source) || compose.HasLocalName(c.Metadata.Name)
+		_, converted := placed.Status.VolumeIn(c.Metadata.Name)
+		return isLocal && !converted
+	})
 }
 
 // A claimMatch pairs a claim of a preview with the source's claim for the same volume of the file.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/project/live"
+	"github.com/skein-dev/skein/internal/inplace"
 )
 
 func TestMatchClaims(t *testing.T) {
@@ -74,5 +75,21 @@ func TestMatchByMount(t *testing.T) {
 	// A volume with a new key would start empty in the source too.
 	if diff := cmp.Diff(map[string]string{"data-pr": "data-prod", "media-pr": "media-prod"}, got); diff != "" {
 		t.Errorf("the source's claims (-want +got):\n%s", diff)
+	}
+}
+
+func TestClaimOfAPathInPlaceIsNotCopied(t *testing.T) {
+	var stored []sourceClaim
+	for _, name := range []string{"dir-returned", "dir-converted", "data"} {
+		stored = append(stored, sourceClaim{Metadata: live.Meta{Name: name}})
+	}
+	placed := &inplace.Placement{Status: inplace.Status{Volumes: []inplace.Volume{{Path: "/srv/converted", Claim: "dir-converted"}}}}
+
+	var got []string
+	for _, claim := range withoutOutdated(stored, placed) {
+		got = append(got, claim.Metadata.Name)
+	}
+	if diff := cmp.Diff([]string{"dir-converted", "data"}, got); diff != "" {
+		t.Errorf("the claims to copy (-want +got):\n%s", diff)
 	}
 }

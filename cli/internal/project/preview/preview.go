@@ -21,6 +21,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/lifecycle"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
+	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/project/volumes"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/resource"
@@ -174,6 +175,12 @@ func (p *Preview) match(ctx context.Context, project *compose.Manifest, source s
 	if err != nil {
 		return err
 	}
+
+	placed, err := placement.Read(ctx, p.cluster, source)
+	if err != nil {
+		return err
+	}
+	stored = withoutOutdated(stored, placed)
 
 	workloads, err := p.list(ctx, source, workloadKinds...)
 	if err != nil {
