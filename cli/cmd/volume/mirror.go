@@ -63,7 +63,7 @@ func mirrorVolume(s *cmdutil.Session, c *cli.Context) error {
 		return convertNamespace(s, c)
 	case byDefault:
 		return setMirroredDefault(s, c)
-	case slices.ContainsFunc(c.Args().Slice(), isPath):
+	case slices.ContainsFunc(c.Args().Slice(), target.IsPath):
 		return mirrorPaths(s, c)
 	}
 

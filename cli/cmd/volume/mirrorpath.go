@@ -5,8 +5,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"maps"
-	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -32,22 +30,12 @@ import (
 // maxMoveTime bounds the wait for a move that keeps making progress. --timeout limits a time without any.
 const maxMoveTime = 7 * 24 * time.Hour
 
-// isPath reports whether an argument is a path rather than a claim. NAMESPACE/CLAIM is a common mistake,
-// which has its own hint, so such an argument must exist.
-func isPath(arg string) bool {
-	if strings.IndexAny(arg, "./~") == 0 || strings.HasSuffix(arg, "/") {
-		return true
-	}
-	_, err := os.Lstat(arg)
-	return err == nil && strings.ContainsAny(arg, `/\`)
-}
-
 // suggestingPath is like suggestingClaim for a command that also takes paths. Their errors keep their hints.
 func suggestingPath(s *cmdutil.Session, action cli.ActionFunc) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		err := action(c)
 		name := c.Args().First()
-		if err == nil || s.Cluster == nil || name == "" || slices.ContainsFunc(c.Args().Slice(), isPath) {
+		if err == nil || s.Cluster == nil || name == "" || slices.ContainsFunc(c.Args().Slice(), target.IsPath) {
 			return err
 		}
 
@@ -87,7 +75,7 @@ func isPathInstead(s *cmdutil.Session, c *cli.Context, name string) bool {
 // mirrorPaths implements "volume mirror PATH".
 func mirrorPaths(s *cmdutil.Session, c *cli.Context) error {
 	args := c.Args().Slice()
-	if i := slices.IndexFunc(args, func(arg string) bool { return !isPath(arg) }); i >= 0 {
+	if i := slices.IndexFunc(args, func(arg string) bool { return !target.IsPath(arg) }); i >= 0 {
 		return clierr.Usage("write a path as "+textutil.ShellQuote("./"+args[i])+", and convert a claim with a command of its own", "%q is not a path", args[i])
 	}
 
@@ -242,7 +230,7 @@ func assignPaths(args []string, projects []live.Placement, selected string) (map
 		case slices.Contains(owners, selected):
 			paths[selected] = append(paths[selected], local)
 		case i >= 0 && (len(owners) == 0 || filepath.IsLocal(arg)): // this computer may not be the node
-			paths[selected] = append(paths[selected], onNode(&projects[i].Spec, arg))
+			paths[selected] = append(paths[selected], projects[i].Spec.Resolve(filepath.ToSlash(arg)))
 		case len(owners) > 0:
 			for _, owner := range owners {
 				paths[owner] = append(paths[owner], local)
@@ -268,18 +256,6 @@ func projectsWith(projects []live.Placement, name string) (owners []string) {
 		}
 	}
 	return owners
-}
-
-// onNode resolves a path as the project's Compose file would.
-func onNode(spec *inplace.Spec, arg string) string {
-	arg = filepath.ToSlash(arg)
-	if rest, ok := strings.CutPrefix(arg, "~/"); ok && spec.Home != "" {
-		return path.Join(spec.Home, rest)
-	}
-	if path.IsAbs(arg) {
-		return path.Clean(arg)
-	}
-	return path.Join(spec.Directory, arg)
 }
 
 // A pathMover moves paths of one project in one direction.

@@ -10,7 +10,6 @@ import (
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
-	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
@@ -80,21 +79,6 @@ func ConnectFor(s *cmdutil.Session, c *cli.Context, args []string) (*client.Clus
 	}
 	cluster.Namespace = project
 	return cluster, nil
-}
-
-// ConnectForClaims is like ConnectFor, for commands that take bare claim names.
-func ConnectForClaims(s *cmdutil.Session, c *cli.Context, names ...string) (*client.Cluster, error) {
-	claims := make([]string, 0, len(names))
-	for _, name := range names {
-		if namespace, claim, qualified := strings.Cut(name, "/"); qualified { // as "volume ls" prints it
-			if resource.LookupKind(namespace).Name == "PersistentVolumeClaim" {
-				return nil, clierr.Failed(fmt.Sprintf("use %q", claim), "invalid claim name %q", name)
-			}
-			return nil, clierr.Failed(fmt.Sprintf("use %q", claim+" -n "+namespace), "invalid claim name %q", name)
-		}
-		claims = append(claims, "persistentvolumeclaim/"+name)
-	}
-	return ConnectFor(s, c, claims)
 }
 
 // ResolveServices is like Resolve, but also accepts bare workload names. In a directory with a
