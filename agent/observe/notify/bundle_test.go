@@ -173,12 +173,17 @@ func TestNodeFailureIsRecordedWithoutTarget(t *testing.T) {
 	})
 }
 
+// webWithReady returns a Deployment with one replica.
+func webWithReady(ready int32) object.Object {
+	return &appsv1.Deployment{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "blog", Name: "web"}, Spec: appsv1.DeploymentSpec{Replicas: new(int32(1))},
+		Status: appsv1.DeploymentStatus{Replicas: 1, UpdatedReplicas: 1, ReadyReplicas: ready, AvailableReplicas: ready},
+	}
+}
+
 func TestShortOutageIsRecorded(t *testing.T) {
 	node := func(ready corev1.ConditionStatus) object.Object {
 		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3"}, Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: ready}}}}
-	}
-	deployment := func(ready int32) object.Object {
-		return &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Namespace: "blog", Name: "web"}, Status: appsv1.DeploymentStatus{Replicas: 1, ReadyReplicas: ready}}
 	}
 	crash := Problem{ID: "web", Namespace: "blog", Summary: "web is down", Outage: true, Impacts: powerCut.Impacts[:1]}
 
@@ -187,7 +192,7 @@ func TestShortOutageIsRecorded(t *testing.T) {
 		problems []Problem
 	}{
 		"node":    {node(corev1.ConditionUnknown), node(corev1.ConditionTrue), []Problem{powerCut, blogDown}},
-		"service": {deployment(0), deployment(1), []Problem{crash}},
+		"service": {webWithReady(0), webWithReady(1), []Problem{crash}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(w *world) {
@@ -221,7 +226,7 @@ func TestShortOutageIsRecorded(t *testing.T) {
 func TestStartIsNoIncident(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.start("n1", lead)
-		w.put(&appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Namespace: "blog", Name: "web"}, Status: appsv1.DeploymentStatus{Replicas: 1}})
+		w.put(webWithReady(0))
 		w.pass(45*time.Second, Problem{ID: "web", Summary: "web is starting", Outage: true, Transient: true})
 		w.pass(time.Minute)
 

@@ -75,7 +75,7 @@ type Config struct {
 }
 
 // A Notifier sends the notifications of one node. It starts no timer unless a target exists, or
-// a node or a workload is down.
+// a node or a workload is failing.
 type Notifier struct {
 	cfg Config
 	log *slog.Logger

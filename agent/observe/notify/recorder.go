@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -30,17 +29,19 @@ type recorder struct {
 	short   shortOutages
 
 	watched      *state.Mirror
-	down         map[state.Key]bool // nodes and workloads
+	failing      map[state.Key]bool // nodes and workloads
 	lastNodeDown time.Time          // monotonic
 }
 
 func (n *Notifier) newRecorder() *recorder {
-	var selectors []state.Selector
-	for _, kind := range []string{object.KindNode, object.KindDeployment, object.KindStatefulSet, object.KindDaemonSet} {
-		selectors = append(selectors, state.Selector{Kind: kind})
+	selectors := []state.Selector{{Kind: object.KindNode}}
+	for _, kind := range object.Kinds() {
+		if kind.Pods.RollOut == object.Yes {
+			selectors = append(selectors, state.Selector{Kind: kind.Name})
+		}
 	}
 
-	r := &recorder{Notifier: n, short: shortOutages{}, watched: n.cfg.Consensus.Store().Mirror(selectors...), down: map[state.Key]bool{}}
+	r := &recorder{Notifier: n, short: shortOutages{}, watched: n.cfg.Consensus.Store().Mirror(selectors...), failing: map[state.Key]bool{}}
 	r.stored = &cluster.IncidentLog{ObjectMeta: metav1.ObjectMeta{Name: cluster.IncidentLogName, UID: "incident-log"}}
 	if logs := list[cluster.IncidentLog](n, cluster.KindIncidentLog); len(logs) > 0 {
 		r.stored = logs[0]
@@ -50,41 +51,39 @@ func (n *Notifier) newRecorder() *recorder {
 	return r
 }
 
-// needsSamples reports whether a workload is down, a node has recently been, or an outage has yet to end.
+// needsSamples reports whether a workload is failing, a node has recently been down, or an outage has yet to end.
 func (r *recorder) needsSamples() bool {
 	removed, changed := r.watched.Update()
 	for _, row := range removed {
-		delete(r.down, row.Key)
+		delete(r.failing, row.Key)
 	}
 	for _, row := range changed {
-		delete(r.down, row.Key)
-		if isDown(row) {
-			r.down[row.Key] = true
+		delete(r.failing, row.Key)
+		if isFailing(row) {
+			r.failing[row.Key] = true
 		}
 	}
 
-	for key := range r.down {
+	for key := range r.failing {
 		if key.Kind == object.KindNode {
 			r.lastNodeDown = time.Now()
 		}
 	}
-	return len(r.down) > 0 || time.Since(r.lastNodeDown) < maxHold || len(r.tracker.incidents) > 0 || len(r.short) > 0
+	return len(r.failing) > 0 || time.Since(r.lastNodeDown) < maxHold || len(r.tracker.incidents) > 0 || len(r.short) > 0
 }
 
-// isDown reports whether a node has failed, or a workload has Pods of which none is ready.
-func isDown(row *state.Row) bool {
-	obj, _ := object.DecodeAny(row) // status reports the error
-	switch obj := obj.(type) {
-	case *corev1.Node:
-		return core.NodeCondition(obj, corev1.NodeReady).Status == corev1.ConditionUnknown
-	case *appsv1.Deployment:
-		return obj.Status.Replicas > 0 && obj.Status.ReadyReplicas == 0
-	case *appsv1.StatefulSet:
-		return obj.Status.Replicas > 0 && obj.Status.ReadyReplicas == 0
-	case *appsv1.DaemonSet:
-		return obj.Status.DesiredNumberScheduled > 0 && obj.Status.NumberReady == 0
+// isFailing reports whether a node is down, or the status of a workload shows a problem.
+func isFailing(row *state.Row) bool {
+	obj, err := object.DecodeAny(row)
+	if err != nil {
+		return false // status reports the error
 	}
-	return false
+	if node, ok := obj.(*corev1.Node); ok {
+		return core.NodeCondition(node, corev1.NodeReady).Status == corev1.ConditionUnknown
+	}
+
+	noPods := func() []*corev1.Pod { return nil } // they only add details
+	return len(object.KindOf(obj).Health(obj, noPods).Problems) > 0
 }
 
 // pause forgets the problems of the last sample, because the next one may be days later.
