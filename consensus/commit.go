@@ -187,7 +187,6 @@ func (q *queue) take() []*proposal {
 // maxInFlight entries are outstanding, so batches grow as the disk gets busier.
 func (n *Node) propose(ctx context.Context, r *raft.Raft) {
 	codec := newCodec()
-	slots := make(chan struct{}, maxInFlight)
 	for {
 		select {
 		case <-ctx.Done():
@@ -198,19 +197,40 @@ func (n *Node) propose(ctx context.Context, r *raft.Raft) {
 			select {
 			case <-ctx.Done():
 				return
-			case slots <- struct{}{}:
+			case n.inFlight <- struct{}{}:
 			}
 			batch := n.queue.take()
 			if len(batch) == 0 {
-				<-slots
+				<-n.inFlight
 				break
 			}
-			free := func() { <-slots }
+			free := func() { <-n.inFlight }
 			if !n.proposeBatch(r, batch, codec.encode(txnEntry(batch)), free) {
 				free()
 			}
 		}
 	}
+}
+
+// pauseProposals waits until all proposed entries are applied, and queues new proposals until the
+// caller calls resume. It must not be called concurrently.
+func (n *Node) pauseProposals(ctx context.Context) (resume func(), _ error) {
+	held := 0
+	resume = sync.OnceFunc(func() {
+		for range held {
+			<-n.inFlight
+		}
+	})
+
+	for ; held < maxInFlight; held++ {
+		select {
+		case n.inFlight <- struct{}{}:
+		case <-ctx.Done():
+			resume()
+			return nil, context.Cause(ctx)
+		}
+	}
+	return resume, nil
 }
 
 // proposeBatch submits batch to raft and reports whether it did so. If it returns true, it calls

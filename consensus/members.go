@@ -149,6 +149,38 @@ func (n *Node) Demote(ctx context.Context, name string, prevIndex uint64) error 
 	})
 }
 
+// ReplaceVoter promotes the member successor, and then demotes the unreachable voter old. If it
+// fails, both may be voters. See AddNonvoter. It must not be called concurrently.
+//
+// The order keeps every voter dispensable: if this node fails between the two steps and old returns,
+// the others have a quorum. However, old has never heard of successor, and refuses to vote for it.
+// The third voter must therefore be able to win, which needs a log as long as that of successor. No
+// transaction is proposed between the steps, because it might reach only successor.
+func (n *Node) ReplaceVoter(ctx context.Context, old, successor string, prevIndex uint64) error {
+	resume, err := n.pauseProposals(ctx)
+	if err != nil {
+		return fmt.Errorf("replace voter %s: %w", old, err)
+	}
+	defer resume()
+
+	var promotion raft.IndexFuture
+	err = n.change(ctx, "add voter "+successor, func(r *raft.Raft, timeout time.Duration) raft.Future {
+		promotion = r.AddVoter(raft.ServerID(successor), raft.ServerAddress(successor), prevIndex, timeout)
+		return promotion
+	})
+	if err != nil {
+		return err
+	}
+
+	return n.reconfigure(ctx, "demote "+old, func(r *raft.Raft, timeout time.Duration) raft.Future {
+		demotion := r.DemoteVoter(raft.ServerID(old), promotion.Index(), timeout)
+		return futureFunc(func() error {
+			defer resume()
+			return demotion.Error()
+		})
+	})
+}
+
 // Remove removes a member. See AddNonvoter.
 func (n *Node) Remove(ctx context.Context, name string, prevIndex uint64) error {
 	return n.reconfigure(ctx, "remove member "+name, func(r *raft.Raft, timeout time.Duration) raft.Future {

@@ -127,6 +127,7 @@ type Node struct {
 	logs     *logStore
 	gate     *transportGate
 	queue    queue
+	inFlight chan struct{} // has an element for each entry that is proposed but not yet applied
 	reserved Reservations
 	duties   []Duty
 
@@ -159,6 +160,7 @@ func Open(cfg Config) (*Node, error) {
 		store:           cfg.Store,
 		gate:            gate,
 		queue:           newQueue(),
+		inFlight:        make(chan struct{}, maxInFlight),
 		leaderships:     make(chan *leadership, 1),
 		failedTransfers: map[string]failedTransfer{},
 	}

@@ -72,7 +72,7 @@ var bugs = []bug{
 		"	if BUG && n.state != Lost {\n		m.declare(now, n, \"suspect\", nil)\n	}\n	m.verify(now, n)\n	retryBy(n.probeStart.Add(resultTimeout))\n",
 	}}},
 	{name: "a voter loses its vote after a brief outage", edits: []edit{{
-		"agent/leader/autopilot/voterplan.go", "!v.alive && dead == 1 && left > 0 {", "!BUG && !v.alive && dead == 1 && left > 0 {",
+		"agent/leader/autopilot/voterplan.go", "mayBeRebooting && len(unfit) == 1 {", "!BUG && mayBeRebooting && len(unfit) == 1 {",
 	}}},
 	{name: "the leader does not wait for a lease to expire", seed: 3, edits: []edit{{
 		"agent/cluster/lease/lease.go", "	Wait   = 11 * time.Second",

@@ -86,7 +86,7 @@ func TestPausedVoterRecoversAfterMembershipChange(t *testing.T) {
 			}
 			c.eventually(time.Minute, "the paused voter is demoted", func() string { return c.demoted(paused) })
 			c.Kill(m)
-			c.advance(15 * time.Second)
+			c.advance(replacementTime)
 			c.Start(m)
 			c.advance(15 * time.Second)
 		}

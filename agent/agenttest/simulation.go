@@ -46,6 +46,7 @@ func fullScenario(seed uint64) scenario {
 		func(c *Cluster, r *rand.Rand, _ *users) { c.failOver(r) },
 		func(c *Cluster, r *rand.Rand, _ *users) { c.withoutDrains(func() { c.reinstall(r) }) },
 		func(c *Cluster, _ *rand.Rand, _ *users) { c.damageBackup(drawBackupFault(seed)) },
+		func(c *Cluster, _ *rand.Rand, _ *users) { c.drawVoterCut(seed) },
 		// This must be last. The other trials expect only directory volumes.
 		func(c *Cluster, _ *rand.Rand, _ *users) { c.withoutDrains(c.failOverMirror) },
 	}}
@@ -133,8 +134,7 @@ func (c *Cluster) cutFollowerLink(random *rand.Rand) {
 	c.restartFollower()
 }
 
-// rebootTime is the duration of a quick reboot. The leader takes one second to consider a voter
-// dead and another second to decide whether to replace it.
+// rebootTime is the duration of a quick reboot. The leader takes one second to consider a voter dead.
 const rebootTime = 2800 * time.Millisecond
 
 // restartFollower briefly takes down a follower, twice. After an agent restart, as in an upgrade,

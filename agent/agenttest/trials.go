@@ -167,9 +167,9 @@ func (c *Cluster) replaceVoter(random *rand.Rand) {
 	}
 	old := slices.DeleteFunc(c.up(), func(m *Machine) bool { return !c.isVoter(m) })
 	c.PowerOff(victim)
-	if !c.within(40*time.Second, "another voter replaces "+victim.Name, func() string {
+	if !c.within(replacementTime, "another voter replaces "+victim.Name, func() string {
 		voters := slices.DeleteFunc(c.up(), func(m *Machine) bool { return !c.isVoter(m) })
-		if c.leader() == nil || c.isVoter(victim) || len(voters) < len(old) { // the old voter is demoted first
+		if c.leader() == nil || c.isVoter(victim) || len(voters) < len(old) {
 			return fmt.Sprintf("%d of %d voters; the lost node is still a voter: %t", len(voters), len(old), c.isVoter(victim))
 		}
 		return ""

@@ -373,33 +373,13 @@ func (d *drain) awaitDNS(s *diagnose.Progress, node *corev1.Node) {
 	}
 }
 
-// voteTransferTimeout limits how long a node that is shutting down waits for another to replace it
-// as a voter.
-const voteTransferTimeout = 15 * time.Second
-
 // awaitsVoteTransfer reports whether the node is shutting down and is still a voter that another
 // node could replace.
 func (d *drain) awaitsVoteTransfer() bool {
-	if d.request.Reason != object.ReasonShutdown || time.Since(d.start) > voteTransferTimeout || !d.NodeIsVoter(d.node) {
+	if d.request.Reason != object.ReasonShutdown || time.Since(d.start) > voteTransferTimeout {
 		return false
 	}
-	members, _, err := d.Cfg.Consensus.Members()
-	if err != nil {
-		return false
-	}
-	voters := 0
-	eligible := 0
-	for _, m := range members {
-		if m.Voter {
-			voters++
-		}
-	}
-	for name, h := range d.Cfg.Peers.Health() {
-		if n, ok := d.ClusterHandler.Node(name); ok && name != d.node && h.State == "alive" && n.Labels[object.LabelVoter] != "never" {
-			eligible++
-		}
-	}
-	return eligible >= voters
+	return d.canTransferVote(d.node)
 }
 
 // stuckTimeout is how long the drain of a node that is shutting down waits when none of the

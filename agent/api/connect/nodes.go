@@ -2,6 +2,7 @@ package connect
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"connectrpc.com/connect/v2"
@@ -35,6 +36,8 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 	if err != nil {
 		return nil, err
 	}
+	c.transferVote(ctx, name)
+
 	var lost []*corev1.PersistentVolume
 	var next string
 	change := store.Deletion(object.KeyOf(node), store.DeleteOptions{Direct: true})
@@ -88,7 +91,12 @@ func (c *ClusterHandler) removeMember(ctx context.Context, name string) error {
 	if err != nil || !slices.ContainsFunc(members, func(m consensus.Member) bool { return m.Name == name }) {
 		return err
 	}
-	return c.Cfg.Consensus.Remove(ctx, name, version)
+
+	err = c.Cfg.Consensus.Remove(ctx, name, version)
+	if errors.Is(err, consensus.ErrMembersChanged) && !c.NodeIsVoter(name) {
+		return nil // the leader removes the members that have no vote
+	}
+	return err
 }
 
 // removePods returns the operations that remove the Pods of a removed node.

@@ -24,6 +24,7 @@ type Voting interface {
 	AddNonvoter(ctx context.Context, name string, prevIndex uint64) error
 	AddVoter(ctx context.Context, name string, prevIndex uint64) error
 	Demote(ctx context.Context, name string, prevIndex uint64) error
+	ReplaceVoter(ctx context.Context, old, successor string, prevIndex uint64) error
 	Remove(ctx context.Context, name string, prevIndex uint64) error
 	TransferLeadership(ctx context.Context, name string) error
 	Progress(name string) (consensus.Progress, bool)
@@ -92,12 +93,13 @@ func (a *autopilot) membership(members []consensus.Member, now time.Time) member
 	defer a.Cache.Unlock()
 	for name, n := range a.Cache.Nodes {
 		s := candidate{name: name, zone: n.Place.Zone, ineligible: n.NeverVotes, alive: n.Ready == corev1.ConditionTrue, since: now.Sub(n.Since)}
+		s.earlier = max(0, n.Since.Sub(n.Dated))
 		if a.Load != nil {
 			s.load, _ = a.Load(name)
 		}
 		if p, ok := a.Voting.Progress(name); ok {
-			s.caughtUp = p.Behind <= maxPromotionLag && now.Sub(p.LastContact) < deadVoterTimeout
 			s.inContact = now.Sub(p.LastContact) < contactTimeout
+			s.caughtUp = s.inContact && p.Behind <= maxPromotionLag
 			s.oldMembers = p.OldMembers
 		}
 		out.candidates[name] = s
@@ -119,6 +121,8 @@ func (a *autopilot) apply(ctx context.Context, m memberChange, index uint64) err
 		return a.Voting.AddVoter(ctx, m.name, index)
 	case demote:
 		return a.Voting.Demote(ctx, m.name, index)
+	case replaceVoter:
+		return a.Voting.ReplaceVoter(ctx, m.old, m.name, index)
 	case removeMember:
 		return a.Voting.Remove(ctx, m.name, index)
 	default:

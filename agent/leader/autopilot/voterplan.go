@@ -9,7 +9,7 @@ import (
 // removeUnknown removes members whose nodes have been removed from the cluster.
 func (t *voterPlan) removeUnknown() (memberChange, time.Duration) {
 	for _, m := range t.unknown {
-		return memberChange{removeMember, m.Name, "the node is no longer in the cluster"}, 0
+		return memberChange{kind: removeMember, name: m.Name, reason: "the node is no longer in the cluster"}, 0
 	}
 	return memberChange{}, 0
 }
@@ -21,7 +21,7 @@ func (t *voterPlan) stepDown() (memberChange, time.Duration) {
 	}
 	for _, v := range t.voters {
 		if v.name != t.self && v.alive && v.caughtUp && !v.ineligible {
-			return memberChange{transferLeadership, v.name, "the current leader is not eligible to vote"}, 0
+			return memberChange{kind: transferLeadership, name: v.name, reason: "the current leader is not eligible to vote"}, 0
 		}
 	}
 	if len(t.spares) == 0 {
@@ -29,11 +29,11 @@ func (t *voterPlan) stepDown() (memberChange, time.Duration) {
 	}
 	switch s := t.spares[0]; { // no current voter can take over yet
 	case !t.isMember(s.name):
-		return memberChange{addNonvoter, s.name, "it will take over as leader because " + t.self + " is not eligible to vote"}, 0
+		return memberChange{kind: addNonvoter, name: s.name, reason: "it will take over as leader because " + t.self + " is not eligible to vote"}, 0
 	case !s.caughtUp:
 		return memberChange{}, pollInterval
 	default:
-		return memberChange{promote, s.name, "it will take over as leader because " + t.self + " is not eligible to vote"}, 0
+		return memberChange{kind: promote, name: s.name, reason: "it will take over as leader because " + t.self + " is not eligible to vote"}, 0
 	}
 }
 
@@ -47,7 +47,7 @@ func (t *voterPlan) shrink() (memberChange, time.Duration) {
 	if !ok {
 		return memberChange{}, 0
 	}
-	return memberChange{demote, v.name, fmt.Sprintf("the cluster needs %d voters and has %d", t.desired, len(t.voters))}, 0
+	return memberChange{kind: demote, name: v.name, reason: fmt.Sprintf("the cluster needs %d voters and has %d", t.desired, len(t.voters))}, 0
 }
 
 // pickDemotion picks the voter to demote. It never picks the leader. It picks a healthy voter only
@@ -93,7 +93,7 @@ func (t *voterPlan) grow() (memberChange, time.Duration) {
 	}
 	if !odd && len(t.spares) == 0 {
 		if v, ok := t.pickDemotion(t.voters); ok && len(t.voters) > 1 {
-			return memberChange{demote, v.name, "an even number of voters adds no fault tolerance"}, 0
+			return memberChange{kind: demote, name: v.name, reason: "an even number of voters adds no fault tolerance"}, 0
 		}
 		return memberChange{}, 0
 	}
@@ -101,7 +101,7 @@ func (t *voterPlan) grow() (memberChange, time.Duration) {
 	ready := 0
 	for _, s := range picks {
 		if !t.isMember(s.name) {
-			return memberChange{addNonvoter, s.name, t.shortageReason()}, 0
+			return memberChange{kind: addNonvoter, name: s.name, reason: t.shortageReason()}, 0
 		}
 		if s.caughtUp {
 			ready++
@@ -112,7 +112,7 @@ func (t *voterPlan) grow() (memberChange, time.Duration) {
 	}
 	for _, s := range picks {
 		if s.caughtUp {
-			return memberChange{promote, s.name, t.shortageReason()}, 0
+			return memberChange{kind: promote, name: s.name, reason: t.shortageReason()}, 0
 		}
 	}
 	return memberChange{}, 0
@@ -122,14 +122,11 @@ func (t *voterPlan) shortageReason() string {
 	return fmt.Sprintf("the cluster needs %d voters and has %d", t.desired, len(t.voters))
 }
 
-// replace replaces a dead or ineligible voter once a spare is ready to take over.
+// replace replaces a dead or ineligible voter once a spare is ready to take over. A dead voter has
+// time to return from a reboot, unless a second voter is dead or about to leave.
 func (t *voterPlan) replace() (memberChange, time.Duration) {
 	var unfit []candidate
-	dead := 0
 	for _, v := range t.voters {
-		if !v.alive {
-			dead++
-		}
 		if v.name != t.self && (!v.alive || v.ineligible) {
 			unfit = append(unfit, v)
 		}
@@ -138,10 +135,14 @@ func (t *voterPlan) replace() (memberChange, time.Duration) {
 	if !ok || len(t.spares) == 0 {
 		return memberChange{}, 0
 	}
-	if left := deadVoterTimeout - v.since; !v.alive && dead == 1 && left > 0 {
+
+	left := v.graceLeft()
+	mayBeRebooting := !v.alive && left > 0
+	if mayBeRebooting && len(unfit) == 1 {
 		t.requeueIn(left)
 		return memberChange{}, 0
 	}
+
 	why := "it is unreachable"
 	if v.alive {
 		why = "it is not eligible to vote"
@@ -149,12 +150,11 @@ func (t *voterPlan) replace() (memberChange, time.Duration) {
 	return t.swap(v, why)
 }
 
-// swap prepares the best spare and then starts to exchange it for v. shrink or grow completes the
-// exchange.
+// swap prepares the best spare and then exchanges it for v.
 //
-// A healthy voter keeps its vote until the spare has one, because another voter may have failed
-// without the leader having noticed yet. A dead voter is demoted first, because promoting the spare
-// would raise the quorum size while a voter is missing.
+// The spare always gets its vote first. With the other order, a cluster of three voters would briefly
+// have two, and could not elect a leader without both. If v is healthy, shrink completes the
+// exchange, because another voter may turn out to have failed.
 func (t *voterPlan) swap(v candidate, why string) (memberChange, time.Duration) {
 	s := t.spares[0]
 	if left := spareMinUptime - s.since; left > 0 {
@@ -163,13 +163,13 @@ func (t *voterPlan) swap(v candidate, why string) (memberChange, time.Duration) 
 	}
 	switch {
 	case !t.isMember(s.name):
-		return memberChange{addNonvoter, s.name, "it will replace voter " + v.name + " (" + why + ")"}, 0
+		return memberChange{kind: addNonvoter, name: s.name, reason: "it will replace voter " + v.name + " (" + why + ")"}, 0
 	case !s.caughtUp:
 		return memberChange{}, pollInterval
 	case v.alive:
-		return memberChange{promote, s.name, "it replaces voter " + v.name + " (" + why + ")"}, 0
+		return memberChange{kind: promote, name: s.name, reason: "it replaces voter " + v.name + " (" + why + ")"}, 0
 	}
-	return memberChange{demote, v.name, why + ", and " + s.name + " is ready"}, 0
+	return memberChange{kind: replaceVoter, name: s.name, old: v.name, reason: "voter " + v.name + " is unreachable"}, 0
 }
 
 // spread replaces a voter with a spare from a zone with fewer voters, provided that all voters are
@@ -204,11 +204,11 @@ func (t *voterPlan) removeNonvoters() (memberChange, time.Duration) {
 	for _, s := range t.nonvoters {
 		switch {
 		case s.alive && s.caughtUp && len(t.voters) >= t.desired && !t.isReplacement(s):
-			return memberChange{removeMember, s.name, "it is not a voter and does not need to be a Raft member"}, 0
+			return memberChange{kind: removeMember, name: s.name, reason: "it is not a voter and does not need to be a Raft member"}, 0
 		case s.alive && !s.caughtUp:
 			t.requeueIn(time.Second)
 		case !s.alive && s.since >= deadMemberTimeout:
-			return memberChange{removeMember, s.name, "it has been unreachable for a day"}, 0
+			return memberChange{kind: removeMember, name: s.name, reason: "it has been unreachable for a day"}, 0
 		case !s.alive:
 			t.requeueIn(deadMemberTimeout - s.since)
 		}

@@ -10,7 +10,10 @@ import (
 
 // Timeouts and thresholds for membership changes.
 const (
-	deadVoterTimeout  = 3 * time.Second // tolerates a reboot while the other voters are healthy
+	// deadVoterTimeout is how long a voter may be down before it is replaced. It outlasts the reboot
+	// of a virtual machine.
+	deadVoterTimeout = 45 * time.Second
+
 	spareMinUptime    = 5 * time.Second // how long a spare must be healthy before it replaces a voter
 	deadMemberTimeout = 24 * time.Hour  // how long a nonvoter may be unreachable before it is removed
 	maxPromotionLag   = 1000            // maximum lag, in log entries, for promotion
@@ -25,8 +28,9 @@ type candidate struct {
 	ineligible bool // not eligible to vote
 	alive      bool
 	since      time.Duration // time since alive last changed
+	earlier    time.Duration // how much longer that state has lasted under other leaders or for other reasons
 	load       float64
-	caughtUp   bool // its log is close to the leader's
+	caughtUp   bool // it responds, and its log is close to the leader's
 	// inContact is set if Raft has heard from the node recently. alive comes from gossip, which may
 	// be slower to notice that a node is back.
 	inContact bool
@@ -46,6 +50,7 @@ type membership struct {
 type memberChange struct {
 	kind   changeKind
 	name   string
+	old    string // the voter that name replaces
 	reason string
 }
 
@@ -56,12 +61,13 @@ const (
 	addNonvoter                          // prepare a node and add it as a nonvoter
 	promote                              // make a member a voter
 	demote                               // make a voter a nonvoter
+	replaceVoter                         // promote a member, and then demote a dead voter
 	removeMember                         // remove a member
 	transferLeadership                   // transfer leadership to name
 )
 
 func (k changeKind) String() string {
-	return [...]string{"none", "add", "promote", "demote", "remove", "transfer leadership to"}[k]
+	return [...]string{"none", "add", "promote", "demote", "replace a voter with", "remove", "transfer leadership to"}[k]
 }
 
 // maxVoters is the number of voters in a large cluster.
@@ -91,7 +97,8 @@ func (a membership) next() (memberChange, time.Duration) {
 		(*voterPlan).removeUnknown, (*voterPlan).stepDown, (*voterPlan).shrink, (*voterPlan).grow, (*voterPlan).replace, (*voterPlan).spread, (*voterPlan).removeNonvoters,
 	} {
 		m, delay := step(v)
-		if m.kind == promote && a.candidates[m.name].oldMembers {
+		promotes := m.kind == promote || m.kind == replaceVoter
+		if promotes && a.candidates[m.name].oldMembers {
 			return memberChange{}, pollInterval
 		}
 		if m.kind != noChange || delay > 0 {
@@ -100,6 +107,10 @@ func (a membership) next() (memberChange, time.Duration) {
 	}
 	return memberChange{}, v.requeueAfter
 }
+
+// graceLeft returns how long a dead voter may still take to reboot. A new leader does not start that
+// time again, or a series of drains could postpone the replacement indefinitely.
+func (c candidate) graceLeft() time.Duration { return deadVoterTimeout - c.since - c.earlier }
 
 // A voterPlan is a membership with its nodes grouped by role.
 type voterPlan struct {
@@ -165,7 +176,7 @@ func (a membership) Plan() *voterPlan {
 func (t *voterPlan) rankSpares(isMember map[string]bool) {
 	inZone := map[string]int{}
 	for _, v := range t.voters {
-		if v.alive || v.since < deadVoterTimeout {
+		if v.alive || v.graceLeft() > 0 {
 			inZone[v.zone]++
 		}
 	}

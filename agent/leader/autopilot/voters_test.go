@@ -61,25 +61,28 @@ func TestVoterPlan(t *testing.T) {
 		nodes   string
 		want    string // the kind of change and the node name, or "wait"
 	}{
-		"one node":                             {"a+", "a", "none"},
-		"two nodes have one voter":             {"a+", "a b", "none"},
-		"three nodes: the first spare":         {"a+", "a b c", "add b"},
-		"three nodes: the second spare":        {"a+ b", "a b c", "add c"},
-		"no promotion while one spare lags":    {"a+ b c", "a b <c", "wait"},
-		"two ready spares: promote the first":  {"a+ b c", "a b c", "promote b"},
-		"two ready spares: promote the second": {"a+ b+ c", "a b c", "promote c"},
-		"no promotion with an old membership":  {"a+ b+ c", "a b %c", "wait"},
-		"three of six":                         {"a+ b+ c+", "a b c d e f", "none"},
-		"five of seven":                        {"a+ b+ c+", "a b c d e f g", "add d"},
-		"dead node is not a spare":             {"a+", "a b !c", "none"},
-		"ineligible node is not a spare":       {"a+", "a b ~c", "none"},
-		"dead voter stays without a spare":     {"a+ b+ c+", "a b !c", "none"},
-		"dead voter gets a grace period":       {"a+ b+ c+", "a b ?c d", "wait"},
-		"replacement is added first":           {"a+ b+ c+", "a b !c d", "add d"},
-		"replacement must catch up":            {"a+ b+ c+ d", "a b !c <d", "wait"},
-		"dead voter is demoted":                {"a+ b+ c+ d", "a b !c d", "demote c"},
+		"one node":                              {"a+", "a", "none"},
+		"two nodes have one voter":              {"a+", "a b", "none"},
+		"three nodes: the first spare":          {"a+", "a b c", "add b"},
+		"three nodes: the second spare":         {"a+ b", "a b c", "add c"},
+		"no promotion while one spare lags":     {"a+ b c", "a b <c", "wait"},
+		"two ready spares: promote the first":   {"a+ b c", "a b c", "promote b"},
+		"two ready spares: promote the second":  {"a+ b+ c", "a b c", "promote c"},
+		"no promotion with an old membership":   {"a+ b+ c", "a b %c", "wait"},
+		"three of six":                          {"a+ b+ c+", "a b c d e f", "none"},
+		"five of seven":                         {"a+ b+ c+", "a b c d e f g", "add d"},
+		"dead node is not a spare":              {"a+", "a b !c", "none"},
+		"ineligible node is not a spare":        {"a+", "a b ~c", "none"},
+		"dead voter stays without a spare":      {"a+ b+ c+", "a b !c", "none"},
+		"dead voter gets a grace period":        {"a+ b+ c+", "a b ?c d", "wait"},
+		"replacement is added first":            {"a+ b+ c+", "a b !c d", "add d"},
+		"replacement must catch up":             {"a+ b+ c+ d", "a b !c <d", "wait"},
+		"dead voter is replaced":                {"a+ b+ c+ d", "a b !c d", "replace a voter with d"},
+		"no replacement with an old membership": {"a+ b+ c+ d", "a b !c %d", "wait"},
+		"interrupted replacement":               {"a+ b+ c+ d+", "a b !c d", "demote c"},
+		"no grace period if a voter is leaving": {"a+ b+ c+", "a ~b ?c d", "add d"},
 		// Regression test: a voter that had just come back was demoted.
-		"responsive voter needed for quorum is kept": {"a+ b+ c+ d", "a ^b !c d", "demote c"},
+		"responsive voter needed for quorum is kept": {"a+ b+ c+ d", "a ^b !c d", "replace a voter with d"},
 		"voter in contact with Raft is rechecked":    {"a+ b+ c+", "a b ^c d", "wait"},
 		"replacement is promoted":                    {"a+ b+ c d", "a b !c d", "promote d"},
 		"no grace period with two dead voters":       {"a+ b+ c+ d+ e+", "a b c ?d !e f g", "add f"},
@@ -228,7 +231,11 @@ func (a membership) converge(t *rapid.T) membership {
 				if m.kind == removeMember {
 					continue
 				}
-				member.Voter = m.kind == promote || member.Voter && m.kind != demote
+				promoted := m.kind == promote || m.kind == replaceVoter
+				member.Voter = promoted || member.Voter && m.kind != demote
+			}
+			if member.Name == m.old {
+				member.Voter = false
 			}
 			members = append(members, member)
 		}
@@ -244,8 +251,8 @@ func (a membership) converge(t *rapid.T) membership {
 		if m.kind == demote && m.name == a.self {
 			t.Fatalf("the leader demotes itself")
 		}
-		if plan := a.Plan(); m.kind == demote && a.candidates[m.name].alive && len(plan.voters) == plan.desired {
-			t.Fatalf("healthy voter %s is demoted before its replacement votes: %v", m.name, a.members)
+		if plan := a.Plan(); m.kind == demote && len(plan.voters) == plan.desired {
+			t.Fatalf("voter %s is demoted before its replacement votes: %v", m.name, a.members)
 		}
 		a.members = members
 		if !a.quorum() {

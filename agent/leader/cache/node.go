@@ -27,6 +27,7 @@ type Node struct {
 	Ready      corev1.ConditionStatus
 	Reason     string
 	Since      time.Time // last change of Ready, on this agent's clock
+	Dated      time.Time // like Since, but not reset by a new leader or another Reason
 	NeverVotes bool      // not eligible to vote
 	Drain      DrainRequest
 	Advertise  netip.AddrPort // the agent's address

@@ -252,11 +252,19 @@ func (p *Pod) ageRuns(old *Pod) {
 	}
 }
 
-// ageNode sets n.Since. It ignores the timestamp of a node that is not ready, so that timeouts
-// start when this leader first sees that state.
+// ageNode sets n.Since and n.Dated. Since ignores the timestamp of a node that is not ready, so that
+// timeouts start when this leader first sees that state.
 func (c *Cache) ageNode(n *Node) {
-	switch old := c.Nodes[n.Place.Name]; {
-	case old != nil && old.uid == n.uid && old.Ready == n.Ready && old.Reason == n.Reason:
+	old := c.Nodes[n.Place.Name]
+	sameReady := old != nil && old.uid == n.uid && old.Ready == n.Ready
+
+	n.Dated = c.LocalTime(n.Since)
+	if sameReady {
+		n.Dated = old.Dated
+	}
+
+	switch {
+	case sameReady && old.Reason == n.Reason:
 		n.Since = old.Since
 	case n.Ready == corev1.ConditionTrue:
 		n.Since = c.LocalTime(n.Since)

@@ -92,6 +92,13 @@ func (w fakeRaft) Demote(_ context.Context, name string, prev uint64) error {
 	return w.changeMembers(name, prev, w.setMember(name, false))
 }
 
+func (w fakeRaft) ReplaceVoter(ctx context.Context, old, successor string, prev uint64) error {
+	if err := w.AddVoter(ctx, successor, prev); err != nil {
+		return err
+	}
+	return w.Demote(ctx, old, prev+1)
+}
+
 func (w fakeRaft) Remove(_ context.Context, name string, prev uint64) error {
 	return w.changeMembers(name, prev, func(i int) { w.members = slices.Delete(w.members, i, i+1) })
 }
