@@ -186,6 +186,9 @@ const exitCodes = `
 ~skein diff~ and the commands that run a program have their own codes. ~skein exec~ exits with 126 or
 127 if the program cannot be started.
 
+Ctrl-C, SIGTERM and SIGHUP end every command with code 130. A command that must clean up, such as a move that returns a
+project to Docker, does that first. A second signal ends it immediately.
+
 Error messages start with ~skein: ~, and suggested fixes with ~hint: ~.
 `
 

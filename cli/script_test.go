@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"crypto/tls"
 	"encoding/binary"
 	"errors"
@@ -12,7 +11,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -25,14 +23,13 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/skein-dev/skein/cli/internal/clitest"
+	"github.com/skein-dev/skein/internal/interrupt"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"skein": func() {
-		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-		defer stop()
-		os.Exit(Run(ctx, os.Args[1:], Console{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
+		os.Exit(Run(interrupt.Context(), os.Args[1:], Console{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
 	}})
 }
 

@@ -5,11 +5,11 @@ import (
 	"os"
 
 	"github.com/skein-dev/skein/cli"
-	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/internal/dockerengine"
+	"github.com/skein-dev/skein/internal/interrupt"
 )
 
 func main() {
 	console := cli.Console{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, DockerSocket: dockerengine.DefaultSocket}
-	os.Exit(cli.Run(cmdutil.SignalContext(), os.Args[1:], console))
+	os.Exit(cli.Run(interrupt.Context(), os.Args[1:], console))
 }

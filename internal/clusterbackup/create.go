@@ -15,6 +15,7 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/skein-dev/skein/internal/interrupt"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -287,7 +288,7 @@ func (w *writer) abort(ctx context.Context) {
 	if w.upload != nil {
 		w.upload.end(errors.New("backup aborted")) // the store could mistake a wrapped EOF for the end of the data
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	ctx, cancel := interrupt.Cleanup(ctx, cleanupTimeout)
 	defer cancel()
 	for _, name := range slices.Backward(w.started) {
 		// Leftovers are reported as unfinished, but a record that remains must keep its files.

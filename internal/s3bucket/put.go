@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+
+	"github.com/skein-dev/skein/internal/interrupt"
 )
 
 const (
@@ -59,7 +61,7 @@ func (b *Bucket) Put(ctx context.Context, key string, r io.Reader, sizeHint int6
 		return err
 	}
 	if err := b.putParts(ctx, upload, part, r); err != nil {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
+		ctx, cancel := interrupt.Cleanup(ctx, abortTimeout)
 		defer cancel()
 		_ = b.core.AbortMultipartUpload(ctx, b.name, key, upload.id) // AbortUploads tries again later
 		return err

@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/grouparchive"
+	"github.com/skein-dev/skein/internal/interrupt"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -107,7 +108,7 @@ func (r *restoreOp) interruptedError(ctx context.Context) error {
 	if !r.sent {
 		return &clierr.Failure{Message: "the restore was interrupted before all data was sent: " + unchanged, Code: clierr.ExitCanceled}
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), statusTimeout)
+	ctx, cancel := interrupt.Cleanup(ctx, statusTimeout)
 	defer cancel()
 	for deadline := time.Now().Add(settleTime); ; {
 		current, err := r.volume(ctx)

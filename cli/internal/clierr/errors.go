@@ -12,6 +12,7 @@ import (
 	"connectrpc.com/connect/v2/connectproto"
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/internal/interrupt"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -24,7 +25,7 @@ const (
 	ExitUnsafe       = 5
 	ExitForbidden    = 6
 	ExitNoLeader     = 7
-	ExitCanceled     = 130
+	ExitCanceled     = interrupt.ExitCode
 	ExitLost         = 255 // lost the connection to a remote program, as in ssh
 )
 

@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/interrupt"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -156,7 +157,7 @@ const reconnectDelay = 500 * time.Millisecond
 // release is called or the process exits, even if ctx is canceled, so that it covers a fallback.
 func Hold(ctx context.Context, cluster *client.Cluster, namespaces ...string) (release func(), _ error) {
 	request := &skeinv1.HoldDockerMoveRequest{Id: rand.Text(), Namespaces: namespaces}
-	held, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	held, cancel := interrupt.Uninterruptible(ctx)
 	acquired := make(chan error, 1)
 	done := make(chan struct{})
 	go func() {

@@ -21,6 +21,7 @@ import (
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
 	"github.com/skein-dev/skein/internal/inplace"
+	"github.com/skein-dev/skein/internal/interrupt"
 )
 
 // timeout limits the work before and after an apply, so that an engine that hangs cannot block it.
@@ -172,7 +173,7 @@ func Store(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, gua
 	if guard == (Guard{}) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	ctx, cancel := interrupt.Cleanup(ctx, timeout)
 	defer cancel()
 
 	placed, err := placement.Read(ctx, cluster, guard.namespace)

@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
+	"github.com/skein-dev/skein/internal/interrupt"
 )
 
 // steps are the effects of a move. Each can be repeated.
@@ -362,7 +363,7 @@ func (m *groupMove) judge(ctx context.Context) error {
 // abandon ends a move that has not touched Docker.
 func (m *groupMove) abandon(ctx context.Context, cause error) error {
 	const timeout = 10 * time.Second
-	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	cleanup, cancel := interrupt.Cleanup(ctx, timeout)
 	defer cancel()
 
 	f := summarize(ctx, cause)

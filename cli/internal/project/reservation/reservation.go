@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
+	"github.com/skein-dev/skein/internal/interrupt"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -152,7 +153,7 @@ func (r *Reservation) End(ctx context.Context, request *skeinv1.RecordReleaseReq
 	outcome := request.GetOutcome()
 	if outcome == skeinv1.ReleaseOutcome_RELEASE_OUTCOME_INTERRUPTED || outcome == skeinv1.ReleaseOutcome_RELEASE_OUTCOME_UNSPECIFIED {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), CallTimeout)
+		ctx, cancel = interrupt.Cleanup(ctx, CallTimeout)
 		defer cancel()
 	}
 
