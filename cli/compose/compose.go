@@ -14,10 +14,6 @@ import (
 	"slices"
 	"strings"
 
-	project "github.com/compose-spec/compose-go/v2/cli"
-	"github.com/compose-spec/compose-go/v2/loader"
-	"github.com/compose-spec/compose-go/v2/types"
-
 	"github.com/skein-dev/skein/internal/autoupdate"
 	"github.com/skein-dev/skein/internal/inplace"
 )
@@ -175,7 +171,12 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	settings, err := loaderOptions(input, options)
+	manifest, err := convertSources(ctx, input, sources, options)
+	return manifest, sources.nameOddSpaces(err)
+}
+
+func convertSources(ctx context.Context, input *projectFiles, sources *sources, options Options) (*Manifest, error) {
+	settings, err := newLoadSettings(input, options)
 	if err != nil {
 		return nil, err
 	}
@@ -189,6 +190,9 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 		return nil, err
 	}
 	settings = env.settings
+	if err := sources.checkReferencedFiles(settings.Environment); err != nil {
+		return nil, err
+	}
 	loaded, err := sources.loadProject(ctx, env)
 	if lacking := env.lacking(); len(lacking) > 0 { // an empty value may be the cause of err
 		return nil, lacking
@@ -264,29 +268,6 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 	}
 	c.out.Warnings = sorted(c.out.Warnings)
 	return c.out, nil
-}
-
-// loadUnresolved loads the project without resolving paths. The converter needs the paths as
-// written to distinguish a local directory from a host path on a node.
-func loadUnresolved(ctx context.Context, settings *project.ProjectOptions) (*types.Project, error) {
-	p, err := loadWith(ctx, settings,
-		project.WithResolvedPaths(false), project.WithoutEnvironmentResolution, project.WithoutLabelsResolution,
-		project.WithLoadOptions(func(o *loader.Options) { o.SkipConsistencyCheck = true }))
-	if err == nil {
-		enableScheduled(p)
-	}
-	return p, err
-}
-
-// loadWith loads the project with additional options. It does not modify settings.
-func loadWith(ctx context.Context, settings *project.ProjectOptions, options ...project.ProjectOptionsFn) (*types.Project, error) {
-	modified := *settings
-	for _, set := range options {
-		if err := set(&modified); err != nil {
-			return nil, err
-		}
-	}
-	return modified.LoadProject(ctx)
 }
 
 // sorted sorts notes by line and removes duplicates.

@@ -98,7 +98,7 @@ func Describe(ctx context.Context, options Options) (*Description, error) {
 	if err != nil {
 		return nil, err
 	}
-	settings, err := loaderOptions(input, options)
+	settings, err := newLoadSettings(input, options)
 	if err != nil {
 		return nil, err
 	}

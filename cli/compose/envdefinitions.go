@@ -90,7 +90,7 @@ func (e *projectEnv) addStoredValues() (err error) {
 				options.Environ = append(options.Environ, name+"="+values[name])
 			}
 		}
-		if e.settings, err = loaderOptions(e.input, options); err != nil {
+		if e.settings, err = newLoadSettings(e.input, options); err != nil {
 			return err
 		}
 

@@ -4,15 +4,17 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
 	"unicode/utf8"
 
-	project "github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/types"
 )
@@ -44,6 +46,29 @@ func parseRaw(r io.Reader, filename string, vars map[string]string, lookup func(
 	return scanner.Err()
 }
 
+// readVariables returns the variables of a project's env files. They may refer to those of outer.
+func readVariables(outer types.Mapping, files []string) (types.Mapping, error) {
+	var budget expansionBudget
+	vars := types.Mapping{}
+	for _, file := range files {
+		text, err := readLimitedEnv(file, file, "")
+		if err == nil {
+			err = budget.parseEnv(text, file, "", vars, outer.Resolve)
+		}
+
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			absolute, _ := filepath.Abs(file) // it fails only without a working directory
+			return nil, Refusals{{Text: "couldn't find env file: " + absolute}}
+		case refusalsIn(err) != nil:
+			return nil, err
+		case err != nil:
+			return nil, Refusals{{Text: oneLine(err)}}
+		}
+	}
+	return vars, nil
+}
+
 var envFileError = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\bline (\d+): (.*)`) })
 
 // checkEnvFile returns the encoding and syntax errors in an env file. Unreadable files are left for
@@ -52,9 +77,10 @@ func checkEnvFile(path, displayName, format string) []Note {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
 		return nil
 	}
-	text, err := os.ReadFile(path)
+	text, err := readLimitedEnv(path, displayName, format)
 	if err != nil {
-		return nil
+		notes, _ := errors.AsType[Refusals](err)
+		return notes
 	}
 	if utf16Order(text) != nil {
 		return []Note{{At: lineAt(displayName, 1), Text: "the file is encoded in UTF-16", Hint: saveAsUTF8}}
@@ -105,13 +131,16 @@ func (s *sources) loadProject(ctx context.Context, env *projectEnv) (*types.Proj
 	settings := env.settings
 	loaded, loadErr := env.load(ctx)
 	checked := loaded
+	if refusalsIn(loadErr) != nil {
+		return nil, loadErr
+	}
 	if loadErr != nil {
 		for _, file := range append(s.files[:len(s.files):len(s.files)], s.referenced...) {
 			if err := CheckSyntax(file.displayName, file.text); err != nil {
 				return nil, err
 			}
 		}
-		checked, _ = loadWith(ctx, settings, project.WithoutEnvironmentResolution, project.WithoutLabelsResolution) // loadErrors reports the error
+		checked, _ = loadWith(ctx, settings) // loadErrors reports the error
 	}
 	if checked != nil {
 		if notes := s.checkEnvFiles(checked); len(notes) > 0 {

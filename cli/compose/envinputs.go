@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 
-	project "github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/consts"
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/loader"
@@ -24,7 +23,7 @@ type projectEnv struct {
 	options  Options
 	input    *projectFiles
 	sources  *sources
-	settings *project.ProjectOptions // with EnvFromCluster, the variables include the stored ones
+	settings *loadSettings // with EnvFromCluster, the variables include the stored ones
 
 	values        map[string]string
 	unset         map[string]unsetUse
@@ -48,7 +47,7 @@ type unsetUse struct {
 }
 
 // newProjectEnv prepares the variables of a project. settings holds those that are set locally.
-func newProjectEnv(ctx context.Context, input *projectFiles, sources *sources, settings *project.ProjectOptions, options Options) (*projectEnv, error) {
+func newProjectEnv(ctx context.Context, input *projectFiles, sources *sources, settings *loadSettings, options Options) (*projectEnv, error) {
 	e := &projectEnv{
 		options: options, input: input, sources: sources, settings: settings,
 		values: map[string]string{}, unset: map[string]unsetUse{}, included: map[string]bool{},
@@ -87,12 +86,8 @@ func (e *projectEnv) hasInputs() bool {
 
 // load loads the project, with its scheduled services enabled.
 func (e *projectEnv) load(ctx context.Context) (*types.Project, error) {
-	observe := project.WithLoadOptions(func(o *loader.Options) {
-		if o.Interpolate != nil {
-			o.Interpolate.Substitute = e.substitute
-		}
-	})
-	p, err := loadWith(ctx, e.settings, observe, project.WithoutEnvironmentResolution, project.WithoutLabelsResolution)
+	observe := func(o *loader.Options) { o.Interpolate.Substitute = e.substitute }
+	p, err := loadWith(ctx, e.settings, observe)
 	if err != nil {
 		return nil, e.sources.explainScheduledDependency(ctx, e.settings, err)
 	}
@@ -100,6 +95,9 @@ func (e *projectEnv) load(ctx context.Context) (*types.Project, error) {
 		return nil, err
 	}
 
+	if err := e.sources.checkServiceEnvFiles(p); err != nil {
+		return nil, err
+	}
 	p, err = e.resolveEnvFiles(ctx, p)
 	if err != nil {
 		return nil, err

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	project "github.com/compose-spec/compose-go/v2/cli"
-	"github.com/compose-spec/compose-go/v2/dotenv"
 )
 
 // Find returns the Compose files for the directory: those listed in COMPOSE_FILE, or else the file
@@ -39,7 +38,7 @@ func (o Options) filesFromEnv() []string {
 	}
 	fromFiles := map[string]string{}
 	if files := o.envFiles(o.Dir); len(files) > 0 {
-		if read, err := dotenv.GetEnvFromFile(environ, files); err == nil { // errors are reported when the project is loaded
+		if read, err := readVariables(environ, files); err == nil { // errors are reported when the project is loaded
 			fromFiles = read
 		}
 	}

@@ -1,14 +1,15 @@
 package compose
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"path/filepath"
 	"strconv"
 	"strings"
 
-	project "github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/types"
 	"go.yaml.in/yaml/v3"
@@ -19,7 +20,11 @@ const maxIsolatedLoads = 500
 
 // loadErrors returns all errors that compose-go finds in the project. The loader stops at the first
 // error, so each attribute is loaded on its own, in a project whose other services are empty.
-func (s *sources) loadErrors(ctx context.Context, settings *project.ProjectOptions, first error) error {
+func (s *sources) loadErrors(ctx context.Context, settings *loadSettings, first error) error {
+	if errors.Is(first, errExpansion) {
+		return s.explain(first)
+	}
+
 	top := object{}
 	services := object{}
 	var files []object
@@ -48,7 +53,10 @@ func (s *sources) loadErrors(ctx context.Context, settings *project.ProjectOptio
 		isolated := object{"image": "none"}
 		isolated[attribute] = value
 		doc := maps.Clone(top)
+		// The cost of a load grows with the number of services, so only the named ones are kept.
+		text := fmt.Sprint(value)
 		docServices := maps.Clone(services)
+		maps.DeleteFunc(docServices, func(name string, _ any) bool { return !strings.Contains(text, name) && !strings.Contains(text, "$") })
 		docServices[service] = isolated
 		doc["services"] = docServices
 		if err := s.load(ctx, settings, doc); err != nil {
@@ -93,7 +101,7 @@ func (s *sources) loadErrors(ctx context.Context, settings *project.ProjectOptio
 }
 
 // load loads an in-memory project with compose-go and returns the error.
-func (s *sources) load(ctx context.Context, settings *project.ProjectOptions, doc object) error {
+func (s *sources) load(ctx context.Context, settings *loadSettings, doc object) error {
 	text, err := yaml.Marshal(doc)
 	if err != nil {
 		return err
@@ -106,8 +114,17 @@ func (s *sources) load(ctx context.Context, settings *project.ProjectOptions, do
 	if err != nil {
 		return err
 	}
-	_, err = loader.LoadWithContext(ctx, types.ConfigDetails{
+	p, err := loadModel(ctx, types.ConfigDetails{
 		WorkingDir: dir, Environment: maps.Clone(settings.Environment), ConfigFiles: []types.ConfigFile{{Filename: path, Content: text}},
 	}, func(o *loader.Options) { o.SetProjectName("none", true) })
-	return err
+	if err != nil {
+		return err
+	}
+
+	if err := s.checkServiceEnvFiles(p); err != nil {
+		return err
+	}
+	_, envErr := p.WithServicesEnvironmentResolved(false)
+	_, labelErr := p.WithServicesLabelsResolved(false)
+	return cmp.Or(envErr, labelErr)
 }

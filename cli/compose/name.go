@@ -7,10 +7,8 @@ import (
 	"io"
 	"path/filepath"
 
-	project "github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/template"
-	"github.com/sirupsen/logrus"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/skein-dev/skein/internal/composename"
@@ -31,7 +29,7 @@ func ProjectName(options Options) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	settings, err := loaderOptions(input, options)
+	settings, err := newLoadSettings(input, options)
 	if err != nil {
 		return "", err
 	}
@@ -40,7 +38,7 @@ func ProjectName(options Options) (string, error) {
 
 // resolveName returns the project name. In order of precedence, it comes from the options,
 // COMPOSE_PROJECT_NAME, the files, or their directory.
-func resolveName(input *projectFiles, sources *sources, settings *project.ProjectOptions, options Options) (string, error) {
+func resolveName(input *projectFiles, sources *sources, settings *loadSettings, options Options) (string, error) {
 	if name := settings.Environment["COMPOSE_PROJECT_NAME"]; options.Name == "" && name != "" {
 		return objectName(name), nil
 	}
@@ -55,7 +53,7 @@ func resolveName(input *projectFiles, sources *sources, settings *project.Projec
 			name = declared
 		}
 	}
-	if name, err = template.Substitute(name, settings.Environment.Resolve); err != nil {
+	if name, err = limitedSubstitute(template.Substitute)(name, settings.Environment.Resolve); err != nil {
 		return "", sources.explain(err)
 	}
 
@@ -92,31 +90,6 @@ func declaredName(text []byte) (string, error) {
 			name = top.Name
 		}
 	}
-}
-
-// loaderOptions returns the compose-go options for loading a project, including its variables.
-func loaderOptions(input *projectFiles, options Options) (*project.ProjectOptions, error) {
-	logrus.SetOutput(io.Discard) // warnUnset reports unset variables, with line numbers
-	registerRawFormat()
-	files := options.projectEnvFiles(input.dir)
-	for _, file := range files {
-		if notes := checkEnvFile(file, file, ""); len(notes) > 0 {
-			return nil, Refusals(notes)
-		}
-	}
-	settings, err := project.NewProjectOptions(
-		input.paths(),
-		project.WithWorkingDirectory(input.dir),
-		project.WithEnv(options.Environ),
-		project.WithEnvFiles(files...),
-		project.WithDotEnv,
-		project.WithName(options.Name),
-		project.WithDefaultProfiles(options.Profiles...),
-	)
-	if err != nil {
-		return nil, Refusals{{Text: oneLine(err)}}
-	}
-	return settings, nil
 }
 
 // objectName converts a Compose name to a valid Kubernetes name.

@@ -7,7 +7,7 @@ import (
 )
 
 // writeProject writes the given files to a new directory named shop, and returns its path.
-func writeProject(t *testing.T, files map[string]string) string {
+func writeProject(t testing.TB, files map[string]string) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "shop")
 	if err := os.Mkdir(dir, 0o700); err != nil {

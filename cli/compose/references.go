@@ -24,8 +24,8 @@ type references struct {
 func (s *sources) inherit(lines map[string]string, text []byte, dir string) map[string]string {
 	var refs references
 	_ = yaml.Unmarshal(text, &refs) // the loader reports errors; use whatever was decoded
-	for _, include := range refs.Include {
-		for _, path := range includePaths(&include) {
+	for _, entry := range refs.Include {
+		for _, path := range parseInclude(&entry).paths {
 			copyLines(lines, s.indexReferenced(dir, path), "", "")
 		}
 	}
@@ -54,17 +54,50 @@ func (s *sources) inherit(lines map[string]string, text []byte, dir string) map[
 	return lines
 }
 
-// includePaths returns the files of one include entry, in short or long form.
-func includePaths(node *yaml.Node) []string {
-	var long struct{ Path yaml.Node }
-	if node.Kind == yaml.MappingNode && node.Decode(&long) == nil {
-		node = &long.Path
+// An include is an entry of the key include.
+type include struct {
+	paths    []string
+	dir      string
+	envFiles []string
+}
+
+// parseInclude reads an entry in short or long form.
+func parseInclude(node *yaml.Node) include {
+	var long struct {
+		Path    yaml.Node
+		Dir     string    `yaml:"project_directory"`
+		EnvFile yaml.Node `yaml:"env_file"`
 	}
-	var paths []string
-	if node.Decode(&paths) != nil {
+	if node.Kind != yaml.MappingNode || node.Decode(&long) != nil {
+		return include{paths: stringOrList(node)}
+	}
+	return include{paths: stringOrList(&long.Path), dir: long.Dir, envFiles: stringOrList(&long.EnvFile)}
+}
+
+func stringOrList(node *yaml.Node) (list []string) {
+	if node.Decode(&list) != nil {
 		return []string{node.Value}
 	}
-	return paths
+	return list
+}
+
+// resolved returns i with its defaults, and with resolve applied to each path.
+func (i include) resolved(resolve func(path string) string) (out include) {
+	for _, path := range i.paths {
+		out.paths = append(out.paths, resolve(path))
+	}
+	for _, path := range i.envFiles {
+		out.envFiles = append(out.envFiles, resolve(path))
+	}
+
+	out.dir = resolve(i.dir)
+	if i.dir == "" && len(out.paths) > 0 {
+		out.dir = filepath.Dir(out.paths[0])
+	}
+	if len(out.envFiles) == 0 {
+		out.envFiles = []string{filepath.Join(out.dir, ".env")}
+	}
+	return out
 }
 
 // indexReferenced returns the index of an included or extended file, or nil if it cannot be read.
@@ -83,6 +116,9 @@ func (s *sources) indexReferenced(dir, path string) map[string]string {
 		return nil
 	}
 	text = ToUTF8(text)
+	if checkSize(path, text) != nil { // checkReferencedFiles reports it
+		return nil
+	}
 	s.referenced = append(s.referenced, source{path: path, displayName: path, text: text})
 	s.indexed[path] = s.index(path, text)
 	return s.inherit(s.indexed[path], text, filepath.Dir(path))

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	project "github.com/compose-spec/compose-go/v2/cli"
+	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
@@ -54,13 +54,12 @@ func enableScheduled(p *types.Project) (profiles []string) {
 
 // enableAndCheckScheduled is like enableScheduled, but also checks that the volumes, networks and
 // other things that the services name are defined. compose-go checks only active profiles.
-func enableAndCheckScheduled(ctx context.Context, settings *project.ProjectOptions, p *types.Project) error {
+func enableAndCheckScheduled(ctx context.Context, settings *loadSettings, p *types.Project) error {
 	profiles := enableScheduled(p)
 	if len(profiles) == 0 {
 		return nil
 	}
-	_, err := loadWith(ctx, settings,
-		project.WithProfiles(slices.Concat(p.Profiles, profiles)), project.WithoutEnvironmentResolution, project.WithoutLabelsResolution)
+	_, err := loadWith(ctx, settings, loader.WithProfiles(slices.Concat(p.Profiles, profiles)))
 	return err
 }
 
@@ -91,7 +90,7 @@ func (s *sources) scheduledDependencies(p *types.Project) (notes []Note) {
 
 // explainScheduledDependency returns the dependencies on scheduled services as [Refusals], or loadErr
 // if there are none. compose-go calls such a service undefined if its profile is inactive.
-func (s *sources) explainScheduledDependency(ctx context.Context, settings *project.ProjectOptions, loadErr error) error {
+func (s *sources) explainScheduledDependency(ctx context.Context, settings *loadSettings, loadErr error) error {
 	if p, err := loadUnresolved(ctx, settings); err == nil {
 		if notes := s.scheduledDependencies(p); len(notes) > 0 {
 			return Refusals(notes)

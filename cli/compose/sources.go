@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"errors"
 	"maps"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -18,9 +17,6 @@ import (
 
 // maxVisits limits the number of YAML nodes visited, because an alias is walked again at each use.
 const maxVisits = 200_000
-
-// maxSourceBytes is the maximum size of a Compose file.
-const maxSourceBytes = 4 << 20
 
 // sources maps each attribute of the Compose files to its file and line.
 type sources struct {
@@ -45,18 +41,14 @@ type source struct {
 func readSources(p *projectFiles) (*sources, error) {
 	s := &sources{dir: p.dir, lines: map[string]string{}, visitsLeft: maxVisits, indexed: map[string]map[string]string{}}
 	for i, file := range p.files {
-		info, err := os.Stat(file.path)
-		if err != nil {
-			return nil, err
-		}
-		if info.Size() > maxSourceBytes {
-			return nil, Refusals{{At: file.displayName, Text: "the file is larger than 4 MiB"}}
-		}
-		raw, err := os.ReadFile(file.path)
+		raw, err := readLimited(file.path, file.displayName, maxSourceBytes)
 		if err != nil {
 			return nil, err
 		}
 		if file.text, err = plainYAML(file.displayName, raw); err != nil {
+			return nil, err
+		}
+		if err := checkSize(file.displayName, file.text); err != nil {
 			return nil, err
 		}
 		if !bytes.Equal(file.text, raw) {

@@ -53,11 +53,12 @@ var (
 )
 
 // Classify reports whether UTF-8 text is a Compose file or a Kubernetes manifest. Invalid YAML is
-// classified by its top-level keys and file name, so that the right parser reports the error. An
-// override file without services is neither.
+// classified by its top-level keys and file name, so that the right parser reports the error. So is
+// a file that is too large to parse. An override file without services is neither.
 func Classify(name string, text []byte) (isCompose, isManifest bool) {
 	var top map[string]yaml.Node
-	if err := yaml.Unmarshal(text, &top); err != nil || len(top) == 0 {
+	tooLarge := len(text) > maxSourceBytes || hasTooManyItems(text)
+	if tooLarge || yaml.Unmarshal(text, &top) != nil || len(top) == 0 {
 		isManifest = kindKey().Match(text)
 		return !isManifest && (servicesKey().Match(text) || IsComposeFileName(name)), isManifest
 	}
@@ -83,7 +84,7 @@ func plainYAML(displayName string, data []byte) ([]byte, error) {
 		}}
 	}
 	text := bytes.Join(lines, nil)
-	if utf8.Valid(text) {
+	if utf8.Valid(text) || hasTooManyItems(text) { // checkSize refuses the latter
 		return text, nil
 	}
 	// Invalid UTF-8 is harmless in comments. Refuse it in values, because the actual encoding is
@@ -147,6 +148,9 @@ func CheckSyntax(displayName string, text []byte) error {
 		if bytes.HasPrefix(bytes.TrimLeft(line, " "), []byte("\u00a0")) {
 			return Refusals{{At: lineAt(displayName, i+1), Text: "the line is indented with non-breaking spaces, probably copied from a web page", Hint: "replace them with ordinary spaces"}}
 		}
+		if oddSeparator().Match(line) {
+			return Refusals{{At: lineAt(displayName, i+1), Text: oddSpaceText, Hint: oddSpaceHint}}
+		}
 	}
 	message := yamlError(text)
 	if message == "" {
@@ -161,4 +165,39 @@ func CheckSyntax(displayName string, text []byte) error {
 		note.Hint = "indent with spaces, not tabs"
 	}
 	return Refusals{note}
+}
+
+const (
+	oddSpaceText = "the line has a non-breaking space, probably copied from a web page"
+	oddSpaceHint = "replace it with an ordinary space"
+)
+
+// oddSeparator matches a non-breaking space after a key or a list marker, where YAML needs a space.
+var oddSeparator = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^ *(-|(- +)?[\w.-]+:)\x{a0}`) })
+
+// nameOddSpaces extends the refusals of lines with a non-breaking space, because they quote it like an
+// ordinary one. It returns other errors unchanged.
+func (s *sources) nameOddSpaces(err error) error {
+	notes, ok := errors.AsType[Refusals](err)
+	if !ok {
+		return err
+	}
+
+	hasOddSpace := map[string]bool{}
+	for _, file := range slices.Concat(s.files, s.referenced) {
+		for i, line := range bytes.Split(file.text, []byte("\n")) {
+			content, _, _ := bytes.Cut(line, []byte(" #"))
+			if bytes.ContainsRune(content, '\u00a0') {
+				hasOddSpace[lineAt(file.displayName, i+1)] = true
+			}
+		}
+	}
+
+	for i, note := range notes {
+		if hasOddSpace[note.At] && !strings.Contains(note.Text, "non-breaking") {
+			notes[i].Text += "; " + oddSpaceText
+			notes[i].Hint = oddSpaceHint
+		}
+	}
+	return err
 }

@@ -59,7 +59,7 @@ func LoadForDocker(ctx context.Context, options Options, namespace string, place
 	if err != nil {
 		return nil, err
 	}
-	local, err := loaderOptions(input, options)
+	local, err := newLoadSettings(input, options)
 	if err != nil {
 		return nil, err
 	}

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"sync"
 	"unicode"
-
-	project "github.com/compose-spec/compose-go/v2/cli"
 )
 
 // variable matches escaped dollar signs and references to variables without a default.
@@ -66,7 +64,7 @@ func findUnset(text string, isEnvFile bool, isSet func(string) bool) []unsetVari
 
 // warnUnset warns about every reference to a variable that is not set and has no default. It
 // also adds the other warnings about env files.
-func (c *converter) warnUnset(settings *project.ProjectOptions) {
+func (c *converter) warnUnset(settings *loadSettings) {
 	isSet := func(name string) bool {
 		_, ok := settings.Environment.Resolve(name)
 		return ok

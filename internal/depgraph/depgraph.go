@@ -119,3 +119,38 @@ func (g Graph) Depths() map[string]int {
 	}
 	return depths
 }
+
+// Cycle returns a path that ends where it starts, or nil if g has none. It visits each edge once.
+func (g Graph) Cycle() []string {
+	var path []string
+	position := map[string]int{} // in path
+	finished := map[string]bool{}
+
+	var search func(name string) []string
+	search = func(name string) []string {
+		if finished[name] {
+			return nil
+		}
+		if i, ok := position[name]; ok {
+			return append(path[i:], name)
+		}
+
+		position[name] = len(path)
+		path = append(path, name)
+		for _, e := range g[name] {
+			if cycle := search(e.On); cycle != nil {
+				return cycle
+			}
+		}
+		path = path[:len(path)-1]
+		finished[name] = true
+		return nil
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(g)) {
+		if cycle := search(name); cycle != nil {
+			return cycle
+		}
+	}
+	return nil
+}

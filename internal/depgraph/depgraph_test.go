@@ -43,3 +43,18 @@ func TestDepths(t *testing.T) {
 		}
 	}
 }
+
+func TestCycle(t *testing.T) {
+	for name, tt := range map[string]struct {
+		graph Graph
+		want  []string
+	}{
+		"diamond":        {Graph{"a": Parse("b,c"), "b": Parse("d"), "c": Parse("d")}, nil},
+		"self":           {Graph{"a": Parse("a")}, []string{"a", "a"}},
+		"behind a chain": {Graph{"a": Parse("b"), "b": Parse("x,c"), "c": Parse("b")}, []string{"b", "c", "b"}},
+	} {
+		if diff := cmp.Diff(tt.want, tt.graph.Cycle()); diff != "" {
+			t.Errorf("%s: %s", name, diff)
+		}
+	}
+}
