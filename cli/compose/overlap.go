@@ -58,18 +58,11 @@ func (p *pod) recordClaimMount(claim string, m volumeMount) {
 	}
 }
 
-// ExpectsOneWriter reports whether the manifest has the claim, and the claim is neither shared
-// between nodes nor marked with "writers: many".
-func (m *Manifest) ExpectsOneWriter(claim string) bool {
-	i := slices.IndexFunc(m.Objects, func(o Object) bool { return o.ref() == "persistentvolumeclaim/"+claim })
-	if i < 0 {
-		return false
-	}
-
-	fields := m.Objects[i].Fields
-	modes, _ := nestedObject(fields, "spec")["accessModes"].([]any)
-	shared := nestedObject(fields, "metadata", "annotations")[sharedAnnotation] == "true"
-	return !shared && !slices.Contains(modes, any("ReadWriteMany"))
+// AllowsManyWriters reports whether the manifest has the claim, marked with "writers: many".
+func (m *Manifest) AllowsManyWriters(claim string) bool {
+	return slices.ContainsFunc(m.Objects, func(o Object) bool {
+		return o.ref() == "persistentvolumeclaim/"+claim && nestedObject(o.Fields, "metadata", "annotations")[sharedAnnotation] == "true"
+	})
 }
 
 // soleWrites returns the writable mounts of claims that lack "writers: many".

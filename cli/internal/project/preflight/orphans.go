@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/inplace"
 )
 
 // CheckOrphans warns about the services that are still running but are no longer in the file. It
@@ -27,9 +28,13 @@ func CheckOrphans(opt *options.Options, project *compose.Manifest, existing []li
 		return err
 	}
 	if found != nil {
-		return clierr.Failed(`run "`+prune+`" to delete the orphan first and keep the data, or set "x-skein: {writers: many}" on the volume if the sharing is intended`,
-			"the new service %s and the orphan service %s would both write to the claim %s at %s, which corrupts a database; nothing was changed",
-			found.service, found.orphan, found.mount.Claim, found.mount.Target)
+		storage := "the claim " + found.mount.Claim
+		if found.mount.HostPath != "" {
+			storage = found.mount.HostPath
+		}
+		return clierr.Failed(`run "`+prune+`" to delete the orphan first and keep the data; to run both, keep both in the file`,
+			"the new service %s and the orphan service %s would both write to %s at %s, which corrupts a database; nothing was changed",
+			found.service, found.orphan, storage, found.mount.Target)
 	}
 
 	hint := opt.Session.Qualify(`run "` + prune + `" to delete these services and keep their volumes`)
@@ -38,7 +43,7 @@ func CheckOrphans(opt *options.Options, project *compose.Manifest, existing []li
 	return nil
 }
 
-// A successor is a new service that writes to the same claim as an orphan, at the same path.
+// A successor is a new service that writes to the same claim or host path as an orphan, at the same path.
 type successor struct {
 	service, orphan string
 	mount           live.Mount
@@ -58,7 +63,7 @@ func findSuccessor(project *compose.Manifest, existing []live.Workload, names []
 			return nil, fmt.Errorf("read the mounts of %s: %w", w.Name, err)
 		}
 		for _, m := range stored.Spec.Template.Mounts() {
-			if !m.ReadOnly && project.ExpectsOneWriter(m.Claim) {
+			if expectsOneWriter(project, m) {
 				written = append(written, successor{orphan: w.Name, mount: m})
 			}
 		}
@@ -75,7 +80,8 @@ func findSuccessor(project *compose.Manifest, existing []live.Workload, names []
 		}
 		for _, m := range template.Mounts() {
 			i := slices.IndexFunc(written, func(w successor) bool {
-				return w.mount.Claim == m.Claim && w.mount.SubPath == m.SubPath && w.mount.Target == m.Target
+				sameStorage := w.mount.Claim == m.Claim && w.mount.HostPath == m.HostPath
+				return sameStorage && w.mount.SubPath == m.SubPath && w.mount.Target == m.Target
 			})
 			if i >= 0 && !m.ReadOnly {
 				written[i].service = o.Service
@@ -84,4 +90,15 @@ func findSuccessor(project *compose.Manifest, existing []live.Workload, names []
 		}
 	}
 	return nil, nil
+}
+
+// expectsOneWriter reports whether a mount writes to data that is not meant to be shared.
+func expectsOneWriter(project *compose.Manifest, m live.Mount) bool {
+	switch {
+	case m.ReadOnly:
+		return false
+	case m.HostPath != "":
+		return !inplace.BelongsToHost(m.HostPath, "/")
+	}
+	return m.Claim != "" && !project.AllowsManyWriters(m.Claim)
 }

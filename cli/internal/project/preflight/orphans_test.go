@@ -13,13 +13,17 @@ import (
 
 func TestFindSuccessor(t *testing.T) {
 	t.Parallel()
-	// A service is written as NAME:CLAIM:PATH, optionally followed by :ro.
+	// A service is written as NAME:SOURCE:PATH, optionally followed by :ro.
 	encode := func(kind, service string) (name, text string) {
 		parts := strings.Split(service, ":")
+		source := fmt.Sprintf(`"persistentVolumeClaim":{"claimName":%q}`, parts[1])
+		if strings.HasPrefix(parts[1], "/") {
+			source = fmt.Sprintf(`"hostPath":{"path":%q}`, parts[1])
+		}
 		return parts[0], fmt.Sprintf(`{"kind":%q,"metadata":{"name":%q},"spec":{"template":{"spec":{
-			"volumes":[{"name":"v","persistentVolumeClaim":{"claimName":%q}}],
+			"volumes":[{"name":"v",%s}],
 			"containers":[{"volumeMounts":[{"name":"v","mountPath":%q,"readOnly":%t}]}]}}}}`,
-			kind, parts[0], parts[1], parts[2], len(parts) > 3)
+			kind, parts[0], source, parts[2], len(parts) > 3)
 	}
 	const claims = `[
 		{"kind":"PersistentVolumeClaim","metadata":{"name":"data"},"spec":{"accessModes":["ReadWriteOnce"]}},
@@ -38,7 +42,11 @@ func TestFindSuccessor(t *testing.T) {
 		{name: "orphan only reads", orphan: "db:data:/db:ro", next: "pg:data:/db"},
 		{name: "successor only reads", orphan: "db:data:/db", next: "pg:data:/db:ro"},
 		{name: "many writers", orphan: "db:many:/db", next: "pg:many:/db"},
-		{name: "NFS", orphan: "db:nfs:/db", next: "pg:nfs:/db"},
+		{name: "NFS", orphan: "db:nfs:/db", next: "pg:nfs:/db", want: true},
+		{name: "external volume", orphan: "db:external:/db", next: "pg:external:/db", want: true},
+		{name: "host directory", orphan: "db:/srv/pgdata:/db", next: "pg:/srv/pgdata:/db", want: true},
+		{name: "another host directory", orphan: "db:/srv/pgdata:/db", next: "pg:/srv/other:/db"},
+		{name: "file of the system", orphan: "db:/etc/localtime:/etc/localtime", next: "pg:/etc/localtime:/etc/localtime"},
 		{name: "stopped orphan", orphan: "db:data:/db", next: "pg:data:/db", stopped: true},
 		{name: "both run already", orphan: "db:data:/db", next: "pg:data:/db", applied: true},
 		{name: "one-shot service", orphan: "db:data:/db", next: "chown:data:/db", kind: "Job"},
