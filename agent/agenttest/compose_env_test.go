@@ -108,7 +108,7 @@ func TestComposeScheduleLifecycle(t *testing.T) {
 
 	withTask(yearly)
 	c.run(apply, "cronjob/task created")
-	c.run(apply, "cronjob/task unchanged")
+	c.run(apply, "project shop unchanged")
 	if out := c.run("get jobs -n shop -o name"); strings.Contains(out, "task") {
 		t.Errorf("apply started a run:\n%s", out)
 	}

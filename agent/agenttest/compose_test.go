@@ -63,7 +63,7 @@ services:
 		}
 	}
 	apply("first", "populated from "+filepath.Join(dir, "data")+": 1 file, ", "deployment/web created")
-	apply("again", "deployment/web unchanged")
+	apply("again", "project shop unchanged")
 	write("data/two.txt", "two")
 	apply("with another file in the directory", "deployment/web unchanged", "updated from "+filepath.Join(dir, "data")+": 1 file")
 }
@@ -110,7 +110,9 @@ services:
 			t.Errorf("Job created by build %s: this build shows a diff, want none:\n%s", build, out)
 		}
 		for range 2 {
-			if out := run("apply", "-f", file, "--timeout", "30s"); !strings.Contains(out, job+" unchanged") || created.MatchString(out) {
+			out := run("apply", "-f", file, "--timeout", "30s")
+			unchanged := strings.Contains(out, job+" unchanged") || strings.Contains(out, "project shop unchanged")
+			if !unchanged || created.MatchString(out) {
 				t.Errorf("Job created by build %s: want it unchanged when this build applies the file, got:\n%s", build, out)
 			}
 		}

@@ -144,6 +144,13 @@ var procedures = map[string]procedure{
 	rpc.RolloutServiceCancelReleaseProcedure: byKind("patch", func(p *planner, req *skeinv1.CancelReleaseRequest) {
 		p.deployments("patch", req.GetNamespace(), "")
 	}),
+	// The handlers of these two require the permission to change Deployments.
+	rpc.RolloutServiceListShownWarningsProcedure: byKind("list", func(p *planner, req *skeinv1.ListShownWarningsRequest) {
+		p.deployments("list", req.GetNamespace(), "")
+	}),
+	rpc.RolloutServiceRecordShownWarningsProcedure: byKind("list", func(p *planner, req *skeinv1.RecordShownWarningsRequest) {
+		p.deployments("list", req.GetNamespace(), "")
+	}),
 	// The leader also authorizes each object that the undo writes.
 	rpc.RolloutServiceUndoReleaseProcedure: byKind("patch", func(p *planner, req *skeinv1.UndoReleaseRequest) {
 		p.deployments("patch", req.GetNamespace(), req.GetDeployment())

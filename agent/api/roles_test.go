@@ -363,6 +363,12 @@ func rolloutCalls(t *testing.T) map[string]roleCall {
 		"CancelRelease": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			return apitest.ErrorOf(c.CancelRelease(t.Context(), &skeinv1.CancelReleaseRequest{}))
 		}},
+		"ListShownWarnings": {role: backend.RoleEdit, call: func(c clients) error {
+			return apitest.ErrorOf(c.ListShownWarnings(t.Context(), &skeinv1.ListShownWarningsRequest{}))
+		}},
+		"RecordShownWarnings": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
+			return apitest.ErrorOf(c.RecordShownWarnings(t.Context(), &skeinv1.RecordShownWarningsRequest{}))
+		}},
 		"UndoRelease": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			return apitest.ErrorOf(c.UndoRelease(t.Context(), &skeinv1.UndoReleaseRequest{Data: true}))
 		}},

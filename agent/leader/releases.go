@@ -55,6 +55,15 @@ func (l *Leader) CancelRelease(ctx context.Context, user, namespace, id string) 
 	return r.releases.Cancel(ctx, user, namespace, id)
 }
 
+// RecordShownWarnings calls [releases.Controller.RecordShownWarnings].
+func (l *Leader) RecordShownWarnings(ctx context.Context, namespace string, digests []uint32) error {
+	r := l.active()
+	if r == nil {
+		return consensus.ErrNotLeader
+	}
+	return r.releases.RecordShownWarnings(ctx, namespace, digests)
+}
+
 // RecordKills calls [releases.Controller.RecordKills].
 func (l *Leader) RecordKills(ctx context.Context, namespace string, services []string) error {
 	r := l.active()

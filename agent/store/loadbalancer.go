@@ -282,11 +282,16 @@ func (s *Store) warnExposed(set *changeSet, i int) ([]string, error) {
 		return []string{fmt.Sprintf("service %q is waiting for an address: %s; use a different port or type: NodePort, or "+
 			"create an AddressPool so that each Service gets its own address", svc.Name, c.Message)}, nil
 	}
-	if len(svc.Spec.LoadBalancerSourceRanges) > 0 {
+	exposed := svc.Spec.Ports
+	if networking.ComposePorts(svc) { // a proxy's ports are meant for all clients
+		exposed = slices.DeleteFunc(slices.Clone(exposed), func(p corev1.ServicePort) bool { return p.Port == 80 || p.Port == 443 })
+	}
+	wasExposed := set.restore != nil
+	if wasExposed || len(svc.Spec.LoadBalancerSourceRanges) > 0 || len(exposed) == 0 {
 		return nil, nil
 	}
 	var ports []string
-	for _, p := range svc.Spec.Ports {
+	for _, p := range exposed {
 		ports = append(ports, portKey(p.Port, p.Protocol))
 	}
 	where := "every node"
@@ -306,7 +311,7 @@ func (s *Store) warnExposed(set *changeSet, i int) ([]string, error) {
 	}
 	limit := "restrict access with spec.loadBalancerSourceRanges"
 	if networking.ComposePorts(svc) {
-		p := svc.Spec.Ports[0]
+		p := exposed[0]
 		limit = fmt.Sprintf(`use "127.0.0.1:%d:%s" in the Compose file to allow access only from the service's own node`, p.Port, p.TargetPort.String())
 	}
 	return []string{fmt.Sprintf("service %q exposes %s on %s to all clients, bypassing the nodes' firewalls; %s",

@@ -23,6 +23,7 @@ type Releases interface {
 	InstallUpdate(ctx context.Context, req updates.InstallRequest) (*skeinv1.SubmitReleaseResponse, error)
 	CancelRelease(ctx context.Context, user, namespace, id string) (summary string, _ error)
 	RecordRelease(ctx context.Context, user string, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error)
+	RecordShownWarnings(ctx context.Context, namespace string, digests []uint32) error
 	UndoRelease(ctx context.Context, req undocheck.Request) (*skeinv1.UndoPlan, error)
 }
 

@@ -3,8 +3,10 @@ package connect
 import (
 	"context"
 	"encoding/json"
+	"slices"
 
 	"github.com/skein-dev/skein/agent/api/diagnose"
+	"github.com/skein-dev/skein/agent/api/neglect"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -26,34 +28,40 @@ func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.addNeglect(ctx, o); err != nil {
-		return nil, err
-	}
 	o.AgeMillis = age.Milliseconds()
-	out := &skeinv1.TextResponse{Text: o.Text(), AgeMs: o.AgeMillis, Note: o.Partial}
+
+	// Chores are not part of every overview, because notifications do not need them.
+	var chores []neglect.Note
+	if c.Neglect != nil {
+		chores, err = c.Neglect.Find(ctx, o.Namespaces)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	summary := neglect.Summarize(chores)
+	short := withChores(o, summary)
+	short.Abridged = len(summary) < len(chores)
+	out := &skeinv1.TextResponse{Text: short.Text(), AgeMs: o.AgeMillis, Note: o.Partial}
 	if req.GetJson() {
-		if out.Json, err = json.MarshalIndent(o, "", "    "); err != nil {
+		if out.Json, err = json.MarshalIndent(withChores(o, chores), "", "    "); err != nil {
 			return nil, err
 		}
 	}
 	return out, nil
 }
 
-// addNeglect adds the notes about chores. They are not part of every overview, because notifications
-// do not need them.
-func (c *ClusterHandler) addNeglect(ctx context.Context, o *diagnose.Overview) error {
-	if c.Neglect == nil {
-		return nil
+// withChores returns a copy of o with a note for each chore.
+func withChores(o *diagnose.Overview, chores []neglect.Note) *diagnose.Overview {
+	out := *o
+	out.Notes = slices.Clone(o.Notes)
+	for _, chore := range chores {
+		out.Notes = append(out.Notes, chore.String())
 	}
-
-	notes, err := c.Neglect.Find(ctx, o.Namespaces)
-	for _, note := range notes {
-		o.Notes = append(o.Notes, note.String())
+	if len(chores) > 0 && len(o.Namespaces) == 0 {
+		out.Notes = append(out.Notes, `to hide a note, pass the words in its brackets to "skein notify silence --for 365d"`)
 	}
-	if len(notes) > 0 && len(o.Namespaces) == 0 {
-		o.Notes = append(o.Notes, `to hide a note, run "skein notify silence --for 365d" with the words in its brackets; omit -n for all projects`)
-	}
-	return err
+	return &out
 }
 
 // Doctor compares the nodes' views of the network.

@@ -65,7 +65,7 @@ func (o *Overview) findings() string {
 	writeSection(&b, "Notes", o.Notes, notes)
 
 	isFolded := func(g fold.Group) bool { return len(g.Others) > 0 }
-	if slices.ContainsFunc(slices.Concat(problems, warnings, notes), isFolded) {
+	if o.Abridged || slices.ContainsFunc(slices.Concat(problems, warnings, notes), isFolded) {
 		b.WriteString("\nSimilar lines are folded; \"skein status -o json\" lists them all.\n")
 	}
 	return b.String()

@@ -50,6 +50,8 @@ type Overview struct {
 	// EarlyProblems and EarlyNotices are too young to be reported, except with a related problem.
 	EarlyProblems []Problem `json:"-"`
 	EarlyNotices  []Problem `json:"-"`
+	// Abridged is true if a note stands for several that the JSON form lists.
+	Abridged bool `json:"-"`
 
 	isNamespace func(string) bool
 

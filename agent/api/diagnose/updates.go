@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
@@ -61,13 +62,19 @@ func (dg *Diagnoser) addUpdates(ctx context.Context, o *Overview) error {
 
 // addCoverage reports what the updates of the projects would protect and check.
 func (o *Overview) addCoverage(byProject map[string]*release.Coverage) {
+	byClass := map[string][]string{}
 	for _, project := range slices.Sorted(maps.Keys(byProject)) {
 		coverage := byProject[project].Message()
-		o.Notes = append(o.Notes, "updates of "+project+" "+updatestatus.Printable(releaseplan.CoverageClass(coverage)))
+		class := updatestatus.Printable(releaseplan.CoverageClass(coverage))
+		byClass[class] = append(byClass[class], project)
 
 		if text := releaseplan.NeighborWarning(project, coverage); text != "" {
 			o.Warnings = append(o.Warnings, text)
 		}
+	}
+
+	for _, class := range slices.Sorted(maps.Keys(byClass)) {
+		o.Notes = append(o.Notes, "updates of "+strings.Join(byClass[class], ", ")+" "+class)
 	}
 }
 

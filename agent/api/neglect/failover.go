@@ -77,9 +77,11 @@ func (f *Finder) missingFailover(ctx context.Context) (notes []Note, _ error) {
 	if err != nil && !errors.Is(err, ErrDegraded) {
 		notes = append(notes, Note{Topic: Failover, Text: "could not check whether every service would survive the loss of a node", Remedy: details})
 	}
+	atRisk := &kind{"would not survive the loss of a node", details}
 	for _, namespace := range slices.Sorted(maps.Keys(risks)) {
 		risk := risks[namespace]
-		notes = append(notes, Note{Topic: Failover, Namespace: namespace, Text: "in " + namespace + ", " + risk.GetSummary(), Remedy: cmp.Or(risk.GetFix(), details)})
+		text := "in " + namespace + ", " + risk.GetSummary()
+		notes = append(notes, Note{Topic: Failover, Namespace: namespace, Text: text, Remedy: cmp.Or(risk.GetFix(), details), kind: atRisk})
 	}
 	return notes, nil
 }
@@ -101,9 +103,10 @@ func (f *Finder) singleCopies() (notes []Note, _ error) {
 		}
 	}
 
+	unmirrored := &kind{"have volumes with one copy", "to mirror them, add a third server, which can be a small witness"}
 	for _, namespace := range slices.Sorted(maps.Keys(single)) {
 		text := namespace + " has volumes with one copy (" + abbreviate(single[namespace]) + ")"
-		notes = append(notes, Note{Topic: Failover, Namespace: namespace, Text: text, Remedy: "to mirror them, add a third server, which can be a small witness"})
+		notes = append(notes, Note{Topic: Failover, Namespace: namespace, Text: text, Remedy: unmirrored.remedy, kind: unmirrored})
 	}
 	return notes, nil
 }

@@ -61,10 +61,11 @@ func (f *Finder) foreignClaims(ctx context.Context) (notes []Note, _ error) {
 		}
 	}
 
+	external := &kind{"have data on external storage, which skein does not back up", ownBackup}
 	for _, namespace := range slices.Sorted(maps.Keys(claims)) {
 		written := slices.Compact(slices.Sorted(slices.Values(claims[namespace])))
 		text := fmt.Sprintf("%s has data on external storage, which skein does not back up (%s)", namespace, abbreviate(written))
-		notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: ownBackup})
+		notes = append(notes, Note{Topic: Backup, Namespace: namespace, Text: text, Remedy: ownBackup, kind: external})
 	}
 	return notes, nil
 }
@@ -89,9 +90,10 @@ func (f *Finder) hostData(ctx context.Context) (notes []Note, _ error) {
 		return nil, err
 	}
 
+	onHost := &kind{"have data in host directories, which skein does not back up", ownBackup}
 	for _, namespace := range slices.Sorted(maps.Keys(paths)) {
 		written := slices.Compact(slices.Sorted(slices.Values(paths[namespace])))
-		note := Note{Topic: Backup, Namespace: namespace, Remedy: ownBackup}
+		note := Note{Topic: Backup, Namespace: namespace, Remedy: ownBackup, kind: onHost}
 		note.Text = fmt.Sprintf("%s has data in host directories, which skein does not back up (%s)", namespace, abbreviate(written))
 
 		if i := slices.IndexFunc(written, func(path string) bool { return isConvertible(placements, namespace, path) }); i >= 0 {

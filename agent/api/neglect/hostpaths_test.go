@@ -2,12 +2,14 @@ package neglect_test
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/neglect"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestHostDirectoriesAreNotBackedUp(t *testing.T) {
@@ -89,8 +91,22 @@ func TestNoteNamesOnlyAPathThatCanBeConverted(t *testing.T) {
 	wantNote(t, w, neglect.Backup, `(/srv/media); keep your own backup, or convert it with "skein volume mirror /srv/media -n shop" [`)
 
 	w.MustApply(inPlace("blog", "/srv/media"))
-	wantNote(t, w, neglect.Backup, "(/srv/media); keep your own backup [note/backup -n shop]")
-
 	w.MustApply(inPlace("wiki", "/srv/wiki"))
-	wantNote(t, w, neglect.Backup, "(/srv/wiki); keep your own backup [note/backup -n wiki]")
+	resp, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{Json: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"(/srv/media); keep your own backup [note/backup -n shop]", "(/srv/wiki); keep your own backup [note/backup -n wiki]"} {
+		if !strings.Contains(string(resp.GetJson()), want) {
+			t.Errorf("the status lacks %q:\n%s", want, resp.GetJson())
+		}
+	}
+}
+
+func TestProjectsShareOneNote(t *testing.T) {
+	w := newWorld(t)
+	for _, project := range []string{"blog", "git", "shop", "vault", "wiki"} {
+		w.MustApply(inPlace(project, "/srv/"+project+"/data"))
+	}
+	wantNote(t, w, neglect.Backup, "  5 projects have data in host directories, which skein does not back up (blog, git, shop and 2 more); keep your own backup [note/backup]\n")
 }

@@ -48,6 +48,8 @@ type Note struct {
 	Namespace string // empty unless the topic is namespaced
 	Text      string
 	Remedy    string
+
+	kind *kind // nil if the note is never merged with others
 }
 
 // String returns the line that "skein status" prints.

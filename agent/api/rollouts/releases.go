@@ -12,7 +12,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/leader/releases/undocheck"
 	"github.com/skein-dev/skein/agent/object"
@@ -37,9 +36,8 @@ func userName(ctx context.Context) string {
 
 // RecordRelease handles one step of the apply of a Compose project.
 func (r *handler) RecordRelease(ctx context.Context, req *skeinv1.RecordReleaseRequest) (*skeinv1.RecordReleaseResponse, error) {
-	// The check is here so that the frequent calls stay out of the audit log, which has the applies.
 	req.Namespace = backend.NamespaceOrDefault(req.GetNamespace())
-	if err := r.Authorize(ctx, authz.Action("patch", "apps", "deployments").In(req.GetNamespace(), "")); err != nil {
+	if err := r.authorizeApply(ctx, req.GetNamespace()); err != nil {
 		return nil, err
 	}
 	if r.Cfg.Releases == nil {

@@ -18,9 +18,8 @@ func (r *handler) SubmitRelease(ctx context.Context, req *skeinv1.SubmitReleaseR
 		return nil, backend.BadRequest("the release names no namespace")
 	}
 
-	// The check is here so that dry runs stay out of the audit log, which has the writes.
 	namespace := req.GetApply().GetNamespace()
-	if err := r.Authorize(ctx, authz.Action("patch", "apps", "deployments").In(namespace, "")); err != nil {
+	if err := r.authorizeApply(ctx, namespace); err != nil {
 		return nil, err
 	}
 	for _, files := range req.GetFiles() {
@@ -54,6 +53,12 @@ func (r *handler) SubmitRelease(ctx context.Context, req *skeinv1.SubmitReleaseR
 	resp.Applied = backend.Applied(checked.Results)
 	resp.Warnings = checked.Warnings
 	return resp, nil
+}
+
+// authorizeApply checks that the caller may apply a project. It is not part of the procedures' plans, so
+// that calls without a change stay out of the audit log, which has the writes.
+func (r *handler) authorizeApply(ctx context.Context, namespace string) error {
+	return r.Authorize(ctx, authz.Action("patch", "apps", "deployments").In(namespace, ""))
 }
 
 // keysOf returns the keys of objects that manifests can create, each once.

@@ -52,7 +52,7 @@ func TestComposeVariablesAreSecretAndScheduleRuns(t *testing.T) {
 	// CI has neither file.
 	l.check(os.Remove(filepath.Join(dir, ".env")))
 	l.check(os.Remove(filepath.Join(dir, "app.env")))
-	contains(l, "apply in CI", l.skein("apply", "-f", file, "--env-from-cluster"), "deployment/web unchanged", "cronjob/report unchanged")
+	contains(l, "apply in CI", l.skein("apply", "-f", file, "--env-from-cluster"), "project shop unchanged")
 
 	l.await(2*time.Minute, "the first run", func() string {
 		if got := l.try("logs", "-n", "shop", "report"); !strings.Contains(got.out, "reported") {

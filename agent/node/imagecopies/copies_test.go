@@ -208,8 +208,12 @@ func TestStatusReportsUnreachableImage(t *testing.T) {
 func TestReplicateWaitsForCopy(t *testing.T) {
 	run(t, func(c *cluster) {
 		c.node("n1") // its status does not list the image yet
+		if err := c.Replicate(c.t.Context(), app.Digest, "n1"); err != nil {
+			c.t.Errorf("Replicate() with one node = %v, want nil", err)
+		}
+		c.node("n3", down)
 		if err := c.Replicate(c.t.Context(), app.Digest, "n1"); !errors.Is(err, ErrNoCandidate) {
-			c.t.Errorf("Replicate() with one node = %v, want ErrNoCandidate", err)
+			c.t.Errorf("Replicate() with one ready node = %v, want ErrNoCandidate", err)
 		}
 		c.node("n2")
 		err := c.Replicate(c.t.Context(), app.Digest, "n1")

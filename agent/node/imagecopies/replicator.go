@@ -164,7 +164,7 @@ func (r *Replicator) Replicate(ctx context.Context, digest, source string) error
 	if len(holders) == 0 {
 		return errors.New("no ready node has the image")
 	}
-	if len(holders) >= Desired {
+	if len(holders) >= min(Desired, len(inv.Nodes)) {
 		return nil
 	}
 	r.mu.Lock()

@@ -89,6 +89,9 @@ type History struct {
 	// Reverted is the hash of the revision that an undo has restored together with its data. That
 	// revision starts without a snapshot, because the data does not belong to its predecessor.
 	Reverted string `json:"reverted,omitempty"`
+	// ShownWarnings has the sorted digests of the warnings of the last successful apply. An older
+	// leader drops them, and the warnings are then shown again.
+	ShownWarnings []uint32 `json:"shownWarnings,omitempty"`
 }
 
 // An Origin is the way in which a release came about.

@@ -348,7 +348,7 @@ var withoutRow = map[string]string{
 		UsageHistory Status Doctor PredictFailover CheckSurvival ListRouters CheckSites RouterLogs Logs ListVolumes SaveVolume VerifyBackup GetBackupProgress GetRestoreProgress ListBackups ListImages ListTokens
 		AuditLog SaveSnapshot ReadSnapshot UploadFiles CheckFiles ExportCluster ExportClusterBlocks ExportImage GetBackupSecret ListBackupSchedules
 		ListNotifications ListZones TestNotificationTarget RemoveRemains ListHosts GetOperation GetFillProgress UploadPackage ListReleases AwaitUndo WatchRelease
-		PlanPathMove ListUnknownVolumes`,
+		PlanPathMove ListUnknownVolumes ListShownWarnings`,
 	"it is for administrators, and returns a claim that was admitted before": "AdoptVolume",
 	"TestWebhooksGuardStreams covers them":                                   "Exec CopyIn CopyOut Attach PortForward",
 	"TestWebhooksAdmitEphemeralContainers covers it":                         "Debug",
@@ -360,7 +360,7 @@ var withoutRow = map[string]string{
 	"it creates a Namespace, like the row for apply": "SetProjectCopy",
 	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages ExpireImages InspectImage PutBackupSchedule
 		DeleteBackupSchedule ResumeBackupSchedule RecordClusterBackup ResumeNotificationTarget RemoveNotificationTarget RunBackup
-		ReplaceMirrorProcesses RecordRelease CancelRelease
+		ReplaceMirrorProcesses RecordRelease RecordShownWarnings CancelRelease
 		StartUpgrade AbortUpgrade StartReboot AbortReboot SetRebootWindow AddZone UpdateZone TestZone TakeOverZone ReplaceRecords RemoveZone`,
 	"they concern only the data of mirrored volumes": `TakeVolumeSnapshot ListVolumeSnapshots DeleteVolumeSnapshot KeepVolumeSnapshot SkipResyncSnapshot PreviewVolumeRevert
 		RevertVolume`,

@@ -123,7 +123,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 			return location.explain(fmt.Errorf("%w; nothing was changed", err))
 		}
 	}
-	s.Warn(slices.Concat(r.backup.Contents.Warnings, plan.GetWarnings()))
+	s.Warn(foldWarnings(slices.Concat(r.backup.Contents.Warnings, plan.GetWarnings()), plan.GetApplied()))
 	r.warnUnfrozen(parts)
 	gaps := r.gapErrors(c, plan)
 	moved := r.movedPathErrors(c, plan)

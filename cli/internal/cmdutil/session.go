@@ -50,6 +50,10 @@ type Session struct {
 
 	Namespaces []string // the value of each -n on the command line
 
+	// The digests of standing warnings; see WarnIfNew.
+	ShownWarnings    []uint32 // those of the project's last successful apply; sorted
+	StandingWarnings []uint32 // those of this command so far
+
 	Dial    client.DialFunc // nil selects the network of this computer
 	Version string          // version of the CLI
 	NewApp  func() *cli.App // builds a new command tree, for completion

@@ -2,7 +2,6 @@ package manifest
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -10,7 +9,6 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
-	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -46,8 +44,5 @@ func (m *Manifest) WarnSurvival(ctx context.Context, s *cmdutil.Session, cluster
 		return
 	}
 
-	s.Warn([]string{response.GetSummary()})
-	if fix := response.GetFix(); fix != "" {
-		fmt.Fprintf(s.Stderr, "hint: %s\n", textutil.Sanitize(s.QualifyHint(fix)))
-	}
+	s.WarnIfNew(cmdutil.StandingWarning{Text: response.GetSummary(), Hint: response.GetFix()})
 }

@@ -65,6 +65,13 @@ func (p *Progress) UpdateLive(subject, summary string) {
 	}
 }
 
+// HasShown reports whether a line or a summary has been shown for subject.
+func (p *Progress) HasShown(subject string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.last[subject] != "" || p.summaries[subject] != ""
+}
+
 // Done removes subject from the summary and prints last as a permanent line.
 func (p *Progress) Done(subject, last string) {
 	p.mu.Lock()

@@ -48,7 +48,7 @@ func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, m
 		if err := volumes.WarnAboutSources(ctx, opt, cluster, m); err != nil {
 			return err
 		}
-		opt.Session.Warn(preflight.UpdateWarnings(ctx, cluster, project))
+		opt.Session.WarnIfNew(preflight.UpdateWarnings(ctx, cluster, project)...)
 		return describeRelease(ctx, opt, cluster, m, request)
 	}
 
@@ -137,8 +137,9 @@ func applyReserved(ctx context.Context, opt *options.Options, cluster *client.Cl
 		return err
 	}
 
-	opt.Session.Warn(preflight.UpdateWarnings(ctx, cluster, m.Project)) // new claims have their volumes now
+	opt.Session.WarnIfNew(preflight.UpdateWarnings(ctx, cluster, m.Project)...) // new claims have their volumes now
 	m.WarnSurvival(ctx, opt.Session, cluster)
+	live.RecordShownWarnings(ctx, opt.Session, cluster)
 	return nil
 }
 

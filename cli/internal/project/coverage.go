@@ -2,12 +2,12 @@ package project
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
 	"github.com/skein-dev/skein/internal/autoupdate"
@@ -51,12 +51,12 @@ func coverageWarnings(project *compose.Manifest, coverage *skeinv1.UpdateCoverag
 // warnAboutCoverage prints the data that a failed update would not return. coverage may be nil.
 func (r *release) warnAboutCoverage(project *compose.Manifest, coverage *skeinv1.UpdateCoverage) {
 	warnings := coverageWarnings(project, coverage)
-	r.Warn(warnings)
+	r.WarnIfNew(cmdutil.Standing(warnings)...)
 
 	onlyCode := coverage != nil && !coverage.GetTrial()
 	explained := len(warnings) > 0 || r.opt.Trial // see noteNoTrial
 	if onlyCode && !explained && !r.opt.Quiet() {
-		fmt.Fprintln(r.Stderr, "note: the project writes to no volume, so a failed automatic update returns only the code, and no data outside the project")
+		r.NoteIfNew("the project writes to no volume, so a failed automatic update returns only the code, and no data outside the project")
 	}
 }
 
@@ -76,5 +76,5 @@ func (r *release) warnAboutNewClaims(ctx context.Context, coverage *skeinv1.Upda
 			directories.DirectoryClaims = append(directories.DirectoryClaims, claim)
 		}
 	}
-	r.Warn(releaseplan.CoverageWarnings(r.cluster.Namespace, directories))
+	r.WarnIfNew(cmdutil.Standing(releaseplan.CoverageWarnings(r.cluster.Namespace, directories))...)
 }

@@ -3,21 +3,27 @@ package project
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
-	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/project/jobs"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/reservation"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
 	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/interrupt"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // watch prints the results of a submission as the cluster produces them, and waits for its objects.
 func (r *release) watch(ctx context.Context, m *manifest.Manifest, results *resultPrinter, resp *skeinv1.SubmitReleaseResponse) error {
+	if r.changesNothing(results, resp) {
+		fmt.Fprintf(r.Stdout, "project %s unchanged\n", textutil.Sanitize(r.cluster.Namespace))
+		results.expected = nil
+		r.reservation.Wait.OmitReady = true
+	}
 	results.printUnchanged()
 
 	if resp.GetId() != r.reservation.ID {
@@ -57,6 +63,14 @@ func (r *release) watch(ctx context.Context, m *manifest.Manifest, results *resu
 	return nil
 }
 
+// changesNothing reports whether one line can stand for all results of a submission.
+func (r *release) changesNothing(results *resultPrinter, resp *skeinv1.SubmitReleaseResponse) bool {
+	if resp.GetId() != "" || r.opt.Results.Format != "" {
+		return false
+	}
+	return !slices.ContainsFunc(results.expected, func(applied *skeinv1.Applied) bool { return applied.GetAction() != "unchanged" })
+}
+
 func locateAll(m *manifest.Manifest, err error) error {
 	var located []error
 	for _, one := range clierr.Flatten(err) {
@@ -84,11 +98,11 @@ func (r *release) followJob(ctx context.Context, job *skeinv1.Applied) error {
 // cancelIfInterrupted cancels the remaining steps of a release if the user has pressed Ctrl-C. It
 // returns the error to report.
 func (r *release) cancelIfInterrupted(ctx context.Context, err error) error {
-	if !cmdutil.Interrupted(ctx) {
+	if !interrupt.ByUser(ctx) {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reservation.CallTimeout)
+	ctx, cancel := interrupt.Cleanup(ctx, reservation.CallTimeout)
 	defer cancel()
 	resp, cancelErr := r.cluster.CancelRelease(client.Idempotent(ctx), &skeinv1.CancelReleaseRequest{Namespace: r.cluster.Namespace, Id: r.reservation.ID})
 	if cancelErr != nil {

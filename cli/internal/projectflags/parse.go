@@ -22,6 +22,8 @@ func Parse(s *cmdutil.Session, c *cli.Context) *options.Options {
 		Offline: c.Command.Name == "convert",
 		Results: manifest.ParseApplyOptions(c),
 
+		AllWarnings: c.Bool("dry-run") || c.Command.Name == "diff" || c.Command.Name == "convert",
+
 		ProjectName:      c.String("project-name"),
 		Namespace:        c.String("namespace"),
 		Files:            c.StringSlice("filename"),

@@ -217,7 +217,8 @@ func Announce(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) {
 		if cause != nil {
 			line = strings.TrimSuffix(state(report.GetUrl(), cause), ".")
 		}
-		if slices.Contains(lines, line) {
+		omitted := cause == nil && w.OmitReady
+		if omitted || slices.Contains(lines, line) {
 			continue
 		}
 
@@ -230,7 +231,8 @@ func Announce(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) {
 		hint := cmp.Or(cause.GetHint(), "skein explain "+textutil.ShellQuote(report.GetUrl()))
 		fmt.Fprintf(w.Session.Stderr, "hint: %s\n", textutil.Sanitize(w.Session.QualifyHint(hint)))
 	}
-	if resp.GetOmitted() > 0 || len(refs) > maxAnnounced {
+	hasOthers := resp.GetOmitted() > 0 || len(refs) > maxAnnounced
+	if hasOthers && !w.OmitReady {
 		w.Progress.Update("ingress", w.Session.Qualify(`run "skein get ingresses" to list the other hosts`), "")
 	}
 }

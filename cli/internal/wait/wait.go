@@ -32,6 +32,7 @@ type Waiter struct {
 	scaled      bool   // only replica counts changed
 	deleting    bool   // waiting for deletion
 	MakesChange bool   // the wait request itself makes the change
+	OmitReady   bool   // print no result for an object that is ready from the start
 	Undo        string // hint on how to undo the change; may be empty
 
 	namespaces map[string]string // namespace by subject, where known
@@ -181,7 +182,10 @@ func (w *Waiter) Follow(ctx context.Context, subject string, deadline time.Time,
 			var outcome *skeinv1.AwaitResponse
 			outcome, err = w.show(subject, trackingStream{stream, &accepted})
 			if outcome != nil {
-				last = outcome.GetSummary()
+				wasReady := outcome.GetExitCode() == 0 && !w.Progress.HasShown(subject)
+				if !wasReady || !w.OmitReady {
+					last = outcome.GetSummary()
+				}
 				outcome.Hint = w.qualify(subject, outcome.GetHint())
 				return verdict(subject, outcome)
 			}

@@ -187,6 +187,182 @@ func (ReleaseOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{2}
 }
 
+type ListShownWarningsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListShownWarningsRequest) Reset() {
+	*x = ListShownWarningsRequest{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListShownWarningsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListShownWarningsRequest) ProtoMessage() {}
+
+func (x *ListShownWarningsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListShownWarningsRequest.ProtoReflect.Descriptor instead.
+func (*ListShownWarningsRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ListShownWarningsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+type ListShownWarningsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Digests       []uint32               `protobuf:"fixed32,1,rep,packed,name=digests,proto3" json:"digests,omitempty"` // of the texts; sorted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListShownWarningsResponse) Reset() {
+	*x = ListShownWarningsResponse{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListShownWarningsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListShownWarningsResponse) ProtoMessage() {}
+
+func (x *ListShownWarningsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListShownWarningsResponse.ProtoReflect.Descriptor instead.
+func (*ListShownWarningsResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ListShownWarningsResponse) GetDigests() []uint32 {
+	if x != nil {
+		return x.Digests
+	}
+	return nil
+}
+
+type RecordShownWarningsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Digests       []uint32               `protobuf:"fixed32,2,rep,packed,name=digests,proto3" json:"digests,omitempty"` // replace the recorded ones
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordShownWarningsRequest) Reset() {
+	*x = RecordShownWarningsRequest{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordShownWarningsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordShownWarningsRequest) ProtoMessage() {}
+
+func (x *RecordShownWarningsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordShownWarningsRequest.ProtoReflect.Descriptor instead.
+func (*RecordShownWarningsRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RecordShownWarningsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *RecordShownWarningsRequest) GetDigests() []uint32 {
+	if x != nil {
+		return x.Digests
+	}
+	return nil
+}
+
+type RecordShownWarningsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordShownWarningsResponse) Reset() {
+	*x = RecordShownWarningsResponse{}
+	mi := &file_skein_v1_rollout_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordShownWarningsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordShownWarningsResponse) ProtoMessage() {}
+
+func (x *RecordShownWarningsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_rollout_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordShownWarningsResponse.ProtoReflect.Descriptor instead.
+func (*RecordShownWarningsResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{3}
+}
+
 type RolloutStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Object        *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
@@ -196,7 +372,7 @@ type RolloutStatusRequest struct {
 
 func (x *RolloutStatusRequest) Reset() {
 	*x = RolloutStatusRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[0]
+	mi := &file_skein_v1_rollout_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -208,7 +384,7 @@ func (x *RolloutStatusRequest) String() string {
 func (*RolloutStatusRequest) ProtoMessage() {}
 
 func (x *RolloutStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[0]
+	mi := &file_skein_v1_rollout_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -221,7 +397,7 @@ func (x *RolloutStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatusRequest.ProtoReflect.Descriptor instead.
 func (*RolloutStatusRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{0}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RolloutStatusRequest) GetObject() *ObjectRef {
@@ -241,7 +417,7 @@ type RolloutStatusResponse struct {
 
 func (x *RolloutStatusResponse) Reset() {
 	*x = RolloutStatusResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[1]
+	mi := &file_skein_v1_rollout_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -253,7 +429,7 @@ func (x *RolloutStatusResponse) String() string {
 func (*RolloutStatusResponse) ProtoMessage() {}
 
 func (x *RolloutStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[1]
+	mi := &file_skein_v1_rollout_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -266,7 +442,7 @@ func (x *RolloutStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutStatusResponse.ProtoReflect.Descriptor instead.
 func (*RolloutStatusResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{1}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RolloutStatusResponse) GetText() string {
@@ -293,7 +469,7 @@ type RolloutHistoryRequest struct {
 
 func (x *RolloutHistoryRequest) Reset() {
 	*x = RolloutHistoryRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[2]
+	mi := &file_skein_v1_rollout_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -305,7 +481,7 @@ func (x *RolloutHistoryRequest) String() string {
 func (*RolloutHistoryRequest) ProtoMessage() {}
 
 func (x *RolloutHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[2]
+	mi := &file_skein_v1_rollout_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -318,7 +494,7 @@ func (x *RolloutHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutHistoryRequest.ProtoReflect.Descriptor instead.
 func (*RolloutHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{2}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RolloutHistoryRequest) GetObject() *ObjectRef {
@@ -346,7 +522,7 @@ type RolloutHistoryResponse struct {
 
 func (x *RolloutHistoryResponse) Reset() {
 	*x = RolloutHistoryResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[3]
+	mi := &file_skein_v1_rollout_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -358,7 +534,7 @@ func (x *RolloutHistoryResponse) String() string {
 func (*RolloutHistoryResponse) ProtoMessage() {}
 
 func (x *RolloutHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[3]
+	mi := &file_skein_v1_rollout_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -371,7 +547,7 @@ func (x *RolloutHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutHistoryResponse.ProtoReflect.Descriptor instead.
 func (*RolloutHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{3}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RolloutHistoryResponse) GetTable() *Table {
@@ -408,7 +584,7 @@ type ChangeRolloutRequest struct {
 
 func (x *ChangeRolloutRequest) Reset() {
 	*x = ChangeRolloutRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[4]
+	mi := &file_skein_v1_rollout_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -420,7 +596,7 @@ func (x *ChangeRolloutRequest) String() string {
 func (*ChangeRolloutRequest) ProtoMessage() {}
 
 func (x *ChangeRolloutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[4]
+	mi := &file_skein_v1_rollout_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -433,7 +609,7 @@ func (x *ChangeRolloutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRolloutRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRolloutRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{4}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ChangeRolloutRequest) GetObject() *ObjectRef {
@@ -475,7 +651,7 @@ type ChangeRolloutResponse struct {
 
 func (x *ChangeRolloutResponse) Reset() {
 	*x = ChangeRolloutResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[5]
+	mi := &file_skein_v1_rollout_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -487,7 +663,7 @@ func (x *ChangeRolloutResponse) String() string {
 func (*ChangeRolloutResponse) ProtoMessage() {}
 
 func (x *ChangeRolloutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[5]
+	mi := &file_skein_v1_rollout_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -500,7 +676,7 @@ func (x *ChangeRolloutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRolloutResponse.ProtoReflect.Descriptor instead.
 func (*ChangeRolloutResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ChangeRolloutResponse) GetApplied() *Applied {
@@ -535,7 +711,7 @@ type GitCommit struct {
 
 func (x *GitCommit) Reset() {
 	*x = GitCommit{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[6]
+	mi := &file_skein_v1_rollout_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -547,7 +723,7 @@ func (x *GitCommit) String() string {
 func (*GitCommit) ProtoMessage() {}
 
 func (x *GitCommit) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[6]
+	mi := &file_skein_v1_rollout_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -560,7 +736,7 @@ func (x *GitCommit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GitCommit.ProtoReflect.Descriptor instead.
 func (*GitCommit) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GitCommit) GetHash() string {
@@ -599,7 +775,7 @@ type RecordReleaseRequest struct {
 
 func (x *RecordReleaseRequest) Reset() {
 	*x = RecordReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[7]
+	mi := &file_skein_v1_rollout_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +787,7 @@ func (x *RecordReleaseRequest) String() string {
 func (*RecordReleaseRequest) ProtoMessage() {}
 
 func (x *RecordReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[7]
+	mi := &file_skein_v1_rollout_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +800,7 @@ func (x *RecordReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordReleaseRequest.ProtoReflect.Descriptor instead.
 func (*RecordReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RecordReleaseRequest) GetNamespace() string {
@@ -697,7 +873,7 @@ type RecordReleaseResponse struct {
 
 func (x *RecordReleaseResponse) Reset() {
 	*x = RecordReleaseResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[8]
+	mi := &file_skein_v1_rollout_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -709,7 +885,7 @@ func (x *RecordReleaseResponse) String() string {
 func (*RecordReleaseResponse) ProtoMessage() {}
 
 func (x *RecordReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[8]
+	mi := &file_skein_v1_rollout_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -722,7 +898,7 @@ func (x *RecordReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordReleaseResponse.ProtoReflect.Descriptor instead.
 func (*RecordReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RecordReleaseResponse) GetUnsupported() bool {
@@ -811,7 +987,7 @@ type ListReleasesRequest struct {
 
 func (x *ListReleasesRequest) Reset() {
 	*x = ListReleasesRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[9]
+	mi := &file_skein_v1_rollout_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -823,7 +999,7 @@ func (x *ListReleasesRequest) String() string {
 func (*ListReleasesRequest) ProtoMessage() {}
 
 func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[9]
+	mi := &file_skein_v1_rollout_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -836,7 +1012,7 @@ func (x *ListReleasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesRequest.ProtoReflect.Descriptor instead.
 func (*ListReleasesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListReleasesRequest) GetNamespace() string {
@@ -859,7 +1035,7 @@ type ListReleasesResponse struct {
 
 func (x *ListReleasesResponse) Reset() {
 	*x = ListReleasesResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[10]
+	mi := &file_skein_v1_rollout_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -871,7 +1047,7 @@ func (x *ListReleasesResponse) String() string {
 func (*ListReleasesResponse) ProtoMessage() {}
 
 func (x *ListReleasesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[10]
+	mi := &file_skein_v1_rollout_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -884,7 +1060,7 @@ func (x *ListReleasesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReleasesResponse.ProtoReflect.Descriptor instead.
 func (*ListReleasesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListReleasesResponse) GetReleases() []*ReleaseInfo {
@@ -936,7 +1112,7 @@ type UpdateInfo struct {
 
 func (x *UpdateInfo) Reset() {
 	*x = UpdateInfo{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[11]
+	mi := &file_skein_v1_rollout_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -948,7 +1124,7 @@ func (x *UpdateInfo) String() string {
 func (*UpdateInfo) ProtoMessage() {}
 
 func (x *UpdateInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[11]
+	mi := &file_skein_v1_rollout_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -961,7 +1137,7 @@ func (x *UpdateInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateInfo.ProtoReflect.Descriptor instead.
 func (*UpdateInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UpdateInfo) GetReference() string {
@@ -1021,7 +1197,7 @@ type ReleaseInfo struct {
 
 func (x *ReleaseInfo) Reset() {
 	*x = ReleaseInfo{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[12]
+	mi := &file_skein_v1_rollout_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1033,7 +1209,7 @@ func (x *ReleaseInfo) String() string {
 func (*ReleaseInfo) ProtoMessage() {}
 
 func (x *ReleaseInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[12]
+	mi := &file_skein_v1_rollout_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1046,7 +1222,7 @@ func (x *ReleaseInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseInfo.ProtoReflect.Descriptor instead.
 func (*ReleaseInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReleaseInfo) GetNumber() int64 {
@@ -1151,7 +1327,7 @@ type ReleaseImage struct {
 
 func (x *ReleaseImage) Reset() {
 	*x = ReleaseImage{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[13]
+	mi := &file_skein_v1_rollout_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1339,7 @@ func (x *ReleaseImage) String() string {
 func (*ReleaseImage) ProtoMessage() {}
 
 func (x *ReleaseImage) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[13]
+	mi := &file_skein_v1_rollout_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1352,7 @@ func (x *ReleaseImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseImage.ProtoReflect.Descriptor instead.
 func (*ReleaseImage) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReleaseImage) GetService() string {
@@ -1216,7 +1392,7 @@ type UndoReleaseRequest struct {
 
 func (x *UndoReleaseRequest) Reset() {
 	*x = UndoReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[14]
+	mi := &file_skein_v1_rollout_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1404,7 @@ func (x *UndoReleaseRequest) String() string {
 func (*UndoReleaseRequest) ProtoMessage() {}
 
 func (x *UndoReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[14]
+	mi := &file_skein_v1_rollout_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1417,7 @@ func (x *UndoReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoReleaseRequest.ProtoReflect.Descriptor instead.
 func (*UndoReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UndoReleaseRequest) GetNamespace() string {
@@ -1320,7 +1496,7 @@ type UndoPlan struct {
 
 func (x *UndoPlan) Reset() {
 	*x = UndoPlan{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[15]
+	mi := &file_skein_v1_rollout_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1332,7 +1508,7 @@ func (x *UndoPlan) String() string {
 func (*UndoPlan) ProtoMessage() {}
 
 func (x *UndoPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[15]
+	mi := &file_skein_v1_rollout_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1345,7 +1521,7 @@ func (x *UndoPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoPlan.ProtoReflect.Descriptor instead.
 func (*UndoPlan) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UndoPlan) GetFrom() int64 {
@@ -1472,7 +1648,7 @@ type AwaitUndoRequest struct {
 
 func (x *AwaitUndoRequest) Reset() {
 	*x = AwaitUndoRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[16]
+	mi := &file_skein_v1_rollout_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1484,7 +1660,7 @@ func (x *AwaitUndoRequest) String() string {
 func (*AwaitUndoRequest) ProtoMessage() {}
 
 func (x *AwaitUndoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[16]
+	mi := &file_skein_v1_rollout_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1497,7 +1673,7 @@ func (x *AwaitUndoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitUndoRequest.ProtoReflect.Descriptor instead.
 func (*AwaitUndoRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AwaitUndoRequest) GetNamespace() string {
@@ -1541,7 +1717,7 @@ type AwaitUndoResponse struct {
 
 func (x *AwaitUndoResponse) Reset() {
 	*x = AwaitUndoResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[17]
+	mi := &file_skein_v1_rollout_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1553,7 +1729,7 @@ func (x *AwaitUndoResponse) String() string {
 func (*AwaitUndoResponse) ProtoMessage() {}
 
 func (x *AwaitUndoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[17]
+	mi := &file_skein_v1_rollout_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1566,7 +1742,7 @@ func (x *AwaitUndoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitUndoResponse.ProtoReflect.Descriptor instead.
 func (*AwaitUndoResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AwaitUndoResponse) GetProgress() *AwaitResponse {
@@ -1627,7 +1803,7 @@ type SubmitReleaseRequest struct {
 
 func (x *SubmitReleaseRequest) Reset() {
 	*x = SubmitReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[18]
+	mi := &file_skein_v1_rollout_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1639,7 +1815,7 @@ func (x *SubmitReleaseRequest) String() string {
 func (*SubmitReleaseRequest) ProtoMessage() {}
 
 func (x *SubmitReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[18]
+	mi := &file_skein_v1_rollout_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1652,7 +1828,7 @@ func (x *SubmitReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitReleaseRequest.ProtoReflect.Descriptor instead.
 func (*SubmitReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SubmitReleaseRequest) GetId() string {
@@ -1760,7 +1936,7 @@ type UpdateCoverage struct {
 
 func (x *UpdateCoverage) Reset() {
 	*x = UpdateCoverage{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[19]
+	mi := &file_skein_v1_rollout_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1772,7 +1948,7 @@ func (x *UpdateCoverage) String() string {
 func (*UpdateCoverage) ProtoMessage() {}
 
 func (x *UpdateCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[19]
+	mi := &file_skein_v1_rollout_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1785,7 +1961,7 @@ func (x *UpdateCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateCoverage.ProtoReflect.Descriptor instead.
 func (*UpdateCoverage) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *UpdateCoverage) GetRefusal() string {
@@ -1890,7 +2066,7 @@ type TrialOptions struct {
 
 func (x *TrialOptions) Reset() {
 	*x = TrialOptions{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[20]
+	mi := &file_skein_v1_rollout_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1902,7 +2078,7 @@ func (x *TrialOptions) String() string {
 func (*TrialOptions) ProtoMessage() {}
 
 func (x *TrialOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[20]
+	mi := &file_skein_v1_rollout_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1915,7 +2091,7 @@ func (x *TrialOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialOptions.ProtoReflect.Descriptor instead.
 func (*TrialOptions) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TrialOptions) GetSettleMs() int64 {
@@ -1984,7 +2160,7 @@ type TrialProgress struct {
 
 func (x *TrialProgress) Reset() {
 	*x = TrialProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[21]
+	mi := &file_skein_v1_rollout_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1996,7 +2172,7 @@ func (x *TrialProgress) String() string {
 func (*TrialProgress) ProtoMessage() {}
 
 func (x *TrialProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[21]
+	mi := &file_skein_v1_rollout_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2009,7 +2185,7 @@ func (x *TrialProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialProgress.ProtoReflect.Descriptor instead.
 func (*TrialProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TrialProgress) GetPhase() string {
@@ -2084,7 +2260,7 @@ type ServiceDependency struct {
 
 func (x *ServiceDependency) Reset() {
 	*x = ServiceDependency{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[22]
+	mi := &file_skein_v1_rollout_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2096,7 +2272,7 @@ func (x *ServiceDependency) String() string {
 func (*ServiceDependency) ProtoMessage() {}
 
 func (x *ServiceDependency) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[22]
+	mi := &file_skein_v1_rollout_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2109,7 +2285,7 @@ func (x *ServiceDependency) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceDependency.ProtoReflect.Descriptor instead.
 func (*ServiceDependency) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ServiceDependency) GetService() string {
@@ -2183,7 +2359,7 @@ type SubmitReleaseResponse struct {
 
 func (x *SubmitReleaseResponse) Reset() {
 	*x = SubmitReleaseResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[23]
+	mi := &file_skein_v1_rollout_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2195,7 +2371,7 @@ func (x *SubmitReleaseResponse) String() string {
 func (*SubmitReleaseResponse) ProtoMessage() {}
 
 func (x *SubmitReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[23]
+	mi := &file_skein_v1_rollout_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2208,7 +2384,7 @@ func (x *SubmitReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitReleaseResponse.ProtoReflect.Descriptor instead.
 func (*SubmitReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SubmitReleaseResponse) GetHeldBy() string {
@@ -2297,7 +2473,7 @@ type ReleasePlan struct {
 
 func (x *ReleasePlan) Reset() {
 	*x = ReleasePlan{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[24]
+	mi := &file_skein_v1_rollout_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2309,7 +2485,7 @@ func (x *ReleasePlan) String() string {
 func (*ReleasePlan) ProtoMessage() {}
 
 func (x *ReleasePlan) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[24]
+	mi := &file_skein_v1_rollout_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2322,7 +2498,7 @@ func (x *ReleasePlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleasePlan.ProtoReflect.Descriptor instead.
 func (*ReleasePlan) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReleasePlan) GetImages() []*ImageChange {
@@ -2434,7 +2610,7 @@ type ImageChange struct {
 
 func (x *ImageChange) Reset() {
 	*x = ImageChange{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[25]
+	mi := &file_skein_v1_rollout_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2446,7 +2622,7 @@ func (x *ImageChange) String() string {
 func (*ImageChange) ProtoMessage() {}
 
 func (x *ImageChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[25]
+	mi := &file_skein_v1_rollout_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2459,7 +2635,7 @@ func (x *ImageChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageChange.ProtoReflect.Descriptor instead.
 func (*ImageChange) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ImageChange) GetService() string {
@@ -2495,7 +2671,7 @@ type InstallUpdateRequest struct {
 
 func (x *InstallUpdateRequest) Reset() {
 	*x = InstallUpdateRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[26]
+	mi := &file_skein_v1_rollout_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2507,7 +2683,7 @@ func (x *InstallUpdateRequest) String() string {
 func (*InstallUpdateRequest) ProtoMessage() {}
 
 func (x *InstallUpdateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[26]
+	mi := &file_skein_v1_rollout_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2520,7 +2696,7 @@ func (x *InstallUpdateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstallUpdateRequest.ProtoReflect.Descriptor instead.
 func (*InstallUpdateRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{26}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *InstallUpdateRequest) GetNamespace() string {
@@ -2554,7 +2730,7 @@ type WatchReleaseRequest struct {
 
 func (x *WatchReleaseRequest) Reset() {
 	*x = WatchReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[27]
+	mi := &file_skein_v1_rollout_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2566,7 +2742,7 @@ func (x *WatchReleaseRequest) String() string {
 func (*WatchReleaseRequest) ProtoMessage() {}
 
 func (x *WatchReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[27]
+	mi := &file_skein_v1_rollout_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2579,7 +2755,7 @@ func (x *WatchReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchReleaseRequest.ProtoReflect.Descriptor instead.
 func (*WatchReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{27}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WatchReleaseRequest) GetNamespace() string {
@@ -2622,7 +2798,7 @@ type ReleaseProgress struct {
 
 func (x *ReleaseProgress) Reset() {
 	*x = ReleaseProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[28]
+	mi := &file_skein_v1_rollout_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2634,7 +2810,7 @@ func (x *ReleaseProgress) String() string {
 func (*ReleaseProgress) ProtoMessage() {}
 
 func (x *ReleaseProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[28]
+	mi := &file_skein_v1_rollout_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2647,7 +2823,7 @@ func (x *ReleaseProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseProgress.ProtoReflect.Descriptor instead.
 func (*ReleaseProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{28}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReleaseProgress) GetId() string {
@@ -2777,7 +2953,7 @@ type ReleaseService struct {
 
 func (x *ReleaseService) Reset() {
 	*x = ReleaseService{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[29]
+	mi := &file_skein_v1_rollout_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2789,7 +2965,7 @@ func (x *ReleaseService) String() string {
 func (*ReleaseService) ProtoMessage() {}
 
 func (x *ReleaseService) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[29]
+	mi := &file_skein_v1_rollout_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2802,7 +2978,7 @@ func (x *ReleaseService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseService.ProtoReflect.Descriptor instead.
 func (*ReleaseService) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{29}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReleaseService) GetName() string {
@@ -2859,7 +3035,7 @@ type FileProgress struct {
 
 func (x *FileProgress) Reset() {
 	*x = FileProgress{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[30]
+	mi := &file_skein_v1_rollout_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2871,7 +3047,7 @@ func (x *FileProgress) String() string {
 func (*FileProgress) ProtoMessage() {}
 
 func (x *FileProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[30]
+	mi := &file_skein_v1_rollout_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2884,7 +3060,7 @@ func (x *FileProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileProgress.ProtoReflect.Descriptor instead.
 func (*FileProgress) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{30}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FileProgress) GetClaim() string {
@@ -2922,7 +3098,7 @@ type ReleaseFailure struct {
 
 func (x *ReleaseFailure) Reset() {
 	*x = ReleaseFailure{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[31]
+	mi := &file_skein_v1_rollout_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2934,7 +3110,7 @@ func (x *ReleaseFailure) String() string {
 func (*ReleaseFailure) ProtoMessage() {}
 
 func (x *ReleaseFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[31]
+	mi := &file_skein_v1_rollout_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2947,7 +3123,7 @@ func (x *ReleaseFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseFailure.ProtoReflect.Descriptor instead.
 func (*ReleaseFailure) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{31}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReleaseFailure) GetMessage() string {
@@ -2996,7 +3172,7 @@ type CancelReleaseRequest struct {
 
 func (x *CancelReleaseRequest) Reset() {
 	*x = CancelReleaseRequest{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[32]
+	mi := &file_skein_v1_rollout_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3008,7 +3184,7 @@ func (x *CancelReleaseRequest) String() string {
 func (*CancelReleaseRequest) ProtoMessage() {}
 
 func (x *CancelReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[32]
+	mi := &file_skein_v1_rollout_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3021,7 +3197,7 @@ func (x *CancelReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelReleaseRequest.ProtoReflect.Descriptor instead.
 func (*CancelReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{32}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CancelReleaseRequest) GetNamespace() string {
@@ -3047,7 +3223,7 @@ type CancelReleaseResponse struct {
 
 func (x *CancelReleaseResponse) Reset() {
 	*x = CancelReleaseResponse{}
-	mi := &file_skein_v1_rollout_proto_msgTypes[33]
+	mi := &file_skein_v1_rollout_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3059,7 +3235,7 @@ func (x *CancelReleaseResponse) String() string {
 func (*CancelReleaseResponse) ProtoMessage() {}
 
 func (x *CancelReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_rollout_proto_msgTypes[33]
+	mi := &file_skein_v1_rollout_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3072,7 +3248,7 @@ func (x *CancelReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelReleaseResponse.ProtoReflect.Descriptor instead.
 func (*CancelReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{33}
+	return file_skein_v1_rollout_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CancelReleaseResponse) GetSummary() string {
@@ -3086,7 +3262,15 @@ var File_skein_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\n" +
-	"\x16skein/v1/rollout.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x1bskein/v1/releasefiles.proto\"C\n" +
+	"\x16skein/v1/rollout.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x1bskein/v1/releasefiles.proto\"8\n" +
+	"\x18ListShownWarningsRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"5\n" +
+	"\x19ListShownWarningsResponse\x12\x18\n" +
+	"\adigests\x18\x01 \x03(\aR\adigests\"T\n" +
+	"\x1aRecordShownWarningsRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
+	"\adigests\x18\x02 \x03(\aR\adigests\"\x1d\n" +
+	"\x1bRecordShownWarningsResponse\"C\n" +
 	"\x14RolloutStatusRequest\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\"B\n" +
 	"\x15RolloutStatusResponse\x12\x12\n" +
@@ -3384,7 +3568,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x19RELEASE_OUTCOME_SUCCEEDED\x10\x01\x12\x1b\n" +
 	"\x17RELEASE_OUTCOME_APPLIED\x10\x02\x12\x1a\n" +
 	"\x16RELEASE_OUTCOME_FAILED\x10\x03\x12\x1f\n" +
-	"\x1bRELEASE_OUTCOME_INTERRUPTED\x10\x042\xf5\x06\n" +
+	"\x1bRELEASE_OUTCOME_INTERRUPTED\x10\x042\xb7\b\n" +
 	"\x0eRolloutService\x12P\n" +
 	"\rRolloutStatus\x12\x1e.skein.v1.RolloutStatusRequest\x1a\x1f.skein.v1.RolloutStatusResponse\x12S\n" +
 	"\x0eRolloutHistory\x12\x1f.skein.v1.RolloutHistoryRequest\x1a .skein.v1.RolloutHistoryResponse\x12P\n" +
@@ -3393,7 +3577,9 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\rInstallUpdate\x12\x1e.skein.v1.InstallUpdateRequest\x1a\x1f.skein.v1.SubmitReleaseResponse\x12J\n" +
 	"\fWatchRelease\x12\x1d.skein.v1.WatchReleaseRequest\x1a\x19.skein.v1.ReleaseProgress0\x01\x12P\n" +
 	"\rCancelRelease\x12\x1e.skein.v1.CancelReleaseRequest\x1a\x1f.skein.v1.CancelReleaseResponse\x12P\n" +
-	"\rRecordRelease\x12\x1e.skein.v1.RecordReleaseRequest\x1a\x1f.skein.v1.RecordReleaseResponse\x12M\n" +
+	"\rRecordRelease\x12\x1e.skein.v1.RecordReleaseRequest\x1a\x1f.skein.v1.RecordReleaseResponse\x12\\\n" +
+	"\x11ListShownWarnings\x12\".skein.v1.ListShownWarningsRequest\x1a#.skein.v1.ListShownWarningsResponse\x12b\n" +
+	"\x13RecordShownWarnings\x12$.skein.v1.RecordShownWarningsRequest\x1a%.skein.v1.RecordShownWarningsResponse\x12M\n" +
 	"\fListReleases\x12\x1d.skein.v1.ListReleasesRequest\x1a\x1e.skein.v1.ListReleasesResponse\x12?\n" +
 	"\vUndoRelease\x12\x1c.skein.v1.UndoReleaseRequest\x1a\x12.skein.v1.UndoPlan\x12F\n" +
 	"\tAwaitUndo\x12\x1a.skein.v1.AwaitUndoRequest\x1a\x1b.skein.v1.AwaitUndoResponse0\x01B\x90\x01\n" +
@@ -3412,119 +3598,127 @@ func file_skein_v1_rollout_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_rollout_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_skein_v1_rollout_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_skein_v1_rollout_proto_goTypes = []any{
-	(RolloutChange)(0),             // 0: skein.v1.RolloutChange
-	(ReleaseStep)(0),               // 1: skein.v1.ReleaseStep
-	(ReleaseOutcome)(0),            // 2: skein.v1.ReleaseOutcome
-	(*RolloutStatusRequest)(nil),   // 3: skein.v1.RolloutStatusRequest
-	(*RolloutStatusResponse)(nil),  // 4: skein.v1.RolloutStatusResponse
-	(*RolloutHistoryRequest)(nil),  // 5: skein.v1.RolloutHistoryRequest
-	(*RolloutHistoryResponse)(nil), // 6: skein.v1.RolloutHistoryResponse
-	(*ChangeRolloutRequest)(nil),   // 7: skein.v1.ChangeRolloutRequest
-	(*ChangeRolloutResponse)(nil),  // 8: skein.v1.ChangeRolloutResponse
-	(*GitCommit)(nil),              // 9: skein.v1.GitCommit
-	(*RecordReleaseRequest)(nil),   // 10: skein.v1.RecordReleaseRequest
-	(*RecordReleaseResponse)(nil),  // 11: skein.v1.RecordReleaseResponse
-	(*ListReleasesRequest)(nil),    // 12: skein.v1.ListReleasesRequest
-	(*ListReleasesResponse)(nil),   // 13: skein.v1.ListReleasesResponse
-	(*UpdateInfo)(nil),             // 14: skein.v1.UpdateInfo
-	(*ReleaseInfo)(nil),            // 15: skein.v1.ReleaseInfo
-	(*ReleaseImage)(nil),           // 16: skein.v1.ReleaseImage
-	(*UndoReleaseRequest)(nil),     // 17: skein.v1.UndoReleaseRequest
-	(*UndoPlan)(nil),               // 18: skein.v1.UndoPlan
-	(*AwaitUndoRequest)(nil),       // 19: skein.v1.AwaitUndoRequest
-	(*AwaitUndoResponse)(nil),      // 20: skein.v1.AwaitUndoResponse
-	(*SubmitReleaseRequest)(nil),   // 21: skein.v1.SubmitReleaseRequest
-	(*UpdateCoverage)(nil),         // 22: skein.v1.UpdateCoverage
-	(*TrialOptions)(nil),           // 23: skein.v1.TrialOptions
-	(*TrialProgress)(nil),          // 24: skein.v1.TrialProgress
-	(*ServiceDependency)(nil),      // 25: skein.v1.ServiceDependency
-	(*SubmitReleaseResponse)(nil),  // 26: skein.v1.SubmitReleaseResponse
-	(*ReleasePlan)(nil),            // 27: skein.v1.ReleasePlan
-	(*ImageChange)(nil),            // 28: skein.v1.ImageChange
-	(*InstallUpdateRequest)(nil),   // 29: skein.v1.InstallUpdateRequest
-	(*WatchReleaseRequest)(nil),    // 30: skein.v1.WatchReleaseRequest
-	(*ReleaseProgress)(nil),        // 31: skein.v1.ReleaseProgress
-	(*ReleaseService)(nil),         // 32: skein.v1.ReleaseService
-	(*FileProgress)(nil),           // 33: skein.v1.FileProgress
-	(*ReleaseFailure)(nil),         // 34: skein.v1.ReleaseFailure
-	(*CancelReleaseRequest)(nil),   // 35: skein.v1.CancelReleaseRequest
-	(*CancelReleaseResponse)(nil),  // 36: skein.v1.CancelReleaseResponse
-	nil,                            // 37: skein.v1.UndoPlan.MovesEntry
-	(*ObjectRef)(nil),              // 38: skein.v1.ObjectRef
-	(*Table)(nil),                  // 39: skein.v1.Table
-	(*Applied)(nil),                // 40: skein.v1.Applied
-	(*AwaitResponse)(nil),          // 41: skein.v1.AwaitResponse
-	(*ApplyRequest)(nil),           // 42: skein.v1.ApplyRequest
-	(*LocalFiles)(nil),             // 43: skein.v1.LocalFiles
-	(*ErrorInfo)(nil),              // 44: skein.v1.ErrorInfo
+	(RolloutChange)(0),                  // 0: skein.v1.RolloutChange
+	(ReleaseStep)(0),                    // 1: skein.v1.ReleaseStep
+	(ReleaseOutcome)(0),                 // 2: skein.v1.ReleaseOutcome
+	(*ListShownWarningsRequest)(nil),    // 3: skein.v1.ListShownWarningsRequest
+	(*ListShownWarningsResponse)(nil),   // 4: skein.v1.ListShownWarningsResponse
+	(*RecordShownWarningsRequest)(nil),  // 5: skein.v1.RecordShownWarningsRequest
+	(*RecordShownWarningsResponse)(nil), // 6: skein.v1.RecordShownWarningsResponse
+	(*RolloutStatusRequest)(nil),        // 7: skein.v1.RolloutStatusRequest
+	(*RolloutStatusResponse)(nil),       // 8: skein.v1.RolloutStatusResponse
+	(*RolloutHistoryRequest)(nil),       // 9: skein.v1.RolloutHistoryRequest
+	(*RolloutHistoryResponse)(nil),      // 10: skein.v1.RolloutHistoryResponse
+	(*ChangeRolloutRequest)(nil),        // 11: skein.v1.ChangeRolloutRequest
+	(*ChangeRolloutResponse)(nil),       // 12: skein.v1.ChangeRolloutResponse
+	(*GitCommit)(nil),                   // 13: skein.v1.GitCommit
+	(*RecordReleaseRequest)(nil),        // 14: skein.v1.RecordReleaseRequest
+	(*RecordReleaseResponse)(nil),       // 15: skein.v1.RecordReleaseResponse
+	(*ListReleasesRequest)(nil),         // 16: skein.v1.ListReleasesRequest
+	(*ListReleasesResponse)(nil),        // 17: skein.v1.ListReleasesResponse
+	(*UpdateInfo)(nil),                  // 18: skein.v1.UpdateInfo
+	(*ReleaseInfo)(nil),                 // 19: skein.v1.ReleaseInfo
+	(*ReleaseImage)(nil),                // 20: skein.v1.ReleaseImage
+	(*UndoReleaseRequest)(nil),          // 21: skein.v1.UndoReleaseRequest
+	(*UndoPlan)(nil),                    // 22: skein.v1.UndoPlan
+	(*AwaitUndoRequest)(nil),            // 23: skein.v1.AwaitUndoRequest
+	(*AwaitUndoResponse)(nil),           // 24: skein.v1.AwaitUndoResponse
+	(*SubmitReleaseRequest)(nil),        // 25: skein.v1.SubmitReleaseRequest
+	(*UpdateCoverage)(nil),              // 26: skein.v1.UpdateCoverage
+	(*TrialOptions)(nil),                // 27: skein.v1.TrialOptions
+	(*TrialProgress)(nil),               // 28: skein.v1.TrialProgress
+	(*ServiceDependency)(nil),           // 29: skein.v1.ServiceDependency
+	(*SubmitReleaseResponse)(nil),       // 30: skein.v1.SubmitReleaseResponse
+	(*ReleasePlan)(nil),                 // 31: skein.v1.ReleasePlan
+	(*ImageChange)(nil),                 // 32: skein.v1.ImageChange
+	(*InstallUpdateRequest)(nil),        // 33: skein.v1.InstallUpdateRequest
+	(*WatchReleaseRequest)(nil),         // 34: skein.v1.WatchReleaseRequest
+	(*ReleaseProgress)(nil),             // 35: skein.v1.ReleaseProgress
+	(*ReleaseService)(nil),              // 36: skein.v1.ReleaseService
+	(*FileProgress)(nil),                // 37: skein.v1.FileProgress
+	(*ReleaseFailure)(nil),              // 38: skein.v1.ReleaseFailure
+	(*CancelReleaseRequest)(nil),        // 39: skein.v1.CancelReleaseRequest
+	(*CancelReleaseResponse)(nil),       // 40: skein.v1.CancelReleaseResponse
+	nil,                                 // 41: skein.v1.UndoPlan.MovesEntry
+	(*ObjectRef)(nil),                   // 42: skein.v1.ObjectRef
+	(*Table)(nil),                       // 43: skein.v1.Table
+	(*Applied)(nil),                     // 44: skein.v1.Applied
+	(*AwaitResponse)(nil),               // 45: skein.v1.AwaitResponse
+	(*ApplyRequest)(nil),                // 46: skein.v1.ApplyRequest
+	(*LocalFiles)(nil),                  // 47: skein.v1.LocalFiles
+	(*ErrorInfo)(nil),                   // 48: skein.v1.ErrorInfo
 }
 var file_skein_v1_rollout_proto_depIdxs = []int32{
-	38, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
-	38, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
-	39, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
-	38, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
+	42, // 0: skein.v1.RolloutStatusRequest.object:type_name -> skein.v1.ObjectRef
+	42, // 1: skein.v1.RolloutHistoryRequest.object:type_name -> skein.v1.ObjectRef
+	43, // 2: skein.v1.RolloutHistoryResponse.table:type_name -> skein.v1.Table
+	42, // 3: skein.v1.ChangeRolloutRequest.object:type_name -> skein.v1.ObjectRef
 	0,  // 4: skein.v1.ChangeRolloutRequest.change:type_name -> skein.v1.RolloutChange
-	7,  // 5: skein.v1.ChangeRolloutRequest.dry_run:type_name -> skein.v1.ChangeRolloutRequest
-	40, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
+	11, // 5: skein.v1.ChangeRolloutRequest.dry_run:type_name -> skein.v1.ChangeRolloutRequest
+	44, // 6: skein.v1.ChangeRolloutResponse.applied:type_name -> skein.v1.Applied
 	1,  // 7: skein.v1.RecordReleaseRequest.step:type_name -> skein.v1.ReleaseStep
-	9,  // 8: skein.v1.RecordReleaseRequest.commit:type_name -> skein.v1.GitCommit
+	13, // 8: skein.v1.RecordReleaseRequest.commit:type_name -> skein.v1.GitCommit
 	2,  // 9: skein.v1.RecordReleaseRequest.outcome:type_name -> skein.v1.ReleaseOutcome
-	15, // 10: skein.v1.ListReleasesResponse.releases:type_name -> skein.v1.ReleaseInfo
-	14, // 11: skein.v1.ListReleasesResponse.updates:type_name -> skein.v1.UpdateInfo
-	9,  // 12: skein.v1.ReleaseInfo.commit:type_name -> skein.v1.GitCommit
-	16, // 13: skein.v1.ReleaseInfo.images:type_name -> skein.v1.ReleaseImage
-	32, // 14: skein.v1.ReleaseInfo.services:type_name -> skein.v1.ReleaseService
-	18, // 15: skein.v1.UndoReleaseRequest.confirmed:type_name -> skein.v1.UndoPlan
-	9,  // 16: skein.v1.UndoPlan.commit:type_name -> skein.v1.GitCommit
-	40, // 17: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
-	37, // 18: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
-	41, // 19: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
-	40, // 20: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
-	42, // 21: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
-	38, // 22: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
-	25, // 23: skein.v1.SubmitReleaseRequest.dependencies:type_name -> skein.v1.ServiceDependency
-	43, // 24: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
-	9,  // 25: skein.v1.SubmitReleaseRequest.commit:type_name -> skein.v1.GitCommit
-	23, // 26: skein.v1.SubmitReleaseRequest.trial:type_name -> skein.v1.TrialOptions
-	23, // 27: skein.v1.SubmitReleaseRequest.coverage:type_name -> skein.v1.TrialOptions
-	40, // 28: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
-	27, // 29: skein.v1.SubmitReleaseResponse.plan:type_name -> skein.v1.ReleasePlan
-	22, // 30: skein.v1.SubmitReleaseResponse.coverage:type_name -> skein.v1.UpdateCoverage
-	28, // 31: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
-	27, // 32: skein.v1.InstallUpdateRequest.confirmed:type_name -> skein.v1.ReleasePlan
-	32, // 33: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
-	40, // 34: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
-	33, // 35: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
-	34, // 36: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
-	24, // 37: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
-	38, // 38: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
-	44, // 39: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
-	3,  // 40: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
-	5,  // 41: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
-	7,  // 42: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
-	21, // 43: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
-	29, // 44: skein.v1.RolloutService.InstallUpdate:input_type -> skein.v1.InstallUpdateRequest
-	30, // 45: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
-	35, // 46: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
-	10, // 47: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
-	12, // 48: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
-	17, // 49: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
-	19, // 50: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
-	4,  // 51: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
-	6,  // 52: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
-	8,  // 53: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
-	26, // 54: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
-	26, // 55: skein.v1.RolloutService.InstallUpdate:output_type -> skein.v1.SubmitReleaseResponse
-	31, // 56: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
-	36, // 57: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
-	11, // 58: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
-	13, // 59: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
-	18, // 60: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
-	20, // 61: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
-	51, // [51:62] is the sub-list for method output_type
-	40, // [40:51] is the sub-list for method input_type
+	19, // 10: skein.v1.ListReleasesResponse.releases:type_name -> skein.v1.ReleaseInfo
+	18, // 11: skein.v1.ListReleasesResponse.updates:type_name -> skein.v1.UpdateInfo
+	13, // 12: skein.v1.ReleaseInfo.commit:type_name -> skein.v1.GitCommit
+	20, // 13: skein.v1.ReleaseInfo.images:type_name -> skein.v1.ReleaseImage
+	36, // 14: skein.v1.ReleaseInfo.services:type_name -> skein.v1.ReleaseService
+	22, // 15: skein.v1.UndoReleaseRequest.confirmed:type_name -> skein.v1.UndoPlan
+	13, // 16: skein.v1.UndoPlan.commit:type_name -> skein.v1.GitCommit
+	44, // 17: skein.v1.UndoPlan.changes:type_name -> skein.v1.Applied
+	41, // 18: skein.v1.UndoPlan.moves:type_name -> skein.v1.UndoPlan.MovesEntry
+	45, // 19: skein.v1.AwaitUndoResponse.progress:type_name -> skein.v1.AwaitResponse
+	44, // 20: skein.v1.AwaitUndoResponse.workloads:type_name -> skein.v1.Applied
+	46, // 21: skein.v1.SubmitReleaseRequest.apply:type_name -> skein.v1.ApplyRequest
+	42, // 22: skein.v1.SubmitReleaseRequest.remove:type_name -> skein.v1.ObjectRef
+	29, // 23: skein.v1.SubmitReleaseRequest.dependencies:type_name -> skein.v1.ServiceDependency
+	47, // 24: skein.v1.SubmitReleaseRequest.files:type_name -> skein.v1.LocalFiles
+	13, // 25: skein.v1.SubmitReleaseRequest.commit:type_name -> skein.v1.GitCommit
+	27, // 26: skein.v1.SubmitReleaseRequest.trial:type_name -> skein.v1.TrialOptions
+	27, // 27: skein.v1.SubmitReleaseRequest.coverage:type_name -> skein.v1.TrialOptions
+	44, // 28: skein.v1.SubmitReleaseResponse.applied:type_name -> skein.v1.Applied
+	31, // 29: skein.v1.SubmitReleaseResponse.plan:type_name -> skein.v1.ReleasePlan
+	26, // 30: skein.v1.SubmitReleaseResponse.coverage:type_name -> skein.v1.UpdateCoverage
+	32, // 31: skein.v1.ReleasePlan.images:type_name -> skein.v1.ImageChange
+	31, // 32: skein.v1.InstallUpdateRequest.confirmed:type_name -> skein.v1.ReleasePlan
+	36, // 33: skein.v1.ReleaseProgress.services:type_name -> skein.v1.ReleaseService
+	44, // 34: skein.v1.ReleaseProgress.applied:type_name -> skein.v1.Applied
+	37, // 35: skein.v1.ReleaseProgress.files:type_name -> skein.v1.FileProgress
+	38, // 36: skein.v1.ReleaseProgress.failure:type_name -> skein.v1.ReleaseFailure
+	28, // 37: skein.v1.ReleaseProgress.trial:type_name -> skein.v1.TrialProgress
+	42, // 38: skein.v1.ReleaseService.workload:type_name -> skein.v1.ObjectRef
+	48, // 39: skein.v1.ReleaseFailure.info:type_name -> skein.v1.ErrorInfo
+	7,  // 40: skein.v1.RolloutService.RolloutStatus:input_type -> skein.v1.RolloutStatusRequest
+	9,  // 41: skein.v1.RolloutService.RolloutHistory:input_type -> skein.v1.RolloutHistoryRequest
+	11, // 42: skein.v1.RolloutService.ChangeRollout:input_type -> skein.v1.ChangeRolloutRequest
+	25, // 43: skein.v1.RolloutService.SubmitRelease:input_type -> skein.v1.SubmitReleaseRequest
+	33, // 44: skein.v1.RolloutService.InstallUpdate:input_type -> skein.v1.InstallUpdateRequest
+	34, // 45: skein.v1.RolloutService.WatchRelease:input_type -> skein.v1.WatchReleaseRequest
+	39, // 46: skein.v1.RolloutService.CancelRelease:input_type -> skein.v1.CancelReleaseRequest
+	14, // 47: skein.v1.RolloutService.RecordRelease:input_type -> skein.v1.RecordReleaseRequest
+	3,  // 48: skein.v1.RolloutService.ListShownWarnings:input_type -> skein.v1.ListShownWarningsRequest
+	5,  // 49: skein.v1.RolloutService.RecordShownWarnings:input_type -> skein.v1.RecordShownWarningsRequest
+	16, // 50: skein.v1.RolloutService.ListReleases:input_type -> skein.v1.ListReleasesRequest
+	21, // 51: skein.v1.RolloutService.UndoRelease:input_type -> skein.v1.UndoReleaseRequest
+	23, // 52: skein.v1.RolloutService.AwaitUndo:input_type -> skein.v1.AwaitUndoRequest
+	8,  // 53: skein.v1.RolloutService.RolloutStatus:output_type -> skein.v1.RolloutStatusResponse
+	10, // 54: skein.v1.RolloutService.RolloutHistory:output_type -> skein.v1.RolloutHistoryResponse
+	12, // 55: skein.v1.RolloutService.ChangeRollout:output_type -> skein.v1.ChangeRolloutResponse
+	30, // 56: skein.v1.RolloutService.SubmitRelease:output_type -> skein.v1.SubmitReleaseResponse
+	30, // 57: skein.v1.RolloutService.InstallUpdate:output_type -> skein.v1.SubmitReleaseResponse
+	35, // 58: skein.v1.RolloutService.WatchRelease:output_type -> skein.v1.ReleaseProgress
+	40, // 59: skein.v1.RolloutService.CancelRelease:output_type -> skein.v1.CancelReleaseResponse
+	15, // 60: skein.v1.RolloutService.RecordRelease:output_type -> skein.v1.RecordReleaseResponse
+	4,  // 61: skein.v1.RolloutService.ListShownWarnings:output_type -> skein.v1.ListShownWarningsResponse
+	6,  // 62: skein.v1.RolloutService.RecordShownWarnings:output_type -> skein.v1.RecordShownWarningsResponse
+	17, // 63: skein.v1.RolloutService.ListReleases:output_type -> skein.v1.ListReleasesResponse
+	22, // 64: skein.v1.RolloutService.UndoRelease:output_type -> skein.v1.UndoPlan
+	24, // 65: skein.v1.RolloutService.AwaitUndo:output_type -> skein.v1.AwaitUndoResponse
+	53, // [53:66] is the sub-list for method output_type
+	40, // [40:53] is the sub-list for method input_type
 	40, // [40:40] is the sub-list for extension type_name
 	40, // [40:40] is the sub-list for extension extendee
 	0,  // [0:40] is the sub-list for field type_name
@@ -3543,7 +3737,7 @@ func file_skein_v1_rollout_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_rollout_proto_rawDesc), len(file_skein_v1_rollout_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   35,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

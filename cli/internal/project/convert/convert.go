@@ -70,7 +70,7 @@ func Files(ctx context.Context, opt *options.Options, files []string, texts map[
 		input.Inspect = inspected.once
 	}
 	input.Files, input.Texts = projectFiles(composeFiles, texts)
-	m, err := convert(ctx, opt.Session, input)
+	m, err := convert(ctx, opt, input)
 	if err != nil {
 		return nil, err
 	}
@@ -152,13 +152,20 @@ func convertQuietly(ctx context.Context, input compose.Options) (*compose.Manife
 	return project, nil
 }
 
-func convert(ctx context.Context, s *cmdutil.Session, input compose.Options) (*manifest.Manifest, error) {
+func convert(ctx context.Context, opt *options.Options, input compose.Options) (*manifest.Manifest, error) {
 	project, err := convertQuietly(ctx, input)
 	if err != nil {
 		return nil, err
 	}
-	for _, note := range project.Warnings {
-		fmt.Fprintf(s.Stderr, "warning: %s\n", textutil.Sanitize(note.String()))
+
+	if !opt.AllWarnings {
+		opt.Session.ShownWarnings = live.ShownWarnings(ctx, opt, project.Project)
 	}
+	var warnings []cmdutil.StandingWarning
+	for _, note := range project.Warnings {
+		warnings = append(warnings, cmdutil.StandingWarning{At: note.At, Text: note.Text})
+	}
+	opt.Session.WarnIfNew(warnings...)
+
 	return manifest.FromProject(project)
 }

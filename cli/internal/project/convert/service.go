@@ -30,7 +30,7 @@ func ServiceInFile(ctx context.Context, opt *options.Options, project, service s
 	input.Inspect = images.Inspector(opt, false)
 	input.Stored = live.StoredFunc(opt)
 	variables.UseStore(opt, &input)
-	m, err := convert(ctx, opt.Session, input)
+	m, err := convert(ctx, opt, input)
 	if err != nil || m.Project.Workload(service) == nil {
 		return nil, err
 	}

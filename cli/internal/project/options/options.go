@@ -51,6 +51,8 @@ type Options struct {
 	// Output and waiting.
 	Results    manifest.ApplyOptions
 	TimeoutSet bool // otherwise, health checks extend the timeout
+	// AllWarnings includes the warnings that the project's last apply has printed.
+	AllWarnings bool
 }
 
 // Preview holds the flags that run a project as a preview of another. An empty value differs from an

@@ -7,17 +7,18 @@ import (
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/internal/autoupdate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // UpdateWarnings returns why the cluster will not update a project as its file requests. It omits what
 // it cannot read, which "skein status" reports later.
-func UpdateWarnings(ctx context.Context, cluster *client.Cluster, project *compose.Manifest) (warnings []string) {
+func UpdateWarnings(ctx context.Context, cluster *client.Cluster, project *compose.Manifest) (warnings []cmdutil.StandingWarning) {
 	if len(project.Updates) == 0 {
 		return nil
 	}
-	warn := func(at, text string) { warnings = append(warnings, compose.Note{At: at, Text: text}.String()) }
+	warn := func(at, text string) { warnings = append(warnings, cmdutil.StandingWarning{At: at, Text: text}) }
 
 	version, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
 	if err == nil && !version.GetRunsReleases() {

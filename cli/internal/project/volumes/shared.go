@@ -11,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
-	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -24,7 +23,7 @@ func warnSharedDirs(ctx context.Context, s *cmdutil.Session, cluster *client.Clu
 
 	for _, other := range possibleSharers(ctx, cluster, project.Project) {
 		for _, note := range project.Unshared(other) {
-			fmt.Fprintf(s.Stderr, "warning: %s\nhint: %s\n", textutil.Sanitize(note.String()), note.Hint)
+			s.WarnIfNew(cmdutil.StandingWarning(note))
 		}
 	}
 }
@@ -92,8 +91,11 @@ func warnSharedNames(ctx context.Context, opt *options.Options, cluster *client.
 				return source == claim.Source || compose.IsVolumeOf(source, other.Name, name)
 			}
 			if slices.ContainsFunc(other.Sources, isSame) {
-				fmt.Fprintf(opt.Session.Stderr, "warning: %s\nhint: to share a volume, put the services in one project, or use an NFS volume\n",
-					textutil.Sanitize(fmt.Sprintf("%s: volume %s is not shared with project %s; each project has its own data", claim.At, name, other.Name)))
+				opt.Session.WarnIfNew(cmdutil.StandingWarning{
+					At:   claim.At,
+					Text: fmt.Sprintf("volume %s is not shared with project %s; each project has its own data", name, other.Name),
+					Hint: "to share a volume, put the services in one project, or use an NFS volume",
+				})
 			}
 		}
 	}

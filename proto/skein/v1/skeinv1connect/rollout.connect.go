@@ -48,6 +48,12 @@ const (
 	// RolloutServiceRecordReleaseProcedure is the procedure name of the RolloutService's RecordRelease
 	// RPC.
 	RolloutServiceRecordReleaseProcedure = "/skein.v1.RolloutService/RecordRelease"
+	// RolloutServiceListShownWarningsProcedure is the procedure name of the RolloutService's
+	// ListShownWarnings RPC.
+	RolloutServiceListShownWarningsProcedure = "/skein.v1.RolloutService/ListShownWarnings"
+	// RolloutServiceRecordShownWarningsProcedure is the procedure name of the RolloutService's
+	// RecordShownWarnings RPC.
+	RolloutServiceRecordShownWarningsProcedure = "/skein.v1.RolloutService/RecordShownWarnings"
 	// RolloutServiceListReleasesProcedure is the procedure name of the RolloutService's ListReleases
 	// RPC.
 	RolloutServiceListReleasesProcedure = "/skein.v1.RolloutService/ListReleases"
@@ -114,6 +120,20 @@ var (
 			Procedure:  RolloutServiceRecordReleaseProcedure,
 		}
 	})
+	rolloutServiceListShownWarningsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_rollout_proto.Services().ByName("RolloutService").Methods().ByName("ListShownWarnings"),
+			Procedure:  RolloutServiceListShownWarningsProcedure,
+		}
+	})
+	rolloutServiceRecordShownWarningsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_rollout_proto.Services().ByName("RolloutService").Methods().ByName("RecordShownWarnings"),
+			Procedure:  RolloutServiceRecordShownWarningsProcedure,
+		}
+	})
 	rolloutServiceListReleasesSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeUnary,
@@ -158,6 +178,10 @@ type RolloutServiceClient interface {
 	// RecordRelease reserves a project for a client. It also records the releases of clients that apply
 	// the objects themselves. Repeating a request is safe.
 	RecordRelease(context.Context, *v1.RecordReleaseRequest) (*v1.RecordReleaseResponse, error)
+	// ListShownWarnings and RecordShownWarnings keep track of the warnings that a project's last
+	// successful apply had, so that the next one prints only new ones.
+	ListShownWarnings(context.Context, *v1.ListShownWarningsRequest) (*v1.ListShownWarningsResponse, error)
+	RecordShownWarnings(context.Context, *v1.RecordShownWarningsRequest) (*v1.RecordShownWarningsResponse, error)
 	// ListReleases lists the releases of a Compose project.
 	ListReleases(context.Context, *v1.ListReleasesRequest) (*v1.ListReleasesResponse, error)
 	// UndoRelease previews or starts the return of a project to an earlier release, or of a
@@ -235,6 +259,10 @@ type RolloutServiceHandler interface {
 	// RecordRelease reserves a project for a client. It also records the releases of clients that apply
 	// the objects themselves. Repeating a request is safe.
 	RecordRelease(context.Context, *v1.RecordReleaseRequest) (*v1.RecordReleaseResponse, error)
+	// ListShownWarnings and RecordShownWarnings keep track of the warnings that a project's last
+	// successful apply had, so that the next one prints only new ones.
+	ListShownWarnings(context.Context, *v1.ListShownWarningsRequest) (*v1.ListShownWarningsResponse, error)
+	RecordShownWarnings(context.Context, *v1.RecordShownWarningsRequest) (*v1.RecordShownWarningsResponse, error)
 	// ListReleases lists the releases of a Compose project.
 	ListReleases(context.Context, *v1.ListReleasesRequest) (*v1.ListReleasesResponse, error)
 	// UndoRelease previews or starts the return of a project to an earlier release, or of a
@@ -257,6 +285,8 @@ func RegisterRolloutServiceHandler(server *connect.Server, svc RolloutServiceHan
 		connect.Method{Spec: rolloutServiceWatchReleaseSpec(), Handler: adapter.watchRelease},
 		connect.Method{Spec: rolloutServiceCancelReleaseSpec(), Handler: adapter.cancelRelease},
 		connect.Method{Spec: rolloutServiceRecordReleaseSpec(), Handler: adapter.recordRelease},
+		connect.Method{Spec: rolloutServiceListShownWarningsSpec(), Handler: adapter.listShownWarnings},
+		connect.Method{Spec: rolloutServiceRecordShownWarningsSpec(), Handler: adapter.recordShownWarnings},
 		connect.Method{Spec: rolloutServiceListReleasesSpec(), Handler: adapter.listReleases},
 		connect.Method{Spec: rolloutServiceUndoReleaseSpec(), Handler: adapter.undoRelease},
 		connect.Method{Spec: rolloutServiceAwaitUndoSpec(), Handler: adapter.awaitUndo},
@@ -327,6 +357,14 @@ func (UnimplementedRolloutServiceHandler) CancelRelease(context.Context, *v1.Can
 
 func (UnimplementedRolloutServiceHandler) RecordRelease(context.Context, *v1.RecordReleaseRequest) (*v1.RecordReleaseResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RolloutService.RecordRelease is not implemented")
+}
+
+func (UnimplementedRolloutServiceHandler) ListShownWarnings(context.Context, *v1.ListShownWarningsRequest) (*v1.ListShownWarningsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RolloutService.ListShownWarnings is not implemented")
+}
+
+func (UnimplementedRolloutServiceHandler) RecordShownWarnings(context.Context, *v1.RecordShownWarningsRequest) (*v1.RecordShownWarningsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RolloutService.RecordShownWarnings is not implemented")
 }
 
 func (UnimplementedRolloutServiceHandler) ListReleases(context.Context, *v1.ListReleasesRequest) (*v1.ListReleasesResponse, error) {
@@ -404,6 +442,22 @@ func (c *rolloutServiceClient) CancelRelease(ctx context.Context, req *v1.Cancel
 func (c *rolloutServiceClient) RecordRelease(ctx context.Context, req *v1.RecordReleaseRequest) (*v1.RecordReleaseResponse, error) {
 	var res v1.RecordReleaseResponse
 	if err := c.client.CallUnary(ctx, rolloutServiceRecordReleaseSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *rolloutServiceClient) ListShownWarnings(ctx context.Context, req *v1.ListShownWarningsRequest) (*v1.ListShownWarningsResponse, error) {
+	var res v1.ListShownWarningsResponse
+	if err := c.client.CallUnary(ctx, rolloutServiceListShownWarningsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *rolloutServiceClient) RecordShownWarnings(ctx context.Context, req *v1.RecordShownWarningsRequest) (*v1.RecordShownWarningsResponse, error) {
+	var res v1.RecordShownWarningsResponse
+	if err := c.client.CallUnary(ctx, rolloutServiceRecordShownWarningsSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -521,6 +575,30 @@ func (h rolloutServiceHandler) recordRelease(ctx context.Context, _ connect.Spec
 		return err
 	}
 	res, err := h.svc.RecordRelease(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h rolloutServiceHandler) listShownWarnings(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListShownWarningsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListShownWarnings(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h rolloutServiceHandler) recordShownWarnings(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RecordShownWarningsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RecordShownWarnings(ctx, &req)
 	if err != nil {
 		return err
 	}
