@@ -46,7 +46,8 @@ func (c *Client) Containers(ctx context.Context, labels ...string) ([]Container,
 
 // ProjectContainers returns the Containers of a Compose project.
 func (c *Client) ProjectContainers(ctx context.Context, project string) ([]Container, error) {
-	return c.Containers(ctx, LabelProject+"="+project)
+	labeled, err := c.Containers(ctx, LabelProject+"="+project)
+	return slices.DeleteFunc(labeled, func(found Container) bool { return Project(found) != project }), err
 }
 
 // Container returns the container with an ID or a name.

@@ -65,10 +65,20 @@ const (
 	LabelNetwork     = "com.docker.compose.network"
 )
 
-// Project returns the Compose project of a container, or "".
-func Project(c Container) string { return c.Config.Labels[LabelProject] }
+// ProjectOfLabels returns the Compose project of a container with these labels, or "" unless Compose has
+// created it. A container of "docker run" inherits the project and the service from an image that Compose
+// has built, so only the labels that Compose puts on containers count.
+func ProjectOfLabels(labels map[string]string) string {
+	if labels[LabelOneOff] == "" && labels[LabelConfigFiles] == "" {
+		return ""
+	}
+	return labels[LabelProject]
+}
 
-// Service returns the Compose service of a container, or "".
+// Project returns the Compose project of a container, or "". See ProjectOfLabels.
+func Project(c Container) string { return ProjectOfLabels(c.Config.Labels) }
+
+// Service returns the Compose service of a container that has a Project.
 func Service(c Container) string { return c.Config.Labels[LabelService] }
 
 // IsOneOff reports whether "docker compose run" has created a container.
@@ -210,3 +220,8 @@ func Rootless(info Info) bool { return slices.Contains(info.SecurityOptions, "na
 
 // Remapped reports whether an engine maps the users of its containers with userns-remap.
 func Remapped(info Info) bool { return slices.Contains(info.SecurityOptions, "name=userns") }
+
+// UsesContainerdStore reports whether an engine keeps its images in containerd.
+func UsesContainerdStore(info Info) bool {
+	return slices.Contains(info.DriverStatus, [2]string{"driver-type", "io.containerd.snapshotter.v1"})
+}

@@ -59,7 +59,7 @@ func (g *Guard) stored(engineRoot string) map[string][]container {
 		if readJSON(filepath.Join(dir, "hostconfig.json"), &host) {
 			c.Restart = dockerproject.RestartPolicy{Name: string(host.RestartPolicy.Name), MaxRetries: host.RestartPolicy.MaximumRetryCount}
 		}
-		project := config.Config.Labels[dockerengine.LabelProject]
+		project := dockerengine.ProjectOfLabels(config.Config.Labels)
 		projects[project] = append(projects[project], c)
 	}
 	return projects

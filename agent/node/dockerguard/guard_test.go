@@ -267,6 +267,29 @@ func TestSecondWriterIsKilledWithoutAShutdown(t *testing.T) {
 	})
 }
 
+func TestContainerWithItsImagesLabelsIsLeftAlone(t *testing.T) {
+	inWorld(t, func(w *world) {
+		addWorker := func(name string) {
+			c := enginetest.Compose("shop", "db")
+			c.Name = name
+			c.Config.Labels = map[string]string{dockerengine.LabelProject: "shop", dockerengine.LabelService: "db"}
+			w.engine.Add(c)
+		}
+		addWorker("earlier")
+		w.skeinRuns.Store(true)
+		w.setPhase(dockerproject.Moved)
+		w.start()
+		addWorker("later")
+		pass(time.Hour)
+
+		for _, name := range []string{"earlier", "later"} {
+			if c := w.engine.Get(name); !c.State.Running || !c.HostConfig.RestartPolicy.IsAlways() {
+				w.Errorf("%s is %s, with the policy %s", name, c.State.Status, c.HostConfig.RestartPolicy.Name)
+			}
+		}
+	})
+}
+
 func TestSoleWriterMaySaveItsData(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.engine.OnSignal(func(*dockerengine.Container, string) bool { return false })

@@ -211,7 +211,7 @@ func (l *loop) handle(ctx context.Context, event dockerengine.Event) {
 
 	engine := l.stream.engine
 	for _, p := range l.guarded {
-		if event.Actor.Attributes[dockerengine.LabelProject] != p.Name {
+		if dockerengine.ProjectOfLabels(event.Actor.Attributes) != p.Name {
 			continue
 		}
 

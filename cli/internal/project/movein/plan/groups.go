@@ -197,7 +197,7 @@ func (p *Plan) describeRest(in *Input, moving []*Project) {
 
 		reason := "its project was not selected"
 		switch {
-		case !IsFromCompose(c):
+		case dockerengine.Project(c) == "":
 			reason = "Compose did not start it"
 			p.Staying = append(p.Staying, c.Name)
 		case slices.ContainsFunc(p.Blocked, func(project *Project) bool { return hasContainer(project.Source, c) }):

@@ -95,7 +95,7 @@ func hasContainer(s *Source, c dockerengine.Container) bool {
 }
 
 func describeContainer(c dockerengine.Container) string {
-	if !IsFromCompose(c) {
+	if dockerengine.Project(c) == "" {
 		return "the container " + c.Name
 	}
 	return dockerengine.Service(c) + " of project " + dockerengine.Project(c)

@@ -37,7 +37,7 @@ func Sources(node string, containers []dockerengine.Container, records []*docker
 	}
 
 	for _, c := range containers {
-		if name := dockerengine.Project(c); name != "" && dockerengine.Service(c) != "" && IsFromCompose(c) {
+		if name := dockerengine.Project(c); name != "" && dockerengine.Service(c) != "" {
 			source(name).Containers = append(source(name).Containers, c)
 		}
 	}
@@ -62,11 +62,8 @@ func Sources(node string, containers []dockerengine.Container, records []*docker
 	return sources
 }
 
-// IsFromCompose reports whether Compose has created a container. One of "docker run" can have the project
-// label of its image.
-func IsFromCompose(c dockerengine.Container) bool {
-	return c.Config.Labels[dockerengine.LabelOneOff] != "" || c.Config.Labels[dockerengine.LabelConfigFiles] != ""
-}
+// IsFromCompose reports whether Compose has created a container.
+func IsFromCompose(c dockerengine.Container) bool { return dockerengine.Project(c) != "" }
 
 // readLabels takes the files from the newest container that runs, because Compose does not update the
 // labels of a container that it keeps.

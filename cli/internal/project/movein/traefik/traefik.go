@@ -119,7 +119,7 @@ func Host(rule string, c dockerengine.Container) (string, error) {
 	}
 
 	var text strings.Builder
-	name := normalize(dockerengine.Service(c) + "_" + dockerengine.Project(c))
+	name := normalize(dockerengine.Service(c) + "_" + c.Config.Labels[dockerengine.LabelProject])
 	if err := parsed.Execute(&text, map[string]any{"Name": name, "ContainerName": c.Name, "Labels": c.Config.Labels}); err != nil {
 		return "", err
 	}
