@@ -36,7 +36,7 @@ type service struct {
 	image, digest string // the digest is empty if no Pod runs
 	replicas      int
 	scheduled     bool
-	unready       bool
+	unready       bool         // it should run, but has no ready Pod
 	node          string       // of one of its Pods
 	mounts        []live.Mount // of that Pod, so the claim of an anonymous volume may be that of any replica
 	indexes       []int        // the replica indexes of its Pods
@@ -216,6 +216,7 @@ func (s *state) addWorkload(kind string, w *workload, pods []pod) {
 	}
 
 	replicas := *cmp.Or(w.Spec.Replicas, new(1))
+	shouldRun := kind != "jobs" && replicas > 0
 	if w.Metadata.Annotations[asleepAnnotation] != "" { // Docker would never wake it
 		replicas = max(replicas, 1)
 	}
@@ -227,7 +228,7 @@ func (s *state) addWorkload(kind string, w *workload, pods []pod) {
 		s.services = append(s.services, service{
 			name: c.Name, image: c.Image, digest: digests[c.Image], node: spec.Spec.NodeName,
 			replicas: replicas, indexes: indexes, scheduled: kind == "cronjobs",
-			unready: kind != "jobs" && !slices.ContainsFunc(pods, func(p pod) bool { return p.isReady(c.Name) }),
+			unready: shouldRun && !slices.ContainsFunc(pods, func(p pod) bool { return p.isReady(c.Name) }),
 			mounts:  slices.DeleteFunc(spec.Mounts(), func(m live.Mount) bool { return m.Container != c.Name }),
 		})
 	}

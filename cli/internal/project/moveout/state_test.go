@@ -55,5 +55,8 @@ func TestSleepingServiceStartsInDocker(t *testing.T) {
 		if got := s.services[0].replicas; got != want {
 			t.Errorf("with the annotations %s, Docker starts %d replicas, want %d", annotations, got, want)
 		}
+		if s.services[0].unready {
+			t.Errorf("with the annotations %s, the service is exempt from the check in Docker", annotations)
+		}
 	}
 }

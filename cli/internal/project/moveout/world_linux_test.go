@@ -116,7 +116,7 @@ func (w *world) addMount(m live.Mount) {
 // addStoppedUpdater adds a service that the move in has left stopped.
 func (w *world) addStoppedUpdater(ranInDocker bool) {
 	w.edit("  debug:", "  updater: {image: watchtower, volumes: ['/var/run/docker.sock:/var/run/docker.sock']}\n  debug:")
-	w.state.services = append(w.state.services, service{name: "updater", image: "watchtower", unready: true})
+	w.state.services = append(w.state.services, service{name: "updater", image: "watchtower"})
 	w.state.record.Containers = []dockerproject.Container{{Service: "updater", Running: ranInDocker, Unready: true}}
 }
 
