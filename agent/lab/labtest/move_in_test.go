@@ -94,7 +94,7 @@ func (s *dockerServer) checkMoveInRefusals() {
 	const plan = "skein apply --from-docker --dry-run"
 	s.run(0, plan, "gallery, proxy and shop are connected")
 	s.run(2, "skein apply --from-docker -p player", "add --yes")
-	s.run(0, "cd gallery; skein apply --dry-run --allow", "Docker on this server has the project gallery", "skein apply --from-docker -p gallery")
+	s.run(1, "cd gallery; skein apply --allow", "Docker on this server has the project gallery", "skein apply --from-docker -p gallery")
 	s.run(0, plan+" -f shop", "traefik stays in Docker (its project was not selected)", "These routes break: shop.example.test")
 	s.run(6, "runuser -u nobody -- "+plan, "sudo")
 
@@ -193,4 +193,31 @@ func TestMoveInContinuesAfterInterruptions(t *testing.T) {
 		}
 	}
 	finish("a power cut in each step")
+}
+
+func TestMoveBackAfterAnUpdateDuringTheMoveIn(t *testing.T) {
+	s := startDockerServer(t, dockerServerOptions{projects: []string{"notes"}, disk: "3G", durableRedis: true})
+	notes := s.startVisitor("notes")
+	interruptCheck := func() {
+		t.Helper()
+		move := s.start(moveInCommand)
+		move.awaitText("Checking notes")
+		move.interrupt()
+		move.wait()
+	}
+	const webContainer = "docker ps --quiet --filter name=notes-web"
+	original := s.sh(webContainer)
+
+	interruptCheck()
+	s.run(0, moveOutCommand+" -p notes", "Docker gets it back")
+	if now := s.sh(webContainer); now != original {
+		t.Errorf("without an update, Docker runs the container %s instead of %s", now, original)
+	}
+
+	interruptCheck()
+	s.run(0, "cd notes; ../retag notes 2; skein apply --pull")
+	s.run(0, moveOutCommand+" -p notes", "no longer fit")
+	s.expectInDocker("notes")
+	notes.verify("the move back")
+	notes.expectVersion("2")
 }

@@ -24,6 +24,8 @@ import (
 type Cluster interface {
 	// Record stores the journals in one transaction, and returns once the node honors them.
 	Record(ctx context.Context, projects ...*dockerproject.Project) error
+	// UpdatedService returns a service whose image is not that of any of its recorded containers, or "".
+	UpdatedService(ctx context.Context, p *dockerproject.Project) (string, error)
 	// StopPods returns the containers with data that were killed, as far as the nodes have reported them.
 	StopPods(ctx context.Context, namespace string) (killed []string, err error)
 	// ReadVolume writes a claim's files into an empty directory.

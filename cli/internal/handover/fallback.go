@@ -14,13 +14,14 @@ import (
 
 // A FallbackError reports a fallback that has ended without restoring the state from before the move. Its
 // message names the side that has the projects. After any other error, the fallback is unfinished.
-type FallbackError struct{ *clierr.Failure }
+type FallbackError struct {
+	*clierr.Failure
+	// NeedsMoveOut means that skein has the projects as after a finished move, because Docker's containers
+	// no longer fit them.
+	NeedsMoveOut bool
+}
 
 func (e FallbackError) Unwrap() error { return e.Failure }
-
-func fallbackError(hint, format string, args ...any) error {
-	return FallbackError{clierr.Failed(hint, format, args...)}
-}
 
 // HandBack ends a move into skein by giving the projects back to the containers that ran them, with
 // everything that skein has written. It continues from any phase of that move.
@@ -32,13 +33,8 @@ func (h *Host) HandBack(ctx context.Context, opt *options.Options, cluster *clie
 // them, because a project that has failed a check may still be of more use than a stopped one.
 func (m *Move) FallBack(ctx context.Context, reason string) error {
 	if m.phase() == dockerproject.InStarting || m.phase() == dockerproject.FallbackStopping {
-		missing, err := m.findMissing(ctx)
-		if err != nil {
+		if err := m.checkContainers(ctx); err != nil {
 			return err
-		}
-		if missing != "" {
-			// Only a move out can create containers, and it starts from this phase.
-			return m.keepInSkein(ctx, dockerproject.Moved, "to create the containers and move back", missing)
 		}
 	}
 
@@ -51,6 +47,36 @@ func (m *Move) FallBack(ctx context.Context, reason string) error {
 		}
 	}
 	return m.restartDocker(ctx)
+}
+
+// checkContainers ends the fallback unless Docker's containers can continue with skein's data.
+func (m *Move) checkContainers(ctx context.Context) error {
+	for _, find := range []func(context.Context) (string, error){m.findMissing, m.findUpdate} {
+		obstacle, err := find(ctx)
+		if err != nil {
+			return err
+		}
+		if obstacle != "" {
+			// Only a move out can create containers, and it starts from this phase.
+			return m.keepInSkein(ctx, dockerproject.Moved, "to create the containers and move back", obstacle)
+		}
+	}
+	return nil
+}
+
+// findUpdate describes a service that has got another image in skein, which may have migrated the data. It
+// returns "" if there is none.
+func (m *Move) findUpdate(ctx context.Context) (string, error) {
+	for _, p := range m.Group {
+		service, err := m.Cluster.UpdatedService(ctx, p)
+		if err != nil {
+			return "", err
+		}
+		if service != "" {
+			return "service " + service + " of " + p.Namespace + " has got another image than its container has", nil
+		}
+	}
+	return "", nil
 }
 
 // findMissing describes a container or an anonymous volume that Docker has lost since the move began, as
@@ -100,6 +126,10 @@ func (m *Move) beginFallback(ctx context.Context, reason string) error {
 func (m *Move) returnVolumes(ctx context.Context) error {
 	err := m.stopPods(ctx)
 	if err == nil {
+		// Releases were accepted until the phase changed.
+		if err := m.checkContainers(ctx); err != nil {
+			return err
+		}
 		err = m.writeVolumes(ctx)
 	}
 
@@ -123,8 +153,9 @@ func (m *Move) keepInSkein(ctx context.Context, phase dockerproject.Phase, hintL
 		return fmt.Errorf("%s, and skein cannot resume: %s", obstacle, clierr.From(err).Message)
 	}
 
-	return fallbackError(hintLead+`, run "`+m.Group[0].MoveOutCommand()+`"`,
+	failure := clierr.Failed(hintLead+`, run "`+m.Group[0].MoveOutCommand()+`"`,
 		"Docker cannot take %s back, because %s; skein keeps the services and the newest data, although the move has failed", m.Subject(), obstacle)
+	return FallbackError{Failure: failure, NeedsMoveOut: phase == dockerproject.Moved}
 }
 
 // restartDocker ends the fallback even if a container fails, because the data is Docker's now.
@@ -144,5 +175,6 @@ func (m *Move) restartDocker(ctx context.Context) error {
 	if err := m.enter(ctx, dockerproject.Returned, nil); err != nil || startErr == nil {
 		return err
 	}
-	return fallbackError(`run "docker compose up -d" in the project's directory`, "Docker has %s again, but %v", m.Subject(), startErr)
+	failure := clierr.Failed(`run "docker compose up -d" in the project's directory`, "Docker has %s again, but %v", m.Subject(), startErr)
+	return FallbackError{Failure: failure}
 }

@@ -71,3 +71,26 @@ func TestFallbackDoesNotWriteToAnUnmountedAnonymousVolume(t *testing.T) {
 	expectKept(t, fallBack(t.Context(), m), "no container of db has its anonymous volume /data")
 	w.expectInSkein()
 }
+
+func TestFallbackStartsNoOldImageOnNewerData(t *testing.T) {
+	t.Parallel()
+	for _, updatedAt := range []string{"", "record " + string(dockerproject.FallbackStopping)} {
+		w := newWorld(t, dockerproject.InStarting)
+		if updatedAt == "" {
+			w.updated = "web"
+		}
+		w.setFailure(func(step string) error {
+			if step == updatedAt {
+				w.updated = "web"
+			}
+			return nil
+		})
+
+		err := fallBack(t.Context(), w.move())
+		expectKept(t, err, "service web of shop has got another image")
+		w.expectInSkein()
+		if kept, _ := errors.AsType[FallbackError](err); !kept.NeedsMoveOut {
+			t.Error("the error does not lead to a move out")
+		}
+	}
+}

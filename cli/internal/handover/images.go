@@ -46,7 +46,6 @@ func (h *Host) PlanImages(ctx context.Context, containers []dockerengine.Contain
 		image := Image{Reference: users[reference][0].Reference}
 		for _, r := range users[reference] {
 			image.Services = append(image.Services, r.Service)
-			image.Local = image.Local || r.Build != nil
 		}
 
 		id, err := runningImage(containers, image)
@@ -63,7 +62,9 @@ func (h *Host) PlanImages(ctx context.Context, containers []dockerengine.Contain
 
 		image.ID = found.ID
 		image.Size = found.Size
-		image.Local = !strings.Contains(reference, "@") && (image.Local || !isFromRegistry(found, reference))
+		built := slices.ContainsFunc(users[reference], func(r compose.ImageRequest) bool { return h.isBuilt(found, r) })
+		pulled := !built && isFromRegistry(found, reference)
+		image.Local = !pulled && !strings.Contains(reference, "@")
 		list = append(list, image)
 	}
 	return list, nil
@@ -87,6 +88,22 @@ func runningImage(containers []dockerengine.Container, image Image) (id string, 
 		}
 	}
 	return id, nil
+}
+
+// isBuilt reports whether an image comes from a build, whatever its RepoDigests are. A build key alone is no
+// evidence, because Compose pulls a service's image before it tries to build it.
+func (h *Host) isBuilt(image dockerengine.Image, r compose.ImageRequest) bool {
+	switch {
+	case r.Build != nil && r.Never:
+		return true
+	case !dockerengine.UsesContainerdStore(h.Info):
+		return false
+	case image.Identity != nil && len(image.Identity.Pull)+len(image.Identity.Build) > 0:
+		return len(image.Identity.Pull) == 0
+	}
+
+	// This store has RepoDigests for all images. Compose labels those that it builds.
+	return r.Build != nil && compose.Namespace(image.Config.Labels[dockerengine.LabelProject]) == r.Namespace
 }
 
 // isFromRegistry reports whether Docker or skein has pulled an image from the repository of a reference.
@@ -163,10 +180,7 @@ func (h *Host) saveImage(ctx context.Context, image Image, to io.Writer) error {
 func Inspector(cluster *client.Cluster, imported []Image, next compose.Inspector) compose.Inspector {
 	return func(ctx context.Context, requests []compose.ImageRequest) (map[string]*compose.Image, error) {
 		return inspectEach(ctx, imported, requests, next, func(image Image, r compose.ImageRequest) (*compose.Image, error) {
-			resp, err := cluster.InspectImage(ctx, &skeinv1.InspectImageRequest{
-				Reference: imagename.FromDocker(r.Namespace, image.Reference, image.ID), Namespace: r.Namespace,
-				PullPolicy: skeinv1.PullPolicy_PULL_POLICY_NEVER, DryRun: true,
-			})
+			resp, err := inspectImported(ctx, cluster, r.Namespace, image.Reference, image.ID)
 			return images.FromResponse(resp), err
 		})
 	}

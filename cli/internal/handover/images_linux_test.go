@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	dockerspec "github.com/moby/docker-image-spec/specs-go/v1"
+	"github.com/moby/moby/api/types/image"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/internal/dockerengine"
@@ -32,7 +34,7 @@ func TestPlanImagesTakesWhatRuns(t *testing.T) {
 	requests := []compose.ImageRequest{
 		{Service: "cache", Reference: "docker.io/library/redis"},
 		{Service: "queue", Reference: "redis:latest"},
-		{Service: "web", Reference: "shop-web", Build: &compose.Build{}},
+		{Service: "web", Reference: "shop-web", Build: &compose.Build{}, Never: true},
 		{Service: "tool", Reference: "tool:1"},
 		{Service: "db", Reference: "db:1"},
 		{Service: "unpulled", Reference: "absent"},
@@ -54,6 +56,43 @@ func TestPlanImagesTakesWhatRuns(t *testing.T) {
 	engine.Add(queue)
 	if _, err := h.PlanImages(t.Context(), listContainers(t, h), requests); !strings.Contains(fmt.Sprint(err), "run different versions") {
 		t.Errorf("with two versions of a tag: %v", err)
+	}
+}
+
+func TestImageWithBuildKeyFollowsItsTagUnlessBuilt(t *testing.T) {
+	t.Parallel()
+	digests := []string{"acme/app@sha256:1"}
+	byCompose := &dockerspec.DockerOCIImageConfig{}
+	byCompose.Labels = map[string]string{dockerengine.LabelProject: "shop"}
+	wasBuilt := &image.Identity{Build: []image.BuildIdentity{{Ref: "1"}}}
+	wasPulled := &image.Identity{Pull: []image.PullIdentity{{Repository: "docker.io/acme/app"}}}
+
+	for name, tt := range map[string]struct {
+		containerd bool
+		image      dockerengine.Image
+		wantLocal  bool
+	}{
+		"pulled":                          {false, dockerengine.Image{RepoDigests: digests}, false},
+		"built":                           {false, dockerengine.Image{Config: byCompose}, true},
+		"built elsewhere, and pulled":     {false, dockerengine.Image{RepoDigests: digests, Config: byCompose}, false},
+		"containerd: pulled":              {true, dockerengine.Image{RepoDigests: digests}, false},
+		"containerd: built by Compose":    {true, dockerengine.Image{RepoDigests: digests, Config: byCompose}, true},
+		"containerd: recorded as a build": {true, dockerengine.Image{RepoDigests: digests, Identity: wasBuilt}, true},
+		"containerd: recorded as a pull":  {true, dockerengine.Image{RepoDigests: digests, Config: byCompose, Identity: wasPulled}, false},
+	} {
+		h, engine, _ := newHost(t)
+		if tt.containerd {
+			h.Info.DriverStatus = [][2]string{{"driver-type", "io.containerd.snapshotter.v1"}}
+		}
+		tt.image.ID = "sha256:app"
+		tt.image.RepoTags = []string{"acme/app:1"}
+		engine.AddImage(tt.image, nil)
+
+		request := compose.ImageRequest{Namespace: "shop", Service: "web", Reference: "acme/app:1", Build: &compose.Build{}}
+		got, err := h.PlanImages(t.Context(), nil, []compose.ImageRequest{request})
+		if err != nil || got[0].Local != tt.wantLocal {
+			t.Errorf("%s: PlanImages() = %+v, %v; want Local = %v", name, got, err, tt.wantLocal)
+		}
 	}
 }
 

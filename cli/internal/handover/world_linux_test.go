@@ -31,6 +31,7 @@ type world struct {
 	accepted map[string]string // every line that either side has written
 	podsRun  bool
 	deleted  bool
+	updated  string                  // the service that has another image in skein
 	fail     func(step string) error // may be nil
 }
 
@@ -159,6 +160,12 @@ func (w *world) Record(_ context.Context, projects ...*dockerproject.Project) er
 		w.store(projects[0])
 		w.podsRun = w.podsRun || phase.Owner() == dockerproject.OwnerSkein
 	})
+}
+
+func (w *world) UpdatedService(context.Context, *dockerproject.Project) (string, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.updated, nil
 }
 
 func (w *world) StopPods(context.Context, string) ([]string, error) {

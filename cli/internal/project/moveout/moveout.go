@@ -5,6 +5,7 @@ package moveout
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -119,10 +120,18 @@ func (c *command) continueMoves(ctx context.Context, groups []*group) (failures 
 		}
 
 		c.printUnfinished(g)
-		if !c.DryRun {
-			c.Detach()
-			failures = append(failures, c.continueMove(ctx, g.unfinished))
+		if c.DryRun {
+			continue
 		}
+
+		c.Detach()
+		err := c.continueMove(ctx, g.unfinished)
+		if kept, ok := errors.AsType[handover.FallbackError](err); ok && kept.NeedsMoveOut {
+			c.Printf("Docker's containers no longer fit what skein runs, so the move creates new ones")
+			g.waiting = append(g.waiting, g.unfinished...)
+			continue
+		}
+		failures = append(failures, err)
 	}
 	return failures
 }
