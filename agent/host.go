@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -26,6 +27,7 @@ import (
 	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/consensus"
+	"github.com/skein-dev/skein/internal/imagename"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/image"
 	"github.com/skein-dev/skein/runtime/image/registry"
@@ -223,9 +225,14 @@ func openRegistry(cfg Config, log *slog.Logger) images.OpenRepository {
 	}
 	client := registry.New(opt)
 	return func(ctx context.Context, ref string, keys ...registry.Keys) (images.Repository, error) {
+		if imagename.IsDemo(ref) {
+			return nil, errDemoImage
+		}
 		return client.Open(ctx, ref, keys...)
 	}
 }
+
+var errDemoImage = errors.New("the demo images are in no registry; an agent imports them when it starts with --demo-images")
 
 // readHostInfo returns the host's properties and capacity.
 func readHostInfo(cfg Config) (containerspec.Machine, error) {

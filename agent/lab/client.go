@@ -33,14 +33,18 @@ func call[T any](ctx context.Context, l *Lab, n *node, do func(context.Context, 
 
 // client returns a client for the Unix socket of n's agent, and a function that closes the client.
 func (l *Lab) client(n *node) (client skeinv1connect.ClusterServiceClient, closeClient func()) {
+	rpc, closeClient := l.rpcClient(n)
+	return skeinv1connect.NewClusterServiceClient(rpc), closeClient
+}
+
+func (l *Lab) rpcClient(n *node) (rpc *connect.Client, closeClient func()) {
 	transport := &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", l.socket(n))
 		},
 	}
-	return skeinv1connect.NewClusterServiceClient(connect.NewClient(
-		connecthttp.NewTransport(&http.Client{Transport: transport}, "http://"+n.Name))), transport.CloseIdleConnections
+	return connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport}, "http://"+n.Name)), transport.CloseIdleConnections
 }
 
 // responds reports whether the agent of n responds. The agent does not need a leader for that.

@@ -60,11 +60,17 @@ func Up(ctx context.Context, o Options) error {
 	if err := l.Heal(ctx); err != nil {
 		return err
 	}
+	joined, _ := l.split()
 	if err := l.launch(ctx); err != nil {
 		return err
 	}
 	if err := l.settle(ctx); err != nil {
 		return err
+	}
+	if len(joined) == 0 {
+		if err := l.awaitDemoImages(ctx); err != nil {
+			return err
+		}
 	}
 	if err := l.addContext(ctx); err != nil {
 		return err

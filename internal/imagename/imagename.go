@@ -72,3 +72,7 @@ func DockerID(stored string) string {
 
 // IsFromDocker reports whether a reference is a result of FromDocker.
 func IsFromDocker(stored string) bool { return DockerID(stored) != "" }
+
+// IsDemo reports whether a reference in familiar form names one of the images that an agent provides with
+// --demo-images. The project does not own that name in any registry.
+func IsDemo(ref string) bool { return Repository(ref) == "skein/demo" }
