@@ -20,6 +20,8 @@ const (
 	// moveErrorTime lets a proxy find the services that have just become ready.
 	moveErrorTime = 30 * time.Second
 	moveInterval  = 500 * time.Millisecond
+	// moveDetailDelay is how long a start may take before the progress shows what a service lacks.
+	moveDetailDelay = 20 * time.Second
 )
 
 // A MovedProject is a project that has moved in from Docker.
@@ -135,7 +137,7 @@ func (c *Controller) judgeGroup(ctx context.Context, group []*movedRun) (MoveRes
 
 		result := m.judge.Observe(seen)
 		if result.Verdict == "" {
-			result = haltOf(m, result)
+			result = haltOf(m, asProgress(result, seen))
 		}
 		if err := c.startAgain(ctx, m.Namespace, result.Replace); err != nil {
 			return MoveResult{}, err
@@ -143,6 +145,20 @@ func (c *Controller) judgeGroup(ctx context.Context, group []*movedRun) (MoveRes
 		results = append(results, MoveResult{m.Namespace, result})
 	}
 	return decisive(results, starting), nil
+}
+
+// asProgress rewords the wait for a service that is still starting, which would read like a failure.
+func asProgress(waiting judge.Result, seen judge.Observation) judge.Result {
+	i := slices.IndexFunc(seen.Services, func(s judge.Service) bool { return s.Name == waiting.Service && !s.Up() })
+	if i < 0 {
+		return waiting
+	}
+
+	waiting.Reason = "waiting for service " + waiting.Service
+	if seen.Elapsed >= moveDetailDelay {
+		waiting.Reason += ": " + seen.Services[i].Waiting
+	}
+	return waiting
 }
 
 // haltOf returns a failure if the release has ended without starting a service, and otherwise waiting.

@@ -38,3 +38,17 @@ func TestGroupVerdictNamesTheCause(t *testing.T) {
 		}
 	}
 }
+
+func TestStartingServiceIsNotReportedAsFailing(t *testing.T) {
+	t.Parallel()
+	for elapsed, want := range map[time.Duration]string{
+		time.Second: "waiting for service app",
+		time.Minute: "waiting for service app: port 80 is not open",
+	} {
+		seen := judge.Observation{Elapsed: elapsed, Services: []judge.Service{{Name: "app", Begun: true, Waiting: "port 80 is not open"}}}
+		result := judge.New(judge.Rules{Deadline: time.Hour, Moved: true}).Observe(seen)
+		if got := asProgress(result, seen).Reason; got != want {
+			t.Errorf("after %s, the progress is %q, want %q", elapsed, got, want)
+		}
+	}
+}
