@@ -43,6 +43,8 @@ func traefikRouters(s types.ServiceConfig) map[string]map[string]string {
 	return traefikOptions(s, "traefik.http.routers.")
 }
 
+const ownTraefikAdvice = `to keep them, remove "traefik: true" and run Traefik itself, with the discovery socket`
+
 // traefikRoutes converts the Traefik routers of all services, if the file opts in.
 //
 // A router that cannot be converted may be the one that restricts access to part of a site. Other
@@ -64,7 +66,7 @@ func (c *converter) traefikRoutes() map[string][]route {
 				routes[name] = addRoute(routes[name], r)
 				continue
 			}
-			c.warn(r.at, "the Traefik router %s is not used, because %s; all Traefik routers of %s are ignored", router, reason, name)
+			c.warn(r.at, "the Traefik router %s is not used, because %s; all Traefik routers of %s are ignored; %s", router, reason, name, ownTraefikAdvice)
 			usable = false
 			for _, m := range quotedHost().FindAllStringSubmatch(strings.ToLower(routers[router]["rule"]), -1) {
 				blocked[m[1]] = true
