@@ -15,7 +15,7 @@ type writeCounter interface{ Written(pod string) int64 }
 var _ writeCounter = (*runc.Driver)(nil)
 
 func (a *Agent) newActivityReporter() *projectactivity.Reporter {
-	return &projectactivity.Reporter{Network: a.dataplane, Usage: a.driver.Usage, Written: a.podWritten}
+	return &projectactivity.Reporter{Network: a.dataplane, Usage: a.driver.Usage, Written: a.podWritten, Logs: a.driver.Logs}
 }
 
 func (a *Agent) podWritten(pod string) int64 {

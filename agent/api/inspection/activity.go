@@ -163,6 +163,7 @@ func addActivity(sum *release.ProjectActivity, report *skeinv1.ProjectActivityRe
 		service.Neighbors = sortedUnion(service.Neighbors, part.GetNeighbors())
 		service.CPU += time.Duration(part.GetCpuNs())
 		service.Written += part.GetWrittenBytes()
+		service.LastLog = max(service.LastLog, part.GetLastLogUnixNano())
 		sum.Services[name] = service
 	}
 }

@@ -34,6 +34,7 @@ type Reporter struct {
 	Usage   func(ctx context.Context, pods ...string) ([]container.Usage, error)
 	// Written returns the bytes that a Pod has written to storage.
 	Written func(pod string) int64
+	Logs    func(context.Context, container.ID, container.LogOptions, func(container.LogLine) error) error
 
 	mu    sync.Mutex      // held during a scan, so that callers share it
 	scans map[string]scan // by namespace
@@ -87,7 +88,9 @@ func (r *Reporter) addRunning(ctx context.Context, out services, req *skeinv1.Pr
 		return fmt.Errorf("read CPU usage: %w", err)
 	}
 	for _, u := range usage {
-		out.get(pods[u.ID.Pod]).CpuNs += u.CPU.Nanoseconds()
+		service := out.get(pods[u.ID.Pod])
+		service.CpuNs += u.CPU.Nanoseconds()
+		service.LastLogUnixNano = max(service.GetLastLogUnixNano(), r.lastLogged(ctx, u.ID))
 	}
 	for uid, name := range pods {
 		out.get(name).WrittenBytes += r.Written(uid)
@@ -102,6 +105,15 @@ func (r *Reporter) addRunning(ctx context.Context, out services, req *skeinv1.Pr
 		out.get(name).Neighbors = c.Neighbors
 	}
 	return nil
+}
+
+// lastLogged returns the time of a container's last line in Unix nanoseconds, or 0.
+func (r *Reporter) lastLogged(ctx context.Context, id container.ID) (at int64) {
+	_ = r.Logs(ctx, id, container.LogOptions{Tail: 1}, func(line container.LogLine) error { // it may have been removed
+		at = line.Time.UnixNano()
+		return nil
+	})
+	return at
 }
 
 func (r *Reporter) contacts(namespace string) (map[string]dataplane.Contacts, error) {

@@ -40,9 +40,16 @@ func TestPolling(t *testing.T) {
 			return []container.Usage{{ID: container.ID{Pod: "a"}, CPU: 1}, {ID: container.ID{Pod: "b"}, CPU: 2}}, nil
 		}
 
+		r.Logs = func(_ context.Context, id container.ID, _ container.LogOptions, send func(container.LogLine) error) error {
+			if id.Pod != "a" {
+				return container.ErrNotFound
+			}
+			return send(container.LogLine{Time: time.Unix(0, 5)})
+		}
+
 		req := &skeinv1.ProjectActivityRequest{ClosureUid: "c", ClosureVersion: 7, Pods: map[string]string{"a": "web", "b": "web"}}
 		want := &skeinv1.ProjectActivityResponse{Partial: true, Services: services{
-			"web": {Served: []int32{80}, CpuNs: 3, WrittenBytes: 20},
+			"web": {Served: []int32{80}, CpuNs: 3, WrittenBytes: 20, LastLogUnixNano: 5},
 			"job": {Blocked: map[string]int64{"example.com": 3}},
 		}}
 		for range 10 {

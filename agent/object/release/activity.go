@@ -27,6 +27,8 @@ type ServiceActivity struct {
 	// These counters of the running containers show progress. They fall when a container exits.
 	CPU     time.Duration
 	Written int64 // bytes, to storage
+	// LastLog is the time of the newest line in their logs, in Unix nanoseconds on that node's clock.
+	LastLog int64
 }
 
 // BlockedServers returns the sorted servers that any service could not reach.

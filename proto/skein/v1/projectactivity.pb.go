@@ -142,14 +142,15 @@ func (x *ProjectActivityResponse) GetPartial() bool {
 }
 
 type ProjectServiceActivity struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Blocked       map[string]int64       `protobuf:"bytes,1,rep,name=blocked,proto3" json:"blocked,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // connections and look-ups, by server
-	Served        []int32                `protobuf:"varint,2,rep,packed,name=served,proto3" json:"served,omitempty"`                                                                      // TCP ports with connections from outside the Pod
-	Neighbors     []string               `protobuf:"bytes,3,rep,name=neighbors,proto3" json:"neighbors,omitempty"`                                                                        // servers in other projects
-	CpuNs         int64                  `protobuf:"varint,4,opt,name=cpu_ns,json=cpuNs,proto3" json:"cpu_ns,omitempty"`
-	WrittenBytes  int64                  `protobuf:"varint,5,opt,name=written_bytes,json=writtenBytes,proto3" json:"written_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Blocked         map[string]int64       `protobuf:"bytes,1,rep,name=blocked,proto3" json:"blocked,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // connections and look-ups, by server
+	Served          []int32                `protobuf:"varint,2,rep,packed,name=served,proto3" json:"served,omitempty"`                                                                      // TCP ports with connections from outside the Pod
+	Neighbors       []string               `protobuf:"bytes,3,rep,name=neighbors,proto3" json:"neighbors,omitempty"`                                                                        // servers in other projects
+	CpuNs           int64                  `protobuf:"varint,4,opt,name=cpu_ns,json=cpuNs,proto3" json:"cpu_ns,omitempty"`
+	WrittenBytes    int64                  `protobuf:"varint,5,opt,name=written_bytes,json=writtenBytes,proto3" json:"written_bytes,omitempty"`
+	LastLogUnixNano int64                  `protobuf:"varint,6,opt,name=last_log_unix_nano,json=lastLogUnixNano,proto3" json:"last_log_unix_nano,omitempty"` // of the newest line of a running container; 0 if there is none
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ProjectServiceActivity) Reset() {
@@ -217,6 +218,13 @@ func (x *ProjectServiceActivity) GetWrittenBytes() int64 {
 	return 0
 }
 
+func (x *ProjectServiceActivity) GetLastLogUnixNano() int64 {
+	if x != nil {
+		return x.LastLogUnixNano
+	}
+	return 0
+}
+
 var File_skein_v1_projectactivity_proto protoreflect.FileDescriptor
 
 const file_skein_v1_projectactivity_proto_rawDesc = "" +
@@ -236,13 +244,14 @@ const file_skein_v1_projectactivity_proto_rawDesc = "" +
 	"\apartial\x18\x02 \x01(\bR\apartial\x1a]\n" +
 	"\rServicesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x126\n" +
-	"\x05value\x18\x02 \x01(\v2 .skein.v1.ProjectServiceActivityR\x05value:\x028\x01\"\x8f\x02\n" +
+	"\x05value\x18\x02 \x01(\v2 .skein.v1.ProjectServiceActivityR\x05value:\x028\x01\"\xbc\x02\n" +
 	"\x16ProjectServiceActivity\x12G\n" +
 	"\ablocked\x18\x01 \x03(\v2-.skein.v1.ProjectServiceActivity.BlockedEntryR\ablocked\x12\x16\n" +
 	"\x06served\x18\x02 \x03(\x05R\x06served\x12\x1c\n" +
 	"\tneighbors\x18\x03 \x03(\tR\tneighbors\x12\x15\n" +
 	"\x06cpu_ns\x18\x04 \x01(\x03R\x05cpuNs\x12#\n" +
-	"\rwritten_bytes\x18\x05 \x01(\x03R\fwrittenBytes\x1a:\n" +
+	"\rwritten_bytes\x18\x05 \x01(\x03R\fwrittenBytes\x12+\n" +
+	"\x12last_log_unix_nano\x18\x06 \x01(\x03R\x0flastLogUnixNano\x1a:\n" +
 	"\fBlockedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012t\n" +

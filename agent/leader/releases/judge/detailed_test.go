@@ -21,6 +21,7 @@ type moment struct {
 	cpu        map[string]time.Duration
 	written    map[string]int64
 	blocked    map[string]string // the server
+	logs       string            // the service that logs a line
 	requestCPU time.Duration     // of web, for the observer's request
 }
 
@@ -77,6 +78,9 @@ func (m *moment) observation(counters map[string]release.ServiceActivity) Observ
 	for service, c := range counters {
 		c.CPU += m.cpu[service] + 5*time.Millisecond
 		c.Written += m.written[service]
+		if m.logs == service {
+			c.LastLog++
+		}
 		if server := m.blocked[service]; server != "" {
 			c.Blocked = map[string]int64{server: c.Blocked[server] + 4} // two types of address in two search domains
 		}
@@ -233,6 +237,29 @@ func TestUsersCheck(t *testing.T) {
 		"503 at first":            {rules: proven, change: all(responds(200, true), during(0, 80, responds(503, false))), want: passes(95, "")},
 		"passes only now":         {rules: unproven, change: responds(200, true), want: passes(15, "")},
 		"passes in no version":    {rules: unproven, change: responds(404, false), want: outcome{release.VerdictAborted, "", 60, "in either version"}},
+	} {
+		t.Run(name, s.run)
+	}
+}
+
+func TestProgressInTheLog(t *testing.T) {
+	logs := func(service string) func(*moment) { return func(m *moment) { m.logs = service } }
+	migrates := func(m *moment) {
+		m.worker.IsJob = true
+		m.worker.Running = true
+		m.worker.Waiting = "it has not finished"
+	}
+	starts := all(notListening, func(m *moment) { m.web.Running = true })
+	failsIfIdle := func(r *Rules) { r.IdleTime = 40 * time.Second }
+	stalled := fails(100, "after 1m40s (trial.deadline)")
+
+	for name, s := range map[string]story{
+		"migration":            {change: all(migrates, every(20, logs("worker"))), want: isTooSlow},
+		"silent migration":     {change: migrates, want: stalled},
+		"logs only at first":   {change: all(migrates, during(0, 50, logs("worker"))), want: stalled},
+		"another service logs": {change: all(migrates, logs("db")), want: stalled},
+		"migrates at start":    {rules: failsIfIdle, change: all(starts, every(20, logs("web"))), want: isTooSlow},
+		"falls silent":         {rules: failsIfIdle, change: all(starts, during(0, 20, logs("web"))), want: fails(60, "idle for 40s")},
 	} {
 		t.Run(name, s.run)
 	}

@@ -3,7 +3,6 @@
 package judge
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -67,7 +66,8 @@ func (w *stopwatch) read(now time.Duration) time.Duration {
 func New(rules Rules) *Judge {
 	return &Judge{
 		rules: rules, services: map[string]*record{}, differences: map[string]*pending{},
-		progress: progress{spans: map[string][]span{}}, blocks: blocks{series: map[attempt]*series{}},
+		progress: progress{spans: map[string][]span{}, logged: map[string]time.Duration{}},
+		blocks:   blocks{series: map[attempt]*series{}},
 	}
 }
 
@@ -171,13 +171,21 @@ func (j *Judge) await(o Observation, failing []failingCheck) Result {
 		}
 	}
 
+	logging := slices.IndexFunc(failing, func(c failingCheck) bool { return j.logsProgress(o, c.Service) })
 	switch {
 	case o.Elapsed < j.rules.Deadline:
 		return Result{Service: first.Service, Reason: first.Reason, Failing: true}
 	case working >= 0:
 		return j.tooSlow(o, failing[working])
+	case logging >= 0:
+		return j.tooSlow(o, failing[logging])
 	}
-	first.Reason = fmt.Sprintf("after %s, %s", j.rules.Deadline, first.Reason)
+
+	limit := j.rules.Deadline.String()
+	if !j.rules.Moved { // a move has no such option
+		limit += " (trial.deadline)"
+	}
+	first.Reason = "after " + limit + ", " + first.Reason
 	return first.Result
 }
 

@@ -34,6 +34,8 @@ type span struct {
 type progress struct {
 	last  *Sample
 	spans map[string][]span // within progressWindow, by service
+	// logged has the last sample at which each service's log had grown.
+	logged map[string]time.Duration
 }
 
 func (p *progress) add(o Observation) {
@@ -64,10 +66,22 @@ func (p *progress) addSpans(from, to Sample) {
 
 		s := span{end: to.At, length: to.At - from.At, cpu: max(after.CPU-before.CPU, 0), written: max(after.Written-before.Written, 0)}
 		p.spans[service] = append(p.spans[service], s)
+		if after.LastLog > before.LastLog {
+			p.logged[service] = to.At
+		}
 	}
 }
 
-func (p *progress) forget(service string) { delete(p.spans, service) }
+func (p *progress) forget(service string) {
+	delete(p.spans, service)
+	delete(p.logged, service)
+}
+
+// hasLoggedSince reports whether the log of a service has grown after a time.
+func (p *progress) hasLoggedSince(service string, since time.Duration) bool {
+	at, logged := p.logged[service]
+	return logged && at > since
+}
 
 // sum returns the work of a service within progressWindow, and for how much of that it has used the CPU.
 func (p *progress) sum(service string) (total span, busy time.Duration) {
@@ -107,15 +121,22 @@ func (s span) usesCPU() bool { return s.cpu.Seconds() >= minCPUShare*s.length.Se
 // progresses reports whether a service is working, or a server for which it may be waiting, as the
 // database is during a migration.
 func (j *Judge) progresses(o Observation, service string) bool {
-	mayCrashAgain := func(service string) bool {
-		r := j.services[service]
-		return r != nil && o.Elapsed < r.provenAt
-	}
-
-	if service == "" || mayCrashAgain(service) {
+	if service == "" || j.mayCrashAgain(o, service) {
 		return false
 	}
-	return slices.ContainsFunc(o.withServers(service), func(s Service) bool { return !mayCrashAgain(s.Name) && j.progress.isWorking(s) })
+	return slices.ContainsFunc(o.withServers(service), func(s Service) bool { return !j.mayCrashAgain(o, s.Name) && j.progress.isWorking(s) })
+}
+
+// logsProgress reports whether a service that is still starting has logged in the last third of its time. A
+// retry loop logs too, so this only keeps a version from being blamed at the deadline.
+func (j *Judge) logsProgress(o Observation, service string) bool {
+	starting := !o.service(service).Up() && !j.mayCrashAgain(o, service)
+	return starting && j.progress.hasLoggedSince(service, o.Elapsed-j.rules.Deadline/3)
+}
+
+func (j *Judge) mayCrashAgain(o Observation, service string) bool {
+	r := j.services[service]
+	return r != nil && o.Elapsed < r.provenAt
 }
 
 func (j *Judge) tooSlow(o Observation, c failingCheck) Result {

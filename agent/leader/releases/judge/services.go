@@ -102,7 +102,7 @@ func (j *Judge) checkService(o Observation, s Service) Result {
 	return Result{}
 }
 
-// hangs reports whether a service has neither opened its ports nor done any work for Rules.IdleTime. A
+// hangs reports whether a service has not opened its ports, worked or logged for Rules.IdleTime. A
 // health check that has not used up its retries keeps its time.
 func (j *Judge) hangs(o Observation, s Service, supported bool) bool {
 	r := j.services[s.Name]
@@ -116,7 +116,8 @@ func (j *Judge) hangs(o Observation, s Service, supported bool) bool {
 	}
 
 	idleFor := r.idle.read(o.Elapsed)
-	return idleFor >= j.rules.IdleTime && !awaitsCheck
+	logs := j.progress.hasLoggedSince(s.Name, o.Elapsed-j.rules.IdleTime)
+	return idleFor >= j.rules.IdleTime && !awaitsCheck && !logs
 }
 
 // staysUnhealthy reports whether a health check still fails after it has had the chance to pass. A
