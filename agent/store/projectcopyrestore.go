@@ -42,6 +42,53 @@ func (s *Store) RestoreKept(ctx context.Context, by Writer, saved *manifest.Save
 	return set.results()[0].Warnings, nil
 }
 
+// A RestoredCopy is a namespace into which a restore writes the objects of another one.
+type RestoredCopy struct {
+	Namespace, Source string
+	AllowEgress       bool
+	Created           bool // by this restore
+	DryRun            bool
+}
+
+// IsolateCopy limits the egress of a restored copy like that of a preview. A namespace with a project of its
+// own cannot be isolated, so it is refused unless egress is allowed.
+func (s *Store) IsolateCopy(ctx context.Context, c RestoredCopy) error {
+	return s.transact(ctx, func() ([]*logv1.Op, error) {
+		row, exists := s.state().Get(namespaceKey(c.Namespace))
+		if !exists && c.DryRun {
+			return nil, nil
+		}
+		if !exists {
+			return nil, errorf(Conflict, "try again", "namespace %q has just been deleted", c.Namespace)
+		}
+
+		record, version, err := object.ProjectCopyOf(s.state(), c.Namespace)
+		if err != nil {
+			return nil, err
+		}
+
+		inUse := record == nil && !c.Created && s.checkCopyTarget(c.Namespace) != nil
+		switch {
+		case inUse && c.AllowEgress:
+			return nil, nil
+		case inUse:
+			return nil, errorf(Refused, "restore into a new namespace; or add --allow-egress, with which the copy can reach "+c.Source+" and the outside",
+				"namespace %s is in use and is not a copy, so the restored workloads cannot be isolated%s", c.Namespace, nothingChanged)
+		case c.DryRun:
+			return nil, nil
+		case record == nil:
+			record = &cluster.ProjectCopy{ObjectMeta: s.newCopyMeta("", c.Namespace), Source: c.Source, NamespaceUID: row.UID, OwnsNamespace: c.Created}
+		}
+
+		if record.Source != c.Source {
+			record.Source = c.Source
+			record.SourceUID = "" // the tokens of the earlier source must not read this data
+		}
+		record.AllowEgress = c.AllowEgress
+		return s.putCopy(record, version)
+	})
+}
+
 // restoreCopy adjusts the restore of a namespace that was a copy when it was saved, or is one now. It
 // never sets an expiry, because a backup must not be able to delete anything.
 func (s *Store) restoreCopy(w *write, saved *manifest.Saved) error {

@@ -27,7 +27,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/object/storage/backup"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -49,10 +49,37 @@ func (r *restore) checkCopy() error {
 		return backend.BadRequest("a copy of namespace %s needs another name", from)
 	case from == ingress.SystemNamespace || into == ingress.SystemNamespace:
 		return backend.BadRequest("namespace %s cannot be part of a copy", ingress.SystemNamespace)
-	case !r.supports(backup.FormatRestoring): // an older leader would restore the original
+	case !r.supports(cluster.FormatProjectCopy): // an older node would not isolate it
 		return refuse(`upgrade every node ("skein get nodes -o wide" shows their versions)`, "a restore into another namespace requires a newer cluster version; nothing was changed")
 	}
 	return nil
+}
+
+// writeFirst writes the objects that precede the workloads. A copy is isolated as soon as its namespace
+// exists.
+func (r *restore) writeFirst(ctx context.Context, saved []*manifest.Saved) error {
+	if !r.isCopy() {
+		return r.write(ctx, saved)
+	}
+
+	next := 1 + slices.IndexFunc(saved, func(s *manifest.Saved) bool { return s.Kind.Name == object.KindNamespace })
+	if err := r.write(ctx, saved[:next]); err != nil {
+		return err
+	}
+	if err := r.isolateCopy(ctx); err != nil {
+		return err
+	}
+	return r.write(ctx, saved[next:])
+}
+
+func (r *restore) isolateCopy(ctx context.Context) error {
+	if !r.isCopy() {
+		return nil
+	}
+	return r.Store.IsolateCopy(ctx, store.RestoredCopy{
+		Namespace: r.req.GetInto(), Source: r.req.GetNamespace(), AllowEgress: r.req.GetAllowEgress(),
+		Created: r.created[state.Key{Kind: object.KindNamespace, Name: r.req.GetInto()}], DryRun: r.dryRun,
+	})
 }
 
 // shareImage gives the copy an image that only the original's namespace can use.
@@ -104,6 +131,9 @@ func (r *restore) selectCopy() error {
 	}
 	for _, b := range all[*cluster.BackupSchedule](r.objects) {
 		c.notes = append(c.notes, "left out backup schedule "+b.Name+": it backs up the original")
+	}
+	if !r.req.GetAllowEgress() {
+		c.notes = append(c.notes, "isolated namespace "+c.into+": it can reach neither "+c.from+" nor the outside; to allow the outside, add --allow-egress")
 	}
 	r.objects = out
 	r.out.Into = c.into
@@ -263,6 +293,9 @@ func (c *copier) workloadExclusion(obj object.Object) string {
 		if !p.AllowedBy(c.target) {
 			return fmt.Sprintf("namespace %s does not allow %s", c.into, p.Description())
 		}
+		if p.Policy == object.AnnotationPrivileged {
+			return "it could bypass the isolation with " + p.Description()
+		}
 	}
 	return ""
 }
@@ -282,6 +315,8 @@ func (c *copier) confine(obj object.Object) (changes []string) {
 	switch obj := obj.(type) {
 	case *corev1.Namespace:
 		changes = confineNamespace(obj)
+		delete(obj.Annotations, core.AnnotationCopyOf) // the original may be a copy itself
+		delete(obj.Annotations, core.AnnotationExpires)
 		c.target = obj
 	case *corev1.Service:
 		changes = confineService(obj)

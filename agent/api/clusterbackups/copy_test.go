@@ -149,6 +149,45 @@ func TestCopyTakesNothingFromTheOriginal(t *testing.T) {
 	}
 }
 
+func TestCopyIsIsolated(t *testing.T) {
+	w := startShop(t)
+	b := w.mustExport("")
+	w.MustApply(`{apiVersion: v1, kind: Namespace, metadata: {name: prepared}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: own, namespace: prepared}}`)
+
+	for _, into := range []string{"new", "prepared"} {
+		for _, allowEgress := range []bool{false, true, false} {
+			w.mustRestore(b, &request{Phase: prepare, Namespace: "shop", Into: into, AllowEgress: allowEgress})
+
+			record, _, err := object.ProjectCopyOf(w.Consensus.Store(), into)
+			if err != nil || record == nil || record.Source != "shop" || record.AllowEgress != allowEgress || record.Expiry != nil {
+				t.Fatalf("namespace %s has the record %+v (%v), want a lasting copy of shop with AllowEgress = %v", into, record, err, allowEgress)
+			}
+			if _, limited := w.Consensus.Store().Get(object.EgressLimitKey(into)); !limited {
+				t.Errorf("namespace %s has no egress limit", into)
+			}
+		}
+	}
+}
+
+func TestCopyIntoAnotherProjectNeedsAllowEgress(t *testing.T) {
+	w := startShop(t)
+	b := w.mustExport("")
+	w.MustApply(`{apiVersion: v1, kind: Namespace, metadata: {name: blog}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: site, namespace: blog}, spec: {ports: [{port: 80}]}}`)
+
+	if _, err := w.restore(b, &request{Phase: plan, Namespace: "shop", Into: "blog"}); !strings.Contains(fmt.Sprint(err), "cannot be isolated") {
+		t.Errorf("got %v, want a refusal", err)
+	}
+
+	w.mustRestore(b, &request{Phase: prepare, Namespace: "shop", Into: "blog", AllowEgress: true})
+	if _, limited := w.Consensus.Store().Get(object.EgressLimitKey("blog")); limited {
+		t.Error("the restore has limited the egress of the other project")
+	}
+}
+
 func TestCopyPassesAdmission(t *testing.T) {
 	w := startShop(t)
 	b := w.mustExport("")

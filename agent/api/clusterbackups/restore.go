@@ -114,7 +114,7 @@ func (r *restore) run(ctx context.Context) (err error) {
 		if err := r.nameImages(ctx); err != nil {
 			return err
 		}
-		if err := r.write(ctx, saved[:late]); err != nil {
+		if err := r.writeFirst(ctx, saved[:late]); err != nil {
 			return err
 		}
 		return r.restoreGuards(ctx)
@@ -346,6 +346,9 @@ func (r *restore) prepareClaims() {
 
 // plan validates all objects, and reports the images to import and the nodes for the data.
 func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
+	if err := r.isolateCopy(ctx); err != nil {
+		return err
+	}
 	if err := r.write(ctx, saved); err != nil {
 		return err
 	}

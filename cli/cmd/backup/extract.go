@@ -32,7 +32,7 @@ type extractOptions struct {
 }
 
 // clusterOnlyFlags are the flags of "skein backup restore" that do not apply to --path.
-var clusterOnlyFlags = []string{"into", "skip-existing", "dry-run", "no-verify", "no-wait", "timeout"}
+var clusterOnlyFlags = []string{"into", "allow-egress", "skip-existing", "dry-run", "no-verify", "no-wait", "timeout"}
 
 func parseExtractOptions(c *cli.Context) (*extractOptions, error) {
 	const example = "for example, --path data:uploads/logo.png --to ."

@@ -58,7 +58,8 @@ skein backup restore backups/ --passphrase-file backup.pass \
 			&cli.StringFlag{Name: "from", Usage: "backup `ID` or a unique prefix of it (default: the newest backup)"},
 			encryption.PassphraseFlag("that the backup was created with"),
 			&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the age secret key of one of the backup's recipients"},
-			&cli.StringFlag{Name: "into", Usage: "restore a copy of one namespace as `NAMESPACE`, without its host names, published ports and privileges"},
+			&cli.StringFlag{Name: "into", Usage: "restore a copy of one namespace as `NAMESPACE`, isolated and without its host names, published ports and privileges"},
+			&cli.BoolFlag{Name: "allow-egress", Usage: "with --into, let the copy connect to everything but the original's Pods"},
 			&cli.StringFlag{Name: "path", Usage: "restore nothing to a cluster, and copy `CLAIM:PATH` to this computer; PATH is relative to the volume's root"},
 			&cli.StringFlag{Name: "to", Usage: "with --path, the name of the copy, or a `LOCAL` directory to create it in"},
 			&cli.BoolFlag{Name: "replace", Usage: "overwrite existing objects, images and data; replaced data is kept for up to seven days. With --path, overwrite local files, which are not kept"},
@@ -290,6 +291,8 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLoca
 		return nil, clierr.Usage("", "--replace and --skip-existing cannot be used together")
 	case c.IsSet("into") && c.String("into") == "":
 		return nil, clierr.Usage("", "--into requires a namespace name")
+	case c.Bool("allow-egress") && !c.IsSet("into"):
+		return nil, clierr.Usage("", "--allow-egress requires --into")
 	}
 	chosen, err := openChosenBackup(s, c, location, keys)
 	if err != nil {
@@ -302,6 +305,7 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLoca
 		Missing: chosen.missingInScope(), MissingImages: chosen.missingImages(),
 	}}
 	r.start.Into = c.String("into")
+	r.start.AllowEgress = c.Bool("allow-egress")
 	if r.start.GetInto() != "" {
 		r.start.Namespace = cmp.Or(r.start.GetNamespace(), record.Namespace)
 		if r.start.GetNamespace() == "" {

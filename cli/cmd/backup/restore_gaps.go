@@ -157,6 +157,9 @@ func (r *clusterRestore) restoreCommand(c *cli.Context, flags ...string) string 
 			args = append(args, "--"+flag, value)
 		}
 	}
+	if c.Bool("allow-egress") {
+		args = append(args, "--allow-egress")
+	}
 	command := "skein backup restore"
 	for _, arg := range args {
 		command += " " + textutil.ShellQuote(arg)

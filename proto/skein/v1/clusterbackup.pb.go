@@ -1186,6 +1186,7 @@ type RestoreClusterStart struct {
 	Into string `protobuf:"bytes,7,opt,name=into,proto3" json:"into,omitempty"`
 	// The step of RESTORE_PHASE_WORKLOADS to run, starting with 1. 0 runs all steps.
 	Step            int32    `protobuf:"varint,8,opt,name=step,proto3" json:"step,omitempty"`
+	AllowEgress     bool     `protobuf:"varint,20,opt,name=allow_egress,json=allowEgress,proto3" json:"allow_egress,omitempty"`            // the copy may connect to everything but the original's Pods
 	ClusterId       string   `protobuf:"bytes,60,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`                   // of the cluster that created the backup
 	RestoredFrom    []string `protobuf:"bytes,61,rep,name=restored_from,json=restoredFrom,proto3" json:"restored_from,omitempty"`          // as in the ExportStart of the backup
 	BackupNamespace string   `protobuf:"bytes,62,opt,name=backup_namespace,json=backupNamespace,proto3" json:"backup_namespace,omitempty"` // the namespace of the backup; empty if it has the whole cluster
@@ -1281,6 +1282,13 @@ func (x *RestoreClusterStart) GetStep() int32 {
 		return x.Step
 	}
 	return 0
+}
+
+func (x *RestoreClusterStart) GetAllowEgress() bool {
+	if x != nil {
+		return x.AllowEgress
+	}
+	return false
 }
 
 func (x *RestoreClusterStart) GetClusterId() string {
@@ -2827,7 +2835,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\adamaged\x18\x05 \x03(\v2\x16.skein.v1.DamagedClaimR\adamaged\"b\n" +
 	"\x15RestoreClusterRequest\x123\n" +
 	"\x05start\x18\x01 \x01(\v2\x1d.skein.v1.RestoreClusterStartR\x05start\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\xdd\x03\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\x80\x04\n" +
 	"\x13RestoreClusterStart\x12,\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x16.skein.v1.RestorePhaseR\x05phase\x12\x1b\n" +
 	"\tbackup_id\x18\x02 \x01(\tR\bbackupId\x12\x1c\n" +
@@ -2836,7 +2844,8 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\rskip_existing\x18\x05 \x01(\bR\fskipExisting\x12.\n" +
 	"\x06groups\x18\x06 \x03(\v2\x16.skein.v1.RestoreGroupR\x06groups\x12\x12\n" +
 	"\x04into\x18\a \x01(\tR\x04into\x12\x12\n" +
-	"\x04step\x18\b \x01(\x05R\x04step\x12\x1d\n" +
+	"\x04step\x18\b \x01(\x05R\x04step\x12!\n" +
+	"\fallow_egress\x18\x14 \x01(\bR\vallowEgress\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18< \x01(\tR\tclusterId\x12#\n" +
 	"\rrestored_from\x18= \x03(\tR\frestoredFrom\x12)\n" +
