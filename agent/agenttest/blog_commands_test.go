@@ -96,17 +96,6 @@ func TestUndoKeepsManualSettings(t *testing.T) {
 	})
 }
 
-func TestRolledBackPullIsForgottenAfterDown(t *testing.T) {
-	inBlog(t, func(b *blog) {
-		b.moveTag(flawMark + shopWorker)
-		b.expectExit(b.launchApply(b.ci, "1", "--pull"), exitRolledBack, "rolled back: web, worker")
-		b.manage("down")
-
-		b.deploy("1")
-		b.expectPost()
-	})
-}
-
 func TestReleaseLargerThanOneStoredObject(t *testing.T) {
 	if !testtier.Size(false, false, true) {
 		t.Skip("it takes several seconds, so only the long tier runs it")

@@ -14,8 +14,11 @@ func (b *blog) disableRollbackOfWeb() {
 func TestHintReturnsTheCodeOfAFailedRelease(t *testing.T) {
 	inBlog(t, func(b *blog) {
 		b.disableRollbackOfWeb()
-		failure := b.expectExit(b.launchApply(b.owner, "2"+flawMark+shopWeb), exitPending)
+		b.source.Files["conf.d/site"] = flawMark + shopWeb
+		failure := b.expectExit(b.launchApply(b.owner, "1"), exitPending)
 		b.store("db", "newer")
+
+		b.source.Files["conf.d/site"] = "0"
 		b.deploy("3")
 		b.deploy("4")
 
@@ -25,17 +28,27 @@ func TestHintReturnsTheCodeOfAFailedRelease(t *testing.T) {
 	})
 }
 
+func TestNoHintReturnsOnlyTheCodeAfterAMigration(t *testing.T) {
+	inBlog(t, func(b *blog) {
+		b.disableRollbackOfWeb()
+		failure := b.expectExit(b.launchApply(b.owner, "2"+flawMark+shopWeb), exitPending, "to return to the earlier code and data")
+		if strings.Contains(failure, "keep the data") {
+			b.test.Error("the output suggests the earlier image for the migrated data")
+		}
+	})
+}
+
 func TestHintOfFailedReleaseWithADirectory(t *testing.T) {
 	inBlog(t, func(b *blog) {
 		// The earlier version does not need a directory that the failed one has added.
 		b.override = directoryCache
-		failure := b.expectExit(b.launchApply(b.owner, "2"+flawMark+shopWeb), exitRolledBack)
+		failure := b.expectExit(b.launchApply(b.owner, "2"+flawMark+shopWeb), exitPending)
 		b.store("db", "damaged")
 		b.paste(failure, "to return to the earlier code and data", "--yes")
 		b.expectPost()
 
 		b.deploy("1")
-		failure = b.expectExit(b.launchApply(b.owner, "3"+flawMark+shopWeb), exitRolledBack, "cache was not mirrored")
+		failure = b.expectExit(b.launchApply(b.owner, "3"+flawMark+shopWeb), exitPending, "cache was not mirrored")
 		if strings.Contains(failure+b.awaitOutput("cache was not mirrored", "status"), "--data") {
 			b.test.Error("the output suggests an undo that is refused")
 		}

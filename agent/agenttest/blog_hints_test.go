@@ -175,7 +175,7 @@ func TestHintUndoesTheUndoOfARevisionWithANewVolume(t *testing.T) {
 func TestHintOfFailedReleaseKeepsItsMeaning(t *testing.T) {
 	inBlog(t, func(b *blog) {
 		b.source.Files["conf.d/site"] = flawMark + shopWeb
-		failure := b.expectExit(b.launchApply(b.owner, "2"), exitRolledBack, "sets aside all later writes")
+		failure := b.expectExit(b.launchApply(b.owner, "2"), exitPending, "sets aside all later writes")
 		b.store("db", "damaged")
 
 		b.source.Files["conf.d/site"] = "0"
@@ -191,7 +191,7 @@ func TestHintOfFailedReleaseKeepsItsMeaning(t *testing.T) {
 func TestHintOfFailedRevision(t *testing.T) {
 	inBlog(t, func(b *blog) {
 		b.pass(afterRelease)
-		b.expectExit(b.launch(b.owner, "set", "image", "deploy/db", "db=registry.test/"+b.newTag("db", flawMark+shopDB), "-n", blogName), exitRolledBack)
+		b.expectExit(b.launch(b.owner, "set", "image", "deploy/db", "db=registry.test/"+b.newTag("db", flawMark+shopDB), "-n", blogName), exitPending)
 		b.store("db", "damaged")
 
 		output := b.paste(b.run(b.owner, "status"), "to return to the earlier code and data", "--yes")

@@ -34,6 +34,8 @@ type mirrorSet struct {
 	volumes map[string]*mirroredVolume // by ID
 	// wake has an entry for each machine whose mirror process is running.
 	wake map[string]notify.Signal
+
+	cutError error // see failCuts
 }
 
 // A mirroredVolume has two kinds of content: real files, and numbered writes that stay in memory.
@@ -173,8 +175,19 @@ func (v *mirroredVolume) writable() bool {
 	return v.server != "" && !v.released && !time.Now().Before(v.pausedUntil)
 }
 
+// failCuts makes all later snapshots fail.
+func (s *mirrorSet) failCuts(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cutError = err
+}
+
 // cut takes a snapshot on each running copy that is in sync. The caller holds s.mu.
 func (s *mirrorSet) cut(v *mirroredVolume, id string, now time.Time) error {
+	if s.cutError != nil {
+		return s.cutError
+	}
+
 	files, err := readTree(v.dir)
 	if err != nil {
 		return err

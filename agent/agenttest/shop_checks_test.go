@@ -59,7 +59,7 @@ func (s *shop) checkStart(i *instance) {
 
 // checkSite checks that each router sends visitors to a port on which a working container listens.
 func (s *shop) checkSite(running []*instance) {
-	mayBeDown := len(s.releases) == 0 || s.step.revertsData || s.step.mishap.hitsNode()
+	mayBeDown := len(s.releases) == 0 || s.step.revertsData || s.step.mishap.hitsNode() || s.current.hasBrokenSite()
 	if mayBeDown {
 		return
 	}
@@ -132,6 +132,13 @@ func (s *shop) observe(allowed lineup) (lineup, string) {
 		count[i.service]++
 	}
 
+	// A version that is not rolled back leaves the old Pods that it has not replaced.
+	broken := observed[shopWeb].where(func(v version) bool { return v.breaks(shopWeb) && allowed[shopWeb].has(v) })
+	if len(broken) > 0 {
+		observed[shopWeb] = broken
+		count[shopWeb] = s.replicas
+	}
+
 	for _, part := range shopParts {
 		if observed[part] == nil {
 			observed[part] = choice{nil}
@@ -155,7 +162,7 @@ func (s *shop) readTemplates() version {
 }
 
 // unsteady returns why the cluster has not finished a step, apart from the versions, or "".
-func (s *shop) unsteady() string {
+func (s *shop) unsteady(observed lineup) string {
 	if len(s.readyNodes()) < len(s.machines) {
 		return "a node is not ready"
 	}
@@ -169,6 +176,9 @@ func (s *shop) unsteady() string {
 		if !i.isOpen() {
 			return i.String() + " is still closed (rule 12)"
 		}
+	}
+	if observed.hasBrokenSite() {
+		return s.leftOverlay()
 	}
 	return cmp.Or(s.leftOverlay(), s.siteProblem(running))
 }
@@ -330,26 +340,39 @@ func (s *shop) checkFailure(r *submission, observed lineup) {
 
 	for _, failed := range shopServices {
 		old := r.before[failed][0]
-		if len(old) > 0 && !old.breaks(failed) && observed[failed][0].breaks(failed) {
+		keepsBroken := len(old) > 0 && !old.breaks(failed) && observed[failed][0].breaks(failed)
+		if keepsBroken && !s.mayHaveMigrated(failed, old) {
 			s.fail("rule 5: %s was not rolled back", failed)
+		}
+		hasVolume := failed == shopDB || failed == shopWorker
+		if hasVolume && serviceState(r.release, failed) == "rolled back" && s.mayHaveMigrated(failed, old) {
+			s.fail("rule 5: %s was rolled back to an image that is older than its data", failed)
 		}
 		if serviceState(r.release, failed) != "rolled back" || len(r.desired[failed]) > 1 {
 			continue
 		}
 
 		desired := r.desired[failed][0]
-		hasVolume := failed == shopDB || failed == shopWorker
 		if hasVolume && !desired.breaks(failed) && !r.mishap.hitsNode() {
 			s.fail("rule 5: %s was rolled back, although it is healthy and has a volume", failed)
 		}
 		for _, stateless := range []string{shopWeb, shopMailer} {
 			sameChange := r.before[stateless][0]["image"] == old["image"] && observed[stateless][0]["image"] == desired["image"]
-			couldReturn := !r.before[stateless][0].breaks(stateless)
+			couldReturn := !r.before[stateless][0].breaks(stateless) && !s.mayHaveMigrated(stateless, old)
 			if sameChange && couldReturn && old["image"] != desired["image"] {
 				s.fail("rule 5: %s keeps the image from which %s was rolled back", stateless, failed)
 			}
 		}
 	}
+}
+
+// mayHaveMigrated reports whether the step has started a service with another image than its old one, and
+// has let that service or a migration write.
+func (s *shop) mayHaveMigrated(service string, old version) bool {
+	started := s.startedInStep()
+	hasOtherImage := func(i *instance) bool { return i.service == service && i.version["image"] != old["image"] }
+	wrote := service == shopDB || service == shopWorker || slices.ContainsFunc(started, isOf(shopMigrate))
+	return wrote && slices.ContainsFunc(started, hasOtherImage)
 }
 
 func (s *shop) startedInStep() []*instance {

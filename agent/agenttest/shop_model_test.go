@@ -301,7 +301,7 @@ func (s *shop) end() {
 			return problem
 		}
 		observed, problem = s.observe(allowed)
-		return cmp.Or(problem, s.unsteady())
+		return cmp.Or(problem, s.unsteady(observed))
 	}
 	s.await("what runs is what the history says", func() string {
 		problem := compare()

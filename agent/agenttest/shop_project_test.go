@@ -232,3 +232,6 @@ func (l lineup) mustFail() bool {
 	}
 	return false
 }
+
+// hasBrokenSite reports whether the site has a version that fails, and that was not rolled back.
+func (l lineup) hasBrokenSite() bool { return len(l[shopWeb].working(shopWeb)) < len(l[shopWeb]) }

@@ -9,7 +9,7 @@ func TestUndoToRolledBackRelease(t *testing.T) {
 	t.Parallel()
 	skipIfShort(t)
 	inShop(t, 2, func(s *shop) {
-		s.source.App = s.newTag("app", "")
+		s.source.Color = s.unique()
 		s.editFile("conf.d/site", flawMark+shopWeb)
 		s.apply(s.owner, noMishap)
 		s.repair()
@@ -54,7 +54,7 @@ func TestRollbackSparesRepairedNewService(t *testing.T) {
 		s.apply(s.owner, noMishap)
 
 		s.repair()
-		s.source.App = s.newTag("app", flawMark+shopWorker)
+		s.editFile("shared.conf", flawMark+shopWeb)
 		s.apply(s.owner, noMishap)
 	})
 }

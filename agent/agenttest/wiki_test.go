@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -19,12 +20,12 @@ import (
 // see wikiProgram. It uses the blog's namespace and commands.
 type wiki struct {
 	*blog
-	mode, deadline, trial, mounts, services string // parts of wikiFile
+	mode, deadline, trial, mounts, options, services string // parts of wikiFile
 }
 
 const wikiFile = `
 x-skein: {update: {mode: %s, window: "daily 00:00-23:59", min_age: 0, interval: 2s}, trial: {settle: 5s, deadline: %s, %s}}
-volumes: {data: {}, cache: {x-skein: {mirrored: false}}}
+volumes: {data: {}, cache: {x-skein: {mirrored: false}}, uploads: {x-skein: {writers: many}}}
 services:
   web:
     image: registry.test/wiki:1
@@ -32,6 +33,7 @@ services:
     expose: [8000]
     labels: {skein.dev/host: wiki.localhost, skein.dev/tls: "off"}
     volumes: [%s]
+    %s
   %s
 `
 
@@ -71,6 +73,8 @@ func wikiProgram(spec container.Spec) containertest.Process {
 		return containertest.Process{Runs: containertest.Forever, UDPPorts: []uint16{69}}
 	case build == "closed": // the judge ignores a sample without any CPU time
 		return containertest.Process{Runs: containertest.Forever, Usage: container.Usage{CPU: time.Millisecond}}
+	case build == "unhealthy":
+		p.Exec = func(context.Context, container.ExecSpec) (int, error) { return 1, nil }
 	case build == "overloaded":
 		serve := p.Dial
 		p.Dial = func(network, address string) (net.Conn, error) {
@@ -80,6 +84,9 @@ func wikiProgram(spec container.Spec) containertest.Process {
 			client, server := net.Pipe()
 			return client, server.Close()
 		}
+	case build == "exits", slices.Contains(spec.Env, "BROKEN=1"):
+		p.Runs = 200 * time.Millisecond
+		p.Code = 1
 	case build == "crashing":
 		p.Runs = lateFailure
 		p.Code = 2
@@ -116,7 +123,7 @@ func inWiki(t *testing.T, script func(*wiki)) {
 func (w *wiki) push(build string) { w.registry.push("wiki:1", build) }
 
 func (w *wiki) launchWith(flags ...string) *command {
-	file := w.writeFile("compose.yaml", fmt.Sprintf(wikiFile, w.mode, w.deadline, w.trial, w.mounts, w.services))
+	file := w.writeFile("compose.yaml", fmt.Sprintf(wikiFile, w.mode, w.deadline, w.trial, w.mounts, w.options, w.services))
 	return w.launch(w.owner, append([]string{"apply", "--allow", "-p", blogName, "-f", file}, flags...)...)
 }
 

@@ -221,7 +221,7 @@ func TestApplyAndStatusDescribeTheCoverage(t *testing.T) {
 		w.expectExit(w.launchWith(), 0, "an ordinary release that reverts no data", "has migrated")
 		w.awaitOutput("updates of blog protect only the code", "status")
 		w.push("500")
-		w.expectText(w.awaitOutput("only the code was rolled back", "status"), "has migrated")
-		w.awaitBuild("first")
+		w.expectText(w.awaitOutput("keeping the new version: web", "status"), "has migrated")
+		w.awaitBuild("500")
 	})
 }

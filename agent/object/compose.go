@@ -3,6 +3,8 @@ package object
 import (
 	"maps"
 	"slices"
+
+	"github.com/skein-dev/skein/agent/object/release"
 )
 
 // FormatCompose is the first stored format in which all nodes inspect images and honor the Pod
@@ -12,7 +14,7 @@ const FormatCompose = 12
 // AnnotationImageDigests, on a Pod or a Pod template, is a JSON object that maps image references
 // to the digests that the containers must run. The keys are references rather than container names,
 // so that an entry no longer applies once the container's image is edited.
-const AnnotationImageDigests = "compose.skein.dev/image-digests"
+const AnnotationImageDigests = release.AnnotationImageDigests
 
 // RequestedDigests returns the digests in AnnotationImageDigests.
 func RequestedDigests(annotations map[string]string) []string {

@@ -299,10 +299,11 @@ func (w *DataWarning) Advice() string {
 // rolloutDelay is how long after the end of a release a revision may be created that belongs to it.
 const rolloutDelay = 5 * time.Second
 
-// RollbackWarning returns the warning for a Deployment that the leader has rolled back. It returns
-// nil if there was no rollback, or if nothing can have written to a volume.
+// RollbackWarning returns the warning for a Deployment that the leader has rolled back, or has left on a
+// failed revision for the sake of its data. It returns nil if nothing can have written to a volume.
 func RollbackWarning(store *state.Store, r *Rollout) (*DataWarning, error) {
-	if r.RollbackTarget == nil || r.RollbackTarget.By != ByRollback {
+	rolledBack := r.RollbackTarget != nil && r.RollbackTarget.By == ByRollback
+	if !rolledBack && r.Hazard() == "" {
 		return nil, nil
 	}
 	own, err := HistoryOf(store, r.Deployment)
@@ -319,20 +320,24 @@ func WorkloadWarning(store *state.Store, workload Object) (*DataWarning, error) 
 		return nil, nil
 	}
 	target := kind.JSONAnnotation[RollbackTarget](workload, AnnotationRollbackTarget)
-	if target == nil || target.By != ByRollback {
+	rolledBack := target != nil && target.By == ByRollback
+	progress := KindOf(workload).Progress
+	keepsFailed := progress != nil && progress(workload, nil).Kept
+	if !rolledBack && !keepsFailed {
 		return nil, nil
 	}
 
+	var newest *Revision // that of the template
 	for _, row := range store.List(KindRevision, workload.GetNamespace(), OwnerIndex(string(workload.GetUID()))) {
 		rev, err := Decode[Revision](row)
 		if err != nil {
 			return nil, err
 		}
-		if rev.Hash() == target.Wanted {
-			return revisionWarning(store, workload, rev, &release.History{}, nil)
+		if newest == nil || rev.Spec.Number > newest.Spec.Number {
+			newest = rev
 		}
 	}
-	return nil, nil
+	return revisionWarning(store, workload, newest, &release.History{}, nil)
 }
 
 // revisionWarning returns the warning for a workload's failed revision, which may be nil. target is
@@ -397,8 +402,8 @@ func MigrationWarning(store *state.Store, h *release.History) (*DataWarning, err
 }
 
 // RunWarning returns the warning for a project whose run has failed. It returns nil unless a new
-// version has started that has a volume, or depends on a service with one. Many programs migrate their
-// database when they start.
+// version has started that may have reached data. Many programs migrate their database when they start,
+// and connect to it without declaring a dependency.
 func RunWarning(store Getter, h *release.History) *DataWarning {
 	run := h.RunOf(h.Head())
 	if run == nil || run.IsUndo() || run.Previous == 0 {
@@ -424,8 +429,9 @@ func RunWarning(store Getter, h *release.History) *DataWarning {
 	var writers []string
 	for _, step := range run.Select((*release.Step).Written) {
 		isNew := step.NewProgram || len(step.Files) > 0
-		migrates := step.IsJob() && anyData
-		reachesData := migrates || hasData(step.Service) || slices.ContainsFunc(graph[step.Service], usesData)
+		suspect := step.IsJob() || step.Problem != nil
+		mayConnect := suspect && anyData
+		reachesData := mayConnect || step.Migrated || hasData(step.Service) || slices.ContainsFunc(graph[step.Service], usesData)
 		if isNew && reachesData {
 			writers = append(writers, step.Service)
 		}

@@ -115,6 +115,15 @@ func (r *Rollout) Desired() *Revision {
 	return nil
 }
 
+// Hazard returns why the current revision has not been rolled back, if that would endanger the data.
+func (r *Rollout) Hazard() string {
+	current := r.Current()
+	if current == nil || current.Status.Failure == nil {
+		return ""
+	}
+	return current.Status.Failure.Hazard
+}
+
 // lastRequested returns the revision that the user last requested, by changing the template or by
 // an undo. The Deployment's change cause refers to it.
 func (r *Rollout) lastRequested() *Revision {

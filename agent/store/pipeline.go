@@ -54,6 +54,7 @@ func unlessFinalizing(run func(*Store, *write) error) func(*Store, *write) error
 var mutations = []step{
 	{withPods, (*Store).markKubernetesDefaults},
 	{kinds(object.KindDeployment), (*Store).defaultLiveConfig},
+	{withPods, redirectRestart},
 	{withPods, (*Store).markRolloutSource},
 	{kinds(object.KindPod), func(s *Store, w *write) error {
 		if w.before != nil {
@@ -163,4 +164,11 @@ func (s *Store) runSteps(w *write) (*logv1.Op, error) {
 		return nil, err
 	}
 	return op, s.checkCapacity(w, op)
+}
+
+func redirectRestart(_ *Store, w *write) error {
+	if w.old != nil {
+		object.RedirectRestart(w.old, w.next)
+	}
+	return nil
 }

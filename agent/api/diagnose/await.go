@@ -175,7 +175,12 @@ func (t *Reporter) Report(s Progress) error {
 
 // ProgressOf returns the current progress of an object.
 func (dg *Diagnoser) ProgressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *skeinv1.AwaitRequest) (Progress, error) {
-	s, err := dg.progressOf(kind, ref, req)
+	progress := dg.progressOf
+	if req.GetRestarted() {
+		progress = dg.restartProgress
+	}
+
+	s, err := progress(kind, ref, req)
 	for _, p := range s.unready {
 		dg.noteRestoredClaim(&s, p)
 	}
@@ -292,8 +297,11 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 		s.Done = true
 		s.ExitCode = backend.ExitFailed
 		s.Error = name + " failed: " + status.Failure
-		if status.RolledBack {
+		switch {
+		case status.RolledBack:
 			s.ExitCode = exitRolledBack
+		case status.Kept: // as for a Deployment, its Pods may still recover
+			s.ExitCode = backend.ExitPending
 		}
 		s.Hint = `for details, run "skein describe ` + name + backend.NamespaceFlag(row.Key.Namespace) + "\""
 		dg.warnAboutData(&s, obj)

@@ -290,6 +290,10 @@ func failureHint(rollout *object.Rollout) string {
 	name := "deploy/" + d.Name + backend.NamespaceFlag(d.Namespace)
 	hint := `for details, run "skein explain ` + name + "\""
 	switch failed := rollout.Desired(); {
+	case rollout.Hazard() != "":
+		return hint // an undo without the data could damage it
+	case object.IsRolledBackService(d):
+		return hint + "; to retry, apply the project again"
 	case apps.Progress(d).Reason == object.ReasonRolledBack && failed != nil:
 		return fmt.Sprintf(`%s; retry with "skein rollout undo %s --to-revision %d"`, hint, name, failed.Spec.Number)
 	case apps.Progress(d).Reason == object.ReasonRolledBack:

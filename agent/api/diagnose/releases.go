@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/releases/history"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -34,7 +35,8 @@ func (dg *Diagnoser) readDataWarning(obj object.Object) (*object.DataWarning, er
 		return object.WorkloadWarning(dg.Cfg.Consensus.Store(), obj)
 	}
 
-	if d.Annotations[object.AnnotationRollbackTarget] == "" {
+	failing := apps.Progress(d).Status == corev1.ConditionFalse
+	if d.Annotations[object.AnnotationRollbackTarget] == "" && !failing {
 		return nil, nil
 	}
 	rollout, err := dg.rollouts.RolloutOf(d)
@@ -130,8 +132,10 @@ func (dg *Diagnoser) addReleases(ctx context.Context, o *Overview, histories []*
 // failingUpdate describes an update whose new version receives visitors but fails a check. The problem
 // is transient, because the version either recovers or is rolled back, and the result has its own notice.
 func failingUpdate(h *release.History) Problem {
-	text := fmt.Sprintf("%s of %s does not pass its checks yet: %s; it is rolled back if that lasts",
-		h.Label(h.Head().Number), h.Subject(), h.Run.Review.Failing)
+	text := fmt.Sprintf("%s of %s does not pass its checks yet: %s", h.Label(h.Head().Number), h.Subject(), h.Run.Review.Failing)
+	if !h.Run.Irreversible() {
+		text += "; it is rolled back if that lasts"
+	}
 	p := projectProblem(h, "checks", text).withRemedy(h.Command("status", "-w"))
 	p.Transient = true
 	return p
@@ -184,6 +188,10 @@ func (dg *Diagnoser) addUnfinished(o *Overview, h *release.History) {
 
 // unfinishedAdvice returns the ways out of a release that has not finished.
 func unfinishedAdvice(h *release.History) string {
+	if h.RunOf(h.Head()).Irreversible() {
+		return "its data may no longer suit the earlier images, so apply a version that works"
+	}
+
 	target := h.DefaultTarget(false)
 	if target == nil || target.Outcome == release.Failed {
 		return "apply it again"

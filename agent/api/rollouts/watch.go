@@ -180,6 +180,7 @@ func (r *handler) runProgress(h *release.History) *skeinv1.ReleaseProgress {
 	if out.GetFailure() == nil {
 		return out
 	}
+	out.Failure.Irreversible = h.RunOf(h.Head()).Irreversible()
 	if warning := object.RunWarning(r.Cfg.Consensus.Store(), h); warning != nil {
 		warning = history.WithoutRefusedUndo(r.Cfg.Consensus.Store(), h.Namespace, warning)
 		out.Failure.DataWarning = warning.Text

@@ -64,6 +64,7 @@ type Pod struct {
 	Eviction    eviction
 	Replaces    string // name of the Pod that this one replaced, if known
 	Original    string // see object.ReplacedPod
+	restarted   string // see object.RestartOf
 	Cost        int32  // deletion cost; the owner removes the lowest first
 
 	// Connections is known only for a few seconds after an autoscaler scales down the Pod's owner.
@@ -80,6 +81,9 @@ func (p *Pod) Finished() bool { return p.Phase == corev1.PodSucceeded || p.Phase
 
 // Active reports whether the Pod counts towards its owner's replicas.
 func (p *Pod) Active() bool { return !p.Deleting && !p.Finished() }
+
+// Predates reports whether the Pod must be replaced for a result of object.RestartOf.
+func (p *Pod) Predates(restart string) bool { return restart != "" && p.restarted != restart }
 
 // Fate describes what follows the end of a Pod that no built-in controller recreates.
 func (p *Pod) Fate() string {
@@ -125,6 +129,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 		out.Original = i.Original
 	}
 
+	out.restarted = p.Annotations[object.AnnotationRestarted]
 	out.Exclusive = core.Exclusive(p.Annotations)
 	if out.Exclusive {
 		out.ExclusiveIn = exclusiveKey(p)

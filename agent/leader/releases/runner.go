@@ -74,6 +74,7 @@ func (r *runner) takeTurn(ctx context.Context) (turn, error) {
 		return turn{}, err
 	}
 	seen.Paused = h.Pending() != nil || r.conflicts.HasSuccessor(h.Namespace, r.id)
+	seen.SnapshotFailure = history.SnapshotFailure(h.Numbered(h.Run.Number - 1))
 	if h.Trial.Active() {
 		seen.Paused = !h.Trial.RunsVersion() || h.Trial.Resuming
 		plan.DeferToTrial(h.Run, seen, h.Trial.Up)

@@ -238,6 +238,7 @@ func (c *Controller) storeRelease(ctx context.Context, h *history.Copy, req chec
 		mounts := object.MountsOf(c.term.Store, d.Live...)
 		isNew := func(claim string) bool { return !mounts.Claims[claim] && slices.Contains(req.GetNewClaims(), claim) }
 		previous.Data = release.PendingData(c.term.UID(), slices.DeleteFunc(c.live.ClaimsOf(d.Live), isNew))
+		d.run.NeedsSnapshot = plan.EndangersData(d.run, previous.Images, plan.ListImages(d.Desired)) && !req.GetAllowNoSnapshot()
 		if len(d.Live.Workloads()) > 0 {
 			d.run.Previous = previous.Number
 		}

@@ -185,9 +185,10 @@ func daemonSetProgress(d *appsv1.DaemonSet, pods []*corev1.Pod) kind.Progress {
 		return kind.Progress{}
 	}
 	available := s.NumberAvailable >= s.DesiredNumberScheduled
-	rollback := daemonCondition(d, DaemonSetProgressing)
+	failure := daemonCondition(d, DaemonSetProgressing)
+	rolledBack := isDaemonSetRolledBack(d)
 	return kind.Progress{
-		Summary: DaemonSetText(d) + core.PullSuffix(pods), Failure: rollback, RolledBack: rollback != "",
-		Done: available && (rollback != "" || !updatesDaemons(d) || s.UpdatedNumberScheduled >= s.DesiredNumberScheduled),
+		Summary: DaemonSetText(d) + core.PullSuffix(pods), Failure: failure, RolledBack: rolledBack, Kept: failure != "" && !rolledBack,
+		Done: available && (rolledBack || !updatesDaemons(d) || s.UpdatedNumberScheduled >= s.DesiredNumberScheduled),
 	}
 }

@@ -16,8 +16,8 @@ import (
 
 // DaemonSet conditions. Each is present only while it applies.
 const (
-	// DaemonSetProgressing means that the desired revision failed and an earlier one is running.
-	// Its reason is [ReasonRolledBack].
+	// DaemonSetProgressing means that the desired revision failed. Its reason is [ReasonRolledBack] if an
+	// earlier one is running, and [ReasonRevFailed] if that would endanger the data.
 	DaemonSetProgressing appsv1.DaemonSetConditionType = "Progressing"
 	// DaemonSetNodesAway lists the unavailable nodes. Their Pods will be created or updated when
 	// the nodes return.
@@ -43,6 +43,10 @@ func daemonCondition(d *appsv1.DaemonSet, condType appsv1.DaemonSetConditionType
 		}
 	}
 	return ""
+}
+
+func isDaemonSetRolledBack(d *appsv1.DaemonSet) bool {
+	return slices.ContainsFunc(d.Status.Conditions, func(c appsv1.DaemonSetCondition) bool { return c.Reason == ReasonRolledBack })
 }
 
 func daemonSetHealth(d *appsv1.DaemonSet, pods func() []*corev1.Pod) kind.Health {
@@ -128,9 +132,12 @@ func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, facts kind.Facts
 	if d.Namespace != metav1.NamespaceDefault {
 		name += " -n " + d.Namespace
 	}
-	if rollback := daemonCondition(d, DaemonSetProgressing); rollback != "" {
-		e.Add("rollback", e.Now, "The update was rolled back: "+rollback,
-			fmt.Sprintf(`The rollback stays in effect until the template changes. Run "skein restart %s" to retry this template.`, name))
+	switch failure := daemonCondition(d, DaemonSetProgressing); {
+	case failure == "":
+	case isDaemonSetRolledBack(d):
+		e.Add("rollback", e.Now, "The update was rolled back: "+failure, "The rollback stays in effect until the template changes. "+retryAdvice(d.Namespace, &d.Spec.Template, name))
+	default:
+		e.Add("rollout", e.Now, "The update has failed: "+failure)
 	}
 	if held := daemonCondition(d, DaemonSetHeld); held != "" {
 		e.Add("rollout", e.Now, "The update is stuck: "+held, stuckAdvice(d, name, facts))

@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/release"
 )
 
 // explainDeployment explains a Deployment's rollouts, scaling and Pod problems.
@@ -111,8 +112,11 @@ func explainFailure(e *kind.Explanation, d *appsv1.Deployment, rev *Revision, al
 	var lines []string
 	if target != nil && target.By == ByRollback && d.Name+"-"+target.Wanted == rev.Name {
 		title = fmt.Sprintf("Revision %d was rolled back: %s", rev.Spec.Number, kind.OneLine(f.Message))
-		lines = append(lines, fmt.Sprintf(`%s runs instead until the template changes. Run "skein restart deploy/%s" to retry this template.`,
-			strings.ToUpper(revisionLabel(target.Revision, all)[:1])+revisionLabel(target.Revision, all)[1:], d.Name))
+		running := revisionLabel(target.Revision, all)
+		lines = append(lines, strings.ToUpper(running[:1])+running[1:]+" runs instead until the template changes. "+retryAdvice(d.Namespace, &d.Spec.Template, "deploy/"+d.Name))
+	}
+	if f.Hazard != "" {
+		lines = append(lines, "It was not rolled back because "+f.Hazard+".")
 	}
 	if f.Pod != "" {
 		where := ""
@@ -190,4 +194,12 @@ func stuckAdvice(set kind.Object, name string, facts kind.Facts) string {
 	}
 	return fmt.Sprintf(`Apply a fix to continue the update, or run "skein rollout undo %s --to-revision %d" to return to the last healthy revision.`,
 		name, slices.Max(healthy))
+}
+
+// retryAdvice says how to start the template of a workload that was rolled back. name selects it in a command.
+func retryAdvice(namespace string, template *corev1.PodTemplateSpec, name string) string {
+	if release.IsService(namespace, &template.ObjectMeta) {
+		return "Apply the project again to retry this template."
+	}
+	return `Run "skein restart ` + name + `" to retry this template.`
 }

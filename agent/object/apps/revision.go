@@ -127,6 +127,8 @@ type RevisionFailure struct {
 	Container string      `json:"container,omitempty"`
 	Output    []string    `json:"output,omitempty"` // last lines of output, at most ten
 	Probe     []string    `json:"probe,omitempty"`  // last probe failures, with their responses
+	// Hazard is why the workload was not rolled back, if an earlier image might damage its data.
+	Hazard string `json:"hazard,omitempty"`
 }
 
 // A RollbackTarget records that another revision runs instead of a Deployment's desired one. Either

@@ -222,6 +222,8 @@ type Progress struct {
 	Failure string // why the desired state can never be reached; empty otherwise
 	// RolledBack means that the previous revision was restored after the failure.
 	RolledBack bool
+	// Kept means that the failed revision keeps running, because the previous one could damage the data.
+	Kept bool
 }
 
 // A Finding is one item in an Explanation.

@@ -46,6 +46,14 @@ func InProject(namespace string, labels map[string]string) bool {
 	return labels[LabelProject] == namespace
 }
 
+// AnnotationImageDigests pins the images in the template of a Compose service.
+const AnnotationImageDigests = "compose.skein.dev/image-digests"
+
+// IsService reports whether a Pod template is that of a Compose service. A chart may have the project's label too.
+func IsService(namespace string, template *metav1.ObjectMeta) bool {
+	return InProject(namespace, template.Labels) && template.Annotations[AnnotationImageDigests] != ""
+}
+
 // ClosureKind describes Closures.
 func ClosureKind() *kind.Kind {
 	k := internalKind(KindClosure, "")

@@ -29,6 +29,9 @@ type Run struct {
 	// Stopped is true if all services have been stopped. Each stays so until its step is written.
 	Stopped bool `json:"stopped,omitempty"`
 
+	// NeedsSnapshot is true if no step may begin once the snapshot of the volumes has failed.
+	NeedsSnapshot bool `json:"needsSnapshot,omitempty"`
+
 	// Review is set for an update without a trial. It needs RehearsalFormat.
 	Review *Review `json:"review,omitempty"`
 
@@ -94,6 +97,10 @@ type Step struct {
 	Previous  int64    `json:"previous,omitempty"`  // replaces Run.Previous
 	Unproven  bool     `json:"unproven,omitempty"`  // that run has changed its template
 
+	// These fields are set only if the step replaces a pulled image. Each rules out a rollback.
+	Migrated bool `json:"migrated,omitempty"` // a migration has started
+	Wrote    bool `json:"wrote,omitempty"`    // the new version has started with a writable volume
+
 	State StepState `json:"state"`
 	Since time.Time `json:"since,omitzero"` // when it was last written
 	// Program identifies the template that the workload must have. It is empty while there is none.
@@ -145,6 +152,9 @@ func (s *Step) Written() bool { return !s.In(StepPending, StepPreparing) }
 
 // Returns reports whether the step is being rolled back, or has been.
 func (s *Step) Returns() bool { return s.In(StepReturning, StepRecovering, StepRolledBack) }
+
+// Irreversible reports whether the data may no longer suit the service's earlier image.
+func (s *Step) Irreversible() bool { return s.Migrated || s.Wrote }
 
 // IsJob reports whether the service runs once. Unless it is a migration, it may never end.
 func (s *Step) IsJob() bool { return s.Workload.Kind == "Job" }
@@ -228,6 +238,11 @@ func (r *Run) Active() bool { return r != nil && r.Ended.IsZero() }
 
 // IsUndo reports whether the run returns to an earlier release.
 func (r *Run) IsUndo() bool { return r.Target != 0 }
+
+// Irreversible reports whether that is true of a step that keeps its new version. r may be nil.
+func (r *Run) Irreversible() bool {
+	return r != nil && len(r.Select(func(s *Step) bool { return s.Irreversible() && s.Written() && !s.Returns() })) > 0
+}
 
 // Step returns the step of a service, or nil. The result points into r.
 func (r *Run) Step(service string) *Step {

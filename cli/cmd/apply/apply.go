@@ -76,7 +76,7 @@ skein apply -f manifests/ --prune -l app=shop`,
 			"You can edit and apply the output of \"skein get -o yaml\". The command also waits for " +
 			"Deployments that use a changed ConfigMap or Secret. On three or more nodes, it ends with a " +
 			"warning if an object would not survive the loss of a node.",
-		Flags: append(append(append(append(cmdutil.ManifestFlags(), projectflags.WithPreviewFlags(projectflags.Flags())...), projectflags.NodeFlag(), inPlaceFlag(), projectflags.PullFlag(), projectflags.TrialFlag(), projectflags.BuildFlag(), projectflags.BuilderFlag(),
+		Flags: append(append(append(append(cmdutil.ManifestFlags(), projectflags.WithPreviewFlags(projectflags.Flags())...), projectflags.NodeFlag(), inPlaceFlag(), projectflags.PullFlag(), projectflags.TrialFlag(), projectflags.NoSnapshotFlag(), projectflags.BuildFlag(), projectflags.BuilderFlag(),
 			&cli.StringSliceFlag{Name: "scale", Usage: "set the replica count for a Compose service, as `SERVICE=N`; may be repeated"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "validate and fill in defaults without changing anything"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, yaml or json; with --dry-run, print the resulting objects"},
@@ -105,7 +105,9 @@ func runApply(s *cmdutil.Session, c *cli.Context) error {
 	if c.Bool("from-docker") {
 		return runFromDocker(s, c)
 	}
-	movein.WarnIfInDocker(c.Context, projectflags.Parse(s, c))
+	if err := movein.RefuseSecondCopy(c.Context, projectflags.Parse(s, c)); err != nil {
+		return err
+	}
 
 	request, m, cluster, err := applyRequest(s, c, c.Bool("dry-run"))
 	if err != nil {

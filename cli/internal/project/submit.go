@@ -96,6 +96,7 @@ func (r *release) upload(ctx context.Context, m *manifest.Manifest, request *ske
 	submission.Id = r.reservation.ID
 	submission.Base = r.reservation.Base
 	submission.NewClaims = newClaims
+	submission.AllowNoSnapshot = r.opt.AllowNoSnapshot
 	submission.Unordered = r.reservation.Wait.Disabled && !r.opt.Trial
 	submission.Commit = convert.GitCommit(ctx, m.Project.Source)
 	if usesTrials(r.opt, m.Project) {

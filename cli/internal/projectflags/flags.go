@@ -59,6 +59,11 @@ func TrialFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "trial", Usage: "hold a Compose project's requests while the new version is checked, and undo it with its data if it fails"}
 }
 
+// NoSnapshotFlag returns the --allow-no-snapshot flag of commands that submit a release.
+func NoSnapshotFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "allow-no-snapshot", Usage: "change a Compose project's images or migrate it even if the snapshot of its volumes fails"}
+}
+
 // EnvFromClusterFlag returns the --env-from-cluster flag of commands that create a project's Pods.
 func EnvFromClusterFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "env-from-cluster", Usage: "take the Compose variables and env_files that are missing here from the project's last apply"}

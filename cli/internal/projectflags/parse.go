@@ -35,6 +35,7 @@ func Parse(s *cmdutil.Session, c *cli.Context) *options.Options {
 		InPlace:          c.Bool("in-place"),
 		Prune:            c.Bool("prune"),
 		Trial:            c.Bool("trial"),
+		AllowNoSnapshot:  c.Bool("allow-no-snapshot"),
 		Pull:             c.Bool("pull"),
 		Build:            c.Bool("build"),
 		EnvFromCluster:   c.Bool("env-from-cluster"),

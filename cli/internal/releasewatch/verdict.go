@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"connectrpc.com/connect/v2"
 
@@ -89,7 +90,7 @@ func (w *watcher) failure(ctx context.Context) error {
 	warned := false
 	if detailed := w.errs[failure.GetService()]; detailed != nil && clierr.From(detailed).Code == code {
 		errs[0] = detailed
-		warned = code == clierr.ExitRolledBack // the error of a rollback includes the warning
+		warned = code == clierr.ExitRolledBack || strings.Contains(clierr.From(detailed).Message, failure.GetDataWarning())
 	}
 
 	for _, service := range w.last.GetServices() {
@@ -119,6 +120,9 @@ func (w *watcher) nextStep(ctx context.Context) string {
 	}
 	if slices.ContainsFunc(w.last.GetServices(), func(s *skeinv1.ReleaseService) bool { return s.GetState() == statePending }) {
 		return w.ContinueHint
+	}
+	if w.last.GetFailure().GetIrreversible() {
+		return "" // only an undo with data is safe, and the warning about the data has it
 	}
 	if w.last.GetOutcome() == stateFailed && w.last.GetNumber() > 1 && !w.Undo {
 		return w.undoHint(ctx)

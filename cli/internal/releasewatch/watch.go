@@ -57,6 +57,7 @@ type watcher struct {
 	active   map[string]context.CancelFunc // by service
 	errs     map[string]error
 	results  chan result
+	slots    chan struct{} // has an element for each service whose streams are open
 }
 
 type result struct {
@@ -70,6 +71,7 @@ func Watch(ctx context.Context, opt Options) (*skeinv1.ReleaseProgress, error) {
 	w := &watcher{
 		Options: opt, start: time.Now(), followed: map[string]bool{},
 		active: map[string]context.CancelFunc{}, errs: map[string]error{}, results: make(chan result),
+		slots: make(chan struct{}, wait.MaxWaits),
 	}
 
 	scoped, cancel := context.WithCancel(ctx)
@@ -217,6 +219,15 @@ func (w *watcher) follow(ctx context.Context, service *skeinv1.ReleaseService) {
 
 	w.group.Go(func() {
 		defer cancel()
+		queued := time.Now()
+		select {
+		case w.slots <- struct{}{}:
+			defer func() { <-w.slots }()
+		case <-own.Done():
+			return
+		}
+		waiter.Timeout = max(waiter.Timeout-time.Since(queued), min(waiter.Timeout, wait.LastCheck))
+
 		workload := &skeinv1.Applied{Object: service.GetWorkload(), Awaitable: true}
 		r := result{service: service.GetName()}
 

@@ -30,6 +30,7 @@ type Waiter struct {
 	Timeout     time.Duration
 	Disabled    bool
 	scaled      bool   // only replica counts changed
+	restarted   bool   // the objects were restarted
 	deleting    bool   // waiting for deletion
 	MakesChange bool   // the wait request itself makes the change
 	OmitReady   bool   // print no result for an object that is ready from the start
@@ -45,17 +46,18 @@ func (w *Waiter) qualify(subject, text string) string {
 
 // Options holds the flags that control a wait.
 type Options struct {
-	Timeout  string // as given; empty selects the default
-	Disabled bool
-	Quiet    bool
-	Scaled   bool // only replica counts change
+	Timeout   string // as given; empty selects the default
+	Disabled  bool
+	Quiet     bool
+	Scaled    bool // only replica counts change
+	Restarted bool // the objects are restarted
 }
 
 // ParseOptions reads the flags of a command.
 func ParseOptions(c *cli.Context) Options {
 	return Options{
 		Timeout: c.String("timeout"), Disabled: c.Bool("no-wait") || c.Bool("dry-run"),
-		Quiet: c.Bool("quiet"), Scaled: c.Command.Name == "scale",
+		Quiet: c.Bool("quiet"), Scaled: c.Command.Name == "scale", Restarted: c.Command.Name == "restart",
 	}
 }
 
@@ -78,33 +80,33 @@ func (o Options) NewWaiter(s *cmdutil.Session, cluster *client.Cluster) (*Waiter
 		w = s.Redraw
 	}
 	return &Waiter{
-		Session: s, Cluster: cluster, Timeout: timeout, Disabled: o.Disabled, scaled: o.Scaled,
+		Session: s, Cluster: cluster, Timeout: timeout, Disabled: o.Disabled, scaled: o.Scaled, restarted: o.Restarted,
 		Progress: output.NewProgress(w, s.ErrTTY && !o.Quiet, s.Columns),
 	}, nil
 }
 
-// maxWaits limits the number of concurrent waits. A node allows each user 256 open streams.
-const maxWaits = 100
+// MaxWaits limits the number of concurrent waits. A node allows each user 256 open streams.
+const MaxWaits = 100
 
-// A wait that starts after the deadline is still given lastCheck to see whether its object is
+// A wait that starts after the deadline is still given LastCheck to see whether its object is
 // ready. The deadline is never extended by more than maxOverrun.
 const (
-	lastCheck  = time.Second
+	LastCheck  = time.Second
 	maxOverrun = 30 * time.Second
 )
 
-// Each calls wait for the indexes from 0 to n-1, at most maxWaits at a time, and returns the
+// Each calls wait for the indexes from 0 to n-1, at most MaxWaits at a time, and returns the
 // results. All waits share one timeout.
 func (w *Waiter) Each(n int, wait func(i int, deadline time.Time) error) []error {
 	errs := make([]error, n)
 	deadline := w.Session.Now().Add(w.Timeout)
 	var group errgroup.Group
-	group.SetLimit(maxWaits)
+	group.SetLimit(MaxWaits)
 	for i := range n {
 		group.Go(func() error {
 			itemDeadline := deadline
-			if i >= maxWaits {
-				itemDeadline = itemDeadline.Add(min(max(w.Session.Now().Add(lastCheck).Sub(deadline), 0), maxOverrun))
+			if i >= MaxWaits {
+				itemDeadline = itemDeadline.Add(min(max(w.Session.Now().Add(LastCheck).Sub(deadline), 0), maxOverrun))
 			}
 			errs[i] = wait(i, itemDeadline)
 			return nil
@@ -133,6 +135,7 @@ func (w *Waiter) All(ctx context.Context, objects []*skeinv1.Applied, gone bool)
 		return w.Follow(ctx, resource.FormatRef(object.GetObject()), deadline, func(ctx context.Context, remaining time.Duration) (AwaitStream, error) {
 			return w.Cluster.Await(ctx, &skeinv1.AwaitRequest{
 				Object: object.GetObject(), Generation: object.GetGeneration(), Gone: gone, TimeoutMs: remaining.Milliseconds(), Scaled: w.scaled, Uid: object.GetUid(),
+				Restarted: w.restarted,
 			})
 		})
 	}))

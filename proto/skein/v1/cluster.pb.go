@@ -1560,8 +1560,11 @@ type AwaitRequest struct {
 	TimeoutMs  int64                  `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 	// Only the replica count changed. Await reports the state of the Pods' revision, but does not
 	// fail because of it.
-	Scaled        bool   `protobuf:"varint,8,opt,name=scaled,proto3" json:"scaled,omitempty"`
-	Uid           string `protobuf:"bytes,9,opt,name=uid,proto3" json:"uid,omitempty"` // with gone, wait only for the object with this UID; empty matches any
+	Scaled bool   `protobuf:"varint,8,opt,name=scaled,proto3" json:"scaled,omitempty"`
+	Uid    string `protobuf:"bytes,9,opt,name=uid,proto3" json:"uid,omitempty"` // with gone, wait only for the object with this UID; empty matches any
+	// The object was restarted. If it is a Compose service that was rolled back, Await waits for the new
+	// Pods of the revision that runs.
+	Restarted     bool `protobuf:"varint,10,opt,name=restarted,proto3" json:"restarted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1636,6 +1639,13 @@ func (x *AwaitRequest) GetUid() string {
 		return x.Uid
 	}
 	return ""
+}
+
+func (x *AwaitRequest) GetRestarted() bool {
+	if x != nil {
+		return x.Restarted
+	}
+	return false
 }
 
 type AwaitResponse struct {
@@ -4461,7 +4471,7 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x12\x12\n" +
 	"\x04json\x18\x02 \x01(\fR\x04json\x12\x15\n" +
 	"\x06age_ms\x18\x03 \x01(\x03R\x05ageMs\x12\x12\n" +
-	"\x04note\x18\x04 \x01(\tR\x04note\"\xb8\x01\n" +
+	"\x04note\x18\x04 \x01(\tR\x04note\"\xd6\x01\n" +
 	"\fAwaitRequest\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x1e\n" +
 	"\n" +
@@ -4471,7 +4481,9 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"timeout_ms\x18\x04 \x01(\x03R\ttimeoutMs\x12\x16\n" +
 	"\x06scaled\x18\b \x01(\bR\x06scaled\x12\x10\n" +
-	"\x03uid\x18\t \x01(\tR\x03uid\"\xdf\x01\n" +
+	"\x03uid\x18\t \x01(\tR\x03uid\x12\x1c\n" +
+	"\trestarted\x18\n" +
+	" \x01(\bR\trestarted\"\xdf\x01\n" +
 	"\rAwaitResponse\x12\x12\n" +
 	"\x04line\x18\x01 \x01(\tR\x04line\x12\x18\n" +
 	"\asummary\x18\x02 \x01(\tR\asummary\x12\x12\n" +

@@ -1795,10 +1795,11 @@ type SubmitReleaseRequest struct {
 	Trial        *TrialOptions        `protobuf:"bytes,10,opt,name=trial,proto3" json:"trial,omitempty"` // if set, the release runs as a trial, provided that the project has data
 	// Identifies the accepted project from which the objects were derived. The value is opaque, and
 	// comes from InspectImage. Older clients send none.
-	Base          string        `protobuf:"bytes,11,opt,name=base,proto3" json:"base,omitempty"`
-	Coverage      *TrialOptions `protobuf:"bytes,12,opt,name=coverage,proto3" json:"coverage,omitempty"` // if set, the response describes an update with these options
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Base            string        `protobuf:"bytes,11,opt,name=base,proto3" json:"base,omitempty"`
+	Coverage        *TrialOptions `protobuf:"bytes,12,opt,name=coverage,proto3" json:"coverage,omitempty"`                                         // if set, the response describes an update with these options
+	AllowNoSnapshot bool          `protobuf:"varint,13,opt,name=allow_no_snapshot,json=allowNoSnapshot,proto3" json:"allow_no_snapshot,omitempty"` // the release continues if the snapshot of the volumes fails
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SubmitReleaseRequest) Reset() {
@@ -1913,6 +1914,13 @@ func (x *SubmitReleaseRequest) GetCoverage() *TrialOptions {
 		return x.Coverage
 	}
 	return nil
+}
+
+func (x *SubmitReleaseRequest) GetAllowNoSnapshot() bool {
+	if x != nil {
+		return x.AllowNoSnapshot
+	}
+	return false
 }
 
 // UpdateCoverage describes what an automatic update or a trial of a project would protect and check.
@@ -3092,6 +3100,7 @@ type ReleaseFailure struct {
 	// As in RecordReleaseResponse.
 	DataWarning   string `protobuf:"bytes,4,opt,name=data_warning,json=dataWarning,proto3" json:"data_warning,omitempty"`
 	DataHint      string `protobuf:"bytes,5,opt,name=data_hint,json=dataHint,proto3" json:"data_hint,omitempty"`
+	Irreversible  bool   `protobuf:"varint,6,opt,name=irreversible,proto3" json:"irreversible,omitempty"` // the earlier images could damage the present data
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3159,6 +3168,13 @@ func (x *ReleaseFailure) GetDataHint() string {
 		return x.DataHint
 	}
 	return ""
+}
+
+func (x *ReleaseFailure) GetIrreversible() bool {
+	if x != nil {
+		return x.Irreversible
+	}
+	return false
 }
 
 type CancelReleaseRequest struct {
@@ -3401,7 +3417,7 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\tset_aside\x18\x02 \x01(\tR\bsetAside\x12&\n" +
 	"\x0fset_aside_until\x18\x03 \x01(\x03R\rsetAsideUntil\x12/\n" +
 	"\tworkloads\x18\x04 \x03(\v2\x11.skein.v1.AppliedR\tworkloads\x12\x18\n" +
-	"\awarning\x18\x05 \x01(\tR\awarning\"\xe4\x03\n" +
+	"\awarning\x18\x05 \x01(\tR\awarning\"\x90\x04\n" +
 	"\x14SubmitReleaseRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
 	"\x05apply\x18\x02 \x01(\v2\x16.skein.v1.ApplyRequestR\x05apply\x12+\n" +
@@ -3416,7 +3432,8 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x05trial\x18\n" +
 	" \x01(\v2\x16.skein.v1.TrialOptionsR\x05trial\x12\x12\n" +
 	"\x04base\x18\v \x01(\tR\x04base\x122\n" +
-	"\bcoverage\x18\f \x01(\v2\x16.skein.v1.TrialOptionsR\bcoverage\"\x82\x03\n" +
+	"\bcoverage\x18\f \x01(\v2\x16.skein.v1.TrialOptionsR\bcoverage\x12*\n" +
+	"\x11allow_no_snapshot\x18\r \x01(\bR\x0fallowNoSnapshot\"\x82\x03\n" +
 	"\x0eUpdateCoverage\x12\x18\n" +
 	"\arefusal\x18\x01 \x01(\tR\arefusal\x12\x14\n" +
 	"\x05trial\x18\x02 \x01(\bR\x05trial\x12\x1e\n" +
@@ -3539,13 +3556,14 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\fFileProgress\x12\x14\n" +
 	"\x05claim\x18\x01 \x01(\tR\x05claim\x12\x18\n" +
 	"\awritten\x18\x02 \x01(\x05R\awritten\x12\x1a\n" +
-	"\bconflict\x18\x03 \x01(\bR\bconflict\"\xad\x01\n" +
+	"\bconflict\x18\x03 \x01(\bR\bconflict\"\xd1\x01\n" +
 	"\x0eReleaseFailure\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\tR\amessage\x12'\n" +
 	"\x04info\x18\x02 \x01(\v2\x13.skein.v1.ErrorInfoR\x04info\x12\x18\n" +
 	"\aservice\x18\x03 \x01(\tR\aservice\x12!\n" +
 	"\fdata_warning\x18\x04 \x01(\tR\vdataWarning\x12\x1b\n" +
-	"\tdata_hint\x18\x05 \x01(\tR\bdataHint\"D\n" +
+	"\tdata_hint\x18\x05 \x01(\tR\bdataHint\x12\"\n" +
+	"\firreversible\x18\x06 \x01(\bR\firreversible\"D\n" +
 	"\x14CancelReleaseRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\"1\n" +

@@ -26,6 +26,18 @@ func SnapshotWarnings(r *release.Release) (warnings []string) {
 	return warnings
 }
 
+// SnapshotFailure describes the first snapshot of a release that has failed, or returns "". r may be nil.
+func SnapshotFailure(r *release.Release) string {
+	if r == nil {
+		return ""
+	}
+	failed := r.Data.In(storage.ClaimFailed)
+	if len(failed) == 0 {
+		return ""
+	}
+	return "cannot take a snapshot of persistentvolumeclaim/" + failed[0].Claim + ": " + failed[0].Problem
+}
+
 // WithoutRefusedUndo removes the command from a warning if checkMayKeep would refuse it, because some
 // of the data was in a directory. w may be nil. An unreadable object leaves the decision to the undo.
 func WithoutRefusedUndo(store *state.Store, namespace string, w *object.DataWarning) *object.DataWarning {

@@ -57,10 +57,15 @@ func (o *Observer) Status(s *release.Step) (status plan.Status, _ error) {
 	}
 	if d.program == "" {
 		d.program = plan.ProgramOf(d.object)
+		d.writes = object.MountsOf(nil, d.object).Writable()
 	}
 
 	status.Program = d.program
 	status.Images = plan.ImagesOf(d.object)
+	status.Writes = d.writes
+	status.ReplacesPulled = slices.ContainsFunc(s.Images, func(change release.ImageChange) bool {
+		return object.ReplacesPulledImage(o.term.Store, o.namespace, change.From, change.To)
+	})
 	status.Reason = "it is not ready"
 	status.Hint = `for details, run "skein explain ` + object.KindOf(d.object).Singular + "/" + s.Workload.Name + " -n " + o.namespace + `"`
 
@@ -116,6 +121,9 @@ func judgeDaemonSet(status *plan.Status, s *release.Step, set *appsv1.DaemonSet,
 		status.Reason = progress.Failure
 	case status.Available:
 		status.Health = plan.Healthy
+	case progress.Kept:
+		status.Health = plan.Failed
+		status.Reason = progress.Failure
 	case hasFailingPod(s, pods):
 		status.Health = plan.Failed
 	}

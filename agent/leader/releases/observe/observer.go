@@ -34,6 +34,7 @@ type decodedRow struct {
 
 	// These fields are set for a workload once they are needed.
 	program  string
+	writes   bool
 	revision string // see observer.desiredRevision
 	config   []uint64
 }

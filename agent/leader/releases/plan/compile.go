@@ -55,8 +55,7 @@ func Compile(in Input) *release.Run {
 	if in.Undo {
 		c.alignSharers()
 	}
-	appliesChanges := Changes(c.run) && !in.Undo
-	if appliesChanges || in.Held {
+	if !in.Undo || in.Held {
 		c.retryRollbacks()
 	}
 	return c.run
@@ -214,8 +213,8 @@ func (c *compiler) assignFiles() {
 	}
 }
 
-// retryRollbacks starts the templates again that have been rolled back. The release may fix the cause
-// elsewhere, and could not succeed while a service runs an earlier version.
+// retryRollbacks starts the templates again that have been rolled back. The cause may have been
+// fixed elsewhere, and an apply cannot succeed while a service runs an earlier version.
 func (c *compiler) retryRollbacks() {
 	for _, step := range c.run.Select(func(s *release.Step) bool { return c.Seen[s.Service].Health == RolledBack }) {
 		if slices.Contains(c.Unlisted, step.Service) {

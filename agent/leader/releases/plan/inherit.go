@@ -47,6 +47,8 @@ func inheritStep(s, old *release.Step, previous int64) {
 		s.Inherited = withChange(s.Inherited, release.Change{Ref: change.Ref})
 	}
 
+	s.Migrated = old.Migrated
+	s.Wrote = old.Wrote
 	if len(s.Images) == 0 {
 		s.Images = old.Images
 	}

@@ -27,6 +27,8 @@ func Next(run *release.Run, seen Observed) (*release.Run, Actions) {
 		return p.Run, Actions{}
 	}
 
+	p.checkSnapshot()
+	p.noteIrreversible()
 	for _, s := range p.Select((*release.Step).HasWork) {
 		p.judge(s)
 	}
@@ -127,7 +129,7 @@ func (p *planner) judgeUpdate(s *release.Step, seen Status, late bool) {
 	case seen.Health == RolledBack:
 		s.KeepsTemplate = s.NewProgram || s.Unproven
 		p.rollBack(s, seen)
-	case stoppedUnproven && isChecked && p.Previous != 0: // without Pods, any version is healthy
+	case stoppedUnproven && isChecked && p.mayReturn(s): // without Pods, any version is healthy
 		s.State = release.StepReturning
 		s.Problem = problem(release.CauseInterrupted, s, "service "+s.Service+" was stopped before its new version was ready", "")
 		p.HaltFor(s.Problem)
@@ -155,7 +157,7 @@ func (p *planner) timeoutOf(s *release.Step) time.Duration {
 
 func (p *planner) fail(s *release.Step, seen Status) {
 	onlyFiles := !s.NewProgram && slices.ContainsFunc(s.Files, func(claim string) bool { return p.File(claim).State == release.FileWritten })
-	if onlyFiles && s.ReturnsFiles && p.Previous != 0 {
+	if onlyFiles && s.ReturnsFiles && p.mayReturn(s) {
 		p.rollBack(s, seen)
 		return
 	}

@@ -19,6 +19,8 @@ type Observed struct {
 	Leftovers []Leftover
 	// Paused is true while no step may begin, as before the snapshot.
 	Paused bool
+	// SnapshotFailure is why the volumes have no snapshot from before the run, or "".
+	SnapshotFailure string
 	// Interference is a reason, other than a changed workload, why the plan no longer applies.
 	Interference string
 	Findings     Findings
@@ -63,6 +65,9 @@ type Status struct {
 	ExitCodes     map[string]int // by container
 	Unhealthy     string         // the message of a health check that has failed for good
 	Exited        []string       // Pods whose containers have all exited and stay so
+
+	Writes         bool // the workload has a writable volume
+	ReplacesPulled bool // see object.ReplacesPulledImage; for any of the step's images
 
 	// Elapsed is for how long this leader has seen the service's step in its present state.
 	Elapsed time.Duration

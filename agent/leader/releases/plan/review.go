@@ -41,7 +41,7 @@ func (p *planner) review() {
 // failed itself, or if no other service has changed.
 func (p *planner) reject(problem release.Problem) {
 	changed := p.Select(func(s *release.Step) bool {
-		mayReturn := p.Previous != 0 && !s.IsJob() && !lacksFallback(s)
+		mayReturn := p.mayReturn(s) && !s.IsJob() && !lacksFallback(s)
 		return mayReturn && s.NewProgram && s.In(release.StepUpdating, release.StepUpdated)
 	})
 	suspects := slices.DeleteFunc(slices.Clone(changed), func(s *release.Step) bool {

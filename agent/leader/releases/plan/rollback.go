@@ -24,6 +24,9 @@ func (p *planner) rollBack(s *release.Step, seen Status) {
 	}
 }
 
+// mayReturn reports whether the run may give a service its earlier objects on its own accord.
+func (p *planner) mayReturn(s *release.Step) bool { return p.Previous != 0 && !s.Irreversible() }
+
 // spreadRollbacks returns the services that have made the same change as one that is rolled back.
 func (p *planner) spreadRollbacks() {
 	if p.Previous == 0 || p.IsUndo() {
@@ -32,7 +35,7 @@ func (p *planner) spreadRollbacks() {
 
 	for _, failed := range p.Select(func(s *release.Step) bool { return s.Returns() && s.Problem != nil && !s.Excused }) {
 		for _, s := range p.In(release.StepUpdating, release.StepUpdated, release.StepFailed) {
-			if follows(s, failed) {
+			if p.mayReturn(s) && follows(s, failed) {
 				s.State = release.StepReturning
 			}
 		}

@@ -133,7 +133,7 @@ func (c *Controller) recordSnapshots(ctx context.Context, h *history.Copy, r *re
 	}
 
 	warnings := history.SnapshotWarnings(r)
-	if h.Run.Active() {
+	if h.Run.Active() && !h.Run.NeedsSnapshot { // otherwise its result has the reason
 		h.Run.Warnings = append(h.Run.Warnings, warnings...)
 	}
 

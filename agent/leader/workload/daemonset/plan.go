@@ -25,6 +25,9 @@ type nodeState struct {
 
 // strategy holds the desired state and update parameters of a DaemonSet.
 type strategy struct {
+	restarted    string // see object.RestartOf
+	stableUnsafe bool   // no further Pod of the stable revision may start; see workload.Rollback
+
 	unavailable int // max nodes without an available Pod during an update
 	surge       int // max nodes that run both an old and a new Pod
 	minReady    time.Duration
@@ -93,7 +96,7 @@ func (w strategy) cleanUp(d *step, s *nodeState, now time.Time) {
 		switch {
 		case p.Deleting:
 		case p.Finished():
-			old := revisionOf(p) != w.update
+			old := !w.isUpdated(p)
 			if left := max(workload.InitialBackoff, s.backoff) - now.Sub(p.CreatedAt); left > 0 && s.eligible && !old {
 				d.requeueIn(left)
 				continue
@@ -113,7 +116,7 @@ func (w strategy) cleanUp(d *step, s *nodeState, now time.Time) {
 // active Pods to terminated ones, then the update revision, then the oldest Pod.
 func (w strategy) current(s *nodeState) *cache.Pod {
 	var out *cache.Pod
-	score := func(p *cache.Pod) int { return 2*boolToInt(p.Active()) + boolToInt(revisionOf(p) == w.update) }
+	score := func(p *cache.Pod) int { return 2*boolToInt(p.Active()) + boolToInt(w.isUpdated(p)) }
 	for _, p := range s.pods {
 		if !p.Deleting && (out == nil || score(p) > score(out)) {
 			out = p
@@ -156,7 +159,12 @@ func (w strategy) isUp(d *step, s *nodeState, now time.Time) bool {
 // revision.
 func (w strategy) isOutdated(s *nodeState) bool {
 	p := w.current(s)
-	return p != nil && revisionOf(p) != w.update
+	return p != nil && !w.isUpdated(p)
+}
+
+// isUpdated reports whether a Pod needs no replacement.
+func (w strategy) isUpdated(p *cache.Pod) bool {
+	return revisionOf(p) == w.update && !p.Predates(w.restarted)
 }
 
 // isBroken reports whether the node's Pod is failing for a reason other than the loss of the node.
@@ -217,7 +225,8 @@ func (w strategy) createMissing(d *step, nodes []*nodeState, now time.Time) {
 		}
 	}
 	updated := 0
-	fallsBack := !w.onDelete && (w.runsStable(nodes) || !w.fromEmpty && w.awaitsUpdate(d, nodes, now))
+	mayFallBack := !w.onDelete && !w.stableUnsafe
+	fallsBack := mayFallBack && (w.runsStable(nodes) || !w.fromEmpty && w.awaitsUpdate(d, nodes, now))
 	for _, s := range nodes {
 		if !s.eligible || s.offline || len(s.pods) > 0 {
 			continue

@@ -3,6 +3,7 @@ package daemonset
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -45,6 +46,7 @@ func (u *update) chooseRevision() error {
 		return nil
 	}
 	delete(u.set.Annotations, object.AnnotationRollbackTarget)
+	delete(u.set.Annotations, object.AnnotationRestarted)
 	failure, err := u.detectFailure()
 	if failure == nil || err != nil {
 		return err
@@ -67,6 +69,10 @@ func (u *update) chooseRevision() error {
 	if fallback == nil || !apps.RollsBack(u.set) {
 		return nil
 	}
+	u.hazard, err = u.recordHazard(fallback)
+	if u.hazard != "" || err != nil {
+		return err
+	}
 	desired.Status.Healthy = nil
 	desired.Changed = true
 	text, err := json.Marshal(object.RollbackTarget{Wanted: desired.Hash(), Revision: fallback.Name, By: object.ByRollback})
@@ -80,6 +86,33 @@ func (u *update) chooseRevision() error {
 	u.running = fallback
 	u.out.AddEvent(u.out.About, corev1.EventTypeWarning, object.ReasonRolledBack, "%s", u.rolledBackText())
 	return nil
+}
+
+// recordHazard returns why the desired revision, which has failed, must not be rolled back, or "".
+func (u *update) recordHazard(fallback *workload.Revision) (string, error) {
+	desired := u.revisions.Desired
+	if known := desired.Status.Failure.Hazard; known != "" {
+		return known, nil
+	}
+
+	rollback := workload.Rollback{Workload: u.set, Fallback: fallback.Revision, Pods: func(rev *object.Revision) []*cache.Pod {
+		return slices.DeleteFunc(u.pods(), func(p *cache.Pod) bool { return revisionOf(p) != rev.Name })
+	}}
+	for _, rev := range u.revisions.All {
+		if rev != desired && rev.Spec.Number > fallback.Spec.Number {
+			rollback.Later = append(rollback.Later, rev.Revision)
+		}
+	}
+	rollback.Later = append(rollback.Later, desired.Revision)
+
+	hazard, err := rollback.Hazard(u.Store)
+	if hazard == "" {
+		return "", err
+	}
+	desired.Status.Failure.Hazard = hazard
+	desired.Changed = true
+	u.out.AddEvent(u.out.About, corev1.EventTypeWarning, "RevisionFailed", "revision %d is not rolled back because %s", desired.Spec.Number, hazard)
+	return hazard, nil
 }
 
 // detectFailure returns why the desired revision is failing, or nil.

@@ -104,6 +104,11 @@ func (u *update) conditions() []appsv1.DaemonSetCondition {
 	if u.running != u.revisions.Desired {
 		add(apps.DaemonSetProgressing, corev1.ConditionFalse, object.ReasonRolledBack, u.rolledBackText())
 	}
+	if u.hazard != "" {
+		failure := u.running.Status.Failure
+		add(apps.DaemonSetProgressing, corev1.ConditionFalse, apps.ReasonRevFailed,
+			"pod "+failure.Pod+": "+failure.Message+"; not rolled back because "+u.hazard)
+	}
 	if why := u.out.Admission.Refusal; why != "" {
 		add(appsv1.DaemonSetConditionType(appsv1.ReplicaSetReplicaFailure), corev1.ConditionTrue, controller.ReasonFailedCreate, why)
 	}

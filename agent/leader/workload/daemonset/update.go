@@ -41,6 +41,8 @@ type update struct {
 	nodes     []*nodeState // sorted by name
 	step      step
 	out       workload.Proposal
+
+	hazard string // why the running revision, which is failing, is not rolled back
 }
 
 // write plans the next step and adds it to the proposal.
@@ -167,6 +169,10 @@ func (u *update) readStrategy() {
 		minReady: time.Duration(spec.MinReadySeconds) * time.Second, onDelete: spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType,
 		update: u.running.Name, number: u.running.Spec.Number, downBefore: map[string]bool{},
 	}
+	w.restarted = object.RestartOf(u.set)
+	failure := u.running.Status.Failure
+	w.stableUnsafe = failure != nil && failure.Hazard != ""
+
 	nodes := 0
 	for _, s := range u.nodes {
 		nodes += boolToInt(s.eligible && !s.offline)
@@ -301,6 +307,7 @@ func (u *update) createPods() error {
 	for _, c := range planned {
 		rev := u.revisions.Named(c.revision).Revision
 		p := newPod(u.set, rev, c.node, u.Random(), u.UID(), u.now)
+		object.MarkRestarted(p, u.set)
 		u.Cache.SetLimits(p)
 		u.ApplyAccount(p, u.set)
 		p = u.out.Admission.Pod(p, u.set)

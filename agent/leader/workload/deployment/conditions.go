@@ -277,7 +277,11 @@ func (e *rollout) failureText() string {
 
 // noRollbackText explains why a failed revision is not rolled back.
 func (e *rollout) noRollbackText() string {
-	return "not rolled back because " + cmp.Or(e.rollbackForbidden(), "no earlier revision is known to be healthy")
+	hazard := ""
+	if failure := e.healthOf(e.current).failure; failure != nil {
+		hazard = failure.Hazard
+	}
+	return "not rolled back because " + cmp.Or(e.rollbackForbidden(), hazard, "no earlier revision is known to be healthy")
 }
 
 // progressText returns a message with the number of available Pods and the main reason why the

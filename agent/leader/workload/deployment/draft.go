@@ -27,6 +27,7 @@ func (e *rollout) draft(rev *object.Revision, n int) newPods {
 	drafts := make([]*corev1.Pod, n)
 	for i := range drafts {
 		drafts[i] = NewPod(rev, e.Random(), e.UID(), e.now)
+		object.MarkRestarted(drafts[i], e.d)
 		e.Cache.SetLimits(drafts[i])
 		e.ApplyAccount(drafts[i], e.d)
 	}

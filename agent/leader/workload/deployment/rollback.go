@@ -67,6 +67,7 @@ func (e *rollout) chooseRevision() {
 	}
 	if e.rollback == (object.RollbackTarget{}) {
 		delete(e.d.Annotations, object.AnnotationRollbackTarget)
+		delete(e.d.Annotations, object.AnnotationRestarted)
 	}
 	if e.isReapplied() {
 		e.resetHealth(e.current)
@@ -292,10 +293,22 @@ func (e *rollout) detectFailure() error {
 		return nil
 	}
 	failed := e.current
+	knownHazard := m.failure != nil && m.failure.Hazard != ""
+	if knownHazard {
+		fallback = nil
+	}
 	if m.failure == nil || fallback != nil {
 		failure, err := e.newFailure(e.failure)
 		if err != nil {
 			return err
+		}
+		failure.Hazard, err = e.hazardOf(fallback, failure)
+		if err != nil {
+			return err
+		}
+		if failure.Hazard != "" {
+			e.forgetFallbacks()
+			fallback = nil
 		}
 		m.failure = failure
 		inPod := "" // the condition has the details

@@ -92,11 +92,12 @@ func (e *rollout) sortPods(without map[state.Key]bool) {
 	e.without = without
 	e.pods = podSets{}
 	e.strategy.exclusive = core.Exclusive(e.d.Spec.Template.Annotations)
+	restart := object.RestartOf(e.d)
 	for _, rev := range e.revisions {
 		for _, p := range e.Cache.ByOwner[rev.uid] {
 			switch {
 			case without[p.Key]:
-			case rev == e.current && p.Evicted == "":
+			case rev == e.current && p.Evicted == "" && !p.Predates(restart):
 				e.pods.current = append(e.pods.current, p)
 			case rev == e.base && p.Evicted == "":
 				e.pods.base = append(e.pods.base, p)
@@ -147,7 +148,9 @@ func (e *rollout) write() error {
 	if err := e.detectFailure(); err != nil {
 		return err
 	}
-	e.step = e.strategy.Plan(e.pods, time.Now())
+	if err := e.planStep(); err != nil {
+		return err
+	}
 	e.removeOverQuota()
 	e.applyEvictions()
 	if err := e.pullFirst(); err != nil {

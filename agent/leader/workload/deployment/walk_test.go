@@ -33,6 +33,7 @@ func TestDeploymentConvergesAfterRandomActions(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 				r := rand.New(rand.NewPCG(seed, 3))
 				walk := &walk{World: w, r: r, strategy: strategies[name], n: 3, canary: r.IntN(2) == 0, useConfig: r.IntN(2) == 0 && name != "folder", calm: r.IntN(2) == 0}
+				walk.hasData = name == "folder"
 				if name == "exclusive" {
 					walk.n = 1
 				}
@@ -65,6 +66,7 @@ type walk struct {
 	strategy  func(*appsv1.Deployment)
 	canary    bool
 	useConfig bool
+	hasData   bool
 	calm      bool  // no scaling or power loss, so only the controller removes Pods
 	n         int32 // replica count, unless scaled
 	requested string
@@ -85,6 +87,9 @@ func (w *walk) deploy(tag string) {
 		n = *leadertest.Decode[appsv1.Deployment](w.World, row).Spec.Replicas
 	}
 	w.requested = tag
+	if w.hasData && object.ImageOf(w.Store, "web:"+tag) == nil {
+		pushImage(w.World, "web:"+tag)
+	}
 	w.World.Deploy("web", n, "web:"+tag, change...)
 }
 

@@ -44,6 +44,7 @@ type Options struct {
 	Prune            bool
 	Allow            bool // host access
 	AllowUnsupported bool
+	AllowNoSnapshot  bool
 	NoDeps           bool
 	Remove           bool  // --rm
 	GraceSeconds     int64 // -1 selects each Pod's own grace period

@@ -1,0 +1,56 @@
+package deployment_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+)
+
+// pushImage records that an image is from no registry, so that a workload with data is rolled back from it.
+func pushImage(w *leadertest.World, references ...string) {
+	for _, ref := range references {
+		meta := metav1.ObjectMeta{Name: object.ImageName(ref), UID: types.UID(ref)}
+		w.Put(&object.Image{ObjectMeta: meta, Spec: object.ImageSpec{Reference: ref, Digest: fmt.Sprintf("sha256:%064x", ref)}})
+	}
+}
+
+func TestPulledImageThatRanOnDataIsKept(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		mount       func(*appsv1.Deployment)
+		pushed      bool
+		image, want string
+	}{
+		"writes":        {withHostPath(false), false, "web:crash", "web:crash"},
+		"only reads":    {withHostPath(true), false, "web:crash", "web:v1"},
+		"pushed":        {withHostPath(false), true, "web:crash", "web:v1"},
+		"never started": {withHostPath(false), false, "web:missing", "web:v1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				if tt.pushed {
+					pushImage(w, "web:v1", tt.image)
+				}
+				w.Deploy("web", 1, "web:v1", tt.mount)
+				w.Settle()
+
+				w.Deploy("web", 1, tt.image, tt.mount, leadertest.ProgressDeadline(60))
+				w.Sleep(2 * time.Minute)
+				wantImages(w, "after the failure", map[string]int{tt.want: 1})
+
+				explained := strings.Contains(fmt.Sprint(w.Deployment("web").Status.Conditions), "has run on the data")
+				if kept := tt.want == tt.image; explained != kept {
+					t.Errorf("the conditions are %v", w.Deployment("web").Status.Conditions)
+				}
+			})
+		})
+	}
+}
