@@ -172,7 +172,7 @@ func (m *groupMove) prepare(ctx context.Context) error {
 	}
 
 	for _, p := range m.group.Projects {
-		containers, err := m.containersOf(ctx, p)
+		containers, err := m.steps.Containers(ctx, p.Name)
 		if err != nil {
 			return err
 		}
@@ -195,11 +195,6 @@ func (m *groupMove) prepareEach(ctx context.Context, projects []*plan.Project) e
 		}
 	}
 	return nil
-}
-
-func (m *groupMove) containersOf(ctx context.Context, p *plan.Project) ([]dockerengine.Container, error) {
-	containers, err := m.steps.Containers(ctx, p.Name)
-	return slices.DeleteFunc(containers, func(c dockerengine.Container) bool { return !plan.IsFromCompose(c) }), err
 }
 
 // switchOver continues from the stored phase until the projects have passed their check.
@@ -254,7 +249,7 @@ func (m *groupMove) stop(ctx context.Context) error {
 
 	var all []dockerengine.Container
 	for i, p := range m.group.Projects {
-		containers, err := m.containersOf(ctx, p)
+		containers, err := m.steps.Containers(ctx, p.Name)
 		if err != nil {
 			return err
 		}
@@ -322,7 +317,7 @@ var errStartedAgain = clierr.Failed(`disable the cron job or unit that runs "doc
 // Compose has replaced one, because the plan then has the wrong anonymous volumes.
 func (m *groupMove) stoppedState(ctx context.Context) (state []string, _ error) {
 	for _, p := range m.group.Projects {
-		containers, err := m.containersOf(ctx, p)
+		containers, err := m.steps.Containers(ctx, p.Name)
 		if err != nil {
 			return nil, err
 		}

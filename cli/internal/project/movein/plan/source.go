@@ -62,9 +62,6 @@ func Sources(node string, containers []dockerengine.Container, records []*docker
 	return sources
 }
 
-// IsFromCompose reports whether Compose has created a container.
-func IsFromCompose(c dockerengine.Container) bool { return dockerengine.Project(c) != "" }
-
 // readLabels takes the files from the newest container that runs, because Compose does not update the
 // labels of a container that it keeps.
 func (s *Source) readLabels() {
