@@ -9,12 +9,14 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/dockerjournal"
 	"github.com/skein-dev/skein/cli/internal/project/lifecycle"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/upload"
 	"github.com/skein-dev/skein/cli/internal/volumeswap"
+	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/internal/depgraph"
 	"github.com/skein-dev/skein/internal/dockerproject"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -143,10 +145,23 @@ func (r *remote) readVolume(ctx context.Context, req *skeinv1.SaveVolumeRequest,
 	if !bytes.Equal(saved.GetSha256(), sum.Sum(nil)) {
 		return errors.New("the transfer is incomplete or damaged")
 	}
+	if err := checkIntact(req, saved); err != nil {
+		return err
+	}
 	for _, notice := range relevantNotices(saved) {
 		warn(notice)
 	}
 	return nil
+}
+
+// checkIntact refuses damaged data, which would pass for good data in a volume of Docker's.
+func checkIntact(req *skeinv1.SaveVolumeRequest, saved *skeinv1.SavedVolume) error {
+	damaged := saved.GetDamaged()
+	if len(damaged) == 0 {
+		return nil
+	}
+	report := damage.ReportOf(damaged[0].GetReport())
+	return clierr.Failed(damage.Hint(req.GetNamespace(), req.GetClaim()), "volume %s has %s", req.GetClaim(), report.Detail())
 }
 
 // relevantNotices omits the warning that the other claims of the group were not saved at the same time.

@@ -2,6 +2,7 @@ package handover
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -23,5 +24,19 @@ func TestMoveDoesNotWarnAboutTheOtherClaimsOfAGroup(t *testing.T) {
 		if got := relevantNotices(tc.saved); !slices.Equal(got, tc.want) {
 			t.Errorf("relevantNotices(%v) = %q, want %q", tc.saved, got, tc.want)
 		}
+	}
+}
+
+func TestDamagedFileDoesNotMoveToDocker(t *testing.T) {
+	t.Parallel()
+	req := &skeinv1.SaveVolumeRequest{Namespace: "shop", Claim: "db"}
+	report := &skeinv1.DamageReport{Files: []*skeinv1.DamagedFile{{Path: "orders"}}}
+
+	err := checkIntact(req, &skeinv1.SavedVolume{Damaged: []*skeinv1.DamagedClaim{{Report: report}}})
+	if err == nil || !strings.Contains(err.Error(), `"orders"`) {
+		t.Errorf("got %v, want an error that names the file", err)
+	}
+	if err := checkIntact(req, &skeinv1.SavedVolume{}); err != nil {
+		t.Errorf("an intact volume: %v", err)
 	}
 }
