@@ -281,3 +281,34 @@ func TestDamagedDirectoryStopsNoOtherBackup(t *testing.T) {
 	l.sh(readLedger, "balance=1000")
 	l.awaitNoDamageProblem()
 }
+
+func TestPodReadsTheOriginalAfterARepair(t *testing.T) {
+	l := startLedgerLab(t, 3)
+	primary, _ := l.volume.awaitInSync()
+
+	// A revert mounts the volume again, so the Pod has to read the disk.
+	l.sh("skein volume snapshot data --name start; skein volume revert data start --yes")
+	l.damage(primary, "balance=1000")
+	l.sh(readLedger, "Xalance=1000")
+
+	l.sh("skein backup create full --passphrase-file pass")
+	l.await(mirrorTimeout, "the Pod to read the original", func() string {
+		if got := l.try("exec", "deploy/web", "-n", "shop", "--", "sh", "-c", "cat /data/books/*"); got.out != "balance=1000\n" {
+			return got.out + got.err + "."
+		}
+		return ""
+	})
+}
+
+func TestUnnoticedDamageKeepsAVolumeMirrored(t *testing.T) {
+	l := startLedgerLab(t, 1)
+	const convert = "skein volume mirror data --off"
+
+	l.damage("n1", "balance=1000")
+	l.exits(1, convert, "has 1 damaged file")
+	l.awaitPrinted(ledgerProblem, "status")
+
+	l.sh("skein exec web -- sh -c 'rm /data/books/*; sync'")
+	l.awaitNoDamageProblem()
+	l.sh(convert, "is not mirrored")
+}
