@@ -60,7 +60,8 @@ func (s *Store) admitPlacement(w *write) error {
 	if _, isPreview := s.state().Get(object.ProjectCopyKey(w.Key.Namespace)); isPreview {
 		return errorf(Refused, "omit --in-place", "project %s is a preview, which must not use the files on a node%s", w.Key.Namespace, nothingChanged)
 	}
-	if next := w.next.(*placement.ProjectPlacement); w.before == nil && w.saved == nil {
+	if w.before == nil && w.saved == nil {
+		next := w.next.(*placement.ProjectPlacement)
 		next.Status.Volumes = next.Spec.InitialVolumes
 	}
 	if w.by.exempt(rulePolicies) {

@@ -29,14 +29,13 @@ func (s *Spec) SourceOf(v Volume) string {
 
 // VolumeFor is the inverse of SourceOf. ok is false if the claim stores no file or directory of the host.
 func (s *Spec) VolumeFor(claim, source string) (v Volume, ok bool) {
-	name, isFile := strings.CutPrefix(source, filePrefix)
-	if !isFile {
-		if name, ok = strings.CutPrefix(source, directoryPrefix); !ok {
-			return Volume{}, false
-		}
+	if name, isFile := strings.CutPrefix(source, filePrefix); isFile {
+		return Volume{Path: s.Resolve(name), Claim: claim, File: true}, true
 	}
-
-	return Volume{Path: s.Resolve(name), Claim: claim, File: isFile}, true
+	if name, isDirectory := strings.CutPrefix(source, directoryPrefix); isDirectory {
+		return Volume{Path: s.Resolve(name), Claim: claim}, true
+	}
+	return Volume{}, false
 }
 
 // Resolve returns the path on the node for one that is written as in the project's Compose file.

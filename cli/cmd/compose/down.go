@@ -143,14 +143,16 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 	}
 	var remove, local []string
 	for _, name := range claims {
+		source := annotations[name][compose.SourceAnnotation]
 		_, converted := link.converted(name)
-		switch source := annotations[name][compose.SourceAnnotation]; {
+		looksLocal := compose.HasLocalName(name) || annotations[name][compose.ChecksumAnnotation] != ""
+
+		switch {
 		case link.returned(): // Docker has the newest data, also of the local paths
 			if c.Bool("volumes") {
 				remove = append(remove, name)
 			}
-		case converted, compose.IsLocal(source), source == "" && compose.HasLocalName(name),
-			source == "" && annotations[name][compose.ChecksumAnnotation] != "":
+		case converted, compose.IsLocal(source), source == "" && looksLocal:
 			local = append(local, name)
 		case compose.IsAnonymous(source) && !link.abandoned, c.Bool("volumes"):
 			remove = append(remove, name)
