@@ -35,7 +35,7 @@ func (s *Store) placementAfter(w *write) (*placement.ProjectPlacement, error) {
 		case w.batch.restore != nil:
 			next.Status = w.batch.restore.placementStatus(w.Key.Namespace, given.Status)
 		default:
-			next.Status.Volumes = given.Spec.InitialVolumes
+			next.Status = given.Spec.InitialStatus()
 		}
 		return &next, nil
 	}
@@ -62,7 +62,7 @@ func (s *Store) admitPlacement(w *write) error {
 	}
 	if w.before == nil && w.saved == nil {
 		next := w.next.(*placement.ProjectPlacement)
-		next.Status.Volumes = next.Spec.InitialVolumes
+		next.Status = next.Spec.InitialStatus()
 	}
 	if w.by.exempt(rulePolicies) {
 		return nil

@@ -36,10 +36,10 @@ func (c *converter) recoverVolumes() {
 			c.refuse("", "omit --in-place; if that claim is outdated, "+c.removeHint(v),
 				"project %s keeps the data of %s in persistentvolumeclaim/%s and in another claim", c.namespace, c.displayPath(local), v.Claim)
 		default:
-			p.Status.Volumes = append(p.Status.Volumes, v)
+			p.Spec.InitialVolumes = append(p.Spec.InitialVolumes, inplace.InitialVolume{Path: v.Path, Claim: v.Claim, File: v.File})
+			p.Status = p.Spec.InitialStatus()
 		}
 	}
-	p.Spec.InitialVolumes = p.Status.Volumes
 
 	for _, v := range deleted {
 		if !inplace.Overlaps(p.Status.Volumes, v.Path) {

@@ -37,7 +37,22 @@ type Spec struct {
 	Paths []Path `json:"paths,omitempty"`
 	// InitialVolumes becomes Status.Volumes when the placement is created, and has no effect afterwards. It
 	// lists the claims that have outlived an earlier placement.
-	InitialVolumes []Volume `json:"initialVolumes,omitempty"`
+	InitialVolumes []InitialVolume `json:"initialVolumes,omitempty"`
+}
+
+// An InitialVolume has the fields of a Volume that do not describe a move.
+type InitialVolume struct {
+	Path  string `json:"path"`
+	Claim string `json:"claim"`
+	File  bool   `json:"file,omitempty"`
+}
+
+// InitialStatus returns the status of a new placement.
+func (s *Spec) InitialStatus() (status Status) {
+	for _, v := range s.InitialVolumes {
+		status.Volumes = append(status.Volumes, Volume{Path: v.Path, Claim: v.Claim, File: v.File})
+	}
+	return status
 }
 
 // A Path is a file or directory that a project may mount.

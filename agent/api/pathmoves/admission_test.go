@@ -152,3 +152,19 @@ func TestRestoreKeepsThePlaces(t *testing.T) {
 		t.Errorf("restored the placement %+v", p)
 	}
 }
+
+func TestNewPlacementStartsWithItsInitialVolumes(t *testing.T) {
+	w := newWorld(t)
+	withClaim := func(claim string) string {
+		initial := "initialVolumes: [{path: " + w.path("wiki") + ", claim: " + claim + "}], paths:"
+		return strings.Replace(w.placement("wiki", "wiki"), "paths:", initial, 1)
+	}
+	w.MustApply(withClaim("first"))
+	w.MustApply(withClaim("later"))
+
+	p, err := object.PlacementOf(w.Consensus.Store(), "wiki")
+	w.check(err)
+	if v, _ := p.Status.VolumeOf(w.path("wiki")); v.Claim != "first" {
+		t.Errorf("the path is in the claim %q, want the one that the placement was created with", v.Claim)
+	}
+}

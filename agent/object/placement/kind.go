@@ -76,7 +76,7 @@ func validate(p *schema.Problems, obj *ProjectPlacement) {
 	if obj.Spec.Home != "" {
 		validatePath(p, "spec.home", obj.Spec.Home)
 	}
-	validateInitialVolumes(p, obj.Spec.InitialVolumes)
+	validateInitialVolumes(p, obj.Spec.InitialStatus().Volumes)
 	if len(obj.Spec.Paths) > maxPaths {
 		p.Add("spec.paths", "must have at most %d entries", maxPaths)
 		return
