@@ -14,6 +14,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/hostdata"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/internal/hostpaths"
 	"github.com/skein-dev/skein/runtime/container"
@@ -58,7 +60,7 @@ func hostMounts(pod *corev1.Pod) (mounts []hostMount) {
 func (w *podWorker) mountHost(lasting mounter, pod *corev1.Pod, id container.ID, number int, source string, kind volume.HostType, sub string) (string, error) {
 	clean := path.Clean(source)
 	tracker := w.node.hostData
-	tracker.Observe(clean, w.node.cfg.Now())
+	w.observeHostPath(pod, clean)
 
 	for _, required := range w.node.podConfig.RequiredHostPaths(pod.Namespace) {
 		if hostpaths.Within(clean, required) && isMissing(required) {
@@ -85,9 +87,21 @@ func (w *podWorker) mountHost(lasting mounter, pod *corev1.Pod, id container.ID,
 	if isNew {
 		w.hostPaths.created.Store(&clean)
 	}
-	tracker.Observe(clean, w.node.cfg.Now()) // it may just have been created
+	w.observeHostPath(pod, clean) // it may just have been created
 	tracker.Mounted(clean, hostUser(pod, id.Name))
 	return mounted, nil
+}
+
+// observeHostPath updates the record of a path, unless that leads through a link that the Pod may not follow.
+// The files behind such a link have never been the Pod's.
+func (w *podWorker) observeHostPath(pod *corev1.Pod, name string) {
+	if !w.node.podConfig.Allowed(pod.Namespace).HostPaths {
+		local, _ := object.PlacementsOn(w.node.cfg.Replica.Store(), w.node.cfg.Name) // grantOf reports errors
+		if _, err := volume.ResolveHost(name, placement.UntrustedIn(local)); err != nil {
+			return
+		}
+	}
+	w.node.hostData.Observe(name, w.node.cfg.Now())
 }
 
 func isMissing(name string) bool {
@@ -129,7 +143,7 @@ func (w *podWorker) pollHostPaths(pod *corev1.Pod, mounts []hostMount) {
 
 	before := w.describeVanished(pod)
 	for _, m := range mounts {
-		w.node.hostData.Observe(m.path, w.node.cfg.Now())
+		w.observeHostPath(pod, m.path)
 	}
 	if w.describeVanished(pod) != before {
 		w.wake()

@@ -53,11 +53,11 @@ func (w *podWorker) grantOf(pod *corev1.Pod, m *corev1.VolumeMount, v *corev1.Vo
 	}
 	grant := &pathGrant{request: placement.Request(template, v), anyPath: w.node.podConfig.Allowed(pod.Namespace).HostPaths}
 	grant.request.ReadOnly = m.ReadOnly // that of the other containers does not matter
+	grant.untrusted = placement.UntrustedIn(local)
 	for _, p := range local {
 		if err := checkPlacedPath(p, pod.Namespace, path.Clean(v.HostPath.Path)); err != nil {
 			return nil, err
 		}
-		grant.untrusted = append(grant.untrusted, p.Untrusted()...)
 		if p.Namespace == pod.Namespace && p.Spec.Allows(grant.request) {
 			grant.project = p
 		}

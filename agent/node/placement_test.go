@@ -87,6 +87,52 @@ func TestNodeMountsOnlyWhatThePlacementGrants(t *testing.T) {
 	}
 }
 
+func TestPodWaitsOnlyForItsOwnFiles(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		create func(path, withFiles string) error
+		waits  bool
+	}{
+		{"a directory", func(path, withFiles string) error { return os.Rename(withFiles, path) }, true},
+		{"a refused link", func(path, withFiles string) error { return os.Symlink(withFiles, path) }, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			dir, err := filepath.EvalSymlinks(t.TempDir())
+			path := dir + "/data/in"
+			created := errors.Join(err, os.Mkdir(dir+"/data", 0o755), os.MkdirAll(dir+"/photos/one", 0o755))
+			if err := errors.Join(created, tt.create(path, dir+"/photos")); err != nil {
+				t.Fatal(err)
+			}
+
+			synctest.Test(t, func(t *testing.T) {
+				w := &rehearsalWorld{world: newWorld(t, containertest.RunForever)}
+				w.storage = &overlayVolumes{nodeVolumes: &w.volumes}
+				n := w.newNode(func(cfg *Config) { cfg.Volumes = w.storage })
+				defer w.runNode(n)()
+
+				w.putObject(&placement.ProjectPlacement{
+					ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: inplace.Name, UID: "p"},
+					Spec:       inplace.Spec{Node: n.cfg.Name, Directory: dir, Paths: []inplace.Path{{Path: dir + "/data"}, {Path: path}}},
+				})
+				w.addPod("a", "default", path)
+				advance(time.Second)
+				if err := os.RemoveAll(path); err != nil {
+					t.Fatal(err)
+				}
+				w.addPod("b", "default", path)
+				advance(time.Second)
+
+				w.storage.mu.Lock()
+				defer w.storage.mu.Unlock()
+				mounted := slices.ContainsFunc(w.storage.mounts, func(mount string) bool { return strings.HasPrefix(mount, "b ") })
+				if mounted == tt.waits {
+					t.Errorf("got the mounts %q, want the Pod b to wait: %t", w.storage.mounts, tt.waits)
+				}
+			})
+		})
+	}
+}
+
 // hostKinds records the type of each mounted host path.
 type hostKinds struct {
 	*overlayVolumes

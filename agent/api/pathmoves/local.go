@@ -67,12 +67,7 @@ func (h localHost) resolve(name string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-
-	var untrusted []string
-	for _, p := range placements {
-		untrusted = append(untrusted, p.Untrusted()...)
-	}
-	return hostmove.Resolve(name, untrusted)
+	return hostmove.Resolve(name, placement.UntrustedIn(placements))
 }
 
 func (h localHost) inspect(ctx context.Context, req *skeinv1.InspectPathRequest) (*skeinv1.InspectPathResponse, error) {

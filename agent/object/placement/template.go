@@ -178,6 +178,14 @@ func (p *ProjectPlacement) Untrusted() []string {
 	return paths
 }
 
+// UntrustedIn returns the Untrusted paths of all placements of a node.
+func UntrustedIn(placements []*ProjectPlacement) (paths []string) {
+	for _, p := range placements {
+		paths = append(paths, p.Untrusted()...)
+	}
+	return paths
+}
+
 // Recoverable returns the volume for a claim with the given source, if that names a path that the project
 // mounts in place and has never converted under this placement.
 func (p *ProjectPlacement) Recoverable(claim, source string) (v inplace.Volume, ok bool) {
