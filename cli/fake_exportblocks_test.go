@@ -24,6 +24,12 @@ func (f fakeClusterBackups) RecordClusterBackup(_ context.Context, req *skeinv1.
 	return &skeinv1.RecordClusterBackupResponse{}, nil
 }
 
+// ForgetClusterBackup reports that the backup was the last one of shop/ledger and shop/uploads.
+func (f fakeClusterBackups) ForgetClusterBackup(_ context.Context, req *skeinv1.ForgetClusterBackupRequest) (*skeinv1.ForgetClusterBackupResponse, error) {
+	f.fake.record("ForgetClusterBackup", req)
+	return &skeinv1.ForgetClusterBackupResponse{ClusterId: "c1", Claims: []string{"shop/ledger", "shop/uploads"}}, nil
+}
+
 // ExportClusterBlocks sends a backup of the claims shop/ledger and shop/uploads. The modes are:
 //
 //	node-lost      shop/uploads and an image are missing

@@ -384,6 +384,7 @@ var procedures = map[string]procedure{
 	rpc.ClusterBackupServiceRestoreClusterProcedure:       cluster("create", authz.APIGroup, authz.ResourceClusterBackups),
 	rpc.ClusterBackupServicePutBackupScheduleProcedure:    cluster("update", authz.APIGroup, authz.ResourceBackupSchedules),
 	rpc.ClusterBackupServiceRecordClusterBackupProcedure:  cluster("get", authz.APIGroup, authz.ResourceClusterBackups), // the end of an export
+	rpc.ClusterBackupServiceForgetClusterBackupProcedure:  cluster("get", authz.APIGroup, authz.ResourceClusterBackups), // like recording it
 	rpc.ClusterBackupServiceResumeBackupScheduleProcedure: cluster("update", authz.APIGroup, authz.ResourceBackupSchedules),
 	rpc.ClusterBackupServiceListBackupSchedulesProcedure:  cluster("list", authz.APIGroup, authz.ResourceBackupSchedules),
 	rpc.ClusterBackupServiceDeleteBackupScheduleProcedure: cluster("delete", authz.APIGroup, authz.ResourceBackupSchedules),

@@ -511,6 +511,7 @@ func TestOnlyAdministratorsUseClusterBackups(t *testing.T) {
 		apitest.ErrorOf(w.client.DeleteBackupSchedule(t.Context(), &skeinv1.DeleteBackupScheduleRequest{Name: "nightly"})),
 		apitest.ErrorOf(w.client.ResumeBackupSchedule(t.Context(), &skeinv1.ResumeBackupScheduleRequest{Name: "nightly"})),
 		apitest.ErrorOf(w.client.RecordClusterBackup(t.Context(), &skeinv1.RecordClusterBackupRequest{})),
+		apitest.ErrorOf(w.client.ForgetClusterBackup(t.Context(), &skeinv1.ForgetClusterBackupRequest{})),
 	}
 	if n := skeinv1.File_skein_v1_clusterbackup_proto.Services().Get(0).Methods().Len(); n != len(errs) {
 		t.Errorf("%d of %d methods are tested", len(errs), n)

@@ -359,7 +359,7 @@ var withoutRow = map[string]string{
 	"it submits a release":                           "InstallUpdate",
 	"it creates a Namespace, like the row for apply": "SetProjectCopy",
 	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages ExpireImages InspectImage PutBackupSchedule
-		DeleteBackupSchedule ResumeBackupSchedule RecordClusterBackup ResumeNotificationTarget RemoveNotificationTarget RunBackup
+		DeleteBackupSchedule ResumeBackupSchedule RecordClusterBackup ForgetClusterBackup ResumeNotificationTarget RemoveNotificationTarget RunBackup
 		ReplaceMirrorProcesses RecordRelease RecordShownWarnings CancelRelease
 		StartUpgrade AbortUpgrade StartReboot AbortReboot SetRebootWindow AddZone UpdateZone TestZone TakeOverZone ReplaceRecords RemoveZone`,
 	"they concern only the data of mirrored volumes": `TakeVolumeSnapshot ListVolumeSnapshots DeleteVolumeSnapshot KeepVolumeSnapshot SkipResyncSnapshot PreviewVolumeRevert

@@ -24,10 +24,7 @@ const recordTimeout = 5 * time.Second
 func recordBackup(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, location *backupLocation, record *clusterbackup.Record, contents *clusterbackup.Contents) {
 	req := &skeinv1.RecordClusterBackupRequest{
 		BackupId: record.ID, AgeMs: max(0, s.Now().Sub(record.Time).Milliseconds()), Groups: contents.Groups(),
-		Destination: location.name, PassphraseFile: passphrasePath(c), DamagedClaims: contents.DamagedClaimNames(),
-	}
-	if !isBucket(location.name) {
-		req.Destination = absolutePath(location.name)
+		Destination: location.recordedName(), PassphraseFile: passphrasePath(c), DamagedClaims: contents.DamagedClaimNames(),
 	}
 	if len(req.GetGroups()) == 0 {
 		return
@@ -37,6 +34,14 @@ func recordBackup(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, l
 	if _, err := cluster.RecordClusterBackup(ctx, req); err != nil && !client.IsUnimplemented(err) {
 		s.Warn([]string{`the backup is stored, but "skein volume ls" will not show it: ` + err.Error()})
 	}
+}
+
+// recordedName returns a name of the location that is valid in any working directory.
+func (location *backupLocation) recordedName() string {
+	if isBucket(location.name) {
+		return location.name
+	}
+	return absolutePath(location.name)
 }
 
 // passphrasePath returns the path with which a later command can read the passphrase again, or "".

@@ -18,7 +18,7 @@ func backupRemoveCommand(s *cmdutil.Session) *cli.Command {
 		Name: "rm", ArgsUsage: "DIRECTORY/ID|s3://BUCKET/PREFIX/ID", Usage: "delete a cluster backup",
 		UsageText: "skein backup rm backups/2026-12-20T030000Z-5f3a9c",
 		Description: "Also deletes the data that no other incremental backup needs. Works without a cluster " +
-			"or the encryption key.",
+			"or the encryption key. If a cluster is selected, its volumes then show the newest backup that remains in this destination.",
 		Flags:  []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "delete the backup even if it is the only intact one, or appears to be running"}},
 		Action: s.Action(removeClusterBackup),
 	}
@@ -47,9 +47,15 @@ func removeClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	case all[i].Err == nil && !slices.ContainsFunc(all, func(b *clusterbackup.Listed) bool { return b.Err == nil && b != all[i] }):
 		return clierr.Failed("add --force to delete it anyway", "backup %s is the only intact backup in %s", location.id, location.name)
 	}
+
+	deleted := false
 	freed, err := clusterbackup.Remove(c.Context, location, []string{location.id}, s.Now(), func(b *clusterbackup.Listed) {
 		fmt.Fprintf(s.Text(), "backup %s deleted\n", b.ID)
+		deleted = deleted || b.ID == location.id
 	})
+	if deleted {
+		forgetBackup(s, c, location, slices.Delete(all, i, i+1))
+	}
 	if freed > 0 {
 		fmt.Fprintf(s.Text(), "deleted %s of packs that no other backup needs\n", bytesize.BinaryWithUnit(freed))
 	}

@@ -2753,6 +2753,111 @@ func (*RecordClusterBackupResponse) Descriptor() ([]byte, []int) {
 	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{31}
 }
 
+type ForgetClusterBackupRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	BackupId      string                 `protobuf:"bytes,1,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetClusterBackupRequest) Reset() {
+	*x = ForgetClusterBackupRequest{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetClusterBackupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetClusterBackupRequest) ProtoMessage() {}
+
+func (x *ForgetClusterBackupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetClusterBackupRequest.ProtoReflect.Descriptor instead.
+func (*ForgetClusterBackupRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *ForgetClusterBackupRequest) GetBackupId() string {
+	if x != nil {
+		return x.BackupId
+	}
+	return ""
+}
+
+// ForgetClusterBackupResponse has what the client needs to record an earlier backup instead.
+type ForgetClusterBackupResponse struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId      string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Claims         []string               `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`                                       // NAMESPACE/NAME of the claims that no longer have a last backup
+	PassphraseFile string                 `protobuf:"bytes,3,opt,name=passphrase_file,json=passphraseFile,proto3" json:"passphrase_file,omitempty"` // as it was recorded
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ForgetClusterBackupResponse) Reset() {
+	*x = ForgetClusterBackupResponse{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetClusterBackupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetClusterBackupResponse) ProtoMessage() {}
+
+func (x *ForgetClusterBackupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetClusterBackupResponse.ProtoReflect.Descriptor instead.
+func (*ForgetClusterBackupResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *ForgetClusterBackupResponse) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *ForgetClusterBackupResponse) GetClaims() []string {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *ForgetClusterBackupResponse) GetPassphraseFile() string {
+	if x != nil {
+		return x.PassphraseFile
+	}
+	return ""
+}
+
 var File_skein_v1_clusterbackup_proto protoreflect.FileDescriptor
 
 const file_skein_v1_clusterbackup_proto_rawDesc = "" +
@@ -2991,7 +3096,14 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\vdestination\x18\x04 \x01(\tR\vdestination\x12'\n" +
 	"\x0fpassphrase_file\x18\x05 \x01(\tR\x0epassphraseFile\x12%\n" +
 	"\x0edamaged_claims\x18\x06 \x03(\tR\rdamagedClaims\"\x1d\n" +
-	"\x1bRecordClusterBackupResponse*\x8a\x01\n" +
+	"\x1bRecordClusterBackupResponse\"9\n" +
+	"\x1aForgetClusterBackupRequest\x12\x1b\n" +
+	"\tbackup_id\x18\x01 \x01(\tR\bbackupId\"}\n" +
+	"\x1bForgetClusterBackupResponse\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
+	"\x06claims\x18\x02 \x03(\tR\x06claims\x12'\n" +
+	"\x0fpassphrase_file\x18\x03 \x01(\tR\x0epassphraseFile*\x8a\x01\n" +
 	"\x0eExportPartKind\x12 \n" +
 	"\x1cEXPORT_PART_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18EXPORT_PART_KIND_OBJECTS\x10\x01\x12\x1a\n" +
@@ -3001,7 +3113,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x19RESTORE_PHASE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12RESTORE_PHASE_PLAN\x10\x01\x12\x19\n" +
 	"\x15RESTORE_PHASE_PREPARE\x10\x02\x12\x1b\n" +
-	"\x17RESTORE_PHASE_WORKLOADS\x10\x032\xbd\a\n" +
+	"\x17RESTORE_PHASE_WORKLOADS\x10\x032\xa1\b\n" +
 	"\x14ClusterBackupService\x12R\n" +
 	"\rExportCluster\x12\x1e.skein.v1.ExportClusterRequest\x1a\x1f.skein.v1.ExportClusterResponse0\x01\x12V\n" +
 	"\x0fGetBackupSecret\x12 .skein.v1.GetBackupSecretRequest\x1a!.skein.v1.GetBackupSecretResponse\x12`\n" +
@@ -3011,7 +3123,8 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x13ListBackupSchedules\x12$.skein.v1.ListBackupSchedulesRequest\x1a%.skein.v1.ListBackupSchedulesResponse\x12e\n" +
 	"\x14DeleteBackupSchedule\x12%.skein.v1.DeleteBackupScheduleRequest\x1a&.skein.v1.DeleteBackupScheduleResponse\x12e\n" +
 	"\x14ResumeBackupSchedule\x12%.skein.v1.ResumeBackupScheduleRequest\x1a&.skein.v1.ResumeBackupScheduleResponse\x12b\n" +
-	"\x13RecordClusterBackup\x12$.skein.v1.RecordClusterBackupRequest\x1a%.skein.v1.RecordClusterBackupResponse\x12L\n" +
+	"\x13RecordClusterBackup\x12$.skein.v1.RecordClusterBackupRequest\x1a%.skein.v1.RecordClusterBackupResponse\x12b\n" +
+	"\x13ForgetClusterBackup\x12$.skein.v1.ForgetClusterBackupRequest\x1a%.skein.v1.ForgetClusterBackupResponse\x12L\n" +
 	"\vExportImage\x12\x1c.skein.v1.ExportImageRequest\x1a\x1d.skein.v1.ExportImageResponse0\x01B\x96\x01\n" +
 	"\fcom.skein.v1B\x12ClusterbackupProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
@@ -3028,7 +3141,7 @@ func file_skein_v1_clusterbackup_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_clusterbackup_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(ExportPartKind)(0),                  // 0: skein.v1.ExportPartKind
 	(RestorePhase)(0),                    // 1: skein.v1.RestorePhase
@@ -3064,10 +3177,12 @@ var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(*ResumeBackupScheduleResponse)(nil), // 31: skein.v1.ResumeBackupScheduleResponse
 	(*RecordClusterBackupRequest)(nil),   // 32: skein.v1.RecordClusterBackupRequest
 	(*RecordClusterBackupResponse)(nil),  // 33: skein.v1.RecordClusterBackupResponse
-	nil,                                  // 34: skein.v1.RestoreClusterResponse.SetAsideEntry
-	(*DamagedClaim)(nil),                 // 35: skein.v1.DamagedClaim
-	(*Applied)(nil),                      // 36: skein.v1.Applied
-	(*ObjectRef)(nil),                    // 37: skein.v1.ObjectRef
+	(*ForgetClusterBackupRequest)(nil),   // 34: skein.v1.ForgetClusterBackupRequest
+	(*ForgetClusterBackupResponse)(nil),  // 35: skein.v1.ForgetClusterBackupResponse
+	nil,                                  // 36: skein.v1.RestoreClusterResponse.SetAsideEntry
+	(*DamagedClaim)(nil),                 // 37: skein.v1.DamagedClaim
+	(*Applied)(nil),                      // 38: skein.v1.Applied
+	(*ObjectRef)(nil),                    // 39: skein.v1.ObjectRef
 }
 var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	4,  // 0: skein.v1.ExportImageResponse.image:type_name -> skein.v1.ExportedImage
@@ -3077,22 +3192,22 @@ var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	11, // 4: skein.v1.ExportClusterResponse.blocks:type_name -> skein.v1.ExportBlocks
 	10, // 5: skein.v1.ExportClusterResponse.missing:type_name -> skein.v1.ExportMissing
 	0,  // 6: skein.v1.ExportPart.kind:type_name -> skein.v1.ExportPartKind
-	35, // 7: skein.v1.ExportPartEnd.damaged:type_name -> skein.v1.DamagedClaim
+	37, // 7: skein.v1.ExportPartEnd.damaged:type_name -> skein.v1.DamagedClaim
 	16, // 8: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
 	1,  // 9: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
 	17, // 10: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
 	17, // 11: skein.v1.RestoreClusterStart.missing:type_name -> skein.v1.RestoreGroup
-	36, // 12: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
+	38, // 12: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
 	17, // 13: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
 	17, // 14: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
 	21, // 15: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
-	36, // 16: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
-	37, // 17: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
-	34, // 18: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
+	38, // 16: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
+	39, // 17: skein.v1.RestoreClusterResponse.waiting:type_name -> skein.v1.ObjectRef
+	36, // 18: skein.v1.RestoreClusterResponse.set_aside:type_name -> skein.v1.RestoreClusterResponse.SetAsideEntry
 	20, // 19: skein.v1.RestoreClusterResponse.users:type_name -> skein.v1.ClaimUser
 	19, // 20: skein.v1.RestoreClusterResponse.moved_paths:type_name -> skein.v1.MovedPath
-	37, // 21: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
-	37, // 22: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
+	39, // 21: skein.v1.ClaimUser.object:type_name -> skein.v1.ObjectRef
+	39, // 22: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
 	23, // 23: skein.v1.PutBackupScheduleRequest.retention:type_name -> skein.v1.BackupRetention
 	27, // 24: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
 	27, // 25: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
@@ -3107,19 +3222,21 @@ var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	28, // 34: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
 	30, // 35: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
 	32, // 36: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
-	2,  // 37: skein.v1.ClusterBackupService.ExportImage:input_type -> skein.v1.ExportImageRequest
-	9,  // 38: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
-	7,  // 39: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
-	9,  // 40: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
-	18, // 41: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
-	24, // 42: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
-	26, // 43: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
-	29, // 44: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
-	31, // 45: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
-	33, // 46: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
-	3,  // 47: skein.v1.ClusterBackupService.ExportImage:output_type -> skein.v1.ExportImageResponse
-	38, // [38:48] is the sub-list for method output_type
-	28, // [28:38] is the sub-list for method input_type
+	34, // 37: skein.v1.ClusterBackupService.ForgetClusterBackup:input_type -> skein.v1.ForgetClusterBackupRequest
+	2,  // 38: skein.v1.ClusterBackupService.ExportImage:input_type -> skein.v1.ExportImageRequest
+	9,  // 39: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
+	7,  // 40: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
+	9,  // 41: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
+	18, // 42: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
+	24, // 43: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
+	26, // 44: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
+	29, // 45: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
+	31, // 46: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
+	33, // 47: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
+	35, // 48: skein.v1.ClusterBackupService.ForgetClusterBackup:output_type -> skein.v1.ForgetClusterBackupResponse
+	3,  // 49: skein.v1.ClusterBackupService.ExportImage:output_type -> skein.v1.ExportImageResponse
+	39, // [39:50] is the sub-list for method output_type
+	28, // [28:39] is the sub-list for method input_type
 	28, // [28:28] is the sub-list for extension type_name
 	28, // [28:28] is the sub-list for extension extendee
 	0,  // [0:28] is the sub-list for field type_name
@@ -3154,7 +3271,7 @@ func file_skein_v1_clusterbackup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_clusterbackup_proto_rawDesc), len(file_skein_v1_clusterbackup_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -51,6 +51,9 @@ const (
 	// ClusterBackupServiceRecordClusterBackupProcedure is the procedure name of the
 	// ClusterBackupService's RecordClusterBackup RPC.
 	ClusterBackupServiceRecordClusterBackupProcedure = "/skein.v1.ClusterBackupService/RecordClusterBackup"
+	// ClusterBackupServiceForgetClusterBackupProcedure is the procedure name of the
+	// ClusterBackupService's ForgetClusterBackup RPC.
+	ClusterBackupServiceForgetClusterBackupProcedure = "/skein.v1.ClusterBackupService/ForgetClusterBackup"
 	// ClusterBackupServiceExportImageProcedure is the procedure name of the ClusterBackupService's
 	// ExportImage RPC.
 	ClusterBackupServiceExportImageProcedure = "/skein.v1.ClusterBackupService/ExportImage"
@@ -120,6 +123,13 @@ var (
 			Procedure:  ClusterBackupServiceRecordClusterBackupProcedure,
 		}
 	})
+	clusterBackupServiceForgetClusterBackupSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_clusterbackup_proto.Services().ByName("ClusterBackupService").Methods().ByName("ForgetClusterBackup"),
+			Procedure:  ClusterBackupServiceForgetClusterBackupProcedure,
+		}
+	})
 	clusterBackupServiceExportImageSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeServer,
@@ -149,6 +159,8 @@ type ClusterBackupServiceClient interface {
 	ResumeBackupSchedule(context.Context, *v1.ResumeBackupScheduleRequest) (*v1.ResumeBackupScheduleResponse, error)
 	// RecordClusterBackup makes a backup that the client has stored the last backup of its claims.
 	RecordClusterBackup(context.Context, *v1.RecordClusterBackupRequest) (*v1.RecordClusterBackupResponse, error)
+	// ForgetClusterBackup removes a backup that the client has deleted from the status of its claims.
+	ForgetClusterBackup(context.Context, *v1.ForgetClusterBackupRequest) (*v1.ForgetClusterBackupResponse, error)
 	// ExportImage streams one architecture of an image that a node has, as an archive for "docker load".
 	ExportImage(context.Context, *v1.ExportImageRequest) (ClusterBackupServiceExportImageClientStream, error)
 }
@@ -288,6 +300,8 @@ type ClusterBackupServiceHandler interface {
 	ResumeBackupSchedule(context.Context, *v1.ResumeBackupScheduleRequest) (*v1.ResumeBackupScheduleResponse, error)
 	// RecordClusterBackup makes a backup that the client has stored the last backup of its claims.
 	RecordClusterBackup(context.Context, *v1.RecordClusterBackupRequest) (*v1.RecordClusterBackupResponse, error)
+	// ForgetClusterBackup removes a backup that the client has deleted from the status of its claims.
+	ForgetClusterBackup(context.Context, *v1.ForgetClusterBackupRequest) (*v1.ForgetClusterBackupResponse, error)
 	// ExportImage streams one architecture of an image that a node has, as an archive for "docker load".
 	ExportImage(context.Context, *v1.ExportImageRequest, ClusterBackupServiceExportImageServerStream) error
 }
@@ -306,6 +320,7 @@ func RegisterClusterBackupServiceHandler(server *connect.Server, svc ClusterBack
 		connect.Method{Spec: clusterBackupServiceDeleteBackupScheduleSpec(), Handler: adapter.deleteBackupSchedule},
 		connect.Method{Spec: clusterBackupServiceResumeBackupScheduleSpec(), Handler: adapter.resumeBackupSchedule},
 		connect.Method{Spec: clusterBackupServiceRecordClusterBackupSpec(), Handler: adapter.recordClusterBackup},
+		connect.Method{Spec: clusterBackupServiceForgetClusterBackupSpec(), Handler: adapter.forgetClusterBackup},
 		connect.Method{Spec: clusterBackupServiceExportImageSpec(), Handler: adapter.exportImage},
 	)
 }
@@ -421,6 +436,10 @@ func (UnimplementedClusterBackupServiceHandler) RecordClusterBackup(context.Cont
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.RecordClusterBackup is not implemented")
 }
 
+func (UnimplementedClusterBackupServiceHandler) ForgetClusterBackup(context.Context, *v1.ForgetClusterBackupRequest) (*v1.ForgetClusterBackupResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.ForgetClusterBackup is not implemented")
+}
+
 func (UnimplementedClusterBackupServiceHandler) ExportImage(context.Context, *v1.ExportImageRequest, ClusterBackupServiceExportImageServerStream) error {
 	return connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.ExportImage is not implemented")
 }
@@ -496,6 +515,14 @@ func (c *clusterBackupServiceClient) ResumeBackupSchedule(ctx context.Context, r
 func (c *clusterBackupServiceClient) RecordClusterBackup(ctx context.Context, req *v1.RecordClusterBackupRequest) (*v1.RecordClusterBackupResponse, error) {
 	var res v1.RecordClusterBackupResponse
 	if err := c.client.CallUnary(ctx, clusterBackupServiceRecordClusterBackupSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterBackupServiceClient) ForgetClusterBackup(ctx context.Context, req *v1.ForgetClusterBackupRequest) (*v1.ForgetClusterBackupResponse, error) {
+	var res v1.ForgetClusterBackupResponse
+	if err := c.client.CallUnary(ctx, clusterBackupServiceForgetClusterBackupSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -597,6 +624,18 @@ func (h clusterBackupServiceHandler) recordClusterBackup(ctx context.Context, _ 
 		return err
 	}
 	res, err := h.svc.RecordClusterBackup(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterBackupServiceHandler) forgetClusterBackup(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ForgetClusterBackupRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ForgetClusterBackup(ctx, &req)
 	if err != nil {
 		return err
 	}
