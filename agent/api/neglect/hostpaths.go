@@ -96,36 +96,10 @@ func (f *Finder) hostData(ctx context.Context) (notes []Note, _ error) {
 		note := Note{Topic: Backup, Namespace: namespace, Remedy: ownBackup, kind: onHost}
 		note.Text = fmt.Sprintf("%s has data in host directories, which skein does not back up (%s)", namespace, abbreviate(written))
 
-		if i := slices.IndexFunc(written, func(path string) bool { return isConvertible(placements, namespace, path) }); i >= 0 {
+		if i := slices.IndexFunc(written, func(path string) bool { return placement.IsConvertible(placements, namespace, path) }); i >= 0 {
 			note.Remedy = inplace.BackupAdvice(namespace, slices.Concat(written[i:], written[:i]))
 		}
 		notes = append(notes, note)
 	}
 	return notes, nil
-}
-
-// isConvertible reports whether a path is that of a project in place, and the placements give no reason why
-// "volume mirror" would refuse it.
-func isConvertible(placements []*placement.ProjectPlacement, namespace, path string) bool {
-	i := slices.IndexFunc(placements, func(p *placement.ProjectPlacement) bool { return p.Namespace == namespace })
-	if i < 0 {
-		return false
-	}
-	own := &placements[i].Spec
-	if !own.Has(path) || inplace.Within(own.Directory, path) || inplace.BelongsToHost(path, own.Directory) {
-		return false
-	}
-
-	for _, p := range placements {
-		shares := func(other inplace.Path) bool {
-			if inplace.Within(other.Path, path) {
-				return p.Namespace != namespace
-			}
-			return other.Path != "/" && inplace.Within(path, other.Path)
-		}
-		if p.Spec.Node == own.Node && slices.ContainsFunc(p.Spec.Paths, shares) {
-			return false
-		}
-	}
-	return true
 }
