@@ -410,7 +410,8 @@ MOVE_MB ?= 20
 
 # The skipped tests have similar names, but need no hosts.
 .PHONY: lab-move
-lab-move: docker-hosts .cache/commit/d427d31d/skeind ## Move projects from a real Docker engine and back, with an interruption in each phase; RUN selects tests
+lab-move: docker-hosts .cache/commit/d427d31d/skeind .cache/commit/1640d22f/skeind ## Move projects from a real Docker engine and back, with an interruption in each phase; RUN selects tests
+	bash agent/lab/hosts/packages.sh bin/test-packages 1640d22f
 	TAGS=lab,hosts VERBOSE=1 JOBS=$${JOBS:-2} SKIP='^TestMove(dTag|FromDockerHost)$$' $(LAB_TEST) '^TestMove$(RUN)' -move-mb $(MOVE_MB)
 
 CLIENTS := $(CACHE)/clients

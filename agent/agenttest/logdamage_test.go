@@ -239,7 +239,7 @@ func checkLog(t *testing.T, dataDir string, evidence logcheck.Evidence) *logchec
 
 func TestReleasedLogsRaiseNoAlarm(t *testing.T) {
 	t.Parallel()
-	for _, r := range []release{release4, release11, release12, release13, release14, release15} {
+	for _, r := range []release{release4, release11, release12, release13, release14, release15, release16} {
 		t.Run(string(r), func(t *testing.T) {
 			root := t.TempDir()
 			r.unpack(t, root)

@@ -15,7 +15,7 @@ import (
 
 func TestReleasedManagersConvert(t *testing.T) {
 	t.Parallel()
-	for _, r := range []release{release4, release11, release12, release13, release14, release15} {
+	for _, r := range []release{release4, release11, release12, release13, release14, release15, release16} {
 		root := t.TempDir()
 		converted := 0
 		r.unpack(t, root)

@@ -57,7 +57,7 @@ func similarExpiry(a, b cluster.CopyExpiry) bool {
 // From release 0.6.0 on, it also has a project with trials.
 func TestUpgradeFromReleaseKeepsProjectRecords(t *testing.T) {
 	t.Parallel()
-	for _, r := range []release{release14, release15} {
+	for _, r := range []release{release14, release15, release16} {
 		t.Run(string(r), r.testProjectRecords)
 	}
 }

@@ -48,6 +48,7 @@ const (
 	release13 release = "4f02f310" // stored format 13
 	release14 release = "a39b8f5e" // stored format 14
 	release15 release = "d427d31d" // stored format 15
+	release16 release = "1640d22f" // stored format 16
 )
 
 func (r release) file(name string) string { return filepath.Join("testdata/released", string(r), name) }
@@ -55,7 +56,12 @@ func (r release) file(name string) string { return filepath.Join("testdata/relea
 // unpack extracts the data directories of the release's nodes into root.
 func (r release) unpack(t testing.TB, root string) {
 	t.Helper()
-	file, err := os.Open(r.file("data.tar.zst"))
+	unpackArchive(t, r.file("data.tar.zst"), root)
+}
+
+func unpackArchive(t testing.TB, archive, root string) {
+	t.Helper()
+	file, err := os.Open(archive)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +145,7 @@ func printed(t testing.TB, row *state.Row) (d document) {
 
 func TestReleasedLogDecodesLosslessly(t *testing.T) {
 	t.Parallel()
-	for release, kinds := range map[release]int{release4: 11, release11: 31, release12: 48, release13: 52, release14: 52, release15: 52} {
+	for release, kinds := range map[release]int{release4: 11, release11: 31, release12: 48, release13: 52, release14: 52, release15: 52, release16: 52} {
 		t.Run(string(release), func(t *testing.T) { release.testDecode(t, kinds) })
 	}
 }
@@ -162,12 +168,18 @@ func TestReleasedLogHasInternalKinds(t *testing.T) {
 
 	kinds = append(kinds, releasekind.KindUpdates, cluster.KindIncidentLog)
 	t.Run(string(release15), func(t *testing.T) { release15.testInternalKinds(t, kinds) })
+	t.Run(string(release16), func(t *testing.T) { release16.testInternalKinds(t, kinds) })
 }
 
 func (r release) testInternalKinds(t *testing.T, kinds []string) {
 	root := t.TempDir()
 	r.unpack(t, root)
-	store := readReleased(t, filepath.Join(root, "n1")).Store
+	checkLossless(t, readReleased(t, filepath.Join(root, "n1")).Store, kinds)
+}
+
+// checkLossless checks that a store has objects of each kind, and that writing them again changes none.
+func checkLossless(t *testing.T, store *state.Store, kinds []string) {
+	t.Helper()
 	for _, kind := range kinds {
 		rows := store.List(kind, "", "")
 		if len(rows) == 0 {
@@ -396,6 +408,7 @@ func TestUpgradeFromReleaseChangesNothing(t *testing.T) {
 		release13: slices.Concat(added, addedLater, addedIn13),
 		release14: slices.Concat(added, addedLater, addedIn13, addedIn14),
 		release15: slices.Concat(added, addedLater, addedIn13, addedIn14),
+		release16: slices.Concat(added, addedLater, addedIn13, addedIn14),
 	} {
 		t.Run(string(release), func(t *testing.T) {
 			t.Parallel()

@@ -43,7 +43,8 @@ END
 released() {
 	local src=$work/$1
 	mkdir -p "$src"
-	git archive "$1" agent/skeind cli/completion docs LICENSE NOTICE | tar -x -C "$src"
+	git ls-tree -z --name-only "$1" agent/skeind cli/completion docs LICENSE NOTICE CHANGELOG.md SECURITY.md |
+		xargs -0 git archive "$1" | tar -x -C "$src"
 	ln -s "$PWD/.cache/commit/$1" "$src/bin"
 	sed -i -e 's/gzip -9n/gzip -1n/; s/-Zxz/-Zgzip -z1/; /\.\/cli\/man/d' "$src/agent/skeind/package/build.sh"
 	bash "$src/agent/skeind/package/build.sh" "$1" "$arch" "$2"

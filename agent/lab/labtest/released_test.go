@@ -25,10 +25,11 @@ const (
 	release040 = "4f02f310"
 	release050 = "a39b8f5e"
 	release060 = "d427d31d"
+	release070 = "1640d22f"
 )
 
 // releases are the commits from which a cluster can be upgraded, oldest first.
-var releases = []string{release010, release020, release030, release040, release050, release060}
+var releases = []string{release010, release020, release030, release040, release050, release060, release070}
 
 // atLeast reports whether release is first or a later release.
 func atLeast(release, first string) bool {
