@@ -155,7 +155,7 @@ const (
 //	16 the services that a trial has killed; backups that read the snapshot of a trial; rehearsals;
 //	   the content of pages; reviews, symptoms and coverage of updates;
 //	   ProjectPlacement; ProjectListing and the discovery socket; DockerProject; Recovery and held projects
-//	17 releases that stay on a failed image; host paths that wait for their files
+//	17 revisions that keep a failed image; releases that need their snapshot; the initial volumes of a ProjectPlacement
 const FormatNewest = 17
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.

@@ -52,6 +52,11 @@ func describeChecks(c *skeinv1.UpdateCoverage) string {
 	return strings.Join(clauses, "; ")
 }
 
+// CoverageNote describes the updates of the projects that have one CoverageClass.
+func CoverageNote(projects []string, class string) string {
+	return "updates of " + shortList(projects) + " " + class
+}
+
 // CoverageClass is like Coverage, but has no names, so that many projects share one line. It completes
 // a sentence that begins with "updates".
 func CoverageClass(c *skeinv1.UpdateCoverage) string {

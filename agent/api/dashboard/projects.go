@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/skein-dev/skein/agent/api/diagnose"
@@ -130,7 +129,10 @@ func (s *server) describeProject(ctx context.Context, v *view, p *project, statu
 	p.Backup = lastBackup(data, s.now())
 	if foreign := neglect.ForeignData(s.Backend, p.Name, p.workloads()); foreign != "" {
 		p.Backup.Tone = warning
-		p.Backup.Why = strings.TrimPrefix(p.Backup.Why+"; skein does not back up "+foreign, "; ")
+		if p.Backup.Why != "" {
+			p.Backup.Why += "; "
+		}
+		p.Backup.Why += "skein does not back up " + foreign
 	}
 	p.Update = availableUpdate(updates)
 	return nil

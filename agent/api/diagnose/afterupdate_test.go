@@ -64,5 +64,5 @@ func TestSimilarProjectsShareTheNoteOnCoverage(t *testing.T) {
 	if strings.Count(text, "updates of ") != 1 || strings.Count(text, "connects to") != 1 {
 		t.Errorf("want one note and one warning:\n%s", text)
 	}
-	wantPhrases(t, text, "and 29 more like this, in p1, p10", "during a rehearsal only", "project p7 connects to db:5432 in project shared", "trial: {isolate: false}")
+	wantPhrases(t, text, "updates of p0, p1, p10, p11, p12 and 25 more protect", "during a rehearsal only", "project p7 connects to db:5432 in project shared", "trial: {isolate: false}")
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
@@ -74,7 +73,7 @@ func (o *Overview) addCoverage(byProject map[string]*release.Coverage) {
 	}
 
 	for _, class := range slices.Sorted(maps.Keys(byClass)) {
-		o.Notes = append(o.Notes, "updates of "+strings.Join(byClass[class], ", ")+" "+class)
+		o.Notes = append(o.Notes, releaseplan.CoverageNote(byClass[class], class))
 	}
 }
 
