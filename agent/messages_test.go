@@ -47,6 +47,7 @@ var messageSearches = map[string]string{
 	"(*agent/leader/leadertest.World).WantProgress": "the test supplies the expected text",
 
 	// These affect only how a message is formatted.
+	"(*cli/internal/releasewatch.watcher).failure":             "omits a warning that the error already contains",
 	"agent/object/schema.Terse":                                "strips examples",
 	"runtime/image/registry.shorten":                           "strips the prefixes that wrap a cause",
 	"(*cli/cmd/backup.clusterRestore).stagingFailed":           "replaces a suffix that it would repeat",

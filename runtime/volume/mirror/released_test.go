@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/skein-dev/skein/internal/mirrorstate"
 )
@@ -39,6 +40,7 @@ func TestReleasedChecksumsFindDamage(t *testing.T) {
 	c := New(Config{
 		Volume: "converted", Node: "h1", Disk: Dir(dir), Pool: NewPool(), Limiter: NewLimiter(), Logger: slog.New(slog.DiscardHandler),
 		Policy:  func() mirrorstate.RoomPolicy { return mirrorstate.RoomPolicy{} },
+		Now:     func() time.Duration { return 0 },
 		Changed: func() {},
 	}, meta.Record)
 	img, err := c.openImage(func(err error) { t.Error(err) })
