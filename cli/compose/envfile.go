@@ -17,6 +17,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/types"
+	"github.com/sirupsen/logrus"
 )
 
 // registerRawFormat registers "format: raw" with compose-go, which does not implement it.
@@ -48,6 +49,8 @@ func parseRaw(r io.Reader, filename string, vars map[string]string, lookup func(
 
 // readVariables returns the variables of a project's env files. They may refer to those of outer.
 func readVariables(outer types.Mapping, files []string) (types.Mapping, error) {
+	logrus.SetOutput(io.Discard) // warnUnset reports unset variables, with line numbers
+
 	var budget expansionBudget
 	vars := types.Mapping{}
 	for _, file := range files {

@@ -83,7 +83,7 @@ func readLimited(path, displayName string, limit int) ([]byte, error) {
 
 // readLimitedEnv reads an env file. The error is [Refusals] if the file is over a limit.
 func readLimitedEnv(path, displayName, format string) ([]byte, error) {
-	text, err := readLimited(path, displayName, maxEnvFileBytes)
+	text, err := readOnce(path, func() ([]byte, error) { return readLimited(path, displayName, maxEnvFileBytes) })
 	if err != nil || format == "raw" {
 		return text, err
 	}

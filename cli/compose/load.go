@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -16,7 +15,6 @@ import (
 	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/compose-spec/compose-go/v2/utils"
-	"github.com/sirupsen/logrus"
 
 	"github.com/skein-dev/skein/internal/depgraph"
 )
@@ -33,7 +31,6 @@ type loadSettings struct {
 
 // newLoadSettings reads the project's variables.
 func newLoadSettings(input *projectFiles, options Options) (*loadSettings, error) {
-	logrus.SetOutput(io.Discard) // warnUnset reports unset variables, with line numbers
 	registerRawFormat()
 
 	settings := &loadSettings{

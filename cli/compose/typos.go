@@ -2,6 +2,7 @@ package compose
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -34,6 +35,14 @@ func (p *pod) warnOddSpaces(s types.ServiceConfig) {
 	}
 	for _, hook := range s.PreStop {
 		check(hook.Command, "pre_stop")
+	}
+	check(sortedKeys(s.Environment), "environment")
+
+	// The program would write beside its volume, and lose the data at the next restart.
+	for i, v := range s.Volumes {
+		if strings.TrimRightFunc(v.Target, isOddSpace) != v.Target {
+			p.c.refuse(p.at(s, "volumes", strconv.Itoa(i)), "delete that character", "the mount's target %+q ends with a non-breaking space or a similar character", v.Target)
+		}
 	}
 }
 

@@ -2,7 +2,6 @@ package compose
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -80,7 +79,7 @@ func (c *converter) warnUnset(settings *loadSettings) {
 	}
 	seen := map[string]bool{}
 	read := func(path, format string, isSet func(string) bool) {
-		text, err := os.ReadFile(path)
+		text, err := readLimitedEnv(path, path, format)
 		if err != nil || seen[path] {
 			return // compose-go reports missing required files
 		}
