@@ -27,6 +27,9 @@ func CheckProject(ctx context.Context, opt *options.Options, cluster *client.Clu
 	if err := CheckExternal(ctx, cluster, project); err != nil {
 		return err
 	}
+	if err := checkNamesake(ctx, opt, cluster, project); err != nil {
+		return err
+	}
 	if err := checkData(ctx, opt, cluster, project); err != nil {
 		return err
 	}
@@ -49,6 +52,36 @@ func CheckExternal(ctx context.Context, cluster *client.Cluster, project *compos
 		notes[0].Hint = "skein create namespace " + cluster.Namespace + " && " + notes[0].Hint
 	}
 	return manifest.ValidationError(notes)
+}
+
+// checkNamesake rejects a project whose namespace belongs to another one. Docker keeps my_app and my-app
+// apart, but a namespace cannot have an underscore.
+func checkNamesake(ctx context.Context, opt *options.Options, cluster *client.Cluster, project *compose.Manifest) error {
+	if opt.ProjectName != "" || opt.Session.NamespaceSet {
+		return nil
+	}
+	object, _, err := resource.Read(ctx, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: project.Project})
+	if err != nil {
+		return nil // the project is new, or the apply reports the error
+	}
+
+	file, _ := output.Field(object, "metadata", "annotations", compose.FileAnnotation).(string)
+	if !areNamesakes(file, project.Source) {
+		return nil
+	}
+	return clierr.Usage(fmt.Sprintf("use -p NAME to give this project another name, or -p %s to replace the other one", project.Project),
+		"namespace %s belongs to the project in %s, whose name differs only in its punctuation; nothing was changed", project.Project, filepath.Dir(file))
+}
+
+// areNamesakes reports whether two Compose files exist in directories whose names differ, but give the same
+// namespace.
+func areNamesakes(stored, own string) bool {
+	if _, err := os.Stat(stored); err != nil || !filepath.IsAbs(stored) || !filepath.IsAbs(own) {
+		return false
+	}
+	a := filepath.Base(filepath.Dir(stored))
+	b := filepath.Base(filepath.Dir(own))
+	return !strings.EqualFold(a, b) && compose.Namespace(a) == compose.Namespace(b)
 }
 
 // checkData rejects a new project whose volumes exist under another project name. This happens when
