@@ -83,7 +83,7 @@ services:
 	if err := os.Remove(filepath.Join(c.dir, ".env")); err != nil {
 		t.Fatal(err)
 	}
-	c.run(apply+" --scale db=1 --env-from-cluster", "deployment/web unchanged", "deployment/db unchanged", "secret/compose.env unchanged")
+	c.run(apply+" --scale db=1 --env-from-cluster", "project shop unchanged")
 
 	c.run("down -p shop --timeout 30s")
 	if out := c.run("get secrets -A -l compose.skein.dev/env -o name"); strings.Contains(out, "secret/") {

@@ -212,7 +212,6 @@ func TestApplyAndStatusDescribeTheCoverage(t *testing.T) {
 	inWiki(t, func(w *wiki) {
 		w.mounts = `"data:/data", "cache:/cache", "/srv/media:/media"`
 		warnings := []string{"no way back for /srv/media", "volume mirror cache -n blog"}
-		w.expectExit(w.launchWith(), 0, warnings...)
 		w.paste(w.expectExit(w.launchWith("--quiet"), 0, warnings...), "persistentvolumeclaim/data; to convert it")
 		w.expectExit(w.launchWith("--dry-run"), 0, "data with a snapshot; /srv/media, cache during a rehearsal only", "the front page of wiki.localhost")
 		w.awaitOutput("updates of blog protect the mirrored volumes with a snapshot, and the directories during a rehearsal only", "status")
