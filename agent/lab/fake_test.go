@@ -184,6 +184,7 @@ func fakeAgent(args []string) error {
 	}
 	server := connect.NewServer()
 	skeinv1connect.RegisterClusterServiceHandler(server, &fakeAPI{s: s})
+	skeinv1connect.RegisterImageServiceHandler(server, fakeImages{})
 	mux := http.NewServeMux()
 	connecthttp.Mount(mux, server)
 	return (&http.Server{Handler: mux, ReadHeaderTimeout: time.Second}).Serve(l)
@@ -228,6 +229,19 @@ func (s *fakeNode) container() error {
 		}
 	}
 	return os.WriteFile(s.path("container.pid"), pid, 0o600)
+}
+
+// fakeImages has the demo images.
+type fakeImages struct {
+	skeinv1connect.UnimplementedImageServiceHandler
+}
+
+func (fakeImages) ListImages(context.Context, *skeinv1.ListImagesRequest) (*skeinv1.ListImagesResponse, error) {
+	resp := &skeinv1.ListImagesResponse{}
+	for i := range demoImages {
+		resp.Images = append(resp.Images, &skeinv1.ImageEntry{Pushed: true, References: []string{fmt.Sprint("skein/demo:v", i+1)}})
+	}
+	return resp, nil
 }
 
 type fakeAPI struct {
