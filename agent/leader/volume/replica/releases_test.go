@@ -225,6 +225,7 @@ func TestDeploymentWithoutMirroredVolumeHasNoHistory(t *testing.T) {
 
 func TestAutomaticRollbackKeepsData(t *testing.T) {
 	withShop(t, func(s *shop) {
+		s.PushImages("db:v1", "db:crash")
 		s.write(plainDatabase("db:v1"))
 		s.write(plainDatabase("db:crash"))
 		s.run(time.Minute)
@@ -630,6 +631,7 @@ func TestUndoStartsServiceThatWasStoppedBeforeRelease(t *testing.T) {
 
 func TestDeploymentReturnsToRevisionThatRanSinceRollback(t *testing.T) {
 	withShop(t, func(s *shop) {
+		s.PushImages("db:v1", "db:crash")
 		s.write(plainDatabase("db:v1"))
 		s.write(plainDatabase("db:crash"))
 		s.run(time.Minute)

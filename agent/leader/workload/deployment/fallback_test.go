@@ -7,20 +7,9 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/object"
 )
-
-// pushImage records that an image is from no registry, so that a workload with data is rolled back from it.
-func pushImage(w *leadertest.World, references ...string) {
-	for _, ref := range references {
-		meta := metav1.ObjectMeta{Name: object.ImageName(ref), UID: types.UID(ref)}
-		w.Put(&object.Image{ObjectMeta: meta, Spec: object.ImageSpec{Reference: ref, Digest: fmt.Sprintf("sha256:%064x", ref)}})
-	}
-}
 
 func TestPulledImageThatRanOnDataIsKept(t *testing.T) {
 	t.Parallel()
@@ -37,7 +26,7 @@ func TestPulledImageThatRanOnDataIsKept(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 				if tt.pushed {
-					pushImage(w, "web:v1", tt.image)
+					w.PushImages("web:v1", tt.image)
 				}
 				w.Deploy("web", 1, "web:v1", tt.mount)
 				w.Settle()

@@ -45,7 +45,7 @@ func TestReturnToPerReplicaVolumeKeepsClaim(t *testing.T) {
 					}
 				})
 
-				pushImage(w, "web:v1", tt.image)
+				w.PushImages("web:v1", tt.image)
 				w.Deploy("web", 1, "web:v1", leadertest.Recreate, withAnonymousVolume(false))
 				w.Sleep(10 * time.Second)
 				w.Deploy("web", 1, tt.image, leadertest.Rolling(1, 0), withAnonymousVolume(true))

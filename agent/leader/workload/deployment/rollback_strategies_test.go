@@ -31,7 +31,7 @@ func TestRollbackWithEveryStrategy(t *testing.T) {
 			for _, slack := range []int{-1, 0, 1} {
 				t.Run(fmt.Sprint(name, " of ", n, ", budget ", slack), func(t *testing.T) {
 					leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-						pushImage(w, "web:v1", "web:crash")
+						w.PushImages("web:v1", "web:crash")
 						if slack >= 0 {
 							w.PutBudget("web", max(0, int(n)-slack))
 						}
