@@ -88,7 +88,7 @@ func (w *walk) deploy(tag string) {
 	}
 	w.requested = tag
 	if w.hasData && object.ImageOf(w.Store, "web:"+tag) == nil {
-		w.World.PushImages("web:" + tag)
+		w.PushImages("web:" + tag)
 	}
 	w.World.Deploy("web", n, "web:"+tag, change...)
 }

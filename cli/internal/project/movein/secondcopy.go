@@ -27,7 +27,7 @@ const copyCheckTimeout = 3 * time.Second
 func RefuseSecondCopy(ctx context.Context, opt *options.Options) error {
 	socket, err := dockerengine.Socket(os.Getenv, opt.Session.DockerSocket)
 	if err != nil || opt.Preview.SourceSet || !dockerengine.Running(socket) || !selectsLocalProject(opt) {
-		return nil //nolint:nilerr // see above
+		return nil // see above
 	}
 	ctx, cancel := context.WithTimeout(ctx, copyCheckTimeout)
 	defer cancel()

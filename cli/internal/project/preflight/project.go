@@ -60,11 +60,9 @@ func checkNamesake(ctx context.Context, opt *options.Options, cluster *client.Cl
 	if opt.ProjectName != "" || opt.Session.NamespaceSet {
 		return nil
 	}
-	object, _, err := resource.Read(ctx, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: project.Project})
-	if err != nil {
-		return nil // the project is new, or the apply reports the error
-	}
 
+	// After an error the project is new, or the apply itself fails.
+	object, _, _ := resource.Read(ctx, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: project.Project})
 	file, _ := output.Field(object, "metadata", "annotations", compose.FileAnnotation).(string)
 	if !areNamesakes(file, project.Source) {
 		return nil
