@@ -102,7 +102,7 @@ sleep 25 # wait for status reports and volume replication
 
 kinds=(namespaces nodes configmaps secrets deployments revisions pods services endpointslices poddisruptionbudgets networkpolicies)
 ! since $v020 || kinds+=(
-	statefulsets daemonsets replicasets replicationcontrollers jobs cronjobs horizontalpodautoscalers
+	statefulsets daemonsets replicasets replicationcontrollers jobs cronjobs
 	persistentvolumeclaims persistentvolumes storageclasses resourcequotas limitranges priorityclasses
 	addresspools endpoints serviceaccounts roles clusterroles rolebindings clusterrolebindings
 )
@@ -112,6 +112,7 @@ kinds=(namespaces nodes configmaps secrets deployments revisions pods services e
 	validatingadmissionpolicies validatingadmissionpolicybindings
 )
 ! since $v040 || kinds+=(apiservices controllerrevisions podtemplates runtimeclasses)
+! since $v020 || kinds+=(horizontalpodautoscalers) # last, because their status changes most often
 for kind in "${kinds[@]}"; do
 	skein get "$kind" -A -o json
 done | jq -s '[.[].items[] | select(.metadata.name | startswith("system-") | not)
