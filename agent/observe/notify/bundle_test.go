@@ -236,6 +236,20 @@ func TestStartIsNoIncident(t *testing.T) {
 	})
 }
 
+func TestRestartInOneSampleIsNoIncident(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.start("n1", lead)
+		w.put(&appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Namespace: "blog", Name: "db"}, Status: appsv1.DeploymentStatus{Replicas: 1}})
+		w.pass(time.Minute)
+		w.pass(sampleInterval, Problem{ID: "db", Summary: "db is down", Outage: true})
+		w.pass(time.Minute)
+
+		if _, stored := w.store.Get(incidentLogKey); stored {
+			t.Errorf("recorded %+v", w.lastIncident())
+		}
+	})
+}
+
 func TestEachOccurrenceOfADatedProblemHasItsMessage(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.addTarget("ok", delivery.Webhook)

@@ -18,10 +18,17 @@ func (p *Problem) interrupts() bool {
 }
 
 // shortOutages holds the outages that are too young to be incidents, by problem ID.
-type shortOutages map[string]cluster.Incident
+type shortOutages map[string]shortOutage
 
-// observe returns the longest of the outages that have ended with this sample, or nil. tracked has the
-// incidents of the outages that have lasted.
+type shortOutage struct {
+	incident cluster.Incident
+	// confirmed is set once a second sample has shown the outage. A single one may have caught the
+	// restart of a service during an update, which must not replace the last incident.
+	confirmed bool
+}
+
+// observe returns the longest of the confirmed outages that have ended with this sample, or nil. tracked
+// has the incidents of the outages that have lasted.
 func (o shortOutages) observe(s sample, tracked []cluster.Incident) *cluster.Incident {
 	present := map[string]bool{}
 	for i := range s.problems {
@@ -45,13 +52,16 @@ func (o shortOutages) observe(s sample, tracked []cluster.Incident) *cluster.Inc
 
 	var longest *cluster.Incident
 	for _, id := range slices.Sorted(maps.Keys(o)) {
-		in := o[id]
 		if present[id] {
 			continue
 		}
+		ended := o[id]
 		delete(o, id)
-		if longest == nil || in.Since.Before(&longest.Since) {
-			longest = &in
+		if !ended.confirmed {
+			continue
+		}
+		if longest == nil || ended.incident.Since.Before(&longest.Since) {
+			longest = &ended.incident
 		}
 	}
 
@@ -64,11 +74,12 @@ func (o shortOutages) observe(s sample, tracked []cluster.Incident) *cluster.Inc
 
 func (o shortOutages) update(p *Problem, s sample) {
 	since := s.wall
-	if known, ok := o[p.ID]; ok {
-		since = known.Since.Time
+	known, seenBefore := o[p.ID]
+	if seenBefore {
+		since = known.incident.Since.Time
 	}
 	if !p.Since.IsZero() && p.Since.Before(since) {
 		since = p.Since
 	}
-	o[p.ID] = newIncident(p, since, s.wall)
+	o[p.ID] = shortOutage{incident: newIncident(p, since, s.wall), confirmed: seenBefore}
 }
