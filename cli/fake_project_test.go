@@ -25,7 +25,7 @@ func (f *fake) recordProject(manifest string) {
 // defines no such list. In "stopped" mode the services are scaled to 0. In "elsewhere" mode the
 // Compose file was applied as project "blog". In "former" mode the file has changed since it was
 // applied: service "old" was removed, and service "web" no longer mounts anything. In "replaced"
-// mode, each list has another Pod of "web".
+// mode, each list has another Pod of "web". In "shared" mode, "sidecar" runs in the Pod of "vpn".
 func (f *fake) projectObjects(kind string) string {
 	if kind == "job" && f.currentMode() == "releases-run-job" {
 		return `{"kind":"List","items":[{"kind":"Job","metadata":{"name":"seed-1a2b","labels":{"app":"seed"}}}]}`
@@ -37,6 +37,8 @@ func (f *fake) projectObjects(kind string) string {
 		return `{"kind":"List","items":[
 			{"metadata":{"name":"web"},"spec":{"volumes":[{"secret":{"secretName":"web-conf"}},{"secret":{"secretName":"both"}}]}},
 			{"metadata":{"name":"old"},"spec":{"volumes":[{"secret":{"secretName":"old-conf"}},{"secret":{"secretName":"both"}}]}}]}`
+	case mode == "shared" && kind == "deployment":
+		return `{"kind":"List","items":[{"metadata":{"name":"vpn"},"spec":{"template":{"spec":{"containers":[{"name":"vpn"},{"name":"sidecar"}]}}}}]}`
 	case mode == "placed" && kind == "projectplacement":
 		return fakePlacements
 	case mode == "stopped" && kind == "deployment":

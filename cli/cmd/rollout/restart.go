@@ -86,5 +86,5 @@ func restartTargets(s *cmdutil.Session, c *cli.Context) (*target.Set, error) {
 	if err := c.Set("selector", compose.PartOf+"="+project); err != nil {
 		return nil, err
 	}
-	return target.Resolve(s, c, []string{"deployments"})
+	return target.Resolve(s, c, []string{"deployments,daemonsets"})
 }

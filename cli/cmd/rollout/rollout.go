@@ -137,7 +137,10 @@ func deploymentArg(s *cmdutil.Session, c *cli.Context) (*client.Cluster, *skeinv
 		target.EnterProject(s, c, cluster, args[0])
 		args = target.Workloads(c.Context, cluster, args)
 		if !strings.Contains(args[0], "/") {
-			args = []string{"deploy", args[0]} // the server will report that the Deployment does not exist
+			args[0], err = target.ServiceWorkload(c.Context, cluster, cluster.Namespace, args[0])
+		}
+		if err != nil {
+			return nil, nil, err
 		}
 	}
 	refs, err := resource.NamedRefs(cluster, c, args)

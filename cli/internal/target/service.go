@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/project/live"
 	"github.com/skein-dev/skein/cli/internal/projectflags"
@@ -98,15 +99,43 @@ func ResolveServices(s *cmdutil.Session, c *cli.Context, args []string) (*Set, e
 	if err := c.Set("namespace", project); err != nil {
 		return nil, err
 	}
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return nil, err
+	}
 	services := make([]string, 0, len(args))
 	for _, name := range args {
-		services = append(services, "deployment/"+compose.Namespace(name)) // service names are normalized like project names
+		workload, err := ServiceWorkload(c.Context, cluster, project, name)
+		if err != nil {
+			return nil, err
+		}
+		services = append(services, workload)
 	}
+
 	targets, err := Resolve(s, c, services)
 	if err == nil && project != s.DefaultNamespace {
 		noteAmbiguous(c.Context, s, targets)
 	}
 	return targets, err
+}
+
+// ServiceWorkload returns the workload of a service as KIND/NAME. For an unknown service, that is a
+// Deployment, which the server will report as missing. It refuses a service that runs in another's Pod.
+func ServiceWorkload(ctx context.Context, cluster *client.Cluster, namespace, name string) (string, error) {
+	service := compose.Namespace(name) // service names are normalized like project names
+	if !resource.IsMissing(ctx, cluster, &skeinv1.ObjectRef{Kind: "deployment", Namespace: namespace, Name: service}) {
+		return "deployment/" + service, nil
+	}
+
+	ref, container := live.ContainerRef(ctx, cluster, namespace, service)
+	switch {
+	case container != "" && ref.GetName() != service:
+		return "", clierr.Failed(fmt.Sprintf("name %s instead; the command then acts on all services of that Pod", ref.GetName()),
+			"service %s runs in the Pod of %s", service, ref.GetName())
+	case ref.GetKind() == "daemonset":
+		return "daemonset/" + service, nil
+	}
+	return "deployment/" + service, nil
 }
 
 // Workloads prefixes bare names with the kind of the workload that has that name, as "exec" and
