@@ -2,6 +2,7 @@ package compose
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 )
@@ -33,6 +34,10 @@ func (o Options) locate() (*projectFiles, error) {
 	}
 	for _, name := range names {
 		text, inMemory := o.Texts[name]
+		if !inMemory && isPipe(name) {
+			p.cleanup()
+			return nil, fmt.Errorf(`%s is a pipe, which can be read only once; pass it on standard input, with "-f -"`, name)
+		}
 		if !inMemory {
 			p.files = append(p.files, source{path: name, displayName: name})
 			continue

@@ -17,3 +17,8 @@ func readOnce(path string, read func() ([]byte, error)) ([]byte, error) {
 	first, _ := pipes.LoadOrStore(path, sync.OnceValues(read))
 	return first.(func() ([]byte, error))()
 }
+
+func isPipe(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode()&os.ModeNamedPipe != 0
+}

@@ -29,3 +29,16 @@ func TestEnvFileMayBeAPipe(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestComposeFileOnAPipeIsRefused(t *testing.T) {
+	t.Parallel()
+	pipe := filepath.Join(t.TempDir(), "pipe")
+	if err := unix.Mkfifo(pipe, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	_, err := Convert(t.Context(), Options{Files: []string{pipe}})
+	if err == nil || !strings.Contains(err.Error(), `pass it on standard input, with "-f -"`) {
+		t.Errorf("got %v, want a hint to use standard input", err)
+	}
+}
