@@ -283,6 +283,7 @@ func (a *Agent) assemble() error {
 	a.openInspection()
 	a.api.PathMoves.Local = a.replica.Store
 	a.api.PathMoves.DataDir = a.cfg.DataDir
+	a.api.PathMoves.Vanished = a.node.VanishedHostPath
 	a.volumeManager = a.newVolumeManager()
 	a.raft.Lead(a.seed)
 	a.raft.Lead(a.format.Raise)

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/hostdata"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/internal/hostpaths"
@@ -39,25 +40,44 @@ type hostMount struct{ path, user string }
 
 func hostUser(pod *corev1.Pod, name string) string { return string(pod.UID) + "/" + name }
 
-func hostMounts(pod *corev1.Pod) (mounts []hostMount) {
+func (w *podWorker) hostMounts(pod *corev1.Pod) (mounts []hostMount) {
 	for _, member := range containerspec.Members(pod) {
 		user := hostUser(pod, member.Name)
 		if member.Role == containerspec.RoleInit { // it runs to completion, and keeps no mount
 			user = ""
 		}
 		for _, m := range member.VolumeMounts {
-			v := containerspec.VolumeNamed(pod, m.Name)
-			if v != nil && v.HostPath != nil && hostdata.Tracks(path.Clean(v.HostPath.Path)) {
-				mounts = append(mounts, hostMount{path: path.Clean(v.HostPath.Path), user: user})
+			source := w.hostPathOf(pod, containerspec.VolumeNamed(pod, m.Name))
+			if source != "" && hostdata.Tracks(path.Clean(source)) {
+				mounts = append(mounts, hostMount{path: path.Clean(source), user: user})
 			}
 		}
 	}
 	return mounts
 }
 
-// mountHost mounts a host path for a container, unless that would create a required path, or
+// hostPathOf returns the host path that a volume names, directly or through a PersistentVolume. It
+// returns "" for other volumes, and for a path that the Pod may not mount.
+func (w *podWorker) hostPathOf(pod *corev1.Pod, v *corev1.Volume) string {
+	switch {
+	case v == nil:
+		return ""
+	case v.HostPath != nil && w.mayMountHostPaths(pod):
+		return v.HostPath.Path
+	case core.ClaimOf(pod, v) == "":
+		return ""
+	}
+
+	bound, err := core.PodVolumeOf(pod, core.ClaimOf(pod, v))
+	if err != nil || bound.Manual == nil || bound.Manual.Server != "" { // the mount reports the error
+		return ""
+	}
+	return bound.Manual.Path
+}
+
+// mountHost calls mount for a container's host path, unless that would create a required path, or
 // replace files that have vanished.
-func (w *podWorker) mountHost(lasting mounter, pod *corev1.Pod, id container.ID, number int, source string, kind volume.HostType, sub string) (string, error) {
+func (w *podWorker) mountHost(pod *corev1.Pod, id container.ID, source string, kind volume.HostType, mount func() (string, error)) (string, error) {
 	clean := path.Clean(source)
 	tracker := w.node.hostData
 	w.observeHostPath(pod, clean)
@@ -79,7 +99,7 @@ func (w *podWorker) mountHost(lasting mounter, pod *corev1.Pod, id container.ID,
 	}
 
 	isNew := isService && isMissing(clean)
-	mounted, err := lasting.Host(string(w.uid), rootName(id), number, source, kind, sub)
+	mounted, err := mount()
 	if err != nil {
 		return "", err
 	}
@@ -104,6 +124,10 @@ func (w *podWorker) observeHostPath(pod *corev1.Pod, name string) {
 	w.node.hostData.Observe(name, w.node.cfg.Now())
 }
 
+// VanishedHostPath returns a path in a directory, or the directory itself, that had files and has
+// vanished. It returns "" if there is none.
+func (n *Node) VanishedHostPath(dir string) string { return n.hostData.FindVanished(dir, n.cfg.Now()) }
+
 func isMissing(name string) bool {
 	_, err := os.Stat(name)
 	return errors.Is(err, fs.ErrNotExist)
@@ -111,8 +135,8 @@ func isMissing(name string) bool {
 
 // syncHostPaths starts a poll of the Pod's host paths if one is due, and returns the time of the next.
 func (w *podWorker) syncHostPaths(pod *corev1.Pod) time.Time {
-	mounts := hostMounts(pod)
-	if len(mounts) == 0 || !w.mayMountHostPaths(pod) {
+	mounts := w.hostMounts(pod)
+	if len(mounts) == 0 {
 		return time.Time{}
 	}
 
@@ -157,11 +181,7 @@ func (w *podWorker) pollHostPaths(pod *corev1.Pod, mounts []hostMount) {
 
 // describeVanished returns the message of hostpaths.ConditionVanished, or "". It names the first such path.
 func (w *podWorker) describeVanished(pod *corev1.Pod) string {
-	if !w.mayMountHostPaths(pod) {
-		return ""
-	}
-
-	for _, m := range hostMounts(pod) {
+	for _, m := range w.hostMounts(pod) {
 		loss, lost := w.node.hostData.Loss(m.path, m.user)
 		if !lost {
 			continue

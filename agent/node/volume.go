@@ -219,7 +219,9 @@ func (w *podWorker) mountOne(ctx context.Context, lasting mounter, pod *corev1.P
 		if v.HostPath.Type != nil {
 			kind = volume.HostType(*v.HostPath.Type)
 		}
-		out.Source, err = w.mountHost(lasting, pod, spec.ID, number, v.HostPath.Path, kind, sub)
+		out.Source, err = w.mountHost(pod, spec.ID, v.HostPath.Path, kind, func() (string, error) {
+			return lasting.Host(uid, attempt, number, v.HostPath.Path, kind, sub)
+		})
 		out.Device = (kind == volume.HostCharDevice || kind == volume.HostBlockDevice) && sub == ""
 		sub = ""
 	case v.NFS != nil:
@@ -240,7 +242,7 @@ func (w *podWorker) mountOne(ctx context.Context, lasting mounter, pod *corev1.P
 		case err != nil:
 		case bound.Manual != nil:
 			readOnly = readOnly || bound.Manual.ReadOnly
-			out.Source, err = w.mountManual(ctx, attempt, number, containerspec.ManualVolume(pod, &bound), sub)
+			out.Source, err = w.mountPersistentPath(ctx, pod, spec.ID, number, containerspec.ManualVolume(pod, &bound), sub)
 		default:
 			// Once a container has started with the volume, the volume must exist. If it is
 			// missing, its data was lost, and it must not be created again as a new, empty volume.
@@ -278,6 +280,15 @@ func (w *podWorker) mountOne(ctx context.Context, lasting mounter, pod *corev1.P
 	}
 	out.Options = containerspec.MountOptions(m, readOnly, v.HostPath != nil)
 	return out, err
+}
+
+// mountPersistentPath mounts a PersistentVolume that is a host path or an NFS export.
+func (w *podWorker) mountPersistentPath(ctx context.Context, pod *corev1.Pod, id container.ID, number int, v volume.Manual, sub string) (string, error) {
+	mount := func() (string, error) { return w.mountManual(ctx, rootName(id), number, v, sub) }
+	if v.NFS != nil {
+		return mount()
+	}
+	return w.mountHost(pod, id, v.Path, v.Kind, mount)
 }
 
 // fileVolume writes a volume of small files and returns its directory. The caller must hold

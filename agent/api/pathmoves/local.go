@@ -76,6 +76,11 @@ func (h localHost) inspect(ctx context.Context, req *skeinv1.InspectPathRequest)
 	if err != nil {
 		return nil, err
 	}
+	if !req.GetBack() {
+		if err := h.checkHasFiles(name); err != nil {
+			return nil, err
+		}
+	}
 	resolved, err := h.resolve(name)
 	if err != nil {
 		return nil, refuse("", "%v", err)
@@ -100,6 +105,17 @@ func (h localHost) inspect(ctx context.Context, req *skeinv1.InspectPathRequest)
 		return nil, refuse("", "%v", err)
 	}
 	return &skeinv1.InspectPathResponse{File: contents.File, Bytes: contents.Bytes, RealPath: resolved}, nil
+}
+
+// checkHasFiles refuses a path that has lost its files. Its service would start on an empty volume, and
+// the problem would no longer be reported.
+func (h localHost) checkHasFiles(name string) error {
+	lost := h.Vanished(name)
+	if lost == "" {
+		return nil
+	}
+	return refuse(`mount its disk; or start its service, and see "skein status" for how to continue without the files`,
+		"%s on node %s had files, and has vanished", lost, h.Cfg.Name)
 }
 
 // checkUnshared refuses a path whose files others mount. The mount of the root directory by a monitoring

@@ -19,7 +19,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/dockerproject"
-	"github.com/skein-dev/skein/internal/hostpaths"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -143,18 +142,9 @@ func TestPlanChangesNothing(t *testing.T) {
 
 func TestPathThatHasLostItsFilesIsNotConverted(t *testing.T) {
 	w := newWorld(t)
-	source := corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: w.path("data")}}
-	w.Put(&corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web-1", UID: "web-1", OwnerReferences: []metav1.OwnerReference{
-			{APIVersion: "apps/v1", Kind: "Deployment", Name: "web", UID: "web", Controller: new(true)},
-		}},
-		Spec: corev1.PodSpec{NodeName: "n1", Volumes: []corev1.Volume{{Name: "v0", VolumeSource: source}}},
-		Status: corev1.PodStatus{Conditions: []corev1.PodCondition{
-			{Type: hostpaths.ConditionVanished, Status: corev1.ConditionTrue, Message: "its path has vanished"},
-		}},
-	})
+	w.Server.PathMoves.Vanished = func(dir string) string { return dir + "/in" }
 
-	w.wantError(w.move(false, "data"), "pod web-1: its path has vanished")
+	w.wantError(w.move(false, "data"), "data/in on node n1 had files, and has vanished")
 }
 
 func TestMoveBackIsRefusedWithoutRoom(t *testing.T) {

@@ -256,9 +256,6 @@ func (p *planner) inspect(ctx context.Context, v *inplace.Volume, selected []str
 		return refuse(hint, "project %s is placed on node %s, which is not in this cluster", p.project.Namespace, node)
 	}
 
-	if err := p.checkVanished(v.Path); err != nil {
-		return err
-	}
 	others, err := p.otherMounts(v.Path)
 	if err != nil {
 		return err

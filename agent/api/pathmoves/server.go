@@ -31,11 +31,12 @@ type Volumes interface {
 // Server serves PathMoveService and PathMovePeerService, and runs the moves while this node leads.
 type Server struct {
 	*backend.Server
-	// Local returns the node's own copy of the cluster's state. DataDir is the agent's directory. Both
-	// must be set before the first request.
-	Local   func() *state.Store
-	DataDir string
 	Volumes Volumes
+
+	// These fields must be set before the first request.
+	Local    func() *state.Store     // returns the node's own copy of the cluster's state
+	DataDir  string                  // the agent's directory
+	Vanished func(dir string) string // returns a path in dir that has lost its files, or ""
 
 	paths    keylock.Set // this node's paths on which a step is running
 	activity sync.Map    // the activity of each running move, by namespace

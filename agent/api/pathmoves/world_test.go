@@ -61,6 +61,7 @@ func newWorld(t *testing.T) *world {
 	w.Server.PathMoves.Volumes = w.disk
 	w.Server.PathMoves.Local = w.Consensus.Store
 	w.Server.PathMoves.DataDir = root + "/skein"
+	w.Server.PathMoves.Vanished = func(string) string { return "" }
 
 	w.MustApply(w.placement("shop", "data", "data/in", "app.conf:ro") + "\n---\n" + w.deployment("shop", "web", "data", "data/in", "app.conf:ro"))
 	w.startLeader()

@@ -177,8 +177,53 @@ services:
 	c.sh("skein restart strict")
 
 	onDisk("rm -r $d/music; mkdir $d/music")
-	c.sh("skein restart plain --no-wait")
+	c.sh("skein stop plain; ! skein volume mirror -n shop --yes "+disk+"/music", "music on node n1 had files")
+	c.sh("skein scale plain --replicas 1 --no-wait")
 	c.paste(awaitStatus("to continue with what is there now", true), "annotate")
 	c.sh("skein rollout status deploy/plain -n shop")
 	awaitStatus("music", false)
+}
+
+func TestVanishedPathOfPersistentVolume(t *testing.T) {
+	l := startCheckoutLab(t, 1)
+	disk := t.TempDir() + "/disk"
+	c := l.newCheckout("services: {}")
+	c.sh("mkdir " + disk + "; touch " + disk + "/one")
+	c.sh("skein apply -f - <<EOF\n" + strings.ReplaceAll(`
+apiVersion: v1
+kind: PersistentVolume
+metadata: {name: photos}
+spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], storageClassName: manual, hostPath: {path: DISK}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: photos}
+spec: {accessModes: [ReadWriteOnce], storageClassName: manual, resources: {requests: {storage: 1Gi}}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: album}
+spec:
+  selector: {matchLabels: {app: album}}
+  strategy: {type: Recreate}
+  template:
+    metadata: {labels: {app: album}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      volumes: [{name: photos, persistentVolumeClaim: {claimName: photos}}]
+      containers: [{name: album, image: "shell:1", volumeMounts: [{name: photos, mountPath: /data}]}]
+EOF`, "DISK", disk))
+
+	c.sh("mv " + disk + " " + disk + ".unplugged; mkdir " + disk)
+	c.sh("skein restart deploy/album -n default --no-wait")
+	l.await(time.Minute, "album to wait", func() string {
+		out := l.try("get", "pods").out + l.try("status").out
+		if !strings.Contains(out, "CreateContainerConfigError") || !strings.Contains(out, "disk on node n1 had files") {
+			return out
+		}
+		return ""
+	})
+
+	c.sh("rmdir " + disk + "; mv " + disk + ".unplugged " + disk)
+	c.sh("skein rollout status deploy/album -n default -w; skein exec deploy/album -n default -- sh -c 'ls /data'", "one")
 }

@@ -155,6 +155,25 @@ func (t *Tracker) HasVanished(path string) bool {
 	return t.state.Paths[path].Missing
 }
 
+// FindVanished observes the recorded paths in a directory, and the directory itself. It returns the first
+// that has vanished, or "".
+func (t *Tracker) FindVanished(dir string, now time.Time) string {
+	t.mu.Lock()
+	paths := slices.Sorted(maps.Keys(t.state.Paths))
+	t.mu.Unlock()
+
+	for _, path := range paths {
+		if !hostpaths.Within(path, dir) {
+			continue
+		}
+		t.Observe(path, now)
+		if t.HasVanished(path) {
+			return path
+		}
+	}
+	return ""
+}
+
 // A Loss describes a path that has vanished.
 type Loss struct {
 	Since    int64 // Unix time

@@ -106,3 +106,25 @@ func TestFilesBelowAMountPointAreNotTheData(t *testing.T) {
 		}
 	}
 }
+
+func TestFindVanishedNoticesALossThatNoPodHasObserved(t *testing.T) {
+	base := t.TempDir()
+	dir := filepath.Join(base, "shop", "data")
+	if err := os.MkdirAll(dir+"/orders", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	tracker := Open("", "boot", slog.New(slog.DiscardHandler))
+	tracker.Observe(dir, time.Now())
+	if got := tracker.FindVanished(base, time.Now()); got != "" {
+		t.Fatalf("%s has vanished before its disk was unplugged", got)
+	}
+
+	if err := os.Rename(dir, dir+".disk"); err != nil {
+		t.Fatal(err)
+	}
+	for within, want := range map[string]string{base: dir, dir: dir, dir + "2": ""} {
+		if got := tracker.FindVanished(within, time.Now()); got != want {
+			t.Errorf("FindVanished(%s) = %q, want %q", within, got, want)
+		}
+	}
+}
