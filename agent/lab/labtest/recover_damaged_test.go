@@ -5,6 +5,7 @@ package labtest
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -185,7 +186,9 @@ func TestRecoverFromDamagedLogOnOneServer(t *testing.T) {
 	t.Logf("$ skein status\n%s", status)
 	wiki.expectStarts("v1", "v1-converted", "v1")
 	l.await(time.Minute, "only the wiki to run", func() string {
-		if got := l.try("status").out; len(processes(t, "n1")) != 1 || strings.Contains(got, "project wiki") {
+		containers := slices.Collect(maps.Values(processes(t, "n1")))
+		isSettled := len(containers) == 1 && len(containers[0]) == 1 // its sync has exited
+		if got := l.try("status").out; !isSettled || strings.Contains(got, "project wiki") {
 			return got + "."
 		}
 		return ""

@@ -67,12 +67,12 @@ func TestUpgradeFromReleaseKeepsProjectWithVariables(t *testing.T) {
 		return ""
 	})
 
-	applyUnchanged := func(flags ...string) {
+	applyUnchanged := func(want []string, flags ...string) {
 		t.Helper()
 		l.show(append([]string{"diff", "-f", dir}, flags...)...) // exits with code 0
 
 		out := l.show(append([]string{"apply", "-f", dir}, flags...)...)
-		contains(l, "apply", out, "deployment/web unchanged", "deployment/db unchanged")
+		contains(l, "apply", out, want...)
 		if strings.Contains(out, "recorded") {
 			t.Error("an unchanged apply has recorded a release")
 		}
@@ -84,10 +84,10 @@ func TestUpgradeFromReleaseKeepsProjectWithVariables(t *testing.T) {
 			t.Errorf("the runs of the migration are %q, want one", got)
 		}
 	}
-	applyUnchanged()
+	applyUnchanged([]string{"deployment/web unchanged", "deployment/db unchanged"})
 
 	// That apply has stored the values, so CI can follow without the files.
 	l.check(os.Remove(filepath.Join(dir, ".env")))
 	l.check(os.Remove(filepath.Join(dir, "app.env")))
-	applyUnchanged("--env-from-cluster")
+	applyUnchanged([]string{"project shop unchanged"}, "--env-from-cluster")
 }

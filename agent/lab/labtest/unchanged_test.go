@@ -142,12 +142,11 @@ volumes:
 
 	const want = "warning: deployment/search " + survivalWarning + ": claim index is not mirrored\n" +
 		`hint: run "skein volume mirror index -n shop"; also remove "mirrored: false" (the annotation skein.dev/mirrored) from index in the file` + "\n"
-	for _, action := range []string{"created", "unchanged"} {
-		out := l.show("apply", "-f", dir)
-		contains(l, "apply", out, "persistentvolumeclaim/index "+action)
-		if !strings.HasSuffix(out, want) {
-			t.Errorf("apply does not end with\n%s", want)
-		}
+	if out := l.show("apply", "-f", dir); !strings.HasSuffix(out, want) {
+		t.Errorf("apply does not end with\n%s", want)
+	}
+	if out := l.show("apply", "-f", dir); out != "project shop unchanged\n" {
+		t.Error("an unchanged apply prints more than one line")
 	}
 
 	l.skein("volume", "mirror", "index", "-n", "shop")
