@@ -48,6 +48,9 @@ type Note struct {
 	At   string // for example compose.yaml:12; "" if no line applies
 	Text string
 	Hint string // suggested fix, or ""
+
+	// NeedsAction marks a warning that every apply repeats, because the cluster differs from the file.
+	NeedsAction bool
 }
 
 func (n Note) String() string {

@@ -70,6 +70,11 @@ func (c *converter) warn(at, format string, args ...any) {
 	c.out.Warnings = append(c.out.Warnings, Note{At: at, Text: fmt.Sprintf(format, args...)})
 }
 
+// warnUntilFixed is like warn for a warning with NeedsAction.
+func (c *converter) warnUntilFixed(at, format string, args ...any) {
+	c.out.Warnings = append(c.out.Warnings, Note{At: at, Text: fmt.Sprintf(format, args...), NeedsAction: true})
+}
+
 // PartOf is the label on every object of a project except its Namespace.
 const PartOf = "app.kubernetes.io/part-of"
 

@@ -320,9 +320,9 @@ func (p *protection) warnUnconverted(stored *StoredClaim) {
 		p.options[optionInterval] != "" || p.options[optionFailover] != ""
 	switch {
 	case p.mirrored() && !stored.Mirrored:
-		p.c.warn(p.at(optionMirrored), `the volume %s already exists and is not mirrored; convert it with "%s"`, p.volume, command)
+		p.c.warnUntilFixed(p.at(optionMirrored), `the volume %s already exists and is not mirrored; convert it with "%s"`, p.volume, command)
 	case !p.mirrored() && stored.Mirrored && removed:
-		p.c.warn(p.at(optionMirrored), `the volume %s already exists and stays mirrored; convert it with "%s --off"`, p.volume, command)
+		p.c.warnUntilFixed(p.at(optionMirrored), `the volume %s already exists and stays mirrored; convert it with "%s --off"`, p.volume, command)
 	}
 }
 

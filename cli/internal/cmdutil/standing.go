@@ -13,6 +13,8 @@ type StandingWarning struct {
 	At   string // the file and line, or ""; a warning that moves to another line is not new
 	Text string
 	Hint string
+
+	NeedsAction bool // it is printed even if it is not new
 }
 
 // WarnIfNew prints the warnings that are not among s.ShownWarnings, and adds all to s.StandingWarnings.
@@ -24,7 +26,7 @@ func (s *Session) WarnIfNew(warnings ...StandingWarning) {
 	}
 
 	for _, w := range warnings {
-		if !s.addStanding(w.Text, places[w.Text]) {
+		if !w.NeedsAction && !s.addStanding(w.Text, places[w.Text]) {
 			continue
 		}
 

@@ -3,7 +3,6 @@ package manifest
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -105,26 +104,18 @@ func (m *Manifest) Finish(ctx context.Context, s *cmdutil.Session, opt ApplyOpti
 	return nil
 }
 
-// WarnOnce prints the server's new warnings, except those already printed for another part of the same
+// WarnOnce prints the server's warnings, except those already printed for another part of the same
 // project.
-func WarnOnce(s *cmdutil.Session, m *Manifest, texts []string) {
-	var warnings []cmdutil.StandingWarning
-	for _, text := range texts {
-		located := m.LocateText(text)
-		if m.Warned[located] {
+func WarnOnce(s *cmdutil.Session, m *Manifest, warnings []string) {
+	for _, text := range m.LocateAll(warnings) {
+		if m.Warned[text] {
 			continue
 		}
 		if m.Warned != nil {
-			m.Warned[located] = true
+			m.Warned[text] = true
 		}
-
-		warning := cmdutil.StandingWarning{Text: located}
-		if strings.HasPrefix(text, MultiFileName+":") {
-			warning.At, warning.Text, _ = strings.Cut(located, ": ")
-		}
-		warnings = append(warnings, warning)
+		s.Warn([]string{text})
 	}
-	s.WarnIfNew(warnings...)
 }
 
 // DeleteError returns an error for each object that could not be deleted. A rejected object is

@@ -163,7 +163,7 @@ func convert(ctx context.Context, opt *options.Options, input compose.Options) (
 	}
 	var warnings []cmdutil.StandingWarning
 	for _, note := range project.Warnings {
-		warnings = append(warnings, cmdutil.StandingWarning{At: note.At, Text: note.Text})
+		warnings = append(warnings, cmdutil.StandingWarning{At: note.At, Text: note.Text, NeedsAction: note.NeedsAction})
 	}
 	opt.Session.WarnIfNew(warnings...)
 
