@@ -177,8 +177,7 @@ services:
 	c.sh("skein restart strict")
 
 	onDisk("rm -r $d/music; mkdir $d/music")
-	c.sh("skein scale plain=0; ! skein volume mirror -n shop --yes "+disk+"/music", "music on node n1 had files")
-	c.sh("skein scale plain=1 --no-wait")
+	c.sh("skein restart plain --no-wait")
 	c.paste(awaitStatus("to continue with what is there now", true), "annotate")
 	c.sh("skein rollout status deploy/plain -n shop")
 	awaitStatus("music", false)

@@ -19,6 +19,17 @@ func (l *lab) convertShop() checkout {
 	return c
 }
 
+func TestVanishedPathOfStoppedServiceIsNotConverted(t *testing.T) {
+	c := startCheckoutLab(t, 1).newCheckout(convertedShop)
+	c.sh("mkdir -p db/data; echo first >db/data/orders; " + applyInPlace)
+	c.sh("skein scale db=0; mv db/data db/unplugged; mkdir db/data")
+
+	c.sh("! skein volume mirror ./db/data --yes", "db/data on node n1 had files, and has vanished")
+
+	c.sh("rmdir db/data; mv db/unplugged db/data")
+	c.sh("skein volume mirror ./db/data --yes; skein scale db=1; "+readConverted, "first")
+}
+
 func TestConvertedPathSurvivesItsNamespace(t *testing.T) {
 	c := startCheckoutLab(t, 1).convertShop()
 
