@@ -42,7 +42,8 @@ type Cache struct {
 	// start of a term counts too: a new leader does not know what has just happened, and its
 	// predecessor or the whole cluster may have lost power.
 	LastOutage time.Time
-	syncedAt   time.Time // when Synced was closed
+	// connectedAt is when each node that has a stream to this leader opened it, in this term.
+	connectedAt map[string]time.Time
 
 	Index            uint64               // last applied log index
 	Changed          chan struct{}        // closed when Index advances
@@ -99,7 +100,7 @@ type RowWatch struct {
 
 func New(log *slog.Logger, wall func() time.Time) *Cache {
 	c := &Cache{
-		log: log, wall: wall, Changed: make(chan struct{}), Synced: make(chan struct{}),
+		log: log, wall: wall, Changed: make(chan struct{}), Synced: make(chan struct{}), connectedAt: map[string]time.Time{},
 		suspect: map[string]bool{}, flapping: map[string]bool{}, Losses: map[string]Loss{}, Moves: map[state.Key]Move{},
 		rank: map[string]int{}, rows: map[string]func(state.Key, *state.Row) error{},
 	}

@@ -43,16 +43,32 @@ func (n *Node) Lost() bool {
 }
 
 // ReportingSince returns since when a node has been able to report the status of its Pods to this
-// leader. It returns false if the node is unreachable or suspect. The caller holds the cache's lock.
+// leader. It returns false if the node is unreachable or suspect, or has no stream to this leader: a
+// host can reboot faster than it becomes suspect. The caller holds the cache's lock.
 func (c *Cache) ReportingSince(node string) (since time.Time, ok bool) {
 	n := c.Nodes[node]
 	if n == nil || n.Ready == corev1.ConditionUnknown || c.suspect[node] {
 		return time.Time{}, false
 	}
-	if n.Since.After(c.syncedAt) {
+
+	connectedAt, connected := c.connectedAt[node]
+	if !connected {
+		return time.Time{}, false
+	}
+	if n.Since.After(connectedAt) {
 		return n.Since, true
 	}
-	return c.syncedAt, true
+	return connectedAt, true
+}
+
+// MarkConnected records whether a node has a stream to this leader.
+func (c *Cache) MarkConnected(node string, connected bool) {
+	c.Lock()
+	defer c.Unlock()
+	delete(c.connectedAt, node)
+	if connected {
+		c.connectedAt[node] = time.Now()
+	}
 }
 
 // inService reports whether the node is ready and is not shutting down.

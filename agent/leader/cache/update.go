@@ -35,7 +35,6 @@ func (c *Cache) apply(b state.Batch) {
 	select {
 	case <-c.Synced:
 	default:
-		c.syncedAt = time.Now()
 		close(c.Synced)
 	}
 	close(c.Changed)

@@ -179,6 +179,7 @@ func (c *Monitor) Run(ctx context.Context) error {
 	defer c.wg.Wait()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	c.Cache.MarkConnected(c.Name, true)
 	c.step(ctx, c.members())
 	c.step(ctx, verdict.Term{})
 	c.Throttles.hold(Throttle{
@@ -194,6 +195,7 @@ func (c *Monitor) Run(ctx context.Context) error {
 			if _, report := ev.(verdict.Report); report && time.Since(c.refreshed) > maxViewAge {
 				c.step(ctx, c.members())
 			}
+			c.trackStream(ev)
 			c.step(ctx, ev)
 		}
 		c.markReady()
@@ -211,6 +213,17 @@ func (c *Monitor) Run(ctx context.Context) error {
 		case <-due:
 			c.step(ctx, verdict.Tick{})
 		}
+	}
+}
+
+// trackStream records in the cache that a node's stream has opened or closed. The leader's own node
+// needs none.
+func (c *Monitor) trackStream(ev verdict.Event) {
+	switch ev := ev.(type) {
+	case verdict.StreamOpen:
+		c.Cache.MarkConnected(ev.Node, true)
+	case verdict.StreamClosed:
+		c.Cache.MarkConnected(ev.Node, ev.Node == c.Name)
 	}
 }
 

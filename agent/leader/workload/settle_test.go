@@ -106,6 +106,22 @@ func TestPodDoesNotSettleWithoutAgent(t *testing.T) {
 	})
 }
 
+// A host can reboot so fast that it never becomes suspect. If it was the leader, the next leader has no
+// closed stream to go by either.
+func TestPodDoesNotSettleBeforeItsNodeConnectsToNewLeader(t *testing.T) {
+	t.Parallel()
+	kinds := allSettlingKinds()
+	delete(kinds, "DaemonSet") // its rollout skips a node whose agent is down
+
+	forEachSettling(t, kinds, func(w *leadertest.World, _ string, bad *corev1.Pod) {
+		w.StopLeader()
+		w.Freeze(bad.Spec.NodeName)
+		w.CloseStreams(bad.Spec.NodeName)
+		w.StartLeader()
+		w.Sleep(10 * time.Second)
+	})
+}
+
 func TestRolloutContinuesWhenAgentReturns(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		reserveLeader(w)
