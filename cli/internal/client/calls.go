@@ -25,6 +25,9 @@ var readOnly = map[string]bool{
 
 	rpc.DockerProjectServiceListDockerProjectsProcedure: true,
 
+	rpc.ProjectNetworkServiceGetProjectNetworkProcedure:  true,
+	rpc.ProjectNetworkServiceListForeignClientsProcedure: true,
+
 	rpc.ExplainServiceExplainProcedure:         true,
 	rpc.ExplainServiceExplainFieldsProcedure:   true,
 	rpc.ExplainServiceListCustomKindsProcedure: true,

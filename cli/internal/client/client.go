@@ -63,6 +63,7 @@ type Cluster struct {
 	skeinv1connect.ProjectCopyServiceClient
 	skeinv1connect.ReleaseFileServiceClient
 	skeinv1connect.DockerProjectServiceClient
+	skeinv1connect.ProjectNetworkServiceClient
 	skeinv1connect.StagedRestoreServiceClient
 	Server string // as configured: https://host:port or unix:///path
 	// ActiveServer returns the server in use, which differs from Server after a failover.
@@ -116,6 +117,7 @@ func Dial(target Target, command string, interceptors ...connect.ClientIntercept
 	result.ProjectCopyServiceClient = skeinv1connect.NewProjectCopyServiceClient(client)
 	result.ReleaseFileServiceClient = skeinv1connect.NewReleaseFileServiceClient(client)
 	result.DockerProjectServiceClient = skeinv1connect.NewDockerProjectServiceClient(client)
+	result.ProjectNetworkServiceClient = skeinv1connect.NewProjectNetworkServiceClient(client)
 	result.StagedRestoreServiceClient = skeinv1connect.NewStagedRestoreServiceClient(client)
 	result.NotificationServiceClient = skeinv1connect.NewNotificationServiceClient(client)
 	result.DNSServiceClient = skeinv1connect.NewDNSServiceClient(client)

@@ -52,6 +52,8 @@ var Kinds = []Kind{
 	{Name: "ResourceQuota", Names: []string{"resourcequota", "resourcequotas", "quota"}},
 	{Name: "AddressPool", Names: []string{"addresspool", "addresspools", "pool"}},
 	{Name: "ProjectPlacement", Names: []string{"projectplacement", "projectplacements"}},
+	{Name: "ProjectNetwork", Names: []string{"projectnetwork", "projectnetworks"}},
+	{Name: "DockerNetwork", Names: []string{"dockernetwork", "dockernetworks"}, ClusterScoped: true},
 	{Name: "LimitRange", Names: []string{"limitrange", "limitranges", "limits"}},
 	{Name: "PodDisruptionBudget", Names: []string{"poddisruptionbudget", "poddisruptionbudgets", "pdb"}},
 	{Name: "HorizontalPodAutoscaler", Names: []string{"horizontalpodautoscaler", "horizontalpodautoscalers", "hpa"}},

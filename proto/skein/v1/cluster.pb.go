@@ -1840,12 +1840,13 @@ type VersionResponse struct {
 	Node        string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
 	Leader      string                 `protobuf:"bytes,5,opt,name=leader,proto3" json:"leader,omitempty"`
 	// Claims may have the annotations skein.dev/mirrored and skein.dev/thin. Older nodes reject them.
-	VolumeKinds    bool `protobuf:"varint,80,opt,name=volume_kinds,json=volumeKinds,proto3" json:"volume_kinds,omitempty"`
-	RunsReleases   bool `protobuf:"varint,81,opt,name=runs_releases,json=runsReleases,proto3" json:"runs_releases,omitempty"`       // the cluster accepts RolloutService.SubmitRelease
-	Rehearses      bool `protobuf:"varint,82,opt,name=rehearses,proto3" json:"rehearses,omitempty"`                                 // it honors the overlays, the isolation and the check in TrialOptions
-	PlacesProjects bool `protobuf:"varint,83,opt,name=places_projects,json=placesProjects,proto3" json:"places_projects,omitempty"` // it accepts ProjectPlacements
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	VolumeKinds      bool `protobuf:"varint,80,opt,name=volume_kinds,json=volumeKinds,proto3" json:"volume_kinds,omitempty"`
+	RunsReleases     bool `protobuf:"varint,81,opt,name=runs_releases,json=runsReleases,proto3" json:"runs_releases,omitempty"`             // the cluster accepts RolloutService.SubmitRelease
+	Rehearses        bool `protobuf:"varint,82,opt,name=rehearses,proto3" json:"rehearses,omitempty"`                                       // it honors the overlays, the isolation and the check in TrialOptions
+	PlacesProjects   bool `protobuf:"varint,83,opt,name=places_projects,json=placesProjects,proto3" json:"places_projects,omitempty"`       // it accepts ProjectPlacements
+	IsolatesProjects bool `protobuf:"varint,84,opt,name=isolates_projects,json=isolatesProjects,proto3" json:"isolates_projects,omitempty"` // it accepts ProjectNetworks and DockerNetworks
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *VersionResponse) Reset() {
@@ -1937,6 +1938,13 @@ func (x *VersionResponse) GetRehearses() bool {
 func (x *VersionResponse) GetPlacesProjects() bool {
 	if x != nil {
 		return x.PlacesProjects
+	}
+	return false
+}
+
+func (x *VersionResponse) GetIsolatesProjects() bool {
+	if x != nil {
+		return x.IsolatesProjects
 	}
 	return false
 }
@@ -4495,7 +4503,7 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\btransfer\x18\x14 \x01(\tR\btransfer\"#\n" +
 	"\rStatusRequest\x12\x12\n" +
 	"\x04json\x18\x01 \x01(\bR\x04json\"\x10\n" +
-	"\x0eVersionRequest\"\xa8\x02\n" +
+	"\x0eVersionRequest\"\xd5\x02\n" +
 	"\x0fVersionResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1d\n" +
 	"\n" +
@@ -4506,7 +4514,8 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\fvolume_kinds\x18P \x01(\bR\vvolumeKinds\x12#\n" +
 	"\rruns_releases\x18Q \x01(\bR\frunsReleases\x12\x1c\n" +
 	"\trehearses\x18R \x01(\bR\trehearses\x12'\n" +
-	"\x0fplaces_projects\x18S \x01(\bR\x0eplacesProjects\"\xf0\x02\n" +
+	"\x0fplaces_projects\x18S \x01(\bR\x0eplacesProjects\x12+\n" +
+	"\x11isolates_projects\x18T \x01(\bR\x10isolatesProjects\"\xf0\x02\n" +
 	"\vLogsRequest\x12-\n" +
 	"\aobjects\x18\x01 \x03(\v2\x13.skein.v1.ObjectRefR\aobjects\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12%\n" +
