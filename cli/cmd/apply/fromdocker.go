@@ -57,7 +57,7 @@ func runFromDocker(s *cmdutil.Session, c *cli.Context) error {
 		return nil
 	}
 	return movein.Run(c.Context, movein.Options{
-		Options: projectflags.Parse(s, c), DryRun: c.Bool("dry-run"), Unattended: c.Bool("yes") || !s.InTTY, Confirm: confirm,
+		Options: projectflags.Parse(s, c), DryRun: c.Bool("dry-run"), Confirm: confirm,
 	})
 }
 

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
 )
 
@@ -52,16 +51,4 @@ func hasRestriction(rules string) bool {
 		}
 	}
 	return false
-}
-
-// confirm asks the plan's question. A script cannot answer for ports that may become public, because the
-// user may never see the warning.
-func (opt Options) confirm(p *plan.Plan) error {
-	if opt.Unattended && p.Firewall.Restricts && len(p.Exposed) > 0 {
-		return &clierr.Failure{
-			Message: "the move could make a private port public, as the warning above describes; nothing was changed",
-			Hint:    "if any client may reach these ports, run the command on a terminal, without --yes", Code: clierr.ExitUnsafe,
-		}
-	}
-	return opt.Confirm(p.Question())
 }

@@ -2,9 +2,6 @@ package movein
 
 import (
 	"testing"
-
-	"github.com/skein-dev/skein/cli/internal/clierr"
-	"github.com/skein-dev/skein/cli/internal/project/movein/plan"
 )
 
 func TestOnlyTheUsersRulesAreRestrictions(t *testing.T) {
@@ -27,27 +24,6 @@ func TestMissingOrFailingIPTablesIsReported(t *testing.T) {
 	for _, programs := range [][]string{{missing}, {missing, "false"}} {
 		if got := readFirewall(t.Context(), programs); got.Unreadable == "" {
 			t.Errorf("with %q: got %+v, want a reason", programs, got)
-		}
-	}
-}
-
-func TestScriptCannotAcceptExposedPorts(t *testing.T) {
-	t.Parallel()
-	for name, tt := range map[string]struct {
-		unattended bool
-		firewall   plan.Firewall
-		exposed    []string
-		refused    bool
-	}{
-		"script":           {unattended: true, firewall: plan.Firewall{Restricts: true}, exposed: []string{"5432"}, refused: true},
-		"terminal":         {firewall: plan.Firewall{Restricts: true}, exposed: []string{"5432"}},
-		"only local ports": {unattended: true, firewall: plan.Firewall{Restricts: true}},
-		"no iptables":      {unattended: true, firewall: plan.Firewall{Unreadable: "not installed"}, exposed: []string{"5432"}},
-	} {
-		opt := Options{Unattended: tt.unattended, Confirm: func(string) error { return nil }}
-		err := opt.confirm(&plan.Plan{Firewall: tt.firewall, Exposed: tt.exposed})
-		if refused := err != nil && clierr.From(err).Code == clierr.ExitUnsafe; refused != tt.refused {
-			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }

@@ -27,8 +27,6 @@ const Command = "skein apply --from-docker"
 type Options struct {
 	*options.Options
 	DryRun bool
-	// Unattended means that Confirm shows no question.
-	Unattended bool
 	// Confirm returns an error unless the user agrees.
 	Confirm func(question string) error
 }
@@ -52,7 +50,7 @@ func Run(ctx context.Context, opt Options) error {
 	if len(p.Groups) == 0 || opt.DryRun {
 		return blockedError(p, "; nothing was changed")
 	}
-	if err := opt.confirm(p); err != nil {
+	if err := opt.Confirm(p.Question()); err != nil {
 		return err
 	}
 

@@ -39,6 +39,11 @@ func (h *host) survey(ctx context.Context) (*plan.Input, error) {
 		Node: h.Node, Records: records, Containers: containers, VolumeRoot: filepath.Join(h.Info.DockerRootDir, "volumes"),
 		Images: map[string]dockerengine.Image{}, Volumes: map[string]plan.DockerVolume{}, DefaultRules: map[string]string{},
 	}
+	in.Networks, err = h.readNetworks(ctx)
+	if err != nil {
+		return nil, err
+	}
+
 	in.Sources = plan.Sources(h.Node, containers, records)
 	selected, err := selectSources(h.opt, h.Node, in.Sources)
 	if err != nil {
@@ -67,6 +72,16 @@ func (h *host) survey(ctx context.Context) (*plan.Input, error) {
 		return nil, err
 	}
 	return in, h.readCluster(ctx, in)
+}
+
+// readNetworks returns Docker's networks by name.
+func (h *host) readNetworks(ctx context.Context) (map[string]dockerengine.Network, error) {
+	networks, err := h.Engine.Networks(ctx)
+	byName := map[string]dockerengine.Network{}
+	for _, n := range networks {
+		byName[n.Name] = n
+	}
+	return byName, err
 }
 
 // noteSkipped names the projects that the user may expect in the plan.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/volumeswap"
+	"github.com/skein-dev/skein/internal/composenet"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
 )
@@ -19,8 +20,9 @@ type Input struct {
 	Sources    []*Source    // all projects
 	Records    []*dockerproject.Project
 	Containers []dockerengine.Container
-	Images     map[string]dockerengine.Image // by ID
-	Volumes    map[string]DockerVolume       // by name; at least those of the candidates that exist
+	Images     map[string]dockerengine.Image   // by ID
+	Volumes    map[string]DockerVolume         // by name; at least those of the candidates that exist
+	Networks   map[string]dockerengine.Network // by name
 
 	VolumeRoot   string            // the directory of Docker's volumes
 	DefaultRules map[string]string // of the containers of Traefik, by ID
@@ -33,12 +35,6 @@ type Input struct {
 	HasIPv6    bool // other machines can reach the host over IPv6
 	Firewall   Firewall
 	Proxies    []string // the namespaces that already have the discovery socket
-}
-
-// A Firewall describes the chain DOCKER-USER.
-type Firewall struct {
-	Restricts  bool   // it has rules that may drop packets
-	Unreadable string // why its rules are unknown
 }
 
 // A Candidate is a selected project with its files.
@@ -78,11 +74,8 @@ type Plan struct {
 	Blocked []*Project // they stay in Docker
 	Grants  []Grant
 	Broken  []string // the connections and routes that the move breaks
-	Exposed []string // the published ports that may lose the protection of DOCKER-USER
 	Stale   []string // the mounts through which containers will read stale volumes
 	Staying []string // the other containers that run
-
-	Firewall Firewall
 }
 
 // A Group is a set of projects that move and fall back together.
@@ -100,6 +93,9 @@ type Project struct {
 	Scale   map[string]int // the services whose replicas differ from the file
 	Ports   []string
 	Hosts   []string // see dockerproject.Spec
+
+	Restricted []composenet.Port // see composenet.Origin
+	Relayed    bool
 }
 
 // A Mount describes what happens to a mount.
@@ -151,7 +147,6 @@ func New(in *Input) *Plan {
 	p.Grants = grants(in, moving)
 	p.describeRest(in, moving)
 	p.describeIPv6(in, moving)
-	p.describeExposure(in)
 	p.describeStaleMounts(in, moving)
 	for _, g := range p.Groups {
 		for _, project := range g.Projects {
@@ -183,6 +178,7 @@ func planProject(in *Input, candidate *Candidate) *Project {
 	p.checkLinks(in)
 	p.planServices()
 	p.planPorts(in)
+	p.checkFirewall(in)
 	p.planMounts(in)
 	return p
 }

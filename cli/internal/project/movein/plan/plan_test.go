@@ -604,39 +604,6 @@ func TestPlanWarnsAboutPortsOnIPv6(t *testing.T) {
 	}
 }
 
-func TestPlanWarnsAboutPortsThatDockersFirewallMayProtect(t *testing.T) {
-	t.Parallel()
-	s := newServer(t)
-	s.Firewall.Restricts = true
-	s.edit("blog", "8081:8080", "127.0.0.1:8081:8080")
-	s.container("blog-web-1").HostConfig.PortBindings[network.MustParsePort("8080/tcp")][0].HostIP = netip.MustParseAddr("127.0.0.1")
-
-	p := s.plan(t)
-	expectText(t, p, "published ports: 127.0.0.1:8081", "DOCKER-USER has rules", "may be able to reach: 80.")
-	if !strings.Contains(p.Question(), "despite the warnings") {
-		t.Errorf("question: %s", p.Question())
-	}
-}
-
-func TestPlanWarnsIfDockersFirewallIsUnreadable(t *testing.T) {
-	t.Parallel()
-	s := newServer(t)
-	s.Firewall.Unreadable = "iptables is not installed"
-
-	expectText(t, s.plan(t), "cannot read the firewall chain DOCKER-USER (iptables is not installed)", "8081")
-}
-
-func TestStoppedMoveContinuesDespiteDockersFirewall(t *testing.T) {
-	t.Parallel()
-	s := newServer(t)
-	s.Firewall.Restricts = true
-	s.stopForMove(s.record("blog", dockerproject.InImporting, "blog"))
-
-	if exposed := strings.Join(s.plan(t).Exposed, " "); exposed != "80" {
-		t.Errorf("the exposed ports are %q, want only that of the proxy", exposed)
-	}
-}
-
 func TestInterruptedMoveHasNoHintThatNeedsDocker(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)

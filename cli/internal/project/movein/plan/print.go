@@ -20,12 +20,6 @@ const guardText = `Afterwards, skein stops any container of these projects that 
 container can write to the same directories, which can destroy a database. It is not stopped while skein's agent is down,
 or under another project name. So remove cron jobs and units that run "docker compose up".`
 
-const exposureText = `the firewall chain DOCKER-USER has rules that do not protect skein's ports, so any client may be able to reach: %s.
-First publish a private port on 127.0.0.1, or restrict it in a firewall outside this server.`
-
-const unreadableFirewallText = `cannot read the firewall chain DOCKER-USER (%s). Its rules, if there are any, do not protect
-skein's ports, so any client may be able to reach: %s.`
-
 // String returns the plan as text.
 func (p *Plan) String() string {
 	var out strings.Builder
@@ -122,20 +116,13 @@ func (p *Plan) printConsequences(out io.Writer) {
 	fmt.Fprintln(out, unwrap(switchText))
 
 	fmt.Fprintf(out, "\nGranted:\n  each project may mount its paths above on %s, and no others\n", p.Node)
-	fmt.Fprintln(out, "  a published port without an address opens on every node, and bypasses the nodes' firewalls")
+	fmt.Fprintln(out, "  a published port without an address opens on every node, unless this server's firewall restricts it")
 	for _, g := range p.Grants {
 		fmt.Fprintf(out, "  %s\n", proxies.Consequence(g.Proxy, g.Listed))
 	}
 	fmt.Fprintf(out, "\n%s\n\n", unwrap(guardText))
 
 	warnings := slices.Concat(p.Stale, p.Broken)
-	switch {
-	case len(p.Exposed) == 0:
-	case p.Firewall.Restricts:
-		warnings = append(warnings, fmt.Sprintf(unwrap(exposureText), listOf(p.Exposed)))
-	default:
-		warnings = append(warnings, fmt.Sprintf(unwrap(unreadableFirewallText), p.Firewall.Unreadable, listOf(p.Exposed)))
-	}
 	for _, text := range warnings {
 		fmt.Fprintf(out, "warning: %s\n", text)
 	}
@@ -155,8 +142,6 @@ func (p *Plan) Question() string {
 
 	names := textutil.Sanitize(all.Names())
 	switch {
-	case len(p.Exposed) > 0:
-		return "Move " + names + " to skein, despite the warnings above?"
 	case len(p.Broken) > 0:
 		return "Move " + names + " to skein, although that breaks the connections above?"
 	case len(p.Groups) == 1 && p.Groups[0].Phase != "":

@@ -12,7 +12,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/internal/dockerengine"
-	"github.com/skein-dev/skein/internal/dockerproject"
 )
 
 // checkContainers refuses a project unless the files describe each running container, and that is in a
@@ -174,28 +173,6 @@ func (p *Project) planPorts(in *Input) {
 		}
 	}
 	p.Ports = slices.Compact(p.Ports)
-}
-
-// describeExposure finds the ports that other machines can reach, if Docker's rules may restrict that. It
-// skips the moves that have stopped their containers, which the user has already confirmed.
-func (p *Plan) describeExposure(in *Input) {
-	p.Firewall = in.Firewall
-	if p.Firewall == (Firewall{}) {
-		return
-	}
-
-	for _, g := range p.Groups {
-		if g.Phase != "" && g.Phase != dockerproject.InPreparing {
-			continue
-		}
-		for _, project := range g.Projects {
-			p.Exposed = append(p.Exposed, slices.DeleteFunc(slices.Clone(project.Ports), isLocalPort)...)
-		}
-	}
-}
-
-func isLocalPort(port string) bool {
-	return strings.HasPrefix(port, "127.") || strings.Contains(port, "::1")
 }
 
 // describeIPv6 names the ports that Docker publishes on the host's IPv6 addresses, which skein does not.
