@@ -29,17 +29,20 @@ type hostSet struct {
 	Image   string `json:"image"` // root file system, shared by all hosts and never written
 	Count   int    `json:"count"`
 	Private bool   `json:"private,omitempty"` // the hosts also share a private network
+	// Visitors adds IPv6, a neighbor on the hosts' link, and a visitor behind a router.
+	Visitors bool `json:"visitors,omitempty"`
 }
 
 // HostOptions configures UpHosts. A zero field keeps the lab's current value, or selects the
 // default for a new lab.
 type HostOptions struct {
-	Name    string
-	Hosts   int
-	Image   string // directory built by hosts/image.sh; required for a new lab
-	Private bool
-	Disk    int64     // size of each host's virtual disk in bytes; default none
-	Out     io.Writer // receives progress messages
+	Name     string
+	Hosts    int
+	Image    string // directory built by hosts/image.sh; required for a new lab
+	Private  bool
+	Visitors bool
+	Disk     int64     // size of each host's virtual disk in bytes; default none
+	Out      io.Writer // receives progress messages
 }
 
 // UpHosts creates a lab of empty hosts, or adds hosts to it and starts those that are off. It
@@ -76,7 +79,7 @@ func (l *Lab) configureHosts(o HostOptions) error {
 			return err
 		}
 	}
-	set := *cmp.Or(l.Hosts, &hostSet{Image: image, Private: o.Private})
+	set := *cmp.Or(l.Hosts, &hostSet{Image: image, Private: o.Private, Visitors: o.Visitors})
 	count := cmp.Or(o.Hosts, set.Count, defaultNodes)
 	switch _, err := os.Stat(filepath.Join(set.Image, hostInit)); {
 	case count < 1 || count > maxHosts:
@@ -85,6 +88,8 @@ func (l *Lab) configureHosts(o HostOptions) error {
 		return usageError(recreate, "lab %q has %d hosts and cannot shrink", l.Name, set.Count)
 	case o.Private && !set.Private || image != "" && image != set.Image || l.Hosts != nil && o.Disk > 0 && o.Disk != l.Disk:
 		return usageError(recreate, "lab %q already exists with a different --image, --private or --disk", l.Name)
+	case o.Visitors && !set.Visitors:
+		return usageError(recreate, "lab %q already exists without --visitors", l.Name)
 	case set.Image == "" || err != nil:
 		return usageError(`build one with "make hosts-image" in a checkout, and pass --image .cache/hosts`, "--image must be a root file system that contains systemd")
 	}

@@ -39,13 +39,17 @@ func hostsUpCommand() *cli.Command {
 			&cli.StringFlag{Name: "image", Usage: "`DIR` with the hosts' root file system, from \"make hosts-image\""},
 			&cli.IntFlag{Name: "hosts", Usage: "`NUMBER` of hosts (default: 3, or the current number)"},
 			&cli.BoolFlag{Name: "private", Usage: "also connect the hosts by a private network"},
+			&cli.BoolFlag{Name: "visitors", Usage: "add IPv6, a neighbor on the hosts' link, and a public visitor behind a router"},
 			&cli.StringFlag{Name: "disk", Usage: "give each host a virtual disk of this `SIZE`, such as 4G, which loses unsynced writes in a power cut"},
 		),
 		Action: func(c *cli.Context) error {
-			if _, err := operands(c, 0, 0, "--image DIR [--hosts 3] [--private] [--disk 4G] [--name default]"); err != nil {
+			if _, err := operands(c, 0, 0, "--image DIR [--hosts 3] [--private] [--visitors] [--disk 4G] [--name default]"); err != nil {
 				return err
 			}
-			o := HostOptions{Name: c.String("name"), Hosts: c.Int("hosts"), Image: c.String("image"), Private: c.Bool("private"), Out: os.Stderr}
+			o := HostOptions{
+				Name: c.String("name"), Hosts: c.Int("hosts"), Image: c.String("image"),
+				Private: c.Bool("private"), Visitors: c.Bool("visitors"), Out: os.Stderr,
+			}
 			if c.IsSet("hosts") && o.Hosts < 1 {
 				return usageError("", "--hosts must be at least 1")
 			}

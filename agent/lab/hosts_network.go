@@ -45,8 +45,12 @@ func (l *Lab) ensureHostNetwork() error {
 	if err := errors.Join(pinNamespace(l.switchName()), pinNamespace(l.workstationName())); err != nil {
 		return err
 	}
+	networks := l.hostNetworks()
+	if l.Hosts.Visitors {
+		networks = append(networks, visitorNetwork())
+	}
 	err := withNetlink(l.switchName(), func(h *netlink.Handle, _ netns.NsHandle) error {
-		for _, n := range l.hostNetworks() {
+		for _, n := range networks {
 			if err := h.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: n.bridge}}); err != nil && !errors.Is(err, unix.EEXIST) {
 				return fmt.Errorf("add bridge: %w", err)
 			}
@@ -59,10 +63,16 @@ func (l *Lab) ensureHostNetwork() error {
 	if err != nil {
 		return fmt.Errorf("set up the switch: %w", err)
 	}
+	if l.Hosts.Visitors {
+		if err := l.ensureVisitors(); err != nil {
+			return err
+		}
+	}
 	return l.connect(l.workstationName(), publicNetwork(), workstationNumber)
 }
 
-// connectHost creates h's network namespace and its links. The default route leads nowhere.
+// connectHost creates h's network namespace and its links. The default route leads nowhere, unless
+// the lab has visitors.
 func (l *Lab) connectHost(h *node) error {
 	if err := pinNamespace(l.namespace(h)); err != nil {
 		return err
@@ -71,6 +81,9 @@ func (l *Lab) connectHost(h *node) error {
 		if err := l.connect(l.namespace(h), n, h.number()); err != nil {
 			return err
 		}
+	}
+	if l.Hosts.Visitors {
+		return l.admitVisitors(h)
 	}
 	return withNetlink(l.namespace(h), func(inner *netlink.Handle, _ netns.NsHandle) error {
 		return inner.RouteReplace(&netlink.Route{Gw: publicNetwork().addr(routerNumber).AsSlice()})

@@ -144,7 +144,7 @@ func uncoverNetnsDir() error {
 	return errors.Join(errs...)
 }
 
-var namespaceSuffix = regexp.MustCompile(`^(switch|workstation|[a-z]{1,4}[0-9]+)$`)
+var namespaceSuffix = regexp.MustCompile(`^(switch|workstation|neighbor|router|visitor|[a-z]{1,4}[0-9]+)$`)
 
 // namespaces returns the lab's existing network namespaces, regardless of its state file.
 func (l *Lab) namespaces() ([]string, error) {
