@@ -399,10 +399,14 @@ TRAEFIK := $(CACHE)/traefik
 $(TRAEFIK)/bin/traefik:
 	$(CONDA) $(TRAEFIK) traefik
 
+CADDY := $(CACHE)/caddy
+$(CADDY)/bin/caddy:
+	$(CONDA) $(CADDY) caddy
+
 .PHONY: docker-hosts
-docker-hosts: test-deps build images hosts-image $(COMPOSE)/bin/docker-compose $(TRAEFIK)/bin/traefik ## Build a system for lab hosts with Docker in .cache/docker-hosts, and package this build
+docker-hosts: test-deps build images hosts-image $(COMPOSE)/bin/docker-compose $(TRAEFIK)/bin/traefik $(CADDY)/bin/caddy ## Build a system for lab hosts with Docker in .cache/docker-hosts, and package this build
 	bash agent/lab/hosts/docker/system.sh $(CACHE)/hosts $(CACHE)/docker-hosts $(COMPOSE)/bin/docker-compose
-	bash agent/lab/hosts/docker/images.sh $(CACHE)/images $(TRAEFIK)/bin/traefik $(CACHE)/docker-hosts/opt/registry
+	bash agent/lab/hosts/docker/images.sh $(CACHE)/images $(TRAEFIK)/bin/traefik $(CADDY)/bin/caddy $(CACHE)/docker-hosts/opt/registry
 	bash agent/lab/hosts/packages.sh bin/test-packages current
 
 # The size of the named volume in TestMoveWholeServer.

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# images.sh IMAGES TRAEFIK DIR writes the storage of a registry to DIR, with the images of the projects
-# in stacks. PostgreSQL and Redis come from the archives in IMAGES. Each test copies the images
-# several times, so they contain only BusyBox, the program and its libraries.
+# images.sh IMAGES TRAEFIK CADDY DIR writes the storage of a registry to DIR, with the images of the
+# tests' projects. PostgreSQL, Redis and nginx come from the archives in IMAGES. Each test copies the
+# images several times, so they contain only BusyBox, the program and its libraries.
 set -euo pipefail
-images=$(realpath "$1") traefik=$(realpath "$2") out=$(realpath -m "$3")
+images=$(realpath "$1") traefik=$(realpath "$2") caddy=$(realpath "$3") out=$(realpath -m "$4")
 cd "$(dirname "$0")"
-stamp=$(cat images.sh postgres-entrypoint testdata/app/* "$images/made" "$traefik" | cksum)
+stamp=$(cat images.sh postgres-entrypoint testdata/*/* "$images/made" "$traefik" "$caddy" | cksum)
 [[ $(cat "$out/.made" 2>/dev/null) != "$stamp" ]] || exit 0
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -67,7 +67,7 @@ publish() {
 }
 
 mkdir "$work/debian"
-for layer in redis:base redis:redis postgres:postgres; do
+for layer in redis:base redis:redis postgres:postgres nginx:nginx; do
 	tar -xOf "$images/${layer%:*}.tar" "./${layer#*:}.tar" | tar -x -C "$work/debian" --exclude='libLLVM*'
 done
 
@@ -94,6 +94,17 @@ publish postgres:latest '{"Cmd": ["postgres-entrypoint"], "Env": ["PATH='"$postg
 install --strip "$traefik" "$work/debian/usr/bin/traefik"
 extract traefik /usr/bin/{traefik,true} # Traefik needs the dynamic loader, but ldd omits it
 publish traefik:latest '{"Entrypoint": ["traefik"], "ExposedPorts": {"80/tcp": {}}}' base traefik
+
+install "$caddy" "$work/debian/usr/bin/caddy"
+extract caddy /usr/bin/{caddy,true}
+publish caddy:latest '{"Entrypoint": ["caddy"], "ExposedPorts": {"80/tcp": {}}}' base caddy
+
+extract nginx /usr/sbin/nginx
+install -d "$work/nginx/var/lib/nginx" "$work/nginx/var/log/nginx" "$work/nginx/run"
+publish nginx:latest '{"Cmd": ["nginx", "-g", "daemon off;"], "ExposedPorts": {"80/tcp": {}}, "StopSignal": "SIGQUIT"}' base nginx
+
+CGO_ENABLED=0 go build -ldflags '-s -w' -o "$work/reach/bin/reach" ./testdata/reach
+publish reach:latest '{"Entrypoint": ["reach"]}' base reach
 
 CGO_ENABLED=0 go build -ldflags '-s -w' -o "$work/app/bin/app" ./testdata/app
 for name in app shop notes; do

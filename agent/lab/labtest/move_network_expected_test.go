@@ -1,0 +1,86 @@
+//go:build lab && hosts
+
+package labtest
+
+// restrictedPort is open only to the LAN, through a rule in DOCKER-USER.
+const restrictedPort = ":8003"
+
+// withEgress lists the services that have a network without --internal.
+const withEgress = "proxy web api db blog admin vpn torrent"
+
+// dockerTable lists the cells that answer in Docker. All others are closed. The targets are:
+//
+//	h1:8000, [h1]:8000   a port at the server's IPv4 and IPv6 address
+//	db                   the name of a service, with a port that is not published
+//	db@vault             the same port at the address that Docker has given the service on a network
+//	neighbor, visitor    a server on that machine
+var dockerTable = []row{
+	// Ports on all addresses. docker-proxy serves the containers, IPv6 and loopback.
+	{"neighbor", "h1:8000 h1:8001 h1:8003 h1:8006", "neighbor"},
+	{"visitor", "h1:8000 h1:8001 h1:8006", "visitor"},
+	{"h1", "h1:8000 h1:8001 h1:8003 h1:8006", "server"},
+	{withEgress, "h1:8000", "gateway of edge"},
+	{withEgress, "h1:8001", "gateway of shop_default"},
+	{withEgress, "h1:8003", "gateway of blog_default"},
+	{withEgress, "h1:8006", "gateway of media_default"},
+
+	// IPv6 passes no rule in DOCKER-USER. The port on 0.0.0.0 has no IPv6.
+	{"h1 neighbor visitor", "[h1]:8000", "gateway of edge"},
+	{"h1 neighbor visitor", "[h1]:8003", "gateway of blog_default"},
+	{"h1 neighbor visitor", "[h1]:8006", "gateway of media_default"},
+
+	// Loopback.
+	{"h1", "127.0.0.1:8000 [::1]:8000", "gateway of edge"},
+	{"h1", "127.0.0.1:8001 127.0.0.1:8002", "gateway of shop_default"},
+	{"h1", "127.0.0.1:8003 [::1]:8003", "gateway of blog_default"},
+	{"h1", "127.0.0.1:8005", "gateway of quiet"},
+	{"h1", "127.0.0.1:8006 [::1]:8006", "gateway of media_default"},
+
+	// Services that share a network.
+	{"proxy", "web", "fixed address"},
+	{"web", "proxy proxy@edge", "subnet of edge"},
+	{"web db", "api api@shop_default", "subnet of shop_default"},
+	{"web api", "db db@shop_default", "subnet of shop_default"},
+	{"api db", "web", "subnet of shop_default"},
+	{"ledger", "db db@vault", "subnet of vault"},
+	{"db", "ledger ledger@vault", "subnet of vault"},
+	{"torrent", "vpn vpn@media_default", "subnet of media_default"},
+	{"vpn", "vpn:7100", "subnet of media_default"},
+
+	// The host reaches every container.
+	{"h1", "proxy@edge", "gateway of edge"},
+	{"h1", "api@shop_default db@shop_default", "gateway of shop_default"},
+	{"h1", "db@vault ledger@vault", "gateway of vault"},
+	{"h1", "blog@blog_default", "gateway of blog_default"},
+	{"h1", "admin@quiet", "gateway of quiet"},
+	{"h1", "vpn@media_default", "gateway of media_default"},
+
+	// Before version 28, Docker lets a neighbor route to any published port, even to one on 127.0.0.1.
+	{"neighbor", "db@shop_default:7000", "neighbor"},
+
+	// The host's program, and other machines.
+	{"api", "host.docker.internal", "subnet of shop_default"},
+	{"proxy", "gateway@edge", "fixed address"},
+	{"web", "gateway@edge", "subnet of edge"},
+	{withEgress, "neighbor visitor", "server"},
+}
+
+// differences lists the cells that skein changes on purpose. Two more differences have no cell:
+//
+//   - The replicas of a service have one address toward other services, because each address belongs to
+//     a service. expectClusterTable checks that.
+//   - A container's own interface has a Pod address, because the nodes route only those between them.
+//     expectClusterTable checks that it admits no further client.
+var differences = []row{
+	// A visitor must not pass for a client on the LAN, as it does behind docker-proxy.
+	{"visitor", "[h1]:8000 [h1]:8003 [h1]:8006", "stand-in"},
+
+	// Other machines reach only the ports of nodes.
+	{"neighbor", "db@shop_default:7000", closed},
+}
+
+// differencesElsewhere lists the further changes once proxy, web, db and ledger have left h1.
+var differencesElsewhere = []row{
+	// A gateway's address exists only on the original node, where the host's programs are.
+	{"proxy web", "gateway@edge", closed},
+}

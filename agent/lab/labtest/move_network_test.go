@@ -1,0 +1,77 @@
+//go:build lab && hosts
+
+package labtest
+
+import (
+	"slices"
+	"testing"
+)
+
+// A server has every kind of network and port. Its table shows which client reaches which target, and
+// which address the target sees. That table must not change as the server moves in, grows and moves back.
+func TestMoveKeepsNetworkTable(t *testing.T) {
+	s := startNetworkServer(t)
+	inDocker := expand(dockerTable)
+	inSkein := inDocker.with(differences)
+	onThree := inSkein.withOtherNodes("h2", "h3")
+
+	s.step("Docker", func() {
+		s.readDockerAddresses()
+		s.expectTable(inDocker)
+	})
+
+	s.step("the move", func() {
+		s.cluster("up", "--package", testPackages("current"), "h1")
+		s.neverMoreOpen(func() { s.run(0, moveInCommand) }, inDocker, inSkein)
+		s.expectInSkein(networkProjects...)
+		s.expectClusterTable(inSkein)
+	})
+
+	s.step("a reboot", func() {
+		s.neverMoreOpen(func() {
+			s.reboot()
+			s.awaitScript("docker ps && skein status --check")
+		}, inSkein)
+		s.expectClusterTable(inSkein)
+	})
+
+	s.step("an update", func() {
+		s.neverMoreOpen(s.updateProjects, inSkein)
+		s.expectClusterTable(inSkein)
+	})
+
+	s.step("three servers", func() {
+		s.nodes = []string{"h1", "h2", "h3"}
+		s.neverMoreOpen(s.growEncrypted, onThree)
+		s.expectClusterTable(onThree)
+	})
+
+	s.step("services on the new servers", func() {
+		s.replaceElsewhere("front/proxy", "shop/web", "shop/db", "books/ledger")
+		s.expectClusterTable(onThree.with(differencesElsewhere))
+	})
+
+	s.step("the move back", func() {
+		s.run(0, moveOutCommand)
+		s.expectInDocker(networkProjects...)
+		s.readDockerAddresses()
+		s.expectTable(inDocker)
+	})
+}
+
+// updateProjects replaces every container.
+func (s *networkServer) updateProjects() {
+	before := findReplicas()
+	for _, project := range networkProjects {
+		s.run(0, "cd "+project+" && echo REVISION=2 >.env && skein apply")
+	}
+
+	s.await(moveTimeout, "the old containers to exit", func() string {
+		for service, pids := range findReplicas() {
+			if slices.ContainsFunc(pids, func(pid string) bool { return slices.Contains(before[service], pid) }) {
+				return service + " still runs"
+			}
+		}
+		return ""
+	})
+}
