@@ -46,6 +46,9 @@ type Sandbox struct {
 	Hosts       string `json:",omitempty"` // extra /etc/hosts lines, each ending in a newline
 	Users       bool   `json:",omitempty"` // use a user namespace whose IDs map to no host user
 	Resolv      string `json:",omitempty"` // content of /etc/resolv.conf; if empty, the image's file is used
+	// EtcOwner, if set, makes all containers share the files hosts, hostname and resolv.conf in /etc. It
+	// is the name of the only container whose start resets them.
+	EtcOwner string `json:",omitempty"`
 	// Address is the Pod's IP address on the cluster network. If it is zero and HostNetwork is
 	// false, the Pod has only a loopback interface. MTU is the MTU of the Pod's interface, in
 	// bytes.

@@ -66,8 +66,9 @@ type Driver struct {
 
 	freezing chan struct{} // semaphore held during Freeze
 
-	ids  keyedMutex[container.ID] // held while a container is started or cleaned up
-	pods keyedMutex[string]       // read-locked while a sandbox is in use
+	ids     keyedMutex[container.ID] // held while a container is started or cleaned up
+	pods    keyedMutex[string]       // read-locked while a sandbox is in use
+	etcDirs keyedMutex[string]       // held while a Pod's shared /etc files are written
 
 	watches    container.Watches
 	lastPrimed atomic.Pointer[time.Time] // when expectStart last primed the kernel

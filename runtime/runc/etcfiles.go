@@ -38,14 +38,50 @@ func hostsFile(s container.Sandbox) string {
 	return "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n" + s.Address.String() + "\t" + names + "\n"
 }
 
+func (d *Driver) sharedEtcDir(pod string) string { return filepath.Join(d.sharedDir(pod), "etc") }
+
+// shareEtcFiles creates the missing /etc files of a sandbox that has an EtcOwner. If the starting
+// container is that owner, it also resets the others: a VPN that has crashed may have left a nameserver
+// that works only through its tunnel.
+func (d *Driver) shareEtcFiles(id container.ID, s container.Sandbox, files map[string]string) error {
+	defer d.etcDirs.lock(id.Pod)()
+	dir := d.sharedEtcDir(id.Pod)
+	if !isMountPoint(dir) {
+		if err := mountFileDir(dir, files); err != nil {
+			return err
+		}
+	}
+
+	stale := map[string]string{}
+	for name, text := range files {
+		path := filepath.Join(dir, name)
+		_, err := os.Lstat(path)
+		if err == nil && id.Name != s.EtcOwner {
+			continue
+		}
+		stale[name] = text
+
+		// All files are emptied first, because one of them may have filled the tmpfs.
+		if err := ignoreMissing(os.Truncate(path, 0)); err != nil {
+			return err
+		}
+	}
+	return d.writeFiles(id.Pod, dir, stale)
+}
+
 // etcMounts maps the path of each /etc file in the container to the file's location on the host.
 func (d *Driver) etcMounts(id container.ID, s container.Sandbox) map[string]string {
+	dir := d.messageDir(id)
+	if s.EtcOwner != "" {
+		dir = d.sharedEtcDir(id.Pod)
+	}
+
 	out := map[string]string{}
 	for _, name := range []string{"hosts", "hostname"} {
-		out["/etc/"+name] = filepath.Join(d.messageDir(id), name)
+		out["/etc/"+name] = filepath.Join(dir, name)
 	}
 	if s.Resolv != "" {
-		out["/etc/resolv.conf"] = filepath.Join(d.messageDir(id), "resolv.conf")
+		out["/etc/resolv.conf"] = filepath.Join(dir, "resolv.conf")
 	}
 	return out
 }

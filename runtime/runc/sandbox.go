@@ -185,7 +185,7 @@ func (d *Driver) lockAndFinish(ctx context.Context, b *instance) error {
 func (d *Driver) release(pod string) error {
 	return errors.Join(
 		d.thaw(pod), d.removePause(pod), d.removeSocket(pod), unmountAll(filepath.Join(d.sharedDir(pod), "shm")), d.removeUsersDir(pod),
-		d.namespaces.Remove(pod), d.groups.remove(d.podCgroup(pod)),
+		unmountAll(d.sharedEtcDir(pod)), d.namespaces.Remove(pod), d.groups.remove(d.podCgroup(pod)),
 	)
 }
 

@@ -222,3 +222,62 @@ func TestEtcFilesAreLimitedPerContainer(t *testing.T) {
 		t.Errorf("another container read %.200q, want its own file", got)
 	}
 }
+
+// runIn runs a container to its end in a sandbox, and returns its output.
+func (s *fixture) runIn(sandbox container.Sandbox, name string, attempt int, args ...string) string {
+	s.t.Helper()
+	spec := s.spec(container.ID{Pod: sandbox.Pod, Name: name, Attempt: attempt}, args...)
+	s.must(s.Prepare(s.t.Context(), sandbox))
+	s.must(s.Start(s.t.Context(), spec))
+	return strings.Join(s.output(spec.ID), "\n")
+}
+
+func TestSharedEtcFiles(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
+	s := newFixture(t)
+	s.serve()
+	sandbox := container.Sandbox{Pod: "pod", Hostname: "media", Resolv: "nameserver 192.0.2.1\n", EtcOwner: "vpn", Users: s.Features().Users == nil}
+	read := []string{"read", "/etc/resolv.conf", ";", "read", "/etc/hosts"}
+
+	s.runIn(sandbox, "vpn", 0, "leave", "/etc/resolv.conf", "tunnel-resolver", ";", "leave", "/etc/hosts", "tunnel-hosts")
+	for attempt := range 2 {
+		if got := s.runIn(sandbox, "client", attempt, read...); !strings.Contains(got, "tunnel-resolver") || !strings.Contains(got, "tunnel-hosts") {
+			t.Errorf("start %d of the client read %q, want the files of the VPN", attempt, got)
+		}
+	}
+
+	if got := s.runIn(sandbox, "client", 2, "grow", "/etc/hosts", "1024"); !strings.Contains(got, "no space left") {
+		t.Errorf("writing 1 MiB: got %q, want ENOSPC", got)
+	}
+	if got := s.runIn(sandbox, "vpn", 1, read...); !strings.Contains(got, "192.0.2.1") || !strings.Contains(got, "localhost media") {
+		t.Errorf("the restarted VPN read %.200q, want fresh files", got)
+	}
+
+	s.must(s.ReleaseSandbox(t.Context(), "pod"))
+	if isMountPoint(s.sharedEtcDir("pod")) {
+		t.Error("the files are still mounted after the sandbox was released")
+	}
+}
+
+// After an upgrade, the agent prepares existing sandboxes with an EtcOwner.
+func TestSharingEtcFilesLeavesContainersRunning(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
+	s := newFixture(t)
+	s.serve()
+	vpn := s.start(s.spec(container.ID{Pod: "pod", Name: "vpn"}, "sleep"))
+	before := s.status(vpn)
+
+	sandbox, err := s.sandbox("pod")
+	s.must(err)
+	sandbox.EtcOwner = "vpn"
+	if got := s.runIn(sandbox, "client", 0, "read", "/etc/hosts"); !strings.Contains(got, "host-pod") {
+		t.Errorf("a new container read %q, want the Pod's name", got)
+	}
+	if after := s.status(vpn); after.State != container.Running || after.PID != before.PID {
+		t.Errorf("the existing container has changed from %+v to %+v", before, after)
+	}
+}

@@ -9,11 +9,21 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/release"
 )
 
 // onComposeNetwork reports whether a Pod resolves names as a Docker container does.
 func onComposeNetwork(pod *corev1.Pod) bool {
 	return pod.Annotations[podspec.AnnotationNetworks] != "" && !pod.Spec.HostNetwork
+}
+
+// etcOwner returns the container whose network the other services of a Compose Pod have joined, or "" if
+// there are none. As in Docker, they use its files in /etc, so that a VPN can redirect their lookups.
+func etcOwner(pod *corev1.Pod) string {
+	if !IsComposeService(pod) || len(pod.Spec.Containers)+len(pod.Spec.InitContainers) < 2 {
+		return ""
+	}
+	return pod.Labels[release.LabelService]
 }
 
 // composeResolver returns the resolv.conf of a Pod on a Compose network. The node's DNS server

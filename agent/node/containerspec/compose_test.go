@@ -23,3 +23,28 @@ func TestComposeResolvConf(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyComposePodsShareEtcFiles(t *testing.T) {
+	t.Parallel()
+	compose := map[string]string{podspec.AnnotationNetworks: "media_default"}
+	vpn := corev1.Container{Name: "vpn"}
+	client := corev1.Container{Name: "client"}
+
+	for name, tt := range map[string]struct {
+		annotations map[string]string
+		spec        corev1.PodSpec
+		want        string
+	}{
+		"two services":     {compose, corev1.PodSpec{Containers: []corev1.Container{vpn, client}}, "vpn"},
+		"a VPN as sidecar": {compose, corev1.PodSpec{InitContainers: []corev1.Container{vpn}, Containers: []corev1.Container{client}}, "vpn"},
+		"one service":      {compose, corev1.PodSpec{Containers: []corev1.Container{vpn}}, ""},
+		"a Kubernetes Pod": {nil, corev1.PodSpec{Containers: []corev1.Container{vpn, client}}, ""},
+	} {
+		pod := &corev1.Pod{Spec: tt.spec}
+		pod.Annotations = tt.annotations
+		pod.Labels = map[string]string{"app": "vpn"}
+		if got := Sandbox(pod, NodeContext{}).EtcOwner; got != tt.want {
+			t.Errorf("%s: got the owner %q, want %q", name, got, tt.want)
+		}
+	}
+}

@@ -81,7 +81,7 @@ func Sandbox(pod *corev1.Pod, node NodeContext) container.Sandbox {
 		Pod: string(pod.UID), Namespace: pod.Namespace, Name: pod.Name,
 		Hostname: host, Names: hostsNames(pod), HostNetwork: pod.Spec.HostNetwork, Hosts: extraHosts(pod), Users: podspec.UsesUserNamespace(&pod.Spec), Resolv: Resolv(pod, node),
 		SharePIDs: isTrue(pod.Spec.ShareProcessNamespace), HostPIDs: pod.Spec.HostPID, HostIPC: pod.Spec.HostIPC,
-		CPUShares: podspec.Requests(&pod.Spec).CPU, Domainname: pod.Annotations[podspec.AnnotationDomainname],
+		CPUShares: podspec.Requests(&pod.Spec).CPU, Domainname: pod.Annotations[podspec.AnnotationDomainname], EtcOwner: etcOwner(pod),
 	}
 	if addr, err := netip.ParseAddr(node.PodIP); err == nil && !pod.Spec.HostNetwork {
 		s.Address = addr
