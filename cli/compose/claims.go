@@ -90,6 +90,8 @@ type Stored struct {
 	Placement *inplace.Placement // nil unless the project is in place
 
 	Discovery Discovery
+
+	Network *StoredNetwork // nil unless the cluster isolates projects
 }
 
 // A StoredClaim is a claim in the project's namespace.

@@ -41,6 +41,9 @@ type Options struct {
 	InPlace *InPlace // nil keeps a stored placement, and creates none
 
 	Discovery Discovery // its Granted and Listed count in addition to those in Stored
+
+	Moved *MovedNetwork // nil except during a move from Docker
+	IPv6  *bool         // the owner's answer to ProjectNetwork.IPv6Offer
 }
 
 // Note is a warning or error about a line of a Compose file.
@@ -107,6 +110,11 @@ type Manifest struct {
 	PlacementChanged bool               // it differs from the stored one
 	Placed           []PlacedMount
 	NewPaths         []NewPath
+
+	Network   *ProjectNetwork // nil if the project gets none
+	Published []PublishedPort
+	// obsoletePolicies names the NetworkPolicies of networks, which the isolation replaces.
+	obsoletePolicies []string
 
 	SocketUsers []SocketUser
 	ProxyLabels []string // the proxies for which services have labels, such as Traefik
@@ -226,6 +234,7 @@ func convertSources(ctx context.Context, input *projectFiles, sources *sources, 
 		c.claims = claimSet{connected: options.Stored != nil, stored: stored}
 		c.planDiscovery(stored.Discovery, options.Discovery)
 		c.planPlacement(options)
+		c.planNetworking(options)
 		c.env = env
 		c.storedFiles = files
 		c.replicateDockersClients()

@@ -40,6 +40,7 @@ type converter struct {
 	localRefusals int      // how many of refused concern the mounts of local files
 
 	discovery Discovery
+	net       *networking // nil unless the project gets a ProjectNetwork
 
 	storedFiles storedFiles
 	mountsZone  bool // a service mounts a time zone file, which this machine may lack
@@ -154,6 +155,7 @@ func (c *converter) convert() {
 	c.describeContainers()
 	c.applyLabels()
 	c.policies()
+	c.declareNetworks()
 	c.linkDependencies()
 	c.placeMounts()
 	c.bindJobsToData()
@@ -235,6 +237,7 @@ func (c *converter) workload(group []types.ServiceConfig) {
 	at := c.sources.at("services", first.Name)
 	p := &pod{
 		c: c, app: app, group: group, volumes: map[string]object{}, annotations: object{}, labels: c.labels(app), selector: object{}, security: object{},
+		overIPv4: map[string]bool{},
 	}
 	for _, s := range group {
 		c.checkRestart(s)

@@ -92,7 +92,7 @@ var sampleValues = map[string]string{
 	"devices": "[{capabilities: [gpu]}]", "generic_resources": "[{discrete_resource_spec: {kind: x, value: 1}}]",
 	"cgroup": "host", "credential_spec": "{file: x}", "device_cgroup_rules": "['c 1:3 r']", "use_api_socket": "true",
 	"external_links": "[x]", "link_local_ips": "[169.254.0.1]", "priority": "1", "gw_priority": "1", "umask": "63", "tmpfs.mode": "1", "weight": "10",
-	"use_service_name_alias": "false", "enable_ipv4": "false", "enable_ipv6": "true", "config": "[{subnet: 10.0.0.0/24}]",
+	"use_service_name_alias": "false", "enable_ipv4": "false", "enable_ipv6": "true", "aux_addresses": "{a: 10.0.0.9}",
 	"image": "{subpath: x}", "recursive": "disabled", "log_opt": "{a: b}", "ipv4_address": "10.0.0.2", "ipv6_address": "'fd00::2'",
 }
 
@@ -114,6 +114,9 @@ func projectWith(t *testing.T, key, value string) (text string, line int) {
 	if strings.HasSuffix(key, "models") {
 		service["models"] = []any{"x"}
 		file["models"] = object{"x": object{"model": "x"}}
+	}
+	if strings.Contains(key, ".ipam.config.") {
+		file["networks"] = object{"x": object{"ipam": object{"config": []any{object{}}}}}
 	}
 	words := strings.Split(strings.ReplaceAll(key, "*", "x"), ".")
 	parent := file

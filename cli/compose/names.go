@@ -29,6 +29,9 @@ const (
 // extra_hosts.
 const dockerHost = "host.docker.internal"
 
+// hostGateway stands for the host's address in extra_hosts.
+const hostGateway = "host-gateway"
+
 // hostAliasName matches the names that Kubernetes accepts in hostAliases.
 var hostAliasName = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
@@ -97,6 +100,7 @@ func (c *converter) expose(p *pod) {
 		put(spec, "publishNotReadyAddresses", s.GetScale() <= 1 && p.isProbed())
 	} else {
 		c.annotateNames(s, annotations)
+		c.publishIPv6(p, annotations)
 	}
 	c.putService(p.at(s), "", p, annotations, spec)
 	c.publish(p)
@@ -266,8 +270,12 @@ func (p *pod) extraHosts(s types.ServiceConfig, links map[string]string) []any {
 	for _, host := range sortedKeys(s.ExtraHosts) {
 		name := strings.ToLower(host)
 		for _, address := range s.ExtraHosts[host] {
+			if address == hostGateway {
+				address = cmp.Or(p.pinToHostGateway(), address)
+			}
+
 			addr, err := netip.ParseAddr(address)
-			switch gateway := address == "host-gateway"; {
+			switch gateway := address == hostGateway; {
 			case gateway && name == dockerHost:
 			case err != nil && !gateway:
 				p.c.refuse(p.at(s, "extra_hosts"), "use an IP address or host-gateway", "extra_hosts: %s is not an IP address", quote(address))

@@ -45,7 +45,7 @@ func (c *converter) needsIsolation() bool {
 			return true
 		}
 		for _, name := range networksOf(a) {
-			if c.project.Networks[name].Internal {
+			if c.isInternal(name) {
 				return true
 			}
 		}
@@ -85,7 +85,9 @@ func (c *converter) labelNetworks(s types.ServiceConfig, labels object) {
 // peers returns the NetworkPolicy peers for the members of a network.
 func (c *converter) peers(key string) []any {
 	peers := []any{object{"podSelector": object{"matchLabels": object{networkLabel(key): "true"}}}}
-	if c.isShared(key) {
+	// Any project can join a network as an external one. An earlier project keeps its policies as they are.
+	mayBeJoined := c.net != nil && !c.predatesIsolation()
+	if c.isShared(key) || mayBeJoined {
 		peers = append(peers, object{"namespaceSelector": object{}, "podSelector": object{"matchLabels": object{c.sharedLabel(key): "true"}}})
 	}
 	if c.project.Networks[key].External {
@@ -100,9 +102,25 @@ func (c *converter) peers(key string) []any {
 	return peers
 }
 
-// policies adds the NetworkPolicies that isolate services without a common network.
+// policies adds the NetworkPolicies for the project's networks.
 func (c *converter) policies() {
 	c.checkNetworks()
+	if c.net == nil {
+		c.policiesWithoutIsolation()
+		return
+	}
+
+	for _, key := range sortedKeys(c.project.Networks) {
+		c.out.obsoletePolicies = append(c.out.obsoletePolicies, networkLabel(key))
+	}
+	for _, name := range c.project.ServiceNames() {
+		c.egressPolicy(c.project.Services[name])
+	}
+}
+
+// policiesWithoutIsolation separates the services without a common network in a project that has no
+// ProjectNetwork.
+func (c *converter) policiesWithoutIsolation() {
 	if !c.needsIsolation() {
 		return
 	}
@@ -114,7 +132,8 @@ func (c *converter) policies() {
 		}
 	}
 	for _, name := range c.project.ServiceNames() {
-		c.servicePolicy(c.project.Services[name])
+		c.publishedPolicy(c.project.Services[name])
+		c.egressPolicy(c.project.Services[name])
 		c.routerPolicy(c.project.Services[name])
 	}
 }
@@ -122,9 +141,15 @@ func (c *converter) policies() {
 // checkNetworks warns about or refuses the network settings that behave differently than in Docker.
 func (c *converter) checkNetworks() {
 	for _, key := range sortedKeys(c.project.Networks) {
+		if !c.used(key) {
+			continue
+		}
+		c.checkIPAM(key)
+		c.warnUnsealed(key)
+
 		at := c.sources.at("networks", key)
 		switch {
-		case !bool(c.project.Networks[key].External) || !c.used(key):
+		case !bool(c.project.Networks[key].External), c.dockerNetwork(key) != nil:
 		case c.oldCluster:
 			c.warn(at, "use NAME.PROJECT to reach services of other projects on the network %s", key)
 		default:
@@ -156,6 +181,8 @@ func (c *converter) checkFixedAddress(s types.ServiceConfig, key string, owners 
 	text := s.Networks[key].Ipv4Address
 	addr, err := netip.ParseAddr(text)
 	other, taken := owners[text]
+	subnet, gateway := c.subnetOf(key)
+	hasSubnet := subnet.IsValid() && !c.predatesIsolation()
 	switch {
 	case err != nil || !addr.Is4() || !addr.IsGlobalUnicast():
 		c.refuse(at, "", "ipv4_address: %s is not a unicast IPv4 address", quote(text))
@@ -163,6 +190,9 @@ func (c *converter) checkFixedAddress(s types.ServiceConfig, key string, owners 
 		c.warn(at, "ipv4_address is ignored until all nodes are upgraded")
 	case taken && other != s.Name:
 		c.refuse(at, "", "ipv4_address: %s is already the address of %s", addr, other)
+	case hasSubnet && addr == gateway:
+		c.refuse(at, "", "ipv4_address: %s is the gateway of the network %s", addr, key)
+	case hasSubnet && subnet.Contains(addr):
 	default:
 		c.warn(at, "ipv4_address: only services in this project can reach %s at %s, and the service itself "+
 			"cannot bind to that address", s.Name, addr)
@@ -185,29 +215,37 @@ func (c *converter) policy(at, name string, selector, rules object) {
 	c.put(at, "networking.k8s.io/v1", "NetworkPolicy", name, c.labels(""), object{"spec": spec})
 }
 
-// servicePolicy adds a NetworkPolicy that allows traffic to the published ports of a service. If
-// all of the service's networks are internal, the policy instead limits its egress to those
-// networks.
-func (c *converter) servicePolicy(s types.ServiceConfig) {
+// publishedPolicy adds a NetworkPolicy that allows traffic to the published ports of a service.
+func (c *converter) publishedPolicy(s types.ServiceConfig) {
+	if len(s.Ports) == 0 || len(s.Networks) == 0 || c.isSealed(s) {
+		return
+	}
+
+	var ports []any
+	for _, port := range s.Ports {
+		ports = append(ports, object{"port": int(port.Target), "protocol": protocolOf(port)})
+	}
 	app := objectName(s.Name)
-	at := c.sources.at("services", s.Name, "networks")
+	c.policy(c.sources.at("services", s.Name, "networks"), app+publishedSuffix, object{"app": app},
+		object{"policyTypes": []any{"Ingress"}, "ingress": []any{object{"ports": ports}}})
+}
+
+// egressPolicy limits a service whose networks are all internal to those networks, and closes one without a
+// network.
+func (c *converter) egressPolicy(s types.ServiceConfig) {
+	app := objectName(s.Name)
 	if s.NetworkMode == "none" {
 		c.policy(c.sources.at("services", s.Name, "network_mode"), app+"-closed", object{"app": app}, object{"policyTypes": []any{"Ingress", "Egress"}})
 		return
 	}
-	var ports, peers []any
-	for _, port := range s.Ports {
-		ports = append(ports, object{"port": int(port.Target), "protocol": protocolOf(port)})
+	if !c.isSealed(s) {
+		return
 	}
-	internal := len(s.Networks) > 0
+
+	var peers []any
 	for _, key := range networksOf(s) {
-		internal = internal && c.project.Networks[key].Internal
 		peers = append(peers, c.peers(key)...)
 	}
-	if len(ports) > 0 && !internal && len(s.Networks) > 0 {
-		c.policy(at, app+publishedSuffix, object{"app": app}, object{"policyTypes": []any{"Ingress"}, "ingress": []any{object{"ports": ports}}})
-	}
-	if internal {
-		c.policy(at, app+"-internal", object{"app": app}, object{"policyTypes": []any{"Egress"}, "egress": []any{object{"to": peers}}})
-	}
+	c.policy(c.sources.at("services", s.Name, "networks"), app+"-internal", object{"app": app},
+		object{"policyTypes": []any{"Egress"}, "egress": []any{object{"to": peers}}})
 }

@@ -46,6 +46,9 @@ func (m *Manifest) BelongsToService(kind, name string) bool {
 		service, _, _ := strings.Cut(name, ".")
 		return m.HasActive(service)
 	case "networkpolicy":
+		if slices.Contains(m.obsoletePolicies, name) {
+			return true
+		}
 		for _, rule := range []string{"-published", "-closed", "-internal", routerSuffix} {
 			if service, ok := strings.CutSuffix(name, rule); ok && m.HasActive(service) {
 				return true

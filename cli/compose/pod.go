@@ -29,6 +29,9 @@ type pod struct {
 	exclusive      bool     // writes to a host path or has a volume with one writer, so they cannot either
 	nodePaths      bool     // mounts host paths without selecting a node
 
+	ipv6     []binding       // the ports on which Docker would listen over IPv6
+	overIPv4 map[string]bool // the names of those in published on which it would listen over IPv4
+
 	placed map[string]string // see inplace.Mounts
 
 	protections []*protection // of the named volumes that the project creates
@@ -50,8 +53,8 @@ func (p *pod) spec() object {
 		volumes = append(volumes, p.volumes[name])
 	}
 	put(spec, "volumes", volumes)
-	p.network(spec)
 	p.placement(spec)
+	p.network(spec) // it may select a node, unless the constraints have
 	put(spec, "nodeSelector", p.selector)
 	put(p.security, "supplementalGroups", p.groups)
 	put(spec, "securityContext", p.security)

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/composenet"
 )
 
 // portsAnnotation makes a Service's published ports behave as in Docker: the cluster rejects a port
@@ -33,13 +35,22 @@ func protocolOf(port types.ServicePortConfig) string {
 	return strings.ToUpper(cmp.Or(port.Protocol, "tcp"))
 }
 
-// hostAddr returns the address that a port is published on, or the zero Addr for all addresses.
-func hostAddr(port types.ServicePortConfig) netip.Addr {
-	addr, err := netip.ParseAddr(strings.Trim(port.HostIP, "[]"))
-	if err != nil || addr.IsUnspecified() {
-		return netip.Addr{}
+// A PublishedPort is an address on which the cluster opens a port of a service.
+type PublishedPort struct {
+	Service  string
+	Addr     netip.Addr // 0.0.0.0 or :: for all addresses of that family
+	Port     int        // 0 if the cluster chooses it
+	Target   int
+	Protocol string // TCP or UDP
+}
+
+// recordPublished records that a port opens on addr, which is invalid for all IPv4 addresses.
+func (c *converter) recordPublished(p *pod, b binding, addr netip.Addr) {
+	addr = cmp.Or(addr, netip.IPv4Unspecified())
+	c.out.Published = append(c.out.Published, PublishedPort{Service: b.service, Addr: addr, Port: b.port, Target: int(b.target), Protocol: b.protocol})
+	if c.net != nil && addr.Is4() && !addr.IsLoopback() {
+		c.net.open[openPort{p.app, int(b.target), b.protocol}] = true
 	}
-	return addr
 }
 
 // ports returns the ports of a container. A port that is published on a specific address, or by a
@@ -61,40 +72,115 @@ func (p *pod) ports(s types.ServiceConfig) []any {
 
 // bindPort publishes one port, and reports whether entry belongs in the container's ports.
 func (p *pod) bindPort(s types.ServiceConfig, port types.ServicePortConfig, at string, entry object) bool {
-	b := binding{addr: hostAddr(port), protocol: protocolOf(port), target: port.Target, service: s.Name, at: at}
-	switch {
-	case b.addr.Is6():
-		p.c.warn(at, "port %d is not published on %s: the cluster's network is IPv4", port.Target, b.addr)
-		return false
-	case strings.Contains(port.HostIP, ":"):
-		p.c.warn(at, "port %d is published on IPv4 only", port.Target)
+	if port.HostIP == "" {
+		port.HostIP = p.c.defaultHostIP(p.group[0], at)
 	}
-	if port.Published == "" || port.Published == "0" {
+	host, _ := netip.ParseAddr(strings.Trim(port.HostIP, "[]")) // invalid for all addresses of both families
+	b := binding{protocol: protocolOf(port), target: port.Target, service: s.Name, at: at}
+	if !host.IsUnspecified() {
+		b.addr = host
+	}
+
+	isEphemeral := port.Published == "" || port.Published == "0"
+	canRelay := !isEphemeral && !p.c.runsOnce(p.group[0])
+	switch {
+	case p.sealsPort(b):
+		return !b.addr.Is6()
+	case b.addr.Is6():
+		p.bindIPv6(b, port.Published, canRelay)
+		return false
+	case host.Is6() && !p.c.usesIPv6():
+		p.c.warn(at, "port %d is published on IPv4 only", port.Target)
+	case host.Is6() && !canRelay:
+		b.addr = host
+		p.bindIPv6(b, port.Published, canRelay)
+		return true
+	}
+	if isEphemeral {
 		p.bindEphemeral(b)
 		return true
 	}
 
 	b.port = p.c.choosePort(b, port.Published)
-	if b.port == 0 || !p.c.reserve(b) {
+	if b.port == 0 {
 		return false
 	}
-	if !b.addr.IsValid() && !p.c.runsOnce(p.group[0]) {
+	if !host.Is6() || !p.c.usesIPv6() {
+		p.c.recordPublished(p, b, b.addr)
+	}
+	if !host.Is6() && !b.addr.IsValid() {
+		p.overIPv4[portName(b.port, b.protocol)] = true
+	}
+	if !host.Is4() && canRelay {
+		overIPv6 := b
+		overIPv6.addr = netip.IPv6Unspecified()
+		p.ipv6 = append(p.ipv6, overIPv6)
+	}
+
+	if !p.c.reserve(b) {
+		return false
+	}
+	if !b.addr.IsValid() && canRelay {
 		p.published = append(p.published, servicePort(b.port, b))
 		return true
 	}
+	p.bindHostPort(s, b, entry)
+	return true
+}
+
+// sealsPort reports whether a port stays closed because all networks of the Pod are internal.
+func (p *pod) sealsPort(b binding) bool {
+	c := p.c
+	keepsTemplate := c.predatesIsolation() && b.addr.IsLoopback()
+	if c.net == nil || !c.isSealed(p.group[0]) || keepsTemplate {
+		return false
+	}
+
+	c.warn(b.at, "port %d is not published, as in Docker, because all networks of %s are internal", b.target, p.group[0].Name)
+	for _, suffix := range []string{publishedSuffix, ephemeralSuffix} {
+		if name := c.serviceName(p.app, suffix); !slices.Contains(c.net.SealedServices, name) {
+			c.net.SealedServices = append(c.net.SealedServices, name)
+		}
+	}
+	return true
+}
+
+// bindIPv6 publishes a port that has only an IPv6 address.
+func (p *pod) bindIPv6(b binding, published string, canRelay bool) {
+	switch {
+	case !p.c.usesIPv6():
+		p.c.warn(b.at, "port %d is not published on %s: the cluster's network is IPv4", b.target, b.addr)
+	case !canRelay:
+		p.c.warn(b.at, "port %d is not published on %s: IPv6 requires an explicit host port, and a service that keeps running", b.target, b.addr)
+	}
+	if !canRelay || p.c.net == nil {
+		return
+	}
+
+	b.port = p.c.choosePort(b, published)
+	if b.port != 0 {
+		p.ipv6 = append(p.ipv6, b)
+	}
+}
+
+// bindHostPort makes entry a host port of the Pod.
+func (p *pod) bindHostPort(s types.ServiceConfig, b binding, entry object) {
 	entry["hostPort"] = b.port
 	p.hostPorts = true
 	if b.addr.IsValid() {
 		entry["hostIP"] = b.addr.String()
 	}
 	if b.addr.IsValid() && !b.addr.IsLoopback() && (s.Deploy == nil || len(s.Deploy.Placement.Constraints) == 0) {
-		p.c.warn(at, "port %d is reachable only while %s runs on the node with the address %s; add the constraint node.hostname == NAME, or remove the address", b.port, s.Name, b.addr)
+		p.c.warn(b.at, "port %d is reachable only while %s runs on the node with the address %s; add the constraint node.hostname == NAME, or remove the address", b.port, s.Name, b.addr)
 	}
-	return true
+}
+
+func portName(number int, protocol string) string {
+	return fmt.Sprintf("%s-%d", strings.ToLower(protocol), number)
 }
 
 func servicePort(number int, b binding) object {
-	return object{"name": fmt.Sprintf("%s-%d", strings.ToLower(b.protocol), number), "port": number, "targetPort": int(b.target), "protocol": b.protocol}
+	return object{"name": portName(number, b.protocol), "port": number, "targetPort": int(b.target), "protocol": b.protocol}
 }
 
 // bindEphemeral publishes a port on a node port that the cluster chooses.
@@ -103,6 +189,7 @@ func (p *pod) bindEphemeral(b binding) {
 		p.c.warn(b.at, `port %d is not published: binding to an address requires an explicit host port, as in "%s:%d:%d"`, b.target, b.addr, b.target, b.target)
 		return
 	}
+	p.c.recordPublished(p, b, b.addr)
 	port := servicePort(int(b.target), b)
 	if !slices.ContainsFunc(p.ephemeral, func(existing object) bool { return existing["name"] == port["name"] }) {
 		p.ephemeral = append(p.ephemeral, port)
@@ -178,7 +265,9 @@ const (
 func (c *converter) publish(p *pod) {
 	at := p.at(p.group[0], "ports")
 	if len(p.published) > 0 {
-		c.putService(at, publishedSuffix, p, object{portsAnnotation: "true"}, object{"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": p.published})
+		annotations := object{portsAnnotation: "true"}
+		put(annotations, composenet.AnnotationIPv6Only, strings.Join(p.ipv6Only(), ","))
+		c.putService(at, publishedSuffix, p, annotations, object{"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": p.published})
 	}
 	if len(p.ephemeral) > 0 {
 		ports := make([]any, len(p.ephemeral))
