@@ -161,7 +161,7 @@ func (f *fake) takeRequests() []string {
 var (
 	manifestName = regexp.MustCompile(`"?name"?: ?"?([a-z0-9-]+)`)
 	badField     = "replicsa"
-	plainKind    = regexp.MustCompile(`"kind":"(ConfigMap|Ingress|HorizontalPodAutoscaler|Secret|Namespace)"`) // kinds that are not awaitable
+	plainKind    = regexp.MustCompile(`"kind":"(ConfigMap|Ingress|HorizontalPodAutoscaler|Secret|Namespace|ProjectNetwork)"`) // kinds that are not awaitable
 )
 
 func (f *fake) Apply(_ context.Context, req *skeinv1.ApplyRequest) (*skeinv1.ApplyResponse, error) {
@@ -302,6 +302,8 @@ func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResp
 		return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "did you mean pods?", "unknown kind %q", req.GetKind())
 	case req.GetName() == "checkout" && (req.GetNamespace() != "shop" || kind != "deployment" && kind != "persistentvolumeclaim"):
 		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "add -n shop to use the one in that namespace", "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
+	case f.currentMode() == "isolating-new" && req.GetFormat() == skeinv1.Format_FORMAT_UNSPECIFIED && req.GetLabelSelector() != "":
+		return resp, nil
 	case kind == "job" && strings.HasSuffix(req.GetLabelSelector(), ",app=reindex"): // a service that runs to completion
 		return &skeinv1.GetResponse{Table: &skeinv1.Table{Rows: []*skeinv1.TableRow{{Key: "default/reindex-1a2b"}}}}, nil
 	case req.GetName() == "ghost", req.GetName() == "reindex", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.currentMode() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "exclusive" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod", req.GetName() == "vpn" && kind == "pod":
@@ -492,7 +494,7 @@ func (f *fake) Status(_ context.Context, req *skeinv1.StatusRequest) (*skeinv1.T
 func (f *fake) Version(context.Context, *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
 	return &skeinv1.VersionResponse{
 		Version: "v0.1.0", GoVersion: "go1.26", RuncVersion: "1.5.2", Node: "n1", Leader: "n2", VolumeKinds: f.currentMode() != "old",
-		RunsReleases: f.runsReleases(), PlacesProjects: strings.HasPrefix(f.currentMode(), "placed"),
+		RunsReleases: f.runsReleases(), PlacesProjects: strings.HasPrefix(f.currentMode(), "placed"), IsolatesProjects: f.isolatesProjects(),
 	}, nil
 }
 

@@ -200,6 +200,7 @@ func serve(f *fake, listeners ...net.Listener) func() {
 	skeinv1connect.RegisterImageServiceHandler(server, f)
 	skeinv1connect.RegisterNotificationServiceHandler(server, fakeNotifications{})
 	skeinv1connect.RegisterDNSServiceHandler(server, fakeDNS{})
+	skeinv1connect.RegisterProjectNetworkServiceHandler(server, fakeNetworks{fake: f})
 	skeinv1connect.RegisterRolloutServiceHandler(server, f)
 	skeinv1connect.RegisterProjectCopyServiceHandler(server, fakeCopies{fake: f})
 	mux := http.NewServeMux()

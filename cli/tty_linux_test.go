@@ -365,3 +365,22 @@ func TestPortForwardToService(t *testing.T) {
 	c.press("\x03")
 	c.waitForExit(130)
 }
+
+func TestApplyAsksAboutIPv6AndStoresTheAnswer(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "compose.yaml")
+	if err := os.WriteFile(file, []byte(`services: {web: {image: "web:v1", ports: ["80:80"]}}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	for keys, want := range map[string]string{"y\n": `"ipv6":true`, "\n": `"ipv6":false`} {
+		f := newFake()
+		f.mode = "isolating"
+		c := onTerminal(t, f, "apply -p shop -f "+file)
+		c.waitForText("[::]:80/tcp of web")
+		c.press(keys)
+		c.waitForExit(0)
+		if requests := strings.Join(f.takeRequests(), "\n"); !strings.Contains(requests, want) {
+			t.Errorf("after the answer %q, no request contains %s", keys, want)
+		}
+	}
+}

@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/adapt"
 	"github.com/skein-dev/skein/cli/internal/project/convert"
 	"github.com/skein-dev/skein/cli/internal/project/images"
+	"github.com/skein-dev/skein/cli/internal/project/network"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
 	"github.com/skein-dev/skein/cli/internal/project/preview"
 	"github.com/skein-dev/skein/cli/internal/project/variables"
@@ -77,7 +78,12 @@ func showDiff(s *cmdutil.Session, c *cli.Context) error {
 	s.Warn(manifest.LocateAll(response.GetWarnings()))
 	changes := response.GetApplied()
 	if manifest.Project != nil {
-		changes = variables.WithoutRecord(changes)
+		networkChanges, err := network.DryRun(c.Context, cluster, manifest)
+		if err != nil {
+			return err
+		}
+		network.PrintPlan(projectflags.Parse(s, c), manifest)
+		changes = append(networkChanges, variables.WithoutRecord(changes)...)
 	}
 	if manifest.Project != nil && request.GetPruneSelector() == "" {
 		orphans, err := preflight.Deletions(c.Context, cluster, manifest, request)

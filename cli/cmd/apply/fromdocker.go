@@ -18,7 +18,7 @@ import (
 func fromDockerFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "from-docker", Usage: "move the Compose projects that Docker runs on this server, with their data; -f or -p selects some"},
-		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "with --from-docker, do not ask for confirmation"},
+		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask before a move from Docker, or before an existing Compose project's ports open over IPv6"},
 	}
 }
 

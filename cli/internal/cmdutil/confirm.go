@@ -12,12 +12,23 @@ import (
 
 // Confirm asks the user, unless --yes is set. It returns an error unless the answer is yes.
 func (s *Session) Confirm(c *cli.Context, question string) error {
-	if c.Bool("yes") {
-		return nil
-	}
-	if !s.InTTY {
+	if !c.Bool("yes") && !s.InTTY {
 		return clierr.Usage("add --yes to continue without a terminal", "this needs confirmation; nothing was changed")
 	}
+
+	agreed, err := s.Ask(c, question)
+	if err == nil && !agreed {
+		return clierr.Failed("", "canceled; nothing was changed")
+	}
+	return err
+}
+
+// Ask returns the answer to a question on the terminal. With --yes, it returns true without asking.
+func (s *Session) Ask(c *cli.Context, question string) (bool, error) {
+	if c.Bool("yes") {
+		return true, nil
+	}
+
 	fmt.Fprint(s.RawStderr, question+" [y/N] ")
 	answer := make(chan string, 1)
 	go func() {
@@ -26,11 +37,8 @@ func (s *Session) Confirm(c *cli.Context, question string) error {
 	}()
 	select {
 	case <-c.Context.Done():
-		return c.Context.Err()
+		return false, c.Context.Err()
 	case text := <-answer:
-		if text != "y" && text != "yes" {
-			return clierr.Failed("", "canceled; nothing was changed")
-		}
-		return nil
+		return text == "y" || text == "yes", nil
 	}
 }

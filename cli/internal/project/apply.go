@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/adapt"
 	"github.com/skein-dev/skein/cli/internal/project/legacy"
 	"github.com/skein-dev/skein/cli/internal/project/live"
+	"github.com/skein-dev/skein/cli/internal/project/network"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
@@ -42,6 +43,9 @@ func Apply(ctx context.Context, opt *options.Options, cluster *client.Cluster, m
 	}
 	if request.GetDryRun() {
 		isolation.PrintPlan()
+		if err := describeNetwork(ctx, opt, cluster, m, request); err != nil {
+			return err
+		}
 		if err := dryRun(ctx, opt, cluster, m, request); err != nil {
 			return err
 		}
@@ -112,6 +116,9 @@ func applyReserved(ctx context.Context, opt *options.Options, cluster *client.Cl
 	if err != nil {
 		return err
 	}
+	if err := network.CheckClients(ctx, opt, cluster, m.Project, request.GetForce()); err != nil {
+		return err
+	}
 	if len(checked.Stopped) > 0 {
 		preflight.NoteStarted(opt.Session, checked.Stopped)
 	}
@@ -121,11 +128,15 @@ func applyReserved(ctx context.Context, opt *options.Options, cluster *client.Cl
 	if err := isolation.Start(ctx, m, checked.Request); err != nil {
 		return preview.ExplainInterrupt(ctx, err)
 	}
-	stored, err := placement.StoreAndReport(ctx, opt, cluster, m)
+	stored, err := network.Store(ctx, opt, cluster, m)
 	if err != nil {
 		return err
 	}
-	printStored(opt, m, stored)
+	placed, err := placement.StoreAndReport(ctx, opt, cluster, m)
+	if err != nil {
+		return err
+	}
+	printStored(opt, m, append(stored, placed...))
 
 	if reserved.ByCluster {
 		r := &release{Session: opt.Session, opt: opt, cluster: cluster, reservation: reserved}

@@ -4,7 +4,7 @@
 //
 //  1. Convert the files (packages convert, variables, adapt and jobs).
 //  2. As part of that, build the images and resolve their digests (images).
-//  3. Wait for other commands, check the project and isolate a preview (reservation, preflight, preview).
+//  3. Wait for other commands, check the project and isolate it (reservation, preflight, preview, network).
 //  4. Upload the data of new volumes, and edited files (volumes, localfiles).
 //  5. Submit the release.
 //  6. Watch it and print its results (releasewatch).

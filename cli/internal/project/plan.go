@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/localfiles"
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/project/live"
+	"github.com/skein-dev/skein/cli/internal/project/network"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
 	"github.com/skein-dev/skein/cli/internal/releasewatch"
@@ -39,6 +40,25 @@ func dryRun(ctx context.Context, opt *options.Options, cluster *client.Cluster, 
 		return err
 	}
 	return printObsolete(ctx, opt, cluster, m, request)
+}
+
+// describeNetwork prints the result that an apply would have for the project's network.
+func describeNetwork(ctx context.Context, opt *options.Options, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) error {
+	if err := network.CheckClients(ctx, opt, cluster, m.Project, request.GetForce()); err != nil {
+		return err
+	}
+	results, err := network.DryRun(ctx, cluster, m)
+	if err != nil {
+		return err
+	}
+
+	network.PrintPlan(opt, m)
+	for _, applied := range results {
+		if opt.Results.Format == "" {
+			fmt.Fprintf(opt.Session.Text(), "%s %s (dry run)\n", textutil.Sanitize(resource.FormatRef(applied.GetObject())), textutil.Sanitize(applied.GetAction()))
+		}
+	}
+	return nil
 }
 
 // printObsolete prints the obsolete objects that apply would delete.

@@ -54,6 +54,10 @@ func Parse(s *cmdutil.Session, c *cli.Context) *options.Options {
 			AllowEgressSet: c.IsSet("allow-egress"),
 		},
 	}
+	canAsk := s.InTTY && s.ErrTTY && !c.Bool("dry-run")
+	if c.Command.Name == "apply" && (canAsk || c.Bool("yes")) {
+		opt.Ask = func(question string) (bool, error) { return s.Ask(c, question) }
+	}
 	if c.IsSet("grace-period") {
 		opt.GraceSeconds = c.Int64("grace-period")
 	}

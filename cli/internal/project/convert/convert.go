@@ -70,9 +70,19 @@ func Files(ctx context.Context, opt *options.Options, files []string, texts map[
 		input.Inspect = inspected.once
 	}
 	input.Files, input.Texts = projectFiles(composeFiles, texts)
-	m, err := convert(ctx, opt, input)
+	project, err := convertQuietly(ctx, input)
+	if err == nil && inspect != nil {
+		project, err = askAboutIPv6(ctx, opt, &input, project)
+	}
 	if err != nil {
 		return nil, err
+	}
+	m, err := report(ctx, opt, project)
+	if err != nil {
+		return nil, err
+	}
+	if inspect != nil {
+		noteIPv6(opt, project)
 	}
 	if names := m.Project.ChangedVariables; len(names) > 0 {
 		fmt.Fprintf(opt.Session.Stderr, "note: changed variables: %s\n", textutil.Sanitize(strings.Join(names, ", ")))
@@ -157,7 +167,11 @@ func convert(ctx context.Context, opt *options.Options, input compose.Options) (
 	if err != nil {
 		return nil, err
 	}
+	return report(ctx, opt, project)
+}
 
+// report prints the warnings of a project, and returns its manifest.
+func report(ctx context.Context, opt *options.Options, project *compose.Manifest) (*manifest.Manifest, error) {
 	if !opt.AllWarnings {
 		opt.Session.ShownWarnings = live.ShownWarnings(ctx, opt, project.Project)
 	}

@@ -1,9 +1,11 @@
 package live
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
@@ -31,7 +33,7 @@ func (c *Claim) enlarged() string {
 	return c.Spec.Resources.Requests.Storage
 }
 
-// StoredFunc returns a function that reads the claims of a project from the cluster.
+// StoredFunc returns a function that reads the state of a project from the cluster.
 func StoredFunc(opt *options.Options) compose.StoredFunc {
 	return func(ctx context.Context, namespace string) (*compose.Stored, error) {
 		cluster, err := opt.Connect()
@@ -46,46 +48,65 @@ func StoredFunc(opt *options.Options) compose.StoredFunc {
 		if err != nil {
 			return nil, err
 		}
-		stored := &compose.Stored{VolumeKinds: version.GetVolumeKinds()}
-		if stored.Placement, err = PlacementOf(ctx, cluster, version, namespace); err != nil {
+
+		// The network is read concurrently, so that it adds no round trip to an apply.
+		var network *compose.StoredNetwork
+		var networkErr error
+		var reading sync.WaitGroup
+		if version.GetIsolatesProjects() {
+			reading.Go(func() { network, networkErr = storedNetwork(ctx, opt, cluster, namespace) })
+		}
+		stored, err := readStored(ctx, cluster, version, namespace, claims)
+		reading.Wait()
+		if err := cmp.Or(err, networkErr); err != nil {
 			return nil, err
 		}
-		if stored.Discovery, err = proxies.Read(ctx, cluster, namespace); err != nil {
-			return nil, err
-		}
-		stored.Discovery.Unsupported = !version.GetRehearses() // both came with the same stored format
+
+		stored.Network = network
 		stored.Discovery.Preview = stored.Discovery.Preview || opt.Preview.Requested()
-		if stored.Scaled, err = scaledServices(ctx, cluster, namespace); err != nil {
-			return nil, err
-		}
-		volumes, err := cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: namespace})
-		if err != nil {
-			return nil, err
-		}
-		for _, claim := range claims {
-			mirrored := slices.ContainsFunc(volumes.GetVolumes(), func(v *skeinv1.VolumeInfo) bool {
-				return v.GetClaim() == claim.Metadata.Name && v.GetKeptUntil() == 0 && v.GetMirror() != nil
-			})
-			stored.Claims = append(stored.Claims, compose.StoredClaim{
-				Name: claim.Metadata.Name, Annotations: claim.Metadata.Annotations, Class: claim.Spec.StorageClassName, Mirrored: mirrored,
-				Enlarged: claim.enlarged(),
-			})
-		}
-		for _, v := range volumes.GetVolumes() {
-			listed := slices.ContainsFunc(stored.Claims, func(claim compose.StoredClaim) bool { return claim.Name == v.GetClaim() })
-			if !listed && v.GetKeptUntil() != 0 && holdsData(v) {
-				stored.Claims = append(stored.Claims, compose.StoredClaim{Name: v.GetClaim(), Deleted: true})
-			}
-		}
-		byClaim := VolumesByClaim(volumes.GetVolumes())
-		for i := range stored.Claims {
-			stored.Claims[i].Replaced = byClaim[stored.Claims[i].Name].GetDataReplacedUnixMs()
-		}
-		if slices.ContainsFunc(stored.Claims, func(claim compose.StoredClaim) bool { return claim.Annotations[compose.SourceAnnotation] == "" }) {
-			stored.Uses, err = claimUses(ctx, cluster, namespace)
-		}
-		return stored, err
+		return stored, nil
 	}
+}
+
+func readStored(ctx context.Context, cluster *client.Cluster, version *skeinv1.VersionResponse, namespace string, claims []Claim) (_ *compose.Stored, err error) {
+	stored := &compose.Stored{VolumeKinds: version.GetVolumeKinds()}
+	if stored.Placement, err = PlacementOf(ctx, cluster, version, namespace); err != nil {
+		return nil, err
+	}
+	if stored.Discovery, err = proxies.Read(ctx, cluster, namespace); err != nil {
+		return nil, err
+	}
+	stored.Discovery.Unsupported = !version.GetRehearses() // both came with the same stored format
+	if stored.Scaled, err = scaledServices(ctx, cluster, namespace); err != nil {
+		return nil, err
+	}
+	volumes, err := cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: namespace})
+	if err != nil {
+		return nil, err
+	}
+	for _, claim := range claims {
+		mirrored := slices.ContainsFunc(volumes.GetVolumes(), func(v *skeinv1.VolumeInfo) bool {
+			return v.GetClaim() == claim.Metadata.Name && v.GetKeptUntil() == 0 && v.GetMirror() != nil
+		})
+		stored.Claims = append(stored.Claims, compose.StoredClaim{
+			Name: claim.Metadata.Name, Annotations: claim.Metadata.Annotations, Class: claim.Spec.StorageClassName, Mirrored: mirrored,
+			Enlarged: claim.enlarged(),
+		})
+	}
+	for _, v := range volumes.GetVolumes() {
+		listed := slices.ContainsFunc(stored.Claims, func(claim compose.StoredClaim) bool { return claim.Name == v.GetClaim() })
+		if !listed && v.GetKeptUntil() != 0 && holdsData(v) {
+			stored.Claims = append(stored.Claims, compose.StoredClaim{Name: v.GetClaim(), Deleted: true})
+		}
+	}
+	byClaim := VolumesByClaim(volumes.GetVolumes())
+	for i := range stored.Claims {
+		stored.Claims[i].Replaced = byClaim[stored.Claims[i].Name].GetDataReplacedUnixMs()
+	}
+	if slices.ContainsFunc(stored.Claims, func(claim compose.StoredClaim) bool { return claim.Annotations[compose.SourceAnnotation] == "" }) {
+		stored.Uses, err = claimUses(ctx, cluster, namespace)
+	}
+	return stored, err
 }
 
 // scaledServices returns the Deployments of a project that have several replicas with distinct host

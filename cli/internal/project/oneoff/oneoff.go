@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/launch"
 	"github.com/skein-dev/skein/cli/internal/project/legacy"
 	"github.com/skein-dev/skein/cli/internal/project/live"
+	"github.com/skein-dev/skein/cli/internal/project/network"
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/project/placement"
 	"github.com/skein-dev/skein/cli/internal/project/preflight"
@@ -37,6 +38,13 @@ func Prepare(ctx context.Context, opt *options.Options, cluster *client.Cluster,
 	m, err := adapt.ToCluster(ctx, opt, cluster, m)
 	if err != nil {
 		return nil, err
+	}
+	stored, err := network.Store(ctx, opt, cluster, m)
+	if err != nil {
+		return nil, err
+	}
+	for _, applied := range stored {
+		opt.PrintResult(applied.GetObject(), applied.GetAction())
 	}
 	if _, err := placement.StoreAndReport(ctx, opt, cluster, m); err != nil {
 		return nil, err

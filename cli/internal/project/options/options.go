@@ -21,6 +21,9 @@ type Options struct {
 	// Connect returns a new client, in the namespace that the command line selects. It sends no request.
 	Connect func() (*client.Cluster, error)
 
+	// Ask returns the user's answer to a question. It is nil if the command cannot ask.
+	Ask func(question string) (bool, error)
+
 	// The files and their conversion.
 	Files          []string
 	FilesSet       bool
