@@ -181,6 +181,8 @@ func (a *Agent) openConsensus() error {
 			{Kind: object.KindProjectPlacement},
 			{Kind: listing.KindListing},
 			{Kind: object.KindDockerProject},
+			{Kind: object.KindProjectNetwork},
+			{Kind: object.KindDockerNetwork},
 			{Kind: object.KindPod, Index: object.NodeIndex(a.cfg.Name)},
 			{Kind: object.KindVolumeAssignment, Index: object.NodeIndex(a.cfg.Name)},
 		},

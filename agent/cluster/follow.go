@@ -115,7 +115,15 @@ var routerKinds = []string{object.KindRouter, object.KindSite, object.KindTLSCer
 
 // newerKinds lists groups of kinds that older builds do not support, newest first. Follow drops one
 // group after another from its request until the other agent accepts the request.
-var newerKinds = [][]string{{object.KindProjectPlacement, listing.KindListing, object.KindDockerProject}, {release.KindClosure}, routerKinds, {object.KindVolumeAssignment}, {object.KindAddressPool}, networkKinds}
+var newerKinds = [][]string{
+	{object.KindProjectNetwork, object.KindDockerNetwork},
+	{object.KindProjectPlacement, listing.KindListing, object.KindDockerProject},
+	{release.KindClosure},
+	routerKinds,
+	{object.KindVolumeAssignment},
+	{object.KindAddressPool},
+	networkKinds,
+}
 
 func (r remote) follow(ctx context.Context, since uint64, epoch string, sels []state.Selector) iter.Seq2[state.Batch, error] {
 	return func(yield func(state.Batch, error) bool) {

@@ -27,6 +27,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/placement"
 	"github.com/skein-dev/skein/agent/object/policy"
+	"github.com/skein-dev/skein/agent/object/projectnetwork"
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/object/release"
@@ -155,7 +156,8 @@ const (
 //	16 the services that a trial has killed; backups that read the snapshot of a trial; rehearsals;
 //	   the content of pages; reviews, symptoms and coverage of updates;
 //	   ProjectPlacement; ProjectListing and the discovery socket; DockerProject; Recovery and held projects
-//	17 revisions that keep a failed image; releases that need their snapshot; the initial volumes of a ProjectPlacement
+//	17 revisions that keep a failed image; releases that need their snapshot; the initial volumes of a ProjectPlacement;
+//	   ProjectNetwork and DockerNetwork; the IPv6 ports of Compose services
 const FormatNewest = 17
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.
@@ -172,6 +174,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	cluster.OperationKind(), cluster.RebootWindowKind(), cluster.OriginKind(), cluster.IncidentLogKind(), dnszone.Kind(),
 	runtimeclass.Kind(), core.PodTemplateKind(), apps.ControllerRevisionKind(),
 	cluster.ProjectCopyKind(), cluster.DockerProjectKind(), cluster.RecoveryKind(), placement.Kind(), listing.Kind(),
+	projectnetwork.ProjectKind(), projectnetwork.DockerKind(),
 })
 
 // workloads are the kinds with a PodTemplate.

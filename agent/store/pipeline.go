@@ -93,6 +93,7 @@ var validations = []step{
 	{func(k *object.Kind) bool { return object.IsCustom(k.Name) }, policy((*Store).checkCustomVersion)},
 	{concernsCopies, unlessFinalizing((*Store).checkCopy)},
 	{kinds(object.KindProjectPlacement), (*Store).admitPlacement},
+	{kinds(object.KindProjectNetwork, object.KindDockerNetwork), policy((*Store).checkSubnets)},
 	{kinds(object.KindPersistentVolumeClaim), policy((*Store).checkPlacedClaim)},
 	{withPods, unlessFinalizing((*Store).checkPlacedMounts)},
 	{withPods, unlessFinalizing((*Store).checkPodSecurity)},

@@ -56,6 +56,8 @@ var MinimalManifests = map[string]string{
 	object.KindIngressClass:            "{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: %[1]s}, spec: {controller: skein.dev/router}}",
 	object.KindRouter:                  "{apiVersion: skein.dev/v1, kind: Router, metadata: {name: default, labels: {example: %[1]s}}}",
 	object.KindProjectPlacement:        "{apiVersion: skein.dev/v1, kind: ProjectPlacement, metadata: {name: project, labels: {example: %[1]s}}, spec: {node: n1, directory: /srv/shop}}",
+	object.KindProjectNetwork:          "{apiVersion: skein.dev/v1, kind: ProjectNetwork, metadata: {name: project, labels: {example: %[1]s}}, spec: {isolated: true}}",
+	object.KindDockerNetwork:           "{apiVersion: skein.dev/v1, kind: DockerNetwork, metadata: {name: web-4b5e57f6, labels: {example: %[1]s}}, spec: {name: web, node: n1}}",
 	object.KindLimitRange:              "{apiVersion: v1, kind: LimitRange, metadata: {name: %[1]s}, spec: {limits: [{type: Container, max: {memory: 2Gi}}]}}",
 	object.KindPodDisruptionBudget:     "{apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {name: %[1]s}, spec: {minAvailable: 1, selector: {matchLabels: {app: %[1]s}}}}",
 	object.KindHorizontalPodAutoscaler: "{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: %[1]s}, spec: {maxReplicas: 3, scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: %[1]s}}}",

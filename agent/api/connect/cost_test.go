@@ -3,6 +3,7 @@ package connect_test
 import (
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -27,7 +28,7 @@ func deleteByPrefix(w *apitest.World, kind, prefix string) {
 
 // hasFixedName reports whether a cluster or a namespace can have only one object of a kind.
 func hasFixedName(kind string) bool {
-	return kind == object.KindRouter || kind == object.KindProjectPlacement
+	return slices.Contains([]string{object.KindRouter, object.KindProjectPlacement, object.KindProjectNetwork, object.KindDockerNetwork}, kind)
 }
 
 // The test uses the number of allocations as a measure of how many objects were read, because it

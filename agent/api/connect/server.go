@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/snapshots"
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/agent/object/projectnetwork"
 	"github.com/skein-dev/skein/agent/object/release"
 	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -105,6 +106,7 @@ func (c *ClusterHandler) Version(context.Context, *skeinv1.VersionRequest) (*ske
 		RunsReleases: c.Cfg.Format == nil || c.Cfg.Format() >= release.RunFormat,
 		Rehearses:    c.Cfg.Format == nil || c.Cfg.Format() >= release.RehearsalFormat,
 
-		PlacesProjects: c.Cfg.Format == nil || c.Cfg.Format() >= placement.Format,
+		PlacesProjects:   c.Cfg.Format == nil || c.Cfg.Format() >= placement.Format,
+		IsolatesProjects: c.Cfg.Format == nil || c.Cfg.Format() >= projectnetwork.Format,
 	}, nil
 }

@@ -72,7 +72,7 @@ func MayFollow(node string, sel *skeinv1.Selector) error {
 	switch sel.GetKind() {
 	case object.KindNode, object.KindImage, object.KindKeyring, object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy, object.KindAddressPool,
 		object.KindRouter, object.KindSite, object.KindTLSCertificate, object.KindGatewayAddress, release.KindClosure,
-		object.KindProjectPlacement, listing.KindListing, object.KindDockerProject:
+		object.KindProjectPlacement, listing.KindListing, object.KindDockerProject, object.KindProjectNetwork, object.KindDockerNetwork:
 		return nil
 	case object.KindPod, object.KindVolumeAssignment:
 		if sel.GetIndex() == object.NodeIndex(node) {

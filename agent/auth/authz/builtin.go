@@ -165,10 +165,10 @@ var builtinClusterRoles = sync.OnceValue(func() map[string]*rbacv1.ClusterRole {
 	add("system:aggregate-to-edit", "edit", kubernetesEdit()...)
 	add("system:aggregate-to-admin", "admin", kubernetesAdmin()...)
 	add("skein:aggregate-to-view", "view",
-		rule(readVerbs, "", "persistentvolumeclaims/backups"), rule(readVerbs, "metrics.k8s.io", "nodes pods"), rule(readVerbs, APIGroup, "projectplacements revisions"),
+		rule(readVerbs, "", "persistentvolumeclaims/backups"), rule(readVerbs, "metrics.k8s.io", "nodes pods"), rule(readVerbs, APIGroup, "projectnetworks projectplacements revisions"),
 		rule(readVerbs, gatewayGroup, withStatus(gatewayKinds)), rule("list", APIGroup, ResourceNamespaceImages))
 	add("skein:aggregate-to-edit", "edit", rule(allVerbs, "", volumeData), rule(readVerbs, "", "secrets/metadata"), rule(writeVerbs, gatewayGroup, gatewayKinds),
-		rule("create delete", APIGroup, ResourceNamespaceImages))
+		rule("create delete", APIGroup, ResourceNamespaceImages), rule(writeVerbs, APIGroup, "projectnetworks"))
 
 	add("system:auth-delegator", "", rule("create", "authentication.k8s.io", "tokenreviews"), rule("create", "authorization.k8s.io", "subjectaccessreviews"))
 	add("system:basic-user", "",

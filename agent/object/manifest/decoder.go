@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"reflect"
 	"slices"
 	"strconv"
@@ -325,6 +326,9 @@ func (d *decoder) leaf(v *value, t reflect.Type, path string) {
 	case bytesType:
 		d.binary(v, path)
 		return
+	case addrType, prefixType:
+		d.address(v, t, path)
+		return
 	case timeType, microTimeType, fieldSetType:
 		d.copy(v) // never set by users
 		return
@@ -359,6 +363,30 @@ func (d *decoder) leaf(v *value, t reflect.Type, path string) {
 	}
 }
 
+// address writes an IP address or, for prefixType, a range.
+func (d *decoder) address(v *value, t reflect.Type, path string) {
+	want := "an IP address"
+	_, err := netip.ParseAddr(v.text)
+	if t == prefixType {
+		want = "an address range such as 172.18.0.0/16"
+		_, err = netip.ParsePrefix(v.text)
+	}
+
+	if v.shape != text || err != nil {
+		d.mismatch(path, v, want)
+		return
+	}
+	d.quote(v.text)
+}
+
+// overflows reports whether the integer type t cannot represent i.
+func overflows(t reflect.Type, i int64) bool {
+	if reflect.Zero(t).CanUint() {
+		return i < 0 || t.OverflowUint(uint64(i))
+	}
+	return t.OverflowInt(i)
+}
+
 func (d *decoder) integer(v *value, t reflect.Type, path, want string) {
 	if v.shape != integer {
 		d.mismatch(path, v, want)
@@ -366,7 +394,7 @@ func (d *decoder) integer(v *value, t reflect.Type, path, want string) {
 	}
 	n := yaml.Node{Kind: yaml.ScalarNode, Tag: "!!int", Value: v.text} // accepts 0x1f, 0644 and 1_000
 	var i int64
-	if err := n.Decode(&i); err != nil || reflect.Zero(t).OverflowInt(i) {
+	if err := n.Decode(&i); err != nil || overflows(t, i) {
 		d.mismatch(path, v, fmt.Sprintf("%s of at most %d bits", want, t.Bits()))
 		return
 	}

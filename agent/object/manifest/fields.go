@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"net/netip"
 	"reflect"
 	"strings"
 	"sync"
@@ -19,12 +20,14 @@ var (
 	fieldSetType    = reflect.TypeFor[metav1.FieldsV1]()
 	bytesType       = reflect.TypeFor[[]byte]()
 	rawType         = reflect.TypeFor[runtime.RawExtension]()
+	addrType        = reflect.TypeFor[netip.Addr]()
+	prefixType      = reflect.TypeFor[netip.Prefix]()
 )
 
 // isLeaf reports whether t is decoded as a single value, even if it is a struct or slice in Go.
 func isLeaf(t reflect.Type) bool {
 	switch t {
-	case quantityType, intOrStringType, timeType, microTimeType, fieldSetType, bytesType, rawType:
+	case quantityType, intOrStringType, timeType, microTimeType, fieldSetType, bytesType, rawType, addrType, prefixType:
 		return true
 	}
 	return t.Kind() != reflect.Struct && t.Kind() != reflect.Map && t.Kind() != reflect.Slice && t.Kind() != reflect.Pointer

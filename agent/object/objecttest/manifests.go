@@ -149,6 +149,24 @@ spec:
   paths: [{path: /srv/shop/pgdata}, {path: /srv/media, readOnly: true}]
 `
 
+// ProjectNetwork isolates a project that has moved from Docker.
+const ProjectNetwork = `apiVersion: skein.dev/v1
+kind: ProjectNetwork
+metadata: {name: project}
+spec:
+  isolated: true
+  ipv6: true
+  networks: [{name: web, subnet: 172.18.0.0/16, gateway: 172.18.0.1, addresses: {app: 172.18.0.2}}]
+  origin: {node: n1, hostGateway: 172.17.0.1, restrictedPorts: [{port: 5432, protocol: TCP}]}
+`
+
+// DockerNetwork describes a network that has moved from Docker.
+const DockerNetwork = `apiVersion: skein.dev/v1
+kind: DockerNetwork
+metadata: {name: web-4b5e57f6}
+spec: {name: web, node: n1, subnet: 172.18.0.0/16, gateway: 172.18.0.1, hostIP: 127.0.0.1}
+`
+
 // AddressPool provides addresses for Services.
 const AddressPool = `apiVersion: skein.dev/v1
 kind: AddressPool

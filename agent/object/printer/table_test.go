@@ -449,6 +449,8 @@ func TestTables(t *testing.T) {
 		object.KindTLSCertificate:                 {certificateRow(t)},
 		object.KindRouter:                         {writtenRow(t, objecttest.Router)},
 		object.KindProjectPlacement:               {writtenRow(t, objecttest.ProjectPlacement)},
+		object.KindProjectNetwork:                 {writtenRow(t, objecttest.ProjectNetwork)},
+		object.KindDockerNetwork:                  {writtenRow(t, objecttest.DockerNetwork)},
 		object.KindAddressPool:                    {writtenRow(t, objecttest.AddressPool)},
 		object.KindCustomResourceDefinition:       {definitionRow(t)},
 		object.KindMutatingWebhookConfiguration:   {writtenRow(t, objecttest.MutatingWebhookConfiguration)},

@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/placement"
+	"github.com/skein-dev/skein/agent/object/projectnetwork"
 )
 
 // lists maps each kind to the constructor of its list type.
@@ -78,6 +79,8 @@ var lists = map[string]func() runtime.Object{
 	"TLSCertificate": newObject[list[ingress.TLSCertificate, *ingress.TLSCertificate]],
 
 	"ProjectPlacement": newObject[list[placement.ProjectPlacement, *placement.ProjectPlacement]],
+	"ProjectNetwork":   newObject[list[projectnetwork.ProjectNetwork, *projectnetwork.ProjectNetwork]],
+	"DockerNetwork":    newObject[list[projectnetwork.DockerNetwork, *projectnetwork.DockerNetwork]],
 }
 
 // A pointer is a pointer to the API type T.

@@ -70,6 +70,8 @@ var sources = []source{
 	{skeinTypes + "ingress", "skein.dev/v1", "Router TLSCertificate"},
 	{skeinTypes + "networking", "skein.dev/v1", "AddressPool"},
 	{skeinTypes + "placement", "skein.dev/v1", "ProjectPlacement"},
+	{skeinTypes + "projectnetwork", "skein.dev/v1", "ProjectNetwork"},
+	{skeinTypes + "projectnetwork", "skein.dev/v1", "DockerNetwork"},
 }
 
 type object = map[string]any
