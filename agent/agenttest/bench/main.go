@@ -32,6 +32,9 @@ func main() {
 	if len(os.Args) == 5 && os.Args[1] == "router" { // a child process of chapter "router"
 		run = func(ctx context.Context) error { return routerChild(ctx, os.Args[2], os.Args[3], os.Args[4]) }
 	}
+	if len(os.Args) == 4 && os.Args[1] == "load" { // a child process of requestPath.rate
+		run = func(ctx context.Context) error { return loadChild(ctx, os.Args[2], os.Args[3] == "true") }
+	}
 	if err := run(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		stop()
@@ -204,6 +207,8 @@ var chapters = []chapter{
 	{"docker-swarm", dockerSwarm},
 	{"one-server-30", oneServer(fewProjects)},
 	{"one-server-100", oneServer(manyProjects)},
+	{"isolation", isolation},
+	{"relay", relayRates},
 	{"spread", spread},
 	{"pull", pulls},
 	{"router", routers},

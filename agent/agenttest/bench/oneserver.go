@@ -163,12 +163,11 @@ func (r *serverRun) setUp(ctx context.Context, dir string, samples int) error {
 		return err
 	}
 
-	project := func(i int) string { return fmt.Sprintf("project-%d", i) }
 	start := time.Now()
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(setupApplies)
 	for i := samples; i < r.projects && groupCtx.Err() == nil; i++ {
-		group.Go(func() error { return r.apply(project(i), first) })
+		group.Go(func() error { return r.apply(projectName(i), first) })
 	}
 	if err := group.Wait(); err != nil {
 		return err
@@ -180,9 +179,9 @@ func (r *serverRun) setUp(ctx context.Context, dir string, samples int) error {
 			values *[]float64
 			do     func() error
 		}{
-			{&r.create, func() error { return r.apply(project(i), first) }},
-			{&r.unchanged, func() error { return r.apply(project(i), first) }},
-			{&r.changed, func() error { return r.apply(project(i), second) }},
+			{&r.create, func() error { return r.apply(projectName(i), first) }},
+			{&r.unchanged, func() error { return r.apply(projectName(i), first) }},
+			{&r.changed, func() error { return r.apply(projectName(i), second) }},
 			{&r.overview, r.status},
 		}
 		for _, step := range steps {

@@ -215,11 +215,11 @@ func services(ctx context.Context, b *bench) error {
 			}
 			var rate float64
 			for i := range b.runs + 1 {
-				direct, err := requests(ctx, from, all, keepAlive)
+				direct, err := requests(ctx, from.Dial, all, keepAlive)
 				if err != nil {
 					return err
 				}
-				service, err := requests(ctx, from, slices.Repeat([]string{"10.96.77.1:80"}, len(all)), keepAlive)
+				service, err := requests(ctx, from.Dial, slices.Repeat([]string{"10.96.77.1:80"}, len(all)), keepAlive)
 				if err != nil {
 					return err
 				}
@@ -237,7 +237,7 @@ func services(ctx context.Context, b *bench) error {
 
 // requests sends round-robin requests to addrs from eight clients for one round, and returns the
 // responses per second.
-func requests(ctx context.Context, from place.Place, addrs []string, keepAlive bool) (float64, error) {
+func requests(ctx context.Context, dial func(context.Context, string, string) (net.Conn, error), addrs []string, keepAlive bool) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, round)
 	defer cancel()
 	var done atomic.Int64
@@ -260,7 +260,7 @@ func requests(ctx context.Context, from place.Place, addrs []string, keepAlive b
 				conn := conns[at]
 				if conn == nil {
 					var err error
-					if conn, err = from.Dial(context.WithoutCancel(ctx), "tcp4", addrs[at]); err != nil {
+					if conn, err = dial(context.WithoutCancel(ctx), "tcp", addrs[at]); err != nil {
 						failed.Store(err)
 						return
 					}
