@@ -15,19 +15,19 @@ func TestMoveKeepsNetworkTable(t *testing.T) {
 	inSkein := inDocker.with(differences)
 	onThree := inSkein.withOtherNodes("h2", "h3")
 
-	s.step("Docker", func() {
+	s.stage("Docker", func() {
 		s.readDockerAddresses()
 		s.expectTable(inDocker)
 	})
 
-	s.step("the move", func() {
+	s.stage("the move", func() {
 		s.cluster("up", "--package", testPackages("current"), "h1")
 		s.neverMoreOpen(func() { s.run(0, moveInCommand) }, inDocker, inSkein)
 		s.expectInSkein(networkProjects...)
 		s.expectClusterTable(inSkein)
 	})
 
-	s.step("a reboot", func() {
+	s.stage("a reboot", func() {
 		s.neverMoreOpen(func() {
 			s.reboot()
 			s.awaitScript("docker ps && skein status --check")
@@ -35,23 +35,23 @@ func TestMoveKeepsNetworkTable(t *testing.T) {
 		s.expectClusterTable(inSkein)
 	})
 
-	s.step("an update", func() {
+	s.stage("an update", func() {
 		s.neverMoreOpen(s.updateProjects, inSkein)
 		s.expectClusterTable(inSkein)
 	})
 
-	s.step("three servers", func() {
+	s.stage("three servers", func() {
 		s.nodes = []string{"h1", "h2", "h3"}
 		s.neverMoreOpen(s.growEncrypted, onThree)
 		s.expectClusterTable(onThree)
 	})
 
-	s.step("services on the new servers", func() {
+	s.stage("services on the new servers", func() {
 		s.replaceElsewhere("front/proxy", "shop/web", "shop/db", "books/ledger")
 		s.expectClusterTable(onThree.with(differencesElsewhere))
 	})
 
-	s.step("the move back", func() {
+	s.stage("the move back", func() {
 		s.run(0, moveOutCommand)
 		s.expectInDocker(networkProjects...)
 		s.readDockerAddresses()

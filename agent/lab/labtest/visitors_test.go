@@ -34,6 +34,22 @@ func startVisitedServer(t *testing.T, stacks string) *dockerServer {
 	return s
 }
 
+// stage is like step, but the test continues unless run has stopped early. One run of a long story then
+// shows the errors of all its stages.
+func (l *lab) stage(title string, run func()) {
+	parent := l.T
+	finished := false
+	passed := parent.Run(title, func(t *testing.T) {
+		l.T = t
+		defer func() { l.T = parent }()
+		run()
+		finished = true
+	})
+	if !passed && !finished {
+		parent.FailNow()
+	}
+}
+
 // startOn starts a command in the network namespace of a host, the neighbor or the visitor.
 func startOn(machine string, cmd *exec.Cmd) error { return place.Node(name, machine).Do(cmd.Start) }
 
