@@ -181,10 +181,10 @@ func (c *Client) WriteArchive(ctx context.Context, id, dir string, archive io.Re
 	return c.wrap(err, "write "+dir+" in "+describe(id))
 }
 
-// Events subscribes to the events of containers with one of the actions, or with any if none is given.
+// Events subscribes to the events of containers and networks with one of the actions, or with any if none is given.
 // It begins at since, unless that is zero. The sequence ends with an error, at the latest when ctx is done.
 func (c *Client) Events(ctx context.Context, since time.Time, actions ...string) iter.Seq2[Event, error] {
-	options := client.EventsListOptions{Filters: client.Filters{}.Add("type", "container")}
+	options := client.EventsListOptions{Filters: client.Filters{}.Add("type", "container", "network")}
 	if len(actions) > 0 {
 		options.Filters.Add("event", actions...)
 	}

@@ -8,8 +8,10 @@ import (
 	"io"
 	"io/fs"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/skein-dev/skein/internal/composenet"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerengine/enginetest"
 )
@@ -214,9 +217,33 @@ func TestVolumesAndNetworks(t *testing.T) {
 		t.Errorf("created %+v, listed %+v", created, volumes)
 	}
 
-	check(t, client.CreateNetwork(ctx, "web", nil))
+	_, err = client.EnsureNetwork(ctx, composenet.Docker{Name: "web"})
+	check(t, err)
 	networks, err := client.Networks(ctx)
 	if err != nil || len(networks) != 1 || networks[0].Name != "web" {
 		t.Errorf("Networks = %+v, %v", networks, err)
+	}
+}
+
+func TestNetworkIsCreatedAgainFromItsRecord(t *testing.T) {
+	t.Parallel()
+	engine := enginetest.New(t)
+	client := engine.Client()
+	defer client.Close()
+	want := composenet.Docker{
+		Name: "web", Node: "n1", Internal: true, HostIP: netip.MustParseAddr("127.0.0.1"),
+		Subnet: netip.MustParsePrefix("172.30.0.0/24"), Gateway: netip.MustParseAddr("172.30.0.254"), IPRange: netip.MustParsePrefix("172.30.0.128/25"),
+		Options: map[string]string{"com.docker.network.bridge.host_binding_ipv4": "127.0.0.1"}, Labels: map[string]string{dockerengine.LabelNetwork: "web"},
+	}
+
+	for _, wantCreated := range []bool{true, false} {
+		if created, err := client.EnsureNetwork(t.Context(), want); err != nil || created != wantCreated {
+			t.Fatalf("EnsureNetwork = %v, %v; want %v", created, err, wantCreated)
+		}
+	}
+	found, err := client.Network(t.Context(), "web")
+	check(t, err)
+	if got := dockerengine.DescribeNetwork(found, "n1"); !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

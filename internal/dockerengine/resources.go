@@ -30,38 +30,6 @@ func (c *Client) CreateVolume(ctx context.Context, v Volume) (Volume, error) {
 	return result.Volume, c.wrap(err, "create Docker volume "+v.Name)
 }
 
-// Network returns the network with a name or an ID.
-func (c *Client) Network(ctx context.Context, name string) (Network, error) {
-	result, err := c.api.NetworkInspect(ctx, name, client.NetworkInspectOptions{})
-	return result.Network, c.wrap(err, "inspect Docker network "+name)
-}
-
-// Networks returns all networks.
-func (c *Client) Networks(ctx context.Context) (networks []Network, _ error) {
-	list, err := c.api.NetworkList(ctx, client.NetworkListOptions{})
-	if err != nil {
-		return nil, c.wrap(err, "list Docker's networks")
-	}
-
-	for i := range list.Items {
-		found, err := c.Network(ctx, list.Items[i].ID)
-		if IsNotFound(err) {
-			continue // removed meanwhile
-		}
-		if err != nil {
-			return nil, err
-		}
-		networks = append(networks, found)
-	}
-	return networks, nil
-}
-
-// CreateNetwork creates a bridge network. Docker 20.10 accepts a name that exists.
-func (c *Client) CreateNetwork(ctx context.Context, name string, labels map[string]string) error {
-	_, err := c.api.NetworkCreate(ctx, name, client.NetworkCreateOptions{Labels: labels})
-	return c.wrap(err, "create Docker network "+name)
-}
-
 // Image returns the image with a reference or an ID.
 func (c *Client) Image(ctx context.Context, reference string) (Image, error) {
 	result, err := c.api.ImageInspect(ctx, reference)

@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/project/options"
 	"github.com/skein-dev/skein/cli/internal/upload"
 	"github.com/skein-dev/skein/cli/internal/volumeswap"
+	"github.com/skein-dev/skein/internal/composenet"
 	"github.com/skein-dev/skein/internal/damage"
 	"github.com/skein-dev/skein/internal/depgraph"
 	"github.com/skein-dev/skein/internal/dockerproject"
@@ -34,6 +35,8 @@ type Cluster interface {
 	ReadVolume(ctx context.Context, namespace, claim, dir string, progress func(done, total int64)) error
 	// ReplaceVolume replaces a claim's files with those at the volume's path.
 	ReplaceVolume(ctx context.Context, namespace string, v dockerproject.Volume, progress func(done, total int64)) error
+	// Networks returns the records from Docker of a project's networks.
+	Networks(ctx context.Context, namespace string) ([]composenet.Docker, error)
 	// Delete deletes a project's objects and its placement, but no claim.
 	Delete(ctx context.Context, namespace string) error
 }

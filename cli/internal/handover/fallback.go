@@ -161,7 +161,7 @@ func (m *Move) keepInSkein(ctx context.Context, phase dockerproject.Phase, hintL
 // restartDocker ends the fallback even if a container fails, because the data is Docker's now.
 func (m *Move) restartDocker(ctx context.Context) error {
 	m.Printf("starting %s in Docker", m.Subject())
-	startErr := m.Start(ctx, m.containers())
+	startErr := m.startContainers(ctx)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

@@ -3,10 +3,15 @@ package handover
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/moby/moby/api/types/network"
+
+	"github.com/skein-dev/skein/internal/composenet"
+	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
 )
 
@@ -92,5 +97,26 @@ func TestFallbackStartsNoOldImageOnNewerData(t *testing.T) {
 		if kept, _ := errors.AsType[FallbackError](err); !kept.NeedsMoveOut {
 			t.Error("the error does not lead to a move out")
 		}
+	}
+}
+
+func TestFallbackRestoresAPrunedNetwork(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, dockerproject.InImporting)
+	w.host.Node = "n1"
+	w.networks = []composenet.Docker{{Name: "shop_default", Node: "n1", Subnet: netip.MustParsePrefix("172.20.0.0/16"), Gateway: netip.MustParseAddr("172.20.0.1")}}
+	w.podsRun = false
+	w.engine.Edit("shop-db-1", func(c *dockerengine.Container) {
+		c.NetworkSettings.Networks = map[string]*network.EndpointSettings{"shop_default": {NetworkID: "pruned", Aliases: []string{"db"}}}
+	})
+
+	w.check(w.move().FallBack(t.Context(), "a test"))
+
+	created, err := w.host.Engine.Network(t.Context(), "shop_default")
+	if err != nil || dockerengine.DescribeNetwork(created, "n1").Subnet != w.networks[0].Subnet {
+		t.Fatalf("the network is %+v, %v", created, err)
+	}
+	if got := w.engine.Get("shop-db-1").NetworkSettings.Networks["shop_default"]; got.NetworkID != created.ID || len(got.Aliases) != 1 {
+		t.Errorf("the container's endpoint is %+v, want one with its alias on the new network", got)
 	}
 }

@@ -121,7 +121,7 @@ func (m *Move) startOut(ctx context.Context) error {
 	m.Printf("starting %s in Docker", m.Subject())
 	failure := m.checkWritten()
 	if failure == nil {
-		failure = m.Start(ctx, m.containers())
+		failure = m.startContainers(ctx)
 	}
 	if failure == nil {
 		m.Printf("checking that the containers stay up")

@@ -60,6 +60,12 @@ func (h *Host) Start(ctx context.Context, recorded []dockerproject.Container) er
 		}
 
 		errs = append(errs, h.restorePolicy(ctx, c, entry.Restart))
+		if !c.State.Running {
+			// A container that lacks a network reports that when it starts.
+			if err := h.Engine.Reattach(ctx, c); !dockerengine.IsNotFound(err) {
+				errs = append(errs, err)
+			}
+		}
 		if entry.Running {
 			containers = append(containers, c)
 			byService[serviceOf(c)] = append(byService[serviceOf(c)], &startingContainer{Container: c, unready: entry.Unready, started: make(chan struct{})})

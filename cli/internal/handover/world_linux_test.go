@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/internal/composenet"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerengine/enginetest"
 	"github.com/skein-dev/skein/internal/dockerproject"
@@ -19,6 +20,8 @@ import (
 // A world is a host with Docker, and a cluster that runs the project shop. The services web and db each have
 // a volume with a file "orders". Each side appends a line to it when it starts, or stops.
 type world struct {
+	networks []composenet.Docker
+
 	t      *testing.T
 	engine *enginetest.Engine
 	host   *Host
@@ -69,6 +72,10 @@ func containerOf(project, service, dependsOn string, withData bool) dockerengine
 	c.Config.Labels[dockerengine.LabelDependsOn] = dependsOn
 	c.Mounts = []dockerengine.Mount{{Type: "volume", RW: withData}}
 	return c
+}
+
+func (w *world) Networks(context.Context, string) ([]composenet.Docker, error) {
+	return w.networks, nil
 }
 
 func (w *world) check(err error) {

@@ -19,6 +19,7 @@ import (
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skein-dev/skein/internal/dockerengine"
@@ -93,6 +94,8 @@ func (e *Engine) routes() []route {
 		{"GET /networks", named("networks"), false, func(request) (any, error) { return e.networks, nil }},
 		{"GET /networks/{name}", named("network"), false, e.inspectNetwork},
 		{"POST /networks/create", withField("create-network"), true, e.createNetwork},
+		{"POST /networks/{name}/connect", named("connect"), true, e.connectNetwork},
+		{"POST /networks/{name}/disconnect", named("disconnect"), true, e.connectNetwork},
 		{"GET /images/get", saveCall, true, e.save},
 		{"GET /images/{name...}", func(r request) string { return "image " + path.Dir(r.PathValue("name")) }, false, e.inspectImage},
 		{"POST /images/load", named("load"), true, e.load},
@@ -428,19 +431,32 @@ func (e *Engine) inspectNetwork(r request) (any, error) {
 }
 
 func (e *Engine) createNetwork(r request) (any, error) {
-	var body struct {
-		Name   string
-		Labels map[string]string
+	var n dockerengine.Network
+	if err := json.Unmarshal(r.body, &n); err != nil {
+		return nil, err
 	}
+	return map[string]string{"Id": e.addNetwork(n)}, nil
+}
+
+// connectNetwork serves both the connection and the disconnection of a stopped container.
+func (e *Engine) connectNetwork(r request) (any, error) {
+	var body network.ConnectRequest
 	if err := json.Unmarshal(r.body, &body); err != nil {
 		return nil, err
 	}
+	found, err := e.inspectNetwork(r)
+	if err != nil {
+		return nil, err
+	}
 
-	var n dockerengine.Network
-	n.Name = body.Name
-	n.Labels = body.Labels
-	e.addNetwork(n)
-	return map[string]string{"Id": hash(n.Name)}, nil
+	n, _ := found.(dockerengine.Network)
+	endpoints := e.mustFind(body.Container).NetworkSettings.Networks
+	delete(endpoints, n.Name)
+	if body.EndpointConfig != nil {
+		body.EndpointConfig.NetworkID = n.ID
+		endpoints[n.Name] = body.EndpointConfig
+	}
+	return struct{}{}, nil
 }
 
 // familiar returns a reference as an engine lists it.

@@ -249,9 +249,11 @@ func (e *Engine) emit(c *dockerengine.Container, action events.Action) {
 	for key, value := range c.Config.Labels {
 		attributes[key] = value
 	}
-	e.events = append(e.events, dockerengine.Event{
-		Type: events.ContainerEventType, Action: action, Actor: events.Actor{ID: c.ID, Attributes: attributes}, TimeNano: time.Now().UnixNano(),
-	})
+	e.publish(events.ContainerEventType, action, events.Actor{ID: c.ID, Attributes: attributes})
+}
+
+func (e *Engine) publish(kind events.Type, action events.Action, actor events.Actor) {
+	e.events = append(e.events, dockerengine.Event{Type: kind, Action: action, Actor: actor, TimeNano: time.Now().UnixNano()})
 	close(e.changed)
 	e.changed = make(chan struct{})
 }
@@ -298,10 +300,22 @@ func (e *Engine) AddNetwork(n dockerengine.Network) {
 	e.addNetwork(n)
 }
 
-func (e *Engine) addNetwork(n dockerengine.Network) {
-	n.ID = cmp.Or(n.ID, hash(n.Name))
+func (e *Engine) addNetwork(n dockerengine.Network) (id string) {
+	n.ID = cmp.Or(n.ID, hash(fmt.Sprint(n.Name, len(e.events))))
 	n.Driver = cmp.Or(n.Driver, "bridge")
 	e.networks = append(e.networks, n)
+	return n.ID
+}
+
+// PruneNetworks deletes all networks.
+func (e *Engine) PruneNetworks() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	for _, n := range e.networks {
+		e.publish(events.NetworkEventType, events.ActionDestroy, events.Actor{ID: n.ID, Attributes: map[string]string{"name": n.Name}})
+	}
+	e.networks = nil
 }
 
 // AddImage adds an image, and takes its tags from other images. A request to save it returns the archive.

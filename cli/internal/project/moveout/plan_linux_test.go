@@ -54,8 +54,15 @@ func TestPrepareAProjectThatNeverCameFromDocker(t *testing.T) {
 	}
 	_, err = w.Engine.Image(t.Context(), "web:before-skein-0123456789ab")
 	w.check(err)
-	_, err = w.Engine.Network(t.Context(), "proxy")
+	networks, err := w.Engine.Networks(t.Context())
 	w.check(err)
+	subnets := map[string]string{}
+	for _, n := range networks {
+		subnets[n.Name] = string(dockerengine.DescribeNetwork(n, "n1").Subnet.AppendTo(nil))
+	}
+	if diff := cmp.Diff(map[string]string{"shop_default": "172.20.0.0/16", "proxy": ""}, subnets); diff != "" {
+		t.Errorf("networks (-want +got):\n%s", diff)
+	}
 
 	variables, err := dotenv.GetEnvFromFile(nil, []string{w.dir + "/.env", w.dir + "/web.env"})
 	if diff := cmp.Diff(map[string]string{"OTHER": "1", "PASSWORD": password, "A": "b"}, variables); diff != "" || err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/handover"
 	"github.com/skein-dev/skein/cli/internal/volumeswap"
+	"github.com/skein-dev/skein/internal/composenet"
 	"github.com/skein-dev/skein/internal/dockerengine"
 	"github.com/skein-dev/skein/internal/dockerproject"
 )
@@ -74,15 +75,18 @@ func (c *command) createContainers(ctx context.Context, p *plan) error {
 		}
 	}
 
-	for _, name := range p.project.ExternalNetworks {
-		_, err := c.Engine.Network(ctx, name)
-		if dockerengine.IsNotFound(err) {
-			err = c.Engine.CreateNetwork(ctx, name, nil)
-		}
-		if err != nil {
-			return err
-		}
+	// Compose would give a missing network another subnet.
+	networks, err := handover.Networks(ctx, c.cluster, p.namespace, p.project.ExternalNetworks...)
+	if err != nil {
+		return err
 	}
+	for _, name := range p.project.ExternalNetworks {
+		networks = append(networks, composenet.Docker{Name: name}) // it exists by then if it has a record
+	}
+	if err := c.RestoreNetworks(ctx, networks); err != nil {
+		return err
+	}
+
 	for _, v := range p.volumes {
 		if slices.Contains(p.project.ExternalVolumes, v.Name) {
 			if _, err := c.Engine.CreateVolume(ctx, dockerengine.Volume{Name: v.Name}); err != nil {

@@ -72,6 +72,7 @@ func newWorld(t *testing.T) *world {
 	server := connect.NewServer()
 	skeinv1connect.RegisterImageServiceHandler(server, imageHandler{world: w})
 	skeinv1connect.RegisterClusterBackupServiceHandler(server, exportHandler{})
+	skeinv1connect.RegisterProjectNetworkServiceHandler(server, networkHandler{})
 	rpc := connect.NewClient(connectinprocess.New(server))
 	inputs, _ := json.Marshal(map[string]any{
 		"values": map[string]string{"PASSWORD": password}, "files": map[string]string{"web.env": "A=b\n", "../outside": "x"},
@@ -79,6 +80,7 @@ func newWorld(t *testing.T) *world {
 	record, _ := json.Marshal(map[string]any{"metadata": map[string]string{"name": compose.RecordName}, "data": map[string][]byte{"inputs": inputs}})
 	cluster := &client.Cluster{
 		ImageServiceClient: skeinv1connect.NewImageServiceClient(rpc), ClusterBackupServiceClient: skeinv1connect.NewClusterBackupServiceClient(rpc),
+		ProjectNetworkServiceClient: skeinv1connect.NewProjectNetworkServiceClient(rpc),
 		ClusterServiceClient: clitest.ListsByKind{
 			Documents: map[string]string{"secrets": `{"kind": "List", "items": [` + string(record) + `]}`},
 			Failures:  map[string]connect.Code{"persistentvolumeclaims": connect.CodeUnavailable}, // no dry run of the files
@@ -98,6 +100,20 @@ func newWorld(t *testing.T) *world {
 	w.addClaim("shared-files", "", "/shared")
 	w.addClaim("spool", "anonymous:web:/spool", "/spool")
 	return w
+}
+
+// A networkHandler has the record of one of the project's networks, and that of another network.
+type networkHandler struct {
+	skeinv1connect.UnimplementedProjectNetworkServiceHandler
+}
+
+func (networkHandler) GetProjectNetwork(context.Context, *skeinv1.GetProjectNetworkRequest) (*skeinv1.GetProjectNetworkResponse, error) {
+	return &skeinv1.GetProjectNetworkResponse{
+		Spec: []byte(`{"networks": [{"name": "proxy"}, {"name": "shop_default"}]}`),
+		DockerNetworks: [][]byte{
+			[]byte(`{"name": "shop_default", "node": "n1", "subnet": "172.20.0.0/16", "gateway": "172.20.0.1"}`), []byte(`{"name": "other", "node": "n1"}`),
+		},
+	}, nil
 }
 
 func (w *world) addClaim(name, source, target string) {
